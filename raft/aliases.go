@@ -9,7 +9,7 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Callers need these names of the internal packages, which explain them.
+// These types are defined and documented in the internal packages. The aliases let callers name them.
 type (
 	ServerID       = rpc.ServerID
 	Member         = rpc.Member

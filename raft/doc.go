@@ -20,6 +20,16 @@
 // Every replica stores the same entries in the same order (Log Matching, Raft §5.3), so every replica assigns the same
 // offsets. The state machine reads headers and descriptors and never copies payload. Consumers read from the log
 // itself, below the high watermark.
+// # Terms
+//
+//	hole       a range of corrupt entries in a replica's log
+//	lost       said of an entry of which no replica has a good copy; it keeps its offsets, and is skipped
+//	doubt      the state of a replica that may have forgotten entries that it has acknowledged
+//	survey     a round of questions to the other replicas about their logs; it needs no leader
+//	run        one instance of hashicorp/raft; a group restarts it to install a snapshot or to repair its log
+//	rest       the state of an idle group that sends no heartbeats, elsewhere called quiescence
+//	settled    said of entries that a snapshot has replaced, while their records stay readable by offset
+//	ballot     the stored term and vote of a group
 //
 // # Void entries
 //

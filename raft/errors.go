@@ -157,8 +157,8 @@ type LogLostError struct {
 
 func (e *LogLostError) Error() string {
 	if e.Expected == 0 {
-		return fmt.Sprintf("raft: the log of group %d is empty, but the group has voted, so its files are lost: restore them from a backup",
-			e.Group)
+		return fmt.Sprintf("raft: the log of group %d is empty, but the group has voted, so its files are lost: "+
+			"restore them from a backup", e.Group)
 	}
 	return fmt.Sprintf("raft: the log of group %d ends at index %d, but index %d was durable", e.Group, e.Last, e.Expected)
 }

@@ -35,32 +35,34 @@ type Group struct {
 	learners atomic.Pointer[map[ServerID]bool]
 	// single is true if this server is the only one of the group. It is set at each start of raft, because raft's
 	// timers depend on it.
-	single   atomic.Bool
-	refused  atomic.Bool   // the last entries of a leader were refused with ErrFull
-	cutOff   atomic.Bool   // see SetCutOff
-	growing  atomic.Bool   // another server is about to be added
-	reported atomic.Uint64 // index of the first damaged entry that was needed, in this run or leadership; 0 if there was none
-	slots    chan struct{} // one for each proposal in raft's hands
+	single  atomic.Bool
+	refused atomic.Bool // the last entries of a leader were refused with ErrFull
+	cutOff  atomic.Bool // this replica gets nothing from a leader, and will not soon (SetCutOff)
+	growing atomic.Bool // another server is about to be added
+	// reportedDamage is the index of the first damaged entry that was needed in this run or leadership; 0 if there was none.
+	reportedDamage atomic.Uint64
+	slots          chan struct{} // one for each proposal in raft's hands
 
 	members   atomic.Pointer[hraft.Configuration] // while raft is stopped
-	offline   atomic.Bool                         // see Repairing
+	offline   atomic.Bool                         // raft is stopped until the log is repaired
 	repairing sync.Mutex                          // held while a repair changes the log
 	doubts    doubts
 
 	began        time.Time
-	readersUntil atomic.Int64 // nanoseconds after began; see hasReaders
+	readersUntil atomic.Int64 // until when the replica counts as having readers, in nanoseconds after began
 
 	seeding atomic.Pointer[seeding] // nil without a Seed, and after the replica has caught up
 
 	tombstones tombstoneLease
 
-	grace     atomic.Int64 // see Partition.Settle and PartitionConfig.Grace
+	grace     atomic.Int64 // how long tombstones stay, as a time.Duration (PartitionConfig.Grace)
 	importing sync.Mutex   // held by InstallRecords; taken before restartMu
 	gaining   sync.Mutex   // held from the call of Leadership(true) until leads is set; taken before mu
 	restartMu sync.Mutex   // held during a start, stop or install, so that there is one at a time; taken before mu
 
-	mu      sync.Mutex // guards the fields below; taken while holding a partition's lock, so nothing is called while holding it
-	run     *run       // nil while raft is stopped
+	// mu guards the fields below. It is taken while a partition's lock is held, so nothing is called while holding it.
+	mu      sync.Mutex
+	run     *run // nil while raft is stopped
 	stopped bool
 	leads   bool
 	ledFrom rpc.Position  // the barrier with which this leadership began
@@ -129,9 +131,9 @@ func (g *Group) IsLeader() bool {
 	return g.leads
 }
 
-// leadsOnceTold is IsLeader for a goroutine that GroupConfig.Leadership may have started, and that may be faster than
-// that call.
-func (g *Group) leadsOnceTold() bool {
+// isLeaderAfterCallback waits until a running call of GroupConfig.Leadership(true) has taken effect, and then reports
+// whether this node leads. A goroutine that this callback has started needs it: IsLeader could still return false.
+func (g *Group) isLeaderAfterCallback() bool {
 	g.gaining.Lock()
 	defer g.gaining.Unlock()
 	return g.IsLeader()
@@ -181,7 +183,7 @@ func (g *Group) Alone() bool {
 	if g.Repairing() {
 		return false
 	}
-	return g.OnlyVoter() && g.learners.Load() == nil && !g.lacks()
+	return g.OnlyVoter() && g.learners.Load() == nil && !g.mayLackEntries()
 }
 
 // goBackground runs f on a goroutine that Stop waits for. If the group is stopped, it does nothing and returns false.
@@ -195,6 +197,7 @@ func (g *Group) goBackground(f func()) bool {
 	return true
 }
 
+// current returns the running instance of raft, or nil while raft is stopped.
 func (g *Group) current() *run {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -40,7 +40,9 @@ func (c chain) accepts(term storage.Term, h entryfmt.Header) bool {
 type entryRule interface {
 	// evaluate returns how many records the entry holds, its time, and the chain after it. end is where the log ends
 	// before it.
-	evaluate(c chain, end storage.Offset, term storage.Term, payload []byte) (records uint32, ms int64, after chain, err error)
+	evaluate(
+		c chain, end storage.Offset, term storage.Term, payload []byte,
+	) (records uint32, ms int64, after chain, err error)
 	// chainAfter returns the chain after a valid entry with this payload. Errors: errKeepsChain; ErrFormat.
 	chainAfter(term storage.Term, payload []byte) (chain, error)
 	// published reports whether clients caused the entry: it holds their records, or what they did with
@@ -52,7 +54,9 @@ type entryRule interface {
 // command counts as one record, so that their logs can be trimmed by offset too.
 type commandRule struct{}
 
-func (commandRule) evaluate(c chain, _ storage.Offset, _ storage.Term, _ []byte) (uint32, int64, chain, error) {
+func (commandRule) evaluate(
+	c chain, _ storage.Offset, _ storage.Term, _ []byte,
+) (records uint32, ms int64, after chain, err error) {
 	return 1, 0, c, nil
 }
 
@@ -68,7 +72,7 @@ type partitionRule struct{}
 
 func (partitionRule) evaluate(
 	c chain, end storage.Offset, term storage.Term, payload []byte,
-) (uint32, int64, chain, error) {
+) (records uint32, ms int64, after chain, err error) {
 	h, err := entryfmt.Parse(payload)
 	if err != nil {
 		return 0, 0, c, err

@@ -46,18 +46,19 @@ type GroupConfig struct {
 	// Joining reports that this replica is being added to the group, until it is a voter. It must be set if the server
 	// may have had a replica of the group before. It must not block. Default: false.
 	Joining func() bool
-	// Holders returns all servers whose disks may have entries of the group; members are the newest that a log names.
-	// A replica gives up an entry only after all of them have answered. Default: the members.
+	// Holders returns all servers whose disks may have entries of the group. members is the newest configuration that
+	// any log names. A replica gives up an entry only after all holders have answered. Default: the members.
 	Holders func(ctx context.Context, members []Member) ([]ServerID, error)
-	// GoodCopy returns the first offset of [from, to) of which another replica may have a good copy, or to. This one sends
-	// the corrupt records before it as lost. It may block. Default: from.
+	// GoodCopy returns the first offset of [from, to) of which another replica may have a good copy, or to if there is
+	// none. This replica reports its corrupt records before that offset as lost. GoodCopy may block. Default: from.
 	GoodCopy func(from, to storage.Offset) storage.Offset
 	// Full reports that the disk has no room. The group then refuses records from the leader without an answer, and the
 	// leader sends them again later. It still accepts votes, heartbeats and entries that free space. Default: never
 	// full.
 	Full func() bool
-	// Room reserves that many more bytes of a full disk for settled records, if it can; a negative number releases them.
-	// An erasure ends only after the replica has fetched these records. Default: it can.
+	// Room tries to reserve bytes on a full disk for fetching settled records, and reports whether it could. A negative
+	// number releases them. It exists because an erasure ends only after the replica has fetched these records.
+	// Default: always true.
 	Room func(bytes int64) bool
 	// Damaged is called with damaged entries of the log that Raft, or another replica, needs. It may be called often
 	// for the same entries. It must not block. The caller should have them repaired (Group.Repair). Default: none.
@@ -110,7 +111,7 @@ type GroupConfig struct {
 }
 
 func (c GroupConfig) withDefaults() GroupConfig {
-	def := func(d *time.Duration, v time.Duration) {
+	setDefault := func(d *time.Duration, v time.Duration) {
 		if *d == 0 {
 			*d = v
 		}
@@ -119,13 +120,13 @@ func (c GroupConfig) withDefaults() GroupConfig {
 		c.Peers = NoPeers{}
 	}
 	if c.noPeers() {
-		def(&c.HeartbeatTimeout, singleTimeout)
+		setDefault(&c.HeartbeatTimeout, singleTimeout)
 	}
-	def(&c.HeartbeatTimeout, 2*time.Second)
-	def(&c.ElectionTimeout, max(2*time.Second, c.HeartbeatTimeout))
-	def(&c.CommitTimeout, time.Second)
-	def(&c.LeaderLease, c.HeartbeatTimeout)
-	def(&c.DiskStall, defaultDiskStall)
+	setDefault(&c.HeartbeatTimeout, 2*time.Second)
+	setDefault(&c.ElectionTimeout, max(2*time.Second, c.HeartbeatTimeout))
+	setDefault(&c.CommitTimeout, time.Second)
+	setDefault(&c.LeaderLease, c.HeartbeatTimeout)
+	setDefault(&c.DiskStall, defaultDiskStall)
 	if c.MaxAppendEntries == 0 {
 		c.MaxAppendEntries = 32
 	}
@@ -186,7 +187,8 @@ func (c GroupConfig) Validate() error {
 		"MaxAppendEntries must be 16 to 1024")
 	must(c.ElectionTimeout >= c.HeartbeatTimeout, "ElectionTimeout must not be below HeartbeatTimeout")
 	must(c.LeaderLease <= c.HeartbeatTimeout, "LeaderLease must not exceed HeartbeatTimeout")
-	must(min(c.HeartbeatTimeout, c.LeaderLease) >= 5*time.Millisecond, "HeartbeatTimeout and LeaderLease must be at least 5 ms")
+	must(min(c.HeartbeatTimeout, c.LeaderLease) >= 5*time.Millisecond,
+		"HeartbeatTimeout and LeaderLease must be at least 5 ms")
 	must(c.CommitTimeout >= time.Millisecond, "CommitTimeout must be at least 1 ms")
 	must(c.DiskStall > 0, "DiskStall must be positive")
 	return errors.Join(errs...)
@@ -217,7 +219,8 @@ func (c *GroupConfig) raftConfig(notify chan<- bool, single bool) *hraft.Config 
 	conf.ShutdownOnRemove = false      // raft must not stop by itself when this server is removed
 	conf.TrailingLogs = math.MaxUint64 // raft must never delete entries: retention does that
 	conf.SnapshotThreshold = math.MaxUint64
-	conf.SnapshotInterval = 24 * time.Hour // raft would count entries; the group takes a snapshot with each new segment instead
+	// raft would count entries to schedule snapshots. The group takes one with each new segment instead.
+	conf.SnapshotInterval = 24 * time.Hour
 	conf.PreVoteDisabled = false
 	conf.NoLegacyTelemetry = true
 	conf.NotifyCh = notify

@@ -17,7 +17,8 @@ func (g *Group) Confirm(ctx context.Context) error {
 	return g.confirm(ctx, &rpc.ReadIndexRequest{}, g.CutOff, g.RefusesRecords)
 }
 
-// ConfirmProposals is Confirm, but also waits for the entries that the leader has not committed yet. It appends an entry.
+// ConfirmProposals waits as Confirm does, and also for the entries that the leader has not committed yet. Unlike
+// Confirm, it makes the leader append an entry.
 func (g *Group) ConfirmProposals(ctx context.Context) error {
 	return g.confirm(ctx, &rpc.ConfirmRequest{}, g.CutOff, g.RefusesRecords)
 }
@@ -29,11 +30,11 @@ func never() bool { return false }
 func (g *Group) confirm(ctx context.Context, request any, noLeader, noEntries func() bool) error {
 	g.expectReaders()
 	var answer rpc.ConfirmResponse
-	again := func(err error) bool {
-		causedByCtx := ctx.Err() != nil && errors.Is(err, ctx.Err()) // after any other error, Retry adds that of ctx
+	shouldRetry := func(err error) bool {
+		causedByCtx := ctx.Err() != nil && errors.Is(err, ctx.Err()) // Retry adds ctx.Err() to other errors
 		return g.ctx.Err() == nil && !causedByCtx
 	}
-	err := g.atLeader(ctx, again, noLeader, func(ctx context.Context, leader ServerID) (err error) {
+	err := g.atLeader(ctx, shouldRetry, noLeader, func(ctx context.Context, leader ServerID) (err error) {
 		if leader == g.cfg.Server {
 			answer.Applied, err = g.confirmHere(ctx, request)
 			return err
@@ -51,7 +52,7 @@ func (g *Group) confirm(ctx context.Context, request any, noLeader, noEntries fu
 
 // confirmHere answers an *rpc.ReadIndexRequest or an *rpc.ConfirmRequest on the leader.
 func (g *Group) confirmHere(ctx context.Context, request any) (storage.Index, error) {
-	if _, reads := request.(*rpc.ReadIndexRequest); reads {
+	if _, isReadIndex := request.(*rpc.ReadIndexRequest); isReadIndex {
 		return g.readIndex(ctx)
 	}
 	err := g.Barrier(ctx)

@@ -11,14 +11,16 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// A replica copies entries from another log, while raft is stopped, if raft cannot bring them:
+// A replica copies entries directly from another log, while raft is stopped, if raft cannot replicate them:
 //
-//   - Only a learner has them, which never leads.
-//   - They are lost, or follow lost ones in the same term. A follower cannot work out their offsets (group_chain.go).
+//   - Only a learner has the entries, and a learner never leads.
+//   - The entries are lost, or follow lost ones in the same term. A follower cannot compute their offsets
+// (group_chain.go).
 //
 // A copy has the effect of appends whose answers never arrive, so it commits nothing.
 
-// copyLog copies the entries [from, to] of a server whose log ends in a term. Both logs are the same before from.
+// copyLog copies the entries [from, to] from a server whose last entry has the given term. Both logs must be the same
+// before from.
 func (s *survey) copyLog(server ServerID, term storage.Term, from, to storage.Index) error {
 	g := s.group
 	log := g.cfg.Log
@@ -67,8 +69,8 @@ func (s *survey) copyLog(server ServerID, term storage.Term, from, to storage.In
 	return nil
 }
 
-// skipToSnapshot continues the log with a hole, because a server has its entries up to last only as a snapshot and as
-// records. closeHoles and Repair then fetch these. Both logs are the same up to an index.
+// skipToSnapshot extends the log with a hole up to the server's snapshot, because the server has the entries up to last
+// only as that snapshot and as records. closeHoles and Repair then fetch these. Both logs agree up to index same.
 func (s *survey) skipToSnapshot(server ServerID, last, same storage.Index) error {
 	g := s.group
 	_, blob, err := s.askSnapshot(server, last)
@@ -76,7 +78,7 @@ func (s *survey) skipToSnapshot(server ServerID, last, same storage.Index) error
 		return err
 	}
 	end := endOf(g.cfg.Log)
-	if g.holds(blob.index, blob.term) {
+	if g.holdsEntry(blob.index, blob.term) {
 		return g.saveSnapshot(blob)
 	}
 	leadsToSnapshot := end.Term == blob.term && end.Index < blob.index
@@ -113,7 +115,7 @@ func (g *Group) appendCopies(entries []storage.Entry, committed storage.Index) e
 	return g.cfg.Log.Checkpoint() // see logStore.StoreLogs
 }
 
-// needsCopy reports whether an append has entries that only a copy can bring.
+// needsCopy reports whether an append has entries whose offsets this replica cannot compute, so that it must copy them.
 func (g *Group) needsCopy(req *hraft.AppendEntriesRequest) bool {
 	chainLost := g.logs.chainLost.Load()
 	return slices.ContainsFunc(req.Entries, func(l *hraft.Log) bool {
@@ -131,8 +133,8 @@ func (g *Group) matches(index, term uint64) bool {
 	return err == nil && uint64(h.Term) == term
 }
 
-// copyAppend answers such an append in raft's place. If it fits the log, the copy starts, and the error makes the
-// leader send it again.
+// copyAppend answers, in raft's place, an append for which needsCopy is true. If the append continues the log,
+// copyAppend starts the copy and returns an error, so that the leader sends the append again later.
 func (g *Group) copyAppend(r *run, req *hraft.AppendEntriesRequest) (any, error) {
 	fits := func() bool { return req.Term >= uint64(g.Term()) && g.matches(req.PrevLogEntry, req.PrevLogTerm) }
 	switch {

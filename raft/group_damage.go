@@ -17,9 +17,9 @@ import (
 //   - Below the newest snapshot, it stays until Repair has fetched it again. Until then, readers of this replica get an
 //     error there. If this replica leads and a follower needs the entry, a voter that has it takes over.
 
-// prepare finds out whether this server is the only one of the group, and applies the committed entries to the state
-// machine. It returns the same state as replay, and whether the log has a hole that must be closed first.
-func (g *Group) prepare() (boot *snapshotBlob, hole bool, err error) {
+// replayAtStart finds out whether this server is the only one of the group, and applies the committed entries to the
+// state machine. It returns the state after them, and whether the log has a hole to close before raft can start.
+func (g *Group) replayAtStart() (boot *snapshotBlob, hole bool, err error) {
 	single := g.cfg.noPeers()
 	if !single {
 		found, err := g.readMembers()
@@ -32,7 +32,7 @@ func (g *Group) prepare() (boot *snapshotBlob, hole bool, err error) {
 		hole = found.hole
 	}
 	g.single.Store(single)
-	if single || !g.lacks() {
+	if single || !g.mayLackEntries() {
 		if err := g.cfg.Stable.ClearMissing(); err != nil {
 			return nil, false, err
 		}
@@ -49,10 +49,10 @@ func (g *Group) onlyMember(found foundMembers) bool {
 	if found.hidden || len(found.newest.Servers) != 1 || !onlyVoter(found.newest, g.cfg.Server) {
 		return false
 	}
-	if !g.lacks() {
+	if !g.mayLackEntries() {
 		return true
 	}
-	return g.torn() && !g.cfg.Joining() // a new replica may have been alone once
+	return g.lastWriteTorn() && !g.cfg.Joining() // a new replica may have been alone once
 }
 
 // damaged is called with the error of a damaged entry that this replica cannot skip. If this replica leads, a follower
@@ -63,7 +63,7 @@ func (g *Group) damaged(err error) {
 		return
 	}
 	g.cfg.Damaged(damage)
-	if !g.reported.CompareAndSwap(0, uint64(damage.FirstIndex)) {
+	if !g.reportedDamage.CompareAndSwap(0, uint64(damage.FirstIndex)) {
 		return
 	}
 	g.logger.Error("an entry is needed but corrupt", zap.Error(err))
@@ -72,13 +72,13 @@ func (g *Group) damaged(err error) {
 			done, err := g.Repair(g.ctx, damage, nil)
 			resolved := len(done.Left) == 0 || g.logs.lost.has(damage.FirstIndex)
 			if err == nil && resolved {
-				g.reported.Store(0)
+				g.reportedDamage.Store(0)
 				return
 			}
 		}
 		for _, m := range g.Members() {
 			otherVoter := m.Voter && m.Server != g.cfg.Server
-			if otherVoter && m.Matched >= damage.EndIndex && g.answers(m) {
+			if otherVoter && m.Matched >= damage.EndIndex && g.isResponsive(m) {
 				err := g.Transfer(g.ctx, m.Server)
 				if err == nil {
 					return
@@ -86,17 +86,17 @@ func (g *Group) damaged(err error) {
 				g.logger.Warn("the leader has a corrupt log, and no other voter took over", zap.Error(err))
 			}
 		}
-		select { // until the next attempt
+		select { // wait, and then allow the next attempt
 		case <-time.After(g.cfg.HeartbeatTimeout):
-			g.reported.Store(0)
+			g.reportedDamage.Store(0)
 		case <-g.ctx.Done():
 		}
 	})
 }
 
-// skipped takes a snapshot after a lost entry, so that the next start need not ask all replicas about it.
-func (g *Group) skipped() {
-	// A state machine without records refuses to continue, and a copy of its log may still help.
+// snapshotAfterLoss takes a snapshot after a lost entry, so that the next start need not ask all replicas about it.
+func (g *Group) snapshotAfterLoss() {
+	// Only partitions do this. Any other state machine refuses to continue, and a copy of its log may still help.
 	if _, records := g.cfg.Machine.(recordMachine); records && !g.cfg.noPeers() {
 		g.snapshotSoon()
 	}
@@ -104,12 +104,12 @@ func (g *Group) skipped() {
 
 // foundMembers is the result of readMembers.
 type foundMembers struct {
-	newest hraft.Configuration // of those that can be read
+	newest hraft.Configuration // the newest configuration that can be read
 	hole   bool                // entries are corrupt, and not known to be lost
-	hidden bool                // they may have a newer configuration
+	hidden bool                // the corrupt entries may hold a newer configuration
 }
 
-// readMembers reads the newest snapshot and the entries after it.
+// readMembers finds the newest configuration, in the newest snapshot and the entries after it.
 func (g *Group) readMembers() (found foundMembers, err error) {
 	log := g.cfg.Log
 	next := newestSnapshot(g.cfg.Log) + 1

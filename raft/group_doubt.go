@@ -24,6 +24,7 @@ import (
 // their logs end. No disk has more than the longest of these logs, so that one may lead. After a torn write, the
 // answer of the former leader can be enough (group_formerleader.go).
 
+// endOf returns the term and index of the last entry of a log.
 func endOf(log *storage.Log) rpc.Position {
 	b := log.Bounds()
 	return rpc.Position{Term: b.LastTerm, Index: b.Last}
@@ -32,7 +33,7 @@ func endOf(log *storage.Log) rpc.Position {
 // Doubt reports whether this replica may lack entries that it has acknowledged, or waits for good copies of corrupt
 // ones. unheard are the servers that must answer before it can help to elect a leader.
 func (g *Group) Doubt() (doubt bool, unheard []ServerID) {
-	if !g.lacks() && !g.Repairing() {
+	if !g.mayLackEntries() && !g.Repairing() {
 		return false, nil
 	}
 	if p := g.doubts.unheard.Load(); p != nil {
@@ -45,8 +46,8 @@ func (g *Group) Doubt() (doubt bool, unheard []ServerID) {
 // That may last until an operator recovers the group.
 func (g *Group) Undecided() bool { return g.Repairing() && g.doubts.undecided.Load() }
 
-// NoteVanished tells a stopped replica that its log once continued up to a committed entry. The replica is then in
-// doubt. The missing entries become a hole, and so keep their offsets.
+// NoteVanished tells a stopped replica that its log once reached the entry committed, although it now ends earlier. The
+// replica is then in doubt. The missing entries become a hole, and so keep their offsets.
 func NoteVanished(log *storage.Log, stable *Stable, committed storage.Entry) error {
 	if missing := stable.Missing(); missing != (rpc.Position{}) && missing.Index != rpc.UnknownIndex {
 		return nil // the replica has truncated the log itself, or is new
@@ -60,16 +61,17 @@ func NoteVanished(log *storage.Log, stable *Stable, committed storage.Entry) err
 	return nil
 }
 
-// lacks reports whether the log may lack entries that this replica has acknowledged.
-func (g *Group) lacks() bool { return endOf(g.cfg.Log).Below(g.cfg.Stable.Missing()) }
+// mayLackEntries reports whether the log may lack entries that this replica has acknowledged.
+func (g *Group) mayLackEntries() bool { return endOf(g.cfg.Log).Below(g.cfg.Stable.Missing()) }
 
-// torn reports whether that is because of its last write before a crash.
-func (g *Group) torn() bool {
-	return g.lacks() && g.cfg.Stable.Missing().Index == rpc.UnknownIndex
+// lastWriteTorn reports whether the log may lack entries because a crash has torn its last write.
+func (g *Group) lastWriteTorn() bool {
+	return g.mayLackEntries() && g.cfg.Stable.Missing().Index == rpc.UnknownIndex
 }
 
-// mayElect returns an error if a log with this end may lack entries that this replica has acknowledged and forgotten.
-func (g *Group) mayElect(end rpc.Position) error {
+// checkCandidateLog returns an error if this replica must not vote for a candidate whose log ends at end, because that
+// log may lack entries that this replica has acknowledged and forgotten.
+func (g *Group) checkCandidateLog(end rpc.Position) error {
 	needed := g.cfg.Stable.Missing()
 	if r := g.current(); r != nil {
 		for _, bound := range []*rpc.Position{r.longest.Load(), r.vouched.Load()} {
@@ -78,7 +80,7 @@ func (g *Group) mayElect(end rpc.Position) error {
 			}
 		}
 	}
-	mayLack := func() bool { return g.lacks() && end.Below(needed) }
+	mayLack := func() bool { return g.mayLackEntries() && end.Below(needed) }
 	if g.awaitsFirstLeader() || mayLack() {
 		return fmt.Errorf("%w: no vote in group %d for a log that may lack entries", ErrRefused, g.cfg.ID)
 	}
@@ -86,7 +88,7 @@ func (g *Group) mayElect(end rpc.Position) error {
 }
 
 // mayCampaign returns an error if this replica must not vote for itself.
-func (g *Group) mayCampaign() error { return g.mayElect(endOf(g.cfg.Log)) }
+func (g *Group) mayCampaign() error { return g.checkCandidateLog(endOf(g.cfg.Log)) }
 
 // resolveDoubt works in the background until this run of raft has no doubt.
 func (g *Group) resolveDoubt(r *run) {
@@ -104,10 +106,10 @@ func (g *Group) resolveDoubt(r *run) {
 		defer g.doubts.forget()
 		defer r.doubted.Store(false)
 		g.retry(r.trans.ctx, func() bool {
-			if g.lacks() && g.Leader() == "" {
+			if g.mayLackEntries() && g.Leader() == "" {
 				g.compareEnds(r)
 			}
-			return !g.lacks()
+			return !g.mayLackEntries()
 		})
 	})
 }
@@ -131,7 +133,7 @@ func (g *Group) compareEnds(r *run) {
 		s.askFormerLeader(r, server, a)
 		return a.Leads
 	})
-	if !complete || !s.speaksForGroup() {
+	if !complete || !s.mayEndDoubt() {
 		return
 	}
 	best := g.cfg.Server
@@ -155,17 +157,19 @@ func (g *Group) compareEnds(r *run) {
 	}
 	r.longest.Store(&end)
 	a := s.answers[best]
-	votes := hasVote(g.Members(), g.cfg.Server) || hasVote(a.Members, g.cfg.Server) // a truncation may have removed its vote
-	if from := g.committed() + 1; !canLead && votes {
+	// The other server's configuration counts too, because a truncation may have removed this server's vote.
+	isVoter := hasVote(g.Members(), g.cfg.Server) || hasVote(a.Members, g.cfg.Server)
+	from := g.committed() + 1
+	if !canLead && isVoter {
 		g.repairOffline(r, func(s *survey) error { return s.copyLog(best, end.Term, from, end.Index) })
 	}
 }
 
-// speaksForGroup reports whether a complete survey may end a doubt. It may not if entries that certainly existed, or
-// half of the voters, have gone with lost disks: an operator has to accept that.
-func (s *survey) speaksForGroup() bool {
+// mayEndDoubt reports whether a survey that all holders have answered may end this replica's doubt. It may not if lost
+// disks have taken entries that certainly existed, or half of the voters: an operator has to accept that loss.
+func (s *survey) mayEndDoubt() bool {
 	g := s.group
-	if g.cfg.Joining() && !s.some(func(a *rpc.SurveyResponse) bool { return !a.Fresh }) {
+	if g.cfg.Joining() && !s.anyAnswer(func(a *rpc.SurveyResponse) bool { return !a.Fresh }) {
 		return false
 	}
 	voters, gone := 0, 0
@@ -177,22 +181,23 @@ func (s *survey) speaksForGroup() bool {
 			}
 		}
 	}
-	onlyTorn := g.torn() && 2*gone < voters
+	onlyTorn := g.lastWriteTorn() && 2*gone < voters
 	hasMissing := func(a *rpc.SurveyResponse) bool { return !a.End.Below(g.cfg.Stable.Missing()) }
-	return gone == 0 || onlyTorn || s.some(hasMissing)
+	return gone == 0 || onlyTorn || s.anyAnswer(hasMissing)
 }
 
 // doubts is what a replica in doubt knows about the others.
 type doubts struct {
-	unheard   atomic.Pointer[[]ServerID] // in the last survey
-	undecided atomic.Bool
+	unheard   atomic.Pointer[[]ServerID] // the servers that did not answer the last survey
+	undecided atomic.Bool                // all servers have answered, but a hole is still open
 
 	mu    sync.Mutex
 	heard map[ServerID]bool // the senders of requests
 }
 
-// hear notes the sender of a request, because it may be in no configuration that this replica can read.
-func (d *doubts) hear(request any) {
+// noteSender remembers the sender of a request, so that surveys ask it too. The sender may be in no configuration that
+// this replica can read.
+func (d *doubts) noteSender(request any) {
 	var from []byte
 	switch r := request.(type) {
 	case *hraft.RequestVoteRequest:

@@ -11,22 +11,24 @@ import (
 // fetcher gets good copies of corrupt entries from the other replicas.
 type fetcher struct {
 	*survey
-	limit storage.Index // it fetches only entries below
+	limit storage.Index // only entries below this index are fetched
 
-	unsure    bool // a replica may have a good copy of an entry that was not fetched
-	settled   bool // a replica has settled such an entry
-	confirmed bool // a replica knows already that such an entry is lost
+	// These fields describe the entries that could not be fetched.
+	unsure    bool // a replica may still have a good copy of one
+	settled   bool // a replica has settled one
+	confirmed bool // a replica already knows that one is lost
 }
 
-// repair rewrites the segment with damage, if a replica has any of the damaged entries.
+// repair rewrites the segment that holds the damage, if another replica has any of the damaged entries.
 func (f *fetcher) repair(damage *storage.CorruptError, pause func(int64) error) (storage.Repaired, error) {
+	// A dry run comes first: it stops with errEnough at the first entry that another replica sends.
 	if err := f.fill(damage, func(storage.Entry) error { return errEnough }); err != errEnough {
 		return storage.Repaired{Left: []*storage.CorruptError{damage}}, err
 	}
 	return f.group.cfg.Log.Repair(damage.FirstIndex, storage.Repairing{Fill: f.fill, Pause: pause})
 }
 
-// fill is storage.Repairing.Fill.
+// fill fetches the entries of a damaged range from the other replicas, and passes them to add (storage.Repairing.Fill).
 func (f *fetcher) fill(damage *storage.CorruptError, add func(storage.Entry) error) error {
 	h := describeHole(f.group.cfg.Log, damage)
 	end := min(damage.EndIndex, f.limit)
@@ -43,7 +45,8 @@ func (f *fetcher) fill(damage *storage.CorruptError, add func(storage.Entry) err
 	return f.ctx.Err() // otherwise the entries that were not fetched would count as damaged everywhere
 }
 
-// get returns entries of a hole from entry from on, and the next entry that a replica may have.
+// get asks the other replicas for the entries [from, end) of a hole. It returns good copies from entry from on, if
+// there are any, and the index of the next entry that is worth asking for.
 func (f *fetcher) get(h *hole, from, end storage.Index) (entries []storage.Entry, next storage.Index) {
 	next = end
 	var knownLost, ambiguous, settled bool
@@ -77,11 +80,11 @@ func (f *fetcher) get(h *hole, from, end storage.Index) (entries []storage.Entry
 	if len(entries) > 0 {
 		return entries, entries[len(entries)-1].Index + 1
 	}
-	e, left := f.splice(h, from)
+	e, hasRemains := f.splice(h, from)
 	if e != nil {
 		return []storage.Entry{*e}, from + 1
 	}
-	if left {
+	if hasRemains {
 		next = from + 1 // the next entry may have remains too
 	}
 	f.confirmed = f.confirmed || knownLost
@@ -92,9 +95,9 @@ func (f *fetcher) get(h *hole, from, end storage.Index) (entries []storage.Entry
 	return nil, next
 }
 
-// splice puts entry i together from corrupt copies, after all replicas were asked for it. If that fails, it reports
-// whether there are such copies.
-func (f *fetcher) splice(h *hole, i storage.Index) (_ *storage.Entry, left bool) {
+// splice rebuilds entry i from the corrupt copies of all replicas, which were just asked for it. If that fails, it
+// returns nil, and whether another replica has a corrupt copy.
+func (f *fetcher) splice(h *hole, i storage.Index) (_ *storage.Entry, hasRemains bool) {
 	all := []storage.Remains{f.group.cfg.Log.Remains(i)}
 	for _, id := range f.answered() {
 		all = append(all, f.answers[id].Remains)
@@ -108,14 +111,16 @@ func (f *fetcher) splice(h *hole, i storage.Index) (_ *storage.Entry, left bool)
 			}
 		}
 		if !own && len(remains) > 0 {
-			left = true
+			hasRemains = true
 		}
 	}
-	return nil, left
+	return nil, hasRemains
 }
 
 // FirstRepairable returns the first offset of the corrupt range [from, to) that Repair would bring back, or to.
-func (g *Group) FirstRepairable(ctx context.Context, damage *storage.CorruptError, from, to storage.Offset) storage.Offset {
+func (g *Group) FirstRepairable(
+	ctx context.Context, damage *storage.CorruptError, from, to storage.Offset,
+) storage.Offset {
 	f := &fetcher{survey: g.newSurvey(ctx), limit: rpc.UnknownIndex}
 	_ = f.fill(damage, func(e storage.Entry) error { // it fails only if ctx ends
 		if e.Records == 0 || e.Base+storage.Offset(e.Records) <= from {

@@ -23,19 +23,19 @@ type followers struct {
 	end       context.CancelFunc
 	byServer  map[hraft.ServerID]*follower
 	calls     sync.WaitGroup // pushes, probes and appends of pipelines
-	writing   []*hraft.Log   // the entries that the leader is writing, if they may go early
+	writing   []*hraft.Log   // the entries that the leader is writing, if they may be sent before its sync
 	late      latePush
-	witness   witness // of all terms
+	witness   witness // what other servers have synced; unlike the rest, it outlasts the term
 
 	reads      atomic.Uint64 // numbers the reads that need a majority (group_readindex.go)
-	probeEnded chan struct{} // see nextProbeEnd; nil if nobody has asked for it
+	probeEnded chan struct{} // closed when the next probe ends; nil if nobody waits for that
 }
 
 // follower describes one follower. followers.mu guards it.
 type follower struct {
 	id            hraft.ServerID
 	matched, term uint64      // the last entry that the follower is known to have, and the term of that entry
-	firstAsked    uint64      // the previous entry of the first append to it
+	firstAsked    uint64      // PrevLogEntry of the first append to it: where the leader's log ended then
 	knownCommit   uint64      // the highest commit index that the follower knows; never above matched
 	sentCommit    uint64      // the highest one that was sent to it, perhaps without an answer
 	noReaders     bool        // its last answer said that no reader waits there
@@ -117,7 +117,8 @@ func (s *followers) close() {
 	s.endLocked()
 }
 
-// shortenAfterBreak leaves req one entry if the connection to f has broken, because the next one may not last for more.
+// shortenAfterBreak cuts req down to one entry if the connection to f broke during the last append. The new connection
+// may not last long enough for more.
 func (s *followers) shortenAfterBreak(f *follower, req *hraft.AppendEntriesRequest) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -138,8 +139,10 @@ func (s *followers) appendBegan(f *follower, req *hraft.AppendEntriesRequest) (c
 	return f.matched == req.PrevLogEntry
 }
 
-// answered records the answer to a request to f. req is nil if it was a heartbeat.
-func (s *followers) answered(f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse, err error) {
+// noteAnswer records the answer to a request to f. req is nil if the request was a heartbeat.
+func (s *followers) noteAnswer(
+	f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse, err error,
+) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if req != nil {
@@ -161,7 +164,7 @@ func (s *followers) answered(f *follower, req *hraft.AppendEntriesRequest, resp 
 		f.matched, f.term = rpc.LastOf(req)
 		s.witness.note(ServerID(f.id), req.Term, f.matched)
 		f.knownCommit = max(f.knownCommit, min(req.LeaderCommitIndex, f.matched))
-		f.noReaders = resp.NoRetryBackoff
+		f.noReaders = resp.NoRetryBackoff // Group.Deliver reuses this flag in successful answers
 		if len(req.Entries) > 0 {
 			f.accepted = f.contact
 		}
@@ -171,7 +174,7 @@ func (s *followers) answered(f *follower, req *hraft.AppendEntriesRequest, resp 
 // currentFor is how far a follower may lag and still count as current.
 const currentFor = time.Second
 
-// isCurrent reports whether a server lacks only entries of the last moment, however many those are.
+// isCurrent reports whether a server has all entries that the leader had currentFor ago, however many came since.
 func (s *followers) isCurrent(id ServerID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -36,29 +36,32 @@ func (e *ledEnd) note(last *hraft.Log) {
 	e.index.Store(last.Index)
 }
 
-// ledHere answers an rpc.LedRequest.
-func (g *Group) ledHere(req *rpc.LedRequest) (*rpc.LedResponse, error) {
+// serveLed tells a replica in doubt where this server's log ended when it led in req.Term. The answer is empty unless
+// this server has stepped down, and its log is unchanged and intact since then.
+func (g *Group) serveLed(req *rpc.LedRequest) (*rpc.LedResponse, error) {
 	r := g.current()
 	if r == nil || storage.Term(r.led.term.Load()) != req.Term {
 		return &rpc.LedResponse{}, g.Failed()
 	}
-	// The state is read after the term, so the leadership is over, and before the index, so that is final. Only raft's
-	// main goroutine sets these two states, between its writes.
+	// The order of the reads matters. The state is read after the term, so a follower or candidate has finished leading
+	// in that term. The index is read after the state, so it is final. Only raft's main goroutine sets these two
+	// states, between its writes.
 	state := r.raft.State()
 	steppedDown := state == hraft.Follower || state == hraft.Candidate
 	end := rpc.Position{Term: req.Term, Index: storage.Index(r.led.index.Load())}
-	intact := endOf(g.cfg.Log) == end && !g.lacks() && g.reported.Load() == 0
+	intact := endOf(g.cfg.Log) == end && !g.mayLackEntries() && g.reportedDamage.Load() == 0
 	if !steppedDown || !intact {
 		return &rpc.LedResponse{}, g.Failed()
 	}
 	return &rpc.LedResponse{Last: end.Index}, g.Failed()
 }
 
-// askFormerLeader bounds the doubt after a torn write, if the server that has given an answer can do so.
+// askFormerLeader tries to bound the doubt after a torn write. If the survey answer a shows that the server's log ends
+// in the term of that write, it asks whether the server led then, and stores its last entry in r.vouched.
 func (s *survey) askFormerLeader(r *run, server ServerID, a *rpc.SurveyResponse) {
 	g := s.group
 	term := g.cfg.Stable.Missing().Term
-	onlyTorn := g.torn() && !g.cfg.Joining() // a new replica has forgotten its terms too
+	onlyTorn := g.lastWriteTorn() && !g.cfg.Joining() // a new replica has forgotten its terms too
 	if !onlyTorn || a.End.Term != term || r.vouched.Load() != nil {
 		return
 	}

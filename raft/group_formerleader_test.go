@@ -29,7 +29,7 @@ func TestOnlyAnIntactFormerLeaderVouches(t *testing.T) {
 			end := endOf(g.cfg.Log)
 			expect := func(who string, g *Group, term storage.Term, want storage.Index) {
 				t.Helper()
-				if got, err := g.ledHere(&rpc.LedRequest{Term: term}); err != nil || got.Last != want {
+				if got, err := g.serveLed(&rpc.LedRequest{Term: term}); err != nil || got.Last != want {
 					t.Fatalf("%s: got %v, %v, want %d", who, got, err, want)
 				}
 			}
@@ -94,10 +94,10 @@ func TestVotesAfterAskingTheFormerLeader(t *testing.T) {
 			g := p.Group()
 			must(t, g.cfg.Stable.RecordMissing(tc.missing))
 			g.compareEnds(g.current())
-			if err := g.mayElect(rpc.Position{Term: 1, Index: 5}); (err == nil) != tc.votes {
+			if err := g.checkCandidateLog(rpc.Position{Term: 1, Index: 5}); (err == nil) != tc.votes {
 				t.Errorf("a vote for the former leader: %v", err)
 			}
-			wantErr(t, g.mayElect(rpc.Position{Term: 1, Index: 4}), ErrRefused)
+			wantErr(t, g.checkCandidateLog(rpc.Position{Term: 1, Index: 4}), ErrRefused)
 			wantErr(t, g.mayCampaign(), ErrRefused)
 		})
 	}

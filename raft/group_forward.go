@@ -38,12 +38,12 @@ func (g *Group) forwardHere(ctx context.Context, request []byte) error {
 
 // SetCutOff tells the group whether this replica is cut off: it gets nothing from a leader, and that will not change
 // soon. While it is, Confirm and Forward do not wait for a leader.
-func (g *Group) SetCutOff(is bool) { g.cutOff.Store(is) }
+func (g *Group) SetCutOff(cutOff bool) { g.cutOff.Store(cutOff) }
 
 // CutOff returns what SetCutOff has set last.
 func (g *Group) CutOff() bool { return g.cutOff.Load() }
 
-// leaderRetry is how long to wait before looking for a leader again.
+// leaderRetry is the pause before a step that needs a leader, or an answer to the leader, is tried again.
 const leaderRetry = 20 * time.Millisecond
 
 // atLeader calls ask with the name of the leader. It repeats that until ask succeeds, or fails with an error for which

@@ -38,7 +38,7 @@ type recordMachine interface {
 	// LastTime returns the time of the last applied record, Unix milliseconds.
 	LastTime() int64
 
-	// knownSince returns rpc.InstallRecordsRequest.Since, if tombstones stay for grace.
+	// knownSince returns the value for rpc.InstallRecordsRequest.Since, given that tombstones are kept for grace.
 	knownSince(grace time.Duration) int64
 
 	// release is called before a snapshot of leader replaces the records below an offset. If it fails, the group keeps
@@ -99,9 +99,9 @@ func (f *fsm) ApplyBatch(logs []*hraft.Log) []any {
 				panic(fmt.Sprintf("raft: raft applies index %d of term %d, but the log has term %d there",
 					l.Index, l.Term, e.Term))
 			}
-			out[i] = f.command(e)
+			out[i] = f.applyCommand(e)
 		}
-		f.applied.reach(l.Index)
+		f.applied.advance(l.Index)
 	}
 	f.moved()
 	return out
@@ -118,8 +118,8 @@ func (f *fsm) read(l *hraft.Log) (storage.Entry, error) {
 	return e, err
 }
 
-// command applies a command.
-func (f *fsm) command(e storage.Entry) any {
+// applyCommand gives a command to the state machine, and advances f.mark past it.
+func (f *fsm) applyCommand(e storage.Entry) any {
 	out := f.machine.Apply(e)
 	if isLost(e) {
 		f.mark.chain = chain{term: e.Term, number: unknownNumber}
@@ -170,7 +170,7 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 // begin sets the state to that of a snapshot, or to the state before the first entry.
 func (f *fsm) begin(s *snapshotBlob) error {
 	f.mark = s.mark
-	f.applied.reach(uint64(s.index))
+	f.applied.advance(uint64(s.index))
 	return f.machine.Restore(s.state)
 }
 

@@ -8,7 +8,7 @@ import (
 	hraft "github.com/hashicorp/raft"
 )
 
-// freshPerLease divides LeaderLease into the time for which accepted entries stand in for a heartbeat. A leader that is
+// Entries that a follower has accepted replace its heartbeats for LeaderLease/freshPerLease. So a leader that is
 // partitioned steps down at most that much later.
 const freshPerLease = 30
 
@@ -24,7 +24,7 @@ func (t *transport) sendHeartbeat(
 		return nil
 	}
 	err := t.call(ctx, f.id, req, resp, nil)
-	t.followers.answered(f, nil, nil, err)
+	t.followers.noteAnswer(f, nil, nil, err)
 	if err == nil {
 		t.repeatPush(f)
 	}

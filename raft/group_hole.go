@@ -11,24 +11,30 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// hole is a range of corrupt entries, with what the readable entries around it tell about them.
+// hole is a range of corrupt entries, with what can be concluded about them from the readable entries around it.
 type hole struct {
 	*storage.CorruptError
-	lowest, highest storage.Term   // of its entries
-	last            storage.Term   // of its last entry; lowest if that is unknown
-	known           []rpc.Position // entries that the log certainly has
+	lowest, highest storage.Term   // the bounds for the terms of its entries
+	last            storage.Term   // the term of its last entry; lowest if that is unknown
+	known           []rpc.Position // positions that the log certainly has, at or after the hole's last entry
 }
 
-// describeHole relies on each term beginning with a no-op entry.
+// describeHole derives the possible terms of corrupt entries from their readable neighbours. It relies on each term
+// beginning with a no-op entry.
 func describeHole(log *storage.Log, damage *storage.CorruptError) hole {
 	after := readableFrom(log, damage.EndIndex)
-	h := hole{CorruptError: damage, lowest: readableBefore(log, damage.FirstIndex).Term, highest: after.Term}
+	h := hole{
+		CorruptError: damage,
+		lowest:       readableBefore(log, damage.FirstIndex).Term,
+		highest:      after.Term,
+	}
 	h.last = h.lowest
 	h.known = []rpc.Position{{Term: after.Term, Index: after.Index}, endOf(log)}
 	switch {
 	case hraft.LogType(after.Type) == hraft.LogNoop:
 		h.highest = max(h.lowest, after.Term-1)
-	case after.Index <= damage.EndIndex && hraft.LogType(after.Type) != hraft.LogConfiguration: // Recover begins a term with that
+	case after.Index <= damage.EndIndex && hraft.LogType(after.Type) != hraft.LogConfiguration:
+		// The next entry continues a term. A configuration might not, because Recover begins a term with one.
 		h.last = after.Term
 	}
 	oneWithRecords := damage.EndIndex == damage.FirstIndex+1 && damage.End > damage.Start
@@ -41,8 +47,9 @@ func describeHole(log *storage.Log, damage *storage.CorruptError) hole {
 	return h
 }
 
-// agreed returns up to which index the log is certainly the same as that of an answer. Committed entries are the same
-// (§5.4.3). Two logs with entries of one term are both, up to there, a prefix of the log of that term's leader (§5.3).
+// agreed returns the index up to which this log is certainly the same as the log that answer a describes. Committed
+// entries are the same (Raft §5.4.3). And if two logs have entries of one term, both are, up to these entries, a prefix
+// of the log of that term's leader (§5.3).
 func (h *hole) agreed(committed storage.Index, a *rpc.SurveyResponse) storage.Index {
 	upTo := min(committed, a.Committed)
 	theirs := []rpc.Position{a.After, a.End}
@@ -61,7 +68,7 @@ func (h *hole) agreed(committed storage.Index, a *rpc.SurveyResponse) storage.In
 	return upTo
 }
 
-// mayHold reports whether an entry of another log can be one of the hole.
+// mayHold reports whether the term and offsets of e, an entry of another log, fit into the hole.
 func (h *hole) mayHold(e storage.Entry) bool {
 	termFits := e.Term >= h.lowest && e.Term <= h.highest
 	offsetsFit := e.Base >= h.Start && e.Base+storage.Offset(e.Records) <= h.End

@@ -40,14 +40,16 @@ func (g *Group) Install(req *hraft.InstallSnapshotRequest, body []byte) (*hraft.
 	}, g.cfg.Log.Reset)
 }
 
-// install calls store, which replaces the log, unless the log holds the last entry of the snapshot.
+// install stops raft, replaces the log by calling store, and starts raft again. It leaves the log unchanged if the
+// request is of an old term, or if the log already holds the last entry of the snapshot.
 func (g *Group) install(
 	req *hraft.InstallSnapshotRequest, blob *snapshotBlob, store func(storage.Snapshot) error,
 ) (*hraft.InstallSnapshotResponse, error) {
 	if err := g.checkFirstLeader(req.ID, req.Term); err != nil {
 		return nil, err
 	}
-	if m, ok := g.cfg.Machine.(recordMachine); ok && req.Term >= uint64(g.Term()) && !g.holds(blob.index, blob.term) {
+	m, hasRecords := g.cfg.Machine.(recordMachine)
+	if hasRecords && req.Term >= uint64(g.Term()) && !g.holdsEntry(blob.index, blob.term) {
 		if err := m.release(blob.mark.end, ServerID(req.ID)); err != nil {
 			return nil, fmt.Errorf("raft: group %d keeps its log: %w", g.cfg.ID, err) // the leader will try again
 		}
@@ -71,13 +73,13 @@ func (g *Group) install(
 	if req.Term < current {
 		return resp, nil
 	}
-	if g.holds(storage.Index(req.LastLogIndex), storage.Term(req.LastLogTerm)) {
+	if g.holdsEntry(storage.Index(req.LastLogIndex), storage.Term(req.LastLogTerm)) {
 		resp.Success = true
 		return resp, nil
 	}
 	g.halt(r)
 	resp.Term = g.cfg.Stable.Term()
-	if req.Term < resp.Term || g.holds(storage.Index(req.LastLogIndex), storage.Term(req.LastLogTerm)) {
+	if req.Term < resp.Term || g.holdsEntry(storage.Index(req.LastLogIndex), storage.Term(req.LastLogTerm)) {
 		resp.Success = req.Term >= resp.Term
 		if err := g.start(); err != nil {
 			g.fail(err)
@@ -103,8 +105,8 @@ func (g *Group) install(
 	return resp, nil
 }
 
-// holds reports whether the log holds the snapshot's last entry, or begins after it.
-func (g *Group) holds(index storage.Index, term storage.Term) bool {
+// holdsEntry reports whether the log holds the entry with this index and term, or begins after that index.
+func (g *Group) holdsEntry(index storage.Index, term storage.Term) bool {
 	b := g.cfg.Log.Bounds()
 	if index < b.First {
 		return true

@@ -114,7 +114,7 @@ func TestInstallErasesNothingThatIsAcknowledgedMeanwhile(t *testing.T) {
 	g, _ := n.follower(t)
 	r := g.current()
 	hold := make(chan struct{})
-	r.resolver.add(heldFuture(hold), make(changed, 1)) // the shutdown waits for this future
+	r.resolver.add(heldFuture(hold), make(changeResult, 1)) // the shutdown waits for this future
 	done := make(chan *hraft.InstallSnapshotResponse)
 	go func() { // the snapshot of the leader of term 1 arrives late
 		resp, err := g.Install(installRequest(1, 5, 1), bodyOf(3, "a", "b", "c"))

@@ -12,17 +12,19 @@ import (
 
 // A server may leave a group, remove its replica, and get a new one later. The new replica receives the log from its
 // beginning, with all earlier configurations, and raft acts on the last one that it has. So for a while the replica
-// takes itself for the voter that it once was, although it has forgotten what it acknowledged. If it lost the leader
+// believes that it is still a voter, although it has forgotten what it acknowledged. If it lost the leader
 // then, it could elect another one, with other such replicas or alone.
 //
 // So a new replica stores where the leader's log ended when it was added, as a position that it misses
 // (group_doubt.go). Until its own log reaches that far, it does not stand for election, and votes only for logs that
 // do. The leader makes it a voter only after that.
 //
-// The replica has forgotten its term too. A leader that was removed long ago would take it for its old voter, and commit
-// entries with it. So the replica takes its first term only from a leader that a majority has just confirmed.
+// The replica has forgotten its term too. A leader that was removed long ago could count the replica as its old voter,
+// and commit entries with it. So the replica accepts its first term only from a leader that a majority has just
+// confirmed.
 
-// noteLeadersEnd is called with each append. The first ones to an empty log ask whether it ends where the leader's does.
+// noteLeadersEnd stores where the leader's log ends, if this replica is new and empty. It is called for each append.
+// The leader's first appends to a new replica follow its own last entry, so PrevLogEntry reveals that end.
 func (g *Group) noteLeadersEnd(r *run, req *hraft.AppendEntriesRequest) error {
 	if req.PrevLogEntry == 0 || !g.joinsEmpty() || req.Term < g.cfg.Stable.Term() {
 		return nil
@@ -57,13 +59,13 @@ func (g *Group) checkFirstLeader(sender []byte, term uint64) error {
 	}
 	ctx, cancel := context.WithTimeout(g.ctx, surveyTime)
 	defer cancel()
-	var now hraft.AppendEntriesResponse
+	var current hraft.AppendEntriesResponse
 	err := g.call(ctx, ServerID(sender), &rpc.ReadIndexRequest{}, new(rpc.ConfirmResponse), nil)
 	if err == nil { // raft answers an append of term 0 with its own term
 		probe := &hraft.AppendEntriesRequest{ProtocolVersion: hraft.ProtocolVersionMax}
-		err = g.call(ctx, ServerID(sender), probe, &now, nil)
+		err = g.call(ctx, ServerID(sender), probe, &current, nil)
 	}
-	if err != nil || now.Term != term {
+	if err != nil || current.Term != term {
 		return fmt.Errorf("%w: %s has not proved to a new replica that it leads group %d in term %d",
 			ErrNoPeer, sender, g.cfg.ID, term)
 	}

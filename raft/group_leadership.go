@@ -43,17 +43,17 @@ const barrierRetry = 10 * time.Millisecond
 // new one.
 func (g *Group) followLeadership(r *run) {
 	var (
-		term  storage.Term // the term in which the last gain was noticed
-		gain  uint64
-		led   bool
-		retry <-chan time.Time
+		term  storage.Term     // the term in which the last gain was noticed
+		gain  uint64           // counts raft's notifications, so that the result of an outdated barrier is ignored
+		led   bool             // GroupConfig.Leadership was last called with true
+		retry <-chan time.Time // fires when a refused barrier must be submitted again
 	)
-	ask := func() {
+	submitBarrier := func() {
 		if err := g.submitBarrier(&barrier{run: r, gain: gain}); err != nil {
 			g.logger.Debug("no barrier", zap.Error(err))
 		}
 	}
-	lose := func() {
+	stopLeading := func() {
 		retry = nil
 		if !led {
 			return
@@ -62,26 +62,26 @@ func (g *Group) followLeadership(r *run) {
 		g.setLeading(false, rpc.Position{})
 		g.cfg.Leadership(false, term)
 	}
-	defer lose()
+	defer stopLeading()
 	for {
 		select {
 		case leader := <-r.notify:
 			gain++
-			lose()
+			stopLeading()
 			if leader {
 				r.electionEnded()
 				term = storage.Term(r.raft.CurrentTerm())
-				g.reported.Store(0)
-				ask()
+				g.reportedDamage.Store(0)
+				submitBarrier()
 			} else {
 				r.trans.followers.lost(uint64(term))
 			}
 		case res := <-r.barriers:
 			switch {
-			case res.gain != gain:
+			case res.gain != gain: // the barrier of an earlier leadership
 			case errors.Is(res.err, hraft.ErrLeadershipTransferInProgress):
 				retry = time.After(barrierRetry)
-			case res.err != nil || g.Failed() != nil:
+			case res.err != nil || g.Failed() != nil: // this gain of leadership does not take effect
 			case g.termAt(res.index) == term:
 				led = true
 				g.gaining.Lock()
@@ -91,7 +91,7 @@ func (g *Group) followLeadership(r *run) {
 			}
 		case <-retry:
 			retry = nil
-			ask()
+			submitBarrier()
 		case <-r.stop:
 			return
 		}
@@ -107,6 +107,7 @@ func (g *Group) termAt(index uint64) storage.Term {
 	return h.Term
 }
 
+// setLeading sets what IsLeader and Leading report. from is the barrier with which the leadership began.
 func (g *Group) setLeading(leads bool, from rpc.Position) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -11,7 +11,7 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// smallEntryBytes is the size up to which an entry joins a request beyond rpc.MaxAppendBytes.
+// smallEntryBytes is the size up to which an entry is added to a request that already exceeds rpc.MaxAppendBytes.
 const smallEntryBytes = 16 << 10
 
 // load reads the payload of the entries (see logStore.GetLog) and removes the entries that exceed rpc.MaxAppendBytes.
@@ -53,7 +53,7 @@ func (t *transport) payload(l *hraft.Log) ([]byte, error) {
 // is only one. It stops before an entry that cannot be read, and fails if that is the first.
 func (g *Group) loadNext(req *hraft.AppendEntriesRequest, last storage.Index, size int) (err error) {
 	from := storage.Index(req.PrevLogEntry) + 1
-	inMemory := g.nearEnd(from, last) // probably
+	inMemory := g.nearEnd(from, last) // a guess: the log keeps its newest entries in memory
 	add := func(e storage.Entry) error {
 		size -= len(e.Payload)
 		if size < 0 && len(req.Entries) > 0 {
@@ -74,15 +74,16 @@ func (g *Group) loadNext(req *hraft.AppendEntriesRequest, last storage.Index, si
 		return nil
 	}
 	last = min(last, from+rpc.MaxAppendEntries-1)
-	if !inMemory {
-		err = g.cfg.Log.Scan(from, last, add)
-	}
-	for i := from; inMemory && i <= last && err == nil; i++ {
-		var e storage.Entry
-		e, err = g.cfg.Log.Entry(i)
-		if err == nil {
-			err = add(e)
+	if inMemory {
+		for i := from; i <= last && err == nil; i++ {
+			var e storage.Entry
+			e, err = g.cfg.Log.Entry(i)
+			if err == nil {
+				err = add(e)
+			}
 		}
+	} else {
+		err = g.cfg.Log.Scan(from, last, add)
 	}
 	switch {
 	case g.cfg.Stable.Term() != req.Term: // the next leader may have replaced entries

@@ -139,7 +139,7 @@ func (s *logStore) GetLog(index uint64, out *hraft.Log) error {
 	e, err := s.header(i)
 	if err == nil && hraft.LogType(e.Type) == hraft.LogConfiguration && e.Payload == nil {
 		e, err = s.log.Entry(i)
-		if errors.Is(err, storage.ErrCorrupt) && s.skips(i) {
+		if errors.Is(err, storage.ErrCorrupt) && s.maySkip(i) {
 			e, err = s.header(i)
 		}
 	}
@@ -159,8 +159,8 @@ func (s *logStore) GetLog(index uint64, out *hraft.Log) error {
 	return err
 }
 
-// skips reports whether entry i, if it is corrupt, has no good copy anywhere.
-func (s *logStore) skips(i storage.Index) bool { return s.single() || s.lost.has(i) }
+// maySkip reports whether entry i may be skipped if it is corrupt, because no other replica has a good copy.
+func (s *logStore) maySkip(i storage.Index) bool { return s.single() || s.lost.has(i) }
 
 // entry returns an entry with its payload, which must not be changed. If the entry is lost, the payload is nil.
 func (s *logStore) entry(i storage.Index) (storage.Entry, error) {
@@ -168,7 +168,7 @@ func (s *logStore) entry(i storage.Index) (storage.Entry, error) {
 	if !errors.Is(err, storage.ErrCorrupt) {
 		return e, err
 	}
-	if !s.skips(i) {
+	if !s.maySkip(i) {
 		s.damaged(err)
 		return e, err
 	}
@@ -195,7 +195,7 @@ func (s *logStore) header(i storage.Index) (storage.Entry, error) {
 			Payload: s.first,
 		}, nil
 	}
-	if !s.skips(i) {
+	if !s.maySkip(i) {
 		s.damaged(err)
 		return h, err
 	}
@@ -235,7 +235,7 @@ func (s *logStore) StoreLogs(logs []*hraft.Log) error {
 	s.scratch = s.scratch[:0]
 	for _, l := range logs {
 		if len(l.Extensions) > 0 {
-			return s.refuse(fmt.Errorf("raft: index %d has extensions, which the log cannot store", l.Index))
+			return s.failWith(fmt.Errorf("raft: index %d has extensions, which the log cannot store", l.Index))
 		}
 		e := storage.Entry{
 			Index:   storage.Index(l.Index),
@@ -245,13 +245,13 @@ func (s *logStore) StoreLogs(logs []*hraft.Log) error {
 		}
 		if l.Type == hraft.LogCommand {
 			if s.chainLost.Load() >= l.Term {
-				return s.refuse(fmt.Errorf("raft: index %d: the log is corrupt, so the last valid entry of term %d is unknown",
+				return s.failWith(fmt.Errorf("raft: index %d: the log is corrupt, so the last valid entry of term %d is unknown",
 					l.Index, l.Term))
 			}
 			var err error
 			e.Records, e.Time, c, err = s.rule.evaluate(c, end, e.Term, l.Data)
 			if err != nil {
-				return s.refuse(fmt.Errorf("raft: index %d: %w", l.Index, err))
+				return s.failWith(fmt.Errorf("raft: index %d: %w", l.Index, err))
 			}
 			end += storage.Offset(e.Records)
 		}
@@ -267,12 +267,13 @@ func (s *logStore) StoreLogs(logs []*hraft.Log) error {
 		began = time.Now()
 	}
 	if err := s.yield.write(s.log, s.scratch, bytes, s.commit()); err != nil {
-		return s.refuse(fmt.Errorf("raft: appending index %d: %w", logs[0].Index, err))
+		return s.failWith(fmt.Errorf("raft: appending index %d: %w", logs[0].Index, err))
 	}
-	// A change of members must never pass for a torn write: the replica would not know whom to ask for it.
-	if slices.ContainsFunc(logs, func(l *hraft.Log) bool { return l.Type == hraft.LogConfiguration && l.Index > 1 }) {
+	// A change of members must never look like a torn write: the replica would not know which servers to ask for it.
+	changesMembers := func(l *hraft.Log) bool { return l.Type == hraft.LogConfiguration && l.Index > 1 }
+	if slices.ContainsFunc(logs, changesMembers) {
 		if err := s.log.Checkpoint(); err != nil {
-			return s.refuse(err)
+			return s.failWith(err)
 		}
 	}
 	if s.writes != nil {
@@ -285,7 +286,7 @@ func (s *logStore) StoreLogs(logs []*hraft.Log) error {
 	s.chain = c
 	if s.beforeFirstAck != nil {
 		if err := s.beforeFirstAck(); err != nil {
-			return s.refuse(err)
+			return s.failWith(err)
 		}
 		s.beforeFirstAck = nil
 	}
@@ -302,7 +303,8 @@ func (s *logStore) noticeRoll() {
 	}
 }
 
-func (s *logStore) refuse(err error) error {
+// failWith ends the group with err, and returns err.
+func (s *logStore) failWith(err error) error {
 	s.fail(err)
 	return err
 }
@@ -316,15 +318,15 @@ func (s *logStore) DeleteRange(low, high uint64) error {
 	b := s.log.Bounds()
 	from := storage.Index(low)
 	if storage.Index(high) != b.Last || from < b.First || from <= s.applied() {
-		return s.refuse(fmt.Errorf("raft: refusing to delete [%d, %d] of a log [%d, %d] applied up to %d",
+		return s.failWith(fmt.Errorf("raft: refusing to delete [%d, %d] of a log [%d, %d] applied up to %d",
 			low, high, b.First, b.Last, s.applied()))
 	}
 	if err := s.log.TruncateSuffix(from); err != nil {
-		return s.refuse(fmt.Errorf("raft: truncating from index %d: %w", low, err))
+		return s.failWith(fmt.Errorf("raft: truncating from index %d: %w", low, err))
 	}
 	s.lost.truncate(from)
 	if err := s.open(); err != nil {
-		return s.refuse(fmt.Errorf("raft: after truncating from index %d: %w", low, err))
+		return s.failWith(fmt.Errorf("raft: after truncating from index %d: %w", low, err))
 	}
 	return nil
 }

@@ -60,15 +60,15 @@ func (s *followers) progress(id hraft.ServerID) (matched storage.Index, contact 
 	return 0, time.Time{}
 }
 
-// answers reports whether the leader has heard from the server recently.
-func (g *Group) answers(m Member) bool { return time.Since(m.Contact) < g.cfg.HeartbeatTimeout }
+// isResponsive reports whether the leader has heard from the server within HeartbeatTimeout.
+func (g *Group) isResponsive(m Member) bool { return time.Since(m.Contact) < g.cfg.HeartbeatTimeout }
 
 // membersCommitted handles a committed configuration. A server that is no longer the only voter stores that in a
 // snapshot. Otherwise damage in its log could hide the other voters from it after a restart, and it would elect itself
 // beside their leader. raft refuses a snapshot if the next configuration is already committed, so each later one asks
 // again.
 func (g *Group) membersCommitted(c hraft.Configuration) {
-	g.configured(c)
+	g.setMembers(c)
 	if r := g.current(); r != nil {
 		r.trans.followers.closePipelines(func(id hraft.ServerID) bool {
 			return !slices.ContainsFunc(c.Servers, func(s hraft.Server) bool { return s.ID == id })
@@ -79,8 +79,8 @@ func (g *Group) membersCommitted(c hraft.Configuration) {
 	}
 }
 
-// configured stores how many voters the configuration has, and who the learners are.
-func (g *Group) configured(c hraft.Configuration) {
+// setMembers stores how many voters the configuration has, and which servers are learners.
+func (g *Group) setMembers(c hraft.Configuration) {
 	n := int32(0)
 	var learners map[ServerID]bool
 	for _, s := range c.Servers {

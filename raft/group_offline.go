@@ -54,8 +54,8 @@ func Recover(log *storage.Log, stable *Stable, server ServerID, command []byte) 
 	}}, b.Last)
 }
 
-// RecoverPartition is Recover for a partition whose next record must get at least the offset resume. The offsets up to
-// there stay free. It can be repeated after a crash.
+// RecoverPartition does what Recover does, for a partition, and then skips the offsets below resume: the next record
+// gets at least that offset. It can be repeated after a crash.
 func RecoverPartition(log *storage.Log, stable *Stable, server ServerID, resume storage.Offset) error {
 	// The lost replicas may have reached later terms, and clients ignore a leader whose term is below one that they know.
 	const offsetsPerTerm = 1_000_000
@@ -69,14 +69,14 @@ func RecoverPartition(log *storage.Log, stable *Stable, server ServerID, resume 
 	ms := lastTime(log)
 	var entries []storage.Entry
 	for at := b.End; at < resume; at += maxRecords {
-		free := uint32(min(resume-at, maxRecords))
+		skipped := uint32(min(resume-at, maxRecords))
 		entries = append(entries, storage.Entry{
 			Index:   b.Last + 1 + storage.Index(len(entries)),
 			Term:    b.LastTerm,
 			Type:    uint8(hraft.LogCommand),
-			Records: free,
+			Records: skipped,
 			Time:    ms,
-			Payload: entryfmt.EncodeRestored(at, free, ms, 0, nil),
+			Payload: entryfmt.EncodeRestored(at, skipped, ms, 0, nil),
 		})
 	}
 	return log.Append(entries, b.Last)

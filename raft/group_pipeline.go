@@ -36,9 +36,11 @@ type pipeline struct {
 	sent    []*sentAppend // oldest first; raft has not got their answers
 	end     rpc.Position  // the last entry that was sent
 	bytes   int           // payload of sent
-	loading bool          // the last append of sent is not on its way yet
-	awaited bool          // raft waits for the first one; it briefly has two replicators for a server that is added again
-	size    int           // how much payload the next append from the log may have
+	loading bool          // the last append in sent is still being loaded or waits to be sent
+	// awaited is set while raft waits for the answer to sent[0]. raft briefly has two replicators for a server that is
+	// added again, and only one may wait.
+	awaited bool
+	size    int // how much payload the next append from the log may have
 }
 
 // sentAppend is an append of a pipeline. It keeps no payload.
@@ -62,8 +64,8 @@ const (
 	firstAppendBytes = 16 << 10
 )
 
-// far reports whether the pipeline is open and the follower is far.
-func (p *pipeline) far() bool { return p != nil && p.lane.RoundTrip() >= farRoundTrip }
+// isFar reports whether the pipeline is open, and the round trip to the follower takes at least farRoundTrip.
+func (p *pipeline) isFar() bool { return p != nil && p.lane.RoundTrip() >= farRoundTrip }
 
 // hasRoom reports whether the pipeline is open and may send another append.
 func (p *pipeline) hasRoom() bool {
@@ -74,7 +76,7 @@ func (p *pipeline) hasRoom() bool {
 		return true
 	}
 	withinLimits := len(p.sent) < farAppends && p.bytes < pipelineBytes
-	return p.far() && withinLimits && !p.lane.Crowded()
+	return p.isFar() && withinLimits && !p.lane.Crowded()
 }
 
 // noteSent records the entries of the newest append.
@@ -142,17 +144,17 @@ func (g *Group) replicatingRun() *run {
 // of State holds until StoreLogs returns. It does not block.
 func (g *Group) sendEarly(logs []*hraft.Log) {
 	if r := g.replicatingRun(); r != nil && mayGoEarly(logs) {
-		r.trans.fill(logs, logs[len(logs)-1].Index)
+		r.trans.fillPipelines(logs, logs[len(logs)-1].Index)
 	}
 }
 
-// wrote is called when entries are durable on this replica.
-func (g *Group) wrote(logs []*hraft.Log) {
+// afterWrite is called when entries are durable on this replica. A leader then sends what it could not send early.
+func (g *Group) afterWrite(logs []*hraft.Log) {
 	var roundTrip time.Duration
 	if r := g.replicatingRun(); r != nil {
 		r.led.note(logs[len(logs)-1])
 		g.logs.yield.caughtUp()
-		if far := r.trans.fill(nil, logs[len(logs)-1].Index); far {
+		if far := r.trans.fillPipelines(nil, logs[len(logs)-1].Index); far {
 			roundTrip = r.trans.quorumRoundTrip()
 		}
 	}
@@ -165,12 +167,12 @@ func (g *Group) wrote(logs []*hraft.Log) {
 func (t *transport) quorumRoundTrip() time.Duration {
 	t.followers.mu.Lock()
 	defer t.followers.mu.Unlock()
-	times := make([]time.Duration, 1, 8) // the first is the leader's
+	times := make([]time.Duration, 1, 8) // round trips to the voters; times[0] is the leader's own, 0
 	for id, f := range t.followers.byServer {
 		if f.pipeline == nil || len(f.pipeline.sent) >= farAppends || t.group.isLearner(ServerID(id)) {
 			continue
 		}
-		if f.pipeline.far() || time.Since(f.current) < currentFor { // a near follower that lags does not help
+		if f.pipeline.isFar() || time.Since(f.current) < currentFor { // a near follower that lags does not help
 			times = append(times, f.pipeline.lane.RoundTrip())
 		}
 	}
@@ -189,9 +191,9 @@ func mayGoEarly(logs []*hraft.Log) bool {
 	return onlyCommands && len(logs) <= rpc.MaxAppendEntries && bytesFit
 }
 
-// fill lets the pipelines send that have not reached entry last, and reports whether any follower is far. writing are the
-// entries that the leader is writing and that may go early.
-func (t *transport) fill(writing []*hraft.Log, last uint64) (far bool) {
+// fillPipelines sends the next append on each pipeline that has not reached entry last. It reports whether any follower
+// is far. writing are the entries that the leader is still writing, if they may be sent early.
+func (t *transport) fillPipelines(writing []*hraft.Log, last uint64) (far bool) {
 	s := &t.followers
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -200,7 +202,7 @@ func (t *transport) fill(writing []*hraft.Log, last uint64) (far bool) {
 		if f.pipeline != nil && uint64(f.pipeline.end.Index) < last {
 			t.fillLocked(f)
 		}
-		far = far || f.pipeline.far()
+		far = far || f.pipeline.isFar()
 	}
 	return far
 }
@@ -236,7 +238,10 @@ func (t *transport) fillLocked(f *follower) {
 	size := p.size
 	sent := make(chan rpc.AwaitAnswer, 1)
 	p.loading = true
-	a.await = func(ctx context.Context, resp *hraft.AppendEntriesResponse) error { return (<-sent)(ctx, resp) }
+	a.await = func(ctx context.Context, resp *hraft.AppendEntriesResponse) error {
+		await := <-sent
+		return await(ctx, resp)
+	}
 	s.calls.Go(func() { sent <- t.loadAndSend(f, p, a, &req, size) })
 }
 
@@ -273,7 +278,7 @@ func (t *transport) loadAndSend(
 	return await
 }
 
-// sendLoaded returns once req is certain to arrive before the next append.
+// sendLoaded sends an append that has its entries. It returns once req is certain to arrive before the next append.
 func (t *transport) sendLoaded(f *follower, p *pipeline, req *hraft.AppendEntriesRequest) (rpc.AwaitAnswer, error) {
 	if t.mayHaveSeed(f, req) { // outlines keep no order, so they go one at a time
 		var resp hraft.AppendEntriesResponse

@@ -15,7 +15,7 @@ import (
 // progress holds the index of the last applied entry, and the calls that wait for a higher one.
 type progress struct {
 	atomic.Uint64
-	awaited atomic.Int32 // len(waiting)
+	awaited atomic.Int32 // len(waiting), so that advance needs no lock while nobody waits
 	mu      sync.Mutex
 	waiting map[*appliedWaiter]struct{}
 }
@@ -25,8 +25,8 @@ type appliedWaiter struct {
 	done  chan struct{}
 }
 
-// reach sets the index and wakes the calls that waited for it.
-func (p *progress) reach(index uint64) {
+// advance sets the applied index, and wakes the calls that waited for it.
+func (p *progress) advance(index uint64) {
 	p.Store(index)
 	if p.awaited.Load() == 0 {
 		return
@@ -68,7 +68,7 @@ func (g *Group) waitApplied(ctx context.Context, index storage.Index, giveUp fun
 		defer p.mu.Unlock()
 		p.removeLocked(w)
 	}()
-	if p.Load() >= uint64(index) { // the index grew before awaited did
+	if p.Load() >= uint64(index) { // advance may have run before it could see this waiter
 		return nil
 	}
 	pauses := backoff.Pauses{First: time.Millisecond, Limit: 50 * time.Millisecond}

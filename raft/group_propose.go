@@ -66,9 +66,9 @@ func (g *Group) submitBarrier(w waiter) error {
 	return g.submitFuture(w, func(r *hraft.Raft) hraft.Future { return r.Barrier(0) })
 }
 
-// submitFuture calls to and gives the future to the resolver. It holds mu, so
-// the resolver gets the futures in the order in which raft gets the entries.
-func (g *Group) submitFuture(w waiter, to func(*hraft.Raft) hraft.Future) error {
+// submitFuture calls submit, and gives the resulting future to the resolver. It holds mu, so the resolver gets the
+// futures in the order in which raft gets the entries.
+func (g *Group) submitFuture(w waiter, submit func(*hraft.Raft) hraft.Future) error {
 	if err := g.Failed(); err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func (g *Group) submitFuture(w waiter, to func(*hraft.Raft) hraft.Future) error 
 	if g.run == nil || g.run.closing {
 		return &NotLeaderError{Group: g.cfg.ID}
 	}
-	g.run.resolver.add(to(g.run.raft), w)
+	g.run.resolver.add(submit(g.run.raft), w)
 	return nil
 }
 

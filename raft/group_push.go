@@ -31,7 +31,7 @@ const (
 // latePush sends the commits that followers have missed during their pause. followers.mu guards it.
 type latePush struct {
 	timer *time.Timer
-	runs  bool
+	runs  bool // the timer is set
 }
 
 // push tells the followers which entries are committed, if this node leads.
@@ -48,8 +48,9 @@ func (t *transport) push() {
 	t.pushLocked(rpc.SendGathered)
 }
 
-// pushLocked is push. unhurried says how it sends to followers without readers.
-func (t *transport) pushLocked(unhurried rpc.SendMode) {
+// pushLocked sends the commit index to the followers that lack it. It sends to followers without readers in the mode
+// noReadersMode. The caller holds followers.mu.
+func (t *transport) pushLocked(noReadersMode rpc.SendMode) {
 	s := &t.followers
 	if len(s.byServer) == 0 {
 		return
@@ -57,7 +58,7 @@ func (t *transport) pushLocked(unhurried rpc.SendMode) {
 	commit := uint64(t.group.commitIndex())
 	for _, f := range s.byServer {
 		covered := min(commit, f.matched)
-		answerDue := f.appending && !f.pipeline.far() // a push follows that answer
+		answerDue := f.appending && !f.pipeline.isFar() // a push follows that answer
 		if answerDue || f.pushing || covered <= max(f.knownCommit, f.sentCommit) {
 			continue
 		}
@@ -68,10 +69,11 @@ func (t *transport) pushLocked(unhurried rpc.SendMode) {
 				t.pushAtLocked(f.pauseEnd)
 				continue
 			}
-			mode = unhurried
+			mode = noReadersMode
 			f.pauseEnd = now.Add(pushEvery)
 		}
-		if req := t.appendAfter(f, s.term, covered); t.tell(f.id, &req, mode) {
+		req := t.appendAfter(f, s.term, covered)
+		if t.sendOneWay(f.id, &req, mode) {
 			f.sentCommit = covered
 		} else {
 			t.pushWithAnswerLocked(f)
@@ -102,7 +104,10 @@ func (t *transport) pushAtLocked(at time.Time) {
 func (t *transport) repeatPush(f *follower) {
 	t.followers.mu.Lock()
 	defer t.followers.mu.Unlock()
-	if t.followers.byServer[f.id] == f && !f.pushing && min(uint64(t.group.commitIndex()), f.matched) > f.knownCommit {
+	if t.followers.byServer[f.id] != f || f.pushing {
+		return
+	}
+	if min(uint64(t.group.commitIndex()), f.matched) > f.knownCommit {
 		t.pushWithAnswerLocked(f)
 	}
 }

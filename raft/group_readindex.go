@@ -71,7 +71,7 @@ func (r *run) awaitMajority(ctx context.Context, term uint64) error {
 			if f == nil {
 				return g.notLeader()
 			}
-			if r.confirms(f, read) {
+			if r.confirmedOrProbe(f, read) {
 				confirmed++
 			}
 		}
@@ -98,8 +98,9 @@ func (s *followers) nextProbeEnd() <-chan struct{} {
 	return s.probeEnded
 }
 
-// confirms reports whether f has confirmed a read. If not, it sends f a probe, unless one is outstanding.
-func (r *run) confirms(f *follower, read uint64) bool {
+// confirmedOrProbe reports whether f has answered a probe that covers the read with this number. If not, it sends f a
+// probe, unless one is outstanding.
+func (r *run) confirmedOrProbe(f *follower, read uint64) bool {
 	t := r.trans
 	s := &t.followers
 	s.mu.Lock()

@@ -72,7 +72,9 @@ func (g *Group) prepareToGrow(ctx context.Context) error {
 }
 
 // nextChange returns the next change for Reconcile, or nil if there is none at the moment.
-func (g *Group) nextChange(now []Member, voters, learners []ServerID) (change func(context.Context) error, settled bool) {
+func (g *Group) nextChange(
+	now []Member, voters, learners []ServerID,
+) (change func(context.Context) error, settled bool) {
 	wantsVote := func(id ServerID) bool { return slices.Contains(voters, id) }
 	for _, id := range slices.Concat(voters, learners) {
 		if !slices.ContainsFunc(now, func(m Member) bool { return m.Server == id }) {
@@ -89,14 +91,20 @@ func (g *Group) nextChange(now []Member, voters, learners []ServerID) (change fu
 	if r == nil {
 		return nil, false
 	}
-	var has, answering, missing int
-	var ready, surplus, gone []Member
+	var (
+		voterCount int      // the current voters
+		answering  int      // the voters that answer
+		missing    int      // the learners that should become voters
+		ready      []Member // those of them that have caught up
+		surplus    []Member // the voters that should lose their vote
+		gone       []Member // the learners that should be removed
+	)
 	last := g.cfg.Log.Bounds().Last
 	for _, m := range now {
 		switch {
 		case m.Voter:
-			has++
-			if g.answers(m) {
+			voterCount++
+			if g.isResponsive(m) {
 				answering++
 			}
 			if !wantsVote(m.Server) {
@@ -105,7 +113,7 @@ func (g *Group) nextChange(now []Member, voters, learners []ServerID) (change fu
 		case wantsVote(m.Server):
 			caughtUp := g.nearEnd(m.Matched, last) || r.trans.followers.isCurrent(m.Server)
 			missing++
-			if g.answers(m) && caughtUp && r.trans.followers.passedJoin(hraft.ServerID(m.Server)) {
+			if g.isResponsive(m) && caughtUp && r.trans.followers.passedJoin(hraft.ServerID(m.Server)) {
 				ready = append(ready, m)
 			}
 		case !slices.Contains(learners, m.Server):
@@ -115,9 +123,9 @@ func (g *Group) nextChange(now []Member, voters, learners []ServerID) (change fu
 	if len(gone) > 0 {
 		return g.changeMember(gone[0].Server, removeServer), false
 	}
-	pair := has%2 == 1 && missing > 1 && len(surplus) == 0
+	pair := voterCount%2 == 1 && missing > 1 && len(surplus) == 0
 	awaitsSecond := pair && len(ready) < 2
-	keepsQuorum := answering+1 >= (has+1)/2+1
+	keepsQuorum := answering+1 >= (voterCount+1)/2+1
 	if len(ready) > 0 && !awaitsSecond && keepsQuorum {
 		return g.changeMember(ready[0].Server, (*hraft.Raft).AddVoter), false
 	}
@@ -126,11 +134,11 @@ func (g *Group) nextChange(now []Member, voters, learners []ServerID) (change fu
 	}
 	for _, m := range surplus {
 		left := answering
-		if g.answers(m) {
+		if g.isResponsive(m) {
 			left--
 		}
 		switch {
-		case left < (has-1)/2+1:
+		case left < (voterCount-1)/2+1: // without this voter, no majority would answer
 		case m.Server == g.cfg.Server:
 			return func(ctx context.Context) error { return g.Transfer(ctx, "") }, false
 		case slices.Contains(learners, m.Server):
@@ -142,7 +150,8 @@ func (g *Group) nextChange(now []Member, voters, learners []ServerID) (change fu
 	return nil, len(surplus) == 0
 }
 
-// nearEnd reports whether a learner with the entries up to matched may become a voter. The leader's log ends at last.
+// nearEnd reports whether the index matched is at most one full append behind last, the end of the leader's log. A
+// learner that is so near may become a voter.
 func (g *Group) nearEnd(matched, last storage.Index) bool {
 	return matched+storage.Index(g.cfg.MaxAppendEntries) >= last
 }
@@ -169,7 +178,7 @@ func (g *Group) changeMember(id ServerID, change memberChange) func(context.Cont
 		if r == nil {
 			return ErrClosed
 		}
-		w := make(changed, 1)
+		w := make(changeResult, 1)
 		// raft accepts the request only after the previous change is committed.
 		r.resolver.add(change(r.raft, hraft.ServerID(id), hraft.ServerAddress(id), 0, g.cfg.ElectionTimeout), w)
 		select {
@@ -183,7 +192,7 @@ func (g *Group) changeMember(id ServerID, change memberChange) func(context.Cont
 	}
 }
 
-// changed waits for a change of members.
-type changed chan error
+// changeResult is a waiter that passes on the result of a change of members.
+type changeResult chan error
 
-func (c changed) resolved(_ hraft.Future, err error) { c <- err }
+func (c changeResult) resolved(_ hraft.Future, err error) { c <- err }

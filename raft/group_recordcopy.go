@@ -16,9 +16,9 @@ const (
 	fetchPause    = 200 * time.Millisecond
 )
 
-// recordCopy fetches the records [at, end) of another replica, one answer after the other. It asks for answers that take
-// several round trips, so a long link is busy most of the time. On a narrow link they stay small, so little is lost with
-// a connection.
+// recordCopy fetches the records [at, end) from another replica, one request at a time. It sizes each answer to take
+// several round trips, so that a link with high latency is busy most of the time. On a link with low bandwidth the
+// answers stay small, so little is lost if the connection breaks.
 type recordCopy struct {
 	group   *Group
 	server  ServerID
@@ -34,11 +34,12 @@ var errCopyPaused = errors.New("the copy has paused for so long that it may miss
 
 // each calls add with the entries of each answer. It repeats a failed request as long as retry returns true.
 func (c *recordCopy) each(ctx context.Context, add func(entries []byte) error, retry func(error) bool) error {
-	for leased := time.Now(); c.at < c.end; {
+	leased := time.Now() // each answered request renews the server's lease on its tombstones
+	for c.at < c.end {
 		asked := time.Now()
 		a, err := c.ask(ctx)
 		switch {
-		case time.Since(leased) > copyPatience:
+		case time.Since(leased) > maxCopyPause:
 			return errCopyPaused
 		case err != nil && retry(err) && backoff.Sleep(ctx, fetchPause):
 			continue
@@ -56,6 +57,7 @@ func (c *recordCopy) each(ctx context.Context, add func(entries []byte) error, r
 	return nil
 }
 
+// ask requests the next records, and adapts the size of the following request.
 func (c *recordCopy) ask(ctx context.Context) (a rpc.RecordsResponse, err error) {
 	req := &rpc.SizedRecordsRequest{From: c.at, To: c.end, Bytes: c.bytes}
 	began := time.Now()

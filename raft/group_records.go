@@ -30,10 +30,11 @@ func (g *Group) lastTime() int64 {
 // recordsBytes is about how many bytes one answer carries, but at least one entry.
 const recordsBytes = 1 << 20
 
-// recordsHere answers an rpc.RecordsRequest with about that many bytes.
-func (g *Group) recordsHere(r *rpc.RecordsRequest, bytes int) (*rpc.RecordsResponse, error) {
+// readRecords answers a request for the committed records [r.From, r.To), with about that many bytes of them.
+func (g *Group) readRecords(r *rpc.RecordsRequest, bytes int) (*rpc.RecordsResponse, error) {
 	m, ok := g.cfg.Machine.(recordMachine)
-	if ok && r.To > m.HighWatermark() && r.To > committedEnd(g.cfg.Log) { // what it has there may never be committed
+	// Records that are not known to be committed may never be.
+	if ok && r.To > m.HighWatermark() && r.To > committedEnd(g.cfg.Log) {
 		return nil, fmt.Errorf("%w: this replica does not have all records below offset %d yet", ErrRefused, r.To)
 	}
 	reader := g.cfg.Log.Reader(r.From)
@@ -41,7 +42,7 @@ func (g *Group) recordsHere(r *rpc.RecordsRequest, bytes int) (*rpc.RecordsRespo
 	entries, err := reader.Next(r.To, min(bytes, recordsBytes))
 	if err != nil {
 		if damage, ok := errors.AsType[*storage.CorruptError](err); ok {
-			if damage.Start > r.From { // nothing is left of the records before
+			if damage.Start > r.From { // compaction has removed the records before the damage
 				return &rpc.RecordsResponse{Next: min(damage.Start, r.To)}, nil
 			}
 			if to := g.cfg.GoodCopy(r.From, min(damage.End, r.To, r.From+maxRecords)); to > r.From {
@@ -66,12 +67,12 @@ func (g *Group) recordsHere(r *rpc.RecordsRequest, bytes int) (*rpc.RecordsRespo
 	return a, nil
 }
 
-// serveRecords is recordsHere within the limit for learners.
+// serveRecords answers a request for records. It renews the lease on the tombstones, and throttles answers to learners.
 func (g *Group) serveRecords(ctx context.Context, r *rpc.RecordsRequest, bytes int) (*rpc.RecordsResponse, error) {
 	if err := g.tombstones.renew(ctx); err != nil {
 		return nil, err
 	}
-	a, err := g.recordsHere(r, bytes)
+	a, err := g.readRecords(r, bytes)
 	if err != nil {
 		return nil, err
 	}
@@ -81,8 +82,8 @@ func (g *Group) serveRecords(ctx context.Context, r *rpc.RecordsRequest, bytes i
 // InstallRecords installs the snapshot of a leader with settled records. While it fetches the records, raft runs as
 // usual. Only then does it shut down raft and replace the log, as Install does.
 //
-// The fetch outlasts ctx if that is the context of a connection. The leader then sends the request again, which waits
-// for it.
+// If ctx is the context of a connection, the fetch continues after that connection ends. The leader then sends the
+// request again, and the new call waits for the running fetch.
 func (g *Group) InstallRecords(
 	ctx context.Context, req *rpc.InstallRecordsRequest, body []byte,
 ) (*hraft.InstallSnapshotResponse, error) {
@@ -107,7 +108,7 @@ func (g *Group) InstallRecords(
 	defer g.importing.Unlock()
 	index := storage.Index(req.LastLogIndex)
 	term := storage.Term(req.LastLogTerm)
-	if req.Term < uint64(g.Term()) || g.holds(index, term) {
+	if req.Term < uint64(g.Term()) || g.holdsEntry(index, term) {
 		return g.Install(req.InstallSnapshotRequest, body) // which changes nothing
 	}
 	after := max(g.Applied(), g.cfg.Log.Bounds().First-1) // a snapshot may cover barriers, which are not applied here
@@ -125,7 +126,8 @@ func (g *Group) InstallRecords(
 	g.logger.Info("fetching records that the leader cannot send as entries",
 		zap.Uint64("from", uint64(im.From())), zap.Uint64("to", uint64(m.end)))
 	if s := g.seeding.Load(); s != nil && !s.settled.Swap(true) {
-		g.logger.Info("the replica copies records from the leader and not from the backup, because the leader may have removed some of them")
+		g.logger.Info("the replica copies records from the leader and not from the backup, " +
+			"because the leader may have removed some of them")
 	}
 	if err := g.fetch(ctx, ServerID(req.ID), storage.Term(req.Term), im, m.end); err != nil {
 		return nil, fmt.Errorf("raft: fetching records for group %d: %w", g.cfg.ID, err)
@@ -140,8 +142,8 @@ func (g *Group) InstallRecords(
 	}, im.Commit)
 }
 
-// fetch adds the leader's records below end to im. It waits for a lost connection until the leader's term or
-// copyPatience is over.
+// fetch adds the leader's records below end to im. If the connection is lost, it retries until the leader's term has
+// ended or maxCopyPause has passed.
 func (g *Group) fetch(
 	ctx context.Context, leader ServerID, term storage.Term, im *storage.Import, end storage.Offset,
 ) error {
@@ -165,12 +167,13 @@ func (g *Group) fetch(
 		}
 		return rpc.EachEntry(entries, im.Add)
 	}
-	err := g.copyRecords(leader, im.From(), end).each(ctx, add, func(err error) bool {
+	shouldRetry := func(err error) bool {
 		if !rpc.ConnectionBroke(err) || !g.cfg.Peers.Transient(err) {
 			refusals++
 		}
 		return refusals < fetchAttempts && g.Term() <= term
-	})
+	}
+	err := g.copyRecords(leader, im.From(), end).each(ctx, add, shouldRetry)
 	if err != nil {
 		g.cfg.Room(-reserved)
 	}

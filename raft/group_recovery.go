@@ -60,10 +60,11 @@ func (g *Group) changeOffline(change func(*survey) error) {
 func (g *Group) closeHoles() {
 	var damage *storage.CorruptError // kept between attempts, because finding it reads the log
 	g.retry(g.ctx, func() (done bool) {
-		for closed := true; closed && !done; {
+		closed := true // the last attempt has closed a hole, so the next one follows without a pause
+		for closed && !done {
 			closed = false
 			g.changeOffline(func(s *survey) (err error) {
-				if damage == nil || g.shrunk(damage) {
+				if damage == nil || g.holeShrank(damage) {
 					damage, err = g.firstHole()
 					done = damage == nil && err == nil
 					if damage == nil {
@@ -92,23 +93,25 @@ func (g *Group) closeHoles() {
 	}
 }
 
-// shrunk reports whether Repair has fetched entries of a hole since it was found.
-func (g *Group) shrunk(damage *storage.CorruptError) bool {
+// holeShrank reports whether Repair has fetched entries of a hole since the hole was found.
+func (g *Group) holeShrank(damage *storage.CorruptError) bool {
 	left, ok := g.stillCorrupt(damage)
-	return ok && len(between(damage, left)) > 0
+	return ok && len(subtractRanges(damage, left)) > 0
 }
 
-// retry calls attempt, with growing pauses, until it returns true or ctx ends. It logs for whom the replica waits.
+// retry calls attempt, with growing pauses, until it returns true or ctx ends. It logs the servers that the replica
+// waits for.
 func (g *Group) retry(ctx context.Context, attempt func() bool) {
-	var told []ServerID
+	var logged []ServerID
 	began := time.Now()
 	pauses := backoff.Pauses{First: 20 * time.Millisecond, Limit: time.Second}
 	for !attempt() && pauses.Sleep(ctx) {
 		_, unheard := g.Doubt()
-		isNews := len(unheard) > 0 && !slices.Equal(unheard, told)
+		isNews := len(unheard) > 0 && !slices.Equal(unheard, logged)
 		if isNews && time.Since(began) > surveyTime && g.Leader() == "" {
-			told = unheard
-			g.logger.Warn("the log is corrupt or its last write is torn, so this replica waits for nodes that may have a good copy: "+
+			logged = unheard
+			g.logger.Warn("the log is corrupt or its last write is torn, "+
+				"so this replica waits for nodes that may have a good copy: "+
 				"start them, or replace them if their disks are lost", zap.Any("nodes", unheard))
 		}
 	}
@@ -130,14 +133,16 @@ func (g *Group) firstHole() (*storage.CorruptError, error) {
 	}
 }
 
-// closeHole tries the five ways, and reports whether one has changed something.
+// closeHole tries the five ways that are listed at the top of this file, and reports whether one has changed something.
 func (s *survey) closeHole(damage *storage.CorruptError) (changed bool, err error) {
 	g := s.group
 	f := &fetcher{survey: s, limit: rpc.UnknownIndex}
 	log := g.logger.With(zap.String("entries", fmt.Sprintf("[%d, %d)", damage.FirstIndex, damage.EndIndex)),
 		zap.String("offsets", fmt.Sprintf("[%d, %d)", damage.Start, damage.End)))
-	if g.cfg.Full() { // there is no room to rewrite the segment
-		f.unsure = f.fill(damage, func(storage.Entry) error { return errEnough }) != nil || f.unsure
+	if g.cfg.Full() { // there is no room to rewrite the segment, so only check whether a good copy exists
+		if f.fill(damage, func(storage.Entry) error { return errEnough }) != nil {
+			f.unsure = true
+		}
 	} else {
 		done, err := f.repair(damage, nil)
 		switch {
@@ -170,11 +175,12 @@ func (s *survey) closeHole(damage *storage.CorruptError) (changed bool, err erro
 			}
 		}
 	}
+	askEveryone := func(ServerID, *rpc.SurveyResponse) bool { return false }
 	switch {
 	case f.unsure:
 		return false, nil
 	case f.confirmed: // another replica has decided
-	case !s.askAll(rpc.SurveyRequest{From: from, To: from + 1}, func(ServerID, *rpc.SurveyResponse) bool { return false }):
+	case !s.askAll(rpc.SurveyRequest{From: from, To: from + 1}, askEveryone):
 		return false, nil
 	case s.neverAcknowledged(from):
 		log.Info("the replica truncates its log before corrupt entries that were never acknowledged")
@@ -185,14 +191,15 @@ func (s *survey) closeHole(damage *storage.CorruptError) (changed bool, err erro
 	return true, nil
 }
 
-// snapshotWithin returns a snapshot that covers a hole and ends within the log, or nil. A log without readers needs no
-// more, and so keeps the good entries after the hole.
+// snapshotWithin returns another replica's snapshot that covers a hole and ends within this log, or nil. It does so
+// only for a log without readers (GroupConfig.Compact). Such a log needs only the snapshot to close the hole, and keeps
+// its good entries after it.
 func (s *survey) snapshotWithin(damage *storage.CorruptError) *snapshotBlob {
 	for _, id := range s.answered() {
 		if s.group.cfg.Compact && s.answers[id].Applied+1 >= damage.EndIndex {
 			// A survey of its own leaves the answers of this one as they are.
 			_, blob, _ := s.group.newSurvey(s.ctx).askSnapshot(id, damage.EndIndex-1)
-			if blob != nil && s.group.holds(blob.index, blob.term) {
+			if blob != nil && s.group.holdsEntry(blob.index, blob.term) {
 				return blob
 			}
 		}
@@ -200,8 +207,8 @@ func (s *survey) snapshotWithin(damage *storage.CorruptError) *snapshotBlob {
 	return nil
 }
 
-// supersedes reports whether a server's log is at least as new as this one, and can be read from an entry, with that
-// offset, to the end of this one.
+// supersedes reports whether a server's log can replace the end of this log: it is at least as new, and has a good copy
+// of everything from entry from, which begins at offset, to the end of this log.
 func (s *survey) supersedes(server ServerID, from storage.Index, offset storage.Offset) bool {
 	end := endOf(s.group.cfg.Log)
 	for from <= end.Index {
@@ -231,7 +238,8 @@ func lacksFirst(a *rpc.SurveyResponse) bool {
 	return len(a.Entries) == 0 || isLost(a.List()[0])
 }
 
-// takeSnapshot gets a snapshot that covers a hole from a server, with the entries up to it.
+// takeSnapshot fetches a snapshot that covers a hole from a server and saves it. If this log may lack entries up to the
+// snapshot, it copies these first.
 func (s *survey) takeSnapshot(server ServerID, damage *storage.CorruptError) (taken bool, err error) {
 	g := s.group
 	a, blob, err := s.askSnapshot(server, damage.EndIndex-1)
@@ -239,11 +247,12 @@ func (s *survey) takeSnapshot(server ServerID, damage *storage.CorruptError) (ta
 		return false, err
 	}
 	h := describeHole(g.cfg.Log, damage)
-	if agreed := h.agreed(g.committed(), a); agreed < blob.index && !g.holds(blob.index, blob.term) {
+	agreed := h.agreed(g.committed(), a)
+	if agreed < blob.index && !g.holdsEntry(blob.index, blob.term) {
 		if err := s.copyLog(server, a.End.Term, max(agreed, g.committed())+1, blob.index); err != nil {
 			return false, err
 		}
-		if g.committed() < blob.index && !g.holds(blob.index, blob.term) {
+		if g.committed() < blob.index && !g.holdsEntry(blob.index, blob.term) {
 			return false, nil
 		}
 	}
@@ -253,7 +262,7 @@ func (s *survey) takeSnapshot(server ServerID, damage *storage.CorruptError) (ta
 	return err == nil, err
 }
 
-// askSnapshot returns a snapshot of a server that includes an entry, or nil.
+// askSnapshot asks a server for a snapshot that includes entry i. It returns nil if it gets none.
 func (s *survey) askSnapshot(server ServerID, i storage.Index) (*rpc.SurveyResponse, *snapshotBlob, error) {
 	a := s.ask(server, rpc.SurveyRequest{From: i + 1, To: i + 1, Snapshot: true})
 	if a == nil || len(a.Snapshot) == 0 {
@@ -275,17 +284,18 @@ func (g *Group) saveSnapshot(blob *snapshotBlob) error {
 	})
 }
 
-// neverAcknowledged reports whether a corrupt entry, of which no replica has a good copy, was not committed: fewer than
-// a majority can have synced it, or it is only in last writes that a power cut has torn. All have answered about it.
+// neverAcknowledged reports whether the corrupt entry i, of which no replica has a good copy, was certainly not
+// committed. That is so if no majority can have synced it, or if it is only in last writes that a power cut has torn.
+// All replicas must have answered a survey about the entry.
 func (s *survey) neverAcknowledged(i storage.Index) bool {
 	g := s.group
-	if g.committed() >= i || s.some(func(a *rpc.SurveyResponse) bool { return a.Committed >= i }) {
+	if g.committed() >= i || s.anyAnswer(func(a *rpc.SurveyResponse) bool { return a.Committed >= i }) {
 		return false
 	}
 	// The only replica of a partition cuts a torn write off (storage.Config.KeepTorn), so its holes were synced.
 	_, partition := g.cfg.Machine.(recordMachine)
 	onlyReplica := partition && len(s.servers) == 0
-	synced := !g.torn() || onlyReplica
+	synced := !g.lastWriteTorn() || onlyReplica
 	voters := 0
 	mayHave := 0
 	for _, m := range s.newestMembers() {
@@ -305,7 +315,8 @@ func (s *survey) neverAcknowledged(i storage.Index) bool {
 	return !synced || onlyMinority
 }
 
-// truncate removes the entries from one on, and corrupt ones directly before it. The replica is then in doubt.
+// truncate removes the entry at from, all later ones, and any corrupt entries directly before it. The replica is then
+// in doubt.
 func (g *Group) truncate(from storage.Index) error {
 	if err := g.cfg.Stable.RecordMissing(endOf(g.cfg.Log)); err != nil {
 		return err

@@ -12,10 +12,11 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
+// errEnough stops a scan or a fetch early, because the callback has got all that it needs.
 var errEnough = errors.New("raft: the answer is full")
 
-// entriesHere returns the entries that a survey asks for, up to last.
-func (g *Group) entriesHere(r *rpc.SurveyRequest, last storage.Index) (*rpc.EntriesResponse, error) {
+// readEntries returns the entries that a survey asks for, up to last.
+func (g *Group) readEntries(r *rpc.SurveyRequest, last storage.Index) (*rpc.EntriesResponse, error) {
 	a := &rpc.EntriesResponse{Next: r.From}
 	if first := g.cfg.Log.Bounds().First; r.From < first {
 		a.Next = min(first, r.To)
@@ -50,19 +51,26 @@ type Repaired struct {
 	Settled bool
 }
 
-// Repair fetches damaged entries again from other replicas, and writes their segment again; see storage.Log.Repair. It
-// repairs the other damage of that segment too. If no replica sends any of the entries, it changes nothing, and Left is
-// damage. For pause see storage.Repairing.
+// Repair fetches damaged entries from other replicas, and rewrites their segment with storage.Log.Repair. It repairs
+// all other damage of that segment too. If no replica sends any of the entries, it changes nothing, and returns damage
+// in Left. pause is called as storage.Repairing.Pause is.
 //
 // Errors: storage.ErrNotFound if the segment was replaced or removed meanwhile, or has only what is left of the records
 // (Partition.Rewrite); those of ctx and pause; ErrClosed; ErrFailed.
-func (g *Group) Repair(ctx context.Context, damage *storage.CorruptError, pause func(bytes int64) error) (Repaired, error) {
+func (g *Group) Repair(
+	ctx context.Context, damage *storage.CorruptError, pause func(bytes int64) error,
+) (Repaired, error) {
 	b := g.cfg.Log.Bounds()
 	noRecordsLeft := damage.End <= b.Start || damage.End == damage.Start
 	deleted := damage.EndIndex <= b.First && noRecordsLeft
-	gone := storage.Repaired{First: damage.FirstIndex, EndIndex: damage.EndIndex, Base: damage.Start, End: damage.End}
+	noRewrite := storage.Repaired{ // the result if no segment needs to be rewritten
+		First:    damage.FirstIndex,
+		EndIndex: damage.EndIndex,
+		Base:     damage.Start,
+		End:      damage.End,
+	}
 	if deleted || damage.FirstIndex > b.Last {
-		return Repaired{Repaired: gone}, nil
+		return Repaired{Repaired: noRewrite}, nil
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -71,10 +79,10 @@ func (g *Group) Repair(ctx context.Context, damage *storage.CorruptError, pause 
 	defer g.repairing.Unlock()
 	// closeHoles may have fetched some or all of the entries meanwhile, or the leader may have sent them again.
 	if left, ok := g.stillCorrupt(damage); ok {
-		gone.Filled = between(damage, left)
-		gone.Left = left
-		if len(gone.Filled) > 0 || len(left) == 0 {
-			return Repaired{Repaired: gone}, nil
+		noRewrite.Filled = subtractRanges(damage, left)
+		noRewrite.Left = left
+		if len(noRewrite.Filled) > 0 || len(left) == 0 {
+			return Repaired{Repaired: noRewrite}, nil
 		}
 	}
 	f := &fetcher{survey: g.newSurvey(ctx), limit: g.Applied() + 1}
@@ -102,7 +110,8 @@ func (g *Group) Repair(ctx context.Context, damage *storage.CorruptError, pause 
 	return done, err
 }
 
-// stillCorrupt returns what is left of damage; false if the log cannot tell, because the entries are settled.
+// stillCorrupt returns the parts of damage that are still corrupt. ok is false if the log cannot tell, because the
+// entries are settled.
 func (g *Group) stillCorrupt(damage *storage.CorruptError) (left []*storage.CorruptError, ok bool) {
 	last := min(damage.EndIndex-1, g.cfg.Log.Bounds().Last)
 	for from := damage.FirstIndex; from <= last; {
@@ -117,11 +126,12 @@ func (g *Group) stillCorrupt(damage *storage.CorruptError) (left []*storage.Corr
 	return left, true
 }
 
-// between returns the parts of whole that none of the ascending parts covers.
-func between(whole *storage.CorruptError, parts []*storage.CorruptError) (rest []storage.Range) {
+// subtractRanges returns the ranges of whole that are in none of parts, which must be in ascending order.
+func subtractRanges(whole *storage.CorruptError, parts []*storage.CorruptError) (rest []storage.Range) {
 	index := whole.FirstIndex
 	offset := whole.Start
-	for _, c := range append(slices.Clip(parts), &storage.CorruptError{FirstIndex: whole.EndIndex, Start: whole.End}) {
+	endMarker := &storage.CorruptError{FirstIndex: whole.EndIndex, Start: whole.End}
+	for _, c := range append(slices.Clip(parts), endMarker) {
 		if index < c.FirstIndex {
 			rest = append(rest, storage.Range{FirstIndex: index, EndIndex: c.FirstIndex, Start: offset, End: c.Start})
 		}
@@ -155,14 +165,15 @@ func (g *Group) Records(ctx context.Context, from, to storage.Offset) (entries [
 	}
 }
 
-// recordsOf calls add with the entries of one server, and returns how far it has got.
+// recordsOf fetches the records [from, to) from one server, and passes their entries to add. It returns the offset up
+// to which it has got them, also after an error.
 func (g *Group) recordsOf(
 	ctx context.Context, server ServerID, from, to storage.Offset, add func(storage.Entry),
 ) (storage.Offset, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(g.ctx, cancel)()
-	var progress time.Time // a server that has sent records is worth waiting for
+	var progress time.Time // of the last answer; only a server that has sent some is retried
 	c := g.copyRecords(server, from, to)
 	addAll := func(entries []byte) error {
 		progress = time.Now()

@@ -42,7 +42,7 @@ func (g *Group) replay() (*snapshotBlob, *storage.CorruptError, error) {
 			state.configIndex = uint64(e.Index)
 			state.configuration = slices.Clone(e.Payload)
 		case hraft.LogCommand:
-			g.fsm.command(e)
+			g.fsm.applyCommand(e)
 		}
 		state.index = e.Index
 		state.term = e.Term
@@ -55,7 +55,7 @@ func (g *Group) replay() (*snapshotBlob, *storage.CorruptError, error) {
 	if state.index == 0 {
 		return nil, damage, nil
 	}
-	g.fsm.applied.reach(uint64(state.index))
+	g.fsm.applied.advance(uint64(state.index))
 	if state.index > from {
 		state.mark = g.fsm.mark
 		state.state, err = g.cfg.Machine.Snapshot()
@@ -63,7 +63,9 @@ func (g *Group) replay() (*snapshotBlob, *storage.CorruptError, error) {
 			return nil, nil, err
 		}
 		g.logger.Debug("replayed",
-			zap.Uint64("from", uint64(from)+1), zap.Uint64("to", uint64(state.index)), zap.Duration("took", time.Since(began)))
+			zap.Uint64("from", uint64(from)+1),
+			zap.Uint64("to", uint64(state.index)),
+			zap.Duration("took", time.Since(began)))
 	}
 	return state, damage, nil
 }

@@ -47,7 +47,7 @@ func (r *resolver) add(f hraft.Future, w waiter) {
 	if r.closed {
 		return
 	}
-	r.queue = append(r.queue, resolution{f, w})
+	r.queue = append(r.queue, resolution{future: f, waiter: w})
 	if !r.running {
 		r.running = true
 		go r.run()

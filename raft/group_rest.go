@@ -11,9 +11,10 @@ import (
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
-// An idle group rests: the connection between two nodes stands in for the heartbeats between their replicas. A rest is
-// one request of the leader that the follower answers only when the rest ends. Until then, the leader's transport
-// answers raft's heartbeats itself while the connection is alive, and the follower's timers do not run.
+// An idle group rests (it is quiescent): the connection between two nodes replaces the heartbeats between their
+// replicas. A rest is one request of the leader that the follower answers only when the rest ends. Until then, the
+// leader's transport answers raft's heartbeats itself while the connection is alive, and the follower's timers do not
+// run.
 //
 //	what ends a rest                                  how the other replica learns of it
 //	the follower gets any request, or its raft stops  the follower answers
@@ -36,12 +37,12 @@ const (
 // leaderRest is the rest of one follower, on the leader.
 type leaderRest struct {
 	rpc.RestCall
-	wake    func()      // sends the last heartbeat
-	release func() bool // keeps the end of the leadership from calling wake
+	wake    func()      // ends the rest by sending the follower a heartbeat
+	release func() bool // cancels the call of wake at the end of the leadership; false if that has already begun
 }
 
-// answerAtRest answers an empty append in the place of f if f rests, and reports whether it did. It begins and ends rests.
-func (t *transport) answerAtRest(
+// answerWhileResting answers an empty append in the place of f if f rests, and reports whether it did. It begins and ends rests.
+func (t *transport) answerWhileResting(
 	ctx context.Context, f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse,
 ) bool {
 	rest := t.restOf(ctx, f, req)
@@ -56,16 +57,19 @@ func (t *transport) answerAtRest(
 			t.endRest(f)
 			return false
 		}
-		t.followers.answered(f, nil, nil, nil)
+		t.followers.noteAnswer(f, nil, nil, nil)
 		if r := t.group.current(); r != nil {
-			r.raft.VerifyLeader() // makes raft send the next heartbeat now; its timer would wake a thread for this group alone
+			// VerifyLeader makes raft send the next heartbeat now. raft's timer would wake a thread for this group
+			// alone.
+			r.raft.VerifyLeader()
 		}
 	}
 	*resp = hraft.AppendEntriesResponse{Term: req.Term, Success: true}
 	return true
 }
 
-// restOf returns the rest of f, or nil if f must get req.
+// restOf returns the rest of f, or nil if req must really be sent to f. It begins a rest if f is idle and has
+// everything, and ends it otherwise.
 func (t *transport) restOf(ctx context.Context, f *follower, req *hraft.AppendEntriesRequest) *leaderRest {
 	g := t.group
 	if g.cfg.LeaderLease < restLease {
@@ -81,7 +85,8 @@ func (t *transport) restOf(ctx context.Context, f *follower, req *hraft.AppendEn
 		return nil
 	case f.rest == nil && rpc.IsHeartbeat(req):
 		ask := &rpc.RestRequest{RPCHeader: req.RPCHeader, Term: req.Term, Last: last}
-		if call := g.cfg.Peers.Rest(g.cfg.ID, ServerID(f.id), ask, t.followers.isSecondLocked(f)); call != nil {
+		call := g.cfg.Peers.Rest(g.cfg.ID, ServerID(f.id), ask, t.followers.isSecondLocked(f))
+		if call != nil {
 			// Even a group that has failed may send this heartbeat, because it has led in that term.
 			wake := func() { g.cfg.Peers.Tell(g.cfg.ID, ServerID(f.id), ask.Heartbeat(), rpc.SendWithoutBlocking) }
 			f.rest = &leaderRest{RestCall: call, wake: wake, release: context.AfterFunc(ctx, wake)}
@@ -90,12 +95,14 @@ func (t *transport) restOf(ctx context.Context, f *follower, req *hraft.AppendEn
 	return f.rest
 }
 
-// isSecondLocked is true for every second follower, in the order of their names. If the followers take turns, the
-// leader's last contact to a majority is never older than half a beat. So its lease outlasts a longer pause of the
-// process.
+// isSecondLocked is true for every second follower, in the order of their names. Such a follower counts as heard half a
+// beat (mux.RestBeat) later than the others. So the leader's last contact to a majority is never older than half a
+// beat, and its lease outlasts a longer pause of the process.
 func (s *followers) isSecondLocked(f *follower) (second bool) {
 	for id := range s.byServer {
-		second = second != (id < f.id)
+		if id < f.id {
+			second = !second
+		}
 	}
 	return second
 }
@@ -161,7 +168,9 @@ func (g *Group) BeginRest(conn context.Context, req *rpc.RestRequest, ended func
 // follows reports whether this replica follows the sender of req, and has its log and its commit index.
 func (r *run) follows(req *rpc.RestRequest) bool {
 	_, leader := r.raft.LeaderWithID()
-	sameLeader := r.raft.State() == hraft.Follower && string(leader) == string(req.ID) && r.raft.CurrentTerm() == req.Term
+	sameLeader := r.raft.State() == hraft.Follower &&
+		string(leader) == string(req.ID) &&
+		r.raft.CurrentTerm() == req.Term
 	return sameLeader && r.raft.LastIndex() == req.Last && r.raft.CommitIndex() == req.Last
 }
 

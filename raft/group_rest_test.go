@@ -44,7 +44,7 @@ func (w *watchedTrio) wantLeader(leader ServerID, term storage.Term) {
 	}
 	g := w.replicas[leader].Group()
 	for _, m := range g.Members() {
-		if !g.answers(m) {
+		if !g.isResponsive(m) {
 			w.t.Fatalf("the leader has not heard from %+v", m)
 		}
 	}

@@ -22,17 +22,19 @@ type run struct {
 	stop     chan struct{} // closed when raft has shut down
 	done     sync.WaitGroup
 
-	doubted atomic.Bool                  // see resolveDoubt
-	longest atomic.Pointer[rpc.Position] // the end of the longest log, after compareEnds
-	vouched atomic.Pointer[rpc.Position] // the end of the former leader, after askFormerLeader
-	led     ledEnd
+	// These fields serve a replica in doubt (group_doubt.go).
+	doubted atomic.Bool                  // resolveDoubt is at work
+	longest atomic.Pointer[rpc.Position] // the end of the longest log of all replicas; nil until compareEnds knows it
+	vouched atomic.Pointer[rpc.Position] // the end of the former leader's log; nil until askFormerLeader knows it
+
+	led ledEnd // the last entry that this run has written as the leader
 
 	closing bool // guarded by Group.mu; the run accepts no more futures
 }
 
 // start starts a run, at once or after a repair of the log. The caller holds restartMu.
 func (g *Group) start() error {
-	boot, hole, err := g.prepare()
+	boot, hole, err := g.replayAtStart()
 	if err != nil {
 		return fmt.Errorf("raft: replaying the log of group %d: %w", g.cfg.ID, err)
 	}
@@ -45,7 +47,7 @@ func (g *Group) start() error {
 	if err := g.logs.open(); err != nil {
 		return err
 	}
-	g.reported.Store(0)
+	g.reportedDamage.Store(0)
 	g.snaps.boot.Store(boot)
 	r := &run{
 		notify:   make(chan bool),
@@ -63,7 +65,7 @@ func (g *Group) start() error {
 		return err
 	}
 	servers := r.raft.GetConfiguration().Configuration()
-	g.configured(servers)
+	g.setMembers(servers)
 	g.mu.Lock()
 	g.run = r
 	g.mu.Unlock()
@@ -91,7 +93,8 @@ func (g *Group) newRaft(r *run) (raft *hraft.Raft, err error) {
 		}
 	}()
 	conf := g.cfg.raftConfig(r.notify, g.single.Load())
-	return hraft.NewRaft(conf, g.fsm, g.logs, guardedStable{g.cfg.Stable, g}, g.snaps, r.trans)
+	stable := guardedStable{Stable: g.cfg.Stable, group: g}
+	return hraft.NewRaft(conf, g.fsm, g.logs, stable, g.snaps, r.trans)
 }
 
 // halt ends a run. It accepts no new futures, waits until raft has resolved all others, shuts down raft and waits for
@@ -150,7 +153,8 @@ func (s guardedStable) SetUint64(key []byte, v uint64) error {
 	return err
 }
 
-// Set stores a vote. Only here can a replica be kept from electing itself if it believes that it is the only voter.
+// Set stores a vote. It refuses a vote for this server while the replica is in doubt. A replica that believes that it
+// is the only voter sends no requests, so this is the only place that can keep it from electing itself.
 func (s guardedStable) Set(key, value []byte) error {
 	if err := s.group.Failed(); err != nil {
 		return err

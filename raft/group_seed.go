@@ -67,10 +67,12 @@ func (t *transport) mayHaveSeed(f *follower, req *hraft.AppendEntriesRequest) bo
 		return false
 	}
 	// Reconcile may make a learner near the end a voter at any moment, and then commits could wait for its Seed.
-	return t.followers.firstOutline(f) != SeedEnd && !t.followers.isCurrent(id) &&
+	return t.followers.firstOutline(f) != SeedEnd &&
+		!t.followers.isCurrent(id) &&
 		!g.nearEnd(storage.Index(req.PrevLogEntry), g.cfg.Log.Bounds().Last)
 }
 
+// firstOutline returns the lowest offset for which f wants outlines; SeedEnd if it wants none.
 func (s *followers) firstOutline(f *follower) storage.Offset {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -167,8 +169,8 @@ func (g *Group) deliverOutline(ctx context.Context, o *rpc.OutlineRequest) (*rpc
 	return &rpc.OutlineResponse{Appended: *response.(*hraft.AppendEntriesResponse)}, nil
 }
 
-// complete returns the append of an outline. If the Seed lacks the batches, it returns the offset for the next outline
-// instead.
+// complete rebuilds an append from its outline and the batches of the Seed. If the Seed lacks the batches, it returns
+// the offset from which the leader should send outlines again.
 func (s *seeding) complete(
 	ctx context.Context, o *rpc.OutlineRequest,
 ) (req *hraft.AppendEntriesRequest, resume storage.Offset, err error) {
@@ -187,8 +189,8 @@ func (s *seeding) complete(
 	return req, 0, nil
 }
 
-// deliverEntries is Deliver for an append, of which seeded bytes came from the Seed. It drops the Seed when the replica
-// has caught up.
+// deliverEntries gives an append to raft, and counts its bytes while the replica has a Seed. seeded is how many of them
+// came from the Seed. It drops the Seed when the replica has caught up.
 func (g *Group) deliverEntries(req *hraft.AppendEntriesRequest, seeded int) (any, error) {
 	response, err := g.Deliver(req)
 	s := g.seeding.Load()
@@ -210,7 +212,8 @@ func (g *Group) deliverEntries(req *hraft.AppendEntriesRequest, seeded int) (any
 	}
 	if s.asked.Load() || s.settled.Load() {
 		g.logger.Info("the replica has caught up",
-			zap.Int64("bytes_from_backup", s.seeded.Load()), zap.Int64("bytes_from_leader", s.appended.Load()-s.seeded.Load()))
+			zap.Int64("bytes_from_backup", s.seeded.Load()),
+			zap.Int64("bytes_from_leader", s.appended.Load()-s.seeded.Load()))
 	}
 	return response, nil
 }

@@ -19,7 +19,8 @@ import (
 func (g *Group) Serve(ctx context.Context, request any, body []byte) (response any, err error) {
 	switch r := request.(type) {
 	case *hraft.AppendEntriesRequest:
-		return g.deliverEntries(r, 0)
+		const seededBytes = 0
+		return g.deliverEntries(r, seededBytes)
 	case *rpc.OutlineRequest:
 		return g.deliverOutline(ctx, r)
 	case *hraft.InstallSnapshotRequest:
@@ -31,9 +32,9 @@ func (g *Group) Serve(ctx context.Context, request any, body []byte) (response a
 	case *rpc.SizedRecordsRequest:
 		return g.serveRecords(ctx, &r.RecordsRequest, r.Bytes)
 	case *rpc.SurveyRequest:
-		return g.surveyHere(r)
+		return g.serveSurvey(r)
 	case *rpc.LedRequest:
-		return g.ledHere(r)
+		return g.serveLed(r)
 	case *rpc.ConfirmRequest, *rpc.ReadIndexRequest:
 		applied, err := g.confirmHere(ctx, r)
 		return &rpc.ConfirmResponse{Applied: applied}, err
@@ -57,7 +58,7 @@ func (g *Group) Deliver(request any) (any, error) {
 	}
 	run := g.current()
 	if run == nil || run.doubted.Load() {
-		g.doubts.hear(request)
+		g.doubts.noteSender(request)
 	}
 	if run == nil {
 		return nil, ErrClosed
@@ -68,12 +69,13 @@ func (g *Group) Deliver(request any) (any, error) {
 		if err := g.checkFirstLeader(r.ID, r.Term); err != nil {
 			return nil, err
 		}
-		full := g.published(r.Entries) && g.cfg.Full()
+		full := g.onlyClientData(r.Entries) && g.cfg.Full()
 		if len(r.Entries) > 0 {
 			g.refused.Store(full)
 		}
 		if full {
-			empty := *r // the replica can delete only what it knows to be committed
+			// Deliver the commit index all the same: the replica can delete only what it knows to be committed.
+			empty := *r
 			empty.Entries = nil
 			_, _ = g.Deliver(&empty)
 			return nil, ErrFull
@@ -93,7 +95,7 @@ func (g *Group) Deliver(request any) (any, error) {
 	case *hraft.RequestVoteRequest:
 		vote := *r
 		end := rpc.Position{Term: storage.Term(r.LastLogTerm), Index: storage.Index(r.LastLogIndex)}
-		if err := g.mayElect(end); err != nil {
+		if err := g.checkCandidateLog(end); err != nil {
 			return nil, err
 		}
 		vote.RPCHeader = g.asVoter(r.RPCHeader, end)
@@ -102,7 +104,7 @@ func (g *Group) Deliver(request any) (any, error) {
 	case *hraft.RequestPreVoteRequest:
 		vote := *r
 		end := rpc.Position{Term: storage.Term(r.LastLogTerm), Index: storage.Index(r.LastLogIndex)}
-		if err := g.mayElect(end); err != nil {
+		if err := g.checkCandidateLog(end); err != nil {
 			return nil, err
 		}
 		vote.RPCHeader = g.asVoter(r.RPCHeader, end)
@@ -130,10 +132,10 @@ func (g *Group) Deliver(request any) (any, error) {
 // RefusesRecords reports whether this replica falls behind its leader because its disk has no room.
 func (g *Group) RefusesRecords() bool { return g.refused.Load() && g.cfg.Full() && !g.IsLeader() }
 
-// published reports whether there are entries and all of them hold records of publishers. A replica with
-// a full disk refuses only such requests. It accepts all others completely, because entries such as a
-// new log start, the first entry of a new leader or the deletion of a stream are needed to free space.
-func (g *Group) published(entries []*hraft.Log) bool {
+// onlyClientData reports whether there are entries, and clients have caused all of them. A replica with a full disk
+// refuses only such requests. It accepts all others completely, because entries such as a new log start, the first
+// entry of a new leader or the deletion of a stream are needed to free space.
+func (g *Group) onlyClientData(entries []*hraft.Log) bool {
 	for _, l := range entries {
 		if l.Type != hraft.LogCommand || !g.cfg.rule.published(l.Data) {
 			return false

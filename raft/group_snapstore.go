@@ -139,7 +139,8 @@ func (k *snapshotSink) Close() error {
 	if err != nil {
 		return err
 	}
-	if slices.ContainsFunc(k.store.log.Snapshots(), func(i storage.SnapshotInfo) bool { return i.Index == k.blob.index }) {
+	sameIndex := func(i storage.SnapshotInfo) bool { return i.Index == k.blob.index }
+	if slices.ContainsFunc(k.store.log.Snapshots(), sameIndex) {
 		return nil // nothing was applied since the last snapshot
 	}
 	err = k.store.log.SaveSnapshot(storage.Snapshot{

@@ -38,7 +38,7 @@ func StartGroup(cfg GroupConfig) (*Group, error) {
 		applied:     g.Applied,
 		single:      g.single.Load,
 		beforeWrite: g.sendEarly,
-		afterWrite:  g.wrote,
+		afterWrite:  g.afterWrite,
 		damaged:     g.damaged,
 		fail:        g.fail,
 		failed:      g.Failed,
@@ -63,7 +63,7 @@ func StartGroup(cfg GroupConfig) (*Group, error) {
 		fail:       g.fail,
 		configured: g.membersCommitted,
 		moved:      g.push,
-		skipped:    g.skipped,
+		skipped:    g.snapshotAfterLoss,
 	}
 	g.snaps = &snapshotStore{log: cfg.Log, fail: g.fail}
 	if cfg.ready != nil {
@@ -73,7 +73,7 @@ func StartGroup(cfg GroupConfig) (*Group, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !empty && !cfg.noPeers() { // it may have given a lease before the restart
+	if !empty && !cfg.noPeers() { // it may have granted a lease on its tombstones before the restart
 		g.tombstones.renewed.Store(new(g.began))
 	}
 	isNew := empty && !cfg.Join
@@ -82,7 +82,7 @@ func StartGroup(cfg GroupConfig) (*Group, error) {
 			return nil, err
 		}
 	}
-	if cfg.Log.Recovered().CutNonZero && !cfg.noPeers() { // in case storage.Config.Torn has not
+	if cfg.Log.Recovered().CutNonZero && !cfg.noPeers() { // in case the caller has set no storage.Config.Torn
 		if err := cfg.Stable.NoteTorn(); err != nil {
 			return nil, err
 		}

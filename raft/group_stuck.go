@@ -7,11 +7,12 @@ import (
 	hraft "github.com/hashicorp/raft"
 )
 
-// transferWatch restarts raft if a leadership transfer does not end. raft then refuses all entries for ever, also the
-// barrier of a later leadership (hashicorp/raft #696). Only the resolver's goroutine uses it.
+// transferWatch restarts raft if a leadership transfer does not end. raft would otherwise refuse all entries for ever,
+// even the barrier of a later leadership (hashicorp/raft #696). Only the resolver's goroutine uses it.
 type transferWatch struct {
-	run         *run
-	since, last time.Time // of the refusals in a row; last is zero after any other result
+	run *run
+	// since and last are the times of the first and the last refusal in a row. Any other result resets last.
+	since, last time.Time
 }
 
 // resolved sees the result of every future of the run.

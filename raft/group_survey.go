@@ -14,16 +14,16 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// surveyHere answers an rpc.SurveyRequest.
-func (g *Group) surveyHere(req *rpc.SurveyRequest) (*rpc.SurveyResponse, error) {
+// serveSurvey answers another replica's survey: it describes this log, and sends the requested entries or snapshot.
+func (g *Group) serveSurvey(req *rpc.SurveyRequest) (*rpc.SurveyResponse, error) {
 	if err := g.Failed(); err != nil {
 		return nil, err
 	}
 	r := g.current()
 	a := &rpc.SurveyResponse{
 		Leads:     r != nil && r.raft.State() == hraft.Leader, // read before the end, which a leader may still move
-		Doubt:     g.lacks(),
-		Torn:      g.torn(),
+		Doubt:     g.mayLackEntries(),
+		Torn:      g.lastWriteTorn(),
 		Committed: g.committed(),
 		Applied:   g.Applied(),
 		Members:   g.Members(),
@@ -43,7 +43,7 @@ func (g *Group) surveyHere(req *rpc.SurveyRequest) (*rpc.SurveyResponse, error) 
 	a.Settled = b.Settled
 	after := readableFrom(g.cfg.Log, req.To)
 	a.After = rpc.Position{Term: after.Term, Index: after.Index}
-	entries, err := g.entriesHere(req, b.Last)
+	entries, err := g.readEntries(req, b.Last)
 	if err != nil {
 		return nil, err
 	}
@@ -99,7 +99,12 @@ type survey struct {
 const surveyTime = 10 * time.Second
 
 func (g *Group) newSurvey(ctx context.Context) *survey {
-	s := &survey{group: g, ctx: ctx, answers: make(map[ServerID]*rpc.SurveyResponse), failed: make(map[ServerID]bool)}
+	s := &survey{
+		group:   g,
+		ctx:     ctx,
+		answers: make(map[ServerID]*rpc.SurveyResponse),
+		failed:  make(map[ServerID]bool),
+	}
 	for _, m := range g.Members() {
 		s.include(m.Server)
 	}
@@ -136,7 +141,8 @@ func (s *survey) ask(server ServerID, req rpc.SurveyRequest) *rpc.SurveyResponse
 	return a
 }
 
-// limitWait returns a context that ends after surveyTime, or later while the answer may be arriving on a narrow link.
+// limitWait returns a context that ends after surveyTime. It lasts longer while data arrives from the server, because
+// the answer may be slow on a link with low bandwidth.
 func (s *survey) limitWait(server ServerID) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	go func() {
@@ -150,11 +156,12 @@ func (s *survey) limitWait(server ServerID) (context.Context, context.CancelFunc
 	return ctx, cancel
 }
 
-// askAll asks each server that may have a replica, until enough returns true. Otherwise it reports whether all of
-// them have answered, and notes the others for Doubt.
+// askAll sends req to each server that may have a replica. If enough returns true for an answer, askAll stops and
+// returns false. Otherwise it reports whether all servers have answered, and stores the silent ones for Group.Doubt.
 func (s *survey) askAll(req rpc.SurveyRequest, enough func(ServerID, *rpc.SurveyResponse) bool) (complete bool) {
 	g := s.group
-	for asked := 0; ; {
+	asked := 0
+	for {
 		for ; asked < len(s.servers); asked++ {
 			if a := s.ask(s.servers[asked], req); a != nil && enough(s.servers[asked], a) {
 				s.servers[0], s.servers[asked] = s.servers[asked], s.servers[0] // it probably has the next entries too
@@ -179,8 +186,8 @@ func (s *survey) askAll(req rpc.SurveyRequest, enough func(ServerID, *rpc.Survey
 // answered returns the servers that have answered, in a fixed order.
 func (s *survey) answered() []ServerID { return slices.Sorted(maps.Keys(s.answers)) }
 
-// some reports whether an answer meets a condition.
-func (s *survey) some(meets func(*rpc.SurveyResponse) bool) bool {
+// anyAnswer reports whether meets returns true for one of the answers.
+func (s *survey) anyAnswer(meets func(*rpc.SurveyResponse) bool) bool {
 	return slices.ContainsFunc(slices.Collect(maps.Values(s.answers)), meets)
 }
 

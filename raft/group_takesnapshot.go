@@ -65,6 +65,7 @@ func (g *Group) takeSnapshot(r *run) {
 	if err != nil || !g.cfg.Compact || len(before) == 0 {
 		return
 	}
+	// Keep only the entries after the previous snapshot.
 	if err := g.cfg.Log.Trim(before[len(before)-1].Offset); err != nil {
 		g.fail(fmt.Errorf("raft: trimming the log: %w", err))
 	}

@@ -38,6 +38,7 @@ func (t *Throttle) SetRate(rate int64) {
 	t.rate = rate
 }
 
+// fillLocked adds to the budget what the rate has earned since the last call, up to one burst.
 func (t *Throttle) fillLocked(now time.Time) {
 	if t.rate <= 0 {
 		t.budget = 0
@@ -59,7 +60,8 @@ func (t *Throttle) take(bytes int64, now time.Time) (wait time.Duration) {
 		return 0
 	}
 	if t.budget < 0 {
-		return min(throttlePause, time.Duration(float64(-t.budget)/float64(t.rate)*float64(time.Second))+time.Millisecond)
+		debtSeconds := float64(-t.budget) / float64(t.rate)
+		return min(throttlePause, time.Duration(debtSeconds*float64(time.Second))+time.Millisecond)
 	}
 	t.budget -= bytes
 	return 0
@@ -81,19 +83,19 @@ func (t *Throttle) Wait(ctx context.Context, bytes int64) error {
 	}
 }
 
-// throttleCredit lets as many bytes pass the Throttle as are published to the group during a copy. Otherwise the learner
-// of a busy partition would never catch up. followers.mu guards it.
+// throttleCredit exempts as many bytes from the Throttle as are published to the group while a learner catches up.
+// Otherwise the learner of a busy partition would never catch up. followers.mu guards it.
 type throttleCredit struct {
-	spent   int64     // the part of logStore.written that has passed, or that is older than the copy
-	waiting int       // calls of Throttle.Wait
-	sent    time.Time // when the last one returned
+	spent   int64     // the part of logStore.written that was used as credit, or is older than the catch-up
+	waiting int       // running calls of Throttle.Wait
+	sent    time.Time // when the last of these calls returned
 }
 
-// creditFor is the longest pause within a copy. What is published during a longer one is throttled like older records.
+// creditFor is the longest pause within a catch-up. Records that are published during a longer pause give no credit.
 const creditFor = 10 * time.Second
 
-// slowDown waits before bytes go to a learner, if new replicas have got enough for the moment. Only the goroutines that
-// serve this learner wait.
+// slowDown waits until the Throttle allows bytes to be sent to f, if f is a learner. Only the goroutines that serve
+// this learner wait.
 func (t *transport) slowDown(ctx context.Context, f *follower, bytes int) error {
 	g := t.group
 	mu := &t.followers.mu
@@ -121,7 +123,7 @@ func (t *transport) slowDown(ctx context.Context, f *follower, bytes int) error 
 	return err
 }
 
-// slowDownAnswer is slowDown for records that a replica has asked for.
+// slowDownAnswer throttles an answer with that many bytes of records, which the sender of the request in ctx fetches.
 func (g *Group) slowDownAnswer(ctx context.Context, bytes int) error {
 	r := g.current()
 	if r == nil || g.learners.Load() == nil {

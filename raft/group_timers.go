@@ -35,8 +35,8 @@ func (t *transport) electionTimeout() time.Duration {
 	return max(t.group.cfg.ElectionTimeout, time.Duration(t.timers.needed.Load()))
 }
 
-// voteTook lets the present election take longer, if a vote that took d needs that.
-func (g *Group) voteTook(d time.Duration) {
+// noteVoteDuration extends the timeout of the present election, if a vote that took d would not fit into it.
+func (g *Group) noteVoteDuration(d time.Duration) {
 	r := g.current()
 	if r == nil || g.Leader() != "" || g.single.Load() {
 		return
@@ -54,7 +54,8 @@ func (r *run) electionEnded() {
 	}
 }
 
-// votesDue reports whether other replicas may still be storing their votes in the present election after a while.
+// votesDue reports whether, once the duration after has passed, other replicas may still be storing their votes in the
+// present election.
 func (s *timers) votesDue(after time.Duration) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -79,7 +80,8 @@ func (r *run) setTimers(change func(*timers)) {
 	if next == old {
 		return
 	}
-	if r.raft.State() == hraft.Candidate { // it restarts its timer only when HeartbeatTimeout falls
+	// A candidate restarts its timer only when HeartbeatTimeout falls, so raise it by a nanosecond first.
+	if r.raft.State() == hraft.Candidate {
 		higher := next
 		higher.HeartbeatTimeout++
 		higher.ElectionTimeout++

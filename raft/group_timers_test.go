@@ -16,16 +16,16 @@ func TestElectionTimeoutGrowsUntilThereIsALeader(t *testing.T) {
 		}
 		w.silence("2.1")
 		pass(4 * watchedTimeout)
-		g.voteTook(4 * time.Second)
+		g.noteVoteDuration(4 * time.Second)
 		want("after a slow vote", 12*time.Second)
-		g.voteTook(time.Hour)
+		g.noteVoteDuration(time.Hour)
 		want("after a hung disk", maxElection)
 		w.silence("")
 		for g.Leader() == "" {
 			pass(10 * time.Millisecond)
 		}
 		want("with a leader", watchedTimeout)
-		g.voteTook(4 * time.Second)
+		g.noteVoteDuration(4 * time.Second)
 		want("after a late answer", watchedTimeout)
 	})
 }

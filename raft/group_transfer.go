@@ -88,7 +88,7 @@ func (g *Group) successor(ctx context.Context, to ServerID) (ServerID, error) {
 			better := best.Server == "" || m.Matched > best.Matched
 			switch {
 			case !m.Voter || m.Server == g.cfg.Server || !wanted:
-			case g.answers(m) && better:
+			case g.isResponsive(m) && better:
 				best = m
 			case m.Contact.IsZero():
 				unheard = true

@@ -95,6 +95,8 @@ func (t *transport) handOverBriefly(request any) (any, error) {
 	return nil, ErrDiskStalled
 }
 
+// handOverUntil gives a request to raft and waits for the answer. If ctx ends before raft takes the request, it returns
+// ErrDiskStalled, or ErrClosed if the run has ended.
 func (t *transport) handOverUntil(ctx context.Context, request any) (any, error) {
 	answer := make(chan hraft.RPCResponse, 1)
 	select {
@@ -127,8 +129,8 @@ func (t *transport) call(ctx context.Context, to hraft.ServerID, request, respon
 	return t.group.call(ctx, ServerID(to), request, response, body)
 }
 
-// tell sends an empty append that gets no answer, without blocking. It reports whether it could.
-func (t *transport) tell(to hraft.ServerID, req *hraft.AppendEntriesRequest, mode rpc.SendMode) bool {
+// sendOneWay sends an empty append that gets no answer, without blocking. It reports whether it could.
+func (t *transport) sendOneWay(to hraft.ServerID, req *hraft.AppendEntriesRequest, mode rpc.SendMode) bool {
 	return t.group.Failed() == nil && t.group.cfg.Peers.Tell(t.group.cfg.ID, ServerID(to), req, mode)
 }
 
@@ -153,14 +155,14 @@ func (t *transport) AppendEntries(
 		t.endRest(f)
 		return rpc.NewPeerError(t.group.cfg.ID, ServerID(id), ErrDiskStalled)
 	}
-	if len(req.Entries) == 0 && t.answerAtRest(ctx, f, req, resp) {
+	if len(req.Entries) == 0 && t.answerWhileResting(ctx, f, req, resp) {
 		return nil
 	}
 	if rpc.IsHeartbeat(req) {
 		return t.sendHeartbeat(ctx, f, req, resp)
 	}
 	if len(req.Entries) > 0 && t.answerFromPipeline(f, req, resp) {
-		t.followers.answered(f, req, resp, nil)
+		t.followers.noteAnswer(f, req, resp, nil)
 		t.push()
 		return nil
 	}
@@ -187,7 +189,7 @@ func (t *transport) sendEntries(
 		} else {
 			err = t.call(ctx, f.id, req, resp, nil)
 		}
-		t.followers.answered(f, req, resp, err)
+		t.followers.noteAnswer(f, req, resp, err)
 		if err == nil && resp.Success {
 			t.openPipeline(f)
 		}
@@ -230,7 +232,7 @@ func (t *transport) RequestVote(
 	began := time.Now()
 	err := t.call(ctx, id, req, resp, nil)
 	if err == nil {
-		t.group.voteTook(time.Since(began))
+		t.group.noteVoteDuration(time.Since(began))
 	}
 	return err
 }
@@ -238,7 +240,7 @@ func (t *transport) RequestVote(
 func (t *transport) RequestPreVote(
 	id hraft.ServerID, _ hraft.ServerAddress, req *hraft.RequestPreVoteRequest, resp *hraft.RequestPreVoteResponse,
 ) error {
-	// The request is sent even if the answer must not count, so that a replica in doubt learns of this one (doubts.hear).
+	// The request is sent even if the answer must not count, so that a replica in doubt learns of this one (doubts.noteSender).
 	err := t.callBriefly(id, req, resp)
 	return cmp.Or(t.group.mayCampaign(), err)
 }
@@ -253,7 +255,8 @@ func (t *transport) TimeoutNow(
 // records are settled, the follower first fetches those that it lacks. That may take long, so the call ends with the
 // leadership.
 func (t *transport) InstallSnapshot(
-	id hraft.ServerID, _ hraft.ServerAddress, req *hraft.InstallSnapshotRequest, resp *hraft.InstallSnapshotResponse, body io.Reader,
+	id hraft.ServerID, _ hraft.ServerAddress,
+	req *hraft.InstallSnapshotRequest, resp *hraft.InstallSnapshotResponse, body io.Reader,
 ) error {
 	f, ctx := t.followers.get(t.ctx, id, req.Term)
 	if f == nil {
@@ -265,7 +268,8 @@ func (t *transport) InstallSnapshot(
 		return err
 	}
 	request := t.group.snapshotRequests(req)
-	for { // a newer snapshot would not fit the records that the follower has fetched so far
+	// Each attempt sends the same snapshot. A newer one would not fit the records that the follower has fetched so far.
+	for {
 		err := t.call(ctx, id, request(), resp, bytes.NewReader(snapshot))
 		resend := rpc.ConnectionBroke(err) && t.awaitsReturn(f, err)
 		if !resend || !backoff.Sleep(ctx, resendAfter) {
@@ -280,7 +284,8 @@ func (t *transport) timeoutNow() error {
 	_, err := t.deliver(&hraft.TimeoutNowRequest{
 		ProtocolVersion: hraft.ProtocolVersionMax,
 		ID:              []byte(t.group.cfg.Server),
-		Addr:            []byte(t.group.cfg.Server)})
+		Addr:            []byte(t.group.cfg.Server),
+	})
 	return err
 }
 

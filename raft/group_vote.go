@@ -17,8 +17,8 @@ const (
 	// winnerWithin is how soon after a vote the voter expects to hear from the new leader. The winner's node may have
 	// thousands of elections at once.
 	winnerWithin = time.Second
-	// standAfter is how long a replica that has refused a weaker candidate waits for the other voters to elect it all
-	// the same.
+	// standAfter is how long a replica that has refused a weaker candidate waits before it starts an election itself.
+	// The other voters may still elect that candidate.
 	standAfter = 100 * time.Millisecond
 )
 
@@ -58,7 +58,7 @@ func (g *Group) storeBallot(write func() error) error {
 	g.votes.storing.Store(&began)
 	defer g.votes.storing.Store(nil)
 	err := write()
-	g.voteTook(2 * time.Since(began)) // a vote needs both writes
+	g.noteVoteDuration(2 * time.Since(began)) // a vote needs both writes
 	return err
 }
 
@@ -87,8 +87,8 @@ func (t *transport) deliverVote(request any) (any, error) {
 	case ok && r.Granted:
 		g.votes.term.Store(rival.Term)
 		g.votes.until.Store(int64(time.Since(g.began) + winnerWithin))
-	case ok && g.undecided(rival.Term) && g.outranks(rival):
-		g.goBackground(func() { t.standNext(rival.Term) })
+	case ok && g.electionOpen(rival.Term) && g.outranks(rival):
+		g.goBackground(func() { t.startNextElection(rival.Term) })
 	}
 	return response, err
 }
@@ -138,13 +138,13 @@ func (r *run) forgetSilentLeader() error {
 	return err
 }
 
-// undecided reports whether this replica is in a term in which it knows no leader, and has voted for no other replica.
-func (g *Group) undecided(term uint64) bool {
+// electionOpen reports whether this replica is in the given term, knows no leader, and has voted for no other replica.
+func (g *Group) electionOpen(term uint64) bool {
 	return uint64(g.Term()) == term && g.Leader() == "" && g.votes.term.Load() != term
 }
 
-// outranks reports whether this replica's log reaches further than that of a rival. Of equal logs, the server with the
-// lower id has the rank.
+// outranks reports whether this replica's log reaches further than that of a rival candidate. If the logs are equal,
+// the server with the lower id outranks the other.
 func (g *Group) outranks(rival *hraft.RequestVoteRequest) bool {
 	mine := endOf(g.cfg.Log)
 	theirs := rpc.Position{Term: storage.Term(rival.LastLogTerm), Index: storage.Index(rival.LastLogIndex)}
@@ -154,28 +154,29 @@ func (g *Group) outranks(rival *hraft.RequestVoteRequest) bool {
 	return theirs.Below(mine)
 }
 
-// standNext begins the next election, if the one of a term is still open after standAfter. The candidate may have a
-// shorter log than this replica, or both have voted for themselves. Otherwise the group would wait for a timer. Only
-// the replica with the higher rank calls it, so the two do not collide again.
+// startNextElection starts a new election if the election of term still has no winner after standAfter. That happens if
+// the candidate has a shorter log than this replica, or if both have voted for themselves. The group would otherwise
+// wait for a timer. Only the replica that outranks the other calls it, so the two do not collide again.
 //
 // raft ignores Campaign while it is a candidate. A request for a vote in a later term makes it a follower first. This
 // one names no candidate and no log: raft does not grant it, and keeps its term if it knows a leader by now.
-func (t *transport) standNext(term uint64) {
+func (t *transport) startNextElection(term uint64) {
 	g := t.group
 	for due := true; due; {
-		due = g.votes.asking.Load() > 0 && t.timers.votesDue(standAfter) // a voter with a slow disk may still decide the election
+		// A voter with a slow disk may still decide the election.
+		due = g.votes.asking.Load() > 0 && t.timers.votesDue(standAfter)
 		if !backoff.Sleep(t.ctx, standAfter) {
 			return
 		}
 	}
-	if !g.undecided(term) || t.group.mayCampaign() != nil {
+	if !g.electionOpen(term) || t.group.mayCampaign() != nil {
 		return
 	}
 	if r := g.current(); r != nil && r.raft.State() == hraft.Candidate {
 		term++
 		_, _ = t.deliver(&hraft.RequestVoteRequest{ProtocolVersion: hraft.ProtocolVersionMax, Term: term})
 	}
-	if g.undecided(term) {
+	if g.electionOpen(term) {
 		_ = g.Campaign() // if it fails, the timers decide
 	}
 }

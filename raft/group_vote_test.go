@@ -48,7 +48,7 @@ func TestSplitVote(t *testing.T) {
 			release()
 			pass(standAfter / 2)
 			for _, id := range threeServers[1:] {
-				if g := w.replicas[id].Group(); !g.undecided(uint64(term) + 1) {
+				if g := w.replicas[id].Group(); !g.electionOpen(uint64(term) + 1) {
 					t.Fatalf("the vote is not split: %s follows %q in term %d", id, g.Leader(), g.Term())
 				}
 			}

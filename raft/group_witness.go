@@ -14,13 +14,15 @@ type Synced struct {
 	Index uint64 `json:"index"`
 }
 
-// witness remembers what other servers have synced: a follower what it has acknowledged, and a leader what it has
-// declared committed. That outlasts the leadership, and shows if a server returns with an old copy of its disk.
+// witness remembers how far other servers have synced their logs. A follower has synced what it has acknowledged, and a
+// leader what it has declared committed. This knowledge outlasts a leadership, and reveals a server that returns with
+// an old copy of its disk.
 type witness struct {
 	mu sync.Mutex
 	of map[ServerID]*Synced
 }
 
+// note records that a server had synced its log up to index in term, unless a later position is known.
 func (w *witness) note(server ServerID, term, index uint64) {
 	if index == 0 {
 		return
@@ -32,9 +34,10 @@ func (w *witness) note(server ServerID, term, index uint64) {
 		if w.of == nil {
 			w.of = make(map[ServerID]*Synced)
 		}
-		w.of[ServerID(strings.Clone(string(server)))] = &Synced{term, index} // the clone keeps server off the heap
+		key := ServerID(strings.Clone(string(server))) // the clone keeps the argument off the heap
+		w.of[key] = &Synced{Term: term, Index: index}
 	case term > s.Term, term == s.Term && index > s.Index:
-		*s = Synced{term, index}
+		*s = Synced{Term: term, Index: index}
 	}
 }
 

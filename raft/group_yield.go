@@ -12,28 +12,30 @@ import (
 )
 
 const (
-	// A write of at least bulkWrite is bulk work. One of records is small if it and those before it are below
-	// smallWrite, so the last batches of a burst are not.
-	smallWrite, bulkWrite = turnBytes, 64 << 10
-
-	// A replica lags if it lacks more than nearEntries. It must then gain one entry for every entriesPerGain that it
-	// stores.
-	nearEntries, entriesPerGain = 8, 8
+	// A write of at least bulkWrite bytes is bulk work.
+	bulkWrite = 64 << 10
+	// A write of records is small if both it and the recent average are below smallWrite. So the last batches of a
+	// burst do not count as small.
+	smallWrite = turnBytes
+	// A replica lags if it is more than nearEntries behind the commit index.
+	nearEntries = 8
+	// A replica that lags must reduce its lag by one entry for every entriesPerGain that it stores.
+	entriesPerGain = 8
 )
 
-// yielding passes the writes of one replica through the node's bulk.Gate.
+// yielding passes the writes of one replica through the node's bulk.Gate, where large writes wait for small ones.
 //
-// The leader and the other replicas may have no small writes to yield to. So a replica yields only while it catches up
-// fast enough.
+// The leader may write faster than this replica, because its node may have no small writes to wait for. So a replica
+// that lags yields only while it catches up fast enough.
 type yielding struct {
 	gate       *bulk.Gate
 	usualWrite int // a moving average; only raft's main goroutine uses it
 
-	goal    atomic.Uint64 // the index by which the replica must have caught up; 0 while it is near
-	hurries atomic.Bool   // it would miss that goal
+	goal    atomic.Uint64 // the index by which the replica must have caught up; 0 while it does not lag
+	hurries atomic.Bool   // the replica would miss that goal, so its writes are urgent
 }
 
-// noteAppend takes an append from the leader.
+// noteAppend measures the replica's lag by an append from the leader, and decides whether the replica must hurry.
 func (y *yielding) noteAppend(r *hraft.AppendEntriesRequest) {
 	if len(r.Entries) == 0 {
 		return

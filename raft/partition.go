@@ -23,15 +23,15 @@ type proposer interface {
 // Partition is one replica of a partition. Its group's log holds the data. On the
 // leader, it also collects batches into entries. It is safe for concurrent use.
 type Partition struct {
-	cfg    PartitionConfig
-	group  *Group
-	to     proposer
-	logger *zap.Logger
+	cfg      PartitionConfig
+	group    *Group
+	proposer proposer // the group, or a simulated one in tests
+	logger   *zap.Logger
 
 	highWatermark atomic.Uint64
-	tracksKeys    atomic.Bool // keys.on
+	tracksKeys    atomic.Bool // a copy of keys.on, for readers without mu
 	logStart      atomic.Uint64
-	restored      atomic.Uint64
+	restored      atomic.Uint64 // how often the state was restored from a snapshot
 	aging         aging
 
 	mu     sync.Mutex // held only briefly, never while waiting; Publish takes it on event loops
@@ -52,10 +52,10 @@ type Partition struct {
 	pace     pace
 	wait     producerWait
 	turn     turn
-	flights  map[uint64]*flight
+	flights  map[uint64]*flight   // the batches that are queued or in flight, by producer
 	claimed  map[wire.ID]struct{} // ids of records that are queued or in flight
 
-	nextIDWarning int64 // Unix ms; see warnOfFullWindowLocked
+	nextIDWarning int64 // the earliest time for the next warning about a full id window, in Unix ms
 
 	keys    recentKeys
 	size    sizeHint
@@ -70,7 +70,7 @@ type Partition struct {
 	answering bool
 	answerMu  sync.Mutex // held during a call of Committed, so that there is one at a time; never taken while holding mu
 
-	trimming   bool
+	trimming   bool // the goroutine trim runs
 	background sync.WaitGroup
 
 	// Only the FSM goroutine changes state, and it holds mu for that. It reads state without mu.
@@ -119,14 +119,14 @@ func StartPartition(cfg PartitionConfig) (*Partition, error) {
 		rule:             partitionRule{},
 		ready: func(g *Group) {
 			p.group = g
-			p.to = g
+			p.proposer = g
 			g.grace.Store(int64(cfg.Grace))
 		},
-		wrote: p.wrote,
+		wrote: p.afterWrite,
 	})
 	if err != nil {
 		if p.group != nil {
-			p.group.end(err) // trim may wait for that
+			p.group.end(err) // the goroutine trim may be waiting for the group's context
 		}
 		p.background.Wait()
 		return nil, err
@@ -217,15 +217,15 @@ func (p *Partition) LogStart() storage.Offset {
 // LocalStart returns the first offset that the log of this replica keeps. PartitionConfig.Older may have records before it.
 func (p *Partition) LocalStart() storage.Offset { return storage.Offset(p.logStart.Load()) }
 
-// Older has records of a partition that its replicas have given up, because they are stored elsewhere.
+// Older is a source of records that the replicas have deleted because they are stored elsewhere, as in tiered storage.
 type Older interface {
 	storage.Older
 	// First returns the first offset; ok is false if there are no records. It never blocks.
 	First() (first storage.Offset, ok bool)
 }
 
-// Restored returns how often the partition has begun with the state of a snapshot. If that changes, the log may have
-// been replaced by that of another replica.
+// Restored returns how often the partition's state was restored from a snapshot. If the number changes, the log may
+// have been replaced by that of another replica.
 func (p *Partition) Restored() uint64 { return p.restored.Load() }
 
 // LastTime returns the time of the last record that this replica has applied, Unix milliseconds. It never goes back,
@@ -301,7 +301,7 @@ func (p *Partition) leadership(leading bool, term storage.Term) {
 		clear(p.flights)
 		p.forgetKeysLocked()
 	} else {
-		p.stepDownLocked(p.to.notLeader())
+		p.stepDownLocked(p.proposer.notLeader())
 	}
 	p.mu.Unlock()
 	p.cfg.Leadership(leading, term)

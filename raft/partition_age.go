@@ -24,8 +24,8 @@ const AgeInterval = 250 * time.Millisecond
 const (
 	// aheadAfter is how far the time of a partition may be ahead of the leader's clock before records get marks.
 	aheadAfter = time.Second
-	// markShare spaces the marks of an idle partition: the next one is due after this share of the age of the newest
-	// marked record. A restart loses at most that much, and a year takes about 500 marks.
+	// markShare spaces the marks of an idle partition: the next one is due after 1/markShare of the age of the newest
+	// marked record. A restart loses at most that much time, and a year takes about 500 marks.
 	markShare = 32
 )
 
@@ -47,16 +47,18 @@ type aging struct {
 	proposed atomic.Pointer[proposedMark] // nil: no mark of this node is in flight
 }
 
+// proposedMark is a mark that this node has proposed, with the moment at which it read the stopwatch for it.
 type proposedMark struct {
 	entryfmt.AgeMark
 	read time.Time
 }
 
-// StoredAt returns when the age of a record begins, by a clock that shows now. Delays, TTLs and age limits all count
-// from there. stamp is the time of the record's entry, and is the result unless it is too late to be true. All times
-// are Unix ms.
+// StoredAt returns the time from which the age of a record counts, on a clock that shows now. Delays, TTLs and age
+// limits all count from there. Normally that is stamp, the time of the record's entry. If stamp is later than the
+// record can have been stored, the result is earlier. All times are Unix ms.
 //
-// For such a stamp a later call may return a later time, so ask again when a deadline comes. It never blocks.
+// For a stamp that is too late, a later call may return a later time, so call again when a deadline comes. StoredAt
+// never blocks.
 func (p *Partition) StoredAt(offset storage.Offset, stamp, now int64) int64 {
 	if w := p.aging.watch.Load(); w != nil {
 		if age, marked := w.age(offset, w.readingAt(time.Now())); marked {
@@ -74,8 +76,8 @@ func (p *Partition) AgedBelow(age time.Duration) storage.Offset {
 	}
 	reading := w.readingAt(time.Now())
 	young := sort.Search(len(w.marks), func(i int) bool {
-		_, has := coarsen(w.marks[i].At, reading)
-		return has <= age.Milliseconds()
+		_, markAge := coarsen(w.marks[i].At, reading)
+		return markAge <= age.Milliseconds()
 	})
 	if young == 0 {
 		return 0
@@ -83,8 +85,8 @@ func (p *Partition) AgedBelow(age time.Duration) storage.Offset {
 	return w.marks[young-1].End
 }
 
-// agedSegments returns the end of the segments below AgedBelow; 0 if age is 0. As rollBefore does, it first seals the
-// active segment if that begins with such a record.
+// agedSegments returns the end of the sealed segments whose records are all older than age by the stopwatch; 0 if age
+// is 0. It first seals the active segment if that begins with such a record.
 func (p *Partition) agedSegments(age time.Duration) (storage.Offset, error) {
 	aged := p.AgedBelow(age)
 	log := p.cfg.Log
@@ -131,7 +133,7 @@ func (p *Partition) dueMark(now time.Time) *proposedMark {
 	leads := p.term != 0
 	usesMarks := ahead() || p.state.ages.last().End != 0
 	p.mu.Unlock()
-	if !leads || !usesMarks { // nearly all partitions, and LogStart costs more than the rest
+	if !leads || !usesMarks { // nearly all partitions end here, before the costly LogStart
 		return nil
 	}
 	start := p.LogStart()
@@ -144,7 +146,7 @@ func (p *Partition) dueMark(now time.Time) *proposedMark {
 	if p.term == 0 || !concerned {
 		return nil
 	}
-	m := &proposedMark{entryfmt.AgeMark{End: last.End}, time.Now()}
+	m := &proposedMark{AgeMark: entryfmt.AgeMark{End: last.End}, read: time.Now()}
 	w := p.aging.watch.Load()
 	if w != nil {
 		m.At = w.readingAt(m.read)
@@ -180,14 +182,15 @@ func (p *Partition) setStopwatchLocked(read time.Time) {
 		p.aging.watch.Store(nil)
 		return
 	}
-	w := &stopwatch{p.state.ages, read, read}
+	w := &stopwatch{ageMarks: p.state.ages, read: read, began: read}
 	if before := p.aging.watch.Load(); before != nil {
 		w.began = before.began
 	}
 	p.aging.watch.Store(w)
 }
 
-// knownSince implements recordMachine.
+// knownSince returns the time before which this leader may have dropped tombstones. A follower whose last record is
+// older must fetch all records again. It is half of grace before the last record, and after all marked records.
 func (m partitionMachine) knownSince(grace time.Duration) int64 {
 	since := m.LastTime() - grace.Milliseconds()/2
 	if w := m.aging.watch.Load(); w != nil { // the time of a marked record does not say how far a replica is behind

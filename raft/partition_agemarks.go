@@ -9,19 +9,20 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// ageMarks is the replicated part of the stopwatch.
+// ageMarks is the replicated part of the stopwatch by which a partition measures the age of records (partition_age.go).
 type ageMarks struct {
 	marks   []entryfmt.AgeMark // both fields ascend; readers share the slice, so it is replaced and never changed
 	reading int64              // of the last mark that was applied, also if that covered no new record
 	stamp   int64              // no marked record has a later time
 }
 
-// agePrecision bounds the state: an age may be too low by this share of it. A year takes about 2,500 marks. The limit is
-// part of the state machine.
+// agePrecision bounds the number of marks: an age may be too low by 1/agePrecision of it. A year then takes about 2,500
+// marks. All replicas must use the same value, because it is part of the state machine.
 const agePrecision = 128
 
-// coarsen rounds the reading of a mark up, the further the older it is, and returns its age. The age pauses before each
-// step instead of falling, so a record that has expired stays expired.
+// coarsen rounds up at, the reading of a mark, to a multiple of a power of two that grows with the mark's age. So old
+// marks become equal, and can be merged. It also returns the mark's age when the stopwatch shows reading. That age
+// stands still before each rounding step instead of falling, so a record that has expired stays expired.
 func coarsen(at, reading int64) (rounded, age int64) {
 	for step := int64(2); ; step *= 2 {
 		next := (at + step - 1) &^ (step - 1)
@@ -40,7 +41,8 @@ func (a *ageMarks) last() entryfmt.AgeMark {
 	return a.marks[len(a.marks)-1]
 }
 
-// age returns how old a record is at least at a reading, in ms.
+// age returns a lower bound for the age of the record at offset, in ms, when the stopwatch shows reading. marked is
+// false if no mark covers the record.
 func (a *ageMarks) age(offset storage.Offset, reading int64) (ms int64, marked bool) {
 	if offset >= a.last().End {
 		return 0, false
@@ -70,7 +72,8 @@ func (a *ageMarks) cover(end storage.Offset) {
 // frozen reports whether the time of the partition has not moved since records were last marked.
 func (s *partitionState) frozen() bool { return len(s.ages.marks) > 0 && s.ages.stamp == s.time }
 
-// mark applies an age mark. While the time is frozen, marks do for producers and ids what advance does otherwise.
+// mark applies an age mark. While the partition's time is frozen, producers and ids cannot expire by the times of
+// entries, so the time between marks counts for them instead.
 func (s *partitionState) mark(m entryfmt.AgeMark) {
 	a := &s.ages
 	a.reading = max(a.reading, m.At)

@@ -50,7 +50,7 @@ func (m partitionMachine) Apply(e storage.Entry) any {
 			p.applyRestored(e, h)
 		}
 	case e.Records == 0:
-		p.void(h)
+		p.markVoid(h)
 	default:
 		p.applyData(e, h)
 	}
@@ -81,7 +81,7 @@ func (p *Partition) applyData(e storage.Entry, h entryfmt.Header) {
 	var quorum, voters uint8
 	var times EntryTimes
 	if o != nil {
-		quorum, voters = p.to.Quorum()
+		quorum, voters = p.proposer.Quorum()
 		if p.cfg.Observer != nil {
 			times = p.timesOf(o, e)
 		}
@@ -90,7 +90,7 @@ func (p *Partition) applyData(e storage.Entry, h entryfmt.Header) {
 	p.sums = p.sums[:0]
 	offset := e.Base
 	rest := e.Payload[entryfmt.HeaderBytes : entryfmt.HeaderBytes+int(h.Region)]
-	summed := true
+	summed := true // all batches could be parsed, so their checksums are known
 	for i := range int(h.Batches) {
 		d := entryfmt.DescriptorAt(e.Payload, h, i)
 		size, sum, ok := firstBatch(rest)
@@ -110,7 +110,7 @@ func (p *Partition) applyData(e storage.Entry, h entryfmt.Header) {
 		}
 		if d.Producer != 0 {
 			p.addRun(d, offset, e.Term)
-			p.sums = append(p.sums, batchSum{d.Count, sum})
+			p.sums = append(p.sums, batchSum{count: d.Count, sum: sum})
 		}
 		offset += storage.Offset(d.Count)
 	}
@@ -119,12 +119,12 @@ func (p *Partition) applyData(e storage.Entry, h entryfmt.Header) {
 	p.state.advance(h.Time)
 	sums := p.sums
 	for _, r := range p.sequences {
-		of := sums[:r.batches]
+		runSums := sums[:r.batches]
 		sums = sums[r.batches:]
 		if !summed {
-			of = nil
+			runSums = nil
 		}
-		p.state.table.record(r.producer, r.epoch, r.seqRange, p.state.elapsed, of...)
+		p.state.table.record(r.producer, r.epoch, r.seqRange, p.state.elapsed, runSums...)
 		if o == nil {
 			continue
 		}
@@ -141,7 +141,7 @@ func (p *Partition) applyData(e storage.Entry, h entryfmt.Header) {
 	}
 	p.setEndLocked(e)
 	// After a failure nothing is acknowledged: the entry's future answers the batches, with an error.
-	answer := o != nil && p.to.Failed() == nil
+	answer := o != nil && p.proposer.Failed() == nil
 	if answer {
 		p.done = append(p.done[:0], o.pendings...)
 		for _, d := range o.waiters { // the entry is no longer in flight, so no more duplicates can join it
@@ -193,7 +193,12 @@ func (p *Partition) raiseHighWatermark(to storage.Offset) {
 
 // addRun notes a batch for the producer table. If the batch continues the previous one, they are merged.
 func (p *Partition) addRun(d Descriptor, offset storage.Offset, term storage.Term) {
-	r := sequenceRun{d.Producer, d.Epoch, seqRange{d.Sequence, uint64(d.Count), offset, term}, 1}
+	r := sequenceRun{
+		producer: d.Producer,
+		epoch:    d.Epoch,
+		seqRange: seqRange{sequence: d.Sequence, count: uint64(d.Count), offset: offset, term: term},
+		batches:  1,
+	}
 	if n := len(p.sequences); n > 0 {
 		last := &p.sequences[n-1]
 		sameProducer := last.producer == r.producer && last.epoch == r.epoch
@@ -232,7 +237,8 @@ func (m partitionMachine) Restore(data []byte) error {
 	p.stamp = max(p.stamp, state.time)
 	p.mu.Unlock()
 	p.raiseHighWatermark(state.end)
-	if b := p.cfg.Log.Bounds(); p.LocalStart() > b.End { // the log was cut at a corrupt entry, so this replica lags now
+	// If the log was cut at a corrupt entry, it may end below the log start. This replica then lags.
+	if b := p.cfg.Log.Bounds(); p.LocalStart() > b.End {
 		p.logStart.Store(uint64(b.Start))
 	}
 	// If a snapshot was installed, the log begins at the snapshot, even if the leader had not moved the log start yet.

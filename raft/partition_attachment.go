@@ -28,7 +28,7 @@ type Attachment interface {
 	Restore(data []byte) error
 }
 
-// Skipper is an Attachment whose commands depend on earlier ones.
+// Skipper is an Attachment that must learn of lost entries, because its commands depend on earlier ones.
 type Skipper interface {
 	// Skip is called instead of Apply for an entry that may have been a control entry, and has no good copy.
 	Skip()
@@ -63,7 +63,7 @@ type Releaser interface {
 // releaseRetry is how long a replica waits before it asks a Releaser again.
 const releaseRetry = time.Second
 
-// release asks the Attachment about the records that the log has below an offset.
+// release asks the Attachment, if it is a Releaser, whether this replica may remove its records below the offset to.
 func (p *Partition) release(to storage.Offset, leader ServerID) error {
 	r, ok := p.cfg.Attachment.(Releaser)
 	if b := p.cfg.Log.Bounds(); ok && b.Start < min(to, b.End) {
@@ -86,8 +86,8 @@ func (noAttachment) Restore(data []byte) error {
 	return nil
 }
 
-// transferPatience is how long Control waits for the end of a leadership transfer.
-const transferPatience = 5 * time.Second
+// maxTransferWait is how long Control waits for the end of a leadership transfer.
+const maxTransferWait = 5 * time.Second
 
 // Control gives data to the Attachment of every replica. It returns when the data is on stable storage on a majority of
 // the replicas and applied here. It works only on the leader. The caller must not change data afterwards.
@@ -95,27 +95,34 @@ const transferPatience = 5 * time.Second
 // Each call costs an entry, which travels between the records. So make one call at a time, and collect commands meanwhile.
 //
 // Errors: ErrNotLeader (nothing was written), ErrUnknownOutcome, ErrTooLarge above MaxEntryBytes, ErrFailed, ErrClosed.
-func (p *Partition) Control(data []byte) error { return p.control(data, false) }
+func (p *Partition) Control(data []byte) error {
+	const freesSpace = false
+	return p.control(data, freesSpace)
+}
 
-// ControlToFree is Control for a command that frees space. Followers with a full disk accept it too.
-func (p *Partition) ControlToFree(data []byte) error { return p.control(data, true) }
+// ControlToFree replicates a command as Control does, and is for commands that free space. Followers with a full disk
+// accept it too.
+func (p *Partition) ControlToFree(data []byte) error {
+	const freesSpace = true
+	return p.control(data, freesSpace)
+}
 
-func (p *Partition) control(data []byte, frees bool) error {
+func (p *Partition) control(data []byte, freesSpace bool) error {
 	if len(data) == 0 || len(data) > MaxEntryBytes {
 		return fmt.Errorf("%w: a control entry of %d bytes, limit %d", ErrTooLarge, len(data), MaxEntryBytes)
 	}
 	entry := entryfmt.EncodeControl(data)
 	for began := time.Now(); ; time.Sleep(transferRetry) {
-		if !p.group.leadsOnceTold() {
+		if !p.group.isLeaderAfterCallback() {
 			return p.group.notLeader()
 		}
 		proposal := p.group.Propose(context.Background(), entry)
-		if frees && !p.group.OnlyVoter() {
-			_ = p.group.Barrier(p.group.ctx) // no follower refuses a request with a barrier (Group.published)
+		if freesSpace && !p.group.OnlyVoter() {
+			_ = p.group.Barrier(p.group.ctx) // no follower refuses a request with a barrier (Group.onlyClientData)
 		}
 		_, err := proposal.Wait()
 		// During a leadership transfer, raft refuses entries for a moment, and this node may stay the leader.
-		if !errors.Is(err, ErrNotLeader) || time.Since(began) > transferPatience {
+		if !errors.Is(err, ErrNotLeader) || time.Since(began) > maxTransferWait {
 			return err
 		}
 	}

@@ -14,11 +14,12 @@ import (
 // only a follower that lags needs it. Retention never reaches it in a partition that gets few records. So each replica
 // settles its bookkeeping when there is too much, and writes the segments again without it.
 
-// countAtOnce is how many bytes of segments without a stored count a size limit waits for. Older ones count as records
-// until a later call reaches them.
+// countAtOnce is how many bytes one call of CountBookkeeping scans, of segments whose index has no count. Older
+// segments count as records until a later call reaches them.
 const countAtOnce = 256 << 20
 
-// CountBookkeeping prepares the log for a decision by size (storage.Log.RecordBytes). It may read the disk.
+// CountBookkeeping counts the bookkeeping bytes of the log, so that a size limit can exclude them
+// (storage.Log.RecordBytes). It may read the disk.
 func (p *Partition) CountBookkeeping() {
 	if _, err := p.cfg.Log.CountBookkeeping(countAtOnce); err != nil && !errors.Is(err, storage.ErrClosed) {
 		p.group.logger.Warn("a segment cannot be read, so all its bytes count for the size limit", zap.Error(err))
@@ -26,7 +27,8 @@ func (p *Partition) CountBookkeeping() {
 }
 
 // SettleBookkeeping settles the entries that the newest snapshot covers, if their segments have more than allowed bytes
-// of bookkeeping, and reports whether it did. Up to twice as much, a leader waits for followers that lack the entries.
+// of bookkeeping, and reports whether it did. A leader postpones this while followers still lack these entries, until
+// there are twice as many bytes.
 func (p *Partition) SettleBookkeeping(allowed int64) (bool, error) {
 	snapshots := p.cfg.Log.Snapshots()
 	if len(snapshots) == 0 {
@@ -42,16 +44,16 @@ func (p *Partition) SettleBookkeeping(allowed int64) (bool, error) {
 	if bytes <= allowed {
 		return false, nil
 	}
-	if bytes <= 2*allowed && p.group.sending(last) {
+	if bytes <= 2*allowed && p.group.followersNeed(last) {
 		return false, nil
 	}
-	return true, p.written("settling entries", p.cfg.Log.Settle(last))
+	return true, p.checkWrite("settling entries", p.cfg.Log.Settle(last))
 }
 
-// worthDropping is the least share of bookkeeping in a segment for which DropBookkeeping writes it again: a 16th.
+// DropBookkeeping rewrites a segment only if more than 1/worthDropping of it is bookkeeping.
 const worthDropping = 16
 
-// DropBookkeeping writes settled segments again without their bookkeeping, if may allows it for the segment. All records
+// DropBookkeeping rewrites settled segments without their bookkeeping, if may returns true for the segment. All records
 // stay. It merges only segments without records, so that retention can still delete in the same steps.
 //
 // Errors: those of Rewrite.
@@ -75,7 +77,8 @@ func (p *Partition) DropBookkeeping(may func(storage.SettledSegment) bool, pause
 		for n < len(rest) && rest[n].End == rest[0].Base {
 			n++
 		}
-		if slices.ContainsFunc(rest[:n], func(s storage.SettledSegment) bool { return worth[s.ID] }) && may(rest[0]) {
+		hasMuch := func(s storage.SettledSegment) bool { return worth[s.ID] }
+		if slices.ContainsFunc(rest[:n], hasMuch) && may(rest[0]) {
 			if _, err := p.Rewrite(rest[:n], keepAll, pause); err != nil {
 				return err
 			}

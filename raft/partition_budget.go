@@ -15,11 +15,11 @@ type Budget struct {
 	turns chan struct{} // has a value for each partition that has a turn
 
 	mu     sync.Mutex
-	shares map[string]int64 // their sum for each client, without zeros
+	shares map[string]int64 // the bytes of each client's shares; clients without shares have no key
 }
 
-// share is what a client has taken while more than half of the budget was in use. Below that, clients are not counted,
-// so a node without overload needs no lock.
+// share is a reservation that a client has made while more than half of the budget was in use. Below that, reservations
+// are not counted by client, so a node without overload needs no lock.
 type share struct {
 	client string
 	bytes  int64
@@ -62,7 +62,14 @@ func (b *Budget) take(n int64) bool {
 	}
 }
 
-// takeFor is take for a client. Its shares may be at most seven times what it leaves free, unless it has only one.
+// maxClientToFree and maxPartitionToFree limit what one client or partition may hold of a budget that is more than half
+// used, as multiples of the bytes that stay free.
+const (
+	maxClientToFree    = 7
+	maxPartitionToFree = 99
+)
+
+// takeFor reserves n bytes for a client. It refuses a client that already has a share and would exceed maxClientToFree.
 func (b *Budget) takeFor(client string, n int64) (s share, ok bool) {
 	if b == nil || client == "" || b.Used()+n <= b.Limit()/2 {
 		return s, b.take(n)
@@ -73,15 +80,15 @@ func (b *Budget) takeFor(client string, n int64) (s share, ok bool) {
 		b.shares = make(map[string]int64)
 	}
 	held := b.shares[client]
-	tooMuch := held > 0 && held+n > 7*(b.Limit()-b.Used()-n)
+	tooMuch := held > 0 && held+n > maxClientToFree*(b.Limit()-b.Used()-n)
 	if tooMuch || !b.take(n) {
 		return s, false
 	}
 	b.shares[client] += n
-	return share{client, n}, true
+	return share{client: client, bytes: n}, true
 }
 
-// give returns n bytes, which include the shares.
+// give releases n bytes. shares are the parts of them that were counted for clients.
 func (b *Budget) give(n int64, shares ...share) {
 	if len(shares) > 0 {
 		b.mu.Lock()
@@ -98,14 +105,14 @@ func (b *Budget) give(n int64, shares ...share) {
 	}
 }
 
-// leavesRoom reports whether a partition that holds some bytes may take n more. However many clients it has, it leaves
-// about a hundredth of what the other partitions leave.
+// leavesRoom reports whether a partition may take n more bytes. held returns how many it has. However many clients the
+// partition has, it must leave free about a hundredth of what the other partitions do not use.
 func (b *Budget) leavesRoom(held func() int64, n int64) bool {
 	if b == nil || b.Used()+n <= b.Limit()/2 {
 		return true
 	}
 	own := held()
-	return own == 0 || own <= 99*(b.Limit()-b.Used()-n)
+	return own == 0 || own <= maxPartitionToFree*(b.Limit()-b.Used()-n)
 }
 
 // heldLocked returns how many bytes of the budget the partition has.

@@ -2,20 +2,23 @@ package raft
 
 import "github.com/tidewire/tidewire/raft/internal/entryfmt"
 
-// LargeBuffer is memory for a large batch that can become its entry.
+// LargeBuffer is memory for one large batch, with room around it for the rest of an entry. So the partition can turn it
+// into the entry without copying the batch.
 type LargeBuffer struct{ entry []byte }
 
 // NewLargeBuffer returns a buffer whose Bytes have this size.
 func NewLargeBuffer(size int) *LargeBuffer {
-	const window = 8
+	const windowBytes = 8
 	size += entryfmt.HeaderBytes
-	return &LargeBuffer{make([]byte, size, size+entryfmt.DescriptorBytes+entryfmt.IDBytes+window)}
+	const trailerBytes = entryfmt.DescriptorBytes + entryfmt.IDBytes + windowBytes
+	return &LargeBuffer{entry: make([]byte, size, size+trailerBytes)}
 }
 
 // Bytes returns the part for the batch. Other data may follow it there, which the partition overwrites.
 func (l *LargeBuffer) Bytes() []byte { return l.entry[entryfmt.HeaderBytes:] }
 
-// entryOf returns the beginning of an entry with the batch, which is in l unless that is nil.
+// entryOf returns room for a header, followed by the batch. The batch must already be in l. If l is nil, entryOf copies
+// the batch into a new buffer.
 func (l *LargeBuffer) entryOf(batch []byte) []byte {
 	if l == nil {
 		l = NewLargeBuffer(len(batch))
@@ -40,8 +43,8 @@ func (s *sizeHint) buffer(n int) []byte {
 		s.spare = nil
 		return b[:entryfmt.HeaderBytes]
 	}
-	c := min(s.bytes+s.bytes/8, entryfmt.HeaderBytes+MaxEntryBytes+MaxEntryBytes/8)
-	return make([]byte, entryfmt.HeaderBytes, max(minBuffer, need, c))
+	expected := min(s.bytes+s.bytes/8, entryfmt.HeaderBytes+MaxEntryBytes+MaxEntryBytes/8)
+	return make([]byte, entryfmt.HeaderBytes, max(minBuffer, need, expected))
 }
 
 // grow makes room to append n bytes and then tail bytes. If it must copy, it at least doubles the capacity.

@@ -9,7 +9,8 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// duplicatesLocked returns a *DuplicateError if records with some of these ids are stored, and count (see Pending.Window).
+// duplicatesLocked returns a *DuplicateError if the partition already has records with some of these ids. It ignores
+// records that are lost, and, if window is above 0, those older than window.
 func (p *Partition) duplicatesLocked(ids []byte, window time.Duration) error {
 	if p.state.ids.len() == 0 {
 		return nil
@@ -31,7 +32,7 @@ func (p *Partition) duplicatesLocked(ids []byte, window time.Duration) error {
 		}
 		if dup == nil {
 			dup = new(DuplicateError)
-			dup.Quorum, dup.Voters = p.to.Quorum()
+			dup.Quorum, dup.Voters = p.proposer.Quorum()
 		}
 		dup.Records = append(dup.Records, DuplicateRecord{Index: uint32(i / wire.IDBytes), Offset: offset})
 	}
@@ -41,7 +42,7 @@ func (p *Partition) duplicatesLocked(ids []byte, window time.Duration) error {
 	return dup
 }
 
-// windowMillis returns a window that is above 0 in ms. The times of entries are no finer.
+// windowMillis converts a window above 0 to ms, but at least 1, because the times of entries are no finer.
 func windowMillis(window time.Duration) int64 { return max(window.Milliseconds(), 1) }
 
 // conditionsLocked checks the conditions of a batch that is not a duplicate. Then it claims the batch's ids until the
@@ -76,6 +77,7 @@ func (p *Partition) conditionsLocked(c *wire.Conditions) error {
 	return nil
 }
 
+// releaseLocked gives up the claims on the ids of a batch that is not accepted after all.
 func (p *Partition) releaseLocked(ids []byte) {
 	for i := 0; i < len(ids); i += wire.IDBytes {
 		delete(p.claimed, wire.ID(ids[i:]))

@@ -14,35 +14,33 @@ import (
 
 // PartitionConfig describes one replica of a partition. A zero field means its default.
 type PartitionConfig struct {
-	// These fields are as in GroupConfig.
-	ID     uint64
-	Server ServerID
-	Log    *storage.Log
-	Stable *Stable
-	Logger *zap.Logger
-	Fatal  func(error)
-	Peers  Transport
-	Voters []ServerID
-	Join   bool
-	Full   func() bool
-	// Room and Joining are as in GroupConfig.
-	Room    func(bytes int64) bool
-	Joining func() bool
-	// GoodCopy and Holders are as in GroupConfig.
-	GoodCopy func(from, to storage.Offset) storage.Offset
-	Holders  func(ctx context.Context, members []Member) ([]ServerID, error)
-	// Grace is that of Settle, from the start until its first call. Zero if the partition has never dropped tombstones.
+	// These fields are passed to the partition's group. GroupConfig describes them.
+	ID          uint64
+	Server      ServerID
+	Log         *storage.Log
+	Stable      *Stable
+	Logger      *zap.Logger
+	Fatal       func(error)
+	Peers       Transport
+	Voters      []ServerID
+	Join        bool
+	Full        func() bool
+	Room        func(bytes int64) bool
+	Joining     func() bool
+	GoodCopy    func(from, to storage.Offset) storage.Offset
+	Holders     func(ctx context.Context, members []Member) ([]ServerID, error)
+	Damaged     func(*storage.CorruptError)
+	Learners    *Throttle
+	Bulk        *bulk.Gate
+	ReadersWait func() bool
+
+	// Grace is how long tombstones are kept. It applies from the start until the first call of Partition.Settle, which
+	// sets a new value. Zero if the partition has never dropped tombstones.
 	Grace time.Duration
-	// Damaged is as in GroupConfig.
-	Damaged func(*storage.CorruptError)
+
 	// Lost reports whether no replica has a good copy of a record, so that its id can be published again. It must not
 	// block, and may be nil.
 	Lost func(storage.Offset) bool
-	// Learners and Bulk are as in GroupConfig.
-	Learners *Throttle
-	Bulk     *bulk.Gate
-	// ReadersWait is as in GroupConfig.
-	ReadersWait func() bool
 
 	// Committed receives the batches that Publish accepted, when they are committed or have failed (then Err is set).
 	// Each commit causes one call with all batches of the entry. Committed must not keep the slice done, and must not

@@ -28,7 +28,7 @@ type outgoing struct {
 	records   uint64
 	end       storage.Offset // after its last record, if the entries before it are stored
 	charged   int64          // bytes taken from the budget
-	shares    []share        // of charged
+	shares    []share        // the parts of charged that were counted for clients
 
 	term     storage.Term
 	number   uint64
@@ -40,8 +40,8 @@ type outgoing struct {
 	futures  int  // futures of this entry that raft has not resolved yet
 }
 
-// duplicate is a batch that waits for the entry that holds the first copy of it. Or the entry holds a record because of
-// which the batch will be refused.
+// duplicate is a batch that is not stored, but waits for the commit of an entry. Either the entry holds the first copy
+// of the batch, or it holds a record that makes the batch's condition fail.
 type duplicate struct {
 	pending *Pending
 	at      uint64 // number of records before it in the entry
@@ -87,7 +87,7 @@ func (p *Partition) nextLocked() *outgoing {
 		p.open = nil
 	}
 	if o != nil {
-		p.queued -= counted(len(o.buf) - entryfmt.HeaderBytes)
+		p.queued -= chargedBytes(len(o.buf) - entryfmt.HeaderBytes)
 	}
 	return o
 }
@@ -137,7 +137,7 @@ func (p *Partition) submitLocked(o *outgoing) bool {
 	o.refused = false
 	o.written = false
 	o.futures++
-	if err := p.to.submit(o.buf, o); err != nil {
+	if err := p.proposer.submit(o.buf, o); err != nil {
 		o.futures--
 		o.refused = true
 		p.endTurn()
@@ -174,8 +174,8 @@ func (p *Partition) removeLocked(i int) {
 	p.inFlight = p.inFlight[:last]
 }
 
-// void marks an entry in flight that was committed without records. The FSM goroutine calls it.
-func (p *Partition) void(h entryfmt.Header) {
+// markVoid marks an entry in flight as refused, because it was committed without records. The FSM goroutine calls it.
+func (p *Partition) markVoid(h entryfmt.Header) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, o := range p.inFlight {
@@ -200,7 +200,7 @@ func (p *Partition) retryRefusedLocked() {
 		}
 	}
 	if p.term == 0 {
-		err := p.to.notLeader()
+		err := p.proposer.notLeader()
 		for len(p.inFlight) > 0 {
 			o := p.inFlight[0]
 			p.removeLocked(0)
@@ -230,14 +230,14 @@ func (o *outgoing) resolved(_ hraft.Future, err error) {
 	if err != nil {
 		p.endTurn() // raft may not have written the entry
 	}
-	failed := p.to.Failed()
+	failed := p.proposer.Failed()
 	switch {
-	case o.finished:
-	case err == nil && failed == nil:
+	case o.finished: // its batches were answered
+	case err == nil && failed == nil: // it was void, and is proposed again
 	case err == nil || !notAppended(err):
 		// The entry was committed but not applied, because the group failed. Or leadership was lost, and the entry may
 		// still be in the log.
-		p.stepDownLocked(p.to.notLeader())
+		p.stepDownLocked(p.proposer.notLeader())
 		p.dropLocked(o)
 		if err == nil {
 			err = failed
@@ -251,11 +251,11 @@ func (o *outgoing) resolved(_ hraft.Future, err error) {
 		p.retryRefusedLocked()
 	case errors.Is(err, hraft.ErrLeadershipTransferInProgress):
 		o.refused = true
-		p.transferLocked()
+		p.delayRetryLocked()
 		p.retryRefusedLocked()
 	default:
 		o.refused = true
-		p.stepDownLocked(p.to.notLeader())
+		p.stepDownLocked(p.proposer.notLeader())
 		p.retryRefusedLocked()
 	}
 	p.recycleLocked(o)
@@ -275,8 +275,8 @@ func (p *Partition) dropLocked(o *outgoing) {
 // transfer.
 const transferRetry = 10 * time.Millisecond
 
-// transferLocked delays the next attempt.
-func (p *Partition) transferLocked() {
+// delayRetryLocked postpones the next proposal of refused entries by transferRetry.
+func (p *Partition) delayRetryLocked() {
 	if p.retry == nil {
 		p.retry = time.AfterFunc(transferRetry, func() {
 			p.mu.Lock()

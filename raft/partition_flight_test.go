@@ -95,7 +95,7 @@ func scripted(t testing.TB, inFlight int) *scriptedRaft {
 		Committed: func(done []*Pending) { s.done <- slices.Clone(done) },
 		Budget:    NewBudget(1 << 30),
 	})
-	s.p.to = s
+	s.p.proposer = s
 	s.p.wait.toSkip = 1 << 62 // entries do not wait for more batches, unless the test is about that
 	s.p.leadership(true, 1)
 	t.Cleanup(func() {

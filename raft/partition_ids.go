@@ -18,9 +18,8 @@ const (
 	MaxIDs = 1 << 18
 	// idRetention is how long a partition remembers an id at least, if there are no more than MaxIDs.
 	idRetention = 2 * time.Minute
-	// maxIDGap is the longest time between two entries that counts for idRetention. So if nobody else publishes to a
-	// partition, a producer can be away for any time, and its first new records do not make the partition forget the
-	// ids of those before.
+	// maxIDGap is the longest time between two entries that counts toward idRetention. So on a quiet partition, a
+	// producer can be away for any time, and its first new records do not make the partition forget its earlier ids.
 	maxIDGap = time.Second
 )
 
@@ -39,8 +38,8 @@ type idWindow struct {
 	first uint64             // number of the oldest id; number n is in ring[n%len(ring)]
 	next  uint64             // number of the next id
 	clock int64              // sum of the times between entries since there are ids, in ms, each limited to maxIDGap
-	// keep is the window of the last entry that had one, in ms; 0: none had. No id is forgotten sooner, unless there
-	// are MaxIDs. With keep, the times of the ids are a part of the state.
+	// keep is the deduplication window of the last entry that had one, in ms; 0 if none had. No id is forgotten sooner,
+	// unless there are MaxIDs. If keep is set, the times of the ids are part of the replicated state.
 	keep int64
 }
 
@@ -104,7 +103,8 @@ func (w *idWindow) estimateTimes(now int64) {
 	}
 }
 
-// advance notes that records come so many ms after those before. It forgets the ids that are too old by age, in ms.
+// advance moves the clock by ms, the time since the previous entry, and forgets the ids that are older than both
+// idRetention and w.keep. age returns the age of an id in ms.
 func (w *idWindow) advance(ms int64, age func(*storedID) int64) {
 	if w.len() == 0 {
 		return
@@ -157,7 +157,8 @@ func (w *idWindow) decode(d *varints, timed bool, now int64) error {
 	}
 	w.clock = int64(d.unsigned())
 	n := d.unsigned()
-	most := min(MaxIDs, uint64(len(d.b)/(1+1+wire.IDBytes)))
+	const minIDBytes = 1 + 1 + wire.IDBytes // two varints and the id
+	most := min(MaxIDs, uint64(len(d.b)/minIDBytes))
 	if d.bad || n == 0 || n > most {
 		return rpc.Malformed("partition state", "%d ids in %d bytes", n, len(d.b))
 	}
@@ -216,8 +217,10 @@ func (p *Partition) warnOfFullWindowLocked() {
 	}
 	if age := now - w.at(w.first).time; w.keep > 0 && age < w.keep {
 		p.nextIDWarning = now + time.Hour.Milliseconds()
-		p.group.logger.Warn("the partition forgets ids before the deduplication window ends, so a late retry is stored twice; use more partitions",
-			zap.Int("ids", MaxIDs), zap.Duration("remembered", time.Duration(age)*time.Millisecond),
+		p.group.logger.Warn("the partition forgets ids before the deduplication window ends, "+
+			"so a late retry is stored twice; use more partitions",
+			zap.Int("ids", MaxIDs),
+			zap.Duration("remembered", time.Duration(age)*time.Millisecond),
 			zap.Duration("window", time.Duration(w.keep)*time.Millisecond))
 	}
 }

@@ -10,12 +10,15 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
+// Compaction and erasure remove single records from entries. What remains of an entry is one or more "parts", each with
+// consecutive offsets (internal/entryfmt/kept.go).
+
 const (
 	// partBytes is about the largest size of a part with several batches. With small parts, a single record can be read
 	// quickly.
 	partBytes = 4 << 10
 
-	batchCount = 10 // where a batch has its number of records (proto/wire)
+	recordCountAt = 10 // the position of the number of records in a batch's header (proto/wire)
 )
 
 // thinBuffers holds the raw records of a batch, and what is left of an entry.
@@ -23,15 +26,16 @@ type thinBuffers struct{ raw, out []byte }
 
 var thinPool = sync.Pool{New: func() any { return new(thinBuffers) }}
 
-// Thinning says which records stay.
+// Thinning says which records stay when entries are compacted.
 type Thinning struct {
 	// Keep reports whether a record stays. The record is valid only until Keep returns. Required.
 	Keep func(storage.Offset, *wire.Record) bool
-	// Strip reports whether a tombstone replaces the record that Keep has just accepted. That record must have a TTL and a
-	// value of over 3 bytes, so that the tombstone fits. Its batch is never stuck. Default: none is replaced.
+	// Strip reports whether a tombstone replaces the record that Keep has just accepted. That record must have a TTL
+	// and a value of over 3 bytes, so that the tombstone fits. Its batch is always rewritten. Default: none is
+	// replaced.
 	Strip func(storage.Offset) bool
-	// Stuck is called if a batch stays whole although Keep refused some of its records: without them, a compressed
-	// batch would get larger. from is the batch's first offset. Default: none.
+	// Stuck is called if a batch stays unchanged although Keep refused some of its records, because the compressed
+	// batch would be no smaller without them. from is the batch's first offset. Default: none.
 	Stuck func(from storage.Offset)
 	// All removes all records that Keep refuses, even if a compressed batch gets larger. Stuck is then never called.
 	All bool
@@ -53,7 +57,8 @@ func (t *Thinning) Thin(e storage.Entry, part func(e storage.Entry, records uint
 	base := e.Base
 	offset := e.Base
 	defer func() { o.out = out[:0] }()
-	end := func() error {
+	// endPart passes on the part in out, unless it is empty.
+	endPart := func() error {
 		if batches == 0 {
 			return nil
 		}
@@ -75,18 +80,19 @@ func (t *Thinning) Thin(e storage.Entry, part func(e storage.Entry, records uint
 			return rpc.Malformed("entry", "batch at offset %d: %v", offset, err)
 		}
 		before := len(out)
-		all := t.All
+		mustRewrite := t.All
 		keep := func(r *wire.Record) bool { return t.Keep(offset+storage.Offset(r.OffsetDelta), r) }
-		out, err = wire.AppendStripping(out, &b, raw, keep, func(r *wire.Record) bool {
-			strip := t.Strip != nil && t.Strip(offset+storage.Offset(r.OffsetDelta))
-			all = all || strip
-			return strip
-		})
+		strip := func(r *wire.Record) bool {
+			stripped := t.Strip != nil && t.Strip(offset+storage.Offset(r.OffsetDelta))
+			mustRewrite = mustRewrite || stripped
+			return stripped
+		}
+		out, err = wire.AppendStripping(out, &b, raw, keep, strip)
 		switch {
 		case err != nil:
 			return rpc.Malformed("entry", "batch at offset %d: %v", offset, err)
 		case len(out) == before: // nothing is left of the batch
-			if err := end(); err != nil {
+			if err := endPart(); err != nil {
 				return err
 			}
 			out = newPart(out)
@@ -94,20 +100,20 @@ func (t *Thinning) Thin(e storage.Entry, part func(e storage.Entry, records uint
 			records = 0
 			base = offset + storage.Offset(b.Span)
 		default:
-			kept := binary.LittleEndian.Uint16(out[before+batchCount:])
+			kept := binary.LittleEndian.Uint16(out[before+recordCountAt:])
 			noSmaller := kept < uint16(b.Count) && len(out)-before >= len(b.Bytes)
-			if noSmaller && !all {
+			if noSmaller && !mustRewrite {
 				out = append(out[:before], b.Bytes...)
 				if t.Stuck != nil {
 					t.Stuck(offset)
 				}
 			}
 			batches++
-			records += uint32(binary.LittleEndian.Uint16(out[before+batchCount:]))
+			records += uint32(binary.LittleEndian.Uint16(out[before+recordCountAt:]))
 		}
 		offset += storage.Offset(b.Span)
 		if len(out) >= partBytes && len(rest) > 0 {
-			if err := end(); err != nil {
+			if err := endPart(); err != nil {
 				return err
 			}
 			out = newPart(out)
@@ -116,9 +122,10 @@ func (t *Thinning) Thin(e storage.Entry, part func(e storage.Entry, records uint
 			base = offset
 		}
 	}
-	return end()
+	return endPart()
 }
 
+// newPart resets b to the header of a part without batches.
 func newPart(b []byte) []byte {
 	return append(b[:0], entryfmt.KeptVersion, entryfmt.KindKept, 0, 0, 0, 0)
 }

@@ -8,10 +8,14 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
+// A publish may have a condition on its key: that the key has no record, or that its newest record is at an offset.
+// This file checks such conditions on the leader.
+
 // maxRecentKeys is how many keys each half of recentKeys has.
 const maxRecentKeys = 1 << 15
 
-// directoryWait is how long a batch waits until the caller knows more records of keys.
+// directoryWait is the least delay before a batch may be retried whose condition cannot be decided yet, because the
+// caller's directory of keys lags behind.
 const directoryWait = time.Millisecond
 
 // Newest is the newest record of a key.
@@ -26,7 +30,7 @@ type Key struct {
 	Deletes bool   // the record deletes the key
 }
 
-// Keys says what conditions on keys need to know of a batch.
+// Keys is what the caller tells the partition about the keys of a batch, so that it can check conditions on keys.
 type Keys struct {
 	Records []Key // the key of each record
 
@@ -44,15 +48,17 @@ type Keys struct {
 // recentKeys has the newest record of each key that this leader has accepted in its term. The caller's directory of
 // keys only has records that are committed, and lags behind. Together they know all records.
 //
-// It works only while publishers use conditions on keys, so that others do not pay for it. It has two halves. When the
-// newer one is full, it becomes the older one, which is forgotten.
+// It is active only while publishers use conditions on keys, so that others do not pay for it. It has two halves. When
+// the newer half is full, it becomes the older one, and the previous older half is forgotten.
 type recentKeys struct {
-	on, asked    bool           // it works; there was a condition since the halves changed
-	from, middle storage.Offset // the older half has all records from here on; the newer one
+	on           bool           // keys are being tracked
+	asked        bool           // a condition was checked since the halves last changed
+	from         storage.Offset // the older half begins at this offset
+	middle       storage.Offset // the newer half begins at this offset
 	older, newer map[uint64]Newest
 }
 
-// begin begins anew, with the records from an offset on.
+// begin forgets all keys, and tracks those of the records from an offset on.
 func (r *recentKeys) begin(from storage.Offset) {
 	*r = recentKeys{on: true, from: from, middle: from, newer: make(map[uint64]Newest)}
 }
@@ -77,7 +83,7 @@ func (r *recentKeys) add(keys *Keys, offset storage.Offset, count uint32) {
 		}
 	}
 	for i, k := range keys.Records {
-		r.newer[k.Hash] = Newest{offset + storage.Offset(i) + 1, k.Deletes}
+		r.newer[k.Hash] = Newest{End: offset + storage.Offset(i) + 1, Deleted: k.Deletes}
 	}
 }
 
@@ -168,8 +174,8 @@ func (p *Partition) keyConditionLocked(pend *Pending, c *wire.Conditions, keys *
 
 // holderLocked returns the entry that is queued or in flight and has the record before end.
 func (p *Partition) holderLocked(end storage.Offset) *outgoing {
-	for _, of := range [][]*outgoing{p.inFlight, p.full, {p.open}} {
-		for _, o := range of {
+	for _, entries := range [][]*outgoing{p.inFlight, p.full, {p.open}} {
+		for _, o := range entries {
 			if o != nil && o.end >= end {
 				return o
 			}

@@ -61,7 +61,7 @@ type writeTime struct {
 func (w *writeTimes) add(first, last uint64, began, ended time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.ring[w.next] = writeTime{first, last, began, ended}
+	w.ring[w.next] = writeTime{first: first, last: last, began: began, ended: ended}
 	w.next = (w.next + 1) % len(w.ring)
 }
 

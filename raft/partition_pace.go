@@ -25,8 +25,9 @@ type pace struct {
 	timer     *time.Timer   // created by the first wait
 }
 
-// wrote is GroupConfig.wrote.
-func (p *Partition) wrote(logs []*hraft.Log, roundTrip time.Duration) {
+// afterWrite is called when entries are on this node's disk. It ends the partition's turn at the disk. If roundTrip,
+// the time to a majority, is long, it also schedules the next entry without waiting for the commit.
+func (p *Partition) afterWrite(logs []*hraft.Log, roundTrip time.Duration) {
 	p.endTurn()
 	c := &p.pace
 	if roundTrip < farRoundTrip && !c.far.Load() {
@@ -48,7 +49,7 @@ func (p *Partition) wrote(logs []*hraft.Log, roundTrip time.Duration) {
 		o.written = true
 		c.lastWrite = took
 		c.far.Store(roundTrip > write)
-		// raft commits nothing while it writes, so it gets as much time without a write.
+		// raft commits nothing while it writes, so leave it as much time between writes as a write takes.
 		c.next = o.sealed.Add(max(roundTrip/entriesPerRoundTrip, 2*write))
 	}
 	p.flushLocked()

@@ -23,7 +23,7 @@ func (r flightRange) holds(sequence uint64, b batchSum) bool {
 	at := r.sequence
 	for _, pend := range r.entry.pendings[r.first:] {
 		if at >= sequence {
-			return at == sequence && b == batchSum{pend.Count, pend.sum}
+			return at == sequence && b == batchSum{count: pend.Count, sum: pend.sum}
 		}
 		at += uint64(pend.Count)
 	}
@@ -48,7 +48,8 @@ func (p *Partition) flightLocked(pend *Pending) *flight {
 // forgetFlightLocked removes a flight that has no batches left.
 func (p *Partition) forgetFlightLocked(id uint64, f *flight) {
 	delete(p.flights, id)
-	if len(p.spareFlight) < 64 {
+	const maxSpare = 64
+	if len(p.spareFlight) < maxSpare {
 		*f = flight{ranges: f.ranges[:0]}
 		p.spareFlight = append(p.spareFlight, f)
 	}
@@ -63,7 +64,9 @@ func (f *flight) add(r flightRange, epoch uint16) {
 	}
 	f.next = r.end()
 	if n := len(f.ranges); n > 0 {
-		if last := &f.ranges[n-1]; last.entry == r.entry && last.end() == r.sequence && last.at+last.count == r.at {
+		last := &f.ranges[n-1]
+		continues := last.entry == r.entry && last.end() == r.sequence && last.at+last.count == r.at
+		if continues {
 			last.count += r.count
 			return
 		}

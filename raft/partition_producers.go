@@ -27,7 +27,12 @@ type tableLimits struct {
 	retention                 time.Duration
 }
 
-var defaultLimits = tableLimits{maxProducers, maxTotalRanges, maxSummed, producerRetention}
+var defaultLimits = tableLimits{
+	producers: maxProducers,
+	ranges:    maxTotalRanges,
+	summed:    maxSummed,
+	retention: producerRetention,
+}
 
 // seqRange is a range of records of one producer with consecutive sequences and offsets, all of the same term.
 type seqRange struct {
@@ -161,6 +166,8 @@ func (t *producerTable) expire(ms int64) {
 	}
 }
 
+// link makes p the newest producer in the list. If too many producers then have checksums, the one that has been idle
+// longest loses them.
 func (t *producerTable) link(p *producer) {
 	p.older = t.newest
 	p.newer = nil
@@ -184,6 +191,7 @@ func (t *producerTable) link(p *producer) {
 	}
 }
 
+// unlink removes p from the list of producers.
 func (t *producerTable) unlink(p *producer) {
 	if p.summed {
 		p.summed = false

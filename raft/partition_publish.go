@@ -22,8 +22,8 @@ const (
 // maxRecords is the largest number of records that the entry's 32-bit count can express.
 const maxRecords = 1<<32 - 1
 
-// Pending is one batch that was given to Publish. The caller fills in the upper half. Committed returns the batch with
-// the lower half filled in. In between, only the partition may use it.
+// Pending is one batch that was given to Publish. The caller sets the fields up to Refusal. The partition sets those
+// from Offset on, and passes the batch to Committed. In between, only the partition may use it.
 type Pending struct {
 	Producer uint64 // 0 if the producer is not idempotent
 	Epoch    uint16
@@ -33,16 +33,16 @@ type Pending struct {
 	Client   string // if not empty, the batches with this name cannot take all of the Budget
 	sum      uint32 // checksum of the batch
 	// Kafka applies the rules that Kafka's producers expect. A batch that is sent again may have other bytes, such as
-	// new times. A producer that the partition may have forgotten goes on at any sequence. Sequence has only 31 bits,
-	// and Enqueue replaces it with the whole number.
+	// new times. A producer that the partition may have forgotten can continue at any sequence. Sequence has only 31
+	// bits, and Enqueue extends it to the full number.
 	Kafka bool
 	// If, if not nil, has conditions for storing the batch. Enqueue sets it to nil.
 	If *wire.Conditions
-	// Window, if above 0, is for how long the id of a stored record makes one of this batch a duplicate. Otherwise that
-	// lasts while the partition remembers the id.
+	// Window, if above 0, is the deduplication window: a record of this batch is a duplicate only if the stored record
+	// with its id is younger. Otherwise it is a duplicate as long as the partition remembers the id.
 	Window time.Duration
-	// KeepFor has all replicas keep each id for at least that long, as long as it is among the last 262,144. Default:
-	// Window. Without both, ids last two minutes.
+	// KeepFor makes all replicas remember each id for at least that long, if it is among the last MaxIDs. Default:
+	// Window. If neither is set, ids are remembered for two minutes.
 	KeepFor time.Duration
 	// Keys is needed for a condition on a key, and as long as TracksKeys says so. Enqueue sets it to nil.
 	Keys *Keys
@@ -128,14 +128,14 @@ func (p *Partition) enqueueLocked(pend *Pending, b []byte) error {
 	if pend.Count == 0 {
 		return rpc.Malformed("batch", "no records")
 	}
-	if err := p.to.Failed(); err != nil {
+	if err := p.proposer.Failed(); err != nil {
 		return err
 	}
 	switch {
 	case p.closed:
 		return ErrClosed
 	case p.term == 0:
-		return p.to.notLeader()
+		return p.proposer.notLeader()
 	}
 	conditions := pend.If
 	keys := pend.Keys
@@ -183,7 +183,7 @@ func (p *Partition) enqueueLocked(pend *Pending, b []byte) error {
 		f = p.flightLocked(pend)
 	}
 	overhead := batchOverhead + int64(len(ids)/wire.IDBytes)*idOverhead
-	taken, err := p.reserveLocked(pend.Client, counted(len(b))+overhead)
+	taken, err := p.reserveLocked(pend.Client, chargedBytes(len(b))+overhead)
 	if err != nil {
 		p.releaseLocked(ids)
 		if f != nil && len(f.ranges) == 0 {
@@ -192,7 +192,7 @@ func (p *Partition) enqueueLocked(pend *Pending, b []byte) error {
 		return err
 	}
 	o := p.gatherLocked(pend, b, buffer, len(ids)/wire.IDBytes)
-	o.charged += counted(len(b)) + overhead
+	o.charged += chargedBytes(len(b)) + overhead
 	if taken.bytes > 0 {
 		o.shares = append(o.shares, taken)
 	}
@@ -243,37 +243,42 @@ func (p *Partition) lookupLocked(pend *Pending, conditions *wire.Conditions) (fo
 		epoch = pend.Epoch
 	}
 	if pend.Epoch < epoch {
-		return false, &ProducerError{Producer: pend.Producer, Epoch: pend.Epoch, Current: epoch, reason: ErrProducerFenced}
+		return false, &ProducerError{
+			Producer: pend.Producer,
+			Epoch:    pend.Epoch,
+			Current:  epoch,
+			reason:   ErrProducerFenced,
+		}
 	}
 	if pend.Epoch > epoch {
 		epoch = pend.Epoch
 		next = 0
 	}
 	if pend.Kafka {
-		pend.Sequence = unwrap(pend.Sequence, next)
+		pend.Sequence = extendSequence(pend.Sequence, next)
 	}
 	count := uint64(pend.Count)
-	sum := batchSum{pend.Count, pend.sum}
-	wrong := func(reason error) error {
+	sum := batchSum{count: pend.Count, sum: pend.sum}
+	sequenceError := func(reason error) error {
 		return &SequenceError{Producer: pend.Producer, Sequence: pend.Sequence, Expected: next, reason: reason}
 	}
 	switch {
 	case pend.Sequence > next && conditions != nil && pend.Sequence-conditions.Skipped <= next:
 		return false, nil
 	case pend.Sequence > next:
-		return false, wrong(ErrSequenceGap)
-	case pend.Sequence+count < pend.Sequence:
-		return false, wrong(ErrBadSequence)
+		return false, sequenceError(ErrSequenceGap)
+	case pend.Sequence+count < pend.Sequence: // the sequence overflows
+		return false, sequenceError(ErrBadSequence)
 	case pend.Sequence == next:
 		return false, nil
 	case pend.Sequence+count > next:
-		return false, wrong(ErrBadSequence)
+		return false, sequenceError(ErrBadSequence)
 	}
 	if f != nil && f.epoch == epoch {
 		for _, r := range f.ranges {
 			if pend.Sequence >= r.sequence && pend.Sequence+count <= r.end() {
 				if !pend.Kafka && !r.holds(pend.Sequence, sum) {
-					return false, wrong(errOtherRecords)
+					return false, sequenceError(errOtherRecords)
 				}
 				if !p.cfg.Budget.take(batchOverhead) {
 					return false, p.overloadedLocked()
@@ -287,22 +292,22 @@ func (p *Partition) lookupLocked(pend *Pending, conditions *wire.Conditions) (fo
 	if known != nil && known.epoch == epoch {
 		if r, ok := known.find(pend.Sequence, count); ok {
 			if !pend.Kafka && !known.sums.allow(known.next, pend.Sequence, sum) {
-				return false, wrong(errOtherRecords)
+				return false, sequenceError(errOtherRecords)
 			}
 			pend.Offset = r.offset + storageOffset(pend.Sequence-r.sequence)
 			pend.Term = r.term
 			pend.Duplicate = true
-			pend.Quorum, pend.Voters = p.to.Quorum()
+			pend.Quorum, pend.Voters = p.proposer.Quorum()
 			p.answers = append(p.answers, pend)
 			p.answerLocked()
 			return true, nil
 		}
 	}
-	return false, wrong(ErrBadSequence)
+	return false, sequenceError(ErrBadSequence)
 }
 
-// unwrap returns the sequence nearest to next that has the same low 31 bits as short.
-func unwrap(short, next uint64) uint64 {
+// extendSequence returns the sequence nearest to next that has the same low 31 bits as short.
+func extendSequence(short, next uint64) uint64 {
 	const period = 1 << 31
 	ahead := (short - next) % period
 	if behind := period - ahead; behind <= ahead && behind <= next {
@@ -340,7 +345,7 @@ func (p *Partition) retryAfterLocked() time.Duration {
 // into a new one if it does not fit. The caller adds the number of records, their ids and the bytes charged.
 func (p *Partition) gatherLocked(pend *Pending, b []byte, buffer *LargeBuffer, ids int) *outgoing {
 	o := p.open
-	if o != nil && !o.takes(len(b), pend.Count, ids) {
+	if o != nil && !o.hasRoomFor(len(b), pend.Count, ids) {
 		p.full = append(p.full, o)
 		o = nil
 	}
@@ -370,15 +375,15 @@ func (p *Partition) gatherLocked(pend *Pending, b []byte, buffer *LargeBuffer, i
 	return o
 }
 
-// takes reports whether the entry has room for a batch with that many bytes, records and ids.
-func (o *outgoing) takes(bytes int, records uint32, ids int) bool {
+// hasRoomFor reports whether the entry has room for a batch with that many bytes, records and ids.
+func (o *outgoing) hasRoomFor(bytes int, records uint32, ids int) bool {
 	batchFits := len(o.buf)-entryfmt.HeaderBytes+bytes <= MaxEntryBytes && len(o.pendings) < maxBatches
 	recordsFit := o.records+uint64(records) <= maxRecords && len(o.ids)+ids <= maxEntryIDs
 	return batchFits && recordsFit
 }
 
-// counted returns with how many bytes the batches of an entry count for the queue and the budget.
-func counted(bytes int) int64 {
+// chargedBytes returns how much the batches of an entry count for the queue and the budget. A large batch counts as 0.
+func chargedBytes(bytes int) int64 {
 	if bytes > MaxEntryBytes {
 		return 0
 	}

@@ -19,7 +19,8 @@ func Records(e storage.Entry, visit func(storage.Offset, *wire.Record)) error {
 	})
 }
 
-// RecordsFrom is Records for the offsets from one on, until visit returns false. It unpacks only the batches that it needs.
+// RecordsFrom calls visit for the records of an entry from an offset on, until visit returns false. It unpacks only the
+// batches that it needs.
 func RecordsFrom(e storage.Entry, from storage.Offset, visit func(storage.Offset, *wire.Record) bool) error {
 	o := thinPool.Get().(*thinBuffers)
 	defer thinPool.Put(o)
@@ -59,7 +60,12 @@ func Single(e storage.Entry, at storage.Offset, wanted func(*wire.Record) bool) 
 			return offset+storage.Offset(r.OffsetDelta) == at && wanted(r)
 		})
 		if len(o.out) > 0 {
-			run = &wire.Run{Base: uint64(offset), Epoch: uint64(e.Term), Time: uint64(e.Time), Batches: slices.Clone(o.out)}
+			run = &wire.Run{
+				Base:    uint64(offset),
+				Epoch:   uint64(e.Term),
+				Time:    uint64(e.Time),
+				Batches: slices.Clone(o.out),
+			}
 		}
 		return false, err
 	})
@@ -87,7 +93,7 @@ func eachBatch(e storage.Entry, visit func(storage.Offset, *wire.Batch) (bool, e
 	return nil
 }
 
-// EntryOf returns a run of records as an entry, as if the log had it without its header. It copies the batches. Error:
+// EntryOf converts a run of records into an entry, in the format of a compacted one. It copies the batches. Error:
 // ErrFormat.
 func EntryOf(run *wire.Run) (storage.Entry, error) {
 	payload := newPart(make([]byte, 0, entryfmt.KeptHeaderBytes+len(run.Batches)))

@@ -11,12 +11,12 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// maxRestoredOffsets is how far one call of Restore may move the end of a partition. Free offsets take entries too, one
-// for each maxRecords of them, and all are made before the first is proposed. A million records a second reach this
-// limit after nine years.
+// maxRestoredOffsets is how far one call of Restore may move the end of a partition. The limit bounds memory: skipped
+// offsets need entries too, one for each maxRecords of them, and Restore builds all entries before it proposes the
+// first. A million records a second reach the limit after nine years.
 const maxRestoredOffsets = 1 << 48
 
-// applyRestored applies a restored entry that has its offsets.
+// applyRestored applies a restored entry that is not void.
 func (p *Partition) applyRestored(e storage.Entry, h entryfmt.Header) {
 	p.mu.Lock()
 	p.state.advance(h.Time)
@@ -42,7 +42,8 @@ func (p *Partition) Restore(ctx context.Context, runs []wire.Run, end storage.Of
 		return p.HighWatermark(), p.group.notLeader()
 	}
 	at := p.HighWatermark()
-	b := restoring{base: at, at: at, limit: min(at+maxRestoredOffsets, 1<<62), time: p.LastTime()}
+	const maxOffset = 1 << 62
+	b := entryBuilder{base: at, at: at, limit: min(at+maxRestoredOffsets, maxOffset), time: p.LastTime()}
 	for i := range runs {
 		if err := b.add(&runs[i]); err != nil {
 			return p.HighWatermark(), err
@@ -65,8 +66,8 @@ func (p *Partition) Restore(ctx context.Context, runs []wire.Run, end storage.Of
 	return p.HighWatermark(), failed
 }
 
-// restoring makes entries of runs.
-type restoring struct {
+// entryBuilder builds the entries for Restore from runs of records.
+type entryBuilder struct {
 	at      storage.Offset // where the next batch goes
 	limit   storage.Offset // the highest offset to skip to
 	time    int64
@@ -74,11 +75,11 @@ type restoring struct {
 
 	base    storage.Offset // of the entry that is being filled
 	batches int
-	region  []byte
+	region  []byte // its batches, back to back
 }
 
 // add adds the batches of a run from r.at on.
-func (r *restoring) add(run *wire.Run) error {
+func (r *entryBuilder) add(run *wire.Run) error {
 	offset := storage.Offset(run.Base)
 	r.region = slices.Grow(r.region, min(len(run.Batches), MaxEntryBytes))
 	for rest := run.Batches; len(rest) > 0; {
@@ -115,7 +116,7 @@ func (r *restoring) add(run *wire.Run) error {
 }
 
 // skipTo leaves the offsets below to free. They belong to the entry that is being filled, which ends there.
-func (r *restoring) skipTo(to storage.Offset) error {
+func (r *entryBuilder) skipTo(to storage.Offset) error {
 	if to > r.limit {
 		return rpc.Malformed("offset", "%d is too far above the end of the partition: this call can reach %d", to, r.limit)
 	}
@@ -127,7 +128,7 @@ func (r *restoring) skipTo(to storage.Offset) error {
 }
 
 // seal ends the entry that is being filled.
-func (r *restoring) seal() {
+func (r *entryBuilder) seal() {
 	if r.at > r.base {
 		r.entries = append(r.entries, entryfmt.EncodeRestored(r.base, uint32(r.at-r.base), r.time, r.batches, r.region))
 	}

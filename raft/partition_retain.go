@@ -55,7 +55,8 @@ func (p *Partition) Exceeds(policy Retention) (storage.Offset, error) {
 		p.CountBookkeeping()
 	}
 	aged, err := p.agedSegments(policy.Age)
-	return min(max(aged, p.cfg.Log.RetentionPoint(policy.Bytes, policy.Records, olderThan)), p.HighWatermark()), err
+	limited := p.cfg.Log.RetentionPoint(policy.Bytes, policy.Records, olderThan)
+	return min(max(aged, limited), p.HighWatermark()), err
 }
 
 // DeleteBelow moves the log start to an offset, which must not be above the high watermark. It works only on the
@@ -121,6 +122,7 @@ func (p *Partition) rollIfDeleted(to storage.Offset) error {
 	return p.roll()
 }
 
+// roll seals the active segment and takes a snapshot, so that Trim can delete the segment.
 func (p *Partition) roll() error {
 	if err := p.cfg.Log.Roll(); err != nil {
 		if errors.Is(err, storage.ErrFailed) {
@@ -176,7 +178,7 @@ func (p *Partition) trim() {
 	for {
 		p.mu.Lock()
 		to := min(p.LocalStart(), p.state.end) // the replay may still cut the log after the applied entries
-		if to <= p.cfg.Log.Bounds().Start || p.to.Failed() != nil {
+		if to <= p.cfg.Log.Bounds().Start || p.proposer.Failed() != nil {
 			p.trimming = false
 			p.mu.Unlock()
 			return

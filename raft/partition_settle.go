@@ -16,8 +16,8 @@ const entrySnapshots = 3
 // Settle settles old entries (storage.Log.Settle), so that Rewrite may remove records from them. Only streams that keep
 // the newest records of each key call it. Unlike SettleBelow, it keeps the entries of the last segments.
 //
-// grace is how long the record of a deletion stays at least, by Outlived. If a replica was away for longer than half of
-// that, it may have missed such a record, and would keep what was deleted. So it fetches all records again.
+// grace is how long a tombstone is kept at least, as Outlived measures it. A replica that was away for longer than half
+// of that may have missed a tombstone, and would keep the deleted record. So it fetches all records again.
 //
 // Damaged entries can be repaired more easily before they are settled. So Settle first looks for damage, and calls
 // damaged with it. If that returns true, nothing is settled. damaged may be nil.
@@ -34,26 +34,27 @@ func (p *Partition) Settle(grace time.Duration, damaged func(*storage.CorruptErr
 			return nil
 		}
 	}
-	return p.written("settling entries", p.cfg.Log.Settle(to))
+	return p.checkWrite("settling entries", p.cfg.Log.Settle(to))
 }
 
 // SettleBelow settles all entries with records below an offset, so that Rewrite may remove any of these records. All of
 // them must be applied here. It also gives up the segments that lie below the log start.
 //
-// It returns false if the caller has to call it again a little later. With patient set, the leader waits like that for
-// followers that are about to get the entries. Otherwise they fetch the records by offset, which interrupts them.
-func (p *Partition) SettleBelow(to storage.Offset, patient bool) (bool, error) {
+// It returns false if the caller has to call it again a little later. If waitForFollowers is set, a leader also returns
+// false while followers are about to get these entries. Otherwise these followers must fetch the records by offset,
+// which interrupts them.
+func (p *Partition) SettleBelow(to storage.Offset, waitForFollowers bool) (bool, error) {
 	log := p.cfg.Log
 	last, err := log.SealBelow(to)
 	if err != nil {
-		return false, p.written("sealing a segment", err)
+		return false, p.checkWrite("sealing a segment", err)
 	}
 	if log.Bounds().First <= last {
 		r := p.group.current()
 		if r == nil || p.group.Failed() != nil {
 			return false, nil
 		}
-		if patient && p.group.sending(last) {
+		if waitForFollowers && p.group.followersNeed(last) {
 			return false, nil
 		}
 		p.group.takeSnapshot(r)
@@ -62,20 +63,20 @@ func (p *Partition) SettleBelow(to storage.Offset, patient bool) (bool, error) {
 			return false, nil
 		}
 		if err := log.Settle(infos[len(infos)-1].Index); err != nil {
-			return false, p.written("settling entries", err)
+			return false, p.checkWrite("settling entries", err)
 		}
 		if log.Bounds().First <= last { // a later snapshot has just replaced that one
 			return false, nil
 		}
 	}
-	return true, p.written("trimming the log", log.Trim(p.LocalStart()))
+	return true, p.checkWrite("trimming the log", log.Trim(p.LocalStart()))
 }
 
-// sending reports whether this node leads, and a follower that accepts entries lacks some up to last.
-func (g *Group) sending(last storage.Index) bool {
+// followersNeed reports whether this node leads, and a follower that accepts entries still lacks some up to last.
+func (g *Group) followersNeed(last storage.Index) bool {
 	r := g.current()
 	return r != nil && g.IsLeader() && slices.ContainsFunc(g.Members(), func(m Member) bool {
-		return g.answers(m) && m.Matched < last && !r.trans.followers.refuses(m.Server)
+		return g.isResponsive(m) && m.Matched < last && !r.trans.followers.refuses(m.Server)
 	})
 }
 
@@ -112,12 +113,12 @@ func (p *Partition) Rewrite(
 			})
 		}
 	}
-	err = p.written("rewriting records", p.cfg.Log.Rewrite(segments, how))
+	err = p.checkWrite("rewriting records", p.cfg.Log.Rewrite(segments, how))
 	return left, err
 }
 
-// written ends the group if err is a failed write of the log.
-func (p *Partition) written(what string, err error) error {
+// checkWrite adds to err what the partition was doing. If err is a failed write of the log, it also ends the group.
+func (p *Partition) checkWrite(what string, err error) error {
 	if err == nil {
 		return nil
 	}

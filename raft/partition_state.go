@@ -34,9 +34,10 @@ const (
 	windowVersion   = 6
 	agesVersion     = 7
 	stateFixedBytes = 1 + 8 + 8 + 8 + 8 + 8 + 4
-	minProducer     = 5 // bytes of a producer without ranges
-	minRange        = 4
-	minSum          = 5
+	// These are the smallest encoded sizes, in bytes.
+	minProducer = 5 // of a producer without ranges
+	minRange    = 4
+	minSum      = 5
 )
 
 // partitionState is the state machine of a partition. It depends only on the entries of the partition.
@@ -55,7 +56,7 @@ type partitionState struct {
 // years. A partition that gets records less than once an hour remembers its producers longer.
 const maxGap = int64(time.Hour / time.Millisecond)
 
-// advance updates the times with that of an entry with records.
+// advance moves the partition's time to ms, the time of an entry with records, and expires ids by it.
 func (s *partitionState) advance(ms int64) {
 	moves := ms > s.time || !s.frozen()
 	if s.time != 0 && moves {
@@ -222,7 +223,7 @@ func (p *producer) decodeSums(d *varints) error {
 		if d.bad || !countFits || len(d.b) < 4 {
 			return rpc.Malformed("partition state", "impossible checksum of producer %d", p.id)
 		}
-		p.sums = append(p.sums, batchSum{uint32(count), binary.LittleEndian.Uint32(d.b)})
+		p.sums = append(p.sums, batchSum{count: uint32(count), sum: binary.LittleEndian.Uint32(d.b)})
 		d.b = d.b[4:]
 		sum += count
 	}

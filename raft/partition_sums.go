@@ -24,7 +24,7 @@ type batchSum struct {
 // batchSums lists the last batches of one producer, with consecutive sequences.
 type batchSums []batchSum
 
-// add appends batches. It sometimes removes old ones, so the slice never has more than twice as many as count.
+// add appends batches. When the slice has twice maxSums of them, it drops the older half.
 func (s *batchSums) add(more ...batchSum) {
 	for _, b := range more {
 		if len(*s) == 2*maxSums {
@@ -34,11 +34,11 @@ func (s *batchSums) add(more ...batchSum) {
 	}
 }
 
-// kept returns the batches that count. They are the same on every replica.
+// kept returns the last maxSums batches. Only these are used, so they are the same on every replica.
 func (s batchSums) kept() batchSums { return s[max(0, len(s)-maxSums):] }
 
-// allow reports whether b, which begins at sequence, may be one of these batches. They
-// end before the sequence end. A batch that is older than all of them is allowed.
+// allow reports whether the batch b, which begins at sequence, can be a repetition of a remembered batch. end is the
+// sequence after the last remembered batch. A batch that is older than all of them cannot be checked, and is allowed.
 func (s batchSums) allow(end, sequence uint64, b batchSum) bool {
 	kept := s.kept()
 	for i := len(kept) - 1; i >= 0; i-- {

@@ -13,10 +13,10 @@ import (
 // the source keeps its tombstones. A copy that pauses for longer starts again.
 
 const (
-	// copyPatience is the longest time from a request of a copy to the answer to its next request.
-	copyPatience = time.Hour
-	// copyLease has a margin for clocks that run at different speeds.
-	copyLease = copyPatience + time.Minute
+	// maxCopyPause is the longest time that a copy may take from one request to the answer to its next request.
+	maxCopyPause = time.Hour
+	// copyLease is how long the source keeps its tombstones after a request. It has a margin for clocks that drift.
+	copyLease = maxCopyPause + time.Minute
 )
 
 // tombstoneLease keeps copies and the dropping of tombstones apart. Each side sets its field before it reads the other.
@@ -42,15 +42,16 @@ func (p *Partition) KeepsTombstones() bool {
 	return renewed != nil && time.Since(*renewed) < copyLease
 }
 
-// HoldCopies makes copies wait until the caller calls end, so it must not wait for another replica. There is one caller
-// at a time.
+// HoldCopies makes other replicas' requests for records wait until the caller calls end. Until then, the caller must
+// not wait for another replica. There is one caller at a time.
 func (p *Partition) HoldCopies() (end func()) {
 	dropping := &p.group.tombstones.dropping
 	dropping.Store(true)
 	return func() { dropping.Store(false) }
 }
 
-// BeginTombstoneDrop reports whether a Rewrite may drop tombstones. If so, it has called HoldCopies.
+// BeginTombstoneDrop reports whether a Rewrite may drop tombstones now. If so, requests for records wait until the
+// caller calls end, as with HoldCopies.
 func (p *Partition) BeginTombstoneDrop() (end func(), ok bool) {
 	end = p.HoldCopies()
 	if p.KeepsTombstones() {

@@ -81,7 +81,7 @@ func (s slowSource) Call(_ context.Context, _ uint64, _ ServerID, request, respo
 
 func TestACopyEndsWithItsLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for delay, want := range map[time.Duration]error{copyPatience / 3: nil, copyPatience * 2 / 3: errCopyPaused} {
+		for delay, want := range map[time.Duration]error{maxCopyPause / 3: nil, maxCopyPause * 2 / 3: errCopyPaused} {
 			g := &Group{cfg: GroupConfig{Peers: slowSource{delay: delay}}}
 			err := g.copyRecords("1.1", 0, 10).each(t.Context(), func([]byte) error { return nil }, func(error) bool { return true })
 			wantErr(t, err, want)

@@ -17,8 +17,8 @@ const (
 	longestTurnWait = 500 * time.Millisecond
 )
 
-// turn is the right of a partition to seal a large entry and to write it. The partitions that share a Budget get their
-// turns in order.
+// turn is a slot of the node-wide semaphore Budget.turns, which a partition needs to seal and write a large entry. The
+// partitions that share a Budget get their turns in order.
 //
 // If more partitions are busy than the disk can sync at once, an entry has to wait. It waits here and not in the log,
 // because here it still takes the batches that arrive. So the disk gets fewer and larger writes, and a batch does not
@@ -57,6 +57,7 @@ func (p *Partition) takeTurnLocked() bool {
 	}
 }
 
+// awaitTurn waits for a turn, but at most longestTurnWait, and then submits the queue.
 func (p *Partition) awaitTurn() {
 	got := true
 	select {

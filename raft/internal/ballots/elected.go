@@ -11,17 +11,19 @@ import (
 // boltStoreBucket is the bucket in which raft-boltdb stores everything except the log.
 var boltStoreBucket = []byte("conf")
 
-// Elected returns the groups that have had a leader, by either copy of a file; see raft.Elected.
+// Elected returns the groups that have had a leader, according to the ballot file at path or its second copy. It fails
+// only if neither can be read.
 func Elected(path string) (groups map[uint64]bool, err error) {
 	groups = make(map[uint64]bool)
-	err = elected(path, groups)
-	if elected(secondPath(path), groups) == nil {
+	err = addElected(path, groups)
+	if addElected(secondPath(path), groups) == nil {
 		err = nil
 	}
 	return groups, err
 }
 
-func elected(path string, groups map[uint64]bool) error {
+// addElected adds the groups that have had an election, according to one file, to groups.
+func addElected(path string, groups map[uint64]bool) error {
 	if _, err := os.Stat(path); err != nil {
 		return err
 	}

@@ -91,6 +91,7 @@ func openBallots(path string, openFile func(string) (ballotFile, error), opts Op
 	return s, nil
 }
 
+// open reads both files and merges their ballots. It then updates or rebuilds each file, so that both have all ballots.
 func (s *Files) open() error {
 	var held [2]map[uint64][]byte
 	var older [2]bool
@@ -125,7 +126,8 @@ func (s *Files) open() error {
 			s.ballots[group] = both
 		}
 	}
-	for _, i := range []int{1, 0} { // the first file of an older version has the only copies until the second file is written
+	// Begin with the second file: until that is written, a first file of an older version has the only copies.
+	for _, i := range []int{1, 0} {
 		if bad[i] == nil && !older[i] {
 			if err := s.catchUp(i, held[i]); err != nil {
 				return err

@@ -11,6 +11,7 @@ type retryingFile struct {
 	retry func(write func() error) error
 }
 
+// withRetry wraps open, so that retry may repeat the opening of a file and each write to it. retry may be nil.
 func withRetry(
 	open func(string) (ballotFile, error), retry func(write func() error) error,
 ) func(string) (ballotFile, error) {

@@ -30,7 +30,8 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // Ballot is the term and the vote of a group. They are stored as one record,
 // so that a crash can never separate the term of a vote from its candidate:
 //
-//	Version u8 | Group u64 | Revision u64 | Term u64 | VoteTerm u64 | len u8, Candidate | MissingTerm u64 | MissingIndex u64 | CRC-32C u32
+//	Version u8 | Group u64 | Revision u64 | Term u64 | VoteTerm u64 | len u8, Candidate |
+//	MissingTerm u64 | MissingIndex u64 | CRC-32C u32
 //
 // Integers are little-endian. The CRC covers everything before it. Revision counts the writes: of two valid copies, the
 // one with the higher revision is newer. MissingTerm and MissingIndex are the position up to which the log may lack
@@ -59,9 +60,9 @@ func (b Ballot) encode(group uint64) []byte {
 
 // decodeBallot decodes the ballot of a group.
 func decodeBallot(group uint64, b []byte) (Ballot, error) {
-	of, decoded, err := readBallot(b)
-	if err == nil && of != group {
-		return Ballot{}, rpc.Malformed("vote", "it is that of group %d", of)
+	owner, decoded, err := readBallot(b)
+	if err == nil && owner != group {
+		return Ballot{}, rpc.Malformed("vote", "it is that of group %d", owner)
 	}
 	return decoded, err
 }
@@ -346,7 +347,7 @@ func (s *Stable) RecordMissing(end rpc.Position) error {
 func (s *Stable) NoteTorn() error {
 	b, exists := s.State()
 	if !exists {
-		return nil // StartGroup must still see that
+		return nil // store nothing, because StartGroup must still see that the ballot is missing
 	}
 	return s.RecordMissing(rpc.Position{Term: storage.Term(b.Term), Index: rpc.UnknownIndex})
 }

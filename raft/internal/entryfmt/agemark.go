@@ -7,13 +7,14 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// AgeMark says that the records below End existed when the stopwatch (partition_age.go) showed At, in ms.
+// AgeMark says that the records below End existed when the partition's stopwatch showed At, in ms. Retention by age
+// uses these marks instead of the wall clock (partition_age.go).
 type AgeMark struct {
 	End storage.Offset
 	At  int64
 }
 
-// MaxReading is 35,000 years. Nothing overflows below it.
+// MaxReading is the largest valid AgeMark.At, in ms: about 35,000 years. Sums of such readings cannot overflow.
 const MaxReading = 1 << 50
 
 // EncodeAgeMark encodes the entry of a mark.
@@ -26,5 +27,8 @@ func EncodeAgeMark(m AgeMark) []byte {
 // AgeMarkOf decodes an entry of KindAgeMark.
 func AgeMarkOf(payload []byte) AgeMark {
 	b := payload[HeaderBytes:]
-	return AgeMark{storage.Offset(binary.LittleEndian.Uint64(b)), int64(binary.LittleEndian.Uint64(b[8:]))}
+	return AgeMark{
+		End: storage.Offset(binary.LittleEndian.Uint64(b)),
+		At:  int64(binary.LittleEndian.Uint64(b[8:])),
+	}
 }

@@ -15,10 +15,8 @@
 //	| with kind 5, for each record with an id: Record u32 (records before it) | ID 16 bytes |
 //	+--------------------------------------------------------------------------------------+
 //
-//	Version       u8   1 for the kinds 1 and 2, 2 for the kinds 3 to 5, 3 for kind 6, 4 for kind 7, 5 for kind 8; a reader refuses higher ones (ErrFormat)
-//	Kind          u8   1 data, 2 log start, 3 control, 4 what is left of an old entry (kept.go), 5 data with ids,
-//	                   6 records with the offsets of another log (restored.go), 7 as 5, and after the ids an i64 above 0: for how
-//	                   many ms the partition keeps ids, 8 age mark; 0 is invalid, so zeroed bytes never decode
+//	Version       u8   depends on the kind; a reader refuses higher versions than it knows (ErrFormat)
+//	Kind          u8   see the table below; 0 is invalid, so zeroed bytes never decode
 //	ProposerTerm  u64  the term in which the proposer was leader when it sealed the entry
 //	Number        u64  counts the data entries that the proposer sealed in that term, from 1
 //	Follows       u64  Number of the entry that must come directly before this one; 0 for the first of its term
@@ -26,6 +24,16 @@
 //	Records       u32  the sum of their counts; at least 1
 //	Time          i64  the leader's time, Unix milliseconds, never below that of the previous entry
 //	Region        u32  bytes of the batches, at most MaxEntryBytes; of a single batch, at most wire.MaxLargeBatch
+//
+//	Kind  Version  Contents
+//	1     1        data
+//	2     1        log start
+//	3     2        control
+//	4     2        the records that compaction has kept of an old entry (kept.go)
+//	5     2        data with ids
+//	6     3        records with the offsets of another log (restored.go)
+//	7     4        as 5, and after the ids an i64 above 0: for how many ms the partition keeps ids
+//	8     5        age mark
 //
 // A descriptor with Producer 0 belongs to a batch that is not deduplicated. A log start entry has the same header with
 // every number zero. In place of the batches it has an offset (u64): the offset at which the log now starts. A control

@@ -80,7 +80,7 @@ type Header struct {
 	Batches uint32
 	Records uint32
 	Time    int64
-	Region  uint32
+	Region  uint32 // the total size of the batches, in bytes
 }
 
 // Descriptor describes one batch of an entry.

@@ -29,5 +29,5 @@ func Window(payload []byte) int64 {
 
 // NextID decodes the first of the ids b.
 func NextID(b []byte) (e ID, rest []byte) {
-	return ID{binary.LittleEndian.Uint32(b), wire.ID(b[4:])}, b[IDBytes:]
+	return ID{Record: binary.LittleEndian.Uint32(b), Id: wire.ID(b[4:])}, b[IDBytes:]
 }

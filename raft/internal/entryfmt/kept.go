@@ -8,8 +8,9 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// A partition that removes single records rewrites its settled entries (storage.Log.Rewrite). What is left of an entry
-// has no header and no descriptors, because raft never sees it again:
+// A partition that removes single records, by compaction or erasure, rewrites its settled entries
+// (storage.Log.Rewrite). A "kept" entry is what remains of such an entry. It has no full header and no descriptors,
+// because raft never sees it again:
 //
 //	Version u8 = 2 | Kind u8 = 4 | Batches u32 | the batches, back to back
 //

@@ -21,19 +21,20 @@ import (
 // MaxEntryBytes.
 const maxRestoredBytes = wire.MaxFilteredBatch
 
-// EncodeRestored encodes a restored entry.
-func EncodeRestored(base storage.Offset, offsets uint32, time int64, batches int, region []byte) []byte {
-	b := make([]byte, HeaderBytes, HeaderBytes+len(region))
+// EncodeRestored encodes a restored entry that covers offsetCount offsets from base on. batchBytes holds recordCountAt
+// batches, back to back. time is in Unix milliseconds.
+func EncodeRestored(base storage.Offset, offsetCount uint32, time int64, batchCount int, batchBytes []byte) []byte {
+	b := make([]byte, HeaderBytes, HeaderBytes+len(batchBytes))
 	h := Header{
 		Kind:    KindRestored,
 		Number:  uint64(base),
-		Batches: uint32(batches),
-		Records: offsets,
+		Batches: uint32(batchCount),
+		Records: offsetCount,
 		Time:    time,
-		Region:  uint32(len(region)),
+		Region:  uint32(len(batchBytes)),
 	}
 	h.Put(b)
-	return append(b, region...)
+	return append(b, batchBytes...)
 }
 
 // checkRestored checks that the batches of a restored entry are whole and have no more offsets than the entry.

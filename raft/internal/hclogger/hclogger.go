@@ -44,7 +44,8 @@ func (l *zapLogger) Log(level hclog.Level, msg string, args ...any) {
 	if level == hclog.Off {
 		return
 	}
-	if expected(args) || msg == "failed to take snapshot" { // takeSnapshot warns of that
+	// The group logs its own warning about a failed snapshot.
+	if isRoutine(args) || msg == "failed to take snapshot" {
 		level = hclog.Debug
 	}
 	if entry := l.z.Check(zapLevel(level), msg); entry != nil {
@@ -52,9 +53,9 @@ func (l *zapLogger) Log(level hclog.Level, msg string, args ...any) {
 	}
 }
 
-// expected reports whether the message does not concern this replica:
-// there is nothing new for a snapshot, a replica catches up, or the problem is another server.
-func expected(args []any) bool {
+// isRoutine reports whether a message with these arguments shows no fault of this replica: there is nothing new for a
+// snapshot, a replica catches up, or the problem is with another server.
+func isRoutine(args []any) bool {
 	for _, a := range args {
 		if a == "peer" || a == "target" {
 			return true

@@ -11,12 +11,15 @@ import (
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
+// This file decides when a connection is lost, by PINGs and timeouts, and measures its round trip.
+
 const (
 	// PingAfter is how long this end may send nothing before it sends a PING.
 	PingAfter = 250 * time.Millisecond
 	// lostAfter is how long nothing may arrive before the connection counts as lost.
 	lostAfter = 2 * time.Second
-	// dataPingAfter and dataLostAfter hold for a data connection, as long as bytes of that node arrive on another one.
+	// dataPingAfter and dataLostAfter replace these times for a data connection, as long as bytes from the same node
+	// arrive on another connection.
 	dataPingAfter = time.Second
 	dataLostAfter = 10 * time.Second
 	// starvedFor is how long a slow frame on one connection excuses the silence of the others of that node.
@@ -36,7 +39,11 @@ type peerActivity struct {
 }
 
 func newPeerActivity() *peerActivity {
-	return &peerActivity{clock: newMonotonic(), version: func() uint64 { return 0 }, heardVersion: func(uint64) {}}
+	return &peerActivity{
+		clock:        newMonotonic(),
+		version:      func() uint64 { return 0 },
+		heardVersion: func(uint64) {},
+	}
 }
 
 // activity returns the peerActivity of a server.
@@ -50,7 +57,7 @@ func (m *Mux) activity(of rpc.ServerID) *peerActivity {
 	return a.(*peerActivity)
 }
 
-// receiving implements rpc.Transport.
+// receiving reports whether a large frame from a server has recently been arriving slowly (rpc.Transport.Receiving).
 func (m *Mux) receiving(from rpc.ServerID) bool {
 	peer := m.activity(from)
 	return peer.clock.since(peer.slow.Load()) < dataLostAfter
@@ -103,7 +110,11 @@ func (c *muxConn) noteCongestion() {
 // silent reports whether the connection counts as lost.
 func (c *muxConn) silent() bool {
 	if c.isData.Load() {
-		return c.silence() > dataLostAfter || c.peer.clock.since(max(c.peer.heard.Load(), c.peer.slow.Load())) > lostAfter
+		if c.silence() > dataLostAfter {
+			return true
+		}
+		lastSignOfLife := max(c.peer.heard.Load(), c.peer.slow.Load()) // on any connection with that node
+		return c.peer.clock.since(lastSignOfLife) > lostAfter
 	}
 	return c.silence() > lostAfter
 }
@@ -112,7 +123,8 @@ func (c *muxConn) silent() bool {
 // of the others, so a slow frame counts for all of them.
 func (c *muxConn) silence() time.Duration {
 	heard := c.heard.Load()
-	return c.peer.clock.since(max(heard, min(c.peer.slow.Load(), heard+int64(starvedFor))))
+	slowProgress := min(c.peer.slow.Load(), heard+int64(starvedFor))
+	return c.peer.clock.since(max(heard, slowProgress))
 }
 
 // lastHeard returns when the last bytes arrived.
@@ -122,15 +134,15 @@ func (c *muxConn) lastHeard() time.Time { return c.peer.clock.timeOf(c.heard.Loa
 func (c *muxConn) Read(b []byte) (int, error) {
 	n, err := c.conn.Read(b)
 	if n > 0 {
-		c.arrived()
+		c.noteArrival()
 	} else if err != nil && c.silent() {
 		err = errSilent
 	}
 	return n, err
 }
 
-// arrived notes that bytes have arrived. The goroutine that reads calls it.
-func (c *muxConn) arrived() {
+// noteArrival records that bytes have arrived. The goroutine that reads calls it.
+func (c *muxConn) noteArrival() {
 	now := c.peer.clock.now()
 	c.heard.Store(now)
 	c.peer.heard.Store(now)
@@ -165,8 +177,8 @@ func (c *muxConn) sendPingLocked(op wire.Op, p wire.Ping, corr uint32) {
 	}
 }
 
-// pinged handles a PING or a PONG.
-func (c *muxConn) pinged(op wire.Op, p wire.Ping, corr uint32) {
+// handlePing answers a PING, or measures the round trip by a PONG.
+func (c *muxConn) handlePing(op wire.Op, p wire.Ping, corr uint32) {
 	if op == wire.OpPing {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -179,30 +191,33 @@ func (c *muxConn) pinged(op wire.Op, p wire.Ping, corr uint32) {
 	}
 }
 
-// roundTrips estimates the delay of the network. The shortest round trip has waited least for a busy CPU. Load scatters
-// round trips and distance does not, so the estimate rises only if most of the last four seconds agree.
+// roundTrips estimates the delay of the network by the shortest recent round trip, because that one has waited least
+// for a busy CPU. Load makes round trips vary, and distance does not. So the estimate rises only if most round trips of
+// the last four seconds are close to each other.
 type roundTrips struct {
 	recent [8]time.Duration // only the goroutine that reads uses recent and count
 	count  int
-	least  atomic.Int64
-	mean   atomic.Int64 // a moving average, only for findings
+	least  atomic.Int64 // the estimate, in nanoseconds
+	mean   atomic.Int64 // a moving average, in nanoseconds; not used for the estimate
 }
 
 func (r *roundTrips) add(d time.Duration) {
 	r.recent[r.count%len(r.recent)] = d
 	r.count++
+	const meanWindow = 32
 	mean := r.mean.Load()
-	r.mean.Store(mean + (int64(d)-mean)/int64(min(r.count, 32)))
+	r.mean.Store(mean + (int64(d)-mean)/int64(min(r.count, meanWindow)))
 	sorted := r.recent
 	slices.Sort(sorted[:])
+	mostAgree := sorted[len(sorted)*5/8] < sorted[0]*3/2 // six of the eight are within half of the shortest
 	if r.count == 1 || d < r.shortest() {
 		r.least.Store(int64(d))
-	} else if sorted[len(sorted)*5/8] < sorted[0]*3/2 {
+	} else if mostAgree {
 		r.least.Store(int64(sorted[0]))
 	}
 }
 
-// shortest returns 0 before the first measurement.
+// shortest returns the estimated delay of the network; 0 before the first measurement.
 func (r *roundTrips) shortest() time.Duration { return time.Duration(r.least.Load()) }
 
 // RoundTrips calls visit for each link that has measured its round trip.

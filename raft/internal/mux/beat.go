@@ -6,13 +6,15 @@ import (
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
-// A beat is sent as a request of Ask that gets no answer.
+// A beat is a small periodic message from one node to another, outside of any group. It is sent as a request of Ask
+// with the kind beatKind, and gets no answer.
 const beatKind = 0
 
 // SendBeat sends a few bytes to Config.Beat of another node, if there is a connection. It does not block.
 func (m *Mux) SendBeat(to rpc.ServerID, beat []byte) {
 	if s := m.connected(to); s != nil {
-		_ = s.send(rpc.Message{Kind: rpc.KindAsk, Head: append([]byte{beatKind}, beat...)}, NoAnswer, rpc.SendWithoutBlocking)
+		msg := rpc.Message{Kind: rpc.KindAsk, Head: append([]byte{beatKind}, beat...)}
+		_ = s.send(msg, NoAnswer, rpc.SendWithoutBlocking)
 	}
 }
 
@@ -29,5 +31,6 @@ func (m *Mux) Silence(of rpc.ServerID) (silence, roundTrip time.Duration) {
 			data.bulk.noteCongestion()
 		}
 	}
-	return s.peer.clock.since(max(s.peer.heard.Load(), s.peer.slow.Load())), time.Duration(s.trips.mean.Load())
+	lastSignOfLife := max(s.peer.heard.Load(), s.peer.slow.Load())
+	return s.peer.clock.since(lastSignOfLife), time.Duration(s.trips.mean.Load())
 }

@@ -13,7 +13,8 @@ func (m monotonic) now() int64                        { return int64(time.Since(
 func (m monotonic) readingAt(t time.Time) int64       { return int64(t.Sub(m.zero)) }
 func (m monotonic) since(reading int64) time.Duration { return time.Duration(m.now() - reading) }
 
-// timeOf counts back from now, so the result shows the wall clock as it is set now, and time.Since of it is monotonic.
+// timeOf converts a reading to a time. It counts back from now, so the result matches the wall clock as it is set now,
+// and time.Since of the result is monotonic.
 func (m monotonic) timeOf(reading int64) time.Time {
 	now := time.Now()
 	return now.Add(time.Duration(reading - m.readingAt(now)))

@@ -26,7 +26,7 @@ func TestSilenceIgnoresAStepOfTheWallClock(t *testing.T) {
 	const day = 24 * 60 * 60
 	for _, step := range []int64{-day, day} {
 		c, before := &muxConn{peer: newPeerActivity()}, time.Now()
-		c.arrived()
+		c.noteArrival()
 		c.peer.clock.zero = testenv.Stepped(t, c.peer.clock.zero, step)
 		if silence := c.silence(); silence < 0 || silence > time.Since(before) {
 			t.Errorf("after a step of %d s, the silence is %v", step, silence)

@@ -35,6 +35,7 @@ const (
 	readBytes = 64 << 10
 )
 
+// This line checks at compile time that the head of the largest append fits into the read buffer.
 var _ [readBytes - rpc.AppendHeadBytes - rpc.AppendEntryBytes*rpc.MaxAppendEntries]struct{}
 
 // muxConn is either end of a connection between two nodes. It writes and reads frames, answers PINGs, and notices when
@@ -51,7 +52,7 @@ type muxConn struct {
 	wake    chan struct{} // tells the writer goroutine to write; closed by close
 	appends atomic.Int32  // appends with entries that are not answered yet
 
-	// See alive.go.
+	// These fields decide whether the connection is alive (alive.go).
 	opened     time.Time
 	heard      atomic.Int64 // when the last bytes arrived, by peer.clock
 	frameBegan int64        // when the first bytes of the frame that is being read arrived; 0 between frames
@@ -61,18 +62,18 @@ type muxConn struct {
 
 	background sync.WaitGroup // everything that this connection has started
 
-	mu       sync.Mutex // guards the fields below
-	closed   bool
-	measures bool          // this end measures the round trip
-	pongDue  time.Time     // the other end does, so this one will send a PONG by then
-	writing  bool          // a goroutine is writing, or is about to
-	wrote    bool          // something was written since keepAlive last checked
-	small    []byte        // encoded frames without a body
-	ready    []rpc.Message // frames with a body; each head is the whole frame without the body
-	bulk     []rpc.Message // frames with more payload than BulkBytes
-	gather   *time.Timer
-	waiting  bool   // whether the gather timer runs
-	told     uint64 // the version that the other end has
+	mu          sync.Mutex // guards the fields below
+	closed      bool
+	measures    bool          // this end measures the round trip
+	pongDue     time.Time     // if the other end measures, this end will send a PONG by then, and needs no PING
+	writing     bool          // a goroutine is writing, or is about to
+	wrote       bool          // something was written since keepAlive last checked
+	small       []byte        // encoded frames without a body
+	ready       []rpc.Message // frames with a body; each head is the whole frame without the body
+	bulk        []rpc.Message // frames with more payload than BulkBytes
+	gather      *time.Timer
+	waiting     bool   // whether the gather timer runs
+	sentVersion uint64 // the last Config.Version that was sent to the other end
 
 	// Only the goroutine that writes uses these.
 	spare   []byte
@@ -82,13 +83,18 @@ type muxConn struct {
 
 // newMuxConn takes over conn. It closes conn when ctx ends, if not earlier.
 func newMuxConn(ctx context.Context, conn net.Conn, peer *peerActivity) *muxConn {
-	c := &muxConn{conn: conn, hasRoom: roomOf(conn), ended: make(chan struct{}), wake: make(chan struct{}, 1)}
+	c := &muxConn{
+		conn:    conn,
+		hasRoom: roomOf(conn),
+		ended:   make(chan struct{}),
+		wake:    make(chan struct{}, 1),
+	}
 	c.in = bufio.NewReaderSize(c, readBytes)
 	c.opened = time.Now()
 	c.peer = peer
-	c.arrived()
+	c.noteArrival()
 	if below, ok := conn.(interface{ OnArrival(func()) }); ok {
-		below.OnArrival(c.arrived)
+		below.OnArrival(c.noteArrival)
 	}
 	c.background.Go(func() { c.keepAlive(ctx) })
 	c.background.Go(c.writer)
@@ -176,7 +182,7 @@ func (c *muxConn) next() (incoming, error) {
 			if frame.kind != rpc.KindVersion {
 				return frame, nil
 			}
-			if err := c.hearVersion(frame); err != nil {
+			if err := c.receiveVersion(frame); err != nil {
 				return incoming{}, err
 			}
 		case wire.OpPing, wire.OpPong:
@@ -185,7 +191,7 @@ func (c *muxConn) next() (incoming, error) {
 				return incoming{}, err
 			}
 			c.in.Discard(size)
-			c.pinged(f.Op, p, f.Corr)
+			c.handlePing(f.Op, p, f.Corr)
 		default:
 			return incoming{}, fmt.Errorf("raft: a peer sent %s", f.Op)
 		}
@@ -217,7 +223,7 @@ func (c *muxConn) send(m rpc.Message, corr uint32, mode rpc.SendMode) error {
 	if c.closed {
 		return net.ErrClosed
 	}
-	c.tellVersionLocked()
+	c.sendVersionLocked()
 	m.Corr = corr
 	if m.Size == 0 && !m.Entries {
 		c.queueSmallLocked(m, corr, sum)
@@ -235,7 +241,7 @@ func (c *muxConn) send(m rpc.Message, corr uint32, mode rpc.SendMode) error {
 		}
 	}
 	switch {
-	case c.writing:
+	case c.writing: // the goroutine that is writing sends this frame too
 	case mode == rpc.SendGathered:
 		c.writeSoonLocked()
 	case c.busy():
@@ -331,6 +337,7 @@ func (c *muxConn) writeLocked() {
 		size += c.ready[n].Size
 	}
 	buffers = takeMessages(buffers, &c.ready, n)
+	// A bulk frame must not overtake an earlier append of its group.
 	goesFirst := func(m rpc.Message) bool { return m.Entries && m.Group == c.bulk[0].Group }
 	if len(c.bulk) > 0 && !slices.ContainsFunc(c.ready, goesFirst) {
 		buffers = takeMessages(buffers, &c.bulk, 1)

@@ -10,10 +10,10 @@ import (
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
-// A link has a control connection and two data connections. These carry the entries and records of partitions: one the
-// small appends, and one all that is large. So heartbeats, votes and the catalog never wait in a socket that is full of
-// records, and neither does a small append. The link is up as soon as it has the control connection, and it ends when
-// any of the three ends.
+// A link has a control connection and two data connections. The data connections carry the entries and records of
+// partitions: one carries the small appends, and the other everything large. So heartbeats, votes, the catalog and
+// small appends never wait in a socket that is full of records. The link is up as soon as it has the control
+// connection, and it ends when any of the three ends.
 
 // dataConns are the data connections of a link.
 type dataConns struct{ small, bulk *session }
@@ -27,9 +27,10 @@ func (l *link) runData(ctx context.Context, control *session) error {
 	control.measure()
 	both, ctx := errgroup.WithContext(ctx)
 	var first atomic.Pointer[session]
-	opened := func(s *session) { // records could crowd out a handshake, so they wait for both
+	// The data connections are used only when both are open, because records on one could starve the other's handshake.
+	opened := func(s *session) {
 		if !first.CompareAndSwap(nil, s) {
-			control.setData(dataConns{first.Load(), s})
+			control.setData(dataConns{small: first.Load(), bulk: s})
 		}
 	}
 	for range 2 {
@@ -61,7 +62,7 @@ func (s *session) setData(data dataConns) {
 // forEntries returns the connections of this link that carry the entries of a group. Both are nil if they are not open yet.
 func (s *session) forEntries(group uint64) dataConns {
 	if rpc.IsCatalog(group) {
-		return dataConns{s, s}
+		return dataConns{small: s, bulk: s}
 	}
 	if data := s.data.Load(); data != nil {
 		return *data

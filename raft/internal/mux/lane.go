@@ -11,18 +11,19 @@ import (
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
-// lane is the rpc.Lane of a Mux. It ends with its link.
+// lane sends the appends of one group to one node, in order (rpc.Lane). It ends with its link.
 //
-// Only one connection keeps an order. So a lane changes to the other one only when its last append is answered. A bulk
-// frame waits for that, and a small append follows the bulk frames instead.
+// Order is guaranteed only within one connection. So a lane switches between the two data connections only when its
+// last append is answered. A bulk frame waits for that answer. A small append does not wait, but follows the bulk
+// frames on their connection.
 type lane struct {
 	group   uint64
 	control *session
 	conns   dataConns
-	last    call
+	last    call // the last append that was sent
 }
 
-// lane implements rpc.Transport.
+// lane returns a lane for the appends of a group to a server, or nil if the connections for it are not open.
 func (m *Mux) lane(group uint64, to rpc.ServerID) rpc.Lane {
 	if control := m.connected(to); control != nil {
 		if conns := control.forEntries(group); conns.small != nil {
@@ -110,7 +111,8 @@ type appendQueues struct {
 	waiting map[uint64][]job // by group; present while a goroutine serves that group
 }
 
-// add queues j if a goroutine serves its group, and reports whether it did. Otherwise the caller must have j served.
+// add queues j if a goroutine is serving its group, and reports whether it did. Otherwise it marks the group as served,
+// and the caller must start serving j.
 func (q *appendQueues) add(j job) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -161,7 +163,7 @@ func (s *server) serveAppends(ctx context.Context, first job) {
 	}
 }
 
-// joinAppends returns one append for the first n jobs, which continue each other. So they share one sync.
+// joinAppends merges the first n jobs, as many as continue each other and fit, into one append. So they share one sync.
 func joinAppends(jobs []job) (req *hraft.AppendEntriesRequest, n int) {
 	req = entriesOf(jobs[0])
 	bytes := rpc.PayloadBytes(req.Entries)

@@ -38,8 +38,8 @@ type link struct {
 	mu      sync.Mutex    // guards the fields below
 	current *session      // nil if there is no connection
 	up      chan struct{} // closed while there is a connection
-	refused bool
-	heard   time.Time // when bytes last arrived on an earlier connection
+	refused bool          // the other host refused the last attempt to connect
+	heard   time.Time     // when bytes last arrived on an earlier connection
 }
 
 func newLink(m *Mux, to rpc.ServerID) *link {
@@ -50,6 +50,7 @@ func newLink(m *Mux, to rpc.ServerID) *link {
 
 // run connects and serves connections until the link is forgotten.
 func (l *link) run() {
+	const notRefused = false
 	logger := l.mux.cfg.Logger.With(zap.String("server", string(l.to)))
 	pauses := backoff.Pauses{First: redialAfter, Limit: RedialLimit}
 	logged := false // the reason for the missing connection was logged
@@ -58,11 +59,11 @@ func (l *link) run() {
 		if err == nil {
 			began := time.Now()
 			s := newSession(l.ctx, conn, l.to, l.mux.activity(l.to))
-			l.set(s, false)
+			l.set(s, notRefused)
 			logger.Info("connected")
 			logged = false
 			err = l.serve(s)
-			l.set(nil, false)
+			l.set(nil, notRefused)
 			s.end()
 			if time.Since(began) > RedialLimit {
 				pauses.Reset()
@@ -119,7 +120,8 @@ func (l *link) dialNow() {
 	}
 }
 
-// set stores the current connection, and calls Link if that changes anything.
+// set stores the current connection (nil if there is none), and whether the last attempt to connect was refused. It
+// calls Config.Link if that changes anything.
 func (l *link) set(s *session, refused bool) {
 	l.mu.Lock()
 	changed := s != l.current || refused != l.refused

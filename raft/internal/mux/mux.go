@@ -139,7 +139,7 @@ func (m *Mux) Close() {
 	m.all.Wait()
 }
 
-// call implements rpc.Transport.
+// call sends a request to a group's replica on another server, and waits for the answer (rpc.Transport.Call).
 //
 // Without a connection, it fails at once with ErrNoPeer. Only appends and snapshots wait for a connection: if they failed
 // at once, raft would pause for up to 10 s after several failures, and a follower that has returned would lag meanwhile.
@@ -167,7 +167,7 @@ func modeOf(request any) rpc.SendMode {
 	return rpc.SendNow
 }
 
-// tell implements rpc.Transport.
+// tell sends an append that gets no answer, without blocking, and reports whether it could (rpc.Transport.Tell).
 func (m *Mux) tell(group uint64, to rpc.ServerID, req *hraft.AppendEntriesRequest, mode rpc.SendMode) bool {
 	s := m.connected(to)
 	if s != nil && !rpc.IsHeartbeat(req) {
@@ -185,20 +185,22 @@ func (m *Mux) connected(to rpc.ServerID) *session {
 	if l == nil {
 		return nil
 	}
-	s, _ := l.session(m.ctx, false) // fails only if it waits
+	const wait = false
+	s, _ := l.session(m.ctx, wait) // fails only if it waits
 	return s
 }
 
 // Ask sends a request to the Ask function of another node. The caller
 // defines kind and the bytes of the request. The errors are those of rpc.Transport.Call.
 func (m *Mux) Ask(ctx context.Context, to rpc.ServerID, kind uint8, request []byte) ([]byte, error) {
-	// A question of this size has a large record, which would hold up heartbeats on the control connection.
+	// A request of this size holds a large record, which would delay heartbeats on the control connection.
 	msg := rpc.Message{Kind: rpc.KindAsk, Head: []byte{kind}, Data: len(request) > 2*rpc.MaxAppendBytes}
 	msg.Add(request)
 	if err := msg.Check(); err != nil {
 		return nil, err
 	}
-	return m.exchange(ctx, to, msg, false, rpc.SendNow)
+	const wait = false
+	return m.exchange(ctx, to, msg, wait, rpc.SendNow)
 }
 
 // exchange sends a message and returns the answer. If wait is true, it waits for a connection.

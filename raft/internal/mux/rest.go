@@ -7,17 +7,21 @@ import (
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
+// An idle group "rests": its leader sends no heartbeats, and instead checks at each beat that the connection to the
+// follower is alive (raft/group_rest.go).
+
 const (
 	// RestBeat is how often the leader of a resting group checks the connection to a follower.
 	RestBeat = 1500 * time.Millisecond
-	// restPhases is at how many moments within RestBeat the groups do that. To wake a thread costs much more than the
-	// check, so many groups share a moment. If all did, they would delay the busy ones.
+	// restPhases is the number of moments within RestBeat over which the groups' checks are spread. Waking a thread
+	// costs much more than a check, so many groups share a moment. If all shared one, they would delay the busy groups.
 	restPhases = 16
 	// AliveFor is how long nothing may arrive on a connection before resting groups count the other node as silent.
 	AliveFor = 3 * PingAfter
 )
 
-// rest implements rpc.Transport.
+// rest asks a follower to rest, and returns nil if it cannot send the request (rpc.Transport.Rest). If late is true,
+// the checks are shifted by half a beat.
 func (m *Mux) rest(group uint64, to rpc.ServerID, req *rpc.RestRequest, late bool) rpc.RestCall {
 	s := m.connected(to)
 	msg, err := rpc.EncodeRequest(group, req, nil)
@@ -32,7 +36,7 @@ func (m *Mux) rest(group uint64, to rpc.ServerID, req *rpc.RestRequest, late boo
 	if late {
 		phase += restPhases / 2
 	}
-	return muxRest{c, m.began.Add(-RestBeat / restPhases * phase)}
+	return muxRest{call: c, phase: m.began.Add(-RestBeat / restPhases * phase)}
 }
 
 // muxRest is the RestCall of a Mux.

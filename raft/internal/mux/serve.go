@@ -113,7 +113,7 @@ func (s *server) run(ctx context.Context) error {
 		case <-s.ended:
 			return net.ErrClosed
 		}
-		j := job{f, request, body, err}
+		j := job{frame: f, request: request, body: body, refused: err}
 		if entriesOf(j) != nil && s.queues.add(j) {
 			continue
 		}
@@ -169,6 +169,7 @@ func (s *server) request(f incoming) (request any, body []byte, err error) {
 	return asked{kind: b[0], data: b[1:]}, nil, nil
 }
 
+// serve answers a request other than an append with entries.
 func (s *server) serve(ctx context.Context, j job) {
 	answer := rpc.Message{}
 	err := j.refused
@@ -195,7 +196,8 @@ func (s *server) serveGroup(ctx context.Context, group uint64, request any, body
 	if err != nil {
 		return answer, err
 	}
-	if b := rpc.EncodeResponse(response); len(b) > roomBytes { // the answers to appends overtake it
+	// A large answer goes into the body, so that the answers to appends can overtake it.
+	if b := rpc.EncodeResponse(response); len(b) > roomBytes {
 		answer.Add(b)
 	} else {
 		answer.Head = b
@@ -203,6 +205,7 @@ func (s *server) serveGroup(ctx context.Context, group uint64, request any, body
 	return answer, nil
 }
 
+// answer sends the answer to the request f, or err if that is not nil.
 func (s *server) answer(ctx context.Context, f incoming, answer rpc.Message, err error, mode rpc.SendMode) {
 	if f.corr == NoAnswer {
 		return

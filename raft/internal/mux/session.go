@@ -125,10 +125,10 @@ type call struct {
 	session *session
 	group   uint64
 	corr    uint32
-	size    int64               // it counts in unanswered or smallBytes
-	entries bool                // it counts in muxConn.appends
+	size    int64               // payload bytes; counted in session.unanswered or session.smallBytes
+	entries bool                // an append with entries; counted in muxConn.appends
 	answer  chan incomingAnswer // has one place; closed if the connection ends first
-	ended   chan struct{}       // see end; only in session.calls
+	ended   chan struct{}       // created on demand by the method end, and only in the copy in session.calls
 }
 
 // end returns a channel that is closed when the call has its answer or has failed. It returns nil if that is so already.
@@ -136,16 +136,16 @@ func (c call) end() <-chan struct{} {
 	s := c.session
 	s.callsMu.Lock()
 	defer s.callsMu.Unlock()
-	stored, runs := s.calls[c.corr]
-	if runs && stored.ended == nil {
+	stored, pending := s.calls[c.corr]
+	if pending && stored.ended == nil {
 		stored.ended = make(chan struct{})
 		s.calls[c.corr] = stored
 	}
 	return stored.ended
 }
 
-// begin sends a request; only start may give it a bulk frame. The session forgets the call when the answer arrives, also
-// if nobody waits for it.
+// begin sends a request without waiting for room. A bulk frame must come through start, which reserves its room. The
+// session forgets the call when the answer arrives, even if nobody waits for it.
 func (s *session) begin(m rpc.Message, mode rpc.SendMode) (call, error) {
 	c := call{
 		session: s,

@@ -42,7 +42,7 @@ func congestedAt(conn net.Conn) (at time.Time) {
 	return at
 }
 
-// socketOf returns nil if conn has no socket.
+// socketOf returns the socket below conn, or nil if it has none.
 func socketOf(conn net.Conn) syscall.RawConn {
 	if socket, ok := conn.(syscall.Conn); ok {
 		if raw, err := socket.SyscallConn(); err == nil {

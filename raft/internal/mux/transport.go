@@ -13,17 +13,19 @@ import (
 // transport is the rpc.Transport for the groups of one generation.
 type transport struct {
 	mux  *Mux
-	bits uint64
+	bits uint64 // the generation, shifted to its place in a group's number
 }
 
 // Transport returns the transport for the groups of a generation.
 func (m *Mux) Transport(generation uint16) rpc.Transport {
-	return transport{m, uint64(generation) << rpc.GenerationShift}
+	return transport{mux: m, bits: uint64(generation) << rpc.GenerationShift}
 }
 
 func (t transport) WireID(group uint64) uint64 { return group | t.bits }
 
-func (t transport) Call(ctx context.Context, group uint64, to rpc.ServerID, request, response any, body io.Reader) error {
+func (t transport) Call(
+	ctx context.Context, group uint64, to rpc.ServerID, request, response any, body io.Reader,
+) error {
 	return t.mux.call(ctx, t.WireID(group), to, request, response, body)
 }
 

@@ -9,17 +9,18 @@ import (
 // Each end of a connection sends Config.Version ahead of its first message after a change. So no message overtakes the
 // version under which it was sent, whichever connection it takes.
 
-// tellVersionLocked queues the version if it has changed. The frames in small are written before all others.
-func (c *muxConn) tellVersionLocked() {
-	if version := c.peer.version(); version != c.told {
-		c.told = version
+// sendVersionLocked queues the version if it has changed. It goes into c.small, which is written before all other
+// frames.
+func (c *muxConn) sendVersionLocked() {
+	if version := c.peer.version(); version != c.sentVersion {
+		c.sentVersion = version
 		m := rpc.Message{Kind: rpc.KindVersion, Head: rpc.AppendUint64s(nil, version)}
 		c.queueSmallLocked(m, NoAnswer, rpc.AddSum(rpc.SumOf(NoAnswer, m.Group, m.Kind), m.Head))
 	}
 }
 
-// hearVersion reads the payload of a frame with a version.
-func (c *muxConn) hearVersion(f incoming) error {
+// receiveVersion reads the payload of a version frame, and passes the version to Config.HeardVersion.
+func (c *muxConn) receiveVersion(f incoming) error {
 	b, err := c.payload(f)
 	if err != nil {
 		return err

@@ -63,6 +63,7 @@ type Message struct {
 	Taken   chan struct{} // if not nil, closed when its write begins
 }
 
+// Add appends b to the body, without copying it.
 func (m *Message) Add(b []byte) {
 	if len(b) > 0 {
 		m.Body = append(m.Body, b)
@@ -174,6 +175,7 @@ func (m *Message) addInstall(r *hraft.InstallSnapshotRequest, snapshot io.Reader
 	return nil
 }
 
+// Check returns ErrTooLarge if the message does not fit into a frame.
 func (m *Message) Check() error {
 	if n := len(m.Head) + m.Size; n > maxMessageBytes {
 		return fmt.Errorf("%w: a message of %d bytes, limit %d", ErrTooLarge, n, maxMessageBytes)
@@ -292,12 +294,12 @@ func DecodeRequest(kind uint8, b []byte, sender hraft.RPCHeader) (request any, b
 	case KindSizedRecords:
 		r := RecordsRequest{From: storage.Offset(d.u64()), To: storage.Offset(d.u64())}
 		size := d.u64()
-		request = &SizedRecordsRequest{r, int(size)}
+		request = &SizedRecordsRequest{RecordsRequest: r, Bytes: int(size)}
 		d.bad = d.bad || size > MaxRecordsBytes
 	case KindSurvey:
 		request = &SurveyRequest{From: storage.Index(d.u64()), To: storage.Index(d.u64()), Snapshot: d.bool()}
 	case KindLed:
-		request = &LedRequest{storage.Term(d.u64())}
+		request = &LedRequest{Term: storage.Term(d.u64())}
 	case KindOutline:
 		request = d.outline(sender)
 	case KindRole:
@@ -316,6 +318,7 @@ func DecodeRequest(kind uint8, b []byte, sender hraft.RPCHeader) (request any, b
 	return request, body, d.done(kind)
 }
 
+// install decodes the fields of a request to install a snapshot, and returns the snapshot as body.
 func (d *unpacker) install(sender hraft.RPCHeader) (r *hraft.InstallSnapshotRequest, body []byte) {
 	r = &hraft.InstallSnapshotRequest{
 		RPCHeader:          sender,
@@ -331,6 +334,7 @@ func (d *unpacker) install(sender hraft.RPCHeader) (r *hraft.InstallSnapshotRequ
 	return r, body
 }
 
+// outline decodes an OutlineRequest.
 func (d *unpacker) outline(sender hraft.RPCHeader) *OutlineRequest {
 	o := &OutlineRequest{From: storage.Offset(d.u64()), To: storage.Offset(d.u64())}
 	copy(o.Sum[:], d.take(uint64(len(o.Sum))))

@@ -73,7 +73,7 @@ func (e *PeerError) Unwrap() error { return e.reason }
 
 // NewPeerError returns a *PeerError that unwraps to reason.
 func NewPeerError(group uint64, server ServerID, reason error) error {
-	return &PeerError{group, server, reason}
+	return &PeerError{Group: group, Server: server, reason: reason}
 }
 
 // ConnectionBroke reports whether a call has failed for lack of a connection, and not with an error of the other node.
@@ -87,7 +87,11 @@ const codeNotLeader = 1
 // errorCodes lists the errors that another node can still match with
 // errors.Is. The index is the error's code. Code 0 stands for any other error.
 var errorCodes = [...]error{
-	codeNotLeader: ErrNotLeader, 2: ErrUnknownOutcome, 3: ErrClosed, 4: ErrRefused, 5: ErrNoPeer,
+	codeNotLeader: ErrNotLeader,
+	2:             ErrUnknownOutcome,
+	3:             ErrClosed,
+	4:             ErrRefused,
+	5:             ErrNoPeer,
 }
 
 // EncodeError encodes an error as an answer of kind KindError.

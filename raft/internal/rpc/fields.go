@@ -5,9 +5,10 @@ import "encoding/binary"
 // unpacker reads fields from the front of a message. Fields after the end are zero, and done then returns an error.
 type unpacker struct {
 	b   []byte
-	bad bool
+	bad bool // a field was missing or invalid
 }
 
+// take returns the next n bytes, without copying them.
 func (d *unpacker) take(n uint64) []byte {
 	if n > uint64(len(d.b)) {
 		d.b = nil
@@ -46,6 +47,7 @@ func (d *unpacker) bool() bool {
 	return v == 1
 }
 
+// done returns an error if a field was bad, or if bytes are left. kind is that of the message.
 func (d *unpacker) done(kind uint8) error {
 	if d.bad || len(d.b) != 0 {
 		return Malformed("message", "kind %d has a wrong size or an invalid value", kind)

@@ -80,16 +80,17 @@ type SurveyResponse struct {
 
 	Start, Settled storage.Offset // as in storage.Bounds
 
-	Leads bool // raft leads there
+	Leads bool // the replica is the leader
 	Doubt bool // the log may lack entries that the replica has acknowledged
 	Torn  bool // the reason is a torn or corrupt last write
 	Fresh bool // the replica is empty or still being added
 
-	Members  []Member // the newest that it can read
+	Members  []Member // the newest configuration that the replica can read
 	Snapshot []byte
 	Remains  storage.Remains // of the first entry, if that is corrupt
 
-	// Entries that the replica knows to be lost everywhere come alone, and are commands without payload.
+	// EntriesResponse has the requested entries. Entries that the replica knows to be lost everywhere are sent as
+	// commands without payload, and never in one answer with good entries.
 	EntriesResponse
 }
 

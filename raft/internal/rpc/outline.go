@@ -12,12 +12,13 @@ import (
 // EntryHeaderBytes is the size of the header of a partition's entry. The batches begin after it.
 const EntryHeaderBytes = 46
 
-// OutlineRequest is an append without the batches of its entries.
+// OutlineRequest is an append without the batches of its entries. A new replica takes these from a backup instead, and
+// checks them against Sum (group_seed.go).
 type OutlineRequest struct {
-	From, To storage.Offset    // the offsets of the batches
-	Sum      [sha256.Size]byte // of all batches, back to back
-	Cuts     []uint32          // for each entry, how many bytes are missing after its header
-	Rest     *hraft.AppendEntriesRequest
+	From, To storage.Offset              // the offsets of the batches
+	Sum      [sha256.Size]byte           // of all batches, back to back
+	Cuts     []uint32                    // for each entry, how many bytes are missing after its header
+	Rest     *hraft.AppendEntriesRequest // the append, without the batches
 }
 
 // OutlineResponse answers an OutlineRequest.

@@ -9,16 +9,22 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
+// These are the flags in the answer to an append.
+const (
+	flagSuccess        = 1 << 0
+	flagNoRetryBackoff = 1 << 1
+)
+
 // EncodeResponse encodes the answer to a request of a group.
 func EncodeResponse(response any) []byte {
 	switch r := response.(type) {
 	case *hraft.AppendEntriesResponse:
 		var flags byte
 		if r.Success {
-			flags |= 1
+			flags |= flagSuccess
 		}
 		if r.NoRetryBackoff {
-			flags |= 2
+			flags |= flagNoRetryBackoff
 		}
 		return append(AppendUint64s(make([]byte, 0, 17), r.Term, r.LastLog), flags)
 	case *OutlineResponse:
@@ -40,14 +46,19 @@ func EncodeResponse(response any) []byte {
 	case *EntriesResponse:
 		return append(AppendUint64s(make([]byte, 0, 8+len(r.Entries)), uint64(r.Next)), r.Entries...)
 	case *SurveyResponse:
-		b := AppendUint64s(nil, uint64(r.End.Term), uint64(r.End.Index), uint64(r.After.Term), uint64(r.After.Index),
-			uint64(r.First), uint64(r.Committed), uint64(r.Applied), uint64(r.Start), uint64(r.Settled))
+		b := AppendUint64s(nil,
+			uint64(r.End.Term), uint64(r.End.Index),
+			uint64(r.After.Term), uint64(r.After.Index),
+			uint64(r.First), uint64(r.Committed), uint64(r.Applied),
+			uint64(r.Start), uint64(r.Settled))
 		for _, flag := range []bool{r.Leads, r.Doubt, r.Torn, r.Fresh} {
 			b = appendBool(b, flag)
 		}
 		b = binary.LittleEndian.AppendUint32(b, uint32(len(r.Members)))
 		for _, m := range r.Members {
-			b = append(append(appendBool(b, m.Voter), byte(len(m.Server))), m.Server...)
+			b = appendBool(b, m.Voter)
+			b = append(b, byte(len(m.Server)))
+			b = append(b, m.Server...)
 		}
 		b = append(binary.LittleEndian.AppendUint32(b, uint32(len(r.Snapshot))), r.Snapshot...)
 		b = append(binary.LittleEndian.AppendUint32(b, uint32(len(r.Remains))), r.Remains...)
@@ -64,9 +75,9 @@ func DecodeResponse(kind uint8, b []byte, response any) error {
 		r.Term = d.u64()
 		r.LastLog = d.u64()
 		flags := d.u8()
-		d.bad = d.bad || flags > 3
-		r.Success = flags&1 != 0
-		r.NoRetryBackoff = flags&2 != 0
+		d.bad = d.bad || flags > flagSuccess|flagNoRetryBackoff
+		r.Success = flags&flagSuccess != 0
+		r.NoRetryBackoff = flags&flagNoRetryBackoff != 0
 	case *OutlineResponse:
 		r.Resume = storage.Offset(d.u64())
 		return DecodeResponse(kind, d.b, &r.Appended) // a message that is too short leaves no bytes, which is an error
@@ -91,8 +102,8 @@ func DecodeResponse(kind uint8, b []byte, response any) error {
 		r.Next = storage.Index(d.u64())
 		r.Entries = d.take(uint64(len(d.b)))
 	case *SurveyResponse:
-		r.End = Position{storage.Term(d.u64()), storage.Index(d.u64())}
-		r.After = Position{storage.Term(d.u64()), storage.Index(d.u64())}
+		r.End = Position{Term: storage.Term(d.u64()), Index: storage.Index(d.u64())}
+		r.After = Position{Term: storage.Term(d.u64()), Index: storage.Index(d.u64())}
 		r.First = storage.Index(d.u64())
 		r.Committed = storage.Index(d.u64())
 		r.Applied = storage.Index(d.u64())

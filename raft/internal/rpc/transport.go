@@ -34,15 +34,16 @@ type Transport interface {
 	// arrived. Among the errors of the other node, errors.Is finds these two, ErrNotLeader (with the leader's name),
 	// ErrClosed and ErrRefused.
 	Call(ctx context.Context, group uint64, to ServerID, request, response any, body io.Reader) error
-	// Lane returns the way for the appends of a group to a server, or nil if there is no connection.
+	// Lane returns an ordered channel for the appends of a group to a server, or nil if there is no connection.
 	Lane(group uint64, to ServerID) Lane
 	// Tell sends req without blocking, and the other node does not answer. It returns false if it has not sent req.
 	// mode is not SendNow.
 	Tell(group uint64, to ServerID, req *hraft.AppendEntriesRequest, mode SendMode) bool
-	// Rest sends req. It returns nil if it has not sent it. If late is true, the beats of the call lie between the
-	// group's other beats.
+	// Rest asks the follower of an idle group to rest, so that the connection replaces its heartbeats. It returns nil
+	// if it has not sent req. If late is true, the call's beats come half a period after those of the group's other
+	// calls.
 	Rest(group uint64, to ServerID, req *RestRequest, late bool) RestCall
-	// Receiving reports whether a large message of a server has been arriving slowly of late.
+	// Receiving reports whether a large message from a server has recently been arriving slowly.
 	Receiving(from ServerID) bool
 	// Transient reports whether the error of a call ends by itself, when the connection or the other replica is back.
 	Transient(err error) bool
@@ -50,7 +51,7 @@ type Transport interface {
 	WireID(group uint64) uint64
 }
 
-// RestCall is a RestRequest that was sent.
+// RestCall is a RestRequest that was sent. While it is unanswered, the leader checks the connection at regular beats.
 type RestCall interface {
 	// Alive reports whether the follower's node was heard just now.
 	Alive() bool
@@ -116,16 +117,17 @@ type originKey struct{}
 
 // WithOrigin returns the context for the requests of a server. mux ends when the Mux is closed.
 func WithOrigin(mux context.Context, sender ServerID) context.Context {
-	return context.WithValue(mux, originKey{}, origin{sender, mux})
+	return context.WithValue(mux, originKey{}, origin{sender: sender, mux: mux})
 }
 
-// SenderOf returns the server that has sent a request, or "" if no Mux has brought it.
+// SenderOf returns the server that has sent the request with this context, or "" if it did not come through a Mux.
 func SenderOf(ctx context.Context) ServerID {
 	o, _ := ctx.Value(originKey{}).(origin)
 	return o.sender
 }
 
-// BeyondConnection returns the context of the Mux that has brought a request, or else ctx.
+// BeyondConnection returns a context for work that must outlast the connection of the request with context ctx. It ends
+// when the Mux is closed. If the request did not come through a Mux, the result is ctx.
 func BeyondConnection(ctx context.Context) context.Context {
 	if o, ok := ctx.Value(originKey{}).(origin); ok {
 		return o.mux
