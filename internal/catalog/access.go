@@ -20,7 +20,8 @@ const (
 	tokenIDLength = 8 // creds.NewToken makes such ids
 )
 
-// Access says who may do what. A published Access never changes.
+// Access holds the cluster's access control: ACL rules, tokens, quotas and revoked keys. A published Access never
+// changes.
 type Access struct {
 	Version  uint64      `json:"version"` // counts changes
 	NextRule uint64      `json:"next_rule"`
@@ -42,13 +43,13 @@ type Token struct {
 	Expires int64  `json:"expires"`        // Unix ms
 }
 
-// newAccess is that of a cluster in which nobody has changed it.
-var newAccess = &Access{NextRule: 2, Rules: auth.DefaultRules()}
+// defaultAccess is the Access of a cluster in which nobody has changed it.
+var defaultAccess = &Access{NextRule: 2, Rules: auth.DefaultRules()}
 
 // CurrentAccess returns who may do what. The caller must not change it. Version tells whether it has changed.
 func (s *State) CurrentAccess() *Access {
 	if s.Access == nil {
-		return newAccess
+		return defaultAccess
 	}
 	return s.Access
 }
@@ -61,8 +62,8 @@ func (a *Access) Token(id string) *Token {
 	return nil
 }
 
-// Verify returns the token that a client or a node shows. It returns nil if the catalog does not have the token, if the secret is wrong,
-// or if the token has expired.
+// Verify returns the token that a client or a node shows. It returns nil if the catalog does not have the token, if the
+// secret is wrong, or if the token has expired.
 func (a *Access) Verify(shown creds.Token, now time.Time) *Token {
 	t := a.Token(shown.ID)
 	hash := shown.Hash()
@@ -134,17 +135,23 @@ func (a *Access) addRules(cmd *command) (r result, changed bool) {
 	switch {
 	case !changed:
 	case len(a.Rules) > auth.MaxRules:
-		r.err = &AccessError{fmt.Sprintf("there would be %d ACLs, and the limit is %d: remove some, or give a permission to a role instead of to each client",
-			len(a.Rules), auth.MaxRules), ErrLimit}
+		r.err = &AccessError{
+			Detail: fmt.Sprintf(
+				"there would be %d ACLs, and the limit is %d: "+
+					"remove some, or give a permission to a role instead of to each client",
+				len(a.Rules), auth.MaxRules),
+			reason: ErrLimit,
+		}
 	default:
-		r.err = a.lockout(cmd)
+		r.err = a.checkLockout(cmd)
 	}
 	return r, changed
 }
 
-// lockout returns an error if nobody could change the rules after cmd, or not the client that asks for cmd. Rules can give rights to names
-// that no client has. So if the client that makes a change keeps its right, there is certainly somebody with that right.
-func (a *Access) lockout(cmd *command) error {
+// checkLockout returns an error if nobody could change the rules after cmd, or if the client that asks for cmd could
+// not. The second test matters because rules can name clients that do not exist. If the asking client keeps its
+// permission, at least one real client has it.
+func (a *Access) checkLockout(cmd *command) error {
 	with := "with this ACL"
 	why := "it denies the admin permission on > to every administrator"
 	if cmd.Op == opRemoveRules {
@@ -153,13 +160,22 @@ func (a *Access) lockout(cmd *command) error {
 	}
 	switch {
 	case !auth.Administered(a.Rules):
-		return &AccessError{with + " nobody could change the ACLs any more: " + why, ErrLockout}
+		return &AccessError{Detail: with + " nobody could change the ACLs any more: " + why, reason: ErrLockout}
 	case cmd.By != "" && !auth.Administers(a.Rules, cmd.By):
-		return &AccessError{fmt.Sprintf("%s you, %s, could not change the ACLs any more: let another administrator make the change, which proves that there is one",
-			with, auth.NameIn(cmd.By)), ErrLockout}
+		return &AccessError{
+			Detail: fmt.Sprintf(
+				"%s you, %s, could not change the ACLs any more: "+
+					"let another administrator make the change, which proves that there is one",
+				with, auth.NameIn(cmd.By)),
+			reason: ErrLockout,
+		}
 	case cmd.ByIssuer && !auth.AdministeredLocally(a.Rules):
-		return &AccessError{with + " only the users of issuers could change the ACLs: keep an administrator for whom `tidewire cert client` " +
-			"can make a certificate, for the day on which the issuer is down", ErrLockout}
+		return &AccessError{
+			Detail: with + " only the users of issuers could change the ACLs: " +
+				"keep an administrator for whom `tidewire cert client` " +
+				"can make a certificate, for the day on which the issuer is down",
+			reason: ErrLockout,
+		}
 	}
 	return nil
 }
@@ -168,7 +184,8 @@ func (a *Access) lockout(cmd *command) error {
 func (a *Access) removeRules(cmd *command) (r result, changed bool) {
 	for _, rule := range cmd.Rules {
 		if rule.ID == 0 || rule.ID >= a.NextRule {
-			return result{err: &AccessError{fmt.Sprintf("there is no ACL %d", rule.ID), ErrUnknownRule}}, false
+			err := &AccessError{Detail: fmt.Sprintf("there is no ACL %d", rule.ID), reason: ErrUnknownRule}
+			return result{err: err}, false
 		}
 	}
 	var kept []auth.Rule
@@ -183,7 +200,7 @@ func (a *Access) removeRules(cmd *command) (r result, changed bool) {
 	if len(r.rules) == 0 {
 		return r, false
 	}
-	r.err = a.lockout(cmd)
+	r.err = a.checkLockout(cmd)
 	return r, true
 }
 
@@ -193,13 +210,17 @@ func (a *Access) addToken(cmd *command) (r result, changed bool) {
 		if subtle.ConstantTimeCompare(old.Hash, cmd.Token.Hash) == 1 {
 			return result{token: old}, false
 		}
-		return result{err: &AccessError{"another token has the same id: make a new one", ErrToken}}, false
+		err := &AccessError{Detail: "another token has the same id: make a new one", reason: ErrToken}
+		return result{err: err}, false
 	}
 	t := *cmd.Token
-	t.Created, t.Expires = cmd.Now, cmd.Now+cmd.Lifetime
-	a.Tokens = append(slices.DeleteFunc(slices.Clone(a.Tokens), func(t Token) bool { return t.Expires <= cmd.Now }), t)
+	t.Created = cmd.Now
+	t.Expires = cmd.Now + cmd.Lifetime
+	expired := func(t Token) bool { return t.Expires <= cmd.Now }
+	a.Tokens = append(slices.DeleteFunc(slices.Clone(a.Tokens), expired), t)
 	if len(a.Tokens) > MaxTokens {
-		return result{err: &AccessError{fmt.Sprintf("there are already %d tokens, which is the limit: revoke those that nobody uses", MaxTokens), ErrLimit}}, false
+		detail := fmt.Sprintf("there are already %d tokens, which is the limit: revoke those that nobody uses", MaxTokens)
+		return result{err: &AccessError{Detail: detail, reason: ErrLimit}}, false
 	}
 	return result{token: &t}, true
 }
@@ -212,21 +233,26 @@ func (a *Access) revokeToken(cmd *command) (r result, changed bool) {
 	}
 	a.Tokens = slices.DeleteFunc(slices.Clone(a.Tokens), func(t Token) bool { return t.ID == old.ID })
 	if len(a.Tokens) == 0 {
-		a.Tokens = nil // as a snapshot has it
+		a.Tokens = nil // the same value as after restoring a snapshot
 	}
 	return result{token: old}, true
 }
 
-// By names the client that changes the rules. The change is refused if that client could not change the rules afterwards.
+// By names the client that changes the rules. The change is refused if that client could not change the rules
+// afterwards.
 func By(name string) Option { return func(c *command) { c.By = name } }
 
-// ByIssuer is By for the holder of a JWT. The change is also refused if it leaves no administrator who needs no issuer.
+// ByIssuer names the holder of a JWT as the client that changes the rules, as By does. The change is also refused if
+// all remaining administrators would depend on an issuer.
 func ByIssuer(principal string) Option {
-	return func(c *command) { c.By, c.ByIssuer = principal, true }
+	return func(c *command) {
+		c.By = principal
+		c.ByIssuer = true
+	}
 }
 
-// AddRules adds rules, whose ids are ignored, and returns them with their new ids. A rule that already exists keeps its id, so the call
-// can be repeated. Either all rules are added or none.
+// AddRules adds rules, whose ids are ignored, and returns them with their new ids. A rule that already exists keeps its
+// id, so the call can be repeated. Either all rules are added or none.
 //
 // Errors: auth.ErrRule; *AccessError with ErrLimit or ErrLockout; errors of package raft.
 func (c *Catalog) AddRules(ctx context.Context, rules []auth.Rule, options ...Option) ([]auth.Rule, error) {
@@ -241,8 +267,8 @@ func (c *Catalog) AddRules(ctx context.Context, rules []auth.Rule, options ...Op
 	return r.rules, err
 }
 
-// RemoveRules removes rules by id, and returns those that it has removed. A rule that was removed before does no harm, so the call can be
-// repeated.
+// RemoveRules removes rules by id, and returns those that it has removed. A rule that was removed before does no harm,
+// so the call can be repeated.
 //
 // Errors: *AccessError with ErrUnknownRule or ErrLockout, and then no rule is removed; those of AddRules.
 func (c *Catalog) RemoveRules(ctx context.Context, ids []uint64, options ...Option) ([]auth.Rule, error) {
@@ -254,12 +280,13 @@ func (c *Catalog) RemoveRules(ctx context.Context, ids []uint64, options ...Opti
 	return r.rules, err
 }
 
-// AddToken adds a token that is valid for lifetime, and returns it with its times. t must have ID, Hash, and either Name or Node.
+// AddToken adds a token that is valid for lifetime, and returns it with its times. t must have ID, Hash, and either
+// Name or Node.
 //
 // Errors: *AccessError with ErrToken or ErrLimit; those of AddRules.
 func (c *Catalog) AddToken(ctx context.Context, t Token, lifetime time.Duration, options ...Option) (*Token, error) {
 	bad := func(format string, args ...any) (*Token, error) {
-		return nil, &AccessError{fmt.Sprintf(format, args...), ErrToken}
+		return nil, &AccessError{Detail: fmt.Sprintf(format, args...), reason: ErrToken}
 	}
 	switch {
 	case len(t.ID) != tokenIDLength || len(t.Hash) == 0:
@@ -278,13 +305,16 @@ func (c *Catalog) AddToken(ctx context.Context, t Token, lifetime time.Duration,
 	return r.token, err
 }
 
-// RevokeToken removes a token, and returns it. It returns nil if there is none with that id: it may have expired or have been revoked
-// before.
+// RevokeToken removes a token, and returns it. It returns nil if there is none with that id: it may have expired or
+// have been revoked before.
 //
 // Errors: *AccessError with ErrToken if id cannot be that of a token; those of AddRules.
 func (c *Catalog) RevokeToken(ctx context.Context, id string, options ...Option) (*Token, error) {
 	if len(id) != tokenIDLength { // the error does not repeat it: it may be the secret
-		return nil, &AccessError{fmt.Sprintf("the id of a token has %d characters, and is not the token itself", tokenIDLength), ErrToken}
+		return nil, &AccessError{
+			Detail: fmt.Sprintf("the id of a token has %d characters, and is not the token itself", tokenIDLength),
+			reason: ErrToken,
+		}
 	}
 	r, err := c.propose(ctx, command{Op: opRevokeToken, Token: &Token{ID: id}}, options...)
 	return r.token, err

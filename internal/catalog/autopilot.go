@@ -10,6 +10,10 @@ import (
 	"time"
 )
 
+// The autopilot reacts to nodes that are down, slow or too full, by moving replicas and leaderships, and by limiting
+// the rate of streams. This file has its state in the catalog, and the commands that change it. Decide chooses the
+// actions.
+
 // Mode says whether the autopilot acts.
 type Mode string
 
@@ -41,11 +45,11 @@ type Mark struct {
 	Lost bool `json:"lost,omitempty"` // the node has been down for long, so another one takes its vote in the catalog
 	Slow bool `json:"slow,omitempty"` // its disk is slow, so it leads nothing
 
-	Slowed   int   `json:"slowed,omitempty"`   // how often Slow was set, with less than forgiveAfter between the times
+	Slowed   int   `json:"slowed,omitempty"`   // how often Slow was set, each time within forgiveAfter of the last
 	Restored int64 `json:"restored,omitempty"` // when Slow last ended, Unix ms
 }
 
-// forgiveAfter is the time after which it does not count that a disk was slow before.
+// forgiveAfter is how long a disk must be healthy before Mark.Slowed starts again from 0.
 const forgiveAfter = 7 * 24 * time.Hour
 
 // Kind is the cause of an action.
@@ -101,13 +105,15 @@ func (s *State) Mark(node uint64) Mark {
 	return s.Autopilot.Marks[node]
 }
 
-// MayLead reports whether a node should lead anything. It should not if an operator has drained it, or if the autopilot has found its disk slow.
+// MayLead reports whether a node should lead anything. It should not if an operator has drained it, or if the autopilot
+// has found its disk slow.
 func (s *State) MayLead(node uint64) bool {
 	n := s.Nodes[node]
 	return (n == nil || !n.Drained) && !s.Mark(node).Slow
 }
 
-// SetAutopilot sets the mode of the autopilot. Each mode but ModeOn removes its marks and lifts its rate limits. ModeOff also cancels its moves.
+// SetAutopilot sets the mode of the autopilot. Each mode but ModeOn removes its marks and lifts its rate limits.
+// ModeOff also cancels its moves.
 //
 // Errors: *NodeError with ErrUnsupported for an unknown mode; errors of package raft.
 func (c *Catalog) SetAutopilot(ctx context.Context, mode Mode, options ...Option) error {
@@ -115,7 +121,7 @@ func (c *Catalog) SetAutopilot(ctx context.Context, mode Mode, options ...Option
 		return fmt.Errorf("%w: the autopilot has no mode %q", ErrUnsupported, mode)
 	}
 	if err := c.Confirm(ctx); err != nil || c.State().CurrentAutopilot().Mode == mode {
-		return err // the default needs no newer format
+		return err // nil if the mode is already set
 	}
 	_, err := c.propose(ctx, command{Op: opSetAutopilot, Mode: mode}, options...)
 	return err
@@ -147,13 +153,15 @@ func setAutopilot(s *State, cmd *command) (*State, error) {
 	return &next, nil
 }
 
+// act applies an action of the autopilot: it updates the node's mark, begins the shifts and records the action.
 func act(s *State, cmd *command) (*State, error) {
 	if cmd.Action.Stream != 0 {
 		return throttle(s, cmd)
 	}
 	pilot := *s.CurrentAutopilot()
 	a := *cmd.Action
-	if pilot.Mode != ModeOn && a.Kind != KindGiveUp || s.Nodes[a.Node] == nil {
+	allowed := pilot.Mode == ModeOn || a.Kind == KindGiveUp
+	if !allowed || s.Nodes[a.Node] == nil {
 		return nil, ErrOutdated
 	}
 	before := s.Mark(a.Node)
@@ -182,12 +190,15 @@ func (p *Autopilot) remember(a Action) {
 	p.Actions = slices.Concat(p.Actions[max(len(p.Actions)+1-MaxActions, 0):], []Action{a})
 }
 
-// continues reports whether an action only goes on with the last one for its node. The replicas of a node that is down move a few at a time, and
-// would otherwise push all other actions out of the list.
+// continues reports whether an action only continues the last recorded action for its node, and so need not be
+// recorded. The replicas of a node that is down move a few at a time, and would otherwise push all other actions out of
+// the list.
 func (p *Autopilot) continues(a *Action) bool {
 	for _, last := range slices.Backward(p.Actions) {
 		if last.Node == a.Node {
-			return a.Kind == KindNodeDown && last.Kind == KindNodeDown && len(last.Shifts) > 0 && len(a.Shifts) > 0 && a.Time-last.Time < moveAgainAfter.Milliseconds()
+			bothNodeDown := a.Kind == KindNodeDown && last.Kind == KindNodeDown
+			bothMove := len(last.Shifts) > 0 && len(a.Shifts) > 0
+			return bothNodeDown && bothMove && a.Time-last.Time < moveAgainAfter.Milliseconds()
 		}
 	}
 	return false
@@ -197,7 +208,9 @@ func (p *Autopilot) continues(a *Action) bool {
 func (m Mark) after(kind Kind, now int64) Mark {
 	switch {
 	case kind == KindNodeDown:
-		m.Lost, m.Slow = true, false // a slow node keeps the autopilot from sparing another one, and this one may never be well again
+		m.Lost = true
+		// While one node is marked slow, the autopilot relieves no other slow node. And this one may never recover.
+		m.Slow = false
 	case kind == KindNodeBack:
 		m.Lost = false
 	case kind == KindDiskSlow && !m.Slow:
@@ -216,7 +229,9 @@ func (m Mark) after(kind Kind, now int64) Mark {
 // shift begins those shifts of an action that still fit the catalog, and returns them ordered by group.
 func (s *State) shift(a *Action, now int64) (next *State, done []Shift) {
 	next = s.editPartitions(func(st *Stream, p *Partition) bool {
-		i := slices.IndexFunc(a.Shifts, func(sh Shift) bool { return sh.Group == p.Group && slices.Equal(sh.From, p.Wanted()) })
+		i := slices.IndexFunc(a.Shifts, func(sh Shift) bool {
+			return sh.Group == p.Group && slices.Equal(sh.From, p.Wanted())
+		})
 		switch {
 		case i < 0:
 			return false
@@ -224,7 +239,9 @@ func (s *State) shift(a *Action, now int64) (next *State, done []Shift) {
 			if !s.cancelMove(p) {
 				return false
 			}
-		case p.Target != nil && !p.ByAutopilot || !s.mayGo(st, p, a.Shifts[i].To):
+		case p.Target != nil && !p.ByAutopilot: // an operator's move is under way
+			return false
+		case !s.isValidTarget(st, p, a.Shifts[i].To):
 			return false
 		default:
 			s.beginMove(p, a.Shifts[i].To)

@@ -6,7 +6,7 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog/definitions"
 )
 
-// ChangeConsumers changes State.Consumers. It is for the node itself.
+// ChangeConsumers applies a change to the definitions of consumers, State.Consumers. Only the node itself calls it.
 //
 // Errors: those of the change and of package raft.
 func (c *Catalog) ChangeConsumers(ctx context.Context, change *definitions.Change) error {
@@ -50,8 +50,9 @@ func (s *State) completeStreams(yield func(definitions.Stream) bool) {
 	}
 }
 
-// releaseConsumers changes a state that is not published, after a stream has become a standby. A deleted stream keeps no
-// definition alive: it would outlast the failback of all others.
+// releaseConsumers deletes the consumers that read only st, which has become a standby. s must not be published yet. A
+// deleted stream does not keep a consumer alive, because the consumer would then outlast the failback of all other
+// streams.
 func (s *State) releaseConsumers(st *Stream) {
 	s.Consumers = s.Consumers.Release(st.ForConsumers(), func(yield func(definitions.Stream) bool) {
 		for _, other := range s.living {
@@ -62,7 +63,8 @@ func (s *State) releaseConsumers(st *Stream) {
 	})
 }
 
-// fitConsumers fits the consumers of a state that is not published to a changed stream, or refuses the change.
+// fitConsumers updates the consumers after st was created, changed or purged. It returns an error if two consumers with
+// the same name would then read st. s must not be published yet.
 func (s *State) fitConsumers(st *Stream) error {
 	switch {
 	case s.Consumers == nil:

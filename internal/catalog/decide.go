@@ -13,7 +13,7 @@ import (
 // MovesAtOnce is how many partitions of a cluster move at the same time.
 const MovesAtOnce = 8
 
-// Status says what becomes of an action.
+// Status says whether the autopilot carries out an action, and if not, why.
 type Status string
 
 // The values of Status.
@@ -25,24 +25,30 @@ const (
 	StatusCannot Status = "cannot" // an operator has to help
 )
 
-// Step is an action and what becomes of it.
+// Step is an action of the autopilot, with its status.
 type Step struct {
 	Action
 	Status Status `json:"status"`
 }
 
-// Decide returns what the autopilot does, would do and cannot do. The catalog's leader calls it again and again, and passes the steps that are due to
-// Act, in their order. Without fresh observations it returns nothing. o may be nil.
+// Decide returns what the autopilot does, would do and cannot do. The catalog's leader calls it periodically, and
+// passes the steps that are due to Act, in their order. Without fresh observations it returns nothing. o may be nil.
 //
-// No step removes a node, changes a number of replicas or deletes a record. Unless the mode is ModeOn, only steps of KindGiveUp are due. Such
-// a step comes alone, because it changes what the other rules would count on.
+// No step removes a node, changes a number of replicas or deletes a record. Unless the mode is ModeOn, only steps of
+// KindGiveUp are due. Such a step is returned alone, because it changes the placement that the other rules rely on.
 //
 // The result depends only on the arguments.
 func Decide(s *State, o *Observations, now time.Time) []Step {
 	if !o.fresh(now) {
 		return nil
 	}
-	d := &decider{planner: newPlanner(s, MovesAtOnce, nil), now: now, mode: s.CurrentAutopilot().Mode, gaining: map[uint64]bool{}, losing: map[uint64]bool{}}
+	d := &decider{
+		planner: newPlanner(s, MovesAtOnce, nil),
+		now:     now,
+		mode:    s.CurrentAutopilot().Mode,
+		gaining: map[uint64]bool{},
+		losing:  map[uint64]bool{},
+	}
 	d.measure(o)
 	for _, id := range d.nodes {
 		if n := o.Nodes[id]; !n.answers() || n.Capacity == 0 {
@@ -56,7 +62,8 @@ func Decide(s *State, o *Observations, now time.Time) []Step {
 		if part.moves {
 			d.noteMove(part)
 		}
-		if part.moves && d.seen.Stopped[part.Group] { // it copies nothing, so it need not keep another move waiting
+		// A move of a partition that cannot commit copies nothing, so it need not keep another move waiting.
+		if part.moves && d.seen.Stopped[part.Group] {
 			d.room++
 		}
 	}
@@ -64,8 +71,10 @@ func Decide(s *State, o *Observations, now time.Time) []Step {
 	d.limitFloods()
 	d.showMoves()
 	d.replaceDown()
-	d.spareSlow()
-	if d.Rebalance && d.waitsFor == "" { // even if it is stuck: it would undo the moves below, and these would keep it from ending
+	d.relieveSlow()
+	// The rules below wait even for a rebalance that is stuck. It would undo their moves, and these would keep it from
+	// ending.
+	if d.Rebalance && d.waitsFor == "" {
 		d.waitsFor = rebalanceEnds
 	}
 	d.relieveDisks()
@@ -73,7 +82,8 @@ func Decide(s *State, o *Observations, now time.Time) []Step {
 	return d.steps
 }
 
-// decider applies the rules of the autopilot. The planner's down has all nodes that cannot take a replica now.
+// decider applies the rules of the autopilot, and collects their steps. planner.down lists all nodes that cannot take a
+// replica now.
 type decider struct {
 	*planner
 	now      time.Time
@@ -86,10 +96,10 @@ type decider struct {
 
 // noteMove sets gaining and losing for a partition that moves.
 func (d *decider) noteMove(part *planned) {
-	for _, id := range without(part.want, part.old()...) {
+	for _, id := range without(part.want, part.nodesBeforeMove()...) {
 		d.gaining[id] = true
 	}
-	for _, id := range without(part.old(), part.want...) {
+	for _, id := range without(part.nodesBeforeMove(), part.want...) {
 		d.losing[id] = true
 	}
 }
@@ -115,44 +125,52 @@ func (d *decider) obstacle() string {
 	return "the moves that an operator has asked for have ended"
 }
 
-// operatorMoves reports whether a change that an operator has asked for goes on. One that is stuck does not count: it may wait for the very node
-// that the autopilot has to replace.
+// operatorMoves reports whether a change that an operator has asked for is making progress. A change that is stuck does
+// not count: it may be waiting for the very node that the autopilot has to replace.
 func (d *decider) operatorMoves() bool {
 	if d.Settled() {
 		return false
 	}
-	if slices.ContainsFunc(d.parts, func(part *planned) bool {
-		return part.Target != nil && !part.ByAutopilot && !d.seen.Stopped[part.Group] &&
-			!slices.ContainsFunc(part.Joining, func(id uint64) bool { return slices.Contains(part.want, id) && !d.seen.Nodes[id].answers() })
-	}) {
+	progresses := func(part *planned) bool {
+		if part.Target == nil || part.ByAutopilot || d.seen.Stopped[part.Group] {
+			return false
+		}
+		return !slices.ContainsFunc(part.Joining, func(id uint64) bool {
+			return slices.Contains(part.want, id) && !d.seen.Nodes[id].answers()
+		})
+	}
+	if slices.ContainsFunc(d.parts, progresses) {
 		return true
 	}
 	moves, forget, balanced := d.PlanWith(d.seen, d.now, MovesAtOnce, d.down...)
 	return len(moves)+len(forget) > 0 || balanced
 }
 
-// mine reports whether the autopilot may move a partition, because no change of an operator concerns it.
-func (d *decider) mine(part *planned) bool {
-	return (part.Target == nil || part.ByAutopilot) && d.fits(part.stream, part.want)
+// ownsPlacement reports whether the autopilot may move a partition, because no change of an operator concerns it.
+func (d *decider) ownsPlacement(part *planned) bool {
+	noOperatorMove := part.Target == nil || part.ByAutopilot
+	return noOperatorMove && d.fits(part.stream, part.want)
 }
 
-// say adds a step that changes nothing.
-func (d *decider) say(status Status, kind Kind, node uint64, reason, format string, args ...any) {
-	d.steps = append(d.steps, Step{Action{Kind: kind, Node: node, Reason: reason, Change: fmt.Sprintf(format, args...)}, status})
+// report adds a step that only informs the operator, and changes nothing.
+func (d *decider) report(status Status, kind Kind, node uint64, reason, format string, args ...any) {
+	a := Action{Kind: kind, Node: node, Reason: reason, Change: fmt.Sprintf(format, args...)}
+	d.steps = append(d.steps, Step{Action: a, Status: status})
 }
 
-// begin adds a step that is due if the autopilot is on and nothing is in its way. change begins with a verb whose third person ends in s.
+// begin adds a step for an action. The step is due if the autopilot is on and waits for nothing. change describes the
+// action, such as "move a replica": begin appends an s to its first word for "The autopilot moves a replica."
 func (d *decider) begin(a Action, change string) {
 	verb, rest, _ := strings.Cut(change, " ")
 	switch {
 	case d.waitsFor != "":
-		d.say(StatusWaits, a.Kind, a.Node, a.Reason, "The autopilot waits until %s.", d.waitsFor)
+		d.report(StatusWaits, a.Kind, a.Node, a.Reason, "The autopilot waits until %s.", d.waitsFor)
 	case d.mode == ModeOn:
 		a.Change = fmt.Sprintf("The autopilot %ss %s.", verb, rest)
-		d.steps = append(d.steps, Step{a, StatusDue})
+		d.steps = append(d.steps, Step{Action: a, Status: StatusDue})
 	default:
 		a.Change = fmt.Sprintf("The autopilot would %s.", change)
-		d.steps = append(d.steps, Step{a, StatusWould})
+		d.steps = append(d.steps, Step{Action: a, Status: StatusWould})
 	}
 }
 
@@ -161,7 +179,7 @@ func (d *decider) replace(part *planned, from, to uint64) Shift {
 	before := part.want
 	d.move(part, append(without(part.want, from), to))
 	d.noteMove(part)
-	return Shift{part.Group, before, part.want}
+	return Shift{Group: part.Group, From: before, To: part.want}
 }
 
 // showMoves adds a step for each single replica that the autopilot is moving.
@@ -171,41 +189,47 @@ func (d *decider) showMoves() {
 			continue
 		}
 		for _, a := range slices.Backward(d.CurrentAutopilot().Actions) {
-			if (a.Kind == KindDiskFills || a.Kind == KindZone) && a.Time == part.Piloted && a.Shifts[0].Group == part.Group && slices.Equal(a.Shifts[0].To, part.Target) {
-				d.steps = append(d.steps, Step{a, StatusDoing})
+			singleMove := a.Kind == KindDiskFills || a.Kind == KindZone
+			if !singleMove || a.Time != part.Piloted {
+				continue
+			}
+			if a.Shifts[0].Group == part.Group && slices.Equal(a.Shifts[0].To, part.Target) {
+				d.steps = append(d.steps, Step{Action: a, Status: StatusDoing})
 			}
 		}
 	}
 }
 
-// giveUp ends the moves to a node that has been down for long, or has no room for the rest. It does so for the moves of operators too, and in
-// every mode, because these moves would never end. It reports whether there is such a node. The next plan or decision looks for another one.
+// giveUp cancels the moves to one node that has been down for long, or has no room for the rest of them. It reports
+// whether there is such a node. It also cancels the moves of operators, and does so in every mode, because these moves
+// would never end. The next plan or decision looks for another target.
 func (d *decider) giveUp() bool {
 	for _, id := range d.nodes {
 		a := Action{Kind: KindGiveUp, Node: id}
 		switch {
 		case d.longDown(id):
 			a.Reason = d.downFor(id)
-		case !d.disks[id].holds(0):
+		case !d.disks[id].hasRoom(0):
 			a.Reason = fmt.Sprintf("The disk of node %d has no room for the replicas that are moving there.", id)
 		default:
 			continue
 		}
 		for _, part := range d.held[id] {
 			if slices.Contains(part.Joining, id) {
-				a.Shifts = append(a.Shifts, Shift{part.Group, part.want, part.old()})
+				a.Shifts = append(a.Shifts, Shift{Group: part.Group, From: part.want, To: part.nodesBeforeMove()})
 			}
 		}
 		if len(a.Shifts) > 0 {
 			a.Change = fmt.Sprintf("The cluster stops moving %s there.", prose.Plural(len(a.Shifts), "replica"))
-			d.steps = append(d.steps, Step{a, StatusDue})
+			d.steps = append(d.steps, Step{Action: a, Status: StatusDue})
 			return true
 		}
 	}
 	return false
 }
 
-// downFor says for how long a node has been down. A new leader of the catalog does not know that of a node that is lost already.
+// downFor returns a sentence about how long a node has been down. A new leader of the catalog does not know that for a
+// node that is already marked as lost.
 func (d *decider) downFor(node uint64) string {
 	switch lasted := prose.Roughly(d.seen.lasted(node, Down)); {
 	case d.seen.Nodes[node].Hangs:
@@ -217,15 +241,17 @@ func (d *decider) downFor(node uint64) string {
 	}
 }
 
-// copying describes a copy of bytes to some nodes, such as "(310 GiB) to nodes 2 and 5, which takes about 53 minutes".
-func (d *decider) copying(bytes float64, to []uint64) string {
-	said := fmt.Sprintf("(%s) to %s", prose.Size(int64(bytes)), nodeNames(to))
+// describeCopy describes a copy of bytes to some nodes, such as "(310 GiB) to nodes 2 and 5, which takes about 53
+// minutes".
+func (d *decider) describeCopy(bytes float64, to []uint64) string {
+	text := fmt.Sprintf("(%s) to %s", prose.Size(int64(bytes)), nodeNames(to))
 	if d.seen.MoveRate > 0 {
-		if takes := time.Duration(bytes / float64(d.seen.MoveRate) / float64(min(len(to), MovesAtOnce)) * float64(time.Second)); takes >= time.Minute {
-			said += ", which takes about " + prose.Roughly(takes)
+		seconds := bytes / float64(d.seen.MoveRate) / float64(min(len(to), MovesAtOnce))
+		if takes := time.Duration(seconds * float64(time.Second)); takes >= time.Minute {
+			text += ", which takes about " + prose.Roughly(takes)
 		}
 	}
-	return said
+	return text
 }
 
 // nodeNames names nodes, such as "node 1" or "nodes 1, 2 and 3".

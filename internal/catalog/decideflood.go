@@ -11,9 +11,11 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
+// A "flood" is a stream that is written so fast that it is about to fill a disk. The autopilot gives it a rate limit.
+
 const (
-	// floodWithin is how soon a disk must be full for a rate limit. Looking further ahead throttles peaks that would
-	// pass by themselves. From adviseWithin on, the autopilot names the limit.
+	// floodWithin is how soon a disk must be full before the autopilot sets a rate limit. Looking further ahead would
+	// throttle peaks that pass by themselves. If the disk is full within adviseWithin, the autopilot only warns.
 	floodWithin  = 10 * time.Minute
 	adviseWithin = time.Hour
 	// spendOver is the time in which a throttled stream would use up the free space, if its limit stayed.
@@ -28,38 +30,45 @@ const (
 // have. It moves nothing, so it works in a cluster of any size, and waits for no move.
 func (d *decider) limitFloods() {
 	for _, id := range slices.Sorted(maps.Keys(d.CurrentAutopilot().Throttles)) {
-		d.review(id)
+		d.reviewLimit(id)
 	}
-	named := make(map[uint64]bool) // streams
-	for _, id := range d.filling() {
+	named := make(map[uint64]bool) // the streams that already have a step, by id
+	for _, id := range d.fillingNodes() {
 		n := d.seen.Nodes[id]
 		st := d.Streams[n.Filling]
-		if st == nil || named[st.ID] || st.Deleted != 0 || st.Restoring || d.Throttle(st.ID).Rate != 0 || d.bounded(st) {
+		if st == nil || named[st.ID] || st.Deleted != 0 || st.Restoring {
 			continue
 		}
-		// The forecast may lag, or rest on other streams and files. So the stream must cause half of it now.
+		if d.Throttle(st.ID).Rate != 0 || d.boundedBySize(st) {
+			continue
+		}
+		// The forecast may lag, or be due to other streams and files. So the stream's present rate must be enough to
+		// use half of the free space in that time.
 		rate, _ := d.rateAt(st, id)
 		if 2*rate*max(n.FullAfter, floodWithin).Seconds() < float64(n.Capacity-n.Used) {
 			continue
 		}
 		named[st.ID] = true
-		d.limit(st, id, fmt.Sprintf("One stream writes %s/s to the disk of node %d, which will be full in about %s.",
+		d.addFirstLimit(st, id, fmt.Sprintf(
+			"One stream writes %s/s to the disk of node %d, which will be full in about %s.",
 			prose.Size(int64(rate)), id, prose.Roughly(n.FullAfter)))
 	}
 }
 
-// filling returns the nodes whose disks will be full within adviseWithin, the first one first.
-func (d *decider) filling() []uint64 {
+// fillingNodes returns the nodes whose disks will be full within adviseWithin, the soonest first.
+func (d *decider) fillingNodes() []uint64 {
 	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(d.seen.Nodes)), func(id uint64) bool {
 		n := d.seen.Nodes[id]
 		return !n.answers() || n.Capacity == 0 || n.FullAfter <= 0 || n.FullAfter > adviseWithin
 	})
-	slices.SortStableFunc(ids, func(a, b uint64) int { return cmp.Compare(d.seen.Nodes[a].FullAfter, d.seen.Nodes[b].FullAfter) })
+	slices.SortStableFunc(ids, func(a, b uint64) int {
+		return cmp.Compare(d.seen.Nodes[a].FullAfter, d.seen.Nodes[b].FullAfter)
+	})
 	return ids
 }
 
-// limit adds the step that gives a stream its first limit, unless the operator's is as low.
-func (d *decider) limit(st *Stream, node uint64, reason string) {
+// addFirstLimit adds the step that gives a stream its first rate limit, unless the operator's limit is as low.
+func (d *decider) addFirstLimit(st *Stream, node uint64, reason string) {
 	_, free := d.freeFor(st)
 	a := Action{Kind: KindFlood, Node: node, Reason: reason, Stream: st.ID, Throttle: throttleOf(st, 0, free)}
 	if st.RateLimit != 0 && st.RateLimit <= a.Throttle.Rate {
@@ -69,7 +78,8 @@ func (d *decider) limit(st *Stream, node uint64, reason string) {
 	status := StatusWould
 	switch {
 	case d.seen.Nodes[node].FullAfter > floodWithin:
-		a.Change = fmt.Sprintf("That may pass, so the autopilot sets no limit until %s are left.", prose.Roughly(floodWithin))
+		a.Change = fmt.Sprintf("That may pass, so the autopilot sets no limit until %s are left.",
+			prose.Roughly(floodWithin))
 		status = StatusWaits
 	case d.mode == ModeOn && d.CurrentAutopilot().Throttling:
 		a.Change = fmt.Sprintf("The autopilot limits it to %s/s.", rate)
@@ -77,37 +87,39 @@ func (d *decider) limit(st *Stream, node uint64, reason string) {
 	default:
 		a.Change = fmt.Sprintf("The autopilot would limit it to %s/s.", rate)
 	}
-	d.steps = append(d.steps, Step{a, status})
+	d.steps = append(d.steps, Step{Action: a, Status: status})
 }
 
-// review lifts, adjusts or shows the limit of a stream.
-func (d *decider) review(id uint64) {
-	st, has := d.Streams[id], d.Throttle(id)
+// reviewLimit lifts or adjusts the autopilot's rate limit of a stream, or reports that it stays.
+func (d *decider) reviewLimit(id uint64) {
+	st := d.Streams[id]
+	current := d.Throttle(id)
 	a := Action{Kind: KindFloodOver, Stream: id, Change: "The autopilot lifts its own limit."}
-	age := d.now.Sub(time.UnixMilli(has.Time)).Abs()
+	age := d.now.Sub(time.UnixMilli(current.Time)).Abs()
 	if st == nil || st.Deleted != 0 {
 		a.Reason = "A throttled stream was deleted."
-		d.steps = append(d.steps, Step{a, StatusDue})
+		d.steps = append(d.steps, Step{Action: a, Status: StatusDue})
 		return
 	}
 	node, free := d.freeFor(st)
 	a.Node = node
 	switch {
-	case st.RateLimit != 0 && st.RateLimit <= has.Rate:
+	case st.RateLimit != 0 && st.RateLimit <= current.Rate:
 		a.Reason = "An operator has given a throttled stream a limit that is as low."
-	case node != 0 && d.bounded(st):
+	case node != 0 && d.boundedBySize(st):
 		a.Reason = "The size limit of a throttled stream keeps it from filling a disk."
 	case min(d.seen.unthrottled(id), age) >= d.seen.LiftAfter:
 		a.Reason = fmt.Sprintf("A throttled stream has stayed below its limit for %s.", prose.Roughly(d.seen.LiftAfter))
 	default:
-		d.adjust(st, node, free, age)
+		d.adjustLimit(st, node, free, age)
 		return
 	}
-	d.steps = append(d.steps, Step{a, StatusDue})
+	d.steps = append(d.steps, Step{Action: a, Status: StatusDue})
 }
 
-// bounded reports whether retention by size stops a stream before it has used half of the free space of any known disk.
-func (d *decider) bounded(st *Stream) bool {
+// boundedBySize reports whether retention by size stops a stream before it has used half of the free space of any known
+// disk.
+func (d *decider) boundedBySize(st *Stream) bool {
 	if st.Retention.MaxBytes == 0 {
 		return false
 	}
@@ -132,29 +144,38 @@ func (d *decider) bounded(st *Stream) bool {
 	return true
 }
 
-// adjust fits the limit of a stream to the free space: from time to time, and at once if half of that is gone. age is
-// that of the limit.
-func (d *decider) adjust(st *Stream, node uint64, free float64, age time.Duration) {
-	has := d.Throttle(st.ID)
-	a := Action{Kind: KindFlood, Node: node, Stream: st.ID, Throttle: has, Reason: "One stream would fill a disk without a rate limit."}
-	due := age >= d.seen.LiftAfter/reviewsPerLift || free < float64(has.Free)/2
-	if due && node != 0 && age > 0 && d.seen.Time.Sub(d.seen.Throttled[st.ID]) <= throttledFor {
-		// What has not made the disk fuller, retention or compaction has freed meanwhile. A move or a larger disk
-		// frees space only once, so this at most doubles the limit.
-		freed := float64(has.Rate) + (free-float64(has.Free))/age.Seconds()
-		a.Throttle = throttleOf(st, min(max(freed, 0), 2*float64(has.Rate)), free)
+// adjustLimit fits the rate limit of a stream to the free space. It does so periodically, and at once if half of the
+// free space is gone. age is the time since the limit was set.
+func (d *decider) adjustLimit(st *Stream, node uint64, free float64, age time.Duration) {
+	current := d.Throttle(st.ID)
+	a := Action{
+		Kind:     KindFlood,
+		Node:     node,
+		Stream:   st.ID,
+		Throttle: current,
+		Reason:   "One stream would fill a disk without a rate limit.",
 	}
-	if rate := prose.Size(a.Throttle.Rate); a.Throttle.Rate != has.Rate {
-		a.Change = fmt.Sprintf("The autopilot changes its limit from %s/s to %s/s.", prose.Size(has.Rate), rate)
-		d.steps = append(d.steps, Step{a, StatusDue})
+	due := age >= d.seen.LiftAfter/reviewsPerLift || free < float64(current.Free)/2
+	if due && node != 0 && age > 0 && d.seen.Time.Sub(d.seen.Throttled[st.ID]) <= throttledFor {
+		// Published bytes that have not made the disk fuller were freed by retention or compaction. A move or a larger
+		// disk frees space only once, so the estimate is at most twice the current limit.
+		freed := float64(current.Rate) + (free-float64(current.Free))/age.Seconds()
+		a.Throttle = throttleOf(st, min(max(freed, 0), 2*float64(current.Rate)), free)
+	}
+
+	rate := prose.Size(a.Throttle.Rate)
+	if a.Throttle.Rate != current.Rate {
+		a.Change = fmt.Sprintf("The autopilot changes its limit from %s/s to %s/s.", prose.Size(current.Rate), rate)
+		d.steps = append(d.steps, Step{Action: a, Status: StatusDue})
 	} else {
-		a.Change = fmt.Sprintf("The autopilot limits it to %s/s, until it has stayed below that for %s.", rate, prose.Roughly(d.seen.LiftAfter))
-		d.steps = append(d.steps, Step{a, StatusDoing})
+		a.Change = fmt.Sprintf("The autopilot limits it to %s/s, until it has stayed below that for %s.",
+			rate, prose.Roughly(d.seen.LiftAfter))
+		d.steps = append(d.steps, Step{Action: a, Status: StatusDoing})
 	}
 }
 
-// throttleOf returns the limit for a stream that can store free more bytes, and of which freed bytes a second leave the
-// disks.
+// throttleOf returns the rate limit for a stream. free is how many more bytes its disks can take, and freed how many
+// bytes a second retention and compaction delete.
 func throttleOf(st *Stream, freed, free float64) Throttle {
 	over := spendOver
 	if age := st.Retention.MaxAge; age > 0 {
@@ -187,7 +208,8 @@ func (d *decider) rateAt(st *Stream, node uint64) (rate, share float64) {
 		p := &st.Partitions[i]
 		all += d.seen.Rates[p.Group]
 		if slices.Contains(p.Nodes, node) {
-			rate, held = rate+d.seen.Rates[p.Group], held+1
+			rate += d.seen.Rates[p.Group]
+			held++
 		}
 	}
 	return rate, max(held/float64(len(st.Partitions)), rate/max(all, 1))

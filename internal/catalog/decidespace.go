@@ -12,7 +12,8 @@ import (
 const (
 	// moveAgainAfter is how long a partition stays where the autopilot has put it, unless a node is down.
 	moveAgainAfter = 24 * time.Hour
-	// leastShare is the part of a disk that its replicas must use together. Otherwise other files fill it, and moves do not help.
+	// leastShare is the part of a disk that its replicas must use together. Otherwise other files fill it, and moves do
+	// not help.
 	leastShare = 0.01
 	// tinyShare is the part of the mean size of a disk's replicas up to which a replica is not worth a move.
 	tinyShare = 0.01
@@ -35,22 +36,28 @@ func (d *decider) relieveDisks() {
 		}
 		disk := d.disks[id]
 		if disk.replicas < leastShare*disk.capacity {
-			d.say(StatusCannot, KindDiskFills, id, reason, "Its replicas use only %s, so moving them does not help. Remove other files, or enlarge the disk.", prose.Size(int64(disk.replicas)))
+			d.report(StatusCannot, KindDiskFills, id, reason,
+				"Its replicas use only %s, so moving them does not help. Remove other files, or enlarge the disk.",
+				prose.Size(int64(disk.replicas)))
 			continue
 		}
-		if part, to := d.relief(id, true); part != nil {
+		const readyOnly, evenIfWaiting = true, false
+		if part, to := d.bestRelief(id, readyOnly); part != nil {
 			a := Action{Kind: KindDiskFills, Node: id, Reason: reason, Shifts: []Shift{d.replace(part, id, to)}}
-			d.begin(a, "move a replica "+d.copying(part.size, []uint64{to}))
+			d.begin(a, "move a replica "+d.describeCopy(part.size, []uint64{to}))
 		} else if d.waitsFor != "" { // which partitions can move is known only afterwards
 			d.begin(Action{Kind: KindDiskFills, Node: id, Reason: reason}, "")
-		} else if part, _ = d.relief(id, false); part != nil {
-			d.wait(KindDiskFills, id, reason, part, "The autopilot has moved the partition that would help within the last day, so it waits.")
+		} else if part, _ = d.bestRelief(id, evenIfWaiting); part != nil {
+			d.reportWait(KindDiskFills, id, reason, part,
+				"The autopilot has moved the partition that would help within the last day, so it waits.")
 		} else {
 			where := ""
 			if d.zones[id] != "" { // a node in another zone may not take the replica
 				where = " in zone " + d.zones[id]
 			}
-			d.say(StatusCannot, KindDiskFills, id, reason, "No other node can take one of its replicas. Add a node%s, enlarge the disk by at least %s, or shorten retention.",
+			d.report(StatusCannot, KindDiskFills, id, reason,
+				"No other node can take one of its replicas. "+
+					"Add a node%s, enlarge the disk by at least %s, or shorten retention.",
 				where, prose.Size(int64((disk.pressure(0)-1)*disk.capacity)))
 		}
 	}
@@ -59,35 +66,47 @@ func (d *decider) relieveDisks() {
 // hasDeleted reports whether a node has a replica of a deleted stream.
 func (d *decider) hasDeleted(id uint64) bool {
 	for _, st := range d.Streams {
-		if st.Deleted != 0 && slices.ContainsFunc(st.Partitions, func(p Partition) bool { return slices.Contains(p.Nodes, id) }) {
+		onNode := func(p Partition) bool { return slices.Contains(p.Nodes, id) }
+		if st.Deleted != 0 && slices.ContainsFunc(st.Partitions, onNode) {
 			return true
 		}
 	}
 	return false
 }
 
-// wait says why a partition does not move yet: resting, if the autopilot has moved it lately.
-func (d *decider) wait(kind Kind, id uint64, reason string, part *planned, resting string) {
-	if part.moves || d.rested(part) {
-		resting = "The autopilot waits until other moves have ended."
+// reportWait adds a step that says why a partition does not move yet. cooldownText is the reason if the autopilot has
+// moved the partition recently. Otherwise the reason is that other moves must end first.
+func (d *decider) reportWait(kind Kind, id uint64, reason string, part *planned, cooldownText string) {
+	text := cooldownText
+	if part.moves || d.cooledDown(part) {
+		text = "The autopilot waits until other moves have ended."
 	}
-	d.say(StatusWaits, kind, id, reason, "%s", resting)
+	d.report(StatusWaits, kind, id, reason, "%s", text)
 }
 
-// relief returns the move after which the fuller of the two disks is emptiest. With now, it leaves out the moves that have to wait. part is nil
-// if there is none.
-func (d *decider) relief(from uint64, now bool) (part *planned, to uint64) {
-	if now && d.room <= 0 {
+// bestRelief returns the best move of one replica away from the node from: the one after which the fuller of the two
+// disks is emptiest. If readyOnly is set, it leaves out the moves that would have to wait. part is nil if there is no
+// move.
+func (d *decider) bestRelief(from uint64, readyOnly bool) (part *planned, to uint64) {
+	if readyOnly && d.room <= 0 {
 		return nil, 0
 	}
 	source := d.disks[from]
 	lowest := source.pressure(0)
-	targets := d.targets(func(id uint64) bool { return d.disks[id].pressure(0) < lowest && !(now && d.gaining[id]) })
-	all, tooLarge := slices.Concat(targets...), math.Inf(1) // no disk takes a replica of this size
+	targets := d.targets(func(id uint64) bool {
+		busy := readyOnly && d.gaining[id]
+		return d.disks[id].pressure(0) < lowest && !busy
+	})
+	all := slices.Concat(targets...)
+	tooLarge := math.Inf(1) // no disk takes a replica of this size
 	tiny := tinyShare * source.replicas / float64(len(d.held[from]))
 	for _, next := range d.held[from] {
 		left := source.pressure(-next.size)
-		if left >= lowest || next.size <= tiny || next.size >= tooLarge || !slices.Contains(next.want, from) || now && !d.rested(next) || !d.sound(next) {
+		if left >= lowest || next.size <= tiny || next.size >= tooLarge || !slices.Contains(next.want, from) {
+			continue
+		}
+		mustWait := readyOnly && !d.cooledDown(next)
+		if mustWait || !d.safeToMove(next) {
 			continue
 		}
 		if !slices.ContainsFunc(all, func(to *space) bool { return source.mayGive(next.size, to) }) {
@@ -101,8 +120,9 @@ func (d *decider) relief(from uint64, now bool) (part *planned, to uint64) {
 			for _, target := range zone {
 				gets := target.pressure(next.size)
 				fuller := max(left, gets)
-				better := fuller < lowest || fuller == lowest && part == next && gets < d.disks[to].pressure(next.size)
-				if better && source.mayGive(next.size, target) && d.takes(target.node, next) {
+				winsTie := fuller == lowest && part == next && gets < d.disks[to].pressure(next.size)
+				better := fuller < lowest || winsTie
+				if better && source.mayGive(next.size, target) && d.canTake(target.node, next) {
 					part = next
 					to = target.node
 					lowest = fuller
@@ -115,15 +135,20 @@ func (d *decider) relief(from uint64, now bool) (part *planned, to uint64) {
 
 // targets returns the disks of the nodes that are well, take new replicas and pass a test, by zone.
 func (d *decider) targets(may func(id uint64) bool) [][]*space {
-	return d.byZone(func(id uint64) bool { return d.well(id) && d.mayLead(id) && may(id) })
+	return d.byZone(func(id uint64) bool { return d.isHealthy(id) && d.mayLead(id) && may(id) })
 }
 
-// sound reports whether a partition is the autopilot's, commits and has all its replicas, so that a move is safe and can end.
-func (d *decider) sound(part *planned) bool {
-	return d.mine(part) && !d.seen.Stopped[part.Group] && !slices.ContainsFunc(part.want, func(id uint64) bool { return !d.seen.Nodes[id].answers() })
+// safeToMove reports whether a move of a partition is safe and can end: no change of an operator concerns it, it
+// commits, and all its replicas answer.
+func (d *decider) safeToMove(part *planned) bool {
+	silent := func(id uint64) bool { return !d.seen.Nodes[id].answers() }
+	return d.ownsPlacement(part) && !d.seen.Stopped[part.Group] && !slices.ContainsFunc(part.want, silent)
 }
 
-// rested reports whether a partition does not move, and the autopilot has not moved it lately.
-func (d *decider) rested(part *planned) bool {
-	return !part.moves && (part.Piloted == 0 || d.now.Sub(time.UnixMilli(part.Piloted)).Abs() >= moveAgainAfter)
+// cooledDown reports whether a partition is not moving, and the autopilot has not moved it within moveAgainAfter.
+func (d *decider) cooledDown(part *planned) bool {
+	if part.moves {
+		return false
+	}
+	return part.Piloted == 0 || d.now.Sub(time.UnixMilli(part.Piloted)).Abs() >= moveAgainAfter
 }

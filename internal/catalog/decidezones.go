@@ -18,16 +18,17 @@ func (d *decider) separateZones() {
 		if d.room <= 0 {
 			return
 		}
-		if !d.rested(part) {
+		if !d.cooledDown(part) {
 			continue
 		}
 		from, to := d.otherZone(part, targets, func(from uint64, to *space) bool {
-			return to.pressure(part.size) <= 1 && !d.losing[from] && !d.gaining[to.node] && d.takes(to.node, part)
+			return to.pressure(part.size) <= 1 && !d.losing[from] && !d.gaining[to.node] && d.canTake(to.node, part)
 		})
-		if from != 0 && d.sound(part) {
-			reason := fmt.Sprintf("A partition has %d of its %d replicas in zone %s, one of them on node %d.", d.zones.beside(from, part.want)+1, len(part.want), d.zones[from], from)
+		if from != 0 && d.safeToMove(part) {
+			reason := fmt.Sprintf("A partition has %d of its %d replicas in zone %s, one of them on node %d.",
+				d.zones.inSameZone(from, part.want)+1, len(part.want), d.zones[from], from)
 			a := Action{Kind: KindZone, Node: from, Reason: reason, Shifts: []Shift{d.replace(part, from, to)}}
-			d.begin(a, "move that replica "+d.copying(part.size, []uint64{to}))
+			d.begin(a, "move that replica "+d.describeCopy(part.size, []uint64{to}))
 		}
 	}
 }
@@ -42,11 +43,16 @@ func (d *decider) explainZones() {
 	var node uint64
 	count := 0
 	for _, part := range d.parts {
-		i := slices.IndexFunc(part.want, func(from uint64) bool {
-			return d.zones.beside(from, part.want) > 0 && slices.ContainsFunc(all, func(zone []*space) bool {
-				return d.zones.gain(part.want, from, d.zones[zone[0].node]) > 0 && slices.ContainsFunc(zone, func(to *space) bool { return !slices.Contains(part.want, to.node) })
-			})
-		})
+		// hasBetterZone reports whether moving the replica on the node from to another zone would spread part better.
+		hasBetterZone := func(from uint64) bool {
+			lacksReplica := func(to *space) bool { return !slices.Contains(part.want, to.node) }
+			isBetter := func(zone []*space) bool {
+				gain := d.zones.gain(part.want, from, d.zones[zone[0].node])
+				return gain > 0 && slices.ContainsFunc(zone, lacksReplica)
+			}
+			return d.zones.inSameZone(from, part.want) > 0 && slices.ContainsFunc(all, isBetter)
+		}
+		i := slices.IndexFunc(part.want, hasBetterZone)
 		if i >= 0 && !part.moves {
 			count++
 			if first == nil {
@@ -58,11 +64,17 @@ func (d *decider) explainZones() {
 	if first == nil {
 		return
 	}
-	reason := fmt.Sprintf("%s several replicas in one zone, such as that on node %d in zone %s.", prose.Numbered(count, "partition has", "partitions have"), node, d.zones[node])
-	from, _ := d.otherZone(first, d.targets(func(uint64) bool { return true }), func(_ uint64, to *space) bool { return to.pressure(first.size) <= 1 })
-	if from == 0 || !d.sound(first) {
-		d.say(StatusCannot, KindZone, node, reason, "The autopilot cannot spread them: nodes that it needs are down, drained, slow or too full. Fix these, or add a node to a zone that lacks one.")
+	reason := fmt.Sprintf("%s several replicas in one zone, such as that on node %d in zone %s.",
+		prose.Numbered(count, "partition has", "partitions have"), node, d.zones[node])
+	targets := d.targets(func(uint64) bool { return true })
+	hasRoom := func(_ uint64, to *space) bool { return to.pressure(first.size) <= 1 }
+	from, _ := d.otherZone(first, targets, hasRoom)
+	if from == 0 || !d.safeToMove(first) {
+		d.report(StatusCannot, KindZone, node, reason,
+			"The autopilot cannot spread them: nodes that it needs are down, drained, slow or too full. "+
+				"Fix these, or add a node to a zone that lacks one.")
 	} else {
-		d.wait(KindZone, node, reason, first, "The autopilot moves a partition at most once a day, so it waits. `tidewire cluster rebalance` spreads them now.")
+		d.reportWait(KindZone, node, reason, first,
+			"The autopilot moves a partition at most once a day, so it waits. `tidewire cluster rebalance` spreads them now.")
 	}
 }

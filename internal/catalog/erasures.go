@@ -12,7 +12,8 @@ type erased struct {
 //
 // Errors: ErrRequestReused; errors of package raft.
 func (c *Catalog) RememberErasure(ctx context.Context, id, digest string, ends map[uint32]uint64) error {
-	_, err := c.propose(ctx, command{Op: opErased, Request: &request{ID: id, Digest: digest, Erased: &erased{ends}}})
+	remembered := &request{ID: id, Digest: digest, Erased: &erased{Ends: ends}}
+	_, err := c.propose(ctx, command{Op: opErased, Request: remembered})
 	return err
 }
 

@@ -6,17 +6,24 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog/definitions"
 )
 
-// The formats below FloorFormat that a node still writes, or that change what a stored command does.
+// FloorFormat is the oldest data format in which a node serves clients. A node with older data first migrates them.
+
+// These are the formats below FloorFormat that a node still writes, or that change what a stored command does.
 const (
-	formatNodes       = 4               // of announcements, which a node makes before it migrates, and of the first state
-	formatKnownLosses = 16              // of Recover, which runs before a migration. Earlier ones begin no Recovery
-	formatBelowFloor  = FloorFormat - 1 // see State.EarlierFormat
+	// formatNodes is the format of the first state, and of announcements, which a node makes before it migrates.
+	formatNodes = 4
+	// formatKnownLosses is the format of Recover, which runs before a migration. In earlier formats, that command
+	// begins no Recovery.
+	formatKnownLosses = 16
+	// formatBelowFloor is the highest value of State.EarlierFormat.
+	formatBelowFloor = FloorFormat - 1
 )
 
-// BeginFloor brings the catalog to FloorFormat. It needs only a majority, so that old data open although a disk is dead:
-// the caller decides whether the other nodes are ready. It is idempotent, also after a crash.
+// BeginFloor raises the catalog's format to FloorFormat. It needs only a majority, so that old data can be opened
+// although a disk is dead. The caller decides whether the other nodes are ready. It is idempotent, also after a crash.
 //
-// Errors: raft.ErrRefused from a leader of 0.3.0, while a node is older or holds the format back; other errors of package raft.
+// Errors: raft.ErrRefused from a leader of 0.3.0, while a node is older or holds the format back; other errors of
+// package raft.
 func (c *Catalog) BeginFloor(ctx context.Context) error {
 	if c.State().Format < FloorFormat {
 		if _, err := c.propose(ctx, command{Op: opUpgrade, Format: FloorFormat}); err != nil {
@@ -26,7 +33,8 @@ func (c *Catalog) BeginFloor(ctx context.Context) error {
 	if c.State().EarlierFormat == formatBelowFloor {
 		return nil
 	}
-	_, err := c.propose(ctx, command{Op: opLease, Format: formatBelowFloor}) // a lease of no ids changes only the format
+	// A lease of no ids changes nothing but EarlierFormat.
+	_, err := c.propose(ctx, command{Op: opLease, Format: formatBelowFloor})
 	return err
 }
 
@@ -46,7 +54,8 @@ func (s *State) beginConsumers() {
 	}
 }
 
-// firstConsumers returns a table which says that the partitions of all streams have their own copies of the consumers.
+// firstConsumers returns an empty table in which all streams are unsurveyed: their partitions may hold copies of
+// consumers that must still be imported.
 func (s *State) firstConsumers() *definitions.Table {
 	table := &definitions.Table{Unsurveyed: make(map[uint64]bool)}
 	for id := range s.Streams {

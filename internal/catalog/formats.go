@@ -17,7 +17,8 @@ const (
 	NewestFormat = 22
 )
 
-// Upgrade begins NewestFormat, which ends the rollback. It goes by what each node has last announced. It is idempotent.
+// Upgrade begins NewestFormat, after which a rollback is impossible. It checks the formats that each node has last
+// announced. It is idempotent.
 //
 // Errors: those of State.Accepts; errors of package raft.
 func (c *Catalog) Upgrade(ctx context.Context) error {
@@ -37,7 +38,7 @@ func (s *State) Accepts(format int) error {
 	if format <= s.Format {
 		return nil
 	}
-	if s.maxFormat != 0 && s.maxFormat < format { // a lone node is no member
+	if s.maxFormat != 0 && s.maxFormat < format { // a node that runs alone is not among the members below
 		return heldBack(s.maxFormat, "this node")
 	}
 	for _, n := range s.members() {
@@ -56,12 +57,15 @@ func (n *Node) tooOld(format int) error {
 	if n.Address != "" {
 		detail += " (" + n.Address + ")"
 	}
-	return &NodeError{n.ID, n.Incarnation, detail, ErrUnsupported}
+	return &NodeError{Node: n.ID, Incarnation: n.Incarnation, Detail: detail, reason: ErrUnsupported}
 }
 
 func heldBack(limit int, node string) error {
-	return &NodeError{reason: ErrUnsupported, Detail: fmt.Sprintf("the setting cluster.max-format of %s holds the cluster at "+
-		"data format %d for a rollback: remove the setting from all nodes and restart them", node, limit)}
+	return &NodeError{
+		reason: ErrUnsupported,
+		Detail: fmt.Sprintf("the setting cluster.max-format of %s holds the cluster at "+
+			"data format %d for a rollback: remove the setting from all nodes and restart them", node, limit),
+	}
 }
 
 // refuseFormat returns an error if the cluster may not store cmd. Only the leader calls it, because the result of a
@@ -69,8 +73,10 @@ func heldBack(limit int, node string) error {
 func (s *State) refuseFormat(cmd *command) error {
 	switch {
 	case cmd.Op == opAnnounce && cmd.Member != nil && cmd.Member.Knows() < s.Format:
-		return fmt.Errorf("%w: the cluster uses data format %d, which the version of Tidewire on node %d.%d does not read: "+
-			"start that node with the version of the others", raft.ErrRefused, s.Format, cmd.Member.ID, cmd.Member.Incarnation)
+		return fmt.Errorf(
+			"%w: the cluster uses data format %d, which the version of Tidewire on node %d.%d does not read: "+
+				"start that node with the version of the others",
+			raft.ErrRefused, s.Format, cmd.Member.ID, cmd.Member.Incarnation)
 	case cmd.Format <= s.Format || cmd.Format < FloorFormat:
 		return nil
 	case cmd.Op != opUpgrade:

@@ -21,44 +21,47 @@ import (
 type GossipConfig struct {
 	// Node describes this node: its ID, Incarnation, Boot, Run and the Address at which others reach it.
 	Node Node
-	// Cluster and Secret produce the key that encrypts and authenticates all gossip. Messages from other clusters are ignored.
+	// Cluster and Secret produce the key that encrypts and authenticates all gossip. Messages from other clusters are
+	// ignored.
 	Cluster, Secret string
 	// Listen is the address where the node accepts connections. Gossip packets use the UDP port with the same number.
 	Listen net.Addr
-	// Dial connects to the node at address, and that node passes the connection to its Gossip.Serve. Dial must return when ctx
-	// ends.
+	// Dial connects to the node at address, and that node passes the connection to its Gossip.Serve. Dial must return
+	// when ctx ends.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
-	// Runs is called when a node runs, with its address. It may report an older start of a node after a newer one; the start with
-	// the higher Boot is the current one.
+	// Runs is called when a node runs, with its address. It may report an older start of a node after a newer one; the
+	// start with the higher Boot is the current one.
 	Runs func(Node)
-	// Failed is called when a start of a node has answered nobody for some seconds without having announced that it stops.
+	// Failed is called when a start of a node has answered nobody for some seconds without having announced that it
+	// stops.
 	Failed func(Node)
 	// Logger gets the messages of Serf and memberlist at debug level.
 	Logger *zap.Logger
 }
 
 const (
-	// probeInterval is how often a node checks whether one other node runs. A node that does not answer counts as failed about five
-	// intervals later.
+	// probeInterval is how often a node checks whether one other node runs. A node that does not answer counts as
+	// failed about five intervals later.
 	probeInterval = 2 * time.Second
 	// gossipInterval is how often a node passes on news.
 	gossipInterval = 200 * time.Millisecond
-	// syncInterval is how often a node compares all members with one other node, in case news got lost. Each time needs a TLS
-	// handshake, which can delay the catalog's heartbeats on a narrow link. Join compares them too, after each reconnect.
+	// syncInterval is how often a node compares all members with one other node, in case news got lost. Each time needs
+	// a TLS handshake, which can delay the catalog's heartbeats on a narrow link. Join compares them too, after each
+	// reconnect.
 	syncInterval = 5 * time.Minute
-	// leaveTime is the longest time for each of the two messages with which a node announces that it stops. It is long enough to
-	// send each message at least once.
+	// leaveTime is the longest time for each of the two messages with which a node announces that it stops. It is long
+	// enough to send each message at least once.
 	leaveTime = gossipInterval + 20*time.Millisecond
 	// forgetAfter is how long the others remember a node that has stopped or failed.
 	forgetAfter = time.Minute
 )
 
-// Gossip tells the nodes of a cluster where the others run (Serf): each node passes on what it knows to some others. A node that
-// reaches any other node finds all of them, even if every address has changed. Gossip only gives hints. The catalog decides which
-// nodes belong to the cluster, and Raft decides which node leads.
+// Gossip tells the nodes of a cluster where the others run (Serf): each node passes on what it knows to some others. A
+// node that reaches any other node finds all of them, even if every address has changed. Gossip only gives hints. The
+// catalog decides which nodes belong to the cluster, and Raft decides which node leads.
 //
-// Each start of a node is a separate member, "node.incarnation.boot". Otherwise the others would refuse a node that failed and
-// started again at another address, until all of them have noticed the failure.
+// Each start of a node is a separate member, "node.incarnation.boot". Otherwise the others would refuse a node that
+// failed and started again at another address, until all of them have noticed the failure.
 type Gossip struct {
 	cfg       GossipConfig
 	transport *gossipTransport
@@ -94,10 +97,14 @@ func StartGossip(ctx context.Context, cfg GossipConfig) (*Gossip, error) {
 	c.EventCh = g.events
 	c.Logger = g.logger
 	c.LogOutput = nil
-	c.DisableCoordinates, c.EnableNameConflictResolution = true, false
-	c.BroadcastTimeout, c.LeavePropagateDelay = leaveTime, 0
-	c.ReconnectInterval = 24 * time.Hour // in effect never: the caller calls Join again when it is connected to the node
-	c.ReconnectTimeout, c.TombstoneTimeout = forgetAfter, forgetAfter
+	c.DisableCoordinates = true
+	c.EnableNameConflictResolution = false
+	c.BroadcastTimeout = leaveTime
+	c.LeavePropagateDelay = 0
+	// In effect, Serf never reconnects: the caller calls Join again when it is connected to the node.
+	c.ReconnectInterval = 24 * time.Hour
+	c.ReconnectTimeout = forgetAfter
+	c.TombstoneTimeout = forgetAfter
 
 	m := c.MemberlistConfig
 	m.Transport = g.transport
@@ -106,9 +113,10 @@ func StartGossip(ctx context.Context, cfg GossipConfig) (*Gossip, error) {
 	m.ProbeInterval = probeInterval
 	m.GossipInterval = gossipInterval
 	m.PushPullInterval = syncInterval
-	m.ProbeTimeout = probeInterval * 3 / 4 // then it opens a connection, whose handshake adds to the load of a narrow link
-	m.AwarenessMaxMultiplier = 1           // a probe takes one interval at most
-	m.EnableCompression = false            // there is little to compress
+	// After ProbeTimeout, memberlist opens a connection, whose handshake adds to the load of a slow link.
+	m.ProbeTimeout = probeInterval * 3 / 4
+	m.AwarenessMaxMultiplier = 1 // a probe takes one interval at most
+	m.EnableCompression = false  // there is little to compress
 	g.serf, err = serf.Create(c)
 	if err != nil {
 		_ = g.transport.Shutdown()
@@ -151,7 +159,8 @@ func memberNode(m *serf.Member) (n Node, err error) {
 	if _, err := fmt.Sscanf(m.Name, "%d.%d.%d", &n.ID, &n.Incarnation, &n.Boot); err != nil {
 		return n, fmt.Errorf("member %q: %w", m.Name, err)
 	}
-	n.Address, n.Run = m.Tags["address"], m.Tags["run"]
+	n.Address = m.Tags["address"]
+	n.Run = m.Tags["run"]
 	return n, nil
 }
 
@@ -166,7 +175,8 @@ func (g *Gossip) Join(ctx context.Context, server raft.ServerID, boot uint64, ad
 	if err != nil {
 		return err
 	}
-	_, err = g.serf.Join([]string{at.String()}, true)
+	const ignoreOldEvents = true
+	_, err = g.serf.Join([]string{at.String()}, ignoreOldEvents)
 	return err
 }
 
@@ -176,8 +186,8 @@ func (g *Gossip) Serve(conn net.Conn) { g.transport.serve(conn) }
 // Leave tells the others that this node stops, so that they do not count it as failed. It takes less than half a second.
 func (g *Gossip) Leave() { g.leaveOnce.Do(func() { _ = g.serf.Leave() }) }
 
-// Close stops gossip. Only a probe of a node that does not answer may continue in memory, for less than probeInterval. It logs
-// nothing.
+// Close stops gossip. Only a probe of a node that does not answer may continue in memory, for less than probeInterval.
+// It logs nothing.
 func (g *Gossip) Close() {
 	_ = g.serf.Shutdown()
 	g.logger.SetOutput(io.Discard)

@@ -13,7 +13,8 @@ import (
 	"github.com/tidewire/tidewire/internal/pacing/backoff"
 )
 
-// gossipTransport is the network of memberlist. Packets use a UDP socket of their own. Streams use the node's one TCP port.
+// gossipTransport is the network of memberlist. Packets use a UDP socket of their own. Streams use the node's one TCP
+// port.
 type gossipTransport struct {
 	cfg     *GossipConfig
 	self    netip.AddrPort
@@ -108,7 +109,7 @@ func (s gossipStream) Close() error {
 func (t *gossipTransport) stream(conn net.Conn) (context.Context, gossipStream) {
 	ctx, cancel := context.WithCancel(t.ctx)
 	context.AfterFunc(ctx, func() { _ = conn.Close() })
-	return ctx, gossipStream{conn, cancel}
+	return ctx, gossipStream{Conn: conn, end: cancel}
 }
 
 // FinalAdvertiseAddr returns the address at which others reach this node (memberlist.Transport).

@@ -9,13 +9,17 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// holders is raft.GroupConfig.Holders. It leaves out lost disks, and learners that have never started: those may be
-// waiting for this node. If the log names no other member, corruption may hide them.
+// holders returns the servers whose disks may have entries of the catalog's log (raft.GroupConfig.Holders). A replica
+// that repairs its log must hear from all of them. members is the newest configuration in any log.
+//
+// It leaves out lost disks, and learners that have never started, because these may be waiting for this node. If
+// members names no other server, corruption may hide the others, so it adds all nodes of the catalog.
 func (c *Catalog) holders(_ context.Context, members []raft.Member) (servers []raft.ServerID, _ error) {
 	state := c.State()
 	nodes := state.members()
 	for _, m := range members {
-		if m.Voter || slices.ContainsFunc(nodes, func(n *Node) bool { return n.announced() && n.Server() == m.Server }) {
+		hasStarted := func(n *Node) bool { return n.announced() && n.Server() == m.Server }
+		if m.Voter || slices.ContainsFunc(nodes, hasStarted) {
 			servers = append(servers, m.Server)
 		}
 	}
@@ -27,11 +31,15 @@ func (c *Catalog) holders(_ context.Context, members []raft.Member) (servers []r
 	return slices.DeleteFunc(servers, func(server raft.ServerID) bool {
 		node, incarnation := splitServer(server)
 		until, presumed := c.presumedLost.Load(node)
-		replaced := slices.ContainsFunc(members, func(m raft.Member) bool { // the state may not have got that far
+		// The log may know of a replacement that the state does not have yet.
+		replaced := slices.ContainsFunc(members, func(m raft.Member) bool {
 			n, i := splitServer(m.Server)
 			return n == node && i > incarnation
 		})
-		return replaced || state.DiskGone(server) || presumed && time.Now().Before(until.(time.Time))
+		if replaced || state.DiskGone(server) {
+			return true
+		}
+		return presumed && time.Now().Before(until.(time.Time))
 	}), nil
 }
 
@@ -44,7 +52,10 @@ func (c *Catalog) PresumeLost(node uint64, d time.Duration) {
 func (s *State) DiskGone(server raft.ServerID) bool {
 	node, incarnation := splitServer(server)
 	n := s.Nodes[node]
-	return n == nil && node != 0 && node <= s.LastNode || n != nil && incarnation < n.Incarnation
+	if n == nil {
+		return node != 0 && node <= s.LastNode // the node has left the cluster
+	}
+	return incarnation < n.Incarnation
 }
 
 // splitServer is the reverse of Node.Server. It returns zeros for another name.

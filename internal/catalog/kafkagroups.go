@@ -20,7 +20,8 @@ type kafkaGroupsChange struct {
 //
 // Errors: those of package raft.
 func (c *Catalog) StoreKafkaGroups(ctx context.Context, term storage.Term, groups map[string][]byte) error {
-	r, err := c.commit(ctx, &command{Format: FloorFormat, Op: opKafkaGroups, KafkaGroups: &kafkaGroupsChange{term, groups}})
+	change := &kafkaGroupsChange{Term: term, Groups: groups}
+	r, err := c.commit(ctx, &command{Format: FloorFormat, Op: opKafkaGroups, KafkaGroups: change})
 	return cmp.Or(err, r.err)
 }
 

@@ -14,8 +14,8 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// DrainNode makes a node lead nothing, for example before maintenance. The node keeps its replicas, and gets no new ones. With on false, the
-// node leads and gets replicas again.
+// DrainNode makes a node lead nothing, for example before maintenance. The node keeps its replicas, and gets no new
+// ones. With on false, the node leads and gets replicas again.
 //
 // Errors: *NodeError with ErrUnknownNode or ErrNodeRemoved, or with ErrUnsafe if no node would be left to lead;
 // *StreamError with ErrUnsafe, which names a stream that no other node could lead; errors of package raft.
@@ -32,24 +32,28 @@ func (c *Catalog) DrainNode(ctx context.Context, id uint64, on bool, options ...
 	return r.node, err
 }
 
-// RemoveNode begins to remove a node: its replicas move to other nodes, and then it leaves the cluster. If successor is not 0, that node takes
-// the replicas of which it has none yet.
+// RemoveNode begins to remove a node: its replicas move to other nodes, and then it leaves the cluster. If successor is
+// not 0, that node takes the replicas of which it has none yet.
 //
-// Errors: those of DrainNode, with ErrUnsafe if the other nodes could not take the replicas; *StreamError with ErrUnsafe, which names the
-// stream that stands in the way.
+// Errors: those of DrainNode, with ErrUnsafe if the other nodes could not take the replicas; *StreamError with
+// ErrUnsafe, which names the stream that stands in the way.
 func (c *Catalog) RemoveNode(ctx context.Context, id, successor uint64, options ...Option) (*Node, error) {
-	r, err := c.propose(ctx, command{Op: opRemoveNode, Member: &Node{ID: id, Removing: true, Successor: successor}}, options...)
+	r, err := c.propose(ctx, command{
+		Op:     opRemoveNode,
+		Member: &Node{ID: id, Removing: true, Successor: successor},
+	}, options...)
 	return r.node, err
 }
 
-// KeepNode calls off the removal of a node. Replicas that are already moving still leave it. It returns the errors of DrainNode.
+// KeepNode calls off the removal of a node. Replicas that are already moving still leave it. It returns the errors of
+// DrainNode.
 func (c *Catalog) KeepNode(ctx context.Context, id uint64, options ...Option) (*Node, error) {
 	r, err := c.propose(ctx, command{Op: opRemoveNode, Member: &Node{ID: id}}, options...)
 	return r.node, err
 }
 
-// ForgetNode ends the removal of a node that Plan has named. The cluster refuses the node from then on. It also revokes the node's
-// certificate, unless State.KeepsCertificate gives a reason.
+// ForgetNode ends the removal of a node that Plan has named. The cluster refuses the node from then on. It also revokes
+// the node's certificate, unless State.KeepsCertificate gives a reason.
 //
 // Errors: *NodeError with ErrUnsafe if the node is still needed; errors of package raft.
 func (c *Catalog) ForgetNode(ctx context.Context, id uint64) error {
@@ -74,7 +78,10 @@ func (s *State) member(id uint64) (*Node, error) {
 	case n != nil:
 		return n, nil
 	case len(s.Nodes) == 0:
-		return nil, &NodeError{Detail: "the cluster has one node, and no other could take over: let another one join first", reason: ErrUnsafe}
+		return nil, &NodeError{
+			Detail: "the cluster has one node, and no other could take over: let another one join first",
+			reason: ErrUnsafe,
+		}
 	case id != 0 && id <= s.LastNode:
 		return nil, &NodeError{Detail: fmt.Sprintf("node %d has already left the cluster", id), reason: ErrNodeRemoved}
 	}
@@ -95,45 +102,59 @@ func drainNode(s *State, cmd *command) (*State, *Node, error) {
 		return s, old, nil
 	}
 	next := s.withNode(&node)
-	if node.Drained && !slices.ContainsFunc(next.members(), (*Node).open) {
-		return nil, nil, &NodeError{Detail: fmt.Sprintf("no other node could lead while node %d is drained: first undrain another one, or add a node", node.ID), reason: ErrUnsafe}
+	if node.Drained && !slices.ContainsFunc(next.members(), (*Node).acceptsReplicas) {
+		return nil, nil, &NodeError{
+			Detail: fmt.Sprintf(
+				"no other node could lead while node %d is drained: first undrain another one, or add a node", node.ID),
+			reason: ErrUnsafe,
+		}
 	}
 	return next, &node, nil
 }
 
-// mayDrain returns an error if nobody could take over what a node leads, because all others that could are drained. voters are the members of
-// the catalog's Raft group. This is checked before the command and not with it, because nodes of earlier builds apply the command without it,
-// and all nodes must come to the same state.
+// mayDrain returns an error if no other node could take over what a node leads, because all candidates are drained.
+// voters are the members of the catalog's Raft group.
+//
+// The proposer checks this, and not the command itself: nodes of earlier builds apply the command without the check,
+// and all nodes must reach the same state.
 func (s *State) mayDrain(id uint64, voters []raft.Member) error {
 	if n := s.Nodes[id]; n == nil || n.Drained {
 		return nil // drainNode decides
 	}
-	if !slices.ContainsFunc(s.members(), func(n *Node) bool { return n.ID != id && n.open() }) {
+	if !slices.ContainsFunc(s.members(), func(n *Node) bool { return n.ID != id && n.acceptsReplicas() }) {
 		return nil // drainNode refuses that
 	}
-	// others returns the other nodes if all are drained.
-	others := func(nodes []uint64) []uint64 {
+	// drainedOthers returns the nodes other than id, if id is among nodes and all the others are drained.
+	drainedOthers := func(nodes []uint64) []uint64 {
 		if !slices.Contains(nodes, id) {
 			return nil
 		}
 		rest := slices.Sorted(slices.Values(without(nodes, id)))
-		if slices.ContainsFunc(rest, func(other uint64) bool { return s.Nodes[other] == nil || !s.Nodes[other].Drained }) {
+		notDrained := func(other uint64) bool { return s.Nodes[other] == nil || !s.Nodes[other].Drained }
+		if slices.ContainsFunc(rest, notDrained) {
 			return nil
 		}
 		return rest
 	}
 	for _, st := range s.living {
 		for i := range st.Partitions {
-			drained := others(st.Partitions[i].Wanted())
+			drained := drainedOthers(st.Partitions[i].Wanted())
 			if len(drained) == 0 {
 				continue // this includes an only replica: nobody could ever take over from it
 			}
 			todo := "undrain one of them first"
 			if more := int(st.Replicas) + 1; more <= min(len(s.staying()), wire.MaxReplicas) {
-				todo += fmt.Sprintf(", or add a replica on another node with `tidewire stream edit %s --replicas %d`", st.Name, more)
+				todo += fmt.Sprintf(", or add a replica on another node with `tidewire stream edit %s --replicas %d`",
+					st.Name, more)
 			}
-			return &StreamError{st.Name, 0, fmt.Sprintf("nobody could lead partition %d while node %d is drained, because its other replicas are on drained nodes (%s): %s",
-				i, id, nodeNumbers(drained), todo), ErrUnsafe}
+			return &StreamError{
+				Stream: st.Name,
+				Detail: fmt.Sprintf(
+					"nobody could lead partition %d while node %d is drained, "+
+						"because its other replicas are on drained nodes (%s): %s",
+					i, id, nodeNumbers(drained), todo),
+				reason: ErrUnsafe,
+			}
 		}
 	}
 	var vote []uint64
@@ -144,9 +165,14 @@ func (s *State) mayDrain(id uint64, voters []raft.Member) error {
 			}
 		}
 	}
-	if drained := others(vote); len(drained) > 0 {
-		return &NodeError{Detail: fmt.Sprintf("nobody could lead the catalog of streams while node %d is drained, because the other nodes that vote on it are drained (%s): undrain one of them first",
-			id, nodeNumbers(drained)), reason: ErrUnsafe}
+	if drained := drainedOthers(vote); len(drained) > 0 {
+		return &NodeError{
+			Detail: fmt.Sprintf(
+				"nobody could lead the catalog of streams while node %d is drained, "+
+					"because the other nodes that vote on it are drained (%s): undrain one of them first",
+				id, nodeNumbers(drained)),
+			reason: ErrUnsafe,
+		}
 	}
 	return nil
 }
@@ -190,45 +216,66 @@ func (s *State) mayLeave(n *Node) error {
 		switch to, err := s.member(n.Successor); {
 		case err != nil:
 			return err
-		case !to.open():
-			return refuse("node %d cannot take the replicas of node %d: choose another node that has started, is not drained and is not being removed", to.ID, n.ID)
+		case !to.acceptsReplicas():
+			return refuse(
+				"node %d cannot take the replicas of node %d: "+
+					"choose another node that has started, is not drained and is not being removed",
+				to.ID, n.ID)
 		}
 	}
 	staying := s.staying()
 	if len(staying) == 0 {
 		return refuse("node %d is the last node, and the cluster needs one: add another one first", n.ID)
 	}
-	takes := 0 // nodes that take new replicas
+	openNodes := 0 // nodes that take new replicas
 	for _, m := range staying {
-		if m.open() {
-			takes++
+		if m.acceptsReplicas() {
+			openNodes++
 		}
 	}
 	for _, st := range s.living {
 		if int(st.Replicas) > len(staying) {
-			return &StreamError{st.Name, uint64(len(staying)), fmt.Sprintf("has %d replicas, and only %s would be left: first add a node, or run `tidewire stream edit %s --replicas %d`",
-				st.Replicas, countNodes(len(staying)), st.Name, len(staying)), ErrUnsafe}
+			return &StreamError{
+				Stream: st.Name,
+				Limit:  uint64(len(staying)),
+				Detail: fmt.Sprintf(
+					"has %d replicas, and only %s would be left: "+
+						"first add a node, or run `tidewire stream edit %s --replicas %d`",
+					st.Replicas, countNodes(len(staying)), st.Name, len(staying)),
+				reason: ErrUnsafe,
+			}
 		}
 		for i := range st.Partitions {
-			places := takes
+			places := openNodes
 			for _, id := range st.Partitions[i].Wanted() {
-				if m := s.Nodes[id]; m.stays() && !m.open() {
+				if m := s.Nodes[id]; m.stays() && !m.acceptsReplicas() {
 					places++
 				}
 			}
 			if int(st.Replicas) > places {
-				return &StreamError{st.Name, uint64(places), "has a replica that only a drained node could take: first undrain that node, or add one", ErrUnsafe}
+				return &StreamError{
+					Stream: st.Name,
+					Limit:  uint64(places),
+					Detail: "has a replica that only a drained node could take: first undrain that node, or add one",
+					reason: ErrUnsafe,
+				}
 			}
 		}
 	}
 	if st := s.deletedOn(n.ID); st != nil {
-		return &StreamError{st.Name, 0, fmt.Sprintf("is deleted (#%d), and could not be undeleted without node %d: first purge the stream, or undelete it", st.ID, n.ID), ErrUnsafe}
+		return &StreamError{
+			Stream: st.Name,
+			Detail: fmt.Sprintf(
+				"is deleted (#%d), and could not be undeleted without node %d: first purge the stream, or undelete it",
+				st.ID, n.ID),
+			reason: ErrUnsafe,
+		}
 	}
 	return nil
 }
 
-// deletedOn returns a deleted stream that could not be undeleted if the node left, or nil. The replicas of deleted streams cannot move, because
-// their Raft groups do not run. So a majority of them has to stay.
+// deletedOn returns a deleted stream that could not be undeleted if the node left, or nil. The replicas of deleted
+// streams cannot move, because their Raft groups do not run. So a majority of them has to stay.
 func (s *State) deletedOn(node uint64) *Stream {
 	for _, id := range slices.Sorted(maps.Keys(s.Streams)) {
 		st := s.Streams[id]
@@ -253,7 +300,8 @@ func (s *State) deletedOn(node uint64) *Stream {
 	return nil
 }
 
-// unused reports whether a node may leave the cluster: no living stream needs it, and every deleted one can do without it.
+// unused reports whether a node may leave the cluster: no living stream needs it, and every deleted one can do without
+// it.
 func (s *State) unused(node uint64) bool {
 	for _, st := range s.living {
 		for i := range st.Partitions {
@@ -265,7 +313,8 @@ func (s *State) unused(node uint64) bool {
 	return s.deletedOn(node) == nil
 }
 
-// forgetNode removes a node from the state. Its data need not be removed first, because the node can never use them again.
+// forgetNode removes a node from the state. Its data need not be removed first, because the node can never use them
+// again.
 func forgetNode(s *State, cmd *command) (*State, *Node, error) {
 	id := cmd.Member.ID
 	n := s.Nodes[id]
@@ -275,7 +324,10 @@ func forgetNode(s *State, cmd *command) (*State, *Node, error) {
 	case !n.Removing:
 		return nil, nil, &NodeError{Detail: fmt.Sprintf("node %d is not being removed", id), reason: ErrUnsafe}
 	case !s.unused(id):
-		return nil, nil, &NodeError{Detail: fmt.Sprintf("node %d still has replicas that the cluster needs", id), reason: ErrUnsafe}
+		return nil, nil, &NodeError{
+			Detail: fmt.Sprintf("node %d still has replicas that the cluster needs", id),
+			reason: ErrUnsafe,
+		}
 	}
 	next := s.editPartitions(func(_ *Stream, p *Partition) bool {
 		if !slices.Contains(p.Leaving, id) {

@@ -37,7 +37,8 @@ func (l Loss) Skipped() bool { return l.Cause != LostToCorruption }
 
 // LossOf returns the loss that includes all offsets of [start, end), or nil.
 func (p *Partition) LossOf(start, end uint64) *Loss {
-	if i := slices.IndexFunc(p.Losses, func(l Loss) bool { return l.Start <= start && end <= l.End }); i >= 0 {
+	includes := func(l Loss) bool { return l.Start <= start && end <= l.End }
+	if i := slices.IndexFunc(p.Losses, includes); i >= 0 {
 		return &p.Losses[i]
 	}
 	return nil
@@ -70,22 +71,24 @@ func (c *Catalog) NoteCorruption(ctx context.Context, group, start, end uint64) 
 	return err
 }
 
-// NoteCopiedGap is called before a restore or a mirror leaves the offsets [start, end) free. If they look like the gap of
-// a recovery, it records them as a dismissed loss. It returns the errors of NoteCorruption.
+// NoteCopiedGap is called before a restore or a mirror leaves the offsets [start, end) free. If they look like the gap
+// of a recovery, it records them as a dismissed loss. It returns the errors of NoteCorruption.
 func (c *Catalog) NoteCopiedGap(ctx context.Context, group, start, end uint64) error {
 	const longest = 1 << 48 // a partition refuses more at once
 	if !offsets.LooksSkipped(start, end) || end-start > longest {
 		return nil
 	}
-	_, err := c.propose(ctx, command{Op: opNoteLoss, Group: group, Losses: []Loss{{Start: start, End: end, Cause: LostAtSource, Dismissed: true}}})
+	loss := Loss{Start: start, End: end, Cause: LostAtSource, Dismissed: true}
+	_, err := c.propose(ctx, command{Op: opNoteLoss, Group: group, Losses: []Loss{loss}})
 	return err
 }
 
-// ReportCopiedLoss records offsets that a restore has left free as an open loss.
+// ReportCopiedLoss records offsets that a restore has left free as a loss that is not dismissed.
 //
 // Errors: ErrUnsupported if the partition has too many losses; those of NoteCorruption.
 func (c *Catalog) ReportCopiedLoss(ctx context.Context, group, start, end uint64) error {
-	_, err := c.propose(ctx, command{Op: opNoteLoss, Group: group, Losses: []Loss{{Start: start, End: end, Cause: LostAtSource}}})
+	loss := Loss{Start: start, End: end, Cause: LostAtSource}
+	_, err := c.propose(ctx, command{Op: opNoteLoss, Group: group, Losses: []Loss{loss}})
 	return err
 }
 
@@ -97,7 +100,8 @@ func (c *Catalog) DismissLosses(ctx context.Context, group uint64, losses []Loss
 	return err
 }
 
-// editPartition is editPartitions for one partition. If edit fails, nothing changes.
+// editPartition returns a copy of the state in which edit has changed the partition of a group. If edit fails, nothing
+// changes.
 func (s *State) editPartition(group uint64, edit func(*Stream, *Partition) error) (*State, error) {
 	err := unknownGroup(group)
 	next := s.editPartitions(func(st *Stream, p *Partition) bool {
@@ -117,13 +121,13 @@ func noteLoss(s *State, cmd *command) (*State, error) {
 	return s.editPartition(cmd.Group, func(st *Stream, p *Partition) error {
 		for _, l := range cmd.Losses {
 			switch {
-			case l.Start >= l.End:
+			case l.Start >= l.End: // empty
 			case l.Cause == LostAtSource && !l.Dismissed:
 				if !p.addCopied(Loss{Start: l.Start, End: l.End, Cause: l.Cause, At: cmd.Now}) {
 					detail := fmt.Sprintf("a partition takes at most %d losses from a backup", maxCopiedLosses)
-					return &StreamError{st.Name, 0, detail, ErrUnsupported}
+					return &StreamError{Stream: st.Name, Detail: detail, reason: ErrUnsupported}
 				}
-			case p.LossOf(l.Start, l.End) != nil:
+			case p.LossOf(l.Start, l.End) != nil: // already known
 			case l.Cause == LostAtSource:
 				if len(p.Losses) < maxLosses {
 					p.addSkipped(Loss{Start: l.Start, End: l.End, Cause: l.Cause, At: cmd.Now, Dismissed: true})
@@ -136,16 +140,22 @@ func noteLoss(s *State, cmd *command) (*State, error) {
 	})
 }
 
-// addCorruption adds a loss, and merges it with the corrupt ranges that it touches. At the limit, it takes in the
-// nearest one.
+// addCorruption adds a loss, and merges it with the corrupt ranges that it touches. If the partition has maxLosses of
+// them, it also merges it with the nearest one.
 func (p *Partition) addCorruption(l Loss) {
 	distance := func(o Loss) uint64 { return max(l.Start, o.Start) - min(l.End, o.End, max(l.Start, o.Start)) }
 	corrupt := slices.DeleteFunc(slices.Clone(p.Losses), Loss.Skipped)
 	slices.SortStableFunc(corrupt, func(a, b Loss) int { return cmp.Compare(distance(a), distance(b)) })
-	for ; len(corrupt) >= maxLosses || len(corrupt) > 0 && distance(corrupt[0]) == 0; corrupt = corrupt[1:] {
+	for len(corrupt) > 0 {
+		touches := distance(corrupt[0]) == 0
+		if !touches && len(corrupt) < maxLosses {
+			break
+		}
 		o := corrupt[0]
 		l.Partly = l.Partly || o.Partly || distance(o) > 0
-		l.Start, l.End = min(l.Start, o.Start), max(l.End, o.End)
+		l.Start = min(l.Start, o.Start)
+		l.End = max(l.End, o.End)
+		corrupt = corrupt[1:]
 	}
 	skipped := slices.DeleteFunc(slices.Clone(p.Losses), func(o Loss) bool { return !o.Skipped() })
 	p.Losses = sortedLosses(slices.Concat(skipped, corrupt, []Loss{l}))
@@ -154,13 +164,14 @@ func (p *Partition) addCorruption(l Loss) {
 // maxCopiedLosses is how many losses a restore can give a partition. Merging them would hide the records in between.
 const maxCopiedLosses = 256
 
-// addCopied adds an open loss from a backup, which takes in the skipped ranges that it overlaps. It returns false if
-// there is no room.
+// addCopied adds a loss from a backup, and merges it with the skipped ranges that it overlaps. It returns false if the
+// partition has too many losses.
 func (p *Partition) addCopied(l Loss) bool {
 	var others []Loss
 	for _, o := range p.Losses {
 		if o.Skipped() && o.Start < l.End && l.Start < o.End {
-			l.Start, l.End = min(l.Start, o.Start), max(l.End, o.End)
+			l.Start = min(l.Start, o.Start)
+			l.End = max(l.End, o.End)
 		} else {
 			others = append(others, o)
 		}
@@ -198,8 +209,9 @@ func dismissLoss(s *State, cmd *command) (*State, error) {
 		for _, l := range cmd.Losses {
 			i := slices.IndexFunc(p.Losses, func(o Loss) bool { return o.Start == l.Start && o.End == l.End })
 			if i < 0 {
-				detail := fmt.Sprintf("the partition has no loss of the offsets [%d, %d): list its losses again", l.Start, l.End)
-				return &StreamError{st.Name, 0, detail, ErrChanged}
+				detail := fmt.Sprintf("the partition has no loss of the offsets [%d, %d): list its losses again",
+					l.Start, l.End)
+				return &StreamError{Stream: st.Name, Detail: detail, reason: ErrChanged}
 			}
 			p.Losses[i].Dismissed = true
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
+// op names the operation of a command. The names are stored in the log.
 type op string
 
 const (
@@ -78,8 +79,8 @@ var otherOps = []op{
 	opAddRules, opRemoveRules, opAddToken, opRevokeToken, opSetQuota, opRevokeKey,
 }
 
-// command is one entry of the catalog's log. Its result depends only on the command and on the state before it: the command itself
-// carries the time and the node.
+// command is one entry of the catalog's log. Its result depends only on the command and on the state before it: the
+// command itself carries the time and the node.
 type command struct {
 	Format int         `json:"format"` // default: FloorFormat
 	Op     op          `json:"op"`
@@ -102,11 +103,12 @@ type command struct {
 	Member   *Node  `json:"member,omitempty"`
 	Proposal string `json:"proposal,omitempty"` // lets the proposing node recognize its command
 
-	Rules    []auth.Rule `json:"rules,omitempty"`     // to add; those to remove have only an ID
-	Token    *Token      `json:"token,omitempty"`     // to add; the one to revoke has only an ID
-	Lifetime int64       `json:"lifetime,omitempty"`  // of the token, in ms from Now
-	By       string      `json:"by,omitempty"`        // the client that changes rules, if it must be able to change them afterwards too
-	ByIssuer bool        `json:"by_issuer,omitempty"` // By is the principal of a JWT
+	Rules    []auth.Rule `json:"rules,omitempty"`    // to add; those to remove have only an ID
+	Token    *Token      `json:"token,omitempty"`    // to add; the one to revoke has only an ID
+	Lifetime int64       `json:"lifetime,omitempty"` // of the token, in ms from Now
+	// By is the client that changes rules, if it must be able to change them afterwards too.
+	By       string `json:"by,omitempty"`
+	ByIssuer bool   `json:"by_issuer,omitempty"` // By is the principal of a JWT
 
 	On     bool     `json:"on,omitempty"`
 	Moves  []Move   `json:"moves,omitempty"`
@@ -139,14 +141,14 @@ type command struct {
 	User string `json:"user,omitempty"`
 
 	term      storage.Term // of the entry
-	checkOnly bool
-	foreseen  *[]Move // see Foresee
+	checkOnly bool         // a dry run: the command is tried on the local state, and not proposed
+	foreseen  *[]Move      // if not nil, receives the moves that a dry run would cause
 }
 
 // concernsNodes reports whether the command can change State.Nodes, or where replicas shall be.
 func (c *command) concernsNodes() bool {
-	return nodeChanges[c.Op] != nil || moveChanges[c.Op] != nil || c.Op == opUndelete ||
-		c.Update != nil && (c.Update.Replicas != nil || c.Update.Partitions != nil)
+	changesPlacement := c.Update != nil && (c.Update.Replicas != nil || c.Update.Partitions != nil)
+	return nodeChanges[c.Op] != nil || moveChanges[c.Op] != nil || c.Op == opUndelete || changesPlacement
 }
 
 // result is what Apply returns for a command.
@@ -163,8 +165,8 @@ type result struct {
 
 // machine is the catalog's state machine (raft.StateMachine).
 //
-// When the Raft group restarts, for example to install a snapshot, Raft sets the machine back to a snapshot and applies the later
-// entries again. Readers do not see this: the published state only moves forward.
+// When the Raft group restarts, for example to install a snapshot, Raft sets the machine back to a snapshot and applies
+// the later entries again. Readers do not see this: the published state only moves forward.
 type machine struct {
 	state          atomic.Pointer[State] // the published state
 	current        *State                // the state that Raft has built; older than state while Raft applies entries again
@@ -181,8 +183,15 @@ type machine struct {
 }
 
 func newMachine(changed func(*Stream, bool), fatal func(error)) *machine {
-	m := &machine{current: newState(), changed: changed, nodesChanged: func() {}, accessChanged: func() {}, formatBegun: func(int) {},
-		published: func() {}, fatal: fatal}
+	m := &machine{
+		current:       newState(),
+		changed:       changed,
+		nodesChanged:  func() {},
+		accessChanged: func() {},
+		formatBegun:   func(int) {},
+		published:     func() {},
+		fatal:         fatal,
+	}
 	if changed == nil {
 		m.changed = func(*Stream, bool) {}
 	}
@@ -190,11 +199,11 @@ func newMachine(changed func(*Stream, bool), fatal func(error)) *machine {
 	return m
 }
 
-// ErrCatalog means that the catalog cannot be read. The node stops and leaves all data in place, because it does not know which
-// streams exist.
+// ErrCatalog means that the catalog cannot be read. The node stops and leaves all data in place, because it does not
+// know which streams exist.
 var ErrCatalog = errors.New("cluster: the catalog cannot be read")
 
-// Apply implements raft.StateMachine.
+// Apply applies one committed command, publishes the new state, and answers the proposer if it is on this node.
 func (m *machine) Apply(e storage.Entry) any {
 	if e.Payload == nil && e.Records == 0 {
 		return nil // a lost entry of Raft itself: each command counts as a record
@@ -250,7 +259,8 @@ func (m *machine) publish(s *State) {
 func decode(e storage.Entry, cmd *command) error {
 	switch {
 	case e.Payload == nil:
-		return fmt.Errorf("%w: the command at index %d is corrupt on disk, and no other replica has it", ErrCatalog, e.Index)
+		return fmt.Errorf("%w: the command at index %d is corrupt on disk, and no other replica has it",
+			ErrCatalog, e.Index)
 	case json.Unmarshal(e.Payload, cmd) != nil:
 		return fmt.Errorf("%w: the command at index %d cannot be decoded", ErrCatalog, e.Index)
 	case cmd.Format < 1 || cmd.Format > NewestFormat || !cmd.Op.known():
@@ -260,8 +270,8 @@ func decode(e storage.Entry, cmd *command) error {
 	return nil
 }
 
-// step returns the state after cmd and the result of cmd. If cmd changes nothing, step returns s itself. It reads nothing but its
-// arguments.
+// step returns the state after cmd and the result of cmd. If cmd changes nothing, step returns s itself. It reads
+// nothing but its arguments.
 func step(s *State, cmd *command) (*State, result) {
 	if change := nodeChanges[cmd.Op]; change != nil {
 		next, node, err := change(s, cmd)
@@ -294,7 +304,8 @@ func step(s *State, cmd *command) (*State, result) {
 		return reportMirrors(s, cmd), result{}
 	case opSkip:
 		return skip(s, cmd), result{}
-	case opAddRules, opRemoveRules, opAddToken, opRevokeToken, opSetQuota, opRevokeKey: // clients ask for them, but a repetition changes nothing
+	case opAddRules, opRemoveRules, opAddToken, opRevokeToken, opSetQuota, opRevokeKey:
+		// Clients ask for these, but they need no request id, because a repetition changes nothing.
 		return changeAccess(s, cmd)
 	}
 	if first, err := s.replay(cmd.Request, cmd.Now); err != nil {
@@ -336,20 +347,36 @@ func step(s *State, cmd *command) (*State, result) {
 // nodeChanges are the operations that change a node. moveChanges are those that change where replicas are.
 var (
 	nodeChanges = map[op]func(*State, *command) (*State, *Node, error){
-		opAddNode: addNode, opAnnounce: announce, opDrainNode: drainNode, opProbation: setProbation, opRemoveNode: removeNode, opForgetNode: forgetNode, opRecover: recoverFrom}
+		opAddNode:    addNode,
+		opAnnounce:   announce,
+		opDrainNode:  drainNode,
+		opProbation:  setProbation,
+		opRemoveNode: removeNode,
+		opForgetNode: forgetNode,
+		opRecover:    recoverFrom,
+	}
 	moveChanges = map[op]func(*State, *command) (*State, error){
-		opRebalance: rebalance, opMoveReplicas: moveReplicas, opMoved: moved, opReplicaRemoved: replicaRemoved,
-		opSetAutopilot: setAutopilot, opSetThrottling: setThrottling, opAct: act,
-		opBeginRecovery: beginRecovery, opMeasureRecovery: measureRecovery, opEndRecovery: endRecovery,
-		opNoteLoss: noteLoss, opDismissLoss: dismissLoss}
+		opRebalance:       rebalance,
+		opMoveReplicas:    moveReplicas,
+		opMoved:           moved,
+		opReplicaRemoved:  replicaRemoved,
+		opSetAutopilot:    setAutopilot,
+		opSetThrottling:   setThrottling,
+		opAct:             act,
+		opBeginRecovery:   beginRecovery,
+		opMeasureRecovery: measureRecovery,
+		opEndRecovery:     endRecovery,
+		opNoteLoss:        noteLoss,
+		opDismissLoss:     dismissLoss,
+	}
 )
 
-// skipMargin is how many stream and producer ids skip passes over. A newer catalog cannot have given out that many since the copy
-// was made.
+// skipMargin is how many stream and producer ids skip passes over. A newer catalog cannot have given out that many
+// since the copy was made.
 const skipMargin = 1 << 32
 
-// skip passes over ids that are in use although this catalog has not given them out. That happens after an older copy of the
-// catalog was restored.
+// skip passes over ids that are in use although this catalog has not given them out. That happens after an older copy
+// of the catalog was restored.
 func skip(s *State, cmd *command) *State {
 	if cmd.Group < s.NextGroup && cmd.Producer < s.NextProducer {
 		return s
@@ -364,8 +391,8 @@ func skip(s *State, cmd *command) *State {
 	return &next
 }
 
-// Snapshot implements raft.StateMachine. It fails after a command that could not be applied: with a snapshot, the next start would
-// treat that command as applied.
+// Snapshot implements raft.StateMachine. It fails after a command that could not be applied: with a snapshot, the next
+// start would treat that command as applied.
 func (m *machine) Snapshot() ([]byte, error) {
 	if m.broken != nil {
 		return nil, m.broken
@@ -376,7 +403,7 @@ func (m *machine) Snapshot() ([]byte, error) {
 	return json.Marshal(m.current)
 }
 
-// Restore implements raft.StateMachine.
+// Restore replaces the state by that of a snapshot. It publishes the state unless readers already see a newer one.
 func (m *machine) Restore(data []byte) error {
 	s := newState()
 	s.maxFormat = m.current.maxFormat
@@ -385,7 +412,8 @@ func (m *machine) Restore(data []byte) error {
 			return fmt.Errorf("%w: its snapshot: %w", ErrCatalog, err)
 		}
 		if s.Format < 1 || s.Format > NewestFormat {
-			return fmt.Errorf("%w: %w: its snapshot has format %d, and this version reads formats 1 to %d", ErrCatalog, storage.ErrVersion, s.Format, NewestFormat)
+			return fmt.Errorf("%w: %w: its snapshot has format %d, and this version reads formats 1 to %d",
+				ErrCatalog, storage.ErrVersion, s.Format, NewestFormat)
 		}
 		s.Format = max(s.Format, formatNodes)
 		s.index()
@@ -396,15 +424,17 @@ func (m *machine) Restore(data []byte) error {
 		m.publish(s)
 		m.notifyChanges(before, s)
 	}
-	m.proposals.answerAll(result{err: fmt.Errorf("%w: this node received a snapshot, which may include the change", raft.ErrUnknownOutcome)})
+	unknown := fmt.Errorf("%w: this node received a snapshot, which may include the change", raft.ErrUnknownOutcome)
+	m.proposals.answerAll(result{err: unknown})
 	return nil
 }
 
 // notifyChanges calls changed for each stream that a snapshot has changed, and then nodesChanged and accessChanged.
 func (m *machine) notifyChanges(before, now *State) {
+	const purged, notPurged = true, false
 	for id, st := range now.Streams {
 		if old := before.Streams[id]; old == nil || old.Revision != st.Revision {
-			m.changed(st, false)
+			m.changed(st, notPurged)
 		}
 	}
 	for id, st := range before.Streams {
@@ -417,7 +447,7 @@ func (m *machine) notifyChanges(before, now *State) {
 			c.Deleted = max(c.Deleted, c.Created)
 			gone = &c
 		}
-		m.changed(gone, true)
+		m.changed(gone, purged)
 	}
 	m.nodesChanged()
 	m.accessChanged()

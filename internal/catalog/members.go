@@ -22,8 +22,8 @@ const (
 	membersRetry = 100 * time.Millisecond
 )
 
-// reconcileMembers keeps the members of the catalog's Raft group in line with State.Nodes while this node leads, until ctx ends.
-// Every node holds the catalog, and 1, 3 or 5 nodes vote.
+// reconcileMembers keeps the members of the catalog's Raft group in line with State.Nodes while this node leads, until
+// ctx ends. Every node holds the catalog, and 1, 3 or 5 nodes vote.
 func (c *Catalog) reconcileMembers(ctx context.Context) {
 	logged := "" // the last warning, so that it is not repeated ten times a second
 	for {
@@ -40,7 +40,8 @@ func (c *Catalog) reconcileMembers(ctx context.Context) {
 		}
 		if err != nil && ctx.Err() == nil && !errors.Is(err, raft.ErrNotLeader) && err.Error() != logged {
 			logged = err.Error()
-			c.cfg.Logger.Warn("cannot change the members of the catalog's Raft group yet; the node keeps trying", zap.Error(err))
+			c.cfg.Logger.Warn("cannot change the members of the catalog's Raft group yet; the node keeps trying",
+				zap.Error(err))
 		}
 		select {
 		case <-c.nodesChanged:
@@ -56,12 +57,12 @@ func (s *State) Voters() int { return votersAmong(len(s.Nodes)) }
 
 func votersAmong(nodes int) int { return min((nodes-1)/2*2+1, 5) }
 
-// servers returns which nodes should vote in the catalog's Raft group, and which should only follow. There are 1, 3 or 5 voters,
-// because an even number survives no more failures than the odd number below it.
+// servers returns which nodes should vote in the catalog's Raft group, and which should only follow. There are 1, 3 or
+// 5 voters, because an even number survives no more failures than the odd number below it.
 //
-// A voter stays a voter, also as its next incarnation. Nodes that answered recently come next, then the others, each by lowest id. A voter
-// that is being removed, or that the autopilot has marked as lost, gives up its vote as soon as there is another node that answers. A voter also
-// gives it up to a node that answers in a zone with fewer votes.
+// A voter stays a voter, also as its next incarnation. Nodes that answered recently come next, then the others, each by
+// lowest id. A voter that is being removed, or that the autopilot has marked as lost, gives up its vote as soon as
+// there is another node that answers. A voter also gives it up to a node that answers in a zone with fewer votes.
 //
 // A node that has not announced itself counts only if it replaces a voter. Its join may have been abandoned, and the
 // group removes no voter while it waits for a new one.
@@ -72,10 +73,17 @@ func (s *State) servers(now []raft.Member, at time.Time) (voters, learners []raf
 		}
 		return voters, nil
 	}
-	rank := make(map[uint64]int, len(s.Nodes)) // nodes with the lowest rank vote
+	// The nodes with the lowest rank vote. All nodes that get none of these ranks have rank 0.
+	const (
+		rankVoter        = -3 // a voter that stays
+		rankAnswers      = -2 // a node that stays, and has answered recently
+		rankLeavingVoter = -1 // a voter that is being removed, or is lost
+		rankRemoving     = 1  // any other node that is being removed
+	)
+	rank := make(map[uint64]int, len(s.Nodes))
 	for id, n := range s.Nodes {
 		if n.Removing {
-			rank[id] = 1
+			rank[id] = rankRemoving
 		}
 	}
 	votes := make(map[uint64]bool, len(now))
@@ -85,17 +93,22 @@ func (s *State) servers(now []raft.Member, at time.Time) (voters, learners []raf
 		votes[id] = votes[id] || m.Voter
 		switch stays := s.Nodes[id].stays() && !s.Mark(id).Lost; {
 		case m.Voter && stays:
-			rank[id] = -3
+			rank[id] = rankVoter
 		case m.Voter:
-			rank[id] = -1
+			rank[id] = rankLeavingVoter
 		case stays && at.Sub(m.Contact) < membersTick:
-			rank[id] = min(rank[id], -2)
+			rank[id] = min(rank[id], rankAnswers)
 		}
 	}
-	nodes := slices.SortedFunc(maps.Keys(s.Nodes), func(a, b uint64) int { return cmp.Or(cmp.Compare(rank[a], rank[b]), cmp.Compare(a, b)) })
-	eligible := slices.DeleteFunc(slices.Clone(nodes), func(id uint64) bool { return !s.Nodes[id].announced() && !votes[id] })
+	nodes := slices.SortedFunc(maps.Keys(s.Nodes), func(a, b uint64) int {
+		return cmp.Or(cmp.Compare(rank[a], rank[b]), cmp.Compare(a, b))
+	})
+	eligible := slices.DeleteFunc(slices.Clone(nodes), func(id uint64) bool {
+		return !s.Nodes[id].announced() && !votes[id]
+	})
 	count := min(votersAmong(len(eligible)), len(eligible))
-	chosen := s.zones().spread(eligible, count, func(a, b uint64) bool { return rank[a] <= -2 && rank[b] <= -2 })
+	bothAnswer := func(a, b uint64) bool { return rank[a] <= rankAnswers && rank[b] <= rankAnswers }
+	chosen := s.zones().spread(eligible, count, bothAnswer)
 	for _, id := range nodes {
 		if slices.Contains(chosen, id) {
 			voters = append(voters, s.Nodes[id].Server())

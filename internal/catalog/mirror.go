@@ -14,10 +14,11 @@ import (
 //	ReadOnly  -> standby    a Mirror of the stream that has taken over
 //	standby   -> ordinary   a promotion, which leaves a Fork
 
-// Mirror says which stream a mirror follows. The command that copies the records chooses the texts, and the cluster does not read them.
+// Mirror says which stream a mirror follows. The command that copies the records chooses the texts, and the cluster
+// does not read them.
 type Mirror struct {
 	Source   string `json:"source"`   // where that stream is, for people
-	Origin   string `json:"origin"`   // changes if that stream is made anew
+	Origin   string `json:"origin"`   // changes if that stream is recreated
 	Settings string `json:"settings"` // a digest of its settings when the mirror began
 
 	Standby    bool   `json:"standby,omitempty"`    // its consumers are copies of the source's, which no client may use
@@ -29,15 +30,21 @@ const maxMirror = 2 << 10
 
 func (m *Mirror) validate(stream string) error {
 	if size := len(m.Source) + len(m.Origin) + len(m.Settings); size > maxMirror {
-		return &StreamError{stream, maxMirror, fmt.Sprintf("the description of its source has %d bytes, limit %d", size, maxMirror), ErrLimit}
+		return &StreamError{
+			Stream: stream,
+			Limit:  maxMirror,
+			Detail: fmt.Sprintf("the description of its source has %d bytes, limit %d", size, maxMirror),
+			reason: ErrLimit,
+		}
 	}
 	return nil
 }
 
-// Fork says where a promoted stream has left its source.
+// Fork records where a promoted stream has diverged from its source.
 type Fork struct {
 	Origin string `json:"origin"` // of that source
-	// Generation counts the promotions in the history of the stream. Of two related streams, the higher one has taken over.
+	// Generation counts the promotions in the history of the stream. Of two related streams, the higher one has taken
+	// over.
 	Generation uint64 `json:"generation"`
 	// Ends has an offset for each partition, below which all records came from the source. It is 0 if the leader did not
 	// answer, and a mirror that still ran may have added more.
@@ -70,9 +77,12 @@ func (s *Stream) RefusesRecords() error {
 	case s.ReadOnly != nil:
 		return s.readOnlyError("is read-only, because it moves to %s: use that cluster", s.ReadOnly.MovesTo)
 	case s.Standby():
-		return s.readOnlyError("is a read-only standby of %s: use that cluster, or fail over with `tidewire mirror promote --all`", s.Mirror.Source)
+		return s.readOnlyError(
+			"is a read-only standby of %s: use that cluster, or fail over with `tidewire mirror promote --all`",
+			s.Mirror.Source)
 	case s.Mirror != nil:
-		return s.readOnlyError("is a mirror, and takes no publishes: publish at its source, or end the mirror with `tidewire mirror promote`")
+		return s.readOnlyError(
+			"is a mirror, and takes no publishes: publish at its source, or end the mirror with `tidewire mirror promote`")
 	}
 	return nil
 }
@@ -83,22 +93,36 @@ func (s *Stream) RefusesConsumers() error {
 	case s.Frozen(), s.Standby():
 		return s.RefusesRecords()
 	case s.FromBackup():
-		return &wire.Error{Code: wire.CodeUndecided, Bits: wire.ErrorRetriable, RetryAfter: time.Second / 2,
-			Message: fmt.Sprintf("stream %q is being restored from a backup, and its consumers wait until that is done", s.Name)}
+		return &wire.Error{
+			Code:       wire.CodeUndecided,
+			Bits:       wire.ErrorRetriable,
+			RetryAfter: time.Second / 2,
+			Message: fmt.Sprintf("stream %q is being restored from a backup, and its consumers wait until that is done",
+				s.Name),
+		}
 	}
 	return nil
 }
 
 // readOnlyError is not retriable, because nobody knows whether the stream will ever take writes again.
 func (s *Stream) readOnlyError(format string, args ...any) error {
-	return &wire.Error{Code: wire.CodeUnsupported, Stream: s.Name, Detail: wire.DetailReadOnly,
-		Message: fmt.Sprintf("stream %q ", s.Name) + fmt.Sprintf(format, args...)}
+	return &wire.Error{
+		Code:    wire.CodeUnsupported,
+		Stream:  s.Name,
+		Detail:  wire.DetailReadOnly,
+		Message: fmt.Sprintf("stream %q ", s.Name) + fmt.Sprintf(format, args...),
+	}
 }
 
 func (u *StreamUpdate) validateRole(name string) error {
 	switch {
 	case u.ReadOnly != nil && len(u.ReadOnly.MovesTo) > maxMirror:
-		return &StreamError{name, maxMirror, fmt.Sprintf("the place to which it moves has more than %d bytes", maxMirror), ErrLimit}
+		return &StreamError{
+			Stream: name,
+			Limit:  maxMirror,
+			Detail: fmt.Sprintf("the place to which it moves has more than %d bytes", maxMirror),
+			reason: ErrLimit,
+		}
 	case u.Standby != nil:
 		return u.Standby.validate(name)
 	}
@@ -109,9 +133,17 @@ func (u *StreamUpdate) validateRole(name string) error {
 func (s *Stream) changeRole(u *StreamUpdate) error {
 	switch {
 	case u.ReadOnly != nil && s.Restoring:
-		return &StreamError{s.Name, 0, "cannot become read-only: a mirror or a restore still fills it", ErrUnsupported}
+		return &StreamError{
+			Stream: s.Name,
+			Detail: "cannot become read-only: a mirror or a restore still fills it",
+			reason: ErrUnsupported,
+		}
 	case u.Standby != nil && s.Mirror == nil && !s.Frozen():
-		return &StreamError{s.Name, 0, "takes writes, so it cannot become a standby: make it read-only first", ErrUnsupported}
+		return &StreamError{
+			Stream: s.Name,
+			Detail: "takes writes, so it cannot become a standby: make it read-only first",
+			reason: ErrUnsupported,
+		}
 	case u.Standby != nil:
 		s.Restoring = true
 		s.Mirror = u.Standby

@@ -11,7 +11,7 @@ import (
 type MirrorReport struct {
 	Stream   uint64 `json:"stream,omitempty"`   // 0: the process could not create the mirror
 	Heard    int64  `json:"heard"`              // Unix ms
-	Complete int64  `json:"complete,omitempty"` // the mirror has all that its source had at this time, Unix ms; 0: it never had
+	Complete int64  `json:"complete,omitempty"` // up to when the mirror has all records, Unix ms; 0: never
 	Problem  string `json:"problem,omitempty"`
 }
 
@@ -52,14 +52,18 @@ func reportMirrors(s *State, cmd *command) *State {
 	next.Mirrors = make(map[string]MirrorReport)
 	maps.Copy(next.Mirrors, s.Mirrors)
 	for _, n := range cmd.Mirrors {
-		if st := s.byName[n.Name]; n.Stream != 0 && (st == nil || st.ID != n.Stream) {
+		st := s.byName[n.Name]
+		isCurrent := st != nil && st.ID == n.Stream
+		if n.Stream != 0 && !isCurrent {
 			continue
 		}
 		r := MirrorReport{Stream: n.Stream, Heard: cmd.Now, Problem: n.Problem}
 		last := s.Mirrors[n.Name]
 		switch {
 		case n.Stream == 0 && last.Stream != 0 && s.Streams[last.Stream] == s.byName[n.Name]:
-			r.Stream, r.Complete = last.Stream, last.Complete // it mirrors another stream, such as one that the source has recreated
+			// The existing mirror follows another stream, for example because the source has recreated its stream.
+			r.Stream = last.Stream
+			r.Complete = last.Complete
 		case last.Stream == n.Stream: // another process may know less, or this one has restarted
 			r.Complete = min(last.Complete, cmd.Now)
 		}
@@ -78,8 +82,8 @@ func reportMirrors(s *State, cmd *command) *State {
 	return &next
 }
 
-// expectReports changes a state that is not published, after a stream has become a standby. So the cluster also notices a
-// process that dies before its first report.
+// expectReports stores a first, empty report for a stream that has become a standby. So the cluster also notices a
+// mirror process that dies before it reports. s must not be published yet.
 func (s *State) expectReports(st *Stream, now int64) {
 	s.Mirrors = reportMirrors(s, &command{Now: now, Mirrors: []MirrorNews{{Name: st.Name, Stream: st.ID}}}).Mirrors
 }

@@ -18,15 +18,15 @@ type Move struct {
 	Target []uint64 `json:"target"` // the preferred leader first
 }
 
-// MoveReplicas begins to move replicas. It leaves out each move that does not fit the catalog any more: Plan will find another one. If a move
-// has the same nodes in another order, only the preferred leader changes, and that at once.
+// MoveReplicas begins to move replicas. It leaves out each move that does not fit the catalog any more: Plan will find
+// another one. If a move has the same nodes in another order, only the preferred leader changes, and that at once.
 func (c *Catalog) MoveReplicas(ctx context.Context, moves []Move) error {
 	_, err := c.propose(ctx, command{Op: opMoveReplicas, Moves: moves})
 	return err
 }
 
-// Moved records that exactly the nodes of target are now the members of a partition's Raft group, and vote. The other nodes of the partition
-// may then remove their data.
+// Moved records that exactly the nodes of target are now the members of a partition's Raft group, and vote. The other
+// nodes of the partition may then remove their data.
 //
 // Errors: ErrChanged if the replicas shall be elsewhere by now; ErrUnknownStream; errors of package raft.
 func (c *Catalog) Moved(ctx context.Context, group uint64, target []uint64) error {
@@ -60,8 +60,9 @@ func unknownGroup(group uint64) error {
 	return UnknownStream(fmt.Sprintf("with group %d", group), "does not exist: it may have been purged")
 }
 
-// editPartitions returns a copy of the state with the partitions that edit has changed, or s if it has changed none. edit gets a copy of
-// each partition, and reports whether it has changed that copy. It must not change the slices in it.
+// editPartitions returns a copy of the state with the partitions that edit has changed, or s if it has changed none.
+// edit gets a copy of each partition, and reports whether it has changed that copy. It must not change the slices in
+// it.
 func (s *State) editPartitions(edit func(*Stream, *Partition) bool) *State {
 	var changed []*Stream
 	for _, st := range s.Streams {
@@ -95,7 +96,8 @@ func moveReplicas(s *State, cmd *command) (*State, error) {
 		if !s.mayMove(st, p, target) {
 			return false
 		}
-		if p.Target == nil && len(target) == len(p.Nodes) && len(without(target, p.Nodes...)) == 0 {
+		sameNodes := len(target) == len(p.Nodes) && len(without(target, p.Nodes...)) == 0
+		if p.Target == nil && sameNodes { // only the preferred leader changes
 			p.Nodes = target
 		} else {
 			s.beginMove(p, target)
@@ -114,31 +116,33 @@ func (s *State) beginMove(p *Partition, target []uint64) {
 	p.Since = s.MapVersion + 1
 }
 
-// cancelMove has the replicas of a partition stay where they were, for editPartitions. That is a move too, because the new nodes have to leave the
-// group. It reports whether there was a move to cancel.
+// cancelMove makes the replicas of a partition stay where they were. Call it within editPartitions. Cancelling is a
+// move too, because the new nodes have to leave the group. It reports whether there was a move to cancel.
 func (s *State) cancelMove(p *Partition) bool {
-	if p.Target == nil || slices.Equal(p.Target, p.old()) {
+	if p.Target == nil || slices.Equal(p.Target, p.nodesBeforeMove()) {
 		return false
 	}
-	s.beginMove(p, p.old())
+	s.beginMove(p, p.nodesBeforeMove())
 	if p.ByAutopilot {
 		p.Piloted = 0 // it has not moved, so it may move elsewhere at once
 	}
 	return true
 }
 
-// mayMove reports whether the replicas of p may move to target. Until they have arrived, they get another target only if one of the nodes
-// leaves the cluster, or if the stream asks for another number of replicas.
+// mayMove reports whether the replicas of p may move to target. Until they have arrived, they get another target only
+// if one of the nodes leaves the cluster, or if the stream asks for another number of replicas.
 func (s *State) mayMove(st *Stream, p *Partition, target []uint64) bool {
-	return (p.Target == nil || !s.fits(st, p.Target)) && s.mayGo(st, p, target)
+	mayRetarget := p.Target == nil || !s.fits(st, p.Target)
+	return mayRetarget && s.isValidTarget(st, p, target)
 }
 
-// mayGo reports whether target is a new and possible place for the replicas of p.
-func (s *State) mayGo(st *Stream, p *Partition, target []uint64) bool {
+// isValidTarget reports whether target is a new and possible place for the replicas of p.
+func (s *State) isValidTarget(st *Stream, p *Partition, target []uint64) bool {
 	if st.Deleted != 0 || p.Recovery != nil || !s.fits(st, target) || slices.Equal(target, p.Wanted()) {
 		return false
 	}
-	return !slices.ContainsFunc(without(target, p.Nodes...), func(id uint64) bool { return !s.Nodes[id].open() || slices.Contains(p.Leaving, id) })
+	refuses := func(id uint64) bool { return !s.Nodes[id].acceptsReplicas() || slices.Contains(p.Leaving, id) }
+	return !slices.ContainsFunc(without(target, p.Nodes...), refuses)
 }
 
 // fits reports whether the replicas of a stream's partition may stay on these nodes.
@@ -154,6 +158,7 @@ func (s *State) fits(st *Stream, nodes []uint64) bool {
 	return true
 }
 
+// moved applies the command of Catalog.Moved: the target becomes the partition's nodes, and the other nodes must leave.
 func moved(s *State, cmd *command) (*State, error) {
 	switch st, p := s.partition(cmd.Group); {
 	case p == nil:
@@ -161,7 +166,12 @@ func moved(s *State, cmd *command) (*State, error) {
 	case p.Target == nil && slices.Equal(p.Nodes, cmd.Target): // repeated
 		return s, nil
 	case p.Recovery != nil || p.Since != cmd.Since || !slices.Equal(p.Target, cmd.Target):
-		return nil, &StreamError{st.Name, 0, fmt.Sprintf("the replicas of group %d shall be on nodes %v by now, not %v", p.Group, p.Wanted(), cmd.Target), ErrChanged}
+		return nil, &StreamError{
+			Stream: st.Name,
+			Detail: fmt.Sprintf("the replicas of group %d shall be on nodes %v by now, not %v",
+				p.Group, p.Wanted(), cmd.Target),
+			reason: ErrChanged,
+		}
 	}
 	return s.editPartitions(func(_ *Stream, p *Partition) bool {
 		if p.Group != cmd.Group {

@@ -44,27 +44,28 @@ func (e *NodeError) Unwrap() error { return e.reason }
 // Node is one member of the cluster. A published Node never changes.
 type Node struct {
 	ID          uint64 `json:"id"`
-	Incarnation uint64 `json:"incarnation"` // counts the node's data directories: a replacement for a lost directory gets the next number
-	Address     string `json:"address"`     // where other nodes and clients connect; empty after another node has announced the same address
+	Incarnation uint64 `json:"incarnation"` // rises when a new data directory replaces a lost one
+	Address     string `json:"address"`     // for other nodes and clients; empty if another node has taken it
 	Boot        uint64 `json:"boot"`        // counts the starts of this incarnation, and rises while it runs
 	Run         string `json:"run"`         // identifies the latest start (NewRun); empty until the node has announced itself
 	Joined      int64  `json:"joined"`      // Unix ms
-	Formats     int    `json:"formats"`     // the newest catalog format that the node accepts; 0 until it has announced itself
+	Formats     int    `json:"formats"`     // the newest data format that it accepts; 0 until it has announced itself
 
 	// Operators set these; the node itself never changes them.
 	Drained   bool   `json:"drained,omitempty"`   // leads nothing and gets no new replicas
 	Removing  bool   `json:"removing,omitempty"`  // its replicas move to other nodes, then it leaves the cluster
-	Successor uint64 `json:"successor,omitempty"` // of a node that is being removed: takes the replicas of which it has none yet
+	Successor uint64 `json:"successor,omitempty"` // with Removing: the node that takes its replicas, if it can
 
-	// Key is the id of the key in the node's certificate (creds.KeyID); empty if it is not known. A stored announcement may
-	// lack it on some replicas. So it may guide what a node proposes, and never the result of a command.
+	// Key is the id of the key in the node's certificate (creds.KeyID); empty if it is not known. A stored announcement
+	// may lack it on some replicas. So it may guide what a node proposes, and never the result of a command.
 	Key string `json:"key,omitempty"`
-	// Zone is where the node runs; empty if that is not known. What holds for Key holds for it too.
+	// Zone is where the node runs; empty if that is not known. Like Key, it must not affect the result of a command.
 	Zone string `json:"zone,omitempty"`
-	// External is where outside clients connect; empty if the node has no such address. What holds for Key holds for it too.
+	// External is where outside clients connect; empty if the node has no such address. Like Key, it must not affect
+	// the result of a command.
 	External string `json:"external,omitempty"`
 
-	// Probation is set by the catalog's leader after the node was sick.
+	// Probation is set by the catalog's leader after the node was unhealthy.
 	Probation health.Probation `json:"probation,omitzero"`
 }
 
@@ -79,8 +80,8 @@ func (n *Node) announced() bool { return n.Run != "" }
 // stays reports whether the node is in the cluster and is not being removed. n may be nil.
 func (n *Node) stays() bool { return n != nil && !n.Removing }
 
-// open reports whether the node takes new replicas. n may be nil.
-func (n *Node) open() bool { return n.stays() && n.announced() && !n.Drained }
+// acceptsReplicas reports whether the node takes new replicas. n may be nil.
+func (n *Node) acceptsReplicas() bool { return n.stays() && n.announced() && !n.Drained }
 
 // members returns the nodes that have announced themselves, sorted by id.
 func (s *State) members() []*Node {
@@ -98,14 +99,14 @@ func (s *State) staying() []*Node {
 	return slices.DeleteFunc(s.members(), func(n *Node) bool { return n.Removing })
 }
 
-// NodeKnown returns nil if a node may take part in the cluster under this id and incarnation. boot and run identify its current
-// start, which the node need not have announced yet.
+// NodeKnown returns nil if a node may take part in the cluster under this id and incarnation. boot and run identify its
+// current start, which the node need not have announced yet.
 //
-// Errors: *NodeError with ErrUnknownNode, ErrNodeReplaced, ErrNodeRemoved or ErrOldCopy. After ErrUnknownNode call Confirm and try
-// again: the node may have joined just now.
+// Errors: *NodeError with ErrUnknownNode, ErrNodeReplaced, ErrNodeRemoved or ErrOldCopy. After ErrUnknownNode call
+// Confirm and try again: the node may have joined just now.
 func (s *State) NodeKnown(node, incarnation, boot uint64, run string) error {
 	refuse := func(reason error, format string, args ...any) error {
-		return &NodeError{node, incarnation, fmt.Sprintf(format, args...), reason}
+		return &NodeError{Node: node, Incarnation: incarnation, Detail: fmt.Sprintf(format, args...), reason: reason}
 	}
 	n := s.Nodes[node]
 	switch {
@@ -113,19 +114,26 @@ func (s *State) NodeKnown(node, incarnation, boot uint64, run string) error {
 		return refuse(ErrNodeRemoved, "it has left the cluster, so this data directory can never be used again. "+
 			"To add the machine as a new node, start with an empty data directory and --join")
 	case n == nil && incarnation < s.LeastIncarnation:
-		return refuse(ErrNodeReplaced, "the cluster was recovered without it, so this data directory can never be used again. "+
-			"To add the machine as a new node, start with an empty data directory and --join")
+		return refuse(ErrNodeReplaced,
+			"the cluster was recovered without it, so this data directory can never be used again. "+
+				"To add the machine as a new node, start with an empty data directory and --join")
 	case n == nil || incarnation > n.Incarnation:
-		return refuse(ErrUnknownNode, "this cluster does not know the node: start the node with an empty data directory and --join")
+		return refuse(ErrUnknownNode,
+			"this cluster does not know the node: start the node with an empty data directory and --join")
 	case incarnation < n.Incarnation && incarnation < s.LeastIncarnation && n.Incarnation >= s.LeastIncarnation:
-		return refuse(ErrNodeReplaced, "the cluster was recovered without it, so this data directory can never be used again. "+
-			"Start with an empty data directory and --join, and with --replace %d unless another node has taken its place", n.ID)
+		return refuse(ErrNodeReplaced,
+			"the cluster was recovered without it, so this data directory can never be used again. "+
+				"Start with an empty data directory and --join, and with --replace %d unless another node has taken its place",
+			n.ID)
 	case incarnation < n.Incarnation:
 		return refuse(ErrNodeReplaced, "node %d.%d has replaced it, so this data directory can never be used again. "+
 			"To add the machine as a new node, start with an empty data directory and --join", n.ID, n.Incarnation)
 	case n.announced() && run != n.Run && boot <= n.Boot:
-		return refuse(ErrOldCopy, "this is start %d of its data directory, but the cluster has already seen another start %d. Either the directory was restored from an old copy, "+
-			"or two processes run as this node. If no other process runs as this node, start with an empty data directory and --join ... --replace %d",
+		return refuse(ErrOldCopy,
+			"this is start %d of its data directory, but the cluster has already seen another start %d. "+
+				"Either the directory was restored from an old copy, "+
+				"or two processes run as this node. If no other process runs as this node, "+
+				"start with an empty data directory and --join ... --replace %d",
 			boot, n.Boot, n.ID)
 	}
 	return nil
@@ -134,24 +142,45 @@ func (s *State) NodeKnown(node, incarnation, boot uint64, run string) error {
 // addNode gives a joining node its id. A node that replaces another one gets that node's id and the next incarnation.
 func addNode(s *State, cmd *command) (*State, *Node, error) {
 	if len(s.Nodes) == 0 {
-		return nil, nil, &NodeError{Detail: "the cluster's first node has not announced itself yet: try again", reason: ErrUnknownNode}
+		return nil, nil, &NodeError{
+			Detail: "the cluster's first node has not announced itself yet: try again",
+			reason: ErrUnknownNode,
+		}
 	}
 	node := Node{Address: cmd.Member.Address, Joined: cmd.Now}
 	node.ID, node.Incarnation = s.identityFor(cmd.Member)
 	at := s.nodeAt(node.Address)
 	switch old := s.Nodes[node.ID]; {
 	case at != nil && at.ID != node.ID && at.announced():
-		return nil, nil, &NodeError{Detail: fmt.Sprintf("address %s belongs to node %d of this cluster: choose another address. If the data of node %d are lost, replace that node: "+
-			"tidewire server --join ... --replace %d", node.Address, at.ID, at.ID, at.ID), reason: ErrAddressTaken}
+		return nil, nil, &NodeError{
+			Detail: fmt.Sprintf(
+				"address %s belongs to node %d of this cluster: choose another address. "+
+					"If the data of node %d are lost, replace that node: "+
+					"tidewire server --join ... --replace %d", node.Address, at.ID, at.ID, at.ID),
+			reason: ErrAddressTaken,
+		}
 	case old != nil && old.Removing:
-		return nil, nil, &NodeError{old.ID, old.Incarnation, fmt.Sprintf("it is being removed, so no new node can take its place: "+
-			"leave out --replace to join as another node, or first run `tidewire cluster remove %d --cancel`", old.ID), ErrUnsupported}
+		return nil, nil, &NodeError{
+			Node:        old.ID,
+			Incarnation: old.Incarnation,
+			Detail: fmt.Sprintf("it is being removed, so no new node can take its place: "+
+				"leave out --replace to join as another node, or first run `tidewire cluster remove %d --cancel`",
+				old.ID),
+			reason: ErrUnsupported,
+		}
 	case old != nil:
 		node.Drained = old.Drained
 	case node.ID != 0:
-		return nil, nil, &NodeError{Detail: fmt.Sprintf("this cluster has no node %d to replace: leave out --replace to join as a new node", node.ID), reason: ErrUnknownNode}
+		return nil, nil, &NodeError{
+			Detail: fmt.Sprintf("this cluster has no node %d to replace: leave out --replace to join as a new node",
+				node.ID),
+			reason: ErrUnknownNode,
+		}
 	case len(s.Nodes) >= MaxNodes:
-		return nil, nil, &NodeError{Detail: fmt.Sprintf("the cluster already has %d nodes, which is the limit", len(s.Nodes)), reason: ErrLimit}
+		return nil, nil, &NodeError{
+			Detail: fmt.Sprintf("the cluster already has %d nodes, which is the limit", len(s.Nodes)),
+			reason: ErrLimit,
+		}
 	default:
 		node.ID = s.LastNode + 1
 	}
@@ -207,7 +236,8 @@ func (s *State) nodeAt(address string) *Node {
 	return nil
 }
 
-// withNode returns a copy of the state in which n is added or replaced. If another node had the address of n, that node loses it.
+// withNode returns a copy of the state in which n is added or replaced. If another node had the address of n, that node
+// loses it.
 func (s *State) withNode(n *Node) *State {
 	next := *s
 	next.Nodes = maps.Clone(s.Nodes)
@@ -224,16 +254,18 @@ func (s *State) withNode(n *Node) *State {
 	return &next
 }
 
-// AddNode adds a node that others will reach at address, and returns it with its id. address is empty if the node takes any free
-// port when it starts. If replace is not 0, the new node becomes the next incarnation of that node, whose data are lost.
+// AddNode adds a node that others will reach at address, and returns it with its id. address is empty if the node takes
+// any free port when it starts. If replace is not 0, the new node becomes the next incarnation of that node, whose data
+// are lost.
 //
 // Errors: *NodeError with ErrAddressTaken, ErrUnknownNode or ErrLimit; errors of package raft.
 func (c *Catalog) AddNode(ctx context.Context, address string, replace uint64) (*Node, error) {
 	return c.proposeNode(ctx, &Node{ID: replace, Address: address})
 }
 
-// AddNodeAsOf is AddNode, but fails with raft.ErrRefused if it would replace a node that has joined after the state seen.
-// A request can wait for a leader longer than its sender lives, and must not replace the sender's successor then.
+// AddNodeAsOf adds a node as AddNode does, but fails with raft.ErrRefused if it would replace a node that has joined
+// after the state seen. A request can wait for a leader longer than its sender lives, and must not replace the sender's
+// successor then.
 func (c *Catalog) AddNodeAsOf(ctx context.Context, address string, replace uint64, seen *State) (*Node, error) {
 	joiner := &Node{ID: replace, Address: address}
 	_, joiner.Incarnation = seen.identityFor(joiner)
@@ -250,8 +282,9 @@ func (c *Catalog) proposeNode(ctx context.Context, joiner *Node) (*Node, error) 
 	return r.node, err
 }
 
-// refuseOvertaken checks the condition of AddNodeAsOf. The caller holds c.adding until the command is proposed. Only the
-// leader checks, because the result of a command must be the same in all versions.
+// refuseOvertaken returns an error if another node has joined in the joiner's place since AddNodeAsOf was called. The
+// caller holds c.adding until the command is proposed. Only the leader checks, because the result of a command must be
+// the same in all versions.
 func (c *Catalog) refuseOvertaken(ctx context.Context, joiner *Node) error {
 	if err := c.group.Barrier(ctx); err != nil { // an earlier request may have timed out with its command in flight
 		return err
@@ -263,8 +296,8 @@ func (c *Catalog) refuseOvertaken(ctx context.Context, joiner *Node) error {
 	return nil
 }
 
-// Announce records a start of this node in the catalog. n must have ID, Incarnation, Address, Boot and Run. Formats is by default what this
-// version reads, up to CatalogConfig.MaxFormat. The node may repeat the call.
+// Announce records a start of this node in the catalog. n must have ID, Incarnation, Address, Boot and Run. Formats is
+// by default what this version reads, up to CatalogConfig.MaxFormat. The node may repeat the call.
 //
 // Errors: those of NodeKnown; errors of package raft.
 func (c *Catalog) Announce(ctx context.Context, n Node) error {
@@ -292,7 +325,10 @@ func (c *Catalog) Announce(ctx context.Context, n Node) error {
 
 func validAddress(address string) error {
 	if address == "" || len(address) > maxAddress {
-		return &NodeError{Detail: fmt.Sprintf("the node's address has %d bytes: it must have 1 to %d", len(address), maxAddress), reason: ErrLimit}
+		return &NodeError{
+			Detail: fmt.Sprintf("the node's address has %d bytes: it must have 1 to %d", len(address), maxAddress),
+			reason: ErrLimit,
+		}
 	}
 	return nil
 }

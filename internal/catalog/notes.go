@@ -5,16 +5,16 @@ import (
 	"maps"
 )
 
-// Notes are texts that front ends keep with a stream, by their names. They go with the stream, and come back with it.
+// Notes are named texts that front ends store with a stream. They are deleted and restored together with the stream.
 // Package streamnotes lists all notes, and reads and writes them for the rest of a node.
 type Notes map[NoteName]string
 
-// NoteName is the name of a note. It is no string, so that the compiler refuses an index such as notes["nats"]. In JSON
-// it is one.
+// NoteName is the name of a note. It is not a string type, so that the compiler refuses an index such as notes["nats"].
+// In JSON it is a string.
 type NoteName struct{ name string }
 
 // NoteNamed returns the name of a note. Only package streamnotes should call it.
-func NoteNamed(name string) NoteName { return NoteName{name} }
+func NoteNamed(name string) NoteName { return NoteName{name: name} }
 
 func (n NoteName) String() string { return n.name }
 
@@ -27,8 +27,8 @@ func (n *NoteName) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// KafkaPolicyNote names the note that tells Kafka's policy "compact,delete" without limits from "compact", and an
-// explicit "delete" from the default.
+// KafkaPolicyNote names the note with Kafka's cleanup.policy. The stream's settings alone cannot distinguish
+// "compact,delete" without limits from "compact", or an explicit "delete" from the default.
 const KafkaPolicyNote = "kafka.cleanup.policy"
 
 const (
@@ -40,18 +40,28 @@ const (
 
 func (n Notes) validate(stream string) error {
 	if len(n) > MaxNotes {
-		return &StreamError{stream, MaxNotes, fmt.Sprintf("%d notes are above the limit of %d", len(n), MaxNotes), ErrLimit}
+		return &StreamError{
+			Stream: stream,
+			Limit:  MaxNotes,
+			Detail: fmt.Sprintf("%d notes are above the limit of %d", len(n), MaxNotes),
+			reason: ErrLimit,
+		}
 	}
 	for note, text := range n {
 		name := note.name
 		if len(name)+len(text) > MaxNote {
-			return &StreamError{stream, MaxNote, fmt.Sprintf("the note %.32q has %d bytes, limit %d", name, len(name)+len(text), MaxNote), ErrLimit}
+			return &StreamError{
+				Stream: stream,
+				Limit:  MaxNote,
+				Detail: fmt.Sprintf("the note %.32q has %d bytes, limit %d", name, len(name)+len(text), MaxNote),
+				reason: ErrLimit,
+			}
 		}
 	}
 	return nil
 }
 
-// with returns the notes after a change.
+// with returns a copy of the notes with those of change added or replaced. An empty text removes its note.
 func (n Notes) with(change Notes) Notes {
 	next := maps.Clone(n)
 	if next == nil {

@@ -2,8 +2,8 @@ package catalog
 
 import "time"
 
-// Observations are what the judge of health has found out about a cluster, and the limits by which the autopilot acts on that. Nobody changes them
-// after Continue.
+// Observations are the input of the autopilot: the measured health of a cluster at one time, and the limits by which
+// the autopilot acts. They must not be changed after Continue.
 type Observations struct {
 	Time    time.Time
 	Nodes   map[uint64]Observed
@@ -12,11 +12,13 @@ type Observations struct {
 	Limits
 
 	Rates map[uint64]float64 // bytes a second that clients publish, by group
-	// Throttled says when a rate limit has last had a publisher wait, by the id of the stream. Continue adds earlier times.
+	// Throttled has, by the id of the stream, when a rate limit last made a publisher wait. Continue adds earlier
+	// times.
 	Throttled map[uint64]time.Time
 
-	began    time.Time // from when on the observations have no gap; see Continue
-	returned time.Time // when a node that was down has last begun to answer; see Continue
+	// Continue sets these times.
+	began    time.Time // since when the observations have had no gap
+	returned time.Time // when a node that was down last began to answer
 }
 
 // Limits are the settings of the autopilot.
@@ -30,7 +32,7 @@ type Limits struct {
 	SegmentBytes int64 // the size of the largest segment, by which a partition can exceed its retention
 }
 
-// Health is how a node is.
+// Health is the condition of a node.
 type Health uint8
 
 // The values of Health.
@@ -51,7 +53,7 @@ type Observed struct {
 	// Used and Capacity are bytes of the disk. Capacity leaves out what the node keeps free; 0: not known.
 	Used, Capacity int64
 	Full           bool             // the node refuses publishes
-	FullAfter      time.Duration    // when it will; 0: not soon, or not known. It moves no replica
+	FullAfter      time.Duration    // the forecast until Full; 0: not soon, or not known
 	Filling        uint64           // the id of the stream that grows most until then, at the present rates; 0: not known
 	Replicas       map[uint64]int64 // bytes, by group
 }
@@ -67,12 +69,14 @@ func (o *Observations) fresh(now time.Time) bool {
 	return o != nil && now.Sub(o.Time).Abs() <= staleAfter
 }
 
-// Continue sets since when each node has its health, from the observations before. All times begin anew if before is nil or stale.
+// Continue links o to the previous observations, before: it sets since when each node has had its health. If before is
+// nil or stale, all durations start again at o.Time.
 func (o *Observations) Continue(before *Observations) {
 	if !before.fresh(o.Time) {
 		before = &Observations{began: o.Time}
 	}
-	o.returned, o.began = before.returned, before.began
+	o.returned = before.returned
+	o.began = before.began
 	for id, at := range before.Throttled {
 		if at.After(o.Throttled[id]) && o.Time.Sub(at) < o.LiftAfter {
 			if o.Throttled == nil {

@@ -7,13 +7,14 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// ReadCatalog returns the catalog that a log holds, without a running node. It reads the newest snapshot and every later command.
-// It changes nothing and accepts a log opened by storage.Inspect.
+// ReadCatalog returns the catalog that a log holds, without a running node. It reads the newest snapshot and every
+// later command. It changes nothing and accepts a log opened by storage.Inspect.
 //
-// ReadCatalog also applies commands that may not be committed. In a catalog with one node, every written command is committed.
-// Errors unwrap to ErrCatalog, or come from the log.
+// ReadCatalog also applies commands that may not be committed. In a catalog with one node, every written command is
+// committed. Errors unwrap to ErrCatalog, or come from the log.
 func ReadCatalog(log *storage.Log) (*State, error) { return readCatalog(log, log.Bounds().Last) }
 
+// readCatalog returns the catalog after the entry at index last.
 func readCatalog(log *storage.Log, last storage.Index) (*State, error) {
 	m := newMachine(nil, func(error) {})
 	next := log.Bounds().First

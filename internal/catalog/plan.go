@@ -7,26 +7,31 @@ import (
 	"time"
 )
 
-// Plan returns what has to be done next so that the replicas are where they shall be. The catalog's leader calls it again and again, and
-// carries out the result: MoveReplicas with moves, ForgetNode for each node in forget, and if balanced is true, Rebalance to end that.
+// Plan returns what has to be done next so that the replicas are where they shall be. The catalog's leader calls it
+// periodically, and carries out the result: it passes moves to MoveReplicas, calls ForgetNode for each node in forget,
+// and ends the rebalance if balanced is true.
 //
-// Replicas move away from nodes that are being removed, and if a stream asks for another number of replicas. While State.Rebalance is set,
-// they also move until they are spread over the zones, and all nodes have equally many replicas and leaders; balanced is true as soon as
-// that is so. At most most partitions move at a time, including those that already do.
+// Replicas move away from nodes that are being removed, and if a stream asks for another number of replicas. While
+// State.Rebalance is set, they also move until they are spread over the zones, and all nodes have equally many replicas
+// and leaders. balanced is true as soon as that is so. No more than maxMoves partitions move at a time, including those
+// that already do.
 //
 // down are nodes that do not answer at the moment. They get no new replicas.
 //
 // The result depends only on the arguments.
-func (s *State) Plan(most int, down ...uint64) (moves []Move, forget []uint64, balanced bool) {
-	return s.PlanWith(nil, time.Time{}, most, down...)
+func (s *State) Plan(maxMoves int, down ...uint64) (moves []Move, forget []uint64, balanced bool) {
+	return s.PlanWith(nil, time.Time{}, maxMoves, down...)
 }
 
-// PlanWith is Plan with what is known of the disks. A replica then goes to an emptier disk first, and never to one that cannot hold it. o may be nil.
-func (s *State) PlanWith(o *Observations, now time.Time, most int, down ...uint64) (moves []Move, forget []uint64, balanced bool) {
+// PlanWith plans as Plan does, and also considers the disks in the observations o, which may be nil. A replica then
+// goes to an emptier disk first, and never to one that cannot hold it.
+func (s *State) PlanWith(
+	o *Observations, now time.Time, maxMoves int, down ...uint64,
+) (moves []Move, forget []uint64, balanced bool) {
 	if len(s.Nodes) == 0 { // a cluster of one node
 		return nil, nil, s.Rebalance
 	}
-	p := newPlanner(s, most, down)
+	p := newPlanner(s, maxMoves, down)
 	if o.fresh(now) {
 		p.measure(o)
 	}
@@ -38,7 +43,7 @@ func (s *State) PlanWith(o *Observations, now time.Time, most int, down ...uint6
 	}
 	for _, part := range p.parts {
 		if !slices.Equal(part.want, part.Wanted()) {
-			moves = append(moves, Move{part.Group, part.want})
+			moves = append(moves, Move{Group: part.Group, Target: part.want})
 		}
 		balanced = balanced && part.Target == nil && s.fits(part.stream, part.want)
 	}
@@ -50,14 +55,20 @@ func (s *State) PlanWith(o *Observations, now time.Time, most int, down ...uint6
 	return moves, forget, balanced && len(moves) == 0
 }
 
-// Settled reports whether all replicas are where they shall be, so that Plan has nothing to do until the catalog changes.
+// Settled reports whether all replicas are where they shall be, so that Plan has nothing to do until the catalog
+// changes.
 func (s *State) Settled() bool {
-	if s.Rebalance || slices.ContainsFunc(slices.Collect(maps.Values(s.Nodes)), func(n *Node) bool { return n.Removing }) {
+	removing := func(n *Node) bool { return n.Removing }
+	if s.Rebalance || slices.ContainsFunc(slices.Collect(maps.Values(s.Nodes)), removing) {
 		return false
 	}
 	for _, st := range s.living {
 		for i := range st.Partitions {
-			if p := &st.Partitions[i]; p.Target != nil || len(s.Nodes) > 0 && !s.fits(st, p.Nodes) {
+			p := &st.Partitions[i]
+			if p.Target != nil {
+				return false
+			}
+			if len(s.Nodes) > 0 && !s.fits(st, p.Nodes) {
 				return false
 			}
 		}
@@ -89,9 +100,16 @@ type planned struct {
 	size   float64  // bytes of one replica; 0: not known
 }
 
-func newPlanner(s *State, most int, down []uint64) *planner {
-	p := &planner{State: s, room: most, down: down, nodes: slices.Sorted(maps.Keys(s.Nodes)), zones: s.zones(),
-		held: make(map[uint64][]*planned, len(s.Nodes)), loads: maps.Clone(s.loads)}
+func newPlanner(s *State, maxMoves int, down []uint64) *planner {
+	p := &planner{
+		State: s,
+		room:  maxMoves,
+		down:  down,
+		nodes: slices.Sorted(maps.Keys(s.Nodes)),
+		zones: s.zones(),
+		held:  make(map[uint64][]*planned, len(s.Nodes)),
+		loads: maps.Clone(s.loads),
+	}
 	for _, st := range s.Streams {
 		if st.Deleted != 0 {
 			addStream(p.loads, st, -1)
@@ -122,20 +140,27 @@ func newPlanner(s *State, most int, down []uint64) *planner {
 	return p
 }
 
-// takes reports whether a node can get a new replica of a partition.
-func (p *planner) takes(id uint64, part *planned) bool {
-	return p.Nodes[id].open() && !slices.Contains(p.down, id) && !slices.Contains(part.want, id) && !slices.Contains(part.Leaving, id) &&
-		p.disks[id].holds(part.size) && !p.longDown(id)
+// canTake reports whether a node can get a new replica of a partition.
+func (p *planner) canTake(id uint64, part *planned) bool {
+	return p.Nodes[id].acceptsReplicas() &&
+		!slices.Contains(p.down, id) &&
+		!slices.Contains(part.want, id) &&
+		!slices.Contains(part.Leaving, id) &&
+		p.disks[id].hasRoom(part.size) &&
+		!p.longDown(id)
 }
 
-// longDown reports whether a node has been down for so long that moves give it up. It may answer again, but the observations do not have that yet.
+// longDown reports whether a node has been down for so long that moves give it up. It may answer again, but the
+// observations do not have that yet.
 func (p *planner) longDown(id uint64) bool {
 	return p.seen != nil && p.seen.lasted(id, Down) >= p.seen.DownAfter
 }
 
-// repair finds other nodes for a partition that has replicas on nodes that leave the cluster, or too many or too few of them.
+// repair finds other nodes for a partition that has replicas on nodes that leave the cluster, or too many or too few of
+// them.
 func (p *planner) repair(part *planned) {
-	if part.Recovery != nil || p.fits(part.stream, part.want) || !part.moves && p.room <= 0 {
+	noRoom := !part.moves && p.room <= 0
+	if part.Recovery != nil || p.fits(part.stream, part.want) || noRoom {
 		return
 	}
 	if nodes := p.target(part); nodes != nil {
@@ -143,8 +168,8 @@ func (p *planner) repair(part *planned) {
 	}
 }
 
-// target returns the nodes for a partition that cannot stay where it is, or nil if there are not enough nodes at the moment. Replicas that can
-// stay do so.
+// target returns the nodes for a partition that cannot stay where it is, or nil if there are not enough nodes at the
+// moment. Replicas that can stay do so.
 func (p *planner) target(part *planned) []uint64 {
 	count := int(part.stream.Replicas)
 	var keep, successors []uint64
@@ -158,12 +183,12 @@ func (p *planner) target(part *planned) []uint64 {
 		}
 	}
 	if len(keep) > count {
-		return p.fewer(keep, count)
+		return p.keepBest(keep, count)
 	}
 	for _, id := range successors {
 		switch {
 		case len(keep) == count || slices.Contains(keep, id):
-		case p.takes(id, part) || slices.Contains(part.old(), id) || slices.Contains(part.want, id):
+		case p.canTake(id, part) || slices.Contains(part.nodesBeforeMove(), id) || slices.Contains(part.want, id):
 			keep = append(keep, id)
 		default: // the operator wants the replica there, so it waits until that node can take it
 			return nil
@@ -172,7 +197,10 @@ func (p *planner) target(part *planned) []uint64 {
 	for len(keep) < count {
 		best := uint64(0)
 		for _, id := range p.nodes {
-			if slices.Contains(keep, id) || !p.takes(id, part) && !p.returns(id, part) {
+			if slices.Contains(keep, id) {
+				continue
+			}
+			if !p.canTake(id, part) && !p.canStay(id, part) {
 				continue
 			}
 			if best == 0 || p.better(id, best, part, keep) {
@@ -187,26 +215,32 @@ func (p *planner) target(part *planned) []uint64 {
 	return keep
 }
 
-// returns reports whether a replica that was about to leave a node can stay there after all.
-func (p *planner) returns(id uint64, part *planned) bool {
-	return p.Nodes[id].stays() && !slices.Contains(p.down, id) && slices.Contains(part.old(), id)
+// canStay reports whether a replica that was about to leave a node can stay there after all.
+func (p *planner) canStay(id uint64, part *planned) bool {
+	return p.Nodes[id].stays() && !slices.Contains(p.down, id) && slices.Contains(part.nodesBeforeMove(), id)
 }
 
-// better reports whether node a should get a replica rather than b, beside the replicas on others: because a still has the data, or else because
-// fewer of the others are in its zone, its disk is emptier, or it has fewer replicas.
+// better reports whether node a should get a replica rather than b, if the partition's other replicas are on the nodes
+// others. A node that still has the data wins. Then come fewer other replicas in its zone, an emptier disk, fewer
+// replicas, fewer leaderships and the lower id.
 func (p *planner) better(a, b uint64, part *planned, others []uint64) bool {
 	has := func(id uint64) bool { return slices.Contains(part.Nodes, id) && !slices.Contains(part.Joining, id) }
 	if has(a) != has(b) {
 		return has(a)
 	}
 	x, y := p.loads[a], p.loads[b]
-	return cmp.Or(cmp.Compare(p.zones.beside(a, others), p.zones.beside(b, others)), cmp.Compare(p.disks[a].level(part.size), p.disks[b].level(part.size)),
-		cmp.Compare(x.replicas, y.replicas), cmp.Compare(x.leaders, y.leaders), cmp.Compare(a, b)) < 0
+	return cmp.Or(
+		cmp.Compare(p.zones.inSameZone(a, others), p.zones.inSameZone(b, others)),
+		cmp.Compare(p.disks[a].level(part.size), p.disks[b].level(part.size)),
+		cmp.Compare(x.replicas, y.replicas),
+		cmp.Compare(x.leaders, y.leaders),
+		cmp.Compare(a, b),
+	) < 0
 }
 
-// fewer returns count of the nodes. Those that do not answer are left out first, then drained ones, then those that share a zone, then those
-// with the most replicas.
-func (p *planner) fewer(nodes []uint64, count int) []uint64 {
+// keepBest returns count of the nodes. It drops the nodes that do not answer first, then drained ones, then those that
+// share a zone, then those with the most replicas.
+func (p *planner) keepBest(nodes []uint64, count int) []uint64 {
 	rank := func(id uint64) int {
 		switch {
 		case slices.Contains(p.down, id):
@@ -223,8 +257,8 @@ func (p *planner) fewer(nodes []uint64, count int) []uint64 {
 	return p.zones.spread(sorted, count, func(a, b uint64) bool { return rank(a) == rank(b) })
 }
 
-// move plans to have a partition on these nodes. The preferred leader stays the same, unless another of the nodes should lead clearly fewer
-// partitions.
+// move plans to have a partition on these nodes. The preferred leader stays the same, unless another of the nodes
+// should lead clearly fewer partitions.
 func (p *planner) move(part *planned, nodes []uint64) {
 	if !part.moves {
 		part.moves = true
@@ -239,7 +273,8 @@ func (p *planner) move(part *planned, nodes []uint64) {
 			if p.mayLead(id) {
 				leader = id
 			}
-		case p.loads[id].leaders < p.loads[leader].leaders || id == part.want[0] && p.loads[id].leaders == p.loads[leader].leaders:
+		case p.loads[id].leaders < p.loads[leader].leaders,
+			id == part.want[0] && p.loads[id].leaders == p.loads[leader].leaders: // the present leader wins a tie
 			leader = id
 		}
 	}
@@ -249,5 +284,5 @@ func (p *planner) move(part *planned, nodes []uint64) {
 
 // mayLead reports whether a node should become the preferred leader of a partition.
 func (p *planner) mayLead(id uint64) bool {
-	return p.Nodes[id].open() && p.MayLead(id) && !slices.Contains(p.down, id)
+	return p.Nodes[id].acceptsReplicas() && p.MayLead(id) && !slices.Contains(p.down, id)
 }

@@ -101,7 +101,7 @@ func (m *planModel) plan() (idle bool) {
 			m.Fatalf("%s: %d replicas are asked for, planned is %v", st.Name, st.Replicas, move.Target)
 		}
 		for _, id := range without(move.Target, p.Nodes...) {
-			if n := m.Nodes[id]; !n.open() || m.down[id] || slices.Contains(p.Leaving, id) {
+			if n := m.Nodes[id]; !n.acceptsReplicas() || m.down[id] || slices.Contains(p.Leaving, id) {
 				m.Fatalf("%s: node %+v gets a new replica of %+v", st.Name, n, p)
 			}
 		}

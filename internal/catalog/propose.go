@@ -52,8 +52,8 @@ func (p *proposals) answer(id string, r result) {
 	}
 }
 
-// answerAll sends r to all callers that have no result yet. The first node of a cluster restores a snapshot right after it has added the second
-// one, and the caller may not have read that result by then.
+// answerAll sends r to all callers that have no result yet. The first node of a cluster restores a snapshot right after
+// it has added the second one, and the caller may not have read that result by then.
 func (p *proposals) answerAll(r result) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -64,8 +64,8 @@ func (p *proposals) answerAll(r result) {
 	}
 }
 
-// deliver sends r without blocking. It replaces an earlier result that the caller has not read yet, such as an unknown outcome. The
-// caller of deliver holds proposals.mu.
+// deliver sends r without blocking. It replaces an earlier result that the caller has not read yet, such as an unknown
+// outcome. The caller of deliver holds proposals.mu.
 func deliver(c chan result, r result) {
 	select {
 	case <-c:
@@ -80,27 +80,33 @@ const repeatPause = 50 * time.Millisecond
 // repeatable reports whether the command may be applied twice, because the second time changes nothing that matters.
 func (c *command) repeatable() bool {
 	switch c.Op {
-	case opLease, opUpgrade, opConsumers, opRemoved, opSkip, opAnnounce, opAddRules, opRemoveRules, opAddToken, opRevokeToken, opRevokeKey, opNoteLoss, opDismissLoss,
-		opDrainNode, opRemoveNode, opForgetNode, opRebalance, opMoved, opReplicaRemoved, opSetAutopilot, opSetThrottling: // after opMoveReplicas, the next plan decides
+	// opMoveReplicas is not listed, because after it the next plan decides.
+	case opLease, opUpgrade, opConsumers, opRemoved, opSkip, opAnnounce,
+		opAddRules, opRemoveRules, opAddToken, opRevokeToken, opRevokeKey,
+		opNoteLoss, opDismissLoss,
+		opDrainNode, opRemoveNode, opForgetNode, opRebalance, opMoved, opReplicaRemoved,
+		opSetAutopilot, opSetThrottling:
 		return true
 	}
 	return c.Request != nil
 }
 
-// propose sends a command to the leader, waits until it is committed and applied here, and returns its result. With CheckOnly,
-// propose only tries the command on the current state, which it does not change.
+// propose sends a command to the leader, waits until it is committed and applied here, and returns its result. With
+// CheckOnly, propose only tries the command on the current state, which it does not change.
 func (c *Catalog) propose(ctx context.Context, cmd command, options ...Option) (result, error) {
 	for _, option := range options {
 		option(&cmd)
 	}
-	if c.cfg.Down != nil && (cmd.Create != nil || cmd.Update != nil && cmd.Update.Partitions != nil) {
-		down, full := c.cfg.Down(), c.cfg.TooFull()
+	addsPartitions := cmd.Create != nil || (cmd.Update != nil && cmd.Update.Partitions != nil)
+	if c.cfg.Down != nil && addsPartitions {
+		down := c.cfg.Down()
+		full := c.cfg.TooFull()
 		if len(down)+len(full) > 0 {
 			if err := c.Confirm(ctx); err != nil { // the placement depends on the newest streams
 				return result{}, err
 			}
 		}
-		c.State().guide(&cmd, down, full)
+		c.State().addPlacementHints(&cmd, down, full)
 	}
 	cmd.Format = cmp.Or(cmd.Format, FloorFormat)
 	if cmd.checkOnly {
@@ -116,7 +122,8 @@ func (c *Catalog) propose(ctx context.Context, cmd command, options ...Option) (
 	}
 	id, answer := c.machine.proposals.begin()
 	defer c.machine.proposals.end(id)
-	cmd.Proposal, cmd.User = id, actor.Of(ctx)
+	cmd.Proposal = id
+	cmd.User = actor.Of(ctx)
 	data, err := json.Marshal(cmd)
 	if err != nil {
 		return result{}, err
@@ -147,8 +154,8 @@ func (c *Catalog) propose(ctx context.Context, cmd command, options ...Option) (
 
 // outcome waits for the result of a command. forwarded is the error that Forward has returned for it.
 //
-// Errors: ErrNotLeader if the command was certainly not written; ErrUnknownOutcome or ctx's error if it may have been written; the
-// leader's error if the leader refused the command.
+// Errors: ErrNotLeader if the command was certainly not written; ErrUnknownOutcome or ctx's error if it may have been
+// written; the leader's error if the leader refused the command.
 func (c *Catalog) outcome(ctx context.Context, forwarded error, answer <-chan result) (result, error) {
 	switch {
 	case forwarded == nil: // the command is committed, and this node will apply it
@@ -183,15 +190,16 @@ func (c *Catalog) outcome(ctx context.Context, forwarded error, answer <-chan re
 	return result{}, fmt.Errorf("%w: %w", raft.ErrUnknownOutcome, forwarded)
 }
 
-// forwarded commits a command that a node has sent to the leader (raft.GroupConfig.Forwarded). It runs on the leader and sets the
-// time of the command from the leader's clock, because the clocks of two nodes can differ by days.
+// forwarded commits a command that a node has sent to the leader (raft.GroupConfig.Forwarded). It runs on the leader
+// and sets the time of the command from the leader's clock, because the clocks of two nodes can differ by days.
 func (c *Catalog) forwarded(ctx context.Context, request []byte) error {
 	var cmd command
 	if err := json.Unmarshal(request, &cmd); err != nil {
 		return fmt.Errorf("%w: the command cannot be decoded: %w", raft.ErrRefused, err)
 	}
 	if cmd.Format > NewestFormat || !cmd.Op.known() {
-		return fmt.Errorf("%w: node %s leads the catalog and does not know command %q of format %d: upgrade that node first",
+		return fmt.Errorf(
+			"%w: node %s leads the catalog and does not know command %q of format %d: upgrade that node first",
 			raft.ErrRefused, c.cfg.Server, cmd.Op, cmd.Format)
 	}
 	if err := c.State().refuseFormat(&cmd); err != nil {
@@ -226,10 +234,11 @@ func (c *Catalog) commit(ctx context.Context, cmd *command) (result, error) {
 	}
 }
 
-// Confirm waits until State includes everything that was acknowledged anywhere in the cluster before the call, such as a stream, a
-// node or a producer id that another node has just created.
+// Confirm waits until State includes everything that was acknowledged anywhere in the cluster before the call, such as
+// a stream, a node or a producer id that another node has just created.
 //
-// Errors: ctx's error if no leader was reachable in time; raft.ErrNotLeader if this node is cut off; raft.ErrClosed; raft.ErrFailed.
+// Errors: ctx's error if no leader was reachable in time; raft.ErrNotLeader if this node is cut off; raft.ErrClosed;
+// raft.ErrFailed.
 func (c *Catalog) Confirm(ctx context.Context) error {
 	if err := c.group.Confirm(ctx); err != nil {
 		return fmt.Errorf("catalog: %w", err)

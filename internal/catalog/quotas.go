@@ -14,7 +14,9 @@ const MaxQuotas = 200
 
 // findQuota returns the position that the quota of a name has in a.Quotas, or would have.
 func (a *Access) findQuota(who string) (at int, found bool) {
-	return slices.BinarySearchFunc(a.Quotas, who, func(q auth.Quota, who string) int { return strings.Compare(q.Who, who) })
+	return slices.BinarySearchFunc(a.Quotas, who, func(q auth.Quota, who string) int {
+		return strings.Compare(q.Who, who)
+	})
 }
 
 // setQuota replaces the quota of a name, and returns the old one. A quota without limits removes it.
@@ -32,7 +34,12 @@ func (a *Access) setQuota(cmd *command) (r result, changed bool) {
 	changed = !slices.Equal(a.Quotas[at:end], put)
 	a.Quotas = slices.Concat(a.Quotas[:at], put, a.Quotas[end:])
 	if len(a.Quotas) > MaxQuotas {
-		r.err = &AccessError{fmt.Sprintf("there are already %d quotas, which is the limit: give one to a role instead of to each client", MaxQuotas), ErrLimit}
+		r.err = &AccessError{
+			Detail: fmt.Sprintf(
+				"there are already %d quotas, which is the limit: give one to a role instead of to each client",
+				MaxQuotas),
+			reason: ErrLimit,
+		}
 	}
 	return r, changed
 }

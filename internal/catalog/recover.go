@@ -11,11 +11,12 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Recover changes the stopped catalog of a node whose cluster has lost its majority for good. Afterwards the node leads the catalog alone, and
-// all other nodes count as lost disks: new nodes replace them, and their old data are refused.
+// Recover changes the stopped catalog of a node whose cluster has lost its majority for good. Afterwards the node leads
+// the catalog alone, and all other nodes count as lost disks: new nodes replace them, and their old data are refused.
 //
-// held are the groups of which the node has a log. The caller makes the node their only member (raft.Recover). All other partitions begin anew
-// on this node, without records. When the node starts, it recovers each partition that may lack records (Recovery).
+// held are the groups of which the node has a log. The caller makes the node their only member (raft.Recover). All
+// other partitions begin anew on this node, without records. When the node starts, it recovers each partition that may
+// lack records (Recovery).
 func Recover(log *storage.Log, stable *raft.Stable, survivor *Node, held []uint64) error {
 	cmd := command{Format: formatKnownLosses, Op: opRecover, Now: time.Now().UnixMilli(), Node: survivor.ID, Held: held}
 	b, err := json.Marshal(&cmd)
@@ -49,8 +50,8 @@ func lastUsable(log *storage.Log) storage.Index {
 	return b.Last
 }
 
-// incarnationStep separates the incarnations before a recovery from those after it. The survivor may have missed that nodes joined or were
-// replaced, and none of those may pass for a new node.
+// incarnationStep separates the incarnations before a recovery from those after it. The survivor may have missed that
+// nodes joined or were replaced, and none of those may pass for a new node.
 const incarnationStep = 1000
 
 // recoverFrom applies the command of Recover.
@@ -59,7 +60,8 @@ func recoverFrom(s *State, cmd *command) (*State, *Node, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	next := skip(s, &command{Group: slices.Max(append(cmd.Held, 0)), Producer: s.NextProducer}) // it may have missed ids too
+	// The survivor may have missed that ids were given out, so skip those too.
+	next := skip(s, &command{Group: slices.Max(append(cmd.Held, 0)), Producer: s.NextProducer})
 	for _, n := range s.Nodes {
 		next.LeastIncarnation = max(next.LeastIncarnation, (n.Incarnation/incarnationStep+1)*incarnationStep)
 	}
@@ -70,7 +72,13 @@ func recoverFrom(s *State, cmd *command) (*State, *Node, error) {
 		next.Autopilot = &Autopilot{Mode: s.Autopilot.Mode, Actions: s.Autopilot.Actions}
 	}
 	for id, n := range s.Nodes {
-		next.Nodes[id] = &Node{ID: id, Incarnation: next.LeastIncarnation, Address: n.Address, Joined: cmd.Now, Removing: n.Removing}
+		next.Nodes[id] = &Node{
+			ID:          id,
+			Incarnation: next.LeastIncarnation,
+			Address:     n.Address,
+			Joined:      cmd.Now,
+			Removing:    n.Removing,
+		}
 	}
 	survivor := *me
 	survivor.Drained = false
@@ -78,31 +86,35 @@ func recoverFrom(s *State, cmd *command) (*State, *Node, error) {
 	survivor.Successor = 0
 	next.Nodes[me.ID] = &survivor
 
-	anew := make(map[uint64]uint64) // new groups, by old group
+	newGroups := make(map[uint64]uint64) // by old group, for the partitions of which the survivor has no log
 	for _, id := range slices.Sorted(maps.Keys(s.Streams)) {
 		for _, p := range s.Streams[id].Partitions {
 			if !slices.Contains(cmd.Held, p.Group) {
-				anew[p.Group] = next.NextGroup
+				newGroups[p.Group] = next.NextGroup
 				next.NextGroup++
 			}
 		}
 	}
 	return next.editPartitions(func(st *Stream, p *Partition) bool {
-		old, nodes := *p, p.Wanted()
+		old := *p
+		nodes := p.Wanted()
 		if !slices.Contains(nodes, me.ID) {
 			nodes = append([]uint64{me.ID}, nodes[1:]...)
 		}
-		if group, lost := anew[p.Group]; lost { // Plan adds the other replicas
+		if group, lost := newGroups[p.Group]; lost { // Plan adds the other replicas
 			*p = Partition{Group: group, Nodes: []uint64{me.ID}, Servers: []raft.ServerID{me.Server()}}
 		} else {
 			*p = Partition{Group: p.Group, Nodes: nodes, Servers: p.Servers, Moved: true}
 		}
 		p.Generation = old.Generation
 		p.Losses = old.Losses
-		switch r := old.Recovery; {
-		case r != nil && r.Server == me.Server() && r.Resume != 0 && p.Group == old.Group: // its log may have skipped offsets
+		r := old.Recovery
+		hadOtherNodes := !slices.Equal(old.Nodes, []uint64{me.ID})
+		switch {
+		case r != nil && r.Server == me.Server() && r.Resume != 0 && p.Group == old.Group:
+			// The recovery that was under way continues, because the survivor's log may already have skipped offsets.
 			p.Recovery = r
-		case cmd.Format >= formatKnownLosses && (r != nil || !slices.Equal(old.Nodes, []uint64{me.ID})):
+		case cmd.Format >= formatKnownLosses && (r != nil || hadOtherNodes):
 			p.beginRecovery(st, Recovery{Node: me.ID, Server: me.Server(), Cause: LostInClusterRecovery})
 		}
 		return true
@@ -119,7 +131,8 @@ func (s *State) awaited() (count int) {
 	return count
 }
 
-// GivenUp reports whether a recovery has taken a node for lost, and no new node has replaced it. Such a node votes in no partition.
+// GivenUp reports whether a recovery has taken a node for lost, and no new node has replaced it. Such a node votes in
+// no partition.
 func (s *State) GivenUp(node uint64) bool {
 	n := s.Nodes[node]
 	return n != nil && s.LeastIncarnation > 0 && n.Incarnation == s.LeastIncarnation

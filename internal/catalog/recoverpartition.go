@@ -45,37 +45,58 @@ func (p *Partition) ResumeOffset(used uint64, cause LossCause) uint64 {
 	return (used + recoveryStep + recoveryStep/2) / recoveryStep * recoveryStep
 }
 
-// BeginRecovery begins a recovery, or replaces one that has not ended. seen is the partition as the caller has judged it.
+// BeginRecovery begins a recovery, or replaces one that has not ended. seen is the partition as the caller has judged
+// it.
 //
 // Errors: ErrChanged if the partition or the survivor has changed since; those of NoteCorruption.
 func (c *Catalog) BeginRecovery(ctx context.Context, seen *Partition, r Recovery) error {
-	_, err := c.propose(ctx, command{Op: opBeginRecovery, Group: seen.Group, Generation: seen.Generation,
-		Target: seen.Nodes, Since: seen.Since, Recovery: &r})
+	_, err := c.propose(ctx, command{
+		Op:         opBeginRecovery,
+		Group:      seen.Group,
+		Generation: seen.Generation,
+		Target:     seen.Nodes,
+		Since:      seen.Since,
+		Recovery:   &r,
+	})
 	return err
 }
 
 // MeasureRecovery stores where the survivor's log ends, unless that is stored. It returns the errors of BeginRecovery.
 func (c *Catalog) MeasureRecovery(ctx context.Context, seen *Partition, end uint64) error {
-	_, err := c.propose(ctx, command{Op: opMeasureRecovery, Group: seen.Group, Generation: seen.Generation,
-		Recovery: seen.Recovery, Count: end})
+	_, err := c.propose(ctx, command{
+		Op:         opMeasureRecovery,
+		Group:      seen.Group,
+		Generation: seen.Generation,
+		Recovery:   seen.Recovery,
+		Count:      end,
+	})
 	return err
 }
 
 // EndRecovery records that the survivor has changed its log. It returns the errors of BeginRecovery.
 func (c *Catalog) EndRecovery(ctx context.Context, seen *Partition) error {
-	_, err := c.propose(ctx, command{Op: opEndRecovery, Group: seen.Group, Generation: seen.Generation,
-		Recovery: seen.Recovery})
+	_, err := c.propose(ctx, command{
+		Op:         opEndRecovery,
+		Group:      seen.Group,
+		Generation: seen.Generation,
+		Recovery:   seen.Recovery,
+	})
 	return err
 }
 
-// editRecovery is editPartition if the generation and the survivor of cmd are current. edit reports whether the rest is.
+// editRecovery changes the partition of cmd.Group with edit. It fails with ErrChanged if the generation or the survivor
+// in cmd is outdated, or if edit returns false.
 func (s *State) editRecovery(cmd *command, edit func(*Stream, *Partition, Recovery) bool) (*State, error) {
 	return s.editPartition(cmd.Group, func(st *Stream, p *Partition) error {
 		r := cmd.Recovery
 		current := r != nil && p.Generation == cmd.Generation && slices.Contains(p.Nodes, r.Node) &&
 			s.Nodes[r.Node] != nil && s.Nodes[r.Node].Server() == r.Server
 		if !current || !edit(st, p, *r) {
-			return &StreamError{st.Name, 0, "the replicas of the partition have changed meanwhile: try again", ErrChanged}
+			return &StreamError{
+				Stream: st.Name,
+				Detail: "the replicas of the partition have changed meanwhile: try again",
+				reason: ErrChanged,
+			}
 		}
 		return nil
 	})
@@ -86,7 +107,8 @@ func beginRecovery(s *State, cmd *command) (*State, error) {
 		if p.Since != cmd.Since || !slices.Equal(p.Nodes, cmd.Target) {
 			return false
 		}
-		// An earlier survivor may have changed its log already. So it keeps its measurement, or must never open that log.
+		// The survivor of an earlier attempt may already have changed its log. If it is the same server, that attempt
+		// continues. If it is another node, that node must leave, so that it never opens the log again.
 		switch old := p.Recovery; {
 		case old != nil && old.Server == r.Server:
 			return true
@@ -112,7 +134,8 @@ func measureRecovery(s *State, cmd *command) (*State, error) {
 			return false
 		}
 		if r.Cause != "" && r.Resume == 0 {
-			r.End, r.Resume = cmd.Count, p.ResumeOffset(max(cmd.Count, r.Used), r.Cause)
+			r.End = cmd.Count
+			r.Resume = p.ResumeOffset(max(cmd.Count, r.Used), r.Cause)
 			p.Recovery = &r
 		}
 		return true
@@ -121,14 +144,21 @@ func measureRecovery(s *State, cmd *command) (*State, error) {
 
 func endRecovery(s *State, cmd *command) (*State, error) {
 	return s.editRecovery(cmd, func(_ *Stream, p *Partition, r Recovery) bool {
-		if p.Recovery == nil || *p.Recovery != r || r.Cause != "" && r.Resume == 0 {
+		unmeasured := r.Cause != "" && r.Resume == 0
+		if p.Recovery == nil || *p.Recovery != r || unmeasured {
 			return false
 		}
-		next := Partition{Group: p.Group, Servers: p.Servers, Moved: true, Generation: p.Generation + 1,
-			Leaving: slices.Clone(p.Leaving), Losses: p.Losses}
+		next := Partition{
+			Group:      p.Group,
+			Servers:    p.Servers,
+			Moved:      true,
+			Generation: p.Generation + 1,
+			Leaving:    slices.Clone(p.Leaving),
+			Losses:     p.Losses,
+		}
 		for _, id := range p.Nodes {
 			switch {
-			case id == r.Node, s.GivenUp(id): // its replacement starts without data
+			case id == r.Node, s.GivenUp(id): // a node that was given up stays listed: its replacement starts empty
 				next.Nodes = append(next.Nodes, id)
 			case s.Nodes[id] != nil:
 				next.Leaving = append(next.Leaving, id)

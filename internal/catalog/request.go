@@ -23,8 +23,8 @@ type request struct {
 	Erased *erased `json:"erased,omitempty"` // instead of Stream
 }
 
-// reusedError says that a request id belongs to another request. It does not describe that request: all callers share the ids, and
-// this caller may not have access to it.
+// reusedError says that a request id belongs to another request. It does not describe that request: all callers share
+// the ids, and this caller may not have access to it.
 type reusedError struct{ id string }
 
 func (e *reusedError) Error() string {
@@ -34,13 +34,14 @@ func (e *reusedError) Unwrap() error { return ErrRequestReused }
 
 // bytes estimates the size of the request in memory and in a snapshot.
 func (r *request) bytes() (n int) {
-	n = 300 + len(r.ID)
+	const fixedBytes, partitionBytes, filterBytes = 300, 40, 16
+	n = fixedBytes + len(r.ID)
 	if r.Erased != nil {
-		return n + 40*len(r.Erased.Ends)
+		return n + partitionBytes*len(r.Erased.Ends)
 	}
-	n += 40 * len(r.Stream.Partitions)
+	n += partitionBytes * len(r.Stream.Partitions)
 	for _, f := range r.Stream.AllSubjects() {
-		n += len(f) + 16
+		n += len(f) + filterBytes
 	}
 	return n
 }
@@ -54,7 +55,7 @@ func (s *State) replay(r *request, now int64) (first *request, err error) {
 		switch {
 		case old.ID != r.ID || now-old.At > requestWindow.Milliseconds():
 		case old.Digest != r.Digest:
-			return nil, &reusedError{r.ID}
+			return nil, &reusedError{id: r.ID}
 		default:
 			return old, nil
 		}
@@ -67,7 +68,13 @@ func (s *State) remember(cmd *command, st *Stream) {
 	if cmd.Request == nil {
 		return
 	}
-	kept := []*request{{ID: cmd.Request.ID, Digest: cmd.Request.Digest, At: cmd.Now, Stream: st, Erased: cmd.Request.Erased}}
+	kept := []*request{{
+		ID:     cmd.Request.ID,
+		Digest: cmd.Request.Digest,
+		At:     cmd.Now,
+		Stream: st,
+		Erased: cmd.Request.Erased,
+	}}
 	bytes := kept[0].bytes()
 	for i := len(s.Requests) - 1; i >= 0; i-- { // newest first
 		old := s.Requests[i]

@@ -19,7 +19,8 @@ const maxHolderName = 200
 // ErrRevocation is the reason of an *AccessError for a revocation that names no key, or that would cut off nodes.
 var ErrRevocation = errors.New("cluster: invalid revocation")
 
-// Revocation makes all certificates with one key invalid. It never expires, because a renewal can give the key a new certificate at any time.
+// Revocation makes all certificates with one key invalid. It never expires, because a renewal can give the key a new
+// certificate at any time.
 type Revocation struct {
 	Key  string     `json:"key"`            // creds.KeyID
 	Role creds.Role `json:"role,omitempty"` // of the holder, if it is known; only for lists
@@ -29,7 +30,9 @@ type Revocation struct {
 }
 
 func (a *Access) findRevocation(key string) (at int, found bool) {
-	return slices.BinarySearchFunc(a.Revoked, key, func(r Revocation, key string) int { return strings.Compare(r.Key, key) })
+	return slices.BinarySearchFunc(a.Revoked, key, func(r Revocation, key string) int {
+		return strings.Compare(r.Key, key)
+	})
 }
 
 // Revocation returns the revocation of a key, or nil.
@@ -42,18 +45,22 @@ func (a *Access) Revocation(key string) *Revocation {
 
 // revoke adds the revocation of cmd, and returns it. If the key was revoked before, it returns that revocation.
 //
-// The client that asks must keep a valid certificate or token. It is an administrator, so one is certainly left, even if two of them revoke each
-// other at the same time.
+// The client that asks must keep a valid certificate or token. It is an administrator, so one is certainly left, even
+// if two of them revoke each other at the same time.
 func (a *Access) revoke(cmd *command) (r result, changed bool) {
 	at, found := a.findRevocation(cmd.Revoke.Key)
 	switch {
 	case found:
 		return result{revoked: &a.Revoked[at]}, false
 	case cmd.ByKey == cmd.Revoke.Key || a.Revocation(cmd.ByKey) != nil:
-		return result{err: &AccessError{"you would have no valid certificate afterwards: revoke it with another certificate or token of an administrator, " +
-			"which proves that there is one", ErrLockout}}, false
+		detail := "you would have no valid certificate afterwards: " +
+			"revoke it with another certificate or token of an administrator, " +
+			"which proves that there is one"
+		return result{err: &AccessError{Detail: detail, reason: ErrLockout}}, false
 	case len(a.Revoked) >= MaxRevocations && cmd.Op != opForgetNode:
-		return result{err: &AccessError{fmt.Sprintf("%d certificates are revoked, which is the limit: remove the ACLs of the client instead", len(a.Revoked)), ErrLimit}}, false
+		detail := fmt.Sprintf("%d certificates are revoked, which is the limit: remove the ACLs of the client instead",
+			len(a.Revoked))
+		return result{err: &AccessError{Detail: detail, reason: ErrLimit}}, false
 	}
 	added := *cmd.Revoke
 	added.Time = cmd.Now
@@ -61,12 +68,15 @@ func (a *Access) revoke(cmd *command) (r result, changed bool) {
 	return result{revoked: &added}, true
 }
 
-// Revoke makes all certificates with a key invalid, and returns the revocation. r must have either Key, or the Node that has the key. byKey is the
-// key of the client that asks, if it shows a certificate. Without force, Revoke refuses a key that a node of the cluster has. With it, the
-// other nodes must be a majority, without those in down. The call can be repeated.
+// Revoke makes all certificates with a key invalid, and returns the revocation. r must have either Key, or the Node
+// that has the key. byKey is the key of the client that asks, if it shows a certificate. Without force, Revoke refuses
+// a key that a node of the cluster has. With it, the other nodes must be a majority, without those in down. The call
+// can be repeated.
 //
 // Errors: *AccessError with ErrRevocation, ErrLockout or ErrLimit; errors of package raft.
-func (c *Catalog) Revoke(ctx context.Context, r Revocation, byKey string, force bool, down ...uint64) (*Revocation, error) {
+func (c *Catalog) Revoke(
+	ctx context.Context, r Revocation, byKey string, force bool, down ...uint64,
+) (*Revocation, error) {
 	if err := c.Confirm(ctx); err != nil { // a node may have announced a new key a moment ago
 		return nil, err
 	}
@@ -78,11 +88,11 @@ func (c *Catalog) Revoke(ctx context.Context, r Revocation, byKey string, force 
 	return done.revoked, err
 }
 
-// checkRevocation completes r with what the catalog knows of the nodes. It returns an error if r must not be made. The check comes before the
-// command, because the result of a command must not depend on Node.Key.
+// checkRevocation completes r with what the catalog knows of the nodes. It returns an error if r must not be made. The
+// check comes before the command, because the result of a command must not depend on Node.Key.
 func (s *State) checkRevocation(r *Revocation, force bool, down []uint64) error {
 	refuse := func(format string, args ...any) error {
-		return &AccessError{fmt.Sprintf(format, args...), ErrRevocation}
+		return &AccessError{Detail: fmt.Sprintf(format, args...), reason: ErrRevocation}
 	}
 	switch n := s.Nodes[r.Node]; {
 	case r.Node == 0:
@@ -91,7 +101,8 @@ func (s *State) checkRevocation(r *Revocation, force bool, down []uint64) error 
 	case n == nil:
 		return refuse("this cluster has no node %d: name the file of its certificate instead", r.Node)
 	case n.Key == "":
-		return refuse("node %d has not told the cluster its certificate: name the file of the certificate instead", r.Node)
+		return refuse("node %d has not told the cluster its certificate: name the file of the certificate instead",
+			r.Node)
 	default:
 		r.Key = n.Key
 	}
@@ -106,8 +117,8 @@ func (s *State) checkRevocation(r *Revocation, force bool, down []uint64) error 
 		return nil
 	}
 	holders := s.nodesWithKey(r.Key)
-	left := 0
-	up := 0
+	left := 0 // the nodes that keep a valid certificate
+	up := 0   // those of them that answer
 	if len(holders) == 0 {
 		return nil
 	}
@@ -121,11 +132,19 @@ func (s *State) checkRevocation(r *Revocation, force bool, down []uint64) error 
 	}
 	switch {
 	case left <= len(s.members())/2:
-		return refuse("it is the certificate of %s, and the other nodes are no majority: first give each of them a certificate with a new key", nameNodes(holders))
+		return refuse(
+			"it is the certificate of %s, and the other nodes are no majority: "+
+				"first give each of them a certificate with a new key",
+			nameNodes(holders))
 	case up <= len(s.members())/2:
-		return refuse("it is the certificate of %s, and the other nodes that answer are not a majority: first start or fix %s", nameNodes(holders), nameNodes(down))
+		return refuse(
+			"it is the certificate of %s, and the other nodes that answer are not a majority: first start or fix %s",
+			nameNodes(holders), nameNodes(down))
 	case !force:
-		return refuse("it is the certificate of %s, which the cluster would disconnect: first put a certificate with a new key there, or give --force", nameNodes(holders))
+		return refuse(
+			"it is the certificate of %s, which the cluster would disconnect: "+
+				"first put a certificate with a new key there, or give --force",
+			nameNodes(holders))
 	}
 	r.Role = creds.Node
 	r.Node = holders[0]
@@ -150,7 +169,8 @@ func nameNodes(ids []uint64) string {
 	return "nodes " + nodeNumbers(ids)
 }
 
-// KeepsCertificate returns why the certificate of a node stays valid when the node leaves the cluster. It returns "" if the removal revokes it.
+// KeepsCertificate returns why the certificate of a node stays valid when the node leaves the cluster. It returns "" if
+// the removal revokes it.
 func (s *State) KeepsCertificate(id uint64) (why string) {
 	n := s.Nodes[id]
 	if n == nil || n.Key == "" {

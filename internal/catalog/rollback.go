@@ -17,7 +17,7 @@ type Release struct {
 }
 
 // lastRelease is the only build to which a cluster can return.
-var lastRelease = Release{"0.3.0", FloorFormat}
+var lastRelease = Release{Name: "0.3.0", Format: FloorFormat}
 
 // Rollback says to which builds a cluster can return.
 type Rollback struct {
@@ -34,7 +34,8 @@ func (s *State) Rollback() Rollback {
 		r.Allowed = NewestFormat
 	}
 	for _, n := range s.members() {
-		if n.Knows() > n.Formats && (r.Max == 0 || n.Formats < r.Max) {
+		holdsBack := n.Knows() > n.Formats
+		if holdsBack && (r.Max == 0 || n.Formats < r.Max) {
 			r.Max = n.Formats
 		}
 	}

@@ -101,7 +101,7 @@ func (s *script) ask(words []string) (answer, details []string) {
 		answer = []string{idList(s.TooFull(o, s.now))}
 	case "create":
 		cmd := s.creation(s.number(words[1]), s.number(words[2]))
-		s.guide(&cmd, s.down(), s.TooFull(o, s.now))
+		s.addPlacementHints(&cmd, s.down(), s.TooFull(o, s.now))
 		for _, p := range s.must(cmd).stream.Partitions {
 			answer = append(answer, idList(slices.Sorted(slices.Values(p.Nodes))))
 		}

@@ -176,7 +176,7 @@ func (s *script) creation(partitions, replicas uint64) command {
 // addPartition creates a stream with one partition.
 func (s *script) addPartition(on []uint64, size int64) {
 	group := s.must(s.creation(1, uint64(len(on)))).stream.Partitions[0].Group
-	s.State, s.sizes[group] = s.arrived(map[uint64][]uint64{group: on}), size
+	s.State, s.sizes[group] = s.afterMoves(map[uint64][]uint64{group: on}), size
 }
 
 func (s *script) arriveAll() {

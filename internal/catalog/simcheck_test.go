@@ -75,7 +75,7 @@ func (w *simWorld) usage(id uint64) (settled, peak float64) {
 		switch {
 		case slices.Contains(p.Wanted(), id):
 			settled, peak = settled+size, peak+size
-		case slices.Contains(p.old(), id):
+		case slices.Contains(p.nodesBeforeMove(), id):
 			peak += size
 		}
 	}
@@ -86,11 +86,11 @@ func (w *simWorld) usage(id uint64) (settled, peak float64) {
 func (w *simWorld) hasRoom(n *simNode, bytes float64) bool {
 	_, peak := w.usage(n.id)
 	for p := range w.all {
-		if !slices.Contains(p.old(), n.id) && !slices.Contains(p.Wanted(), n.id) {
+		if !slices.Contains(p.nodesBeforeMove(), n.id) && !slices.Contains(p.Wanted(), n.id) {
 			peak += float64(w.seen.Nodes[n.id].Replicas[p.Group])
 		}
 	}
-	return w.Nodes[n.id].open() && w.checker.health[n.id] == Well && !w.Mark(n.id).Slow && peak+bytes+slack < 0.8*n.capacity
+	return w.Nodes[n.id].acceptsReplicas() && w.checker.health[n.id] == Well && !w.Mark(n.id).Slow && peak+bytes+slack < 0.8*n.capacity
 }
 
 // crowd returns how many pairs of nodes share a zone.
@@ -183,7 +183,7 @@ func (w *simWorld) checkAction(a *Action) {
 			w.fail("replicas leave a node that is drained, or has not been down for long")
 		}
 		for p := range w.all {
-			if slices.ContainsFunc(p.old(), func(id uint64) bool { return id != a.Node && w.checker.health[id] == Down }) {
+			if slices.ContainsFunc(p.nodesBeforeMove(), func(id uint64) bool { return id != a.Node && w.checker.health[id] == Down }) {
 				w.fail("replicas leave a node while another one of %v is down", p.Nodes)
 			}
 		}
@@ -192,7 +192,7 @@ func (w *simWorld) checkAction(a *Action) {
 			w.fail("it overshoots: node %d needs only %.0f GB", a.Node, settled/1e9)
 		}
 		for p := range w.all {
-			if slices.Contains(p.old(), a.Node) && !slices.Contains(p.Wanted(), a.Node) {
+			if slices.Contains(p.nodesBeforeMove(), a.Node) && !slices.Contains(p.Wanted(), a.Node) {
 				w.fail("a second replica leaves node %d", a.Node)
 			}
 		}
@@ -230,7 +230,7 @@ func (w *simWorld) checkShift(a *Action, sh Shift) {
 		return
 	}
 	_, p := w.partition(sh.Group)
-	if slices.Contains(p.old(), added[0]) {
+	if slices.Contains(p.nodesBeforeMove(), added[0]) {
 		return
 	}
 	earlier := 0.0 // the replicas that may have taken the room
@@ -301,7 +301,7 @@ func (w *simWorld) checkArrival(p *Partition, part *simPart) {
 func (w *simWorld) checkPlacement(st *Stream, full []uint64) {
 	var good []uint64
 	for _, n := range w.nodes {
-		if w.Nodes[n.id].open() && w.up(n) && !slices.Contains(full, n.id) {
+		if w.Nodes[n.id].acceptsReplicas() && w.up(n) && !slices.Contains(full, n.id) {
 			good = append(good, n.id)
 		}
 	}

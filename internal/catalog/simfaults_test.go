@@ -135,7 +135,7 @@ func (w *simWorld) setMode(mode Mode) {
 	}
 	w.must(command{Op: opSetAutopilot, Mode: mode})
 	for p := range w.all {
-		if mode == ModeOff && p.ByAutopilot && !slices.Equal(p.Target, p.old()) {
+		if mode == ModeOff && p.ByAutopilot && !slices.Equal(p.Target, p.nodesBeforeMove()) {
 			w.fail("a move goes on: %+v", p)
 		}
 	}

@@ -136,7 +136,7 @@ func (w *simWorld) limitAbove(threshold float64) {
 			d := &decider{planner: &planner{State: w.State, seen: w.seen}, now: w.time(), mode: ModeOn}
 			rate := func(st *Stream) float64 { rate, _ := d.rateAt(st, n.id); return rate }
 			if st := slices.MaxFunc(w.living, func(a, b *Stream) int { return cmp.Compare(rate(a), rate(b)) }); w.Throttle(st.ID).Rate == 0 {
-				d.limit(st, n.id, "A disk is above the threshold.")
+				d.addFirstLimit(st, n.id, "A disk is above the threshold.")
 				w.act(d.steps[0].Action)
 			}
 		}

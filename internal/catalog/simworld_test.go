@@ -161,7 +161,7 @@ func (w *simWorld) addStream(load *simLoad, partitions int, replicas uint8) {
 	cmd := command{Op: opCreate, Node: 1, Create: &StreamSpec{Name: name, Subjects: []string{name}, Partitions: uint32(partitions), Replicas: replicas}}
 	cmd.Create.Retention.MaxAge = load.keeps
 	full := w.TooFull(w.seen, w.time())
-	w.guide(&cmd, w.down(), full)
+	w.addPlacementHints(&cmd, w.down(), full)
 	st, sum := w.must(cmd).stream, 0.0
 	w.checkPlacement(st, full)
 	for _, p := range st.Partitions {

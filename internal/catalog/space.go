@@ -8,7 +8,8 @@ import (
 
 // space is the disk of a node, as the planner counts it. Sizes are bytes.
 //
-// Forecasts do not count here. Their false alarms move replicas without need, and each of these then has to stay where it is for a day.
+// Forecasts do not count here. Their false alarms would move replicas without need, and each moved replica then has to
+// stay where it is for a day.
 type space struct {
 	node     uint64
 	capacity float64 // 0: not known. Such a disk counts as empty
@@ -18,8 +19,8 @@ type space struct {
 	replicas float64 // the part of settled that can move
 }
 
-// measure sets the size of each partition and the space of each node. It counts a replica where the catalog wants it, whatever the node has of it
-// so far. So observations stay right if moves have begun or ended since.
+// measure sets the size of each partition and the space of each node. It counts a replica where the catalog wants it,
+// whatever the node has of it so far. So observations stay right if moves have begun or ended since.
 func (p *planner) measure(o *Observations) {
 	p.seen = o
 	parts := make(map[uint64]*planned, len(p.parts)) // by group
@@ -65,7 +66,8 @@ func (p *planner) shiftSpace(part *planned, nodes []uint64) {
 	}
 	for _, id := range without(part.want, nodes...) {
 		if d := p.disks[id]; d != nil { // the node may have left while the stream was deleted
-			d.settled, d.replicas = d.settled-part.size, d.replicas-part.size
+			d.settled -= part.size
+			d.replicas -= part.size
 		}
 	}
 }
@@ -77,7 +79,8 @@ func (d *space) add(bytes float64) {
 	d.replicas += bytes
 }
 
-// pressure says how full the disk is when all moves have ended, and it has got more bytes. Above 1 it is too full.
+// pressure returns how full the disk is, relative to its limit, once all moves have ended and it has got more bytes.
+// Above 1 it is too full.
 func (d *space) pressure(more float64) float64 {
 	if d.capacity == 0 {
 		return 0
@@ -85,34 +88,42 @@ func (d *space) pressure(more float64) float64 {
 	return (d.settled + more) / (d.limit * d.capacity)
 }
 
-// level is pressure in coarse steps. Disks on the same level count as equally full, so that the numbers of replicas can decide between them.
+// level is pressure in coarse steps. Disks on the same level count as equally full, so that the numbers of replicas can
+// decide between them.
 func (d *space) level(more float64) int { return int(8 * d.pressure(more)) }
 
-// holds reports whether the disk can take the copy of a replica without being full.
-func (d *space) holds(size float64) bool { return d.capacity == 0 || d.peak+size < d.capacity }
+// hasRoom reports whether the disk can take the copy of a replica without becoming full.
+func (d *space) hasRoom(size float64) bool { return d.capacity == 0 || d.peak+size < d.capacity }
 
-// mayGive reports whether a replica that could stay may move to another disk. That disk must not be too full afterwards, or else be no fuller
-// than this one. So no replica has to come back.
+// mayGive reports whether a replica of that size may move from this disk to another one, although it could stay.
+// Afterwards the other disk must not be too full, or at least be no fuller than this one. So no replica has to move
+// back.
 func (d *space) mayGive(size float64, to *space) bool {
-	return to.holds(size) && to.pressure(size) <= max(1, d.pressure(-size))
+	return to.hasRoom(size) && to.pressure(size) <= max(1, d.pressure(-size))
 }
 
-// mayShare is mayGive for a rebalance. Its moves end when the numbers are even, so a disk that is too full already may get a little fuller than
-// this one. Otherwise nothing could move between disks that are all equally full.
-func (d *space) mayShare(size float64, to *space) bool {
+// mayRebalance reports whether a rebalance may move a replica of that size to another disk. It allows more than
+// mayGive: a disk that is already too full may get a little fuller than this one. Otherwise nothing could move between
+// disks that are all equally full. Replicas do not move back, because a rebalance ends when their numbers are even.
+func (d *space) mayRebalance(size float64, to *space) bool {
 	const little = 0.05
-	return d.mayGive(size, to) || to.holds(size) && to.pressure(0) > 1 && to.pressure(size) <= d.pressure(-size)+little
+	if d.mayGive(size, to) {
+		return true
+	}
+	return to.hasRoom(size) && to.pressure(0) > 1 && to.pressure(size) <= d.pressure(-size)+little
 }
 
 // tooFull returns the nodes whose disks are too full, the fullest first.
 func (p *planner) tooFull() []uint64 {
 	full := slices.DeleteFunc(slices.Clone(p.nodes), func(id uint64) bool { return p.disks[id].pressure(0) <= 1 })
-	slices.SortStableFunc(full, func(a, b uint64) int { return cmp.Compare(p.disks[b].pressure(0), p.disks[a].pressure(0)) })
+	slices.SortStableFunc(full, func(a, b uint64) int {
+		return cmp.Compare(p.disks[b].pressure(0), p.disks[a].pressure(0))
+	})
 	return full
 }
 
-// TooFull returns the nodes that should get no new partitions because of their disks, the fullest first. It leaves out those that are not clearly
-// fuller than the emptiest disk. o may be nil.
+// TooFull returns the nodes that should get no new partitions because of their disks, the fullest first. It leaves out
+// those that are not clearly fuller than the emptiest disk. o may be nil.
 func (s *State) TooFull(o *Observations, now time.Time) []uint64 {
 	if !o.fresh(now) {
 		return nil

@@ -5,18 +5,21 @@ import (
 	"slices"
 )
 
-// spreadZones plans moves out of the zones in which a partition has several replicas. It reports whether none is left to plan.
+// spreadZones plans moves out of the zones in which a partition has several replicas. It reports whether none is left
+// to plan.
 func (p *planner) spreadZones() (done bool) {
 	targets := p.byZone(p.mayLead)
 	done = true
 	for _, part := range p.parts {
-		from, to := p.otherZone(part, targets, func(from uint64, to *space) bool { return p.disks[from].mayShare(part.size, to) })
+		from, to := p.otherZone(part, targets, func(from uint64, to *space) bool {
+			return p.disks[from].mayRebalance(part.size, to)
+		})
 		switch {
 		case from == 0:
 			continue
 		case p.room <= 0:
 			return false
-		case p.rests(part) && p.takes(to, part):
+		case p.isSettled(part) && p.canTake(to, part):
 			p.move(part, append(without(part.want, from), to))
 		}
 		done = false
@@ -24,8 +27,8 @@ func (p *planner) spreadZones() (done bool) {
 	return done
 }
 
-// spreadReplicas plans moves from the nodes with the most replicas to those with the fewest. It reports whether all have equally many. Each
-// move makes the loads more even, so this ends, and no replica moves that need not.
+// spreadReplicas plans moves from the nodes with the most replicas to those with the fewest. It reports whether all
+// have equally many. Each move makes the loads more even, so this ends, and no replica moves that need not.
 func (p *planner) spreadReplicas() (even bool) {
 	for {
 		from, to, part := p.nextReplica()
@@ -39,10 +42,12 @@ func (p *planner) spreadReplicas() (even bool) {
 	}
 }
 
-// nextReplica returns the next replica to move. from is 0 if all nodes have equally many, as far as zones and disks allow that. part is nil
-// if the replicas that could move are busy.
+// nextReplica returns the next replica to move. from is 0 if all nodes have equally many, as far as zones and disks
+// allow that. part is nil if the replicas that could move are busy.
 func (p *planner) nextReplica() (from, to uint64, part *planned) {
-	byLoad := slices.SortedStableFunc(slices.Values(p.nodes), func(a, b uint64) int { return cmp.Compare(p.loads[a].replicas, p.loads[b].replicas) })
+	byLoad := slices.SortedStableFunc(slices.Values(p.nodes), func(a, b uint64) int {
+		return cmp.Compare(p.loads[a].replicas, p.loads[b].replicas)
+	})
 	for _, high := range slices.Backward(byLoad) {
 		if !p.Nodes[high].stays() {
 			continue // repair takes care of its replicas
@@ -55,11 +60,14 @@ func (p *planner) nextReplica() (from, to uint64, part *planned) {
 				continue
 			}
 			for _, next := range p.held[high] {
-				if slices.Contains(next.Wanted(), low) || !p.disks[high].mayShare(next.size, p.disks[low]) || p.zones.gain(next.want, high, p.zones[low]) < 0 {
+				if slices.Contains(next.Wanted(), low) || !p.disks[high].mayRebalance(next.size, p.disks[low]) {
+					continue
+				}
+				if p.zones.gain(next.want, high, p.zones[low]) < 0 {
 					continue
 				}
 				from, to = high, low
-				if p.rests(next) && p.takes(low, next) {
+				if p.isSettled(next) && p.canTake(low, next) {
 					return from, to, next
 				}
 			}
@@ -68,14 +76,15 @@ func (p *planner) nextReplica() (from, to uint64, part *planned) {
 	return from, to, nil
 }
 
-// rests reports whether nothing else has to be done for a partition.
-func (p *planner) rests(part *planned) bool { return !part.moves && p.fits(part.stream, part.want) }
+// isSettled reports whether a partition is not moving, and need not move.
+func (p *planner) isSettled(part *planned) bool { return !part.moves && p.fits(part.stream, part.want) }
 
-// leadersAtOnce is how many partitions one plan gives another preferred leader. No data move for that, but publishers wait a moment.
+// leadersAtOnce is how many partitions one plan gives another preferred leader. No data move for that, but publishers
+// wait a moment.
 const leadersAtOnce = 32
 
-// spreadLeaders plans other preferred leaders until all nodes should lead equally many partitions, as far as the places of the replicas allow
-// that. It reports whether nothing is left to do.
+// spreadLeaders plans other preferred leaders until all nodes should lead equally many partitions, as far as the places
+// of the replicas allow that. It reports whether nothing is left to do.
 func (p *planner) spreadLeaders() (even bool) {
 	for changed := 0; changed < leadersAtOnce; {
 		path := p.leaderPath()
@@ -98,22 +107,25 @@ type leaderStep struct {
 	to   uint64
 }
 
-// leaderPath returns steps that take one leadership from a node with many and give one to a node with at least two fewer. Between them, each
-// node gives one and gets one: the two may have no partition in common. The path is nil if there is none.
+// leaderPath returns steps that take one leadership from a node with many, and give one to a node with at least two
+// fewer. The two nodes may have no partition in common. So the path may lead through other nodes, each of which gives
+// one leadership and gets one. A breadth-first search finds it. The path is nil if there is none.
 func (p *planner) leaderPath() []leaderStep {
-	byLeaders := slices.SortedStableFunc(slices.Values(p.nodes), func(a, b uint64) int { return cmp.Compare(p.loads[b].leaders, p.loads[a].leaders) })
+	byLeaders := slices.SortedStableFunc(slices.Values(p.nodes), func(a, b uint64) int {
+		return cmp.Compare(p.loads[b].leaders, p.loads[a].leaders)
+	})
 	for _, from := range byLeaders {
 		came := map[uint64]leaderStep{from: {}} // how the search has reached each node
 		for queue := []uint64{from}; len(queue) > 0; queue = queue[1:] {
 			for _, part := range p.held[queue[0]] {
-				if part.want[0] != queue[0] || !p.rests(part) {
+				if part.want[0] != queue[0] || !p.isSettled(part) {
 					continue
 				}
 				for _, id := range part.want[1:] {
 					if _, seen := came[id]; seen || !p.mayLead(id) {
 						continue
 					}
-					came[id] = leaderStep{part, id}
+					came[id] = leaderStep{part: part, to: id}
 					if p.loads[from].leaders-p.loads[id].leaders < 2 {
 						queue = append(queue, id)
 						continue

@@ -11,14 +11,15 @@ import (
 
 // State is the whole catalog. A published State never changes.
 type State struct {
-	Format       int                `json:"format"`
-	Index        storage.Index      `json:"index,omitempty"` // of the last command that changed the state; 0 if an older version applied it
-	MapVersion   uint64             `json:"map_version"`     // counts changes of streams
+	Format int `json:"format"`
+	// Index is that of the last command that changed the state; 0 if an older version applied it.
+	Index        storage.Index      `json:"index,omitempty"`
+	MapVersion   uint64             `json:"map_version"` // counts changes of streams
 	NextStream   uint64             `json:"next_stream"`
 	NextGroup    uint64             `json:"next_group"`
 	NextProducer uint64             `json:"next_producer"`
 	Streams      map[uint64]*Stream `json:"streams"`             // by id, including deleted ones
-	Purged       map[uint64]*Stream `json:"purged,omitempty"`    // by id, with the partitions whose data some nodes still have
+	Purged       map[uint64]*Stream `json:"purged,omitempty"`    // by id, while some nodes still have their data
 	Requests     []*request         `json:"requests,omitempty"`  // the remembered requests, oldest first
 	Nodes        map[uint64]*Node   `json:"nodes,omitempty"`     // by id; empty until the first node has announced itself
 	Access       *Access            `json:"access,omitempty"`    // nil: nobody has changed it, see CurrentAccess
@@ -33,8 +34,8 @@ type State struct {
 	// KafkaGroups has what the coordinator knows of Kafka's consumer groups, by name. The catalog does not read it.
 	KafkaGroups map[string][]byte `json:"kafka_groups,omitempty"`
 
-	// EarlierFormat is the highest format below FloorFormat that a command has had. Nodes of 0.3.0 take it for the newest
-	// feature in use, and skip work for the others. So BeginFloor raises it to the top.
+	// EarlierFormat is the highest format below FloorFormat that a command has had. Nodes of 0.3.0 take it for the
+	// newest feature in use, and skip the work for newer features. So BeginFloor raises it to FloorFormat-1.
 	EarlierFormat int `json:"earlier_format,omitempty"`
 
 	// Consumers defines the consumer groups and queues. It is never nil for readers (forReaders).
@@ -50,8 +51,15 @@ type State struct {
 }
 
 func newState() *State {
-	return &State{Format: formatNodes, NextStream: 1, NextGroup: CatalogGroup + 1, NextProducer: 1,
-		Streams: map[uint64]*Stream{}, byName: map[string]*Stream{}, loads: map[uint64]nodeLoad{}}
+	return &State{
+		Format:       formatNodes,
+		NextStream:   1,
+		NextGroup:    CatalogGroup + 1,
+		NextProducer: 1,
+		Streams:      map[uint64]*Stream{},
+		byName:       map[string]*Stream{},
+		loads:        map[uint64]nodeLoad{},
+	}
 }
 
 // Stream returns the stream with that name that is not deleted, or nil.
@@ -89,7 +97,9 @@ func (s *State) index() {
 
 // replaceLiving returns a copy of living with st in place of the stream called name. A nil st removes that stream.
 func (s *State) replaceLiving(name string, st *Stream) []*Stream {
-	at, found := slices.BinarySearchFunc(s.living, name, func(st *Stream, name string) int { return cmp.Compare(st.Name, name) })
+	at, found := slices.BinarySearchFunc(s.living, name, func(st *Stream, name string) int {
+		return cmp.Compare(st.Name, name)
+	})
 	end := at
 	if found {
 		end++
@@ -111,7 +121,8 @@ func (s *State) DeletedStreams(name string) (found []*Stream) {
 	return found
 }
 
-// with returns a copy of the state in which gone is removed and the streams of put are added or replaced. The copy has the next map version.
+// with returns a copy of the state in which gone is removed and the streams of put are added or replaced. The copy has
+// the next map version.
 func (s *State) with(gone *Stream, put ...*Stream) *State {
 	next := *s
 	next.MapVersion++

@@ -36,8 +36,8 @@ type StreamError struct {
 func (e *StreamError) Error() string { return fmt.Sprintf("stream %q: %s", e.Stream, e.Detail) }
 func (e *StreamError) Unwrap() error { return e.reason }
 
-// UnknownStream returns the error for a stream that does not exist. name is its name, or "#" and its id. detail says what is wrong
-// and what the caller can do.
+// UnknownStream returns the error for a stream that does not exist. name is its name, or "#" and its id. detail says
+// what is wrong and what the caller can do.
 func UnknownStream(name, detail string) error {
 	return &StreamError{Stream: name, Detail: detail, reason: ErrUnknownStream}
 }
@@ -56,15 +56,17 @@ type Stream struct {
 	Deleted    int64          `json:"deleted"`               // Unix ms; 0 if the stream is not deleted
 	MapVersion uint64         `json:"map_version"`
 	Revision   uint64         `json:"revision,omitempty"` // counts changes of the definition, including deletion
-	// Restoring means that the stream gets its records from a backup. Until that is done, nobody else publishes to it, and retention deletes
-	// nothing.
+	// Restoring means that the stream gets its records from a backup. Until that is done, nobody else publishes to it,
+	// and retention deletes nothing.
 	Restoring bool  `json:"restoring,omitempty"`
 	Notes     Notes `json:"notes,omitempty"`
 
 	Former []string `json:"former,omitempty"` // filters that the stream has captured before; see AllSubjects
-	// Sealed means that the stream takes no more records, and that its subjects and limits stay as they are. It cannot be undone.
+	// Sealed means that the stream takes no more records, and that its subjects and limits stay as they are. It cannot
+	// be undone.
 	Sealed bool `json:"sealed,omitempty"`
-	// Mirror is set, together with Restoring, while the stream gets its records from another one. Retention runs meanwhile.
+	// Mirror is set, together with Restoring, while the stream gets its records from another one. Retention runs
+	// meanwhile.
 	Mirror *Mirror `json:"mirror,omitempty"`
 
 	// IDWindow is how long the partitions remember the id of a record at least; 0: two minutes.
@@ -89,9 +91,9 @@ func (s *Stream) Captures(subject string) bool {
 	return false
 }
 
-// AllSubjects returns filters for all subjects that records of the stream can have: those that it captures, and those that it has captured
-// before. Every decision about stored records uses them, such as who may read or erase. Subjects only says where new records go.
-// The caller must not change the result.
+// AllSubjects returns filters for all subjects that records of the stream can have: those that it captures, and those
+// that it has captured before. Every decision about stored records uses them, such as who may read or erase. Subjects
+// only says where new records go. The caller must not change the result.
 func (s *Stream) AllSubjects() []string {
 	if len(s.Former) == 0 {
 		return s.Subjects
@@ -106,27 +108,38 @@ func (s *Stream) MayHave(subject string) bool {
 
 // SealedError returns the error for a sealed stream. what says what it refuses, such as "takes no more records".
 func (s *Stream) SealedError(what string) error {
-	return &StreamError{s.Name, 0, "is sealed, and " + what + ": a seal cannot be undone, so use another stream", ErrSealed}
+	return &StreamError{
+		Stream: s.Name,
+		Detail: "is sealed, and " + what + ": a seal cannot be undone, so use another stream",
+		reason: ErrSealed,
+	}
 }
 
-// lost returns the filters of the stream that are not among subjects.
-func (s *Stream) lost(subjects []string) []string {
+// subjectsNotIn returns the filters of the stream that are not among subjects.
+func (s *Stream) subjectsNotIn(subjects []string) []string {
 	return slices.DeleteFunc(slices.Clone(s.Subjects), func(f string) bool { return slices.Contains(subjects, f) })
 }
 
-// capture gives the stream other subjects, and remembers those that it loses.
-func (s *Stream) capture(subjects []string) error {
+// setSubjects gives the stream other subjects, and adds those that it loses to Former.
+func (s *Stream) setSubjects(subjects []string) error {
 	var former []string
-	for _, f := range slices.Concat(s.Former, s.lost(subjects)) {
+	for _, f := range slices.Concat(s.Former, s.subjectsNotIn(subjects)) {
 		covers := func(g string) bool { return wire.Covers(g, f) }
 		if !slices.ContainsFunc(subjects, covers) && !slices.ContainsFunc(former, covers) {
 			former = append(former, f)
 		}
 	}
 	if len(former) > MaxFilters {
-		return &StreamError{s.Name, MaxFilters, fmt.Sprintf("would have lost %d subjects, and the limit is %d: copy the records to a new stream", len(former), MaxFilters), ErrLimit}
+		return &StreamError{
+			Stream: s.Name,
+			Limit:  MaxFilters,
+			Detail: fmt.Sprintf("would have lost %d subjects, and the limit is %d: copy the records to a new stream",
+				len(former), MaxFilters),
+			reason: ErrLimit,
+		}
 	}
-	s.Subjects, s.Former = subjects, former
+	s.Subjects = subjects
+	s.Former = former
 	return nil
 }
 
@@ -140,8 +153,8 @@ type StreamSpec struct {
 	KeepLatest uint32 `json:",omitempty"` // keep only that many records of each key, at most wire.MaxKeepLatest; default all
 	Restoring  bool   `json:",omitempty"` // see Stream
 	Notes      Notes  `json:",omitempty"`
-	// ID is the number that a restored stream had before, so that positions that programs have saved stay right. The stream gets it if it is
-	// free. Otherwise, or if it is 0, it gets a new one.
+	// ID is the number that a restored stream had before, so that positions that programs have saved stay right. The
+	// stream gets it if it is free. Otherwise, or if it is 0, it gets a new one.
 	ID      uint64   `json:",omitempty"`
 	Tiering *Tiering `json:",omitempty"` // default: all records stay on the nodes
 	Former  []string `json:",omitempty"` // of a restored stream; see Stream
@@ -178,27 +191,48 @@ func (s *StreamSpec) validate() error {
 		s.Partitions = 1
 	}
 	if s.Partitions > MaxPartitions {
-		return &StreamError{s.Name, MaxPartitions, fmt.Sprintf("%d partitions are above the limit of %d", s.Partitions, MaxPartitions), ErrLimit}
+		return &StreamError{
+			Stream: s.Name,
+			Limit:  MaxPartitions,
+			Detail: fmt.Sprintf("%d partitions are above the limit of %d", s.Partitions, MaxPartitions),
+			reason: ErrLimit,
+		}
 	}
 	if s.KeepLatest > wire.MaxKeepLatest {
-		return &StreamError{s.Name, wire.MaxKeepLatest, fmt.Sprintf("to keep %d records of each key is above the limit of %d", s.KeepLatest, wire.MaxKeepLatest), ErrLimit}
+		return &StreamError{
+			Stream: s.Name,
+			Limit:  wire.MaxKeepLatest,
+			Detail: fmt.Sprintf("to keep %d records of each key is above the limit of %d",
+				s.KeepLatest, wire.MaxKeepLatest),
+			reason: ErrLimit,
+		}
 	}
 	if s.Replicas > wire.MaxReplicas {
-		return &StreamError{s.Name, wire.MaxReplicas, fmt.Sprintf("%d replicas are above the limit of %d", s.Replicas, wire.MaxReplicas), ErrLimit}
+		return &StreamError{
+			Stream: s.Name,
+			Limit:  wire.MaxReplicas,
+			Detail: fmt.Sprintf("%d replicas are above the limit of %d", s.Replicas, wire.MaxReplicas),
+			reason: ErrLimit,
+		}
 	}
 	if s.Tiering != nil && s.KeepLatest > 0 {
 		return noTiering(s.Name)
 	}
-	return cmp.Or(validIDWindow(s.Name, s.IDWindow), validRecordLimit(s.Name, s.RecordLimit), validRateLimit(s.Name, s.RateLimit), s.Notes.validate(s.Name))
+	return cmp.Or(
+		validIDWindow(s.Name, s.IDWindow),
+		validRecordLimit(s.Name, s.RecordLimit),
+		validRateLimit(s.Name, s.RateLimit),
+		s.Notes.validate(s.Name),
+	)
 }
 
 // StreamUpdate describes a change of a stream. Nil fields stay unchanged.
 type StreamUpdate struct {
-	Subjects  []string        `json:"subjects,omitempty"` // all that the stream is to capture; leaving one out needs format 10
+	Subjects  []string        `json:"subjects,omitempty"` // the full list; leaving one out needs RemoveSubjects
 	Retention *wire.Retention `json:"retention,omitempty"`
 
 	Replicas   *uint8  `json:"replicas,omitempty"`
-	Partitions *uint32 `json:"partitions,omitempty"`  // only more than now. Most keys then go to another partition than before.
+	Partitions *uint32 `json:"partitions,omitempty"`  // can only grow; most keys then change their partition
 	KeepLatest *uint32 `json:"keep_latest,omitempty"` // only if the stream is compacted already, or with Compact
 
 	Restored bool     `json:"restored,omitempty"` // ends Stream.Restoring and Stream.Mirror
@@ -254,66 +288,123 @@ func (u *StreamUpdate) validate(name string) error {
 	}
 	switch {
 	case u.Replicas != nil && (*u.Replicas == 0 || *u.Replicas > wire.MaxReplicas):
-		return &StreamError{name, wire.MaxReplicas, fmt.Sprintf("cannot have %d replicas: use 1 to %d", *u.Replicas, wire.MaxReplicas), ErrLimit}
+		return &StreamError{
+			Stream: name,
+			Limit:  wire.MaxReplicas,
+			Detail: fmt.Sprintf("cannot have %d replicas: use 1 to %d", *u.Replicas, wire.MaxReplicas),
+			reason: ErrLimit,
+		}
 	case u.Partitions != nil && (*u.Partitions == 0 || *u.Partitions > MaxPartitions):
-		return &StreamError{name, MaxPartitions, fmt.Sprintf("cannot have %d partitions: use 1 to %d", *u.Partitions, MaxPartitions), ErrLimit}
+		return &StreamError{
+			Stream: name,
+			Limit:  MaxPartitions,
+			Detail: fmt.Sprintf("cannot have %d partitions: use 1 to %d", *u.Partitions, MaxPartitions),
+			reason: ErrLimit,
+		}
 	case u.KeepLatest != nil && *u.KeepLatest == 0:
-		return &StreamError{name, wire.MaxKeepLatest, fmt.Sprintf("can keep 1 to %d records of each key, not 0. Compaction cannot be turned off: "+
-			"create another stream, and copy the records there", wire.MaxKeepLatest), ErrLimit}
+		return &StreamError{
+			Stream: name,
+			Limit:  wire.MaxKeepLatest,
+			Detail: fmt.Sprintf("can keep 1 to %d records of each key, not 0. Compaction cannot be turned off: "+
+				"create another stream, and copy the records there", wire.MaxKeepLatest),
+			reason: ErrLimit,
+		}
 	case u.KeepLatest != nil && *u.KeepLatest > wire.MaxKeepLatest:
-		return &StreamError{name, wire.MaxKeepLatest, fmt.Sprintf("can keep 1 to %d records of each key, not %d", wire.MaxKeepLatest, *u.KeepLatest), ErrLimit}
+		return &StreamError{
+			Stream: name,
+			Limit:  wire.MaxKeepLatest,
+			Detail: fmt.Sprintf("can keep 1 to %d records of each key, not %d", wire.MaxKeepLatest, *u.KeepLatest),
+			reason: ErrLimit,
+		}
 	}
 	return cmp.Or(u.validateRole(name), u.Notes.validate(name))
 }
 
 func validIDWindow(name string, window time.Duration) error {
 	if window != 0 && (window < wire.MinIDWindow || window > wire.MaxIDWindow) {
-		return &StreamError{name, uint64(wire.MaxIDWindow.Milliseconds()), fmt.Sprintf("can remember ids for 2 minutes to 365 days, not for %s", window), ErrLimit}
+		return &StreamError{
+			Stream: name,
+			Limit:  uint64(wire.MaxIDWindow.Milliseconds()),
+			Detail: fmt.Sprintf("can remember ids for 2 minutes to 365 days, not for %s", window),
+			reason: ErrLimit,
+		}
 	}
 	return nil
 }
 
 func validRecordLimit(name string, limit wire.RecordLimit) error {
 	if limit > wire.MaxRecord {
-		return &StreamError{name, wire.MaxRecord, fmt.Sprintf("max_record_bytes can be at most %d (16 MiB)", wire.MaxRecord), ErrLimit}
+		return &StreamError{
+			Stream: name,
+			Limit:  wire.MaxRecord,
+			Detail: fmt.Sprintf("max_record_bytes can be at most %d (16 MiB)", wire.MaxRecord),
+			reason: ErrLimit,
+		}
 	}
 	return nil
 }
 
 func validSubjects(name string, subjects []string) error {
 	if len(subjects) == 0 {
-		return &StreamError{name, 1, "has no subject: name at least one", ErrLimit}
+		return &StreamError{Stream: name, Limit: 1, Detail: "has no subject: name at least one", reason: ErrLimit}
 	}
 	if len(subjects) > MaxFilters {
-		return &StreamError{name, MaxFilters, fmt.Sprintf("%d subjects are above the limit of %d", len(subjects), MaxFilters), ErrLimit}
+		return &StreamError{
+			Stream: name,
+			Limit:  MaxFilters,
+			Detail: fmt.Sprintf("%d subjects are above the limit of %d", len(subjects), MaxFilters),
+			reason: ErrLimit,
+		}
 	}
 	for i, f := range subjects {
 		if err := wire.ValidFilter(f); err != nil {
 			return err
 		}
 		if slices.Contains(subjects[:i], f) {
-			return &StreamError{name, 0, fmt.Sprintf("lists subject %q twice", f), ErrOverlap}
+			return &StreamError{Stream: name, Detail: fmt.Sprintf("lists subject %q twice", f), reason: ErrOverlap}
 		}
 	}
 	return nil
 }
 
+// create applies the command of CreateStream. With ErrStreamExists, it returns the stream that has the name.
 func create(s *State, cmd *command) (*State, *Stream, error) {
 	spec := cmd.Create
 	if len(s.Streams) >= MaxStreams && s.byName[spec.Name] == nil {
-		return nil, nil, &StreamError{spec.Name, MaxStreams,
-			fmt.Sprintf("the catalog has %d streams, including deleted ones, and the limit is %d: purge some", len(s.Streams), MaxStreams), ErrLimit}
+		return nil, nil, &StreamError{
+			Stream: spec.Name,
+			Limit:  MaxStreams,
+			Detail: fmt.Sprintf("the catalog has %d streams, including deleted ones, and the limit is %d: purge some",
+				len(s.Streams), MaxStreams),
+			reason: ErrLimit,
+		}
 	}
 	if old, err := s.checkFree(spec.Name, spec.Subjects, 0); err != nil {
 		return nil, old, err
 	}
-	st := &Stream{ID: s.NextStream, Name: spec.Name, Subjects: spec.Subjects, Former: spec.Former, Mirror: spec.Mirror, Replicas: spec.Replicas,
-		Retention: spec.Retention, KeepLatest: spec.KeepLatest, Restoring: spec.Restoring, Created: cmd.Now, MapVersion: 1, Notes: spec.Notes, Tiering: spec.Tiering,
-		IDWindow: spec.IDWindow, RecordLimit: spec.RecordLimit, RateLimit: spec.RateLimit}
+	st := &Stream{
+		ID:          s.NextStream,
+		Name:        spec.Name,
+		Subjects:    spec.Subjects,
+		Former:      spec.Former,
+		Mirror:      spec.Mirror,
+		Replicas:    spec.Replicas,
+		Retention:   spec.Retention,
+		KeepLatest:  spec.KeepLatest,
+		Restoring:   spec.Restoring,
+		Created:     cmd.Now,
+		MapVersion:  1,
+		Notes:       spec.Notes,
+		Tiering:     spec.Tiering,
+		IDWindow:    spec.IDWindow,
+		RecordLimit: spec.RecordLimit,
+		RateLimit:   spec.RateLimit,
+	}
 	if err := s.place(st, spec.Partitions, cmd); err != nil {
 		return nil, nil, err
 	}
-	if spec.Restoring && spec.ID != 0 && spec.ID < 1<<62 && s.Streams[spec.ID] == nil && s.Purged[spec.ID] == nil {
+	wantsOldID := spec.Restoring && spec.ID != 0 && spec.ID < 1<<62
+	if wantsOldID && s.Streams[spec.ID] == nil && s.Purged[spec.ID] == nil {
 		st.ID = spec.ID
 	}
 	next := s.with(nil, st)
@@ -328,11 +419,12 @@ func create(s *State, cmd *command) (*State, *Stream, error) {
 	return next, st, nil
 }
 
-// checkFree returns an error if another stream has the name or an overlapping subject. id is the stream that wants them, 0 for a
-// new one. Deleted streams do not count. With ErrStreamExists, checkFree also returns the stream that has the name.
+// checkFree returns an error if another stream has the name or an overlapping subject. id is the stream that wants
+// them, 0 for a new one. Deleted streams do not count. With ErrStreamExists, checkFree also returns the stream that has
+// the name.
 func (s *State) checkFree(name string, subjects []string, id uint64) (*Stream, error) {
 	if old := s.byName[name]; old != nil && old.ID != id {
-		return old, &StreamError{name, 0, "already exists", ErrStreamExists}
+		return old, &StreamError{Stream: name, Detail: "already exists", reason: ErrStreamExists}
 	}
 	for _, other := range s.Living() { // sorted, so that every node returns the same error
 		if other.ID == id {
@@ -341,7 +433,11 @@ func (s *State) checkFree(name string, subjects []string, id uint64) (*Stream, e
 		for _, theirs := range other.Subjects {
 			for _, ours := range subjects {
 				if wire.Overlap(ours, theirs) {
-					return nil, &StreamError{name, 0, fmt.Sprintf("subject %q overlaps %q of stream %q", ours, theirs, other.Name), ErrOverlap}
+					return nil, &StreamError{
+						Stream: name,
+						Detail: fmt.Sprintf("subject %q overlaps %q of stream %q", ours, theirs, other.Name),
+						reason: ErrOverlap,
+					}
 				}
 			}
 		}
@@ -352,13 +448,19 @@ func (s *State) checkFree(name string, subjects []string, id uint64) (*Stream, e
 // nextRevision returns a copy of the stream for the command to change. It fails if the command requires another ETag.
 func (s *Stream) nextRevision(cmd *command) (*Stream, error) {
 	if cmd.ETag != "" && cmd.ETag != s.ETag() {
-		return nil, &StreamError{s.Name, 0, fmt.Sprintf("has etag %q, not %q, because it was changed: read the stream again and repeat the change", s.ETag(), cmd.ETag), ErrChanged}
+		return nil, &StreamError{
+			Stream: s.Name,
+			Detail: fmt.Sprintf("has etag %q, not %q, because it was changed: read the stream again and repeat the change",
+				s.ETag(), cmd.ETag),
+			reason: ErrChanged,
+		}
 	}
 	c := *s
 	c.Revision++
 	return &c, nil
 }
 
+// update applies the command of UpdateStream.
 func update(s *State, cmd *command) (*State, *Stream, error) {
 	old := s.byName[cmd.Name]
 	if old == nil {
@@ -372,13 +474,19 @@ func update(s *State, cmd *command) (*State, *Stream, error) {
 		st.Retention = *cmd.Update.Retention
 	}
 	if cmd.Update.Subjects != nil {
-		if lost := old.lost(cmd.Update.Subjects); len(lost) > 0 && !cmd.Update.RemoveSubjects {
-			return nil, nil, &StreamError{old.Name, 0, fmt.Sprintf("would lose subject %q: list all current subjects and the new ones, or ask to remove subjects", lost[0]), ErrUnsupported}
+		if lost := old.subjectsNotIn(cmd.Update.Subjects); len(lost) > 0 && !cmd.Update.RemoveSubjects {
+			return nil, nil, &StreamError{
+				Stream: old.Name,
+				Detail: fmt.Sprintf(
+					"would lose subject %q: list all current subjects and the new ones, or ask to remove subjects",
+					lost[0]),
+				reason: ErrUnsupported,
+			}
 		}
 		if _, err := s.checkFree(old.Name, cmd.Update.Subjects, old.ID); err != nil {
 			return nil, nil, err
 		}
-		if err := st.capture(cmd.Update.Subjects); err != nil {
+		if err := st.setSubjects(cmd.Update.Subjects); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -402,16 +510,21 @@ func update(s *State, cmd *command) (*State, *Stream, error) {
 	}
 	if len(cmd.Update.Former) > 0 {
 		if old.Mirror == nil {
-			return nil, nil, &StreamError{old.Name, 0, "is no mirror, so it gets no records of subjects that it does not capture", ErrUnsupported}
+			return nil, nil, &StreamError{
+				Stream: old.Name,
+				Detail: "is no mirror, so it gets no records of subjects that it does not capture",
+				reason: ErrUnsupported,
+			}
 		}
 		st.Former = slices.Concat(st.Former, cmd.Update.Former)
-		if err := st.capture(st.Subjects); err != nil {
+		if err := st.setSubjects(st.Subjects); err != nil {
 			return nil, nil, err
 		}
 	}
-	sameSubjects := len(st.Subjects) == len(old.Subjects) && len(old.lost(st.Subjects)) == 0
+	sameSubjects := len(st.Subjects) == len(old.Subjects) && len(old.subjectsNotIn(st.Subjects)) == 0
 	grows := cmd.Update.Partitions != nil && int(*cmd.Update.Partitions) != len(old.Partitions)
-	if old.Sealed && (!sameSubjects || st.Retention != old.Retention || st.KeepLatest != old.KeepLatest || grows) {
+	sameLimits := st.Retention == old.Retention && st.KeepLatest == old.KeepLatest
+	if old.Sealed && (!sameSubjects || !sameLimits || grows) {
 		return nil, nil, old.SealedError("keeps its subjects, limits and partitions")
 	}
 	st.Sealed = old.Sealed || cmd.Update.Seal
@@ -421,7 +534,12 @@ func update(s *State, cmd *command) (*State, *Stream, error) {
 	if cmd.Update.Notes != nil {
 		st.Notes = old.Notes.with(cmd.Update.Notes)
 		if len(st.Notes) > MaxNotes {
-			return nil, nil, &StreamError{old.Name, MaxNotes, fmt.Sprintf("has %d notes, and the limit is %d: remove some", len(old.Notes), MaxNotes), ErrLimit}
+			return nil, nil, &StreamError{
+				Stream: old.Name,
+				Limit:  MaxNotes,
+				Detail: fmt.Sprintf("has %d notes, and the limit is %d: remove some", len(old.Notes), MaxNotes),
+				reason: ErrLimit,
+			}
 		}
 	}
 	if cmd.Update.Tiering != nil {
@@ -462,13 +580,14 @@ func (s *Stream) mayKeepLatest(u *StreamUpdate) error {
 	case !u.Compact:
 		why = "its records were not checked for keys: repeat the change"
 	case s.Tiering != nil:
-		why = "it has tiered storage, or has had it, and compaction needs all records on the nodes: copy the records to a new stream"
+		why = "it has tiered storage, or has had it, and compaction needs all records on the nodes: " +
+			"copy the records to a new stream"
 	case s.Restoring && !s.Standby():
 		why = "a mirror or a restore still fills it: promote the mirror, or finish the restore"
 	default:
 		return nil
 	}
-	return &StreamError{s.Name, 0, "cannot become compacted: " + why, ErrUnsupported}
+	return &StreamError{Stream: s.Name, Detail: "cannot become compacted: " + why, reason: ErrUnsupported}
 }
 
 // grow adds partitions to a stream until it has count.
@@ -478,10 +597,23 @@ func (s *State) grow(st *Stream, count uint32, cmd *command) error {
 	case count == have:
 		return nil
 	case count < have:
-		return &StreamError{st.Name, uint64(have), fmt.Sprintf("has %d partitions, and none can be taken away: create another stream with %d, and copy the records there", have, count), ErrUnsupported}
+		return &StreamError{
+			Stream: st.Name,
+			Limit:  uint64(have),
+			Detail: fmt.Sprintf(
+				"has %d partitions, and none can be taken away: create another stream with %d, and copy the records there",
+				have, count),
+			reason: ErrUnsupported,
+		}
 	case st.KeepLatest > 0:
-		return &StreamError{st.Name, uint64(have), fmt.Sprintf("keeps the newest records of each key, and with more partitions a key could be in two of them: "+
-			"create another stream with %d partitions, and copy the records there", count), ErrUnsupported}
+		return &StreamError{
+			Stream: st.Name,
+			Limit:  uint64(have),
+			Detail: fmt.Sprintf(
+				"keeps the newest records of each key, and with more partitions a key could be in two of them: "+
+					"create another stream with %d partitions, and copy the records there", count),
+			reason: ErrUnsupported,
+		}
 	}
 	st.MapVersion++
 	return s.place(st, count-have, cmd)
@@ -506,14 +638,18 @@ func undelete(s *State, cmd *command) (*State, *Stream, error) {
 		return nil, nil, UnknownStream(fmt.Sprintf("#%d", cmd.ID), "does not exist: it may have been purged")
 	}
 	if old.Deleted == 0 {
-		return nil, nil, &StreamError{old.Name, 0, "is not deleted", ErrLiving}
+		return nil, nil, &StreamError{Stream: old.Name, Detail: "is not deleted", reason: ErrLiving}
 	}
 	st, err := old.nextRevision(cmd)
 	if err != nil {
 		return nil, nil, err
 	}
 	if _, err := s.checkFree(st.Name, st.Subjects, st.ID); errors.Is(err, ErrStreamExists) {
-		return nil, nil, &StreamError{st.Name, 0, fmt.Sprintf("stream #%d has the same name: delete that one first", s.byName[st.Name].ID), ErrStreamExists}
+		return nil, nil, &StreamError{
+			Stream: st.Name,
+			Detail: fmt.Sprintf("stream #%d has the same name: delete that one first", s.byName[st.Name].ID),
+			reason: ErrStreamExists,
+		}
 	} else if err != nil {
 		return nil, nil, err
 	}
@@ -530,13 +666,14 @@ func undelete(s *State, cmd *command) (*State, *Stream, error) {
 	return s.with(nil, st), st, nil
 }
 
+// purge applies the command of PurgeStream. The stream moves to State.Purged until all nodes have removed its data.
 func purge(s *State, cmd *command) (*State, *Stream, error) {
 	old := s.Streams[cmd.ID]
 	if old == nil {
 		return nil, nil, UnknownStream(fmt.Sprintf("#%d", cmd.ID), "does not exist")
 	}
 	if old.Deleted == 0 && !cmd.Force {
-		return nil, nil, &StreamError{old.Name, 0, "is not deleted: delete it first", ErrLiving}
+		return nil, nil, &StreamError{Stream: old.Name, Detail: "is not deleted: delete it first", reason: ErrLiving}
 	}
 	st, err := old.nextRevision(cmd)
 	if err != nil {
@@ -560,7 +697,8 @@ func (s *State) withData(partitions []Partition) []Partition {
 	partitions = slices.Clone(partitions)
 	for i := range partitions {
 		p := &partitions[i]
-		p.Nodes = slices.DeleteFunc(slices.Concat(p.Nodes, p.Leaving), func(id uint64) bool { return len(s.Nodes) > 0 && s.Nodes[id] == nil })
+		hasLeft := func(id uint64) bool { return len(s.Nodes) > 0 && s.Nodes[id] == nil }
+		p.Nodes = slices.DeleteFunc(slices.Concat(p.Nodes, p.Leaving), hasLeft)
 		p.Target = nil
 		p.Since = 0
 		p.Joining = nil
@@ -569,7 +707,8 @@ func (s *State) withData(partitions []Partition) []Partition {
 	return partitions
 }
 
-// dataRemoved returns the state after a node has removed its data of a purged stream. After the last node, the stream leaves the state.
+// dataRemoved returns the state after a node has removed its data of a purged stream. After the last node, the stream
+// leaves the state.
 func (s *State) dataRemoved(stream, node uint64) *State {
 	st := s.Purged[stream]
 	if st == nil {

@@ -34,18 +34,23 @@ func (s *State) Throttle(stream uint64) Throttle {
 
 func validRateLimit(name string, limit uint64) error {
 	if limit != 0 && limit < wire.LeastRateLimit {
-		return &StreamError{name, wire.LeastRateLimit, fmt.Sprintf("max_publish_rate is %d bytes a second: give at least 1 KiB, or 0 for no limit", limit), ErrLimit}
+		return &StreamError{
+			Stream: name,
+			Limit:  wire.LeastRateLimit,
+			Detail: fmt.Sprintf("max_publish_rate is %d bytes a second: give at least 1 KiB, or 0 for no limit", limit),
+			reason: ErrLimit,
+		}
 	}
 	return nil
 }
 
-// SetThrottling says whether the autopilot gives streams rate limits while its mode is ModeOn. Turning that off lifts its
-// limits.
+// SetThrottling says whether the autopilot gives streams rate limits while its mode is ModeOn. Turning that off lifts
+// its limits.
 //
 // Errors: those of SetAutopilot.
 func (c *Catalog) SetThrottling(ctx context.Context, on bool, options ...Option) error {
 	if err := c.Confirm(ctx); err != nil || c.State().CurrentAutopilot().Throttling == on {
-		return err // the default needs no newer format
+		return err // nil if the setting already has that value
 	}
 	_, err := c.propose(ctx, command{Op: opSetThrottling, On: on}, options...)
 	return err
@@ -63,20 +68,22 @@ func setThrottling(s *State, cmd *command) (*State, error) {
 	return &next, nil
 }
 
-// throttle is act for an action about a stream.
+// throttle applies an action of the autopilot that sets, changes or lifts the rate limit of a stream.
 func throttle(s *State, cmd *command) (*State, error) {
 	pilot := *s.CurrentAutopilot()
 	a := *cmd.Action
 	_, had := pilot.Throttles[a.Stream]
 	lifts := a.Kind == KindFloodOver
-	if pilot.Mode != ModeOn || !pilot.Throttling || lifts && !had {
+	enabled := pilot.Mode == ModeOn && pilot.Throttling
+	nothingToLift := lifts && !had
+	if !enabled || nothingToLift {
 		return nil, ErrOutdated
 	}
 	pilot.Throttles = make(map[uint64]Throttle)
 	maps.Copy(pilot.Throttles, s.CurrentAutopilot().Throttles)
 	delete(pilot.Throttles, a.Stream)
 	if !lifts {
-		pilot.Throttles[a.Stream] = Throttle{a.Throttle.Rate, cmd.Now, a.Throttle.Free}
+		pilot.Throttles[a.Stream] = Throttle{Rate: a.Throttle.Rate, Time: cmd.Now, Free: a.Throttle.Free}
 	}
 	a.Time = cmd.Now
 	if lifts || !had { // adjustments would push all other actions out of the list

@@ -2,11 +2,12 @@ package catalog
 
 import "time"
 
-// Tiering says which records of a stream move from the disks of the nodes to the object store. A record moves if any of the limits lets it.
-// Without limits no more records move, but those that have moved stay there. So a stream that once had a Tiering always has one.
+// Tiering says which records of a stream move from the disks of the nodes to the object store. A record moves if any of
+// the limits lets it. Without limits no more records move, but those that have moved stay there. So a stream that once
+// had a Tiering always has one.
 type Tiering struct {
 	After int64  `json:"after,omitempty"` // records that are older, in ms; 0: age does not count
-	Bytes uint64 `json:"bytes,omitempty"` // the oldest records of a partition that has more bytes on disk; 0: size does not count
+	Bytes uint64 `json:"bytes,omitempty"` // the oldest records beyond this size of a partition; 0: no size limit
 }
 
 // Moves reports whether records move to the object store.
@@ -16,5 +17,10 @@ func (t *Tiering) Moves() bool { return t != nil && (t.After > 0 || t.Bytes > 0)
 func (t *Tiering) Age() time.Duration { return time.Duration(t.After) * time.Millisecond }
 
 func noTiering(stream string) error {
-	return &StreamError{stream, 0, "keeps the newest records of each key, and these have to stay on the nodes: leave out either tiered storage or the limit for each key", ErrUnsupported}
+	return &StreamError{
+		Stream: stream,
+		Detail: "keeps the newest records of each key, and these have to stay on the nodes: " +
+			"leave out either tiered storage or the limit for each key",
+		reason: ErrUnsupported,
+	}
 }

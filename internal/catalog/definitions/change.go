@@ -17,8 +17,9 @@ const (
 	MaxBytes     = 32 << 20
 )
 
-// mostRemovals bounds History.Removals. After an earlier one, a member takes its consumer for expired.
-const mostRemovals = 1024
+// maxRemovals bounds History.Removals. If a removal has dropped out of that list, a member of the removed consumer
+// takes the consumer for expired.
+const maxRemovals = 1024
 
 // ErrConflict means that another change came first. The caller plans its own again.
 var ErrConflict = errors.New("the consumer was changed at the same time")
@@ -31,9 +32,10 @@ type Change struct {
 
 	Expires bool `json:"expires,omitempty"` // the consumers that Edits delete have expired
 
-	// Import is History.Imports after this change, if the new consumers of Edits come from copies.
+	// Import, unless it is 0, says that the new consumers of Edits are imported from the copies that partitions hold.
+	// It is the value of History.Imports after this change.
 	Import   uint64   `json:"import,omitempty"`
-	Surveyed []uint64 `json:"surveyed,omitempty"`
+	Surveyed []uint64 `json:"surveyed,omitempty"` // the streams that have reported their copies for this import
 
 	// Followed has, by stream, the number of a change that all its partitions have stored.
 	Followed map[uint64]uint64 `json:"followed,omitempty"`
@@ -82,7 +84,7 @@ func (t *Table) Apply(c *Change, streams Streams) (*Table, error) {
 		return nil, err
 	}
 	if len(c.Followed) > 0 {
-		next = next.followed(c.Followed)
+		next = next.withoutStored(c.Followed)
 	}
 	if c.Skip > next.Last {
 		next = next.Skip()
@@ -90,6 +92,7 @@ func (t *Table) Apply(c *Change, streams Streams) (*Table, error) {
 	return next, nil
 }
 
+// edit applies e to t, an unpublished copy of base. expires says that the consumers which e deletes have expired.
 func (t *Table) edit(base *Table, e Edit, expires bool, living iter.Seq[Stream]) error {
 	if !slices.Equal(e.Seen, t.Edit(e.Name).Seen) {
 		return ErrConflict
@@ -142,22 +145,31 @@ func (t *Table) edit(base *Table, e Edit, expires bool, living iter.Seq[Stream])
 	return checkProvisional(named)
 }
 
-// noteRemoval notes a removal also if the consumer has no expiry, because a member may know one from an earlier revision.
+// noteRemoval records that a client has removed a consumer with this name. spared are the other consumers of the name.
+// It records the removal even if the consumer has no expiry, because a member may know an expiry from an earlier
+// revision.
 func (t *Table) noteRemoval(name string, spared []*Consumer) {
 	r := Removal{Name: name, Number: t.Last}
 	for _, c := range spared {
-		r.Spared = append(append(r.Spared, c.ID), c.Merged...)
+		r.Spared = append(r.Spared, c.ID)
+		r.Spared = append(r.Spared, c.Merged...)
 	}
-	all := append(slices.DeleteFunc(slices.Clone(t.Removals), func(r Removal) bool { return r.Name == name }), r)
-	t.Removals = all[max(0, len(all)-mostRemovals):]
+	sameName := func(r Removal) bool { return r.Name == name }
+	all := append(slices.DeleteFunc(slices.Clone(t.Removals), sameName), r)
+	t.Removals = all[max(0, len(all)-maxRemovals):]
 }
 
 // ErrCollision returns the error for filters that reach the stream of another consumer with the same name.
 func ErrCollision(name, stream string) error {
-	return &wire.Error{Code: wire.CodeConsumerExists, Consumer: name, Message: fmt.Sprintf(
-		"stream %q has another consumer %q, and the two would become one: choose another name", stream, name)}
+	return &wire.Error{
+		Code:     wire.CodeConsumerExists,
+		Consumer: name,
+		Message: fmt.Sprintf(
+			"stream %q has another consumer %q, and the two would become one: choose another name", stream, name),
+	}
 }
 
+// collide reports whether more than one of the consumers reads a stream.
 func collide(named []*Consumer, st Stream) bool {
 	reads := func(c *Consumer) bool { return c.Reads(st) }
 	first := slices.IndexFunc(named, reads)
@@ -182,9 +194,14 @@ func (t *Table) Admits(st Stream) error {
 
 // ErrCapture returns the error for a stream with subjects of two consumers that have the same name.
 func ErrCapture(name, stream string) error {
-	return &wire.Error{Code: wire.CodeConsumerExists, Consumer: name, Message: fmt.Sprintf(
-		"two consumers have the name %q, and both would read stream %q, so the two would become one: "+
-			"give their subjects to different streams, or have one of them removed with `tidewire consumer rm --id`", name, stream)}
+	return &wire.Error{
+		Code:     wire.CodeConsumerExists,
+		Consumer: name,
+		Message: fmt.Sprintf(
+			"two consumers have the name %q, and both would read stream %q, so the two would become one: "+
+				"give their subjects to different streams, or have one of them removed with `tidewire consumer rm --id`",
+			name, stream),
+	}
 }
 
 // CheckRoom returns an error if the table takes no further consumer.
@@ -192,19 +209,31 @@ func (t *Table) CheckRoom() error {
 	return (&Table{count: t.count + 1, bytes: t.bytes + 1}).checkGrowth(t)
 }
 
+// checkGrowth returns an error if t exceeds a limit, and has grown since before.
 func (t *Table) checkGrowth(before *Table) error {
 	const advice = "remove some with `tidewire consumer rm`, or give them an expiry"
 	switch {
 	case t.count > max(MaxConsumers, before.count):
-		return &wire.Error{Code: wire.CodeLimit, Value: MaxConsumers, Message: fmt.Sprintf(
-			"the cluster has reached its limit of %d consumer groups and queues: %s", MaxConsumers, advice)}
+		return &wire.Error{
+			Code:  wire.CodeLimit,
+			Value: MaxConsumers,
+			Message: fmt.Sprintf(
+				"the cluster has reached its limit of %d consumer groups and queues: %s", MaxConsumers, advice),
+		}
 	case t.bytes > max(MaxBytes, before.bytes):
-		return &wire.Error{Code: wire.CodeLimit, Value: MaxBytes, Message: fmt.Sprintf(
-			"the settings of all consumer groups and queues have reached their limit of %d MiB: %s", MaxBytes>>20, advice)}
+		return &wire.Error{
+			Code:  wire.CodeLimit,
+			Value: MaxBytes,
+			Message: fmt.Sprintf(
+				"the settings of all consumer groups and queues have reached their limit of %d MiB: %s",
+				MaxBytes>>20, advice),
+		}
 	}
 	return nil
 }
 
+// noteImport records an import in t, an unpublished copy of base: the streams that have reported their copies, and the
+// consumer that each copy has become.
 func (t *Table) noteImport(base *Table, c *Change, streams iter.Seq[Stream]) {
 	t.Imports = c.Import
 	t.Unsurveyed = maps.Clone(t.Unsurveyed)
@@ -226,7 +255,8 @@ func (t *Table) noteImport(base *Table, c *Change, streams iter.Seq[Stream]) {
 	}
 }
 
-// Skip returns the table of a catalog that may have lost changes. It never uses their numbers.
+// Skip returns the table for a catalog that may have lost changes. It advances Last by skipMargin, so that the numbers
+// of the lost changes are never used again.
 func (t *Table) Skip() *Table {
 	next := new(*t)
 	next.Skipped = append(slices.Clip(t.Skipped), t.Last)

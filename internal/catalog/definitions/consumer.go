@@ -1,9 +1,9 @@
 // Package definitions is the part of the catalog that defines consumer groups and queues. It uses no goroutine, disk,
 // network or clock. The catalog stores its types as JSON.
 //
-// One counter numbers all changes. A consumer's ID is the number of the change that created it, and its Revision that of
-// its last change. A partition stores both with the consumer's progress. So its leader can always tell what it has missed,
-// and whether its own copy of the catalog is behind.
+// One counter numbers all changes. A consumer's ID is the number of the change that created it, and its Revision that
+// of its last change. A partition stores both with the consumer's progress. So its leader can always tell what it has
+// missed, and whether its own copy of the catalog is behind.
 package definitions
 
 import (
@@ -24,13 +24,13 @@ type Consumer struct {
 	// progress and without a move begins at its first record.
 	Moves []Move `json:"moves,omitempty"`
 
-	Added    []string `json:"added,omitempty"`    // those of its filters that it has got in addition to others
+	Added    []string `json:"added,omitempty"`    // the filters that were added later, beside the earlier ones
 	Without  []uint64 `json:"without,omitempty"`  // streams that it does not read, although its filters reach them
 	Merged   []uint64 `json:"merged,omitempty"`   // consumers with its name whose progress it has taken over
 	Revives  uint64   `json:"revives,omitempty"`  // the expired consumer whose member has created it
 	Differed string   `json:"differed,omitempty"` // how the copies from which it was imported differed, in words
 
-	// Awaits has the streams that it reads, and that could not tell of their copies when it was imported.
+	// Awaits lists the streams that it reads, and that could not report their copies of it when it was imported.
 	Awaits []uint64 `json:"awaits,omitempty"`
 	// Restored says that it comes from a backup, and no client has used it since. It may be a stale copy.
 	Restored bool `json:"restored,omitempty"`
@@ -53,8 +53,9 @@ func (c *Consumer) Reads(st Stream) bool {
 // Owns reports whether progress that was stored for an ID belongs to the consumer.
 func (c *Consumer) Owns(id uint64) bool { return id == c.ID || slices.Contains(c.Merged, id) }
 
-// Continues reports whether the consumer can take over the progress of another one, or of a backup. With other filters, that
-// may have passed records which it wants. An added filter does not count, because it may miss earlier records anyway.
+// Continues reports whether the consumer can take over the progress in st of another consumer, or of a backup, with the
+// settings from. It cannot if its filters are wider, because that progress may have passed records which it wants. A
+// filter in Added does not count, because such a filter may miss earlier records anyway.
 func (c *Consumer) Continues(from *wire.ConsumerConfig, st Stream) bool {
 	wanted := c.Config.Filters
 	if Subset(from.Filters, wanted) {
@@ -63,11 +64,13 @@ func (c *Consumer) Continues(from *wire.ConsumerConfig, st Stream) bool {
 	return from.Kind == c.Config.Kind && !Widens(from.Filters, wanted, st)
 }
 
-// Yields reports whether a copy in a stream becomes a consumer of its own, because this one has no better right to the
-// stream. So the result does not depend on the order in which streams return or are restored. known says that the stream
-// existed when this one was imported.
+// Yields reports whether c gives up the stream st to a copy with the settings to, which then becomes a consumer of its
+// own. It does if the copy reads other records, and c has no better claim: c still awaits the stream's copies, or comes
+// from a backup and did not know the stream. known says that the stream existed when c was imported. So the result does
+// not depend on the order in which streams return or are restored.
 func (c *Consumer) Yields(to *wire.ConsumerConfig, st Stream, known bool) bool {
-	return !SameRecords(to, &c.Config) && (slices.Contains(c.Awaits, st.ID) || c.Restored && !known)
+	weakClaim := slices.Contains(c.Awaits, st.ID) || (c.Restored && !known)
+	return !SameRecords(to, &c.Config) && weakClaim
 }
 
 func without(all, some []string) []string {
@@ -80,7 +83,9 @@ func (c Consumer) Next() *Consumer {
 	c.Moves = slices.Clip(c.Moves)
 	c.Without = slices.Clip(c.Without)
 	c.Merged = slices.Clip(c.Merged)
-	c.Awaits, c.Restored = nil, false // no copy knows better than a client
+	// A client's change overrides whatever a copy in a partition or a backup says.
+	c.Awaits = nil
+	c.Restored = false
 	return &c
 }
 
@@ -136,8 +141,8 @@ type Move struct {
 	Revision uint64   `json:"revision"`
 	Kind     MoveKind `json:"kind"`
 
-	// Offsets has an element for each partition, by stream. A partition whose leader has not answered has Unresolved, and
-	// resolves Start when it returns. With FromLast, its Value is the time before which that record was stored.
+	// Offsets has an element for each partition, by stream. A partition whose leader has not answered has Unresolved,
+	// and resolves Start when it returns. With FromLast, its Value is the time before which that record was stored.
 	Offsets map[uint64][]int64 `json:"offsets"`
 	Start   wire.Start         `json:"start"`
 }

@@ -5,8 +5,9 @@ import (
 	"slices"
 )
 
-// followed returns the table without the moves and imports that all partitions of a stream have stored.
-func (t *Table) followed(upTo map[uint64]uint64) *Table {
+// withoutStored returns the table without the moves and imports that are no longer needed. upTo has, by stream, the
+// number of the last change that all its partitions have stored.
+func (t *Table) withoutStored(upTo map[uint64]uint64) *Table {
 	next := t.rewritten(func(c *Consumer) (changed bool) {
 		var moves []Move
 		for _, m := range c.Moves {
@@ -34,11 +35,11 @@ func (t *Table) followed(upTo map[uint64]uint64) *Table {
 
 // Purged returns the table without any mention of a stream, whose ID a restored stream may get.
 func (t *Table) Purged(stream uint64) *Table {
-	next := t.followed(map[uint64]uint64{stream: t.Last}).rewritten(func(c *Consumer) bool {
+	next := t.withoutStored(map[uint64]uint64{stream: t.Last}).rewritten(func(c *Consumer) bool {
 		before := len(c.Without) + len(c.Awaits)
-		is := func(id uint64) bool { return id == stream }
-		c.Without = slices.DeleteFunc(slices.Clone(c.Without), is)
-		c.Awaits = slices.DeleteFunc(slices.Clone(c.Awaits), is)
+		isStream := func(id uint64) bool { return id == stream }
+		c.Without = slices.DeleteFunc(slices.Clone(c.Without), isStream)
+		c.Awaits = slices.DeleteFunc(slices.Clone(c.Awaits), isStream)
 		return len(c.Without)+len(c.Awaits) < before
 	})
 	next.Unsurveyed = maps.Clone(t.Unsurveyed)
@@ -48,7 +49,8 @@ func (t *Table) Purged(stream uint64) *Table {
 	return next
 }
 
-// rewritten returns a table with the copies of consumers for which change returns true. Their revisions stay.
+// rewritten calls change with a copy of each consumer. It returns a table in which the copies for which change returns
+// true replace their originals. Their revisions stay.
 func (t *Table) rewritten(change func(*Consumer) bool) *Table {
 	next := new(*t)
 	var c Consumer

@@ -11,9 +11,13 @@ import (
 // MaxProvisional is how many provisional consumers can have one name. Quotas count only names.
 const MaxProvisional = 256
 
-// Settle returns the table after a stream was created or changed. A provisional consumer has no offsets to protect, and may
-// stem from a mistyped filter. So it blocks no stream: it cedes that to a namesake which is not provisional, or has a
-// later revision. It also yields to the consumers that a backup brings.
+// Settle decides about the provisional consumers after the stream st was created or changed. A provisional consumer is
+// one that members have declared before it had any stream. It has no offsets to protect, and may stem from a mistyped
+// filter, so it must not block a stream.
+//
+// If another consumer of the same name reads st, and is not provisional or has a later revision, the provisional one
+// does not read st. Otherwise it becomes an ordinary consumer. If st is restored from a backup, it may still yield to a
+// consumer that the backup brings.
 func (t *Table) Settle(st Stream, fromBackup bool) *Table {
 	settled := t.rewritten(func(c *Consumer) bool {
 		if !c.Provisional || !c.Reads(st) {
@@ -24,12 +28,15 @@ func (t *Table) Settle(st Stream, fromBackup bool) *Table {
 		}
 		if t.find(c.Name, precedes) != nil {
 			c.Without = append(slices.Clip(c.Without), st.ID)
-		} else if c.Provisional = false; fromBackup {
+			return true
+		}
+		c.Provisional = false
+		if fromBackup {
 			c.Awaits = append(slices.Clip(c.Awaits), st.ID)
 		}
 		return true
 	})
-	if settled.shards == t.shards { // so the partitions have nothing to compare
+	if settled.shards == t.shards { // nothing has changed; the same table saves the partitions a comparison
 		return t
 	}
 	return settled
@@ -44,11 +51,17 @@ func (c *Consumer) readsAny(streams iter.Seq[Stream]) bool {
 	return false
 }
 
+// checkProvisional returns an error if more than MaxProvisional of the consumers of one name are provisional.
 func checkProvisional(named []*Consumer) error {
 	if len(slices.DeleteFunc(slices.Clone(named), func(c *Consumer) bool { return !c.Provisional })) <= MaxProvisional {
 		return nil
 	}
-	return &wire.Error{Code: wire.CodeLimit, Value: MaxProvisional, Message: fmt.Sprintf(
-		"%d consumers with the name %q wait for a stream, which is the limit: create the stream first, or choose another name",
-		MaxProvisional, named[0].Name)}
+	return &wire.Error{
+		Code:  wire.CodeLimit,
+		Value: MaxProvisional,
+		Message: fmt.Sprintf(
+			"%d consumers with the name %q wait for a stream, which is the limit: "+
+				"create the stream first, or choose another name",
+			MaxProvisional, named[0].Name),
+	}
 }

@@ -32,7 +32,7 @@ type History struct {
 
 	// In the data of old releases, and in backups, each partition has its own copy of a consumer.
 	Imports    uint64          `json:"imports,omitempty"`    // how many changes have imported copies
-	Unsurveyed map[uint64]bool `json:"unsurveyed,omitempty"` // streams that may have copies, and have not told
+	Unsurveyed map[uint64]bool `json:"unsurveyed,omitempty"` // streams that may have copies, and have not reported them
 	// Imported says which consumer the copies have become, by stream and name, until all partitions have stored that.
 	Imported map[uint64]map[string]uint64 `json:"imported,omitempty"`
 	// Released has, by stream, the number of the last change before it became a standby; see Table.Release.
@@ -107,7 +107,8 @@ func (t *Table) ChangedSince(old *Table) (names []string) {
 		if s == old.shards[i] {
 			continue
 		}
-		now, before := s.content(), old.shards[i].content()
+		now := s.content()
+		before := old.shards[i].content()
 		for name := range now {
 			if !slices.Equal(now[name], before[name]) {
 				names = append(names, name)
@@ -139,7 +140,8 @@ func (t *Table) put(base *Table, name string, named []*Consumer) {
 		maps.Copy(*t.shards[i], base.shards[i].content())
 	}
 	s := *t.shards[i]
-	t.count, t.bytes = t.count+len(named)-len(s[name]), t.bytes+sizeOf(named)-sizeOf(s[name])
+	t.count += len(named) - len(s[name])
+	t.bytes += sizeOf(named) - sizeOf(s[name])
 	s[name] = named
 	if len(named) == 0 {
 		delete(s, name)
@@ -186,7 +188,7 @@ type snapshot struct {
 
 // MarshalJSON implements json.Marshaler.
 func (t *Table) MarshalJSON() ([]byte, error) {
-	return json.Marshal(snapshot{t.History, slices.SortedFunc(t.All, byID)})
+	return json.Marshal(snapshot{History: t.History, Consumers: slices.SortedFunc(t.All, byID)})
 }
 
 // UnmarshalJSON implements json.Unmarshaler.

@@ -12,8 +12,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Dangers returns lines about what the user should know before the stream now becomes next, apart from lower limits. next is the whole
-// stream, mask names what changes, and work is what has to move.
+// Dangers returns warnings, one a line, for a change of a stream from now to next. Estimate covers lower retention
+// limits. next is the whole stream, mask names the fields that change, and work is the replicas that have to move.
 func Dangers(now, next *adminv1.Stream, mask *fieldmaskpb.FieldMask, work *adminv1.Work) string {
 	var b strings.Builder
 	if Thins(now, next) {
@@ -30,20 +30,22 @@ func Dangers(now, next *adminv1.Stream, mask *fieldmaskpb.FieldMask, work *admin
 	if next.Sealed && !now.Sealed {
 		b.WriteString("It will never take a record again.\n")
 	}
-	if said, danger := Spread(now, next, mask, work); danger {
-		b.WriteString(said)
+	if text, danger := Spread(now, next, mask, work); danger {
+		b.WriteString(text)
 	}
 	return b.String()
 }
 
-// Spread says what the numbers of replicas and partitions in next mean, and whether the user should think about it.
+// Spread describes a change of the numbers of replicas and partitions, and reports whether it deserves a warning.
 func Spread(now, next *adminv1.Stream, mask *fieldmaskpb.FieldMask, work *adminv1.Work) (text string, danger bool) {
 	var b strings.Builder
 	if slices.Contains(mask.GetPaths(), "replicas") {
 		if next.Replicas == now.Replicas {
-			fmt.Fprintf(&b, "stream %s already asks for %s of each partition", now.Name, prose.Plural(next.Replicas, "replica"))
+			fmt.Fprintf(&b, "stream %s already asks for %s of each partition",
+				now.Name, prose.Plural(next.Replicas, "replica"))
 		} else {
-			fmt.Fprintf(&b, "stream %s gets %s of each partition instead of %d", now.Name, prose.Plural(next.Replicas, "replica"), now.Replicas)
+			fmt.Fprintf(&b, "stream %s gets %s of each partition instead of %d",
+				now.Name, prose.Plural(next.Replicas, "replica"), now.Replicas)
 		}
 		if work.GetReplicas() > 0 {
 			fmt.Fprintf(&b, ": the nodes copy %s", Copies(work.Replicas, work.Bytes))
@@ -61,17 +63,21 @@ func Spread(now, next *adminv1.Stream, mask *fieldmaskpb.FieldMask, work *adminv
 		if next.Partitions == now.Partitions {
 			fmt.Fprintf(&b, "stream %s already has %s\n", now.Name, prose.Plural(next.Partitions, "partition"))
 		} else {
-			fmt.Fprintf(&b, "stream %s gets %s instead of %s, and can never have fewer again\n", now.Name, prose.Plural(next.Partitions, "partition"), prose.Count(now.Partitions))
+			fmt.Fprintf(&b, "stream %s gets %s instead of %s, and can never have fewer again\n",
+				now.Name, prose.Plural(next.Partitions, "partition"), prose.Count(now.Partitions))
 		}
 		if now.NatsSettings != "" && now.Partitions == 1 && next.Partitions > 1 {
 			danger = true
 			b.WriteString("A NATS client has set this stream. NATS clients cannot use a stream with several partitions.\n")
 		}
-		hasRecords := slices.ContainsFunc(now.PartitionStates, func(p *adminv1.Partition) bool { return recordsOf(p) > 0 })
+		hasRecords := slices.ContainsFunc(now.PartitionStates, func(p *adminv1.Partition) bool {
+			return recordsOf(p) > 0
+		})
 		if hasRecords && next.Partitions > now.Partitions {
 			danger = true
-			b.WriteString("A key can belong to another partition from now on. Its old and new records are then in two partitions,\n" +
-				"and a reader can get the new ones first. Within a partition, the order is kept.\n")
+			b.WriteString(
+				"A key can belong to another partition from now on. Its old and new records are then in two partitions,\n" +
+					"and a reader can get the new ones first. Within a partition, the order is kept.\n")
 		}
 	}
 	return b.String(), danger
@@ -83,7 +89,8 @@ func Copies(replicas uint32, bytes uint64) string {
 }
 
 // Compacts is what a user should know before a stream becomes compacted.
-const Compacts = "Consumers skip those that they have not read yet. Compaction cannot be turned off, and the stream gets no more partitions."
+const Compacts = "Consumers skip those that they have not read yet. " +
+	"Compaction cannot be turned off, and the stream gets no more partitions."
 
 // Thins reports whether the stream next keeps fewer records of each key than now.
 func Thins(now, next *adminv1.Stream) bool {

@@ -27,11 +27,11 @@ func TestBeyond(t *testing.T) {
 		{&adminv1.Retention{MaxAge: durationpb.New(time.Hour)}, 350, 250, 12_500},
 		{&adminv1.Retention{MaxRecords: 400, MaxBytes: 40_000}, 1100, 1000, 50_000},
 	} {
-		if records, bytes := beyond(p, x.keep, x.young); records != x.records || bytes != x.bytes {
+		if records, bytes := overLimits(p, x.keep, x.young); records != x.records || bytes != x.bytes {
 			t.Errorf("%v, young from %d: %d records, %d bytes; want %d, %d", x.keep, x.young, records, bytes, x.records, x.bytes)
 		}
 	}
-	if records, bytes := beyond(&adminv1.Partition{StartOffset: 5, HighWatermark: 5, Bytes: 10}, &adminv1.Retention{MaxBytes: 1}, 5); records+bytes != 0 {
+	if records, bytes := overLimits(&adminv1.Partition{StartOffset: 5, HighWatermark: 5, Bytes: 10}, &adminv1.Retention{MaxBytes: 1}, 5); records+bytes != 0 {
 		t.Errorf("an empty partition loses %d records, %d bytes", records, bytes)
 	}
 	if got := (&Loss{unknown: true}).Text("logs"); !strings.Contains(got, "may permanently delete records") {
@@ -41,7 +41,7 @@ func TestBeyond(t *testing.T) {
 
 func TestBeyondCountsTieredBytes(t *testing.T) {
 	p := &adminv1.Partition{HighWatermark: 1000, Bytes: 1000, ArchivedBytes: 99_000}
-	if records, bytes := beyond(p, &adminv1.Retention{MaxBytes: 10_000}, 0); records != 900 || bytes != 90_000 {
+	if records, bytes := overLimits(p, &adminv1.Retention{MaxBytes: 10_000}, 0); records != 900 || bytes != 90_000 {
 		t.Errorf("%d records, %d bytes; want 900, 90000", records, bytes)
 	}
 }

@@ -1,4 +1,5 @@
-// Package impact says what a change of a stream deletes or endangers, before it is made. The command line and the console both warn with it.
+// Package impact says what a change of a stream deletes or endangers, before it is made. The command line and the
+// console both warn with it.
 package impact
 
 import (
@@ -16,11 +17,12 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// Loss estimates how much new limits delete from a stream. Retention deletes whole segments, so it deletes at most this much.
+// Loss estimates how much new limits delete from a stream. Retention deletes whole segments, so it deletes at most this
+// much.
 type Loss struct {
 	records, bytes uint64
-	of             uint64   // records in the partitions that answer
-	ofAtMost       bool     // of is an upper limit
+	total          uint64   // all records in the partitions that answer
+	totalAtMost    bool     // that total is only an upper limit
 	parts          []string // a line for each partition that loses records or does not answer
 	unknown        bool     // at least one partition does not answer
 	queues         []string // a line for each queue that loses records before they are due
@@ -53,9 +55,14 @@ func Estimate(ctx context.Context, cl *client.Client, st *adminv1.Stream, keep *
 	if st.KeepsWhenFull {
 		keep = &adminv1.Retention{MaxAge: keep.MaxAge}
 	}
-	confirmed, _ := cl.Stream(ctx, st.Name) // the node that has described st may be behind; after an error, no partition is known
+	// The node that has described st may lag, so ask again. After an error, no partition is known.
+	confirmed, _ := cl.Stream(ctx, st.Name)
 	for i, described := range st.PartitionStates {
-		p := &adminv1.Partition{Number: described.Number, ArchivedBytes: described.ArchivedBytes, SkippedRanges: described.SkippedRanges}
+		p := &adminv1.Partition{
+			Number:        described.Number,
+			ArchivedBytes: described.ArchivedBytes,
+			SkippedRanges: described.SkippedRanges,
+		}
 		if confirmed.ID == st.Id && i < len(confirmed.Partitions) {
 			at := confirmed.Partitions[i]
 			p.Leader = at.Leader
@@ -74,9 +81,11 @@ func Estimate(ctx context.Context, cl *client.Client, st *adminv1.Stream, keep *
 			out.parts = append(out.parts, fmt.Sprintf("partition %d: not known, because it does not answer", p.Number))
 			continue
 		}
-		records, bytes := beyond(p, keep, young)
-		out.of += recordsOf(p)
-		out.ofAtMost = out.ofAtMost || !described.RecordsExact && recordsOf(p) > 0
+		records, bytes := overLimits(p, keep, young)
+		out.total += recordsOf(p)
+		if !described.RecordsExact && recordsOf(p) > 0 {
+			out.totalAtMost = true
+		}
 		out.records += records
 		out.bytes += bytes
 		if records > 0 {
@@ -91,9 +100,11 @@ func recordsOf(p *adminv1.Partition) uint64 {
 	return p.HighWatermark - p.StartOffset - p.SkippedOffsets
 }
 
-// firstSince returns the offset of the first record stored after since. If there is none, it returns the offset that the next record
-// will get.
-func firstSince(ctx context.Context, cl *client.Client, stream string, partition uint32, since time.Time) (uint64, error) {
+// firstSince returns the offset of the first record stored after since. If there is none, it returns the offset that
+// the next record will get.
+func firstSince(
+	ctx context.Context, cl *client.Client, stream string, partition uint32, since time.Time,
+) (uint64, error) {
 	got, err := cl.Fetch(ctx, stream, partition, client.FromTime(since), client.MaxBytes(1))
 	if err != nil {
 		return 0, err
@@ -104,10 +115,11 @@ func firstSince(ctx context.Context, cl *client.Client, stream string, partition
 	return got.Next, nil
 }
 
-// beyond estimates how many records and bytes of p are beyond the limits in keep. young is the offset of the first record within the
-// age limit.
-func beyond(p *adminv1.Partition, keep *adminv1.Retention, young uint64) (records, bytes uint64) {
-	held, total := recordsOf(p), p.Bytes+p.ArchivedBytes
+// overLimits estimates how many records and bytes of p exceed the limits in keep. young is the offset of the first
+// record within the age limit.
+func overLimits(p *adminv1.Partition, keep *adminv1.Retention, young uint64) (records, bytes uint64) {
+	held := recordsOf(p)
+	total := p.Bytes + p.ArchivedBytes
 	records = min(offsets.SkippedOf(p.SkippedRanges).Records(p.StartOffset, young), held)
 	if keep.MaxRecords > 0 && held > keep.MaxRecords {
 		records = max(records, held-keep.MaxRecords)
@@ -121,26 +133,33 @@ func beyond(p *adminv1.Partition, keep *adminv1.Retention, young uint64) (record
 	return records, bytes
 }
 
-// AddQueues adds the delayed records of queues that keep would delete before they are due. list is ListConsumers of the admin API. Queues that the
-// caller may not see are left out.
-func (l *Loss) AddQueues(stream string, keep *adminv1.Retention, list func(*adminv1.ListConsumersRequest) (*adminv1.ListConsumersResponse, error)) {
+// AddQueues adds the delayed records of queues that keep would delete before they are due. list is ListConsumers of the
+// admin API. Queues that the caller may not see are left out.
+func (l *Loss) AddQueues(
+	stream string, keep *adminv1.Retention,
+	list func(*adminv1.ListConsumersRequest) (*adminv1.ListConsumersResponse, error),
+) {
 	r := &adminv1.ListConsumersRequest{Stream: stream, PageSize: 1000}
-	for more := keep.GetMaxAge().AsDuration() > 0; more; more = r.PageToken != "" {
-		page, _ := list(r) // Estimate tells of partitions that do not answer
+	more := keep.GetMaxAge().AsDuration() > 0
+	for more {
+		page, _ := list(r) // errors are ignored, because Estimate reports the partitions that do not answer
 		for _, c := range page.GetConsumers() {
 			if longest := c.LongestDelay.AsDuration(); longest >= keep.MaxAge.AsDuration() {
-				l.queues = append(l.queues, fmt.Sprintf("queue %s loses records before they are due: it has delays of up to %s", c.Name, prose.Duration(longest)))
+				l.queues = append(l.queues, fmt.Sprintf(
+					"queue %s loses records before they are due: it has delays of up to %s",
+					c.Name, prose.Duration(longest)))
 			}
 		}
 		r.PageToken = page.GetNextPageToken()
+		more = r.PageToken != ""
 	}
 }
 
-// Nothing reports whether the limits surely delete nothing at present, and no record that is not due.
+// Nothing reports whether the limits certainly delete no record now, and no delayed record before it is due.
 func (l *Loss) Nothing() bool { return l.records == 0 && !l.unknown && len(l.queues) == 0 }
 
-// mostParts is how many partitions Text lists.
-const mostParts = 10
+// maxListedPartitions is how many partitions Text lists.
+const maxListedPartitions = 10
 
 // Text describes the loss, with one line for each partition.
 func (l *Loss) Text(stream string) string {
@@ -148,13 +167,16 @@ func (l *Loss) Text(stream string) string {
 	if l.records == 0 {
 		fmt.Fprintf(&b, "the new limits may permanently delete records from stream %s\n", stream)
 	} else {
-		fmt.Fprintf(&b, "the new limits permanently delete about %s of %s (%s) from stream %s (an estimate: retention deletes entire segments)\n",
-			prose.Count(l.records), prose.AtMost(l.ofAtMost, prose.Plural(l.of, "record")), prose.Size(l.bytes), stream)
+		fmt.Fprintf(&b,
+			"the new limits permanently delete about %s of %s (%s) from stream %s (an estimate: "+
+				"retention deletes entire segments)\n",
+			prose.Count(l.records), prose.AtMost(l.totalAtMost, prose.Plural(l.total, "record")), prose.Size(l.bytes),
+			stream)
 	}
-	for _, part := range slices.Concat(l.queues, l.parts[:min(len(l.parts), mostParts)]) {
+	for _, part := range slices.Concat(l.queues, l.parts[:min(len(l.parts), maxListedPartitions)]) {
 		fmt.Fprintf(&b, "  %s\n", part)
 	}
-	if more := len(l.parts) - mostParts; more > 0 {
+	if more := len(l.parts) - maxListedPartitions; more > 0 {
 		fmt.Fprintf(&b, "  and %s more\n", prose.Plural(more, "partition"))
 	}
 	return b.String()

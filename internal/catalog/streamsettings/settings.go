@@ -24,38 +24,101 @@ import (
 
 // All has the settings in the order in which `export` writes them.
 var All = []Setting{
-	{Key: "partitions", Least: 1, Most: wire.MaxPartitions, Default: 1, Native: true, Local: true,
+	{
+		Key:      "partitions",
+		Least:    1,
+		Most:     wire.MaxPartitions,
+		Default:  1,
+		Native:   true,
+		Local:    true,
 		Help:     "number of partitions; the key of a record selects its partition",
-		EditHelp: "number of partitions; it can only grow"},
-	{Key: "replicas", Least: 1, Most: wire.MaxReplicas, Native: true, Local: true,
+		EditHelp: "number of partitions; it can only grow",
+	},
+	{
+		Key:      "replicas",
+		Least:    1,
+		Most:     wire.MaxReplicas,
+		Native:   true,
+		Local:    true,
 		Help:     "number of nodes that store each partition (default 3, or all nodes if there are fewer)",
-		EditHelp: "number of nodes that store each partition"},
-	{Key: "max_age", path: "retention.max_age", Unit: Duration, Native: true,
+		EditHelp: "number of nodes that store each partition",
+	},
+	{
+		Key:      "max_age",
+		path:     "retention.max_age",
+		Unit:     Duration,
+		Native:   true,
 		Help:     "how long the stream keeps records: 36h, 7d, 2w (default for ever)",
-		EditHelp: "how long the stream keeps records: 36h, 7d, 2w; none: for ever"},
-	{Key: "max_bytes", path: "retention.max_bytes", Unit: Bytes, Native: true,
+		EditHelp: "how long the stream keeps records: 36h, 7d, 2w; none: for ever",
+	},
+	{
+		Key:      "max_bytes",
+		path:     "retention.max_bytes",
+		Unit:     Bytes,
+		Native:   true,
 		Help:     "soft limit per partition: keep the newest `BYTES`: 500MB, 10GiB (default all)",
-		EditHelp: "soft limit per partition: keep the newest `BYTES`; 0: all"},
-	{Key: "max_records", path: "retention.max_records", Native: true,
+		EditHelp: "soft limit per partition: keep the newest `BYTES`; 0: all",
+	},
+	{
+		Key:      "max_records",
+		path:     "retention.max_records",
+		Native:   true,
 		Help:     "soft limit per partition: keep the newest `N` records (default all)",
-		EditHelp: "soft limit per partition: keep the newest `N` records; 0: all"},
-	{Key: "keep_latest", Most: wire.MaxKeepLatest, Native: true,
+		EditHelp: "soft limit per partition: keep the newest `N` records; 0: all",
+	},
+	{
+		Key:      "keep_latest",
+		Most:     wire.MaxKeepLatest,
+		Native:   true,
 		Help:     "compaction: keep only the newest `N` records of each key, at most 64 (default all)",
-		EditHelp: "compaction: keep only the newest `N` records of each key; it cannot be turned off"},
-	{Key: "id_window", Unit: Duration, Least: uint64(wire.MinIDWindow), Most: uint64(wire.MaxIDWindow), Unset: uint64(wire.MinIDWindow), Fine: true,
-		Help: "how long each partition remembers the last 262,144 ids of records: 1h, 7d; none: 2m"},
-	{Key: "max_record_bytes", Unit: Bytes, Most: wire.MaxRecord, Unset: wire.MaxBatch,
+		EditHelp: "compaction: keep only the newest `N` records of each key; it cannot be turned off",
+	},
+	{
+		Key:   "id_window",
+		Unit:  Duration,
+		Least: uint64(wire.MinIDWindow),
+		Most:  uint64(wire.MaxIDWindow),
+		Unset: uint64(wire.MinIDWindow),
+		Fine:  true,
+		Help:  "how long each partition remembers the last 262,144 ids of records: 1h, 7d; none: 2m",
+	},
+	{
+		Key:      "max_record_bytes",
+		Unit:     Bytes,
+		Most:     wire.MaxRecord,
+		Unset:    wire.MaxBatch,
 		Help:     "the largest record that clients may publish, at most 16MiB (default 1MiB)",
-		EditHelp: "the largest record that clients may publish, at most 16MiB; 0: 1MiB"},
-	{Key: "max_publish_rate", Unit: Bytes, Least: wire.LeastRateLimit,
+		EditHelp: "the largest record that clients may publish, at most 16MiB; 0: 1MiB",
+	},
+	{
+		Key:      "max_publish_rate",
+		Unit:     Bytes,
+		Least:    wire.LeastRateLimit,
 		Help:     "throttle publishers to `BYTES` a second in all: 500KB, 10MiB (default no limit)",
-		EditHelp: "throttle publishers to `BYTES` a second in all: 500KB, 10MiB; 0: no limit"},
-	{Key: "tier_after", path: "tiering.after", mask: "tiering", Unit: Duration, Local: true,
-		Help: "move older records to tiered storage: 24h, 7d; none: not for their age"},
-	{Key: "tier_bytes", path: "tiering.local_bytes", mask: "tiering", Unit: Bytes, Local: true,
-		Help: "move the oldest records if a partition has more `BYTES` on disk; 0: not for its size"},
-	{Key: "sealed", flag: "seal", Unit: Switch,
-		EditHelp: "take no more records, for ever"},
+		EditHelp: "throttle publishers to `BYTES` a second in all: 500KB, 10MiB; 0: no limit",
+	},
+	{
+		Key:   "tier_after",
+		path:  "tiering.after",
+		mask:  "tiering",
+		Unit:  Duration,
+		Local: true,
+		Help:  "move older records to tiered storage: 24h, 7d; none: not for their age",
+	},
+	{
+		Key:   "tier_bytes",
+		path:  "tiering.local_bytes",
+		mask:  "tiering",
+		Unit:  Bytes,
+		Local: true,
+		Help:  "move the oldest records if a partition has more `BYTES` on disk; 0: not for its size",
+	},
+	{
+		Key:      "sealed",
+		flag:     "seal",
+		Unit:     Switch,
+		EditHelp: "take no more records, for ever",
+	},
 }
 
 // Setting describes one setting. Its value is a number in its unit, and 0 means that it is not set.
@@ -64,7 +127,7 @@ type Setting struct {
 	Unit        Unit
 	Least, Most uint64 // 0: no limit. A Duration or Bytes may always be 0.
 	Default     uint64 // of the flag of stream create
-	Unset       uint64 // the value that holds while it is not set, if there is one
+	Unset       uint64 // the value that applies while the setting is not set, if there is one
 	Fine        bool   // nodes take a Duration with a fraction of a millisecond
 	Help        string // of the flag; empty: stream create has none
 	EditHelp    string // of the flag of stream edit; default: Help
@@ -103,7 +166,7 @@ func (s Setting) Mask() string { return cmp.Or(s.mask, s.path, s.Key) }
 func (s Setting) Harmless(from, to uint64) bool {
 	switch s.Key {
 	case "max_age", "max_bytes", "max_records":
-		return to == 0 || from != 0 && to >= from
+		return to == 0 || (from != 0 && to >= from) // 0 means no limit
 	case "replicas":
 		return to >= from
 	case "keep_latest":
