@@ -34,7 +34,8 @@ type Config struct {
 	// keeps none. Entries above LargeEntry do not count while at least half of Memory is free.
 	HotBytes int64
 
-	// Memory is the node-wide budget for the newest entries that logs keep in memory. Default: only HotBytes limits them.
+	// Memory is the node-wide budget for the newest entries that logs keep in memory. Default: only HotBytes limits
+	// them.
 	Memory *Memory
 
 	// Pool keeps recycled segment files for all logs of a node. It must use the same
@@ -116,7 +117,8 @@ func (c Config) Validate() error {
 			c.SegmentBytes, minSegmentBytes, maxSegmentBytes))
 	}
 	if c.Pool != nil && c.FS != nil && c.Pool.fs != c.FS {
-		errs = append(errs, errors.New("storage: Config.Pool uses another FS than Config.FS, so files cannot be moved into it"))
+		errs = append(errs,
+			errors.New("storage: Config.Pool uses another FS than Config.FS, so files cannot be moved into it"))
 	}
 	if c.Pool != nil && c.FS == nil {
 		errs = append(errs, errors.New("storage: Config.Pool needs Config.FS"))

@@ -116,8 +116,8 @@
 //
 // # Write-ahead log
 //
-// The logs of a node may share a WAL. The last frames of an active segment are then durable only there, and "synced" above
-// includes them: a replay puts them into the segment before Open looks at it. wal_format.go describes the files.
+// The logs of a node may share a WAL. The last frames of an active segment are then durable only there, and "synced"
+// above includes them: a replay puts them into the segment before Open looks at it. wal_format.go describes the files.
 //
 // # Manifest and snapshot
 //

@@ -46,8 +46,8 @@ func (h *hotTail) push(e *Entry) {
 	}
 }
 
-// tooFull reports whether the oldest entry must go. A large entry would exceed the log's limit by itself, and every replica
-// would read it back from the disk at once. So large entries may use the first half of the node's budget.
+// tooFull reports whether the oldest entry must go. A large entry would exceed the log's limit by itself, and every
+// replica would read it back from the disk at once. So large entries may use the first half of the node's budget.
 func (h *hotTail) tooFull() bool {
 	counted := h.bytes
 	if h.memory != nil && !h.memory.halfUsed() {

@@ -83,8 +83,8 @@ func withTally(b []byte, t tally) []byte {
 // log then rebuilds the index, so no caller outside the package sees this error.
 var errBadIndex = errors.New("storage: bad index")
 
-// sparseIndex reads an index that is mapped or in memory. Each item has its own checksum, so loading an index need not read
-// all its pages. An item with a correct checksum is always a correct place to start reading the segment from.
+// sparseIndex reads an index that is mapped or in memory. Each item has its own checksum, so loading an index need not
+// read all its pages. An item with a correct checksum is always a correct place to start reading the segment from.
 type sparseIndex struct {
 	seed  uint32
 	items []byte

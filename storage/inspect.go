@@ -11,8 +11,8 @@ var ErrReadOnly = errors.New("storage: log is opened for inspection only")
 // Inspect opens a log for reading only, whichever cluster and partition it belongs to. Of cfg, it uses FS, Dir and
 // KeepCorrupt. No process may write to the log meanwhile.
 //
-// It changes nothing on disk: it cuts no tail, removes no file and writes no index. Recovered returns what recovery would
-// do, and the log ends where it would end after recovery.
+// It changes nothing on disk: it cuts no tail, removes no file and writes no index. Recovered returns what recovery
+// would do, and the log ends where it would end after recovery.
 func Inspect(cfg Config) (*Log, error) {
 	m, err := readManifest(cfg.FS, cfg.Dir)
 	if err != nil {

@@ -57,7 +57,7 @@ type segmentMeta struct {
 	sealed    bool   // the log no longer writes to it; only the last segment may be unsealed
 	reused    bool   // the file is recycled: old bytes may follow the zeros at its end
 	compacted bool   // a compacted segment: indexes and offsets may be missing
-	end       mark   // exact end if sealed; for the active segment, an end that was synced, from which recovery looks for more
+	end       mark   // exact if sealed; otherwise a synced end, after which recovery looks for more
 	maxTime   int64  // greatest Time of an entry with records, MinInt64 if there is none; not used for the active segment
 }
 
@@ -301,7 +301,8 @@ func writeManifest(fsys FS, dir string, m *manifest) error {
 	return nil
 }
 
-// readManifest reads the manifest in dir. If it is missing, it returns fs.ErrNotExist; if it is unreadable, *CorruptError.
+// readManifest reads the manifest in dir. If it is missing, it returns fs.ErrNotExist; if it is unreadable,
+// *CorruptError.
 func readManifest(fsys FS, dir string) (manifest, error) {
 	name := join(dir, manifestName)
 	b, err := readFile(fsys, name, maxManifestBytes)

@@ -102,7 +102,8 @@ func (r *Reader) Seek(to Offset) {
 // Close releases everything that the reader holds. The result of the last call is then no longer valid.
 func (r *Reader) Close() { r.Leave() }
 
-// Holds reports whether the reader holds a segment. The file of a held segment stays, even if retention drops the segment.
+// Holds reports whether the reader holds a segment. The file of a held segment stays, even if retention drops the
+// segment.
 func (r *Reader) Holds() bool { return r.segment != nil }
 
 // Leave releases the segment and most of the reader's memory, but keeps the position. Call it if the reader will not be

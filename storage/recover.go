@@ -451,7 +451,8 @@ func (l *Log) checkSealed() error {
 		case err != nil:
 			return fmt.Errorf("storage: size of %s: %w", s.name(), err)
 		case size < s.meta.end.position:
-			err := l.scanForDamage(s, s.meta.end, nil, func(c *CorruptError) { l.report.Damaged = append(l.report.Damaged, c) })
+			report := func(c *CorruptError) { l.report.Damaged = append(l.report.Damaged, c) }
+			err := l.scanForDamage(s, s.meta.end, nil, report)
 			if err != nil {
 				return err
 			}
@@ -460,8 +461,8 @@ func (l *Log) checkSealed() error {
 	return nil
 }
 
-// scanForDamage scans the segment s, which ends at end, and reports every range that cannot be read. After each MiB or so it
-// calls pause, if that is not nil.
+// scanForDamage scans the segment s, which ends at end, and reports every range that cannot be read. After each MiB or
+// so it calls pause, if that is not nil.
 func (l *Log) scanForDamage(s *segment, end mark, pause func(bytes int64) error, report func(*CorruptError)) error {
 	if err := s.hold(); err != nil {
 		if damage, ok := errors.AsType[*CorruptError](l.openError(s, end, err)); ok {

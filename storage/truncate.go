@@ -53,7 +53,8 @@ func (l *Log) truncateSuffix(from Index, belowStart bool) error {
 	return l.timed(func() error { return l.cut(keep, end) })
 }
 
-// endBefore returns the state before entry from, and how many segments remain, whole or in part. Only writers may call it.
+// endBefore returns the state before entry from, and how many segments remain, whole or in part. Only writers may call
+// it.
 func (l *Log) endBefore(from Index) (keep int, end mark, err error) {
 	keep = len(l.segments)
 	for keep > 0 && l.segments[keep-1].meta.first >= from {

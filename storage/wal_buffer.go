@@ -11,7 +11,8 @@ import (
 )
 
 const (
-	// smallWrite is the size from which a write goes directly to its segment. Writing it twice would cost more than a sync.
+	// smallWrite is the size from which a write goes directly to its segment. Writing it twice would cost more than a
+	// sync.
 	smallWrite = 64 << 10
 	// maxBuffered limits the buffer of one segment, because its appends wait while it is flushed.
 	maxBuffered = 512 << 10
@@ -90,8 +91,8 @@ func (l *Log) usesWAL(size int64) bool {
 	return l.cfg.WAL.running() && max(size, l.usualWrite) < smallWrite
 }
 
-// writeAhead makes l.vector, the frames of s from pos to last, durable in the WAL. It returns errNoRoom if the WAL cannot
-// take them.
+// writeAhead makes l.vector, the frames of s from pos to last, durable in the WAL. It returns errNoRoom if the WAL
+// cannot take them.
 func (l *Log) writeAhead(s *segment, pos int64, last mark) error {
 	b := &s.buffer
 	if !b.changing.TryLock() {

@@ -33,9 +33,9 @@ import (
 //
 //	Item: Partition u64 | Segment u64 | Seed u32 | Flushed u32 | Position u32 | Length u32
 //
-// An item says that the next Length bytes of Frames belong at Position in a segment, whose file was synced up to Flushed.
-// The items are stored twice, so that a corrupt write still tells which logs it covers. The padding has zeros, and then
-// receipts for earlier writes (wal_receipt.go).
+// An item says that the next Length bytes of Frames belong at Position in a segment, whose file was synced up to
+// Flushed. The items are stored twice, so that a corrupt write still tells which logs it covers. The padding has zeros,
+// and then receipts for earlier writes (wal_receipt.go).
 const (
 	walDir = "wal"
 	// WALNote is the file that records how far the WAL had got. An operator deletes it to make ReplayWAL accept that

@@ -85,8 +85,8 @@ type patch struct {
 	// size is the new length of the file. If records may be lost, size is deliberately not a multiple of a block. Open
 	// takes such a length for a torn tail, so every later Open learns of the possible loss.
 	size int64
-	// manifest, unless it is nil, records a synced end after corrupt records that have a receipt. So Open reports them as
-	// damage, and they keep their indexes and offsets.
+	// manifest, unless it is nil, records a synced end after corrupt records that have a receipt. So Open reports them
+	// as damage, and they keep their indexes and offsets.
 	manifest *manifest
 }
 
