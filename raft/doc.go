@@ -13,9 +13,9 @@
 //
 // # One log
 //
-// The Raft log is the data log. StoreLogs (group_logstore.go) appends each entry to it, and assigns offsets as it writes.
-// A large append is written once, to its segment. With a storage.WAL, a small one is written twice: first to the WAL, where
-// many logs share one sync, and later to its segment.
+// The Raft log is the data log. StoreLogs (group_logstore.go) appends each entry to it, and assigns offsets as it
+// writes. A large append is written once, to its segment. With a storage.WAL, a small one is written twice: first to
+// the WAL, where many logs share one sync, and later to its segment.
 //
 // Every replica stores the same entries in the same order (Log Matching, Raft §5.3), so every replica assigns the same
 // offsets. The state machine reads headers and descriptors and never copies payload. Consumers read from the log

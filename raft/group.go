@@ -39,7 +39,8 @@ type Group struct {
 	refused atomic.Bool // the last entries of a leader were refused with ErrFull
 	cutOff  atomic.Bool // this replica gets nothing from a leader, and will not soon (SetCutOff)
 	growing atomic.Bool // another server is about to be added
-	// reportedDamage is the index of the first damaged entry that was needed in this run or leadership; 0 if there was none.
+	// reportedDamage is the index of the first damaged entry that was needed in this run or leadership; 0 if there was
+	// none.
 	reportedDamage atomic.Uint64
 	slots          chan struct{} // one for each proposal in raft's hands
 

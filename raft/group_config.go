@@ -88,8 +88,8 @@ type GroupConfig struct {
 	// time of up to as much again. Default 2 s. On a node without peers, HeartbeatTimeout, ElectionTimeout and
 	// LeaderLease default to one hour.
 	HeartbeatTimeout time.Duration
-	// ElectionTimeout is how long an election may take before the next one starts. Default 2 s; at least HeartbeatTimeout.
-	// It grows while votes are slow (group_timers.go).
+	// ElectionTimeout is how long an election may take before the next one starts. Default 2 s; at least
+	// HeartbeatTimeout. It grows while votes are slow (group_timers.go).
 	ElectionTimeout time.Duration
 	// CommitTimeout is how often an idle leader sends an append to each follower. With it the leader notices a follower
 	// that has lost entries. Default 1 s. A shorter time costs CPU in every group.
@@ -98,8 +98,8 @@ type GroupConfig struct {
 	// HeartbeatTimeout. During a slow sync, a follower answers heartbeats after a quarter of it. With 3 s or more, an
 	// idle group sends no heartbeats: it relies on the connections between its nodes.
 	LeaderLease time.Duration
-	// MaxAppendEntries is the length of the queue in front of raft, and the largest number of entries in the first append
-	// to a follower. Default 32; from 16 to 1024. raft allocates that many pointers for every append.
+	// MaxAppendEntries is the length of the queue in front of raft, and the largest number of entries in the first
+	// append to a follower. Default 32; from 16 to 1024. raft allocates that many pointers for every append.
 	MaxAppendEntries int
 	// DiskStall is how long one write may run before this node stops sending heartbeats. Default 5 s.
 	DiskStall time.Duration

@@ -190,7 +190,8 @@ func (s *followers) refuses(id ServerID) bool {
 	return f != nil && f.refuses
 }
 
-// appendAfter returns an empty append that follows the last entry that f is known to have. The caller holds followers.mu.
+// appendAfter returns an empty append that follows the last entry that f is known to have. The caller holds
+// followers.mu.
 func (t *transport) appendAfter(f *follower, term, commit uint64) hraft.AppendEntriesRequest {
 	me := []byte(t.group.cfg.Server)
 	return hraft.AppendEntriesRequest{

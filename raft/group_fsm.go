@@ -16,7 +16,8 @@ type StateMachine interface {
 	// Apply applies one committed entry. Entries come in log order. Apply must not change or keep e.Payload. Its result
 	// goes to the proposer's Future. The new state and the result may depend only on the old state and the entry.
 	//
-	// If e.Payload is nil, the entry was damaged and no other copy exists. The records at its e.Records offsets are lost.
+	// If e.Payload is nil, the entry was damaged and no other copy exists. The records at its e.Records offsets are
+	// lost.
 	Apply(e storage.Entry) any
 
 	// Snapshot returns the encoded state. It should be small: a few KB to a few MB.

@@ -22,7 +22,8 @@ type logStore struct {
 	log    *storage.Log
 	rule   entryRule
 	commit func() storage.Index // returns the highest index known to be committed
-	// applied returns the highest index given to the state machine. Entries up to it must never be removed as a conflict.
+	// applied returns the highest index given to the state machine. Entries up to it must never be removed as a
+	// conflict.
 	applied func() storage.Index
 	// single reports whether this server is the only one of the group. Then no other copy of a damaged entry exists,
 	// and none is sent to others, so the entry is treated as one without payload. In a larger group, that holds only
@@ -245,7 +246,8 @@ func (s *logStore) StoreLogs(logs []*hraft.Log) error {
 		}
 		if l.Type == hraft.LogCommand {
 			if s.chainLost.Load() >= l.Term {
-				return s.failWith(fmt.Errorf("raft: index %d: the log is corrupt, so the last valid entry of term %d is unknown",
+				return s.failWith(fmt.Errorf(
+					"raft: index %d: the log is corrupt, so the last valid entry of term %d is unknown",
 					l.Index, l.Term))
 			}
 			var err error

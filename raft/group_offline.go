@@ -28,8 +28,8 @@ func SnapshotState(data []byte) ([]byte, error) {
 // again, because a majority of them would elect a leader of their own, unless the group gets a new generation
 // (Mux.Transport).
 //
-// Unless command is nil, the state machine applies it when the group is started next, before StartGroup returns. It must be
-// nil for a partition.
+// Unless command is nil, the state machine applies it when the group is started next, before StartGroup returns. It
+// must be nil for a partition.
 func Recover(log *storage.Log, stable *Stable, server ServerID, command []byte) error {
 	b := log.Bounds()
 	term := max(storage.Term(stable.Term()), b.LastTerm) + 1
@@ -57,7 +57,8 @@ func Recover(log *storage.Log, stable *Stable, server ServerID, command []byte) 
 // RecoverPartition does what Recover does, for a partition, and then skips the offsets below resume: the next record
 // gets at least that offset. It can be repeated after a crash.
 func RecoverPartition(log *storage.Log, stable *Stable, server ServerID, resume storage.Offset) error {
-	// The lost replicas may have reached later terms, and clients ignore a leader whose term is below one that they know.
+	// The lost replicas may have reached later terms, and clients ignore a leader whose term is below one that they
+	// know.
 	const offsetsPerTerm = 1_000_000
 	if err := stable.AdvanceTerm(uint64(resume / offsetsPerTerm)); err != nil {
 		return err

@@ -15,8 +15,9 @@ import (
 // pipeline sends entries to one follower before raft asks for that. followers.mu guards it.
 //
 // raft sends an append only after the answer to the last one, and only after the leader's own sync. So once a follower
-// has accepted an append, the pipeline sends what follows: old entries from the log, and new ones while the leader syncs
-// them (Raft thesis, §10.2.1 and §10.2.2). When raft sends the same entries, it gets the answer to the pipeline's append.
+// has accepted an append, the pipeline sends what follows: old entries from the log, and new ones while the leader
+// syncs them (Raft thesis, §10.2.1 and §10.2.2). When raft sends the same entries, it gets the answer to the pipeline's
+// append.
 //
 //	StoreLogs    sendEarly ── write, fdatasync ──▶ returns
 //	follower        └──────── write, fdatasync ──────────▶ answers
@@ -25,9 +26,9 @@ import (
 // Any failure closes the pipeline. raft's own appends then find out where the follower's log ends.
 //
 // raft still counts each replica only after that replica's sync, and followers only after the leader's. So nothing is
-// committed earlier than it would be on a faster network. If the leader fails during its sync, followers may have entries
-// that it lacks. No client got an ack for them, and the leader never leads in that term again, so it cannot give their
-// indexes to others.
+// committed earlier than it would be on a faster network. If the leader fails during its sync, followers may have
+// entries that it lacks. No client got an ack for them, and the leader never leads in that term again, so it cannot
+// give their indexes to others.
 type pipeline struct {
 	ctx    context.Context // ends when the pipeline is closed
 	cancel context.CancelFunc
@@ -59,8 +60,8 @@ const (
 	farAppends    = 64
 	pipelineBytes = 16 << 20
 	farRoundTrip  = netlink.Far
-	// firstAppendBytes is the first pipeline.size. It grows by what the follower accepts, and falls to a quarter with each
-	// failure. So a slow connection that breaks again and again still completes most of its appends.
+	// firstAppendBytes is the first pipeline.size. It grows by what the follower accepts, and falls to a quarter with
+	// each failure. So a slow connection that breaks again and again still completes most of its appends.
 	firstAppendBytes = 16 << 10
 )
 
@@ -140,8 +141,8 @@ func (g *Group) replicatingRun() *run {
 	return r
 }
 
-// sendEarly sends entries that this replica is about to write, if it leads. raft's main goroutine calls it, so the answer
-// of State holds until StoreLogs returns. It does not block.
+// sendEarly sends entries that this replica is about to write, if it leads. raft's main goroutine calls it, so the
+// answer of State holds until StoreLogs returns. It does not block.
 func (g *Group) sendEarly(logs []*hraft.Log) {
 	if r := g.replicatingRun(); r != nil && mayGoEarly(logs) {
 		r.trans.fillPipelines(logs, logs[len(logs)-1].Index)

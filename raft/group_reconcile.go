@@ -58,7 +58,7 @@ func (g *Group) prepareToGrow(ctx context.Context) error {
 	g.takeSnapshot(r)
 	if infos := g.cfg.Log.Snapshots(); len(infos) == 0 || infos[len(infos)-1].Index < applied {
 		// A damaged entry that this server has skipped may be above the snapshot. The restart would wait for a good
-		// copy (see prepare).
+		// copy (see replayAtStart).
 		return fmt.Errorf("raft: group %d needs a newer snapshot before servers can be added", g.cfg.ID)
 	}
 	g.growing.Store(true)

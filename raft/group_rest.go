@@ -27,7 +27,8 @@ import (
 // Confirm sends its own probes.
 
 const (
-	// restAfter is how many heartbeats in a row a follower answers without an entry in between before it is asked to rest.
+	// restAfter is how many heartbeats in a row a follower answers without an entry in between before it is asked to
+	// rest.
 	restAfter = 5
 	// restLease is the shortest LeaderLease with which a group rests. The transport answers a heartbeat only after up
 	// to mux.RestBeat.
@@ -41,7 +42,8 @@ type leaderRest struct {
 	release func() bool // cancels the call of wake at the end of the leadership; false if that has already begun
 }
 
-// answerWhileResting answers an empty append in the place of f if f rests, and reports whether it did. It begins and ends rests.
+// answerWhileResting answers an empty append in the place of f if f rests, and reports whether it did. It begins and
+// ends rests.
 func (t *transport) answerWhileResting(
 	ctx context.Context, f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse,
 ) bool {

@@ -28,7 +28,8 @@ import (
 // that term. Voters get no outlines, nor do learners that are about to become voters, so commits do not wait for a
 // Seed.
 
-// Seed is a copy of the batches of a partition. It may be incomplete or wrong. The group calls its methods one at a time.
+// Seed is a copy of the batches of a partition. It may be incomplete or wrong. The group calls its methods one at a
+// time.
 type Seed interface {
 	// Read returns the batches that begin at the offsets [from, to), back to back. They should have size bytes. Read
 	// must return soon after ctx ends, and must limit its own time: the replica gets no entries meanwhile.

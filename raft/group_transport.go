@@ -240,7 +240,8 @@ func (t *transport) RequestVote(
 func (t *transport) RequestPreVote(
 	id hraft.ServerID, _ hraft.ServerAddress, req *hraft.RequestPreVoteRequest, resp *hraft.RequestPreVoteResponse,
 ) error {
-	// The request is sent even if the answer must not count, so that a replica in doubt learns of this one (doubts.noteSender).
+	// The request is sent even if the answer must not count, so that a replica in doubt learns of this one
+	// (doubts.noteSender).
 	err := t.callBriefly(id, req, resp)
 	return cmp.Or(t.group.mayCampaign(), err)
 }

@@ -93,9 +93,9 @@ func (t *transport) deliverVote(request any) (any, error) {
 	return response, err
 }
 
-// deliverPreVote gives a request for a pre-vote to raft, unless this replica is a candidate that stores its term or vote.
-// On a slow disk, a voter's timer can fire during that write. raft might then grant the pre-vote before it counts the
-// votes, and the voter would depose the replica that it has just elected.
+// deliverPreVote gives a request for a pre-vote to raft, unless this replica is a candidate that stores its term or
+// vote. On a slow disk, a voter's timer can fire during that write. raft might then grant the pre-vote before it counts
+// the votes, and the voter would depose the replica that it has just elected.
 func (r *run) deliverPreVote(request any) (any, error) {
 	if r.raft.State() == hraft.Candidate && r.trans.group.votes.storing.Load() != nil {
 		return nil, ErrDiskStalled
@@ -108,8 +108,9 @@ func (r *run) deliverPreVote(request any) (any, error) {
 
 // asVoter returns the header with which raft gets the request of a candidate whose log has that end.
 //
-// raft refuses a candidate that is no voter in this replica's configuration. But a longer log may have the entry that has
-// made it one, and it may be the only server that can lead (Raft thesis, §4.1). raft checks the ID, and votes for Addr.
+// raft refuses a candidate that is no voter in this replica's configuration. But a longer log may have the entry that
+// has made it one, and it may be the only server that can lead (Raft thesis, §4.1). raft checks the ID, and votes for
+// Addr.
 func (g *Group) asVoter(candidate hraft.RPCHeader, end rpc.Position) hraft.RPCHeader {
 	members := g.Members()
 	voter := slices.IndexFunc(members, func(m Member) bool { return m.Voter })

@@ -214,7 +214,8 @@ func (p *Partition) LogStart() storage.Offset {
 	return p.LocalStart()
 }
 
-// LocalStart returns the first offset that the log of this replica keeps. PartitionConfig.Older may have records before it.
+// LocalStart returns the first offset that the log of this replica keeps. PartitionConfig.Older may have records before
+// it.
 func (p *Partition) LocalStart() storage.Offset { return storage.Offset(p.logStart.Load()) }
 
 // Older is a source of records that the replicas have deleted because they are stored elsewhere, as in tiered storage.

@@ -92,7 +92,8 @@ const maxTransferWait = 5 * time.Second
 // Control gives data to the Attachment of every replica. It returns when the data is on stable storage on a majority of
 // the replicas and applied here. It works only on the leader. The caller must not change data afterwards.
 //
-// Each call costs an entry, which travels between the records. So make one call at a time, and collect commands meanwhile.
+// Each call costs an entry, which travels between the records. So make one call at a time, and collect commands
+// meanwhile.
 //
 // Errors: ErrNotLeader (nothing was written), ErrUnknownOutcome, ErrTooLarge above MaxEntryBytes, ErrFailed, ErrClosed.
 func (p *Partition) Control(data []byte) error {

@@ -32,7 +32,8 @@ func NewBudget(limit int64) *Budget {
 	return b
 }
 
-// SetLimit changes the limit. If more bytes than the new limit are in use, take fails until enough of them were given back.
+// SetLimit changes the limit. If more bytes than the new limit are in use, take fails until enough of them were given
+// back.
 func (b *Budget) SetLimit(limit int64) { b.limit.Store(limit) }
 
 // Limit returns the limit in bytes.

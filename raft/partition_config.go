@@ -50,7 +50,8 @@ type PartitionConfig struct {
 	// Advanced is called after the high watermark moved. It is called before Committed, so that waiting readers get the
 	// records as early as possible. It must not block. Default: none.
 	Advanced func()
-	// Leadership is called when this node begins to accept publishes, and when it stops. It must not block. Default: none.
+	// Leadership is called when this node begins to accept publishes, and when it stops. It must not block. Default:
+	// none.
 	Leadership func(leading bool, term storage.Term)
 	// Attachment is replicated together with the partition. Default: none; the partition then refuses control entries
 	// and their state.

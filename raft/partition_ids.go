@@ -14,7 +14,8 @@ import (
 
 // These limits are part of the state machine, like those in partition_producers.go.
 const (
-	// MaxIDs is how many ids of records a partition remembers. They need at most 22 MiB of memory, and 6 MiB in a snapshot.
+	// MaxIDs is how many ids of records a partition remembers. They need at most 22 MiB of memory, and 6 MiB in a
+	// snapshot.
 	MaxIDs = 1 << 18
 	// idRetention is how long a partition remembers an id at least, if there are no more than MaxIDs.
 	idRetention = 2 * time.Minute

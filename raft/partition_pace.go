@@ -16,8 +16,8 @@ const (
 	maxPipelined = entriesPerRoundTrip * 3 / 2
 )
 
-// pace lets a partition submit more than PartitionConfig.InFlight entries while those in flight wait only for the network:
-// they are on the leader's disk, and the round trip to a majority takes longer than that write did.
+// pace lets a partition submit more than PartitionConfig.InFlight entries while those in flight wait only for the
+// network: they are on the leader's disk, and the round trip to a majority takes longer than that write did.
 type pace struct {
 	far       atomic.Bool   // the round trip is that long; changed under Partition.mu, which guards the other fields
 	lastWrite time.Duration // from seal to disk, of the last entry

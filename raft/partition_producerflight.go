@@ -58,7 +58,8 @@ func (p *Partition) forgetFlightLocked(id uint64, f *flight) {
 // add appends a range that was just queued. If the range continues the last one, they are merged.
 func (f *flight) add(r flightRange, epoch uint16) {
 	if epoch != f.epoch {
-		// Batches of the older epoch that are in flight are still committed, but the producer can no longer ask for them.
+		// Batches of the older epoch that are in flight are still committed, but the producer can no longer ask for
+		// them.
 		f.epoch = epoch
 		f.ranges = f.ranges[:0]
 	}

@@ -11,7 +11,8 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Retention says which records a partition keeps. A zero field sets no limit. Records that exceed any limit may be deleted.
+// Retention says which records a partition keeps. A zero field sets no limit. Records that exceed any limit may be
+// deleted.
 type Retention struct {
 	Bytes   int64         // size of the log without bookkeeping
 	Records uint64        // records in the partition

@@ -24,7 +24,8 @@ const (
 // because here it still takes the batches that arrive. So the disk gets fewer and larger writes, and a batch does not
 // wait for the sync of one entry and then for that of the next.
 //
-// A turn ends when the entry is on the disk of this node. So followers that are slow or gone do not delay other partitions.
+// A turn ends when the entry is on the disk of this node. So followers that are slow or gone do not delay other
+// partitions.
 type turn struct {
 	held    atomic.Bool // the partition has a place in Budget.turns
 	waiting bool        // awaitTurn runs; guarded by Partition.mu, like waited

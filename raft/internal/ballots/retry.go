@@ -35,7 +35,8 @@ func (f *retryingFile) write(ballots map[uint64][]byte) error {
 	return f.attempt(func() error { return f.ballotFile.write(ballots) })
 }
 
-// attempt lets retry repeat a transaction that bbolt has rolled back after a failed write, but never after a failed sync.
+// attempt lets retry repeat a transaction that bbolt has rolled back after a failed write, but never after a failed
+// sync.
 func (f *retryingFile) attempt(transaction func() error) (err error) {
 	_ = f.retry(func() error { // err has the last result
 		err = transaction()

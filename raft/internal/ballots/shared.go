@@ -10,7 +10,8 @@ import (
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
-// These buckets hold the ballots, by group. Only files of versions 1 and 2 have the second bucket, with the second copies.
+// These buckets hold the ballots, by group. Only files of versions 1 and 2 have the second bucket, with the second
+// copies.
 var (
 	firstCopies  = []byte("ballots.1")
 	secondCopies = []byte("ballots.2")

@@ -37,8 +37,8 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // one with the higher revision is newer. MissingTerm and MissingIndex are the position up to which the log may lack
 // acknowledged entries (group_doubt.go).
 //
-// Version 3 means that the two copies are in two files (Files). Version 2 has the same fields, and both copies in one file.
-// Version 1 has no MissingTerm and MissingIndex.
+// Version 3 means that the two copies are in two files (Files). Version 2 has the same fields, and both copies in one
+// file. Version 1 has no MissingTerm and MissingIndex.
 type Ballot struct {
 	revision  uint64
 	Term      uint64

@@ -63,8 +63,8 @@ func (m *Mux) receiving(from rpc.ServerID) bool {
 	return peer.clock.since(peer.slow.Load()) < dataLostAfter
 }
 
-// keepAlive sends a PING if this end has sent nothing, and closes the connection if the other end is silent. Both ends do
-// so, because a large frame delays the PINGs of its sender, but not those of its receiver.
+// keepAlive sends a PING if this end has sent nothing, and closes the connection if the other end is silent. Both ends
+// do so, because a large frame delays the PINGs of its sender, but not those of its receiver.
 func (c *muxConn) keepAlive(ctx context.Context) {
 	tick := time.NewTicker(PingAfter)
 	defer tick.Stop()

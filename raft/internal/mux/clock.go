@@ -2,8 +2,8 @@ package mux
 
 import "time"
 
-// monotonic is a clock whose readings fit into an atomic.Int64. A step of the wall clock does not move it, so such a step
-// neither closes a healthy connection nor keeps a dead one. A reading counts the nanoseconds since zero.
+// monotonic is a clock whose readings fit into an atomic.Int64. A step of the wall clock does not move it, so such a
+// step neither closes a healthy connection nor keeps a dead one. A reading counts the nanoseconds since zero.
 type monotonic struct{ zero time.Time }
 
 // newMonotonic returns a clock on which the reading 0, which means never, is longer ago than any timeout.

@@ -59,7 +59,8 @@ func (s *session) setData(data dataConns) {
 	close(s.hasData)
 }
 
-// forEntries returns the connections of this link that carry the entries of a group. Both are nil if they are not open yet.
+// forEntries returns the connections of this link that carry the entries of a group. Both are nil if they are not open
+// yet.
 func (s *session) forEntries(group uint64) dataConns {
 	if rpc.IsCatalog(group) {
 		return dataConns{small: s, bulk: s}

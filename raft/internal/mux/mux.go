@@ -20,12 +20,12 @@ import (
 type Config struct {
 	// Self is the id of this node. Required.
 	Self rpc.ServerID
-	// Dial connects to another node. Both nodes must have authenticated each other on the connection. From its first byte
-	// on, it then carries RAFT, PING and PONG frames. A *net.TCPConn is best, because it can send an append with one
-	// system call. Dial must return when ctx ends. Required.
+	// Dial connects to another node. Both nodes must have authenticated each other on the connection. From its first
+	// byte on, it then carries RAFT, PING and PONG frames. A *net.TCPConn is best, because it can send an append with
+	// one system call. Dial must return when ctx ends. Required.
 	//
-	// A connection that holds bytes back, as TLS does, should have the method OnArrival(func()), also for Serve. Its Read
-	// then calls that function whenever bytes arrive.
+	// A connection that holds bytes back, as TLS does, should have the method OnArrival(func()), also for Serve. Its
+	// Read then calls that function whenever bytes arrive.
 	Dial func(ctx context.Context, to rpc.ServerID) (net.Conn, error)
 	// Ask answers the requests that other nodes send with Mux.Ask. It may keep request. ctx ends with the connection.
 	// Default: all requests are refused.
@@ -141,9 +141,9 @@ func (m *Mux) Close() {
 
 // call sends a request to a group's replica on another server, and waits for the answer (rpc.Transport.Call).
 //
-// Without a connection, it fails at once with ErrNoPeer. Only appends and snapshots wait for a connection: if they failed
-// at once, raft would pause for up to 10 s after several failures, and a follower that has returned would lag meanwhile.
-// An InstallRecordsRequest does not wait, because its Since would be out of date. The group repeats it.
+// Without a connection, it fails at once with ErrNoPeer. Only appends and snapshots wait for a connection: if they
+// failed at once, raft would pause for up to 10 s after several failures, and a follower that has returned would lag
+// meanwhile. An InstallRecordsRequest does not wait, because its Since would be out of date. The group repeats it.
 func (m *Mux) call(ctx context.Context, group uint64, to rpc.ServerID, request, response any, body io.Reader) error {
 	msg, err := rpc.EncodeRequest(group, request, body)
 	if err != nil {

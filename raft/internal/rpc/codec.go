@@ -260,7 +260,8 @@ func ReadAppend(
 	return req, sum, nil
 }
 
-// DecodeRequest decodes any request of a group, except an append. The result aliases b. body is the snapshot of an install.
+// DecodeRequest decodes any request of a group, except an append. The result aliases b. body is the snapshot of an
+// install.
 //
 // Errors: ErrRefused for a kind that this version does not know; ErrFormat.
 func DecodeRequest(kind uint8, b []byte, sender hraft.RPCHeader) (request any, body []byte, err error) {

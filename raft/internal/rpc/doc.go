@@ -1,6 +1,6 @@
-// Package rpc defines what the replicas of a Raft group say to each other: the messages, their encoding and their errors.
-// Transport and Replica are the two sides of the seam between a group and the network. The package has no connections
-// and no state. Files named group_*.go are those of package raft.
+// Package rpc defines what the replicas of a Raft group say to each other: the messages, their encoding and their
+// errors. Transport and Replica are the two sides of the seam between a group and the network. The package has no
+// connections and no state. Files named group_*.go are those of package raft.
 //
 // # Messages
 //

@@ -18,7 +18,8 @@ type ServerID string
 type Member struct {
 	Server ServerID
 	Voter  bool // false for a learner, which has the data but no vote
-	// Only the leader knows these: the last entry that the server has acknowledged in this term, and when it last answered.
+	// Only the leader knows these: the last entry that the server has acknowledged in this term, and when it last
+	// answered.
 	Matched storage.Index
 	Contact time.Time
 }

@@ -30,9 +30,9 @@ type Transport interface {
 	// Nobody may change the payload of the entries in a request, not even after Call has returned, because the log keeps
 	// the same bytes in memory.
 	//
-	// ErrNoPeer means that the request was not sent, and ErrUnknownOutcome that the connection was lost before the answer
-	// arrived. Among the errors of the other node, errors.Is finds these two, ErrNotLeader (with the leader's name),
-	// ErrClosed and ErrRefused.
+	// ErrNoPeer means that the request was not sent, and ErrUnknownOutcome that the connection was lost before the
+	// answer arrived. Among the errors of the other node, errors.Is finds these two, ErrNotLeader (with the leader's
+	// name), ErrClosed and ErrRefused.
 	Call(ctx context.Context, group uint64, to ServerID, request, response any, body io.Reader) error
 	// Lane returns an ordered channel for the appends of a group to a server, or nil if there is no connection.
 	Lane(group uint64, to ServerID) Lane
