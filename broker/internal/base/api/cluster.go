@@ -7,7 +7,7 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog"
 )
 
-// ErrNoCA refuses to make a token for nodes that could get no certificate with it.
+// ErrNoCA refuses to create a join token, because no reachable node could issue a certificate for it.
 var ErrNoCA = errors.New("no node that can be reached has ca.key, so nodes would get no certificate with this token")
 
 // Decision is what the catalog's leader has last decided for the autopilot.
@@ -24,11 +24,11 @@ type TransferRequest struct {
 	To         uint64          // 0: the replica with the most records
 }
 
-// Work is how much has to move.
+// Work says how much has to move until replicas and leaders are where they should be.
 type Work struct {
 	Partitions  int    // whose replicas are not where they should be
 	Replicas    int    // to copy
-	Bytes       uint64 // of these replicas, without what is copied
+	Bytes       uint64 // of these replicas, without what is copied already
 	Leaderships int    // to pass to another node
 }
 

@@ -6,17 +6,17 @@ import "github.com/tidewire/tidewire/internal/catalog"
 type ConsumerRange struct {
 	Stream uint64 `json:",omitempty"` // 0: all streams
 	Name   string `json:"-"`          // empty: all names
-	After  string `json:",omitempty"` // only later names
+	After  string `json:",omitempty"` // only names that sort after this one
 	Most   int    `json:",omitempty"` // a node may stop after this number of names; 0: no limit
 }
 
 // ConsumerPage has all states of a ConsumerRange up to the name Through. It may also have some states outside of that.
 type ConsumerPage struct {
-	Catalog *catalog.State // no state contradicts it
+	Catalog *catalog.State // the version of the catalog that all States agree with
 	States  []ConsumerState
-	Silent  []SilentPartition
+	Silent  []SilentPartition   // the partitions that did not answer
 	Through string              // empty: up to the last name
-	Kafka   map[ConsumerIn]bool // only Kafka clients use these
+	Kafka   map[ConsumerIn]bool // the consumers that only Kafka clients use
 }
 
 // ConsumerIn identifies a consumer. Teams can use the same name in different streams.

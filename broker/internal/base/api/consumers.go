@@ -11,8 +11,9 @@ import (
 
 // ConsumerChange moves, pauses or removes a consumer, or rejects one of its records.
 type ConsumerChange struct {
-	Name       string
-	ID         uint64 `json:",omitempty"` // of a consumer in the catalog, unless the change IsLocal; then Streams may be nil for all
+	Name string
+	// ID is that of a consumer in the catalog, unless the change IsLocal. With an ID, Streams may be nil for all.
+	ID         uint64 `json:",omitempty"`
 	Remove     bool
 	Reject     *Reject `json:",omitempty"`
 	PauseUntil *int64  `json:",omitempty"` // Unix ms; 0 resumes the consumer
@@ -21,8 +22,8 @@ type ConsumerChange struct {
 	Except     []string `json:",omitempty"` // a seek does not count the records that match these filters
 	Streams    []uint64 // only in these streams
 	Partition  *uint32  // only in this partition of the streams; nil: in all
-	// Authorized is what the consumer read and wrote when the caller was authorized. A leader leaves the consumer alone if it reads or writes anything else
-	// by now.
+	// Authorized has the scopes of the consumer for which the caller was authorized. A leader leaves the consumer alone
+	// if its scope has changed since.
 	Authorized []scope.Consumer `json:",omitempty"`
 }
 
@@ -48,29 +49,34 @@ type SilentPartition struct {
 // ConsumerState is what the leader of a partition says about one consumer. Its JSON leaves out zeros, because decoding
 // is most of the cost of a list.
 type ConsumerState struct {
-	Name              string
-	Config            wire.ConsumerConfig
-	Stream            *catalog.Stream `json:",omitzero"`
-	Partition         uint32          `json:",omitzero"`
-	Members           []string        `json:",omitzero"`
-	Owner             string          `json:",omitzero"`  // of a consumer group
-	Stalled           time.Duration   `json:",omitzero"`  // the owner has had records for so long and finished none of them; 0: it makes progress; or MembersPaused
-	Floor             uint64          `json:",omitzero"`  // all records below it are finished
-	Above             uint64          `json:",omitzero"`  // finished records above Floor
-	InFlight, Waiting uint64          `json:",omitzero"`  // records of a queue
-	Start, High       uint64          `json:",omitzero"`  // of the partition
-	Left              uint64          `json:",omitzero"`  // unfinished records that match the filters
-	AtMost            bool            `json:",omitzero"`  // Left is an upper limit
-	Counted           bool            `json:",omitzero"`  // Left is known; nodes of 0.3.0 check that
-	Bytes             uint64          `json:",omitzero"`  // about how many are unfinished
-	Oldest            int64           `json:",omitzero"`  // when the broker got the first unfinished record, plus OldestDelay, Unix ms; 0: not known, or there is none
-	Speed             float64         `json:",omitzero"`  // records a second that it finishes, with those that its filters leave out
-	Idle              time.Duration   `json:",omitzero"`  // it has had unfinished records for so long and finished none
-	To                uint64          `json:",omitzero"`  // after a move: the new position
-	Moved             *Moved          `json:",omitempty"` // after a move
-	Rejected          *Rejected       `json:",omitempty"` // after a Reject; nil if the queue has no such unfinished record
-	Lost              uint64          `json:",omitzero"`  // unfinished records that retention has deleted
-	Full              bool            `json:",omitzero"`  // a queue takes no later records until some are finished
+	Name      string
+	Config    wire.ConsumerConfig
+	Stream    *catalog.Stream `json:",omitzero"`
+	Partition uint32          `json:",omitzero"`
+	Members   []string        `json:",omitzero"`
+	Owner     string          `json:",omitzero"` // of a consumer group
+	// Stalled is for how long the owner has had records and committed none. It is 0 if the owner makes progress, and
+	// can be MembersPaused.
+	Stalled           time.Duration `json:",omitzero"`
+	Floor             uint64        `json:",omitzero"` // all records below this offset are processed
+	Above             uint64        `json:",omitzero"` // how many records above Floor are processed
+	InFlight, Waiting uint64        `json:",omitzero"` // records of a queue
+	Start, High       uint64        `json:",omitzero"` // the log start and the high watermark of the partition
+	Left              uint64        `json:",omitzero"` // the lag: unprocessed records that match the filters
+	AtMost            bool          `json:",omitzero"` // Left is an upper limit
+	Counted           bool          `json:",omitzero"` // Left is known; nodes of 0.3.0 check that
+	Bytes             uint64        `json:",omitzero"` // an estimate of the lag in bytes
+	// Oldest is when the broker got the first unprocessed record, plus OldestDelay, in Unix ms. It is 0 if that is not
+	// known, or there is none.
+	Oldest int64 `json:",omitzero"`
+	// Speed is how many records a second it processes, including those that its filters leave out.
+	Speed    float64       `json:",omitzero"`
+	Idle     time.Duration `json:",omitzero"`  // it has had unfinished records for so long and finished none
+	To       uint64        `json:",omitzero"`  // after a move: the new position
+	Moved    *Moved        `json:",omitempty"` // after a move
+	Rejected *Rejected     `json:",omitempty"` // after a Reject; nil if the queue has no such unfinished record
+	Lost     uint64        `json:",omitzero"`  // unfinished records that retention has deleted
+	Full     bool          `json:",omitzero"`  // a queue takes no later records until some are finished
 
 	// The fields below are those of adminv1.ConsumerPartition.
 	OldestRecord *UnfinishedRecord `json:",omitempty"`
@@ -88,7 +94,8 @@ type ConsumerState struct {
 
 	DeliverTo string `json:",omitempty"` // the subject of a push consumer
 
-	Readers bool `json:"-"` // some Members are in a Kafka group; without Members, see Unwatched
+	// Readers says that some Members are in a Kafka group. For its meaning without Members, see Unwatched.
+	Readers bool `json:"-"`
 }
 
 // MembersPaused is ConsumerState.Stalled if the owner of the partition has paused it, or all workers of a queue have.
@@ -99,7 +106,7 @@ func (c *ConsumerState) Scope() scope.Consumer {
 	return scope.Consumer{Reads: c.Config.Filters, DeadLetter: c.Config.DeadLetter, DeliverTo: c.DeliverTo}
 }
 
-// UnfinishedRecord is adminv1.UnfinishedRecord.
+// UnfinishedRecord describes a consumer's oldest unprocessed record. adminv1.UnfinishedRecord documents the fields.
 type UnfinishedRecord struct {
 	Offset    uint64
 	Subject   string
@@ -136,7 +143,8 @@ type Redrive struct {
 	Check      bool     // publish none
 }
 
-// RedriveSuffix follows the name of a queue in the name of the queue that remembers which of its dead letters were published again.
+// RedriveSuffix turns the name of a queue into that of its tracking queue, which remembers which of its dead letters
+// were published again.
 const RedriveSuffix = ".redrive"
 
 // Redriven is the result of a Redrive.
@@ -168,12 +176,12 @@ type Reject struct {
 	Reason string
 }
 
-// Rejected describes that record.
+// Rejected describes the record that a Reject has named.
 type Rejected struct {
 	Subject    string
 	Deliveries uint32 // that have failed
 }
 
-// Unwatched reports whether a state in a list of all consumers is one of so many idle Kafka groups that its node does not
-// watch it. Only such a state has Readers and no Members.
+// Unwatched reports whether the state is that of an idle Kafka group which its node leaves out of background checks,
+// because it has very many of them. Only such a state has Readers and no Members.
 func (c *ConsumerState) Unwatched() bool { return c.Readers && len(c.Members) == 0 }

@@ -4,7 +4,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Erase says which records go: those that fit all fields.
+// Erase is a request to erase the records that match all of its fields.
 type Erase struct {
 	ID        string
 	Stream    uint64
@@ -12,7 +12,7 @@ type Erase struct {
 	Subject   string      // a filter; empty: any
 	Key       []byte      // empty: any
 	Before    *wire.Start // nil: all that are stored
-	Check     bool        // begin nothing
+	Check     bool        // a dry run
 	Count     bool        // with Check: count the records
 	Once      bool        // ID is a client's request id, and the call may be a repetition
 }
@@ -21,9 +21,9 @@ type Erase struct {
 type Erasure struct {
 	ID        string
 	Partition uint32
-	Below     uint64
+	Below     uint64 // only records below this offset are erased
 
-	Records, Bytes uint64 // after Erase.Count
+	Records, Bytes uint64 // only set for Erase.Count
 	Complete       bool   // all records were counted
 	AtMost         bool   `json:",omitzero"` // Records is an upper limit
 
@@ -37,8 +37,8 @@ type Erasure struct {
 type ErasingReplica struct {
 	Node      uint64
 	Reachable bool
-	Left      uint64 // bytes that it has to look at
-	Reason    string // why it does not go on
+	Left      uint64 // bytes that it has to check
+	Reason    string // why it makes no progress
 }
 
 // Restore adds records from a backup to a partition; see RestoreRecordsRequest in proto/admin/v1.

@@ -6,8 +6,8 @@ import "context"
 type Settings interface {
 	// Settings returns every setting, by key.
 	Settings() []Setting
-	// Reload reads the configuration again, and takes over the changes that need no restart. It returns the keys that changed, and those
-	// that wait for a restart. If it returns an error, which says what is wrong, it has changed nothing.
+	// Reload reads the configuration again, and applies the changes that need no restart. It returns the keys that
+	// changed, and those that wait for a restart. After an error, which says what is wrong, nothing has changed.
 	Reload(ctx context.Context) (changed, needRestart []string, err error)
 }
 
