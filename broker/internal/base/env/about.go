@@ -9,6 +9,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
+// concern wraps an error with the names of the stream, subject or consumer that it is about.
 type concern struct {
 	error
 	about wire.About
@@ -16,16 +17,17 @@ type concern struct {
 
 func (c *concern) Unwrap() error { return c.error }
 
-// Concerning adds the names that an error lacks; nil stays nil. The client gets them, so pass only those that it has
-// sent or may see.
+// Concerning attaches the names in about to err, for AboutOf. It returns nil for nil. The client gets these names, so
+// pass only those that it has sent or may see.
 func Concerning(err error, about wire.About) error {
 	if err == nil {
 		return nil
 	}
-	return &concern{err, about}
+	return &concern{error: err, about: about}
 }
 
-// AboutOf returns what an error concerns. A cause knows that better than the errors that wrap it.
+// AboutOf returns the names of what an error is about. Names from a wrapped error take precedence over those from the
+// errors that wrap it.
 func AboutOf(err error) (a wire.About) {
 	switch e := err.(type) {
 	case nil:
@@ -42,7 +44,8 @@ func AboutOf(err error) (a wire.About) {
 			a.Subject = e.Resource
 		case scope.UseConsumer, scope.SeeConsumer:
 			a.Consumer = e.Resource
-		case auth.Describe, auth.CreateStream, auth.UpdateStream, auth.DeleteStream, auth.EraseRecords, auth.TransferLeadership:
+		case auth.Describe, auth.CreateStream, auth.UpdateStream, auth.DeleteStream,
+			auth.EraseRecords, auth.TransferLeadership:
 			a.Stream = e.Resource
 		}
 	}
@@ -52,7 +55,8 @@ func AboutOf(err error) (a wire.About) {
 	return AboutOf(errors.Unwrap(err)).Or(a)
 }
 
-// StreamNameOf implements failures.Book.StreamOf.
+// StreamNameOf returns the name of the stream that captures a subject, or "". It prefers a stream that is not deleted.
+// It implements failures.Book.StreamOf.
 func (env *Env) StreamNameOf(subject string) (name string) {
 	for _, st := range env.Catalog.State().Streams {
 		if st.Captures(subject) {

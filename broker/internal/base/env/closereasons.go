@@ -4,7 +4,8 @@ import (
 	"sync/atomic"
 )
 
-// CloseReason says why the node closed a connection that the client would have kept. The loop checks each connection once a second:
+// CloseReason says why the node closed a connection that the client would have kept. The event loop checks each
+// connection once a second:
 //
 //	handshake   no HELLO came within HandshakeTimeout of connecting, whatever else came
 //	idle        nothing came for IdleTimeout
@@ -29,13 +30,13 @@ const (
 	ClosedConsumer
 	ClosedUnsent
 	ClosedVanished
-	CloseReasons
+	CloseReasons // the number of reasons
 )
 
 var closeReasonNames = [CloseReasons]string{"handshake", "idle", "frame", "consumer", "unsent", "vanished"}
 
 func (r CloseReason) String() string { return closeReasonNames[r] }
 
-// Closures counts the connections that the node closed, each by the first reason. A connection that was refused for what it sent counts as
-// refused only, whatever ends it after that.
+// Closures counts the connections that the node closed, each under its first reason. A connection that was refused for
+// what it sent counts only as refused, whatever ends it after that.
 type Closures [CloseReasons]atomic.Int64

@@ -36,7 +36,8 @@ func (c *Config) CertsPath() string {
 // secure reports whether the node has certificates, or gets them with its token before it listens.
 func (c *Config) secure() bool { return c.CertsPath() != "" || c.JoinsWithToken() }
 
-// JoinsWithToken reports whether the token is for this node. Without other nodes it may be in the environment for client commands.
+// JoinsWithToken reports whether the node joins a cluster with Config.Token. If no other nodes are configured, the
+// token may be in the environment only for client commands.
 func (c *Config) JoinsWithToken() bool { return c.Token != "" && c.Others() != "" }
 
 // Hosts are the names and addresses at which others reach the node. Its certificate is for them.
@@ -44,9 +45,11 @@ func (c *Config) Hosts() (hosts []string) {
 	for _, address := range []string{c.Advertise, c.Address, c.AdminAddress, c.ExternalAdvertise, c.NATSExternalAdvertise} {
 		host, _, err := net.SplitHostPort(address)
 		if err != nil {
-			continue // there is none
+			continue // this address is not set
 		}
-		if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() {
+		ip := net.ParseIP(host)
+		unspecified := ip != nil && ip.IsUnspecified()
+		if host == "" || unspecified {
 			host = sys.OwnAddress()
 		}
 		if !slices.Contains(hosts, host) {

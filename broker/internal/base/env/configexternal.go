@@ -19,6 +19,8 @@ func (c *Config) NATSExternalListener() string {
 	return externalListener(c.NATSExternalAddress, c.NATSExternalAdvertise, c.NATSAddress)
 }
 
+// externalListener returns listen if it is set. Otherwise, with an advertised address, it returns that port on the host
+// of the internal listener.
 func externalListener(listen, advertise, inside string) string {
 	if listen != "" || advertise == "" {
 		return listen
@@ -27,28 +29,37 @@ func externalListener(listen, advertise, inside string) string {
 	return net.JoinHostPort(host, strconv.Itoa(portOf(advertise)))
 }
 
-// validateExternal checks the settings for outside clients. Each external listener needs its own port, for SideOf.
+// validateExternal checks the settings for outside clients. Each external listener needs its own port, because SideOf
+// tells outside clients by it.
 func (c *Config) validateExternal(bad func(field, format string, args ...any)) {
 	if c.NATSExternalAdvertise != "" && c.NATSAddress == "" {
 		bad("NATSExternalAdvertise", "the node serves no NATS clients: also set nats.listen")
 	}
-	taken := map[int]string{portOf(c.Address): "listen", portOf(c.AdminAddress): "admin.listen",
-		portOf(c.NATSAddress): "nats.listen", portOf(c.KafkaAddress): "kafka.listen"}
-	for _, e := range []struct{ field, key, advertise, listen string }{
-		{"External", "", c.ExternalAdvertise, c.ExternalListener()},
-		{"NATSExternal", "nats.", c.NATSExternalAdvertise, c.NATSExternalListener()},
-	} {
+	taken := map[int]string{ // the setting that uses each port
+		portOf(c.Address):      "listen",
+		portOf(c.AdminAddress): "admin.listen",
+		portOf(c.NATSAddress):  "nats.listen",
+		portOf(c.KafkaAddress): "kafka.listen",
+	}
+	listeners := []struct{ field, key, advertise, listen string }{
+		{field: "External", key: "", advertise: c.ExternalAdvertise, listen: c.ExternalListener()},
+		{field: "NATSExternal", key: "nats.", advertise: c.NATSExternalAdvertise, listen: c.NATSExternalListener()},
+	}
+	for _, e := range listeners {
 		switch port := portOf(e.listen); {
 		case e.listen == "":
 		case e.advertise == "":
 			bad(e.field+"Address", "outside clients need an address for this node: also set %sadvertise-external", e.key)
 		case !dialable(e.advertise):
-			bad(e.field+"Advertise", "clients cannot connect to %q: give one host:port, such as node1.example.org:7430 or [2001:db8::1]:7430", e.advertise)
+			bad(e.field+"Advertise",
+				"clients cannot connect to %q: give one host:port, such as node1.example.org:7430 or [2001:db8::1]:7430",
+				e.advertise)
 		case port == 0:
 			bad(e.field+"Address", "%q needs a port from 1 to 65535", e.listen)
 		case taken[port] != "":
 			bad(e.field+"Advertise", "outside clients need their own port, but %s has port %d too: "+
-				"advertise another port, or set %slisten-external to one and forward %s to it", taken[port], port, e.key, e.advertise)
+				"advertise another port, or set %slisten-external to one and forward %s to it",
+				taken[port], port, e.key, e.advertise)
 		default:
 			taken[port] = e.key + "listen-external"
 		}

@@ -24,7 +24,8 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// Env is what every part of a node has. The node sets the fields while it starts. After that, only the atomic ones change.
+// Env has what all parts of a node share. The node sets the fields while it starts. After that, only the atomic ones
+// change.
 type Env struct {
 	Ctx      context.Context        // ends when the node begins to close
 	Requests Tasks                  // goroutines that serve clients, and changes of the catalog
@@ -64,12 +65,12 @@ type Env struct {
 	failureCh chan struct{}
 	OnFatal   func(error) // tells the other nodes; may be nil
 
-	// What the clients of all protocols take.
+	// The connections and the resources of the clients of all protocols.
 	Clients     roster.Roster
 	Usage       quota.Book
 	Connections atomic.Int64
 	Closures    Closures
-	Outbound    atomic.Int64 // bytes that clients have not taken, and that reads for them may take
+	Outbound    atomic.Int64 // bytes that clients have not read yet, and those reserved for reads for them
 	Inbound     atomic.Int64 // bytes that have arrived and are not served yet, most of them of unfinished frames
 	// InboundReserve counts the incomplete frames of producers that had no room in Inbound.
 	InboundReserve atomic.Int64
@@ -78,12 +79,20 @@ type Env struct {
 
 // New returns the Env of a node that lives until ctx ends. cfg has its defaults.
 func New(ctx context.Context, host sys.Host, cfg Config, built string) *Env {
-	env := &Env{Ctx: ctx, Host: host, Built: built, Log: cfg.Logger, Memory: memory.New(cfg.MemoryLimit), CatalogOpen: make(chan struct{}), failureCh: make(chan struct{})}
+	env := &Env{
+		Ctx:         ctx,
+		Host:        host,
+		Built:       built,
+		Log:         cfg.Logger,
+		Memory:      memory.New(cfg.MemoryLimit),
+		CatalogOpen: make(chan struct{}),
+		failureCh:   make(chan struct{}),
+	}
 	env.Configure(cfg)
 	return env
 }
 
-// Config returns the node's present settings.
+// Config returns the node's current settings.
 func (env *Env) Config() *Config { return env.settings.Load() }
 
 // Configure replaces the settings. cfg has its defaults.
@@ -98,13 +107,14 @@ func (env *Env) Failed() <-chan struct{} { return env.failureCh }
 // RequestTimeout bounds how long a request may wait for a commit of the catalog, or for a stream's partitions to start.
 const RequestTimeout = 30 * time.Second
 
-// CutOff reports whether the node is cut off. It may then know nothing of the newest streams, and cannot change any.
+// CutOff reports whether the node is partitioned from the catalog's Raft group. It may then not know the newest
+// streams, and cannot change any.
 func (env *Env) CutOff() bool { return env.Catalog.Group().CutOff() }
 
-// Version is the version that this source says it is.
+// Version is the release version of this source code.
 const Version = "0.3.0"
 
-// Err is what failed, or nil.
+// Err returns the error that was passed to Fail, or nil.
 func (env *Env) Err() error {
 	if err := env.failure.Load(); err != nil {
 		return *err
@@ -112,6 +122,8 @@ func (env *Env) Err() error {
 	return nil
 }
 
+// Fail marks the node as failed. The first call stores err, calls OnFatal and closes Failed. Every call returns only
+// after that.
 func (env *Env) Fail(err error) {
 	if env.failure.CompareAndSwap(nil, &err) {
 		if env.OnFatal != nil {
@@ -122,8 +134,8 @@ func (env *Env) Fail(err error) {
 	<-env.failureCh // the caller may end the process
 }
 
-// Fatal is called when the node can serve no more: a write has failed, the disk was lost or replaced, the catalog cannot be read, or
-// another node has taken this one's place. OnFatal can delay the end by a moment.
+// Fatal is called when the node can serve no more: a write has failed, the disk was lost or replaced, the catalog
+// cannot be read, or another node has taken this one's place. OnFatal can delay the end by a moment.
 func (env *Env) Fatal(err error) {
 	id := ErrorID(err)
 	e, _ := explain.Lookup(id)
@@ -143,8 +155,8 @@ func (env *Env) info(side Side) wire.NodeInfo {
 	return i
 }
 
-// LowerPriority moves the calling goroutine to a thread with a lower priority, for good. It does nothing in the process of another program:
-// that program would wait for such a thread at each garbage collection.
+// LowerPriority moves the calling goroutine permanently to a thread with a lower priority. It does nothing if the node
+// is embedded in another application, which would wait for such a thread at each garbage collection.
 func (env *Env) LowerPriority() {
 	if env.Config().OwnsProcess {
 		sys.LowerPriority()

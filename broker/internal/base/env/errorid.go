@@ -14,7 +14,8 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// ErrorID returns the number of an error that kept a node from starting, or ended it. The catalogue of numbers is in internal/text/explain.
+// ErrorID returns the documented number of an error that kept a node from starting, or ended it. Package
+// internal/text/explain lists the numbers.
 func ErrorID(err error) explain.ID {
 	if e, ok := errors.AsType[*DataDirError](err); ok {
 		return e.ID
@@ -31,7 +32,7 @@ func ErrorID(err error) explain.ID {
 	if _, ok := errors.AsType[*storage.UnreadableError](err); ok {
 		return explain.DataDirUnread
 	}
-	for _, k := range []struct {
+	sentinels := []struct {
 		err error
 		id  explain.ID
 	}{
@@ -45,21 +46,22 @@ func ErrorID(err error) explain.ID {
 		{raft.ErrStable, explain.DataDirDamaged},
 		{raft.ErrLogLost, explain.DataDirDamaged},
 		{raft.ErrFormat, explain.DataDirDamaged},
-	} {
+	}
+	for _, k := range sentinels {
 		if errors.Is(err, k.err) {
 			return k.id
 		}
 	}
-	running := errors.Is(err, storage.ErrFailed)
+	writeFailed := errors.Is(err, storage.ErrFailed)
 	switch {
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
 		return explain.DiskFull
-	case errors.Is(err, syscall.EROFS) && running:
+	case errors.Is(err, syscall.EROFS) && writeFailed:
 		return explain.ReadOnlyDisk
-	case running:
+	case writeFailed:
 		return explain.WriteFailed
 	}
-	if _, path := errors.AsType[*fs.PathError](err); path {
+	if _, ok := errors.AsType[*fs.PathError](err); ok {
 		switch {
 		case errors.Is(err, syscall.EROFS):
 			return explain.DataDirReadOnly
@@ -82,7 +84,7 @@ func (e *ClusterError) Error() string { return e.Err.Error() }
 
 func (e *ClusterError) Unwrap() error { return e.Err }
 
-// Final reports whether err, which is about another node, will come again however often this node tries.
+// Final reports whether err, from a request to another node, is permanent, so that a retry cannot help.
 func Final(err error) bool {
 	if _, ok := errors.AsType[*ClusterError](err); ok {
 		return true
@@ -91,7 +93,7 @@ func Final(err error) bool {
 	return ok && !we.Retriable()
 }
 
-// RefusedByCluster is the error of a node that another node refuses for good. err says why.
+// RefusedByCluster returns the error of a node that another node refuses permanently. err says why.
 func RefusedByCluster(err error) error {
 	id := explain.ClusterRefused
 	if e, ok := errors.AsType[*ClusterError](err); ok {
@@ -99,7 +101,7 @@ func RefusedByCluster(err error) error {
 	} else if errors.Is(err, &wire.Error{Code: wire.CodeAuth}) {
 		id = explain.ClusterSecret
 	}
-	return &ClusterError{id, err}
+	return &ClusterError{Id: id, Err: err}
 }
 
 // ErrDataDir is the error to which every *DataDirError unwraps.
@@ -125,6 +127,7 @@ var (
 	ErrReadOnly = errors.New("the file system of the data directory is read-only")
 )
 
+// CertsError wraps an error of the node's certificates in a *ClusterError.
 func CertsError(err error) error {
-	return &ClusterError{explain.Certificates, fmt.Errorf("certificates: %w", err)}
+	return &ClusterError{Id: explain.Certificates, Err: fmt.Errorf("certificates: %w", err)}
 }

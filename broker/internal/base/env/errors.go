@@ -18,12 +18,16 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-var ErrDraining = &wire.Error{Code: wire.CodeShutdown, Bits: wire.ErrorRetriable,
-	Message: "the node is stopping: connect to another node, or again later"}
+// ErrDraining is the error for the clients of a node that is stopping.
+var ErrDraining = &wire.Error{
+	Code:    wire.CodeShutdown,
+	Bits:    wire.ErrorRetriable,
+	Message: "the node is stopping: connect to another node, or again later",
+}
 
 // WireError turns an error into the one that the client gets. No other function gives errors their codes.
 func (env *Env) WireError(err error) *wire.Error {
-	if we, as := err.(*wire.Error); as { // the quick way, as floods of requests come here
+	if we, ok := err.(*wire.Error); ok { // a fast path, because floods of refused requests come here
 		return we
 	}
 	if we := ToWire(err); we != nil {
@@ -33,7 +37,8 @@ func (env *Env) WireError(err error) *wire.Error {
 		if full, is := errors.AsType[*memory.FullError](err); is {
 			env.CountExhausted(full)
 		}
-		if elsewhere, ok := errors.AsType[*raft.NotLeaderError](err); ok && we.Code == wire.CodeNotLeader && elsewhere.Leader != env.Self {
+		elsewhere, ok := errors.AsType[*raft.NotLeaderError](err)
+		if ok && we.Code == wire.CodeNotLeader && elsewhere.Leader != env.Self {
 			we.Leader = env.AddressOf(elsewhere.Leader)
 			if we.Leader != "" {
 				we.RetryAfter = 0 // the client can go there at once
@@ -58,7 +63,7 @@ func (env *Env) CodeOf(err error) wire.Code {
 	return wire.CodeInternal
 }
 
-// ToWire does the work of WireError for errors that clients may see. For others it returns nil.
+// ToWire converts an error that clients may see to a *wire.Error with its code. For other errors it returns nil.
 func ToWire(err error) *wire.Error {
 	var (
 		we         *wire.Error
@@ -72,7 +77,8 @@ func ToWire(err error) *wire.Error {
 		duplicate  *raft.DuplicateError
 		stream     *catalog.StreamError
 	)
-	make := func(code wire.Code, retriable bool) *wire.Error {
+	const retry, noRetry = true, false
+	newError := func(code wire.Code, retriable bool) *wire.Error {
 		e := &wire.Error{Code: code, Message: err.Error(), About: AboutOf(err)}
 		if retriable {
 			e.Bits = wire.ErrorRetriable
@@ -87,38 +93,38 @@ func ToWire(err error) *wire.Error {
 		}
 		return we
 	case errors.As(err, &full):
-		e := make(wire.CodeOverloaded, true)
+		e := newError(wire.CodeOverloaded, retry)
 		e.Value = uint64(full.Limit)
 		e.RetryAfter = time.Second
 		return e
 	case errors.As(err, &tooLarge):
-		e := make(wire.CodeTooLarge, false)
+		e := newError(wire.CodeTooLarge, noRetry)
 		e.Value = tooLarge.Limit
 		return e
 	case errors.Is(err, wire.ErrUnsupported):
-		return make(wire.CodeUnsupported, false)
+		return newError(wire.CodeUnsupported, noRetry)
 	case errors.Is(err, wire.ErrMalformed):
-		return make(wire.CodeMalformed, false)
+		return newError(wire.CodeMalformed, noRetry)
 	case errors.Is(err, wire.ErrChecksum):
-		return make(wire.CodeBadChecksum, false)
+		return newError(wire.CodeBadChecksum, noRetry)
 	case errors.Is(err, wire.ErrName):
-		return make(wire.CodeBadName, false)
+		return newError(wire.CodeBadName, noRetry)
 	case errors.Is(err, auth.ErrDenied):
-		return make(wire.CodeDenied, false)
+		return newError(wire.CodeDenied, noRetry)
 
 	case errors.As(err, &overloaded):
-		e := make(wire.CodeOverloaded, true)
+		e := newError(wire.CodeOverloaded, retry)
 		e.RetryAfter = max(overloaded.RetryAfter, time.Millisecond)
 		return e
 	case errors.As(err, &sequence):
-		e := make(wire.CodeBadSequence, false)
+		e := newError(wire.CodeBadSequence, noRetry)
 		if errors.Is(err, raft.ErrSequenceGap) {
-			e = make(wire.CodeSequenceGap, true)
+			e = newError(wire.CodeSequenceGap, retry)
 		}
 		e.Value = sequence.Expected
 		return e
 	case errors.As(err, &undecided):
-		e := make(wire.CodeUndecided, true)
+		e := newError(wire.CodeUndecided, retry)
 		e.RetryAfter = undecided.RetryAfter
 		return e
 	case errors.As(err, &offset):
@@ -127,61 +133,67 @@ func ToWire(err error) *wire.Error {
 	case errors.As(err, &key):
 		return &wire.Error{Code: wire.CodeKeyChanged, Value: uint64(key.Newest.End), Message: prose.Unprefixed(key, "raft")}
 	case errors.As(err, &duplicate):
-		return make(wire.CodeDuplicate, false) // the client gets DUPLICATES instead
+		return newError(wire.CodeDuplicate, noRetry) // the client gets DUPLICATES instead
 	case errors.Is(err, raft.ErrRepeatedID):
-		return make(wire.CodeBadBatch, false)
+		return newError(wire.CodeBadBatch, noRetry)
 	case errors.Is(err, raft.ErrProducerFenced):
-		return make(wire.CodeProducerFenced, false)
+		return newError(wire.CodeProducerFenced, noRetry)
 	case errors.Is(err, raft.ErrProducerExpired):
-		return make(wire.CodeProducerExpired, false)
+		return newError(wire.CodeProducerExpired, noRetry)
 	case errors.Is(err, raft.ErrTooLarge):
-		return make(wire.CodeTooLarge, false)
+		return newError(wire.CodeTooLarge, noRetry)
 	case errors.Is(err, context.Canceled): // only the end of the node cancels what a client waits for
 		return ErrDraining
 	case errors.Is(err, context.DeadlineExceeded):
-		e := make(wire.CodeOverloaded, true)
+		e := newError(wire.CodeOverloaded, retry)
 		e.RetryAfter = time.Second
 		return e
 	case errors.Is(err, raft.ErrUnknownOutcome):
-		return make(wire.CodeUnknownOutcome, true)
+		return newError(wire.CodeUnknownOutcome, retry)
 	case errors.Is(err, raft.ErrNotLeader):
-		e := make(wire.CodeNotLeader, true)
+		e := newError(wire.CodeNotLeader, retry)
 		e.RetryAfter = 50 * time.Millisecond
 		return e
 	case errors.Is(err, raft.ErrClosed), errors.Is(err, raft.ErrFailed):
-		return make(wire.CodeShutdown, true)
+		return newError(wire.CodeShutdown, retry)
 
 	case sys.OutOfFiles(err):
-		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Value: uint64(sys.OpenFileLimit()),
-			Detail: wire.DetailOutOfFiles, Message: "this node is out of file descriptors: raise its limit of open files"}
+		return &wire.Error{
+			Code:       wire.CodeOverloaded,
+			Bits:       wire.ErrorRetriable,
+			RetryAfter: time.Second,
+			Value:      uint64(sys.OpenFileLimit()),
+			Detail:     wire.DetailOutOfFiles,
+			Message:    "this node is out of file descriptors: raise its limit of open files",
+		}
 
 	case errors.Is(err, catalog.ErrUnknownNode):
-		return make(wire.CodeDenied, true) // the node may have joined a moment ago
+		return newError(wire.CodeDenied, retry) // the node may have joined a moment ago
 	case errors.Is(err, catalog.ErrNodeReplaced):
-		e := make(wire.CodeDenied, false)
+		e := newError(wire.CodeDenied, noRetry)
 		e.Value = DeniedReplaced
 		return e
 	case errors.Is(err, catalog.ErrNodeRemoved):
-		e := make(wire.CodeDenied, false)
+		e := newError(wire.CodeDenied, noRetry)
 		e.Value = DeniedRemoved
 		return e
 	case errors.Is(err, catalog.ErrOldCopy):
-		e := make(wire.CodeDenied, false)
+		e := newError(wire.CodeDenied, noRetry)
 		e.Value = DeniedOldCopy
 		return e
 	case errors.Is(err, catalog.ErrAddressTaken):
-		return make(wire.CodeDenied, false)
+		return newError(wire.CodeDenied, noRetry)
 
 	case errors.Is(err, catalog.ErrUnknownStream):
-		return make(wire.CodeUnknownStream, false)
+		return newError(wire.CodeUnknownStream, noRetry)
 	case errors.Is(err, catalog.ErrStreamExists):
-		return make(wire.CodeStreamExists, false)
+		return newError(wire.CodeStreamExists, noRetry)
 	case errors.Is(err, catalog.ErrOverlap):
-		return make(wire.CodeSubjectOverlap, false)
+		return newError(wire.CodeSubjectOverlap, noRetry)
 	case errors.Is(err, catalog.ErrUnsupported):
-		return make(wire.CodeUnsupported, false)
+		return newError(wire.CodeUnsupported, noRetry)
 	case errors.Is(err, catalog.ErrLimit):
-		e := make(wire.CodeLimit, false)
+		e := newError(wire.CodeLimit, noRetry)
 		if errors.As(err, &stream) {
 			e.Value = stream.Limit
 		}
@@ -190,16 +202,20 @@ func ToWire(err error) *wire.Error {
 	return nil
 }
 
+// BadBatch returns the error for a batch whose records cannot be decoded.
 func BadBatch(err error) error {
 	return &wire.Error{Code: wire.CodeBadBatch, Message: err.Error() + ": encode the batch again"}
 }
 
-// Undecided returns the error of a request that changes something. If the change may have been made, or partly says that a part of it was,
-// the client is told so, and not to repeat the request: that would find the client's own stream in the way, or delete another stream of
-// that name.
+// Undecided returns the error for a failed request that changes something. If the change may have been made, or if
+// partly says that a part of it was, the error is UNKNOWN_OUTCOME. The client must then not simply repeat the request:
+// it would collide with the client's own new stream, or delete another stream of that name.
 func (env *Env) Undecided(partly bool, err error) error {
 	mayBeDone := partly
-	for _, open := range []error{context.Canceled, context.DeadlineExceeded, raft.ErrUnknownOutcome, raft.ErrFailed, raft.ErrClosed} {
+	ambiguous := []error{
+		context.Canceled, context.DeadlineExceeded, raft.ErrUnknownOutcome, raft.ErrFailed, raft.ErrClosed,
+	}
+	for _, open := range ambiguous {
 		mayBeDone = mayBeDone || errors.Is(err, open)
 	}
 	if err == nil || !mayBeDone {
@@ -217,8 +233,8 @@ const (
 	DeniedOldCopy  = 4 // its data directory is an old copy
 )
 
-// CatalogMayLag reports whether an error may only mean that this node does not know yet what another one has changed a moment ago: it may have
-// made the stream or given it more partitions, or given out the producer's id.
+// CatalogMayLag reports whether an error may only mean that this node's catalog lags. Another node may just have
+// created the stream, given it more partitions, or issued the producer's id.
 func CatalogMayLag(code wire.Code) bool {
 	switch code {
 	case wire.CodeUnknownStream, wire.CodeUnknownPart, wire.CodeStaleMap, wire.CodeNoDeadLetters, wire.CodeProducerExpired:
@@ -227,7 +243,7 @@ func CatalogMayLag(code wire.Code) bool {
 	return false
 }
 
-// Retriable returns the error of a check that the node cannot make at present. For any other error, it returns nil.
+// Retriable returns err as a *wire.Error if it is a retriable one, and otherwise nil.
 func Retriable(err error) *wire.Error {
 	if we, is := errors.AsType[*wire.Error](err); is && we.Retriable() {
 		return we

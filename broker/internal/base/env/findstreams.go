@@ -7,10 +7,10 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog"
 )
 
-// emptyPatience is how long a node waits for the catalog's leader before it says that no stream matches.
-const emptyPatience = time.Second
+// findTimeout is how long a node waits for the catalog's leader before it says that no stream matches.
+const findTimeout = time.Second
 
-// Matching returns the living streams that match.
+// Matching returns the streams that are not deleted and for which match returns true.
 func Matching(state *catalog.State, match func(*catalog.Stream) bool) (found []*catalog.Stream) {
 	for _, st := range state.Living() {
 		if match(st) {
@@ -20,15 +20,16 @@ func Matching(state *catalog.State, match func(*catalog.Stream) bool) (found []*
 	return found
 }
 
-// FindStreams is Matching, and also returns the catalog that it has used. With confirm, it tries the current catalog if
-// state has no such stream. unconfirmed says that the catalog's leader did not answer.
+// FindStreams returns the streams of state that match. If there is none and confirm is set, it catches up with the
+// catalog's leader, and searches again. It also returns the state that it has searched. unconfirmed says that the
+// leader did not answer.
 func (env *Env) FindStreams(ctx context.Context, state *catalog.State, confirm bool,
 	match func(*catalog.Stream) bool) (_ *catalog.State, found []*catalog.Stream, unconfirmed bool) {
 	found = Matching(state, match)
 	if len(found) > 0 || !confirm {
 		return state, found, false
 	}
-	ctx, cancel := context.WithTimeout(ctx, emptyPatience)
+	ctx, cancel := context.WithTimeout(ctx, findTimeout)
 	defer cancel()
 	unconfirmed = env.Catalog.Confirm(ctx) != nil
 	state = env.Catalog.State()

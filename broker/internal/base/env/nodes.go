@@ -11,7 +11,7 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// Identity says which node this is: node.json.
+// Identity says which node this is, and of which cluster. It is stored in the file node.json.
 type Identity struct {
 	Format      int      `json:"format"`
 	Cluster     [16]byte `json:"-"`
@@ -21,6 +21,7 @@ type Identity struct {
 	WAL         uint32   `json:"wal,omitempty"` // the id of the write-ahead log that the directory had when the file was read
 }
 
+// Server returns the node's name in Raft: its number, a dot, and its incarnation.
 func (i *Identity) Server() raft.ServerID {
 	return raft.ServerID(fmt.Sprintf("%d.%d", i.Node, i.Incarnation))
 }
@@ -28,7 +29,8 @@ func (i *Identity) Server() raft.ServerID {
 // Joined reports whether the node got its identity from a cluster. Otherwise it began the cluster.
 func (i *Identity) Joined() bool { return i.Node != 1 || i.Incarnation != 1 }
 
-// MemberOf is what the catalog knows about a server; nil if the server is not in it, or is an older incarnation of a node.
+// MemberOf returns the catalog's entry for a Raft server. It returns nil if the server is not in the catalog, or is an
+// older incarnation of a node.
 func (env *Env) MemberOf(server raft.ServerID) *catalog.Node {
 	if env.Catalog == nil {
 		return nil
@@ -72,7 +74,7 @@ func (env *Env) AddressOf(server raft.ServerID) string {
 	return env.AddressOfPeer(server)
 }
 
-// Nodes is what the clients on a side are told about the nodes of the cluster.
+// Nodes returns the nodes of the cluster, with the addresses for clients on this side.
 func (env *Env) Nodes(side Side, state *catalog.State) []wire.NodeInfo {
 	all := []wire.NodeInfo{env.info(side)}
 	for id, m := range state.Nodes {
@@ -83,7 +85,8 @@ func (env *Env) Nodes(side Side, state *catalog.State) []wire.NodeInfo {
 	return all
 }
 
-// Hosts returns the names under which a node without certificates serves HTTP, in addition to IP addresses and localhost.
+// Hosts returns the names under which a node without certificates serves HTTP, in addition to IP addresses and
+// localhost.
 func (env *Env) Hosts() (names []string) {
 	cfg := env.Config()
 	for name := range strings.SplitSeq(cfg.ConsoleHosts, ",") {

@@ -8,13 +8,14 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// Side says which addresses of the nodes a client learns.
+// Side says whether a client connects from inside or outside the cluster's network. That decides which addresses of the
+// nodes it gets.
 type Side uint8
 
 const (
 	Inside  Side = iota // the addresses that the nodes use
 	Outside             // the external addresses
-	Sides
+	Sides               // the number of sides
 )
 
 // SideOf returns the side of a connection with this local address. Only the port decides: proxies and NAT change the
@@ -49,18 +50,18 @@ func (env *Env) addressFor(side Side, server raft.ServerID) string {
 	return cmp.Or(env.ExternalOf(server), env.AddressOf(server))
 }
 
-// WireErrorFor is WireError with the leader's address for a client on this side.
+// WireErrorFor converts an error as WireError does, and gives it the leader's address for a client on this side.
 func (env *Env) WireErrorFor(side Side, err error) *wire.Error {
 	we := env.WireError(err)
 	if side == Inside || we.Leader == "" {
 		return we
 	}
-	told := *we // other connections may share we
-	told.Leader = ""
+	forSide := *we // other connections may share we
+	forSide.Leader = ""
 	for _, m := range env.Catalog.State().Nodes {
 		if env.AddressOf(m.Server()) == we.Leader {
-			told.Leader = env.addressFor(side, m.Server())
+			forSide.Leader = env.addressFor(side, m.Server())
 		}
 	}
-	return &told
+	return &forSide
 }

@@ -39,6 +39,7 @@ func CoversFilters(filters, others []string) bool {
 	})
 }
 
+// Matches reports whether any of the filters matches the subject.
 func Matches(filters []string, subject []byte) bool {
 	for _, f := range filters {
 		if wire.Match(f, subject) {

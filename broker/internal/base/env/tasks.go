@@ -14,15 +14,15 @@ import (
 	"github.com/tidewire/tidewire/internal/pacing/backoff"
 )
 
-// Tasks are goroutines that the end of the node waits for. The zero value is ready. With a bare sync.WaitGroup, Go must not be called while
-// another goroutine waits. Here it may be: either f runs and is waited for, or it does not run.
+// Tasks is a set of goroutines that the node waits for when it stops. The zero value is ready. Unlike with a
+// sync.WaitGroup, Go may be called while End waits: either f runs and is waited for, or it does not run.
 type Tasks struct {
 	mu    sync.Mutex // guards ended, and adding to group
 	ended bool
 	group sync.WaitGroup
 }
 
-// Go runs f in a new goroutine and returns true. After end was called, it returns false and does not run f.
+// Go runs f in a new goroutine and returns true. After End was called, it returns false and does not run f.
 func (t *Tasks) Go(f func()) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -52,8 +52,9 @@ func Signal(c chan<- struct{}) {
 // ErrPanic stands for a panic that was recovered and logged. The client learns only that the node failed.
 var ErrPanic = errors.New("the node panicked; see above in the log")
 
-// Guarded calls work, off the loops, and turns a panic into an error. work has to release its locks by defer. The data that they guard is
-// replaced as a whole, or belongs to the catalog, which proposes a change before it makes it.
+// Guarded calls work, and turns a panic into an error. It is for work outside the event loops. work has to release its
+// locks by defer. A panic cannot leave the data under those locks half changed: it is replaced as a whole, or belongs
+// to the catalog, which proposes a change before it applies it.
 func (env *Env) Guarded(work func() error) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -64,7 +65,7 @@ func (env *Env) Guarded(work func() error) (err error) {
 	return work()
 }
 
-// Pause waits. It returns false if the node stops before that.
+// Pause sleeps for this time. It returns false if the node stops before that.
 func (env *Env) Pause(wait time.Duration) bool { return backoff.Sleep(env.Ctx, wait) }
 
 // Every yields each time the interval has passed, until the node stops.
@@ -85,15 +86,15 @@ func (env *Env) Every(interval time.Duration) func(yield func() bool) {
 	}
 }
 
-// Yield lets small writes go first. Background work that reads and writes much calls it after about each MiB. It returns an
-// error when the node stops.
+// Yield lets small writes go first. Background work that reads and writes much calls it after about each MiB. It
+// returns an error when the node stops.
 func (env *Env) Yield(int64) error {
 	env.Bulk.Step(1 << 20)()
 	return env.Ctx.Err()
 }
 
-// Pace returns a function that waits until bytes may be read or written, at a number of bytes per second. It returns an error when the node
-// stops.
+// Pace returns a function that limits I/O to rate bytes per second: it sleeps for as long as the given bytes take. That
+// function returns an error when the node stops.
 func (env *Env) Pace(rate int64) func(bytes int64) error {
 	return func(bytes int64) error {
 		env.Pause(time.Duration(bytes) * time.Second / time.Duration(rate))
@@ -103,8 +104,14 @@ func (env *Env) Pace(rate int64) func(bytes int64) error {
 
 // TaskFailed counts a failed attempt of a background task that the node will repeat. task is one of a few names.
 func (env *Env) TaskFailed(task string, st *catalog.Stream, err error) {
-	if env.Failures.Add(diagnose.Failure{Kind: diagnose.Background, Reason: task, Stream: st.ID,
-		Words: fmt.Sprintf("stream %s: %v", st.Name, err)}) {
-		env.Log.Warn("a background task has failed; the node will try again", zap.String("task", task), zap.String("stream", st.Name), zap.Error(err))
+	f := diagnose.Failure{
+		Kind:   diagnose.Background,
+		Reason: task,
+		Stream: st.ID,
+		Words:  fmt.Sprintf("stream %s: %v", st.Name, err),
+	}
+	if env.Failures.Add(f) {
+		env.Log.Warn("a background task has failed; the node will try again",
+			zap.String("task", task), zap.String("stream", st.Name), zap.Error(err))
 	}
 }
