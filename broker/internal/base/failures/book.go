@@ -16,18 +16,20 @@ import (
 )
 
 const (
+	// steps is how many time steps of counts an entry has.
 	steps = int64(diagnose.FailureWindow / diagnose.FailureStep)
 	// givenUpLife is how long a node remembers dropped and dead-lettered records, and failed nodes.
 	givenUpLife = 24 * time.Hour
 
-	mostCauses = 256 // of each kind; a further one replaces the one that has not occurred for longest
-	mostOfUser = 32  // refusals with a client's name; a user's further ones are counted without it
-	mostApart  = 16  // refusals that are kept apart by their subjects; see keyLocked
-	mostText   = 512 // bytes
-	logPause   = time.Minute
+	mostCauses = 256         // causes of each kind; a further one replaces the least recent one
+	mostOfUser = 32          // refusals of a user that keep a client's name; further ones are counted without it
+	mostApart  = 16          // refusals of a user that are counted separately by subject; see keyLocked
+	mostText   = 512         // bytes of a client's text that are shown
+	logPause   = time.Minute // between two log lines for one cause
 )
 
-// Book has the failures of one node. The zero value is ready. Its methods are safe for concurrent use, and do not block.
+// Book counts the recent failures of one node, by cause. The zero value is ready. Its methods are safe for concurrent
+// use, and do not block.
 type Book struct {
 	// StreamOf returns the name of the stream that captures a subject or has done so, or "". It takes no lock.
 	StreamOf func(subject string) string
@@ -35,25 +37,27 @@ type Book struct {
 	mu      sync.Mutex // its holder takes no other lock
 	entries map[diagnose.Cause]*entry
 	kinds   map[string]*list.List // of *entry, the most recent first
-	ofUser  map[share]int         // refusals
+	ofUser  map[share]int         // the number of entries for refusals
 	totals
 }
 
-// share is the refusals of a user that are kept apart by the names in their About, or the others.
+// share is a key under which the entries for a user's refusals are limited. Those with names in their About (named) are
+// limited separately from the others.
 type share struct {
 	user  string
 	named bool
 }
 
 func shareOf(c *diagnose.Cause) share {
-	return share{c.User, c.About != wire.About{Detail: c.About.Detail}}
+	return share{user: c.User, named: c.About != wire.About{Detail: c.About.Detail}}
 }
 
+// entry has the counts of one cause.
 type entry struct {
 	diagnose.Failure                // without Counts and Ago
 	key              diagnose.Cause // its About lacks what may differ between the occurrences
-	place            *list.Element
-	counts           [steps]uint64 // a ring, which ends at the step of last
+	place            *list.Element  // in Book.kinds
+	counts           [steps]uint64  // a ring, which ends at the step of last
 	last, logged     time.Time
 }
 
@@ -103,14 +107,14 @@ func (b *Book) Add(f diagnose.Failure) (log bool) {
 	return log
 }
 
-// keyLocked returns the part of a cause by which the book keeps it apart. With more refusals of a user, that is first only
-// the stream instead of the subject, and then no name.
+// keyLocked returns the part of a cause by which the book tells it from others. The more refusals a user has, the less
+// detail the key keeps: first the subject, then only the stream, and then no name.
 func (b *Book) keyLocked(c diagnose.Cause) diagnose.Cause {
 	if c.Kind != diagnose.Refused {
 		c.About = wire.About{}
 		return c
 	}
-	fits := func(most int) bool { return b.entries[c] != nil || b.ofUser[share{c.User, true}] < most }
+	fits := func(most int) bool { return b.entries[c] != nil || b.ofUser[share{user: c.User, named: true}] < most }
 	c.About.Partition = 0
 	c.About.HasPartition = false
 	if fits(mostApart) {
@@ -128,7 +132,8 @@ func (b *Book) keyLocked(c diagnose.Cause) diagnose.Cause {
 	return c
 }
 
-// entryLocked returns the entry that counts a cause, and makes it the most recent one. It returns nil if there is no room.
+// entryLocked returns the entry that counts a cause, and makes it the most recent one. It returns nil if there is no
+// room.
 func (b *Book) entryLocked(c diagnose.Cause, now time.Time) *entry {
 	if b.entries == nil {
 		b.entries = make(map[diagnose.Cause]*entry)
@@ -138,7 +143,8 @@ func (b *Book) entryLocked(c diagnose.Cause, now time.Time) *entry {
 	c = b.keyLocked(c)
 	e := b.entries[c]
 	if e == nil && c.Kind == diagnose.Refused && b.ofUser[shareOf(&c)] >= mostOfUser {
-		c.Client, c.Topic = "", ""
+		c.Client = ""
+		c.Topic = ""
 		e = b.entries[c]
 	}
 	if b.kinds[c.Kind] == nil {
@@ -152,16 +158,19 @@ func (b *Book) entryLocked(c diagnose.Cause, now time.Time) *entry {
 	e = &entry{last: now}
 	if order.Len() == mostCauses {
 		oldest := order.Back().Value.(*entry)
-		if c.Kind != diagnose.Refused && now.Sub(oldest.last) < time.Minute { // many failing queues would displace each other
-			return nil
+		if c.Kind != diagnose.Refused && now.Sub(oldest.last) < time.Minute {
+			return nil // otherwise many failing queues would displace each other
 		}
-		e.logged = oldest.logged // so ever new causes cannot fill the log
+		e.logged = oldest.logged // so a stream of new causes cannot fill the log
 		b.removeLocked(oldest)
 	}
 	c.Client = strings.Clone(c.Client)
 	c.Topic = strings.Clone(c.Topic)
 	c.About = withNames(c.About, strings.Clone)
-	e.Cause, e.key, e.place, b.entries[c] = c, c, order.PushFront(e), e
+	e.Cause = c
+	e.key = c
+	e.place = order.PushFront(e)
+	b.entries[c] = e
 	if c.Kind == diagnose.Refused {
 		b.ofUser[shareOf(&c)]++
 	}
@@ -191,7 +200,7 @@ func (b *Book) Forget(match func(*diagnose.Cause) bool) {
 	}
 }
 
-// Unquote drops the errors of workers that may quote records of a stream.
+// Unquote drops the error texts of workers for a stream, because they may quote its records.
 func (b *Book) Unquote(stream uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -204,7 +213,7 @@ func (b *Book) Unquote(stream uint64) {
 
 // Recent returns the failures that findings are made of, the newest first. It forgets the older ones.
 func (b *Book) Recent() []diagnose.Failure {
-	all := b.copies()
+	all := b.snapshot()
 	for i := range all {
 		f := &all[i]
 		f.Client = Shown(f.Client)
@@ -217,7 +226,8 @@ func (b *Book) Recent() []diagnose.Failure {
 	return all
 }
 
-func (b *Book) copies() (all []diagnose.Failure) {
+// snapshot returns copies of the entries that still count, with their Counts and Ago. It removes the others.
+func (b *Book) snapshot() (all []diagnose.Failure) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now()
@@ -232,7 +242,9 @@ func (b *Book) copies() (all []diagnose.Failure) {
 				f.Counts[age] = count
 			}
 		}
-		if f.Counts != nil || (f.Kind == diagnose.Dropped || f.Kind == diagnose.DeadLettered || f.Kind == diagnose.PeerFailed) && f.Ago < givenUpLife {
+		longLived := f.Kind == diagnose.Dropped || f.Kind == diagnose.DeadLettered || f.Kind == diagnose.PeerFailed
+		stillRemembered := longLived && f.Ago < givenUpLife
+		if f.Counts != nil || stillRemembered {
 			all = append(all, f)
 		} else {
 			b.removeLocked(e)
@@ -241,12 +253,16 @@ func (b *Book) copies() (all []diagnose.Failure) {
 	return all
 }
 
+// withNames returns a with change applied to each of its names.
 func withNames(a wire.About, change func(string) string) wire.About {
-	a.Stream, a.Subject, a.Consumer = change(a.Stream), change(a.Subject), change(a.Consumer)
+	a.Stream = change(a.Stream)
+	a.Subject = change(a.Subject)
+	a.Consumer = change(a.Consumer)
 	return a
 }
 
 func cut(text string, most int) string { return text[:min(len(text), most)] }
 
-// Shown returns the start of a client's text as UTF-8, without tokens. Add keeps more, so a token at the end is complete.
+// Shown returns the start of a client's text as UTF-8, with tokens hidden. Add keeps more than this, so that a token at
+// the end is complete and can be recognized.
 func Shown(text string) string { return strings.ToValidUTF8(cut(creds.HideTokens(text), mostText), "") }

@@ -109,7 +109,7 @@ func TestCausesAndLabelsAreBounded(t *testing.T) {
 		b.Add(dropped(fmt.Sprint(i), 0))
 	}
 	totals := b.Totals()
-	if other := totals[Labels{Kind: diagnose.Dropped, Consumer: otherConsumers}]; other != 1000-mostNamed || len(totals) != mostNamed+2 {
+	if other := totals[Labels{Kind: diagnose.Dropped, Consumer: otherConsumers}]; other != 1000-maxNamed || len(totals) != maxNamed+2 {
 		t.Errorf("%d series, and %d failures of other consumers", len(totals), other)
 	}
 	first := func(f diagnose.Failure) bool { return f.Consumer == "0" }

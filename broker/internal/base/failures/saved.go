@@ -10,8 +10,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// saved is the count of the records that a queue has dropped or dead-lettered. It has no error of a worker, because an
-// erasure must remove each text that may quote a record.
+// saved is the stored form of the count of records that a queue has dropped or dead-lettered. It leaves out the
+// worker's error text, because that may quote a record, which an erasure would then have to remove.
 type saved struct {
 	diagnose.Cause
 	Total      uint64    `json:"total"`
@@ -32,7 +32,13 @@ func (b *Book) Save() []byte {
 		}
 		for place := b.kinds[kind].Back(); place != nil; place = place.Prev() {
 			e := place.Value.(*entry)
-			all = append(all, saved{e.key, e.Total, e.Stored, e.last, e.About.Detail == wire.DetailTerminated})
+			all = append(all, saved{
+				Cause:      e.key,
+				Total:      e.Total,
+				Stored:     e.Stored,
+				Last:       e.last,
+				Terminated: e.About.Detail == wire.DetailTerminated,
+			})
 		}
 	}
 	b.mu.Unlock()
@@ -55,7 +61,8 @@ func (b *Book) Restore(text []byte) {
 		if !slices.Contains(savedKinds, s.Kind) {
 			continue
 		}
-		if e := b.entryLocked(s.Cause, time.Now().Add(-max(time.Since(s.Last), 0))); e != nil {
+		last := time.Now().Add(-max(time.Since(s.Last), 0)) // by the monotonic clock, and not in the future
+		if e := b.entryLocked(s.Cause, last); e != nil {
 			e.Total += s.Total
 			e.Stored = earliest(e.Stored, s.Stored)
 			if s.Terminated {
@@ -66,5 +73,5 @@ func (b *Book) Restore(text []byte) {
 	}
 }
 
-// earliest returns the earlier of two times, of which 0 is not known.
+// earliest returns the earlier of two times. 0 means unknown, and gives the other time.
 func earliest(a, b int64) int64 { return min(cmp.Or(a, b), cmp.Or(b, a)) }

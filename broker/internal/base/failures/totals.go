@@ -8,14 +8,14 @@ import (
 )
 
 const (
-	// mostNamed is how many series have the name of a consumer. Further consumers count as otherConsumers.
-	mostNamed      = 300
+	// maxNamed is how many series may have a consumer's name as a label. Further consumers count as otherConsumers.
+	maxNamed       = 300
 	otherConsumers = "(other)"
 	// namedLife is how long such a series stays without a failure.
 	namedLife = time.Hour
 )
 
-// Labels are those of tidewire_failures_total.
+// Labels are the labels of the metric tidewire_failures_total.
 type Labels struct{ Kind, Reason, Protocol, Consumer string }
 
 // totals are the counters for the metrics. Book.mu guards them.
@@ -24,6 +24,7 @@ type totals struct {
 	named    map[Labels]time.Time // when each series with a consumer's name last rose
 }
 
+// count adds to the counter of a cause. It ignores the kinds that have no metric.
 func (t *totals) count(c *diagnose.Cause, count uint64, now time.Time) {
 	switch c.Kind {
 	case diagnose.AckLimit, diagnose.ClientReset, diagnose.ClientSlow, diagnose.Conflict, diagnose.Rewound,
@@ -35,10 +36,10 @@ func (t *totals) count(c *diagnose.Cause, count uint64, now time.Time) {
 		t.counters = make(map[Labels]uint64)
 		t.named = make(map[Labels]time.Time)
 	}
-	l := Labels{c.Kind, c.Reason, c.Protocol, c.Consumer}
+	l := Labels{Kind: c.Kind, Reason: c.Reason, Protocol: c.Protocol, Consumer: c.Consumer}
 	switch _, known := t.named[l]; {
 	case l.Consumer == "":
-	case known || len(t.named) < mostNamed:
+	case known || len(t.named) < maxNamed:
 		t.named[l] = now
 	default:
 		l.Consumer = otherConsumers
