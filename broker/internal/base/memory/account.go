@@ -10,7 +10,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Account is what one holder, such as a connection, has taken from a budget. The more a holder has, the sooner it is refused:
+// Account is what one holder, such as a connection, has taken from a budget. The more a holder has, the sooner it is
+// refused:
 //
 //   - up to freeBytes it is never refused. The limit of connections bounds the sum.
 //   - up to a 64th of the budget it is refused if the budget is used up.
@@ -20,10 +21,10 @@ import (
 // A client can have many accounts, so their sum is limited too; see For.
 type Account struct {
 	budget *Budget
-	whole  *Account // nil: it is not a part of another account
-	peer   bool
+	parent *Account // the account of which this one is a Part, or nil
+	peer   bool     // see OpenForPeer
 
-	mu     sync.Mutex // guards the fields below; taken before that of whole
+	mu     sync.Mutex // guards the fields below; taken before that of parent
 	owner  string
 	held   int64   // without what large covers
 	large  *credit // nil: it has no reservation
@@ -41,14 +42,15 @@ const CallBytes = 16 << 10
 // Open returns an empty account.
 func (b *Budget) Open() *Account { return &Account{budget: b} }
 
-// OpenForPeer returns an account for what another node has granted to its own clients. That node cannot take it back, so the account is
-// refused only at twice the budget. Nodes with the same limit do not get there: each counts what the others have granted.
+// OpenForPeer returns an account for the memory that another node has granted to its own clients. That node cannot take
+// it back, so the account is refused only at twice the budget. Nodes with the same limit never reach that, because each
+// counts what the others have granted.
 func (b *Budget) OpenForPeer() *Account { return &Account{budget: b, peer: true} }
 
-// Part returns an empty account whose bytes also count in a, which decides about them.
-func (a *Account) Part() *Account { return &Account{budget: a.budget, whole: a} }
+// Part returns an empty sub-account. Its bytes also count in a, which decides whether there is room for them.
+func (a *Account) Part() *Account { return &Account{budget: a.budget, parent: a} }
 
-// need says how much a holder needs more bytes.
+// need says how urgently a holder needs more bytes.
 type need uint8
 
 const (
@@ -61,10 +63,11 @@ const (
 // Take counts bytes if there is room for them. Error: *FullError.
 func (a *Account) Take(bytes int64) error { return a.change(bytes, needed) }
 
-// TakeSpare counts bytes that the holder can do without, such as a larger buffer. It does so only within a quarter of the budget.
+// TakeSpare counts bytes that the holder can do without, such as a larger buffer. It does so only within a quarter of
+// the budget.
 func (a *Account) TakeSpare(bytes int64) bool { return a.change(bytes, spare) == nil }
 
-// AwaitShare is TakeShare, but waits for room until ctx ends. Error: *FullError.
+// AwaitShare retries TakeShare until there is room, or until ctx ends. Error: *FullError.
 func (a *Account) AwaitShare(ctx context.Context, bytes int64) error {
 	pauses := backoff.Pauses{First: time.Millisecond, Limit: 100 * time.Millisecond}
 	for {
@@ -78,11 +81,12 @@ func (a *Account) AwaitShare(ctx context.Context, bytes int64) error {
 	}
 }
 
-// TakeForRequest is Take for an account that has only one request. If the request would not fit into an idle node,
-// the error is TOO_LARGE, so that the client does not try again.
+// TakeForRequest takes bytes for an account that serves only one request. If the request would not fit even into an
+// idle node, the error is TOO_LARGE, so that the client does not try again.
 func (a *Account) TakeForRequest(bytes int64) error {
 	err := a.Take(bytes)
-	if most := a.budget.Largest() / 16 * 15; err != nil && a.Held()+bytes > most { // a node is never quite idle
+	most := a.budget.Largest() / 16 * 15 // a node is never quite idle
+	if err != nil && a.Held()+bytes > most {
 		return tooLarge(most)
 	}
 	return err
@@ -103,7 +107,7 @@ func (a *Account) Held() int64 {
 	return a.held
 }
 
-// Set has the account hold so many bytes.
+// Set makes the account hold exactly this many bytes, whether there is room or not.
 func (a *Account) Set(bytes int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -135,6 +139,8 @@ func (a *Account) change(bytes int64, n need) error {
 	return a.changeLocked(bytes, n)
 }
 
+// changeLocked adds bytes to the account, if the rules in the comment of Account allow that. Negative bytes always
+// succeed.
 func (a *Account) changeLocked(bytes int64, n need) (err error) {
 	if n == needed && a.owner != "" && a.held+bytes > a.budget.Limit()/64 {
 		n = shared
@@ -142,8 +148,8 @@ func (a *Account) changeLocked(bytes int64, n need) (err error) {
 	switch b := a.budget; {
 	case a.closed, bytes == 0:
 		return nil
-	case a.whole != nil:
-		err = a.whole.change(bytes, n)
+	case a.parent != nil:
+		err = a.parent.change(bytes, n)
 	case n == forced, bytes < 0, a.held+bytes <= freeBytes:
 		b.Add(bytes)
 	case n == spare:
@@ -158,7 +164,7 @@ func (a *Account) changeLocked(bytes int64, n need) (err error) {
 		err = b.takeUpTo(bytes, b.Largest())
 	}
 	if err == nil {
-		if a.whole == nil {
+		if a.parent == nil {
 			a.budget.owners.add(a.owner, rounded(a.held+bytes)-rounded(a.held))
 		}
 		a.held += bytes

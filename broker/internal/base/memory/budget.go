@@ -1,7 +1,7 @@
 // Package memory decides whether a node has room for what a client wants it to keep. All protocols share its budgets.
 //
-// A caller takes bytes before it keeps them, and gives them back afterwards. If there is no room, the caller usually refuses
-// the client with the error. The sizes are estimates. All methods are safe for concurrent use.
+// A caller takes bytes before it keeps them, and gives them back afterwards. If there is no room, the caller usually
+// refuses the client with the error. The sizes are estimates. All methods are safe for concurrent use.
 package memory
 
 import (
@@ -19,8 +19,8 @@ type Memory struct {
 	Keys     Budget // the keys of KV buckets and other compacted streams
 	LargeIn  Line   // large batches of native producers, from their announcement to their answer
 	LargeOut Line   // large records that are being read or sent to readers
-	// LargeTransit has what would be in Transit, for large records. Its holders wait for LargeIn and LargeOut, so it must
-	// be a line of its own.
+	// LargeTransit has what would be in Transit, for large records. Its holders wait for LargeIn and LargeOut, so it
+	// must be a line of its own.
 	LargeTransit Line
 	// LargeCopy has the large records that the node copies: for restores, mirrors, dead letters and redrives. It counts
 	// each once, but a copy needs several times its size on the way.
@@ -59,7 +59,8 @@ func New(limit int64) *Memory {
 	return m
 }
 
-// Resize divides another limit. Holders keep their bytes. A budget that is exceeded gives out no more until they leave.
+// Resize sets the budgets for a new memory limit. Holders keep their bytes. A budget that is exceeded gives out no more
+// until they release some.
 func (m *Memory) Resize(limit int64) {
 	m.total.Store(limit / 12 * 7)
 	m.State.limit.Store(limit / 3)
@@ -87,8 +88,10 @@ func (m *Memory) Free() int64 {
 
 // Budgets returns all budgets.
 func (m *Memory) Budgets() []*Budget {
-	return []*Budget{&m.State, &m.Transit, &m.Prefetch, &m.Index, &m.Keys, &m.LargeIn.Budget, &m.LargeOut.Budget, &m.LargeTransit.Budget,
-		&m.LargeCopy.Budget}
+	return []*Budget{
+		&m.State, &m.Transit, &m.Prefetch, &m.Index, &m.Keys,
+		&m.LargeIn.Budget, &m.LargeOut.Budget, &m.LargeTransit.Budget, &m.LargeCopy.Budget,
+	}
 }
 
 // Budget is the memory for one purpose.
@@ -113,13 +116,13 @@ func (b *Budget) Largest() int64 { return b.Limit() / 4 * 3 }
 // All such partitions together get half of Largest, so the requests for other partitions still find room.
 func (b *Budget) HasRoomToWait() bool { return b.Limit()-b.Free() <= b.Largest()/2 }
 
-// PartitionMayTake reports whether the calls that wait for one partition, and hold some bytes, may keep more. Beyond a
-// 64th of the budget, they get twice what is left of Largest. That is half of the budget at most.
+// PartitionMayTake reports whether the calls that wait for one partition, and together hold held bytes, may take more.
+// Beyond a 64th of the budget, they may hold twice what is left of Largest. That is half of the budget at most.
 func (b *Budget) PartitionMayTake(held, more int64) bool {
 	return held == 0 || more == 0 || held+more <= max(b.Limit()/64, 2*(b.Largest()-b.Used()))
 }
 
-// LeavesRoom reports whether calls that hold so many bytes for a moment leave enough of Largest for a few others.
+// LeavesRoom reports whether calls that hold this many bytes for a moment leave enough of Largest for a few others.
 func (b *Budget) LeavesRoom(held int64) bool { return held <= b.Largest()-b.Limit()/16 }
 
 // Used is how many bytes are taken.
@@ -140,6 +143,7 @@ func (b *Budget) Add(bytes int64) { b.used.Add(bytes) }
 // Take counts bytes if there is room for them. Taking 0 bytes tells whether the budget is exceeded. Error: *FullError.
 func (b *Budget) Take(bytes int64) error { return b.takeUpTo(bytes, b.Limit()) }
 
+// takeUpTo counts bytes if the usage then stays within most. What the shared total lacks counts as used too.
 func (b *Budget) takeUpTo(bytes, most int64) error {
 	for {
 		used := b.used.Load()
@@ -165,5 +169,6 @@ type FullError struct {
 }
 
 func (e *FullError) Error() string {
-	return fmt.Sprintf("this node has too little left of its %d bytes of memory for %s: try again later, or raise memory.limit", e.Limit, e.Purpose)
+	return fmt.Sprintf("this node has too little left of its %d bytes of memory for %s: try again later, or raise memory.limit",
+		e.Limit, e.Purpose)
 }

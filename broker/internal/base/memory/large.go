@@ -7,7 +7,7 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// A read for a client goes in steps, so that many readers of large records stay within Memory.LargeOut:
+// A read for a client takes these steps, so that many readers of large records stay within Memory.LargeOut:
 //
 //  1. It reads with the limit Allowing(0), which admits all ordinary entries.
 //  2. If Needs finds a size in the error, it reserves that, and reads again with Allowing(size).
@@ -16,7 +16,8 @@ import (
 // LargeBytes is the size from which an entry or a frame counts in Memory.LargeOut.
 const LargeBytes = storage.LargeEntry
 
-// Allowing returns the limit for a read that has reserved so many bytes; see storage.Reader.Largest.
+// Allowing returns the largest entry that a read may load if it has reserved this many bytes; see
+// storage.Reader.Largest.
 func Allowing(reserved int) int { return max(reserved, LargeBytes) }
 
 // Needs returns the size of the entry at which a limited read has stopped, or 0 for any other result.
@@ -27,8 +28,8 @@ func Needs(err error) int {
 	return 0
 }
 
-// frames has buffers of up to a batch and a little more. Without reuse, they would become garbage faster than the
-// collector frees it.
+// frames is a pool of buffers for frames, each of up to LargeBytes. Without reuse, they would become garbage faster
+// than the collector frees it.
 var frames = sync.Pool{New: func() any { return new([]byte) }}
 
 // Frame returns an empty buffer for a frame with records.

@@ -6,19 +6,21 @@ import (
 	"time"
 )
 
-// A large request or answer would take most of Memory.Transit, and get all small ones refused. So its account first waits
-// in Memory.LargeTransit. What it takes then counts there.
+// A large request or answer would take most of Memory.Transit, and the node would refuse all small ones. So its account
+// first waits for a reservation in Memory.LargeTransit. The bytes that the account then takes count there, instead of
+// in its own budget.
 
-// credit is the reservation of an account.
+// credit is an account's reservation in Memory.LargeTransit.
 type credit struct {
 	reserved *Reservation
-	used     int64         // of the account's bytes, those that it covers
+	used     int64         // how many of the account's bytes it covers
 	ending   bool          // it covers no further bytes
 	ended    chan struct{} // closed when it is released
 }
 
-// AwaitLarge waits until the account may take so many bytes beside its budget. It first waits for the bytes of an earlier
-// EndLarge to be given back. The reservation lasts until EndLarge or Close.
+// AwaitLarge waits for a reservation of this many bytes in addition to the account's budget. If the account has an
+// earlier reservation that is too small or ending, it first waits until that is released. The reservation lasts until
+// EndLarge or Close.
 //
 // Errors: *FullError, when ctx ends; TOO_LARGE if the node has too little memory even for this alone.
 func (a *Account) AwaitLarge(ctx context.Context, bytes int) error {
@@ -55,8 +57,9 @@ func (a *Account) AwaitLarge(ctx context.Context, bytes int) error {
 	return nil
 }
 
-// EndLarge releases the reservation as soon as so many bytes are given back. All other bytes that it covers count in the
-// budget from now on: they may be the beginning of a message that waits for the next reservation. A second call does nothing.
+// EndLarge releases the reservation as soon as the account has given back this many bytes. All other bytes that it
+// covers move to the account's budget now, because they may be the start of a message that waits for the next
+// reservation. A second call does nothing.
 func (a *Account) EndLarge(bytes int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -72,12 +75,13 @@ func (a *Account) EndLarge(bytes int64) {
 func (a *Account) HasLarge() (has, blocks bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.large != nil, a.large != nil && a.large.reserved.line.Crowded()
+	has = a.large != nil
+	return has, has && a.large.reserved.line.Crowded()
 }
 
-// Hurry guards one read from a client, or one write to it, which has the usual time from since on. If others wait for
-// the account's reservation, the client has only an eighth of that: then Hurry calls setDeadline with a past time. The
-// others may come at any moment before stop.
+// Hurry keeps a slow client from holding a reservation that others wait for. It watches one read from the client, or
+// one write to it, which began at since and has the timeout usual. If others wait once an eighth of that time has
+// passed, or at any later moment before stop, Hurry calls setDeadline with a time in the past.
 func (a *Account) Hurry(since time.Time, usual time.Duration, setDeadline func(time.Time) error) (stop func()) {
 	if has, _ := a.HasLarge(); !has {
 		return func() {}
@@ -105,9 +109,10 @@ func (a *Account) Hurry(since time.Time, usual time.Duration, setDeadline func(t
 	}
 }
 
-// hurryEvery is how often Hurry looks for others once the client is late.
+// hurryEvery is how often Hurry checks for waiting callers once the client is late.
 const hurryEvery = time.Second
 
+// endLargeLocked marks the reservation as ending, and releases it if it covers no bytes.
 func (a *Account) endLargeLocked() {
 	if c := a.large; c != nil {
 		c.ending = true
@@ -119,7 +124,7 @@ func (a *Account) endLargeLocked() {
 	}
 }
 
-// coverLocked applies a change to the credit as far as it can, and returns the rest.
+// coverLocked applies a change of the account's bytes to its reservation as far as possible, and returns the rest.
 func (a *Account) coverLocked(bytes int64) int64 {
 	c := a.large
 	switch {
@@ -137,18 +142,20 @@ func (a *Account) coverLocked(bytes int64) int64 {
 	return bytes
 }
 
-// ReadLarge returns the result of read, for which the account needs copies times its size. If the result is large and
-// has to wait for that, ReadLarge drops it meanwhile, and calls read again.
-func ReadLarge[Result any](ctx context.Context, a *Account, copies int, read func() (_ Result, size int, _ error)) (Result, error) {
-	now, stop := context.WithCancel(ctx)
+// ReadLarge returns the result of read. For a large result, it reserves copies times its size. If it has to wait for
+// that memory, it drops the result, waits, and calls read again.
+func ReadLarge[Result any](ctx context.Context, a *Account, copies int,
+	read func() (_ Result, size int, _ error)) (Result, error) {
+	noWait, stop := context.WithCancel(ctx)
 	stop()
-	busy, _ := a.HasLarge() // with its request, so it would wait for itself
+	busy, _ := a.HasLarge() // if its request holds a reservation, the account would wait for itself
 	for {
 		result, size, err := read()
-		if err != nil || size < LargeBytes || busy || a.AwaitLarge(now, copies*size) == nil {
+		if err != nil || size < LargeBytes || busy || a.AwaitLarge(noWait, copies*size) == nil {
 			return result, err
 		}
-		if err := a.AwaitLarge(ctx, copies*(size+LargeBytes/2)); err != nil { // the next result may have a few more records
+		// The next result may have a few more records.
+		if err := a.AwaitLarge(ctx, copies*(size+LargeBytes/2)); err != nil {
 			return *new(Result), err
 		}
 	}

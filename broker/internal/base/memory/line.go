@@ -6,8 +6,8 @@ import (
 	"sync"
 )
 
-// Line is a budget for large records. Only a few of them fit, so callers wait for room, first come, first served. A
-// record that is larger than the whole budget gets it alone.
+// Line is a memory budget for large records, with a FIFO queue. Only a few such records fit, so callers wait for room.
+// A record that is larger than the whole budget gets it alone.
 type Line struct {
 	Budget
 
@@ -16,7 +16,7 @@ type Line struct {
 	halves  []*Line
 }
 
-// Reservation is a place in a Line, and then its memory.
+// Reservation is a request for memory from a Line. It waits in the queue first, and then holds the memory.
 type Reservation struct {
 	line    *Line
 	bytes   int64
@@ -45,8 +45,8 @@ func (l *Line) resize(limit int64) {
 	}
 }
 
-// Reserve calls granted when the bytes are the caller's, which may be before it returns. Any goroutine may make that
-// call, so granted must not block.
+// Reserve requests memory, and calls granted when the caller has it, which may be before Reserve returns. Any goroutine
+// may make that call, so granted must not block.
 func (l *Line) Reserve(bytes int, granted func()) *Reservation {
 	r := &Reservation{line: l, bytes: int64(bytes), granted: granted}
 	l.mu.Lock()
@@ -55,7 +55,7 @@ func (l *Line) Reserve(bytes int, granted func()) *Reservation {
 	return r
 }
 
-// Await is Reserve, but waits until ctx ends. Error: *FullError.
+// Await requests memory, and waits for it. If ctx ends first, it returns a *FullError.
 func (l *Line) Await(ctx context.Context, bytes int) (*Reservation, error) {
 	granted := make(chan struct{})
 	r := l.Reserve(bytes, func() { close(granted) })
@@ -73,14 +73,18 @@ func (l *Line) Await(ctx context.Context, bytes int) (*Reservation, error) {
 	}
 }
 
-// Read takes the steps of a read for a client. It passes read the limit to use. The last reservation lasts until ctx ends.
+// Read calls read with the size of the largest entry that it may load. If read stops at a larger one, Read reserves
+// memory for that, and calls it again. The last reservation lasts until ctx ends.
 func (l *Line) Read(ctx context.Context, read func(largest int) error) (err error) {
 	var r *Reservation
-	for err = read(Allowing(0)); Needs(err) > 0; err = read(Allowing(int(r.bytes))) {
+	err = read(Allowing(0))
+	for Needs(err) > 0 {
 		r.Release()
-		if r, err = l.Await(ctx, Needs(err)); err != nil {
+		r, err = l.Await(ctx, Needs(err))
+		if err != nil {
 			return err
 		}
+		err = read(Allowing(int(r.bytes)))
 	}
 	if r != nil {
 		context.AfterFunc(ctx, r.Release)
@@ -88,7 +92,8 @@ func (l *Line) Read(ctx context.Context, read func(largest int) error) (err erro
 	return err
 }
 
-// Hold counts bytes that are in use already. Call it before you release the reservation under which they were made.
+// Hold counts bytes that are in use already, without waiting. Call it before you release the reservation under which
+// they were allocated.
 func (l *Line) Hold(bytes int) *Reservation {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -120,14 +125,16 @@ func (r *Reservation) Release() {
 	l.grantAndUnlock()
 }
 
-// grantAndUnlock serves the callers at the front that fit. If one does not, a reservation is held, so a Release follows.
+// grantAndUnlock grants the reservations at the front of the queue that fit. If one does not fit, another is held, so a
+// Release will call grantAndUnlock again.
 func (l *Line) grantAndUnlock() {
 	var served []*Reservation
 	for len(l.waiting) > 0 && (l.Used() == 0 || l.waiting[0].bytes <= l.Free()) {
 		r := l.waiting[0]
 		l.waiting = slices.Delete(l.waiting, 0, 1)
 		l.Add(r.bytes)
-		r.held, served = true, append(served, r)
+		r.held = true
+		served = append(served, r)
 	}
 	l.mu.Unlock()
 	for _, r := range served {

@@ -4,14 +4,14 @@ import (
 	"sync"
 )
 
-// owners has the sum of the accounts of each client.
+// owners tracks how many bytes each client holds in all its accounts of one budget, so that no client takes all of it.
 type owners struct {
 	mu   sync.Mutex
 	held map[string]int64 // by name, without zeros
 }
 
-// rounded returns with how many bytes an account counts for its owner. Most changes of an account leave that as it is,
-// and need no lock.
+// rounded rounds the size of an account down to 4 KiB, which is what counts for its owner. Most changes of an account
+// leave that unchanged, and so need no lock.
 func rounded(held int64) int64 { return held &^ (4<<10 - 1) }
 
 func (o *owners) add(name string, bytes int64) {
@@ -51,8 +51,8 @@ func (a *Account) For(name string) *Account {
 	return a
 }
 
-// TakeShare is Take for what a client can have thousands of, such as readers. The owner, also an anonymous one, may
-// hold only three times what it leaves free. So it still has room for its other requests.
+// TakeShare takes bytes as Take does, for things of which a client can have thousands, such as readers. The owner, even
+// an anonymous one, may hold only three times what it leaves free. So it still has room for its other requests.
 func (a *Account) TakeShare(bytes int64) error { return a.change(bytes, shared) }
 
 // HasRoom reports whether both the budget and the owner's share of it have room, whatever the size of the account.
@@ -62,6 +62,7 @@ func (a *Account) HasRoom() bool {
 	return a.budget.Take(0) == nil && !a.exceedsShareLocked(0, needed)
 }
 
+// exceedsShareLocked reports whether more bytes would take the owner beyond its share; see For and TakeShare.
 func (a *Account) exceedsShareLocked(bytes int64, n need) bool {
 	b := a.budget
 	times := int64(7)
