@@ -11,14 +11,17 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Book has the quotas and what the clients of one node use. The zero value is ready. Its methods are safe for concurrent use.
+// Book has the quotas, and tracks what the clients of one node use. The zero value is ready. Its methods are safe for
+// concurrent use.
 type Book struct {
 	MaxConnections func() int // of the node; nil: no limit
 
-	mu     sync.Mutex        // guards the fields up to tabs, and those of a Meter from open on, and is held while tabs change
-	meters map[string]*Meter // by principal; it has at most spareMeters that are not in opened, or as many as are
-	opened map[*Meter]bool   // those with a connection or a subscription
-	open   auth.Amounts      // of all meters
+	// mu guards meters, opened, open, rules and seen, and the fields of each Meter from open on. It is also held while
+	// tabs changes.
+	mu     sync.Mutex
+	meters map[string]*Meter // by principal; see spareMeters
+	opened map[*Meter]bool   // the meters with a connection or a subscription
+	open   auth.Amounts      // the sum of Meter.open
 	rules  []auth.Rule
 	seen   Seen
 	tabs   atomic.Pointer[[]*Tab]
@@ -32,12 +35,14 @@ func (b *Book) Tabs() []*Tab {
 	return nil
 }
 
-// Set replaces the quotas, which are sorted by name. rules say who has which role. A quota that stays keeps what its clients owe.
+// Set replaces the quotas, which are sorted by name. rules say who has which role. A quota that stays keeps its current
+// usage.
 func (b *Book) Set(quotas []auth.Quota, rules []auth.Rule, nodes int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.rules = rules
-	old, tabs := b.Tabs(), make([]*Tab, len(quotas))
+	old := b.Tabs()
+	tabs := make([]*Tab, len(quotas))
 	for i, q := range quotas {
 		if at := slices.IndexFunc(old, func(t *Tab) bool { return t.Who == q.Who }); at >= 0 {
 			tabs[i] = old[at]
@@ -50,7 +55,8 @@ func (b *Book) Set(quotas []auth.Quota, rules []auth.Rule, nodes int) {
 	maps.DeleteFunc(b.seen, func(principal string, _ int64) bool { return !b.holdsLocked(principal) })
 }
 
-// spareMeters bounds the meters of clients that have gone. An issuer can have any number of users.
+// spareMeters is how many meters of disconnected clients a Book keeps, or as many as it has opened ones if that is
+// more. It needs a limit because a JWT issuer can have any number of users.
 const spareMeters = 1024
 
 // Meter returns the meter that all connections of a principal share. An anonymous client has the nil Meter.
@@ -89,10 +95,15 @@ func (b *Book) openLocked(t *Tab, l auth.Limit) (count uint64) {
 	return count
 }
 
-var errCrowded = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
-	Message: "this node keeps its last connections for clients that have few: close some, or raise limits.max-connections"}
+var errCrowded = &wire.Error{
+	Code:       wire.CodeOverloaded,
+	Bits:       wire.ErrorRetriable,
+	RetryAfter: time.Second,
+	Message:    "this node keeps its last connections for clients that have few: close some, or raise limits.max-connections",
+}
 
-// crowdedLocked reports whether a client with many connections has to leave the last ones to others.
+// crowdedLocked reports whether the node has only its last 16th of connections left, and the client has more than a
+// 64th already. Such a client has to leave the rest to others.
 func (b *Book) crowdedLocked(m *Meter) bool {
 	if b.MaxConnections == nil {
 		return false

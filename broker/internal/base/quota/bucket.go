@@ -5,34 +5,40 @@ import (
 	"time"
 )
 
-// burst is for how long the clients of a quota can save up its rate.
+// burst is for how long the clients of a quota can save up unused rate.
 const burst = 500 * time.Millisecond
 
-// bucket is a node's share of one rate. Its level may fall below 0, because a batch cannot be split.
+// bucket is the token bucket for a node's share of one rate. Its level may fall below 0, because a batch cannot be
+// split.
 type bucket struct {
-	rate, most, level float64
-	filled, used      time.Time
+	rate     float64   // tokens per second
+	capacity float64   // the capacity
+	level    float64   // the tokens in the bucket
+	filled   time.Time // when tokens were last added
+	used     time.Time // when tokens were last taken
 
-	taken    float64 // since measured
-	waited   bool    // a client has had to wait since measured
-	measured time.Time
-	recent   float64 // what the clients took in a second, on average over the last second or so
-	hungry   bool    // they would have taken more before measured
+	// The demand of the clients. A period lasts from one call of measure to the next.
+	taken    float64   // tokens taken in this period
+	waited   bool      // a client has had to wait in this period
+	measured time.Time // when this period began
+	recent   float64   // tokens taken per second, on average over the last second or so
+	hungry   bool      // the clients would have taken more in the previous period
 }
 
 // newBucket returns a full bucket.
 func newBucket(rate float64, now time.Time) bucket {
-	return bucket{rate: rate, most: rate * burst.Seconds(), level: rate * burst.Seconds(), filled: now, used: now, measured: now}
+	capacity := rate * burst.Seconds()
+	return bucket{rate: rate, capacity: capacity, level: capacity, filled: now, used: now, measured: now}
 }
 
 func (b *bucket) fill(now time.Time) {
 	if now.After(b.filled) {
-		b.level = min(b.level+b.rate*now.Sub(b.filled).Seconds(), b.most)
+		b.level = min(b.level+b.rate*now.Sub(b.filled).Seconds(), b.capacity)
 		b.filled = now
 	}
 }
 
-// delay returns how long it takes until nothing is owed, but at most a second.
+// delay returns how long it takes until the level is back at 0, but at most a second.
 func (b *bucket) delay(now time.Time) time.Duration {
 	b.fill(now)
 	if b.level >= 0 {
@@ -49,7 +55,7 @@ func (b *bucket) take(amount float64, now time.Time) {
 	b.used = now
 }
 
-// measure ends a period.
+// measure ends a period, and updates recent and hungry.
 func (b *bucket) measure(now time.Time) {
 	b.fill(now)
 	if seconds := now.Sub(b.measured).Seconds(); seconds > 0 {
@@ -61,7 +67,7 @@ func (b *bucket) measure(now time.Time) {
 	b.measured = now
 }
 
-// wants returns how much of a rate the clients at this node want.
+// wants returns the demand of the clients at this node. If they had to wait, that is the whole rate.
 func (b *bucket) wants(rate float64) float64 {
 	if b.hungry {
 		return rate
@@ -69,14 +75,16 @@ func (b *bucket) wants(rate float64) float64 {
 	return b.recent
 }
 
-// divide ends a period, and sets the node's share of a rate, of which the other nodes want others.
+// divide ends a period, and sets the node's share of a cluster-wide rate. others has the demand of each other node.
 func (b *bucket) divide(rate float64, others []float64, now time.Time) {
 	b.measure(now)
-	b.rate, b.most = shareOf(rate, b.wants(rate), others), rate/float64(len(others)+1)*burst.Seconds()
+	b.rate = shareOf(rate, b.wants(rate), others)
+	b.capacity = rate / float64(len(others)+1) * burst.Seconds()
 }
 
-// shareOf returns the part of a rate for a node that wants mine, while the other nodes want others. The shares of all nodes add up to the rate. A node
-// that wants less than an equal part gets what it wants, and the others divide the rest. If all get what they want, they divide what is left.
+// shareOf returns the max-min fair share of a rate for a node whose demand is mine. others has the demand of the other
+// nodes, and the shares of all nodes add up to the rate. A node that wants less than an equal part gets what it wants,
+// and the others divide the rest. If all get what they want, they divide what is left equally.
 func shareOf(rate, mine float64, others []float64) float64 {
 	all := append(slices.Clone(others), mine)
 	slices.Sort(all)

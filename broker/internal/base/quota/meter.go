@@ -14,19 +14,19 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Meter charges the quotas of one client. The nil Meter has none. Its methods are safe for concurrent use, and without a quota they take no lock
-// for a record.
+// Meter charges the quotas of one client. The nil Meter has none. Its methods are safe for concurrent use. For a client
+// without a quota, they take no lock for a record.
 type Meter struct {
 	book      *Book
 	principal string
-	turns     [Read + 1]chan struct{} // see Await
+	turns     [Read + 1]chan struct{} // for each flow, a lock among the callers that wait; see retry
 	bound     atomic.Pointer[binding]
 	open      auth.Amounts // connections and subscriptions, also without a quota: one may come later
 	noted     string       // the principal for Seen; empty if it does not belong there
 	notedBy   *[]*Tab      // the tabs by which noted was chosen
 }
 
-// binding has the tabs of a meter, out of all tabs that the book had at one time.
+// binding caches the tabs that apply to a meter (own). It is valid while the book has the tabs all.
 type binding struct {
 	all *[]*Tab
 	own []*Tab
@@ -43,7 +43,10 @@ func (m *Meter) Tabs() []*Tab {
 		return nil
 	}
 	if bound == nil || bound.all != all {
-		bound = &binding{all, slices.DeleteFunc(slices.Clone(*all), func(t *Tab) bool { return !auth.Holds(t.Terms().Holders, m.principal) })}
+		own := slices.DeleteFunc(slices.Clone(*all), func(t *Tab) bool {
+			return !auth.Holds(t.Terms().Holders, m.principal)
+		})
+		bound = &binding{all: all, own: own}
 		m.bound.Store(bound)
 	}
 	return bound.own
@@ -56,7 +59,7 @@ type Flow int
 const (
 	Store Flow = iota // records that a client publishes to a stream
 	Pass              // messages that it publishes, and no stream stores
-	Read
+	Read              // records that it reads
 )
 
 // limits returns the limits of the flow's bytes and records.
@@ -67,8 +70,9 @@ func (f Flow) limits() (bytes, records auth.Limit) {
 	return auth.PublishBytes, auth.PublishRecords
 }
 
-// Delay returns 0 if the client may go on, and otherwise when it shall ask again. A client that may go on can take any amount at once. Then it and
-// the others of its quota wait until the rate has paid for that.
+// Delay returns 0 if the client may continue, and otherwise how long it should wait before it asks again. A client that
+// may continue can take any amount at once. It and the other clients of its quota then wait until the rate has made up
+// for that.
 func (m *Meter) Delay(f Flow) (delay time.Duration) {
 	for _, t := range m.Tabs() {
 		delay = max(delay, t.delay(f, time.Now()))
@@ -76,8 +80,8 @@ func (m *Meter) Delay(f Flow) (delay time.Duration) {
 	return askAgain(delay)
 }
 
-// Take is Delay and, if that is 0, Charge in one step. So of several clients that come at once, only one can exceed a rate.
-// It does not wait for a rate of which it takes nothing.
+// Take returns the same as Delay, and charges the amounts in the same step if that is 0. So of several concurrent
+// clients, only one can exceed a rate. It ignores a rate of which it takes nothing.
 func (m *Meter) Take(f Flow, records, bytes int) time.Duration {
 	tabs := m.Tabs()
 	for i, t := range tabs {
@@ -91,7 +95,7 @@ func (m *Meter) Take(f Flow, records, bytes int) time.Duration {
 	return 0
 }
 
-// askAgain adds a random part to a delay, so that the same client does not come first each time.
+// askAgain limits a delay, and adds jitter, so that the same client does not come first each time.
 func askAgain(delay time.Duration) time.Duration {
 	if delay == 0 {
 		return 0
@@ -99,7 +103,7 @@ func askAgain(delay time.Duration) time.Duration {
 	return min(delay, longestDelay) + rand.N(time.Millisecond)
 }
 
-// longestDelay is after how long a client asks again at the latest. The node's share of a rate may have grown by then.
+// longestDelay is the longest wait before a client asks again. The node's share of a rate may have grown by then.
 const longestDelay = 20 * time.Millisecond
 
 // Await waits until Delay is 0. It calls waiting, unless that is nil, before each pause.
@@ -107,7 +111,7 @@ func (m *Meter) Await(ctx context.Context, f Flow, waiting func()) error {
 	return m.retry(ctx, f, waiting, func() time.Duration { return m.Delay(f) })
 }
 
-// Pay is Await for Take. After an error, it has charged nothing.
+// Pay waits until Take succeeds. It calls waiting as Await does. After an error, it has charged nothing.
 func (m *Meter) Pay(ctx context.Context, f Flow, records, bytes int, waiting func()) error {
 	return m.retry(ctx, f, waiting, func() time.Duration { return m.Take(f, records, bytes) })
 }
@@ -117,7 +121,7 @@ func (m *Meter) retry(ctx context.Context, f Flow, waiting func(), try func() ti
 	if try() == 0 {
 		return nil
 	}
-	if waiting == nil { // thousands may wait, and only the first asks again
+	if waiting == nil { // thousands may wait, so only one at a time polls
 		select {
 		case m.turns[f] <- struct{}{}:
 			defer func() { <-m.turns[f] }()
@@ -136,7 +140,7 @@ func (m *Meter) retry(ctx context.Context, f Flow, waiting func(), try func() ti
 	return nil
 }
 
-// portion is for how long a client may take the whole rate at once, if the node can choose.
+// portion sets the size of a read, if the node can choose it: what the rate allows in this time.
 const portion = 200 * time.Millisecond
 
 // Rates returns the lowest rates of the client's quotas.
@@ -150,7 +154,7 @@ func (m *Meter) Rates(f Flow) (r wire.Rates) {
 	return r
 }
 
-// Part returns which part of so many records and bytes the client should read at once; at most 1.
+// Part returns the fraction of these records and bytes that the client should read at once; at most 1.
 func (m *Meter) Part(records, bytes int) float64 {
 	part := func(rate uint64, amount int) float64 {
 		if rate == 0 || amount == 0 {
@@ -179,7 +183,8 @@ func (m *Meter) MayStore() error {
 	return nil
 }
 
-// Open counts a connection or a subscription until the caller calls end, unless a quota refuses it. end is never nil, and may be called again.
+// Open counts a connection or a subscription until the caller calls end, unless a quota refuses it. end is never nil,
+// and may be called more than once.
 func (m *Meter) Open(l auth.Limit) (end func(), err error) {
 	if m == nil {
 		return func() {}, nil
@@ -200,7 +205,7 @@ func (m *Meter) Open(l auth.Limit) (end func(), err error) {
 	return m.countLocked(l), nil
 }
 
-// Resume is Open for a subscription that has moved here from another node. No quota refuses it.
+// Resume counts a subscription that has moved here from another node, until the caller calls end. No quota refuses it.
 func (m *Meter) Resume() (end func()) {
 	if m == nil {
 		return func() {}
@@ -226,8 +231,8 @@ func (m *Meter) countLocked(l auth.Limit) (end func()) {
 	})
 }
 
-// Keep counts bytes of publishes that wait in the node for the client's rate, unless a quota has most such bytes already. The caller calls end when
-// they have left.
+// Keep counts the bytes of publishes that wait in the node for the client's rate. It refuses them if one of the quotas
+// has most such bytes already. The caller calls end when they have left.
 func (m *Meter) Keep(bytes, most int64) (end func(), kept bool) {
 	tabs := m.Tabs()
 	for _, t := range tabs {

@@ -6,8 +6,9 @@ import (
 	"sync/atomic"
 )
 
-// Pacer slows a connection down to the rates at which its client may read. It is for a front end that cannot hold back the sources of messages. The front end
-// tells it of each record that it queues for the client. The zero value with Ctx is ready.
+// Pacer throttles the writes to a connection to the read rates of its client's quotas. It is for a front end that
+// cannot pause the sources of its messages. The front end calls Queued for each record that it queues for the client,
+// and Next before each write. Only Ctx has to be set.
 type Pacer struct {
 	Ctx   context.Context
 	Meter atomic.Pointer[Meter]
@@ -21,7 +22,8 @@ func (p *Pacer) Queued(bytes int) {
 	if len(p.Meter.Load().Tabs()) > 0 {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.records, p.bytes = p.records+1, p.bytes+bytes
+		p.records++
+		p.bytes += bytes
 	}
 }
 
@@ -36,8 +38,9 @@ func (p *Pacer) Full() bool {
 	return m.Part(p.records, p.bytes) < 1
 }
 
-// Next returns how many of the next bytes the front end may write: at least one, and up to most. all is how many wait, with the records and what the protocol
-// puts around them. It waits only while records are queued; see Meter.Await for waiting.
+// Next returns how many of the queued bytes the front end may write now: at least one, and up to most. all is the
+// number of queued bytes, including the protocol's framing. Next waits for the quota only if records are queued; see
+// Meter.Await for the argument waiting.
 func (p *Pacer) Next(most, all int, waiting func()) int {
 	m := p.Meter.Load()
 	most, records, bytes := p.take(m, most, all)
@@ -48,18 +51,23 @@ func (p *Pacer) Next(most, all int, waiting func()) int {
 	return most
 }
 
-// leastPart is up to which size a Pacer does not split a record.
+// leastPart is the size up to which a Pacer does not split a record.
 const leastPart = 1 << 10
 
-// take returns how many of most bytes fit the rates, and the part of the queued records that is in them, as if all records had the same size.
+// take returns how many of most bytes fit the rates. It removes the records and record bytes in that part from the
+// queued ones, and returns them. It assumes that all records have the same size.
 func (p *Pacer) take(m *Meter, most, all int) (fit, records, bytes int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.records == 0 {
 		return most, 0, 0
 	}
-	fit = min(most, max(int(m.Part(p.records, p.bytes)*float64(all)), min(all/p.records+1, leastPart)))
-	records, bytes = p.records*fit/all, p.bytes*fit/all
-	p.records, p.bytes = p.records-records, p.bytes-bytes
+	allowed := int(m.Part(p.records, p.bytes) * float64(all))
+	oneRecord := min(all/p.records+1, leastPart)
+	fit = min(most, max(allowed, oneRecord))
+	records = p.records * fit / all
+	bytes = p.bytes * fit / all
+	p.records -= records
+	p.bytes -= bytes
 	return fit, records, bytes
 }

@@ -11,13 +11,17 @@ import (
 type Report struct {
 	Used    auth.Amounts `json:"used"`              // rates, connections and subscriptions
 	Hungry  []auth.Limit `json:"hungry,omitempty"`  // the rates of which the clients want more
-	Reached []auth.Limit `json:"reached,omitempty"` // the limits that have slowed down or refused a client within reachedFor
-	Recent  []auth.Limit `json:"-"`                 // those of them within recentFor
-	Hits    auth.Amounts `json:"-"`                 // how often, since the node knows the quota
+	Reached []auth.Limit `json:"reached,omitempty"` // the limits that have throttled or refused a client within reachedFor
+	Recent  []auth.Limit `json:"-"`                 // the limits that have done so within recentFor
+	Hits    auth.Amounts `json:"-"`                 // how often each has, since the node knows the quota
 	Stored  uint64       `json:"-"`                 // bytes in the cluster
 }
 
-const reachedFor, recentFor = time.Minute, 10 * time.Second
+// How long a limit stays in Report.Reached and in Report.Recent after it was hit.
+const (
+	reachedFor = time.Minute
+	recentFor  = 10 * time.Second
+)
 
 // Report returns what the clients of a quota use at this node.
 func (b *Book) Report(t *Tab, now time.Time) (r Report) {
@@ -67,6 +71,7 @@ func (t *Tab) Share(others []Report, stored uint64, now time.Time) {
 	}
 	// The nodes take only half of what is left, because stored lacks the records that are on their way to the logs.
 	most := limits[auth.StoredBytes]
-	t.stored, t.room = stored, float64(most-min(stored, most))/nodes/2
+	t.stored = stored
+	t.room = float64(most-min(stored, most)) / nodes / 2
 	t.granted = t.room
 }

@@ -14,6 +14,7 @@ type Streams struct {
 	shares map[uint64]*streamShare
 }
 
+// streamShare is this node's token bucket for one stream.
 type streamShare struct {
 	bucket
 	limit uint64 // of the whole cluster
@@ -22,16 +23,18 @@ type streamShare struct {
 // Demand is how many bytes a second the publishers at one node want, by the id of the stream.
 type Demand map[uint64]float64
 
-// shortestRetry keeps a throttled client from sending each small batch twice. What it saves up meanwhile is not lost.
+// shortestRetry is added to each delay, so that a throttled client does not send each small batch twice. The bucket
+// keeps the tokens that accrue meanwhile.
 const shortestRetry = 10 * time.Millisecond
 
-// Delay returns 0 if a stream takes a batch of any size now, and otherwise when the client shall try again. Until the
+// Delay returns 0 if a stream accepts a batch of any size now, and otherwise how long the client should wait. Until the
 // next Share, the node has an equal share of a new limit.
 func (s *Streams) Delay(stream, limit uint64, nodes int, now time.Time) time.Duration {
 	return s.Take(stream, limit, nodes, 0, now)
 }
 
-// Take is Delay and, if that is 0, Charge in one step. So of several batches that come at once, only one can exceed the rate.
+// Take returns the same as Delay, and charges the bytes in the same step if that is 0. So of several concurrent
+// batches, only one can exceed the rate.
 func (s *Streams) Take(stream, limit uint64, nodes, bytes int, now time.Time) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -40,7 +43,7 @@ func (s *Streams) Take(stream, limit uint64, nodes, bytes int, now time.Time) ti
 		if s.shares == nil {
 			s.shares = make(map[uint64]*streamShare)
 		}
-		share = &streamShare{newBucket(float64(limit)/float64(max(nodes, 1)), now), limit}
+		share = &streamShare{bucket: newBucket(float64(limit)/float64(max(nodes, 1)), now), limit: limit}
 		s.shares[stream] = share
 	}
 	if delay := share.delay(now); delay > 0 { // the jitter gives each client the same chance to come first
@@ -50,7 +53,8 @@ func (s *Streams) Take(stream, limit uint64, nodes, bytes int, now time.Time) ti
 	return 0
 }
 
-// Charge counts bytes without a wait. A negative number gives back what the node has not stored after all.
+// Charge counts bytes without checking the limit. A negative number refunds bytes that the node has not stored after
+// all.
 func (s *Streams) Charge(stream uint64, bytes int, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -59,7 +63,7 @@ func (s *Streams) Charge(stream uint64, bytes int, now time.Time) {
 	}
 }
 
-// Demand returns what the publishers at this node have wanted before the last Share.
+// Demand returns the demand of the publishers at this node, as the last Share has measured it.
 func (s *Streams) Demand() Demand {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -76,7 +80,8 @@ func (s *Streams) Keep(limited func(stream uint64) bool, now time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	maps.DeleteFunc(s.shares, func(stream uint64, share *streamShare) bool {
-		return !limited(stream) || share.level >= 0 && now.Sub(share.used) > idleShare
+		idle := share.level >= 0 && now.Sub(share.used) > idleShare
+		return !limited(stream) || idle
 	})
 	return len(s.shares) > 0
 }

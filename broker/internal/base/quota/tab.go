@@ -10,10 +10,12 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Tab is the account of one quota at one node. Its methods are safe for concurrent use.
+// Tab is the account of one quota at one node: its limits, and how much of them is used. Its methods are safe for
+// concurrent use.
 type Tab struct {
-	Who string
-	// Turn holds an item while a client of the quota makes a stream or a consumer through this node. Making has its name.
+	Who string // the name of the quota
+	// Turn is a lock. It holds an item while a client of the quota creates a stream or a consumer through this node.
+	// Making then has the name of that.
 	Turn   chan struct{}
 	Making atomic.Pointer[Making]
 
@@ -22,22 +24,23 @@ type Tab struct {
 
 	mu      sync.Mutex // guards the fields below
 	buckets [rates]bucket
-	stored  uint64  // bytes in the cluster at the last settlement
-	room    float64 // bytes that this node may store until the next one
-	granted float64 // room at the start of the period
-	hits    auth.Amounts
-	hitAt   [len(auth.Amounts{})]time.Time
+	stored  uint64                         // bytes in the cluster at the last Share
+	room    float64                        // bytes that this node may store until the next Share
+	granted float64                        // room right after the last Share
+	hits    auth.Amounts                   // how often each limit has throttled or refused a client
+	hitAt   [len(auth.Amounts{})]time.Time // when it last did
 }
 
-// Terms are the limits of a quota, and the names of the clients that it holds for. They never change.
+// Terms are the limits of a quota, and the names of the clients that it applies to (its holders). They are immutable.
 type Terms struct {
 	Limits  auth.Amounts
 	Holders []string
-	// Principals are the holders, also with the groups that they have shown. Their permissions say what the quota counts.
+	// Principals are the holders, also combined with the groups in their JWTs. The quota counts the streams and
+	// consumers that these may use.
 	Principals []string
 }
 
-// Making is a stream or a consumer that is being made.
+// Making is a stream or a consumer that is being created.
 type Making struct {
 	Limit auth.Limit `json:"limit"`
 	Name  string     `json:"name"`
@@ -46,14 +49,16 @@ type Making struct {
 // rates is how many of the limits are rates. They come first.
 const rates = auth.ReadRecords + 1
 
-// Terms returns the present terms.
+// Terms returns the current terms.
 func (t *Tab) Terms() *Terms { return t.terms.Load() }
 
-// set changes the terms. Until the next settlement, the node has an equal share of a new rate, and stores nothing under a new limit.
+// set changes the terms. Until the next Share, the node has an equal share of a new rate, and stores nothing under a
+// new limit of stored bytes.
 func (t *Tab) set(terms *Terms, nodes int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	limits, before := terms.Limits, auth.Amounts{}
+	limits := terms.Limits
+	before := auth.Amounts{}
 	if old := t.terms.Swap(terms); old != nil {
 		before = old.Limits
 	}
@@ -68,17 +73,19 @@ func (t *Tab) set(terms *Terms, nodes int) {
 		}
 	}
 	if limits[auth.StoredBytes] != before[auth.StoredBytes] {
-		t.room, t.granted = 0, 0
+		t.room = 0
+		t.granted = 0
 	}
 }
 
 func (t *Tab) delay(f Flow, now time.Time) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.delayLocked(f, true, true, now)
+	const checkRecords, checkBytes = true, true
+	return t.delayLocked(f, checkRecords, checkBytes, now)
 }
 
-// delayLocked looks at the limits for records, at those for bytes, or at both.
+// delayLocked returns how long a client has to wait because of the limit on records, the limit on bytes, or both.
 func (t *Tab) delayLocked(f Flow, records, bytes bool, now time.Time) (delay time.Duration) {
 	limits := &t.Terms().Limits
 	await := func(l auth.Limit) {
@@ -98,7 +105,7 @@ func (t *Tab) delayLocked(f Flow, records, bytes bool, now time.Time) (delay tim
 		return delay
 	}
 	await(ofBytes)
-	if f == Store && t.room <= 0 && t.stored < limits[auth.StoredBytes] { // the next settlement tells whether there is room
+	if f == Store && t.room <= 0 && t.stored < limits[auth.StoredBytes] { // the next Share tells whether there is room
 		return longestDelay
 	}
 	return delay
@@ -130,6 +137,7 @@ func (t *Tab) chargeLocked(f Flow, records, bytes float64, now time.Time) {
 	}
 }
 
+// mayStore returns an error if the quota's streams have reached the limit of stored bytes.
 func (t *Tab) mayStore() error {
 	most := t.Terms().Limits[auth.StoredBytes]
 	if most == 0 {
@@ -149,7 +157,7 @@ func (t *Tab) hitLocked(l auth.Limit, now time.Time) {
 	t.hitAt[l] = now
 }
 
-// refusals says for each count what is counted, and what the client can do.
+// refusals has two phrases for the error of each limit: what is counted, and what the client can do.
 var refusals = map[auth.Limit][2]string{
 	auth.Connections:   {"connections to this node", "close some"},
 	auth.Subscriptions: {"subscriptions at this node", "end some"},
@@ -166,7 +174,8 @@ func (t *Tab) Refuse(l auth.Limit, has uint64) error {
 	most := t.Terms().Limits[l]
 	words := refusals[l]
 	err := &wire.Error{Code: wire.CodeLimit, Value: most, Message: fmt.Sprintf(
-		"%s has %d %s, and its quota %s is %d: %s, or let an administrator raise it with `tidewire quota set`", t.Who, has, words[0], l, most, words[1])}
+		"%s has %d %s, and its quota %s is %d: %s, or let an administrator raise it with `tidewire quota set`",
+		t.Who, has, words[0], l, most, words[1])}
 	if l == auth.Connections { // clients retry without end, which would hide the other limits from the application
 		err.Bits = wire.ErrorRetriable
 		err.RetryAfter = time.Second

@@ -8,8 +8,9 @@ import (
 	"github.com/tidewire/tidewire/internal/auth"
 )
 
-// A quota counts the streams and consumers that its holders may use. If a holder is the user of an issuer, that depends
-// on the groups in the user's JWTs. So the nodes tell each other the principals that they have seen.
+// A quota counts the streams and consumers that its holders may use. If a holder is a user of a JWT issuer, that
+// depends on the groups in the user's JWTs. A principal is a user's name together with such groups. The nodes tell each
+// other the principals that they have seen.
 //
 // The quota of a group counts only what the group itself may use. Otherwise one member with more permissions would
 // fill it, merely by signing in.
@@ -21,7 +22,8 @@ const (
 	mostSeen = 4096
 )
 
-// Seen has the principals of the holders of quotas, with the groups that matter, and when they were last used, in Unix ms.
+// Seen maps the principals of the holders of quotas to the time of their last use, in Unix ms. A principal has only the
+// groups that matter to the ACLs.
 type Seen map[string]int64
 
 // Seen returns the principals that the node knows, and forgets those that are too old.
@@ -51,12 +53,13 @@ func (b *Book) Learn(seen Seen) {
 	}
 }
 
-// noteLocked records that a client uses the node.
+// noteLocked records that the principal of a meter is in use now, if it has groups and holds a quota.
 func (b *Book) noteLocked(m *Meter) {
 	if tabs := b.tabs.Load(); m.notedBy != tabs { // the rules have changed
 		m.notedBy = tabs
 		m.noted = ""
-		if hasGroups := auth.NameIn(m.principal) != m.principal; hasGroups && b.holdsLocked(m.principal) {
+		hasGroups := auth.NameIn(m.principal) != m.principal
+		if hasGroups && b.holdsLocked(m.principal) {
 			m.noted = auth.Relevant(m.principal, b.rules, nil)
 		}
 	}
@@ -65,11 +68,14 @@ func (b *Book) noteLocked(m *Meter) {
 	}
 }
 
-// holdsLocked reports whether the name in a principal is that of a holder.
+// holdsLocked reports whether any quota applies to the user of a principal.
 func (b *Book) holdsLocked(principal string) bool {
-	return slices.ContainsFunc(b.Tabs(), func(t *Tab) bool { return auth.Holds(t.Terms().Holders, auth.NameIn(principal)) })
+	return slices.ContainsFunc(b.Tabs(), func(t *Tab) bool {
+		return auth.Holds(t.Terms().Holders, auth.NameIn(principal))
+	})
 }
 
+// seeLocked records a use of a principal at a time, unless it is new and b.seen is full.
 func (b *Book) seeLocked(principal string, at int64) {
 	last, known := b.seen[principal]
 	if !known && len(b.seen) >= mostSeen {
@@ -84,6 +90,7 @@ func (b *Book) seeLocked(principal string, at int64) {
 	}
 }
 
+// renewTermsLocked updates Terms.Principals of all quotas after a change of b.seen.
 func (b *Book) renewTermsLocked() {
 	for _, t := range b.Tabs() {
 		old := t.Terms()
