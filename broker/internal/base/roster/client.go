@@ -11,7 +11,7 @@ import (
 	"github.com/tidewire/tidewire/internal/diagnose"
 )
 
-// The protocols in which a client can come.
+// The protocols that a client can use.
 const (
 	Native = "native"
 	NATS   = "nats"
@@ -68,7 +68,8 @@ func (c *counter) add(records, bytes int) {
 	}
 }
 
-// Use is something that a client has done on its connection. The admin API has a message of that name, which explains the fields.
+// Use is something that a client has done on its connection. The admin API has a message of that name, which explains
+// the fields.
 type Use struct {
 	Kind     string `json:"kind"`
 	Stream   string `json:"stream,omitempty"`
@@ -91,7 +92,8 @@ const (
 	mostName     = 256 // bytes
 )
 
-// Note remembers a use that the node has allowed. It copies the texts. It takes a lock, so a front end calls it for a request, not for each record.
+// Note remembers a use that the node has allowed. It copies the texts. It takes a lock, so a front end calls it for a
+// request, not for each record.
 func (c *Client) Note(u Use) {
 	if c == nil {
 		return
@@ -103,7 +105,12 @@ func (c *Client) Note(u Use) {
 	case len(c.uses) == mostUses || len(u.Stream)+len(u.Subject)+len(u.Consumer) > mostUseBytes:
 		c.moreUses = true
 	default:
-		c.uses = append(c.uses, Use{strings.Clone(u.Kind), strings.Clone(u.Stream), strings.Clone(u.Subject), strings.Clone(u.Consumer)})
+		c.uses = append(c.uses, Use{
+			Kind:     strings.Clone(u.Kind),
+			Stream:   strings.Clone(u.Stream),
+			Subject:  strings.Clone(u.Subject),
+			Consumer: strings.Clone(u.Consumer),
+		})
 	}
 }
 
@@ -114,24 +121,32 @@ func (c *Client) Remove() bool {
 	}
 	c.mu.Lock()
 	c.creditLocked(time.Now())
-	c.seeLocked(time.Now(), true)
+	const ends = true
+	c.seeLocked(time.Now(), ends)
 	c.mu.Unlock()
 	r := c.roster
 	r.mu.Lock()
 	_, there := r.clients[c.key]
 	delete(r.clients, c.key)
 	r.mu.Unlock()
-	if host := c.identity.Remote.Addr(); there && time.Since(c.since) < diagnose.FailureStep && c.protocol != HTTP {
-		r.ShortLived.Add(diagnose.Failure{Words: c.name,
-			Kind: diagnose.ShortLived, Protocol: c.protocol, User: c.identity.Name, Client: host.String()})
+	if there && time.Since(c.since) < diagnose.FailureStep && c.protocol != HTTP {
+		r.ShortLived.Add(diagnose.Failure{
+			Kind:     diagnose.ShortLived,
+			Protocol: c.protocol,
+			User:     c.identity.Name,
+			Client:   c.identity.Remote.Addr().String(),
+			Words:    c.name,
+		})
 	}
 	return there
 }
 
-// A rate is the difference between the counters now and in the oldest sample. The node takes a sample every five seconds, as for streams.
+// A rate is the difference between the counters now and in the oldest sample. The node takes a sample every five
+// seconds, as for streams.
 const (
 	samples = 3
-	// shortestRate is the least time over which a rate is taken, so that the first records of a new client do not count as a high rate.
+	// shortestRate is the least time over which a rate is taken, so that the first records of a new client do not count
+	// as a high rate.
 	shortestRate = 5 * time.Second
 )
 
@@ -143,11 +158,11 @@ type sample struct {
 
 type amount struct{ records, bytes uint64 }
 
-func (c *counter) load() amount { return amount{c.records.Load(), c.bytes.Load()} }
+func (c *counter) load() amount { return amount{records: c.records.Load(), bytes: c.bytes.Load()} }
 
 // measureLocked returns the counters, and whether they have changed since the newest sample.
 func (c *Client) measureLocked(now time.Time) (s sample, changed bool) {
-	s = sample{now, c.published.load(), c.read.load()}
+	s = sample{at: now, published: c.published.load(), read: c.read.load()}
 	newest := &c.samples[samples-1]
 	return s, s.published != newest.published || s.read != newest.read
 }
@@ -161,7 +176,8 @@ func (c *Client) sample(now time.Time) {
 		c.active = now
 	}
 	c.creditLocked(now)
-	c.seeLocked(now, false)
+	const ends = false
+	c.seeLocked(now, ends)
 	copy(c.samples[:], c.samples[1:])
 	c.samples[samples-1] = s
 }
@@ -189,6 +205,7 @@ type Traffic struct {
 	ByteRate   float64 `json:"byte_rate"`
 }
 
+// describe returns the Info of the client, which is connected to the node with this number.
 func (c *Client) describe(node uint64, now time.Time, withUses bool) Info {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -196,10 +213,23 @@ func (c *Client) describe(node uint64, now time.Time, withUses bool) Info {
 	oldest := &c.samples[0]
 	seconds := max(now.Sub(oldest.at), shortestRate).Seconds()
 	traffic := func(is, was amount) Traffic {
-		return Traffic{is.records, is.bytes, float64(is.records-was.records) / seconds, float64(is.bytes-was.bytes) / seconds}
+		return Traffic{
+			Records:    is.records,
+			Bytes:      is.bytes,
+			RecordRate: float64(is.records-was.records) / seconds,
+			ByteRate:   float64(is.bytes-was.bytes) / seconds,
+		}
 	}
-	info := Info{ID: idPrefix(node) + c.key, Node: node, Door: c.protocol, Name: c.name, Identity: c.identity, Since: c.since,
-		Published: traffic(s.published, oldest.published), Read: traffic(s.read, oldest.read)}
+	info := Info{
+		ID:        idPrefix(node) + c.key,
+		Node:      node,
+		Door:      c.protocol,
+		Name:      c.name,
+		Identity:  c.identity,
+		Since:     c.since,
+		Published: traffic(s.published, oldest.published),
+		Read:      traffic(s.read, oldest.read),
+	}
 	if !changed {
 		info.Idle = max(now.Sub(c.active), 0)
 	}

@@ -40,21 +40,31 @@ func (r *Roster) Hosts(most int) []netip.Addr {
 	return slices.Collect(maps.Keys(hosts))
 }
 
-// sender names the application of a client. It leaves out a number at the end of a name, which libraries add for each instance.
+// sender identifies the application of a client. It leaves out a number at the end of the name, which libraries add for
+// each instance.
 func (c *Client) sender() diagnose.Sender {
-	return diagnose.Sender{User: c.identity.Name, Host: c.identity.Remote.Addr().String(), Door: c.protocol,
-		Name: strings.TrimRight(c.name, "0123456789")}
+	return diagnose.Sender{
+		User: c.identity.Name,
+		Host: c.identity.Remote.Addr().String(),
+		Door: c.protocol,
+		Name: strings.TrimRight(c.name, "0123456789"),
+	}
 }
 
-// Busiest returns the client that causes most of the traffic, if there is one.
+// Busiest returns the application that causes more than 60 % of the traffic, or the zero value.
 func (r *Roster) Busiest(now time.Time) diagnose.BusyClient {
 	rates := make(map[diagnose.Sender]diagnose.BusyClient)
 	total := 0.0
+	const withUses = false
 	for _, c := range r.all() {
-		if info := c.describe(0, now, false); info.Published.ByteRate+info.Read.ByteRate > 0 {
+		info := c.describe(0, now, withUses)
+		if info.Published.ByteRate+info.Read.ByteRate > 0 {
 			from := c.sender()
-			rates[from] = diagnose.BusyClient{Sender: from, Publishes: rates[from].Publishes + info.Published.ByteRate,
-				Reads: rates[from].Reads + info.Read.ByteRate}
+			rates[from] = diagnose.BusyClient{
+				Sender:    from,
+				Publishes: rates[from].Publishes + info.Published.ByteRate,
+				Reads:     rates[from].Reads + info.Read.ByteRate,
+			}
 			total += info.Published.ByteRate + info.Read.ByteRate
 		}
 	}

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	mostPublished  = 1024 // streams
-	mostPublishers = 8    // of one stream
+	maxStreams    = 1024 // how many streams Publishers remembers
+	maxPublishers = 8    // how many publishers it remembers for each
 )
 
 // Publishers remembers the busiest publishers of each stream, also after their connections have ended. The zero value
@@ -21,8 +21,8 @@ type Publishers struct {
 	of map[string][]diagnose.Publisher // by the name of the stream
 }
 
-// creditLocked passes on what the client has published since the last call. A connection has one counter, so each of
-// its streams gets all bytes.
+// creditLocked adds what the client has published since the last call to the roster's Publishers. A connection has only
+// one counter, so each stream to which it publishes gets all the bytes.
 func (c *Client) creditLocked(now time.Time) {
 	total := c.published.bytes.Load()
 	if total == c.credited {
@@ -34,18 +34,23 @@ func (c *Client) creditLocked(now time.Time) {
 			targets++
 		}
 	}
-	p := diagnose.Publisher{First: now, Last: now, Shared: targets > 1 || c.moreUses,
+	p := diagnose.Publisher{
+		First:  now,
+		Last:   now,
+		Shared: targets > 1 || c.moreUses,
 		Sender: c.visitor(),
-		Rate:   float64(total-c.credited) / diagnose.PublisherWindow.Seconds()}
+		Rate:   float64(total-c.credited) / diagnose.PublisherWindow.Seconds(),
+	}
 	for _, u := range c.uses {
 		if u.Kind == Publish && u.Stream != "" {
-			p.Stream, c.credited = u.Stream, total // only here: some front ends note the stream after the bytes
+			p.Stream = u.Stream
+			c.credited = total // only once a stream is known: some front ends report the stream after the bytes
 			c.roster.Publishers.add(&p)
 		}
 	}
 }
 
-// add adds to the entry of a client. A new client replaces the least busy one if there is no room.
+// add adds the rate of p to the entry of its client. A new client replaces the least busy one if there is no room.
 func (ps *Publishers) add(p *diagnose.Publisher) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
@@ -64,11 +69,11 @@ func (ps *Publishers) add(p *diagnose.Publisher) {
 		}
 	}
 	switch {
-	case len(all) == mostPublishers:
+	case len(all) == maxPublishers:
 		all[least] = *p
 	case ps.of == nil:
 		ps.of = map[string][]diagnose.Publisher{p.Stream: {*p}}
-	case all != nil || len(ps.of) < mostPublished:
+	case all != nil || len(ps.of) < maxStreams:
 		ps.of[p.Stream] = append(all, *p)
 	}
 }
@@ -84,7 +89,7 @@ func (ps *Publishers) Of(stream string) []diagnose.Publisher {
 func (ps *Publishers) MakeRoom(needed map[string]bool) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	if len(ps.of) == mostPublished {
+	if len(ps.of) == maxStreams {
 		maps.DeleteFunc(ps.of, func(stream string, _ []diagnose.Publisher) bool { return !needed[stream] })
 	}
 }

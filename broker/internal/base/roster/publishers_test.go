@@ -37,15 +37,15 @@ func TestPublisherRate(t *testing.T) {
 func TestPublishersAreBounded(t *testing.T) {
 	var r Roster
 	publishOnce(&r, "shop", "orders", 1e9)
-	for i := range mostPublished {
+	for i := range maxStreams {
 		publishOnce(&r, strconv.Itoa(i), "orders", 1)
 		publishOnce(&r, "shop", strconv.Itoa(i), 1)
 	}
-	if len(r.Publishers.of) != mostPublished {
+	if len(r.Publishers.of) != maxStreams {
 		t.Errorf("%d streams", len(r.Publishers.of))
 	}
 	r.Publishers.MakeRoom(map[string]bool{"orders": true})
-	if got := r.Publishers.Of("orders"); len(got) != mostPublishers || got[0].User != "shop" || len(r.Publishers.of) != 1 {
+	if got := r.Publishers.Of("orders"); len(got) != maxPublishers || got[0].User != "shop" || len(r.Publishers.of) != 1 {
 		t.Errorf("%#v", got)
 	}
 }

@@ -28,7 +28,8 @@ type Roster struct {
 var Disconnected = &wire.Error{Code: wire.CodeDisconnected, Bits: wire.ErrorRetriable,
 	Message: "an operator has disconnected this client: connect again; records that have no answer yet may still be stored"}
 
-// An id is the number of the node, a hyphen and a key. The key is random, so that no restart and no old copy of a node's data repeats it.
+// The id of a client is the number of its node, a hyphen and a key. The key is random, so that neither a restart nor an
+// old copy of a node's data repeats it.
 const keyLength = 10 // of base32: 50 bits
 
 func idPrefix(node uint64) string { return strconv.FormatUint(node, 10) + "-" }
@@ -37,16 +38,25 @@ func idPrefix(node uint64) string { return strconv.FormatUint(node, 10) + "-" }
 func NodeOf(id string) (node uint64, ok bool) {
 	number, key, _ := strings.Cut(id, "-")
 	node, err := strconv.ParseUint(number, 10, 64)
-	return node, err == nil && id == idPrefix(node)+key && len(key) == keyLength && strings.Trim(key, "abcdefghijklmnopqrstuvwxyz234567") == ""
+	validKey := len(key) == keyLength && strings.Trim(key, "abcdefghijklmnopqrstuvwxyz234567") == ""
+	return node, err == nil && id == idPrefix(node)+key && validKey
 }
 
-// Add adds a client. name is what the client says about itself. disconnect ends the connection: the roster calls it at most once, from
-// any goroutine, and it must not block.
+// Add adds a client. name is what the client says about itself. disconnect ends the connection: the roster calls it at
+// most once, from any goroutine, and it must not block.
 func (r *Roster) Add(protocol string, id auth.Identity, name string, disconnect func()) *Client {
 	now := time.Now()
-	id.WithGroups = "" // lists do not show them, and they can have 32 KiB
-	c := &Client{roster: r, key: strings.ToLower(rand.Text()[:keyLength]), protocol: protocol, identity: id, since: now, active: now, disconnect: disconnect,
-		name: shortened(name, mostName)}
+	id.WithGroups = "" // lists do not show the groups, and they can have 32 KiB
+	c := &Client{
+		roster:     r,
+		key:        strings.ToLower(rand.Text()[:keyLength]),
+		protocol:   protocol,
+		identity:   id,
+		since:      now,
+		active:     now,
+		disconnect: disconnect,
+		name:       shortened(name, mostName),
+	}
 	for i := range c.samples {
 		c.samples[i].at = now
 	}
@@ -73,13 +83,13 @@ func (r *Roster) Sample(now time.Time) {
 	r.Visitors.review(now)
 }
 
-// Query selects clients. An empty field selects all. An older node ignores a field that it does not know, and would disconnect too many
-// clients. So a new field that narrows a disconnect needs a new question between nodes.
+// Query selects clients. An empty field selects all. An older node ignores a field that it does not know, and would
+// disconnect too many clients. So a new field that narrows a disconnect needs a new kind of request between nodes.
 type Query struct {
 	IDs      []string `json:"ids,omitempty"`
 	Node     uint64   `json:"node,omitempty"`
 	User     string   `json:"user,omitempty"`
-	Door     string   `json:"door,omitempty"`
+	Door     string   `json:"door,omitempty"`     // the protocol
 	Stream   string   `json:"stream,omitempty"`   // the client has used this stream
 	Subjects []string `json:"subjects,omitempty"` // of Stream; a use of one of them counts too
 	After    string   `json:"after,omitempty"`    // only ids that sort after this one
@@ -97,13 +107,22 @@ func (q *Query) Concerns(node uint64) bool {
 
 // selects reports whether the query selects a client with this id.
 func (q *Query) selects(c *Client, id string) bool {
-	if id <= q.After || len(q.IDs) > 0 && !slices.Contains(q.IDs, id) || q.User != "" && q.User != c.identity.Name || q.Door != "" && q.Door != c.protocol {
+	if id <= q.After {
+		return false
+	}
+	otherID := len(q.IDs) > 0 && !slices.Contains(q.IDs, id)
+	otherUser := q.User != "" && q.User != c.identity.Name
+	otherProtocol := q.Door != "" && q.Door != c.protocol
+	if otherID || otherUser || otherProtocol {
 		return false
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return q.Stream == "" || slices.ContainsFunc(c.uses, func(u Use) bool {
-		return u.Stream == q.Stream || u.Stream == "" && slices.ContainsFunc(q.Subjects, func(s string) bool { return wire.Overlap(s, u.Subject) })
+		if u.Stream != "" {
+			return u.Stream == q.Stream
+		}
+		return slices.ContainsFunc(q.Subjects, func(s string) bool { return wire.Overlap(s, u.Subject) })
 	})
 }
 
@@ -112,8 +131,8 @@ type Answer struct {
 	Clients []Info `json:"clients"` // the first Query.Limit, by id
 	Count   int    `json:"count"`   // of all selected clients
 
-	// The nodes whose clients are missing. Only the node that asks the others sets them.
-	Silent []uint64 `json:"-"` // have not answered
+	// Silent lists the nodes that have not answered, so their clients are missing. Only the node that asks sets it.
+	Silent []uint64 `json:"-"`
 }
 
 // Answer answers a query for the node with this number.

@@ -9,26 +9,29 @@ import (
 )
 
 const (
-	// A client has come when it has stayed for leastStay, and has left when it has been away for leastAbsence. So neither a
-	// single command nor a reconnect is an event.
-	leastStay, leastAbsence = 10 * time.Second, 15 * time.Second
+	// A client counts as arrived when it has stayed for leastStay, and as gone when it has been away for leastAbsence.
+	// So neither a single command nor a reconnect is an event.
+	leastStay    = 10 * time.Second
+	leastAbsence = 15 * time.Second
 
 	mostVisitors = 4096
-	mostNews     = 20 // from one sample; the others wait for the next
+	mostNews     = 20 // how many visits one sample reports; the others wait for the next
 )
 
-// Visitors finds out which clients come and leave. All connections with the same name, user and host are one client, and
-// only those count that publish or read. The zero value is ready, and the methods are safe for concurrent use.
+// Visitors detects which clients arrive and leave, for the timeline. All connections with the same name, user and host
+// are one client, and only clients that publish or read count. The zero value is ready, and the methods are safe for
+// concurrent use.
 type Visitors struct {
 	mu   sync.Mutex // taken after Client.mu
 	all  map[timeline.Client]*visitor
 	news []Visit
 }
 
+// visitor is the state of one such client.
 type visitor struct {
-	first, last time.Time
+	first, last time.Time // when it was first and last seen
 	uses        []Use
-	announced   bool
+	announced   bool // its arrival was reported
 }
 
 // Visit says that a client has come or left.
@@ -39,7 +42,7 @@ type Visit struct {
 	Uses   []Use
 }
 
-// seeLocked notes that a connection exists at a time. ends says that it ends then.
+// seeLocked records that the connection exists now. ends says that it is being closed.
 func (c *Client) seeLocked(now time.Time, ends bool) {
 	if len(c.uses) == 0 {
 		return
@@ -49,7 +52,9 @@ func (c *Client) seeLocked(now time.Time, ends bool) {
 	defer vs.mu.Unlock()
 	v := vs.all[c.visitor()]
 	if v == nil {
-		if len(vs.all) >= mostVisitors || ends && len(vs.all) >= mostVisitors/2 { // short connections leave room for lasting ones
+		full := len(vs.all) >= mostVisitors
+		halfFull := len(vs.all) >= mostVisitors/2
+		if full || (ends && halfFull) { // short connections leave room for lasting ones
 			return
 		}
 		if vs.all == nil {
@@ -69,30 +74,32 @@ func (c *Client) seeLocked(now time.Time, ends bool) {
 	}
 }
 
-// review finds the news, after all connections were seen.
+// review adds the arrivals and departures to vs.news. The caller has called seeLocked for all connections.
 func (vs *Visitors) review(now time.Time) {
 	vs.mu.Lock()
 	defer vs.mu.Unlock()
 	for client, v := range vs.all {
-		left, room := now.Sub(v.last) >= leastAbsence, len(vs.news) < mostNews
+		left := now.Sub(v.last) >= leastAbsence
+		room := len(vs.news) < mostNews
 		switch {
 		case left && !v.announced:
 			delete(vs.all, client)
 		case left && room:
-			vs.news = append(vs.news, Visit{client, true, v.last, v.uses})
+			vs.news = append(vs.news, Visit{Client: client, Left: true, Time: v.last, Uses: v.uses})
 			delete(vs.all, client)
 		case !v.announced && v.last.Sub(v.first) >= leastStay && room:
 			v.announced = true
-			vs.news = append(vs.news, Visit{client, false, v.first, slices.Clone(v.uses)})
+			vs.news = append(vs.news, Visit{Client: client, Time: v.first, Uses: slices.Clone(v.uses)})
 		}
 	}
 }
 
-// News takes the visits since the last call.
+// News returns the visits since the last call.
 func (vs *Visitors) News() (news []Visit) {
 	vs.mu.Lock()
 	defer vs.mu.Unlock()
-	news, vs.news = vs.news, nil
+	news = vs.news
+	vs.news = nil
 	return news
 }
 
