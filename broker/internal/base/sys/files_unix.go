@@ -19,18 +19,18 @@ func OpenFileLimit() int {
 	return int(r.Cur)
 }
 
-// FileReserve is how many of limit descriptors are not for connections that are served. Segments need some at any time, and so do
-// connections on the way to their loop. If the node cannot create a segment, it ends.
+// FileReserve returns how many of limit file descriptors the node keeps free of served connections. Segments need some
+// at any time, and so do connections on the way to their event loop. If the node cannot create a segment, it stops.
 func FileReserve(limit int) int { return max(limit/16, min(limit/4, 32)) }
 
-// FilesFor reports whether enough descriptors are left for the reserve when c has one.
+// FilesFor reports whether the node can serve the connection c and still keep its FileReserve.
 func FilesFor(c net.Conn) bool {
 	limit := OpenFileLimit()
 	return descriptor(c) < limit-FileReserve(limit)
 }
 
-// descriptor is the number of the connection's file descriptor. The kernel gives the lowest free number, so at least as many files are
-// open, and nothing has to count them.
+// descriptor returns the number of the connection's file descriptor. The kernel assigns the lowest free number, so at
+// least that many files are open, and the node need not count them.
 func descriptor(c net.Conn) (number int) {
 	socket, ok := c.(syscall.Conn)
 	if !ok {
@@ -42,6 +42,7 @@ func descriptor(c net.Conn) (number int) {
 	return number
 }
 
+// OutOfFiles reports whether err means that the process or the system has no file descriptors left.
 func OutOfFiles(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }

@@ -7,8 +7,9 @@ import (
 	"runtime/metrics"
 )
 
-// LimitHeap has Go keep its memory to five sixths of limit, and has the garbage collector run less often below that. The environment
-// variables GOMEMLIMIT and GOGC take precedence. Live data is small, and a collection slows all clients, whichever client made the garbage.
+// LimitHeap sets Go's memory limit to five sixths of limit, and makes the garbage collector run less often below that.
+// Live data is small, and a collection slows all clients, whichever client made the garbage. The environment variables
+// GOMEMLIMIT and GOGC take precedence.
 func LimitHeap(limit int64) {
 	if os.Getenv("GOMEMLIMIT") == "" {
 		debug.SetMemoryLimit(limit / 6 * 5)
@@ -18,26 +19,27 @@ func LimitHeap(limit int64) {
 	}
 }
 
-// IdleMemory returns memory to the operating system while the node is idle. The collector would keep several times what is in use, after a
-// burst and also as the garbage of an idle node adds up.
+// IdleMemory returns memory to the operating system while the node is idle. Otherwise the collector would keep several
+// times what is in use, after a burst and also as the garbage of an idle node adds up.
 type IdleMemory struct {
-	allocated uint64 // bytes allocated since the process began, when look was last called
+	allocated uint64 // bytes allocated since the process began, when Look was last called
 	kept      uint64 // bytes that the process had after it last returned memory
-	quiet     int    // calls of look in a row that found the node idle
+	quiet     int    // calls of Look in a row that found the node idle
 }
 
 const (
-	// quietBytes is the most that an idle node allocates between two calls of look. Answering a scrape of its metrics takes some,
-	// and 1,000 idle replicated partitions take about 17 MiB.
+	// quietBytes is the most that an idle node allocates between two calls of Look. Answering a scrape of its metrics
+	// takes some, and 1,000 idle replicated partitions take about 17 MiB.
 	quietBytes = 24 << 20
 	// quietLooks is how many calls in a row must find the node idle before memory is returned.
 	quietLooks = 3
-	// leastGrowth is how much a node that stays idle grows before it returns memory again. If a sixteenth of its size is more, that counts,
-	// so that collections stay rare.
+	// leastGrowth is how much a node that stays idle must grow before it returns memory again. A large node must grow
+	// by a sixteenth of its size instead, so that collections stay rare.
 	leastGrowth = 4 << 20
 )
 
-// Look checks whether the node is idle. Call it every ten seconds: between closer calls, a busy node allocates as little as an idle one.
+// Look checks whether the node is idle, and returns memory if it has been for a while. Call it every ten seconds:
+// between closer calls, a busy node allocates as little as an idle one.
 func (m *IdleMemory) Look() {
 	sample := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}}
 	metrics.Read(sample)
@@ -50,7 +52,8 @@ func (m *IdleMemory) Look() {
 	m.quiet++
 	switch {
 	case m.quiet == quietLooks:
-		runtime.GC() // pools give up their buffers only in the second collection, and each collection at most halves a stack
+		// Pools give up their buffers only in the second collection, and each collection at most halves a stack.
+		runtime.GC()
 	case m.quiet < quietLooks || kept() < m.kept+max(leastGrowth, m.kept/16):
 		return
 	}

@@ -8,24 +8,25 @@ import (
 	"time"
 )
 
-// KeepAlive finds a client that vanished without a word from its kernel, within 15 seconds. The kernel sends probes
-// only while nothing is unacknowledged. For the other case see TCPState.Unanswered.
+// KeepAlive detects within 15 seconds that a client has vanished without closing its connection. The kernel sends
+// probes only while all data are acknowledged. For the other case, see TCPState.Unanswered.
 var KeepAlive = net.KeepAliveConfig{Enable: true, Idle: 6 * time.Second, Interval: 3 * time.Second, Count: 3}
 
-// ListenTCP binds the address.
+// ListenTCP listens on the address. Errors: *InUseError, *AddressError.
 func ListenTCP(address string) (*net.TCPListener, error) {
 	lc := net.ListenConfig{Control: limitKernelBuffer, KeepAliveConfig: KeepAlive}
 	lc.SetMultipathTCP(false) // Multipath TCP does not know the option of limitKernelBuffer
 	l, err := lc.Listen(context.Background(), "tcp", address)
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return nil, &InUseError{address, err}
+		return nil, &InUseError{address: address, err: err}
 	}
 	if err != nil {
-		return nil, &AddressError{address, err}
+		return nil, &AddressError{address: address, err: err}
 	}
 	return l.(*net.TCPListener), nil
 }
 
+// InUseError means that another socket listens on the address.
 type InUseError struct {
 	address string
 	err     error
@@ -37,6 +38,7 @@ func (e *InUseError) Error() string {
 
 func (e *InUseError) Unwrap() error { return e.err }
 
+// AddressError is any other failure to listen on an address.
 type AddressError struct {
 	address string
 	err     error

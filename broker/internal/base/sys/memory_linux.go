@@ -6,6 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// machineMemory returns the size of the machine's RAM in bytes, or math.MaxInt64 if the kernel does not tell.
 func machineMemory() int64 {
 	var info unix.Sysinfo_t
 	if err := unix.Sysinfo(&info); err != nil {

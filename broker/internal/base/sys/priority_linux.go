@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// LowerPriority gives the calling goroutine a thread of its own with a lower priority than the process's other threads. It matters only
-// when there is more work than processors.
+// LowerPriority gives the calling goroutine a thread of its own, with a lower priority than the other threads of the
+// process. That matters only when there is more work than processors.
 func LowerPriority() {
 	const nice = 5 // a third of the processor time that another thread gets
 	runtime.LockOSThread()

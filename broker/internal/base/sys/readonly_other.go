@@ -2,8 +2,8 @@
 
 package sys
 
-// ReadOnly is not known on this system. A write then fails and says so.
+// ReadOnly returns false, because it cannot tell on this system. A write then fails with its own error.
 func ReadOnly(string) bool { return false }
 
-// OutOfInodes is not known on this system.
+// OutOfInodes returns false, because it cannot tell on this system.
 func OutOfInodes(string) bool { return false }

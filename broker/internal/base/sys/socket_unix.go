@@ -16,7 +16,7 @@ import (
 // ShutdownWrite ends this node's direction of a connection. The peer reads what was sent, then EOF.
 func ShutdownWrite(fd int) { _ = unix.Shutdown(fd, unix.SHUT_WR) }
 
-// kernelUnsent is about how many bytes the kernel buffers for a new connection before it can send them. By default it buffers megabytes,
+// kernelUnsent is about how many unsent bytes the kernel buffers for a new connection. By default it buffers megabytes,
 // even for a client that reads nothing.
 const kernelUnsent = 256 << 10
 
@@ -25,19 +25,19 @@ func limitKernelBuffer(_, _ string, listener syscall.RawConn) error {
 	return listener.Control(func(fd uintptr) { setNotSentLimit(int(fd), kernelUnsent) })
 }
 
-// LiftKernelLimit removes that limit from a connection.
+// LiftKernelLimit removes the limit kernelUnsent from a connection.
 func LiftKernelLimit(fd int) { setNotSentLimit(fd, 0) }
 
-// setNotSentLimit sets how many bytes the kernel buffers for a connection before it can send them; 0 is the kernel's default. A kernel that
-// does not know the option only uses more memory.
+// setNotSentLimit sets how many unsent bytes the kernel buffers for a connection; 0 is the kernel's default. It ignores
+// errors: a kernel that does not know the option only uses more memory.
 func setNotSentLimit(fd, most int) {
 	_ = unix.SetsockoptInt(fd, unix.IPPROTO_TCP, unix.TCP_NOTSENT_LOWAT, most)
 }
 
-// WithoutZone removes the zone of a link-local address. When the connection ends, gnet gives the bytes of that string to its pool of
-// buffers, although the net package still uses them.
+// WithoutZone removes the zone of a link-local address. Otherwise, when the connection ends, gnet would put the bytes
+// of that string into its pool of buffers, although the net package still uses them.
 func WithoutZone(addr net.Addr) {
-	if tcp, ok := addr.(*net.TCPAddr); ok { // the connection's own
+	if tcp, ok := addr.(*net.TCPAddr); ok { // each connection has its own, so it may be changed
 		tcp.Zone = ""
 	}
 }
@@ -57,7 +57,7 @@ func SocketPair() (a, b net.Conn, err error) {
 	var conns [2]net.Conn
 	for i, fd := range fds {
 		f := os.NewFile(uintptr(fd), "inside")
-		c, e := net.FileConn(f) // has a duplicate of its own
+		c, e := net.FileConn(f) // it duplicates the descriptor
 		_ = f.Close()
 		conns[i] = c
 		err = errors.Join(err, e)
@@ -97,8 +97,8 @@ const (
 	lingerBytes = 1 << 20
 )
 
-// Linger closes a connection to which the node has written its last. It first reads what still comes, for a moment: if bytes arrived at a
-// closed connection, the other end might not read the node's answer.
+// Linger closes a connection after the node's last write. It first reads and discards what still arrives, for a moment:
+// bytes that reach a closed socket cause a reset, and the other end might then not read the node's answer.
 func Linger(c Conn) {
 	_ = c.CloseWrite()
 	_ = c.SetReadDeadline(time.Now().Add(lingerTime))

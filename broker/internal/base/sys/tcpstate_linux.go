@@ -6,7 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Unacknowledged is how many bytes of a connection the kernel still holds: sent and not acknowledged by the peer, or not sent yet.
+// Unacknowledged returns how many bytes of a connection the kernel still holds: those that the peer has not
+// acknowledged, and those that are not sent yet.
 func Unacknowledged(fd int) int64 {
 	n, err := unix.IoctlGetInt(fd, unix.SIOCOUTQ)
 	if err != nil {
@@ -21,12 +22,16 @@ func TCPStateOf(fd int) (s TCPState) {
 	if err != nil {
 		return s
 	}
+	retransmits := info.Unacked > 0 && info.Retransmits > 0
 	// Data that a local firewall drops count as not sent, and the kernel sends probes instead.
-	if info.Unacked > 0 && info.Retransmits > 0 || info.Notsent_bytes > 0 && info.Probes >= 3 {
-		s.Unanswered = time.Duration(min(info.Last_ack_recv, info.Last_data_recv)) * time.Millisecond // data need not count as an ack
+	probes := info.Notsent_bytes > 0 && info.Probes >= 3
+	if retransmits || probes {
+		silentMs := min(info.Last_ack_recv, info.Last_data_recv) // received data do not always count as an ack
+		s.Unanswered = time.Duration(silentMs) * time.Millisecond
 	}
 	s.RoundTrip = time.Duration(info.Rtt) * time.Microsecond
 	s.LeastRoundTrip = time.Duration(info.Min_rtt) * time.Microsecond
-	s.Sent, s.Resent = info.Data_segs_out, info.Total_retrans
+	s.Sent = info.Data_segs_out
+	s.Resent = info.Total_retrans
 	return s
 }

@@ -2,8 +2,8 @@
 
 package sys
 
-// Unacknowledged is not known on this system: bytes that the kernel holds count as taken by the client.
+// Unacknowledged returns 0, because it cannot tell on this system. Bytes that the kernel holds then count as received.
 func Unacknowledged(int) int64 { return 0 }
 
-// TCPStateOf knows nothing on this system: IdleTimeout ends connections to clients that vanished.
+// TCPStateOf returns the zero value on this system. IdleTimeout then ends the connections of vanished clients.
 func TCPStateOf(int) TCPState { return TCPState{} }
