@@ -12,11 +12,17 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// collector collects what loops and streams have counted, and the state of the node.
+// collector gives Prometheus the counters of the event loops and the streams, and the state of the node.
 type collector Metrics
 
 // separate are the metrics that other collectors collect.
-var separate = map[*Metric]bool{rpcSeconds: true, rpcCalls: true, rpcPanics: true, httpRequests: true, metricsPartial: true}
+var separate = map[*Metric]bool{
+	rpcSeconds:     true,
+	rpcCalls:       true,
+	rpcPanics:      true,
+	httpRequests:   true,
+	metricsPartial: true,
+}
 
 // Describe implements prometheus.Collector.
 func (c *collector) Describe(out chan<- *prometheus.Desc) {
@@ -27,8 +33,8 @@ func (c *collector) Describe(out chan<- *prometheus.Desc) {
 	}
 }
 
-// Collect implements prometheus.Collector. The registry calls it on a goroutine of its own, where a panic would end the node. So Collect
-// recovers, and only this collection fails.
+// Collect implements prometheus.Collector. The registry calls it on a goroutine of its own, where a panic would end the
+// node. So Collect recovers, and only this collection fails.
 func (c *collector) Collect(out chan<- prometheus.Metric) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -93,6 +99,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	})
 }
 
+// emitter sends one value of a counter or a gauge to Prometheus.
 type emitter func(m *Metric, v float64, labels ...string)
 
 // collectLoops sums what the loops have counted.
@@ -111,9 +118,12 @@ func (c *collector) collectLoops(emit emitter, s *State) {
 		}
 		return float64(total)
 	}
-	byCode := func(m *Metric, always bool, of func(*Loop) *Codes) {
+	// byCode emits a series for each code that has occurred. With withOK, it emits that of OK even if it is 0.
+	const withOK, onlyOccurred = true, false
+	byCode := func(m *Metric, alwaysOK bool, of func(*Loop) *Codes) {
 		for code := range codeCount {
-			if n := sum(func(l *Loop) *atomic.Uint64 { return &of(l)[code] }); n > 0 || code == 0 && always {
+			n := sum(func(l *Loop) *atomic.Uint64 { return &of(l)[code] })
+			if n > 0 || (code == 0 && alwaysOK) {
 				emit(m, n, codeName(code))
 			}
 		}
@@ -131,19 +141,23 @@ func (c *collector) collectLoops(emit emitter, s *State) {
 	emit(producers, level(func(l *Loop) *atomic.Int64 { return &l.Producers }))
 	emit(subscriptions, level(func(l *Loop) *atomic.Int64 { return &l.Subscriptions }))
 	emit(creditBytes, level(func(l *Loop) *atomic.Int64 { return &l.Credit }))
-	byCode(refusedConns, false, func(l *Loop) *Codes { return &l.Refused })
+	byCode(refusedConns, onlyOccurred, func(l *Loop) *Codes { return &l.Refused })
 	emit(refusedConns, sum(func(l *Loop) *atomic.Uint64 { return &l.Foreign }), "FOREIGN")
-	byCode(refusedRequests, false, func(l *Loop) *Codes { return &l.RefusedRequests })
+	byCode(refusedRequests, onlyOccurred, func(l *Loop) *Codes { return &l.RefusedRequests })
 	emit(panics, sum(func(l *Loop) *atomic.Uint64 { return &l.Panics }))
 
-	byCode(publishBatches, true, func(l *Loop) *Codes { return &l.Published })
-	byCode(publishBytes, true, func(l *Loop) *Codes { return &l.PublishedBytes })
+	byCode(publishBatches, withOK, func(l *Loop) *Codes { return &l.Published })
+	byCode(publishBytes, withOK, func(l *Loop) *Codes { return &l.PublishedBytes })
 	emit(publishRecords, sum(func(l *Loop) *atomic.Uint64 { return &l.Records }))
 
-	for _, kind := range []struct {
+	deliveries := []struct {
 		name string
 		of   func(*Loop) *Flow
-	}{{"subscribe", func(l *Loop) *Flow { return &l.Pushed }}, {"fetch", func(l *Loop) *Flow { return &l.Fetched }}} {
+	}{
+		{name: "subscribe", of: func(l *Loop) *Flow { return &l.Pushed }},
+		{name: "fetch", of: func(l *Loop) *Flow { return &l.Fetched }},
+	}
+	for _, kind := range deliveries {
 		emit(deliverBatches, sum(func(l *Loop) *atomic.Uint64 { return &kind.of(l).Batches }), kind.name)
 		emit(deliverRecords, sum(func(l *Loop) *atomic.Uint64 { return &kind.of(l).Records }), kind.name)
 		emit(deliverBytes, sum(func(l *Loop) *atomic.Uint64 { return &kind.of(l).Bytes }), kind.name)

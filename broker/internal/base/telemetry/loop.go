@@ -6,16 +6,17 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// codeCount is how many codes of the wire protocol are counted separately. 0 is OK. Codes above them all are counted with the last.
+// codeCount is how many codes of the wire protocol are counted separately. 0 is OK. Higher codes are counted with the
+// last one.
 const codeCount = 64
 
-// Codes counts by code of the wire protocol.
+// Codes has a counter for each error code of the wire protocol.
 type Codes [codeCount]atomic.Uint64
 
 // Add adds n under a code; 0 is OK.
 func (c *Codes) Add(code wire.Code, n uint64) { c[min(int(code), codeCount-1)].Add(n) }
 
-// codeName is the value of a label for a code.
+// codeName returns the value of the metric label for a code.
 func codeName(i int) string {
 	if i == 0 {
 		return "OK"
@@ -33,7 +34,8 @@ func (f *Flow) Add(batches, records, bytes uint64) {
 	f.Bytes.Add(bytes)
 }
 
-// Loop is what one event loop counts. Only that loop writes, so no addition waits for another processor's cache. Any goroutine may read.
+// Loop has the counters of one event loop. Only that loop writes them, so no addition waits for another processor's
+// cache. Any goroutine may read them.
 type Loop struct {
 	Published      Codes // batches
 	PublishedBytes Codes

@@ -7,9 +7,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// meter is a histogram in which each bucket reaches twice as far as the one before. An observation takes two atomic additions, less than
-// half the cost of a histogram of client_golang (313 instead of 724 ns for all observations of an entry). That matters because several are
-// made for each Raft entry, on the goroutine that commits.
+// meter is a histogram in which the upper bound of each bucket is twice that of the one before. An observation takes
+// two atomic additions, less than half the cost of a histogram of client_golang (313 instead of 724 ns for all
+// observations of an entry). That matters because the goroutine that commits makes several for each Raft entry.
 type meter struct {
 	unit   uint64  // upper bound of the first bucket
 	scale  float64 // divides the values that are collected: 1e9 for nanoseconds that are collected as seconds

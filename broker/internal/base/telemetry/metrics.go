@@ -23,19 +23,20 @@ type Config struct {
 	Streams int
 	// Loops is how many event loops there are.
 	Loops int
-	// State returns the state of the node when metrics are collected. Several goroutines may call it at a time.
+	// State returns the state of the node. Each collection of metrics calls it and the functions below, so several
+	// goroutines may call them at a time.
 	State func() State
-	// Quotas returns the limits of the quotas, in the same way. nil: there are none.
+	// Quotas returns the limits of the quotas. nil: there are none.
 	Quotas func() []Quota
-	// WAL returns the figures of the write-ahead log, in the same way. nil: it is off.
+	// WAL returns the figures of the write-ahead log. nil: it is off.
 	WAL func() storage.WALStats
-	// BulkWait returns for how long bulk work has yielded to small writes, in the same way. nil: not at all.
+	// BulkWait returns for how long bulk work has yielded to small writes. nil: not at all.
 	BulkWait func() time.Duration
-	// PartitionLags returns the largest consumer lags by partition, in the same way. nil: there are none.
+	// PartitionLags returns the largest consumer lags by partition. nil: there are none.
 	PartitionLags func() []PartitionLag
-	// Mirrors returns up to which Unix time in ms each mirror is complete, by label, in the same way. nil: there are none.
+	// Mirrors returns up to which Unix time in ms each mirror is complete, by label. nil: there are none.
 	Mirrors func() map[string]int64
-	// Failures returns the counts of failures, in the same way. nil: there are none.
+	// Failures returns the counts of failures. nil: there are none.
 	Failures func() map[Failure]uint64
 }
 
@@ -95,7 +96,7 @@ type Tiering struct {
 // Dropped is how many connections the node has closed for one reason.
 type Dropped = Tally
 
-// Tally is how many connections had one end: a reason for closing them, or the result of a TLS handshake.
+// Tally is how many connections had one outcome: a reason for closing them, or the result of a TLS handshake.
 type Tally struct {
 	Reason string
 	Count  int64
@@ -120,7 +121,7 @@ type Budget struct {
 	Used, Limit int64
 }
 
-// Backlog is what a consumer has not finished.
+// Backlog is the lag of a consumer: the records that it has not processed.
 type Backlog struct {
 	Stream, Consumer string
 	Records          uint64
@@ -143,7 +144,7 @@ type PartitionLag struct {
 	Records          uint64
 }
 
-// Forecast is what the node foretells.
+// Forecast is what the node predicts about its disk and its consumers.
 type Forecast struct {
 	DiskLeft  float64 // seconds until the disk is expected to be full
 	Unlearned bool    // the fields below are not known
@@ -173,8 +174,9 @@ type Metrics struct {
 	loops    []Loop
 	streams  streamSet
 
-	queue, fsync, commit, total meter
-	batches, bytes, synced      meter
+	queue, fsync, commit, total meter // the stages of the ack latency
+	batches, bytes              meter // the size of Raft entries
+	synced                      meter // the latency of fsync
 	http, calls                 *prometheus.CounterVec
 	callPanics                  prometheus.Counter
 
@@ -190,14 +192,31 @@ func latency() meter { return meter{unit: 50_000, scale: 1e9, last: 19} }
 
 // New makes the metrics of a node, with a registry of their own.
 func New(cfg Config) *Metrics {
-	m := &Metrics{registry: prometheus.NewRegistry(), cfg: cfg, loops: make([]Loop, max(cfg.Loops, 1)),
-		streams: streamSet{limit: cfg.Streams, named: make(map[string]*Stream), other: Stream{Label: OtherStreams, acks: latency()}},
-		queue:   latency(), fsync: latency(), commit: latency(), total: latency(), synced: latency(),
-		batches: meter{unit: 1, scale: 1, last: 15}, bytes: meter{unit: 256, scale: 1, last: 14}}
-	m.http = prometheus.NewCounterVec(prometheus.CounterOpts{Name: httpRequests.Name, Help: httpRequests.Help}, httpRequests.Labels)
+	m := &Metrics{
+		registry: prometheus.NewRegistry(),
+		cfg:      cfg,
+		loops:    make([]Loop, max(cfg.Loops, 1)),
+		streams: streamSet{
+			limit: cfg.Streams,
+			named: make(map[string]*Stream),
+			other: Stream{Label: OtherStreams, acks: latency()},
+		},
+		queue:   latency(),
+		fsync:   latency(),
+		commit:  latency(),
+		total:   latency(),
+		synced:  latency(),
+		batches: meter{unit: 1, scale: 1, last: 15},
+		bytes:   meter{unit: 256, scale: 1, last: 14},
+	}
+	m.http = prometheus.NewCounterVec(
+		prometheus.CounterOpts{Name: httpRequests.Name, Help: httpRequests.Help}, httpRequests.Labels)
 	m.calls = prometheus.NewCounterVec(prometheus.CounterOpts{Name: rpcCalls.Name, Help: rpcCalls.Help}, rpcCalls.Labels)
 	m.callPanics = prometheus.NewCounter(prometheus.CounterOpts{Name: rpcPanics.Name, Help: rpcPanics.Help})
-	m.registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), m.http, m.calls, m.callPanics, (*collector)(m), rpcCollector{})
+	m.registry.MustRegister(
+		collectors.NewGoCollector(),
+		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
+		m.http, m.calls, m.callPanics, (*collector)(m), rpcCollector{})
 	return m
 }
 
@@ -206,7 +225,8 @@ func (m *Metrics) Gatherer() prometheus.Gatherer { return m.registry }
 
 // Partial returns the metric that tells a client that it gets only a part of the metrics.
 func Partial(user string) prometheus.Gatherer {
-	mark := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: metricsPartial.Name, Help: metricsPartial.Help}, metricsPartial.Labels)
+	mark := prometheus.NewGaugeVec(
+		prometheus.GaugeOpts{Name: metricsPartial.Name, Help: metricsPartial.Help}, metricsPartial.Labels)
 	mark.WithLabelValues(strings.ToValidUTF8(user, "?")).Set(1)
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(mark)
@@ -219,7 +239,7 @@ func (m *Metrics) Loop(i int) *Loop { return &m.loops[i] }
 // Stream returns the counters of a stream. Each partition calls it once, and later calls Release.
 func (m *Metrics) Stream(name string) *Stream { return m.streams.take(name) }
 
-// Release returns the counters that Stream gave.
+// Release gives back the counters that Stream has returned.
 func (m *Metrics) Release(s *Stream) { m.streams.release(s) }
 
 // DamagedAtStart counts damaged ranges that recovery has found.
@@ -259,7 +279,7 @@ func (m *Metrics) Call(method string, code codes.Code) {
 	m.calls.WithLabelValues(method, code.String()).Inc()
 }
 
-// CallPanicked counts a panic in such a call.
+// CallPanicked counts a panic in a call of a gRPC service.
 func (m *Metrics) CallPanicked() { m.callPanics.Inc() }
 
 // Storage returns the observer of all logs.
@@ -278,7 +298,9 @@ func (o *storageObserver) Appended(entries int, bytes int64, sync time.Duration)
 func (o *storageObserver) Grew(int64) {}
 
 // Partition returns the observer of a partition of the stream.
-func (m *Metrics) Partition(s *Stream) raft.Observer { return &partitionObserver{m, s} }
+func (m *Metrics) Partition(s *Stream) raft.Observer {
+	return &partitionObserver{Metrics: m, stream: s}
+}
 
 type partitionObserver struct {
 	*Metrics

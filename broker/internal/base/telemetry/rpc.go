@@ -14,17 +14,19 @@ import (
 	"google.golang.org/grpc/stats"
 )
 
-// rpcView is OpenCensus's view of the calls, in milliseconds, as its gRPC plugin measures them.
+// rpcView is the OpenCensus view of the latency of gRPC calls, in milliseconds, as its gRPC plugin measures it.
 var rpcView = &view.View{
-	Name: "tidewire/rpc_latency", Description: rpcSeconds.Help,
-	Measure: ocgrpc.ServerLatency, TagKeys: []tag.Key{ocgrpc.KeyServerMethod, ocgrpc.KeyServerStatus},
+	Name:        "tidewire/rpc_latency",
+	Description: rpcSeconds.Help,
+	Measure:     ocgrpc.ServerLatency,
+	TagKeys:     []tag.Key{ocgrpc.KeyServerMethod, ocgrpc.KeyServerStatus},
 	Aggregation: view.Distribution(0.25, 0.5, 1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024, 2048, 4096, 8192, 16384, 32768),
 }
 
 var registerViews = sync.OnceValue(func() error { return view.Register(rpcView) })
 
-// ServerHandler measures and traces the calls of a gRPC server: give it to grpc.StatsHandler. Calls of methods that do not exist make no
-// series, as gRPC does not report their end.
+// ServerHandler measures and traces the calls of a gRPC server: give it to grpc.StatsHandler. Calls of methods that do
+// not exist make no series, because gRPC does not report their end.
 //
 // OpenCensus has one set of views for the process. If several nodes run in it, each shows the calls of all.
 func ServerHandler() stats.Handler {
@@ -45,13 +47,14 @@ func (rpcCollector) Collect(out chan<- prometheus.Metric) {
 	for _, producer := range metricproducer.GlobalManager().GetAll() {
 		for _, m := range producer.Read() {
 			if m.Descriptor.Name == rpcView.Name {
-				tellRPC(m, out)
+				sendRPCHistograms(m, out)
 			}
 		}
 	}
 }
 
-func tellRPC(m *metricdata.Metric, out chan<- prometheus.Metric) {
+// sendRPCHistograms converts the series of rpcView to Prometheus histograms in seconds, and sends them to out.
+func sendRPCHistograms(m *metricdata.Metric, out chan<- prometheus.Metric) {
 	for _, series := range m.TimeSeries {
 		labels := make(map[string]string, len(series.LabelValues))
 		for i, v := range series.LabelValues {
@@ -68,8 +71,10 @@ func tellRPC(m *metricdata.Metric, out chan<- prometheus.Metric) {
 				below += uint64(d.Buckets[i].Count)
 				buckets[bound/1000] = below
 			}
+			method := labels[ocgrpc.KeyServerMethod.Name()]
+			status := labels[ocgrpc.KeyServerStatus.Name()]
 			out <- prometheus.MustNewConstHistogram(rpcSeconds.desc, uint64(d.Count), d.Sum/1000, buckets,
-				labels[ocgrpc.KeyServerMethod.Name()], codeOf(labels[ocgrpc.KeyServerStatus.Name()]), labels[ocgrpc.KeyServerStatus.Name()])
+				method, codeOf(status), status)
 		}
 	}
 }

@@ -6,18 +6,21 @@ import (
 	octrace "go.opencensus.io/trace"
 )
 
-// statusTracer is the bridge's tracer with the right statuses. The bridge (v1.45.0) takes OpenCensus's codes, which are gRPC's, for the
-// three codes of OpenTelemetry: UNKNOWN (2) becomes OK, and every higher code is lost.
+// statusTracer wraps the tracer of the OpenCensus bridge, to correct the statuses of spans. The bridge (v1.45.0)
+// mistakes the codes of OpenCensus, which are gRPC's, for the three codes of OpenTelemetry: UNKNOWN (2) becomes OK, and
+// every higher code is lost.
 type statusTracer struct{ octrace.Tracer }
 
 // StartSpan implements octrace.Tracer.
-func (t statusTracer) StartSpan(ctx context.Context, name string, o ...octrace.StartOption) (context.Context, *octrace.Span) {
+func (t statusTracer) StartSpan(ctx context.Context, name string,
+	o ...octrace.StartOption) (context.Context, *octrace.Span) {
 	ctx, s := t.Tracer.StartSpan(ctx, name, o...)
 	return ctx, withStatus(s)
 }
 
 // StartSpanWithRemoteParent implements octrace.Tracer.
-func (t statusTracer) StartSpanWithRemoteParent(ctx context.Context, name string, parent octrace.SpanContext, o ...octrace.StartOption) (context.Context, *octrace.Span) {
+func (t statusTracer) StartSpanWithRemoteParent(ctx context.Context, name string, parent octrace.SpanContext,
+	o ...octrace.StartOption) (context.Context, *octrace.Span) {
 	ctx, s := t.Tracer.StartSpanWithRemoteParent(ctx, name, parent, o...)
 	return ctx, withStatus(s)
 }
@@ -39,6 +42,7 @@ func withStatus(s *octrace.Span) *octrace.Span {
 	return octrace.NewSpan(&statusSpan{SpanInterface: s.Internal(), bridged: s})
 }
 
+// statusSpan wraps a span of the bridge, and translates the status that is set on it.
 type statusSpan struct {
 	octrace.SpanInterface
 	bridged *octrace.Span

@@ -8,7 +8,8 @@ import (
 // OtherStreams is the label for the sum of all streams without a label of their own. No stream can have that name.
 const OtherStreams = "(other)"
 
-// Stream is what is counted for one stream, or for all streams without a label of their own. All partitions of a stream share it.
+// Stream has the counters of one stream, or of all streams without a label of their own. All partitions of a stream
+// share it.
 type Stream struct {
 	Label                string
 	Published, Delivered Flow
@@ -18,8 +19,8 @@ type Stream struct {
 	holders int // partitions that use it; guarded by streamSet.mu
 }
 
-// streamSet gives streams their labels. If no label is free, the stream counts among the others until it is deleted or the process ends. So
-// no counter ever goes back.
+// streamSet gives streams their own metric labels, up to a limit. If no label is free, a stream counts as OtherStreams
+// until it is deleted or the process ends. It never moves, so no counter ever decreases.
 type streamSet struct {
 	mu    sync.Mutex
 	limit int

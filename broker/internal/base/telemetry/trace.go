@@ -45,14 +45,14 @@ const (
 	complainEvery = time.Minute
 )
 
-// Tracer makes the spans of publishes and fetches, and exports them and those of the admin API. A nil Tracer traces nothing and costs a
-// comparison.
+// Tracer makes the spans of publishes and fetches, and exports them and those of the admin API. A nil Tracer traces
+// nothing, and costs only a comparison.
 type Tracer struct {
 	ratio    float64
 	provider *sdktrace.TracerProvider
-	stages   trace.Tracer
-	bridge   octrace.Tracer
-	before   octrace.Tracer
+	stages   trace.Tracer   // makes the child spans of a publish
+	bridge   octrace.Tracer // makes all other spans, through OpenCensus
+	before   octrace.Tracer // the default tracer of OpenCensus, which Stop restores
 }
 
 // The names of our own spans. Sample decides about them before they are made.
@@ -61,14 +61,18 @@ const (
 	spanFetch   = "tidewire.fetch"
 )
 
-// NewTracer begins to export spans. OpenCensus has one tracer for the process; NewTracer replaces it until Stop. It does not wait for the
-// collector.
+// NewTracer begins to export spans. OpenCensus has one tracer for the process; NewTracer replaces it until Stop. It
+// does not wait for the collector.
 func NewTracer(cfg TraceConfig) (*Tracer, error) {
-	// The exporter takes its settings from OTEL_EXPORTER_OTLP_* first. Whether it uses TLS is said here, either way. An https URL is the
-	// only option that switches TLS on and keeps the certificates of the environment; the endpoint then replaces its host.
-	opts := []otlptracegrpc.Option{otlptracegrpc.WithEndpointURL("https://localhost"), otlptracegrpc.WithEndpoint(cfg.Endpoint),
+	// The exporter takes its settings from OTEL_EXPORTER_OTLP_* first. Whether it uses TLS is said here, either way. An
+	// https URL is the only option that switches TLS on and keeps the certificates of the environment; the endpoint
+	// then replaces its host.
+	opts := []otlptracegrpc.Option{
+		otlptracegrpc.WithEndpointURL("https://localhost"),
+		otlptracegrpc.WithEndpoint(cfg.Endpoint),
 		otlptracegrpc.WithTimeout(exportTimeout),
-		otlptracegrpc.WithRetry(otlptracegrpc.RetryConfig{Enabled: false})} // the spans of an outage are not worth keeping
+		otlptracegrpc.WithRetry(otlptracegrpc.RetryConfig{Enabled: false}), // the spans of an outage are not worth keeping
+	}
 	if cfg.Insecure {
 		opts = append(opts, otlptracegrpc.WithTLSCredentials(insecure.NewCredentials()))
 	}
@@ -83,7 +87,8 @@ func NewTracer(cfg TraceConfig) (*Tracer, error) {
 			attribute.String("service.name", "tidewire"), attribute.String("service.version", cfg.Version),
 			attribute.String("service.instance.id", cfg.Node), attribute.String("tidewire.cluster", cfg.Cluster))),
 		sdktrace.WithBatcher(&quietExporter{SpanExporter: exporter, cfg: cfg},
-			sdktrace.WithMaxQueueSize(spanQueue), sdktrace.WithBatchTimeout(time.Second), sdktrace.WithExportTimeout(exportTimeout)))
+			sdktrace.WithMaxQueueSize(spanQueue), sdktrace.WithBatchTimeout(time.Second),
+			sdktrace.WithExportTimeout(exportTimeout)))
 	t.stages = t.provider.Tracer("github.com/tidewire/tidewire/broker")
 	t.before = octrace.DefaultTracer
 	opencensus.InstallTraceBridge(opencensus.WithTracerProvider(t.provider))
@@ -106,12 +111,16 @@ func (t *Tracer) Stop(ctx context.Context) error {
 // Sample decides whether the next publish or fetch is traced.
 func (t *Tracer) Sample() bool { return t != nil && (t.ratio >= 1 || rand.Float64() < t.ratio) }
 
-// sampler takes all spans of publishes and fetches, as Sample has decided about them. rest decides about the others.
+// sampler records all spans of publishes and fetches, because Sample has already chosen them. rest decides about the
+// others.
 type sampler struct{ rest sdktrace.Sampler }
 
 func (s sampler) ShouldSample(p sdktrace.SamplingParameters) sdktrace.SamplingResult {
 	if p.Name == spanPublish || p.Name == spanFetch {
-		return sdktrace.SamplingResult{Decision: sdktrace.RecordAndSample, Tracestate: trace.SpanContextFromContext(p.ParentContext).TraceState()}
+		return sdktrace.SamplingResult{
+			Decision:   sdktrace.RecordAndSample,
+			Tracestate: trace.SpanContextFromContext(p.ParentContext).TraceState(),
+		}
 	}
 	return s.rest.ShouldSample(p)
 }
@@ -131,7 +140,8 @@ type Span struct {
 // Publish begins the span of a batch that has arrived.
 func (t *Tracer) Publish(stream string, partition, records uint32, bytes int) *Span {
 	s := t.begin(spanPublish, stream, partition)
-	s.span.AddAttributes(octrace.Int64Attribute("tidewire.records", int64(records)), octrace.Int64Attribute("tidewire.bytes", int64(bytes)))
+	s.span.AddAttributes(octrace.Int64Attribute("tidewire.records", int64(records)),
+		octrace.Int64Attribute("tidewire.bytes", int64(bytes)))
 	return s
 }
 
@@ -143,7 +153,8 @@ func (t *Tracer) Fetch(stream string, partition uint32) *Span {
 func (t *Tracer) begin(name, stream string, partition uint32) *Span {
 	s := &Span{tracer: t, began: time.Now()}
 	_, s.span = t.bridge.StartSpan(context.Background(), name, octrace.WithSpanKind(octrace.SpanKindServer))
-	s.span.AddAttributes(octrace.StringAttribute("tidewire.stream", stream), octrace.Int64Attribute("tidewire.partition", int64(partition)))
+	s.span.AddAttributes(octrace.StringAttribute("tidewire.stream", stream),
+		octrace.Int64Attribute("tidewire.partition", int64(partition)))
 	return s
 }
 
