@@ -12,9 +12,9 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// Acknowledge takes what the member says about records that it got: the ack of a queue, or a commit. Partition.flush
-// stores that in the log of the partition, and then calls Client.Settled. The error says that the member does not hold
-// the records; it continues.
+// Acknowledge handles a member's CONSUMED frame: an ack for a queue, or a commit for a consumer group. Partition.flush
+// stores the result in the log of the partition, and then calls Client.Settled. An error means that the member does not
+// hold these records; the member can continue.
 func (m *Member) Acknowledge(c *wire.Consumed) error {
 	a := m.of
 	a.mu.Lock()
@@ -26,7 +26,7 @@ func (m *Member) Acknowledge(c *wire.Consumed) error {
 	a.committing = a.committing || c.Outcome == wire.OutcomeDone
 	held := false
 	switch g := m.group; {
-	case c.Stream != a.part.Stream().ID || c.Partition != a.part.Number:
+	case c.Stream != a.part.Stream().ID || c.Partition != a.part.Number: // the frame is for another partition
 	case c.Outcome == wire.OutcomeNoted:
 		held = true
 		g.notedLocked(m, c.Offset+c.Count)
@@ -46,10 +46,12 @@ func (m *Member) Acknowledge(c *wire.Consumed) error {
 		return nil
 	}
 	return &wire.Error{Code: wire.CodeNotHeld, Value: m.received, Message: fmt.Sprintf(
-		"the member does not hold all records from offset %d to %d: it took too long, or has answered them before", c.Offset, c.Offset+c.Count-1)}
+		"the member does not hold all records from offset %d to %d: it took too long, or has answered them before",
+		c.Offset, c.Offset+c.Count-1)}
 }
 
-// flushLocked has the commands go to Raft. While an entry is under way, the next one gathers.
+// flushLocked starts flush if there is work and flush is not running. While one entry is being replicated, new commands
+// collect for the next one.
 func (a *Partition) flushLocked() {
 	if !a.flushing && len(a.commands.Entries())+len(a.settling)+len(a.waiting)+len(a.after)+len(a.rosters) > 0 {
 		a.flushing = a.consumers.Requests.Go(a.flush)
@@ -71,12 +73,13 @@ func (a *Partition) flush() {
 		entries := a.commands.Entries()
 		waiting := a.waiting
 		after := a.after
-		needsMajority := a.committing || len(entries)+len(waiting)+len(after) > 0 // only the leader notes that a job begins or is extended
+		// Only the leader tracks that a job has begun or was extended, so such frames need no replication.
+		needsMajority := a.committing || len(entries)+len(waiting)+len(after) > 0
 		answers = answers[:0]
 		a.committing = false
 		for _, m := range a.settling {
 			m.settling = false
-			answers = append(answers, settlement{m, m.received})
+			answers = append(answers, settlement{member: m, count: m.received})
 		}
 		a.commands = consumers.Commands{}
 		a.settling = nil
@@ -96,7 +99,7 @@ func (a *Partition) flush() {
 			w <- err
 		}
 		if err != nil {
-			a.failed(err)
+			a.failMembers(err)
 			continue
 		}
 		for _, s := range answers {
@@ -110,8 +113,9 @@ func (a *Partition) flush() {
 	}
 }
 
-// replicate returns when a majority has the result of the entries. If they change nothing, it appends nothing to the
-// log, and a majority confirms instead that the state is current. Only flush calls it, so no other entry is on its way.
+// replicate appends the entries to the log, and returns when a majority has them. If they change nothing, it appends
+// nothing, and a majority confirms instead that the state is current. Only flush calls it, so no other entry is in
+// flight.
 func (a *Partition) replicate(entries [][]byte) error {
 	if !a.changedBy(entries) {
 		term := a.part.Raft.Group().Term() // a leader of a later term must not apply these commands over newer ones
@@ -130,16 +134,19 @@ func (a *Partition) replicate(entries [][]byte) error {
 	return nil
 }
 
+// changedBy reports whether any of the entries would change the replicated state of the consumers.
 func (a *Partition) changedBy(entries [][]byte) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return slices.ContainsFunc(entries, a.state.Changes)
 }
 
-// failed ends all members after their commands were not replicated, as the groups have gone on without them.
-func (a *Partition) failed(err error) {
+// failMembers ends all members after their commands were not replicated, because the groups in memory already assume
+// that those commands took effect.
+func (a *Partition) failMembers(err error) {
 	if !errors.Is(err, raft.ErrNotLeader) && !errors.Is(err, raft.ErrUnknownOutcome) && !errors.Is(err, raft.ErrClosed) {
-		a.consumers.Log.Error("what consumers have done could not be stored", zap.String("stream", a.part.Stream().Name), zap.Uint32("partition", a.part.Number), zap.Error(err))
+		a.consumers.Log.Error("what consumers have done could not be stored",
+			zap.String("stream", a.part.Stream().Name), zap.Uint32("partition", a.part.Number), zap.Error(err))
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()

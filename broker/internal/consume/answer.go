@@ -19,10 +19,10 @@ type consumersRequest struct {
 
 	// Range limits a request for all consumers.
 	Range   api.ConsumerRange `json:"range,omitzero"`
-	through string            // see lastOfPage
+	through string            // the last name on the page; see lastOfPage
 
 	Stamp Stamp `json:"stamp,omitzero"`
-	// Routine asks for less exact counts, as every node asks all the time.
+	// Routine accepts less exact counts. Every node sends such requests periodically, so they must be cheap.
 	Routine bool `json:"routine,omitempty"`
 
 	// Redriven names a queue that has no dead letters left. The answer has no states.
@@ -35,16 +35,17 @@ type consumersRequest struct {
 	// Groups asks only for what Consumers.Groups returns.
 	Groups bool `json:"groups,omitempty"`
 
-	// First is the number of a stream. The node answers only with the consumers of its partition 0, if it leads that.
+	// First is the ID of a stream. The node answers only with the consumers of its partition 0, if it leads that.
 	First uint64 `json:"first,omitempty"`
 	// Count, with First, asks only for State.NATSCount.
 	Count bool `json:"count,omitempty"`
 }
 
-// routineBytes is countBytes for a routine request.
+// routineBytes is how many bytes of records a node may read to count the lag for a routine request.
 const routineBytes = 1 << 20
 
-// consumersAndLeads is consumersHere, and says for which partitions it answers.
+// consumersAndLeads answers a consumersRequest from another node. Unless r has First or Change, it appends one more
+// State, which lists the partitions that the answer covers.
 func (cs *Consumers) consumersAndLeads(ctx context.Context, r consumersRequest) ([]State, error) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime/2)
 	defer cancel()
@@ -55,7 +56,7 @@ func (cs *Consumers) consumersAndLeads(ctx context.Context, r consumersRequest) 
 		return cs.consumersHere(r)
 	}
 	var leading []*replica.Partition
-	behind := make(map[replica.Key]bool) // these count as silent
+	behind := make(map[replica.Key]bool) // partitions that lag behind the catalog count as not answering
 	for a := range cs.Led {
 		switch p := a.part; {
 		case r.Routine:
@@ -68,7 +69,9 @@ func (cs *Consumers) consumersAndLeads(ctx context.Context, r consumersRequest) 
 	}
 	r.through = cs.lastOfPage(r.Range)
 	states, err := cs.consumersHere(r)
-	states = slices.DeleteFunc(states, func(s State) bool { return behind[replica.Key{Stream: s.StreamID, Number: s.Partition}] })
+	states = slices.DeleteFunc(states, func(s State) bool {
+		return behind[replica.Key{Stream: s.StreamID, Number: s.Partition}]
+	})
 	leads := make([]uint64, 0, len(leading))
 	for _, p := range leading {
 		if p.Raft.IsLeader() { // otherwise states may lack its consumers
@@ -82,7 +85,8 @@ func (cs *Consumers) consumersAndLeads(ctx context.Context, r consumersRequest) 
 	return append(states, last), err
 }
 
-// consumersHere answers for the partitions that this node leads.
+// consumersHere returns the states of the consumers that r asks for, in the partitions that this node leads. If r has a
+// change, it applies the change there.
 func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) {
 	if r.First != 0 {
 		p, err := cs.replicas.FindLed(r.First, 0)
@@ -102,6 +106,7 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 		return cs.groupsHere(r.Name), nil
 	}
 	cs.idle.use(time.Now(), r.InUse...)
+	// Each budget is how many bytes of records this request may still read for one purpose.
 	budget := int64(countBytes)
 	forOldest := int64(oldestBytes)
 	forSamples := int64(sampleBytes)
@@ -137,7 +142,7 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 		Of(p).countLeft(idle, false, new(int64), new(int64)) // without reading the log
 		Of(p).countLeft(states, everyone, &budget, &forOldest)
 		Of(p).pace.addProgress(states, time.Now())
-		Of(p).lookAtLeft(states, &forOldest)
+		Of(p).inspectBacklogs(states, &forOldest)
 		if r.Watched {
 			Of(p).sampleMatch(states, &forSamples)
 		}

@@ -8,32 +8,38 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog"
 )
 
-// Applicant is a client that asks to use a consumer.
+// Applicant describes a client that asks to create, change or join a consumer: its identity and its permissions.
 type Applicant struct {
 	ID       auth.Identity
 	May      scope.Rights
-	ByRules  bool // clients may have different rights
+	ByRules  bool // ACLs apply, so clients may have different permissions
 	ReadsAll bool // the client may read every subject
 
 	// MayShare returns an error if the client must not use the name in a stream because of a Kafka group. It may be nil.
 	MayShare func(name string, st *catalog.Stream) error
-	// Reserve is engine.Caller.Reserve. It may be nil.
+	// Reserve counts a new consumer against the user's limit; see engine.Caller.Reserve. It may be nil.
 	Reserve func(ctx context.Context, l auth.Limit, name string) (made func(), err error)
-	// NameIsFree says that no consumer is known to hold the name from another stream, so silent streams do not count.
+	// NameIsFree says that no consumer of another stream is known to hold the name, so streams that do not answer can
+	// be ignored.
 	NameIsFree bool
 
 	Intent scope.Intent
 }
 
-// CheckShare is MayShare for several streams.
-func (who *Applicant) CheckShare(name string, streams ...*catalog.Stream) (err error) {
-	for i := 0; i < len(streams) && err == nil && who.MayShare != nil; i++ {
-		err = who.MayShare(name, streams[i])
+// CheckShare calls MayShare for each stream, and returns the first error.
+func (who *Applicant) CheckShare(name string, streams ...*catalog.Stream) error {
+	if who.MayShare == nil {
+		return nil
 	}
-	return err
+	for _, st := range streams {
+		if err := who.MayShare(name, st); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
-// ReserveConsumer is Reserve for a new consumer.
+// ReserveConsumer counts a new consumer against the user's limit of consumers. Without Reserve, there is no limit.
 func (who *Applicant) ReserveConsumer(ctx context.Context, name string) (made func(), err error) {
 	if who.Reserve == nil {
 		return func() {}, nil

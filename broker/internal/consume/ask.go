@@ -15,16 +15,16 @@ import (
 	"github.com/tidewire/tidewire/internal/pacing/backoff"
 )
 
-// answers is what the nodes have said to a consumersRequest.
+// answers collects the replies of all nodes to a consumersRequest.
 type answers struct {
 	states   []State
 	readers  []Reader
-	answered map[uint64]bool // the groups of the partitions that are covered; only valid if the request changes nothing
+	answered map[uint64]bool // the Raft groups whose leaders have answered; not valid for a change
 	through  string          // see api.ConsumerPage
 }
 
-// described returns the states with the members of Kafka groups. A deposed leader may have answered besides the new one, so
-// it keeps only the state that has got further.
+// described returns the states, with the members of Kafka groups added. If both a deposed leader and the new one have
+// answered for a partition, it keeps the state that is further ahead.
 func (a *answers) described() (all []api.ConsumerState) {
 	type place struct {
 		replica.Key
@@ -35,7 +35,7 @@ func (a *answers) described() (all []api.ConsumerState) {
 	for i := range a.states {
 		s := a.states[i].ConsumerState
 		s.Readers = a.states[i].Unwatched
-		at := place{replica.Key{Stream: a.states[i].StreamID, Number: s.Partition}, s.Name}
+		at := place{Key: replica.Key{Stream: a.states[i].StreamID, Number: s.Partition}, name: s.Name}
 		if j, twice := index[at]; !twice {
 			index[at] = len(all)
 			all = append(all, s)
@@ -50,7 +50,8 @@ func (a *answers) described() (all []api.ConsumerState) {
 // askEveryone asks all nodes, each for the partitions that it leads. The error names the nodes that did not answer; the
 // answers of the others are valid. enough may be nil. If it returns true after an answer, the call does not wait for the
 // other nodes.
-func (cs *Consumers) askEveryone(ctx context.Context, request consumersRequest, enough func(answered map[uint64]bool) bool) (got answers, err error) {
+func (cs *Consumers) askEveryone(ctx context.Context, request consumersRequest,
+	enough func(answered map[uint64]bool) bool) (got answers, err error) {
 	answered := make(map[uint64]bool)
 	got.answered = answered
 	state := cs.Catalog.State()
@@ -85,16 +86,17 @@ func (cs *Consumers) askEveryone(ctx context.Context, request consumersRequest, 
 	return got, err
 }
 
-// Consumers returns the state of the consumer with this name in each partition that has it, or of all consumers if name is
-// empty. It also returns the partitions that did not answer, which may have it too.
+// Consumers returns the state of the consumer with this name in each partition that has it, or of all consumers if name
+// is empty. It also returns the partitions that did not answer, which may have it too.
 func (cs *Consumers) Consumers(ctx context.Context, name string) ([]api.ConsumerState, []api.SilentPartition) {
 	page := cs.Page(ctx, api.ConsumerRange{Name: name})
 	return page.States, page.Silent
 }
 
-// askPatiently asks all nodes. If all nodes answer and none leads a partition, that partition is usually new or
-// changes its leader. It then asks again, for up to peer.StatusTime in all.
-func (cs *Consumers) askPatiently(ctx context.Context, request consumersRequest, streams []*catalog.Stream) (answers, []api.SilentPartition) {
+// askWithRetry asks all nodes. If all nodes answer but a partition has no leader, that partition is usually new or in
+// an election. askWithRetry then asks again, for up to peer.StatusTime in all.
+func (cs *Consumers) askWithRetry(ctx context.Context, request consumersRequest,
+	streams []*catalog.Stream) (answers, []api.SilentPartition) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
 	found, silent, err := cs.describe(ctx, request, streams)
@@ -113,33 +115,38 @@ func (cs *Consumers) askPatiently(ctx context.Context, request consumersRequest,
 	return found, silent
 }
 
-// Routine is Consumers for all of them, but asks once and reads less. More of its numbers of records are upper limits.
+// Routine describes all consumers cheaply, for periodic checks. Unlike Consumers, it asks only once, and the nodes read
+// fewer records, so more of the lags are upper limits.
 func (cs *Consumers) Routine(ctx context.Context) (found []api.ConsumerState, silent []api.SilentPartition) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
-	got, silent, _ := cs.describe(ctx, consumersRequest{Routine: true}, cs.Catalog.State().Living()) // silent says more than the error
+	// The error is ignored, because silent says more.
+	got, silent, _ := cs.describe(ctx, consumersRequest{Routine: true}, cs.Catalog.State().Living())
 	return got.described(), silent
 }
 
-// OfStream is Routine for one stream. It waits only for the leaders of that stream, and reports whether all answered.
+// OfStream describes the consumers of one stream, as cheaply as Routine. It waits only for the leaders of that stream,
+// and reports whether all of them answered.
 func (cs *Consumers) OfStream(ctx context.Context, st *catalog.Stream) (found []api.ConsumerState, complete bool) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
-	all := func(answered map[uint64]bool) bool {
+	allAnswered := func(answered map[uint64]bool) bool {
 		return !slices.ContainsFunc(st.Partitions, func(p catalog.Partition) bool { return !answered[p.Group] })
 	}
-	got, _ := cs.askEveryone(ctx, consumersRequest{Routine: true}, all)
-	return slices.DeleteFunc(got.described(), func(c api.ConsumerState) bool { return c.Stream.ID != st.ID }), all(got.answered)
+	got, _ := cs.askEveryone(ctx, consumersRequest{Routine: true}, allAnswered)
+	found = slices.DeleteFunc(got.described(), func(c api.ConsumerState) bool { return c.Stream.ID != st.ID })
+	return found, allAnswered(got.answered)
 }
 
-// describe asks all nodes once. silent has the partitions of streams that still exist and for which no leader answers. The
-// error names the nodes that did not answer; the other results are valid with it.
-func (cs *Consumers) describe(ctx context.Context, r consumersRequest, streams []*catalog.Stream) (got answers, silent []api.SilentPartition, err error) {
+// describe asks all nodes once. silent has the partitions of streams that still exist and for which no leader answers.
+// The error names the nodes that did not answer; the other results are valid with it.
+func (cs *Consumers) describe(ctx context.Context, r consumersRequest,
+	streams []*catalog.Stream) (got answers, silent []api.SilentPartition, err error) {
 	got, err = cs.askEveryone(ctx, r, nil)
 	return got, cs.unanswered(streams, got.answered), err
 }
 
-// unanswered returns the partitions of streams that still exist, except those of the answered groups.
+// unanswered returns the partitions of streams that still exist, except those whose Raft groups are in answered.
 func (cs *Consumers) unanswered(streams []*catalog.Stream, answered map[uint64]bool) (silent []api.SilentPartition) {
 	state := cs.Catalog.State()
 	for _, st := range streams {

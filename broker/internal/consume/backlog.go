@@ -9,14 +9,14 @@ import (
 )
 
 const (
-	// backlogEvery is how often a node counts for its metrics what consumers have left.
+	// backlogEvery is how often a node counts the lag of consumers for its metrics.
 	backlogEvery = 10 * time.Second
-	// backlogBytes is how many bytes of records the node may read for one such count. Only a consumer that does not read
-	// all records of a stream needs that, and the age of the oldest record that is left.
+	// backlogBytes is how many bytes of records the node may read for one count. It reads records only for a consumer
+	// whose filters cover part of a stream, and to find the age of the oldest unprocessed record.
 	backlogBytes = 8 << 20
 )
 
-// WatchBacklogs counts what consumers have left, until the node stops.
+// WatchBacklogs updates the lag metrics of consumers periodically, until the node stops.
 func (cs *Consumers) WatchBacklogs() {
 	tick := time.NewTicker(backlogEvery)
 	defer tick.Stop()
@@ -31,14 +31,14 @@ func (cs *Consumers) WatchBacklogs() {
 	}
 }
 
-// countBacklogs counts what the consumers have left in the partitions that this node leads. The consumers with most
-// records left are counted by themselves, and the others together.
+// countBacklogs counts the lag of consumers in the partitions that this node leads. The Config.MetricStreams consumers
+// with the most lag get a series each, and the others share one.
 func (cs *Consumers) countBacklogs() {
 	budget := int64(backlogBytes)
 	type key struct{ stream, consumer string }
 	found := make(map[key]*telemetry.Backlog)
 	catalog := cs.Catalog.State()
-	most := max(cs.Config().MetricStreams, 0)
+	maxSeries := max(cs.Config().MetricStreams, 0)
 	var lags []telemetry.PartitionLag
 	for at, p := range cs.replicas.Partitions.All() {
 		if p.Gone.Load() || !p.Raft.IsLeader() || !Of(p).everUsed() {
@@ -60,27 +60,33 @@ func (cs *Consumers) countBacklogs() {
 				found[k].OldestDelay = s.OldestDelay
 			}
 			if s.Left > 0 {
-				lags = append(lags, telemetry.PartitionLag{Stream: k.stream, Consumer: k.consumer, Partition: int(at.Number), Records: s.Left})
+				lags = append(lags, telemetry.PartitionLag{
+					Stream:    k.stream,
+					Consumer:  k.consumer,
+					Partition: int(at.Number),
+					Records:   s.Left,
+				})
 			}
 		}
-		if len(lags) > 2*most {
-			lags = largestLags(lags, most)
+		if len(lags) > 2*maxSeries {
+			lags = largestLags(lags, maxSeries)
 		}
 	}
-	cs.PartitionLags.Store(new(largestLags(lags, most)))
+	cs.PartitionLags.Store(new(largestLags(lags, maxSeries)))
 	all := make([]telemetry.Backlog, 0, len(found))
 	for _, b := range found {
 		all = append(all, *b)
 	}
 	slices.SortFunc(all, func(a, b telemetry.Backlog) int {
-		return cmp.Or(cmp.Compare(b.Records, a.Records), cmp.Compare(a.Stream, b.Stream), cmp.Compare(a.Consumer, b.Consumer))
+		return cmp.Or(cmp.Compare(b.Records, a.Records), cmp.Compare(a.Stream, b.Stream),
+			cmp.Compare(a.Consumer, b.Consumer))
 	})
-	if len(all) > most {
+	if len(all) > maxSeries {
 		others := telemetry.Backlog{Stream: telemetry.OtherStreams, Consumer: telemetry.OtherStreams}
-		for _, b := range all[most:] {
+		for _, b := range all[maxSeries:] {
 			others.Add(b.Records, b.Oldest)
 		}
-		all = append(all[:most], others)
+		all = append(all[:maxSeries], others)
 	}
 	cs.Backlogs.Store(&all)
 }

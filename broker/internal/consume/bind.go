@@ -14,41 +14,46 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// need is what a name needs, so that a partition agrees with the catalog.
+// The catalog defines consumers, and each partition stores their progress with a copy of the definition. To bind a
+// consumer is to bring that copy up to date. The leader does it in three phases: stepLocked plans a step for a name,
+// resolve computes its offsets, and addLocked turns it into commands.
+
+// need is the action that makes a partition agree with the catalog about one name.
 type need int
 
 const (
 	nothing      need = iota
 	newerCatalog      // the partition has stored a change that this node's catalog lacks
 	importing         // the catalog does not know the partition's copy
-	removing
-	binding
+	removing          // the partition must remove its copy
+	binding           // the partition must store the catalog's definition
 )
 
-// step brings one name in a partition up to date.
+// step is the plan that brings the consumer with one name up to date in a partition.
 type step struct {
 	need need
 	name string
 
 	// The fields below are for binding.
-	to    *definitions.Consumer
-	reads bool   // it reads the stream; otherwise its progress is dormant
-	owns  bool   // the progress is its own, not that of a Kafka group or of another consumer
-	fresh bool   // it does not continue the progress, if there is any
-	after uint64 // the partition has stored the moves up to this revision
+	to    *definitions.Consumer // the definition to store
+	reads bool                  // the consumer reads this stream; otherwise its progress is dormant
+	owns  bool                  // the stored progress is its own, not that of a Kafka group or of another consumer
+	fresh bool                  // it starts without the stored progress, if there is any
+	after uint64                // the partition has applied the consumer's moves up to this revision
 
-	// What the partition has.
+	// The filters and the progress that the partition has stored.
 	filters    []string
 	floor, end uint64
 
 	// resolve sets these.
 	at      uint64 // the new floor, with fresh or seeks
 	seeks   bool
-	repeats bool // finished records after at come again
+	repeats bool // processed records after at are redelivered
 }
 
-// stepLocked compares a name with follower.seen. Progress belongs to its name: a consumer continues whatever it finds
-// under that name, unless that was deleted or does not fit.
+// stepLocked plans the step for a name, by comparing the partition with the catalog in follower.seen. Progress belongs
+// to its name: a consumer continues whatever progress it finds under that name, unless that was deleted or does not
+// fit.
 func (a *Partition) stepLocked(name string) step {
 	table := a.follower.seen.table
 	c := a.state.Progress(name)
@@ -114,8 +119,8 @@ func (a *Partition) copyPrevailsLocked(s *step, c *consumers.Consumer) bool {
 	return stale || s.to.Yields(&c.Config, seen.stream.ForConsumers(), s.owns)
 }
 
-// displacesKafkaLocked reports whether an import has brought a consumer here that would not serve the Kafka group with its
-// name. Only a client may change a group in that way, so the group becomes a consumer of its own.
+// displacesKafkaLocked reports whether an import has brought a consumer here whose settings would not suit the Kafka
+// group with its name. Only a client may change a group in that way, so the group becomes a consumer of its own.
 func (a *Partition) displacesKafkaLocked(to *definitions.Consumer, c *consumers.Consumer) bool {
 	st := a.follower.seen.stream.ForConsumers()
 	imported := a.follower.seen.table.Imported[st.ID][c.Name] == to.ID || to.Yields(&c.Config, st, false)
@@ -127,7 +132,7 @@ func (s *step) binding() consumers.Binding {
 	return consumers.Binding{Definition: s.to.ID, Revision: s.to.Revision, Dormant: !s.reads}
 }
 
-// dropped reports whether a consumer has given up its progress here after a revision.
+// dropped reports whether a consumer has a move later than this revision that discards its progress in this partition.
 func (a *Partition) dropped(c *definitions.Consumer, after uint64) bool {
 	return slices.ContainsFunc(c.Moves, func(m definitions.Move) bool {
 		_, here := m.In(a.part.Stream().ID, a.part.Number)
@@ -135,8 +140,8 @@ func (a *Partition) dropped(c *definitions.Consumer, after uint64) bool {
 	})
 }
 
-// localLocked reports whether a consumer stays out of the catalog: that of a NATS client, the offsets of a Kafka group, or
-// the notes of a redrive. A native member brings the last two into it.
+// localLocked reports whether a consumer stays out of the catalog: a NATS consumer, a Kafka group, or the tracking
+// queue of a redrive. The last two move into the catalog when a native member joins them.
 func (a *Partition) localLocked(c *consumers.Consumer) bool {
 	redrive := c.Config.Kind == wire.KindQueue && strings.HasSuffix(c.Name, api.RedriveSuffix) && a.groups[c.Name] == nil
 	foreign := a.ofKafkaLocked(c) || ofNATS(a.part.Stream(), c)
@@ -157,8 +162,9 @@ func (a *Partition) inCatalogLocked(c *consumers.Consumer) bool {
 	return defined && !a.part.Stream().Standby()
 }
 
-// take stores the steps, and tells their members. elected is when the leadership began that has planned them.
-func (a *Partition) take(steps []*step, elected time.Time) (err error) {
+// applySteps resolves and replicates the steps, and notifies the members of their consumers. elected is the start of
+// the leadership under which the steps were planned.
+func (a *Partition) applySteps(steps []*step, elected time.Time) (err error) {
 	steps = slices.DeleteFunc(steps, func(s *step) bool {
 		failed := a.resolve(s)
 		if failed != nil && a.part.Leads() {
@@ -168,7 +174,7 @@ func (a *Partition) take(steps []*step, elected time.Time) (err error) {
 		return failed != nil
 	})
 	err = cmp.Or(a.Command(func(*consumers.Commands) {
-		for i := 0; i < len(steps) && a.earlier.since.Equal(elected); i++ { // another leader may have taken them
+		for i := 0; i < len(steps) && a.earlier.since.Equal(elected); i++ { // another leader may have applied them
 			a.addLocked(steps[i])
 		}
 	}), err)
@@ -180,13 +186,13 @@ func (a *Partition) take(steps []*step, elected time.Time) (err error) {
 	return err
 }
 
-// resolve works out where the moves of a step lead, one after the other. It may read the log.
+// resolve applies the consumer's new moves to a step, in order, and so computes its offset. It may read the log.
 func (a *Partition) resolve(s *step) error {
 	if s.need != binding {
 		return nil
 	}
 	start := a.part.Start()
-	placed := !s.fresh
+	placed := !s.fresh // the consumer has an offset in this partition
 	s.at = s.floor
 	if s.fresh {
 		s.at = start
@@ -227,7 +233,8 @@ func (a *Partition) resolve(s *step) error {
 	return nil
 }
 
-// offsetOf resolves the target of a move. An offset that retention has deleted since stays, so that the loss is reported.
+// offsetOf returns the offset for the target of a move. It keeps an offset that retention has deleted since, so that
+// the loss is reported.
 func (a *Partition) offsetOf(target wire.Start) (uint64, error) {
 	switch target.From {
 	case wire.FromOffset:
@@ -239,12 +246,12 @@ func (a *Partition) offsetOf(target wire.Start) (uint64, error) {
 	return a.part.Resolve(target)
 }
 
-// WidenTime is how long a change that adds filters waits for a leader that does not confirm it. A leader that follows
-// within half of that time has passed no record that was published after the change had returned.
+// WidenTime is how long a change that adds filters waits for a leader that does not confirm it. A leader that applies
+// the change within half of that time has skipped no record that was published after the change returned.
 const WidenTime = 2 * time.Second
 
-// passedLate reports whether the leader follows a Widen late, and has passed a record since from that only the new filters
-// match. It was then partitioned from the catalog, but not from its members.
+// passedLate reports whether the leader applies a Widen late, and has already skipped a record, at or after from, that
+// only the new filters match. That happens if it was partitioned from the catalog, but not from its members.
 func (a *Partition) passedLate(s *step, m *definitions.Move, from uint64) bool {
 	if a.consumers.Config().Clock().Sub(time.UnixMilli(int64(m.Start.Value))) < WidenTime/2 {
 		return false
@@ -258,9 +265,9 @@ func (a *Partition) passedLate(s *step, m *definitions.Move, from uint64) bool {
 	if passed[0].Empty() {
 		return false
 	}
-	before, vague := a.countMatching(s.filters, nil, passed, new(int64(countBytes)))
+	before, inexact := a.countMatching(s.filters, nil, passed, new(int64(countBytes)))
 	now, _ := a.countMatching(slices.Concat(s.filters, s.to.Config.Filters), nil, passed, new(int64(countBytes)))
-	return vague || now > before
+	return inexact || now > before
 }
 
 // addLocked adds the commands of a step.
@@ -277,8 +284,14 @@ func (a *Partition) addLocked(s *step) {
 		if s.seeks && !s.fresh {
 			a.seekLocked(c, a.part.Start(), s.at, !s.repeats)
 		}
-		b := consumers.Bind{Binding: s.binding(), Name: s.name, Config: s.to.Config, PausedUntil: s.to.PausedUntil,
-			Fresh: s.fresh && c != nil, Offset: s.at}
+		b := consumers.Bind{
+			Binding:     s.binding(),
+			Name:        s.name,
+			Config:      s.to.Config,
+			PausedUntil: s.to.PausedUntil,
+			Fresh:       s.fresh && c != nil,
+			Offset:      s.at,
+		}
 		if b.Dormant {
 			b.Config = c.Config // these filters tell which records it has passed
 		}
@@ -286,7 +299,8 @@ func (a *Partition) addLocked(s *step) {
 	}
 }
 
-// Changed tells the members of a consumer that it has changed. It must follow each change that the catalog has not caused.
+// Changed tells the members of a consumer that it has changed. It must be called after each change that does not come
+// from the catalog.
 func (a *Partition) Changed(name string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -303,7 +317,8 @@ func (a *Partition) tellMembersLocked(name string) {
 	}
 }
 
-// currentGroupLocked returns the group of a consumer, or nil. It first ends a group that the state has outdated.
+// currentGroupLocked returns the group of a consumer, or nil. It first ends the group if its consumer was moved or
+// removed, or has filters that its members cannot continue with.
 func (a *Partition) currentGroupLocked(name string) *group {
 	switch g := a.groups[name]; {
 	case g == nil:
@@ -325,7 +340,8 @@ func (a *Partition) removedLocked(was *consumers.Consumer) bool {
 	return a.state.Progress(was.Name) == nil
 }
 
-// Resume lets a consumer that was created again after its expiry continue at an offset, unless it has begun here.
+// Resume moves a consumer that was created again after its expiry to an offset, unless it has already started in this
+// partition.
 func (a *Partition) Resume(name string, at uint64) error {
 	return a.edit(name, func(c *consumers.Consumer, out *consumers.Commands) {
 		if a.groups[name] == nil && c.Holder() == "" && c.End() <= a.part.Start() {

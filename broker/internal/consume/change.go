@@ -20,23 +20,31 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// ChangeConsumer changes a consumer in its partitions; see engine.Caller.ChangeConsumer.
+// ChangeConsumer sends a change to all nodes, which apply it in the partitions that they lead. It checks no
+// permissions; see engine.Caller.ChangeConsumer.
 func (cs *Consumers) ChangeConsumer(ctx context.Context, change api.ConsumerChange) ([]api.ConsumerState, error) {
 	got, err := cs.askEveryone(ctx, consumersRequest{Name: change.Name, Change: &change}, nil)
 	if change.Check && change.PauseUntil != nil && slices.ContainsFunc(got.states, func(s State) bool { return s.Kafka }) {
 		return nil, external.CannotPause(change.Name)
 	}
 	if errors.Is(err, raft.ErrNoPeer) && env.ToWire(err) == nil { // a refusal by another node says more
-		err = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
-			Message: "a node that may lead a partition of the consumer does not answer: repeat the call"}
+		err = &wire.Error{
+			Code:       wire.CodeNotLeader,
+			Bits:       wire.ErrorRetriable,
+			RetryAfter: time.Second,
+			Message:    "a node that may lead a partition of the consumer does not answer: repeat the call",
+		}
 	}
 	return got.described(), err
 }
 
-// Preview returns what a seek would do in the partitions that some servers lead, as far as they answer.
-func (cs *Consumers) Preview(ctx context.Context, servers []raft.ServerID, change api.ConsumerChange) (all []api.ConsumerState) {
+// Preview returns what a seek would do in the partitions that the given servers lead. It leaves out servers that do not
+// answer.
+func (cs *Consumers) Preview(ctx context.Context, servers []raft.ServerID,
+	change api.ConsumerChange) (all []api.ConsumerState) {
 	change.Check = true
-	for r := range peer.AskAll[[]State](ctx, cs.peers, servers, peer.AskConsumers, consumersRequest{Name: change.Name, Change: &change}) {
+	request := consumersRequest{Name: change.Name, Change: &change}
+	for r := range peer.AskAll[[]State](ctx, cs.peers, servers, peer.AskConsumers, request) {
 		for _, s := range r.Reply {
 			s.Stream = cs.Catalog.State().Streams[s.StreamID]
 			if s.Stream != nil {
@@ -58,7 +66,8 @@ func (cs *Consumers) CheckRoom(st *catalog.Stream, c *api.ConsumerChange) error 
 	return nil
 }
 
-// NoteMoved is called at all nodes when an operator has moved or removed a consumer, and so has dealt with its failures.
+// NoteMoved forgets the failures of a consumer. Each node calls it when an operator has moved or removed the consumer,
+// and so has dealt with them.
 func (cs *Consumers) NoteMoved(name string, streams []uint64) {
 	cs.Failures.Forget(func(f *diagnose.Cause) bool {
 		own := f.Consumer == name && f.Kind != diagnose.Rewound
@@ -67,6 +76,7 @@ func (cs *Consumers) NoteMoved(name string, streams []uint64) {
 	})
 }
 
+// concerns reports whether a change applies to a partition.
 func concerns(c *api.ConsumerChange, p *replica.Partition) bool {
 	return slices.Contains(c.Streams, p.Stream().ID) && coversPartition(c, p.Number)
 }
@@ -81,8 +91,8 @@ func movesAll(c *api.ConsumerChange) bool {
 	return moves && !c.Check && c.Partition == nil
 }
 
-// change moves, pauses or removes a consumer, or rejects one of its records. With c.Check it only works out the effect.
-// It returns the state with the effect, or none if the partition has no consumer that the change concerns.
+// change moves, pauses or removes a consumer, or rejects one of its records. With c.Check it only computes the effect.
+// It returns the consumer's state with that effect, or none if the partition has no consumer that the change concerns.
 func (a *Partition) change(c *api.ConsumerChange, budget *int64) ([]State, error) {
 	if err := cmp.Or(checkUsedHere(a.part.Stream(), c), a.AwaitCatalog(a.consumers.Ctx, c.Name)); err != nil {
 		return nil, err
@@ -94,7 +104,9 @@ func (a *Partition) change(c *api.ConsumerChange, budget *int64) ([]State, error
 	changed, err := a.changeClaimed(c, budget)
 	if err == nil && refused() { // the import may have missed the change
 		return nil, errImported(c.Name)
-	} else if err == nil && !c.Check && len(changed) > 0 { // without the claim, because the NATS front end may wait for it
+	}
+	// This runs without the lock on the name, because the NATS front end may wait for that lock.
+	if err == nil && !c.Check && len(changed) > 0 {
 		if c.PauseUntil != nil {
 			return changed, a.pauseNATS(c.Name, *c.PauseUntil)
 		}
@@ -104,6 +116,7 @@ func (a *Partition) change(c *api.ConsumerChange, budget *int64) ([]State, error
 	return changed, err
 }
 
+// changeClaimed does the work of change while it holds the lock on the consumer's name.
 func (a *Partition) changeClaimed(c *api.ConsumerChange, budget *int64) (found []State, err error) {
 	defer a.Claim(c.Name)()
 	found = a.States(c.Name)
@@ -116,7 +129,7 @@ func (a *Partition) changeClaimed(c *api.ConsumerChange, budget *int64) (found [
 	switch s := &found[0]; {
 	case c.Reject != nil:
 		err = a.reject(s, c)
-	case c.PauseUntil != nil && c.Check:
+	case c.PauseUntil != nil && c.Check: // nothing to compute
 	case c.PauseUntil != nil:
 		err = a.pause(s.Name, *c.PauseUntil)
 	case c.Remove && !c.Check:
@@ -127,8 +140,8 @@ func (a *Partition) changeClaimed(c *api.ConsumerChange, budget *int64) (found [
 	return found, err
 }
 
-// edit replicates commands for a consumer, unless another request has removed it. add runs with mu. If the consumer is
-// another one afterwards, its members end.
+// edit calls add, with a.mu held, to add commands for a consumer, and replicates them. It skips add if another request
+// has removed the consumer. If the commands move or remove the consumer, edit ends its members.
 func (a *Partition) edit(name string, add func(now *consumers.Consumer, out *consumers.Commands)) error {
 	err := a.Command(func(out *consumers.Commands) {
 		if now := a.state.Consumer(name); now != nil {
@@ -146,6 +159,11 @@ func (a *Partition) edit(name string, add func(now *consumers.Consumer, out *con
 	return nil
 }
 
+// errMoved tells a member to join again after a seek.
 func errMoved(name string) error {
-	return &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable, Message: fmt.Sprintf("consumer %q was moved: consume again", name)}
+	return &wire.Error{
+		Code:    wire.CodeFenced,
+		Bits:    wire.ErrorRetriable,
+		Message: fmt.Sprintf("consumer %q was moved: consume again", name),
+	}
 }

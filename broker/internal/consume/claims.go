@@ -9,18 +9,19 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// claims is what a worker has brought from an earlier leader. The pump compares it with the log, so a claim reaches
-// only records that the queue wants, and the queue learns their keys.
+// claims tracks the jobs that a queue worker says it got from an earlier leader. After an election, the new leader
+// accepts or refuses each claim, in the order of offsets. The pump compares the claims with the log, so a worker can
+// claim only records that the queue wants, and the queue learns their keys.
 type claims struct {
-	wire.Claims // Jobs has those that are still open
+	wire.Claims // Jobs has the claims that are not decided yet
 	all         []wire.Claim
 	checked     uint64 // all claims below this offset are decided
 	refused     []wire.OffsetRange
 	decided     bool // the answer waits until the acks are stored
 }
 
-// pass closes the claims below an offset.
-func (c *claims) pass(offset uint64) {
+// decideBelow marks all claims below offset as decided.
+func (c *claims) decideBelow(offset uint64) {
 	c.checked = max(c.checked, offset)
 	for len(c.Jobs) > 0 && c.Jobs[0].End() <= c.checked {
 		c.Jobs = c.Jobs[1:]
@@ -36,6 +37,7 @@ func (c *claims) refuse() {
 	c.Jobs = c.Jobs[1:]
 }
 
+// refuseRest refuses all claims that are not decided yet.
 func (c *claims) refuseRest() {
 	for len(c.Jobs) > 0 {
 		c.refuse()
@@ -58,9 +60,9 @@ func (g *group) nextClaimLocked() (_ *Member, from uint64) {
 	part := g.partition.part
 	for _, m := range g.roster.claiming {
 		c := &m.claims
-		c.pass(g.consumer.Floor)
+		c.decideBelow(g.consumer.Floor)
 		if start := part.Start(); len(c.Jobs) > 0 && min(c.next(), g.queue.Unoffered()) < start {
-			if len(g.roster.absent) > 0 { // they may hold some of the deleted records too
+			if len(g.roster.absent) > 0 { // workers that have not returned may hold some of the deleted records too
 				continue
 			}
 			g.claimDeletedLocked(start)
@@ -83,7 +85,7 @@ func (g *group) nextClaimLocked() (_ *Member, from uint64) {
 }
 
 // claimDeletedLocked decides the claims of all workers below the start of the log. Retention has deleted these records,
-// but an application has them. So only the others are lost.
+// but the workers still have them. So only the unclaimed records count as lost.
 func (g *group) claimDeletedLocked(start uint64) {
 	type claim struct {
 		*wire.Claim
@@ -91,11 +93,11 @@ func (g *group) claimDeletedLocked(start uint64) {
 	}
 	var all []claim
 	for _, m := range g.roster.claiming {
-		m.claims.pass(g.consumer.Floor)
+		m.claims.decideBelow(g.consumer.Floor)
 		for i := 0; i < len(m.claims.Jobs) && m.claims.Jobs[i].Offset < start; i++ {
-			all = append(all, claim{&m.claims.Jobs[i], m})
+			all = append(all, claim{Claim: &m.claims.Jobs[i], by: m})
 		}
-		m.claims.pass(start)
+		m.claims.decideBelow(start)
 	}
 	slices.SortStableFunc(all, func(a, b claim) int { return cmp.Compare(a.Offset, b.Offset) })
 	out := &g.partition.commands
@@ -118,7 +120,7 @@ func (g *group) claimDeletedLocked(start uint64) {
 	g.loseLocked(deleted, without(left, kept))
 }
 
-// without returns the offsets of all that kept lacks. It sorts all.
+// without returns the offsets that are in all but not in kept. It sorts all.
 func without(all []consumers.Range, kept offsets.Set) (rest []consumers.Range) {
 	slices.SortFunc(all, func(a, b consumers.Range) int { return cmp.Compare(a.Start, b.Start) })
 	var set offsets.Set
@@ -131,7 +133,7 @@ func without(all []consumers.Range, kept offsets.Set) (rest []consumers.Range) {
 	return rest
 }
 
-// checkClaims decides the claims of p.claimant for the records that look has found below end.
+// checkClaims decides the claims of the worker p.claimant for p.records, which the pump has read below end.
 func (p *pump) checkClaims(g *group, end uint64) {
 	a := g.partition
 	m := p.claimant
@@ -143,7 +145,7 @@ func (p *pump) checkClaims(g *group, end uint64) {
 	}
 	c := &m.claims
 	for _, r := range p.records {
-		c.pass(r.offset)
+		c.decideBelow(r.offset)
 		if len(c.Jobs) == 0 {
 			end = r.offset
 			break
@@ -160,10 +162,11 @@ func (p *pump) checkClaims(g *group, end uint64) {
 			c.refuse()
 		}
 	}
-	c.pass(end)
+	c.decideBelow(end)
 	g.queue.Skip(end, &a.commands)
 }
 
+// answerClaimsLocked tells the worker which of its claims were refused, and resumes delivery.
 func (g *group) answerClaimsLocked(m *Member) {
 	g.roster.claiming = slices.DeleteFunc(g.roster.claiming, func(other *Member) bool { return other == m })
 	m.Client.Claimed(&wire.Claimed{Ticket: m.listing.ticket, Generation: g.consumer.ID, Refused: m.claims.refused})

@@ -14,19 +14,25 @@ import (
 	"github.com/tidewire/tidewire/internal/auth"
 )
 
-// Consumers is what the consumers of all partitions of a node share.
+// Consumers holds the node-wide state of consumer groups and queues. Partition holds the state of one partition.
 type Consumers struct {
 	*env.Env
 	peers    *peer.Peers
 	replicas *replica.Replicas
 
 	// Forward publishes a dead letter, or a record that was one; see engine.Engine.Forward.
-	Forward          func(ctx context.Context, subject string, key, batch, id []byte) error
-	OnConsumerChange func(stream uint64, name string)                 // an operator has moved or removed a consumer
-	PauseNATS        func(stream, name string, until time.Time) error // the zero time resumes the consumer
-	Readers          func(consumer string) []Reader                   // of the groups that this node coordinates; "": of all
-	MayRead          func(id *auth.Identity, filters []string) bool   // that it may not is no refusal
-	RulesOf          func(*replica.Partition) *streamrules.Stream
+	Forward func(ctx context.Context, subject string, key, batch, id []byte) error
+
+	// OnConsumerChange is called after an operator has moved or removed a consumer.
+	OnConsumerChange func(stream uint64, name string)
+	// PauseNATS pauses a NATS consumer. The zero time resumes it.
+	PauseNATS func(stream, name string, until time.Time) error
+	// Readers returns the members of a Kafka group that this node coordinates, or of all such groups for "".
+	Readers func(consumer string) []Reader
+	// MayRead reports whether a user may read the filters. An answer of false does not count as a refused request.
+	MayRead func(id *auth.Identity, filters []string) bool
+	// RulesOf returns the stream rules of a partition.
+	RulesOf func(*replica.Partition) *streamrules.Stream
 
 	Definer Definer
 	Strays  chan struct{} // gets an item when Partition.Strays may return something
@@ -35,7 +41,7 @@ type Consumers struct {
 	lastChanges    atomic.Pointer[tableChanges]
 	uses           lastUses
 	owners         owners                    // of consumer groups
-	pumps          chan struct{}             // holds one item for each queue that reads at present
+	pumps          chan struct{}             // a semaphore that limits how many queues read at once
 	idleSince      atomic.Pointer[time.Time] // see watchProgress
 	idle           idleGroups
 	redriving      sync.Map // the partitions in which a redrive runs

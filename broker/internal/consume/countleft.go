@@ -13,17 +13,17 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// countBytes is how many bytes of records a node reads for one list of consumers, to count what they have left.
+// countBytes is how many bytes of records a node may read to count the lags for one list of consumers.
 const countBytes = 64 << 20
 
-// oldestBytes is how many it reads besides, to find the oldest records that they have left. So one long count does not
-// hide those of all others.
+// oldestBytes is how many bytes it may read in addition, to find their oldest unprocessed records. It is a separate
+// budget, so that one long count does not hide the ages of all other consumers.
 const oldestBytes = 16 << 20
 
-// fewLeft is up to how many records the node reads to learn their size. For more, it estimates the size.
+// fewLeft is the lag up to which the node reads the records to learn their size. For more, it estimates the size.
 const fewLeft = 1 << 10
 
-// counts remembers how many records the consumers of one partition had left, so that the next count reads only what has
+// counts caches the last counted lag of each consumer of a partition, so that the next count reads only what has
 // changed since.
 type counts struct {
 	mu    sync.Mutex         // held while somebody counts
@@ -37,8 +37,9 @@ type counted struct {
 	filters []string
 }
 
-// countLeft sets how many records each consumer has left, and since when. If the budget is used up, the number is an
-// upper limit. The search for the oldest record has a budget of its own.
+// countLeft sets the lag of each consumer: Left, Bytes and Oldest. If budget is used up, Left is an upper limit.
+// forOldest is the budget of the search for the oldest record. everyone says that all has every consumer of the
+// partition, so that the cached counts of others can be dropped.
 func (a *Partition) countLeft(all []State, everyone bool, budget, forOldest *int64) {
 	p := a.part
 	a.counts.mu.Lock()
@@ -47,13 +48,13 @@ func (a *Partition) countLeft(all []State, everyone bool, budget, forOldest *int
 	if everyone || known == nil {
 		a.counts.known = make(map[uint64]counted) // without those that were removed
 	}
-	settled := p.GapsBelow()
+	settled := p.GapsBelow() // below this offset, a record may be missing
 	for i := range all {
 		s := &all[i]
 		c := scanner{part: p, filters: s.Config.Filters, budget: forOldest}
 		delay := int64(0)
 		if s.delays && len(all) <= mostAged {
-			delay = s.passDelayed(&c, nowMs(), a.consumers.skew())
+			delay = s.countDelayed(&c, nowMs(), a.consumers.skew())
 		}
 		c.budget = budget
 		wantsAll := wantsEachOffset(p, c.filters)
@@ -88,13 +89,14 @@ func (a *Partition) countLeft(all []State, everyone bool, budget, forOldest *int
 			c.budget = forOldest
 			s.Oldest = c.oldest(s.left)
 			if s.Oldest != 0 { // its age counts from when it was due
-				s.Oldest, s.OldestDelay = s.Oldest+delay, delay
+				s.Oldest += delay
+				s.OldestDelay = delay
 			}
 		}
 	}
 }
 
-// Backlog returns the lag of the member's consumer. It may read records, so it must not be called on a loop.
+// Backlog returns the lag of the member's consumer. It may read records, so it must not be called on an event loop.
 func (m *Member) Backlog() (wire.Backlog, error) {
 	a := m.of
 	name := m.group.consumer.Name
@@ -103,10 +105,17 @@ func (m *Member) Backlog() (wire.Backlog, error) {
 		return wire.Backlog{}, errMoved(name)
 	}
 	partitions := int64(len(a.part.Stream().Partitions)) // a client asks all of them at once
-	a.countLeft(found, false, new(countBytes/partitions), new(oldestBytes/partitions))
+	const everyone = false
+	a.countLeft(found, everyone, new(countBytes/partitions), new(oldestBytes/partitions))
 	s := &found[0]
-	return wire.Backlog{Committed: s.Floor, HighWatermark: s.High, Records: s.Left, Oldest: uint64(max(s.Oldest, 0)),
-		AtMost: s.AtMost}, a.part.CheckLeads()
+	backlog := wire.Backlog{
+		Committed:     s.Floor,
+		HighWatermark: s.High,
+		Records:       s.Left,
+		Oldest:        uint64(max(s.Oldest, 0)),
+		AtMost:        s.AtMost,
+	}
+	return backlog, a.part.CheckLeads()
 }
 
 // wantsEachOffset reports whether a consumer with these filters gets a record for each offset at which one was stored.
@@ -116,7 +125,8 @@ func wantsEachOffset(p *replica.Partition, filters []string) bool {
 
 // countMatching returns how many records of the ranges match filters, but not except. If the budget is used up, or if it
 // would have to read from object storage, the number is an upper limit.
-func (a *Partition) countMatching(filters, except []string, ranges []consumers.Range, budget *int64) (records uint64, atMost bool) {
+func (a *Partition) countMatching(filters, except []string, ranges []consumers.Range,
+	budget *int64) (records uint64, atMost bool) {
 	p := a.part
 	if except != nil && !definitions.Widens(except, filters, p.Stream().ForConsumers()) {
 		return 0, false
@@ -136,8 +146,8 @@ func (a *Partition) countMatching(filters, except []string, ranges []consumers.R
 	return records, atMost
 }
 
-// recount returns the number of matching records in r. It begins with an earlier count if that saves work. If the budget
-// is used up, the result ends before r does.
+// recount returns the number of matching records in r. It starts from the earlier count now, if that saves work. If the
+// budget is used up, the result ends before r does.
 func recount(c *scanner, now counted, r consumers.Range) counted {
 	passed := r.Start - min(r.Start, now.Start)
 	overlaps := now.Start <= r.Start && r.Start <= now.End
@@ -160,6 +170,6 @@ func recount(c *scanner, now counted, r consumers.Range) counted {
 	return now
 }
 
-// mostAged is how many consumers of a partition are described with the age of their oldest record in a list of all. Each
+// mostAged is the largest number of consumers of a partition for which a list shows the age of the oldest record. Each
 // takes a read.
 const mostAged = 100

@@ -13,16 +13,15 @@ import (
 
 // tally is what this node has counted of the records that one consumer has lost.
 type tally struct {
-	wanted uint64 // records that matched its filters
-	to     uint64 // the node has counted the deletions below this offset
-
-	// While the consumer stays at floor, passed is exactly how many of the records below to it has lost, unless vague is set.
-	floor, passed uint64
-	vague         bool
+	wanted  uint64 // how many deleted records matched its filters
+	to      uint64 // the node has counted the deletions below this offset
+	floor   uint64 // the consumer's first unprocessed offset at the last count
+	passed  uint64 // how many records below to it has lost since it reached floor
+	inexact bool   // passed is not exact
 }
 
-// CountLost counts the records of [from, to), which retention is about to delete, that consumers have not finished. It
-// reads some of them to find out which ones a consumer wants. If that is not enough, it counts too few.
+// CountLost counts the unprocessed records of each consumer in [from, to), which retention is about to delete. It reads
+// up to backlogBytes of them to apply the consumers' filters. If that is not enough, the count is too low.
 func (a *Partition) CountLost(from, to storage.Offset) {
 	a.awaitSteps()
 	p := a.part
@@ -36,12 +35,13 @@ func (a *Partition) CountLost(from, to storage.Offset) {
 		if !known || t.floor != s.Floor {
 			t.floor = s.Floor
 			t.passed = 0
-			t.vague = false
+			t.inexact = false
 		}
-		t.vague = t.vague || max(t.to, s.Floor) < uint64(from) // another node has deleted some
+		t.inexact = t.inexact || max(t.to, s.Floor) < uint64(from) // another node has deleted some
 		c := scanner{part: p, filters: s.Config.Filters, budget: &budget}
 		for _, r := range s.left {
-			r.Start, r.End = max(r.Start, uint64(from), t.to), min(r.End, uint64(to))
+			r.Start = max(r.Start, uint64(from), t.to)
+			r.End = min(r.End, uint64(to))
 			if r.Start >= r.End {
 				continue
 			}
@@ -53,7 +53,7 @@ func (a *Partition) CountLost(from, to storage.Offset) {
 			p.Count.Lost.Add(lost)
 			t.wanted += lost
 			t.passed += lost
-			t.vague = t.vague || until < r.End
+			t.inexact = t.inexact || until < r.End
 		}
 		t.to = max(t.to, uint64(to))
 		tallies[s.ID] = t
@@ -63,7 +63,8 @@ func (a *Partition) CountLost(from, to storage.Offset) {
 	a.tallies = tallies
 }
 
-// losesEachOffset reports whether a consumer with these filters surely loses a record for each offset that retention deletes.
+// losesEachOffset reports whether a consumer with these filters surely loses a record for each offset that retention
+// deletes. That holds if it reads the whole stream, and neither compaction nor removals have left gaps.
 func (a *Partition) losesEachOffset(filters []string) bool {
 	st := a.part.Stream()
 	return env.CoversAll(st, filters) && st.KeepLatest == 0 && !a.part.HasRemovals()
@@ -71,10 +72,10 @@ func (a *Partition) losesEachOffset(filters []string) bool {
 
 // describeLossLocked sets how many records a consumer has lost, and whether an application has yet to learn of that.
 func (a *Partition) describeLossLocked(s *State, c *consumers.Consumer) {
-	_, passed := a.sum(c.Left(0, s.Start)) // nobody has come to these yet
+	_, passed := a.sumLost(c.Left(0, s.Start)) // deleted offsets that the consumer has not reached yet
 	t, counted := a.tallies[c.ID]
 	current := t.floor == c.Floor && t.to >= s.Start
-	if counted && current && !t.vague {
+	if counted && current && !t.inexact {
 		passed = min(passed, t.passed)
 	}
 	if g := a.groups[c.Name]; g != nil && g.queue != nil { // a running job needs no record

@@ -17,24 +17,26 @@ import (
 )
 
 const (
-	// deadAtOnce is how many dead letters of a queue are published one after the other before the queue is asked again.
+	// deadAtOnce is how many dead letters publishDeadLetters takes from the queue at a time.
 	deadAtOnce = 64
 	// deadRetry is how long to wait after a dead letter could not be published.
 	deadRetry = time.Second
 )
 
-// startDeadLettersLocked has a goroutine publish the dead letters of the queue, if there are any.
+// startDeadLettersLocked starts publishDeadLetters, if the queue has dead records and it is not running.
 func (g *group) startDeadLettersLocked() {
 	if !g.deadLettering && !g.ended && len(g.queue.Dead(1)) > 0 {
 		g.deadLettering = g.partition.consumers.Requests.Go(g.publishDeadLetters)
 	}
 }
 
+// publishDeadLetters publishes a dead letter for each dead record of the queue, and marks the record as done. It
+// returns when none is left. After an error, it schedules a retry.
 func (g *group) publishDeadLetters() {
 	a := g.partition
 	for {
 		a.mu.Lock()
-		g.checkFiltersLocked() // the subject for dead letters may come from a client with other rights
+		g.checkFiltersLocked() // the subject for dead letters may come from a client with other permissions
 		dead := g.queue.Dead(deadAtOnce)
 		subject := g.consumer.Config.DeadLetter
 		if len(dead) == 0 || g.ended {
@@ -44,12 +46,13 @@ func (g *group) publishDeadLetters() {
 			return
 		}
 		a.mu.Unlock()
-		// The next leader must know that these records are dead. Otherwise it would redeliver one that has a dead letter.
+		// Wait until all commands so far are replicated: the next leader must know that these records are dead.
+		// Otherwise it would redeliver one that has a dead letter.
 		if a.Command(func(*consumers.Commands) {}) != nil {
 			g.retryDeadLetters()
 			return
 		}
-		dated := uint64(math.MaxUint64)
+		dated := uint64(math.MaxUint64) // the lowest offset whose timestamp countDead has read
 		for _, d := range dead {
 			err := a.publishDead(g.consumer, subject, d)
 			if gap := replica.Unread(err); gap.Final() {
@@ -71,7 +74,7 @@ func (g *group) publishDeadLetters() {
 			if !g.ended {
 				g.queue.Buried(d.Offset, &a.commands)
 				a.flushLocked()
-				g.pumpLocked() // the next record of its key can be given out
+				g.pumpLocked() // the next record of its key can be delivered
 			}
 			a.mu.Unlock()
 		}
@@ -88,12 +91,13 @@ func (g *group) retryDeadLetters() {
 	})
 }
 
-// deadLetterOne makes one record a dead letter and finishes it, also if the queue has no worker.
+// deadLetterOne publishes the dead letter of one record and marks the record as done, even if the queue has no worker.
 func (a *Partition) deadLetterOne(c *consumers.Consumer, subject string, d consumers.Dead) error {
 	if err := a.publishDead(c, subject, d); err != nil {
 		return err
 	}
-	if err := a.Command(func(out *consumers.Commands) { out.Done(c.ID, consumers.Range{Start: d.Offset, End: d.Offset + 1}) }); err != nil {
+	markDone := func(out *consumers.Commands) { out.Done(c.ID, consumers.Range{Start: d.Offset, End: d.Offset + 1}) }
+	if err := a.Command(markDone); err != nil {
 		return err
 	}
 	a.mu.Lock()
@@ -111,12 +115,12 @@ func (g *group) loseDead(gap replica.ReadError) (more bool) {
 	a := g.partition
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if len(g.members) == 0 { // the next one comes to the record again
+	if len(g.members) == 0 { // the next member is warned instead
 		g.deadLettering = false
 		g.closeUnusedLocked()
 		return false
 	}
-	g.passLocked(gap)
+	g.skipGapLocked(gap)
 	a.flushLocked()
 	g.pumpLocked()
 	return true
@@ -130,7 +134,8 @@ func (g *group) loseDead(gap replica.ReadError) (more bool) {
 func (a *Partition) publishDead(c *consumers.Consumer, subject string, d consumers.Dead) error {
 	if subject == "" {
 		a.consumers.Log.Warn("a record was dropped: its queue has no dead-letter subject", zap.String("consumer", c.Name),
-			zap.String("stream", a.part.Stream().Name), zap.Uint32("partition", a.part.Number), zap.Uint64("offset", d.Offset), zap.String("reason", d.Reason))
+			zap.String("stream", a.part.Stream().Name), zap.Uint32("partition", a.part.Number),
+			zap.Uint64("offset", d.Offset), zap.String("reason", d.Reason))
 		return nil
 	}
 	copying, done := context.WithCancel(a.consumers.Ctx)
@@ -146,13 +151,15 @@ func (a *Partition) publishDead(c *consumers.Consumer, subject string, d consume
 	defer cancel()
 	for i := 0; i < len(batches) && err == nil; i++ {
 		// A restored stream repeats its number, its offsets and the IDs of its consumers, but not its creation time.
-		id := wire.IDOf(fmt.Sprintln("dead letter", subject, st.ID, st.Created, a.part.Number, c.Name, c.ID, d.Offset, rec.Time, i, len(batches)))
-		err = a.consumers.Forward(ctx, subject, rec.Key, batches[i], id[:]) // the key chooses one partition for both
+		id := wire.IDOf(fmt.Sprintln("dead letter", subject, st.ID, st.Created, a.part.Number,
+			c.Name, c.ID, d.Offset, rec.Time, i, len(batches)))
+		err = a.consumers.Forward(ctx, subject, rec.Key, batches[i], id[:]) // the key chooses the same partition for all parts
 	}
 	return err
 }
 
-// record is replica.Partition.Record. A large record first waits for memory, and keeps that until ctx ends.
+// record reads the record at an offset. For a large record, it first waits for memory, which stays reserved until ctx
+// ends.
 func (a *Partition) record(ctx context.Context, offset uint64) (rec *wire.Record, err error) {
 	err = a.consumers.Memory.LargeCopy.Read(ctx, func(largest int) (err error) {
 		rec, err = a.part.Record(offset, largest)
@@ -172,7 +179,8 @@ func (a *Partition) subjectAt(offset uint64, filters []string) (string, error) {
 	return string(rec.Subject), nil
 }
 
-// reject makes an unfinished record of a queue a dead letter. If there is no such record, s.Rejected stays nil.
+// reject dead-letters an unprocessed record of a queue for an operator. If there is no such record, s.Rejected stays
+// nil.
 func (a *Partition) reject(s *State, c *api.ConsumerChange) error {
 	d := consumers.Dead{Offset: c.Reject.Offset, Reason: c.Reject.Reason}
 	a.mu.Lock()

@@ -9,9 +9,9 @@ import (
 	"github.com/tidewire/tidewire/internal/consumers"
 )
 
-// A leader may stop after it has published a dead letter, and before it has finished the record. The next leader
-// publishes the letter again, and its ID makes that harmless. But partitions forget IDs, so the new leader does this at
-// once, and does not wait for a worker.
+// A leader may stop after it has published a dead letter, and before it has acked the original record. The next leader
+// publishes the dead letter again, and deduplication by its ID makes that harmless. But partitions remember IDs only
+// for a while, so the new leader does this at once, and does not wait for a worker.
 
 // resumeLettersLocked begins to publish the dead letters that an earlier leader has left.
 func (a *Partition) resumeLettersLocked() {
@@ -19,12 +19,14 @@ func (a *Partition) resumeLettersLocked() {
 		return
 	}
 	for _, c := range a.state.Consumers() {
-		if dead := slices.DeleteFunc(c.Failures(), func(f consumers.Failure) bool { return !f.Rejected }); len(dead) > 0 {
+		dead := slices.DeleteFunc(c.Failures(), func(f consumers.Failure) bool { return !f.Rejected })
+		if len(dead) > 0 {
 			a.consumers.Requests.Go(func() { a.resumeLetters(c, dead) })
 		}
 	}
 }
 
+// resumeLetters publishes a dead letter for each offset in dead. It retries each until the node stops.
 func (a *Partition) resumeLetters(c *consumers.Consumer, dead []consumers.Failure) {
 	for _, f := range dead {
 		for offset := f.Offset; offset < f.Offset+f.Count; {
@@ -42,13 +44,14 @@ func (a *Partition) resumeLetters(c *consumers.Consumer, dead []consumers.Failur
 	}
 }
 
-// resumeLetter does nothing if this node does not lead, or if the queue does not need the record any more.
+// resumeLetter publishes one dead letter. It does nothing if this node does not lead, or if the queue is done with the
+// record.
 func (a *Partition) resumeLetter(c *consumers.Consumer, d consumers.Dead) error {
 	a.mu.Lock()
-	open := a.leads && a.state.Consumer(c.Name) == c && c.Next(d.Offset) == d.Offset
+	stillNeeded := a.leads && a.state.Consumer(c.Name) == c && c.Next(d.Offset) == d.Offset
 	config := c.Config
 	a.mu.Unlock()
-	if !open || a.part.Gone.Load() {
+	if !stillNeeded || a.part.Gone.Load() {
 		return nil
 	}
 	if subject, err := a.subjectAt(d.Offset, config.Filters); subject == "" {

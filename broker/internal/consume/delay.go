@@ -11,18 +11,19 @@ import (
 	"github.com/tidewire/tidewire/internal/record/offsets"
 )
 
-// skew returns how far the time of queues is ahead of the clock that gives records their time (Config.Clock), in ms.
+// skew returns how many milliseconds the clock of queues is ahead of Config.Clock, which timestamps the records.
 func (cs *Consumers) skew() int64 {
 	return time.Since(cs.Config().Clock()).Milliseconds()
 }
 
-// recheckEvery is how often at most a queue reads all its delayed records again.
+// recheckEvery is the shortest interval at which a queue reads all its delayed records again.
 const recheckEvery = time.Minute
 
-// recheck says how the partition was when a queue last read its delayed records again.
+// recheck is the state of the partition when a queue last read its delayed records again.
 type recheck struct {
-	at                time.Time
-	erasures, settled uint64
+	at       time.Time
+	erasures uint64 // the value of Erasures.Changes
+	settled  uint64 // the value of GapsBelow
 }
 
 // recheckLocked has a queue read its delayed records again if some may be erased, replaced or deleted. Otherwise such a
@@ -33,7 +34,7 @@ func (g *group) recheckLocked(now time.Time) {
 	}
 	p := g.partition.part
 	which := consumers.Range{End: p.Start()}
-	present := recheck{g.rechecked.at, p.Erasures.Changes(), p.GapsBelow()}
+	present := recheck{at: g.rechecked.at, erasures: p.Erasures.Changes(), settled: p.GapsBelow()}
 	if present != g.rechecked && now.Sub(present.at) >= recheckEvery {
 		which.End = math.MaxUint64
 		g.rechecked = present
@@ -44,7 +45,7 @@ func (g *group) recheckLocked(now time.Time) {
 	}
 }
 
-// addDelays takes the records that are not due out of those that a queue has left. The queue is not behind because of them.
+// addDelays moves the records that are not due yet from s.left to s.Delayed, because they do not count as lag.
 func (s *State) addDelays(d consumers.Delays) {
 	if d.Records == 0 {
 		return
@@ -66,17 +67,17 @@ func (s *State) addDelays(d consumers.Delays) {
 	}
 }
 
-// passDelayed reads the records that a queue has left up to the first one that is due, as far as the budget goes, and
-// adds those before it as delayed. The queue itself has not read them if it has no worker with room. It returns the
-// delay of that record.
-func (s *State) passDelayed(c *scanner, now, skew int64) (delay int64) {
+// countDelayed reads a queue's unprocessed records up to the first one that is due, within the scanner's budget, and
+// counts the records before it as delayed. It returns the delay of that first due record. This is needed because the
+// queue itself reads no records while no worker has room.
+func (s *State) countDelayed(c *scanner, now, skew int64) (delay int64) {
 	var d consumers.Delays
 	var keys map[string]bool // of the delayed records
 	end := uint64(0)
 	c.each(s.left, func(_ string, rec *replica.Record) bool {
 		delay = rec.Delay()
 		switch due := c.part.StoredAt(rec.Offset, rec.Stored) + delay + skew; {
-		case keys[string(rec.Key)]:
+		case keys[string(rec.Key)]: // it waits for an earlier delayed record with its key
 			d.Records++
 		case delay == 0 || due <= now:
 			return false

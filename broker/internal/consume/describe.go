@@ -9,7 +9,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// State is api.ConsumerState with the number of the stream. A node may not know the stream yet that another one names.
+// State describes one consumer in one partition, as nodes report it to each other. It adds the stream's ID to
+// api.ConsumerState, because the receiving node may not know the stream yet.
 type State struct {
 	api.ConsumerState
 	StreamID uint64
@@ -20,7 +21,8 @@ type State struct {
 
 	Definition uint64 `json:",omitempty"` // the ID of the consumer in the catalog; 0: only its partitions know it
 
-	// Leads is only in the last element of an answer, which has nothing else: the groups of the partitions that the node leads.
+	// Leads lists the Raft groups of the partitions that the node leads. It is only in the last element of an answer,
+	// which describes no consumer.
 	Leads []uint64 `json:",omitzero"`
 	// Through and Coordinated are only in that element too.
 	Through     string   `json:",omitempty"` // see api.ConsumerPage
@@ -32,23 +34,24 @@ type State struct {
 	ID      uint64             `json:"-"` // of the consumer
 	left    []consumers.Range  // unfinished records, whether they match the filters or not
 	failure *consumers.Failure // of the oldest record of a queue that has failed
-	delays  bool               // it waits for the delays of records, and there may be some
+	delays  bool               // the consumer honours the delays of records
 
-	// Processed counts the records that the consumer has passed, without those that it has lost. It is for measuring its speed.
+	// Processed counts the records that the consumer has passed, except lost ones. It serves to measure its rate.
 	Processed uint64 `json:"-"`
 
 	skippedAbove uint64 // offsets from Floor on that a recovery has skipped
 }
 
-// unacked is Unfinished without skipped offsets. It is valid only on the leader.
+// unacked returns the number of unprocessed offsets, except those that a recovery has skipped. It is valid only on the
+// leader.
 func (s *State) unacked() uint64 { return s.Unfinished() - min(s.skippedAbove, s.Unfinished()) }
 
-// States describes the consumer with this name, or all.
+// States describes the consumer with this name, or all consumers for "".
 func (a *Partition) States(name string) []State {
 	return a.statesOf(func() []*consumers.Consumer { return a.namedLocked(name) })
 }
 
-// statesOf describes the consumers that choose returns. It calls choose with mu.
+// statesOf describes the consumers that choose returns. It calls choose with a.mu held.
 func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) {
 	p := a.part
 	start := uint64(p.Raft.LogStart())
@@ -60,8 +63,19 @@ func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) 
 	chosen := choose()
 	all = slices.Grow(all, len(chosen))
 	for _, c := range chosen {
-		s := State{StreamID: p.Stream().ID, ID: c.ID, Committed: c.Committed, left: c.Left(start, high), Name: c.Name, Config: c.Config, Partition: p.Number, Floor: c.Floor,
-			Start: start, High: high, PausedUntil: pausedUntil(p.Stream(), c)}
+		s := State{
+			StreamID:    p.Stream().ID,
+			ID:          c.ID,
+			Committed:   c.Committed,
+			left:        c.Left(start, high),
+			Name:        c.Name,
+			Config:      c.Config,
+			Partition:   p.Number,
+			Floor:       c.Floor,
+			Start:       start,
+			High:        high,
+			PausedUntil: pausedUntil(p.Stream(), c),
+		}
 		s.skippedAbove = p.SkippedIn(max(c.Floor, start), high)
 		for _, r := range c.Finished(c.Floor) {
 			s.Above += p.Span(r.Start, r.End)
@@ -75,6 +89,7 @@ func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) 
 			s.failure = &f
 		}
 		s.Rejoining = a.rejoiningLocked(c)
+		// Estimate the lag in bytes from the average size of a record.
 		if records := p.Span(min(start, uint64(bounds.Start)), uint64(bounds.End)); records > 0 {
 			s.Bytes = uint64(float64(size) * float64(s.unacked()) / float64(records))
 		}
@@ -95,7 +110,8 @@ func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) 
 			}
 			if g.queue != nil {
 				held, waiting := g.queue.InFlight()
-				s.InFlight, s.Waiting = uint64(held), uint64(waiting)
+				s.InFlight = uint64(held)
+				s.Waiting = uint64(waiting)
 				s.Full = g.queue.Full()
 				s.addDelays(g.queue.Delayed(nowMs()))
 				s.Waiting -= s.Delayed

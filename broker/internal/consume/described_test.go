@@ -38,7 +38,7 @@ func TestStatesMustFitTheCatalog(t *testing.T) {
 		"deleted stream":   {deleted, 1, 0, 0},
 	} {
 		got := answers{states: []State{{StreamID: x.stream, Definition: x.definition, Name: "n"}}}
-		if silent := got.fit(state, nil); len(got.states) != x.kept || len(silent) != x.silent {
+		if silent := got.reconcile(state, nil); len(got.states) != x.kept || len(silent) != x.silent {
 			t.Errorf("%s: %d states and %d silent partitions, want %d and %d", name, len(got.states), len(silent), x.kept, x.silent)
 		}
 	}

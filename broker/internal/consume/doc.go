@@ -12,4 +12,14 @@
 //	operators            ask.go asks all nodes, and answer.go answers with describe.go or change.go
 //	backups and mirrors  save.go, restore.go, mirror.go
 //	other protocols      kafka*.go, nats*.go
+//
+// The terms of this package:
+//
+//	floor    the first offset that a consumer has not processed; for a consumer group, its committed offset
+//	left     the records that a consumer has not processed: its lag
+//	worker   a member of a queue; a job is a record that a worker holds
+//	silent   a partition or stream for which no leader has answered
+//	move     a change of a consumer's offsets that the catalog stores, such as a seek
+//	dormant  stored progress of a consumer that does not read the stream at present
+//	note     the settings of a NATS consumer, as the NATS front end has encoded them
 package consume

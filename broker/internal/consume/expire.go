@@ -2,14 +2,16 @@ package consume
 
 import "time"
 
-// ExpireConsumers removes the consumers outside the catalog that had no members for as long as they say. An election
-// restarts that time.
+// ExpireConsumers removes the local consumers (those that the catalog does not have) that had no member for their
+// Config.Expire. An election restarts that time.
 func (cs *Consumers) ExpireConsumers(now time.Time) {
 	for _, p := range cs.replicas.Partitions.All() {
 		Of(p).expire(now)
 	}
 }
 
+// expire removes the expired local consumers of this partition, and records in a.unused since when the others are
+// unused.
 func (a *Partition) expire(now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -30,8 +32,8 @@ func (a *Partition) expire(now time.Time) {
 		since, known := a.unused[c.ID]
 		if !known {
 			since = now
-			if c.Note != "" {
-				since = now.Add(natsPatience)
+			if c.Note != "" { // a NATS consumer gets extra time
+				since = now.Add(natsGracePeriod)
 			}
 		}
 		unused[c.ID] = since

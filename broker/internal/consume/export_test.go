@@ -27,7 +27,7 @@ const CountBytes = countBytes
 func (c *counts) Known() *map[uint64]counted { return &c.known }
 func (g *group) Members() []*Member          { return g.members }
 func (g *group) Pumping() bool               { return g.pumping }
-func (g *group) Unreadable(err error) bool   { return g.unreadable(err, nil) }
+func (g *group) Unreadable(err error) bool   { return g.handleReadError(err, nil) }
 
 func (m *Member) Parked() bool { return m.parked }
 

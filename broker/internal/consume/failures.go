@@ -15,12 +15,19 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// failure describes a failure of the group's consumer. words is the error of a worker.
+// failure describes a failure of the group's consumer for Env.Failures, from which `tidewire why` makes its findings.
+// words is the error text of a worker.
 func (g *group) failure(kind, words string) diagnose.Failure {
-	return diagnose.Failure{Words: words, Filters: g.filters,
-		Kind: kind, Stream: g.partition.part.Stream().ID, Consumer: g.consumer.Name}
+	return diagnose.Failure{
+		Words:    words,
+		Filters:  g.filters,
+		Kind:     kind,
+		Stream:   g.partition.part.Stream().ID,
+		Consumer: g.consumer.Name,
+	}
 }
 
+// countRedeliveriesLocked counts the redeliveries among taken as one failure, with the first error text that it finds.
 func (g *group) countRedeliveriesLocked(taken []consumers.Delivery) {
 	count := uint64(0)
 	words := ""
@@ -40,15 +47,16 @@ func (g *group) countRedeliveriesLocked(taken []consumers.Delivery) {
 	}
 }
 
-// countDead counts a record that has gone to the dead-letter subject, or was dropped for lack of one.
-// It reads the time of the record only if that is the oldest of its round.
+// countDead counts a record that has gone to the dead-letter subject, or was dropped for lack of one. For a dropped
+// record that is the oldest of its round, it also reads the timestamp, and dated reports whether that worked.
 func (g *group) countDead(subject string, d consumers.Dead, oldest bool) (dated bool) {
 	f := g.failure(diagnose.DeadLettered, d.Reason)
 	if subject == "" {
 		f.Kind = diagnose.Dropped
 	}
 	if subject == "" && oldest {
-		_, _ = g.partition.part.At(d.Offset, func(r *replica.Record) { f.Stored = r.Stored }) // if it fails, a seek would not help
+		// The error is ignored: if the record cannot be read, a seek to its time would not help.
+		_, _ = g.partition.part.At(d.Offset, func(r *replica.Record) { f.Stored = r.Stored })
 	}
 	g.partition.consumers.Failures.Add(f)
 	return f.Stored != 0
@@ -63,29 +71,31 @@ func (g *group) countExitLocked(m *Member, lost bool) {
 	g.partition.consumers.Failures.Add(failures.Exit(g.partition.part.Stream().ID, g.consumer.Name, m.Name, reason))
 }
 
-// noteRedriven has all nodes forget the dead letters of a queue. Any node may have counted some.
+// noteRedriven tells all nodes that a queue's dead letters were redriven, because any node may have counted some.
 func (cs *Consumers) noteRedriven(ctx context.Context, r api.Redrive) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
 	request := consumersRequest{Name: r.Consumer, Redriven: &r}
 	for range peer.AskAll[[]State](ctx, cs.peers, cs.peers.Everyone(cs.Catalog.State()), peer.AskConsumers, request) {
+		// Only wait for the answers.
 	}
 }
 
-// forgetDeadLetters ends the finding about the dead letters of a queue.
+// forgetDeadLetters drops this node's count of a queue's dead letters, which ends the finding about them.
 func (cs *Consumers) forgetDeadLetters(r *api.Redrive) {
 	streams := cs.Catalog.State().Streams
 	cs.Failures.Forget(func(c *diagnose.Cause) bool {
 		st := streams[c.Stream] // another team may have a queue with this name
 		ofName := c.Kind == diagnose.DeadLettered && c.Consumer == r.Consumer
-		return ofName && st != nil && slices.ContainsFunc(r.Filters, func(filter string) bool { return env.Overlaps(st, filter) })
+		return ofName && st != nil &&
+			slices.ContainsFunc(r.Filters, func(filter string) bool { return env.Overlaps(st, filter) })
 	})
 }
 
-// farBack exceeds the rewind that reordered commits cause, in records.
+// farBack is how many records an offset must move back to count as a rewind. Reordered commits move it back less.
 const farBack = 100
 
-// countRewind tells the findings if the offset of a consumer moves far back.
+// countRewind counts a failure if the offset of a consumer moves far back.
 func (a *Partition) countRewind(c *consumers.Consumer, to uint64) {
 	if a.part.Span(to, c.Floor) >= farBack {
 		a.consumers.Failures.Add(diagnose.Failure{Kind: diagnose.Rewound, Stream: a.part.Stream().ID, Consumer: c.Name})

@@ -11,22 +11,23 @@ type recordFinder struct {
 	frameBuilder
 	skew int64 // how far the time of queues is ahead of that of records, in ms
 
-	// look sets these.
+	// The result of find:
 	records []foundRecord
 	bytes   int   // of their keys and values
 	delays  bool  // some of them have a delay
-	tooOld  error // they are in a large batch: the error for a worker that cannot read that
+	tooOld  error // set if they are in a large batch: the error for a worker too old to read it
 }
 
 // foundRecord is a record that a queue wants.
 type foundRecord struct {
-	offset, key uint64
-	stored      uint64 // the time of its run
-	due, delay  int64  // see consumers.Queue.Delay; 0: it has no delay
+	offset     uint64
+	key        uint64 // the hash of its key
+	stored     uint64 // the timestamp of its run of batches
+	due, delay int64  // see consumers.Queue.Delay; 0: it has no delay
 }
 
-// look finds the records from offset from on that match the filters.
-func (f *recordFinder) look(part *replica.Partition, filters []string, chunk replica.Chunk, from uint64) error {
+// find sets f.records to the records of the chunk that match the filters and are at or after the offset from.
+func (f *recordFinder) find(part *replica.Partition, filters []string, chunk replica.Chunk, from uint64) error {
 	f.records = f.records[:0]
 	f.bytes = 0
 	f.delays = false
@@ -45,7 +46,7 @@ func (f *recordFinder) look(part *replica.Partition, filters []string, chunk rep
 			end := baseOffset + uint64(b.Span)
 			mayMatch := b.Mixed() || env.Matches(filters, b.Subject)
 			if end > from && mayMatch {
-				if err := f.lookInto(part, filters, &b, baseOffset, from, run.Time); err != nil {
+				if err := f.findInBatch(part, filters, &b, baseOffset, from, run.Time); err != nil {
 					return err
 				}
 			}
@@ -55,7 +56,9 @@ func (f *recordFinder) look(part *replica.Partition, filters []string, chunk rep
 	return nil
 }
 
-func (f *recordFinder) lookInto(part *replica.Partition, filters []string, b *wire.Batch, baseOffset, from, stored uint64) error {
+// findInBatch appends the matching records of one batch to f.records.
+func (f *recordFinder) findInBatch(part *replica.Partition, filters []string, b *wire.Batch,
+	baseOffset, from, stored uint64) error {
 	raw, err := f.open(b)
 	if err != nil {
 		return err

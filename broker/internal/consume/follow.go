@@ -11,12 +11,13 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog/definitions"
 )
 
-// The catalog defines consumer groups and queues, and the leader of each partition follows it: it creates,
-// moves and removes their progress, whether they have members or not. This file decides when, and bind.go how.
+// The catalog defines consumer groups and queues, and the leader of each partition follows it: it creates, moves and
+// removes their progress, whether they have members or not. One such change is a step. This file decides when the
+// leader takes steps, and bind.go what they do.
 
-// follower is how far a leader has followed the catalog. Partition.mu guards it.
+// follower tracks how far a leader has followed the catalog. It is not a Raft follower. Partition.mu guards it.
 type follower struct {
-	seen      catalogView     // due is complete for it
+	seen      catalogView     // the version of the catalog for which due is complete
 	due       map[string]bool // the names that may need a step
 	running   bool            // a goroutine runs follow
 	done      chan struct{}   // closed when due has shrunk, or running has ended; nil: nobody waits
@@ -32,6 +33,7 @@ type catalogView struct {
 // CatalogChanged wakes FollowCatalog. It does not block.
 func (cs *Consumers) CatalogChanged() { signal(cs.catalogChanged) }
 
+// signal puts an item into c, unless it is full.
 func signal(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -39,7 +41,7 @@ func signal(c chan<- struct{}) {
 	}
 }
 
-// FollowCatalog has the partitions that this node leads follow the catalog, until the node stops.
+// FollowCatalog applies changes of the catalog to the partitions that this node leads, until the node stops.
 func (cs *Consumers) FollowCatalog() {
 	for {
 		select {
@@ -56,7 +58,7 @@ func (cs *Consumers) FollowCatalog() {
 	}
 }
 
-// followLocked looks at what has changed in the catalog, and begins to store that.
+// followLocked checks what has changed in the catalog, and starts follow if there are steps to take.
 func (a *Partition) followLocked() {
 	f := &a.follower
 	a.scanLocked()
@@ -75,10 +77,11 @@ func (a *Partition) scanLocked() {
 	if a.leads && a.open && !a.part.Gone.Load() {
 		state := a.consumers.Catalog.State()
 		st := state.Streams[a.part.Stream().ID]
-		// Below the fence, the stream may be a standby by now, and the catalog would overwrite the settings of its copies.
+		// Below the fence, the stream may be a standby by now, and the catalog would overwrite the settings of its
+		// copies.
 		current := st != nil && st.Revision >= a.part.Fence.Load()
 		if current && !st.HoldsCopies() {
-			now = catalogView{state.Consumers, st}
+			now = catalogView{table: state.Consumers, stream: st}
 		}
 	}
 	before := f.seen
@@ -90,17 +93,17 @@ func (a *Partition) scanLocked() {
 		f.wake()
 	case before.table != nil && before.stream == now.stream:
 		for _, name := range a.consumers.changedNames(before.table, now.table) {
-			a.lookLocked(name)
+			a.markIfDueLocked(name)
 		}
 	default:
 		st := now.stream.ForConsumers()
 		for c := range now.table.All {
 			if c.Reads(st) {
-				a.lookLocked(c.Name)
+				a.markIfDueLocked(c.Name)
 			}
 		}
 		for name := range a.state.Names() {
-			a.lookLocked(name)
+			a.markIfDueLocked(name)
 		}
 	}
 }
@@ -115,14 +118,14 @@ type tableChanges struct {
 func (cs *Consumers) changedNames(from, to *definitions.Table) []string {
 	last := cs.lastChanges.Load()
 	if last == nil || last.from != from || last.to != to {
-		last = &tableChanges{from, to, to.ChangedSince(from)}
+		last = &tableChanges{from: from, to: to, names: to.ChangedSince(from)}
 		cs.lastChanges.Store(last)
 	}
 	return last.names
 }
 
-// lookLocked adds a name to follower.due if it needs a step.
-func (a *Partition) lookLocked(name string) {
+// markIfDueLocked adds a name to follower.due if it needs a step.
+func (a *Partition) markIfDueLocked(name string) {
 	if f := &a.follower; a.stepLocked(name).need != nothing {
 		if f.due == nil {
 			f.due = make(map[string]bool)
@@ -149,6 +152,7 @@ func (a *Partition) stepsLocked() (steps []*step) {
 	return steps
 }
 
+// wake wakes the callers of awaitLocked.
 func (f *follower) wake() {
 	if f.done != nil {
 		close(f.done)
@@ -172,14 +176,14 @@ func (a *Partition) follow() {
 		if !more {
 			return
 		}
-		if a.take(steps, elected) != nil {
+		if a.applySteps(steps, elected) != nil {
 			a.consumers.Pause(followRetry)
 		}
 	}
 }
 
 // AwaitCatalog returns when the partition has stored what this node's catalog says about a name, or about all for "".
-// It must not be called on a loop. The error is retriable.
+// It must not be called on an event loop. The error is retriable.
 func (a *Partition) AwaitCatalog(ctx context.Context, name string) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -202,7 +206,8 @@ func (a *Partition) AwaitCatalog(ctx context.Context, name string) error {
 	return nil
 }
 
-// awaitSteps lets the steps end that the partition can take. So a new consumer has its start before records are deleted.
+// awaitSteps waits for the steps that the partition can take now, so that a new consumer has its start offset before
+// records are deleted.
 func (a *Partition) awaitSteps() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -217,7 +222,8 @@ func (a *Partition) awaitLocked(ctx context.Context, done func() bool) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
-	for f := &a.follower; ctx.Err() == nil && !done(); {
+	f := &a.follower
+	for ctx.Err() == nil && !done() {
 		if f.done == nil {
 			f.done = make(chan struct{})
 		}
@@ -248,16 +254,16 @@ func (a *Partition) Follows(name string) bool {
 	return current && a.followsLocked(name)
 }
 
-// followsLocked reports whether a name needs no step, and otherwise begins that.
+// followsLocked reports whether the partition agrees with the catalog about a name. If not, it starts the step.
 func (a *Partition) followsLocked(name string) bool {
 	a.scanLocked()
-	a.lookLocked(name)
+	a.markIfDueLocked(name)
 	a.followLocked()
 	return !a.follower.due[name]
 }
 
-// Strays returns the copies of consumers that the catalog has to import. newest is the highest revision that the partition
-// has stored and the node's catalog lacks, or 0. ok is false if the partition cannot tell.
+// Strays returns the copies of consumers that the catalog has to import. newest is the highest revision that the
+// partition has stored and the node's catalog lacks, or 0. ok is false if the partition cannot tell.
 func (a *Partition) Strays() (copies []*View, newest uint64, ok bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -6,16 +6,19 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// frameTarget is the conversation that gets the frames.
+// frameTarget says where DELIVER frames go: the correlation ID of the member's request, and its largest frame.
 type frameTarget struct {
 	corr       uint32
 	frameLimit int
 }
 
-// frameBuilder makes DELIVER frames. It has the buffers for records that have to be decompressed or cut out of their batch.
-type frameBuilder struct{ raw, part []byte }
+// frameBuilder builds the DELIVER frames of a queue. It reuses its buffers.
+type frameBuilder struct {
+	raw  []byte // the decompressed records of a batch
+	part []byte // a batch with only some of the records of a stored one
+}
 
-// open returns the records of a batch.
+// open returns the encoded records of a batch, decompressed if necessary.
 func (f *frameBuilder) open(b *wire.Batch) ([]byte, error) {
 	raw, err := b.Raw(f.raw)
 	if err == nil && b.Compressed() {
@@ -24,25 +27,30 @@ func (f *frameBuilder) open(b *wire.Batch) ([]byte, error) {
 	return raw, err
 }
 
-// build appends to out DELIVER frames with the records of taken, which are in the chunk. Records that were delivered
-// equally often share a frame. A batch of which the member gets all records travels as it is stored.
-func (f *frameBuilder) build(out []byte, m frameTarget, h *wire.RecordsHeader, taken []consumers.Delivery, chunk replica.Chunk) (_ []byte, err error) {
+// build appends DELIVER frames with the records of taken, which are in the chunk, to out. Neighbouring records with the
+// same delivery count share a frame. If the member gets all records of a batch, the batch is sent as stored.
+func (f *frameBuilder) build(out []byte, m frameTarget, h *wire.RecordsHeader,
+	taken []consumers.Delivery, chunk replica.Chunk) (_ []byte, err error) {
 	for i := 0; i < len(taken) && err == nil; {
 		j := i + 1
 		for j < len(taken) && taken[j].Deliveries == taken[i].Deliveries {
 			j++
 		}
-		out, err = f.append(out, m, h, taken[i:j], chunk)
+		out, err = f.appendFrames(out, m, h, taken[i:j], chunk)
 		i = j
 	}
 	return out, err
 }
 
-func (f *frameBuilder) append(out []byte, m frameTarget, h *wire.RecordsHeader, taken []consumers.Delivery, chunk replica.Chunk) ([]byte, error) {
+// appendFrames appends frames for records with the same delivery count. It begins a new frame at m.frameLimit.
+func (f *frameBuilder) appendFrames(out []byte, m frameTarget, h *wire.RecordsHeader,
+	taken []consumers.Delivery, chunk replica.Chunk) ([]byte, error) {
 	d := wire.DeliverHeader{Deliveries: taken[0].Deliveries, Records: *h}
-	d.Records.First, d.Records.Next = taken[0].Offset, taken[len(taken)-1].Offset+1
+	d.Records.First = taken[0].Offset
+	d.Records.Next = taken[len(taken)-1].Offset + 1
 	const runHead = 4 * 10 // the largest size of a run without its batches
-	at, empty := 0, 0
+	at := 0                // the position of the current frame in out
+	empty := 0             // the length of out while that frame has no records
 	begin := func() {
 		out, at = wire.BeginDeliver(out, m.corr, &d)
 		empty = len(out)
@@ -55,12 +63,14 @@ func (f *frameBuilder) append(out []byte, m frameTarget, h *wire.RecordsHeader, 
 		run := stored.Run
 		base := stored.Base
 		region := stored.Batches
-		whole, from := 0, 0 // of region, the whole batches that the run has; they begin at from
+		// region[from:from+pending] has complete batches that endRun has yet to append to out.
+		from := 0
+		pending := 0
 		endRun := func() {
-			if whole > 0 {
-				run.Batches = region[from : from+whole]
+			if pending > 0 {
+				run.Batches = region[from : from+pending]
 				out = run.AppendTo(out)
-				whole = 0
+				pending = 0
 			}
 		}
 		for pos := 0; pos < len(region) && len(taken) > 0; {
@@ -69,7 +79,7 @@ func (f *frameBuilder) append(out []byte, m frameTarget, h *wire.RecordsHeader, 
 				return out, err
 			}
 			end := base + uint64(b.Span)
-			n := 0
+			n := 0 // how many records of this batch the member gets
 			for n < len(taken) && taken[n].Offset < end {
 				n++
 			}
@@ -82,8 +92,8 @@ func (f *frameBuilder) append(out []byte, m frameTarget, h *wire.RecordsHeader, 
 				}
 				size = len(f.part)
 			}
-			overflows := len(out)+whole+runHead+size-at > m.frameLimit
-			hasRecords := whole > 0 || len(out) > empty
+			overflows := len(out)+pending+runHead+size-at > m.frameLimit
+			hasRecords := pending > 0 || len(out) > empty
 			if n > 0 && overflows && hasRecords {
 				endRun()
 				out = wire.EndRecords(out, at)
@@ -97,11 +107,11 @@ func (f *frameBuilder) append(out []byte, m frameTarget, h *wire.RecordsHeader, 
 				run.Batches = f.part
 				out = run.AppendTo(out)
 			default:
-				if whole == 0 {
+				if pending == 0 {
 					run.Base = base
 					from = pos
 				}
-				whole += size
+				pending += size
 			}
 			taken = taken[n:]
 			pos += len(b.Bytes)

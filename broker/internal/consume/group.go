@@ -8,13 +8,13 @@ import (
 	"github.com/tidewire/tidewire/internal/consumers"
 )
 
-// group is a consumer with members in one partition. Partition.mu guards it.
+// group is the leader's in-memory state of a consumer that has members in one partition. Partition.mu guards it.
 type group struct {
 	partition *Partition
 	consumer  *consumers.Consumer
 	filters   []string // all members may read them
 	members   []*Member
-	told      *Member // has last been told of lost records; nil: nobody
+	warned    *Member // the member that was last warned of lost records, or nil
 	ended     bool
 	timer     *time.Timer // ends a reservation, or calls pumpLocked when a queue has to do something by itself
 
@@ -22,19 +22,19 @@ type group struct {
 	pauseTimer *time.Timer
 
 	// A consumer group:
-	owner    *Member   // reads the partition; nil: nobody
+	owner    *Member   // the member that reads the partition, or nil
 	reserved string    // only the member with this name may get the partition; "": any
-	recalled bool      // the owner has to return it
-	granting bool      // the owner does not know yet that it is one
+	recalled bool      // the owner has been asked to return the partition
+	granting bool      // the owner has not been told yet that it owns the partition
 	grants   uint64    // how often the partition has got an owner
-	position uint64    // the owner has committed it; it may not be replicated yet
-	stalled  time.Time // since then, the owner has had records and finished none; zero: it makes progress
+	position uint64    // the offset that the owner has committed; it may not be replicated yet
+	stalled  time.Time // since when the owner has had records and committed none; zero: it makes progress
 
 	// A queue:
 	queue         *consumers.Queue
 	pumping       bool // a goroutine runs pump
-	again         bool // it has to look again
-	caughtUp      bool // it has ended, and waits for later records
+	again         bool // the pump has to look for work again
+	caughtUp      bool // the pump has ended, and waits for later records
 	deadLettering bool // a goroutine publishes dead letters
 
 	rechecked recheck
@@ -55,7 +55,8 @@ func (a *Partition) groupLocked(c *consumers.Consumer) *group {
 	return g
 }
 
-// afterLocked has do called, with Partition.mu, when the state has all commands so far, unless the group has ended by then.
+// afterLocked schedules do for when all commands so far are applied to the state. do runs with Partition.mu held, and
+// not at all if the group has ended by then.
 func (g *group) afterLocked(do func()) {
 	a := g.partition
 	a.after = append(a.after, func() {
@@ -66,8 +67,8 @@ func (g *group) afterLocked(do func()) {
 	a.flushLocked()
 }
 
-// checkFiltersLocked follows a change of the consumer's filters. The members stay if filters were only added, and all may
-// read them. Otherwise they join again, or are refused.
+// checkFiltersLocked applies a change of the consumer's filters. The members stay if filters were only added, and every
+// member may read them. Otherwise it ends the members, which then join again or are refused.
 func (g *group) checkFiltersLocked() {
 	filters := g.consumer.Config.Filters
 	if g.ended || slices.Equal(g.filters, filters) {
@@ -122,6 +123,7 @@ func (g *group) closeLocked() {
 	}
 }
 
+// setCaughtUp sets g.caughtUp, and updates the partition's count of such queues.
 func (g *group) setCaughtUp(caughtUp bool) {
 	if g.caughtUp == caughtUp {
 		return

@@ -16,7 +16,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// This file is the leader's part of the calls in kafkaoffsets.go.
+// This file fetches, commits and removes the offsets of Kafka groups at the leader of a partition. kafkaoffsets.go
+// sends the requests.
 
 // offsetAction is what an offsetsRequest does. Nodes send these numbers.
 type offsetAction uint8
@@ -48,14 +49,14 @@ type offsetRequest struct {
 	Reads     []string `json:",omitempty"` // the subjects of the stream
 	Ticket    uint64   `json:",omitempty"` // from the last answer
 
-	// Judged is the consumer for which the client is authorized; nil: a new one. The leader changes nothing if it has
-	// another one.
+	// Judged is the scope for which the client was authorized; nil: for a new consumer. The leader changes nothing if
+	// its consumer has another scope.
 	Judged *scope.Consumer `json:",omitempty"`
 }
 
 // offsetAnswer answers an offsetRequest.
 type offsetAnswer struct {
-	Has      *scope.Consumer `json:",omitempty"` // before the request; nil: the partition has no such consumer
+	Has      *scope.Consumer `json:",omitempty"` // the consumer's scope before the request; nil: there is none
 	Offset   uint64          `json:",omitempty"`
 	Metadata []byte          `json:",omitempty"`
 	Done     bool            `json:",omitempty"` // false without Err: Has is not what was judged, or there is a Ticket
@@ -75,10 +76,10 @@ func (a *offsetAnswer) lacksPartition() bool {
 // maxMetadataBytes is the limit of the metadata of a commit.
 const maxMetadataBytes = 4 << 10
 
-// offsetsAtOnce is in how many partitions a node works at a time for one request.
+// offsetsAtOnce is how many partitions a node handles concurrently for one request.
 const offsetsAtOnce = 64
 
-// offsetsHere answers peer.AskOffsets.
+// offsetsHere serves an offsetsRequest, with one answer for each of its parts.
 func (cs *Consumers) offsetsHere(ctx context.Context, r offsetsRequest) ([]offsetAnswer, error) {
 	if err := cs.CatchUp(ctx, r.Stamp); err != nil {
 		return nil, err
@@ -101,8 +102,8 @@ func (cs *Consumers) offsetsHere(ctx context.Context, r offsetsRequest) ([]offse
 	return answers, all.Wait()
 }
 
-// answerOffset does what a request asks of this partition. An answer that stores nothing holds only if no other node has
-// taken over, so the leader confirms that.
+// answerOffset does what a request asks of this partition. A fetch stores nothing, so a majority first confirms that
+// this node still leads.
 func (a *Partition) answerOffset(ctx context.Context, r *offsetsRequest, q *offsetRequest, answer *offsetAnswer) error {
 	if err := a.AwaitCatalog(ctx, r.Name); err != nil {
 		return a.part.NotLeader()
@@ -136,10 +137,10 @@ func (a *Partition) answerOffset(ctx context.Context, r *offsetsRequest, q *offs
 			refused = errTaken(r.Name)
 		case a.part.Stream().Frozen():
 			refused = a.part.Stream().RefusesConsumers()
-		case r.Action == removeOffset && c == nil:
+		case r.Action == removeOffset && c == nil: // nothing to remove
 		case a.fences[r.Name].holder != r.Fence: // the leader has changed meanwhile
 			refused = a.part.NotLeader()
-		case a.overtakenLocked(r):
+		case a.overtakenLocked(r): // a later commit is stored already
 		case r.Action == commitOffset:
 			answer.Changed = a.commitOffsetLocked(r.Name, r.Alone, c, q, answer.Changed)
 		default:
@@ -149,13 +150,15 @@ func (a *Partition) answerOffset(ctx context.Context, r *offsetsRequest, q *offs
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.followsLocked(r.Name)
-	if err = cmp.Or(err, refused); err == nil && a.fences[r.Name].holder == r.Fence {
+	err = cmp.Or(err, refused)
+	if err == nil && a.fences[r.Name].holder == r.Fence {
 		a.fenceLocked(r.Name, r.Fence, r.Number)
 	}
 	return err
 }
 
-// decideOffsetLocked fills in the answer.
+// decideOffsetLocked checks a request against the consumer, and fills in the answer. That completes a fetch. For a
+// commit or a removal, answer.Done says that the caller may store it.
 func (a *Partition) decideOffsetLocked(r *offsetsRequest, q *offsetRequest, answer *offsetAnswer) error {
 	st := a.part.Stream()
 	c := a.state.Consumer(r.Name)
@@ -170,9 +173,12 @@ func (a *Partition) decideOffsetLocked(r *offsetsRequest, q *offsetRequest, answ
 		return st.RefusesConsumers()
 	case otherKind, isNATS, changesUnderMembers:
 		return errTaken(r.Name)
-	case c != nil && !c.Committed && !env.CoversFilters(c.Config.Filters, st.AllSubjects()): // a commit would lock its applications out
-		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf("The consumer %s reads only %q, and a Kafka group reads all of %s. "+
-			"Choose another group.id, or join the consumer once with a native client whose filter covers the stream.", r.Name, c.Config.Filters, st.Name)}
+	case c != nil && !c.Committed && !env.CoversFilters(c.Config.Filters, st.AllSubjects()):
+		// A commit would widen the filters, and so lock out the consumer's applications.
+		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
+			"The consumer %s reads only %q, and a Kafka group reads all of %s. "+
+				"Choose another group.id, or join the consumer once with a native client whose filter covers the stream.",
+			r.Name, c.Config.Filters, st.Name)}
 	case r.Action == fetchOffset:
 		answer.Done = true
 		if c != nil {
@@ -200,21 +206,22 @@ func (a *Partition) decideOffsetLocked(r *offsetsRequest, q *offsetRequest, answ
 	return nil
 }
 
-// errTaken refuses a Kafka client the consumer of other clients.
+// errTaken refuses a Kafka client because other clients use the consumer with this name.
 func errTaken(name string) error {
-	return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf("Tidewire's own clients use the consumer %s. Choose another group.id.", name)}
+	return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
+		"Tidewire's own clients use the consumer %s. Choose another group.id.", name)}
 }
 
-// fitsCommit reports whether a commit leaves the settings of a consumer as they are. Its client reads the whole stream,
-// and is no member that keeps the consumer from expiring.
+// fitsCommit reports whether the settings of a consumer suit a Kafka client. Such a client reads the whole stream, and
+// is no member that would keep the consumer from expiring.
 func fitsCommit(c *wire.ConsumerConfig, reads []string) bool {
 	return c.Expire == 0 && env.CoversFilters(c.Filters, reads)
 }
 
-// commitOffsetLocked adds the commands of a commit. c is nil if the consumer is new. It returns in words what the audit
-// log must say: the settings that change, and a move back by a client that is in no group, which is how operators reset
-// one.
-func (a *Partition) commitOffsetLocked(name string, alone bool, c *consumers.Consumer, q *offsetRequest, changed string) string {
+// commitOffsetLocked adds the commands of a commit. c is nil if the consumer is new. It returns text for the audit log:
+// the settings that change, and a rewind by a client outside any group, which is how operators reset offsets.
+func (a *Partition) commitOffsetLocked(name string, alone bool, c *consumers.Consumer, q *offsetRequest,
+	changed string) string {
 	localMisfit := c != nil && c.Definition == 0 && !fitsCommit(&c.Config, q.Reads)
 	if c == nil || localMisfit {
 		config := wire.ConsumerConfig{Kind: wire.KindPositions, Filters: q.Reads}
@@ -226,7 +233,9 @@ func (a *Partition) commitOffsetLocked(name string, alone bool, c *consumers.Con
 	if start := uint64(a.part.Raft.LogStart()); c != nil && q.Offset >= start {
 		a.passLostLocked(c, start)
 	}
-	if c != nil && q.Offset < c.Floor { // others count on it that a consumer with one ID never needs a finished record again
+	// A rewind is a seek, which gives the consumer a new ID. Other code relies on a consumer with one ID never needing
+	// a processed record again.
+	if c != nil && q.Offset < c.Floor {
 		a.commands.Seek(c.ID, q.Offset)
 		a.countRewind(c, q.Offset)
 		if alone {
@@ -240,7 +249,7 @@ func (a *Partition) commitOffsetLocked(name string, alone bool, c *consumers.Con
 // lastCommit is the last commit of a consumer at this leader, also if it changed nothing.
 type lastCommit struct {
 	at    time.Time
-	alone bool
+	alone bool // its client was in no group
 }
 
 const (
@@ -255,9 +264,10 @@ func (a *Partition) noteCommitLocked(name string, alone bool) {
 		a.commits = make(map[string]lastCommit)
 	}
 	a.consumers.idle.use(time.Now(), name)
-	a.commits[name] = lastCommit{time.Now(), alone}
+	a.commits[name] = lastCommit{at: time.Now(), alone: alone}
 }
 
+// forgetCommitsLocked drops old entries of a.commits and a.fences.
 func (a *Partition) forgetCommitsLocked(now time.Time) {
 	maps.DeleteFunc(a.commits, func(_ string, c lastCommit) bool { return now.Sub(c.at) > aloneFor })
 	maps.DeleteFunc(a.fences, func(_ string, f fence) bool { return now.Sub(f.since) > fenceTime })

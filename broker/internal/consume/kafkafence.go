@@ -5,14 +5,16 @@ import (
 	"time"
 )
 
-// The coordinator checks that a client may commit, but the commit can reach the partition much later:
+// Fences keep a late commit of an old generation of a Kafka group from overwriting a newer one. The coordinator checks
+// that a client may commit, but the commit can reach the partition much later:
 //
 //	old coordinator:  accepts 10 from generation 1 ........................... delivers 10
 //	new coordinator:                  begins generation 2, accepts and delivers 90
 //
-// So the leader of the partition remembers which generation wrote last. To any other generation it only gives a ticket.
-// The coordinator then confirms that this generation is still current, and repeats the commit with the ticket. Each write
-// voids the ticket. A leader that remembers nothing gives tickets to all, so nothing has to be replicated.
+// So the leader of the partition remembers which generation wrote last. To any other generation it only gives a ticket,
+// a random number. The coordinator then confirms that this generation is still current, and repeats the commit with the
+// ticket. Each write invalidates the ticket. A leader that remembers nothing gives tickets to all, so nothing has to be
+// replicated.
 
 // fence guards the offset of one consumer at a leader.
 type fence struct {
@@ -25,8 +27,8 @@ type fence struct {
 // fenceTime is how long a leader keeps a fence after its last write.
 const fenceTime = time.Minute
 
-// overtakenLocked reports whether a later request of the same generation is stored. The two were concurrent, so this one
-// counts as stored and overwritten.
+// overtakenLocked reports whether a later request of the same generation is stored. The two were concurrent, so r
+// counts as stored and then overwritten.
 func (a *Partition) overtakenLocked(r *offsetsRequest) bool {
 	f := a.fences[r.Name]
 	return f.holder == r.Fence && f.number > r.Number
@@ -43,7 +45,7 @@ func (a *Partition) ticketLocked(r *offsetsRequest, q *offsetRequest) uint64 {
 	return 0
 }
 
-// fenceLocked notes a write of a generation. Nobody holds the fence "".
+// fenceLocked records a write by the generation holder, and issues a new ticket. An empty holder means nobody.
 func (a *Partition) fenceLocked(name, holder string, stored uint64) {
 	if a.fences == nil {
 		a.fences = make(map[string]fence)
@@ -51,5 +53,5 @@ func (a *Partition) fenceLocked(name, holder string, stored uint64) {
 	if f := a.fences[name]; f.holder == holder {
 		stored = max(stored, f.number)
 	}
-	a.fences[name] = fence{holder, stored, rand.Uint64() | 1, time.Now()}
+	a.fences[name] = fence{holder: holder, number: stored, ticket: rand.Uint64() | 1, since: time.Now()}
 }

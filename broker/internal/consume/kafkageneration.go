@@ -8,11 +8,13 @@ type Generation struct {
 	Number uint64 // of the request; the coordinator counts them
 	Alone  bool   // the client is not a member of the group
 
-	// Confirm returns nil if the generation is current at some time during the call. The offsets are about to change.
+	// Confirm returns nil if the generation is current at some time during the call. Its argument is the offsets that
+	// are about to change.
 	Confirm func(context.Context, []*Offset) error
 }
 
-// confirm confirms the generation if a leader has given it a ticket. It returns the offsets that stay open.
+// confirm takes the tickets from the leaders' answers, and calls g.Confirm if there is any. It returns the offsets to
+// send again: all of open, or none if the generation is not current. In that case it sets their errors.
 func (g *Generation) confirm(ctx context.Context, open []*openOffset, answers map[*openOffset]*offsetAnswer) []*openOffset {
 	var fenced []*Offset
 	for _, o := range open {

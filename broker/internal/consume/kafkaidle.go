@@ -12,14 +12,15 @@ import (
 	"github.com/tidewire/tidewire/internal/consumers"
 )
 
-// Many Kafka applications choose a new group for each run, and leave thousands behind. If a node has that many idle groups,
-// its background work skips them: health checks, lag metrics and forecasts. Requests of operators still show them.
+// Many Kafka applications choose a new group for each run, and leave thousands behind. If a node has that many idle
+// groups, its background work skips them: health checks, lag metrics and forecasts. Requests of operators still show
+// them.
 
 const (
-	// mostIdle is how many idle groups a node watches.
-	mostIdle = 100
-	// A group is idle aloneFor after its last member or commit. If its uses span establishedAfter, it has more
-	// likely failed or runs daily, so it is idle only after establishedFor.
+	// maxIdle is how many idle groups a node watches.
+	maxIdle = 100
+	// A group is idle once aloneFor has passed since its last member or commit. If it was in use for establishedAfter
+	// or longer, it has more likely failed or runs daily, so it is idle only after establishedFor.
 	establishedAfter = 10 * time.Minute
 	establishedFor   = 48 * time.Hour
 )
@@ -31,6 +32,7 @@ type idleGroups struct {
 	skipped map[string]bool // never changed, only replaced
 }
 
+// usedGroup has the times of the first and the last use of a group.
 type usedGroup struct{ first, last time.Time }
 
 // use notes that groups have a member, a commit or a seek.
@@ -41,11 +43,12 @@ func (g *idleGroups) use(now time.Time, names ...string) {
 		g.used = make(map[string]usedGroup)
 	}
 	for _, name := range names {
-		g.used[name] = usedGroup{cmp.Or(g.used[name].first, now), now}
+		g.used[name] = usedGroup{first: cmp.Or(g.used[name].first, now), last: now}
 	}
 }
 
-// choose decides which groups the node skips. It takes ownership of groups.
+// choose decides which of the given groups the node skips: the idle ones, if there are more than maxIdle. It takes
+// ownership of the map.
 func (g *idleGroups) choose(now time.Time, groups map[string]bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -57,11 +60,12 @@ func (g *idleGroups) choose(now time.Time, groups map[string]bool) {
 		}
 	}
 	g.skipped = nil
-	if len(groups) > mostIdle {
+	if len(groups) > maxIdle {
 		g.skipped = groups
 	}
 }
 
+// current returns the groups that the node skips. The caller must not change the map.
 func (g *idleGroups) current() map[string]bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -101,13 +105,13 @@ func (a *Partition) splitLocked(mostSkipped int, wanted func(string) bool) (watc
 	return watched, skipped
 }
 
-// watchedStates is States for the consumers that the node watches.
+// watchedStates describes the consumers that the node does not skip.
 func (a *Partition) watchedStates() []State {
 	watched, _ := a.splitStates(0, nil)
 	return watched
 }
 
-// splitStates is splitLocked with the states of the consumers.
+// splitStates describes the consumers that splitLocked returns, and marks the skipped ones as Unwatched.
 func (a *Partition) splitStates(mostSkipped int, wanted func(string) bool) (watched, skipped []State) {
 	n := 0
 	all := a.statesOf(func() []*consumers.Consumer {
@@ -121,8 +125,8 @@ func (a *Partition) splitStates(mostSkipped int, wanted func(string) bool) (watc
 	return all[:n:n], all[n:]
 }
 
-// Watched is Routine with at most one idle group for each partition. At the coordinator, it also tells all nodes which
-// groups have members.
+// Watched describes the consumers of the cluster for background checks. It is like Routine, but returns at most one
+// idle group for each partition. At the coordinator, it also tells all nodes which groups have members.
 func (cs *Consumers) Watched(ctx context.Context) (found []api.ConsumerState, silent []api.SilentPartition) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()

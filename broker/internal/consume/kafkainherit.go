@@ -15,11 +15,11 @@ import (
 // inheritance is how a partition that is added to a stream takes over the stream's Kafka groups. Partition.mu guards it.
 //
 // A group may have no client when the stream gets the partition. Its next client may begin with new records only, and
-// would miss what was published there meanwhile. So the first leader of the partition creates all groups that partition 0
-// has, and they begin with the first record.
+// would miss what was published there meanwhile. So the first leader of the partition creates all groups that partition
+// 0 has, and they begin with the first record.
 type inheritance struct {
 	open       bool // the partition's log can be written
-	inheriting bool // the partition may lack consumers of the stream, so no member makes one
+	inheriting bool // the partition may lack consumers of the stream, so no member may create one
 	asking     bool // a goroutine runs inherit
 }
 
@@ -33,8 +33,8 @@ func (a *Partition) Opened() {
 	a.resumeLettersLocked()
 }
 
-// inheritLocked begins to take over consumers if this node leads a partition that never had one, and the stream has
-// changed its partitions.
+// inheritLocked starts inherit if this node leads a partition that may have been added to its stream, and that has
+// never had a local consumer.
 func (a *Partition) inheritLocked() {
 	st := a.part.Stream()
 	mayBeAdded := a.part.Number > 0 && st.MapVersion > 1
@@ -71,7 +71,8 @@ func (a *Partition) inherit() {
 			return
 		}
 		a.mu.Unlock()
-		a.consumers.Log.Debug("the consumers of a stream are not known in a new partition yet", zap.String("stream", a.part.Stream().Name),
+		a.consumers.Log.Debug("the consumers of a stream are not known in a new partition yet",
+			zap.String("stream", a.part.Stream().Name),
 			zap.Uint32("partition", a.part.Number), zap.Error(err))
 		if !a.consumers.Pause(pauses.Next()) {
 			return
@@ -79,6 +80,7 @@ func (a *Partition) inherit() {
 	}
 }
 
+// inheritNow asks the leader of partition 0 for its Kafka groups, and creates those that this partition lacks.
 func (a *Partition) inheritNow() error {
 	ctx, cancel := context.WithTimeout(a.consumers.Ctx, peer.StatusTime)
 	defer cancel()

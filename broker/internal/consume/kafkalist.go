@@ -16,9 +16,10 @@ func (cs *Consumers) Groups(ctx context.Context, name string) (found []State, si
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
 	streams := cs.Catalog.State().Living()
-	got, _ := cs.askEveryone(ctx, consumersRequest{Name: name, Routine: true, Groups: true}, func(answered map[uint64]bool) bool {
+	allAnswered := func(answered map[uint64]bool) bool {
 		return len(cs.unanswered(streams, answered)) == 0
-	})
+	}
+	got, _ := cs.askEveryone(ctx, consumersRequest{Name: name, Routine: true, Groups: true}, allAnswered)
 	found = slices.DeleteFunc(got.states, func(s State) bool { return s.Stream.Deleted != 0 })
 	return found, cs.unanswered(streams, got.answered)
 }
@@ -35,10 +36,16 @@ func (cs *Consumers) groupsHere(name string) (all []State) {
 		st := a.part.Stream()
 		a.mu.Lock()
 		for _, c := range a.namedLocked(name) {
-			if k := (key{st.ID, c.Name, a.ofKafkaLocked(c)}); !done[k] && !ofNATS(st, c) {
+			k := key{stream: st.ID, name: c.Name, kafka: a.ofKafkaLocked(c)}
+			if !done[k] && !ofNATS(st, c) {
 				done[k] = true
-				all = append(all, State{StreamID: st.ID, Kafka: k.kafka, Definition: c.Definition,
-					Name: c.Name, Config: c.Config})
+				all = append(all, State{
+					StreamID:   st.ID,
+					Kafka:      k.kafka,
+					Definition: c.Definition,
+					Name:       c.Name,
+					Config:     c.Config,
+				})
 			}
 		}
 		a.mu.Unlock()

@@ -15,14 +15,15 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// Kafka's clients read partitions by themselves, and are no members there. Any node fetches, commits and removes their
-// offsets for them, at the leaders. An offset is the floor of a consumer group that reads the whole stream.
+// Kafka clients fetch records from partitions directly, and are not members there. Any node fetches, commits and
+// removes their offsets for them, by asking the leaders (kafkacommit.go). A Kafka offset is the floor of a consumer
+// group that reads the whole stream.
 
 // Offset is the position of a consumer in one partition.
 type Offset struct {
 	Stream    *catalog.Stream
 	Partition uint32
-	Next      uint64 // the first record that the consumer has not finished. A client may commit one that the log does not have
+	Next      uint64 // the first unprocessed offset; a client may commit one that the log does not have
 	Metadata  string
 
 	Found   bool   // the partition had the consumer before the call
@@ -30,14 +31,14 @@ type Offset struct {
 	Err     error  // a *wire.Error with CodeConsumerExists says that other clients use the consumer
 }
 
-// FetchOffsets fills in the offsets of a consumer, as leaders confirm them. A partition whose leader does not do that
-// gets an Err.
+// FetchOffsets fills in the committed offsets of a consumer, from the leaders. A partition whose leader does not
+// confirm its offset gets an Err.
 func (cs *Consumers) FetchOffsets(ctx context.Context, name string, offsets []*Offset, who Applicant) {
 	cs.atLeaders(ctx, offsetsRequest{Name: name, Action: fetchOffset}, Generation{}, offsets, who, nil)
 }
 
-// RemoveOffsets removes a consumer from partitions. If the catalog defines it, it leaves only whole streams, and begins
-// again at the first record in single partitions.
+// RemoveOffsets removes a consumer from partitions. A consumer of the catalog can only leave a stream as a whole. If
+// only some partitions of a stream are removed, it starts again at their first record.
 func (cs *Consumers) RemoveOffsets(ctx context.Context, name string, g Generation, offsets []*Offset, who Applicant) {
 	cs.atLeaders(ctx, offsetsRequest{Name: name, Action: removeOffset}, g, offsets, who, nil)
 	removed := make(map[uint64]map[uint32]bool) // partitions, by stream
@@ -55,13 +56,14 @@ func (cs *Consumers) RemoveOffsets(ctx context.Context, name string, g Generatio
 	}
 }
 
-// CommitOffsets stores offsets, and returns when each is stored or has an Err. Before it makes the consumer in
-// any partition, it calls reserve, once.
-func (cs *Consumers) CommitOffsets(ctx context.Context, name string, g Generation, offsets []*Offset, who Applicant, reserve func(context.Context) error) {
+// CommitOffsets stores offsets, and returns when each is stored or has an Err. Before it creates the consumer in any
+// partition, it calls reserve, once.
+func (cs *Consumers) CommitOffsets(ctx context.Context, name string, g Generation, offsets []*Offset,
+	who Applicant, reserve func(context.Context) error) {
 	decided := make(map[uint64]error) // by stream
 	reserved := false
 	var full error
-	cs.atLeaders(ctx, offsetsRequest{Name: name, Action: commitOffset}, g, offsets, who, func(ctx context.Context, st *catalog.Stream) error {
+	mayCreate := func(ctx context.Context, st *catalog.Stream) error {
 		err, known := decided[st.ID]
 		if !known {
 			err = cs.mayCommitNew(ctx, name, st, who)
@@ -75,15 +77,22 @@ func (cs *Consumers) CommitOffsets(ctx context.Context, name string, g Generatio
 			full = reserve(ctx)
 		}
 		return full
-	})
+	}
+	cs.atLeaders(ctx, offsetsRequest{Name: name, Action: commitOffset}, g, offsets, who, mayCreate)
 }
 
-// mayCommitNew returns an error if a consumer of another stream holds the name in st, and the client must not commit for it.
+// mayCommitNew returns an error if a consumer of another stream holds the name in st, and the client must not commit
+// for it.
 func (cs *Consumers) mayCommitNew(ctx context.Context, name string, st *catalog.Stream, who Applicant) error {
-	q := &wire.Consume{Consumer: name, Config: wire.ConsumerConfig{Kind: wire.KindPositions, Filters: st.AllSubjects()}, Start: wire.Start{From: wire.FromFirst}}
+	q := &wire.Consume{
+		Consumer: name,
+		Config:   wire.ConsumerConfig{Kind: wire.KindPositions, Filters: st.AllSubjects()},
+		Start:    wire.Start{From: wire.FromFirst},
+	}
 	found, err := cs.Definer.Holders(ctx, st, q, who)
 	for i := 0; i < len(found) && err == nil; i++ {
-		if err = scope.Authorize(who.May, name, ScopeOf(&found[i]), nil); err == nil && found[i].Kind != wire.KindPositions {
+		err = scope.Authorize(who.May, name, ScopeOf(&found[i]), nil)
+		if err == nil && found[i].Kind != wire.KindPositions {
 			err = errTaken(name)
 		}
 	}
@@ -97,10 +106,11 @@ type openOffset struct {
 	ticket uint64
 }
 
-// atLeaders sends r to the leaders of the offsets, and tries again during an election. It first assumes a consumer that
-// reads the whole stream. If a leader has another one or none, it authorizes the client for that, and asks again.
-// mayMake decides about a new consumer.
-func (cs *Consumers) atLeaders(ctx context.Context, r offsetsRequest, g Generation, offsets []*Offset, who Applicant, mayMake func(context.Context, *catalog.Stream) error) {
+// atLeaders sends r to the leaders of the offsets, and retries during an election. It first authorizes the client for a
+// consumer that reads the whole stream. If a leader has another consumer or none, it authorizes the client for that,
+// and asks again. mayMake decides whether a new consumer may be created.
+func (cs *Consumers) atLeaders(ctx context.Context, r offsetsRequest, g Generation, offsets []*Offset,
+	who Applicant, mayMake func(context.Context, *catalog.Stream) error) {
 	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
 	defer cancel()
 	r.Fence = g.Fence
@@ -119,7 +129,8 @@ func (cs *Consumers) atLeaders(ctx context.Context, r offsetsRequest, g Generati
 		}
 		o.Err = err
 		if len(o.Metadata) > maxMetadataBytes {
-			o.Err = &wire.Error{Code: wire.CodeTooLarge, Value: maxMetadataBytes, Message: fmt.Sprintf("The metadata of this commit has %d bytes, limit %d.", len(o.Metadata), maxMetadataBytes)}
+			o.Err = &wire.Error{Code: wire.CodeTooLarge, Value: maxMetadataBytes, Message: fmt.Sprintf(
+				"The metadata of this commit has %d bytes, limit %d.", len(o.Metadata), maxMetadataBytes)}
 		}
 		if o.Err == nil {
 			open = append(open, &openOffset{Offset: o, judged: whole})
@@ -131,13 +142,16 @@ func (cs *Consumers) atLeaders(ctx context.Context, r offsetsRequest, g Generati
 		open = g.confirm(ctx, open, answers)
 		return len(open) > 0
 	}
-	if round() && ctx.Err() == nil { // a new consumer or generation needs a second round, so that has no pause
-		_ = atleader.Retry(ctx, func() (bool, error) { return round(), raft.ErrNotLeader }) // each offset has its own error
+	// A new consumer or generation always needs a second round, so Retry makes that without a pause.
+	if round() && ctx.Err() == nil {
+		// Each offset has its own error.
+		_ = atleader.Retry(ctx, func() (bool, error) { return round(), raft.ErrNotLeader })
 	}
 }
 
-// resolve takes the answer of a leader, and reports whether it is final. Otherwise o.Err is retriable.
-func (o *openOffset) resolve(ctx context.Context, r *offsetsRequest, a *offsetAnswer, who Applicant, mayMake func(context.Context, *catalog.Stream) error) (final bool) {
+// resolve applies the answer of a leader to o, and reports whether it is final. Otherwise o.Err is retriable.
+func (o *openOffset) resolve(ctx context.Context, r *offsetsRequest, a *offsetAnswer,
+	who Applicant, mayMake func(context.Context, *catalog.Stream) error) (final bool) {
 	o.Found = a.Has != nil
 	if o.Found {
 		has := *a.Has
@@ -176,7 +190,7 @@ func (o *openOffset) resolve(ctx context.Context, r *offsetsRequest, a *offsetAn
 func (cs *Consumers) askLeaders(ctx context.Context, r offsetsRequest, open []*openOffset) map[*openOffset]*offsetAnswer {
 	led := cs.byLeader(ctx, open)
 	answers := make(map[*openOffset]*offsetAnswer, len(open))
-	for got := range peer.AskEach(ctx, cs.peers, slices.Collect(maps.Keys(led)), func(ctx context.Context, to raft.ServerID) (reply []offsetAnswer, err error) {
+	ask := func(ctx context.Context, to raft.ServerID) (reply []offsetAnswer, err error) {
 		if to == "" {
 			return nil, raft.ErrNotLeader
 		}
@@ -201,7 +215,8 @@ func (cs *Consumers) askLeaders(ctx context.Context, r offsetsRequest, open []*o
 			return cs.peers.Ask(ctx, to, peer.AskOffsets, request, &reply)
 		})
 		return reply, err
-	}) {
+	}
+	for got := range peer.AskEach(ctx, cs.peers, slices.Collect(maps.Keys(led)), ask) {
 		for i, o := range led[got.From] {
 			a := &offsetAnswer{Err: ErrNoLeader(o.Stream, o.Partition)}
 			if st := cs.Catalog.State().Streams[o.Stream.ID]; st == nil || st.Deleted != 0 {
@@ -238,5 +253,6 @@ func keysOf(open []*openOffset) []replica.Key {
 func ErrNoLeader(st *catalog.Stream, partition uint32) *wire.Error {
 	about := wire.About{Stream: st.Name, Partition: partition, HasPartition: true, Detail: wire.DetailNoLeader}
 	return &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, About: about, Message: fmt.Sprintf(
-		"no leader of stream %q partition %d answers, so the offsets there are not known: `tidewire why` shows an administrator the cause", st.Name, partition)}
+		"no leader of stream %q partition %d answers, so the offsets there are not known: `tidewire why` shows an administrator the cause",
+		st.Name, partition)}
 }

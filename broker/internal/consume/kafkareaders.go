@@ -11,20 +11,22 @@ import (
 type Reader struct {
 	Consumer string
 	Name     string
-	Streams  map[string][]int32 // by the names of those that it subscribes to: the partitions that it has
+	Streams  map[string][]int32 // its assigned partitions, by the name of each stream that it subscribes to
 }
 
-// addReaders adds readers to the members of their consumers.
+// addReaders lists each reader as a member in the states of its group, and as the owner of its assigned partitions.
 func addReaders(states []api.ConsumerState, readers []Reader) {
-	of := make(map[string][]Reader)
+	byConsumer := make(map[string][]Reader)
 	for _, r := range readers {
-		of[r.Consumer] = append(of[r.Consumer], r)
+		byConsumer[r.Consumer] = append(byConsumer[r.Consumer], r)
 	}
 	for i := range states {
 		s := &states[i]
-		for _, r := range of[s.Name] {
-			if partitions, reads := r.Streams[s.Stream.Name]; reads && s.Config.Kind == wire.KindPositions {
-				s.Members = append(slices.DeleteFunc(s.Members, func(m string) bool { return m == aloneMember }), r.Name)
+		for _, r := range byConsumer[s.Name] {
+			partitions, subscribes := r.Streams[s.Stream.Name]
+			if subscribes && s.Config.Kind == wire.KindPositions {
+				s.Members = slices.DeleteFunc(s.Members, func(m string) bool { return m == aloneMember })
+				s.Members = append(s.Members, r.Name)
 				s.Readers = true
 				if s.Owner == "" && slices.Contains(partitions, int32(s.Partition)) {
 					s.Owner = r.Name

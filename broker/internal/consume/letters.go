@@ -15,16 +15,29 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// letterHeaders are the headers that a dead letter gets, and one that it must not have: the client that chose its
-// subject may lack the right to it.
-var letterHeaders = map[string]bool{"Tidewire-Subject": true, "Tidewire-Stream": true, "Tidewire-Partition": true, "Tidewire-Offset": true,
-	"Tidewire-Consumer": true, "Tidewire-Deliveries": true, "Tidewire-Reason": true, partHeader: true, wire.PartKeyHeader: true, streamrules.RollupHeader: true}
+// A dead letter is a copy of a record with extra headers that say where it comes from. This file encodes dead letters,
+// and decodes them for a redrive.
 
-// A record may be too large for one batch together with these headers. Its dead letter then has two parts, each with all
-// of them and half of the value. If its key and its own headers are too large even for that, the parts have halves of a
-// batch with the record.
+// letterHeaders are the headers that a dead letter does not take from its record: those that it gets anew, and the
+// rollup header, for which the client that chose the dead-letter subject may lack the permission.
+var letterHeaders = map[string]bool{
+	"Tidewire-Subject":       true,
+	"Tidewire-Stream":        true,
+	"Tidewire-Partition":     true,
+	"Tidewire-Offset":        true,
+	"Tidewire-Consumer":      true,
+	"Tidewire-Deliveries":    true,
+	"Tidewire-Reason":        true,
+	partHeader:               true,
+	wire.PartKeyHeader:       true,
+	streamrules.RollupHeader: true,
+}
+
+// A record may be too large for one batch together with these headers. Its dead letter then has two parts, each with
+// all these headers and half of the value. If the record's key and its own headers are too large even for that, the
+// record is packed: it is encoded as a batch, and each part has half of those bytes.
 //
-// The dead letter of a large record is a large batch. It has parts, of the second kind, only if the key and all headers
+// The dead letter of a large record is a large batch. It has parts, which are packed, only if the key and all headers
 // exceed wire.MaxBatch.
 const (
 	partHeader  = "Tidewire-Part"
@@ -41,9 +54,15 @@ func textHeader(name, value string) wire.Header {
 // originHeaders returns the headers that say where a dead letter comes from, and why.
 func originHeaders(rec *wire.Record, stream string, partition uint32, consumer string, d consumers.Dead) []wire.Header {
 	number := func(name string, n uint64) wire.Header { return textHeader(name, strconv.FormatUint(n, 10)) }
-	return []wire.Header{textHeader("Tidewire-Subject", string(rec.Subject)), textHeader("Tidewire-Stream", stream),
-		number("Tidewire-Partition", uint64(partition)), number("Tidewire-Offset", d.Offset), textHeader("Tidewire-Consumer", consumer),
-		number("Tidewire-Deliveries", uint64(d.Deliveries)), textHeader("Tidewire-Reason", d.Reason)}
+	return []wire.Header{
+		textHeader("Tidewire-Subject", string(rec.Subject)),
+		textHeader("Tidewire-Stream", stream),
+		number("Tidewire-Partition", uint64(partition)),
+		number("Tidewire-Offset", d.Offset),
+		textHeader("Tidewire-Consumer", consumer),
+		number("Tidewire-Deliveries", uint64(d.Deliveries)),
+		textHeader("Tidewire-Reason", d.Reason),
+	}
 }
 
 // letterBatches returns the dead letter of a record: one batch, or two for its parts. to is the stream that gets them,
@@ -51,7 +70,8 @@ func originHeaders(rec *wire.Record, stream string, partition uint32, consumer s
 func letterBatches(subject string, rec *wire.Record, origin []wire.Header, to *catalog.Stream) ([][]byte, error) {
 	var own []wire.Header
 	for h := range rec.Headers {
-		// A record has letterHeaders if it was a dead letter before, and was published again. Its times are over with the letter.
+		// A record has letterHeaders if it was a dead letter before, and was published again. Its TTL and its delay do
+		// not apply to the dead letter.
 		if name := string(h.Name); !letterHeaders[name] && name != wire.TTLHeader && name != wire.DelayHeader {
 			own = append(own, h)
 		}
@@ -84,7 +104,8 @@ func letterBatches(subject string, rec *wire.Record, origin []wire.Header, to *c
 		first, err = part(firstPart, value[:len(value)/2], own)
 	}
 	if err != nil {
-		if value, err = batchOf(large, string(rec.Subject), rec.Key, rec.Value, own, rec.Time); err == nil {
+		value, err = batchOf(large, string(rec.Subject), rec.Key, rec.Value, own, rec.Time)
+		if err == nil {
 			first, err = part(firstPacked, value[:len(value)/2], nil)
 		}
 	}
@@ -107,12 +128,13 @@ func letterPlace(headers []wire.Header) string {
 	return strings.Join(place, "/")
 }
 
-// originalBatch returns a batch with the record of a dead letter. part is the letter's PartHeader. Error: *wire.TooLargeError
-// for parts that no queue has made.
+// originalBatch returns a batch with the original record of a dead letter. part is the value of the letter's
+// partHeader. Error: *wire.TooLargeError for parts that no queue has made.
 func originalBatch(part, subject string, key, value []byte, headers []wire.Header, time int64) ([]byte, error) {
 	return batchOf(part == "" || part == firstPacked, subject, key, value, headers, time)
 }
 
+// batchOf returns an uncompressed batch of one record. large allows it to exceed wire.MaxBatch.
 func batchOf(large bool, subject string, key, value []byte, headers []wire.Header, time int64) ([]byte, error) {
 	var b wire.Builder
 	b.Reset(nil, wire.MaxBatch)
@@ -125,13 +147,13 @@ func batchOf(large bool, subject string, key, value []byte, headers []wire.Heade
 	return b.Finish(0, false), nil
 }
 
-// letter is a dead letter that was not published again.
+// letter is a dead letter that a redrive has read, and has not published again yet.
 type letter struct {
 	offset          uint64
 	stored          int64 // Unix ms
 	subject, reason string
 	key, batch      []byte // the batch has the record as it was
-	wanted          bool
+	wanted          bool   // the redrive selects it, and it is valid
 }
 
 // letterOf returns the letter in the record at an offset; nil if it is not one of this queue, or only a second part.
@@ -158,14 +180,16 @@ func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *api.Redr
 		return nil, nil
 	}
 	// Anybody who may publish dead letters can name any subject in them. So only subjects that the queue gets count.
-	ofQueue := wire.ValidSubject(l.subject) == nil && slices.ContainsFunc(r.Filters, func(f string) bool { return wire.Match(f, l.subject) })
+	ofQueue := wire.ValidSubject(l.subject) == nil &&
+		slices.ContainsFunc(r.Filters, func(f string) bool { return wire.Match(f, l.subject) })
 	subjectChosen := r.Subject == "" || wire.Match(r.Subject, l.subject)
 	l.wanted = ofQueue && subjectChosen && strings.Contains(l.reason, r.Reason)
 	onlyCounts := r.Check && part == ""
 	if !l.wanted || onlyCounts {
 		return l, nil
 	}
-	key, value := rec.Key, rec.Value
+	key := rec.Key
+	value := rec.Value
 	if part != "" {
 		rest, err := secondHalf(p, offset, rec)
 		l.wanted = rest != nil
@@ -180,7 +204,8 @@ func letterOf(p *replica.Partition, offset uint64, rec *wire.Record, r *api.Redr
 		if !l.wanted {
 			return l, nil
 		}
-		key, value = packed.Key, packed.Value
+		key = packed.Key
+		value = packed.Value
 		headers = slices.Collect(packed.Headers)
 	}
 	batch, err := originalBatch(part, l.subject, key, value, headers, rec.Time)

@@ -10,18 +10,21 @@ import (
 )
 
 const (
-	// lookAfter is how old the oldest unfinished record of a consumer is before the node looks at it, unless it has failed.
+	// lookAfter is how old a consumer's oldest unprocessed record must be before the node inspects it. A record that
+	// has failed is inspected at once.
 	lookAfter = 10 * time.Second
-	// The node looks at the keys of so many unfinished records, and reads at most about so many bytes for that.
+	// lookRecords and lookBytes limit how much of a backlog the node reads to inspect its keys.
 	lookRecords = 1000
 	lookBytes   = 256 << 10
-	// fewestRecords is how many it must have seen to say how they spread.
+	// fewestRecords is the smallest sample from which the node computes State.Crowding.
 	fewestRecords = 10
 )
 
-// lookAtLeft sets the oldest unfinished record of the consumers that do not keep up, and how well their next records
-// could be spread.
-func (a *Partition) lookAtLeft(all []State, budget *int64) {
+// inspectBacklogs reads the start of the backlog of each consumer that does not keep up. It sets OldestRecord, and
+// Crowding: the largest share of those records that could not be processed in parallel. For a queue, these are records
+// with the same key. For a consumer group, they would share a partition even if the stream had twice as many. It
+// subtracts the bytes that it reads from budget.
+func (a *Partition) inspectBacklogs(all []State, budget *int64) {
 	for i := range all {
 		s := &all[i]
 		late := s.Oldest != 0 && time.Since(time.UnixMilli(s.Oldest)) >= lookAfter
@@ -31,7 +34,7 @@ func (a *Partition) lookAtLeft(all []State, budget *int64) {
 		}
 		granted := min(*budget, lookBytes)
 		left := granted
-		together := make(map[any]int)
+		together := make(map[any]int) // records by key or by partition
 		seen := 0
 		c := scanner{part: a.part, filters: s.Config.Filters, budget: &left}
 		c.each(s.left, func(subject string, rec *replica.Record) bool {
@@ -59,8 +62,8 @@ func (a *Partition) lookAtLeft(all []State, budget *int64) {
 	}
 }
 
-// addFailure adds what the state knows of the oldest record. If that could not be read, it may be erased, and an error
-// may quote it.
+// addFailure adds the failures and the last error to s.OldestRecord. If that record could not be read and may be
+// erased, it adds nothing, because the error may quote the record.
 func (s *State) addFailure(mayBeErased bool) {
 	f := s.failure
 	if f == nil {
@@ -70,7 +73,8 @@ func (s *State) addFailure(mayBeErased bool) {
 	if s.OldestRecord == nil && isOldest && !mayBeErased {
 		s.OldestRecord = &api.UnfinishedRecord{Offset: f.Offset}
 	}
-	if r := s.OldestRecord; r != nil && r.Offset >= f.Offset && r.Offset-f.Offset < f.Count {
+	r := s.OldestRecord
+	if r != nil && r.Offset >= f.Offset && r.Offset-f.Offset < f.Count {
 		r.Failures = f.Deliveries
 		r.LastError = f.Reason
 		r.Rejected = f.Rejected

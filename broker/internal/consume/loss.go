@@ -11,22 +11,25 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Retention deletes records whether consumers have finished them or not. When a consumer comes to such records, the
-// state counts them, and one member gets OFFSET_RANGE. The state keeps the range until a member confirms that its
-// application knows of it. So a member that ends before that does not take the news with it.
+// Retention deletes records whether consumers have processed them or not. When a consumer reaches such records, the
+// replicated state counts them as lost, and one member gets OFFSET_RANGE. The state keeps the range until a member
+// confirms that its application has got the error. So if that member ends first, another one is warned.
 
-// noteLostLocked counts unfinished records of a consumer that retention has deleted. They lie in r. The caller finishes them.
+// noteLostLocked logs and counts unprocessed records in r that retention has deleted. The caller marks them as done.
 func (a *Partition) noteLostLocked(c *consumers.Consumer, r consumers.Range, count uint64) {
 	if count == 0 {
 		return
 	}
-	a.consumers.Log.Warn("retention has deleted records that a consumer had not processed", zap.String("consumer", c.Name), zap.String("stream", a.part.Stream().Name),
-		zap.Uint32("partition", a.part.Number), zap.Uint64("first", r.Start), zap.Uint64("last", r.End-1), zap.Uint64("records", count))
+	a.consumers.Log.Warn("retention has deleted records that a consumer had not processed",
+		zap.String("consumer", c.Name), zap.String("stream", a.part.Stream().Name),
+		zap.Uint32("partition", a.part.Number),
+		zap.Uint64("first", r.Start), zap.Uint64("last", r.End-1), zap.Uint64("records", count))
 	a.commands.Lost(c.ID, r, count)
 }
 
-// sum is consumers.Sum for deleted ranges, without the offsets that a recovery has skipped.
-func (a *Partition) sum(ranges []consumers.Range) (all consumers.Range, count uint64) {
+// sumLost returns the range that covers the deleted ranges, and how many records they had. It does not count offsets
+// that a recovery has skipped.
+func (a *Partition) sumLost(ranges []consumers.Range) (all consumers.Range, count uint64) {
 	all, _ = consumers.Sum(ranges)
 	for _, r := range ranges {
 		count += a.part.Missed(r.Start, r.End)
@@ -34,23 +37,23 @@ func (a *Partition) sum(ranges []consumers.Range) (all consumers.Range, count ui
 	return all, count
 }
 
-// passLostLocked counts the unfinished records below the start of the log, when somebody chooses a new place for the
-// consumer. No member has to be told.
+// passLostLocked counts the unprocessed records below the log start as lost, when a seek or a commit moves the
+// consumer. No member has to be warned then.
 func (a *Partition) passLostLocked(c *consumers.Consumer, start uint64) {
-	if lost, count := a.sum(c.Left(0, start)); count > 0 {
+	if lost, count := a.sumLost(c.Left(0, start)); count > 0 {
 		a.noteLostLocked(c, lost, count)
 		a.commands.Told(c.ID, lost.End)
 	}
 }
 
-// Lose gives up the deleted records of r, while the member owns the partition. It returns the error that tells the
+// Lose skips the deleted records of r for the member that owns the partition. It returns the warning to send to the
 // client, or nil.
 func (m *Member) Lose(r consumers.Range) *wire.Error {
 	a := m.of
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	g := m.group
-	lost, count := a.sum(g.consumer.Left(max(r.Start, g.position), r.End))
+	lost, count := a.sumLost(g.consumer.Left(max(r.Start, g.position), r.End))
 	if m.gone || lost.Empty() {
 		return nil
 	}
@@ -63,16 +66,16 @@ func (m *Member) Lose(r consumers.Range) *wire.Error {
 	return g.noticeLocked(m, lost)
 }
 
-// loseDeletedLocked has a queue give up the records below the start of the log. It must have a member.
+// loseDeletedLocked makes a queue skip the records below the start of the log. The queue must have a member.
 func (g *group) loseDeletedLocked() {
 	deleted := consumers.Range{End: g.partition.part.Start()}
 	g.loseLocked(deleted, g.queue.Left(deleted))
 }
 
-// loseLocked passes the deleted records that no worker has, and reports those of left as lost.
+// loseLocked skips the deleted records that no worker holds, and reports the ranges in left as lost.
 func (g *group) loseLocked(deleted consumers.Range, left []consumers.Range) {
 	a := g.partition
-	lost, count := a.sum(left)
+	lost, count := a.sumLost(left)
 	g.queue.Pass(deleted, &a.commands)
 	if count > 0 {
 		a.noteLostLocked(g.consumer, lost, count)
@@ -81,17 +84,19 @@ func (g *group) loseLocked(deleted consumers.Range, left []consumers.Range) {
 	}
 }
 
-// retellLocked tells a member of lost records that no application knows of, unless one that was told is still there.
+// retellLocked warns a member of lost records that no application has confirmed, unless the member that was warned is
+// still connected.
 func (g *group) retellLocked() {
 	g.retellTombstonesLocked()
-	if !g.consumer.Untold.Empty() && len(g.members) > 0 && !slices.Contains(g.members, g.told) {
+	if !g.consumer.Untold.Empty() && len(g.members) > 0 && !slices.Contains(g.members, g.warned) {
 		m := g.listenerLocked()
 		m.Client.Warn(g.noticeLocked(m, g.consumer.Untold))
 		g.partition.flushLocked()
 	}
 }
 
-// listenerLocked returns the member that learns of records that cannot be read: if possible, the one that gets the next record.
+// listenerLocked returns the member to warn of records that cannot be read: if possible, the one that gets the next
+// record.
 func (g *group) listenerLocked() *Member {
 	if g.queue == nil {
 		return g.owner
@@ -102,32 +107,38 @@ func (g *group) listenerLocked() *Member {
 	return g.members[0]
 }
 
-// noticeLocked returns the error that tells a member of lost records. The caller sends it.
+// noticeLocked returns the error that warns a member of lost records. The caller sends it.
 func (g *group) noticeLocked(m *Member, lost consumers.Range) *wire.Error {
 	a := g.partition
-	g.told = m
+	g.warned = m
 	if !m.Notices {
 		g.notedLocked(m, lost.End)
 	}
-	message := fmt.Sprintf("stream %q partition %d: retention has deleted offsets %d to %d before consumer %q had processed them", a.part.Stream().Name, a.part.Number,
+	message := fmt.Sprintf(
+		"stream %q partition %d: retention has deleted offsets %d to %d before consumer %q had processed them",
+		a.part.Stream().Name, a.part.Number,
 		lost.Start, lost.End-1, g.consumer.Name)
 	if !env.CoversAll(a.part.Stream(), g.filters) {
 		message += " (some may not match its filter)"
 	}
-	return &wire.Error{Code: wire.CodeOffsetRange, Value: lost.End, Message: message,
-		About: a.part.About("").Or(wire.About{Consumer: g.consumer.Name})}
+	return &wire.Error{
+		Code:    wire.CodeOffsetRange,
+		Value:   lost.End,
+		Message: message,
+		About:   a.part.About("").Or(wire.About{Consumer: g.consumer.Name}),
+	}
 }
 
-// notedLocked takes a member's word that its application knows of the lost records below an offset.
+// notedLocked handles a member's confirmation that its application knows of the lost records below an offset.
 func (g *group) notedLocked(m *Member, below uint64) {
-	g.partition.tombstones[g.consumer.ID].noted(m, below)
-	if g.told == m {
+	g.partition.tombstones[g.consumer.ID].confirm(m, below)
+	if g.warned == m {
 		g.partition.commands.Told(g.consumer.ID, below)
 	}
 }
 
-// noteSkippedLocked finishes the records that the filters have left out since the last one that the consumer wants.
-// Otherwise they would count as lost when retention deletes them.
+// noteSkippedLocked marks the records as done that the filters have left out since the last matching one. Otherwise
+// they would count as lost when retention deletes them.
 func (g *group) noteSkippedLocked() {
 	out := &g.partition.commands
 	if g.queue != nil {
@@ -135,7 +146,7 @@ func (g *group) noteSkippedLocked() {
 		return
 	}
 	if m := g.owner; m != nil && !g.granting {
-		skipped := m.Skipped.Load() // before Sent, which its loop raises first
+		skipped := m.Skipped.Load() // read it before Sent, which the member's event loop raises first
 		finished := g.finishedLocked()
 		if m.Sent.Load() <= finished && skipped > finished {
 			out.Done(g.consumer.ID, consumers.Range{End: skipped})

@@ -18,18 +18,20 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// Client is the client of a member. Any goroutine calls its methods, some with Partition.mu. They do not block, and the
-// client gets their messages in the order of the calls.
+// Client is the connection of a member, as its front end implements it. Any goroutine may call its methods, some with
+// Partition.mu held. They do not block, and the client gets their messages in the order of the calls.
 type Client interface {
-	// Deliver sends one or more DELIVER frames of a queue, and takes over frames. The client then calls Member.Delivered.
+	// Deliver sends one or more DELIVER frames of a queue, and takes ownership of frames. The client then calls
+	// Member.Delivered.
 	Deliver(frames []byte, records uint64)
 	// Claimed answers the claims of a worker, before any Deliver.
 	Claimed(c *wire.Claimed)
-	// Settled says how many of the member's answers are replicated.
+	// Settled says how many of the member's CONSUMED frames are replicated.
 	Settled(count uint64)
 	// Grant gives the partition to the member, from an offset on.
 	Grant(at uint64)
-	// Recall asks for the partition. The client then calls Member.Returned, and Member.CheckRecall until then.
+	// Recall asks the member to return the partition. The client then calls Member.Returned, and Member.CheckRecall
+	// until then.
 	Recall()
 	// Warn sends an error after which the member continues.
 	Warn(err *wire.Error)
@@ -40,14 +42,15 @@ type Client interface {
 	Evict(err error)
 }
 
-// Member is a client's part in a consumer, in one partition.
+// Member is one client's membership of a consumer in one partition: a worker of a queue, or a member of a consumer
+// group.
 type Member struct {
 	// The client sets these before it joins. They never change.
 	Client     Client
 	Name       string
 	Identity   *auth.Identity
 	Filters    []string // that it has declared
-	Corr       uint32   // of its DELIVER frames
+	Corr       uint32   // the correlation ID of its DELIVER frames
 	FrameLimit int
 	Notices    bool // the client has wire.FeatureNotices
 	Claims     bool // the client has wire.FeatureRejoin
@@ -57,25 +60,25 @@ type Member struct {
 
 	// The client raises these while it reads a partition that it owns.
 	Sent    atomic.Uint64 // the member has got all records below this offset
-	Skipped atomic.Uint64 // from sent to this offset, the member wants no record
+	Skipped atomic.Uint64 // from Sent to this offset, the member wants no record
 
 	Paused atomic.Bool // its application has paused the partition
 
 	of *Partition // its mu guards the fields below
 
 	group    *group
-	gone     bool // the group has ended the member
-	received uint64
+	gone     bool   // the group has ended the member
+	received uint64 // how many CONSUMED frames it has sent
 	had      uint64 // in a consumer group: before it joined again, it may have got the records below this offset
-	settling bool   // it stands in Partition.settling
+	settling bool   // it is in Partition.settling
 	worker   consumers.Worker
 	inFlight int                 // how many records the worker may hold
 	waits    bool                // its Share waits for a turn
-	budget   int64               // without a Share: credit of a queue's worker, less the frames that are on their way to the client
+	budget   int64               // without a Share: a worker's remaining credit, in bytes
 	posted   int                 // bytes of the frames that are on their way to the client
 	parked   bool                // its client has to read first
 	memory   *memory.Reservation // for a large frame among those that are posted
-	tooOld   error               // it has come to a large record without Large, and ends with this when it holds no records
+	tooOld   error               // it cannot read a large record; it ends with this once it holds no records
 	polled   func()              // see Poll; nil: none
 
 	recall      recall // at the last CheckRecall
@@ -99,10 +102,12 @@ func (a *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (lost boo
 	case a.part.Stream().RefusesConsumers() != nil:
 		err = a.part.Stream().RefusesConsumers()
 	case c == nil || c.Config.Kind != q.Config.Kind: // it was removed a moment ago
-		err = &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable, Message: fmt.Sprintf("consumer %q was removed: consume again to make a new one", q.Consumer)}
+		err = &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable, Message: fmt.Sprintf(
+			"consumer %q was removed: consume again to make a new one", q.Consumer)}
 	case c.Definition != q.ID || !a.followsLocked(c.Name): // the member keeps its place, so this is not FENCED
 		err = a.part.NotLeader()
-	case !definitions.Subset(m.Filters, c.Config.Filters), c.Definition == 0 && !slices.Equal(c.Config.Filters, m.Filters):
+	case !definitions.Subset(m.Filters, c.Config.Filters),
+		c.Definition == 0 && !slices.Equal(c.Config.Filters, m.Filters):
 		err = errFilterChanged(c.Name)
 	default:
 		err = scope.Authorize(may, c.Name, storedScope(a.part.Stream(), c), nil)
@@ -117,7 +122,12 @@ func (a *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (lost boo
 	i := slices.IndexFunc(g.members, func(other *Member) bool { return other.Name == m.Name })
 	g.members = append(g.members, m)
 	if i >= 0 {
-		g.members[i].evictLocked(&wire.Error{Code: wire.CodeFenced, Message: fmt.Sprintf("another client has joined consumer %q as %q", c.Name, m.Name)}, true)
+		replaced := &wire.Error{
+			Code:    wire.CodeFenced,
+			Message: fmt.Sprintf("another client has joined consumer %q as %q", c.Name, m.Name),
+		}
+		const asLost = true
+		g.members[i].evictLocked(replaced, asLost)
 	}
 	if c.Config.Kind != wire.KindQueue {
 		return g.joinPositionsLocked(m), nil
@@ -149,11 +159,16 @@ func (m *Member) Stored() *wire.Stored {
 	m.of.mu.Lock()
 	defer m.of.mu.Unlock()
 	c := m.group.consumer
-	return &wire.Stored{Config: c.Config, Committed: c.Floor, ID: c.Definition, Revision: c.Revision,
-		Time: uint64(m.of.consumers.Config().Clock().UnixMilli())}
+	return &wire.Stored{
+		Config:    c.Config,
+		Committed: c.Floor,
+		ID:        c.Definition,
+		Revision:  c.Revision,
+		Time:      uint64(m.of.consumers.Config().Clock().UnixMilli()),
+	}
 }
 
-// Poll calls done, with Partition.mu, when the queue has delivered all that it can. It replaces an earlier Poll.
+// Poll calls done, with Partition.mu held, when the queue has delivered all that it can. It replaces an earlier Poll.
 func (m *Member) Poll(done func()) {
 	m.of.mu.Lock()
 	defer m.of.mu.Unlock()
@@ -174,7 +189,7 @@ func (m *Member) Leave(lost bool) {
 	}
 }
 
-// AddCredit takes credit that the client gives.
+// AddCredit applies a CREDIT frame of the client.
 func (m *Member) AddCredit(c wire.Credit) {
 	m.of.mu.Lock()
 	defer m.of.mu.Unlock()
@@ -196,8 +211,8 @@ func (m *Member) AddCredit(c wire.Credit) {
 	}
 }
 
-// Delivered says that so many bytes from Client.deliver are with the client. With parked, the queue gives the member
-// nothing until a call without it.
+// Delivered says that this many bytes from Client.Deliver have reached the client's connection. With parked, the queue
+// gives the member nothing until a call without it.
 func (m *Member) Delivered(bytes int, parked bool) {
 	m.of.mu.Lock()
 	defer m.of.mu.Unlock()
@@ -222,7 +237,7 @@ func (m *Member) Returned() {
 	}
 }
 
-// evictLocked ends a member with an error. lost is that of leaveLocked.
+// evictLocked ends a member with an error. lost means the same as for leaveLocked.
 func (m *Member) evictLocked(err error, lost bool) {
 	m.gone = true
 	m.group.leaveLocked(m, lost)
@@ -247,7 +262,7 @@ func (g *group) leaveLocked(m *Member, lost bool) {
 		g.closeUnusedLocked()
 	case g.queue != nil:
 		g.pumpLocked()
-		if g.told == m || g.partition.tombstones[g.consumer.ID].awaits(m) {
+		if g.warned == m || g.partition.tombstones[g.consumer.ID].awaits(m) {
 			g.afterLocked(g.retellLocked)
 		}
 	default:
@@ -257,5 +272,5 @@ func (g *group) leaveLocked(m *Member, lost bool) {
 
 func nowMs() int64 { return time.Now().UnixMilli() }
 
-// DefaultSession is how long a member may be silent if it does not say it.
+// DefaultSession is the session timeout of a member that does not set one.
 const DefaultSession = 10 * time.Second

@@ -21,10 +21,10 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// A mirror gets the consumers of its source again and again. No client uses those of a standby stream, so each replaces
-// the last one. Clients may use those of another mirror, so they only get more acks.
+// A mirror gets copies of the consumers of its source periodically. No client uses the consumers of a standby stream,
+// so each copy replaces the previous one. Clients may use those of any other mirror, so there a copy only adds acks.
 
-// MirrorRequest asks the leader of a partition to take consumers of its source.
+// MirrorRequest asks the leader of a mirror's partition to store consumers of its source.
 type MirrorRequest struct {
 	Stream    uint64
 	Partition uint32
@@ -34,8 +34,8 @@ type MirrorRequest struct {
 	Compare  bool        `json:",omitempty"` // Names are all that the source has
 	Names    []string    `json:",omitempty"`
 	Consumed offsets.Set `json:",omitempty"` // only with Compare; see SavedPage
-	// Remove has consumers from MirrorOutcome.Others that the client may remove. The leader spares those with another
-	// scope by now.
+	// Remove has consumers from MirrorOutcome.Others that the client may remove. The leader keeps those whose scope has
+	// changed since.
 	Remove []OtherConsumer `json:",omitempty"`
 	// Replace has consumers from MirrorOutcome.InTheWay that the client may change.
 	Replace []OtherConsumer `json:",omitempty"`
@@ -43,10 +43,10 @@ type MirrorRequest struct {
 
 // MirrorOutcome answers MirrorRequest.
 type MirrorOutcome struct {
-	Refused  map[string]string `json:",omitempty"` // by name
-	Ahead    []string          `json:",omitempty"`
-	Others   []OtherConsumer   `json:",omitempty"`
-	InTheWay []OtherConsumer   `json:",omitempty"` // they have another scope than their copies, and stay as they are
+	Refused  map[string]string `json:",omitempty"` // why a consumer was not stored, by name
+	Ahead    []string          `json:",omitempty"` // the consumers that are further ahead in the mirror
+	Others   []OtherConsumer   `json:",omitempty"` // with Compare: the consumers that the source lacks
+	InTheWay []OtherConsumer   `json:",omitempty"` // these have another scope than their copies, and stay unchanged
 	Err      *wire.Error       `json:",omitempty"`
 }
 
@@ -60,7 +60,7 @@ type OtherConsumer struct {
 // mirrorAtOnce is how many consumers of a partition can share an entry of its log.
 const mirrorAtOnce = 64
 
-// Mirror gives a partition of a mirror consumers of its source.
+// Mirror sends the request to the leader of the mirror's partition.
 func (cs *Consumers) Mirror(ctx context.Context, st *catalog.Stream, r *MirrorRequest) (out MirrorOutcome, err error) {
 	err = cs.replicas.AtLeader(ctx, st, r.Partition, peer.AskMirrorConsumers, r, &out)
 	if err == nil && out.Err != nil {
@@ -69,7 +69,7 @@ func (cs *Consumers) Mirror(ctx context.Context, st *catalog.Stream, r *MirrorRe
 	return out, err
 }
 
-// mirroring is one request at the leader.
+// mirroring is the state of one MirrorRequest at the leader.
 type mirroring struct {
 	*MirrorRequest
 	node *Consumers
@@ -79,14 +79,14 @@ type mirroring struct {
 	out MirrorOutcome
 }
 
-// mirrorHere answers peer.AskMirrorConsumers.
+// mirrorHere serves Mirror at the leader.
 func (cs *Consumers) mirrorHere(ctx context.Context, r MirrorRequest) (MirrorOutcome, error) {
 	p, err := cs.replicas.FindLed(r.Stream, r.Partition)
 	if err != nil {
 		return MirrorOutcome{}, err
 	}
 	m := &mirroring{node: cs, MirrorRequest: &r, part: p, out: MirrorOutcome{Refused: make(map[string]string)}}
-	if m.outdated() != nil && cs.replicas.CatchUp(ctx, r.Stream) != nil {
+	if m.checkCurrent() != nil && cs.replicas.CatchUp(ctx, r.Stream) != nil {
 		return MirrorOutcome{}, p.NotLeader()
 	}
 	if p.Confirm(ctx) != nil { // the high watermark must cover all copied records
@@ -98,8 +98,8 @@ func (cs *Consumers) mirrorHere(ctx context.Context, r MirrorRequest) (MirrorOut
 	return m.out, nil
 }
 
-// outdated returns an error unless the stream is the mirror that the request is meant for.
-func (m *mirroring) outdated() error {
+// checkCurrent returns an error unless the stream is still the mirror that the request is meant for.
+func (m *mirroring) checkCurrent() error {
 	switch st := m.part.Stream(); {
 	case st.Mirror == nil:
 		return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %q is no mirror", st.Name)}
@@ -115,8 +115,9 @@ func ErrMirrorChanged(st *catalog.Stream) error {
 		Message: fmt.Sprintf("stream %q has changed since its consumers were saved: save them again", st.Name)}
 }
 
+// run removes and stores the consumers of the request. With Compare, it then lists those that the source lacks.
 func (m *mirroring) run() error {
-	if err := m.outdated(); err != nil {
+	if err := m.checkCurrent(); err != nil {
 		return err
 	}
 	var all errgroup.Group
@@ -125,7 +126,7 @@ func (m *mirroring) run() error {
 		all.Go(func() error { return m.remove(other) })
 	}
 	for _, data := range m.Consumers {
-		all.Go(func() error { return m.node.Guarded(func() error { return m.take(data) }) })
+		all.Go(func() error { return m.node.Guarded(func() error { return m.store(data) }) })
 	}
 	if err := all.Wait(); err != nil || !m.Compare {
 		return err
@@ -138,16 +139,18 @@ func (m *mirroring) run() error {
 			continue
 		}
 		if c, uses := a.savedConsumer(name); c != nil {
-			m.out.Others = append(m.out.Others, OtherConsumer{name, *uses, c.Config.Expire != 0})
+			m.out.Others = append(m.out.Others, OtherConsumer{Name: name, Scope: *uses, Expires: c.Config.Expire != 0})
 		}
 	}
 	if err != nil || len(m.Consumed) == 0 || !streamrules.RulesOf(m.part.Stream()).Follows() {
 		return err
 	}
-	beyond := offsets.Set{{Start: m.part.High(), End: math.MaxUint64}} // after a promotion, other records get these offsets
+	// Leave out offsets beyond the end of the mirror: after a promotion, other records get them.
+	beyond := offsets.Set{{Start: m.part.High(), End: math.MaxUint64}}
 	return m.node.RulesOf(m.part).Follow(m.Consumed.Without(beyond).Without(m.part.Erasures.Consumed()), m.Names)
 }
 
+// remove removes a consumer from a standby stream, unless its scope has changed.
 func (m *mirroring) remove(other OtherConsumer) error {
 	a := Of(m.part)
 	defer a.Claim(other.Name)()
@@ -157,18 +160,20 @@ func (m *mirroring) remove(other OtherConsumer) error {
 	return m.edit(other.Name, func(now *consumers.Consumer, out *consumers.Commands) { out.Remove(now.ID) })
 }
 
-// edit changes a consumer, unless a promotion has come first.
+// edit changes a consumer, unless the mirror was promoted or changed meanwhile.
 func (m *mirroring) edit(name string, add func(*consumers.Consumer, *consumers.Commands)) error {
 	var outdated error
 	err := Of(m.part).edit(name, func(now *consumers.Consumer, out *consumers.Commands) {
-		if outdated = m.outdated(); outdated == nil {
+		outdated = m.checkCurrent()
+		if outdated == nil {
 			add(now, out)
 		}
 	})
 	return cmp.Or(err, outdated)
 }
 
-func (m *mirroring) take(data []byte) error {
+// store creates, replaces or merges one consumer from its saved form.
+func (m *mirroring) store(data []byte) error {
 	c, err := decodeBelow(data, m.part.High())
 	if err != nil {
 		return err
@@ -179,10 +184,13 @@ func (m *mirroring) take(data []byte) error {
 	}
 	a := Of(m.part)
 	standby := m.part.Stream().Standby()
-	if standby && streamrules.RulesOf(m.part.Stream()).Follows() { // its segments end elsewhere than the source's, which is no loss
+	// The mirror's segments end at other offsets than the source's, so its log may start later. That is no loss.
+	if standby && streamrules.RulesOf(m.part.Stream()).Follows() {
 		c.Floor = max(c.Floor, m.part.Start())
 	}
-	if c.Note != "" && !standby { // after the claim has ended, because the NATS front end may wait for that
+	// This is deferred first, so it runs after the lock on the name is released: the NATS front end may wait for that
+	// lock.
+	if c.Note != "" && !standby {
 		defer m.node.OnConsumerChange(m.Stream, c.Name)
 	}
 	defer a.Claim(c.Name)()
@@ -192,7 +200,8 @@ func (m *mirroring) take(data []byte) error {
 	case !a.has(c.Name):
 		var outdated error
 		err = cmp.Or(a.Command(func(out *consumers.Commands) {
-			if outdated = m.outdated(); outdated == nil {
+			outdated = m.checkCurrent()
+			if outdated == nil {
 				c.Create(out)
 			}
 		}), outdated)
@@ -214,8 +223,8 @@ func (m *mirroring) take(data []byte) error {
 	return a.edit(c.Name, c.Follow) // also after a promotion, because the consumer has only its floor so far
 }
 
-// mayReplace reports whether the client may change the consumer with the name of c, which has the scope uses. If that is not
-// known, the outcome says so.
+// mayReplace reports whether the client is authorized to change the existing consumer with the name of c, whose scope
+// is uses. If not, it adds that consumer to InTheWay, so that the client can be checked for it.
 func (m *mirroring) mayReplace(uses scope.Consumer, c *saved.Consumer) bool {
 	authorized := func(o OtherConsumer) bool { return o.Name == c.Name && o.Scope.Equal(uses) }
 	if uses.Equal(*savedScope(m.part.Stream(), c)) || slices.ContainsFunc(m.Replace, authorized) {
@@ -258,7 +267,10 @@ func (m *mirroring) refuse(name, why string) {
 	m.out.Refused[name] = why
 }
 
-// passBelow finishes the records of a consumer below an offset, also if it has members.
+// passBelow marks the records of a consumer below an offset as processed, even if it has members.
 func (a *Partition) passBelow(name string, to uint64) error {
-	return a.edit(name, func(c *consumers.Consumer, _ *consumers.Commands) { a.seekLocked(c, a.part.Start(), to, true) })
+	const keepsAcks = true
+	return a.edit(name, func(c *consumers.Consumer, _ *consumers.Commands) {
+		a.seekLocked(c, a.part.Start(), to, keepsAcks)
+	})
 }

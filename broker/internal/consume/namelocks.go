@@ -8,7 +8,8 @@ type NameLocks struct {
 	held map[string]chan struct{} // each is closed when its claim ends
 }
 
-// Claim waits until no other request has the name, and keeps others from it until release. It must not be called on a loop.
+// Claim locks the name until the caller calls release. It blocks while another request holds the name, so it must not
+// be called on an event loop.
 func (n *NameLocks) Claim(name string) (release func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

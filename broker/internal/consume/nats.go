@@ -18,9 +18,10 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// The NATS front end delivers records by itself, so it has no members. It only keeps the state of its consumers here.
+// The NATS front end delivers records by itself, so NATS consumers have no members here. That front end uses the
+// methods of this file to store and load their state.
 
-// Stored returns the consumer with this name.
+// Stored returns the progress of the consumer with this name.
 func (a *Partition) Stored(name string) (s external.Stored, ok bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -40,7 +41,7 @@ func (a *Partition) storedOf(c *consumers.Consumer) external.Stored {
 	return s
 }
 
-// Kept returns the consumer with this name.
+// Kept returns the progress, the settings and the counters of the consumer with this name.
 func (a *Partition) Kept(name string) (k external.Kept, ok bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -48,8 +49,15 @@ func (a *Partition) Kept(name string) (k external.Kept, ok bool) {
 	if c == nil {
 		return k, false
 	}
-	return external.Kept{Stored: a.storedOf(c), Left: c.Left(c.Floor, c.End()), Kind: c.Config.Kind, Scope: storedScope(a.part.Stream(), c),
-		Note: c.Note, Mark: c.Counters(), Failures: c.Failures()}, true
+	return external.Kept{
+		Stored:   a.storedOf(c),
+		Left:     c.Left(c.Floor, c.End()),
+		Kind:     c.Config.Kind,
+		Scope:    storedScope(a.part.Stream(), c),
+		Note:     c.Note,
+		Mark:     c.Counters(),
+		Failures: c.Failures(),
+	}, true
 }
 
 // Notes returns the Note of each NATS consumer, by the consumer's name. It is empty if the catalog has the settings.
@@ -69,7 +77,8 @@ func (a *Partition) Notes() map[string]string {
 // CountNATS asks the leader of a stream with one partition how many NATS consumers it has.
 func CountNATS(ctx context.Context, replicas *replica.Replicas, st *catalog.Stream) (int, error) {
 	var found []State
-	if err := replicas.AtLeader(ctx, st, 0, peer.AskConsumers, consumersRequest{First: st.ID, Count: true}, &found); err != nil {
+	request := consumersRequest{First: st.ID, Count: true}
+	if err := replicas.AtLeader(ctx, st, 0, peer.AskConsumers, request, &found); err != nil {
 		return 0, err
 	}
 	if len(found) != 1 || found[0].NATSCount == nil {
@@ -78,8 +87,9 @@ func CountNATS(ctx context.Context, replicas *replica.Replicas, st *catalog.Stre
 	return *found[0].NATSCount, nil
 }
 
-// Keep makes a consumer that begins at an offset, and returns its ID. If there is one with this name, only its settings
-// change. If id is not 0, there must be one with that ID. The caller has claimed the name. Error: external.ErrMoved.
+// Keep creates a consumer that begins at an offset, and returns its ID. If there is one with this name, only its
+// settings change. If id is not 0, there must be one with that ID. The caller has claimed the name. Error:
+// external.ErrMoved.
 func (a *Partition) Keep(name string, id, from uint64, config *wire.ConsumerConfig, note string) (uint64, error) {
 	defer a.Changed(name)
 	keep := func(out *consumers.Commands) { out.ConfigureNoted(name, from, config, note) }
@@ -107,7 +117,7 @@ func (a *Partition) idOf(name string) (uint64, error) {
 	return 0, external.ErrMoved
 }
 
-// commandFor is edit for a consumer that must still have an ID. Error: external.ErrMoved.
+// commandFor changes a consumer as edit does, but only if it still has this ID. Otherwise it returns external.ErrMoved.
 func (a *Partition) commandFor(name string, id uint64, add func(*consumers.Consumer, *consumers.Commands)) error {
 	moved := external.ErrMoved
 	err := a.edit(name, func(c *consumers.Consumer, out *consumers.Commands) {
@@ -136,10 +146,13 @@ func (a *Partition) Store(name string, id uint64, p *external.Progress) error {
 	})
 }
 
-// Restart has a consumer get all records from an offset on again, and returns its new ID. Error: external.ErrMoved.
+// Restart moves a consumer to an offset, so that all records from there on are redelivered, and returns its new ID.
+// Error: external.ErrMoved.
 func (a *Partition) Restart(name string, id, offset uint64) (uint64, error) {
 	start := uint64(a.part.Raft.LogStart())
-	if err := a.commandFor(name, id, func(c *consumers.Consumer, _ *consumers.Commands) { a.seekLocked(c, start, offset, false) }); err != nil {
+	const keepsAcks = false
+	seek := func(c *consumers.Consumer, _ *consumers.Commands) { a.seekLocked(c, start, offset, keepsAcks) }
+	if err := a.commandFor(name, id, seek); err != nil {
 		return 0, err
 	}
 	return a.idOf(name)
@@ -148,11 +161,11 @@ func (a *Partition) Restart(name string, id, offset uint64) (uint64, error) {
 // natsMember stands for NATS clients among the members of a consumer.
 const natsMember = "(NATS)"
 
-// natsPatience is how much longer than Config.Expire the front end has to begin to run a consumer. It then decides when
-// the consumer ends.
-const natsPatience = time.Minute
+// natsGracePeriod is added to Config.Expire for a NATS consumer, so that the front end has time to start running it.
+// From then on, the front end decides when the consumer ends.
+const natsGracePeriod = time.Minute
 
-// Watch has descriptions of a consumer include its use, until stop.
+// Watch registers the live status of a NATS consumer, so that descriptions of it include that, until stop is called.
 func (a *Partition) Watch(name string, use *atomic.Pointer[external.Use]) (stop func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -181,7 +194,8 @@ func (s *State) addNATS(uses *scope.Consumer, use *atomic.Pointer[external.Use])
 		return
 	}
 	u := use.Load()
-	s.InFlight, s.Waiting = uint64(u.Held), uint64(u.Due)
+	s.InFlight = uint64(u.Held)
+	s.Waiting = uint64(u.Due)
 	silence := DefaultSession
 	if u.Held > 0 || !diagnose.Temporary(s.Config.Expire) { // clients are silent while they work
 		silence += max(consumers.DefaultAckWait, s.Config.AckWait)

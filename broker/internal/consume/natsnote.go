@@ -16,16 +16,18 @@ import (
 // ofNATS reports whether a NATS client has created the consumer.
 func ofNATS(st *catalog.Stream, c *consumers.Consumer) bool { return natsNote(st, c) != "" }
 
-// natsNote returns the note with the settings of a NATS consumer, from the partition or from the catalog. It is empty
-// for other consumers.
+// natsNote returns the note of a NATS consumer, which is the text in which the NATS front end stores its settings. The
+// note is in the partition, or in the notes of the stream in the catalog. It is empty for other consumers.
 func natsNote(st *catalog.Stream, c *consumers.Consumer) string {
 	if c.Note != "" || c.Definition != 0 {
 		return c.Note
 	}
 	_, name, dotted := strings.Cut(c.Name, ".")
-	if note := streamnotes.NATSConsumers.Of(name).In(st.Notes); note != "" && importnames.ConsumerName(st.Name, name) == c.Name {
+	note := streamnotes.NATSConsumers.Of(name).In(st.Notes)
+	if note != "" && importnames.ConsumerName(st.Name, name) == c.Name {
 		return note
 	}
+	// The stored name may end with a hash instead of the NATS name. Then only a search finds the note.
 	if dotted && len(name) == hex.EncodedLen(len(wire.ID{})) {
 		for name, note := range streamnotes.NATSConsumers.All(st.Notes) {
 			if importnames.ConsumerName(st.Name, name) == c.Name {
@@ -56,7 +58,7 @@ func notedSettings(note string) natsSettings {
 	var settings struct {
 		Config natsSettings `json:"config"`
 	}
-	if json.Unmarshal([]byte(note), &settings) != nil { // the name of the consumer stands before them
+	if json.Unmarshal([]byte(note), &settings) != nil { // the note starts with the consumer's name and a space
 		_, note, _ = strings.Cut(note, " ")
 		_ = json.Unmarshal([]byte(note), &settings) // the front end does not run a consumer whose settings it cannot read
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Needs returns which records each consumer has not finished.
+// Needs returns the records that each consumer has not processed, so that the stream's rules can keep them.
 func (a *Partition) Needs() (all []streamrules.Consumer) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -25,9 +25,14 @@ func (a *Partition) Needs() (all []streamrules.Consumer) {
 		all = append(all, one)
 	}
 	a.followLocked()
-	for name := range a.follower.due { // until its start or its new filters are stored, it may need any record
+	// Until the partition has stored the start or the new filters of a consumer, that consumer may need any record.
+	for name := range a.follower.due {
 		if s := a.stepLocked(name); s.need == binding && s.reads {
-			one := streamrules.Consumer{ID: math.MaxUint64 - s.to.Revision, Name: name, Filters: s.to.Config.Filters}
+			one := streamrules.Consumer{
+				ID:      math.MaxUint64 - s.to.Revision,
+				Name:    name,
+				Filters: s.to.Config.Filters,
+			}
 			one.Left.Append(offsets.Range{End: math.MaxUint64})
 			all = append(all, one)
 		}
@@ -35,13 +40,13 @@ func (a *Partition) Needs() (all []streamrules.Consumer) {
 	return all
 }
 
-// PassRemoved finishes the removed records of [from, to) for all consumers, so that they do not count as lost when the
-// log start passes them.
+// PassRemoved marks the removed records of [from, to) as processed for all consumers, so that they do not count as lost
+// when the log start passes them.
 func (a *Partition) PassRemoved(from, to uint64) error {
 	a.awaitSteps()
 	return a.Command(func(out *consumers.Commands) {
 		for _, c := range a.state.Consumers() {
-			canStore := c.Floor >= from || c.Config.Kind == wire.KindQueue // a consumer group has only a floor
+			canStore := c.Floor >= from || c.Config.Kind == wire.KindQueue // a consumer group stores only one offset
 			if c.Floor < to && canStore {
 				out.Done(c.ID, consumers.Range{Start: from, End: to})
 			}

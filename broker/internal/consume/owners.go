@@ -11,28 +11,28 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// owners remembers who owns the partitions of consumers with several members: the partitions of one stream ask one after
-// the other.
+// owners caches the assignment of partitions to members, for consumer groups with several members. The partitions of a
+// stream all ask for it, one after the other.
 type owners struct {
 	mu    sync.Mutex
-	known map[string]*owned // by the name of the consumer
+	known map[string]*assignment // by the name of the consumer
 }
 
-// owned is who owns the partitions of one consumer.
-type owned struct {
+// assignment says which member owns each partition of one consumer.
+type assignment struct {
 	basis ownersBasis
 	by    map[replica.Key]string // the member's name
 }
 
-// ownersBasis is all that decides the owners.
+// ownersBasis has the inputs of an assignment. The cached assignment is valid while they stay the same.
 type ownersBasis struct {
 	streams uint64 // catalog.State.MapVersion
 	members string
 	filters string
 }
 
-// mostOwned bounds the consumers that owners remembers.
-const mostOwned = 1024
+// maxAssignments is how many assignments the cache holds. A full cache is emptied.
+const maxAssignments = 1024
 
 // of returns the member that should own the partition of the group.
 func (o *owners) of(g *group) *Member {
@@ -46,12 +46,16 @@ func (o *owners) of(g *group) *Member {
 	slices.Sort(names)
 	a := g.partition
 	state := a.consumers.Catalog.State()
-	basis := ownersBasis{state.MapVersion, strings.Join(names, "\x00"), strings.Join(g.consumer.Config.Filters, "\n")}
+	basis := ownersBasis{
+		streams: state.MapVersion,
+		members: strings.Join(names, "\x00"),
+		filters: strings.Join(g.consumer.Config.Filters, "\n"),
+	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	k := o.known[g.consumer.Name]
 	if k == nil || k.basis != basis {
-		k = &owned{basis, make(map[replica.Key]string)}
+		k = &assignment{basis: basis, by: make(map[replica.Key]string)}
 		var parts []wire.PartitionRef
 		for _, st := range state.Living() {
 			if slices.ContainsFunc(g.consumer.Config.Filters, func(f string) bool { return env.Overlaps(st, f) }) {
@@ -63,8 +67,8 @@ func (o *owners) of(g *group) *Member {
 		for i, owner := range consumers.Owners(names, parts) {
 			k.by[replica.Key{Stream: parts[i].Stream, Number: parts[i].Partition}] = names[owner]
 		}
-		if o.known == nil || len(o.known) >= mostOwned {
-			o.known = make(map[string]*owned)
+		if o.known == nil || len(o.known) >= maxAssignments {
+			o.known = make(map[string]*assignment)
 		}
 		o.known[g.consumer.Name] = k
 	}

@@ -8,8 +8,9 @@ import (
 
 // joinPositionsLocked adds a member to a consumer group. It returns whether the client must forget how far it had read.
 //
-// A member that joins again may continue after the last record that its application got, but only if no other member has
-// had the partition since. That one may have repeated older records, and then the later ones have to follow once more.
+// A member that joins again may continue after the last record that its application got, but only if no other member
+// has owned the partition since. Another owner may have processed older records again, and then the later records must
+// be delivered again too, to keep their order.
 func (g *group) joinPositionsLocked(m *Member) (lost bool) {
 	g.awaitHolderLocked()
 	g.balanceLocked()
@@ -28,8 +29,8 @@ func (g *group) joinPositionsLocked(m *Member) (lost bool) {
 	return true
 }
 
-// grantLocked gives the partition to a member. The member begins when all replicas would name it as the holder, and when
-// the commits of the earlier owner have arrived.
+// grantLocked gives the partition to a member. It tells the member only after the grant is replicated, and the commits
+// of the earlier owner are applied.
 func (g *group) grantLocked(m *Member) {
 	g.owner = m
 	g.recalled = false
@@ -45,7 +46,7 @@ func (g *group) grantLocked(m *Member) {
 		at := g.finishedLocked()
 		g.position = at
 		g.granting = false
-		g.told = nil
+		g.warned = nil
 		g.retellLocked()
 		m.Client.Grant(at)
 		g.balanceLocked()
@@ -55,7 +56,8 @@ func (g *group) grantLocked(m *Member) {
 // finishedLocked returns the offset below which the consumer needs no record.
 func (g *group) finishedLocked() uint64 { return max(g.position, g.consumer.Floor) }
 
-// balanceLocked gives the partition to the member that should have it. If another one has it, that one has to return it first.
+// balanceLocked gives the partition to the member that should own it. If another member owns it, balanceLocked recalls
+// it from that member first.
 func (g *group) balanceLocked() {
 	if len(g.members) == 0 || g.ended {
 		return
@@ -63,7 +65,7 @@ func (g *group) balanceLocked() {
 	best := g.nextOwnerLocked()
 	mustReturn := g.owner != best || g.paused
 	switch {
-	case best == nil, g.paused && g.owner == nil:
+	case best == nil, g.paused && g.owner == nil: // nobody may get the partition now
 	case g.owner == nil:
 		g.grantLocked(best)
 	case mustReturn && !g.recalled && !g.granting:
@@ -72,7 +74,7 @@ func (g *group) balanceLocked() {
 	}
 }
 
-// Balance looks whether the partition should move.
+// Balance checks whether the partition should move to another member, and starts the move.
 func (m *Member) Balance() {
 	a := m.of
 	a.mu.Lock()
@@ -82,7 +84,8 @@ func (m *Member) Balance() {
 	}
 }
 
-// commitLocked notes that the member has finished with all records below to.
+// commitLocked commits the offset to for the member. It returns false if the member does not own the partition, or if
+// the offset is below the committed one or beyond what the member has got.
 func (g *group) commitLocked(m *Member, to uint64) bool {
 	if g.owner != m || to < g.position || to > max(m.Sent.Load(), m.had) {
 		return false

@@ -9,7 +9,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica/traffic"
 )
 
-// pace measures how fast the consumers of one partition finish records. It is safe for concurrent use.
+// pace measures how fast the consumers of one partition process records. It is safe for concurrent use.
 type pace struct {
 	mu      sync.Mutex
 	samples []paceSample // the oldest first
@@ -23,20 +23,21 @@ type paceSample struct {
 	consumers map[uint64]consumerSample // by id; only on the leader
 }
 
+// consumerSample is the progress of one consumer at the time of a sample.
 type consumerSample struct {
-	finished uint64    // records
-	moved    time.Time // time of the latest sample in which it had finished more, or all
-	floor    uint64
-	advanced time.Time // time of the latest sample in which its floor had risen, or it had finished all
-	lost     uint64    // records
-	lostAt   time.Time // time of the latest sample in which it had lost more; zero: there was none
+	finished uint64    // how many records it has processed
+	moved    time.Time // the latest sample in which it had processed more records, or all
+	floor    uint64    // its first unprocessed offset
+	advanced time.Time // the latest sample in which floor had changed, or it had processed all records
+	lost     uint64    // how many records it has lost
+	lostAt   time.Time // the latest sample in which it had lost more; zero: there was none
 }
 
-// next returns the sample that follows s. known is false if s is no sample.
+// next returns the sample that follows s. known is false if the consumer has no earlier sample.
 func (s consumerSample) next(c *State, known bool, now time.Time) consumerSample {
 	paused := c.PausedUntil != 0 || c.Stalled == api.MembersPaused
-	afresh := !known || c.unacked() == 0 || paused
-	if afresh || c.Processed != s.finished {
+	resetIdle := !known || c.unacked() == 0 || paused
+	if resetIdle || c.Processed != s.finished {
 		s.finished = c.Processed
 		s.moved = now
 	}
@@ -44,7 +45,7 @@ func (s consumerSample) next(c *State, known bool, now time.Time) consumerSample
 	if c.Delayed > 0 && len(c.left) > 0 { // a record that is not due holds the floor, and is not stuck
 		floor = c.left[0].Start
 	}
-	if afresh || floor != s.floor {
+	if resetIdle || floor != s.floor {
 		s.floor = floor
 		s.advanced = now
 	}
@@ -55,7 +56,7 @@ func (s consumerSample) next(c *State, known bool, now time.Time) consumerSample
 	return s
 }
 
-// SamplePace notes how far the consumers are. The node calls it whenever it samples the traffic of the partition.
+// SamplePace records the progress of the consumers. The node calls it whenever it samples the partition's traffic.
 func (a *Partition) SamplePace(now time.Time) {
 	var all []State
 	if !a.part.Gone.Load() && a.part.Raft.IsLeader() && a.everUsed() {
@@ -112,10 +113,12 @@ func (p *pace) addProgress(all []State, now time.Time) {
 		if c.Left == 0 {
 			continue
 		}
-		c.Idle, c.PositionIdle = now.Sub(present.moved), now.Sub(present.advanced)
-		if c.Oldest != 0 { // until that record came, its filters may have left out all records
+		c.Idle = now.Sub(present.moved)
+		c.PositionIdle = now.Sub(present.advanced)
+		if c.Oldest != 0 { // before that record arrived, the consumer may have had nothing to do
 			age := max(now.Sub(time.UnixMilli(c.Oldest)), 0)
-			c.Idle, c.PositionIdle = min(c.Idle, age), min(c.PositionIdle, age)
+			c.Idle = min(c.Idle, age)
+			c.PositionIdle = min(c.PositionIdle, age)
 		}
 	}
 }

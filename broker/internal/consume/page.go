@@ -8,12 +8,15 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog"
 )
 
-// Page is Consumers for a range. Each node describes only its first names in the range.
+// Page describes one page of the cluster's consumers, in the order of their names. Each node describes only its first
+// r.Most names in the range.
 func (cs *Consumers) Page(ctx context.Context, r api.ConsumerRange) api.ConsumerPage {
-	streams := slices.DeleteFunc(slices.Clone(cs.Catalog.State().Living()), func(st *catalog.Stream) bool { return !r.HasStream(st.ID) })
-	got, silent := cs.askPatiently(ctx, consumersRequest{Name: r.Name, Range: r}, streams)
+	streams := slices.DeleteFunc(slices.Clone(cs.Catalog.State().Living()), func(st *catalog.Stream) bool {
+		return !r.HasStream(st.ID)
+	})
+	got, silent := cs.askWithRetry(ctx, consumersRequest{Name: r.Name, Range: r}, streams)
 	page := api.ConsumerPage{Catalog: cs.Catalog.State(), Through: got.through, Kafka: make(map[api.ConsumerIn]bool)}
-	page.Silent = got.fit(page.Catalog, silent)
+	page.Silent = got.reconcile(page.Catalog, silent)
 	page.States = got.described()
 	for i := range got.states {
 		if s := &got.states[i]; s.Kafka {
@@ -23,10 +26,10 @@ func (cs *Consumers) Page(ctx context.Context, r api.ConsumerRange) api.Consumer
 	return page
 }
 
-// fit removes the states that contradict a catalog, because one of the two is newer. Otherwise the rest of a deleted
-// consumer would pass for a local one, and a change would create it again. If another consumer of that name reads the
-// stream, fit adds the partition to silent.
-func (a *answers) fit(state *catalog.State, silent []api.SilentPartition) []api.SilentPartition {
+// reconcile removes the states that contradict the catalog, which happens if one of the two is newer. Otherwise the
+// remains of a deleted consumer would look like a local consumer, and a change would create it again. If another
+// consumer of that name reads the stream, reconcile adds the partition to silent.
+func (a *answers) reconcile(state *catalog.State, silent []api.SilentPartition) []api.SilentPartition {
 	a.states = slices.DeleteFunc(a.states, func(s State) bool {
 		st := state.Streams[s.StreamID]
 		if st == nil || st.Deleted != 0 {
@@ -37,7 +40,8 @@ func (a *answers) fit(state *catalog.State, silent []api.SilentPartition) []api.
 		}
 		c := state.Consumers.Reading(s.Name, st.ForConsumers())
 		replaced := c != nil && !c.Owns(s.Definition)
-		if p := (api.SilentPartition{Stream: st, Partition: s.Partition}); replaced && !slices.Contains(silent, p) {
+		p := api.SilentPartition{Stream: st, Partition: s.Partition}
+		if replaced && !slices.Contains(silent, p) {
 			silent = append(silent, p)
 		}
 		return c == nil || replaced
@@ -45,7 +49,7 @@ func (a *answers) fit(state *catalog.State, silent []api.SilentPartition) []api.
 	return silent
 }
 
-// lastOfPage returns the name with which this node ends its answer for a range, or "" if it leaves out none.
+// lastOfPage returns the last name that this node puts on the page, or "" if all its names in the range fit.
 func (cs *Consumers) lastOfPage(r api.ConsumerRange) (through string) {
 	if r.Most <= 0 {
 		return ""

@@ -12,16 +12,17 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// Partition is the consumers of one partition. Every replica has their state, which it gets through Raft. Only the
+// Partition has the consumers of one partition. Every replica has their state, which it gets through Raft. Only the
 // leader has groups: the members that are connected, and what they do.
 //
-// Loops and other goroutines call it. It never blocks, and calls nothing that may need mu while it holds mu.
+// Event loops and other goroutines call it. While it holds mu, it never blocks, and calls nothing that may need mu.
 type Partition struct {
 	consumers *Consumers
 	part      *replica.Partition
 
-	// A request claims a name to create, change, move or remove its consumer here. The state has a command only after Raft
-	// has applied it. So without a claim, two requests could both be authorized against the state from before either.
+	// A request claims (locks) a name to create, change, move or remove its consumer here. The state reflects a command
+	// only after Raft has applied it. So without the lock, two requests could both be authorized against the state from
+	// before either.
 	NameLocks
 
 	caughtUp atomic.Int32 // queues that wait for later records
@@ -33,12 +34,12 @@ type Partition struct {
 	mu       sync.Mutex
 	state    consumers.State
 	leads    bool
-	groups   map[string]*group // by the name of the consumer
-	commands consumers.Commands
-	settling []*Member      // have sent CONSUMED frames to which the commands belong
-	waiting  []chan<- error // wait until the commands are replicated
-	after    []func()       // are called then, with mu
-	flushing bool
+	groups   map[string]*group    // by the name of the consumer
+	commands consumers.Commands   // for the next log entry
+	settling []*Member            // the members whose CONSUMED frames those commands cover
+	waiting  []chan<- error       // get the result of replicating the commands
+	after    []func()             // are called after that, with mu held
+	flushing bool                 // a goroutine runs flush
 	unused   map[uint64]time.Time // since when consumers that expire have no members, by their ID
 	earlier  earlierHolders
 	tallies  map[uint64]tally                         // by the ID of the consumer
@@ -49,7 +50,7 @@ type Partition struct {
 	tombstones     map[uint64]*tombstones // by the ID of the consumer
 	beginnersNoted time.Time              // see noteBeginnersLocked
 
-	takeover time.Time // when workers last had to join again without their fault
+	takeover time.Time // when workers last had to join again through no fault of their own
 	rosters  []*group  // their rosters have changed since the last entry
 
 	committing bool // a member in settling has committed or acked
@@ -73,7 +74,7 @@ func (a *Partition) Apply(data []byte) error {
 	defer a.noteFenceLocked(a.state.Fence())
 	a.noteBeginnersLocked()
 	err := a.state.ApplyPlacing(data, a.notePlacedLocked)
-	for name := range a.follower.due { // no later record may meet the old filters
+	for name := range a.follower.due { // apply new filters before any later record is delivered
 		a.currentGroupLocked(name)
 	}
 	return err
@@ -101,13 +102,15 @@ func (a *Partition) Restore(data []byte) error {
 	return a.state.Restore(data)
 }
 
+// noteFenceLocked copies the fence of the state to the replica, if it differs from before.
 func (a *Partition) noteFenceLocked(before uint64) {
 	if now := a.state.Fence(); now != before {
 		a.part.Fence.Store(now)
 	}
 }
 
-// Fence makes the members obey the role that the stream has now, and stores that for later leaders.
+// Fence applies the current role of the stream, such as standby or read-only, to the members. It also stores the
+// stream's revision, so that no later leader serves with an older one.
 func (a *Partition) Fence() error {
 	return a.Command(func(out *consumers.Commands) {
 		st := a.part.Stream()
@@ -155,7 +158,8 @@ func (a *Partition) resetLocked(err error) {
 	a.rosters = nil
 }
 
-// Command replicates commands, and returns when they are applied. It must not be called on a loop.
+// Command calls add, with a.mu held, to add commands. It replicates them, and returns when they are applied. It must
+// not be called on an event loop.
 func (a *Partition) Command(add func(*consumers.Commands)) error {
 	done := make(chan error, 1)
 	a.mu.Lock()
@@ -190,7 +194,7 @@ func (a *Partition) Advanced() {
 	}
 }
 
-// Replica returns the partition itself.
+// Replica returns the replica to which these consumers belong.
 func (a *Partition) Replica() *replica.Partition { return a.part }
 
 // Led yields the partitions that this node leads.

@@ -36,7 +36,8 @@ func (a *Partition) pause(name string, until int64) error {
 	})
 }
 
-// pauseNATS is pause for a NATS consumer, and does nothing for others. The front end claims the name itself.
+// pauseNATS asks the NATS front end to pause or resume a NATS consumer, and does nothing for other consumers. The front
+// end claims the name itself.
 func (a *Partition) pauseNATS(name string, until int64) error {
 	st := a.part.Stream()
 	note := ""
@@ -55,11 +56,11 @@ func (a *Partition) pauseNATS(name string, until int64) error {
 	return a.consumers.PauseNATS(st.Name, notedSettings(note).Name, end)
 }
 
-// pauseCheck is how often a paused group looks whether its pause has ended. The end is a time of the wall clock, which
-// may be set meanwhile.
+// pauseCheck is how often a paused group checks whether its pause has ended. One timer would not do, because the end is
+// a wall-clock time, and the clock may be set meanwhile.
 const pauseCheck = time.Second
 
-// followPauseLocked makes the group obey the stored pause.
+// followPauseLocked pauses or resumes the group, as the stored pause says. A read-only stream pauses it too.
 func (g *group) followPauseLocked() {
 	was := g.paused
 	until := pausedUntil(g.partition.part.Stream(), g.consumer)
@@ -78,7 +79,7 @@ func (g *group) followPauseLocked() {
 		})
 	}
 	switch {
-	case g.paused == was:
+	case g.paused == was: // no change
 	case g.consumer.Config.Kind != wire.KindQueue:
 		g.balanceLocked()
 	case g.queue != nil:

@@ -18,11 +18,11 @@ import (
 const (
 	// pumpsAtOnce is how many queues may read at the same time. Each takes up to a few MB while it does.
 	pumpsAtOnce = 16
-	// pumpRounds is how many frames a queue may send before others get their turn.
+	// pumpRounds is how many chunks a queue may read before other queues get their turn.
 	pumpRounds = 16
 )
 
-// pump gives out records of a queue, as long as workers have room.
+// pump is the goroutine that delivers the records of a queue, as long as its workers have room.
 func (cs *Consumers) pump(g *group) {
 	p := pumps.Get().(*pump)
 	defer pumps.Put(p)
@@ -43,22 +43,22 @@ func (cs *Consumers) pump(g *group) {
 
 var pumps = sync.Pool{New: func() any { return new(pump) }}
 
-// pump reads records for a queue. It has the buffers that this needs.
+// pump reads records from the log for a queue, and sends them to the workers. Pumps are pooled for their buffers.
 type pump struct {
 	part    *replica.Partition
 	reader  *replica.Reader
 	filters []string // of the consumer
-	high    uint64   // later records may have to match newer filters
+	high    uint64   // the high watermark when filters was read; later records may need newer filters
 	taken   []consumers.Delivery
 	recordFinder
 
-	large  int                 // bytes of the entry that the next run may read
-	memory *memory.Reservation // for it
+	large  int                 // the size of a large entry at which the last read has stopped, or 0
+	memory *memory.Reservation // for that entry
 
 	claimant *Member // the read is for its claims; nil: it is for deliveries
 }
 
-// run gives out records for a few rounds. It returns false when the goroutine has to end.
+// run delivers records for up to pumpRounds rounds. It returns false when the goroutine has to end.
 func (p *pump) run(g *group) (more bool) {
 	a := g.partition
 	p.part = a.part
@@ -92,10 +92,10 @@ func (p *pump) run(g *group) (more bool) {
 			err = errNothing
 		}
 		if err == nil {
-			err = p.look(p.part, p.filters, chunk, from)
+			err = p.find(p.part, p.filters, chunk, from)
 		}
 		if err != nil {
-			if !g.unreadable(err, p.claimant) {
+			if !g.handleReadError(err, p.claimant) {
 				return false
 			}
 			continue
@@ -104,21 +104,23 @@ func (p *pump) run(g *group) (more bool) {
 			p.checkClaims(g, end)
 		} else {
 			g.checkTombstones(from)
-			p.giveOut(g, from, end, chunk)
+			p.deliver(g, from, end, chunk)
 		}
 		p.memory.Release()
 	}
 	return true
 }
 
-// errNothing stands for a read below the high watermark that did not get on. That should not happen; the queue tries
-// again later, and does not spin.
+// errNothing is the error of a read below the high watermark that made no progress. That should not happen; with this
+// error, the queue tries again later instead of spinning.
 var errNothing = errors.New("there are no records below the high watermark")
 
-// nextLocked returns where to read next. If there is nothing to give out, it notes what will wake the queue, and ends the pump.
+// nextLocked returns where to read next. If there is nothing to deliver, it arranges what will wake the queue, and ends
+// the pump.
 func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
 	a := g.partition
-	for g.checkFiltersLocked(); !g.ended; {
+	g.checkFiltersLocked()
+	for !g.ended {
 		g.again = false
 		p.claimant, from = g.nextClaimLocked()
 		if p.claimant != nil {
@@ -138,8 +140,10 @@ func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
 		for _, m := range g.members {
 			m.followDemandLocked()
 		}
-		if i := slices.IndexFunc(g.members, func(m *Member) bool { return m.tooOld != nil && m.worker.Held() == 0 }); i >= 0 {
-			g.members[i].evictLocked(g.members[i].tooOld, false)
+		mustEnd := func(m *Member) bool { return m.tooOld != nil && m.worker.Held() == 0 }
+		if i := slices.IndexFunc(g.members, mustEnd); i >= 0 {
+			const lost = false
+			g.members[i].evictLocked(g.members[i].tooOld, lost)
 			continue
 		}
 		from, ok := g.queue.Next(now)
@@ -152,7 +156,8 @@ func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
 			p.high = a.part.High()
 			return from, true
 		}
-		// Advanced looks at caughtUp after the high watermark has risen, so the watermark is read again after caughtUp is set.
+		// Advanced reads caughtUp after the high watermark has risen. So read the watermark again after setting
+		// caughtUp, or a wake-up could be lost.
 		g.setCaughtUp(ok)
 		arrived := ok && from < a.part.High()
 		if arrived || g.again {
@@ -175,19 +180,23 @@ func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
 	return 0, false
 }
 
-// giveOut offers the records of [from, end) to the queue, and sends those that workers get. There are none if the stream
-// has not kept them.
-func (p *pump) giveOut(g *group, from, end uint64, chunk replica.Chunk) {
+// deliver offers the records of [from, end) to the queue, and sends those that workers get. There are none if the
+// stream has removed them.
+func (p *pump) deliver(g *group, from, end uint64, chunk replica.Chunk) {
 	a := g.partition
 	p.offer(g, end)
-	header := wire.RecordsHeader{Stream: a.part.Stream().ID, Partition: a.part.Number,
-		LogStart: a.part.Start(), HighWatermark: a.part.High()}
+	header := wire.RecordsHeader{
+		Stream:        a.part.Stream().ID,
+		Partition:     a.part.Number,
+		LogStart:      a.part.Start(),
+		HighWatermark: a.part.High(),
+	}
 	for {
 		m := p.take(g, consumers.Range{Start: from, End: end})
 		if m == nil {
 			return
 		}
-		// Without the lock: loops wait for it.
+		// Build the frame without the lock, because event loops wait for it.
 		to := frameTarget{corr: m.Corr, frameLimit: m.FrameLimit}
 		frame, err := p.build(memory.Frame(), to, &header, p.taken, chunk)
 		send := false
@@ -195,8 +204,10 @@ func (p *pump) giveOut(g *group, from, end uint64, chunk replica.Chunk) {
 		switch {
 		case m.gone:
 		case err != nil:
-			a.consumers.Log.Error("records of a queue cannot be sent", zap.String("stream", a.part.Stream().Name), zap.Error(err))
-			m.evictLocked(err, true)
+			a.consumers.Log.Error("records of a queue cannot be sent",
+				zap.String("stream", a.part.Stream().Name), zap.Error(err))
+			const lost = true
+			m.evictLocked(err, lost)
 		default:
 			if len(frame) >= memory.LargeBytes {
 				m.memory.Release()
@@ -218,7 +229,7 @@ func (p *pump) giveOut(g *group, from, end uint64, chunk replica.Chunk) {
 	}
 }
 
-// offer tells the queue of the records that look has found.
+// offer passes p.records to the queue.
 func (p *pump) offer(g *group, end uint64) {
 	a := g.partition
 	now := nowMs()
@@ -240,17 +251,21 @@ func (p *pump) offer(g *group, end uint64) {
 	g.queue.Skip(end, &a.commands)
 }
 
-// take gives records of r to a worker, in taken. It returns nil if there are none, or if no worker has room.
+// take assigns records of r to a worker, stores them in p.taken, and returns that member. It returns nil if there are
+// none, or if no worker has room.
 func (p *pump) take(g *group, r consumers.Range) *Member {
 	g.partition.mu.Lock()
 	defer g.partition.mu.Unlock()
 	if g.ended || g.awaitsWorkersLocked() {
 		return nil
 	}
-	g.queue.Exist(r, func(offset uint64) bool {
-		_, found := slices.BinarySearchFunc(p.records, offset, func(r foundRecord, at uint64) int { return cmp.Compare(r.offset, at) })
+	exists := func(offset uint64) bool {
+		_, found := slices.BinarySearchFunc(p.records, offset, func(r foundRecord, at uint64) int {
+			return cmp.Compare(r.offset, at)
+		})
 		return found
-	}, &g.partition.commands)
+	}
+	g.queue.Exist(r, exists, &g.partition.commands)
 	now := nowMs()
 	for i := 0; p.delays && i < len(p.records); i++ { // one may have stopped waiting for its key since offer
 		r := &p.records[i]
@@ -269,7 +284,8 @@ func (p *pump) take(g *group, r consumers.Range) *Member {
 		return nil
 	}
 	w.AtOnce = 0
-	if part := m.Meter.Part(len(p.records), p.bytes); part < 1 { // a frame that is large for the client's rate would block its whole team for long
+	// Limit a frame that is large for the client's quota, because it would block all clients of that quota for long.
+	if part := m.Meter.Part(len(p.records), p.bytes); part < 1 {
 		w.AtOnce = max(1, int(part*float64(len(p.records))))
 	}
 	w, p.taken = g.queue.Take(r, now, p.taken[:0])

@@ -12,14 +12,15 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// damageRetry is how long a queue waits before it tries again to read records that another replica may have.
+// damageRetry is how long a queue waits after a failed read before it tries again. Another replica may have the
+// records.
 const damageRetry = time.Second
 
 // joinQueueLocked adds a worker to a queue.
 func (g *group) joinQueueLocked(m *Member) {
 	if g.queue == nil {
-		// The answers of earlier members may be on their way. If they arrived between two records of a key, only the
-		// older one would come again.
+		// Hold back the pump until the acks of earlier members are applied. If they were applied between two records of
+		// a key, only the older record would be redelivered.
 		g.queue = consumers.NewQueue(g.consumer)
 		g.pumping = true
 		g.afterLocked(func() {
@@ -35,7 +36,8 @@ func (g *group) joinQueueLocked(m *Member) {
 	g.startDeadLettersLocked()
 }
 
-// pumpLocked has a goroutine give out records, if the queue has any. An idle queue has no goroutine.
+// pumpLocked starts the pump, the goroutine that delivers the queue's records, or tells the running one to look for
+// work again. An idle queue has no goroutine.
 func (g *group) pumpLocked() {
 	g.again = true
 	if g.pumping || g.ended {
@@ -45,7 +47,7 @@ func (g *group) pumpLocked() {
 	g.pumping = g.partition.consumers.Requests.Go(func() { g.partition.consumers.pump(g) })
 }
 
-// wakeAfter has the queue look again after some time.
+// wakeAfter starts the pump after this time.
 func (g *group) wakeAfter(wait time.Duration) {
 	if g.timer != nil {
 		g.timer.Reset(wait)
@@ -67,9 +69,9 @@ func (g *group) memberOf(w *consumers.Worker) *Member {
 	panic("broker: a queue gave records to a worker that has left")
 }
 
-// pauseLocked has the queue give the member nothing while the queue is paused, or the member has no credit or does not read.
-// Only the loop can tell whether it reads and is
-// below its rates, so the queue also waits if it is far ahead of the loop.
+// pauseLocked updates whether the queue may deliver to the member. It may not while the queue is paused, or while the
+// member has no credit or does not read its connection. Only the connection's event loop can tell whether the member
+// reads and is below its rate limits, so the queue also waits if it is far ahead of that loop.
 func (m *Member) pauseLocked() {
 	unsent := m.posted
 	spent := m.budget <= 0
@@ -91,8 +93,9 @@ func (m *Member) pauseLocked() {
 	}
 }
 
-// unreadable handles an error of reading. It returns whether the pump continues. Otherwise the queue tries again later.
-func (g *group) unreadable(err error, claimant *Member) (more bool) {
+// handleReadError handles a failed read of the pump. It skips records that are deleted or lost, and then returns true:
+// the pump continues. After most other errors, the queue tries again later.
+func (g *group) handleReadError(err error, claimant *Member) (more bool) {
 	a := g.partition
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -103,9 +106,9 @@ func (g *group) unreadable(err error, claimant *Member) (more bool) {
 	}
 	switch gap := replica.Unread(err); {
 	case gap.Why == replica.Deleted || gap.Why == replica.Lost:
-		g.passLocked(gap)
+		g.skipGapLocked(gap)
 		if claimant != nil {
-			claimant.claims.pass(gap.End)
+			claimant.claims.decideBelow(gap.End)
 		}
 	case errors.Is(err, storage.ErrClosed):
 		g.endLocked(a.part.NotLeader())
@@ -113,7 +116,8 @@ func (g *group) unreadable(err error, claimant *Member) (more bool) {
 		return false
 	default:
 		a.part.YieldIfDamaged(err)
-		a.consumers.Log.Error("a queue cannot read its records and tries again", zap.String("consumer", g.consumer.Name), zap.String("stream", a.part.Stream().Name),
+		a.consumers.Log.Error("a queue cannot read its records and tries again",
+			zap.String("consumer", g.consumer.Name), zap.String("stream", a.part.Stream().Name),
 			zap.Uint32("partition", a.part.Number), zap.Error(err))
 		g.pumping = false
 		g.wakeAfter(damageRetry)
@@ -123,15 +127,16 @@ func (g *group) unreadable(err error, claimant *Member) (more bool) {
 	return true
 }
 
-// passLocked has a queue give up records that are deleted or lost, and tells a member. The queue must have one.
-func (g *group) passLocked(gap replica.ReadError) {
+// skipGapLocked skips records that are deleted or lost, and warns a member. The queue must have a member.
+func (g *group) skipGapLocked(gap replica.ReadError) {
 	a := g.partition
 	if gap.Why == replica.Deleted {
 		g.loseDeletedLocked()
 		return
 	}
 	g.listenerLocked().Client.Warn(gap.Told)
-	a.consumers.Log.Error("a queue skips corrupt records", zap.String("consumer", g.consumer.Name), zap.String("stream", a.part.Stream().Name),
+	a.consumers.Log.Error("a queue skips corrupt records",
+		zap.String("consumer", g.consumer.Name), zap.String("stream", a.part.Stream().Name),
 		zap.Uint32("partition", a.part.Number), zap.Error(&gap))
 	g.queue.Pass(consumers.Range{Start: gap.Start, End: gap.End}, &a.commands)
 }

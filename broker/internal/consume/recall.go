@@ -7,18 +7,19 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// recall says who waits for a recalled partition.
+// recall describes a request to the owner to return its partition. When it changes, CheckRecall restarts its timeout.
 type recall struct {
 	grant uint64 // see group.grants
 	by    waiter
 }
 
+// waiter says who waits for a recalled partition.
 type waiter uint8
 
 const (
 	nobody      waiter = iota // the consumer is paused
 	sameMember                // the owner gets the partition back
-	otherMember               // only then can the owner lose it
+	otherMember               // only in this case does a timeout end the owner
 )
 
 // Recalled reports whether the member has to return its partition.
@@ -37,11 +38,12 @@ func (m *Member) CheckRecall(now time.Time, limit time.Duration) error {
 	if m.gone || g.owner != m {
 		return nil
 	}
-	switch r := (recall{g.grants, g.waiterLocked()}); {
+	r := recall{grant: g.grants, by: g.waiterLocked()}
+	switch {
 	case r != m.recall:
 		m.recall = r
 		m.recallSince = now
-	case now.Sub(m.recallSince) < limit:
+	case now.Sub(m.recallSince) < limit: // keep waiting
 	case r.by == otherMember:
 		return &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable, Message: fmt.Sprintf(
 			"the partition was not returned within %s: commit sooner, or ask for a longer rebalance timeout", limit)}
@@ -69,9 +71,13 @@ func (g *group) cancelRecallLocked() {
 	g.reserveLocked(m.Name, rejoinWithin)
 	g.owner = nil
 	m.gone = true
-	g.leaveLocked(m, false)
-	m.Client.Evict(&wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable,
-		Message: "the member need not return the partition: consume again"})
+	const lost = false
+	g.leaveLocked(m, lost)
+	m.Client.Evict(&wire.Error{
+		Code:    wire.CodeNotLeader,
+		Bits:    wire.ErrorRetriable,
+		Message: "the member need not return the partition: consume again",
+	})
 }
 
 // reserveLocked keeps the partition for the member with this name, for some time.

@@ -14,14 +14,16 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// The dead letters of the queue NAME that were published again are those that the queue NAME.redrive has finished. It
-// stands in the partitions with the letters, so it is replicated with them. If a consumer with another filter has that
-// name, such as that of another team's queue NAME, a hash of the subject of the letters follows NAME.
+// A redrive publishes the dead letters of a queue again, under their original subjects.
 //
-// A letter is published with an ID made of its place. If the node is killed before it has noted that, the next redrive
-// finds the record by its ID, and does not publish it twice.
+// The tracking queue NAME.redrive remembers which dead letters of the queue NAME were redriven: it has acked them. It
+// is stored in the partitions with the letters, so it is replicated with them. If a consumer with another filter has
+// that name, such as that of another team's queue NAME, a hash of the dead-letter subject follows NAME.
+//
+// A letter is published with an ID made of its partition and offset. If the node is killed before it has marked the
+// letter, deduplication keeps the next redrive from publishing it twice.
 const (
-	// redriveNotes is how many letters are published before that is noted.
+	// redriveNotes is how many letters are published before they are marked in the tracking queue.
 	redriveNotes = 64
 	// redriveBytes is about how many bytes of records are read at a time.
 	redriveBytes = 1 << 20
@@ -29,10 +31,10 @@ const (
 	redriveLarge = wire.MaxRecord
 )
 
-// redriveAnswer is what one node says.
+// redriveAnswer is the result of a redrive at one node.
 type redriveAnswer struct {
 	api.Redriven
-	Partitions []uint32 // with dead letters, that the node leads
+	Partitions []uint32 // those of the dead-letter stream that the node leads
 	More       bool     `json:",omitempty"` // the count or redriveLarge was too small for its dead letters
 	Error      string   `json:",omitempty"` // why it has stopped
 	Code       wire.Code
@@ -42,7 +44,8 @@ type redriveAnswer struct {
 	large int // bytes of the large records that the node has published
 }
 
-// Redrive publishes dead letters again. The leaders of the partitions with the dead letters do the work, one after the other.
+// Redrive publishes dead letters again. The leaders of the partitions with the dead letters do the work, one after the
+// other.
 func (cs *Consumers) Redrive(ctx context.Context, r api.Redrive) (out api.Redriven, err error) {
 	state := cs.Catalog.State()
 	st := state.StreamOf(r.DeadLetter)
@@ -52,25 +55,25 @@ func (cs *Consumers) Redrive(ctx context.Context, r api.Redrive) (out api.Redriv
 	}
 	led := make(map[uint32]bool)
 	for _, server := range cs.peers.Everyone(state) {
-		var did redriveAnswer
-		if failed := cs.peers.Ask(ctx, server, peer.AskRedrive, r, &did); failed != nil {
+		var reply redriveAnswer
+		if failed := cs.peers.Ask(ctx, server, peer.AskRedrive, r, &reply); failed != nil {
 			err = errors.Join(err, failed)
 			continue
 		}
-		out.Published += did.Published
-		r.Count -= did.Published
-		for _, l := range did.Letters {
+		out.Published += reply.Published
+		r.Count -= reply.Published
+		for _, l := range reply.Letters {
 			out.Add(l)
 		}
-		for _, p := range did.Partitions {
+		for _, p := range reply.Partitions {
 			led[p] = true
 		}
-		atLimit := r.Count <= 0 || did.More
+		atLimit := r.Count <= 0 || reply.More
 		switch {
-		case did.Error != "":
-			return out, &wire.Error{Code: did.Code, Bits: did.Bits, About: did.About, Message: did.Error}
+		case reply.Error != "":
+			return out, &wire.Error{Code: reply.Code, Bits: reply.Bits, About: reply.About, Message: reply.Error}
 		case atLimit && !r.Check:
-			if !did.More {
+			if !reply.More {
 				cs.endRedrive(ctx, r)
 			}
 			return out, nil
@@ -80,8 +83,13 @@ func (cs *Consumers) Redrive(ctx context.Context, r api.Redrive) (out api.Redriv
 		cs.endRedrive(ctx, r)
 		return out, nil // nodes that did not answer lead none of them
 	}
-	return out, &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: fmt.Sprintf(
-		"%d of %d partitions of stream %q, which has the dead letters, do not answer: %v", len(st.Partitions)-len(led), len(st.Partitions), st.Name, err)}
+	return out, &wire.Error{
+		Code:       wire.CodeNotLeader,
+		Bits:       wire.ErrorRetriable,
+		RetryAfter: time.Second,
+		Message: fmt.Sprintf("%d of %d partitions of stream %q, which has the dead letters, do not answer: %v",
+			len(st.Partitions)-len(led), len(st.Partitions), st.Name, err),
+	}
 }
 
 // redriveHere publishes dead letters of the partitions that this node leads.
@@ -104,7 +112,7 @@ func (cs *Consumers) redriveHere(ctx context.Context, r api.Redrive) (out redriv
 					out.Error = we.Message
 				}
 			}
-			if replica.Unread(err).Why == 0 { // those errors name the partition
+			if replica.Unread(err).Why == 0 { // the errors of a read name the partition already
 				out.Error = fmt.Sprintf("%v: %s", p, out.Error)
 			}
 			return out, nil
@@ -116,7 +124,12 @@ func (cs *Consumers) redriveHere(ctx context.Context, r api.Redrive) (out redriv
 // redrive publishes dead letters of this partition, and adds what it did to out.
 func (cs *Consumers) redrive(ctx context.Context, a *Partition, r *api.Redrive, out *redriveAnswer) error {
 	if _, busy := cs.redriving.LoadOrStore(a, true); busy {
-		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: "another redrive is under way: wait for its end"}
+		return &wire.Error{
+			Code:       wire.CodeOverloaded,
+			Bits:       wire.ErrorRetriable,
+			RetryAfter: time.Second,
+			Message:    "another redrive is under way: wait for its end",
+		}
 	}
 	defer cs.redriving.Delete(a)
 	notes := redriveNote{Partition: a, name: noteName(a, r), check: r.Check, from: a.Replica().Start()}
@@ -129,7 +142,8 @@ func (cs *Consumers) redrive(ctx context.Context, a *Partition, r *api.Redrive, 
 	high := a.Replica().High()
 	var held *memory.Reservation // for a large letter, until it is published
 	defer func() { held.Release() }()
-	for reserved := 0; reader.Position() < high; {
+	reserved := 0 // the size of held
+	for reader.Position() < high {
 		from := reader.Position()
 		reader.Allow(reserved)
 		if reserved == 0 {
@@ -139,13 +153,15 @@ func (cs *Consumers) redrive(ctx context.Context, a *Partition, r *api.Redrive, 
 		reserved = memory.Needs(err)
 		if reserved > 0 {
 			held.Release()
-			if held, err = cs.Memory.LargeCopy.Await(ctx, reserved); err == nil {
+			held, err = cs.Memory.LargeCopy.Await(ctx, reserved)
+			if err == nil {
 				continue
 			}
 		}
 		switch gap := replica.Unread(err); {
-		case gap.Why == replica.Lost && !r.Check && !notes.published(gap.End-1): // one redrive reports the loss, and the next one continues
-			if failed := notes.upTo(gap.End); failed != nil {
+		case gap.Why == replica.Lost && !r.Check && !notes.published(gap.End-1):
+			// One redrive reports the loss, and the next one continues after it.
+			if failed := notes.markUpTo(gap.End); failed != nil {
 				return failed
 			}
 			return fmt.Errorf("dead letters may be lost; repeat the redrive for the others: %w", err)
@@ -153,7 +169,7 @@ func (cs *Consumers) redrive(ctx context.Context, a *Partition, r *api.Redrive, 
 			reader.Seek(gap.End)
 			continue
 		case err != nil:
-			return errors.Join(err, notes.upTo(from))
+			return errors.Join(err, notes.markUpTo(from))
 		}
 		if reader.Position() == from {
 			break
@@ -165,16 +181,17 @@ func (cs *Consumers) redrive(ctx context.Context, a *Partition, r *api.Redrive, 
 		for _, l := range found {
 			switch {
 			case !l.wanted:
-				err = notes.upTo(l.offset)
-				notes.from = l.offset + 1 // it stays
+				err = notes.markUpTo(l.offset)
+				notes.from = l.offset + 1 // leave it unmarked, for another redrive
 			case r.Check:
 				out.Add(api.DeadLetters{Reason: l.reason, Subject: l.subject, Count: 1})
 			case published == r.Count || out.large >= redriveLarge:
 				out.More = true
-				return notes.upTo(l.offset)
+				return notes.markUpTo(l.offset)
 			default:
 				if err := cs.publishAgain(ctx, a, &l); err != nil {
-					return errors.Join(fmt.Errorf("the dead letter at offset %d, which had the subject %q: %w", l.offset, l.subject, err), notes.upTo(l.offset))
+					err = fmt.Errorf("the dead letter at offset %d, which had the subject %q: %w", l.offset, l.subject, err)
+					return errors.Join(err, notes.markUpTo(l.offset))
 				}
 				published++
 				out.Published++
@@ -182,7 +199,7 @@ func (cs *Consumers) redrive(ctx context.Context, a *Partition, r *api.Redrive, 
 					out.large += len(l.batch)
 				}
 				if published%redriveNotes == 0 {
-					err = notes.upTo(l.offset + 1)
+					err = notes.markUpTo(l.offset + 1)
 				}
 			}
 			if err != nil {
@@ -190,7 +207,7 @@ func (cs *Consumers) redrive(ctx context.Context, a *Partition, r *api.Redrive, 
 			}
 		}
 	}
-	return notes.upTo(high)
+	return notes.markUpTo(high)
 }
 
 // publishAgain publishes a letter, unless that was done before.
@@ -200,7 +217,8 @@ func (cs *Consumers) publishAgain(ctx context.Context, a *Partition, l *letter) 
 	return cs.Forward(ctx, l.subject, l.key, l.batch, id[:])
 }
 
-// endRedrive has all nodes forget the dead letters of a queue, if a redrive has left none.
+// endRedrive checks with a dry run whether any dead letters of the queue are left. If not, it tells all nodes to forget
+// their counts of them.
 func (cs *Consumers) endRedrive(ctx context.Context, r api.Redrive) {
 	if r.Check {
 		return

@@ -12,15 +12,17 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// redriveNote notes which letters were published again.
+// redriveNote tracks which dead letters of a partition a redrive has published again. It stores that as the progress of
+// a queue on the dead-letter subject: a redriven letter counts as acked.
 type redriveNote struct {
 	*Partition
-	name  string // of the queue that remembers them
-	check bool   // note nothing
-	from  uint64 // the records from here on are not noted yet
+	name  string // of the tracking queue
+	check bool   // a dry run: store nothing
+	from  uint64 // the records from this offset on are not marked yet
 }
 
-// noteName returns the name of the queue that remembers the letters of r.
+// noteName returns the name of the tracking queue of r. It includes a hash of the dead-letter subject if a consumer
+// with another filter has the plain name, or if the queue with the hash exists already.
 func noteName(a *Partition, r *api.Redrive) string {
 	ours := func(c *View) bool {
 		return c != nil && slices.Equal(c.Config.Filters, []string{r.DeadLetter})
@@ -35,7 +37,7 @@ func noteName(a *Partition, r *api.Redrive) string {
 	return plain
 }
 
-// begin makes the queue that remembers, unless there is one.
+// begin creates the tracking queue, unless it exists. It refuses if another consumer or a worker uses the name.
 func (n *redriveNote) begin(r *api.Redrive) error {
 	defer n.Claim(n.name)()
 	c := n.View(n.name)
@@ -45,13 +47,17 @@ func (n *redriveNote) begin(r *api.Redrive) error {
 	ours := c == nil || slices.Equal(c.Config.Filters, []string{r.DeadLetter})
 	n.from = n.nextUnfinished(n.name, n.from)
 	switch {
-	case !ours: // it has passed over the letters, and the caller may not have the right to move it
+	case !ours: // that consumer has skipped the letters, and the caller may lack the permission to move it
 		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
-			"the redrive needs the name %s for a queue of %s, but a consumer with another filter has it: remove that with `tidewire consumer rm %[1]s`", n.name, r.DeadLetter)}
+			"the redrive needs the name %s for a queue of %s, but a consumer with another filter has it: remove that with `tidewire consumer rm %[1]s`",
+			n.name, r.DeadLetter)}
 	case used:
-		return &wire.Error{Code: wire.CodeConsumerExists, Message: "workers read the queue " + n.name + ", which remembers the letters that were published again: stop them first"}
+		return &wire.Error{Code: wire.CodeConsumerExists,
+			Message: "workers read the queue " + n.name +
+				", which remembers the letters that were published again: stop them first"}
 	case !isQueue:
-		return &wire.Error{Code: wire.CodeConsumerExists, Message: n.name + " is a consumer group, but the redrive needs a queue of this name: remove the group"}
+		return &wire.Error{Code: wire.CodeConsumerExists,
+			Message: n.name + " is a consumer group, but the redrive needs a queue of this name: remove the group"}
 	case missing && !n.check:
 		return n.Command(func(out *consumers.Commands) {
 			out.Configure(n.name, n.from, &wire.ConsumerConfig{Kind: wire.KindQueue, Filters: []string{r.DeadLetter}})
@@ -60,7 +66,7 @@ func (n *redriveNote) begin(r *api.Redrive) error {
 	return nil
 }
 
-// letters returns the letters of a chunk that were not published again.
+// letters returns the dead letters of a chunk that are not redriven yet.
 func (n *redriveNote) letters(chunk replica.Chunk, r *api.Redrive) (all []letter, err error) {
 	var failed error
 	err = chunk.Records(func(rec *replica.Record) {
@@ -68,7 +74,8 @@ func (n *redriveNote) letters(chunk replica.Chunk, r *api.Redrive) (all []letter
 		isLetter := offset >= n.from && string(rec.Subject) == r.DeadLetter
 		if failed == nil && isLetter && !n.published(offset) {
 			var l *letter
-			if l, failed = letterOf(n.Replica(), offset, rec.Record, r); l != nil {
+			l, failed = letterOf(n.Replica(), offset, rec.Record, r)
+			if l != nil {
 				l.stored = rec.Stored
 				all = append(all, *l)
 			}
@@ -81,8 +88,8 @@ func (n *redriveNote) published(offset uint64) bool {
 	return n.nextUnfinished(n.name, offset) != offset
 }
 
-// upTo notes all records below the offset that are not noted yet.
-func (n *redriveNote) upTo(to uint64) error {
+// markUpTo marks all records below the offset as redriven.
+func (n *redriveNote) markUpTo(to uint64) error {
 	r := consumers.Range{Start: n.from, End: to}
 	n.from = max(n.from, to)
 	if n.check || r.Start >= r.End {

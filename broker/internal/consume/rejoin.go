@@ -7,9 +7,10 @@ import (
 	"github.com/tidewire/tidewire/internal/consumers"
 )
 
-// After an election, the members of a consumer join the new leader one after the other. If the first one got the
-// partition, it would have to return it a moment later, and an application that commits in batches keeps it for its
-// whole session time. So the partition stays with its last holder until the others have had time to join.
+// After an election, the members of a consumer group join the new leader one after the other. If the first one got the
+// partition, it would have to return it a moment later, and an application that commits in batches may keep it until
+// its session timeout. So the partition stays reserved for its last owner (the holder) until the others have had time
+// to join.
 
 const (
 	// rejoinTime is how long after the first member the others may join.
@@ -25,6 +26,7 @@ type earlierHolders struct {
 	lastID uint64            // consumers with a higher ID have not had another leader
 }
 
+// holdersOf returns the holders in the replicated state. A node calls it when it begins to lead.
 func holdersOf(state *consumers.State) earlierHolders {
 	h := earlierHolders{since: time.Now(), names: make(map[uint64]string)}
 	for _, c := range state.Consumers() {

@@ -15,7 +15,7 @@ import (
 )
 
 // A stream gets its consumers from a backup after its records. Until the restore ends, no client can use a consumer
-// there, and none expires. Otherwise a worker that starts early would get the jobs whose acks are still to come.
+// there, and none expires. Otherwise a worker that starts early would get jobs whose acks are not restored yet.
 
 // restoreRequest asks the leader of a partition to add a consumer, or to remove all.
 type restoreRequest struct {
@@ -49,10 +49,12 @@ func (cs *Consumers) MayRestore(ctx context.Context, st *catalog.Stream, c *save
 	return err
 }
 
+// savedScope returns what a saved consumer would read and write in the stream.
 func savedScope(st *catalog.Stream, c *saved.Consumer) *scope.Consumer {
 	return storedScope(st, &consumers.Consumer{Name: c.Name, Config: c.Config, Note: c.Note})
 }
 
+// validRestored returns an error if a consumer from a backup has invalid settings.
 func validRestored(c *saved.Consumer) error {
 	known := c.Config.Kind == wire.KindPositions || c.Config.Kind == wire.KindQueue
 	withinLimits := len(c.Config.Backoff) <= wire.MaxBackoff && len(c.Metadata) <= maxMetadataBytes
@@ -72,15 +74,17 @@ func (cs *Consumers) RemoveRestored(ctx context.Context, st *catalog.Stream, par
 	return cs.askRestore(ctx, st, restoreRequest{Stream: st.ID, Partition: partition, RemoveAll: true})
 }
 
+// askRestore sends the request to the leader. It returns the error of the call, or else the leader's refusal.
 func (cs *Consumers) askRestore(ctx context.Context, st *catalog.Stream, r restoreRequest) error {
 	var refused *wire.Error
-	if err := cs.replicas.AtLeader(ctx, st, r.Partition, peer.AskRestoreConsumer, r, &refused); err != nil || refused == nil {
+	err := cs.replicas.AtLeader(ctx, st, r.Partition, peer.AskRestoreConsumer, r, &refused)
+	if err != nil || refused == nil {
 		return err
 	}
 	return refused
 }
 
-// restoreHere answers peer.AskRestoreConsumer.
+// restoreHere serves a restoreRequest at the leader.
 func (cs *Consumers) restoreHere(ctx context.Context, r restoreRequest) (refused *wire.Error, err error) {
 	p, err := cs.replicas.FindLed(r.Stream, r.Partition)
 	if err != nil {
@@ -104,7 +108,7 @@ func (cs *Consumers) restoreHere(ctx context.Context, r restoreRequest) (refused
 	return refused, nil
 }
 
-// decodeBelow returns a consumer without the progress that it has beyond the end of its partition.
+// decodeBelow decodes a saved consumer, and drops its progress at and beyond the offset end.
 func decodeBelow(data []byte, end uint64) (*saved.Consumer, error) {
 	c, err := saved.Decode(data)
 	if err != nil {
@@ -117,6 +121,7 @@ func decodeBelow(data []byte, end uint64) (*saved.Consumer, error) {
 	return c, nil
 }
 
+// restore creates a saved consumer in the partition, unless it exists, and adds its progress.
 func restore(a *Partition, data []byte) error {
 	c, err := decodeBelow(data, a.Replica().High())
 	if err != nil {
@@ -124,7 +129,8 @@ func restore(a *Partition, data []byte) error {
 	}
 	defer a.Claim(c.Name)()
 	has, _ := a.savedConsumer(c.Name)
-	if err = fitsRestored(has, c, a.Replica().Skipped()); err == nil && has == nil {
+	err = fitsRestored(has, c, a.Replica().Skipped())
+	if err == nil && has == nil {
 		err = a.Command(c.Create)
 	}
 	if err != nil {
@@ -142,7 +148,8 @@ func fitsRestored(has, c *saved.Consumer, skipped offsets.Skipped) error {
 	sum := *c
 	if has != nil {
 		if has.Config.Kind != c.Config.Kind || Differences(&has.Config, &c.Config) != "" || has.Floor < c.Floor {
-			return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf("consumer %q exists, and differs from the backup", c.Name)}
+			return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
+				"consumer %q exists, and differs from the backup", c.Name)}
 		}
 		sum.Done = append(has.Done, c.Done...)
 	}

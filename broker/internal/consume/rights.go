@@ -22,7 +22,7 @@ func storedScope(st *catalog.Stream, c *consumers.Consumer) *scope.Consumer {
 	}
 	s := ScopeOf(&c.Config)
 	if note := natsNote(st, c); note != "" {
-		if env.CoversAll(st, s.Reads) { // it reads only this stream, so rights on the stream's subjects suffice
+		if env.CoversAll(st, s.Reads) { // it reads only this stream, so permissions on the stream's subjects suffice
 			s.Reads = st.AllSubjects()
 		}
 		s.DeliverTo = deliverSubject(note)
@@ -36,13 +36,14 @@ func (m *Member) Authorize(may scope.Rights) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	name := m.group.consumer.Name
-	return scope.Authorize(may, name, storedScope(a.part.Stream(), cmp.Or(a.state.Consumer(name), m.group.consumer)), nil)
+	c := cmp.Or(a.state.Consumer(name), m.group.consumer)
+	return scope.Authorize(may, name, storedScope(a.part.Stream(), c), nil)
 }
 
 // MayRead reports whether the client of a member may read these filters.
 func (m *Member) MayRead(filters []string) bool { return m.of.consumers.MayRead(m.Identity, filters) }
 
-// Reads returns the filters of the records that the member gets. They include its own.
+// Reads returns the filters of the records that the member gets. They include the filters that it asked for.
 func (m *Member) Reads() []string {
 	m.of.mu.Lock()
 	defer m.of.mu.Unlock()

@@ -8,8 +8,8 @@ import (
 )
 
 // Which worker holds which record is not replicated, because that would cost a write for each delivery. Only the roster
-// is: the tickets of the workers that have got records and have not left. A new leader delivers nothing until these have
-// returned and claimed their records (claims.go), or until returnTime has passed.
+// is: the tickets (random IDs) of the workers that have got records and have not left. A new leader delivers nothing
+// until these workers have returned and claimed their records (claims.go), or until returnTime has passed.
 
 const (
 	// returnTime is how long after the first worker the others may return. A client needs up to 4 s to give up a
@@ -22,12 +22,12 @@ const (
 // roster is the workers of a queue that may hold records.
 type roster struct {
 	listed   map[uint64]bool // their tickets; nil until the stored ones are read
-	absent   map[uint64]bool // those of them that have not claimed their records
-	claiming []*Member       // wait for the answer to their claims
-	changed  bool            // the group stands in Partition.rosters
+	absent   map[uint64]bool // the listed workers that have not claimed their records
+	claiming []*Member       // the workers that wait for the answer to their claims
+	changed  bool            // the group is in Partition.rosters
 }
 
-// listing is a member's part in the roster.
+// listing is a member's entry in the roster.
 type listing struct {
 	ticket   uint64 // 0: it has none
 	stored   bool   // a majority has the ticket
@@ -72,7 +72,7 @@ func (g *group) giveUpAbsent() {
 }
 
 // awaitsWorkersLocked reports whether the queue must deliver nothing, because it does not know yet what workers hold.
-// That is so even if all records look done: the queue passes a job that still runs if its record is gone.
+// This holds even if all records look processed, because the queue skips a running job whose record is deleted.
 func (g *group) awaitsWorkersLocked() bool {
 	return len(g.roster.claiming) > 0 || len(g.roster.absent) > 0
 }
@@ -98,14 +98,14 @@ func (g *group) admitLocked(m *Member) {
 	g.answerClaimsLocked(m)
 }
 
-// withholdLocked lists a worker when it gets its first records. It returns true if it has taken over the frames: they
-// wait until the next leader would wait for the worker.
+// withholdLocked adds a worker to the roster when it gets its first records. It returns true if it keeps the frames. It
+// delivers them once the roster is replicated, so that the next leader would wait for this worker.
 func (g *group) withholdLocked(m *Member, frames []byte, records uint64) bool {
 	l := &m.listing
 	if l.stored || l.ticket == 0 {
 		return false
 	}
-	l.withheld = append(l.withheld, withheldFrames{frames, records})
+	l.withheld = append(l.withheld, withheldFrames{frames: frames, records: records})
 	if len(l.withheld) > 1 {
 		return true
 	}
@@ -122,8 +122,8 @@ func (g *group) withholdLocked(m *Member, frames []byte, records uint64) bool {
 	return true
 }
 
-// leaveQueueLocked takes a worker out of the queue. A node that stops sends its clients away, so a worker that it
-// loses keeps its records for the next leader.
+// leaveQueueLocked removes a worker from the queue. A node that shuts down disconnects its clients, so a worker whose
+// connection is lost then stays in the roster, and can claim its records at the next leader.
 func (g *group) leaveQueueLocked(m *Member, lost bool) {
 	a := g.partition
 	r := &g.roster
@@ -145,7 +145,7 @@ func (g *group) unlistLocked(ticket uint64) {
 	}
 }
 
-// storeRosterLocked has the next entry store the roster, once for all changes until then.
+// storeRosterLocked schedules the roster for the next log entry, which covers all changes until then.
 func (g *group) storeRosterLocked() {
 	if a := g.partition; !g.roster.changed {
 		g.roster.changed = true

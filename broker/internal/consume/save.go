@@ -13,9 +13,10 @@ import (
 	"github.com/tidewire/tidewire/internal/record/offsets"
 )
 
-// Backups and mirrors copy the consumers of a partition at its leader. The catalog imports them afterwards.
+// This file reads the consumers of a partition at its leader, for backups and mirrors. restore.go and mirror.go write
+// them to the target, whose catalog then imports them.
 
-// savePageBytes is the size after which a page takes no further consumer.
+// savePageBytes is the size at which a page is full.
 const savePageBytes = 1 << 20
 
 // saveRequest asks the leader of a partition for its consumers, in the order of their names.
@@ -29,7 +30,7 @@ type saveRequest struct {
 // SavedPage has consumers of one partition, for a backup.
 type SavedPage struct {
 	Consumers []SavedConsumer
-	More      bool
+	More      bool        // another page follows
 	Removals  uint64      // see erase.State.Revision
 	Deletions uint64      `json:",omitempty"`
 	Consumed  offsets.Set `json:",omitempty"` // see erase.State.Consumed; read before the consumers
@@ -42,13 +43,15 @@ type SavedConsumer struct {
 	Data  []byte
 }
 
-// Save returns the first consumers of a partition whose names follow after. It authorizes nothing.
-func (cs *Consumers) Save(ctx context.Context, st *catalog.Stream, partition uint32, after string) (page SavedPage, err error) {
-	err = cs.replicas.AtLeader(ctx, st, partition, peer.AskSave, saveRequest{st.ID, partition, after, StampOf(cs.Catalog.State())}, &page)
+// Save returns a page of the consumers of a partition whose names sort after the given one. It checks no permissions.
+func (cs *Consumers) Save(ctx context.Context, st *catalog.Stream,
+	partition uint32, after string) (page SavedPage, err error) {
+	r := saveRequest{Stream: st.ID, Partition: partition, After: after, Stamp: StampOf(cs.Catalog.State())}
+	err = cs.replicas.AtLeader(ctx, st, partition, peer.AskSave, r, &page)
 	return page, err
 }
 
-// saveHere answers peer.AskSave.
+// saveHere serves Save at the leader of the partition.
 func (cs *Consumers) saveHere(ctx context.Context, r saveRequest) (page SavedPage, err error) {
 	p, err := cs.replicas.FindLed(r.Stream, r.Partition)
 	if err != nil {
@@ -60,7 +63,7 @@ func (cs *Consumers) saveHere(ctx context.Context, r saveRequest) (page SavedPag
 	page.Removals, page.Deletions = p.Erasures.Revision()
 	page.Consumed = p.Erasures.Consumed()
 	if p.Erasures.Unfinished() {
-		cs.replicas.AwaitFollowers(ctx, []*replica.Partition{p}) // a backup may read there
+		cs.replicas.AwaitFollowers(ctx, []*replica.Partition{p}) // a backup may read from a follower
 	}
 	a := Of(p)
 	names, err := a.namesAfter(r.After)
@@ -72,7 +75,7 @@ func (cs *Consumers) saveHere(ctx context.Context, r saveRequest) (page SavedPag
 		}
 		if c, uses := a.savedConsumer(name); c != nil {
 			data := c.Encode()
-			page.Consumers = append(page.Consumers, SavedConsumer{name, *uses, data})
+			page.Consumers = append(page.Consumers, SavedConsumer{Name: name, Scope: *uses, Data: data})
 			size += len(data)
 		}
 	}
@@ -95,7 +98,8 @@ func (a *Partition) namesAfter(after string) (names []string, err error) {
 	return names, nil
 }
 
-// savedConsumer returns a consumer with its scope, or nil.
+// savedConsumer returns a consumer in its saved form, and the subjects that it reads and writes. It returns nil if
+// there is no such consumer.
 func (a *Partition) savedConsumer(name string) (*saved.Consumer, *scope.Consumer) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -105,11 +109,13 @@ func (a *Partition) savedConsumer(name string) (*saved.Consumer, *scope.Consumer
 		return nil, nil
 	}
 	s := saved.Of(c)
-	if s.PausedUntil <= nowMs() { // it has ended
+	if s.PausedUntil <= nowMs() { // the pause has ended
 		s.PausedUntil = 0
 	}
 	var settings struct{ Config struct{ Name string } }
-	if note := natsNote(st, c); note != c.Note && json.Unmarshal([]byte(note), &settings) == nil { // it is in the catalog
+	// If the settings of a NATS consumer are in the catalog, the saved consumer gets a copy of them.
+	note := natsNote(st, c)
+	if note != c.Note && json.Unmarshal([]byte(note), &settings) == nil {
 		s.Note = settings.Config.Name + " " + note
 	}
 	return s, storedScope(st, c)

@@ -10,7 +10,8 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// scanner counts and visits the records that match Filters. It may read the disk, so no loop may use it.
+// scanner reads the log to count or visit the records that match filters, within a budget of bytes. It may read the
+// disk, so no event loop may use it.
 type scanner struct {
 	part    *replica.Partition
 	filters []string
@@ -18,7 +19,7 @@ type scanner struct {
 	budget  *int64   // how many more bytes it may read
 	bytes   uint64   // size of the records that were counted
 
-	closed  bool // the partition is, so it tries no further range
+	closed  bool // the partition is closed, so it tries no further range
 	builder frameBuilder
 }
 
@@ -58,24 +59,28 @@ func (c *scanner) oldest(ranges []consumers.Range) (ms int64) {
 	return ms
 }
 
-// read calls visit for each run with records of r: when the broker received it, and how many of them match. It ends when
-// visit returns false or the budget is used up, and returns where that was.
+// read calls visit for each run of batches with records of r, with the time at which the broker received it, and the
+// number of matching records. It reads chunk bytes at a time. It ends when visit returns false or the budget is used
+// up, and returns the offset at which it stopped.
 func (c *scanner) read(r consumers.Range, chunk int, visit func(received int64, n uint64) bool) (until uint64) {
-	return c.runs(r, chunk, func(run replica.Run, within consumers.Range) bool {
-		n, err := c.inRun(run, within)
+	return c.visitRuns(r, chunk, func(run replica.Run, within consumers.Range) bool {
+		n, err := c.countInRun(run, within)
 		return err == nil && visit(c.part.StoredAt(run.Base, int64(run.Time)), n)
 	})
 }
 
-// runs is read with the runs themselves. Only their records that are within the range count.
-func (c *scanner) runs(r consumers.Range, chunk int, visit func(run replica.Run, within consumers.Range) bool) (until uint64) {
+// visitRuns calls visit for each run of batches with records of r, and ends as read does. A run may have records
+// outside the range within, which visit must ignore.
+func (c *scanner) visitRuns(r consumers.Range, chunk int,
+	visit func(run replica.Run, within consumers.Range) bool) (until uint64) {
 	if r.Start >= r.End {
 		return r.End
 	}
 	if *c.budget <= 0 || c.closed {
 		return r.Start
 	}
-	reader := c.part.Survey(r.Start, false)
+	const withHidden = false
+	reader := c.part.Survey(r.Start, withHidden)
 	defer reader.Close()
 	for *c.budget > 0 && reader.Position() < r.End {
 		from := reader.Position()
@@ -98,8 +103,8 @@ func (c *scanner) runs(r consumers.Range, chunk int, visit func(run replica.Run,
 	return min(reader.Position(), r.End)
 }
 
-// inRun returns how many records of a run are in r and match.
-func (c *scanner) inRun(run replica.Run, r consumers.Range) (n uint64, err error) {
+// countInRun returns how many records of a run are in r and match.
+func (c *scanner) countInRun(run replica.Run, r consumers.Range) (n uint64, err error) {
 	baseOffset := run.Base
 	for rest := run.Batches; len(rest) > 0; {
 		b, err := wire.ParseBatch(rest)
@@ -110,8 +115,8 @@ func (c *scanner) inRun(run replica.Run, r consumers.Range) (n uint64, err error
 		from := max(baseOffset, r.Start)
 		to := min(baseOffset+uint64(b.Span), r.End)
 		switch {
-		case from >= to, !b.Mixed() && !c.matches(b.Subject):
-		case !b.Mixed() && !b.Filtered():
+		case from >= to, !b.Mixed() && !c.matches(b.Subject): // no record counts
+		case !b.Mixed() && !b.Filtered(): // all records in range count
 			n += to - from
 			c.bytes += uint64(len(b.Bytes)) * (to - from) / uint64(b.Count)
 		default:
@@ -144,7 +149,7 @@ func (c *scanner) inRun(run replica.Run, r consumers.Range) (n uint64, err error
 func (c *scanner) each(ranges []consumers.Range, visit func(subject string, rec *replica.Record) bool) {
 	more := true
 	for _, r := range ranges {
-		until := c.runs(r, 1, func(run replica.Run, within consumers.Range) bool {
+		until := c.visitRuns(r, 1, func(run replica.Run, within consumers.Range) bool {
 			more = c.eachInRun(run, within, visit)
 			return more
 		})
@@ -154,7 +159,10 @@ func (c *scanner) each(ranges []consumers.Range, visit func(subject string, rec 
 	}
 }
 
-func (c *scanner) eachInRun(run replica.Run, r consumers.Range, visit func(subject string, rec *replica.Record) bool) (more bool) {
+// eachInRun calls visit for the matching records of a run that are in r. It returns false if visit does, or after an
+// error.
+func (c *scanner) eachInRun(run replica.Run, r consumers.Range,
+	visit func(subject string, rec *replica.Record) bool) (more bool) {
 	baseOffset := run.Base
 	for rest := run.Batches; len(rest) > 0 && baseOffset < r.End; {
 		b, err := wire.ParseBatch(rest)

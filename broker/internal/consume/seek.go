@@ -9,41 +9,46 @@ import (
 // previewBytes is how many bytes of records a node reads to count what a seek repeats and skips.
 const previewBytes = 512 << 20
 
-// keepsFinished reports whether a seek to an offset only skips records. After any other seek, all records from that
-// offset on come again.
+// keepsFinished reports whether a seek only skips records, so that acked records stay acked. That holds for a forward
+// seek of a queue. After any other seek, all records from the new offset on are redelivered.
 func keepsFinished(kind wire.ConsumerKind, from, to uint64) bool {
 	return kind == wire.KindQueue && to > from
 }
 
-// seek has a consumer continue elsewhere.
+// seek moves a consumer to c.Start in this partition, and sets s.To and s.Moved to describe the move. With c.Check, it
+// only describes it. It subtracts the bytes that it reads from budget.
 func (a *Partition) seek(s *State, c *api.ConsumerChange, budget *int64) (err error) {
 	s.To, err = a.part.Resolve(c.Start)
 	if err != nil {
 		return err
 	}
 	var skipped, repeated []consumers.Range
-	look := func(now *consumers.Consumer) (keeps bool) {
-		s.Floor = now.Floor
-		skipped = now.Left(s.Start, s.To)
-		keeps = keepsFinished(now.Config.Kind, max(now.Floor, s.Start), s.To)
+	// measure sets skipped and repeated, and returns the result of keepsFinished.
+	measure := func(current *consumers.Consumer) (keeps bool) {
+		s.Floor = current.Floor
+		skipped = current.Left(s.Start, s.To)
+		keeps = keepsFinished(current.Config.Kind, max(current.Floor, s.Start), s.To)
 		if !keeps {
-			repeated = now.Finished(s.To)
+			repeated = current.Finished(s.To)
 		}
 		return keeps
 	}
 	if c.Check {
 		a.mu.Lock()
-		if now := a.state.Consumer(s.Name); now != nil {
-			look(now)
+		if current := a.state.Consumer(s.Name); current != nil {
+			measure(current)
 		}
 		a.mu.Unlock()
-	} else if err := a.edit(s.Name, func(now *consumers.Consumer, out *consumers.Commands) {
-		a.seekLocked(now, s.Start, s.To, look(now))
-		if now.Since != 0 && c.Partition == nil { // for the partitions that lack it
-			out.Since(s.Name, a.consumers.TimeOf(c.Start))
+	} else {
+		err := a.edit(s.Name, func(current *consumers.Consumer, out *consumers.Commands) {
+			a.seekLocked(current, s.Start, s.To, measure(current))
+			if current.Since != 0 && c.Partition == nil { // for the partitions that lack the consumer
+				out.Since(s.Name, a.consumers.TimeOf(c.Start))
+			}
+		})
+		if err != nil {
+			return err
 		}
-	}); err != nil {
-		return err
 	}
 	var moreSkipped, moreRepeated bool
 	s.Moved = &api.Moved{Excepted: c.Except != nil}
@@ -53,7 +58,8 @@ func (a *Partition) seek(s *State, c *api.ConsumerChange, budget *int64) (err er
 	return nil
 }
 
-// seekLocked adds the commands for a seek. start is that of the log.
+// seekLocked adds the commands that move a consumer to the offset to. start is the log start, and keeps the result of
+// keepsFinished.
 func (a *Partition) seekLocked(c *consumers.Consumer, start, to uint64, keeps bool) {
 	a.passLostLocked(c, start)
 	if !keeps {
@@ -72,7 +78,8 @@ func (a *Partition) seekLocked(c *consumers.Consumer, start, to uint64, keeps bo
 	}
 }
 
-// TimeOf returns the time that a start means now, in Unix ms, for partitions that resolve it later.
+// TimeOf converts a start position to a time in Unix ms, for partitions that resolve it later. 1 stands for the first
+// record.
 func (cs *Consumers) TimeOf(start wire.Start) int64 {
 	next := cs.Config().Clock().UnixMilli() + 1
 	switch start.From {

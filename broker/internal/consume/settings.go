@@ -34,7 +34,8 @@ func checkLetterLoop(c *wire.ConsumerConfig) error {
 	for _, f := range c.Filters {
 		if c.DeadLetter != "" && wire.Match(f, c.DeadLetter) {
 			return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf(
-				"dead letters with subject %q would come back to the queue, which wants %q: choose another subject", c.DeadLetter, f)}
+				"dead letters with subject %q would come back to the queue, which wants %q: choose another subject",
+				c.DeadLetter, f)}
 		}
 	}
 	return nil
@@ -57,19 +58,27 @@ func Differences(from, to *wire.ConsumerConfig) string {
 	return strings.Join(all, ", ")
 }
 
-// CheckDeadLetters returns an error if a queue cannot get the settings next by q. has is nil for a new queue.
-// byRules says that clients may have different permissions.
-func CheckDeadLetters(state *catalog.State, q *wire.Consume, byRules bool, has, next *wire.ConsumerConfig) error {
+// CheckDeadLetters returns an error if the request q cannot change the settings of a queue from has to next, because of
+// the dead-letter subject. has is nil for a new queue. byRules says that clients may have different permissions.
+func CheckDeadLetters(state *catalog.State, q *wire.Consume, byRules bool,
+	has, next *wire.ConsumerConfig) error {
 	dead := q.Config.DeadLetter
 	switch {
 	case next.DeadLetter != dead && byRules && !env.CoversFilters(has.Filters, next.Filters):
-		// The client that chose the subject may be able to read the letters, but needed the permission only for the old filters.
+		// The client that chose the dead-letter subject may be able to read it, and needed the permission to read only
+		// the old filters. With wider filters, it could read other records as dead letters.
 		return ErrExists(q.Consumer, "queue %q has a subject for dead letters that was chosen for a narrower filter: "+
 			"give the settings of the queue, or choose another name", q.Consumer)
-	case has != nil && has.DeadLetter == next.DeadLetter: // if its stream was deleted, the queue keeps its letters until there is one again
+	case has != nil && has.DeadLetter == next.DeadLetter:
+	// The subject is unchanged. If its stream was deleted, the queue keeps its dead letters until there is one again.
 	case dead != "" && q.Join == wire.JoinDeclare && state.StreamOf(dead) == nil:
-		return &wire.Error{Code: wire.CodeNoDeadLetters, Subject: dead, Consumer: q.Consumer, Message: fmt.Sprintf(
-			"no stream captures the subject %q of the dead letters of queue %q: create one first", dead, q.Consumer)}
+		return &wire.Error{
+			Code:     wire.CodeNoDeadLetters,
+			Subject:  dead,
+			Consumer: q.Consumer,
+			Message: fmt.Sprintf(
+				"no stream captures the subject %q of the dead letters of queue %q: create one first", dead, q.Consumer),
+		}
 	}
 	return checkLetterLoop(next) // a new filter may match the subject that the queue keeps
 }

@@ -4,9 +4,9 @@ import (
 	"time"
 )
 
-// WatchProgress notes since when the owners of partitions have not finished any of the records that they have. Such an
-// application may hang while its connection lives. Then nobody else reads the partition, so an operator has to know. It
-// also has queues forget delayed records that are gone.
+// WatchProgress finds stalled members of consumer groups: those that own a partition, have got records, and commit
+// none. Such an application may hang while its connection stays alive. Nobody else reads the partition then, so an
+// operator has to know. WatchProgress also makes queues drop delayed records that no longer exist.
 func (cs *Consumers) WatchProgress(now time.Time) {
 	var first time.Time
 	for _, p := range cs.replicas.Partitions.All() {
@@ -15,7 +15,8 @@ func (cs *Consumers) WatchProgress(now time.Time) {
 	cs.idleSince.Store(&first)
 }
 
-// watchProgress returns since when the owner has not finished anything that has waited for longest; zero: all make progress.
+// watchProgress updates group.stalled, and returns the earliest such time in the partition. It returns zero if all
+// owners make progress.
 func (a *Partition) watchProgress(now time.Time) (first time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -33,7 +34,7 @@ func (a *Partition) watchProgress(now time.Time) (first time.Time) {
 	return first
 }
 
-// StalledFor is how long the slowest owner of a partition has not finished anything.
+// StalledFor returns for how long the longest-stalled owner of a partition has committed nothing, or 0.
 func (cs *Consumers) StalledFor() time.Duration {
 	if since := cs.idleSince.Load(); since != nil && !since.IsZero() {
 		return max(0, time.Since(*since))

@@ -9,7 +9,8 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Stamp says how new the catalog of a node was. The zero value stands for any catalog.
+// Stamp is the version of the catalog at the sender of a request. The receiver catches up to it before it answers, so
+// that it knows the same consumers. The zero value accepts any version.
 type Stamp struct {
 	Index storage.Index
 	Last  uint64 // see definitions.History
@@ -17,10 +18,10 @@ type Stamp struct {
 
 // StampOf returns the stamp of a catalog.
 func StampOf(state *catalog.State) Stamp {
-	return Stamp{state.Index, state.Consumers.Last}
+	return Stamp{Index: state.Index, Last: state.Consumers.Last}
 }
 
-// CatchUp returns nil when this node knows the consumers of the catalog with that stamp.
+// CatchUp returns nil once this node's catalog has all changes of consumers up to the stamp.
 func (cs *Consumers) CatchUp(ctx context.Context, to Stamp) error {
 	if cs.Catalog.State().Index >= to.Index {
 		return nil

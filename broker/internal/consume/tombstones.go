@@ -10,14 +10,15 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Compaction drops old tombstones whether consumers have read them or not. One member then gets OFFSET_RANGE, as it does
-// after retention. The state stores nothing of this, so a new leader tells a consumer again if it is still behind them.
+// Compaction drops old tombstones whether consumers have read them or not. If a consumer has missed one, one of its
+// members gets OFFSET_RANGE, as it does after retention. None of this is replicated, so a new leader warns a consumer
+// again if it is still below the dropped tombstones.
 
 // tombstones is what this replica knows of the dropped tombstones of one consumer. Partition.mu guards it.
 type tombstones struct {
 	replica.TombstoneCheck
-	untold *wire.Error // no member has confirmed it yet; nil: there is none
-	told   *Member     // has got untold
+	unconfirmed *wire.Error // the warning that no member has confirmed yet, or nil
+	warned      *Member     // the member that has got that warning
 }
 
 // tombstonesLocked returns the entry of a consumer. It creates one if there is none.
@@ -39,8 +40,8 @@ func (a *Partition) tombstonesLocked(c *consumers.Consumer) *tombstones {
 	return a.tombstones[c.ID]
 }
 
-// noteBeginnersLocked notes the consumers that have finished no record yet. Followers do that too, so a new leader
-// knows that the tombstones which were dropped before do not concern them. It visits the consumers once after each drop.
+// noteBeginnersLocked records, at a follower, which consumers have processed no record yet. If it becomes the leader,
+// it then knows that earlier drops of tombstones do not concern them. It visits the consumers once after each drop.
 func (a *Partition) noteBeginnersLocked() {
 	if a.leads || a.part.Latest() == nil || a.part.Latest().DroppedSince(a.beginnersNoted) == 0 {
 		return
@@ -53,8 +54,9 @@ func (a *Partition) noteBeginnersLocked() {
 	}
 }
 
-// notePlacedLocked notes a new consumer, or one after a seek. Earlier drops of tombstones do not concern it. The exception
-// is a consumer that has already missed a tombstone before its seek.
+// notePlacedLocked records that a consumer is new or has just been moved by a seek, so that earlier drops of tombstones
+// do not concern it. The exception is a consumer that had already missed a tombstone. before is the consumer before the
+// seek, or nil.
 func (a *Partition) notePlacedLocked(c, before *consumers.Consumer) {
 	mayReplay := !a.leads && !a.part.DropsTombstones() // after a restart, the command can be older than any drop
 	if a.part.Latest() == nil || mayReplay {
@@ -63,7 +65,7 @@ func (a *Partition) notePlacedLocked(c, before *consumers.Consumer) {
 	check := replica.TombstoneCheck{Since: a.consumers.Config().Clock()}
 	if before != nil {
 		was := cmp.Or(a.tombstones[before.ID], new(tombstones))
-		if was.untold != nil { // the next member gets the error again
+		if was.unconfirmed != nil { // the next member gets the error again
 			return
 		}
 		if before.End() > a.part.Start() && a.part.Latest().DroppedSince(was.Since) > before.End() {
@@ -73,8 +75,8 @@ func (a *Partition) notePlacedLocked(c, before *consumers.Consumer) {
 	a.tombstonesLocked(c).TombstoneCheck = check
 }
 
-// MissedTombstones returns the error that the member must get before the records that it has read from an offset on, or
-// nil. It does not block.
+// MissedTombstones returns a warning if compaction has dropped tombstones that a read from this offset would have
+// returned, and otherwise nil. The caller sends it to the member before the records. It does not block.
 func (m *Member) MissedTombstones(from uint64) *wire.Error {
 	a := m.of
 	if a.part.Latest() == nil {
@@ -89,10 +91,10 @@ func (m *Member) MissedTombstones(from uint64) *wire.Error {
 	if t == nil {
 		return nil
 	}
-	return t.tell(m)
+	return t.warningFor(m)
 }
 
-// checkTombstones tells a worker of a queue if a read from an offset on has passed dropped tombstones.
+// checkTombstones warns a worker of a queue if a read from this offset has passed dropped tombstones.
 func (g *group) checkTombstones(from uint64) {
 	a := g.partition
 	if a.part.Latest() == nil {
@@ -105,7 +107,8 @@ func (g *group) checkTombstones(from uint64) {
 	}
 }
 
-// missedTombstonesLocked returns the entry of the consumer if it has a new error, and otherwise nil.
+// missedTombstonesLocked checks whether a read from this offset has passed dropped tombstones. If so, it returns the
+// consumer's entry with a new warning, and otherwise nil.
 func (g *group) missedTombstonesLocked(from uint64) *tombstones {
 	a := g.partition
 	c := g.consumer
@@ -115,39 +118,39 @@ func (g *group) missedTombstonesLocked(from uint64) *tombstones {
 	if end == 0 {
 		return nil
 	}
-	t.untold = a.part.TombstonesError(position, end)
-	t.untold.Consumer = c.Name
-	t.told = nil
+	t.unconfirmed = a.part.TombstonesError(position, end)
+	t.unconfirmed.Consumer = c.Name
+	t.warned = nil
 	return t
 }
 
-// tell returns the error for a member. The caller sends it.
-func (t *tombstones) tell(m *Member) *wire.Error {
-	notice := t.untold
-	t.told = m
+// warningFor returns the warning, and records that m gets it. The caller sends it.
+func (t *tombstones) warningFor(m *Member) *wire.Error {
+	notice := t.unconfirmed
+	t.warned = m
 	if !m.Notices { // it cannot confirm
-		t.noted(m, notice.Value)
+		t.confirm(m, notice.Value)
 	}
 	return notice
 }
 
-// noted takes a member's word that its application has the error with this Value. t may be nil.
-func (t *tombstones) noted(m *Member, value uint64) {
-	if t.awaits(m) && t.untold.Value == value {
-		t.untold = nil
-		t.told = nil
+// confirm handles a member's confirmation that its application has got the warning with this Value. t may be nil.
+func (t *tombstones) confirm(m *Member, value uint64) {
+	if t.awaits(m) && t.unconfirmed.Value == value {
+		t.unconfirmed = nil
+		t.warned = nil
 	}
 }
 
 // awaits reports whether a member has yet to confirm an error. t may be nil.
-func (t *tombstones) awaits(m *Member) bool { return t != nil && t.told == m }
+func (t *tombstones) awaits(m *Member) bool { return t != nil && t.warned == m }
 
-// retellTombstonesLocked sends the unconfirmed error to a member, unless the one that has got it is still there.
+// retellTombstonesLocked sends the unconfirmed warning to a member, unless the one that has got it is still connected.
 func (g *group) retellTombstonesLocked() {
 	t := g.partition.tombstones[g.consumer.ID]
-	unconfirmed := t != nil && t.untold != nil
-	if unconfirmed && len(g.members) > 0 && !slices.Contains(g.members, t.told) {
+	unconfirmed := t != nil && t.unconfirmed != nil
+	if unconfirmed && len(g.members) > 0 && !slices.Contains(g.members, t.warned) {
 		m := g.listenerLocked()
-		m.Client.Warn(t.tell(m))
+		m.Client.Warn(t.warningFor(m))
 	}
 }

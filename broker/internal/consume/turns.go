@@ -2,9 +2,11 @@ package consume
 
 import "github.com/tidewire/tidewire/internal/consumers"
 
-// A worker with a Share has one budget for all its partitions, so the queue needs a turn for each frame to it.
+// A worker with a Share has one prefetch budget for all its partitions. So a queue needs a turn, which reserves room in
+// that budget, for each frame that it sends to the worker. See package prefetch.
 
-// Called has the queue use the turn for which the worker has waited. It reports whether the member is a worker.
+// Called tells the queue that the worker has got the turn for which it waited. It returns false if the member has left,
+// or is not a worker.
 func (m *Member) Called() bool {
 	m.of.mu.Lock()
 	defer m.of.mu.Unlock()
@@ -31,15 +33,15 @@ func (m *Member) Asked() (holds bool) {
 	return m.worker.Held() > 0
 }
 
-// followDemandLocked limits a worker to the records that it has asked for. Without demand it has room for one, so that
-// the partition gets into its line when there is a record.
+// followDemandLocked limits a worker to the number of records that it has asked for. Without demand, the limit still
+// allows one more, so that the partition begins to wait for a turn when it has a record.
 func (m *Member) followDemandLocked() {
 	if m.Share != nil {
 		m.worker.Max = min(m.inFlight, m.worker.Held()+max(1, m.Share.Budget.Demand()))
 	}
 }
 
-// nextWorkerLocked returns the worker that gets the next frame, of up to so many bytes; nil if none has room.
+// nextWorkerLocked returns the worker that gets the next frame, of up to this many bytes; nil if none has room.
 func (g *group) nextWorkerLocked(now int64, bytes int) *consumers.Worker {
 	for {
 		w := g.queue.Turn(now)

@@ -12,14 +12,16 @@ import (
 // sampleBytes is how much a node reads for sampleMatch in one request.
 const sampleBytes = 1 << 20
 
-// sampleMatch tells the findings whether any of the consumers wants the newest record, if that is new since the last call.
+// sampleMatch checks whether any of the consumers wants the newest record, and counts the result for `tidewire why`.
+// That reveals subjects that no filter matches. It does nothing if no record has arrived since the last call.
 func (a *Partition) sampleMatch(all []State, budget *int64) {
 	st := a.part.Stream()
 	if len(all) == 0 || slices.ContainsFunc(all, func(s State) bool { return env.CoversAll(st, s.Config.Filters) }) {
 		return
 	}
 	high := all[0].High
-	if last := a.pace.sampled.Swap(high); last >= high || high == all[0].Start {
+	lastSampled := a.pace.sampled.Swap(high)
+	if lastSampled >= high || high == all[0].Start {
 		return
 	}
 	c := scanner{part: a.part, filters: st.AllSubjects(), budget: budget}

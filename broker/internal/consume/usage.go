@@ -13,11 +13,13 @@ type lastUses struct {
 	at map[namedID]time.Time
 }
 
+// namedID identifies a consumer of the catalog.
 type namedID struct {
 	name string
 	id   uint64 // in the catalog
 }
 
+// note records a use of the consumer, if it is in the catalog and can expire.
 func (u *lastUses) note(c *consumers.Consumer, at time.Time) {
 	if c.Definition == 0 || c.Config.Expire == 0 {
 		return
@@ -27,7 +29,8 @@ func (u *lastUses) note(c *consumers.Consumer, at time.Time) {
 	if u.at == nil {
 		u.at = make(map[namedID]time.Time)
 	}
-	if key := (namedID{c.Name, c.Definition}); at.After(u.at[key]) {
+	key := namedID{name: c.Name, id: c.Definition}
+	if at.After(u.at[key]) {
 		u.at[key] = at
 	}
 }
@@ -41,7 +44,7 @@ func (cs *Consumers) Idle() map[uint64]time.Duration {
 		for c := range a.state.All() {
 			if a.groups[c.Name] != nil && c.Config.Expire != 0 {
 				idle[c.Definition] = 0
-			} else if c.ID <= a.earlier.lastID { // it may have had one at the last leader
+			} else if c.ID <= a.earlier.lastID { // it may have had a member at the previous leader
 				cs.uses.note(c, a.earlier.since)
 			}
 		}
@@ -54,7 +57,7 @@ func (cs *Consumers) Idle() map[uint64]time.Duration {
 		if table.Deleted(key.name, key.id) {
 			delete(cs.uses.at, key)
 		} else if _, inUse := idle[key.id]; !inUse {
-			idle[key.id] = max(time.Since(at), 1)
+			idle[key.id] = max(time.Since(at), 1) // not 0, which means in use
 		}
 	}
 	return idle

@@ -12,7 +12,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// View is what a partition has under one name, for a Definer.
+// View is a snapshot of one consumer in one partition. A Definer decides by it.
 type View struct {
 	consumers.Binding
 	Name        string
@@ -22,13 +22,13 @@ type View struct {
 	Since       int64 `json:",omitempty"`
 	OfNATS      bool  `json:"OfDoor,omitempty"`
 	Kafka       bool  `json:",omitempty"` // only Kafka clients use it
-	Rejoining   bool  `json:",omitempty"` // the members of the last leader may be on their way
+	Rejoining   bool  `json:",omitempty"` // members of the previous leader may still join
 	Live        bool  `json:",omitempty"` // it has Members
 
 	Members []*Member `json:"-"`
 }
 
-// View returns what the partition has under a name, also if it is dormant; nil if it has nothing.
+// View returns the consumer with this name, even a dormant one. It returns nil if the partition has none.
 func (a *Partition) View(name string) *View {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -48,8 +48,17 @@ func (a *Partition) viewLocked(name string) *View {
 	if c == nil {
 		return nil
 	}
-	v := &View{Binding: c.Binding, Name: name, Config: c.Config, Scope: *storedScope(st, c), PausedUntil: pausedUntil(st, c),
-		Since: c.Since, OfNATS: ofNATS(st, c), Kafka: a.ofKafkaLocked(c), Rejoining: a.rejoiningLocked(c)}
+	v := &View{
+		Binding:     c.Binding,
+		Name:        name,
+		Config:      c.Config,
+		Scope:       *storedScope(st, c),
+		PausedUntil: pausedUntil(st, c),
+		Since:       c.Since,
+		OfNATS:      ofNATS(st, c),
+		Kafka:       a.ofKafkaLocked(c),
+		Rejoining:   a.rejoiningLocked(c),
+	}
 	if g := a.groups[name]; g != nil {
 		v.Members = slices.Clone(g.members)
 		v.Live = len(g.members) > 0
@@ -57,11 +66,12 @@ func (a *Partition) viewLocked(name string) *View {
 	return v
 }
 
+// rejoiningLocked reports whether the consumer had another leader so recently that its members may still join.
 func (a *Partition) rejoiningLocked(c *consumers.Consumer) bool {
 	return c.ID <= a.earlier.lastID && time.Since(a.earlier.since) < rejoinWithin
 }
 
-// nextUnfinished returns the first offset, from the given one on, that a consumer has not finished.
+// nextUnfinished returns the first offset at or after from that a consumer has not processed.
 func (a *Partition) nextUnfinished(name string, from uint64) uint64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -71,7 +81,8 @@ func (a *Partition) nextUnfinished(name string, from uint64) uint64 {
 	return from
 }
 
-// Consumable returns the partition of a CONSUME, if the consumer makes sense there.
+// Consumable returns the partition that a CONSUME request names. It returns an error if the settings are invalid, or if
+// no filter matches a subject of the stream.
 func (cs *Consumers) Consumable(q *wire.Consume) (*replica.Partition, error) {
 	if err := ValidSettings(q.Consumer, &q.Config); err != nil {
 		return nil, err
