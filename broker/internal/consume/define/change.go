@@ -18,20 +18,28 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Change implements consume.Definer.
-func (d *Definer) Change(ctx context.Context, r *api.ConsumerChange, who consume.Applicant) (moved []api.ConsumerState, err error) {
+// Change seeks, pauses or removes a consumer for an operator. It implements consume.Definer.
+func (d *Definer) Change(ctx context.Context, r *api.ConsumerChange,
+	who consume.Applicant) (moved []api.ConsumerState, err error) {
 	defer d.names.Claim(r.Name)()
-	err = d.apply(actor.With(ctx, timeline.UserOf(who.ID.Name, who.ID.Remote)), func(state *catalog.State) (*change, error) {
+	asUser := actor.With(ctx, timeline.UserOf(who.ID.Name, who.ID.Remote))
+	err = d.apply(asUser, func(state *catalog.State) (*change, error) {
 		old := state.Consumers.Owner(r.Name, r.ID)
 		if old == nil && r.Remove {
 			return nil, nil
 		} else if old == nil {
 			return nil, errChanged(r.Name)
 		}
-		streams := where(streamsOf(state, old), func(st *catalog.Stream) bool { return r.Streams == nil || slices.Contains(r.Streams, st.ID) })
+		streams := filterStreams(streamsOf(state, old), func(st *catalog.Stream) bool {
+			return r.Streams == nil || slices.Contains(r.Streams, st.ID)
+		})
 		err := d.mayChange(r, who, old, streams)
 		next := old.Next()
-		c := &change{Edit: state.Consumers.Edit(r.Name, next), streams: streams, await: question{Moved: r.PauseUntil == nil}}
+		c := &change{
+			Edit:    state.Consumers.Edit(r.Name, next),
+			streams: streams,
+			await:   question{Moved: r.PauseUntil == nil},
+		}
 		switch {
 		case err != nil:
 		case r.Remove && r.Streams == nil:
@@ -54,7 +62,9 @@ func (d *Definer) Change(ctx context.Context, r *api.ConsumerChange, who consume
 	return moved, err
 }
 
-func (d *Definer) mayChange(r *api.ConsumerChange, who consume.Applicant, c *definitions.Consumer, streams []*catalog.Stream) error {
+// mayChange returns an error unless the client may change the consumer in all these streams.
+func (d *Definer) mayChange(r *api.ConsumerChange, who consume.Applicant, c *definitions.Consumer,
+	streams []*catalog.Stream) error {
 	err := authorize(who, c)
 	for i := 0; i < len(streams) && err == nil; i++ {
 		err = cmp.Or(who.CheckShare(r.Name, streams[i]), d.consumers.CheckRoom(streams[i], r))
@@ -62,6 +72,7 @@ func (d *Definer) mayChange(r *api.ConsumerChange, who consume.Applicant, c *def
 	return err
 }
 
+// mayPause refuses to pause a consumer that Kafka clients use. Resuming is always allowed.
 func (d *Definer) mayPause(ctx context.Context, r *api.ConsumerChange, streams []*catalog.Stream) error {
 	if *r.PauseUntil == 0 {
 		return nil
@@ -73,7 +84,7 @@ func (d *Definer) mayPause(ctx context.Context, r *api.ConsumerChange, streams [
 	return nil
 }
 
-// seek adds a seek to next, and returns what it does in the partitions that answer.
+// seek records a seek in next, the new revision of the consumer. It returns a preview from the partitions that answer.
 func (d *Definer) seek(ctx context.Context, state *catalog.State, r api.ConsumerChange, next *definitions.Consumer,
 	streams []*catalog.Stream) ([]api.ConsumerState, error) {
 	all := streams
@@ -92,7 +103,8 @@ func (d *Definer) seek(ctx context.Context, state *catalog.State, r api.Consumer
 	s := d.survey(ctx, streams, question{Name: r.Name, Start: &r.Start})
 	previews := make(map[replica.Key]api.ConsumerState)
 	for _, p := range d.consumers.Preview(ctx, s.servers, r) {
-		if key := (replica.Key{Stream: p.Stream.ID, Number: p.Partition}); s.reports[key] == nil || p.To >= s.reports[key].Offset {
+		key := replica.Key{Stream: p.Stream.ID, Number: p.Partition}
+		if s.reports[key] == nil || p.To >= s.reports[key].Offset {
 			s.reports[key] = &report{Offset: p.To}
 			previews[key] = p
 		}

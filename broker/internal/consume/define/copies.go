@@ -14,7 +14,9 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// streamCopies are the copies of one name in the partitions of a stream.
+// This file turns the copies of consumers that partitions have stored into definitions for the catalog; see import.go.
+
+// streamCopies are the copies with one name in the partitions of a stream.
 type streamCopies struct {
 	stream *catalog.Stream
 	views  []*consume.View
@@ -23,7 +25,8 @@ type streamCopies struct {
 // fromCopies returns the consumers that the copies of a name become. Streams whose copies have the same kind and filters
 // share a consumer. Other streams get their own, because they may belong to other applications. unheard are the
 // streams whose copies are still unknown. The result includes earlier consumers that lose a stream.
-func fromCopies(state *catalog.State, name string, all []streamCopies, unheard []*catalog.Stream) (made []*definitions.Consumer) {
+func fromCopies(state *catalog.State, name string, all []streamCopies,
+	unheard []*catalog.Stream) (made []*definitions.Consumer) {
 	owners := make(map[uint64]*definitions.Consumer) // by stream
 	views := make(map[*definitions.Consumer][]*consume.View)
 	for _, one := range all {
@@ -63,7 +66,8 @@ func fromCopies(state *catalog.State, name string, all []streamCopies, unheard [
 	return made
 }
 
-// staleFor returns the consumer that only needs the settings of c, whose copies come from promoted streams; or nil.
+// staleFor returns the consumer of the catalog that the import only has to update with the settings of c, because all
+// copies come from promoted streams that it reads. It returns nil if there is none.
 func staleFor(state *catalog.State, c *definitions.Consumer, all []streamCopies) *definitions.Consumer {
 	old := state.Consumers.Reading(c.Name, all[0].stream.ForConsumers())
 	if old == nil || !definitions.SameRecords(&old.Config, &c.Config) {
@@ -77,14 +81,15 @@ func staleFor(state *catalog.State, c *definitions.Consumer, all []streamCopies)
 	return old
 }
 
-// divide gives each stream to one of the consumers with a name. owners has the streams with new copies. It returns the new
-// consumers, and the earlier ones that lose a stream.
-func divide(state *catalog.State, made []*definitions.Consumer, owners map[uint64]*definitions.Consumer) []*definitions.Consumer {
+// divide assigns each stream to exactly one of the consumers with a name. The others cede it: they list it in Without.
+// owners has the streams with new copies. divide returns the new consumers, and the earlier ones that lose a stream.
+func divide(state *catalog.State, made []*definitions.Consumer,
+	owners map[uint64]*definitions.Consumer) []*definitions.Consumer {
 	streams := slices.SortedFunc(maps.Values(state.Streams), func(a, b *catalog.Stream) int { return cmp.Compare(a.ID, b.ID) })
 	for _, old := range state.Consumers.Named(made[0].Name) {
 		next := old.Next()
 		loses := false
-		for _, st := range where(streams, func(st *catalog.Stream) bool { return old.Reads(st.ForConsumers()) }) {
+		for _, st := range filterStreams(streams, func(st *catalog.Stream) bool { return old.Reads(st.ForConsumers()) }) {
 			loses = loses || owners[st.ID] != nil
 			owners[st.ID] = cmp.Or(owners[st.ID], next)
 		}
@@ -113,10 +118,13 @@ func divide(state *catalog.State, made []*definitions.Consumer, owners map[uint6
 
 const reachedAnother = "its filters reached a stream of another consumer with its name"
 
-// narrowStale limits stale copies to the streams that they own, so that they collide with no future stream. A copy is stale
-// if it overlaps another one and reaches its stream, because a member with its filters would have changed that one too.
-// Usually the application has narrowed its filters since. That follows only for the copies of a migration: backups can be of
-// different times, and clients may rely on a consumer that is in the catalog.
+// narrowStale limits the filters of stale copies to the streams that they own, so that they collide with no future
+// stream.
+//
+// A copy is stale if its filters overlap those of another one and match that one's stream: a member with these filters
+// would have changed the other copy too. Usually the application has narrowed its filters since. That conclusion holds
+// only for the copies of a migration: backups can be of different times, and clients may rely on a consumer that is in
+// the catalog.
 func narrowStale(all []*definitions.Consumer, streams []*catalog.Stream, owners map[uint64]*definitions.Consumer) {
 	narrowed := make(map[*definitions.Consumer][]string)
 	for _, c := range all {
@@ -129,8 +137,9 @@ func narrowStale(all []*definitions.Consumer, streams []*catalog.Stream, owners 
 				stale = stale || definitions.Overlap(c.Config.Filters, owner.Config.Filters)
 			}
 		}
-		if ofMigration := c.ID == 0 && !c.Restored; stale && ofMigration {
-			narrowed[c] = within(c.Config.Filters, own)
+		ofMigration := c.ID == 0 && !c.Restored
+		if stale && ofMigration {
+			narrowed[c] = intersect(c.Config.Filters, own)
 		}
 	}
 	for c, filters := range narrowed {
@@ -141,8 +150,8 @@ func narrowStale(all []*definitions.Consumer, streams []*catalog.Stream, owners 
 	}
 }
 
-// within returns the filters for what matches both lists.
-func within(filters, subjects []string) (both []string) {
+// intersect returns filters for the subjects that match both lists.
+func intersect(filters, subjects []string) (both []string) {
 	for _, f := range filters {
 		for _, subject := range subjects {
 			if wire.Overlap(f, subject) {
@@ -154,15 +163,18 @@ func within(filters, subjects []string) (both []string) {
 	return slices.Compact(both)
 }
 
-// dropCeded removes the filters that reach only ceded streams. No member could join with them, and no file declare them.
+// dropCeded removes the filters that match only streams in c.Without. No member could join with such filters, and no
+// file for `tidewire apply` could declare them.
 func dropCeded(state *catalog.State, c *definitions.Consumer) {
 	if len(c.Without) == 0 {
 		return
 	}
 	kept := slices.DeleteFunc(slices.Clone(c.Config.Filters), func(f string) bool {
-		own, ceded := false, false
+		own := false
+		ceded := false
 		for id, st := range state.Streams {
-			if left := slices.Contains(c.Without, id); env.Overlaps(st, f) {
+			if env.Overlaps(st, f) {
+				left := slices.Contains(c.Without, id)
 				own = own || !left
 				ceded = ceded || left
 			}
@@ -174,7 +186,8 @@ func dropCeded(state *catalog.State, c *definitions.Consumer) {
 	}
 }
 
-// commonFilters returns the kind and the filters of a stream's copies: those of the running members, or else all.
+// commonFilters returns the kind and the union of the filters of a stream's copies. If some copies have members, only
+// those count.
 func commonFilters(views []*consume.View) wire.ConsumerConfig {
 	if live := slices.DeleteFunc(slices.Clone(views), func(v *consume.View) bool { return !v.Live }); len(live) > 0 {
 		views = live
@@ -190,6 +203,7 @@ func commonFilters(views []*consume.View) wire.ConsumerConfig {
 	return config
 }
 
+// earliestSince returns the lowest Since that is set in the copies, or 0.
 func earliestSince(views []*consume.View) (since int64) {
 	for _, v := range views {
 		if v.Since != 0 {
@@ -199,7 +213,8 @@ func earliestSince(views []*consume.View) (since int64) {
 	return since
 }
 
-// takeSettings gives c the settings of its copies that drop least, and notes a difference.
+// takeSettings gives c the settings of its copies under which it drops the fewest records. If the copies differ, it
+// says so in c.Differed.
 func takeSettings(c *definitions.Consumer, views []*consume.View) {
 	to := &c.Config
 	first := true
@@ -226,7 +241,7 @@ func takeSettings(c *definitions.Consumer, views []*consume.View) {
 		}
 	}
 	for _, v := range views {
-		if v.Config.DeadLetter != "" && to.DeadLetter == "" { // it would drop what it has kept
+		if v.Config.DeadLetter != "" && to.DeadLetter == "" { // c would drop the records that this copy dead-lettered
 			to.MaxDeliveries = 0
 		}
 	}
@@ -241,8 +256,8 @@ func takeSettings(c *definitions.Consumer, views []*consume.View) {
 	}
 }
 
-// filtersFor returns the filters for which clients have chosen a dead-letter subject, starting with own, as far as they are
-// needed to cover wanted. The readers of that subject may lack the permission for any others.
+// filtersFor extends own with the filters of the copies that have this dead-letter subject, until they cover wanted.
+// The readers of that subject may lack the permission for records of any other filter.
 func filtersFor(deadLetter string, views []*consume.View, own, wanted []string) []string {
 	for i := 0; i < len(views) && !env.CoversFilters(own, wanted); i++ {
 		if c := &views[i].Config; c.DeadLetter == deadLetter && !definitions.Subset(c.Filters, own) {
@@ -252,7 +267,7 @@ func filtersFor(deadLetter string, views []*consume.View, own, wanted []string) 
 	return own
 }
 
-// looser returns the higher of two limits, of which 0 means none.
+// looser returns the higher of two limits, where 0 means no limit.
 func looser[T uint32 | time.Duration](a, b T) T {
 	if a == 0 || b == 0 {
 		return 0

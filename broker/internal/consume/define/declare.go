@@ -17,7 +17,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Declare implements consume.Definer.
+// Declare creates or updates a consumer without joining it. It implements consume.Definer.
 func (d *Definer) Declare(ctx context.Context, streams []*catalog.Stream, q *wire.Consume, who consume.Applicant) error {
 	defer d.names.Claim(q.Consumer)()
 	if who.Intent == scope.ToUpdate && q.ID == 0 {
@@ -27,13 +27,14 @@ func (d *Definer) Declare(ctx context.Context, streams []*catalog.Stream, q *wir
 	return err
 }
 
-// declare creates or changes a consumer. changed says in words what it has tried to change.
+// declare creates or changes a consumer in the catalog. changed describes in words what it has tried to change.
 func (d *Definer) declare(ctx context.Context, q *wire.Consume, who consume.Applicant) (changed string, err error) {
 	if err := d.awaitImport(ctx, q, who); err != nil {
 		return "", err
 	}
-	var made func()
-	err = d.apply(actor.With(ctx, timeline.UserOf(who.ID.Name, who.ID.Remote)), func(state *catalog.State) (*change, error) {
+	var made func() // ends the reservation of quota for a new consumer
+	asUser := actor.With(ctx, timeline.UserOf(who.ID.Name, who.ID.Remote))
+	err = d.apply(asUser, func(state *catalog.State) (*change, error) {
 		x := declaration{Definer: d, state: state, q: new(*q), who: who}
 		c, err := x.plan(ctx)
 		if c != nil && x.next.ID == 0 && made == nil {
@@ -57,14 +58,16 @@ type declaration struct {
 	q     *wire.Consume
 	who   consume.Applicant
 
-	old     []*definitions.Consumer // the first one continues, and takes over the others; empty: the consumer is new
-	next    *definitions.Consumer
-	changes string // in words
+	// old has the existing consumers that the request means; it is empty for a new consumer. The first one continues,
+	// and the others are merged into it.
+	old     []*definitions.Consumer
+	next    *definitions.Consumer // the consumer after the change
+	changes string                // how its settings change, in words
 }
 
 // plan returns the change, or nil if there is none.
 func (x *declaration) plan(ctx context.Context) (*change, error) {
-	if err := x.find(); err != nil {
+	if err := x.findExisting(); err != nil {
 		return nil, err
 	}
 	if err := x.merge(); err != nil {
@@ -78,14 +81,18 @@ func (x *declaration) plan(ctx context.Context) (*change, error) {
 		has = &x.old[0].Config
 		x.changes = consume.Differences(has, &x.next.Config)
 	}
-	sameStreams := len(x.old) == 1 && slices.Equal(has.Filters, x.next.Config.Filters) && len(x.old[0].Without) == len(x.next.Without)
+	sameStreams := len(x.old) == 1 && slices.Equal(has.Filters, x.next.Config.Filters) &&
+		len(x.old[0].Without) == len(x.next.Without)
 	switch {
 	case x.changes != "" && x.who.Intent == scope.ToCreate:
 		return nil, errWouldChange(x.q.Consumer, x.changes)
 	case sameStreams && x.changes == "" && x.who.Intent != scope.ToUpdate:
 		return x.confirmRestored(), nil
 	}
-	c := &change{Edit: x.state.Consumers.Edit(x.q.Consumer, x.next), streams: streamsOf(x.state, append(x.old, x.next)...)}
+	c := &change{
+		Edit:    x.state.Consumers.Edit(x.q.Consumer, x.next),
+		streams: streamsOf(x.state, append(x.old, x.next)...),
+	}
 	if err := x.who.CheckShare(c.Name, c.streams...); err != nil {
 		return nil, err
 	}
@@ -111,8 +118,8 @@ func (x *declaration) plan(ctx context.Context) (*change, error) {
 	return c, nil
 }
 
-// confirmRestored returns the change that notes the first use of a restored consumer, or nil. No later restore can then
-// take it for a stale copy.
+// confirmRestored returns the change that records the first use of a restored consumer, or nil. After that, no later
+// restore can mistake it for a stale copy.
 func (x *declaration) confirmRestored() *change {
 	old := x.old[0]
 	if !old.Restored {
@@ -123,8 +130,8 @@ func (x *declaration) confirmRestored() *change {
 	return &change{Edit: x.state.Consumers.Edit(old.Name, x.next)}
 }
 
-// find sets x.old. Consumers with one name are different ones as long as they read different streams.
-func (x *declaration) find() error {
+// findExisting sets x.old. Consumers with one name are separate as long as they read different streams.
+func (x *declaration) findExisting() error {
 	q := x.q
 	table := x.state.Consumers
 	if x.who.Intent == scope.ToUpdate {
@@ -134,7 +141,7 @@ func (x *declaration) find() error {
 		}
 		return authorize(x.who, x.old[0])
 	}
-	if c := withAll(table, q); c != nil && x.isWaiting() {
+	if c := newestCovering(table, q); c != nil && x.isWaiting() {
 		x.old = append(x.old, c)
 		return authorize(x.who, c)
 	}
@@ -169,7 +176,7 @@ func (x *declaration) find() error {
 	return nil
 }
 
-// merge sets x.next to what the client asks for.
+// merge sets x.next: the existing consumers, merged with what the client asks for.
 func (x *declaration) merge() error {
 	q := x.q
 	for _, c := range x.old {
@@ -183,7 +190,7 @@ func (x *declaration) merge() error {
 		}
 	}
 	addedWhileRunning := q.Join == wire.JoinAdded && q.ID != 0
-	if q.Join == wire.JoinAgain || addedWhileRunning { // its start would skip what came while it was away
+	if q.Join == wire.JoinAgain || addedWhileRunning { // its own start would skip what arrived while it was away
 		q.Start = wire.Start{From: wire.FromFirst}
 	}
 	x.next = &definitions.Consumer{Name: q.Consumer, Config: q.Config, Revives: q.ID, Provisional: x.isWaiting()}
@@ -212,17 +219,19 @@ func (x *declaration) merge() error {
 	return scope.Authorize(x.who.May, q.Consumer, nil, consume.ScopeOf(&q.Config))
 }
 
-// fitPartitions checks the change against what the partitions have, and adds its moves.
+// fitPartitions asks the partition leaders whether the change conflicts with their members or local consumers. It then
+// adds the moves for the streams that the consumer gains, leaves, or reads with wider filters.
 func (x *declaration) fitPartitions(ctx context.Context, c *change) error {
 	var added, left, widened []*catalog.Stream
 	for _, st := range c.streams {
-		is := st.ForConsumers()
-		switch i := slices.IndexFunc(x.old, func(c *definitions.Consumer) bool { return c.Reads(is) }); {
+		stream := st.ForConsumers()
+		i := slices.IndexFunc(x.old, func(c *definitions.Consumer) bool { return c.Reads(stream) })
+		switch {
 		case i < 0:
 			added = append(added, st)
-		case !x.next.Reads(is):
+		case !x.next.Reads(stream):
 			left = append(left, st)
-		case definitions.Widens(x.old[i].Config.Filters, x.next.Config.Filters, is):
+		case definitions.Widens(x.old[i].Config.Filters, x.next.Config.Filters, stream):
 			widened = append(widened, st)
 		}
 	}
@@ -255,11 +264,12 @@ func (x *declaration) fitPartitions(ctx context.Context, c *change) error {
 }
 
 // checkMembers returns an error if the change would take a filter from a member, or give it one that it may not read.
-// Beside members, a join must have more of the consumer's filters or fewer, but not others.
+// While there are members, a join may have a superset or a subset of the consumer's filters, but not different ones.
 func (x *declaration) checkMembers(s *survey) error {
 	filters := x.next.Config.Filters
 	hasOthers := slices.ContainsFunc(x.old, func(c *definitions.Consumer) bool {
-		return !definitions.Subset(c.Config.Filters, x.q.Config.Filters) && !definitions.Subset(x.q.Config.Filters, c.Config.Filters)
+		return !definitions.Subset(c.Config.Filters, x.q.Config.Filters) &&
+			!definitions.Subset(x.q.Config.Filters, c.Config.Filters)
 	})
 	for _, name := range slices.Sorted(maps.Keys(s.members)) {
 		switch m := s.members[name]; {
@@ -279,15 +289,16 @@ func (x *declaration) checkMembers(s *survey) error {
 	return nil
 }
 
-// mayEnter returns an error unless the consumer may take over what has its name in a stream, such as the offsets of a
-// Kafka group.
+// mayEnter returns an error unless the consumer may take over whatever has its name in a stream that it begins to read,
+// such as the offsets of a Kafka group.
 func (x *declaration) mayEnter(s *survey, st *catalog.Stream) error {
 	name := x.q.Consumer
 	if x.who.Intent == scope.ToUpdate && x.state.Consumers.Reading(name, st.ForConsumers()) != nil {
 		return definitions.ErrCollision(name, st.Name)
 	}
 	mayHideGroup := x.state.KafkaGroups[name] != nil && !st.HoldsCopies() && !s.complete(st)
-	if fitsGroup := x.next.Config.Kind == wire.KindPositions && env.CoversAll(st, x.next.Config.Filters); mayHideGroup && !fitsGroup {
+	fitsGroup := x.next.Config.Kind == wire.KindPositions && env.CoversAll(st, x.next.Config.Filters)
+	if mayHideGroup && !fitsGroup {
 		return consume.ErrUndecided("consumer %q may be a Kafka group in a partition of stream %q that does not answer: "+
 			"`tidewire why` shows an administrator which", name, st.Name)
 	}
@@ -312,7 +323,8 @@ func (x *declaration) mayEnter(s *survey, st *catalog.Stream) error {
 			return errOfNATS(name, cmp.Or(changes, "its streams"))
 		case x.q.Join != wire.JoinDeclare && !definitions.SameFilters(v.Config.Filters, x.q.Config.Filters):
 			return errOtherFilters(x.q, v.Config.Filters)
-		case definitions.Widens(x.q.Config.Filters, v.Config.Filters, st.ForConsumers()): // it would skip the other records
+		case definitions.Widens(x.q.Config.Filters, v.Config.Filters, st.ForConsumers()):
+			// The member would skip the records of the other filters.
 			return errOtherFilters(x.q, v.Config.Filters)
 		default:
 			x.changes = cmp.Or(x.changes, changes)

@@ -1,8 +1,8 @@
 // Package define creates, changes and deletes consumer groups and queues in the catalog.
 //
-// A change asks the leaders for what only they know, such as members and offsets (survey.go). It then proposes one command,
-// which fails if the consumer has changed meanwhile. The leaders follow the catalog by themselves, so a partition that is
-// down gets the change when it returns.
+// A change asks the leaders for what only they know, such as members and offsets (survey.go). It then proposes one
+// command, which fails if the consumer has changed meanwhile. The leaders follow the catalog by themselves, so a
+// partition that is down gets the change when it returns.
 package define
 
 import (
@@ -28,8 +28,8 @@ type Definer struct {
 
 	names     consume.NameLocks // a member of an older client declares its consumer in all partitions at once
 	importing sync.Mutex
-	sweeping  sync.Mutex // guards used
-	used      map[uint64]lastUse
+	sweeping  sync.Mutex         // guards used
+	used      map[uint64]lastUse // by the ID of a consumer that can expire
 	waiting   waiting
 }
 
@@ -40,12 +40,12 @@ func New(cs *consume.Consumers, ps *peer.Peers) *Definer {
 	return d
 }
 
-// change is a planned edit, with the question that tells when the leaders have followed it.
+// change is a planned edit of the catalog, and says how to wait until the partition leaders have applied it.
 type change struct {
 	definitions.Edit
-	streams []*catalog.Stream // to wait for
-	await   question
-	widens  bool
+	streams []*catalog.Stream // the streams whose leaders to wait for
+	await   question          // what to ask those leaders
+	widens  bool              // the edit widens the filters: wait for consume.WidenTime if a leader does not answer
 }
 
 // apply proposes what plan returns, and waits briefly until the partitions have followed. It plans again after a
@@ -64,6 +64,7 @@ func (d *Definer) apply(ctx context.Context, plan func(*catalog.State) (*change,
 	}
 }
 
+// propose stores the change in the catalog, and waits for the leaders of c.streams to apply it.
 func (d *Definer) propose(ctx context.Context, c *change) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -73,7 +74,8 @@ func (d *Definer) propose(ctx context.Context, c *change) error {
 	}
 	stored := time.Now()
 	c.await.Name = c.Name
-	if followed := d.survey(ctx, c.streams, c.await); c.widens && !followed.complete(c.streams...) {
+	followed := d.survey(ctx, c.streams, c.await)
+	if c.widens && !followed.complete(c.streams...) {
 		d.Pause(consume.WidenTime - time.Since(stored))
 	}
 	return nil
@@ -89,11 +91,12 @@ func streamsOf(state *catalog.State, all ...*definitions.Consumer) (streams []*c
 	return streams
 }
 
-// where returns the streams for which keep returns true.
-func where(streams []*catalog.Stream, keep func(*catalog.Stream) bool) []*catalog.Stream {
+// filterStreams returns the streams for which keep returns true.
+func filterStreams(streams []*catalog.Stream, keep func(*catalog.Stream) bool) []*catalog.Stream {
 	return slices.DeleteFunc(slices.Clone(streams), func(st *catalog.Stream) bool { return !keep(st) })
 }
 
+// authorize returns an error unless the client may use the consumer.
 func authorize(who consume.Applicant, c *definitions.Consumer) error {
 	return scope.Authorize(who.May, c.Name, consume.ScopeOf(&c.Config), nil)
 }

@@ -15,20 +15,21 @@ import (
 
 // Kafka groups and NATS consumers stay out of the catalog, but share their names with its consumers.
 
-// reading returns the consumer that reads a stream under a name, or nil.
-func reading(state *catalog.State, name string, st *catalog.Stream) *definitions.Consumer {
+// consumerReading returns the consumer that reads a stream under a name, or nil.
+func consumerReading(state *catalog.State, name string, st *catalog.Stream) *definitions.Consumer {
 	return state.Consumers.Reading(name, st.ForConsumers())
 }
 
-// Holders implements consume.Definer.
-func (d *Definer) Holders(ctx context.Context, st *catalog.Stream, q *wire.Consume, who consume.Applicant) (all []wire.ConsumerConfig, err error) {
+// Holders returns the settings of the consumers that hold the name of q in a stream. It implements consume.Definer.
+func (d *Definer) Holders(ctx context.Context, st *catalog.Stream, q *wire.Consume,
+	who consume.Applicant) (all []wire.ConsumerConfig, err error) {
 	if !who.NameIsFree {
 		if err := d.awaitImport(ctx, q, who); err != nil {
 			return nil, err
 		}
 	}
 	state := d.Catalog.State()
-	if c := reading(state, q.Consumer, st); c != nil {
+	if c := consumerReading(state, q.Consumer, st); c != nil {
 		return append(all, c.Config), nil
 	}
 	if !st.HoldsCopies() || state.KafkaGroups[q.Consumer] == nil {
@@ -41,14 +42,17 @@ func (d *Definer) Holders(ctx context.Context, st *catalog.Stream, q *wire.Consu
 	return all, nil
 }
 
-// MayCapture implements consume.Definer. The catalog itself refuses to merge two of its own consumers.
+// MayCapture returns an error if the added subjects would bring a consumer of the catalog into a stream in which a
+// Kafka group or a NATS consumer has its name. The catalog itself refuses to merge two of its own consumers. MayCapture
+// implements consume.Definer.
 func (d *Definer) MayCapture(ctx context.Context, st *catalog.Stream, added []string) error {
 	state := d.Catalog.State()
-	arriving := make(map[string]bool)
+	arriving := make(map[string]bool) // the consumers that would begin to read the stream
 	mayHideGroup := false
 	for c := range state.Consumers.All {
-		cedes := c.Provisional && reading(state, c.Name, st) != nil
-		if c.Reads(definitions.Stream{ID: st.ID, Subjects: added}) && !c.Reads(st.ForConsumers()) && !cedes {
+		yieldsToNamesake := c.Provisional && consumerReading(state, c.Name, st) != nil
+		wouldRead := c.Reads(definitions.Stream{ID: st.ID, Subjects: added})
+		if wouldRead && !c.Reads(st.ForConsumers()) && !yieldsToNamesake {
 			arriving[c.Name] = true
 			mayHideGroup = mayHideGroup || state.KafkaGroups[c.Name] != nil
 		}
@@ -67,23 +71,24 @@ func (d *Definer) MayCapture(ctx context.Context, st *catalog.Stream, added []st
 	return nil
 }
 
-// Leave implements consume.Definer.
+// Leave removes a stream from the consumer that reads it under this name, if any. It implements consume.Definer.
 func (d *Definer) Leave(ctx context.Context, name string, st *catalog.Stream) error {
 	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
 	defer cancel()
 	return d.apply(ctx, func(state *catalog.State) (*change, error) {
-		if c := reading(state, name, st); c != nil {
+		if c := consumerReading(state, name, st); c != nil {
 			return leave(state, c, []*catalog.Stream{st}), nil
 		}
 		return nil, nil
 	})
 }
 
+// FitKafka prepares a consumer for use by a Kafka group: it then reads all subjects of the stream, and never expires.
 // FitKafka implements consume.Definer.
 func (d *Definer) FitKafka(ctx context.Context, name string, st *catalog.Stream) (changed string, err error) {
 	defer d.names.Claim(name)()
 	err = d.apply(ctx, func(state *catalog.State) (*change, error) {
-		old := reading(state, name, st)
+		old := consumerReading(state, name, st)
 		if old == nil {
 			return nil, errChanged(name)
 		}
@@ -95,7 +100,8 @@ func (d *Definer) FitKafka(ctx context.Context, name string, st *catalog.Stream)
 			}
 		}
 		if len(next.Config.Filters) > wire.MaxStreamSubjects {
-			return nil, consume.ErrExists(name, "The consumer %s has too many filters to read all of %s. Choose another group.id.", name, st.Name)
+			return nil, consume.ErrExists(name,
+				"The consumer %s has too many filters to read all of %s. Choose another group.id.", name, st.Name)
 		}
 		changed = consume.Differences(&old.Config, &next.Config)
 		if changed == "" {

@@ -15,15 +15,17 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Partitions have copies that the catalog does not know after a migration of old data, after a restore from a backup,
-// and after the catalog was recovered from an older state. Any node imports them. The leaders then bind their progress to the
-// new consumers, so no offset moves. Each step can be repeated.
+// Each partition stores a copy of the definition of its consumers. A stray is a copy that the catalog does not know.
+// Strays exist after a migration of old data, after a restore from a backup, and after the catalog was recovered from
+// an older state. Any node imports them into the catalog. The leaders then bind their progress to the new consumers, so
+// no offset moves. Each step can be repeated.
 
 // strayRetry is the least time between two attempts to import copies.
 const strayRetry = 100 * time.Millisecond
 
-// tendStrays does what the partitions of this node wait for. Each look at them asks for the next attempt.
-func (d *Definer) tendStrays() {
+// importStrays imports the strays of the partitions that this node leads. If a partition has seen a later revision than
+// the catalog has, it advances the catalog's revision first. Partition.Strays triggers the next attempt.
+func (d *Definer) importStrays() {
 	ctx, cancel := context.WithTimeout(d.Ctx, env.RequestTimeout)
 	defer cancel()
 	copies := 0
@@ -38,6 +40,7 @@ func (d *Definer) tendStrays() {
 	}
 	switch {
 	case d.Catalog.Confirm(ctx) != nil:
+	// Without a majority, this node cannot tell what the catalog lacks.
 	case newest > d.Catalog.State().Consumers.Last:
 		d.Log.Warn("the catalog lacks changes of consumers that a partition has stored, so it may be an older copy")
 		d.warn(d.Catalog.ChangeConsumers(ctx, &definitions.Change{Skip: newest}))
@@ -52,10 +55,13 @@ func unsurveyed(state *catalog.State) []*catalog.Stream {
 	if len(state.Consumers.Unsurveyed) == 0 {
 		return nil
 	}
-	return where(state.Living(), func(st *catalog.Stream) bool { return state.Consumers.Unsurveyed[st.ID] && !st.HoldsCopies() })
+	return filterStreams(state.Living(), func(st *catalog.Stream) bool {
+		return state.Consumers.Unsurveyed[st.ID] && !st.HoldsCopies()
+	})
 }
 
-// awaitImport returns a retriable error while a stream that has been down since the migration may have the consumer of q.
+// awaitImport returns a retriable error while a stream that has been down since the migration may have the consumer of
+// q.
 func (d *Definer) awaitImport(ctx context.Context, q *wire.Consume, who consume.Applicant) error {
 	if len(unsurveyed(d.Catalog.State())) == 0 {
 		return nil
@@ -100,7 +106,7 @@ func (d *Definer) importCopies(ctx context.Context) error {
 			copies[name] = append(copies[name], streamCopies{st, views})
 		}
 	}
-	unheard := where(slices.Collect(maps.Values(state.Streams)), func(st *catalog.Stream) bool {
+	unheard := filterStreams(slices.Collect(maps.Values(state.Streams)), func(st *catalog.Stream) bool {
 		return len(s.in(st)) == 0
 	})
 	names := slices.Sorted(maps.Keys(copies))
@@ -109,10 +115,12 @@ func (d *Definer) importCopies(ctx context.Context) error {
 		imports++
 		c := definitions.Change{Import: imports}
 		for ; len(names) > 0 && len(c.Edits) < editsAtOnce; names = names[1:] {
-			c.Edits = append(c.Edits, state.Consumers.Edit(names[0], fromCopies(state, names[0], copies[names[0]], unheard)...))
+			imported := fromCopies(state, names[0], copies[names[0]], unheard)
+			c.Edits = append(c.Edits, state.Consumers.Edit(names[0], imported...))
 		}
 		if len(names) == 0 {
-			c.Surveyed, surveyed = surveyed, nil
+			c.Surveyed = surveyed
+			surveyed = nil
 		}
 		if err := d.Catalog.ChangeConsumers(ctx, &c); err != nil {
 			return err

@@ -15,10 +15,11 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// rejoinPatience is how long a join waits for the catalog's leader, if the node's own copy admits it.
-const rejoinPatience = time.Second
+// rejoinTimeout is how long a join waits for the catalog's leader, if the node's own copy of the catalog admits it.
+const rejoinTimeout = time.Second
 
-// Prepare implements consume.Definer. It refuses only what no newer catalog would allow.
+// Prepare decides without blocking whether a member can join its consumer as it is. It refuses only what no newer
+// catalog would allow. It implements consume.Definer.
 func (d *Definer) Prepare(a *consume.Partition, q *wire.Consume, who consume.Applicant) (ready bool, err error) {
 	if v := natsConsumer(a, q.Consumer); v != nil {
 		return prepareNATS(a, v, q, who)
@@ -29,11 +30,11 @@ func (d *Definer) Prepare(a *consume.Partition, q *wire.Consume, who consume.App
 	}
 	table := d.Catalog.State().Consumers
 	switch c, err := admit(table, p.Stream(), q, who); {
-	case errors.Is(err, auth.ErrDenied): // a second attempt would be audited again
+	case errors.Is(err, auth.ErrDenied): // if Configure tried again, the refusal would be audited twice
 		return false, err
-	case c == nil && err == nil:
+	case c == nil && err == nil: // Configure has to create or change the consumer
 		return false, d.peers.CheckRoom(p.Stream(), p.Number)
-	case c == nil, q.Revision > table.Last, resumes(c, q), !a.Follows(c.Name):
+	case c == nil, q.Revision > table.Last, resumes(c, q), !a.Follows(c.Name): // Configure has to decide
 		return false, nil
 	default:
 		q.ID = c.ID
@@ -41,6 +42,8 @@ func (d *Definer) Prepare(a *consume.Partition, q *wire.Consume, who consume.App
 	}
 }
 
+// checkPartition returns an error unless this node leads the partition, its stream accepts consumers, and the client
+// has the permissions for q.
 func checkPartition(p *replica.Partition, q *wire.Consume, who consume.Applicant) error {
 	wants := consume.ScopeOf(&q.Config)
 	if q.Join != wire.JoinDeclare { // its settings count only if it creates the consumer
@@ -56,8 +59,10 @@ func checkPartition(p *replica.Partition, q *wire.Consume, who consume.Applicant
 	return cmp.Or(err, p.Stream().RefusesConsumers())
 }
 
-// Configure implements consume.Definer.
-func (d *Definer) Configure(ctx context.Context, a *consume.Partition, q *wire.Consume, who consume.Applicant) (changed string, err error) {
+// Configure creates or changes the consumer that a member asks for, if necessary, and waits until the partition has it.
+// It implements consume.Definer.
+func (d *Definer) Configure(ctx context.Context, a *consume.Partition,
+	q *wire.Consume, who consume.Applicant) (changed string, err error) {
 	if natsConsumer(a, q.Consumer) != nil {
 		return "", configureNATS(ctx, a, q, who)
 	}
@@ -68,7 +73,8 @@ func (d *Definer) Configure(ctx context.Context, a *consume.Partition, q *wire.C
 	c, err := d.admitConfirmed(ctx, a, q, who)
 	if c == nil && err == nil {
 		release := d.names.Claim(q.Consumer)
-		if c, err = admit(d.Catalog.State().Consumers, p.Stream(), q, who); c == nil && err == nil {
+		c, err = admit(d.Catalog.State().Consumers, p.Stream(), q, who) // another request may have declared it meanwhile
+		if c == nil && err == nil {
 			changed, err = d.declare(ctx, q, who)
 			c = d.Catalog.State().Consumers.Reading(q.Consumer, p.Stream().ForConsumers())
 		}
@@ -89,10 +95,12 @@ func (d *Definer) Configure(ctx context.Context, a *consume.Partition, q *wire.C
 	return changed, err
 }
 
-// admitConfirmed is admit with the current catalog. Without a majority there, it admits what the node's copy does.
-func (d *Definer) admitConfirmed(ctx context.Context, a *consume.Partition, q *wire.Consume, who consume.Applicant) (*definitions.Consumer, error) {
-	for _, patience := range []time.Duration{rejoinPatience, replica.ConfirmTime} {
-		confirming, cancel := context.WithTimeout(ctx, patience)
+// admitConfirmed catches up with the catalog's leader, and then calls admit. If the catalog has no majority, it still
+// admits a member that the node's own copy admits.
+func (d *Definer) admitConfirmed(ctx context.Context, a *consume.Partition, q *wire.Consume,
+	who consume.Applicant) (*definitions.Consumer, error) {
+	for _, timeout := range []time.Duration{rejoinTimeout, replica.ConfirmTime} {
+		confirming, cancel := context.WithTimeout(ctx, timeout)
 		confirmed := d.Catalog.Confirm(confirming) == nil
 		cancel()
 		if confirmed {
@@ -103,16 +111,19 @@ func (d *Definer) admitConfirmed(ctx context.Context, a *consume.Partition, q *w
 		}
 		table := d.Catalog.State().Consumers
 		c, err := admit(table, a.Replica().Stream(), q, who)
-		if admitted := c != nil && q.Revision <= table.Last; admitted || confirmed {
+		admitted := c != nil && q.Revision <= table.Last
+		if admitted || confirmed {
 			return c, err
 		}
 	}
-	return nil, consume.ErrUndecided("consumer %q is new or has changed, and this node does not reach a majority of the cluster: "+
-		"`tidewire why` shows an administrator the cause", q.Consumer)
+	return nil, consume.ErrUndecided(
+		"consumer %q is new or has changed, and this node does not reach a majority of the cluster: "+
+			"`tidewire why` shows an administrator the cause", q.Consumer)
 }
 
-// admit returns the consumer that q can join as it is. Without an error, nil means that q has to declare it.
-func admit(table *definitions.Table, st *catalog.Stream, q *wire.Consume, who consume.Applicant) (*definitions.Consumer, error) {
+// admit returns the consumer that q can join without changing it. nil without an error means that q has to declare it.
+func admit(table *definitions.Table, st *catalog.Stream, q *wire.Consume,
+	who consume.Applicant) (*definitions.Consumer, error) {
 	reading := table.Reading(q.Consumer, st.ForConsumers())
 	own := table.Owner(q.Consumer, q.ID)
 	c := cmp.Or(own, reading)
@@ -165,9 +176,10 @@ func resumes(c *definitions.Consumer, q *wire.Consume) bool {
 	return q.Committed > 0 && replaces && unchanged
 }
 
-// resume spares such a member the records that it knows to be committed.
+// resume moves the consumer past the records that such a member knows to be committed.
 func resume(a *consume.Partition, q *wire.Consume) error {
-	unread, err := a.Replica().Resolve(wire.Start{From: wire.FromTime, Value: q.Time + 1}) // below Committed only after a restore
+	// unread is below q.Committed only after a restore.
+	unread, err := a.Replica().Resolve(wire.Start{From: wire.FromTime, Value: q.Time + 1})
 	if err != nil {
 		return err
 	}

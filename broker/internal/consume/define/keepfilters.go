@@ -13,8 +13,11 @@ import (
 // All filters of a consumer share one offset in a partition, so removing a filter skips its unprocessed records. Only an
 // update may do that. A join adds filters, and the consumer keeps those that the member leaves out.
 
-// keepFilters adds the filters that a join leaves out to x.next. Their records wait for another member in the streams
-// that this one does not read. They cannot wait in a stream that it reads, so then the member must be an older instance.
+// keepFilters adds the consumer's filters that a joining member leaves out to x.next.
+//
+// For example, the consumer reads orders.> and refunds.>, and a member joins with only orders.>. If refunds.> is in
+// another stream, its records wait there for another member. If both are in one stream, the member would skip the
+// refunds. It is then refused, unless it may be an older instance in a rolling deploy.
 func (x *declaration) keepFilters(ctx context.Context) error {
 	if x.who.Intent != scope.ToJoin || len(x.old) == 0 {
 		return nil
@@ -28,7 +31,8 @@ func (x *declaration) keepFilters(ctx context.Context) error {
 	x.next.Without = x.stillWithout()
 
 	reads := streamsOf(x.state, &definitions.Consumer{Config: x.q.Config})
-	mixed := where(reads, func(st *catalog.Stream) bool { return definitions.Widens(own, all, st.ForConsumers()) })
+	// In a mixed stream, the consumer reads more subjects than the member does.
+	mixed := filterStreams(reads, func(st *catalog.Stream) bool { return definitions.Widens(own, all, st.ForConsumers()) })
 	if len(mixed) == 0 {
 		return nil
 	}
@@ -74,8 +78,8 @@ func (x *declaration) filtersAfterJoin() []string {
 	return slices.Compact(slices.Sorted(slices.Values(append(kept, own...))))
 }
 
-// stillWithout returns the streams that the consumer has left, and that only a filter reaches which the member leaves
-// out. They may belong to another consumer with its name.
+// stillWithout returns the streams that stay excluded from the consumer after the join. The consumer has left them, and
+// only filters that the member leaves out match them. They may belong to another consumer with the same name.
 func (x *declaration) stillWithout() (ids []uint64) {
 	read := streamsOf(x.state, x.old...)
 	for _, c := range x.old {

@@ -22,7 +22,8 @@ func natsConsumer(a *consume.Partition, name string) *consume.View {
 	return nil
 }
 
-// prepareNATS is Prepare for the NATS consumer v.
+// prepareNATS decides whether a native client can join the NATS consumer v. If ready is false without an error,
+// configureNATS has to decide.
 func prepareNATS(a *consume.Partition, v *consume.View, q *wire.Consume, who consume.Applicant) (ready bool, err error) {
 	misfit, err := admitNATS(a, v, q, who)
 	if misfit != nil && q.Join != wire.JoinDeclare { // only a confirmed leader may end a running member
@@ -32,7 +33,7 @@ func prepareNATS(a *consume.Partition, v *consume.View, q *wire.Consume, who con
 	return err == nil, err
 }
 
-// configureNATS is Configure for a NATS consumer. It changes nothing, but confirms the leadership before it refuses.
+// configureNATS repeats the check of prepareNATS after a majority has confirmed this leader. It changes nothing.
 func configureNATS(ctx context.Context, a *consume.Partition, q *wire.Consume, who consume.Applicant) error {
 	if a.Replica().Confirm(ctx) != nil {
 		return a.Replica().NotLeader()
@@ -45,7 +46,8 @@ func configureNATS(ctx context.Context, a *consume.Partition, q *wire.Consume, w
 	return cmp.Or(err, misfit)
 }
 
-// admitNATS decides whether q can join the NATS consumer v as it is. misfit is the refusal if q asks for another one.
+// admitNATS decides whether q can join the NATS consumer v as it is. misfit is the refusal if q asks for other
+// settings. err is any other refusal, such as a missing permission.
 func admitNATS(a *consume.Partition, v *consume.View, q *wire.Consume, who consume.Applicant) (misfit, err error) {
 	q.ID = 0
 	if q.Join != wire.JoinDeclare {
@@ -71,7 +73,8 @@ func mayUseLocal(st *catalog.Stream, v *consume.View, q *wire.Consume, who consu
 	return st.RefusesConsumers()
 }
 
-// checkNATS returns an error if q would change the NATS consumer v. Its front end would continue with the settings in its note.
+// checkNATS returns an error if q would change the NATS consumer v. The NATS front end stores its own copy of the
+// settings, and would ignore the change.
 func checkNATS(v *consume.View, q *wire.Consume, who consume.Applicant) error {
 	next := mergedSettings(q, &v.Config, who.Intent)
 	changes := consume.Differences(&v.Config, &next)
@@ -86,8 +89,9 @@ func checkNATS(v *consume.View, q *wire.Consume, who consume.Applicant) error {
 	return nil
 }
 
-// updateLocal is an update of the local consumer that the streams have. The settings of a NATS consumer and of a Kafka
-// group belong to their clients. The queue of a redrive moves into the catalog first, as it does when a member joins it.
+// updateLocal updates the settings of a local consumer of the streams. It refuses to change a NATS consumer or a Kafka
+// group, whose settings belong to their clients. It moves the queue of a redrive into the catalog first, as a joining
+// member does.
 func (d *Definer) updateLocal(ctx context.Context, streams []*catalog.Stream, q *wire.Consume, who consume.Applicant) error {
 	st, v, err := d.findLocal(ctx, streams, q.Consumer)
 	if err != nil {
@@ -118,7 +122,8 @@ func (d *Definer) updateLocal(ctx context.Context, streams []*catalog.Stream, q 
 }
 
 // findLocal asks the leaders of the streams for the local consumer with a name, and returns the first one.
-func (d *Definer) findLocal(ctx context.Context, streams []*catalog.Stream, name string) (*catalog.Stream, *consume.View, error) {
+func (d *Definer) findLocal(ctx context.Context, streams []*catalog.Stream,
+	name string) (*catalog.Stream, *consume.View, error) {
 	s := d.survey(ctx, streams, question{Name: name, Details: true})
 	for _, st := range streams {
 		if st.HoldsCopies() { // the survey leaves it out
@@ -130,5 +135,6 @@ func (d *Definer) findLocal(ctx context.Context, streams []*catalog.Stream, name
 			}
 		}
 	}
-	return nil, nil, consume.ErrUndecided("consumer %q has just changed, or its partitions do not answer: repeat the call", name)
+	return nil, nil, consume.ErrUndecided(
+		"consumer %q has just changed, or its partitions do not answer: repeat the call", name)
 }

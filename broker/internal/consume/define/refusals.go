@@ -23,12 +23,14 @@ func errOtherKind(name string, has wire.ConsumerKind) error {
 
 // errOtherFilters refuses a member that may not change the filters.
 func errOtherFilters(q *wire.Consume, has []string) error {
-	return consume.ErrExists(q.Consumer, "consumer %q has the filter %q, not %q: start the application with that, or with another name",
+	return consume.ErrExists(q.Consumer,
+		"consumer %q has the filter %q, not %q: start the application with that, or with another name",
 		q.Consumer, has, q.Config.Filters)
 }
 
-// errLeavesOut refuses a member that lacks filters whose records are in a stream that it reads. The advised command keeps the
-// filters in waiting, whose records are in other streams. withStream says that the name alone does not identify the consumer.
+// errLeavesOut refuses a member that lacks filters whose records are in a stream that it reads. The suggested command
+// keeps the filters in waiting, whose records are in other streams. withStream says that the name alone does not
+// identify the consumer.
 func errLeavesOut(q *wire.Consume, lacking, waiting []string, stream string, withStream bool) error {
 	command := "tidewire consumer edit " + prose.QuoteArg(q.Consumer)
 	if withStream {
@@ -37,8 +39,9 @@ func errLeavesOut(q *wire.Consume, lacking, waiting []string, stream string, wit
 	for _, f := range slices.Concat(q.Config.Filters, waiting) {
 		command += " --filter " + prose.QuoteArg(f)
 	}
-	return consume.ErrExists(q.Consumer, "consumer %q also reads %q in stream %q, and a member with only %q would skip those records: "+
-		"pass all its filters, choose another name, or change them with `%s`",
+	return consume.ErrExists(q.Consumer,
+		"consumer %q also reads %q in stream %q, and a member with only %q would skip those records: "+
+			"pass all its filters, choose another name, or change them with `%s`",
 		q.Consumer, lacking, stream, q.Config.Filters, command)
 }
 
@@ -50,7 +53,8 @@ func errTooManyFilters(name string, count int) error {
 
 // errInUse refuses filters that do not fit those of a member.
 func errInUse(q *wire.Consume, member string, filters []string) error {
-	return consume.ErrExists(q.Consumer, "client %s uses consumer %q with the filter %q, not %q: stop it first, or choose another name",
+	return consume.ErrExists(q.Consumer,
+		"client %s uses consumer %q with the filter %q, not %q: stop it first, or choose another name",
 		member, q.Consumer, filters, q.Config.Filters)
 }
 
@@ -71,7 +75,7 @@ func errOfNATS(name, changes string) error {
 		"update it with a NATS client, or choose another name", name, changes)
 }
 
-// errMayExist refuses a new consumer while a stream does not answer that may have a copy of it.
+// errMayExist refuses a new consumer because a stream that may have a copy of it does not answer.
 func errMayExist(name string, in *catalog.Stream) error {
 	return consume.ErrUndecided("consumer %q is new in stream %q, and may exist in another stream that does not answer: "+
 		"`tidewire why` shows an administrator which", name, in.Name)
@@ -79,8 +83,9 @@ func errMayExist(name string, in *catalog.Stream) error {
 
 // errMayMerge refuses new subjects while a stream does not answer.
 func errMayMerge(st *catalog.Stream) error {
-	return consume.ErrUndecided("the new subjects of stream %q could merge two consumers with one name, and a stream that may have "+
-		"one does not answer: `tidewire why` shows an administrator which", st.Name)
+	return consume.ErrUndecided(
+		"the new subjects of stream %q could merge two consumers with one name, and a stream that may have "+
+			"one does not answer: `tidewire why` shows an administrator which", st.Name)
 }
 
 var kindNames = map[wire.ConsumerKind]string{wire.KindPositions: "a consumer group", wire.KindQueue: "a queue"}

@@ -7,7 +7,8 @@ import (
 
 // keptSettings returns the settings that a CONSUME leaves as they are. A join without any setting keeps all.
 func keptSettings(q *wire.Consume, intent scope.Intent) wire.SettingBits {
-	if all := new(wire.ConsumerConfig).Unset(); q.Config.Unset() == all && intent == scope.ToJoin {
+	all := new(wire.ConsumerConfig).Unset() // the bits of all settings
+	if q.Config.Unset() == all && intent == scope.ToJoin {
 		return all
 	}
 	return q.Keep

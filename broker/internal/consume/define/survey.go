@@ -16,14 +16,16 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// question is peer.AskSurvey. A node answers for the partitions of the streams that it leads, when they have followed the
-// catalog up to Stamp.
+// A survey asks the partition leaders for what only they know about a consumer, such as its members and offsets.
+
+// question is the request of a survey (peer.AskSurvey). A node answers for the partitions of the streams that it leads,
+// once they have applied the catalog up to Stamp.
 type question struct {
 	Stamp   consume.Stamp
 	Streams []uint64 // ascending
 	Name    string   `json:",omitempty"` // empty: all consumers
 
-	Start   *wire.Start `json:",omitempty"` // resolve this
+	Start   *wire.Start `json:",omitempty"` // report the offset of this start
 	Details bool        `json:",omitempty"` // describe the consumer and its members
 	Filters []string    `json:",omitempty"` // with Details: may the members read these?
 	Moved   bool        `json:",omitempty"` // an operator has moved or removed the consumer
@@ -31,31 +33,33 @@ type question struct {
 	Strays  bool        `json:",omitempty"` // list the copies to import, and do not wait
 }
 
-// answer is what one node says.
+// answer is the reply of one node.
 type answer struct {
 	Partitions []report
 	Members    map[string]member        `json:",omitempty"` // by name
 	Idle       map[uint64]time.Duration `json:",omitempty"`
 }
 
-// report is what the leader of a partition says.
+// report is the reply for one partition, from its leader.
 type report struct {
 	replica.Key
-	Offset    uint64          `json:",omitempty"` // of Start
-	High      uint64          `json:",omitempty"` // with Details
-	Err       *wire.Error     `json:",omitempty"` // why there is none
-	Kafka     bool            `json:",omitempty"` // see consume.View
-	Rejoining bool            `json:",omitempty"`
-	Foreign   *consume.View   `json:",omitempty"` // what has the name here, unless a consumer of the catalog reads the stream
-	Strays    []*consume.View `json:",omitempty"`
+	Offset    uint64      `json:",omitempty"` // of Start
+	High      uint64      `json:",omitempty"` // with Details
+	Err       *wire.Error `json:",omitempty"` // why there is no Offset
+	Kafka     bool        `json:",omitempty"` // see consume.View
+	Rejoining bool        `json:",omitempty"`
+	// Foreign is the local or dormant consumer with this name, if there is one.
+	Foreign *consume.View   `json:",omitempty"`
+	Strays  []*consume.View `json:",omitempty"`
 }
 
+// member describes a connected member of the consumer.
 type member struct {
 	Filters []string // that it has declared
 	Denied  bool     `json:",omitempty"` // it may not read question.Filters
 }
 
-// answer answers a question.
+// answer serves a question at this node.
 func (d *Definer) answer(ctx context.Context, q question) (out answer, err error) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime/2)
 	defer cancel()
@@ -65,7 +69,8 @@ func (d *Definer) answer(ctx context.Context, q question) (out answer, err error
 	out.Members = make(map[string]member)
 	for a := range d.consumers.Led {
 		r := report{Stream: a.Replica().Stream().ID, Number: a.Replica().Number}
-		if _, asked := slices.BinarySearch(q.Streams, r.Stream); asked && d.fill(ctx, a, &q, &r, out.Members) {
+		_, asked := slices.BinarySearch(q.Streams, r.Stream)
+		if asked && d.fill(ctx, a, &q, &r, out.Members) {
 			out.Partitions = append(out.Partitions, r)
 		}
 	}
@@ -80,7 +85,8 @@ func (d *Definer) answer(ctx context.Context, q question) (out answer, err error
 }
 
 // fill completes the report of a partition, and returns false if the partition cannot answer.
-func (d *Definer) fill(ctx context.Context, a *consume.Partition, q *question, r *report, members map[string]member) (ok bool) {
+func (d *Definer) fill(ctx context.Context, a *consume.Partition, q *question, r *report,
+	members map[string]member) (ok bool) {
 	if q.Strays {
 		r.Strays, _, ok = a.Strays()
 		return ok
@@ -99,13 +105,14 @@ func (d *Definer) fill(ctx context.Context, a *consume.Partition, q *question, r
 		r.High = a.Replica().High()
 	}
 	if v := a.View(q.Name); q.Details && v != nil {
-		r.Kafka, r.Rejoining = v.Kafka, v.Rejoining
+		r.Kafka = v.Kafka
+		r.Rejoining = v.Rejoining
 		if v.Definition == 0 || v.Dormant {
 			r.Foreign = v
 		}
 		for _, m := range v.Members {
 			if _, known := members[m.Name]; !known {
-				members[m.Name] = member{m.Filters, q.Filters != nil && !m.MayRead(q.Filters)}
+				members[m.Name] = member{Filters: m.Filters, Denied: q.Filters != nil && !m.MayRead(q.Filters)}
 			}
 		}
 	}
@@ -125,10 +132,14 @@ type survey struct {
 func (d *Definer) survey(ctx context.Context, streams []*catalog.Stream, q question) *survey {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
-	s := &survey{reports: make(map[replica.Key]*report), members: make(map[string]member), idle: make(map[uint64]time.Duration)}
+	s := &survey{
+		reports: make(map[replica.Key]*report),
+		members: make(map[string]member),
+		idle:    make(map[uint64]time.Duration),
+	}
 	state := d.Catalog.State()
 	q.Stamp = consume.StampOf(state)
-	streams = where(streams, func(st *catalog.Stream) bool { return !st.HoldsCopies() })
+	streams = filterStreams(streams, func(st *catalog.Stream) bool { return !st.HoldsCopies() })
 	if len(streams) == 0 && !q.Idle {
 		return s
 	}
@@ -151,7 +162,7 @@ func (d *Definer) survey(ctx context.Context, streams []*catalog.Stream, q quest
 				break
 			}
 		}
-		streams = where(streams, func(st *catalog.Stream) bool { return s.mayAnswer(st, down) })
+		streams = filterStreams(streams, func(st *catalog.Stream) bool { return s.mayAnswer(st, down) })
 		if len(streams) == 0 || !d.Pause(pauses.Next()) {
 			break
 		}
@@ -159,6 +170,7 @@ func (d *Definer) survey(ctx context.Context, streams []*catalog.Stream, q quest
 	return s
 }
 
+// add merges the answer of one node. Of two reports for a partition, it keeps that with the higher offset.
 func (s *survey) add(from raft.ServerID, a *answer) {
 	for i := range a.Partitions {
 		if r := &a.Partitions[i]; s.reports[r.Key] == nil || s.reports[r.Key].Offset <= r.Offset {
@@ -198,7 +210,8 @@ func (s *survey) complete(streams ...*catalog.Stream) bool {
 	return !slices.ContainsFunc(streams, func(st *catalog.Stream) bool { return len(s.in(st)) < len(st.Partitions) })
 }
 
-// mayAnswer reports whether a partition of the stream has not answered, and can elect a leader without some nodes.
+// mayAnswer reports whether a partition of the stream has not answered, and can elect a leader without the nodes in
+// down.
 func (s *survey) mayAnswer(st *catalog.Stream, down []uint64) bool {
 	for i, p := range st.Partitions {
 		up := slices.DeleteFunc(slices.Clone(p.Nodes), func(id uint64) bool { return slices.Contains(down, id) })
@@ -209,8 +222,10 @@ func (s *survey) mayAnswer(st *catalog.Stream, down []uint64) bool {
 	return false
 }
 
-// addMove adds a move in the streams to c, with the offsets that the leaders have reported. The other partitions get start.
-func (s *survey) addMove(c *definitions.Consumer, kind definitions.MoveKind, streams []*catalog.Stream, start wire.Start) error {
+// addMove adds a move in the streams to c, with the offsets that the leaders have reported. The other partitions get
+// start.
+func (s *survey) addMove(c *definitions.Consumer, kind definitions.MoveKind, streams []*catalog.Stream,
+	start wire.Start) error {
 	m := definitions.Move{Kind: kind, Start: start, Offsets: make(map[uint64][]int64)}
 	for _, st := range streams {
 		for i := 0; i < len(st.Partitions) && !st.HoldsCopies(); i++ {
@@ -233,12 +248,13 @@ func (s *survey) addMove(c *definitions.Consumer, kind definitions.MoveKind, str
 	return nil
 }
 
-// addMove is survey.addMove without a survey.
+// addMove adds a move in the streams to c without asking the leaders. Each partition resolves start by itself.
 func addMove(c *definitions.Consumer, kind definitions.MoveKind, streams []*catalog.Stream, start wire.Start) {
 	_ = new(survey).addMove(c, kind, streams, start) // only a report can have an error
 }
 
-// pinned returns what a start means now, for a partition that resolves it later.
+// pinned converts a start that is relative to now, such as FromNext, to a fixed time, so that it means the same to a
+// partition that resolves it later.
 func (d *Definer) pinned(start wire.Start) wire.Start {
 	if start.From == wire.FromFirst || start.From == wire.FromOffset {
 		return start

@@ -23,10 +23,11 @@ type lastUse struct {
 
 // Run imports copies, and sweeps while this node leads the catalog, until the node stops.
 func (d *Definer) Run() {
-	for next := time.Now(); ; {
+	next := time.Now()
+	for {
 		select {
 		case <-d.consumers.Strays:
-			d.tendStrays()
+			d.importStrays()
 		case <-time.After(time.Until(next)):
 			d.Sweep(time.Now())
 			next = time.Now().Add(d.Config().KeepInterval)
@@ -36,7 +37,8 @@ func (d *Definer) Run() {
 	}
 }
 
-// Sweep deletes expired consumers, and the moves that all partitions have stored. Only the leader of the catalog does that.
+// Sweep cleans up the catalog: it deletes expired consumers, and the moves (such as seeks) that all partitions have
+// applied. It does nothing unless this node leads the catalog.
 func (d *Definer) Sweep(now time.Time) {
 	d.sweeping.Lock()
 	defer d.sweeping.Unlock()
@@ -62,12 +64,12 @@ func (d *Definer) Sweep(now time.Time) {
 			}
 		}
 	}
-	streams := where(state.Living(), func(st *catalog.Stream) bool {
+	streams := filterStreams(state.Living(), func(st *catalog.Stream) bool {
 		open[st.ID] = open[st.ID] || state.Consumers.Imported[st.ID] != nil
 		return open[st.ID] || len(expiring) > 0
 	})
 	s := d.survey(ctx, streams, question{Idle: len(expiring) > 0})
-	silent := where(streams, func(st *catalog.Stream) bool { return !s.complete(st) })
+	silent := filterStreams(streams, func(st *catalog.Stream) bool { return !s.complete(st) })
 	d.expire(ctx, state, d.expired(expiring, s, silent, now))
 
 	followed := make(map[uint64]uint64)
@@ -81,9 +83,10 @@ func (d *Definer) Sweep(now time.Time) {
 	}
 }
 
-// expired returns the consumers that had no member for as long as they say. A change, a pause and a silent partition
-// count as a use. asked is the time before the survey.
-func (d *Definer) expired(expiring []*definitions.Consumer, s *survey, silent []*catalog.Stream, asked time.Time) (all []*definitions.Consumer) {
+// expired returns the consumers that had no member for their Config.Expire, and updates d.used. A change, a pause and a
+// stream that did not answer (silent) each count as a use. asked is the time before the survey.
+func (d *Definer) expired(expiring []*definitions.Consumer, s *survey,
+	silent []*catalog.Stream, asked time.Time) (all []*definitions.Consumer) {
 	used := make(map[uint64]lastUse, len(expiring))
 	answered := time.Now()
 	for _, c := range expiring {
@@ -94,7 +97,7 @@ func (d *Definer) expired(expiring []*definitions.Consumer, s *survey, silent []
 		paused := c.PausedUntil > last.at.UnixMilli()
 		changed := last.revision != c.Revision
 		if inUse || paused || unknown || changed {
-			used[c.ID] = lastUse{answered, c.Revision}
+			used[c.ID] = lastUse{at: answered, revision: c.Revision}
 			continue
 		}
 		if had && answered.Add(-idle).After(last.at) {
@@ -112,6 +115,7 @@ func (d *Definer) expired(expiring []*definitions.Consumer, s *survey, silent []
 // editsAtOnce is how many names one command of a sweep or an import changes.
 const editsAtOnce = 256
 
+// expire deletes the expired consumers from the catalog.
 func (d *Definer) expire(ctx context.Context, state *catalog.State, expired []*definitions.Consumer) {
 	ids := make(map[string][]uint64)
 	for _, c := range expired {
@@ -132,9 +136,10 @@ func (d *Definer) expire(ctx context.Context, state *catalog.State, expired []*d
 	}
 }
 
-// warn logs the error of background work, which is tried again later. Elections and conflicts are no news.
+// warn logs the error of background work, which is retried later. Elections and conflicts are expected, and not logged.
 func (d *Definer) warn(err error) {
-	expected := errors.Is(err, definitions.ErrConflict) || errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrUnknownOutcome)
+	expected := errors.Is(err, definitions.ErrConflict) || errors.Is(err, raft.ErrNotLeader) ||
+		errors.Is(err, raft.ErrUnknownOutcome)
 	if err != nil && !expected && d.Ctx.Err() == nil {
 		d.Log.Warn("the catalog has not stored a change of consumers, and the node tries again", zap.Error(err))
 	}

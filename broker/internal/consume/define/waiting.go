@@ -14,8 +14,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// A member whose filters match no stream has no leader to join. It declares its consumer at any node, and repeats that by
-// its ID while it waits, so that the consumer does not expire.
+// A member whose filters match no stream has no leader to join. It declares its consumer at any node, and repeats that
+// by its ID while it waits, so that the consumer does not expire.
 
 // waitingTime is how long a waiting member counts as present after its request.
 const waitingTime = 10 * time.Second
@@ -26,20 +26,23 @@ type waiting struct {
 	byID map[uint64]waiter
 }
 
+// waiter is the name of such a consumer, and the time of its member's last request.
 type waiter struct {
 	name  string
 	asked time.Time
 }
 
+// note records that a member of c is waiting now.
 func (w *waiting) note(c *definitions.Consumer) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if c.Config.Expire != 0 {
-		w.byID[c.ID] = waiter{c.Name, time.Now()}
+		w.byID[c.ID] = waiter{name: c.Name, asked: time.Now()}
 	}
 }
 
-// addTo adds the waiting members to the result of consume.Consumers.Idle.
+// addTo marks the consumers with waiting members as in use in idle, a result of consume.Consumers.Idle. It forgets
+// members that no longer wait.
 func (w *waiting) addTo(idle map[uint64]time.Duration, state *catalog.State) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -53,8 +56,10 @@ func (w *waiting) addTo(idle map[uint64]time.Duration, state *catalog.State) {
 	}
 }
 
-// DeclareWaiting implements consume.Definer.
-func (d *Definer) DeclareWaiting(ctx context.Context, q *wire.Consume, who consume.Applicant) (_ wire.Stored, changed string, err error) {
+// DeclareWaiting creates or finds the consumer of a member whose filters match no stream. It implements
+// consume.Definer.
+func (d *Definer) DeclareWaiting(ctx context.Context, q *wire.Consume,
+	who consume.Applicant) (_ wire.Stored, changed string, err error) {
 	none := wire.Stored{Config: q.Config}
 	if err := consume.ValidSettings(q.Consumer, &q.Config); err != nil {
 		return none, "", err
@@ -73,7 +78,7 @@ func (d *Definer) DeclareWaiting(ctx context.Context, q *wire.Consume, who consu
 	} else if c == nil {
 		q.Start = wire.Start{From: wire.FromFirst} // any stream is newer than the member
 		changed, err = d.declare(ctx, q, who)
-		c = withAll(d.Catalog.State().Consumers, q)
+		c = newestCovering(d.Catalog.State().Consumers, q)
 		if err != nil || c == nil {
 			return none, changed, cmp.Or(err, errChanged(q.Consumer))
 		}
@@ -82,11 +87,14 @@ func (d *Definer) DeclareWaiting(ctx context.Context, q *wire.Consume, who consu
 		return none, changed, err
 	}
 	d.waiting.note(c)
-	return wire.Stored{Config: c.Config, ID: c.ID, Revision: c.Revision}, changed, d.takePrecedence(ctx, c, q.ID == 0)
+	stored := wire.Stored{Config: c.Config, ID: c.ID, Revision: c.Revision}
+	starts := q.ID == 0
+	return stored, changed, d.takePrecedence(ctx, c, starts)
 }
 
-// takePrecedence gives a provisional consumer the latest revision among its namesakes, so that a stream goes to the one
-// that is in use. A running member does that only once for each new namesake, or two of them would take turns for ever.
+// takePrecedence gives a provisional consumer the latest revision among the consumers with its name, so that a new
+// stream goes to the one that is in use. starts says that the member has just started. A running member takes
+// precedence only once for each new consumer with the name, or two members would alternate for ever.
 func (d *Definer) takePrecedence(ctx context.Context, of *definitions.Consumer, starts bool) error {
 	return d.apply(ctx, func(state *catalog.State) (*change, error) {
 		c := state.Consumers.Owner(of.Name, of.ID)
@@ -102,8 +110,8 @@ func (d *Definer) takePrecedence(ctx context.Context, of *definitions.Consumer, 
 	})
 }
 
-// withAll returns the newest consumer that has the name, the kind and all filters of a member, or nil.
-func withAll(table *definitions.Table, q *wire.Consume) *definitions.Consumer {
+// newestCovering returns the newest consumer that has the name, the kind and all filters of a member, or nil.
+func newestCovering(table *definitions.Table, q *wire.Consume) *definitions.Consumer {
 	for _, c := range slices.Backward(table.Named(q.Consumer)) {
 		if c.Config.Kind == q.Config.Kind && definitions.Subset(q.Config.Filters, c.Config.Filters) {
 			return c
