@@ -1,5 +1,5 @@
-// Package external has what package consume and the NATS front end tell each other about a consumer, and the encoding of
-// Mark. That front end delivers records by itself.
+// Package external has the types that package consume and the NATS front end exchange about a consumer, and the
+// encoding of Mark. The NATS front end delivers records by itself, and uses package consume to store its progress.
 package external
 
 import (
@@ -21,14 +21,15 @@ type Stored struct {
 	Untold   consumers.Range // records that retention has deleted, and of which no application knows
 }
 
-// Kept is Stored, with what the NATS front end has stored beside it.
+// Kept is everything that a partition stores about a NATS consumer: Stored, and the data of the NATS front end.
 type Kept struct {
 	Stored
 	Left       []consumers.Range // Open, with the offsets that a recovery has skipped
 	Kind       wire.ConsumerKind
 	Scope      *scope.Consumer // nil if the log does not tell
 	Note, Mark string
-	Failures   []consumers.Failure // the NATS front end also stores one, without a Reason, for a record that a client holds
+	// Failures also has an element without a Reason for a record that a client holds.
+	Failures []consumers.Failure
 }
 
 // Progress is what a NATS consumer has done since the NATS front end last stored it.
@@ -40,12 +41,12 @@ type Progress struct {
 	Told     uint64            // an application knows of the lost records below this offset; 0: nothing new
 }
 
-// Use is what the NATS front end says about a consumer that it runs.
+// Use is the live status of a consumer that the NATS front end runs.
 type Use struct {
-	Used      time.Time         // when a client was last there
+	Used      time.Time         // when a client last used it
 	Failure   consumers.Failure // of the oldest unfinished record; no Deliveries: it has not failed
 	Held, Due int               // unacked records with clients, and those that wait for a redelivery
-	Halted    string            // why it may deliver nothing; empty: it may
+	Halted    string            // why delivery is halted; empty if it is not
 }
 
 // ErrMoved means that somebody has moved or removed a NATS consumer.
