@@ -1,8 +1,9 @@
 // Package prefetch decides which partition may send records to a member of a consumer. It does no I/O.
 //
-// The partitions of a member on one connection have one Budget: a number of bytes, and for a worker that asks for
-// records, a number of those. A partition needs a turn for each frame. If the budget has no room, the partition waits in
-// a line, so none starves. A partition without records holds nothing, and gets its turn at once if there is room.
+// The partitions of a member on one connection share one Budget: a number of bytes, and for a worker that asks for
+// records, a number of records (its demand). Before a partition sends a frame, it needs a turn, which reserves room in
+// the budget. If there is no room, the partition waits in a FIFO queue, so none starves. A partition without records
+// reserves nothing, and gets its turn at once if there is room.
 package prefetch
 
 import (
@@ -15,23 +16,23 @@ import (
 const (
 	// MostUnsent is how many bytes may be on their way from the partitions to the connection.
 	MostUnsent = 2 << 20
-	// leastTurn is how many bytes a turn reserves at least.
-	leastTurn = 32 << 10
+	// minTurnBytes is how many bytes a turn reserves at least.
+	minTurnBytes = 32 << 10
 )
 
 // Budget is what the node may send to one member. It is safe for concurrent use.
 type Budget struct {
 	mu       sync.Mutex // also guards the shares; taken after the lock of a partition's consumers
-	size     int64
-	used     int64 // sent and not credited, without the paused shares; the last frame may exceed size
-	reserved int64 // by turns
-	unsent   int64
-	frame    int64 // the expected size of a frame: the largest recent one
-	demand   int   // records; wire.NoDemandLimit: any number
-	shares   int
-	line     []*Share // empty while there is room
-	turns    []*Share
-	served   []*Share // may have records of a queue at the member
+	size     int64      // in bytes, like the next four fields
+	used     int64      // sent and not credited, without the paused shares; the last frame may exceed size
+	reserved int64      // by turns
+	unsent   int64      // on their way to the connection
+	frame    int64      // the expected size of a frame: the largest recent one
+	demand   int        // how many records the member takes; wire.NoDemandLimit: any number
+	shares   int        // how many partitions have joined
+	line     []*Share   // the shares that wait for a turn, in order; empty while there is room
+	turns    []*Share   // the shares that have a turn
+	served   []*Share   // the shares of which the member may hold queue records
 }
 
 // Budgets has the budgets of one connection. Only one goroutine uses it. The zero value is ready to use.
@@ -65,7 +66,7 @@ func (bs *Budgets) Leave(s *Share) {
 		delete(bs.all, s.key)
 	}
 	b.mu.Lock()
-	defer b.callAndUnlock()
+	defer b.grantTurnsAndUnlock()
 	s.endTurn()
 	s.use(-s.used)
 	b.unsent -= s.unsent
@@ -74,7 +75,8 @@ func (bs *Budgets) Leave(s *Share) {
 	s.state = left
 }
 
-// Sweep lets the line pass the turns that the last Sweep has seen too, for example because their disk hangs.
+// Sweep releases the reservation of each turn that the previous Sweep has seen too, so that a slow partition, such as
+// one whose disk hangs, does not block the others.
 func (bs *Budgets) Sweep() {
 	for _, b := range bs.all {
 		b.mu.Lock()
@@ -85,34 +87,35 @@ func (bs *Budgets) Sweep() {
 				b.turns = without(b.turns, s)
 			}
 		}
-		b.callAndUnlock()
+		b.grantTurnsAndUnlock()
 	}
 }
 
 // Resize sets the size in bytes.
 func (b *Budget) Resize(size int64) {
 	b.mu.Lock()
-	defer b.callAndUnlock()
+	defer b.grantTurnsAndUnlock()
 	b.size = size
 }
 
-// Ask changes the demand, as wire.Credit.Records does. The caller holds no lock.
+// Ask adds records to the demand, as wire.Credit.Records does. 0 and wire.NoDemandLimit replace the demand instead. The
+// caller must hold no lock.
 func (b *Budget) Ask(records uint32) {
 	n := int(min(records, wire.NoDemandLimit))
 	if n > 0 {
-		b.tellServed()
+		b.notifyServed()
 	}
 	b.mu.Lock()
-	defer b.callAndUnlock()
-	if n == 0 || n == wire.NoDemandLimit || !b.onDemand() {
+	defer b.grantTurnsAndUnlock()
+	if n == 0 || n == wire.NoDemandLimit || !b.limitsRecords() {
 		b.demand = n
 	} else {
 		b.demand = min(b.demand+n, wire.NoDemandLimit-1)
 	}
 }
 
-// tellServed calls Asked. Only a partition that has sent records can have learned to avoid the worker.
-func (b *Budget) tellServed() {
+// notifyServed calls Asked on the partitions that have sent records. Only those can have learned to avoid the worker.
+func (b *Budget) notifyServed() {
 	b.mu.Lock()
 	served := b.served
 	b.served = nil
@@ -136,17 +139,18 @@ func (b *Budget) Demand() int {
 	return b.demand
 }
 
-func (b *Budget) onDemand() bool { return b.demand < wire.NoDemandLimit }
+// limitsRecords reports whether the member limits the number of records, and not only the bytes.
+func (b *Budget) limitsRecords() bool { return b.demand < wire.NoDemandLimit }
 
 // hasRoom reports whether another turn may begin. A turn may use the whole demand, so then there is one at a time.
 func (b *Budget) hasRoom() bool {
 	hasFreeDemand := b.demand > 0 && len(b.turns) == 0
-	wanted := !b.onDemand() || hasFreeDemand
+	wanted := !b.limitsRecords() || hasFreeDemand
 	return wanted && b.used+b.reserved < b.size && b.unsent+b.reserved < MostUnsent
 }
 
-// call gives turns to the line, as long as there is room.
-func (b *Budget) call() {
+// grantTurns gives turns to the waiting shares, as long as there is room.
+func (b *Budget) grantTurns() {
 	for len(b.line) > 0 && b.hasRoom() {
 		s := b.line[0]
 		b.line[0] = nil
@@ -156,8 +160,8 @@ func (b *Budget) call() {
 	}
 }
 
-func (b *Budget) callAndUnlock() {
-	b.call()
+func (b *Budget) grantTurnsAndUnlock() {
+	b.grantTurns()
 	b.mu.Unlock()
 }
 

@@ -8,21 +8,23 @@ import (
 
 // Partition sends the records of a share.
 type Partition interface {
-	// Called says that the share has waited and has a turn now. The partition calls Claim or Pass later. Called runs with
-	// the lock of the budget, and must not block.
+	// Called tells the partition that its waiting share has got a turn. The partition calls Claim or Pass later. Called
+	// runs with the lock of the budget held, and must not block.
 	Called()
-	// Asked says that the worker asks for records. It reports whether the worker holds some of this partition.
+	// Asked tells the partition that the worker asks for records. It reports whether the worker holds records of this
+	// partition.
 	Asked() (holds bool)
 }
 
+// state is the step at which a share is.
 type state uint8
 
 const (
-	idle    state = iota
-	waiting       // it stands in the line
-	called        // it has a turn
-	claimed       // and builds its frame
-	left
+	idle    state = iota // it has no turn, and wants none
+	waiting              // it waits in Budget.line
+	called               // it has a turn
+	claimed              // it has a turn, and builds its frame
+	left                 // it has left the budget
 )
 
 // Share is the part of one partition in a budget. Its exported methods take the lock of the budget; the others need it.
@@ -32,21 +34,21 @@ type Share struct {
 	partition Partition
 
 	state                  state
-	used, reserved, unsent int64
-	sweeps                 int // during its turn
+	used, reserved, unsent int64 // its part of these fields of the Budget
+	sweeps                 int   // how many sweeps have seen its current turn
 	paused                 bool
-	served                 bool // it stands in Budget.served
+	served                 bool // it is in Budget.served
 }
 
-// Claim asks for a turn for one frame of about so many bytes. It returns how many bytes the budget has left; Spend or Pass
-// then ends the turn. If it returns 0, the share waits until it is called.
+// Claim asks for a turn to send one frame of about this many bytes. It returns how many bytes the budget has left;
+// Spend or Pass then ends the turn. If it returns 0, the share waits for Partition.Called.
 func (s *Share) Claim(bytes int) (room int) {
 	b := s.Budget
 	b.mu.Lock()
-	defer b.callAndUnlock()
+	defer b.grantTurnsAndUnlock()
 	if s.state == claimed { // the last claim has led to no frame
 		s.endTurn()
-		b.call()
+		b.grantTurns()
 	}
 	if s.state == idle && !s.waitIfFull() {
 		s.beginTurn()
@@ -66,11 +68,11 @@ func (s *Share) Claim(bytes int) (room int) {
 	return int(min(free, MostUnsent))
 }
 
-// Fits reports whether the frame of a claim may still be sent. Other frames may have been larger than expected. If not, the
-// share waits until it is called.
+// Fits reports whether the frame of a claim may still be sent. Other frames may have been larger than expected. If not,
+// the share waits until it is called.
 func (s *Share) Fits() bool {
 	s.Budget.mu.Lock()
-	defer s.Budget.callAndUnlock()
+	defer s.Budget.grantTurnsAndUnlock()
 	full := s.state == claimed && s.Budget.used >= s.limit()
 	if full {
 		s.waitFirst()
@@ -78,7 +80,7 @@ func (s *Share) Fits() bool {
 	return !full
 }
 
-// Waits puts the share into the line if the budget has no room, and reports whether it stands there.
+// Waits makes an idle share wait for a turn if the budget has no room, and reports whether the share waits.
 func (s *Share) Waits() bool {
 	s.Budget.mu.Lock()
 	defer s.Budget.mu.Unlock()
@@ -92,14 +94,14 @@ func (s *Share) Waits() bool {
 func (s *Share) Spend(bytes, jobs int) {
 	b := s.Budget
 	b.mu.Lock()
-	defer b.callAndUnlock()
+	defer b.grantTurnsAndUnlock()
 	if s.state == left {
 		return
 	}
 	s.endTurn()
 	s.use(int64(bytes))
-	b.frame = max(int64(bytes), b.frame-b.frame/8, leastTurn)
-	if b.onDemand() {
+	b.frame = max(int64(bytes), b.frame-b.frame/8, minTurnBytes)
+	if b.limitsRecords() {
 		b.demand = max(0, b.demand-jobs)
 	}
 	if jobs > 0 {
@@ -110,21 +112,21 @@ func (s *Share) Spend(bytes, jobs int) {
 // Pass ends the turn, if the share has one, without a frame.
 func (s *Share) Pass() {
 	s.Budget.mu.Lock()
-	defer s.Budget.callAndUnlock()
+	defer s.Budget.grantTurnsAndUnlock()
 	s.endTurn()
 }
 
 // Credit frees bytes that the member has processed.
 func (s *Share) Credit(bytes uint64) {
 	s.Budget.mu.Lock()
-	defer s.Budget.callAndUnlock()
+	defer s.Budget.grantTurnsAndUnlock()
 	s.use(-int64(min(bytes, uint64(s.used))))
 }
 
 // Pause says whether the member has put the frames of the partition aside. They use no room meanwhile.
 func (s *Share) Pause(paused bool) {
 	s.Budget.mu.Lock()
-	defer s.Budget.callAndUnlock()
+	defer s.Budget.grantTurnsAndUnlock()
 	used := s.used
 	s.use(-used)
 	s.paused = paused
@@ -134,18 +136,18 @@ func (s *Share) Pause(paused bool) {
 // SetUnsent says how many bytes of the share are on their way to the connection. MostUnsent stops all shares.
 func (s *Share) SetUnsent(bytes int) {
 	s.Budget.mu.Lock()
-	defer s.Budget.callAndUnlock()
+	defer s.Budget.grantTurnsAndUnlock()
 	if s.state != left {
 		s.Budget.unsent += int64(bytes) - s.unsent
 		s.unsent = int64(bytes)
 	}
 }
 
-// late reports whether the line has passed the turn of the share.
+// late reports whether the turn has lasted so long that Sweep has released its reservation.
 func (s *Share) late() bool { return s.sweeps > 1 }
 
-// limit is below how many used bytes the share may send. Others have taken the room of a late turn, so it gets more.
-// Otherwise a partition that is always slow would starve.
+// limit returns the value of Budget.used below which the share may send. Other shares have taken the room of a late
+// turn, so its limit is higher. Otherwise a partition that is always slow would starve.
 func (s *Share) limit() int64 {
 	if s.late() {
 		return s.Budget.size + 2*wire.MaxBatch
@@ -161,7 +163,7 @@ func (s *Share) waitIfFull() bool {
 	return s.state == waiting
 }
 
-// waitFirst exchanges the turn for the first place in the line.
+// waitFirst gives up the turn, and makes the share the first to get the next one.
 func (s *Share) waitFirst() {
 	s.endTurn()
 	s.state = waiting
@@ -183,11 +185,13 @@ func (s *Share) endTurn() {
 	}
 }
 
+// reserve sets the reservation of the share.
 func (s *Share) reserve(bytes int64) {
 	s.Budget.reserved += bytes - s.reserved
 	s.reserved = bytes
 }
 
+// use adds bytes, which may be negative, to what the share uses.
 func (s *Share) use(bytes int64) {
 	s.used += bytes
 	if !s.paused {
