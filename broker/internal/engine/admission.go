@@ -18,20 +18,20 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// gate is the admission that every record passes on its way into a log, whether a client publishes it, a backup restores it, or the node
-// copies it as a dead letter. This is where a publish is authorized:
+// gate is the check that every record passes on its way into a log, whether a client publishes it, a backup restores
+// it, or the node copies it as a dead letter. This is where a publish is authorized:
 //
 //   - The stream is not sealed.
 //   - The stream captures the subject, and the client may publish it.
 //   - A new record has a time that every protocol can express, and is within the stream's limit. A copy of a stored
 //     record keeps its time, and may have any size: a refusal would lose it, or block its queue.
-//   - A header that removes all older records needs the right to erase them.
-//   - A key of a key-value store needs the right to publish the store's subject.
+//   - A header that removes all older records needs the permission to erase them.
+//   - A key of a KV bucket needs the permission to publish the bucket's subject.
 type gate struct {
 	caller   *Caller // nil: the node copies a record for a client that has passed Caller.MayForward
 	restores bool    // the records may also have subjects that the stream has captured before
 
-	// The last subject that passed, with the stream and the rules as they were then.
+	// A cache: the last subject that passed, with the stream and the ACLs as they were then.
 	subject []byte
 	stream  *catalog.Stream
 	rules   *access.Rules
@@ -40,17 +40,18 @@ type gate struct {
 
 // Workspace has the buffers that the admission of a batch needs. Producers that run on the same goroutine share one.
 type Workspace struct {
-	patient  bool                // no event loop waits, so a batch may take long
-	raw      []byte              // the records of a compressed batch
-	subjects map[string]struct{} // the allowed subjects of a mixed batch
-	ids      []byte              // the result of scopeIDs
-	named    []byte              // scratch of scopeIDs
-	keys     raft.Keys           // the result of keysOf
-	headers  []wire.Header       // scratch of checkDelays
+	mayTakeLong bool                // the caller is not an event loop, so a batch may take long
+	raw         []byte              // the records of a compressed batch
+	subjects    map[string]struct{} // the allowed subjects of a mixed batch
+	ids         []byte              // the result of scopeIDs
+	named       []byte              // scratch of scopeIDs
+	keys        raft.Keys           // the result of keysOf
+	headers     []wire.Header       // scratch of checkDelays
 }
 
-// pass decides about the records of a batch whose checksum is right. It returns them; they are valid until the next use of w.
-func (g *gate) pass(w *Workspace, st *catalog.Stream, b *wire.Batch) (raw []byte, err error) {
+// check applies the gate to the records of a batch whose checksum is right. It returns the decompressed records, which
+// are valid until the next use of w.
+func (g *gate) check(w *Workspace, st *catalog.Stream, b *wire.Batch) (raw []byte, err error) {
 	if st.Sealed {
 		return nil, st.SealedError("takes no more records")
 	}
@@ -59,12 +60,13 @@ func (g *gate) pass(w *Workspace, st *catalog.Stream, b *wire.Batch) (raw []byte
 			return nil, err
 		}
 	}
-	// A compressed batch is stored as it came. It is opened here once, up to MaxBatch, since records that do not decode would fail at every
-	// reader.
+	// A compressed batch is stored as it came. It is decompressed here once, up to MaxBatch, because records that do
+	// not decode would fail at every reader.
 	if b.Compressed() && w.raw == nil {
 		w.raw = make([]byte, 0, wire.MaxBatch)
 	}
-	if raw, err = b.Raw(w.raw); err == nil {
+	raw, err = b.Raw(w.raw)
+	if err == nil {
 		err = b.Check(raw)
 	}
 	if err != nil {
@@ -80,18 +82,19 @@ func (g *gate) pass(w *Workspace, st *catalog.Stream, b *wire.Batch) (raw []byte
 			return nil, err
 		}
 	}
-	if b.Headers() && bytes.Contains(raw, []byte(streamrules.RollupHeader)) && first(b.Iterate(raw), removesAll) >= 0 {
+	if b.Headers() && bytes.Contains(raw, []byte(streamrules.RollupHeader)) && indexOfFirst(b.Iterate(raw), removesAll) >= 0 {
 		if g.caller == nil {
-			return nil, &wire.Error{Code: wire.CodeDenied, Message: "the node copies no record with the header " + streamrules.RollupHeader}
+			return nil, &wire.Error{Code: wire.CodeDenied,
+				Message: "the node copies no record with the header " + streamrules.RollupHeader}
 		}
 		if err := g.caller.May(auth.EraseRecords, st.Name, st.AllSubjects()...); err != nil {
-			return nil, &RecordError{Index: first(b.Iterate(raw), removesAll), Err: err}
+			return nil, &RecordError{Index: indexOfFirst(b.Iterate(raw), removesAll), Err: err}
 		}
 	}
 	guardsKeys := g.caller != nil && st.KeepLatest > 0 && !g.keys
-	if guardsKeys && first(b.Iterate(raw), (*wire.Record).HasKey) >= 0 {
+	if guardsKeys && indexOfFirst(b.Iterate(raw), (*wire.Record).HasKey) >= 0 {
 		if err := g.caller.mayChangeKeys(st); err != nil {
-			return nil, &RecordError{Index: first(b.Iterate(raw), (*wire.Record).HasKey), Err: err}
+			return nil, &RecordError{Index: indexOfFirst(b.Iterate(raw), (*wire.Record).HasKey), Err: err}
 		}
 		g.keys = true
 	}
@@ -104,10 +107,11 @@ func checkSizes(st *catalog.Stream, b *wire.Batch, raw []byte) error {
 		return nil
 	}
 	var refusal *wire.Error
-	refused := make([]byte, (b.Count+7)/8)
+	refused := make([]byte, (b.Count+7)/8) // a bitmap
 	it := b.Iterate(raw)
 	for rec := (wire.Record{}); it.Next(&rec); {
-		if e, large := errors.AsType[*wire.Error](st.RecordLimit.Check(st.Name, wire.Size{Record: rec.Size(), Batch: len(b.Bytes)})); large {
+		size := wire.Size{Record: rec.Size(), Batch: len(b.Bytes)}
+		if e, large := errors.AsType[*wire.Error](st.RecordLimit.Check(st.Name, size)); large {
 			refusal = cmp.Or(refusal, e)
 			refused[rec.OffsetDelta/8] |= 1 << (rec.OffsetDelta % 8)
 		}
@@ -119,10 +123,10 @@ func checkSizes(st *catalog.Stream, b *wire.Batch, raw []byte) error {
 	return refusal
 }
 
-// first returns the index of the first record for which is holds, or -1.
-func first(it wire.Iterator, is func(*wire.Record) bool) int {
+// indexOfFirst returns the index of the first record that matches, or -1.
+func indexOfFirst(it wire.Iterator, matches func(*wire.Record) bool) int {
 	for rec := (wire.Record{}); it.Next(&rec); {
-		if is(&rec) {
+		if matches(&rec) {
 			return int(rec.OffsetDelta)
 		}
 	}
@@ -139,8 +143,8 @@ func (e *RecordError) Error() string { return e.Err.Error() }
 
 func (e *RecordError) Unwrap() error { return e.Err }
 
-// removesAll reports whether a record replaces all older ones for clients of NATS. With the value "sub" it replaces only those of its own subject,
-// which is how these clients remove a key.
+// removesAll reports whether a record has a NATS rollup header that replaces all older records of the stream. With the
+// value "sub", it replaces only those of its own subject, which is how NATS clients remove a key.
 func removesAll(r *wire.Record) bool {
 	for h := range r.Headers {
 		if string(h.Name) == streamrules.RollupHeader && string(h.Value) != "sub" {
@@ -150,8 +154,8 @@ func removesAll(r *wire.Record) bool {
 	return false
 }
 
-// mayChangeKeys returns an error if the stream is a key-value store, and the client may not publish its subject, which is its name. A record
-// replaces the older ones with its key, whatever their subjects are.
+// mayChangeKeys returns an error if the stream is a KV bucket, and the client may not publish the bucket's subject,
+// which is its name. A record replaces the older ones with its key, whatever their subjects are.
 func (c *Caller) mayChangeKeys(st *catalog.Stream) error {
 	if st.KeepLatest == 0 || !st.MayHave(st.Name) {
 		return nil
@@ -165,8 +169,8 @@ func (c *Caller) mayChangeKeys(st *catalog.Stream) error {
 	return err
 }
 
-// MayForward returns an error unless the client may have the node publish records with any key under subjects that match the filters: dead
-// letters, or records that were dead letters.
+// MayForward returns an error unless the node may publish for the client, with any key, to subjects that match the
+// filters. The node does that for dead letters and for redrives.
 func (c *Caller) MayForward(filters ...string) error {
 	if err := c.May(auth.Publish, "", filters...); err != nil {
 		return err
@@ -184,12 +188,12 @@ func (c *Caller) MayForward(filters ...string) error {
 // SubjectError says that a stream does not capture a subject. It unwraps to the error that native clients get.
 type SubjectError struct {
 	Subject string
-	told    *wire.Error
+	wireErr *wire.Error
 }
 
-func (e *SubjectError) Error() string { return e.told.Error() }
+func (e *SubjectError) Error() string { return e.wireErr.Error() }
 
-func (e *SubjectError) Unwrap() error { return e.told }
+func (e *SubjectError) Unwrap() error { return e.wireErr }
 
 // allow decides whether a record of this subject may be stored in the stream.
 func (g *gate) allow(st *catalog.Stream, subject []byte) error {
@@ -210,12 +214,16 @@ func (g *gate) allow(st *catalog.Stream, subject []byte) error {
 		return err
 	}
 	if !st.Captures(name) && !(g.restores && st.MayHave(name)) {
-		e := &wire.Error{Code: wire.CodeSubjectMismatch, Subject: strings.Clone(string(name)),
-			Message: fmt.Sprintf("subject %q is not captured by stream %q (%q): ask METADATA for its stream", name, st.Name, st.Subjects)}
+		e := &wire.Error{
+			Code:    wire.CodeSubjectMismatch,
+			Subject: strings.Clone(string(name)),
+			Message: fmt.Sprintf("subject %q is not captured by stream %q (%q): ask METADATA for its stream",
+				name, st.Name, st.Subjects),
+		}
 		if st.MayHave(name) {
 			e.Value = wire.SubjectRemoved
 		}
-		return &SubjectError{name, e}
+		return &SubjectError{Subject: name, wireErr: e}
 	}
 	if g.caller != nil {
 		if err := g.caller.May(auth.Publish, "", name); err != nil {
@@ -227,15 +235,16 @@ func (g *gate) allow(st *catalog.Stream, subject []byte) error {
 }
 
 const (
-	// mixedSubjects is how many allowed subjects of a mixed batch are remembered if the stream has few filters. Other subjects are compared
-	// again whenever they come.
+	// mixedSubjects is how many allowed subjects of a mixed batch are cached if the stream has few filters. Other
+	// subjects are checked again each time.
 	mixedSubjects = 1024
-	// MostMatches is how many comparisons of a subject with a filter one mixed batch may cost the loop. They take 7 to 15 ms. With up to 16
-	// filters no batch needs as many.
+	// MostMatches is how many comparisons of a subject with a filter one mixed batch may cost the event loop. They take
+	// 7 to 15 ms. With up to 16 filters, no batch needs as many.
 	MostMatches = 1 << 20
 )
 
-// allowAll decides for each record of a mixed batch, but only once for each subject: a few bytes can hold tens of thousands of records.
+// allowAll calls allow for the records of a mixed batch, which has several subjects. It checks each subject only once,
+// because a few compressed bytes can hold tens of thousands of records.
 func (g *gate) allowAll(w *Workspace, st *catalog.Stream, it wire.Iterator) error {
 	if w.subjects == nil {
 		w.subjects = make(map[string]struct{})
@@ -260,9 +269,11 @@ func (g *gate) allowAll(w *Workspace, st *catalog.Stream, it wire.Iterator) erro
 			continue
 		}
 		matches += filters
-		if matches > MostMatches && !w.patient {
+		if matches > MostMatches && !w.mayTakeLong {
 			return &wire.Error{Code: wire.CodeLimit, Value: uint64(MostMatches / filters),
-				Message: fmt.Sprintf("more than %d subjects in one batch, for %d filters of the stream and of the ACLs: send smaller batches", MostMatches/filters, filters)}
+				Message: fmt.Sprintf(
+					"more than %d subjects in one batch, for %d filters of the stream and of the ACLs: send smaller batches",
+					MostMatches/filters, filters)}
 		}
 		if err := g.allow(st, rec.Subject); err != nil {
 			return &RecordError{Index: int(rec.OffsetDelta), Err: err}
@@ -274,7 +285,7 @@ func (g *gate) allowAll(w *Workspace, st *catalog.Stream, it wire.Iterator) erro
 	return nil
 }
 
-// checkDelays refuses a delay after which no queue could deliver.
+// checkDelays refuses a record whose delay is so long that retention would delete it before a queue could deliver it.
 func (w *Workspace) checkDelays(st *catalog.Stream, it wire.Iterator) error {
 	defer func() { clear(w.headers[:cap(w.headers)]) }() // they refer to the batch
 	for rec := (wire.Record{}); it.Next(&rec); {

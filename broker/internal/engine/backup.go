@@ -12,31 +12,36 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// SavedPartition has the fields of SavePartitionResponse in the admin API.
+// SavedPartition is a page of the consumers of a partition, for a backup. It has the fields of SavePartitionResponse in
+// the admin API.
 type SavedPartition struct {
 	Consumers [][]byte
 	Next      string // the name of the last consumer; empty if no more follow
-	Withheld  bool
+	Withheld  bool   // some consumers are left out, because the client may not see them
 	Removals  uint64
 	Deletions uint64
 	Consumed  []byte
 }
 
-// mostPageBytes ends a page that long ids of Kafka groups have enlarged.
+// mostPageBytes limits a page again after the ids of Kafka groups, which can be long, were added to it.
 const mostPageBytes = 2 << 20
 
-// SavePartition returns the first consumers of a partition whose names follow after, as far as the client may see them.
-func (c *Caller) SavePartition(ctx context.Context, stream uint64, partition uint32, after string) (out SavedPartition, err error) {
-	st, err := c.byNumber(ctx, auth.Describe, stream)
+// SavePartition returns a page of the consumers of a partition whose names sort after the given one, as far as the
+// client may see them.
+func (c *Caller) SavePartition(ctx context.Context, stream uint64, partition uint32,
+	after string) (out SavedPartition, err error) {
+	st, err := c.authorizedStream(ctx, auth.Describe, stream)
 	if err != nil {
 		return out, err
 	}
-	for size := 0; len(out.Consumers) == 0; {
+	size := 0
+	for len(out.Consumers) == 0 {
 		page, err := c.engine.consumers.Save(ctx, st, partition, after)
 		if err != nil {
 			return out, err
 		}
-		out.Removals, out.Deletions = page.Removals, page.Deletions
+		out.Removals = page.Removals
+		out.Deletions = page.Deletions
 		if after == "" && len(page.Consumed) > 0 {
 			out.Consumed, _ = page.Consumed.MarshalText() // it cannot fail
 		}
@@ -71,8 +76,10 @@ type RestoredConsumer struct {
 	StartsOver bool   // the catalog has a consumer with its name, which the offsets do not fit
 }
 
+// startsOver reports whether the catalog has a consumer with this name that will not continue the saved progress.
 func startsOver(state *catalog.State, st *catalog.Stream, one *saved.Consumer) bool {
-	if ofKafkaOrNATS := one.Committed || one.Note != ""; ofKafkaOrNATS {
+	ofKafkaOrNATS := one.Committed || one.Note != ""
+	if ofKafkaOrNATS {
 		return false
 	}
 	stream := st.ForConsumers()
@@ -81,13 +88,15 @@ func startsOver(state *catalog.State, st *catalog.Stream, one *saved.Consumer) b
 }
 
 // RestoreConsumer adds a consumer from a backup to a partition.
-func (c *Caller) RestoreConsumer(ctx context.Context, stream uint64, partition uint32, data []byte) (out RestoredConsumer, err error) {
+func (c *Caller) RestoreConsumer(ctx context.Context, stream uint64, partition uint32,
+	data []byte) (out RestoredConsumer, err error) {
 	en := c.engine
-	st, err := c.byNumber(ctx, auth.CreateStream, stream)
+	st, err := c.authorizedStream(ctx, auth.CreateStream, stream)
 	if err != nil {
 		return out, err
 	}
-	one, halted, made, err := c.admitSaved(ctx, st, data, true)
+	const keepsCreator = true
+	one, halted, made, err := c.admitSaved(ctx, st, data, keepsCreator)
 	if err != nil {
 		return out, err
 	}
@@ -95,23 +104,28 @@ func (c *Caller) RestoreConsumer(ctx context.Context, stream uint64, partition u
 	if err := en.consumers.Restore(ctx, st, partition, one); err != nil {
 		return out, err
 	}
-	return RestoredConsumer{halted, startsOver(en.Catalog.State(), st, one)}, c.Groups().Restore(ctx, st, one)
+	out = RestoredConsumer{Halted: halted, StartsOver: startsOver(en.Catalog.State(), st, one)}
+	return out, c.Groups().Restore(ctx, st, one)
 }
 
-// admitSaved decodes a consumer, and decides whether the client may bring it into a stream. Without an error, the caller
-// calls made, as for Reserve. The other results and keepsCreator are those of adopt.
-func (c *Caller) admitSaved(ctx context.Context, st *catalog.Stream, data []byte, keepsCreator bool) (one *saved.Consumer, halted string, made func(), err error) {
+// admitSaved decodes a consumer, and decides whether the client may bring it into a stream. Without an error, the
+// caller must call made, as for Reserve. For halted and keepsCreator, see adopt.
+func (c *Caller) admitSaved(ctx context.Context, st *catalog.Stream, data []byte,
+	keepsCreator bool) (one *saved.Consumer, halted string, made func(), err error) {
 	en := c.engine
-	if one, err = saved.Decode(data); err == nil && one.Note != "" {
+	one, err = saved.Decode(data)
+	if err == nil && one.Note != "" {
 		halted, err = c.adopt(st, one, keepsCreator)
 	}
 	if err != nil {
-		return one, "", nil, &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("the consumer is not valid: %v", err)}
+		return one, "", nil, &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf(
+			"the consumer is not valid: %v", err)}
 	}
 	if err := en.consumers.MayRestore(ctx, st, one, c.Applicant()); err != nil {
 		return one, "", nil, err
 	}
-	if made, err = c.Reserve(ctx, auth.Consumers, one.Name); err != nil {
+	made, err = c.Reserve(ctx, auth.Consumers, one.Name)
+	if err != nil {
 		return one, "", nil, err
 	}
 	return one, halted, made, nil
@@ -123,8 +137,10 @@ func (c *Caller) admitSaved(ctx context.Context, st *catalog.Stream, data []byte
 // The NATS front end provides it, because only that knows the settings.
 type AdoptNATS func(st *catalog.Stream, c *saved.Consumer, by *auth.Identity) (creator *auth.Identity, err error)
 
-// adopt checks a NATS consumer. A push consumer delivers with the permissions of its creator, and anybody can write a
-// backup. So only an administrator can keep the creator. Any other client becomes the creator itself.
+// adopt checks a saved NATS consumer, and decides who its creator is. A push consumer delivers with the permissions of
+// its creator, and anybody can write a backup. So only an administrator can keep the creator, and only with
+// keepsCreator. Any other client becomes the creator itself. halted says why the creator's credential is not valid, if
+// so.
 func (c *Caller) adopt(st *catalog.Stream, one *saved.Consumer, keepsCreator bool) (halted string, err error) {
 	by := new(c.engine.guard.AsCreator(c.id))
 	if keepsCreator && c.Could(auth.ChangeAccess, "") {
@@ -141,15 +157,16 @@ func (c *Caller) adopt(st *catalog.Stream, one *saved.Consumer, keepsCreator boo
 
 // RemoveRestoredConsumers removes all consumers from a partition of a stream that is being restored.
 func (c *Caller) RemoveRestoredConsumers(ctx context.Context, stream uint64, partition uint32) error {
-	st, err := c.byNumber(ctx, auth.CreateStream, stream)
+	st, err := c.authorizedStream(ctx, auth.CreateStream, stream)
 	if err != nil {
 		return err
 	}
 	return c.engine.consumers.RemoveRestored(ctx, st, partition)
 }
 
-// byNumber returns a stream that is not deleted, if the client may do something with all its subjects.
-func (c *Caller) byNumber(ctx context.Context, action auth.Action, id uint64) (*catalog.Stream, error) {
+// authorizedStream returns the stream with this id, if it is not deleted and the client may do the action on all its
+// subjects.
+func (c *Caller) authorizedStream(ctx context.Context, action auth.Action, id uint64) (*catalog.Stream, error) {
 	st := c.engine.Catalog.State().Streams[id]
 	if st == nil || st.Deleted != 0 { // this node may lag
 		if err := c.engine.Catalog.Confirm(ctx); err != nil {

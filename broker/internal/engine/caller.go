@@ -12,20 +12,20 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Caller is the engine as one client uses it. Its methods authorize what they are about to touch, and write each act and each refusal to the
-// audit log. Only one goroutine at a time may use a Caller.
+// Caller runs the operations of the engine for one client. Its methods check the client's permissions, and write each
+// action and each refusal to the audit log. Only one goroutine at a time may use a Caller.
 type Caller struct {
 	engine    *Engine
 	id        auth.Identity
-	known     access.Answers // what the rules have said about the client
+	known     access.Answers // cached decisions of the ACLs about the client
 	unaudited bool
 }
 
-// As returns the engine for a client.
+// As returns a Caller for the client with this identity.
 func (en *Engine) As(id auth.Identity) *Caller { return &Caller{engine: en, id: id} }
 
-// Unaudited returns a Caller that leaves its acts out of the audit log. It is for the admin API, which writes a line for each call, with the
-// request. Refusals are written in any case.
+// Unaudited returns a Caller that leaves its actions out of the audit log. It is for the admin API, which logs each
+// call itself, with the request. Refusals are logged in any case.
 func (c *Caller) Unaudited() *Caller { return &Caller{engine: c.engine, id: c.id, unaudited: true} }
 
 // May returns an error if the client may not do something; see access.Guard.Authorize.
@@ -33,17 +33,19 @@ func (c *Caller) May(action auth.Action, resource string, subjects ...string) er
 	return c.engine.guard.Authorize(&c.known, &c.id, action, resource, subjects...)
 }
 
-// Could reports whether May would allow something. That it would not is no refusal.
+// Could reports whether May would allow something. It writes nothing to the audit log.
 func (c *Caller) Could(action auth.Action, resource string, subjects ...string) bool {
 	return c.MayUnaudited(action, resource, subjects...) == nil
 }
 
-// MayUnaudited is May for a list, which is no attempt to use what it leaves out. It writes no refusal to the audit log.
+// MayUnaudited decides like May, but writes no refusal to the audit log. It is for filtering a list: the client has not
+// tried to use the items that are left out.
 func (c *Caller) MayUnaudited(action auth.Action, resource string, subjects ...string) error {
 	return c.engine.guard.Decide(&c.known, &c.id, action, resource, subjects)
 }
 
-// Acted writes an act with its outcome to the audit log. details has no part of a record. It may wait for the log, so no event loop calls it.
+// Acted writes an action with its outcome to the audit log. details must contain no part of a record. Acted may wait
+// for the log, so it must not be called on an event loop.
 func (c *Caller) Acted(action auth.Action, resource, details string, err error) {
 	if !c.unaudited {
 		c.engine.guard.Audit.Acted(&c.id, string(action), resource, details, err)
@@ -53,7 +55,7 @@ func (c *Caller) Acted(action auth.Action, resource, details string, err error) 
 // user is the name of the client in the timeline.
 func (c *Caller) user() string { return timeline.UserOf(c.id.Name, c.id.Remote) }
 
-// ReadsAll reports whether the client may read every subject. That it may not is no refusal.
+// ReadsAll reports whether the client may read every subject. It writes nothing to the audit log.
 func (c *Caller) ReadsAll() bool {
 	_, standard := c.engine.Config().Authorizer.(auth.AllowClients)
 	return standard && c.Could(auth.Read, "", access.Everything...)
@@ -63,13 +65,13 @@ func (c *Caller) ReadsAll() bool {
 func (c *Caller) MayKnow(stream uint64) error {
 	st := c.engine.Catalog.State().Streams[stream]
 	if st == nil || !c.engine.guard.ByRules() {
-		return nil // if there is none, the request will be told so
+		return nil // the request itself fails if there is no such stream
 	}
 	return c.May(auth.Describe, fmt.Sprintf("#%d", stream), st.AllSubjects()...)
 }
 
-// MayIndirectly is May for a client that has the node act for it, as a consumer does. The node then publishes records with any key, so the right
-// to publish is that of MayForward.
+// MayIndirectly checks the permission of a client for which the node acts, as it does for the dead letters of a queue.
+// The node then publishes records with any key, so publishing is checked by MayForward. All else is checked by May.
 func (c *Caller) MayIndirectly(action auth.Action, resource string, subjects ...string) error {
 	if action == auth.Publish {
 		return c.MayForward(subjects...)
@@ -77,7 +79,8 @@ func (c *Caller) MayIndirectly(action auth.Action, resource string, subjects ...
 	return c.May(action, resource, subjects...)
 }
 
-// Stream returns the living stream with this name, as far as this node knows. A client without a right to it does not learn whether it exists.
+// Stream returns the stream with this name, unless it is deleted, as far as this node knows. A client without the
+// permission to describe it does not learn whether it exists.
 func (c *Caller) Stream(state *catalog.State, name string) (*catalog.Stream, error) {
 	if err := wire.ValidStreamName(name); err != nil {
 		return nil, err
@@ -92,16 +95,23 @@ func (c *Caller) Stream(state *catalog.State, name string) (*catalog.Stream, err
 	return st, nil
 }
 
-// Applicant returns the client as package consume judges it.
+// Applicant returns the client's identity and permissions in the form that package consume needs.
 func (c *Caller) Applicant() consume.Applicant {
-	return consume.Applicant{ID: c.id, May: c.MayIndirectly, ByRules: c.engine.guard.ByRules(), ReadsAll: c.ReadsAll(),
-		MayShare: c.MayShareGroup, Reserve: c.Reserve}
+	return consume.Applicant{
+		ID:       c.id,
+		May:      c.MayIndirectly,
+		ByRules:  c.engine.guard.ByRules(),
+		ReadsAll: c.ReadsAll(),
+		MayShare: c.MayShareGroup,
+		Reserve:  c.Reserve,
+	}
 }
 
 // Groups returns the Kafka groups as the client uses them.
 func (c *Caller) Groups() *groups.Client { return c.engine.Groups.For(c.id, c) }
 
-// MayShareGroup is groups.Client.MayShare.
+// MayShareGroup returns an error if a Kafka group keeps the client from using this consumer name in the stream; see
+// groups.Client.MayShare.
 func (c *Caller) MayShareGroup(name string, st *catalog.Stream) error {
 	return c.Groups().MayShare(name, st)
 }

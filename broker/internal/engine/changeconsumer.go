@@ -12,11 +12,11 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// ChangeConsumer moves, pauses or removes a consumer for a client that has the permissions for its scope. It protects the
-// Kafka groups of other teams, and keeps a group from expiring after a seek.
+// ChangeConsumer moves, pauses or removes a consumer for a client that has the permissions for its scope. It protects
+// the Kafka groups of other teams, and keeps a group from expiring after a seek.
 //
-// It returns the states before the change, of the partitions where it was made. The error can also say that some nodes do
-// not answer.
+// It returns the states before the change, of the partitions where it was made. The error can also say that some nodes
+// do not answer.
 func (c *Caller) ChangeConsumer(ctx context.Context, change api.ConsumerChange) ([]api.ConsumerState, error) {
 	en := c.engine
 	for _, id := range change.Streams {
@@ -26,12 +26,13 @@ func (c *Caller) ChangeConsumer(ctx context.Context, change api.ConsumerChange) 
 			}
 		}
 	}
-	if !change.Check && !change.Remove && change.PauseUntil == nil {
+	isSeek := !change.Remove && change.PauseUntil == nil
+	if isSeek && !change.Check {
 		if err := en.Groups.NoteSeek(ctx, change.Name); err != nil {
 			return nil, err
 		}
 	}
-	if change.ID != 0 {
+	if change.ID != 0 { // the consumer is in the catalog
 		return en.consumers.Definer.Change(ctx, &change, c.Applicant())
 	}
 	changed, err := en.consumers.ChangeConsumer(ctx, change)
@@ -41,8 +42,8 @@ func (c *Caller) ChangeConsumer(ctx context.Context, change api.ConsumerChange) 
 	return changed, err
 }
 
-// DeclareConsumer creates a consumer of the streams, with the client's permissions. Only with scope.ToUpdate may it change
-// an existing one.
+// DeclareConsumer creates a consumer of the streams, with the client's permissions. Only with scope.ToUpdate may it
+// change an existing one.
 func (c *Caller) DeclareConsumer(ctx context.Context, streams []*catalog.Stream, q *wire.Consume, intent scope.Intent) error {
 	who := c.Applicant()
 	who.Intent = intent

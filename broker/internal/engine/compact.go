@@ -37,14 +37,17 @@ const (
 	heldBackTime = 50 * time.Millisecond
 )
 
-// compact makes an update that turns on compaction for old.
-func (en *Engine) compact(ctx context.Context, old *catalog.Stream, update catalog.StreamUpdate, check bool, options []catalog.Option) (*catalog.Stream, error) {
+// compact applies an update that turns on compaction for the stream old, in the steps above. With check, it stops after
+// step 1 and a check of the nodes' memory, and changes nothing.
+func (en *Engine) compact(ctx context.Context, old *catalog.Stream, update catalog.StreamUpdate,
+	check bool, options []catalog.Option) (*catalog.Stream, error) {
 	update.Compact = true
 	update.Notes = streamnotes.KeyCheck.Clear(maps.Clone(update.Notes))
 	if len(old.Partitions) > 1 { // the stream may have grown, and until now clients could choose any partition for a key
 		streamnotes.Scattered.Set(update.Notes)
 	}
-	st, err := en.Catalog.UpdateStream(ctx, old.Name, update, withCheck(true, options)...)
+	const dryRun = true
+	st, err := en.Catalog.UpdateStream(ctx, old.Name, update, withCheck(dryRun, options)...)
 	if err != nil {
 		return nil, err
 	}
@@ -62,11 +65,13 @@ func (en *Engine) compact(ctx context.Context, old *catalog.Stream, update catal
 
 	checking, cancel := context.WithTimeout(ctx, keyCheckTime)
 	defer cancel()
-	noted, err := en.Catalog.UpdateStream(checking, old.Name, catalog.StreamUpdate{Notes: streamnotes.KeyCheck.Set(nil)}, catalog.WithETag(old.ETag()))
+	setNote := catalog.StreamUpdate{Notes: streamnotes.KeyCheck.Set(nil)}
+	noted, err := en.Catalog.UpdateStream(checking, old.Name, setNote, catalog.WithETag(old.ETag()))
 	if err != nil {
 		return nil, err
 	}
-	if err = en.prepareReplicas(checking, noted, plan); err == nil {
+	err = en.prepareReplicas(checking, noted, plan)
+	if err == nil {
 		_, err = en.surveyKeys(checking, noted)
 	}
 	if err == nil {
@@ -85,20 +90,20 @@ func notCompacted(st *catalog.Stream, code wire.Code, format string, args ...any
 		Message: fmt.Sprintf("stream %q cannot become compacted: ", st.Name) + fmt.Sprintf(format, args...)}
 }
 
-// notCompactedYet is notCompacted for a cause that passes.
+// notCompactedYet refuses to turn on compaction for a temporary reason, with a retriable error.
 func notCompactedYet(st *catalog.Stream, format string, args ...any) error {
 	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Stream: st.Name,
 		Message: fmt.Sprintf("stream %q is not compacted yet: ", st.Name) + fmt.Sprintf(format, args...)}
 }
 
-// keyPlan is the request of peer.AskKeyRoom.
+// keyPlan asks a node how much memory the keys of a stream would need there (peer.AskKeyRoom).
 type keyPlan struct {
 	Stream uint64   `json:"stream"`
 	Keep   uint32   `json:"keep"`
 	Keys   []uint64 `json:"keys"` // about how many each partition has
 }
 
-// keyRoom is the answer to it, in bytes.
+// keyRoom is the answer to a keyPlan, in bytes.
 type keyRoom struct {
 	Needed int64 `json:"needed"`
 	Free   int64 `json:"free"`
@@ -116,15 +121,18 @@ func (en *Engine) prepareReplicas(ctx context.Context, st *catalog.Stream, plan 
 		switch {
 		case r.Err != nil:
 			en.Log.Debug("a node does not confirm a check of keys", zap.Uint64("node", node), zap.Error(r.Err))
-			return notCompactedYet(st, "that needs all its replicas, and node %d does not answer: try again when it is back", node)
+			return notCompactedYet(st,
+				"that needs all its replicas, and node %d does not answer: try again when it is back", node)
 		case r.Reply.Needed > r.Reply.Free:
-			return notCompacted(st, wire.CodeLimit, "its keys need about %s of memory on node %d, which has %s left for keys: raise memory.limit, or purge records",
+			return notCompacted(st, wire.CodeLimit,
+				"its keys need about %s of memory on node %d, which has %s left for keys: raise memory.limit, or purge records",
 				prose.Size(uint64(r.Reply.Needed)), node, prose.Size(uint64(r.Reply.Free)))
 		}
 	}
 	return nil
 }
 
+// answerKeyRoom catches up with the catalog, and answers a keyPlan for this node's replicas.
 func (en *Engine) answerKeyRoom(ctx context.Context, plan keyPlan) (room keyRoom, err error) {
 	if err := en.replicas.CatchUp(ctx, plan.Stream); err != nil {
 		return room, err
@@ -143,7 +151,8 @@ func (en *Engine) answerKeyRoom(ctx context.Context, plan keyPlan) (room keyRoom
 func (en *Engine) endKeyCheck(name string) {
 	ctx, cancel := context.WithTimeout(en.Ctx, replica.ConfirmTime)
 	defer cancel()
-	if _, err := en.Catalog.UpdateStream(ctx, name, catalog.StreamUpdate{Notes: streamnotes.KeyCheck.Clear(nil)}); err != nil {
+	clearNote := catalog.StreamUpdate{Notes: streamnotes.KeyCheck.Clear(nil)}
+	if _, err := en.Catalog.UpdateStream(ctx, name, clearNote); err != nil {
 		en.Log.Debug("the check of a stream's keys ends later", zap.String("stream", name), zap.Error(err))
 	}
 }
@@ -167,7 +176,7 @@ func (en *Engine) EndKeyChecks() {
 	}
 }
 
-// keyRule says what becomes of a record without a key.
+// keyRule says what happens to a record without a key. Higher values are stricter.
 type keyRule uint8
 
 const (
@@ -192,14 +201,16 @@ func (p *Producer) admitKeyless(st *catalog.Stream, b *wire.Batch, raw []byte) e
 	p.admittedIn = st
 	rule := p.keyRuleIn(st)
 	switch {
-	case rule == keyOptional || first(b.Iterate(raw), func(r *wire.Record) bool { return !r.HasKey() }) < 0:
+	case rule == keyOptional || indexOfFirst(b.Iterate(raw), func(r *wire.Record) bool { return !r.HasKey() }) < 0:
 		return nil
 	case rule == keyAwaited:
 		return p.holdBack()
 	}
-	return &wire.Error{Code: wire.CodeBadBatch, Message: fmt.Sprintf("Stream %s keeps the newest record of each key, so a record needs a key.", st.Name)}
+	return &wire.Error{Code: wire.CodeBadBatch, Message: fmt.Sprintf(
+		"Stream %s keeps the newest record of each key, so a record needs a key.", st.Name)}
 }
 
+// holdBack returns an error that makes the client send its batch again in a moment.
 func (p *Producer) holdBack() error {
 	if err := p.part.CheckLeads(); err != nil {
 		return err
@@ -207,7 +218,7 @@ func (p *Producer) holdBack() error {
 	return &raft.UndecidedError{RetryAfter: heldBackTime}
 }
 
-// enqueueLocked gives a batch to Raft, unless the keyRule has changed since its admission.
+// enqueueLocked gives a batch to Raft, unless the keyRule has become stricter since the batch was admitted.
 func (p *Producer) enqueueLocked(batch *Batch, encoded []byte) error {
 	if st := p.engine.LatestOf(p.part); st != p.admittedIn && p.keyRuleIn(st) > p.keyRuleIn(p.admittedIn) {
 		return p.holdBack()

@@ -12,24 +12,27 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// farBehind is how many records the directory of keys may lack before it catches up. Partition remembers the keys of a few more.
+// farBehind is how many records the key index of a partition may lag before a conditional publish makes it catch up.
+// raft.Partition remembers the keys of a few more recent records than that.
 const farBehind = 1 << 13
 
-// learnTime is how long a client waits before it repeats a condition on a key that the node has to look up.
+// learnTime is how long a client waits before it retries a conditional publish whose key the node has to look up.
 const learnTime = 5 * time.Millisecond
 
-// damageTime is how long it waits if records of the key may be damaged.
+// damageTime is how long the client waits before it retries if records of the key may be corrupt.
 const damageTime = 100 * time.Millisecond
 
-// keysOf returns what conditions on keys need to know of a batch; nil if nobody uses them in this partition. raw has the records of b. The
-// result is valid until the next call.
+// keysOf returns what Raft needs to check conditional publishes: the hashes of the batch's keys, and for a conditional
+// batch, the stored state of its key. It returns nil if the partition does not track keys. raw has the records of b.
+// The result is valid until the next call.
 func (p *Producer) keysOf(w *Workspace, b *wire.Batch, raw []byte, c *wire.Conditions) (*raft.Keys, error) {
 	conditional := c != nil && c.Key != 0
 	compacted := p.part.Latest() != nil
 	switch {
 	case conditional && !compacted:
-		return nil, &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %q keeps all records: only a stream that keeps the newest "+
-			"records of each key can compare them", p.part.Stream().Name)}
+		return nil, &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf(
+			"stream %q keeps all records: only a stream that keeps the newest "+
+				"records of each key can compare them", p.part.Stream().Name)}
 	case !compacted, !conditional && !p.part.Raft.TracksKeys():
 		return nil, nil
 	}
@@ -70,11 +73,11 @@ func hashOfKey(key, subject []byte) uint64 {
 	return ^maphash.Bytes(replica.KeySeed, subject)
 }
 
-// scopeIDs returns the ids under which the partition remembers the records of a batch. They depend on the subject. Otherwise a client that
-// may publish to one subject could use up ids of another one, and the records there would be taken for duplicates. raw has the records of b.
-// The result is valid until the next call.
+// scopeIDs returns the IDs under which the partition deduplicates the records of a batch: each client's ID, hashed with
+// the subject. Otherwise a client that may publish to one subject could use up IDs of another one, and the records
+// there would count as duplicates. raw has the records of b. The result is valid until the next call.
 //
-// NATS has one set of ids for a whole stream. So with wholeStream the ids do not depend on the subject, and differ from all that do.
+// NATS has one set of IDs for a stream. So with wholeStream, the IDs are hashed without a subject.
 //
 // All nodes must compute the same ids, because a new leader looks for those that others have stored.
 func (w *Workspace) scopeIDs(b *wire.Batch, raw, ids []byte, wholeStream bool) []byte {

@@ -16,9 +16,11 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Copy is a place that may have records of a stream; see the message of that name in the admin API.
+// Copy is a place outside a stream that may have its records, such as a backup, and that an erasure does not reach. See
+// the message of that name in the admin API.
 //
-// Backups and mirrors are clients, so they register their copies. Each is a note of the stream, with a Copy as JSON.
+// Backups and mirrors are made by clients, so those clients register their copies. Each is stored as a note of the
+// stream, with a Copy as JSON.
 type Copy struct {
 	Kind    string `json:"kind"`
 	Place   string `json:"place"`
@@ -34,6 +36,7 @@ const (
 
 var registeredKinds = []string{"backup", "mirror", "restored stream"}
 
+// note returns the key of the note that registers the copy.
 func (c *Copy) note() streamnotes.Text {
 	return streamnotes.Copies.Of(fmt.Sprintf("%x", wire.IDOf(c.Kind+" "+c.Place)))
 }
@@ -50,7 +53,7 @@ func registeredCopies(st *catalog.Stream) (all []Copy) {
 
 // AddCopy registers a copy of a stream. It writes nothing if the copy is registered.
 func (c *Caller) AddCopy(ctx context.Context, stream uint64, kind, place string) error {
-	st, err := c.byNumber(ctx, auth.Read, stream)
+	st, err := c.authorizedStream(ctx, auth.Read, stream)
 	if err != nil {
 		return err
 	}
@@ -62,12 +65,14 @@ func (c *Caller) AddCopy(ctx context.Context, stream uint64, kind, place string)
 	switch {
 	case !slices.Contains(registeredKinds, kind) || !validPlace:
 		return &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf(
-			"a copy needs one of the kinds %q, and a place of up to %d bytes without control characters", registeredKinds, longestPlace)}
+			"a copy needs one of the kinds %q, and a place of up to %d bytes without control characters",
+			registeredKinds, longestPlace)}
 	case one.note().In(st.Notes) != "":
 		return nil
 	case len(registeredCopies(st)) >= mostCopies:
 		return &wire.Error{Code: wire.CodeLimit, Value: mostCopies, Message: fmt.Sprintf(
-			"stream %q has %d registered copies: remove old ones with `tidewire stream copies %[1]s --forget`", st.Name, mostCopies)}
+			"stream %q has %d registered copies: remove old ones with `tidewire stream copies %[1]s --forget`",
+			st.Name, mostCopies)}
 	}
 	note, err := json.Marshal(one)
 	if err == nil {
@@ -76,7 +81,8 @@ func (c *Caller) AddCopy(ctx context.Context, stream uint64, kind, place string)
 	return err
 }
 
-// noteFormerSource adds to the notes of a promotion that the source of a standby still has its records. It becomes the next standby.
+// noteFormerSource registers the source of a standby as a copy, in the notes of its promotion. That source still has
+// the records, and becomes the next standby.
 func (en *Engine) noteFormerSource(st *catalog.Stream, notes catalog.Notes) {
 	if st.Standby() && len(st.Notes)+len(notes) < catalog.MaxNotes {
 		one := Copy{Kind: "mirror", Place: st.Mirror.Source, Created: en.Config().Clock().UnixMilli()}
@@ -119,11 +125,13 @@ func (c *Caller) Copies(ctx context.Context, st *catalog.Stream, filter string) 
 	return slices.Compact(all), partial, nil
 }
 
-// deadLetters returns where the queues of a stream put the records that match a filter, once for each partition.
+// deadLetters returns the dead-letter subjects of the stream's queues that may get records which match the filter, once
+// for each partition.
 func (c *Caller) deadLetters(ctx context.Context, st *catalog.Stream, filter string) (all []Copy, partial bool) {
 	found, complete := c.engine.consumers.OfStream(ctx, st)
 	for _, q := range found {
-		if q.Config.DeadLetter == "" || !slices.ContainsFunc(q.Config.Filters, func(f string) bool { return wire.Overlap(f, filter) }) {
+		overlaps := func(f string) bool { return wire.Overlap(f, filter) }
+		if q.Config.DeadLetter == "" || !slices.ContainsFunc(q.Config.Filters, overlaps) {
 			continue
 		}
 		if scope.Authorize(c.MayUnaudited, q.Name, new(q.Scope().ToLook()), nil) != nil {
@@ -131,7 +139,8 @@ func (c *Caller) deadLetters(ctx context.Context, st *catalog.Stream, filter str
 			continue
 		}
 		one := Copy{Kind: "dead letters", Place: q.Config.DeadLetter, By: q.Name}
-		if to := c.engine.Catalog.State().StreamOf(one.Place); to != nil && c.Could(auth.Describe, to.Name, to.AllSubjects()...) {
+		to := c.engine.Catalog.State().StreamOf(one.Place)
+		if to != nil && c.Could(auth.Describe, to.Name, to.AllSubjects()...) {
 			one.Stream = to.Name
 		}
 		all = append(all, one)

@@ -16,7 +16,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/upkeep"
 )
 
-// Engine does what clients ask for, whatever protocol they speak.
+// Engine runs the operations that clients request, in any protocol. A node has one. As returns it for one client.
 type Engine struct {
 	*env.Env
 
@@ -34,7 +34,7 @@ type Engine struct {
 	roomMu  sync.Mutex // guards pending
 	pending int        // replicas of streams that are being created or undeleted
 
-	writables sync.Map // by the name of a quota, see writableBy
+	writables sync.Map // a cache, by the name of a quota; see writableBy
 	rates     quota.Streams
 
 	keyCount keyCount
@@ -45,8 +45,17 @@ type Engine struct {
 // New returns the Engine of a node. It starts nothing.
 func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers,
 	jb *upkeep.Jobs, pl *placement.Placer, adopt AdoptNATS) *Engine {
-	en := &Engine{Env: nodeEnv, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, jobs: jb, placer: pl,
-		adoptNATS: adopt}
+	en := &Engine{
+		Env:       nodeEnv,
+		disk:      dk,
+		guard:     gd,
+		peers:     ps,
+		replicas:  rs,
+		consumers: cs,
+		jobs:      jb,
+		placer:    pl,
+		adoptNATS: adopt,
+	}
 	en.Groups = groups.New(nodeEnv, dk, gd, ps, cs)
 	peer.Handle(ps, peer.AskClients, en.answerClients)
 	peer.Handle(ps, peer.AskUsage, en.usageHere)

@@ -13,12 +13,11 @@ import (
 	"github.com/tidewire/tidewire/internal/timeline"
 )
 
-// Erase begins to remove records of a stream from all replicas. From then on, no reader gets them. It refuses a stream that
-// moves records to an object store.
+// Erase begins to remove records of a stream from all replicas. From then on, no reader gets them. It refuses a stream
+// that moves records to an object store.
 //
-// With an error, it returns the partitions in which the erasure has begun.
-// Without an ID, the client cannot ask when the erasure has ended.
-// The client needs the right for all subjects of the stream, or for the filter.
+// Even with an error, it returns the partitions in which the erasure has begun. Without an ID in e, the client cannot
+// ask when the erasure has ended. The client needs the permission for all subjects of the stream, or for the filter.
 func (c *Caller) Erase(ctx context.Context, e api.Erase) ([]api.Erasure, error) {
 	en := c.engine
 	st := en.Catalog.State().Streams[e.Stream]
@@ -36,7 +35,7 @@ func (c *Caller) Erase(ctx context.Context, e api.Erase) ([]api.Erasure, error) 
 	return begun, err
 }
 
-// mayErase returns an error unless the client may erase all subjects of a stream, or those of a filter that is set.
+// mayErase returns an error unless the client may erase all subjects of a stream, or the filter if there is one.
 func (c *Caller) mayErase(st *catalog.Stream, filter string) error {
 	subjects := st.AllSubjects()
 	if filter != "" && !c.Could(auth.EraseRecords, st.Name, subjects...) {
@@ -45,9 +44,11 @@ func (c *Caller) mayErase(st *catalog.Stream, filter string) error {
 	return c.May(auth.EraseRecords, st.Name, subjects...)
 }
 
-// Remove takes records of a partition that this node leads from all readers. The client needs the rights of Erase: the records match the
-// filter, or the stream has dropped them before. details is for the audit log. With erase, the records also leave the disks without delay.
-func (c *Caller) Remove(ctx context.Context, p *replica.Partition, filter, details string, records offsets.Set, erase bool) error {
+// Remove hides records of a partition that this node leads from all readers. The client needs the same permission as
+// for Erase, so the records must match the filter, or be dropped from the stream already. details is for the audit log.
+// With erase, the records are also deleted from the disks without delay.
+func (c *Caller) Remove(ctx context.Context, p *replica.Partition, filter, details string,
+	records offsets.Set, erase bool) error {
 	st := c.engine.LatestOf(p)
 	if err := c.mayErase(st, filter); err != nil {
 		return err
@@ -64,23 +65,29 @@ func (c *Caller) Remove(ctx context.Context, p *replica.Partition, filter, detai
 	return err
 }
 
-// recordErasure adds an event if an erasure has begun. The node does not know yet whether a record matches. The event names
-// neither the key nor the subject. Outside the admin API, clients delete records as part of their work.
-func (c *Caller) recordErasure(st *catalog.Stream, did bool) {
-	e := timeline.Event{Kind: timeline.RecordsErased, User: c.user(), Name: st.Name, Streams: []timeline.Stream{{ID: st.ID, Name: st.Name}}}
+// recordErasure adds an event to the timeline if an erasure has begun, whether or not a record matches. The event names
+// neither the key nor the subject. Outside the admin API, clients delete records routinely, so those events are not
+// repeated.
+func (c *Caller) recordErasure(st *catalog.Stream, begun bool) {
+	e := timeline.Event{
+		Kind:    timeline.RecordsErased,
+		User:    c.user(),
+		Name:    st.Name,
+		Streams: []timeline.Stream{{ID: st.ID, Name: st.Name}},
+	}
 	switch {
-	case did && c.unaudited:
+	case begun && c.unaudited: // the admin API
 		c.engine.Timeline.Add(e)
-	case did:
+	case begun:
 		e.Kind = timeline.RecordsDeleted
 		c.engine.Timeline.AddUnlessRepeated(e)
 	}
 }
 
-// Jobs returns the part that deletes what retention does not keep.
+// Jobs returns the node's background jobs, such as retention.
 func (en *Engine) Jobs() *upkeep.Jobs { return en.jobs }
 
-// eraseDetails says for the audit log what an erasure concerns. A key is a part of a record, so it says only that there is one.
+// eraseDetails describes an erasure for the audit log. A key is record data, so it says only whether there is one.
 func eraseDetails(e *api.Erase, begun []api.Erasure) string {
 	details := fmt.Sprintf("subject %q, by key %t", e.Subject, len(e.Key) > 0)
 	for _, one := range begun {

@@ -18,6 +18,7 @@ func (en *Engine) StoreEvent(ctx context.Context, subject string, data []byte, i
 	if err := b.Append(subject, nil, data, nil, time.Now().UnixMilli()); err != nil {
 		return false, err
 	}
-	err = en.Forward(ctx, subject, nil, b.Finish(0, false), id[:])
+	const compress = false
+	err = en.Forward(ctx, subject, nil, b.Finish(0, compress), id[:])
 	return err == nil, err
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// forwardRequest is a batch that another node publishes in a partition that it leads.
+// forwardRequest asks the leader of a partition to publish a batch.
 type forwardRequest struct {
 	Stream    uint64 `json:"stream"`
 	Partition uint32 `json:"partition"`
@@ -20,15 +20,21 @@ type forwardRequest struct {
 	ID        []byte `json:"id,omitempty"`
 }
 
-// Forward publishes a batch of one record, wherever its partition is led. It is for records that the node copies for a client, which has
-// passed Caller.MayForward. If there is an id, and the partition has a record with it, that counts as published.
+// Forward publishes a batch of one record at the leader of its partition, on any node. It is for records that the node
+// copies for a client that has passed Caller.MayForward. If the partition already has a record with this id, Forward
+// succeeds without storing another.
 func (en *Engine) Forward(ctx context.Context, subject string, key, batch, id []byte) error {
 	st := en.Catalog.State().StreamOf(subject)
 	if st == nil {
 		return &wire.Error{Code: wire.CodeUnknownStream, Subject: subject,
 			Message: fmt.Sprintf("stream %q: does not exist: no stream captures this subject", subject)}
 	}
-	r := forwardRequest{Stream: st.ID, Partition: wire.PartitionOf(subject, key, uint32(len(st.Partitions))), Batch: batch, ID: id}
+	r := forwardRequest{
+		Stream:    st.ID,
+		Partition: wire.PartitionOf(subject, key, uint32(len(st.Partitions))),
+		Batch:     batch,
+		ID:        id,
+	}
 	if len(batch) > memory.LargeBytes {
 		err := en.forwardHere(ctx, r) // not through OnceAtLeader, which would encode the batch
 		if _, elsewhere := errors.AsType[*raft.NotLeaderError](err); !elsewhere {
@@ -38,8 +44,9 @@ func (en *Engine) Forward(ctx context.Context, subject string, key, batch, id []
 	return en.replicas.OnceAtLeader(ctx, st, r.Partition, peer.AskPublish, r, nil)
 }
 
-// holdCopy counts a large copy at the leader that stores it, so that producers wait. The copy itself has waited at its
-// sender. If it waited again, two nodes could wait for each other. The result is nil for small records.
+// holdCopy counts a large forwarded batch against the leader's memory budget, so that producers wait. The batch itself
+// does not wait: it has waited at its sender, and otherwise two nodes could wait for each other. The result is nil for
+// small records.
 func (en *Engine) holdCopy(records []byte) *memory.Reservation {
 	if len(records) <= memory.LargeBytes {
 		return nil
@@ -59,33 +66,35 @@ func (en *Engine) forwardHere(ctx context.Context, r forwardRequest) error {
 	defer en.holdCopy(r.Batch).Release()
 	for {
 		err := en.publishOwn(ctx, p, gate{}, r.Batch, r.ID, nil)
-		undecided, waits := errors.AsType[*raft.UndecidedError](err) // a record with this id is on its way
+		undecided, waits := errors.AsType[*raft.UndecidedError](err) // a record with this id is being replicated
 		if !waits || ctx.Err() != nil || !en.Pause(undecided.RetryAfter) {
 			return err
 		}
 	}
 }
 
-// PublishUnlessNewer publishes a batch of one record that the node has made, in a partition that it leads. It stores nothing if a record with the
-// same key or subject may have come from the offset end on.
-func (en *Engine) PublishUnlessNewer(ctx context.Context, p *replica.Partition, batch []byte, end uint64) (stored bool, err error) {
+// PublishUnlessNewer publishes a batch of one record that the node has made, in a partition that it leads. It stores
+// nothing if a record with the same key or subject may exist at or after the offset end.
+func (en *Engine) PublishUnlessNewer(ctx context.Context, p *replica.Partition, batch []byte,
+	end uint64) (stored bool, err error) {
 	c := wire.Conditions{AtOffset: true, Offset: end}
 	if p.Latest() != nil {
 		c = wire.Conditions{Key: wire.KeyFree}
 	}
 	for ctx.Err() == nil {
 		err := en.publishOwn(ctx, p, gate{restores: true}, batch, nil, new(c)) // it has the subject of a stored record
-		key, older := errors.AsType[*raft.KeyError](err)
-		_, newer := errors.AsType[*raft.OffsetError](err)
-		switch undecided, waits := errors.AsType[*raft.UndecidedError](err); {
+		key, keyConflict := errors.AsType[*raft.KeyError](err)
+		_, offsetConflict := errors.AsType[*raft.OffsetError](err)
+		undecided, waits := errors.AsType[*raft.UndecidedError](err)
+		switch {
 		case waits:
 			if p.Latest() != nil {
 				en.replicas.LearnKeys(p)
 			}
 			en.Pause(undecided.RetryAfter)
-		case older && c.Key == wire.KeyFree && uint64(key.Newest.End) <= end:
+		case keyConflict && c.Key == wire.KeyFree && uint64(key.Newest.End) <= end: // replace the older record
 			c = wire.Conditions{Key: wire.KeyAt, Offset: uint64(key.Newest.End - 1)}
-		case older || newer:
+		case keyConflict || offsetConflict:
 			return false, nil
 		default:
 			return err == nil, err
@@ -94,8 +103,9 @@ func (en *Engine) PublishUnlessNewer(ctx context.Context, p *replica.Partition, 
 	return false, ctx.Err()
 }
 
-// publishOwn publishes a batch with an id or with conditions, and returns when it is stored.
-func (en *Engine) publishOwn(ctx context.Context, p *replica.Partition, g gate, batch, id []byte, conditions *wire.Conditions) error {
+// publishOwn publishes a batch of the node itself, with an id or with conditions, and returns when it is stored.
+func (en *Engine) publishOwn(ctx context.Context, p *replica.Partition, g gate,
+	batch, id []byte, conditions *wire.Conditions) error {
 	b, err := wire.ParseBatch(batch)
 	if err != nil {
 		return err
@@ -106,7 +116,8 @@ func (en *Engine) publishOwn(ctx context.Context, p *replica.Partition, g gate, 
 		return err
 	}
 	own.Owner = own
-	if len(id) == wire.IDBytes { // not through Admit, which would change it: no client can use up this id
+	// Admit would hash the id with the subject. It stays unhashed, so that no client can use it up.
+	if len(id) == wire.IDBytes {
 		own.If = &wire.Conditions{IDs: id}
 	}
 	err = producer.Append(&own.Batch, batch)

@@ -7,36 +7,41 @@ import (
 )
 
 const (
-	// countTime is how long publishes wait for the first count at most. NATS clients give up after five seconds.
+	// countTime is the longest that publishes wait for the first count. NATS clients give up after five seconds.
 	countTime = 3 * time.Second
 	// countPause is the least time between two counts.
 	countPause = 500 * time.Millisecond
-	// largeKeyBytes is above what a key needs with the longest history, or as the longest subject.
+	// largeKeyBytes is an upper bound of the memory for one key, even with the longest history or subject.
 	largeKeyBytes = 1 << 10
 )
 
-// keyCount keeps the budgets of keys and subjects current while clients write to buckets. A key counts only when its
-// replica has read it, so the budgets look empty after a start, and lag for the buckets that other nodes lead.
+// keyCount keeps the memory budgets of keys and subjects current while clients write to KV buckets. A key counts only
+// once its replica has indexed it. Without this, the budgets would look empty after a start, and lag for the buckets
+// that other nodes lead.
 type keyCount struct {
 	first   sync.Once
-	running atomic.Bool
-	usable  atomic.Bool
+	running atomic.Bool // a count runs, or the pause after it
+	usable  atomic.Bool // the budgets are accurate enough to admit new keys
 }
 
-// keysCounted reports whether the budgets may decide about new keys. It begins a count if one is due, and does not block.
+// keysCounted reports whether the budgets are accurate enough to admit new keys. It starts a count if one is due, and
+// does not block.
 func (en *Engine) keysCounted() bool {
 	c := &en.keyCount
 	c.first.Do(func() {
+		// If all records would fit even as keys of their own, publishes need not wait for the count.
 		c.usable.Store(en.bucketRecords() <= uint64(en.Memory.SubjectCeiling()/largeKeyBytes))
 		time.AfterFunc(countTime, func() { c.usable.Store(true) })
 	})
-	if c.running.CompareAndSwap(false, true) && !en.Requests.Go(en.countKeys) {
-		c.running.Store(false)
+	if c.running.CompareAndSwap(false, true) {
+		if started := en.Requests.Go(en.countKeys); !started {
+			c.running.Store(false)
+		}
 	}
 	return c.usable.Load()
 }
 
-// bucketRecords is an upper bound of the node's keys.
+// bucketRecords returns the number of records in the node's compacted partitions, an upper bound of its keys.
 func (en *Engine) bucketRecords() (records uint64) {
 	for _, p := range en.replicas.Partitions.All() {
 		if p.Latest() != nil {
@@ -47,6 +52,7 @@ func (en *Engine) bucketRecords() (records uint64) {
 	return records
 }
 
+// countKeys brings the key index of each compacted partition up to date.
 func (en *Engine) countKeys() {
 	for _, p := range en.replicas.Partitions.All() {
 		if p.Latest() != nil && !p.Gone.Load() && en.Ctx.Err() == nil {

@@ -14,13 +14,14 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// keyState is what one partition has of a key, before and after an erasure.
+// keyState is the state of one key of a KV bucket in one partition, before and after an erasure. An erasure needs it to
+// find out whether an older value of the key would become visible again.
 type keyState struct {
 	Partition uint32           `json:"partition"`
 	Newest    keyorder.Version `json:"newest"`    // the newest record that readers get at present
 	End       uint64           `json:"end"`       // the offset after the last record, which may be erased already
-	HasValue  bool             `json:"has_value"` // the newest record that stays is a value
-	Value     uint64           `json:"value"`     // its offset
+	HasValue  bool             `json:"has_value"` // the newest record that the erasure leaves is not a tombstone
+	Value     uint64           `json:"value"`     // the offset of that record
 }
 
 // keyStatesRequest is the request of peer.AskKeyStates.
@@ -30,8 +31,10 @@ type keyStatesRequest struct {
 	Digests   [][]byte `json:"digests"`
 }
 
-// keyStates returns the states of each key in all partitions that have it. erased matches records of p.
-func (en *Engine) keyStates(ctx context.Context, p *replica.Partition, digests [][]byte, erased *erase.Matcher) (map[int][]keyState, error) {
+// keyStates returns the states of each key in all partitions that have it, by the key's index in digests. It asks other
+// partitions only if keys may be scattered over them. erased matches the records of p that are to be erased.
+func (en *Engine) keyStates(ctx context.Context, p *replica.Partition, digests [][]byte,
+	erased *erase.Matcher) (map[int][]keyState, error) {
 	st := p.Stream()
 	all := make(map[int][]keyState)
 	for number := range uint32(len(st.Partitions)) {
@@ -40,7 +43,8 @@ func (en *Engine) keyStates(ctx context.Context, p *replica.Partition, digests [
 		if number == p.Number {
 			found, err = keyStatesIn(ctx, p, digests, erased)
 		} else if p.Scattered() {
-			err = en.replicas.AtLeader(ctx, st, number, peer.AskKeyStates, keyStatesRequest{st.ID, number, digests}, &found)
+			r := keyStatesRequest{Stream: st.ID, Partition: number, Digests: digests}
+			err = en.replicas.AtLeader(ctx, st, number, peer.AskKeyStates, r, &found)
 		}
 		if err != nil {
 			return nil, mayUncover(err)
@@ -52,6 +56,7 @@ func (en *Engine) keyStates(ctx context.Context, p *replica.Partition, digests [
 	return all, nil
 }
 
+// answerKeyStates serves keyStates at the leader of another partition.
 func (en *Engine) answerKeyStates(ctx context.Context, r keyStatesRequest) (map[int]keyState, error) {
 	p, err := en.replicas.FindLed(r.Stream, r.Partition)
 	if err != nil || p.Latest() == nil {
@@ -64,7 +69,8 @@ func (en *Engine) answerKeyStates(ctx context.Context, r keyStatesRequest) (map[
 }
 
 // keyStatesIn returns the states of the keys that a partition has, by their indexes in digests.
-func keyStatesIn(ctx context.Context, p *replica.Partition, digests [][]byte, erased *erase.Matcher) (map[int]keyState, error) {
+func keyStatesIn(ctx context.Context, p *replica.Partition, digests [][]byte,
+	erased *erase.Matcher) (map[int]keyState, error) {
 	offsets, err := p.Latest().Offsets(digests)
 	if err != nil {
 		return nil, err
@@ -77,7 +83,7 @@ func keyStatesIn(ctx context.Context, p *replica.Partition, digests [][]byte, er
 		}
 	}
 	err = readAt(ctx, p, keyAt, func(rec *replica.Record, key int) {
-		if len(rec.Key) == 0 { // no part of a KV bucket
+		if len(rec.Key) == 0 { // a record without a key is not a KV entry
 			return
 		}
 		s := states[key]
@@ -93,6 +99,8 @@ func keyStatesIn(ctx context.Context, p *replica.Partition, digests [][]byte, er
 	return states, err
 }
 
+// versionOf returns the version by which records of one key are ordered across partitions. A tombstone that only marks
+// a key as replaced gets the time 0.
 func versionOf(p *replica.Partition, rec *replica.Record) keyorder.Version {
 	native := wire.PartitionOf("", rec.Key, uint32(len(p.Stream().Partitions)))
 	v := keyorder.Version{Stored: rec.Stored, Rank: keyorder.Rank(p.Number, native), Offset: rec.Offset}
@@ -104,13 +112,15 @@ func versionOf(p *replica.Partition, rec *replica.Record) keyorder.Version {
 	return v
 }
 
-// readAt visits the records whose offsets are in wanted, in their order. It leaves out those that no reader can get.
+// readAt calls visit for the records whose offsets are in wanted, in the order of offsets. It leaves out records that
+// no reader can get.
 func readAt[T any](ctx context.Context, p *replica.Partition, wanted map[uint64]T, visit func(*replica.Record, T)) error {
 	reader := p.Reader(p.Start())
 	high := p.High()
 	defer reader.Close()
 	for _, at := range slices.Sorted(maps.Keys(wanted)) {
-		for reader.Seek(max(at, reader.Position())); reader.Position() == at && at < high && ctx.Err() == nil; {
+		reader.Seek(max(at, reader.Position()))
+		for reader.Position() == at && at < high && ctx.Err() == nil {
 			chunk, err := reader.Next(high, 1)
 			if gap := replica.Unread(err); gap.Final() {
 				reader.Seek(max(at+1, gap.End))
@@ -118,8 +128,8 @@ func readAt[T any](ctx context.Context, p *replica.Partition, wanted map[uint64]
 			}
 			if err == nil {
 				err = chunk.Records(func(rec *replica.Record) {
-					if with, is := wanted[rec.Offset]; is {
-						visit(rec, with)
+					if value, ok := wanted[rec.Offset]; ok {
+						visit(rec, value)
 					}
 				})
 			}

@@ -18,8 +18,11 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
+// Before a stream becomes compacted, a key survey reads all its records. It checks that each has a key, and estimates
+// the number of keys; see compact.go.
+
 const (
-	// surveyStep is how long a leader reads for one question.
+	// surveyStep is how long a leader reads for one request.
 	surveyStep = 100 * time.Millisecond
 	// surveyParallel is how many partitions are read at a time.
 	surveyParallel = 8
@@ -27,22 +30,24 @@ const (
 	surveyMemory = time.Hour
 )
 
-// surveyed is the answer to peer.AskKeySurvey, whose request is a replica.Key.
+// surveyed is the progress of the survey of one partition: the answer to peer.AskKeySurvey, whose request is a
+// replica.Key.
 type surveyed struct {
 	Keys    uint64  `json:"keys"`              // about how many it has found
-	Unread  uint64  `json:"unread"`            // offsets
+	Unread  uint64  `json:"unread"`            // how many offsets are left
 	Keyless *uint64 `json:"keyless,omitempty"` // the offset of a record without a key
 	Expires bool    `json:"expires,omitempty"` // records may have a TTL
 }
 
-// surveyKeys has the leaders read all records that they have admitted. It returns about how many keys each partition has,
-// or why the stream cannot become compacted. It gives up after half of the time that ctx has left, so that the client learns why.
+// surveyKeys makes the leaders read all records that they have admitted. It returns about how many keys each partition
+// has, or why the stream cannot become compacted. It gives up after half of the time that ctx has left, so that the
+// client learns why.
 func (en *Engine) surveyKeys(ctx context.Context, st *catalog.Stream) ([]uint64, error) {
-	patience := env.RequestTimeout
+	timeout := env.RequestTimeout
 	if deadline, has := ctx.Deadline(); has {
-		patience = min(patience, time.Until(deadline))
+		timeout = min(timeout, time.Until(deadline))
 	}
-	giveUp := time.Now().Add(patience / 2)
+	giveUp := time.Now().Add(timeout / 2)
 	keys := make([]uint64, len(st.Partitions))
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(surveyParallel)
@@ -50,20 +55,26 @@ func (en *Engine) surveyKeys(ctx context.Context, st *catalog.Stream) ([]uint64,
 		g.Go(func() error {
 			for {
 				var got surveyed
-				err := en.replicas.AtLeader(ctx, st, uint32(i), peer.AskKeySurvey, replica.Key{Stream: st.ID, Number: uint32(i)}, &got)
+				key := replica.Key{Stream: st.ID, Number: uint32(i)}
+				err := en.replicas.AtLeader(ctx, st, uint32(i), peer.AskKeySurvey, key, &got)
 				switch {
 				case err != nil:
 					return notCompactedYet(st, "the keys of partition %d cannot be checked (%v): try again", i, err)
 				case got.Keyless != nil:
-					return notCompacted(st, wire.CodeUnsupported, "the record at offset %d of partition %d has no key, and compaction would delete such records: "+
-						"purge them, or copy the others to a new stream", *got.Keyless, i)
-				case got.Expires: // replicas remove expired records at different times, so they would disagree about the newest one of a key
-					return notCompacted(st, wire.CodeUnsupported, "partition %d has had records with a TTL: copy the records to a new stream", i)
+					return notCompacted(st, wire.CodeUnsupported,
+						"the record at offset %d of partition %d has no key, and compaction would delete such records: "+
+							"purge them, or copy the others to a new stream", *got.Keyless, i)
+				case got.Expires:
+					// Replicas remove expired records at different times, so they would disagree about the newest one
+					// of a key.
+					return notCompacted(st, wire.CodeUnsupported,
+						"partition %d has had records with a TTL: copy the records to a new stream", i)
 				case got.Unread == 0:
 					keys[i] = got.Keys
 					return nil
 				case time.Now().After(giveUp):
-					return notCompactedYet(st, "each record needs a key, and partition %d has %s left to check: try again, and the check continues there",
+					return notCompactedYet(st,
+						"each record needs a key, and partition %d has %s left to check: try again, and the check continues there",
 						i, prose.Plural(got.Unread, "record"))
 				}
 			}
@@ -72,6 +83,7 @@ func (en *Engine) surveyKeys(ctx context.Context, st *catalog.Stream) ([]uint64,
 	return keys, g.Wait()
 }
 
+// answerKeySurvey continues the survey of a partition that this node leads, for one surveyStep.
 func (en *Engine) answerKeySurvey(ctx context.Context, key replica.Key) (surveyed, error) {
 	p, err := en.replicas.FindLed(key.Stream, key.Number)
 	if err != nil {
@@ -100,11 +112,12 @@ func drain(ctx context.Context, p *replica.Partition) error {
 	}
 }
 
-// keySurveys has what this node knows of the keys of partitions.
+// keySurveys has the surveys of this node, by the Raft group of their partition.
 type keySurveys struct {
 	byGroup sync.Map
 }
 
+// of returns the survey of a partition, which it creates if necessary, and marks it as used.
 func (all *keySurveys) of(group uint64) *keySurvey {
 	found, _ := all.byGroup.LoadOrStore(group, &keySurvey{sample: make(map[uint64]struct{})})
 	s := found.(*keySurvey)
@@ -112,7 +125,7 @@ func (all *keySurveys) of(group uint64) *keySurvey {
 	return s
 }
 
-// forgetUnused is called once in each keyCheckTime.
+// forgetUnused drops the surveys that were not used for surveyMemory. It is called once in each keyCheckTime.
 func (all *keySurveys) forgetUnused() {
 	for group, s := range all.byGroup.Range {
 		if s.(*keySurvey).idle.Add(int64(keyCheckTime)) > int64(surveyMemory) {
@@ -123,11 +136,11 @@ func (all *keySurveys) forgetUnused() {
 
 // keySurvey is how far the records of a partition are read. All records in [start, next) have keys.
 type keySurvey struct {
-	idle atomic.Int64 // nanoseconds
+	idle atomic.Int64 // nanoseconds since its last use
 
 	mu          sync.Mutex
 	start, next uint64
-	// sample has the hashes of those keys whose lowest bits are 0 (Wegman's adaptive sampling).
+	// sample has those hashes of keys whose lowest s.bits bits are 0 (Wegman's adaptive sampling).
 	sample map[uint64]struct{}
 	bits   uint
 }
@@ -146,7 +159,7 @@ func (s *keySurvey) add(key []byte) {
 	}
 }
 
-// step reads on, up to the high watermark or until a chunk ends after limit.
+// step continues reading, up to the high watermark or until the time limit has passed.
 func (s *keySurvey) step(p *replica.Partition, limit time.Duration) (got surveyed, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -161,7 +174,8 @@ func (s *keySurvey) step(p *replica.Partition, limit time.Duration) (got surveye
 	}
 	reader := p.Reader(max(s.next, start))
 	defer reader.Close()
-	for late := false; reader.Position() < high && !late; late = time.Since(began) >= limit {
+	late := false
+	for reader.Position() < high && !late {
 		chunk, err := reader.Next(high, replica.ChunkBytes)
 		if gap := replica.Unread(err); gap.Final() {
 			reader.Seek(gap.End)
@@ -180,6 +194,7 @@ func (s *keySurvey) step(p *replica.Partition, limit time.Duration) (got surveye
 			return got, err
 		}
 		s.next = reader.Position()
+		late = time.Since(began) >= limit
 	}
 	return surveyed{Keys: uint64(len(s.sample)) << s.bits, Unread: high - min(high, reader.Position())}, nil
 }

@@ -17,10 +17,11 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// MirrorConsumers gives a partition of a mirror consumers of its source. Only removals are audited.
+// MirrorConsumers copies consumers of a mirror's source into one of its partitions, as far as the client has the
+// permissions. Only removals are audited.
 func (c *Caller) MirrorConsumers(ctx context.Context, r *adminv1.MirroredConsumers) (*adminv1.MirroredResult, error) {
 	en := c.engine
-	st, err := c.byNumber(ctx, auth.CreateStream, r.Id)
+	st, err := c.authorizedStream(ctx, auth.CreateStream, r.Id)
 	if err != nil {
 		return nil, err
 	}
@@ -43,11 +44,11 @@ func (c *Caller) MirrorConsumers(ctx context.Context, r *adminv1.MirroredConsume
 		// In a mirror that is no standby, a push consumer delivers now, so it needs credentials of this cluster.
 		one, halted, made, err := c.admitSaved(ctx, st, data, st.Standby())
 		if err != nil {
-			told := en.WireError(err)
-			if one == nil || told.Retriable() {
-				return nil, told
+			wireErr := en.WireError(err)
+			if one == nil || wireErr.Retriable() {
+				return nil, wireErr
 			}
-			out.Refused[one.Name] = told.Message
+			out.Refused[one.Name] = wireErr.Message
 			continue
 		}
 		made()
@@ -77,7 +78,8 @@ func (c *Caller) MirrorConsumers(ctx context.Context, r *adminv1.MirroredConsume
 }
 
 // replaceMirrored repeats a request, and lets the leader replace those consumers that the client may use.
-func (c *Caller) replaceMirrored(ctx context.Context, st *catalog.Stream, ask *consume.MirrorRequest, inTheWay []consume.OtherConsumer) (consume.MirrorOutcome, error) {
+func (c *Caller) replaceMirrored(ctx context.Context, st *catalog.Stream, ask *consume.MirrorRequest,
+	inTheWay []consume.OtherConsumer) (consume.MirrorOutcome, error) {
 	ask.Replace = slices.DeleteFunc(inTheWay, func(o consume.OtherConsumer) bool {
 		return scope.Authorize(c.MayUnaudited, o.Name, &o.Scope, nil) != nil
 	})
@@ -99,18 +101,21 @@ func (c *Caller) mirrorRest(ctx context.Context, st *catalog.Stream, one *saved.
 	if defined == nil || st.Standby() || ofKafkaOrNATS {
 		return c.Groups().Restore(ctx, st, one)
 	}
-	if now := en.Config().Clock().UnixMilli(); max(defined.PausedUntil, now) == max(one.PausedUntil, now) {
+	now := en.Config().Clock().UnixMilli()
+	if max(defined.PausedUntil, now) == max(one.PausedUntil, now) { // pauses that have ended are all equal
 		return nil
 	}
-	_, err := en.consumers.Definer.Change(ctx, &api.ConsumerChange{Name: one.Name, ID: defined.ID, PauseUntil: &one.PausedUntil}, c.Applicant())
+	pause := &api.ConsumerChange{Name: one.Name, ID: defined.ID, PauseUntil: &one.PausedUntil}
+	_, err := en.consumers.Definer.Change(ctx, pause, c.Applicant())
 	return err
 }
 
 // dropOthers removes consumers that the source lacks from a standby stream: all, or only those that have expired there.
 // It returns the names of the rest, as far as the client may see them.
-func (c *Caller) dropOthers(ctx context.Context, st *catalog.Stream, asked *consume.MirrorRequest, others []consume.OtherConsumer, all bool) (left []string, err error) {
+func (c *Caller) dropOthers(ctx context.Context, st *catalog.Stream, asked *consume.MirrorRequest,
+	others []consume.OtherConsumer, all bool) (left []string, err error) {
 	drop := &consume.MirrorRequest{Stream: asked.Stream, Partition: asked.Partition, Revision: asked.Revision}
-	// The records go that only these consumers have kept.
+	// Compare again, so that the stream drops the records that it has kept only for these consumers.
 	drop.Compare = true
 	drop.Names = asked.Names
 	drop.Consumed = asked.Consumed
@@ -128,7 +133,8 @@ func (c *Caller) dropOthers(ctx context.Context, st *catalog.Stream, asked *cons
 	}
 	_, err = c.engine.consumers.Mirror(ctx, st, drop)
 	for _, o := range slices.DeleteFunc(drop.Remove, func(o consume.OtherConsumer) bool { return o.Expires }) {
-		c.Acted(auth.ChangeConsumer, st.Name, fmt.Sprintf("removes consumer %q from partition %d, as at the source", o.Name, asked.Partition), err)
+		details := fmt.Sprintf("removes consumer %q from partition %d, as at the source", o.Name, asked.Partition)
+		c.Acted(auth.ChangeConsumer, st.Name, details, err)
 	}
 	return left, err
 }

@@ -14,11 +14,14 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// Producer publishes in one partition that this node leads. Only one goroutine at a time may use it, the same as its Caller.
+// Producer publishes in one partition that this node leads. Only one goroutine at a time may use it, the same as its
+// Caller. A batch takes three steps: Admit checks it, Append queues it, and Flush sends the queued ones to the
+// replicas.
 type Producer struct {
 	ID    uint64 // 0: not idempotent
 	Epoch uint16
-	// StreamIDs says that an id of a record counts for the whole stream, as in NATS. Otherwise it counts for its subject.
+	// StreamIDs says that an id of a record counts for the whole stream, as in NATS. Otherwise it counts for its
+	// subject.
 	StreamIDs bool
 	Kafka     bool // see raft.Pending
 
@@ -28,7 +31,7 @@ type Producer struct {
 	client string // whose share of the memory for publishes the batches use
 
 	scattered  bool // Scatter has succeeded
-	rate       rating
+	rate       rateState
 	admittedIn *catalog.Stream // as it was at the last Admit
 
 	window   time.Duration // the duplicate_window of windowOf
@@ -55,30 +58,37 @@ func (c *Caller) Open(o *wire.Open) (*Producer, error) {
 		return nil, err
 	}
 	st := en.LatestOf(part)
-	mayRepeat := st.ReadOnly != nil && o.Producer != 0 // a batch that is stored
+	mayRepeat := st.ReadOnly != nil && o.Producer != 0 // it may send a batch again that is stored already
 	if err := closedError(st); err != nil && !mayRepeat {
 		return nil, err
 	}
 	if v := st.MapVersion; o.MapVersion != v {
-		return nil, &wire.Error{Code: wire.CodeStaleMap, Bits: wire.ErrorRetriable, Value: v,
-			Message: fmt.Sprintf("map version %d of stream %q is out of date, the current one is %d: ask METADATA again", o.MapVersion, st.Name, v)}
+		return nil, &wire.Error{
+			Code:  wire.CodeStaleMap,
+			Bits:  wire.ErrorRetriable,
+			Value: v,
+			Message: fmt.Sprintf("map version %d of stream %q is out of date, the current one is %d: ask METADATA again",
+				o.MapVersion, st.Name, v),
+		}
 	}
 	if err := part.CheckLeads(); err != nil {
 		return nil, err
 	}
 	if o.Producer != 0 && !en.Catalog.Minted(o.Producer) {
 		return nil, &wire.Error{Code: wire.CodeProducerExpired,
-			Message: fmt.Sprintf("this cluster has not given out the producer id %d: open with producer 0 to get one", o.Producer)}
+			Message: fmt.Sprintf("this cluster has not given out the producer id %d: open with producer 0 to get one",
+				o.Producer)}
 	}
 	if epoch, _, known := part.Raft.NextSequence(o.Producer); known && o.Epoch < epoch {
 		return nil, &wire.Error{Code: wire.CodeProducerFenced,
-			Message: fmt.Sprintf("producer %d has epoch %d here: another client has taken over from epoch %d", o.Producer, epoch, o.Epoch)}
+			Message: fmt.Sprintf("producer %d has epoch %d here: another client has taken over from epoch %d",
+				o.Producer, epoch, o.Epoch)}
 	}
-	client := cmp.Or(c.id.Name, "anonymous clients of "+st.Name) // so one stream cannot take all
+	client := cmp.Or(c.id.Name, "anonymous clients of "+st.Name) // so one stream cannot take all the memory
 	return &Producer{ID: o.Producer, Epoch: o.Epoch, engine: en, part: part, gate: gate{caller: c}, client: client}, nil
 }
 
-// LatestOf returns the stream of a partition as the catalog has it. The partition takes over an update a moment later.
+// LatestOf returns the stream of a partition as the catalog has it. The partition applies an update a moment later.
 func (en *Engine) LatestOf(part *replica.Partition) *catalog.Stream {
 	return cmp.Or(en.Catalog.State().Streams[part.Stream().ID], part.Stream())
 }
@@ -89,7 +99,7 @@ func (p *Producer) Mint(ctx context.Context) (err error) {
 	return err
 }
 
-// Opened returns where the producer stands.
+// Opened returns the answer to OPEN: the producer's id, its epoch and its next sequence number.
 func (p *Producer) Opened() wire.Opened {
 	a := wire.Opened{Producer: p.ID, Epoch: p.Epoch, LeaderEpoch: uint64(p.part.Raft.Group().Term())}
 	if epoch, next, known := p.part.Raft.NextSequence(p.ID); known && p.ID != 0 && epoch == p.Epoch {
@@ -101,7 +111,7 @@ func (p *Producer) Opened() wire.Opened {
 // Partition returns where the producer publishes.
 func (p *Producer) Partition() *replica.Partition { return p.part }
 
-// Release lets go of a partition that is gone. The producer refuses all batches from then on.
+// Release drops the reference to a partition that is gone. The producer refuses all batches from then on.
 func (p *Producer) Release() { p.part = p.part.Tombstone() }
 
 // Expect returns an error if Admit would refuse any record of this size. Call it before a large record is in memory.
@@ -116,8 +126,8 @@ func (p *Producer) Expect(size wire.Size) error {
 	return p.throttle(st, p.engine.Catalog.State().RateLimit(st), 0)
 }
 
-// Admit decides whether a batch may be stored, and sets all of into but its Owner. It reads the records once, and does not block. into is
-// valid until the next use of w.
+// Admit decides whether a batch may be stored, and sets all fields of into except Owner. It reads the records once, and
+// does not block. into is valid until the next use of w.
 func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Conditions, into *Batch) error {
 	if err := p.engine.writable(p.part); err != nil {
 		return err
@@ -125,11 +135,12 @@ func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Condition
 	if err := b.Verify(); err != nil {
 		return err
 	}
-	st, latest := p.part.Stream(), p.engine.LatestOf(p.part)
+	st := p.part.Stream()
+	latest := p.engine.LatestOf(p.part)
 	if b.Large() || latest.Sealed { // the client may know of a higher limit or a seal before the partition does
 		st = latest
 	}
-	raw, err := p.gate.pass(w, st, b)
+	raw, err := p.gate.check(w, st, b)
 	if err != nil {
 		return err
 	}
@@ -156,20 +167,32 @@ func (p *Producer) Admit(w *Workspace, b *wire.Batch, conditions *wire.Condition
 		return err
 	}
 	keys, err := p.keysOf(w, b, raw, conditions)
-	*into = Batch{Producer: p.ID, Epoch: p.Epoch, Sequence: b.Sequence, Count: b.Count, Kafka: p.Kafka, If: conditions, Keys: keys,
-		Client: p.client}
+	*into = Batch{
+		Producer: p.ID,
+		Epoch:    p.Epoch,
+		Sequence: b.Sequence,
+		Count:    b.Count,
+		Kafka:    p.Kafka,
+		If:       conditions,
+		Keys:     keys,
+		Client:   p.client,
+	}
 	if err == nil && conditions != nil && len(conditions.IDs) > 0 {
 		p.setWindows(into)
 	}
 	return err
 }
 
-// errCatalogBehind refuses records in a node that starts. After a crash, the node may lack a change of a stream that it has
-// confirmed, such as a seal or a key check.
-var errCatalogBehind = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: 100 * time.Millisecond,
-	Detail: wire.DetailStarting,
+// errCatalogBehind refuses records in a node that starts. After a crash, the node may lack a change of a stream that it
+// has confirmed, such as a seal or a key check.
+var errCatalogBehind = &wire.Error{
+	Code:       wire.CodeOverloaded,
+	Bits:       wire.ErrorRetriable,
+	RetryAfter: 100 * time.Millisecond,
+	Detail:     wire.DetailStarting,
 	Message: "this node takes no records yet, because it has not caught up with a leader of the catalog since its start: " +
-		"try again. If this lasts, start the nodes that are down"}
+		"try again. If this lasts, start the nodes that are down",
+}
 
 // writable returns an error unless a partition takes records at present.
 func (en *Engine) writable(part *replica.Partition) error {
@@ -190,7 +213,7 @@ func (en *Engine) writable(part *replica.Partition) error {
 	return nil
 }
 
-// expectExpiry has the partition note that it has records that expire, if there are some among these.
+// expectExpiry tells the partition that it gets records with a TTL, if raw may have some.
 func expectExpiry(part *replica.Partition, raw []byte) error {
 	if !part.Erasures.Expire.Load() && wire.MayExpire(raw) {
 		return part.ExpectExpiry()
@@ -198,7 +221,8 @@ func expectExpiry(part *replica.Partition, raw []byte) error {
 	return nil
 }
 
-// Append queues a batch that Admit has set. It copies encoded, and does not block. Flush sends what is queued to the replicas.
+// Append queues a batch that Admit has set. It copies encoded, and does not block. Flush sends what is queued to the
+// replicas.
 func (p *Producer) Append(batch *Batch, encoded []byte) error {
 	p.part.Appending.RLock()
 	defer p.part.Appending.RUnlock()
@@ -216,7 +240,8 @@ func (p *Producer) Append(batch *Batch, encoded []byte) error {
 	return nil
 }
 
-// appendLocked is Append for a caller that holds Partition.Appending. It has got st under that lock, so drain misses no batch.
+// appendLocked queues a batch for a caller that holds Partition.Appending. The caller has read st under that lock, so
+// drain misses no batch.
 func (p *Producer) appendLocked(batch *Batch, encoded []byte, st *catalog.Stream) error {
 	if p.part.Fence.Load() > st.Revision {
 		return p.part.NotLeader()
@@ -226,7 +251,9 @@ func (p *Producer) appendLocked(batch *Batch, encoded []byte, st *catalog.Stream
 	err := p.enqueueLocked(batch, encoded)
 	switch {
 	case err == nil:
-		p.engine.disk.Space.CountWrite(int64(len(encoded))) // after Enqueue has counted the batch in the budget: so no look at the disk misses it in both
+		// Count the write after Enqueue has counted the batch in the budget, so that no check of the disk misses it in
+		// both.
+		p.engine.disk.Space.CountWrite(int64(len(encoded)))
 	case keyed && errors.Is(err, raft.ErrUndecided):
 		p.engine.replicas.LearnKeys(p.part)
 	}
@@ -258,7 +285,8 @@ func (p *Producer) Duplicates(err error) (answer wire.Duplicates, are bool) {
 	return answer, true
 }
 
-// CountUnstored counts publishes that the stream has not stored because of their message ids, their conditions or its rate limit.
+// CountUnstored counts publishes that the stream has not stored because of their message ids, their conditions or its
+// rate limit.
 func (p *Producer) CountUnstored(kind string, count int) {
 	p.engine.Failures.Add(diagnose.Failure{Total: uint64(count), Kind: kind, Stream: p.part.Stream().ID})
 }

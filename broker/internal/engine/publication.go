@@ -12,7 +12,8 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// Publication is a batch on its way to the log for which a goroutine waits, and no event loop.
+// Publication is a batch on its way to the log. A goroutine waits for its result with Wait, unlike for the batches of
+// an event loop.
 type Publication struct {
 	Batch
 	done   chan error
@@ -21,11 +22,12 @@ type Publication struct {
 
 func newPublication() *Publication { return &Publication{done: make(chan error, 1)} }
 
-// Publish admits encoded batches, and sends copies of them to the replicas, in their order and with no others between them. It does
-// not block: a caller with large batches first waits for its turn in Memory.LargeIn. If one is not admitted, it sends
-// none. With an error, it also returns those that it has sent.
+// Publish admits encoded batches, and sends copies of them to the replicas, in order and with no other batches between
+// them. If one is not admitted, it sends none. With an error, it also returns those that it has sent.
+//
+// It does not block: a caller with large batches first waits for room in Memory.LargeIn.
 func (p *Producer) Publish(w *Workspace, batches [][]byte) ([]*Publication, error) {
-	w.patient = true
+	w.mayTakeLong = true
 	all := make([]*Publication, len(batches))
 	before := p.part.Stream()
 	unsent := 0
@@ -56,6 +58,7 @@ func (p *Producer) Publish(w *Workspace, batches [][]byte) ([]*Publication, erro
 	}
 	p.admittedIn = before // of the first batch
 	defer Flush(p.part)
+	// Several batches need the exclusive lock, to stay together.
 	lock := p.part.Appending.RLocker()
 	if len(all) > 1 {
 		lock = &p.part.Appending
@@ -77,7 +80,8 @@ func (p *Producer) Publish(w *Workspace, batches [][]byte) ([]*Publication, erro
 	return all, nil
 }
 
-// Congested returns after how long the log may take a batch that it has refused only for the moment. For other errors it returns 0.
+// Congested returns how long to wait before a retry, if err refuses a batch only temporarily. For other errors it
+// returns 0.
 func Congested(err error) time.Duration {
 	if overloaded, is := errors.AsType[*raft.OverloadedError](err); is {
 		return max(overloaded.RetryAfter, time.Millisecond)
@@ -85,19 +89,22 @@ func Congested(err error) time.Duration {
 	if undecided, is := errors.AsType[*raft.UndecidedError](err); is {
 		return max(undecided.RetryAfter, time.Millisecond)
 	}
-	if told, _ := errors.AsType[*wire.Error](err); told == replica.ErrExpiryNotNoted || Throttled(err) {
-		return told.RetryAfter
+	wireErr, _ := errors.AsType[*wire.Error](err)
+	if wireErr == replica.ErrExpiryNotNoted || Throttled(err) {
+		return wireErr.RetryAfter
 	}
 	return 0
 }
 
-// Wait returns nil when a majority has synced the batch. Only then may the caller read its Offset. After an error, it may be stored or not.
+// Wait returns nil when a majority has synced the batch. Only then may the caller read its Offset. After an error, the
+// batch may be stored or not.
 func (pub *Publication) Wait(ctx context.Context) error {
 	select {
 	case err := <-pub.done:
 		return err
 	case <-ctx.Done():
 	}
+	// A result that is ready takes precedence over the end of ctx.
 	select {
 	case err := <-pub.done:
 		return err
@@ -106,7 +113,7 @@ func (pub *Publication) Wait(ctx context.Context) error {
 	}
 }
 
-// AnswerOwn answers the batches that are Publications. It returns the others.
+// AnswerOwn passes the results of completed batches to the Publications among them. It returns the other batches.
 func AnswerOwn(done []*raft.Pending) []*raft.Pending {
 	first := 0
 	for first < len(done) {

@@ -17,7 +17,7 @@ import (
 // usageRequest asks a node what the clients of quotas use.
 type usageRequest struct {
 	Who   string `json:"who,omitempty"`   // of the one quota; empty: all
-	Names bool   `json:"names,omitempty"` // the answer has the consumers, and what is being made
+	Names bool   `json:"names,omitempty"` // the answer has the consumers, and what is being created
 
 	Seen quota.Seen `json:"seen,omitempty"` // the groups of users who have a quota
 }
@@ -25,14 +25,14 @@ type usageRequest struct {
 // usageReport is what a node knows of one quota.
 type usageReport struct {
 	quota.Report
-	Streams   map[uint64]led      `json:"streams,omitempty"` // by id, if the quota limits stored bytes
-	Making    *quota.Making       `json:"making,omitempty"`
-	Consumers map[uint64][]string `json:"consumers,omitempty"` // their names, by the groups of the node's replicas
-	Leads     []uint64            `json:"leads,omitempty"`     // with Consumers: the groups that the node leads
+	Streams   map[uint64]ledPartitions `json:"streams,omitempty"` // by id, if the quota limits stored bytes
+	Making    *quota.Making            `json:"making,omitempty"`
+	Consumers map[uint64][]string      `json:"consumers,omitempty"` // their names, by the Raft groups of the node's replicas
+	Leads     []uint64                 `json:"leads,omitempty"`     // with Consumers: the Raft groups that the node leads
 }
 
-// led are the partitions of a stream that one node leads.
-type led struct {
+// ledPartitions is the number and the size of the partitions of a stream that one node leads.
+type ledPartitions struct {
 	Partitions int    `json:"partitions"`
 	Bytes      uint64 `json:"bytes"`
 }
@@ -61,7 +61,8 @@ func (en *Engine) usageHere(_ context.Context, r usageRequest) (map[string]usage
 	return reports, nil
 }
 
-// consumersOf returns the names of the consumers that a client of a quota may use in each replica of this node, and the groups that the node leads.
+// consumersOf returns the names of the local consumers that a client of a quota may use, in each replica of this node.
+// It also returns the Raft groups that the node leads.
 func (en *Engine) consumersOf(terms *quota.Terms) (names map[uint64][]string, leads []uint64) {
 	may := en.guard.AnyOf(terms.Principals)
 	names = make(map[uint64][]string)
@@ -73,10 +74,11 @@ func (en *Engine) consumersOf(terms *quota.Terms) (names map[uint64][]string, le
 			leads = append(leads, p.Group)
 		}
 		for _, s := range consume.Of(p).States("") {
-			if s.Definition != 0 { // existing counts it
+			if s.Definition != 0 { // countedNames finds it in the catalog
 				continue
 			}
-			if may(auth.Read, s.Config.Filters) || may(auth.Read, p.Stream().AllSubjects()) { // a filter can be wider than the stream
+			// A filter can be wider than the stream.
+			if may(auth.Read, s.Config.Filters) || may(auth.Read, p.Stream().AllSubjects()) {
 				names[p.Group] = append(names[p.Group], s.Name)
 			}
 		}
@@ -84,7 +86,7 @@ func (en *Engine) consumersOf(terms *quota.Terms) (names map[uint64][]string, le
 	return names, leads
 }
 
-// streamsOf returns the names of the streams that a client of a quota has the right to create.
+// streamsOf returns the names of the streams that a client of a quota has the permission to create.
 func (en *Engine) streamsOf(terms *quota.Terms) (names []string) {
 	may := en.guard.AnyOf(terms.Principals)
 	for _, st := range en.Catalog.State().Living() {
@@ -95,7 +97,7 @@ func (en *Engine) streamsOf(terms *quota.Terms) (names []string) {
 	return names
 }
 
-// writable are the ids of the streams that the clients of a quota may publish to, as they were with these terms and streams.
+// writable caches the result of writableBy. It is valid for these terms and this version of the streams.
 type writable struct {
 	terms   *quota.Terms
 	version uint64 // catalog.State.MapVersion
@@ -106,8 +108,10 @@ type writable struct {
 func (en *Engine) writableBy(t *quota.Tab) map[uint64]bool {
 	state := en.Catalog.State()
 	terms := t.Terms()
-	if known, ok := en.writables.Load(t.Who); ok && known.(writable).terms == terms && known.(writable).version == state.MapVersion {
-		return known.(writable).streams
+	if value, ok := en.writables.Load(t.Who); ok {
+		if cached := value.(writable); cached.terms == terms && cached.version == state.MapVersion {
+			return cached.streams
+		}
 	}
 	streams := make(map[uint64]bool)
 	for id, st := range state.Streams {
@@ -115,16 +119,17 @@ func (en *Engine) writableBy(t *quota.Tab) map[uint64]bool {
 			streams[id] = true
 		}
 	}
-	en.writables.Store(t.Who, writable{terms, state.MapVersion, streams})
+	en.writables.Store(t.Who, writable{terms: terms, version: state.MapVersion, streams: streams})
 	return streams
 }
 
-func (en *Engine) storedOf(t *quota.Tab) map[uint64]led {
+// storedOf returns the partitions that this node leads in each stream to which a client of the quota may publish.
+func (en *Engine) storedOf(t *quota.Tab) map[uint64]ledPartitions {
 	streams := en.writableBy(t)
-	found := make(map[uint64]led)
+	found := make(map[uint64]ledPartitions)
 	for _, p := range en.replicas.Partitions.All() {
 		if id := p.Stream().ID; streams[id] && !p.Gone.Load() && p.Leads() {
-			found[id] = led{found[id].Partitions + 1, found[id].Bytes + uint64(p.Bytes())}
+			found[id] = ledPartitions{Partitions: found[id].Partitions + 1, Bytes: found[id].Bytes + uint64(p.Bytes())}
 		}
 	}
 	return found
@@ -146,22 +151,23 @@ func (en *Engine) askUsage(ctx context.Context, r usageRequest, within time.Dura
 }
 
 const (
-	// shareEvery is how often the nodes divide the rates and the room of the quotas anew. Each asks all others, so a large cluster takes
-	// sharePerNode for each node.
+	// shareEvery is how often the nodes divide the rates and the storage of the quotas again. Each node asks all
+	// others, so a large cluster waits longer: sharePerNode for each node.
 	shareEvery   = 200 * time.Millisecond
 	sharePerNode = 20 * time.Millisecond
 	// reportLasts is for how many rounds the last report of a node counts. Then the others take its share.
 	reportLasts = 10
 )
 
-// ShareQuotas divides the rates and the room of the quotas, and the rate limits of streams, among the nodes, until the node stops.
+// ShareQuotas periodically divides the rates and the storage of the quotas, and the rate limits of streams, among the
+// nodes. It runs until the node stops.
 func (en *Engine) ShareQuotas() {
 	type aged struct {
 		reports map[string]usageReport
 		round   int
 	}
-	last := make(map[uint64]aged)
-	sizes := make(map[uint64]uint64)
+	last := make(map[uint64]aged)    // the latest reports, by node
+	sizes := make(map[uint64]uint64) // the latest bytes, by stream
 	round := 0
 	var shared time.Time
 	limited := false
@@ -169,7 +175,8 @@ func (en *Engine) ShareQuotas() {
 	for range en.Every(shareEvery) {
 		state := en.Catalog.State()
 		limited = en.limitSegments(state, limited)
-		if len(state.Nodes) > int(shareEvery/sharePerNode) && time.Since(shared) < time.Duration(len(state.Nodes))*sharePerNode {
+		largeCluster := len(state.Nodes) > int(shareEvery/sharePerNode)
+		if largeCluster && time.Since(shared) < time.Duration(len(state.Nodes))*sharePerNode {
 			continue
 		}
 		shared = time.Now()
@@ -182,7 +189,7 @@ func (en *Engine) ShareQuotas() {
 		round++
 		fresh := en.askUsage(en.Ctx, usageRequest{}, shareEvery)
 		for node, reports := range fresh {
-			last[node] = aged{reports, round}
+			last[node] = aged{reports: reports, round: round}
 		}
 		for _, t := range en.Usage.Tabs() {
 			var others []quota.Report
@@ -207,8 +214,10 @@ func (en *Engine) ShareQuotas() {
 // leastSegment is the smallest limit of limitSegments. Each new segment costs several syncs.
 const leastSegment = 1 << 20
 
-// limitSegments makes the segments of a quota's partitions so small that one of each is an eighth of its stored bytes. Retention and compaction free only
-// sealed segments, and a full quota lets nobody write until the next one is sealed. It reports whether it has set limits; before is its last result.
+// limitSegments makes the segments of a quota's partitions so small that one segment of each adds up to an eighth of
+// its limit of stored bytes. That is needed because retention and compaction free only sealed segments, and a full
+// quota lets nobody write enough to seal the next one. It reports whether it has set limits; before is its previous
+// result.
 func (en *Engine) limitSegments(state *catalog.State, before bool) bool {
 	limits := make(map[uint64]uint64) // by stream
 	for _, t := range en.Usage.Tabs() {
@@ -236,12 +245,13 @@ func (en *Engine) limitSegments(state *catalog.State, before bool) bool {
 	return len(limits) > 0
 }
 
-// sizeOf returns the bytes of a stream. While a partition has no leader or two, and while the stream is deleted, that is what it had before.
+// sizeOf returns the bytes of a stream, from the reports of its leaders. It relies on before, the previous result,
+// while a partition has no leader or two, and while the stream is deleted.
 func sizeOf(st *catalog.Stream, before uint64, who string, reports map[uint64]map[string]usageReport) uint64 {
 	if st == nil {
 		return 0
 	}
-	var all led
+	var all ledPartitions
 	for _, r := range reports {
 		l := r[who].Streams[st.ID]
 		all.Partitions += l.Partitions
@@ -256,7 +266,8 @@ func sizeOf(st *catalog.Stream, before uint64, who string, reports map[uint64]ma
 	return all.Bytes
 }
 
-// Use is what the clients of a quota use in the cluster. Of connections and subscriptions, it has the highest number at one node.
+// Use is what the clients of a quota use in the cluster. For connections and subscriptions, it has the highest number
+// at any one node.
 type Use struct {
 	Used    auth.Amounts
 	Reached []auth.Limit
@@ -271,7 +282,7 @@ func (en *Engine) Uses(ctx context.Context) map[string]Use {
 		for _, of := range reports {
 			r := of[t.Who]
 			for l, n := range r.Used {
-				if auth.Limit(l) < auth.Connections {
+				if auth.Limit(l) < auth.Connections { // rates add up
 					n += u.Used[l]
 				}
 				u.Used[l] = max(u.Used[l], n)
@@ -280,16 +291,16 @@ func (en *Engine) Uses(ctx context.Context) map[string]Use {
 		}
 		slices.Sort(u.Reached)
 		u.Reached = slices.Compact(u.Reached)
-		u.Used[auth.Streams] = uint64(len(en.existing(t, auth.Streams, reports)))
-		u.Used[auth.Consumers] = uint64(len(en.existing(t, auth.Consumers, reports)))
+		u.Used[auth.Streams] = uint64(len(en.countedNames(t, auth.Streams, reports)))
+		u.Used[auth.Consumers] = uint64(len(en.countedNames(t, auth.Consumers, reports)))
 		u.Used[auth.StoredBytes] = reports[en.Identity.Node][t.Who].Stored
 		uses[t.Who] = u
 	}
 	return uses
 }
 
-// existing returns the names of the streams or consumers that count for a quota.
-func (en *Engine) existing(t *quota.Tab, l auth.Limit, reports map[uint64]map[string]usageReport) (names []string) {
+// countedNames returns the names of the streams or consumers that count for a quota.
+func (en *Engine) countedNames(t *quota.Tab, l auth.Limit, reports map[uint64]map[string]usageReport) (names []string) {
 	if l == auth.Streams {
 		return en.streamsOf(t.Terms())
 	}
@@ -308,7 +319,8 @@ func (en *Engine) existing(t *quota.Tab, l auth.Limit, reports map[uint64]map[st
 	return slices.Compact(names)
 }
 
-// consumersIn returns the names of a quota's consumers. Followers may still have one that was removed, so they count only if no leader has answered.
+// consumersIn returns the names of a quota's consumers. Followers may still have one that was removed, so their reports
+// count only if no leader has answered.
 func consumersIn(reports map[uint64]map[string]usageReport, who string) (names []string) {
 	leaders := make(map[uint64][]uint64) // nodes, by group
 	for node, of := range reports {

@@ -15,15 +15,16 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// rating is what a Producer knows of the rate limit of its stream.
-type rating struct {
+// rateState is what a Producer remembers about the rate limit of its stream between Admit and Append.
+type rateState struct {
 	limit   uint64 // at the last Admit; 0: that batch does not count
 	waits   bool   // that batch has to wait for the limit
 	prepaid int    // bytes that PayLarge has charged for a batch that has yet to arrive
 }
 
-// admitRate holds a client's batch to the rate limit of its stream. The batches of all protocols pass here, and then
-// payRate. Those of the node itself, such as dead letters, do not count, and restores and mirrors have no Producer.
+// admitRate checks a client's batch against the rate limit of its stream. The batches of all protocols pass here, and
+// then payRate. Those of the node itself, such as dead letters, do not count, and restores and mirrors have no
+// Producer.
 //
 // A batch above the rate is refused with a time to try again. So it waits in its client, and takes neither memory of
 // the node nor the connection's room for other streams.
@@ -38,7 +39,7 @@ func (p *Producer) admitRate(st *catalog.Stream, b *wire.Batch, raw []byte) erro
 	if r.limit == 0 {
 		return nil
 	}
-	if st.KeepLatest > 0 && first(b.Iterate(raw), func(r *wire.Record) bool { return !latest.Deletes(r) }) < 0 {
+	if st.KeepLatest > 0 && indexOfFirst(b.Iterate(raw), func(r *wire.Record) bool { return !latest.Deletes(r) }) < 0 {
 		return nil // tombstones free space
 	}
 	r.waits = true
@@ -54,7 +55,7 @@ func (p *Producer) payRate(st *catalog.Stream, bytes int) error {
 	return nil
 }
 
-// chargeRate counts bytes of admitted batches without a wait. A negative number gives them back.
+// chargeRate counts bytes of admitted batches without checking the limit. A negative number refunds them.
 func (p *Producer) chargeRate(bytes int) {
 	if p.rate.limit != 0 {
 		p.engine.rates.Charge(p.part.Stream().ID, bytes, time.Now())
@@ -84,7 +85,8 @@ func (p *Producer) RefundLarge() {
 	}
 }
 
-// throttle returns an error if the publishers of a stream have to wait, and otherwise charges so many bytes. limit may be 0.
+// throttle returns an error if the publishers of a stream have to wait, and otherwise charges the bytes. A limit of 0
+// means none.
 func (p *Producer) throttle(st *catalog.Stream, limit uint64, bytes int) error {
 	if limit == 0 {
 		return nil
@@ -98,18 +100,25 @@ func (p *Producer) throttle(st *catalog.Stream, limit uint64, bytes int) error {
 		return err
 	}
 	p.CountUnstored(diagnose.Throttled, 1)
-	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: delay,
-		Stream: st.Name, Detail: wire.DetailRateLimit, Message: fmt.Sprintf(
+	return &wire.Error{
+		Code:       wire.CodeOverloaded,
+		Bits:       wire.ErrorRetriable,
+		RetryAfter: delay,
+		Stream:     st.Name,
+		Detail:     wire.DetailRateLimit,
+		Message: fmt.Sprintf(
 			"stream %q is at its rate limit of %s/s: retry later, or run `tidewire why` to see who set it",
-			st.Name, prose.Size(limit))}
+			st.Name, prose.Size(limit)),
+	}
 }
 
 // Throttled reports whether a batch was refused only for the rate limit of its stream.
 func Throttled(err error) bool {
-	told, is := errors.AsType[*wire.Error](err)
-	return is && told.Detail == wire.DetailRateLimit
+	wireErr, ok := errors.AsType[*wire.Error](err)
+	return ok && wireErr.Detail == wire.DetailRateLimit
 }
 
+// answerDemand tells another node how fast the publishers here want to publish to streams with a rate limit.
 func (en *Engine) answerDemand(context.Context, struct{}) (quota.Demand, error) {
 	return en.rates.Demand(), nil
 }
@@ -122,12 +131,13 @@ type agedDemand struct {
 	missed int // rounds without an answer
 }
 
-// shareRates divides the rate limits of streams among the nodes, so that a hot partition can use all of one.
+// shareRates divides the rate limits of streams among the nodes by their demand, so that one hot partition can use the
+// whole limit.
 func (en *Engine) shareRates(last demands) {
 	ctx, cancel := context.WithTimeout(en.Ctx, shareEvery)
 	defer cancel()
 	for node, d := range last {
-		last[node] = agedDemand{d.Demand, d.missed + 1}
+		last[node] = agedDemand{Demand: d.Demand, missed: d.missed + 1}
 		if d.missed >= reportLasts {
 			delete(last, node)
 		}
@@ -144,7 +154,9 @@ func (en *Engine) shareRates(last demands) {
 	en.rates.Share(others, time.Now())
 }
 
-// hasRates reports whether clients publish to a stream with a rate limit at this node.
+// hasRates reports whether clients publish to a stream with a rate limit at this node. It drops the shares that are not
+// needed any more.
 func (en *Engine) hasRates(state *catalog.State) bool {
-	return en.rates.Keep(func(id uint64) bool { return state.Streams[id] != nil && state.RateLimit(state.Streams[id]) != 0 }, time.Now())
+	limited := func(id uint64) bool { return state.Streams[id] != nil && state.RateLimit(state.Streams[id]) != 0 }
+	return en.rates.Keep(limited, time.Now())
 }

@@ -13,11 +13,12 @@ import (
 	"github.com/tidewire/tidewire/internal/pacing/backoff"
 )
 
-// Meter returns what holds the client to its quotas.
+// Meter returns the meter that enforces the client's quotas.
 func (c *Caller) Meter() *quota.Meter { return c.engine.Usage.Meter(c.id.Principal()) }
 
-// Reserve returns an error unless the client's quotas have room for a stream or a consumer with this name. The caller calls made when that exists, or
-// never will. Until then, other clients of the quota wait at this node, and other nodes count the name. So no race takes a quota past its limit.
+// Reserve returns an error unless the client's quotas have room for a stream or a consumer with this name. The caller
+// calls made once it has created that, or has failed to. Until then, other clients of the quota wait at this node, and
+// other nodes count the name. So no race takes a quota past its limit.
 func (c *Caller) Reserve(ctx context.Context, l auth.Limit, name string) (made func(), err error) {
 	var held []*quota.Tab
 	made = func() {
@@ -45,19 +46,19 @@ func (c *Caller) Reserve(ctx context.Context, l auth.Limit, name string) (made f
 	return made, nil
 }
 
-// reserve does that for one quota, whose turn it has. If nodes race for the last room, each steps back for a moment.
-// The lowest name returns first, and the others leave it the time for a whole attempt.
+// reserve reserves room in one quota. The caller holds t.Turn. If nodes race for the last room, each backs off for a
+// moment. The node with the lowest name to create retries first, and the others wait long enough for its attempt.
 func (en *Engine) reserve(ctx context.Context, t *quota.Tab, wanted quota.Making) error {
 	pauses := backoff.Pauses{First: 10 * time.Millisecond, Limit: time.Second}
 	for {
 		began := time.Now()
 		t.Making.Store(&wanted)
 		reports := en.askUsage(ctx, usageRequest{Who: t.Who, Names: true}, peer.StatusTime)
-		// After the reports: a name is in the catalog before it leaves Making.
+		// Read the catalog after the reports, because a name is in the catalog before it leaves Making.
 		if err := en.Catalog.Confirm(ctx); err != nil {
 			return err
 		}
-		names := en.existing(t, wanted.Limit, reports)
+		names := en.countedNames(t, wanted.Limit, reports)
 		most := t.Terms().Limits[wanted.Limit]
 		if most == 0 || slices.Contains(names, wanted.Name) {
 			return nil
@@ -66,8 +67,9 @@ func (en *Engine) reserve(ctx context.Context, t *quota.Tab, wanted quota.Making
 			return t.Refuse(wanted.Limit, uint64(len(names)))
 		}
 		wait := rand.N(pauses.Next())
-		for _, of := range reports {
-			if m := of[t.Who].Making; m != nil && m.Limit == wanted.Limit && !slices.Contains(names, m.Name) {
+		for _, report := range reports {
+			m := report[t.Who].Making
+			if m != nil && m.Limit == wanted.Limit && !slices.Contains(names, m.Name) {
 				names = append(names, m.Name)
 				if m.Name < wanted.Name {
 					wait += 2 * time.Since(began)
@@ -84,8 +86,8 @@ func (en *Engine) reserve(ctx context.Context, t *quota.Tab, wanted quota.Making
 	}
 }
 
-// reserved calls add if the client's quotas have room for a stream with this name.
-func (c *Caller) reserved(ctx context.Context, name string, add func() (*catalog.Stream, error)) (*catalog.Stream, error) {
+// withStreamQuota calls add if the client's quotas have room for a stream with this name.
+func (c *Caller) withStreamQuota(ctx context.Context, name string, add func() (*catalog.Stream, error)) (*catalog.Stream, error) {
 	made, err := c.Reserve(ctx, auth.Streams, name)
 	if err != nil {
 		return nil, err

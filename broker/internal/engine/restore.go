@@ -24,14 +24,20 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// closedError returns an error if a stream takes no publishes. The publishers of one that is being restored try again until it is done.
+// closedError returns an error if a stream accepts no publishes. For a stream that is being restored the error is
+// retriable, so its publishers try again until the restore is done.
 func closedError(st *catalog.Stream) error {
 	if !st.FromBackup() {
 		return st.RefusesRecords()
 	}
-	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
-		Stream: st.Name, Message: fmt.Sprintf(
-			"stream %q is being restored from a backup, and takes no new records until that is done", st.Name)}
+	return &wire.Error{
+		Code:       wire.CodeOverloaded,
+		Bits:       wire.ErrorRetriable,
+		RetryAfter: time.Second,
+		Stream:     st.Name,
+		Message: fmt.Sprintf(
+			"stream %q is being restored from a backup, and takes no new records until that is done", st.Name),
+	}
 }
 
 // restoreAnswer is what the leader of a partition answers to api.Restore.
@@ -40,7 +46,7 @@ type restoreAnswer struct {
 	Refused *wire.Error `json:"refused,omitempty"` // nil: the records are stored
 }
 
-// Restore adds records from a backup to a partition, wherever it is led. It returns where the partition ends then.
+// Restore adds records from a backup to a partition, whichever node leads it. It returns the new end of the partition.
 func (c *Caller) Restore(ctx context.Context, r api.Restore) (uint64, error) {
 	en := c.engine
 	st := en.Catalog.State().Streams[r.Stream]
@@ -54,14 +60,15 @@ func (c *Caller) Restore(ctx context.Context, r api.Restore) (uint64, error) {
 	if err := cmp.Or(meter.Await(ctx, quota.Store, nil), meter.MayStore()); err != nil {
 		return 0, err
 	}
-	mayScatter, strays := replica.MayScatter(st) && st.Restoring, false
+	mayScatter := replica.MayScatter(st) && st.Restoring
+	strays := false // some keys are in other partitions than native clients expect
 	g := gate{caller: c, restores: true}
-	w := &Workspace{patient: true}
+	w := &Workspace{mayTakeLong: true}
 	if err := eachBatch(r.Runs, func(b *wire.Batch) error {
 		meter.Charge(quota.Store, int(b.Count), len(b.Bytes))
-		raw, err := g.pass(w, st, b)
+		raw, err := g.check(w, st, b)
 		if err == nil && mayScatter && !strays {
-			strays = first(b.Iterate(raw), func(rec *wire.Record) bool { return replica.Stray(st, r.Partition, rec) }) >= 0
+			strays = indexOfFirst(b.Iterate(raw), func(rec *wire.Record) bool { return replica.Stray(st, r.Partition, rec) }) >= 0
 		}
 		return err
 	}); err != nil {
@@ -77,14 +84,14 @@ func (c *Caller) Restore(ctx context.Context, r api.Restore) (uint64, error) {
 	})
 }
 
-// restoreAtLeader has the leader of the partition add the records.
+// restoreAtLeader sends the records to the leader of the partition, which may be this node.
 func (en *Engine) restoreAtLeader(ctx context.Context, st *catalog.Stream, r *api.Restore) (uint64, error) {
 	if len(r.Runs) > memory.LargeBytes {
-		turn, err := en.Memory.LargeCopy.Await(ctx, len(r.Runs))
+		reservation, err := en.Memory.LargeCopy.Await(ctx, len(r.Runs))
 		if err != nil {
 			return 0, err
 		}
-		defer turn.Release()
+		defer reservation.Release()
 	}
 	end, err := en.restoreHere(ctx, r) // not through OnceAtLeader, which would encode the records
 	if _, elsewhere := errors.AsType[*raft.NotLeaderError](err); !elsewhere {
@@ -105,7 +112,7 @@ func (en *Engine) restoreAtLeader(ctx context.Context, st *catalog.Stream, r *ap
 	return a.End, nil
 }
 
-// answerRestore answers AskRestore.
+// answerRestore serves the restore request of another node.
 func (en *Engine) answerRestore(ctx context.Context, r api.Restore) (a restoreAnswer, err error) {
 	a.End, err = en.restoreHere(ctx, &r)
 	if err != nil {
@@ -158,7 +165,8 @@ func (en *Engine) restoreHere(ctx context.Context, r *api.Restore) (uint64, erro
 	latest := uint64(max(p.Raft.LastTime(), 0))
 	for rest := r.Runs; len(rest) > 0; {
 		var run wire.Run
-		if run, rest, err = wire.NextRun(rest); err != nil {
+		run, rest, err = wire.NextRun(rest)
+		if err != nil {
 			return 0, err
 		}
 		if err := wire.CheckTime(int64(min(run.Time, math.MaxInt64))); err != nil {
@@ -185,7 +193,7 @@ func (en *Engine) restoreHere(ctx context.Context, r *api.Restore) (uint64, erro
 	}
 	en.disk.Space.CountWrite(int64(len(r.Runs)))
 	end, err := p.Raft.Restore(ctx, runs, storage.Offset(r.End))
-	if errors.Is(err, raft.ErrFormat) { // the batches are whole, so an offset or a time is wrong
+	if errors.Is(err, raft.ErrFormat) { // the batches are valid, so an offset or a time is wrong
 		err = &wire.Error{Code: wire.CodeBadBatch, Message: err.Error()}
 	}
 	if err == nil && r.Start > 0 && end >= storage.Offset(r.Start) {
@@ -197,16 +205,18 @@ func (en *Engine) restoreHere(ctx context.Context, r *api.Restore) (uint64, erro
 	return uint64(end), err
 }
 
-// eachBatch calls f for the batches of encoded runs, until it returns an error. Their checksums are right.
+// eachBatch verifies the checksum of each batch of encoded runs, and calls f for it. It stops at the first error.
 func eachBatch(runs []byte, f func(*wire.Batch) error) (err error) {
 	for len(runs) > 0 {
 		var run wire.Run
-		if run, runs, err = wire.NextRun(runs); err != nil {
+		run, runs, err = wire.NextRun(runs)
+		if err != nil {
 			return err
 		}
 		for rest := run.Batches; len(rest) > 0; {
 			var b wire.Batch
-			if b, rest, err = wire.NextBatch(rest); err == nil {
+			b, rest, err = wire.NextBatch(rest)
+			if err == nil {
 				err = b.Verify()
 			}
 			if err == nil {
@@ -220,7 +230,8 @@ func eachBatch(runs []byte, f func(*wire.Batch) error) (err error) {
 	return nil
 }
 
-// notesAfterCopy adds to the notes of an update that ends a restore or a mirror, as far as the stream has room.
+// notesAfterCopy returns the notes for an update that ends a restore or a mirror: the given ones, and streamnotes.Gaps
+// and streamnotes.Promoted where they apply and the stream has room for them.
 func notesAfterCopy(st *catalog.Stream, given catalog.Notes) catalog.Notes {
 	notes := make(catalog.Notes)
 	room := catalog.MaxNotes - len(st.Notes) - len(given)

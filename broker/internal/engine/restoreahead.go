@@ -14,11 +14,12 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// aheadWait is how long a restore waits for the records before its own.
+// aheadWait is how long a restore request waits for the records that precede its own.
 const aheadWait = 10 * time.Second
 
-// restoreOrder sorts the restores that have overtaken each other. They wait at the node that the client has called: it
-// counts their memory, and the link to the leader carries one at a time.
+// restoreOrder puts concurrent restore requests of a partition back in the order of their offsets. They wait at the
+// node that the client has called, because that node counts their memory, and the link to the leader carries one at a
+// time.
 //
 // The order only saves attempts. The leader's check of api.Restore.After is what prevents a gap.
 type restoreOrder struct {
@@ -26,18 +27,20 @@ type restoreOrder struct {
 	lines map[replica.Key]*restoreLine
 }
 
-// restoreLine has the restores of one partition, while there are any.
+// restoreLine tracks the restore requests of one partition, while there are any.
 type restoreLine struct {
-	calls   int           // that wait or run
-	running int           // at the leader
-	known   bool          // the leader has said where the partition ends
-	end     uint64        // what it has said
+	calls   int           // how many requests wait or run
+	running int           // how many are at the leader
+	known   bool          // the leader has reported where the partition ends
+	end     uint64        // the highest end that it has reported
 	changed chan struct{} // closed and replaced when a call returns from the leader
 }
 
-// run calls restore when the partition seems to have the offsets below after, and again if it does not. At the end of
-// aheadWait or ctx it returns an end below after.
-func (o *restoreOrder) run(ctx context.Context, key replica.Key, after uint64, restore func() (uint64, error)) (uint64, error) {
+// run waits until the partition seems to have the offsets below after, and then calls restore, which returns the
+// partition's end. It repeats both if that end is still below after. When aheadWait or ctx ends, it returns an end
+// below after.
+func (o *restoreOrder) run(ctx context.Context, key replica.Key, after uint64,
+	restore func() (uint64, error)) (uint64, error) {
 	ctx, cancel := context.WithTimeout(ctx, aheadWait)
 	defer cancel()
 	o.mu.Lock()
@@ -79,12 +82,13 @@ func (o *restoreOrder) run(ctx context.Context, key replica.Key, after uint64, r
 		}
 		l.known = true
 		l.end = max(l.end, end)
-		if end >= after || before >= after { // in the second case the line was wrong
+		if end >= after || before >= after { // in the second case, l.end was wrong, and waiting would not help
 			return end, nil
 		}
 	}
 }
 
+// enterLocked counts a request, and returns the line of its partition.
 func (o *restoreOrder) enterLocked(key replica.Key) *restoreLine {
 	if o.lines == nil {
 		o.lines = make(map[replica.Key]*restoreLine)
@@ -112,7 +116,7 @@ func encodeAhead(r api.Restore) peer.Raw {
 	return bytes.Join([][]byte{head, runs}, []byte("\n"))
 }
 
-// answerRestoreAhead answers AskRestoreAhead.
+// answerRestoreAhead decodes the result of encodeAhead, and stores the records at the leader.
 func (en *Engine) answerRestoreAhead(ctx context.Context, request peer.Raw) (restoreAnswer, error) {
 	var r api.Restore
 	head, runs, _ := bytes.Cut(request, []byte("\n"))

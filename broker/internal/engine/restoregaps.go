@@ -8,8 +8,9 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// noteGaps tells the catalog of the offsets between the end of p, the runs and end that a recovery of the source has
-// skipped. Otherwise retention would count them as records. Offsets below start are about to be deleted.
+// noteGaps records in the catalog which offsets a recovery of the backup's source has skipped. These are the gaps
+// before each run, and between the last run and end. Otherwise retention would count them as records. It ignores
+// offsets below start, which are about to be deleted.
 func (en *Engine) noteGaps(ctx context.Context, p *replica.Partition, runs []wire.Run, start, end uint64) error {
 	at := max(p.High(), start)
 	for _, run := range runs {
@@ -29,12 +30,14 @@ func (en *Engine) noteGaps(ctx context.Context, p *replica.Partition, runs []wir
 	return en.Catalog.NoteCopiedGap(ctx, p.Group, at, end)
 }
 
-// restoreLoss makes the offsets [start, end) an open loss, as far as p has them.
+// restoreLoss reports the offsets [start, end) to the catalog as lost, as far as they are in the log of p. The source
+// of the backup had lost them.
 func (en *Engine) restoreLoss(ctx context.Context, p *replica.Partition, start, end uint64) error {
 	if p.Confirm(ctx) != nil { // the high watermark must cover all restored records
 		return p.NotLeader()
 	}
-	start, end = max(start, p.Start()), min(end, p.High())
+	start = max(start, p.Start())
+	end = min(end, p.High())
 	if start >= end {
 		return nil
 	}
@@ -46,7 +49,8 @@ func (en *Engine) restoreLoss(ctx context.Context, p *replica.Partition, start, 
 
 // checkNoRecords returns an error if the local log has a record in [start, end), which a loss would hide from readers.
 func checkNoRecords(p *replica.Partition, start, end uint64) error {
-	r := p.Survey(max(start, uint64(p.Raft.LocalStart())), false)
+	const withHidden = false
+	r := p.Survey(max(start, uint64(p.Raft.LocalStart())), withHidden)
 	defer r.Close()
 	for r.Position() < end {
 		found := false

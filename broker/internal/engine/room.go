@@ -12,15 +12,17 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// roomFor refuses a stream if the nodes have no memory for its replicas in addition to the others. Once the catalog has the stream, every
-// start needs that memory. It assumes that the replicas are spread evenly, and that all nodes have the limit of this one. The new replicas
-// count as existing until known is called: by then the catalog has them, or never will.
+// roomFor refuses a new stream if the nodes lack the disk space or the memory for its replicas. Once the catalog has
+// the stream, every start of a node needs that memory. roomFor assumes that replicas are spread evenly, and that all
+// nodes have the memory limit of this one.
+//
+// The new replicas count as existing until the caller calls known: by then the catalog has them, or never will.
 func (en *Engine) roomFor(ctx context.Context, spec catalog.StreamSpec) (known func(), err error) {
 	replicas := cmp.Or(spec.Replicas, catalog.DefaultReplicas)
 	return en.roomForReplicas(ctx, spec.Name, replicas, en.replicasOf(max(int(spec.Partitions), 1), replicas))
 }
 
-// replicasOf returns how many replicas the nodes hold of a stream.
+// replicasOf returns how many partition replicas a stream has on all nodes together.
 func (en *Engine) replicasOf(partitions int, replicas uint8) int {
 	return partitions * max(min(int(replicas), len(en.Catalog.State().Nodes)), 1)
 }
@@ -37,7 +39,11 @@ func (en *Engine) checkDiskSpace(ctx context.Context, stream string, replicas ui
 	}
 	others := 0
 	for id, s := range en.placer.Statuses(ctx, state) {
-		theirs := disk.DiskState{Free: int64(s.DiskFree), Floor: int64(s.DiskFloor), Full: s.DiskFull || s.DiskFree <= s.DiskFloor}
+		theirs := disk.DiskState{
+			Free:  int64(s.DiskFree),
+			Floor: int64(s.DiskFloor),
+			Full:  s.DiskFull || s.DiskFree <= s.DiskFloor,
+		}
 		if id != en.Identity.Node && fits(theirs) {
 			others++
 		}
@@ -46,12 +52,15 @@ func (en *Engine) checkDiskSpace(ctx context.Context, stream string, replicas ui
 	case others > en.replicasOf(1, replicas)/2:
 		return nil
 	case mine.Full:
-		return en.disk.Space.Refusal(false)
+		const othersMayTakeOver = false
+		return en.disk.Space.Refusal(othersMayTakeOver)
 	}
 	return &wire.Error{Code: wire.CodeLimit, Stream: stream, Message: fmt.Sprintf(
-		"the disks have no room for %d more partitions of stream %q on each node: free space, or use fewer partitions", share, stream)}
+		"the disks have no room for %d more partitions of stream %q on each node: free space, or use fewer partitions",
+		share, stream)}
 }
 
+// roomForReplicas checks and reserves room for more replicas of a stream; see roomFor.
 func (en *Engine) roomForReplicas(ctx context.Context, stream string, replicas uint8, more int) (known func(), err error) {
 	if err := en.checkDiskSpace(ctx, stream, replicas, more); err != nil {
 		return nil, err
@@ -60,7 +69,8 @@ func (en *Engine) roomForReplicas(ctx context.Context, stream string, replicas u
 	en.roomMu.Lock()
 	defer en.roomMu.Unlock()
 	state := en.Catalog.State()
-	nodes, have := max(len(state.Nodes), 1), en.pending
+	nodes := max(len(state.Nodes), 1)
+	have := en.pending
 	for _, st := range state.Living() {
 		have += en.replicasOf(len(st.Partitions), st.Replicas)
 	}
@@ -77,7 +87,7 @@ func (en *Engine) roomForReplicas(ctx context.Context, stream string, replicas u
 	}, nil
 }
 
-// roomToGrow is roomFor for the partitions and replicas that an update adds to a stream.
+// roomToGrow checks and reserves room for the partitions and replicas that an update adds to a stream; see roomFor.
 func (en *Engine) roomToGrow(ctx context.Context, name string, update *catalog.StreamUpdate) (known func(), err error) {
 	st := en.Catalog.State().Stream(name)
 	if st == nil {
@@ -98,20 +108,27 @@ func (en *Engine) roomToGrow(ctx context.Context, name string, update *catalog.S
 	return en.roomForReplicas(ctx, name, replicas, more)
 }
 
-// The first node of Config.Nodes begins the cluster alone, and the others join a moment later. Until they have, a new stream would get fewer
-// replicas than the operator means it to have.
+// The first node of Config.Nodes starts the cluster alone, and the others join a moment later. Until they have, a new
+// stream would get fewer replicas than the operator intends.
 
 // Gathered returns how many nodes have joined the cluster so far, and how many Config.Nodes lists.
 func (en *Engine) Gathered() (joined, listed int) {
 	return en.Catalog.State().Joined(), len(env.SplitAddresses(en.Config().Nodes))
 }
 
-// CheckGathered returns an error while a stream with so many replicas has to wait for nodes of Config.Nodes. 0 means the default number.
+// CheckGathered returns an error while a stream with this many replicas has to wait for nodes of Config.Nodes to join.
+// 0 means the default number.
 func (en *Engine) CheckGathered(replicas uint8) error {
 	joined, listed := en.Gathered()
 	if joined >= min(listed, int(cmp.Or(replicas, catalog.DefaultReplicas))) {
 		return nil
 	}
-	return &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: 100 * time.Millisecond, Message: fmt.Sprintf(
-		"only %d of the %d nodes of cluster.nodes have joined: new streams wait until they can have their replicas", joined, listed)}
+	return &wire.Error{
+		Code:       wire.CodeNotLeader,
+		Bits:       wire.ErrorRetriable,
+		RetryAfter: 100 * time.Millisecond,
+		Message: fmt.Sprintf(
+			"only %d of the %d nodes of cluster.nodes have joined: new streams wait until they can have their replicas",
+			joined, listed),
+	}
 }

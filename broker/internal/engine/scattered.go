@@ -10,11 +10,14 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog"
 )
 
-// ErrNotScattered is the error of Publish for valid batches of a Kafka client, if their bucket lacks
-// streamnotes.Scattered. Nothing is stored. The caller calls Scatter, and publishes them again.
+// ErrNotScattered is the error of Publish for valid batches of a Kafka client, if their KV bucket is not marked as
+// scattered. Nothing is stored. The caller calls Scatter, and publishes them again.
+//
+// Kafka clients choose partitions by themselves, so a key may be in another partition than native clients expect: a
+// stray key. The note streamnotes.Scattered marks a bucket that may have stray keys.
 var ErrNotScattered = errors.New("the bucket is not prepared for the keys of Kafka clients")
 
-// Scatter gives streamnotes.Scattered to the producer's stream. It waits for the catalog.
+// Scatter marks the producer's stream as scattered. It waits for the catalog.
 func (p *Producer) Scatter(ctx context.Context) error {
 	err := p.engine.scatter(ctx, p.part.Stream())
 	p.scattered = err == nil
@@ -35,11 +38,11 @@ type straySearch struct {
 	done bool
 }
 
-// FindStrayKeys repairs old data: it gives streamnotes.Scattered to the buckets that have keys of Kafka clients, but lack
-// the note. It reads each partition that this node leads once, and runs until the node stops.
+// FindStrayKeys repairs old data: it marks the buckets as scattered that have stray keys, but lack the note. It reads
+// each partition that this node leads once, and runs until the node stops.
 func (en *Engine) FindStrayKeys() {
 	en.LowerPriority()
-	var searches map[uint64]straySearch // by group
+	var searches map[uint64]straySearch // by Raft group
 	for range en.Every(strayInterval) {
 		next := make(map[uint64]straySearch)
 		for _, p := range en.replicas.Partitions.All() {
@@ -54,10 +57,12 @@ func (en *Engine) FindStrayKeys() {
 	}
 }
 
-// searchStrays reads a partition from an offset on. After a failure, the result says where to try again.
+// searchStrays reads a partition from an offset on, and marks its stream at the first stray key. After a failure, the
+// result says where to try again.
 func (en *Engine) searchStrays(p *replica.Partition, from uint64) straySearch {
 	st := p.Stream()
-	reader := p.Survey(max(from, p.Start()), true)
+	const withHidden = true
+	reader := p.Survey(max(from, p.Start()), withHidden)
 	defer reader.Close()
 	for high := p.High(); reader.Position() < high; {
 		at := reader.Position()
@@ -70,11 +75,11 @@ func (en *Engine) searchStrays(p *replica.Partition, from uint64) straySearch {
 			ctx, cancel := context.WithTimeout(en.Ctx, replica.ConfirmTime)
 			err = en.scatter(ctx, st)
 			cancel()
-			return straySearch{at, err == nil}
+			return straySearch{next: at, done: err == nil}
 		}
 		if err != nil || en.Yield(0) != nil {
 			return straySearch{next: at}
 		}
 	}
-	return straySearch{reader.Position(), true}
+	return straySearch{next: reader.Position(), done: true}
 }

@@ -16,33 +16,39 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog"
 )
 
-// The catalog says that a stream is read-only, but a leader may not know that yet, and may have batches in flight. So each
-// leader settles: it catches up with the catalog, commits what it has admitted, and ends its consumers. It also stores a
-// fence in its log. A later leader that is partitioned from the catalog finds the fence, and serves nobody.
+// When the catalog makes a stream read-only, a partition's leader may not know that yet, and may have batches in
+// flight. So each leader settles: it catches up with the catalog, commits the batches that it has admitted, and ends
+// its consumers. It also stores a fence in its log: the revision of the stream that it knows. A later leader whose
+// catalog is older finds the fence, and serves nobody.
 
 // settleRequest is the request of peer.AskSettle.
 type settleRequest struct {
 	replica.Key
-	Look bool `json:",omitempty"` // only tell where the partition ends
+	Look bool `json:",omitempty"` // do not settle; only report where the partition ends
 }
 
-// settled is the answer to it.
-type settled struct{ End, Deletions uint64 }
+// settled is the answer to a settleRequest.
+type settled struct {
+	End       uint64 // the high watermark
+	Deletions uint64 // see erase.State.Revision
+}
 
 // settleAtOnce is how many partitions of a stream settle at a time.
 const settleAtOnce = 32
 
-// Settle returns the ends of the partitions, when their leaders obey the present role of the stream.
+// Settle makes the leaders of all partitions apply the stream's current role, such as read-only, and returns the end of
+// each partition.
 func (c *Caller) Settle(ctx context.Context, stream uint64) ([]uint64, error) {
-	st, err := c.byNumber(ctx, auth.UpdateStream, stream)
+	st, err := c.authorizedStream(ctx, auth.UpdateStream, stream)
 	if err != nil {
 		return nil, err
 	}
-	ends, _, err := c.engine.settle(ctx, st, false)
+	const onlyLook = false
+	ends, _, err := c.engine.settle(ctx, st, onlyLook)
 	return ends, err
 }
 
-// settle asks all partitions, also if some fail. Their numbers are 0.
+// settle sends a settleRequest to all partitions, even if some fail. The results of those are 0.
 func (en *Engine) settle(ctx context.Context, st *catalog.Stream, look bool) (ends, deletions []uint64, err error) {
 	ends = make([]uint64, len(st.Partitions))
 	deletions = make([]uint64, len(st.Partitions))
@@ -51,14 +57,17 @@ func (en *Engine) settle(ctx context.Context, st *catalog.Stream, look bool) (en
 	for i := range ends {
 		all.Go(func() error {
 			var got settled
-			err := en.replicas.AtLeader(ctx, st, uint32(i), peer.AskSettle, settleRequest{replica.Key{Stream: st.ID, Number: uint32(i)}, look}, &got)
-			ends[i], deletions[i] = got.End, got.Deletions
+			r := settleRequest{Key: replica.Key{Stream: st.ID, Number: uint32(i)}, Look: look}
+			err := en.replicas.AtLeader(ctx, st, uint32(i), peer.AskSettle, r, &got)
+			ends[i] = got.End
+			deletions[i] = got.Deletions
 			return err
 		})
 	}
 	return ends, deletions, all.Wait()
 }
 
+// answerSettle serves a settleRequest at the leader of the partition.
 func (en *Engine) answerSettle(ctx context.Context, r settleRequest) (settled, error) {
 	p, err := en.replicas.FindLed(r.Stream, r.Number)
 	if err != nil {
@@ -68,16 +77,17 @@ func (en *Engine) answerSettle(ctx context.Context, r settleRequest) (settled, e
 		return settled{}, p.NotLeader()
 	}
 	if st := p.Stream(); !r.Look && st.RefusesConsumers() != nil && streamrules.RulesOf(st).Stores() {
-		// A move compares both logs, so this one must show only what the stream holds.
+		// Moving a stream compares its logs in both clusters, so this one must show only what the stream holds.
 		if err := en.jobs.StoreDropped(st); err != nil {
 			return settled{}, err
 		}
 		en.replicas.AwaitFollowers(ctx, []*replica.Partition{p}) // they serve readers too
 	}
 	_, deletions := p.Erasures.Revision()
-	return settled{p.High(), deletions}, nil
+	return settled{End: p.High(), Deletions: deletions}, nil
 }
 
+// fence catches up with the catalog, stores the fence, and waits for the batches in flight.
 func (en *Engine) fence(ctx context.Context, p *replica.Partition) error {
 	if err := en.replicas.CatchUp(ctx, p.Stream().ID); err != nil {
 		return err
@@ -91,8 +101,8 @@ func (en *Engine) fence(ctx context.Context, p *replica.Partition) error {
 	return drain(ctx, p)
 }
 
-// LiftFences lets leaders serve again whose catalog is current, although it lacks the revision of their fence. It was
-// recovered from an older copy. LiftFences runs until the node stops.
+// LiftFences removes a leader's fence if its catalog is current and still lacks the revision of the fence. That happens
+// if the catalog was recovered from an older copy. LiftFences runs until the node stops.
 func (en *Engine) LiftFences() {
 	for range en.Every(time.Second) {
 		for _, p := range en.replicas.Partitions.All() {
@@ -107,14 +117,19 @@ func (en *Engine) LiftFences() {
 	}
 }
 
-// forkOf returns the fork that a promotion of st leaves, or nil. A partition without a leader must not prevent a failover.
+// forkOf returns the point at which the mirror st leaves its source if it is promoted now, or nil if st is no mirror.
+// It ignores errors, because a partition without a leader must not prevent a failover.
 func (en *Engine) forkOf(ctx context.Context, st *catalog.Stream) *catalog.Fork {
 	if st.Mirror == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
-	fork := &catalog.Fork{Origin: cmp.Or(streamnotes.Origin.In(st.Notes), st.Mirror.Origin), Generation: st.Mirror.Generation + 1}
-	fork.Ends, fork.Deletions, _ = en.settle(ctx, st, true)
+	fork := &catalog.Fork{
+		Origin:     cmp.Or(streamnotes.Origin.In(st.Notes), st.Mirror.Origin),
+		Generation: st.Mirror.Generation + 1,
+	}
+	const onlyLook = true
+	fork.Ends, fork.Deletions, _ = en.settle(ctx, st, onlyLook)
 	return fork
 }

@@ -11,13 +11,14 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog"
 )
 
-// PartitionsOf returns the partitions of streams that are not deleted, by the id of the stream. It asks each other node
-// once.
+// PartitionsOf describes the partitions of these streams, by the id of the stream. The streams must not be deleted. It
+// asks each other node once.
 func (en *Engine) PartitionsOf(streams []*catalog.Stream) map[uint64][]api.Partition {
 	ctx, cancel := context.WithTimeout(en.Ctx, peer.StatusTime)
 	defer cancel()
 	replicas := en.replicas
-	looked := replicas.LookAt(ctx, streams, false)
+	const confirm = false
+	looked := replicas.LookAt(ctx, streams, confirm)
 	all := make(map[uint64][]api.Partition)
 	for _, st := range streams {
 		for i, info := range replicas.Describe(st, looked).Partitions {
@@ -26,7 +27,8 @@ func (en *Engine) PartitionsOf(streams []*catalog.Stream) map[uint64][]api.Parti
 			}
 			group := st.Partitions[i].Group
 			state, asked := looked[group]
-			if p := replicas.Partitions.Group(group); !asked && p != nil && info.Epoch != 0 {
+			p := replicas.Partitions.Group(group)
+			if !asked && p != nil && info.Epoch != 0 {
 				state.Gapless = p.Gapless()
 			}
 			all[st.ID] = append(all[st.ID], api.Partition{PartitionInfo: info, Gapless: state.Gapless})
@@ -35,14 +37,15 @@ func (en *Engine) PartitionsOf(streams []*catalog.Stream) map[uint64][]api.Parti
 	return all
 }
 
-// ArchivedBytes returns what each partition of a stream has in object storage.
+// ArchivedBytes returns how many bytes each partition of a stream has in object storage.
 func (en *Engine) ArchivedBytes(st *catalog.Stream) []uint64 {
 	ctx, cancel := context.WithTimeout(en.Ctx, peer.StatusTime)
 	defer cancel()
 	if st.Deleted != 0 { // its partitions do not run
 		return en.replicas.ListedBytes(ctx, st)
 	}
-	looked := en.replicas.LookAt(ctx, []*catalog.Stream{st}, false)
+	const confirm = false
+	looked := en.replicas.LookAt(ctx, []*catalog.Stream{st}, confirm)
 	all := en.replicas.Partitions.All()
 	sizes := make([]uint64, len(st.Partitions))
 	for i := range st.Partitions {
@@ -54,7 +57,7 @@ func (en *Engine) ArchivedBytes(st *catalog.Stream) []uint64 {
 	return sizes
 }
 
-// DeletedBytes returns what the files of a deleted stream take on this node. It reads the disk. A file that is removed
+// DeletedBytes returns the size of a deleted stream's files on this node. It reads the disk. A file that is removed
 // meanwhile, for example by a purge, counts as 0.
 func (en *Engine) DeletedBytes(st *catalog.Stream) (total uint64) {
 	for _, p := range st.Partitions {

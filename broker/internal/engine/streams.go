@@ -21,11 +21,13 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// Each method that changes a stream returns when this node serves the change. With check it only finds out whether it could make the change.
+// Each method that changes a stream returns when this node serves the change. With check, it is a dry run: it only
+// finds out whether it could make the change.
 
-// change authorizes a change of a stream, makes it, and audits it. concerns returns the name of the stream, and the subjects to which the
-// client needs the right.
-func (c *Caller) change(ctx context.Context, action auth.Action, details string, check bool, concerns func(*catalog.State) (string, []string),
+// change authorizes a change of a stream, calls do to make it, and audits it. concerns returns the name of the stream,
+// and the subjects for which the client needs the permission.
+func (c *Caller) change(ctx context.Context, action auth.Action, details string, check bool,
+	concerns func(*catalog.State) (string, []string),
 	do func(context.Context) (*catalog.Stream, error)) (st *catalog.Stream, err error) {
 	ctx = actor.With(ctx, c.user())
 	cat := c.engine.Catalog
@@ -36,8 +38,10 @@ func (c *Caller) change(ctx context.Context, action auth.Action, details string,
 	if check {
 		return do(ctx)
 	}
-	// A node that lags may not know the stream, or not all its subjects. The leader of the catalog would change it nevertheless.
-	if err = cat.Confirm(ctx); err == nil {
+	// Authorize again with the current catalog. A node that lags may not know the stream, or not all its subjects, and
+	// the leader of the catalog would change it nevertheless.
+	err = cat.Confirm(ctx)
+	if err == nil {
 		if now, has := concerns(cat.State()); now != name || !slices.Equal(has, subjects) {
 			if err := c.May(action, now, has...); err != nil {
 				return nil, err
@@ -49,7 +53,7 @@ func (c *Caller) change(ctx context.Context, action auth.Action, details string,
 	return st, err
 }
 
-// withCheck returns the options for the catalog.
+// withCheck adds catalog.CheckOnly to the options for a dry run.
 func withCheck(check bool, options []catalog.Option) []catalog.Option {
 	if check {
 		return append(options, catalog.CheckOnly())
@@ -57,9 +61,12 @@ func withCheck(check bool, options []catalog.Option) []catalog.Option {
 	return options
 }
 
-// CreateStream creates a stream, and returns when its partitions take publishes. With an error it returns the stream if the catalog has it.
-func (c *Caller) CreateStream(ctx context.Context, spec catalog.StreamSpec, check bool, options ...catalog.Option) (*catalog.Stream, error) {
-	details := fmt.Sprintf("subjects %q, partitions %d, replicas %d, retention %+v, keep latest %d", spec.Subjects, spec.Partitions, spec.Replicas, spec.Retention, spec.KeepLatest)
+// CreateStream creates a stream, and returns when its partitions accept publishes. Even with an error, it returns the
+// stream if the catalog has it.
+func (c *Caller) CreateStream(ctx context.Context, spec catalog.StreamSpec, check bool,
+	options ...catalog.Option) (*catalog.Stream, error) {
+	details := fmt.Sprintf("subjects %q, partitions %d, replicas %d, retention %+v, keep latest %d",
+		spec.Subjects, spec.Partitions, spec.Replicas, spec.Retention, spec.KeepLatest)
 	if spec.IDWindow != 0 {
 		details += fmt.Sprintf(", id window %s", spec.IDWindow)
 	}
@@ -75,22 +82,29 @@ func (c *Caller) CreateStream(ctx context.Context, spec catalog.StreamSpec, chec
 	return c.create(ctx, spec, details, check, options)
 }
 
-func (c *Caller) create(ctx context.Context, spec catalog.StreamSpec, details string, check bool, options []catalog.Option) (*catalog.Stream, error) {
+// create authorizes the creation of a stream, counts it for the client's quotas, and audits it.
+func (c *Caller) create(ctx context.Context, spec catalog.StreamSpec, details string, check bool,
+	options []catalog.Option) (*catalog.Stream, error) {
 	if err := creds.NoTokenInStream(spec.Name, spec.Subjects); err != nil {
 		return nil, &wire.NameError{Kind: "stream name", Name: creds.HideTokens(spec.Name), Reason: err.Error()}
 	}
-	if err := c.May(auth.CreateStream, spec.Name, slices.Concat(access.NewSubjects(spec.Name, spec.Subjects), spec.Former)...); err != nil {
+	subjects := slices.Concat(access.NewSubjects(spec.Name, spec.Subjects), spec.Former)
+	if err := c.May(auth.CreateStream, spec.Name, subjects...); err != nil {
 		return nil, err
 	}
 	ctx = actor.With(ctx, c.user())
-	st, err := c.reserved(ctx, spec.Name, func() (*catalog.Stream, error) { return c.engine.create(ctx, spec, check, options) })
+	st, err := c.withStreamQuota(ctx, spec.Name, func() (*catalog.Stream, error) {
+		return c.engine.create(ctx, spec, check, options)
+	})
 	if !check {
 		c.Acted(auth.CreateStream, spec.Name, details, err)
 	}
 	return st, err
 }
 
-func (en *Engine) create(ctx context.Context, spec catalog.StreamSpec, check bool, options []catalog.Option) (*catalog.Stream, error) {
+// create adds a stream to the catalog if the nodes have room for it, and starts its partitions.
+func (en *Engine) create(ctx context.Context, spec catalog.StreamSpec, check bool,
+	options []catalog.Option) (*catalog.Stream, error) {
 	if err := cmp.Or(en.replicas.MayTier(spec.Name, spec.Tiering), en.CheckGathered(spec.Replicas)); err != nil {
 		return nil, err
 	}
@@ -115,15 +129,18 @@ func (en *Engine) create(ctx context.Context, spec catalog.StreamSpec, check boo
 	return st, nil
 }
 
-// StreamFor returns the stream that captures a subject, when its partitions take publishes. If there is none, it creates one with the first
-// token of the subject as its name.
+// StreamFor returns the stream that captures a subject, once its partitions accept publishes. If there is none, it
+// creates one with the first token of the subject as its name.
 func (c *Caller) StreamFor(ctx context.Context, subject string) (st *catalog.Stream, err error) {
 	en := c.engine
 	if en.Catalog.State().StreamOf(subject) == nil {
 		name, _, _ := strings.Cut(subject, ".")
-		if st, err = c.create(ctx, catalog.StreamSpec{Name: name}, "for a publish to "+subject, false, nil); !errors.Is(err, catalog.ErrStreamExists) {
+		const check = false
+		st, err = c.create(ctx, catalog.StreamSpec{Name: name}, "for a publish to "+subject, check, nil)
+		if !errors.Is(err, catalog.ErrStreamExists) {
 			return st, err
-		} // otherwise another client was faster, or the stream of that name captures other subjects
+		}
+		// Another client was faster, or the stream of that name captures other subjects.
 	}
 	st = en.Catalog.State().StreamOf(subject)
 	if st == nil {
@@ -133,7 +150,8 @@ func (c *Caller) StreamFor(ctx context.Context, subject string) (st *catalog.Str
 }
 
 // UpdateStream changes a stream. It also waits for the other nodes that answer.
-func (c *Caller) UpdateStream(ctx context.Context, name string, update catalog.StreamUpdate, check bool, options ...catalog.Option) (*catalog.Stream, error) {
+func (c *Caller) UpdateStream(ctx context.Context, name string, update catalog.StreamUpdate, check bool,
+	options ...catalog.Option) (*catalog.Stream, error) {
 	return c.change(ctx, auth.UpdateStream, detailsOf(&update), check,
 		func(state *catalog.State) (string, []string) {
 			return name, slices.Concat(access.SubjectsOf(state, name), update.Subjects, update.Former)
@@ -184,16 +202,20 @@ func detailsOf(u *catalog.StreamUpdate) string {
 	return strings.Join(append(all, streamnotes.DescribeKafka(u.Notes)...), ", ")
 }
 
-// Note stores what a front end has to remember with a stream, such as the settings of its consumers. The front end has authorized that.
+// Note stores notes with a stream: what a front end has to remember, such as the settings of its consumers. The front
+// end has checked the client's permissions.
 func (en *Engine) Note(ctx context.Context, name string, notes catalog.Notes) (*catalog.Stream, error) {
-	return en.update(ctx, name, catalog.StreamUpdate{Notes: notes}, false, nil)
+	const check = false
+	return en.update(ctx, name, catalog.StreamUpdate{Notes: notes}, check, nil)
 }
 
-func (en *Engine) update(ctx context.Context, name string, update catalog.StreamUpdate, check bool, options []catalog.Option) (*catalog.Stream, error) {
+// update checks an update of a stream, stores it in the catalog, and waits until the nodes serve it.
+func (en *Engine) update(ctx context.Context, name string, update catalog.StreamUpdate, check bool,
+	options []catalog.Option) (*catalog.Stream, error) {
 	if err := en.replicas.MayTier(name, update.Tiering); err != nil {
 		return nil, err
 	}
-	had := 0 // partitions
+	had := 0 // the number of partitions before the update
 	old := en.Catalog.State().Stream(name)
 	if old != nil {
 		had = len(old.Partitions)
@@ -229,11 +251,13 @@ func (en *Engine) update(ctx context.Context, name string, update catalog.Stream
 		return st, err
 	}
 	if update.Partitions != nil {
-		if err := en.replicas.StartStream(en.Ctx, st); err != nil { // not under ctx: the client may go, but the partitions are there for all
+		// Not under ctx: the client may go, but the partitions are there for all.
+		if err := en.replicas.StartStream(en.Ctx, st); err != nil {
 			return st, err
 		}
 	}
-	en.replicas.StreamUpdated(st) // the catalog calls it too; whichever call comes first, the change is served when this one returns
+	// The catalog calls this too. Whichever call comes first, the change is served when this one returns.
+	en.replicas.StreamUpdated(st)
 	en.updateElsewhere(ctx, st)
 	if update.Uncompact {
 		en.jobs.EndCompaction(ctx, st, en.othersWith(st))
@@ -244,8 +268,8 @@ func (en *Engine) update(ctx context.Context, name string, update catalog.Stream
 	return st, nil
 }
 
-// updateElsewhere waits until the other nodes with replicas of the stream serve it as it is at present. Until then, a leader among them
-// would refuse records with new subjects. It does not wait for a node that cannot be reached.
+// updateElsewhere waits until the other nodes with replicas of the stream serve its current version. Until then, a
+// leader among them would refuse records with new subjects. It does not wait for a node that cannot be reached.
 func (en *Engine) updateElsewhere(ctx context.Context, st *catalog.Stream) {
 	en.awaitUpdate(ctx, en.othersWith(st), st.ID)
 }
@@ -253,7 +277,8 @@ func (en *Engine) updateElsewhere(ctx context.Context, st *catalog.Stream) {
 // othersWith returns the other servers that have replicas of a stream.
 func (en *Engine) othersWith(st *catalog.Stream) (servers []raft.ServerID) {
 	for id, m := range en.Catalog.State().Nodes {
-		if id != en.Identity.Node && slices.ContainsFunc(st.Partitions, func(p catalog.Partition) bool { return slices.Contains(p.Nodes, id) }) {
+		onNode := func(p catalog.Partition) bool { return slices.Contains(p.Nodes, id) }
+		if id != en.Identity.Node && slices.ContainsFunc(st.Partitions, onNode) {
 			servers = append(servers, m.Server())
 		}
 	}
@@ -280,33 +305,40 @@ func (en *Engine) awaitUpdate(ctx context.Context, servers []raft.ServerID, stre
 }
 
 // DeleteStream deletes a stream. It can be undeleted until its grace time is over.
-func (c *Caller) DeleteStream(ctx context.Context, name string, check bool, options ...catalog.Option) (*catalog.Stream, error) {
-	return c.change(ctx, auth.DeleteStream, "purge false", check, named(name), func(ctx context.Context) (*catalog.Stream, error) {
-		return c.engine.Catalog.DeleteStream(ctx, name, withCheck(check, options)...)
-	})
+func (c *Caller) DeleteStream(ctx context.Context, name string, check bool,
+	options ...catalog.Option) (*catalog.Stream, error) {
+	return c.change(ctx, auth.DeleteStream, "purge false", check, named(name),
+		func(ctx context.Context) (*catalog.Stream, error) {
+			return c.engine.Catalog.DeleteStream(ctx, name, withCheck(check, options)...)
+		})
 }
 
-// DeleteAndPurge deletes a stream for good. With an error it returns the stream if that is deleted.
+// DeleteAndPurge deletes a stream permanently. Even with an error, it returns the stream if that is deleted.
 func (c *Caller) DeleteAndPurge(ctx context.Context, name string) (*catalog.Stream, error) {
-	return c.change(ctx, auth.DeleteStream, "purge true", false, named(name), func(ctx context.Context) (*catalog.Stream, error) {
-		st, err := c.engine.Catalog.DeleteStream(ctx, name)
-		if err != nil {
-			return nil, err
-		}
-		_, err = c.engine.Catalog.PurgeStream(ctx, st.ID)
-		return st, err
-	})
+	const check = false
+	return c.change(ctx, auth.DeleteStream, "purge true", check, named(name),
+		func(ctx context.Context) (*catalog.Stream, error) {
+			st, err := c.engine.Catalog.DeleteStream(ctx, name)
+			if err != nil {
+				return nil, err
+			}
+			_, err = c.engine.Catalog.PurgeStream(ctx, st.ID)
+			return st, err
+		})
 }
 
 // PurgeStream removes the data of a deleted stream.
-func (c *Caller) PurgeStream(ctx context.Context, id uint64, check bool, options ...catalog.Option) (*catalog.Stream, error) {
-	return c.change(ctx, auth.DeleteStream, "purge true", check, numbered(id), func(ctx context.Context) (*catalog.Stream, error) {
-		return c.engine.Catalog.PurgeStream(ctx, id, withCheck(check, options)...)
-	})
+func (c *Caller) PurgeStream(ctx context.Context, id uint64, check bool,
+	options ...catalog.Option) (*catalog.Stream, error) {
+	return c.change(ctx, auth.DeleteStream, "purge true", check, numbered(id),
+		func(ctx context.Context) (*catalog.Stream, error) {
+			return c.engine.Catalog.PurgeStream(ctx, id, withCheck(check, options)...)
+		})
 }
 
 // UndeleteStream makes a deleted stream live again, if the node has room for it.
-func (c *Caller) UndeleteStream(ctx context.Context, id uint64, check bool, options ...catalog.Option) (*catalog.Stream, error) {
+func (c *Caller) UndeleteStream(ctx context.Context, id uint64, check bool,
+	options ...catalog.Option) (*catalog.Stream, error) {
 	en := c.engine
 	return c.change(ctx, auth.CreateStream, "undelete", check, numbered(id), func(ctx context.Context) (*catalog.Stream, error) {
 		known := func() {}
@@ -314,11 +346,13 @@ func (c *Caller) UndeleteStream(ctx context.Context, id uint64, check bool, opti
 		if st := en.Catalog.State().Streams[id]; st != nil {
 			var err error
 			name = st.Name
-			if known, err = en.roomFor(ctx, catalog.StreamSpec{Name: st.Name, Partitions: uint32(len(st.Partitions)), Replicas: st.Replicas}); err != nil {
+			spec := catalog.StreamSpec{Name: st.Name, Partitions: uint32(len(st.Partitions)), Replicas: st.Replicas}
+			known, err = en.roomFor(ctx, spec)
+			if err != nil {
 				return nil, err
 			}
 		}
-		st, err := c.reserved(ctx, name, func() (*catalog.Stream, error) {
+		st, err := c.withStreamQuota(ctx, name, func() (*catalog.Stream, error) {
 			return en.Catalog.UndeleteStream(ctx, id, withCheck(check, options)...)
 		})
 		known()
@@ -329,12 +363,13 @@ func (c *Caller) UndeleteStream(ctx context.Context, id uint64, check bool, opti
 	})
 }
 
-// named returns what a request about the living stream with this name concerns.
+// named returns the argument concerns of Caller.change for the live stream with this name.
 func named(name string) func(*catalog.State) (string, []string) {
 	return func(state *catalog.State) (string, []string) { return name, access.SubjectsOf(state, name) }
 }
 
-// numbered returns what a request about the stream with this id concerns. If there is none, that is everything.
+// numbered returns the argument concerns of Caller.change for the stream with this id. If there is no such stream, the
+// client needs the permission for everything.
 func numbered(id uint64) func(*catalog.State) (string, []string) {
 	return func(state *catalog.State) (string, []string) {
 		if st := state.Streams[id]; st != nil {
@@ -344,8 +379,8 @@ func numbered(id uint64) func(*catalog.State) (string, []string) {
 	}
 }
 
-// Replay returns the result of an earlier request with this id, when this node serves it. If the stream did not start, that request was
-// answered with an error, and the answer must be OK only after the stream has started.
+// Replay returns the result of an earlier request with this id, once this node serves it. If the stream failed to
+// start, that request got an error. So Replay starts the stream, and succeeds only after that.
 func (en *Engine) Replay(id, digest string) (*catalog.Stream, bool, error) {
 	st, found, err := en.Catalog.Replay(id, digest)
 	if err != nil || !found || st.Deleted != 0 {

@@ -19,15 +19,16 @@ import (
 )
 
 const (
-	keysAtOnce       = 4096 // in one question
+	keysAtOnce       = 4096 // in one request
 	tombstonesAtOnce = 256  // in flight in one partition
 )
 
-// DeleteUncovered prepares a purge or an erasure below an offset of a partition that this node leads. If that takes the
-// newest record of a key, the key must have no value afterwards. So each older value that would stay, in another
-// partition or with another subject, gets a tombstone.
+// DeleteUncovered keeps an old value of a key from becoming visible again (uncovered) through a purge or an erasure
+// below an offset of a partition that this node leads. If that removes the newest record of a key, the key must have no
+// value afterwards. So each older value that would stay, in another partition or with another subject, gets a tombstone
+// first.
 //
-// The tombstones follow values that are replaced already. After an error, the next call continues the work.
+// The tombstones only follow values that are replaced already. After an error, the next call continues the work.
 func (en *Engine) DeleteUncovered(ctx context.Context, p *replica.Partition, e *api.Erase, below uint64) error {
 	if p.Latest() == nil {
 		return nil
@@ -58,7 +59,7 @@ func (en *Engine) DeleteUncovered(ctx context.Context, p *replica.Partition, e *
 				return &wire.Error{Code: wire.CodeUnsupported, Message: "older values of keys would return, and a mirror or a " +
 					"restore takes no tombstones: erase by key or by time in all partitions, or wait until the copy has ended"}
 			}
-			request := tombstonesRequest{st.ID, number, values[number]}
+			request := tombstonesRequest{Stream: st.ID, Partition: number, Values: values[number]}
 			if err := en.replicas.AtLeader(ctx, st, number, peer.AskTombstones, request, nil); err != nil {
 				return mayUncover(err)
 			}
@@ -67,13 +68,14 @@ func (en *Engine) DeleteUncovered(ctx context.Context, p *replica.Partition, e *
 	return nil
 }
 
+// mayUncover returns the retriable error for an erasure that cannot rule out that old values return.
 func mayUncover(cause error) error {
 	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: fmt.Sprintf(
 		"older values of keys could return, and cannot be deleted now: %v; try again, or purge all partitions by time", cause)}
 }
 
-// uncovered takes the state of one key in each partition, and returns those whose value needs a tombstone. It does not
-// rely on a tombstone in another partition, which may be purged at the same time.
+// uncovered gets the state of one key in each partition, and returns the states whose value needs a tombstone. It does
+// not rely on a tombstone in another partition, which may be purged at the same time.
 func uncovered(states []keyState) []keyState {
 	if len(states) == 0 {
 		return nil
@@ -89,6 +91,8 @@ func uncovered(states []keyState) []keyState {
 func endangeredKeys(p *replica.Partition, e *api.Erase, below uint64) (keys [][]byte, err error) {
 	st := p.Stream()
 	spared := func(filter string) bool { return e.Subject != "" && !wire.Covers(e.Subject, filter) }
+	// An older value can stay if the erasure takes only some subjects of a key's history, or if it is in another
+	// partition.
 	splitsHistory := st.KeepLatest > 1 && slices.ContainsFunc(st.AllSubjects(), spared)
 	sparesOlder := splitsHistory || p.Scattered()
 	if len(e.Key) > 0 && sparesOlder {
@@ -141,7 +145,8 @@ func (en *Engine) answerTombstones(ctx context.Context, r tombstonesRequest) (no
 			b.Reset(nil, wire.MaxBatch)
 			err := b.Append(subject, key, nil, headers, en.Config().Clock().UnixMilli())
 			if err == nil {
-				_, err = en.PublishUnlessNewer(ctx, p, b.Finish(0, false), end)
+				const compress = false
+				_, err = en.PublishUnlessNewer(ctx, p, b.Finish(0, compress), end)
 			}
 			return err
 		})
