@@ -1,5 +1,5 @@
-// Package coordinator keeps the members of Kafka's consumer groups, by the rules of the classic group protocol. It uses no goroutine, clock, disk or
-// network, and is not safe for concurrent use.
+// Package coordinator tracks the members of Kafka's consumer groups, by the rules of the classic group protocol. It
+// uses no goroutine, clock, disk or network, and is not safe for concurrent use.
 //
 // A group exists while it has members, and goes through these states:
 //
@@ -7,11 +7,13 @@
 //	                 ^                      |               |
 //	                 +----------------------+---------------+
 //
-// In PreparingRebalance, all members call Join. Then a new generation begins, and one member is its leader. In CompletingRebalance, the leader computes
-// the assignments, and all members call Sync to get theirs. The coordinator does not look into metadata or assignments.
+// In PreparingRebalance, all members call Join. Then a new generation begins, and one member is its leader. In
+// CompletingRebalance, the leader computes the assignments, and all members call Sync to get theirs. The coordinator
+// does not look into metadata or assignments.
 //
-// Join and Sync take a function for their answer. The coordinator calls it exactly once, in that call or in a later one. The function must not
-// block or call the coordinator. The coordinator keeps the slices that it gets, and nobody may change those or the ones that it returns.
+// Join and Sync take a callback for their answer. The coordinator calls it exactly once, in that call or in a later
+// one. The callback must not block or call the coordinator. The coordinator keeps the slices that it gets, and nobody
+// may change those or the ones that it returns.
 //
 // Several groups can have one name (namesakes.go), so requests identify a group by its key.
 //
@@ -34,11 +36,12 @@ import (
 const (
 	MinSession   = time.Second
 	MaxSession   = 30 * time.Minute
-	MaxMembers   = 4096 // of one group, with those that only have got their id
+	MaxMembers   = 4096 // of one group, including clients that have got an id and not joined yet
 	MaxProtocols = 16
 )
 
-// gatherTime is how long a new group waits after each member for another one. Programs that start together then need only one rebalance.
+// gatherTime is how long a new group waits after each member for another one. Applications that start together then
+// need only one rebalance.
 const gatherTime = 100 * time.Millisecond
 
 // Coordinator has all groups.
@@ -59,15 +62,18 @@ type Coordinator struct {
 	unique func() string
 }
 
-// New returns a coordinator without groups. unique returns the end of a member's id. Nobody must be able to guess it, and no coordinator may get it again.
+// New returns a coordinator without groups. unique returns the suffix of a member's id, which must be impossible to
+// guess, and must never repeat, even at another coordinator.
 func New(budget *memory.Budget, unique func() string) *Coordinator {
 	return &Coordinator{
 		Count:    func(string, bool) (func(), error) { return func() {}, nil },
 		Changed:  func(string) {},
 		Left:     func(string, *JoinRequest, bool, int) {},
 		Replaced: func(string, *JoinRequest) {},
-		groups:   make(map[string]*group), named: make(map[string][]*group),
-		memory: ledger{budget, make(map[string]*memory.Account)}, unique: unique,
+		groups:   make(map[string]*group),
+		named:    make(map[string][]*group),
+		memory:   ledger{budget: budget, accounts: make(map[string]*memory.Account)},
+		unique:   unique,
 	}
 }
 
@@ -79,7 +85,7 @@ type Ref struct {
 	Generation int32
 }
 
-// find returns a member.
+// find returns the member that r names, and its group.
 func (c *Coordinator) find(r Ref) (*group, *member, error) {
 	g := c.groups[r.Group]
 	if g == nil {
@@ -89,7 +95,7 @@ func (c *Coordinator) find(r Ref) (*group, *member, error) {
 	return g, m, err
 }
 
-// current returns a member that knows the present generation.
+// current returns the member that r names, and an error if r is not for the current generation.
 func (c *Coordinator) current(r Ref) (*group, *member, error) {
 	g, m, err := c.find(r)
 	if err == nil && r.Generation != cmp.Or(m.generation, g.generation) {
@@ -104,7 +110,7 @@ func (c *Coordinator) Heartbeat(now time.Time, r Ref) error {
 	if err != nil {
 		return err
 	}
-	m.hear(now)
+	m.touch(now)
 	if g.state == PreparingRebalance {
 		return kerr.RebalanceInProgress
 	}
@@ -117,7 +123,7 @@ func (c *Coordinator) Commit(now time.Time, r Ref) error {
 	if err != nil {
 		return err
 	}
-	m.hear(now)
+	m.touch(now)
 	if g.state == CompletingRebalance { // it does not know its partitions yet
 		return kerr.RebalanceInProgress
 	}
@@ -148,7 +154,8 @@ func (c *Coordinator) Leave(now time.Time, r Ref) error {
 	}
 	m, err := g.find(r.Member, r.Instance)
 	if err == nil {
-		c.remove(now, g, m, false)
+		const lost = false
+		c.remove(now, g, m, lost)
 	}
 	return err
 }
@@ -158,11 +165,12 @@ func (c *Coordinator) remove(now time.Time, g *group, m *member, lost bool) {
 	c.Left(nameOf(g.key), &m.request, lost, len(g.members))
 }
 
-// Tick ends what has taken too long. The interval of its calls is the precision of all timeouts.
+// Tick handles the timeouts that have expired. The interval of its calls is the precision of all timeouts.
 func (c *Coordinator) Tick(now time.Time) {
 	for _, g := range c.groups {
 		for _, m := range g.expire(now) {
-			c.remove(now, g, m, true)
+			const lost = true
+			c.remove(now, g, m, lost)
 		}
 		c.advance(now, g)
 	}
@@ -262,7 +270,8 @@ func (c *Coordinator) Awaited(group string) (member *JoinRequest, began, deadlin
 	return nil, began, deadline
 }
 
-// Silent returns the member whose last request is oldest, and its time; nil if all have sent one since before.
+// Silent returns the member whose last request is oldest, and the time of that request. It returns nil if all members
+// have sent one since before, or wait for an answer.
 func (c *Coordinator) Silent(group string, before time.Time) (id string, member *JoinRequest, heard time.Time) {
 	if g := c.groups[group]; g != nil {
 		for _, m := range g.members {
@@ -281,7 +290,7 @@ type Description struct {
 	State        State
 	ProtocolType string
 	Protocol     string
-	Members      []Member // in the order in which they came
+	Members      []Member // in the order in which they joined
 }
 
 // Member describes a member.
@@ -299,5 +308,5 @@ func (c *Coordinator) Describe(group string) Description {
 		return Description{State: Empty}
 	}
 	g := c.groups[group]
-	return Description{g.state, g.protocolType, g.protocol, g.describeMembers()}
+	return Description{State: g.state, ProtocolType: g.protocolType, Protocol: g.protocol, Members: g.describeMembers()}
 }

@@ -18,6 +18,7 @@ const (
 	Stable              State = "Stable"
 )
 
+// group is the state of one Kafka group.
 type group struct {
 	key          string
 	state        State
@@ -26,7 +27,7 @@ type group struct {
 	protocol     string  // of the generation
 	leader       *member // of the generation; it may have left
 
-	members []*member // in the order in which they came
+	members []*member // in the order in which they joined
 	byID    map[string]*member
 	static  map[string]*member    // by instance
 	invited map[string]invitation // by the id that each has got
@@ -34,19 +35,20 @@ type group struct {
 
 	deadline time.Time // members must have called Join by then, or in the other states Sync
 	began    time.Time // when the deadline was set
-	gather   time.Time // no generation begins before
+	gather   time.Time // no generation begins before this time; see gatherTime
 	assigned charge    // for the assignments
 	fence    string    // see Coordinator.Fence
 	changed  bool      // see Coordinator.Changed
 }
 
+// member is one member of a group.
 type member struct {
 	id      string
 	request JoinRequest // its latest one
-	heard   time.Time
-	charge  charge
-	uncount func()
-	missing bool // it was restored, and has sent no request since
+	heard   time.Time   // when it last sent a request
+	charge  charge      // its memory
+	uncount func()      // stops counting it toward its owner's quotas
+	missing bool        // it was restored, and has sent no request since
 
 	joining    func(Joined, error) // not nil while it waits in Join
 	syncing    func(Synced, error) // not nil while it waits in Sync
@@ -55,17 +57,25 @@ type member struct {
 	generation int32 // from a Merge until the next generation: that of its former group; otherwise 0
 }
 
-// invitation is a client that has got its id, and has to join with it. So a client whose requests time out does not leave a member behind each time.
+// invitation is a client that has got its member id, and has to join again with it. With this extra step, a client
+// whose requests time out does not leave a member behind each time.
 type invitation struct {
 	until  time.Time
 	charge charge
 }
 
 func newGroup(key string) *group {
-	return &group{key: key, state: Empty, byID: make(map[string]*member), static: make(map[string]*member),
-		invited: make(map[string]invitation), topics: make(map[string]int)}
+	return &group{
+		key:     key,
+		state:   Empty,
+		byID:    make(map[string]*member),
+		static:  make(map[string]*member),
+		invited: make(map[string]invitation),
+		topics:  make(map[string]int),
+	}
 }
 
+// find returns the member with this id, or the static member with this instance id if one is given.
 func (g *group) find(id, instance string) (*member, error) {
 	m := g.byID[id]
 	if instance != "" {
@@ -88,7 +98,7 @@ func (g *group) dropInvited(id string) bool {
 	return ok
 }
 
-// subscribe counts the topics of a member that comes (1) or goes (-1).
+// subscribe counts the topics of a member that joins (change 1) or leaves (change -1).
 func (g *group) subscribe(topics []string, change int) {
 	for _, t := range topics {
 		g.topics[t] += change
@@ -127,8 +137,8 @@ func (g *group) remove(now time.Time, m *member) {
 	g.assigned.release()
 }
 
-// hear notes a request of the member.
-func (m *member) hear(now time.Time) {
+// touch records a request of the member, which renews its session.
+func (m *member) touch(now time.Time) {
 	m.heard = now
 	m.missing = false
 }
@@ -152,8 +162,9 @@ func (m *member) interrupt(err error) {
 	m.syncing = nil
 }
 
-// expire drops old invitations, and returns the members that have been silent for their session, or have missed the deadline. A static member that does not join in time stays for
-// its session: its program may be restarting.
+// expire drops old invitations, and returns the members that have been silent for their session, or have missed the
+// deadline. A static member that does not join in time stays for its session, because its application may be
+// restarting.
 func (g *group) expire(now time.Time) (gone []*member) {
 	for id, i := range g.invited {
 		if !now.Before(i.until) {
@@ -161,7 +172,7 @@ func (g *group) expire(now time.Time) (gone []*member) {
 		}
 	}
 	for _, m := range g.members {
-		owes := !m.synced
+		owes := !m.synced // the deadline applies to it
 		session := m.request.Session
 		if g.state == PreparingRebalance {
 			owes = m.request.Instance == ""
@@ -179,7 +190,7 @@ func (g *group) expire(now time.Time) (gone []*member) {
 	return gone
 }
 
-// rebalance has all members join again.
+// rebalance starts a rebalance, in which all members have to join again.
 func (g *group) rebalance(now time.Time) {
 	if g.state == PreparingRebalance {
 		return
@@ -194,19 +205,28 @@ func (g *group) rebalance(now time.Time) {
 	}
 }
 
+// setDeadline gives the members the longest of their rebalance timeouts from now on.
 func (g *group) setDeadline(now time.Time) {
 	var longest time.Duration
 	for _, m := range g.members {
 		longest = max(longest, m.request.Rebalance)
 	}
-	g.began, g.deadline = now, now.Add(longest)
+	g.began = now
+	g.deadline = now.Add(longest)
 }
 
 func (g *group) describeMembers() []Member {
 	all := make([]Member, len(g.members))
 	for i, m := range g.members {
 		r := &m.request
-		all[i] = Member{ID: m.id, Instance: r.Instance, ClientID: r.ClientID, Host: r.Host, Topics: r.Topics, Assignment: m.assignment}
+		all[i] = Member{
+			ID:         m.id,
+			Instance:   r.Instance,
+			ClientID:   r.ClientID,
+			Host:       r.Host,
+			Topics:     r.Topics,
+			Assignment: m.assignment,
+		}
 		if p := r.offer(g.protocol); p != nil {
 			all[i].Metadata = p.Metadata
 		}

@@ -53,7 +53,8 @@ func (r *JoinRequest) offer(name string) *Protocol {
 	return nil
 }
 
-// Join answers when the member is in a generation.
+// Join handles a JoinGroup request. It calls answer once the member is in a generation, which may be after Join
+// returns.
 func (c *Coordinator) Join(now time.Time, r JoinRequest, answer func(Joined, error)) {
 	g := c.open(r.Group)
 	defer c.advance(now, g)
@@ -83,7 +84,8 @@ func (c *Coordinator) Join(now time.Time, r JoinRequest, answer func(Joined, err
 	if m == nil {
 		m = new(member)
 	}
-	if err := c.account(m, &r, false); err != nil {
+	const restored = false
+	if err := c.account(m, &r, restored); err != nil {
 		g.dropInvited(id) // or the next generation would wait for it
 		answer(Joined{}, err)
 		return
@@ -94,7 +96,7 @@ func (c *Coordinator) Join(now time.Time, r JoinRequest, answer func(Joined, err
 	g.join(now, m, id, r, answer)
 }
 
-// mostPrefix is how many bytes of a client's own name the id of its member has.
+// mostPrefix is how many bytes of a client's own name go into its member id.
 const mostPrefix = 128
 
 // idPrefix returns the start of a member's id. Operators see it, so it has only printable ASCII.
@@ -120,7 +122,8 @@ func (g *group) admit(r *JoinRequest) (m *member, err error) {
 			return nil, kerr.GroupMaxSizeReached
 		}
 	case !invited || r.Instance != "":
-		if m, err = g.find(r.Member, r.Instance); err != nil {
+		m, err = g.find(r.Member, r.Instance)
+		if err != nil {
 			return nil, err
 		}
 		r.Instance = m.request.Instance
@@ -134,12 +137,13 @@ func (g *group) admit(r *JoinRequest) (m *member, err error) {
 	return m, nil
 }
 
-// allOffer reports whether all members but one know a protocol.
+// allOffer reports whether all members, except but, support a protocol. but may be nil.
 func (g *group) allOffer(protocol string, but *member) bool {
 	return !slices.ContainsFunc(g.members, func(m *member) bool { return m != but && m.request.offer(protocol) == nil })
 }
 
-// join takes an admitted request. m has no id if it is new, and another one if a static member has restarted.
+// join applies an admitted request. m has no id yet if it is new, and an id other than id if a static member has
+// restarted.
 func (g *group) join(now time.Time, m *member, id string, r JoinRequest, answer func(Joined, error)) {
 	before := m.request
 	formerID := m.id
@@ -161,7 +165,7 @@ func (g *group) join(now time.Time, m *member, id string, r JoinRequest, answer 
 	m.id = id
 	m.request = r
 	g.byID[id] = m
-	m.hear(now)
+	m.touch(now)
 	if r.Instance != "" {
 		g.static[r.Instance] = m
 		g.changed = g.changed || id != formerID // a coordinator that restores an earlier id would fence the member
@@ -169,7 +173,9 @@ func (g *group) join(now time.Time, m *member, id string, r JoinRequest, answer 
 	g.subscribe(r.Topics, 1)
 	g.subscribe(before.Topics, -1)
 
-	same := slices.EqualFunc(before.Protocols, r.Protocols, func(a, b Protocol) bool { return a.Name == b.Name && bytes.Equal(a.Metadata, b.Metadata) })
+	same := slices.EqualFunc(before.Protocols, r.Protocols, func(a, b Protocol) bool {
+		return a.Name == b.Name && bytes.Equal(a.Metadata, b.Metadata)
+	})
 	repeats := formerID == id && same
 	followsStable := g.state == Stable && m != g.leader
 	replacesStatic := formerID != id && formerID != ""
@@ -178,7 +184,8 @@ func (g *group) join(now time.Time, m *member, id string, r JoinRequest, answer 
 	case repeats && (g.state == CompletingRebalance || followsStable): // it has missed its answer
 		answer(g.joined(m), nil)
 	case replacesStatic && keepsAssignment && g.vote() == g.protocol:
-		// A static member gets its assignment again. It must not take itself for the leader, because nobody would get the assignments that it computes.
+		// A static member gets its assignment again. It must not act as the leader, because nobody would get the
+		// assignments that it computes.
 		j := g.joined(m)
 		j.Members = nil
 		if m == g.leader {
@@ -242,7 +249,8 @@ func (g *group) vote() (best string) {
 	}
 	for _, m := range g.members {
 		offers := m.request.Protocols
-		votes[offers[slices.IndexFunc(offers, func(p Protocol) bool { return votes[p.Name] > 0 })].Name]++ // admit keeps one that all know
+		favorite := slices.IndexFunc(offers, func(p Protocol) bool { return votes[p.Name] > 0 })
+		votes[offers[favorite].Name]++ // admit ensures that there is a protocol that all support
 	}
 	most := 0
 	for _, p := range g.members[0].request.Protocols {
@@ -254,8 +262,15 @@ func (g *group) vote() (best string) {
 	return best
 }
 
+// joined returns the answer to a member's Join in the current generation.
 func (g *group) joined(m *member) Joined {
-	j := Joined{Member: m.id, Leader: g.leader.id, Generation: g.generation, ProtocolType: g.protocolType, Protocol: g.protocol}
+	j := Joined{
+		Member:       m.id,
+		Leader:       g.leader.id,
+		Generation:   g.generation,
+		ProtocolType: g.protocolType,
+		Protocol:     g.protocol,
+	}
 	if m == g.leader {
 		j.Members = g.describeMembers()
 	}

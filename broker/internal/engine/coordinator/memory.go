@@ -2,20 +2,21 @@ package coordinator
 
 import "github.com/tidewire/tidewire/broker/internal/base/memory"
 
-// ledger counts what the groups keep. Members outlive connections, so each identity has one account.
+// ledger counts the memory that the groups use. Members outlive connections, so the accounts are by identity.
 type ledger struct {
 	budget   *memory.Budget
 	accounts map[string]*memory.Account // only those that hold bytes
 }
 
-// charge is the memory of one thing. The zero value has none.
+// charge is the memory that one member, invitation or set of assignments has taken from a ledger. The zero value has
+// none.
 type charge struct {
 	of    *ledger
 	owner string
 	bytes int64
 }
 
-// set replaces the charge. After an error, it is as before.
+// set replaces the charge with this many bytes for this owner. After an error, the charge is unchanged.
 func (c *charge) set(of *ledger, owner string, bytes int64) error {
 	if bytes == 0 {
 		c.release()
@@ -36,7 +37,7 @@ func (c *charge) set(of *ledger, owner string, bytes int64) error {
 	if owner != c.owner {
 		c.release()
 	}
-	*c = charge{of, owner, bytes}
+	*c = charge{of: of, owner: owner, bytes: bytes}
 	return nil
 }
 
@@ -52,7 +53,8 @@ func (c *charge) release() {
 	*c = charge{}
 }
 
-// account charges the memory and the quotas of a member to the owner of its next request. After an error, both are as before.
+// account charges the memory and the quotas of a member to the owner of the request r. After an error, both are
+// unchanged.
 func (c *Coordinator) account(m *member, r *JoinRequest, restored bool) error {
 	if m.uncount != nil && m.request.Owner.Name == r.Owner.Name {
 		return m.charge.set(&c.memory, r.Owner.Name, r.bytes())
@@ -72,12 +74,13 @@ func (c *Coordinator) account(m *member, r *JoinRequest, restored bool) error {
 	return nil
 }
 
-// About how many bytes a member needs with a group of its own, and each item of its lists.
+// Estimates of memory: for a member, including a group of its own, and for each protocol or topic that it lists.
 const (
 	memberBytes = 2 << 10
 	itemBytes   = 64
 )
 
+// bytes estimates the memory of a member with this request.
 func (r *JoinRequest) bytes() int64 {
 	size := memberBytes + len(r.Instance) + len(r.ClientID) + len(r.ProtocolType)
 	for _, p := range r.Protocols {

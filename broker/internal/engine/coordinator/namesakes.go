@@ -13,12 +13,14 @@ import (
 	"github.com/tidewire/tidewire/internal/auth"
 )
 
-// Two teams may choose the same name for their groups. Clients with that name are in one group if they share a topic or an
-// identity. Otherwise they share no partition and no offset, so they get separate groups, which cannot disturb each other.
+// Two teams may choose the same name for their groups. Clients with that name are in one group if they share a topic or
+// an identity. Otherwise they share no partition and no offset, so they get separate groups, which cannot disturb each
+// other. Such groups are namesakes, and the coordinator tells them apart by their keys.
 
 // NewKey returns the key for a new group with a name. A name has no slash.
 func (c *Coordinator) NewKey(name string) string { return name + "/" + c.unique() }
 
+// nameOf returns the group name in a key.
 func nameOf(key string) string {
 	name, _, _ := strings.Cut(key, "/")
 	return name
@@ -27,12 +29,12 @@ func nameOf(key string) string {
 // Names yields the names of all groups.
 func (c *Coordinator) Names() iter.Seq[string] { return maps.Keys(c.named) }
 
-// Keys returns the keys of the groups that have a name, and members.
+// Keys returns the keys of the groups with this name that have members.
 func (c *Coordinator) Keys(name string) []string {
 	return c.keys(name, func(g *group) bool { return len(g.members) > 0 })
 }
 
-// Subscribed returns the keys of the groups that have a name, and subscribe to any of the topics.
+// Subscribed returns the keys of the groups with this name that subscribe to any of the topics.
 func (c *Coordinator) Subscribed(name string, topics ...string) []string {
 	return c.keys(name, func(g *group) bool { return g.subscribes(topics) })
 }
@@ -42,7 +44,7 @@ func (c *Coordinator) Related(name, owner string, topics []string) []string {
 	return c.keys(name, func(g *group) bool { return g.subscribes(topics) || g.hasOwner(owner) })
 }
 
-// KeyOf returns the key of the group that has a name and has given out a member id, or "".
+// KeyOf returns the key of the group with this name that has issued the member id, or "".
 func (c *Coordinator) KeyOf(name, member string) string {
 	for _, g := range c.named[name] {
 		if _, invited := g.invited[member]; invited || g.byID[member] != nil {
@@ -52,7 +54,7 @@ func (c *Coordinator) KeyOf(name, member string) string {
 	return ""
 }
 
-// WithInstance returns the keys of the groups that have a name and a static member.
+// WithInstance returns the keys of the groups with this name that have a static member with this instance id.
 func (c *Coordinator) WithInstance(name, instance string) []string {
 	return c.keys(name, func(g *group) bool { return g.static[instance] != nil })
 }
@@ -81,9 +83,10 @@ func (c *Coordinator) HasOwner(group, owner string) bool {
 	return g != nil && g.hasOwner(owner)
 }
 
-// Merge moves the members of a group to a namesake, and has all join again. Both groups must have members.
+// Merge moves the members of the group from to its namesake into, and starts a rebalance. Both must have members.
 func (c *Coordinator) Merge(now time.Time, into, from string) error {
-	g, other := c.groups[into], c.groups[from]
+	g := c.groups[into]
+	other := c.groups[from]
 	common := func(p Protocol) bool { return g.allOffer(p.Name, nil) && other.allOffer(p.Name, nil) }
 	switch {
 	case len(g.members)+len(g.invited)+len(other.members) > MaxMembers:
@@ -107,7 +110,8 @@ func (c *Coordinator) Merge(now time.Time, into, from string) error {
 	return nil
 }
 
-// moveInvitation moves an invitation from a namesake to g, which may have got its members after the client got its id.
+// moveInvitation moves an invitation (a member id that is issued and has not joined yet) from a namesake to g. g may
+// have got its members only after the client got its id.
 func (c *Coordinator) moveInvitation(g *group, id string) {
 	for _, other := range c.named[nameOf(g.key)] {
 		if i, has := other.invited[id]; has {

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// returnTime is how long a restored member may take to find the new coordinator while a rebalance waits for it, or a quarter
-// of its session if that is longer. It covers two heartbeats at the usual interval.
-// The member may have ended with the old coordinator.
+// returnTime is how long a rebalance waits for a restored member to find the new coordinator, or a quarter of its
+// session timeout if that is longer. It covers two heartbeats at the usual interval. The wait is short, because the
+// member may have stopped together with the old coordinator.
 const returnTime = 7 * time.Second
 
 // Saved is what the next coordinator needs to continue a generation. The catalog stores it as JSON, so the names of
@@ -26,14 +26,15 @@ type SavedMember struct {
 	Assignment []byte
 }
 
-// Save returns the groups that have a name, and members.
+// Save returns the state of each group with this name that has members.
 func (c *Coordinator) Save(name string) (all []Saved) {
 	for _, key := range c.Keys(name) {
 		g := c.groups[key]
 		s := Saved{Stable: g.state == Stable, Generation: g.generation, Protocol: g.protocol}
 		for _, m := range g.members {
-			one := SavedMember{m.request, m.assignment}
-			one.Group, one.Member = "", m.id
+			one := SavedMember{JoinRequest: m.request, Assignment: m.assignment}
+			one.Group = ""
+			one.Member = m.id
 			if m == g.leader {
 				s.Leader = m.id
 			}
@@ -57,6 +58,7 @@ func (c *Coordinator) Restore(now time.Time, name string, s *Saved) error {
 
 var errInvalidSaved = errors.New("coordinator: the saved group has no members, or their ids are not unique")
 
+// restore fills the empty group g from s.
 func (c *Coordinator) restore(now time.Time, g *group, s *Saved) error {
 	assignments := make(map[string][]byte)
 	for _, one := range s.Members {
@@ -68,7 +70,8 @@ func (c *Coordinator) restore(now time.Time, g *group, s *Saved) error {
 		if _, err := g.admit(&m.request); err != nil {
 			return err
 		}
-		if err := c.account(m, &m.request, true); err != nil {
+		const restored = true
+		if err := c.account(m, &m.request, restored); err != nil {
 			return err
 		}
 		g.add(m)

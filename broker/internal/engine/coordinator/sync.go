@@ -9,7 +9,7 @@ import (
 // SyncRequest is a member that asks for its assignment.
 type SyncRequest struct {
 	Ref
-	ProtocolType, Protocol *string           // nil: the client does not say them
+	ProtocolType, Protocol *string           // nil: the client does not send them
 	Assignments            map[string][]byte // by the id of the member; only the leader has them
 }
 
@@ -19,12 +19,14 @@ type Synced struct {
 	Assignment             []byte
 }
 
-// Sync answers when the leader of the generation has sent the assignments.
+// Sync handles a SyncGroup request. It calls answer once the leader of the generation has sent the assignments, which
+// may be after Sync returns.
 func (c *Coordinator) Sync(now time.Time, r SyncRequest, answer func(Synced, error)) {
 	g, m, err := c.current(r.Ref)
 	switch {
 	case err != nil:
-	case r.ProtocolType != nil && *r.ProtocolType != g.protocolType, r.Protocol != nil && *r.Protocol != g.protocol:
+	case r.ProtocolType != nil && *r.ProtocolType != g.protocolType,
+		r.Protocol != nil && *r.Protocol != g.protocol:
 		err = kerr.InconsistentGroupProtocol
 	case g.state == PreparingRebalance:
 		err = kerr.RebalanceInProgress
@@ -36,7 +38,7 @@ func (c *Coordinator) Sync(now time.Time, r SyncRequest, answer func(Synced, err
 		return
 	}
 	defer c.advance(now, g)
-	m.hear(now)
+	m.touch(now)
 	m.interrupt(kerr.RebalanceInProgress) // the client has given up an earlier call
 	m.syncing = answer
 	m.synced = true
@@ -45,14 +47,14 @@ func (c *Coordinator) Sync(now time.Time, r SyncRequest, answer func(Synced, err
 	}
 	for _, m := range g.members {
 		if m.syncing != nil {
-			m.syncing(Synced{g.protocolType, g.protocol, m.assignment}, nil)
+			m.syncing(Synced{ProtocolType: g.protocolType, Protocol: g.protocol, Assignment: m.assignment}, nil)
 			m.syncing = nil
 			m.heard = now
 		}
 	}
 }
 
-// assign takes the assignments of the leader.
+// assign stores the leader's assignments, charges their memory to the leader's owner, and makes the group stable.
 func (g *group) assign(from *ledger, assignments map[string][]byte) error {
 	var size int64
 	for _, m := range g.members {
