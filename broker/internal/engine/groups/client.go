@@ -6,7 +6,8 @@ import (
 	"github.com/tidewire/tidewire/internal/timeline"
 )
 
-// Caller authorizes one client, and writes its acts to the audit log. engine.Caller implements it, and explains the methods.
+// Caller checks the permissions of one client, and writes its actions to the audit log. engine.Caller implements it,
+// and documents the methods.
 type Caller interface {
 	May(action auth.Action, resource string, subjects ...string) error
 	MayUnaudited(action auth.Action, resource string, subjects ...string) error
@@ -16,14 +17,14 @@ type Caller interface {
 	Applicant() consume.Applicant
 }
 
-// Client is Groups as one client uses it. Only one goroutine at a time may use a Client.
+// Client runs the operations on Kafka groups for one client. Only one goroutine at a time may use a Client.
 type Client struct {
 	Caller
 	groups *Groups
 	id     auth.Identity
 }
 
-// For returns the groups for the client with this identity.
+// For returns a Client for this identity.
 func (gs *Groups) For(id auth.Identity, caller Caller) *Client {
 	return &Client{Caller: caller, groups: gs, id: id}
 }

@@ -6,6 +6,6 @@
 //	record   in the catalog: the members, and the streams with offsets. The next coordinator continues from it
 //	offsets  in the partitions, as those of any other consumer group
 //
-// A front end gets a Client from engine.Caller.Groups. On any other node than the coordinator, most of its methods return
-// kerr.NotCoordinator.
+// A front end gets a Client from engine.Caller.Groups. On any other node than the coordinator, most of its methods
+// return kerr.NotCoordinator.
 package groups

@@ -13,9 +13,9 @@ import (
 	"github.com/tidewire/tidewire/internal/diagnose"
 )
 
-// Facts describes the Kafka groups that read streams, for the findings. Only the coordinator has any.
+// Facts describes the Kafka groups that read streams, for `tidewire why`. Only the coordinator returns any.
 func (gs *Groups) Facts() (all []diagnose.KafkaGroup) {
-	var members [][]coordinator.Member
+	var members [][]coordinator.Member // of each group in all
 	_ = gs.coordinate(func(t *tenure, now time.Time) error {
 		for name := range t.Names() {
 			for _, key := range t.Keys(name) {
@@ -54,12 +54,13 @@ func (gs *Groups) Facts() (all []diagnose.KafkaGroup) {
 	return all
 }
 
+// nameMember returns a name for people: the member's instance id or client id, and its host.
 func nameMember(m *coordinator.JoinRequest) string {
 	return cmp.Or(m.Instance, m.ClientID) + " at " + strings.TrimPrefix(m.Host, "/")
 }
 
-// countExit counts a member that has left a Kafka group. Teams can have groups with the same name, so it counts under
-// the first of its topics, which decides who sees it.
+// countExit counts a member that has left a Kafka group. Teams can have groups with the same name, so the count belongs
+// to the first of the member's topics that exists. That stream decides who may see it.
 func (gs *Groups) countExit(name string, m *coordinator.JoinRequest, reason string) {
 	f := failures.Exit(0, name, nameMember(m), reason)
 	for _, topic := range m.Topics {

@@ -46,19 +46,20 @@ func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, cs *
 	return gs
 }
 
-// tenure is one period in which this node is the coordinator. Groups.mu guards it.
+// tenure is the state of one uninterrupted period in which this node is the coordinator. Groups.mu guards it.
 type tenure struct {
 	*coordinator.Coordinator
 	term    storage.Term    // of the catalog
 	leading <-chan struct{} // the catalog returns another one after this node has lost the lead
 	began   time.Time
-	fence   string // of clients that are not members
-	commits uint64
-	used    bool // the catalog stores the records. A cluster in which no client uses a group stores none
+	fence   string // the Generation.Fence for commits of clients that are not members
+	commits uint64 // counts commits, for Generation.Number
+	used    bool   // the catalog stores the records. A cluster in which no client uses a group stores none
 
-	records       map[string]*groupRecord // by name
-	next, writing *groupWrite
-	sweep         time.Time // when the next one is due
+	records map[string]*groupRecord // by name
+	next    *groupWrite             // collects changes; nil: there are none
+	writing *groupWrite             // the write in progress, or nil
+	sweep   time.Time               // when the next sweep is due
 
 	room *groupRoom // after load, only store uses it
 }
@@ -72,15 +73,16 @@ type Error struct {
 func (e *Error) Error() string { return e.Message }
 
 func refusal(code *kerr.Error, format string, args ...any) error {
-	return &Error{code, fmt.Sprintf(format, args...)}
+	return &Error{Code: code, Message: fmt.Sprintf(format, args...)}
 }
 
 // tickEvery is the precision of the coordinator's timeouts.
 const tickEvery = 50 * time.Millisecond
 
+// newCoordinator returns a coordinator whose callbacks use the records, the quotas and the failure counts of this node.
 func (gs *Groups) newCoordinator() *coordinator.Coordinator {
 	all := coordinator.New(&gs.Memory.State, rand.Text)
-	all.Changed = func(name string) { gs.tenure.changed(name) }
+	all.Changed = func(name string) { gs.tenure.markChanged(name) }
 	all.Left = func(name string, m *coordinator.JoinRequest, lost bool, others int) {
 		gs.countExit(name, m, failures.ExitReason(lost, others))
 	}
@@ -99,7 +101,8 @@ func (gs *Groups) newCoordinator() *coordinator.Coordinator {
 	return all
 }
 
-// coordinate calls do with Groups.mu. If this node is not the coordinator, it returns kerr.NotCoordinator instead.
+// coordinate calls do with Groups.mu held. It begins or ends the tenure as the leadership of the catalog requires. If
+// this node is not the coordinator, it returns kerr.NotCoordinator instead of calling do.
 func (gs *Groups) coordinate(do func(t *tenure, now time.Time) error) error {
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
@@ -145,10 +148,13 @@ func (gs *Groups) Coordinates() error {
 	return gs.coordinate(func(*tenure, time.Time) error { return nil })
 }
 
-// tick gives the coordinator the time while it has members.
+// tick calls Coordinator.Tick periodically, until there are no groups left.
 func (gs *Groups) tick() {
 	for range gs.Every(tickEvery) {
-		_ = gs.coordinate(func(t *tenure, now time.Time) error { t.Tick(now); return nil })
+		_ = gs.coordinate(func(t *tenure, now time.Time) error {
+			t.Tick(now)
+			return nil
+		})
 		gs.mu.Lock()
 		idle := gs.all.Idle()
 		gs.ticking = !idle
@@ -170,14 +176,14 @@ func (gs *Groups) Readers(name string) (readers []consume.Reader) {
 		}
 		return nil
 	})
-	for name, of := range members {
-		for _, m := range of {
+	for name, group := range members {
+		for _, m := range group {
 			r := consume.Reader{Consumer: name, Name: m.ID, Streams: make(map[string][]int32)}
 			for _, topic := range m.Topics {
 				r.Streams[topic] = nil
 			}
 			var has kmsg.ConsumerMemberAssignment
-			_ = has.ReadFrom(m.Assignment) // the member has no partition yet, or another protocol
+			_ = has.ReadFrom(m.Assignment) // it fails if the member has no partition yet, or another protocol
 			for _, t := range has.Topics {
 				if _, subscribes := r.Streams[t.Topic]; subscribes {
 					r.Streams[t.Topic] = t.Partitions

@@ -18,8 +18,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// List returns the Kafka groups of which the client may know, by id: those with members, and the consumer groups
-// with offsets.
+// List returns the Kafka groups that the client may see, by id: those with members, and the consumer groups with
+// offsets.
 func (c *Client) List(ctx context.Context) (map[string]coordinator.Description, error) {
 	stored, err := c.storedGroups(ctx, "")
 	if err != nil {
@@ -36,7 +36,7 @@ func (c *Client) List(ctx context.Context) (map[string]coordinator.Description, 
 	})
 }
 
-// Describe describes the members of a Kafka group. It is Empty if it has none of which the client may know.
+// Describe describes a Kafka group. Its state is Empty if it has no members that the client may see.
 func (c *Client) Describe(id string) (about coordinator.Description, err error) {
 	err = c.groups.coordinate(func(t *tenure, _ time.Time) error {
 		about = c.describe(t, importnames.GroupName(id))
@@ -45,7 +45,7 @@ func (c *Client) Describe(id string) (about coordinator.Description, err error) 
 	return about, err
 }
 
-// describe describes the groups with a name as one.
+// describe merges the descriptions of all groups with this name that the client may see.
 func (c *Client) describe(t *tenure, name string) coordinator.Description {
 	sum := coordinator.Description{State: coordinator.Empty}
 	for _, key := range t.Keys(name) {
@@ -75,14 +75,15 @@ func (c *Client) WithOffsets(ctx context.Context, ids []string) (map[string]bool
 	return found, err
 }
 
-// storedGroups returns the streams in which the client may fetch the offsets of a consumer group, or of each group for "".
-// For a partition without a leader, it relies on the records in the catalog. If those may be incomplete, it returns a retriable error.
+// storedGroups returns the streams in which the client may fetch the offsets of a consumer group, or of each group for
+// "". For a partition without a leader, it relies on the group records in the catalog. If those may be incomplete, it
+// returns a retriable error.
 func (c *Client) storedGroups(ctx context.Context, name string) (map[string]map[uint64]*catalog.Stream, error) {
 	gs := c.groups
 	if err := c.May(auth.Describe, ""); err != nil {
 		return nil, err
 	}
-	reads := func(st *catalog.Stream, has *scope.Consumer) bool {
+	mayRead := func(st *catalog.Stream, has *scope.Consumer) bool {
 		return scope.Authorize(c.MayUnaudited, "", has, &scope.Consumer{Reads: st.AllSubjects()}) == nil
 	}
 	groups := make(map[string]map[uint64]*catalog.Stream)
@@ -97,13 +98,14 @@ func (c *Client) storedGroups(ctx context.Context, name string) (map[string]map[
 		return nil, kerr.NotCoordinator
 	}
 	for i := range found {
-		if s := &found[i]; s.Config.Kind == wire.KindPositions && reads(s.Stream, new(s.Scope().ToLook())) {
+		s := &found[i]
+		if s.Config.Kind == wire.KindPositions && mayRead(s.Stream, new(s.Scope().ToLook())) {
 			add(s.Name, s.Stream)
 		}
 	}
-	silent = slices.DeleteFunc(silent, func(p api.SilentPartition) bool { return !reads(p.Stream, nil) })
+	silent = slices.DeleteFunc(silent, func(p api.SilentPartition) bool { return !mayRead(p.Stream, nil) })
 	return groups, gs.coordinate(func(t *tenure, _ time.Time) error {
-		unknown := make(map[uint64]*catalog.Stream)
+		unknown := make(map[uint64]*catalog.Stream) // the streams with a partition that did not answer
 		for _, p := range silent {
 			if !t.swept(p.Stream.ID) {
 				return consume.ErrNoLeader(p.Stream, p.Partition)
@@ -121,7 +123,7 @@ func (c *Client) storedGroups(ctx context.Context, name string) (map[string]map[
 	})
 }
 
-// recordsOf returns the record of a name, or all for "".
+// recordsOf returns the record of the group with this name, or of all groups for "".
 func (t *tenure) recordsOf(name string) map[string]*groupRecord {
 	if name == "" {
 		all := maps.Clone(t.records)

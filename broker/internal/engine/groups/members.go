@@ -15,12 +15,13 @@ import (
 	"github.com/tidewire/tidewire/internal/interop/importnames"
 )
 
-// In the requests of this file, Group is the id that the client has sent. The method replaces it by a key of the coordinator.
+// In the requests of this file, Group is the group id that the client has sent. Each method replaces it by the
+// coordinator's key of the group.
 
 // As in Kafka, the group with the empty id can have offsets, but no members.
 var errNoGroupID = refusal(kerr.InvalidGroupID, "A member needs a group. Set group.id.")
 
-// Join returns when the client is in a generation of a Kafka group.
+// Join handles a JoinGroup request, and returns when the client is in a generation of the group.
 func (c *Client) Join(ctx context.Context, r coordinator.JoinRequest) (coordinator.Joined, error) {
 	if r.Group == "" {
 		return coordinator.Joined{}, errNoGroupID
@@ -30,12 +31,13 @@ func (c *Client) Join(ctx context.Context, r coordinator.JoinRequest) (coordinat
 	name := importnames.GroupName(r.Group)
 	r.Owner = c.id
 	r.Streams = gs.idsOf(r.Topics)
-	if err := c.mayUseOffsets(ctx, name, r.Topics, true); err != nil {
+	const joins = true
+	if err := c.mayUseOffsets(ctx, name, r.Topics, joins); err != nil {
 		return coordinator.Joined{}, err
 	}
 	return await(ctx, gs, name, func(t *tenure, now time.Time, answer func(coordinator.Joined, error)) (err error) {
 		member := coordinator.Ref{Group: t.KeyOf(name, r.Member), Member: r.Member}
-		if err := gs.sameStreams(t, now, name, member); err != nil {
+		if err := gs.evictIfRecreated(t, now, name, member); err != nil {
 			return err
 		}
 		r.Group, err = c.groupFor(t, now, name, member, r.Topics)
@@ -54,7 +56,8 @@ func (c *Client) Join(ctx context.Context, r coordinator.JoinRequest) (coordinat
 }
 
 // groupFor returns the key of the group that a client joins. If it belongs to several, it merges them.
-func (c *Client) groupFor(t *tenure, now time.Time, name string, member coordinator.Ref, topics []string) (string, error) {
+func (c *Client) groupFor(t *tenure, now time.Time, name string, member coordinator.Ref,
+	topics []string) (string, error) {
 	keys := t.Related(name, c.id.Name, topics)
 	if t.Has(member.Group, member.Member) && !slices.Contains(keys, member.Group) {
 		keys = append(keys, member.Group)
@@ -65,7 +68,7 @@ func (c *Client) groupFor(t *tenure, now time.Time, name string, member coordina
 	if len(keys) == 0 {
 		return t.NewKey(name), nil
 	}
-	chosen := keys[max(slices.IndexFunc(keys, t.HasMembers), 0)]
+	chosen := keys[max(slices.IndexFunc(keys, t.HasMembers), 0)] // the first with members, or else the first
 	for _, key := range keys {
 		if key != chosen && t.HasMembers(key) {
 			if err := t.Merge(now, chosen, key); err != nil {
@@ -78,19 +81,21 @@ func (c *Client) groupFor(t *tenure, now time.Time, name string, member coordina
 
 // Sync returns the assignment of a member.
 func (c *Client) Sync(ctx context.Context, r coordinator.SyncRequest) (coordinator.Synced, error) {
-	return await(ctx, c.groups, importnames.GroupName(r.Group), func(t *tenure, now time.Time, answer func(coordinator.Synced, error)) (err error) {
-		r.Ref, err = c.member(t, now, r.Ref)
+	begin := func(t *tenure, now time.Time, answer func(coordinator.Synced, error)) (err error) {
+		r.Ref, err = c.resolveMember(t, now, r.Ref)
 		if err == nil {
 			t.Sync(now, r, answer)
 		}
 		return err
-	})
+	}
+	return await(ctx, c.groups, importnames.GroupName(r.Group), begin)
 }
 
 // Heartbeat keeps a member alive.
 func (c *Client) Heartbeat(r coordinator.Ref) error {
 	return c.groups.coordinate(func(t *tenure, now time.Time) (err error) {
-		if r, err = c.member(t, now, r); err != nil {
+		r, err = c.resolveMember(t, now, r)
+		if err != nil {
 			return err
 		}
 		return t.Heartbeat(now, r)
@@ -102,20 +107,23 @@ func (c *Client) Leave(r coordinator.Ref) error {
 	name := importnames.GroupName(r.Group)
 	own := false
 	err := c.groups.coordinate(func(t *tenure, now time.Time) (err error) {
-		if r, err = c.member(t, now, r); err != nil {
+		r, err = c.resolveMember(t, now, r)
+		if err != nil {
 			return err
 		}
 		own = r.Member != "" && t.HasOwner(r.Group, c.id.Name)
 		return t.Leave(now, r)
 	})
 	if err == nil && !own {
-		c.Acted(auth.ChangeConsumer, "", fmt.Sprintf("removes member %.200q from consumer %q", cmp.Or(r.Instance, r.Member), name), nil)
+		details := fmt.Sprintf("removes member %.200q from consumer %q", cmp.Or(r.Instance, r.Member), name)
+		c.Acted(auth.ChangeConsumer, "", details, nil)
 	}
 	return err
 }
 
-// member returns r with the key of its group. It checks the permissions for each request, because ACLs and streams change.
-func (c *Client) member(t *tenure, now time.Time, r coordinator.Ref) (coordinator.Ref, error) {
+// resolveMember returns r with the key of its group. It checks the permissions for each request, because ACLs and
+// streams change.
+func (c *Client) resolveMember(t *tenure, now time.Time, r coordinator.Ref) (coordinator.Ref, error) {
 	if r.Group == "" {
 		return r, errNoGroupID
 	}
@@ -126,11 +134,12 @@ func (c *Client) member(t *tenure, now time.Time, r coordinator.Ref) (coordinato
 		if len(keys) == 0 {
 			return r, kerr.UnknownMemberID
 		}
+		// Prefer a group in which the client has a member.
 		r.Group = keys[max(slices.IndexFunc(keys, func(key string) bool { return t.HasOwner(key, c.id.Name) }), 0)]
 	}
-	err := c.groups.readsTopics(c.May, t.Topics(r.Group))
+	err := c.groups.mayReadTopics(c.May, t.Topics(r.Group))
 	if err == nil {
-		return r, c.groups.sameStreams(t, now, name, r)
+		return r, c.groups.evictIfRecreated(t, now, name, r)
 	}
 	if errors.Is(err, auth.ErrDenied) && t.HasOwner(r.Group, c.id.Name) {
 		_ = t.Leave(now, r) // or the others would wait for it
@@ -150,14 +159,17 @@ func (gs *Groups) idsOf(topics []string) map[string]uint64 {
 	return ids
 }
 
-// sameStreams removes a member if one of its topics was recreated since it joined. Clients commit and fetch by the name of
-// a topic, so it would continue at its old offsets, and skip the records before them. As a new member, it asks for the offsets again.
-func (gs *Groups) sameStreams(t *tenure, now time.Time, name string, r coordinator.Ref) error {
+// evictIfRecreated removes a member, and returns an error, if one of its topics was recreated since it joined. Clients
+// commit and fetch by the name of a topic, so it would continue at its old offsets, and skip the records before them.
+// As a new member, it asks for the offsets again.
+func (gs *Groups) evictIfRecreated(t *tenure, now time.Time, name string, r coordinator.Ref) error {
 	state := gs.Catalog.State()
 	for topic, id := range t.Streams(r.Group, r.Member) {
 		if st := state.Stream(topic); st != nil && st.ID != id {
 			_ = t.Leave(now, r)
-			return refusal(kerr.UnknownMemberID, "The topic %s was deleted and recreated. The members of the group %s join again, and have no offsets there.", topic, name)
+			return refusal(kerr.UnknownMemberID,
+				"The topic %s was deleted and recreated. The members of the group %s join again, and have no offsets there.",
+				topic, name)
 		}
 	}
 	return nil
@@ -165,7 +177,8 @@ func (gs *Groups) sameStreams(t *tenure, now time.Time, name string, r coordinat
 
 // await calls begin, which hands answer to the coordinator unless it returns an error. It waits for the answer, and then
 // until the catalog has the group.
-func await[T any](ctx context.Context, gs *Groups, name string, begin func(t *tenure, now time.Time, answer func(T, error)) error) (none T, err error) {
+func await[T any](ctx context.Context, gs *Groups, name string,
+	begin func(t *tenure, now time.Time, answer func(T, error)) error) (none T, err error) {
 	type outcome struct {
 		value T
 		err   error
@@ -174,7 +187,7 @@ func await[T any](ctx context.Context, gs *Groups, name string, begin func(t *te
 	got := make(chan outcome, 1)
 	if err := gs.coordinate(func(t *tenure, now time.Time) error {
 		asked = t
-		return begin(t, now, func(value T, err error) { got <- outcome{value, err} })
+		return begin(t, now, func(value T, err error) { got <- outcome{value: value, err: err} })
 	}); err != nil {
 		return none, err
 	}
@@ -183,7 +196,7 @@ func await[T any](ctx context.Context, gs *Groups, name string, begin func(t *te
 		if o.err != nil {
 			return o.value, o.err
 		}
-		return o.value, gs.durably(ctx, name, asked.continues)
+		return o.value, gs.coordinateDurably(ctx, name, asked.continues)
 	case <-ctx.Done():
 		return none, kerr.NotCoordinator
 	}

@@ -17,7 +17,7 @@ import (
 // groupNews tells the coordinator of a seek or a restore, which can change the offsets of a Kafka group at any node.
 type groupNews struct {
 	Name   string
-	Stream uint64 `json:",omitempty"` // that is being restored; 0 for a seek
+	Stream uint64 `json:",omitempty"` // the stream that is being restored; 0 for a seek
 	saved.Group
 }
 
@@ -29,8 +29,10 @@ func (gs *Groups) NoteSeek(ctx context.Context, name string) error {
 	if stored[name] == nil && !mayLackRecord {
 		return nil
 	}
-	// An operator may turn the expiry on later. Until then, a seek also works without a coordinator.
-	if err := gs.tellCoordinator(ctx, groupNews{Name: name}); expires {
+	// Without an expiry, a seek must also work without a coordinator. The coordinator is told anyway, because an
+	// operator may turn the expiry on later.
+	err := gs.tellCoordinator(ctx, groupNews{Name: name})
+	if expires {
 		return err
 	}
 	return nil
@@ -51,11 +53,11 @@ func (gs *Groups) AddToSaved(st *catalog.Stream, name string, data []byte) ([]by
 	return one.Encode(), err
 }
 
-// Restore is the reverse of AddToSaved. Anybody can write a backup, so only an administrator can restore an owner
-// that may not read the stream.
+// Restore restores the owner and the id of a saved consumer's Kafka group; see AddToSaved. Anybody can write a backup,
+// so only an administrator can restore an owner that may not read the stream.
 func (c *Client) Restore(ctx context.Context, st *catalog.Stream, one *saved.Consumer) error {
-	news := groupNews{one.Name, st.ID, one.Group}
-	if !c.Could(auth.ChangeAccess, "") && c.groups.lacks(auth.Identity{Name: news.Owner}, st.Name) {
+	news := groupNews{Name: one.Name, Stream: st.ID, Group: one.Group}
+	if !c.Could(auth.ChangeAccess, "") && c.groups.cannotRead(auth.Identity{Name: news.Owner}, st.Name) {
 		news.Owner = ""
 	}
 	if news.ID != nil && importnames.GroupName(string(*news.ID)) != one.Name {
@@ -67,11 +69,11 @@ func (c *Client) Restore(ctx context.Context, st *catalog.Stream, one *saved.Con
 	return c.groups.tellCoordinator(ctx, news)
 }
 
-// tellCoordinator returns when the catalog has the news.
+// tellCoordinator sends the news to the coordinator, and returns when the catalog has stored it.
 func (gs *Groups) tellCoordinator(ctx context.Context, news groupNews) error {
 	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
 	defer cancel()
-	return atleader.Retry(ctx, func() (bool, error) {
+	return atleader.Retry(ctx, func() (retry bool, _ error) {
 		err := gs.peers.Ask(ctx, gs.Catalog.Group().Leader(), peer.AskGroupNews, news, nil)
 		if err != nil {
 			return true, &raft.NotLeaderError{Group: catalog.CatalogGroup}
@@ -80,9 +82,9 @@ func (gs *Groups) tellCoordinator(ctx context.Context, news groupNews) error {
 	})
 }
 
-// answerNews answers peer.AskGroupNews.
+// answerNews applies the news at the coordinator, and stores the group's record in the catalog.
 func (gs *Groups) answerNews(ctx context.Context, news groupNews) (none peer.Nothing, err error) {
-	return none, gs.durably(ctx, news.Name, func(t *tenure, now time.Time) error {
+	return none, gs.coordinateDurably(ctx, news.Name, func(t *tenure, now time.Time) error {
 		gs.noteUse(t, news.Name)
 		if news.Stream != 0 {
 			id := news.Name
@@ -91,7 +93,8 @@ func (gs *Groups) answerNews(ctx context.Context, news groupNews) (none peer.Not
 			}
 			t.noteStream(news.Name, news.Stream, news.Owner)
 			t.noteClient(news.Name, id)
-			t.records[news.Name].pinned = now.Add(replica.ConfirmTime) // a sweep that has begun earlier may lack the offsets
+			// Keep the record for now: a sweep that began earlier may not have seen the offsets.
+			t.records[news.Name].pinned = now.Add(replica.ConfirmTime)
 		}
 		return nil
 	})

@@ -25,7 +25,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// FetchOffsets is consume.Store.Fetch for the client and a Kafka group.
+// FetchOffsets fills in the committed offsets of a Kafka group; see consume.Consumers.FetchOffsets.
 func (c *Client) FetchOffsets(ctx context.Context, id string, offsets []*consume.Offset) {
 	c.groups.consumers.FetchOffsets(ctx, importnames.GroupName(id), offsets, c.Applicant())
 }
@@ -47,7 +47,8 @@ func (c *Client) AllOffsets(ctx context.Context, id string) ([]*consume.Offset, 
 		if o.Err == nil {
 			continue
 		}
-		if code := c.groups.CodeOf(o.Err); code != wire.CodeDenied && code != wire.CodeConsumerExists && code != wire.CodeUnknownStream {
+		code := c.groups.CodeOf(o.Err)
+		if code != wire.CodeDenied && code != wire.CodeConsumerExists && code != wire.CodeUnknownStream {
 			return nil, o.Err
 		}
 	}
@@ -65,8 +66,8 @@ func offsetsIn(streams iter.Seq[*catalog.Stream]) (all []*consume.Offset) {
 	return all
 }
 
-// readable returns the topics of the offsets that the client may read. The leaders refuse the others.
-func (c *Client) readable(offsets []*consume.Offset) (topics []string) {
+// readableTopics returns the topics of the offsets that the client may read. The leaders refuse the others.
+func (c *Client) readableTopics(offsets []*consume.Offset) (topics []string) {
 	seen := make(map[uint64]bool)
 	for _, o := range offsets {
 		if !seen[o.Stream.ID] && c.Could(auth.Read, "", o.Stream.AllSubjects()...) {
@@ -92,13 +93,14 @@ func (gs *Groups) confirmCoordinator(ctx context.Context) error {
 func (c *Client) CommitOffsets(ctx context.Context, r coordinator.Ref, offsets []*consume.Offset) error {
 	gs := c.groups
 	name := importnames.GroupName(r.Group)
-	topics := c.readable(offsets)
-	if err := c.mayUseOffsets(ctx, name, topics, false); err != nil {
+	topics := c.readableTopics(offsets)
+	const joins = false
+	if err := c.mayUseOffsets(ctx, name, topics, joins); err != nil {
 		return err
 	}
 	g := consume.Generation{Alone: r.Generation < 0}
 	who := c.Applicant()
-	if err := gs.durably(ctx, name, func(t *tenure, now time.Time) (err error) {
+	if err := gs.coordinateDurably(ctx, name, func(t *tenure, now time.Time) (err error) {
 		t.commits++
 		g.Number = t.commits
 		wide := t.records[name] != nil && t.records[name].Wide
@@ -115,7 +117,7 @@ func (c *Client) CommitOffsets(ctx context.Context, r coordinator.Ref, offsets [
 		if err := gs.confirmCoordinator(ctx); err != nil {
 			return err
 		}
-		return gs.durably(ctx, name, func(t *tenure, now time.Time) error {
+		return gs.coordinateDurably(ctx, name, func(t *tenure, now time.Time) error {
 			if fence, err := c.mayCommit(t, now, r, topics); fence != g.Fence {
 				return cmp.Or(err, error(kerr.CoordinatorLoadInProgress))
 			}
@@ -138,19 +140,22 @@ func (c *Client) CommitOffsets(ctx context.Context, r coordinator.Ref, offsets [
 			ofGroup = o.Err
 		}
 		if o.Changed != "" {
-			c.Acted(auth.ChangeConsumer, o.Stream.Name, fmt.Sprintf("in partition %d, a commit changes consumer %q: %s", o.Partition, name, o.Changed), o.Err)
+			details := fmt.Sprintf("in partition %d, a commit changes consumer %q: %s", o.Partition, name, o.Changed)
+			c.Acted(auth.ChangeConsumer, o.Stream.Name, details, o.Err)
 		}
 	}
 	return ofGroup
 }
 
-// mayCommit returns the fence of a client that may commit now. A client that is not a member may do so only while its group has none.
+// mayCommit checks that the client may commit now, and returns the Generation.Fence for the commit. A client that is
+// not a member may commit only while its group has no members.
 func (c *Client) mayCommit(t *tenure, now time.Time, r coordinator.Ref, topics []string) (fence string, err error) {
 	name := importnames.GroupName(r.Group)
 	if r.Generation < 0 && !slices.ContainsFunc(t.Related(name, c.id.Name, topics), t.HasMembers) {
 		return t.fence, nil
 	}
-	if r, err = c.member(t, now, r); err == nil {
+	r, err = c.resolveMember(t, now, r)
+	if err == nil {
 		err = t.Commit(now, r)
 	}
 	if err != nil {
@@ -167,6 +172,7 @@ func (c *Client) noteStreams(t *tenure, now time.Time, r coordinator.Ref, offset
 	name := importnames.GroupName(r.Group)
 	record := cmp.Or(t.records[name], new(groupRecord))
 	subscribed := slices.Sorted(t.Topics(t.KeyOf(name, r.Member)))
+	// The group keeps its owner. If it has none, this client becomes the owner.
 	owner := append(record.ownersOf(c.groups.Catalog.State(), subscribed), c.id.Name)[0]
 	claims := c.mayOwn(record)
 	for _, o := range offsets {
@@ -199,8 +205,8 @@ func (c *Client) Delete(ctx context.Context, id string) error {
 	return err
 }
 
-// DeleteOffsets removes the offsets of a Kafka group in topics to which none of its members subscribes. If it returns nil,
-// each offset is removed or has an Err.
+// DeleteOffsets removes the offsets of a Kafka group in topics to which none of its members subscribes. If it returns
+// nil, each offset is removed or has an Err.
 func (c *Client) DeleteOffsets(ctx context.Context, id string, offsets []*consume.Offset) error {
 	name := importnames.GroupName(id)
 	exists := false
@@ -229,20 +235,22 @@ func (c *Client) DeleteOffsets(ctx context.Context, id string, offsets []*consum
 // removeOffsets removes offsets. They get the error inUse if a member subscribes to any of their topics. The audit log
 // gets a line for each stream.
 func (c *Client) removeOffsets(ctx context.Context, name string, offsets []*consume.Offset, inUse error) error {
-	topics := c.readable(offsets)
+	topics := c.readableTopics(offsets)
 	if err := c.May(auth.ChangeConsumer, ""); err != nil {
 		return err
 	}
-	if err := c.mayUseOffsets(ctx, name, topics, false); err != nil {
+	const joins = false
+	if err := c.mayUseOffsets(ctx, name, topics, joins); err != nil {
 		return err
 	}
-	inCatalog := c.groups.Catalog.State().Consumers.Named(name) != nil // then its change is the event
-	if err := c.groups.removeOffsetsIf(actor.With(ctx, c.user()), name, offsets, c.Applicant(), func(t *tenure, _ time.Time) error {
+	inCatalog := c.groups.Catalog.State().Consumers.Named(name) != nil // then the catalog adds the timeline event
+	unsubscribed := func(t *tenure, _ time.Time) error {
 		if len(t.Subscribed(name, topics...)) > 0 {
 			return inUse
 		}
 		return nil
-	}); err != nil {
+	}
+	if err := c.groups.removeOffsetsIf(actor.With(ctx, c.user()), name, offsets, c.Applicant(), unsubscribed); err != nil {
 		return err
 	}
 	partitions := make(map[*catalog.Stream][]uint32)
@@ -257,23 +265,31 @@ func (c *Client) removeOffsets(ctx context.Context, name string, offsets []*cons
 	for st, numbers := range partitions {
 		c.Acted(auth.ChangeConsumer, st.Name, fmt.Sprintf("removes consumer %q from partitions %v", name, numbers), failed[st])
 		if failed[st] == nil && !inCatalog {
-			c.groups.Timeline.Add(timeline.Event{Kind: timeline.ConsumerRemoved, User: c.user(), Name: name, Filters: st.AllSubjects(),
-				Detail: "from " + prose.Plural(len(numbers), "partition") + " of stream " + st.Name})
+			c.groups.Timeline.Add(timeline.Event{
+				Kind:    timeline.ConsumerRemoved,
+				User:    c.user(),
+				Name:    name,
+				Filters: st.AllSubjects(),
+				Detail:  "from " + prose.Plural(len(numbers), "partition") + " of stream " + st.Name,
+			})
 		}
 	}
 	return nil
 }
 
-// removeOffsetsIf removes offsets if allowed returns nil. The removal has its own fence, so it cannot undo a later commit.
-func (gs *Groups) removeOffsetsIf(ctx context.Context, name string, offsets []*consume.Offset, who consume.Applicant, allowed func(*tenure, time.Time) error) error {
+// removeOffsetsIf removes offsets if allowed returns nil. The removal has its own fence, so it cannot undo a later
+// commit.
+func (gs *Groups) removeOffsetsIf(ctx context.Context, name string, offsets []*consume.Offset, who consume.Applicant,
+	allowed func(*tenure, time.Time) error) error {
 	if err := gs.coordinate(allowed); err != nil {
 		return err
 	}
-	gs.consumers.RemoveOffsets(ctx, name, consume.Generation{Fence: rand.Text(), Confirm: func(ctx context.Context, _ []*consume.Offset) error {
+	confirm := func(ctx context.Context, _ []*consume.Offset) error {
 		if err := gs.confirmCoordinator(ctx); err != nil {
 			return err
 		}
-		return gs.durably(ctx, name, allowed)
-	}}, offsets, who)
+		return gs.coordinateDurably(ctx, name, allowed)
+	}
+	gs.consumers.RemoveOffsets(ctx, name, consume.Generation{Fence: rand.Text(), Confirm: confirm}, offsets, who)
 	return nil
 }

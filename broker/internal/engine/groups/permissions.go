@@ -21,15 +21,15 @@ import (
 // A client may use a Kafka group if it may read all that the group reads, as for any other consumer. A group reads the
 // topics of its members, and those in which its members have committed.
 
-// NameAsTopic returns what stands for the topics of a group that reads none. It needs the permission to read the subject
-// with the name of the group, whichever stream has that name.
+// NameAsTopic returns a pseudo-topic for a group that reads no topics, as in Kafka Connect. Its members need the
+// permission to read the subject with the name of the group, even if a stream has that name.
 func NameAsTopic(id string) string { return noStream + importnames.GroupName(id) }
 
-// noStream is in the name of no stream.
+// noStream is the prefix of a pseudo-topic. No name of a stream contains it.
 const noStream = "/"
 
-// readsTopics returns an error unless a client may read all of these topics.
-func (gs *Groups) readsTopics(may scope.Rights, topics iter.Seq[string]) error {
+// mayReadTopics returns an error unless a client may read all of these topics.
+func (gs *Groups) mayReadTopics(may scope.Rights, topics iter.Seq[string]) error {
 	state := gs.Catalog.State()
 	for topic := range topics {
 		subjects := []string{strings.TrimPrefix(topic, noStream)}
@@ -43,10 +43,10 @@ func (gs *Groups) readsTopics(may scope.Rights, topics iter.Seq[string]) error {
 	return nil
 }
 
-// sees reports whether the client may know of the members of a group.
+// sees reports whether the client may see the members of a group.
 func (c *Client) sees(t *tenure, key string) bool {
-	for range t.Topics(key) {
-		return c.groups.readsTopics(c.MayUnaudited, t.Topics(key)) == nil
+	for range t.Topics(key) { // if the group has any topic
+		return c.groups.mayReadTopics(c.MayUnaudited, t.Topics(key)) == nil
 	}
 	return t.HasOwner(key, c.id.Name) || c.ReadsAll()
 }
@@ -60,8 +60,8 @@ func deniedGroup(name string, err error) error {
 		"or its name if it reads no topics, as in Kafka Connect: %v", name, err)
 }
 
-// mayJoin returns an error unless the client and the members of some groups may read each other's topics. Any of them may
-// have to assign the partitions.
+// mayJoin returns an error unless the client and the members of some groups may read each other's topics. Any of them
+// may have to assign the partitions.
 func (c *Client) mayJoin(t *tenure, name string, keys, topics []string) error {
 	all := slices.Clone(topics)
 	for _, key := range keys {
@@ -69,17 +69,19 @@ func (c *Client) mayJoin(t *tenure, name string, keys, topics []string) error {
 	}
 	slices.Sort(all)
 	all = slices.Compact(all)
-	if err := c.groups.readsTopics(c.May, slices.Values(all)); err != nil {
-		own := c.groups.readsTopics(c.MayUnaudited, slices.Values(topics)) // the client may not know the other topics
+	if err := c.groups.mayReadTopics(c.May, slices.Values(all)); err != nil {
+		own := c.groups.mayReadTopics(c.MayUnaudited, slices.Values(topics)) // the client may not know the other topics
 		return env.Concerning(deniedGroup(name, err), env.AboutOf(own))
 	}
 	for _, key := range keys {
-		added := slices.DeleteFunc(slices.Clone(all), func(topic string) bool { return slices.Contains(t.Subscribed(name, topic), key) })
+		added := slices.DeleteFunc(slices.Clone(all), func(topic string) bool {
+			return slices.Contains(t.Subscribed(name, topic), key)
+		})
 		if len(added) == 0 {
 			continue
 		}
 		for _, owner := range t.Owners(key) {
-			if c.groups.lacks(owner, added...) {
+			if c.groups.cannotRead(owner, added...) {
 				return c.groupTaken(name, "has a member that may not read all topics of this client")
 			}
 		}
@@ -87,24 +89,30 @@ func (c *Client) mayJoin(t *tenure, name string, keys, topics []string) error {
 	return nil
 }
 
-// lacks reports whether another client may not read some of the topics.
-func (gs *Groups) lacks(id auth.Identity, topics ...string) bool {
+// cannotRead reports whether another client may not read some of the topics.
+func (gs *Groups) cannotRead(id auth.Identity, topics ...string) bool {
 	var known access.Answers
 	may := func(action auth.Action, resource string, subjects ...string) error {
 		return gs.guard.Decide(&known, &id, action, resource, subjects)
 	}
-	return errors.Is(gs.readsTopics(may, slices.Values(topics)), auth.ErrDenied)
+	return errors.Is(gs.mayReadTopics(may, slices.Values(topics)), auth.ErrDenied)
 }
 
 // groupTaken refuses a client that would disturb the members of a group.
 func (c *Client) groupTaken(name, reason string) error {
-	err := &auth.DeniedError{Identity: c.id.String(), Action: auth.ChangeConsumer, Resource: name, Advice: "the group " + reason}
+	err := &auth.DeniedError{
+		Identity: c.id.String(),
+		Action:   auth.ChangeConsumer,
+		Resource: name,
+		Advice:   "the group " + reason,
+	}
 	c.groups.guard.Audit.Refused(&c.id, auth.ChangeConsumer, name, err)
 	return refusal(kerr.GroupAuthorizationFailed, "The group %s %s. Choose another group.id.", name, reason)
 }
 
 // mayUseOffsets returns an error if another identity's group has offsets in one of the topics, and also in a topic that
-// the client may not read. A client that joins must also not lock that identity out.
+// the client may not read. With joins, it also refuses a client whose topics that identity may not read, because the
+// client would lock it out of its group.
 func (c *Client) mayUseOffsets(ctx context.Context, name string, topics []string, joins bool) error {
 	gs := c.groups
 	locksOut := false
@@ -115,9 +123,9 @@ func (c *Client) mayUseOffsets(ctx context.Context, name string, topics []string
 			theirs := r.readWith(state, topics, c.id.Name)
 			locksOut = joins && gs.guard.ByRules() && slices.ContainsFunc(r.ownersOf(state, topics), func(owner string) bool {
 				id := auth.Identity{Name: owner, WithGroups: r.Principals[owner]}
-				return owner != c.id.Name && gs.lacks(id, topics...) && !gs.lacks(id, theirs...)
+				return owner != c.id.Name && gs.cannotRead(id, topics...) && !gs.cannotRead(id, theirs...)
 			})
-			return gs.readsTopics(may, slices.Values(theirs))
+			return gs.mayReadTopics(may, slices.Values(theirs))
 		})
 	}
 	if err := check(c.MayUnaudited); !errors.Is(err, auth.ErrDenied) && !locksOut {
@@ -130,14 +138,15 @@ func (c *Client) mayUseOffsets(ctx context.Context, name string, topics []string
 	return c.groupTaken(name, "has the offsets of another client, which may not read all topics of this one")
 }
 
-// notePrincipal keeps the groups of an owner of offsets, so that mayUseOffsets knows its permissions while it is away.
+// notePrincipal stores the JWT groups of a client that owns offsets, so that mayUseOffsets knows its permissions while
+// it is not connected.
 func (c *Client) notePrincipal(t *tenure, name string) {
 	r := t.records[name]
 	if c.id.Method != auth.MethodOIDC || r == nil || !r.hasOwner(c.id.Name) {
 		return
 	}
 	if now := c.groups.guard.ToStore(c.id).WithGroups; r.Principals[c.id.Name] != now {
-		t.changed(name)
+		t.markChanged(name)
 		if r.Principals == nil {
 			r.Principals = make(map[string]string)
 		}
@@ -145,8 +154,8 @@ func (c *Client) notePrincipal(t *tenure, name string) {
 	}
 }
 
-// MayShare is the same check for the other protocols, at any node. It returns an error if a Kafka group with this name
-// reads the stream, and also a topic that the client may not read.
+// MayShare protects Kafka groups from the clients of other protocols, and works at any node. It returns an error if a
+// Kafka group with this name reads the stream, and also a topic that the client may not read.
 func (c *Client) MayShare(name string, st *catalog.Stream) error {
 	state := c.groups.Catalog.State()
 	data := state.KafkaGroups[name]
@@ -167,7 +176,7 @@ func (c *Client) MayShare(name string, st *catalog.Stream) error {
 			topics = append(topics, subscribed...)
 		}
 	}
-	if err := c.groups.readsTopics(c.May, slices.Values(topics)); !errors.Is(err, auth.ErrDenied) {
+	if err := c.groups.mayReadTopics(c.May, slices.Values(topics)); !errors.Is(err, auth.ErrDenied) {
 		return err
 	}
 	return &auth.DeniedError{Identity: c.id.String(), Action: scope.UseConsumer, Resource: name,
@@ -204,7 +213,8 @@ func (r *groupRecord) ownersOf(state *catalog.State, topics []string) (owners []
 	return owners
 }
 
-// readWith returns all topics of the groups that have offsets in the given ones, except those of one owner. r may be nil.
+// readWith returns all topics in which the owners of the offsets in the given topics have offsets. It leaves out the
+// owner except. r may be nil.
 func (r *groupRecord) readWith(state *catalog.State, topics []string, except string) (found []string) {
 	if owners := r.ownersOf(state, topics); len(owners) > 0 {
 		for id, owner := range r.Streams {

@@ -8,22 +8,26 @@ import (
 	"github.com/klauspost/compress/s2"
 )
 
-// The limits of the records of Kafka groups in the catalog, in compressed bytes. A group whose members do not fit
-// rebalances at the next coordinator. If the rest does not fit either, that node finds the offsets, but not their owner.
+// The limits of the records of Kafka groups in the catalog, in compressed bytes. If a record does not fit, it is stored
+// without its members, and the group rebalances at the next coordinator. If the rest does not fit either, the next
+// coordinator finds the offsets, but not their owner.
 const (
-	mostRecordBytes = 1 << 20
-	mostPoolBytes   = 8 << 20 // of all records with members, and of all others; one identity gets at most half of each
+	maxRecordBytes = 1 << 20
+	// maxPoolBytes limits each of two pools: the records with members, and all others. One identity gets at most half
+	// of each.
+	maxPoolBytes = 8 << 20
 )
 
-// roomShare is the part of the room to which a record counts.
+// roomShare names the share to which a record counts: its pool, and its owner's part of it.
 type roomShare struct {
-	members bool
+	members bool // the record has members
 	owner   string
 }
 
+// share returns the share of the first member's owner, or without members, that of one owner of offsets.
 func (r *groupRecord) share() (s roomShare) {
 	if len(r.Groups) > 0 && len(r.Groups[0].Members) > 0 {
-		return roomShare{true, r.Groups[0].Members[0].Owner.Name}
+		return roomShare{members: true, owner: r.Groups[0].Members[0].Owner.Name}
 	}
 	for _, owner := range r.Streams {
 		s.owner = max(s.owner, owner)
@@ -31,12 +35,13 @@ func (r *groupRecord) share() (s roomShare) {
 	return s
 }
 
+// storedRecord is the share and the size of a record in the catalog.
 type storedRecord struct {
 	roomShare
 	bytes int
 }
 
-// groupRoom keeps the records within the limits.
+// groupRoom counts the bytes of the group records in the catalog, and keeps them within the limits.
 type groupRoom struct {
 	stored  map[string]storedRecord
 	shares  map[roomShare]int
@@ -45,17 +50,24 @@ type groupRoom struct {
 }
 
 func newGroupRoom() *groupRoom {
-	return &groupRoom{make(map[string]storedRecord), make(map[roomShare]int), make(map[bool]int), make(map[string]bool)}
+	return &groupRoom{
+		stored:  make(map[string]storedRecord),
+		shares:  make(map[roomShare]int),
+		pools:   make(map[bool]int),
+		missing: make(map[string]bool),
+	}
 }
 
-// take counts a record, if it fits.
-func (room *groupRoom) take(name string, r *groupRecord, data []byte) bool {
-	s := storedRecord{r.share(), len(name) + len(data)}
-	most := mostPoolBytes / 2
+// reserve counts a record if it fits, and reports whether it does.
+func (room *groupRoom) reserve(name string, r *groupRecord, data []byte) bool {
+	s := storedRecord{roomShare: r.share(), bytes: len(name) + len(data)}
+	most := maxPoolBytes / 2
 	if s.members && s.owner == "" { // the cluster has no identities
-		most = mostPoolBytes
+		most = maxPoolBytes
 	}
-	if s.bytes > mostRecordBytes || room.pools[s.members]+s.bytes > mostPoolBytes || room.shares[s.roomShare]+s.bytes > most {
+	poolFull := room.pools[s.members]+s.bytes > maxPoolBytes
+	shareFull := room.shares[s.roomShare]+s.bytes > most
+	if s.bytes > maxRecordBytes || poolFull || shareFull {
 		return false
 	}
 	room.stored[name] = s
@@ -64,7 +76,8 @@ func (room *groupRoom) take(name string, r *groupRecord, data []byte) bool {
 	return true
 }
 
-func (room *groupRoom) free(name string) {
+// release stops counting the record with this name.
+func (room *groupRoom) release(name string) {
 	s := room.stored[name]
 	room.pools[s.members] -= s.bytes
 	room.shares[s.roomShare] -= s.bytes
@@ -75,28 +88,31 @@ func (room *groupRoom) free(name string) {
 	delete(room.missing, name)
 }
 
-// encode returns what the catalog shall have for a name; nil for nothing. cut says that some of r does not fit. r may be nil.
+// encode returns the bytes to store in the catalog for a name, or nil to store nothing, and counts them. cut says that
+// some of r does not fit. r may be nil.
 func (room *groupRoom) encode(name string, r *groupRecord) (data []byte, cut bool) {
-	room.free(name)
+	room.release(name)
 	if r == nil {
 		return nil, false
 	}
 	data = r.encode()
-	if room.take(name, r, data) {
+	if room.reserve(name, r, data) {
 		return data, false
 	}
 	r.Groups = nil
 	data = r.encode()
-	if room.take(name, r, data) {
+	if room.reserve(name, r, data) {
 		return data, true
 	}
 	room.missing[name] = true
 	return nil, true
 }
 
-// changes returns the records that differ from the stored ones, and the names that do not fit. While a record is
-// missing, so is that of unsweptName: the next coordinator must not rely on the others being complete.
-func (room *groupRoom) changes(records map[string]*groupRecord, stored map[string][]byte) (changed map[string][]byte, cut []string) {
+// changes returns the encoded records that differ from the stored ones, and the names that do not fit. While any record
+// is missing, it also deletes the record unsweptName, so that the next coordinator does not take the records for
+// complete.
+func (room *groupRoom) changes(records map[string]*groupRecord,
+	stored map[string][]byte) (changed map[string][]byte, cut []string) {
 	changed = make(map[string][]byte)
 	for name, r := range records {
 		data, partial := room.encode(name, r)
@@ -118,7 +134,7 @@ func (r *groupRecord) encode() []byte {
 	return s2.EncodeBetter(nil, plain)
 }
 
-// decodeRecord never returns a nil record.
+// decodeRecord parses the result of groupRecord.encode. Even with an error, the record is not nil.
 func decodeRecord(data []byte) (*groupRecord, error) {
 	r := &groupRecord{Streams: make(map[uint64]string)}
 	plain, err := s2.Decode(nil, data)

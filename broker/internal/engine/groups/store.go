@@ -19,14 +19,15 @@ import (
 type groupRecord struct {
 	ID *[]byte `json:",omitempty"` // the group's id in Kafka, if that is not the name
 
-	// Streams has the ids of the streams with offsets. The streams of one group have the same value: the identity of its
-	// first member that committed, or "" if none has.
+	// Streams maps the ids of the streams with offsets to their owner. The streams of one group have the same owner:
+	// the identity of its first member that committed, or "" if none has.
 	Streams map[uint64]string `json:",omitempty"`
 
 	// Principals has the groups of those identities in Streams that came with a JWT, as of their last commit.
 	Principals map[string]string `json:",omitempty"`
 
-	// Until is a time after which the name had no member and no commit, in Unix ms. It is 0 while there are members.
+	// Until is when the name last had a member or a commit, in Unix ms; it may be rounded up. It is 0 while there are
+	// members.
 	Until int64 `json:",omitempty"`
 
 	// Wide says that a native consumer has the name, and filters that reach beyond its stream. Then a first commit must
@@ -42,7 +43,7 @@ func (r *groupRecord) hasOwner(owner string) bool {
 	return slices.Contains(slices.Collect(maps.Values(r.Streams)), owner)
 }
 
-// trimMembers replaces the identities of the members in a copy. r may be nil.
+// trimMembers applies trim to the identity of each member. r must be a copy, and may be nil.
 func (r *groupRecord) trimMembers(trim func(auth.Identity) auth.Identity) {
 	for i := 0; r != nil && i < len(r.Groups); i++ {
 		for j := range r.Groups[i].Members {
@@ -67,8 +68,9 @@ func (w *groupWrite) finish(err error) {
 	close(w.done)
 }
 
-// changed returns the record of a name, which the caller may change, and adds it to the next write.
-func (t *tenure) changed(name string) *groupRecord {
+// markChanged adds the record of a name to the next write, and returns it for the caller to change. It creates the
+// record if there is none.
+func (t *tenure) markChanged(name string) *groupRecord {
 	if t.next == nil {
 		t.next = &groupWrite{names: make(map[string]bool), done: make(chan struct{})}
 	}
@@ -83,13 +85,13 @@ func (t *tenure) changed(name string) *groupRecord {
 func (t *tenure) noteClient(name, id string) {
 	if !t.used { // the catalog may lack all records
 		for name := range t.records {
-			t.changed(name)
+			t.markChanged(name)
 		}
 		t.used = true
 	}
 	hasID := t.records[name] != nil && t.records[name].ID != nil
 	if id != name && !hasID {
-		t.changed(name).ID = new([]byte(id))
+		t.markChanged(name).ID = new([]byte(id))
 	}
 }
 
@@ -101,9 +103,9 @@ func (t *tenure) idOf(name string) string {
 	return name
 }
 
-// durably is coordinate, and then waits until the catalog has all changes to a name. So the next coordinator never
-// restores an assignment that this one has replaced.
-func (gs *Groups) durably(ctx context.Context, name string, do func(t *tenure, now time.Time) error) error {
+// coordinateDurably calls do as coordinate does, and then waits until the catalog has all changes to the name. So the
+// next coordinator never restores an assignment that this one has replaced.
+func (gs *Groups) coordinateDurably(ctx context.Context, name string, do func(t *tenure, now time.Time) error) error {
 	var awaited *groupWrite
 	err := gs.coordinate(func(t *tenure, now time.Time) error {
 		err := do(t, now)
@@ -130,7 +132,8 @@ func (gs *Groups) store() {
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
 	for t := gs.tenure; t != nil && t.next != nil; t = gs.tenure {
-		t.writing, t.next = t.next, nil
+		t.writing = t.next
+		t.next = nil
 		records := t.copyRecords(t.writing.names, gs.Config().Clock())
 		var err error
 		if t.used || gs.Config().KafkaGroupExpiry > 0 {
@@ -168,7 +171,14 @@ func (t *tenure) copyRecords(names map[string]bool, clock time.Time) map[string]
 			r.Until = clock.UnixMilli()
 		}
 		maps.DeleteFunc(r.Principals, func(owner, _ string) bool { return !r.hasOwner(owner) })
-		copies[name] = &groupRecord{ID: r.ID, Streams: maps.Clone(r.Streams), Principals: maps.Clone(r.Principals), Until: r.Until, Wide: r.Wide, Groups: saved}
+		copies[name] = &groupRecord{
+			ID:         r.ID,
+			Streams:    maps.Clone(r.Streams),
+			Principals: maps.Clone(r.Principals),
+			Until:      r.Until,
+			Wide:       r.Wide,
+			Groups:     saved,
+		}
 	}
 	return copies
 }
@@ -192,7 +202,7 @@ func (gs *Groups) writeRecords(t *tenure, records map[string]*groupRecord) error
 	for name, data := range changed {
 		entry[name] = data
 		size = size + len(name) + len(data)
-		if size >= mostRecordBytes {
+		if size >= maxRecordBytes {
 			if err := gs.Catalog.StoreKafkaGroups(ctx, t.term, entry); err != nil {
 				return err
 			}
@@ -217,13 +227,14 @@ func (gs *Groups) load(t *tenure) {
 			err = errors.Join(err, t.Restore(t.began, name, &r.Groups[i]))
 		}
 		if err != nil {
-			gs.Log.Warn("this node cannot take over the members of a Kafka group, so they will join again", zap.String("group", name), zap.Error(err))
+			gs.Log.Warn("this node cannot take over the members of a Kafka group, so they will join again",
+				zap.String("group", name), zap.Error(err))
 		}
 		t.records[name] = r
-		fits := t.room.take(name, r, data)
+		fits := t.room.reserve(name, r, data)
 		lostMembers := r.Until == 0 && r.Groups == nil // they did not fit
 		if !fits || err != nil || lostMembers {
-			t.changed(name)
+			t.markChanged(name)
 		}
 		r.Groups = nil
 	}

@@ -62,11 +62,11 @@ func (gs *Groups) noteUse(t *tenure, name string) {
 	r := t.records[name]
 	clock := gs.Config().Clock()
 	if r != nil && r.Until != 0 && r.Until < clock.UnixMilli() {
-		t.changed(name).Until = clock.Add(gs.sweepTime()).UnixMilli()
+		t.markChanged(name).Until = clock.Add(gs.sweepTime()).UnixMilli()
 	}
 }
 
-// noteStream notes that a group has offsets in a stream. If that is new, the time until its expiry begins again.
+// noteStream records that a group has offsets in a stream. If that is new, the time until its expiry begins again.
 func (t *tenure) noteStream(name string, stream uint64, owner string) {
 	if r := t.records[name]; r != nil {
 		has, known := r.Streams[stream]
@@ -75,13 +75,14 @@ func (t *tenure) noteStream(name string, stream uint64, owner string) {
 			return
 		}
 	}
-	r := t.changed(name)
+	r := t.markChanged(name)
 	r.Streams[stream] = owner
 	r.Until = 0
 }
 
-// unsweptName names the record whose Streams have not answered any sweep, so they may have groups that lack a record. It
-// exists from the first sweep on. In later streams, each first commit adds its stream to the record of its group.
+// unsweptName is the name of a special record. Its Streams are those that have not answered any sweep, so they may have
+// groups that lack a record. It exists from the first sweep on. Streams that are created later need no sweep, because
+// each first commit adds its stream to the record of its group.
 const unsweptName = "/unswept"
 
 // swept reports whether all Kafka groups with offsets in a stream have it in their records.
@@ -94,12 +95,12 @@ func (t *tenure) swept(stream uint64) bool {
 	return !unswept
 }
 
-// sweptAll is swept for all streams.
+// sweptAll reports whether the records are complete for all streams.
 func (t *tenure) sweptAll() bool {
 	return t.records[unsweptName] != nil && len(t.records[unsweptName].Streams) == 0
 }
 
-// noteSweep notes a sweep that all streams have answered, except the silent ones.
+// noteSweep records a sweep that all streams have answered, except the silent ones.
 func (t *tenure) noteSweep(now time.Time, silent map[uint64]bool) {
 	unswept := make(map[uint64]string)
 	for id := range silent {
@@ -108,7 +109,7 @@ func (t *tenure) noteSweep(now time.Time, silent map[uint64]bool) {
 			t.sweep = now.Add(sweepAgain)
 		}
 	}
-	t.changed(unsweptName).Streams = unswept
+	t.markChanged(unsweptName).Streams = unswept
 }
 
 // storedName is what the partitions have under one name.
@@ -119,6 +120,7 @@ type storedName struct {
 	wide    bool                       // see groupRecord.Wide
 }
 
+// byName summarizes the states of consumers by their names.
 func byName(found []consume.State) map[string]storedName {
 	names := make(map[string]storedName)
 	for i := range found {
@@ -164,7 +166,7 @@ func (gs *Groups) reconcile(ctx context.Context, name string) (unused map[string
 				t.noteStream(name, id, "")
 			}
 			if n.wide && t.records[name] == nil {
-				t.changed(name)
+				t.markChanged(name)
 			}
 		}
 		for name, r := range t.recordsOf(name) {
@@ -174,14 +176,14 @@ func (gs *Groups) reconcile(ctx context.Context, name string) (unused map[string
 				if unknown[id] {
 					complete = false
 				} else if n.streams[id] == nil && r.pinned.Before(began) {
-					delete(t.changed(name).Streams, id)
+					delete(t.markChanged(name).Streams, id)
 				}
 			}
 			mayStayWide := r.Wide && len(silent) > 0
 			wide := n.wide || mayStayWide
 			unstored := gs.Catalog.State().KafkaGroups[name] == nil // there was no room
 			if wide != r.Wide || unstored {
-				t.changed(name).Wide = wide
+				t.markChanged(name).Wide = wide
 			}
 			if n.used && len(r.Streams) > 0 {
 				gs.noteUse(t, name)
@@ -194,9 +196,9 @@ func (gs *Groups) reconcile(ctx context.Context, name string) (unused map[string
 	return unused
 }
 
-// expired returns nil if a group has had no member and no commit for Config.KafkaGroupExpiry. After an outage, its clients
-// first get time to return.
-func (gs *Groups) expired(t *tenure, now time.Time, name string) error {
+// checkExpired returns nil if a group has had no member and no commit for Config.KafkaGroupExpiry, and otherwise
+// kerr.NonEmptyGroup. After a change of the coordinator, its clients first get time to return.
+func (gs *Groups) checkExpired(t *tenure, now time.Time, name string) error {
 	r := t.records[name]
 	expiry := gs.Config().KafkaGroupExpiry
 	clock := gs.disk.Trusted.Load()
@@ -218,11 +220,12 @@ func (gs *Groups) expire(unused map[string]map[uint64]*catalog.Stream) {
 	if expiry == 0 || len(unused) == 0 || !gs.disk.MayDelete() {
 		return
 	}
+	// The node itself has all permissions.
 	node := consume.Applicant{May: func(auth.Action, string, ...string) error { return nil }}
 	var all errgroup.Group
 	all.SetLimit(expiriesAtOnce)
 	for name, streams := range unused {
-		expired := func(t *tenure, now time.Time) error { return gs.expired(t, now, name) }
+		expired := func(t *tenure, now time.Time) error { return gs.checkExpired(t, now, name) }
 		if gs.coordinate(expired) != nil {
 			continue
 		}
@@ -230,8 +233,10 @@ func (gs *Groups) expire(unused map[string]map[uint64]*catalog.Stream) {
 			offsets := offsetsIn(maps.Values(streams))
 			_ = gs.removeOffsetsIf(gs.Ctx, name, offsets, node, expired) // the next sweep tries again
 			if slices.ContainsFunc(offsets, func(o *consume.Offset) bool { return o.Found && o.Err == nil }) {
-				gs.Log.Info("a Kafka group has expired, and its offsets are deleted", zap.String("group", name), zap.Duration("expiry", expiry))
-				gs.guard.Audit.Acted(expiryIdentity, string(auth.ChangeConsumer), "", fmt.Sprintf("removes consumer %q", name), nil)
+				gs.Log.Info("a Kafka group has expired, and its offsets are deleted",
+					zap.String("group", name), zap.Duration("expiry", expiry))
+				details := fmt.Sprintf("removes consumer %q", name)
+				gs.guard.Audit.Acted(expiryIdentity, string(auth.ChangeConsumer), "", details, nil)
 			}
 			return nil
 		})
