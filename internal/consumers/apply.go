@@ -7,11 +7,11 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Apply applies the commands of a control entry. Error: ErrFormat. The state is then useless.
+// Apply applies the commands of a control entry. Error: ErrFormat. The state must not be used after that.
 func (s *State) Apply(data []byte) error { return s.ApplyPlacing(data, func(_, _ *Consumer) {}) }
 
-// ApplyPlacing is Apply, and calls placed for each consumer that Bind creates or Seek moves. before is the consumer
-// before the seek, which has another ID, or nil.
+// ApplyPlacing applies the commands as Apply does, and calls placed for each consumer that Bind creates or Seek moves.
+// before is the consumer before the seek, which has another ID, or nil.
 func (s *State) ApplyPlacing(data []byte, placed func(c, before *Consumer)) error {
 	d := decoder{b: data}
 	if v := d.byte(); v != version {
@@ -93,8 +93,17 @@ func (s *State) ApplyPlacing(data []byte, placed func(c, before *Consumer)) erro
 			offset := d.number()
 			if d.err == nil && c != nil {
 				s.drop(c)
-				s.add(&Consumer{Name: c.Name, Config: c.Config, Floor: offset, Lost: c.Lost, Note: c.Note, Committed: c.Committed,
-					PausedUntil: c.PausedUntil, Since: c.Since, Binding: c.Binding})
+				s.add(&Consumer{
+					Name:        c.Name,
+					Config:      c.Config,
+					Floor:       offset,
+					Lost:        c.Lost,
+					Note:        c.Note,
+					Committed:   c.Committed,
+					PausedUntil: c.PausedUntil,
+					Since:       c.Since,
+					Binding:     c.Binding,
+				})
 				placed(s.byName[c.Name], c)
 			}
 		case opLost:
@@ -125,6 +134,7 @@ func (s *State) ApplyPlacing(data []byte, placed func(c, before *Consumer)) erro
 	return d.err
 }
 
+// configure creates a consumer, or changes its settings unless the catalog defines them. It replaces a dormant one.
 func (s *State) configure(name string, offset uint64, config wire.ConsumerConfig) {
 	if c := s.byName[name]; c != nil && c.Dormant {
 		s.drop(c)
@@ -141,6 +151,7 @@ func (c *Consumer) setConfig(config wire.ConsumerConfig) {
 	c.Config = config
 }
 
+// commit sets the offset of a consumer group, which it creates if necessary.
 func (s *State) commit(name string, offset uint64, metadata string) {
 	if s.Consumer(name) == nil {
 		s.configure(name, offset, wire.ConsumerConfig{Kind: wire.KindPositions})
@@ -154,7 +165,7 @@ func (s *State) commit(name string, offset uint64, metadata string) {
 	}
 }
 
-// add gives c the next ID.
+// add gives c the next ID, and stores it.
 func (s *State) add(c *Consumer) {
 	s.last++
 	if c.Definition != 0 {
@@ -169,7 +180,8 @@ func (s *State) put(c *Consumer) {
 		s.byID = make(map[uint64]*Consumer)
 		s.byName = make(map[string]*Consumer)
 	}
-	s.byID[c.ID], s.byName[c.Name] = c, c
+	s.byID[c.ID] = c
+	s.byName[c.Name] = c
 }
 
 func (s *State) drop(c *Consumer) {
@@ -186,8 +198,10 @@ func (c *Consumer) finish(r Range) {
 	if r.Start > c.Floor {
 		c.done.add(r)
 	} else {
-		for c.Floor = r.End; len(c.done) > 0 && c.done[0].Start <= c.Floor; c.done = c.done[1:] {
+		c.Floor = r.End
+		for len(c.done) > 0 && c.done[0].Start <= c.Floor {
 			c.Floor = max(c.Floor, c.done[0].End)
+			c.done = c.done[1:]
 		}
 	}
 	if len(c.done) == 0 {
@@ -217,7 +231,8 @@ func (c *Consumer) forget(r Range) {
 			left = append(left, before)
 		}
 		if f.end() > r.End {
-			f.Offset, f.Count = r.End, f.end()-r.End
+			f.Count = f.end() - r.End
+			f.Offset = r.End
 			left = append(left, f)
 		}
 	}
@@ -227,10 +242,11 @@ func (c *Consumer) forget(r Range) {
 	}
 }
 
-// fail notes f for those of its records that are not done.
+// fail records f for those of its records that are not done.
 func (c *Consumer) fail(f Failure) {
 	c.forget(Range{f.Offset, f.end()})
-	for at, end := c.Next(f.Offset), f.end(); at < end; at = c.Next(at) {
+	end := f.end()
+	for at := c.Next(f.Offset); at < end; at = c.Next(at) {
 		part := f
 		part.Offset = at
 		until := end

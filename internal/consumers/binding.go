@@ -8,15 +8,15 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Binding ties progress to a consumer of the catalog. The partition keeps the settings of that revision, under which the
-// progress was made, and only Commands.Bind changes them.
+// Binding ties a consumer's progress in a partition to its definition in the catalog. The partition keeps the settings
+// of the revision under which the progress was made, and only Commands.Bind changes them.
 type Binding struct {
 	Definition uint64 // the consumer's ID in the catalog; 0: the partition defines the consumer by itself
 	Revision   uint64
-	Dormant    bool // its filters do not reach the stream at present, so only State.Progress returns it
+	Dormant    bool // its filters do not match the stream at present, so only State.Progress returns it
 }
 
-// Bind is the command that makes a partition follow the catalog.
+// Bind is the command that applies a consumer's definition from the catalog to a partition.
 type Bind struct {
 	Binding
 	Name        string
@@ -26,15 +26,25 @@ type Bind struct {
 	Offset      uint64 // the floor, if there is no progress
 }
 
-// Bind adds b. It does nothing to a consumer with a Note.
+// Bind adds the command b. Applying it does nothing to a consumer with a Note, which is a NATS consumer.
 func (c *Commands) Bind(b *Bind) {
 	c.numbers(opBind, b.Offset, uint64(b.PausedUntil))
-	c.b = appendBinding(appendConfig(appendString(appendBool(c.b, b.Fresh), b.Name), &b.Config), b.Binding)
+	c.b = appendBool(c.b, b.Fresh)
+	c.b = appendString(c.b, b.Name)
+	c.b = appendConfig(c.b, &b.Config)
+	c.b = appendBinding(c.b, b.Binding)
 }
 
+// bind reads and applies a Bind command. It calls placed if it creates the consumer.
 func (s *State) bind(d *decoder, placed func(c, before *Consumer)) {
-	b := Bind{Offset: d.number(), PausedUntil: int64(d.number()), Fresh: d.bool(), Name: d.string(), Config: d.config(),
-		Binding: d.binding()}
+	b := Bind{
+		Offset:      d.number(),
+		PausedUntil: int64(d.number()),
+		Fresh:       d.bool(),
+		Name:        d.string(),
+		Config:      d.config(),
+		Binding:     d.binding(),
+	}
 	c := s.byName[b.Name]
 	switch {
 	case d.err != nil, b.Definition == 0, c != nil && c.Note != "":
@@ -58,7 +68,7 @@ func (s *State) bind(d *decoder, placed func(c, before *Consumer)) {
 	c.Since = 0
 }
 
-// Progress is Consumer, but also returns a dormant one.
+// Progress returns the consumer with this name, or nil. Unlike Consumer, it also returns a dormant one.
 func (s *State) Progress(name string) *Consumer { return s.byName[name] }
 
 // Names yields the names for which Progress returns a consumer.
@@ -68,7 +78,9 @@ func (s *State) Names() iter.Seq[string] { return maps.Keys(s.byName) }
 func (s *State) UsedLocally() bool { return s.last%idGap > s.bound }
 
 func appendBinding(b []byte, v Binding) []byte {
-	return appendBool(binary.AppendUvarint(binary.AppendUvarint(b, v.Definition), v.Revision), v.Dormant)
+	b = binary.AppendUvarint(b, v.Definition)
+	b = binary.AppendUvarint(b, v.Revision)
+	return appendBool(b, v.Dormant)
 }
 
 func (d *decoder) binding() Binding {

@@ -6,22 +6,23 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Changes reports whether Apply may change the state with a control entry. If not, the entry need not be stored.
+// Changes reports whether applying a control entry may change the state. If not, the entry need not be stored.
 func (s *State) Changes(data []byte) bool {
 	d := decoder{b: data}
 	same := d.byte() == version
 	for same && len(d.b) > 0 {
-		same = s.has(&d)
+		same = s.hasResult(&d)
 	}
 	return !same || d.err != nil
 }
 
-// has reads a command, and reports whether the state has its result already. It knows the commands that clients repeat.
-func (s *State) has(d *decoder) bool {
+// hasResult reads a command, and reports whether the state has its result already. It checks only the commands that
+// clients repeat, and returns false for all others.
+func (s *State) hasResult(d *decoder) bool {
 	switch op := d.byte(); op {
 	case opConfigure, opNoted:
 		c := s.Consumer(d.string())
-		_ = d.number()
+		_ = d.number() // the offset matters only for a new consumer
 		config := d.config()
 		if c == nil || !bytes.Equal(appendConfig(nil, &config), appendConfig(nil, &c.Config)) {
 			return false
@@ -52,7 +53,8 @@ func (s *State) has(d *decoder) bool {
 			return false
 		}
 		from := max(f.Offset, c.Floor)
-		f.Offset, f.Count = from, f.end()-from
+		f.Count = f.end() - from
+		f.Offset = from
 		stored := c.failure(from)
 		return stored != nil && *stored == f
 	}

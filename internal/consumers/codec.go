@@ -81,6 +81,7 @@ func (d *decoder) string() string {
 	return s
 }
 
+// ms reads a duration in milliseconds.
 func (d *decoder) ms() time.Duration { return time.Duration(d.number32()) * time.Millisecond }
 
 func appendString(b []byte, s string) []byte {
@@ -133,7 +134,14 @@ func appendFailure(b []byte, f *Failure, base uint64) []byte {
 }
 
 func (d *decoder) failure(base uint64) Failure {
-	f := Failure{Offset: base + d.number(), Count: d.number(), Deliveries: d.number32(), Due: int64(d.number()), Rejected: d.bool(), Reason: d.string()}
+	f := Failure{
+		Offset:     base + d.number(),
+		Count:      d.number(),
+		Deliveries: d.number32(),
+		Due:        int64(d.number()),
+		Rejected:   d.bool(),
+		Reason:     d.string(),
+	}
 	overflows := f.Offset < base || f.Offset+f.Count < f.Offset
 	impossible := f.Count == 0 || overflows || f.Due < 0
 	if d.err == nil && impossible {

@@ -7,9 +7,10 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Commands are commands for control entries. The zero value is empty.
+// Commands encodes changes of the State into control entries for the partition's log. Each method adds one command,
+// which takes effect when State.Apply gets it. The package comment has the format. The zero value is empty.
 type Commands struct {
-	b    []byte
+	b    []byte   // the current entry
 	full [][]byte // the entries before b
 }
 
@@ -24,6 +25,7 @@ func (c *Commands) Entries() [][]byte {
 	return append(c.full, c.b)
 }
 
+// begin starts a command, in a new entry if the current one is full.
 func (c *Commands) begin(op byte) {
 	if len(c.b) >= maxEntry {
 		c.full = append(c.full, c.b)
@@ -35,6 +37,7 @@ func (c *Commands) begin(op byte) {
 	c.b = append(c.b, op)
 }
 
+// numbers starts a command, and appends numbers as its first fields.
 func (c *Commands) numbers(op byte, numbers ...uint64) {
 	c.begin(op)
 	for _, n := range numbers {
@@ -42,7 +45,7 @@ func (c *Commands) numbers(op byte, numbers ...uint64) {
 	}
 }
 
-// Configure makes a consumer that begins at an offset. If there is one with this name, only its settings change.
+// Configure creates a consumer that begins at an offset. If there is one with this name, only its settings change.
 func (c *Commands) Configure(name string, offset uint64, config *wire.ConsumerConfig) {
 	c.begin(opConfigure)
 	c.b = binary.AppendUvarint(appendString(c.b, name), offset)
@@ -62,10 +65,10 @@ func (c *Commands) Mark(id uint64, mark string) {
 	c.b = appendString(c.b, mark)
 }
 
-// Done notes that the consumer has finished with the records of r.
+// Done marks the records of r as processed by the consumer.
 func (c *Commands) Done(id uint64, r Range) { c.numbers(opDone, id, r.Start, r.End-r.Start) }
 
-// Failed notes a failure.
+// Failed records failed deliveries.
 func (c *Commands) Failed(id uint64, f *Failure) {
 	if f.Number == 0 {
 		c.numbers(opFailed, id)
@@ -75,11 +78,11 @@ func (c *Commands) Failed(id uint64, f *Failure) {
 	c.b = appendFailure(c.b, f, 0)
 }
 
-// Seek has the consumer begin again at an offset.
+// Seek moves the consumer to an offset, and discards its progress.
 func (c *Commands) Seek(id, offset uint64) { c.numbers(opSeek, id, offset) }
 
 // Commit sets the floor of a consumer group, forward or back, and its Metadata. If there is no consumer with this name,
-// it makes one without filters. It does nothing to a queue.
+// it creates one without filters. It does nothing to a queue.
 func (c *Commands) Commit(name string, offset uint64, metadata string) {
 	c.begin(opCommit)
 	c.b = appendString(binary.AppendUvarint(appendString(c.b, name), offset), metadata)
@@ -103,15 +106,16 @@ func (c *Commands) Fence(revision uint64) { c.numbers(opFence, revision) }
 // Remove removes a consumer.
 func (c *Commands) Remove(id uint64) { c.numbers(opRemove, id) }
 
-// Grant notes that a member gets the partition of a consumer group: all unfinished records count as delivered to it.
+// Grant records that a member gets the partition of a consumer group. It is stored as a failure that covers all
+// unprocessed records, with the member's name as its reason.
 func (c *Commands) Grant(id uint64, member string) {
 	c.Failed(id, &Failure{Count: math.MaxUint64, Reason: member})
 }
 
-// Lost notes that retention has deleted so many unfinished records of r. It does not finish them.
+// Lost records that retention has deleted count unprocessed records of r. It does not mark them as processed.
 func (c *Commands) Lost(id uint64, r Range, count uint64) {
 	c.numbers(opLost, id, r.Start, r.End-r.Start, count)
 }
 
-// Told notes that a member knows of the lost records below an offset.
+// Told records that a member has been warned of the lost records below an offset.
 func (c *Commands) Told(id, below uint64) { c.numbers(opTold, id, below) }

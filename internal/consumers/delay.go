@@ -1,17 +1,19 @@
 package consumers
 
-// A record may have a time before which no worker gets it. Nothing of that is replicated, and the queue does not
-// remember it for a record that waits for an earlier one of its key. So the caller calls Delay whenever it has read such
-// a record, and before Take.
+// A record may have a due time, before which no worker gets it. Due times are not replicated, and the queue does not
+// remember them for records that wait for an earlier one of their key. So the caller calls Delay each time that it has
+// read such a record, before it calls Take.
 
-// Delay keeps a record that was offered from the workers until due, which is delay after it was stored. It does nothing
-// if the record is finished, was given out, or waits for an earlier one of its key. more is as in Offer.
+// Delay keeps an offered record from the workers until due, which is delay after it was stored. It does nothing if the
+// record is done, was delivered, or waits for an earlier one of its key. more means the same as for Offer.
 func (q *Queue) Delay(offset uint64, due, delay, now int64) (more bool) {
 	if due <= now {
 		return q.wanted > 0
 	}
-	if i, found := q.find(offset); found && q.live[i].deliveries == 0 && q.live[i].free(now) {
-		q.live[i].due, q.live[i].delay = due, delay
+	i, found := q.find(offset)
+	if found && q.live[i].deliveries == 0 && q.live[i].available(now) {
+		q.live[i].due = due
+		q.live[i].delay = delay
 		q.wakeAt(due)
 		q.wanted++
 	}
@@ -20,12 +22,12 @@ func (q *Queue) Delay(offset uint64, due, delay, now int64) (more bool) {
 
 func (r *record) delayed(now int64) bool { return r.deliveries == 0 && r.due > now }
 
-// Recheck has the caller read the delayed records of r again, because some may not exist any more. It returns whether
-// there are any.
+// Recheck makes the delayed records of r available, so that the caller reads them again: some may not exist any more.
+// It reports whether there are any.
 func (q *Queue) Recheck(r Range, now int64) (some bool) {
 	for i, _ := q.find(r.Start); i < len(q.live) && q.live[i].offset < r.End; i++ {
 		if q.live[i].delayed(now) {
-			q.free(i, 0, now)
+			q.requeue(i, 0, now)
 			some = true
 		}
 	}
@@ -34,10 +36,10 @@ func (q *Queue) Recheck(r Range, now int64) (some bool) {
 
 // Delays describes the records of a queue that are not due.
 type Delays struct {
-	Records uint64  // with those that wait for one of them because of their key
+	Records uint64  // including those that wait for one of them because of their key
 	Next    int64   // when the first one is due
 	Longest int64   // the longest delay
-	Ranges  []Range // have these records and no others that the queue wants; in no order
+	Ranges  []Range // cover these records, and no others that the queue wants; unsorted
 }
 
 // Add counts a record with a delay.
@@ -60,7 +62,7 @@ func (q *Queue) Delayed(now int64) (d Delays) {
 		if n := len(d.Ranges); n > 0 && d.Ranges[n-1].End == r.from {
 			d.Ranges[n-1].End = r.offset + 1
 		} else {
-			d.Ranges = append(d.Ranges, Range{r.from, r.offset + 1})
+			d.Ranges = append(d.Ranges, Range{Start: r.from, End: r.offset + 1})
 		}
 		for _, later := range q.keys[r.key] {
 			d.Ranges = append(d.Ranges, later)

@@ -2,16 +2,20 @@
 //
 //	State  what a partition remembers of its consumers. It is replicated: every replica applies the same commands
 //	Queue  which worker of a queue has which records. Only the leader has it, in memory
-//	Owner  which member of a consumer group reads a partition. Every leader gets the same answer
+//	Owners which member of a consumer group reads a partition. Every leader gets the same answer
 //
 // # Progress
 //
-// A consumer has a floor: it has finished with all records below that offset. Above the floor, the state has the ranges of records that are
-// done, and the records that failed: how often they were delivered, and when they may be delivered next. A consumer group only has
-// a floor. What workers hold at the moment is not replicated: they claim it from the next leader. That one knows whom to expect
-// from the roster, which a queue has as its Mark: a little-endian u64 for the ticket of each worker, and then the byte 0xff.
+// A consumer has a floor: it has processed all records below that offset. Above the floor, the state has the ranges of
+// records that are done, and the records that failed: how often they were delivered, and when they may be delivered
+// next. A consumer group only has a floor, its committed offset.
 //
-// A consumer group also has one failure that covers all its unfinished records. Its Reason names the member that last got the partition.
+// Which records workers hold is not replicated: they claim them from the next leader. That leader knows which workers
+// to expect from the roster, which a queue stores as its Mark: a little-endian u64 for the ticket of each worker, and
+// then the byte 0xff.
+//
+// A consumer group also has one failure that covers all its unprocessed records. Its Reason names the member that last
+// got the partition.
 //
 // # Commands
 //
@@ -19,7 +23,7 @@
 //
 //	Version u8 = 1 | commands; each:
 //	  1 configure | Name string | Offset | Config     makes the consumer with this floor, or changes its settings
-//	  2 done      | ID | Offset | Count               finishes with records
+//	  2 done      | ID | Offset | Count               marks records as processed
 //	  3 failed    | ID | Failure                      notes failed deliveries
 //	  4 seek      | ID | Offset                       sets the floor and forgets the progress; the consumer gets a new ID
 //	  5 remove    | ID
@@ -38,20 +42,27 @@
 //	Binding  Definition | Revision | Dormant bool
 //	Failure  Offset | Count | Deliveries | Due, Unix ms | Rejected u8 | Reason string
 //
-// IDs count up from 1 and are never used again, so a command for a consumer that was removed or has sought does nothing. Commands never
-// fail: what does not fit the state changes nothing. A build that does not know the version or a command stops, instead of ignoring it.
+// IDs count up from 1 and are never used again, so a command with the ID from before a removal or a seek does nothing.
+// Commands never fail: one that does not fit the state changes nothing. A build that does not know the version or a
+// command stops, instead of ignoring it.
 //
 // # Snapshot
 //
 //	Version u8 = 1 | last ID | consumers, by ID; each:
-//	  ID | Name string | Config | Floor | done ranges: Gap, Count | Failures; their Offset is relative to the end of the one before
+//	  ID | Name string | Config | Floor | done ranges: Gap, Count | Failures
 //
-// If a consumer has lost records, Version is 2, and each consumer ends with: Lost | start and end of Untold.
-// If a consumer has a Note, a Mark or a Number, Version is 3, and each consumer continues with: Note string | Mark string | the Number of each failure.
-// If a consumer is Committed or has Metadata, Version is 4, and each consumer continues with: Committed bool | Metadata string.
-// If a consumer has a pause, Version is 5, and each consumer continues with: Until.
-// If a consumer has Since, Version is 6, and each consumer continues with: Since.
-// If a consumer has or had a Binding, Version is 7, each consumer ends with its Binding, and the snapshot with the number of
-// IDs that were given to such consumers.
-// If there is a fence, Version is 8, and the snapshot continues with its Revision.
+// The Offset of a failure is relative to the end of the one before.
+//
+// Each higher Version has all that the lower ones have, and adds fields at the end of each consumer or of the snapshot.
+// A snapshot has the lowest Version that can hold the state:
+//
+//	Version  needed if                                  adds to each consumer                adds to the snapshot
+//	2        a consumer has lost records                Lost | start and end of Untold
+//	3        a consumer has a Note, a Mark or a Number  Note string | Mark string |
+//	                                                    the Number of each failure
+//	4        a consumer is Committed or has Metadata    Committed bool | Metadata string
+//	5        a consumer has a pause                     Until
+//	6        a consumer has Since                       Since
+//	7        a consumer has or had a Binding            Binding                              how many IDs such consumers got
+//	8        there is a fence                                                                its Revision
 package consumers

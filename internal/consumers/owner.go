@@ -8,11 +8,12 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Owners returns which member of a consumer group reads each partition: members[Owners(…)[i]] reads partitions[i]. Every node
-// gets the same answer from the same lists. Their order does not matter. members must not be empty.
+// Owners returns which member of a consumer group reads each partition: members[Owners(…)[i]] reads partitions[i].
+// Every node gets the same answer from the same lists. Their order does not matter. members must not be empty.
 //
-// Each member gets as many partitions as the others, or one more. When a member comes or goes, few partitions move
-// between the others.
+// Each member gets as many partitions as the others, or one more. When a member joins or leaves, few partitions move
+// between the others. This is rendezvous hashing with bounded load: a partition goes to the member with the highest
+// hash of both, among those that have room.
 func Owners(members []string, partitions []wire.PartitionRef) []int {
 	hashes := make([]uint64, len(members))
 	byName := make([]int, len(members))
@@ -28,10 +29,13 @@ func Owners(members []string, partitions []wire.PartitionRef) []int {
 		order[i] = i
 	}
 	slices.SortFunc(order, func(a, b int) int {
-		return cmp.Or(cmp.Compare(partitions[a].Stream, partitions[b].Stream), cmp.Compare(partitions[a].Partition, partitions[b].Partition))
+		return cmp.Or(cmp.Compare(partitions[a].Stream, partitions[b].Stream),
+			cmp.Compare(partitions[a].Partition, partitions[b].Partition))
 	})
-	share, more := len(partitions)/len(members), len(partitions)%len(members) // so many members get one more
-	owners, has := make([]int, len(partitions)), make([]int, len(members))
+	share := len(partitions) / len(members)
+	more := len(partitions) % len(members) // how many members may still get share+1 partitions
+	owners := make([]int, len(partitions))
+	has := make([]int, len(members)) // how many partitions each member has so far
 	for _, p := range order {
 		best := -1
 		most := uint64(0)
@@ -40,7 +44,8 @@ func Owners(members []string, partitions []wire.PartitionRef) []int {
 			if has[m] > share || getsNoExtra {
 				continue
 			}
-			if h := mix(hashes[m] ^ mix(partitions[p].Stream<<32^uint64(partitions[p].Partition))); best < 0 || h > most {
+			h := mix(hashes[m] ^ mix(partitions[p].Stream<<32^uint64(partitions[p].Partition)))
+			if best < 0 || h > most {
 				best = m
 				most = h
 			}

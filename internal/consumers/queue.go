@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	// DefaultAckWait is how long a worker may take for a record if the queue does not say it.
+	// DefaultAckWait is how long a worker may take for a record if the queue sets no AckWait.
 	DefaultAckWait = 30 * time.Second
-	// DefaultBackoff is the delay after a failed delivery if the queue does not say it.
+	// DefaultBackoff is the delay after a failed delivery if the queue sets no Backoff.
 	DefaultBackoff = time.Second
 
 	// MaxOpen is how many records of a partition may be with workers, or wait for a retry or for their delay. Until some
@@ -21,34 +21,39 @@ const (
 	// with one key and consecutive offsets. The limit bounds the memory of the queue, and the ranges in the replicated
 	// state.
 	MaxRuns = 1 << 19
-	// skipEvery is how many records that the queue does not want are passed before that is noted in the state.
+	// skipEvery is how many unwanted records the queue skips before it stores that in the state.
 	skipEvery = 1 << 16
-	// restWaits is for how many ack waits a worker rests that has let records wait for too long.
+	// restWaits is for how many ack waits a worker rests after it has missed an ack deadline or returned records. A
+	// resting worker gets records only if no other worker can take them.
 	restWaits = 4
 )
 
 // Queue decides which worker gets which records of one partition. It begins at the floor of its consumer, and learns of
 // records by Offer. Times are Unix ms. A Queue is not safe for concurrent use.
 //
-// Methods with a *Commands append to it what the state has to remember. The caller replicates that.
+// The caller reads the log in a loop: Next says where to read, Offer and Skip report the records there that match the
+// filters (the wanted ones), and Take assigns them to a worker. Settle applies the worker's answers. Records with the
+// same key are delivered one at a time, in order.
+//
+// Methods with a *Commands append to it the changes of the state. The caller replicates that.
 type Queue struct {
 	consumer *Consumer
 	next     uint64            // the first offset that was not offered
-	tail     uint64            // the queue wants no record from here to next
+	tail     uint64            // the offsets [tail, next) are unwanted
 	refused  bool              // Offer had no room for the record at next
-	live     []record          // offered and not done, and of each key only the first; ascending
+	live     []record          // the offered records that are not done, only the first of each key; ascending
 	spare    []record          // the whole slice that live is a part of, for reuse
-	look     int               // no record before live[look] can be given out now
+	look     int               // no record before live[look] can be delivered now
 	wanted   int               // how many more records the workers have room for
 	keys     map[uint64]ranges // for each key of live: the later records, which wait for it
-	runs     int               // ranges in keys
-	blocked  int               // records in keys
+	runs     int               // the number of ranges in keys
+	blocked  int               // the number of records in keys
 	gaps     []Range           // unwanted records before those that wait; not in the state yet
 	dead     map[uint64]string // why records became dead letters, by their offset
 	failures []Failure         // not in the state yet
-	wake     int64             // nothing happens by itself before this time; 0: never
+	wake     int64             // the next timeout or due time; 0: there is none
 	workers  []*Worker
-	turn     int // of workers, is asked first
+	turn     int // the index of the worker that is asked first
 	held     int // records that workers have
 
 	removed   removedJobs
@@ -64,14 +69,14 @@ type Worker struct {
 	ReportsAll bool
 
 	held int
-	rest int64 // it has let records wait for too long: before this time, it gets none as long as another worker can take them
+	rest int64 // it rests until this time; see restWaits
 
 	onDemand bool
-	demand   int // with onDemand: it gets so many more records
+	demand   int // with onDemand: how many more records it gets
 }
 
-// Ask gives the worker n more records than it has asked for before. With 0, it gets none, and not those either. Until
-// the first Ask, and after one for wire.NoDemandLimit, a worker gets all records for which it has room.
+// Ask adds n to the number of records that the worker has asked for. 0 cancels all that it has asked for. Until the
+// first Ask, and after one for wire.NoDemandLimit, a worker gets all records for which it has room.
 func (w *Worker) Ask(n int) {
 	w.onDemand = n < wire.NoDemandLimit
 	if n == 0 {
@@ -88,13 +93,13 @@ func (w *Worker) takes() bool {
 	return w.Max > 0 && !w.Paused && wants
 }
 
-// Ready notes that the worker can take records. An answer says that, too.
+// Ready ends the rest of the worker, because it can take records again. Its answers do that too.
 func (w *Worker) Ready() { w.rest = 0 }
 
 // Held returns how many records the worker has.
 func (w *Worker) Held() int { return w.held }
 
-// room returns how many more records the worker gets. all: resting workers get some, too.
+// room returns how many more records the worker can get. With all, a resting worker gets records too.
 func (w *Worker) room(now int64, all bool) int {
 	rests := w.rest > now && !all
 	if w.Paused || rests {
@@ -107,27 +112,35 @@ func (w *Worker) room(now int64, all bool) int {
 	return n
 }
 
+// record is a record of Queue.live.
 type record struct {
 	offset     uint64
-	from       uint64  // the queue wants no record from here to offset
+	from       uint64  // the offsets [from, offset) are unwanted
 	key        uint64  // a hash; 0: none
 	worker     *Worker // has the record; nil: none
-	due        int64   // when the worker loses the record; without a worker: when it may be given out
+	due        int64   // when the worker loses the record; without a worker: when it may be delivered
 	delay      int64   // see Delay
-	deliveries uint32  // finished ones, and the present one
+	deliveries uint32  // including the current one
 	begun      bool    // the worker has said that it processes the record
 	dead       bool    // it becomes a dead letter
 }
 
 // NewQueue returns the queue of a consumer. The caller must make a new one when the consumer seeks.
 func NewQueue(c *Consumer) *Queue {
-	return &Queue{consumer: c, next: c.Floor, tail: c.Floor, keys: make(map[uint64]ranges), dead: make(map[uint64]string)}
+	return &Queue{
+		consumer: c,
+		next:     c.Floor,
+		tail:     c.Floor,
+		keys:     make(map[uint64]ranges),
+		dead:     make(map[uint64]string),
+	}
 }
 
 // Join adds a worker.
 func (q *Queue) Join(w *Worker) { q.workers = append(q.workers, w) }
 
-// InFlight returns how many records workers have, and how many wait for a retry, their delay or an earlier record of their key.
+// InFlight returns how many records workers have, and how many wait for a retry, their delay or an earlier record of
+// their key.
 func (q *Queue) InFlight() (held, waiting int) { return q.held, len(q.live) - q.held + q.blocked }
 
 // Full reports whether the queue has reached MaxOpen or MaxRuns, and so takes no later records.
@@ -136,17 +149,17 @@ func (q *Queue) Full() bool { return len(q.live) >= MaxOpen || q.runs >= MaxRuns
 // ReasonMemberLost is the stored reason of a failure if the worker was lost. The log has no other mark of that.
 const ReasonMemberLost = "the connection of the member was lost"
 
-// Leave removes a worker. Others get its records at once. If the worker was lost, those that it may have begun count as failed.
-// A worker that leaves on purpose has returned the records.
+// Leave removes a worker. Others get its records at once. If the worker was lost, those that it may have begun count as
+// failed. A worker that leaves on purpose has returned the records.
 func (q *Queue) Leave(w *Worker, lost bool, now int64, out *Commands) {
 	q.workers = slices.DeleteFunc(q.workers, func(other *Worker) bool { return other == w })
 	q.endRemoved(0, len(q.removed.jobs), func(r *record) bool { return r.worker == w })
 	for i := 0; w.held > 0 && i < len(q.live); i++ {
 		if r := &q.live[i]; r.worker == w && lost {
-			q.unanswered(i, now, ReasonMemberLost)
+			q.failUnanswered(i, now, ReasonMemberLost)
 		} else if r.worker == w {
 			r.deliveries--
-			q.free(i, now, now)
+			q.requeue(i, now, now)
 		}
 	}
 	if lost {
@@ -154,7 +167,7 @@ func (q *Queue) Leave(w *Worker, lost bool, now int64, out *Commands) {
 	}
 }
 
-// Next returns the offset from which the caller has to read, to give out records. ok is false if there is nothing to do
+// Next returns the offset from which the caller has to read, to deliver records. ok is false if there is nothing to do
 // before Wake, or until a worker has room or there are later records.
 func (q *Queue) Next(now int64) (offset uint64, ok bool) {
 	q.wanted = q.room(now)
@@ -170,13 +183,17 @@ func (q *Queue) Next(now int64) (offset uint64, ok bool) {
 	return q.next, !q.Full()
 }
 
-func (r *record) free(now int64) bool {
+// available reports whether the record waits for a worker now.
+func (r *record) available(now int64) bool {
 	return r.worker == nil && !r.dead && r.due <= now
 }
 
-// ready reports whether a record can be given out.
-func (q *Queue) ready(r *record, now int64) bool { return r.free(now) && q.removed.keys[r.key] == 0 }
+// ready reports whether a record can be delivered: it is available, and no removed job with its key still runs.
+func (q *Queue) ready(r *record, now int64) bool {
+	return r.available(now) && q.removed.keys[r.key] == 0
+}
 
+// room returns how many more records all workers can get.
 func (q *Queue) room(now int64) (n int) {
 	all := q.allRest(now)
 	for _, w := range q.workers {
@@ -185,12 +202,12 @@ func (q *Queue) room(now int64) (n int) {
 	return n
 }
 
-// allRest returns whether there is no worker that takes records and does not rest.
+// allRest reports whether all workers that would take a record are resting.
 func (q *Queue) allRest(now int64) bool {
 	return !slices.ContainsFunc(q.workers, func(w *Worker) bool { return w.takes() && w.rest <= now })
 }
 
-// restWorker has the other workers get records before w.
+// restWorker makes w rest, so that the other workers get records first.
 func (q *Queue) restWorker(w *Worker, now int64) {
 	w.rest = now + restWaits*q.ackWait()
 	q.wakeAt(w.rest)
@@ -208,7 +225,8 @@ func (q *Queue) Offer(offset, key uint64, now int64) (more bool) {
 		return false
 	}
 	from := q.tail
-	q.next, q.tail = offset+1, offset+1
+	q.next = offset + 1
+	q.tail = offset + 1
 	if later, taken := q.keys[key]; taken {
 		q.runs -= len(later)
 		later.add(Range{offset, offset + 1})
@@ -223,7 +241,8 @@ func (q *Queue) Offer(offset, key uint64, now int64) (more bool) {
 	if key != 0 {
 		q.keys[key] = nil
 	}
-	if r := q.admit(record{offset: offset, from: from, key: key}); q.ready(r, now) {
+	r := q.admit(record{offset: offset, from: from, key: key})
+	if q.ready(r, now) {
 		q.wanted--
 	}
 	return q.wanted > 0
@@ -231,7 +250,7 @@ func (q *Queue) Offer(offset, key uint64, now int64) (more bool) {
 
 // admit adds a record to live. It must be the first one of its key.
 func (q *Queue) admit(r record) *record {
-	if f := q.consumer.failure(r.offset); f != nil { // a leader before this one has tried
+	if f := q.consumer.failure(r.offset); f != nil { // an earlier delivery has failed
 		r.deliveries = f.Deliveries
 		r.due = f.Due
 		r.dead = f.Rejected || q.exhausted(f.Deliveries)
@@ -269,7 +288,8 @@ func (q *Queue) Left(r Range) []Range {
 	return left
 }
 
-// Pass gives up the records of r that no worker has: retention has deleted them, they are corrupt, or an operator skips them.
+// Pass skips the records of r that no worker has: retention has deleted them, they are corrupt, or an operator skips
+// them.
 func (q *Queue) Pass(r Range, out *Commands) {
 	q.unblock(r, out)
 	q.Exist(r, func(uint64) bool { return false }, out)
@@ -298,8 +318,8 @@ func (q *Queue) Drop(offset uint64, out *Commands) {
 	}
 }
 
-// Exist tells the queue which records of r there are. It gives up the others that could be given out: the stream keeps
-// only the newest records of a key, or they have expired. The caller must call it before each Take, because the end of a
+// Exist tells the queue which records of r still exist. It marks the others as done, unless a worker has them:
+// compaction has removed them, or they have expired. The caller must call it before each Take, because the end of a
 // record lets the next one of its key follow.
 func (q *Queue) Exist(r Range, exists func(offset uint64) bool, out *Commands) {
 	for i, _ := q.find(r.Start); i < len(q.live) && q.live[i].offset < r.End; {
@@ -311,7 +331,8 @@ func (q *Queue) Exist(r Range, exists func(offset uint64) bool, out *Commands) {
 	}
 }
 
-// Skip tells the queue that it wants no more records below to. The caller must call it after the last Offer of those records.
+// Skip tells the queue that it wants no more records below to. The caller must call it after the last Offer of those
+// records.
 func (q *Queue) Skip(to uint64, out *Commands) {
 	q.noteGaps(out)
 	refused := q.refused
@@ -326,7 +347,7 @@ func (q *Queue) Skip(to uint64, out *Commands) {
 	}
 }
 
-// NoteSkipped notes that the records are done which the queue has skipped since the last one that it wants.
+// NoteSkipped marks the records as done that the queue has skipped since the last one that it wants.
 func (q *Queue) NoteSkipped(out *Commands) {
 	if q.tail < q.next {
 		out.Done(q.consumer.ID, Range{q.tail, q.next})
@@ -350,7 +371,9 @@ func (q *Queue) Take(r Range, now int64, into []Delivery) (*Worker, []Delivery) 
 	i, _ := q.find(r.Start)
 	end, _ := q.find(r.End)
 	i = max(i, q.look)
-	n := min(w.room(now, true), (end-i+ready-1)/ready, cmp.Or(w.AtOnce, w.Max))
+	const evenIfResting = true
+	equalPart := (end - i + ready - 1) / ready
+	n := min(w.room(now, evenIfResting), equalPart, cmp.Or(w.AtOnce, w.Max))
 	until := now + q.ackWait()
 	before := len(into)
 	for ; n > 0 && i < end; i++ {
@@ -362,7 +385,7 @@ func (q *Queue) Take(r Range, now int64, into []Delivery) (*Worker, []Delivery) 
 		rec.due = until
 		rec.begun = false
 		rec.deliveries++
-		into = append(into, Delivery{rec.offset, rec.deliveries})
+		into = append(into, Delivery{Offset: rec.offset, Deliveries: rec.deliveries})
 		n--
 	}
 	got := len(into) - before
@@ -383,7 +406,8 @@ func (q *Queue) Turn(now int64) *Worker {
 	return w
 }
 
-// pick returns the worker whose turn it is, how many have room, and who is asked first after this worker has got something.
+// pick returns the worker whose turn it is, how many workers have room, and the value of q.turn once this worker has
+// got records.
 func (q *Queue) pick(now int64) (found *Worker, ready, turn int) {
 	all := q.allRest(now)
 	for i := range q.workers {
@@ -403,11 +427,13 @@ func (q *Queue) ackWait() int64 {
 	return cmp.Or(q.consumer.Config.AckWait, DefaultAckWait).Milliseconds()
 }
 
+// exhausted reports whether a record with this many deliveries may not be delivered again.
 func (q *Queue) exhausted(deliveries uint32) bool {
 	most := q.consumer.Config.MaxDeliveries
 	return most > 0 && deliveries >= most
 }
 
+// find returns the index of the record with this offset in q.live, or where it would be inserted.
 func (q *Queue) find(offset uint64) (int, bool) {
 	if len(q.live) == 0 || offset <= q.live[0].offset { // most outcomes concern the oldest records
 		return 0, len(q.live) > 0 && q.live[0].offset == offset

@@ -55,7 +55,8 @@ func (s *ranges) add(r Range) {
 	i := s.after(r.Start)
 	j := i
 	for ; j < len(*s) && (*s)[j].Start <= r.End; j++ {
-		r.Start, r.End = min(r.Start, (*s)[j].Start), max(r.End, (*s)[j].End)
+		r.Start = min(r.Start, (*s)[j].Start)
+		r.End = max(r.End, (*s)[j].End)
 	}
 	*s = slices.Replace(*s, i, j, r)
 }
@@ -76,7 +77,7 @@ func (s *ranges) remove(r Range) (removed []Range) {
 	}
 	i := s.after(r.Start + 1)
 	j := i + len(removed)
-	rest := []Range{{(*s)[i].Start, r.Start}, {r.End, (*s)[j-1].End}}
+	rest := []Range{{(*s)[i].Start, r.Start}, {r.End, (*s)[j-1].End}} // what stays before r, and after it
 	*s = slices.Replace(*s, i, j, slices.DeleteFunc(rest, Range.Empty)...)
 	return removed
 }

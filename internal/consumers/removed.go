@@ -7,15 +7,15 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// removedJobs still run, but the queue has no record for them: compaction, a TTL or an erasure has removed it before this
-// leader could read it. Until such a job ends, the records of its key wait. Any outcome ends it, because it cannot be
-// redelivered.
+// removedJobs are jobs that workers still run, but for which the queue has no record: compaction, a TTL or an erasure
+// has removed the record before this leader could read it. Until such a job ends, the records of its key wait. Any
+// result ends it, even a failure, because it cannot be redelivered.
 type removedJobs struct {
-	jobs []record       // ascending
+	jobs []record       // by ascending offset
 	keys map[uint64]int // how many of them have each key
 }
 
-// ClaimRemoved takes a worker's word for those of its running jobs that Claim has not found.
+// ClaimRemoved accepts a worker's claims of running jobs whose records the queue does not have.
 func (q *Queue) ClaimRemoved(w *Worker, claims []wire.Claim, now int64) {
 	all := &q.removed
 	for _, c := range claims {
@@ -35,7 +35,7 @@ func (q *Queue) ClaimRemoved(w *Worker, claims []wire.Claim, now int64) {
 	slices.SortFunc(all.jobs, func(a, b record) int { return cmp.Compare(a.offset, b.offset) })
 }
 
-// settleRemoved is Settle for removed jobs. It returns how many of them the worker has in r.
+// settleRemoved applies a worker's answer c to its removed jobs in r, and returns how many it has there.
 func (q *Queue) settleRemoved(w *Worker, r Range, c *wire.Consumed, now int64) (held int) {
 	i, _ := search(q.removed.jobs, r.Start)
 	j, _ := search(q.removed.jobs, r.End)
@@ -53,7 +53,7 @@ func (q *Queue) settleRemoved(w *Worker, r Range, c *wire.Consumed, now int64) (
 	return held
 }
 
-// expireRemoved is Expire for removed jobs.
+// expireRemoved ends the removed jobs whose ack deadline has passed.
 func (q *Queue) expireRemoved(now int64) {
 	q.endRemoved(0, len(q.removed.jobs), func(job *record) bool { return job.due <= now })
 	for _, job := range q.removed.jobs {
@@ -61,7 +61,7 @@ func (q *Queue) expireRemoved(now int64) {
 	}
 }
 
-// endRemoved ends those of the removed jobs from i to j for which ends returns true.
+// endRemoved ends each job of q.removed.jobs[i:j] for which ends returns true.
 func (q *Queue) endRemoved(i, j int, ends func(*record) bool) {
 	all := &q.removed
 	kept := i

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// rosterEnd ends a Mark that is a roster. The Mark of a front end is a row of uvarints or JSON, so it never ends like
-// this, and builds that know no rosters ignore them.
+// rosterEnd is the last byte of a Mark that holds a roster (see the package comment). The Mark of a front end is a
+// sequence of uvarints or JSON, so it never ends like this. Builds that know no rosters ignore them.
 const rosterEnd = "\xff"
 
 const ticketBytes = 8
@@ -32,7 +32,7 @@ func (c *Consumer) Roster() (tickets []uint64) {
 	return tickets
 }
 
-// Counters returns the Mark, unless it is a roster.
+// Counters returns the Mark that a front end has stored. It returns "" if the Mark is a roster.
 func (c *Consumer) Counters() string {
 	if strings.HasSuffix(c.Mark, rosterEnd) {
 		return ""

@@ -8,14 +8,14 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// finish removes live[i:j] and notes that they are done, together with the unwanted records around them. The next
+// finish removes live[i:j] and marks those records as done, together with the unwanted records around them. The next
 // records of their keys take their place.
 func (q *Queue) finish(i, j int, out *Commands) {
 	var followers []record
 	done := Range{q.live[i].from, q.live[i].from}
 	for k := i; k < j; k++ {
 		r := &q.live[k]
-		q.leaveHand(r)
+		q.unassign(r)
 		if r.dead {
 			delete(q.dead, r.offset)
 		}
@@ -36,12 +36,14 @@ func (q *Queue) finish(i, j int, out *Commands) {
 		done = Range{0, q.tail}
 	}
 	if done.End == q.tail {
-		done.End, q.tail = q.next, q.next
+		done.End = q.next
+		q.tail = q.next
 	}
 	out.Done(q.consumer.ID, done)
 }
 
-// nextOfKey takes the first record that waits for an earlier one of the key. If there is none, the queue forgets the key.
+// nextOfKey takes the first record that waits for an earlier one of the key. If there is none, the queue forgets the
+// key.
 func (q *Queue) nextOfKey(key uint64) (offset uint64, ok bool) {
 	if key == 0 {
 		return 0, false
@@ -61,7 +63,7 @@ func (q *Queue) nextOfKey(key uint64) (offset uint64, ok bool) {
 	return offset, true
 }
 
-// unblock finishes the records of r that wait for an earlier record of their key.
+// unblock marks those records of r as done that wait for an earlier record of their key.
 func (q *Queue) unblock(r Range, out *Commands) {
 	var all []Range
 	for key, later := range q.keys {
@@ -70,7 +72,8 @@ func (q *Queue) unblock(r Range, out *Commands) {
 		q.runs += len(later)
 		q.keys[key] = later
 	}
-	slices.SortFunc(all, func(a, b Range) int { return cmp.Compare(a.Start, b.Start) }) // in this order the state applies them fastest
+	// The state applies them fastest in this order.
+	slices.SortFunc(all, func(a, b Range) int { return cmp.Compare(a.Start, b.Start) })
 	for _, done := range all {
 		q.blocked -= int(done.End - done.Start)
 		out.Done(q.consumer.ID, done)
@@ -99,8 +102,8 @@ func (q *Queue) remove(i, j int) {
 	}
 }
 
-// leaveHand takes the record from its worker, if one has it.
-func (q *Queue) leaveHand(r *record) {
+// unassign takes the record from its worker, if one has it.
+func (q *Queue) unassign(r *record) {
 	if r.worker != nil {
 		r.worker.held--
 		q.held--
@@ -108,10 +111,10 @@ func (q *Queue) leaveHand(r *record) {
 	}
 }
 
-// free has live[i] wait for a worker, until due.
-func (q *Queue) free(i int, due, now int64) {
+// requeue takes live[i] from its worker, and makes it available from the time due on.
+func (q *Queue) requeue(i int, due, now int64) {
 	r := &q.live[i]
-	q.leaveHand(r)
+	q.unassign(r)
 	r.due = due
 	q.look = min(q.look, i)
 	if due > now {
@@ -119,16 +122,19 @@ func (q *Queue) free(i int, due, now int64) {
 	}
 }
 
-// fail notes that a delivery of live[i] has failed. It may be given out again from due on, unless it had its last delivery.
+// fail records that a delivery of live[i] has failed. The record is redelivered from due on, or becomes a dead letter
+// if that was its last delivery.
 func (q *Queue) fail(i int, due, now int64, reason string) {
 	if q.exhausted(q.live[i].deliveries) {
 		q.deadLetter(i, reason)
 		return
 	}
-	q.free(i, due, now)
-	q.noteFailure(&q.live[i], false, "") // only a dead letter needs the reason
-	if _, unfinished := q.find(q.lastError.offset); !unfinished || q.live[i].offset <= q.lastError.offset || q.lastError.reason == "" {
-		q.lastError = lastError{q.live[i].offset, reason}
+	q.requeue(i, due, now)
+	const rejected = false
+	q.noteFailure(&q.live[i], rejected, "") // only a dead letter needs the reason
+	_, lastStillOpen := q.find(q.lastError.offset)
+	if !lastStillOpen || q.live[i].offset <= q.lastError.offset || q.lastError.reason == "" {
+		q.lastError = lastError{offset: q.live[i].offset, reason: reason}
 	}
 }
 
@@ -139,7 +145,8 @@ type lastError struct {
 	reason string
 }
 
-// LastError returns what a worker last said about a record, if that is the oldest one that has failed since the queue was made.
+// LastError returns what a worker last said about a record, if that is the oldest one that has failed since the queue
+// was made.
 func (q *Queue) LastError(offset uint64) string {
 	if q.lastError.offset != offset {
 		return ""
@@ -147,14 +154,15 @@ func (q *Queue) LastError(offset uint64) string {
 	return q.lastError.reason
 }
 
-// unanswered notes that a worker has not answered for live[i]. A worker says when it begins with a redelivered record,
-// and some say it for all. If it has not, the delivery does not count: the record may have waited behind others.
-func (q *Queue) unanswered(i int, now int64, reason string) {
+// failUnanswered handles a delivery of live[i] that its worker has not answered. A worker reports when it begins with a
+// redelivered record, and some workers do so for all records. If it should have and has not, the delivery does not
+// count as failed: the record may only have waited behind others.
+func (q *Queue) failUnanswered(i int, now int64, reason string) {
 	r := &q.live[i]
 	wouldReport := r.deliveries > 1 || r.worker.ReportsAll
 	if wouldReport && !r.begun {
 		r.deliveries--
-		q.free(i, now, now)
+		q.requeue(i, now, now)
 		return
 	}
 	q.fail(i, now, now, reason)
@@ -163,13 +171,16 @@ func (q *Queue) unanswered(i int, now int64, reason string) {
 // deadLetter makes live[i] a dead letter.
 func (q *Queue) deadLetter(i int, reason string) {
 	r := &q.live[i]
-	q.leaveHand(r)
+	q.unassign(r)
 	r.dead = true
 	r.due = 0
 	q.dead[r.offset] = reason
-	q.noteFailure(r, true, reason)
+	const rejected = true
+	q.noteFailure(r, rejected, reason)
 }
 
+// noteFailure adds the failure of a record to q.failures. It extends the last failure if that is the same for the
+// previous offset.
 func (q *Queue) noteFailure(r *record, rejected bool, reason string) {
 	if r.from < r.offset { // so the floor names the record that fails
 		q.gaps = append(q.gaps, Range{r.from, r.offset})
@@ -178,7 +189,8 @@ func (q *Queue) noteFailure(r *record, rejected bool, reason string) {
 	f := Failure{Offset: r.offset, Count: 1, Deliveries: r.deliveries, Due: r.due, Rejected: rejected, Reason: reason}
 	if n := len(q.failures); n > 0 {
 		last := q.failures[n-1]
-		last.Offset, last.Count = last.end(), 1
+		last.Offset = last.end()
+		last.Count = 1
 		if last == f {
 			q.failures[n-1].Count++
 			return
@@ -204,6 +216,7 @@ func (q *Queue) noteGaps(out *Commands) {
 	q.gaps = nil
 }
 
+// wakeAt makes Wake return t or an earlier time.
 func (q *Queue) wakeAt(t int64) {
 	if q.wake == 0 || t < q.wake {
 		q.wake = max(t, 1)
@@ -213,7 +226,7 @@ func (q *Queue) wakeAt(t int64) {
 // Wake returns when the caller has to call Expire, in Unix ms; 0: not until something else happens.
 func (q *Queue) Wake() int64 { return q.wake }
 
-// Expire takes records back from workers that took too long, and finds out which others can be given out by now.
+// Expire takes records back from workers that took too long, and finds out which others can be delivered by now.
 func (q *Queue) Expire(now int64, out *Commands) {
 	if q.wake == 0 || q.wake > now {
 		return
@@ -230,14 +243,16 @@ func (q *Queue) Expire(now int64, out *Commands) {
 		r := &q.live[i]
 		if r.worker != nil && r.due <= now {
 			q.restWorker(r.worker, now)
-			q.unanswered(i, now, "no answer within the ack wait")
+			q.failUnanswered(i, now, "no answer within the ack wait")
 		}
 		if r.due > now && !r.dead {
 			q.wakeAt(r.due)
 		}
 	}
 	if len(q.live) == 0 {
-		q.live, q.spare = nil, nil // an idle queue takes little memory
+		// An idle queue should take little memory.
+		q.live = nil
+		q.spare = nil
 	}
 	q.noteFailures(out)
 }
@@ -249,28 +264,29 @@ type Dead struct {
 	Reason     string
 }
 
-// Dead returns the records that the caller has to publish as dead letters, at most limit. It then has to call Buried for each.
+// Dead returns the records that the caller has to publish as dead letters, at most limit. It then has to call Buried
+// for each.
 func (q *Queue) Dead(limit int) (all []Dead) {
 	if len(q.dead) == 0 {
 		return nil
 	}
 	for i := 0; i < len(q.live) && len(all) < limit; i++ {
 		if r := &q.live[i]; r.dead {
-			all = append(all, Dead{r.offset, r.deliveries, q.dead[r.offset]})
+			all = append(all, Dead{Offset: r.offset, Deliveries: r.deliveries, Reason: q.dead[r.offset]})
 		}
 	}
 	return all
 }
 
-// Buried notes that the record at offset is a dead letter by now.
+// Buried marks the record at offset as done, after the caller has published its dead letter.
 func (q *Queue) Buried(offset uint64, out *Commands) {
 	if i, found := q.find(offset); found && q.live[i].dead {
 		q.finish(i, i+1, out)
 	}
 }
 
-// Settle takes what a worker says of the records of r. held is false if the worker has none of them, or if some are with
-// another worker or wait for one. The outcome counts for those that it has.
+// Settle applies a worker's answer, such as an ack, to the records of r. held is false if the worker has none of them,
+// or if some are with another worker or wait for one. The outcome counts for those that it has.
 func (q *Queue) Settle(w *Worker, r Range, c *wire.Consumed, now int64, out *Commands) (held bool) {
 	if c.Outcome == wire.OutcomeReturn {
 		q.restWorker(w, now)
@@ -308,7 +324,7 @@ func (q *Queue) Settle(w *Worker, r Range, c *wire.Consumed, now int64, out *Com
 		case wire.OutcomeReturn:
 			for ; i < j; i++ {
 				q.live[i].deliveries--
-				q.free(i, now, now)
+				q.requeue(i, now, now)
 			}
 		default:
 			for ; i < j; i++ {

@@ -110,10 +110,11 @@ func (s *State) Restore(data []byte) error {
 		c := d.consumer()
 		if v >= lossVersion {
 			c.Lost = d.number()
-			c.Untold = Range{d.number(), d.number()}
+			c.Untold = Range{Start: d.number(), End: d.number()}
 		}
 		if v >= noteVersion {
-			c.Note, c.Mark = d.string(), d.string()
+			c.Note = d.string()
+			c.Mark = d.string()
 			for i := range c.failed {
 				c.failed[i].Number = d.number()
 			}
@@ -161,11 +162,13 @@ func (s *State) Restore(data []byte) error {
 	return d.err
 }
 
+// consumer reads the fields that a consumer has in every version of a snapshot.
 func (d *decoder) consumer() *Consumer {
 	c := &Consumer{ID: d.number(), Name: d.string(), Config: d.config(), Floor: d.number()}
 	at := c.Floor
 	for range d.count() {
-		start, count := at+d.number(), d.number()
+		start := at + d.number()
+		count := d.number()
 		impossible := count == 0 || start <= at || start+count < start
 		if d.err == nil && impossible {
 			d.fail("impossible range of %d records from offset %d", count, start)
@@ -176,7 +179,9 @@ func (d *decoder) consumer() *Consumer {
 	at = c.Floor
 	for range d.count() {
 		f := d.failure(at)
-		if i := c.done.after(f.Offset + 1); d.err == nil && i < len(c.done) && c.done[i].Start < f.end() {
+		i := c.done.after(f.Offset + 1)
+		overlapsDone := i < len(c.done) && c.done[i].Start < f.end()
+		if d.err == nil && overlapsDone {
 			d.fail("records from offset %d are done and have failed", f.Offset)
 		}
 		c.failed = append(c.failed, f)

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	version = 1
+	version = 1 // of commands, and of the simplest snapshot
 	// lossVersion is the version of a snapshot in which a consumer has lost records.
 	lossVersion = 2
 	// noteVersion is the version of a snapshot in which the NATS front end has noted something.
@@ -26,6 +26,7 @@ const (
 	// fenceVersion is the version of a snapshot with a fence.
 	fenceVersion = 8
 
+	// The codes of the commands; see the package comment.
 	opConfigure = 1
 	opDone      = 2
 	opFailed    = 3
@@ -43,7 +44,7 @@ const (
 	opFence     = 15
 )
 
-// State is what a partition remembers of its consumers. Only Apply, Skip and Restore change it.
+// State is the replicated state of the consumers of a partition. Only Apply, Skip and Restore change it.
 type State struct {
 	last   uint64 // the last ID that was given out
 	bound  uint64 // how many IDs were given to consumers with a Binding
@@ -55,14 +56,14 @@ type State struct {
 // Fence returns the revision of its stream that a leader must know before it serves the partition.
 func (s *State) Fence() uint64 { return s.fence }
 
-// Consumer is what the partition remembers of one consumer. The caller must not change it.
+// Consumer is the replicated state of one consumer in one partition. The caller must not change it.
 type Consumer struct {
 	ID     uint64
 	Name   string
 	Config wire.ConsumerConfig
-	Floor  uint64 // the consumer has finished with all records below this offset
+	Floor  uint64 // the consumer has processed all records below this offset
 	Lost   uint64 // how many unfinished records retention has deleted
-	Untold Range  // has the lost records of which no member knows yet
+	Untold Range  // covers the lost records of which no member has been warned yet
 
 	// The NATS front end, which delivers records by itself, keeps these. The state does not look into them.
 	Note string // the NATS front end's settings
@@ -119,11 +120,11 @@ func (s *State) All() iter.Seq[*Consumer] {
 // Used reports whether there ever was a consumer.
 func (s *State) Used() bool { return s.last%idGap > 0 }
 
-// idGap is more IDs than the entries between two snapshots can give out.
+// idGap is larger than the number of IDs that the entries between two snapshots can assign.
 const idGap = 1 << 32
 
-// Skip takes the place of Apply for an entry that is lost. That entry may have given out IDs, so later consumers get IDs
-// that no stored command has. They miss their stored acks, but never get those of another consumer.
+// Skip is called instead of Apply for an entry that is lost. That entry may have assigned IDs, so later consumers get
+// IDs that no stored command has. They miss their stored acks, but never get those of another consumer.
 func (s *State) Skip() { s.last += idGap }
 
 // Left returns the ranges of [from, to) that are not done.
@@ -175,7 +176,9 @@ func (c *Consumer) OldestFailure(from uint64) (f Failure, ok bool) {
 		return f, false
 	}
 	f = c.failed[i]
-	f.Offset, f.Count = max(f.Offset, from), f.end()-max(f.Offset, from)
+	start := max(f.Offset, from)
+	f.Count = f.end() - start
+	f.Offset = start
 	return f, true
 }
 
@@ -190,7 +193,8 @@ func (c *Consumer) Holder() string {
 	return ""
 }
 
-// unsettled returns whether the state has more to say of the records below to than that all are done.
+// unsettled reports whether the state has done ranges or failures below to, which raising the floor to there would
+// remove.
 func (c *Consumer) unsettled(to uint64) bool {
 	hasRange := len(c.done) > 0 && c.done[0].Start <= to
 	hasFailure := len(c.failed) > 0 && c.failed[0].Offset < to
