@@ -19,12 +19,12 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Loopback connects the clients inside a node, with the identity that a front end has found out:
+// Loopback connects native clients that run inside a node, with the identity that a front end has authenticated:
 //
 //	to this node     a pair of sockets; one end goes to an event loop
 //	to another node  a connection between nodes, whose claim names the identity; the other node connects it to a pair of its own
 //
-// From there on they are connections like all others. The native front end calls them gateways.
+// After that, the native front end serves them like all other connections. It calls these clients gateways.
 type Loopback struct {
 	*env.Env
 	peers *peer.Peers
@@ -59,7 +59,7 @@ func (lb *Loopback) DialAs(id auth.Identity, use Use) client.DialFunc {
 	}
 }
 
-// slowHandshake is less than the TLS handshake takes on a narrow link.
+// slowHandshake is the duration of a TLS handshake above which a link counts as slow.
 const slowHandshake = 500 * time.Millisecond
 
 // tlsPeer is a connection to another node with TLS.
@@ -68,8 +68,8 @@ type tlsPeer interface {
 	OnArrival(func())
 }
 
-// smallRecords writes TLS records that cross a narrow link within a second. The other node relays only complete records,
-// and would seem silent until a large one has arrived.
+// smallRecords writes small TLS records, which cross a slow link within a second. The other node relays only complete
+// records, so it would seem silent until a large record has arrived.
 type smallRecords struct{ tlsPeer }
 
 func (c smallRecords) Write(b []byte) (written int, err error) {
@@ -86,21 +86,28 @@ func (c smallRecords) Write(b []byte) (written int, err error) {
 // connectHere returns one end of a new connection to this node, for a client with this identity.
 func (lb *Loopback) connectHere(id auth.Identity, chargesReads bool) (net.Conn, error) {
 	if limit := lb.Config().MaxConnections; !lb.port.Admit(0) {
-		return nil, &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Value: uint64(limit), Message: "too many connections: close some, or raise limits.max-connections"}
+		return nil, &wire.Error{
+			Code:       wire.CodeOverloaded,
+			Bits:       wire.ErrorRetriable,
+			RetryAfter: time.Second,
+			Value:      uint64(limit),
+			Message:    "too many connections: close some, or raise limits.max-connections",
+		}
 	}
-	mine, its, err := lb.Host.Pair()
+	clientEnd, serverEnd, err := lb.Host.Pair()
 	if err != nil {
 		lb.Connections.Add(-1)
 		return nil, err
 	}
-	if err := lb.port.Native.Take(its, port.Entrant{Gateway: true, Identity: id, ChargesReads: chargesReads}); err != nil {
-		_ = mine.Close()
+	entrant := port.Entrant{Gateway: true, Identity: id, ChargesReads: chargesReads}
+	if err := lb.port.Native.Take(serverEnd, entrant); err != nil {
+		_ = clientEnd.Close()
 		return nil, err
 	}
-	return mine, nil
+	return clientEnd, nil
 }
 
-// relay serves a client of another node's gateway: it passes the bytes on between that node and this one's event loop.
+// relay serves a gateway of another node. It copies bytes in both directions between that node and a local event loop.
 func (lb *Loopback) relay(c net.Conn, theirs *peer.Claim) {
 	if theirs.Client == nil {
 		return
@@ -127,10 +134,14 @@ func (lb *Loopback) relay(c net.Conn, theirs *peer.Claim) {
 // NewPool returns a Pool whose clients connect through the Loopback.
 func (lb *Loopback) NewPool(name string) *Pool {
 	_, standard := lb.Config().Authorizer.(auth.AllowClients)
-	return &Pool{State: &lb.Memory.State, PerHost: !standard, Shared: link.Shared{Dropped: lb.countDropped, RateLimit: lb.rateLimit},
+	return &Pool{
+		State:   &lb.Memory.State,
+		PerHost: !standard,
+		Shared:  link.Shared{Dropped: lb.countDropped, RateLimit: lb.rateLimit},
 		Connect: func(ctx context.Context, id auth.Identity, use Use) (*client.Client, error) {
 			return Connect(ctx, lb.Address, name, lb.DialAs(id, use), lb.Memory)
-		}}
+		},
+	}
 }
 
 func (lb *Loopback) rateLimit(stream uint64) uint64 {
@@ -150,9 +161,12 @@ func (lb *Loopback) countDropped(stream uint64, records int, why string) {
 // closeTimeout is how long a reader that has ended waits for its last answers.
 const closeTimeout = 100 * time.Millisecond
 
-// Connect makes a client for a Pool. Its callers count what they publish in the transit budget. The client has room for
-// all of that. Each caller limits what waits for stalled partitions, with a link.Publisher.
-func Connect(ctx context.Context, address, name string, dial client.DialFunc, budgets *memory.Memory) (*client.Client, error) {
-	return client.Connect(ctx, address, client.WithDialer(dial), client.WithName(name), client.WithCloseTimeout(closeTimeout),
+// Connect makes a client for a Pool. The client's in-flight limit is the whole transit budget (at most 1 GiB), because
+// its callers charge that budget for what they publish. Each caller uses a link.Publisher to limit how much of its data
+// waits for stalled partitions.
+func Connect(ctx context.Context, address, name string, dial client.DialFunc,
+	budgets *memory.Memory) (*client.Client, error) {
+	return client.Connect(ctx, address, client.WithDialer(dial), client.WithName(name),
+		client.WithCloseTimeout(closeTimeout),
 		client.WithLocalReads(), client.WithMaxInFlight(int(min(budgets.Transit.Limit(), 1<<30))))
 }

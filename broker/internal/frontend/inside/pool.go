@@ -34,17 +34,20 @@ const (
 func (u Use) chargesReads() bool { return u != Workers }
 
 const (
-	// idleTime is how long a client stays connected without a caller. By then, the records of its last one have their answers.
+	// idleTime is how long a client stays connected without a caller. By then, its last publishes have been answered.
 	idleTime = 2 * link.HoldTime
 	// connectTimeout bounds how long a new client waits for this node.
 	connectTimeout = 5 * time.Second
-	// ownHosts is how many clients of one credential have the address of their callers. Further hosts share one.
-	ownHosts = 8
+	// maxHostClients is how many clients of one credential carry their callers' address. Further hosts share a client.
+	maxHostClients = 8
 )
 
 // ErrStopping is the error of calls when the node stops.
-var ErrStopping = &wire.Error{Code: wire.CodeShutdown, Bits: wire.ErrorRetriable,
-	Message: "the node is stopping: call another node, or again later"}
+var ErrStopping = &wire.Error{
+	Code:    wire.CodeShutdown,
+	Bits:    wire.ErrorRetriable,
+	Message: "the node is stopping: call another node, or again later",
+}
 
 // Pool lets callers with the same credential share a client. So their records share batches, and an idle caller costs
 // little. Its methods are safe for concurrent use.
@@ -54,14 +57,15 @@ type Pool struct {
 	Shared  link.Shared
 	PerHost bool // an authorizer may decide by the address, so hosts never share a client
 
-	mu     sync.Mutex // guards the fields below, and those of the clients
-	open   map[key][]*Client
-	idle   list.List // clients without callers, the oldest first
-	closed bool
-	ending sync.WaitGroup
+	mu         sync.Mutex // guards the fields below, and those of the clients
+	open       map[key][]*Client
+	idle       list.List // clients without callers, the oldest first
+	closed     bool
+	background sync.WaitGroup
 }
 
-// key has the whole credential, because each certificate or token can expire or be revoked alone.
+// key selects the clients that a caller may share. It has the complete credential, not only the name, because each
+// certificate or token can expire or be revoked on its own.
 type key struct {
 	id  auth.Identity
 	use Use
@@ -77,7 +81,7 @@ type Client struct {
 	state     *memory.Account
 	ready     chan struct{} // closed when Client and err are set
 	err       error
-	lockedOut atomic.Bool // it fails all calls for a while. A new caller is accepted again, and gets a new client
+	lockedOut atomic.Bool // the client fails all calls for a while; a new caller gets a new client
 	callers   int
 	idle      *list.Element // nil while it has callers
 	expiry    *time.Timer
@@ -102,9 +106,10 @@ func (p *Pool) Acquire(ctx context.Context, id auth.Identity, use Use) (*Client,
 	return c, nil
 }
 
+// join counts the caller in a client that it may share. If there is none, join starts to connect a new client.
 func (p *Pool) join(id auth.Identity, use Use) (*Client, error) {
 	id = issuers.Relayed(id)
-	k := key{id, use}
+	k := key{id: id, use: use}
 	host := id.Remote.Addr()
 	k.id.Remote = netip.AddrPort{}
 	k.id.Expires = id.Expires.UTC()
@@ -122,14 +127,23 @@ func (p *Pool) join(id auth.Identity, use Use) (*Client, error) {
 		hasRoom := use == Requests || c.callers < native.GatewayReaders
 		if forHost && hasRoom && !c.lockedOut.Load() {
 			c.callers++
-			c.wakeLocked()
+			c.unmarkIdleLocked()
 			return c, nil
 		}
 	}
-	if others := len(p.open[k]); !p.PerHost && (others >= ownHosts || others > 0 && p.short()) {
+	others := len(p.open[k])
+	if !p.PerHost && (others >= maxHostClients || (others > 0 && p.memoryIsShort())) {
+		// The new client serves all further hosts.
 		id.Remote = netip.AddrPort{}
 	}
-	c := &Client{Host: id.Remote.Addr(), pool: p, key: k, state: p.State.Open().For(id.Name), ready: make(chan struct{}), callers: 1}
+	c := &Client{
+		Host:    id.Remote.Addr(),
+		pool:    p,
+		key:     k,
+		state:   p.State.Open().For(id.Name),
+		ready:   make(chan struct{}),
+		callers: 1,
+	}
 	if err := c.state.Take(memory.ClientBytes); err != nil {
 		return nil, err
 	}
@@ -137,16 +151,16 @@ func (p *Pool) join(id auth.Identity, use Use) (*Client, error) {
 		p.open = make(map[key][]*Client)
 	}
 	p.open[k] = append(p.open[k], c)
-	p.ending.Go(func() { c.connect(id) })
+	p.background.Go(func() { c.connect(id) })
 	return c, nil
 }
 
-// short reports whether the node should save memory.
-func (p *Pool) short() bool { return p.State.Free() < p.State.Limit()/2 }
+// memoryIsShort reports whether less than half of the state budget is free.
+func (p *Pool) memoryIsShort() bool { return p.State.Free() < p.State.Limit()/2 }
 
 // trimLocked ends the oldest idle clients while memory is short. Those that fit into a 64th of the budget stay.
 func (p *Pool) trimLocked() {
-	for e := p.idle.Front(); e != nil && p.short() && int64(p.idle.Len())*memory.ClientBytes > p.State.Limit()/64; {
+	for e := p.idle.Front(); e != nil && p.memoryIsShort() && int64(p.idle.Len())*memory.ClientBytes > p.State.Limit()/64; {
 		c := e.Value.(*Client)
 		e = e.Next()
 		if !c.publishing() {
@@ -173,7 +187,7 @@ func (p *Pool) Close() {
 		c.removeLocked()
 	}
 	p.mu.Unlock()
-	p.ending.Wait()
+	p.background.Wait()
 }
 
 func (c *Client) connect(id auth.Identity) {
@@ -195,7 +209,7 @@ func (c *Client) Retain() {
 	c.pool.mu.Lock()
 	defer c.pool.mu.Unlock()
 	c.callers++
-	c.wakeLocked()
+	c.unmarkIdleLocked()
 }
 
 // Release ends the use that Acquire or Retain began.
@@ -218,7 +232,7 @@ func (c *Client) Release() {
 	})
 }
 
-func (c *Client) wakeLocked() {
+func (c *Client) unmarkIdleLocked() {
 	if c.idle != nil {
 		c.pool.idle.Remove(c.idle)
 		c.expiry.Stop()
@@ -229,13 +243,13 @@ func (c *Client) wakeLocked() {
 // removeLocked takes the client out of the pool, and disconnects it in the background.
 func (c *Client) removeLocked() {
 	p := c.pool
-	c.wakeLocked()
+	c.unmarkIdleLocked()
 	p.open[c.key] = slices.DeleteFunc(p.open[c.key], func(other *Client) bool { return other == c })
 	if len(p.open[c.key]) == 0 {
 		delete(p.open, c.key)
 	}
 	c.state.Close()
-	p.ending.Go(func() {
+	p.background.Go(func() {
 		<-c.ready
 		if c.Client != nil {
 			_ = c.Close() // every caller has got its answer
