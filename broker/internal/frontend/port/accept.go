@@ -18,19 +18,19 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// acceptor takes connections and gives them to the loops. It replaces gnet's own acceptor, which ends the whole engine, and with it every
-// session, when an accept finds no free file descriptor. This one decides about a connection before the connection costs more than its
-// descriptor. If there is no free descriptor, the acceptor refuses the connection with a spare one.
+// acceptor accepts connections and gives them to the event loops. It replaces gnet's own acceptor, which ends the whole
+// engine, and with it every session, when an accept finds no free file descriptor. This acceptor admits or refuses a
+// connection before it costs more than its descriptor. If no descriptor is free, it uses a spare one to send the refusal.
 type acceptor struct {
 	port       *Port
 	listener   sys.Listener
-	spare      *os.File // closed for a moment to refuse a connection when descriptors have run out; nil if another file has taken its descriptor
+	spare      *os.File // holds the spare descriptor; nil if another file has taken it
 	done       sync.WaitGroup
 	limiter    *rate.Limiter // of the nanoseconds that accepting takes
 	lastLogged time.Time     // when the log last said that connections are refused
 	notLogged  int           // connections refused since then
 
-	refused     [maxRefused]sys.Conn // refused connections that may still read why: a ring; only run uses it
+	refused     [maxRefused]sys.Conn // a ring of refused connections that stay open to read the reason; only run uses it
 	nextRefused int                  // where in refused the next connection goes
 	lingering   sync.WaitGroup       // the goroutines that read from refused
 }
@@ -38,7 +38,7 @@ type acceptor struct {
 // run accepts until the listener is closed.
 func (a *acceptor) run() {
 	a.port.LowerPriority()
-	a.keepSpare()
+	a.openSpare()
 	defer func() {
 		a.closeRefused()
 		if a.spare != nil {
@@ -62,13 +62,14 @@ func (a *acceptor) run() {
 	}
 }
 
-// Accepting connections gets acceptShare of the machine's processor time, and acceptBurst more. Thousands of connections can come at once,
-// from an attacker or after a failure. They wait in the kernel's queue, so that connected clients do not wait for them. The share allows
-// about 500 connections a second for each core.
+// Accepting connections gets acceptShare of the machine's processor time, and acceptBurst more. Thousands of
+// connections can come at once, from an attacker or after a failure. They wait in the kernel's queue, so that connected
+// clients do not wait for them. The share allows about 500 connections a second for each core.
 const (
 	acceptShare = 0.125
 	acceptBurst = time.Millisecond
-	// acceptCost is about what one connection costs. In a flood it is 350 µs, with the work of its loop and of the kernel until it ends.
+	// acceptCost is about what one connection costs. In a flood it is 350 µs, with the work of its loop
+	// and of the kernel until it ends.
 	acceptCost = 250 * time.Microsecond
 	// handshakeCost is about what a TLS handshake costs in addition, most of it for signatures.
 	handshakeCost = 350 * time.Microsecond
@@ -79,7 +80,11 @@ var Cores = runtime.GOMAXPROCS(0) // read before main changes it
 
 func newAcceptor(pt *Port, l sys.Listener) *acceptor {
 	share := acceptShare * float64(Cores)
-	return &acceptor{port: pt, listener: l, limiter: rate.NewLimiter(rate.Limit(share*float64(time.Second)), int(acceptBurst))}
+	return &acceptor{
+		port:     pt,
+		listener: l,
+		limiter:  rate.NewLimiter(rate.Limit(share*float64(time.Second)), int(acceptBurst)),
+	}
 }
 
 // throttle waits after each accepted connection, so that accepting keeps to its share.
@@ -91,20 +96,22 @@ func (a *acceptor) throttle() {
 	_ = a.limiter.WaitN(a.port.Ctx, int(cost)) // fails only when the node ends
 }
 
-// peerConnections is how many connections above the limit are reserved for hosts of other nodes, so that a flood of clients does not cost
-// the cluster its majority.
+// peerConnections is how many connections above the limit are reserved for hosts of other nodes, so that a flood of
+// clients does not cost the cluster its majority.
 const peerConnections = 64
 
 // admit gives the connection to a loop, or refuses it.
 func (a *acceptor) admit(c sys.Conn) {
 	pt := a.port
 	if !pt.Admit(0) && !(pt.peers.MayBePeer(c.RemoteAddr()) && pt.Admit(peerConnections)) {
-		a.refuse(c, uint64(pt.Config().MaxConnections), "", "too many connections: close some, or raise limits.max-connections")
+		a.refuse(c, uint64(pt.Config().MaxConnections), "",
+			"too many connections: close some, or raise limits.max-connections")
 		return
 	}
 	if !sys.FilesFor(c) {
 		pt.Connections.Add(-1)
-		a.refuse(c, uint64(sys.OpenFileLimit()), wire.DetailOutOfFiles, "this node has almost as many files open as its process may: raise its limit of open files")
+		a.refuse(c, uint64(sys.OpenFileLimit()), wire.DetailOutOfFiles,
+			"this node has almost as many files open as its process may: raise its limit of open files")
 		return
 	}
 	if pt.Certs != nil {
@@ -118,14 +125,17 @@ func (a *acceptor) admit(c sys.Conn) {
 
 const outOfFiles = "this node is out of file descriptors: raise its limit of open files"
 
-// shed refuses one connection although no descriptor is free.
+// shed accepts and refuses one connection although no descriptor is free, by closing the spare file for a moment.
+//
+// The connection would otherwise wait in the kernel's queue without learning the reason.
 func (a *acceptor) shed(cause error) {
 	a.warn("out of file descriptors, connections are refused: raise the process's limit of open files", cause)
 	if a.spare == nil {
 		a.port.CountUnserved(nil, cause)
-		a.port.Pause(AcceptPause) // a refused connection or another file has the spare descriptor; new connections wait in the kernel's queue
+		// a refused connection or another file has the spare descriptor; new connections wait in the kernel's queue.
+		a.port.Pause(AcceptPause)
 		a.closeRefused()
-		a.keepSpare()
+		a.openSpare()
 		return
 	}
 	_ = a.spare.Close()
@@ -136,29 +146,40 @@ func (a *acceptor) shed(cause error) {
 	if err == nil {
 		a.refuse(c, uint64(sys.OpenFileLimit()), wire.DetailOutOfFiles, outOfFiles)
 	}
-	a.keepSpare()
+	a.openSpare()
 }
 
-func (a *acceptor) keepSpare() {
+func (a *acceptor) openSpare() {
 	if f, err := os.Open(os.DevNull); err == nil {
 		a.spare = f
 	}
 }
 
-// maxRefused is how many refused connections stay open for a moment. One more closes the oldest. They use descriptors of the reserve.
+// maxRefused is how many refused connections stay open for a moment. One more closes the oldest. They use
+// descriptors of the reserve.
 const maxRefused = 16
 
-// refuse sends OVERLOADED and closes the connection. It never waits, as the frame fits into an empty socket buffer. It sends the frame
-// without TLS, as a handshake costs more than the refusal saves, and clients read it in place of a handshake. The client sends at
-// least HELLO before it reads the answer, so the node reads and discards what comes. If the node closed the connection with unread data, or
-// more data arrived after that, the kernel would reset the connection, and the client would not see the reason.
+// refuse sends OVERLOADED and closes the connection. It never waits, because the frame fits into an empty socket buffer.
+//
+// The frame has no TLS, because a handshake would cost more than the refusal saves. Clients read it in
+// place of a handshake.
+//
+// The client sends at least HELLO before it reads the answer, so the node reads and discards what comes. If the node closed
+// the connection with unread data, the kernel would reset it, and the client would not see the reason.
 func (a *acceptor) refuse(c sys.Conn, value uint64, detail wire.Detail, why string) {
 	a.warn(why, nil)
 	a.port.Counts().Accepted.Add(1)
 	a.port.Counts().Refused.Add(wire.CodeOverloaded, 1)
-	a.port.Failures.Add(failures.Refusal("", new(access.Anonymous(c.RemoteAddr())), "", wire.CodeOverloaded.String(), why, wire.About{Detail: detail}))
-	we := wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable | wire.ErrorEndsConnection, RetryAfter: time.Second, Value: value, Message: why}
-	tell := func(first []byte) bool {
+	client := access.Anonymous(c.RemoteAddr())
+	a.port.Failures.Add(failures.Refusal("", &client, "", wire.CodeOverloaded.String(), why, wire.About{Detail: detail}))
+	we := wire.Error{
+		Code:       wire.CodeOverloaded,
+		Bits:       wire.ErrorRetriable | wire.ErrorEndsConnection,
+		RetryAfter: time.Second,
+		Value:      value,
+		Message:    why,
+	}
+	sendRefusal := func(first []byte) bool {
 		if a.port.MayBeKafka(first) {
 			return false
 		}
@@ -166,19 +187,20 @@ func (a *acceptor) refuse(c sys.Conn, value uint64, detail wire.Detail, why stri
 		_, _ = c.Write(we.AppendTo(nil, 0))
 		return true
 	}
-	told := tell(nil)
-	i := a.nextRefused % min(maxRefused, max(sys.FileReserve(sys.OpenFileLimit())/4, 1))
+	sent := sendRefusal(nil)
+	ringSize := min(maxRefused, max(sys.FileReserve(sys.OpenFileLimit())/4, 1))
+	i := a.nextRefused % ringSize
 	a.nextRefused = i + 1
 	if oldest := a.refused[i]; oldest != nil {
 		_ = oldest.Close() // most are closed already
 	}
 	a.refused[i] = c
 	a.lingering.Go(func() {
-		if !told { // the first byte shows whether the client speaks Kafka
+		if !sent { // the first byte shows whether the client speaks Kafka
 			var first [1]byte
 			_ = c.SetReadDeadline(time.Now().Add(time.Second))
 			n, _ := c.Read(first[:])
-			tell(first[:n])
+			sendRefusal(first[:n])
 		}
 		sys.Linger(c)
 	})

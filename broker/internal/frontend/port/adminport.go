@@ -14,8 +14,9 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/peer/sniff"
 )
 
-// AdminPort listens on a separate address for HTTP and gRPC. Its connections go to the same servers that take those of the client port in a
-// node without an admin port. The client port then serves only LogService and the HTTP API.
+// AdminPort listens on a separate address for HTTP and gRPC. It gives its connections to the same servers as the client
+// port does. On a node with an admin port, the client port does not serve the admin API: of HTTP and gRPC, it serves only
+// LogService and the HTTP API.
 type AdminPort struct {
 	port     *Port
 	listener sys.Listener
@@ -25,8 +26,8 @@ type AdminPort struct {
 	done     sync.WaitGroup
 }
 
-// adminConnections is how many connections the admin port takes beyond MaxConnections. So an operator can still reach the node, and it
-// answers probes, when clients use all other connections.
+// adminConnections is how many connections the admin port takes beyond MaxConnections. So an operator can still reach
+// the node, and it answers probes, when clients use all other connections.
 const adminConnections = 64
 
 // listenAdmin binds Config.AdminAddress, if there is one. It must run before any session checks for an admin port.
@@ -72,7 +73,7 @@ func (a *AdminPort) run() {
 	}
 }
 
-// take starts sniffing the connection. After close was called it closes the connection, as nobody else would.
+// take starts to detect the connection's protocol. After CloseAdminPort, it closes the connection instead.
 func (a *AdminPort) take(c net.Conn) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -85,32 +86,41 @@ func (a *AdminPort) take(c net.Conn) {
 	a.done.Go(func() { a.sniff(c.(sys.Conn)) })
 }
 
-// sniff waits for the first bytes; in a node with certificates, after the TLS handshake. It hands over a connection that speaks HTTP, and
-// closes any other.
+// sniff waits for the first bytes; in a node with certificates, after the TLS handshake. It hands over a connection
+// that speaks HTTP, and closes any other.
 func (a *AdminPort) sniff(c sys.Conn) {
 	pt := a.port
-	defer pt.Connections.Add(-1) // a connection that goes on is counted again
+	defer pt.Connections.Add(-1) // a connection that continues is counted again
 	_ = c.SetDeadline(time.Now().Add(pt.Config().HandshakeTimeout))
 	conn := net.Conn(c)
 	id := access.Anonymous(c.RemoteAddr())
-	said := sniff.Foreign
-	first := []byte(nil)
-	err := error(nil)
+	protocol := sniff.Foreign
+	var first []byte
+	var err error
 	if pt.Certs != nil {
 		var s *TLSStream
-		if s, err = pt.ShakeHands(c); err == nil {
+		s, err = pt.ShakeHands(c)
+		if err == nil {
 			conn = s
 			id = s.Identity
 		}
 	}
 	if err == nil {
-		said, first, _ = sniff.Read(conn)
+		protocol, first, _ = sniff.Read(conn)
 	}
 	a.mu.Lock()
 	delete(a.sniffing, c)
 	a.mu.Unlock()
 	_ = c.SetDeadline(time.Time{})
-	switch h := map[sniff.Protocol]*Handoff{sniff.HTTP1: pt.HTTP1, sniff.HTTP2: pt.HTTP2}[said]; {
+	var h *Handoff
+	switch protocol {
+	case sniff.HTTP1:
+		h = pt.HTTP1
+	case sniff.HTTP2:
+		h = pt.HTTP2
+	}
+	const tlsHandshakeRecord = 0x16
+	switch {
 	case h != nil:
 		d := pt.NewDetached(conn, first, c.RemoteAddr(), id, &h.Open)
 		d.adminAt = ""
@@ -118,7 +128,7 @@ func (a *AdminPort) sniff(c sys.Conn) {
 			_ = d.Close()
 		}
 		return
-	case len(first) > 0 && first[0] == 0x16 && pt.Certs == nil:
+	case len(first) > 0 && first[0] == tlsHandshakeRecord && pt.Certs == nil:
 		_, _ = c.Write(NoTLS())
 		sys.Linger(c)
 	}

@@ -1,3 +1,3 @@
-// Package port listens on the addresses of a node. It admits connections, makes the TLS handshake, and gives each connection to the part
-// that speaks its protocol.
+// Package port listens on the addresses of a node. It admits connections, makes the TLS handshake, and gives each
+// connection to the part that speaks its protocol.
 package port

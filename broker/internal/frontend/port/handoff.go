@@ -11,15 +11,15 @@ import (
 	"github.com/tidewire/tidewire/internal/auth"
 )
 
-// Handoff is a net.Listener for a server of net/http, gRPC or Kafka's protocol. Its connections come from the client port: a loop detaches a
-// connection that speaks this protocol and offers it here.
+// Handoff is a net.Listener for a server of net/http, gRPC or Kafka's protocol. Its connections come from the client
+// port: a loop detaches a connection that speaks this protocol and offers it here.
 type Handoff struct {
 	addr   func() net.Addr
 	conns  chan net.Conn
 	done   chan struct{}
-	resets bool         // see Detached.ResetOnClose
+	resets bool         // its connections end with a TCP reset: see reset.go
 	mu     sync.Mutex   // guards closed and sends to conns; never held for long
-	closed bool         // offer takes no more connections
+	closed bool         // Offer takes no more connections
 	Open   atomic.Int64 // connections that were detached for this server and are not closed
 }
 
@@ -30,8 +30,8 @@ func newHandoff(addr func() net.Addr) *Handoff {
 	return &Handoff{addr: addr, conns: make(chan net.Conn, handoffQueue), done: make(chan struct{})}
 }
 
-// Offer gives c to the server. It returns false if the queue is full or the listener is closed; then the caller closes c. What it takes is
-// accepted or closed. It never blocks.
+// Offer gives c to the server, which will accept or close it. It returns false if the queue is full or the listener is
+// closed; then the caller closes c. It never blocks.
 func (h *Handoff) Offer(c net.Conn) bool {
 	if d, is := c.(*Detached); is {
 		d.ResetOnClose(h.resets)
@@ -67,7 +67,7 @@ func (h *Handoff) Close() error {
 		close(h.done)
 	}
 	h.mu.Unlock()
-	for { // offer adds nothing after closed is set
+	for { // Offer adds nothing after closed is set
 		select {
 		case c := <-h.conns:
 			_ = c.Close()
@@ -80,11 +80,12 @@ func (h *Handoff) Close() error {
 // Addr implements net.Listener.
 func (h *Handoff) Addr() net.Addr { return h.addr() }
 
-// Detached is a connection that has left its loop, with the bytes that the loop had read from it.
+// Detached is a connection that has left its event loop. Read first returns the bytes that the loop had already read.
 type Detached struct {
 	net.Conn
-	first        []byte
-	remote       net.Addr      // kept from the start: the socket of a client that has gone has no remote address, and servers expect one
+	first []byte
+	// kept from the start: the socket of a client that has gone has no remote address, and servers expect one.
+	remote       net.Addr
 	count        *atomic.Int64 // the node's connections
 	sameProtocol *atomic.Int64 // the connections with the same protocol
 	identity     auth.Identity // of the client, as far as the connection tells it
@@ -96,8 +97,8 @@ type Detached struct {
 	closed       atomic.Bool
 	resets       atomic.Bool // see ResetOnClose
 	failures     *failures.Book
-	all          *idleConns
-	idle         *list.Element // in all; nil: not idle
+	all          *idleConns    // the node's list of idle connections
+	idle         *list.Element // its entry in that list; nil: it is not idle
 }
 
 // Identity returns who the client is: the holder of its certificate, or an anonymous client.
@@ -147,14 +148,25 @@ func (d *Detached) Close() error {
 	return d.Conn.Close()
 }
 
-// NewDetached makes a connection that is counted in the node until it is closed. speaks counts those with the same protocol.
-func (pt *Port) NewDetached(c net.Conn, first []byte, remote net.Addr, id auth.Identity, speaks *atomic.Int64) *Detached {
+// NewDetached wraps a connection, and counts it in the node's connections and in sameProtocol until it is closed.
+// first has the bytes that were already read from it.
+func (pt *Port) NewDetached(c net.Conn, first []byte, remote net.Addr, id auth.Identity,
+	sameProtocol *atomic.Int64) *Detached {
 	pt.Connections.Add(1)
-	speaks.Add(1)
-	d := &Detached{Conn: c, first: first, remote: remote, identity: id, count: &pt.Connections, sameProtocol: speaks, all: &pt.idle,
-		failures: &pt.Failures, since: time.Now()}
+	sameProtocol.Add(1)
+	d := &Detached{
+		Conn:         c,
+		first:        first,
+		remote:       remote,
+		identity:     id,
+		count:        &pt.Connections,
+		sameProtocol: sameProtocol,
+		all:          &pt.idle,
+		failures:     &pt.Failures,
+		since:        time.Now(),
+	}
 	d.unwatch = pt.guard.OnRevoked(id, func() { _ = c.Close() }) // the server then closes d
-	d.kafka = speaks == &pt.Kafka.Open
+	d.kafka = sameProtocol == &pt.Kafka.Open
 	if d.kafka {
 		pt.Failures.WatchLink(d.socket(), id)
 	}

@@ -15,7 +15,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// listenKafka binds Config.KafkaAddress, which serves what the client port does. A node for experiments goes on without it if the port is taken.
+// listenKafka binds Config.KafkaAddress, which serves the same protocols as the client port. In dev mode, it is no error
+// if that port is taken.
 func (pt *Port) listenKafka() error {
 	cfg := pt.Config()
 	if !cfg.KafkaEnabled || cfg.KafkaAddress == "" {
@@ -26,14 +27,15 @@ func (pt *Port) listenKafka() error {
 	case err == nil:
 		pt.bootstrap = newAcceptor(pt, l)
 	case cfg.Dev && errors.Is(err, syscall.EADDRINUSE):
-		pt.Log.Info("Kafka clients are served only at the node's own address, as the port is taken", zap.String("address", cfg.KafkaAddress))
+		pt.Log.Info("Kafka clients are served only at the node's own address, as the port is taken",
+			zap.String("address", cfg.KafkaAddress))
 	default:
 		return fmt.Errorf("for Kafka clients: %w", err)
 	}
 	return nil
 }
 
-// KafkaAddr returns where Kafka clients can begin, or nil if the node does not serve them.
+// KafkaAddr returns the bootstrap address for Kafka clients, or nil if the node does not serve them.
 func (pt *Port) KafkaAddr() net.Addr {
 	switch {
 	case !pt.Config().KafkaEnabled:
@@ -44,13 +46,15 @@ func (pt *Port) KafkaAddr() net.Addr {
 	return pt.Bound
 }
 
-// ServesKafka reports whether the node serves a client that has begun with Kafka's protocol. If not, it logs that, as the client cannot be told.
+// ServesKafka reports whether the node serves a client that has begun with Kafka's protocol. If not, it logs that, as
+// the client cannot be told.
 func (pt *Port) ServesKafka(client netip.AddrPort) bool {
 	serves := pt.Config().KafkaEnabled
 	if !serves {
 		const why = "a client seems to speak Kafka's protocol, which this node serves only with the setting kafka.enabled"
 		pt.Log.Info(why, zap.Stringer("client", client))
-		pt.Failures.Add(failures.Refusal("", &auth.Identity{Remote: client}, "", wire.CodeUnsupported.String(), why, wire.About{}))
+		pt.Failures.Add(failures.Refusal("", &auth.Identity{Remote: client}, "",
+			wire.CodeUnsupported.String(), why, wire.About{}))
 	}
 	return serves
 }

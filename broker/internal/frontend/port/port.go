@@ -52,14 +52,14 @@ type Native interface {
 // Entrant is what the node knows of a connection when the native front end takes it.
 type Entrant struct {
 	TLS          *tls.Conn     // nil without TLS
-	Below        *TLSRecords   // carries the records of tls
+	Below        *TLSRecords   // the connection below TLS, which carries its records
 	First        []byte        // what was read after the TLS handshake
 	Identity     auth.Identity // what the client's certificate says, if it has one
-	Gateway      bool          // the client is a gateway in a node, which says who it is: identity
+	Gateway      bool          // the client is a gateway inside a node, which supplies Identity
 	ChargesReads bool          // the gateway charges the read quotas for what it passes on, and counts its subscriptions
 }
 
-// Listen binds Config.Address, and the other listeners that are set. Connections wait in the kernel's queue until accept is called.
+// Listen binds Config.Address and the other addresses that are set. Connections wait in the kernel's queue until Accept.
 func (pt *Port) Listen() error {
 	if err := pt.listenAdmin(); err != nil {
 		return err
@@ -92,11 +92,12 @@ func (pt *Port) Accept() {
 	}
 }
 
-// Counts has the metrics of connections that no loop has. They are so few that those of any loop will do.
+// Counts returns the counters for connections that are on no event loop. They are few, so they share those of loop 0.
 func (pt *Port) Counts() *telemetry.Loop { return pt.Metrics.Loop(0) }
 
-// TryAddress reports whether the node can listen on its addresses. Start calls it first: a node that cannot listen must leave its data
-// alone. The node does not go on listening, so that clients are refused while it recovers, and do not wait.
+// TryAddress returns an error if the node cannot listen on its addresses. The node calls it first at its start, because a
+// node that cannot listen must leave its data alone. TryAddress closes the listeners again, so that clients are refused
+// while the node recovers, instead of waiting.
 func (pt *Port) TryAddress() error {
 	for _, address := range []string{pt.Config().Address, pt.Config().AdminAddress, pt.Config().ExternalListener()} {
 		if address == "" {
@@ -135,10 +136,12 @@ func (pt *Port) listenExternal() error {
 		return fmt.Errorf("for outside clients: %w", err)
 	}
 	pt.external = newAcceptor(pt, l)
-	pt.Log.Info("the node listens for outside clients", zap.Stringer("address", l.Addr()), zap.String("advertised", cfg.ExternalAdvertise))
+	pt.Log.Info("the node listens for outside clients", zap.Stringer("address", l.Addr()),
+		zap.String("advertised", cfg.ExternalAdvertise))
 
 	host, _, _ := net.SplitHostPort(cfg.ExternalAdvertise)
-	if pt.Certs != nil && !cfg.UsesOwnCerts() && pt.Certs.Leaf().VerifyHostname(host) != nil { // the node extends its own
+	// A node that makes its own certificate adds the host itself.
+	if pt.Certs != nil && !cfg.UsesOwnCerts() && pt.Certs.Leaf().VerifyHostname(host) != nil {
 		pt.Log.Warn("the node's certificate lacks the host of advertise-external, so clients that verify names refuse it: "+
 			"make one with `tidewire cert node --host`", zap.String("host", host))
 	}

@@ -2,15 +2,15 @@ package port
 
 import "net"
 
-// franz-go takes an orderly close for a wrong TLS or SASL setup, and fails its buffered records, if the close comes
-// during the TLS handshake, during ApiVersions, or before the response to the next request. After a TCP reset it
-// retries. So until then, the connection of a Kafka client ends with a reset, unless the node refuses the client.
+// The connection of a Kafka client must end with a TCP reset, not an orderly close, until the client has got the response
+// to its first request after ApiVersions. franz-go takes an orderly close before then for a wrong TLS or SASL setup, and
+// fails its buffered records. After a reset it retries. Only a client that the node refuses gets an orderly close.
 
 // resetOnClose sets whether the socket ends with a reset. That also holds if the process is killed.
 func resetOnClose(socket net.Conn, reset bool) {
-	linger := -1
+	linger := -1 // SO_LINGER: the default, an orderly close
 	if reset {
-		linger = 0
+		linger = 0 // discard unsent data, and reset
 	}
 	if tcp, is := socket.(interface{ SetLinger(seconds int) error }); is {
 		_ = tcp.SetLinger(linger) // fails only if the socket is closed

@@ -6,16 +6,21 @@ import (
 	"time"
 )
 
-// Admit counts a new connection, unless the node has reserve more than limits.max-connections, or is out of
-// memory. The caller subtracts it from Connections when it ends.
+// Admit counts a new connection and returns true, unless the node is at its limit or out of memory. reserve is how far
+// this connection may exceed limits.max-connections; with a reserve, the memory is not checked. Near either limit, Admit
+// closes idle HTTP and gRPC connections to make room. The caller subtracts the connection from Connections when it ends.
 func (pt *Port) Admit(reserve int) bool {
-	have, limit := pt.Connections.Add(1), int64(pt.Config().MaxConnections)
+	have := pt.Connections.Add(1)
+	limit := int64(pt.Config().MaxConnections)
 	free := pt.Memory.Free()
-	many := pt.ConnectionMemory() > pt.Memory.Total()/8
-	if have > limit-limit/8 || many && free < pt.Memory.Total()/6 {
+	useMuchMemory := pt.ConnectionMemory() > pt.Memory.Total()/8
+	nearLimit := have > limit-limit/8
+	if nearLimit || (useMuchMemory && free < pt.Memory.Total()/6) {
 		pt.idle.closeOldest()
 	}
-	if have-int64(reserve) > limit || many && free < 0 && reserve == 0 {
+	overLimit := have-int64(reserve) > limit
+	outOfMemory := useMuchMemory && free < 0 && reserve == 0
+	if overLimit || outOfMemory {
 		pt.Connections.Add(-1)
 		return false
 	}
@@ -27,11 +32,11 @@ func (pt *Port) ConnectionMemory() int64 {
 	return pt.ConnectionBytes(pt.HTTP1.Open.Load() + pt.HTTP2.Open.Load())
 }
 
-// leastIdle protects a connection between two requests that follow each other.
-const leastIdle = 250 * time.Millisecond
+// minIdle is how long a connection must be idle before it may be closed, so that back-to-back requests keep theirs.
+const minIdle = 250 * time.Millisecond
 
-// idleConns are the HTTP and gRPC connections that have had a request, and have none now. They give way to new
-// connections: their clients connect again when they need to.
+// idleConns lists the HTTP and gRPC connections that have had a request, and have none now. The node closes them to make
+// room for new connections. Their clients reconnect when they need to.
 type idleConns struct {
 	mu     sync.Mutex // also guards Detached.idle
 	oldest list.List  // of idleConn
@@ -51,16 +56,16 @@ func (d *Detached) SetIdle(is bool) {
 		d.idle = nil
 	}
 	if is && !d.closed.Load() {
-		d.idle = d.all.oldest.PushBack(idleConn{d, time.Now()})
+		d.idle = d.all.oldest.PushBack(idleConn{conn: d, since: time.Now()})
 	}
 }
 
-// closeOldest closes up to two connections, so that the count falls again.
+// closeOldest closes up to two idle connections. Admit calls it for one new connection, so the total falls.
 func (all *idleConns) closeOldest() {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	for range 2 {
-		if first := all.oldest.Front(); first != nil && time.Since(first.Value.(idleConn).since) >= leastIdle {
+		if first := all.oldest.Front(); first != nil && time.Since(first.Value.(idleConn).since) >= minIdle {
 			d := all.oldest.Remove(first).(idleConn).conn
 			d.idle = nil
 			go d.Close() // TLS writes a last message

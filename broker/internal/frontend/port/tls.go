@@ -30,9 +30,9 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// A node with certificates serves only TLS. Each new connection gets a goroutine, which shakes hands and reads the first bytes, within
-// HandshakeTimeout. Then the connection goes to an event loop, to the HTTP or gRPC server, or to peers. ALPN decides only between clients
-// and other nodes; sniff decides the rest, as in a node without TLS.
+// A node with certificates serves only TLS. Each new connection gets a goroutine, which makes the handshake and reads the
+// first bytes, within HandshakeTimeout. Then the connection goes to an event loop, to the HTTP, gRPC or Kafka server, or to
+// package peer. ALPN tells only clients from other nodes; the first bytes decide the rest, as on a node without TLS.
 
 // TLSResult is how a TLS handshake ended.
 type TLSResult uint8
@@ -50,9 +50,9 @@ var tlsResultNames = [TLSResults]string{"ok", "plain", "certificate", "silent", 
 
 func (r TLSResult) String() string { return tlsResultNames[r] }
 
-// mostHandshakes is how many handshakes may be under way on the client port. One more ends the oldest: an honest client needs
-// milliseconds, so those that are silent go first.
-const mostHandshakes = 1024
+// maxHandshakes is how many handshakes may be under way on the client port. One more ends the oldest: an honest client
+// needs milliseconds, so those that are silent go first.
+const maxHandshakes = 1024
 
 // Handshakes are the connections to the client port that have not shown yet what they are.
 type Handshakes struct {
@@ -73,19 +73,19 @@ func (h *Handshakes) begin(c sys.Conn) {
 		h.abort(c)
 		return
 	}
-	if h.open.Len() >= max(min(mostHandshakes, h.port.Config().MaxConnections/4), 16) {
+	if h.open.Len() >= max(min(maxHandshakes, h.port.Config().MaxConnections/4), 16) {
 		oldest := h.open.Front()
 		h.abort(oldest.Value.(sys.Conn))
 		h.open.Remove(oldest)
 	}
 	e := h.open.PushBack(c)
 	h.running.Go(func() {
-		known := func() { // the connection ends with its new owner from now on
+		untrack := func() { // from now on, the connection's new owner closes it
 			h.mu.Lock()
 			h.open.Remove(e) // does nothing if begin has removed it
 			h.mu.Unlock()
 		}
-		h.serve(c, known)
+		h.serve(c, untrack)
 	})
 }
 
@@ -106,27 +106,29 @@ func (h *Handshakes) abort(c sys.Conn) {
 	_ = c.Close()
 }
 
-func (h *Handshakes) serve(c sys.Conn, known func()) {
+// serve makes the handshake, and gives the connection to the server of its protocol. It calls untrack when the protocol
+// is known, after which neither begin nor stop closes the connection.
+func (h *Handshakes) serve(c sys.Conn, untrack func()) {
 	pt := h.port
 	_ = c.SetDeadline(time.Now().Add(pt.Config().HandshakeTimeout))
 	s, err := pt.ShakeHands(c)
-	var said sniff.Protocol
+	var protocol sniff.Protocol
 	var first []byte
 	if err == nil {
-		said, first, err = sniff.Read(s)
+		protocol, first, err = sniff.Read(s)
 	}
-	defer known()
+	defer untrack()
 	if err == nil && s.forPeers() {
-		pt.peerArrived(s, first, known)
+		pt.servePeer(s, first, untrack)
 		return
 	}
-	known()
-	if err == nil && said == sniff.Wire {
+	untrack()
+	if err == nil && protocol == sniff.Wire {
 		s.enroll(first)
 		return
 	}
 	pt.Counts().Accepted.Add(1)
-	defer pt.Connections.Add(-1) // those that go on are counted again
+	defer pt.Connections.Add(-1) // those that continue are counted again
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded) && s != nil:
 		pt.Closures[env.ClosedHandshake].Add(1)
@@ -135,17 +137,22 @@ func (h *Handshakes) serve(c sys.Conn, known func()) {
 			_ = s.Close()
 			return
 		}
-		s.refuse(&wire.Error{Code: wire.CodeIdle, Bits: wire.ErrorRetriable, Message: fmt.Sprintf("no HELLO within %s", pt.Config().HandshakeTimeout)})
+		s.refuse(&wire.Error{
+			Code:    wire.CodeIdle,
+			Bits:    wire.ErrorRetriable,
+			Message: fmt.Sprintf("no HELLO within %s", pt.Config().HandshakeTimeout),
+		})
 	case err != nil:
 		_ = c.Close()
-	case said == sniff.HTTP1:
+	case protocol == sniff.HTTP1:
 		s.handOver(pt.HTTP1, first)
-	case said == sniff.HTTP2:
+	case protocol == sniff.HTTP2:
 		s.handOver(pt.HTTP2, first)
-	case said == sniff.Kafka && pt.ServesKafka(s.Identity.Remote):
+	case protocol == sniff.Kafka && pt.ServesKafka(s.Identity.Remote):
 		s.handOver(pt.Kafka, first)
 	default:
-		pt.Log.Info("neither a Tidewire client nor HTTP", zap.Stringer("client", c.RemoteAddr()), zap.String("first", sniff.Printable(first)), zap.Int("bytes", len(first)))
+		pt.Log.Info("neither a Tidewire client nor HTTP", zap.Stringer("client", c.RemoteAddr()),
+			zap.String("first", sniff.Printable(first)), zap.Int("bytes", len(first)))
 		pt.Counts().Foreign.Add(1)
 		_ = s.Close()
 	}
@@ -156,14 +163,14 @@ type TLSStream struct {
 	*tls.Conn
 	port     *Port
 	socket   sys.Conn
-	below    *TLSRecords
+	records  *TLSRecords
 	Identity auth.Identity
 }
 
 // ShakeHands makes the TLS handshake. The caller has set a deadline. After an error, the caller closes c.
 func (pt *Port) ShakeHands(c sys.Conn) (*TLSStream, error) {
-	s := &TLSStream{port: pt, socket: c, below: &TLSRecords{Conn: c}, Identity: access.Anonymous(c.RemoteAddr())}
-	s.Conn = tls.Server(s.below, pt.TLS)
+	s := &TLSStream{port: pt, socket: c, records: &TLSRecords{Conn: c}, Identity: access.Anonymous(c.RemoteAddr())}
+	s.Conn = tls.Server(s.records, pt.TLS)
 	err := s.Handshake()
 	result := tlsOK
 	plain, _ := errors.AsType[tls.RecordHeaderError](err)
@@ -189,7 +196,8 @@ func (pt *Port) ShakeHands(c sys.Conn) (*TLSStream, error) {
 	}
 	pt.Handshakes.Results[result].Add(1)
 	if err != nil {
-		pt.Log.Info("a TLS handshake failed", zap.Stringer("client", c.RemoteAddr()), zap.Stringer("result", result), zap.Error(err))
+		pt.Log.Info("a TLS handshake failed", zap.Stringer("client", c.RemoteAddr()),
+			zap.Stringer("result", result), zap.Error(err))
 		pt.countHandshake(&s.Identity, result, err)
 		switch result {
 		case tlsPlain:
@@ -210,19 +218,20 @@ var rejectedByClient = regexp.MustCompile(`^remote error: .*certificate|bad reco
 
 // countHandshake counts a failed handshake as a refusal, unless the client has only gone, as probes do.
 func (pt *Port) countHandshake(id *auth.Identity, result TLSResult, err error) {
-	words := err.Error()
+	message := err.Error()
 	about := wire.About{}
 	if e, is := errors.AsType[*tls.CertificateVerificationError](err); is && len(e.UnverifiedCertificates) > 0 {
-		words = fmt.Sprintf("the client shows a certificate for %q: %v", e.UnverifiedCertificates[0].Subject.CommonName, e.Err)
-	} else if rejectedByClient.MatchString(words) {
-		words = "the client seems to reject the certificate of the node (" + words + ")"
+		message = fmt.Sprintf("the client shows a certificate for %q: %v",
+			e.UnverifiedCertificates[0].Subject.CommonName, e.Err)
+	} else if rejectedByClient.MatchString(message) {
+		message = "the client seems to reject the certificate of the node (" + message + ")"
 		about.Detail = wire.DetailDistrusted
 	} else if result == tlsPlain {
-		words = "the client does not use TLS"
+		message = "the client does not use TLS"
 	} else if _, gone := errors.AsType[syscall.Errno](err); gone || result == tlsSilent {
 		return
 	}
-	pt.Failures.Add(failures.Refusal("", id, "", diagnose.ReasonTLS, words, about))
+	pt.Failures.Add(failures.Refusal("", id, "", diagnose.ReasonTLS, message, about))
 }
 
 // forPeers reports whether the other end has asked for the protocol of nodes.
@@ -249,8 +258,9 @@ func (s *TLSStream) refuse(err *wire.Error) {
 
 // enroll gives the connection to a loop. first are bytes that have been read from it.
 func (s *TLSStream) enroll(first []byte) {
-	s.below.onLoop = true
-	if err := s.port.Native.Take(s.socket, Entrant{TLS: s.Conn, Below: s.below, First: first, Identity: s.Identity}); err != nil {
+	s.records.onLoop = true
+	entrant := Entrant{TLS: s.Conn, Below: s.records, First: first, Identity: s.Identity}
+	if err := s.port.Native.Take(s.socket, entrant); err != nil {
 		s.port.Log.Warn("a connection cannot be served", zap.Error(err))
 	}
 }
@@ -272,13 +282,18 @@ const onlyTLS = "this node serves only TLS"
 // refusePlain answers a client that does not use TLS, in its own protocol. header is how the client began.
 func refusePlain(c sys.Conn, header []byte) {
 	var answer []byte
-	switch said := sniff.Of(header); {
-	case said == sniff.Wire:
-		answer = (&wire.Error{Code: wire.CodeAuth, Bits: wire.ErrorEndsConnection,
-			Message: onlyTLS + ": connect with a certificate or a token"}).AppendTo(nil, 0)
+	protocol := sniff.Of(header)
+	switch {
+	case protocol == sniff.Wire:
+		refusal := &wire.Error{
+			Code:    wire.CodeAuth,
+			Bits:    wire.ErrorEndsConnection,
+			Message: onlyTLS + ": connect with a certificate or a token",
+		}
+		answer = refusal.AppendTo(nil, 0)
 	case strings.HasPrefix(string(header), "PRI"):
 		answer = goawayHTTP2(onlyTLS + ": connect with a certificate or a token")
-	case said != sniff.Foreign && said != sniff.Kafka: // its protocol has no such answer
+	case protocol != sniff.Foreign && protocol != sniff.Kafka: // Kafka's protocol has no such answer
 		answer = badRequest(onlyTLS + ": use https, with a certificate or a token")
 	default:
 		return
@@ -289,33 +304,38 @@ func refusePlain(c sys.Conn, header []byte) {
 }
 
 func badRequest(why string) []byte {
-	return fmt.Appendf(nil, "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s\n", len(why)+1, why)
+	return fmt.Appendf(nil, "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s\n",
+		len(why)+1, why)
 }
 
-// goawayHTTP2 is what an HTTP/2 server sends to a client that has to use TLS: empty SETTINGS, and GOAWAY with INADEQUATE_SECURITY (RFC 9113, 6.8).
+// goawayHTTP2 is what an HTTP/2 server sends to a client that has to use TLS: empty SETTINGS, and GOAWAY with
+// INADEQUATE_SECURITY (RFC 9113, 6.8).
 func goawayHTTP2(why string) []byte {
-	b := []byte{0, 0, 0, 4, 0, 0, 0, 0, 0}
-	b = append(b, 0, 0, byte(8+len(why)), 7, 0, 0, 0, 0, 0)
+	const settings, goaway, inadequateSecurity = 4, 7, 0xc
+	// A frame header is the length (3 bytes), the type, the flags and the stream (4 bytes).
+	b := []byte{0, 0, 0, settings, 0, 0, 0, 0, 0}
+	b = append(b, 0, 0, byte(8+len(why)), goaway, 0, 0, 0, 0, 0)
 	b = binary.BigEndian.AppendUint32(b, 0) // no request was served
-	b = binary.BigEndian.AppendUint32(b, 0xc)
+	b = binary.BigEndian.AppendUint32(b, inadequateSecurity)
 	return append(b, why...)
 }
 
-// NoTLS is the answer to a client that begins with TLS, in a node without. HTTP clients recognize it, and others see that it is not TLS.
+// NoTLS is the answer to a client that begins with TLS, in a node without. HTTP clients recognize it, and
+// others see that it is not TLS.
 func NoTLS() []byte {
 	return badRequest("this node does not use TLS: connect without it, or give the node certificates (tidewire cert init)")
 }
 
-// peerArrived serves a connection whose other end has asked for the protocol of nodes in its TLS handshake. first is what was read from it.
-// known is called before the connection goes to peers.
-func (pt *Port) peerArrived(s *TLSStream, first []byte, known func()) {
+// servePeer serves a connection whose other end has asked for the protocol of nodes in its TLS handshake. first is what
+// was read from it. untrack is called before the connection goes to peers.
+func (pt *Port) servePeer(s *TLSStream, first []byte, untrack func()) {
 	pt.Counts().Accepted.Add(1)
-	defer pt.Connections.Add(-1) // a connection that goes on is counted again
+	defer pt.Connections.Add(-1) // a connection that continues is counted again
 	if !pt.Clustered {
 		s.refuse(peer.ErrNoPeers)
 		return
 	}
-	c := pt.NewDetached(peer.AcceptedConn(s.Conn, &s.below.Conn), first, s.RemoteAddr(), s.Identity, &pt.peers.Open)
+	c := pt.NewDetached(peer.AcceptedConn(s.Conn, &s.records.Conn), first, s.RemoteAddr(), s.Identity, &pt.peers.Open)
 	h, err := peer.ReadHello(c)
 	if _, network := errors.AsType[net.Error](err); network || errors.Is(err, io.EOF) {
 		_ = c.Close()
@@ -324,21 +344,25 @@ func (pt *Port) peerArrived(s *TLSStream, first []byte, known func()) {
 	switch {
 	case err != nil:
 	case h.Role == wire.RolePeer && h.Mechanism == peer.CertMechanism:
-		known()
+		untrack()
 		err = pt.peers.GiveCert(s.Conn, &s.Identity, h.Credentials)
 	case h.Role != wire.RolePeer || !s.Identity.Node:
 		err = peer.ErrNotPeer
 	case h.Mechanism != peer.SecretMechanism:
-		err = &wire.Error{Code: wire.CodeAuth, Message: fmt.Sprintf("nodes prove the cluster's secret by %s, not by %q", peer.SecretMechanism, h.Mechanism)}
+		err = &wire.Error{
+			Code:    wire.CodeAuth,
+			Message: fmt.Sprintf("nodes prove the cluster's secret by %s, not by %q", peer.SecretMechanism, h.Mechanism),
+		}
 	default:
-		known()
+		untrack()
 		_ = c.SetDeadline(time.Time{})
 		pt.peers.Accept(c, &h)
 		return
 	}
-	if err != nil && err != peer.ErrNoKey { // which is an answer, and not a refusal
+	if err != nil && err != peer.ErrNoKey { // ErrNoKey is an answer, not a refusal
 		_ = pt.guard.Unknown(&s.Identity, err)
-		pt.Log.Warn("a connection is refused that asked for the protocol of nodes", zap.String("name", s.Identity.Name), zap.Stringer("client", s.Identity.Remote), zap.Error(err))
+		pt.Log.Warn("a connection is refused that asked for the protocol of nodes", zap.String("name", s.Identity.Name),
+			zap.Stringer("client", s.Identity.Remote), zap.Error(err))
 	}
 	if err != nil {
 		s.refuse(pt.WireError(err))
