@@ -9,8 +9,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// readable selects the subjects of a bucket that a client may read. Listings and watches both use it, so they agree. One
-// goroutine at a time may call Allows.
+// readable selects the subjects of a KV bucket that a client may read. Key listings and watches both use it, so they
+// agree. Only one goroutine at a time may call Allows.
 type readable struct {
 	guard    *access.Guard
 	who      auth.Identity
@@ -23,7 +23,8 @@ func (s *session) newReadable() *readable {
 	return &readable{guard: s.server.guard, who: s.identity, rules: s.server.guard.Rules()}
 }
 
-// Allows leaves refusals out of the audit log, because the client has not asked for these subjects.
+// Allows reports whether the client may read the subject. It leaves refusals out of the audit log, because the client
+// has not asked for the subject by name.
 func (r *readable) Allows(subject []byte) bool {
 	allowed := r.guard.Decide(&r.answers, &r.who, auth.Read, "", []string{string(subject)}) == nil
 	if !allowed {
@@ -35,25 +36,33 @@ func (r *readable) Allows(subject []byte) bool {
 // outdated reports whether the ACLs have changed since the read began. The client must not get its result then.
 func (r *readable) outdated() bool { return r.rules != r.guard.Rules() }
 
-// bucketWatch is the part of a cursor that serves wire.Subscribe.Bucket.
+// bucketWatch is the state of a cursor that watches a KV bucket (wire.Subscribe.Bucket).
 type bucketWatch struct {
 	*readable
-	salt uint64
-	told *wire.Removals // nil: nothing yet
+	salt     uint64         // random; makes the revision differ between cursors of a client that may not read all subjects
+	lastSent *wire.Removals // the last REMOVALS frame; nil before the first
 }
 
 func (s *session) newBucketWatch() *bucketWatch {
 	return &bucketWatch{readable: s.newReadable(), salt: rand.Uint64()}
 }
 
-// removals returns what REMOVALS says at present.
+// removals returns the current content of the REMOVALS frame. The frame lets a watcher notice that values have
+// disappeared without a record that it receives.
 func (c *cursor) removals() wire.Removals {
 	p := c.part
 	st := c.part.Stream()
-	r := wire.Removals{Stream: st.ID, Partition: p.Number, LogStart: p.Start(), Scattered: p.Scattered(), MaxAge: p.ValueMaxAge()}
+	r := wire.Removals{
+		Stream:    st.ID,
+		Partition: p.Number,
+		LogStart:  p.Start(),
+		Scattered: p.Scattered(),
+		MaxAge:    p.ValueMaxAge(),
+	}
 	// All replicas have the same digest, so a client that changes its node need not list the keys.
 	r.Revision = p.Erasures.Removals()
-	// A record that the client may not read can replace a value. The last cursor of the client may have passed one too.
+	// A record that the client may not read can replace a value, so each withheld record changes the revision.
+	// The client's previous cursor may have withheld records too, which the salt accounts for.
 	r.Revision += c.bucket.withheld.Load()
 	if !c.session.caller.Could(auth.Read, "", st.AllSubjects()...) {
 		r.Revision += c.bucket.salt + c.session.server.guard.Version()
@@ -61,29 +70,36 @@ func (c *cursor) removals() wire.Removals {
 	return r
 }
 
-// tellRemovals sends REMOVALS if it has changed, and reports whether it did. No reader goroutine may have the cursor:
-// its frame could have a record that is erased by now, and the client must get all of those first.
-func (c *cursor) tellRemovals() bool {
+// sendRemovals sends REMOVALS if its content has changed, and reports whether it did. It must not run while a reader
+// goroutine has the cursor: that goroutine's frame could hold an erased record, which must arrive before REMOVALS.
+func (c *cursor) sendRemovals() bool {
 	now := c.removals()
-	if told := c.bucket.told; told != nil && *told == now {
+	if lastSent := c.bucket.lastSent; lastSent != nil && *lastSent == now {
 		return false
 	}
-	c.bucket.told = new(now)
-	c.sendOwn(func(out []byte) []byte { return now.AppendTo(out, c.corr) })
+	c.bucket.lastSent = new(now)
+	c.sendWithoutRecords(func(out []byte) []byte { return now.AppendTo(out, c.corr) })
 	return true
 }
 
 // announce tells the client that it has all records below the cursor. So a watch knows when it has caught up.
 func (c *cursor) announce() {
 	c.announced = c.next
-	c.sendOwn(func(out []byte) []byte {
-		return wire.EndRecords(wire.BeginRecords(out, c.corr, &wire.RecordsHeader{Stream: c.part.Stream().ID,
-			Partition: c.part.Number, LogStart: c.part.Start(), HighWatermark: c.part.High(), First: c.next, Next: c.next}))
+	c.sendWithoutRecords(func(out []byte) []byte {
+		header := wire.RecordsHeader{
+			Stream:        c.part.Stream().ID,
+			Partition:     c.part.Number,
+			LogStart:      c.part.Start(),
+			HighWatermark: c.part.High(),
+			First:         c.next,
+			Next:          c.next,
+		}
+		return wire.EndRecords(wire.BeginRecords(out, c.corr, &header))
 	})
 }
 
-// sendOwn sends a frame without records, which uses credit.
-func (c *cursor) sendOwn(appendFrame func([]byte) []byte) {
+// sendWithoutRecords sends a frame that has no records, and charges it to the subscription's credit.
+func (c *cursor) sendWithoutRecords(appendFrame func([]byte) []byte) {
 	s := c.session
 	at := len(s.output())
 	s.out = appendFrame(s.out)
@@ -91,7 +107,8 @@ func (c *cursor) sendOwn(appendFrame func([]byte) []byte) {
 	c.sink.ready(c, len(s.out)-at)
 }
 
-// checkBuckets tells the watches that wait for records of removals. The others learn of them before their next frame.
+// checkBuckets sends REMOVALS to the bucket watches that wait for new records. Other watches send it
+// before their next frame.
 func (s *session) checkBuckets() {
 	if s.state != stateReady && s.state != stateDraining {
 		return
@@ -102,7 +119,7 @@ func (s *session) checkBuckets() {
 		}
 		for _, c := range sub.cursors {
 			if c.state == cursorWaiting && sub.open() {
-				c.tellRemovals()
+				c.sendRemovals()
 			}
 		}
 	}

@@ -5,12 +5,13 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// budgeted is a consumption that has a share in its member's budget instead of credit. It is the sink of its cursor, and
-// a prefetch.Partition.
+// budgeted is a consumption whose flow control is a prefetch budget instead of its own credit. All partitions that one
+// member reads share the budget, and take turns to use it. budgeted implements sink and prefetch.Partition.
 type budgeted struct{ *consumption }
 
 func (m budgeted) Asked() bool { return m.member.Asked() }
 
+// Called is how the budget tells this partition that its turn has come.
 func (m budgeted) Called() {
 	m.post(func() {
 		if m.cursor != nil || !m.member.Called() {
@@ -19,7 +20,8 @@ func (m budgeted) Called() {
 	})
 }
 
-// proceed feeds a starved cursor. A cursor that reads or is parked uses its turn later.
+// proceed resumes a cursor that waits for the budget. If there is nothing to send, it passes the turn on.
+// A cursor that is reading or parked uses its turn later.
 func (m budgeted) proceed() {
 	switch c := m.cursor; {
 	case c == nil || c.state == cursorWaiting:
@@ -30,6 +32,7 @@ func (m budgeted) proceed() {
 	}
 }
 
+// more applies a CREDIT frame.
 func (m budgeted) more(c wire.Credit) {
 	share := m.member.Share
 	share.Credit(c.Bytes)
@@ -43,6 +46,7 @@ func (m budgeted) more(c wire.Credit) {
 	}
 }
 
+// pause applies a PAUSED frame.
 func (m budgeted) pause(paused bool) {
 	m.member.Share.Pause(paused)
 	if m.cursor != nil {
@@ -50,6 +54,7 @@ func (m budgeted) pause(paused bool) {
 	}
 }
 
+// open, room, ready and caughtUp implement sink.
 func (m budgeted) open() bool {
 	if m.member.Paused.Load() {
 		m.member.Share.Pass()

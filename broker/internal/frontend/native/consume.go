@@ -17,19 +17,20 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// consumption is a Corr that CONSUME made. It is the client of a member (consume.Client). Only its session's loop touches it.
+// consumption is the conversation that a CONSUME frame opens: one member of a consumer in one partition.
+// It implements consume.Client. Only its session's loop touches it.
 type consumption struct {
-	member   consume.Member
-	session  *session
-	corr     uint32
-	part     *replica.Partition
-	patience time.Duration // how long its connection may be silent
-	leaving  bool          // the client has sent UNSUBSCRIBE
-	credit   int64         // bytes that may still be sent; the last frame may exceed them
-	streams  uint64        // the catalog's MapVersion when the members' shares were last looked at
-	parked   bool          // the queue waits until the client has read
-	uncount  func()        // takes it off the client's quotas
-	about    wire.About    // for its errors
+	member         consume.Member
+	session        *session
+	corr           uint32
+	part           *replica.Partition
+	sessionTimeout time.Duration // how long its connection may be silent
+	leaving        bool          // the client has sent UNSUBSCRIBE
+	credit         int64         // bytes that may still be sent; the last frame may exceed them
+	mapVersion     uint64        // the catalog's MapVersion at the last rebalance
+	parked         bool          // the queue waits until the client has read
+	uncount        func()        // removes it from the client's quotas
+	about          wire.About    // for its errors
 	positionsReader
 }
 
@@ -67,7 +68,7 @@ func (s *session) consume(corr uint32, q *wire.Consume) error {
 		}
 		return env.Concerning(err, about)
 	}, func() {
-		s.tellChange(corr, about, changed)
+		s.notifyOfChange(corr, about, changed)
 		if err := s.join(corr, p, q); err != nil {
 			s.refuseRequest(corr, env.Concerning(err, about))
 		}
@@ -87,19 +88,21 @@ func (s *session) declareWaiting(corr uint32, q *wire.Consume) error {
 		}
 		return env.Concerning(err, about)
 	}, func() {
-		s.tellChange(corr, about, changed)
+		s.notifyOfChange(corr, about, changed)
 		s.out = stored.AppendTo(s.output(), corr)
 	})
 }
 
+// joiningChanges returns the message which says that a joining member has changed the consumer's settings.
 func joiningChanges(q *wire.Consume, how string) string {
 	return fmt.Sprintf("joining changes consumer %q: %s", q.Consumer, how)
 }
 
-// tellChange tells a member how it has changed its consumer, if it has.
-func (s *session) tellChange(corr uint32, about wire.About, changed string) {
+// notifyOfChange tells a member how its CONSUME has changed the consumer's settings, if it has.
+func (s *session) notifyOfChange(corr uint32, about wire.About, changed string) {
 	if changed != "" && s.features&wire.FeatureChanges != 0 {
-		s.out = (&wire.Error{Code: wire.CodeConsumerExists, About: about, Message: changed}).AppendFor(s.output(), corr, s.features)
+		notice := &wire.Error{Code: wire.CodeConsumerExists, About: about, Message: changed}
+		s.out = notice.AppendFor(s.output(), corr, s.features)
 	}
 }
 
@@ -108,7 +111,11 @@ func aboutConsumer(p *replica.Partition, q *wire.Consume) wire.About {
 }
 
 // errNoConsumers refuses the frames for consumers.
-var errNoConsumers = &wire.Error{Code: wire.CodeUnsupported, Bits: wire.ErrorEndsCorr, Message: "the client has not announced the feature for consumers in HELLO"}
+var errNoConsumers = &wire.Error{
+	Code:    wire.CodeUnsupported,
+	Bits:    wire.ErrorEndsCorr,
+	Message: "the client has not announced the feature for consumers in HELLO",
+}
 
 func (s *session) knowsConsumers() bool { return s.features&wire.FeatureConsumers != 0 }
 
@@ -117,12 +124,28 @@ func (s *session) join(corr uint32, p *replica.Partition, q *wire.Consume) error
 	if err := s.grant(q.Credit); err != nil {
 		return err
 	}
-	m := &consumption{session: s, corr: corr, part: p, about: aboutConsumer(p, q), credit: int64(q.Credit),
-		patience: max(cmp.Or(q.Session, consume.DefaultSession), sweepInterval)}
-	m.rebalance = cmp.Or(q.Rebalance, m.patience)
-	m.member = consume.Member{Client: m, Name: q.Member, Filters: q.Config.Filters, Corr: corr, FrameLimit: s.frameLimit, Notices: s.features&wire.FeatureNotices != 0,
-		Claims: s.features&wire.FeatureRejoin != 0, Large: s.knowsLarge(), Meter: s.reads, Identity: &s.identity}
-	if err := s.converseCounted(s.meter, corr, m, &m.uncount); err != nil {
+	m := &consumption{
+		session:        s,
+		corr:           corr,
+		part:           p,
+		about:          aboutConsumer(p, q),
+		credit:         int64(q.Credit),
+		sessionTimeout: max(cmp.Or(q.Session, consume.DefaultSession), sweepInterval),
+	}
+	m.rebalance = cmp.Or(q.Rebalance, m.sessionTimeout)
+	m.member = consume.Member{
+		Client:     m,
+		Name:       q.Member,
+		Filters:    q.Config.Filters,
+		Corr:       corr,
+		FrameLimit: s.frameLimit,
+		Notices:    s.features&wire.FeatureNotices != 0,
+		Claims:     s.features&wire.FeatureRejoin != 0,
+		Large:      s.knowsLarge(),
+		Meter:      s.reads,
+		Identity:   &s.identity,
+	}
+	if err := s.addCountedConversation(s.meter, corr, m, &m.uncount); err != nil {
 		s.spend(m.credit)
 		return err
 	}
@@ -160,7 +183,7 @@ func (m *consumption) sendSettings() {
 	}
 }
 
-// post has the loop call do, unless the conversation has ended.
+// post runs do on the session's loop, unless the conversation has ended by then.
 func (m *consumption) post(do func()) {
 	s := m.session
 	s.loop.post(func() {
@@ -195,7 +218,7 @@ func (m *consumption) Warn(err *wire.Error) {
 func (m *consumption) Deliver(frame []byte, records uint64) {
 	m.post(func() {
 		s := m.session
-		if s.lost(m.corr) {
+		if s.endIfDenied(m.corr) {
 			return
 		} else if !s.writeLarge(frame) {
 			s.write(frame)
@@ -224,7 +247,7 @@ func (m *consumption) park() {
 				return
 			}
 			m.parked = false
-			m.member.Delivered(0, false)
+			m.member.Delivered(0, m.parked)
 		})
 	})
 }
@@ -251,8 +274,11 @@ func (s *session) consumed(f wire.Frame) error {
 	}
 	m, ok := s.conversations[f.Corr].(*consumption)
 	if !ok {
-		s.misplaced(f.Corr, &wire.Error{Code: wire.CodeState, Bits: wire.ErrorEndsCorr,
-			Message: fmt.Sprintf("CONSUMED on Corr %d: no member of a consumer is there", f.Corr)})
+		s.refuseMisplaced(f.Corr, &wire.Error{
+			Code:    wire.CodeState,
+			Bits:    wire.ErrorEndsCorr,
+			Message: fmt.Sprintf("CONSUMED on Corr %d: no member of a consumer is there", f.Corr),
+		})
 		return nil
 	}
 	s.loop.shared = true
@@ -295,8 +321,11 @@ func (s *session) pausedFrame(f wire.Frame) error {
 func (s *session) lag(corr uint32, q wire.Lag) error {
 	m, ok := s.conversations[q.Member].(*consumption)
 	if !ok {
-		return &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable,
-			Message: fmt.Sprintf("Corr %d is not a member of a consumer", q.Member)}
+		return &wire.Error{
+			Code:    wire.CodeFenced,
+			Bits:    wire.ErrorRetriable,
+			Message: fmt.Sprintf("Corr %d is not a member of a consumer", q.Member),
+		}
 	}
 	var backlog wire.Backlog
 	return s.later(corr, func(context.Context) (err error) {
@@ -334,24 +363,29 @@ func (m *consumption) more(c wire.Credit) error {
 	return nil
 }
 
-// checkMembers ends the members of a connection that was silent for too long, and lets partitions move after streams have changed.
+// checkMembers ends the members of a connection that was silent for too long, and lets partitions move
+// after streams have changed.
 func (s *session) checkMembers(now time.Time) {
 	if s.members == 0 || s.state >= stateClosing {
 		return
 	}
 	s.budgets.Sweep()
-	silent := now.Sub(s.heard)
+	silent := now.Sub(s.lastHeard)
 	catalogState := s.server.Catalog.State()
 	for corr, conv := range s.conversations {
 		m, ok := conv.(*consumption)
 		switch {
 		case !ok:
-		case silent > m.patience:
+		case silent > m.sessionTimeout:
 			s.finish(corr)
-			s.refuseRequest(corr, &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable,
-				Message: fmt.Sprintf("nothing came for %s: send PING more often, or ask for a longer session", m.patience)})
-		case m.streams != catalogState.MapVersion:
-			m.streams = catalogState.MapVersion
+			s.refuseRequest(corr, &wire.Error{
+				Code: wire.CodeFenced,
+				Bits: wire.ErrorRetriable,
+				Message: fmt.Sprintf("nothing came for %s: send PING more often, or ask for a longer session",
+					m.sessionTimeout),
+			})
+		case m.mapVersion != catalogState.MapVersion:
+			m.mapVersion = catalogState.MapVersion
 			m.member.Balance()
 			m.recheck() // a key-value store may capture the subject of its dead letters now
 		}

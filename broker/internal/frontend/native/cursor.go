@@ -18,9 +18,9 @@ type cursorState uint8
 
 const (
 	cursorIdle    cursorState = iota // between two steps
-	cursorWaiting                    // for the high watermark to rise: stands in its watch
+	cursorWaiting                    // for the high watermark to rise; listed in its watch
 	cursorStarved                    // for credit
-	cursorParked                     // for its client to read, or for memory: stands in session.parked
+	cursorParked                     // for its client to read, or for memory; listed in session.parked
 	cursorReading                    // a reader goroutine has it
 	cursorEnded
 )
@@ -33,64 +33,78 @@ type sink interface {
 	room() int
 	// starved tells the sink that the cursor waits for credit. The sink feeds the cursor later.
 	starved(c *cursor)
-	// reserve counts the bytes that a read was asked for. release takes them back when the read has ended. After that, woken lets other
-	// cursors use what is left.
+	// reserve sets bytes aside for a read that begins.
 	reserve(bytes int)
+	// release returns the reserved bytes when the read has ended.
 	release(bytes int)
+	// woken follows release. It lets other cursors use the credit that is left.
 	woken()
-	// ready takes a RECORDS frame of size bytes, which is at the end of the session's output. It reports whether the cursor goes on.
+	// ready takes a RECORDS frame of size bytes, which is at the end of the session's output. It reports
+	// whether the cursor continues.
 	ready(c *cursor, size int) bool
 	// caughtUp is called when nothing is left below the high watermark. It reports whether the cursor waits for more.
 	caughtUp(c *cursor) bool
-	// failed takes an error of reading. passed says that the cursor has moved past the records that failed, and can go on. It reports
-	// whether the cursor goes on.
+	// failed takes an error of reading. passed says that the cursor has moved past the records that failed, and can go
+	// on. It reports whether the cursor continues.
 	failed(c *cursor, err error, passed bool) bool
 }
 
-// cursor is a place in one partition from which a client reads.
+// cursor is a client's read position in one partition.
 //
-// On the loop, feed appends frames of recent records to the session's output. Everything else is work for a reader goroutine: there run
-// builds a frame, and readDone, on the loop again, sends it. A frame that arrives when the client has no credit left is dropped, and read
-// again later. If nothing can be sent now, wait sets the state that says what the cursor waits for. If the cursor holds a segment (cold), a
-// reader goroutine first has to release the segment (releasing); then feed looks again.
+// On the loop, feed appends frames of recent records to the session's output. All other reads go to a reader goroutine,
+// where run builds a frame. Back on the loop, readDone sends the frame. If the client has no credit left by then, the
+// frame is dropped and read again later.
+//
+// If nothing can be sent now, wait records in the state what the cursor waits for. A cursor must not hold a segment while
+// it waits, so a reader goroutine first releases the segment, and then feed runs again.
 type cursor struct {
-	session    *session
-	part       *replica.Partition
-	sink       sink
-	corr       uint32
-	filter     string // of the subjects that the client may see; empty: all
-	whole      bool   // the client wants no pieces of batches
-	state      cursorState
-	start      wire.Start
-	located    bool                // start has been resolved, so next is known
-	next       uint64              // first offset not yet sent or filtered out
-	announced  uint64              // the next offset that the last RECORDS told the client
-	frameEnd   uint64              // what next will be when the frame that is being built is sent
-	gaveWay    bool                // the loop will call feed
-	large      int                 // bytes of the entry at next, if that needs memory of its own; otherwise 0
-	memory     *memory.Reservation // for it, during the read
-	watchIndex int                 // in watch.cursors, while the cursor waits there
+	session      *session
+	part         *replica.Partition
+	sink         sink
+	corr         uint32
+	filter       string // of the subjects that the client may see; empty: all
+	wholeBatches bool   // the client wants no pieces of batches
+	state        cursorState
+	start        wire.Start
+	located      bool                // start has been resolved, so next is known
+	next         uint64              // first offset not yet sent or filtered out
+	announced    uint64              // the next offset that the last RECORDS told the client
+	frameEnd     uint64              // what next will be when the frame that is being built is sent
+	yielded      bool                // the loop will call feed
+	large        int                 // bytes of the entry at next, if that needs memory of its own; otherwise 0
+	memory       *memory.Reservation // for that large entry, during the read
+	watchIndex   int                 // in watch.cursors, while the cursor waits there
 
 	bucket     *bucketWatch           // nil unless the subscription has wire.Subscribe.Bucket
 	tombstones replica.TombstoneCheck // of a subscription or a fetch
 
 	// While a reader goroutine has the cursor (state cursorReading), it alone uses these fields.
-	reader    *replica.Reader
-	cold      bool   // reader holds a segment: closing it may touch the disk
-	releasing bool   // this read only releases that segment
-	batches   uint64 // of the frame that is being built
-	records   uint64
-	ask       int    // bytes to read, reserved with the sink
-	held      int64  // counted in session.held
-	frame     []byte // a whole RECORDS frame; empty if all records were filtered out
-	err       error
+	reader       *replica.Reader
+	holdsSegment bool   // reader holds a segment: closing it may touch the disk
+	releasing    bool   // this read only releases that segment
+	batches      uint64 // of the frame that is being built
+	records      uint64
+	readBytes    int    // bytes to read, reserved with the sink
+	held         int64  // counted in session.held
+	frame        []byte // a whole RECORDS frame; empty if all records were filtered out
+	err          error
 }
 
 // nextFrame describes the frame that ends where the reader is.
 func (c *cursor) nextFrame() recordsFrame {
 	s := c.session
-	f := recordsFrame{part: c.part, corr: c.corr, filter: c.filter, next: c.next, announced: c.announced, end: c.reader.Position(),
-		frameLimit: s.frameLimit, large: s.knowsLarge(), pieces: !c.whole && s.knowsRates(), meter: s.reads}
+	f := recordsFrame{
+		part:       c.part,
+		corr:       c.corr,
+		filter:     c.filter,
+		next:       c.next,
+		announced:  c.announced,
+		end:        c.reader.Position(),
+		frameLimit: s.frameLimit,
+		large:      s.knowsLarge(),
+		pieces:     !c.wholeBatches && s.knowsRates(),
+		meter:      s.reads,
+	}
 	if fetched, ok := c.sink.(*fetch); ok {
 		f.check = fetched.check
 		f.more = fetched.pageLeft > 0
@@ -102,7 +116,7 @@ func (c *cursor) nextFrame() recordsFrame {
 	return f
 }
 
-// build appends the frame to dst, and notes what it has.
+// build appends the frame to dst, and stores its end offset and its counts in the cursor.
 func (c *cursor) build(dst []byte, f recordsFrame, chunk replica.Chunk, high uint64) ([]byte, error) {
 	dst, err := f.build(dst, chunk, high)
 	c.frameEnd = f.end
@@ -120,7 +134,7 @@ func (c *cursor) beyondEnd() bool {
 	return !waits && c.next > c.part.High()
 }
 
-// resumeStart is where another cursor would go on.
+// resumeStart is where another cursor would continue.
 func (c *cursor) resumeStart() wire.Start {
 	if !c.located { // a reader goroutine is still looking for the time to begin at
 		return c.start
@@ -128,8 +142,9 @@ func (c *cursor) resumeStart() wire.Start {
 	return wire.Start{From: wire.FromOffset, Value: c.next}
 }
 
-// locate resolves the starting point. A time needs the disk, so a reader goroutine resolves it later. locate runs before the client's
-// request is answered. So a reader that begins at FromNext gets all records that are acknowledged after that answer.
+// locate resolves the starting point. A time needs the disk, so a reader goroutine resolves it later.
+// locate runs before the client's request is answered. So a reader that begins at FromNext gets all
+// records that are acknowledged after that answer.
 func (c *cursor) locate() error {
 	high, first := c.part.High(), c.part.Start()
 	switch c.start.From {
@@ -156,13 +171,13 @@ func (c *cursor) locate() error {
 	return nil
 }
 
-// feed moves the cursor as far as memory, credit and the client allow. It runs on the loop. If the disk has to be read, or a batch to be
-// cut, a reader goroutine goes on.
+// feed moves the cursor as far as memory, credit and the client allow. It runs on the loop. If the disk has to be read,
+// or a batch has to be filtered or split, it hands the cursor to a reader goroutine.
 func (c *cursor) feed() {
 	s := c.session
 	for c.state == cursorIdle && s.state < stateClosing {
-		if s.loop.over() {
-			c.giveWay()
+		if s.loop.turnOver() {
+			c.yield()
 			return
 		}
 		switch {
@@ -172,7 +187,7 @@ func (c *cursor) feed() {
 		case !s.mayRead(), c.large > 0 && s.readsLarge:
 			c.wait(cursorParked)
 			return
-		case c.bucket != nil && c.tellRemovals():
+		case c.bucket != nil && c.sendRemovals():
 			continue
 		case c.bucket != nil && c.located && !c.readable() && c.announced < c.next:
 			c.announce()
@@ -200,7 +215,7 @@ func (c *cursor) feed() {
 		if !hot || frame.cutNeeded(chunk) {
 			c.read(room)
 			return
-		} else if s.lost(c.corr) {
+		} else if s.endIfDenied(c.corr) {
 			return
 		}
 		at := len(s.output())
@@ -210,14 +225,14 @@ func (c *cursor) feed() {
 	}
 }
 
-// giveWay lets the loop's other connections have their turn. Then the cursor goes on.
-func (c *cursor) giveWay() {
-	if c.gaveWay {
+// yield lets the loop serve its other connections, and feeds the cursor again afterwards.
+func (c *cursor) yield() {
+	if c.yielded {
 		return
 	}
-	c.gaveWay = true
+	c.yielded = true
 	c.session.loop.yield(func() {
-		c.gaveWay = false
+		c.yielded = false
 		c.contained((*cursor).feed)
 	})
 }
@@ -228,10 +243,10 @@ func (c *cursor) contained(step func(*cursor)) {
 	step(c)
 }
 
-// wait puts the cursor into a state that another event ends. If the reader holds a segment, a reader goroutine releases the segment first.
-// Otherwise retention could not delete the segment while the cursor waits.
+// wait puts the cursor into a state that another event ends. If the reader holds a segment, a reader goroutine releases
+// the segment first. Otherwise retention could not delete the segment while the cursor waits.
 func (c *cursor) wait(in cursorState) {
-	if c.cold {
+	if c.holdsSegment {
 		c.releasing = true
 		c.submit()
 		return
@@ -253,33 +268,40 @@ func (c *cursor) wait(in cursorState) {
 const (
 	// readAhead is how many unsent bytes of one client stop its cursors. To read more than the client takes is wasted work.
 	readAhead = 2 << 20
-	// firstAhead is the same limit for a client that has taken little yet. Later the limit is half of what the client has taken.
+	// firstAhead is the same limit for a client that has taken little yet. Later the limit is half of
+	// what the client has taken.
 	firstAhead = 128 << 10
 
-	// littleAhead is how many bytes may wait for a client although other clients that do not read have filled the node's memory.
+	// littleAhead is how many bytes may wait for a client although other clients that do not read have
+	// filled the node's memory.
 	littleAhead = 64 << 10
 )
 
-// mayRead reports whether more may be read for the client: little waits for it, the node has memory, and the client is below its rates.
+// mayRead reports whether more may be read for the client: little waits for it, the node has memory, and
+// the client is below its rates.
 func (s *session) mayRead() bool {
 	unsent := int64(s.backlog())
 	cfg := s.server.Config()
-	all, most := unsent+s.held, cfg.OutboundMemory
+	all := unsent + s.held
+	most := cfg.OutboundMemory
 	if all <= littleAhead {
-		most += most / 2 // clients that read go on while the node waits for those that do not
+		most += most / 2 // clients that read continue while the node waits for those that do not
 	}
-	return unsent <= s.ahead() && all <= min(2*s.ahead(), cfg.Backlog()) && s.server.Outbound.Load() <= most && s.reads.Delay(quota.Read) == 0
+	return unsent <= s.readAheadLimit() &&
+		all <= min(2*s.readAheadLimit(), cfg.Backlog()) &&
+		s.server.Outbound.Load() <= most &&
+		s.reads.Delay(quota.Read) == 0
 }
 
-// ahead is how many unsent bytes stop the client's cursors.
-func (s *session) ahead() int64 {
+// readAheadLimit is how many unsent bytes stop the client's cursors.
+func (s *session) readAheadLimit() int64 {
 	return min(max((s.progress.written-int64(s.unsent()))/2, firstAhead), readAhead)
 }
 
 func (c *cursor) watch() *watch { return c.session.loop.watchOf(c.part) }
 
-// deliver finishes a frame of size bytes that was appended to the session's output for this cursor. Size 0 means that all records were
-// filtered out.
+// deliver finishes a frame of size bytes that was appended to the session's output for this cursor. Size 0 means that
+// all records were filtered out.
 func (c *cursor) deliver(size int, err error) {
 	if err != nil {
 		c.fail(err)
@@ -344,12 +366,12 @@ func (c *cursor) end() {
 	case cursorWaiting:
 		c.watch().remove(c)
 	case cursorParked:
-		c.session.unparked()
+		c.session.noteParkedEnded()
 	}
 	c.closeReader()
 }
 
-// hold sets how many bytes a read for the cursor may take.
+// hold sets how many bytes of outbound memory the session is charged for the cursor's read.
 func (c *cursor) hold(bytes int64) {
 	c.session.held += bytes - c.held
 	c.held = bytes
@@ -358,7 +380,7 @@ func (c *cursor) hold(bytes int64) {
 
 func (c *cursor) closeReader() {
 	c.hold(0)
-	if c.reader != nil && c.cold {
+	if c.reader != nil && c.holdsSegment {
 		c.session.server.readers.submit(job{close: c.reader})
 	} else if c.reader != nil {
 		c.reader.Close()
@@ -375,19 +397,21 @@ func (c *cursor) releaseFrame() {
 
 // read hands the cursor to a reader goroutine, which reads up to room bytes.
 func (c *cursor) read(room int) {
-	c.ask = min(room, replica.ChunkBytes)
-	c.sink.reserve(c.ask)
+	c.readBytes = min(room, replica.ChunkBytes)
+	c.sink.reserve(c.readBytes)
 	if s := c.session; c.large > 0 {
 		c.state = cursorReading
 		s.readsLarge = true
-		c.memory = s.server.Memory.LargeOut.Reserve(c.large, func() { s.loop.post(func() { c.contained((*cursor).readLarge) }) })
+		c.memory = s.server.Memory.LargeOut.Reserve(c.large, func() {
+			s.loop.post(func() { c.contained((*cursor).readLarge) })
+		})
 		return
 	}
 	c.hold(wire.MaxBatch) // a read returns one whole entry, however few bytes it asks for
 	c.submit()
 }
 
-// readLarge goes on with read when there is memory.
+// readLarge continues with read when there is memory.
 func (c *cursor) readLarge() {
 	if c.state == cursorEnded {
 		c.readDone()
@@ -398,7 +422,7 @@ func (c *cursor) readLarge() {
 
 func (c *cursor) submit() {
 	c.state = cursorReading
-	if c.distant() {
+	if c.readsObjectStore() {
 		c.session.server.storeReaders.submit(job{cursor: c})
 		return
 	}
@@ -409,14 +433,15 @@ func (c *cursor) submit() {
 func (c *cursor) run() {
 	defer func() {
 		if r := recover(); r != nil {
-			c.session.log.Error("panic while reading for a connection", zap.Any("panic", r), zap.ByteString("stack", debug.Stack()))
+			c.session.log.Error("panic while reading for a connection", zap.Any("panic", r),
+				zap.ByteString("stack", debug.Stack()))
 			c.frame = c.frame[:0]
 			c.err = env.ErrPanic
 		}
 	}()
 	if c.releasing {
 		c.reader.Leave()
-		c.cold = false
+		c.holdsSegment = false
 		return
 	}
 	if c.frame == nil {
@@ -426,7 +451,8 @@ func (c *cursor) run() {
 	c.err = c.readFrame()
 }
 
-// readFrame builds a frame with the next records. If the cursor does not know yet where it begins, readFrame finds that out instead.
+// readFrame builds a frame with the next records. If the cursor does not know yet where it begins,
+// readFrame finds that out instead.
 func (c *cursor) readFrame() error {
 	if !c.located {
 		at, err := c.part.Resolve(c.start)
@@ -437,26 +463,26 @@ func (c *cursor) readFrame() error {
 	limit := c.part.High()
 	c.reader.Seek(c.next)
 	c.reader.Allow(c.large)
-	chunk, err := c.reader.Next(limit, c.ask)
+	chunk, err := c.reader.Next(limit, c.readBytes)
 	if err == nil {
 		c.frame, err = c.build(c.frame, c.nextFrame(), chunk, limit)
 	}
 	if c.large > 0 {
 		c.reader.Leave() // it would keep a copy of the entry
 	}
-	c.cold = c.reader.Holds()
+	c.holdsSegment = c.reader.Holds()
 	return err
 }
 
 // readDone takes the cursor back from its reader goroutine. It runs on the loop.
 func (c *cursor) readDone() {
-	c.sink.release(c.ask)
+	c.sink.release(c.readBytes)
 	if reserved := c.memory; reserved != nil {
 		c.memory = nil
 		c.session.readsLarge = false
 		defer reserved.Release() // after the output has its own reservation
 	}
-	c.ask = 0
+	c.readBytes = 0
 	if c.state == cursorEnded || c.session.state == stateClosed {
 		c.state = cursorEnded
 		c.closeReader()
@@ -479,9 +505,9 @@ func (c *cursor) readDone() {
 		c.located = true
 		c.next = c.frameEnd
 		c.announced = c.frameEnd
-	case c.session.lost(c.corr), len(c.frame) > 0 && !c.sink.open(): // the frame is read again when there is credit
+	case c.session.endIfDenied(c.corr), len(c.frame) > 0 && !c.sink.open(): // the frame is read again when there is credit
 	case c.bucket != nil && c.bucket.outdated(): // it is read again at once
-	case c.passesTombstones():
+	case c.checkTombstones():
 		c.sendFrame()
 	}
 	c.releaseFrame()
@@ -505,8 +531,8 @@ func (c *cursor) sendFrame() {
 	c.deliver(size, nil)
 }
 
-// distant reports whether the cursor's next read waits for the object store.
-func (c *cursor) distant() bool {
+// readsObjectStore reports whether the cursor's next read waits for the object store.
+func (c *cursor) readsObjectStore() bool {
 	if !c.located {
 		return c.part.InStore(c.part.Start())
 	}

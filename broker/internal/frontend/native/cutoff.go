@@ -4,41 +4,44 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// errCutOff is the answer to a client that would wait in vain at this node.
-var errCutOff = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable,
-	Message: "this node gets nothing from a leader, or gets it too late: ask another node; if all say so, check that a majority of the nodes runs"}
+// errCutOff tells a waiting client to use another node, because this node gets no timely updates from a leader.
+var errCutOff = &wire.Error{
+	Code:    wire.CodeNotLeader,
+	Bits:    wire.ErrorRetriable,
+	Message: "this node gets nothing from a leader, or gets it too late: ask another node; if all say so, check that a majority of the nodes runs",
+}
 
-// endWaits ends the conversations that wait for news which cannot reach this node.
-func (s *session) endWaits() {
+// endStaleWaits ends the conversations that wait for records or stream changes which cannot reach this node.
+func (s *session) endStaleWaits() {
 	if s.state >= stateClosing {
 		return
 	}
 	for corr, conv := range s.conversations {
-		inVain := false
+		stale := false
 		switch conv := conv.(type) {
 		case *subscription:
-			inVain = conv.waitsInVain()
+			stale = conv.waitsOnStaleData()
 		case *fetch:
-			inVain = conv.cursor.waitsInVain()
+			stale = conv.cursor.waitsOnStaleData()
 		case *streamWatch:
-			inVain = s.server.CutOff()
+			stale = s.server.CutOff()
 		}
-		if inVain {
+		if stale {
 			s.finish(corr)
 			s.refuseRequest(corr, errCutOff)
 		}
 	}
 }
 
-// waitsInVain reports whether the cursor has read all records of a replica that gets no new ones in time.
-func (c *cursor) waitsInVain() bool { return c.state == cursorWaiting && c.part.Stale() }
+// waitsOnStaleData reports whether the cursor has read all records of a replica that has lost touch with its leader.
+func (c *cursor) waitsOnStaleData() bool { return c.state == cursorWaiting && c.part.Stale() }
 
-// waitsInVain reports whether the subscription may miss records of a partition. It also does if it has nothing to read and may miss a new
-// stream.
-func (sub *subscription) waitsInVain() bool {
+// waitsOnStaleData reports whether one of the subscription's cursors waits on a stale replica, or whether the
+// subscription has nothing to read and this node would not learn of a new stream that matches it.
+func (sub *subscription) waitsOnStaleData() bool {
 	idle := true
 	for _, c := range sub.cursors {
-		if c.waitsInVain() {
+		if c.waitsOnStaleData() {
 			return true
 		}
 		idle = idle && c.state == cursorWaiting

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// slowestFrame is how fast a frame that is older than FrameTimeout has to arrive, in bytes a second. One byte now and then is not
-	// enough. A link of 4 KiB/s is, also with TLS.
+	// slowestFrame is the minimum rate, in bytes a second, of a frame that has been arriving for longer than
+	// FrameTimeout. A link of 4 KiB/s achieves it, also with TLS.
 	slowestFrame = 3 << 10
 	// leastTaken is how many of the waiting bytes a client has to take within SlowConsumerTimeout.
 	leastTaken = 64 << 10
@@ -37,8 +37,9 @@ type progress struct {
 	unanswered    time.Time // when the first bytes arrived after the last write
 }
 
-// arrived notes whether a frame is arriving. consumed tells that the one before it has been served.
-func (p *progress) arrived(partial, consumed bool, now time.Time) {
+// noteArrival tracks when the incomplete frame began. partial says that there is an incomplete frame, and consumed
+// that the previous frame has just been served.
+func (p *progress) noteArrival(partial, consumed bool, now time.Time) {
 	switch {
 	case !partial:
 		p.frameBegan = time.Time{}
@@ -47,22 +48,23 @@ func (p *progress) arrived(partial, consumed bool, now time.Time) {
 	}
 }
 
+// checkDeadlines closes the connection if the client has exceeded one of its timeouts.
 func (s *session) checkDeadlines(now time.Time) {
 	if s.final > 0 { // the error that ends the connection is written when this round ends
 		return
 	}
 	cfg := s.server.Config()
-	s.shut()
+	s.shutdownWrite()
 	s.checkMembers(now)
-	silent := now.Sub(s.heard)
+	silent := now.Sub(s.lastHeard)
 	switch {
-	case s.state == stateShut && silent > lingering, s.state >= stateClosing && silent > cfg.DrainTimeout:
+	case s.state == stateShut && silent > lingerTimeout, s.state >= stateClosing && silent > cfg.DrainTimeout:
 		s.hangUp()
 	case s.vanished(now):
 		s.drop(env.ClosedVanished, "connection closed: the client has vanished")
 	case s.stuck(now, cfg.SlowConsumerTimeout):
 		s.drop(env.ClosedConsumer, "connection closed: the client does not read what is sent to it")
-	case s.tookNothing() && s.leavesMuch():
+	case s.tookNothing() && s.exceedsUnsentLimit():
 		s.drop(env.ClosedUnsent, "connection closed: the client does not read its answers")
 	case s.state >= stateClosing:
 	case s.state < stateReady:
@@ -76,26 +78,28 @@ func (s *session) checkDeadlines(now time.Time) {
 	}
 }
 
+// frameLate reports whether an incomplete frame arrives too slowly.
 func (s *session) frameLate(now time.Time, silent, limit time.Duration) bool {
 	if s.progress.frameBegan.IsZero() {
 		return false
 	}
-	needed := s.reserved > 0 || s.server.Inbound.Load() > s.server.Config().InboundMemory/2
-	return tooSlow(int64(s.conn.InboundBuffered()), now.Sub(s.progress.frameBegan), silent, limit, needed)
+	memoryNeeded := s.reserved > 0 || s.server.Inbound.Load() > s.server.Config().InboundMemory/2
+	return tooSlow(int64(s.conn.InboundBuffered()), now.Sub(s.progress.frameBegan), silent, limit, memoryNeeded)
 }
 
-// tooSlow judges a frame of which so many bytes have arrived. needed says that others need its memory.
-func tooSlow(got int64, age, silent, limit time.Duration, needed bool) bool {
+// tooSlow reports whether a frame arrives too slowly, given that got bytes of it have arrived within age.
+// If other clients need the frame's memory, the limits are eight times as strict.
+func tooSlow(got int64, age, silent, limit time.Duration, memoryNeeded bool) bool {
 	slowest := float64(slowestFrame)
-	if needed {
+	if memoryNeeded {
 		limit = limit / 8
 		slowest = slowest * 8
 	}
-	return silent > limit || age > limit && float64(got) < slowest*age.Seconds()
+	return silent > limit || (age > limit && float64(got) < slowest*age.Seconds())
 }
 
-// stuck reports whether the client has left its output for too long. Bytes that the kernel holds count as not taken: gnet sees that a
-// client reads slowly only when the kernel has much room again.
+// stuck reports whether the client has read too little of its output for longer than limit. Bytes that the kernel
+// holds count as unread, because gnet notices a slow reader's progress only when the socket buffer has much room again.
 func (s *session) stuck(now time.Time, limit time.Duration) bool {
 	p := &s.progress
 	unsent := int64(s.unsent())
@@ -103,7 +107,9 @@ func (s *session) stuck(now time.Time, limit time.Duration) bool {
 		p.takenAt = time.Time{}
 		return false
 	}
-	if s.server.Outbound.Load() > s.server.Config().OutboundMemory || s.queue.largeLen() > 0 && s.server.Memory.LargeOut.Crowded() { // the others need the memory
+	memoryNeeded := s.server.Outbound.Load() > s.server.Config().OutboundMemory ||
+		(s.queue.largeLen() > 0 && s.server.Memory.LargeOut.Crowded())
+	if memoryNeeded {
 		limit /= 8
 	}
 	if taken := p.written - unsent - sys.Unacknowledged(s.conn.Fd()); taken-p.taken >= leastTaken || p.takenAt.IsZero() {
@@ -121,7 +127,7 @@ func (s *session) tookNothing() bool {
 	return idles
 }
 
-// vanished asks the kernel from time to time whether the kernel of the client still answers.
+// vanished reports whether the client's host has stopped answering at the TCP level. It asks the kernel at intervals.
 func (s *session) vanished(now time.Time) bool {
 	if now.Sub(s.progress.kernelAsked) < failures.CheckLinkEvery {
 		return false
@@ -137,16 +143,16 @@ func (s *session) timeOut(why env.CloseReason, format string, args ...any) {
 }
 
 // drop ends the connection without an error, as the client does not read.
-func (s *session) drop(why env.CloseReason, say string) {
+func (s *session) drop(why env.CloseReason, message string) {
 	s.countClosure(why)
 	if why != env.ClosedVanished {
-		s.countRefusal(diagnose.ReasonSlowReader, say, wire.About{})
+		s.countRefusal(diagnose.ReasonSlowReader, message, wire.About{})
 	}
-	s.log.Warn(say, zap.Stringer("reason", why), zap.Int("unsent", s.unsent()))
+	s.log.Warn(message, zap.Stringer("reason", why), zap.Int("unsent", s.unsent()))
 	s.hangUp()
 }
 
-// hangUp closes the connection. The loop's turn goes on.
+// hangUp closes the connection, and keeps the start time of the loop's current turn.
 func (s *session) hangUp() {
 	began := s.loop.began
 	_ = s.loop.events.Close(s.socket()) // calls OnClose, which changes began

@@ -12,7 +12,7 @@ import (
 // loopListener passes the changes of partitions on to the event loops (replica.Listener).
 type loopListener struct{ server *Server }
 
-// Listener returns what the replicas tell of their changes.
+// Listener returns the listener through which the replicas report their changes to this front end.
 func (srv *Server) Listener() replica.Listener { return loopListener{srv} }
 
 func (e loopListener) Wakers() []replica.Waker {
@@ -28,7 +28,7 @@ func (e loopListener) Started(parts []*replica.Partition) {
 }
 
 func (e loopListener) Narrow(parts []*replica.Partition, st *catalog.Stream) {
-	e.server.EachLoopWait(func(l *Loop) { l.eachSession(func(s *session) { s.narrow(parts, st) }) })
+	e.server.EachLoopWait(func(l *Loop) { l.eachSession(func(s *session) { s.addFilters(parts, st) }) })
 }
 
 func (e loopListener) Updated(parts []*replica.Partition) {
@@ -51,7 +51,7 @@ func (e loopListener) Stopped(parts []*replica.Partition) {
 	e.server.eachSession(func(s *session) { s.forget(gone) })
 }
 
-func (e loopListener) Stranded() { e.server.eachSession((*session).endWaits) }
+func (e loopListener) Stranded() { e.server.eachSession((*session).endStaleWaits) }
 
 func (e loopListener) Changed(st *catalog.Stream) {
 	if e.server.streamWatches.Load() > 0 {
@@ -59,17 +59,20 @@ func (e loopListener) Changed(st *catalog.Stream) {
 	}
 }
 
-// Grown tells the clients that publish to the stream. A client that misses this learns of the partitions when it opens a producer, because
-// OPEN refuses an older map.
-func (e loopListener) Grown(st *catalog.Stream, looked map[uint64]replica.State) {
+// Grown tells the clients that publish to the stream. A client that misses this learns of the partitions when it opens
+// a producer, because OPEN refuses an older map.
+func (e loopListener) Grown(st *catalog.Stream, partitionStates map[uint64]replica.State) {
 	var frames [env.Sides][newestTopology + 1][]byte // by side and version
 	for side := range env.Sides {
 		for version := range frames[side] {
-			frames[side][version] = e.server.topologyWith(side, uint8(version), 0, e.server.Catalog.State(), []*catalog.Stream{st}, looked).AppendFrames(nil, 0)
+			topology := e.server.topologyWith(side, uint8(version), 0, e.server.Catalog.State(),
+				[]*catalog.Stream{st}, partitionStates)
+			frames[side][version] = topology.AppendFrames(nil, 0)
 		}
 	}
 	e.server.eachSession(func(s *session) {
-		if s.state == stateReady && s.publishesTo(st.ID) && s.mayRead() { // otherwise the client may go on with the partitions that it knows
+		// Otherwise the client may continue with the partitions that it knows.
+		if s.state == stateReady && s.publishesTo(st.ID) && s.mayRead() {
 			s.write(frames[s.side][s.topologyVersion()])
 			s.account()
 		}
@@ -80,24 +83,29 @@ func (e loopListener) Incomplete(st *catalog.Stream) {
 	e.server.eachSession(func(s *session) { s.announceIncomplete(st) })
 }
 
-// recreateTime is how long clients are not told of a deletion. Until then, a Go client holds new records for a stream
-// that takes the place of the deleted one. After it, they fail at once.
+// recreateTime is how long the node waits before it tells clients that a stream is deleted. During this time, a Go
+// client holds new records, in case the stream is created again. After it, the records fail at once.
 const recreateTime = 10 * time.Second
 
-// Deleted tells the clients that publish to the stream, so that they close their producers. The gateways learn of
-// each purge: they live long, and would remember each stream.
+// Deleted tells the clients that publish to the stream, so that they close their producers. If the stream is purged, it
+// also tells all gateways, which live long and would otherwise remember every stream.
 func (e loopListener) Deleted(st *catalog.Stream, purged bool) {
 	srv := e.server
 	if purged {
-		srv.eachSession(func(s *session) { s.purged(st.ID) })
+		srv.eachSession(func(s *session) { s.forgetPurged(st.ID) })
 	}
 	time.AfterFunc(recreateTime, func() {
 		state := srv.Catalog.State()
-		if now := state.Streams[st.ID]; srv.Ctx.Err() != nil || now != nil && now.Deleted == 0 {
+		now := state.Streams[st.ID]
+		exists := now != nil && now.Deleted == 0
+		if srv.Ctx.Err() != nil || exists {
 			return
 		}
 		srv.eachSession(func(s *session) {
-			if s.state == stateReady && s.knowsReplicas() && (purged && s.gateway || s.publishesTo(st.ID)) {
+			if s.state != stateReady || !s.knowsReplicas() {
+				return
+			}
+			if (purged && s.gateway) || s.publishesTo(st.ID) {
 				s.topology(0, state, []*catalog.Stream{st})
 			}
 		})
@@ -114,11 +122,12 @@ func (l *Loop) eachSession(f func(*session)) {
 	}
 }
 
-// Committed posts publications that are done to their loops. Raft calls it once for each commit, on the goroutine of the state machine.
+// Committed posts publications that are done to their loops. Raft calls it once for each commit, on the
+// goroutine of the state machine.
 func (srv *Server) Committed(done []*engine.Batch) {
 	for i := 0; i < len(done); {
-		// One lock for each run of publications of the same loop. Owners are read before they are posted, as they belong to the loop after
-		// that.
+		// Consecutive publications of one loop are posted under one lock. Each Owner is read before it is posted,
+		// because it belongs to the loop afterwards.
 		l := done[i].Owner.(*publication).producer.session.loop
 		all := i == 0
 		l.mu.Lock()

@@ -27,7 +27,7 @@ func (srv *Server) StreamWatches() *atomic.Int64 { return &srv.streamWatches }
 type Consumption = consumption
 
 func (m *consumption) Failed(c *cursor, err error, passed bool) bool { return m.failed(c, err, passed) }
-func (c *cursor) Cold() bool                                         { return c.cold }
+func (c *cursor) Cold() bool                                         { return c.holdsSegment }
 func (c *cursor) Filter() string                                     { return c.filter }
 func (c *cursor) Located() bool                                      { return c.located }
 func (c *cursor) Next() uint64                                       { return c.next }
@@ -38,7 +38,7 @@ const CursorWaiting = cursorWaiting
 const FirstAhead = firstAhead
 
 func (i *inbound) Costly() *bool                    { return &i.costly }
-func (i *inbound) GaveWay() bool                    { return i.gaveWay }
+func (i *inbound) GaveWay() bool                    { return i.yielded }
 func (i *inbound) Need() *int                       { return &i.need }
 func (l *Loop) Began() *time.Time                   { return &l.began }
 func (l *Loop) Count() *telemetry.Loop              { return l.count }
@@ -96,7 +96,7 @@ func (s *session) Finish(corr uint32)                                    { s.fin
 func (s *session) Goaway()                                               { s.goaway() }
 func (s *session) Loop() *Loop                                           { return s.loop }
 func (s *session) Metadata(corr uint32, m *wire.Metadata) error          { return s.metadata(corr, m) }
-func (s *session) Narrow(parts []*replica.Partition, st *catalog.Stream) { s.narrow(parts, st) }
+func (s *session) Narrow(parts []*replica.Partition, st *catalog.Stream) { s.addFilters(parts, st) }
 func (s *session) Server() *Server                                       { return s.server }
 func (s *session) Output() []byte                                        { return s.output() }
 func (s *session) Progress() *progress                                   { return &s.progress }
@@ -106,7 +106,7 @@ func (s *session) Subscribe(corr uint32, q *wire.Subscribe) error        { retur
 func (s *session) TimeOut(why env.CloseReason, format string, args ...any) {
 	s.timeOut(why, format, args...)
 }
-func (s *session) Traffic()       { s.traffic() }
+func (s *session) Traffic()       { s.serveInbound() }
 func (s *session) Write(b []byte) { s.write(b) }
 
 type Subscription = subscription

@@ -13,7 +13,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// fetch is a Corr that FETCH made. One RECORDS answers it, or a page of them. Only its session's loop touches it.
+// fetch is the conversation that a FETCH frame opens. The answer is one RECORDS frame, or a page of several.
+// Only its session's loop touches it.
 type fetch struct {
 	request
 	cursor     *cursor
@@ -32,7 +33,8 @@ type fetch struct {
 // maxFetchWait is how long a FETCH can wait at most.
 const maxFetchWait = time.Minute
 
-// pageTime is for how long a page gets more frames. So a quota, an object store or a narrow link delays its end only briefly.
+// pageTime is how long the node adds frames to a page. It keeps a quota, object storage or a slow link from delaying
+// the end of the page for long.
 const pageTime = time.Second
 
 // fetch serves FETCH.
@@ -62,14 +64,17 @@ func (s *session) fetch(corr uint32, q *wire.Fetch) error {
 	case q.Newest:
 		return s.fetchNewest(corr, q, p)
 	}
-	lacks := p.Lags(q.Start) || q.Read == wire.ReadLinearizable || q.Read == wire.ReadMinOffset && p.High() <= q.MinOffset
+	lacks := p.Lags(q.Start) ||
+		q.Read == wire.ReadLinearizable ||
+		(q.Read == wire.ReadMinOffset && p.High() <= q.MinOffset)
 	if !lacks || !p.MayLag() {
 		return s.fetchFrom(corr, q, p)
 	}
-	// This replica may lack the records. It denies that they exist only after the leader has confirmed how far the log reaches.
+	// This replica may lack the records. It denies that they exist only after the leader has confirmed
+	// how far the log reaches.
 	wanted := *q
 	return s.later(corr, p.Confirm, func() {
-		err := s.authorize(auth.Read, "", fetchedSubjects(wanted.Filter, p)...) // the rules may have changed
+		err := s.authorize(auth.Read, "", fetchedSubjects(wanted.Filter, p)...) // the ACLs may have changed
 		if err == nil {
 			err = s.fetchFrom(corr, &wanted, p)
 		}
@@ -87,7 +92,8 @@ func fetchedSubjects(filter string, p *replica.Partition) []string {
 	return p.Stream().AllSubjects()
 }
 
-// newReadCheck returns nil if the client may read all subjects. Otherwise the client must be allowed to read those of the stream.
+// newReadCheck returns the check for a client that is allowed to read the subjects of the given stream.
+// It returns nil if the client may read every subject.
 func (s *session) newReadCheck(allowed *catalog.Stream) *readCheck {
 	if s.caller.ReadsAll() {
 		return nil
@@ -97,13 +103,13 @@ func (s *session) newReadCheck(allowed *catalog.Stream) *readCheck {
 
 // fetchFrom serves FETCH from this replica, which has the records if any replica has them.
 func (s *session) fetchFrom(corr uint32, q *wire.Fetch, p *replica.Partition) error {
-	if p.Gone.Load() { // since a moment ago, and session.forget has not seen this fetch
+	if p.Gone.Load() { // it went just now, and session.forget has not seen this fetch
 		return s.server.replicas.GoneError(p)
 	}
-	if waits := s.outboundBytes(); waits > s.server.Config().Backlog() {
-		return s.unreadAnswers(waits)
+	if backlog := s.outboundBytes(); backlog > s.server.Config().Backlog() {
+		return s.backlogError(backlog)
 	}
-	c := &cursor{session: s, part: p, corr: corr, start: q.Start, whole: q.MaxBytes == wire.WholeBatches}
+	c := &cursor{session: s, part: p, corr: corr, start: q.Start, wholeBatches: q.MaxBytes == wire.WholeBatches}
 	if q.Filter != "" {
 		c.filter = filterFor(q.Filter, p.Stream(), p.Upcoming.Load())
 	}
@@ -114,12 +120,17 @@ func (s *session) fetchFrom(corr uint32, q *wire.Fetch, p *replica.Partition) er
 	if err != nil {
 		return err
 	}
-	f := &fetch{request: *r, filter: q.Filter, maxBytes: max(int(min(q.MaxBytes, uint32(s.frameLimit))), 1), pageLeft: int64(q.PageBytes)}
+	f := &fetch{
+		request:  *r,
+		filter:   q.Filter,
+		maxBytes: max(int(min(q.MaxBytes, uint32(s.frameLimit))), 1),
+		pageLeft: int64(q.PageBytes),
+	}
 	f.deadline = time.Now().Add(min(q.MaxWait, maxFetchWait))
 	f.cursor = c
 	c.sink = f
 	f.tombstones = q.Tombstones
-	c.tombstones.Since = s.began(q.Age)
+	c.tombstones.Since = s.timeAgo(q.Age)
 	if q.Filter == "" {
 		f.check = s.newReadCheck(p.Stream())
 	}
@@ -129,17 +140,26 @@ func (s *session) fetchFrom(corr uint32, q *wire.Fetch, p *replica.Partition) er
 	s.conversations[corr] = f // replaces the plain request
 	if q.Read == wire.ReadMinOffset && p.High() <= q.MinOffset {
 		s.finish(corr)
-		return &wire.Error{Code: wire.CodeOffsetRange, Bits: wire.ErrorRetriable, Value: p.High(),
-			Message: fmt.Sprintf("offset %d was never acknowledged: the high watermark is %d", q.MinOffset, p.High())}
+		return &wire.Error{
+			Code:    wire.CodeOffsetRange,
+			Bits:    wire.ErrorRetriable,
+			Value:   p.High(),
+			Message: fmt.Sprintf("offset %d was never acknowledged: the high watermark is %d", q.MinOffset, p.High()),
+		}
 	}
 	f.cursor.feed()
 	return nil
 }
 
-// unreadAnswers is the error of a fetch by a client that does not read its answers.
-func (s *session) unreadAnswers(waits int64) error {
-	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: 10 * time.Millisecond,
-		Message: fmt.Sprintf("%d bytes are being read for this client or wait for it: read them before fetching more", waits)}
+// backlogError is the error of a fetch by a client that does not read its answers.
+func (s *session) backlogError(backlog int64) error {
+	return &wire.Error{
+		Code:       wire.CodeOverloaded,
+		Bits:       wire.ErrorRetriable,
+		RetryAfter: 10 * time.Millisecond,
+		Message: fmt.Sprintf("%d bytes are being read for this client or wait for it: read them before fetching more",
+			backlog),
+	}
 }
 
 // end implements conversation.
@@ -175,39 +195,45 @@ func (f *fetch) ready(c *cursor, size int) bool {
 	}
 	now := time.Now()
 	if f.pageEnd.IsZero() {
-		f.pageEnd, f.deadline = now.Add(pageTime), now // it waits for no further records
+		f.pageEnd = now.Add(pageTime)
+		f.deadline = now // the page does not wait for further records
 	}
 	f.pageLeft -= int64(size)
 	if f.pageLeft > 0 && c.readable() && now.Before(f.pageEnd) {
 		return true
 	}
-	f.empty()
+	f.sendEmpty()
 	return false
 }
 
 // caughtUp implements sink. It waits for records, or answers that there are none. A replica that is stale cannot know that.
 func (f *fetch) caughtUp(c *cursor) bool {
 	if c.part.Stale() {
-		return f.failed(c, errCutOff, false)
+		const passed = false
+		return f.failed(c, errCutOff, passed)
 	}
 	if wait := time.Until(f.deadline); wait > 0 && f.session.state != stateDraining {
 		if f.timer == nil {
-			f.timer = time.AfterFunc(wait, func() { f.session.loop.post(func() { f.cursor.contained(func(*cursor) { f.timeout() }) }) })
+			f.timer = time.AfterFunc(wait, func() {
+				f.session.loop.post(func() { f.cursor.contained(func(*cursor) { f.timeout() }) })
+			})
 		}
 		return true
 	}
-	f.empty()
+	f.sendEmpty()
 	return false
 }
 
+// timeout answers without records if the fetch still waits when its MaxWait has passed.
 func (f *fetch) timeout() {
-	if s := f.session; s.state != stateClosed && s.conversations[f.corr] == conversation(f) && f.cursor.state == cursorWaiting {
-		f.empty()
+	s := f.session
+	if s.state != stateClosed && s.conversations[f.corr] == conversation(f) && f.cursor.state == cursorWaiting {
+		f.sendEmpty()
 	}
 }
 
-// empty answers without records.
-func (f *fetch) empty() {
+// sendEmpty answers without records.
+func (f *fetch) sendEmpty() {
 	s := f.session
 	c := f.cursor
 	s.finish(f.corr)
@@ -218,12 +244,12 @@ func (f *fetch) empty() {
 	s.out = wire.EndRecords(out, at)
 }
 
-// failed implements sink. The client takes a loss to begin at the offset that it has asked for. So if the cursor has
-// passed offsets without a wanted record, the answer says only that.
+// failed implements sink. The client assumes that a reported loss begins at the offset that it has asked for. So if the
+// cursor has skipped filtered records before the loss, the answer only advances the client to the start of the loss.
 func (f *fetch) failed(c *cursor, err error, passed bool) bool {
 	if lost := replica.Unread(err); passed && lost.Why == replica.Lost && lost.Start > c.announced {
 		c.next = lost.Start
-		f.empty()
+		f.sendEmpty()
 		return false
 	}
 	s := f.session

@@ -19,16 +19,17 @@ func (s *session) fetchLatest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 			"stream %q keeps all records: only a stream that keeps the newest records "+
 				"of each key can find them by key", p.Stream().Name)}
 	}
-	wanted := q.Read
-	least := q.MinOffset
-	if waits := s.outboundBytes(); waits > s.server.Config().Backlog() {
-		return s.unreadAnswers(waits)
+	readMode := q.Read
+	minOffset := q.MinOffset
+	if backlog := s.outboundBytes(); backlog > s.server.Config().Backlog() {
+		return s.backlogError(backlog)
 	}
 	count := int(min(q.Latest, wire.MaxKeepLatest))
 	below := q.Below
 	room := s.frameLimit - frameHead
 	behind := func() bool {
-		return wanted == wire.ReadLinearizable && p.MayLag() || wanted == wire.ReadMinOffset && p.High() <= least
+		return (readMode == wire.ReadLinearizable && p.MayLag()) ||
+			(readMode == wire.ReadMinOffset && p.High() <= minOffset)
 	}
 	if s.conversations[corr] == nil && !behind() && below == 0 {
 		high := p.High() // read first, so the answer has all records of the key below it
@@ -48,16 +49,25 @@ func (s *session) fetchLatest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 			}
 		}
 		high = p.High()
-		if wanted == wire.ReadMinOffset && high <= least {
-			return &wire.Error{Code: wire.CodeOffsetRange, Bits: wire.ErrorRetriable, Value: high,
-				Message: fmt.Sprintf("offset %d was never acknowledged: the high watermark is %d", least, high)}
+		if readMode == wire.ReadMinOffset && high <= minOffset {
+			return &wire.Error{
+				Code:    wire.CodeOffsetRange,
+				Bits:    wire.ErrorRetriable,
+				Value:   high,
+				Message: fmt.Sprintf("offset %d was never acknowledged: the high watermark is %d", minOffset, high),
+			}
 		}
 		return s.server.Memory.LargeOut.Read(ctx, func(largest int) (err error) {
-			runs, next, err = p.History(key, subject, latest.Page{Count: count, Below: below, MaxBytes: room, Largest: largest})
+			runs, next, err = p.History(key, subject, latest.Page{
+				Count:    count,
+				Below:    below,
+				MaxBytes: room,
+				Largest:  largest,
+			})
 			return err
 		})
 	}, func() {
-		if err := s.authorize(auth.Read, "", p.Stream().AllSubjects()...); err != nil { // the rules may have changed
+		if err := s.authorize(auth.Read, "", p.Stream().AllSubjects()...); err != nil { // the ACLs may have changed
 			s.refuseRequest(corr, err)
 			return
 		}
@@ -65,16 +75,23 @@ func (s *session) fetchLatest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 	})
 }
 
-// sendLatest answers a FETCH for the newest records of a key. next is that of latest.Keeper.GetPage.
+// sendLatest answers a FETCH for the newest records of a key. next is where the next page of the key's history
+// continues, as latest.Keeper.GetPage returns it.
 func (s *session) sendLatest(corr uint32, p *replica.Partition, high, next uint64, runs ...*wire.Run) {
 	check := s.newReadCheck(p.Stream())
 	for _, run := range runs {
-		if err := check.batches(run.Batches); err != nil {
+		if err := check.checkBatches(run.Batches); err != nil {
 			s.refuseRequest(corr, err)
 			return
 		}
 	}
-	h := wire.RecordsHeader{Stream: p.Stream().ID, Partition: p.Number, LogStart: p.Start(), HighWatermark: high, Next: high}
+	h := wire.RecordsHeader{
+		Stream:        p.Stream().ID,
+		Partition:     p.Number,
+		LogStart:      p.Start(),
+		HighWatermark: high,
+		Next:          high,
+	}
 	if s.features&wire.FeatureHistory != 0 {
 		h.First = next
 	}
@@ -92,52 +109,68 @@ func (s *session) fetchNewest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 			"stream %q keeps all records: only a stream that keeps the newest records "+
 				"of each key can find them", p.Stream().Name)}
 	case q.Start.From != wire.FromFirst && q.Start.From != wire.FromOffset:
-		return &wire.Error{Code: wire.CodeUnsupported, Message: "the newest records of all keys are read from the first record or an offset"}
+		return &wire.Error{
+			Code:    wire.CodeUnsupported,
+			Message: "the newest records of all keys are read from the first record or an offset",
+		}
 	}
-	if waits := s.outboundBytes(); waits > s.server.Config().Backlog() {
-		return s.unreadAnswers(waits)
+	if backlog := s.outboundBytes(); backlog > s.server.Config().Backlog() {
+		return s.backlogError(backlog)
 	}
 	from := q.Start.Value
 	read := q.Read
-	least := q.MinOffset
-	what := latest.Listing{Filter: q.Filter, KeysOnly: q.KeysOnly, MaxBytes: max(1, min(int(min(q.MaxBytes, math.MaxInt32)), s.frameLimit-wire.MaxFilteredBatch-frameHead))}
-	named := q.Filter
+	minOffset := q.MinOffset
+	room := s.frameLimit - wire.MaxFilteredBatch - frameHead
+	maxBytes := max(1, min(int(min(q.MaxBytes, math.MaxInt32)), room))
+	listing := latest.Listing{Filter: q.Filter, KeysOnly: q.KeysOnly, MaxBytes: maxBytes}
+	filter := q.Filter
 	subjects := s.newReadable()
 	if q.Bucket {
-		what.Filter = ">"
-		what.Subjects = subjects
+		listing.Filter = ">"
+		listing.Subjects = subjects
 	}
 	var runs []wire.Run
 	var next, high uint64
 	return s.later(corr, func(ctx context.Context) (err error) {
-		if (read == wire.ReadLinearizable || p.High() <= max(least, from)) && p.MayLag() {
+		if (read == wire.ReadLinearizable || p.High() <= max(minOffset, from)) && p.MayLag() {
 			if err := p.Confirm(ctx); err != nil {
 				return err
 			}
 		}
-		if err := s.server.Memory.LargeOut.Read(ctx, func(largest int) (err error) {
-			what.Largest = largest
-			runs, next, high, err = p.Newest(from, what)
+		err = s.server.Memory.LargeOut.Read(ctx, func(largest int) (err error) {
+			listing.Largest = largest
+			runs, next, high, err = p.Newest(from, listing)
 			return err
-		}); err != nil {
+		})
+		if err != nil {
 			return err
 		}
-		if from > high || read == wire.ReadMinOffset && high <= least {
-			return &wire.Error{Code: wire.CodeOffsetRange, Value: high, About: p.About(wire.DetailBeyondEnd),
-				Message: fmt.Sprintf("offset %d is above the high watermark %d", max(from, least), high)}
+		if from > high || (read == wire.ReadMinOffset && high <= minOffset) {
+			return &wire.Error{
+				Code:    wire.CodeOffsetRange,
+				Value:   high,
+				About:   p.About(wire.DetailBeyondEnd),
+				Message: fmt.Sprintf("offset %d is above the high watermark %d", max(from, minOffset), high),
+			}
 		}
 		return nil
 	}, func() {
-		if err := s.authorize(auth.Read, "", named); err != nil { // the rules may have changed
+		if err := s.authorize(auth.Read, "", filter); err != nil { // the ACLs may have changed
 			s.refuseRequest(corr, err)
 			return
 		}
-		if what.Subjects != nil && subjects.outdated() {
+		if listing.Subjects != nil && subjects.outdated() {
 			s.refuseRequest(corr, errRulesChanged)
 			return
 		}
-		h := wire.RecordsHeader{Stream: p.Stream().ID, Partition: p.Number, LogStart: p.Start(), HighWatermark: high,
-			First: min(from, next), Next: next}
+		h := wire.RecordsHeader{
+			Stream:        p.Stream().ID,
+			Partition:     p.Number,
+			LogStart:      p.Start(),
+			HighWatermark: high,
+			First:         min(from, next),
+			Next:          next,
+		}
 		all := make([]*wire.Run, len(runs))
 		for i := range runs {
 			all[i] = &runs[i]
@@ -146,8 +179,11 @@ func (s *session) fetchNewest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 	})
 }
 
-var errRulesChanged = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable,
-	Message: "the ACLs have changed while the node listed the keys: try again"}
+var errRulesChanged = &wire.Error{
+	Code:    wire.CodeOverloaded,
+	Bits:    wire.ErrorRetriable,
+	Message: "the ACLs have changed while the node listed the keys: try again",
+}
 
 // sendRuns answers with a RECORDS frame, and counts it for the client.
 func (s *session) sendRuns(corr uint32, p *replica.Partition, h *wire.RecordsHeader, runs []*wire.Run) {
@@ -182,5 +218,5 @@ func (s *session) sendRuns(corr uint32, p *replica.Partition, h *wire.RecordsHea
 	}
 }
 
-// frameHead is more than a RECORDS frame has besides its runs.
+// frameHead is an upper bound for the bytes of a RECORDS frame besides its runs.
 const frameHead = 100

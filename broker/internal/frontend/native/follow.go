@@ -7,22 +7,24 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// maxRemembered bounds the partitions in resumeAt, for all subscriptions of a connection. In others a subscription begins at the first
-// record.
+// This file keeps subscriptions up to date when partitions start, move or are deleted.
+
+// maxRemembered bounds the partitions in resumeAt, over all subscriptions of a connection. In a partition that is not
+// remembered, a subscription begins at the first record.
 const maxRemembered = 4096
 
-// announceIncomplete tells a client that subscribes to a stream that this node lacks partitions of it. If the client cannot read them from
-// other nodes, its subscription ends.
+// announceIncomplete tells a client that subscribes to a stream that this node lacks partitions of it. If the client
+// cannot read them from other nodes, its subscription ends.
 func (s *session) announceIncomplete(st *catalog.Stream) {
-	told := false
+	notified := false
 	for sub := range s.subscriptions {
 		switch {
 		case sub.fixed || !env.Overlaps(st, sub.pattern):
 		case !s.knowsReplicas():
 			s.finish(sub.corr)
 			s.refuseRequest(sub.corr, errIncomplete(st))
-		case !told:
-			told = true
+		case !notified:
+			notified = true
 			s.topology(0, s.server.Catalog.State(), []*catalog.Stream{st})
 		}
 	}
@@ -49,21 +51,23 @@ func (s *session) follow(parts []*replica.Partition) {
 		if !env.Overlaps(st, sub.pattern) {
 			continue
 		}
-		// One filter serves all partitions: AllSubjects of a stream only grows, and all partitions take over a change together.
+		// One filter serves all partitions: AllSubjects of a stream only grows, and all partitions take
+		// over a change together.
 		filter := filterFor(sub.pattern, st, parts[0].Upcoming.Load())
 		for _, p := range parts {
 			key := replica.Key{Stream: st.ID, Number: p.Number}
-			if c := sub.cursors[key]; c != nil && c.beyondEnd() { // a restore has ended: the next SUBSCRIBE asks the leader where
+			// A restore has ended below the cursor. The client subscribes again, and the leader decides where it begins.
+			if c := sub.cursors[key]; c != nil && c.beyondEnd() {
 				s.finish(sub.corr)
 				s.refuseRequest(sub.corr, p.NotLeader())
 				break
 			}
-			if _, left := sub.resumeAt[key]; sub.fixed && !left || p.Joining.Load() {
+			if _, remembered := sub.resumeAt[key]; (sub.fixed && !remembered) || p.Joining.Load() {
 				continue
 			}
 			if _, ok := sub.cursors[key]; !ok {
-				if err := s.roomForCursors(sub.pattern, 1); err != nil {
-					s.refuse(sub.corr, err) // the subscription goes on with the partitions that it has
+				if err := s.checkCursorLimit(sub.pattern, 1); err != nil {
+					s.refuse(sub.corr, err) // the subscription continues with the partitions that it has
 					break
 				}
 				sub.attach(key, p, filter, sub.startIn(key, p))
@@ -72,8 +76,8 @@ func (s *session) follow(parts []*replica.Partition) {
 	}
 }
 
-// startIn returns where the subscription begins in a partition that has started. If the stream was deleted meanwhile, that is where the
-// subscription stood.
+// startIn returns where the subscription begins in a partition that has started: at the first record or, if the stream
+// was deleted and undeleted, at the offset that the subscription had reached.
 func (sub *subscription) startIn(key replica.Key, p *replica.Partition) wire.Start {
 	start, ok := sub.resumeAt[key]
 	if !ok {
@@ -87,7 +91,7 @@ func (sub *subscription) startIn(key replica.Key, p *replica.Partition) wire.Sta
 	return start
 }
 
-// remember notes where the subscription goes on in a partition that does not exist at present.
+// remember notes where the subscription continues in a partition that does not exist now.
 func (sub *subscription) remember(key replica.Key, start wire.Start) {
 	if _, known := sub.resumeAt[key]; !known {
 		if sub.session.remembered >= maxRemembered {
@@ -101,8 +105,8 @@ func (sub *subscription) remember(key replica.Key, start wire.Start) {
 	sub.resumeAt[key] = start
 }
 
-// purged forgets a stream that cannot be undeleted.
-func (s *session) purged(stream uint64) {
+// forgetPurged drops the remembered offsets in a stream that cannot be undeleted any more.
+func (s *session) forgetPurged(stream uint64) {
 	if s.remembered == 0 {
 		return
 	}
@@ -116,27 +120,29 @@ func (s *session) purged(stream uint64) {
 	}
 }
 
-// forget ends the cursors in partitions that are closing, and tells the client of each stream once. The subscription goes on with the other
-// partitions.
+// forget ends the cursors in partitions that are closing, and tells the client of each stream once. The subscription
+// continues with the other partitions.
 func (sub *subscription) forget(gone map[*replica.Partition]bool) {
-	told := make(map[uint64]bool)
+	notified := make(map[uint64]bool)
 	for key, c := range sub.cursors {
 		if !gone[c.part] {
 			continue
 		}
 		sub.remember(key, c.resumeStart())
 		sub.detach(key, c)
-		if !told[key.Stream] {
-			told[key.Stream] = true
-			sub.session.refuse(sub.corr, catalog.UnknownStream(c.part.Stream().Name, "was deleted; the subscription continues with the other streams that its filter matches"))
+		if !notified[key.Stream] {
+			notified[key.Stream] = true
+			sub.session.refuse(sub.corr, catalog.UnknownStream(c.part.Stream().Name,
+				"was deleted; the subscription continues with the other streams that its filter matches"))
 		}
 	}
-	sub.tidy()
+	sub.dropEndedCursors()
 }
 
-// forget ends the cursors in partitions that are closing. Producers let go of the partitions, and their next batch is refused.
+// forget ends the conversations in partitions that are closing. Producers stay open but release the partitions, and
+// their next batch is refused.
 func (s *session) forget(gone map[*replica.Partition]bool) {
-	s.sendOn(gone)
+	s.endMovedSubscriptions(gone)
 	for corr, conv := range s.conversations {
 		switch conv := conv.(type) {
 		case *subscription:
@@ -158,11 +164,13 @@ func (s *session) forget(gone map[*replica.Partition]bool) {
 	}
 }
 
-// narrow gives a filter to cursors that have none, if the stream is about to capture subjects that their subscription does not match.
-func (s *session) narrow(parts []*replica.Partition, st *catalog.Stream) {
+// addFilters gives a filter to cursors that have none, if the stream is about to capture subjects that their
+// subscription does not match.
+func (s *session) addFilters(parts []*replica.Partition, st *catalog.Stream) {
 	s.recheckFetches(parts, st)
 	for sub := range s.subscriptions {
-		if len(sub.cursors) == 0 || sub.bucket || env.Covers(st, sub.pattern) || !env.Overlaps(parts[0].Stream(), sub.pattern) {
+		if len(sub.cursors) == 0 || sub.bucket || env.Covers(st, sub.pattern) ||
+			!env.Overlaps(parts[0].Stream(), sub.pattern) {
 			continue // it reads none of the partitions, may see all their records, or has each of them checked
 		}
 		for _, p := range parts {
@@ -171,31 +179,32 @@ func (s *session) narrow(parts []*replica.Partition, st *catalog.Stream) {
 			if c == nil || c.filter != "" {
 				continue
 			}
-			// A reader goroutine may be using the cursor, so another cursor goes on from the same place.
+			// A reader goroutine may be using the cursor, so another cursor continues from the same place.
 			place := c.resumeStart()
 			sub.detach(key, c)
 			sub.attach(key, p, sub.pattern, place)
 		}
-		sub.tidy()
+		sub.dropEndedCursors()
 	}
 }
 
-// subscribeAgain has a client that subscribes to the stream of a new replica subscribe again, because it read the partition from another node
-// until now. Only the client knows where it stands there.
+// subscribeAgain ends the subscriptions that match the stream of a new local replica, so that the client subscribes
+// again. The client has read that partition from another node so far, and only the client knows its offset.
 func (s *session) subscribeAgain(p *replica.Partition) {
 	st := p.Stream()
 	for sub := range s.subscriptions {
-		if _, reads := sub.cursors[replica.Key{Stream: st.ID, Number: p.Number}]; !reads && !sub.fixed && env.Overlaps(st, sub.pattern) {
+		_, reads := sub.cursors[replica.Key{Stream: st.ID, Number: p.Number}]
+		if !reads && !sub.fixed && env.Overlaps(st, sub.pattern) {
 			s.finish(sub.corr)
 			s.refuseRequest(sub.corr, p.NotLeader())
 		}
 	}
 }
 
-// sendOn ends the conversations of a session that read partitions which have moved to other nodes. The client subscribes again, where it
-// stands, and first learns where they are now.
-func (s *session) sendOn(gone map[*replica.Partition]bool) {
-	told := make(map[uint64]bool)
+// endMovedSubscriptions ends the subscriptions that read partitions which have moved to other nodes. It first sends the
+// new topology, so that the client can subscribe there at its current offsets.
+func (s *session) endMovedSubscriptions(gone map[*replica.Partition]bool) {
+	notified := make(map[uint64]bool)
 	for sub := range s.subscriptions {
 		var moved *replica.Partition
 		for _, c := range sub.cursors {
@@ -208,8 +217,8 @@ func (s *session) sendOn(gone map[*replica.Partition]bool) {
 			continue
 		}
 		state := s.server.Catalog.State()
-		if st := state.Streams[moved.Stream().ID]; st != nil && s.knowsReplicas() && !told[st.ID] {
-			told[st.ID] = true
+		if st := state.Streams[moved.Stream().ID]; st != nil && s.knowsReplicas() && !notified[st.ID] {
+			notified[st.ID] = true
 			s.topology(0, state, []*catalog.Stream{st})
 		}
 		s.finish(sub.corr)

@@ -20,8 +20,9 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// detach makes a connection from c that is independent of gnet. The caller closes c next. It runs on c's loop.
-func (srv *Server) detach(c gnet.Conn, first []byte, speaks *atomic.Int64) (net.Conn, error) {
+// detach takes a connection out of gnet: it returns a net.Conn for the same socket, whose first read returns the bytes
+// in first. openConns counts that connection while it is open. detach runs on c's loop, and the caller closes c next.
+func (srv *Server) detach(c gnet.Conn, first []byte, openConns *atomic.Int64) (net.Conn, error) {
 	if c.OutboundBuffered() != 0 {
 		return nil, errors.New("the node has already written to it")
 	}
@@ -34,7 +35,8 @@ func (srv *Server) detach(c gnet.Conn, first []byte, speaks *atomic.Int64) (net.
 	if a := c.RemoteAddr(); a != nil {
 		remote = a
 	}
-	return srv.port.NewDetached(nc, bytes.Clone(first), remote, access.Anonymous(remote), speaks), nil // gnet's connection is subtracted when it closes
+	// The count of connections loses gnet's connection when the caller closes it.
+	return srv.port.NewDetached(nc, bytes.Clone(first), remote, access.Anonymous(remote), openConns), nil
 }
 
 // handOver detaches the session's connection and gives it to the server behind h. The session ends.
@@ -51,9 +53,11 @@ func (s *session) handOver(h *port.Handoff) {
 	s.hangUp() // if the connection was detached, this closes only gnet's descriptor
 }
 
-// foreign ends a connection that speaks no protocol of this port. A client that begins with TLS learns that the node has none.
-func (s *session) foreign(b []byte) {
-	if b[0] == 0x16 && s.secured == nil { // the first record of a TLS handshake
+// rejectForeign ends a connection that speaks no protocol of this port. A client that begins with TLS
+// learns that the node has none.
+func (s *session) rejectForeign(b []byte) {
+	const tlsHandshakeRecord = 0x16
+	if b[0] == tlsHandshakeRecord && s.secured == nil {
 		const why = "a client wants TLS, and this node has no certificates"
 		s.log.Info(why)
 		s.server.Failures.Add(failures.Refusal("", &s.identity, "", wire.CodeUnsupported.String(), why, wire.About{}))
@@ -65,8 +69,8 @@ func (s *session) foreign(b []byte) {
 	s.closeAfterOutput()
 }
 
-// peer serves the HELLO of another node. It removes the connection from its event loop, and gives it to package peer.
-func (s *session) peer(h *wire.Hello) error {
+// acceptPeer serves the HELLO of another node. It removes the connection from its event loop, and gives it to package peer.
+func (s *session) acceptPeer(h *wire.Hello) error {
 	srv := s.server
 	if srv.Certs != nil {
 		return peer.ErrNotPeer
@@ -78,7 +82,10 @@ func (s *session) peer(h *wire.Hello) error {
 		return peer.ErrNoPeers
 	}
 	if h.Mechanism != peer.SecretMechanism {
-		return &wire.Error{Code: wire.CodeAuth, Message: fmt.Sprintf("nodes prove the cluster's secret by %s, not by %q", peer.SecretMechanism, h.Mechanism)}
+		return &wire.Error{
+			Code:    wire.CodeAuth,
+			Message: fmt.Sprintf("nodes prove the cluster's secret by %s, not by %q", peer.SecretMechanism, h.Mechanism),
+		}
 	}
 	c, err := srv.detach(s.conn, nil, &srv.peers.Open) // the other node sends nothing after HELLO until it has an answer
 	if err != nil {

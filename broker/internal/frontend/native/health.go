@@ -8,10 +8,10 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// TellHealth tells the clients which nodes are sick. It does not block.
-func (srv *Server) TellHealth() { srv.eachSession((*session).tellHealth) }
+// TellHealth sends a HEALTH frame to the clients, which lists the unhealthy nodes. It does not block.
+func (srv *Server) TellHealth() { srv.eachSession((*session).sendHealth) }
 
-func (s *session) tellHealth() {
+func (s *session) sendHealth() {
 	if s.state != stateReady || s.features&wire.FeatureHealth == 0 {
 		return
 	}

@@ -10,48 +10,49 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// inbound is what a session knows of the bytes that gnet keeps for it because they are not served yet.
+// inbound is a session's state for the bytes that have arrived in gnet's buffer and are not served yet.
 type inbound struct {
-	need    int   // bytes that must have arrived before decoding goes on
-	costly  bool  // the last frame may have taken long: the next one waits if the turn is over
-	gaveWay bool  // the session waits for its next turn: resume will be called
-	asked   int   // requests served since waiting was set
-	waiting int   // bytes that had arrived then and are not served yet: the client sent them without the answers to these requests
-	partial int64 // bytes of this session in Env.Inbound
-	ignored int64 // bytes that came after the connection was refused
+	need              int   // bytes that must have arrived before decoding continues
+	costly            bool  // the last frame may have taken long: the next one waits if the turn is over
+	yielded           bool  // the session waits for its next turn: resume will be called
+	pipelinedRequests int   // requests served since pipelinedBytes was set; MaxRequests limits them
+	pipelinedBytes    int   // unserved bytes that the client has sent without waiting for the answers to those requests
+	partial           int64 // bytes of this session in Env.Inbound
+	ignored           int64 // bytes that came after the connection was refused
 
 	hadAck   bool  // the node has acked a batch of this session, so it may use the reserve
 	reserved int64 // bytes of this session in Env.InboundReserve
 }
 
 const (
-	// peekBytes is how much of what has arrived is looked at together, unless a frame is larger: gnet copies what wraps around the end of
-	// its buffer, and a turn may serve one frame of it.
+	// peekBytes is how many buffered bytes the session decodes at a time, unless a frame is larger. It is small because
+	// gnet copies data that wraps around the end of its ring buffer, and a turn may serve only one frame of the copy.
 	peekBytes = 64 << 10
-	// waitBytes is how much may wait for the session's next turn. gnet reads on whether or not the session serves, so a session with more
-	// goes on serving: then the client is slowed down by TCP.
+	// waitBytes is how many bytes may wait for the session's next turn. gnet keeps reading while the session waits.
+	// So a session with more bytes does not yield, and TCP slows its client down.
 	waitBytes = 1 << 20
 )
 
-// traffic serves what has arrived. It must serve every whole frame, or give way: gnet does not call again for the same bytes.
-func (s *session) traffic() {
+// serveInbound serves the frames that have arrived. It must serve every complete frame or yield, because gnet does not
+// call again for the same bytes.
+func (s *session) serveInbound() {
 	s.endIfRevoked()
 	if s.state >= stateClosing {
 		s.discard()
 		return
 	}
-	s.heard = s.loop.began
+	s.lastHeard = s.loop.began
 	s.costly = false // every turn serves a frame, however late it begins
 	moved := false
 	for s.state < stateClosing {
-		has := s.conn.InboundBuffered()
-		if has < s.need {
+		buffered := s.conn.InboundBuffered()
+		if buffered < s.need {
 			break // spares gnet putting a large frame together at each of its pieces; resume may find nothing
 		}
-		buf, _ := s.conn.Peek(min(has, max(s.need, peekBytes)))
+		buf, _ := s.conn.Peek(min(buffered, max(s.need, peekBytes)))
 		used, over := s.serve(buf)
 		if s.state == stateClosed {
-			return // gnet has let go of the bytes
+			return // gnet has released the bytes
 		}
 		if used > 0 { // gnet takes 0 for everything
 			_, _ = s.conn.Discard(used)
@@ -59,10 +60,10 @@ func (s *session) traffic() {
 			s.progress.consumed += int64(used)
 		}
 		if over {
-			s.giveWay()
+			s.yield()
 			break
 		}
-		if used == 0 && len(buf) == has {
+		if used == 0 && len(buf) == buffered {
 			break
 		}
 	}
@@ -70,7 +71,7 @@ func (s *session) traffic() {
 		s.discard()
 		return
 	}
-	s.progress.arrived(s.conn.InboundBuffered() > 0 && !s.gaveWay, moved, s.heard)
+	s.progress.noteArrival(s.conn.InboundBuffered() > 0 && !s.yielded, moved, s.lastHeard)
 	s.reassure()
 	s.countPartial()
 }
@@ -78,7 +79,7 @@ func (s *session) traffic() {
 // serve serves the whole frames in buf, until the turn is over, and returns how many bytes they had.
 func (s *session) serve(buf []byte) (used int, over bool) {
 	for s.state < stateClosing {
-		if s.costly && s.loop.over() && used < s.conn.InboundBuffered() && s.mayWait() {
+		if s.costly && s.loop.turnOver() && used < s.conn.InboundBuffered() && s.mayWait() {
 			return used, true
 		}
 		s.costly = false
@@ -91,35 +92,36 @@ func (s *session) serve(buf []byte) (used int, over bool) {
 			break
 		}
 		used += n
-		s.waiting -= n
-		if s.waiting <= 0 && s.state < stateClosing {
-			s.asked, s.waiting = 0, s.conn.InboundBuffered()-used
+		s.pipelinedBytes -= n
+		if s.pipelinedBytes <= 0 && s.state < stateClosing {
+			s.pipelinedRequests = 0
+			s.pipelinedBytes = s.conn.InboundBuffered() - used
 		}
 	}
 	return used, false
 }
 
-// mayWait reports whether there is room to keep what has arrived until the next turn. Half of the node's memory for it stays free for
-// unfinished frames, which cannot be served.
+// mayWait reports whether there is room to keep what has arrived until the next turn. Half of the node's memory for it
+// stays free for unfinished frames, which cannot be served.
 func (s *session) mayWait() bool {
-	has := int64(s.conn.InboundBuffered())
-	return has < waitBytes && s.server.Inbound.Load()-s.partial+has <= s.server.Config().InboundMemory/2
+	buffered := int64(s.conn.InboundBuffered())
+	return buffered < waitBytes && s.server.Inbound.Load()-s.partial+buffered <= s.server.Config().InboundMemory/2
 }
 
-// giveWay lets the other connections of the loop have their turn. Then resume goes on with what has arrived.
-func (s *session) giveWay() {
-	if !s.gaveWay {
-		s.gaveWay = true
+// yield lets the loop serve its other connections. Afterwards resume serves the rest of what has arrived.
+func (s *session) yield() {
+	if !s.yielded {
+		s.yielded = true
 		s.loop.yield(s.resume)
 	}
 }
 
 func (s *session) resume() {
 	defer s.contain()
-	s.gaveWay = false
+	s.yielded = false
 	if s.state != stateClosed {
 		s.need = 1
-		s.traffic()
+		s.serveInbound()
 	}
 }
 
@@ -154,19 +156,26 @@ func (s *session) step(b []byte) (n int, err error) {
 	return n, s.frame(f)
 }
 
-// countPartial brings the node's count of bytes that wait to be served up to date with this session's. It ends the session if they are too
-// many and this session has a large part of them, unless that fits into the reserve.
+// countPartial updates the node's count of unserved inbound bytes with this session's. It ends the session if the count
+// exceeds the limit and this session holds a large part of it, unless that part fits into the reserve.
 func (s *session) countPartial() {
 	s.leaveReserve()
 	now := int64(s.conn.InboundBuffered())
 	total := s.server.Inbound.Add(now - s.partial)
 	s.partial = now
-	if limit := s.server.Config().InboundMemory; total > limit && now > s.server.Config().SmallPart() && s.state < stateClosing {
+	limit := s.server.Config().InboundMemory
+	if total > limit && now > s.server.Config().SmallPart() && s.state < stateClosing {
 		if s.enterReserve() {
 			return
 		}
-		s.fatal(&wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Value: uint64(limit),
-			Message: fmt.Sprintf("%d bytes of incomplete frames wait in this node, limit %d: connect again and send them without pauses", total, limit)})
+		s.fatal(&wire.Error{
+			Code:       wire.CodeOverloaded,
+			Bits:       wire.ErrorRetriable,
+			RetryAfter: time.Second,
+			Value:      uint64(limit),
+			Message: fmt.Sprintf("%d bytes of incomplete frames wait in this node, limit %d: connect again and send them without pauses",
+				total, limit),
+		})
 	}
 }
 
@@ -199,15 +208,16 @@ func (s *session) discard() {
 	n, _ := s.conn.Discard(-1)
 	s.countPartial()
 	s.ignored += int64(n)
-	if s.ignored > s.mostIgnored() {
+	if s.ignored > s.discardLimit() {
 		s.drop(env.ClosedUnsent, "connection closed: the client keeps sending after it was refused")
 	}
 }
 
-// mostIgnored is how many bytes a client may send after it was refused: twice what a producer may have in flight, at least 8 MiB.
-func (s *session) mostIgnored() int64 { return max(2*s.inFlightLimit(), 8<<20) + int64(s.missing) }
+// discardLimit is how many bytes a client may send after it was refused: twice what a producer may have
+// in flight, at least 8 MiB.
+func (s *session) discardLimit() int64 { return max(2*s.inFlightLimit(), 8<<20) + int64(s.missing) }
 
-// frameSize is how many bytes the frame that begins in b needs, as far as b tells.
+// frameSize returns the size of the frame that begins in b, or the size of its length field if b is shorter than that.
 func frameSize(b []byte) int {
 	if len(b) < 4 {
 		return 4 // enough to refuse a length

@@ -6,25 +6,27 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// reassureAfter is how long bytes may arrive from a client before the node sends something.
+// reassureAfter is how long a client may keep sending before the node sends something back.
 const reassureAfter = 500 * time.Millisecond
 
 func (s *session) knowsLinks() bool { return s.features&wire.FeatureLinks != 0 }
 
-// reassure tells a client that its bytes arrive. On a narrow link, its PING can wait behind batches for minutes.
+// reassure sends an unsolicited PONG to a client that keeps sending but has received nothing for reassureAfter.
+// On a slow link, the client's PING can wait behind batches for minutes, and the client would think the node is dead.
 func (s *session) reassure() {
-	switch p := &s.progress; {
+	p := &s.progress
+	switch {
 	case !s.knowsLinks():
 	case p.written != p.writtenBefore:
 		p.writtenBefore = p.written
-		p.unanswered = s.heard
-	case s.heard.Sub(p.unanswered) >= reassureAfter && s.backlog() == 0:
+		p.unanswered = s.lastHeard
+	case s.lastHeard.Sub(p.unanswered) >= reassureAfter && s.backlog() == 0:
 		s.out = wire.Ping{}.AppendTo(s.output(), wire.OpPong, 0)
 	}
 }
 
-// pong serves a PONG, in which a client says how many bytes it has received. A proxy before a narrow link takes a large
-// piece and then nothing for minutes, so the socket does not show that the client reads.
+// pong serves a PONG, in which a client reports how many bytes it has received. The socket alone does not show that the
+// client reads: a proxy in front of a slow link accepts a large piece, and then nothing for minutes.
 func (s *session) pong(f wire.Frame) error {
 	var received wire.Ping
 	if err := received.Decode(f.Body); err != nil || !s.knowsLinks() {
@@ -38,8 +40,8 @@ func (s *session) pong(f wire.Frame) error {
 	return nil
 }
 
-// tellDistance sends DISTANCE if the value has changed by more than a quarter.
-func (p *producer) tellDistance() {
+// sendDistance sends the producer's current Distance in a DISTANCE frame, if it has changed by more than a quarter.
+func (p *producer) sendDistance() {
 	s := p.session
 	if !s.knowsLinks() {
 		return

@@ -17,7 +17,8 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 )
 
-// Loop is what one event loop owns. Only the loop's goroutine touches its fields and its sessions, except for the mailbox, which mu guards.
+// Loop is what one event loop owns. Only the loop's goroutine touches its fields and its sessions, except for the
+// mailbox, which mu guards.
 type Loop struct {
 	server    *Server
 	index     int
@@ -31,7 +32,7 @@ type Loop struct {
 	freeSize  int                   // their capacity in bytes
 	yielded   []func()              // functions that gave way to others, in order
 	resuming  bool                  // resume is scheduled
-	began     time.Time             // when the current turn began: see over
+	began     time.Time             // when the current turn began: see turnOver
 	filled    []*replica.Partition  // partitions with batches enqueued in this round
 	workspace engine.Workspace      // of its producers
 	sweeping  bool                  // a sweep is scheduled or under way
@@ -54,7 +55,13 @@ type Loop struct {
 }
 
 func newLoop(srv *Server, index int) *Loop {
-	return &Loop{server: srv, index: index, sessions: make(map[*session]struct{}), unsent: make(map[*session]struct{}), count: srv.Metrics.Loop(index)}
+	return &Loop{
+		server:   srv,
+		index:    index,
+		sessions: make(map[*session]struct{}),
+		unsent:   make(map[*session]struct{}),
+		count:    srv.Metrics.Loop(index),
+	}
 }
 
 // mailbox holds what other goroutines have posted to a loop.
@@ -84,19 +91,20 @@ func (l *Loop) post(f func()) {
 	l.wakeLocked()
 }
 
-// turn is how long a loop serves one connection, or its mailbox, before the others get their turn. It is enough for a thousand small
-// batches.
+// turn is how long a loop serves one connection, or its mailbox, before the others get their turn. It is
+// enough for a thousand small batches.
 const turn = 250 * time.Microsecond
 
-// over reports whether this turn has lasted long enough. The caller then yields with what is left. A turn that begins is not over, so every
-// turn gets something done.
-func (l *Loop) over() bool { return time.Since(l.began) > turn }
+// turnOver reports whether the current turn has lasted long enough. The caller then yields with its remaining work.
+// A turn that has just begun is not over, so every turn makes progress.
+func (l *Loop) turnOver() bool { return time.Since(l.began) > turn }
 
 // yield has the loop call f after it has served its other connections. All functions that yielded share one turn.
 func (l *Loop) yield(f func()) { l.yielded = append(l.yielded, f) }
 
-// resumeLater schedules resume. It is the last thing that the loop does before it returns to gnet. Another goroutine posts the call,
-// because gnet runs all posted calls, even those posted meanwhile, before it looks at its sockets again.
+// resumeLater schedules resume. It is the last thing that the loop does before it returns to gnet.
+// Another goroutine posts the call, because gnet runs all posted calls, even those posted meanwhile,
+// before it looks at its sockets again.
 func (l *Loop) resumeLater() {
 	if len(l.yielded) > 0 && !l.resuming {
 		l.resuming = true
@@ -108,7 +116,7 @@ func (l *Loop) resumeLater() {
 func (l *Loop) resume() {
 	l.resuming = false
 	l.began = time.Now()
-	for len(l.yielded) > 0 && !l.over() {
+	for len(l.yielded) > 0 && !l.turnOver() {
 		f := l.yielded[0]
 		l.yielded[0] = nil
 		l.yielded = l.yielded[1:]
@@ -135,8 +143,9 @@ func (l *Loop) wakeLocked() {
 	}
 }
 
-// wake has gnet call Run. A loop that is about to end is not woken: its sessions are closed, and nobody waits. To wake a loop, gnet writes
-// to a file descriptor, which it closes when the loop ends. After that the number may belong to a segment.
+// wake has gnet call Run. A loop that is about to end is not woken: its sessions are closed, and nobody
+// waits. To wake a loop, gnet writes to a file descriptor, which it closes when the loop ends. After that
+// the number may belong to a segment.
 func (l *Loop) wake(events gnet.EventLoop) {
 	l.ending.RLock()
 	defer l.ending.RUnlock()
@@ -165,12 +174,13 @@ func (l *Loop) serve(do func()) {
 
 // Run empties the mailbox, on the loop, and then waits for more work. It implements gnet.Runnable.
 func (l *Loop) Run(context.Context) error {
-	l.serve(l.empty)
+	l.serve(l.drainMailbox)
 	l.awaitWork()
 	return nil
 }
 
-func (l *Loop) empty() {
+// drainMailbox handles everything that other goroutines have posted, and then flushes the loop.
+func (l *Loop) drainMailbox() {
 	l.mu.Lock()
 	mail := l.mail
 	l.mail, l.spare = l.spare, mailbox{}
@@ -196,7 +206,7 @@ func (l *Loop) empty() {
 	}
 	l.flush()
 	l.mu.Lock()
-	l.spare = mailbox{mail.done[:0], mail.advanced[:0], mail.reads[:0], mail.calls[:0]}
+	l.spare = mailbox{done: mail.done[:0], advanced: mail.advanced[:0], reads: mail.reads[:0], calls: mail.calls[:0]}
 	l.mu.Unlock()
 }
 
@@ -227,6 +237,7 @@ func (l *Loop) flush() {
 // freeBytes bounds the output buffers that a loop keeps for reuse.
 const freeBytes = 8 << 20
 
+// buffer returns an empty output buffer, from the loop's pool if possible.
 func (l *Loop) buffer() []byte {
 	n := len(l.free)
 	if n == 0 {
@@ -239,6 +250,7 @@ func (l *Loop) buffer() []byte {
 	return b
 }
 
+// release returns an output buffer to the pool, unless the pool is full.
 func (l *Loop) release(b []byte) {
 	if b != nil && l.freeSize+cap(b) <= int(min(freeBytes, l.server.Config().OutboundMemory/8)) {
 		l.free = append(l.free, b[:0])
@@ -272,7 +284,7 @@ func (l *Loop) unpark() {
 	}
 	l.began = time.Now() // parked cursors have a turn of their own, however long the loop took until now
 	for i, s := range parked {
-		if l.over() {
+		if l.turnOver() {
 			l.parked = slices.Insert(l.parked, 0, parked[i:]...) // they come first in the next round
 			clear(parked[i:])
 			break
@@ -308,15 +320,15 @@ func (l *Loop) sweep() {
 	for s := range l.sessions {
 		l.unswept = append(l.unswept, s)
 	}
-	l.sweepOn()
+	l.continueSweep()
 }
 
-// sweepOn goes on with the sweep for one turn, as there may be thousands of connections.
-func (l *Loop) sweepOn() {
+// continueSweep continues with the sweep for one turn, as there may be thousands of connections.
+func (l *Loop) continueSweep() {
 	now := time.Now()
 	for len(l.unswept) > 0 {
-		if l.over() {
-			l.yield(l.sweepOn)
+		if l.turnOver() {
+			l.yield(l.continueSweep)
 			return
 		}
 		last := len(l.unswept) - 1
@@ -325,7 +337,7 @@ func (l *Loop) sweepOn() {
 		l.unswept = l.unswept[:last]
 		if s.state != stateClosed {
 			s.contained(func(s *session) {
-				s.account() // gnet goes on sending by itself and does not tell the session
+				s.account() // gnet continues sending by itself and does not tell the session
 				s.countState()
 				s.checkDeadlines(now)
 				s.checkAccess(now)

@@ -5,8 +5,11 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 )
 
-// manySwitches is how often publishes must switch partitions between two sweeps for a loop to use a socketwait.Wait. With 100 busy
-// partitions on three nodes, that saves a third of the latency. With one partition, its system calls would add 7%.
+// A loop normally waits for its sockets in gnet's epoll_wait. When it publishes to many partitions, it waits in Go's
+// poller instead (package socketwait), which avoids switches between threads. This file decides between the two.
+
+// manySwitches is how often publishes must switch partitions between two sweeps for a loop to use Go's poller. With 100
+// busy partitions on three nodes, that saves a third of the latency. With one partition, its system calls would add 7%.
 const manySwitches = 100
 
 // spread counts how often the publishes of a loop have switched partitions since the last sweep.
@@ -15,16 +18,18 @@ type spread struct {
 	switches int
 }
 
+// noteSpread counts a publish to p, and moves the loop to Go's poller after manySwitches switches.
 func (l *Loop) noteSpread(p *replica.Partition) {
 	if p == l.spread.last {
 		return
 	}
-	l.spread = spread{p, l.spread.switches + 1}
+	l.spread = spread{last: p, switches: l.spread.switches + 1}
 	if l.spread.switches == manySwitches {
 		l.joinPoller()
 	}
 }
 
+// resetSpread runs at each sweep. It moves the loop back to gnet's poller if there were few switches.
 func (l *Loop) resetSpread() {
 	if l.spread.switches < manySwitches {
 		l.leavePoller()
@@ -32,7 +37,8 @@ func (l *Loop) resetSpread() {
 	l.spread = spread{}
 }
 
-// joinPoller gives the loop a socketwait.Wait. If that fails, the loop is only slower, and tries again after the next sweep.
+// joinPoller gives the loop a socketwait.Wait. If that fails, the loop is only slower, and tries again
+// after the next sweep.
 func (l *Loop) joinPoller() {
 	l.ending.RLock()
 	defer l.ending.RUnlock()

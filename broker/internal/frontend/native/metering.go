@@ -11,63 +11,75 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// metering is what a session knows of its client's quotas.
+// metering is a session's state for its client's quotas.
 //
-// gnet reads whatever a client sends, and the client's pings and acks must not wait. So a batch that is above the rate waits in a queue of the
-// session. If too much waits, the node refuses batches, and the client sends them again after the others have their answers.
+// The node cannot throttle a client by not reading: gnet always reads, and the client's pings and acks must not wait.
+// So a batch above the rate waits in the session's queue. If the queue is full, the node refuses batches, and the client
+// sends them again after the queued ones are answered.
 type metering struct {
 	meter        *quota.Meter // nil for the gateway of NATS, which charges its clients itself
 	reads        *quota.Meter // meter, or nil if a gateway charges the reads and counts the subscriptions
 	disconnect   func()       // ends the count of the connection; nil for a gateway
 	chargesReads bool         // see port.Entrant
-	slowed       []slowed     // oldest first
-	told         wire.Rates   // in the last RATES
+	throttled    []throttled  // oldest first
+	sentRates    wire.Rates   // in the last RATES
 }
 
-// slowed is a PUBLISH or an ANNOUNCE that waits for the rate of a quota.
-type slowed struct {
+// throttled is a PUBLISH or an ANNOUNCE that waits for the rate of a quota.
+type throttled struct {
 	producer *producer
 	frame    wire.Frame
 	amount   amount
-	left     func() // gives its room back
+	release  func() // gives its room in the queue back
 }
 
-// amount is what a batch costs of the publish rates.
+// amount is what a batch is charged against the publish rates.
 type amount struct{ records, bytes int }
 
 // refund gives back the charge for a batch that the node does not store.
 func (s *session) refund(a amount) { s.meter.Charge(quota.Store, -a.records, -a.bytes) }
 
 // errSlowDown refuses a batch that has no room to wait.
-var errSlowDown = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: 100 * time.Millisecond,
-	Message: "this client publishes faster than its quota allows, and many batches wait: send this one again later; `tidewire quota ls` shows the quota"}
+var errSlowDown = &wire.Error{
+	Code:       wire.CodeOverloaded,
+	Bits:       wire.ErrorRetriable,
+	RetryAfter: 100 * time.Millisecond,
+	Message:    "this client publishes faster than its quota allows, and many batches wait: send this one again later; `tidewire quota ls` shows the quota",
+}
 
 // knowsRates reports whether the client takes RATES and pieces of batches, and can have a quota.
 func (s *session) knowsRates() bool { return s.meter != nil && s.features&wire.FeatureRates != 0 }
 
-// tellRates tells the client how fast it may publish, if that has changed or if this is the first time.
-func (s *session) tellRates(first bool) {
-	if r := s.meter.Rates(quota.Store); (first || r != s.told) && s.knowsRates() {
-		s.told = r
+// The arguments of sendRates.
+const (
+	always    = true
+	ifChanged = false
+)
+
+// sendRates tells the client how fast it may publish, if that has changed or if this is the first time.
+func (s *session) sendRates(first bool) {
+	if r := s.meter.Rates(quota.Store); (first || r != s.sentRates) && s.knowsRates() {
+		s.sentRates = r
 		s.out = r.AppendTo(s.output(), 0)
 	}
 }
 
-// slowDown has a batch wait if the client is above its rate, or if earlier batches wait. It returns false if the batch can be served now,
-// and has then charged it. A large batch is charged at its ANNOUNCE, so that others cannot pass during its upload.
-func (s *session) slowDown(p *producer, f wire.Frame, sequence uint64, a amount) bool {
-	if len(s.slowed) == 0 && s.meter.Take(quota.Store, a.records, a.bytes) == 0 {
+// throttle queues or refuses a batch if the client is above its rate, or if earlier batches wait. Otherwise it charges
+// the batch and returns false, and the caller serves the batch now. A large batch is charged at its ANNOUNCE, so that
+// other batches cannot overtake it during its upload.
+func (s *session) throttle(p *producer, f wire.Frame, sequence uint64, a amount) bool {
+	if len(s.throttled) == 0 && s.meter.Take(quota.Store, a.records, a.bytes) == 0 {
 		return false
 	}
 	size := int64(len(f.Body))
-	err := p.takes(size)
-	var left func()
+	err := p.checkInFlight(size)
+	var release func()
 	if err == nil {
 		// After a refusal, later batches of the producer would overtake the refused one.
 		p.overrun = p.overrun && p.waiting > 0
 		if !p.overrun {
-			left = s.roomToWait(size)
-			p.overrun = left == nil
+			release = s.reserveQueueRoom(size)
+			p.overrun = release == nil
 		}
 		if p.overrun {
 			err = errSlowDown
@@ -80,15 +92,16 @@ func (s *session) slowDown(p *producer, f wire.Frame, sequence uint64, a amount)
 	f.Body = bytes.Clone(f.Body)
 	s.inFlight += size
 	p.waiting++
-	s.slowed = append(s.slowed, slowed{p, f, a, left})
-	if len(s.slowed) == 1 {
-		s.serveSlowedAfter(s.meter.Delay(quota.Store))
+	s.throttled = append(s.throttled, throttled{producer: p, frame: f, amount: a, release: release})
+	if len(s.throttled) == 1 {
+		s.serveThrottledAfter(s.meter.Delay(quota.Store))
 	}
 	return true
 }
 
-// roomToWait counts a batch that waits, in the client's quotas and in the node's memory, until the caller calls left. left is nil if there is no room.
-func (s *session) roomToWait(size int64) (left func()) {
+// reserveQueueRoom counts a waiting batch in the client's quotas and in the node's memory, until the caller calls
+// release. It returns nil if there is no room.
+func (s *session) reserveQueueRoom(size int64) (release func()) {
 	memory := s.server.Memory.Transit.Open().For(s.identity.Name)
 	if !memory.TakeSpare(size) {
 		return nil
@@ -104,32 +117,33 @@ func (s *session) roomToWait(size int64) (left func()) {
 	}
 }
 
-func (s *session) serveSlowedAfter(delay time.Duration) {
-	time.AfterFunc(delay, func() { s.loop.post(func() { s.contained((*session).serveSlowed) }) })
+func (s *session) serveThrottledAfter(delay time.Duration) {
+	time.AfterFunc(delay, func() { s.loop.post(func() { s.contained((*session).serveThrottled) }) })
 }
 
-// serveSlowed serves the batches that wait, as far as the rate allows. It drops those of a connection or a producer that has ended.
-func (s *session) serveSlowed() {
-	for len(s.slowed) > 0 {
-		w := s.slowed[0]
+// serveThrottled serves the batches that wait, as far as the rate allows. It drops those of a connection
+// or a producer that has ended.
+func (s *session) serveThrottled() {
+	for len(s.throttled) > 0 {
+		w := s.throttled[0]
 		p := w.producer
 		open := s.state < stateClosing && s.conversations[p.corr] == conversation(p)
 		switch {
 		case !open:
 		case s.state == stateDraining:
 			s.meter.Charge(quota.Store, w.amount.records, w.amount.bytes) // its refusal refunds that
-		case s.loop.over():
-			s.serveSlowedAfter(0)
+		case s.loop.turnOver():
+			s.serveThrottledAfter(0)
 			return
 		default:
 			if delay := s.meter.Take(quota.Store, w.amount.records, w.amount.bytes); delay > 0 {
-				s.serveSlowedAfter(delay)
+				s.serveThrottledAfter(delay)
 				return
 			}
 		}
-		s.slowed[0] = slowed{}
-		s.slowed = s.slowed[1:]
-		w.left()
+		s.throttled[0] = throttled{}
+		s.throttled = s.throttled[1:]
+		w.release()
 		s.inFlight -= int64(len(w.frame.Body))
 		p.waiting--
 		if open {
@@ -137,8 +151,9 @@ func (s *session) serveSlowed() {
 			if s.state == stateDraining {
 				refusal = env.ErrDraining
 			}
-			if a := (wire.Announce{}); w.frame.Op == wire.OpAnnounce && a.Decode(w.frame.Body) == nil {
-				p.expect(a, p.open())
+			var a wire.Announce
+			if w.frame.Op == wire.OpAnnounce && a.Decode(w.frame.Body) == nil {
+				p.queueUpload(a, p.checkOpen())
 			} else {
 				b, conditions, _ := parsePublish(w.frame) // publish has parsed it before
 				p.store(&b, conditions, int64(len(w.frame.Body)), nil, refusal)
@@ -148,7 +163,7 @@ func (s *session) serveSlowed() {
 			}
 		}
 	}
-	s.slowed = nil
+	s.throttled = nil
 }
 
 // countRead counts records that the node sends to the client.
@@ -168,11 +183,12 @@ func (s *session) fetchLater(corr uint32, q wire.Fetch) error {
 	})
 }
 
-// converseCounted is converse for a conversation that counts as a subscription in the client's quotas, until it calls uncount.
-func (s *session) converseCounted(meter *quota.Meter, corr uint32, c conversation, uncount *func()) (err error) {
+// addCountedConversation registers a conversation and counts it as a subscription in the client's quotas.
+// It sets *uncount to the function that ends the count.
+func (s *session) addCountedConversation(meter *quota.Meter, corr uint32, c conversation, uncount *func()) (err error) {
 	*uncount, err = meter.Open(auth.Subscriptions)
 	if err == nil {
-		if err = s.converse(corr, c); err != nil {
+		if err = s.addConversation(corr, c); err != nil {
 			(*uncount)()
 		}
 	}

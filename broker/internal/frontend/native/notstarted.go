@@ -13,11 +13,14 @@ import (
 // waits until it has started. If the start fails, the clients go to other nodes.
 
 func errNotStarted(st *catalog.Stream) error {
-	return &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable,
-		Message: fmt.Sprintf("this node could not start its replicas of stream %q: ask another node", st.Name)}
+	return &wire.Error{
+		Code:    wire.CodeNotLeader,
+		Bits:    wire.ErrorRetriable,
+		Message: fmt.Sprintf("this node could not start its replicas of stream %q: ask another node", st.Name),
+	}
 }
 
-// notStarted returns the streams that a subscription meets and whose replicas here are not all open.
+// notStarted returns the streams that match a subscription and have a local replica that is not open.
 func (srv *Server) notStarted(q *wire.Subscribe) (found []*catalog.Stream) {
 	if len(q.Partitions) > 0 { // readable refuses those that are not open
 		return nil
@@ -41,7 +44,8 @@ func (srv *Server) startStreams(ctx context.Context, streams []*catalog.Stream) 
 	return nil
 }
 
-// endSubscriptionsTo ends the subscriptions that count on this node for all its replicas of a stream.
+// endSubscriptionsTo ends the subscriptions that match a stream which this node could not start.
+// Subscriptions that name their partitions continue.
 func (s *session) endSubscriptionsTo(st *catalog.Stream) {
 	for sub := range s.subscriptions {
 		if !sub.fixed && env.Overlaps(st, sub.pattern) {

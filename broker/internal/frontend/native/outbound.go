@@ -8,11 +8,11 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/sys"
 )
 
-// outbound is what a session knows of the bytes that go to its client.
+// outbound is a session's state for the bytes that it sends to its client.
 type outbound struct {
 	out       []byte       // not yet given to gnet
-	queue     trickleQueue // output before out that gnet gets later, because it has a large frame
-	touched   bool         // the session stands in loop.touched: flush will be called
+	queue     trickleQueue // output that precedes out; gnet gets it in pieces, because it has a large frame
+	touched   bool         // the session is listed in loop.touched, so flush will be called
 	final     int          // bytes of out up to the end of the error that ends the connection
 	accounted int64        // bytes of this session in Env.Outbound
 	fast      bool         // the client takes what is sent, so the kernel may buffer more for it
@@ -29,7 +29,7 @@ func (s *session) output() []byte {
 
 func (s *session) write(b []byte) { s.out = append(s.output(), b...) }
 
-// writeLarge adds a frame to the output, and takes it over, if the frame is large. It reports whether it was.
+// writeLarge takes ownership of a large frame and adds it to the output. For a small frame, it only returns false.
 func (s *session) writeLarge(frame []byte) bool {
 	if len(frame) < memory.LargeBytes {
 		return false
@@ -38,7 +38,7 @@ func (s *session) writeLarge(frame []byte) bool {
 	if s.state < stateClosing {
 		s.progress.written += int64(len(s.out) + len(frame))
 		s.queue.append(s.out)
-		s.queue.keep(frame, s.server.Memory.LargeOut.Hold(cap(frame)))
+		s.queue.appendLarge(frame, s.server.Memory.LargeOut.Hold(cap(frame)))
 		s.out = s.out[:0]
 	}
 	return true
@@ -52,9 +52,12 @@ func (s *session) trickle() {
 		if err != nil || s.state == stateClosed {
 			return
 		}
-		s.progress.written += int64(n - (before - s.queue.len()))
-		if s.loop.over() { // TLS adds bytes
-			s.loop.yield(func() { s.contained((*session).touch); s.loop.flush() })
+		s.progress.written += int64(n - (before - s.queue.len())) // the bytes that TLS has added
+		if s.loop.turnOver() {
+			s.loop.yield(func() {
+				s.contained((*session).touch)
+				s.loop.flush()
+			})
 			return
 		}
 	}
@@ -63,6 +66,7 @@ func (s *session) trickle() {
 	}
 }
 
+// touch has the loop flush the session at the end of this round.
 func (s *session) touch() {
 	if !s.touched {
 		s.touched = true
@@ -88,7 +92,8 @@ func (s *session) flush() {
 	s.flushAcks()
 	s.touched = false // flushAcks touches
 	if s.state >= stateClosing {
-		// Later answers are dropped: after a write to a client that has closed, TCP would discard the error that the client has yet to read.
+		// Later answers are dropped: after a write to a client that has closed, TCP would discard the
+		// error that the client has yet to read.
 		s.out = s.out[:s.final]
 		s.final = 0
 	}
@@ -98,18 +103,18 @@ func (s *session) flush() {
 			return
 		}
 		s.account()
-		if !s.fast && s.ahead() == readAhead {
+		if !s.fast && s.readAheadLimit() == readAhead {
 			s.fast = true
 			sys.LiftKernelLimit(s.conn.Fd())
 		}
-		if s.leavesMuch() {
+		if s.exceedsUnsentLimit() {
 			s.drop(env.ClosedUnsent, "connection closed: the client does not read its answers")
 			return
 		}
 	}
 	if s.state == stateClosing {
 		s.discard()
-		s.shut()
+		s.shutdownWrite()
 	}
 }
 
@@ -134,9 +139,10 @@ func (s *session) closeAfterOutput() {
 	s.touch()
 }
 
-// shut ends the node's direction once everything is sent, and leaves closing to the client or to checkDeadlines, which also calls it again.
-// If the node closed while the client's bytes still arrive, the connection would be reset, and the client could not read the error.
-func (s *session) shut() {
+// shutdownWrite closes the sending side once all output is sent. The client or checkDeadlines closes the connection later.
+// If the node closed it while the client still sends, TCP would reset it, and the client could not read the error.
+// checkDeadlines calls shutdownWrite again while output remains.
+func (s *session) shutdownWrite() {
 	if s.state != stateClosing || s.unsent() > 0 {
 		return
 	}
@@ -147,7 +153,7 @@ func (s *session) shut() {
 		}
 	}
 	s.state = stateShut
-	s.heard = time.Now()
+	s.lastHeard = time.Now()
 	if c, ok := s.conn.(interface{ CloseWrite() error }); ok { // a simulated socket has no descriptor
 		_ = c.CloseWrite()
 		return
@@ -155,8 +161,8 @@ func (s *session) shut() {
 	sys.ShutdownWrite(s.conn.Fd())
 }
 
-// lingering is how long a client may take to close after the node's direction has ended.
-const lingering = 2 * time.Second
+// lingerTimeout is how long a client may take to close after the node has closed its sending side.
+const lingerTimeout = 2 * time.Second
 
 // unsent is how many bytes of flushed output the client has not taken.
 func (s *session) unsent() int { return s.conn.OutboundBuffered() + s.queue.len() }
@@ -167,8 +173,8 @@ func (s *session) outboundBytes() int64 { return int64(s.backlog()-s.queue.large
 // backlog is the bytes of answers that the client has not taken.
 func (s *session) backlog() int { return len(s.out) + s.unsent() }
 
-// leavesMuch reports whether the client has left more than it may.
-func (s *session) leavesMuch() bool {
+// exceedsUnsentLimit reports whether the client has left more output unread than it may.
+func (s *session) exceedsUnsentLimit() bool {
 	return int64(s.unsent()-s.queue.largeLen()) > s.server.Config().MostUnsent(s.server.Outbound.Load())
 }
 
@@ -180,7 +186,7 @@ func (s *session) account() {
 	s.charge(s.outboundBytes())
 }
 
-// charge has Env.Outbound count so many bytes for this session.
+// charge sets this session's share of Env.Outbound to now bytes.
 func (s *session) charge(now int64) {
 	switch {
 	case now == s.accounted:

@@ -6,17 +6,18 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/consume/prefetch"
 )
 
-// reading is what a session knows of the cursors that read for its client.
+// reading is a session's state for the cursors that read for its client.
+// A cursor is parked while it waits for the client to read earlier output, or for memory.
 type reading struct {
 	credit     int64     // granted by the client and not yet used, over all subscriptions
 	held       int64     // bytes that reads under way may take
 	cursors    int       // of all subscriptions and members
 	members    int       // conversations that are members of consumers
-	remembered int       // partitions of deleted streams in which subscriptions remember where they stood
+	remembered int       // partitions of deleted streams for which subscriptions remember their offset
 	parked     []*cursor // wait for the client to read, or for memory
-	ended      int       // of parked, have ended meanwhile
-	unparking  bool      // the session stands in loop.parked
-	readsLarge bool      // a cursor reads a large entry, or waits for its memory: the others wait with theirs
+	ended      int       // cursors in parked that have ended meanwhile
+	unparking  bool      // the session is listed in loop.parked
+	readsLarge bool      // a cursor reads a large entry or waits for its memory; only one may do so at a time
 	budgets    prefetch.Budgets
 }
 
@@ -43,7 +44,7 @@ func (s *session) unpark() {
 		s.touch() // flush writes more of it
 	}
 	for range len(s.parked) {
-		if len(s.parked) == 0 || s.state >= stateClosing || s.loop.over() || !s.mayRead() {
+		if len(s.parked) == 0 || s.state >= stateClosing || s.loop.turnOver() || !s.mayRead() {
 			return
 		}
 		c := s.parked[0]
@@ -61,9 +62,9 @@ func (s *session) unpark() {
 	}
 }
 
-// unparked notes that a parked cursor has ended. Those are forgotten when they are many: a client that reads nothing may end subscriptions
-// again and again.
-func (s *session) unparked() {
+// noteParkedEnded counts a parked cursor that has ended, and removes such cursors from the list once they are many.
+// Otherwise a client that reads nothing could grow the list by ending subscriptions again and again.
+func (s *session) noteParkedEnded() {
 	s.ended++
 	if s.ended >= max(64, len(s.parked)/2) {
 		s.parked = slices.DeleteFunc(s.parked, func(c *cursor) bool { return c.state != cursorParked })

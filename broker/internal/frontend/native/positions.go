@@ -9,14 +9,15 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// positionsReader is what a member needs to read the partition that it owns. Only its session's loop uses it.
+// positionsReader is the state with which a member of a consumer group reads the partition that it owns.
+// Only its session's loop uses it.
 type positionsReader struct {
 	cursor   *cursor // nil while it does not own the partition
 	granted  uint64  // the offset at which it got the partition
 	reserved int64   // bytes that a read under way may return
 	starving bool    // the cursor waits for credit
 
-	recalled  bool
+	recalled  bool          // the node has asked the member to return the partition
 	rebalance time.Duration // how long another member waits for a recalled partition
 }
 
@@ -27,9 +28,10 @@ func (m *consumption) Grant(at uint64) { m.post(func() { m.begin(at) }) }
 func (m *consumption) begin(at uint64) {
 	s := m.session
 	s.out = wire.Ownership{Change: wire.OwnershipGranted, Offset: at}.AppendTo(s.output(), m.corr)
-	m.recalled, m.starving = false, false
+	m.recalled = false
+	m.starving = false
 	if start := m.part.Start(); at < start {
-		m.lose(consumers.Range{Start: at, End: start})
+		m.skipDeleted(consumers.Range{Start: at, End: start})
 		at = start
 	}
 	m.member.Skipped.Store(at)
@@ -40,9 +42,17 @@ func (m *consumption) begin(at uint64) {
 	}
 }
 
+// readFrom starts a cursor for the member at the given offset.
 func (m *consumption) readFrom(at uint64) {
 	s := m.session
-	c := &cursor{session: s, part: m.part, sink: m, corr: m.corr, filter: filterOf(m.member.Reads()), start: wire.Start{From: wire.FromOffset, Value: at}}
+	c := &cursor{
+		session: s,
+		part:    m.part,
+		sink:    m,
+		corr:    m.corr,
+		filter:  filterOf(m.member.Reads()),
+		start:   wire.Start{From: wire.FromOffset, Value: at},
+	}
 	if m.member.Share != nil {
 		c.sink = budgeted{m}
 	}
@@ -64,8 +74,8 @@ func (m *consumption) Recall() {
 	})
 }
 
-// lose gives up records that retention has deleted, and tells the client.
-func (m *consumption) lose(r consumers.Range) {
+// skipDeleted skips records that retention has deleted, and tells the client.
+func (m *consumption) skipDeleted(r consumers.Range) {
 	if notice := m.member.Lose(r); notice != nil {
 		m.session.out = notice.AppendFor(m.session.output(), m.corr, m.session.features)
 	}
@@ -83,7 +93,7 @@ func (m *consumption) stop() {
 	}
 }
 
-// ownership serves OWNERSHIP.
+// ownership serves OWNERSHIP, with which a member rewinds its cursor or returns its partition.
 func (s *session) ownership(f wire.Frame) error {
 	var o wire.Ownership
 	if err := o.Decode(f.Body); err != nil {
@@ -100,7 +110,11 @@ func (s *session) ownership(f wire.Frame) error {
 		return nil
 	}
 	if !ok || o.Change != wire.OwnershipReturned {
-		s.misplaced(f.Corr, &wire.Error{Code: wire.CodeState, Bits: wire.ErrorEndsCorr, Message: "OWNERSHIP: there is nothing to return"})
+		s.refuseMisplaced(f.Corr, &wire.Error{
+			Code:    wire.CodeState,
+			Bits:    wire.ErrorEndsCorr,
+			Message: "OWNERSHIP: there is nothing to return",
+		})
 		return nil
 	}
 	m.stop()
@@ -127,7 +141,7 @@ func (m *consumption) release(bytes int) { m.reserved -= int64(bytes) }
 // woken implements sink.
 func (m *consumption) woken() { m.feed() }
 
-// feed has the cursor go on after it got credit.
+// feed has the cursor continue after it got credit.
 func (m *consumption) feed() {
 	if c := m.cursor; c != nil && m.starving && c.state == cursorStarved && m.room() > 0 {
 		m.starving = false
@@ -155,12 +169,12 @@ func (m *consumption) caughtUp(c *cursor) bool {
 	return true
 }
 
-// failed implements sink. The client is told of records that cannot be read, and the cursor goes on after them.
+// failed implements sink. The client is told of records that cannot be read, and the cursor continues after them.
 func (m *consumption) failed(c *cursor, err error, passed bool) bool {
 	s := m.session
 	we := *s.server.WireError(env.Concerning(err, m.about))
 	gap := replica.Unread(err)
-	if gap.Why == replica.Damaged { // the next leader goes on with these records
+	if gap.Why == replica.Damaged { // the next leader continues with these records
 		m.part.YieldIfDamaged(err)
 		we = wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: we.Message}
 	}
@@ -170,7 +184,7 @@ func (m *consumption) failed(c *cursor, err error, passed bool) bool {
 	}
 	m.member.Sent.Store(max(m.member.Sent.Load(), c.next))
 	if gap.Why == replica.Deleted {
-		m.lose(consumers.Range{Start: gap.Start, End: gap.End})
+		m.skipDeleted(consumers.Range{Start: gap.Start, End: gap.End})
 	} else {
 		s.out = we.AppendFor(s.output(), m.corr, s.features)
 	}

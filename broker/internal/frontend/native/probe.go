@@ -7,17 +7,17 @@ import (
 )
 
 const (
-	// loopAnswer is how long an event loop may take to answer. A loop never does anything long.
-	loopAnswer = time.Second
-	// WriteStall is how long a write to a log may take before the node is not ready. During a write, Raft sends heartbeats for the same
-	// time (raft.GroupConfig.DiskStall).
+	// probeTimeout is how long an event loop may take to answer a probe. A healthy loop never blocks.
+	probeTimeout = time.Second
+	// WriteStall is how long a write to a log may take before the node is not ready. During a write, Raft sends
+	// heartbeats for the same time (raft.GroupConfig.DiskStall).
 	WriteStall = 5 * time.Second
 )
 
-// CheckLoops asks every event loop that has had a connection for an answer.
+// CheckLoops probes every event loop that has had a connection, and returns an error if one does not answer in time.
 func (srv *Server) CheckLoops() error {
-	late := time.NewTimer(loopAnswer)
-	defer late.Stop()
+	timeout := time.NewTimer(probeTimeout)
+	defer timeout.Stop()
 	var asked []*probe
 	for _, l := range srv.loops {
 		asked = append(asked, l.probe.ask(l))
@@ -30,26 +30,27 @@ func (srv *Server) CheckLoops() error {
 		}
 		select {
 		case <-b.answered:
-		case <-late.C:
+		case <-timeout.C:
 			return fmt.Errorf("event loop %d has not answered for %s", i, time.Since(b.sent).Round(time.Millisecond))
 		}
 	}
 	return nil
 }
 
-// loopProbe finds out whether a loop answers. Only one question is on its way at a time, so that they do not pile up in a loop that hangs.
+// loopProbe finds out whether a loop responds. Only one probe is pending at a time, so that probes do not pile up in a
+// loop that hangs.
 type loopProbe struct {
 	mu      sync.Mutex
-	pending *probe // the question on its way; nil: none
+	pending *probe // nil: none
 }
 
-// probe is a question to a loop.
+// probe is one call posted to a loop.
 type probe struct {
 	sent     time.Time
 	answered chan struct{} // closed when the loop has answered
 }
 
-// ask posts a question to the loop, unless one is on its way. A loop that has had no connection yet is not running, and counts as alive.
+// ask posts a probe to the loop, or returns the pending one. A loop that has had no connection yet counts as alive.
 func (h *loopProbe) ask(l *Loop) *probe {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -15,23 +15,24 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// producer is a Corr that OPEN bound to a partition. Only its session's loop touches it.
+// producer is the conversation that an OPEN frame binds to a partition. Only its session's loop touches it.
 type producer struct {
 	session *session
 	corr    uint32
 	*engine.Producer
 
-	closing bool    // CLOSE came: OK follows the last answer
-	waiting int     // batches not yet answered
-	overrun bool    // a batch had no room to wait for the rate of a quota
-	upload  *upload // nil: no batch is announced
-	ack     wire.Ack
-	gather  bool // ack holds a range that is not written yet
+	closing    bool    // CLOSE came: OK follows the last answer
+	waiting    int     // batches not yet answered
+	overrun    bool    // a batch had no room to wait for the rate of a quota
+	upload     *upload // nil: no batch is announced
+	ack        wire.Ack
+	ackPending bool // ack holds a range that is not written yet
 
 	distance time.Duration // in the last DISTANCE
 }
 
-// publication is one batch on its way to the log. It belongs to Raft from Enqueue until Raft calls committed, then to the loop.
+// publication is one batch on its way to the log. It belongs to Raft from Enqueue until Raft calls
+// committed, then to the loop.
 type publication struct {
 	engine.Batch
 	producer *producer
@@ -46,8 +47,8 @@ func (p *producer) contained(pub *publication) {
 	p.done(pub)
 }
 
-// done answers the batch. It runs on the loop. Ranges that continue each other are gathered in one ACK. It is written when the round ends,
-// or when the next range does not continue it.
+// done answers the batch. It runs on the loop. Ranges that continue each other are gathered in one ACK. It is written
+// when the round ends, or when the next range does not continue it.
 func (p *producer) done(pub *publication) {
 	s := p.session
 	pub.memory.Release()
@@ -57,14 +58,14 @@ func (p *producer) done(pub *publication) {
 	p.waiting--
 	p.count(pub)
 	if pub.Err != nil {
-		s.refund(amount{int(pub.Count), int(pub.bytes)})
+		s.refund(amount{records: int(pub.Count), bytes: int(pub.bytes)})
 	}
 	if s.state != stateClosed && s.conversations[p.corr] == conversation(p) {
 		if pub.Err != nil {
 			p.flushAck()
 			p.refuse(pub.Sequence, pub.Err)
 		} else {
-			p.acked(pub)
+			p.addAck(pub)
 		}
 	}
 	*pub = publication{}
@@ -86,34 +87,41 @@ func (p *producer) count(pub *publication) {
 	pub.span.Published(code, uint64(pub.Offset))
 }
 
-func (p *producer) acked(pub *publication) {
+// addAck adds a stored batch to the pending ACK if it continues that range. Otherwise it begins a new ACK.
+func (p *producer) addAck(pub *publication) {
 	p.session.hadAck = true
 	a := &p.ack
-	if p.gather && a.Sequence+a.Count == pub.Sequence && a.Offset+a.Count == uint64(pub.Offset) &&
+	if p.ackPending && a.Sequence+a.Count == pub.Sequence && a.Offset+a.Count == uint64(pub.Offset) &&
 		a.Epoch == uint64(pub.Term) && a.Quorum == pub.Quorum && a.Voters == pub.Voters {
 		a.Count += uint64(pub.Count)
 		return
 	}
 	p.flushAck()
-	*a = wire.Ack{Quorum: pub.Quorum, Voters: pub.Voters, Sequence: pub.Sequence, Count: uint64(pub.Count),
-		Offset: uint64(pub.Offset), Epoch: uint64(pub.Term)}
-	p.gather = true
+	*a = wire.Ack{
+		Quorum:   pub.Quorum,
+		Voters:   pub.Voters,
+		Sequence: pub.Sequence,
+		Count:    uint64(pub.Count),
+		Offset:   uint64(pub.Offset),
+		Epoch:    uint64(pub.Term),
+	}
+	p.ackPending = true
 	p.session.gathered = append(p.session.gathered, p)
 	p.session.touch()
 }
 
 // flushAck writes the gathered ACK, if there is one.
 func (p *producer) flushAck() {
-	if p.gather {
-		p.gather = false
-		p.tellDistance()
+	if p.ackPending {
+		p.ackPending = false
+		p.sendDistance()
 		p.session.out = p.ack.AppendTo(p.session.output(), p.corr)
 	}
 }
 
 // refuse answers the batch that begins at sequence with an error. The producer stays open.
 func (p *producer) refuse(sequence uint64, err error) {
-	if answer, are := p.Duplicates(err); are {
+	if answer, isDuplicate := p.Duplicates(err); isDuplicate {
 		answer.Sequence = sequence
 		p.session.out = answer.AppendTo(p.session.output(), p.corr)
 		return
@@ -150,7 +158,7 @@ func (p *producer) close() {
 	p.closing = true
 	if u := p.upload; u != nil {
 		p.dropUpload()
-		p.refuseBatch(u.Sequence, int64(u.BodyBytes), p.open())
+		p.refuseBatch(u.Sequence, int64(u.BodyBytes), p.checkOpen())
 	}
 	if p.waiting == 0 {
 		p.finish()
@@ -167,14 +175,17 @@ func (p *producer) finish() {
 	s.out = wire.AppendEmpty(s.output(), wire.OpOK, p.corr)
 }
 
-// producerOf returns the producer that a frame is for. If there is none, it tells the client. The connection goes on: a
+// producerOf returns the producer that a frame is for. If there is none, it tells the client. The connection continues: a
 // client may send batches before it has read that its OPEN was refused.
 func (s *session) producerOf(f wire.Frame) *producer {
 	if s.last == nil || s.lastCorr != f.Corr {
 		p, ok := s.conversations[f.Corr].(*producer)
 		if !ok {
-			s.misplaced(f.Corr, &wire.Error{Code: wire.CodeState, Bits: wire.ErrorEndsCorr,
-				Message: fmt.Sprintf("%s on Corr %d: no producer is open there", f.Op, f.Corr)})
+			s.refuseMisplaced(f.Corr, &wire.Error{
+				Code:    wire.CodeState,
+				Bits:    wire.ErrorEndsCorr,
+				Message: fmt.Sprintf("%s on Corr %d: no producer is open there", f.Op, f.Corr),
+			})
 			return nil
 		}
 		s.last = p
@@ -183,7 +194,8 @@ func (s *session) producerOf(f wire.Frame) *producer {
 	return s.last
 }
 
-// publish serves PUBLISH. An error that it returns ends the connection. An error that concerns only this batch is answered on the producer.
+// publish serves PUBLISH. An error that it returns ends the connection. An error that concerns only this batch is
+// answered on the producer.
 func (s *session) publish(f wire.Frame) error {
 	p := s.producerOf(f)
 	if p == nil {
@@ -198,14 +210,14 @@ func (s *session) publish(f wire.Frame) error {
 		return err
 	}
 	s.client.Published(int(b.Count), len(f.Body))
-	s.tellRates(false)
+	s.sendRates(ifChanged)
 	if size := int64(len(f.Body)); uploaded { // its ANNOUNCE has paid
 		u := p.takeUpload()
 		s.meter.Charge(quota.Store, int(b.Count)-1, len(f.Body)-int(u.BodyBytes))
-		p.store(&b, conditions, size, u, p.open())
+		p.store(&b, conditions, size, u, p.checkOpen())
 		p.RefundLarge() // unless the log has taken it
-	} else if !s.slowDown(p, f, b.Sequence, amount{int(b.Count), len(f.Body)}) {
-		p.store(&b, conditions, size, nil, p.takes(size))
+	} else if !s.throttle(p, f, b.Sequence, amount{records: int(b.Count), bytes: len(f.Body)}) {
+		p.store(&b, conditions, size, nil, p.checkInFlight(size))
 	}
 	return nil
 }
@@ -220,8 +232,8 @@ func (p *producer) refuseBatch(sequence uint64, size int64, err error) {
 	p.refuse(sequence, err)
 }
 
-// store sends a batch on its way to the log, unless the connection has a refusal for it, or the engine. The caller has charged
-// the quotas. u may be nil.
+// store appends a batch to the log. It refuses the batch instead if refusal is not nil, or if the engine does not admit
+// it. The caller has charged the quotas. u is the upload of a large batch, or nil.
 func (p *producer) store(b *wire.Batch, conditions *wire.Conditions, size int64, u *upload, refusal error) {
 	s := p.session
 	pub := s.server.publications.Get().(*publication)
@@ -236,7 +248,7 @@ func (p *producer) store(b *wire.Batch, conditions *wire.Conditions, size int64,
 		pub.memory.Release()
 		*pub = publication{}
 		s.server.publications.Put(pub)
-		s.refund(amount{int(b.Count), int(size)})
+		s.refund(amount{records: int(b.Count), bytes: int(size)})
 		p.refuseBatch(b.Sequence, size, refusal)
 		return
 	}
@@ -273,8 +285,8 @@ func parsePublish(f wire.Frame) (wire.Batch, *wire.Conditions, error) {
 	return b, &conditions, err
 }
 
-// open returns an error if the producer or its connection is about to end.
-func (p *producer) open() error {
+// checkOpen returns an error if the producer or its connection is about to end.
+func (p *producer) checkOpen() error {
 	switch {
 	case p.closing:
 		return &wire.Error{Code: wire.CodeState, Message: "PUBLISH after CLOSE"}
@@ -284,18 +296,28 @@ func (p *producer) open() error {
 	return nil
 }
 
-// takes returns an error unless the connection takes one more batch.
-func (p *producer) takes(size int64) error {
+// checkInFlight returns an error unless the producer is open and one more batch of this size fits the in-flight limits.
+func (p *producer) checkInFlight(size int64) error {
 	s := p.session
-	switch err := p.open(); {
+	switch err := p.checkOpen(); {
 	case err != nil:
 		return err
 	case p.waiting >= wire.MaxInFlightBatches:
-		return &wire.Error{Code: wire.CodeInFlight, Bits: wire.ErrorRetriable, Value: wire.MaxInFlightBatches,
-			Message: fmt.Sprintf("%d batches of this producer in flight, limit %d: wait for an ACK", p.waiting, wire.MaxInFlightBatches)}
+		return &wire.Error{
+			Code:  wire.CodeInFlight,
+			Bits:  wire.ErrorRetriable,
+			Value: wire.MaxInFlightBatches,
+			Message: fmt.Sprintf("%d batches of this producer in flight, limit %d: wait for an ACK", p.waiting,
+				wire.MaxInFlightBatches),
+		}
 	case s.inFlight+size > s.inFlightLimit():
-		return &wire.Error{Code: wire.CodeInFlight, Bits: wire.ErrorRetriable, Value: uint64(s.inFlightLimit()),
-			Message: fmt.Sprintf("%d bytes of batches in flight on this connection, limit %d: wait for an ACK", s.inFlight, s.inFlightLimit())}
+		return &wire.Error{
+			Code:  wire.CodeInFlight,
+			Bits:  wire.ErrorRetriable,
+			Value: uint64(s.inFlightLimit()),
+			Message: fmt.Sprintf("%d bytes of batches in flight on this connection, limit %d: wait for an ACK",
+				s.inFlight, s.inFlightLimit()),
+		}
 	}
 	return nil
 }
@@ -332,7 +354,7 @@ func (s *session) opened(p *producer) error {
 	if part := p.Partition(); part.Gone.Load() { // since a moment ago, and session.forget has not seen this producer
 		return s.server.replicas.GoneError(part)
 	}
-	if err := s.converse(p.corr, p); err != nil {
+	if err := s.addConversation(p.corr, p); err != nil {
 		return err
 	}
 	s.loop.count.Producers.Add(1)

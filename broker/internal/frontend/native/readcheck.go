@@ -8,8 +8,9 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// readCheck authorizes the records that a FETCH without a filter has found. Such a request needs the right to read the subjects of the stream,
-// as this node knows them. But a replica can get records with a new subject before its node learns of that subject from the catalog.
+// readCheck authorizes the records that a FETCH without a filter has found. Such a request needs the permission to read the
+// subjects of the stream, as this node knows them. But a replica can get records with a new subject before its node
+// learns of that subject from the catalog.
 //
 // A nil readCheck allows all records. Any goroutine may use a readCheck.
 type readCheck struct {
@@ -18,12 +19,13 @@ type readCheck struct {
 	allowed *catalog.Stream // the client may read its subjects
 }
 
-// batches returns an error if the client may not read a record of the batches. It opens only those with several subjects.
-func (r *readCheck) batches(rest []byte) error {
+// checkBatches returns an error if the client may not read a record of the batches.
+// It decodes the records only of batches that have several subjects.
+func (r *readCheck) checkBatches(rest []byte) error {
 	for r != nil && len(rest) > 0 {
 		b, err := wire.ParseBatch(rest)
 		if err == nil {
-			err = r.batch(&b)
+			err = r.checkBatch(&b)
 		}
 		if err != nil {
 			return err
@@ -33,19 +35,20 @@ func (r *readCheck) batches(rest []byte) error {
 	return nil
 }
 
-func (r *readCheck) batch(b *wire.Batch) error {
+func (r *readCheck) checkBatch(b *wire.Batch) error {
 	if !b.Mixed() {
-		return r.subject(b.Subject)
+		return r.checkSubject(b.Subject)
 	}
 	raw, err := b.Raw(nil)
 	it := b.Iterate(raw)
-	for rec := (wire.Record{}); err == nil && it.Next(&rec); {
-		err = r.subject(rec.Subject)
+	var rec wire.Record
+	for err == nil && it.Next(&rec) {
+		err = r.checkSubject(rec.Subject)
 	}
 	return err
 }
 
-func (r *readCheck) subject(subject []byte) error {
+func (r *readCheck) checkSubject(subject []byte) error {
 	if env.Matches(r.allowed.Subjects, subject) || env.Matches(r.allowed.Former, subject) {
 		return nil
 	}

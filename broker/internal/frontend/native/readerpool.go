@@ -5,11 +5,11 @@ import (
 )
 
 const (
-	readerCount = 8  // goroutines that read for cursors that have left the hot tail
-	tierReaders = 16 // cursors that can wait for the store at the same time
+	readerCount      = 8  // goroutines for cursors whose records are not in memory
+	storeReaderCount = 16 // goroutines for cursors that read from object storage
 )
 
-// readers runs cursors that have to read the disk. Each cursor stands in the queue at most once.
+// readers is a pool of goroutines that read the disk for cursors. Each cursor is in its queue at most once.
 type readers = workerPool[job]
 
 // job is one thing to do off the loops: move a cursor, or close a reader that holds a segment.

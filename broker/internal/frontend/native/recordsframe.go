@@ -9,8 +9,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// announceEvery is how many offsets may be filtered out before the client gets a RECORDS without records. That tells the client how far the
-// cursor is, so that it does not resume far behind.
+// announceEvery is how many offsets may be filtered out before the client gets a RECORDS without records. That tells
+// the client how far the cursor is, so that it does not resume far behind.
 const announceEvery = 1 << 16
 
 // recordsFrame describes the next RECORDS frame of a subscription, a fetch or a consumer group.
@@ -23,22 +23,23 @@ type recordsFrame struct {
 	next       uint64 // first offset not yet sent or filtered out
 	announced  uint64 // the next offset that the last RECORDS told the client
 	frameLimit int
-	large      bool // the client reads large batches
-	pieces     bool // the client takes pieces of batches
+	large      bool // the client supports large batches
+	pieces     bool // the client accepts a part of a batch, so that its read quota can pace a large batch
 	more       bool // another frame of the same answer follows
 	meter      *quota.Meter
 
-	end              uint64 // the offset after the frame; build may lower it
-	batches, records uint64 // that build has put into it
+	// build sets these fields.
+	end              uint64 // the offset after the frame; the caller sets it first, and build may lower it
+	batches, records uint64 // in the frame
 }
 
 // selects reports whether the client gets only some subjects.
 func (f *recordsFrame) selects() bool { return f.filter != "" || f.allows != nil }
 
-// cutNeeded reports whether a batch of the chunk has to be opened to find the records that the client may see. That is work for a reader
-// goroutine.
+// cutNeeded reports whether a batch of the chunk has to be opened to find the records that the client may see. That is
+// work for a reader goroutine.
 func (f *recordsFrame) cutNeeded(chunk replica.Chunk) bool {
-	if most, _ := f.piece(chunk); most > 0 {
+	if maxRecords, _ := f.piece(chunk); maxRecords > 0 {
 		return true
 	}
 	if !f.selects() && f.check == nil {
@@ -56,12 +57,13 @@ func (f *recordsFrame) cutNeeded(chunk replica.Chunk) bool {
 	return false
 }
 
-// build appends to dst a RECORDS frame with the wanted records of the chunk, or nothing if none are wanted. Filtering can make batches
-// larger, so the frame may exceed the client's limit. It may also be too large for a quota. Then the next frame takes the rest, which begins at f.end.
+// build appends to dst a RECORDS frame with the wanted records of the chunk, or nothing if none are wanted. Filtering
+// can make batches larger, so the frame may exceed the client's limit. It may also be too large for a quota. Then the
+// next frame takes the rest, which begins at f.end.
 func (f *recordsFrame) build(dst []byte, chunk replica.Chunk, high uint64) ([]byte, error) {
 	if f.check != nil {
 		for run := range chunk.Runs {
-			if err := f.check.batches(run.Batches); err != nil {
+			if err := f.check.checkBatches(run.Batches); err != nil {
 				return dst, err
 			}
 		}
@@ -71,7 +73,8 @@ func (f *recordsFrame) build(dst []byte, chunk replica.Chunk, high uint64) ([]by
 		f.end = min(f.end, last)
 	}
 	out, end, err := f.assemble(dst, chunk, high, piece)
-	if err == nil && piece == 0 && end == f.end && end > f.next { // a frame that is large for the client's rate would block its whole team for long
+	// If the frame is large for the client's read rate, shorten it. It would block all clients of that quota for long.
+	if err == nil && piece == 0 && end == f.end && end > f.next {
 		if part := f.meter.Part(int(f.records), len(out)-len(dst)); part < 1 {
 			end = min(end, f.batchEnd(chunk, f.next+uint64(part*float64(end-f.next))))
 		}
@@ -83,8 +86,8 @@ func (f *recordsFrame) build(dst []byte, chunk replica.Chunk, high uint64) ([]by
 	return out, err
 }
 
-// ahead returns the batches of the chunk that the cursor has not passed, each with the offset after it.
-func (f *recordsFrame) ahead(chunk replica.Chunk) iter.Seq2[wire.Batch, uint64] {
+// remainingBatches returns the batches of the chunk that the cursor has not passed, each with the offset after it.
+func (f *recordsFrame) remainingBatches(chunk replica.Chunk) iter.Seq2[wire.Batch, uint64] {
 	return func(yield func(wire.Batch, uint64) bool) {
 		for run := range chunk.Runs {
 			for end, rest := run.Base, run.Batches; len(rest) > 0; {
@@ -102,12 +105,13 @@ func (f *recordsFrame) ahead(chunk replica.Chunk) iter.Seq2[wire.Batch, uint64] 
 	}
 }
 
-// piece returns how many records of the next batch the client gets at once, and the end of that batch. most is 0 if it gets the whole batch.
-func (f *recordsFrame) piece(chunk replica.Chunk) (most int, end uint64) {
+// piece returns how many records of the next batch the client's read quota allows at once, and the end offset of that
+// batch. maxRecords is 0 if the client gets the complete batch.
+func (f *recordsFrame) piece(chunk replica.Chunk) (maxRecords int, end uint64) {
 	if !f.pieces || f.meter.Rates(quota.Read) == (wire.Rates{}) {
 		return 0, 0
 	}
-	for b, end := range f.ahead(chunk) {
+	for b, end := range f.remainingBatches(chunk) {
 		bytes := len(b.Bytes)
 		if b.Compressed() {
 			bytes = 0 // pieces are not compressed, so they would cost more
@@ -120,9 +124,9 @@ func (f *recordsFrame) piece(chunk replica.Chunk) (most int, end uint64) {
 	return 0, 0
 }
 
-// batchEnd returns the last end of a batch that is not above offset, but at least that of the next batch.
+// batchEnd rounds offset down to the end of a batch, but not below the end of the next batch.
 func (f *recordsFrame) batchEnd(chunk replica.Chunk, offset uint64) (last uint64) {
-	for _, end := range f.ahead(chunk) {
+	for _, end := range f.remainingBatches(chunk) {
 		if last > 0 && end > offset {
 			break
 		}
@@ -132,7 +136,9 @@ func (f *recordsFrame) batchEnd(chunk replica.Chunk, offset uint64) (last uint64
 }
 
 // assemble appends the frame up to f.end. end is where it had to stop, or f.end.
-func (f *recordsFrame) assemble(dst []byte, chunk replica.Chunk, high uint64, piece int) (out []byte, end uint64, err error) {
+func (f *recordsFrame) assemble(
+	dst []byte, chunk replica.Chunk, high uint64, piece int,
+) (out []byte, end uint64, err error) {
 	begin := len(dst)
 	beginRecords := wire.BeginRecords
 	if f.more {
@@ -143,25 +149,35 @@ func (f *recordsFrame) assemble(dst []byte, chunk replica.Chunk, high uint64, pi
 		HighWatermark: high, First: f.next, Next: f.end,
 	})
 	empty := len(dst)
-	wanted := wire.Selector{Filter: f.filter, Allows: f.allows, From: f.next, To: f.end, Piece: piece, Limit: begin + 4 + f.frameLimit}
+	wanted := wire.Selector{
+		Filter: f.filter,
+		Allows: f.allows,
+		From:   f.next,
+		To:     f.end,
+		Piece:  piece,
+		Limit:  begin + 4 + f.frameLimit,
+	}
 	for run := range chunk.Runs {
 		if run.Base >= f.end {
 			break
 		}
-		if !f.selects() && piece == 0 && run.Base >= f.next && run.End <= f.end { // all of it is wanted, so no batch has to be looked at
+		// All of it is wanted, so no batch has to be looked at.
+		if !f.selects() && piece == 0 && run.Base >= f.next && run.End <= f.end {
 			dst = run.AppendTo(dst)
 			wanted.Batches += run.BatchCount
 			wanted.Records += run.End - run.Base
 			continue
 		}
-		if dst, end, err = wanted.AppendRun(dst, run.Run); err != nil || end < f.end && wanted.Full {
+		dst, end, err = wanted.AppendRun(dst, run.Run)
+		if err != nil || (end < f.end && wanted.Full) {
 			return dst[:begin], end, err
 		}
 	}
 	if at, large := wire.FirstLarge(dst[empty:]); large && !f.large {
 		return dst[:begin], f.end, wire.TooOld(f.part.About(""), at)
 	}
-	f.batches, f.records = wanted.Batches, wanted.Records
+	f.batches = wanted.Batches
+	f.records = wanted.Records
 	if len(dst) == empty && f.end-f.announced < announceEvery {
 		return dst[:begin], f.end, nil
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// request is a Corr whose answer is pending.
+// request is a conversation whose single answer is pending.
 type request struct {
 	session *session
 	corr    uint32
@@ -32,12 +32,12 @@ func (r *request) end() {
 
 // request serves the frames that begin a conversation. An error that it returns ends the connection.
 func (s *session) request(f wire.Frame) error {
-	if err := s.free(f.Corr); err != nil {
+	if err := s.checkCorrFree(f.Corr); err != nil {
 		return err // before anything else: another answer would seem to belong to the open conversation
 	}
 	s.costly = true
-	s.asked++
-	if (s.asked-1)/s.clients() >= s.server.Config().MaxRequests {
+	s.pipelinedRequests++
+	if (s.pipelinedRequests-1)/s.clients() >= s.server.Config().MaxRequests {
 		s.refuseRequest(f.Corr, errTooManyRequests)
 		return nil
 	}
@@ -54,6 +54,7 @@ func (s *session) request(f wire.Frame) error {
 	case we.Code == wire.CodeMalformed || we.Code == wire.CodeState:
 		return we // the client and the node disagree about the state of the connection
 	case s.server.Clustered && f.Op != wire.OpSub && env.CatalogMayLag(we.Code):
+		// This node's catalog may be out of date. Bring it up to date, and serve the request once more.
 		f.Body = bytes.Clone(f.Body)
 		err = s.later(f.Corr, s.server.Catalog.Confirm, func() {
 			if err := s.handle(f); err != nil {
@@ -128,19 +129,25 @@ func (s *session) refuseRequest(corr uint32, err error) {
 // begin registers a request, unless too many are pending.
 func (s *session) begin(corr uint32) (*request, error) {
 	if s.requests/s.clients() >= s.server.Config().MaxRequests {
-		return nil, &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: 10 * time.Millisecond, Value: uint64(s.server.Config().MaxRequests),
-			Message: fmt.Sprintf("%d requests of this connection are waiting, limit %d: wait for answers", s.requests, s.server.Config().MaxRequests)}
+		return nil, &wire.Error{
+			Code:       wire.CodeOverloaded,
+			Bits:       wire.ErrorRetriable,
+			RetryAfter: 10 * time.Millisecond,
+			Value:      uint64(s.server.Config().MaxRequests),
+			Message: fmt.Sprintf("%d requests of this connection are waiting, limit %d: wait for answers",
+				s.requests, s.server.Config().MaxRequests),
+		}
 	}
 	r := &request{session: s, corr: corr}
-	if err := s.converse(corr, r); err != nil {
+	if err := s.addConversation(corr, r); err != nil {
 		return nil, err
 	}
 	s.requests++
 	return r, nil
 }
 
-// later calls work on another goroutine, as work may block. After that it calls answer on the loop, unless work failed or the client has
-// gone.
+// later calls work on another goroutine, as work may block. After that it calls answer on the loop,
+// unless work failed or the client has gone.
 func (s *session) later(corr uint32, work func(context.Context) error, answer func()) error {
 	r, err := s.begin(corr)
 	if err != nil {
@@ -181,13 +188,21 @@ func (s *session) mayKnow(stream uint64) error { return s.caller.MayKnow(stream)
 func (s *session) createStream(corr uint32, c *wire.CreateStream) error {
 	var st *catalog.Stream
 	return s.later(corr, func(ctx context.Context) (err error) {
-		st, err = s.offLoop().CreateStream(ctx, catalog.StreamSpec{Name: c.Name, Subjects: c.Subjects,
-			Partitions: c.Partitions, Replicas: c.Replicas, Retention: c.Retention, KeepLatest: c.KeepLatest}, false)
+		spec := catalog.StreamSpec{
+			Name:       c.Name,
+			Subjects:   c.Subjects,
+			Partitions: c.Partitions,
+			Replicas:   c.Replicas,
+			Retention:  c.Retention,
+			KeepLatest: c.KeepLatest,
+		}
+		const dryRun = false
+		st, err = s.offLoop().CreateStream(ctx, spec, dryRun)
 		return s.server.Undecided(st != nil, err)
 	}, func() { s.topology(corr, s.server.Catalog.State(), []*catalog.Stream{st}) })
 }
 
-// offLoop returns a Caller for work that later runs.
+// offLoop returns a new Caller with the client's identity, for use on another goroutine than the loop.
 func (s *session) offLoop() *engine.Caller { return s.server.engine.As(s.identity) }
 
 // deleteStream serves STREAM_DELETE.
@@ -197,12 +212,17 @@ func (s *session) deleteStream(corr uint32, d *wire.DeleteStream) error {
 		if d.Purge {
 			deleted, err = s.offLoop().DeleteAndPurge(ctx, d.Name)
 		} else {
-			_, err = s.offLoop().DeleteStream(ctx, d.Name, false)
+			const dryRun = false
+			_, err = s.offLoop().DeleteStream(ctx, d.Name, dryRun)
 		}
 		return s.server.Undecided(deleted != nil, err)
 	}, func() { s.out = wire.AppendEmpty(s.output(), wire.OpOK, corr) })
 }
 
 // errTooManyRequests refuses the requests beyond MaxRequests that a client sends without waiting for answers.
-var errTooManyRequests = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: 10 * time.Millisecond,
-	Message: "too many requests at once on this connection: wait for answers"}
+var errTooManyRequests = &wire.Error{
+	Code:       wire.CodeOverloaded,
+	Bits:       wire.ErrorRetriable,
+	RetryAfter: 10 * time.Millisecond,
+	Message:    "too many requests at once on this connection: wait for answers",
+}

@@ -11,15 +11,16 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog"
 )
 
-// checkAccess ends what the client may not do any more: its connection if its token is no longer valid, and otherwise the subscriptions and
-// fetches that it has lost the right to. The rules decide about each batch when it comes, so producers stay open.
+// checkAccess runs at each sweep. It ends the connection if the client's credential is no longer valid. Otherwise it ends
+// the subscriptions and fetches for which the client has lost its permission. Producers stay open, because each batch is
+// authorized when it arrives.
 func (s *session) checkAccess(now time.Time) {
 	rules := s.server.guard.Rules()
-	if rules == nil || s.state != stateReady && s.state != stateDraining {
+	if rules == nil || (s.state != stateReady && s.state != stateDraining) {
 		return
 	}
 	if err := s.server.guard.Valid(&s.proved, now); err != nil {
-		s.fatal(s.unknown(err))
+		s.fatal(s.authFailure(err))
 		return
 	}
 	if s.checked != rules && s.server.guard.ByRules() {
@@ -28,38 +29,40 @@ func (s *session) checkAccess(now time.Time) {
 	}
 }
 
-// endIfRevoked ends the connection if a change of the rules has revoked the client's token or certificate, or if its
-// JWT has expired. It runs before the session reads or writes, so nothing passes until the next sweep.
+// endIfRevoked ends the connection if a change of the ACLs has revoked the client's token or certificate, or if its
+// JWT has expired. It runs before the session reads or writes, so that no data passes while the next sweep is due.
 func (s *session) endIfRevoked() {
 	rules := s.server.guard.Rules()
-	if rules == s.validBy && issuers.Expired(&s.proved) == nil || s.state != stateReady && s.state != stateDraining {
+	stillValid := rules == s.validBy && issuers.Expired(&s.proved) == nil
+	if stillValid || (s.state != stateReady && s.state != stateDraining) {
 		return
 	}
 	s.validBy = rules
 	if err := s.server.guard.Valid(&s.proved, time.Now()); err != nil {
 		s.flushAcks()
 		s.out = s.out[:0] // it may have records from after the revocation
-		s.fatal(s.unknown(err))
+		s.fatal(s.authFailure(err))
 	}
 }
 
-// lost ends a conversation ahead of the next sweep if its client may not read any more, and reports whether it did.
-func (s *session) lost(corr uint32) bool {
-	suspect := s.checked != s.server.guard.Rules() && s.server.guard.ByRules() && s.conversations[corr] != nil
-	if suspect {
+// endIfDenied ends a conversation if the ACLs have changed and its client may not read any more. It reports whether it
+// did. Callers use it before they send records, because the next sweep would be too late.
+func (s *session) endIfDenied(corr uint32) bool {
+	rulesChanged := s.checked != s.server.guard.Rules() && s.server.guard.ByRules() && s.conversations[corr] != nil
+	if rulesChanged {
 		s.recheckAll([]uint32{corr})
 	}
-	return suspect && s.conversations[corr] == nil
+	return rulesChanged && s.conversations[corr] == nil
 }
 
-// recheckAll ends those of the conversations that the client has lost the right to. There may be tens of thousands, so other connections
-// have their turns in between.
+// recheckAll ends those of the conversations for which the client has lost its permission. There may be tens of
+// thousands, so it yields to other connections in between.
 func (s *session) recheckAll(corrs []uint32) {
 	for i, corr := range corrs {
 		if s.state >= stateClosing {
 			return
 		}
-		if i > 0 && s.loop.over() {
+		if i > 0 && s.loop.turnOver() {
 			s.loop.yield(func() { s.contained(func(s *session) { s.recheckAll(corrs[i:]) }) })
 			return
 		}

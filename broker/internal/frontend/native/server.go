@@ -34,22 +34,24 @@ type Server struct {
 	engine    *engine.Engine
 	port      *port.Port
 
-	enrolling     sync.Mutex  // held while a connection is given to a loop
-	taking        atomic.Bool // set for the same time, so that no loop waits in awaitWork
-	loopsEnd      bool        // the loops take no more connections; guarded by enrolling
-	gnet          Loops
-	booted        bool
-	loops         []*Loop
-	loopMu        sync.Mutex // guards binding loops to gnet's
-	readers       *readers
-	storeReaders  *readers      // for cursors that wait for the object store, so that those that read the disk do not wait behind them
+	enrolling sync.Mutex  // held while a connection is given to a loop
+	taking    atomic.Bool // set for the same time, so that no loop waits in awaitWork
+	loopsEnd  bool        // the loops take no more connections; guarded by enrolling
+	gnet      Loops
+	booted    bool
+	loops     []*Loop
+	loopMu    sync.Mutex // guards binding loops to gnet's
+	readers   *readers
+	// for cursors that wait for the object store, so that those that read the disk do not wait behind them.
+	storeReaders  *readers
 	describing    chan struct{} // holds one item while a long TOPOLOGY is made
 	streamWatches atomic.Int64  // how many streamWatch there are
 	publications  sync.Pool
 }
 
 // New returns the Server of a node. It starts nothing.
-func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers, en *engine.Engine, pt *port.Port) *Server {
+func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers,
+	en *engine.Engine, pt *port.Port) *Server {
 	srv := &Server{Env: nodeEnv, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, engine: en, port: pt}
 	srv.describing = make(chan struct{}, 1)
 	srv.publications.New = func() any { return new(publication) }
@@ -159,13 +161,18 @@ func (srv *Server) Take(c net.Conn, from port.Entrant) error {
 	return err
 }
 
-// enrollment tells whether gnet has called OnOpen for a connection. If so, it will call OnClose too.
+// enrollment is the context of a connection that is given to gnet. opened says whether gnet has called OnOpen, in which
+// case it will call OnClose too.
 //
-// EnrollContext closes c in any case; the loop has a duplicate of c. In gnet v2.10.2, EnrollContext can return an error here only if the
-// duplicate cannot be made. The loop's epoll can refuse the duplicate: then the loop closes it without an error, and OnOpen is not called.
-// After its other errors gnet would leave the duplicate open, so the node makes them impossible: Go sets TCP_NODELAY when it accepts, and
-// gnet leaves the option alone (see listen); the address comes from a socket, so gnet can parse it; and loops can be woken until the engine
-// stops, which is later.
+// EnrollContext always closes the connection that it gets; the loop uses a duplicate of the socket. In gnet v2.10.2, two
+// failures can occur here:
+//   - The duplicate cannot be made, and EnrollContext returns an error.
+//   - The loop's epoll refuses the duplicate. The loop closes it without an error, and does not call OnOpen.
+//
+// After its other errors, gnet would leave the duplicate open, so the node rules them out:
+//   - Go sets TCP_NODELAY when it accepts, and gnet leaves the option alone (see StartLoops).
+//   - The address comes from a socket, so gnet can parse it.
+//   - The loops can be woken until the engine stops, which is later.
 type enrollment struct {
 	port.Entrant
 	opened bool
@@ -174,7 +181,7 @@ type enrollment struct {
 // StartLoops starts gnet's loops, without a listener of their own.
 func (srv *Server) StartLoops() (err error) {
 	srv.readers = srv.newReaders(readerCount)
-	srv.storeReaders = srv.newReaders(tierReaders)
+	srv.storeReaders = srv.newReaders(storeReaderCount)
 	if host, ok := srv.Host.(loopHost); ok {
 		srv.gnet = host.Loops(&handler{server: srv}, len(srv.loops))
 		srv.booted = true
@@ -197,7 +204,8 @@ type engineLog struct{ *zap.SugaredLogger }
 
 func (l engineLog) Infof(format string, args ...any) { l.Debugf(format, args...) }
 
-// StopLoops ends the loops and their connections. The gateways are refused from then on. Only the first call does something.
+// StopLoops ends the loops and their connections. The gateways are refused from then on. Only the first
+// call does something.
 func (srv *Server) StopLoops() error {
 	srv.enrolling.Lock()
 	runs := srv.booted && !srv.loopsEnd
@@ -245,7 +253,7 @@ func (srv *Server) eachLoop(f func(*Loop)) {
 	}
 }
 
-// Drain tells the clients to go. It waits until none has anything in flight, unsent or still arriving.
+// Drain sends GOAWAY to the clients. It waits until none has anything in flight, unsent or still arriving.
 func (srv *Server) Drain(ctx context.Context) {
 	srv.eachSession(func(s *session) {
 		if s.state == stateReady {
@@ -263,7 +271,7 @@ func (srv *Server) Drain(ctx context.Context) {
 			l.mu.Unlock()
 			if bound {
 				asked++
-				l.post(func() { busy <- l.busy() })
+				l.post(func() { busy <- l.busySessions() })
 			}
 		}
 		total := 0
@@ -286,16 +294,18 @@ func (srv *Server) Drain(ctx context.Context) {
 	}
 }
 
-// quiet is how long a client must have been silent before drain takes it for done. What the client sent before it was told to go arrives
-// sooner.
-const quiet = 250 * time.Millisecond
+// quietTime is how long a client must have been silent before Drain considers it done. What the client has sent before
+// it got GOAWAY arrives within this time.
+const quietTime = 250 * time.Millisecond
 
-// busy counts the sessions that have something in flight, unsent or still arriving. Clients that connected when the node was already
-// stopping have nothing that matters still arriving. So clients that connect again and again cannot delay the end.
-func (l *Loop) busy() (count int) {
+// busySessions counts the sessions that have something in flight, unsent or still arriving. Clients that
+// connected when the node was already stopping have nothing that matters still arriving. So clients that
+// connect again and again cannot delay the end.
+func (l *Loop) busySessions() (count int) {
 	now := time.Now()
 	for s := range l.sessions {
-		if s.inFlight > 0 || s.requests > 0 || s.gaveWay || len(s.out) > 0 || s.unsent() > 0 || !s.whileStopping && now.Sub(s.heard) < quiet {
+		hasWork := s.inFlight > 0 || s.requests > 0 || s.yielded || len(s.out) > 0 || s.unsent() > 0
+		if hasWork || (!s.whileStopping && now.Sub(s.lastHeard) < quietTime) {
 			count++
 		}
 	}
@@ -312,7 +322,10 @@ func (srv *Server) EachLoopWait(f func(*Loop)) {
 		l.mu.Unlock()
 		if bound {
 			asked++
-			l.post(func() { f(l); done <- struct{}{} })
+			l.post(func() {
+				f(l)
+				done <- struct{}{}
+			})
 		}
 	}
 	for range asked {

@@ -36,7 +36,8 @@ const (
 	stateClosed
 )
 
-// conversation is what the client has opened under a Corr: a *producer, a *subscription, a *fetch or a *request.
+// conversation is what the client has opened under a Corr, the correlation ID in a frame's header: for example a
+// *producer, a *subscription, a *fetch or a *request.
 type conversation interface {
 	// end releases what the conversation holds. It runs on the loop. The session forgets the Corr itself.
 	end()
@@ -51,7 +52,7 @@ type session struct {
 	log           *zap.Logger
 	state         state
 	since         time.Time // when the client connected
-	heard         time.Time // when the client last sent something
+	lastHeard     time.Time // when the client last sent something
 	whileStopping bool      // the client connected when the node was already stopping, so the node does not wait for it
 
 	identity   auth.Identity  // does not change after WELCOME
@@ -62,11 +63,11 @@ type session struct {
 	proving    bool           // the node checks the client's token, off the loop
 	caller     *engine.Caller // the engine as this client; nil before WELCOME
 	client     *roster.Client // nil before WELCOME, and for a gateway, which counts for its own clients
-	checked    *access.Rules  // the rules by which open conversations were last checked
-	validBy    *access.Rules  // the rules by which the identity was last checked
+	checked    *access.Rules  // the ACLs by which open conversations were last checked
+	validBy    *access.Rules  // the ACLs by which the identity was last checked
 	frameLimit int            // the largest Length that the client takes
 	features   wire.Features  // those that both sides have
-	promised   promise
+	advertised advertisedLimits
 	wire       bool // counted as a connection of the wire protocol
 	welcomed   bool // counted as a session
 
@@ -90,7 +91,15 @@ type session struct {
 
 func newSession(l *Loop, c gnet.Conn) *session {
 	now := time.Now()
-	s := &session{server: l.server, loop: l, conn: c, whileStopping: l.server.Draining.Load(), since: now, heard: now, frameLimit: wire.DefaultFrameLimit}
+	s := &session{
+		server:        l.server,
+		loop:          l,
+		conn:          c,
+		whileStopping: l.server.Draining.Load(),
+		since:         now,
+		lastHeard:     now,
+		frameLimit:    wire.DefaultFrameLimit,
+	}
 	s.need = 1
 	s.memory = l.server.Memory.State.Open()
 	if tcp, ok := c.RemoteAddr().(*net.TCPAddr); ok { // nil after the connection closes, so it is stored here
@@ -125,7 +134,7 @@ func (s *session) sniff(b []byte) (int, error) {
 		s.loop.count.Foreign.Add(1)
 		s.closeAfterOutput()
 	default:
-		s.foreign(b)
+		s.rejectForeign(b)
 	}
 	return len(b), nil
 }
@@ -133,7 +142,10 @@ func (s *session) sniff(b []byte) (int, error) {
 // hello serves HELLO, the only frame before WELCOME.
 func (s *session) hello(f wire.Frame) error {
 	if f.Op != wire.OpHello {
-		return &wire.Error{Code: wire.CodeState, Message: fmt.Sprintf("%s came before HELLO: HELLO must be the first frame", f.Op)}
+		return &wire.Error{
+			Code:    wire.CodeState,
+			Message: fmt.Sprintf("%s came before HELLO: HELLO must be the first frame", f.Op),
+		}
 	}
 	var h wire.Hello
 	if err := h.Decode(f.Body); err != nil {
@@ -147,12 +159,19 @@ func (s *session) hello(f wire.Frame) error {
 	case f.Corr != 0:
 		return &wire.Error{Code: wire.CodeState, Message: "HELLO must have Corr 0, which is the connection itself"}
 	case h.MinVersion > wire.Version:
-		return &wire.Error{Code: wire.CodeUnsupported, Value: wire.Version,
-			Message: fmt.Sprintf("the client speaks protocol versions %d to %d, this node speaks %d", h.MinVersion, h.MaxVersion, wire.Version)}
+		return &wire.Error{
+			Code:  wire.CodeUnsupported,
+			Value: wire.Version,
+			Message: fmt.Sprintf("the client speaks protocol versions %d to %d, this node speaks %d", h.MinVersion,
+				h.MaxVersion, wire.Version),
+		}
 	case h.Cluster != [16]byte{} && h.Cluster != srv.Identity.Cluster:
-		return &wire.Error{Code: wire.CodeWrongCluster, Message: fmt.Sprintf("this is cluster %x, not %x", srv.Identity.Cluster, h.Cluster)}
+		return &wire.Error{
+			Code:    wire.CodeWrongCluster,
+			Message: fmt.Sprintf("this is cluster %x, not %x", srv.Identity.Cluster, h.Cluster),
+		}
 	case h.Role == wire.RolePeer:
-		return s.peer(&h)
+		return s.acceptPeer(&h)
 	}
 	return s.authenticate(h)
 }
@@ -180,14 +199,21 @@ func (s *session) welcome(h *wire.Hello) (err error) {
 	s.features = h.Features & servedFeatures
 	s.conversations = make(map[uint32]conversation)
 	w := wire.Welcome{
-		Version: wire.Version, Features: s.features, Cluster: srv.Identity.Cluster, Node: srv.Identity.Node,
-		FrameLimit: wire.DefaultFrameLimit, BatchLimit: wire.MaxBatch, InFlightBatches: wire.MaxInFlightBatches,
-		InFlightBytes: uint64(srv.Config().InFlightBytes), CreditLimit: uint64(min(srv.Config().Credit, 1<<52) * int64(s.clients())), Idle: srv.Config().IdleTimeout,
-		Server: "tidewire/" + srv.Built,
+		Version:         wire.Version,
+		Features:        s.features,
+		Cluster:         srv.Identity.Cluster,
+		Node:            srv.Identity.Node,
+		FrameLimit:      wire.DefaultFrameLimit,
+		BatchLimit:      wire.MaxBatch,
+		InFlightBatches: wire.MaxInFlightBatches,
+		InFlightBytes:   uint64(srv.Config().InFlightBytes),
+		CreditLimit:     uint64(min(srv.Config().Credit, 1<<52) * int64(s.clients())),
+		Idle:            srv.Config().IdleTimeout,
+		Server:          "tidewire/" + srv.Built,
 	}
-	s.promised = promise{int64(w.InFlightBytes), int64(w.CreditLimit), w.Idle}
+	s.advertised = advertisedLimits{inFlight: int64(w.InFlightBytes), credit: int64(w.CreditLimit), idle: w.Idle}
 	s.out = w.AppendTo(s.output(), 0)
-	s.tellRates(true)
+	s.sendRates(always)
 	s.state = stateReady
 	s.welcomed = true
 	if !s.gateway {
@@ -203,12 +229,12 @@ func (s *session) welcome(h *wire.Hello) (err error) {
 	case srv.Stalled.Load():
 		s.sendAway(stallDrain, stallReason)
 	case len(srv.peers.Monitor.Unfit()) > 0:
-		s.tellHealth()
+		s.sendHealth()
 	}
 	return nil
 }
 
-// clients is for how many clients the connection has the limits of requests, cursors and credit.
+// clients returns the factor for the connection's limits of requests, cursors and credit: a gateway serves many clients.
 func (s *session) clients() int {
 	if s.gateway {
 		return GatewayReaders
@@ -221,17 +247,25 @@ func (s *session) knowsReplicas() bool { return s.features&wire.FeatureReplicas 
 
 // frame serves one frame after WELCOME. If it returns an error, the error ends the connection.
 func (s *session) frame(f wire.Frame) error {
-	if !f.Op.Known() || f.Op == wire.OpAnnounce && !s.knowsLarge() || f.Version != 0 && !featuresAllow(s.features, f) {
-		s.misplaced(f.Corr, &wire.Error{Code: wire.CodeUnsupported, Bits: wire.ErrorEndsCorr,
-			Message: fmt.Sprintf("%s with version %d is unknown in protocol version %d", f.Op, f.Version, wire.Version)})
+	unknownOp := !f.Op.Known() || (f.Op == wire.OpAnnounce && !s.knowsLarge())
+	if unknownOp || (f.Version != 0 && !featuresAllow(s.features, f)) {
+		s.refuseMisplaced(f.Corr, &wire.Error{
+			Code:    wire.CodeUnsupported,
+			Bits:    wire.ErrorEndsCorr,
+			Message: fmt.Sprintf("%s with version %d is unknown in protocol version %d", f.Op, f.Version, wire.Version),
+		})
 		return nil
 	}
-	if !s.knowsConsumers() && (f.Op == wire.OpConsume || f.Op == wire.OpLag || f.Op == wire.OpConsumed || f.Op == wire.OpOwner) {
-		s.misplaced(f.Corr, errNoConsumers)
+	if !s.knowsConsumers() &&
+		(f.Op == wire.OpConsume || f.Op == wire.OpLag || f.Op == wire.OpConsumed || f.Op == wire.OpOwner) {
+		s.refuseMisplaced(f.Corr, errNoConsumers)
 		return nil
 	}
 	if f.Flags != 0 {
-		return &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("%s has flags %#x: a client sets none", f.Op, uint8(f.Flags))}
+		return &wire.Error{
+			Code:    wire.CodeMalformed,
+			Message: fmt.Sprintf("%s has flags %#x: a client sets none", f.Op, uint8(f.Flags)),
+		}
 	}
 	switch f.Op { // first the frames of the connection itself and of open conversations
 	case wire.OpPublish:
@@ -247,7 +281,7 @@ func (s *session) frame(f wire.Frame) error {
 			return err
 		}
 		s.out = p.AppendTo(s.output(), wire.OpPong, f.Corr)
-		s.tellRates(false)
+		s.sendRates(ifChanged)
 		return nil
 	case wire.OpPong:
 		return s.pong(f)
@@ -278,9 +312,9 @@ func (s *session) wireError(err error) *wire.Error {
 	return we
 }
 
-func (s *session) countRefusal(reason, words string, about wire.About) {
+func (s *session) countRefusal(reason, message string, about wire.About) {
 	if !s.gateway {
-		s.server.Failures.Add(failures.Refusal(roster.Native, &s.identity, s.client.Name(), reason, words, about))
+		s.server.Failures.Add(failures.Refusal(roster.Native, &s.identity, s.client.Name(), reason, message, about))
 	}
 }
 
@@ -291,9 +325,9 @@ func (s *session) refuse(corr uint32, err error) {
 	s.out = we.AppendFor(s.output(), corr, s.features)
 }
 
-// misplaced answers a frame that does not fit what is open under its Corr. The error ends the Corr, and the session ends what is open
-// there. The client may then use the number again.
-func (s *session) misplaced(corr uint32, err error) {
+// refuseMisplaced answers a frame that does not fit what is open under its Corr. The error ends the Corr, and the
+// session ends what is open there. The client may then use the number again.
+func (s *session) refuseMisplaced(corr uint32, err error) {
 	s.costly = true
 	s.finish(corr)
 	s.refuse(corr, err)
@@ -319,10 +353,12 @@ func (s *session) fatal(err error) {
 
 // goaway tells the client that the node stops.
 func (s *session) goaway() {
-	s.sendAway(s.server.Config().DrainTimeout, "the node is stopping: it answers what is in flight; connect to another node, or again later")
+	s.sendAway(s.server.Config().DrainTimeout,
+		"the node is stopping: it answers what is in flight; connect to another node, or again later")
 }
 
-// sendAway tells the client to connect elsewhere, and how long it has. Fetches that wait for records are answered without any.
+// sendAway tells the client to connect elsewhere, and how long it has. Fetches that wait for records are
+// answered without any.
 func (s *session) sendAway(within time.Duration, why string) {
 	for _, conv := range s.conversations {
 		if f, ok := conv.(*fetch); ok {
@@ -358,18 +394,18 @@ func (s *session) closed(err error) {
 	}
 }
 
-// endConversations ends what the client had open. That may be tens of thousands of conversations, so other connections have their turns in
-// between. A node that is stopping waits for all of it, so then it is done in one turn.
+// endConversations ends what the client had open. That may be tens of thousands of conversations, so other connections
+// have their turns in between. A node that is stopping waits for all of it, so then it is done in one turn.
 func (s *session) endConversations() {
 	defer s.contain()
 	defer func() {
 		if r := recover(); r != nil {
-			s.loop.yield(s.endConversations) // it goes on with the rest
+			s.loop.yield(s.endConversations) // it continues with the rest
 			panic(r)
 		}
 	}()
 	for corr, c := range s.conversations {
-		if s.loop.over() && !s.server.Draining.Load() {
+		if s.loop.turnOver() && !s.server.Draining.Load() {
 			s.loop.yield(s.endConversations)
 			return
 		}
@@ -379,32 +415,45 @@ func (s *session) endConversations() {
 	s.countState()
 }
 
-// converse registers c under corr, unless corr is in use or too many conversations are open.
-func (s *session) converse(corr uint32, c conversation) error {
-	if err := s.free(corr); err != nil {
+// addConversation registers c under corr, unless corr is in use or too many conversations are open.
+func (s *session) addConversation(corr uint32, c conversation) error {
+	if err := s.checkCorrFree(corr); err != nil {
 		return err
 	}
 	if len(s.conversations) >= s.server.Config().MaxConversations {
-		return &wire.Error{Code: wire.CodeLimit, Bits: wire.ErrorEndsCorr, Value: uint64(s.server.Config().MaxConversations),
-			Message: fmt.Sprintf("this connection has %d conversations open, limit %d: end some", len(s.conversations), s.server.Config().MaxConversations)}
+		return &wire.Error{
+			Code:  wire.CodeLimit,
+			Bits:  wire.ErrorEndsCorr,
+			Value: uint64(s.server.Config().MaxConversations),
+			Message: fmt.Sprintf("this connection has %d conversations open, limit %d: end some", len(s.conversations),
+				s.server.Config().MaxConversations),
+		}
 	}
 	if state := &s.server.Memory.State; len(s.conversations) >= env.FreeConversations && !s.memory.HasRoom() {
 		s.server.CountExhausted(state.Full())
-		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable | wire.ErrorEndsCorr, RetryAfter: time.Second, Value: uint64(state.Limit()),
-			Message: "this node has as many conversations open as its memory allows: end some, or try again later"}
+		return &wire.Error{
+			Code:       wire.CodeOverloaded,
+			Bits:       wire.ErrorRetriable | wire.ErrorEndsCorr,
+			RetryAfter: time.Second,
+			Value:      uint64(state.Limit()),
+			Message:    "this node has as many conversations open as its memory allows: end some, or try again later",
+		}
 	}
 	s.conversations[corr] = c
 	s.countState()
 	return nil
 }
 
-// free returns an error if no conversation can begin under corr.
-func (s *session) free(corr uint32) error {
+// checkCorrFree returns an error if no conversation can begin under corr.
+func (s *session) checkCorrFree(corr uint32) error {
 	if corr == 0 {
 		return &wire.Error{Code: wire.CodeState, Message: "a request needs a Corr of its own, 1 or above"}
 	}
 	if _, taken := s.conversations[corr]; taken {
-		return &wire.Error{Code: wire.CodeState, Message: fmt.Sprintf("Corr %d is in use: its conversation has not ended", corr)}
+		return &wire.Error{
+			Code:    wire.CodeState,
+			Message: fmt.Sprintf("Corr %d is in use: its conversation has not ended", corr),
+		}
 	}
 	return nil
 }
@@ -456,8 +505,11 @@ func (s *session) endConversation(f wire.Frame) error {
 			return nil
 		}
 	}
-	s.misplaced(f.Corr, &wire.Error{Code: wire.CodeState, Bits: wire.ErrorEndsCorr,
-		Message: fmt.Sprintf("%s on Corr %d: no such conversation is open there", f.Op, f.Corr)})
+	s.refuseMisplaced(f.Corr, &wire.Error{
+		Code:    wire.CodeState,
+		Bits:    wire.ErrorEndsCorr,
+		Message: fmt.Sprintf("%s on Corr %d: no such conversation is open there", f.Op, f.Corr),
+	})
 	return nil
 }
 
@@ -477,41 +529,46 @@ func (s *session) contained(do func(*session)) {
 	do(s)
 }
 
-// contain recovers from a panic in serving this connection, so that the process and its other connections go on. It does not recover from a
-// panic in a part that the loops share: see loop.shared.
+// contain recovers from a panic in serving this connection, so that the process and its other connections continue. It
+// does not recover from a panic in a part that the loops share: see loop.shared.
 func (s *session) contain() {
 	r := recover()
 	if r != nil && s.loop.shared {
-		panic(r) // the others would go on with half-changed data
+		panic(r) // the others would continue with half-changed data
 	}
 	if r != nil && s.state == stateClosed {
 		s.loop.count.Panics.Add(1)
-		s.log.Error("panic while serving a connection that has closed", zap.Any("panic", r), zap.ByteString("stack", debug.Stack()))
+		s.log.Error("panic while serving a connection that has closed", zap.Any("panic", r),
+			zap.ByteString("stack", debug.Stack()))
 	} else if r != nil {
 		s.loop.count.Panics.Add(1)
-		s.log.Error("panic while serving a connection: the connection is closed", zap.Any("panic", r), zap.ByteString("stack", debug.Stack()))
+		s.log.Error("panic while serving a connection: the connection is closed", zap.Any("panic", r),
+			zap.ByteString("stack", debug.Stack()))
 		s.fatal(&wire.Error{Code: wire.CodeInternal, Message: "the node failed on this connection; its log says more"})
 	}
 }
 
 // countState brings the node's count of the memory of conversations up to date with this session's.
 func (s *session) countState() {
-	now := int64(len(s.conversations)*env.ConversationCost + s.cursors*env.CursorCost + s.remembered*env.RememberedCost + s.requests*env.RequestCost)
+	now := int64(len(s.conversations)*env.ConversationCost +
+		s.cursors*env.CursorCost +
+		s.remembered*env.RememberedCost +
+		s.requests*env.RequestCost)
 	s.memory.Set(now)
 }
 
-// promise is what WELCOME told a client about its limits. A reload does not lower them.
-type promise struct {
+// advertisedLimits is what WELCOME told a client about its limits. A reload does not lower them.
+type advertisedLimits struct {
 	inFlight, credit int64 // bytes
 	idle             time.Duration
 }
 
 func (s *session) inFlightLimit() int64 {
-	return max(s.promised.inFlight, s.server.Config().InFlightBytes)
+	return max(s.advertised.inFlight, s.server.Config().InFlightBytes)
 }
 
-func (s *session) creditLimit() int64 { return max(s.promised.credit, s.server.Config().Credit) }
+func (s *session) creditLimit() int64 { return max(s.advertised.credit, s.server.Config().Credit) }
 
 func (s *session) idleTimeout() time.Duration {
-	return max(s.promised.idle, s.server.Config().IdleTimeout)
+	return max(s.advertised.idle, s.server.Config().IdleTimeout)
 }

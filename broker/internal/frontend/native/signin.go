@@ -15,9 +15,10 @@ func (s *session) authenticate(h wire.Hello) error {
 	proof := access.Proof{Mechanism: h.Mechanism, Credentials: string(h.Credentials)}
 	welcome := func(id auth.Identity, err error) error {
 		if err != nil {
-			return s.unknown(err)
+			return s.authFailure(err)
 		}
-		s.identity, s.proved = id, id
+		s.identity = id
+		s.proved = id
 		return s.welcome(&h)
 	}
 	id := s.identity
@@ -33,24 +34,30 @@ func (s *session) renew(f wire.Frame) error {
 	if err := a.Decode(f.Body); err != nil {
 		return err
 	}
-	if s.proving || s.identity.Method != auth.MethodOIDC || a.Mechanism != wire.MechanismJWT || s.free(f.Corr) != nil {
-		return &wire.Error{Code: wire.CodeState, Message: "AUTH replaces a JWT by another one: send one at a time, with a free Corr"}
-	}
-	return s.prove(access.Proof{Mechanism: a.Mechanism, Credentials: string(a.Data)}, func(id auth.Identity, err error) error {
-		switch {
-		case err != nil:
-			s.refuseRequest(f.Corr, s.unknown(err))
-		case id.Principal() != s.identity.Principal():
-			return issuers.ErrIdentityChanged
-		default:
-			s.proved = id
-			s.out = wire.AppendEmpty(s.output(), wire.OpOK, f.Corr)
+	if s.proving || s.identity.Method != auth.MethodOIDC || a.Mechanism != wire.MechanismJWT ||
+		s.checkCorrFree(f.Corr) != nil {
+		return &wire.Error{
+			Code:    wire.CodeState,
+			Message: "AUTH replaces a JWT by another one: send one at a time, with a free Corr",
 		}
-		return nil
-	})
+	}
+	return s.prove(access.Proof{Mechanism: a.Mechanism, Credentials: string(a.Data)},
+		func(id auth.Identity, err error) error {
+			switch {
+			case err != nil:
+				s.refuseRequest(f.Corr, s.authFailure(err))
+			case id.Principal() != s.identity.Principal():
+				return issuers.ErrIdentityChanged
+			default:
+				s.proved = id
+				s.out = wire.AppendEmpty(s.output(), wire.OpOK, f.Corr)
+			}
+			return nil
+		})
 }
 
-// prove checks a proof off the loop, and calls then on it. An error of then ends the connection.
+// prove checks the client's credentials on another goroutine, and passes the result to then, on the loop.
+// If then returns an error, the connection ends.
 func (s *session) prove(proof access.Proof, then func(auth.Identity, error) error) error {
 	id := s.identity
 	srv := s.server
@@ -75,5 +82,5 @@ func (s *session) prove(proof access.Proof, then func(auth.Identity, error) erro
 	return nil
 }
 
-// unknown notes that the node does not accept who the client says it is.
-func (s *session) unknown(err error) error { return s.server.guard.Unknown(&s.identity, err) }
+// authFailure records a failed authentication, and returns the error for the client.
+func (s *session) authFailure(err error) error { return s.server.guard.Unknown(&s.identity, err) }

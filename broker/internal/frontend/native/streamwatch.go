@@ -7,8 +7,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// streamWatch is a Corr on which the client learns of the streams that its filter meets, and of those that appear or change later. Only its
-// session's loop touches it.
+// streamWatch is a conversation in which the client learns of the streams that match its filter, including those that
+// appear or change later. Only its session's loop touches it.
 type streamWatch struct {
 	session *session
 	corr    uint32
@@ -23,8 +23,8 @@ func (s *session) watchStreams(corr uint32, m *wire.Metadata) error {
 	if err := s.authorize(auth.Read, "", m.Name); err != nil {
 		return err
 	}
-	w := &streamWatch{s, corr, m.Name}
-	if err := s.converse(corr, w); err != nil {
+	w := &streamWatch{session: s, corr: corr, filter: m.Name}
+	if err := s.addConversation(corr, w); err != nil {
 		return err
 	}
 	s.server.streamWatches.Add(1)
@@ -34,15 +34,15 @@ func (s *session) watchStreams(corr uint32, m *wire.Metadata) error {
 			found = append(found, st)
 		}
 	}
-	w.tell(found)
+	w.sendStreams(found)
 	return nil
 }
 
 // end implements conversation.
 func (w *streamWatch) end() { w.session.server.streamWatches.Add(-1) }
 
-// tell sends streams. Another goroutine describes them, as there may be thousands.
-func (w *streamWatch) tell(streams []*catalog.Stream) {
+// sendStreams sends the topology of the streams. Another goroutine encodes it, as there may be thousands of them.
+func (w *streamWatch) sendStreams(streams []*catalog.Stream) {
 	s := w.session
 	state := s.server.Catalog.State()
 	s.server.Requests.Go(func() {
@@ -60,7 +60,7 @@ func (w *streamWatch) tell(streams []*catalog.Stream) {
 func (s *session) announceStream(st *catalog.Stream) {
 	for _, conv := range s.conversations {
 		if w, ok := conv.(*streamWatch); ok && env.Overlaps(st, w.filter) {
-			w.tell([]*catalog.Stream{st})
+			w.sendStreams([]*catalog.Stream{st})
 		}
 	}
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// subscription is a Corr that SUBSCRIBE made. It has a cursor in each partition of each stream that its filter meets. Only its session's
-// loop touches it.
+// subscription is the conversation that a SUBSCRIBE frame opens. It has a cursor in each partition of each stream that
+// matches its filter. Only its session's loop touches it.
 type subscription struct {
 	session  *session
 	corr     uint32
@@ -26,10 +26,11 @@ type subscription struct {
 	began    time.Time // by wire.Subscribe.Age and the clock of this node; zero: unknown
 	credit   int64     // bytes that may still be pushed; the last frame may exceed them
 	reserved int64     // bytes that reads under way may return
-	uncount  func()    // takes it off the client's quotas
+	uncount  func()    // removes it from the client's quotas
 	cursors  map[replica.Key]*cursor
-	waiting  []*cursor                  // cursors that wait for credit, in the order in which they will be fed
-	resumeAt map[replica.Key]wire.Start // where to go on in partitions that do not exist at present: their streams may be undeleted
+	waiting  []*cursor // cursors that wait for credit, in the order in which they will be fed
+	// where to continue in partitions that do not exist now: their streams may be undeleted.
+	resumeAt map[replica.Key]wire.Start
 }
 
 // subscribe serves SUBSCRIBE.
@@ -38,7 +39,10 @@ func (s *session) subscribe(corr uint32, q *wire.Subscribe) error {
 		return err
 	}
 	if q.Consumer != "" {
-		return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("consumer %q: consumers are served by CONSUME", q.Consumer)}
+		return &wire.Error{
+			Code:    wire.CodeUnsupported,
+			Message: fmt.Sprintf("consumer %q: consumers are served by CONSUME", q.Consumer),
+		}
 	}
 	if err := s.authorize(auth.Read, "", q.Filter); err != nil {
 		return err
@@ -63,8 +67,8 @@ func (s *session) subscribe(corr uint32, q *wire.Subscribe) error {
 	})
 }
 
-// needsLatestCatalog reports whether the subscription could begin too early in a partition that this node does not know
-// yet. The node would take it for a later one, and read it from its first record.
+// needsLatestCatalog reports whether the node must bring its catalog up to date before it subscribes. Otherwise it could
+// mistake an existing partition for one created after the subscription, and read it from the first record.
 func (srv *Server) needsLatestCatalog(q *wire.Subscribe) bool {
 	if !srv.Clustered || len(q.Partitions) > 0 {
 		return false
@@ -76,8 +80,9 @@ func (srv *Server) needsLatestCatalog(q *wire.Subscribe) bool {
 	})
 }
 
-// subscribeConfirmed first lets the replicas catch up that may lag and are not confirmed yet: as for FETCH, they must not deny that a
-// position exists. More replicas can start meanwhile.
+// subscribeConfirmed subscribes once the matching replicas are open and have caught up with their leaders. A replica
+// that lags could wrongly deny that the start offset exists. confirmed has the replicas that have caught up already:
+// more replicas can start during the wait, so the function may run several times.
 func (s *session) subscribeConfirmed(corr uint32, q *wire.Subscribe, confirmed map[*replica.Partition]bool) error {
 	closed := s.server.notStarted(q) // before readable, which then has any replica that starts in between
 	all, err := s.server.readable(q)
@@ -100,9 +105,10 @@ func (s *session) subscribeConfirmed(corr uint32, q *wire.Subscribe, confirmed m
 }
 
 // subscribeAfter calls wait off the loop, and then subscribeConfirmed.
-func (s *session) subscribeAfter(corr uint32, q *wire.Subscribe, confirmed map[*replica.Partition]bool, wait func(context.Context) error) error {
+func (s *session) subscribeAfter(corr uint32, q *wire.Subscribe, confirmed map[*replica.Partition]bool,
+	wait func(context.Context) error) error {
 	err := s.later(corr, wait, func() {
-		err := s.authorize(auth.Read, "", q.Filter) // the rules may have changed
+		err := s.authorize(auth.Read, "", q.Filter) // the ACLs may have changed
 		if err == nil {
 			err = s.subscribeConfirmed(corr, q, confirmed)
 		}
@@ -116,14 +122,18 @@ func (s *session) subscribeAfter(corr uint32, q *wire.Subscribe, confirmed map[*
 	return err
 }
 
-// lagging returns the replicas that may not know a position where the subscription begins, although their partitions have it.
+// lagging returns the replicas that may not know a position where the subscription begins, although their
+// partitions have it.
 func (srv *Server) lagging(q *wire.Subscribe, all map[replica.Key]*replica.Partition) (found []*replica.Partition) {
 	if !srv.Clustered {
 		return nil
 	}
 	positions := make(map[replica.Key]wire.Start, len(q.Positions))
 	for _, at := range q.Positions {
-		positions[replica.Key{Stream: at.Stream, Number: at.Partition}] = wire.Start{From: wire.FromOffset, Value: at.Offset}
+		positions[replica.Key{Stream: at.Stream, Number: at.Partition}] = wire.Start{
+			From:  wire.FromOffset,
+			Value: at.Offset,
+		}
 	}
 	for key, p := range all {
 		start, given := positions[key]
@@ -147,10 +157,17 @@ func (s *session) subscribeHere(corr uint32, q *wire.Subscribe, all map[replica.
 		s.spend(int64(q.Credit))
 		return errIncomplete(incomplete[0])
 	}
-	sub := &subscription{session: s, corr: corr, pattern: q.Filter, fixed: len(q.Partitions) > 0, credit: int64(q.Credit), cursors: make(map[replica.Key]*cursor)}
+	sub := &subscription{
+		session: s,
+		corr:    corr,
+		pattern: q.Filter,
+		fixed:   len(q.Partitions) > 0,
+		credit:  int64(q.Credit),
+		cursors: make(map[replica.Key]*cursor),
+	}
 	sub.bucket = q.Bucket
-	sub.began = s.began(q.Age)
-	if err := s.converseCounted(s.reads, corr, sub, &sub.uncount); err != nil {
+	sub.began = s.timeAgo(q.Age)
+	if err := s.addCountedConversation(s.reads, corr, sub, &sub.uncount); err != nil {
 		s.spend(sub.credit)
 		return err
 	}
@@ -160,15 +177,16 @@ func (s *session) subscribeHere(corr uint32, q *wire.Subscribe, all map[replica.
 		start  wire.Start
 		filter string
 	}
-	resume := make(map[replica.Key]place) // for the partitions that the filter meets
+	resume := make(map[replica.Key]place) // for the partitions that the filter matches
 	type state struct{ now, upcoming *catalog.Stream }
 	type match struct {
 		meets  bool
 		filter string
 	}
-	seen := make(map[state]match) // one comparison for all partitions: a stream may have thousands of them, and hundreds of subjects
+	// One comparison for all partitions: a stream may have thousands of them, and hundreds of subjects.
+	seen := make(map[state]match)
 	for key, p := range all {
-		st := state{p.Stream(), p.Upcoming.Load()}
+		st := state{now: p.Stream(), upcoming: p.Upcoming.Load()}
 		of, known := seen[st]
 		if !known {
 			of.meets = env.Overlaps(st.now, q.Filter)
@@ -178,29 +196,34 @@ func (s *session) subscribeHere(corr uint32, q *wire.Subscribe, all map[replica.
 			seen[st] = of
 		}
 		if of.meets {
-			resume[key] = place{q.Start, of.filter}
+			resume[key] = place{start: q.Start, filter: of.filter}
 		}
 	}
-	if err := s.roomForCursors(q.Filter, len(resume)); err != nil {
+	if err := s.checkCursorLimit(q.Filter, len(resume)); err != nil {
 		s.finish(corr)
 		return err
 	}
 	given := make(map[replica.Key]struct{})
-	for _, p := range q.Positions { // there may be hundreds of thousands: remember bounds those that the filter does not meet
+	// There may be hundreds of thousands of positions. remember bounds those that the filter does not match.
+	for _, p := range q.Positions {
 		key := replica.Key{Stream: p.Stream, Number: p.Partition}
 		start := wire.Start{From: wire.FromOffset, Value: p.Offset}
 		if at, met := resume[key]; met {
-			resume[key] = place{start, at.filter}
+			resume[key] = place{start: start, filter: at.filter}
 			given[key] = struct{}{}
-		} else { // perhaps the stream is deleted at present
+		} else { // perhaps the stream is deleted now
 			sub.remember(key, start)
 		}
 	}
 	if q.Start.From == wire.FromOffset && len(resume) > 1 && len(given) < len(resume) {
 		s.finish(corr)
-		return &wire.Error{Code: wire.CodeUnsupported,
-			Subject: q.Filter, Message: fmt.Sprintf(
-				"filter %q matches %d partitions, and an offset is valid in only one: give an offset for each", q.Filter, len(resume))}
+		return &wire.Error{
+			Code:    wire.CodeUnsupported,
+			Subject: q.Filter,
+			Message: fmt.Sprintf(
+				"filter %q matches %d partitions, and an offset is valid in only one: give an offset for each",
+				q.Filter, len(resume)),
+		}
 	}
 	s.out = wire.AppendEmpty(s.output(), wire.OpOK, corr)
 	for key, at := range resume {
@@ -217,7 +240,7 @@ func (s *session) subscribeHere(corr uint32, q *wire.Subscribe, all map[replica.
 
 // readable returns the partitions that a subscription may read here: those that it names, or all.
 //
-// Errors: those of find, if a named partition is not here.
+// Errors: those of Replicas.Find, if a named partition is not here.
 func (srv *Server) readable(q *wire.Subscribe) (map[replica.Key]*replica.Partition, error) {
 	if len(q.Partitions) == 0 {
 		return srv.replicas.Partitions.Arrived(), nil
@@ -233,7 +256,7 @@ func (srv *Server) readable(q *wire.Subscribe) (map[replica.Key]*replica.Partiti
 	return named, nil
 }
 
-// incompleteStreams returns the streams that a subscription meets and of which this node lacks partitions.
+// incompleteStreams returns the streams that match a subscription and of which this node lacks partitions.
 func (srv *Server) incompleteStreams(q *wire.Subscribe) (found []*catalog.Stream) {
 	if !srv.Clustered || len(q.Partitions) > 0 {
 		return nil
@@ -249,11 +272,12 @@ func (srv *Server) incompleteStreams(q *wire.Subscribe) (found []*catalog.Stream
 // errIncomplete is the error for a client that can read only from this node, and would miss records of the stream.
 func errIncomplete(st *catalog.Stream) error {
 	return &wire.Error{Code: wire.CodeUnsupported, Stream: st.Name, Message: fmt.Sprintf(
-		"this node has no replica of some partitions of stream %q, and this client cannot read them from other nodes: use a newer client", st.Name)}
+		"this node has no replica of some partitions of stream %q, and this client cannot read them from other nodes: use a newer client",
+		st.Name)}
 }
 
-// roomForCursors returns an error if the connection would read more partitions than it may.
-func (s *session) roomForCursors(filter string, more int) error {
+// checkCursorLimit returns an error if the connection would read more partitions than it may.
+func (s *session) checkCursorLimit(filter string, more int) error {
 	limit := s.server.Config().MaxCursors
 	if more <= limit && (s.cursors+more-1)/s.clients() < limit {
 		return nil
@@ -263,9 +287,9 @@ func (s *session) roomForCursors(filter string, more int) error {
 		filter, more, s.cursors, limit)}
 }
 
-// filterFor returns the filter that a cursor needs in the partitions of a stream; "" if pattern matches all its records. upcoming is
-// what the stream is about to become, or nil. If a stream has several replicas, records with new subjects can arrive before this node
-// learns of the subjects from the catalog.
+// filterFor returns the filter that a cursor needs in the partitions of a stream; "" if pattern matches all its
+// records. upcoming is what the stream is about to become, or nil. If a stream has several replicas, records with new
+// subjects can arrive before this node learns of the subjects from the catalog.
 func filterFor(pattern string, now, upcoming *catalog.Stream) string {
 	switch {
 	case pattern == ">":
@@ -282,7 +306,7 @@ func (sub *subscription) attach(key replica.Key, p *replica.Partition, filter st
 		return // the subscription may have ended at the partition before
 	}
 	if sub.bucket && p.Stream().Name != sub.pattern {
-		return // it has captured the subject before the bucket did
+		return // another stream, which captured the subject before the bucket did
 	}
 	c := &cursor{session: sub.session, part: p, sink: sub, corr: sub.corr, start: start, filter: filter}
 	c.tombstones.Since = sub.began
@@ -300,7 +324,7 @@ func (sub *subscription) attach(key replica.Key, p *replica.Partition, filter st
 	c.feed()
 }
 
-// detach ends reading a partition. Call tidy after the last partition.
+// detach ends reading a partition. Call dropEndedCursors after the last partition.
 func (sub *subscription) detach(key replica.Key, c *cursor) {
 	delete(sub.cursors, key)
 	sub.session.cursors--
@@ -308,8 +332,8 @@ func (sub *subscription) detach(key replica.Key, c *cursor) {
 	c.end()
 }
 
-// tidy forgets the cursors that ended while they waited for credit.
-func (sub *subscription) tidy() {
+// dropEndedCursors forgets the cursors that ended while they waited for credit.
+func (sub *subscription) dropEndedCursors() {
 	sub.waiting = slices.DeleteFunc(sub.waiting, func(c *cursor) bool { return c.state == cursorEnded })
 }
 
@@ -364,8 +388,8 @@ func (sub *subscription) ready(_ *cursor, size int) bool {
 // caughtUp implements sink.
 func (sub *subscription) caughtUp(*cursor) bool { return true }
 
-// failed implements sink. The client is told of the error. The subscription goes on after the records that cannot be read, unless the
-// client asked for records that never existed.
+// failed implements sink. The client is told of the error. The subscription continues after the records that cannot be
+// read, unless the client asked for records that never existed.
 func (sub *subscription) failed(_ *cursor, err error, passed bool) bool {
 	s := sub.session
 	we := *s.server.WireError(err)
@@ -381,8 +405,11 @@ func (sub *subscription) failed(_ *cursor, err error, passed bool) bool {
 // grant counts credit that the client gives.
 func (s *session) grant(bytes uint64) error {
 	if limit := s.creditLimit(); bytes > uint64(limit) || s.credit+int64(bytes) > limit {
-		return &wire.Error{Code: wire.CodeCredit, Value: uint64(limit),
-			Message: fmt.Sprintf("%d bytes of credit on top of %d, limit %d on a connection", bytes, s.credit, limit)}
+		return &wire.Error{
+			Code:    wire.CodeCredit,
+			Value:   uint64(limit),
+			Message: fmt.Sprintf("%d bytes of credit on top of %d, limit %d on a connection", bytes, s.credit, limit),
+		}
 	}
 	s.credit += int64(bytes)
 	s.loop.count.Credit.Add(int64(bytes))
@@ -397,7 +424,7 @@ func (s *session) spend(bytes int64) {
 
 // creditFrame serves CREDIT. An error ends the connection.
 func (s *session) creditFrame(f wire.Frame) error {
-	s.costly = true // many cursors may go on
+	s.costly = true // many cursors may continue
 	var cr wire.Credit
 	if err := cr.DecodeVersion(f.Body, f.Version); err != nil {
 		return err

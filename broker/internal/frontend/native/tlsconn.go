@@ -7,17 +7,17 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/native/internal/looptls"
 )
 
-// received serves what has arrived on the socket.
+// received serves what has arrived on the socket. With TLS, it decrypts the bytes first.
 func (s *session) received() {
 	if s.secured == nil {
-		s.traffic()
+		s.serveInbound()
 		return
 	}
 	err := s.secured.Receive()
 	if s.state == stateClosed { // the answer of TLS could not be written
 		return
 	}
-	s.traffic()
+	s.serveInbound()
 	if err != nil && s.state != stateClosed {
 		s.log.Debug("TLS has ended", zap.Error(err))
 		s.flush()
@@ -27,7 +27,7 @@ func (s *session) received() {
 	}
 }
 
-// socket is gnet's own connection below a session.
+// socket returns gnet's own connection, without the TLS layer.
 func (s *session) socket() gnet.Conn {
 	if s.secured != nil {
 		return s.secured.Conn

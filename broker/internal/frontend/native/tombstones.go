@@ -6,17 +6,19 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// began returns the time of this node's clock that wire.Subscribe.Age means; zero for the age 0.
-func (s *session) began(age time.Duration) time.Time {
+// timeAgo converts the age that a client has sent (wire.Subscribe.Age) to a time of this node's clock.
+// It returns the zero time for the age 0, which means unknown.
+func (s *session) timeAgo(age time.Duration) time.Time {
 	if age == 0 {
 		return time.Time{}
 	}
 	return s.server.Config().Clock().Add(-age)
 }
 
-// passesTombstones tells the client if the frame that was read from the disk lacks tombstones that compaction has
-// dropped. It reports whether the client gets the frame. Records in memory have no gaps, so they need no such check.
-func (c *cursor) passesTombstones() bool {
+// checkTombstones tells the client if compaction has dropped tombstones that the client has not seen, so that it may
+// have missed deletions. It reports whether the frame that was read from disk is still to be sent: a fetch fails instead.
+// Records in memory have no gaps, so they need no such check.
+func (c *cursor) checkTombstones() bool {
 	s := c.session
 	var notice *wire.Error
 	switch sink := c.sink.(type) {
@@ -26,7 +28,8 @@ func (c *cursor) passesTombstones() bool {
 		}
 		notice = c.missedTombstones()
 		if notice != nil {
-			return sink.failed(c, notice, false)
+			const passed = false
+			return sink.failed(c, notice, passed)
 		}
 	case *subscription:
 		if s.features&wire.FeatureBuckets != 0 { // without it, the client does not say whether it began at the first record
@@ -43,6 +46,7 @@ func (c *cursor) passesTombstones() bool {
 	return true
 }
 
+// missedTombstones returns the notice for a cursor that has missed tombstones, or nil.
 func (c *cursor) missedTombstones() *wire.Error {
 	if end := c.tombstones.Missed(c.part, c.next); end > 0 {
 		return c.part.TombstonesError(c.next, end)

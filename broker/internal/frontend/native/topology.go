@@ -16,16 +16,24 @@ import (
 func (s *session) metadata(corr uint32, m *wire.Metadata) error {
 	srv := s.server
 	state := srv.Catalog.State()
-	if waits := int64(s.backlog()); waits > min(readAhead, srv.Config().Backlog()) || waits > env.LargeUnsent/2 && srv.Outbound.Load() > srv.Config().OutboundMemory {
-		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: 10 * time.Millisecond,
-			Message: fmt.Sprintf("%d bytes of answers wait for this client: read them before asking for more", waits)}
+	backlog := int64(s.backlog())
+	overloaded := backlog > min(readAhead, srv.Config().Backlog()) ||
+		(backlog > env.LargeUnsent/2 && srv.Outbound.Load() > srv.Config().OutboundMemory)
+	if overloaded {
+		return &wire.Error{
+			Code:       wire.CodeOverloaded,
+			Bits:       wire.ErrorRetriable,
+			RetryAfter: 10 * time.Millisecond,
+			Message:    fmt.Sprintf("%d bytes of answers wait for this client: read them before asking for more", backlog),
+		}
 	}
+	const confirmed, unconfirmed = true, false
 	switch m.Select {
 	case wire.SelectAll:
 		if err := s.authorize(auth.Describe, ""); err != nil {
 			return err
 		}
-		return s.topologyOf(corr, state, false, srv.guard.Sees(&s.identity))
+		return s.topologyOf(corr, state, unconfirmed, srv.guard.Sees(&s.identity))
 	case wire.SelectFilter:
 		if err := wire.ValidFilter(m.Name); err != nil {
 			return err
@@ -33,13 +41,13 @@ func (s *session) metadata(corr uint32, m *wire.Metadata) error {
 		if err := s.authorize(auth.Read, "", m.Name); err != nil {
 			return err
 		}
-		return s.topologyOf(corr, state, true, func(st *catalog.Stream) bool { return env.Overlaps(st, m.Name) })
+		return s.topologyOf(corr, state, confirmed, func(st *catalog.Stream) bool { return env.Overlaps(st, m.Name) })
 	case wire.SelectStream:
 		st, err := s.caller.Stream(state, m.Name)
 		if err != nil {
 			return err
 		}
-		return s.topologyOf(corr, state, true, func(other *catalog.Stream) bool { return other == st })
+		return s.topologyOf(corr, state, confirmed, func(other *catalog.Stream) bool { return other == st })
 	}
 	if err := wire.ValidSubject(m.Name); err != nil {
 		return err
@@ -53,8 +61,11 @@ func (s *session) metadata(corr uint32, m *wire.Metadata) error {
 		return nil
 	}
 	if st == nil && (!m.Create || !srv.Config().Dev) {
-		return &wire.Error{Code: wire.CodeUnknownStream, Subject: m.Name,
-			Message: fmt.Sprintf("no stream captures subject %q: create one, or run the node in dev mode", m.Name)}
+		return &wire.Error{
+			Code:    wire.CodeUnknownStream,
+			Subject: m.Name,
+			Message: fmt.Sprintf("no stream captures subject %q: create one, or run the node in dev mode", m.Name),
+		}
 	}
 	return s.later(corr, func(ctx context.Context) (err error) {
 		if st != nil {
@@ -76,9 +87,11 @@ func (s *session) topology(corr uint32, state *catalog.State, streams []*catalog
 	s.out = s.topologyWith(state, streams, nil).AppendFrames(s.output(), corr)
 }
 
-// topologyWith describes streams for this client. looked is passed to describe. It may be called off the loop.
-func (s *session) topologyWith(state *catalog.State, streams []*catalog.Stream, looked map[uint64]replica.State) *wire.Topology {
-	return s.server.topologyWith(s.side, s.topologyVersion(), s.features, state, streams, looked)
+// topologyWith describes streams for this client. partitionStates goes to Replicas.Describe, and may be nil.
+// Any goroutine may call topologyWith.
+func (s *session) topologyWith(state *catalog.State, streams []*catalog.Stream,
+	partitionStates map[uint64]replica.State) *wire.Topology {
+	return s.server.topologyWith(s.side, s.topologyVersion(), s.features, state, streams, partitionStates)
 }
 
 const newestTopology = 5
@@ -101,10 +114,15 @@ func (s *session) topologyVersion() uint8 {
 }
 
 func (srv *Server) topologyWith(side env.Side, version uint8, features wire.Features,
-	state *catalog.State, streams []*catalog.Stream, looked map[uint64]replica.State) *wire.Topology {
-	t := wire.Topology{Version: version, MapVersion: state.MapVersion, Nodes: srv.Nodes(side, state), Streams: make([]wire.StreamInfo, 0, len(streams))}
+	state *catalog.State, streams []*catalog.Stream, partitionStates map[uint64]replica.State) *wire.Topology {
+	t := wire.Topology{
+		Version:    version,
+		MapVersion: state.MapVersion,
+		Nodes:      srv.Nodes(side, state),
+		Streams:    make([]wire.StreamInfo, 0, len(streams)),
+	}
 	for _, st := range streams {
-		info := srv.replicas.Describe(st, looked)
+		info := srv.replicas.Describe(st, partitionStates)
 		info.RecordLimit = st.RecordLimit
 		if version > 2 && features&wire.FeatureScattered != 0 && replica.Scattered(st) {
 			info.Bits |= wire.StreamScattered
@@ -125,19 +143,21 @@ func (srv *Server) topologyWith(side env.Side, version uint8, features wire.Feat
 	return &t
 }
 
-// describedHere is how many streams, subjects and partitions the loop describes by itself. That takes less than a turn.
-const describedHere = 512
+// maxDescribedOnLoop is how many streams, subjects and partitions the loop describes by itself, in less than a turn.
+const maxDescribedOnLoop = 512
 
-// topologyOf answers with the streams that match. If there are many, or other nodes have to be asked, another goroutine does the work. With
-// confirm, the offsets are at least as high as when the request came, so that a reader can begin at the end. And if no stream
-// matches, that was so when the request came, unless the answer is marked as out of date.
+// topologyOf answers with the streams that match. If there are many, or other nodes have to be asked, another goroutine
+// does the work.
+//
+// With confirm, the answer is at least as new as the request, unless it is marked as out of date. So a reader can begin
+// at the end offsets in it, and an empty answer means that no stream matched when the request arrived.
 func (s *session) topologyOf(corr uint32, state *catalog.State, confirm bool, match func(*catalog.Stream) bool) error {
 	size := len(state.Living())
-	for i := 0; i < len(state.Living()) && size <= describedHere; i++ {
+	for i := 0; i < len(state.Living()) && size <= maxDescribedOnLoop; i++ {
 		st := state.Living()[i]
 		size += len(st.Partitions) + len(st.Subjects)
 	}
-	long := size > describedHere
+	long := size > maxDescribedOnLoop
 	switch {
 	case !long && !s.server.Clustered:
 		s.topology(corr, state, env.Matching(state, match))
@@ -152,7 +172,7 @@ func (s *session) topologyOf(corr uint32, state *catalog.State, confirm bool, ma
 			defer s.loop.post(func() { s.describing = false })
 		}
 		state, streams, unconfirmed := s.server.replicas.FindStreams(ctx, state, confirm && s.server.Clustered, match)
-		looked := s.server.replicas.LookAt(ctx, streams, confirm)
+		partitionStates := s.server.replicas.LookAt(ctx, streams, confirm)
 		if long {
 			select { // one at a time, as an answer may take megabytes
 			case s.server.describing <- struct{}{}:
@@ -161,7 +181,7 @@ func (s *session) topologyOf(corr uint32, state *catalog.State, confirm bool, ma
 			}
 			defer func() { <-s.server.describing }()
 		}
-		t := s.topologyWith(state, streams, looked)
+		t := s.topologyWith(state, streams, partitionStates)
 		if unconfirmed {
 			t.Nodes[0].Bits |= wire.NodeDraining
 		}
@@ -175,5 +195,9 @@ func (s *session) topologyOf(corr uint32, state *catalog.State, confirm bool, ma
 }
 
 // errDescribing refuses a request for many streams while the same connection waits for the answer to another one.
-var errDescribing = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: 10 * time.Millisecond,
-	Message: "a list of many streams is being made for this connection: wait for it"}
+var errDescribing = &wire.Error{
+	Code:       wire.CodeOverloaded,
+	Bits:       wire.ErrorRetriable,
+	RetryAfter: 10 * time.Millisecond,
+	Message:    "a list of many streams is being made for this connection: wait for it",
+}

@@ -7,19 +7,20 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/memory"
 )
 
-// trickleBytes is how much one write takes.
+// trickleBytes is the most bytes of one write to the socket.
 const trickleBytes = 256 << 10
 
-// trickleQueue keeps the output of a connection from a large frame on, and gives it to the socket in pieces. gnet would
-// copy all that the socket does not take at once, into memory that no budget counts.
+// trickleQueue holds a large frame and all output after it, and writes them to the socket in pieces. Given the whole
+// frame, gnet would copy what the socket does not accept at once into memory that no budget counts.
 //
 // The zero value is empty. It is not safe for concurrent use.
 type trickleQueue struct {
 	parts []tricklePart
 	bytes int
-	large int // of bytes, those that have a reservation
+	large int // the part of bytes that is in large frames
 }
 
+// tricklePart is one large frame, or a run of small frames.
 type tricklePart struct {
 	rest   []byte
 	memory *memory.Reservation // nil: small frames, in a buffer of the queue
@@ -28,13 +29,14 @@ type tricklePart struct {
 // len returns how many bytes wait.
 func (q *trickleQueue) len() int { return q.bytes }
 
-// largeLen returns how many of them came from keep.
+// largeLen returns how many of the waiting bytes are in large frames.
 func (q *trickleQueue) largeLen() int { return q.large }
 
-// keep takes over b and the reservation that counts it.
-func (q *trickleQueue) keep(b []byte, r *memory.Reservation) {
-	q.parts = append(q.parts, tricklePart{b, r})
-	q.bytes, q.large = q.bytes+len(b), q.large+len(b)
+// appendLarge takes ownership of the large frame b and of the reservation that counts it.
+func (q *trickleQueue) appendLarge(b []byte, r *memory.Reservation) {
+	q.parts = append(q.parts, tricklePart{rest: b, memory: r})
+	q.bytes += len(b)
+	q.large += len(b)
 }
 
 // append copies b.
@@ -50,7 +52,8 @@ func (q *trickleQueue) append(b []byte) {
 	q.bytes += len(b)
 }
 
-// writePiece writes the next piece, and returns the result of the write. The write may call clear.
+// writePiece writes the next piece, and returns the result of the write. A write that fails may close the session,
+// which calls clear.
 func (q *trickleQueue) writePiece(w io.Writer) (int, error) {
 	p := &q.parts[0]
 	piece := p.rest[:min(len(p.rest), trickleBytes)]

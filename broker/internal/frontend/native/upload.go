@@ -10,14 +10,16 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// uploads are the large batches that a client has announced. gnet reads whatever a client sends, so the client waits
-// with each until the node has memory for it. They arrive one at a time, each in the buffer that becomes its entry.
+// uploads are the large batches that a client has announced. The node must have memory for a large batch before it
+// arrives, because gnet reads whatever a client sends. So the client sends ANNOUNCE, and waits for CONTINUE before it
+// sends the PUBLISH. The batches arrive one at a time, each directly in the buffer that becomes its Raft entry.
 type uploads struct {
 	announced []*upload  // oldest first; only the first can have memory
 	arriving  wire.Frame // its Body has the bytes so far; nil if the node drops them
 	missing   int        // bytes of that body that have yet to arrive
 }
 
+// upload is one announced batch.
 type upload struct {
 	wire.Announce
 	producer *producer
@@ -35,16 +37,18 @@ func (s *session) announce(f wire.Frame) error {
 	if err := a.Decode(f.Body); err != nil {
 		return err
 	}
-	if p := s.producerOf(f); p != nil && !s.slowDown(p, f, a.Sequence, amountOf(a)) {
-		p.expect(a, p.takes(0))
+	if p := s.producerOf(f); p != nil && !s.throttle(p, f, a.Sequence, amountOf(a)) {
+		p.queueUpload(a, p.checkInFlight(0))
 	}
 	return nil
 }
 
-func amountOf(a wire.Announce) amount { return amount{1, int(a.BodyBytes)} }
+// amountOf returns the charge for an announced batch. It counts as one record until the batch has arrived.
+func amountOf(a wire.Announce) amount { return amount{records: 1, bytes: int(a.BodyBytes)} }
 
-// expect has a large batch wait for memory, unless there is a refusal for it. The caller has charged the quotas.
-func (p *producer) expect(a wire.Announce, refusal error) {
+// queueUpload has a large batch wait for memory. It refuses the batch instead if refusal is not nil, or if the batch
+// may not be stored. The caller has charged the quotas.
+func (p *producer) queueUpload(a wire.Announce, refusal error) {
 	if refusal == nil && p.upload != nil {
 		refusal = &wire.Error{Code: wire.CodeState, Message: "ANNOUNCE before the batch of the last one"}
 	}
@@ -84,7 +88,7 @@ func (u *upload) allow(buffer *engine.LargeBuffer) {
 	if p.upload != u || s.state >= stateClosing {
 		return
 	}
-	err := cmp.Or(p.open(), p.mayUpload(u.Announce))
+	err := cmp.Or(p.checkOpen(), p.mayUpload(u.Announce))
 	if err == nil {
 		err = p.PayLarge(int(u.BodyBytes))
 	}
@@ -124,7 +128,8 @@ func (p *producer) dropUpload() {
 	p.RefundLarge()
 }
 
-// beginUpload takes the header of a PUBLISH that was allowed, or whose producer has ended. It takes no other frame.
+// beginUpload consumes the header of a large PUBLISH that has got its CONTINUE. If the producer has ended meanwhile,
+// the body will be dropped. For any other frame, beginUpload consumes nothing.
 func (s *session) beginUpload(b []byte) (n int, err error) {
 	f, body, err := wire.DecodeHeader(b, wire.DefaultFrameLimit+wire.MaxLargeBatch)
 	if err != nil || f.Op != wire.OpPublish {
@@ -168,5 +173,7 @@ func (s *session) uploadLate(now time.Time, limit time.Duration) bool {
 		u.consumed = s.progress.consumed
 	}
 	got := min(s.progress.consumed-u.consumed, int64(u.BodyBytes)+s.inFlightLimit())
-	return tooSlow(got, now.Sub(u.since), min(now.Sub(s.heard), now.Sub(u.since)), limit, s.server.Memory.LargeIn.Crowded())
+	age := now.Sub(u.since)
+	silent := min(now.Sub(s.lastHeard), age)
+	return tooSlow(got, age, silent, limit, s.server.Memory.LargeIn.Crowded())
 }

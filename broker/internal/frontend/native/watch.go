@@ -6,20 +6,21 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 )
 
-// watch holds what one loop has to do for one partition: cursors that wait for the high watermark to rise, and batches for Raft.
+// watch is one loop's state for one partition: the cursors that wait for the high watermark to rise, and whether batches
+// wait to be flushed to Raft. It implements replica.Waker.
 type watch struct {
 	loop    *Loop
-	cursors []*cursor // only the loop uses cursors and spare
-	spare   []*cursor // for the next round
-	waiting atomic.Int32
-	posted  atomic.Bool
-	filled  bool // only the loop uses it: the partition stands in loop.filled
+	cursors []*cursor    // only the loop uses cursors and spare
+	spare   []*cursor    // for the next round
+	waiting atomic.Int32 // len(cursors), for other goroutines
+	posted  atomic.Bool  // the watch is in the loop's mailbox
+	filled  bool         // the partition is listed in loop.filled; only the loop uses it
 }
 
-// watchOf returns what the loop has to do for a partition.
+// watchOf returns the loop's watch for a partition.
 func (l *Loop) watchOf(p *replica.Partition) *watch { return p.Wakers[l.index].(*watch) }
 
-// Advanced has the loop feed the cursors that wait.
+// Advanced is called when the high watermark has risen. It has the loop feed the cursors that wait.
 func (w *watch) Advanced() {
 	if w.waiting.Load() > 0 && w.posted.CompareAndSwap(false, true) {
 		w.loop.postAdvanced(w)
@@ -29,7 +30,7 @@ func (w *watch) Advanced() {
 // Waits reports whether a cursor waits.
 func (w *watch) Waits() bool { return w.waiting.Load() > 0 }
 
-// add has the cursor wait. The watermark may have risen before advanced could see the cursor, so add looks at it again.
+// add has the cursor wait. The watermark may have risen before Advanced could see the cursor, so add checks it again.
 func (w *watch) add(c *cursor) {
 	c.watchIndex = len(w.cursors)
 	w.cursors = append(w.cursors, c)
@@ -40,7 +41,8 @@ func (w *watch) add(c *cursor) {
 }
 
 func (w *watch) remove(c *cursor) {
-	i, last := c.watchIndex, len(w.cursors)-1
+	i := c.watchIndex
+	last := len(w.cursors) - 1
 	if i > last || w.cursors[i] != c {
 		return // feed has taken it out
 	}

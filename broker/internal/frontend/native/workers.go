@@ -6,7 +6,7 @@ import "sync"
 // The caller bounds how many wait.
 type workerPool[Job any] struct {
 	mu      sync.Mutex // guards queue and stopped
-	more    sync.Cond
+	wakeup  sync.Cond
 	queue   []Job
 	stopped bool
 	wg      sync.WaitGroup
@@ -15,11 +15,15 @@ type workerPool[Job any] struct {
 // startWorkers starts n goroutines. Each calls begin once, and then run for its jobs.
 func startWorkers[Job any](n int, begin func(), run func(Job)) *workerPool[Job] {
 	p := &workerPool[Job]{}
-	p.more.L = &p.mu
+	p.wakeup.L = &p.mu
 	for range n {
 		p.wg.Go(func() {
 			begin()
-			for j, ok := p.next(); ok; j, ok = p.next() {
+			for {
+				j, ok := p.next()
+				if !ok {
+					return
+				}
 				run(j)
 			}
 		})
@@ -32,19 +36,22 @@ func (p *workerPool[Job]) submit(j Job) {
 	p.mu.Lock()
 	p.queue = append(p.queue, j)
 	p.mu.Unlock()
-	p.more.Signal()
+	p.wakeup.Signal()
 }
 
+// next waits for a job. It returns false when the pool has stopped and the queue is empty.
 func (p *workerPool[Job]) next() (j Job, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for len(p.queue) == 0 && !p.stopped {
-		p.more.Wait()
+		p.wakeup.Wait()
 	}
 	if len(p.queue) == 0 {
 		return j, false
 	}
-	j, p.queue[0] = p.queue[0], j
+	var none Job
+	j = p.queue[0]
+	p.queue[0] = none // so that the job can be garbage collected
 	p.queue = p.queue[1:]
 	if len(p.queue) == 0 {
 		p.queue = nil
@@ -57,6 +64,6 @@ func (p *workerPool[Job]) stop() {
 	p.mu.Lock()
 	p.stopped = true
 	p.mu.Unlock()
-	p.more.Broadcast()
+	p.wakeup.Broadcast()
 	p.wg.Wait()
 }

@@ -12,28 +12,37 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/peer"
 )
 
-// Conn is a connection with TLS on an event loop. It takes the place of gnet's connection in a session: Peek, Discard and Write are about
-// what the client sends and gets, and the embedded connection carries the records. Only the loop touches it.
+// Conn is a TLS connection on an event loop. It replaces gnet's connection in a session: Peek, Discard and Write handle
+// plaintext, and the embedded connection carries the TLS records. Only the loop touches it.
 type Conn struct {
 	gnet.Conn
-	tls   *tls.Conn
-	below *port.TLSRecords
-	plain []byte // what the client has sent and the session has not taken, from position taken on; nil if there is none
-	taken int
-	ended bool // EndWriting was called
+	tls     *tls.Conn
+	records *port.TLSRecords
+	plain   []byte // decrypted bytes; nil if the session has consumed all
+	taken   int    // bytes of plain that the session has consumed
+	ended   bool   // EndWriting was called
 
 	buffer  func() []byte
 	release func([]byte)
 }
 
-// New returns the connection of an entrant after its handshake. buffer and release are those of the event loop.
+// New wraps a socket whose TLS handshake is complete. buffer takes a buffer from the event loop's pool, and release
+// returns it.
 func New(socket gnet.Conn, e *port.Entrant, buffer func() []byte, release func([]byte)) *Conn {
-	return &Conn{Conn: socket, tls: e.TLS, below: e.Below, plain: append(buffer(), e.First...), buffer: buffer, release: release}
+	return &Conn{
+		Conn:    socket,
+		tls:     e.TLS,
+		records: e.Below,
+		plain:   append(buffer(), e.First...),
+		buffer:  buffer,
+		release: release,
+	}
 }
 
-// Receive decrypts what has arrived. An error, which may be io.EOF, ends the connection. What came before it can still be served.
+// Receive decrypts what has arrived. An error, which may be io.EOF, ends the connection. What came before
+// it can still be served.
 func (c *Conn) Receive() error {
-	c.below.In, _ = c.Next(-1)
+	c.records.In, _ = c.Next(-1)
 	var err error
 	for err == nil {
 		if c.plain == nil {
@@ -50,16 +59,16 @@ func (c *Conn) Receive() error {
 		n, err = c.tls.Read(c.plain[len(c.plain):cap(c.plain)])
 		c.plain = c.plain[:len(c.plain)+n]
 	}
-	c.below.In = nil
-	c.drained()
+	c.records.In = nil
+	c.releaseIfDrained()
 	if errors.Is(err, port.ErrNotYet) {
 		err = nil
 	}
-	return errors.Join(err, c.send()) // reading may have made an answer of TLS itself
+	return errors.Join(err, c.send()) // TLS may have produced a record of its own while reading
 }
 
-// drained gives the buffer back if the session has taken everything.
-func (c *Conn) drained() {
+// releaseIfDrained gives the buffer back if the session has taken everything.
+func (c *Conn) releaseIfDrained() {
 	if c.taken == len(c.plain) && c.plain != nil {
 		c.release(c.plain)
 		c.plain = nil
@@ -84,32 +93,32 @@ func (c *Conn) Discard(n int) (int, error) {
 		n = has
 	}
 	c.taken += n
-	c.drained()
+	c.releaseIfDrained()
 	return n, nil
 }
 
-// Write encrypts b and sends it with one write. b is free again when Write returns. The result is the size of the records, not that of b, as
-// OutboundBuffered counts them too.
+// Write encrypts b and sends it with one write. b is free again when Write returns. The result is the size of the
+// records, not that of b, as OutboundBuffered counts them too.
 func (c *Conn) Write(b []byte) (int, error) {
-	if c.below.Out == nil {
-		c.below.Out = c.buffer()
+	if c.records.Out == nil {
+		c.records.Out = c.buffer()
 	}
 	const overhead = 64 // of a record, more than any cipher needs
-	c.below.Out = slices.Grow(c.below.Out, len(b)+(len(b)/peer.RecordBytes+1)*overhead)
+	c.records.Out = slices.Grow(c.records.Out, len(b)+(len(b)/peer.RecordBytes+1)*overhead)
 	if _, err := c.tls.Write(b); err != nil {
 		return 0, err
 	}
-	size := len(c.below.Out)
+	size := len(c.records.Out)
 	return size, c.send()
 }
 
 // send writes the records that TLS has made. gnet keeps what the client does not take.
 func (c *Conn) send() error {
-	out := c.below.Out
+	out := c.records.Out
 	if out == nil {
 		return nil
 	}
-	c.below.Out = nil
+	c.records.Out = nil
 	var err error
 	if len(out) > 0 {
 		_, err = c.Conn.Write(out)
