@@ -1,7 +1,7 @@
 package jsapi
 
-// Version and Level are those of the NATS server that clients see. They choose their requests by them. Level 1 has times to live of messages and
-// pauses, and level 2 has atomic batches.
+// Version and Level are the server version and the JetStream API level that clients see. Clients choose their requests by
+// them. Level 1 has per-message TTLs and consumer pauses, and level 2 has atomic batches.
 const (
 	Version = "2.12.0"
 	Level   = 2
@@ -28,5 +28,19 @@ func AccountOf(streams, consumers int, bytes uint64) any {
 		Consumers int            `json:"consumers"`
 		Limits    limits         `json:"limits"`
 		API       map[string]int `json:"api"`
-	}{Storage: bytes, Streams: streams, Consumers: consumers, Limits: limits{-1, -1, -1, -1, -1, -1, -1, false}, API: map[string]int{"level": Level, "total": 0, "errors": 0}}
+	}{
+		Storage:   bytes,
+		Streams:   streams,
+		Consumers: consumers,
+		Limits: limits{ // -1 means unlimited
+			MaxMemory:     -1,
+			MaxStorage:    -1,
+			MaxStreams:    -1,
+			MaxConsumers:  -1,
+			MaxAckPending: -1,
+			MemoryMax:     -1,
+			StorageMax:    -1,
+		},
+		API: map[string]int{"level": Level, "total": 0, "errors": 0},
+	}
 }

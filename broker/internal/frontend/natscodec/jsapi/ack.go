@@ -11,25 +11,25 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// AckPrefix begins the reply subjects of records. The rest is the stream, the consumer, how often and where the record was delivered, its time in
-// nanoseconds, and how many are left:
+// AckPrefix begins the reply subject of a delivered record. The other tokens are the stream, the consumer, the delivery
+// count, the stream sequence, the consumer sequence, the record's time in nanoseconds, and the number of pending records:
 //
 //	$JS.ACK.STREAM.CONSUMER.DELIVERED.SEQUENCE.NUMBER.TIME.PENDING
 const AckPrefix = "$JS.ACK."
 
-// Ack is what a client says of a record.
+// Ack is a client's answer to a delivered record: the fields of the reply subject, and what the payload says.
 type Ack struct {
 	Stream, Consumer string
 	Deliveries       int
 	Offset           uint64
-	Number           uint64 // of the delivery, among all of the consumer
+	Number           uint64 // the consumer sequence of the delivery
 
 	Verb  string        // +ACK, -NAK, +WPI (the client still works), +TERM, or +NXT (it wants the next record)
 	Delay time.Duration // of -NAK
 	Rest  string        // the reason of +TERM, or the request of +NXT
 }
 
-// Subject returns the reply subject of a record that was stored at a time.
+// Subject returns the reply subject for a delivery. stored is the record's time, and left the number of pending records.
 func (a *Ack) Subject(stored time.Time, left uint64) []byte {
 	b := append(make([]byte, 0, 120), AckPrefix...)
 	b = append(append(b, a.Stream...), '.')
@@ -40,13 +40,14 @@ func (a *Ack) Subject(stored time.Time, left uint64) []byte {
 	return strconv.AppendUint(b, left, 10)
 }
 
-// ParseAck reads a message whose subject begins with AckPrefix. A NAK with a delay that cannot be read has none, as with nats-server.
+// ParseAck reads a message whose subject begins with AckPrefix. A NAK with a delay that cannot be read
+// has none, as with nats-server.
 func ParseAck(subject, data []byte) (*Ack, error) {
 	f := strings.Split(string(subject[len(AckPrefix):]), ".")
 	if len(f) < 7 {
 		return nil, ErrNoConsumer
 	}
-	var numbers [3]uint64
+	var numbers [3]uint64 // the delivery count, the stream sequence and the consumer sequence
 	for i := range numbers {
 		var err error
 		numbers[i], err = strconv.ParseUint(f[2+i], 10, 63)
@@ -54,13 +55,20 @@ func ParseAck(subject, data []byte) (*Ack, error) {
 			return nil, ErrNoConsumer
 		}
 	}
-	if numbers[1] == 0 {
+	deliveries, sequence, number := numbers[0], numbers[1], numbers[2]
+	if sequence == 0 {
 		return nil, ErrNoConsumer
 	}
-	a := &Ack{Stream: f[0], Consumer: f[1], Deliveries: int(min(numbers[0], math.MaxInt32)), Offset: numbers[1] - 1, Number: numbers[2]}
+	a := &Ack{
+		Stream:     f[0],
+		Consumer:   f[1],
+		Deliveries: int(min(deliveries, math.MaxInt32)),
+		Offset:     sequence - 1,
+		Number:     number,
+	}
 	data = bytes.TrimSpace(data)
 	switch string(data) {
-	case "", "+ACK", "+OK": // nats.py says nothing
+	case "", "+ACK", "+OK": // nats.py sends an empty payload
 		a.Verb = "+ACK"
 		return a, nil
 	case "+WPI":
@@ -69,7 +77,8 @@ func ParseAck(subject, data []byte) (*Ack, error) {
 	}
 	for _, verb := range []string{"-NAK", "+TERM", "+NXT"} {
 		if rest, ok := bytes.CutPrefix(data, []byte(verb)); ok {
-			a.Verb, a.Rest = verb, string(bytes.TrimSpace(rest))
+			a.Verb = verb
+			a.Rest = string(bytes.TrimSpace(rest))
 		}
 	}
 	switch a.Verb {

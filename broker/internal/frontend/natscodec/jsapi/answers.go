@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Page is what requests for lists have in common.
+// Page has the paging fields that all answers with a list have in common.
 type Page struct {
 	Total  int `json:"total"`
 	Offset int `json:"offset"`
@@ -20,10 +20,10 @@ func Paged[T any](all []T, offset, limit int) ([]T, Page) {
 	if part == nil {
 		part = []T{} // clients expect a list
 	}
-	return part, Page{len(all), offset, limit}
+	return part, Page{Total: len(all), Offset: offset, Limit: limit}
 }
 
-// StreamState is how a stream stands.
+// StreamState is the "state" of a stream's info.
 type StreamState struct {
 	Messages   uint64            `json:"messages"`
 	Bytes      uint64            `json:"bytes"`
@@ -64,7 +64,7 @@ func (i *StreamInfo) PagedFrom(offset int) any {
 	return struct {
 		Page
 		*StreamInfo
-	}{place, i}
+	}{Page: place, StreamInfo: i}
 }
 
 // StreamNames is the answer to STREAM.NAMES.
@@ -77,7 +77,7 @@ type StreamNames struct {
 type StreamList struct {
 	Page
 	Streams []*StreamInfo `json:"streams"`
-	Missing []string      `json:"missing,omitempty"` // streams that cannot be described at present
+	Missing []string      `json:"missing,omitempty"` // streams that cannot be described now
 }
 
 // ConsumerNames is the answer to CONSUMER.NAMES.

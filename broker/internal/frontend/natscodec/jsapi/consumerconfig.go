@@ -19,7 +19,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// ConsumerConfig has the settings of a consumer that mean something here.
+// ConsumerConfig has the settings of a JetStream consumer that Tidewire supports.
 type ConsumerConfig struct {
 	Durable       string            `json:"durable_name,omitempty"`
 	Name          string            `json:"name,omitempty"`
@@ -53,8 +53,8 @@ type ConsumerConfig struct {
 	Sample        string            `json:"sample_freq,omitempty"`
 }
 
-// consumersLack says why a setting of consumers is refused.
-var consumersLack = map[string]string{
+// unsupportedConsumerSettings says why a setting of consumers is refused.
+var unsupportedConsumerSettings = map[string]string{
 	"priority_groups":  "Tidewire has no priority groups: make a consumer for each group",
 	"priority_policy":  "Tidewire has no priority groups: leave out priority_policy",
 	"priority_timeout": "Tidewire has no priority groups: leave out priority_timeout",
@@ -66,19 +66,23 @@ const (
 	defaultMaxAckPending = 1000
 	defaultMaxWaiting    = 512
 	defaultInactive      = 5 * time.Second
-	shortestHeartbeat    = 100 * time.Millisecond
-	longestName          = 255
-	longestDeliverTo     = 1024
-	longestDescription   = 4 << 10
-	mostConsumerMetadata = 128 << 10
+	minHeartbeat         = 100 * time.Millisecond
+	maxNameBytes         = 255
+	maxDeliverToBytes    = 1024
+	maxDescriptionBytes  = 4 << 10
+	maxConsumerMetadata  = 128 << 10
 )
 
-// consumerFields are the names of all fields in JSON.
+// consumerFields has the JSON names of all fields of ConsumerConfig. The values only keep omitempty from dropping them.
 var consumerFields = func() map[string]bool {
 	now := time.Now()
-	return fieldsOf(ConsumerConfig{Durable: "a", Name: "a", Description: "a", StartSeq: 1, StartTime: &now, AckWait: 1, MaxDeliver: 1, Backoff: []time.Duration{1},
-		Filter: "a", Filters: []string{"a"}, MaxWaiting: 1, MaxAckPending: 1, FlowControl: true, HeadersOnly: true, MaxBatch: 1, MaxExpires: 1, MaxBytes: 1,
-		DeliverTo: "a", DeliverGroup: "a", Heartbeat: 1, Inactive: 1, Memory: true, PauseUntil: &now, Rate: 1, Sample: "1", Metadata: map[string]string{"a": "a"}})
+	return fieldsOf(ConsumerConfig{
+		Durable: "a", Name: "a", Description: "a", StartSeq: 1, StartTime: &now,
+		AckWait: 1, MaxDeliver: 1, Backoff: []time.Duration{1}, Filter: "a", Filters: []string{"a"},
+		MaxWaiting: 1, MaxAckPending: 1, FlowControl: true, HeadersOnly: true, MaxBatch: 1, MaxExpires: 1, MaxBytes: 1,
+		DeliverTo: "a", DeliverGroup: "a", Heartbeat: 1, Inactive: 1, Memory: true, PauseUntil: &now,
+		Rate: 1, Sample: "1", Metadata: map[string]string{"a": "a"},
+	})
 }()
 
 // decodeConsumerConfig reads what a client asks for.
@@ -88,10 +92,10 @@ func decodeConsumerConfig(data json.RawMessage) (*ConsumerConfig, error) {
 		return nil, Refuse(400, 10025, "invalid JSON: %v", err)
 	}
 	for _, field := range slices.Sorted(maps.Keys(given)) {
-		why, lacks := consumersLack[field]
+		why, lacks := unsupportedConsumerSettings[field]
 		switch {
 		case consumerFields[field]:
-		case unset(given[field]) || field == "priority_policy" && string(given[field]) == `"none"`:
+		case isUnset(given[field]), field == "priority_policy" && string(given[field]) == `"none"`:
 			delete(given, field)
 		case lacks:
 			return nil, Refuse(400, 10012, "%s", why)
@@ -107,11 +111,12 @@ func decodeConsumerConfig(data json.RawMessage) (*ConsumerConfig, error) {
 	if err != nil {
 		return nil, Refuse(400, 10025, "invalid JSON: %v", err)
 	}
-	return c.PausedUntil(c.Pause(time.Time{}).Until), nil
+	until := c.Pause(time.Time{}).Until
+	return c.PausedUntil(until), nil // converts pause_until to UTC, and drops the zero time
 }
 
-// fits returns an error if the stream cannot have the consumer.
-func (c *ConsumerConfig) fits(stream *StreamConfig) error {
+// checkForStream returns an error if the stream cannot have the consumer.
+func (c *ConsumerConfig) checkForStream(stream *StreamConfig) error {
 	switch limits := stream.Limits; {
 	case c.Replicas > stream.Replicas:
 		return Refuse(400, 10126, "consumer config replica count exceeds parent stream")
@@ -139,7 +144,8 @@ func (c *ConsumerConfig) FitsWorkQueue(others []*ConsumerConfig, isNew bool) err
 	}
 	for _, other := range others {
 		for _, f := range c.AllFilters() {
-			if len(other.AllFilters()) == 0 || slices.ContainsFunc(other.AllFilters(), func(o string) bool { return wire.Overlap(f, o) }) {
+			overlaps := func(o string) bool { return wire.Overlap(f, o) }
+			if len(other.AllFilters()) == 0 || slices.ContainsFunc(other.AllFilters(), overlaps) {
 				return Refuse(400, 10100, "filtered consumer not unique on workqueue stream")
 			}
 		}
@@ -147,8 +153,8 @@ func (c *ConsumerConfig) FitsWorkQueue(others []*ConsumerConfig, isNew bool) err
 	return nil
 }
 
-// complete fills in defaults. As with nats-server, a number below its range stands for the default. With pedantic, it returns an error instead of
-// changing what the client has set, or of applying the stream's limits.
+// complete fills in defaults. As with nats-server, a number below its range stands for the default. With pedantic, it
+// returns an error instead of changing what the client has set, or of applying the stream's limits.
 func (c *ConsumerConfig) complete(limits ConsumerLimits, pedantic bool) error {
 	given := *c
 	c.MaxDeliver = max(c.MaxDeliver, -1)
@@ -163,7 +169,8 @@ func (c *ConsumerConfig) complete(limits ConsumerLimits, pedantic bool) error {
 		c.AckWait = c.Backoff[0]
 	}
 	if pedantic && !SameJSON(&given, c) {
-		return Refuse(400, 10157, "pedantic mode: a number is below its range, ack_wait is not the first backoff, or a limit of the stream is not set")
+		return Refuse(400, 10157,
+			"pedantic mode: a number is below its range, ack_wait is not the first backoff, or a limit of the stream is not set")
 	}
 	c.Deliver = cmp.Or(c.Deliver, "all")
 	c.Ack = cmp.Or(c.Ack, "none")
@@ -210,23 +217,25 @@ func (c *ConsumerConfig) check() error {
 	case c.Filter != "" && len(c.Filters) > 0:
 		return Refuse(400, 10136, "consumer cannot have both FilterSubject and FilterSubjects specified")
 	case c.Deliver == "by_start_sequence" && c.StartSeq == 0:
-		return Refuse(400, 10094, "consumer delivery policy is deliver by start sequence, but optional start sequence is not set")
+		return Refuse(400, 10094,
+			"consumer delivery policy is deliver by start sequence, but optional start sequence is not set")
 	case c.Deliver == "by_start_time" && c.StartTime == nil:
 		return Refuse(400, 10094, "consumer delivery policy is deliver by start time, but optional start time is not set")
 	case c.Deliver == "last_per_subject" && len(c.AllFilters()) == 0:
-		return Refuse(400, 10094, "consumer delivery policy is deliver last per subject, but optional filter subject is not set")
+		return Refuse(400, 10094,
+			"consumer delivery policy is deliver last per subject, but optional filter subject is not set")
 	case c.Deliver != "by_start_sequence" && c.StartSeq > 0, c.Deliver != "by_start_time" && c.StartTime != nil:
 		return Refuse(400, 10094, "consumer delivery policy is deliver %s, but another start is set", c.Deliver)
 	case c.DeliverTo != "" && c.Ack == "none" && c.MaxAckPending > 0:
 		return Refuse(400, 10082, "consumer requires ack policy for max ack pending")
 	case c.MaxDeliver > 0 && len(c.Backoff) > c.MaxDeliver:
 		return Refuse(400, 10116, "max deliver is required to be > length of backoff values")
-	case len(c.Name) > longestName:
-		return Refuse(400, 10102, "consumer name is too long, maximum allowed is %d", longestName)
-	case len(c.Description) > longestDescription:
-		return Refuse(400, 10107, "consumer description is too long, maximum allowed is %d", longestDescription)
-	case metadata > mostConsumerMetadata:
-		return Refuse(400, 10135, "consumer metadata exceeds maximum size of %dKB", mostConsumerMetadata>>10)
+	case len(c.Name) > maxNameBytes:
+		return Refuse(400, 10102, "consumer name is too long, maximum allowed is %d", maxNameBytes)
+	case len(c.Description) > maxDescriptionBytes:
+		return Refuse(400, 10107, "consumer description is too long, maximum allowed is %d", maxDescriptionBytes)
+	case metadata > maxConsumerMetadata:
+		return Refuse(400, 10135, "consumer metadata exceeds maximum size of %dKB", maxConsumerMetadata>>10)
 	case c.Replicas < 0:
 		return Refuse(400, 10133, "replicas count cannot be negative")
 	case c.percent() < 0:
@@ -239,7 +248,7 @@ func (c *ConsumerConfig) check() error {
 		return Refuse(400, 10184, "consumer backoff needs to be positive")
 	case c.AckWait < 0:
 		return Refuse(400, 10183, "consumer ack wait needs to be positive")
-	case c.Heartbeat > 0 && c.Heartbeat < shortestHeartbeat:
+	case c.Heartbeat > 0 && c.Heartbeat < minHeartbeat:
 		return Refuse(400, 10083, "consumer idle heartbeat needs to be >= 100ms")
 	case c.DeliverTo == "" && c.Heartbeat > 0:
 		return Refuse(400, 10088, "consumer idle heartbeat requires a push based consumer")
@@ -249,7 +258,7 @@ func (c *ConsumerConfig) check() error {
 		return Refuse(400, 10108, "consumer with flow control also needs heartbeats")
 	case c.DeliverTo != "" && !protocol.Literal(c.DeliverTo):
 		return Refuse(400, 10079, "consumer deliver subject has wildcards")
-	case len(c.DeliverTo) > longestDeliverTo || strings.ContainsAny(c.DeliverTo, " \t\r\n"):
+	case len(c.DeliverTo) > maxDeliverToBytes || strings.ContainsAny(c.DeliverTo, " \t\r\n"):
 		return Refuse(400, 10112, "invalid push consumer deliver subject")
 	case c.DeliverTo != "" && c.MaxWaiting > 0:
 		return Refuse(400, 10080, "consumer in push mode can not set max waiting")
@@ -298,7 +307,7 @@ func (c *ConsumerConfig) percent() int {
 // Samples decides whether an ack becomes a metric.
 func (c *ConsumerConfig) Samples() bool { return c.Sample != "" && rand.IntN(100) < c.percent() }
 
-// Kept is a consumer as a note has it.
+// Kept is the stored form of a consumer's settings: the JSON in the consumer's note.
 type Kept struct {
 	Config  *ConsumerConfig `json:"config"`
 	Created time.Time       `json:"created"`
@@ -307,8 +316,12 @@ type Kept struct {
 
 // MadeBy returns the consumer with the settings of a client. A push consumer has that client's rights from then on.
 func (k Kept) MadeBy(id auth.Identity, c *ConsumerConfig) *Kept {
-	id.Expires = time.Time{} // the client renews its certificate, and the rules for its name stay
-	same := k.Maker != nil && k.Maker.Principal() == id.Principal() && k.Maker.Method == id.Method && k.Maker.Token == id.Token && k.Maker.Key == id.Key
+	id.Expires = time.Time{} // the client renews its certificate, and the ACLs for its name stay
+	same := k.Maker != nil &&
+		k.Maker.Principal() == id.Principal() &&
+		k.Maker.Method == id.Method &&
+		k.Maker.Token == id.Token &&
+		k.Maker.Key == id.Key
 	k.Config = c
 	if c.DeliverTo != "" && !same {
 		k.Maker = &id
@@ -316,7 +329,8 @@ func (k Kept) MadeBy(id auth.Identity, c *ConsumerConfig) *Kept {
 	return &k
 }
 
-// KeptConsumers returns the names of the consumers whose settings are notes of a stream, in order. The partition has the settings of all others.
+// KeptConsumers returns the names of the consumers whose settings are notes of a stream, in order. The partition has
+// the settings of all others.
 func KeptConsumers(st *catalog.Stream) (names []string) {
 	for name := range streamnotes.NATSConsumers.All(st.Notes) {
 		names = append(names, name)
@@ -325,15 +339,21 @@ func KeptConsumers(st *catalog.Stream) (names []string) {
 	return names
 }
 
-// changes returns an error if a consumer that exists cannot get these settings.
-func (c *ConsumerConfig) changes(next *ConsumerConfig) error {
+// checkUpdate returns an error if a consumer that exists cannot get these settings.
+func (c *ConsumerConfig) checkUpdate(next *ConsumerConfig) error {
+	sameStartTime := c.StartTime == next.StartTime ||
+		(c.StartTime != nil && next.StartTime != nil && c.StartTime.Equal(*next.StartTime))
 	for _, f := range []struct {
 		name string
 		same bool
 	}{
-		{"deliver policy", c.Deliver == next.Deliver}, {"storage type", c.Memory == next.Memory}, {"start sequence", c.StartSeq == next.StartSeq},
-		{"start time", c.StartTime == next.StartTime || c.StartTime != nil && next.StartTime != nil && c.StartTime.Equal(*next.StartTime)},
-		{"ack policy", c.Ack == next.Ack}, {"replay policy", c.Replay == next.Replay}, {"heart beats", c.Heartbeat == next.Heartbeat},
+		{"deliver policy", c.Deliver == next.Deliver},
+		{"storage type", c.Memory == next.Memory},
+		{"start sequence", c.StartSeq == next.StartSeq},
+		{"start time", sameStartTime},
+		{"ack policy", c.Ack == next.Ack},
+		{"replay policy", c.Replay == next.Replay},
+		{"heart beats", c.Heartbeat == next.Heartbeat},
 		{"flow control", c.FlowControl == next.FlowControl},
 	} {
 		if !f.same {
@@ -351,7 +371,7 @@ func (c *ConsumerConfig) changes(next *ConsumerConfig) error {
 	return nil
 }
 
-// Wait is how long a client may take for a record that it has got for so many times.
+// Wait returns the ack wait of a record that has been delivered the given number of times.
 func (c *ConsumerConfig) Wait(deliveries int) time.Duration {
 	if len(c.Backoff) > 0 {
 		return c.Backoff[min(deliveries, len(c.Backoff))-1]
@@ -359,19 +379,25 @@ func (c *ConsumerConfig) Wait(deliveries int) time.Duration {
 	return c.AckWait
 }
 
+// SameJSON reports whether two values encode to the same JSON.
 func SameJSON(a, b any) bool {
 	one, _ := json.Marshal(a)
 	other, _ := json.Marshal(b)
 	return string(one) == string(other)
 }
 
-// Native returns the settings that the cluster has of consumers, too.
+// Native returns the settings of the Tidewire queue that stores this consumer.
 func (c *ConsumerConfig) Native() wire.ConsumerConfig {
 	filters := c.AllFilters()
 	if len(filters) == 0 {
 		filters = []string{">"}
 	}
-	native := wire.ConsumerConfig{Kind: wire.KindQueue, Filters: filters, AckWait: c.AckWait, MaxDeliveries: uint32(max(c.MaxDeliver, 0))}
+	native := wire.ConsumerConfig{
+		Kind:          wire.KindQueue,
+		Filters:       filters,
+		AckWait:       c.AckWait,
+		MaxDeliveries: uint32(max(c.MaxDeliver, 0)),
+	}
 	if c.Inactive.Milliseconds() <= math.MaxUint32 {
 		native.Expire = c.Inactive
 	}

@@ -2,7 +2,7 @@ package jsapi
 
 import "time"
 
-// Place is a position, for a client.
+// Place is a consumer's position as JetStream reports it: a consumer sequence and a stream sequence.
 type Place struct {
 	Consumer uint64    `json:"consumer_seq"`
 	Stream   uint64    `json:"stream_seq"`
@@ -29,13 +29,22 @@ type ConsumerInfo struct {
 	Time        time.Time       `json:"ts"`
 }
 
-// NewConsumerInfo returns the part of a description that follows from the settings. nodes are those of the stream. All of them store the
-// consumer, but clients expect no more than they have asked for.
+// NewConsumerInfo returns the part of a consumer's info that follows from its settings. nodes are the stream's nodes.
+// All of them store the consumer, but the info lists no more replicas than the client has asked for, as clients expect.
 func NewConsumerInfo(stream string, k *Kept, nodes Cluster, now time.Time) *ConsumerInfo {
 	c := k.Config
 	pause := k.Config.Pause(now)
 	if c.Replicas > 0 {
 		nodes.Replicas = nodes.Replicas[:min(len(nodes.Replicas), c.Replicas-1)]
 	}
-	return &ConsumerInfo{Stream: stream, Name: c.Name, Created: k.Created, Config: c, Paused: pause.Paused, PausedFor: pause.Remaining, Cluster: &nodes, Time: now.UTC()}
+	return &ConsumerInfo{
+		Stream:    stream,
+		Name:      c.Name,
+		Created:   k.Created,
+		Config:    c,
+		Paused:    pause.Paused,
+		PausedFor: pause.Remaining,
+		Cluster:   &nodes,
+		Time:      now.UTC(),
+	}
 }

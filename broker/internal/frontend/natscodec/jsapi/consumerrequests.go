@@ -13,12 +13,13 @@ type ConsumerRequest struct {
 	Config   json.RawMessage `json:"config"`
 	Action   string          `json:"action"`
 	Pedantic bool            `json:"pedantic"`
-	// Position is the offset at which a new consumer begins, whatever its deliver_policy says. `tidewire mirror` sends it, and only a mirror takes it.
+	// Position is the offset at which a new consumer begins, whatever its deliver_policy says. `tidewire mirror` sends
+	// it, and only a mirror takes it.
 	Position *uint64 `json:"tidewire_position"`
 }
 
-// Parse returns the settings. subject is what the subject of the request has after the stream: nothing, a name, or a name and a filter. durable
-// is set for CONSUMER.DURABLE.CREATE.
+// Parse returns the settings. subject is what the subject of the request has after the stream: nothing, a name, or a
+// name and a filter. durable is set for CONSUMER.DURABLE.CREATE.
 func (r *ConsumerRequest) Parse(subject string, durable bool, stream *StreamConfig) (*ConsumerConfig, error) {
 	name, filter, filtered := strings.Cut(subject, ".")
 	switch {
@@ -57,11 +58,11 @@ func (r *ConsumerRequest) Parse(subject string, durable bool, stream *StreamConf
 	if err := c.check(); err != nil {
 		return nil, err
 	}
-	return c, c.fits(stream)
+	return c, c.checkForStream(stream)
 }
 
-// Allows returns an error if the request may not give these settings to a consumer that has others; nil: there is no such consumer. Only
-// CONSUMER.PAUSE changes the pause of a consumer, so next gets that of has.
+// Allows returns an error if the request may not change a consumer's settings from has to next. has is nil if the consumer
+// does not exist. Allows also copies the pause from has to next, because only CONSUMER.PAUSE changes it.
 func (r *ConsumerRequest) Allows(has, next *ConsumerConfig) error {
 	if has == nil {
 		if r.Action == "update" {
@@ -73,7 +74,7 @@ func (r *ConsumerRequest) Allows(has, next *ConsumerConfig) error {
 	if r.Action == "create" && !SameJSON(has, next) {
 		return Refuse(400, 10148, "consumer already exists")
 	}
-	return has.changes(next)
+	return has.checkUpdate(next)
 }
 
 // Pause is a request to pause a consumer or to resume it, and the answer.
@@ -83,15 +84,15 @@ type Pause struct {
 	Remaining time.Duration `json:"pause_remaining,omitempty"`
 }
 
-// Pause says how a consumer is paused at a time.
+// Pause returns the consumer's pause state at the given time.
 func (c *ConsumerConfig) Pause(now time.Time) (p Pause) {
 	if c.PauseUntil != nil {
-		p = Pause{c.PauseUntil.After(now), *c.PauseUntil, max(c.PauseUntil.Sub(now), 0)}
+		p = Pause{Paused: c.PauseUntil.After(now), Until: *c.PauseUntil, Remaining: max(c.PauseUntil.Sub(now), 0)}
 	}
 	return p
 }
 
-// PausedUntil returns the settings with another pause; zero: with none.
+// PausedUntil returns a copy of the settings that is paused until the given time, or not paused if the time is zero.
 func (c ConsumerConfig) PausedUntil(until time.Time) *ConsumerConfig {
 	c.PauseUntil = nil
 	if !until.IsZero() {
@@ -106,7 +107,8 @@ type Reset struct {
 	Seq uint64 `json:"reset_seq"`
 }
 
-// MayReset returns an error if the consumer may not go on at a sequence. 0 stands for its ack floor. timed is the offset of its start time.
+// MayReset returns an error if the consumer may not continue at a sequence. 0 stands for its ack floor. timed is the
+// offset of its start time.
 func (c *ConsumerConfig) MayReset(seq, timed uint64) error {
 	switch {
 	case seq == 0 || c.Deliver == "all":

@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 )
 
-// AnswerStart begins the JSON of all answers to requests. The kind of the answer follows.
+// AnswerStart begins the JSON of every answer to a JetStream request. The kind of the answer follows.
 const AnswerStart = `{"type":"io.nats.jetstream.api.v1.`
 
 // Failure is the result of a request that is refused.
@@ -13,7 +13,8 @@ type Failure struct {
 	Error *Error `json:"error"`
 }
 
-// Answer returns the JSON of an answer: its type, and the fields of result. An empty kind stands for "error".
+// Answer returns the JSON of an answer: the field "type", followed by the fields of result, which encodes as an object.
+// An empty kind stands for "error".
 func Answer(kind string, result any) ([]byte, error) {
 	fields, err := json.Marshal(result)
 	if err != nil {
@@ -21,7 +22,8 @@ func Answer(kind string, result any) ([]byte, error) {
 	}
 	b := []byte(AnswerStart + cmp.Or(kind, "error") + `"`)
 	if len(fields) > len("{}") && fields[0] == '{' {
-		return append(append(b, ','), fields[1:]...), nil
+		b = append(b, ',')
+		return append(b, fields[1:]...), nil // without the opening brace
 	}
 	return append(b, '}'), nil
 }

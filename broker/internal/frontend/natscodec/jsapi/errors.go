@@ -21,63 +21,88 @@ type Error struct {
 
 func (e *Error) Error() string { return e.Description }
 
-// Routine reports whether working applications get the error: they look for something, create it unless it exists,
-// publish with a condition, or wait for a leader.
+// Routine reports whether healthy applications get this error in normal operation: when they look for something, create
+// it unless it exists, publish with a condition, or wait for a leader.
 func (e *Error) Routine() bool {
-	const unavailable, streamExists, wrongID, wrongLast, consumerExists, wrongLastConstant = 10008, 10058, 10070, 10071, 10148, 10164
-	return e.Code == 404 || slices.Contains([]int{unavailable, streamExists, wrongID, wrongLast, consumerExists, wrongLastConstant}, e.Number)
+	const (
+		unavailable       = 10008
+		streamExists      = 10058
+		wrongID           = 10070
+		wrongLast         = 10071
+		consumerExists    = 10148
+		wrongLastConstant = 10164
+	)
+	routine := []int{unavailable, streamExists, wrongID, wrongLast, consumerExists, wrongLastConstant}
+	return e.Code == 404 || slices.Contains(routine, e.Number)
 }
 
+// Refuse returns a JetStream error with an HTTP status code and the err_code that nats-server uses for it.
 func Refuse(code, number int, format string, args ...any) *Error {
-	return &Error{code, number, fmt.Sprintf(format, args...)}
+	return &Error{Code: code, Number: number, Description: fmt.Sprintf(format, args...)}
 }
 
+// WrongLast returns the error for a failed expectation about the last sequence. has is the actual one.
 func WrongLast(has uint64) error { return Refuse(400, 10071, "wrong last sequence: %d", has) }
 
 // FailedCondition returns the sequence that the partition has found, if err says that a condition did not hold.
 func FailedCondition(err error) (has uint64, failed bool) {
-	if e, ok := errors.AsType[*client.Error](err); ok && (errors.Is(e, client.ErrUnexpectedOffset) || errors.Is(e, client.ErrNewerRecord)) {
+	e, ok := errors.AsType[*client.Error](err)
+	if ok && (errors.Is(e, client.ErrUnexpectedOffset) || errors.Is(e, client.ErrNewerRecord)) {
 		return e.Value, true
 	}
 	return 0, false
 }
 
+// ErrNoConsumer answers a request for a consumer that does not exist.
 var ErrNoConsumer = Refuse(404, 10014, "consumer not found")
 
 // ErrMoved answers a request that reached a consumer just as it moved to another leader or position.
 var ErrMoved = Refuse(503, 10008, "the consumer is moving: try again")
 
-// The protocol of NATS cannot tell a client to use another node. A client does that by itself when its connection ends.
-
+// ErrCutOff answers a request on a node that is partitioned from the cluster. The protocol of NATS cannot redirect a
+// client: a client tries another node by itself when its connection ends.
 var ErrCutOff = Refuse(503, 10008, "this node reaches no leader: connect to another node, or try again")
 
-// ErrorOf returns how clients learn of an error. number is for errors that have none of their own. native returns how native clients learn of it.
+// ErrorOf converts any error to a JetStream error. number is the err_code for errors that have none of their own.
+// native converts an error of the node to the error that a native client would get.
 func ErrorOf(err error, number int, native func(error) *wire.Error) *Error {
 	if own, ok := errors.AsType[*Error](err); ok {
 		return own
 	}
 	we, ok := errors.AsType[*wire.Error](err)
-	if told := clienterror.ToWire(err); told != nil {
-		we = told
+	if converted := clienterror.ToWire(err); converted != nil {
+		we = converted
 		ok = true
 	}
 	switch {
 	case ok:
 	case errors.Is(err, client.ErrClosed), errors.Is(err, client.ErrDisconnected):
-		we = &wire.Error{Code: wire.CodeShutdown, Message: "this node cannot forward the request to a leader: try again, or connect to another node"}
+		we = &wire.Error{
+			Code:    wire.CodeShutdown,
+			Message: "this node cannot forward the request to a leader: try again, or connect to another node",
+		}
 	default:
 		we = native(err)
 	}
 	known := map[wire.Code]Error{
-		wire.CodeUnknownStream:  {404, 10059, "stream not found"},
-		wire.CodeSubjectOverlap: {400, 10065, "subjects overlap with an existing stream: " + we.Message},
-		wire.CodeStreamExists:   {400, 10058, "stream name already in use with a different configuration"},
+		wire.CodeUnknownStream: {Code: 404, Number: 10059, Description: "stream not found"},
+		wire.CodeSubjectOverlap: {
+			Code:        400,
+			Number:      10065,
+			Description: "subjects overlap with an existing stream: " + we.Message,
+		},
+		wire.CodeStreamExists: {
+			Code:        400,
+			Number:      10058,
+			Description: "stream name already in use with a different configuration",
+		},
 	}
 	if e, ok := known[we.Code]; ok {
 		return &e
 	}
+	const badRequest, storeFailed = 10003, 10077
 	if number == 0 {
-		number = 10003
+		number = badRequest
 	}
 	code := 400
 	switch we.Code {
@@ -91,10 +116,14 @@ func ErrorOf(err error, number int, native func(error) *wire.Error) *Error {
 			code = 503
 		}
 	}
-	if number == 10077 && !neverStored(we) { // a message could not be stored, for example because the disk is almost full
+	if number == storeFailed && !neverStored(we) { // a retry may succeed, for example if the disk was almost full
 		code = 503
 	}
-	return &Error{code, number, fmt.Sprintf("%s (%s)", we.Message, explain.Wire(uint16(we.Code)))}
+	return &Error{
+		Code:        code,
+		Number:      number,
+		Description: fmt.Sprintf("%s (%s)", we.Message, explain.Wire(uint16(we.Code))),
+	}
 }
 
 // neverStored reports whether a retry of a refused message gets the same error.
@@ -106,6 +135,7 @@ func neverStored(we *wire.Error) bool {
 	return wire.IsNeverDue(we) || we.Detail == wire.DetailReadOnly
 }
 
+// ErrNoStream answers a request for a stream that does not exist.
 var ErrNoStream = Refuse(404, 10059, "stream not found")
 
 // AmongLost returns the error for a message that may be among lost ones; nil if none are lost.
@@ -113,6 +143,9 @@ func AmongLost(lost subjectindex.Loss) error {
 	if lost.Count == 0 {
 		return nil
 	}
-	return &wire.Error{Code: wire.CodeDataLoss, Message: fmt.Sprintf("the message may be among the sequences %d to %d, which are lost: no good copy exists",
-		lost.Start+1, lost.End)} // a sequence is its offset plus 1
+	return &wire.Error{
+		Code: wire.CodeDataLoss,
+		Message: fmt.Sprintf("the message may be among the sequences %d to %d, which are lost: no good copy exists",
+			lost.Start+1, lost.End), // a sequence is its offset plus 1
+	}
 }

@@ -22,10 +22,21 @@ type Event struct {
 	Reason      string        `json:"reason,omitempty"`
 }
 
+// event returns an event about the delivery. subject and kind are the middle of its subject and the end of its type.
 func (a *Ack) event(subject, kind string) *Event {
 	const idLength = 22
-	return &Event{Subject: "$JS.EVENT." + subject + "." + a.Stream + "." + a.Consumer, Type: "io.nats.jetstream." + kind, ID: rand.Text()[:idLength],
-		Time: time.Now().UTC(), Stream: a.Stream, Consumer: a.Consumer, ConsumerSeq: a.Number, StreamSeq: a.Offset + 1, Deliveries: a.Deliveries, Reason: a.Rest}
+	return &Event{
+		Subject:     "$JS.EVENT." + subject + "." + a.Stream + "." + a.Consumer,
+		Type:        "io.nats.jetstream." + kind,
+		ID:          rand.Text()[:idLength],
+		Time:        time.Now().UTC(),
+		Stream:      a.Stream,
+		Consumer:    a.Consumer,
+		ConsumerSeq: a.Number,
+		StreamSeq:   a.Offset + 1,
+		Deliveries:  a.Deliveries,
+		Reason:      a.Rest,
+	}
 }
 
 // Exhausted returns the advisory for a record that has used up max_deliver.
@@ -39,7 +50,7 @@ func (a *Ack) Terminated() *Event {
 	return a.event("ADVISORY.CONSUMER.MSG_TERMINATED", "advisory.v1.terminated")
 }
 
-// Sample returns the metric for an ack that came so long after the delivery.
+// Sample returns the metric for an ack. took is the time from the delivery to the ack.
 func (a *Ack) Sample(took time.Duration) *Event {
 	e := a.event("METRIC.CONSUMER.ACK", "metric.v1.consumer_ack")
 	e.AckTime = max(took, 1)
@@ -47,8 +58,8 @@ func (a *Ack) Sample(took time.Duration) *Event {
 	return e
 }
 
-// JSON returns the message.
+// JSON returns the payload of the event's message.
 func (e *Event) JSON() []byte {
-	b, _ := json.Marshal(e) // it has only strings, numbers and the present time
+	b, _ := json.Marshal(e) // it has only strings, numbers and the current time
 	return b
 }

@@ -8,16 +8,18 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-// Expectations are what a publisher believes about a stream. Its message is stored only if all hold. nil: the publisher does not say.
+// Expectations has the Nats-Expected-* headers of a message, which is stored only if all of them hold.
+// A field is nil if its header is absent.
 type Expectations struct {
 	Last        *uint64 // the sequence of the last message
-	SubjectLast *uint64 // the same among those with Subject; 0: there is none
-	Subject     string  // that of the message, unless the publisher names another subject or a filter
+	SubjectLast *uint64 // the sequence of the last message with Subject; 0: there is none
+	Subject     string  // the message's own subject, unless the publisher names another subject or a filter
 	LastID      *string // the id of the last message
 }
 
 // ParseExpectations reads the headers of a message with this subject.
 func ParseExpectations(subject string, headers []client.Header) (e Expectations, err error) {
+	// number returns the value of a numeric header, or nil. It sets err if the value is not a number.
 	number := func(name string) *uint64 {
 		value, ok := protocol.HeaderOf(headers, name)
 		if !ok {
@@ -29,7 +31,8 @@ func ParseExpectations(subject string, headers []client.Header) (e Expectations,
 		}
 		return &n
 	}
-	e.Last, e.SubjectLast = number(protocol.ExpectedLast), number(protocol.ExpectedSubjectLast)
+	e.Last = number(protocol.ExpectedLast)
+	e.SubjectLast = number(protocol.ExpectedSubjectLast)
 	if id, _ := protocol.HeaderOf(headers, protocol.ExpectedLastID); id != "" {
 		e.LastID = &id
 	}
@@ -37,7 +40,8 @@ func ParseExpectations(subject string, headers []client.Header) (e Expectations,
 	e.Subject = cmp.Or(other, subject)
 	if other != "" && e.SubjectLast == nil {
 		return e, Refuse(400, 10193, "missing sequence for expected last sequence per subject")
-	} else if other != "" && !protocol.ValidFilter(other) {
+	}
+	if other != "" && !protocol.ValidFilter(other) {
 		return e, Refuse(400, 10003, "%s is %q, and not a subject", protocol.ExpectedSubjectOfLast, other)
 	}
 	return e, err

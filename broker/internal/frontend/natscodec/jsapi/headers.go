@@ -52,8 +52,16 @@ var Headers = map[string]Header{
 	"Nats-Last-Stream":      {},
 	"Nats-Consumer-Stalled": {},
 
-	"Nats-Incr":     {Refusal: &Error{400, 10168, "message counters is disabled: Tidewire has none"}},
-	"Nats-Schedule": {Refusal: &Error{400, 10188, "message schedules is disabled: Tidewire has none"}},
+	"Nats-Incr": {Refusal: &Error{
+		Code:        400,
+		Number:      10168,
+		Description: "message counters is disabled: Tidewire has none",
+	}},
+	"Nats-Schedule": {Refusal: &Error{
+		Code:        400,
+		Number:      10188,
+		Description: "message schedules is disabled: Tidewire has none",
+	}},
 
 	"Nats-Counter-Sources":      {Ignored: "a server sets it in counters, which are refused"},
 	"Nats-Schedule-TTL":         {Ignored: "it has an effect only with Nats-Schedule"},
@@ -83,8 +91,9 @@ func RefusesHeader(e *Error) bool {
 	return false
 }
 
-// knownLevel is the highest API level whose requests the node serves or refuses field by field. It is above Level,
-// which promises features: the nats command asks for a higher level with settings that do no harm.
+// knownLevel is the highest API level that a request may require. The node serves or refuses such a request field by
+// field. It is above Level, which promises features, because the nats command requires a higher level even for settings
+// that Tidewire supports.
 const knownLevel = 5
 
 // CheckLevel returns an error if the headers of a request ask for an API level that the node does not know.
@@ -93,8 +102,9 @@ func CheckLevel(head []byte) *Error {
 		return nil
 	}
 	value, _ := protocol.HeaderOf(importnames.NATSHeaders(head), LevelHeader)
-	if level, err := strconv.Atoi(value); value == "" || err == nil && level <= knownLevel {
+	if level, err := strconv.Atoi(value); value == "" || (err == nil && level <= knownLevel) {
 		return nil
 	}
-	return Refuse(412, 10185, "JetStream minimum api level required: the request needs %.20q, and Tidewire has level %d", value, Level)
+	return Refuse(412, 10185,
+		"JetStream minimum api level required: the request needs %.20q, and Tidewire has level %d", value, Level)
 }

@@ -10,14 +10,16 @@ import (
 	"github.com/tidewire/tidewire/internal/interop/importnames"
 )
 
-// ReadMessage checks a message for the stream, and gives m its headers and its id. It returns what the publisher expects. mayRollUp decides about
-// the value of a rollup header. The values of the headers refer to o.
-func (c *StreamConfig) ReadMessage(o *protocol.Operation, m *client.Message, mayRollUp func(which string) error) (e Expectations, err error) {
+// ReadMessage checks a message against the stream's settings, sets the headers and the ID of m, and returns the
+// publisher's expectations. mayRollUp authorizes the value of a rollup header. The header values alias the bytes of o.
+func (c *StreamConfig) ReadMessage(o *protocol.Operation, m *client.Message,
+	mayRollUp func(which string) error) (e Expectations, err error) {
 	if err := c.CheckSize(len(o.Head) + len(o.Data)); err != nil {
 		return e, err
 	}
 	if bytes.HasSuffix(o.Reply, []byte(FastSuffix)) {
-		return e, Refuse(400, 10205, "batch publish is disabled: Tidewire has no fast batches; publish asynchronously instead")
+		return e, Refuse(400, 10205,
+			"batch publish is disabled: Tidewire has no fast batches; publish asynchronously instead")
 	}
 	if len(o.Head) == 0 {
 		return Expectations{Subject: m.Subject}, nil
@@ -58,7 +60,7 @@ func NotStored(stream string, why *Error) []byte {
 		Error  *Error `json:"error"`
 		Stream string `json:"stream"`
 		Seq    uint64 `json:"seq"`
-	}{why, stream, 0})
+	}{Error: why, Stream: stream, Seq: 0})
 	return b
 }
 
@@ -68,13 +70,15 @@ func (c *StreamConfig) CheckTTL(headers []client.Header) error {
 		if h.Name != streamrules.TTLHeader {
 			continue
 		}
-		switch ttl, ok := streamrules.ParseTTL(string(h.Value)); {
+		ttl, ok := streamrules.ParseTTL(string(h.Value))
+		switch {
 		case !c.AllowTTL && (ttl > 0 || !ok):
 			return Refuse(400, 10166, "per-message TTL is disabled")
 		case !ok:
 			return Refuse(400, 10165, "invalid per-message TTL")
 		case ttl == streamrules.Never && c.MaxAge > 0:
-			return Refuse(400, 10165, "invalid per-message TTL: in Tidewire max_age holds for all messages, so use never only in a stream without it")
+			return Refuse(400, 10165,
+				"invalid per-message TTL: in Tidewire max_age holds for all messages, so use never only in a stream without it")
 		}
 	}
 	return nil

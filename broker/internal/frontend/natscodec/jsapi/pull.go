@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// PullRequest is what a client asks for. It may also be just the number of records.
+// PullRequest is the JSON of CONSUMER.MSG.NEXT. A client may also send just the number of records.
 type PullRequest struct {
 	Batch     int           `json:"batch"`
 	Expires   time.Duration `json:"expires"`
@@ -28,7 +28,7 @@ func ParsePull(b []byte) (r PullRequest, err error) {
 		strict := json.NewDecoder(bytes.NewReader(b))
 		strict.DisallowUnknownFields()
 		if strict.Decode(&r) != nil || strict.InputOffset() < int64(len(b)) {
-			err = decodeLonger(b, &r)
+			err = decodeWithExtraFields(b, &r)
 		}
 	default:
 		r.Batch, err = strconv.Atoi(string(b))
@@ -48,15 +48,15 @@ func ParsePull(b []byte) (r PullRequest, err error) {
 
 var pullFields = fieldsOf(PullRequest{})
 
-// decodeLonger decodes a request that may have other fields, which must not be set.
-func decodeLonger(b []byte, r *PullRequest) error {
+// decodeWithExtraFields decodes a request that may have other fields, which must not be set.
+func decodeWithExtraFields(b []byte, r *PullRequest) error {
 	var given map[string]json.RawMessage
 	if err := json.Unmarshal(b, &given); err != nil {
 		return err
 	}
 	for _, field := range slices.Sorted(maps.Keys(given)) {
 		switch {
-		case pullFields[field] || unset(given[field]):
+		case pullFields[field] || isUnset(given[field]):
 		case slices.Contains([]string{"group", "id", "priority", "min_pending", "min_ack_pending"}, field):
 			return Refuse(400, 10003, "Tidewire has no priority groups")
 		default:

@@ -6,42 +6,47 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// max_msg_size sets max_record_bytes of a stream. The note of the stream has the value that the client asked for, and
-// the limit that the stream had then. If the stream has another limit now, an operator has changed it, and max_msg_size
-// reports that. If it has none, as in old data, the value of the note holds for NATS clients.
+// This file maps the NATS setting max_msg_size to the stream's max_record_bytes.
+//
+// The stream's note stores the max_msg_size that the client asked for, and the limit that the stream had at that time.
+// If the stream has another limit now, an operator has changed it, and max_msg_size reports the new limit. If the stream
+// has no limit, as in old data, the value in the note applies to NATS clients.
 //
 // Without max_msg_size, nats-server takes all that max_payload admits. So such a stream gets the max_payload of the node
 // that creates or updates it.
 
-// sizing is what a StreamConfig knows of max_record_bytes.
+// sizing is the state with which a StreamConfig maps max_msg_size to max_record_bytes.
 type sizing struct {
-	limit    wire.RecordLimit // of the stream
-	unasked  bool             // no NATS client has set a limit
-	operator bool             // the next note must not say that a client has set it
+	limit         wire.RecordLimit // of the stream
+	noClientLimit bool             // no NATS client has set max_msg_size
+	setByOperator bool             // an operator has set the limit, so the next note must not attribute it to a client
 }
 
-// readLimit completes settings from a note, which was written when the stream had the limit noted.
+// readLimit sets the size fields of settings that were read from a note. noted is the limit that the stream had when the
+// note was written.
 func (c *StreamConfig) readLimit(st *catalog.Stream, noted wire.RecordLimit) {
-	c.sizing = sizing{limit: st.RecordLimit, unasked: c.MaxSize <= 0}
+	c.sizing = sizing{limit: st.RecordLimit, noClientLimit: c.MaxSize <= 0}
 	if st.RecordLimit != noted && st.RecordLimit != 0 {
 		c.MaxSize = int64(st.RecordLimit)
 	}
 }
 
-// chooseLimit decides the limit of a stream that gets these settings. has is nil for a new stream.
+// chooseLimit sets c.limit for a stream that gets these settings. has is the stream's current settings,
+// or nil if it is new.
 func (c *StreamConfig) chooseLimit(has *StreamConfig, maxPayload int) {
 	if has != nil {
 		c.limit = has.limit
 	}
 	switch {
-	case c.MaxSize > 0 && has != nil && c.MaxSize == has.MaxSize: // each update repeats it, also if the stream lacks that limit
+	case c.MaxSize > 0 && has != nil && c.MaxSize == has.MaxSize:
+	// Unchanged. Each update repeats max_msg_size, also if the stream lacks that limit.
 	case c.MaxSize > 0:
 		c.MaxSize = min(c.MaxSize, wire.MaxRecord)
 		c.limit = wire.RecordLimit(c.MaxSize)
-	case has == nil || !has.unasked:
+	case has == nil || !has.noClientLimit: // a new stream, or the client removes its max_msg_size
 		c.limit = limitFor(maxPayload)
-	case has.MaxSize > 0:
-		c.operator = true
+	case has.MaxSize > 0: // the operator's limit stays
+		c.setByOperator = true
 	default:
 		c.limit = max(c.limit, limitFor(maxPayload))
 	}
@@ -57,18 +62,22 @@ func limitFor(maxPayload int) wire.RecordLimit {
 
 // sameSize reports whether a client asks for the max_msg_size that a stream has.
 func (c *StreamConfig) sameSize(has *StreamConfig) bool {
-	return min(c.MaxSize, wire.MaxRecord) == min(has.MaxSize, wire.MaxRecord) || c.MaxSize < 0 && has.unasked
+	sameLimit := min(c.MaxSize, wire.MaxRecord) == min(has.MaxSize, wire.MaxRecord)
+	neitherAsks := c.MaxSize < 0 && has.noClientLimit
+	return sameLimit || neitherAsks
 }
 
-// CheckSize returns an error if the stream takes no message with so many bytes of headers and data. The partition may
-// refuse one that is a few bytes below the limit.
+// CheckSize returns an error if a message is too large for the stream. size counts its headers and data. The partition
+// may still refuse a message that is a few bytes below the limit.
 func (c *StreamConfig) CheckSize(size int) error {
 	const tooLarge = "message size exceeds maximum allowed"
 	switch {
 	case c.MaxSize >= 0 && int64(size) > c.MaxSize:
-		return Refuse(400, 10054, "%s: the message has %d bytes, and max_msg_size of the stream is %d", tooLarge, size, c.MaxSize)
+		return Refuse(400, 10054, "%s: the message has %d bytes, and max_msg_size of the stream is %d",
+			tooLarge, size, c.MaxSize)
 	case size > protocol.MaxPayload && size > c.limit.Bytes():
-		return Refuse(400, 10054, "%s: the message has %d bytes, and max_record_bytes of the stream is %d: change max_msg_size to raise it",
+		return Refuse(400, 10054,
+			"%s: the message has %d bytes, and max_record_bytes of the stream is %d: change max_msg_size to raise it",
 			tooLarge, size, c.limit.Bytes())
 	}
 	return nil

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// GetRequest names a message.
+// GetRequest is the JSON of STREAM.MSG.GET. It names one message.
 type GetRequest struct {
 	Seq       uint64    `json:"seq"`
 	Time      time.Time `json:"start_time"` // in the place of Seq
@@ -21,7 +21,7 @@ type GetRequest struct {
 	NoHeaders bool      `json:"no_hdr"`
 }
 
-// Filter returns the subjects among which find looks; "" for all.
+// Filter returns the filter of the subjects that the request searches; "" for all.
 func (r *GetRequest) Filter() string { return cmp.Or(r.Last, r.Next) }
 
 // Empty reports whether the request names no message.
@@ -29,21 +29,24 @@ func (r *GetRequest) Empty() bool { return r.Seq == 0 && r.Time.IsZero() && r.Fi
 
 // Ambiguous reports whether the request names its message in two ways.
 func (r *GetRequest) Ambiguous() bool {
-	return r.Last != "" && (r.Next != "" || r.Seq > 0 || !r.Time.IsZero()) || r.Seq > 0 && !r.Time.IsZero()
+	hasSeq := r.Seq > 0
+	hasTime := !r.Time.IsZero()
+	lastAndOther := r.Last != "" && (r.Next != "" || hasSeq || hasTime)
+	return lastAndOther || (hasSeq && hasTime)
 }
 
 // DirectRequest is a GetRequest that may also name several messages.
 type DirectRequest struct {
 	GetRequest
-	Batch    int       `json:"batch"`      // so many, from the one that GetRequest names; with LastOf, at most so many
+	Batch    int       `json:"batch"`      // the most messages of the answer
 	MaxBytes int       `json:"max_bytes"`  // the answer ends with the message that reaches this size
 	LastOf   []string  `json:"multi_last"` // the last message of each subject that these filters match, if it is not before Seq
 	UpTo     uint64    `json:"up_to_seq"`  // for LastOf, the stream ends with this sequence
 	UpToTime time.Time `json:"up_to_time"` // or before this time
 }
 
-// ParseDirect reads a direct get. subject is what the subject of the request has after the stream. If the request is not valid, status is
-// the answer.
+// ParseDirect reads a direct get. subject is what the subject of the request has after the stream. If the request is
+// not valid, status is the answer.
 func ParseDirect(data []byte, subject string) (r *DirectRequest, status string) {
 	r = new(DirectRequest)
 	if err := Decode(data, r); err != nil {
@@ -70,7 +73,8 @@ func (r *DirectRequest) empty() bool { return r.Empty() && len(r.LastOf) == 0 }
 func (r *DirectRequest) ambiguous() bool {
 	twoFilters := len(r.LastOf) > 0 && r.Filter() != ""
 	twoEnds := r.UpTo > 0 && !r.UpToTime.IsZero()
-	return r.Ambiguous() || twoFilters || twoEnds || r.Last != "" && r.Batch > 0
+	batchOfLast := r.Last != "" && r.Batch > 0
+	return r.Ambiguous() || twoFilters || twoEnds || batchOfLast
 }
 
 // InfoRequest asks for the state of a stream.
@@ -80,7 +84,8 @@ type InfoRequest struct {
 	Deleted bool   `json:"deleted_details"`
 }
 
-// PurgeRequest names messages: all, those below a sequence, or all but the newest; with a filter only those whose subject matches.
+// PurgeRequest names messages: all, those below a sequence, or all but the newest; with a filter only
+// those whose subject matches.
 type PurgeRequest struct {
 	Seq    uint64 `json:"seq"`
 	Filter string `json:"filter"`
@@ -93,7 +98,8 @@ type DeleteRequest struct {
 	NoErase bool   `json:"no_erase"` // its bytes may stay on the disks for a while
 }
 
-// Decode reads the JSON of a request into a struct. An empty request is an empty object. It refuses a field that is set, and that the struct lacks.
+// Decode reads the JSON of a request into a struct. An empty request is an empty object. It refuses a field that is
+// set, and that the struct lacks.
 func Decode(data []byte, into any) error {
 	if len(bytes.TrimSpace(data)) == 0 {
 		return nil
@@ -104,7 +110,7 @@ func Decode(data []byte, into any) error {
 	}
 	known := namesOf(reflect.TypeOf(into).Elem())
 	for _, name := range slices.Sorted(maps.Keys(given)) {
-		if !known[name] && !unset(given[name]) {
+		if !known[name] && !isUnset(given[name]) {
 			return Refuse(400, 10003, "Tidewire does not have the field %s of this request: leave it out", name)
 		}
 	}

@@ -34,13 +34,16 @@ func RestoredNotes(settings string) (catalog.Notes, error) {
 // CheckRestored validates the settings of a consumer from a backup. The limits of the stream do not apply, because they
 // may be newer than the consumer.
 func (c *ConsumerConfig) CheckRestored() error {
-	if err := c.complete(new(StreamConfig).Limits, false); err != nil {
+	const pedantic = false
+	if err := c.complete(new(StreamConfig).Limits, pedantic); err != nil {
 		return err
 	}
 	return c.check()
 }
 
-// AdoptConsumer is engine.AdoptNATS.
+// AdoptConsumer prepares a NATS consumer from a backup for the stream st: it validates the settings in c.Note, and rewrites
+// the name, settings and note of c. If by is not nil, that client becomes the creator of a push consumer. AdoptConsumer
+// returns the creator, or nil. It implements engine.AdoptNATS.
 func AdoptConsumer(st *catalog.Stream, c *saved.Consumer, by *auth.Identity) (*auth.Identity, error) {
 	name, note, _ := strings.Cut(c.Note, " ")
 	k := DecodeKept(note)
@@ -72,7 +75,7 @@ func DecodeKept(note string) *Kept {
 // SavedSettings returns what a NATS client has set for a stream, for a backup. It is empty if none has.
 func SavedSettings(st *catalog.Stream) string { return streamnotes.NATS.In(st.Notes) }
 
-// Adopt gives a new stream the settings of a stream of JetStream, whose configuration is in JSON. It refuses what STREAM.CREATE refuses.
+// Adopt sets in spec the settings of a JetStream stream, given as JSON. It refuses what STREAM.CREATE refuses.
 func Adopt(spec *catalog.StreamSpec, config string) error {
 	c, err := ParseStreamConfig([]byte(config))
 	if err != nil {

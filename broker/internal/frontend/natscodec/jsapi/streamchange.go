@@ -9,7 +9,8 @@ import (
 	"github.com/tidewire/tidewire/internal/interop/importnames"
 )
 
-// ParseStreamRequest is ParseStreamConfig for a request whose subject names the stream.
+// ParseStreamRequest parses the settings in STREAM.CREATE or STREAM.UPDATE, and checks that their name is the one in the
+// request's subject.
 func ParseStreamRequest(name string, data []byte) (*StreamConfig, error) {
 	c, err := ParseStreamConfig(data)
 	if err == nil && c.Name != name {
@@ -18,19 +19,29 @@ func ParseStreamRequest(name string, data []byte) (*StreamConfig, error) {
 	return c, err
 }
 
-// Spec returns the new stream that has these settings. maxPayload is that of this node.
+// Spec returns the specification of a new stream with these settings. maxPayload is this node's max_payload.
 func (c *StreamConfig) Spec(state *catalog.State, maxPayload int) (catalog.StreamSpec, error) {
 	if nodes := max(len(state.Nodes), 1); c.Replicas > nodes {
-		return catalog.StreamSpec{}, Refuse(500, 10074, "the cluster has %d nodes, and the stream wants %d replicas", nodes, c.Replicas)
+		return catalog.StreamSpec{}, Refuse(500, 10074,
+			"the cluster has %d nodes, and the stream wants %d replicas", nodes, c.Replicas)
 	}
 	name := importnames.StreamName(c.Name)
 	c.chooseLimit(nil, maxPayload)
 	notes, err := c.Notes()
-	return catalog.StreamSpec{Name: name, Subjects: c.Subjects, Partitions: 1, Replicas: uint8(c.Replicas),
-		Retention: c.NativeRetention(), KeepLatest: c.keepLatest(nil), RecordLimit: c.limit, Notes: notes}, cmp.Or(err, c.Possible(nil))
+	spec := catalog.StreamSpec{
+		Name:        name,
+		Subjects:    c.Subjects,
+		Partitions:  1,
+		Replicas:    uint8(c.Replicas),
+		Retention:   c.NativeRetention(),
+		KeepLatest:  c.keepLatest(nil),
+		RecordLimit: c.limit,
+		Notes:       notes,
+	}
+	return spec, cmp.Or(err, c.Possible(nil))
 }
 
-// Finds returns an error unless an existing stream is the one that a client asks to create.
+// Finds returns an error unless the existing stream st has the settings that a client asks to create it with.
 func (c *StreamConfig) Finds(st *catalog.Stream) error {
 	if err := Served(st); err != nil {
 		return err
@@ -46,14 +57,17 @@ func (c *StreamConfig) Finds(st *catalog.Stream) error {
 }
 
 // Update returns the change that gives a stream these settings.
-func (c *StreamConfig) Update(state *catalog.State, st *catalog.Stream, maxPayload int) (change catalog.StreamUpdate, err error) {
+func (c *StreamConfig) Update(state *catalog.State, st *catalog.Stream,
+	maxPayload int) (change catalog.StreamUpdate, err error) {
 	if err := cmp.Or(ConfigOf(st).Changes(c), c.Possible(st)); err != nil {
 		return change, err
 	}
 	change.Seal = c.Sealed && !st.Sealed
 	if !slices.Equal(st.Subjects, c.Subjects) {
 		change.Subjects = c.Subjects
-		change.RemoveSubjects = slices.ContainsFunc(st.Subjects, func(f string) bool { return !slices.Contains(c.Subjects, f) })
+		change.RemoveSubjects = slices.ContainsFunc(st.Subjects, func(f string) bool {
+			return !slices.Contains(c.Subjects, f)
+		})
 	}
 	if keep := c.NativeRetention(); keep != st.Retention {
 		change.Retention = &keep

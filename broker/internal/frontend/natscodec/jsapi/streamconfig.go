@@ -18,8 +18,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// StreamConfig has the settings of a stream that mean something here. Clients compare them with what they asked for, so the ones that Tidewire does
-// not need are kept as a note on the stream.
+// StreamConfig has the settings of a JetStream stream that Tidewire supports. Clients compare them with what they asked
+// for, so the settings that the catalog has no field for are stored as a note on the stream.
 type StreamConfig struct {
 	Name         string            `json:"name"` // the first field, for importnames.NATSName
 	Description  string            `json:"description,omitempty"`
@@ -50,7 +50,7 @@ type StreamConfig struct {
 	Limits       ConsumerLimits    `json:"consumer_limits"`
 	Metadata     map[string]string `json:"metadata,omitempty"`
 
-	anyStorage bool // nobody knows which storage the maker of the stream has asked for
+	anyStorage bool // the note does not say which storage type the stream's creator has asked for
 	sizing
 }
 
@@ -60,8 +60,8 @@ type ConsumerLimits struct {
 	MaxAckPending int           `json:"max_ack_pending,omitempty"`
 }
 
-// lacking says why a setting is refused, and what a user can do instead.
-var lacking = map[string]string{
+// unsupportedStreamSettings says why a setting is refused, and what a user can do instead.
+var unsupportedStreamSettings = map[string]string{
 	"mirror":              "a stream of Tidewire follows no other by itself: read that stream through any node, or copy it with `tidewire mirror`",
 	"mirror_direct":       "Tidewire has no mirrors: leave out mirror_direct",
 	"sources":             "Tidewire has no sources: have one stream capture all the subjects, or copy the records with a consumer",
@@ -75,24 +75,25 @@ var lacking = map[string]string{
 	"placement":           "Tidewire chooses the nodes of a stream itself: leave out placement",
 }
 
-// ParseStreamConfig reads what a client asks for, and fills in what it left out. It refuses settings that would have no effect.
+// ParseStreamConfig reads what a client asks for, and fills in what it left out. It refuses settings that
+// would have no effect.
 func ParseStreamConfig(data []byte) (*StreamConfig, error) {
 	var given map[string]json.RawMessage
 	c := &StreamConfig{}
 	if err := json.Unmarshal(data, &given); err != nil {
 		return nil, Refuse(400, 10025, "invalid JSON: %v", err)
 	}
-	// `nats bench` allows both kinds of batches in each stream that it creates, whether it sends any or not. It gets a stream that says it has no
-	// fast batches, and that refuses their messages.
-	if !unset(given["allow_atomic"]) && !unset(given["allow_batched"]) {
+	// `nats bench` allows both kinds of batches in each stream that it creates, whether it sends any or not. It gets a
+	// stream that says it has no fast batches, and that refuses their messages.
+	if !isUnset(given["allow_atomic"]) && !isUnset(given["allow_batched"]) {
 		delete(given, "allow_batched")
 	}
 	known := namesOf(reflect.TypeFor[StreamConfig]())
 	for _, name := range slices.Sorted(maps.Keys(given)) {
-		why, lacks := lacking[name]
+		why, lacks := unsupportedStreamSettings[name]
 		switch {
-		case name != "metadata" && unset(given[name]) || name == "persist_mode" && string(given[name]) == `"default"`:
-			delete(given, name) // a number may stand for nothing
+		case name != "metadata" && isUnset(given[name]), name == "persist_mode" && string(given[name]) == `"default"`:
+			delete(given, name) // so that a value such as -1 does not have to fit the type of the field
 		case lacks:
 			return nil, Refuse(400, 10052, "%s", why)
 		case !known[name] && name != "pedantic":
@@ -124,8 +125,8 @@ func fieldsOf(v any) map[string]bool {
 	return names
 }
 
-// unset reports whether a value stands for none. Clients send all of these for what their user has not set.
-func unset(value json.RawMessage) bool {
+// isUnset reports whether a value stands for none. Clients send all of these for what their user has not set.
+func isUnset(value json.RawMessage) bool {
 	switch string(bytes.TrimSpace(value)) {
 	case "", "null", "false", "0", "-1", `""`, "[]", "{}", `"0001-01-01T00:00:00Z"`:
 		return true
@@ -135,7 +136,7 @@ func unset(value json.RawMessage) bool {
 		return false
 	}
 	for _, field := range fields {
-		if bytes.HasPrefix(field, []byte("{")) || !unset(field) {
+		if bytes.HasPrefix(field, []byte("{")) || !isUnset(field) {
 			return false
 		}
 	}
@@ -161,8 +162,12 @@ func (c *StreamConfig) Complete() error {
 	for _, s := range []struct {
 		value *string
 		known []string // the first is the default
-	}{{&c.Retention, []string{"limits", "workqueue", "interest"}}, {&c.Discard, []string{"old", "new"}}, {&c.Storage, []string{"file", "memory"}},
-		{&c.Compression, []string{"none", "s2"}}} {
+	}{
+		{&c.Retention, []string{"limits", "workqueue", "interest"}},
+		{&c.Discard, []string{"old", "new"}},
+		{&c.Storage, []string{"file", "memory"}},
+		{&c.Compression, []string{"none", "s2"}},
+	} {
 		if *s.value == "" {
 			*s.value = s.known[0]
 		}
@@ -201,17 +206,23 @@ func (c *StreamConfig) Complete() error {
 	return nil
 }
 
+// Positive converts a NATS limit, for which -1 means none, to a Tidewire limit, for which 0 does.
 func Positive(n int64) uint64 { return uint64(max(n, 0)) }
 
+// NativeRetention returns the limits of the stream as Tidewire's retention settings.
 func (c *StreamConfig) NativeRetention() wire.Retention {
-	return wire.Retention{MaxAge: c.MaxAge.Round(time.Millisecond), MaxBytes: Positive(c.MaxBytes), MaxRecords: Positive(c.MaxMsgs)}
+	return wire.Retention{
+		MaxAge:     c.MaxAge.Round(time.Millisecond),
+		MaxBytes:   Positive(c.MaxBytes),
+		MaxRecords: Positive(c.MaxMsgs),
+	}
 }
 
-// keepLatest returns catalog.Stream.KeepLatest for a stream that gets these settings; st is nil for a new one. Compaction is the cheapest
-// way to limit each subject, so a stream has it from its start for as long as the limit is low enough. Otherwise streamrules removes the
-// older messages.
+// keepLatest returns catalog.Stream.KeepLatest for a stream that gets these settings; st is nil for a new one.
+// Compaction is the cheapest way to limit each subject, so a stream has it from its start for as long as the limit is
+// low enough. Otherwise streamrules removes the older messages.
 func (c *StreamConfig) keepLatest(st *catalog.Stream) uint32 {
-	if c.MaxPer > wire.MaxKeepLatest || st != nil && st.KeepLatest == 0 {
+	if c.MaxPer > wire.MaxKeepLatest || (st != nil && st.KeepLatest == 0) {
 		return 0
 	}
 	return uint32(Positive(c.MaxPer))
@@ -234,14 +245,14 @@ func (n *notedConfig) notes() (catalog.Notes, error) {
 // Notes returns the notes of a stream with these settings.
 func (c *StreamConfig) Notes() (catalog.Notes, error) {
 	n := &notedConfig{StreamConfig: *c, StorageGiven: true}
-	if !c.operator {
+	if !c.setByOperator {
 		n.Limit = c.limit
 	}
 	return n.notes()
 }
 
-// ConfigOf returns the settings of a stream as its NATS client gave them. Settings that Tidewire has too can have changed since: they have their
-// present values.
+// ConfigOf returns the settings of a stream as its NATS client gave them. Settings that Tidewire has too can have
+// changed since: they have their current values.
 func ConfigOf(st *catalog.Stream) *StreamConfig {
 	noted := new(notedConfig)
 	if note := SavedSettings(st); note != "" {
@@ -260,7 +271,8 @@ func ConfigOf(st *catalog.Stream) *StreamConfig {
 	c.Subjects = st.Subjects
 	c.Replicas = int(st.Replicas)
 	c.Sealed = st.Sealed
-	c.MaxMsgs, c.MaxBytes = limit(st.Retention.MaxRecords), limit(st.Retention.MaxBytes)
+	c.MaxMsgs = limit(st.Retention.MaxRecords)
+	c.MaxBytes = limit(st.Retention.MaxBytes)
 	if st.KeepLatest > 0 {
 		c.MaxPer = int64(st.KeepLatest)
 	}
@@ -299,7 +311,8 @@ func StreamNamed(state *catalog.State, name string) *catalog.Stream {
 func Served(st *catalog.Stream) error {
 	switch {
 	case len(st.Partitions) != 1:
-		return Refuse(400, 10052, "stream %s has %d partitions, and NATS clients can use those with 1", NameOf(st), len(st.Partitions))
+		return Refuse(400, 10052, "stream %s has %d partitions, and NATS clients can use those with 1",
+			NameOf(st), len(st.Partitions))
 	case strings.Contains(NameOf(st), "."):
 		return Refuse(400, 10052, "the name of stream %s has a dot, and NATS clients cannot use it", st.Name)
 	}
@@ -319,7 +332,8 @@ func (c *StreamConfig) RefusesNew() bool {
 	return c.Discard == "new" && (c.MaxMsgs >= 0 || c.MaxBytes >= 0 || c.DiscardPer)
 }
 
-// Narrowed returns the subjects for which a client needs a right if it gives filters: those, or the stream's if a filter has them all.
+// Narrowed returns the subjects for which a client that gives these filters needs a permission. That is the filters
+// themselves, or the stream's subjects if there is no filter or one filter covers them all.
 func Narrowed(st *catalog.Stream, filters ...string) []string {
 	all := func(f string) bool {
 		return !slices.ContainsFunc(st.AllSubjects(), func(s string) bool { return !wire.Covers(f, s) })

@@ -8,8 +8,8 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog"
 )
 
-// shortest is the lowest max_age and duplicate_window.
-const shortest = 100 * time.Millisecond
+// minDuration is the lowest max_age and duplicate_window.
+const minDuration = 100 * time.Millisecond
 
 // rule is a reason to refuse the settings of a stream.
 type rule struct {
@@ -17,6 +17,7 @@ type rule struct {
 	why    string
 }
 
+// firstBroken returns the error of the first rule that is broken, or nil.
 func firstBroken(rules ...rule) error {
 	if at := slices.IndexFunc(rules, func(r rule) bool { return r.broken }); at >= 0 {
 		return Refuse(500, 10052, "%s", rules[at].why)
@@ -27,9 +28,9 @@ func firstBroken(rules ...rule) error {
 // check refuses settings that contradict each other. Clients compare some of these texts.
 func (c *StreamConfig) check() error {
 	return firstBroken(
-		rule{c.MaxAge > 0 && c.MaxAge < shortest, "max age needs to be >= 100ms"},
+		rule{c.MaxAge > 0 && c.MaxAge < minDuration, "max age needs to be >= 100ms"},
 		rule{c.MaxAge > 0 && c.Duplicates > c.MaxAge, "duplicates window can not be larger then max age"},
-		rule{c.Duplicates < shortest, "duplicates window needs to be >= 100ms"},
+		rule{c.Duplicates < minDuration, "duplicates window needs to be >= 100ms"},
 		rule{c.DenyPurge && c.AllowRollup, "roll-ups require the purge permission"},
 		rule{c.DiscardPer && c.Discard != "new", "discard new per subject requires discard new policy to be set"},
 		rule{c.DiscardPer && c.MaxPer <= 0, "discard new per subject requires max msgs per subject > 0"},
@@ -40,9 +41,10 @@ func (c *StreamConfig) check() error {
 // Changes returns an error if a stream with these settings cannot get the next ones.
 func (c *StreamConfig) Changes(next *StreamConfig) error {
 	const update = "stream configuration update can not "
+	changesWorkQueue := (c.Retention == streamrules.WorkQueue) != (next.Retention == streamrules.WorkQueue)
 	return firstBroken(
 		rule{c.Storage != next.Storage && !c.anyStorage, update + "change storage type"},
-		rule{(c.Retention == streamrules.WorkQueue) != (next.Retention == streamrules.WorkQueue), update + "change retention policy to/from workqueue"},
+		rule{changesWorkQueue, update + "change retention policy to/from workqueue"},
 		rule{c.Sealed && !next.Sealed, update + "unseal a sealed stream"},
 		rule{c.DenyDelete && !next.DenyDelete, update + "cancel deny message deletes"},
 		rule{c.DenyPurge && !next.DenyPurge, update + "cancel deny purge"},
@@ -60,9 +62,12 @@ func (c *StreamConfig) Possible(st *catalog.Stream) error {
 	case c.Sealed && st == nil:
 		return Refuse(500, 10052, "stream configuration for create can not be sealed")
 	case trims && tiered:
-		return Refuse(400, 10052, "a stream with tiered storage removes no single messages, so it has no max_msgs_per_subject")
+		return Refuse(400, 10052,
+			"a stream with tiered storage removes no single messages, so it has no max_msgs_per_subject")
 	case removes && tiered:
-		return Refuse(400, 10052, "a stream with tiered storage removes no single messages, so it has neither allow_msg_ttl nor retention by %s or %s", streamrules.WorkQueue, streamrules.Interest)
+		return Refuse(400, 10052,
+			"a stream with tiered storage removes no single messages, so it has neither allow_msg_ttl nor retention by %s or %s",
+			streamrules.WorkQueue, streamrules.Interest)
 	}
 	return nil
 }

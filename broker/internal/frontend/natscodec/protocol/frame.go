@@ -13,17 +13,19 @@ import (
 //	| verb | seven lengths, u32     | subject | shown | reply | queue | sid | head | data |
 //	+------+------------------------+---------+-------+-------+-------+-----+------+------+
 //
-//	2  a message: for one member of the group queue, or without queue for all plain subscribers of the receiving node. With only a sid:
-//	   the sending node has a record for that subscription which its client may not read
-//	3  a client of the sending node subscribes to the filter subject; sid names the subscription. With rules, head has the
-//	   identity of the client as JSON
-//	4  the subscription sid has ended
-//	5  ping; data is the address at which clients reach the sending node, if it announces one, and sid the version of its
-//	   ACLs and tokens
-//	6  pong: the node has served all frames before a ping
-//	7  as 2, but the sending node has passed the message on, and the receiving node must not do so again
+// The verbs are:
 //
-// Any other verb ends the route, and so do fields with more than maxFrame bytes together.
+//	2  VerbPub: a message for one member of the queue group, or, without queue, for all plain subscribers of the
+//	   receiving node. With only a sid, it says that the sender has withheld a record from that subscription.
+//	3  VerbSub: a client of the sender subscribes to the filter in subject; sid names the subscription. With ACLs, head
+//	   has the identity of the client as JSON.
+//	4  VerbUnsub: the subscription sid has ended.
+//	5  VerbPing: data and head have the sender's addresses for internal and external clients, if it announces them.
+//	   sid has the version of its ACLs and tokens.
+//	6  VerbPong: the sender has served all frames before a ping.
+//	7  VerbPassed: like 2, but the sender has passed the message on, and the receiver must not do so again.
+//
+// Any other verb ends the route, and so do fields with more than MaxFrame bytes together.
 const (
 	frameFields = 7
 	frameHeader = 1 + 4*frameFields
@@ -35,6 +37,7 @@ func (o *Operation) fields() [frameFields]*[]byte {
 	return [...]*[]byte{&o.Subject, &o.Shown, &o.Reply, &o.Queue, &o.SID, &o.Head, &o.Data}
 }
 
+// AppendFrame appends the frame of an operation.
 func AppendFrame(b []byte, o *Operation) []byte {
 	return append(append(AppendFrameStart(b, o), o.Head...), o.Data...)
 }
@@ -52,7 +55,8 @@ func AppendFrameStart(b []byte, o *Operation) []byte {
 	return b
 }
 
-// ParseFrame does what parse does, for a frame.
+// ParseFrame parses the frame at the start of b into o, whose fields alias b, and returns the frame's size.
+// With ErrShort, n is how many bytes b must have before the next call.
 func ParseFrame(b []byte, o *Operation) (n int, err error) {
 	if len(b) < frameHeader {
 		return frameHeader, ErrShort
@@ -75,7 +79,8 @@ func ParseFrame(b []byte, o *Operation) (n int, err error) {
 	}
 	rest := b[frameHeader:n]
 	for i, f := range o.fields() {
-		*f, rest = rest[:length(i)], rest[length(i):]
+		*f = rest[:length(i)]
+		rest = rest[length(i):]
 	}
 	return n, nil
 }

@@ -23,7 +23,7 @@ func HeaderOf(all []client.Header, name string) (value string, ok bool) {
 	return "", false
 }
 
-// Passed reports whether a record has importnames.PassedHeader.
+// Passed reports whether plain subscribers have got a record before it was stored, which importnames.PassedHeader marks.
 func Passed(r *wire.Record) bool {
 	for h := range r.Headers {
 		if string(h.Name) == importnames.PassedHeader {
@@ -36,17 +36,21 @@ func Passed(r *wire.Record) bool {
 // keyHeader is the header with the key of a record that a Tidewire client has published.
 const keyHeader = "Tidewire-Key"
 
-// RecordHead returns the headers of a record as NATS clients get them; none if there are none. It leaves out values with line ends: they would look
-// like other headers.
+// RecordHead returns the headers of a record as NATS clients get them; none if there are none. It leaves out values
+// with line ends: they would look like other headers.
 func RecordHead(r *wire.Record) (head []byte) {
 	add := func(name, value []byte) {
-		if bytes.ContainsAny(name, "\r\n:") || bytes.ContainsAny(value, "\r\n") || string(name) == importnames.PassedHeader {
+		if bytes.ContainsAny(name, "\r\n:") || bytes.ContainsAny(value, "\r\n") ||
+			string(name) == importnames.PassedHeader {
 			return
 		}
 		if head == nil {
 			head = append(head, HeadLine+"\r\n"...)
 		}
-		head = append(append(append(append(head, name...), ": "...), value...), "\r\n"...)
+		head = append(head, name...)
+		head = append(head, ": "...)
+		head = append(head, value...)
+		head = append(head, "\r\n"...)
 	}
 	if len(r.Key) > 0 {
 		add([]byte(keyHeader), r.Key)
@@ -65,7 +69,7 @@ func RecordHead(r *wire.Record) (head []byte) {
 	return head
 }
 
-// Deletes reports whether a record is a deletion, for example in the place of a value that has expired.
+// Deletes reports whether a record is a tombstone, such as one that replaces an expired value.
 func Deletes(r *wire.Record) bool {
 	if len(r.Value) > 0 {
 		return false
@@ -89,7 +93,8 @@ func Status(what string, lines ...string) []byte {
 	return []byte(head + "\r\n")
 }
 
-// MissedHeader tells a client of a loss. The next message of the consumer has it. A status would end the fetches of many clients with an error.
+// MissedHeader tells a client which sequences are lost. The consumer's next message carries it. A status message would not
+// do, because it would end the fetches of many clients with an error.
 const MissedHeader = "Tidewire-Missed"
 
 // Headers with which a message can ask for something.
@@ -108,7 +113,8 @@ func WithHeader(head []byte, name, value string) []byte {
 	if head == nil {
 		head = []byte(HeadLine + "\r\n\r\n")
 	}
-	return fmt.Appendf(head[:len(head)-2:len(head)-2], "%s: %s\r\n\r\n", name, value)
+	end := len(head) - len("\r\n") // without the empty line
+	return fmt.Appendf(head[:end:end], "%s: %s\r\n\r\n", name, value)
 }
 
 // SizeOf returns about how many bytes the message had that became a record.

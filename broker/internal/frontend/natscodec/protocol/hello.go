@@ -2,7 +2,7 @@ package protocol
 
 import "encoding/json"
 
-// Info is what the server says first, and again when its cluster has changed or it stops.
+// Info is the JSON of INFO. The server sends it first, and again when its cluster has changed or it stops.
 type Info struct {
 	ServerID     string   `json:"server_id"`
 	ServerName   string   `json:"server_name"`
@@ -30,7 +30,7 @@ func (i *Info) Line() string {
 	return "INFO " + string(b) + "\r\n"
 }
 
-// Options are what the client says in CONNECT. The others that there are do not matter here.
+// Options has the fields of the client's CONNECT that Tidewire uses.
 type Options struct {
 	Verbose      bool   `json:"verbose"`
 	Echo         bool   `json:"echo"`

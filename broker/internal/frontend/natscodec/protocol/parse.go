@@ -27,7 +27,8 @@ const (
 	MaxLine = 4 << 10
 	// MaxConnect takes its place for CONNECT, which may have a JWT of 16 KiB.
 	MaxConnect = MaxLine + 16<<10
-	// MaxPayload is how many bytes a message may have by default, with its headers. An ordinary batch must have room for it.
+	// MaxPayload is how many bytes a message may have by default, with its headers. An ordinary batch
+	// must have room for it.
 	MaxPayload = 1<<20 - 1<<10
 	// MaxLargePayload is the highest limit that a node can have instead.
 	MaxLargePayload = wire.MaxRecord
@@ -38,7 +39,7 @@ type Operation struct {
 	Verb    Verb
 	Options []byte // of CONNECT: JSON
 	Subject []byte
-	Shown   []byte // only in frames, see message
+	Shown   []byte // only in frames: the record's own subject, which the client of a consumer sees
 	Reply   []byte
 	Queue   []byte
 	SID     []byte
@@ -53,7 +54,7 @@ type Error string
 
 func (e Error) Error() string { return "nats: " + string(e) }
 
-// These texts are known to clients. After errUnknown they connect again; after others they may give up.
+// Clients recognize these texts. After ErrUnknown they reconnect; after the others they may stop trying.
 const (
 	ErrUnknown = Error("Unknown Protocol Operation")
 	ErrPayload = Error("Maximum Payload Violation")
@@ -66,29 +67,29 @@ var ErrShort = errors.New("nats: the operation is incomplete")
 
 // Parse reads the first operation of b into o, and returns its length. It ignores empty lines before it.
 //
-// Errors: errShort, and then n is the least length that b must have before parse is called again; a protocolError.
+// Errors: ErrShort, in which case n is the least length that b must have before the next call; an Error.
 func Parse(b []byte, o *Operation) (n int, err error) { return ParseUpTo(b, o, MaxPayload) }
 
 var connect = []byte("CONNECT ")
 
 // ParseUpTo is Parse with another limit for the bytes of a message.
-func ParseUpTo(b []byte, o *Operation, most int) (n int, err error) {
+func ParseUpTo(b []byte, o *Operation, maxPayload int) (n int, err error) {
 	*o = Operation{}
 	start := 0
 	for start < len(b) && (b[start] == '\r' || b[start] == '\n') {
 		start++
 	}
-	longest := MaxLine
+	maxLine := MaxLine
 	if len(b)-start >= MaxLine && bytes.EqualFold(b[start:start+len(connect)], connect) {
-		longest = MaxConnect
+		maxLine = MaxConnect
 	}
-	begun := b[start:min(len(b), start+longest)]
+	begun := b[start:min(len(b), start+maxLine)]
 	end := bytes.IndexByte(begun, '\n')
 	if end < 0 {
 		if !mayBegin(begun) { // before the length, so that the error does not depend on how much has arrived
 			return 0, ErrUnknown
 		}
-		if len(begun) == longest {
+		if len(begun) == maxLine {
 			return 0, ErrLine
 		}
 		return len(b) + 1, ErrShort
@@ -104,20 +105,21 @@ func ParseUpTo(b []byte, o *Operation, most int) (n int, err error) {
 	case VerbPing, VerbPong:
 		return after, nil
 	case VerbSub:
-		return after, o.sub(rest)
+		return after, o.parseSub(rest)
 	case VerbUnsub:
-		return after, o.unsub(rest)
+		return after, o.parseUnsub(rest)
 	case VerbPub:
-		return o.pub(b, after, rest, len(word) == len("HPUB"), most)
+		return o.parsePub(b, after, rest, len(word) == len("HPUB"), maxPayload)
 	}
 	return 0, ErrUnknown
 }
 
-func (o *Operation) sub(rest []byte) error {
+func (o *Operation) parseSub(rest []byte) error {
 	var f Fields
 	switch f.Split(rest) {
 	case 2:
-		o.Subject, o.SID = f[0], f[1]
+		o.Subject = f[0]
+		o.SID = f[1]
 	case 3:
 		o.Subject = f[0]
 		o.Queue = f[1]
@@ -128,7 +130,7 @@ func (o *Operation) sub(rest []byte) error {
 	return nil
 }
 
-func (o *Operation) unsub(rest []byte) error {
+func (o *Operation) parseUnsub(rest []byte) error {
 	var f Fields
 	switch f.Split(rest) {
 	case 1:
@@ -146,10 +148,11 @@ func (o *Operation) unsub(rest []byte) error {
 	return nil
 }
 
-// pub reads the arguments of PUB or HPUB, and what follows the line, which ends at after.
-func (o *Operation) pub(b []byte, after int, rest []byte, headers bool, most int) (n int, err error) {
+// parsePub reads the arguments of PUB or HPUB, and what follows the line, which ends at after.
+func (o *Operation) parsePub(b []byte, after int, rest []byte, headers bool, maxPayload int) (n int, err error) {
 	var f Fields
-	count, sizes := f.Split(rest), 1
+	count := f.Split(rest)
+	sizes := 1 // how many of the arguments are sizes
 	if headers {
 		sizes = 2
 	}
@@ -168,7 +171,7 @@ func (o *Operation) pub(b []byte, after int, rest []byte, headers bool, most int
 	switch {
 	case !ok || head > total:
 		return 0, ErrParser
-	case total > int64(most):
+	case total > int64(maxPayload):
 		return 0, ErrPayload
 	}
 	end := after + int(total)
@@ -179,19 +182,28 @@ func (o *Operation) pub(b []byte, after int, rest []byte, headers bool, most int
 	if b[end] != '\r' || b[end+1] != '\n' {
 		return 0, ErrParser
 	}
-	o.Head, o.Data = b[after:after+int(head)], b[after+int(head):end]
+	o.Head = b[after : after+int(head)]
+	o.Data = b[after+int(head) : end]
 	return end + 2, nil
 }
 
 var verbs = [...]struct {
 	word string
 	verb Verb
-}{{"PUB", VerbPub}, {"HPUB", VerbPub}, {"PING", VerbPing}, {"PONG", VerbPong}, {"SUB", VerbSub}, {"UNSUB", VerbUnsub}, {"CONNECT", VerbConnect}}
+}{
+	{"PUB", VerbPub},
+	{"HPUB", VerbPub},
+	{"PING", VerbPing},
+	{"PONG", VerbPong},
+	{"SUB", VerbSub},
+	{"UNSUB", VerbUnsub},
+	{"CONNECT", VerbConnect},
+}
 
 // verbOf returns the verb of a word in letters of any case, or 0.
 func verbOf(word []byte) Verb {
 	for i := range verbs {
-		if len(word) == len(verbs[i].word) && begins(word, verbs[i].word) {
+		if len(word) == len(verbs[i].word) && isPrefixFold(word, verbs[i].word) {
 			return verbs[i].verb
 		}
 	}
@@ -206,32 +218,32 @@ func mayBegin(line []byte) bool {
 		return verbOf(word) != 0
 	}
 	for i := range verbs {
-		if begins(word, verbs[i].word) {
+		if isPrefixFold(word, verbs[i].word) {
 			return true
 		}
 	}
 	return false
 }
 
-// begins reports whether word, in letters of any case, is the beginning of want.
-func begins(word []byte, want string) bool {
+// isPrefixFold reports whether word, in letters of any case, is the beginning of want.
+func isPrefixFold(word []byte, want string) bool {
 	if len(word) > len(want) {
 		return false
 	}
 	for i, c := range word {
-		if c&^0x20 != want[i] {
+		if c&^0x20 != want[i] { // clearing this bit makes an ASCII letter upper case
 			return false
 		}
 	}
 	return true
 }
 
-func blank(c byte) bool { return c == ' ' || c == '\t' }
+func isBlank(c byte) bool { return c == ' ' || c == '\t' }
 
 // CutWord returns what stands before the first blank, and the rest.
 func CutWord(line []byte) (word, rest []byte) {
 	for i, c := range line {
-		if blank(c) {
+		if isBlank(c) {
 			return line[:i], line[i:]
 		}
 	}
@@ -244,7 +256,7 @@ type Fields [5][]byte
 // Split finds the arguments in a line, and returns how many there are. Several blanks stand for one.
 func (f *Fields) Split(line []byte) (count int) {
 	for {
-		for len(line) > 0 && blank(line[0]) {
+		for len(line) > 0 && isBlank(line[0]) {
 			line = line[1:]
 		}
 		if len(line) == 0 {
@@ -272,4 +284,5 @@ func Number(b []byte) (n int64, ok bool) {
 	return n, true
 }
 
+// AppendCount appends a size in decimal.
 func AppendCount(b []byte, n int) []byte { return strconv.AppendInt(b, int64(n), 10) }
