@@ -11,7 +11,7 @@ import (
 
 const ackPrefix = jsapi.AckPrefix
 
-// ack serves what a client says of a record.
+// ack serves a message to an ack subject: +ACK, -NAK, +WPI (in progress), +TERM or +NXT.
 func (c *conn) ack(o *protocol.Operation) error {
 	a, err := jsapi.ParseAck(o.Subject, o.Data)
 	if err != nil {
@@ -20,15 +20,17 @@ func (c *conn) ack(o *protocol.Operation) error {
 	subject := string(o.Subject)
 	reply := string(o.Reply)
 	size := len(o.Subject) + len(o.Data) + len(o.Reply)
-	told := c.options.NoResponders
+	wantsNoResponders := c.options.NoResponders
 	c.server.withConsumer(a.Stream, a.Consumer, c.transit, size, func(k *consumer, err error) {
 		if err == nil {
 			if err = c.mayLookAt(k); err != nil {
-				c.violates("Publish", subject, err)
+				c.reportViolation("Publish", subject, err)
 			}
 		}
-		if (err != nil || !c.passAck(k, a, reply, size)) && told && reply != "" {
-			c.server.router.deliver(&message{subject: []byte(reply), head: protocol.Status("503", "Nats-Subject: "+subject), only: c})
+		failed := err != nil || !c.passAck(k, a, reply, size)
+		if failed && wantsNoResponders && reply != "" {
+			status := protocol.Status("503", "Nats-Subject: "+subject)
+			c.server.router.deliver(&message{subject: []byte(reply), head: status, only: c})
 		}
 	})
 	return nil
@@ -37,14 +39,19 @@ func (c *conn) ack(o *protocol.Operation) error {
 // passAck gives an ack of this size to its consumer. It returns false if the consumer has ended.
 func (c *conn) passAck(k *consumer, a *jsapi.Ack, reply string, size int) bool {
 	answer := func() {
-		if reply != "" && a.Verb == "-NAK" { // the answer can leave before this round ends, and operators must see the failure by then
+		// The answer can be sent before the consumer's round ends, and operators must see the failure by then.
+		if reply != "" && a.Verb == "-NAK" {
 			k.noteUse()
 		}
-		if reply != "" && a.Verb != "+NXT" && !k.whenKept(int64(workBytes+len(reply)), func() { c.send(reply, nil, nil) }) {
+		if reply == "" || a.Verb == "+NXT" {
+			return
+		}
+		confirm := func() { c.send(reply, nil, nil) }
+		if !k.whenStored(int64(workBytes+len(reply)), confirm) {
 			c.send(reply, protocol.Status("503"), nil)
 		}
 	}
-	if !c.tell(k, size, func() { k.takeAck(a, answer) }) {
+	if !c.postTo(k, size, func() { k.applyAck(a, answer) }) {
 		return false
 	}
 	if a.Verb == "+NXT" {
@@ -53,10 +60,12 @@ func (c *conn) passAck(k *consumer, a *jsapi.Ack, reply string, size int) bool {
 	return true
 }
 
-// takeAck does what an ack says, and then calls answer.
-func (k *consumer) takeAck(a *jsapi.Ack, answer func()) {
-	if held := k.stream.held; held.Rules().Consumed() && k.ledger.GaveUp(a.Offset) && held.Cover(a.Offset) != nil {
-		return // the ack removes an old record, so the client has to repeat it
+// applyAck applies an ack to the consumer's ledger, and then calls answer.
+func (k *consumer) applyAck(a *jsapi.Ack, answer func()) {
+	held := k.stream.held
+	if held.Rules().Consumed() && k.ledger.GaveUp(a.Offset) && held.Cover(a.Offset) != nil {
+		// The ack would remove an old record, which could not be indexed. Without an answer, the client repeats the ack.
+		return
 	}
 	now := time.Now()
 	k.used = now
@@ -67,11 +76,14 @@ func (k *consumer) takeAck(a *jsapi.Ack, answer func()) {
 		k.ledger.Extend(a, now)
 	case a.Verb == "+TERM" && k.ledger.Leaving(a.Offset): // its advisory is on the way
 	case a.Verb == "+TERM" && k.ledger.Terminate(a, now):
-		k.giveUp(a.Terminated(), diagnose.Terminated, wire.DetailTerminated, func() { k.ledger.Acknowledge(a, now); answer() })
+		k.giveUp(a.Terminated(), diagnose.Terminated, wire.DetailTerminated, func() {
+			k.ledger.Acknowledge(a, now)
+			answer()
+		})
 		return
 	default:
 		if took, pending := k.ledger.Acknowledge(a, now); pending && k.config.Samples() {
-			k.stream.server.tellSubscribers(a.Sample(took))
+			k.stream.server.deliverEvent(a.Sample(took))
 		}
 	}
 	answer()

@@ -34,22 +34,22 @@ type call struct {
 func (c *conn) jetstream(o *protocol.Operation) {
 	switch {
 	case bytes.HasPrefix(o.Subject, []byte(apiPrefix)):
-		c.show(o)
+		c.passToSubscribers(o)
 		c.api(o)
 	case bytes.HasPrefix(o.Subject, []byte(ackPrefix)):
-		c.show(o)
-		c.atLeader(o, c.ack)
+		c.passToSubscribers(o)
+		c.serveAtLeader(o, c.ack)
 	case bytes.HasPrefix(o.Subject, []byte(flowPrefix)):
-		c.show(o)
-		c.atLeader(o, c.flow)
+		c.passToSubscribers(o)
+		c.serveAtLeader(o, c.flow)
 	default:
 		c.noResponders(o)
 	}
 }
 
-// show gives subscribers a message to JetStream, on the client's own node. With rules it has no reply subject: whoever knows the name of an inbox
-// can use it.
-func (c *conn) show(o *protocol.Operation) {
+// passToSubscribers gives a message for JetStream to plain subscribers on the client's own node. With ACLs it removes the
+// reply subject, because anyone who knows the name of an inbox can use it.
+func (c *conn) passToSubscribers(o *protocol.Operation) {
 	switch {
 	case c.inside:
 	case c.open && c.mayNameReply(o.Reply) == nil:
@@ -61,17 +61,19 @@ func (c *conn) show(o *protocol.Operation) {
 
 // streamOf returns the stream that a message to JetStream names; empty if it names none.
 func streamOf(subject []byte) string {
-	if name, request := bytes.CutPrefix(subject, []byte(apiPrefix)); !request {
-		return protocol.StreamOf(subject, 2)
-	} else if _, args := functionOf(string(name)); len(args) > 0 {
+	name, isRequest := bytes.CutPrefix(subject, []byte(apiPrefix))
+	if !isRequest {
+		return protocol.StreamOf(subject, 2) // $JS.ACK.stream... or $JS.FC.stream...
+	}
+	if _, args := functionOf(string(name)); len(args) > 0 {
 		return args[0]
 	}
 	return ""
 }
 
-// atLeader calls serve for an ack or an answer to flow control, or passes it on to the leader of its stream.
-func (c *conn) atLeader(o *protocol.Operation, serve func(*protocol.Operation) error) {
-	passed, err := c.elsewhere(protocol.StreamOf(o.Subject, 2), o)
+// serveAtLeader calls serve for an ack or an answer to flow control, or passes it on to the leader of its stream.
+func (c *conn) serveAtLeader(o *protocol.Operation, serve func(*protocol.Operation) error) {
+	passed, err := c.forwardToLeader(protocol.StreamOf(o.Subject, 2), o)
 	if !passed && err == nil {
 		err = serve(o)
 	}
@@ -97,7 +99,7 @@ func (c *conn) api(o *protocol.Operation) {
 	case tooNew != nil:
 		q.refuse(o, tooNew)
 		return
-	case len(args) < f.args || f.args == 0 && len(args) > 0:
+	case len(args) < f.args || (f.args == 0 && len(args) > 0):
 		q.respond(nil, jsapi.Refuse(400, 10003, "%s needs %d names, and has %d", f.name, f.args, len(args)))
 		return
 	case f.args > 0 && len(args) > f.args:
@@ -105,7 +107,7 @@ func (c *conn) api(o *protocol.Operation) {
 	}
 	if f.args > 0 && !f.anywhere {
 		stream, _, _ := strings.Cut(args[0], ".")
-		switch passed, err := c.elsewhere(stream, o); {
+		switch passed, err := c.forwardToLeader(stream, o); {
 		case passed:
 			return
 		case err != nil && bytes.HasPrefix(o.Subject, []byte(nextPrefix)):
@@ -133,9 +135,9 @@ func (c *conn) api(o *protocol.Operation) {
 func (q *call) refuse(o *protocol.Operation, e *jsapi.Error) {
 	switch {
 	case q.reply == "":
-		q.violates("Publish", string(o.Subject), e)
+		q.reportViolation("Publish", string(o.Subject), e)
 	case q.function.answer == "": // the client would take JSON for a record
-		q.refusedWith(q.function.name, q.about(), e)
+		q.countRefusalOf(q.function.name, q.about(), e)
 		q.send(q.reply, protocol.Status(fmt.Sprint(e.Code, " ", e.Description)), nil)
 	default:
 		q.respond(nil, e)
@@ -156,12 +158,13 @@ func (q *call) run() {
 func (q *call) respond(result any, err error) {
 	if err != nil {
 		e := q.server.apiErrorOf(err, q.function.number)
-		if q.leftWith(e) {
+		if q.skipsAnswer(e) {
 			return
 		}
-		q.refusedWith(strings.Join(append([]string{q.function.name}, q.args...), " "), q.about(), err)
+		q.countRefusalOf(strings.Join(append([]string{q.function.name}, q.args...), " "), q.about(), err)
 		result = jsapi.Failure{Error: e}
-		q.log.Debug("a request to JetStream was refused", zap.String("function", q.function.name), zap.Strings("for", q.args), zap.Error(err))
+		q.log.Debug("a request to JetStream was refused", zap.String("function", q.function.name),
+			zap.Strings("for", q.args), zap.Error(err))
 	}
 	b, err := jsapi.Answer(q.function.answer, result)
 	if err != nil {
@@ -186,7 +189,7 @@ func (q *call) decode(into any) error {
 func (q *call) accountInfo() (any, error) {
 	ctx, cancel := context.WithTimeout(q.server.ctx, time.Second) // a stream without a leader must not hold up the answer
 	defer cancel()
-	streams := q.listed("")
+	streams := q.listableStreams("")
 	consumers := 0
 	bytes := int64(0)
 	for _, st := range streams {
@@ -199,10 +202,12 @@ func (q *call) accountInfo() (any, error) {
 	return jsapi.AccountOf(len(streams), consumers, uint64(bytes)), nil
 }
 
-// mostCalls is how many requests of one client run at a time. The next one waits, and so does what the client sends after it.
-const mostCalls = 64
+// maxCalls is how many requests of one client run at a time. The next one waits, and so does what the
+// client sends after it.
+const maxCalls = 64
 
-// later runs f in another goroutine, or refuses the request if there is no room for it. f decodes so many bytes of JSON.
+// later runs f in another goroutine, or refuses the request if there is no memory for it. bytes is the size of the JSON
+// that f decodes.
 func (q *call) later(bytes int, f func()) {
 	size := int64(callBytes + jsonFactor*bytes)
 	if err := q.transit.Take(size); err != nil {
@@ -215,20 +220,24 @@ func (q *call) later(bytes int, f func()) {
 	}
 	q.calls <- struct{}{}
 	q.server.done.Go(func() {
-		defer func() { q.transit.Add(-size); <-q.calls }()
+		defer func() {
+			q.transit.Add(-size)
+			<-q.calls
+		}()
 		f()
 	})
 }
 
-// requestTime bounds how long a request waits for the cluster.
-const requestTime = 15 * time.Second
+// requestTimeout bounds how long a request waits for the cluster.
+const requestTimeout = 15 * time.Second
 
-// leftWith reports whether the client gets no answer with this error, because the node stops. The end of its connection tells it to try another one.
-func (c *conn) leftWith(e *jsapi.Error) bool {
+// skipsAnswer reports whether the node leaves out the answer with this error, because it is stopping.
+// The end of the connection tells the client to try another node.
+func (c *conn) skipsAnswer(e *jsapi.Error) bool {
 	return e.Code == 503 && !c.inside && c.server.ctx.Err() != nil
 }
 
-// apiErrorOf returns how clients learn of an error. number is for errors that have none of their own.
+// apiErrorOf converts an error to a JetStream error. number is the err_code for errors that have none of their own.
 func (s *Server) apiErrorOf(err error, number int) *jsapi.Error {
 	return jsapi.ErrorOf(err, number, s.WireError)
 }

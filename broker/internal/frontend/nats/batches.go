@@ -18,10 +18,10 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// The node keeps the messages of an atomic batch in memory until their commit. So a stream gets a whole batch, or none of it.
+// The node keeps the messages of an atomic batch in memory until the commit, so a stream gets all of them or none.
 //
-// Each message of a batch has the headers Nats-Batch-Id and Nats-Batch-Sequence, from 1 on. The last one has Nats-Batch-Commit too: with the
-// value "1" it belongs to the batch, and with "eob" it only ends it.
+// Each message of a batch has the headers Nats-Batch-Id and Nats-Batch-Sequence, from 1 on. The last one has
+// Nats-Batch-Commit too: with the value "1" it belongs to the batch, and with "eob" it only ends it.
 
 const (
 	batchIDHeader       = "Nats-Batch-Id"
@@ -30,14 +30,14 @@ const (
 )
 
 const (
-	// mostBatchMessages is how many messages a batch has at most.
-	mostBatchMessages = 1000
-	// mostOpenBatches is how many batches of one connection may wait for their commit.
-	mostOpenBatches = 50
-	// longestBatchID is how many bytes the id of a batch has at most.
-	longestBatchID = 64
-	// batchPatience is how long a batch waits for its next message.
-	batchPatience = 10 * time.Second
+	// maxBatchMessages is how many messages a batch has at most.
+	maxBatchMessages = 1000
+	// maxOpenBatches is how many batches of one connection may wait for their commit.
+	maxOpenBatches = 50
+	// maxBatchIDBytes is how many bytes the id of a batch has at most.
+	maxBatchIDBytes = 64
+	// batchTimeout is how long a batch waits for its next message.
+	batchTimeout = 10 * time.Second
 	// batchMessageBytes and batchHeaderBytes are about how much memory a message and a header need beside their bytes.
 	batchMessageBytes, batchHeaderBytes = 384, 48
 )
@@ -49,8 +49,8 @@ var (
 	errBatchBytes = jsapi.Refuse(400, 10199, "atomic publish batch is too large: Tidewire stores at most 1 MiB at once")
 
 	errBatchIncomplete = jsapi.Refuse(400, 10176, "atomic publish batch is incomplete")
-	errBatchTooLong    = jsapi.Refuse(400, 10199, "atomic publish batch is too large: %d", mostBatchMessages)
-	errBatchPlace      = jsapi.Refuse(400, 10164, "wrong last sequence")
+	errBatchTooLong    = jsapi.Refuse(400, 10199, "atomic publish batch is too large: %d", maxBatchMessages)
+	errBatchSequence   = jsapi.Refuse(400, 10164, "wrong last sequence")
 )
 
 // batchCollector has the open batches of one connection. Its methods are safe for concurrent use.
@@ -76,13 +76,13 @@ type atomicBatch struct {
 	expected []jsapi.Expectations // of the messages that expect something
 	held     int64                // bytes in batchCollector.memory; after the commit, the caller gives them back
 
-	charged, chargedBytes int // what the client has paid for the messages before the commit
+	charged, chargedBytes int // messages and bytes charged to the client's quotas before the commit
 
-	bytes    int
-	subjects map[string]bool
-	ids      map[string]bool
-	refusal  error // why the commit will fail
-	heard    time.Time
+	bytes       int
+	subjects    map[string]bool
+	ids         map[string]bool
+	refusal     error // why the commit will fail
+	lastMessage time.Time
 }
 
 // inBatch reports whether a message with these headers belongs to a batch.
@@ -91,24 +91,26 @@ func inBatch(headers []client.Header) bool {
 	return id != ""
 }
 
-// add takes a message for a stream, and copies it. It returns the batch if the message commits it, and nil if more are to come. refusal says why
-// the stream would refuse the message by itself. Publishers seldom wait for an answer before the commit, so the commit gets that error.
+// add copies a message into its batch. It returns the batch if the message commits it, and nil if more are to come.
+// refusal is the error with which the stream would refuse the message on its own. Publishers seldom wait for an answer
+// before the commit, so the commit gets that error.
 //
 // After an error, the batch is forgotten. Errors: *jsapi.Error; *memory.FullError; refusal.
-func (c *batchCollector) add(stream uint64, m client.Message, chargedBytes int, e jsapi.Expectations, refusal error, now time.Time) (*atomicBatch, error) {
+func (c *batchCollector) add(stream uint64, m client.Message, chargedBytes int, e jsapi.Expectations, refusal error,
+	now time.Time) (*atomicBatch, error) {
 	id, _ := protocol.HeaderOf(m.Headers, batchIDHeader)
 	number, _ := protocol.HeaderOf(m.Headers, batchSequenceHeader)
 	commit, commits := protocol.HeaderOf(m.Headers, batchCommitHeader)
 	sequence, err := strconv.ParseUint(number, 10, 64)
 	switch {
-	case len(id) > longestBatchID:
+	case len(id) > maxBatchIDBytes:
 		return nil, jsapi.Refuse(400, 10179, "atomic publish batch ID is invalid")
 	case err != nil:
 		return nil, jsapi.Refuse(400, 10175, "atomic publish sequence is missing")
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	k := batchKey{stream, id}
+	k := batchKey{stream: stream, id: id}
 	b := c.open[k]
 	delete(c.open, k)
 	if b == nil {
@@ -121,11 +123,11 @@ func (c *batchCollector) add(stream uint64, m client.Message, chargedBytes int, 
 	switch {
 	case commits && commit != "1" && commit != "eob":
 		err = jsapi.Refuse(400, 10200, "atomic publish batch commit is invalid")
-	case count > mostBatchMessages:
+	case count > maxBatchMessages:
 		err = errBatchTooLong
 	case sequence != uint64(len(b.messages)+1) || count == 0:
 		err = errBatchIncomplete
-	case len(c.open) >= mostOpenBatches:
+	case len(c.open) >= maxOpenBatches:
 		err = jsapi.Refuse(429, 10210, "atomic publish too many inflight")
 	case commit == "eob":
 		last := &b.messages[len(b.messages)-1]
@@ -146,8 +148,9 @@ func (c *batchCollector) add(stream uint64, m client.Message, chargedBytes int, 
 		c.open = make(map[batchKey]*atomicBatch)
 	}
 	c.open[k] = b
-	b.heard = now
-	b.charged, b.chargedBytes = b.charged+1, b.chargedBytes+chargedBytes
+	b.lastMessage = now
+	b.charged++
+	b.chargedBytes += chargedBytes
 	return nil, nil
 }
 
@@ -193,7 +196,8 @@ func (b *atomicBatch) add(budgets *memory.Account, m client.Message, e jsapi.Exp
 	return nil
 }
 
-// check returns an error if a message cannot follow those that the batch has. All expectations are about the stream before the batch.
+// check returns an error if a message cannot follow those that the batch has. All expectations are about
+// the stream before the batch.
 func (b *atomicBatch) check(m *client.Message, e jsapi.Expectations) error {
 	rollup, _ := protocol.HeaderOf(m.Headers, streamrules.RollupHeader)
 	switch first := len(b.messages) == 0; {
@@ -204,27 +208,27 @@ func (b *atomicBatch) check(m *client.Message, e jsapi.Expectations) error {
 	case b.ids[m.ID]:
 		return errBatchDuplicate
 	case e.Last != nil && !first, e.SubjectLast != nil && b.subjects[e.Subject]:
-		return errBatchPlace
+		return errBatchSequence
 	case rollup == "all" && !first, rollup == "sub" && b.subjects[m.Subject]:
 		return jsapi.Refuse(500, 10111, "batch rollup %s invalid", rollup)
 	}
 	return nil
 }
 
-// forget drops the batches that have got no message after a time.
-func (c *batchCollector) forget(before time.Time) {
+// dropIdle drops the batches that have got no message after the given time.
+func (c *batchCollector) dropIdle(before time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for k, b := range c.open {
-		if !b.heard.After(before) {
+		if !b.lastMessage.After(before) {
 			delete(c.open, k)
 			c.drop(b)
 		}
 	}
 }
 
-// outcome returns what the publisher learns of a batch: the offset of its last message, or why it is not stored. ack and err are the result of
-// client.PublishAll.
+// outcome returns what the publisher learns of a batch: the offset of its last message, or why it is not stored. ack
+// and err are the result of client.PublishAll.
 func (b *atomicBatch) outcome(ack client.Ack, err error) (client.Ack, error) {
 	switch {
 	case errors.Is(err, client.ErrTooLarge):

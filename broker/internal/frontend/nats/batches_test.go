@@ -27,12 +27,12 @@ func TestAbandonedBatches(t *testing.T) {
 		}
 		return 0
 	}
-	for id := range mostOpenBatches {
+	for id := range maxOpenBatches {
 		if got := add(id, 1, 10, 0); got != 0 {
 			t.Fatalf("batch %d gets error %d", id, got)
 		}
 	}
-	if got := add(mostOpenBatches, 1, 10, 0); got != 10210 {
+	if got := add(maxOpenBatches, 1, 10, 0); got != 10210 {
 		t.Errorf("one more batch gets error %d", got)
 	}
 	for sequence := 2; sequence < 20; sequence++ {
@@ -41,7 +41,7 @@ func TestAbandonedBatches(t *testing.T) {
 	if held := c.memory.Held(); held > 3<<20 {
 		t.Errorf("the batches hold %d bytes", held)
 	}
-	c.forget(began)
+	c.dropIdle(began)
 	if got := add(1, 2, 10, time.Second); got != 10176 {
 		t.Errorf("a batch that is forgotten gets error %d", got)
 	}

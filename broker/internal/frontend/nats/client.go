@@ -8,9 +8,11 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
 )
 
-// enroll puts a client on the roster of the node. Only the reading goroutine calls it, before the client has a subscription.
+// enroll puts a client on the roster of the node. Only the reading goroutine calls it, before the client
+// has a subscription.
 //
-// A client that an operator disconnects gets no -ERR, because clients give up for good after an error that they do not know.
+// A client that an operator disconnects gets no -ERR, because clients give up for good after an error
+// that they do not know.
 func (c *conn) enroll() {
 	name := strings.Join(strings.Fields(c.options.Name+" "+c.options.Lang+" "+c.options.Version), " ")
 	c.client = c.server.Clients.Add(roster.NATS, c.identity, name, func() {
@@ -20,14 +22,16 @@ func (c *conn) enroll() {
 	c.enrolled.Store(true)
 }
 
-// noteSubject notes the use of a subject or filter. It leaves out inboxes: whoever knows the name of one can read it.
+// noteSubject notes in the roster that the client uses a subject or filter. It leaves out inboxes, because anyone who
+// knows the name of an inbox can read it.
 func (c *conn) noteSubject(kind, subject string) {
 	if !strings.HasPrefix(subject, "_INBOX.") {
 		c.client.Note(roster.Use{Kind: kind, Subject: subject})
 	}
 }
 
-// count counts a message that the subscription's client gets, and notes the consumer that it comes from.
+// count counts a message that the subscription's client gets. If the message comes from a consumer, count also notes in
+// the roster that the client uses that consumer.
 func (s *subscription) count(m *message) {
 	client := s.conn.client
 	if !jsapi.IsRecord(m.answer, m.reply, m.head, m.data) {
@@ -41,8 +45,10 @@ func (s *subscription) count(m *message) {
 		return
 	}
 	client.Read(1, size)
+	// The reply subject of a consumer's message is $JS.ACK.stream.consumer...
 	names, consumed := bytes.CutPrefix(m.reply, []byte(ackPrefix))
-	if noted := s.noted.Load(); !consumed || noted != nil && bytes.HasPrefix(names, *noted) {
+	noted := s.noted.Load()
+	if !consumed || (noted != nil && bytes.HasPrefix(names, *noted)) {
 		return
 	}
 	if f := strings.SplitN(string(names), ".", 3); len(f) == 3 && f[0] != "" {

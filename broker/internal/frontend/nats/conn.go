@@ -34,7 +34,7 @@ type conn struct {
 	log      *zap.Logger
 	identity auth.Identity
 	since    time.Time
-	inside   bool           // it comes from another node, see link
+	inside   bool           // it is a link: another node passes on the requests of one of its clients
 	route    *route         // nil: it is a client's
 	client   *roster.Client // nil before CONNECT, and for other nodes
 	open     bool           // the client may do everything
@@ -44,28 +44,28 @@ type conn struct {
 	spare   *memory.Account // larger buffers, and capturing
 
 	// Only the reading goroutine uses these.
-	usual     int               // size of the buffer between large messages
-	crowded   map[*backlog]bool // the streams whose last message found no room
-	options   protocol.Options
-	unserved  int64 // bytes that the node counts for this connection
-	capturing capturing
-	ahead     bool // much waits for a subscriber of the last messages
+	usualBuffer int               // size of the buffer between large messages
+	crowded     map[*backlog]bool // the streams whose last message found no room
+	options     protocol.Options
+	unserved    int64 // bytes that the node counts for this connection
+	capturing   capturing
+	ahead       bool // much waits for a subscriber of the last messages
 	subscribing
 
 	publishing
 	metering
-	news clientNews
+	news clientInfo
 
-	deciding sync.Mutex // guards identity and the fields below
-	rights   rights
-	rules    *access.Rules // those by which rights were last looked at
-	expired  bool          // the credential has expired or was revoked
+	authMu  sync.Mutex // guards identity and the fields below
+	rights  rights
+	rules   *access.Rules // the ACLs by which rights were last checked
+	expired bool          // the credential has expired or was revoked
 
 	calls   chan struct{} // holds one item for each request to JetStream that runs
 	waiting atomic.Int64  // messages to streams without an answer
 	stored  chan struct{} // gets an item when waiting falls to 0
 
-	connected atomic.Bool  // the client has sent CONNECT, and may go on
+	connected atomic.Bool  // the client has sent CONNECT, and may continue
 	headers   atomic.Bool  // it can read messages with headers
 	heard     atomic.Int64 // when it last sent something, by ageAt
 	partial   atomic.Int64 // since when an operation has been arriving, by ageAt; 0: none is
@@ -81,26 +81,35 @@ type conn struct {
 	links
 }
 
-// settleTime is how long a PING waits until what the client has sent before has taken effect. Clients wait at least five
+// settleTimeout is how long a PING waits until what the client has sent before has taken effect. Clients wait at least five
 // seconds for a PONG.
-const settleTime = 3 * time.Second
+const settleTimeout = 3 * time.Second
 
-// buffers of a connection have at least and at most so many bytes, unless an operation needs more.
+// The read buffer of a connection grows from smallBuffer to largeBuffer, and beyond only for an operation that needs it.
 const (
 	smallBuffer = 4 << 10
 	largeBuffer = 64 << 10
 )
 
 func newConn(s *Server, socket net.Conn, id auth.Identity) *conn {
-	c := &conn{server: s, id: s.ids.Add(1), socket: socket, identity: id, since: time.Now(), subs: make(map[string]*subscription),
-		calls: make(chan struct{}, mostCalls), stored: make(chan struct{}, 1)}
+	c := &conn{
+		server:   s,
+		id:       s.ids.Add(1),
+		socket:   socket,
+		identity: id,
+		since:    time.Now(),
+		subs:     make(map[string]*subscription),
+		calls:    make(chan struct{}, maxCalls),
+		stored:   make(chan struct{}, 1),
+	}
 	c.log = s.log.WithLazy(zap.Stringer("client", &c.identity))
 	c.state = s.Memory.State.Open()
 	c.transit = s.Memory.Transit.Open()
 	c.spare = s.Memory.Transit.Open()
-	c.usual = smallBuffer
+	c.usualBuffer = smallBuffer
 	c.batches.memory = c.transit
-	c.batches.dropped = func(b *atomicBatch) { c.refund(b.charged, b.chargedBytes, false) }
+	const delivered = false
+	c.batches.dropped = func(b *atomicBatch) { c.refund(b.charged, b.chargedBytes, delivered) }
 	c.publishing.init(s)
 	c.options = protocol.Options{Verbose: true, Echo: true}
 	c.out.Init(s.countUnsent, func() { c.drop(env.ClosedConsumer, "it does not read its messages fast enough") })
@@ -115,10 +124,10 @@ func (c *conn) read() {
 	need := 1
 	filled := false
 	for {
-		if filled && c.usual < largeBuffer && (c.route != nil || c.spare.TakeSpare(int64(c.usual))) {
-			c.usual *= 2
+		if filled && c.usualBuffer < largeBuffer && (c.route != nil || c.spare.TakeSpare(int64(c.usualBuffer))) {
+			c.usualBuffer *= 2
 		}
-		if size := max(need, c.usual); size > len(buf) {
+		if size := max(need, c.usualBuffer); size > len(buf) {
 			if !c.countUnserved(int64(size)) {
 				c.log.Info("connection closed: too many bytes of incomplete messages wait in this node")
 				return
@@ -152,11 +161,11 @@ func (c *conn) read() {
 		}
 		if c.ahead {
 			c.ahead = false
-			time.Sleep(pause)
+			time.Sleep(senderPause)
 		}
 		have = copy(buf, buf[used:have])
-		if len(buf) > c.usual && need <= c.usual { // after a large message
-			buf = append(make([]byte, 0, c.usual), buf[:have]...)[:c.usual]
+		if len(buf) > c.usualBuffer && need <= c.usualBuffer { // after a large message
+			buf = append(make([]byte, 0, c.usualBuffer), buf[:have]...)[:c.usualBuffer]
 			c.countUnserved(0)
 		}
 		switch {
@@ -170,7 +179,7 @@ func (c *conn) read() {
 
 // countUnserved tells the node how large the buffer of this connection is. One of the usual size does not count.
 func (c *conn) countUnserved(size int64) bool {
-	if size <= int64(c.usual) {
+	if size <= int64(c.usualBuffer) {
 		size = 0
 	}
 	more := size - c.unserved
@@ -181,7 +190,8 @@ func (c *conn) countUnserved(size int64) bool {
 	return c.server.Inbound.Add(more) <= c.server.Config().InboundMemory || more < 0
 }
 
-// serve serves the operations in b, and returns how many bytes they have. need is how many bytes there must be before the next call.
+// serve serves the operations in b, and returns how many bytes they have. need is how many bytes there
+// must be before the next call.
 func (c *conn) serve(b []byte, need *int) (used int, err error) {
 	next := protocol.Parse
 	if c.route != nil {
@@ -193,7 +203,7 @@ func (c *conn) serve(b []byte, need *int) (used int, err error) {
 			continue
 		}
 		n, err := next(b[used:], o)
-		if err == protocol.ErrPayload || n > memory.LargeBytes && err == protocol.ErrShort {
+		if err == protocol.ErrPayload || (n > memory.LargeBytes && err == protocol.ErrShort) {
 			return used, errLarge
 		}
 		if errors.Is(err, protocol.ErrShort) {
@@ -217,12 +227,13 @@ func (c *conn) serve(b []byte, need *int) (used int, err error) {
 
 // do serves one operation. An error ends the connection.
 func (c *conn) do(o *protocol.Operation) error {
-	if isMessage := o.Verb == protocol.VerbPub || o.Verb == protocol.VerbPassed; isMessage && c.server.awaitRules() != nil {
+	isMessage := o.Verb == protocol.VerbPub || o.Verb == protocol.VerbPassed
+	if isMessage && c.server.awaitRules() != nil {
 		c.server.sendAllAway() // otherwise subscribers would miss messages without a sign
 		return errEnded
 	}
 	if c.route != nil {
-		c.routed(o)
+		c.serveFrame(o)
 		return nil
 	}
 	if !c.connected.Load() && o.Verb != protocol.VerbConnect {
@@ -244,7 +255,7 @@ func (c *conn) do(o *protocol.Operation) error {
 	case protocol.VerbPing: // clients use it to wait until the server has served all before it
 		c.flushLinks()
 		c.awaitRoutes()
-		c.awaitStored(settleTime)
+		c.awaitStored(settleTimeout)
 		if c.server.ctx.Err() == nil { // a node that stops may have dropped some of it
 			c.pong()
 		}
@@ -272,9 +283,9 @@ func (c *conn) do(o *protocol.Operation) error {
 	return nil
 }
 
-// violates tells the client that it may not use a subject.
-func (c *conn) violates(what, subject string, err error) {
-	c.refusedWith(what, wire.About{Subject: subject}, err)
+// reportViolation tells the client that it may not use a subject.
+func (c *conn) reportViolation(what, subject string, err error) {
+	c.countRefusalOf(what, wire.About{Subject: subject}, err)
 	c.sayViolation(what, subject, err)
 }
 
@@ -300,21 +311,22 @@ func (c *conn) publish(o *protocol.Operation) {
 	}
 	c.client.Published(1, len(o.Subject)+len(o.Head)+len(o.Data))
 	if err := c.mayPublish(o.Subject); err != nil {
-		c.violates("Publish", string(o.Subject), err)
+		c.reportViolation("Publish", string(o.Subject), err)
 		return
 	}
 	t := c.target(o.Subject)
 	if t == nil && c.charge(quota.Pass, o) != nil { // the node stops, or the token has expired
 		return
 	}
-	if t == nil || t.passesFirst(o) && !c.inside {
+	if t == nil || (t.passesFirst(o) && !c.inside) {
 		if err := c.mayNameReply(o.Reply); err != nil {
-			c.violates("Publish", string(o.Subject), fmt.Errorf("its reply subject is no inbox: %w", err))
+			c.reportViolation("Publish", string(o.Subject), fmt.Errorf("its reply subject is no inbox: %w", err))
 			return
 		}
 		if !c.pass(o, o.Reply) && t == nil {
 			if len(o.Reply) > 0 && !protocol.Inbox(o.Subject) {
-				c.refused(diagnose.ReasonNoResponders, fmt.Sprintf("no stream captures %s, and nobody subscribes to it", o.Subject),
+				c.countRefusal(diagnose.ReasonNoResponders,
+					fmt.Sprintf("no stream captures %s, and nobody subscribes to it", o.Subject),
 					wire.About{Subject: string(o.Subject)})
 			}
 			c.noResponders(o)
@@ -350,8 +362,8 @@ func (c *conn) may(action auth.Action, resource string, subjects ...string) erro
 	if c.open {
 		return nil
 	}
-	c.deciding.Lock()
-	defer c.deciding.Unlock()
+	c.authMu.Lock()
+	defer c.authMu.Unlock()
 	return c.rights(action, resource, subjects...)
 }
 
@@ -363,11 +375,11 @@ func (c *conn) end() {
 		c.disconnect()
 	}
 	if c.server.stopping() { // a client that has gone needs no answers
-		c.awaitStored(lastWrites)
-		<-c.server.quiet.Done()
+		c.awaitStored(lastWritesTimeout)
+		<-c.server.consumersStopped.Done()
 	}
-	c.batches.forget(time.Now())
-	_ = c.socket.SetWriteDeadline(time.Now().Add(lastWrites))
+	c.batches.dropIdle(time.Now())
+	_ = c.socket.SetWriteDeadline(time.Now().Add(lastWritesTimeout))
 	c.out.Stop()
 	c.mu.Lock()
 	subs := c.subs
@@ -382,9 +394,9 @@ func (c *conn) end() {
 	for range cap(c.calls) { // requests that still run may use the publisher
 		c.calls <- struct{}{}
 	}
-	c.awaitStored(lastAnswers)
-	c.naming.Lock()
-	defer c.naming.Unlock()
+	c.awaitStored(lastAnswersTimeout)
+	c.publisherMu.Lock()
+	defer c.publisherMu.Unlock()
 	c.releasePublisherLocked()
 }
 
@@ -395,7 +407,7 @@ func (c *conn) fatal(err error) {
 		text = protocol.Error(err.Error())
 	}
 	if c.connected.Load() { // connect counts the others, with their causes
-		c.refused(diagnose.ReasonOther, string(text), wire.About{})
+		c.countRefusal(diagnose.ReasonOther, string(text), wire.About{})
 	}
 	c.log.Info("connection closed", zap.String("reason", string(text)))
 	if c.route == nil {
@@ -403,25 +415,26 @@ func (c *conn) fatal(err error) {
 	}
 }
 
-// recheck looks whether the client still has the rights that it had.
+// recheck checks the client's credential and permissions again. It ends the connection or the subscriptions that have
+// lost them.
 func (c *conn) recheck() {
 	if c.open || !c.connected.Load() {
 		return
 	}
-	c.deciding.Lock()
+	c.authMu.Lock()
 	id := c.identity
 	before := c.rules
 	expiredBefore := c.expired
-	rules, err := c.server.valid(&id)
+	rules, err := c.server.checkCredential(&id)
 	c.rules = rules
 	c.expired = err != nil
-	c.deciding.Unlock()
+	c.authMu.Unlock()
 	if err != nil && !expiredBefore { // nats.go closes for good if it gets this error twice
 		c.say("-ERR 'User Authentication Expired'\r\n")
 		c.log.Info("connection closed", zap.Error(err))
 		c.hangUpSoon()
 	}
-	if err != nil || rules == before && !expiredBefore {
+	if err != nil || (rules == before && !expiredBefore) {
 		return
 	}
 	c.mu.Lock()
@@ -429,7 +442,7 @@ func (c *conn) recheck() {
 	c.mu.Unlock()
 	for _, s := range subs {
 		if err := c.maySubscribe(s.filter); err != nil {
-			c.violates("Subscription", s.filter, err)
+			c.reportViolation("Subscription", s.filter, err)
 			c.unsubscribe(s)
 		}
 	}
@@ -443,8 +456,9 @@ func (c *conn) ageAt(t time.Time) int64 { return max(int64(t.Sub(c.since)), 1) }
 
 func (c *conn) lastHeard() time.Time { return c.since.Add(time.Duration(c.heard.Load())) }
 
-// look closes the connection if the client does not do its part. It is called from time to time.
-func (c *conn) look(now time.Time, limits *env.Config) {
+// checkDeadlines pings a silent client, and closes the connection if the client has exceeded a timeout.
+// The server calls it at intervals.
+func (c *conn) checkDeadlines(now time.Time, limits *env.Config) {
 	since := func(age int64) time.Duration { return time.Duration(c.ageAt(now) - age) }
 	partial := c.partial.Load()
 	silent := since(c.heard.Load())
@@ -456,11 +470,11 @@ func (c *conn) look(now time.Time, limits *env.Config) {
 		stall = limits.SlowConsumerTimeout / 2
 	}
 	if c.out.Lags(now) {
-		c.readsSlowly(diagnose.ReaderLags, "")
+		c.countSlowReader(diagnose.ReaderLags, "")
 	}
 	switch {
 	case c.route != nil:
-		c.lookAtRoute(now)
+		c.checkRoute(now)
 	case !c.connected.Load() && now.Sub(c.since) > limits.HandshakeTimeout:
 		c.drop(env.ClosedHandshake, "the client did not say who it is")
 	case c.out.Stuck(now, 2*limits.SlowConsumerTimeout): // the kernel wakes a writer only when the client has taken 128 KiB
@@ -470,7 +484,8 @@ func (c *conn) look(now time.Time, limits *env.Config) {
 	case c.upload.Queued():
 	case frameStalls, frameBlocks:
 		c.drop(env.ClosedFrame, "a message is incomplete")
-	case silent > limits.IdleTimeout && now.Sub(c.out.Crept()) > limits.IdleTimeout: // on a narrow link, the PING waits behind messages
+	case silent > limits.IdleTimeout && now.Sub(c.out.Crept()) > limits.IdleTimeout:
+		// On a slow link, the PING waits behind messages.
 		c.say("-ERR 'Stale Connection'\r\n")
 		c.drop(env.ClosedIdle, "the client was silent for too long")
 	case silent > limits.IdleTimeout/2 && c.pinged.CompareAndSwap(false, true):
@@ -486,7 +501,7 @@ func (c *conn) drop(cause env.CloseReason, why string) {
 		c.server.Closures[cause].Add(1)
 		if cause == env.ClosedConsumer {
 			c.counts.TooSlow()
-			c.readsSlowly(diagnose.Refused, "connection closed: "+why)
+			c.countSlowReader(diagnose.Refused, "connection closed: "+why)
 		}
 		c.log.Info("connection closed: " + why)
 	}

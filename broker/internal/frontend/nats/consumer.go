@@ -21,41 +21,42 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica/subjectindex"
 )
 
-// consumer delivers the records of a stream. One goroutine does all its work; others give it things to do through inbox.
+// consumer is a running JetStream consumer, which delivers the records of a stream. One goroutine does all its work;
+// other goroutines give it work through its mailbox.
 type consumer struct {
-	stream  *stream
-	name    string
-	log     *zap.Logger
-	shown   atomic.Pointer[jsapi.Kept] // with config, for other goroutines
-	id      atomic.Uint64              // in the partition; 0: it is only in memory
-	use     atomic.Pointer[external.Use]
-	removed atomic.Bool   // somebody has removed it, or it has expired
-	stopped chan struct{} // closed when it has ended
-	state   *memory.Account
-	transit *memory.Account // ahead and reader
-	mailbox *mailbox
+	stream   *stream
+	name     string
+	log      *zap.Logger
+	settings atomic.Pointer[jsapi.Kept] // the current settings, for other goroutines
+	id       atomic.Uint64              // in the partition; 0: it is only in memory
+	use      atomic.Pointer[external.Use]
+	removed  atomic.Bool   // somebody has removed it, or it has expired
+	stopped  chan struct{} // closed when it has ended
+	state    *memory.Account
+	transit  *memory.Account // for the records in ahead and for reader
+	mailbox  *mailbox
 
 	// Only the goroutine uses these fields.
-	config     *jsapi.ConsumerConfig
-	ledger     *ledger.Ledger
-	pace       ledger.Pace
-	reader     streamrules.Reader  // stops at large records
-	turn       large.Turn          // for the next large record
-	ahead      []*messages.Message // was read and not delivered yet; ascending
-	through    uint64              // where the reader is: it has passed all records below this offset, and no others
-	erasures   uint64              // Log.Erasures when ahead was read
-	lost       subjectindex.Loss   // the last records that the reader found lost
-	retry      time.Time           // it delivers nothing before; zero: it does not wait
-	covering   bool                // it delivers nothing until another goroutine has indexed its backlog
-	waiting    []*pull
-	push       push
-	used       time.Time // when somebody last used it
-	limited    time.Time // see noteAckLimit
-	progress   progress
-	advisories []advisory
-	over       bool
+	config        *jsapi.ConsumerConfig
+	ledger        *ledger.Ledger
+	pace          ledger.Pace
+	reader        streamrules.Reader  // stops at large records
+	turn          large.Turn          // for the next large record
+	ahead         []*messages.Message // was read and not delivered yet; ascending
+	through       uint64              // where the reader is: it has passed all records below this offset, and no others
+	erasures      uint64              // Log.Erasures when ahead was read
+	lost          subjectindex.Loss   // the last records that the reader found lost
+	retry         time.Time           // it delivers nothing before; zero: it does not wait
+	covering      bool                // it delivers nothing until another goroutine has indexed its backlog
+	waiting       []*pull
+	push          push
+	used          time.Time // when somebody last used it
+	ackLimitNoted time.Time // when noteAckLimit last reported
+	progress      progress
+	advisories    []advisory
+	ended         bool
 
-	owned      bool  // see ownAccounts
+	owned      bool  // the memory accounts are charged to a client: see ownAccounts
 	baseBytes  int64 // of the consumer with its settings
 	aheadBytes int64 // of ahead when it was read
 }
@@ -63,8 +64,14 @@ type consumer struct {
 func newConsumer(s *stream, known *jsapi.Kept) *consumer {
 	c := known.Config
 	name := s.log.Stream().Name
-	k := &consumer{stream: s, name: c.Name, ledger: ledger.New(s.mu, c), used: time.Now(), stopped: make(chan struct{}),
-		log: s.server.log.With(zap.String("stream", name), zap.String("consumer", c.Name))}
+	k := &consumer{
+		stream:  s,
+		name:    c.Name,
+		ledger:  ledger.New(s.mu, c),
+		used:    time.Now(),
+		stopped: make(chan struct{}),
+		log:     s.server.log.With(zap.String("stream", name), zap.String("consumer", c.Name)),
+	}
 	k.state = s.server.Memory.State.Open().For(unowned)
 	k.transit = s.server.Memory.Transit.Open()
 	k.mailbox = newMailbox()
@@ -72,7 +79,9 @@ func newConsumer(s *stream, known *jsapi.Kept) *consumer {
 		k.ownAccounts(known.Maker.Name)
 	}
 	k.ledger.Exhausted = func(offset uint64, deliveries int) {
-		k.giveUp(jsapi.Exhausted(s.name, c.Name, offset, deliveries), "max_deliver is reached", "", func() { k.ledger.GiveUp(offset) })
+		k.giveUp(jsapi.Exhausted(s.name, c.Name, offset, deliveries), "max_deliver is reached", "", func() {
+			k.ledger.GiveUp(offset)
+		})
 	}
 	k.turn = large.Turn{Pool: s.server.largeOut, Wake: k.wake}
 	k.configure(known)
@@ -85,12 +94,13 @@ func (k *consumer) configure(known *jsapi.Kept) {
 	k.baseBytes = consumerBytes + configSize(known.Config)
 	k.ahead = nil
 	k.retry = time.Time{}
-	k.shown.Store(known)
+	k.settings.Store(known)
 	k.ledger.Configure(k.config)
 	k.pace.Forgive()
-	k.push.rights = k.stream.server.lastingRights(known.Maker)
+	k.push.rights = k.stream.server.creatorRights(known.Maker)
 }
 
+// signal puts an item into c, unless c is full.
 func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -110,9 +120,9 @@ func (k *consumer) run() {
 	defer k.stream.kept().watch(k.name, &k.use)()
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
-	for !k.over {
+	for !k.ended {
 		k.mailbox.run()
-		if k.over {
+		if k.ended {
 			return
 		}
 		next := k.serve()
@@ -131,7 +141,7 @@ func (k *consumer) run() {
 
 // stop releases everything, and tells the clients that wait.
 func (k *consumer) stop() {
-	k.over = true
+	k.ended = true
 	k.mailbox.end()
 	if !k.removed.Load() {
 		k.storeNow() // this succeeds if the node stops, and fails if it has lost the leadership
@@ -163,10 +173,12 @@ const leaderChanged = "409 Leadership Change"
 // deleted reports whether a consumer that has ended is gone for good.
 func (k *consumer) deleted() bool {
 	s := k.stream
-	return k.removed.Load() || s.server.Catalog.State().Stream(s.log.Stream().Name) == nil || k.id.Load() != 0 && s.log.Leads() && s.kept().state(k.name) == nil
+	return k.removed.Load() ||
+		s.server.Catalog.State().Stream(s.log.Stream().Name) == nil ||
+		(k.id.Load() != 0 && s.log.Leads() && s.kept().state(k.name) == nil)
 }
 
-// release tells a client that wants records of a consumer that has ended.
+// release ends a pull request because the consumer has ended.
 func (k *consumer) release(p *pull) {
 	switch {
 	case k.deleted():
@@ -178,7 +190,8 @@ func (k *consumer) release(p *pull) {
 	}
 }
 
-// errEnded returns the error for a request to a consumer that has ended. A client gives up a consumer that is "not found", so only a removed one is.
+// errEnded returns the error for a request to a consumer that has ended. Only a deleted consumer is "not found",
+// because clients stop using a consumer after that error.
 func (k *consumer) errEnded() error {
 	if k.deleted() {
 		return jsapi.ErrNoConsumer
@@ -186,11 +199,14 @@ func (k *consumer) errEnded() error {
 	return jsapi.ErrMoved
 }
 
-// serve delivers what can be delivered now, and returns when there is something to do by itself.
+// serve delivers what can be delivered now, and returns the time at which the consumer's next timer is due.
 func (k *consumer) serve() (next time.Time) {
 	now := time.Now()
-	if s := k.stream; s.held.Stale() || !s.log.Leads() || s.followed.Load() || k.id.Load() == 0 && s.config().Retention != "limits" {
-		k.over = true
+	s := k.stream
+	mustEnd := s.held.Stale() || !s.log.Leads() || s.followed.Load() ||
+		(k.id.Load() == 0 && s.config().Retention != "limits")
+	if mustEnd {
+		k.ended = true
 		return now
 	}
 	if k.expired(now) {
@@ -212,7 +228,8 @@ func (k *consumer) serve() (next time.Time) {
 	}
 	if pause := k.config.Pause(now); pause.Paused {
 		k.retry = pause.Until
-	} else if k.id.Load() != 0 && k.stream.log.Stream().ReadOnly != nil { // the other cluster would deliver these records again
+	} else if k.id.Load() != 0 && k.stream.log.Stream().ReadOnly != nil {
+		// The other cluster would deliver these records again.
 		k.retry = now.Add(time.Second)
 	}
 	k.ledger.Follow()
@@ -234,18 +251,19 @@ func (k *consumer) backOff(err error) {
 	}
 }
 
-// attended reports whether a client waits for records.
-func (k *consumer) attended() bool {
-	return len(k.waiting) > 0 || k.config.DeliverTo != "" && k.listens()
+// hasListener reports whether a client waits for records.
+func (k *consumer) hasListener() bool {
+	return len(k.waiting) > 0 || (k.config.DeliverTo != "" && k.listens())
 }
 
-// expired reports whether a consumer that ends by itself was not used for long enough. A client that pulls may work until its ack is due.
+// expired reports whether the consumer has been unused for its inactive threshold. A pull consumer counts as used until
+// the last ack is due, because its client may still be working.
 func (k *consumer) expired(now time.Time) bool {
 	if k.config.Inactive == 0 || now.Sub(k.used) < k.config.Inactive {
 		return false
 	}
-	k.forget()
-	if k.attended() || k.config.Pause(now).Paused {
+	k.dropGonePulls()
+	if k.hasListener() || k.config.Pause(now).Paused {
 		k.used = now
 	} else if held := k.ledger.HeldUntil(); k.config.DeliverTo == "" && held.After(k.used) {
 		k.used = held
@@ -253,11 +271,11 @@ func (k *consumer) expired(now time.Time) bool {
 	return now.Sub(k.used) >= k.config.Inactive
 }
 
-// noteUse tells operators how the consumer stands.
+// noteUse publishes the consumer's state for operators.
 func (k *consumer) noteUse() {
 	now := time.Now()
 	use := &external.Use{Used: k.used, Failure: k.ledger.OldestFailure(), Halted: k.push.halted}
-	if now.Sub(k.used) > time.Second && k.attended() {
+	if now.Sub(k.used) > time.Second && k.hasListener() {
 		use.Used = now
 	}
 	use.Held, use.Due = k.ledger.Unacked()
@@ -285,17 +303,17 @@ func (k *consumer) nextTime(now time.Time) time.Time {
 	return next
 }
 
-// next returns the next record to deliver, and its message without the recipients. It returns none if there is none, if too many are not
-// acknowledged, or if the consumer has to wait.
+// next returns the next record to deliver, and its message without the recipients. It returns none if there is none, if
+// too many are not acknowledged, or if the consumer has to wait.
 func (k *consumer) next(now time.Time) (r *messages.Message, m message) {
-	for k.retry.IsZero() && !k.covering && len(k.advisories) < mostAdvisories {
+	for k.retry.IsZero() && !k.covering && len(k.advisories) < maxAdvisories {
 		o, ok := k.ledger.Next(func() bool { return k.state.Take(ledger.DeliveryBytes) == nil }) // an ack makes room
 		if !ok {
 			break
 		}
 		var err error
 		if o.Deliveries > 1 {
-			r, err = k.single(o.Offset)
+			r, err = k.readOne(o.Offset)
 		} else {
 			r, err = k.read(o.Offset)
 		}
@@ -330,8 +348,8 @@ func (k *consumer) giveBack(r *messages.Message) {
 	}
 }
 
-// single reads one record. It returns nil if the record is gone.
-func (k *consumer) single(offset uint64) (r *messages.Message, err error) {
+// readOne reads one record. It returns nil if the record is gone.
+func (k *consumer) readOne(offset uint64) (r *messages.Message, err error) {
 	k.stream.mu.Lock()
 	visible := !k.stream.index.Gone(offset)
 	k.stream.mu.Unlock()
@@ -341,8 +359,8 @@ func (k *consumer) single(offset uint64) (r *messages.Message, err error) {
 	return messages.Poll(k.stream.log, &k.turn, offset)
 }
 
-// read returns the record at an offset, which is above those that it returned before, and reads further ones ahead. It returns nil if the record is
-// gone.
+// read returns the record at an offset, which is above those that it returned before, and reads further ones ahead. It
+// returns nil if the record is gone.
 func (k *consumer) read(offset uint64) (*messages.Message, error) {
 	if now := k.stream.log.Erasures(); now != k.erasures { // what was read ahead may be erased
 		k.erasures = now
@@ -358,7 +376,7 @@ func (k *consumer) read(offset uint64) (*messages.Message, error) {
 	k.ahead = k.ahead[passed:]
 	if len(k.ahead) == 0 || k.ahead[0].Offset > offset {
 		if err := k.fill(offset); memory.Needs(err) > 0 {
-			return k.single(offset)
+			return k.readOne(offset)
 		} else if err != nil {
 			return nil, err
 		}
@@ -369,7 +387,7 @@ func (k *consumer) read(offset uint64) (*messages.Message, error) {
 	r := k.ahead[0]
 	k.ahead = k.ahead[1:]
 	if r.TTL > 0 && k.storedAt(r).UnixMilli()+r.TTL <= k.stream.log.part.ExpiryTime() { // the log says what is left of it
-		return k.single(offset)
+		return k.readOne(offset)
 	}
 	return r, nil
 }
@@ -382,7 +400,7 @@ func (k *consumer) storedAt(r *messages.Message) time.Time {
 	return time.UnixMilli(k.stream.held.StoredAt(r.Offset, r.Time.UnixMilli()))
 }
 
-// farAhead is how many records the reader passes rather than looking for a place in the log.
+// farAhead is how many records the reader skips by reading on. For a longer distance, it seeks.
 const farAhead = 1 << 10
 
 // fill reads records from an offset on.
@@ -440,9 +458,16 @@ func (k *consumer) offer(r *messages.Message, o ledger.Offer) message {
 		m.data = nil
 	}
 	if lost, some := k.ledger.Missed(); some {
-		m.head = protocol.WithHeader(m.head, protocol.MissedHeader, fmt.Sprintf("%d-%d", messages.Sequence(lost.Start), messages.Sequence(lost.End-1)))
+		missed := fmt.Sprintf("%d-%d", messages.Sequence(lost.Start), messages.Sequence(lost.End-1))
+		m.head = protocol.WithHeader(m.head, protocol.MissedHeader, missed)
 	}
-	a := jsapi.Ack{Stream: k.stream.name, Consumer: k.name, Deliveries: o.Deliveries, Offset: r.Offset, Number: k.ledger.Delivered.Consumer + 1}
+	a := jsapi.Ack{
+		Stream:     k.stream.name,
+		Consumer:   k.name,
+		Deliveries: o.Deliveries,
+		Offset:     r.Offset,
+		Number:     k.ledger.Delivered.Consumer + 1,
+	}
 	m.reply = a.Subject(r.Time, o.Left)
 	return m
 }

@@ -27,9 +27,9 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// describe asks the consumer how it stands.
+// describe returns the consumer's current state, as CONSUMER.INFO reports it.
 func (k *consumer) describe() (*jsapi.ConsumerInfo, error) {
-	err := k.coverFor(k.shown.Load().Config)
+	err := k.coverFor(k.settings.Load().Config)
 	if err != nil {
 		return nil, err
 	}
@@ -37,10 +37,10 @@ func (k *consumer) describe() (*jsapi.ConsumerInfo, error) {
 	nodes := k.stream.server.replicasOf(k.stream.log.Stream())
 	ok := k.mailbox.ask(func() {
 		err = k.stream.held.LookFrom(k.needs(k.config), nil)
-		k.forget()
-		info = jsapi.NewConsumerInfo(k.stream.name, k.shown.Load(), *nodes, time.Now())
+		k.dropGonePulls()
+		info = jsapi.NewConsumerInfo(k.stream.name, k.settings.Load(), *nodes, time.Now())
 		k.ledger.Describe(info)
-		k.halts()
+		k.checkHalted()
 		info.Waiting = len(k.waiting)
 		info.PushBound = k.config.DeliverTo != "" && k.listens()
 		info.Halted = k.push.halted
@@ -108,10 +108,12 @@ func (s *stream) consumer(name string) (*consumer, error) {
 	if known == nil {
 		return nil, jsapi.ErrNoConsumer
 	}
-	return s.start(nil, known, state, false, nil)
+	const keep = false // the settings are stored already
+	return s.start(nil, known, state, keep, nil)
 }
 
-// resume starts the stored consumers of a stream that nobody asks for records. After a restart or an election they would not run otherwise.
+// resume starts those stored consumers of a stream from which no client pulls. After a restart or an election, no
+// request would start them.
 func (s *Server) resume(st *catalog.Stream) {
 	if _, here := s.replicas.LeaderOf(st.ID); !here {
 		return
@@ -120,17 +122,18 @@ func (s *Server) resume(st *catalog.Stream) {
 	if err != nil {
 		return
 	}
-	for _, name := range s.keptIn(log).unasked() {
+	for _, name := range s.storedIn(log).selfStarting() {
 		s.withConsumer(jsapi.NameOf(st), name, s.resuming, 0, func(_ *consumer, err error) {
 			if err != nil {
-				s.log.Debug("a stored consumer does not start", zap.String("stream", st.Name), zap.String("consumer", name), zap.Error(err))
+				s.log.Debug("a stored consumer does not start", zap.String("stream", st.Name),
+					zap.String("consumer", name), zap.Error(err))
 			}
 		})
 	}
 }
 
-// ConsumerChanged tells the server that an operator has changed what the cluster remembers of a consumer with this name, or of all for "".
-// If it runs, it ends, and the next request finds it at its new place.
+// ConsumerChanged tells the server that an operator has changed the stored state of the named consumer, or of all
+// consumers if name is "". A running consumer ends, and the next request starts it again from the new state.
 func (s *Server) ConsumerChanged(stream uint64, name string) {
 	s.mu.Lock()
 	opened := s.streams[stream]
@@ -143,23 +146,24 @@ func (s *Server) ConsumerChanged(stream uint64, name string) {
 	opened.making.Unlock()
 	for _, k := range all {
 		if k.id.Load() != 0 && (name == "" || importnames.ConsumerName(opened.log.Stream().Name, k.name) == name) {
-			k.mailbox.do(func() { k.over = true })
+			k.mailbox.do(func() { k.ended = true })
 			<-k.stopped
 		}
 	}
-	_ = opened.held.ConsumersChange(streamrules.End) // Tend tries again
+	_ = opened.held.ConsumersChange(streamrules.End) // after an error, the stream's periodic upkeep tries again
 }
 
-// purged tells the consumers that run of a purge, which the index knows.
-func (s *stream) purged(filter string) {
+// notifyPurge tells the running consumers of a purge that the index already reflects.
+func (s *stream) notifyPurge(filter string) {
 	for _, k := range s.allRunning() {
 		k.mailbox.do(func() { k.ledger.Purged(filter) })
 	}
 }
 
-// start runs a consumer. It continues where state says; without one it is new, and begins at position unless that is nil. With keep,
-// the cluster first gets its settings. creator is nil if the consumer exists already.
-func (s *stream) start(creator *conn, known *jsapi.Kept, state *external.Kept, keep bool, position *uint64) (_ *consumer, err error) {
+// start runs a consumer, which continues from state. If state is nil, the consumer is new, and begins at position unless
+// that is nil too. With keep, start first stores the settings in the cluster. creator is nil if the consumer exists.
+func (s *stream) start(creator *conn, known *jsapi.Kept, state *external.Kept, keep bool,
+	position *uint64) (_ *consumer, err error) {
 	k := newConsumer(s, known)
 	timed := uint64(0)
 	var from uint64
@@ -194,7 +198,7 @@ func (s *stream) start(creator *conn, known *jsapi.Kept, state *external.Kept, k
 	if err == nil && keep {
 		err = k.keep(known)
 	}
-	k.push.early = state == nil
+	k.push.awaitsCreateAnswer = state == nil
 	if err != nil {
 		k.ledger.Close()
 		k.state.Close()
@@ -212,9 +216,9 @@ func (s *stream) start(creator *conn, known *jsapi.Kept, state *external.Kept, k
 	return k, nil
 }
 
-// keep has the cluster remember the consumer with these settings. Only its goroutine calls it, unless that does not run yet.
+// keep stores the consumer in the cluster with these settings. Once the consumer's goroutine runs, only it may call keep.
 func (k *consumer) keep(known *jsapi.Kept) error {
-	id, err := k.stream.kept().keep(known, k.id.Load(), k.ledger.From())
+	id, err := k.stream.kept().storeSettings(known, k.id.Load(), k.ledger.From())
 	if err == nil && k.id.Swap(id) == 0 {
 		k.ledger.BeginSaving()
 		k.storeNow() // if this fails, it tries again
@@ -229,7 +233,7 @@ func (q *call) createConsumer() (any, error) {
 	}
 	name, rest, _ := strings.Cut(strings.Join(q.args, "."), ".")
 	q.args = []string{name}
-	st, err := q.known()
+	st, err := q.describableStream()
 	if err != nil {
 		return nil, err
 	}
@@ -244,7 +248,9 @@ func (q *call) createConsumer() (any, error) {
 		return nil, jsapi.Refuse(400, 10003, "stream %s is no mirror: leave out tidewire_position", name)
 	}
 	if other := q.server.Catalog.State().StreamOf(c.DeliverTo); other != nil && protocol.Stored([]byte(c.DeliverTo)) {
-		return nil, jsapi.Refuse(400, 10081, "stream %s captures the deliver subject, and Tidewire does not store what a consumer delivers: choose another subject", other.Name)
+		return nil, jsapi.Refuse(400, 10081,
+			"stream %s captures the deliver subject, and Tidewire does not store what a consumer delivers: choose another subject",
+			other.Name)
 	}
 	s, err := q.server.openStream(st)
 	if err != nil {
@@ -258,7 +264,7 @@ func (q *call) createConsumer() (any, error) {
 	defer s.creating.Unlock()
 	k, err := s.consumer(c.Name)
 	if err == nil {
-		err = q.update(k, &r, k.shown.Load().MadeBy(maker, c))
+		err = q.update(k, &r, k.settings.Load().MadeBy(maker, c))
 	} else if err == jsapi.ErrNoConsumer {
 		if err = r.Allows(nil, c); err == nil {
 			k, err = q.make(s, jsapi.Kept{Created: time.Now().UTC()}.MadeBy(maker, c), r.Position)
@@ -267,22 +273,24 @@ func (q *call) createConsumer() (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	q.after = func() { k.mailbox.do(func() { k.push.early = false }) }
+	q.after = func() { k.mailbox.do(func() { k.push.awaitsCreateAnswer = false }) }
 	return k.describe()
 }
 
-// mostConsumers is how many consumers a stream has at most.
-const mostConsumers = 10_000
+// maxConsumers is how many consumers a stream has at most.
+const maxConsumers = 10_000
 
-// make makes a consumer. If the partition has a queue with its name, such as one that was half made, it takes that over if the client may use it.
+// make makes a consumer. If the partition has a queue with its name, such as one that was half made, it takes that over
+// if the client may use it.
 func (q *call) make(s *stream, known *jsapi.Kept, position *uint64) (*consumer, error) {
 	s.making.Lock()
 	defer s.making.Unlock()
 	has := len(s.names())
-	if most := s.config().MaxConsumers; has >= mostConsumers || most > 0 && has >= most {
+	most := s.config().MaxConsumers
+	if has >= maxConsumers || (most > 0 && has >= most) {
 		return nil, jsapi.Refuse(400, 10026, "maximum consumers limit reached")
 	}
-	keep, err := s.kept().keeps(known.Config, s.config())
+	keep, err := s.kept().mustStore(known.Config, s.config())
 	if err == nil {
 		err = s.held.ConsumersChange(streamrules.End)
 	}
@@ -309,7 +317,9 @@ func (q *call) make(s *stream, known *jsapi.Kept, position *uint64) (*consumer, 
 		return nil, errNameInUse
 	}
 	k, err := s.start(q.conn, known, state, keep, position)
-	q.acting().Acted(auth.ChangeConsumer, s.log.Stream().Name, fmt.Sprintf("consumer %q takes over the queue of its name, with the filters %q", name, known.Config.AllFilters()), err)
+	q.asCaller().Acted(auth.ChangeConsumer, s.log.Stream().Name,
+		fmt.Sprintf("consumer %q takes over the queue of its name, with the filters %q", name,
+			known.Config.AllFilters()), err)
 	return k, err
 }
 
@@ -317,7 +327,7 @@ var errNameInUse = jsapi.Refuse(400, 10013, "consumer name already in use")
 
 // update gives a consumer the settings of a request.
 func (q *call) update(k *consumer, r *jsapi.ConsumerRequest, next *jsapi.Kept) error {
-	has := k.shown.Load()
+	has := k.settings.Load()
 	c := next.Config
 	if err := q.mayConsume(k); err != nil {
 		return err
@@ -328,25 +338,34 @@ func (q *call) update(k *consumer, r *jsapi.ConsumerRequest, next *jsapi.Kept) e
 	if to := has.Config.DeliverTo; to != c.DeliverTo && q.server.router.listens(&message{subject: []byte(to)}) {
 		return errNameInUse
 	}
-	return q.changed(k, fmt.Sprintf("consumer %q gets other settings, with the filters %q", k.name, c.AllFilters()), k.reconfigure(next))
+	return q.auditChange(k, fmt.Sprintf("consumer %q gets other settings, with the filters %q", k.name, c.AllFilters()),
+		k.reconfigure(next))
 }
 
-// changed writes the change of a stored consumer to the audit log, and returns its error.
-func (q *call) changed(k *consumer, what string, err error) error {
+// auditChange writes the change of a stored consumer to the audit log, and returns its error.
+func (q *call) auditChange(k *consumer, what string, err error) error {
 	if k.id.Load() != 0 {
-		q.acting().Acted(auth.ChangeConsumer, k.stream.log.Stream().Name, what, err)
+		q.asCaller().Acted(auth.ChangeConsumer, k.stream.log.Stream().Name, what, err)
 	}
 	return err
 }
 
-// change has the consumer's goroutine call f. What the stream has dropped before stays dropped.
+// change has the consumer's goroutine call f. It first lets the stream settle its retention, so that records which the
+// stream has dropped do not come back after the change.
 func (k *consumer) change(f func() error) error {
 	err := k.stream.held.ConsumersChange(streamrules.End)
-	if err == nil && !k.mailbox.ask(func() {
-		if err = external.ErrMoved; !k.over {
-			err = f()
+	if err == nil {
+		ran := k.mailbox.ask(func() {
+			err = external.ErrMoved
+			if !k.ended {
+				err = f()
+			}
+		})
+		if !ran {
+			return k.errEnded()
 		}
-	}) || errors.Is(err, external.ErrMoved) {
+	}
+	if errors.Is(err, external.ErrMoved) {
 		return k.errEnded()
 	}
 	return err
@@ -354,7 +373,7 @@ func (k *consumer) change(f func() error) error {
 
 // reconfigure changes the settings of a consumer. The caller holds creating.
 func (k *consumer) reconfigure(next *jsapi.Kept) error {
-	keep, err := k.stream.kept().keeps(next.Config, k.stream.config())
+	keep, err := k.stream.kept().mustStore(next.Config, k.stream.config())
 	if err != nil {
 		return err
 	}
@@ -365,7 +384,8 @@ func (k *consumer) reconfigure(next *jsapi.Kept) error {
 			}
 		}
 		defer k.stream.kept().claim(k.name)()
-		if keep && k.id.Load() == 0 && k.stream.kept().state(k.name) != nil { // it was only in memory, and another front end has its name
+		// It was only in memory, and another front end has its name.
+		if keep && k.id.Load() == 0 && k.stream.kept().state(k.name) != nil {
 			return errNameInUse
 		}
 		err := k.state.Take(configSize(next.Config) - configSize(k.config))
@@ -374,7 +394,7 @@ func (k *consumer) reconfigure(next *jsapi.Kept) error {
 		}
 		if err == nil {
 			k.configure(next)
-			k.waiting = slices.DeleteFunc(k.waiting, k.shutsOut)
+			k.waiting = slices.DeleteFunc(k.waiting, k.endIfDenied)
 		}
 		return err
 	})
@@ -382,7 +402,7 @@ func (k *consumer) reconfigure(next *jsapi.Kept) error {
 
 // named returns the consumer that a request names. It does not authorize its use.
 func (q *call) named() (*consumer, error) {
-	st, err := q.known()
+	st, err := q.describableStream()
 	if err != nil {
 		return nil, err
 	}
@@ -393,9 +413,9 @@ func (q *call) named() (*consumer, error) {
 	return s.consumer(q.args[1])
 }
 
-// changing returns a function that serves a request with the consumer that it names, if the client may use that. It holds creating, so the consumer
-// gets no other settings in between.
-func changing(serve func(*call, *consumer) (any, error)) func(*call) (any, error) {
+// withLockedConsumer wraps a handler that changes a consumer. The wrapper finds the consumer that the request names, and
+// checks the client's permission. It holds stream.creating meanwhile, so that the consumer's settings cannot change.
+func withLockedConsumer(serve func(*call, *consumer) (any, error)) func(*call) (any, error) {
 	return func(q *call) (any, error) {
 		k, err := q.named()
 		if err != nil {
@@ -426,13 +446,14 @@ func (q *call) pauseConsumer(k *consumer) (any, error) {
 	if err := q.decode(&r); err != nil {
 		return nil, err
 	}
-	err := q.changed(k, fmt.Sprintf("pause consumer %q until %s", k.name, r.Until.UTC().Format(time.RFC3339)), k.pause(r.Until))
-	return k.shown.Load().Config.Pause(time.Now()), err
+	err := q.auditChange(k, fmt.Sprintf("pause consumer %q until %s", k.name, r.Until.UTC().Format(time.RFC3339)),
+		k.pause(r.Until))
+	return k.settings.Load().Config.Pause(time.Now()), err
 }
 
 // pause pauses the consumer until a time. The zero time resumes it. The caller holds creating.
 func (k *consumer) pause(until time.Time) error {
-	next := *k.shown.Load()
+	next := *k.settings.Load()
 	next.Config = next.Config.PausedUntil(until)
 	return k.reconfigure(&next)
 }
@@ -440,7 +461,10 @@ func (k *consumer) pause(until time.Time) error {
 // PauseConsumer does for an operator what CONSUMER.PAUSE does. stream is a name in the catalog. This node must lead it.
 func (s *Server) PauseConsumer(stream, name string, until time.Time) error {
 	if !s.started.Load() {
-		return &wire.Error{Code: wire.CodeUnsupported, Message: "it is a NATS consumer, and its leader serves no NATS clients"}
+		return &wire.Error{
+			Code:    wire.CodeUnsupported,
+			Message: "it is a NATS consumer, and its leader serves no NATS clients",
+		}
 	}
 	if st := s.Catalog.State().Stream(stream); st != nil {
 		stream = jsapi.NameOf(st)
@@ -465,7 +489,7 @@ func (q *call) resetConsumer(k *consumer) (any, error) {
 	if err := q.decode(&r); err != nil {
 		return nil, err
 	}
-	c := k.shown.Load().Config
+	c := k.settings.Load().Config
 	timed, err := k.stream.messages().StartOffset(c)
 	if err = cmp.Or(err, c.MayReset(r.Seq, timed)); err != nil {
 		return nil, err
@@ -477,14 +501,14 @@ func (q *call) resetConsumer(k *consumer) (any, error) {
 		r.Seq = cmp.Or(r.Seq, messages.Sequence(k.ledger.Floor()))
 		return k.reset(r.Seq - 1)
 	})
-	if err := q.changed(k, fmt.Sprintf("move consumer %q to sequence %d", k.name, r.Seq), err); err != nil {
+	if err := q.auditChange(k, fmt.Sprintf("move consumer %q to sequence %d", k.name, r.Seq), err); err != nil {
 		return nil, err
 	}
 	info, err := k.describe()
 	return jsapi.Reset{ConsumerInfo: info, Seq: r.Seq}, err
 }
 
-// reset has the consumer forget its deliveries, and go on at an offset.
+// reset has the consumer forget its deliveries, and continue at an offset.
 func (k *consumer) reset(offset uint64) error {
 	if err := k.stream.held.Cover(offset); err != nil { // the floor may have moved since coverReset
 		return err
@@ -505,7 +529,7 @@ func (k *consumer) reset(offset uint64) error {
 }
 
 func (q *call) deleteConsumer(k *consumer) (any, error) {
-	return jsapi.Success{Success: true}, q.changed(k, fmt.Sprintf("remove consumer %q", k.name), k.remove())
+	return jsapi.Success{Success: true}, q.auditChange(k, fmt.Sprintf("remove consumer %q", k.name), k.remove())
 }
 
 // remove ends a consumer for good. The caller holds creating.
@@ -521,12 +545,12 @@ func (k *consumer) remove() error {
 	}
 	if k.id.Load() != 0 {
 		k.mailbox.ask(func() { k.storeNow() }) // a work queue drops what was acknowledged
-		if err := s.kept().forget(k.name); err != nil {
+		if err := s.kept().remove(k.name); err != nil {
 			return err
 		}
 	}
 	k.removed.Store(true)
-	k.mailbox.do(func() { k.over = true })
+	k.mailbox.do(func() { k.ended = true })
 	<-k.stopped // a request after this one finds no consumer
 	return s.held.ConsumersChange(streamrules.End)
 }
@@ -538,7 +562,8 @@ func (s *stream) names() []string {
 	return slices.Compact(slices.Sorted(slices.Values(slices.AppendSeq(s.kept().names(), maps.Keys(s.consumers)))))
 }
 
-// countConsumers returns how many consumers the cluster remembers of a stream. If its leader does not answer, it counts those in the catalog.
+// countConsumers returns how many consumers the cluster remembers of a stream. If its leader does not
+// answer, it counts those in the catalog.
 func (s *Server) countConsumers(ctx context.Context, st *catalog.Stream) int {
 	if p, err := s.replicas.FindLed(st.ID, 0); err == nil { // account info asks for every stream, so this must be cheap
 		return len(consume.Of(p).Notes())
@@ -555,7 +580,7 @@ func (q *call) consumers(limit int) (s *stream, names []string, place jsapi.Page
 	if err := q.decode(&r); err != nil {
 		return nil, nil, place, err
 	}
-	st, err := q.known()
+	st, err := q.describableStream()
 	if err != nil {
 		return nil, nil, place, err
 	}

@@ -8,14 +8,16 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// SetCutOff tells the server whether its node is cut off from the other nodes. When that begins, the server disconnects all clients. Those
-// that connect again may have no other node, so they can stay and talk to each other until they need a stream.
-func (s *Server) SetCutOff(is bool) {
-	if !s.cutOff.Swap(is) && is {
+// SetCutOff tells the server whether its node is partitioned from the other nodes. When a partition begins, the server
+// disconnects all clients. A client that reconnects may have no other node to go to. So it can stay, and exchange messages
+// with other clients, until it needs a stream.
+func (s *Server) SetCutOff(cutOff bool) {
+	if !s.cutOff.Swap(cutOff) && cutOff {
 		s.sendAllAway()
 	}
 }
 
+// sendAllAway disconnects all clients.
 func (s *Server) sendAllAway() {
 	for _, c := range s.all() {
 		c.sendAway()
@@ -52,16 +54,23 @@ func (c *conn) sendAway() {
 	}
 }
 
-// needsStreams reports whether the client has sent something to a stream or to JetStream, or subscribes to subjects of a stream.
+// needsStreams reports whether the client has sent something to a stream or to JetStream, or subscribes
+// to subjects of a stream.
 func (c *conn) needsStreams() bool {
 	streams := c.server.Catalog.State().Living()
+	captures := func(st *catalog.Stream, filter string) bool {
+		return slices.ContainsFunc(st.Subjects, func(subject string) bool { return wire.Overlap(subject, filter) })
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, s := range c.subs {
-		if !protocol.Private(s.filter) && slices.ContainsFunc(streams, func(st *catalog.Stream) bool {
-			return slices.ContainsFunc(st.Subjects, func(f string) bool { return wire.Overlap(f, s.filter) })
-		}) {
-			return true
+		if protocol.Private(s.filter) {
+			continue
+		}
+		for _, st := range streams {
+			if captures(st, s.filter) {
+				return true
+			}
 		}
 	}
 	return c.usedStreams.Load()

@@ -10,7 +10,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
 )
 
-// message is a message on its way to subscribers. Nobody keeps its bytes, except by sharing hold.
+// message is a message on its way to subscribers. A recipient must copy its bytes, or share hold, to keep them.
 type message struct {
 	subject, reply []byte
 	head, data     []byte
@@ -20,17 +20,17 @@ type message struct {
 	charged        bool        // it has come over a link, so the other node has charged the client's quotas
 
 	// These fields limit who gets the message.
-	only    *conn  // nobody else does
-	without *conn  // this client does not
-	group   string // only a member of this group does
-	routed  bool   // it comes from another node: only clients of this node do, and without group only plain subscribers
+	only    *conn  // only this connection gets it
+	without *conn  // this connection does not get it
+	group   string // only a member of this queue group gets it
+	routed  bool   // it comes from another node, so only local clients get it; without group, only plain subscribers
 	passed  bool   // another node has sent it for a member of group that has left
-	from    *tail  // it is a new record of a stream: only subscriptions that are older do
+	from    *tail  // it is a new record of a stream, which only subscriptions older than the record get
 	offset  uint64 // of that record
 
 	// deliver sets these.
-	taker *conn // has got it last
-	ahead bool  // much waits for a subscriber: the sender should pause
+	taker *conn // the last connection that has got it
+	ahead bool  // a subscriber has a large backlog, so the sender should pause
 }
 
 // name is the subject that clients see.
@@ -54,11 +54,12 @@ func (s *subscription) wants(m *message) bool {
 	return m.from == nil || s.tails.wants(m.from, m.offset)
 }
 
-// passNew gives a new record of a stream to its subscribers. It reports whether much waits for one of them.
+// passNew gives a new record of a stream to its subscribers. It reports whether one of them has a large backlog.
 func (r *router) passNew(from *tail, rec *streamrules.Record, hold *large.Hold) (ahead bool) {
 	m := message{subject: rec.Subject, from: from, offset: rec.Offset}
 	if rec.Own && r.listens(&m) && !protocol.Passed(rec.Record) {
-		m.head, m.data = protocol.RecordHead(rec.Record), rec.Value
+		m.head = protocol.RecordHead(rec.Record)
+		m.data = rec.Value
 		if hold != nil { // the reader reuses its bytes
 			m.data = slices.Clone(m.data)
 			m.hold = hold
@@ -68,7 +69,7 @@ func (r *router) passNew(from *tail, rec *streamrules.Record, hold *large.Hold) 
 	return m.ahead
 }
 
-// recipients is room for the result of find.
+// recipients is a pool of slices for the result of router.find.
 var recipients = sync.Pool{New: func() any { return new([]*subscription) }}
 
 func recycle(room *[]*subscription, found []*subscription) {
@@ -85,12 +86,13 @@ func (r *router) listens(m *message) bool {
 	return len(found) > 0
 }
 
-// deliver gives a message to every plain subscriber, and to one member of each group. It returns whether anybody got the message. It never waits.
+// deliver gives a message to every plain subscriber, and to one member of each group. It returns whether anybody got
+// the message. It never waits.
 func (r *router) deliver(m *message) bool {
 	room := recipients.Get().(*[]*subscription)
 	found := r.find(m, (*room)[:0])
 	defer recycle(room, found)
-	heard := false
+	delivered := false
 	grouped := 0
 	routes := make([]*conn, 0, 8) // have got the message for their plain subscribers
 	for _, s := range found {
@@ -99,16 +101,17 @@ func (r *router) deliver(m *message) bool {
 			found[grouped] = s
 			grouped++
 		case s.conn.route == nil:
-			heard = s.deliver(m) || heard
+			delivered = s.deliver(m) || delivered
 		case !slices.Contains(routes, s.conn):
 			if s.deliver(m) {
 				routes = append(routes, s.conn)
-				heard = true
+				delivered = true
 			}
 		}
 	}
+	// Each round moves the members of one queue group to the front, and gives the message to a random one of them.
 	for groups := found[:grouped]; len(groups) > 0; {
-		members := 1 // they come first
+		members := 1
 		for i := 1; i < len(groups); i++ {
 			if groups[i].queue == groups[0].queue {
 				groups[i], groups[members] = groups[members], groups[i]
@@ -118,13 +121,13 @@ func (r *router) deliver(m *message) bool {
 		first := rand.IntN(members)
 		for i := range members { // another member takes its place if it is just leaving
 			if groups[(first+i)%members].deliver(m) {
-				heard = true
+				delivered = true
 				break
 			}
 		}
 		groups = groups[members:]
 	}
-	return heard
+	return delivered
 }
 
 // deliver gives the message to the client, unless the subscription has ended or the client may not read the message.
@@ -135,7 +138,7 @@ func (s *subscription) deliver(m *message) bool {
 	}
 	if !s.mayGet(m) {
 		if m.shown != nil {
-			s.withheld()
+			s.reportWithheld()
 		}
 		return false
 	}
@@ -143,11 +146,12 @@ func (s *subscription) deliver(m *message) bool {
 		m.taker = c
 		return c.forward(m, s.queue)
 	}
-	got, most := s.got.Add(1), s.max.Load()
-	if most > 0 && got > most {
+	got := s.got.Add(1)
+	limit := s.max.Load()
+	if limit > 0 && got > limit {
 		return false
 	}
-	if most > 0 && got == most {
+	if limit > 0 && got == limit {
 		defer c.unsubscribe(s)
 	}
 	m.taker = c
@@ -155,16 +159,19 @@ func (s *subscription) deliver(m *message) bool {
 	return c.message(s.sid, m)
 }
 
-// audience returns the connection that alone gets this client's answers on a reply subject; nil if all subscribers do. Clients name reply subjects
-// freely. So with rules, an answer outside the inboxes is only for the client: otherwise it could have the node publish where it may not.
+// audience returns c if only this client may get its answers on a reply subject, and nil if all subscribers get them.
+// Clients choose reply subjects freely. So with ACLs, an answer outside the inboxes goes only to the client, which could
+// otherwise make the node publish to a subject that is denied to it.
 func (c *conn) audience(reply []byte) *conn {
-	if !c.open && !protocol.Private(reply) || c.inside && c.server.router.listens(&message{subject: reply, only: c}) {
+	restricted := !c.open && !protocol.Private(reply)
+	if restricted || (c.inside && c.server.router.listens(&message{subject: reply, only: c})) {
 		return c
 	}
 	return nil
 }
 
-// send sends an answer to a request of this client. With rules nobody else gets it, as it has what only this client is known to be allowed to see.
+// send sends an answer to a request of this client. With ACLs no other subscriber gets the answer, because the node has
+// checked only this client's permissions.
 func (c *conn) send(reply string, head, data []byte) { c.sendHeld(reply, head, data, nil) }
 
 // sendHeld is send for an answer that may be large.
@@ -182,6 +189,10 @@ func (c *conn) sendHeld(reply string, head, data []byte, hold *large.Hold) {
 // noResponders tells the client that nobody has got its request.
 func (c *conn) noResponders(o *protocol.Operation) {
 	if len(o.Reply) > 0 && c.options.NoResponders {
-		c.server.router.deliver(&message{subject: o.Reply, head: protocol.Status("503", "Nats-Subject: "+string(o.Subject)), only: c})
+		c.server.router.deliver(&message{
+			subject: o.Reply,
+			head:    protocol.Status("503", "Nats-Subject: "+string(o.Subject)),
+			only:    c,
+		})
 	}
 }

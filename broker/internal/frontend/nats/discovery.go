@@ -10,12 +10,13 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 )
 
-// A server names the addresses of the cluster to its clients in connect_urls.
+// A server tells its clients the addresses of all nodes, in the field connect_urls of INFO.
 //
-// Each ping on a route carries the addresses of its sender: in Data the one for inside clients, and in Head the one for
-// outside clients. An empty field means that the sender has none.
+// The nodes learn each other's addresses from the pings on their routes. A ping carries the sender's address for clients
+// of the internal listener in Data, and for those of the external listener in Head. An empty field means no address.
 
-// ownAddresses is what a node announces. If it has no address for a side, it tells those clients of no other node either.
+// ownAddresses has the addresses that a node announces, one for each side (internal and external clients). If the node
+// has no address for a side, it does not tell the clients of that side about other nodes either.
 type ownAddresses struct {
 	cluster string
 	address [env.Sides]string
@@ -36,7 +37,8 @@ func (s *Server) announced() (own ownAddresses) {
 	return own
 }
 
-// advertised returns the address at which clients reach a listener; empty if they shall not learn it. own is the address that other nodes use.
+// advertised returns the address at which clients reach a listener, or "" if the setting hides it. bound is the
+// listener's address, and own is the address that other nodes use for this node.
 func advertised(setting string, bound *net.TCPAddr, own string) string {
 	switch {
 	case setting == env.NotAdvertised:
@@ -52,7 +54,11 @@ func advertised(setting string, bound *net.TCPAddr, own string) string {
 
 // ping returns a ping for another node.
 func (s *ownAddresses) ping() *protocol.Operation {
-	return &protocol.Operation{Verb: protocol.VerbPing, Data: []byte(s.address[env.Inside]), Head: []byte(s.address[env.Outside])}
+	return &protocol.Operation{
+		Verb: protocol.VerbPing,
+		Data: []byte(s.address[env.Inside]),
+		Head: []byte(s.address[env.Outside]),
+	}
 }
 
 // addressLists has the addresses for each side.
@@ -84,8 +90,8 @@ type peerAddresses struct {
 	address [env.Sides]atomic.Pointer[string]
 }
 
-// heard notes the addresses in a ping.
-func (p *peerAddresses) heard(ping *protocol.Operation) {
+// notePing notes the addresses in a ping.
+func (p *peerAddresses) notePing(ping *protocol.Operation) {
 	for side, address := range [env.Sides][]byte{env.Inside: ping.Data, env.Outside: ping.Head} {
 		if len(address) > 0 {
 			p.address[side].Store(new(string(address)))
@@ -93,8 +99,9 @@ func (p *peerAddresses) heard(ping *protocol.Operation) {
 	}
 }
 
-// clientNews is what a client knows of the cluster. Once wanted is set, only the goroutine that calls update uses addresses and payload.
-type clientNews struct {
+// clientInfo is what the last INFO has told a client about the cluster. Once wanted is set, only the goroutine that calls
+// update uses addresses and payload.
+type clientInfo struct {
 	side      env.Side
 	wanted    atomic.Bool // the client has finished connecting, and understands a later INFO
 	addresses []string    // of its last INFO
@@ -103,16 +110,20 @@ type clientNews struct {
 	ponged bool
 }
 
-// firstPong notes a PONG to the client, and reports whether it is the first. Only the goroutine that reads the connection calls it.
-func (n *clientNews) firstPong() bool {
+// firstPong notes a PONG to the client, and reports whether it is the first. Only the goroutine that
+// reads the connection calls it.
+func (n *clientInfo) firstPong() bool {
 	first := !n.ponged
 	n.ponged = true
 	return first
 }
 
-// update notes the present state, and reports whether the client needs another INFO for it.
-func (n *clientNews) update(lists addressLists, payload int) bool {
-	if !n.wanted.Load() || slices.Equal(n.addresses, lists[n.side]) && n.payload == payload {
+// update notes the current state, and reports whether the client needs another INFO for it.
+func (n *clientInfo) update(lists addressLists, payload int) bool {
+	if !n.wanted.Load() {
+		return false
+	}
+	if slices.Equal(n.addresses, lists[n.side]) && n.payload == payload {
 		return false
 	}
 	n.addresses = lists[n.side]

@@ -16,9 +16,9 @@
 //	large       the memory of large messages
 //	messages    finds, counts and purges the messages of a stream
 //
-// Each connection has two goroutines: one reads and serves operations, in order; the other one writes what waits in the outbox. No event loop and no
-// goroutine of Raft ever waits for this package.
+// Each connection has two goroutines. One reads and serves operations, in order. The other writes what waits in the
+// outbox. No event loop and no goroutine of Raft ever waits for this package.
 //
-// Messages for a stream go through a native client inside the node. The package writes no files: settings are notes in the catalog, and durable
-// consumers are those of the partition.
+// Messages for a stream go through a native client inside the node. The package writes no files: settings are notes in
+// the catalog, and durable consumers are those of the partition.
 package nats

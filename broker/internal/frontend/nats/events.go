@@ -11,42 +11,46 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// advisory waits until the stream that captures it has stored it.
+// advisory is a JetStream advisory that waits until a stream has stored it. then is called afterwards.
 type advisory struct {
 	*jsapi.Event
 	then func()
 }
 
-func (s *Server) tellSubscribers(e *jsapi.Event) {
+// deliverEvent gives an event to its plain subscribers, without storing it.
+func (s *Server) deliverEvent(e *jsapi.Event) {
 	s.router.deliver(&message{subject: []byte(e.Subject), data: e.JSON()})
 }
 
 // captures reports whether a stream stores the event.
 func (s *Server) captures(e *jsapi.Event) bool {
-	return protocol.Stored([]byte(e.Subject)) && s.Catalog.State().StreamOf(e.Subject) != nil && wire.ValidSubject(e.Subject) == nil
+	return protocol.Stored([]byte(e.Subject)) && s.Catalog.State().StreamOf(e.Subject) != nil &&
+		wire.ValidSubject(e.Subject) == nil
 }
 
-// announce publishes an advisory, and calls then. If a stream captures the advisory, it calls then only after the stream has stored it.
+// announce publishes an advisory, and calls then. If a stream captures the advisory, it calls then only
+// after the stream has stored it.
 func (k *consumer) announce(e *jsapi.Event, then func()) {
 	if !k.stream.server.captures(e) {
-		k.stream.server.tellSubscribers(e)
+		k.stream.server.deliverEvent(e)
 		then()
 		return
 	}
-	k.advisories = append(k.advisories, advisory{e, then})
+	k.advisories = append(k.advisories, advisory{Event: e, then: then})
 	if len(k.advisories) == 1 {
 		k.storeAdvisory()
 	}
 }
 
-// mostAdvisories is with how many waiting advisories a consumer stops delivering.
-const mostAdvisories = 1000
+// maxAdvisories is the number of waiting advisories at which a consumer stops delivering.
+const maxAdvisories = 1000
 
-// storeAdvisory begins to store the first advisory that waits. It tries until the consumer ends.
+// storeAdvisory stores the first waiting advisory in the background. It retries each second until the consumer ends.
 func (k *consumer) storeAdvisory() {
 	s := k.stream.server
 	a := k.advisories[0]
-	id := wire.IDOf(fmt.Sprint(a.Subject, " ", k.shown.Load().Created.UnixNano(), " ", k.id.Load(), " ", a.StreamSeq))
+	// The ID is the same for each attempt, so the stream stores the advisory once.
+	id := wire.IDOf(fmt.Sprint(a.Subject, " ", k.settings.Load().Created.UnixNano(), " ", k.id.Load(), " ", a.StreamSeq))
 	s.done.Go(func() {
 		for tries := 0; ; tries++ {
 			err := s.publishEvent(a.Event, id)
@@ -54,7 +58,8 @@ func (k *consumer) storeAdvisory() {
 				break
 			}
 			if tries%60 == 0 {
-				k.log.Warn("an advisory cannot be stored, so its message stays pending", zap.String("subject", a.Subject), zap.Error(err))
+				k.log.Warn("an advisory cannot be stored, so its message stays pending",
+					zap.String("subject", a.Subject), zap.Error(err))
 			}
 			select {
 			case <-time.After(time.Second):
@@ -64,7 +69,7 @@ func (k *consumer) storeAdvisory() {
 		}
 		k.mailbox.do(func() {
 			k.advisories = k.advisories[1:]
-			if len(k.advisories) > 0 && !k.over {
+			if len(k.advisories) > 0 && !k.ended {
 				k.storeAdvisory()
 			}
 			a.then()
@@ -72,12 +77,13 @@ func (k *consumer) storeAdvisory() {
 	})
 }
 
+// publishEvent stores an event in the stream that captures it. If no stream does, it delivers the event to subscribers.
 func (s *Server) publishEvent(e *jsapi.Event, id wire.ID) error {
-	ctx, cancel := s.bounded()
+	ctx, cancel := s.requestContext()
 	defer cancel()
 	stored, err := s.engine.StoreEvent(ctx, e.Subject, e.JSON(), id)
 	if !stored && err == nil {
-		s.tellSubscribers(e)
+		s.deliverEvent(e)
 	}
 	return err
 }

@@ -32,7 +32,7 @@ func (s *Server) EraserFor(id auth.Identity) messages.Eraser { return eraser{s, 
 // LookAtAll checks the deadlines of all connections.
 func (s *Server) LookAtAll(now time.Time) {
 	for _, c := range s.all() {
-		c.look(now, s.Config())
+		c.checkDeadlines(now, s.Config())
 	}
 }
 

@@ -19,17 +19,19 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// refused counts an error that the client gets. Before CONNECT, only the reading goroutine may call it.
-func (c *conn) refused(reason, words string, about wire.About) {
+// This file counts the failures of NATS clients and consumers, so that `tidewire why` can explain them.
+
+// countRefusal counts an error that the client gets. Before CONNECT, only the reading goroutine may call it.
+func (c *conn) countRefusal(reason, text string, about wire.About) {
 	if c.route == nil {
-		c.server.Failures.Add(failures.Refusal(roster.NATS, &c.identity, c.client.Name(), reason, words, about))
+		c.server.Failures.Add(failures.Refusal(roster.NATS, &c.identity, c.client.Name(), reason, text, about))
 	}
 }
 
-// refusedWith is refused for an error of the node or of JetStream. what and about describe the request.
-func (c *conn) refusedWith(what string, about wire.About, err error) {
+// countRefusalOf counts err as a refusal, unless it is a routine JetStream error. what and about describe the request.
+func (c *conn) countRefusalOf(what string, about wire.About, err error) {
 	reason := diagnose.ReasonOther
-	asked := wire.About{Consumer: about.Consumer} // err has that name without the stream
+	asked := wire.About{Consumer: about.Consumer} // takes precedence: err names the consumer without its stream
 	if own, is := errors.AsType[*jsapi.Error](err); is {
 		if own.Routine() {
 			return
@@ -40,9 +42,10 @@ func (c *conn) refusedWith(what string, about wire.About, err error) {
 	} else if we := env.ToWire(err); we != nil {
 		reason = we.Code.String()
 	}
-	c.refused(reason, fmt.Sprintf("%s: %v", what, err), asked.Or(env.AboutOf(err)).Or(about))
+	c.countRefusal(reason, fmt.Sprintf("%s: %v", what, err), asked.Or(env.AboutOf(err)).Or(about))
 }
 
+// aboutConsumer converts the NATS names of a stream and a consumer to their names in Tidewire.
 func aboutConsumer(stream, name string) wire.About {
 	stream = importnames.StreamName(stream)
 	return wire.About{Stream: stream, Consumer: importnames.ConsumerName(stream, name)}
@@ -57,8 +60,8 @@ func (q *call) about() wire.About {
 	return wire.About{Stream: importnames.StreamName(names[0])}
 }
 
-// countEnd counts how a client's connection has ended. A proxy closes an idle one in order, and the subscriber then
-// misses messages.
+// countEnd counts how a client's connection has ended. It also counts a normal close of a subscriber that was idle for
+// long: a proxy may have closed the connection, and the subscriber misses messages until it reconnects.
 func (c *conn) countEnd(err error) {
 	if c.client == nil {
 		return
@@ -71,33 +74,40 @@ func (c *conn) countEnd(err error) {
 	c.mu.Unlock()
 	if subscribes && errors.Is(err, io.EOF) {
 		c.server.Failures.CutIfOld(&c.identity, c.lastHeard(),
-			fmt.Sprintf("The NATS subscriber %q was idle when its connection closed, and misses messages until it reconnects.", c.client.Name()))
+			fmt.Sprintf("The NATS subscriber %q was idle when its connection closed, and misses messages until it reconnects.",
+				c.client.Name()))
 	}
 	c.server.Failures.ClientEnded(&c.identity, c.since, err)
 }
 
-// readsSlowly counts a client that does not keep up with its messages. Any goroutine may call it.
-func (c *conn) readsSlowly(kind, words string) {
+// countSlowReader counts a client that does not keep up with its messages. Any goroutine may call it.
+func (c *conn) countSlowReader(kind, text string) {
 	if c.enrolled.Load() {
-		f := failures.Refusal(roster.NATS, &c.identity, c.client.Name(), diagnose.ReasonSlowReader, words, wire.About{})
+		f := failures.Refusal(roster.NATS, &c.identity, c.client.Name(), diagnose.ReasonSlowReader, text, wire.About{})
 		f.Kind = kind
 		c.server.Failures.Add(f)
 	}
 }
 
-// failed counts a failure of the consumer.
-func (k *consumer) failed(kind, words string, detail wire.Detail) {
+// countFailure counts a failure of the consumer.
+func (k *consumer) countFailure(kind, text string, detail wire.Detail) {
 	st := k.stream.log.Stream()
-	k.stream.server.Failures.Add(diagnose.Failure{Words: words,
-		Kind: kind, Stream: st.ID, Consumer: importnames.ConsumerName(st.Name, k.name), About: wire.About{Detail: detail}})
+	k.stream.server.Failures.Add(diagnose.Failure{
+		Words:    text,
+		Kind:     kind,
+		Stream:   st.ID,
+		Consumer: importnames.ConsumerName(st.Name, k.name),
+		About:    wire.About{Detail: detail},
+	})
 }
 
-// giveUp announces that a record gets no more deliveries, and calls then. An advisory that a stream stores is its dead letter.
+// giveUp announces that a record gets no more deliveries, and calls then. An advisory that a stream
+// stores is its dead letter.
 func (k *consumer) giveUp(e *jsapi.Event, why string, detail wire.Detail, then func()) {
 	if k.stream.server.captures(e) {
-		k.failed(diagnose.DeadLettered, why, detail)
+		k.countFailure(diagnose.DeadLettered, why, detail)
 	} else {
-		k.failed(diagnose.Dropped, why, detail)
+		k.countFailure(diagnose.Dropped, why, detail)
 	}
 	k.announce(e, then)
 }
@@ -105,15 +115,16 @@ func (k *consumer) giveUp(e *jsapi.Event, why string, detail wire.Detail, then f
 // refuse ends a pull request that exceeds a limit of the consumer. Most clients retry without telling the application.
 func (k *consumer) refuse(p *pull, status string) {
 	about := aboutConsumer(k.stream.name, k.name)
-	p.conn.refused(diagnose.ReasonOther, fmt.Sprintf("Pull from consumer %s: %s. Change the request, or raise that limit of the consumer.",
-		about.Consumer, status), about)
+	p.conn.countRefusal(diagnose.ReasonOther,
+		fmt.Sprintf("Pull from consumer %s: %s. Change the request, or raise that limit of the consumer.",
+			about.Consumer, status), about)
 	p.end(status)
 }
 
 // noteAckLimit tells the findings, at most once a second, that max_ack_pending holds records back.
 func (k *consumer) noteAckLimit(now time.Time) {
-	if k.ledger.Full() && now.Sub(k.limited) >= time.Second {
-		k.limited = now
-		k.failed(diagnose.AckLimit, strconv.Itoa(k.config.MaxAckPending), "")
+	if k.ledger.Full() && now.Sub(k.ackLimitNoted) >= time.Second {
+		k.ackLimitNoted = now
+		k.countFailure(diagnose.AckLimit, strconv.Itoa(k.config.MaxAckPending), "")
 	}
 }

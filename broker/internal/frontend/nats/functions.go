@@ -2,33 +2,34 @@ package nats
 
 import "strings"
 
-// function is one function of the API.
+// function is one request type of the JetStream API.
 type function struct {
-	name string // how the subject goes on after apiPrefix
-	// args is how many tokens follow at least. The last argument has all further ones, with their dots.
+	name string // the part of the subject after apiPrefix
+	// args is the least number of subject tokens after name. The last argument includes all further tokens.
 	args int
-	// answer is the type of the answer, without its common beginning. Empty: serve answers by itself.
+	// answer is the "type" of the JSON answer, without the common prefix. If it is empty, serve sends the answer itself.
 	answer string
 	// number is the err_code of errors that have none of their own.
 	number int
-	// serve returns what the answer has besides its type. Errors: *apiError, or any error of the node.
+	// serve returns the fields of the answer besides its type. Errors: *jsapi.Error, or any error of the node.
 	serve func(*call) (any, error)
 	// quick functions do not wait, so they run before the client's next operation is read.
 	quick bool
 	// anywhere functions do not need the leader of their stream.
 	anywhere bool
-	// refusal says why the function is not served, and what to do instead. Only name is set beside it.
+	// refusal says why the function is not served, and what to do instead. If it is set, only name is set too.
 	refusal string
 }
 
+// Refusals that several functions share.
 const (
 	ownBackups   = "its files have another format; use `tidewire backup`"
 	noTemplates  = "templates are deprecated; create each stream"
 	ownPlacement = "its catalog places replicas and leaders; see `tidewire cluster --help` and `tidewire node --help`"
 )
 
-// functions has each function of the NATS server that jsapi.Version names, and CONSUMER.RESET, by name. init fills it,
-// as the functions deliver messages, and streamOf looks here for those.
+// functions has, by name, each function of the NATS server version in jsapi.Version, and CONSUMER.RESET.
+// init fills it to avoid an initialization cycle: the functions deliver messages, which uses streamOf, which reads the map.
 var functions = make(map[string]*function)
 
 func init() {
@@ -50,9 +51,9 @@ func init() {
 		{name: "CONSUMER.CREATE", args: 1, answer: "consumer_create_response", number: 10012, serve: (*call).createConsumer},
 		{name: "CONSUMER.DURABLE.CREATE", args: 2, answer: "consumer_create_response", number: 10012, serve: (*call).createConsumer},
 		{name: "CONSUMER.INFO", args: 2, answer: "consumer_info_response", serve: (*call).consumerInfo},
-		{name: "CONSUMER.DELETE", args: 2, answer: "consumer_delete_response", serve: changing((*call).deleteConsumer)},
-		{name: "CONSUMER.PAUSE", args: 2, answer: "consumer_pause_response", serve: changing((*call).pauseConsumer)},
-		{name: "CONSUMER.RESET", args: 2, answer: "consumer_reset_response", serve: changing((*call).resetConsumer)},
+		{name: "CONSUMER.DELETE", args: 2, answer: "consumer_delete_response", serve: withLockedConsumer((*call).deleteConsumer)},
+		{name: "CONSUMER.PAUSE", args: 2, answer: "consumer_pause_response", serve: withLockedConsumer((*call).pauseConsumer)},
+		{name: "CONSUMER.RESET", args: 2, answer: "consumer_reset_response", serve: withLockedConsumer((*call).resetConsumer)},
 		{name: "CONSUMER.LIST", args: 1, answer: "consumer_list_response", serve: (*call).listConsumers},
 		{name: "CONSUMER.NAMES", args: 1, answer: "consumer_names_response", serve: (*call).nameConsumers},
 		{name: "CONSUMER.MSG.NEXT", args: 2, quick: true, serve: (*call).next},
@@ -77,13 +78,14 @@ func init() {
 	}
 }
 
-// mostWords is how many tokens the name of a function has at most.
-const mostWords = 3
+// maxWords is how many tokens the name of a function has at most.
+const maxWords = 3
 
-// functionOf returns the function that a subject names after apiPrefix, and the tokens that follow. It returns nil if there is none.
+// functionOf returns the function that a subject names after apiPrefix, and the tokens that follow. It
+// returns nil if there is none.
 func functionOf(name string) (*function, []string) {
 	words := strings.Split(name, ".")
-	for n := min(len(words), mostWords); n > 0; n-- {
+	for n := min(len(words), maxWords); n > 0; n-- {
 		if f := functions[strings.Join(words[:n], ".")]; f != nil {
 			return f, words[n:]
 		}

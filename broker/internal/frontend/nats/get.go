@@ -11,8 +11,8 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog"
 )
 
-// get serves what both kinds of requests have in common. The client needs the right to read the subjects among which it looks, so that it
-// does not learn what exists there, and the subject of the message that is found.
+// get finds the message for STREAM.MSG.GET or DIRECT.GET, or returns nil. The client needs permission to read the subject
+// of that message, and also all subjects that it searches, so that it does not learn which messages exist there.
 func (q *call) get(st *catalog.Stream, r *jsapi.GetRequest) (*messages.Message, error) {
 	if err := q.mayUse(auth.Read, "", st, r.Filter()); err != nil {
 		return nil, err
@@ -35,17 +35,19 @@ func (q *call) get(st *catalog.Stream, r *jsapi.GetRequest) (*messages.Message, 
 	return found, nil
 }
 
+// getMessage serves STREAM.MSG.GET, which answers with the message inside JSON.
 func (q *call) getMessage() (any, error) {
 	var r jsapi.GetRequest
 	if err := jsapi.Decode(q.body, &r); err != nil {
 		return nil, err
 	}
-	st, err := q.known()
+	st, err := q.describableStream()
 	if err != nil {
 		return nil, err
 	}
 	if r.Empty() || r.Ambiguous() {
-		return nil, jsapi.Refuse(400, 10003, "bad request: name a sequence, the last message of a subject, or the next one from a sequence on")
+		return nil, jsapi.Refuse(400, 10003,
+			"bad request: name a sequence, the last message of a subject, or the next one from a sequence on")
 	}
 	found, err := q.get(st, &r)
 	if err != nil {
@@ -66,12 +68,12 @@ func (q *call) getMessage() (any, error) {
 	return nil, err
 }
 
-// getDirect answers with the messages themselves, and with a status if there is none.
+// getDirect serves DIRECT.GET, which answers with the messages themselves, or with a status if there are none.
 func (q *call) getDirect() (any, error) {
 	name, subject, _ := strings.Cut(q.args[0], ".")
 	q.args = []string{name}
 	r, status := jsapi.ParseDirect(q.body, subject)
-	st, err := q.known()
+	st, err := q.describableStream()
 	var found *messages.Message
 	switch {
 	case err == jsapi.ErrNoStream, err == nil && jsapi.SavedSettings(st) != "" && !jsapi.ConfigOf(st).AllowDirect:
@@ -80,7 +82,8 @@ func (q *call) getDirect() (any, error) {
 	case r.Several():
 		err = q.getSeveral(st, r)
 	default:
-		if found, err = q.get(st, &r.GetRequest); found == nil {
+		found, err = q.get(st, &r.GetRequest)
+		if found == nil {
 			status = "404 Message Not Found"
 		}
 	}
@@ -96,12 +99,18 @@ func (q *call) getDirect() (any, error) {
 	return nil, nil
 }
 
+// getSeveral serves a DIRECT.GET that asks for several messages.
 func (q *call) getSeveral(st *catalog.Stream, r *jsapi.DirectRequest) error {
 	s, err := q.server.openStream(st)
 	if err != nil {
 		return err
 	}
-	return s.messages().Several(q.server.ctx, r, messages.Getter{Stream: s.name,
+	return s.messages().Several(q.server.ctx, r, messages.Getter{
+		Stream:  s.name,
 		MayRead: func(filter string) error { return q.mayUse(auth.Read, "", st, filter) },
-		Send:    func(head, data []byte, h *large.Hold) { q.sendHeld(q.reply, head, data, h); q.out.AwaitRoom() }})
+		Send: func(head, data []byte, h *large.Hold) {
+			q.sendHeld(q.reply, head, data, h)
+			q.out.AwaitRoom()
+		},
+	})
 }

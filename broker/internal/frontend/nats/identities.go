@@ -13,12 +13,13 @@ import (
 
 const (
 	sameGroups = "="
-	// mostRouteNames is how many names an identityTable has. It then begins again, at the same identity on both ends.
-	mostRouteNames = 256
+	// maxRouteNames is how many names an identityTable holds. A full table is cleared, which both ends of the route do at
+	// the same identity.
+	maxRouteNames = 256
 )
 
-// identityTable is one end of one direction of a route. It has to see all identities in the order of the route. The zero value
-// is ready. It is not safe for concurrent use.
+// identityTable remembers the groups of each client name, at the sending or the receiving end of a route. It must see all
+// identities in the order in which the route carries them. The zero value is ready. It is not safe for concurrent use.
 type identityTable struct{ groups map[string]string }
 
 // encode returns the bytes of the next identity.
@@ -49,7 +50,7 @@ func (t *identityTable) remember(id *auth.Identity) {
 	if id.WithGroups == "" {
 		return
 	}
-	if t.groups == nil || len(t.groups) >= mostRouteNames {
+	if t.groups == nil || len(t.groups) >= maxRouteNames {
 		t.groups = make(map[string]string)
 	}
 	t.groups[id.Name] = id.WithGroups

@@ -10,8 +10,8 @@ import (
 
 func TestGroupsTravelOnce(t *testing.T) {
 	var sender, receiver identityTable
-	for i := range 5 * mostRouteNames {
-		name := fmt.Sprint("corp:", i%(2*mostRouteNames))
+	for i := range 5 * maxRouteNames {
+		name := fmt.Sprint("corp:", i%(2*maxRouteNames))
 		for _, groups := range []string{name + ",corp:group:" + strings.Repeat("x", 1000+i%3), ""} {
 			for again := range 2 {
 				id := auth.Identity{Name: name, Method: auth.MethodOIDC, WithGroups: groups}

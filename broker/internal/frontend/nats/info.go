@@ -14,18 +14,19 @@ import (
 	"github.com/tidewire/tidewire/internal/auth"
 )
 
-// pong answers a PING. As from a NATS server, an INFO follows the first PONG. With TLS, nats.go 1.56 waits for it,
-// because it does not trust the INFO before the handshake.
+// pong answers a PING. Like a NATS server, it sends an INFO after the first PONG. With TLS, nats.go 1.56 waits for that
+// INFO, because it does not trust the one from before the handshake.
 func (c *conn) pong() {
 	if !c.news.firstPong() || c.options.Protocol == 0 {
 		c.say("PONG\r\n")
 		return
 	}
-	c.say("PONG\r\n" + c.info(c.news.addresses, false))
+	const leaving = false
+	c.say("PONG\r\n" + c.info(c.news.addresses, leaving))
 	c.news.wanted.Store(true)
 }
 
-// addresses returns where clients reach the nodes to which there is a route, and this one unless it is leaving.
+// addresses returns the client addresses of the nodes to which there is a route, and of this node unless it is leaving.
 func (s *Server) addresses(leaving bool) addressLists {
 	var peers []*peerAddresses
 	for _, c := range s.mesh.all() {
@@ -34,8 +35,8 @@ func (s *Server) addresses(leaving bool) addressLists {
 	return s.self.lists(peers, leaving)
 }
 
-// monitorTime is how long the page /jsz waits for the leaders of streams. KEDA gives up after three seconds.
-const monitorTime = 2 * time.Second
+// monitorTimeout is how long the page /jsz waits for the leaders of streams. KEDA gives up after three seconds.
+const monitorTimeout = 2 * time.Second
 
 // Monitor returns a monitoring page of nats-server, such as /jsz, for a client, as JSON. It leaves out the figures that
 // do not come in time.
@@ -43,16 +44,16 @@ func (s *Server) Monitor(ctx context.Context, id auth.Identity, page *url.URL) (
 	if !s.started.Load() {
 		return nil, errors.New("this node serves no NATS clients right now: it is starting, or nats.listen is not set")
 	}
-	ctx, cancel := context.WithTimeout(ctx, monitorTime)
+	ctx, cancel := context.WithTimeout(ctx, monitorTimeout)
 	defer cancel()
 	m := monitor.Server{Info: s.info(), Counts: s.counts, Routes: len(s.mesh.all())}
 	if node := s.NodeOf(s.Catalog.Group().Leader()); node != 0 {
 		m.CatalogLeader = nameOf(node)
 	}
 	m.Connect = func() net.Conn {
-		mine, its := net.Pipe()
-		go s.serveInside(its, id) // Stop waits for it
-		return mine
+		clientEnd, serverEnd := net.Pipe()
+		go s.serveInside(serverEnd, id) // Stop waits for it
+		return clientEnd
 	}
 	m.Led = func(name string) bool {
 		st := s.named(name)
@@ -65,8 +66,8 @@ func (s *Server) Monitor(ctx context.Context, id auth.Identity, page *url.URL) (
 	return m.Page(ctx, page)
 }
 
-// holds returns the number of the client's subscriptions, and the bytes that wait for it.
-func (c *conn) holds() (subscriptions int, unsent int64) {
+// usage returns the number of the client's subscriptions, and the bytes that wait for it.
+func (c *conn) usage() (subscriptions int, unsent int64) {
 	unsent = c.out.Unsent()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -75,12 +76,22 @@ func (c *conn) holds() (subscriptions int, unsent int64) {
 
 // info returns what the server tells every client.
 func (s *Server) info() *protocol.Info {
-	return &protocol.Info{ServerID: s.name, ServerName: s.name, Version: jsapi.Version, Level: jsapi.Level, Proto: 1, Go: "tidewire",
-		Headers: true, MaxPayload: s.maxPayload(), JetStream: true, Cluster: s.self.cluster,
-		AuthRequired: s.secure()} // some clients send their token only then
+	return &protocol.Info{
+		ServerID:     s.name,
+		ServerName:   s.name,
+		Version:      jsapi.Version,
+		Level:        jsapi.Level,
+		Proto:        1,
+		Go:           "tidewire",
+		Headers:      true,
+		MaxPayload:   s.maxPayload(),
+		JetStream:    true,
+		Cluster:      s.self.cluster,
+		AuthRequired: s.secure(), // some clients send their token only if this is set
+	}
 }
 
-// info returns the line INFO. leaving says that the node stops.
+// info returns the INFO line for this client. leaving announces that the node is stopping (lame duck mode).
 func (c *conn) info(addresses []string, leaving bool) string {
 	i := c.server.info()
 	host, port, _ := net.SplitHostPort(c.socket.LocalAddr().String())

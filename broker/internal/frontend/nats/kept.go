@@ -22,32 +22,33 @@ import (
 // The Note of such a consumer is its NATS name, a space, and jsapi.Kept as JSON. Stored data may also have consumers whose
 // JSON is a note of the stream in the catalog. That JSON moves to the partition when the settings change.
 
-// keptConsumers are the stored consumers of one stream. Its methods take the names that NATS clients use, and are safe for concurrent use.
-type keptConsumers struct {
+// storedConsumers are the stored consumers of one stream. Its methods take the names that NATS clients
+// use, and are safe for concurrent use.
+type storedConsumers struct {
 	server    *Server
 	log       partitionLog
 	partition *consume.Partition
 }
 
-// keptIn returns the stored consumers of a stream.
-func (s *Server) keptIn(log partitionLog) keptConsumers {
-	return keptConsumers{server: s, log: log, partition: consume.Of(log.part)}
+// storedIn returns the stored consumers of a stream.
+func (s *Server) storedIn(log partitionLog) storedConsumers {
+	return storedConsumers{server: s, log: log, partition: consume.Of(log.part)}
 }
 
-func (s *stream) kept() keptConsumers { return s.server.keptIn(s.log) }
+func (s *stream) kept() storedConsumers { return s.server.storedIn(s.log) }
 
 // storedName returns the name of a consumer in the partition.
-func (cs keptConsumers) storedName(name string) string {
+func (cs storedConsumers) storedName(name string) string {
 	return importnames.ConsumerName(cs.log.Stream().Name, name)
 }
 
 // claim keeps other front ends from making, changing or removing the consumer with this name, until release.
-func (cs keptConsumers) claim(name string) (release func()) {
+func (cs storedConsumers) claim(name string) (release func()) {
 	return cs.partition.Claim(cs.storedName(name))
 }
 
 // state returns what the partition has under the name of a consumer, or nil.
-func (cs keptConsumers) state(name string) *external.Kept {
+func (cs storedConsumers) state(name string) *external.Kept {
 	k, ok := cs.partition.Kept(cs.storedName(name))
 	if !ok {
 		return nil
@@ -56,7 +57,7 @@ func (cs keptConsumers) state(name string) *external.Kept {
 }
 
 // settings returns the settings of a consumer with this state. It returns nil if no NATS client has made the consumer.
-func (cs keptConsumers) settings(name string, state *external.Kept) *jsapi.Kept {
+func (cs storedConsumers) settings(name string, state *external.Kept) *jsapi.Kept {
 	if state == nil {
 		return nil
 	}
@@ -65,7 +66,7 @@ func (cs keptConsumers) settings(name string, state *external.Kept) *jsapi.Kept 
 }
 
 // all returns the JSON of each consumer.
-func (cs keptConsumers) all() map[string]string {
+func (cs storedConsumers) all() map[string]string {
 	all := make(map[string]string)
 	notes := cs.partition.Notes()
 	for name, note := range streamnotes.NATSConsumers.All(cs.log.Stream().Notes) {
@@ -82,20 +83,21 @@ func (cs keptConsumers) all() map[string]string {
 }
 
 // names returns the names of the consumers, in no order.
-func (cs keptConsumers) names() []string { return slices.Collect(maps.Keys(cs.all())) }
+func (cs storedConsumers) names() []string { return slices.Collect(maps.Keys(cs.all())) }
 
-// unasked returns the consumers that have something to do although nobody asks them for records: they push, end by themselves, or are paused.
-func (cs keptConsumers) unasked() (names []string) {
+// selfStarting returns the consumers that have work although no client pulls from them: they push, expire, or are paused.
+func (cs storedConsumers) selfStarting() (names []string) {
+	fields := []string{`"deliver_subject"`, `"inactive_threshold"`, `"pause_until"`}
 	for name, note := range cs.all() {
-		if slices.ContainsFunc([]string{`"deliver_subject"`, `"inactive_threshold"`, `"pause_until"`}, func(field string) bool { return strings.Contains(note, field) }) {
+		if slices.ContainsFunc(fields, func(field string) bool { return strings.Contains(note, field) }) {
 			names = append(names, name)
 		}
 	}
 	return names
 }
 
-// fit returns an error if a work queue cannot have a consumer beside its others.
-func (cs keptConsumers) fit(c *jsapi.ConsumerConfig) error {
+// checkWorkQueue returns an error if a work queue cannot have a consumer beside its others.
+func (cs storedConsumers) checkWorkQueue(c *jsapi.ConsumerConfig) error {
 	all := cs.all()
 	var others []*jsapi.ConsumerConfig
 	for name, note := range all {
@@ -106,11 +108,11 @@ func (cs keptConsumers) fit(c *jsapi.ConsumerConfig) error {
 	return c.FitsWorkQueue(others, all[c.Name] == "")
 }
 
-// keeps reports whether the cluster has to remember a consumer with these settings. It returns an error if it has to and cannot, or if the
-// stream cannot have the consumer.
-func (cs keptConsumers) keeps(c *jsapi.ConsumerConfig, stream *jsapi.StreamConfig) (bool, error) {
+// mustStore reports whether a consumer with these settings is stored in the cluster, rather than only in memory. It
+// returns an error if the consumer must be stored and cannot be, or if the stream cannot have the consumer.
+func (cs storedConsumers) mustStore(c *jsapi.ConsumerConfig, stream *jsapi.StreamConfig) (bool, error) {
 	if stream.Retention == "workqueue" {
-		if err := cs.fit(c); err != nil {
+		if err := cs.checkWorkQueue(c); err != nil {
 			return false, err
 		}
 	}
@@ -118,18 +120,19 @@ func (cs keptConsumers) keeps(c *jsapi.ConsumerConfig, stream *jsapi.StreamConfi
 	if limits && c.Durable == "" && c.Memory {
 		return false, nil
 	}
-	closed := cs.log.Stream().RefusesConsumers()
-	if closed != nil && c.Durable != "" {
-		return false, closed
+	refusal := cs.log.Stream().RefusesConsumers()
+	if refusal != nil && c.Durable != "" {
+		return false, refusal
 	}
-	if closed != nil && limits { // the consumer lasts as long as its leader
+	if refusal != nil && limits { // the consumer lasts as long as its leader
 		return false, nil
 	}
-	return closed == nil, closed
+	return refusal == nil, refusal
 }
 
-// keep stores the settings of a consumer, and returns its ID. If id is 0 and the partition has no such consumer, it begins at from.
-func (cs keptConsumers) keep(k *jsapi.Kept, id, from uint64) (uint64, error) {
+// storeSettings stores the settings of a consumer, and returns its ID. If id is 0 and the partition has no such
+// consumer, it begins at from.
+func (cs storedConsumers) storeSettings(k *jsapi.Kept, id, from uint64) (uint64, error) {
 	note, err := json.Marshal(k)
 	if err != nil {
 		return 0, err
@@ -143,34 +146,36 @@ func (cs keptConsumers) keep(k *jsapi.Kept, id, from uint64) (uint64, error) {
 	return id, err
 }
 
-func (cs keptConsumers) dropNote(name string) error {
+// dropNote removes the consumer's JSON from the stream's notes in the catalog, if it is there.
+func (cs storedConsumers) dropNote(name string) error {
 	if streamnotes.NATSConsumers.Of(name).In(cs.log.Stream().Notes) == "" {
 		return nil
 	}
-	ctx, cancel := cs.server.bounded()
+	ctx, cancel := cs.server.requestContext()
 	defer cancel()
 	_, err := cs.server.engine.Note(ctx, cs.log.Stream().Name, streamnotes.NATSConsumers.Of(name).Set(nil, ""))
 	return err
 }
 
-// store stores the progress of a consumer. Error: external.ErrMoved.
-func (cs keptConsumers) store(name string, id uint64, u *ledger.Update) error {
+// storeProgress stores the progress of a consumer. Error: external.ErrMoved.
+func (cs storedConsumers) storeProgress(name string, id uint64, u *ledger.Update) error {
 	return cs.partition.Store(cs.storedName(name), id, &u.Progress)
 }
 
 // restart has a consumer get all records from an offset on again, and returns its new ID.
-func (cs keptConsumers) restart(name string, id, offset uint64) (uint64, error) {
+func (cs storedConsumers) restart(name string, id, offset uint64) (uint64, error) {
 	return cs.partition.Restart(cs.storedName(name), id, offset)
 }
 
-// watch has operators see the use of a consumer, until stop.
-func (cs keptConsumers) watch(name string, use *atomic.Pointer[external.Use]) (stop func()) {
+// watch lets operators see how a consumer is used, until the caller calls stop.
+func (cs storedConsumers) watch(name string, use *atomic.Pointer[external.Use]) (stop func()) {
 	return cs.partition.Watch(cs.storedName(name), use)
 }
 
-// forget removes a consumer. It is no error if there is none.
-func (cs keptConsumers) forget(name string) error {
-	if stored, ok := cs.partition.Stored(cs.storedName(name)); ok { // first: without its note, it would pass for a native queue
+// remove removes a consumer. It is no error if there is none.
+func (cs storedConsumers) remove(name string) error {
+	// The consumer goes before its note. Without its note, it would look like a native queue.
+	if stored, ok := cs.partition.Stored(cs.storedName(name)); ok {
 		if err := cs.partition.Command(func(c *consumers.Commands) { c.Remove(stored.ID) }); err != nil {
 			return err
 		}

@@ -24,7 +24,8 @@ func (s *Server) maxPayload() int { return max(int(s.Config().NATSMaxPayload), p
 func (c *conn) serveLarge(begun []byte) error {
 	o := new(protocol.Operation)
 	size, err := c.parseLarge(begun, o)
-	if !errors.Is(err, protocol.ErrShort) { // serve takes a frame that is there, and no buffer has room for a large PUB
+	// The operation must be incomplete: serve handles complete frames, and no read buffer has room for a large PUB.
+	if !errors.Is(err, protocol.ErrShort) {
 		return cmp.Or[error](err, protocol.ErrParser)
 	}
 	keep := c.route != nil || !c.refusesUnread(o)
@@ -34,7 +35,11 @@ func (c *conn) serveLarge(begun []byte) error {
 	c.partial.Store(0)
 	defer c.upload.End()
 	if keep {
-		if err := c.upload.Await(func() (*large.Hold, error) { defer c.notSilent(); return c.awaitMemory(o, size) }); err != nil {
+		await := func() (*large.Hold, error) {
+			defer c.markAlive()
+			return c.awaitMemory(o, size)
+		}
+		if err := c.upload.Await(await); err != nil {
 			return errEnded
 		}
 	}
@@ -49,17 +54,20 @@ func (c *conn) serveLarge(begun []byte) error {
 	if err != nil {
 		c.countEnd(err)
 		return errEnded
-	} else if !keep {
+	}
+	if !keep {
 		return nil
 	}
-	if _, err = c.parseLarge(all, o); err == nil {
+	_, err = c.parseLarge(all, o)
+	if err == nil {
 		err = c.do(o)
 	}
 	c.flushLinks() // a link has a copy
 	return err
 }
 
-// parseLarge checks the limit of this node only for its own clients. Other nodes may have a higher one.
+// parseLarge parses a large operation. It applies this node's payload limit only to its own clients, because other nodes
+// may have a higher limit.
 func (c *conn) parseLarge(b []byte, o *protocol.Operation) (n int, err error) {
 	switch {
 	case c.route != nil:
@@ -69,20 +77,22 @@ func (c *conn) parseLarge(b []byte, o *protocol.Operation) (n int, err error) {
 	case !c.connected.Load() && c.server.secure():
 		return 0, errAuthorization
 	}
-	most := c.server.maxPayload()
-	if n, err = protocol.ParseUpTo(b, o, most); err == protocol.ErrPayload {
-		err = protocol.ErrPayload + protocol.Error(fmt.Sprintf(": the limit is %d bytes, see the node setting nats.max-payload", most))
+	limit := c.server.maxPayload()
+	n, err = protocol.ParseUpTo(b, o, limit)
+	if err == protocol.ErrPayload {
+		err = protocol.ErrPayload + protocol.Error(fmt.Sprintf(": the limit is %d bytes, see the node setting nats.max-payload", limit))
 	}
 	return n, err
 }
 
-// refusesUnread refuses a large message by its line, if neither a stream nor a subscriber would get it.
+// refusesUnread refuses a large message by its control line alone, if neither a stream nor a subscriber would get it.
+// It reports whether it did. The caller then discards the payload without keeping it in memory.
 func (c *conn) refusesUnread(o *protocol.Operation) bool {
 	if protocol.ForJetStream(o.Subject) || !c.connected.Load() {
 		return false
 	}
 	if err := c.mayPublish(o.Subject); err != nil {
-		c.violates("Publish", string(o.Subject), err)
+		c.reportViolation("Publish", string(o.Subject), err)
 		return true
 	}
 	t := c.target(o.Subject)
@@ -92,7 +102,8 @@ func (c *conn) refusesUnread(o *protocol.Operation) bool {
 	err := t.config.CheckSize(o.Awaited)
 	if err != nil {
 		c.meter.Charge(quota.Store, 1, 0) // refuse refunds it
-		(&publication{Subject: string(o.Subject), conn: c, target: t, reply: string(o.Reply), passed: true}).refuse(err)
+		p := &publication{Subject: string(o.Subject), conn: c, target: t, reply: string(o.Reply), passed: true}
+		p.refuse(err)
 	}
 	return err != nil
 }
@@ -115,7 +126,7 @@ func (c *conn) awaitMemory(o *protocol.Operation, size int) (*large.Hold, error)
 	if c.target(o.Subject) != nil {
 		flow = quota.Store
 	}
-	if err := c.meter.Await(s.ctx, flow, c.notSilent); err != nil { // a throttled client holds no memory
+	if err := c.meter.Await(s.ctx, flow, c.markAlive); err != nil { // a throttled client holds no memory
 		return nil, err
 	}
 	return s.largeIn.Await(s.ctx, 2*size)

@@ -16,7 +16,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 )
 
-// links are the links of a connection.
+// links has the links of a client's connection: one to each other node that leads a stream which the client uses.
 type links struct {
 	linking    sync.Mutex       // guards to, dialing and abort
 	dialing    string           // the address to which the last link was begun
@@ -26,17 +26,19 @@ type links struct {
 }
 
 const (
-	// mostHops is over how many links a request may go. A node without a replica asks one that has, and that one knows the leader.
-	mostHops = 2
-	// leaderTime is how long a request waits for a leader. Clients give up after five seconds.
-	leaderTime = 4 * time.Second
+	// maxHops is over how many links a request may go. A node without a replica asks one that has a replica, and that node
+	// knows the leader.
+	maxHops = 2
+	// leaderTimeout is how long a request waits for a leader. Clients give up after five seconds.
+	leaderTimeout = 4 * time.Second
 )
 
-// elsewhere passes an operation on if another node leads its stream. It returns false if this node has to serve it. During an election it waits.
+// forwardToLeader passes an operation on if another node leads its stream. It returns false if this node has to serve the
+// operation. During an election it waits.
 //
-// Errors: *apiError if no leader can be reached; *memory.FullError.
-func (c *conn) elsewhere(stream string, o *protocol.Operation) (passed bool, err error) {
-	for began := time.Now(); ; time.Sleep(leaderTime / 200) {
+// Errors: *jsapi.Error if no leader can be reached; *memory.FullError.
+func (c *conn) forwardToLeader(stream string, o *protocol.Operation) (passed bool, err error) {
+	for began := time.Now(); ; time.Sleep(leaderTimeout / 200) {
 		st := c.server.named(stream)
 		if st == nil || jsapi.Served(st) != nil {
 			return false, nil
@@ -48,20 +50,22 @@ func (c *conn) elsewhere(stream string, o *protocol.Operation) (passed bool, err
 		if c.server.cutOff.Load() {
 			return false, jsapi.ErrCutOff
 		}
-		if address != "" && c.options.Hops < mostHops {
+		if address != "" && c.options.Hops < maxHops {
 			var l *link
-			if l, err = c.link(address); err == nil {
-				c.passOver(l, o)
+			l, err = c.link(address)
+			if err == nil {
+				c.queueOnLink(l, o)
 				return true, nil
 			}
 			if _, full := errors.AsType[*memory.FullError](err); full {
 				return false, err
 			}
 		}
-		if began.Sub(c.leaderless) < leaderTime || c.server.ctx.Err() != nil { // many operations may be behind this one: they do not all wait
+		// After one operation has waited in vain, those that follow it fail at once instead of each waiting again.
+		if began.Sub(c.leaderless) < leaderTimeout || c.server.ctx.Err() != nil {
 			break
 		}
-		if time.Since(began) > leaderTime {
+		if time.Since(began) > leaderTimeout {
 			c.leaderless = time.Now()
 			c.log.Info("no node that leads a stream can be reached", zap.String("stream", stream), zap.Error(err))
 			break
@@ -81,7 +85,7 @@ func (c *conn) link(address string) (*link, error) {
 	if err := c.state.Take(linkBytes); err != nil {
 		return nil, err
 	}
-	ctx, cancel := c.server.bounded()
+	ctx, cancel := c.server.requestContext()
 	defer cancel()
 	c.linking.Lock()
 	c.dialing = address
@@ -92,7 +96,7 @@ func (c *conn) link(address string) (*link, error) {
 		c.state.Add(-linkBytes)
 		return nil, err
 	}
-	l = newLink(socket, c.options.NoResponders, c.options.Hops+1, requestTime)
+	l = newLink(socket, c.options.NoResponders, c.options.Hops+1, requestTimeout)
 	c.linking.Lock()
 	if c.to == nil {
 		c.to = make(map[string]*link)
@@ -131,8 +135,9 @@ func (c *conn) eachLink(f func(*link)) {
 // flushLinks sends what waits for other nodes.
 func (c *conn) flushLinks() { c.eachLink((*link).flush) }
 
-// passOver adds an operation to what the next flush sends. Before that, it subscribes to what the client listens to for the answer.
-func (c *conn) passOver(l *link, o *protocol.Operation) {
+// queueOnLink adds an operation to what the next flush sends. It first mirrors on the link the client's subscriptions to
+// the reply subject, so that the answer comes back.
+func (c *conn) queueOnLink(l *link, o *protocol.Operation) {
 	if len(o.Reply) > 0 {
 		pulled := ""
 		if bytes.HasPrefix(o.Subject, []byte(nextPrefix)) {
@@ -153,7 +158,8 @@ func (c *conn) relay(l *link) error {
 		if err != nil {
 			return err
 		}
-		switch word, rest := protocol.CutWord(bytes.TrimSuffix(line, []byte("\r\n"))); string(word) {
+		word, rest := protocol.CutWord(bytes.TrimSuffix(line, []byte("\r\n")))
+		switch string(word) {
 		case "PING":
 			l.pong()
 			c.server.done.Go(l.flush) // the other node may wait until this goroutine reads on
@@ -181,7 +187,16 @@ func (c *conn) relay(l *link) error {
 				return err
 			}
 			if to, found := l.find(o.SID); found {
-				to.deliver(&message{subject: o.Subject, reply: o.Reply, head: o.Head, data: o.Data, hold: hold, answer: true, charged: true, only: c})
+				to.deliver(&message{
+					subject: o.Subject,
+					reply:   o.Reply,
+					head:    o.Head,
+					data:    o.Data,
+					hold:    hold,
+					answer:  true,
+					charged: true,
+					only:    c,
+				})
 			}
 			hold.Release()
 		}

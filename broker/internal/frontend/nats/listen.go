@@ -15,7 +15,8 @@ import (
 	"github.com/tidewire/tidewire/internal/auth"
 )
 
-// Listen starts the server, and binds Config.NATSAddress if there is one. With Config.Dev, a port that is taken is no error.
+// Listen starts the server, and binds Config.NATSAddress if there is one. With Config.Dev, a port that is
+// taken is no error.
 func (s *Server) Listen() error {
 	address := s.Config().NATSAddress
 	var l sys.Listener
@@ -58,6 +59,7 @@ func (s *Server) listeners() []sys.Listener {
 	return slices.DeleteFunc([]sys.Listener{s.listener, s.external}, func(l sys.Listener) bool { return l == nil })
 }
 
+// accept serves the clients of a listener until it is closed. It refuses those above the node's connection limit.
 func (s *Server) accept(l sys.Listener) {
 	for {
 		c, err := l.AcceptTCP()
@@ -86,6 +88,7 @@ func (s *Server) accept(l sys.Listener) {
 	}
 }
 
+// closeListeners stops accepting clients.
 func (s *Server) closeListeners() {
 	for _, l := range s.listeners() {
 		_ = l.Close()

@@ -21,7 +21,7 @@ func (s *Server) logOf(stream uint64, partition uint32) (partitionLog, error) {
 	if err != nil {
 		return partitionLog{}, err
 	}
-	return partitionLog{s.engine.Jobs().LogOf(p), p}, nil
+	return partitionLog{Log: s.engine.Jobs().LogOf(p), part: p}, nil
 }
 
 // Confirm implements messages.Log.

@@ -39,7 +39,11 @@ func (b *mailbox) do(f func()) bool {
 // ask has the goroutine call f, and waits until f has returned. It returns false after end.
 func (b *mailbox) ask(f func()) bool {
 	done := make(chan struct{})
-	if !b.do(func() { f(); close(done) }) {
+	queued := b.do(func() {
+		f()
+		close(done)
+	})
+	if !queued {
 		return false
 	}
 	<-done
@@ -47,10 +51,16 @@ func (b *mailbox) ask(f func()) bool {
 }
 
 // run calls the functions that wait, in order.
-func (b *mailbox) run() { b.runWaiting(false) }
+func (b *mailbox) run() {
+	const last = false
+	b.runWaiting(last)
+}
 
 // end takes no further functions, and calls those that wait.
-func (b *mailbox) end() { b.runWaiting(true) }
+func (b *mailbox) end() {
+	const last = true
+	b.runWaiting(last)
+}
 
 func (b *mailbox) runWaiting(last bool) {
 	b.mu.Lock()

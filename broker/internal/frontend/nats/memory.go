@@ -10,7 +10,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
 )
 
-// About how many bytes the server keeps for what clients ask of it. Package memory decides whether there is room.
+// Estimates of the memory, in bytes, that the server keeps for its clients. Package memory decides whether there is room.
 const (
 	subscriptionBytes = 512
 	levelBytes        = 384 // of the router, for each token of a filter
@@ -28,7 +28,8 @@ const (
 )
 
 func (s *subscription) size() int64 {
-	return int64(subscriptionBytes + len(s.sid) + len(s.queue) + 2*len(s.filter) + levelBytes*(1+strings.Count(s.filter, ".")))
+	tokens := 1 + strings.Count(s.filter, ".")
+	return int64(subscriptionBytes + len(s.sid) + len(s.queue) + 2*len(s.filter) + levelBytes*tokens)
 }
 
 func (p *pull) size() int64 { return int64(workBytes + len(p.reply)) }
@@ -45,7 +46,7 @@ func (c *conn) ownAccounts() {
 	c.spare.For(c.identity.Name)
 }
 
-// unowned is the owner of the consumers without a known client. Together they leave room for other uses.
+// unowned is the owner of the memory of consumers without a known client. They share one client's part of the budget.
 const unowned = "NATS consumers"
 
 // ownAccounts has the memory of the consumer count in the share of a client, unless it has an owner. The cluster does
@@ -74,17 +75,19 @@ func (s *Server) forgetBacklogs() {
 	}
 }
 
-// takeTransit counts a message to a stream. If there is no room, it waits for a moment, and so slows down a client that publishes faster
-// than the cluster stores. After a wait in vain it refuses that stream's messages at once, until there is room again.
-// Only the reading goroutine calls it.
+// takeTransit charges a message for a stream to the transit budget. If there is no room, it waits for a moment, which
+// slows down a client that publishes faster than the cluster stores. After a wait that has failed, it refuses that
+// stream's messages at once, until there is room again. Only the reading goroutine calls it.
 func (c *conn) takeTransit(t *target, bytes int64) error {
 	err := c.tryTransit(t, bytes)
 	if err != nil && !c.crowded[t.backlog] {
-		for began, from := time.Now(), time.Now(); err != nil && time.Since(from) < leaderTime && c.server.ctx.Err() == nil; {
-			if c.server.throttles(t, time.Since(began)) { // so leaderTime begins when the limit rises or ends
+		began := time.Now()
+		from := time.Now()
+		for err != nil && time.Since(from) < leaderTimeout && c.server.ctx.Err() == nil {
+			if c.server.throttles(t, time.Since(began)) { // the timeout restarts while the rate limit explains the wait
 				from = time.Now()
 			}
-			c.notSilent()
+			c.markAlive()
 			time.Sleep(time.Millisecond)
 			err = c.tryTransit(t, bytes)
 		}
@@ -112,12 +115,17 @@ func (s *Server) rateLimit(t *target) uint64 {
 	return catalog.RateLimit(cmp.Or(catalog.Streams[t.stream.ID], t.stream))
 }
 
-// tryTransit lets a stream hold at most what it leaves free. Its leader may be slow, or gone without the node knowing yet.
-// At a rate limit, a connection that holds little may go up to twice that. So the backlog of another one leaves it room.
+// tryTransit charges a message to the transit budget, without waiting. One stream's backlog may be at most as large as
+// the budget that it leaves free, because its leader may be slow, or gone without this node knowing yet.
+//
+// If the stream has a rate limit, a connection that holds little memory may raise the backlog to twice that size.
+// So the backlog of another connection does not shut it out.
 func (c *conn) tryTransit(t *target, bytes int64) error {
 	to := t.backlog
 	budget := &c.server.Memory.Transit
-	if held, most := to.bytes.Load(), budget.Free()-bytes; held > 0 && held+bytes > most {
+	held := to.bytes.Load()
+	most := budget.Free() - bytes
+	if held > 0 && held+bytes > most {
 		modest := c.transit.Held() <= budget.Limit()/64 && held+bytes <= 2*most
 		if !modest || c.server.rateLimit(t) == 0 {
 			return budget.Full()
@@ -130,21 +138,25 @@ func (c *conn) tryTransit(t *target, bytes int64) error {
 	return err
 }
 
-// tell has the consumer's goroutine call f, which keeps so many bytes of this client. If there is no room for them, it waits until f has
-// run. It returns false if the consumer has ended.
-func (c *conn) tell(k *consumer, bytes int, f func()) bool {
+// postTo has the consumer's goroutine call f, and charges this client for the bytes that f holds until then. If there is no
+// room for them, postTo waits until f has run. It returns false if the consumer has ended.
+func (c *conn) postTo(k *consumer, bytes int, f func()) bool {
 	size := int64(workBytes + bytes)
 	if c.transit.Take(size) != nil {
 		return k.mailbox.ask(f)
 	}
-	taken := k.mailbox.do(func() { f(); c.transit.Add(-size) })
+	taken := k.mailbox.do(func() {
+		f()
+		c.transit.Add(-size)
+	})
 	if !taken {
 		c.transit.Add(-size)
 	}
 	return taken
 }
 
-// count brings the consumer's accounts up to date. It drops the records that it has read ahead if there is no room for them.
+// count brings the consumer's accounts up to date. It drops the records that it has read ahead if there
+// is no room for them.
 func (k *consumer) count() {
 	size := k.baseBytes + k.ledger.Size() + k.progress.answerBytes + int64(advisoryBytes*len(k.advisories))
 	for _, p := range k.waiting {

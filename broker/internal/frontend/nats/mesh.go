@@ -14,23 +14,26 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 )
 
-// mesh has one route to each other node. Every node tells all others what its clients subscribe to, and the others put these subscriptions into their
-// routers. So the node of a publisher decides alone who gets a message, and which member of a group. It sends the message once to each node with plain
+// mesh has one route to each other node. Every node tells all others what its clients subscribe to, and
+// the others put these subscriptions into their routers. So the node of a publisher decides alone who
+// gets a message, and which member of a group. It sends the message once to each node with plain
 // subscribers, and once for each group whose chosen member is there.
 //
-// A route carries subscriptions and messages in one order. So a node that gets a request already knows the subscription to its reply subject.
+// A route carries subscriptions and messages in one order. So a node that gets a request already knows
+// the subscription to its reply subject.
 //
-// As in NATS, a message arrives at most once. Messages for a route that breaks are lost. The next route begins with all subscriptions.
+// As in NATS, a message arrives at most once. Messages for a route that breaks are lost. The next route
+// begins with all subscriptions.
 type mesh struct {
 	server *Server
-	wake   chan struct{} // has keep look for missing routes
+	wake   chan struct{} // has dialMissing look for missing routes
 
 	mu      sync.Mutex               // guards the fields below; taken before conn.out
 	self    uint64                   // the number of this node if it dials the others, or 0
 	routes  map[uint64]*conn         // by the number of the other node
 	dialing map[uint64]struct{}      // nodes for which dial runs
 	subs    map[*subscription][]byte // those of this node's clients, with their sids on routes
-	sids    uint64                   // the last one
+	sids    uint64                   // the last sid that was assigned
 }
 
 const (
@@ -54,16 +57,18 @@ func (s *Server) keepRoutes() {
 	s.mesh.mu.Lock()
 	s.mesh.self = s.Identity.Node
 	s.mesh.mu.Unlock()
-	s.done.Go(s.mesh.keep)
+	s.done.Go(s.mesh.dialMissing)
 }
 
-// serveRoute serves a route that another node has dialled, until it ends. If both nodes dial, the route of the one with the lower number counts.
+// serveRoute serves a route that another node has dialled, until it ends. If both nodes dial, the route
+// of the one with the lower number counts.
 func (s *Server) serveRoute(socket net.Conn, from uint64) {
 	s.mesh.mu.Lock()
 	self := s.mesh.self
 	s.mesh.mu.Unlock()
 	defer socket.Close()
-	if self != 0 && self < from || s.stopping() {
+	dialsItself := self != 0 && self < from
+	if dialsItself || s.stopping() {
 		signal(s.mesh.wake)
 		return
 	}
@@ -72,8 +77,8 @@ func (s *Server) serveRoute(socket net.Conn, from uint64) {
 	}
 }
 
-// keep dials the nodes to which there is no route.
-func (m *mesh) keep() {
+// dialMissing dials the nodes to which there is no route.
+func (m *mesh) dialMissing() {
 	tick := time.NewTicker(redial)
 	defer tick.Stop()
 	for {
@@ -113,16 +118,18 @@ func (m *mesh) dial(node uint64) {
 		return
 	}
 	defer socket.Close()
-	_ = socket.SetReadDeadline(time.Now().Add(lastWrites))
+	_ = socket.SetReadDeadline(time.Now().Add(lastWritesTimeout))
 	var answer [1]byte
-	if _, err := io.ReadFull(socket, answer[:]); err != nil || answer[0] != accepted { // the node is starting, or it dials itself
+	// The node is starting, or it dials itself.
+	if _, err := io.ReadFull(socket, answer[:]); err != nil || answer[0] != accepted {
 		return
 	}
 	_ = socket.SetReadDeadline(time.Time{})
 	m.serve(socket, node)
 }
 
-// serve serves a route until it ends. It replaces an earlier route to the node, which may have started again without a word.
+// serve serves a route until it ends. It replaces an earlier route to the node, which may have started
+// again without a word.
 func (m *mesh) serve(socket net.Conn, node uint64) {
 	c := newRoute(m.server, socket, node)
 	m.mu.Lock()
@@ -150,6 +157,7 @@ func (m *mesh) serve(socket net.Conn, node uint64) {
 	close(c.route.ended)
 }
 
+// announcement returns the frame that tells the node at the other end of a route about the subscription.
 func (s *subscription) announcement(sid []byte, on *route) *protocol.Operation {
 	o := &protocol.Operation{Verb: protocol.VerbSub, Subject: []byte(s.filter), Queue: []byte(s.queue), SID: sid}
 	if !s.conn.open { // a consumer on the other node has to know whether the client gets its record
@@ -164,7 +172,7 @@ func (m *mesh) withheld(sid []byte) {
 	defer m.mu.Unlock()
 	for s, has := range m.subs {
 		if string(has) == string(sid) {
-			s.withheld()
+			s.reportWithheld()
 		}
 	}
 }
@@ -177,7 +185,7 @@ func (m *mesh) announce(s *subscription) {
 	sid := strconv.AppendUint(nil, m.sids, 36)
 	m.subs[s] = sid
 	for _, c := range m.routes {
-		c.frame(s.announcement(sid, c.route))
+		c.sendFrame(s.announcement(sid, c.route))
 	}
 }
 
@@ -191,7 +199,7 @@ func (m *mesh) withdraw(s *subscription) {
 	}
 	delete(m.subs, s)
 	for _, c := range m.routes {
-		c.frame(&protocol.Operation{Verb: protocol.VerbUnsub, SID: sid})
+		c.sendFrame(&protocol.Operation{Verb: protocol.VerbUnsub, SID: sid})
 	}
 }
 
@@ -201,7 +209,7 @@ func (m *mesh) all() []*conn {
 	return slices.Collect(maps.Values(m.routes))
 }
 
-// awaitRoutes waits until the other nodes know the subscriptions of this one, but not longer than Limits.Settle.
+// awaitRoutes waits until the other nodes know the subscriptions of this one, but not longer than settleTimeout.
 func (m *mesh) awaitRoutes() {
 	routes := m.all()
 	if len(routes) == 0 {
@@ -211,12 +219,12 @@ func (m *mesh) awaitRoutes() {
 	for i, c := range routes {
 		pongs[i] = c.ping()
 	}
-	late := time.After(settleTime)
+	timeout := time.After(settleTimeout)
 	for i, c := range routes {
 		select {
 		case <-pongs[i]:
 		case <-c.route.ended:
-		case <-late:
+		case <-timeout:
 			return
 		}
 	}

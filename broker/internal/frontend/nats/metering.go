@@ -12,8 +12,9 @@ import (
 	"github.com/tidewire/tidewire/internal/auth/issuers"
 )
 
-// metering is what a connection knows of its client's quotas. The node of the client charges them, except for the answers that come over a link.
-// The node that makes those charges them, so that its consumers deliver no faster than the client gets their records.
+// metering is a connection's state for its client's quotas. The client's own node charges them, except for answers that
+// come over a link. The node that makes those answers charges them, so that its consumers deliver no faster than the
+// client gets their records.
 type metering struct {
 	meter      *quota.Meter    // nil before CONNECT, and for a link
 	counts     *monitor.Client // nil for other nodes
@@ -21,7 +22,8 @@ type metering struct {
 	disconnect func() // ends the count of the connection; nil before CONNECT
 }
 
-// countConnection returns an error if a quota of the client has no room for the connection. Clients know its first words, and try again later.
+// countConnection counts the connection in the client's quotas, or returns an error if they have no room for it.
+// Clients recognize the first words of that error, and try again later.
 func (c *conn) countConnection() (err error) {
 	m := c.server.Usage.Meter(c.identity.Principal())
 	c.disconnect, err = m.Open(auth.Connections)
@@ -35,7 +37,7 @@ func (c *conn) countConnection() (err error) {
 
 // charge waits until the client is below its rates, and counts a message. Meanwhile the node reads nothing from the client.
 func (c *conn) charge(f quota.Flow, o *protocol.Operation) error {
-	err := c.meter.Pay(c.server.ctx, f, 1, chargedBytes(o), c.notSilent)
+	err := c.meter.Pay(c.server.ctx, f, 1, chargedBytes(o), c.markAlive)
 	if err != nil { // the caller refunds a refused message
 		c.meter.Charge(f, 1, chargedBytes(o))
 	}
@@ -60,33 +62,35 @@ func (c *conn) refund(messages, bytes int, delivered bool) {
 	c.meter.Charge(quota.Store, -messages, -bytes)
 }
 
-// hasRoom reports whether a consumer may deliver to the client; see outbox.Box.HasRoom. The wait for an ack begins with the delivery, so records must not
-// wait here for a rate.
+// hasRoom reports whether a consumer may deliver to the client; if not, wake gets an item later. The ack wait begins at
+// the delivery, so records must not queue up for a throttled client: such a client has room only if its outbox is empty.
 func (c *conn) hasRoom(wake chan<- struct{}) bool { return c.out.HasRoom(wake, c.paced.Full()) }
 
-// notSilent passes on what waits for other nodes, and keeps the node from taking its own pause for one of the client.
-func (c *conn) notSilent() {
+// markAlive is called while the node makes the client wait. It flushes the links, and resets the idle timer, so that the
+// node does not mistake its own pause for the client's silence.
+func (c *conn) markAlive() {
 	c.flushLinks()
 	c.heard.Store(c.ageAt(time.Now()))
 }
 
-// reserveConsumer returns an error unless the client's quotas have room for a consumer; see engine.Caller.Reserve.
+// reserveConsumer reserves room for a consumer in the client's quotas. The caller calls made after creating the consumer.
 func (c *conn) reserveConsumer(name string) (made func(), err error) {
-	ctx, cancel := c.server.bounded()
+	ctx, cancel := c.server.requestContext()
 	defer cancel()
-	return c.acting().Reserve(ctx, auth.Consumers, name)
+	return c.asCaller().Reserve(ctx, auth.Consumers, name)
 }
 
-// startCounted starts a new consumer. One that the cluster does not keep ends soon after its client, so it counts as a subscription.
+// startCounted starts a new consumer. One that is only in memory ends soon after its client leaves, so it counts as a
+// subscription in the client's quotas.
 func (q *call) startCounted(s *stream, known *jsapi.Kept, keep bool, position *uint64) (*consumer, error) {
 	if keep {
-		return s.start(q.conn, known, nil, true, position)
+		return s.start(q.conn, known, nil, keep, position)
 	}
 	uncount, err := q.server.Usage.Meter(q.identity.Principal()).Open(auth.Subscriptions)
 	if err != nil {
 		return nil, err
 	}
-	k, err := s.start(q.conn, known, nil, false, position)
+	k, err := s.start(q.conn, known, nil, keep, position)
 	if err != nil {
 		uncount()
 		return nil, err

@@ -14,10 +14,13 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// A node that does not lead a stream passes the requests of its NATS clients on to the one that does. For that it connects to the other node once
-// more for each client, with the protocol of NATS, and the claim of the connection names the client.
+// This file dials and accepts the two kinds of connections that the NATS front end has to other nodes.
 //
-// The routes of the mesh are connections between nodes too, one for each pair. Raft has connections of its own, so it never waits for either kind.
+// A link passes one client's requests on to the node that leads their stream. It speaks the protocol of NATS, and the
+// peer.Claim of the connection names the client.
+//
+// A route of the mesh carries subscriptions and messages; each pair of nodes has one.
+// Raft has connections of its own, so it never waits for a link or a route.
 
 // otherNodes returns the numbers of the other nodes of the cluster.
 func (s *Server) otherNodes() (all []uint64) {
@@ -36,10 +39,10 @@ func (s *Server) dialRoute(ctx context.Context, node uint64) (net.Conn, error) {
 		return nil, fmt.Errorf("node %d cannot be reached", node)
 	}
 	address := s.peers.AddressOfServer(m.Server())
-	c, theirs, err := s.peers.Reach(ctx, address, peer.ForNATSRoute)
-	if err == nil && theirs.Node != node {
+	c, claim, err := s.peers.Reach(ctx, address, peer.ForNATSRoute)
+	if err == nil && claim.Node != node {
 		_ = c.Close()
-		return nil, fmt.Errorf("node %d answers at %s, which was the address of node %d", theirs.Node, address, node)
+		return nil, fmt.Errorf("node %d answers at %s, which was the address of node %d", claim.Node, address, node)
 	}
 	return c, err
 }
@@ -59,23 +62,23 @@ func (s *Server) dialLink(ctx context.Context, address string, id auth.Identity)
 }
 
 // acceptRoute serves a route that another node has dialled.
-func (s *Server) acceptRoute(c net.Conn, theirs *peer.Claim) {
+func (s *Server) acceptRoute(c net.Conn, claim *peer.Claim) {
 	if s.started.Load() {
-		s.serveRoute(c, theirs.Node)
+		s.serveRoute(c, claim.Node)
 	}
 }
 
 // acceptLink serves a client of another node.
-func (s *Server) acceptLink(c net.Conn, theirs *peer.Claim) {
-	if s.started.Load() && theirs.Client != nil {
-		s.serveInside(c, *theirs.Client)
+func (s *Server) acceptLink(c net.Conn, claim *peer.Claim) {
+	if s.started.Load() && claim.Client != nil {
+		s.serveInside(c, *claim.Client)
 	}
 }
 
 // nameOf is the name of a node for clients of NATS.
 func nameOf(node uint64) string { return fmt.Sprintf("tidewire-%d", node) }
 
-// replicasOf returns the nodes of a stream. Only its leader knows their lag.
+// replicasOf returns the "cluster" of a stream's info: its leader and its replicas. Only the leader knows their lag.
 func (s *Server) replicasOf(st *catalog.Stream) *jsapi.Cluster {
 	c := &jsapi.Cluster{Name: s.self.cluster}
 	if !s.Clustered {

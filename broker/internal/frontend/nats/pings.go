@@ -14,7 +14,7 @@ import (
 type sentPings struct {
 	mu      sync.Mutex      // guards pongs and the order of the pings; held while send runs
 	pongs   []chan struct{} // one for each ping without an answer, oldest first
-	version atomic.Uint64   // the highest in a ping
+	version atomic.Uint64   // the highest ACL version that a ping has carried
 }
 
 // send adds a version to a ping and passes it to send. The channel is closed when the pong arrives.
@@ -29,8 +29,8 @@ func (s *sentPings) send(ping *protocol.Operation, version uint64, send func(*pr
 	return pong
 }
 
-// told reports whether a ping with at least this version has been sent.
-func (s *sentPings) told(version uint64) bool { return s.version.Load() >= version }
+// sentVersion reports whether a ping with at least this version has been sent.
+func (s *sentPings) sentVersion(version uint64) bool { return s.version.Load() >= version }
 
 // pong notes the answer to the oldest ping.
 func (s *sentPings) pong() {

@@ -10,34 +10,36 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/ledger"
 )
 
-// keepInterval is for how long deliveries and acks may wait until they are stored. If the node fails before, these records come again.
-const keepInterval = 200 * time.Millisecond
+// storeInterval is how long deliveries and acks may wait before they are stored. If the node fails meanwhile, those
+// records are redelivered.
+const storeInterval = 200 * time.Millisecond
 
-// progress is the state of storing a consumer's ledger.
+// progress is the state of storing a consumer's ledger in its partition. At most one store is under way at a time.
 type progress struct {
-	due         time.Time // zero: nothing waits, or a store is under way
-	failed      bool      // the last store has
-	answers     []func()  // to be called after the next store
-	answerBytes int64
-	storing     chan func() // gives the end of the store that is under way; nil: there is none
+	due         time.Time   // when the next store begins; zero: nothing waits, or a store is under way
+	failed      bool        // the last store has failed
+	answers     []func()    // to be called after the next store
+	answerBytes int64       // the memory of answers
+	storing     chan func() // delivers the function that finishes the running store; nil: none is running
 }
 
-// whenKept calls f when everything that was done before is stored. If nothing has changed, a majority still confirms
-// that this node leads. f keeps so many bytes. It returns false if there is no room for them.
-func (k *consumer) whenKept(bytes int64, f func()) bool {
+// whenStored calls f once all earlier changes of the ledger are stored. If nothing has changed, a majority still has to
+// confirm that this node leads. f holds the given bytes of memory; whenStored returns false if there is no room for them.
+func (k *consumer) whenStored(bytes int64, f func()) bool {
 	p := &k.progress
 	if !k.ledger.Saves() {
 		f()
-	} else if len(p.answers) > 0 && k.state.Take(bytes) != nil {
-		return false
-	} else {
-		p.answers = append(p.answers, f)
-		p.answerBytes += bytes
+		return true
 	}
+	if len(p.answers) > 0 && k.state.Take(bytes) != nil {
+		return false
+	}
+	p.answers = append(p.answers, f)
+	p.answerBytes += bytes
 	return true
 }
 
-// flush begins to store what was done, if it is time.
+// flush begins to store the ledger's changes if they are urgent or due. Otherwise it schedules the store.
 func (k *consumer) flush(now time.Time) {
 	p := &k.progress
 	if len(p.storing) > 0 {
@@ -45,16 +47,17 @@ func (k *consumer) flush(now time.Time) {
 	}
 	some, urgent := k.ledger.Unsaved(k.stream.config().Retention != "limits")
 	urgent = urgent || len(p.answers) > 0
+	isDue := !p.due.IsZero() && !p.due.After(now)
 	switch {
-	case p.storing != nil || !some && !urgent:
-	case urgent && !p.failed || !p.due.IsZero() && !p.due.After(now):
+	case p.storing != nil || (!some && !urgent):
+	case (urgent && !p.failed) || isDue:
 		k.store()
 	case p.due.IsZero():
-		p.due = now.Add(keepInterval)
+		p.due = now.Add(storeInterval)
 	}
 }
 
-// store begins to store what was done.
+// store stores the ledger's changes in the background.
 func (k *consumer) store() {
 	u := k.ledger.Take()
 	id := k.id.Load()
@@ -63,20 +66,23 @@ func (k *consumer) store() {
 	k.progress = progress{storing: end}
 	k.stream.server.done.Go(func() {
 		cs := k.stream.kept()
-		err := k.stream.held.Acknowledged(cs.storedName(k.name), u.Acked, func() error { return cs.store(k.name, id, u) })
+		err := k.stream.held.Acknowledged(cs.storedName(k.name), u.Acked, func() error {
+			return cs.storeProgress(k.name, id, u)
+		})
 		if err == nil {
 			for _, f := range answers {
 				f()
 			}
 		}
-		end <- func() { k.stored(u, err) }
+		end <- func() { k.finishStore(u, err) }
 		k.wake()
 	})
 }
 
-func (k *consumer) stored(u *ledger.Update, err error) {
+// finishStore handles the result of a store, on the consumer's goroutine.
+func (k *consumer) finishStore(u *ledger.Update, err error) {
 	if errors.Is(err, external.ErrMoved) { // the next request finds it at its new place
-		k.over = true
+		k.ended = true
 		return
 	}
 	k.progress.failed = err != nil
@@ -86,17 +92,21 @@ func (k *consumer) stored(u *ledger.Update, err error) {
 	}
 }
 
+// awaitStore waits for the running store, if there is one, and finishes it.
 func (k *consumer) awaitStore() {
 	if end := k.progress.storing; end != nil {
 		k.progress.storing = nil
-		(<-end)()
+		finish := <-end
+		finish()
 	}
 }
 
-// storeNow stores what was done, and waits for that. It returns false if that has failed.
+// storeNow stores the ledger's changes, and waits for the result. It returns false if the store has failed.
 func (k *consumer) storeNow() bool {
 	k.awaitStore()
-	if some, _ := k.ledger.Unsaved(false); (some || len(k.progress.answers) > 0) && k.stream.log.Leads() {
+	const eager = false
+	some, _ := k.ledger.Unsaved(eager)
+	if (some || len(k.progress.answers) > 0) && k.stream.log.Leads() {
 		k.store()
 		k.awaitStore()
 	}

@@ -26,32 +26,32 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// publishing is what a connection has for its messages, most of it for those to streams.
+// publishing is a connection's state for the messages that its client publishes, mostly for those to streams.
 type publishing struct {
-	naming    sync.Mutex     // guards publishes
-	publishes *inside.Client // nil while the connection does not need it
-	queues    queues
-	batches   batchCollector
-	upload    large.Upload
-	from      shared.Publisher
-	storing   context.Context // that of the server, with from
+	publisherMu  sync.Mutex     // guards nativeClient
+	nativeClient *inside.Client // nil while the connection does not need it
+	queues       queues
+	batches      batchCollector
+	upload       large.Upload
+	from         shared.Publisher
+	storing      context.Context // the server's context, with from as its publisher
 }
 
 func (p *publishing) init(s *Server) {
 	p.from.HasRoom = s.Memory.Transit.HasRoomToWait
-	p.from.Patience = leaderTime
+	p.from.Patience = leaderTimeout
 	p.storing = shared.WithPublisher(s.ctx, &p.from)
 }
 
-// lastAnswers is how long a connection that has ended keeps its native client for messages that are not stored yet.
-const lastAnswers = 5 * time.Second
+// lastAnswersTimeout is how long a connection that has ended keeps its native client for messages that are not stored yet.
+const lastAnswersTimeout = 5 * time.Second
 
 // capturing remembers which streams store the subjects to which a client publishes.
 type capturing struct {
 	catalog *catalog.State
 	known   map[string]*target // nil: no stream stores the subject
 	bytes   int64              // of known
-	linked  map[uint64]bool    // by id: streams whose messages go over a link, as one of them had to
+	linked  map[uint64]bool    // by id: streams whose messages all go over a link, because one of them had to
 }
 
 // target is a stream to which a client publishes.
@@ -63,18 +63,19 @@ type target struct {
 	ack     []byte // the beginning of each answer
 }
 
-// passesFirst reports whether subscribers get a message before it is stored. They do if its reply subject is for them, and not for the stream.
+// passesFirst reports whether subscribers get a message before it is stored. They do if its reply subject
+// is for them, and not for the stream.
 func (t *target) passesFirst(o *protocol.Operation) bool { return t.config.NoAck && len(o.Reply) > 0 }
 
-// mostCaptured is how many subjects a connection remembers.
-const mostCaptured = 1024
+// maxCaptured is how many subjects a connection remembers.
+const maxCaptured = 1024
 
 // target returns the stream that stores a subject, or nil.
 func (c *conn) target(subject []byte) *target {
 	if !protocol.Stored(subject) {
 		return nil
 	}
-	if now := c.server.Catalog.State(); c.capturing.catalog != now || len(c.capturing.known) >= mostCaptured {
+	if now := c.server.Catalog.State(); c.capturing.catalog != now || len(c.capturing.known) >= maxCaptured {
 		c.capturing.catalog = now
 		maps.DeleteFunc(c.capturing.linked, func(id uint64, _ bool) bool { return now.Streams[id] == nil })
 		c.forgetTargets()
@@ -119,20 +120,30 @@ type publication struct {
 	publisher *inside.Client
 	stream    *stream      // nil: the node does not look at the stream for this message
 	batch     *atomicBatch // the message commits it, and stands for all its messages; nil: it is alone
-	admitted  []func()     // end the count of each message in the room of the stream
-	size      int64        // with so many bytes it counts in conn.transit and in the backlog
-	repeated  bool         // the native client has once taken it for one of a deleted stream
+	admitted  []func()     // for each message, releases its place in the limits of the stream
+	size      int64        // the bytes that it counts in conn.transit and in the backlog
+	repeated  bool         // it was published again, because the native client knew only a deleted stream of that name
 	kept      bool         // Message has bytes of its own
 	hold      *large.Hold  // of a large message, whose bytes stay valid; it covers the copy in the native client
 }
 
-// store publishes a message to a stream, and answers when it is on disk on a majority of the replicas. It keeps the order of the client's messages.
+// store publishes a message to a stream, and answers when it is on disk on a majority of the replicas. It keeps the
+// order of the client's messages.
 func (c *conn) store(t *target, o *protocol.Operation) {
 	if c.unheard { // the client gets its own message, and the leader may be another node
 		c.awaitRoutes()
 	}
-	p := &publication{Subject: string(o.Subject), Value: o.Data, Compress: t.config.Compression == "s2",
-		conn: c, target: t, reply: string(o.Reply), head: o.Head, charged: chargedBytes(o), hold: c.upload.Hold()}
+	p := &publication{
+		Subject:  string(o.Subject),
+		Value:    o.Data,
+		Compress: t.config.Compression == "s2",
+		conn:     c,
+		target:   t,
+		reply:    string(o.Reply),
+		head:     o.Head,
+		charged:  chargedBytes(o),
+		hold:     c.upload.Hold(),
+	}
 	p.kept = p.hold != nil
 	e, err := p.read(o)
 	err = cmp.Or(err, c.charge(quota.Store, o), c.paced.Meter.Load().MayStore()) // refuse refunds the charge
@@ -157,8 +168,8 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 		p.refuse(err)
 		return
 	}
-	looks := e.LooksBack() || t.config.RefusesNew() || batched
-	if looks || c.capturing.linked[t.stream.ID] {
+	needsLeader := e.LooksBack() || t.config.RefusesNew() || batched
+	if needsLeader || c.capturing.linked[t.stream.ID] {
 		switch passed, err := c.storeElsewhere(t, o); {
 		case passed:
 			return
@@ -189,11 +200,12 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 		return
 	}
 	p.hold.Share() // until the answer
-	p.publish(e, looks)
+	p.publish(e, needsLeader)
 }
 
-// publish gives the message or its batch to the native client, if the stream takes it. looks says that this node leads the stream.
-func (p *publication) publish(e jsapi.Expectations, looks bool) {
+// publish gives the message or its batch to the native client, if the stream accepts it. needsLeader says that the checks
+// need the stream's log; this node is then its leader.
+func (p *publication) publish(e jsapi.Expectations, needsLeader bool) {
 	c := p.conn
 	t := p.target
 	messages := []client.Message{p.Message}
@@ -203,19 +215,21 @@ func (p *publication) publish(e jsapi.Expectations, looks bool) {
 		expected = p.batch.expected
 	}
 	var err error
-	if looks {
+	if needsLeader {
 		p.stream, err = c.server.openStream(t.stream)
 	}
 	for i := 0; err == nil && t.config.RefusesNew() && i < len(messages); i++ {
 		var release func()
-		if release, err = p.stream.admit(&messages[i]); err == nil {
+		release, err = p.stream.admit(&messages[i])
+		if err == nil {
 			p.admitted = append(p.admitted, release)
 		}
 	}
-	byKey := p.batch == nil && t.stream.KeepLatest > 0 && e.SubjectLast != nil && e.Subject == p.Subject && e.Last == nil && e.LastID == nil
+	onlyOwnSubject := e.SubjectLast != nil && e.Subject == p.Subject && e.Last == nil && e.LastID == nil
+	byKey := p.batch == nil && t.stream.KeepLatest > 0 && onlyOwnSubject
 	checked := !byKey && slices.ContainsFunc(expected, jsapi.Expectations.LooksBack)
 	if checked {
-		c.awaitStored(checkTime)
+		c.awaitStored(checkTimeout)
 	}
 	c.waiting.Add(1)
 	if err == nil {
@@ -235,12 +249,14 @@ func (p *publication) publish(e jsapi.Expectations, looks bool) {
 	}
 }
 
-// storeElsewhere does what elsewhere does, for a message. Later messages to the stream take the same way, so that they stay in order.
+// storeElsewhere forwards a message if another node leads its stream. Later messages to the stream take the same way, so
+// that they stay in order.
 func (c *conn) storeElsewhere(t *target, o *protocol.Operation) (passed bool, err error) {
 	if _, here := c.server.replicas.LeaderOf(t.stream.ID); !here {
-		c.awaitStored(leaderTime)
+		c.awaitStored(leaderTimeout)
 	}
-	if passed, err = c.elsewhere(t.config.Name, o); passed {
+	passed, err = c.forwardToLeader(t.config.Name, o)
+	if passed {
 		if c.capturing.linked == nil {
 			c.capturing.linked = make(map[uint64]bool)
 		}
@@ -249,17 +265,18 @@ func (c *conn) storeElsewhere(t *target, o *protocol.Operation) (passed bool, er
 	return passed, err
 }
 
-// awaitStored waits until the client's messages to streams are answered, but not longer than most. Only the reading goroutine calls it.
-func (c *conn) awaitStored(most time.Duration) {
+// awaitStored waits until the client's messages to streams are answered, but not longer than timeout.
+// Only the reading goroutine calls it.
+func (c *conn) awaitStored(timeout time.Duration) {
 	if c.waiting.Load() == 0 {
 		return
 	}
-	for late := time.After(most); c.waiting.Load() > 0; {
+	for expired := time.After(timeout); c.waiting.Load() > 0; {
 		select {
 		case <-c.stored:
 		case <-c.server.alive.Done():
 			return
-		case <-late:
+		case <-expired:
 			return
 		}
 	}
@@ -271,7 +288,8 @@ func (p *publication) read(o *protocol.Operation) (e jsapi.Expectations, err err
 	if t.refuse != nil {
 		return e, t.refuse
 	}
-	if e, err = t.config.ReadMessage(o, &p.Message, p.mayRollUp); err == nil && e.Subject != p.Subject { // a refusal tells of that subject
+	e, err = t.config.ReadMessage(o, &p.Message, p.mayRollUp)
+	if err == nil && e.Subject != p.Subject { // a failed expectation would reveal the last sequence of that other subject
 		err = p.conn.may(auth.Read, "", jsapi.Narrowed(t.stream, e.Subject)...)
 	}
 	return e, err
@@ -320,7 +338,7 @@ func (p *publication) publishIf(condition client.Condition, done func(client.Ack
 			p.publishIf(condition, done)
 		}
 	}
-	if !p.conn.enqueue(queued{p, condition, answered, done}) {
+	if !p.conn.enqueue(queued{publication: p, condition: condition, answered: answered, refused: done}) {
 		if err := p.handOver(p.conn.storing, condition, answered); err != nil {
 			done(client.Ack{}, err)
 		}
@@ -383,7 +401,12 @@ func (p *publication) answer(ack client.Ack, err error) {
 // still be valid.
 func (p *publication) notStored(pass bool) {
 	if pass && !p.passed {
-		p.delivered = p.conn.server.router.deliver(&message{subject: []byte(p.Subject), head: p.head, data: p.Value, hold: p.hold})
+		p.delivered = p.conn.server.router.deliver(&message{
+			subject: []byte(p.Subject),
+			head:    p.head,
+			data:    p.Value,
+			hold:    p.hold,
+		})
 	}
 	p.conn.refund(1, p.charged, p.delivered)
 	if p.batch != nil {
@@ -391,20 +414,21 @@ func (p *publication) notStored(pass bool) {
 	}
 }
 
-// refuse tells the client that the message is not stored. A client that waits for no answer learns nothing, as with NATS, unless NATS would have
-// stored the message.
+// refuse tells the client that the message is not stored. A client that waits for no answer learns nothing, as with
+// NATS, unless NATS would have stored the message.
 func (p *publication) refuse(err error) {
 	e := p.conn.server.apiErrorOf(err, 10077)
-	if p.conn.leftWith(e) {
+	if p.conn.skipsAnswer(e) {
 		return
 	}
-	p.conn.refusedWith("Publish to stream "+p.target.stream.Name, wire.About{Stream: p.target.stream.Name, Subject: p.Subject}, err)
-	_, usual := errors.AsType[*jsapi.Error](err)
+	p.conn.countRefusalOf("Publish to stream "+p.target.stream.Name,
+		wire.About{Stream: p.target.stream.Name, Subject: p.Subject}, err)
+	_, isAPIError := errors.AsType[*jsapi.Error](err)
 	if !errors.Is(err, client.ErrUnknownOutcome) {
-		p.notStored(usual) // such an error comes while store runs, or after keep
+		p.notStored(isAPIError) // such an error comes while store runs, or after keep
 	}
 	if p.reply == "" {
-		if !usual || err == p.target.refuse || jsapi.RefusesHeader(e) {
+		if !isAPIError || err == p.target.refuse || jsapi.RefusesHeader(e) {
 			p.conn.sayViolation("Publish", p.Subject, e)
 		}
 		return
@@ -414,35 +438,35 @@ func (p *publication) refuse(err error) {
 
 // publisher returns the native client that publishes for this connection. The caller counts in waiting or in calls.
 func (c *conn) publisher() (*inside.Client, error) {
-	c.naming.Lock()
-	defer c.naming.Unlock()
-	if c.publishes == nil {
-		ctx, cancel := c.server.bounded()
+	c.publisherMu.Lock()
+	defer c.publisherMu.Unlock()
+	if c.nativeClient == nil {
+		ctx, cancel := c.server.requestContext()
 		defer cancel()
 		p, err := c.server.publishers.Acquire(ctx, c.identity, inside.Requests)
 		if err != nil {
 			return nil, err
 		}
-		c.publishes = p
+		c.nativeClient = p
 	}
-	return c.publishes, nil
+	return c.nativeClient, nil
 }
 
 // releaseIdlePublisher gives the native client back to its pool, which ends it if it stays unused. The next message may
 // get another client. It cannot overtake an earlier one, because none is in flight.
 func (c *conn) releaseIdlePublisher() {
-	if !c.naming.TryLock() { // the native client may be connecting
+	if !c.publisherMu.TryLock() { // the native client may be connecting
 		return
 	}
-	defer c.naming.Unlock()
+	defer c.publisherMu.Unlock()
 	if c.waiting.Load() == 0 && len(c.calls) == 0 {
 		c.releasePublisherLocked()
 	}
 }
 
 func (c *conn) releasePublisherLocked() {
-	if c.publishes != nil {
-		c.publishes.Release()
-		c.publishes = nil
+	if c.nativeClient != nil {
+		c.nativeClient.Release()
+		c.nativeClient = nil
 	}
 }

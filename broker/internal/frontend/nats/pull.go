@@ -15,11 +15,11 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// pull is a client that waits for records of a consumer.
+// pull is a pull request (CONSUMER.MSG.NEXT) that waits for records of a consumer.
 type pull struct {
 	conn      *conn
 	reply     []byte
-	only      *conn // see audience
+	only      *conn // the only connection that gets the records; nil: all subscribers of reply do
 	left      int   // records that may still be sent
 	bytes     int   // bytes that may still be sent; 0: no limit
 	got       int
@@ -35,19 +35,28 @@ func (q *call) next() (any, error) {
 	return nil, nil
 }
 
-// askAgain ends a request for records of a stream without a leader. Clients repeat the request at once, so the answer waits for a second.
+// askAgain ends a request for records of a stream without a leader. Clients repeat the request at once,
+// so the answer waits for a second.
 func (q *call) askAgain() {
 	backoff.Sleep(q.server.ctx, time.Second)
 	q.send(q.reply, protocol.Status(leaderChanged), nil)
 }
 
+// pull parses a pull request, and gives it to the named consumer if the client may use that.
 func (c *conn) pull(stream, name string, body []byte, reply string) {
 	r, err := jsapi.ParsePull(body)
 	if err != nil {
 		c.send(reply, protocol.Status("400 Bad Request - "+err.Error()), nil)
 		return
 	}
-	p := &pull{conn: c, reply: []byte(reply), only: c.audience([]byte(reply)), left: r.Batch, bytes: r.MaxBytes, noWait: r.NoWait}
+	p := &pull{
+		conn:   c,
+		reply:  []byte(reply),
+		only:   c.audience([]byte(reply)),
+		left:   r.Batch,
+		bytes:  r.MaxBytes,
+		noWait: r.NoWait,
+	}
 	now := time.Now()
 	if r.Expires > 0 {
 		p.expires = now.Add(r.Expires)
@@ -59,7 +68,7 @@ func (c *conn) pull(stream, name string, body []byte, reply string) {
 	c.server.withConsumer(stream, name, c.transit, len(stream)+len(name)+2*len(reply), func(k *consumer, err error) {
 		if err == nil {
 			if err = c.mayConsume(k); err != nil {
-				c.refusedWith("Publish", aboutConsumer(stream, name), err)
+				c.countRefusalOf("Publish", aboutConsumer(stream, name), err)
 				c.sayViolation("Publish", nextPrefix+stream+"."+name, err)
 			}
 		} else if e, is := errors.AsType[*jsapi.Error](err); is && e.Code == 404 {
@@ -67,26 +76,27 @@ func (c *conn) pull(stream, name string, body []byte, reply string) {
 			if e.Number == jsapi.ErrNoConsumer.Number {
 				about.Detail = wire.DetailNoConsumer
 			}
-			c.refused(diagnose.ReasonOther, fmt.Sprintf("Pull from consumer %s of stream %s: %v", name, stream, err), about)
+			c.countRefusal(diagnose.ReasonOther,
+				fmt.Sprintf("Pull from consumer %s of stream %s: %v", name, stream, err), about)
 		}
 		if e, is := errors.AsType[*wire.Error](err); is && e.Detail == wire.DetailReadOnly {
 			c.send(reply, protocol.Status("409 "+e.Message), nil)
 		} else if err != nil { // as if nobody listened
 			c.send(reply, protocol.Status("503", "Nats-Subject: "+nextPrefix+stream+"."+name), nil)
-		} else if !c.tell(k, len(reply), func() { k.wait(p, &r) }) {
+		} else if !c.postTo(k, len(reply), func() { k.addPull(p, &r) }) {
 			k.release(p)
 		}
 	})
 }
 
-// wait takes a client that waits for records.
-func (k *consumer) wait(p *pull, r *jsapi.PullRequest) {
+// addPull takes a client that waits for records.
+func (k *consumer) addPull(p *pull, r *jsapi.PullRequest) {
 	k.used = time.Now()
 	k.ownAccounts(p.conn.identity.Name)
 	switch refusal := k.config.Refuses(r); {
 	case refusal != "":
 		k.refuse(p, refusal)
-	case len(k.waiting) >= k.config.MaxWaiting && !k.forget():
+	case len(k.waiting) >= k.config.MaxWaiting && !k.dropGonePulls():
 		k.refuse(p, "409 Exceeded MaxWaiting")
 	case len(k.waiting) > 0 && k.state.Take(p.size()) != nil: // one client can always wait
 		k.refuse(p, "409 Exceeded MaxWaiting: the node has no memory for more requests")
@@ -95,29 +105,31 @@ func (k *consumer) wait(p *pull, r *jsapi.PullRequest) {
 	}
 }
 
-// forget drops the clients that do not listen any more. It returns false if all do.
-func (k *consumer) forget() bool {
+// dropGonePulls drops the clients that do not listen any more. It returns false if all do.
+func (k *consumer) dropGonePulls() bool {
 	had := len(k.waiting)
-	k.waiting = slices.DeleteFunc(k.waiting, func(p *pull) bool { return !k.stream.server.router.listens(&message{subject: p.reply, only: p.only}) })
+	k.waiting = slices.DeleteFunc(k.waiting, func(p *pull) bool {
+		return !k.stream.server.router.listens(&message{subject: p.reply, only: p.only})
+	})
 	return len(k.waiting) < had
 }
 
 // end tells the client that it gets no more records, and why.
-func (p *pull) end(why string, lines ...string) { p.tell(protocol.Status(why, lines...)) }
+func (p *pull) end(why string, lines ...string) { p.sendStatus(protocol.Status(why, lines...)) }
 
-// tell sends a status. It returns false if nobody listens.
-func (p *pull) tell(head []byte) bool {
+// sendStatus sends a status. It returns false if nobody listens.
+func (p *pull) sendStatus(head []byte) bool {
 	return p.conn.server.router.deliver(&message{subject: p.reply, only: p.only, head: head})
 }
 
-// endUnfinished does the same, and tells how much the client has not got.
+// endUnfinished ends the request with a status, and tells the client how many messages and bytes it has not got.
 func (p *pull) endUnfinished(why string) {
 	p.end(why, "Nats-Pending-Messages: "+strconv.Itoa(p.left), "Nats-Pending-Bytes: "+strconv.Itoa(p.bytes))
 }
 
 // pullAll delivers records to the clients that wait for some. They take turns.
 func (k *consumer) pullAll(now time.Time) {
-	drained := false // the consumer has no more records at present
+	drained := false // the consumer has no more records now
 	for busy := 0; busy < len(k.waiting); {
 		p := k.waiting[0]
 		if !p.expires.IsZero() && !p.expires.After(now) {
@@ -167,11 +179,12 @@ func (k *consumer) pullAll(now time.Time) {
 			p.endUnfinished("409 Batch Completed")
 		}
 	}
-	k.waiting = slices.DeleteFunc(k.waiting, func(p *pull) bool { return k.idle(p, now, drained) })
+	k.waiting = slices.DeleteFunc(k.waiting, func(p *pull) bool { return k.serveIdlePull(p, now, drained) })
 }
 
-// idle looks after a client for which there is no record now. It returns true if the client does not wait any longer.
-func (k *consumer) idle(p *pull, now time.Time, drained bool) (over bool) {
+// serveIdlePull looks after a client for which there is no record now. It returns true if the client does
+// not wait any longer.
+func (k *consumer) serveIdlePull(p *pull, now time.Time, drained bool) (over bool) {
 	switch {
 	case !p.expires.IsZero() && !p.expires.After(now):
 		p.endUnfinished("408 Request Timeout")
@@ -181,7 +194,7 @@ func (k *consumer) idle(p *pull, now time.Time, drained bool) (over bool) {
 		return true
 	case p.heartbeat > 0 && !p.beat.After(now):
 		p.beat = now.Add(p.heartbeat)
-		return !p.tell(k.heartbeat())
+		return !p.sendStatus(k.heartbeat())
 	}
 	return false
 }
@@ -189,10 +202,14 @@ func (k *consumer) idle(p *pull, now time.Time, drained bool) (over bool) {
 // heartbeat is what clients get if there are no records for some time.
 func (k *consumer) heartbeat(lines ...string) []byte {
 	last := k.ledger.Delivered
-	return protocol.Status("100 Idle Heartbeat", append([]string{fmt.Sprintf("Nats-Last-Consumer: %d", last.Consumer), fmt.Sprintf("Nats-Last-Stream: %d", last.Stream)}, lines...)...)
+	return protocol.Status("100 Idle Heartbeat", append([]string{
+		fmt.Sprintf("Nats-Last-Consumer: %d", last.Consumer),
+		fmt.Sprintf("Nats-Last-Stream: %d", last.Stream),
+	}, lines...)...)
 }
 
-// deliver sends the message of a record. If nobody listens, the record is as if it had not been taken, and deliver returns false.
+// deliver sends the message of a record. If nobody listens, the record is as if it had not been taken,
+// and deliver returns false.
 func (k *consumer) deliver(m *message, r *messages.Message, now time.Time) bool {
 	if !k.stream.server.router.deliver(m) {
 		k.giveBack(r)
@@ -200,7 +217,7 @@ func (k *consumer) deliver(m *message, r *messages.Message, now time.Time) bool 
 	}
 	r.Hold.Release()
 	if why, again := k.ledger.Redelivery(r.Offset); again {
-		k.failed(diagnose.Redelivered, why, "")
+		k.countFailure(diagnose.Redelivered, why, "")
 	}
 	k.ledger.Hand(r.Offset, now) // if the message is lost on its way, it comes again
 	k.pace.Sent(k.config, k.storedAt(r), m.size(), now)

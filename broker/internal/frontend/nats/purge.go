@@ -13,9 +13,9 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// erasing returns the stream that a request names, if the client may erase records with the filter.
-func (q *call) erasing(filter string) (*stream, error) {
-	st, err := q.known()
+// streamToErase returns the stream that a request names, if the client may erase records with the filter.
+func (q *call) streamToErase(filter string) (*stream, error) {
+	st, err := q.describableStream()
 	if err != nil {
 		return nil, err
 	}
@@ -28,7 +28,8 @@ func (q *call) erasing(filter string) (*stream, error) {
 	return q.server.openStream(st)
 }
 
-// mayUse returns an error unless the client has a right for the subjects of a stream that match a filter; for all, if the filter is empty.
+// mayUse returns an error unless the client has a permission for the subjects of a stream that match a filter.
+// An empty filter stands for all subjects.
 func (q *call) mayUse(action auth.Action, resource string, st *catalog.Stream, filter string) error {
 	if filter == "" {
 		filter = ">"
@@ -39,21 +40,23 @@ func (q *call) mayUse(action auth.Action, resource string, st *catalog.Stream, f
 	return q.may(action, resource, jsapi.Narrowed(st, filter)...)
 }
 
+// deleteMessage serves STREAM.MSG.DELETE.
 func (q *call) deleteMessage() (any, error) {
 	var r jsapi.DeleteRequest
 	if err := jsapi.Decode(q.body, &r); err != nil {
 		return nil, err
 	}
-	s, err := q.erasing("")
+	s, err := q.streamToErase("")
 	if err != nil {
 		return nil, err
 	}
 	if s.config().DenyDelete {
 		return nil, jsapi.ErrNoDelete
 	}
-	return jsapi.Success{Success: true}, s.messages().Delete(eraser{q.server, q.acting()}, &r)
+	return jsapi.Success{Success: true}, s.messages().Delete(eraser{server: q.server, caller: q.asCaller()}, &r)
 }
 
+// purgeStream serves STREAM.PURGE.
 func (q *call) purgeStream() (any, error) {
 	var r jsapi.PurgeRequest
 	if err := jsapi.Decode(q.body, &r); err != nil {
@@ -62,16 +65,16 @@ func (q *call) purgeStream() (any, error) {
 	if r.Seq > 0 && r.Keep > 0 {
 		return nil, jsapi.Refuse(400, 10003, "a purge has either seq or keep")
 	}
-	s, err := q.erasing(r.Filter)
+	s, err := q.streamToErase(r.Filter)
 	if err != nil {
 		return nil, err
 	}
 	if s.config().DenyPurge {
 		return nil, jsapi.Refuse(500, 10110, "stream purge not permitted")
 	}
-	purged, err := s.messages().Purge(eraser{q.server, q.acting()}, &r)
+	purged, err := s.messages().Purge(eraser{server: q.server, caller: q.asCaller()}, &r)
 	if err == nil {
-		s.purged(r.Filter)
+		s.notifyPurge(r.Filter)
 	}
 	return jsapi.Purged{Success: err == nil, Purged: purged}, err
 }
@@ -89,8 +92,12 @@ func (e eraser) Erase(stream uint64, filter string, below uint64) error {
 	}
 	ctx, cancel := context.WithTimeout(e.server.Ctx, env.RequestTimeout)
 	defer cancel()
-	_, err = e.caller.Erase(ctx, api.Erase{Stream: stream, Partition: new(p.Number), Subject: filter,
-		Before: &wire.Start{From: wire.FromOffset, Value: below}})
+	_, err = e.caller.Erase(ctx, api.Erase{
+		Stream:    stream,
+		Partition: new(p.Number),
+		Subject:   filter,
+		Before:    &wire.Start{From: wire.FromOffset, Value: below},
+	})
 	return err
 }
 

@@ -17,14 +17,14 @@ import (
 
 // push is the state of a consumer that sends its records to a subject without being asked.
 type push struct {
-	to       *conn     // got the last record
-	beat     time.Time // when the next heartbeat is due, or the next look at the rights
-	unread   int       // bytes since the client last said that it had read all
-	asked    string    // the reply subject of a flow control request without an answer; empty: there is none
-	askedFor int       // unread when it was sent
-	early    bool      // its maker has no answer yet, and may want to prepare its subscription first
-	rights   rights    // of the client that made the consumer; nil: it needs none
-	halted   string    // why they do not suffice; empty: they do
+	to                 *conn     // the connection that got the last record
+	beat               time.Time // when the next heartbeat is due, or the next check of the permissions
+	unread             int       // bytes that were sent and that the client has not confirmed by flow control
+	flowReply          string    // the reply subject of the unanswered flow control request; empty: there is none
+	flowBytes          int       // the value of unread when that request was sent
+	awaitsCreateAnswer bool      // the creator has no answer yet, and may want to prepare its subscription first
+	rights             rights    // of the client that created the consumer; nil: it needs none
+	halted             string    // why those permissions do not suffice; empty: they do
 }
 
 // flowWindow is how many bytes a client with flow control gets before it has to say that it has read some.
@@ -33,48 +33,51 @@ const flowWindow = 2 << 20
 // flowPrefix begins the subjects on which clients say that they have read everything so far.
 const flowPrefix = "$JS.FC."
 
-// listens reports whether a client is there for the records of a push consumer. Many clients make the consumer first, and subscribe then.
+// listens reports whether a client is there for the records of a push consumer. Many clients make the
+// consumer first, and subscribe then.
 func (k *consumer) listens() bool {
-	return k.stream.server.router.listens(k.pushed(nil))
+	return k.stream.server.router.listens(k.pushMessage(nil))
 }
 
-// pushed returns a message with a status for the clients of a push consumer.
-func (k *consumer) pushed(head []byte) *message {
+// pushMessage returns a message with a status for the clients of a push consumer.
+func (k *consumer) pushMessage(head []byte) *message {
 	return &message{subject: []byte(k.config.DeliverTo), group: k.config.DeliverGroup, head: head}
 }
 
-// lastingRights returns the rights of the maker of a push consumer.
-func (s *Server) lastingRights(maker *auth.Identity) rights {
+// creatorRights returns the rights of the maker of a push consumer.
+func (s *Server) creatorRights(maker *auth.Identity) rights {
 	if maker == nil {
 		return nil
 	}
-	return s.lastingRightsOf(*maker)
+	return s.creatorRightsOf(*maker)
 }
 
-// halts reports whether the maker of the consumer lacks a right.
-func (k *consumer) halts() bool {
+// checkHalted reports whether the consumer's creator lacks a permission, and updates push.halted.
+func (k *consumer) checkHalted() bool {
 	was := k.push.halted
 	k.push.halted = ""
 	if k.push.rights != nil {
 		if err := scope.Authorize(k.push.rights, k.name, nil, k.config.Scope(k.stream.log.Stream())); err != nil {
 			k.push.halted = err.Error()
 			if was == "" {
-				k.log.Warn("a push consumer delivers nothing, because the client that created it has lost a permission", zap.Error(err))
+				k.log.Warn("a push consumer delivers nothing, because the client that created it has lost a permission",
+					zap.Error(err))
 			}
 		}
 	}
 	return k.push.halted != ""
 }
 
-// pushAll sends what there is. A consumer that halts sends no heartbeats either, so its clients notice.
+// pushAll delivers the available records, or a heartbeat. A halted consumer sends no heartbeats, so its clients notice.
 func (k *consumer) pushAll(now time.Time) {
-	if k.push.early || k.halts() {
+	if k.push.awaitsCreateAnswer || k.checkHalted() {
 		k.push.beat = now.Add(time.Second)
 		return
 	}
 	for k.listens() {
 		k.askForFlow()
-		if k.push.to != nil && !k.push.to.hasRoom(k.mailbox.wake) || k.config.FlowControl && k.push.unread > flowWindow {
+		outboxFull := k.push.to != nil && !k.push.to.hasRoom(k.mailbox.wake)
+		if outboxFull || (k.config.FlowControl && k.push.unread > flowWindow) {
 			break
 		}
 		r, m := k.next(now)
@@ -96,10 +99,10 @@ func (k *consumer) pushAll(now time.Time) {
 	}
 	if !k.push.beat.IsZero() && !k.push.beat.After(now) {
 		var stalled []string
-		if k.push.asked != "" {
-			stalled = append(stalled, "Nats-Consumer-Stalled: "+k.push.asked)
+		if k.push.flowReply != "" {
+			stalled = append(stalled, "Nats-Consumer-Stalled: "+k.push.flowReply)
 		}
-		k.stream.server.router.deliver(k.pushed(k.heartbeat(stalled...)))
+		k.stream.server.router.deliver(k.pushMessage(k.heartbeat(stalled...)))
 		k.push.beat = time.Time{}
 	}
 	if k.push.beat.IsZero() {
@@ -110,11 +113,11 @@ func (k *consumer) pushAll(now time.Time) {
 // askForFlow sends a flow control request if one is due. That can be right after an answer: a large message that was
 // sent since the last request may fill the window alone.
 func (k *consumer) askForFlow() {
-	if k.config.FlowControl && k.push.asked == "" && k.push.unread > flowWindow/2 {
-		k.push.asked = fmt.Sprintf("%s%s.%s.%x", flowPrefix, k.stream.name, k.name, rand.Uint32())
-		k.push.askedFor = k.push.unread
-		ask := k.pushed(protocol.Status("100 FlowControl Request"))
-		ask.reply = []byte(k.push.asked)
+	if k.config.FlowControl && k.push.flowReply == "" && k.push.unread > flowWindow/2 {
+		k.push.flowReply = fmt.Sprintf("%s%s.%s.%x", flowPrefix, k.stream.name, k.name, rand.Uint32())
+		k.push.flowBytes = k.push.unread
+		ask := k.pushMessage(protocol.Status("100 FlowControl Request"))
+		ask.reply = []byte(k.push.flowReply)
 		k.stream.server.router.deliver(ask)
 	}
 }
@@ -131,14 +134,14 @@ func (c *conn) flow(o *protocol.Operation) error {
 		return err
 	}
 	k := s.running(f[1])
-	if k == nil { // one that starts has asked nothing
+	if k == nil { // a consumer that is not running has sent no request
 		return jsapi.ErrNoConsumer
 	}
-	c.tell(k, len(subject), func() {
-		if k.push.asked == subject { // only a subscriber knows its last token
-			k.push.unread -= k.push.askedFor
-			k.push.asked = ""
-			k.push.askedFor = 0
+	c.postTo(k, len(subject), func() {
+		if k.push.flowReply == subject { // only a subscriber knows its last token
+			k.push.unread -= k.push.flowBytes
+			k.push.flowReply = ""
+			k.push.flowBytes = 0
 		}
 	})
 	return nil
@@ -149,7 +152,7 @@ func (s *Server) subscribed(sub *subscription) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for k := range s.pushing {
-		if wire.Match(sub.filter, k.shown.Load().Config.DeliverTo) {
+		if wire.Match(sub.filter, k.settings.Load().Config.DeliverTo) {
 			k.wake()
 		}
 	}

@@ -12,22 +12,22 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 )
 
-// link passes one client's requests about streams on to the node that leads them, and the answers back. For that node, it
-// is another connection of the same client: the client's rights hold there, and a client that reads slowly slows down its
-// consumers, and nobody else.
+// link passes one client's requests about streams on to the node that leads them, and the answers back. To that node, the
+// link is another connection of the same client. So the client's permissions apply there, and a client that reads slowly
+// slows down only its own consumers.
 //
 // This type is the sending side. It is safe for concurrent use.
 type link struct {
 	socket net.Conn
 
-	patience time.Duration
-	writing  sync.Mutex // held during a write; taken before mu
+	writeTimeout time.Duration
+	writing      sync.Mutex // held during a write; taken before mu
 
 	mu      sync.Mutex // guards the fields below
 	unsent  []byte
 	mirrors map[*subscription]*mirroredSub
 	bySID   map[string]*mirroredSub
-	sids    uint64 // the last one
+	sids    uint64 // the last sid that was assigned
 }
 
 // mirroredSub is a subscription of the client that the other node has too, because answers come on it.
@@ -37,10 +37,17 @@ type mirroredSub struct {
 	pulled string // the reply subject of the last request for records; empty: there was none
 }
 
-// newLink returns a link that has gone over so many hops. It ends if the other node takes no MiB within patience.
-func newLink(socket net.Conn, noResponders bool, hops int, patience time.Duration) *link {
-	return &link{socket: socket, patience: patience, mirrors: make(map[*subscription]*mirroredSub), bySID: make(map[string]*mirroredSub),
-		unsent: fmt.Appendf(nil, "CONNECT {\"verbose\":false,\"headers\":true,\"no_responders\":%t,\"tidewire_hops\":%d}\r\n", noResponders, hops)}
+// newLink returns a link for requests that have gone over the given number of hops. The link ends if writing one MiB
+// takes longer than writeTimeout.
+func newLink(socket net.Conn, noResponders bool, hops int, writeTimeout time.Duration) *link {
+	return &link{
+		socket:       socket,
+		writeTimeout: writeTimeout,
+		mirrors:      make(map[*subscription]*mirroredSub),
+		bySID:        make(map[string]*mirroredSub),
+		unsent: fmt.Appendf(nil,
+			"CONNECT {\"verbose\":false,\"headers\":true,\"no_responders\":%t,\"tidewire_hops\":%d}\r\n", noResponders, hops),
+	}
 }
 
 // mirror has the next flush subscribe for s, unless the link has done so. pulled is the reply subject of a request for
@@ -52,7 +59,8 @@ func (l *link) mirror(s *subscription, filter, queue, pulled string) {
 	if m == nil {
 		l.sids++
 		m = &mirroredSub{of: s, name: strconv.FormatUint(l.sids, 36)}
-		l.mirrors[s], l.bySID[m.name] = m, m
+		l.mirrors[s] = m
+		l.bySID[m.name] = m
 		l.unsent = fmt.Appendf(l.unsent, "SUB %s %s %s\r\n", filter, queue, m.name)
 	}
 	if pulled != "" {
@@ -65,8 +73,11 @@ func (l *link) publish(o *protocol.Operation) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	size := len(o.Head) + len(o.Data)
-	l.unsent = slices.Grow(fmt.Appendf(l.unsent, "HPUB %s %s %d %d\r\n", o.Subject, o.Reply, len(o.Head), size), size+len("\r\n"))
-	l.unsent = append(append(append(l.unsent, o.Head...), o.Data...), "\r\n"...)
+	l.unsent = fmt.Appendf(l.unsent, "HPUB %s %s %d %d\r\n", o.Subject, o.Reply, len(o.Head), size)
+	l.unsent = slices.Grow(l.unsent, size+len("\r\n"))
+	l.unsent = append(l.unsent, o.Head...)
+	l.unsent = append(l.unsent, o.Data...)
+	l.unsent = append(l.unsent, "\r\n"...)
 }
 
 // pong has the next flush answer a PING.
@@ -119,7 +130,7 @@ func (l *link) flush() {
 	l.unsent = nil
 	l.mu.Unlock()
 	for part := range slices.Chunk(b, 1<<20) {
-		_ = l.socket.SetWriteDeadline(time.Now().Add(l.patience))
+		_ = l.socket.SetWriteDeadline(time.Now().Add(l.writeTimeout))
 		if _, err := l.socket.Write(part); err != nil {
 			_ = l.socket.Close()
 			return

@@ -15,13 +15,16 @@ import (
 
 var errReply = errors.New("a reply subject cannot ask anything of JetStream")
 
-// mayNameReply returns an error if subscribers may not get a message of this client with this reply subject. A service answers with its own
-// rights. So the subject is that of an inbox, or one to which the client may publish itself.
+// mayNameReply returns an error if this client may not use the reply subject in a message to subscribers. A service
+// answers with its own permissions. So the subject must be an inbox that no stream captures, or a subject to which the
+// client may publish itself.
 func (c *conn) mayNameReply(reply []byte) error {
 	switch {
 	case protocol.ForJetStream(reply):
 		return errReply
-	case c.open || len(reply) == 0, protocol.Inbox(reply) && (!protocol.Stored(reply) || c.server.Catalog.State().StreamOf(string(reply)) == nil):
+	case c.open || len(reply) == 0:
+		return nil
+	case protocol.Inbox(reply) && (!protocol.Stored(reply) || c.server.Catalog.State().StreamOf(string(reply)) == nil):
 		return nil
 	}
 	return c.may(auth.Publish, "", string(reply))
@@ -32,11 +35,12 @@ func (c *conn) mayConsume(k *consumer) error {
 	if c.open {
 		return nil
 	}
-	return scope.Authorize(c.may, k.name, k.shown.Load().Config.Scope(k.stream.log.Stream()), nil)
+	return scope.Authorize(c.may, k.name, k.settings.Load().Config.Scope(k.stream.log.Stream()), nil)
 }
 
-// shutsOut ends a request for records if its client may not use the consumer with its new settings. It reports whether it did.
-func (k *consumer) shutsOut(p *pull) bool {
+// endIfDenied ends a request for records if its client may not use the consumer with its new settings. It
+// reports whether it did.
+func (k *consumer) endIfDenied(p *pull) bool {
 	denied := p.conn.mayConsume(k) != nil
 	if denied {
 		p.end("409 Consumer has new settings, and the client lacks the permission for them")
@@ -44,13 +48,14 @@ func (k *consumer) shutsOut(p *pull) bool {
 	return denied
 }
 
-// mayLookAt returns an error if the client may not see the settings and the progress of a consumer, or acknowledge its records.
-// The subscribers of a push consumer need no right to publish its deliver subject, with which they could make up records for each other.
+// mayLookAt returns an error if the client may not see the settings and the progress of a consumer, or acknowledge its
+// records. It does not require the permission to publish to a push consumer's deliver subject: with that, the
+// subscribers could forge records for each other.
 func (c *conn) mayLookAt(k *consumer) error {
 	if c.open {
 		return nil
 	}
-	return scope.Authorize(c.may, k.name, new(k.shown.Load().Config.Scope(k.stream.log.Stream()).ToLook()), nil)
+	return scope.Authorize(c.may, k.name, new(k.settings.Load().Config.Scope(k.stream.log.Stream()).ToLook()), nil)
 }
 
 // revoked reports whether the client's credential has ended, or its permission for the filter. The subscription gets no
@@ -61,7 +66,7 @@ func (s *subscription) revoked() bool {
 		return false
 	}
 	if now := c.server.guard.Version() + 1; s.validBy.Load() != now || issuers.Expired(&c.identity) != nil {
-		if _, err := c.server.valid(&c.identity); err != nil || c.maySubscribe(s.filter) != nil {
+		if _, err := c.server.checkCredential(&c.identity); err != nil || c.maySubscribe(s.filter) != nil {
 			return true
 		}
 		s.validBy.Store(now)
@@ -77,8 +82,10 @@ func (c *conn) maySubscribe(filter string) error {
 	return c.may(auth.Read, "", filter)
 }
 
-// mayGet reports whether the subscriber may read what a message shows beyond its subject. A consumer can send a record to any subject. A request
-// to JetStream or an ack tells of the records of its stream. In a short inbox, only the answers to the client itself need no right.
+// mayGet reports whether the subscriber may read what a message reveals beyond the subject that it has subscribed to:
+//   - A consumer can send a record to any subject, so the subscriber must be allowed to read the record's own subject.
+//   - A request to JetStream or an ack reveals something about its stream, so the stream's subjects count.
+//   - In a short inbox, all messages but the answers to the client itself need the permission for the filter.
 func (s *subscription) mayGet(m *message) bool {
 	c := s.conn
 	subjects := []string(nil)
@@ -101,30 +108,31 @@ func (s *subscription) mayGet(m *message) bool {
 	if s.rights == nil {
 		return c.may(auth.Read, "", subjects...) == nil
 	}
-	c.deciding.Lock()
-	defer c.deciding.Unlock()
+	c.authMu.Lock()
+	defer c.authMu.Unlock()
 	return s.rights(auth.Read, "", subjects...) == nil
 }
 
-// withheld tells the subscriber, once, that it does not get a record. The text does not quote the filter, as some clients would end the
-// subscription.
-func (s *subscription) withheld() {
+// reportWithheld tells the subscriber, once, that it does not get a record. The text does not quote the filter, as some
+// clients would end the subscription.
+func (s *subscription) reportWithheld() {
 	switch {
-	case s.told.Swap(true):
+	case s.withheldReported.Swap(true):
 	case s.conn.route != nil:
-		s.conn.frame(&protocol.Operation{Verb: protocol.VerbPub, SID: []byte(s.sid)})
+		s.conn.sendFrame(&protocol.Operation{Verb: protocol.VerbPub, SID: []byte(s.sid)})
 	default:
-		s.conn.say(protocol.Violation("Subscription", "a consumer has records for "+s.filter+" that this client may not read"))
+		s.conn.say(protocol.Violation("Subscription",
+			"a consumer has records for "+s.filter+" that this client may not read"))
 	}
 }
 
-// acting returns the engine as this client.
-func (c *conn) acting() *engine.Caller { return c.server.engine.As(c.who()) }
+// asCaller returns an engine.Caller that acts with this client's identity.
+func (c *conn) asCaller() *engine.Caller { return c.server.engine.As(c.who()) }
 
 // who returns the identity of the client.
 func (c *conn) who() auth.Identity {
-	c.deciding.Lock()
-	defer c.deciding.Unlock()
+	c.authMu.Lock()
+	defer c.authMu.Unlock()
 	return c.identity
 }
 
@@ -149,17 +157,18 @@ func (s *Server) rightsOf(id auth.Identity) rights {
 	return s.engine.As(id).May
 }
 
-// lastingRightsOf is rightsOf for the creator of a push consumer.
-func (s *Server) lastingRightsOf(id auth.Identity) rights {
+// creatorRightsOf returns the rights of the creator of a push consumer, which last while its credential is valid.
+// It returns nil if every client may do everything.
+func (s *Server) creatorRightsOf(id auth.Identity) rights {
 	if s.allowsAll() {
 		return nil
 	}
 	return s.engine.As(id).MayWhileValid
 }
 
-// valid returns an error if the credential of a client has expired or was revoked. It also returns the current ACLs and
-// tokens, so that the caller can see when they have changed.
-func (s *Server) valid(id *auth.Identity) (*access.Rules, error) {
+// checkCredential returns an error if the credential of a client has expired or was revoked. It also returns the
+// current ACLs and tokens, so that the caller can see when they have changed.
+func (s *Server) checkCredential(id *auth.Identity) (*access.Rules, error) {
 	rules := s.guard.Rules()
 	if rules == nil {
 		return nil, nil
@@ -167,18 +176,19 @@ func (s *Server) valid(id *auth.Identity) (*access.Rules, error) {
 	return rules, s.guard.Unknown(id, s.guard.Valid(id, time.Now()))
 }
 
-// messagePatience is how long a message waits for newer ACLs. Unlike a record, it cannot be read again elsewhere. It
-// outlasts an election, and ends before the other node gives the route up.
-const messagePatience = 7 * time.Second
+// rulesTimeout is how long a message waits for newer ACLs. It is long, because a message, unlike a record, cannot be read
+// again elsewhere. It outlasts an election, and ends before the other node drops the route.
+const rulesTimeout = 7 * time.Second
 
 // awaitRules waits for the ACLs and tokens that other nodes have announced; see access.Guard.CatchUp.
 func (s *Server) awaitRules() error {
 	if !s.guard.Behind() {
 		return nil
 	}
-	for began := time.Now(); ; {
+	began := time.Now()
+	for {
 		err := s.guard.CatchUp()
-		if err == nil || time.Since(began) > messagePatience || !s.Pause(100*time.Millisecond) {
+		if err == nil || time.Since(began) > rulesTimeout || !s.Pause(100*time.Millisecond) {
 			return err
 		}
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/tidewire/tidewire/internal/auth"
 )
 
-// route is what a connection of the mesh has besides the fields of a client's. Its subscriptions are those of the other node's clients. That node
-// checks their rights, and counts their messages.
+// route has the state that a connection to another node of the mesh needs in addition to that of a client's connection.
+// Its subscriptions are those of the other node's clients. That node checks their permissions, and counts their messages.
 type route struct {
 	ended    chan struct{} // closed when the route has ended
 	accounts routeAccounts // only the reading goroutine uses it
@@ -24,7 +24,8 @@ type route struct {
 }
 
 const (
-	// routeUnsent is how many bytes may wait for another node, even if clients may have less. Beyond the limit the route ends, and begins anew.
+	// routeUnsent is how many bytes may wait for another node, even if the limit for clients is lower. Above it, the route
+	// ends and is dialled again.
 	routeUnsent = 16 << 20
 	// routeSilence is how long another node may be silent. It sends a ping each second.
 	routeSilence = 10 * time.Second
@@ -39,17 +40,17 @@ func newRoute(s *Server, socket net.Conn, node uint64) *conn {
 	return c
 }
 
-// routed serves a frame from the other node.
-func (c *conn) routed(o *protocol.Operation) {
+// serveFrame serves a frame from the other node.
+func (c *conn) serveFrame(o *protocol.Operation) {
 	switch o.Verb {
 	case protocol.VerbSub:
 		c.subscribe(o)
 	case protocol.VerbUnsub:
 		c.unsub(string(o.SID), 0)
 	case protocol.VerbPing:
-		c.route.peer.heard(o)
+		c.route.peer.notePing(o)
 		c.server.guard.HeardVersion(pingVersion(o))
-		c.frame(&protocol.Operation{Verb: protocol.VerbPong})
+		c.sendFrame(&protocol.Operation{Verb: protocol.VerbPong})
 	case protocol.VerbPong:
 		c.route.pings.pong()
 	case protocol.VerbPub, protocol.VerbPassed:
@@ -57,12 +58,23 @@ func (c *conn) routed(o *protocol.Operation) {
 			c.server.mesh.withheld(o.SID)
 			return
 		}
-		m := message{subject: o.Subject, reply: o.Reply, head: o.Head, data: o.Data, group: string(o.Queue), routed: true, hold: c.upload.Hold()}
+		m := message{
+			subject: o.Subject,
+			reply:   o.Reply,
+			head:    o.Head,
+			data:    o.Data,
+			group:   string(o.Queue),
+			routed:  true,
+			hold:    c.upload.Hold(),
+		}
 		if len(o.Shown) > 0 {
 			m.shown = o.Shown
 		}
-		if !c.server.router.deliver(&m) && m.group != "" && o.Verb == protocol.VerbPub { // the last member here has just left, and another node may have one
-			m.routed, m.passed = false, true
+		delivered := c.server.router.deliver(&m)
+		if !delivered && m.group != "" && o.Verb == protocol.VerbPub {
+			// The last local member of the queue group has just left. Another node may still have one.
+			m.routed = false
+			m.passed = true
 			c.server.router.deliver(&m)
 		}
 		c.ahead = c.ahead || m.ahead
@@ -71,10 +83,18 @@ func (c *conn) routed(o *protocol.Operation) {
 
 // forward sends a message to the other node: for one member of a group, or for its plain subscribers if queue is empty.
 func (c *conn) forward(m *message, queue string) bool {
-	if !c.route.pings.told(c.server.guard.Version()) { // the message must not overtake a revocation
+	if !c.route.pings.sentVersion(c.server.guard.Version()) { // the message must not overtake a revocation
 		c.ping()
 	}
-	o := protocol.Operation{Verb: protocol.VerbPub, Subject: m.subject, Shown: m.shown, Reply: m.reply, Queue: []byte(queue), Head: m.head, Data: m.data}
+	o := protocol.Operation{
+		Verb:    protocol.VerbPub,
+		Subject: m.subject,
+		Shown:   m.shown,
+		Reply:   m.reply,
+		Queue:   []byte(queue),
+		Head:    m.head,
+		Data:    m.data,
+	}
 	if m.passed {
 		o.Verb = protocol.VerbPassed
 	}
@@ -84,18 +104,19 @@ func (c *conn) forward(m *message, queue string) bool {
 	return c.out.Add(&m.ahead, func(b []byte) []byte { return protocol.AppendFrame(b, &o) })
 }
 
-func (c *conn) frame(o *protocol.Operation) {
+func (c *conn) sendFrame(o *protocol.Operation) {
 	c.out.Add(nil, func(b []byte) []byte { return protocol.AppendFrame(b, o) })
 }
 
 // ping returns a channel that is closed when the other node has served all frames so far.
 func (c *conn) ping() <-chan struct{} {
-	return c.route.pings.send(c.server.self.ping(), c.server.guard.Version(), c.frame)
+	return c.route.pings.send(c.server.self.ping(), c.server.guard.Version(), c.sendFrame)
 }
 
-// lookAtRoute ends the route if the other node does not do its part. It is called each second.
-func (c *conn) lookAtRoute(now time.Time) {
-	if now.Sub(c.lastHeard()) > routeSilence && !c.upload.Queued() || c.out.Stuck(now, routeSilence) {
+// checkRoute ends the route if the other node is silent or does not read. Otherwise it pings. It is called each second.
+func (c *conn) checkRoute(now time.Time) {
+	silent := now.Sub(c.lastHeard()) > routeSilence && !c.upload.Queued()
+	if silent || c.out.Stuck(now, routeSilence) {
 		c.drop(env.ClosedIdle, "the other node does not answer")
 		return
 	}
@@ -105,8 +126,8 @@ func (c *conn) lookAtRoute(now time.Time) {
 // routeAccounts has the memory of the subscriptions on one route, by the name of their client.
 type routeAccounts map[string]*memory.Account
 
-// take counts bytes for a client of the other node, so that it has one share for all nodes. A negative number gives
-// bytes back.
+// take charges bytes to a client of the other node, so that the client has one share of the budget whichever node it uses.
+// A negative number gives bytes back.
 func (all routeAccounts) take(from *memory.Budget, owner string, bytes int64) error {
 	a := all[owner]
 	if a == nil {

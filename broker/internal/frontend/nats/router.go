@@ -15,23 +15,26 @@ type router struct {
 
 // subscription is one SUB of a client.
 type subscription struct {
-	uncount func() // takes it off the client's quotas
 	conn    *conn
-	sid     string
+	sid     string // the client's ID for the subscription
 	filter  string
-	queue   string // name of its group; empty: none
-	max     atomic.Int64
-	got     atomic.Int64 // messages that were delivered
-	tails   tailFollower
-	noted   atomic.Pointer[[]byte] // "STREAM.CONSUMER." of the consumer that the roster has last been told of
-	rights  rights                 // of the client of another node, guarded by conn.deciding; nil: that node alone decides
-	owner   string                 // on a route: the name of the client
-	told    atomic.Bool            // see withheld
+	queue   string       // the name of its queue group; empty: none
+	uncount func()       // removes it from the client's quotas
+	tails   tailFollower // the partitions whose new records it gets
 
-	validBy atomic.Uint64 // 1 + the Node.Version by which it was last allowed
+	max atomic.Int64 // it ends after this many messages (UNSUB with a maximum); 0: no limit
+	got atomic.Int64 // messages that were delivered
+
+	// These are set on a route, for a client of the other node.
+	rights rights // guarded by conn.authMu; nil: the other node alone checks permissions
+	owner  string // the name of the client
+
+	noted            atomic.Pointer[[]byte] // "STREAM.CONSUMER." of the consumer that was last noted in the roster
+	withheldReported atomic.Bool            // the client has been told that a record was withheld from it
+	validBy          atomic.Uint64          // 1 + the version of the ACLs by which the subscription was last allowed
 }
 
-// find appends the subscriptions that want a message to found.
+// find appends to found the subscriptions that are to get the message.
 func (r *router) find(m *message, found []*subscription) []*subscription {
 	if !protocol.Literal(m.subject) {
 		return found

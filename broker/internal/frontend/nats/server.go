@@ -41,7 +41,7 @@ type Server struct {
 	loopback *inside.Loopback
 
 	started atomic.Bool // Listen has set the fields below
-	cutOff  atomic.Bool // see SetCutOff
+	cutOff  atomic.Bool // the node is partitioned from the other nodes
 
 	log      *zap.Logger
 	name     string       // of the node
@@ -59,12 +59,12 @@ type Server struct {
 	resuming          *memory.Account // stored consumers that wait for their start
 	publishers        *inside.Pool
 
-	ctx    context.Context // ends with Stop
-	cancel context.CancelFunc
-	quiet  context.Context // ends after ctx, when the consumers have told their clients
-	hush   context.CancelFunc
-	alive  context.Context // ends with Disconnect
-	die    context.CancelFunc
+	ctx              context.Context // ends with Stop
+	cancel           context.CancelFunc
+	consumersStopped context.Context // ends after ctx, when the consumers have told their clients
+	endConsumerWait  context.CancelFunc
+	alive            context.Context // ends with Disconnect
+	endAlive         context.CancelFunc
 
 	tasks    env.Tasks      // the goroutines of the listeners and their clients, and of LinkLost
 	queueing sync.WaitGroup // those of conn.serveQueue, which end with publishers
@@ -80,14 +80,24 @@ type Server struct {
 // New returns the Server of a node. It starts nothing.
 func New(nodeEnv *env.Env, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, en *engine.Engine, pt *port.Port,
 	loopback *inside.Loopback) *Server {
-	s := &Server{Env: nodeEnv, guard: gd, peers: ps, replicas: rs, engine: en, port: pt, loopback: loopback,
-		conns: make(map[*conn]struct{}), streams: make(map[uint64]*stream), pushing: make(map[*consumer]struct{})}
+	s := &Server{
+		Env:      nodeEnv,
+		guard:    gd,
+		peers:    ps,
+		replicas: rs,
+		engine:   en,
+		port:     pt,
+		loopback: loopback,
+		conns:    make(map[*conn]struct{}),
+		streams:  make(map[uint64]*stream),
+		pushing:  make(map[*consumer]struct{}),
+	}
 	ps.Offer(peer.ForNATS, s.acceptLink)
 	ps.Offer(peer.ForNATSRoute, s.acceptRoute)
 	return s
 }
 
-// start needs the identity of the node, and the listeners.
+// start initializes the server and starts its goroutines. The node's identity and the listeners must be set.
 func (s *Server) start() {
 	s.log = s.Log.Named("nats")
 	s.name = nameOf(s.Identity.Node)
@@ -100,10 +110,10 @@ func (s *Server) start() {
 	s.resuming = s.Memory.State.Open()
 	s.publishers = s.loopback.NewPool(native.NATSClientName)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
-	s.quiet, s.hush = context.WithCancel(context.Background())
-	s.alive, s.die = context.WithCancel(context.Background())
-	s.done.Go(s.watch)
-	s.done.Go(s.tend)
+	s.consumersStopped, s.endConsumerWait = context.WithCancel(context.Background())
+	s.alive, s.endAlive = context.WithCancel(context.Background())
+	s.done.Go(s.checkConnections)
+	s.done.Go(s.maintainStreams)
 	if s.listener != nil && s.Clustered {
 		s.keepRoutes()
 	}
@@ -112,12 +122,13 @@ func (s *Server) start() {
 
 // serveClient serves a client until its connection ends, and closes the connection.
 func (s *Server) serveClient(socket sys.Conn) {
+	const leaving = false
 	c := newConn(s, socket, access.Anonymous(socket.RemoteAddr()))
 	s.Failures.WatchLink(socket, c.identity)
 	c.news.side = s.SideOf(socket.LocalAddr())
-	c.news.addresses = s.addresses(false)[c.news.side]
+	c.news.addresses = s.addresses(leaving)[c.news.side]
 	c.news.payload = s.maxPayload()
-	info := c.info(c.news.addresses, false)
+	info := c.info(c.news.addresses, leaving)
 	if s.secure() { // the TLS handshake comes after the first line of the server
 		_, err := io.WriteString(socket, info)
 		if err == nil {
@@ -135,7 +146,7 @@ func (s *Server) serveClient(socket sys.Conn) {
 	s.run(c)
 }
 
-// serveInside serves a client of another node, which has found out who it is.
+// serveInside serves a client of another node over a link. That node has already authenticated the client.
 func (s *Server) serveInside(socket net.Conn, id auth.Identity) {
 	c := newConn(s, socket, id)
 	c.inside = true
@@ -158,7 +169,7 @@ func (s *Server) run(c *conn) {
 	defer s.done.Done()
 	defer s.forget(c)
 	if !c.inside && c.route == nil {
-		c.counts = s.counts.Add(c.id, c.holds)
+		c.counts = s.counts.Add(c.id, c.usage)
 		defer s.counts.Remove(c.counts)
 	}
 	var writing sync.WaitGroup
@@ -189,24 +200,25 @@ func (c *conn) connect(given []byte) error {
 	if token == "" { // many programs only know a name and a password
 		token = o.Password
 	}
-	o.Token, o.Password = "", ""
+	o.Token = ""
+	o.Password = ""
 	if !c.inside {
 		o.Hops = 0
 	}
 	c.options = o
 	c.headers.Store(o.Headers)
 	if c.server.secure() && !c.connected.Load() {
-		c.deciding.Lock()
-		defer c.deciding.Unlock()
+		c.authMu.Lock()
+		defer c.authMu.Unlock()
 		if err := c.identify(token); err != nil {
-			c.refusedWith("Connect", wire.About{}, err)
+			c.countRefusalOf("Connect", wire.About{}, err)
 			c.log.Info("a client is not known", zap.Error(err))
 			return refusalOfUnknown(err)
 		}
 		c.ownAccounts()
 		c.rights = c.server.rightsOf(c.identity)
 		if err := c.countConnection(); err != nil {
-			c.refused(wire.CodeLimit.String(), err.Error(), wire.About{})
+			c.countRefusal(wire.CodeLimit.String(), err.Error(), wire.About{})
 			return err
 		}
 	}
@@ -217,8 +229,8 @@ func (c *conn) connect(given []byte) error {
 	return nil
 }
 
-// StreamsChanged tells the server that streams have begun to serve on this node, have changed, have another leader, or were deleted.
-// It does not block.
+// StreamsChanged tells the server that streams have begun to serve on this node, have changed, have another leader, or
+// were deleted. It does not block.
 func (s *Server) StreamsChanged() {
 	if s.started.Load() {
 		s.Requests.Go(s.followStreams)
@@ -241,8 +253,9 @@ func (s *Server) followStreams() {
 	}
 }
 
-// tend looks after the streams each second. It releases those that are stale, and starts the consumers that work without being asked.
-func (s *Server) tend() {
+// maintainStreams looks after the streams each second. It releases those that are stale, and starts the consumers that
+// work without being asked.
+func (s *Server) maintainStreams() {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for {
@@ -274,7 +287,7 @@ func (s *Server) Disconnect() {
 	for _, c := range s.all() {
 		c.hangUp()
 	}
-	s.die()
+	s.endAlive()
 }
 
 // add counts a connection, unless the server is closed. The caller calls forget and done.Done.
@@ -300,22 +313,23 @@ func (s *Server) all() []*conn {
 	return slices.Collect(maps.Keys(s.conns))
 }
 
-// watch looks at the connections from time to time.
-func (s *Server) watch() {
+// checkConnections checks each connection once a second: its timeouts, its permissions, and whether it needs a new INFO.
+func (s *Server) checkConnections() {
+	const leaving = false
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	for {
 		select {
 		case now := <-tick.C:
 			limits := s.Config()
-			lists := s.addresses(false)
+			lists := s.addresses(leaving)
 			payload := s.maxPayload()
 			for _, c := range s.all() {
 				if c.news.update(lists, payload) {
-					c.say(c.info(c.news.addresses, false))
+					c.say(c.info(c.news.addresses, leaving))
 				}
-				c.batches.forget(now.Add(-batchPatience))
-				c.look(now, limits)
+				c.batches.dropIdle(now.Add(-batchTimeout))
+				c.checkDeadlines(now, limits)
 				c.recheck()
 				c.releaseIdlePublisher()
 				if s.cutOff.Load() && c.needsStreams() {
@@ -341,10 +355,11 @@ func (s *Server) Stop(ctx context.Context) {
 	s.ended = true
 	streams := slices.Collect(maps.Values(s.streams))
 	s.mu.Unlock()
-	others := s.addresses(true)
+	const leaving = true
+	others := s.addresses(leaving)
 	for _, c := range s.all() {
 		if c.news.wanted.Swap(false) {
-			c.say(c.info(others[c.news.side], true))
+			c.say(c.info(others[c.news.side], leaving))
 		}
 		_ = c.socket.SetReadDeadline(time.Now()) // the reading goroutine ends the connection
 	}
@@ -356,18 +371,18 @@ func (s *Server) Stop(ctx context.Context) {
 		}
 	})
 	defer stop()
-	defer time.AfterFunc(lastWrites, s.hush).Stop()
+	defer time.AfterFunc(lastWritesTimeout, s.endConsumerWait).Stop()
 	for _, one := range streams {
 		for _, k := range one.allRunning() {
 			<-k.stopped
 		}
 	}
-	s.hush()
+	s.endConsumerWait()
 	s.done.Wait()
 }
 
-// lastWrites is how long a client may take to read its last answers.
-const lastWrites = 3 * time.Second
+// lastWritesTimeout is how long a client may take to read its last answers.
+const lastWritesTimeout = 3 * time.Second
 
 func (s *Server) stopping() bool {
 	s.mu.Lock()

@@ -8,8 +8,9 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
 )
 
-// A consumer starts when the index has what streamrules.Stream.Needs says. For one that lags, that can take long. So the
-// functions here read the log without a lock or a goroutine that other consumers need.
+// A consumer can start only when the stream's subject index reaches back to the oldest record that the consumer needs
+// (streamrules.Stream.Needs). To "cover" an offset is to extend the index back to it, by reading the log. For a consumer
+// that lags, that can take long. So the functions here do it without a lock or a goroutine that other consumers need.
 
 // needs returns from which offset on a stored consumer needs the index.
 func (s *stream) needs(name string) uint64 {
@@ -26,7 +27,7 @@ func (k *consumer) needs(c *jsapi.ConsumerConfig) uint64 {
 	return k.stream.held.Needs(k.ledger.Oldest(), c.AllFilters())
 }
 
-// cover extends the index to an offset, and reports whether that is done. A long read goes on in the background, while
+// cover extends the index to an offset, and reports whether that is done. A long read continues in the background, while
 // the consumer still takes acks, sends heartbeats and ends requests. Only the consumer's goroutine calls it.
 func (k *consumer) cover(from uint64) bool {
 	held := k.stream.held
@@ -40,7 +41,10 @@ func (k *consumer) cover(from uint64) bool {
 		k.covering = true
 		k.stream.server.done.Go(func() {
 			err := held.Cover(from)
-			k.mailbox.do(func() { k.covering = false; k.backOff(err) })
+			k.mailbox.do(func() {
+				k.covering = false
+				k.backOff(err)
+			})
 		})
 	}
 	return false
@@ -61,11 +65,13 @@ func (k *consumer) coverReset(to uint64) error {
 	return k.stream.held.Cover(to - 1)
 }
 
-// prepare reads what a request needs that creates or updates a consumer.
+// prepare extends the index as far as a request that creates or updates this consumer will need.
 func (s *stream) prepare(c *jsapi.ConsumerConfig, position *uint64) error {
-	if k, err := s.consumer(c.Name); err == nil {
+	k, err := s.consumer(c.Name)
+	if err == nil {
 		return k.coverFor(c)
-	} else if err != jsapi.ErrNoConsumer {
+	}
+	if err != jsapi.ErrNoConsumer {
 		return err
 	}
 	from, err := s.messages().CoverStart(c, position)
@@ -75,8 +81,9 @@ func (s *stream) prepare(c *jsapi.ConsumerConfig, position *uint64) error {
 	return s.held.ConsumersChange(from)
 }
 
-// withConsumer calls f with a consumer that runs. If that takes long to start, another goroutine calls f later, unless
-// the account has no room for the bytes that f keeps. Calls for one consumer keep their order.
+// withConsumer calls f with the named consumer, and starts the consumer if necessary. If the start takes long, another
+// goroutine calls f later, and account is charged for the bytes that f holds. If account has no room for them, the caller
+// waits instead. Calls for one consumer keep their order.
 func (s *Server) withConsumer(stream, name string, account *memory.Account, bytes int, f func(*consumer, error)) {
 	opened, err := s.streamNamed(stream)
 	if err != nil {
@@ -87,7 +94,8 @@ func (s *Server) withConsumer(stream, name string, account *memory.Account, byte
 	k := opened.consumers[name]
 	queued := opened.starting[name] != nil
 	opened.mu.Unlock()
-	switch size := int64(workBytes + bytes); {
+	size := int64(workBytes + bytes)
+	switch {
 	case !queued && k != nil:
 		f(k, nil)
 	case !queued && opened.held.Near(opened.needs(name)), account.Take(size) != nil:
@@ -112,11 +120,12 @@ func (s *stream) whenStarted(name string, f func(*consumer, error)) {
 		k, err := s.consumer(name)
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		for ; len(s.starting[name]) > 0; s.starting[name] = s.starting[name][1:] {
+		for len(s.starting[name]) > 0 {
 			next := s.starting[name][0]
 			s.mu.Unlock()
 			next(k, err)
 			s.mu.Lock()
+			s.starting[name] = s.starting[name][1:]
 		}
 		delete(s.starting, name)
 	})

@@ -24,16 +24,17 @@ type stream struct {
 	server *Server
 	name   string // for NATS clients
 	log    partitionLog
-	held   *streamrules.Stream
-	// followed is set if this node was seen to follow. Then its consumers end, and the node makes another stream when it leads.
+	held   *streamrules.Stream // the subject index, and the rules that decide which records the stream has
+	// followed is set once this node is seen to be a follower. Then the consumers end, and the node makes a new stream
+	// value when it leads again.
 	followed atomic.Bool
 
-	settings atomic.Pointer[target] // see config
+	settings atomic.Pointer[target] // the cache of config
 
-	mu        *sync.Mutex         // that of held; guards the fields below
-	index     *subjectindex.Index // that of held
-	consumers map[string]*consumer
-	starting  map[string][]func(*consumer, error) // see whenStarted
+	mu        *sync.Mutex                         // is held.Mu; guards the fields below
+	index     *subjectindex.Index                 // is held.Index
+	consumers map[string]*consumer                // those that run
+	starting  map[string][]func(*consumer, error) // the calls that wait for a consumer's start
 
 	creating sync.Mutex // held while a request makes or changes a consumer; taken before making
 	making   sync.Mutex // held while a consumer begins to run
@@ -45,7 +46,7 @@ func (s *stream) messages() messages.Stream {
 	return messages.Stream{Log: s.log, Held: s.held, Large: s.server.largeOut}
 }
 
-// config returns configOf the stream. It parses the settings only after they have changed.
+// config returns the stream's NATS settings. It parses them only after they have changed.
 func (s *stream) config() *jsapi.StreamConfig {
 	st := s.log.Stream()
 	known := s.settings.Load()
@@ -61,9 +62,11 @@ func (s *Server) named(name string) *catalog.Stream {
 	return jsapi.StreamNamed(s.Catalog.State(), name)
 }
 
-// startTime is how long a request waits for a new stream.
-const startTime = 5 * time.Second
+// startTimeout is how long a request waits for a new stream.
+const startTimeout = 5 * time.Second
 
+// openStream returns the server's state for a stream, and creates it if there is none or it is out of date.
+// This node must have a replica of the stream.
 func (s *Server) openStream(st *catalog.Stream) (*stream, error) {
 	if err := jsapi.Served(st); err != nil {
 		return nil, err
@@ -72,12 +75,14 @@ func (s *Server) openStream(st *catalog.Stream) (*stream, error) {
 	known := s.streams[st.ID]
 	s.mu.Unlock()
 	// The call of Rules keeps the index from being closed as unused.
-	if known != nil && !known.held.Stale() && known.log.Rules() == known.held && !(known.followed.Load() && known.log.Leads()) {
+	if known != nil && !known.held.Stale() && known.log.Rules() == known.held &&
+		!(known.followed.Load() && known.log.Leads()) {
 		return known, nil
 	}
 	log, err := s.logOf(st.ID, 0)
-	for end := time.Now().Add(startTime); replica.IsStarting(err) && time.Now().Before(end) && s.ctx.Err() == nil; { // it was just created
-		time.Sleep(startTime / 1000)
+	end := time.Now().Add(startTimeout)
+	for replica.IsStarting(err) && time.Now().Before(end) && s.ctx.Err() == nil { // the stream was just created
+		time.Sleep(startTimeout / 1000)
 		log, err = s.logOf(st.ID, 0)
 	}
 	if err != nil {
@@ -88,8 +93,14 @@ func (s *Server) openStream(st *catalog.Stream) (*stream, error) {
 	if other := s.streams[st.ID]; other != nil && other != known {
 		return other, nil
 	}
-	now := &stream{server: s, name: jsapi.NameOf(st), log: log, held: log.Rules(), consumers: make(map[string]*consumer),
-		starting: make(map[string][]func(*consumer, error))}
+	now := &stream{
+		server:    s,
+		name:      jsapi.NameOf(st),
+		log:       log,
+		held:      log.Rules(),
+		consumers: make(map[string]*consumer),
+		starting:  make(map[string][]func(*consumer, error)),
+	}
 	now.mu = &now.held.Mu
 	now.index = now.held.Index
 	now.followed.Store(!log.Leads())
@@ -97,9 +108,9 @@ func (s *Server) openStream(st *catalog.Stream) (*stream, error) {
 	return now, nil
 }
 
-// bounded returns a context for what a request asks of the cluster.
-func (s *Server) bounded() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(s.ctx, requestTime)
+// requestContext returns a context for what a request asks of the cluster.
+func (s *Server) requestContext() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(s.ctx, requestTimeout)
 }
 
 // admit refuses a message if the stream is full. Otherwise the caller calls release when the message is answered.
@@ -107,7 +118,7 @@ func (s *stream) admit(m *client.Message) (release func(), err error) {
 	headers := 0
 	rollsUp := false
 	for _, h := range m.Headers {
-		headers = headers + natssize.Header(len(h.Name), len(h.Value))
+		headers += natssize.Header(len(h.Name), len(h.Value))
 		rollsUp = rollsUp || h.Name == streamrules.RollupHeader
 	}
 	release, err = s.held.Admit(m.Subject, natssize.Message(len(m.Subject), headers, len(m.Value)), rollsUp)

@@ -14,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
+// describe returns the STREAM.INFO of a stream of which this node has a replica.
 func (s *Server) describe(st *catalog.Stream, r jsapi.InfoRequest) (*jsapi.StreamInfo, error) {
 	opened, err := s.openStream(st)
 	if err != nil {
@@ -27,6 +28,7 @@ func (s *Server) describe(st *catalog.Stream, r jsapi.InfoRequest) (*jsapi.Strea
 	return s.infoOf(st, state), nil
 }
 
+// createStream serves STREAM.CREATE. It also succeeds if the stream exists with the same settings.
 func (q *call) createStream() (any, error) {
 	c, err := jsapi.ParseStreamRequest(q.args[0], q.body)
 	if err != nil {
@@ -36,7 +38,7 @@ func (q *call) createStream() (any, error) {
 	if err := q.may(auth.CreateStream, name, c.Subjects...); err != nil {
 		return nil, err
 	}
-	ctx, cancel := q.server.bounded()
+	ctx, cancel := q.server.requestContext()
 	defer cancel()
 	state := q.server.Catalog.State()
 	st := state.Stream(name)
@@ -46,7 +48,8 @@ func (q *call) createStream() (any, error) {
 		if err != nil {
 			return nil, err
 		}
-		st, err = q.acting().CreateStream(ctx, spec, false)
+		const dryRun = false
+		st, err = q.asCaller().CreateStream(ctx, spec, dryRun)
 		if errors.Is(err, catalog.ErrStreamExists) { // another client was faster
 			st = q.server.Catalog.State().Stream(name)
 		} else if err != nil {
@@ -71,6 +74,7 @@ func (q *call) createStream() (any, error) {
 	return jsapi.Created{StreamInfo: info}, err
 }
 
+// updateStream serves STREAM.UPDATE.
 func (q *call) updateStream() (any, error) {
 	c, err := jsapi.ParseStreamRequest(q.args[0], q.body)
 	if err != nil {
@@ -90,27 +94,31 @@ func (q *call) updateStream() (any, error) {
 	change, err := c.Update(q.server.Catalog.State(), st, q.server.maxPayload())
 	if err == nil && change.Uncompact {
 		var s *stream
-		if s, err = q.server.openStream(st); err == nil {
+		s, err = q.server.openStream(st)
+		if err == nil {
 			err = s.held.StoreReplaced()
 		}
 	}
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := q.server.bounded()
+	ctx, cancel := q.server.requestContext()
 	defer cancel()
-	st, err = q.acting().UpdateStream(ctx, st.Name, change, false)
+	const dryRun = false
+	st, err = q.asCaller().UpdateStream(ctx, st.Name, change, dryRun)
 	if err != nil {
 		return nil, err
 	}
 	q.server.followStreams()
 	q.server.engine.Spread(ctx)
 	if s, err := q.server.openStream(st); err == nil && c.Retention != policy {
-		_ = s.held.ConsumersChange(0) // the stream may keep messages by interest from now on; after an error, tend does this
+		// The stream may have interest retention from now on. After an error, its periodic upkeep tries again.
+		_ = s.held.ConsumersChange(0)
 	}
 	return q.server.describe(st, jsapi.InfoRequest{})
 }
 
+// deleteStream serves STREAM.DELETE.
 func (q *call) deleteStream() (any, error) {
 	st := q.server.named(q.args[0])
 	if st == nil {
@@ -119,17 +127,18 @@ func (q *call) deleteStream() (any, error) {
 	if err := q.may(auth.DeleteStream, st.Name, st.AllSubjects()...); err != nil {
 		return nil, err
 	}
-	ctx, cancel := q.server.bounded()
+	ctx, cancel := q.server.requestContext()
 	defer cancel()
-	if _, err := q.acting().DeleteStream(ctx, st.Name, false); err != nil {
+	const dryRun = false
+	if _, err := q.asCaller().DeleteStream(ctx, st.Name, dryRun); err != nil {
 		return nil, err
 	}
 	q.server.engine.Spread(ctx)
 	return jsapi.Success{Success: true}, nil
 }
 
-// known returns the stream that the request names, if the client may know of it.
-func (q *call) known() (*catalog.Stream, error) {
+// describableStream returns the stream that the request names, if the client may know of it.
+func (q *call) describableStream() (*catalog.Stream, error) {
 	st := q.server.named(q.args[0])
 	if st == nil {
 		return nil, jsapi.ErrNoStream
@@ -137,16 +146,17 @@ func (q *call) known() (*catalog.Stream, error) {
 	return st, q.may(auth.Describe, st.Name, st.AllSubjects()...)
 }
 
+// streamInfo serves STREAM.INFO.
 func (q *call) streamInfo() (any, error) {
 	var r jsapi.InfoRequest
 	if err := jsapi.Decode(q.body, &r); err != nil {
 		return nil, err
 	}
-	st, err := q.known()
+	st, err := q.describableStream()
 	if err != nil {
 		return nil, err
 	}
-	if r.Filter != "" { // subjects tell as much as keys do
+	if r.Filter != "" { // the answer lists subjects, which reveal as much as keys do
 		if err := q.may(auth.Read, "", jsapi.Narrowed(st, r.Filter)...); err != nil {
 			return nil, err
 		}
@@ -158,30 +168,36 @@ func (q *call) streamInfo() (any, error) {
 	return info.PagedFrom(r.Offset), nil
 }
 
-// listed returns the streams that a client may know of and can use. With a subject, only those that may have it.
-func (q *call) listed(subject string) (all []*catalog.Stream) {
+// listableStreams returns the streams that a client may know of and can use. With a subject, only those that may have it.
+func (q *call) listableStreams(subject string) (all []*catalog.Stream) {
 	sees := q.server.guard.Sees(new(q.who()))
 	for _, st := range q.server.Catalog.State().Living() {
-		if jsapi.Served(st) == nil && (subject == "" || slices.ContainsFunc(st.Subjects, func(s string) bool { return wire.Overlap(s, subject) })) &&
-			sees(st) {
+		if jsapi.Served(st) != nil {
+			continue
+		}
+		overlaps := func(s string) bool { return wire.Overlap(s, subject) }
+		matches := subject == "" || slices.ContainsFunc(st.Subjects, overlaps)
+		if matches && sees(st) {
 			all = append(all, st)
 		}
 	}
 	return all
 }
 
+// The most entries of one page of a list: of names, and of descriptions.
 const (
 	namesPage = 1024
 	infosPage = 256
 )
 
+// nameStreams serves STREAM.NAMES.
 func (q *call) nameStreams() (any, error) {
 	var r jsapi.ListRequest
 	if err := q.decode(&r); err != nil {
 		return nil, err
 	}
 	var names []string
-	for _, st := range q.listed(r.Subject) {
+	for _, st := range q.listableStreams(r.Subject) {
 		names = append(names, jsapi.NameOf(st))
 	}
 	slices.Sort(names)
@@ -189,15 +205,16 @@ func (q *call) nameStreams() (any, error) {
 	return jsapi.StreamNames{Page: place, Streams: part}, nil
 }
 
+// listStreams serves STREAM.LIST.
 func (q *call) listStreams() (any, error) {
 	var r jsapi.ListRequest
 	if err := q.decode(&r); err != nil {
 		return nil, err
 	}
-	part, place := jsapi.Paged(q.listed(r.Subject), r.Offset, infosPage)
+	part, place := jsapi.Paged(q.listableStreams(r.Subject), r.Offset, infosPage)
 	infos := []*jsapi.StreamInfo{}
 	missing := []string(nil)
-	ctx, cancel := context.WithTimeout(q.server.ctx, confirmTime)
+	ctx, cancel := context.WithTimeout(q.server.ctx, confirmTimeout)
 	defer cancel()
 	for _, st := range part {
 		info, err := q.overview(ctx, st)
@@ -210,14 +227,15 @@ func (q *call) listStreams() (any, error) {
 	return jsapi.StreamList{Page: place, Streams: infos, Missing: missing}, nil
 }
 
-// confirmTime is how long a list waits until the replicas of this node are up to date. After that it shows what they have.
-const confirmTime = time.Second
+// confirmTimeout is how long a list waits until the replicas of this node are up to date. After that it
+// shows what they have.
+const confirmTimeout = time.Second
 
 // overview describes a stream that another node may lead.
 func (q *call) overview(ctx context.Context, st *catalog.Stream) (*jsapi.StreamInfo, error) {
 	s, err := q.server.openStream(st)
 	if err != nil {
-		return q.outline(st)
+		return q.describeRemote(st)
 	}
 	if !s.log.Leads() {
 		_ = s.log.Confirm(ctx)
@@ -225,20 +243,25 @@ func (q *call) overview(ctx context.Context, st *catalog.Stream) (*jsapi.StreamI
 	return q.server.describe(st, jsapi.InfoRequest{})
 }
 
-// outline describes a stream of which this node has no replica, as far as any client can see.
-func (q *call) outline(st *catalog.Stream) (*jsapi.StreamInfo, error) {
+// describeRemote describes a stream of which this node has no replica, as far as any client can see.
+func (q *call) describeRemote(st *catalog.Stream) (*jsapi.StreamInfo, error) {
 	c, err := q.publisher()
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := q.server.bounded()
+	ctx, cancel := q.server.requestContext()
 	defer cancel()
 	has, err := c.Stream(ctx, st.Name)
 	if err != nil {
 		return nil, err
 	}
 	p := has.Partitions[0]
-	state := jsapi.StreamState{Messages: st.Partitions[0].Span(p.LogStart, p.HighWatermark), Bytes: p.Bytes, LastSeq: p.HighWatermark, Consumers: q.server.countConsumers(ctx, st)}
+	state := jsapi.StreamState{
+		Messages:  st.Partitions[0].Span(p.LogStart, p.HighWatermark),
+		Bytes:     p.Bytes,
+		LastSeq:   p.HighWatermark,
+		Consumers: q.server.countConsumers(ctx, st),
+	}
 	if p.HighWatermark > 0 {
 		state.FirstSeq = messages.Sequence(p.LogStart)
 	}
@@ -247,5 +270,11 @@ func (q *call) outline(st *catalog.Stream) (*jsapi.StreamInfo, error) {
 
 // infoOf describes a stream with a state. This node needs no replica of it.
 func (s *Server) infoOf(st *catalog.Stream, state jsapi.StreamState) *jsapi.StreamInfo {
-	return &jsapi.StreamInfo{Config: jsapi.ConfigOf(st), Created: messages.TimeOf(st.Created), State: state, Cluster: s.replicasOf(st), Time: time.Now().UTC()}
+	return &jsapi.StreamInfo{
+		Config:  jsapi.ConfigOf(st),
+		Created: messages.TimeOf(st.Created),
+		State:   state,
+		Cluster: s.replicasOf(st),
+		Time:    time.Now().UTC(),
+	}
 }

@@ -13,18 +13,18 @@ import (
 	"github.com/tidewire/tidewire/internal/auth"
 )
 
-// subscribing is what the last subscriptions of a connection have left to do.
+// subscribing is a connection's state about its recent SUB operations.
 type subscribing struct {
-	full      bool // a subscription has found no room
+	full      bool // a subscription was refused at a limit, and that is logged
 	closing   bool // a subscription has ended the connection
-	unsettled bool // other nodes may not know the subscriptions as they are
-	unheard   bool // the same, of a subscription that may get records of streams
+	unsettled bool // other nodes may not know the current subscriptions yet
+	unheard   bool // other nodes may not know a subscription yet that can get records of streams
 }
 
-// mostSubscriptions is how many subscriptions a client may have.
-const mostSubscriptions = 1 << 16
+// maxSubscriptions is how many subscriptions a client may have.
+const maxSubscriptions = 1 << 16
 
-var errSubscriptions = fmt.Errorf("a connection has at most %d subscriptions", mostSubscriptions)
+var errSubscriptions = fmt.Errorf("a connection has at most %d subscriptions", maxSubscriptions)
 
 // subscribe serves SUB. It returns false if the client may not do that.
 func (c *conn) subscribe(o *protocol.Operation) bool {
@@ -58,11 +58,11 @@ func (c *conn) subscribe(o *protocol.Operation) bool {
 		return false
 	}
 	if err != nil {
-		c.violates("Subscription", s.filter, err)
+		c.reportViolation("Subscription", s.filter, err)
 		return false
 	}
 	if err := c.reserve(s, count); err != nil {
-		c.noRoom(err)
+		c.refuseAtLimit(err)
 		return false
 	}
 	c.mu.Lock()
@@ -73,7 +73,8 @@ func (c *conn) subscribe(o *protocol.Operation) bool {
 		c.server.tails.add(&s.tails, s.filter, c.state)
 		c.unheard = true
 	}
-	c.server.router.tree.Add(s.filter, s) // first: a push consumer of another node sends as soon as it learns of the subscription
+	// first: a push consumer of another node sends as soon as it learns of the subscription.
+	c.server.router.tree.Add(s.filter, s)
 	if !c.inside && c.route == nil {
 		c.server.mesh.announce(s)
 		c.unsettled = true
@@ -88,12 +89,13 @@ func (c *conn) subscribe(o *protocol.Operation) bool {
 	return true
 }
 
-// reserve counts a subscription in the quotas and in memory, until release. The connection has so many others.
+// reserve counts a subscription in the quotas and in memory, until release. others is the number of subscriptions that
+// the connection already has.
 func (c *conn) reserve(s *subscription, others int) (err error) {
 	if c.route != nil {
 		return c.route.accounts.take(&c.server.Memory.State, s.owner, s.size())
 	}
-	if others >= mostSubscriptions {
+	if others >= maxSubscriptions {
 		return errSubscriptions
 	}
 	s.uncount, err = c.meter.Open(auth.Subscriptions)
@@ -114,8 +116,8 @@ func (c *conn) release(s *subscription) {
 	s.uncount()
 }
 
-// noRoom refuses a subscription because of a limit. It logs the first one, because nats.go drops the reason.
-func (c *conn) noRoom(err error) {
+// refuseAtLimit refuses a subscription because of a limit. It logs the first one, because nats.go drops the reason.
+func (c *conn) refuseAtLimit(err error) {
 	switch {
 	case c.full:
 	case c.route != nil:
@@ -134,22 +136,23 @@ func (c *conn) awaitRoutes() {
 	if c.unsettled {
 		c.server.mesh.awaitRoutes()
 	}
-	c.unsettled, c.unheard = false, false
+	c.unsettled = false
+	c.unheard = false
 }
 
 var errFilter = errors.New("the subject has an empty token, or > before its end")
 
 // unsub serves UNSUB.
-func (c *conn) unsub(sid string, most int64) {
+func (c *conn) unsub(sid string, limit int64) {
 	c.mu.Lock()
 	s := c.subs[sid]
 	c.mu.Unlock()
 	if s == nil { // clients say it again after the last message has come
 		return
 	}
-	s.max.Store(most)
+	s.max.Store(limit)
 	c.unsettled = c.unsettled || !c.inside
-	if most == 0 || s.got.Load() >= most {
+	if limit == 0 || s.got.Load() >= limit {
 		c.unsubscribe(s)
 	}
 }
@@ -169,7 +172,7 @@ func (c *conn) unsubscribe(s *subscription) {
 	}
 }
 
-// drop ends a subscription.
+// drop removes a subscription from the mesh, the router and the tails.
 func (s *Server) drop(sub *subscription) {
 	s.mesh.withdraw(sub) // first, so that a node does not choose it again for a message that this node passes on
 	s.router.tree.Remove(sub.filter, sub)

@@ -15,11 +15,12 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Tails pass on the new records of streams to the clients that subscribe to their subjects. A record comes from the log, so
-// nobody sees one that may still be lost, and those of native clients come too.
+// A tail follows the log of one partition, and passes its new records to the clients that subscribe to their subjects.
+// The records come from the log, so subscribers see only committed ones, and also those of native clients.
 //
-// Every replica follows its log, but passes on only the records that it has received itself, as the leader. So exactly one node passes on a record,
-// to the subscribers of all nodes, also while the leadership moves. If that node dies before, they miss the record.
+// Every replica follows its log, but passes on only the records that it has received itself, as the leader. So exactly
+// one node passes on a record, to the subscribers of all nodes, also while the leadership moves. If that node dies
+// before, they miss the record.
 
 // tailSet has the tails of one node. Its methods are safe for concurrent use.
 type tailSet struct {
@@ -33,7 +34,12 @@ type tailSet struct {
 
 // newTailSet returns a set without subscriptions.
 func newTailSet(s *Server) *tailSet {
-	return &tailSet{server: s, subs: make(map[*tailFollower]struct{}), open: make(map[partitionKey]*tail), known: make(map[partitionKey]knownReplica)}
+	return &tailSet{
+		server: s,
+		subs:   make(map[*tailFollower]struct{}),
+		open:   make(map[partitionKey]*tail),
+		known:  make(map[partitionKey]knownReplica),
+	}
 }
 
 // tailFollower is the part of a subscription that follows tails. The zero value follows none.
@@ -63,7 +69,7 @@ type partitionKey struct {
 	number uint32
 }
 
-// knownReplica is a partition of this node, and the revision of its stream at the last look.
+// knownReplica is a local replica, and the revision that its stream had at the last refresh.
 type knownReplica struct {
 	log      partitionLog
 	revision uint64
@@ -90,10 +96,11 @@ func (t *tailSet) add(s *tailFollower, filter string, state *memory.Account) {
 	s.state = state
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.lookLocked()
+	t.refreshLocked()
 	t.subs[s] = struct{}{}
 	for key, r := range t.known {
-		t.followLocked(key, r.log, s, false)
+		const older = false
+		t.followLocked(key, r.log, s, older)
 	}
 }
 
@@ -123,12 +130,13 @@ func (t *tailSet) changed() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.subs) > 0 {
-		t.lookLocked()
+		t.refreshLocked()
 	}
 }
 
-// lookLocked brings known up to date, and has the subscriptions follow the partitions that are new or have other subjects.
-func (t *tailSet) lookLocked() {
+// refreshLocked brings known up to date, and has the subscriptions follow the partitions that are new or
+// have other subjects.
+func (t *tailSet) refreshLocked() {
 	for key, r := range t.known {
 		if !r.log.Gone() {
 			continue
@@ -141,7 +149,7 @@ func (t *tailSet) lookLocked() {
 	}
 	for _, st := range t.server.Catalog.State().Living() {
 		for i := range st.Partitions {
-			key := partitionKey{st.ID, uint32(i)}
+			key := partitionKey{stream: st.ID, number: uint32(i)}
 			r, known := t.known[key]
 			if !known {
 				var err error
@@ -151,7 +159,7 @@ func (t *tailSet) lookLocked() {
 				}
 			}
 			if revision := r.log.Stream().Revision; !known || revision != r.revision {
-				t.known[key] = knownReplica{r.log, revision}
+				t.known[key] = knownReplica{log: r.log, revision: revision}
 				for s := range t.subs {
 					t.followLocked(key, r.log, s, !known)
 				}
@@ -160,7 +168,8 @@ func (t *tailSet) lookLocked() {
 	}
 }
 
-// followLocked has a subscription get the new records of a partition, if they can match. older says that the subscription is older than the replica.
+// followLocked has a subscription get the new records of a partition, if they can match. older says that the
+// subscription is older than the replica.
 func (t *tailSet) followLocked(key partitionKey, log partitionLog, s *tailFollower, older bool) {
 	if t.ended || !slices.ContainsFunc(log.Stream().Subjects, func(f string) bool { return wire.Overlap(f, s.filter) }) {
 		return
@@ -172,14 +181,20 @@ func (t *tailSet) followLocked(key partitionKey, log partitionLog, s *tailFollow
 	one := t.open[key]
 	first := one == nil
 	if first {
-		one = &tail{log: log, reader: log.Reader(from), wake: make(chan struct{}, 1), stop: make(chan struct{}), members: make(map[*tailFollower]struct{})}
+		one = &tail{
+			log:     log,
+			reader:  log.Reader(from),
+			wake:    make(chan struct{}, 1),
+			stop:    make(chan struct{}),
+			members: make(map[*tailFollower]struct{}),
+		}
 		t.open[key] = one
 	}
 	if _, member := one.members[s]; member {
 		return
 	}
 	one.members[s] = struct{}{}
-	all := []tailStart{{one, from}}
+	all := []tailStart{{tail: one, offset: from}}
 	if old := s.begins.Load(); old != nil {
 		all = append(all, *old...)
 	}
@@ -231,14 +246,14 @@ func (t *tail) run(s *Server) {
 			return err
 		})
 		if hold != nil {
-			t.reader.Leave() // it has the entry
+			t.reader.Leave() // the reader still holds the large entry
 			hold.Resize(hold.Entry())
 			hold.Release()
 		}
 		if ahead {
-			time.Sleep(pause)
+			time.Sleep(senderPause)
 		}
-		retry := (<-chan time.Time)(nil)
+		var retry <-chan time.Time
 		switch {
 		case err != nil && t.log.Gone():
 			return
@@ -246,7 +261,8 @@ func (t *tail) run(s *Server) {
 		case errors.Is(err, streamrules.ErrLost): // the node has logged it, and plain subscribers cannot be told
 			continue
 		case err != nil:
-			s.log.Warn("new records of a stream cannot be read for subscribers; the node tries again", zap.String("stream", t.log.Stream().Name), zap.Error(err))
+			s.log.Warn("new records of a stream cannot be read for subscribers; the node tries again",
+				zap.String("stream", t.log.Stream().Name), zap.Error(err))
 			retry = time.After(time.Second)
 		case next < end:
 			select {

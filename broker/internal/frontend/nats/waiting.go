@@ -7,9 +7,9 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-// The native client takes the messages for a stream with a rate limit slowly, and from each connection in turn. The
-// reading goroutine must not wait for that, because pings and messages for other streams follow. So such messages wait
-// in a queue of their connection, from which a goroutine passes them on. They count in the transit budget meanwhile.
+// The native client accepts messages for a rate-limited stream slowly, from each connection in turn. The reading
+// goroutine must not wait for that, because pings and messages for other streams follow on the same connection. So such
+// messages wait in a queue of their connection, and a goroutine passes them on. Meanwhile they count in the transit budget.
 
 // queues has the messages of one connection that wait for the native client.
 type queues struct {
@@ -17,14 +17,15 @@ type queues struct {
 	byStream map[string][]queued // by name; a goroutine serves each entry, even an empty one
 }
 
+// queued is a message in a queue.
 type queued struct {
 	*publication
 	condition client.Condition
-	answered  func(client.Ack, error) // for the native client
-	refused   func(client.Ack, error) // if that does not take the message
+	answered  func(client.Ack, error) // gets the result from the native client
+	refused   func(client.Ack, error) // gets the error if the native client does not accept the message
 }
 
-// enqueue has a message wait if its stream has a rate limit, or if earlier messages wait. It reports whether it has.
+// enqueue queues a message if its stream has a rate limit, or if earlier messages wait. It reports whether it did.
 func (c *conn) enqueue(m queued) bool {
 	q := &c.queues
 	name := m.target.stream.Name
@@ -52,7 +53,11 @@ func (c *conn) enqueue(m queued) bool {
 // serveQueue passes on the messages for a stream until none is left.
 func (c *conn) serveQueue(stream string) {
 	ctx := context.WithoutCancel(c.storing) // a node that stops still stores what it has read, for a moment
-	for m, found := c.queues.next(stream); found; m, found = c.queues.next(stream) {
+	for {
+		m, found := c.queues.next(stream)
+		if !found {
+			return
+		}
 		var err error = client.ErrUnknownStream
 		if c.server.Catalog.State().StreamOf(m.Subject) != nil { // otherwise the native client searches for seconds each time
 			err = m.handOver(ctx, m.condition, m.answered)

@@ -14,14 +14,14 @@ type Tree[T comparable] struct {
 	root level[T]
 }
 
-// level is a place in the tree of filters: the tokens on the way to it are the beginning of a filter.
+// level is a node of the tree. The tokens on the path from the root to it are a prefix of one or more filters.
 type level[T comparable] struct {
-	next map[string]*level[T] // by token; "*" is one of them
-	here []T                  // their filter ends here
-	rest []T                  // their filter goes on with ">" and ends there
+	next  map[string]*level[T] // by token; "*" is one of them
+	exact []T                  // subscriptions whose filter is exactly this prefix
+	rest  []T                  // subscriptions whose filter is this prefix followed by ">"
 }
 
-func (l *level[T]) empty() bool { return len(l.next) == 0 && len(l.here) == 0 && len(l.rest) == 0 }
+func (l *level[T]) empty() bool { return len(l.next) == 0 && len(l.exact) == 0 && len(l.rest) == 0 }
 
 // Add adds a subscription with a valid filter.
 func (t *Tree[T]) Add(filter string, s T) {
@@ -36,14 +36,14 @@ func (t *Tree[T]) Add(filter string, s T) {
 		if l.next == nil {
 			l.next = make(map[string]*level[T])
 		}
-		below := l.next[token]
-		if below == nil {
-			below = new(level[T])
-			l.next[strings.Clone(token)] = below // the level may outlive this filter
+		child := l.next[token]
+		if child == nil {
+			child = new(level[T])
+			l.next[strings.Clone(token)] = child // the level may outlive this filter
 		}
-		l = below
+		l = child
 	}
-	l.here = append(l.here, s)
+	l.exact = append(l.exact, s)
 }
 
 // Remove removes a subscription, if the tree has it with this filter.
@@ -60,38 +60,38 @@ func (l *level[T]) remove(s T, filter string) {
 		l.rest = slices.DeleteFunc(l.rest, is)
 		return
 	}
-	below := l.next[token]
-	if below == nil {
+	child := l.next[token]
+	if child == nil {
 		return
 	}
 	if more {
-		below.remove(s, rest)
+		child.remove(s, rest)
 	} else {
-		below.here = slices.DeleteFunc(below.here, is)
+		child.exact = slices.DeleteFunc(child.exact, is)
 	}
-	if below.empty() {
+	if child.empty() {
 		delete(l.next, token)
 	}
 }
 
-// Match appends the subscriptions to a subject without wildcards to found.
+// Match appends to found the subscriptions whose filters match the subject, which must have no wildcards.
 func (t *Tree[T]) Match(subject []byte, found []T) []T {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return t.root.match(subject, found)
 }
 
-// match appends the subscriptions to a subject to found.
+// match appends to found the subscriptions at and below l that match the remaining tokens of a subject.
 func (l *level[T]) match(subject []byte, found []T) []T {
 	found = append(found, l.rest...)
 	token, rest, more := bytes.Cut(subject, []byte("."))
-	for _, below := range [2]*level[T]{l.next[string(token)], l.next["*"]} {
+	for _, child := range [2]*level[T]{l.next[string(token)], l.next["*"]} {
 		switch {
-		case below == nil:
+		case child == nil:
 		case more:
-			found = below.match(rest, found)
+			found = child.match(rest, found)
 		default:
-			found = append(found, below.here...)
+			found = append(found, child.exact...)
 		}
 	}
 	return found

@@ -1,13 +1,13 @@
 // Package large keeps large messages within the memory of a node.
 //
-// A large message has one buffer, which all its recipients share, and a Hold on a line of package memory. Whoever makes
-// the buffer first waits for the Hold:
+// A large message has one buffer, which all its recipients share. A Hold counts the buffer in a memory.Line, which is a
+// memory budget with a queue of waiters. The code that allocates the buffer first gets a Hold:
 //
-//	a client publishes        Pool.Await, in LargeTransit
-//	a request reads a record  Pool.Read, in LargeOut
-//	a consumer or tail does   Turn.Read, in LargeOut
-//	a request looks at one    Pool.Look, one at a time
-//	another node sends it     Pool.AwaitForPeer
+//	a client publishes                 Pool.Await, in the line LargeTransit
+//	a request reads a record           Pool.Read, in the line LargeOut
+//	a consumer or tail reads a record  Turn.Read, in the line LargeOut
+//	a request only inspects a record   Pool.Look, one at a time
+//	another node sends a message       Pool.AwaitForPeer
 package large
 
 import (
@@ -54,24 +54,27 @@ func (p *Pool) AwaitForPeer(ctx context.Context, bytes int) (*Hold, error) {
 	return h, nil
 }
 
-// Force counts bytes that cannot wait any longer.
+// Force counts the bytes at once, even if that exceeds the line's limit.
 func (p *Pool) Force(bytes int) *Hold { return p.hold(p.line.Hold(bytes)) }
 
-// Read calls read, and again with memory if the error says that it needs some (memory.Needs). The Hold is nil for an
-// ordinary record, and after an error.
+// Read calls read without a Hold. If the error says that the record is large (memory.Needs), Read waits for the memory
+// and calls read again with it. The result is nil for an ordinary record, and after an error.
 func (p *Pool) Read(ctx context.Context, read func(*Hold) error) (h *Hold, err error) {
-	for err = read(nil); memory.Needs(err) > 0; err = read(h) {
+	err = read(nil)
+	for memory.Needs(err) > 0 {
 		h.Release()
 		need := memory.Needs(err)
 		if h, err = p.Await(ctx, readCopies*need); err != nil {
 			return nil, err
 		}
 		h.entry = need
+		err = read(h)
 	}
-	return h.unless(err)
+	return h.releaseOnError(err)
 }
 
-// Look is Read for a caller that keeps no bytes. It does not wait in the line, where slow clients may be ahead of it.
+// Look reads a record for a caller that keeps none of its bytes. entry is the size of the log entry that read may load.
+// Look does not queue in the line, where slow clients may be ahead of it. Instead only one large Look runs at a time.
 func (p *Pool) Look(read func(entry int) error) error {
 	err := read(0)
 	for need := memory.Needs(err); need > 0; need = memory.Needs(err) {
@@ -127,7 +130,7 @@ func (h *Hold) Release() {
 	}
 }
 
-// Resize has h count so many bytes, which are in use already. Only one user may call it.
+// Resize changes the number of bytes that h counts, without waiting: they are in use already. Only one user may call it.
 func (h *Hold) Resize(bytes int) {
 	if h != nil {
 		before := h.memory
@@ -139,7 +142,7 @@ func (h *Hold) Resize(bytes int) {
 // Blocks reports whether others wait for the memory.
 func (h *Hold) Blocks() bool { return h != nil && (h.pool.line.Crowded() || h.pool.peers.Crowded()) }
 
-func (h *Hold) unless(err error) (*Hold, error) {
+func (h *Hold) releaseOnError(err error) (*Hold, error) {
 	if err != nil {
 		h.Release()
 		return nil, err
@@ -150,14 +153,14 @@ func (h *Hold) unless(err error) (*Hold, error) {
 // ErrWaits says that a Turn has no memory yet.
 var ErrWaits = errors.New("the read waits for memory")
 
-// Turn is the place in a line of a goroutine that must not block. Only that goroutine uses it.
+// Turn is a place in the queue for memory, for a goroutine that must not block. Only that goroutine uses it.
 type Turn struct {
 	Pool *Pool
 	Wake func() // is called when the memory is there; it must not block
 
-	place   *Hold
-	granted *atomic.Bool
-	asked   bool // since the last call of Rest
+	place   *Hold        // the reservation, granted or not; nil: none
+	granted *atomic.Bool // place has its memory
+	asked   bool         // a read has needed memory since the last call of Rest
 }
 
 // Read is Pool.Read, but returns ErrWaits instead of waiting. The caller tries again after Wake.
@@ -168,7 +171,10 @@ func (t *Turn) Read(read func(*Hold) error) (*Hold, error) {
 		if t.place.Entry() < need {
 			t.Close()
 			granted := new(atomic.Bool)
-			t.place = t.Pool.hold(t.Pool.line.Reserve(readCopies*need, func() { granted.Store(true); t.Wake() }))
+			t.place = t.Pool.hold(t.Pool.line.Reserve(readCopies*need, func() {
+				granted.Store(true)
+				t.Wake()
+			}))
 			t.place.entry = need
 			t.granted = granted
 		}
@@ -177,8 +183,9 @@ func (t *Turn) Read(read func(*Hold) error) (*Hold, error) {
 		}
 		h := t.place
 		t.place = nil
-		if err = read(h); memory.Needs(err) == 0 {
-			return h.unless(err)
+		err = read(h)
+		if memory.Needs(err) == 0 {
+			return h.releaseOnError(err)
 		}
 		h.Release()
 	}

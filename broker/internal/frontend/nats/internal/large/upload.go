@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 )
 
-// piece is how many bytes a sender has to deliver in time.
+// piece is the unit in which Receive reports progress. A sender has to deliver each piece within a timeout.
 const piece = 64 << 10
 
 // Upload is the large message that a connection receives. One goroutine reads; any may ask for the state.
@@ -14,7 +14,7 @@ type Upload struct {
 	hold   atomic.Pointer[Hold]
 }
 
-// Await calls wait, during which Queued reports true. The result is the Hold of the upload until End.
+// Await calls wait, which waits for memory; meanwhile Queued reports true. The upload keeps the Hold until End.
 func (u *Upload) Await(wait func() (*Hold, error)) error {
 	u.queued.Store(true)
 	defer u.queued.Store(false)
@@ -32,8 +32,9 @@ func (u *Upload) Hold() *Hold { return u.hold.Load() }
 // End releases the Hold.
 func (u *Upload) End() { u.hold.Swap(nil).Release() }
 
-// Receive reads the rest of an operation with size bytes, whose first bytes are begun. With keep, it returns the whole
-// operation in a new buffer. It calls heard after each read, and says whether that has completed a piece.
+// Receive reads the rest of an operation of size bytes, of which begun has already arrived. With keep, it returns the
+// complete operation in a new buffer; otherwise it discards the bytes. After each read it calls heard, whose argument
+// says whether the read has completed another piece.
 func Receive(from io.Reader, begun []byte, size int, keep bool, heard func(piece bool)) ([]byte, error) {
 	var all, ignored []byte
 	if keep {

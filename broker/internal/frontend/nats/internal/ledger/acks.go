@@ -7,8 +7,8 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
 )
 
-// Acknowledge notes that a client has finished with a record; if the consumer says so, with all before it. If the record was pending, it returns
-// for how long the client had it.
+// Acknowledge applies an ack for a record and, with the ack policy "all", for all records before it. If the record was
+// pending, it returns how long the client had it.
 func (l *Ledger) Acknowledge(a *jsapi.Ack, now time.Time) (took time.Duration, pending bool) {
 	if l.config.Ack == "none" {
 		return 0, false
@@ -25,7 +25,7 @@ func (l *Ledger) Acknowledge(a *jsapi.Ack, now time.Time) (took time.Duration, p
 	}
 	if d != nil {
 		l.finish(d)
-		l.acked(d.offset)
+		l.noteAcked(d.offset)
 		if l.config.Ack == "all" {
 			l.floor.Consumer = min(a.Number, l.Delivered.Consumer)
 		}
@@ -33,31 +33,36 @@ func (l *Ledger) Acknowledge(a *jsapi.Ack, now time.Time) (took time.Duration, p
 	return max(took, 0), d != nil
 }
 
-// acknowledgeLate takes the ack of a record that is not pending. The consumer may have given it up, and a work queue still has it.
+// acknowledgeLate applies the ack of a record that is not pending. The record may have used up max_deliver, in which case
+// a work queue still has it.
 func (l *Ledger) acknowledgeLate(offset uint64) {
-	l.unspend(offset)
+	l.clearExhausted(offset)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if offset >= l.index.From && l.wantsLocked(offset) && l.openFromLocked(offset) > offset {
-		l.acked(offset)
+		l.noteAcked(offset)
 	}
 }
 
+// acknowledgeBelow acknowledges all records below offset, including those that an earlier leader may have delivered.
 func (l *Ledger) acknowledgeBelow(offset uint64) {
 	for len(l.pending) > 0 && l.pending[0].offset < offset {
-		l.acked(l.pending[0].offset)
+		l.noteAcked(l.pending[0].offset)
 		l.finish(l.pending[0])
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for c := &l.cursor; offset < l.resumed && len(c.Only) > 0 && c.Only[0] < offset; c.Only, c.Left = c.Only[1:], c.Left-1 {
-		l.done(c.Only[0])
-		l.acked(c.Only[0])
+	c := &l.cursor
+	for offset < l.resumed && len(c.Only) > 0 && c.Only[0] < offset {
+		l.noteFinished(c.Only[0])
+		l.noteAcked(c.Only[0])
+		c.Only = c.Only[1:]
+		c.Left--
 	}
 }
 
-// adopt returns the pending record that an ack names, or nil. An earlier leader may have delivered it without storing that. Then the ack tells
-// what this one does not know.
+// adopt returns the pending record that an ack names, or nil. An earlier leader may have delivered the record without
+// storing that fact. Then adopt makes the record pending, with the delivery count and sequence from the ack's subject.
 func (l *Ledger) adopt(a *jsapi.Ack, now time.Time) *delivery {
 	d := l.find(a.Offset)
 	if a.Offset >= l.resumed || l.config.Ack == "none" {
@@ -79,14 +84,14 @@ func (l *Ledger) adopt(a *jsapi.Ack, now time.Time) *delivery {
 	return d
 }
 
-// takeEarlier takes a record out of those that the cursor has left. It returns false if it is not among them.
+// takeEarlier removes a record from those that the cursor has yet to deliver. It returns false if it is not among them.
 func (l *Ledger) takeEarlier(offset uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c := &l.cursor
 	for l.wantsLocked(offset) && c.Next <= offset {
 		at, _ := l.index.Peek(c)
-		l.untold.Add(l.index.LostIn(c.Next, at))
+		l.unreportedLoss.Add(l.index.LostIn(c.Next, at))
 		c.Only = append(c.Only, at)
 		c.Next = at + 1
 	}
@@ -98,7 +103,7 @@ func (l *Ledger) takeEarlier(offset uint64) bool {
 	return found
 }
 
-// Refuse has a record be delivered again, at once or after the delay of the ack.
+// Refuse applies a NAK: the record is redelivered, at once or after the NAK's delay.
 func (l *Ledger) Refuse(a *jsapi.Ack, now time.Time) {
 	d := l.adopt(a, now)
 	if d == nil || d.leaving {
@@ -111,7 +116,7 @@ func (l *Ledger) Refuse(a *jsapi.Ack, now time.Time) {
 		l.urgent = true
 	} else if !d.queued {
 		d.queued = true
-		l.again = append(l.again, d)
+		l.redeliver = append(l.redeliver, d)
 	}
 }
 
@@ -122,15 +127,15 @@ func (l *Ledger) Extend(a *jsapi.Ack, now time.Time) {
 	}
 }
 
-// Terminate stops the deliveries of a record. It returns false if the consumer has finished with it. Otherwise the caller goes on with Acknowledge,
-// when the advisory is stored.
+// Terminate stops the deliveries of a record. It returns false if the consumer has already finished with the record.
+// Otherwise the caller stores the advisory, and then calls Acknowledge.
 func (l *Ledger) Terminate(a *jsapi.Ack, now time.Time) bool {
 	d := l.adopt(a, now)
 	if d != nil {
 		l.unqueue(d)
 		d.leaving = true
 	}
-	return d != nil || l.config.MaxDeliver != 1 && l.unspend(a.Offset)
+	return d != nil || (l.config.MaxDeliver != 1 && l.clearExhausted(a.Offset))
 }
 
 // Leaving reports whether a record waits until its advisory is stored.
@@ -139,11 +144,11 @@ func (l *Ledger) Leaving(offset uint64) bool {
 	return d != nil && d.leaving
 }
 
-// unspend forgets that a record has used up max_deliver. It returns false if it has not.
-func (l *Ledger) unspend(offset uint64) bool {
-	at, found := slices.BinarySearch(l.spent, offset)
+// clearExhausted forgets that a record has used up max_deliver. It returns false if it has not.
+func (l *Ledger) clearExhausted(offset uint64) bool {
+	at, found := slices.BinarySearch(l.exhausted, offset)
 	if found {
-		l.spent = slices.Delete(l.spent, at, at+1)
+		l.exhausted = slices.Delete(l.exhausted, at, at+1)
 		l.changed = true
 	}
 	return found
@@ -151,6 +156,6 @@ func (l *Ledger) unspend(offset uint64) bool {
 
 // GaveUp reports whether a record may have used up max_deliver.
 func (l *Ledger) GaveUp(offset uint64) bool {
-	_, found := slices.BinarySearch(l.spent, offset)
-	return found || l.older.Start <= offset && offset < l.older.End
+	_, found := slices.BinarySearch(l.exhausted, offset)
+	return found || (l.olderExhausted.Start <= offset && offset < l.olderExhausted.End)
 }

@@ -1,9 +1,11 @@
-// Package ledger keeps the books of one NATS consumer: which record comes next, which ones clients hold, and what the cluster does not know yet.
-// It uses no goroutine, disk, network or clock.
+// Package ledger tracks the deliveries of one JetStream consumer: which record comes next, which records wait for an ack,
+// and which changes are not stored in the cluster yet. It uses no goroutine, disk, network or clock.
 //
-// The partition stores the records that are done as ranges, and a failure for each record that waits for an ack. The ranges include the records
-// that the filters leave out, so there is at most one more range than there are open records. The consumer's external.Mark has the rest. Its
-// positions are:
+// The partition stores the finished records as ranges, and one consumers.Failure for each record that waits for an ack.
+// The ranges include the records that the filters leave out, so there is at most one more range than there are unfinished
+// records. The consumer's external.Mark stores the rest of the state. Its five positions are:
 //
-//	delivered: consumer, stream | ack floor: consumer, stream | floor of the partition
+//	0, 1  the last delivery: consumer sequence, stream sequence
+//	2, 3  the ack floor: consumer sequence, stream sequence
+//	4     the offset below which all records are finished
 package ledger

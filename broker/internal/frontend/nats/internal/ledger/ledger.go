@@ -13,14 +13,14 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Ledger has the state of one consumer. Only one goroutine at a time may use it. Its methods take the lock of the index, except for those whose
-// names end in Locked.
+// Ledger has the state of one consumer. Only one goroutine at a time may use it. Its methods take the lock of the
+// index, except for those whose names end in Locked.
 type Ledger struct {
 	// Exhausted is called for a record that has used up max_deliver. The record stays pending until GiveUp.
 	Exhausted func(offset uint64, deliveries int)
 
 	Delivered jsapi.Place // the number of deliveries, and the sequence of the newest record among them
-	floor     jsapi.Place // moves as that of nats-server does, so it can be lower than it has to be
+	floor     jsapi.Place // the ack floor; it moves as in nats-server, so it can be lower than necessary
 
 	mu     sync.Locker // guards index and cursor
 	index  *subjectindex.Index
@@ -28,13 +28,13 @@ type Ledger struct {
 	hidden uint64 // how many offsets of the index had no record at the last sweep
 	config *jsapi.ConsumerConfig
 
-	pending []*delivery       // ascending
-	again   []*delivery       // those to be delivered again, in order
-	due     time.Time         // no pending record is due before
-	spent   []uint64          // the newest records that have used up max_deliver, and that the stream still has; ascending
-	older   offsets.Range     // has those that spent has no room for
-	resumed uint64            // an earlier leader may have delivered the records below this offset
-	untold  subjectindex.Loss // no client knows of it yet
+	pending        []*delivery       // delivered and not acknowledged; ascending
+	redeliver      []*delivery       // the pending records that are due for redelivery, in order
+	due            time.Time         // no pending record is due before this time
+	exhausted      []uint64          // the newest stored records that have used up max_deliver; ascending
+	olderExhausted offsets.Range     // covers the exhausted records that do not fit into that list
+	resumed        uint64            // an earlier leader may have delivered the records below this offset
+	unreportedLoss subjectindex.Loss // lost records of which no client has been told yet
 
 	unsaved
 }
@@ -42,12 +42,12 @@ type Ledger struct {
 // delivery is a record that a client has got and has not acknowledged.
 type delivery struct {
 	offset  uint64
-	number  uint64 // of its first delivery
+	number  uint64 // the consumer sequence of its first delivery
 	count   int    // how often it was delivered
 	due     time.Time
 	failed  int    // how many deliveries have failed
-	why     string // the last one has
-	queued  bool   // it stands in again
+	why     string // why the last delivery has failed
+	queued  bool   // it is listed in Ledger.redeliver
 	leaving bool   // it is finished as soon as its advisory is stored
 	saved   bool
 }
@@ -55,16 +55,17 @@ type delivery struct {
 // DeliveryBytes is about how much memory a pending record needs.
 const DeliveryBytes = 128
 
-// mostSpent is how many records that have used up max_deliver count as redelivered.
-const mostSpent = 1000
+// maxExhausted is how many records that have used up max_deliver count as redelivered.
+const maxExhausted = 1000
 
-// New returns the ledger of a consumer. mu guards the index. The caller goes on with BeginLocked or RestoreLocked, and ends with Close.
+// New returns the ledger of a consumer. mu guards the index. The caller continues with BeginLocked or
+// RestoreLocked, and ends with Close.
 func New(mu sync.Locker, c *jsapi.ConsumerConfig) *Ledger {
 	return &Ledger{mu: mu, config: c, cursor: subjectindex.Cursor{Want: subjectindex.NewSelection(c.AllFilters()...)}}
 }
 
-// BeginLocked sets the first records of a new consumer. timed is the offset of its start time, and latest how many records of each subject the
-// stream keeps.
+// BeginLocked sets the first records of a new consumer. timed is the offset of its start time, and latest how many
+// records of each subject the stream keeps.
 func (l *Ledger) BeginLocked(x *subjectindex.Index, timed uint64, latest int) {
 	c := &l.cursor
 	oldest := x.Floor()
@@ -97,7 +98,8 @@ func (l *Ledger) BeginLocked(x *subjectindex.Index, timed uint64, latest int) {
 	l.index = x
 	c.Next = max(c.Next, oldest)
 	l.from = l.openFromLocked(0)
-	l.Delivered.Stream, l.floor.Stream = l.from, l.from
+	l.Delivered.Stream = l.from
+	l.floor.Stream = l.from
 	x.Open(c)
 }
 
@@ -110,7 +112,7 @@ func (l *Ledger) Close() {
 	}
 }
 
-// Configure changes the settings. Another ack wait also holds for the records that clients have.
+// Configure changes the settings. A new ack wait also applies to the records that are already pending.
 func (l *Ledger) Configure(next *jsapi.ConsumerConfig) {
 	has := l.config
 	l.config = next
@@ -130,20 +132,21 @@ func (l *Ledger) Configure(next *jsapi.ConsumerConfig) {
 	l.index.Open(c)
 }
 
-// Reset forgets all deliveries, and goes on at an offset.
+// Reset forgets all deliveries, and continues at an offset.
 func (l *Ledger) Reset(offset uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.cursor = subjectindex.Cursor{Want: l.cursor.Want, Next: max(offset, l.index.Deleted)}
 	l.index.Open(&l.cursor)
-	l.Delivered, l.floor = jsapi.Place{Stream: offset}, jsapi.Place{Stream: offset}
+	l.Delivered = jsapi.Place{Stream: offset}
+	l.floor = jsapi.Place{Stream: offset}
 	l.pending = nil
-	l.again = nil
-	l.spent = nil
+	l.redeliver = nil
+	l.exhausted = nil
 	l.due = time.Time{}
 	l.resumed = 0
-	l.untold = subjectindex.Loss{}
-	l.older = offsets.Range{}
+	l.unreportedLoss = subjectindex.Loss{}
+	l.olderExhausted = offsets.Range{}
 	l.unsaved = unsaved{saves: l.saves, from: l.cursor.Next, changed: true}
 }
 
@@ -165,7 +168,9 @@ func (l *Ledger) wantsLocked(offset uint64) bool {
 
 // search returns the position of the first pending record from an offset on.
 func (l *Ledger) search(offset uint64) (at int, found bool) {
-	return slices.BinarySearchFunc(l.pending, offset, func(d *delivery, offset uint64) int { return cmp.Compare(d.offset, offset) })
+	return slices.BinarySearchFunc(l.pending, offset, func(d *delivery, offset uint64) int {
+		return cmp.Compare(d.offset, offset)
+	})
 }
 
 func (l *Ledger) find(offset uint64) *delivery {
@@ -182,7 +187,7 @@ func (l *Ledger) Full() bool {
 
 // Unacked returns how many delivered records clients have or have delayed, and how many are due for a redelivery.
 func (l *Ledger) Unacked() (held, due int) {
-	return max(len(l.pending)-len(l.again), 0), min(len(l.again), len(l.pending))
+	return max(len(l.pending)-len(l.redeliver), 0), min(len(l.redeliver), len(l.pending))
 }
 
 // Offer is a record that may be delivered.
@@ -192,23 +197,24 @@ type Offer struct {
 	Left       uint64 // records after it that were never delivered
 }
 
-// Next returns the next record to deliver. It returns one for the first time only if room agrees to another pending one. The caller goes on with
-// Hand, GiveBack or Pass.
+// Next returns the next record to deliver: a redelivery if one is due, otherwise a new record. If other
+// records are pending, a new one needs room, which reports whether there is memory for it. The caller
+// then calls Hand, GiveBack or Pass.
 func (l *Ledger) Next(room func() bool) (o Offer, ok bool) {
-	for len(l.again) > 0 && l.isExhausted(l.again[0]) {
-		l.exhaust(l.again[0])
+	for len(l.redeliver) > 0 && l.isExhausted(l.redeliver[0]) {
+		l.exhaust(l.redeliver[0])
 	}
-	if len(l.again) == 0 && (l.Full() || len(l.pending) > 0 && !room()) {
+	if len(l.redeliver) == 0 && (l.Full() || (len(l.pending) > 0 && !room())) {
 		return o, false
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.again) > 0 {
-		return Offer{l.again[0].offset, l.again[0].count + 1, l.cursor.Left}, true
+	if len(l.redeliver) > 0 {
+		return Offer{Offset: l.redeliver[0].offset, Deliveries: l.redeliver[0].count + 1, Left: l.cursor.Left}, true
 	}
 	from := l.cursor.Next
 	o.Offset, o.Left, ok = l.index.Take(&l.cursor)
-	l.untold.Add(l.index.LostIn(from, l.cursor.Next))
+	l.unreportedLoss.Add(l.index.LostIn(from, l.cursor.Next))
 	if !ok {
 		l.notePassedLocked()
 	}
@@ -232,34 +238,35 @@ func (l *Ledger) GiveBack(offset uint64) bool {
 // Pass finishes the record of Next, which cannot be read. If it is lost on all replicas, the next message tells the client.
 func (l *Ledger) Pass(offset uint64, lost bool) {
 	if lost {
-		l.untold.Add(subjectindex.Loss{Start: offset, End: offset + 1, Count: 1})
+		l.unreportedLoss.Add(subjectindex.Loss{Start: offset, End: offset + 1, Count: 1})
 	}
 	if d := l.find(offset); d != nil {
 		l.finish(d)
 	} else {
-		l.done(offset)
+		l.noteFinished(offset)
 	}
 }
 
 // Redelivery reports whether the record of Next was delivered before, and why that has failed.
 func (l *Ledger) Redelivery(offset uint64) (why string, is bool) {
-	if len(l.again) == 0 || l.again[0].offset != offset {
+	if len(l.redeliver) == 0 || l.redeliver[0].offset != offset {
 		return "", false
 	}
-	return l.again[0].why, true
+	return l.redeliver[0].why, true
 }
 
-// Hand notes that the record of Next is delivered, with what Missed has returned.
+// Hand notes that the record from Next was delivered, and that its message reported the loss which Missed returned.
 func (l *Ledger) Hand(offset uint64, now time.Time) {
 	l.Delivered = jsapi.Place{Consumer: l.Delivered.Consumer + 1, Stream: max(l.Delivered.Stream, offset+1), Active: now}
-	if l.untold.Start < l.untold.End {
-		l.update.Told = l.untold.End
-		l.untold = subjectindex.Loss{}
+	if l.unreportedLoss.Start < l.unreportedLoss.End {
+		l.update.Told = l.unreportedLoss.End
+		l.unreportedLoss = subjectindex.Loss{}
 	}
 	if l.config.Ack == "none" {
-		l.floor.Consumer, l.floor.Stream = l.Delivered.Consumer, l.Delivered.Stream
-		l.done(offset)
-		l.acked(offset)
+		l.floor.Consumer = l.Delivered.Consumer
+		l.floor.Stream = l.Delivered.Stream
+		l.noteFinished(offset)
+		l.noteAcked(offset)
 		return
 	}
 	d := l.find(offset)
@@ -278,19 +285,20 @@ func (l *Ledger) add(offset, number uint64) *delivery {
 	return d
 }
 
-// extend sets until when a client has a record.
+// extend sets the time at which the record's ack is due.
 func (l *Ledger) extend(d *delivery, until time.Time) {
 	d.due = until
 	if l.due.IsZero() || until.Before(l.due) {
 		l.due = until
 	}
-	d.saved, l.changed = false, true
+	d.saved = false
+	l.changed = true
 }
 
 func (l *Ledger) unqueue(d *delivery) {
 	if d.queued {
 		d.queued = false
-		l.again = without(l.again, slices.Index(l.again, d))
+		l.redeliver = without(l.redeliver, slices.Index(l.redeliver, d))
 	}
 }
 
@@ -309,7 +317,7 @@ func (l *Ledger) drop(d *delivery) (at int) {
 	l.unqueue(d)
 	at, _ = l.search(d.offset)
 	l.pending = without(l.pending, at)
-	l.done(d.offset)
+	l.noteFinished(d.offset)
 	return at
 }
 
@@ -317,9 +325,11 @@ func (l *Ledger) drop(d *delivery) (at int) {
 func (l *Ledger) finish(d *delivery) {
 	switch at := l.drop(d); {
 	case at == 0 && l.config.Ack == "all":
-		l.floor.Consumer, l.floor.Stream = d.number, d.offset+1
+		l.floor.Consumer = d.number
+		l.floor.Stream = d.offset + 1
 	case len(l.pending) == 0:
-		l.floor.Consumer, l.floor.Stream = l.Delivered.Consumer, l.Delivered.Stream
+		l.floor.Consumer = l.Delivered.Consumer
+		l.floor.Stream = l.Delivered.Stream
 	case at == 0 && d.number <= l.floor.Consumer+1:
 		l.floor.Consumer = max(l.floor.Consumer, l.pending[0].number-1)
 		l.floor.Stream = l.pending[0].offset
@@ -357,7 +367,7 @@ func (l *Ledger) TakeBack(now time.Time) {
 		default:
 			l.fail(d, "no answer within the ack wait")
 			d.queued = true
-			l.again = append(l.again, d)
+			l.redeliver = append(l.redeliver, d)
 		}
 	}
 }
@@ -387,25 +397,25 @@ func (l *Ledger) GiveUp(offset uint64) {
 		return
 	}
 	l.drop(d)
-	if at, found := slices.BinarySearch(l.spent, offset); !found {
-		l.spent = slices.Insert(l.spent, at, offset)
-		l.retire(len(l.spent) - mostSpent)
+	if at, found := slices.BinarySearch(l.exhausted, offset); !found {
+		l.exhausted = slices.Insert(l.exhausted, at, offset)
+		l.retire(len(l.exhausted) - maxExhausted)
 	}
 }
 
-// retire moves the oldest count records of spent to older.
+// retire moves the oldest count records from exhausted to olderExhausted.
 func (l *Ledger) retire(count int) {
 	if count <= 0 {
 		return
 	}
-	if l.older.End == 0 || l.spent[0] < l.older.Start {
-		l.older.Start = l.spent[0]
+	if l.olderExhausted.End == 0 || l.exhausted[0] < l.olderExhausted.Start {
+		l.olderExhausted.Start = l.exhausted[0]
 	}
-	l.older.End = max(l.older.End, l.spent[count-1]+1)
-	l.spent = l.spent[count:]
+	l.olderExhausted.End = max(l.olderExhausted.End, l.exhausted[count-1]+1)
+	l.exhausted = l.exhausted[count:]
 }
 
-// cheapSweep is up to how many pending records Follow looks for deleted ones each time.
+// cheapSweep is the number of pending records up to which each call of Follow looks for deleted ones.
 const cheapSweep = 4096
 
 // Follow brings the ledger up to date with what the stream has deleted.
@@ -434,9 +444,9 @@ func (l *Ledger) sweepLocked() {
 	for _, d := range gone {
 		l.finish(d)
 	}
-	l.spent = slices.DeleteFunc(l.spent, x.Gone)
-	if l.older.End <= x.Floor() {
-		l.older = offsets.Range{}
+	l.exhausted = slices.DeleteFunc(l.exhausted, x.Gone)
+	if l.olderExhausted.End <= x.Floor() {
+		l.olderExhausted = offsets.Range{}
 	}
 }
 
@@ -456,13 +466,14 @@ func (l *Ledger) Purged(filter string) {
 		}
 	}
 	l.sweepLocked()
-	l.untold.Add(x.LostIn(l.cursor.Next, to))
+	l.unreportedLoss.Add(x.LostIn(l.cursor.Next, to))
 	l.cursor.Next = max(l.cursor.Next, to)
 	l.Delivered.Stream = max(l.Delivered.Stream, to)
 	l.changed = true
 	if len(l.pending) == 0 {
-		l.floor.Consumer, l.floor.Stream = l.Delivered.Consumer, l.Delivered.Stream
-		l.retire(len(l.spent))
+		l.floor.Consumer = l.Delivered.Consumer
+		l.floor.Stream = l.Delivered.Stream
+		l.retire(len(l.exhausted))
 	} else if l.floor.Stream < to {
 		l.floor.Consumer = max(l.floor.Consumer, l.pending[0].number-1)
 		l.floor.Stream = to
@@ -474,7 +485,7 @@ func (l *Ledger) Missed() (lost subjectindex.Loss, some bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.takeMissedLocked()
-	return l.untold, l.untold.Start < l.untold.End
+	return l.unreportedLoss, l.unreportedLoss.Start < l.unreportedLoss.End
 }
 
 // Describe sets the positions and the counts.
@@ -490,7 +501,7 @@ func (l *Ledger) Describe(info *jsapi.ConsumerInfo) {
 	info.Floor.Stream = min(l.floor.Stream, max(l.from, l.openFromLocked(0)))
 	info.AckPending = len(l.pending)
 	if l.config.MaxDeliver != 1 {
-		info.Redelivered = len(l.spent)
+		info.Redelivered = len(l.exhausted)
 	}
 	for _, d := range l.pending {
 		if d.count > 1 {
@@ -499,7 +510,8 @@ func (l *Ledger) Describe(info *jsapi.ConsumerInfo) {
 	}
 }
 
-// Floor returns the offset at which a reset without a sequence goes on: the ack floor, or after records that were given up since.
+// Floor returns the offset at which a reset without a sequence continues: the ack floor, or after records
+// that were given up since.
 func (l *Ledger) Floor() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -529,7 +541,8 @@ func (l *Ledger) OldestFailure() (f consumers.Failure) {
 func (l *Ledger) Size() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	size := DeliveryBytes*len(l.pending) + 8*(len(l.update.Finished)+len(l.update.Acked)+len(l.spent)+len(l.cursor.Only))
+	offsetCount := len(l.update.Finished) + len(l.update.Acked) + len(l.exhausted) + len(l.cursor.Only)
+	size := DeliveryBytes*len(l.pending) + 8*offsetCount
 	if l.cursor.Want != nil {
 		size += len(l.cursor.Want.Known)
 	}

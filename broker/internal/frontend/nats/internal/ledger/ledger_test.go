@@ -141,7 +141,7 @@ func TestRestartsChangeNothing(t *testing.T) {
 						w.Acknowledge(&a, w.now)
 					}
 				})
-			case n == 15 && len(steady.again) == 0: // the order of records that are due at different times is not stored
+			case n == 15 && len(steady.redeliver) == 0: // the order of records that are due at different times is not stored
 				both(func(w *world) { w.now = w.now.Add(4 * time.Second) })
 			case n == 16:
 				offset := r.Uint64N(steady.x.Next)
@@ -227,9 +227,9 @@ func TestPace(t *testing.T) {
 	}
 }
 
-// The mark has every record that was given up, also beyond mostSpent and after a restart.
+// The mark has every record that was given up, also beyond maxExhausted and after a restart.
 func TestMarkHasAllGivenUp(t *testing.T) {
-	const count = mostSpent + 5
+	const count = maxExhausted + 5
 	w := newWorld(t, jsapi.ConsumerConfig{Ack: "explicit", AckWait: time.Second, MaxDeliver: 1}, slices.Repeat([]string{"a"}, count+1)...)
 	for range count {
 		o, _ := w.Next(func() bool { return true })
@@ -238,7 +238,7 @@ func TestMarkHasAllGivenUp(t *testing.T) {
 	w.TakeBack(w.now.Add(time.Minute))
 	w.save()
 	w.restart()
-	if m, _ := external.DecodeMark(w.save().Mark); !slices.Equal(m.GivenUp(), offsets.Set{{End: count}}) || len(m.Spent) != mostSpent {
+	if m, _ := external.DecodeMark(w.save().Mark); !slices.Equal(m.GivenUp(), offsets.Set{{End: count}}) || len(m.Spent) != maxExhausted {
 		t.Errorf("the mark has %v, and lists %d records", m.GivenUp(), len(m.Spent))
 	}
 }

@@ -12,16 +12,17 @@ type Pace struct {
 	// Replayed is the offset below which records come at their original pace, if the consumer asks for that.
 	Replayed uint64
 
-	stored, sent time.Time // of the last record
-	paid         time.Time // the rate limit has allowed all bytes so far at this time
+	stored time.Time // when the last delivered record was stored
+	sent   time.Time // when it was delivered
+	paid   time.Time // when the rate limit will have allowed all bytes that were delivered so far
 }
 
-// Earliest returns when a record may be delivered, which was stored at a time and has so many bytes.
+// Earliest returns the earliest time at which a record may be delivered, given when it was stored and its size.
 func (p *Pace) Earliest(c *jsapi.ConsumerConfig, offset uint64, stored time.Time, bytes int) (at time.Time) {
 	if c.Replay == "original" && offset < p.Replayed && !p.sent.IsZero() {
 		at = p.sent.Add(stored.Sub(p.stored))
 	}
-	if c.Rate > 0 && !p.paid.IsZero() { // it may be ahead by the largest message
+	if c.Rate > 0 && !p.paid.IsZero() { // the consumer may exceed its rate by a burst of the maximum payload
 		if allowed := p.paid.Add(-timeFor(c, max(protocol.MaxPayload-bytes, 0))); allowed.After(at) {
 			at = allowed
 		}
@@ -29,9 +30,10 @@ func (p *Pace) Earliest(c *jsapi.ConsumerConfig, offset uint64, stored time.Time
 	return at
 }
 
-// Sent notes that such a record is delivered.
+// Sent notes the delivery of a record.
 func (p *Pace) Sent(c *jsapi.ConsumerConfig, stored time.Time, bytes int, now time.Time) {
-	p.stored, p.sent = stored, now
+	p.stored = stored
+	p.sent = now
 	if c.Rate > 0 {
 		if p.paid.Before(now) {
 			p.paid = now
@@ -43,6 +45,7 @@ func (p *Pace) Sent(c *jsapi.ConsumerConfig, stored time.Time, bytes int, now ti
 // Forgive forgets the bytes that were delivered under another rate limit.
 func (p *Pace) Forgive() { p.paid = time.Time{} }
 
+// timeFor returns how long the bytes take at the consumer's rate limit, which is in bits a second.
 func timeFor(c *jsapi.ConsumerConfig, bytes int) time.Duration {
 	return time.Duration(uint64(bytes) * 8 * uint64(time.Second) / c.Rate)
 }

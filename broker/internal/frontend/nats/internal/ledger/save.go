@@ -10,7 +10,7 @@ import (
 	"github.com/tidewire/tidewire/internal/consumers"
 )
 
-// Update is what the cluster does not know yet.
+// Update has the changes of a ledger that the cluster has not stored yet.
 type Update struct {
 	external.Progress
 	Finished []uint64 // records that Done has for the first time, without those that the filters leave out
@@ -19,58 +19,64 @@ type Update struct {
 
 // unsaved is what a ledger needs to make the next Update.
 type unsaved struct {
-	saves   bool // the cluster remembers the consumer
+	saves   bool // the consumer's state is stored in the cluster, not only in memory
 	update  Update
 	from    uint64 // all records below it are finished or lost
 	through uint64 // earlier updates have all finished records below this offset, except for update.Finished
-	changed bool
-	urgent  bool
+	changed bool   // there is something to store
+	urgent  bool   // a NAK with a delay is not stored yet
 }
 
-func (l *Ledger) done(offset uint64) {
+func (l *Ledger) noteFinished(offset uint64) {
 	l.changed = true
 	if l.saves {
 		l.update.Finished = append(l.update.Finished, offset)
 	}
 }
 
-func (l *Ledger) acked(offset uint64) {
-	l.unspend(offset)
+func (l *Ledger) noteAcked(offset uint64) {
+	l.clearExhausted(offset)
 	l.changed = true
 	if l.saves {
 		l.update.Acked = append(l.update.Acked, offset)
 	}
 }
 
-// BeginSaving has Take return all that the cluster does not know of a consumer that it has just made at From.
+// BeginSaving is called when the cluster has just created the stored consumer, at the offset From.
+// From then on, Take returns the changes.
 func (l *Ledger) BeginSaving() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.saves, l.changed = true, l.Delivered.Consumer > 0 || len(l.cursor.Only) > 0
+	l.saves = true
+	l.changed = l.Delivered.Consumer > 0 || len(l.cursor.Only) > 0
 }
 
-// Unsaved reports whether Take has something, and whether that should be stored at once. That is so for a delay, and with eager for acks.
+// Unsaved reports whether there are changes for Take, and whether they should be stored at once. A NAK with a delay is
+// always urgent. Acks are urgent if eager is set.
 func (l *Ledger) Unsaved(eager bool) (some, urgent bool) {
-	return l.saves && l.changed, l.saves && (l.urgent || eager && len(l.update.Acked) > 0)
+	some = l.saves && l.changed
+	urgent = l.saves && (l.urgent || (eager && len(l.update.Acked) > 0))
+	return some, urgent
 }
 
-// Saves reports whether the cluster remembers the consumer.
+// Saves reports whether the consumer's state is stored in the cluster, not only in memory.
 func (l *Ledger) Saves() bool { return l.saves }
 
 // From returns the offset below which all records are finished.
 func (l *Ledger) From() uint64 { return l.from }
 
+// takeMissedLocked moves the losses that the cursor has noticed to the next update, and to the next message.
 func (l *Ledger) takeMissedLocked() {
 	if missed := l.cursor.Missed; missed.Count > 0 {
 		l.cursor.Missed = subjectindex.Loss{}
 		l.changed = true
-		l.untold.Add(missed)
+		l.unreportedLoss.Add(missed)
 		l.update.Lost.Add(missed)
 	}
 }
 
-// followRetentionLocked keeps the stored position at the start of the stream or above. Otherwise records that the filters have left out would count
-// as lost after a restart.
+// followRetentionLocked keeps the stored position at the start of the stream or above. Otherwise records that the
+// filters have left out would count as lost after a restart.
 func (l *Ledger) followRetentionLocked() {
 	l.takeMissedLocked()
 	if x := l.index; x.Deleted > l.from {
@@ -89,13 +95,14 @@ const passedBytes = 1 << 20
 func (l *Ledger) notePassedLocked() {
 	x := l.index
 	next := l.cursor.Next
-	if passed := x.Skipped.Records(max(l.from, l.through), next); x.Seen > 0 && passed*(x.Bytes/x.Seen) > passedBytes*uint64(len(x.Cursors)) {
-		l.changed = l.changed || l.untold.Start >= l.untold.End // the next leader has to find a loss again
+	passed := x.Skipped.Records(max(l.from, l.through), next)
+	if x.Seen > 0 && passed*(x.Bytes/x.Seen) > passedBytes*uint64(len(x.Cursors)) {
+		l.changed = l.changed || l.unreportedLoss.Start >= l.unreportedLoss.End // the next leader has to find a loss again
 	}
 }
 
-// openFromLocked returns the first record from an offset on that is pending or that the cursor has put aside. If there is none, it returns where
-// the cursor is.
+// openFromLocked returns the first record from an offset on that is pending or that the cursor has put aside. If there
+// is none, it returns where the cursor is.
 func (l *Ledger) openFromLocked(offset uint64) uint64 {
 	open := l.cursor.Next
 	if at, _ := l.search(offset); at < len(l.pending) {
@@ -148,10 +155,18 @@ func (l *Ledger) Take() *Update {
 		if !d.saved {
 			d.saved = true
 			due := d.due.Add(time.Millisecond - 1).UnixMilli() // never too early
-			u.Failures = append(u.Failures, consumers.Failure{Offset: d.offset, Count: 1, Deliveries: uint32(d.count), Due: max(due, 0), Reason: d.why, Number: d.number})
+			u.Failures = append(u.Failures, consumers.Failure{
+				Offset:     d.offset,
+				Count:      1,
+				Deliveries: uint32(d.count),
+				Due:        max(due, 0),
+				Reason:     d.why,
+				Number:     d.number,
+			})
 		}
 	}
-	u.Mark = external.Mark{Positions: [5]uint64{l.Delivered.Consumer, l.Delivered.Stream, l.floor.Consumer, l.floor.Stream, l.from}, Older: l.older, Spent: l.spent}.Encode()
+	positions := [5]uint64{l.Delivered.Consumer, l.Delivered.Stream, l.floor.Consumer, l.floor.Stream, l.from}
+	u.Mark = external.Mark{Positions: positions, Older: l.olderExhausted, Spent: l.exhausted}.Encode()
 	l.unsaved = unsaved{saves: l.saves, from: l.from, through: l.cursor.Next}
 	return &u
 }
@@ -177,7 +192,7 @@ func Needs(k *external.Kept) uint64 {
 	return k.From
 }
 
-// RestoreLocked has the consumer go on where the cluster says.
+// RestoreLocked sets the ledger to the state k that the cluster has stored.
 func (l *Ledger) RestoreLocked(x *subjectindex.Index, k *external.Kept) {
 	c := &l.cursor
 	l.index = x
@@ -200,21 +215,22 @@ func (l *Ledger) RestoreLocked(x *subjectindex.Index, k *external.Kept) {
 			d.failed = d.count
 		}
 		l.extend(d, time.UnixMilli(f.Due))
-		d.saved, l.changed = true, false
+		d.saved = true
+		l.changed = false
 	}
 	open = slices.DeleteFunc(open, func(offset uint64) bool { return l.find(offset) != nil })
-	l.untold = subjectindex.Loss{Start: k.Untold.Start, End: k.Untold.End}
+	l.unreportedLoss = subjectindex.Loss{Start: k.Untold.Start, End: k.Untold.End}
 	c.Next = max(to, x.First)
 	c.Missed = x.MissedSince(open, to)
 	if x.Unread(to) > 0 {
 		c.Next = max(to, x.Deleted)
 	}
 	for _, r := range k.Left {
-		l.untold.Add(x.LostIn(r.Start, r.End))
+		l.unreportedLoss.Add(x.LostIn(r.Start, r.End))
 	}
-	l.untold.Add(x.LostIn(k.To, to))
+	l.unreportedLoss.Add(x.LostIn(k.To, to))
 	for _, offset := range open {
-		l.untold.Add(x.LostIn(offset, offset+1))
+		l.unreportedLoss.Add(x.LostIn(offset, offset+1))
 		if l.wantsLocked(offset) {
 			c.Only = append(c.Only, offset)
 		}
@@ -227,8 +243,8 @@ func (l *Ledger) RestoreLocked(x *subjectindex.Index, k *external.Kept) {
 	case marked:
 		l.Delivered = jsapi.Place{Consumer: at[0], Stream: at[1]}
 		l.floor = jsapi.Place{Consumer: at[2], Stream: at[3]}
-		l.older = m.Older
-		l.spent = m.Spent
+		l.olderExhausted = m.Older
+		l.exhausted = m.Spent
 	case k.Note == "": // its settings are in the catalog, and it has no counts
 		l.Delivered = jsapi.Place{Consumer: x.Count(0, c.Want) - c.Left, Stream: to}
 		l.floor.Consumer = l.Delivered.Consumer

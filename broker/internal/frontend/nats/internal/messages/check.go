@@ -6,7 +6,9 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
 )
 
-// Check returns the end of the log, and a *jsapi.Error if an expectation does not hold there.
+// Check compares the Nats-Expected-* headers of a publish with the stream. It returns the end of the log at which it has
+// compared, and a *jsapi.Error if an expectation does not hold there. mayRead decides whether the error may reveal the ID
+// of the last message.
 func (s Stream) Check(e jsapi.Expectations, mayRead func(subject string) bool) (end uint64, err error) {
 	last, end, err := s.LastOf(e.Subject, e.SubjectLast != nil)
 	switch {
@@ -19,7 +21,7 @@ func (s Stream) Check(e jsapi.Expectations, mayRead func(subject string) bool) (
 	case e.LastID == nil:
 		return end, nil
 	}
-	id, subject := "", ""
+	var id, subject string // of the last message
 	if end > 0 {
 		_, err = s.lookAt(end-1, func(r *streamrules.Record) {
 			subject = string(r.Subject)

@@ -74,8 +74,9 @@ func (s Stream) locate(r *jsapi.GetRequest) (offset uint64, exists bool, err err
 	return offset, exists, cmp.Or(err, jsapi.AmongLost(lost))
 }
 
-// LastOf returns the sequence of the last message with a subject or filter that clients can see, and the end of the log. It is 0 if there is none,
-// or if the last one is a deletion. With needed, it is an error if a later one may be lost. Without it, only the end is valid.
+// LastOf returns the sequence of the last visible message that matches a subject or filter, and the end of the log.
+// last is 0 if there is no such message, or if it is a tombstone. It is an error if a later message may be lost.
+// If needed is false, LastOf finds only the end.
 func (s Stream) LastOf(subject string, needed bool) (last, end uint64, err error) {
 	if !needed {
 		err = s.Held.LookFrom(streamrules.End, func(x *subjectindex.Index) { end = x.Next })
@@ -105,17 +106,20 @@ func (s Stream) LastOf(subject string, needed bool) (last, end uint64, err error
 	return last, end, err
 }
 
-// offsetAt returns the first record that may have come at a time or later. Records have whole milliseconds, so it can be an earlier one of that
-// millisecond, unless the node remembers when it was committed.
+// offsetAt returns the first record that may have arrived at t or later. Record times have whole milliseconds. So the
+// result can be an earlier record of the same millisecond, unless the node remembers when the records were committed.
 func (s Stream) offsetAt(t time.Time) (uint64, error) {
 	offset, err := s.Log.OffsetAt(t.UnixMilli())
 	if err != nil {
 		return offset, err
 	}
-	if t.UnixNano()%int64(time.Millisecond) == 1 { // programs ask so for what follows a record of that millisecond, which is at least its first one
+	// Clients add one nanosecond to a record's time to ask for the records after it. So skip the
+	// millisecond's first record.
+	if t.UnixNano()%int64(time.Millisecond) == 1 {
 		offset++
 	}
-	later, err := s.Log.OffsetAt(t.UnixMilli() + 1) // this node's clock may differ from the one that gave the records their times
+	// This node's clock may differ from the one that gave the records their times.
+	later, err := s.Log.OffsetAt(t.UnixMilli() + 1)
 	return min(max(offset, s.Log.CommittedBefore(t)), later), err
 }
 

@@ -12,10 +12,10 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica/streamrules"
 )
 
-// getTime is how long a request for a large message waits for memory.
-const getTime = time.Minute
+// memoryTimeout is how long a request for a large message waits for memory.
+const memoryTimeout = time.Minute
 
-// lookAt is Log.At for a caller that keeps no bytes of the record.
+// lookAt calls visit with the record at an offset, however large it is. visit must not keep the record's bytes.
 func (s Stream) lookAt(offset uint64, visit func(*streamrules.Record)) (found bool, err error) {
 	err = s.Large.Look(func(entry int) (err error) {
 		found, err = s.Log.AtWithin(offset, memory.Allowing(entry), visit)
@@ -26,7 +26,9 @@ func (s Stream) lookAt(offset uint64, visit func(*streamrules.Record)) (found bo
 
 // copyAt returns the message at an offset; nil if there is none, or if want refuses its record. It waits for the memory
 // of a large record.
-func (s Stream) copyAt(ctx context.Context, offset uint64, want func(*streamrules.Record) bool) (m *Message, found bool, err error) {
+func (s Stream) copyAt(
+	ctx context.Context, offset uint64, want func(*streamrules.Record) bool,
+) (m *Message, found bool, err error) {
 	read := func(h *large.Hold) (err error) {
 		found, err = s.Log.AtWithin(offset, memory.Allowing(h.Entry()), func(r *streamrules.Record) {
 			if want(r) {
@@ -38,23 +40,24 @@ func (s Stream) copyAt(ctx context.Context, offset uint64, want func(*streamrule
 	if err := read(nil); memory.Needs(err) == 0 { // an ordinary record needs no timer
 		return m, found, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, getTime)
+	ctx, cancel := context.WithTimeout(ctx, memoryTimeout)
 	defer cancel()
 	h, err := s.Large.Read(ctx, read)
-	return m.holding(h), found, err
+	return m.withHold(h), found, err
 }
 
-// Poll returns the message at an offset, or nil. Error: large.ErrWaits, besides those of Log.At.
+// Poll returns the message at an offset, or nil. It does not block: if a large record has to wait for memory, it returns
+// large.ErrWaits. Its other errors are those of Log.AtWithin.
 func Poll(log Log, turn *large.Turn, offset uint64) (m *Message, err error) {
 	h, err := turn.Read(func(h *large.Hold) error {
 		_, err := log.AtWithin(offset, memory.Allowing(h.Entry()), func(r *streamrules.Record) { m = CopyOf(r) })
 		return err
 	})
-	return m.holding(h), err
+	return m.withHold(h), err
 }
 
-// holding passes the memory of a read to its result, which may be nil.
-func (m *Message) holding(h *large.Hold) *Message {
+// withHold passes the memory of a read to its result, which may be nil.
+func (m *Message) withHold(h *large.Hold) *Message {
 	if m == nil {
 		h.Release()
 		return nil
@@ -64,7 +67,8 @@ func (m *Message) holding(h *large.Hold) *Message {
 	return m
 }
 
-// LargeAnswer returns the JSON of Answer, without the copies that package json would make. It replaces Data in Hold.
+// LargeAnswer returns the JSON of Answer, without the copies that package json would make of a large value.
+// Afterwards m.Data is nil, and m.Hold counts the JSON instead.
 func (m *Message) LargeAnswer(kind string) ([]byte, error) {
 	data := m.Data
 	m.Data = nil
@@ -72,9 +76,13 @@ func (m *Message) LargeAnswer(kind string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	// Replace the closing braces with the data field, and close again.
 	const field, end = `,"data":"`, `"}}`
-	b = slices.Grow(b[:len(b)-len("}}")], len(field)+base64.StdEncoding.EncodedLen(len(data))+len(end))
-	b = append(base64.StdEncoding.AppendEncode(append(b, field...), data), end...)
+	b = b[:len(b)-len("}}")]
+	b = slices.Grow(b, len(field)+base64.StdEncoding.EncodedLen(len(data))+len(end))
+	b = append(b, field...)
+	b = base64.StdEncoding.AppendEncode(b, data)
+	b = append(b, end...)
 	m.Hold.Resize(len(b))
 	return b, nil
 }

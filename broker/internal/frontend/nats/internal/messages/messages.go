@@ -16,18 +16,18 @@ import (
 // Stream is a stream as NATS clients see it. Its methods are safe for concurrent use, and may read the disk.
 type Stream struct {
 	Log   Log
-	Held  *streamrules.Stream
+	Held  *streamrules.Stream // the stream's subject index, which says which records are visible
 	Large *large.Pool
 }
 
 // Log is this node's replica of the stream's partition.
 type Log interface {
 	streamrules.Log
-	// AtWithin is At with a limit like storage.Reader.Largest.
+	// AtWithin calls visit with the record at an offset. largest limits the entry that it loads, as in storage.Reader.
 	AtWithin(offset uint64, largest int, visit func(*streamrules.Record)) (found bool, err error)
 	// Confirm waits until this replica has all records that were acknowledged before the call.
 	Confirm(ctx context.Context) error
-	// CommittedBefore is replica.Commits.Before.
+	// CommittedBefore returns an offset below which all records were committed before t: see replica.Commits.Before.
 	CommittedBefore(t time.Time) uint64
 }
 
@@ -44,7 +44,14 @@ type Message struct {
 
 // CopyOf returns the message of a record.
 func CopyOf(r *streamrules.Record) *Message {
-	return &Message{bytes.Clone(r.Subject), protocol.RecordHead(r.Record), bytes.Clone(r.Value), r.Offset, TimeOf(r.Stored), r.TTL(), nil}
+	return &Message{
+		Subject: bytes.Clone(r.Subject),
+		Head:    protocol.RecordHead(r.Record),
+		Data:    bytes.Clone(r.Value),
+		Offset:  r.Offset,
+		Time:    TimeOf(r.Stored),
+		TTL:     r.TTL(),
+	}
 }
 
 // Answer returns the answer to STREAM.MSG.GET.
@@ -58,10 +65,11 @@ func (m *Message) Answer() any {
 	}
 	return struct {
 		Message message `json:"message"`
-	}{message{string(m.Subject), Sequence(m.Offset), m.Head, m.Data, m.Time}}
+	}{message{Subject: string(m.Subject), Seq: Sequence(m.Offset), Head: m.Head, Data: m.Data, Time: m.Time}}
 }
 
-// DirectHead returns the headers with which a direct get sends the message, or nil if the client wants none. lines are further ones.
+// DirectHead returns the headers with which a direct get sends the message, followed by the extra header lines.
+// It returns nil if the client wants none.
 func (m *Message) DirectHead(stream string, none bool, lines ...string) []byte {
 	if none {
 		return nil
@@ -70,7 +78,8 @@ func (m *Message) DirectHead(stream string, none bool, lines ...string) []byte {
 	if head == nil {
 		head = []byte(protocol.HeadLine + "\r\n\r\n")
 	}
-	head = fmt.Appendf(head[:len(head)-2], "Nats-Stream: %s\r\nNats-Subject: %s\r\nNats-Sequence: %d\r\nNats-Time-Stamp: %s\r\n",
+	head = fmt.Appendf(head[:len(head)-2],
+		"Nats-Stream: %s\r\nNats-Subject: %s\r\nNats-Sequence: %d\r\nNats-Time-Stamp: %s\r\n",
 		stream, m.Subject, Sequence(m.Offset), m.Time.Format(time.RFC3339Nano))
 	for _, line := range lines {
 		head = append(append(head, line...), "\r\n"...)

@@ -13,12 +13,12 @@ import (
 type Eraser interface {
 	// Erase deletes the records below an offset whose subject matches the filter. An empty filter matches all.
 	Erase(stream uint64, filter string, below uint64) error
-	// Remove takes records from all readers. filter has the subjects that the client has named, if any. details are for
-	// the audit log. With erase, the records also leave the disks without delay.
+	// Remove hides single records from all readers. filter has the subjects that the client has named, if any.
+	// details is for the audit log. With erase, the records are also erased from the disks without delay.
 	Remove(stream uint64, filter, details string, records offsets.Set, erase bool) error
 }
 
-// Purge deletes messages, and returns how many there were.
+// Purge serves STREAM.PURGE: it deletes the messages that the request selects, and returns how many there were.
 func (s Stream) Purge(by Eraser, r *jsapi.PurgeRequest) (purged uint64, err error) {
 	var below uint64
 	var matching []uint64
@@ -41,11 +41,15 @@ func (s Stream) Purge(by Eraser, r *jsapi.PurgeRequest) (purged uint64, err erro
 			matching = matching[:purged]
 		}
 	})
-	switch { // also if purged is 0: the disks may have records that NATS clients do not see
+	// The purge also runs if purged is 0, because the disks may have records that NATS clients do not see.
+	switch {
 	case err != nil:
 	case r.Filter != "" && s.Held.Stores():
 		err = s.Held.Remove(offsets.Of(matching...), func(all offsets.Set) error {
-			return by.Remove(s.Log.Stream().ID, r.Filter, fmt.Sprintf("subject %q, %d records below offset %d", r.Filter, purged, below), all, true)
+			const erase = true
+			id := s.Log.Stream().ID
+			details := fmt.Sprintf("subject %q, %d records below offset %d", r.Filter, purged, below)
+			return by.Remove(id, r.Filter, details, all, erase)
 		})
 	default:
 		err = by.Erase(s.Log.Stream().ID, r.Filter, below)
@@ -74,7 +78,8 @@ func (s Stream) Delete(by Eraser, r *jsapi.DeleteRequest) error {
 		return err
 	}
 	if !s.Held.Removable() {
-		return jsapi.Refuse(500, 10057, "Tidewire's own clients keep the newest values of keys in this stream, and an older one could come back: purge the subject instead")
+		return jsapi.Refuse(500, 10057,
+			"Tidewire's own clients keep the newest values of keys in this stream, and an older one could come back: purge the subject instead")
 	}
 	return s.Held.Delete(r.Seq-1, func(all offsets.Set) error {
 		return by.Remove(s.Log.Stream().ID, "", fmt.Sprintf("offset %d", r.Seq-1), all, !r.NoErase)

@@ -16,8 +16,8 @@ import (
 
 // The limits of a direct get of several messages. They are those of nats-server.
 const (
-	mostBytes    = 64 << 20
-	mostSubjects = 1024
+	maxBytes    = 64 << 20
+	maxSubjects = 1024
 )
 
 // Getter is the client of a direct get.
@@ -37,11 +37,12 @@ type answer struct {
 }
 
 func (a *answer) full() bool {
-	most := mostBytes
+	most := maxBytes
 	if a.request.MaxBytes > 0 {
 		most = min(most, a.request.MaxBytes)
 	}
-	return a.request.Batch > 0 && a.sent >= a.request.Batch || a.bytes >= most
+	batchFull := a.request.Batch > 0 && a.sent >= a.request.Batch
+	return batchFull || a.bytes >= most
 }
 
 func (a *answer) send(m *Message) error {
@@ -58,10 +59,11 @@ func (a *answer) send(m *Message) error {
 }
 
 func (a *answer) progress() []string {
-	return []string{"Nats-Num-Pending: " + strconv.FormatUint(a.pending, 10), "Nats-Last-Sequence: " + strconv.FormatUint(a.last, 10)}
+	return []string{"Nats-Num-Pending: " + strconv.FormatUint(a.pending, 10),
+		"Nats-Last-Sequence: " + strconv.FormatUint(a.last, 10)}
 }
 
-// end sends the last status: none if there was no message.
+// end sends the final status: "204 EOB" with the extra header lines, or the status none if no message was sent.
 func (a *answer) end(none string, lines ...string) {
 	if a.sent == 0 {
 		a.Send(protocol.Status(none), nil, nil)
@@ -74,7 +76,7 @@ func (a *answer) end(none string, lines ...string) {
 func (s Stream) Several(ctx context.Context, r *jsapi.DirectRequest, to Getter) (err error) {
 	a := &answer{Getter: to, request: r}
 	from := max(r.Seq, 1) - 1
-	if len(r.LastOf) > mostSubjects {
+	if len(r.LastOf) > maxSubjects {
 		a.end("413 Too Many Results")
 		return nil
 	}
@@ -135,12 +137,13 @@ func (s Stream) sendLast(ctx context.Context, a *answer, from uint64) error {
 	if err != nil {
 		return err
 	}
-	if len(all) > mostSubjects {
+	if len(all) > maxSubjects {
 		a.end("413 Too Many Results")
 		return nil
 	}
 	all = slices.DeleteFunc(all, func(offset uint64) bool { return offset < from })
-	for a.pending = uint64(len(all)); len(all) > 0 && !a.full(); all = all[1:] {
+	a.pending = uint64(len(all))
+	for ; len(all) > 0 && !a.full(); all = all[1:] {
 		// The log still has a message that a newer one has just replaced.
 		m, found, err := s.copyAt(ctx, all[0], func(*streamrules.Record) bool { return true })
 		if err == nil && !found { // leaving it out would say that its subject has no message
@@ -172,15 +175,15 @@ func (s Stream) lastOfEach(r *jsapi.DirectRequest) (all []uint64, end uint64, er
 	var lost subjectindex.Loss
 	err = s.Held.Look(func(x *subjectindex.Index) {
 		end = cmp.Or(end, x.Next)
-		later := false
+		later := false // a subject has a message at or after end, so its last one before end has to be searched
 		x.Each(want, func(one *subjectindex.Subject) {
 			if one.Last >= end {
 				later = true
-			} else if len(last) <= mostSubjects {
+			} else if len(last) <= maxSubjects {
 				last[one.Name] = one.Last
 			}
 		})
-		for at := uint64(0); later && len(last) <= mostSubjects; at++ {
+		for at := uint64(0); later && len(last) <= maxSubjects; at++ {
 			var found bool
 			at, found = x.Find(at, want)
 			if !found || at >= end {

@@ -6,10 +6,11 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica/subjectindex"
 )
 
-// mostDeleted is how many sequences of deleted messages an answer lists at most. They take less than a message may have.
-const mostDeleted = 40_000
+// maxDeleted is how many sequences of deleted messages an answer lists at most. That many fit into one message.
+const maxDeleted = 40_000
 
-// State describes the stream, without its consumers. With a filter it lists its subjects, too.
+// State returns the "state" of STREAM.INFO, without the number of consumers. If the request has a filter, it also counts
+// the messages of each matching subject. A request without options gets an estimate if the stream offers one.
 func (s Stream) State(r *jsapi.InfoRequest) (out jsapi.StreamState, err error) {
 	filter := r.Filter
 	estimate, err := s.Held.Estimate()
@@ -17,13 +18,14 @@ func (s Stream) State(r *jsapi.InfoRequest) (out jsapi.StreamState, err error) {
 		return out, err
 	}
 	var first, newest, end uint64
-	inStore := false // an estimate does not wait for a download
+	inStore := false // the first record is in object storage, and an estimate does not wait for its download
 	if estimate != nil && *r == (jsapi.InfoRequest{}) {
 		first = estimate.First
 		newest = estimate.End - 1
 		end = estimate.End
 		inStore = estimate.InStore
-		out.Messages, out.Bytes = estimate.Records, estimate.Bytes
+		out.Messages = estimate.Records
+		out.Bytes = estimate.Bytes
 	} else {
 		err := s.Held.Look(func(x *subjectindex.Index) {
 			out.Messages = x.Seen
@@ -33,7 +35,7 @@ func (s Stream) State(r *jsapi.InfoRequest) (out jsapi.StreamState, err error) {
 			out.Subjects = len(x.ByName)
 			newest = x.Skipped.Back(end, 1)
 			out.NumDeleted = max(int(x.Skipped.Records(first, end))-int(x.Seen), 0)
-			if r.Deleted && out.NumDeleted <= mostDeleted {
+			if r.Deleted && out.NumDeleted <= maxDeleted {
 				for offset := range x.Gaps {
 					out.Deleted = append(out.Deleted, Sequence(offset))
 				}
@@ -48,8 +50,10 @@ func (s Stream) State(r *jsapi.InfoRequest) (out jsapi.StreamState, err error) {
 			return out, err
 		}
 	}
-	if r.Deleted && out.NumDeleted > mostDeleted {
-		return out, jsapi.Refuse(400, 10003, "the stream has %d deleted messages, and an answer lists at most %d: leave out deleted_details", out.NumDeleted, mostDeleted)
+	if r.Deleted && out.NumDeleted > maxDeleted {
+		return out, jsapi.Refuse(400, 10003,
+			"the stream has %d deleted messages, and an answer lists at most %d: leave out deleted_details",
+			out.NumDeleted, maxDeleted)
 	}
 	out.LastSeq = end
 	if end == 0 {

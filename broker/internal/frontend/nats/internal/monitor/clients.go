@@ -27,7 +27,7 @@ func NewCounts() *Counts { return &Counts{start: time.Now(), clients: make(map[*
 type Client struct {
 	id    uint64
 	start time.Time
-	holds func() (subscriptions int, unsent int64)
+	usage func() (subscriptions int, unsent int64)
 	slow  atomic.Bool
 
 	in  counter
@@ -42,9 +42,10 @@ func (c *counter) add(bytes int) {
 	c.bytes.Add(uint64(bytes))
 }
 
-// Add begins to count a connection. holds returns its subscriptions, and the bytes that wait for it. The caller calls Remove.
-func (all *Counts) Add(id uint64, holds func() (subscriptions int, unsent int64)) *Client {
-	c := &Client{id: id, start: time.Now(), holds: holds}
+// Add begins to count a connection. usage returns its number of subscriptions, and its unsent bytes.
+// The caller calls Remove when the connection ends.
+func (all *Counts) Add(id uint64, usage func() (subscriptions int, unsent int64)) *Client {
+	c := &Client{id: id, start: time.Now(), usage: usage}
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	all.clients[c] = struct{}{}
@@ -70,7 +71,7 @@ func (c *Client) TooSlow() {
 	}
 }
 
-// Sent counts a message from the client, with so many bytes of headers and data.
+// Sent counts a message from the client. bytes is the size of its headers and data.
 func (c *Client) Sent(bytes int) {
 	if c != nil {
 		c.in.add(bytes)
@@ -92,11 +93,19 @@ type traffic struct {
 }
 
 func (c *Client) traffic() traffic {
-	return traffic{c.in.messages.Load(), c.out.messages.Load(), c.in.bytes.Load(), c.out.bytes.Load()}
+	return traffic{
+		InMessages:  c.in.messages.Load(),
+		OutMessages: c.out.messages.Load(),
+		InBytes:     c.in.bytes.Load(),
+		OutBytes:    c.out.bytes.Load(),
+	}
 }
 
 func (t *traffic) add(more traffic) {
-	*t = traffic{t.InMessages + more.InMessages, t.OutMessages + more.OutMessages, t.InBytes + more.InBytes, t.OutBytes + more.OutBytes}
+	t.InMessages += more.InMessages
+	t.OutMessages += more.OutMessages
+	t.InBytes += more.InBytes
+	t.OutBytes += more.OutBytes
 }
 
 // connection is a client in /connz.
@@ -126,12 +135,18 @@ func (all *Counts) measure() ([]connection, totals) {
 	sum := totals{Connections: len(all.clients), Accepted: all.accepted, Slow: all.slow, traffic: all.gone}
 	each := make([]connection, 0, len(all.clients))
 	for c := range all.clients { // under the lock, so that a total never falls
-		each = append(each, connection{ID: c.id, Start: c.start.UTC(), Uptime: uptime(c.start), traffic: c.traffic(), client: c})
+		each = append(each, connection{
+			ID:      c.id,
+			Start:   c.start.UTC(),
+			Uptime:  uptime(c.start),
+			traffic: c.traffic(),
+			client:  c,
+		})
 	}
 	all.mu.Unlock()
 	for i := range each {
 		c := &each[i]
-		c.Subscriptions, c.Unsent = c.client.holds()
+		c.Subscriptions, c.Unsent = c.client.usage()
 		sum.Subscriptions += c.Subscriptions
 		sum.add(c.traffic)
 	}

@@ -22,7 +22,8 @@ import (
 // account is what nats-server calls the only account of a server that has configured none.
 const account = "$G"
 
-// page names no size of the cluster. So KEDA takes the answer of any node, and does not look for the leader itself.
+// page is the JSON of /jsz. It leaves out the size of the cluster, so that KEDA accepts the answer of any node, and does
+// not look for the leader itself.
 type page struct {
 	header
 	Config        limits          `json:"config"`
@@ -40,7 +41,8 @@ type streamTotals struct {
 	Bytes     uint64 `json:"bytes"`
 }
 
-// limits are -1, as in jsapi.AccountOf: all streams together have none. The exporter would take a missing field for 0.
+// limits are the storage limits of the account. Both are -1 (unlimited), as in jsapi.AccountOf.
+// The exporter would read a missing field as 0.
 type limits struct {
 	Memory  int64 `json:"max_memory"`
 	Storage int64 `json:"max_storage"`
@@ -84,7 +86,7 @@ func (s *Server) jsz(ctx context.Context, query url.Values) (*page, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &page{header: s.header(), Config: limits{-1, -1}, Total: 1}
+	p := &page{header: s.header(), Config: limits{Memory: -1, Storage: -1}, Total: 1}
 	if s.Info.Cluster != "" {
 		p.Cluster = &jsapi.Cluster{Name: s.Info.Cluster, Leader: s.CatalogLeader}
 	}
@@ -116,7 +118,7 @@ func (s *Server) jsz(ctx context.Context, query url.Values) (*page, error) {
 			prose.SomeNames(p.Missing))
 	}
 	if f.streams {
-		detail.Streams = s.shown(streams, &f)
+		detail.Streams = s.filterStreams(streams, &f)
 	}
 	if f.showsAccount() {
 		p.Accounts = []accountDetail{detail}
@@ -124,11 +126,11 @@ func (s *Server) jsz(ctx context.Context, query url.Values) (*page, error) {
 	return p, nil
 }
 
-// shown returns the streams with what the filters ask for.
+// filterStreams returns the streams with what the filters ask for.
 //
-// KEDA names an account. It gets the name of a stream without figures, and reports an error for the consumers of that stream alone. The
-// exporter would report such a stream as empty, so it does not get it.
-func (s *Server) shown(streams []*streamDetail, f *filters) (all []*streamDetail) {
+// A stream whose leader has not answered is listed by name only, and only if the request names an account, as KEDA does.
+// KEDA then reports an error for the consumers of that stream alone. The exporter would report such a stream as empty.
+func (s *Server) filterStreams(streams []*streamDetail, f *filters) (all []*streamDetail) {
 	for _, one := range streams {
 		if !one.complete() {
 			if f.account != "" && !f.streamLeaderOnly {
@@ -159,7 +161,11 @@ func (s *Server) shown(streams []*streamDetail, f *filters) (all []*streamDetail
 // out those that have not come when ctx ends.
 func (s *Server) describeStreams(ctx context.Context) (streams []*streamDetail, err error) {
 	socket := s.Connect()
-	c := &asker{socket: socket, in: bufio.NewReaderSize(socket, 4*protocol.MaxLine), inbox: "_INBOX." + rand.Text() + "."}
+	c := &apiClient{
+		socket: socket,
+		in:     bufio.NewReaderSize(socket, 4*protocol.MaxLine),
+		inbox:  "_INBOX." + rand.Text() + ".",
+	}
 	defer c.writing.Wait()
 	defer socket.Close()
 	defer context.AfterFunc(ctx, func() { _ = socket.Close() })()
@@ -182,19 +188,19 @@ func (s *Server) describeStreams(ctx context.Context) (streams []*streamDetail, 
 	return streams, err
 }
 
-// asker sends requests to JetStream, many at a time.
-type asker struct {
-	socket  net.Conn
-	in      *bufio.Reader
-	inbox   string
-	unsent  []byte
-	takers  []func(answer []byte) // by the last token of the reply subject
-	open    int                   // requests without an answer
-	writing sync.WaitGroup
+// apiClient sends requests to JetStream, many at a time.
+type apiClient struct {
+	socket   net.Conn
+	in       *bufio.Reader
+	inbox    string
+	unsent   []byte
+	handlers []func(answer []byte) // by the last token of the reply subject
+	open     int                   // requests without an answer
+	writing  sync.WaitGroup
 }
 
 // describe asks for a stream and its consumers.
-func (c *asker) describe(s *streamDetail) {
+func (c *apiClient) describe(s *streamDetail) {
 	c.ask("STREAM.INFO."+s.Name, "", func(answer []byte) { _ = json.Unmarshal(answer, s) }) // an error has none of these fields
 	c.list("CONSUMER.LIST."+s.Name, 0, func(l *list, last bool) {
 		s.Consumers = append(s.Consumers, l.Consumers...)
@@ -203,7 +209,7 @@ func (c *asker) describe(s *streamDetail) {
 }
 
 // list asks for the parts of a list from an offset on, and calls take for each.
-func (c *asker) list(function string, offset int, take func(l *list, last bool)) {
+func (c *apiClient) list(function string, offset int, take func(l *list, last bool)) {
 	c.ask(function, fmt.Sprintf(`{"offset":%d}`, offset), func(answer []byte) {
 		var l list
 		if json.Unmarshal(answer, &l) != nil {
@@ -218,19 +224,22 @@ func (c *asker) list(function string, offset int, take func(l *list, last bool))
 }
 
 // ask adds a request. run sends it, and calls take with the answer.
-func (c *asker) ask(function, body string, take func(answer []byte)) {
-	if len(c.takers) == 0 {
+func (c *apiClient) ask(function, body string, take func(answer []byte)) {
+	if len(c.handlers) == 0 {
 		c.unsent = fmt.Appendf(c.unsent, "SUB %s* 1\r\n", c.inbox)
 	}
-	c.unsent = fmt.Appendf(c.unsent, "PUB $JS.API.%s %s%d %d\r\n%s\r\n", function, c.inbox, len(c.takers), len(body), body)
-	c.takers = append(c.takers, take)
+	c.unsent = fmt.Appendf(c.unsent, "PUB $JS.API.%s %s%d %d\r\n%s\r\n", function, c.inbox,
+		len(c.handlers), len(body), body)
+	c.handlers = append(c.handlers, take)
 	c.open++
 }
 
 // run serves the requests, and those that their answers lead to, until all are answered or the connection ends.
-func (c *asker) run() {
+func (c *apiClient) run() {
 	for c.open > 0 {
-		if b := c.unsent; len(b) > 0 { // the server may wait until this goroutine reads on. A connection keeps the bytes of each write together
+		// Another goroutine writes, because the server may not read on until this one has read its answers.
+		// A connection does not interleave the bytes of two writes.
+		if b := c.unsent; len(b) > 0 {
 			c.unsent = nil
 			c.writing.Go(func() { _, _ = c.socket.Write(b) })
 		}
@@ -242,13 +251,15 @@ func (c *asker) run() {
 		if string(word) != "MSG" {
 			continue
 		}
-		m, err := protocol.ReadMessage(c.in, bytes.Clone(args), false, nil)
+		const headers = false
+		m, err := protocol.ReadMessage(c.in, bytes.Clone(args), headers, nil)
 		if err != nil {
 			return
 		}
-		if n, err := strconv.Atoi(strings.TrimPrefix(string(m.Subject), c.inbox)); err == nil && n >= 0 && n < len(c.takers) {
+		if n, err := strconv.Atoi(strings.TrimPrefix(string(m.Subject), c.inbox)); err == nil && n >= 0 &&
+			n < len(c.handlers) {
 			c.open--
-			c.takers[n](m.Data)
+			c.handlers[n](m.Data)
 		}
 	}
 }

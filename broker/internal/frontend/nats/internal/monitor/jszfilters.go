@@ -16,7 +16,7 @@ type filters struct {
 	offset, limit                int // of accounts
 }
 
-// badRequest is an error for which nats-server answers with that status.
+// badRequest is an error that the page answers with the HTTP status 400, as nats-server does.
 type badRequest string
 
 func (e badRequest) Error() string { return string(e) }
@@ -28,8 +28,14 @@ func parseFilters(query url.Values) (f filters, err error) {
 	f.account = query.Get("acc")
 	var unused bool // there are no direct consumers, and no Raft groups with the names of NATS
 	for name, value := range map[string]*bool{
-		"accounts": &f.accounts, "streams": &f.streams, "consumers": &f.consumers, "config": &f.config,
-		"leader-only": &f.leaderOnly, "stream-leader-only": &f.streamLeaderOnly, "direct-consumers": &unused, "raft": &unused,
+		"accounts":           &f.accounts,
+		"streams":            &f.streams,
+		"consumers":          &f.consumers,
+		"config":             &f.config,
+		"leader-only":        &f.leaderOnly,
+		"stream-leader-only": &f.streamLeaderOnly,
+		"direct-consumers":   &unused,
+		"raft":               &unused,
 	} {
 		if text := query.Get(name); text != "" {
 			*value, err = strconv.ParseBool(text)
@@ -47,12 +53,12 @@ func parseFilters(query url.Values) (f filters, err error) {
 		}
 	}
 	f.streams = f.streams || f.consumers
-	f.accounts = f.accounts || f.streams && f.account == ""
+	f.accounts = f.accounts || (f.streams && f.account == "")
 	return f, nil
 }
 
 // showsAccount reports whether the page has the only account. A negative limit turns paging off.
 func (f *filters) showsAccount() bool {
 	onPage := f.offset <= 0 || f.limit < 0
-	return f.account == account || f.accounts && onPage
+	return f.account == account || (f.accounts && onPage)
 }

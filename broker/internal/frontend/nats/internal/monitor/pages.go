@@ -14,7 +14,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 )
 
-// Server is a server at the time of one request.
+// Server is a snapshot of the NATS front end, from which one request for a page is answered.
 type Server struct {
 	Info          *protocol.Info // what it tells every client
 	Counts        *Counts
@@ -58,7 +58,7 @@ type header struct {
 	Now    time.Time `json:"now"`
 }
 
-func (s *Server) header() header { return header{s.Info.ServerID, time.Now().UTC()} }
+func (s *Server) header() header { return header{Server: s.Info.ServerID, Now: time.Now().UTC()} }
 
 func (s *Server) varz() any {
 	_, sum := s.Counts.measure()
@@ -76,18 +76,31 @@ func (s *Server) varz() any {
 		Remotes    int           `json:"remotes"` // there is one route to each node
 		usage
 		totals
-	}{s.header(), s.Info.ServerName, s.Info.Version, s.Info.MaxPayload, jsapi.Cluster{Name: s.Info.Cluster}, s.Counts.start.UTC(),
-		uptime(s.Counts.start), runtime.NumCPU(), runtime.GOMAXPROCS(0), s.Routes, s.Routes, s.Counts.process.usage(), sum}
+	}{
+		header:     s.header(),
+		Name:       s.Info.ServerName,
+		Version:    s.Info.Version,
+		MaxPayload: s.Info.MaxPayload,
+		Cluster:    jsapi.Cluster{Name: s.Info.Cluster},
+		Start:      s.Counts.start.UTC(),
+		Uptime:     uptime(s.Counts.start),
+		Cores:      runtime.NumCPU(),
+		Threads:    runtime.GOMAXPROCS(0),
+		Routes:     s.Routes,
+		Remotes:    s.Routes,
+		usage:      s.Counts.process.usage(),
+		totals:     sum,
+	}
 }
 
-// mostConnections is how many clients /connz lists at a time.
-const mostConnections = 1024
+// maxConnections is how many clients /connz lists at a time.
+const maxConnections = 1024
 
 func (s *Server) connz(query url.Values) any {
-	offset, _ := strconv.Atoi(query.Get("offset")) // the answer says which values hold
+	offset, _ := strconv.Atoi(query.Get("offset")) // an invalid value counts as 0; the answer shows the values used
 	limit, _ := strconv.Atoi(query.Get("limit"))
-	if limit <= 0 || limit > mostConnections {
-		limit = mostConnections
+	if limit <= 0 || limit > maxConnections {
+		limit = maxConnections
 	}
 	all, _ := s.Counts.measure()
 	part, place := jsapi.Paged(all, offset, limit)
@@ -96,5 +109,5 @@ func (s *Server) connz(query url.Values) any {
 		jsapi.Page
 		Count       int          `json:"num_connections"`
 		Connections []connection `json:"connections"`
-	}{s.header(), place, len(part), part}
+	}{header: s.header(), Page: place, Count: len(part), Connections: part}
 }

@@ -8,10 +8,10 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
 )
 
-// shared is a large message that waits. The box does not copy it, and it counts in its Hold instead of the node's
-// unsent bytes.
-type shared struct {
-	at    int // so many of the copied bytes come before it
+// largeMessage is a large message that waits to be written. The box does not copy it. Its Hold counts its memory, so it
+// is not part of the node's unsent bytes.
+type largeMessage struct {
+	at    int // its position in the box's copied bytes
 	parts [][]byte
 	hold  *large.Hold
 	since time.Time
@@ -25,7 +25,7 @@ func (b *Box) AddLarge(hold *large.Hold, put func([]byte) []byte, parts ...[]byt
 	if !b.addLocked(nil, put) {
 		return false
 	}
-	b.large = append(b.large, shared{len(b.bytes), parts, hold.Share(), time.Now()})
+	b.large = append(b.large, largeMessage{at: len(b.bytes), parts: parts, hold: hold.Share(), since: time.Now()})
 	for _, part := range parts {
 		b.largeBytes += len(part)
 	}
@@ -37,8 +37,10 @@ func (b *Box) AddLarge(hold *large.Hold, put func([]byte) []byte, parts ...[]byt
 func (b *Box) Blocks(now time.Time, stall, lag time.Duration) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	slow := !b.began.IsZero() && now.Sub(b.began) > stall || len(b.large) > 1 && now.Sub(b.large[1].since) > lag
-	return slow && slices.ContainsFunc(b.large, func(s shared) bool { return s.hold.Blocks() })
+	writeStalls := !b.began.IsZero() && now.Sub(b.began) > stall
+	queueLags := len(b.large) > 1 && now.Sub(b.large[1].since) > lag
+	slow := writeStalls || queueLags
+	return slow && slices.ContainsFunc(b.large, func(s largeMessage) bool { return s.hold.Blocks() })
 }
 
 // firstLarge returns the place and the size of the first large message. It stays in the box until dropLarge.
@@ -51,8 +53,8 @@ func (b *Box) firstLarge() (at, size int) {
 	return b.large[0].at, size
 }
 
-// sendLarge writes that message and frees its memory. The pause for it comes afterwards, or a client with a low quota
-// would keep others from the memory for minutes.
+// sendLarge writes the first large message and frees its memory. The caller pauses for the client's quota only afterwards.
+// Otherwise a client with a low quota would hold the memory for minutes.
 func (b *Box) sendLarge(socket io.Writer) bool {
 	b.mu.Lock()
 	s := b.large[0]

@@ -10,26 +10,26 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 )
 
-// Box has what waits for a client. Any goroutine may add to it; one writes.
+// Box holds the output that waits for a client. Any goroutine may add to it; one goroutine calls Write.
 type Box struct {
-	unsent   func(more int64) (most int64) // see Init
+	unsent   func(more int64) (limit int64) // see Init
 	overflow func()
 
-	mu      sync.Mutex                   // guards the fields below
-	drained *sync.Cond                   // less waits than before, or no more will come
-	ready   *sync.Cond                   // there is something to write, or no more will come
-	bytes   []byte                       // to be written next
-	least   int64                        // so many bytes may wait, whatever the node says
-	writing int                          // bytes that are being written
-	counted int64                        // bytes that the node counts for this connection
-	began   time.Time                    // when writing the present part began; zero: nothing is being written
-	crept   time.Time                    // see Crept
-	slowed  bool                         // the node itself has held back a part since the box was last empty
-	ended   bool                         // nothing can be added any more
-	roomy   map[chan<- struct{}]struct{} // wait until little is left
+	mu            sync.Mutex                   // guards the fields below
+	drained       *sync.Cond                   // signals that little output waits, or that the box has ended
+	ready         *sync.Cond                   // signals that there is something to write, or that the box has ended
+	bytes         []byte                       // to be written next
+	minLimit      int64                        // the least limit of unsent bytes, whatever the node's limit is
+	writing       int                          // bytes that are being written
+	counted       int64                        // bytes that the node counts for this connection
+	began         time.Time                    // when the current write began; zero: nothing is being written
+	lastSlowWrite time.Time                    // when the last slow write ended
+	throttled     bool                         // a quota has delayed a write since the box was last empty
+	ended         bool                         // nothing can be added any more
+	roomWaiters   map[chan<- struct{}]struct{} // the callers of HasRoom that wait to be woken
 
-	large      []shared // in order, with those that are being written
-	largeBytes int      // of large, not paced yet
+	large      []largeMessage // in order, with those that are being written
+	largeBytes int            // of large, not paced yet
 }
 
 const (
@@ -37,32 +37,37 @@ const (
 	smallBuffers = 8 << 10
 	// largestBuffer is up to which size a buffer is used again.
 	largestBuffer = 128 << 10
-	// writePart is how many bytes one write has. So the node notices whether a client reads.
+	// writePart is the most bytes of one write. Small writes let the node notice whether a client reads.
 	writePart = 64 << 10
 	// countStep is how far the count of the node may be wrong for one connection.
 	countStep = 16 << 10
-	// littleUnsent is up to how many bytes may wait for a client when more records are read for it.
+	// littleUnsent is the backlog up to which the node reads more records for a client.
 	littleUnsent = 512 << 10
-	// hopeless is after how long a write no longer makes senders pause.
-	hopeless = time.Second
+	// slowWrite is the duration after which a write counts as slow. Senders do not pause for such a client.
+	slowWrite = time.Second
 )
 
-// Init prepares an empty box. unsent tells the node that more bytes wait, or fewer, and returns how many may wait. overflow runs in a goroutine
-// of its own if more wait than that.
-func (b *Box) Init(unsent func(more int64) (most int64), overflow func()) {
+// Init prepares an empty box. The box calls unsent to report a change of its unsent bytes to the node, which returns the
+// current limit for them. If the box exceeds that limit, it ends, and calls overflow in a new goroutine.
+func (b *Box) Init(unsent func(more int64) (limit int64), overflow func()) {
 	b.unsent = unsent
 	b.overflow = overflow
-	b.ready, b.drained = sync.NewCond(&b.mu), sync.NewCond(&b.mu)
+	b.ready = sync.NewCond(&b.mu)
+	b.drained = sync.NewCond(&b.mu)
 }
 
-// Begin sets the first bytes, before another goroutine uses the box. least is how many bytes may wait, whatever the node says.
-func (b *Box) Begin(first []byte, least int64) {
+// Begin sets the first bytes, before another goroutine uses the box. minLimit bytes may always wait, even if the node's
+// limit is lower.
+func (b *Box) Begin(first []byte, minLimit int64) {
 	b.bytes = first
-	b.least = least
+	b.minLimit = minLimit
 }
 
-// Add has put append to what waits. It sets ahead, unless that is nil, if the sender should pause. It returns false if the connection has ended.
-// A client that leaves too much unread is disconnected, without a word: clients give up for good after an error that they do not know.
+// Add calls put, which appends to the waiting output. If the sender should pause, Add sets *ahead; ahead may be nil.
+// It returns false if the connection has ended.
+//
+// A client that leaves too much unread is disconnected without an error message, because clients stop reconnecting after
+// an error that they do not know.
 func (b *Box) Add(ahead *bool, put func([]byte) []byte) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -75,20 +80,21 @@ func (b *Box) addLocked(ahead *bool, put func([]byte) []byte) bool {
 	}
 	before := len(b.bytes)
 	b.bytes = put(b.bytes)
-	waits := int64(len(b.bytes) + b.writing)
-	more := waits - b.counted
+	pending := int64(len(b.bytes) + b.writing)
+	more := pending - b.counted
 	if more < countStep && more > -countStep {
 		more = 0
 	}
 	b.counted += more
-	most := max(b.unsent(more), b.least)
-	if waits > most && (most < protocol.MaxPayload || int64(before+b.writing) > most) { // one message may exceed the limit, unless memory is short
+	limit := max(b.unsent(more), b.minLimit)
+	// One message may exceed the limit, unless memory is short.
+	if pending > limit && (limit < protocol.MaxPayload || int64(before+b.writing) > limit) {
 		b.bytes = nil
 		b.ended = true
 		go b.overflow()
 		return false
 	}
-	if ahead != nil && waits > most/4 && !b.slowed && (b.began.IsZero() || time.Since(b.began) < hopeless) {
+	if ahead != nil && pending > limit/4 && !b.throttled && (b.began.IsZero() || time.Since(b.began) < slowWrite) {
 		*ahead = true
 	}
 	if before == 0 {
@@ -101,30 +107,32 @@ func (b *Box) addLocked(ahead *bool, put func([]byte) []byte) bool {
 func (b *Box) Unsent() int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return int64(b.waitsLocked())
+	return int64(b.unsentLocked())
 }
 
-func (b *Box) waitsLocked() int { return len(b.bytes) + b.writing + b.largeBytes }
+func (b *Box) unsentLocked() int { return len(b.bytes) + b.writing + b.largeBytes }
 
 // AwaitRoom waits while much is unread.
 func (b *Box) AwaitRoom() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for !b.ended && b.waitsLocked() > littleUnsent {
+	for !b.ended && b.unsentLocked() > littleUnsent {
 		b.drained.Wait()
 	}
 }
 
-// Pace waits until the client may get more bytes, and returns how many of the next ones, up to most. all is how many wait. It calls waiting before each pause.
-// Such a pause is no fault of the client, and no sender pauses for it: that would slow others down to the rate of this client.
-type Pace func(most, all int, waiting func()) int
+// Pace enforces the client's read quota. It waits until the client may get more bytes, and returns how many of them, up
+// to limit. all is the total of unsent bytes. Pace calls waiting before each pause.
+//
+// Such a pause is not the client's fault, and senders do not pause for it: that would slow others to this client's rate.
+type Pace func(limit, all int, waiting func()) int
 
 // Write writes to the client until the connection ends. room counts the buffers that it keeps while nothing waits.
 func (b *Box) Write(socket io.Writer, pace Pace, room *memory.Account) {
 	defer b.finish()
 	waiting := func() {
 		b.mu.Lock()
-		b.slowed = true
+		b.throttled = true
 		b.mu.Unlock()
 	}
 	write := func(buf []byte, all *int) bool {
@@ -149,7 +157,8 @@ func (b *Box) Write(socket io.Writer, pace Pace, room *memory.Account) {
 			if room.TakeSpare(int64(size - kept)) {
 				kept = size
 			} else {
-				spare, b.bytes = nil, nil
+				spare = nil
+				b.bytes = nil
 			}
 		}
 		for len(b.bytes) == 0 && !b.ended {
@@ -162,18 +171,20 @@ func (b *Box) Write(socket io.Writer, pace Pace, room *memory.Account) {
 		}
 		b.bytes = spare[:0]
 		b.writing = len(buf)
-		all, shares := b.waitsLocked(), len(b.large)
+		all := b.unsentLocked()
+		largeCount := len(b.large)
 		b.mu.Unlock()
 		spare = buf
 		from := 0
-		for range shares {
+		for range largeCount {
 			at, unpaid := b.firstLarge()
 			if !write(buf[from:at], &all) || !b.sendLarge(socket) {
 				return
 			}
 			for unpaid > 0 {
 				paid := pace(min(unpaid, writePart), all, waiting)
-				unpaid, all = unpaid-paid, b.written(&b.largeBytes, paid)
+				unpaid -= paid
+				all = b.written(&b.largeBytes, paid)
 			}
 			from = at
 			b.dropLarge(1)
@@ -192,8 +203,8 @@ func (b *Box) send(socket io.Writer, part []byte) bool {
 	_, err := socket.Write(part)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if time.Since(b.began) > hopeless {
-		b.crept = time.Now()
+	if time.Since(b.began) > slowWrite {
+		b.lastSlowWrite = time.Now()
 	}
 	b.began = time.Time{}
 	if err != nil {
@@ -204,39 +215,39 @@ func (b *Box) send(socket io.Writer, part []byte) bool {
 	return err == nil
 }
 
-// written takes n bytes from left, which is a field of the box. It returns how many wait altogether.
+// written subtracts n written bytes from left, which points to a counter of the box. It returns the total unsent bytes.
 func (b *Box) written(left *int, n int) int {
 	b.mu.Lock()
 	*left -= n
-	waits := b.waitsLocked()
+	pending := b.unsentLocked()
 	copied := int64(len(b.bytes) + b.writing)
-	b.slowed = b.slowed && waits > 0
-	if more := copied - b.counted; more < -countStep || copied == 0 && more < 0 {
+	b.throttled = b.throttled && pending > 0
+	if more := copied - b.counted; more < -countStep || (copied == 0 && more < 0) {
 		b.counted = copied
 		b.unsent(more)
 	}
-	var roomy map[chan<- struct{}]struct{}
-	if waits <= littleUnsent {
+	var roomWaiters map[chan<- struct{}]struct{}
+	if pending <= littleUnsent {
 		b.drained.Broadcast()
-		roomy, b.roomy = b.roomy, nil
+		roomWaiters, b.roomWaiters = b.roomWaiters, nil
 	}
 	b.mu.Unlock()
-	wakeAll(roomy)
-	return waits
+	wakeAll(roomWaiters)
+	return pending
 }
 
-// HasRoom reports whether the client has read most of what was sent; with all, whether it has read everything. If not, wake gets an item when that may
-// have changed, or when the connection ends.
+// HasRoom reports whether the client has read most of what was sent; with all, whether it has read everything. If not,
+// wake gets an item when that may have changed, or when the connection ends.
 func (b *Box) HasRoom(wake chan<- struct{}, all bool) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if waits := b.waitsLocked(); b.ended || waits == 0 || waits <= littleUnsent && !all {
+	if pending := b.unsentLocked(); b.ended || pending == 0 || (pending <= littleUnsent && !all) {
 		return true
 	}
-	if b.roomy == nil {
-		b.roomy = make(map[chan<- struct{}]struct{})
+	if b.roomWaiters == nil {
+		b.roomWaiters = make(map[chan<- struct{}]struct{})
 	}
-	b.roomy[wake] = struct{}{}
+	b.roomWaiters[wake] = struct{}{}
 	return false
 }
 
@@ -244,33 +255,33 @@ func (b *Box) HasRoom(wake chan<- struct{}, all bool) bool {
 func (b *Box) Lags(now time.Time) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return !b.slowed && !b.began.IsZero() && (now.Sub(b.began) > hopeless || len(b.bytes)+b.writing > 4*littleUnsent)
+	return !b.throttled && !b.began.IsZero() && (now.Sub(b.began) > slowWrite || len(b.bytes)+b.writing > 4*littleUnsent)
 }
 
-// Stuck reports whether one write has taken longer than that.
-func (b *Box) Stuck(now time.Time, most time.Duration) bool {
+// Stuck reports whether the current write has taken longer than limit.
+func (b *Box) Stuck(now time.Time, limit time.Duration) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return !b.began.IsZero() && now.Sub(b.began) > most
+	return !b.began.IsZero() && now.Sub(b.began) > limit
 }
 
-// Crept returns when a write last ended that had to wait long. So the client was reading then.
+// Crept returns when the last slow write ended. The client was still reading at that time, although slowly.
 func (b *Box) Crept() time.Time {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.crept
+	return b.lastSlowWrite
 }
 
 // Stop takes no more output. The writing goroutine sends what is there, and ends.
 func (b *Box) Stop() {
 	b.mu.Lock()
 	b.ended = true
-	roomy := b.roomy
-	b.roomy = nil
+	roomWaiters := b.roomWaiters
+	b.roomWaiters = nil
 	b.ready.Signal()
 	b.drained.Broadcast()
 	b.mu.Unlock()
-	wakeAll(roomy)
+	wakeAll(roomWaiters)
 }
 
 // finish tells the node that nothing waits any more.
@@ -278,17 +289,17 @@ func (b *Box) finish() {
 	b.mu.Lock()
 	b.ended = true
 	counted := b.counted
-	shares := len(b.large)
+	largeCount := len(b.large)
 	b.counted = 0
 	b.largeBytes = 0
 	b.drained.Broadcast()
 	b.mu.Unlock()
-	b.dropLarge(shares)
+	b.dropLarge(largeCount)
 	b.unsent(-counted)
 }
 
-func wakeAll(roomy map[chan<- struct{}]struct{}) {
-	for wake := range roomy {
+func wakeAll(roomWaiters map[chan<- struct{}]struct{}) {
+	for wake := range roomWaiters {
 		select {
 		case wake <- struct{}{}:
 		default:
