@@ -11,11 +11,13 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
+// An assumption is a "what if" of a forecast: a lost node, more nodes, more traffic, another retention, or a larger disk.
+
 // Limits of the assumptions.
 const (
-	mostAssumptions = 300 // a fix may enlarge the disk of each node
-	mostAdded       = 100
-	mostFactor      = 1e6
+	maxAssumptions = 300 // a fix may enlarge the disk of each node
+	maxAdded       = 100
+	maxFactor      = 1e6
 
 	week    = forecast.Ahead * forecast.Slot
 	year    = 365 * 24 * time.Hour // the longest horizon
@@ -27,39 +29,41 @@ type AssumptionError string
 
 func (e AssumptionError) Error() string { return string(e) }
 
-func refuse(format string, args ...any) error { return AssumptionError(fmt.Sprintf(format, args...)) }
+func assumptionErrorf(format string, args ...any) error {
+	return AssumptionError(fmt.Sprintf(format, args...))
+}
 
-// assumed is the sum of some assumptions.
-type assumed struct {
-	lost    []uint64
-	added   int
-	traffic float64
+// scenario is the combined effect of a list of assumptions.
+type scenario struct {
+	lost    []uint64                             // the nodes that are lost
+	added   int                                  // the number of new nodes
+	traffic float64                              // the factor for all traffic
 	keep    map[string][]*adminv1.KeepAssumption // by stream, in their order
 	disk    map[uint64]float64                   // more bytes, by node
 }
 
-func nothingAssumed() *assumed {
-	return &assumed{traffic: 1, keep: make(map[string][]*adminv1.KeepAssumption), disk: make(map[uint64]float64)}
+func emptyScenario() *scenario {
+	return &scenario{traffic: 1, keep: make(map[string][]*adminv1.KeepAssumption), disk: make(map[uint64]float64)}
 }
 
 // assume checks assumptions and adds them up. A stream that is hidden counts as one that does not exist.
-func (c *Cluster) assume(all []*adminv1.Assumption, hidden func(string) bool) (*assumed, error) {
-	a := nothingAssumed()
+func (c *Cluster) assume(all []*adminv1.Assumption, hidden func(string) bool) (*scenario, error) {
+	a := emptyScenario()
 	for _, one := range all {
 		set := fieldsSet(one)
 		var err error
 		switch {
 		case set != 1:
-			err = refuse("each needs exactly one field that is not 0, and one has %d", set)
+			err = assumptionErrorf("each needs exactly one field that is not 0, and one has %d", set)
 		case one.LoseNode != 0:
 			a.lost = append(a.lost, one.LoseNode)
 			if c.node(one.LoseNode) == nil {
-				err = refuse("there is no node %d", one.LoseNode)
+				err = assumptionErrorf("there is no node %d", one.LoseNode)
 			}
 		case one.AddNodes != 0:
-			a.added += int(min(one.AddNodes, mostAdded+1))
-			if a.added > mostAdded {
-				err = refuse("at most %d nodes can be added", mostAdded)
+			a.added += int(min(one.AddNodes, maxAdded+1))
+			if a.added > maxAdded {
+				err = assumptionErrorf("at most %d nodes can be added", maxAdded)
 			}
 		case one.Keep != nil:
 			a.keep[one.Keep.Stream] = append(a.keep[one.Keep.Stream], one.Keep)
@@ -76,43 +80,49 @@ func (c *Cluster) assume(all []*adminv1.Assumption, hidden func(string) bool) (*
 	}
 	for id := range a.disk {
 		if c.node(id) == nil && (id <= c.LastNode || id > c.LastNode+uint64(a.added)) {
-			return nil, refuse("there is no node %d", id)
+			return nil, assumptionErrorf("there is no node %d", id)
 		}
 	}
 	return a, nil
 }
 
+// fieldsSet counts the fields of a message that are set.
 func fieldsSet(m protoreflect.ProtoMessage) (n int) {
-	m.ProtoReflect().Range(func(protoreflect.FieldDescriptor, protoreflect.Value) bool { n++; return true })
+	m.ProtoReflect().Range(func(protoreflect.FieldDescriptor, protoreflect.Value) bool {
+		n++
+		return true
+	})
 	return n
 }
 
 func checkFactor(f float64) error {
-	if !(f >= 1/mostFactor && f <= mostFactor) { // also for NaN
-		return refuse("a factor must be between a millionth and a million, not %v", f)
+	if !(f >= 1/maxFactor && f <= maxFactor) { // also for NaN
+		return assumptionErrorf("a factor must be between a millionth and a million, not %v", f)
 	}
 	return nil
 }
 
-func (c *Cluster) checkKeep(k *adminv1.KeepAssumption, a *assumed, hidden func(string) bool) error {
+// checkKeep validates an assumption about a stream's retention. a must already include k.
+func (c *Cluster) checkKeep(k *adminv1.KeepAssumption, a *scenario, hidden func(string) bool) error {
 	at := slices.IndexFunc(c.Partitions, func(p Partition) bool { return p.Stream == k.Stream })
 	switch {
 	case at < 0 || hidden(k.Stream):
-		return refuse("there is no stream %q", k.Stream)
+		return assumptionErrorf("there is no stream %q", k.Stream)
 	case c.Partitions[at].Sealed:
-		return refuse("stream %s is sealed, so its limits cannot change", k.Stream)
-	case fieldsSet(k) != 2:
-		return refuse("stream %s needs either a factor or a time or a size", k.Stream)
+		return assumptionErrorf("stream %s is sealed, so its limits cannot change", k.Stream)
+	case fieldsSet(k) != 2: // the stream, and one more
+		return assumptionErrorf("stream %s needs either a factor or a time or a size", k.Stream)
 	case k.MaxBytes > 0 && c.Partitions[at].KeepsWhenFull:
-		return refuse("a size limit deletes no records of stream %s, which is compacted or rejects publishes when it is full", k.Stream)
+		return assumptionErrorf("a size limit deletes no records of stream %s, which is compacted or rejects publishes when it is full",
+			k.Stream)
 	case k.LocalBytes > 0 && !c.Partitions[at].Tiered:
-		return refuse("stream %s has no tiered storage", k.Stream)
+		return assumptionErrorf("stream %s has no tiered storage", k.Stream)
 	case k.MaxAge != nil && (k.MaxAge.AsDuration() < time.Second || k.MaxAge.AsDuration() > century):
-		return refuse("stream %s needs a time between a second and 100 years", k.Stream)
+		return assumptionErrorf("stream %s needs a time between a second and 100 years", k.Stream)
 	case k.Factor == 0:
 		return nil
 	case !c.Partitions[at].Limited && !slices.ContainsFunc(a.keep[k.Stream], setsRetention):
-		return refuse("stream %s has no limit that a factor could change: give a time, such as 7d", k.Stream)
+		return assumptionErrorf("stream %s has no limit that a factor could change: give a time, such as 7d", k.Stream)
 	}
 	product := 1.0
 	for _, one := range a.keep[k.Stream] {
@@ -126,7 +136,7 @@ func (c *Cluster) checkKeep(k *adminv1.KeepAssumption, a *assumed, hidden func(s
 func setsRetention(k *adminv1.KeepAssumption) bool { return k.MaxAge != nil || k.MaxBytes > 0 }
 
 // limits returns the limits of a stream under the assumptions.
-func (a *assumed) limits(stream string, l Limits) Limits {
+func (a *scenario) limits(stream string, l Limits) Limits {
 	for _, k := range a.keep[stream] {
 		switch {
 		case k.MaxAge != nil:
@@ -136,7 +146,8 @@ func (a *assumed) limits(stream string, l Limits) Limits {
 		case k.LocalBytes > 0:
 			l.MoveBytes = float64(k.LocalBytes)
 		default:
-			l.MaxBytes, l.CountBytes = l.MaxBytes*k.Factor, l.CountBytes*k.Factor
+			l.MaxBytes *= k.Factor
+			l.CountBytes *= k.Factor
 			if l.MaxAge > 0 {
 				l.MaxAge = time.Duration(min(max(float64(l.MaxAge)*k.Factor, 1), float64(century)))
 			}
@@ -146,10 +157,12 @@ func (a *assumed) limits(stream string, l Limits) Limits {
 }
 
 // horizon returns how far to look ahead. A stream that keeps its records longer grows until they reach the new age.
-func (a *assumed) horizon(all []held) time.Duration {
+func (a *scenario) horizon(all []reportedReplica) time.Duration {
 	horizon := week
 	for _, h := range all {
-		if was, is := h.Limits.log().MaxAge, a.limits(h.stream.Name, h.Limits).log().MaxAge; was > 0 && is > was {
+		was := h.Limits.log().MaxAge
+		is := a.limits(h.stream.Name, h.Limits).log().MaxAge
+		if was > 0 && is > was {
 			horizon = max(horizon, is)
 		}
 	}

@@ -15,14 +15,14 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// Cluster is what the nodes and the catalog have said at one moment.
+// Cluster is the input of a cluster forecast: the reports of the nodes, and the partitions in the catalog, at one moment.
 type Cluster struct {
 	Now        time.Time
 	Nodes      []Node // by number
 	LastNode   uint64 // the highest number that a node has had; added nodes get the next ones
 	Partitions []Partition
-	// Place returns the nodes of the groups whose replicas move, if some nodes are lost and some are added. That includes the moves that are
-	// under way.
+	// Place returns, for each Raft group whose replicas would move, its new nodes, if the given nodes are lost and a number
+	// of nodes is added. That includes the moves that are under way.
 	Place func(lost []uint64, added int) map[uint64][]uint64
 }
 
@@ -37,13 +37,14 @@ type Node struct {
 
 // Partition is a partition of a stream that is not deleted.
 type Partition struct {
-	Stream          string
-	Number          uint32
-	Group           uint64
-	Nodes           []uint64 // of its replicas, without those that are still being copied
-	Limited, Sealed bool     // its stream has a limit of retention; its stream is sealed
-	Tiered          bool     // its old records move to object storage
-	KeepsWhenFull   bool     // a size limit deletes none of its records
+	Stream        string
+	Number        uint32
+	Group         uint64
+	Nodes         []uint64 // of its replicas, without those that are still being copied
+	Limited       bool     // its stream has a retention limit
+	Sealed        bool     // its stream is sealed
+	Tiered        bool     // its old records move to object storage
+	KeepsWhenFull bool     // a size limit deletes none of its records
 }
 
 func (c *Cluster) node(id uint64) *Node {
@@ -55,14 +56,14 @@ func (c *Cluster) node(id uint64) *Node {
 
 func (n *Node) known() bool { return n.Report != nil && n.Report.In != nil }
 
-// Answer forecasts for the cluster under some assumptions. It names no stream that is hidden, and only the consumers
-// that are shown.
+// Answer forecasts the cluster's disks and consumers under the assumptions. hidden and shown apply the caller's
+// permissions: the answer names no stream that is hidden, and only the consumers that are shown.
 //
 // Errors: AssumptionError; that of ctx.
 func (c *Cluster) Answer(ctx context.Context, assumptions []*adminv1.Assumption, hidden func(stream string) bool,
 	shown func(*adminv1.ConsumerForecast) bool) (*adminv1.GetClusterForecastResponse, error) {
-	if len(assumptions) > mostAssumptions {
-		return nil, refuse("there may be at most %d", mostAssumptions)
+	if len(assumptions) > maxAssumptions {
+		return nil, assumptionErrorf("there may be at most %d", maxAssumptions)
 	}
 	a, err := c.assume(assumptions, hidden)
 	if err != nil {
@@ -94,14 +95,16 @@ func (c *Cluster) Answer(ctx context.Context, assumptions []*adminv1.Assumption,
 		out.Nodes = append(out.Nodes, one)
 	}
 	if first.ConsumerForecast != nil {
-		out.FirstLoss, out.NeededSpeed = first.ConsumerForecast, first.neededSpeed()
+		out.FirstLoss = first.ConsumerForecast
+		out.NeededSpeed = first.neededSpeed()
 	}
 	out.MajorityLoss = w.majorityLoss(hidden)
 	out.Fixes, out.SizeFix = w.fixes(ctx, assumptions, hidden)
 	return out, ctx.Err()
 }
 
-// forecast simulates the disk, and returns the part of its node in the answer, without the consumers. Warnings never rest on assumptions.
+// forecast simulates the disk, and returns its node's part of the answer, without the consumers. If there are assumptions
+// (assumes), the answer has no warning, because warnings are only about the real cluster.
 func (d *disk) forecast(assumes bool) *adminv1.NodeOutlook {
 	f := proto.CloneOf(d.Forecast)
 	own := f.Disk
@@ -126,9 +129,9 @@ func (d *disk) forecast(assumes bool) *adminv1.NodeOutlook {
 	for _, l := range d.space.Logs {
 		for h := range mean {
 			share := l.Share.At(h)
-			mean[h] = mean[h] + share*l.In.Mean[h]
-			low[h] = low[h] + share*l.In.Low[h]
-			high[h] = high[h] + share*l.In.High[h]
+			mean[h] += share * l.In.Mean[h]
+			low[h] += share * l.In.Low[h]
+			high[h] += share * l.In.High[h]
 		}
 	}
 	start := d.time.Truncate(forecast.Slot)
@@ -138,9 +141,16 @@ func (d *disk) forecast(assumes bool) *adminv1.NodeOutlook {
 	f.Stored.High = high[:]
 	h := slices.Index(mean[:], slices.Max(mean[:]))
 	proven := cmp.Or(d.Report, new(Report)).Proven
-	out.Peak = &adminv1.Peak{Time: after(start, time.Duration(h)*forecast.Slot), Rate: mean[h], High: high[h], Proven: proven, Fits: mean[h] <= proven*sameRate}
+	out.Peak = &adminv1.Peak{
+		Time:   timestampAfter(start, time.Duration(h)*forecast.Slot),
+		Rate:   mean[h],
+		High:   high[h],
+		Proven: proven,
+		Fits:   mean[h] <= proven*sameRate,
+	}
 	return out
 }
 
-// sameRate is the factor within which two rates count as the same. Stored rates are rounded, and a steady load varies a little.
+// sameRate is the factor within which two rates count as the same. Stored rates are rounded, and a steady
+// load varies a little.
 const sameRate = 1.05

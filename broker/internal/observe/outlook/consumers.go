@@ -14,16 +14,19 @@ import (
 // This file decides when a consumer catches up and when it loses records.
 
 const (
-	// soon is the time for which the present rate predicts better than a learned forecast.
-	soon = time.Hour
+	// presentHorizon is the time for which the current rate predicts better than a learned forecast.
+	presentHorizon = time.Hour
 	// warnsAfter is the lag from which an expected loss is a warning. Any consumer that restarts is too slow for a moment.
 	warnsAfter = 30 * time.Minute
 
-	// scaleDoubt allows for the error of Arrivals.Scale.
-	scaleDoubt = 1.25
+	// scaleTolerance allows for the error of Arrivals.Scale.
+	scaleTolerance = 1.25
 
-	// The courses of the traffic, as quantiles.
-	slowCourse, expectedCourse, fastCourse = .1, .5, .9
+	// A course is how the traffic develops: slower than expected, as expected, or faster. The values are quantiles of the
+	// traffic's forecast.
+	slowCourse     = .1
+	expectedCourse = .5
+	fastCourse     = .9
 )
 
 // Lags is the measurements of the consumers that one node forecasts. Published Lags never change.
@@ -35,7 +38,7 @@ type Lags struct {
 
 // Arrivals is how many records a second a stream gets.
 type Arrivals struct {
-	Rate    float64            // at present
+	Rate    float64            // now
 	Recent  []float32          `json:",omitempty"` // the known steps of the last day
 	Learned *forecast.Forecast `json:",omitempty"` // in another unit
 	Scale   float64            `json:",omitempty"` // converts Learned to records
@@ -78,7 +81,7 @@ type Backlog struct {
 
 // Forecasts returns one forecast for each consumer and stream.
 func (l *Lags) Forecasts() (all []*adminv1.ConsumerForecast) {
-	for _, c := range l.consumers(nothingAssumed()) {
+	for _, c := range l.consumers(emptyScenario()) {
 		all = append(all, c.ConsumerForecast)
 	}
 	return all
@@ -91,7 +94,7 @@ type consumer struct {
 }
 
 // consumers forecasts under some assumptions. l may be nil.
-func (l *Lags) consumers(a *assumed) (all []consumer) {
+func (l *Lags) consumers(a *scenario) (all []consumer) {
 	if l == nil {
 		return nil
 	}
@@ -115,15 +118,19 @@ func (l *Lags) consumers(a *assumed) (all []consumer) {
 	return all
 }
 
-// bases is the simulations of a consumer: with the present rates, with the trusted learned forecasts, and with all learned ones.
-type bases struct{ present, trusted, usual func() *simulation }
+// bases has the simulations of a consumer that a forecast can be based on. Each runs only when it is first needed.
+type bases struct {
+	present func() *simulation // with the current rates
+	trusted func() *simulation // with the learned forecasts that are trusted
+	usual   func() *simulation // with all learned forecasts
+}
 
 // forecast chooses the basis for a consumer in one stream.
 func (l *Lags) forecast(name string, in LagIn, by bases) consumer {
 	arrivals := l.Streams[in.Stream]
 	sim := by.present()
 	basis := adminv1.ForecastBasis_FORECAST_BASIS_PRESENT_RATE
-	if o := sim.outcome(in.Stream, expectedCourse); min(o.CaughtUp, o.Loses) > soon && arrivals.trusted() {
+	if o := sim.outcome(in.Stream, expectedCourse); min(o.CaughtUp, o.Loses) > presentHorizon && arrivals.trusted() {
 		sim = by.trusted()
 		basis = adminv1.ForecastBasis_FORECAST_BASIS_LEARNED
 	}
@@ -132,14 +139,25 @@ func (l *Lags) forecast(name string, in LagIn, by bases) consumer {
 	if warns && expected.Loses != forecast.Never { // a burst alone is no reason for a warning
 		warns = in.Oldest >= warnsAfter && by.usual().outcome(in.Stream, expectedCourse).Loses != forecast.Never
 	}
-	early, late := sim.outcome(in.Stream, fastCourse).Loses, sim.outcome(in.Stream, slowCourse).Loses
-	return consumer{&adminv1.ConsumerForecast{Stream: in.Stream, Consumer: name, LeftRecords: in.Left, LeftAtMost: in.AtMost, Speed: in.Speed,
-		CaughtUpTime: after(l.Time, expected.CaughtUp), LosesTime: after(l.Time, expected.Loses),
-		EarlyTime: after(l.Time, min(early, expected.Loses)), LateTime: after(l.Time, max(late, expected.Loses)),
-		Basis: basis, Warns: warns}, sim}
+	early := sim.outcome(in.Stream, fastCourse).Loses
+	late := sim.outcome(in.Stream, slowCourse).Loses
+	f := &adminv1.ConsumerForecast{
+		Stream:       in.Stream,
+		Consumer:     name,
+		LeftRecords:  in.Left,
+		LeftAtMost:   in.AtMost,
+		Speed:        in.Speed,
+		CaughtUpTime: timestampAfter(l.Time, expected.CaughtUp),
+		LosesTime:    timestampAfter(l.Time, expected.Loses),
+		EarlyTime:    timestampAfter(l.Time, min(early, expected.Loses)),
+		LateTime:     timestampAfter(l.Time, max(late, expected.Loses)),
+		Basis:        basis,
+		Warns:        warns,
+	}
+	return consumer{ConsumerForecast: f, simulated: sim}
 }
 
-// present returns the forecast that the present rate continues.
+// present returns the forecast that the current rate continues.
 func (s *Arrivals) present() *forecast.Forecast {
 	var rates []float64
 	for _, v := range s.Recent {
@@ -148,9 +166,9 @@ func (s *Arrivals) present() *forecast.Forecast {
 	return forecast.Present(append(rates, math.NaN(), s.Rate)) // with the gap, the recent rates count only for the range
 }
 
-// trusted reports whether the learned forecast has been the better one, and the present rate is within its range or below.
+// trusted reports whether the learned forecast has been the better one, and the current rate is within its range or below.
 func (s *Arrivals) trusted() bool {
-	return s.Learned != nil && s.Learned.Record.BeatsPresent() && s.Rate <= s.Learned.High[0]*s.Scale*scaleDoubt
+	return s.Learned != nil && s.Learned.Record.BeatsPresent() && s.Rate <= s.Learned.High[0]*s.Scale*scaleTolerance
 }
 
 // simulation is the members of a consumer on one basis.
@@ -165,7 +183,8 @@ type worker struct {
 	streams []string // of each reader
 }
 
-func (l *Lags) simulation(lag *Lag, a *assumed, present map[string]*forecast.Forecast, learned func(*Arrivals) bool) *simulation {
+func (l *Lags) simulation(lag *Lag, a *scenario, present map[string]*forecast.Forecast,
+	learned func(*Arrivals) bool) *simulation {
 	sim := &simulation{outcomes: make(map[float64]map[string]forecast.Outcome)}
 	for _, m := range lag.Members {
 		var w worker
@@ -210,9 +229,16 @@ func outcomes(course float64, workers ...worker) map[string]forecast.Outcome {
 }
 
 // reader returns what to simulate for a partition. scale converts in to records.
-func (b *Backlog) reader(in *forecast.Forecast, scale float64, past []float64, a *assumed) forecast.Reader {
+func (b *Backlog) reader(in *forecast.Forecast, scale float64, past []float64, a *scenario) forecast.Reader {
 	scale = max(scale*b.Share*a.traffic, 1e-12) // 0 would mean 1
-	r := forecast.Reader{Left: b.Left, Speed: b.Speed, OldestAge: b.Oldest, In: in, Scale: scale, Past: spread(b.Left/scale, b.Oldest, past)}
+	r := forecast.Reader{
+		Left:      b.Left,
+		Speed:     b.Speed,
+		OldestAge: b.Oldest,
+		In:        in,
+		Scale:     scale,
+		Past:      spread(b.Left/scale, b.Oldest, past),
+	}
 	limits := a.limits(b.Stream, b.Limits)
 	if limits.MaxAge > 0 {
 		r.MaxAge = max(limits.MaxAge-b.Delay, time.Millisecond)
@@ -223,8 +249,8 @@ func (b *Backlog) reader(in *forecast.Forecast, scale float64, past []float64, a
 	return r
 }
 
-// spread returns the rates of the half hours in which an amount has arrived since some time. They have the shape of past, or
-// are even if that is too short.
+// spread distributes an amount that has arrived over the duration since among half-hour slots, and returns their rates.
+// The rates have the shape of past, or are even if past is too short.
 func spread(amount float64, since time.Duration, past []float64) []float64 {
 	slots := float64(since) / float64(forecast.Slot)
 	n := int(min(since, forecast.Keep)/forecast.Slot) + 1
@@ -246,8 +272,8 @@ func spread(amount float64, since time.Duration, past []float64) []float64 {
 	return rates
 }
 
-// neededSpeed returns the lowest speed at which the consumer is expected to lose no records, to about 1%, if only the members
-// that lose some get faster. It is 0 if there is none.
+// neededSpeed returns the lowest speed at which the consumer is expected to lose no records, to about 1%, if only the
+// members that lose some get faster. It is 0 if there is none.
 func (c *consumer) neededSpeed() float64 {
 	needed := c.Speed
 	for _, w := range c.simulated.workers {
@@ -275,7 +301,7 @@ func (w worker) missingSpeed(stream string) (more float64, enough bool) {
 		lag += r.Left
 	}
 	i := sort.Search(steps, func(i int) bool {
-		faster := worker{slices.Clone(w.readers), w.streams}
+		faster := worker{readers: slices.Clone(w.readers), streams: w.streams}
 		for j, r := range w.readers {
 			faster.readers[j].Speed += added(i) * r.Left / lag
 		}

@@ -13,20 +13,25 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// mostMoreNodes is how many nodes a fix adds at most.
-const mostMoreNodes = 16
+// maxMoreNodes is how many nodes a fix adds at most.
+const maxMoreNodes = 16
 
-// fixes returns the smallest changes with which no disk is full in the expected course: larger disks, more nodes, or a shorter
-// retention of one stream. size is a size limit that does the same, or nil. It tries them as further assumptions.
-// The disks must have been simulated.
-func (w *world) fixes(ctx context.Context, given []*adminv1.Assumption, hidden func(string) bool) (all []*adminv1.Fix, size *adminv1.Fix) {
+// fixes returns the smallest changes with which no disk is expected to fill: larger disks, more nodes, or a shorter
+// retention of one stream. size is a size limit for a stream that has the same effect, or nil. fixes tests each change by
+// simulating it as one more assumption after the given ones. The disks must have been simulated.
+func (w *world) fixes(
+	ctx context.Context, given []*adminv1.Assumption, hidden func(string) bool,
+) (all []*adminv1.Fix, size *adminv1.Fix) {
 	var larger []*adminv1.Assumption
 	var first *disk
 	for _, d := range w.disks {
 		if d.space == nil || d.full.Likely == forecast.Never {
 			continue
 		}
-		larger = append(larger, &adminv1.Assumption{AddDisk: &adminv1.DiskAssumption{Node: d.ID, Bytes: roundUp(d.space.Lacks())}})
+		larger = append(larger, &adminv1.Assumption{AddDisk: &adminv1.DiskAssumption{
+			Node:  d.ID,
+			Bytes: roundUp(d.space.Lacks()),
+		}})
 		if first == nil || d.full.Likely < first.full.Likely {
 			first = d
 		}
@@ -35,6 +40,7 @@ func (w *world) fixes(ctx context.Context, given []*adminv1.Assumption, hidden f
 		return nil, nil
 	}
 	all = append(all, &adminv1.Fix{Assumptions: larger})
+	// fits reports whether all disks suffice with one more assumption.
 	fits := func(more *adminv1.Assumption) bool {
 		a, err := w.assume(append(slices.Clip(given), more), hidden)
 		if err != nil || ctx.Err() != nil {
@@ -44,14 +50,18 @@ func (w *world) fixes(ctx context.Context, given []*adminv1.Assumption, hidden f
 		if more.AddNodes > 0 {
 			moved = w.Place(a.lost, a.added)
 		}
-		return !slices.ContainsFunc(w.world(a, moved).disks, func(d *disk) bool { return d.space != nil && d.space.Lacks() > 0 })
+		return !slices.ContainsFunc(w.world(a, moved).disks, func(d *disk) bool {
+			return d.space != nil && d.space.Lacks() > 0
+		})
 	}
-	for n := range uint32(mostMoreNodes) {
-		if more := (&adminv1.Assumption{AddNodes: n + 1}); fits(more) {
+	for n := range uint32(maxMoreNodes) {
+		more := &adminv1.Assumption{AddNodes: n + 1}
+		if fits(more) {
 			all = append(all, &adminv1.Fix{Assumptions: []*adminv1.Assumption{more}})
 			break
 		}
 	}
+	// The candidates for a limit are the stream that fills the first disk, and the largest stream on that disk.
 	streams := slices.Compact([]string{first.full.Stream, largest(first.space)})
 	for _, stream := range streams {
 		if limit := w.sizeLimit(stream); fits(limit) {
@@ -71,7 +81,7 @@ func (w *world) fixes(ctx context.Context, given []*adminv1.Assumption, hidden f
 	return all, size
 }
 
-// largest returns the name of the logs that hold most.
+// largest returns the name of the stream whose logs hold the most bytes on a disk.
 func largest(s *forecast.Space) (name string) {
 	bytes := make(map[string]float64)
 	for _, l := range s.Logs {

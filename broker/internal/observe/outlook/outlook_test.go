@@ -302,7 +302,7 @@ func TestWrongAssumptions(t *testing.T) {
 		"no limit":               {keep(2, 0)},
 		"either a factor or":     {keep(2, day)},
 		"between a second and":   {keep(0, -day)},
-		"there may be at most 3": slices.Repeat([]*assumption{{Traffic: 1}}, mostAssumptions+1),
+		"there may be at most 3": slices.Repeat([]*assumption{{Traffic: 1}}, maxAssumptions+1),
 	} {
 		_, err := three.cluster().Answer(t.Context(), all, nothingHidden, allShown)
 		if wrong, _ := errors.AsType[AssumptionError](err); !strings.Contains(string(wrong), want) {

@@ -10,10 +10,11 @@ const (
 	spanSeconds  = 9 // a little less than two samples, whose times vary
 )
 
-// Pace measures a present rate: the mean of five minutes, or of the time since the rate last changed. A change has to last
+// Pace measures a current rate: the mean of five minutes, or of the time since the rate last changed. A change has to last
 // for 30 seconds, so batches and short bursts are averaged. The zero value is ready for use.
 type Pace struct{ samples samples }
 
+// sample is the rate during a number of seconds.
 type sample struct{ rate, seconds float32 }
 
 // samples are oldest first.
@@ -21,20 +22,24 @@ type samples []sample
 
 // Add adds the rate of the last few seconds.
 func (p *Pace) Add(rate, seconds float64) {
-	all := append(p.samples, sample{float32(rate), float32(seconds)})
+	all := append(p.samples, sample{rate: float32(rate), seconds: float32(seconds)})
 	_, keep := all.cut(paceSeconds)
-	// The pauses between batches are below the mean, but not below the median.
-	if before, spans := keep.spans(); len(before) > 0 &&
-		(spans[0] > before.mean()*changeFactor || spans[changeSpans-1] < before.median()/changeFactor) {
-		keep = keep[len(before):]
+	if before, spans := keep.spans(); len(before) > 0 {
+		lowest, highest := spans[0], spans[changeSpans-1]
+		rose := lowest > before.mean()*changeFactor
+		// A fall is measured against the median: the pauses between batches are below the mean, but not below the median.
+		fell := highest < before.median()/changeFactor
+		if rose || fell {
+			keep = keep[len(before):]
+		}
 	}
 	p.samples = all[:copy(all, keep)]
 }
 
-// Rate returns the present rate.
+// Rate returns the current rate.
 func (p *Pace) Rate() float64 { return p.samples.mean() }
 
-// Typical returns the rate of the last 30 seconds without a single jump.
+// Typical returns the median rate of the last three spans, about 30 seconds. A single jump does not affect it.
 func (p *Pace) Typical() float64 {
 	_, spans := p.samples.spans()
 	return spans[changeSpans/2]
@@ -46,7 +51,7 @@ func (p *Pace) Continues() bool {
 	return last.mean() >= p.Rate()/2
 }
 
-// cut splits off the fewest last samples that cover so many seconds.
+// cut splits off the fewest last samples that cover the given seconds.
 func (s samples) cut(seconds float32) (before, last samples) {
 	i := len(s)
 	for ; i > 0 && seconds > 0; i-- {
@@ -69,7 +74,7 @@ func (s samples) spans() (before samples, rates [changeSpans]float64) {
 func (s samples) mean() float64 {
 	var amount, seconds float64
 	for _, one := range s {
-		amount = amount + float64(one.rate)*float64(one.seconds)
+		amount += float64(one.rate) * float64(one.seconds)
 		seconds += float64(one.seconds)
 	}
 	if seconds == 0 {

@@ -1,9 +1,10 @@
-// Package outlook turns the forecasts of rates into those of nodes and of the cluster, also under assumptions such as a lost node. It does
-// no I/O, and has no clock.
+// Package outlook turns the forecasts of rates into those of nodes and of the cluster, also under assumptions such as a
+// lost node. It does no I/O, and has no clock.
 //
-// Each node makes a Report, whose methods give the forecast of its disk. A consumer belongs to no node, so one node for each stream
-// measures that stream's consumers in all their partitions, with a Watch, and makes Lags. Cluster.Answer puts the Reports and Lags of all
-// nodes together. Both travel between nodes as JSON, so their fields keep their names and meanings.
+// Each node makes a Report, whose methods give the forecast of its disk. A consumer belongs to no node,
+// so one node for each stream measures that stream's consumers in all their partitions, with a Watch, and
+// makes Lags. Cluster.Answer puts the Reports and Lags of all nodes together. Both travel between nodes
+// as JSON, so their fields keep their names and meanings.
 package outlook
 
 import (
@@ -30,9 +31,9 @@ type Report struct {
 	Warning Warning `json:"-"`
 }
 
-// Warning is what the judge gets of a Report.
+// Warning is the part of a Report from which the node's findings warn of a full disk.
 type Warning struct {
-	Filling *adminv1.DiskForecast // nil unless the present rate continues, and fills the disk within a day
+	Filling *adminv1.DiskForecast // nil unless the current rate continues, and fills the disk within a day
 	Limits  []*adminv1.SizeLimit
 }
 
@@ -44,7 +45,7 @@ type Stream struct {
 	Usual    Usual `json:"-"`
 }
 
-// Usual is what a node knows of the bytes a second that its replicas of a stream store.
+// Usual is the history and the forecast of the bytes a second that a node's replicas of a stream store.
 type Usual struct {
 	Learned *forecast.Forecast // may be nil
 	Warns   bool               // Learned is good enough for warnings
@@ -68,8 +69,9 @@ type Limits struct {
 	MaxBytes   float64       `json:",omitempty"` // of retention, by size or by number
 	CountBytes float64       `json:",omitempty"` // of retention by number alone
 	MoveAge    time.Duration `json:",omitempty"` // older records move to the object store
-	MoveBytes  float64       `json:",omitempty"` // records beyond that move to the object store, or compaction removes as much as arrives
-	Segment    float64       // bytes of the largest segment
+	// records beyond that move to the object store, or compaction removes as much as arrives.
+	MoveBytes float64 `json:",omitempty"`
+	Segment   float64 // bytes of the largest segment
 }
 
 // Lower returns the lower of two limits, of which 0 means none.
@@ -80,7 +82,7 @@ func Lower[T time.Duration | float64](a, b T) T {
 	return min(a, b)
 }
 
-// log returns a log with the limits that hold on the disk.
+// log returns a log for the simulation, with the limits that apply on the local disk: the lower of retention and tiering.
 func (l Limits) log() forecast.Log {
 	return forecast.Log{MaxAge: Lower(l.MaxAge, l.MoveAge), MaxBytes: Lower(l.MaxBytes, l.MoveBytes), Segment: l.Segment}
 }
@@ -93,8 +95,8 @@ func (r *Replica) Bytes() (bytes float64) {
 	return bytes
 }
 
-// held is a replica with what its node says of it.
-type held struct {
+// reportedReplica is a replica, with the stream and the report that it belongs to.
+type reportedReplica struct {
 	*Replica
 	stream *Stream
 	report *Report
@@ -104,7 +106,7 @@ type held struct {
 var noTraffic = new(forecast.Forecast)
 
 // log returns the log of the replica under the assumptions.
-func (h held) log(a *assumed) forecast.Log {
+func (h reportedReplica) log(a *scenario) forecast.Log {
 	l := a.limits(h.stream.Name, h.Limits).log()
 	l.Name = h.stream.Name
 	l.In = cmp.Or(h.report.In, noTraffic)
@@ -114,11 +116,11 @@ func (h held) log(a *assumed) forecast.Log {
 }
 
 // replicas returns the replicas of the node.
-func (r *Report) replicas() (all []held) {
+func (r *Report) replicas() (all []reportedReplica) {
 	for i := range r.Streams {
 		s := &r.Streams[i]
 		for j := range s.Replicas {
-			all = append(all, held{&s.Replicas[j], s, r})
+			all = append(all, reportedReplica{Replica: &s.Replicas[j], stream: s, report: r})
 		}
 	}
 	return all
@@ -129,8 +131,9 @@ func (r *Report) Disk() *adminv1.DiskForecast {
 	return diskForecast(r.Time, r.Free, r.space().Full())
 }
 
+// space returns the node's disk for the simulation, without assumptions.
 func (r *Report) space() *forecast.Space {
-	a := nothingAssumed()
+	a := emptyScenario()
 	space := &forecast.Space{Free: r.Free}
 	for _, h := range r.replicas() {
 		if !h.Joining {
@@ -141,12 +144,18 @@ func (r *Report) space() *forecast.Space {
 }
 
 func diskForecast(now time.Time, free float64, full forecast.Full) *adminv1.DiskForecast {
-	return &adminv1.DiskForecast{FullTime: after(now, full.Likely), EarlyTime: after(now, full.Early), LateTime: after(now, full.Latest),
-		AlarmTime: after(now, full.Alarm), Stream: full.Stream, FreeBytes: uint64(max(free, 0))}
+	return &adminv1.DiskForecast{
+		FullTime:  timestampAfter(now, full.Likely),
+		EarlyTime: timestampAfter(now, full.Early),
+		LateTime:  timestampAfter(now, full.Latest),
+		AlarmTime: timestampAfter(now, full.Alarm),
+		Stream:    full.Stream,
+		FreeBytes: uint64(max(free, 0)),
+	}
 }
 
-// after is a time from now; nil if that is never.
-func after(now time.Time, d time.Duration) *timestamppb.Timestamp {
+// timestampAfter returns now plus d, or nil if d is forecast.Never.
+func timestampAfter(now time.Time, d time.Duration) *timestamppb.Timestamp {
 	if d == forecast.Never {
 		return nil
 	}

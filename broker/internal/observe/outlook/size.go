@@ -15,8 +15,8 @@ const (
 	// extraSegments is by how many segment files a log may exceed its size limit: the oldest one, which retention deletes
 	// only as a whole, and the active one, which may be a recycled file of full size.
 	extraSegments = 2
-	// usedRoom is the part of its room that a stream gets. The rest is for indexes, and for errors of the forecast.
-	usedRoom = .9
+	// usableShare is the part of the available bytes that a stream gets. The rest is for indexes, and for forecast errors.
+	usableShare = .9
 )
 
 // fittingSize returns the size limit for each log of a stream with which the disk does not fill within s.Within. It is at
@@ -24,23 +24,26 @@ const (
 func fittingSize(s *forecast.Space, stream string) float64 {
 	growth := func(logs ...forecast.Log) float64 { return (&forecast.Space{Logs: logs, Within: s.Within}).Lacks() }
 	var others []forecast.Log
-	var peaks []float64
-	room, segment := s.Free, 0.0
+	var peaks []float64 // the largest size that each log of the stream would reach
+	room := s.Free
+	segment := 0.0
 	for _, l := range s.Logs {
 		if l.Name != stream {
 			others = append(others, l)
 			continue
 		}
 		has := (&Replica{Held: l.Held}).Bytes()
-		room, segment, peaks = room+has, l.Segment, append(peaks, has+growth(l))
+		room += has
+		segment = l.Segment
+		peaks = append(peaks, has+growth(l))
 	}
 	if len(peaks) == 0 {
 		return math.Inf(1)
 	}
-	room = (room - growth(others...)) * usedRoom
+	room = (room - growth(others...)) * usableShare
 	slices.Sort(peaks)
 	for len(peaks) > 1 && peaks[0] < room/float64(len(peaks)) { // a quiet partition leaves its share to the others
-		room = room - peaks[0]
+		room -= peaks[0]
 		peaks = peaks[1:]
 	}
 	return room/float64(len(peaks)) - extraSegments*segment
@@ -48,18 +51,21 @@ func fittingSize(s *forecast.Space, stream string) float64 {
 
 // roundDown rounds bytes down to two digits of a binary unit.
 func roundDown(bytes float64) uint64 {
-	n, unit := uint64(min(max(bytes, 0), 1<<62)), uint64(1)
+	n := uint64(min(max(bytes, 0), 1<<62))
+	unit := uint64(1)
 	for n >= 10<<10 {
-		n, unit = n>>10, unit<<10
+		n >>= 10
+		unit <<= 10
 	}
 	for n >= 100 {
-		n, unit = n/10, unit*10
+		n /= 10
+		unit *= 10
 	}
 	return n * unit
 }
 
-// SizeLimits returns the limits with which a stream, or else the largest one, fits the node's disk. If the other streams
-// fill the disk within a week, a limit is for a day or for an hour.
+// SizeLimits returns a size limit for the stream that is filling the node's disk, and one for the largest stream. With
+// such a limit, the disk lasts for a week. If the other streams fill it sooner, the limit is for a day or for an hour.
 func (r *Report) SizeLimits(filling string) (all []*adminv1.SizeLimit) {
 	s := r.space()
 	for _, stream := range slices.Compact([]string{filling, largest(s)}) {
@@ -67,7 +73,8 @@ func (r *Report) SizeLimits(filling string) (all []*adminv1.SizeLimit) {
 			continue
 		}
 		limit := &adminv1.SizeLimit{Stream: stream}
-		for _, s.Within = range []time.Duration{week, 24 * time.Hour, time.Hour} {
+		for _, within := range []time.Duration{week, 24 * time.Hour, time.Hour} {
+			s.Within = within
 			limit.Bytes = roundDown(fittingSize(s, stream))
 			if limit.Bytes > 0 {
 				limit.Lasts = durationpb.New(s.Within)
@@ -90,7 +97,8 @@ func (w *world) sizeLimit(stream string) *adminv1.Assumption {
 	}
 	k := &adminv1.KeepAssumption{Stream: stream, MaxBytes: roundDown(size)}
 	if slices.ContainsFunc(w.Partitions, func(p Partition) bool { return p.Stream == stream && p.Tiered }) {
-		k.MaxBytes, k.LocalBytes = 0, k.MaxBytes
+		k.LocalBytes = k.MaxBytes
+		k.MaxBytes = 0
 	}
 	return &adminv1.Assumption{Keep: k}
 }

@@ -13,17 +13,17 @@ import (
 )
 
 const (
-	late         = time.Minute     // the lag from which a consumer has a forecast
-	mostLags     = 128             // consumers that one node forecasts
-	mostLagParts = 4096            // it adds no consumer once it has so many partitions
-	blocks       = 5 * time.Minute // a record that fails for so long, without a limit of deliveries, is expected to stay
+	lateAfter    = time.Minute     // the lag from which a consumer has a forecast
+	maxLags      = 128             // consumers that one node forecasts
+	maxLagParts  = 4096            // the node adds no further consumer once it forecasts this many partitions
+	blockedAfter = 5 * time.Minute // a record that fails for so long, without a limit of deliveries, is expected to stay
 	shareTime    = 2 * time.Minute // time constant of the rates of single partitions
-	leastApart   = 5 * time.Second // between two measurements
-	mostApart    = time.Minute     // after a longer gap, the measurement begins again
+	minInterval  = 5 * time.Second // between two measurements
+	maxInterval  = time.Minute     // after a longer gap, the measurement begins again
 )
 
-// Watch measures consumers from successive snapshots of the whole cluster. The zero value is ready for use. It is not safe for
-// concurrent use.
+// Watch measures consumers from successive snapshots of the whole cluster. The zero value is ready for
+// use. It is not safe for concurrent use.
 type Watch struct {
 	meters
 	lags *Lags
@@ -61,13 +61,18 @@ type measurement struct {
 
 // Observe returns the lags that the node of the snapshot forecasts. report is that node's latest one, or nil.
 func (w *Watch) Observe(s *diagnose.Snapshot, report *Report) *Lags {
-	m := &measurement{Snapshot: s, seconds: diagnose.WatchEvery.Seconds(), report: cmp.Or(report, new(Report)),
-		next: meters{make(map[meterKey]counter), make(map[meterKey]Pace)},
-		lags: &Lags{Time: s.Now, Streams: make(map[string]*Arrivals)}, shares: make(map[string][]float64)}
+	m := &measurement{
+		Snapshot: s,
+		seconds:  diagnose.WatchEvery.Seconds(),
+		report:   cmp.Or(report, new(Report)),
+		next:     meters{counters: make(map[meterKey]counter), paces: make(map[meterKey]Pace)},
+		lags:     &Lags{Time: s.Now, Streams: make(map[string]*Arrivals)},
+		shares:   make(map[string][]float64),
+	}
 	if w.lags != nil {
 		switch apart := s.Now.Sub(w.lags.Time); {
-		case apart < 0 || apart > mostApart:
-		case apart < leastApart:
+		case apart < 0 || apart > maxInterval:
+		case apart < minInterval:
 			return w.lags
 		default:
 			m.last = w.meters
@@ -81,7 +86,7 @@ func (w *Watch) Observe(s *diagnose.Snapshot, report *Report) *Lags {
 	partitions := 0
 	for _, c := range behind {
 		here := func(p *adminv1.ConsumerPartition) bool { return m.isLate(p) && m.forecastsHere(p.Stream) }
-		if len(m.lags.Consumers) < mostLags && partitions < mostLagParts && slices.ContainsFunc(c.PartitionStates, here) {
+		if len(m.lags.Consumers) < maxLags && partitions < maxLagParts && slices.ContainsFunc(c.PartitionStates, here) {
 			m.lags.Consumers = append(m.lags.Consumers, m.lagOf(c))
 			partitions += len(c.PartitionStates)
 		}
@@ -91,8 +96,9 @@ func (w *Watch) Observe(s *diagnose.Snapshot, report *Report) *Lags {
 	return w.lags
 }
 
-// forecastsHere reports whether this node forecasts the consumers of a stream. That is the first node with a replica that
-// can, because it knows the stream's history; or else the first of the cluster. Elections do not change it.
+// forecastsHere reports whether this node forecasts the consumers of a stream. The first able node with a replica does,
+// because it knows the stream's history. If there is none, the first able node of the cluster does. Elections do not
+// change the choice.
 func (m *measurement) forecastsHere(stream string) bool {
 	st := m.Named[stream]
 	if st == nil {
@@ -119,37 +125,40 @@ func (m *measurement) age(p *adminv1.ConsumerPartition) time.Duration {
 
 // isLate reports whether a partition is far behind: by its age, or because retention is even shorter.
 func (m *measurement) isLate(p *adminv1.ConsumerPartition) bool {
-	return m.age(p) >= late || isLosing(p) && p.Lag.GetRecords() > 0
+	return m.age(p) >= lateAfter || (isLosing(p) && p.Lag.GetRecords() > 0)
 }
 
 // isLosing reports whether a consumer has just lost records in a partition. A new leader does not know when that was. A
 // consumer that has lost some then counts as losing while it is in the older half of the log.
 func isLosing(p *adminv1.ConsumerPartition) bool {
 	if p.SinceLost != nil {
-		return p.SinceLost.AsDuration() < late
+		return p.SinceLost.AsDuration() < lateAfter
 	}
 	return p.Lost > 0 && p.Position < (p.StartOffset+p.HighWatermark)/2
 }
 
-// count measures a partition that has reached an offset. Offsets are exact also if commits are seldom or the leader changes.
-// It takes the rate that the leader reports the first time, and while the offset also moves over lost records. A new
-// leader has measured no rate yet, so the last one stays.
+// count updates the counter of a partition that has reached an offset. The rate normally comes from the difference of the
+// offsets, which is exact even if commits are rare or the leader changes. count uses the rate that the leader has reported
+// instead for the first measurement, and while the offset also moves over lost records (losing). A new leader has not
+// measured a rate yet, so then the last rate stays.
 func (m *measurement) count(k meterKey, g *diagnose.Group, offset uint64, reported float64, losing bool) counter {
 	c, known := m.last.counters[k]
 	switch {
 	case !known:
-		c.latest, c.avg = reported, reported
+		c.latest = reported
+		c.avg = reported
 	case !losing:
 		c.latest = float64(g.Skipped.Records(c.offset, offset)) / m.seconds
 	case c.leader == g.Leader:
 		c.latest = reported
 	}
-	c.offset, c.leader = offset, g.Leader
+	c.offset = offset
+	c.leader = g.Leader
 	c.avg += (c.latest - c.avg) * (1 - math.Exp(-m.seconds/shareTime.Seconds()))
 	return c
 }
 
-// pace adds the latest rate of a stream or a member, and returns its present rate.
+// pace adds the latest rate of a stream or a member, and returns its current rate.
 func (m *measurement) pace(k meterKey, latest float64) float64 {
 	p := m.last.paces[k]
 	p.Add(latest, m.seconds)
@@ -168,7 +177,8 @@ func (m *measurement) measureStream(st *diagnose.Stream) {
 		g := &st.Groups[i]
 		k := meterKey{stream: st.Name, partition: i}
 		if g.Leader != 0 {
-			c := m.count(k, g, g.High, g.Records, false)
+			const losing = false
+			c := m.count(k, g, g.High, g.Records, losing)
 			m.next.counters[k] = c
 			latest += c.latest
 			shares[i] = c.avg
@@ -257,10 +267,14 @@ func (m *measurement) lagOf(c *adminv1.Consumer) Lag {
 		}
 		m.next.counters[k] = done
 		members[done.member] = append(members[done.member], b)
-		latest[done.member] = latest[done.member] + done.latest
+		latest[done.member] += done.latest
 		lateIn[p.Stream] = lateIn[p.Stream] || b.late
-		in[p.Stream] = LagIn{Stream: p.Stream, Left: in[p.Stream].Left + p.Lag.GetRecords(), Oldest: max(in[p.Stream].Oldest, b.Oldest),
-			AtMost: in[p.Stream].AtMost || p.Lag.GetAtMost()}
+		in[p.Stream] = LagIn{
+			Stream: p.Stream,
+			Left:   in[p.Stream].Left + p.Lag.GetRecords(),
+			Oldest: max(in[p.Stream].Oldest, b.Oldest),
+			AtMost: in[p.Stream].AtMost || p.Lag.GetAtMost(),
+		}
 	}
 	speeds := make(map[string]float64) // by stream
 	for _, name := range slices.Sorted(maps.Keys(members)) {
@@ -300,7 +314,7 @@ func memberOf(c *adminv1.Consumer, p *adminv1.ConsumerPartition) string {
 // blocked reports whether a queue is expected to keep the oldest record of a partition.
 func blocked(c *adminv1.Consumer, p *adminv1.ConsumerPartition) bool {
 	endless := c.Queue.GetMaxDeliveries() == 0 || p.Oldest.GetRejected()
-	return endless && p.Oldest.GetFailures() > 0 && p.PositionIdle.AsDuration() >= blocks
+	return endless && p.Oldest.GetFailures() > 0 && p.PositionIdle.AsDuration() >= blockedAfter
 }
 
 // backlogOf describes a partition, without its speed.
@@ -310,8 +324,14 @@ func (m *measurement) backlogOf(st *diagnose.Stream, p *adminv1.ConsumerPartitio
 	since := func(offset uint64) float64 {
 		return float64(g.Skipped.Records(offset, p.HighWatermark))
 	}
-	b := Backlog{Stream: st.Name, Share: m.shares[st.Name][p.Partition], Oldest: m.age(p), Delay: p.OldestDelay.AsDuration(),
-		RecordBytes: float64(g.Bytes) / max(since(p.StartOffset), 1), late: m.isLate(p)}
+	b := Backlog{
+		Stream:      st.Name,
+		Share:       m.shares[st.Name][p.Partition],
+		Oldest:      m.age(p),
+		Delay:       p.OldestDelay.AsDuration(),
+		RecordBytes: float64(g.Bytes) / max(since(p.StartOffset), 1),
+		late:        m.isLate(p),
+	}
 	if p.Lag.GetRecords() > 0 {
 		after := since(max(p.Position, p.StartOffset))
 		b.Left = max(after-float64(p.FinishedAbove+p.Delayed), float64(p.Lag.Records))
@@ -328,9 +348,9 @@ func (m *measurement) backlogOf(st *diagnose.Stream, p *adminv1.ConsumerPartitio
 	return b
 }
 
-// divide replaces the recent speeds of a member's partitions with their parts of its present speed. The partitions that keep
-// up get what arrives, and the late ones share the rest as they did recently. It returns the partitions to simulate: none
-// if all keep up, and only the late ones if the member ignores them although it has nothing else to do.
+// divide replaces the recent speeds of a member's partitions with their parts of its current speed. The partitions that
+// keep up get what arrives, and the late ones share the rest as they did recently. It returns the partitions to
+// simulate: none if all keep up, and only the late ones if the member ignores them although it has nothing else to do.
 func (m *measurement) divide(member Member, speed float64) Member {
 	keepsUp := func(b Backlog) bool { return !b.late }
 	arriving := func(b Backlog) float64 { return b.Share * m.lags.Streams[b.Stream].Rate }

@@ -9,14 +9,14 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// world is the cluster under some assumptions, after its replicas have moved. Moves take no time.
+// world is a simulated cluster: the real one under the assumptions, after its replicas have moved. Moves take no time.
 type world struct {
 	*Cluster
-	assumed *assumed
+	assumed *scenario
 	horizon time.Duration
-	moved   map[uint64][]uint64 // what Place has said
-	disks   []*disk             // by node
-	of      map[uint64]*disk
+	moved   map[uint64][]uint64 // the result of Cluster.Place
+	disks   []*disk             // in the order of the nodes
+	diskOf  map[uint64]*disk    // by node
 }
 
 // disk is one node of a world.
@@ -28,12 +28,13 @@ type disk struct {
 	full        forecast.Full   // forecast sets it if there is a space; 0 for a node that stores nothing now
 }
 
-func (c *Cluster) world(a *assumed, moved map[uint64][]uint64) *world {
-	w := &world{Cluster: c, assumed: a, moved: moved, of: make(map[uint64]*disk)}
-	var all []held
+// world builds the simulated cluster. An added node gets a disk like the smallest known one.
+func (c *Cluster) world(a *scenario, moved map[uint64][]uint64) *world {
+	w := &world{Cluster: c, assumed: a, moved: moved, diskOf: make(map[uint64]*disk)}
+	var all []reportedReplica
 	var smallest *Node
-	least := 0.0                               // bytes that the smallest disk has for streams
-	copies := make(map[uint64]map[uint64]held) // by group and node
+	smallestBytes := 0.0                                  // bytes that the smallest disk has for streams
+	copies := make(map[uint64]map[uint64]reportedReplica) // by group and node
 	for i := range c.Nodes {
 		n := &c.Nodes[i]
 		d := w.add(*n)
@@ -43,13 +44,15 @@ func (c *Cluster) world(a *assumed, moved map[uint64][]uint64) *world {
 		size := n.Report.Free
 		for _, h := range n.Report.replicas() {
 			if copies[h.Group] == nil {
-				copies[h.Group] = make(map[uint64]held)
+				copies[h.Group] = make(map[uint64]reportedReplica)
 			}
-			all, copies[h.Group][n.ID], size = append(all, h), h, size+h.Bytes()
+			all = append(all, h)
+			copies[h.Group][n.ID] = h
+			size += h.Bytes()
 		}
-		if smallest == nil || size < least {
+		if smallest == nil || size < smallestBytes {
 			smallest = n
-			least = size
+			smallestBytes = size
 		}
 		d.time = n.Report.Time
 		if !d.lost {
@@ -62,14 +65,14 @@ func (c *Cluster) world(a *assumed, moved map[uint64][]uint64) *world {
 		if smallest == nil {
 			d.Forecast.Stored.Reason = "no node is known that it could be like"
 		} else {
-			d.space = &forecast.Space{Free: least}
+			d.space = &forecast.Space{Free: smallestBytes}
 			d.Forecast.Stored.Basis = smallest.Forecast.Stored.Basis
 		}
 	}
 	w.horizon = a.horizon(all)
 	for _, d := range w.disks {
 		if d.space != nil {
-			d.space.Free = d.space.Free + a.disk[d.ID]
+			d.space.Free += a.disk[d.ID]
 			d.space.Within = w.horizon
 		}
 	}
@@ -85,13 +88,13 @@ func (w *world) add(n Node) *disk {
 		d.full = forecast.Full{Likely: forecast.Never, Early: forecast.Never, Latest: forecast.Never}
 	}
 	w.disks = append(w.disks, d)
-	w.of[n.ID] = d
+	w.diskOf[n.ID] = d
 	return d
 }
 
 // place takes the replicas of a partition from the disks that have them, and gives them to those that will.
-func (w *world) place(p *Partition, copies map[uint64]held) {
-	var source held
+func (w *world) place(p *Partition, copies map[uint64]reportedReplica) {
+	var source reportedReplica
 	for _, id := range p.Nodes {
 		if h, ok := copies[id]; ok && !h.Joining && source.Replica == nil {
 			source = h
@@ -101,7 +104,7 @@ func (w *world) place(p *Partition, copies map[uint64]held) {
 		return
 	}
 	for id, h := range copies {
-		if s := w.of[id].space; s != nil {
+		if s := w.diskOf[id].space; s != nil {
 			s.Free += h.Bytes()
 		}
 	}
@@ -110,8 +113,9 @@ func (w *world) place(p *Partition, copies map[uint64]held) {
 		if !ok || h.Joining {
 			h = source
 		}
-		if d := w.of[id]; d != nil && d.space != nil {
-			d.space.Free, d.space.Logs = d.space.Free-h.Bytes(), append(d.space.Logs, h.log(w.assumed))
+		if d := w.diskOf[id]; d != nil && d.space != nil {
+			d.space.Free -= h.Bytes()
+			d.space.Logs = append(d.space.Logs, h.log(w.assumed))
 		}
 	}
 }
@@ -120,7 +124,7 @@ func (w *world) place(p *Partition, copies map[uint64]held) {
 func (w *world) nodesOf(p *Partition) []uint64 {
 	up := 0
 	for _, id := range p.Nodes {
-		if d := w.of[id]; d != nil && !d.lost && !d.Down {
+		if d := w.diskOf[id]; d != nil && !d.lost && !d.Down {
 			up++
 		}
 	}
@@ -136,9 +140,11 @@ type stop struct {
 	nodes []uint64
 }
 
+// stopOf returns when a partition loses its majority because disks are full or nodes are lost. course chooses the likely,
+// the early or the late time of each disk.
 func (w *world) stopOf(p *Partition, course func(*forecast.Full) time.Duration) stop {
 	fails := func(id uint64) time.Duration {
-		d := w.of[id]
+		d := w.diskOf[id]
 		if d == nil {
 			return 0
 		}
@@ -147,16 +153,20 @@ func (w *world) stopOf(p *Partition, course func(*forecast.Full) time.Duration) 
 		}
 		return forecast.Never
 	}
-	nodes := slices.SortedFunc(slices.Values(w.nodesOf(p)), func(a, b uint64) int { return cmp.Or(cmp.Compare(fails(a), fails(b)), cmp.Compare(a, b)) })
+	nodes := slices.SortedFunc(slices.Values(w.nodesOf(p)), func(a, b uint64) int {
+		return cmp.Or(cmp.Compare(fails(a), fails(b)), cmp.Compare(a, b))
+	})
 	if len(nodes) == 0 {
 		return stop{after: forecast.Never}
 	}
 	nodes = nodes[:(len(nodes)+1)/2]
-	return stop{fails(nodes[len(nodes)-1]), nodes}
+	return stop{after: fails(nodes[len(nodes)-1]), nodes: nodes}
 }
 
-// majorityLoss returns the first partition that loses its majority, or nil. Of several at the same time, it names one that is not hidden.
+// majorityLoss returns the first partition that loses its majority, or nil. Of several at the same time,
+// it names one that is not hidden.
 func (w *world) majorityLoss(hidden func(string) bool) (out *adminv1.MajorityLoss) {
+	// Partitions are ordered by their likely time or, if that is never, by their early time.
 	first := [2]time.Duration{forecast.Never, forecast.Never}
 	for i := range w.Partitions {
 		p := &w.Partitions[i]
@@ -169,13 +179,18 @@ func (w *world) majorityLoss(hidden func(string) bool) (out *adminv1.MajorityLos
 			nodes = early.nodes
 		}
 		switch order := slices.Compare(times[:], first[:]); {
-		case order > 0 || early.after == forecast.Never || order == 0 && hidden(p.Stream):
+		case order > 0, early.after == forecast.Never, order == 0 && hidden(p.Stream):
 		case order == 0 && out.Stream != "":
 			out.Others++
 		default:
 			late := w.stopOf(p, func(f *forecast.Full) time.Duration { return f.Latest })
 			first = times
-			out = &adminv1.MajorityLoss{Time: after(w.Now, likely.after), EarlyTime: after(w.Now, early.after), LateTime: after(w.Now, late.after), Nodes: nodes}
+			out = &adminv1.MajorityLoss{
+				Time:      timestampAfter(w.Now, likely.after),
+				EarlyTime: timestampAfter(w.Now, early.after),
+				LateTime:  timestampAfter(w.Now, late.after),
+				Nodes:     nodes,
+			}
 			if !hidden(p.Stream) {
 				out.Stream = p.Stream
 				out.Partition = p.Number
