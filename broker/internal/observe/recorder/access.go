@@ -12,6 +12,7 @@ import (
 	"github.com/tidewire/tidewire/internal/timeline"
 )
 
+// accessEvents returns the events for the changes of ACLs, tokens, revoked certificates and quotas between two states.
 func accessEvents(before, after *catalog.State) (all []timeline.Event) {
 	was, is := before.CurrentAccess(), after.CurrentAccess()
 	if was == is {
@@ -26,16 +27,26 @@ func accessEvents(before, after *catalog.State) (all []timeline.Event) {
 		if r.Effect == auth.Member {
 			all = append(all, ruleEvent(timeline.ACLRemoved, &r, "member", r.Who, r.Role))
 		} else {
-			all = append(all, ruleEvent(timeline.ACLRemoved, &r, string(r.Effect), r.Who, auth.JoinRights(r.Rights), r.Subject))
+			all = append(all, ruleEvent(timeline.ACLRemoved, &r, string(r.Effect), r.Who,
+				auth.JoinRights(r.Rights), r.Subject))
 		}
 	}
 	created := without(is.Tokens, was.Tokens, tokenID)
 	for _, t := range created {
-		all = append(all, timeline.Event{Kind: timeline.TokenCreated, Name: t.ID, Detail: "for " + cmp.Or(t.Name, "new nodes")})
+		all = append(all, timeline.Event{
+			Kind:   timeline.TokenCreated,
+			Name:   t.ID,
+			Detail: "for " + cmp.Or(t.Name, "new nodes"),
+		})
 	}
-	if len(created) == 0 { // a new token only pushes out expired ones
+	if len(created) == 0 { // tokens that disappear when one is created have expired, and were not revoked
 		for _, t := range without(was.Tokens, is.Tokens, tokenID) {
-			all = append(all, timeline.Event{Kind: timeline.TokenRevoked, Name: t.ID, Holder: t.Name, Detail: "of " + cmp.Or(t.Name, "new nodes")})
+			all = append(all, timeline.Event{
+				Kind:   timeline.TokenRevoked,
+				Name:   t.ID,
+				Holder: t.Name,
+				Detail: "of " + cmp.Or(t.Name, "new nodes"),
+			})
 		}
 	}
 	for _, r := range without(is.Revoked, was.Revoked, func(r catalog.Revocation) string { return r.Key }) {
@@ -59,6 +70,7 @@ func without[T any, K comparable](all, others []T, key func(T) K) []T {
 
 func detailOf(r *auth.Rule) string { return "(" + r.String() + ")" }
 
+// ruleEvent returns the event for an ACL. undo has the arguments of the `tidewire acl` command that reverts the change.
 func ruleEvent(kind timeline.Kind, r *auth.Rule, undo ...string) timeline.Event {
 	e := timeline.Event{Kind: kind, Name: fmt.Sprint(r.ID), Detail: detailOf(r)}
 	e.Grants = kind == timeline.ACLAdded && r.Effect != auth.Deny
@@ -73,8 +85,9 @@ func ruleEvent(kind timeline.Kind, r *auth.Rule, undo ...string) timeline.Event 
 	return e
 }
 
+// quotaEvents returns an event for each quota whose limits differ.
 func quotaEvents(before, after []auth.Quota) (all []timeline.Event) {
-	limits := make(map[string][2]auth.Amounts)
+	limits := make(map[string][2]auth.Amounts) // by holder: before and after
 	for side, quotas := range [][]auth.Quota{before, after} {
 		for _, q := range quotas {
 			both := limits[q.Who]
@@ -86,8 +99,13 @@ func quotaEvents(before, after []auth.Quota) (all []timeline.Event) {
 		if both[0] == both[1] {
 			continue
 		}
-		e := timeline.Event{Kind: timeline.QuotaChanged, Name: who, Holder: who, Undo: []string{"quota", "set", who},
-			Changes: timeline.Differences(valuesOfQuota(both[0]), valuesOfQuota(both[1]))}
+		e := timeline.Event{
+			Kind:    timeline.QuotaChanged,
+			Name:    who,
+			Holder:  who,
+			Undo:    []string{"quota", "set", who},
+			Changes: timeline.Differences(valuesOfQuota(both[0]), valuesOfQuota(both[1])),
+		}
 		for _, c := range e.Changes {
 			e.Undo = append(e.Undo, "--"+strings.ReplaceAll(c.Field, "_", "-"), cmp.Or(c.Before, "none"))
 		}

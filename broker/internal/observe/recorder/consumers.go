@@ -15,6 +15,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
+// consumerEvents returns the events for the consumers that were created, changed or removed between two states.
 func consumerEvents(before, after *catalog.State) (all []timeline.Event) {
 	old, now := before.Consumers, after.Consumers
 	if old == now || old == nil || old.Imports != now.Imports { // an import changes no consumer
@@ -24,7 +25,8 @@ func consumerEvents(before, after *catalog.State) (all []timeline.Event) {
 		for _, was := range old.Named(name) {
 			if now.Owner(name, was.ID) == nil {
 				e := consumerEvent(timeline.ConsumerRemoved, was, was)
-				if before.MapVersion == after.MapVersion && now.Expired(name, was.ID, was.Config.Expire) { // or it went with its stream
+				streamsUnchanged := before.MapVersion == after.MapVersion // otherwise the consumer went with its stream
+				if streamsUnchanged && now.Expired(name, was.ID, was.Config.Expire) {
 					e.Detail = "(it has expired)"
 				}
 				all = append(all, e)
@@ -37,6 +39,7 @@ func consumerEvents(before, after *catalog.State) (all []timeline.Event) {
 	return all
 }
 
+// changesOfConsumer returns the events for one consumer. was is nil if the consumer is new.
 func changesOfConsumer(state *catalog.State, was, is *definitions.Consumer) (all []timeline.Event) {
 	if was == nil {
 		e := consumerEvent(timeline.ConsumerCreated, is, is)
@@ -47,7 +50,7 @@ func changesOfConsumer(state *catalog.State, was, is *definitions.Consumer) (all
 		all = append(all, consumerEvent(kind, was, is))
 		return &all[len(all)-1]
 	}
-	if changes := timeline.Differences(heldByConsumer(was), heldByConsumer(is)); len(changes) > 0 {
+	if changes := timeline.Differences(effectiveValuesOfConsumer(was), effectiveValuesOfConsumer(is)); len(changes) > 0 {
 		add(timeline.ConsumerChanged).Changes = changes
 	}
 	switch until := is.PausedUntil; {
@@ -67,12 +70,13 @@ func changesOfConsumer(state *catalog.State, was, is *definitions.Consumer) (all
 	}
 	for _, m := range is.Moves {
 		if m.Kind == definitions.Seek && m.Revision == is.Revision && is.Revision != was.Revision {
-			add(timeline.ConsumerMoved).Detail = "to " + placeOf(m.Start)
+			add(timeline.ConsumerMoved).Detail = "to " + startText(m.Start)
 		}
 	}
 	return all
 }
 
+// consumerEvent returns an event that has the consumer's filters from before and after the change.
 func consumerEvent(kind timeline.Kind, was, is *definitions.Consumer) timeline.Event {
 	filters := slices.Compact(slices.Sorted(slices.Values(slices.Concat(was.Config.Filters, is.Config.Filters))))
 	return timeline.Event{Kind: kind, Name: is.Name, Filters: filters}
@@ -88,9 +92,9 @@ func LocalChange(c *api.ConsumerChange, user string) timeline.Event {
 	case c.Remove:
 		e.Kind = timeline.ConsumerRemoved
 	case c.PauseUntil == nil && c.Partition != nil:
-		e.Detail = fmt.Sprintf("to %s in partition %d", placeOf(c.Start), *c.Partition)
+		e.Detail = fmt.Sprintf("to %s in partition %d", startText(c.Start), *c.Partition)
 	case c.PauseUntil == nil:
-		e.Detail = "to " + placeOf(c.Start)
+		e.Detail = "to " + startText(c.Start)
 	case *c.PauseUntil == 0:
 		e.Kind = timeline.ConsumerResumed
 	default:
@@ -99,6 +103,7 @@ func LocalChange(c *api.ConsumerChange, user string) timeline.Event {
 	return e
 }
 
+// valuesOfConsumer returns the settings of a consumer as text. A setting that is not set has the value "".
 func valuesOfConsumer(c *definitions.Consumer) map[string]string {
 	duration := func(d time.Duration) string { return valueOf(streamsettings.Duration, uint64(d)) }
 	var backoff []string
@@ -109,12 +114,19 @@ func valuesOfConsumer(c *definitions.Consumer) map[string]string {
 	if c.Config.Kind == wire.KindQueue {
 		kind = "queue"
 	}
-	return map[string]string{"kind": kind, "filters": strings.Join(c.Config.Filters, " "), "ack_wait": duration(c.Config.AckWait),
-		"max_deliveries": number(c.Config.MaxDeliveries), "backoff": strings.Join(backoff, " "), "dead_letter": c.Config.DeadLetter,
-		"expire": duration(c.Config.Expire)}
+	return map[string]string{
+		"kind":           kind,
+		"filters":        strings.Join(c.Config.Filters, " "),
+		"ack_wait":       duration(c.Config.AckWait),
+		"max_deliveries": numberValue(c.Config.MaxDeliveries),
+		"backoff":        strings.Join(backoff, " "),
+		"dead_letter":    c.Config.DeadLetter,
+		"expire":         duration(c.Config.Expire),
+	}
 }
 
-func placeOf(s wire.Start) string {
+// startText describes the position to which a consumer was moved.
+func startText(s wire.Start) string {
 	switch s.From {
 	case wire.FromFirst:
 		return "the first record"

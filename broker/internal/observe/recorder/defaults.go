@@ -14,10 +14,11 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// changesOfStream returns the settings that differ. One that is not set has the value that holds instead.
+// changesOfStream returns the settings that differ between two versions of a stream. It shows a setting that is not set
+// with its default, so a change from "not set" to the default value is no change.
 func changesOfStream(was, is *catalog.Stream) []timeline.Change {
 	set := timeline.Differences(valuesOfStream(was), valuesOfStream(is))
-	old, now := heldByStream(was), heldByStream(is)
+	old, now := effectiveValuesOfStream(was), effectiveValuesOfStream(is)
 	var changes []timeline.Change
 	for _, c := range set { // a default that only follows another setting is no change
 		if old[c.Field] != now[c.Field] {
@@ -27,23 +28,28 @@ func changesOfStream(was, is *catalog.Stream) []timeline.Change {
 	return changes
 }
 
-// heldByStream is valuesOfStream with the defaults.
-func heldByStream(st *catalog.Stream) map[string]string {
+// effectiveValuesOfStream returns the settings of a stream, with the default for each one that is not set.
+func effectiveValuesOfStream(st *catalog.Stream) map[string]string {
 	defaults := map[string]string{"nats.retention": "limits", "nats.discard": "old"}
 	for _, s := range streamsettings.All {
 		defaults[s.Key] = valueOf(s.Unit, s.Unset)
 	}
-	topic := kafkatopic.Topic{Settings: streamnotes.Kafka(st.Notes), Replicas: int(st.Replicas), RecordLimit: st.RecordLimit}
+	topic := kafkatopic.Topic{
+		Settings:    streamnotes.Kafka(st.Notes),
+		Replicas:    int(st.Replicas),
+		RecordLimit: st.RecordLimit,
+	}
 	for _, c := range kafkatopic.Configs {
-		if c.Name != kafkatopic.RetentionTime && c.Name != kafkatopic.RetentionBytes { // max_age and max_bytes say what holds
+		// The settings max_age and max_bytes already show the retention.
+		if c.Name != kafkatopic.RetentionTime && c.Name != kafkatopic.RetentionBytes {
 			defaults["kafka."+c.Name], _ = topic.Value(&c)
 		}
 	}
 	return withDefaults(valuesOfStream(st), defaults)
 }
 
-// heldByConsumer is valuesOfConsumer with the defaults.
-func heldByConsumer(c *definitions.Consumer) map[string]string {
+// effectiveValuesOfConsumer returns the settings of a consumer, with the default for each one that is not set.
+func effectiveValuesOfConsumer(c *definitions.Consumer) map[string]string {
 	if c.Config.Kind != wire.KindQueue {
 		return valuesOfConsumer(c)
 	}
@@ -53,10 +59,11 @@ func heldByConsumer(c *definitions.Consumer) map[string]string {
 	})
 }
 
+// withDefaults returns a copy of values in which each empty value is replaced by its default.
 func withDefaults(values, defaults map[string]string) map[string]string {
-	held := maps.Clone(values)
+	effective := maps.Clone(values)
 	for field, value := range defaults {
-		held[field] = cmp.Or(held[field], value)
+		effective[field] = cmp.Or(effective[field], value)
 	}
-	return held
+	return effective
 }

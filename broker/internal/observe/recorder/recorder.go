@@ -1,8 +1,9 @@
 // Package recorder makes the events of the timeline, stores them, and copies them between the nodes.
 //
-// Each node derives the changes of the catalog from the commands that it applies, with the same ids, so these cost the
-// catalog nothing and are on a majority as soon as the change is. Other events are what one node has seen. It sends them
-// to the others at once, and each node also asks for what it has missed. No step needs a majority.
+// Each node derives the events for catalog changes from the commands that it applies, and gives them the same IDs as the
+// other nodes do. So these events need no writes to the catalog, and a majority has them as soon as it has the change.
+// All other events are observations of one node. It sends them to the other nodes at once, and each node also asks for
+// the events that it has missed. No step needs a majority.
 package recorder
 
 import (
@@ -34,7 +35,7 @@ type Recorder struct {
 
 	// Only Watch uses these.
 	terms  map[uint64]uint64     // by group: the term in which this node leads
-	missed map[raft.ServerID]int // by each server that this node has reached: how many looks have missed it since
+	missed map[raft.ServerID]int // for each server that this node has reached: in how many checks in a row it was silent
 
 	settingsMu sync.Mutex // guards the fields below; held during a reload
 	run        timeline.Run
@@ -48,19 +49,25 @@ type Recorder struct {
 	cursors map[raft.ServerID]cursors
 }
 
-// cursors say how far this node and another one have got each other's books.
+// cursors say how far this node has got another node's timeline (got), and has sent its own to that node (sent).
 type cursors struct{ got, sent timeline.Cursor }
 
 // exchange is the request and the answer of peer.AskEvents.
 type exchange struct {
 	Events []timeline.Event `json:"events,omitempty"`
-	Cursor timeline.Cursor  `json:"cursor"` // in the book of the node that is asked: what the other one has got, or has now
+	Cursor timeline.Cursor  `json:"cursor"` // in the asked node's timeline: how far the asker has got it, before or after
 }
 
 // New returns the Recorder of a node. It starts nothing.
 func New(nodeEnv *env.Env, dk *disk.Disk, ps *peer.Peers, rs *replica.Replicas) *Recorder {
-	r := &Recorder{Env: nodeEnv, disk: dk, peers: ps, replicas: rs, terms: make(map[uint64]uint64),
-		cursors: make(map[raft.ServerID]cursors)}
+	r := &Recorder{
+		Env:      nodeEnv,
+		disk:     dk,
+		peers:    ps,
+		replicas: rs,
+		terms:    make(map[uint64]uint64),
+		cursors:  make(map[raft.ServerID]cursors),
+	}
 	peer.Handle(ps, peer.AskEvents, func(_ context.Context, in exchange) (out exchange, _ error) {
 		out.Events, out.Cursor = r.Timeline.Since(in.Cursor)
 		r.Timeline.Add(in.Events...)
@@ -69,7 +76,8 @@ func New(nodeEnv *env.Env, dk *disk.Disk, ps *peer.Peers, rs *replica.Replicas) 
 	return r
 }
 
-// Spread keeps the books of the other nodes and this one the same, until the node stops.
+// Spread keeps the timelines of all nodes the same, until this node stops. It sends new events each second, and exchanges
+// with all nodes every exchangeEvery.
 func (r *Recorder) Spread() {
 	var last time.Time
 	for range r.Every(watchEvery) {
@@ -90,7 +98,8 @@ func (r *Recorder) Spread() {
 // not answered.
 func (r *Recorder) Exchange(ctx context.Context) (unanswered []uint64) {
 	answered := append(r.exchangeWith(ctx, r.peers.WorkingServers()), r.Identity.Node)
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(r.Catalog.State().Nodes)), func(id uint64) bool { return slices.Contains(answered, id) })
+	nodes := slices.Sorted(maps.Keys(r.Catalog.State().Nodes))
+	return slices.DeleteFunc(nodes, func(id uint64) bool { return slices.Contains(answered, id) })
 }
 
 func (r *Recorder) cursorsOf(s raft.ServerID) cursors {
@@ -110,10 +119,12 @@ func (r *Recorder) exchangeWith(ctx context.Context, servers []raft.ServerID) (a
 	return answered
 }
 
-// exchangeWithOne may run twice at once for a server. The cursors can then go back, which only repeats events.
+// exchangeWithOne sends a server the events that it lacks, and adds those of its answer. It may run twice at once for
+// one server. The cursors can then go back, which only repeats events.
 func (r *Recorder) exchangeWithOne(ctx context.Context, to raft.ServerID) (peer.Nothing, error) {
 	c := r.cursorsOf(to)
-	request, reply := exchange{Cursor: c.got}, exchange{}
+	request := exchange{Cursor: c.got}
+	var reply exchange
 	request.Events, c.sent = r.Timeline.Since(c.sent)
 	if err := r.peers.Ask(ctx, to, peer.AskEvents, request, &reply); err != nil {
 		return peer.Nothing{}, err

@@ -15,14 +15,15 @@ func (r *Recorder) Load() {
 	content, err := r.disk.Data.ReadTimeline()
 	stored, corrupt := timeline.Decode(content)
 	if err != nil || corrupt > 0 {
-		r.Log.Warn("the stored timeline is incomplete; other nodes supply what they have", zap.Int("corrupt lines", corrupt), zap.Error(err))
+		r.Log.Warn("the stored timeline is incomplete; other nodes supply what they have",
+			zap.Int("corrupt lines", corrupt), zap.Error(err))
 	}
 	r.Timeline.Add(stored.Events...)
 	r.run = stored.Run
 	_, r.saved = r.Timeline.Since(timeline.Cursor{})
 }
 
-// NoteStart adds the start of the node, and what has changed since its last run.
+// NoteStart adds an event for the node's start, and one for the settings that have changed since its last run.
 func (r *Recorder) NoteStart() {
 	r.settingsMu.Lock()
 	defer r.settingsMu.Unlock()
@@ -41,14 +42,15 @@ func (r *Recorder) NoteStart() {
 
 // KeepSaving calls Save at once, then regularly, and once more when the node stops.
 func (r *Recorder) KeepSaving() {
-	for r.Save(); r.Pause(saveEvery); {
+	r.Save()
+	for r.Pause(saveEvery) {
 		r.Save()
 	}
 	r.Save()
 }
 
-// Save stores the timeline if it has changed. The catalog also calls it before a snapshot, because no start applies the
-// commands in that again.
+// Save stores the timeline if it has changed. The catalog also calls it before a snapshot, because a restart does not
+// apply the commands in a snapshot again, and so could not derive their events.
 func (r *Recorder) Save() {
 	r.fileMu.Lock()
 	defer r.fileMu.Unlock()

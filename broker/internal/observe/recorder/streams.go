@@ -16,12 +16,14 @@ import (
 	"github.com/tidewire/tidewire/internal/timeline"
 )
 
+// streamEvents returns the events for the streams that were created, changed, deleted or purged between two states.
 func streamEvents(before, after *catalog.State) (all []timeline.Event) {
 	if before.MapVersion == after.MapVersion {
 		return nil
 	}
 	add := func(st *catalog.Stream, e timeline.Event) {
-		e.Name, e.Streams = st.Name, []timeline.Stream{streamOf(st)}
+		e.Name = st.Name
+		e.Streams = []timeline.Stream{streamOf(st)}
 		all = append(all, e)
 	}
 	if len(after.Streams) < len(before.Streams) {
@@ -37,7 +39,10 @@ func streamEvents(before, after *catalog.State) (all []timeline.Event) {
 		case was == nil:
 			add(is, timeline.Event{Kind: timeline.StreamCreated, Changes: timeline.Differences(nil, valuesOfStream(is))})
 		case was.Deleted == 0 && is.Deleted != 0:
-			add(is, timeline.Event{Kind: timeline.StreamDeleted, Undo: []string{"stream", "undelete", "--id", fmt.Sprint(id)}})
+			add(is, timeline.Event{
+				Kind: timeline.StreamDeleted,
+				Undo: []string{"stream", "undelete", "--id", fmt.Sprint(id)},
+			})
 		case was.Deleted != 0 && is.Deleted == 0:
 			add(is, timeline.Event{Kind: timeline.StreamUndeleted})
 		default:
@@ -54,10 +59,15 @@ func streamEvents(before, after *catalog.State) (all []timeline.Event) {
 	return all
 }
 
-// valuesOfStream has the settings of a stream in any protocol.
+// valuesOfStream returns the settings of a stream as text, including those of Kafka and NATS clients.
 func valuesOfStream(st *catalog.Stream) map[string]string {
-	values := map[string]string{"subjects": strings.Join(st.Subjects, " "), "restoring": yes(st.FromBackup()),
-		"read_only": yes(st.ReadOnly != nil), "mirror": yes(st.Mirror != nil && !st.Standby()), "standby": yes(st.Standby())}
+	values := map[string]string{
+		"subjects":  strings.Join(st.Subjects, " "),
+		"restoring": switchValue(st.FromBackup()),
+		"read_only": switchValue(st.ReadOnly != nil),
+		"mirror":    switchValue(st.Mirror != nil && !st.Standby()),
+		"standby":   switchValue(st.Standby()),
+	}
 	settings := api.SettingsOf(st)
 	for _, s := range streamsettings.All {
 		values[s.Key] = valueOf(s.Unit, s.Get(settings))
@@ -66,11 +76,13 @@ func valuesOfStream(st *catalog.Stream) map[string]string {
 		values["kafka."+name] = value
 	}
 	rules := streamrules.RulesOf(st)
-	values["nats.retention"], values["nats.discard"] = rules.Policy, rules.Discard
-	values["nats.max_msgs_per_subject"] = number(max(rules.MaxPer, 0))
+	values["nats.retention"] = rules.Policy
+	values["nats.discard"] = rules.Discard
+	values["nats.max_msgs_per_subject"] = numberValue(max(rules.MaxPer, 0))
 	return values
 }
 
+// valueOf formats a setting in its unit. 0 means not set, and gives "".
 func valueOf(unit streamsettings.Unit, n uint64) string {
 	switch {
 	case n == 0:
@@ -80,12 +92,13 @@ func valueOf(unit streamsettings.Unit, n uint64) string {
 	case unit == streamsettings.Duration:
 		return units.DurationText(time.Duration(n))
 	case unit == streamsettings.Switch:
-		return yes(true)
+		return switchValue(true)
 	}
 	return fmt.Sprint(n)
 }
 
-// undoOfStream returns the command that brings back the subjects and settings of a stream; nil unless that is safe for each.
+// undoOfStream returns the command that restores the earlier subjects and settings of a stream. It returns nil if there is
+// nothing to restore, or if restoring one of the settings is not harmless.
 func undoOfStream(was, is *catalog.Stream) []string {
 	var flags []string
 	old, now := api.SettingsOf(was), api.SettingsOf(is)

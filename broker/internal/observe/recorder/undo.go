@@ -11,9 +11,11 @@ import (
 	"github.com/tidewire/tidewire/internal/timeline"
 )
 
-// Events returns the timeline for people, the oldest event first. An event keeps its undo only while the catalog still has
-// what the event has changed. Later events cannot tell that: they may be evicted, or have an earlier time. Of several
-// changes of one setting, only the last keeps its undo.
+// Events returns the timeline as users see it, the oldest event first. It removes the undo command from events that can
+// no longer be undone:
+//   - The catalog does not have the result of the change any more. The catalog is asked, because later events may have
+//     been evicted, or have an earlier time.
+//   - A later event changes the same setting.
 func (r *Recorder) Events() []timeline.Event {
 	all := r.Timeline.Read()
 	state := r.Catalog.State()
@@ -21,7 +23,7 @@ func (r *Recorder) Events() []timeline.Event {
 	for i := range slices.Backward(all) {
 		e := &all[i]
 		for _, c := range e.Changes {
-			s := setting{e.Kind, e.Name, e.Node, c.Field}
+			s := setting{kind: e.Kind, name: e.Name, node: e.Node, field: c.Field}
 			if changedLater[s] {
 				e.Undo = nil
 			}
@@ -42,8 +44,9 @@ type setting struct {
 	field string
 }
 
-// inForce reports whether a change with an undo still holds.
+// inForce reports whether the catalog still has the result of a change that can be undone.
 func inForce(state *catalog.State, e *timeline.Event) bool {
+	// has reports whether the current values are those that the event has set.
 	has := func(values map[string]string) bool {
 		return !slices.ContainsFunc(e.Changes, func(c timeline.Change) bool { return values[c.Field] != c.After })
 	}
@@ -54,7 +57,10 @@ func inForce(state *catalog.State, e *timeline.Event) bool {
 	access := state.CurrentAccess()
 	switch e.Kind {
 	case timeline.StreamChanged:
-		return st != nil && st.Deleted == 0 && !st.Sealed && (has(heldByStream(st)) || has(valuesOfStream(st))) // 0.3.0 records no defaults
+		if st == nil || st.Deleted != 0 || st.Sealed {
+			return false
+		}
+		return has(effectiveValuesOfStream(st)) || has(valuesOfStream(st)) // events of release 0.3.0 have no defaults
 	case timeline.StreamDeleted:
 		return st != nil && st.Deleted != 0 && state.Stream(st.Name) == nil
 	case timeline.ConsumerPaused:
@@ -68,7 +74,9 @@ func inForce(state *catalog.State, e *timeline.Event) bool {
 		}
 		return has(valuesOfQuota(limits))
 	case timeline.ACLAdded:
-		return slices.ContainsFunc(access.Rules, func(r auth.Rule) bool { return fmt.Sprint(r.ID) == e.Name && detailOf(&r) == e.Detail })
+		return slices.ContainsFunc(access.Rules, func(r auth.Rule) bool {
+			return fmt.Sprint(r.ID) == e.Name && detailOf(&r) == e.Detail
+		})
 	case timeline.ACLRemoved:
 		return !slices.ContainsFunc(access.Rules, func(r auth.Rule) bool { return detailOf(&r) == e.Detail })
 	case timeline.NodeChanged:

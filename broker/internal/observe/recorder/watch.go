@@ -19,7 +19,8 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// Watch notes what this node sees, until it stops.
+// Watch adds the events that this node observes: elections, lost nodes, clients, and changed settings.
+// It runs until the node stops.
 func (r *Recorder) Watch() {
 	for range r.Every(watchEvery) {
 		r.watchElections()
@@ -66,9 +67,9 @@ func (r *Recorder) watchElections() {
 	}
 }
 
-// lostLooks is how often in a row this node must miss another one before that is an event. After a pause of this process,
-// one look finds all others silent.
-const lostLooks = 3
+// missesUntilLost is in how many checks in a row another node must be silent before that is an event. One is not enough:
+// after a pause of this process, all other nodes seem silent.
+const missesUntilLost = 3
 
 // watchLinks adds an event when this node stops hearing another one, and when it hears it again.
 func (r *Recorder) watchLinks(now time.Time) {
@@ -76,17 +77,19 @@ func (r *Recorder) watchLinks(now time.Time) {
 	r.missed = make(map[raft.ServerID]int, len(before))
 	for _, l := range r.peers.Links() {
 		e := timeline.Event{Node: env.NumberIn(l.To), SeenBy: []uint64{r.Identity.Node}}
-		switch missed, known := before[l.To]; {
+		missed, known := before[l.To]
+		switch {
 		case l.Up && now.Sub(l.Heard) < peer.HeardWithin:
 			r.missed[l.To] = 0
-			if missed >= lostLooks {
+			if missed >= missesUntilLost {
 				e.Kind = timeline.NodeBack
 				r.Timeline.Add(e)
 			}
 		case known:
 			r.missed[l.To] = missed + 1
-			if missed+1 == lostLooks && !r.Draining.Load() {
-				e.Kind, e.Time = timeline.NodeLost, l.Heard.Add(peer.HeardWithin/2) // its next ping was due
+			if missed+1 == missesUntilLost && !r.Draining.Load() {
+				e.Kind = timeline.NodeLost
+				e.Time = l.Heard.Add(peer.HeardWithin / 2) // when its next ping was due
 				r.Timeline.Add(e)
 			}
 		}
@@ -119,6 +122,7 @@ func (r *Recorder) watchClients() {
 	}
 }
 
+// streamsOfUse returns the streams that a client uses: the one that it names, or those that overlap its subject.
 func streamsOfUse(state *catalog.State, u roster.Use) (all []*catalog.Stream) {
 	if st := state.Stream(u.Stream); st != nil {
 		return []*catalog.Stream{st}
@@ -149,9 +153,16 @@ func (r *Recorder) compareSettingsLocked(user string) {
 			now[s.Key] = s.Value
 		}
 	}
+	// Only settings that both sides have are compared, because another version of the node has other settings.
 	before, after := maps.Clone(r.run.Settings), maps.Clone(now)
-	maps.DeleteFunc(before, func(key, _ string) bool { _, has := after[key]; return !has }) // another version has other settings
-	maps.DeleteFunc(after, func(key, _ string) bool { _, has := before[key]; return !has })
+	maps.DeleteFunc(before, func(key, _ string) bool {
+		_, has := after[key]
+		return !has
+	})
+	maps.DeleteFunc(after, func(key, _ string) bool {
+		_, has := before[key]
+		return !has
+	})
 	if changes := timeline.Differences(before, after); len(changes) > 0 {
 		r.Timeline.Add(timeline.Event{Kind: timeline.SettingsChanged, User: user, Node: r.Identity.Node, Changes: changes})
 	}
@@ -162,11 +173,12 @@ func (r *Recorder) compareSettingsLocked(user string) {
 // Settings returns the node's settings for the admin API, or nil. A reload through them is an event with its user.
 func (r *Recorder) Settings() api.Settings {
 	if s := r.Config().Settings; s != nil {
-		return recordedSettings{s, r}
+		return recordedSettings{source: s, recorder: r}
 	}
 	return nil
 }
 
+// recordedSettings wraps the node's settings, so that a reload adds an event with the user who asked for it.
 type recordedSettings struct {
 	source   api.Settings
 	recorder *Recorder
