@@ -7,48 +7,54 @@ import (
 	"github.com/tidewire/tidewire/internal/timeline"
 )
 
-// Clients come and go all the time, so one is often just before a step. This file decides when it is related to the step.
+// A step is a lasting change of a metric (see Step). Clients connect and disconnect all the time, so such an event often
+// happens just before a step by chance. This file decides when the client can have caused the step.
 
 func cameOrLeft(e *timeline.Event) bool {
 	return e.Kind == timeline.ClientCame || e.Kind == timeline.ClientLeft
 }
 
-// contributes reports whether a client that came or left, in the scope of a step, has a part in the step's series.
+// contributes reports whether the client that came or left in event e can have affected the step's metric.
+// The caller has checked that the event is in the step's scope.
 func (ev *Evidence) contributes(e *timeline.Event, step *Step) bool {
-	came, rose := e.Kind == timeline.ClientCame, step.To > step.From
-	if came != rose && step.Metric != recordSize {
+	came := e.Kind == timeline.ClientCame
+	rose := step.To > step.From
+	if came != rose && step.Metric != recordSize { // only the record size can move against the number of clients
 		return false
 	}
 	switch step.Metric {
 	case publishRate, recordSize, ackLatency:
 		return ev.publishesTo(e, step.Object.Name)
 	case speed:
-		return e.Reads && ev.membersFollow(step) || e.Publishes && !e.Reads
+		onlyPublishes := e.Publishes && !e.Reads
+		return (e.Reads && ev.membersFollow(step)) || onlyPublishes
 	case subscriptions, members:
 		return e.Reads
 	}
 	return step.Metric == connections
 }
 
-// publishesTo reports whether the client of an event publishes to one of its streams. The event alone does not say which
-// of several streams the client only reads.
+// publishesTo reports whether the client of an event publishes to the stream. If the client both publishes and reads, and
+// uses several streams, the event does not say which is which. Then the snapshot's list of publishers decides.
 func (ev *Evidence) publishesTo(e *timeline.Event, stream string) bool {
 	if !e.Publishes || !e.Reads || len(e.Streams) == 1 {
 		return e.Publishes
 	}
-	return slices.ContainsFunc(ev.Snapshot.PublishersOf(ev.Snapshot.Named[stream]), func(p diagnose.Publisher) bool { return p.Sender == e.Client })
+	publishers := ev.Snapshot.PublishersOf(ev.Snapshot.Named[stream])
+	return slices.ContainsFunc(publishers, func(p diagnose.Publisher) bool { return p.Sender == e.Client })
 }
 
-// membersFollow reports whether the members of a consumer have changed with its speed. Otherwise a reader of its streams is
-// not one of them.
+// membersFollow reports whether the number of a consumer's members has changed at about the same time as its speed.
+// If not, a reader that came or left was not one of its members.
 func (ev *Evidence) membersFollow(speed *Step) bool {
 	return slices.ContainsFunc(ev.Steps, func(s Step) bool {
-		return s.Object == speed.Object && s.Metric == members && s.At.Sub(speed.At).Abs() <= reach
+		return s.Object == speed.Object && s.Metric == members && s.At.Sub(speed.At).Abs() <= causeWindow
 	})
 }
 
-// onlyReaders reports whether a step says no more than that readers of a stream came or left. That is news only to a user
-// who asks about the stream.
+// onlyReaders reports whether a step only shows that readers of a stream came or left. Such a step interests only a user
+// who asks about that stream.
 func (x *explained) onlyReaders() bool {
-	return x.Metric == subscriptions && !slices.ContainsFunc(x.events, func(e *timeline.Event) bool { return !cameOrLeft(e) })
+	return x.Metric == subscriptions &&
+		!slices.ContainsFunc(x.events, func(e *timeline.Event) bool { return !cameOrLeft(e) })
 }

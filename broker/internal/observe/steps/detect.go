@@ -1,5 +1,6 @@
-// Package steps finds what has changed without a rule for it. It keeps a short history of the streams, consumers and nodes
-// of a cluster, finds the steps in it with one change-point detector, and joins them to the timeline. It does no I/O.
+// Package steps detects sudden changes that no specific diagnosis looks for. It keeps a short history of the metrics of a
+// cluster's streams, consumers and nodes. A change-point detector finds the steps in it: lasting changes from one level
+// to another. The package then matches each step with the timeline events shortly before it. It does no I/O.
 //
 // A step is only a note: load varies for good reasons. And an event before a step need not be its cause, so the findings
 // say "after".
@@ -12,9 +13,9 @@ import (
 )
 
 const (
-	// A step needs leastBefore points of the old level, and leastAfter of the new one up to the present.
-	leastBefore, leastAfter = 6, 3
-	mostBefore              = 30 // points that count as the old level
+	minPointsBefore = 6  // points of the old level that a step needs
+	minPointsAfter  = 3  // points of the new level, up to the present, that a step needs
+	maxPointsBefore = 30 // points that count as the old level
 
 	// outliers is the share of each level's points that may lie on the wrong side.
 	outliers = 0.1
@@ -30,8 +31,8 @@ type point struct {
 
 // sensitivity says which steps of a series matter.
 type sensitivity struct {
-	least float64 // difference
-	ratio float64 // of the higher level to the lower one
+	minDifference float64 // the least difference between the two levels
+	ratio         float64 // the least ratio of the higher level to the lower one
 }
 
 // shift is a step in a series of points.
@@ -51,12 +52,12 @@ func lastShift(all []point, s sensitivity) (found shift, ok bool) {
 	}
 	logs := make([]float64, len(all))
 	for i, p := range all {
-		logs[i] = math.Log(p.value + s.least)
+		logs[i] = math.Log(p.value + s.minDifference)
 	}
-	for start := 0; len(all)-start > leastAfter && varies(all[start:], s); {
+	for start := 0; len(all)-start > minPointsAfter && varies(all[start:], s); {
 		k := start + bestSplit(logs[start:])
 		if one, holds := shiftAt(all[start:], k-start, s); holds {
-			found = shift{k, one.from, one.to}
+			found = shift{first: k, from: one.from, to: one.to}
 			ok = true
 		}
 		start = k
@@ -66,24 +67,27 @@ func lastShift(all []point, s sensitivity) (found shift, ok bool) {
 
 // varies reports whether the points differ enough for a step.
 func varies(all []point, s sensitivity) bool {
-	low, high := math.Inf(1), 0.0
+	low := math.Inf(1)
+	high := 0.0
 	for _, p := range all {
-		low, high = min(low, p.value), max(high, p.value)
+		low = min(low, p.value)
+		high = max(high, p.value)
 	}
 	return s.differ(low, high)
 }
 
 func (s sensitivity) differ(low, high float64) bool {
-	return high-low >= s.least && high >= s.ratio*low
+	return high-low >= s.minDifference && high >= s.ratio*low
 }
 
-// bestSplit returns the index that divides the values into the two most even parts. It is at least 1.
+// bestSplit returns the index that divides the values into the two parts with the least variance. It is at least 1.
 func bestSplit(logs []float64) (best int) {
 	total := 0.0
 	for _, v := range logs {
 		total += v
 	}
-	sum, most := 0.0, -1.0
+	sum := 0.0
+	most := -1.0
 	for k := 1; k < len(logs); k++ {
 		sum += logs[k-1]
 		before, after := float64(k), float64(len(logs)-k)
@@ -98,11 +102,13 @@ func bestSplit(logs []float64) (best int) {
 
 // shiftAt tests whether the points from k on have another level than those just before.
 func shiftAt(all []point, k int, s sensitivity) (shift, bool) {
-	if k < leastBefore || len(all)-k < leastAfter {
+	if k < minPointsBefore || len(all)-k < minPointsAfter {
 		return shift{}, false
 	}
-	before, after := sortedValues(all[max(k-mostBefore, 0):k-1]), sortedValues(all[k+1:]) // these two can lie on the slope
-	found := shift{k, quantile(before, .5), quantile(after, .5)}
+	// The points k-1 and k are left out, because they can lie on the slope between the levels.
+	before := sortedValues(all[max(k-maxPointsBefore, 0) : k-1])
+	after := sortedValues(all[k+1:])
+	found := shift{first: k, from: quantile(before, .5), to: quantile(after, .5)}
 	low, high := before, after
 	if found.to < found.from {
 		low, high = after, before
@@ -110,10 +116,10 @@ func shiftAt(all []point, k int, s sensitivity) (shift, bool) {
 	lower, higher := min(found.from, found.to), max(found.from, found.to)
 	large := s.differ(lower, higher)
 	// In logarithms, a level that is far above the other one may vary widely.
-	distance := func(a, b float64) float64 { return math.Log((b + s.least) / (a + s.least)) }
+	distance := func(a, b float64) float64 { return math.Log((b + s.minDifference) / (a + s.minDifference)) }
 	apart := distance(quantile(low, 1-outliers), quantile(high, outliers)) >= margin*distance(lower, higher)
 	near := func(points []point) float64 { return quantile(sortedValues(points), .5) }
-	nearby := distance(near(all[k-leastBefore:k]), near(all[k:min(k+leastBefore, len(all))]))
+	nearby := distance(near(all[k-minPointsBefore:k]), near(all[k:min(k+minPointsBefore, len(all))]))
 	sudden := nearby/distance(found.from, found.to) >= margin
 	latest := all[len(all)-1].value
 	holds := math.Abs(distance(latest, found.to)) < math.Abs(distance(latest, found.from))

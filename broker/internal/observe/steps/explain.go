@@ -22,14 +22,16 @@ const (
 )
 
 const (
-	// An event belongs to a step that begins within reach after it. If some are near, only these do.
-	reach, near = time.Minute, 20 * time.Second
+	// An event can explain a step that begins within causeWindow after it.
+	causeWindow = time.Minute
+	// If some events are within nearWindow of the step, only those count.
+	nearWindow = 20 * time.Second
 
-	// plainRatio is how large a step without an event must be in a report about the whole cluster.
-	plainRatio = 2
+	// unexplainedRatio is how large a step without an event must be in a report about the whole cluster.
+	unexplainedRatio = 2
 
-	mostNamed    = 3 // events or other steps in one finding
-	mostFindings = 5
+	maxNamed    = 3 // events or other steps in one finding
+	maxFindings = 5
 )
 
 // Evidence is what one user may know of a cluster.
@@ -61,16 +63,17 @@ func (ev *Evidence) Explain(r *diagnose.Report, t diagnose.Target) {
 			continue
 		}
 		x := explained{Step: step, metric: &metrics[step.Object.Kind][rank], rank: rank}
-		x.events = ev.before(&x, scopeOf())
-		if len(x.events) > 0 || t.Kind != "" || max(x.From, x.To) >= plainRatio*min(x.From, x.To) {
+		x.events = ev.eventsBefore(&x, scopeOf())
+		if len(x.events) > 0 || t.Kind != "" || max(x.From, x.To) >= unexplainedRatio*min(x.From, x.To) {
 			all = append(all, x)
 		}
 	}
 	slices.SortStableFunc(all, func(a, b explained) int { return slices.Compare(a.order(), b.order()) })
 
 	var notes diagnose.Findings
-	named, repairs := make(map[*timeline.Event]bool), ev.repairs()
-	for len(all) > 0 && len(notes) < mostFindings {
+	named := make(map[*timeline.Event]bool) // the events that a finding mentions
+	repairs := ev.repairs()
+	for len(all) > 0 && len(notes) < maxFindings {
 		lead := all[0]
 		others := []explained{}
 		if lead.onlyReaders() && t.Kind != diagnose.KindStream && t.Kind != diagnose.KindSubject {
@@ -92,7 +95,8 @@ func (ev *Evidence) Explain(r *diagnose.Report, t diagnose.Target) {
 		notes = append(notes, f)
 	}
 	r.Findings = slices.Insert(r.Findings, len(r.Findings.Serious()), notes...)
-	r.Checked = append(r.Checked, "changes: steps in rates, latencies and readers, and the timeline, in the last 20 minutes")
+	r.Checked = append(r.Checked,
+		"changes: steps in rates, latencies and readers, and the timeline, in the last 20 minutes")
 }
 
 // partsOf returns the objects whose steps matter for a target, each with a function for its scope, and the scope of the
@@ -102,8 +106,12 @@ func (ev *Evidence) partsOf(t diagnose.Target) (objects map[Object]func() *timel
 	objects = make(map[Object]func() *timeline.Scope)
 	var streams []*diagnose.Stream
 	for _, st := range s.Streams {
-		captures := t.Kind == diagnose.KindSubject && slices.ContainsFunc(st.Subjects, func(f string) bool { return wire.Overlap(f, t.Name) })
-		read := t.Kind == diagnose.KindConsumer && slices.ContainsFunc(st.Consumers, func(c *adminv1.Consumer) bool { return c.Name == t.Name })
+		captures := t.Kind == diagnose.KindSubject && slices.ContainsFunc(st.Subjects, func(f string) bool {
+			return wire.Overlap(f, t.Name)
+		})
+		read := t.Kind == diagnose.KindConsumer && slices.ContainsFunc(st.Consumers, func(c *adminv1.Consumer) bool {
+			return c.Name == t.Name
+		})
 		if t.Kind == "" || t.String() == st.About() || captures || read {
 			streams = append(streams, st)
 			objects[streamObject(st)] = func() *timeline.Scope { return ev.scopeOf("", st) }
@@ -151,16 +159,16 @@ func (ev *Evidence) scopeOf(consumer string, streams ...*diagnose.Stream) *timel
 	return scope
 }
 
-// before returns the events of a scope that came shortly before a step, the most likely cause first.
-func (ev *Evidence) before(x *explained, scope *timeline.Scope) (found []*timeline.Event) {
+// eventsBefore returns the events of a scope that came shortly before a step, the most likely cause first.
+func (ev *Evidence) eventsBefore(x *explained, scope *timeline.Scope) (found []*timeline.Event) {
 	for i := range ev.Events {
 		e := &ev.Events[i]
-		inTime := x.At.Sub(e.Time) <= reach && !e.Time.After(x.Latest)
+		inTime := x.At.Sub(e.Time) <= causeWindow && !e.Time.After(x.Latest)
 		if inTime && x.mayFollow(e) && scope.Has(e) && (!cameOrLeft(e) || ev.contributes(e, &x.Step)) {
 			found = append(found, e)
 		}
 	}
-	far := func(e *timeline.Event) bool { return x.At.Sub(e.Time) > near }
+	far := func(e *timeline.Event) bool { return x.At.Sub(e.Time) > nearWindow }
 	if len(found) > 0 && !far(found[len(found)-1]) {
 		found = slices.DeleteFunc(found, far)
 	}
@@ -168,14 +176,16 @@ func (ev *Evidence) before(x *explained, scope *timeline.Scope) (found []*timeli
 	slices.SortStableFunc(found, func(a, b *timeline.Event) int {
 		return cmp.Or(cmp.Compare(rankOf(a), rankOf(b)), cmp.Compare(gap(a), gap(b)))
 	})
-	return found[:min(len(found), mostNamed)]
+	return found[:min(len(found), maxNamed)]
 }
 
-// rankOf orders the events around a step. A change of the very stream or its users says more than one that concerns all
-// streams of a node. What happens to a node makes clients and leaders move, so it comes before these.
+// rankOf orders the events before a step; a lower rank is a more likely cause. A change of the stream itself or of its
+// users ranks first, then an event that concerns all streams of a node. That comes before the events of clients and
+// leaders, because what happens to a node makes those move.
 func rankOf(e *timeline.Event) int {
 	topic := e.Kind.Topic()
-	ofAll := len(e.Streams) == 0 && slices.Contains([]timeline.Topic{timeline.OfCluster, timeline.OfNode, timeline.OfSettings}, topic)
+	ofAll := len(e.Streams) == 0 &&
+		slices.Contains([]timeline.Topic{timeline.OfCluster, timeline.OfNode, timeline.OfSettings}, topic)
 	switch {
 	case ofAll:
 		return 1
@@ -187,9 +197,10 @@ func rankOf(e *timeline.Event) int {
 	return 2
 }
 
-// mayFollow reports whether an event is on the same side as a step. What readers do does not change what is published.
+// mayFollow reports whether the step can be an effect of the event. For example, what readers do cannot change what is
+// published.
 func (x *explained) mayFollow(e *timeline.Event) bool {
-	ofReaders := e.Kind.Topic() == timeline.OfConsumer || e.Reads && !e.Publishes
+	ofReaders := e.Kind.Topic() == timeline.OfConsumer || (e.Reads && !e.Publishes)
 	switch {
 	case x.OfPublishers():
 		return !ofReaders
@@ -201,17 +212,22 @@ func (x *explained) mayFollow(e *timeline.Event) bool {
 	return true
 }
 
-// order ranks a step: for the worse first, then those with an event, then streams before their consumers, then by size.
+// order returns the sort key of a step; lower keys come first.
 func (x *explained) order() []int {
-	isNot := func(is bool) int {
+	firstIf := func(is bool) int {
 		if is {
 			return 0
 		}
 		return 1
 	}
-	size := math.Abs(math.Log((x.To + x.least) / (x.From + x.least)))
-	return []int{isNot(len(x.events) > 0), isNot(x.Object.Kind == diagnose.KindStream && x.Metric == publishRate), isNot(x.worse()),
-		x.rank, -int(100 * size)}
+	size := math.Abs(math.Log((x.To + x.minDifference) / (x.From + x.minDifference)))
+	return []int{
+		firstIf(len(x.events) > 0),
+		firstIf(x.Object.Kind == diagnose.KindStream && x.Metric == publishRate),
+		firstIf(x.worse()),
+		x.rank,
+		-int(100 * size),
+	}
 }
 
 func (x *explained) worse() bool { return cmp.Compare(x.To, x.From) == x.worseIf }
@@ -219,7 +235,7 @@ func (x *explained) worse() bool { return cmp.Compare(x.To, x.From) == x.worseIf
 // sharesCause reports whether another step has the same first event, or came at the same time without one.
 func (x *explained) sharesCause(other *explained) bool {
 	if len(x.events) == 0 || len(other.events) == 0 {
-		return len(x.events) == len(other.events) && x.At.Sub(other.At).Abs() <= near
+		return len(x.events) == len(other.events) && x.At.Sub(other.At).Abs() <= nearWindow
 	}
 	return x.events[0] == other.events[0]
 }
@@ -242,10 +258,13 @@ func (ev *Evidence) publishers(x *explained) (sentences []string) {
 	if !x.OfPublishers() || len(x.events) > 0 {
 		return nil
 	}
-	all := slices.DeleteFunc(ev.Snapshot.PublishersOf(st), func(p diagnose.Publisher) bool { return x.At.Sub(p.Last) > near })
+	all := slices.DeleteFunc(ev.Snapshot.PublishersOf(st), func(p diagnose.Publisher) bool {
+		return x.At.Sub(p.Last) > nearWindow
+	})
 	slices.SortStableFunc(all, func(a, b diagnose.Publisher) int { return cmp.Compare(b.RateAt(now), a.RateAt(now)) })
 	for _, p := range all {
-		if stopped := p.Last.Sub(x.Latest) <= near && now.Sub(p.Last) > near; stopped && len(sentences) < mostNamed {
+		stopped := p.Last.Sub(x.Latest) <= nearWindow && now.Sub(p.Last) > nearWindow
+		if stopped && len(sentences) < maxNamed {
 			sentences = append(sentences, fmt.Sprintf("The %s stopped publishing at that time.", p.Sender))
 		}
 	}
@@ -255,6 +274,8 @@ func (ev *Evidence) publishers(x *explained) (sentences []string) {
 	return sentences
 }
 
+// finding returns the note about a step. others are the steps with the same cause, and why has the first sentences of
+// the explanation.
 func (x *explained) finding(others []explained, why []string, repairs map[*timeline.Event]bool) diagnose.Finding {
 	f := diagnose.Note(KindSuddenChange, x.Object.String())
 	if len(x.events) == 0 {
@@ -270,10 +291,10 @@ func (x *explained) finding(others []explained, why []string, repairs map[*timel
 		}
 		f.What = fmt.Sprintf("%s at %s, %s after %s.", x.text(), clock(at), gap, x.events[0].Text())
 	}
-	for _, other := range others[:min(len(others), mostNamed)] {
+	for _, other := range others[:min(len(others), maxNamed)] {
 		why = append(why, other.text()+".")
 	}
-	if more := len(others) - mostNamed; more > 0 {
+	if more := len(others) - maxNamed; more > 0 {
 		why = append(why, prose.Numbered(more, "more series has", "more series have")+" changed with them.")
 	}
 	for i, e := range x.events {
@@ -287,17 +308,22 @@ func (x *explained) finding(others []explained, why []string, repairs map[*timel
 	f.What = prose.Printable(f.What)
 	f.Why = prose.Printable(strings.Join(why, " "))
 	if len(x.events) == 0 && x.Object.Kind == diagnose.KindStream {
-		f.Do = append(f.Do, diagnose.Advice("If that is not intended, see its clients:", "client", "ls", "--stream", x.Object.Name))
+		f.Do = append(f.Do, diagnose.Advice("If that is not intended, see its clients:", "client", "ls",
+			"--stream", x.Object.Name))
 	} else {
 		f.Do = append(f.Do, diagnose.Advice("See all that happened:", "events", "--"+x.Object.Kind, x.Object.Name))
 	}
 	return f
 }
 
-// addUndo offers no undo of something new, which may well be in use.
+// addUndo adds the event's undo command to a finding. It offers none for a routine event, such as the creation of
+// something that may well be in use.
 func addUndo(f *diagnose.Finding, e *timeline.Event) {
 	if command := e.UndoCommand(); command != "" && !e.IsRoutine() {
-		f.Do = append(f.Do, diagnose.Remedy{Text: "If the change to " + e.Object() + " is not intended, undo it:", Command: command})
+		f.Do = append(f.Do, diagnose.Remedy{
+			Text:    "If the change to " + e.Object() + " is not intended, undo it:",
+			Command: command,
+		})
 	}
 }
 
@@ -308,7 +334,8 @@ func (ev *Evidence) recentChanges(t diagnose.Target, scope *timeline.Scope, name
 	var found []*timeline.Event
 	for i := range slices.Backward(ev.Events) {
 		e := &ev.Events[i]
-		if ev.isRecent(e) && e.Kind.IsChange() && !e.IsRoutine() && e.Kind != timeline.AutopilotActed && !named[e] && (scope == nil || scope.Has(e)) {
+		notable := ev.isRecent(e) && e.Kind.IsChange() && !e.IsRoutine() && e.Kind != timeline.AutopilotActed
+		if notable && !named[e] && (scope == nil || scope.Has(e)) {
 			found = append(found, e)
 		}
 	}
@@ -318,7 +345,7 @@ func (ev *Evidence) recentChanges(t diagnose.Target, scope *timeline.Scope, name
 	f := diagnose.Note(KindRecentChange, t.String())
 	f.What = fmt.Sprintf("At %s, %s.", clock(found[0].Time), found[0].Text())
 	var why []string
-	for i, e := range found[:min(len(found), mostNamed)] {
+	for i, e := range found[:min(len(found), maxNamed)] {
 		if i > 0 {
 			why = append(why, fmt.Sprintf("At %s, %s.", clock(e.Time), e.Text()))
 		}
@@ -327,7 +354,8 @@ func (ev *Evidence) recentChanges(t diagnose.Target, scope *timeline.Scope, name
 		}
 	}
 	f.Why = strings.Join(why, " ")
-	f.Do = append(f.Do, diagnose.Advice("See all recent changes, and how to undo them:", "events", "--changes", "--since", "20m", "-o", "wide"))
+	f.Do = append(f.Do, diagnose.Advice("See all recent changes, and how to undo them:", "events", "--changes",
+		"--since", "20m", "-o", "wide"))
 	return f, true
 }
 
@@ -335,7 +363,7 @@ func (ev *Evidence) isRecent(e *timeline.Event) bool {
 	return ev.Snapshot.Now.Sub(e.Time).Abs() <= Recent
 }
 
-// repairs returns the changes that only revert the recent change before them. A change that reverts a repair is none.
+// repairs returns the changes that only revert the recent change before them. Reverting a repair is not a repair.
 func (ev *Evidence) repairs() map[*timeline.Event]bool {
 	found := make(map[*timeline.Event]bool)
 	last := make(map[string]*timeline.Event)

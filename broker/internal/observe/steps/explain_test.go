@@ -183,14 +183,14 @@ func TestAdvice(t *testing.T) {
 
 func TestHistoryIsBounded(t *testing.T) {
 	var h History
-	for i := range 2 * mostPoints {
+	for i := range 2 * maxPoints {
 		s := snapshot(second(10*i), 100, 0)
 		for j := range 20 { // these come and go
 			s.Consumers = append(s.Consumers, &adminv1.Consumer{Name: fmt.Sprint(i, "-", j), Speed: 1})
 		}
 		h.Add(s)
 	}
-	if found := h.Steps(); len(h.objects) > mostObjects || !found.Complete() || len(h.objects[Object{"stream", "orders", "1"}].points) != mostPoints {
+	if found := h.Steps(); len(h.objects) > maxObjects || !found.Complete() || len(h.objects[Object{"stream", "orders", "1"}].points) != maxPoints {
 		t.Errorf("the history has %d objects and %d points", len(h.objects), found.Points)
 	}
 	if h.Add(snapshot(noon, 1, 0)); h.Steps().Points != 1 {

@@ -19,8 +19,8 @@ const (
 	// Recent is for how long a step or a change is reported.
 	Recent = 20 * time.Minute
 
-	mostPoints  = int(Recent/diagnose.WatchEvery) + mostBefore
-	mostObjects = 1000 // so the history needs at most 3 MiB
+	maxPoints  = int(Recent/diagnose.WatchEvery) + maxPointsBefore
+	maxObjects = 1000 // so the history needs at most 3 MiB
 	// rateWindow is the time over which nodes take a rate, on average.
 	rateWindow = 12500 * time.Millisecond
 )
@@ -38,24 +38,82 @@ type metric struct {
 	format  func(float64) string
 }
 
+// The values of metric.worseIf.
+const (
+	falls = -1
+	rises = +1
+)
+
 func seconds(v float64) string { return prose.Span(time.Duration(v * float64(time.Second))) }
 func count(v float64) string   { return prose.Count(uint64(v)) }
 
 // metrics has the series of each kind of object, the most telling first.
 var metrics = map[string][]metric{
 	diagnose.KindStream: {
-		{publishRate, sensitivity{1, 1.4}, rateWindow, -1, "Publishes to %s", prose.Rate},
-		{ackLatency, sensitivity{.005, 3}, rateWindow, +1, "The ack latency of %s", seconds},
-		{recordSize, sensitivity{64, 2}, rateWindow, +1, "The mean record size of %s", func(v float64) string { return prose.Size(uint64(v)) }},
-		{subscriptions, sensitivity{1, 1.3}, 0, -1, "The subscriptions of %s", count},
+		{
+			name:        publishRate,
+			sensitivity: sensitivity{minDifference: 1, ratio: 1.4},
+			window:      rateWindow,
+			worseIf:     falls,
+			subject:     "Publishes to %s",
+			format:      prose.Rate,
+		},
+		{
+			name:        ackLatency,
+			sensitivity: sensitivity{minDifference: .005, ratio: 3},
+			window:      rateWindow,
+			worseIf:     rises,
+			subject:     "The ack latency of %s",
+			format:      seconds,
+		},
+		{
+			name:        recordSize,
+			sensitivity: sensitivity{minDifference: 64, ratio: 2},
+			window:      rateWindow,
+			worseIf:     rises,
+			subject:     "The mean record size of %s",
+			format:      func(v float64) string { return prose.Size(uint64(v)) },
+		},
+		{
+			name:        subscriptions,
+			sensitivity: sensitivity{minDifference: 1, ratio: 1.3},
+			worseIf:     falls,
+			subject:     "The subscriptions of %s",
+			format:      count,
+		},
 	},
 	diagnose.KindConsumer: {
-		{speed, sensitivity{1, 1.4}, rateWindow, -1, "The processing rate of %s", prose.Rate},
-		{members, sensitivity{1, 1.3}, 0, -1, "The members of %s", count},
+		{
+			name:        speed,
+			sensitivity: sensitivity{minDifference: 1, ratio: 1.4},
+			window:      rateWindow,
+			worseIf:     falls,
+			subject:     "The processing rate of %s",
+			format:      prose.Rate,
+		},
+		{
+			name:        members,
+			sensitivity: sensitivity{minDifference: 1, ratio: 1.3},
+			worseIf:     falls,
+			subject:     "The members of %s",
+			format:      count,
+		},
 	},
 	diagnose.KindNode: {
-		{fsyncTime, sensitivity{.005, 3}, 0, +1, "The fsync time of %s", seconds},
-		{connections, sensitivity{10, 2}, 0, +1, "The connections of %s", count},
+		{
+			name:        fsyncTime,
+			sensitivity: sensitivity{minDifference: .005, ratio: 3},
+			worseIf:     rises,
+			subject:     "The fsync time of %s",
+			format:      seconds,
+		},
+		{
+			name:        connections,
+			sensitivity: sensitivity{minDifference: 10, ratio: 2},
+			worseIf:     rises,
+			subject:     "The connections of %s",
+			format:      count,
+		},
 	},
 }
 
@@ -74,19 +132,21 @@ const (
 type Object struct {
 	Kind string `json:"kind"`
 	Name string `json:"name"`
-	Of   string `json:"of,omitempty"` // the id of a stream, or the streams of a consumer; another one with its name has others
+	Of   string `json:"of,omitempty"` // tells objects with one name apart: a stream's id, or a consumer's streams
 }
 
 func (o Object) String() string { return o.Kind + " " + o.Name }
 
 func streamObject(st *diagnose.Stream) Object {
-	return Object{diagnose.KindStream, st.Name, fmt.Sprint(st.Id)}
+	return Object{Kind: diagnose.KindStream, Name: st.Name, Of: fmt.Sprint(st.Id)}
 }
+
 func nodeObject(n *diagnose.Node) Object {
 	return Object{Kind: diagnose.KindNode, Name: fmt.Sprint(n.Id)}
 }
+
 func consumerObject(c *adminv1.Consumer) Object {
-	return Object{diagnose.KindConsumer, c.Name, strings.Join(c.Streams, " ")}
+	return Object{Kind: diagnose.KindConsumer, Name: c.Name, Of: strings.Join(c.Streams, " ")}
 }
 
 // Step is a lasting change of a series.
@@ -109,7 +169,7 @@ type Found struct {
 }
 
 // Complete reports whether no node can have a longer history.
-func (f Found) Complete() bool { return f.Points == mostPoints }
+func (f Found) Complete() bool { return f.Points == maxPoints }
 
 // History has the recent values of all series, as one node has seen the cluster. It is only in memory. The zero value is
 // ready, and the methods are safe for concurrent use.
@@ -117,11 +177,11 @@ type History struct {
 	mu      sync.Mutex
 	times   []time.Time // of the points, the oldest first
 	objects map[Object]*series
-	found   *Found // in the present points; nil: not known
+	found   *Found // in the current points; nil: not known
 }
 
-// series has the values of an object for the last of History.times. Those of a point are in the order of its metrics. An
-// unknown value is NaN.
+// series has the values of one object. Its points belong to the last entries of History.times. A point has one value for
+// each of the object's metrics, in their order in the table metrics. An unknown value is NaN.
 type series struct {
 	points [][4]float32
 	seen   time.Time // when it last had a point
@@ -155,11 +215,13 @@ func (h *History) Add(s *diagnose.Snapshot) {
 		}
 	}
 	var idle []Object // may make room
-	if len(h.objects) >= mostObjects {
-		idle = slices.DeleteFunc(slices.Collect(maps.Keys(h.objects)), func(o Object) bool { return s.Now.Sub(h.objects[o].active) < Recent })
+	if len(h.objects) >= maxObjects {
+		idle = slices.DeleteFunc(slices.Collect(maps.Keys(h.objects)), func(o Object) bool {
+			return s.Now.Sub(h.objects[o].active) < Recent
+		})
 	}
 	set := func(o Object, values ...float64) {
-		full := h.objects[o] == nil && len(h.objects) >= mostObjects
+		full := h.objects[o] == nil && len(h.objects) >= maxObjects
 		if full && values[0] > 0 && len(idle) > 0 {
 			delete(h.objects, idle[0])
 			idle = idle[1:]
@@ -171,7 +233,8 @@ func (h *History) Add(s *diagnose.Snapshot) {
 	}
 	for _, st := range s.Streams {
 		if a := st.Activity; !slices.ContainsFunc(st.Groups, func(g diagnose.Group) bool { return g.Leader == 0 }) {
-			set(streamObject(st), a.PublishedRecords, orUnknown(a.Ack.AsDuration().Seconds()), a.PublishedBytes/orUnknown(a.PublishedRecords),
+			set(streamObject(st), a.PublishedRecords, orUnknown(a.Ack.AsDuration().Seconds()),
+				a.PublishedBytes/orUnknown(a.PublishedRecords),
 				float64(a.Subscriptions))
 		}
 	}
@@ -198,7 +261,7 @@ func (h *History) setLocked(o Object, now time.Time, values ...float64) {
 }
 
 func appendLast[T any](all []T, last T) []T {
-	if len(all) == mostPoints {
+	if len(all) == maxPoints {
 		all = slices.Delete(all, 0, 1)
 	}
 	return append(all, last)
@@ -226,7 +289,7 @@ func (h *History) Steps() Found {
 			var known []point
 			for at, p := range all.points {
 				if v := float64(p[i]); !math.IsNaN(v) && !math.IsInf(v, 0) && v >= 0 {
-					known = append(known, point{times[at], v})
+					known = append(known, point{at: times[at], value: v})
 				}
 			}
 			if step, ok := m.stepIn(known, times[len(times)-1]); ok {
@@ -241,15 +304,16 @@ func (h *History) Steps() Found {
 	return *h.found
 }
 
-// stepIn returns the newest step. A recovery from an earlier step needs no explanation.
+// stepIn returns the newest step in the points of a metric. It ignores a return to the level from before an earlier step,
+// because a recovery needs no explanation.
 func (m *metric) stepIn(all []point, now time.Time) (Step, bool) {
 	s, ok := lastShift(all, m.sensitivity)
-	if !ok || now.Sub(all[len(all)-1].at) > leastAfter*diagnose.WatchEvery {
+	if !ok || now.Sub(all[len(all)-1].at) > minPointsAfter*diagnose.WatchEvery {
 		return Step{}, false
 	}
 	if cmp.Compare(s.to, s.from) != m.worseIf {
 		earlier, had := lastShift(all[:s.first], m.sensitivity)
-		if had && max(earlier.from, s.to) < m.ratio*min(earlier.from, s.to)+m.least {
+		if had && max(earlier.from, s.to) < m.ratio*min(earlier.from, s.to)+m.minDifference {
 			return Step{}, false
 		}
 	}
