@@ -85,7 +85,7 @@ func threshold(flood, yesterday, extreme bool, factor float64, steps int) detect
 			if at := i/stepsInSlot - day; yesterday {
 				limit = factor * reference(tr.slots[at-shift:at+shift+1])
 			}
-			if flood && tr.steps[i] <= max(limit, leastFlood) || !flood && tr.steps[i] >= limit {
+			if flood && tr.steps[i] <= max(limit, minFloodRate) || !flood && tr.steps[i] >= limit {
 				return false
 			}
 		}

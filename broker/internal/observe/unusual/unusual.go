@@ -13,18 +13,19 @@ import (
 	"github.com/tidewire/tidewire/internal/forecast"
 )
 
+// The history has two resolutions: slots of half an hour, and shorter steps for the last day.
 const (
 	stepsInSlot = int(forecast.Slot / forecast.Step)
 	day         = int(24 * time.Hour / forecast.Slot) // slots
 	week        = 7 * day
 	month       = 4 * week
 
-	shift      = 2       // slots by which traffic may be early or late, as after a change to summer time
-	staleSteps = 2       // how many of the latest steps may be unknown, as after a restart
-	leastDays  = 5       // that a range needs
-	quietPart  = 0.05    // of the median rate; not 0, because a log also stores elections and committed offsets
-	leastFlood = 1 << 10 // bytes a second
-	leastBusy  = 0.5     // bytes a second; an election stores less
+	shift        = 2       // slots by which traffic may be early or late, as after a change to summer time
+	staleSteps   = 2       // how many of the latest steps may be unknown, as after a restart
+	minDays      = 5       // that a range needs
+	quietPart    = 0.05    // of the median rate; not 0, because a log also stores elections and committed offsets
+	minFloodRate = 1 << 10 // bytes a second
+	minBusyRate  = 0.5     // bytes a second; an election stores less
 )
 
 // rule has the parameters that TestTune chooses.
@@ -66,7 +67,7 @@ func (s *Series) Detect() (r Result, known bool) {
 		return r, false
 	}
 	r.Rate = s.rate(latest)
-	r.Low, r.High, r.Learned = s.usual(s.slot(latest), len(s.Slots))
+	r.Low, r.High, r.Learned = s.usualRange(s.slot(latest), len(s.Slots))
 	if !r.Learned {
 		return r, true
 	}
@@ -79,7 +80,7 @@ func (s *Series) Detect() (r Result, known bool) {
 	r.Long = long
 	if first := max(silence, flood); first > 0 {
 		r.Since = s.Now.Truncate(forecast.Step).Add(-time.Duration(first) * forecast.Step)
-		if low, high, ok := s.usual(s.slot(latest), s.slot(first)); ok {
+		if low, high, ok := s.usualRange(s.slot(latest), s.slot(first)); ok {
 			r.Low, r.High = low, high
 		}
 	}
@@ -97,8 +98,8 @@ type levels struct {
 func (s *Series) levels() levels {
 	all := slices.DeleteFunc(slices.Clone(s.Slots[max(len(s.Slots)-month, 0):len(s.Slots)-day]), math.IsNaN)
 	slices.Sort(all)
-	idle, _ := slices.BinarySearch(all, leastBusy)
-	return levels{quietPart * quantile(all[idle:], .5), quantile(all, .9), quantile(all, 1)}
+	idle, _ := slices.BinarySearch(all, minBusyRate)
+	return levels{quiet: quietPart * quantile(all[idle:], .5), burst: quantile(all, .9), peak: quantile(all, 1)}
 }
 
 // Below, steps count backwards: step 1 has just ended. A slot is an index of Slots.
@@ -128,9 +129,9 @@ func (s *Series) gap(step int) (n int) {
 	return n
 }
 
-// usual returns the range of a slot, from the same time of earlier days. It uses only the slots before end. It leaves
+// usualRange returns the range of a slot, from the same time of earlier days. It uses only the slots before end. It leaves
 // out the most extreme days, unless they are typical of this day of the week.
-func (s *Series) usual(slot, end int) (low, high float64, ok bool) {
+func (s *Series) usualRange(slot, end int) (low, high float64, ok bool) {
 	var lows, highs, weekLows, weekHighs []float64
 	for at := slot - day; at >= max(slot-month, 0); at -= day {
 		if at+shift >= end || math.IsNaN(s.Slots[at]) {
@@ -139,15 +140,18 @@ func (s *Series) usual(slot, end int) (low, high float64, ok bool) {
 		low, high = s.Slots[at], s.Slots[at]
 		for _, v := range s.Slots[max(at-shift, 0) : at+shift+1] {
 			if !math.IsNaN(v) {
-				low, high = min(low, v), max(high, v)
+				low = min(low, v)
+				high = max(high, v)
 			}
 		}
-		lows, highs = append(lows, low), append(highs, high)
+		lows = append(lows, low)
+		highs = append(highs, high)
 		if (slot-at)%week == 0 {
-			weekLows, weekHighs = append(weekLows, low), append(weekHighs, high)
+			weekLows = append(weekLows, low)
+			weekHighs = append(weekHighs, high)
 		}
 	}
-	if len(lows) < leastDays || len(weekLows) == 0 {
+	if len(lows) < minDays || len(weekLows) == 0 {
 		return 0, 0, false
 	}
 	low = quantile(weekLows, .49)
@@ -167,10 +171,13 @@ func (s *Series) usual(slot, end int) (low, high float64, ok bool) {
 func (s *Series) silence(by rule, quiet float64) (first int) {
 	known := 0
 	for step := 1; s.slot(step) >= 0; step++ {
-		if v := s.rate(step); v > quiet {
+		v := s.rate(step)
+		if v > quiet {
 			break
-		} else if !math.IsNaN(v) {
-			first, known = step, known+1
+		}
+		if !math.IsNaN(v) {
+			first = step
+			known++
 		}
 	}
 	if quiet == 0 || known < by.silentSteps || first > week*stepsInSlot {
@@ -186,7 +193,7 @@ func (s *Series) silence(by rule, quiet float64) (first int) {
 	pause = longestPause(s.Steps[:max(len(s.Steps)-first, 0)], quiet, 2*stepsInSlot)
 	missing := max(by.silentSteps, int(by.pauses*float64(pause))+1)
 	for step := first; step > 0; step-- {
-		if low, _, _ := s.usual(s.slot(step), began); low >= leastBusy && s.rate(step) < low/10 {
+		if low, _, _ := s.usualRange(s.slot(step), began); low >= minBusyRate && s.rate(step) < low/10 {
 			missing--
 			if missing == 0 {
 				return first
@@ -221,13 +228,14 @@ func (s *Series) flood(by rule, l levels) (first int, long bool) {
 		if math.IsNaN(v) {
 			continue
 		}
-		if v <= max(by.factor*l.burst, leastFlood) {
+		if v <= max(by.factor*l.burst, minFloodRate) {
 			break
 		}
-		if _, high, ok := s.usual(s.slot(step), len(s.Slots)); !ok || v <= by.factor*high {
+		if _, high, ok := s.usualRange(s.slot(step), len(s.Slots)); !ok || v <= by.factor*high {
 			break
 		}
-		first, known = step, known+1
+		first = step
+		known++
 		if v > by.fastFactor*l.peak {
 			extreme++
 		}
