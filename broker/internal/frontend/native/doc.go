@@ -1,5 +1,13 @@
 // Package native serves Tidewire's own protocol (docs/protocol.md) on gnet's event loops.
 //
+// # Terms
+//
+//	session       one client connection
+//	conversation  what a client has opened under one Corr, the correlation ID in a frame's header
+//	cursor        a client's read position in one partition
+//	turn          the short time for which a loop serves one connection before it yields to the others
+//	gateway       a client inside a node, through which another front end publishes and reads
+//
 // # Who owns what
 //
 //	event loop          its sessions and what belongs to them: conversations, producers, subscriptions,
