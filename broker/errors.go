@@ -17,7 +17,8 @@ var (
 	ErrDenied = auth.ErrDenied
 )
 
-// ErrorID returns the number of an error that kept a node from starting, or ended it. `tidewire explain` knows the numbers.
+// ErrorID returns the number of an error that kept a node from starting, or ended it. `tidewire explain` knows the
+// numbers.
 func ErrorID(err error) explain.ID { return env.ErrorID(err) }
 
 // FieldError says what is wrong with a field of Config.
