@@ -6,8 +6,9 @@
 //		…
 //	}
 //
-// The nodes are those of broker.Start: they listen on loopback, and sync each record to a temporary directory. Each call of Start has ports
-// and directories of its own, so tests can run in parallel. The nodes of a test do not gossip, because their addresses never change.
+// The nodes are those of broker.Start: they listen on loopback, and sync each record to a temporary directory. Each
+// call of Start has ports and directories of its own, so tests can run in parallel. The nodes of a test do not gossip,
+// because their addresses never change.
 package brokertest
 
 import (
@@ -35,8 +36,8 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-// patience limits each wait. A test that reaches it has failed.
-const patience = time.Minute
+// waitLimit limits each wait. A test that reaches it has failed.
+const waitLimit = time.Minute
 
 // Cluster is one node or several, and a client of them. It is safe for concurrent use.
 //
@@ -50,8 +51,8 @@ type Cluster struct {
 	ending errgroup.Group // killed nodes that close their files
 }
 
-// Start starts a node and connects a client. When the test ends, it closes the client, ends the node and removes its data. If the test has
-// failed, it then shows the end of the node's log.
+// Start starts a node and connects a client. When the test ends, it closes the client, ends the node and removes its
+// data. If the test has failed, it then shows the end of the node's log.
 //
 // The node has Config.Dev, so the first publish to a subject creates its stream. It keeps no disk space in reserve.
 func Start(t testing.TB, options ...Option) *Cluster {
@@ -73,7 +74,7 @@ func Start(t testing.TB, options ...Option) *Cluster {
 	c := &Cluster{configs: s.configs(t, log.logger()), nodes: make([]*node.Node, s.nodes)}
 	t.Cleanup(func() { c.close(t) })
 
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitLimit)
 	defer cancel()
 	for i := range c.nodes { // one after the other, so that the first has the number 1
 		if err := c.startLocked(ctx, i); err != nil {
@@ -89,26 +90,37 @@ func Start(t testing.TB, options ...Option) *Cluster {
 	return c
 }
 
-// needFiles fails the test if the process cannot open the files of so many nodes. They would refuse each other's connections, and Start would
-// wait in vain.
+// needFiles fails the test if the process cannot open the files of so many nodes. They would refuse each other's
+// connections, and Start would wait in vain.
 func needFiles(t testing.TB, nodes int) {
 	t.Helper()
 	open, _ := os.ReadDir("/dev/fd") // if the system has no such directory, the nodes alone count
 	limit := sys.OpenFileLimit()
 	each := 12 + 3*port.Cores + 3*(nodes-1) // its files and listeners, its event loops, and its connections with the others
 	if need := len(open) + nodes*each + sys.FileReserve(limit); need > limit {
-		t.Fatalf("brokertest: with these nodes, the process needs about %d open files, and its limit is %d: raise it (ulimit -n), or run fewer tests at once (-parallel)", need, limit)
+		t.Fatalf(
+			"brokertest: with these nodes, the process needs about %d open files, and its limit is %d: raise it (ulimit -n), or run fewer tests at once (-parallel)",
+			need, limit)
 	}
 }
 
 // configs returns the Config of each node. Their directories and ports last as long as the test.
 func (s *settings) configs(t testing.TB, log *zap.Logger) []broker.Config {
 	t.Helper()
-	dir, secret := t.TempDir(), rand.Text()
+	dir := t.TempDir()
+	secret := rand.Text()
 	all := make([]broker.Config, s.nodes)
 	for i := range all {
-		cfg, name := &all[i], fmt.Sprint("node", i+1)
-		*cfg = broker.Config{Address: anyPort, Dev: true, MinFree: -1, AutopilotFill: 1, SegmentBytes: 4 << 20, PoolBytes: 8 << 20}
+		cfg := &all[i]
+		name := fmt.Sprint("node", i+1)
+		*cfg = broker.Config{
+			Address:       anyPort,
+			Dev:           true,
+			MinFree:       -1,
+			AutopilotFill: 1,
+			SegmentBytes:  4 << 20,
+			PoolBytes:     8 << 20,
+		}
 		for _, change := range s.changes {
 			change(cfg)
 		}
@@ -132,7 +144,8 @@ func (s *settings) configs(t testing.TB, log *zap.Logger) []broker.Config {
 // Client returns the client that Start has connected.
 func (c *Cluster) Client() *client.Client { return c.client }
 
-// Address returns the host:port of each node, separated by commas, as client.Connect takes them. Each also serves gRPC and HTTP.
+// Address returns the host:port of each node, separated by commas, as client.Connect takes them. Each also serves gRPC
+// and HTTP.
 func (c *Cluster) Address() string {
 	return c.addresses(func(cfg *broker.Config) string { return cfg.Address })
 }
@@ -142,6 +155,7 @@ func (c *Cluster) NATSAddress() string {
 	return c.addresses(func(cfg *broker.Config) string { return cfg.NATSAddress })
 }
 
+// addresses joins one address of each node with commas. of chooses the address in a node's Config.
 func (c *Cluster) addresses(of func(*broker.Config) string) string {
 	var all []string
 	for i := range c.configs {
@@ -155,7 +169,7 @@ func (c *Cluster) addresses(of func(*broker.Config) string) string {
 // CreateStream creates a stream, and returns when all nodes that run know it.
 func (c *Cluster) CreateStream(t testing.TB, cfg client.StreamConfig) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitLimit)
 	defer cancel()
 	st, err := c.client.CreateStream(ctx, cfg)
 	if err != nil {
@@ -164,15 +178,18 @@ func (c *Cluster) CreateStream(t testing.TB, cfg client.StreamConfig) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	await(t, fmt.Sprintf("a node does not learn of the stream %q", cfg.Name), func() bool {
-		return !slices.ContainsFunc(c.nodes, func(n *node.Node) bool { return n != nil && n.Catalog.State().Streams[st.ID] == nil })
+		return !slices.ContainsFunc(c.nodes, func(n *node.Node) bool {
+			return n != nil && n.Catalog.State().Streams[st.ID] == nil
+		})
 	})
 }
 
-// KillLeader kills the node that leads a partition, and returns its number, as in client.Partition.Leader. If the partition has no leader at
-// the moment, it waits for one. It does not wait for the next leader.
+// KillLeader kills the node that leads a partition, and returns its number, as in client.Partition.Leader. If the
+// partition has no leader at the moment, it waits for one. It does not wait for the next leader.
 //
-// The node closes all its connections at once. It does not drain, hands over no leadership, and says nothing to clients or other nodes. So
-// they see what they see after kill -9. Unlike a killed process, the node finishes the writes that it has begun, and closes its files.
+// The node closes all its connections at once. It does not drain, hands over no leadership, and says nothing to clients
+// or other nodes. So they see what they see after kill -9. Unlike a killed process, the node finishes the writes that
+// it has begun, and closes its files.
 func (c *Cluster) KillLeader(t testing.TB, stream string, partition uint32) (number uint64) {
 	t.Helper()
 	c.mu.Lock()
@@ -181,7 +198,8 @@ func (c *Cluster) KillLeader(t testing.TB, stream string, partition uint32) (num
 	await(t, fmt.Sprintf("partition %d of the stream %q gets no leader", partition, stream), func() bool {
 		t.Helper()
 		var err error
-		if leader, err = c.leaderLocked(stream, partition); err != nil {
+		leader, err = c.leaderLocked(stream, partition)
+		if err != nil {
 			t.Fatalf("brokertest: no leader to kill: %v", err)
 		}
 		return leader >= 0
@@ -191,9 +209,11 @@ func (c *Cluster) KillLeader(t testing.TB, stream string, partition uint32) (num
 	return number
 }
 
-// leaderLocked returns the index of the node that leads a partition, or -1 if none does yet. It returns an error if waiting cannot help.
+// leaderLocked returns the index of the node that leads a partition, or -1 if none does yet. It returns an error if
+// waiting cannot help.
 func (c *Cluster) leaderLocked(stream string, partition uint32) (leader int, err error) {
-	leader, running := -1, 0
+	leader = -1
+	running := 0
 	err = fmt.Errorf("no node that runs knows the stream %q", stream)
 	var placed []uint64
 	for i, n := range c.nodes {
@@ -205,7 +225,8 @@ func (c *Cluster) leaderLocked(stream string, partition uint32) (leader int, err
 			continue
 		}
 		if int(partition) >= len(st.Partitions) {
-			return -1, fmt.Errorf("the stream %q has no partition %d, only 0 to %d", stream, partition, len(st.Partitions)-1)
+			return -1, fmt.Errorf("the stream %q has no partition %d, only 0 to %d", stream, partition,
+				len(st.Partitions)-1)
 		}
 		placed = st.Partitions[partition].Nodes
 		err = nil
@@ -224,13 +245,14 @@ func (c *Cluster) leaderLocked(stream string, partition uint32) (leader int, err
 	return leader, err
 }
 
-// Restart starts all killed nodes again, with their data and at their addresses. It returns when all nodes reach each other. A node may still
-// be copying the records that it has missed. If a node was killed with records in flight, Restart waits until three seconds after the kill.
+// Restart starts all killed nodes again, with their data and at their addresses. It returns when all nodes reach each
+// other. A node may still be copying the records that it has missed. If a node was killed with records in flight,
+// Restart waits until three seconds after the kill.
 func (c *Cluster) Restart(t testing.TB) {
 	t.Helper()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitLimit)
 	defer cancel()
 	if err := c.ending.Wait(); err != nil {
 		t.Fatalf("brokertest: %v", err)
@@ -258,11 +280,13 @@ func (c *Cluster) startLocked(ctx context.Context, i int) error {
 	return nil
 }
 
+// completeLocked reports whether each node knows all the others.
 func (c *Cluster) completeLocked() bool {
 	return !slices.ContainsFunc(c.nodes, func(n *node.Node) bool { return !n.Knows(len(c.nodes)) })
 }
 
-// killLocked disconnects a node, and ends it in the background. c.ending gets an error if the node had failed, or cannot close its files.
+// killLocked disconnects a node, and ends it in the background. c.ending gets an error if the node had failed, or
+// cannot close its files.
 func (c *Cluster) killLocked(i int) {
 	n := c.nodes[i]
 	c.nodes[i] = nil
@@ -297,9 +321,11 @@ func (c *Cluster) close(t testing.TB) {
 // await waits until done returns true. Otherwise it fails the test with the complaint.
 func await(t testing.TB, complaint string, done func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); !done(); time.Sleep(2 * time.Millisecond) {
+	deadline := time.Now().Add(waitLimit)
+	for !done() {
 		if time.Now().After(deadline) {
-			t.Fatalf("brokertest: %s within %v", complaint, patience)
+			t.Fatalf("brokertest: %s within %v", complaint, waitLimit)
 		}
+		time.Sleep(2 * time.Millisecond)
 	}
 }

@@ -12,7 +12,8 @@ import (
 // logLines is how many entries of the log a failed test shows at most.
 const logLines = 200
 
-// logTail keeps the last entries that the nodes have logged. It does not know the test, so logging is safe after the test has ended.
+// logTail keeps the last entries that the nodes have logged. It does not know the test, so logging is safe after the
+// test has ended.
 type logTail struct {
 	mu      sync.Mutex
 	lines   []string

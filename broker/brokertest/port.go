@@ -12,10 +12,11 @@ import (
 // anyPort is the address that Start replaces with a reserved one.
 const anyPort = "127.0.0.1:0"
 
-// reservePort returns an address on loopback that belongs to the test until it ends. So no other test gets the port of a killed node.
+// reservePort returns an address on loopback that belongs to the test until it ends. So no other test gets the port of
+// a killed node.
 //
-// It binds a socket to the port, and does not listen. The kernel then skips this port when a program asks for a free one. A node can still
-// listen there, because every listener in Go has SO_REUSEADDR.
+// It binds a socket to the port, and does not listen. The kernel then skips this port when a program asks for a free
+// one. A node can still listen there, because every listener in Go has SO_REUSEADDR.
 func reservePort(t testing.TB) string {
 	t.Helper()
 	syscall.ForkLock.RLock() // no child process inherits the socket
