@@ -13,7 +13,8 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// actions has the permission that each method needs. A method that is missing here is refused; a test finds it before.
+// actions maps each gRPC method to the permission that it needs. The server refuses a method that is missing here, and
+// a test checks that none is missing.
 var actions = map[string]auth.Action{
 	"/tidewire.admin.v1.StreamService/CreateStream":   auth.CreateStream,
 	"/tidewire.admin.v1.StreamService/GetStream":      auth.Describe,
@@ -28,7 +29,8 @@ var actions = map[string]auth.Action{
 
 	"/tidewire.admin.v1.StreamService/RestoreRecords": auth.CreateStream,
 
-	"/tidewire.admin.v1.BackupService/SavePartition":   auth.Describe,     // without the consumers that the caller may not see
+	// without the consumers that the caller may not see
+	"/tidewire.admin.v1.BackupService/SavePartition":   auth.Describe,
 	"/tidewire.admin.v1.BackupService/RestoreConsumer": auth.CreateStream, // and the permissions that the consumer needs
 	"/tidewire.admin.v1.BackupService/AddCopy":         auth.Describe,     // and the permission to read
 	"/tidewire.admin.v1.BackupService/ListCopies":      auth.Describe,     // and the permission to erase
@@ -58,10 +60,12 @@ var actions = map[string]auth.Action{
 	"/tidewire.admin.v1.NodeService/GetNode":     auth.DescribeNode,
 	"/tidewire.admin.v1.NodeService/GetForecast": auth.DescribeNode, // without the streams that the caller may not see
 
-	"/tidewire.admin.v1.ForecastService/GetClusterForecast": auth.DescribeNode, // without the streams that the caller may not see
+	// without the streams that the caller may not see
+	"/tidewire.admin.v1.ForecastService/GetClusterForecast": auth.DescribeNode,
 
-	"/tidewire.admin.v1.ClusterService/GetCluster":         auth.DescribeNode,
-	"/tidewire.admin.v1.ClusterService/GetActivity":        auth.DescribeNode, // without the streams that the caller may not see
+	"/tidewire.admin.v1.ClusterService/GetCluster": auth.DescribeNode,
+	// without the streams that the caller may not see
+	"/tidewire.admin.v1.ClusterService/GetActivity":        auth.DescribeNode,
 	"/tidewire.admin.v1.ClusterService/TransferLeadership": auth.TransferLeadership,
 	"/tidewire.admin.v1.ClusterService/DrainNode":          auth.ChangeNodes,
 	"/tidewire.admin.v1.ClusterService/UndrainNode":        auth.ChangeNodes,
@@ -79,7 +83,8 @@ var actions = map[string]auth.Action{
 
 	"/tidewire.admin.v1.EventService/ListEvents": auth.DescribeNode, // without the events that the caller may not see
 
-	"/tidewire.admin.v1.AutopilotService/GetAutopilot": auth.DescribeNode, // without the streams that the caller may not see
+	// without the streams that the caller may not see
+	"/tidewire.admin.v1.AutopilotService/GetAutopilot": auth.DescribeNode,
 	"/tidewire.admin.v1.AutopilotService/SetAutopilot": auth.ChangeNodes,
 
 	"/tidewire.admin.v1.UpgradeService/UpgradeCluster": auth.ChangeNodes,
@@ -107,8 +112,8 @@ var actions = map[string]auth.Action{
 	"/tidewire.admin.v1.QuotaService/SetQuota":    auth.ChangeAccess,
 	"/tidewire.admin.v1.QuotaService/RemoveQuota": auth.ChangeAccess,
 
-	// Every client that is known may call these. What it may publish and read is decided when its records get to the node's event loops, as
-	// for clients of the native protocol.
+	// Every client that is known may call these. What it may publish and read is decided when its records get to the
+	// node's event loops, as for clients of the native protocol.
 	"/tidewire.log.v1.LogService/Produce":       auth.DescribeNode,
 	"/tidewire.log.v1.LogService/ProduceStream": auth.DescribeNode,
 	"/tidewire.log.v1.LogService/Consume":       auth.DescribeNode,
@@ -127,18 +132,20 @@ var actions = map[string]auth.Action{
 	"/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo": auth.DescribeNode,
 }
 
-// onlyLooks reports whether an action changes nothing, so that the audit log leaves it out.
-func onlyLooks(action auth.Action) bool {
-	return action == auth.Describe || action == auth.DescribeNode || action == auth.DescribeConfig || action == auth.DescribeAccess || action == auth.DescribeClients
+// isReadOnly reports whether an action changes nothing. The audit log leaves such actions out.
+func isReadOnly(action auth.Action) bool {
+	return action == auth.Describe || action == auth.DescribeNode || action == auth.DescribeConfig ||
+		action == auth.DescribeAccess || action == auth.DescribeClients
 }
 
-// may returns an error if a client may not do something. The admin API publishes only through consumers.
-func (s *Server) may(id *auth.Identity, action auth.Action, stream string, subjects ...string) error {
+// checkPermission returns an error if a client lacks a permission. It checks for indirect use, because the admin API
+// publishes only through consumers.
+func (s *Server) checkPermission(id *auth.Identity, action auth.Action, stream string, subjects ...string) error {
 	return s.engine.As(*id).MayIndirectly(action, stream, subjects...)
 }
 
-// sees returns a function that reports whether the caller may know of a stream.
-func (s *Server) sees(ctx context.Context) func(*catalog.Stream) bool {
+// streamVisibility returns a function that reports whether the caller in ctx may see a stream.
+func (s *Server) streamVisibility(ctx context.Context) func(*catalog.Stream) bool {
 	return s.guard.Sees(calls.Caller(ctx))
 }
 
@@ -152,13 +159,13 @@ func (s *Server) authorize(id *auth.Identity, method string, request any) error 
 	if r, ok := request.(interface{ GetId() uint64 }); ok && r.GetId() != 0 {
 		// The caller learns nothing of a stream that it may not know, not even the name.
 		if st := s.state().Streams[r.GetId()]; st != nil && !s.guard.Sees(id)(st) {
-			return s.may(id, auth.Describe, fmt.Sprintf("#%d", st.ID), st.AllSubjects()...)
+			return s.checkPermission(id, auth.Describe, fmt.Sprintf("#%d", st.ID), st.AllSubjects()...)
 		}
 	}
-	return s.may(id, action, s.resource(request), s.subjects(request)...)
+	return s.checkPermission(id, action, s.resource(request), s.subjects(request)...)
 }
 
-// resource is the name of the stream that a request is about, or "".
+// resource returns the name of the stream that a request is about, or "".
 func (s *Server) resource(request any) string {
 	if r, ok := request.(interface{ GetId() uint64 }); ok && r.GetId() != 0 {
 		if st := s.state().Streams[r.GetId()]; st != nil {
@@ -168,8 +175,8 @@ func (s *Server) resource(request any) string {
 	return nameOf(request)
 }
 
-// subjects are all that a request concerns: what its stream captures, and what that stream is to capture. A request that names several
-// streams concerns all of them.
+// subjects returns all subjects that a request concerns: those that its stream captures now, and those that the request
+// would add. If the request matches several streams, it concerns the subjects of all of them.
 func (s *Server) subjects(request any) (all []string) {
 	state := s.state()
 	name := nameOf(request)
@@ -178,7 +185,7 @@ func (s *Server) subjects(request any) (all []string) {
 	case *adminv1.CreateStreamRequest:
 		all = r.GetStream().GetSubjects()
 		if len(all) == 0 {
-			all = newSubjects(name)
+			all = defaultSubjects(name)
 		}
 		return slices.Concat(all, r.GetStream().GetFormerSubjects())
 	case *adminv1.UpdateStreamRequest:
@@ -190,7 +197,7 @@ func (s *Server) subjects(request any) (all []string) {
 			}
 			return nil
 		}
-		if _, looks := request.(*adminv1.GetStreamRequest); !looks { // undelete or purge
+		if _, isGet := request.(*adminv1.GetStreamRequest); !isGet { // undelete or purge
 			streams = state.DeletedStreams(name)
 		}
 	}
@@ -203,23 +210,25 @@ func (s *Server) subjects(request any) (all []string) {
 	for _, st := range streams {
 		all = append(all, st.AllSubjects()...)
 	}
-	if len(streams) == 0 { // only those who could create it learn that it does not exist
-		all = append(all, newSubjects(name)...)
+	if len(streams) == 0 { // only a caller that could create the stream learns that it does not exist
+		all = append(all, defaultSubjects(name)...)
 	}
 	return all
 }
 
-// newSubjects is what a new stream captures by default.
-func newSubjects(name string) []string { return []string{name, name + ".>"} }
+// defaultSubjects returns the subjects that a new stream captures by default.
+func defaultSubjects(name string) []string { return []string{name, name + ".>"} }
 
-// acted notes a call that changes something in the audit log.
-func (s *Server) acted(id *auth.Identity, method string, request any, err error) {
+// audit writes a call that changes something to the audit log.
+func (s *Server) audit(id *auth.Identity, method string, request any, err error) {
 	_, restores := request.(*adminv1.RestoreRecordsRequest)
-	usual := err == nil || errors.Is(err, context.Canceled) // after one error, a mirror cancels all its calls
-	if onlyLooks(actions[method]) || restores && usual {    // the log has the stream's creation
+	// After one error, a mirror cancels all its calls.
+	unremarkable := err == nil || errors.Is(err, context.Canceled)
+	routineRestore := restores && unremarkable // the audit log already has the stream's creation
+	if isReadOnly(actions[method]) || routineRestore {
 		return
 	}
-	if errors.Is(err, auth.ErrDenied) { // the refusal has its line
+	if errors.Is(err, auth.ErrDenied) { // the refusal is already in the audit log
 		return
 	}
 	s.guard.Audit.Acted(id, method[strings.LastIndexByte(method, '/')+1:], s.resource(request), detailsOf(request), err)

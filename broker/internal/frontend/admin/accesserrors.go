@@ -21,19 +21,57 @@ var ErrNoCertificates = errors.New("this node has no certificates, so it has non
 func accessFailure(err error) *failure {
 	switch {
 	case errors.Is(err, auth.ErrRule), errors.Is(err, auth.ErrQuota):
-		return &failure{explain.BadRequest, "BAD_REQUEST", codes.InvalidArgument, "rule", err.Error()}
+		return &failure{
+			id:      explain.BadRequest,
+			reason:  "BAD_REQUEST",
+			code:    codes.InvalidArgument,
+			field:   "rule",
+			message: err.Error(),
+		}
 	case errors.Is(err, catalog.ErrToken):
-		return &failure{explain.BadRequest, "BAD_REQUEST", codes.InvalidArgument, "token", err.Error()}
+		return &failure{
+			id:      explain.BadRequest,
+			reason:  "BAD_REQUEST",
+			code:    codes.InvalidArgument,
+			field:   "token",
+			message: err.Error(),
+		}
 	case errors.Is(err, catalog.ErrRevocation), errors.Is(err, ErrNoCertificates):
-		return &failure{explain.BadRequest, "BAD_REQUEST", codes.InvalidArgument, "key_id", err.Error()}
+		return &failure{
+			id:      explain.BadRequest,
+			reason:  "BAD_REQUEST",
+			code:    codes.InvalidArgument,
+			field:   "key_id",
+			message: err.Error(),
+		}
 	case errors.Is(err, catalog.ErrUnknownRule):
-		return &failure{explain.UnknownRule, "UNKNOWN_RULE", codes.NotFound, "", err.Error()}
+		return &failure{
+			id:      explain.UnknownRule,
+			reason:  "UNKNOWN_RULE",
+			code:    codes.NotFound,
+			message: err.Error(),
+		}
 	case errors.Is(err, catalog.ErrLockout):
-		return &failure{explain.Lockout, "LOCKOUT", codes.FailedPrecondition, "", err.Error()}
+		return &failure{
+			id:      explain.Lockout,
+			reason:  "LOCKOUT",
+			code:    codes.FailedPrecondition,
+			message: err.Error(),
+		}
 	case errors.Is(err, ErrNoTokens):
-		return &failure{explain.NoTokens, "NO_TOKENS", codes.FailedPrecondition, "", err.Error()}
+		return &failure{
+			id:      explain.NoTokens,
+			reason:  "NO_TOKENS",
+			code:    codes.FailedPrecondition,
+			message: err.Error(),
+		}
 	case errors.Is(err, api.ErrNoCA):
-		return &failure{explain.NoNodeCA, "NO_CA", codes.FailedPrecondition, "", err.Error()}
+		return &failure{
+			id:      explain.NoNodeCA,
+			reason:  "NO_CA",
+			code:    codes.FailedPrecondition,
+			message: err.Error(),
+		}
 	}
 	return nil
 }

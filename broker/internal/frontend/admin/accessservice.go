@@ -20,7 +20,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// How long a token is valid by default. A token for nodes gives its holder the cluster's secret, and is needed only once.
+// How long a token is valid by default. A token for nodes gives its holder the cluster's secret, and is needed only
+// once.
 const (
 	clientTokenLifetime = 30 * 24 * time.Hour
 	nodeTokenLifetime   = 24 * time.Hour
@@ -34,8 +35,8 @@ func ruleToProto(r *auth.Rule) *adminv1.Rule {
 	return out
 }
 
-// noToken refuses a token in place of the name of a client or role.
-func noToken(who string) error {
+// rejectToken returns an error if the caller gave a token instead of the name of a client or role.
+func rejectToken(who string) error {
 	if err := creds.NoToken(who); err != nil {
 		return &wire.NameError{Kind: "name", Name: creds.HideTokens(who), Reason: err.Error()}
 	}
@@ -54,7 +55,7 @@ func principal(who string, groups []string) (string, error) {
 
 // ListRules implements adminv1.AccessServiceServer.
 func (s *Server) ListRules(_ context.Context, r *adminv1.ListRulesRequest) (*adminv1.ListRulesResponse, error) {
-	if err := noToken(r.Who); err != nil {
+	if err := rejectToken(r.Who); err != nil {
 		return nil, err
 	}
 	rules := s.state().CurrentAccess().Rules
@@ -79,21 +80,25 @@ func (s *Server) AddRule(ctx context.Context, r *adminv1.AddRuleRequest) (*admin
 	for _, right := range in.GetRights() {
 		rule.Rights = append(rule.Rights, auth.Right(right))
 	}
-	added, err := s.env.Catalog.AddRules(ctx, []auth.Rule{rule}, s.by(ctx, rule)...)
+	added, err := s.env.Catalog.AddRules(ctx, []auth.Rule{rule}, s.callerOptions(ctx, rule)...)
 	if err != nil {
 		return nil, err
 	}
 	var unconfirmed string
 	if rule.Effect != auth.Allow { // a deny can shut somebody out, and so can a role
-		unconfirmed = s.spread(ctx)
+		unconfirmed = s.awaitPropagation(ctx)
 	}
-	return &adminv1.AddRuleResponse{Rule: ruleToProto(&added[0]), Enforced: s.guard.ByRules(),
-		Warning: strings.Trim(s.guard.Issuers.Doubt(rule.Who)+"; "+unconfirmed, "; ")}, nil
+	return &adminv1.AddRuleResponse{
+		Rule:     ruleToProto(&added[0]),
+		Enforced: s.guard.ByRules(),
+		Warning:  strings.Trim(s.guard.Issuers.Doubt(rule.Who)+"; "+unconfirmed, "; "),
+	}, nil
 }
 
-// spread waits for a moment until the other nodes have a change that ends access. From then on, they announce it ahead
-// of their records (access.Guard.CatchUp). It returns a warning about the nodes that have not confirmed it.
-func (s *Server) spread(ctx context.Context) (warning string) {
+// awaitPropagation waits briefly until the other nodes have applied a change that takes access away. From then on,
+// those nodes announce the change ahead of their records (access.Guard.CatchUp). It returns a warning that names the
+// nodes that have not confirmed the change, or "".
+func (s *Server) awaitPropagation(ctx context.Context) (warning string) {
 	if !s.env.Clustered || s.env.Certs == nil {
 		return ""
 	}
@@ -107,25 +112,27 @@ func (s *Server) spread(ctx context.Context) (warning string) {
 	if late == nil {
 		return ""
 	}
-	return "no confirmation from " + strings.Join(late, ", ") + ": a node that is running but cut off keeps its old ACLs and tokens " +
+	return "no confirmation from " + strings.Join(late, ", ") +
+		": a node that is running but cut off keeps its old ACLs and tokens " +
 		"until it reaches the others, so stop it if that cannot wait"
 }
 
 // RemoveRule implements adminv1.AccessServiceServer.
 func (s *Server) RemoveRule(ctx context.Context, r *adminv1.RemoveRuleRequest) (*adminv1.RemoveRuleResponse, error) {
-	removed, err := s.env.Catalog.RemoveRules(ctx, []uint64{r.RuleId}, s.by(ctx)...)
+	removed, err := s.env.Catalog.RemoveRules(ctx, []uint64{r.RuleId}, s.callerOptions(ctx)...)
 	out := &adminv1.RemoveRuleResponse{}
 	if len(removed) > 0 {
 		out.Rule = ruleToProto(&removed[0])
 		if removed[0].Effect != auth.Deny {
-			out.Warning = s.spread(ctx)
+			out.Warning = s.awaitPropagation(ctx)
 		}
 	}
 	return out, err
 }
 
-// by names the caller to the catalog, if the rules are what lets the caller change them. added are the new rules.
-func (s *Server) by(ctx context.Context, added ...auth.Rule) []catalog.Option {
+// callerOptions returns the options that tell the catalog who changes the rules, so that it can refuse a change that
+// locks the caller out. There are none if the node does not enforce rules. added are the new rules.
+func (s *Server) callerOptions(ctx context.Context, added ...auth.Rule) []catalog.Option {
 	if !s.guard.ByRules() {
 		return nil
 	}
@@ -142,7 +149,8 @@ func (s *Server) by(ctx context.Context, added ...auth.Rule) []catalog.Option {
 
 // Explain implements adminv1.AccessServiceServer.
 func (s *Server) Explain(_ context.Context, r *adminv1.ExplainRequest) (*adminv1.ExplainResponse, error) {
-	asked := auth.Rule{Effect: auth.Allow, Who: r.Who, Rights: []auth.Right{auth.Right(r.Right)}, Subject: r.Subject} // the rule that would allow it
+	// the rule that would allow it
+	asked := auth.Rule{Effect: auth.Allow, Who: r.Who, Rights: []auth.Right{auth.Right(r.Right)}, Subject: r.Subject}
 	if err := asked.Check(); err != nil {
 		return nil, err
 	}
@@ -167,7 +175,13 @@ func (s *Server) Explain(_ context.Context, r *adminv1.ExplainRequest) (*adminv1
 func (s *Server) WhoAmI(ctx context.Context, _ *adminv1.WhoAmIRequest) (*adminv1.WhoAmIResponse, error) {
 	id := calls.Caller(ctx)
 	now := s.state().CurrentAccess()
-	out := &adminv1.WhoAmIResponse{Name: id.Name, Method: cmp.Or(id.Method, "none"), TokenId: id.Token, Groups: id.Groups(), Enforced: s.guard.ByRules()}
+	out := &adminv1.WhoAmIResponse{
+		Name:     id.Name,
+		Method:   cmp.Or(id.Method, "none"),
+		TokenId:  id.Token,
+		Groups:   id.Groups(),
+		Enforced: s.guard.ByRules(),
+	}
 	if i := slices.IndexFunc(now.Tokens, func(t catalog.Token) bool { return t.ID == id.Token }); i >= 0 {
 		out.ExpireTime = tokenToProto(&now.Tokens[i]).ExpireTime
 	} else if !id.Expires.IsZero() {
@@ -188,8 +202,13 @@ func (s *Server) WhoAmI(ctx context.Context, _ *adminv1.WhoAmIRequest) (*adminv1
 }
 
 func tokenToProto(t *catalog.Token) *adminv1.Token {
-	return &adminv1.Token{Id: t.ID, Who: t.Name, Node: t.Node, CreateTime: timestamppb.New(time.UnixMilli(t.Created)),
-		ExpireTime: timestamppb.New(time.UnixMilli(t.Expires))}
+	return &adminv1.Token{
+		Id:         t.ID,
+		Who:        t.Name,
+		Node:       t.Node,
+		CreateTime: timestamppb.New(time.UnixMilli(t.Created)),
+		ExpireTime: timestamppb.New(time.UnixMilli(t.Expires)),
+	}
 }
 
 // CreateToken implements adminv1.AccessServiceServer.
@@ -238,17 +257,25 @@ func (s *Server) RevokeToken(ctx context.Context, r *adminv1.RevokeTokenRequest)
 	out := &adminv1.RevokeTokenResponse{}
 	if revoked != nil {
 		out.Token = tokenToProto(revoked)
-		out.Warning = s.spread(ctx)
+		out.Warning = s.awaitPropagation(ctx)
 	}
 	return out, err
 }
 
 func revocationToProto(r *catalog.Revocation) *adminv1.Revocation {
-	return &adminv1.Revocation{KeyId: r.Key, Role: string(r.Role), Who: r.Name, Node: r.Node, RevokeTime: timestamppb.New(time.UnixMilli(r.Time))}
+	return &adminv1.Revocation{
+		KeyId:      r.Key,
+		Role:       string(r.Role),
+		Who:        r.Name,
+		Node:       r.Node,
+		RevokeTime: timestamppb.New(time.UnixMilli(r.Time)),
+	}
 }
 
 // RevokeCertificate implements adminv1.AccessServiceServer.
-func (s *Server) RevokeCertificate(ctx context.Context, r *adminv1.RevokeCertificateRequest) (*adminv1.RevokeCertificateResponse, error) {
+func (s *Server) RevokeCertificate(
+	ctx context.Context, r *adminv1.RevokeCertificateRequest,
+) (*adminv1.RevokeCertificateResponse, error) {
 	asked := catalog.Revocation{Key: r.KeyId, Role: creds.Role(r.Role), Name: r.Who, Node: r.Node}
 	if !creds.IsKeyID(r.KeyId) {
 		r.KeyId = "" // it may be a secret by mistake, and the audit log takes the request from here
@@ -268,11 +295,13 @@ func (s *Server) RevokeCertificate(ctx context.Context, r *adminv1.RevokeCertifi
 	if err != nil {
 		return nil, err
 	}
-	return &adminv1.RevokeCertificateResponse{Revocation: revocationToProto(revoked), Warning: s.spread(ctx)}, nil
+	return &adminv1.RevokeCertificateResponse{Revocation: revocationToProto(revoked), Warning: s.awaitPropagation(ctx)}, nil
 }
 
 // ListRevocations implements adminv1.AccessServiceServer.
-func (s *Server) ListRevocations(context.Context, *adminv1.ListRevocationsRequest) (*adminv1.ListRevocationsResponse, error) {
+func (s *Server) ListRevocations(
+	context.Context, *adminv1.ListRevocationsRequest,
+) (*adminv1.ListRevocationsResponse, error) {
 	all := slices.Clone(s.state().CurrentAccess().Revoked)
 	slices.SortStableFunc(all, func(a, b catalog.Revocation) int { return cmp.Compare(a.Time, b.Time) })
 	out := &adminv1.ListRevocationsResponse{}

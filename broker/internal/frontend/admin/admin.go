@@ -1,5 +1,5 @@
-// Package admin implements the gRPC services of a node: streams, the node itself, its cluster, its configuration, health and reflection
-// (proto/admin/v1, docs/reference/admin-api.md).
+// Package admin implements the gRPC services of a node: streams, the node itself, its cluster, its configuration,
+// health and reflection (proto/admin/v1, docs/reference/admin-api.md).
 //
 // Every call passes the gate of package calls (intercept.go). The caller's permission is checked (access.go), and an
 // error becomes a status (errors.go).
@@ -43,8 +43,8 @@ const (
 	handshakeTimeout = 5 * time.Second // from accept to the client's settings
 )
 
-// Observer has what the node learns by watching the cluster. Package manage implements it. Its methods do not authorize, and
-// are safe for concurrent use.
+// Observer has what the node learns by watching the cluster. Package manage implements it. Its methods do not
+// authorize, and are safe for concurrent use.
 type Observer interface {
 	// Cluster describes every node, also those that do not answer before ctx ends.
 	Cluster(context.Context) ClusterInfo
@@ -52,7 +52,7 @@ type Observer interface {
 	Forecast() *adminv1.Forecast
 	// Outlook asks all nodes for their forecasts.
 	Outlook(context.Context) *outlook.Cluster
-	// Steps returns the steps in the series of the cluster.
+	// Steps returns the lasting changes that the node has found in the cluster's time series.
 	Steps(context.Context) []steps.Step
 }
 
@@ -110,23 +110,35 @@ type Server struct {
 	grpc     *grpc.Server
 	health   *health.Server
 	draining atomic.Bool
-	reading  atomic.Int32 // goroutines that read the disk for a look at the cluster
+	reading  atomic.Int32 // goroutines that read the disk for a snapshot of the cluster (look.go)
 }
 
 // New makes a server, which Serve starts.
 func New(p Parts) *Server {
-	s := &Server{env: p.Env, disk: p.Disk, guard: p.Guard, peers: p.Peers, replicas: p.Replicas, consumers: p.Consumers,
-		recorder: p.Recorder, placer: p.Placer, engine: p.Engine, gate: p.Gate, observer: p.Observer,
-		began: time.Now(), health: health.NewServer()}
+	s := &Server{
+		env:       p.Env,
+		disk:      p.Disk,
+		guard:     p.Guard,
+		peers:     p.Peers,
+		replicas:  p.Replicas,
+		consumers: p.Consumers,
+		recorder:  p.Recorder,
+		placer:    p.Placer,
+		engine:    p.Engine,
+		gate:      p.Gate,
+		observer:  p.Observer,
+		began:     time.Now(),
+		health:    health.NewServer(),
+	}
 	s.grpc = grpc.NewServer(
-		grpc.Creds(callers{s.env.Memory}),
+		grpc.Creds(callerCredentials{s.env.Memory}),
 		grpc.InTapHandle(s.admit),
-		grpc.ReadBufferSize(0), // the meter has the buffer
-		grpc.ChainUnaryInterceptor(s.unary),
-		grpc.ChainStreamInterceptor(s.stream),
-		grpc.StatsHandler(connEnds{h2flow.Sizes{Handler: telemetry.ServerHandler()}}),
+		grpc.ReadBufferSize(0), // h2flow.Meter already buffers reads
+		grpc.ChainUnaryInterceptor(s.interceptUnary),
+		grpc.ChainStreamInterceptor(s.interceptStream),
+		grpc.StatsHandler(cancelOnClose{h2flow.Sizes{Handler: telemetry.ServerHandler()}}),
 		grpc.ForceServerCodecV2(h2flow.NewCodec()),
-		//lint:ignore SA1019 the replacement is global, and knows no call
+		//lint:ignore SA1019 the replacement is global, and cannot tell which call a message belongs to
 		grpc.RPCDecompressor(h2flow.KeepGzip{}),
 		grpc.MaxRecvMsgSize(h2flow.MaxReceive),
 		grpc.StaticStreamWindowSize(h2flow.GRPCWindow),
@@ -134,18 +146,37 @@ func New(p Parts) *Server {
 		grpc.MaxHeaderListSize(16<<10+creds.MaxJWT),
 		grpc.ConnectionTimeout(handshakeTimeout),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 10 * time.Second, PermitWithoutStream: true}),
-		grpc.KeepaliveParams(keepalive.ServerParameters{Time: time.Minute, Timeout: 20 * time.Second, MaxConnectionIdle: 15 * time.Minute}),
+		grpc.KeepaliveParams(keepalive.ServerParameters{
+			Time:              time.Minute,
+			Timeout:           20 * time.Second,
+			MaxConnectionIdle: 15 * time.Minute,
+		}),
 	)
-	for _, service := range []grpc.ServiceDesc{adminv1.StreamService_ServiceDesc, adminv1.NodeService_ServiceDesc, adminv1.ConfigService_ServiceDesc,
-		adminv1.ClusterService_ServiceDesc, adminv1.ConsumerService_ServiceDesc, adminv1.QueueService_ServiceDesc, adminv1.ClientService_ServiceDesc,
-		adminv1.FindingService_ServiceDesc, adminv1.ForecastService_ServiceDesc, adminv1.AutopilotService_ServiceDesc,
-		adminv1.PartitionService_ServiceDesc, adminv1.ConsumerAdminService_ServiceDesc, adminv1.UpgradeService_ServiceDesc,
-		adminv1.EventService_ServiceDesc, adminv1.AccessService_ServiceDesc, adminv1.QuotaService_ServiceDesc,
-		adminv1.BackupService_ServiceDesc, adminv1.MirrorService_ServiceDesc} {
-		s.grpc.RegisterService(s.reads(service), s)
+	adminServices := []grpc.ServiceDesc{
+		adminv1.StreamService_ServiceDesc,
+		adminv1.NodeService_ServiceDesc,
+		adminv1.ConfigService_ServiceDesc,
+		adminv1.ClusterService_ServiceDesc,
+		adminv1.ConsumerService_ServiceDesc,
+		adminv1.QueueService_ServiceDesc,
+		adminv1.ClientService_ServiceDesc,
+		adminv1.FindingService_ServiceDesc,
+		adminv1.ForecastService_ServiceDesc,
+		adminv1.AutopilotService_ServiceDesc,
+		adminv1.PartitionService_ServiceDesc,
+		adminv1.ConsumerAdminService_ServiceDesc,
+		adminv1.UpgradeService_ServiceDesc,
+		adminv1.EventService_ServiceDesc,
+		adminv1.AccessService_ServiceDesc,
+		adminv1.QuotaService_ServiceDesc,
+		adminv1.BackupService_ServiceDesc,
+		adminv1.MirrorService_ServiceDesc,
 	}
-	s.grpc.RegisterService(s.reads(logv1.LogService_ServiceDesc), p.Log)
-	s.grpc.RegisterService(s.reads(healthpb.Health_ServiceDesc), s.health)
+	for _, service := range adminServices {
+		s.grpc.RegisterService(s.withAuthenticatedDecode(service), s)
+	}
+	s.grpc.RegisterService(s.withAuthenticatedDecode(logv1.LogService_ServiceDesc), p.Log)
+	s.grpc.RegisterService(s.withAuthenticatedDecode(healthpb.Health_ServiceDesc), s.health)
 	reflection.Register(s.grpc)
 	s.SetCutOff(false)
 	return s
@@ -154,8 +185,9 @@ func New(p Parts) *Server {
 // state returns the catalog as this node knows it.
 func (s *Server) state() *catalog.State { return s.env.Catalog.State() }
 
-// as returns the engine as the caller in ctx. Server.acted audits the call.
-func (s *Server) as(ctx context.Context) *engine.Caller {
+// engineFor returns a handle to the engine that acts with the permissions of the caller in ctx. The handle writes no
+// audit log, because Server.audit does.
+func (s *Server) engineFor(ctx context.Context) *engine.Caller {
 	return s.engine.As(*calls.Caller(ctx)).Unaudited()
 }
 
@@ -168,10 +200,10 @@ func (s *Server) Drain() {
 	s.health.Shutdown()
 }
 
-// Disconnect closes all connections without a word. Stop must follow.
+// Disconnect closes all connections at once, without notice to the clients. Stop must follow.
 func (s *Server) Disconnect() { s.grpc.Stop() }
 
-// Stop lets calls under way end, until ctx ends. Streams that only watch end at once.
+// Stop waits for the calls in progress, until ctx ends. Streams that only watch end at once.
 func (s *Server) Stop(ctx context.Context) {
 	s.Drain()
 	s.gate.Stop()
@@ -182,10 +214,10 @@ func (s *Server) Stop(ctx context.Context) {
 
 // SetCutOff tells the server whether its node is partitioned from the other nodes. While it is, the health service says
 // NOT_SERVING, and calls of LogService fail with UNAVAILABLE within a second.
-func (s *Server) SetCutOff(is bool) {
-	s.gate.CutOff.Store(is)
+func (s *Server) SetCutOff(cutOff bool) {
+	s.gate.CutOff.Store(cutOff)
 	status := healthpb.HealthCheckResponse_SERVING
-	if is {
+	if cutOff {
 		status = healthpb.HealthCheckResponse_NOT_SERVING
 	}
 	s.health.SetServingStatus("", status) // has no effect after Drain

@@ -37,7 +37,7 @@ func withoutNode(t *testing.T) (*Server, *observer.ObservedLogs) {
 
 // All contexts of a connection end with it, also those of refused calls with a deadline far away.
 func TestConnEnds(t *testing.T) {
-	var h stats.Handler = connEnds{telemetry.ServerHandler()}
+	var h stats.Handler = cancelOnClose{telemetry.ServerHandler()}
 	ctx := h.TagConn(t.Context(), &stats.ConnTagInfo{})
 	call, cancel := context.WithTimeout(h.TagRPC(ctx, &stats.RPCTagInfo{}), time.Hour)
 	defer cancel()

@@ -17,7 +17,7 @@ import (
 // GetAutopilot implements adminv1.AutopilotServiceServer.
 func (s *Server) GetAutopilot(ctx context.Context, _ *adminv1.GetAutopilotRequest) (*adminv1.GetAutopilotResponse, error) {
 	info := s.observer.Cluster(ctx)
-	return autopilotOf(s.state(), &info, s.sees(ctx)), nil
+	return autopilotOf(s.state(), &info, s.streamVisibility(ctx)), nil
 }
 
 // SetAutopilot implements adminv1.AutopilotServiceServer.
@@ -34,20 +34,31 @@ func (s *Server) SetAutopilot(ctx context.Context, r *adminv1.SetAutopilotReques
 	before := s.state().CurrentAutopilot().Mode
 	if !keepsMode {
 		var err error
-		if before, err = s.placer.SetAutopilot(ctx, catalog.Mode(r.Mode), r.ValidateOnly); err != nil {
+		before, err = s.placer.SetAutopilot(ctx, catalog.Mode(r.Mode), r.ValidateOnly)
+		if err != nil {
 			return nil, err
 		}
 	}
-	return &adminv1.SetAutopilotResponse{PreviousMode: string(before), Throttle: cmp.Or(r.Throttle, new(s.state().CurrentAutopilot().Throttling))}, nil
+	return &adminv1.SetAutopilotResponse{
+		PreviousMode: string(before),
+		Throttle:     cmp.Or(r.Throttle, new(s.state().CurrentAutopilot().Throttling)),
+	}, nil
 }
 
 // autopilotOf describes the autopilot, without the names and partitions of streams that the caller does not see.
 func autopilotOf(state *catalog.State, info *ClusterInfo, sees func(*catalog.Stream) bool) *adminv1.GetAutopilotResponse {
 	pilot := state.CurrentAutopilot()
 	out := &adminv1.GetAutopilotResponse{Mode: string(pilot.Mode), Throttle: pilot.Throttling}
-	named := make(map[uint64][]*adminv1.AutopilotMove) // by group; they lack their names so far
+	// The moves by Raft group. The loop at the end fills in their stream and partition.
+	movesByGroup := make(map[uint64][]*adminv1.AutopilotMove)
 	add := func(to []*adminv1.AutopilotStep, a *catalog.Action, status string) []*adminv1.AutopilotStep {
-		step := &adminv1.AutopilotStep{Status: status, Kind: string(a.Kind), Node: a.Node, Reason: a.Reason, Change: a.Change}
+		step := &adminv1.AutopilotStep{
+			Status: status,
+			Kind:   string(a.Kind),
+			Node:   a.Node,
+			Reason: a.Reason,
+			Change: a.Change,
+		}
 		if st := state.Streams[a.Stream]; st != nil && sees(st) {
 			nameStream(step, st.Name, a.Throttle.Rate)
 		}
@@ -57,14 +68,15 @@ func autopilotOf(state *catalog.State, info *ClusterInfo, sees func(*catalog.Str
 		for _, shift := range a.Shifts {
 			m := &adminv1.AutopilotMove{Before: shift.From, After: shift.To}
 			step.Moves = append(step.Moves, m)
-			named[shift.Group] = append(named[shift.Group], m)
+			movesByGroup[shift.Group] = append(movesByGroup[shift.Group], m)
 		}
 		return append(to, step)
 	}
-	alone := len(state.Nodes) < 2 // it can only throttle
+	alone := len(state.Nodes) < 2 // on a single node, the autopilot can only throttle
+	undecided := info.Decision == nil || info.Decision.Mode != pilot.Mode
 	switch {
-	case pilot.Mode == catalog.ModeOff, alone && (info.Decision == nil || info.Decision.Mode != pilot.Mode):
-	case info.Decision == nil || info.Decision.Mode != pilot.Mode:
+	case pilot.Mode == catalog.ModeOff, alone && undecided: // there are no steps to report
+	case undecided:
 		out.UnknownReason = "the node that leads the catalog has not looked at the cluster yet, or does not answer"
 	default:
 		for _, step := range info.Decision.Steps {
@@ -82,7 +94,7 @@ func autopilotOf(state *catalog.State, info *ClusterInfo, sees func(*catalog.Str
 	}
 	for _, st := range state.Streams {
 		for i := range st.Partitions {
-			if moves := named[st.Partitions[i].Group]; moves != nil && sees(st) {
+			if moves := movesByGroup[st.Partitions[i].Group]; moves != nil && sees(st) {
 				for _, m := range moves {
 					m.Stream = st.Name
 					m.Partition = uint32(i)
@@ -96,12 +108,14 @@ func autopilotOf(state *catalog.State, info *ClusterInfo, sees func(*catalog.Str
 	return out
 }
 
-// nameStream adds to a step about a rate limit what only those may know who see the stream.
+// nameStream adds the stream's name and rate to a step about a rate limit. It is only for callers that may see the
+// stream.
 func nameStream(step *adminv1.AutopilotStep, stream string, rate uint64) {
 	step.Stream = stream
 	step.PublishRate = rate
 	step.Reason += fmt.Sprintf(" That is stream %s.", stream)
 	if step.Status == string(catalog.StatusWould) || step.Status == string(catalog.StatusWaits) {
-		step.Change += fmt.Sprintf(" To limit it yourself, run `tidewire stream edit %s --max-publish-rate %dKiB`.", stream, rate>>10)
+		step.Change += fmt.Sprintf(" To limit it yourself, run `tidewire stream edit %s --max-publish-rate %dKiB`.",
+			stream, rate>>10)
 	}
 }

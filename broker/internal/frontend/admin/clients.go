@@ -33,11 +33,22 @@ func (s *Server) ListClients(ctx context.Context, r *adminv1.ListClientsRequest)
 	case r.Node != 0 && state.Nodes[r.Node] == nil && r.Node != s.env.Identity.Node:
 		return nil, badField("node", "the cluster has no node %d", r.Node)
 	}
-	q := &roster.Query{Node: r.Node, User: r.User, Door: r.Door, Stream: r.Stream, After: r.PageToken, Limit: min(cmp.Or(int(r.PageSize), defaultPage), maxPage)}
+	q := &roster.Query{
+		Node:   r.Node,
+		User:   r.User,
+		Door:   r.Door,
+		Stream: r.Stream,
+		After:  r.PageToken,
+		Limit:  min(cmp.Or(int(r.PageSize), defaultPage), maxPage),
+	}
 	if r.Stream != "" {
 		st := state.Stream(r.Stream)
 		if st == nil {
-			return nil, &wire.Error{Code: wire.CodeUnknownStream, Stream: r.Stream, Message: fmt.Sprintf("there is no stream %.255q", r.Stream)}
+			return nil, &wire.Error{
+				Code:    wire.CodeUnknownStream,
+				Stream:  r.Stream,
+				Message: fmt.Sprintf("there is no stream %.255q", r.Stream),
+			}
 		}
 		q.Subjects = st.AllSubjects()
 	}
@@ -62,21 +73,38 @@ func (s *Server) GetClient(ctx context.Context, r *adminv1.GetClientRequest) (*a
 	case err != nil:
 		return nil, err
 	case len(found.Silent) > 0:
-		return nil, &failure{explain.ClientsUnlisted, "CLIENTS_UNLISTED", codes.Unavailable, "", fmt.Sprintf("node %d does not answer", found.Silent[0])}
+		return nil, &failure{
+			id:      explain.ClientsUnlisted,
+			reason:  "CLIENTS_UNLISTED",
+			code:    codes.Unavailable,
+			message: fmt.Sprintf("node %d does not answer", found.Silent[0]),
+		}
 	case len(found.Clients) == 0:
-		return nil, &failure{explain.UnknownClient, "UNKNOWN_CLIENT", codes.NotFound, "", fmt.Sprintf("client %s is not connected", r.ClientId)}
+		return nil, &failure{
+			id:      explain.UnknownClient,
+			reason:  "UNKNOWN_CLIENT",
+			code:    codes.NotFound,
+			message: fmt.Sprintf("client %s is not connected", r.ClientId),
+		}
 	}
 	info := &found.Clients[0]
 	out := clientsOf(found)[0]
 	for _, u := range info.Uses {
-		out.Uses = append(out.Uses, &adminv1.ClientUse{Kind: u.Kind, Stream: u.Stream, Subject: u.Subject, Consumer: u.Consumer})
+		out.Uses = append(out.Uses, &adminv1.ClientUse{
+			Kind:     u.Kind,
+			Stream:   u.Stream,
+			Subject:  u.Subject,
+			Consumer: u.Consumer,
+		})
 	}
 	out.MoreUses = info.MoreUses
 	return &adminv1.GetClientResponse{Client: out}, nil
 }
 
 // DisconnectClients implements adminv1.ClientServiceServer.
-func (s *Server) DisconnectClients(ctx context.Context, r *adminv1.DisconnectClientsRequest) (*adminv1.DisconnectClientsResponse, error) {
+func (s *Server) DisconnectClients(
+	ctx context.Context, r *adminv1.DisconnectClientsRequest,
+) (*adminv1.DisconnectClientsResponse, error) {
 	switch {
 	case (len(r.ClientIds) == 0) == (r.User == ""):
 		return nil, badField("client_ids", "give either ids or a user")
@@ -98,15 +126,20 @@ func (s *Server) DisconnectClients(ctx context.Context, r *adminv1.DisconnectCli
 		if r.User != "" {
 			e.Detail = "of user " + r.User + " " + e.Detail
 		}
-		s.record(ctx, e)
+		s.recordEvent(ctx, e)
 	}
-	return &adminv1.DisconnectClientsResponse{Clients: clientsOf(found), Count: uint64(found.Count), Unlisted: unlistedOf(found)}, nil
+	return &adminv1.DisconnectClientsResponse{
+		Clients:  clientsOf(found),
+		Count:    uint64(found.Count),
+		Unlisted: unlistedOf(found),
+	}, nil
 }
 
 func validClientIDs(field string, ids ...string) error {
 	for _, id := range ids {
 		if _, ok := roster.NodeOf(id); !ok {
-			return badField(field, "%.40q is not the id of a client, such as 2-k7m3xq4abd: `tidewire client ls` shows the ids", id)
+			return badField(field,
+				"%.40q is not the id of a client, such as 2-k7m3xq4abd: `tidewire client ls` shows the ids", id)
 		}
 	}
 	return nil
@@ -118,13 +151,25 @@ func clientsOf(a roster.Answer) (all []*adminv1.Client) {
 		return &adminv1.ClientTraffic{Records: t.Records, Bytes: t.Bytes, RecordRate: t.RecordRate, ByteRate: t.ByteRate}
 	}
 	for _, c := range a.Clients {
-		all = append(all, &adminv1.Client{Id: c.ID, Node: c.Node, Door: c.Door, Address: c.Identity.Remote.String(), User: c.Identity.Name,
-			Method: c.Identity.Method, TokenId: c.Identity.Token, Name: c.Name, ConnectTime: timestamppb.New(c.Since), Idle: durationpb.New(c.Idle),
-			Published: traffic(c.Published), Read: traffic(c.Read)})
+		all = append(all, &adminv1.Client{
+			Id:          c.ID,
+			Node:        c.Node,
+			Door:        c.Door,
+			Address:     c.Identity.Remote.String(),
+			User:        c.Identity.Name,
+			Method:      c.Identity.Method,
+			TokenId:     c.Identity.Token,
+			Name:        c.Name,
+			ConnectTime: timestamppb.New(c.Since),
+			Idle:        durationpb.New(c.Idle),
+			Published:   traffic(c.Published),
+			Read:        traffic(c.Read),
+		})
 	}
 	return all
 }
 
+// unlistedOf returns the nodes that did not answer, and whose clients are therefore missing.
 func unlistedOf(a roster.Answer) (all []*adminv1.UnlistedNode) {
 	for _, node := range slices.Sorted(slices.Values(a.Silent)) {
 		all = append(all, &adminv1.UnlistedNode{Node: node})

@@ -25,7 +25,7 @@ type ClusterInfo struct {
 	ID          string
 	Nodes       []Member
 	Rebalancing bool            // the cluster is spreading its replicas evenly
-	Survey      diagnose.Survey // what the judge of health needs
+	Survey      diagnose.Survey // the input of the health checks
 	Decision    *api.Decision   // of the autopilot; nil: not known
 }
 
@@ -63,8 +63,13 @@ func (s *Server) GetCluster(ctx context.Context, r *adminv1.GetClusterRequest) (
 	if r.WithFindings {
 		list = s.allConsumers
 	}
-	look := s.look(ctx, s.viewerOf(ctx), list)
-	out := &adminv1.Cluster{Id: look.info.ID, Quorum: quorum(look.info.Nodes), Rebalancing: look.info.Rebalancing, Nodes: look.state.Nodes}
+	look := s.viewCluster(ctx, s.viewerOf(ctx), list)
+	out := &adminv1.Cluster{
+		Id:          look.info.ID,
+		Quorum:      quorum(look.info.Nodes),
+		Rebalancing: look.info.Rebalancing,
+		Nodes:       look.state.Nodes,
+	}
 	out.DataFormat = dataFormat(s.state().Rollback())
 	found := look.Why(diagnose.Target{}).Findings
 	out.Problems, out.ProblemDetails = found.Problems()
@@ -75,7 +80,9 @@ func (s *Server) GetCluster(ctx context.Context, r *adminv1.GetClusterRequest) (
 }
 
 // UpgradeCluster implements adminv1.UpgradeServiceServer.
-func (s *Server) UpgradeCluster(ctx context.Context, r *adminv1.UpgradeClusterRequest) (*adminv1.UpgradeClusterResponse, error) {
+func (s *Server) UpgradeCluster(
+	ctx context.Context, r *adminv1.UpgradeClusterRequest,
+) (*adminv1.UpgradeClusterResponse, error) {
 	before, err := s.peers.Upgrade(ctx, r.ValidateOnly)
 	if err != nil {
 		return nil, err
@@ -91,10 +98,26 @@ func dataFormat(r catalog.Rollback) *adminv1.DataFormat {
 	return out
 }
 
+// proto converts the member to its message in the admin API.
 func (n *Member) proto() *adminv1.Member {
-	m := &adminv1.Member{Id: n.ID, Incarnation: n.Incarnation, Address: n.Address, Role: n.Role, Reachable: n.Reachable, Version: n.Version,
-		Partitions: uint32(n.Partitions), Leads: uint32(n.Leads), Lag: n.Lag, Drained: n.Drained, Removing: n.Removing, Successor: n.Successor,
-		Zone: n.Zone, Slow: n.Slow, NewestFormat: uint32(n.NewestFormat), ExternalAddress: n.External}
+	m := &adminv1.Member{
+		Id:              n.ID,
+		Incarnation:     n.Incarnation,
+		Address:         n.Address,
+		Role:            n.Role,
+		Reachable:       n.Reachable,
+		Version:         n.Version,
+		Partitions:      uint32(n.Partitions),
+		Leads:           uint32(n.Leads),
+		Lag:             n.Lag,
+		Drained:         n.Drained,
+		Removing:        n.Removing,
+		Successor:       n.Successor,
+		Zone:            n.Zone,
+		Slow:            n.Slow,
+		NewestFormat:    uint32(n.NewestFormat),
+		ExternalAddress: n.External,
+	}
 	if p := n.Probation; p.Active() {
 		m.Probation = &adminv1.Probation{Cause: string(p.Cause), Strikes: uint32(p.Strikes), Term: durationpb.New(p.Term())}
 	}
@@ -107,7 +130,7 @@ func (n *Member) proto() *adminv1.Member {
 	return m
 }
 
-// quorum is how many of the nodes that vote in the catalog are a majority.
+// quorum returns the size of a majority of the catalog's voters.
 func quorum(nodes []Member) uint32 {
 	voters := uint32(0)
 	for i := range nodes {
@@ -119,7 +142,9 @@ func quorum(nodes []Member) uint32 {
 }
 
 // TransferLeadership implements adminv1.ClusterServiceServer.
-func (s *Server) TransferLeadership(ctx context.Context, r *adminv1.TransferLeadershipRequest) (*adminv1.TransferLeadershipResponse, error) {
+func (s *Server) TransferLeadership(
+	ctx context.Context, r *adminv1.TransferLeadershipRequest,
+) (*adminv1.TransferLeadershipResponse, error) {
 	ask := api.TransferRequest{Partitions: r.Partitions, From: r.From, To: r.To}
 	state := s.state()
 	for field, id := range map[string]uint64{"from": r.From, "to": r.To} {
@@ -131,7 +156,7 @@ func (s *Server) TransferLeadership(ctx context.Context, r *adminv1.TransferLead
 	case r.Stream != "":
 		ask.Stream = state.Stream(r.Stream)
 		if ask.Stream == nil {
-			return nil, missing(state, r.Stream, 0)
+			return nil, missingStreamError(state, r.Stream, 0)
 		}
 	case len(r.Partitions) > 0:
 		return nil, badField("stream", "is missing: partitions are numbered in a stream")
@@ -142,7 +167,7 @@ func (s *Server) TransferLeadership(ctx context.Context, r *adminv1.TransferLead
 		return nil, badField("to", "node %d is the one in from", r.To)
 	}
 	if ask.Stream != nil {
-		if err := movable(&ask); err != nil {
+		if err := checkTransfer(&ask); err != nil {
 			return nil, err
 		}
 	}
@@ -151,20 +176,23 @@ func (s *Server) TransferLeadership(ctx context.Context, r *adminv1.TransferLead
 	if err != nil {
 		return nil, err
 	}
-	s.record(ctx, transferEvent(&ask, began))
+	s.recordEvent(ctx, transferEvent(&ask, began))
 	return &adminv1.TransferLeadershipResponse{Moved: uint32(moved)}, nil
 }
 
-// movable returns an error if a partition does not exist, or has no replica on the node that should lead it.
-func movable(r *api.TransferRequest) error {
+// checkTransfer returns an error if a partition does not exist, or has no replica on the node that should lead it.
+func checkTransfer(r *api.TransferRequest) error {
 	for _, number := range r.Partitions {
 		if int(number) >= len(r.Stream.Partitions) {
-			return badField("partitions", "stream %s has no partition %d: it has %d, from 0 on", r.Stream.Name, number, len(r.Stream.Partitions))
+			return badField("partitions",
+				"stream %s has no partition %d: it has %d, from 0 on", r.Stream.Name, number, len(r.Stream.Partitions))
 		}
 	}
 	for i, p := range r.Stream.Partitions {
-		if r.To != 0 && (len(r.Partitions) == 0 || slices.Contains(r.Partitions, uint32(i))) && !slices.Contains(p.Nodes, r.To) {
-			return badField("to", "node %d has no replica of partition %d of %s: nodes %v have one", r.To, i, r.Stream.Name, p.Nodes)
+		selected := len(r.Partitions) == 0 || slices.Contains(r.Partitions, uint32(i))
+		if r.To != 0 && selected && !slices.Contains(p.Nodes, r.To) {
+			return badField("to",
+				"node %d has no replica of partition %d of %s: nodes %v have one", r.To, i, r.Stream.Name, p.Nodes)
 		}
 	}
 	return nil
@@ -177,13 +205,13 @@ func (s *Server) addReplicas(ctx context.Context, st *catalog.Stream, to []*admi
 	}
 	replicas := placement.ReplicasOf(s.placer.Statuses(ctx, s.state()))
 	for i, p := range st.Partitions {
-		on := replicas[p.Group]
-		leader := s.env.NodeOf(on.Leader())
-		high := on.High()
+		statuses := replicas[p.Group]
+		leader := s.env.NodeOf(statuses.Leader())
+		high := statuses.High()
 		for _, id := range p.Nodes {
 			one := &adminv1.Replica{Node: id}
 			to[i].Replicas = append(to[i].Replicas, one)
-			r, answered := on[id]
+			r, answered := statuses[id]
 			if !answered {
 				continue
 			}
@@ -204,10 +232,11 @@ func (s *Server) addReplicas(ctx context.Context, st *catalog.Stream, to []*admi
 
 // GetActivity implements adminv1.ClusterServiceServer. It leaves out the streams that the caller may not see.
 func (s *Server) GetActivity(ctx context.Context, _ *adminv1.GetActivityRequest) (*adminv1.GetActivityResponse, error) {
-	look := s.look(ctx, s.viewerOf(ctx), nil)
+	look := s.viewCluster(ctx, s.viewerOf(ctx), nil)
 	return look.state.Activity, nil
 }
 
+// transferEvent returns the timeline event for a completed transfer of leadership.
 func transferEvent(ask *api.TransferRequest, began time.Time) timeline.Event {
 	e := timeline.Event{Kind: timeline.LeadershipMoved, Time: began, Node: cmp.Or(ask.From, ask.To)}
 	var ways []string

@@ -14,7 +14,7 @@ func TestMovable(t *testing.T) {
 		to         uint64
 		ok         bool
 	}{{nil, 0, true}, {nil, 2, true}, {nil, 3, false}, {[]uint32{1}, 3, true}, {[]uint32{2}, 0, false}} {
-		if err := movable(&api.TransferRequest{Stream: orders, Partitions: tc.partitions, To: tc.to}); (err == nil) != tc.ok {
+		if err := checkTransfer(&api.TransferRequest{Stream: orders, Partitions: tc.partitions, To: tc.to}); (err == nil) != tc.ok {
 			t.Errorf("%+v: %v", tc, err)
 		}
 	}

@@ -16,15 +16,26 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// describe makes one message of the consumers, with or without their partitions.
-func (n *named) describe(partitions bool) *adminv1.Consumer {
-	reading := n.reading()
+// The values of the argument partitions of describe and toProto.
+const (
+	withPartitions    = true
+	withoutPartitions = false
+)
+
+// describe merges the consumers and their partition states into one message of the admin API. The message always has
+// the totals. If partitions is true, it also lists each partition.
+func (n *consumerSet) describe(partitions bool) *adminv1.Consumer {
+	reading := n.withStreams()
 	states := n.states
 	first := reading.config()
 	c := &adminv1.Consumer{Name: n.name, Kind: "positions", Lag: new(adminv1.Lag), Partitions: uint32(len(states))}
 	if first.Kind == wire.KindQueue {
 		c.Kind = "queue"
-		c.Queue = &adminv1.QueueSettings{AckWait: durationpb.New(cmp.Or(first.AckWait, consumers.DefaultAckWait)), MaxDeliveries: first.MaxDeliveries, DeadLetter: first.DeadLetter}
+		c.Queue = &adminv1.QueueSettings{
+			AckWait:       durationpb.New(cmp.Or(first.AckWait, consumers.DefaultAckWait)),
+			MaxDeliveries: first.MaxDeliveries,
+			DeadLetter:    first.DeadLetter,
+		}
 		for _, wait := range first.Backoff {
 			c.Queue.Backoff = append(c.Queue.Backoff, durationpb.New(wait))
 		}
@@ -32,7 +43,7 @@ func (n *named) describe(partitions bool) *adminv1.Consumer {
 	if first.Expire > 0 {
 		c.Expire = durationpb.New(first.Expire)
 	}
-	for _, p := range n.missing() {
+	for _, p := range n.unansweredPartitions() {
 		c.UnknownPartitions++
 		if n.definedIn(p.Stream) != nil {
 			c.Streams = append(c.Streams, p.Stream.Name)
@@ -48,8 +59,8 @@ func (n *named) describe(partitions bool) *adminv1.Consumer {
 	if len(n.defined) == 1 && len(n.local().states) == 0 {
 		c.Id = n.defined[0].ID
 	} else if len(n.defined) > 0 {
-		for _, one := range n.each() {
-			c.SameName = append(c.SameName, one.describe(false))
+		for _, one := range n.split() {
+			c.SameName = append(c.SameName, one.describe(withoutPartitions))
 		}
 	}
 	members := make(map[string]struct{})
@@ -81,11 +92,27 @@ func (n *named) describe(partitions bool) *adminv1.Consumer {
 		c.Lost += st.Lost
 		c.Full = c.Full || st.Full
 		c.Streams = append(c.Streams, st.Stream.Name)
-		one := &adminv1.ConsumerPartition{Stream: st.Stream.Name, StreamId: st.Stream.ID, Partition: st.Partition,
-			Position: st.Floor, FinishedAbove: st.Above, InFlight: st.InFlight, Waiting: st.Waiting, Owner: st.Owner,
-			StartOffset: st.Start, HighWatermark: st.High, Lag: lag, Lost: st.Lost, Full: st.Full,
-			Crowding: st.Crowding, LostAtLeast: st.LostAtLeast, Rejoining: st.Rejoining, Halted: st.Halted,
-			MembersPaused: st.Stalled == api.MembersPaused, Speed: st.Speed}
+		one := &adminv1.ConsumerPartition{
+			Stream:        st.Stream.Name,
+			StreamId:      st.Stream.ID,
+			Partition:     st.Partition,
+			Position:      st.Floor,
+			FinishedAbove: st.Above,
+			InFlight:      st.InFlight,
+			Waiting:       st.Waiting,
+			Owner:         st.Owner,
+			StartOffset:   st.Start,
+			HighWatermark: st.High,
+			Lag:           lag,
+			Lost:          st.Lost,
+			Full:          st.Full,
+			Crowding:      st.Crowding,
+			LostAtLeast:   st.LostAtLeast,
+			Rejoining:     st.Rejoining,
+			Halted:        st.Halted,
+			MembersPaused: st.Stalled == api.MembersPaused,
+			Speed:         st.Speed,
+		}
 		if st.Delayed > 0 {
 			one.Delayed = st.Delayed
 			one.NextDue = timestamppb.New(time.UnixMilli(st.NextDue))
@@ -107,8 +134,14 @@ func (n *named) describe(partitions bool) *adminv1.Consumer {
 			one.SinceLost = durationpb.New(*st.SinceLost)
 		}
 		if r := st.OldestRecord; r != nil && partitions {
-			one.Oldest = &adminv1.UnfinishedRecord{Offset: r.Offset, Subject: r.Subject, Key: r.Key, Failures: r.Failures,
-				LastError: strings.ToValidUTF8(r.LastError, "\uFFFD"), Rejected: r.Rejected}
+			one.Oldest = &adminv1.UnfinishedRecord{
+				Offset:    r.Offset,
+				Subject:   r.Subject,
+				Key:       r.Key,
+				Failures:  r.Failures,
+				LastError: strings.ToValidUTF8(r.LastError, "\uFFFD"),
+				Rejected:  r.Rejected,
+			}
 		}
 		if st.Stalled > 0 {
 			one.Stalled = durationpb.New(st.Stalled)
@@ -124,7 +157,8 @@ func (n *named) describe(partitions bool) *adminv1.Consumer {
 			c.PartitionStates = append(c.PartitionStates, one)
 		}
 	}
-	if slices.ContainsFunc(c.SameName, func(one *adminv1.Consumer) bool { return one.PausedUntil == nil && len(one.Streams) > 0 }) {
+	isActive := func(one *adminv1.Consumer) bool { return one.PausedUntil == nil && len(one.Streams) > 0 }
+	if slices.ContainsFunc(c.SameName, isActive) {
 		c.PausedUntil = nil // some members get records
 	}
 	slices.Sort(c.Streams)
@@ -133,6 +167,7 @@ func (n *named) describe(partitions bool) *adminv1.Consumer {
 	return c
 }
 
+// withFilters appends to all the filters from more that it does not have yet.
 func withFilters(all, more []string) []string {
 	for _, f := range more {
 		if !slices.Contains(all, f) {
@@ -142,6 +177,7 @@ func withFilters(all, more []string) []string {
 	return all
 }
 
+// sameSettings reports whether two consumers have the same ack wait, retry settings and expiry.
 func sameSettings(a, b *wire.ConsumerConfig) bool {
 	sameWait := cmp.Or(a.AckWait, consumers.DefaultAckWait) == cmp.Or(b.AckWait, consumers.DefaultAckWait)
 	sameRetries := a.MaxDeliveries == b.MaxDeliveries && slices.Equal(a.Backoff, b.Backoff) && a.DeadLetter == b.DeadLetter

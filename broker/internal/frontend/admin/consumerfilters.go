@@ -8,9 +8,12 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// CheckConsumerFilters implements adminv1.ConsumerAdminServiceServer. The records that other filters would skip are those
-// that a seek to the end would skip, except for those that the filters match.
-func (s *Server) CheckConsumerFilters(ctx context.Context, r *adminv1.CheckConsumerFiltersRequest) (*adminv1.CheckConsumerFiltersResponse, error) {
+// CheckConsumerFilters implements adminv1.ConsumerAdminServiceServer. It counts the records that a consumer would skip
+// if it got new filters. To count them, it previews a seek to the end that leaves out the records that the new filters
+// match.
+func (s *Server) CheckConsumerFilters(
+	ctx context.Context, r *adminv1.CheckConsumerFiltersRequest,
+) (*adminv1.CheckConsumerFiltersResponse, error) {
 	n, err := s.findOne(ctx, r.Consumer, r.Stream)
 	if err != nil {
 		return nil, err
@@ -23,13 +26,18 @@ func (s *Server) CheckConsumerFilters(ctx context.Context, r *adminv1.CheckConsu
 		return nil, err
 	}
 	catalog := s.state()
-	seek := api.ConsumerChange{Name: r.Consumer, Start: wire.Start{From: wire.FromNext}, Check: true, Except: config.Filters}
+	seek := api.ConsumerChange{
+		Name:   r.Consumer,
+		Start:  wire.Start{From: wire.FromNext},
+		Check:  true,
+		Except: config.Filters,
+	}
 	moved, err := s.changeNamed(ctx, n, seek)
 	if err != nil {
 		return nil, err
 	}
-	silent := append(n.notAmong(moved, catalog, ""), n.deleted(catalog)...)
-	out := &adminv1.CheckConsumerFiltersResponse{Unanswered: unanswered(silent, s.sees(ctx))}
+	silent := append(n.partitionsMissingFrom(moved, catalog, ""), n.deletedPartitions(catalog)...)
+	out := &adminv1.CheckConsumerFiltersResponse{Unanswered: unanswered(silent, s.streamVisibility(ctx))}
 	for i := range moved {
 		counts := seekOf(&moved[i])
 		if counts.Skipped == 0 {
@@ -37,7 +45,12 @@ func (s *Server) CheckConsumerFilters(ctx context.Context, r *adminv1.CheckConsu
 		}
 		exact := !counts.AtMost && moved[i].Moved.Excepted
 		out.Skipped = append(out.Skipped,
-			&adminv1.SkippedRecords{Stream: counts.Stream, Partition: counts.Partition, Records: counts.Skipped, AtMost: !exact})
+			&adminv1.SkippedRecords{
+				Stream:    counts.Stream,
+				Partition: counts.Partition,
+				Records:   counts.Skipped,
+				AtMost:    !exact,
+			})
 	}
 	return out, nil
 }

@@ -22,17 +22,17 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// purpose is why a caller asks for a consumer.
+// purpose says whether a caller wants to view a consumer or to change it. The two need different permissions.
 type purpose int
 
 const (
-	toLook purpose = iota
+	toView purpose = iota
 	toChange
 )
 
-// of returns the part of a consumer's scope for which the caller needs permissions.
-func (why purpose) of(has scope.Consumer) *scope.Consumer {
-	if why == toLook {
+// requiredScope returns the part of a consumer's scope for which the caller needs permissions.
+func (why purpose) requiredScope(has scope.Consumer) *scope.Consumer {
+	if why == toView {
 		return new(has.ToLook())
 	}
 	return &has
@@ -40,7 +40,7 @@ func (why purpose) of(has scope.Consumer) *scope.Consumer {
 
 // find returns the consumers with a name that the caller may use. stream is the one that the request names, if any; see
 // notFound.
-func (s *Server) find(ctx context.Context, name, stream string, why purpose) (*named, error) {
+func (s *Server) find(ctx context.Context, name, stream string, why purpose) (*consumerSet, error) {
 	if err := wire.ValidConsumerName(name); name == "" {
 		return nil, badField("consumer", "%v", err)
 	} else if err != nil {
@@ -48,15 +48,20 @@ func (s *Server) find(ctx context.Context, name, stream string, why purpose) (*n
 	}
 	unconfirmed := s.engine.ConfirmCatalog(ctx)
 	page := s.consumers.Page(ctx, api.ConsumerRange{Name: name})
-	n := &named{name: name, states: page.States, silent: page.Silent}
+	n := &consumerSet{name: name, states: page.States, silent: page.Silent}
 	state := page.Catalog
 	may := s.rightsOf(calls.Caller(ctx))
 	if n.empty() && state.Consumers.Named(name) == nil {
 		return nil, cmp.Or(unconfirmed, s.notFound(ctx, name, stream, n.silent))
 	}
-	n.defined, n.states = usable(state, name, n.states, may, why)
+	n.defined, n.states = filterPermitted(state, name, n.states, may, why)
 	if n.empty() { // the error names no subject, because the caller may not know of the stream
-		denied := &auth.DeniedError{Identity: calls.Caller(ctx).String(), Action: scope.SeeConsumer, Resource: name, Advice: "it needs the permission read on all that the consumer reads"}
+		denied := &auth.DeniedError{
+			Identity: calls.Caller(ctx).String(),
+			Action:   scope.SeeConsumer,
+			Resource: name,
+			Advice:   "it needs the permission read on all that the consumer reads",
+		}
 		if why == toChange {
 			denied.Action = "change the consumer"
 			denied.Advice = denied.Advice + " and the permission publish on all that it writes"
@@ -65,7 +70,7 @@ func (s *Server) find(ctx context.Context, name, stream string, why purpose) (*n
 		return nil, denied
 	}
 	slices.SortFunc(n.states, byPartition)
-	looksComplete := len(n.missing()) == 0
+	looksComplete := len(n.unansweredPartitions()) == 0
 	changesCatalog := why == toChange && len(n.defined) > 0
 	needsMajority := looksComplete || changesCatalog
 	if unconfirmed != nil && needsMajority {
@@ -74,36 +79,45 @@ func (s *Server) find(ctx context.Context, name, stream string, why purpose) (*n
 	return n, nil
 }
 
-// findOne is find for a change of exactly one consumer. stream may be empty if only one consumer has the name. All
-// partitions of a local consumer must answer.
-func (s *Server) findOne(ctx context.Context, name, stream string) (*named, error) {
+// findOne returns exactly one consumer that the caller may change, or an error. stream chooses among consumers with the
+// same name, and may be empty if there is only one. All partitions of a local consumer must answer.
+func (s *Server) findOne(ctx context.Context, name, stream string) (*consumerSet, error) {
 	n, err := s.find(ctx, name, stream, toChange)
 	if err != nil {
 		return nil, err
 	}
-	each := slices.DeleteFunc(n.reading().each(), func(one *named) bool { return stream != "" && one.in(s.state().Stream(stream)).empty() })
-	switch streams := prose.SomeNames(n.describe(false).Streams); {
+	each := slices.DeleteFunc(n.withStreams().split(), func(one *consumerSet) bool {
+		return stream != "" && one.inStream(s.state().Stream(stream)).empty()
+	})
+	streams := prose.SomeNames(n.describe(withoutPartitions).Streams)
+	switch {
 	case len(each) == 0:
 		return nil, badField("stream", "the consumer does not read this stream: it reads %s", cmp.Or(streams, "none"))
 	case len(each) > 1 && streams == "":
 		return nil, badField("consumer", "%d consumers have this name, and none has a stream: "+
 			"remove all but one with `tidewire consumer rm --id`", len(each))
 	case len(each) > 1:
-		return nil, badField("stream", "%d consumers have this name: choose one by a stream that it reads (%s)", len(each), streams)
+		return nil, badField("stream",
+			"%d consumers have this name: choose one by a stream that it reads (%s)", len(each), streams)
 	}
-	return each[0], s.allAnswer(ctx, each[0].local())
+	return each[0], s.requireAllAnswer(ctx, each[0].local())
 }
 
 // notFound returns the error for a consumer that no partition has reported. It is retriable if a silent partition may
 // have the consumer. If stream is not empty, only its partitions count.
 func (s *Server) notFound(ctx context.Context, name, stream string, silent []api.SilentPartition) error {
-	sees := s.sees(ctx)
+	sees := s.streamVisibility(ctx)
 	silent = slices.DeleteFunc(silent, func(p api.SilentPartition) bool {
 		elsewhere := stream != "" && p.Stream.Name != stream && sees(p.Stream)
 		return elsewhere || !mayHaveLocally(s.state(), p.Stream, name)
 	})
 	return cmp.Or[error](errSilent("consumer "+name+" may be in partitions that do not answer", silent, sees),
-		&failure{explain.UnknownConsumer, "UNKNOWN_CONSUMER", codes.NotFound, "", "there is no consumer " + name})
+		&failure{
+			id:      explain.UnknownConsumer,
+			reason:  "UNKNOWN_CONSUMER",
+			code:    codes.NotFound,
+			message: "there is no consumer " + name,
+		})
 }
 
 // mayHaveLocally reports whether the partitions of a stream may have a consumer that the catalog does not define.
@@ -115,42 +129,45 @@ func mayHaveLocally(state *catalog.State, st *catalog.Stream, name string) bool 
 	return hasCopies || ofNATS || ofRedrive || ofKafka
 }
 
+// rightsOf returns a function that checks the permissions of a client.
 func (s *Server) rightsOf(id *auth.Identity) scope.Rights {
 	return func(action auth.Action, resource string, subjects ...string) error {
-		return s.may(id, action, resource, subjects...)
+		return s.checkPermission(id, action, resource, subjects...)
 	}
 }
 
-// usable returns the consumers of the catalog with a name that a client may use. From states, it removes the streams in
-// which the client may not use the consumer in every partition.
-func usable(state *catalog.State, name string, states []api.ConsumerState, may scope.Rights, why purpose) (
+// filterPermitted returns the catalog's consumers with this name that a client may use. It also returns states without
+// the streams in which the client is refused in any partition.
+func filterPermitted(state *catalog.State, name string, states []api.ConsumerState, may scope.Rights, why purpose) (
 	defined []*definitions.Consumer, _ []api.ConsumerState) {
 	answers := make(map[string]bool) // by scope, so that a refusal is audited once
 	allowed := func(has scope.Consumer) bool {
-		key := fmt.Sprintf("%q", *why.of(has))
+		key := fmt.Sprintf("%q", *why.requiredScope(has))
 		if _, asked := answers[key]; !asked {
-			answers[key] = scope.Authorize(may, name, why.of(has), nil) == nil
+			answers[key] = scope.Authorize(may, name, why.requiredScope(has), nil) == nil
 		}
 		return answers[key]
 	}
 	defined = slices.DeleteFunc(slices.Clone(state.Consumers.Named(name)), func(c *definitions.Consumer) bool {
 		return !allowed(scope.Consumer{Reads: c.Config.Filters, DeadLetter: c.Config.DeadLetter})
 	})
-	closed := make(map[uint64]bool) // by stream
+	refused := make(map[uint64]bool) // by stream
 	for i := range states {
 		if !allowed(states[i].Scope()) {
-			closed[states[i].Stream.ID] = true
+			refused[states[i].Stream.ID] = true
 		}
 	}
-	return defined, slices.DeleteFunc(states, func(c api.ConsumerState) bool { return closed[c.Stream.ID] })
+	return defined, slices.DeleteFunc(states, func(c api.ConsumerState) bool { return refused[c.Stream.ID] })
 }
 
-// allAnswer returns an error if partitions may have the consumer, but do not answer.
-func (s *Server) allAnswer(ctx context.Context, n *named) error {
-	return errSilent("nothing was changed, because these partitions do not answer", n.missing(), s.sees(ctx))
+// requireAllAnswer returns an error if partitions may have the consumer, but do not answer.
+func (s *Server) requireAllAnswer(ctx context.Context, n *consumerSet) error {
+	return errSilent("nothing was changed, because these partitions do not answer", n.unansweredPartitions(),
+		s.streamVisibility(ctx))
 }
 
-// errSilent returns a retriable error that names the silent partitions that the caller may see, or nil if there are none.
+// errSilent returns a retriable error that names the silent partitions that the caller may see, or nil if there are
+// none.
 func errSilent(text string, silent []api.SilentPartition, sees func(*catalog.Stream) bool) error {
 	var missing []string
 	for _, p := range silent {
@@ -170,6 +187,10 @@ func errSilent(text string, silent []api.SilentPartition, sees func(*catalog.Str
 		more = fmt.Sprintf(" and %d more", len(missing)-most)
 		missing = missing[:most]
 	}
-	return &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
-		Message: text + ": " + strings.Join(missing, ", ") + more}
+	return &wire.Error{
+		Code:       wire.CodeNotLeader,
+		Bits:       wire.ErrorRetriable,
+		RetryAfter: time.Second,
+		Message:    text + ": " + strings.Join(missing, ", ") + more,
+	}
 }

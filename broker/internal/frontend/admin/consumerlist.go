@@ -12,18 +12,23 @@ import (
 )
 
 // The default and the largest number of names in a page of ListConsumers.
-const usualNames, mostNames = 100, 1000
+const (
+	defaultConsumerPage = 100
+	maxConsumerPage     = 1000
+)
 
 // ListConsumers implements adminv1.ConsumerServiceServer. It leaves out what GetConsumer would refuse the caller.
-func (s *Server) ListConsumers(ctx context.Context, r *adminv1.ListConsumersRequest) (*adminv1.ListConsumersResponse, error) {
+func (s *Server) ListConsumers(
+	ctx context.Context, r *adminv1.ListConsumersRequest,
+) (*adminv1.ListConsumersResponse, error) {
 	after, err := base64.RawURLEncoding.DecodeString(r.PageToken)
 	if err != nil {
 		return nil, badField("page_token", "did not come from ListConsumers: begin without one")
 	}
 	unconfirmed := s.engine.ConfirmCatalog(ctx)
-	l := consumerList{request: r, room: min(int(r.PageSize), mostNames), out: new(adminv1.ListConsumersResponse)}
+	l := consumerList{request: r, room: min(int(r.PageSize), maxConsumerPage), out: new(adminv1.ListConsumersResponse)}
 	if l.room <= 0 {
-		l.room = usualNames
+		l.room = defaultConsumerPage
 	}
 	ask := api.ConsumerRange{After: string(after), Most: l.room + 1} // the extra name tells whether a page follows
 	if st := s.state().Stream(r.Stream); st != nil {
@@ -37,15 +42,16 @@ func (s *Server) ListConsumers(ctx context.Context, r *adminv1.ListConsumersRequ
 		}
 		// The caller may not see some of the names, and a token must not reveal one.
 		ask.After = page.Through
-		ask.Most = mostNames
+		ask.Most = maxConsumerPage
 		if len(page.Silent) > 0 {
 			ask.Most = 0 // each round waits for the silent partitions
 		}
 	}
-	sees := s.sees(ctx)
+	sees := s.streamVisibility(ctx)
 	l.out.InCatalog = true
 	l.out.Unanswered = unanswered(l.silent, func(st *catalog.Stream) bool { return l.wants(st) && sees(st) })
-	if unconfirmed != nil && len(l.out.Unanswered) == 0 { // the list would look complete, but this node may not know all streams
+	if unconfirmed != nil && len(l.out.Unanswered) == 0 {
+		// the list would look complete, but this node may not know all streams
 		return nil, unconfirmed
 	}
 	return l.out, nil
@@ -54,7 +60,7 @@ func (s *Server) ListConsumers(ctx context.Context, r *adminv1.ListConsumersRequ
 // consumerList collects the answer to ListConsumers.
 type consumerList struct {
 	request *adminv1.ListConsumersRequest
-	room    int // for further names
+	room    int // how many more names fit in the page
 	silent  []api.SilentPartition
 	out     *adminv1.ListConsumersResponse
 }
@@ -63,18 +69,21 @@ func (l *consumerList) wants(st *catalog.Stream) bool {
 	return l.request.Stream == "" || st.Name == l.request.Stream
 }
 
-// add adds the consumers of a page. It sets the token if one does not fit.
+// add adds the consumers of one page from the partitions to the response. If the response is full, it sets the next
+// page token.
 func (l *consumerList) add(v *viewer, asked api.ConsumerRange, page api.ConsumerPage) {
 	out := l.out
 	inPage := func(name string) bool { return asked.HasName(name, page.Through) }
 	l.silent = append(l.silent, page.Silent...)
-	found := slices.DeleteFunc(page.States, func(c api.ConsumerState) bool { return !inPage(c.Name) || !l.wants(c.Stream) || !v.sees(c.Stream) })
+	found := slices.DeleteFunc(page.States, func(c api.ConsumerState) bool {
+		return !inPage(c.Name) || !l.wants(c.Stream) || !v.sees(c.Stream)
+	})
 	for name, states := range byName(page.Catalog, found, inPage) {
-		n := &named{name: name, silent: page.Silent}
-		n.defined, n.states = usable(page.Catalog, name, states, v.mayList, toLook)
+		n := &consumerSet{name: name, silent: page.Silent}
+		n.defined, n.states = filterPermitted(page.Catalog, name, states, v.mayList, toView)
 		out.Withheld = out.Withheld || len(n.states) < len(states)
 		if l.request.Stream != "" {
-			n.defined = n.in(page.Catalog.Stream(l.request.Stream)).defined
+			n.defined = n.inStream(page.Catalog.Stream(l.request.Stream)).defined
 		}
 		if n.empty() {
 			continue
@@ -85,11 +94,11 @@ func (l *consumerList) add(v *viewer, asked api.ConsumerRange, page api.Consumer
 			return
 		}
 		if !l.request.Separate {
-			out.Consumers = append(out.Consumers, n.describe(false))
+			out.Consumers = append(out.Consumers, n.describe(withoutPartitions))
 			continue
 		}
-		for _, g := range n.each() {
-			one := g.describe(false)
+		for _, g := range n.split() {
+			one := g.describe(withoutPartitions)
 			one.Kafka = slices.ContainsFunc(g.states, func(c api.ConsumerState) bool {
 				return page.Kafka[api.ConsumerIn{Stream: c.Stream.ID, Name: name}]
 			})
@@ -98,9 +107,11 @@ func (l *consumerList) add(v *viewer, asked api.ConsumerRange, page api.Consumer
 	}
 }
 
-// byName sorts the states, and yields them name by name. It includes the wanted names of the catalog, which have no state
-// if they read no stream or if no partition answers.
-func byName(state *catalog.State, states []api.ConsumerState, wanted func(name string) bool) iter.Seq2[string, []api.ConsumerState] {
+// byName sorts the states, and yields them name by name. It includes the wanted names of the catalog, which have no
+// state if they read no stream or if no partition answers.
+func byName(
+	state *catalog.State, states []api.ConsumerState, wanted func(name string) bool,
+) iter.Seq2[string, []api.ConsumerState] {
 	slices.SortFunc(states, byPartition)
 	var names []string
 	for i := range states {

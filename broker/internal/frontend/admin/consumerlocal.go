@@ -10,9 +10,10 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// This file changes local consumers, which only their partitions store; see consume/define/local.go.
+// This file changes local consumers. The catalog does not define these: only their partitions store them. See
+// consume/define/local.go.
 
-// updateLocal is UpdateConsumer for a local consumer with these sorted states.
+// updateLocal changes the settings of a local consumer. found has its partition states, sorted.
 func (s *Server) updateLocal(ctx context.Context, q *wire.Consume, found []api.ConsumerState, newFilters bool) error {
 	var streams []*catalog.Stream
 	for i := range found {
@@ -27,10 +28,11 @@ func (s *Server) updateLocal(ctx context.Context, q *wire.Consume, found []api.C
 			return errOtherStreams
 		}
 	}
-	return s.as(ctx).DeclareConsumer(ctx, streams, q, scope.ToUpdate)
+	return s.engineFor(ctx).DeclareConsumer(ctx, streams, q, scope.ToUpdate)
 }
 
-// pauseLocal is setPause for a local consumer. It first asks the leaders, because a Kafka group cannot be paused.
+// pauseLocal pauses a local consumer until a time in Unix milliseconds, or resumes it if until is 0. Before a pause, it
+// lets the leaders check the change, because a Kafka group cannot be paused.
 func (s *Server) pauseLocal(ctx context.Context, found []api.ConsumerState, until int64) error {
 	change := api.ConsumerChange{Name: found[0].Name, PauseUntil: &until}
 	if until != 0 {

@@ -10,18 +10,20 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// named is what a caller may know of the consumers with one name. Usually there is one.
-type named struct {
+// consumerSet holds all consumers with one name, as far as the caller may see them. Usually there is one, but consumers
+// of different streams can share a name. A consumer is either defined in the catalog, or local: stored only by its
+// partitions.
+type consumerSet struct {
 	name    string
 	defined []*definitions.Consumer // in the catalog
 	states  []api.ConsumerState     // sorted; also of local consumers, which only their partitions know
-	silent  []api.SilentPartition   // of all streams
+	silent  []api.SilentPartition   // partitions of any stream that did not answer
 }
 
-func (n *named) empty() bool { return len(n.defined)+len(n.states) == 0 }
+func (n *consumerSet) empty() bool { return len(n.defined)+len(n.states) == 0 }
 
 // config returns the settings of the first consumer.
-func (n *named) config() *wire.ConsumerConfig {
+func (n *consumerSet) config() *wire.ConsumerConfig {
 	if len(n.defined) > 0 {
 		return &n.defined[0].Config
 	}
@@ -29,7 +31,7 @@ func (n *named) config() *wire.ConsumerConfig {
 }
 
 // definedIn returns the consumer of the catalog that reads a stream, or nil.
-func (n *named) definedIn(st *catalog.Stream) *definitions.Consumer {
+func (n *consumerSet) definedIn(st *catalog.Stream) *definitions.Consumer {
 	for _, c := range n.defined {
 		if st != nil && c.Reads(st.ForConsumers()) {
 			return c
@@ -38,9 +40,9 @@ func (n *named) definedIn(st *catalog.Stream) *definitions.Consumer {
 	return nil
 }
 
-// only returns one consumer of the catalog, or the local ones for nil.
-func (n *named) only(c *definitions.Consumer) *named {
-	one := &named{name: n.name, silent: n.silent}
+// only returns the subset for c, a consumer of the catalog. If c is nil, it returns the local consumers.
+func (n *consumerSet) only(c *definitions.Consumer) *consumerSet {
+	one := &consumerSet{name: n.name, silent: n.silent}
 	for i := range n.states {
 		if n.definedIn(n.states[i].Stream) == c {
 			one.states = append(one.states, n.states[i])
@@ -52,15 +54,18 @@ func (n *named) only(c *definitions.Consumer) *named {
 	return one
 }
 
-func (n *named) local() *named { return n.only(nil) }
+// local returns the subset of local consumers.
+func (n *consumerSet) local() *consumerSet { return n.only(nil) }
 
-// reading leaves out the consumers without a stream, unless there is no other. So what remains of a deleted stream does
-// not disturb the clients of its namesake.
-func (n *named) reading() *named {
+// withStreams leaves out the consumers that read no stream, unless no other would remain. So a consumer that is left
+// over from a deleted stream does not disturb the clients of another consumer with the same name.
+func (n *consumerSet) withStreams() *consumerSet {
 	some := *n
 	some.defined = slices.DeleteFunc(slices.Clone(n.defined), func(c *definitions.Consumer) bool {
-		hasState := slices.ContainsFunc(n.states, func(s api.ConsumerState) bool { return c.Reads(s.Stream.ForConsumers()) })
-		return !hasState && len(n.only(c).missing()) == 0
+		hasState := slices.ContainsFunc(n.states, func(s api.ConsumerState) bool {
+			return c.Reads(s.Stream.ForConsumers())
+		})
+		return !hasState && len(n.only(c).unansweredPartitions()) == 0
 	})
 	if some.empty() {
 		return n
@@ -68,10 +73,10 @@ func (n *named) reading() *named {
 	return &some
 }
 
-// in returns the part that concerns a stream, which is empty for nil.
-func (n *named) in(st *catalog.Stream) *named {
+// inStream returns the subset that concerns a stream. It is empty if st is nil.
+func (n *consumerSet) inStream(st *catalog.Stream) *consumerSet {
 	if st == nil {
-		return &named{name: n.name}
+		return &consumerSet{name: n.name}
 	}
 	one := n.only(n.definedIn(st))
 	one.states = slices.DeleteFunc(one.states, func(c api.ConsumerState) bool { return c.Stream.ID != st.ID })
@@ -79,19 +84,19 @@ func (n *named) in(st *catalog.Stream) *named {
 	return one
 }
 
-// each returns the consumers one by one.
-func (n *named) each() (all []*named) {
+// split returns one set for each consumer.
+func (n *consumerSet) split() (all []*consumerSet) {
 	for _, c := range n.defined {
 		all = append(all, n.only(c))
 	}
-	for _, states := range separate(n.local().states) {
-		all = append(all, &named{name: n.name, states: states, silent: n.silent})
+	for _, states := range groupByConsumer(n.local().states) {
+		all = append(all, &consumerSet{name: n.name, states: states, silent: n.silent})
 	}
 	return all
 }
 
-// missing returns the silent partitions that the consumers read.
-func (n *named) missing() (all []api.SilentPartition) {
+// unansweredPartitions returns the partitions that the consumers read, and that did not answer.
+func (n *consumerSet) unansweredPartitions() (all []api.SilentPartition) {
 	if len(n.silent) == 0 {
 		return nil
 	}
@@ -105,16 +110,18 @@ func (n *named) missing() (all []api.SilentPartition) {
 	return all
 }
 
-// hasReaders reports whether Kafka clients are members.
-func (n *named) hasReaders() bool {
+// hasKafkaMembers reports whether Kafka clients are members.
+func (n *consumerSet) hasKafkaMembers() bool {
 	return slices.ContainsFunc(n.states, func(c api.ConsumerState) bool { return c.Readers })
 }
 
-// separate splits the local states of one name into those of consumers that have nothing else in common. Each group is sorted.
-func separate(states []api.ConsumerState) (groups [][]api.ConsumerState) {
+// groupByConsumer splits the local states of one name into one sorted group for each consumer. Two states belong
+// together if they are in the same stream, or if the filters of one match the stream of the other.
+func groupByConsumer(states []api.ConsumerState) (groups [][]api.ConsumerState) {
 	for _, c := range states {
 		same := func(other api.ConsumerState) bool {
-			return c.Stream.ID == other.Stream.ID || scope.Reaches(c.Config.Filters, other.Stream) || scope.Reaches(other.Config.Filters, c.Stream)
+			return c.Stream.ID == other.Stream.ID || scope.Reaches(c.Config.Filters, other.Stream) ||
+				scope.Reaches(other.Config.Filters, c.Stream)
 		}
 		var joined []api.ConsumerState
 		groups = slices.DeleteFunc(groups, func(g []api.ConsumerState) bool {

@@ -13,7 +13,9 @@ import (
 )
 
 // PauseConsumer implements adminv1.ConsumerAdminServiceServer.
-func (s *Server) PauseConsumer(ctx context.Context, r *adminv1.PauseConsumerRequest) (*adminv1.PauseConsumerResponse, error) {
+func (s *Server) PauseConsumer(
+	ctx context.Context, r *adminv1.PauseConsumerRequest,
+) (*adminv1.PauseConsumerResponse, error) {
 	until := int64(wire.PausedUntilResumed)
 	if r.Duration != nil {
 		if r.Duration.AsDuration() <= 0 {
@@ -25,7 +27,7 @@ func (s *Server) PauseConsumer(ctx context.Context, r *adminv1.PauseConsumerRequ
 	if err != nil {
 		return nil, err
 	}
-	if n.hasReaders() {
+	if n.hasKafkaMembers() {
 		return nil, external.CannotPause(r.Consumer)
 	}
 	if err := s.setPause(ctx, n, until); err != nil {
@@ -35,9 +37,11 @@ func (s *Server) PauseConsumer(ctx context.Context, r *adminv1.PauseConsumerRequ
 }
 
 // ResumeConsumer implements adminv1.ConsumerAdminServiceServer.
-func (s *Server) ResumeConsumer(ctx context.Context, r *adminv1.ResumeConsumerRequest) (*adminv1.ResumeConsumerResponse, error) {
+func (s *Server) ResumeConsumer(
+	ctx context.Context, r *adminv1.ResumeConsumerRequest,
+) (*adminv1.ResumeConsumerResponse, error) {
 	n, err := s.findOne(ctx, r.Consumer, r.Stream)
-	paused := err == nil && n.describe(false).PausedUntil != nil
+	paused := err == nil && n.describe(withoutPartitions).PausedUntil != nil
 	if paused {
 		err = s.setPause(ctx, n, 0)
 	}
@@ -47,8 +51,8 @@ func (s *Server) ResumeConsumer(ctx context.Context, r *adminv1.ResumeConsumerRe
 	return &adminv1.ResumeConsumerResponse{WasPaused: paused}, nil
 }
 
-// setPause pauses a consumer until a time, or resumes it with 0.
-func (s *Server) setPause(ctx context.Context, n *named, until int64) error {
+// setPause pauses a consumer until a time in Unix milliseconds, or resumes it if until is 0.
+func (s *Server) setPause(ctx context.Context, n *consumerSet, until int64) error {
 	if len(n.defined) == 0 {
 		return s.pauseLocal(ctx, n.states, until)
 	}

@@ -19,7 +19,9 @@ import (
 )
 
 // CreateConsumer implements adminv1.ConsumerAdminServiceServer.
-func (s *Server) CreateConsumer(ctx context.Context, r *adminv1.CreateConsumerRequest) (*adminv1.CreateConsumerResponse, error) {
+func (s *Server) CreateConsumer(
+	ctx context.Context, r *adminv1.CreateConsumerRequest,
+) (*adminv1.CreateConsumerResponse, error) {
 	if err := wire.ValidConsumerName(r.Consumer); err != nil {
 		return nil, badField("consumer", "%v", err)
 	}
@@ -31,7 +33,7 @@ func (s *Server) CreateConsumer(ctx context.Context, r *adminv1.CreateConsumerRe
 		return nil, badField("kind", `give "positions" for a consumer group, or "queue"`)
 	case err != nil:
 		return nil, err
-	case r.FromTime != nil && r.FromNext, r.FromTime != nil && !r.FromTime.IsValid():
+	case r.FromTime != nil && (r.FromNext || !r.FromTime.IsValid()):
 		return nil, badField("from_time", "must be a valid time, and excludes from_next")
 	case r.FromTime != nil:
 		q.Start = wire.Start{From: wire.FromTime, Value: uint64(max(0, r.FromTime.AsTime().UnixMilli()))}
@@ -40,7 +42,7 @@ func (s *Server) CreateConsumer(ctx context.Context, r *adminv1.CreateConsumerRe
 	}
 	streams, err := s.streamsFor(ctx, q)
 	if err == nil {
-		err = s.as(ctx).DeclareConsumer(ctx, streams, q, scope.ToCreate)
+		err = s.engineFor(ctx).DeclareConsumer(ctx, streams, q, scope.ToCreate)
 	}
 	if err != nil {
 		return nil, err
@@ -49,15 +51,18 @@ func (s *Server) CreateConsumer(ctx context.Context, r *adminv1.CreateConsumerRe
 }
 
 // UpdateConsumer implements adminv1.ConsumerAdminServiceServer.
-func (s *Server) UpdateConsumer(ctx context.Context, r *adminv1.UpdateConsumerRequest) (*adminv1.UpdateConsumerResponse, error) {
+func (s *Server) UpdateConsumer(
+	ctx context.Context, r *adminv1.UpdateConsumerRequest,
+) (*adminv1.UpdateConsumerResponse, error) {
 	n, err := s.findOne(ctx, r.Consumer, r.Stream)
 	if err != nil {
 		return nil, err
 	}
 	q, err := consumerUpdate(r, n)
-	switch newFilters := slices.Contains(pathsOf(r), "filters"); {
+	newFilters := slices.Contains(pathsOf(r), "filters")
+	switch {
 	case err != nil:
-	case n.hasReaders():
+	case n.hasKafkaMembers():
 		err = errGroupInUse(r.Consumer)
 	case len(n.defined) == 0:
 		err = s.updateLocal(ctx, q, n.states, newFilters)
@@ -70,11 +75,13 @@ func (s *Server) UpdateConsumer(ctx context.Context, r *adminv1.UpdateConsumerRe
 	return new(adminv1.UpdateConsumerResponse), nil
 }
 
-func (s *Server) updateDefined(ctx context.Context, q *wire.Consume, n *named, newFilters bool) error {
+// updateDefined changes the settings of a consumer that the catalog defines. New filters must match at least one of the
+// streams that the consumer reads now, if it reads any.
+func (s *Server) updateDefined(ctx context.Context, q *wire.Consume, n *consumerSet, newFilters bool) error {
 	q.ID = n.defined[0].ID
 	if !newFilters {
 		q.Config.Filters = nil
-		return s.as(ctx).DeclareConsumer(ctx, nil, q, scope.ToUpdate)
+		return s.engineFor(ctx).DeclareConsumer(ctx, nil, q, scope.ToUpdate)
 	}
 	streams, err := s.streamsFor(ctx, q)
 	if err != nil {
@@ -84,16 +91,24 @@ func (s *Server) updateDefined(ctx context.Context, q *wire.Consume, n *named, n
 	if !slices.ContainsFunc(streams, reads) && slices.ContainsFunc(s.state().Living(), reads) {
 		return errOtherStreams
 	}
-	return s.as(ctx).DeclareConsumer(ctx, streams, q, scope.ToUpdate)
+	return s.engineFor(ctx).DeclareConsumer(ctx, streams, q, scope.ToUpdate)
 }
 
-var errOtherStreams = badField("settings.filters", "match none of the streams that the consumer reads: create another consumer")
+var errOtherStreams = badField("settings.filters",
+	"match none of the streams that the consumer reads: create another consumer")
 
+// keepAll has the bits of all settings. An update clears the bits of the settings that it changes.
 var keepAll = new(wire.ConsumerConfig).Unset()
 
-// settingBits has the paths of an update mask.
-var settingBits = map[string]wire.SettingBits{"filters": 0, "ack_wait": wire.SettingAckWait, "backoff": wire.SettingBackoff,
-	"max_deliveries": wire.SettingMaxDeliveries, "dead_letter": wire.SettingDeadLetter, "expire": wire.SettingExpire}
+// settingBits maps each valid path of an update mask to the bit of its setting.
+var settingBits = map[string]wire.SettingBits{
+	"filters":        0,
+	"ack_wait":       wire.SettingAckWait,
+	"backoff":        wire.SettingBackoff,
+	"max_deliveries": wire.SettingMaxDeliveries,
+	"dead_letter":    wire.SettingDeadLetter,
+	"expire":         wire.SettingExpire,
+}
 
 // pathsOf returns the fields that an update changes.
 func pathsOf(r *adminv1.UpdateConsumerRequest) (paths []string) {
@@ -106,8 +121,8 @@ func pathsOf(r *adminv1.UpdateConsumerRequest) (paths []string) {
 	return paths
 }
 
-// consumerUpdate returns what the leaders have to do for an update.
-func consumerUpdate(r *adminv1.UpdateConsumerRequest, n *named) (q *wire.Consume, err error) {
+// consumerUpdate converts an update request to the declaration that the leaders apply.
+func consumerUpdate(r *adminv1.UpdateConsumerRequest, n *consumerSet) (q *wire.Consume, err error) {
 	has := n.config()
 	paths := pathsOf(r)
 	given := new(adminv1.ConsumerSettings)
@@ -129,7 +144,8 @@ func consumerUpdate(r *adminv1.UpdateConsumerRequest, n *named) (q *wire.Consume
 		return nil, badField("settings", "give at least one setting to change")
 	case slices.Contains(paths, "filters"):
 	case hasOtherFilters(n.local().states, has.Filters):
-		return nil, badField("settings.filters", "the consumer has different filters in its partitions: give the right ones")
+		return nil, badField("settings.filters",
+			"the consumer has different filters in its partitions: give the right ones")
 	default:
 		given.Filters = has.Filters
 	}
@@ -144,7 +160,8 @@ func hasOtherFilters(found []api.ConsumerState, filters []string) bool {
 	return slices.ContainsFunc(found, func(c api.ConsumerState) bool { return !slices.Equal(c.Config.Filters, filters) })
 }
 
-// configOf checks settings. It sorts the filters, as the Go client does.
+// configOf validates settings and converts them to a consumer's configuration. It sorts the filters, as the Go client
+// does.
 func configOf(kind wire.ConsumerKind, s *adminv1.ConsumerSettings) (c wire.ConsumerConfig, err error) {
 	check := func(ok bool, field, format string, args ...any) {
 		if !ok && err == nil {
@@ -157,14 +174,20 @@ func configOf(kind wire.ConsumerKind, s *adminv1.ConsumerSettings) (c wire.Consu
 			"%v is not a whole number of milliseconds from 0 to 49 days", d)
 		return d
 	}
-	c = wire.ConsumerConfig{Kind: kind, Filters: slices.Compact(slices.Sorted(slices.Values(s.GetFilters()))),
-		AckWait: duration("ack_wait", s.GetAckWait()), MaxDeliveries: s.GetMaxDeliveries(), DeadLetter: s.GetDeadLetter(),
-		Expire: duration("expire", s.GetExpire())}
+	c = wire.ConsumerConfig{
+		Kind:          kind,
+		Filters:       slices.Compact(slices.Sorted(slices.Values(s.GetFilters()))),
+		AckWait:       duration("ack_wait", s.GetAckWait()),
+		MaxDeliveries: s.GetMaxDeliveries(),
+		DeadLetter:    s.GetDeadLetter(),
+		Expire:        duration("expire", s.GetExpire()),
+	}
 	for _, delay := range s.GetBackoff() {
 		c.Backoff = append(c.Backoff, duration("backoff", delay))
 	}
 	for _, field := range []string{"ack_wait", "max_deliveries", "backoff", "dead_letter"} {
-		check(kind == wire.KindQueue || c.Unset()&settingBits[field] != 0, field, "needs a queue, and this is a consumer group")
+		check(kind == wire.KindQueue || c.Unset()&settingBits[field] != 0, field,
+			"needs a queue, and this is a consumer group")
 	}
 	check(len(c.Backoff) <= wire.MaxBackoff, "backoff", "has %d delays, limit %d", len(c.Backoff), wire.MaxBackoff)
 	check(len(c.Filters) > 0 && len(c.Filters) <= wire.MaxStreamSubjects, "filters", "give 1 to %d", wire.MaxStreamSubjects)
@@ -186,10 +209,15 @@ func (s *Server) streamsFor(ctx context.Context, q *wire.Consume) ([]*catalog.St
 	if err := s.engine.ConfirmCatalog(ctx); err != nil {
 		return nil, err
 	}
-	streams := slices.DeleteFunc(slices.Clone(s.state().Living()), func(st *catalog.Stream) bool { return !scope.Reaches(wants.Reads, st) })
+	streams := slices.DeleteFunc(slices.Clone(s.state().Living()), func(st *catalog.Stream) bool {
+		return !scope.Reaches(wants.Reads, st)
+	})
 	if len(streams) == 0 {
-		return nil, &wire.Error{Code: wire.CodeUnknownStream, Message: fmt.Sprintf(
-			"no stream captures the subjects %s: create the stream before its consumers", prose.SomeNames(wants.Reads))}
+		return nil, &wire.Error{
+			Code: wire.CodeUnknownStream,
+			Message: fmt.Sprintf(
+				"no stream captures the subjects %s: create the stream before its consumers", prose.SomeNames(wants.Reads)),
+		}
 	}
 	return streams, nil
 }

@@ -9,17 +9,19 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// shown lists the names of the fields with text that the audit log may have. It never has other text, nor bytes: they may be a part of a
-// record, or a secret.
-var shown = []protoreflect.Name{
+// auditedFields lists the string fields that the audit log may contain. It never contains other strings or any bytes
+// field, because they may hold part of a record or a secret.
+var auditedFields = []protoreflect.Name{
 	"name", "stream", "consumer", "subject", "subjects", "reason", "nats_settings", "paths", "etag", "request_id",
-	"effect", "who", "rights", "role", "token_id", "key_id", "client_ids", "user", "place", "kind", "filters", "dead_letter",
+	"effect", "who", "rights", "role", "token_id", "key_id", "client_ids", "user", "place", "kind", "filters",
+	"dead_letter",
 }
 
-// mostDetails is how many bytes of a request the audit log keeps.
-const mostDetails = 1 << 10
+// maxDetailsBytes is how many bytes of a request the audit log keeps.
+const maxDetailsBytes = 1 << 10
 
-// detailsOf returns a request for the audit log, as JSON. The names of the fields that it leaves out are in the member "hidden".
+// detailsOf returns a request for the audit log, as JSON. The names of the fields that it leaves out are in the member
+// "hidden".
 func detailsOf(request any) string {
 	m, ok := request.(proto.Message)
 	if !ok {
@@ -36,8 +38,8 @@ func detailsOf(request any) string {
 		}
 		details = `{"hidden":["` + strings.Join(slices.Compact(hidden), `","`) + `"]` + rest
 	}
-	if len(details) > mostDetails {
-		details = strings.ToValidUTF8(details[:mostDetails], "") + "…"
+	if len(details) > maxDetailsBytes {
+		details = strings.ToValidUTF8(details[:maxDetailsBytes], "") + "…"
 	}
 	return details
 }
@@ -45,8 +47,9 @@ func detailsOf(request any) string {
 // hide clears the fields that the audit log may not have, and returns their names.
 func hide(m protoreflect.Message) (hidden []string) {
 	m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
+		unlistedString := f.Kind() == protoreflect.StringKind && !slices.Contains(auditedFields, f.Name())
 		switch {
-		case f.IsMap(), f.Kind() == protoreflect.BytesKind, f.Kind() == protoreflect.StringKind && !slices.Contains(shown, f.Name()):
+		case f.IsMap(), f.Kind() == protoreflect.BytesKind, unlistedString:
 			m.Clear(f)
 			hidden = append(hidden, f.JSONName())
 		case f.Message() == nil:

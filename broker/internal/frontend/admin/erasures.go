@@ -27,26 +27,35 @@ func erasuresToProto(all []api.Erasure) (out []*adminv1.Erasure) {
 	return out
 }
 
-// erasing returns the stream of a request about erasures.
-func (s *Server) erasing(name string) (*catalog.Stream, error) {
+// erasureStream returns the stream of a request about erasures.
+func (s *Server) erasureStream(name string) (*catalog.Stream, error) {
 	if name == "" {
 		return nil, badField("name", "is missing")
 	}
 	st := s.state().Stream(name)
 	if st == nil {
-		return nil, missing(s.state(), name, 0)
+		return nil, missingStreamError(s.state(), name, 0)
 	}
 	return st, nil
 }
 
-// EraseRecords implements adminv1.StreamServiceServer. It begins nothing if it cannot begin everywhere.
+// EraseRecords implements adminv1.StreamServiceServer. It first checks the request in all partitions, and erases
+// nothing if one refuses.
 func (s *Server) EraseRecords(ctx context.Context, r *adminv1.EraseRecordsRequest) (*adminv1.EraseRecordsResponse, error) {
-	st, err := s.erasing(r.Name)
+	st, err := s.erasureStream(r.Name)
 	if err != nil {
 		return nil, err
 	}
-	e := api.Erase{ID: cmp.Or(r.RequestId, rand.Text()), Once: r.RequestId != "",
-		Stream: st.ID, Partition: r.Partition, Subject: r.Subject, Key: r.Key, Check: true, Count: r.ValidateOnly}
+	e := api.Erase{
+		ID:        cmp.Or(r.RequestId, rand.Text()),
+		Once:      r.RequestId != "",
+		Stream:    st.ID,
+		Partition: r.Partition,
+		Subject:   r.Subject,
+		Key:       r.Key,
+		Check:     true,
+		Count:     r.ValidateOnly,
+	}
 	e.Before, err = beforeOf(r)
 	if err == nil {
 		err = checkErase(&e, st)
@@ -58,7 +67,7 @@ func (s *Server) EraseRecords(ctx context.Context, r *adminv1.EraseRecordsReques
 	if e.Partition != nil {
 		concerned = 1
 	}
-	if !r.ValidateOnly { // a place that exists in one partition may be wrong in another one
+	if !r.ValidateOnly { // a position that exists in one partition may be wrong in another one
 		if _, err := s.eraseAll(ctx, e, concerned); err != nil {
 			return nil, err
 		}
@@ -75,9 +84,10 @@ func (s *Server) EraseRecords(ctx context.Context, r *adminv1.EraseRecordsReques
 	return &adminv1.EraseRecordsResponse{Erasures: erasuresToProto(begun), Elsewhere: copies}, nil
 }
 
-// eraseAll calls Erase for this number of partitions.
+// eraseAll starts or checks an erasure. If that fails, the error says how far it got. partitions is the number of
+// partitions that the erasure concerns.
 func (s *Server) eraseAll(ctx context.Context, e api.Erase, partitions int) ([]api.Erasure, error) {
-	begun, err := s.as(ctx).Erase(ctx, e)
+	begun, err := s.engineFor(ctx).Erase(ctx, e)
 	switch {
 	case err == nil:
 		return begun, nil
@@ -89,6 +99,7 @@ func (s *Server) eraseAll(ctx context.Context, e api.Erase, partitions int) ([]a
 	return nil, fmt.Errorf("the erasure has begun in %d of %d partitions; repeat the call: %w", len(begun), partitions, err)
 }
 
+// beforeOf returns the position before which the request erases records, or nil if it names none.
 func beforeOf(r *adminv1.EraseRecordsRequest) (*wire.Start, error) {
 	switch to := r.Before.(type) {
 	case *adminv1.EraseRecordsRequest_Next:
@@ -108,7 +119,7 @@ func beforeOf(r *adminv1.EraseRecordsRequest) (*wire.Start, error) {
 
 // ListErasures implements adminv1.StreamServiceServer.
 func (s *Server) ListErasures(ctx context.Context, r *adminv1.ListErasuresRequest) (*adminv1.ListErasuresResponse, error) {
-	st, err := s.erasing(r.Name)
+	st, err := s.erasureStream(r.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -122,17 +133,30 @@ func (s *Server) ListErasures(ctx context.Context, r *adminv1.ListErasuresReques
 }
 
 func erasureToProto(e *api.Erasure) *adminv1.Erasure {
-	out := &adminv1.Erasure{Id: e.ID, Partition: e.Partition, Below: e.Below, Records: e.Records, Bytes: e.Bytes, Complete: e.Complete, AtMost: e.AtMost}
+	out := &adminv1.Erasure{
+		Id:        e.ID,
+		Partition: e.Partition,
+		Below:     e.Below,
+		Records:   e.Records,
+		Bytes:     e.Bytes,
+		Complete:  e.Complete,
+		AtMost:    e.AtMost,
+	}
 	if e.Began != 0 {
 		out.BeginTime = timestamppb.New(time.UnixMilli(e.Began))
 	}
 	for _, r := range e.Replicas {
-		out.Replicas = append(out.Replicas, &adminv1.ErasingReplica{Node: r.Node, Reachable: r.Reachable, BytesLeft: r.Left, Reason: r.Reason})
+		out.Replicas = append(out.Replicas, &adminv1.ErasingReplica{
+			Node:      r.Node,
+			Reachable: r.Reachable,
+			BytesLeft: r.Left,
+			Reason:    r.Reason,
+		})
 	}
 	return out
 }
 
-// checkErase refuses what cannot be meant.
+// checkErase validates an erase request against its stream.
 func checkErase(e *api.Erase, st *catalog.Stream) error {
 	captures := strings.Join(st.Subjects, " and ")
 	switch {
@@ -143,9 +167,12 @@ func checkErase(e *api.Erase, st *catalog.Stream) error {
 	case len(e.Key) > wire.MaxBatch:
 		return badField("key", "%d bytes: no record has such a long key", len(e.Key))
 	case e.Partition != nil && int64(*e.Partition) >= int64(len(st.Partitions)):
-		return badField("partition", "stream %q has %d partitions, none numbered %d", st.Name, len(st.Partitions), *e.Partition)
+		return badField("partition",
+			"stream %q has %d partitions, none numbered %d", st.Name, len(st.Partitions), *e.Partition)
 	case e.Before != nil && e.Before.From == wire.FromOffset && e.Partition == nil && len(st.Partitions) > 1:
-		return badField("offset", "stream %q has %d partitions, and each has offsets of its own: give the partition too", st.Name, len(st.Partitions))
+		return badField("offset",
+			"stream %q has %d partitions, and each has offsets of its own: give the partition too", st.Name,
+			len(st.Partitions))
 	}
 	if e.Subject == "" {
 		return nil

@@ -44,21 +44,28 @@ func (f *failure) Error() string { return f.message }
 // badField refuses a request because of the value of a field.
 func badField(field, format string, args ...any) error {
 	what := strings.ToValidUTF8(fmt.Sprintf(format, args...), "\uFFFD")
-	f := &failure{explain.BadRequest, "BAD_REQUEST", codes.InvalidArgument, field, field + ": " + what}
+	f := &failure{
+		id:      explain.BadRequest,
+		reason:  "BAD_REQUEST",
+		code:    codes.InvalidArgument,
+		field:   field,
+		message: field + ": " + what,
+	}
 	return &calls.RequestError{Err: f, Details: map[string]string{"what": what}}
 }
 
-// status turns an error into the one that the caller gets. No other function does that.
+// status converts an error to the gRPC status that the caller gets, with its details. All errors of the API pass
+// through here.
 func (s *Server) status(method string, request any, err error) error {
 	if err == nil {
 		return nil
 	}
 	var f *failure
 	if !errors.As(err, &f) {
-		if _, ok := status.FromError(err); ok && !isStream(err) {
+		if _, ok := status.FromError(err); ok && !isStreamError(err) {
 			return err // from gRPC's own services
 		}
-		f = ours(err)
+		f = adminFailure(err)
 	}
 	err = env.Concerning(err, aboutRequest(request))
 	we := &wire.Error{About: env.AboutOf(err)}
@@ -67,16 +74,23 @@ func (s *Server) status(method string, request any, err error) error {
 		more = about.Metadata()
 	}
 	if f == nil {
-		told := s.gate.Explain(method, err)
-		switch told.Code {
+		explained := s.gate.Explain(method, err)
+		switch explained.Code {
 		case codes.DeadlineExceeded:
-			return status.Error(codes.DeadlineExceeded, "the call's deadline has passed; a change that it asked for may still be made: look before you repeat the call, or repeat it with its request_id")
+			return status.Error(codes.DeadlineExceeded,
+				"the call's deadline has passed; a change that it asked for may still be made: look before you repeat the call, or repeat it with its request_id")
 		case codes.Canceled:
 			return status.Error(codes.Canceled, "the call was cancelled; a change that it asked for may still be made")
 		}
-		we = told.Wire
-		more = told.Metadata
-		f = &failure{explain.Wire(uint16(we.Code)), we.Code.String(), told.Code, told.Field, we.Message}
+		we = explained.Wire
+		more = explained.Metadata
+		f = &failure{
+			id:      explain.Wire(uint16(we.Code)),
+			reason:  we.Code.String(),
+			code:    explained.Code,
+			field:   explained.Field,
+			message: we.Message,
+		}
 	}
 	info := &errdetails.ErrorInfo{Reason: f.reason, Domain: domain, Metadata: errorinfo.Metadata(we)}
 	info.Metadata["id"] = f.id.String()
@@ -86,27 +100,33 @@ func (s *Server) status(method string, request any, err error) error {
 		details = append(details, violation(f.field, f.message))
 	}
 	if we.Retriable() {
-		details = append(details, &errdetails.RetryInfo{RetryDelay: durationpb.New(max(we.RetryAfter, 10*time.Millisecond))})
+		details = append(details,
+			&errdetails.RetryInfo{RetryDelay: durationpb.New(max(we.RetryAfter, 10*time.Millisecond))})
 	}
 	if f.field == "" && f.code == codes.InvalidArgument {
 		details = append(details, violation(fieldOf(request, err), f.message))
 	}
 	name := s.resource(request)
-	if f.code == codes.PermissionDenied || f.code == codes.Unauthenticated { // the caller may not know the name that belongs to a number
+	if f.code == codes.PermissionDenied || f.code == codes.Unauthenticated {
+		// the caller may not know the name that belongs to a number
 		name = nameOf(request)
 	}
 	if name != "" {
 		info.Metadata["value"] = name
 		switch f.code {
 		case codes.NotFound, codes.AlreadyExists, codes.PermissionDenied, codes.Aborted, codes.FailedPrecondition:
-			details = append(details, &errdetails.ResourceInfo{ResourceType: "tidewire.admin.v1.Stream", ResourceName: name, Description: f.message})
+			details = append(details, &errdetails.ResourceInfo{
+				ResourceType: "tidewire.admin.v1.Stream",
+				ResourceName: name,
+				Description:  f.message,
+			})
 		}
 	}
 	if f.code == codes.FailedPrecondition {
 		details = append(details, &errdetails.PreconditionFailure{Violations: []*errdetails.PreconditionFailure_Violation{
 			{Type: f.reason, Subject: s.resource(request), Description: f.message}}})
 	}
-	return build(f.code, f.message, details...)
+	return newStatusError(f.code, f.message, details...)
 }
 
 // aboutRequest returns the stream and the consumer that a request names.
@@ -142,43 +162,85 @@ func fieldOf(request any, err error) string {
 	return "stream.subjects"
 }
 
-func isStream(err error) bool {
+func isStreamError(err error) bool {
 	var st *catalog.StreamError
 	return errors.As(err, &st)
 }
 
-// ours returns the failure for an error that has no code in the wire protocol, or nil.
-func ours(err error) *failure {
+// adminFailure returns the failure for an error that has no code in the wire protocol, or nil.
+func adminFailure(err error) *failure {
 	switch {
 	case errors.Is(err, h2flow.ErrUndecodable):
-		return &failure{explain.BadRequest, "BAD_REQUEST", codes.InvalidArgument, "request", err.Error()}
+		return &failure{
+			id:      explain.BadRequest,
+			reason:  "BAD_REQUEST",
+			code:    codes.InvalidArgument,
+			field:   "request",
+			message: err.Error(),
+		}
 	case errors.Is(err, catalog.ErrChanged):
-		return &failure{explain.ETagMismatch, "ETAG_MISMATCH", codes.Aborted, "", err.Error()}
+		return &failure{
+			id:      explain.ETagMismatch,
+			reason:  "ETAG_MISMATCH",
+			code:    codes.Aborted,
+			message: err.Error(),
+		}
 	case errors.Is(err, catalog.ErrRequestReused):
-		return &failure{explain.RequestIDReused, "REQUEST_ID_REUSED", codes.InvalidArgument, "request_id", err.Error()}
+		return &failure{
+			id:      explain.RequestIDReused,
+			reason:  "REQUEST_ID_REUSED",
+			code:    codes.InvalidArgument,
+			field:   "request_id",
+			message: err.Error(),
+		}
 	case errors.Is(err, catalog.ErrUnknownNode), errors.Is(err, catalog.ErrNodeRemoved):
-		return &failure{explain.BadRequest, "BAD_REQUEST", codes.InvalidArgument, "node", err.Error()}
+		return &failure{
+			id:      explain.BadRequest,
+			reason:  "BAD_REQUEST",
+			code:    codes.InvalidArgument,
+			field:   "node",
+			message: err.Error(),
+		}
 	case errors.Is(err, catalog.ErrUnsafe):
-		return &failure{explain.UnsafeChange, "UNSAFE_CHANGE", codes.FailedPrecondition, "", err.Error()}
+		return &failure{
+			id:      explain.UnsafeChange,
+			reason:  "UNSAFE_CHANGE",
+			code:    codes.FailedPrecondition,
+			message: err.Error(),
+		}
 	case errors.As(err, new(*api.RecoveryRefusedError)):
-		return &failure{explain.NotRecoverable, "NOT_RECOVERABLE", codes.FailedPrecondition, "", err.Error()}
+		return &failure{
+			id:      explain.NotRecoverable,
+			reason:  "NOT_RECOVERABLE",
+			code:    codes.FailedPrecondition,
+			message: err.Error(),
+		}
 	case errors.Is(err, catalog.ErrLiving):
-		return &failure{explain.NotDeleted, "NOT_DELETED", codes.FailedPrecondition, "", err.Error()}
+		return &failure{
+			id:      explain.NotDeleted,
+			reason:  "NOT_DELETED",
+			code:    codes.FailedPrecondition,
+			message: err.Error(),
+		}
 	}
 	return accessFailure(err)
 }
 
 func violation(field, message string) *errdetails.BadRequest {
-	return &errdetails.BadRequest{FieldViolations: []*errdetails.BadRequest_FieldViolation{{Field: field, Description: message}}}
+	return &errdetails.BadRequest{
+		FieldViolations: []*errdetails.BadRequest_FieldViolation{{Field: field, Description: message}},
+	}
 }
 
 func help(id explain.ID) *errdetails.Help {
 	return &errdetails.Help{Links: []*errdetails.Help_Link{{
 		Description: "`tidewire explain " + id.String() + "` says what it means and what to do",
-		Url:         helpURL + strings.ToLower(id.String())}}}
+		Url:         helpURL + strings.ToLower(id.String()),
+	}}}
 }
 
-func build(code codes.Code, message string, details ...protoadapt.MessageV1) error {
+// newStatusError returns a gRPC status error with details.
+func newStatusError(code codes.Code, message string, details ...protoadapt.MessageV1) error {
 	st := status.New(code, strings.ToValidUTF8(message, "\uFFFD"))
 	with, err := st.WithDetails(details...)
 	if err != nil { // only for an OK status

@@ -21,7 +21,7 @@ import (
 func (s *Server) ListEvents(ctx context.Context, r *adminv1.ListEventsRequest) (*adminv1.ListEventsResponse, error) {
 	out := &adminv1.ListEventsResponse{Time: timestamppb.Now()}
 	v := s.viewerOf(ctx)
-	wanted, err := s.selection(v, r)
+	wanted, err := s.eventFilter(v, r)
 	if err != nil {
 		return nil, err
 	}
@@ -32,7 +32,9 @@ func (s *Server) ListEvents(ctx context.Context, r *adminv1.ListEventsRequest) (
 	}
 	last := ""
 	for _, e := range slices.Backward(s.eventsFor(ctx, v)) {
-		if place := placeOf(&e); (r.PageToken == "" || place < r.PageToken) && wanted(&e) {
+		place := pageTokenAfter(&e)
+		afterToken := r.PageToken == "" || place < r.PageToken
+		if afterToken && wanted(&e) {
 			if len(out.Events) == size {
 				out.NextPageToken = last
 				break
@@ -46,15 +48,15 @@ func (s *Server) ListEvents(ctx context.Context, r *adminv1.ListEventsRequest) (
 
 const defaultEvents = 100
 
-// placeOf is the page token after an event. Tokens sort as their events do.
-func placeOf(e *timeline.Event) string {
+// pageTokenAfter returns the token of the page that follows an event. Tokens sort in the same order as their events.
+func pageTokenAfter(e *timeline.Event) string {
 	return fmt.Sprintf("%s%016d.%x", pageTokenPrefix, max(e.Time.UnixMilli(), 0), e.ID)
 }
 
 const pageTokenPrefix = "event."
 
-// selection checks a request, and returns a function that reports whether it asks for an event.
-func (s *Server) selection(v *viewer, r *adminv1.ListEventsRequest) (func(*timeline.Event) bool, error) {
+// eventFilter validates a request, and returns a function that reports whether an event matches it.
+func (s *Server) eventFilter(v *viewer, r *adminv1.ListEventsRequest) (func(*timeline.Event) bool, error) {
 	for _, given := range r.Kinds {
 		if !timeline.IsKind(given) {
 			return nil, badField("kinds", "%.40q is none of %s", given, strings.Join(timeline.Kinds(), ", "))
@@ -84,16 +86,19 @@ func (s *Server) selection(v *viewer, r *adminv1.ListEventsRequest) (func(*timel
 		scopes = append(scopes, scope)
 	}
 	return func(e *timeline.Event) bool {
-		inTime := (r.Since == nil || !e.Time.Before(r.Since.AsTime())) && (r.Until == nil || e.Time.Before(r.Until.AsTime()))
+		inTime := (r.Since == nil || !e.Time.Before(r.Since.AsTime())) &&
+			(r.Until == nil || e.Time.Before(r.Until.AsTime()))
 		ofKind := len(r.Kinds) == 0 || slices.ContainsFunc(r.Kinds, e.Kind.Is)
-		return inTime && ofKind && (!r.ChangesOnly || e.Kind.IsChange()) && (r.Node == 0 || e.HasNode(r.Node)) &&
+		isWantedChange := !r.ChangesOnly || e.Kind.IsChange()
+		ofNode := r.Node == 0 || e.HasNode(r.Node)
+		return inTime && ofKind && isWantedChange && ofNode &&
 			!slices.ContainsFunc(scopes, func(scope *timeline.Scope) bool { return !scope.Has(e) })
 	}, nil
 }
 
-// scopeOf returns the scope of some of the streams that the viewer sees.
+// scopeOf returns the timeline scope of the wanted streams that the viewer may see.
 func (s *Server) scopeOf(v *viewer, wanted func(*catalog.Stream) bool) *timeline.Scope {
-	streams := only(only(v.catalog.Living(), wanted), v.sees)
+	streams := filter(filter(v.catalog.Living(), wanted), v.sees)
 	uses := s.usesIn(v.catalog)
 	scope := &timeline.Scope{UsedBy: func(holder string) bool {
 		return slices.ContainsFunc(streams, func(st *catalog.Stream) bool { return uses(holder, st.ID) })
@@ -115,16 +120,17 @@ func (s *Server) usesIn(state *catalog.State) func(holder string, stream uint64)
 			}
 		}
 		st := state.Streams[stream]
-		return st != nil && slices.ContainsFunc(known[holder], func(sees func(*catalog.Stream) bool) bool { return sees(st) })
+		return st != nil && slices.ContainsFunc(known[holder],
+			func(sees func(*catalog.Stream) bool) bool { return sees(st) })
 	}
 }
 
-// eventsFor returns what the viewer may know of the timeline, the oldest event first. It is an allow list.
+// eventsFor returns the events that the viewer may see, oldest first. An event with an unlisted topic is hidden.
 func (s *Server) eventsFor(ctx context.Context, v *viewer) (shown []timeline.Event) {
-	caller := s.as(ctx)
+	caller := s.engineFor(ctx)
 	seesAccess := caller.Could(auth.DescribeAccess, "")
 	seesConfig := caller.Could(auth.DescribeConfig, "")
-	readsAll := v.lists([]string{">"})
+	readsAll := v.mayListFilters([]string{">"})
 	seesStream := func(of timeline.Stream) bool {
 		if st := v.catalog.Streams[of.ID]; st != nil {
 			return v.sees(st)
@@ -132,23 +138,23 @@ func (s *Server) eventsFor(ctx context.Context, v *viewer) (shown []timeline.Eve
 		return readsAll // nobody knows the subjects of a purged stream
 	}
 	for _, e := range s.recorder.Events() {
-		had := len(e.Streams)
-		e.Streams = only(e.Streams, seesStream)
+		streamCount := len(e.Streams)
+		e.Streams = filter(e.Streams, seesStream)
 		sees := false
 		switch e.Kind.Topic() {
 		case timeline.OfCluster, timeline.OfNode:
-			sees = had == len(e.Streams)
+			sees = streamCount == len(e.Streams)
 		case timeline.OfSettings:
 			sees = seesConfig
 		case timeline.OfLeaders:
-			sees = had == 0 || len(e.Streams) > 0
-			if had != len(e.Streams) {
+			sees = streamCount == 0 || len(e.Streams) > 0
+			if streamCount != len(e.Streams) {
 				e.Detail = "of some partitions"
 			}
 		case timeline.OfStream:
 			sees = len(e.Streams) > 0
 		case timeline.OfConsumer:
-			sees = len(e.Filters) > 0 && v.lists(e.Filters)
+			sees = len(e.Filters) > 0 && v.mayListFilters(e.Filters)
 		case timeline.OfQuota:
 			sees = v.seesQuota(diagnose.Reached{Who: e.Holder})
 		case timeline.OfAccess:
@@ -167,8 +173,15 @@ func (s *Server) eventsFor(ctx context.Context, v *viewer) (shown []timeline.Eve
 }
 
 func eventToProto(e *timeline.Event) *adminv1.Event {
-	out := &adminv1.Event{Time: timestamppb.New(e.Time), Kind: string(e.Kind), About: e.About(), User: e.User, Text: e.Text(),
-		IsChange: e.Kind.IsChange(), Undo: e.UndoCommand()}
+	out := &adminv1.Event{
+		Time:     timestamppb.New(e.Time),
+		Kind:     string(e.Kind),
+		About:    e.About(),
+		User:     e.User,
+		Text:     e.Text(),
+		IsChange: e.Kind.IsChange(),
+		Undo:     e.UndoCommand(),
+	}
 	for _, c := range e.Changes {
 		out.Changes = append(out.Changes, &adminv1.FieldChange{Field: c.Field, Before: c.Before, After: c.After})
 	}
@@ -178,14 +191,19 @@ func eventToProto(e *timeline.Event) *adminv1.Event {
 	return out
 }
 
-// explain adds the steps and the recent changes to a report.
-func (s *Server) explain(ctx context.Context, v *viewer, l *look, t diagnose.Target, r *diagnose.Report) {
-	ev := steps.Evidence{Snapshot: l.Snapshot, Steps: s.observer.Steps(ctx), Events: s.eventsFor(ctx, v), Uses: s.usesIn(v.catalog)}
+// addEvidence adds to a report what may explain it: lasting changes in the metrics, and recent events.
+func (s *Server) addEvidence(ctx context.Context, v *viewer, l *clusterView, t diagnose.Target, r *diagnose.Report) {
+	ev := steps.Evidence{
+		Snapshot: l.Snapshot,
+		Steps:    s.observer.Steps(ctx),
+		Events:   s.eventsFor(ctx, v),
+		Uses:     s.usesIn(v.catalog),
+	}
 	ev.Explain(r, t)
 }
 
-// record adds an event for a call whose change is not in the catalog.
-func (s *Server) record(ctx context.Context, e timeline.Event) {
+// recordEvent adds a timeline event for a call whose change is not in the catalog.
+func (s *Server) recordEvent(ctx context.Context, e timeline.Event) {
 	e.User = actor.Of(ctx)
 	s.env.Timeline.Add(e)
 }

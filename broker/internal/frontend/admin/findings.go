@@ -26,17 +26,17 @@ func (s *Server) Examine(ctx context.Context, r *adminv1.ExamineRequest) (*admin
 		return nil, badField("target", "is missing: a kind needs one")
 	}
 	v := s.viewerOf(ctx)
-	l := s.look(ctx, v, s.allConsumers)
+	l := s.viewCluster(ctx, v, s.allConsumers)
 	var t diagnose.Target
 	if r.Target != "" {
 		var err error
 		t, err = l.Resolve(r.Kind, r.Target)
 		if err != nil {
-			return nil, unresolved(err)
+			return nil, unresolvedTarget(err)
 		}
 	}
 	report := l.Why(t)
-	s.explain(ctx, v, l, t, report)
+	s.addEvidence(ctx, v, l, t, report)
 	out := &adminv1.ExamineResponse{Report: report.Proto()}
 	if r.WithState {
 		out.State = l.state
@@ -47,14 +47,20 @@ func (s *Server) Examine(ctx context.Context, r *adminv1.ExamineRequest) (*admin
 	return out, nil
 }
 
-// unresolved is the failure for a name that means nothing, or several things.
+// unresolvedTarget converts the error for a target name that matches nothing, or several things.
 // Some releases of the commands split its message at the line break.
-func unresolved(err error) error {
+func unresolvedTarget(err error) error {
 	p, ok := errors.AsType[*problem.Error](err)
 	if !ok {
 		return err
 	}
-	f := &failure{p.ID, "BAD_REQUEST", codes.InvalidArgument, "target", strings.TrimSpace(p.Error() + "\n" + p.Todo)}
+	f := &failure{
+		id:      p.ID,
+		reason:  "BAD_REQUEST",
+		code:    codes.InvalidArgument,
+		field:   "target",
+		message: strings.TrimSpace(p.Error() + "\n" + p.Todo),
+	}
 	if p.ID == explain.UnknownName {
 		f.reason = "UNKNOWN_NAME"
 		f.code = codes.NotFound
@@ -65,22 +71,26 @@ func unresolved(err error) error {
 // CanStop implements adminv1.FindingServiceServer. If the answer depends on records that are still on their way to a
 // replica, it waits for diagnose.CatchUpTime and looks whether they have arrived.
 func (s *Server) CanStop(ctx context.Context, r *adminv1.CanStopRequest) (*adminv1.CanStopResponse, error) {
-	var first *look
+	var first *clusterView
 	for {
-		l := s.look(ctx, s.viewerOf(ctx), nil)
+		l := s.viewCluster(ctx, s.viewerOf(ctx), nil)
 		n := l.Node(r.Node)
 		if n == nil {
 			return nil, badField("node", "there is no node %d", r.Node)
 		}
-		v := l.CanStop(n, r.AllowFewReplicas)
-		final := first != nil || !v.OK
+		verdict := l.CanStop(n, r.AllowFewReplicas)
+		final := first != nil || !verdict.OK
 		first = cmp.Or(first, l)
-		if v.OK {
+		if verdict.OK {
 			l.RequireCommitted(first.Snapshot)
-			v = l.CanStop(n, r.AllowFewReplicas)
+			verdict = l.CanStop(n, r.AllowFewReplicas)
 		}
-		if v.OK || final {
-			return &adminv1.CanStopResponse{Ok: v.OK, Lasting: v.Lasting, Findings: v.Findings.Proto()}, nil
+		if verdict.OK || final {
+			return &adminv1.CanStopResponse{
+				Ok:       verdict.OK,
+				Lasting:  verdict.Lasting,
+				Findings: verdict.Findings.Proto(),
+			}, nil
 		}
 		if !backoff.Sleep(ctx, diagnose.CatchUpTime) {
 			return nil, ctx.Err()

@@ -16,11 +16,15 @@ import (
 	"github.com/tidewire/tidewire/internal/text/errorinfo"
 )
 
-// gated returns a call as the gate takes it.
-func (s *Server) gated(ctx context.Context, method string, request any) *calls.Call {
-	return &calls.Call{Conn: callerOf(ctx).conn, Method: method,
-		Authorization: metadata.ValueFromIncomingContext(ctx, "authorization"), Agent: metadata.ValueFromIncomingContext(ctx, "user-agent"),
-		Authorize: func(id *auth.Identity) error { return s.authorize(id, method, request) }}
+// gateCall describes the gRPC call in ctx for calls.Gate, which authenticates, authorizes and rate-limits it.
+func (s *Server) gateCall(ctx context.Context, method string, request any) *calls.Call {
+	return &calls.Call{
+		Conn:          callerOf(ctx).conn,
+		Method:        method,
+		Authorization: metadata.ValueFromIncomingContext(ctx, "authorization"),
+		Agent:         metadata.ValueFromIncomingContext(ctx, "user-agent"),
+		Authorize:     func(id *auth.Identity) error { return s.authorize(id, method, request) },
+	}
 }
 
 // finish counts a call that has ended, and returns its status.
@@ -29,19 +33,23 @@ func (s *Server) finish(ctx context.Context, method string, request any, began t
 	if _, known := actions[method]; !known {
 		method = "unknown"
 	}
-	if err != nil && (calls.AboutRecords(method) || status.Code(err) == codes.Unauthenticated) { // not an operator's typing error
+	// The gate records refusals of clients, but not an operator's typing errors.
+	if err != nil && (calls.AboutRecords(method) || status.Code(err) == codes.Unauthenticated) {
 		if told := errorinfo.Decode(err); told.Reason != "" {
-			s.gate.Refused(s.gated(ctx, method, nil), told.Reason, told.Message, told.About)
+			s.gate.Refused(s.gateCall(ctx, method, nil), told.Reason, told.Message, told.About)
 		}
 	}
 	s.gate.Observe(method, callerOf(ctx).conn, began, status.Code(err))
 	return err
 }
 
-func (s *Server) unary(ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (answer any, err error) {
+// interceptUnary runs a unary call through the gate, audits it, and converts its error to a status.
+func (s *Server) interceptUnary(
+	ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler,
+) (answer any, err error) {
 	began := time.Now()
 	method := info.FullMethod
-	gated := s.gated(ctx, method, request)
+	gated := s.gateCall(ctx, method, request)
 	err = s.gate.Serve(ctx, gated, func(ctx context.Context) (err error) {
 		gated.Received(request)
 		if c := h2flow.CallOf(ctx); c != nil && readsRecords(request) {
@@ -50,9 +58,9 @@ func (s *Server) unary(ctx context.Context, request any, info *grpc.UnaryServerI
 		} else {
 			answer, err = handler(ctx, request)
 		}
-		s.acted(calls.Caller(ctx), method, request, err)
+		s.audit(calls.Caller(ctx), method, request, err)
 		if c := h2flow.CallOf(ctx); c != nil && err == nil {
-			err = c.Answers(answer, !onlyLooks(actions[method]))
+			err = c.Answers(answer, !isReadOnly(actions[method]))
 		}
 		if err != nil {
 			return err
@@ -63,41 +71,45 @@ func (s *Server) unary(ctx context.Context, request any, info *grpc.UnaryServerI
 	return answer, s.finish(ctx, method, request, began, err)
 }
 
-func (s *Server) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
+// interceptStream runs a streaming call through the gate, and converts its error to a status.
+func (s *Server) interceptStream(
+	srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler,
+) error {
 	began := time.Now()
-	gated := s.gated(ss.Context(), info.FullMethod, nil)
+	gated := s.gateCall(ss.Context(), info.FullMethod, nil)
 	gated.Lasts = true
-	return s.finish(ss.Context(), info.FullMethod, nil, began, s.gate.Serve(ss.Context(), gated, func(ctx context.Context) error {
-		err := handler(srv, &watching{ss, ctx})
+	err := s.gate.Serve(ss.Context(), gated, func(ctx context.Context) error {
+		err := handler(srv, &meteredStream{ServerStream: ss, ctx: ctx})
 		if why := context.Cause(ctx); why != nil && status.Code(err) == codes.Canceled && ss.Context().Err() == nil {
 			return why
 		}
 		return err
-	}))
+	})
+	return s.finish(ss.Context(), info.FullMethod, nil, began, err)
 }
 
-// watching is a stream whose context also ends with the server, and whose messages are counted.
-type watching struct {
+// meteredStream is a server stream whose messages h2flow counts, and whose context also ends when the server stops.
+type meteredStream struct {
 	grpc.ServerStream
 	ctx context.Context
 }
 
-func (w *watching) Context() context.Context { return w.ctx }
+func (w *meteredStream) Context() context.Context { return w.ctx }
 
-func (w *watching) RecvMsg(m any) error {
+func (w *meteredStream) RecvMsg(m any) error {
 	return w.afterEnd(h2flow.CallOf(w.ctx).Receive(w.ctx, w.ServerStream.RecvMsg, m.(proto.Message), nil))
 }
 
-func (w *watching) SendMsg(m any) error {
+func (w *meteredStream) SendMsg(m any) error {
 	if err := h2flow.CallOf(w.ctx).Streams(w.ctx, m); err != nil {
 		return err
 	}
 	return w.afterEnd(w.ServerStream.SendMsg(m))
 }
 
-// afterEnd returns err. If the caller has gone, it first waits until Context says so, because handlers look there for
-// the cause of an error. A context ends a moment later than its parent.
-func (w *watching) afterEnd(err error) error {
+// afterEnd returns err. If the caller has disconnected, it first waits until w.ctx is done, because handlers look there
+// for the cause of an error, and a context ends a moment later than its parent.
+func (w *meteredStream) afterEnd(err error) error {
 	if err != nil && w.ServerStream.Context().Err() != nil {
 		<-w.ctx.Done()
 	}

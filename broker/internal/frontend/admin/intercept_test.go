@@ -26,7 +26,7 @@ func (a abandoned) SendMsg(any) error        { return a.ctx.Err() }
 
 // A work queue counts a failed delivery only if the handler's context says that the worker has gone.
 func TestContextEndsBeforeTheStreamFails(t *testing.T) {
-	for name, use := range map[string]func(*watching, any) error{"receive": (*watching).RecvMsg, "send": (*watching).SendMsg} {
+	for name, use := range map[string]func(*meteredStream, any) error{"receive": (*meteredStream).RecvMsg, "send": (*meteredStream).SendMsg} {
 		synctest.Test(t, func(t *testing.T) {
 			gone, leave := context.WithCancel(t.Context())
 			leave()
@@ -36,7 +36,7 @@ func TestContextEndsBeforeTheStreamFails(t *testing.T) {
 			}
 			late, stop := context.WithTimeout(h2flow.WithCall(t.Context(), c), time.Millisecond)
 			defer stop()
-			w := &watching{abandoned{ctx: gone}, late}
+			w := &meteredStream{abandoned{ctx: gone}, late}
 			if err := use(w, new(emptypb.Empty)); !errors.Is(err, context.Canceled) || w.Context().Err() == nil {
 				t.Errorf("%s: got %v, and the context says %v", name, err, w.Context().Err())
 			}

@@ -13,20 +13,22 @@ import (
 	"github.com/tidewire/tidewire/internal/auth"
 )
 
-// Intercept runs a call that did not come over gRPC through the same steps as one that did: the rate limit, the identity, the permission for
-// method, the audit log and the metrics. c is the caller's connection, and authorization its header of that name, or "". The error is a
-// status of gRPC.
-func (s *Server) Intercept(ctx context.Context, c net.Conn, authorization, method string, request any, handler grpc.UnaryHandler) (any, error) {
+// Intercept runs a call that did not come over gRPC through the same steps as one that did: the rate limit, the
+// identity, the permission for method, the audit log and the metrics. c is the caller's connection, and authorization
+// its header of that name, or "". The error is a status of gRPC.
+func (s *Server) Intercept(
+	ctx context.Context, c net.Conn, authorization, method string, request any, handler grpc.UnaryHandler,
+) (any, error) {
 	var headers []string
 	if authorization != "" {
 		headers = []string{authorization}
 	}
 	began := time.Now()
 	ctx = overHTTP(ctx, c, headers)
-	if _, err := s.gate.Turn(s.gated(ctx, method, nil)); err != nil {
+	if _, err := s.gate.Turn(s.gateCall(ctx, method, nil)); err != nil {
 		return nil, s.finish(ctx, method, nil, began, err)
 	}
-	return s.unary(ctx, request, &grpc.UnaryServerInfo{FullMethod: method}, handler)
+	return s.interceptUnary(ctx, request, &grpc.UnaryServerInfo{FullMethod: method}, handler)
 }
 
 // Authenticate refuses an HTTP request whose sender the node does not know, so that the caller need not read its body.
@@ -35,20 +37,25 @@ func (s *Server) Intercept(ctx context.Context, c net.Conn, authorization, metho
 func (s *Server) Authenticate(ctx context.Context, c net.Conn, authorization []string, method string) error {
 	began := time.Now()
 	ctx = overHTTP(ctx, c, authorization)
-	if err := s.gate.Authenticate(ctx, *s.gated(ctx, method, nil), true); err != nil {
+	const rateLimited = true
+	if err := s.gate.Authenticate(ctx, *s.gateCall(ctx, method, nil), rateLimited); err != nil {
 		return s.finish(ctx, method, nil, began, err)
 	}
 	return nil
 }
 
-// Identify returns who makes a call of the console.
+// Identify returns the identity of the sender of a console call.
 func (s *Server) Identify(ctx context.Context, c net.Conn, authorization []string) (*auth.Identity, error) {
 	ctx = overHTTP(ctx, c, authorization)
-	return s.gate.Identify(ctx, s.gated(ctx, "", nil))
+	return s.gate.Identify(ctx, s.gateCall(ctx, "", nil))
 }
 
 // overHTTP returns a context like the one that gRPC gives a call.
 func overHTTP(ctx context.Context, c net.Conn, authorization []string) context.Context {
-	ctx = peer.NewContext(ctx, &peer.Peer{Addr: c.RemoteAddr(), LocalAddr: c.LocalAddr(), AuthInfo: &caller{conn: &calls.Conn{Conn: c}}})
+	ctx = peer.NewContext(ctx, &peer.Peer{
+		Addr:      c.RemoteAddr(),
+		LocalAddr: c.LocalAddr(),
+		AuthInfo:  &caller{conn: &calls.Conn{Conn: c}},
+	})
 	return metadata.NewIncomingContext(ctx, metadata.MD{"authorization": authorization})
 }

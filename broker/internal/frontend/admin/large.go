@@ -14,11 +14,11 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// takesLarge decides about a request above h2flow.OrdinaryBytes before it has arrived. Its stream is not known yet, so
-// the highest limit of all streams that the caller sees counts. The status is the one that gRPC has for a message above
-// its own limit.
-func (s *Server) takesLarge(ctx context.Context, method string, size int) error {
-	id, err := s.gate.Identify(ctx, s.gated(ctx, method, nil))
+// checkLargeRequest accepts or refuses a request above h2flow.OrdinaryBytes before its body has arrived. Its stream is
+// not known yet, so the highest limit of all streams that the caller may see applies. A refusal has the status that
+// gRPC uses for a message above its own limit.
+func (s *Server) checkLargeRequest(ctx context.Context, method string, size int) error {
+	id, err := s.gate.Identify(ctx, s.gateCall(ctx, method, nil))
 	if err != nil {
 		return err
 	}
@@ -31,11 +31,13 @@ func (s *Server) takesLarge(ctx context.Context, method string, size int) error 
 		advice = ": send fewer records in one request. A single one needs a higher max_record_bytes, at most 16 MiB, on a stream that you may use"
 	}
 	if size > limit {
-		return status.Errorf(codes.ResourceExhausted, "the request has %d bytes, and the limit is %d%s", size, limit, advice)
+		return status.Errorf(codes.ResourceExhausted,
+			"the request has %d bytes, and the limit is %d%s", size, limit, advice)
 	}
 	return nil
 }
 
+// largestRequest returns the size in bytes of the largest request that a client may send to a method.
 func (s *Server) largestRequest(id *auth.Identity, method string) int {
 	largest := h2flow.OrdinaryBytes
 	sees := s.guard.Sees(id)

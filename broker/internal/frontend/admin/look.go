@@ -13,33 +13,36 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// look is the cluster at one moment, as one caller may see it.
-type look struct {
+// clusterView is a snapshot of the cluster, reduced to what one caller may see. Findings and status calls are computed
+// from it.
+type clusterView struct {
 	*diagnose.Snapshot
 	info  ClusterInfo
 	state *adminv1.ClusterState // shares its messages with the snapshot
 }
 
-// Snapshot returns the state of the cluster with all streams, and with the consumers that list returns. It is for the node itself.
+// Snapshot returns the state of the cluster with all streams, and with the consumers that list returns. It is for the
+// node itself.
 func (s *Server) Snapshot(ctx context.Context, list lister) *diagnose.Snapshot {
-	return s.look(ctx, nodeViewer(s.state()), list).Snapshot
+	return s.viewCluster(ctx, nodeViewer(s.state()), list).Snapshot
 }
 
-// lister lists all consumers.
+// lister returns the states of all consumers, and the partitions that did not answer.
 type lister = func(context.Context) ([]api.ConsumerState, []api.SilentPartition)
 
 func (s *Server) allConsumers(ctx context.Context) ([]api.ConsumerState, []api.SilentPartition) {
 	return s.consumers.Consumers(ctx, "")
 }
 
-// look asks all nodes. If list is nil, it leaves out what needs the disks: the consumers, and the size of deleted streams.
-func (s *Server) look(ctx context.Context, v *viewer, list lister) *look {
+// viewCluster asks all nodes for their state, and removes what v may not see. If list is nil, it leaves out what needs
+// the disks: the consumers, and the size of deleted streams.
+func (s *Server) viewCluster(ctx context.Context, v *viewer, list lister) *clusterView {
 	catalogState := v.catalog
-	await := func() (stored, bool) { return stored{}, false }
+	await := func() (diskState, bool) { return diskState{}, false }
 	if list != nil {
-		await = s.readStored(ctx, catalogState, list)
+		await = s.startDiskRead(ctx, catalogState, list)
 	}
-	l := new(look)
+	l := new(clusterView)
 	l.info = s.observer.Cluster(ctx)
 	l.state = &adminv1.ClusterState{Activity: cmp.Or(l.info.Survey.Activity, new(adminv1.GetActivityResponse))}
 	slices.SortFunc(l.info.Nodes, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })
@@ -47,8 +50,8 @@ func (s *Server) look(ctx context.Context, v *viewer, list lister) *look {
 		l.state.Nodes = append(l.state.Nodes, l.info.Nodes[i].proto())
 	}
 	read, inTime := await()
-	for _, st := range slices.SortedFunc(maps.Values(catalogState.Streams), byPlace) {
-		p := s.toProto(st, false)
+	for _, st := range slices.SortedFunc(maps.Values(catalogState.Streams), byListOrder) {
+		p := s.toProto(st, withoutPartitions)
 		p.DeletedBytes = read.deletedBytes[st.ID]
 		p.NatsSettings = ""
 		l.state.Streams = append(l.state.Streams, p)
@@ -57,7 +60,7 @@ func (s *Server) look(ctx context.Context, v *viewer, list lister) *look {
 	if list != nil {
 		l.state.Consumers, unwatched = consumersFor(v, &read)
 	}
-	if !inTime { // those of the catalog would seem to have no stream
+	if !inTime { // without their states, the catalog's consumers would seem to have no stream
 		l.state.Consumers = nil
 	}
 	activity := l.state.Activity
@@ -69,7 +72,7 @@ func (s *Server) look(ctx context.Context, v *viewer, list lister) *look {
 		n.NodeFacts = v.facts(n.NodeFacts)
 	}
 	if list != nil {
-		l.Forecasts = only(l.info.Survey.Forecasts, v.seesForecast)
+		l.Forecasts = filter(l.info.Survey.Forecasts, v.seesForecast)
 	}
 	l.Unwatched = unwatched
 	l.Withheld = make(map[uint64]bool)
@@ -85,7 +88,7 @@ func (s *Server) look(ctx context.Context, v *viewer, list lister) *look {
 	l.Autopilot = autopilotOf(catalogState, &l.info, v.sees)
 	l.Unmirrored = v.unmirrored()
 	l.Hide(v.hides)
-	activity.Streams = only(activity.Streams, v.seesActivity)
+	activity.Streams = filter(activity.Streams, v.seesActivity)
 	unseen := func(st *adminv1.Stream) bool { return !v.sees(catalogState.Streams[st.Id]) }
 	l.state.Streams = slices.DeleteFunc(l.state.Streams, unseen)
 	l.Deleted = slices.DeleteFunc(l.Deleted, unseen)
@@ -93,13 +96,13 @@ func (s *Server) look(ctx context.Context, v *viewer, list lister) *look {
 }
 
 // consumersFor returns the consumers that the viewer may see, with their partitions.
-func consumersFor(v *viewer, read *stored) (all []*adminv1.Consumer, unwatched map[string]bool) {
+func consumersFor(v *viewer, read *diskState) (all []*adminv1.Consumer, unwatched map[string]bool) {
 	unwatched = make(map[string]bool)
 	for _, n := range v.listable(read.consumers) {
 		states := n.states
 		for i := range states {
 			c := &states[i]
-			if r := c.OldestRecord; r != nil && !v.reads(c.Config.Filters) {
+			if r := c.OldestRecord; r != nil && !v.mayReadFilters(c.Config.Filters) {
 				c.OldestRecord = &api.UnfinishedRecord{Offset: r.Offset, Failures: r.Failures, Rejected: r.Rejected}
 			}
 			if c.Unwatched() {
@@ -107,52 +110,54 @@ func consumersFor(v *viewer, read *stored) (all []*adminv1.Consumer, unwatched m
 			}
 		}
 		n.silent = read.silent
-		all = append(all, n.describe(true))
+		all = append(all, n.describe(withPartitions))
 	}
 	return all, unwatched
 }
 
-// stored is the part of a look that needs the disks.
-type stored struct {
+// diskState is the part of a clusterView that is read from the disks.
+type diskState struct {
 	consumers    []api.ConsumerState
 	silent       []api.SilentPartition
 	deletedBytes map[uint64]uint64 // by the number of the stream
 }
 
 const (
-	// storedTime is how long a look waits for this node's disk. It must answer also when that hangs.
-	storedTime = 3 * time.Second
-	// mostReading is how many goroutines may wait for the disk for looks. Further looks go without consumers.
-	mostReading = 64
-	// mostSized is how many deleted streams a look measures.
-	mostSized = 10
+	// diskReadTimeout is how long viewCluster waits for this node's disk. It must answer even if the disk hangs.
+	diskReadTimeout = 3 * time.Second
+	// maxDiskReaders is how many goroutines may wait for the disk at once. Further views have no consumers.
+	maxDiskReaders = 64
+	// maxSizedStreams is the most deleted streams whose size one view measures.
+	maxSizedStreams = 10
 )
 
-// readStored begins to read, and returns a function that waits for the result.
-func (s *Server) readStored(ctx context.Context, state *catalog.State, list lister) (await func() (read stored, inTime bool)) {
-	if s.reading.Add(1) > mostReading {
+// startDiskRead starts to read the diskState in the background, and returns a function that waits for the result.
+func (s *Server) startDiskRead(
+	ctx context.Context, state *catalog.State, list lister,
+) (await func() (read diskState, inTime bool)) {
+	if s.reading.Add(1) > maxDiskReaders {
 		s.reading.Add(-1)
-		return func() (stored, bool) { return stored{}, false }
+		return func() (diskState, bool) { return diskState{}, false }
 	}
-	done := make(chan stored, 1)
-	late := time.After(storedTime)
+	done := make(chan diskState, 1)
+	late := time.After(diskReadTimeout)
 	go func() {
 		defer s.reading.Add(-1)
-		read := stored{deletedBytes: make(map[uint64]uint64)}
+		read := diskState{deletedBytes: make(map[uint64]uint64)}
 		for _, st := range state.Streams {
-			if st.Deleted != 0 && len(read.deletedBytes) < mostSized {
+			if st.Deleted != 0 && len(read.deletedBytes) < maxSizedStreams {
 				read.deletedBytes[st.ID] = s.engine.DeletedBytes(st)
 			}
 		}
 		read.consumers, read.silent = list(ctx)
 		done <- read
 	}()
-	return func() (stored, bool) {
+	return func() (diskState, bool) {
 		select {
 		case read := <-done:
 			return read, true
 		case <-late:
-			return stored{}, false
+			return diskState{}, false
 		}
 	}
 }

@@ -11,34 +11,54 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// This file is the allow list for what the nodes report. A field that it does not name reaches no finding, and a kind of
-// failure that it does not name is only for those who may see all clients.
+// This file filters the reports of the nodes for one viewer. It is an allow list: a field that it does not name reaches
+// no finding, and a kind of failure that it does not name is visible only to a viewer that may see all clients.
 
 // facts returns what the viewer may know of a node.
 func (v *viewer) facts(n diagnose.NodeFacts) diagnose.NodeFacts {
 	out := diagnose.NodeFacts{
-		Port: n.Port, DialError: n.DialError, GivenUp: n.GivenUp, Revoked: n.Revoked, Joined: n.Joined, Clock: n.Clock,
-		Reaches: n.Reaches, Hears: n.Hears, Starting: n.Starting, Stopping: n.Stopping,
-		DiskHangs: n.DiskHangs, DiskFloor: n.DiskFloor, DiskSpare: n.DiskSpare, Freeing: n.Freeing, NoInodes: n.NoInodes,
-		Certificates: n.Certificates, Restarts: n.Restarts, MoreDamaged: n.MoreDamaged, Budgets: n.Budgets,
-		Beat: n.Beat, Lateness: n.Lateness, Pauses: n.Pauses, RoundTrips: n.RoundTrips, CatalogUnheard: n.CatalogUnheard,
-		ForecastsLags: n.ForecastsLags,
-		Hosts:         n.Hosts, Stored: n.Stored, // findings compare these, and never show them
+		Port:           n.Port,
+		DialError:      n.DialError,
+		GivenUp:        n.GivenUp,
+		Revoked:        n.Revoked,
+		Joined:         n.Joined,
+		Clock:          n.Clock,
+		Reaches:        n.Reaches,
+		Hears:          n.Hears,
+		Starting:       n.Starting,
+		Stopping:       n.Stopping,
+		DiskHangs:      n.DiskHangs,
+		DiskFloor:      n.DiskFloor,
+		DiskSpare:      n.DiskSpare,
+		Freeing:        n.Freeing,
+		NoInodes:       n.NoInodes,
+		Certificates:   n.Certificates,
+		Restarts:       n.Restarts,
+		MoreDamaged:    n.MoreDamaged,
+		Budgets:        n.Budgets,
+		Beat:           n.Beat,
+		Lateness:       n.Lateness,
+		Pauses:         n.Pauses,
+		RoundTrips:     n.RoundTrips,
+		CatalogUnheard: n.CatalogUnheard,
+		ForecastsLags:  n.ForecastsLags,
+		Hosts:          n.Hosts,
+		Stored:         n.Stored, // findings compare these, and never show them
 
 		Load:        diagnose.ConnectionLoad{Open: n.Load.Open, Limit: n.Load.Limit},
 		Unmoved:     v.storeError(n.Unmoved),
 		Unread:      v.storeError(n.Unread),
 		Traffic:     maps.Clone(n.Traffic),
-		Damaged:     only(n.Damaged, func(d diagnose.Damage) bool { return !v.hides(d.Stream) }),
-		Credentials: only(n.Credentials, func(c diagnose.Credential) bool { return v.seesUser(c.User) }),
-		Reached:     only(n.Reached, v.seesQuota),
-		KafkaGroups: only(n.KafkaGroups, v.seesKafkaGroup),
+		Damaged:     filter(n.Damaged, func(d diagnose.Damage) bool { return !v.hides(d.Stream) }),
+		Credentials: filter(n.Credentials, func(c diagnose.Credential) bool { return v.seesUser(c.User) }),
+		Reached:     filter(n.Reached, v.seesQuota),
+		KafkaGroups: filter(n.KafkaGroups, v.seesKafkaGroup),
 	}
 	for _, is := range n.Issuers {
 		is.Problem = v.storeError(is.Problem)
 		out.Issuers = append(out.Issuers, is)
 	}
-	if v.clients {
+	if v.seesAllClients {
 		out.Load = n.Load
 		out.Publishers = n.Publishers
 	}
@@ -49,8 +69,8 @@ func (v *viewer) facts(n diagnose.NodeFacts) diagnose.NodeFacts {
 		}
 		out.MustLead = append(out.MustLead, m)
 	}
-	for _, f := range only(n.Failures, v.seesFailure) {
-		if !v.seesWords(&f) {
+	for _, f := range filter(n.Failures, v.seesFailure) {
+		if !v.seesFailureText(&f) {
 			f.Words = ""
 		}
 		out.Failures = append(out.Failures, f)
@@ -58,7 +78,8 @@ func (v *viewer) facts(n diagnose.NodeFacts) diagnose.NodeFacts {
 	return out
 }
 
-// storeError returns what the viewer learns of an error of object storage, which may name any stream.
+// storeError returns an error text of object storage, or a placeholder if the viewer may not see all streams. The text
+// may name any stream.
 func (v *viewer) storeError(text string) string {
 	if text != "" && !v.seesAllStreams() {
 		return forAllStreams
@@ -70,11 +91,11 @@ func (v *viewer) storeError(text string) string {
 const forAllStreams = "only a user who may see all streams gets it"
 
 func (v *viewer) seesAllStreams() bool {
-	return len(only(v.catalog.Living(), v.sees)) == len(v.catalog.Living())
+	return len(filter(v.catalog.Living(), v.sees)) == len(v.catalog.Living())
 }
 
 func (v *viewer) seesQuota(r diagnose.Reached) bool {
-	return v.clients || auth.Holds(auth.Holders(v.catalog.CurrentAccess().Rules, r.Who), v.user)
+	return v.seesAllClients || auth.Holds(auth.Holders(v.catalog.CurrentAccess().Rules, r.Who), v.user)
 }
 
 func (v *viewer) seesKafkaGroup(g diagnose.KafkaGroup) bool {
@@ -89,39 +110,50 @@ func (v *viewer) seesFailure(f diagnose.Failure) bool {
 	case diagnose.Refused, diagnose.ShortLived, diagnose.ReaderLags, diagnose.PartialScrape:
 		createdSince := f.Topic != "" && v.catalog.Stream(f.Topic) != nil
 		return v.seesUser(f.User) && !createdSince
-	case diagnose.Deduplicated, diagnose.Conflict, diagnose.PublishDropped, diagnose.Throttled, diagnose.Matched, diagnose.Unmatched:
+	case diagnose.Deduplicated, diagnose.Conflict, diagnose.PublishDropped, diagnose.Throttled, diagnose.Matched,
+		diagnose.Unmatched:
 		return v.seesStream(st)
 	case diagnose.Background: // its stream may be purged
-		return v.clients || v.seesStream(st)
-	case diagnose.Redelivered, diagnose.DeadLettered, diagnose.Dropped, diagnose.Rebalanced, diagnose.AckLimit, diagnose.Rewound:
+		return v.seesAllClients || v.seesStream(st)
+	case diagnose.Redelivered, diagnose.DeadLettered, diagnose.Dropped, diagnose.Rebalanced, diagnose.AckLimit,
+		diagnose.Rewound:
 		if f.Stream != 0 {
 			return v.seesConsumer(st, f.Consumer)
 		}
 	}
-	return v.clients
+	return v.seesAllClients
 }
 
-// seesWords reports whether a viewer who sees a failure also gets its text.
-func (v *viewer) seesWords(f *diagnose.Failure) bool {
+// seesFailureText reports whether a viewer who sees a failure also gets its text.
+func (v *viewer) seesFailureText(f *diagnose.Failure) bool {
 	if f.Filters != nil { // it may quote a record
-		return v.reads(f.Filters)
+		return v.mayReadFilters(f.Filters)
 	}
 	// The reason for a Kafka refusal is written for operators, and may name other users.
 	forOperators := f.Code != "" && f.Code != diagnose.OffsetOutOfRange && f.Topic == ""
-	return v.clients || !forOperators
+	return v.seesAllClients || !forOperators
 }
 
 // activity returns what the viewer may know of the work of the nodes.
 func (v *viewer) activity(all []*adminv1.NodeActivity) (shown []*adminv1.NodeActivity) {
 	for _, n := range all {
 		out := &adminv1.NodeActivity{
-			Node: n.Node, Connections: n.Connections, PublishedRecords: n.PublishedRecords, StoredBytes: n.StoredBytes,
-			Sync: n.Sync, WriteAge: n.WriteAge, PublishMemory: n.PublishMemory, DiskFull: n.DiskFull, FullAfter: n.FullAfter,
-			ClockDistrusted: n.ClockDistrusted, CatalogOlder: n.CatalogOlder, SegmentBytes: n.SegmentBytes,
+			Node:             n.Node,
+			Connections:      n.Connections,
+			PublishedRecords: n.PublishedRecords,
+			StoredBytes:      n.StoredBytes,
+			Sync:             n.Sync,
+			WriteAge:         n.WriteAge,
+			PublishMemory:    n.PublishMemory,
+			DiskFull:         n.DiskFull,
+			FullAfter:        n.FullAfter,
+			ClockDistrusted:  n.ClockDistrusted,
+			CatalogOlder:     n.CatalogOlder,
+			SegmentBytes:     n.SegmentBytes,
 
 			DiskForecast:      v.diskForecast(n.DiskForecast),
-			SizeLimits:        only(n.SizeLimits, func(l *adminv1.SizeLimit) bool { return !v.hides(l.Stream) }),
-			ConsumerForecasts: only(n.ConsumerForecasts, v.seesForecast),
+			SizeLimits:        filter(n.SizeLimits, func(l *adminv1.SizeLimit) bool { return !v.hides(l.Stream) }),
+			ConsumerForecasts: filter(n.ConsumerForecasts, v.seesForecast),
 		}
 		if !v.hides(n.FillingStream) {
 			out.FillingStream = n.FillingStream
@@ -145,7 +177,7 @@ func (v *viewer) diskForecast(d *adminv1.DiskForecast) *adminv1.DiskForecast {
 	return d
 }
 
-// only returns a new slice with the allowed elements.
-func only[T any](all []T, allowed func(T) bool) []T {
+// filter returns a new slice with the allowed elements.
+func filter[T any](all []T, allowed func(T) bool) []T {
 	return slices.DeleteFunc(slices.Clone(all), func(one T) bool { return !allowed(one) })
 }

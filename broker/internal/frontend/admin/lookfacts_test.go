@@ -89,7 +89,7 @@ func withPrivateStream(t *testing.T) *catalog.State {
 // A new field fails this test until lookfacts.go says who may see it.
 func TestOperatorSeesAllFacts(t *testing.T) {
 	v := nodeViewer(withPrivateStream(t))
-	v.reads = v.lists
+	v.mayReadFilters = v.mayListFilters
 	facts, activity := *filled[diagnose.NodeFacts](), filled[adminv1.NodeActivity]()
 	if got := v.facts(facts); !reflect.DeepEqual(got, facts) {
 		t.Errorf("got  %+v\nwant %+v", got, facts)
@@ -101,7 +101,7 @@ func TestOperatorSeesAllFacts(t *testing.T) {
 
 func TestGuestSeesNoNames(t *testing.T) {
 	v := nodeViewer(withPrivateStream(t))
-	v.clients, v.user, v.lists, v.sees = false, "guest", v.reads, func(*catalog.Stream) bool { return false }
+	v.seesAllClients, v.user, v.mayListFilters, v.sees = false, "guest", v.mayReadFilters, func(*catalog.Stream) bool { return false }
 	facts := *filled[diagnose.NodeFacts]()   // with a failure of a kind that only a later version knows
 	facts.DialError, facts.Budgets = "", nil // these are about the node alone
 	facts.Issuers[0].Prefix, facts.Issuers[0].URL = "", ""
@@ -129,7 +129,7 @@ func TestFactsOfConsumers(t *testing.T) {
 		"no commit, reader of all":  {st.Subjects, nil, 1},
 	} {
 		v := nodeViewer(state)
-		v.clients, v.lists = false, func(filters []string) bool { return slices.Equal(filters, c.mayRead) }
+		v.seesAllClients, v.mayListFilters = false, func(filters []string) bool { return slices.Equal(filters, c.mayRead) }
 		v.load = func() []api.ConsumerState {
 			if c.filters == nil {
 				return nil
@@ -145,7 +145,7 @@ func TestFactsOfConsumers(t *testing.T) {
 
 func TestFailuresOfOneTeam(t *testing.T) {
 	v := nodeViewer(withPrivateStream(t))
-	v.clients, v.user = false, "me"
+	v.seesAllClients, v.user = false, "me"
 	const mine, purged = 1, 2 // ids of streams
 	const hidden, counted, quoted = "", "[]", "[text]"
 	for _, c := range []struct {

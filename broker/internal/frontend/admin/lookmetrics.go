@@ -15,13 +15,15 @@ import (
 	"github.com/tidewire/tidewire/internal/diagnose"
 )
 
-// publicLabels are the labels whose values name nothing of a user. A series with a label that is neither here nor in
-// scrape.sees is only for those who get all metrics.
-var publicLabels = []string{"budget", "by", "certificate", "change", "cluster", "code", "commit", "go", "kind", "level", "limit", "method",
-	"node", "operation", "partition", "path", "protocol", "reason", "result", "stage", "state", "status", "version"}
+// publicLabels are the labels whose values reveal nothing about a user. A series with a label that is neither here nor
+// handled in scrape.sees is visible only to clients that get all metrics.
+var publicLabels = []string{
+	"budget", "by", "certificate", "change", "cluster", "code", "commit", "go", "kind", "level", "limit", "method",
+	"node", "operation", "partition", "path", "protocol", "reason", "result", "stage", "state", "status", "version",
+}
 
-// VisibleMetrics returns the series of all that a client may see. It never sees those with the label value "(other)", which
-// add up the streams and consumers of all users.
+// VisibleMetrics returns the series of all that a client may see. It never sees those with the label value "(other)",
+// which add up the streams and consumers of all users.
 func (s *Server) VisibleMetrics(ctx context.Context, id *auth.Identity, all prometheus.Gatherer) prometheus.Gatherer {
 	return prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
 		families, err := all.Gather()
@@ -30,33 +32,38 @@ func (s *Server) VisibleMetrics(ctx context.Context, id *auth.Identity, all prom
 		}
 		sc := newScrape(s.viewerFor(ctx, id))
 		for _, f := range families {
-			f.Metric = only(f.Metric, sc.sees)
+			f.Metric = filter(f.Metric, sc.sees)
 		}
-		return only(families, func(f *dto.MetricFamily) bool { return len(f.Metric) > 0 }), nil
+		return filter(families, func(f *dto.MetricFamily) bool { return len(f.Metric) > 0 }), nil
 	})
 }
 
-// scrape is a viewer of metrics.
+// scrape filters the metrics of one scrape for one viewer.
 type scrape struct {
 	*viewer
 	streamsOf func() map[string][]*catalog.Stream // by the name of a consumer
 }
 
+// newScrape returns a filter that loads the consumers at most once, and only if it needs them.
 func newScrape(v *viewer) *scrape {
 	load := sync.OnceValue(v.load)
 	v.load = func() []api.ConsumerState { return slices.Clone(load()) }
-	return &scrape{viewer: v, streamsOf: sync.OnceValue(func() map[string][]*catalog.Stream {
-		if !slices.ContainsFunc(v.catalog.Living(), v.sees) {
-			return nil // a client without permissions makes the node ask nobody
-		}
-		streams := make(map[string][]*catalog.Stream)
-		for _, c := range load() {
-			streams[c.Name] = append(streams[c.Name], c.Stream)
-		}
-		return streams
-	})}
+	return &scrape{
+		viewer: v,
+		streamsOf: sync.OnceValue(func() map[string][]*catalog.Stream {
+			if !slices.ContainsFunc(v.catalog.Living(), v.sees) {
+				return nil // a client without permissions must not cause requests to other nodes
+			}
+			streams := make(map[string][]*catalog.Stream)
+			for _, c := range load() {
+				streams[c.Name] = append(streams[c.Name], c.Stream)
+			}
+			return streams
+		}),
+	}
 }
 
+// sees reports whether the viewer may see a series, judging by its labels.
 func (sc *scrape) sees(series *dto.Metric) bool {
 	var stream, consumer string
 	for _, l := range series.Label {
@@ -91,7 +98,9 @@ func (sc *scrape) sees(series *dto.Metric) bool {
 // seesAllNamed reports whether the viewer sees every consumer with a name. A series without a stream adds them up.
 func (sc *scrape) seesAllNamed(consumer string) bool {
 	streams := sc.streamsOf()[consumer]
-	return len(streams) > 0 && !slices.ContainsFunc(streams, func(st *catalog.Stream) bool { return !sc.seesConsumer(st, consumer) })
+	return len(streams) > 0 && !slices.ContainsFunc(streams, func(st *catalog.Stream) bool {
+		return !sc.seesConsumer(st, consumer)
+	})
 }
 
 // seesTarget reports whether the viewer may know of what a finding is about.

@@ -21,7 +21,7 @@ func TestWhoSeesEachLabel(t *testing.T) {
 	owner.load = func() []api.ConsumerState {
 		return []api.ConsumerState{{Stream: state.Stream("private"), Name: "private"}}
 	}
-	guest.load, guest.clients, guest.user = owner.load, false, "guest"
+	guest.load, guest.seesAllClients, guest.user = owner.load, false, "guest"
 	guest.sees = func(*catalog.Stream) bool { return false }
 	ofOwner, ofGuest := newScrape(owner), newScrape(guest)
 

@@ -13,10 +13,11 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// Mirrors sums up the mirrors and read-only streams that the caller may see; nil if there are none. It asks no other node.
+// Mirrors sums up the mirrors and read-only streams that the caller may see; nil if there are none. It asks no other
+// node.
 func (s *Server) Mirrors(ctx context.Context) *diagnose.Mirrors {
 	state := s.state()
-	sees := s.sees(ctx)
+	sees := s.streamVisibility(ctx)
 	var all []*adminv1.Stream
 	for _, st := range state.Living() {
 		if (st.Mirror != nil || st.ReadOnly != nil) && sees(st) {
@@ -27,11 +28,16 @@ func (s *Server) Mirrors(ctx context.Context) *diagnose.Mirrors {
 	return diagnose.SumMirrors(all...)
 }
 
-// unmirrored returns the streams that a mirror process could not create, if the viewer would see a stream with that name.
+// unmirrored returns the streams that a mirror process could not create. It leaves out the names that the viewer may
+// not see.
 func (v *viewer) unmirrored() (all []diagnose.Unmirrored) {
 	for _, name := range slices.Sorted(maps.Keys(v.catalog.Mirrors)) {
 		r := v.catalog.Mirrors[name]
-		if r.Stream == 0 && v.sees(cmp.Or(v.catalog.Stream(name), &catalog.Stream{Name: name, Subjects: access.NewSubjects(name, nil)})) {
+		if r.Stream != 0 {
+			continue
+		}
+		planned := &catalog.Stream{Name: name, Subjects: access.NewSubjects(name, nil)}
+		if v.sees(cmp.Or(v.catalog.Stream(name), planned)) {
 			all = append(all, diagnose.Unmirrored{Name: name, Problem: r.Problem, Heard: time.UnixMilli(r.Heard)})
 		}
 	}

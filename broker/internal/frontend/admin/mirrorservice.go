@@ -15,22 +15,27 @@ import (
 )
 
 const (
-	mostPartitions   = 256 // in one request
-	partitionsAtOnce = 16
-	savedBytes       = 1 << 20 // after which an answer takes no further partition
-	problemBytes     = 512
+	maxMirrorPartitions = 256     // in one request
+	partitionsAtOnce    = 16      // how many partitions one call works on concurrently
+	savedBytes          = 1 << 20 // a response of this size takes no further partition
+	problemBytes        = 512     // longer problem texts are truncated
 )
 
 func checkCount(what string, count, most int) error {
 	if count == 0 || count > most {
-		return &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("the request has %d %s: give 1 to %d", count, what, most)}
+		return &wire.Error{
+			Code:    wire.CodeMalformed,
+			Message: fmt.Sprintf("the request has %d %s: give 1 to %d", count, what, most),
+		}
 	}
 	return nil
 }
 
 // SaveConsumers implements adminv1.MirrorServiceServer.
-func (s *Server) SaveConsumers(ctx context.Context, r *adminv1.SaveConsumersRequest) (*adminv1.SaveConsumersResponse, error) {
-	if err := checkCount("partitions", len(r.Partitions), mostPartitions); err != nil {
+func (s *Server) SaveConsumers(
+	ctx context.Context, r *adminv1.SaveConsumersRequest,
+) (*adminv1.SaveConsumersResponse, error) {
+	if err := checkCount("partitions", len(r.Partitions), maxMirrorPartitions); err != nil {
 		return nil, err
 	}
 	out := new(adminv1.SaveConsumersResponse)
@@ -55,7 +60,7 @@ func (s *Server) SaveConsumers(ctx context.Context, r *adminv1.SaveConsumersRequ
 	return out, all.Wait()
 }
 
-// problemOf returns the error of a part of a call as the client may see it, or "".
+// problemOf runs one part of a call. It returns the error message as the client may see it, or "" on success.
 func (s *Server) problemOf(do func() error) string {
 	if err := s.env.Guarded(do); err != nil {
 		return s.env.WireError(err).Message
@@ -64,8 +69,10 @@ func (s *Server) problemOf(do func() error) string {
 }
 
 // MirrorConsumers implements adminv1.MirrorServiceServer.
-func (s *Server) MirrorConsumers(ctx context.Context, r *adminv1.MirrorConsumersRequest) (*adminv1.MirrorConsumersResponse, error) {
-	if err := checkCount("partitions", len(r.Partitions), mostPartitions); err != nil {
+func (s *Server) MirrorConsumers(
+	ctx context.Context, r *adminv1.MirrorConsumersRequest,
+) (*adminv1.MirrorConsumersResponse, error) {
+	if err := checkCount("partitions", len(r.Partitions), maxMirrorPartitions); err != nil {
 		return nil, err
 	}
 	out := &adminv1.MirrorConsumersResponse{Partitions: make([]*adminv1.MirroredResult, len(r.Partitions))}
@@ -73,10 +80,11 @@ func (s *Server) MirrorConsumers(ctx context.Context, r *adminv1.MirrorConsumers
 	all.SetLimit(partitionsAtOnce)
 	for i, p := range r.Partitions {
 		all.Go(func() error {
-			if problem := s.problemOf(func() (err error) {
-				out.Partitions[i], err = s.as(ctx).MirrorConsumers(ctx, p)
+			problem := s.problemOf(func() (err error) {
+				out.Partitions[i], err = s.engineFor(ctx).MirrorConsumers(ctx, p)
 				return err
-			}); problem != "" {
+			})
+			if problem != "" {
 				out.Partitions[i] = &adminv1.MirroredResult{Problem: problem}
 			}
 			return nil
@@ -86,7 +94,9 @@ func (s *Server) MirrorConsumers(ctx context.Context, r *adminv1.MirrorConsumers
 }
 
 // ReportMirrors implements adminv1.MirrorServiceServer.
-func (s *Server) ReportMirrors(ctx context.Context, r *adminv1.ReportMirrorsRequest) (*adminv1.ReportMirrorsResponse, error) {
+func (s *Server) ReportMirrors(
+	ctx context.Context, r *adminv1.ReportMirrorsRequest,
+) (*adminv1.ReportMirrorsResponse, error) {
 	if err := checkCount("reports", len(r.Reports), catalog.MaxStreams); err != nil {
 		return nil, err
 	}
@@ -95,17 +105,21 @@ func (s *Server) ReportMirrors(ctx context.Context, r *adminv1.ReportMirrorsRequ
 		if err := wire.ValidStreamName(one.Name); err != nil {
 			return nil, err
 		}
-		n := catalog.MirrorNews{Name: one.Name, Stream: one.Id, Problem: strings.ToValidUTF8(one.Problem[:min(len(one.Problem), problemBytes)], "")}
+		n := catalog.MirrorNews{
+			Name:    one.Name,
+			Stream:  one.Id,
+			Problem: strings.ToValidUTF8(one.Problem[:min(len(one.Problem), problemBytes)], ""),
+		}
 		if one.Age != nil {
 			n.Age = new(max(one.Age.AsDuration().Milliseconds(), 0))
 		}
 		news = append(news, n)
 	}
-	return new(adminv1.ReportMirrorsResponse), s.as(ctx).ReportMirrors(ctx, news)
+	return new(adminv1.ReportMirrorsResponse), s.engineFor(ctx).ReportMirrors(ctx, news)
 }
 
 // SettleStream implements adminv1.MirrorServiceServer.
 func (s *Server) SettleStream(ctx context.Context, r *adminv1.SettleStreamRequest) (*adminv1.SettleStreamResponse, error) {
-	ends, err := s.as(ctx).Settle(ctx, r.Id)
+	ends, err := s.engineFor(ctx).Settle(ctx, r.Id)
 	return &adminv1.SettleStreamResponse{EndOffsets: ends}, err
 }

@@ -27,14 +27,15 @@ func (s *Server) checkNode(field string, id uint64) error {
 func (s *Server) DrainNode(ctx context.Context, r *adminv1.DrainNodeRequest) (*adminv1.DrainNodeResponse, error) {
 	err := s.checkNode("node", r.Node)
 	if err == nil {
-		err = s.placer.Drain(ctx, r.Node, true, r.ValidateOnly)
+		const drained = true
+		err = s.placer.Drain(ctx, r.Node, drained, r.ValidateOnly)
 	}
 	if err != nil {
 		return nil, err
 	}
 	_, work := s.placer.Moves(ctx, nil, r.Node)
 	out := &adminv1.DrainNodeResponse{Work: workToProto(work)}
-	sees := s.sees(ctx)
+	sees := s.streamVisibility(ctx)
 	onlyHere := func(p catalog.Partition) bool { return len(p.Nodes) == 1 && p.Nodes[0] == r.Node }
 	for _, st := range s.state().Living() {
 		if slices.ContainsFunc(st.Partitions, onlyHere) && sees(st) {
@@ -48,7 +49,8 @@ func (s *Server) DrainNode(ctx context.Context, r *adminv1.DrainNodeRequest) (*a
 func (s *Server) UndrainNode(ctx context.Context, r *adminv1.UndrainNodeRequest) (*adminv1.UndrainNodeResponse, error) {
 	err := s.checkNode("node", r.Node)
 	if err == nil {
-		err = s.placer.Drain(ctx, r.Node, false, r.ValidateOnly)
+		const drained = false
+		err = s.placer.Drain(ctx, r.Node, drained, r.ValidateOnly)
 	}
 	if err != nil {
 		return nil, err
@@ -58,9 +60,9 @@ func (s *Server) UndrainNode(ctx context.Context, r *adminv1.UndrainNodeRequest)
 
 // RemoveNode implements adminv1.ClusterServiceServer.
 func (s *Server) RemoveNode(ctx context.Context, r *adminv1.RemoveNodeRequest) (*adminv1.RemoveNodeResponse, error) {
-	left := &adminv1.RemoveNodeResponse{Work: &adminv1.Work{}} // so that a repeated call succeeds
+	alreadyRemoved := &adminv1.RemoveNodeResponse{Work: &adminv1.Work{}} // so that a repeated call succeeds
 	if state := s.state(); r.Node != 0 && state.Nodes[r.Node] == nil && r.Node <= state.LastNode {
-		return left, nil
+		return alreadyRemoved, nil
 	}
 	err := s.checkNode("node", r.Node)
 	if err == nil && r.Successor != 0 {
@@ -75,12 +77,12 @@ func (s *Server) RemoveNode(ctx context.Context, r *adminv1.RemoveNodeRequest) (
 	before := s.state()
 	ahead, err := s.placer.Remove(ctx, r.Node, r.Successor, r.ValidateOnly)
 	if errors.Is(err, catalog.ErrNodeRemoved) {
-		return left, nil
+		return alreadyRemoved, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	_, work := s.placer.Moves(ctx, leaving(s.state(), ahead, r.Node), r.Node)
+	_, work := s.placer.Moves(ctx, movesOffNode(s.state(), ahead, r.Node), r.Node)
 	out := &adminv1.RemoveNodeResponse{Work: workToProto(work)}
 	if calls.Caller(ctx).Method != "none" { // an open cluster has no certificates
 		out.CertificateKeptReason = before.KeepsCertificate(r.Node)
@@ -116,30 +118,40 @@ func (s *Server) ListMoves(ctx context.Context, r *adminv1.ListMovesRequest) (*a
 	state := s.state()
 	ahead := state.Ahead()
 	if r.From != 0 {
-		ahead = leaving(state, ahead, r.From)
+		ahead = movesOffNode(state, ahead, r.From)
 	}
 	if r.Stream != "" {
-		ahead = of(state.Stream(r.Stream), ahead)
+		ahead = movesOfStream(state.Stream(r.Stream), ahead)
 	}
 	moving, left := s.placer.Moves(ctx, ahead, r.From)
 	if r.Stream != "" {
 		left.Leaderships = 0
 	}
-	sees := s.sees(ctx)
+	sees := s.streamVisibility(ctx)
 	out := &adminv1.ListMovesResponse{Left: workToProto(left)}
 	for i := range moving {
 		m := &moving[i]
-		if r.Stream != "" && m.Stream.Name != r.Stream || r.From != 0 && !slices.Contains(m.From, r.From) || !sees(m.Stream) {
+		otherStream := r.Stream != "" && m.Stream.Name != r.Stream
+		otherNode := r.From != 0 && !slices.Contains(m.From, r.From)
+		if otherStream || otherNode || !sees(m.Stream) {
 			continue
 		}
-		out.Moves = append(out.Moves, &adminv1.Move{Stream: m.Stream.Name, Partition: uint32(m.Partition), From: m.From, To: m.To,
-			Bytes: m.Bytes, CopiedBytes: m.Copied, BytesPerSecond: m.Rate, WaitsFor: m.WaitsFor})
+		out.Moves = append(out.Moves, &adminv1.Move{
+			Stream:         m.Stream.Name,
+			Partition:      uint32(m.Partition),
+			From:           m.From,
+			To:             m.To,
+			Bytes:          m.Bytes,
+			CopiedBytes:    m.Copied,
+			BytesPerSecond: m.Rate,
+			WaitsFor:       m.WaitsFor,
+		})
 	}
 	return out, nil
 }
 
-// leaving returns the moves that take a replica away from a node.
-func leaving(state *catalog.State, moves []catalog.Move, node uint64) []catalog.Move {
+// movesOffNode returns the moves that take a replica away from a node.
+func movesOffNode(state *catalog.State, moves []catalog.Move, node uint64) []catalog.Move {
 	held := make(map[uint64]bool) // groups with a replica on the node
 	for _, st := range state.Streams {
 		for i := range st.Partitions {
@@ -148,11 +160,13 @@ func leaving(state *catalog.State, moves []catalog.Move, node uint64) []catalog.
 			}
 		}
 	}
-	return slices.DeleteFunc(slices.Clone(moves), func(m catalog.Move) bool { return !held[m.Group] || slices.Contains(m.Target, node) })
+	return slices.DeleteFunc(slices.Clone(moves), func(m catalog.Move) bool {
+		return !held[m.Group] || slices.Contains(m.Target, node)
+	})
 }
 
-// of returns the moves of a stream. Without a stream there are none.
-func of(st *catalog.Stream, moves []catalog.Move) []catalog.Move {
+// movesOfStream returns the moves that concern a stream. If st is nil, there are none.
+func movesOfStream(st *catalog.Stream, moves []catalog.Move) []catalog.Move {
 	groups := make(map[uint64]bool)
 	if st != nil {
 		for i := range st.Partitions {
@@ -163,5 +177,10 @@ func of(st *catalog.Stream, moves []catalog.Move) []catalog.Move {
 }
 
 func workToProto(w api.Work) *adminv1.Work {
-	return &adminv1.Work{Partitions: uint32(w.Partitions), Replicas: uint32(w.Replicas), Bytes: w.Bytes, Leaderships: uint32(w.Leaderships)}
+	return &adminv1.Work{
+		Partitions:  uint32(w.Partitions),
+		Replicas:    uint32(w.Replicas),
+		Bytes:       w.Bytes,
+		Leaderships: uint32(w.Leaderships),
+	}
 }

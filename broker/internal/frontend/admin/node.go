@@ -21,13 +21,21 @@ func (s *Server) GetNode(context.Context, *adminv1.GetNodeRequest) (*adminv1.Get
 	id := s.env.Identity
 	space := s.disk.State()
 	return &adminv1.GetNodeResponse{Node: &adminv1.Node{
-		Id: id.Node, Incarnation: id.Incarnation, ClusterId: id.ClusterHex,
-		Version: s.env.Built, GoVersion: runtime.Version(), Platform: runtime.GOOS + "/" + runtime.GOARCH,
-		StartTime: timestamppb.New(s.began), Uptime: durationpb.New(time.Since(s.began)), Draining: s.draining.Load(),
-		Addresses: []string{s.env.Bound.String()}, Connections: uint64(max(s.env.Connections.Load(), 0)),
-		Streams: uint64(len(s.state().Living())), Partitions: uint64(len(s.replicas.Partitions.All())),
-		Disk:   &adminv1.Disk{TotalBytes: uint64(space.Total), FreeBytes: uint64(space.Free)},
-		Limits: limitsOf(s.env.Config()),
+		Id:          id.Node,
+		Incarnation: id.Incarnation,
+		ClusterId:   id.ClusterHex,
+		Version:     s.env.Built,
+		GoVersion:   runtime.Version(),
+		Platform:    runtime.GOOS + "/" + runtime.GOARCH,
+		StartTime:   timestamppb.New(s.began),
+		Uptime:      durationpb.New(time.Since(s.began)),
+		Draining:    s.draining.Load(),
+		Addresses:   []string{s.env.Bound.String()},
+		Connections: uint64(max(s.env.Connections.Load(), 0)),
+		Streams:     uint64(len(s.state().Living())),
+		Partitions:  uint64(len(s.replicas.Partitions.All())),
+		Disk:        &adminv1.Disk{TotalBytes: uint64(space.Total), FreeBytes: uint64(space.Free)},
+		Limits:      limitsOf(s.env.Config()),
 	}}, nil
 }
 
@@ -49,11 +57,16 @@ func limitsOf(cfg *env.Config) []*adminv1.Limit {
 	}
 }
 
+// settings returns the source of the node's configuration, or an error if the node has none.
 func (s *Server) settings() (api.Settings, error) {
 	from := s.recorder.Settings()
 	if from == nil {
-		return nil, &failure{explain.NoSettings, "NO_SETTINGS", codes.FailedPrecondition, "",
-			"this node was started without a configuration to show or reload: start it with `tidewire server`"}
+		return nil, &failure{
+			id:      explain.NoSettings,
+			reason:  "NO_SETTINGS",
+			code:    codes.FailedPrecondition,
+			message: "this node was started without a configuration to show or reload: start it with `tidewire server`",
+		}
 	}
 	return from, nil
 }
@@ -72,8 +85,15 @@ func (s *Server) GetConfig(_ context.Context, r *adminv1.GetConfigRequest) (*adm
 		if c.Secret { // the source should have left these out
 			c.Value, c.Default = "", ""
 		}
-		out.Settings = append(out.Settings, &adminv1.Setting{Key: c.Key, Value: c.Value, Origin: c.Origin, DefaultValue: c.Default,
-			Doc: c.Doc, Reloadable: c.Reloadable, Secret: c.Secret})
+		out.Settings = append(out.Settings, &adminv1.Setting{
+			Key:          c.Key,
+			Value:        c.Value,
+			Origin:       c.Origin,
+			DefaultValue: c.Default,
+			Doc:          c.Doc,
+			Reloadable:   c.Reloadable,
+			Secret:       c.Secret,
+		})
 	}
 	return out, nil
 }
@@ -89,7 +109,12 @@ func (s *Server) ReloadConfig(ctx context.Context, _ *adminv1.ReloadConfigReques
 		return nil, ctx.Err()
 	}
 	if err != nil {
-		return nil, &failure{explain.BadSettings, "BAD_SETTINGS", codes.FailedPrecondition, "", "no setting was changed: " + err.Error()}
+		return nil, &failure{
+			id:      explain.BadSettings,
+			reason:  "BAD_SETTINGS",
+			code:    codes.FailedPrecondition,
+			message: "no setting was changed: " + err.Error(),
+		}
 	}
 	return &adminv1.ReloadConfigResponse{Changed: changed, RestartNeeded: restart}, nil
 }

@@ -9,39 +9,42 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// place is where a page ended: after the stream with that name and number. Streams that are created or deleted between two pages do not
-// move others from one page to another.
-type place struct {
+// pageCursor is the content of a page token of ListStreams: the name and ID of the last stream of the previous page. So
+// streams that are created or deleted between two pages do not move others from one page to another.
+type pageCursor struct {
 	Name        string `json:"n"`
 	ID          uint64 `json:"i"`
 	Prefix      string `json:"p,omitempty"` // of the request; it must stay the same
 	ShowDeleted bool   `json:"s,omitempty"`
-	begins      bool   // before the first stream
+	atStart     bool   // before the first stream
 }
 
-// byPlace orders streams by name, and those with the same name by number, the newest first. A deletion does not change the order.
-func byPlace(a, b *catalog.Stream) int {
+// byListOrder orders streams by name, and those with the same name by number, the newest first. A deletion does not
+// change the order.
+func byListOrder(a, b *catalog.Stream) int {
 	return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(b.ID, a.ID))
 }
 
-// before reports whether st comes after the place.
-func (p place) before(st *catalog.Stream) bool {
-	return p.begins || cmp.Or(cmp.Compare(p.Name, st.Name), cmp.Compare(st.ID, p.ID)) < 0
+// before reports whether the cursor is before st, so that st belongs to a later page.
+func (p pageCursor) before(st *catalog.Stream) bool {
+	return p.atStart || cmp.Or(cmp.Compare(p.Name, st.Name), cmp.Compare(st.ID, p.ID)) < 0
 }
 
-func token(r *adminv1.ListStreamsRequest, last *catalog.Stream) string {
-	b, err := json.Marshal(place{Name: last.Name, ID: last.ID, Prefix: r.NamePrefix, ShowDeleted: r.ShowDeleted})
+// nextPageToken returns the token of the page that follows the stream last.
+func nextPageToken(r *adminv1.ListStreamsRequest, last *catalog.Stream) string {
+	b, err := json.Marshal(pageCursor{Name: last.Name, ID: last.ID, Prefix: r.NamePrefix, ShowDeleted: r.ShowDeleted})
 	if err != nil {
-		panic(err) // strings and numbers
+		panic(err) // cannot happen: the cursor has only strings, numbers and booleans
 	}
 	return base64.RawURLEncoding.EncodeToString(b)
 }
 
-func parseToken(r *adminv1.ListStreamsRequest) (place, error) {
+// parseToken decodes the page token of a request, and checks that it belongs to the same list.
+func parseToken(r *adminv1.ListStreamsRequest) (pageCursor, error) {
 	if r.PageToken == "" {
-		return place{begins: true}, nil
+		return pageCursor{atStart: true}, nil
 	}
-	var p place
+	var p pageCursor
 	b, err := base64.RawURLEncoding.DecodeString(r.PageToken)
 	if err == nil {
 		err = json.Unmarshal(b, &p)

@@ -20,7 +20,7 @@ func (s *Server) visibleStream(ctx context.Context, name string) (*catalog.Strea
 		return nil, badField("stream", "is missing: give the name of a stream")
 	}
 	st := s.state().Stream(name)
-	if st == nil || !s.sees(ctx)(st) {
+	if st == nil || !s.streamVisibility(ctx)(st) {
 		return nil, catalog.UnknownStream(name, "does not exist")
 	}
 	return st, nil
@@ -28,13 +28,16 @@ func (s *Server) visibleStream(ctx context.Context, name string) (*catalog.Strea
 
 func checkPartition(st *catalog.Stream, number uint32) error {
 	if int(number) >= len(st.Partitions) {
-		return badField("partition", "stream %s has no partition %d: it has %d, from 0 on", st.Name, number, len(st.Partitions))
+		return badField("partition",
+			"stream %s has no partition %d: it has %d, from 0 on", st.Name, number, len(st.Partitions))
 	}
 	return nil
 }
 
 // RecoverPartition implements adminv1.PartitionServiceServer.
-func (s *Server) RecoverPartition(ctx context.Context, r *adminv1.RecoverPartitionRequest) (*adminv1.RecoverPartitionResponse, error) {
+func (s *Server) RecoverPartition(
+	ctx context.Context, r *adminv1.RecoverPartitionRequest,
+) (*adminv1.RecoverPartitionResponse, error) {
 	st, err := s.visibleStream(ctx, r.Stream)
 	if err == nil {
 		err = checkPartition(st, r.Partition)
@@ -55,11 +58,11 @@ func (s *Server) RecoverPartition(ctx context.Context, r *adminv1.RecoverPartiti
 	case r.Etag != out.Etag:
 		return nil, fmt.Errorf("%w: the replicas differ from the preview, so get a new one", catalog.ErrChanged)
 	}
-	at, err := s.placer.Recover(ctx, plan)
+	recovered, err := s.placer.Recover(ctx, plan)
 	if err != nil {
 		return nil, err
 	}
-	if l := at.LossOf(out.NextOffset-1, out.NextOffset); l != nil && out.NextOffset > out.EndOffset {
+	if l := recovered.LossOf(out.NextOffset-1, out.NextOffset); l != nil && out.NextOffset > out.EndOffset {
 		out.EndOffset, out.NextOffset = l.Start, l.End
 	}
 	return out, nil
@@ -74,15 +77,23 @@ func (s *Server) ListLosses(ctx context.Context, r *adminv1.ListLossesRequest) (
 	out := new(adminv1.ListLossesResponse)
 	for i := range st.Partitions {
 		for _, l := range st.Partitions[i].Losses {
-			out.Losses = append(out.Losses, &adminv1.Loss{Partition: uint32(i), StartOffset: l.Start, EndOffset: l.End,
-				Cause: string(l.Cause), Time: timestamppb.New(time.UnixMilli(l.At)), Dismissed: l.Dismissed})
+			out.Losses = append(out.Losses, &adminv1.Loss{
+				Partition:   uint32(i),
+				StartOffset: l.Start,
+				EndOffset:   l.End,
+				Cause:       string(l.Cause),
+				Time:        timestamppb.New(time.UnixMilli(l.At)),
+				Dismissed:   l.Dismissed,
+			})
 		}
 	}
 	return out, nil
 }
 
 // DismissLosses implements adminv1.PartitionServiceServer.
-func (s *Server) DismissLosses(ctx context.Context, r *adminv1.DismissLossesRequest) (*adminv1.DismissLossesResponse, error) {
+func (s *Server) DismissLosses(
+	ctx context.Context, r *adminv1.DismissLossesRequest,
+) (*adminv1.DismissLossesResponse, error) {
 	st, err := s.visibleStream(ctx, r.Stream)
 	if err != nil {
 		return nil, err
@@ -95,11 +106,12 @@ func (s *Server) DismissLosses(ctx context.Context, r *adminv1.DismissLossesRequ
 		if err := checkPartition(st, l.Partition); err != nil {
 			return nil, err
 		}
-		at := &st.Partitions[l.Partition]
-		if at.LossOf(l.StartOffset, l.EndOffset) == nil {
-			return nil, badField("losses", "partition %d has no loss of the offsets [%d, %d)", l.Partition, l.StartOffset, l.EndOffset)
+		partition := &st.Partitions[l.Partition]
+		if partition.LossOf(l.StartOffset, l.EndOffset) == nil {
+			return nil, badField("losses",
+				"partition %d has no loss of the offsets [%d, %d)", l.Partition, l.StartOffset, l.EndOffset)
 		}
-		byGroup[at.Group] = append(byGroup[at.Group], catalog.Loss{Start: l.StartOffset, End: l.EndOffset})
+		byGroup[partition.Group] = append(byGroup[partition.Group], catalog.Loss{Start: l.StartOffset, End: l.EndOffset})
 	}
 	for _, group := range slices.Sorted(maps.Keys(byGroup)) {
 		if err := s.placer.DismissLosses(ctx, group, byGroup[group]); err != nil {
@@ -109,14 +121,23 @@ func (s *Server) DismissLosses(ctx context.Context, r *adminv1.DismissLossesRequ
 	return &adminv1.DismissLossesResponse{}, nil
 }
 
+// planToProto converts a recovery plan to its preview. Once the plan is complete, the preview has an etag, which the
+// caller must send back to run exactly this plan.
 func planToProto(p *api.RecoveryPlan, st *catalog.Stream) *adminv1.RecoverPartitionResponse {
-	at := p.Partition
+	partition := p.Partition
 	r := p.Recovery
-	out := &adminv1.RecoverPartitionResponse{Survivor: r.Node, Absent: p.Absent, EndOffset: p.End, NextOffset: p.End,
-		CorruptRanges: uint32(p.Damaged)}
-	out.Discarded = slices.DeleteFunc(slices.Sorted(slices.Values(at.Nodes)), func(id uint64) bool { return id == r.Node })
+	out := &adminv1.RecoverPartitionResponse{
+		Survivor:      r.Node,
+		Absent:        p.Absent,
+		EndOffset:     p.End,
+		NextOffset:    p.End,
+		CorruptRanges: uint32(p.Damaged),
+	}
+	out.Discarded = slices.DeleteFunc(slices.Sorted(slices.Values(partition.Nodes)), func(id uint64) bool {
+		return id == r.Node
+	})
 	if r.Cause != "" && !st.Restoring {
-		out.NextOffset = at.ResumeOffset(r.Used, r.Cause)
+		out.NextOffset = partition.ResumeOffset(r.Used, r.Cause)
 	}
 	if !p.Last.IsZero() {
 		out.LastTime = timestamppb.New(p.Last)
@@ -125,6 +146,7 @@ func planToProto(p *api.RecoveryPlan, st *catalog.Stream) *adminv1.RecoverPartit
 	if p.Checking {
 		return out
 	}
-	out.Etag = fmt.Sprintf("%x-%x-%s-%x-%x-%x", at.Group, at.Generation, r.Server, p.End, out.NextOffset, p.Damaged)
+	out.Etag = fmt.Sprintf("%x-%x-%s-%x-%x-%x", partition.Group, partition.Generation, r.Server, p.End, out.NextOffset,
+		p.Damaged)
 	return out
 }

@@ -11,7 +11,17 @@ import (
 
 // fieldsOf returns the fields of m in the order of auth.Amounts.
 func fieldsOf(m *adminv1.QuotaAmounts) [len(auth.Amounts{})]*uint64 {
-	return [...]*uint64{&m.PublishBytes, &m.PublishRecords, &m.ReadBytes, &m.ReadRecords, &m.Connections, &m.Subscriptions, &m.Streams, &m.Consumers, &m.StoredBytes}
+	return [...]*uint64{
+		&m.PublishBytes,
+		&m.PublishRecords,
+		&m.ReadBytes,
+		&m.ReadRecords,
+		&m.Connections,
+		&m.Subscriptions,
+		&m.Streams,
+		&m.Consumers,
+		&m.StoredBytes,
+	}
 }
 
 func amountsToProto(a auth.Amounts) *adminv1.QuotaAmounts {
@@ -31,12 +41,12 @@ func quotaToProto(q *auth.Quota) *adminv1.Quota {
 
 // ListQuotas implements adminv1.QuotaServiceServer.
 func (s *Server) ListQuotas(ctx context.Context, r *adminv1.ListQuotasRequest) (*adminv1.ListQuotasResponse, error) {
-	if err := noToken(r.Who); err != nil {
+	if err := rejectToken(r.Who); err != nil {
 		return nil, err
 	}
 	caller := calls.Caller(ctx)
 	now := s.state().CurrentAccess()
-	seesAll := !r.Own && s.as(ctx).Could(auth.DescribeAccess, "")
+	seesAll := !r.Own && s.engineFor(ctx).Could(auth.DescribeAccess, "")
 	out := &adminv1.ListQuotasResponse{Enforced: s.guard.ByRules()}
 	var uses map[string]engine.Use
 	if r.Usage && len(now.Quotas) > 0 {
@@ -44,7 +54,8 @@ func (s *Server) ListQuotas(ctx context.Context, r *adminv1.ListQuotasRequest) (
 	}
 	for _, q := range now.Quotas {
 		holders := auth.Holders(now.Rules, q.Who)
-		if (r.Who == "" || auth.Holds(holders, r.Who)) && (seesAll || auth.Holds(holders, caller.Principal())) {
+		matchesRequest := r.Who == "" || auth.Holds(holders, r.Who)
+		if matchesRequest && (seesAll || auth.Holds(holders, caller.Principal())) {
 			one := quotaToProto(&q)
 			if u, known := uses[q.Who]; known {
 				one.Used = amountsToProto(u.Used)
@@ -75,7 +86,7 @@ func (s *Server) SetQuota(ctx context.Context, r *adminv1.SetQuotaRequest) (*adm
 
 // RemoveQuota implements adminv1.QuotaServiceServer.
 func (s *Server) RemoveQuota(ctx context.Context, r *adminv1.RemoveQuotaRequest) (*adminv1.RemoveQuotaResponse, error) {
-	if err := noToken(r.Who); err != nil {
+	if err := rejectToken(r.Who); err != nil {
 		return nil, err
 	}
 	removed, err := s.env.Catalog.RemoveQuota(ctx, r.Who)

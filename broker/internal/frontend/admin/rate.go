@@ -21,33 +21,43 @@ import (
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
-// Refusing a call costs time. So a connection is closed, and its calls under way end, when callRefusals of its calls
-// were refused, in addition to an eighth of those that were admitted.
+// Refusing a call costs time, so the server closes a connection that is refused too often. The limit is callRefusals
+// plus an eighth of the admitted calls. Closing the connection also ends its calls in progress.
 const callRefusals = 8
 
-// admit lets a call begin. gRPC calls it on the goroutine that reads the connection. So a call that waits here costs no goroutine, and the
-// node reads nothing else from that client meanwhile.
+// admit applies the rate limit before a call begins. gRPC calls it on the goroutine that reads the connection. So a
+// call that waits here costs no goroutine, and the node reads nothing else from that client meanwhile.
 func (s *Server) admit(ctx context.Context, info *tap.Info) (_ context.Context, err error) {
 	began := time.Now()
 	from := callerOf(ctx)
 	method := info.FullMethodName
 	var name string
-	meant := info.Header.Get(logv1.ClusterHeader)
-	at := from.adminElsewhere()
+	wantedCluster := info.Header.Get(logv1.ClusterHeader)
+	adminAddress := from.adminElsewhere()
 	switch {
-	case from.closed(): // gRPC had read this call before the connection was closed
+	case from.refusedTooOften(): // gRPC had read this call before the connection was closed
 		return nil, net.ErrClosed
-	case len(meant) > 0 && meant[0] != s.env.Identity.ClusterHex:
-		err = build(codes.Unavailable, "this address leads to another cluster than the one that the call is meant for")
-	case at != "" && !calls.AboutRecords(method):
-		err = build(codes.Unavailable, fmt.Sprintf("this address serves only clients: the node has %s for the admin API", at),
-			&errdetails.ErrorInfo{Reason: link.AdminElsewhere, Domain: domain, Metadata: map[string]string{"address": at}})
+	case len(wantedCluster) > 0 && wantedCluster[0] != s.env.Identity.ClusterHex:
+		err = newStatusError(codes.Unavailable,
+			"this address leads to another cluster than the one that the call is meant for")
+	case adminAddress != "" && !calls.AboutRecords(method):
+		err = newStatusError(codes.Unavailable,
+			fmt.Sprintf("this address serves only clients: the node has %s for the admin API", adminAddress),
+			&errdetails.ErrorInfo{
+				Reason:   link.AdminElsewhere,
+				Domain:   domain,
+				Metadata: map[string]string{"address": adminAddress},
+			})
 	default:
-		name, err = s.gate.Turn(&calls.Call{Conn: from.conn, Method: method, Authorization: info.Header.Get("authorization")})
+		name, err = s.gate.Turn(&calls.Call{
+			Conn:          from.conn,
+			Method:        method,
+			Authorization: info.Header.Get("authorization"),
+		})
 	}
 	if err != nil {
 		from.refused++
-		if from.closed() {
+		if from.refusedTooOften() {
 			_ = from.conn.Close()
 		}
 		return nil, s.finish(ctx, method, nil, began, err)
@@ -57,11 +67,12 @@ func (s *Server) admit(ctx context.Context, info *tap.Info) (_ context.Context, 
 	if err != nil {
 		return nil, s.finish(ctx, method, nil, began, err)
 	}
-	c.TakesLarge = func(ctx context.Context, size int) error { return s.takesLarge(ctx, method, size) }
+	c.TakesLarge = func(ctx context.Context, size int) error { return s.checkLargeRequest(ctx, method, size) }
 	return h2flow.WithCall(ctx, c), nil
 }
 
-// caller is a connection. Its calls find it in their context. Only the goroutine that reads the connection changes it.
+// caller is the state of one client connection. Its calls find it in their context. Only the goroutine that reads the
+// connection changes it.
 type caller struct {
 	conn              *calls.Conn
 	meter             *h2flow.Meter // nil: the connection is not one of gRPC
@@ -70,7 +81,8 @@ type caller struct {
 
 func (*caller) AuthType() string { return "none" }
 
-// adminElsewhere returns the address of the admin API if the connection is one of the port for clients, and that port serves only LogService.
+// adminElsewhere returns the address of the admin API if the connection is one of the port for clients, and that port
+// serves only LogService.
 func (c *caller) adminElsewhere() string {
 	if conn, ok := c.conn.Conn.(interface{ AdminElsewhere() string }); ok {
 		return conn.AdminElsewhere()
@@ -78,7 +90,8 @@ func (c *caller) adminElsewhere() string {
 	return ""
 }
 
-func (c *caller) closed() bool { return c.refused >= callRefusals+c.admitted/8 }
+// refusedTooOften reports whether the connection has reached the limit described at callRefusals.
+func (c *caller) refusedTooOften() bool { return c.refused >= callRefusals+c.admitted/8 }
 
 // callerOf returns the caller from any context that gRPC gives.
 func callerOf(ctx context.Context) *caller {
@@ -86,40 +99,42 @@ func callerOf(ctx context.Context) *caller {
 	return p.AuthInfo.(*caller)
 }
 
-// callers are the credentials of the server. They make a caller of each connection, and agree on nothing with the client.
-type callers struct{ memory *memory.Memory }
+// callerCredentials is the server's credentials.TransportCredentials. It performs no handshake: it only attaches a
+// caller and a meter to each connection.
+type callerCredentials struct{ memory *memory.Memory }
 
-func (c callers) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
+func (c callerCredentials) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	m := h2flow.NewMeter(conn, c.memory)
 	return m, &caller{conn: m.Conn, meter: m}, nil
 }
 
-func (callers) ClientHandshake(context.Context, string, net.Conn) (net.Conn, credentials.AuthInfo, error) {
+func (callerCredentials) ClientHandshake(context.Context, string, net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	return nil, nil, errors.New("these credentials are for a server")
 }
 
-func (callers) Info() credentials.ProtocolInfo {
+func (callerCredentials) Info() credentials.ProtocolInfo {
 	return credentials.ProtocolInfo{SecurityProtocol: "none"}
 }
-func (c callers) Clone() credentials.TransportCredentials { return c }
-func (callers) OverrideServerName(string) error           { return nil }
+func (c callerCredentials) Clone() credentials.TransportCredentials { return c }
+func (callerCredentials) OverrideServerName(string) error           { return nil }
 
-// connEnds ends every context of a connection when the connection ends. gRPC (1.85.0) does not end the context of a call that the tap
-// handle refuses, and the client may have given that call a deadline in a thousand years.
-type connEnds struct{ stats.Handler }
+// cancelOnClose ends every context of a connection when the connection ends. gRPC (1.85.0) does not end the context of
+// a call that the tap handle refuses, and the client may have given that call a deadline in a thousand years.
+type cancelOnClose struct{ stats.Handler }
 
-type connEnd struct{}
+// cancelKey is the context key of the function that cancels a connection's context.
+type cancelKey struct{}
 
 // TagConn implements stats.Handler.
-func (h connEnds) TagConn(ctx context.Context, info *stats.ConnTagInfo) context.Context {
+func (h cancelOnClose) TagConn(ctx context.Context, info *stats.ConnTagInfo) context.Context {
 	ctx, end := context.WithCancel(h.Handler.TagConn(ctx, info))
-	return context.WithValue(ctx, connEnd{}, end)
+	return context.WithValue(ctx, cancelKey{}, end)
 }
 
 // HandleConn implements stats.Handler.
-func (h connEnds) HandleConn(ctx context.Context, s stats.ConnStats) {
+func (h cancelOnClose) HandleConn(ctx context.Context, s stats.ConnStats) {
 	h.Handler.HandleConn(ctx, s)
 	if _, ends := s.(*stats.ConnEnd); ends {
-		ctx.Value(connEnd{}).(context.CancelFunc)()
+		ctx.Value(cancelKey{}).(context.CancelFunc)()
 	}
 }

@@ -14,57 +14,69 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
+// union returns the strings of a and b, sorted and without duplicates.
 func union(a, b []string) []string {
 	all := slices.Concat(a, b)
 	slices.Sort(all)
 	return slices.Compact(all)
 }
 
-// mostRedriven is how many dead letters one call publishes.
-const mostRedriven = 1000
+// maxRedriven is the most dead letters that one call publishes again.
+const maxRedriven = 1000
 
-// RedriveConsumer implements adminv1.ConsumerServiceServer. The caller must be allowed to read the dead letters, and to publish what the queue
-// reads.
-func (s *Server) RedriveConsumer(ctx context.Context, r *adminv1.RedriveConsumerRequest) (*adminv1.RedriveConsumerResponse, error) {
+// RedriveConsumer implements adminv1.ConsumerServiceServer. The caller must be allowed to read the dead letters, and to
+// publish what the queue reads.
+func (s *Server) RedriveConsumer(
+	ctx context.Context, r *adminv1.RedriveConsumerRequest,
+) (*adminv1.RedriveConsumerResponse, error) {
 	if r.Subject != "" {
 		if err := wire.ValidFilter(r.Subject); err != nil {
 			return nil, badField("subject", "%v", err)
 		}
 	}
-	n, err := s.find(ctx, r.Consumer, "", toLook)
+	n, err := s.find(ctx, r.Consumer, "", toView)
 	if err != nil {
 		return nil, err
 	}
-	var from []api.Redrive // programs may have used the same name in different streams, with different settings
+	// One entry for each dead-letter subject: applications may use the same consumer name in different streams, with
+	// different settings.
+	var redrives []api.Redrive
 	for i := range n.states {
 		c := &n.states[i].Config
-		at := slices.IndexFunc(from, func(other api.Redrive) bool { return other.DeadLetter == c.DeadLetter })
+		at := slices.IndexFunc(redrives, func(other api.Redrive) bool { return other.DeadLetter == c.DeadLetter })
 		switch {
 		case c.DeadLetter == "":
 		case at < 0:
-			from = append(from, api.Redrive{Consumer: r.Consumer, Filters: c.Filters, DeadLetter: c.DeadLetter, Reason: r.Reason, Subject: r.Subject, Check: r.ValidateOnly})
+			redrives = append(redrives, api.Redrive{
+				Consumer:   r.Consumer,
+				Filters:    c.Filters,
+				DeadLetter: c.DeadLetter,
+				Reason:     r.Reason,
+				Subject:    r.Subject,
+				Check:      r.ValidateOnly,
+			})
 		default:
-			from[at].Filters = union(from[at].Filters, c.Filters)
+			redrives[at].Filters = union(redrives[at].Filters, c.Filters)
 		}
 	}
-	if len(from) == 0 {
+	if len(redrives) == 0 {
 		return nil, badField("consumer", "%s has no subject for dead letters", r.Consumer)
 	}
 	var out api.Redriven
-	for _, one := range from {
-		if err := s.may(calls.Caller(ctx), auth.Read, "", one.DeadLetter); err != nil {
+	for _, one := range redrives {
+		if err := s.checkPermission(calls.Caller(ctx), auth.Read, "", one.DeadLetter); err != nil {
 			return nil, err
 		}
-		if err := s.may(calls.Caller(ctx), auth.Publish, "", one.Filters...); err != nil {
+		if err := s.checkPermission(calls.Caller(ctx), auth.Publish, "", one.Filters...); err != nil {
 			return nil, err
 		}
-		one.Count = min(cmp.Or(int(r.Count), mostRedriven), mostRedriven) - out.Published
+		one.Count = min(cmp.Or(int(r.Count), maxRedriven), maxRedriven) - out.Published
 		if one.Count == 0 {
 			break
 		}
-		did, err := s.consumers.Redrive(ctx, one)
-		out.Published += did.Published
-		for _, l := range did.Letters {
+		redriven, err := s.consumers.Redrive(ctx, one)
+		out.Published += redriven.Published
+		for _, l := range redriven.Letters {
 			out.Add(l)
 		}
 		if err != nil && out.Published == 0 { // otherwise the next call says what is wrong
@@ -72,11 +84,15 @@ func (s *Server) RedriveConsumer(ctx context.Context, r *adminv1.RedriveConsumer
 		}
 	}
 	if out.Published > 0 && !r.ValidateOnly {
-		e := timeline.Event{Kind: timeline.ConsumerRedriven, Name: r.Consumer, Detail: "(" + prose.Plural(out.Published, "record") + ")"}
-		for _, one := range from {
+		e := timeline.Event{
+			Kind:   timeline.ConsumerRedriven,
+			Name:   r.Consumer,
+			Detail: "(" + prose.Plural(out.Published, "record") + ")",
+		}
+		for _, one := range redrives {
 			e.Filters = union(e.Filters, one.Filters)
 		}
-		s.record(ctx, e)
+		s.recordEvent(ctx, e)
 	}
 	slices.SortFunc(out.Letters, func(a, b api.DeadLetters) int {
 		return cmp.Or(cmp.Compare(b.Count, a.Count), cmp.Compare(a.Reason, b.Reason), cmp.Compare(a.Subject, b.Subject))

@@ -12,8 +12,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// RejectRecord implements adminv1.QueueServiceServer. Like a worker, the caller must be allowed to read what the queue reads, and to publish its dead
-// letters.
+// RejectRecord implements adminv1.QueueServiceServer. Like a worker, the caller must be allowed to read what the queue
+// reads, and to publish its dead letters.
 func (s *Server) RejectRecord(ctx context.Context, r *adminv1.RejectRecordRequest) (*adminv1.RejectRecordResponse, error) {
 	if len(r.Reason) > wire.MaxReason {
 		return nil, badField("reason", "has %d bytes, limit %d", len(r.Reason), wire.MaxReason)
@@ -23,33 +23,45 @@ func (s *Server) RejectRecord(ctx context.Context, r *adminv1.RejectRecordReques
 		return nil, err
 	}
 	if r.Stream == "" || r.Partition == nil { // otherwise the other partitions do not matter
-		if err := s.allAnswer(ctx, n); err != nil {
+		if err := s.requireAllAnswer(ctx, n); err != nil {
 			return nil, err
 		}
 	}
 	found := slices.DeleteFunc(n.states, func(c api.ConsumerState) bool {
-		return r.Stream != "" && c.Stream.Name != r.Stream || r.Partition != nil && c.Partition != *r.Partition
+		otherStream := r.Stream != "" && c.Stream.Name != r.Stream
+		otherPartition := r.Partition != nil && c.Partition != *r.Partition
+		return otherStream || otherPartition
 	})
 	switch {
 	case len(found) == 0:
 		return nil, badField("stream", "the queue does not read this stream or partition, or the partition does not answer")
 	case found[0].Config.Kind != wire.KindQueue:
-		return nil, badField("consumer", "%s is no queue and has no dead letters: to skip a record, move the consumer", r.Consumer)
+		return nil, badField("consumer",
+			"%s is no queue and has no dead letters: to skip a record, move the consumer", r.Consumer)
 	case len(found) > 1:
-		return nil, badField("offset", "the queue reads %d partitions, and each has offsets of its own: name one with stream and partition", len(found))
+		return nil, badField("offset",
+			"the queue reads %d partitions, and each has offsets of its own: name one with stream and partition",
+			len(found))
 	}
 	at := &found[0]
-	changed, err := s.changeAll(ctx, api.ConsumerChange{Name: r.Consumer, Reject: &api.Reject{Offset: r.Offset, Reason: cmp.Or(r.Reason, "rejected by an operator")},
-		Check: r.ValidateOnly, Partition: &at.Partition}, found)
+	reject := &api.Reject{Offset: r.Offset, Reason: cmp.Or(r.Reason, "rejected by an operator")}
+	change := api.ConsumerChange{Name: r.Consumer, Reject: reject, Check: r.ValidateOnly, Partition: &at.Partition}
+	changed, err := s.changeAll(ctx, change, found)
 	if err != nil {
 		return nil, err
 	}
 	record := changed[0].Rejected
 	if record == nil {
-		return nil, badField("offset", "the queue has no unacked record at offset %d of %s/%d", r.Offset, at.Stream.Name, at.Partition)
+		return nil, badField("offset",
+			"the queue has no unacked record at offset %d of %s/%d", r.Offset, at.Stream.Name, at.Partition)
 	}
-	return &adminv1.RejectRecordResponse{Stream: at.Stream.Name, Partition: at.Partition, Subject: record.Subject, Deliveries: record.Deliveries,
-		DeadLetter: changed[0].Config.DeadLetter}, nil
+	return &adminv1.RejectRecordResponse{
+		Stream:     at.Stream.Name,
+		Partition:  at.Partition,
+		Subject:    record.Subject,
+		Deliveries: record.Deliveries,
+		DeadLetter: changed[0].Config.DeadLetter,
+	}, nil
 }
 
 // CheckQueue implements adminv1.QueueServiceServer.
@@ -60,7 +72,8 @@ func (s *Server) CheckQueue(ctx context.Context, r *adminv1.CheckQueueRequest) (
 	if err := wire.ValidSubject(r.DeadLetter); err != nil && r.DeadLetter != "" {
 		return nil, badField("dead_letter", "%v", err)
 	}
-	if err := scope.Authorize(s.rightsOf(calls.Caller(ctx)), "", nil, &scope.Consumer{Reads: []string{r.Filter}, DeadLetter: r.DeadLetter}); err != nil {
+	wanted := &scope.Consumer{Reads: []string{r.Filter}, DeadLetter: r.DeadLetter}
+	if err := scope.Authorize(s.rightsOf(calls.Caller(ctx)), "", nil, wanted); err != nil {
 		return nil, err
 	}
 	return new(adminv1.CheckQueueResponse), nil

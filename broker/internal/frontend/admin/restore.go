@@ -8,13 +8,23 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// windowShare is how many copies at full speed would use up the memory for messages in transit.
+// windowShare limits how much a restoring client may have in flight: 1/windowShare of the memory for messages in
+// transit. So that many restores at full speed use up this memory.
 const windowShare = 4
 
 // RestoreRecords implements adminv1.StreamServiceServer.
-func (s *Server) RestoreRecords(ctx context.Context, r *adminv1.RestoreRecordsRequest) (*adminv1.RestoreRecordsResponse, error) {
-	restore := api.Restore{Stream: r.Id, Partition: r.Partition, Runs: r.Runs, End: r.EndOffset, Start: r.StartOffset,
-		LostStart: r.LostStartOffset, LostEnd: r.LostEndOffset}
+func (s *Server) RestoreRecords(
+	ctx context.Context, r *adminv1.RestoreRecordsRequest,
+) (*adminv1.RestoreRecordsResponse, error) {
+	restore := api.Restore{
+		Stream:    r.Id,
+		Partition: r.Partition,
+		Runs:      r.Runs,
+		End:       r.EndOffset,
+		Start:     r.StartOffset,
+		LostStart: r.LostStartOffset,
+		LostEnd:   r.LostEndOffset,
+	}
 	switch {
 	case r.Id == 0:
 		return nil, badField("id", "is missing")
@@ -30,7 +40,7 @@ func (s *Server) RestoreRecords(ctx context.Context, r *adminv1.RestoreRecordsRe
 		restore.Runs = r.Ahead.Runs
 		restore.End = r.Ahead.EndOffset
 	}
-	end, err := s.as(ctx).Restore(ctx, restore)
+	end, err := s.engineFor(ctx).Restore(ctx, restore)
 	if err != nil {
 		return nil, err
 	}

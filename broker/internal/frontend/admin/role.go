@@ -14,8 +14,10 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// This file converts what a stream is to another cluster: its mirror, its source, or its successor.
+// This file converts a stream's role in mirroring between the catalog and the admin API. A stream can be a mirror of a
+// stream in another cluster, a read-only source whose clients move away, or a fork that continues a source.
 
+// describeRole fills in the mirror, read-only and fork fields of a stream's message.
 func describeRole(state *catalog.State, st *catalog.Stream, to *adminv1.Stream) {
 	if r := st.ReadOnly; r != nil {
 		to.ReadOnly = &adminv1.ReadOnly{MovesTo: r.MovesTo, Draining: r.Drains}
@@ -27,8 +29,14 @@ func describeRole(state *catalog.State, st *catalog.Stream, to *adminv1.Stream) 
 	if m == nil {
 		return
 	}
-	to.Mirror = &adminv1.Mirror{Source: m.Source, Origin: cmp.Or(streamnotes.Origin.In(st.Notes), m.Origin), Settings: m.Settings,
-		Oversize: streamnotes.Oversize.In(st.Notes), Standby: m.Standby, Generation: m.Generation}
+	to.Mirror = &adminv1.Mirror{
+		Source:     m.Source,
+		Origin:     cmp.Or(streamnotes.Origin.In(st.Notes), m.Origin),
+		Settings:   m.Settings,
+		Oversize:   streamnotes.Oversize.In(st.Notes),
+		Standby:    m.Standby,
+		Generation: m.Generation,
+	}
 	if r, ok := state.MirrorReport(st); ok {
 		to.Mirror.ReportTime = timestamppb.New(time.UnixMilli(r.Heard))
 		to.Mirror.Problem = r.Problem
@@ -38,11 +46,18 @@ func describeRole(state *catalog.State, st *catalog.Stream, to *adminv1.Stream) 
 	}
 }
 
+// mirrorOf converts the mirror settings of a request, which may be nil.
 func mirrorOf(m *adminv1.Mirror) *catalog.Mirror {
 	if m == nil {
 		return nil
 	}
-	return &catalog.Mirror{Source: m.Source, Origin: m.Origin, Settings: m.Settings, Standby: m.Standby, Generation: m.Generation}
+	return &catalog.Mirror{
+		Source:     m.Source,
+		Origin:     m.Origin,
+		Settings:   m.Settings,
+		Standby:    m.Standby,
+		Generation: m.Generation,
+	}
 }
 
 // copiedNotes returns the notes that a restored stream or a mirror gets from the description of its source.
@@ -51,13 +66,14 @@ func copiedNotes(in *adminv1.Stream) (catalog.Notes, error) {
 	if err != nil {
 		return nil, badField("stream.nats_settings", "%v", err)
 	}
-	if notes, err = streamnotes.Import(in, notes); err != nil {
+	notes, err = streamnotes.Import(in, notes)
+	if err != nil {
 		return nil, badField("stream.kafka_settings", "%v", err)
 	}
 	return notes, nil
 }
 
-// updateRole adds one path of an update mask to update.
+// updateRole applies one of the update mask paths "read_only", "mirror" and "protocol_settings" to update.
 func updateRole(state *catalog.State, in *adminv1.Stream, path string, update *catalog.StreamUpdate) error {
 	switch st := state.Stream(in.Name); {
 	case path == "read_only" && in.ReadOnly == nil:
@@ -72,7 +88,7 @@ func updateRole(state *catalog.State, in *adminv1.Stream, path string, update *c
 		update.Standby = mirrorOf(in.Mirror)
 		update.Notes = streamnotes.Origin.Set(update.Notes, "")
 	case st == nil:
-		return missing(state, in.Name, 0)
+		return missingStreamError(state, in.Name, 0)
 	case !st.Standby() || in.Etag == "":
 		return badField("update_mask", "protocol_settings is only for a standby stream, and needs its etag")
 	default:
@@ -85,14 +101,18 @@ func updateRole(state *catalog.State, in *adminv1.Stream, path string, update *c
 	return nil
 }
 
-// checkRole completes an update of st, which may be nil.
+// checkRole refuses an update that changes more than one role. It also adapts the update if a standby stream follows a
+// source that has turned off compaction. st may be nil.
 func checkRole(st *catalog.Stream, paths []string, update *catalog.StreamUpdate) error {
-	roles := slices.DeleteFunc(slices.Clone(paths), func(p string) bool { return p != "read_only" && p != "mirror" && p != "restoring" })
+	roles := slices.DeleteFunc(slices.Clone(paths), func(p string) bool {
+		return p != "read_only" && p != "mirror" && p != "restoring"
+	})
 	if len(slices.Compact(roles)) > 1 {
 		return badField("update_mask", "names more than one of read_only, mirror and restoring")
 	}
 	// A NATS client can turn off compaction at the source.
-	if follows := slices.Contains(paths, "protocol_settings"); follows && update.KeepLatest != nil && *update.KeepLatest == 0 {
+	followsSource := slices.Contains(paths, "protocol_settings")
+	if followsSource && update.KeepLatest != nil && *update.KeepLatest == 0 {
 		update.KeepLatest = nil
 		update.Uncompact = st.KeepLatest > 0 && len(st.Partitions) == 1
 	}

@@ -34,7 +34,8 @@ func nameOf(request any) string {
 	return ""
 }
 
-// toProto is a stream as callers see it. With partitions it includes their state, or the size of a deleted stream.
+// toProto converts a stream to its message. If partitions is true, the message includes the states of the partitions,
+// or the size of a deleted stream.
 func (s *Server) toProto(st *catalog.Stream, partitions bool) *adminv1.Stream {
 	return s.describeStream(st, partitions, s.partitionsOf([]*catalog.Stream{st}, partitions)[st.ID])
 }
@@ -44,10 +45,12 @@ func (s *Server) partitionsOf(streams []*catalog.Stream, wanted bool) map[uint64
 	if !wanted {
 		return nil
 	}
-	return s.engine.PartitionsOf(slices.DeleteFunc(slices.Clone(streams), func(st *catalog.Stream) bool { return st.Deleted != 0 }))
+	return s.engine.PartitionsOf(slices.DeleteFunc(slices.Clone(streams), func(st *catalog.Stream) bool {
+		return st.Deleted != 0
+	}))
 }
 
-// describeStream is toProto for a caller that has the states of the partitions.
+// describeStream converts a stream to its message, as toProto does, but takes the partition states from the caller.
 func (s *Server) describeStream(st *catalog.Stream, partitions bool, states []api.Partition) *adminv1.Stream {
 	p := api.SettingsOf(st)
 	p.Id = st.ID
@@ -77,12 +80,21 @@ func (s *Server) describeStream(st *catalog.Stream, partitions bool, states []ap
 	}
 	if partitions && st.Deleted == 0 {
 		for i, info := range states {
-			p.PartitionStates = append(p.PartitionStates, &adminv1.Partition{Number: uint32(i), Leader: info.Leader, Epoch: info.Epoch,
-				SkippedOffsets: info.Skipped, StartOffset: info.Start, HighWatermark: info.HighWatermark, Bytes: info.Bytes, RecordsExact: info.Gapless})
+			p.PartitionStates = append(p.PartitionStates, &adminv1.Partition{
+				Number:         uint32(i),
+				Leader:         info.Leader,
+				Epoch:          info.Epoch,
+				SkippedOffsets: info.Skipped,
+				StartOffset:    info.Start,
+				HighWatermark:  info.HighWatermark,
+				Bytes:          info.Bytes,
+				RecordsExact:   info.Gapless,
+			})
 		}
 		for i, state := range p.PartitionStates[:min(len(p.PartitionStates), len(st.Partitions))] {
 			for _, r := range st.Partitions[i].Skipped() {
-				state.SkippedRanges = append(state.SkippedRanges, &adminv1.OffsetRange{StartOffset: r.Start, EndOffset: r.End})
+				state.SkippedRanges = append(state.SkippedRanges,
+					&adminv1.OffsetRange{StartOffset: r.Start, EndOffset: r.End})
 			}
 		}
 		if st.Tiering != nil {
@@ -94,18 +106,21 @@ func (s *Server) describeStream(st *catalog.Stream, partitions bool, states []ap
 	return p
 }
 
-func tiering(t *adminv1.Tiering) (*catalog.Tiering, error) {
+// tieringFromProto validates and converts the settings of tiered storage, which may be nil.
+func tieringFromProto(t *adminv1.Tiering) (*catalog.Tiering, error) {
 	if t == nil {
 		return nil, nil
 	}
 	after := t.GetAfter().AsDuration()
-	if t.After != nil && t.After.CheckValid() != nil || after < 0 || after%time.Millisecond != 0 {
+	invalid := t.After != nil && t.After.CheckValid() != nil
+	if invalid || after < 0 || after%time.Millisecond != 0 {
 		return nil, badField("stream.tiering.after", "%s is negative, or not a whole number of milliseconds", after)
 	}
 	return &catalog.Tiering{After: after.Milliseconds(), Bytes: t.LocalBytes}, nil
 }
 
-func retention(r *adminv1.Retention) (wire.Retention, error) {
+// retentionFromProto validates and converts the retention limits.
+func retentionFromProto(r *adminv1.Retention) (wire.Retention, error) {
 	out := wire.Retention{MaxBytes: r.GetMaxBytes(), MaxRecords: r.GetMaxRecords()}
 	if d := r.GetMaxAge(); d != nil {
 		if err := d.CheckValid(); err != nil {
@@ -113,21 +128,25 @@ func retention(r *adminv1.Retention) (wire.Retention, error) {
 		}
 		out.MaxAge = d.AsDuration()
 		if out.MaxAge < 0 || out.MaxAge%time.Millisecond != 0 {
-			return out, badField("stream.retention.max_age", "%s is negative, or not a whole number of milliseconds", out.MaxAge)
+			return out, badField("stream.retention.max_age",
+				"%s is negative, or not a whole number of milliseconds", out.MaxAge)
 		}
 	}
 	return out, nil
 }
 
-// change is what the requests that change a stream have in common.
-type change interface {
+// changeRequest is a request that changes a stream.
+type changeRequest interface {
 	proto.Message
 	GetRequestId() string
 	GetValidateOnly() bool
 }
 
-// once makes a change by calling do. If the same request was made before, once returns that result instead.
-func (s *Server) once(r change, do func(options []catalog.Option) (*catalog.Stream, error)) (*adminv1.Stream, error) {
+// changeOnce makes a change by calling do. If the same request was made before, with the same request ID, it returns
+// the earlier result instead.
+func (s *Server) changeOnce(
+	r changeRequest, do func(options []catalog.Option) (*catalog.Stream, error),
+) (*adminv1.Stream, error) {
 	var options []catalog.Option
 	if id := r.GetRequestId(); id != "" && !r.GetValidateOnly() {
 		if len(id) > catalog.MaxRequestID {
@@ -140,7 +159,7 @@ func (s *Server) once(r change, do func(options []catalog.Option) (*catalog.Stre
 		if st, found, err := s.engine.Replay(id, digest); err != nil {
 			return nil, err
 		} else if found {
-			return s.toProto(st, false), nil
+			return s.toProto(st, withoutPartitions), nil
 		}
 		options = append(options, catalog.WithRequest(id, digest))
 	}
@@ -151,10 +170,10 @@ func (s *Server) once(r change, do func(options []catalog.Option) (*catalog.Stre
 	if err != nil {
 		return nil, err
 	}
-	return s.toProto(st, false), nil
+	return s.toProto(st, withoutPartitions), nil
 }
 
-// digestOf tells different requests apart.
+// digestOf returns a hash of a request. It shows whether a request ID is reused for another request.
 func digestOf(r proto.Message) (string, error) {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(r)
 	if err != nil {
@@ -172,7 +191,7 @@ func (s *Server) CreateStream(ctx context.Context, r *adminv1.CreateStreamReques
 	if in == nil {
 		return nil, badField("stream", "is missing")
 	}
-	keep, err := retention(in.GetRetention())
+	keep, err := retentionFromProto(in.GetRetention())
 	if err != nil {
 		return nil, err
 	}
@@ -182,11 +201,20 @@ func (s *Server) CreateStream(ctx context.Context, r *adminv1.CreateStreamReques
 	if in.Sealed {
 		return nil, badField("stream.sealed", "is true: create the stream, fill it, and then seal it with an update")
 	}
-	tiers, err := tiering(in.Tiering)
+	tiers, err := tieringFromProto(in.Tiering)
 	if err != nil {
 		return nil, err
 	}
-	spec := catalog.StreamSpec{Tiering: tiers, Name: in.Name, Subjects: in.Subjects, Partitions: in.Partitions, Replicas: uint8(in.Replicas), Retention: keep, KeepLatest: in.KeepLatest, Restoring: in.Restoring}
+	spec := catalog.StreamSpec{
+		Tiering:    tiers,
+		Name:       in.Name,
+		Subjects:   in.Subjects,
+		Partitions: in.Partitions,
+		Replicas:   uint8(in.Replicas),
+		Retention:  keep,
+		KeepLatest: in.KeepLatest,
+		Restoring:  in.Restoring,
+	}
 	spec.IDWindow = in.IdWindow.AsDuration()
 	spec.RecordLimit = wire.RecordLimit(in.MaxRecordBytes)
 	spec.RateLimit = in.MaxPublishRate
@@ -207,8 +235,8 @@ func (s *Server) CreateStream(ctx context.Context, r *adminv1.CreateStreamReques
 			return nil, badField("jetstream_config", "%v", err)
 		}
 	}
-	st, err := s.once(r, func(options []catalog.Option) (*catalog.Stream, error) {
-		return s.as(ctx).CreateStream(ctx, spec, r.ValidateOnly, options...)
+	st, err := s.changeOnce(r, func(options []catalog.Option) (*catalog.Stream, error) {
+		return s.engineFor(ctx).CreateStream(ctx, spec, r.ValidateOnly, options...)
 	})
 	if err != nil {
 		return nil, err
@@ -236,20 +264,22 @@ func (s *Server) GetStream(ctx context.Context, r *adminv1.GetStreamRequest) (*a
 		}
 	}
 	if st == nil {
-		return nil, missing(state, r.Name, r.Id)
+		return nil, missingStreamError(state, r.Name, r.Id)
 	}
-	out := s.toProto(st, true)
+	out := s.toProto(st, withPartitions)
 	s.addReplicas(ctx, st, out.PartitionStates)
 	return &adminv1.GetStreamResponse{Stream: out}, nil
 }
 
-// missing is the error for a stream that does not exist. It names a deleted stream with that name, if there is one.
-func missing(state *catalog.State, name string, id uint64) error {
+// missingStreamError returns the error for a stream that does not exist. It names a deleted stream with that name, if
+// there is one.
+func missingStreamError(state *catalog.State, name string, id uint64) error {
 	if id != 0 {
 		return catalog.UnknownStream(fmt.Sprintf("#%d", id), "does not exist: it may have been purged")
 	}
 	if d := state.DeletedStreams(name); len(d) > 0 {
-		return catalog.UnknownStream(name, fmt.Sprintf("does not exist, but a deleted one of that name does (#%d): undelete it, or give its id", d[0].ID))
+		return catalog.UnknownStream(name,
+			fmt.Sprintf("does not exist, but a deleted one of that name does (#%d): undelete it, or give its id", d[0].ID))
 	}
 	return catalog.UnknownStream(name, "does not exist: create it, or see the list of streams")
 }
@@ -260,11 +290,11 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 	if in.GetName() == "" {
 		return nil, badField("stream.name", "is missing: it says which stream to change")
 	}
-	given, err := retention(in.Retention)
+	given, err := retentionFromProto(in.Retention)
 	if err != nil {
 		return nil, err
 	}
-	tiers, err := tiering(in.Tiering)
+	tiers, err := tieringFromProto(in.Tiering)
 	if err != nil {
 		return nil, err
 	}
@@ -363,8 +393,10 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 			}
 			update.Seal = true
 		case "*":
-			return nil, badField("update_mask", "* is not served: name subjects, replicas, partitions, retention, or fields of it")
-		case "name", "id", "create_time", "delete_time", "purge_time", "etag", "partition_states", "deleted_bytes", "fork", "autopilot_publish_rate":
+			return nil, badField("update_mask",
+				"* is not served: name subjects, replicas, partitions, retention, or fields of it")
+		case "name", "id", "create_time", "delete_time", "purge_time", "etag", "partition_states", "deleted_bytes",
+			"fork", "autopilot_publish_rate":
 			return nil, badField("update_mask", "%s cannot be changed", path)
 		default:
 			return nil, badField("update_mask", "%q is no field of a stream", path)
@@ -377,14 +409,14 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 		return nil, badField("update_mask", "names retention and fields of it")
 	}
 	var ahead []catalog.Move
-	st, err := s.once(&updateOf{r}, func(options []catalog.Option) (*catalog.Stream, error) {
+	st, err := s.changeOnce(&updateRequest{r}, func(options []catalog.Option) (*catalog.Stream, error) {
 		if r.ValidateOnly {
 			options = append(options, catalog.Foresee(&ahead))
 		}
 		if onlyFields {
 			old := s.state().Stream(in.Name)
 			if old == nil {
-				return nil, missing(s.state(), in.Name, 0)
+				return nil, missingStreamError(s.state(), in.Name, 0)
 			}
 			merged := old.Retention
 			for _, path := range paths {
@@ -402,7 +434,7 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 				options = append(options, catalog.WithETag(old.ETag()))
 			}
 		}
-		return s.as(ctx).UpdateStream(ctx, in.Name, update, r.ValidateOnly, options...)
+		return s.engineFor(ctx).UpdateStream(ctx, in.Name, update, r.ValidateOnly, options...)
 	})
 	if err != nil {
 		return nil, err
@@ -413,25 +445,25 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 		if !r.ValidateOnly {
 			ahead = state.Ahead()
 		}
-		_, work := s.placer.Moves(ctx, of(state.Stream(in.Name), ahead), 0)
+		_, work := s.placer.Moves(ctx, movesOfStream(state.Stream(in.Name), ahead), 0)
 		work.Leaderships = 0
 		out.Work = workToProto(work)
 	}
 	return out, nil
 }
 
-// updateOf has the etag of the stream in the request.
-type updateOf struct{ *adminv1.UpdateStreamRequest }
+// updateRequest gives an UpdateStreamRequest the GetEtag method that changeOnce looks for.
+type updateRequest struct{ *adminv1.UpdateStreamRequest }
 
-func (u *updateOf) GetEtag() string { return u.GetStream().GetEtag() }
+func (u *updateRequest) GetEtag() string { return u.GetStream().GetEtag() }
 
 // DeleteStream implements adminv1.StreamServiceServer.
 func (s *Server) DeleteStream(ctx context.Context, r *adminv1.DeleteStreamRequest) (*adminv1.DeleteStreamResponse, error) {
 	if r.Name == "" {
 		return nil, badField("name", "is missing")
 	}
-	st, err := s.once(r, func(options []catalog.Option) (*catalog.Stream, error) {
-		return s.as(ctx).DeleteStream(ctx, r.Name, r.ValidateOnly, options...)
+	st, err := s.changeOnce(r, func(options []catalog.Option) (*catalog.Stream, error) {
+		return s.engineFor(ctx).DeleteStream(ctx, r.Name, r.ValidateOnly, options...)
 	})
 	if err != nil {
 		return nil, err
@@ -439,8 +471,9 @@ func (s *Server) DeleteStream(ctx context.Context, r *adminv1.DeleteStreamReques
 	return &adminv1.DeleteStreamResponse{Stream: st}, nil
 }
 
-// deleted finds the stream that an undelete or a purge is about. living says that the request may also mean a living stream.
-func (s *Server) deleted(name string, id uint64, living bool) (uint64, error) {
+// resolveDeleted returns the ID of the stream that an undelete or a purge is about. living says that the request may
+// also mean a stream that is not deleted.
+func (s *Server) resolveDeleted(name string, id uint64, living bool) (uint64, error) {
 	state := s.state()
 	if id != 0 {
 		if st := state.Streams[id]; st != nil && name != "" && st.Name != name {
@@ -455,9 +488,11 @@ func (s *Server) deleted(name string, id uint64, living bool) (uint64, error) {
 	alive := state.Stream(name)
 	switch {
 	case living && alive != nil && len(found) > 0:
-		return 0, badField("id", "a living stream (#%d) and deleted ones are called %q: say which by its id", alive.ID, name)
+		return 0, badField("id",
+			"a living stream (#%d) and deleted ones are called %q: say which by its id", alive.ID, name)
 	case len(found) > 1:
-		return 0, badField("id", "%d deleted streams were called %q: say which by its id (the last is #%d)", len(found), name, found[0].ID)
+		return 0, badField("id",
+			"%d deleted streams were called %q: say which by its id (the last is #%d)", len(found), name, found[0].ID)
 	case len(found) == 1:
 		return found[0].ID, nil
 	case alive != nil:
@@ -467,13 +502,16 @@ func (s *Server) deleted(name string, id uint64, living bool) (uint64, error) {
 }
 
 // UndeleteStream implements adminv1.StreamServiceServer.
-func (s *Server) UndeleteStream(ctx context.Context, r *adminv1.UndeleteStreamRequest) (*adminv1.UndeleteStreamResponse, error) {
-	st, err := s.once(r, func(options []catalog.Option) (*catalog.Stream, error) {
-		id, err := s.deleted(r.Name, r.Id, false)
+func (s *Server) UndeleteStream(
+	ctx context.Context, r *adminv1.UndeleteStreamRequest,
+) (*adminv1.UndeleteStreamResponse, error) {
+	st, err := s.changeOnce(r, func(options []catalog.Option) (*catalog.Stream, error) {
+		const mayBeLiving = false
+		id, err := s.resolveDeleted(r.Name, r.Id, mayBeLiving)
 		if err != nil {
 			return nil, err
 		}
-		return s.as(ctx).UndeleteStream(ctx, id, r.ValidateOnly, options...)
+		return s.engineFor(ctx).UndeleteStream(ctx, id, r.ValidateOnly, options...)
 	})
 	if err != nil {
 		return nil, err
@@ -483,15 +521,15 @@ func (s *Server) UndeleteStream(ctx context.Context, r *adminv1.UndeleteStreamRe
 
 // PurgeStream implements adminv1.StreamServiceServer.
 func (s *Server) PurgeStream(ctx context.Context, r *adminv1.PurgeStreamRequest) (*adminv1.PurgeStreamResponse, error) {
-	st, err := s.once(r, func(options []catalog.Option) (*catalog.Stream, error) {
-		id, err := s.deleted(r.Name, r.Id, r.Force)
+	st, err := s.changeOnce(r, func(options []catalog.Option) (*catalog.Stream, error) {
+		id, err := s.resolveDeleted(r.Name, r.Id, r.Force)
 		if err != nil {
 			return nil, err
 		}
 		if r.Force {
 			options = append(options, catalog.WithForce())
 		}
-		return s.as(ctx).PurgeStream(ctx, id, r.ValidateOnly, options...)
+		return s.engineFor(ctx).PurgeStream(ctx, id, r.ValidateOnly, options...)
 	})
 	if err != nil {
 		return nil, err
@@ -529,7 +567,7 @@ func (s *Server) ListStreams(ctx context.Context, r *adminv1.ListStreamsRequest)
 	var found []*catalog.Stream
 	out := &adminv1.ListStreamsResponse{}
 	state := s.state()
-	sees := s.sees(ctx)
+	sees := s.streamVisibility(ctx)
 	for _, st := range state.Streams {
 		switch {
 		case st.Deleted != 0 && !r.ShowDeleted, !strings.HasPrefix(st.Name, r.NamePrefix):
@@ -545,8 +583,10 @@ func (s *Server) ListStreams(ctx context.Context, r *adminv1.ListStreamsRequest)
 			out.Unmirrored[u.Name] = u.Problem
 		}
 	}
-	slices.SortFunc(found, byPlace)
-	partitions, bytes := 0, 0
+	slices.SortFunc(found, byListOrder)
+	// End the page at its size, or earlier if the response would get too large.
+	partitions := 0
+	bytes := 0
 	for i, st := range found {
 		bytes += len(st.Name) + len(jsapi.SavedSettings(st)) + 64
 		for _, f := range st.AllSubjects() {
@@ -555,8 +595,9 @@ func (s *Server) ListStreams(ctx context.Context, r *adminv1.ListStreamsRequest)
 		if r.ShowPartitions {
 			partitions += len(st.Partitions)
 		}
-		if i == size || i > 0 && (partitions > maxPagePartitions || bytes > maxPageBytes) {
-			out.NextPageToken = token(r, found[i-1])
+		overLimit := partitions > maxPagePartitions || bytes > maxPageBytes
+		if i == size || (i > 0 && overLimit) {
+			out.NextPageToken = nextPageToken(r, found[i-1])
 			found = found[:i]
 			break
 		}

@@ -13,53 +13,67 @@ import (
 
 // viewer decides which streams, consumers and clients one caller may know of. Only one goroutine at a time may use it.
 type viewer struct {
-	catalog *catalog.State
-	sees    func(*catalog.Stream) bool
-	lists   func(filters []string) bool // it may see a consumer with these filters
-	reads   func(filters []string) bool // and what its records contain
-	clients bool                        // it may see the clients of all users
-	user    string                      // it may see the refusals and credentials of this principal in any case
+	catalog        *catalog.State
+	sees           func(*catalog.Stream) bool
+	mayListFilters func(filters []string) bool // whether it may see a consumer with these filters
+	mayReadFilters func(filters []string) bool // whether it may see the contents of records with these subjects
+	seesAllClients bool                        // it may see the clients of all users
+	user           string                      // it may see the refusals and credentials of this principal in any case
 
 	load   func() []api.ConsumerState // asks all nodes for their consumers
-	listed map[api.ConsumerIn]bool    // the verdicts of listable; nil: not loaded
+	listed map[api.ConsumerIn]bool    // which consumers listable has shown or hidden; nil: not loaded
 }
 
+// viewerOf returns the viewer for the caller in ctx.
 func (s *Server) viewerOf(ctx context.Context) *viewer { return s.viewerFor(ctx, calls.Caller(ctx)) }
 
+// viewerFor returns the viewer for an identity.
 func (s *Server) viewerFor(ctx context.Context, id *auth.Identity) *viewer {
 	caller := s.engine.As(*id)
 	reads := func(filters []string) bool { return caller.Could(auth.Read, "", filters...) }
-	v := &viewer{catalog: s.state(), sees: s.guard.Sees(id), lists: reads, reads: reads,
-		clients: caller.Could(auth.DescribeClients, ""), user: id.Principal()}
+	v := &viewer{
+		catalog:        s.state(),
+		sees:           s.guard.Sees(id),
+		mayListFilters: reads,
+		mayReadFilters: reads,
+		seesAllClients: caller.Could(auth.DescribeClients, ""),
+		user:           id.Principal(),
+	}
 	v.load = func() []api.ConsumerState {
-		read, _ := s.readStored(ctx, v.catalog, s.allConsumers)()
+		read, _ := s.startDiskRead(ctx, v.catalog, s.allConsumers)()
 		return read.consumers
 	}
 	return v
 }
 
-// nodeViewer is the node itself. It sees all but the contents of records.
+// nodeViewer returns the viewer for the node's own checks. It sees everything but the contents of records.
 func nodeViewer(state *catalog.State) *viewer {
-	return &viewer{catalog: state, clients: true, sees: func(*catalog.Stream) bool { return true },
-		lists: func([]string) bool { return true }, reads: func([]string) bool { return false }}
+	return &viewer{
+		catalog:        state,
+		seesAllClients: true,
+		sees:           func(*catalog.Stream) bool { return true },
+		mayListFilters: func([]string) bool { return true },
+		mayReadFilters: func([]string) bool { return false },
+	}
 }
 
 func (v *viewer) seesStream(st *catalog.Stream) bool { return st != nil && v.sees(st) }
 func (v *viewer) hides(stream string) bool           { return !v.seesStream(v.catalog.Stream(stream)) }
 func (v *viewer) seesUser(user string) bool {
-	return v.clients || v.user != "" && auth.NameIn(v.user) == user
+	return v.seesAllClients || (v.user != "" && auth.NameIn(v.user) == user)
 }
 
 // mayList implements scope.Rights. It audits nothing: a list is no attempt to use what it leaves out.
 func (v *viewer) mayList(_ auth.Action, _ string, filters ...string) error {
-	if !v.lists(filters) {
+	if !v.mayListFilters(filters) {
 		return auth.ErrDenied
 	}
 	return nil
 }
 
-// listable returns the consumers that ListConsumers would show. It takes over all.
-func (v *viewer) listable(all []api.ConsumerState) (shown []*named) {
+// listable returns the consumers that ListConsumers would show. It records each decision in v.listed, and overwrites
+// the slice all.
+func (v *viewer) listable(all []api.ConsumerState) (shown []*consumerSet) {
 	v.listed = make(map[api.ConsumerIn]bool)
 	mark := func(states []api.ConsumerState, listed bool) {
 		for i := range states {
@@ -67,31 +81,35 @@ func (v *viewer) listable(all []api.ConsumerState) (shown []*named) {
 		}
 	}
 	all = slices.DeleteFunc(all, func(c api.ConsumerState) bool { return !v.sees(c.Stream) })
-	mark(all, false)
+	const (
+		hidden  = false
+		visible = true
+	)
+	mark(all, hidden)
 	for name, states := range byName(v.catalog, all, func(string) bool { return true }) {
-		n := &named{name: name}
-		n.defined, n.states = usable(v.catalog, name, states, v.mayList, toLook)
+		n := &consumerSet{name: name}
+		n.defined, n.states = filterPermitted(v.catalog, name, states, v.mayList, toView)
 		if !n.empty() {
-			mark(n.states, true)
+			mark(n.states, visible)
 			shown = append(shown, n)
 		}
 	}
 	return shown
 }
 
-// seesConsumer reports whether the caller may know of a consumer of a stream. One whose filters are unknown, such as a Kafka
-// group before its first commit, counts as a reader of the whole stream.
+// seesConsumer reports whether the caller may know of a consumer of a stream. One whose filters are unknown, such as a
+// Kafka group before its first commit, counts as a reader of the whole stream.
 func (v *viewer) seesConsumer(st *catalog.Stream, name string) bool {
 	if !v.seesStream(st) {
 		return false
 	}
-	if v.listed == nil && !v.lists([]string{">"}) {
+	if v.listed == nil && !v.mayListFilters([]string{">"}) {
 		v.listable(v.load())
 	}
 	if listed, known := v.listed[api.ConsumerIn{Stream: st.ID, Name: name}]; known {
 		return listed
 	}
-	return v.lists(st.AllSubjects())
+	return v.mayListFilters(st.AllSubjects())
 }
 
 func (v *viewer) seesForecast(c *adminv1.ConsumerForecast) bool {
