@@ -16,7 +16,7 @@ import (
 	"github.com/tidewire/tidewire/internal/auth"
 )
 
-// Conn is a connection on which calls come. Each call has its own token, so there may be several clients.
+// Conn is a connection that carries calls. Each call has its own token, so one connection may have several clients.
 type Conn struct {
 	net.Conn
 	Protocol string // in the list of clients; empty for the console, which is no client
@@ -34,7 +34,7 @@ type client struct {
 	uncount     func()          // takes the connection off the client's quotas
 }
 
-// identity returns what the connection proves.
+// identity returns the identity that the connection itself proves, without any token.
 func (c *Conn) identity() auth.Identity {
 	if known, ok := c.Conn.(interface{ Identity() auth.Identity }); ok {
 		return known.Identity()
@@ -69,8 +69,10 @@ func (g *Gate) enroll(c *Call) (connected context.Context, err error) {
 	at := slices.IndexFunc(conn.clients, func(one client) bool { return one.token == id.Token && one.name == id.Name })
 	if at < 0 {
 		uncount := func() {}
-		if !slices.ContainsFunc(conn.clients, func(one client) bool { return one.name == id.Name }) { // a new token is no new connection
-			if uncount, err = c.meter.Open(auth.Connections); err != nil {
+		if !slices.ContainsFunc(conn.clients, func(one client) bool { return one.name == id.Name }) {
+			// a new token is no new connection
+			uncount, err = c.meter.Open(auth.Connections)
+			if err != nil {
 				return nil, err
 			}
 		}
@@ -81,7 +83,13 @@ func (g *Gate) enroll(c *Call) (connected context.Context, err error) {
 			time.AfterFunc(lastErrorTime, func() { _ = conn.Close() })
 		})
 		at = len(conn.clients)
-		conn.clients = append(conn.clients, client{listed, id.Name, id.Token, connected, uncount})
+		conn.clients = append(conn.clients, client{
+			Client:    listed,
+			name:      id.Name,
+			token:     id.Token,
+			connected: connected,
+			uncount:   uncount,
+		})
 	}
 	c.client = conn.clients[at].Client
 	return conn.clients[at].connected, nil

@@ -28,10 +28,10 @@ func (c *Call) Received(request any) {
 func (c *Call) Sends(ctx context.Context, answer any) error {
 	switch a := answer.(type) {
 	case interface{ GetRecords() []*logv1.Record }:
-		return c.read(ctx, len(a.GetRecords()), bytesOf(a.GetRecords()...))
+		return c.chargeRead(ctx, len(a.GetRecords()), bytesOf(a.GetRecords()...))
 	case interface{ GetEntry() *logv1.Entry }:
 		if e := a.GetEntry(); e != nil {
-			return c.read(ctx, 1, len(e.Value))
+			return c.chargeRead(ctx, 1, len(e.Value))
 		}
 	case *logv1.ProduceResponse:
 		c.client.Note(roster.Use{Kind: roster.Publish, Stream: a.Ack.GetStream()})
@@ -45,7 +45,8 @@ func (c *Call) Sends(ctx context.Context, answer any) error {
 	return nil
 }
 
-func (c *Call) read(ctx context.Context, records, bytes int) error {
+// chargeRead waits for the client's read quota, and then charges and counts records that the client is about to get.
+func (c *Call) chargeRead(ctx context.Context, records, bytes int) error {
 	if records == 0 {
 		return nil
 	}
@@ -60,8 +61,8 @@ func (c *Call) read(ctx context.Context, records, bytes int) error {
 	return nil
 }
 
-// AwaitReadQuota waits until the client may read. A call for which a large answer has got its memory does not wait again,
-// or others would wait for that memory meanwhile. The client's next call waits instead.
+// AwaitReadQuota waits until the client's quota allows reading. A call that already holds the memory for a large answer
+// does not wait, because others would wait for that memory meanwhile. The client's next call waits instead.
 func (c *Call) AwaitReadQuota(ctx context.Context) error {
 	if c.Transit != nil && !c.Lasts {
 		if large, _ := c.Transit.HasLarge(); large {
@@ -77,7 +78,8 @@ func (c *Call) AwaitReadQuota(ctx context.Context) error {
 // Meter returns the quotas that pay for the records that the call sends.
 func (c *Call) Meter() *quota.Meter { return c.meter }
 
-// Served notes the use that a request names, after the node has allowed it.
+// Served notes in the list of clients which stream or consumer a request uses. Call it after the node has allowed the
+// request.
 func (c *Call) Served(request any) {
 	switch r := request.(type) {
 	case *logv1.PutValueRequest, *logv1.DeleteValueRequest:

@@ -16,15 +16,35 @@ import (
 
 // grpcCodes are the gRPC codes for the codes of the wire protocol. All others are Internal.
 var grpcCodes = map[wire.Code]codes.Code{
-	wire.CodeTooLarge: codes.InvalidArgument, wire.CodeUnsupported: codes.FailedPrecondition, wire.CodeMalformed: codes.InvalidArgument,
-	wire.CodeAuth: codes.Unauthenticated, wire.CodeDenied: codes.PermissionDenied, wire.CodeShutdown: codes.Unavailable,
-	wire.CodeOverloaded: codes.ResourceExhausted, wire.CodeUnknownStream: codes.NotFound, wire.CodeStreamExists: codes.AlreadyExists,
-	wire.CodeSubjectOverlap: codes.FailedPrecondition, wire.CodeBadName: codes.InvalidArgument, wire.CodeUnknownPart: codes.NotFound,
-	wire.CodeNotLeader: codes.Unavailable, wire.CodeLimit: codes.ResourceExhausted, wire.CodeUnknownOutcome: codes.Unavailable,
-	wire.CodeOffsetRange: codes.OutOfRange, wire.CodeDataLoss: codes.DataLoss, wire.CodeKeyChanged: codes.Aborted,
-	wire.CodeConsumerExists: codes.FailedPrecondition, wire.CodeNoDeadLetters: codes.FailedPrecondition, wire.CodeFenced: codes.Aborted, wire.CodeNotHeld: codes.Aborted, wire.CodeProducerExpired: codes.Aborted, wire.CodeProducerFenced: codes.Aborted,
-	wire.CodeDisconnected: codes.Unavailable, wire.CodeUndecided: codes.Unavailable,
-	wire.CodeSubjectMismatch: codes.InvalidArgument, wire.CodeBadChecksum: codes.InvalidArgument, wire.CodeBadBatch: codes.InvalidArgument,
+	wire.CodeTooLarge:        codes.InvalidArgument,
+	wire.CodeUnsupported:     codes.FailedPrecondition,
+	wire.CodeMalformed:       codes.InvalidArgument,
+	wire.CodeAuth:            codes.Unauthenticated,
+	wire.CodeDenied:          codes.PermissionDenied,
+	wire.CodeShutdown:        codes.Unavailable,
+	wire.CodeOverloaded:      codes.ResourceExhausted,
+	wire.CodeUnknownStream:   codes.NotFound,
+	wire.CodeStreamExists:    codes.AlreadyExists,
+	wire.CodeSubjectOverlap:  codes.FailedPrecondition,
+	wire.CodeBadName:         codes.InvalidArgument,
+	wire.CodeUnknownPart:     codes.NotFound,
+	wire.CodeNotLeader:       codes.Unavailable,
+	wire.CodeLimit:           codes.ResourceExhausted,
+	wire.CodeUnknownOutcome:  codes.Unavailable,
+	wire.CodeOffsetRange:     codes.OutOfRange,
+	wire.CodeDataLoss:        codes.DataLoss,
+	wire.CodeKeyChanged:      codes.Aborted,
+	wire.CodeConsumerExists:  codes.FailedPrecondition,
+	wire.CodeNoDeadLetters:   codes.FailedPrecondition,
+	wire.CodeFenced:          codes.Aborted,
+	wire.CodeNotHeld:         codes.Aborted,
+	wire.CodeProducerExpired: codes.Aborted,
+	wire.CodeProducerFenced:  codes.Aborted,
+	wire.CodeDisconnected:    codes.Unavailable,
+	wire.CodeUndecided:       codes.Unavailable,
+	wire.CodeSubjectMismatch: codes.InvalidArgument,
+	wire.CodeBadChecksum:     codes.InvalidArgument,
+	wire.CodeBadBatch:        codes.InvalidArgument,
 }
 
 // AboutRequest is an error that knows which part of the request it is about.
@@ -83,7 +103,7 @@ func (g *Gate) Explain(method string, err error) (f Failure) {
 	f.Code = grpcCodes[f.Wire.Code]
 	switch {
 	case f.Code == codes.OK:
-		return g.Explain(method, g.internal("admin call failed", method, zap.Error(err)))
+		return g.Explain(method, g.internalError("admin call failed", method, zap.Error(err)))
 	case f.Wire.Code == wire.CodeLimit && f.Field != "": // the same request fails again
 		f.Code = codes.InvalidArgument
 	case f.Code == codes.DataLoss && f.Wire.Retriable(): // another replica has the records
@@ -92,18 +112,21 @@ func (g *Gate) Explain(method string, err error) (f Failure) {
 	return f
 }
 
-// internal logs what should not have happened, and returns an error with a reference to that line.
-func (g *Gate) internal(what, method string, details ...zap.Field) error {
+// internalError logs an unexpected failure, and returns an error with a reference to that log line.
+func (g *Gate) internalError(what, method string, details ...zap.Field) error {
 	ref := fmt.Sprintf("%08x", rand.Uint32())
 	g.log.Error(what, append(details, zap.String("reference", ref), zap.String("method", method))...)
-	return &RequestError{Err: errors.New("the node failed; its log says more"), Details: map[string]string{"reference": ref}}
+	return &RequestError{
+		Err:     errors.New("the node failed; its log says more"),
+		Details: map[string]string{"reference": ref},
+	}
 }
 
-// Refused counts an error that a client gets. The console is no client.
-func (g *Gate) Refused(c *Call, reason, words string, about wire.About) {
+// Refused counts an error that a client gets. It ignores calls of the console, which does not count as a client.
+func (g *Gate) Refused(c *Call, reason, message string, about wire.About) {
 	if c.Conn.Protocol != "" {
 		id := c.Conn.identity()
 		id.Name, _ = g.Claimed(c)
-		g.env.Failures.Add(failures.Refusal(c.Conn.Protocol, &id, strings.Join(c.Agent, " "), reason, words, about))
+		g.env.Failures.Add(failures.Refusal(c.Conn.Protocol, &id, strings.Join(c.Agent, " "), reason, message, about))
 	}
 }

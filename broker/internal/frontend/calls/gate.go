@@ -29,17 +29,17 @@ import (
 )
 
 const (
-	// Deadline is for calls that have none, and do not last.
+	// Deadline applies to calls that bring no deadline of their own, except streaming calls.
 	Deadline = 30 * time.Second
-	// checkInterval is how often a call that continues is checked again.
+	// checkInterval is how often the gate checks a running call again; see checkLater.
 	checkInterval = time.Second
 	// tokenTime is how long Authenticate waits for other nodes.
 	tokenTime = 5 * time.Second
 )
 
-// Gate lets the calls of one node pass. Its methods are safe for concurrent use.
+// Gate admits the calls of one node. Its methods are safe for concurrent use.
 type Gate struct {
-	Lane               // of the callers that have none of their own
+	Lane               // the rate limits of the known callers without a quota
 	CutOff atomic.Bool // the node reaches no leader
 
 	env    *env.Env
@@ -51,13 +51,13 @@ type Gate struct {
 }
 
 // NewGate returns the Gate of a node.
-func NewGate(nodeEnv *env.Env, gd *access.Guard) *Gate {
-	g := &Gate{Lane: newLane(), env: nodeEnv, guard: gd, log: nodeEnv.Log.Named("admin")}
+func NewGate(nodeEnv *env.Env, guard *access.Guard) *Gate {
+	g := &Gate{Lane: newLane(), env: nodeEnv, guard: guard, log: nodeEnv.Log.Named("admin")}
 	g.ending, g.end = context.WithCancel(context.Background())
 	return g
 }
 
-// Stop ends the calls that last.
+// Stop ends the streaming calls.
 func (g *Gate) Stop() { g.end() }
 
 // Call is one call. The front end sets the exported fields.
@@ -67,12 +67,12 @@ type Call struct {
 	Authorization []string // the headers of that name
 	Agent         []string // the headers User-Agent
 	Lasts         bool     // it is a stream, and has no deadline
-	// Authorize returns an error if the caller may not make the call. nil: every client may that the node knows.
+	// Authorize returns an error if the caller may not make the call. If it is nil, every known client may.
 	Authorize func(*auth.Identity) error
 	Transit   *memory.Account // has the request and the answer; may be nil
 
 	id     *auth.Identity
-	lease  *lease         // nil unless the call lasts
+	lease  *lease         // nil unless the call is a stream
 	client *roster.Client // nil unless the call is about records
 	meter  *quota.Meter   // pays for the records that are sent
 }
@@ -82,7 +82,7 @@ type callKey struct{}
 // Of returns the call of a context that comes from Serve.
 func Of(ctx context.Context) *Call { return ctx.Value(callKey{}).(*Call) }
 
-// Caller returns who makes that call.
+// Caller returns the identity of the caller, from a context that comes from Serve.
 func Caller(ctx context.Context) *auth.Identity { return Of(ctx).id }
 
 // AboutRecords reports whether a method is one of LogService.
@@ -91,10 +91,16 @@ func AboutRecords(method string) bool { return strings.HasPrefix(method, logServ
 var logService = "/" + logv1.LogService_ServiceDesc.ServiceName + "/"
 
 var (
-	errEnding = &wire.Error{Code: wire.CodeShutdown, Bits: wire.ErrorRetriable,
-		Message: "the node is stopping: watch again elsewhere or later"}
-	errCutOff = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable,
-		Message: "this node reaches no leader: call another node; records that have no answer yet may still be stored"}
+	errEnding = &wire.Error{
+		Code:    wire.CodeShutdown,
+		Bits:    wire.ErrorRetriable,
+		Message: "the node is stopping: watch again elsewhere or later",
+	}
+	errCutOff = &wire.Error{
+		Code:    wire.CodeNotLeader,
+		Bits:    wire.ErrorRetriable,
+		Message: "this node reaches no leader: call another node; records that have no answer yet may still be stored",
+	}
 )
 
 // Serve calls serve if the caller may make the call. A panic in it fails this call, and no other. Its context ends when
@@ -103,7 +109,8 @@ func (g *Gate) Serve(ctx context.Context, c *Call, serve func(context.Context) e
 	defer func() {
 		if r := recover(); r != nil {
 			g.env.Metrics.CallPanicked()
-			err = g.internal("panic in an admin call", c.Method, zap.Any("panic", r), zap.ByteString("stack", debug.Stack()))
+			err = g.internalError("panic in an admin call", c.Method, zap.Any("panic", r),
+				zap.ByteString("stack", debug.Stack()))
 		}
 	}()
 	if _, has := ctx.Deadline(); !has && !c.Lasts {
@@ -139,7 +146,8 @@ func (g *Gate) Serve(ctx context.Context, c *Call, serve func(context.Context) e
 		return err
 	}
 	defer context.AfterFunc(connected, func() { end(roster.Disconnected) })()
-	if err = connected.Err(); err == nil {
+	err = connected.Err()
+	if err == nil {
 		err = serve(ctx)
 	}
 	if err != nil && connected.Err() != nil {
@@ -148,7 +156,8 @@ func (g *Gate) Serve(ctx context.Context, c *Call, serve func(context.Context) e
 	return err
 }
 
-// allow returns who the caller is, if it may make the call: the holder of its token, or of the connection's certificate.
+// allow authenticates and authorizes a call, and returns the caller's identity: that of its token, or of the
+// connection's certificate.
 func (g *Gate) allow(ctx context.Context, c *Call) (*auth.Identity, error) {
 	id, err := g.Identify(ctx, c)
 	switch {
@@ -160,7 +169,7 @@ func (g *Gate) allow(ctx context.Context, c *Call) (*auth.Identity, error) {
 	return id, g.guard.Authorize(new(access.Answers), id, auth.DescribeNode, "")
 }
 
-// Identify returns who the caller is, without a look at its permissions.
+// Identify returns the caller's identity, without checking its permissions.
 func (g *Gate) Identify(ctx context.Context, c *Call) (*auth.Identity, error) {
 	id := c.Conn.identity()
 	for _, header := range c.credential() {
@@ -185,7 +194,8 @@ func (g *Gate) checkLater(ctx context.Context, c *Call, end context.CancelCauseF
 		case g.CutOff.Load() && AboutRecords(c.Method) && c.Method != logv1.LogService_WatchNode_FullMethodName:
 			err = errCutOff
 		case c.Lasts:
-			if _, err = g.allow(ctx, c); err != nil {
+			_, err = g.allow(ctx, c)
+			if err != nil {
 				err = cmp.Or(c.Outlived(), err)
 			}
 		}

@@ -13,33 +13,38 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// A call costs far more than a publish, even if the client cancels it at once (CVE-2023-44487). So all calls of a lane
-// get callRate a second, after a burst. Health checks have the same rate for themselves, so that other calls cannot block
-// them. Above the rate, the calls wait in the order in which they came, but at most for MaxWait.
+// A call costs far more than a publish, even if the client cancels it at once (CVE-2023-44487). So the callers of one
+// Lane together get callRate calls a second, after a burst. Health checks have a separate limit of the same size, so
+// that other calls cannot block them. Above the rate, calls wait in order of arrival, for at most MaxWait.
 const (
 	callRate  = 500
 	callBurst = 100
 	MaxWait   = 100 * time.Millisecond
 )
 
-// recordRate is how many calls of LogService a second the clients of a lane may make. That is about what two processors can serve. A client that
-// publishes more needs ProduceStream, where a record costs much less. RestoreRecords has this rate too, so that a mirror of many
-// partitions leaves callRate to operators.
+// recordRate is how many calls of LogService a second the clients of a lane may make. That is about what two processors
+// can serve. A client that publishes more needs ProduceStream, where a record costs much less. RestoreRecords has this
+// rate too, so that a mirror of many partitions leaves callRate to operators.
 const recordRate = 10_000
 
-// Lane has the rates that some callers share. Callers without an identity have a lane, the clients of each quota have
-// one, and all others have one. So none of these can use up the rates of another.
+// Lane is a set of rate limits that a class of callers shares. There is one lane for callers without an identity, one
+// for the clients of each quota, and one for all others. So no class can use up the rates of another.
 type Lane struct{ Calls, Checks, Records *rate.Limiter }
 
 func newLane() Lane {
-	return Lane{rate.NewLimiter(callRate, callBurst), rate.NewLimiter(callRate, callBurst), rate.NewLimiter(recordRate, recordRate/10)}
+	return Lane{
+		Calls:   rate.NewLimiter(callRate, callBurst),
+		Checks:  rate.NewLimiter(callRate, callBurst),
+		Records: rate.NewLimiter(recordRate, recordRate/10),
+	}
 }
 
-// strangers is the key of the lane for callers without an identity. No quota has this name.
-const strangers = auth.Everyone
+// anonymousLane is the key of the lane for callers without an identity. No quota has this name.
+const anonymousLane = auth.Everyone
 
+// laneOf returns the rate limits for a caller, and creates them on first use.
 func (g *Gate) laneOf(principal string, known bool) Lane {
-	key := strangers
+	key := anonymousLane
 	if tabs := g.env.Usage.Meter(principal).Tabs(); len(tabs) > 0 {
 		key = tabs[0].Who
 	} else if known {
@@ -52,7 +57,8 @@ func (g *Gate) laneOf(principal string, known bool) Lane {
 	return own.(Lane)
 }
 
-// Turn waits until a call may begin, and returns the name that it proves. It refuses a call that would wait too long.
+// Turn applies the rate limit: it waits until a call may begin, and refuses a call that would wait too long. It returns
+// the name that the call's credentials prove.
 func (g *Gate) Turn(c *Call) (name string, err error) {
 	principal, known := g.principalOf(c)
 	name = auth.NameIn(principal)
@@ -73,6 +79,12 @@ func (g *Gate) Turn(c *Call) (name string, err error) {
 	if limiter.Wait(wait) == nil || g.ending.Err() != nil { // when the node stops, the handlers say so
 		return name, nil
 	}
-	return name, &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: MaxWait, Value: limit,
-		Message: fmt.Sprintf("more than %d calls a second, over all clients of this node that share this rate: call less often", limit)}
+	return name, &wire.Error{
+		Code:       wire.CodeOverloaded,
+		Bits:       wire.ErrorRetriable,
+		RetryAfter: MaxWait,
+		Value:      limit,
+		Message: fmt.Sprintf(
+			"more than %d calls a second, over all clients of this node that share this rate: call less often", limit),
+	}
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// lease is the newest JWT of a call that lasts.
+// lease holds the newest JWT of a streaming call. The client can replace the token during the call; see Renew.
 type lease struct {
 	gate *Gate
 
@@ -20,7 +20,7 @@ type lease struct {
 	expiry        *time.Timer // nil if the caller has no JWT
 }
 
-// endAtExpiry ends a lasting call when its JWT expires. checkLater may come a second too late.
+// endAtExpiry ends a streaming call when its JWT expires. checkLater alone could be a second late.
 func (c *Call) endAtExpiry(end context.CancelCauseFunc) (stop func() bool) {
 	l := c.lease
 	l.mu.Lock()
@@ -34,7 +34,7 @@ func (c *Call) endAtExpiry(end context.CancelCauseFunc) (stop func() bool) {
 	return l.expiry.Stop
 }
 
-// credential returns the Authorization headers that count now.
+// credential returns the current Authorization headers: those of the last renewal, or else the original ones.
 func (c *Call) credential() []string {
 	if l := c.lease; l != nil {
 		l.mu.Lock()
@@ -59,11 +59,14 @@ func (c *Call) Outlived() error {
 	if id == nil || issuers.Expired(id) == nil {
 		return nil
 	}
-	return &wire.Error{Code: wire.CodeAuth, Detail: wire.DetailTokenEnded,
-		Message: "the token of " + id.Name + " has expired during the call: call again with a new one, from the last position"}
+	return &wire.Error{
+		Code:    wire.CodeAuth,
+		Detail:  wire.DetailTokenEnded,
+		Message: "the token of " + id.Name + " has expired during the call: call again with a new one, from the last position",
+	}
 }
 
-// Renew lets a lasting call continue until another JWT expires. After an error, the old one stays in force.
+// Renew lets a streaming call continue until another JWT expires. After an error, the old one stays in force.
 func (c *Call) Renew(ctx context.Context, token string) error {
 	if c.id.Method != auth.MethodOIDC {
 		return BadField("token", "it only replaces a JWT, and this call has none")
