@@ -22,10 +22,15 @@ func ToWire(err error) *wire.Error {
 	if we.Message == "" {
 		we.Message = cmp.Or(e.Err, err).Error()
 	}
-	// The other protocols have room for one code. With that of the refusal, an application would publish the record twice.
+	// The other protocols carry only one code. If it were that of the refusal, an application would publish the record
+	// twice.
 	if e.Code != wire.CodeUnknownOutcome && errors.Is(err, client.ErrUnknownOutcome) {
-		return &wire.Error{Code: wire.CodeUnknownOutcome, About: e.About,
-			Message: "the record may or may not be stored: one attempt got no answer, and the next was refused: " + we.Message}
+		return &wire.Error{
+			Code:  wire.CodeUnknownOutcome,
+			About: e.About,
+			Message: "the record may or may not be stored: one attempt got no answer, and the next was refused: " +
+				we.Message,
+		}
 	}
 	return we
 }
