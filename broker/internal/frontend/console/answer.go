@@ -24,11 +24,11 @@ import (
 )
 
 const (
-	// mostJSONBytes has room for a key and headers of 1 MiB in base64. The value of an upload does not count.
-	mostJSONBytes = 2 * wire.MaxBatch
-	// elementBytes is about what an object or an element of a list needs when it is decoded.
+	// maxJSONBytes has room for a key and headers of 1 MiB in base64. The value of an upload does not count.
+	maxJSONBytes = 2 * wire.MaxBatch
+	// elementBytes is about how many bytes an object or an element of a list needs when it is decoded.
 	elementBytes = 64
-	// smallAnswer is up to how many bytes an answer is never refused. It may say that something was changed.
+	// smallAnswer is the size up to which an answer is sent even without memory for it, because it may report a change.
 	smallAnswer = 64 << 10
 	// callTimeout ends a call early enough that package web still sends its answer.
 	callTimeout = 15 * time.Second
@@ -42,12 +42,14 @@ func (c *Console) serveCall(conn net.Conn, w http.ResponseWriter, r *http.Reques
 		if code == http.StatusMethodNotAllowed {
 			w.Header().Set("Allow", http.MethodPost)
 		}
-		answer(w, code, failure{Message: why})
+		sendFailure(w, code, failure{Message: why})
 		return
 	}
 	call, known := c.calls[name]
 	if !known {
-		answer(w, http.StatusNotFound, failure{Message: "the console has no such call: if the node has a new version, load the page again"})
+		sendFailure(w, http.StatusNotFound, failure{
+			Message: "the console has no such call: if the node has a new version, load the page again",
+		})
 		return
 	}
 	if err := c.admin.Authenticate(r.Context(), conn, []string{r.Header.Get("Authorization")}, call.method); err != nil {
@@ -57,13 +59,14 @@ func (c *Console) serveCall(conn net.Conn, w http.ResponseWriter, r *http.Reques
 	request := call.request()
 	handle := call.handle
 	timeout := callTimeout
-	held := c.transit(conn, r.Header.Values("Authorization"))
+	held := c.transitAccount(conn, r.Header.Values("Authorization"))
 	defer held.Close()
 	var err error
 	if isUpload(r, name) {
 		handle, err = c.receiveUpload(conn, w, r, held, request.(*logv1.ProduceRequest))
-		timeout = calls.Deadline                                        // a large record needs time to replicate
-		_ = conn.SetWriteDeadline(time.Now().Add(timeout + answerTime)) // that of package web includes the time of the upload
+		timeout = calls.Deadline // a large record needs time to replicate
+		// that of package web includes the time of the upload
+		_ = conn.SetWriteDeadline(time.Now().Add(timeout + answerTime))
 	} else {
 		err = decode(w, r.Body, held, request)
 	}
@@ -83,7 +86,7 @@ func (c *Console) serveCall(conn net.Conn, w http.ResponseWriter, r *http.Reques
 	}
 	body, err := json.Marshal(result)
 	if err != nil {
-		answer(w, http.StatusInternalServerError, failure{Message: "the answer cannot be encoded: " + err.Error()})
+		sendFailure(w, http.StatusInternalServerError, failure{Message: "the answer cannot be encoded: " + err.Error()})
 		return
 	}
 	if err := held.Take(int64(len(body)) - held.Held()); err != nil && len(body) > smallAnswer {
@@ -93,13 +96,13 @@ func (c *Console) serveCall(conn net.Conn, w http.ResponseWriter, r *http.Reques
 	send(w, http.StatusOK, body)
 }
 
-// counted reads JSON, and counts the memory that decoding it needs.
-type counted struct {
+// countingReader reads JSON, and charges the memory that decoding it will need.
+type countingReader struct {
 	from io.Reader
 	held *memory.Account
 }
 
-func (c counted) Read(b []byte) (int, error) {
+func (c countingReader) Read(b []byte) (int, error) {
 	n, err := c.from.Read(b)
 	elements := bytes.Count(b[:n], []byte(",")) + bytes.Count(b[:n], []byte("{"))
 	if full := c.held.Take(int64(2*n + elementBytes*elements)); full != nil {
@@ -113,18 +116,25 @@ func refuseRequest(w http.ResponseWriter, err error) {
 	if _, full := errors.AsType[*memory.FullError](err); full {
 		refuseFull(w, err)
 	} else if _, large := errors.AsType[*http.MaxBytesError](err); large {
-		answer(w, http.StatusRequestEntityTooLarge, failure{Message: "the request is too large: its JSON, which includes the key and headers of a record, may have 2 MiB"})
+		sendFailure(w, http.StatusRequestEntityTooLarge, failure{
+			Message: "the request is too large: its JSON, which includes the key and headers of a record, may have 2 MiB",
+		})
 	} else {
-		answer(w, http.StatusBadRequest, failure{Message: "the request cannot be read: " + err.Error()})
+		sendFailure(w, http.StatusBadRequest, failure{Message: "the request cannot be read: " + err.Error()})
 	}
 }
 
+// refuseFull answers a call for which the node has no memory.
 func refuseFull(w http.ResponseWriter, err error) {
-	answer(w, http.StatusTooManyRequests, failure{Message: err.Error(), ID: explain.Wire(uint16(wire.CodeOverloaded)).String()})
+	sendFailure(w, http.StatusTooManyRequests, failure{
+		Message: err.Error(),
+		ID:      explain.Wire(uint16(wire.CodeOverloaded)).String(),
+	})
 }
 
+// decode reads the JSON of a call into request, which is a protobuf message or a plain struct.
 func decode(w http.ResponseWriter, from io.Reader, held *memory.Account, request any) error {
-	body, err := io.ReadAll(counted{http.MaxBytesReader(w, io.NopCloser(from), mostJSONBytes), held})
+	body, err := io.ReadAll(countingReader{from: http.MaxBytesReader(w, io.NopCloser(from), maxJSONBytes), held: held})
 	if err != nil {
 		return err
 	}
@@ -134,7 +144,8 @@ func decode(w http.ResponseWriter, from io.Reader, held *memory.Account, request
 	return json.Unmarshal(body, request)
 }
 
-// message is a message of protobuf inside other JSON. Fields with their default values are there too, so the page need not know the defaults.
+// message is a message of protobuf inside other JSON. Fields with their default values are there too, so the page need
+// not know the defaults.
 type message struct{ proto.Message }
 
 // MarshalJSON implements json.Marshaler.
@@ -150,17 +161,18 @@ type failure struct {
 	Field   string `json:"field,omitempty"`  // of the request, if one is wrong
 }
 
+// fail answers with the error in a gRPC status.
 func fail(w http.ResponseWriter, s *status.Status) {
-	told := errorinfo.Decode(s.Err())
-	f := failure{Message: told.Message, ID: told.ID, Reason: told.Reason, Field: told.Field}
+	decoded := errorinfo.Decode(s.Err())
+	f := failure{Message: decoded.Message, ID: decoded.ID, Reason: decoded.Reason, Field: decoded.Field}
 	code := httprules.Status(s.Code())
 	if code == http.StatusUnauthorized {
 		w.Header().Set("WWW-Authenticate", "Bearer")
 	}
-	answer(w, code, f)
+	sendFailure(w, code, f)
 }
 
-func answer(w http.ResponseWriter, code int, f failure) {
+func sendFailure(w http.ResponseWriter, code int, f failure) {
 	body, _ := json.Marshal(f) // strings always encode
 	send(w, code, body)
 }

@@ -18,8 +18,13 @@ type call struct {
 	handle  func(ctx context.Context, request any) (any, error)
 }
 
+// callOf makes a call from a typed handler.
 func callOf[Request, Answer any](method string, handle func(context.Context, *Request) (Answer, error)) call {
-	return call{method, func() any { return new(Request) }, func(ctx context.Context, r any) (any, error) { return handle(ctx, r.(*Request)) }}
+	return call{
+		method:  method,
+		request: func() any { return new(Request) },
+		handle:  func(ctx context.Context, r any) (any, error) { return handle(ctx, r.(*Request)) },
+	}
 }
 
 // allCalls lists the calls by name. No other method of the node can be reached through the console.
@@ -83,6 +88,7 @@ type otherNode struct {
 	Address string `json:"address"`
 }
 
+// session serves the call Session.
 func (c *Console) session(ctx context.Context, r *adminv1.GetNodeRequest) (*session, error) {
 	got, err := c.admin.GetNode(ctx, r)
 	if err != nil {
@@ -93,13 +99,25 @@ func (c *Console) session(ctx context.Context, r *adminv1.GetNodeRequest) (*sess
 	mirrors := c.admin.Mirrors(ctx)
 	others := []otherNode{}
 	for _, n := range c.otherNodes(ctx) {
-		others = append(others, otherNode{n.ID, n.Address})
+		others = append(others, otherNode{Node: n.ID, Address: n.Address})
 	}
-	return &session{Who: id.Name, Method: id.Method, Writable: settings.Writable, Server: settings.Server, Node: got.Node.Id, Version: got.Node.Version,
-		Others: others, Groups: id.Groups(), Cluster: settings.Cluster, Mirrors: mirrors, MirrorTrouble: mirrors.Trouble(time.Now())}, nil
+	return &session{
+		Who:           id.Name,
+		Method:        id.Method,
+		Writable:      settings.Writable,
+		Server:        settings.Server,
+		Node:          got.Node.Id,
+		Version:       got.Node.Version,
+		Others:        others,
+		Groups:        id.Groups(),
+		Cluster:       settings.Cluster,
+		Mirrors:       mirrors,
+		MirrorTrouble: mirrors.Trouble(time.Now()),
+	}, nil
 }
 
-// mayWrite refuses an action if the console is read-only, and notes that in the audit log. A preview changes nothing, so it is allowed.
+// mayWrite refuses an action if the console is read-only, and notes that in the audit log. A preview changes nothing,
+// so it is allowed.
 func (c *Console) mayWrite(ctx context.Context, action auth.Action, resource string, preview bool) error {
 	if preview || c.settings().Writable {
 		return nil
@@ -107,12 +125,19 @@ func (c *Console) mayWrite(ctx context.Context, action auth.Action, resource str
 	return c.refuseWrite(ctx, action, resource)
 }
 
+// refuseWrite returns the error for a change in a read-only console, and writes it to the audit log.
 func (c *Console) refuseWrite(ctx context.Context, action auth.Action, resource string) error {
-	err := &auth.DeniedError{Identity: calls.Caller(ctx).String(), Action: action, Resource: resource,
-		Advice: "the console of this node is read-only, so use the command line, or set console.mode to write"}
+	err := &auth.DeniedError{
+		Identity: calls.Caller(ctx).String(),
+		Action:   action,
+		Resource: resource,
+		Advice:   "the console of this node is read-only, so use the command line, or set console.mode to write",
+	}
 	c.guard.Audit.Refused(calls.Caller(ctx), action, "", err)
 	return err
 }
+
+// The calls below change something, so they first check that the console may write.
 
 func (c *Console) seek(ctx context.Context, r *adminv1.SeekConsumerRequest) (*adminv1.SeekConsumerResponse, error) {
 	if err := c.mayWrite(ctx, auth.ChangeConsumer, r.Consumer, r.ValidateOnly); err != nil {
@@ -121,15 +146,20 @@ func (c *Console) seek(ctx context.Context, r *adminv1.SeekConsumerRequest) (*ad
 	return c.admin.SeekConsumer(ctx, r)
 }
 
-func (c *Console) redrive(ctx context.Context, r *adminv1.RedriveConsumerRequest) (*adminv1.RedriveConsumerResponse, error) {
+func (c *Console) redrive(
+	ctx context.Context, r *adminv1.RedriveConsumerRequest,
+) (*adminv1.RedriveConsumerResponse, error) {
 	if err := c.mayWrite(ctx, auth.ChangeConsumer, r.Consumer, r.ValidateOnly); err != nil {
 		return nil, err
 	}
 	return c.admin.RedriveConsumer(ctx, r)
 }
 
-func (c *Console) disconnect(ctx context.Context, r *adminv1.DisconnectClientsRequest) (*adminv1.DisconnectClientsResponse, error) {
-	if err := c.mayWrite(ctx, auth.DisconnectClients, "", false); err != nil {
+func (c *Console) disconnect(
+	ctx context.Context, r *adminv1.DisconnectClientsRequest,
+) (*adminv1.DisconnectClientsResponse, error) {
+	const preview = false
+	if err := c.mayWrite(ctx, auth.DisconnectClients, "", preview); err != nil {
 		return nil, err
 	}
 	return c.admin.DisconnectClients(ctx, r)

@@ -1,16 +1,20 @@
-// Package console serves the console of a node: a page for a browser at /console, and the calls that this page makes (docs/guides/console.md).
+// Package console serves the console of a node: a page for a browser at /console, and the calls that this page makes
+// (docs/guides/console.md).
 //
 //	GET  /console            the page; its other files are below /console/ (files.go)
 //	POST /console/api/NAME   a call, with JSON as request and answer (calls.go); a value to publish follows the JSON (publish.go)
 //
-// Everybody may get the files, which are the same in every node. Each call goes through admin.Server.Intercept, so the node identifies,
-// authorizes and audits it like a call over gRPC. Before that, guard.go refuses the requests that other sites make a browser send.
+// Everybody may get the files, which are the same in every node. Each call goes through admin.Server.Intercept, so the
+// node identifies, authorizes and audits it like a call over gRPC. Before that, guard.go refuses the requests that
+// other sites make a browser send.
 //
-// The page itself gets the tokens of an OIDC issuer, as a public client (ui/src/credentials.js). The node keeps no sessions.
+// The page itself gets the tokens of an OIDC issuer, as a public client (ui/src/credentials.js). The node keeps no
+// sessions.
 //
 // The calls belong to the page and change with it. Programs use gRPC.
 //
-// The sources of the page are in ui. `make console` builds dist from them, which is committed, so that Go alone builds the binary.
+// The sources of the page are in ui. `make console` builds dist from them, which is committed, so that Go alone builds
+// the binary.
 package console
 
 import (
@@ -33,7 +37,8 @@ import (
 
 // Meter collects the measurements of all nodes. Its methods are safe for concurrent use.
 type Meter interface {
-	// Pulses returns the pulse of each node that answers, ordered by node. It leaves out the counts of streams that the caller may not see.
+	// Pulses returns the pulse of each node that answers, ordered by node. It leaves out the counts of streams that the
+	// caller may not see.
 	Pulses(ctx context.Context, id *auth.Identity) []Pulse
 
 	// These return one element for each HistoryStep, the newest first. They do not authorize.
@@ -57,9 +62,10 @@ type Console struct {
 }
 
 // New makes a console.
-func New(nodeEnv *env.Env, gd *access.Guard, gate *calls.Gate, api *admin.Server, log *logapi.Service, rs *records.Service,
+func New(nodeEnv *env.Env, guard *access.Guard, gate *calls.Gate, api *admin.Server, log *logapi.Service,
+	rs *records.Service,
 	meter Meter) *Console {
-	c := &Console{env: nodeEnv, guard: gd, gate: gate, meter: meter, admin: api, log: log, records: rs}
+	c := &Console{env: nodeEnv, guard: guard, gate: gate, meter: meter, admin: api, log: log, records: rs}
 	c.calls = c.allCalls()
 	return c
 }

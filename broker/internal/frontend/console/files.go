@@ -13,10 +13,13 @@ import (
 //go:embed dist
 var dist embed.FS
 
-// types has the type of each kind of file. Package mime would ask the machine, which may be wrong.
-var types = map[string]string{
-	".html": "text/html; charset=utf-8", ".js": "text/javascript; charset=utf-8", ".css": "text/css; charset=utf-8",
-	".svg": "image/svg+xml", ".txt": "text/plain; charset=utf-8",
+// contentTypes maps file extensions to content types. Package mime would use the machine's table, which may be wrong.
+var contentTypes = map[string]string{
+	".html": "text/html; charset=utf-8",
+	".js":   "text/javascript; charset=utf-8",
+	".css":  "text/css; charset=utf-8",
+	".svg":  "image/svg+xml",
+	".txt":  "text/plain; charset=utf-8",
 }
 
 // serveFile serves a file of the page. The browser may keep it, but has to ask each time whether it has changed.
@@ -33,7 +36,7 @@ func serveFile(w http.ResponseWriter, r *http.Request, name string) {
 		http.Error(w, "only GET and HEAD are served here", http.StatusMethodNotAllowed)
 	default:
 		h := w.Header()
-		h.Set("Content-Type", types[path.Ext(name)])
+		h.Set("Content-Type", contentTypes[path.Ext(name)])
 		h.Set("Cache-Control", "no-cache")
 		h.Set("ETag", fmt.Sprintf(`"%x"`, sha256.Sum256(content)))
 		http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(content))

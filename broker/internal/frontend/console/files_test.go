@@ -40,7 +40,7 @@ func TestDistMatchesSources(t *testing.T) {
 		if !slices.Contains(noted, fmt.Sprintf("%x  %s\n", sha256.Sum256([]byte(read(t, name))), name)) {
 			t.Errorf("%s is new or has changed: run `make console`", name)
 		}
-		if strings.HasPrefix(name, "dist/") && types[path.Ext(name)] == "" {
+		if strings.HasPrefix(name, "dist/") && contentTypes[path.Ext(name)] == "" {
 			t.Errorf("%s has no type: add it to types", name)
 		}
 	}

@@ -7,10 +7,10 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/httprules"
 )
 
-// refuseCall returns why a request cannot be a call of the console's own page, or 0.
+// refuseCall returns an HTTP status and a reason if a request cannot be a call of the console's own page; otherwise 0.
 //
-// The type of the body protects older browsers too, which do not say where a request comes from. A page may send JSON or an upload to another
-// site only if that site agrees first (CORS), and the console never does.
+// The type of the body protects older browsers too, which do not say where a request comes from. A page may send JSON
+// or an upload to another site only if that site agrees first (CORS), and the console never does.
 func refuseCall(r *http.Request, name string) (status int, why string) {
 	switch {
 	case r.Method != http.MethodPost:
@@ -23,6 +23,7 @@ func refuseCall(r *http.Request, name string) (status int, why string) {
 	return 0, ""
 }
 
+// isUpload reports whether a call carries a raw value after its JSON; see publish.go.
 func isUpload(r *http.Request, name string) bool {
 	return name == uploadCall && mediaType(r) == uploadType
 }

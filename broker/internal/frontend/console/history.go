@@ -11,7 +11,8 @@ import (
 // HistoryStep is the time between two points of a history.
 const HistoryStep = 10 * time.Second
 
-// Series names the records a second that were published to some streams. With a consumer, it names the records that the consumer had left there.
+// Series identifies a time series. Without a consumer, it is the records per second that were published to the streams.
+// With one, it is that consumer's lag in the streams.
 type Series struct {
 	Streams  []uint64 `json:"streams"` // ids
 	Consumer string   `json:"consumer"`
@@ -33,6 +34,7 @@ type pastPoint struct {
 // ageOf returns the age of a step in ms. The newest point of a node is half a step old on average.
 func ageOf(step int) int64 { return (time.Duration(step)*HistoryStep + HistoryStep/2).Milliseconds() }
 
+// pastPulses returns the history of all nodes' pulses, the oldest step first.
 func (c *Console) pastPulses(ctx context.Context, _ *adminv1.GetForecastRequest) ([]pastPoint, error) {
 	out := []pastPoint{}
 	for step, pulses := range slices.Backward(c.meter.PastPulses(ctx)) {
@@ -41,7 +43,7 @@ func (c *Console) pastPulses(ctx context.Context, _ *adminv1.GetForecastRequest)
 	return out, nil
 }
 
-// pastOfStream answers a caller who may get the stream.
+// pastOfStream returns the history of a stream's publish rate, if the caller may get the stream.
 func (c *Console) pastOfStream(ctx context.Context, r *adminv1.GetStreamRequest) ([]pastPoint, error) {
 	got, err := c.admin.GetStream(ctx, r)
 	if err != nil {
@@ -50,24 +52,26 @@ func (c *Console) pastOfStream(ctx context.Context, r *adminv1.GetStreamRequest)
 	return c.pastOf(ctx, Series{Streams: []uint64{got.Stream.Id}}, int(got.Stream.Partitions)), nil
 }
 
-// pastOfConsumer answers a caller who may get the consumer. It covers only the streams in which the caller may see it.
+// pastOfConsumer returns the history of a consumer's lag, if the caller may get the consumer. It covers only the
+// streams in which the caller may see the consumer.
 func (c *Console) pastOfConsumer(ctx context.Context, r *adminv1.GetConsumerRequest) ([]pastPoint, error) {
 	got, err := c.admin.GetConsumer(ctx, r)
 	if err != nil {
 		return nil, err
 	}
-	of := Series{Consumer: r.Consumer}
+	series := Series{Consumer: r.Consumer}
 	for _, p := range got.Consumer.PartitionStates {
-		of.Streams = append(of.Streams, p.StreamId)
+		series.Streams = append(series.Streams, p.StreamId)
 	}
-	of.Streams = slices.Compact(of.Streams)
-	return c.pastOf(ctx, of, len(got.Consumer.PartitionStates)), nil
+	series.Streams = slices.Compact(series.Streams)
+	return c.pastOf(ctx, series, len(got.Consumer.PartitionStates)), nil
 }
 
-// pastOf returns the points of a series, the oldest first. A sum that lacks one of the partitions would be too low, so it is a gap.
-func (c *Console) pastOf(ctx context.Context, of Series, partitions int) []pastPoint {
+// pastOf returns the points of a series, the oldest first. A sum that lacks one of the partitions would be too low, so
+// it is a gap.
+func (c *Console) pastOf(ctx context.Context, series Series, partitions int) []pastPoint {
 	out := []pastPoint{}
-	for step, sum := range slices.Backward(c.meter.PastSums(ctx, of)) {
+	for step, sum := range slices.Backward(c.meter.PastSums(ctx, series)) {
 		if sum.Partitions >= partitions {
 			out = append(out, pastPoint{Age: ageOf(step), Value: &sum.Value})
 		} else if len(out) > 0 {

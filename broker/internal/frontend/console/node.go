@@ -35,20 +35,26 @@ func (c *Console) settings() settings {
 	for _, issuer := range c.guard.Issuers.SignIn() {
 		endpoints = append(endpoints, issuer.Endpoints.Token)
 	}
-	return settings{Off: cfg.ConsoleMode == env.ConsoleOff, Writable: cfg.ConsoleMode == env.ConsoleWrite, TLS: c.env.Certs != nil,
-		Hosts: c.env.Hosts(), Server: c.env.Address, Cluster: cmp.Or(cfg.ClusterName, c.env.Identity.ClusterHex[:8]),
-		TokenEndpoints: endpoints}
+	return settings{
+		Off:            cfg.ConsoleMode == env.ConsoleOff,
+		Writable:       cfg.ConsoleMode == env.ConsoleWrite,
+		TLS:            c.env.Certs != nil,
+		Hosts:          c.env.Hosts(),
+		Server:         c.env.Address,
+		Cluster:        cmp.Or(cfg.ClusterName, c.env.Identity.ClusterHex[:8]),
+		TokenEndpoints: endpoints,
+	}
 }
 
-// transit returns an empty account of the sender of a request.
-func (c *Console) transit(conn net.Conn, authorization []string) *memory.Account {
+// transitAccount returns an empty account in the transit budget for the sender of a request.
+func (c *Console) transitAccount(conn net.Conn, authorization []string) *memory.Account {
 	name, _ := c.gate.Claimed(&calls.Call{Conn: &calls.Conn{Conn: conn}, Authorization: authorization})
 	return c.env.Memory.Transit.Open().For(name)
 }
 
-// readable returns filters for the parts of a stream that a client may read, within filter unless that is empty. It
-// returns nil if the client may read all of that, or no part.
-func (c *Console) readable(id *auth.Identity, stream, filter string) []string {
+// readableFilters returns filters for the parts of a stream that a client may read, within filter unless that is empty.
+// It returns nil if the client may read all of that, or nothing.
+func (c *Console) readableFilters(id *auth.Identity, stream, filter string) []string {
 	st := c.env.Catalog.State().Stream(stream)
 	switch {
 	case st == nil:
@@ -58,7 +64,9 @@ func (c *Console) readable(id *auth.Identity, stream, filter string) []string {
 	case wire.ValidFilter(filter) != nil:
 		return nil
 	}
-	return slices.DeleteFunc(c.guard.Readable(id, []string{filter}), func(part string) bool { return !env.Overlaps(st, part) })
+	return slices.DeleteFunc(c.guard.Readable(id, []string{filter}), func(part string) bool {
+		return !env.Overlaps(st, part)
+	})
 }
 
 // otherNodes returns where the other nodes serve the console to the caller in ctx, ordered by node. It assumes that all

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// policy returns the Content-Security-Policy. It lets the page load only from its own node, run no inline script, and turn no string into
-// HTML. The page may also call the token endpoints.
+// policy returns the Content-Security-Policy. It lets the page load only from its own node, run no inline script, and
+// turn no string into HTML. The page may also call the token endpoints.
 func policy(tokenEndpoints []string) string {
 	connect := "'self'"
 	for _, endpoint := range tokenEndpoints {
@@ -24,7 +24,8 @@ var plainOrigin = regexp.MustCompile(`^https?://[A-Za-z0-9.-]+(:[0-9]+)?$`)
 
 var escapeSeparators = strings.NewReplacer(";", "%3B", ",", "%2C")
 
-// sourceOf returns the source expression for a URL. The URL comes from an issuer, which must not be able to add anything else to the policy.
+// sourceOf returns the source expression for a URL. The URL comes from an issuer, which must not be able to add
+// anything else to the policy.
 func sourceOf(endpoint string) (string, bool) {
 	u, err := url.Parse(endpoint)
 	if err != nil {

@@ -31,7 +31,8 @@ const (
 func (c *Console) receiveUpload(conn net.Conn, w http.ResponseWriter, r *http.Request, held *memory.Account,
 	request *logv1.ProduceRequest) (grpc.UnaryHandler, error) {
 	jsonBytes, err := strconv.ParseInt(r.Header.Get(jsonHeader), 10, 64)
-	if err != nil || jsonBytes < 0 || r.ContentLength >= 0 && jsonBytes > r.ContentLength {
+	beyondBody := r.ContentLength >= 0 && jsonBytes > r.ContentLength
+	if err != nil || jsonBytes < 0 || beyondBody {
 		return nil, fmt.Errorf("the header %s is not the length of a part of the body", jsonHeader)
 	}
 	if err := decode(w, io.LimitReader(r.Body, jsonBytes), held, request); err != nil {
@@ -58,8 +59,10 @@ func (c *Console) receiveUpload(conn net.Conn, w http.ResponseWriter, r *http.Re
 	return c.calls[uploadCall].handle, err
 }
 
+// produce publishes one record, if the console may write.
 func (c *Console) produce(ctx context.Context, r *logv1.ProduceRequest) (*logv1.ProduceResponse, error) {
-	if err := c.mayWrite(ctx, auth.Publish, "", false); err != nil {
+	const preview = false
+	if err := c.mayWrite(ctx, auth.Publish, "", preview); err != nil {
 		return nil, err
 	}
 	return c.log.Produce(ctx, r)
@@ -74,9 +77,11 @@ type plannedUpload struct {
 // checkUpload returns the refusal that an upload would get. The node closes the connection if it leaves a large value
 // unread, and a browser that is still sending may then report only a network error.
 func (c *Console) checkUpload(ctx context.Context, r *plannedUpload) (struct{}, error) {
-	if err := c.mayWrite(ctx, auth.Publish, "", false); err != nil {
+	const preview = false
+	if err := c.mayWrite(ctx, auth.Publish, "", preview); err != nil {
 		return struct{}{}, err
 	}
 	caller := func() (*auth.Identity, error) { return calls.Caller(ctx), nil }
-	return struct{}{}, c.records.CheckSize(ctx, r.Subject, c.records.RecordLimit(ctx, caller, r.Subject, int64(r.ValueBytes)), r.ValueBytes)
+	limit := c.records.RecordLimit(ctx, caller, r.Subject, int64(r.ValueBytes))
+	return struct{}{}, c.records.CheckSize(ctx, r.Subject, limit, r.ValueBytes)
 }

@@ -12,7 +12,8 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// Pulse is some of the metrics of one node, and its forecast. The page computes rates from the differences between pulses.
+// Pulse is a sample of some metrics of one node, with its forecast. The page computes rates from the differences
+// between pulses.
 type Pulse struct {
 	Node     uint64                  `json:"node"`
 	Time     int64                   `json:"time"` // by the node's clock, Unix ms
@@ -30,6 +31,7 @@ type Histogram struct {
 	Counts []uint64 `json:"counts"` // not cumulative
 }
 
+// histogramOf converts the cumulative buckets of Prometheus to counts for each bucket.
 func histogramOf(h *dto.Histogram) Histogram {
 	out := Histogram{Counts: make([]uint64, 0, len(h.Bucket)+1)}
 	below := uint64(0)
@@ -50,8 +52,8 @@ type StreamCounts struct {
 	Delivered float64 `json:"delivered"`
 }
 
-// measured lists the metrics in Pulse.Values. A value is the sum of the series with the label, or of all series. A histogram has two values:
-// NAMESum and NAMECount.
+// measured lists the metrics in Pulse.Values. A value is the sum of the series with the label, or of all series. A
+// histogram has two values: NAMESum and NAMECount.
 var measured = map[string]struct{ name, label string }{
 	"tidewire_publish_records_total":     {"published", ""},
 	"tidewire_publish_bytes_total":       {"publishedBytes", "OK"},
@@ -73,8 +75,12 @@ func Measure(metrics prometheus.Gatherer) (Pulse, error) {
 	if err != nil {
 		return Pulse{}, err
 	}
-	p := Pulse{Time: time.Now().UnixMilli(), Values: make(map[string]float64), Streams: make(map[string]StreamCounts),
-		Histograms: make(map[string]Histogram)}
+	p := Pulse{
+		Time:       time.Now().UnixMilli(),
+		Values:     make(map[string]float64),
+		Streams:    make(map[string]StreamCounts),
+		Histograms: make(map[string]Histogram),
+	}
 	for _, family := range families {
 		for _, series := range family.Metric {
 			p.add(family.GetName(), series)
@@ -83,21 +89,23 @@ func Measure(metrics prometheus.Gatherer) (Pulse, error) {
 	return p, nil
 }
 
+// add adds one series of a metric to the pulse, if the pulse has that metric.
 func (p *Pulse) add(metric string, series *dto.Metric) {
 	value := series.GetCounter().GetValue() + series.GetGauge().GetValue() // one of them is 0
 	count := func(add StreamCounts) {
 		stream := series.Label[0].GetValue()
 		had := p.Streams[stream]
-		p.Streams[stream] = StreamCounts{had.Published + add.Published, had.Delivered + add.Delivered}
+		p.Streams[stream] = StreamCounts{Published: had.Published + add.Published, Delivered: had.Delivered + add.Delivered}
 	}
 	m, wanted := measured[metric]
+	isWantedLabel := func(l *dto.LabelPair) bool { return l.GetValue() == m.label }
 	switch {
 	case metric == "tidewire_stream_published_records_total":
 		count(StreamCounts{Published: value})
 	case metric == "tidewire_stream_delivered_records_total":
 		count(StreamCounts{Delivered: value})
 	case !wanted:
-	case m.label != "" && !slices.ContainsFunc(series.Label, func(l *dto.LabelPair) bool { return l.GetValue() == m.label }):
+	case m.label != "" && !slices.ContainsFunc(series.Label, isWantedLabel):
 	case series.Histogram != nil:
 		p.Values[m.name+"Sum"] += series.Histogram.GetSampleSum()
 		p.Values[m.name+"Count"] += float64(series.Histogram.GetSampleCount())
@@ -113,6 +121,7 @@ type shownPulse struct {
 	Forecast message `json:"forecast"`
 }
 
+// pulses returns the current pulse of each node, with as much of its forecast as the caller may see.
 func (c *Console) pulses(ctx context.Context, _ *adminv1.GetForecastRequest) ([]shownPulse, error) {
 	out := []shownPulse{}
 	for _, p := range c.meter.Pulses(ctx, calls.Caller(ctx)) {
@@ -121,7 +130,7 @@ func (c *Console) pulses(ctx context.Context, _ *adminv1.GetForecastRequest) ([]
 			return nil, err
 		}
 		shown.Forecast.Node = p.Node
-		out = append(out, shownPulse{p, message{shown.Forecast}})
+		out = append(out, shownPulse{Pulse: p, Forecast: message{shown.Forecast}})
 	}
 	return out, nil
 }

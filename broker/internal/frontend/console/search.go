@@ -15,12 +15,12 @@ import (
 )
 
 const (
-	// searchPatience is how long a search goes on before the page shows what it has found, and asks whether to go on.
-	searchPatience = time.Second
-	lettersInPage  = 50
-	keysInPage     = 100
-	// mostPermitted is how many filters a search reads for a user. Each one takes a fetch in each step.
-	mostPermitted = 32
+	// searchTimeout is how long a search runs before the page shows what it has found, and asks whether to continue.
+	searchTimeout = time.Second
+	lettersInPage = 50
+	keysInPage    = 100
+	// maxPermitted is how many filters a search reads for a user. Each one takes a fetch in each step.
+	maxPermitted = 32
 	// historyBytes is how much of each value the history of a key has.
 	historyBytes = 256
 )
@@ -43,6 +43,7 @@ func (f *found) GetRecords() []*logv1.Record {
 	return all
 }
 
+// hit is a logapi.Hit for the page.
 type hit struct {
 	Record     message `json:"record"`
 	ValueBytes int     `json:"valueBytes"`
@@ -52,13 +53,14 @@ type hit struct {
 
 // browse searches the records that the user may read.
 func (c *Console) browse(ctx context.Context, q *logapi.Search) (*found, error) {
-	permitted := c.readable(calls.Caller(ctx), q.Stream, q.Filter)
-	q.Parts = permitted[:min(len(permitted), mostPermitted)]
+	permitted := c.readableFilters(calls.Caller(ctx), q.Stream, q.Filter)
+	q.Parts = permitted[:min(len(permitted), maxPermitted)]
 	return c.search(ctx, q)
 }
 
+// search runs a search with the console's time limit, and converts its result for the page.
 func (c *Console) search(ctx context.Context, q *logapi.Search) (*found, error) {
-	q.Patience = searchPatience
+	q.Patience = searchTimeout
 	q.PastLosses = !q.Whole && !q.Newest // after a loss, an older value could pass for the newest of its key
 	got, err := c.log.Search(ctx, q)
 	if err != nil {
@@ -66,7 +68,12 @@ func (c *Console) search(ctx context.Context, q *logapi.Search) (*found, error) 
 	}
 	out := &found{Hits: make([]hit, len(got.Hits)), Next: got.Next, Losses: got.Losses, Permitted: q.Parts}
 	for i, h := range got.Hits {
-		out.Hits[i] = hit{message{h.Record}, h.ValueBytes, h.ValueStart, h.KeyBytes}
+		out.Hits[i] = hit{
+			Record:     message{h.Record},
+			ValueBytes: h.ValueBytes,
+			ValueStart: h.ValueStart,
+			KeyBytes:   h.KeyBytes,
+		}
 	}
 	return out, nil
 }
@@ -79,19 +86,33 @@ type lettersRequest struct {
 }
 
 // originHeaders say where a dead letter comes from, and why.
-var originHeaders = []string{"Tidewire-Stream", "Tidewire-Partition", "Tidewire-Offset", "Tidewire-Subject", "Tidewire-Deliveries", "Tidewire-Reason"}
+var originHeaders = []string{
+	"Tidewire-Stream",
+	"Tidewire-Partition",
+	"Tidewire-Offset",
+	"Tidewire-Subject",
+	"Tidewire-Deliveries",
+	"Tidewire-Reason",
+}
 
-// listDeadLetters also lists the letters that were published again. Of a letter in two parts, it lists the first.
+// listDeadLetters returns a page of a queue's dead letters, including those that were redriven. If a letter is stored
+// in two parts, it lists the first.
 func (c *Console) listDeadLetters(ctx context.Context, r *lettersRequest) (*found, error) {
-	return c.search(ctx, &logapi.Search{Filter: r.Subject, Backward: true, At: r.At, Limit: lettersInPage, Headers: originHeaders,
+	return c.search(ctx, &logapi.Search{
+		Filter:   r.Subject,
+		Backward: true,
+		At:       r.At,
+		Limit:    lettersInPage,
+		Headers:  originHeaders,
 		Wants: func(letter *client.Record) bool {
 			queue, _ := letter.Header("Tidewire-Consumer")
 			part, _ := letter.Header("Tidewire-Part")
 			return string(queue) == r.Queue && string(part) != "2/2"
-		}})
+		},
+	})
 }
 
-// keysRequest asks for a page of the keys of a store, in the order of their last change.
+// keysRequest asks for a page of the keys of a KV bucket, in the order of their last change.
 type keysRequest struct {
 	Store     string            `json:"store"`
 	Prefix    []byte            `json:"prefix"`
@@ -102,12 +123,20 @@ type keysRequest struct {
 
 // listKeys returns the newest record of each key. A deletion has no value, and the header wire.DeletedHeader.
 func (c *Console) listKeys(ctx context.Context, r *keysRequest) (*found, error) {
-	return c.search(ctx, &logapi.Search{Stream: r.Store, Filter: r.Store, Partition: r.Partition, Newest: true, At: r.At, Limit: keysInPage,
-		Headers: []string{wire.DeletedHeader},
+	return c.search(ctx, &logapi.Search{
+		Stream:    r.Store,
+		Filter:    r.Store,
+		Partition: r.Partition,
+		Newest:    true,
+		At:        r.At,
+		Limit:     keysInPage,
+		Headers:   []string{wire.DeletedHeader},
 		Wants: func(newest *client.Record) bool {
 			_, marked := newest.Header(wire.DeletedHeader)
-			return len(newest.Key) > 0 && bytes.HasPrefix(newest.Key, r.Prefix) && (r.Deleted || !marked || len(newest.Value) > 0)
-		}})
+			alive := !marked || len(newest.Value) > 0
+			return len(newest.Key) > 0 && bytes.HasPrefix(newest.Key, r.Prefix) && (r.Deleted || alive)
+		},
+	})
 }
 
 // value is the current value of a key. Its entry has the first logapi.PieceBytes.
@@ -124,6 +153,7 @@ func (v *value) GetEntry() *logv1.Entry {
 	return v.Entry.Message.(*logv1.Entry)
 }
 
+// keyValue returns the current value of a key, cut to logapi.PieceBytes.
 func (c *Console) keyValue(ctx context.Context, r *logv1.GetValueRequest) (*value, error) {
 	got, err := c.log.GetValue(ctx, r)
 	e := got.GetEntry()
@@ -132,7 +162,7 @@ func (c *Console) keyValue(ctx context.Context, r *logv1.GetValueRequest) (*valu
 	}
 	size := len(e.Value)
 	e.Value = e.Value[:min(size, logapi.PieceBytes)]
-	return &value{&message{e}, size}, nil
+	return &value{Entry: &message{e}, ValueBytes: size}, nil
 }
 
 // revision is one entry in the history of a key.
@@ -155,10 +185,17 @@ func (h *revisions) Context() context.Context { return h.ctx }
 
 func (h *revisions) Send(r *logv1.GetHistoryResponse) error {
 	e := r.Entry
-	h.all = append(h.all, revision{e.Revision, e.Time.AsTime(), e.Deleted, append([]byte{}, e.Value[:min(len(e.Value), historyBytes)]...), len(e.Value)})
+	h.all = append(h.all, revision{
+		Revision:   e.Revision,
+		Time:       e.Time.AsTime(),
+		Deleted:    e.Deleted,
+		Value:      append([]byte{}, e.Value[:min(len(e.Value), historyBytes)]...),
+		ValueBytes: len(e.Value),
+	})
 	return nil
 }
 
+// keyHistory returns the revisions of a key.
 func (c *Console) keyHistory(ctx context.Context, r *logv1.GetHistoryRequest) ([]revision, error) {
 	h := &revisions{ctx: ctx, all: []revision{}}
 	err := c.log.GetHistory(r, h)

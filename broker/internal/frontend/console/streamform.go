@@ -20,7 +20,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// form has the settings of a stream as the user types them, which is as on the command line.
+// form has the settings of a stream as the user types them, in the same syntax as on the command line.
 type form struct {
 	Name     string            `json:"name"`
 	Etag     string            `json:"etag"`     // of the stream that the user changes; empty for a new one
@@ -30,58 +30,78 @@ type form struct {
 	Captured []string `json:"captured"` // the subjects that the stream has
 }
 
-// formField is one setting in a form. Its functions need a stream with a Retention.
+// formField converts one setting between a stream and its text in the form. Both functions need a stream whose
+// Retention is not nil.
 type formField struct {
 	path  string // in an update mask
 	text  func(*adminv1.Stream) string
 	parse func(st *adminv1.Stream, text string) error
 }
 
+// formFields has the settings that the form offers, by their names in the page.
 var formFields = map[string]formField{
-	"subjects":   {"subjects", func(st *adminv1.Stream) string { return strings.Join(st.Subjects, " ") }, parseSubjects},
+	"subjects": {
+		path:  "subjects",
+		text:  func(st *adminv1.Stream) string { return strings.Join(st.Subjects, " ") },
+		parse: parseSubjects,
+	},
 	"partitions": countField("partitions", wire.MaxPartitions, func(st *adminv1.Stream) *uint32 { return &st.Partitions }),
 	"replicas":   countField("replicas", wire.MaxReplicas, func(st *adminv1.Stream) *uint32 { return &st.Replicas }),
 	"keepLatest": countField("keep_latest", wire.MaxKeepLatest, func(st *adminv1.Stream) *uint32 { return &st.KeepLatest }),
-	"maxAge": {"retention.max_age", func(st *adminv1.Stream) string {
-		return unlessZero(st.Retention.MaxAge.AsDuration(), units.DurationText)
-	}, parseAge},
-	"maxBytes": {"retention.max_bytes", func(st *adminv1.Stream) string {
-		return unlessZero(st.Retention.MaxBytes, bytesText)
-	}, func(st *adminv1.Stream, text string) (err error) {
-		st.Retention.MaxBytes, err = units.ParseBytes(cmp.Or(text, "0"))
-		return err
-	}},
-	"maxRecords": {"retention.max_records", func(st *adminv1.Stream) string {
-		return unlessZero(st.Retention.MaxRecords, decimal)
-	}, func(st *adminv1.Stream, text string) (err error) {
-		st.Retention.MaxRecords, err = units.ParseCount(cmp.Or(text, "0"))
-		return err
-	}},
-	"maxRecordBytes": {"max_record_bytes", func(st *adminv1.Stream) string {
-		return unlessZero(uint64(st.MaxRecordBytes), bytesText)
-	}, func(st *adminv1.Stream, text string) error {
-		n, err := units.ParseBytes(cmp.Or(text, "0"))
-		if err == nil && n > wire.MaxRecord {
-			return fmt.Errorf("give at most %s", bytesText(wire.MaxRecord))
-		}
-		st.MaxRecordBytes = uint32(n)
-		return err
-	}},
+	"maxAge": {
+		path: "retention.max_age",
+		text: func(st *adminv1.Stream) string {
+			return unlessZero(st.Retention.MaxAge.AsDuration(), units.DurationText)
+		},
+		parse: parseAge,
+	},
+	"maxBytes": {
+		path: "retention.max_bytes",
+		text: func(st *adminv1.Stream) string { return unlessZero(st.Retention.MaxBytes, bytesText) },
+		parse: func(st *adminv1.Stream, text string) (err error) {
+			st.Retention.MaxBytes, err = units.ParseBytes(cmp.Or(text, "0"))
+			return err
+		},
+	},
+	"maxRecords": {
+		path: "retention.max_records",
+		text: func(st *adminv1.Stream) string { return unlessZero(st.Retention.MaxRecords, decimal) },
+		parse: func(st *adminv1.Stream, text string) (err error) {
+			st.Retention.MaxRecords, err = units.ParseCount(cmp.Or(text, "0"))
+			return err
+		},
+	},
+	"maxRecordBytes": {
+		path: "max_record_bytes",
+		text: func(st *adminv1.Stream) string { return unlessZero(uint64(st.MaxRecordBytes), bytesText) },
+		parse: func(st *adminv1.Stream, text string) error {
+			n, err := units.ParseBytes(cmp.Or(text, "0"))
+			if err == nil && n > wire.MaxRecord {
+				return fmt.Errorf("give at most %s", bytesText(wire.MaxRecord))
+			}
+			st.MaxRecordBytes = uint32(n)
+			return err
+		},
+	},
 }
 
-// countField is a field for a number from 1 to most.
-func countField(path string, most uint64, of func(*adminv1.Stream) *uint32) formField {
-	return formField{path, func(st *adminv1.Stream) string { return unlessZero(uint64(*of(st)), decimal) },
-		func(st *adminv1.Stream, text string) error {
+// countField returns the form field for a number from 1 to most. field points to the number in a stream.
+func countField(path string, most uint64, field func(*adminv1.Stream) *uint32) formField {
+	return formField{
+		path: path,
+		text: func(st *adminv1.Stream) string { return unlessZero(uint64(*field(st)), decimal) },
+		parse: func(st *adminv1.Stream, text string) error {
 			n, err := units.ParseCount(cmp.Or(text, "0"))
 			if err == nil && (n < 1 || n > most) {
 				return fmt.Errorf("give a number from 1 to %s", prose.Count(most))
 			}
-			*of(st) = uint32(n)
+			*field(st) = uint32(n)
 			return err
-		}}
+		},
+	}
 }
 
+// unlessZero formats n with text, or returns "" for 0.
 func unlessZero[N ~int64 | ~uint64](n N, text func(N) string) string {
 	if n == 0 {
 		return ""
@@ -110,7 +130,8 @@ func parseSubjects(st *adminv1.Stream, text string) error {
 	return err
 }
 
-// checkSubjects refuses valid subjects that the user cannot have meant. None mean the default of a new stream.
+// checkSubjects refuses valid subjects that the user cannot have meant. An empty list means the default subjects of a
+// new stream.
 func (f *form) checkSubjects(subjects []string) error {
 	for _, s := range subjects {
 		if strings.Contains(s, ",") && !slices.Contains(f.Captured, s) {
@@ -124,7 +145,9 @@ func (f *form) checkSubjects(subjects []string) error {
 }
 
 func capturesName(name string, subjects []string) bool {
-	return slices.ContainsFunc(subjects, func(filter string) bool { return wire.ValidFilter(filter) == nil && wire.Match(filter, name) })
+	return slices.ContainsFunc(subjects, func(filter string) bool {
+		return wire.ValidFilter(filter) == nil && wire.Match(filter, name)
+	})
 }
 
 func parseAge(st *adminv1.Stream, text string) error {
@@ -147,7 +170,12 @@ func (c *Console) streamForm(ctx context.Context, r *adminv1.GetStreamRequest) (
 	if err != nil {
 		return nil, err
 	}
-	out := &form{Name: got.Stream.Name, Etag: got.Stream.Etag, Settings: make(map[string]string), Captured: got.Stream.Subjects}
+	out := &form{
+		Name:     got.Stream.Name,
+		Etag:     got.Stream.Etag,
+		Settings: make(map[string]string),
+		Captured: got.Stream.Subjects,
+	}
 	out.Bucket = got.Stream.KeepLatest > 0 && capturesName(out.Name, out.Captured)
 	for name, field := range formFields {
 		out.Settings[name] = field.text(got.Stream)
@@ -161,7 +189,8 @@ type parsed struct {
 	Fields  map[string]string `json:"fields,omitempty"`
 }
 
-// parseStream turns a form into a request, and looks at no stream. An update changes only the settings that the form has.
+// parseStream turns a form into a request, and looks at no stream. An update changes only the settings that the form
+// has.
 func parseStream(_ context.Context, f *form) (*parsed, error) {
 	st := &adminv1.Stream{Name: f.Name, Etag: f.Etag, Retention: new(adminv1.Retention)}
 	mask := new(fieldmaskpb.FieldMask)
@@ -172,7 +201,10 @@ func parseStream(_ context.Context, f *form) (*parsed, error) {
 	for _, name := range slices.Sorted(maps.Keys(f.Settings)) {
 		field, known := formFields[name]
 		if !known {
-			return nil, &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("the form has no setting %.40q: if the node has a new version, load the page again", name)}
+			return nil, &wire.Error{
+				Code:    wire.CodeMalformed,
+				Message: fmt.Sprintf("the form has no setting %.40q: if the node has a new version, load the page again", name),
+			}
 		}
 		if err := field.parse(st, strings.TrimSpace(f.Settings[name])); err != nil {
 			wrong[name] = err.Error()
@@ -190,5 +222,7 @@ func parseStream(_ context.Context, f *form) (*parsed, error) {
 	case len(mask.Paths) == 0: // without a mask, the update would remove all limits
 		return nil, &wire.Error{Code: wire.CodeMalformed, Message: "the form changes no setting"}
 	}
-	return &parsed{Request: &message{&adminv1.UpdateStreamRequest{Stream: st, UpdateMask: mask, RemoveSubjects: st.Subjects != nil}}}, nil
+	return &parsed{
+		Request: &message{&adminv1.UpdateStreamRequest{Stream: st, UpdateMask: mask, RemoveSubjects: st.Subjects != nil}},
+	}, nil
 }

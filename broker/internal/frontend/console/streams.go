@@ -9,6 +9,7 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
+// createStream creates a stream, or previews that. Only the preview works in a read-only console.
 func (c *Console) createStream(ctx context.Context, r *adminv1.CreateStreamRequest) (*adminv1.CreateStreamResponse, error) {
 	if err := c.mayWrite(ctx, auth.CreateStream, r.GetStream().GetName(), r.ValidateOnly); err != nil {
 		return nil, err
@@ -22,6 +23,7 @@ type updated struct {
 	Warning string `json:"warning"`
 }
 
+// updateStream changes a stream. For a preview, it returns a warning about the records that the change would delete.
 func (c *Console) updateStream(ctx context.Context, r *adminv1.UpdateStreamRequest) (*updated, error) {
 	if err := c.mayWrite(ctx, auth.UpdateStream, r.GetStream().GetName(), r.ValidateOnly); err != nil {
 		return nil, err
@@ -37,9 +39,12 @@ func (c *Console) updateStream(ctx context.Context, r *adminv1.UpdateStreamReque
 	}
 	loss := ""
 	if impact.Lowers(r.UpdateMask, now.Stream.Retention, next.Stream.Retention) {
-		if loss, err = c.log.Loss(ctx, now.Stream, next.Stream.Retention, c.admin); err != nil {
+		loss, err = c.log.Loss(ctx, now.Stream, next.Stream.Retention, c.admin)
+		if err != nil {
 			return nil, err
 		}
 	}
-	return &updated{strings.TrimSpace(loss + impact.Dangers(now.Stream, next.Stream, r.UpdateMask, next.Work))}, nil
+	return &updated{
+		Warning: strings.TrimSpace(loss + impact.Dangers(now.Stream, next.Stream, r.UpdateMask, next.Work)),
+	}, nil
 }
