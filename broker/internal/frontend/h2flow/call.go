@@ -20,19 +20,20 @@ import (
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
-// Call is the memory of one call over gRPC, from its first frame to its last one. Only memory limits how many calls a connection has: at a
-// limit of HTTP/2, clients would wait without a word.
+// Call accounts for the memory of one gRPC call, from its first frame to its last. Only memory limits how many calls a
+// connection has: at HTTP/2's own limit, clients would wait without any error.
 type Call struct {
 	// TakesLarge returns an error unless the call may have a request of this size, which is above OrdinaryBytes. Set it
 	// before Receive.
 	TakesLarge func(ctx context.Context, size int) error
 
-	state   *memory.Account
-	transit *memory.Account // requests from their first byte until the handler wants the next one, and answers until they are written
+	state *memory.Account
+	// requests from their first byte until the handler wants the next one, and answers until they are written
+	transit *memory.Account
 	window  window
 
 	refused  chan struct{} // closed when data have found no room
-	why      error         // set before that
+	refusal  error         // the error of the refusal; set before refused is closed
 	frames   atomic.Int64  // that have arrived since the last whole request
 	queued   atomic.Int64  // bytes of answers that gRPC has taken
 	sent     atomic.Int64  // of those, the ones that have left
@@ -51,10 +52,12 @@ const (
 const (
 	// freeCalls is how many calls a connection may always have. So an operator can reach a node whose memory is used up.
 	freeCalls = 2
-	// smallAnswer is up to how many bytes an answer is never refused. It may say that something was stored.
+	// smallAnswer is the size up to which an answer is sent even without memory for it, because it may report that
+	// something was stored.
 	smallAnswer = 16 << 10
 )
 
+// sizeOfCall returns about how many bytes a call with these headers keeps.
 func sizeOfCall(header metadata.MD) int64 {
 	size := memory.CallBytes
 	for name, values := range header {
@@ -78,14 +81,14 @@ func CallOf(ctx context.Context) *Call {
 	return c
 }
 
-// arrives counts a frame with so many bytes of requests. If it returns false, the call gets no more requests. Only the goroutine that reads
-// the connection calls it.
-func (c *Call) arrives(bytes int) bool {
-	if c.why != nil {
+// chargeFrame charges a DATA frame with this many bytes of requests. If there is no memory, it returns false, and the
+// call gets no more requests. Only the goroutine that reads the connection calls it.
+func (c *Call) chargeFrame(bytes int) bool {
+	if c.refusal != nil {
 		return false
 	}
-	c.why = c.transit.Take(int64(bytes + frameBytes))
-	if c.why != nil {
+	c.refusal = c.transit.Take(int64(bytes + frameBytes))
+	if c.refusal != nil {
 		close(c.refused)
 		return false
 	}
@@ -98,8 +101,9 @@ var ErrUndecodable = errors.New("request: cannot be read")
 
 var errLate = status.Errorf(codes.DeadlineExceeded, "the request is incomplete, and has stalled for %s", calls.Deadline)
 
-// leastArrival is how many bytes of a request must arrive in that time. Several calls may share a narrow link.
-const leastArrival = 8 << 10
+// minArrival is how many bytes of a request must arrive within calls.Deadline. It is low, because several calls may
+// share a slow link.
+const minArrival = 8 << 10
 
 // Receive reads and decodes the next request. take is gRPC's function for that. At each tick of late, which
 // may be nil, the request must have made progress.
@@ -108,7 +112,7 @@ func (c *Call) Receive(ctx context.Context, take func(any) error, request proto.
 	c.request = 0
 	select {
 	case <-c.refused:
-		return c.why
+		return c.refusal
 	default:
 	}
 	c.window.want()
@@ -120,10 +124,11 @@ func (c *Call) Receive(ctx context.Context, take func(any) error, request proto.
 	if err != nil {
 		return err
 	}
-	if b, err = c.unpack(ctx, b); err != nil {
+	b, err = c.unpack(ctx, b)
+	if err != nil {
 		return err
 	}
-	size := int64(len(b)) + elementBytes*elements(b, request.ProtoReflect().Descriptor())
+	size := int64(len(b)) + elementBytes*countElements(b, request.ProtoReflect().Descriptor())
 	if err := c.transit.TakeForRequest(size); err != nil {
 		return err
 	}
@@ -134,13 +139,15 @@ func (c *Call) Receive(ctx context.Context, take func(any) error, request proto.
 	return nil
 }
 
+// await waits until gRPC has received the request. Meanwhile it reserves the memory of a large request, and checks at
+// each tick of late that the request makes progress.
 func (c *Call) await(ctx context.Context, taken <-chan error, late <-chan time.Time) error {
 	for before := int64(0); ; before = c.window.position() {
 		select {
 		case err := <-taken:
 			return err
 		case <-c.refused:
-			return c.why
+			return c.refusal
 		case r := <-c.window.large:
 			if err := c.receiveLarge(ctx, r); err != nil {
 				return err
@@ -150,15 +157,16 @@ func (c *Call) await(ctx context.Context, taken <-chan error, late <-chan time.T
 			default:
 			}
 		case <-late:
-			if c.window.position()-before < leastArrival {
+			if c.window.position()-before < minArrival {
 				return errLate
 			}
 		}
 	}
 }
 
-// elements counts the messages and the elements of lists in an encoded message. Two bytes can encode one.
-func elements(b []byte, m protoreflect.MessageDescriptor) (count int64) {
+// countElements counts the messages and list elements in an encoded message. Each needs far more memory when decoded
+// than the two bytes that can encode it.
+func countElements(b []byte, m protoreflect.MessageDescriptor) (count int64) {
 	for len(b) > 0 {
 		number, kind, n := protowire.ConsumeField(b)
 		if n < 0 {
@@ -169,7 +177,7 @@ func elements(b []byte, m protoreflect.MessageDescriptor) (count int64) {
 		case f.Message() != nil && kind == protowire.BytesType:
 			_, _, tag := protowire.ConsumeTag(b)
 			inner, _ := protowire.ConsumeBytes(b[tag:])
-			count += 1 + elements(inner, f.Message())
+			count += 1 + countElements(inner, f.Message())
 		case f.IsList():
 			count++
 		}
@@ -178,7 +186,7 @@ func elements(b []byte, m protoreflect.MessageDescriptor) (count int64) {
 	return count
 }
 
-// answerCopies is how often the node holds a large answer at once: decoded and encoded.
+// answerCopies is how many copies of a large answer the node holds at once: decoded and encoded.
 const answerCopies = 2
 
 // Transit returns the account of the call's messages.
@@ -187,14 +195,16 @@ func (c *Call) Transit() *memory.Account { return c.transit }
 // Read returns the answer of a handler that reads records. It may call the handler again, after a wait for memory.
 func (c *Call) Read(ctx context.Context, handle func() (any, error)) (any, error) {
 	return memory.ReadLarge(ctx, c.transit, answerCopies, func() (answer any, size int, err error) {
-		if answer, err = handle(); err == nil {
+		answer, err = handle()
+		if err == nil {
 			size = proto.Size(answer.(proto.Message))
 		}
 		return answer, size, err
 	})
 }
 
-// Answers counts an answer before it is sent. It refuses only a large one of a call that has changed nothing.
+// Answers charges an answer to the budget before it is sent. It can refuse only a large answer of a call that has
+// changed nothing.
 func (c *Call) Answers(answer any, changed bool) error {
 	size := int64(prefixBytes + proto.Size(answer.(proto.Message)))
 	if size >= memory.LargeBytes {

@@ -6,8 +6,9 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
-// A request that does not decode is the caller's mistake. gRPC would answer it as INTERNAL, as if the node had failed, and would not ask an
-// interceptor. So codec takes the requests of our services as bytes, and Call.Receive decodes them.
+// A request that does not decode is the caller's mistake. gRPC would answer it as INTERNAL, as if the node had failed,
+// and would not ask an interceptor. So codec takes the requests of our services as bytes, and Call.Receive decodes
+// them.
 
 // Body is a request that is not decoded.
 type Body []byte

@@ -12,12 +12,13 @@ import (
 	"github.com/tidewire/tidewire/internal/network/link"
 )
 
-// requestCopies is how often the node holds a large request at once: encoded and decoded, or decoded and as a batch.
+// requestCopies is how many copies of a large request the node holds at once: encoded and decoded, or decoded and as a
+// batch.
 const requestCopies = 2
 
-// largePatience is for how long a large request or answer may advance by less than a link.Piece, while others wait for
+// largeStallTimeout is the time in which a large request or answer must advance by a link.Piece, while others wait for
 // its memory.
-const largePatience = 4 * time.Second
+const largeStallTimeout = 4 * time.Second
 
 // reserve decides about a request above OrdinaryBytes, and waits for its memory.
 func (c *Call) reserve(ctx context.Context, size int) error {
@@ -27,13 +28,14 @@ func (c *Call) reserve(ctx context.Context, size int) error {
 	return c.awaitRequest(ctx, size)
 }
 
+// awaitRequest waits for the memory of a large request, and starts to watch its progress.
 func (c *Call) awaitRequest(ctx context.Context, size int) error {
 	c.reserved = true
 	defer c.watchLarge()
 	return c.transit.AwaitLarge(ctx, requestCopies*size)
 }
 
-// endRequest has the reservation of a request end with the request.
+// endRequest releases the reservation of a large request, if there is one.
 func (c *Call) endRequest() {
 	if c.reserved {
 		c.reserved = false
@@ -41,7 +43,8 @@ func (c *Call) endRequest() {
 	}
 }
 
-// receiveLarge lets the request arrive whose prefix the window has seen.
+// receiveLarge checks a large request whose length prefix has arrived, waits for its memory, and then lets the client
+// send the rest.
 func (c *Call) receiveLarge(ctx context.Context, r announced) error {
 	if err := c.TakesLarge(ctx, r.size); err != nil {
 		return err
@@ -56,17 +59,19 @@ func (c *Call) receiveLarge(ctx context.Context, r announced) error {
 	return nil
 }
 
-// watchLarge closes the connection if the client keeps others from the memory for large messages: it hardly advances with
-// a request, or with the answers that wait for it. gRPC has no other way to drop a message that it has begun.
+// watchLarge closes the connection if the client holds memory for large messages that others wait for, and hardly
+// advances with sending its request or reading its answers. gRPC has no other way to drop a message that it has begun.
 func (c *Call) watchLarge() {
 	if c.watched.Swap(true) {
 		return
 	}
 	arrived, announced := c.window.progress()
-	sent, queued := c.sent.Load(), c.queued.Load()
-	time.AfterFunc(largePatience, func() {
+	sent := c.sent.Load()
+	queued := c.queued.Load()
+	time.AfterFunc(largeStallTimeout, func() {
 		c.watched.Store(false)
-		arrivedNow, sentNow := c.window.position(), c.sent.Load()
+		arrivedNow := c.window.position()
+		sentNow := c.sent.Load()
 		behind := arrivedNow < announced || sentNow < queued
 		switch has, blocks := c.transit.HasLarge(); {
 		case blocks && behind && arrivedNow-arrived+sentNow-sent < link.Piece:

@@ -15,8 +15,9 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/calls"
 )
 
-// Meter is a connection that counts what gRPC keeps for each of its calls. gRPC tells neither how much of a request has arrived, nor when
-// an answer has left. So the meter looks at the header of each frame of HTTP/2 (RFC 9113, 4.1), in both directions:
+// Meter is a connection that counts what gRPC keeps for each of its calls. gRPC tells neither how much of a request has
+// arrived, nor when an answer has left. So the meter looks at the header of each frame of HTTP/2 (RFC 9113, 4.1), in
+// both directions:
 //
 //	0        3      4       5        9
 //	+--------+------+-------+--------+--- ... ---+
@@ -37,8 +38,8 @@ type Meter struct {
 
 	out output
 
-	greeted   atomic.Pointer[time.Time] // when the node sent its SETTINGS
-	roundTrip atomic.Int64              // the time until the client acknowledged them
+	settingsSent atomic.Pointer[time.Time] // when the node sent its SETTINGS
+	roundTrip    atomic.Int64              // the time until the client acknowledged them
 
 	mu       sync.Mutex        // guards the fields below
 	calls    map[uint32]*Call  // by stream
@@ -68,15 +69,25 @@ const (
 
 // NewMeter wraps a connection from which nothing was read yet.
 func NewMeter(c net.Conn, m *memory.Memory) *Meter {
-	return &Meter{Conn: &calls.Conn{Conn: c, Protocol: roster.GRPC}, state: m.State.Open(), transit: m.Transit.Open(), in: bufio.NewReaderSize(c, readBuffer), inLeft: prefaceBytes,
-		calls: make(map[uint32]*Call), grants: make(map[uint32]uint32)}
+	return &Meter{
+		Conn:    &calls.Conn{Conn: c, Protocol: roster.GRPC},
+		state:   m.State.Open(),
+		transit: m.Transit.Open(),
+		in:      bufio.NewReaderSize(c, readBuffer),
+		inLeft:  prefaceBytes,
+		calls:   make(map[uint32]*Call),
+		grants:  make(map[uint32]uint32),
+	}
 }
 
+// parseHeader decodes the header of an HTTP/2 frame.
 func parseHeader(h []byte) (length int, kind, flags byte, stream uint32) {
-	return int(binary.BigEndian.Uint32(h) >> 8), h[3], h[4], binary.BigEndian.Uint32(h[5:]) &^ (1 << 31)
+	length = int(binary.BigEndian.Uint32(h) >> 8)
+	stream = binary.BigEndian.Uint32(h[5:]) &^ (1 << 31)
+	return length, h[3], h[4], stream
 }
 
-// Read returns bytes of one frame only. So opening is the stream of the call that gRPC begins.
+// Read passes bytes to gRPC, never of more than one frame. So when gRPC begins a call, m.opening is that call's stream.
 func (m *Meter) Read(b []byte) (int, error) {
 	if m.inLeft == 0 {
 		if err := m.nextFrame(); err != nil {
@@ -92,6 +103,7 @@ func (m *Meter) Read(b []byte) (int, error) {
 	return n, err
 }
 
+// nextFrame peeks at the header of the next frame, and accounts for the frame before gRPC reads it.
 func (m *Meter) nextFrame() error {
 	h, err := m.in.Peek(headerBytes)
 	if err != nil {
@@ -103,7 +115,7 @@ func (m *Meter) nextFrame() error {
 	m.inWindow = nil
 	switch kind {
 	case frameSettings:
-		if at := m.greeted.Load(); at != nil && flags&flagAck != 0 {
+		if at := m.settingsSent.Load(); at != nil && flags&flagAck != 0 {
 			m.roundTrip.CompareAndSwap(0, int64(time.Since(*at)))
 		}
 	case frameHeaders:
@@ -113,12 +125,13 @@ func (m *Meter) nextFrame() error {
 	case frameData:
 		data := length
 		if flags&flagPadded != 0 && length > 0 {
-			if h, err = m.in.Peek(headerBytes + 1); err != nil {
+			h, err = m.in.Peek(headerBytes + 1)
+			if err != nil {
 				return err
 			}
 			data = max(0, length-1-int(h[headerBytes]))
 		}
-		if c := m.call(stream); c != nil && !c.arrives(data) {
+		if c := m.call(stream); c != nil && !c.chargeFrame(data) {
 			// gRPC drops data of an unknown stream. It has to see them, or the connection would lose its window.
 			binary.BigEndian.PutUint32(h[5:], unusedStream)
 		} else if c != nil {
@@ -134,7 +147,7 @@ func (m *Meter) nextFrame() error {
 	return nil
 }
 
-// Close also gives back what the calls have.
+// Close closes the connection, and releases the memory of its calls.
 func (m *Meter) Close() error {
 	m.Ended()
 	m.mu.Lock()
@@ -152,8 +165,15 @@ func (m *Meter) Close() error {
 func (m *Meter) Begin(client string, header metadata.MD) (*Call, error) {
 	bytes := sizeOfCall(header)
 	c := &Call{state: m.state.For(client).Part(), transit: m.transit.For(client).Part(), refused: make(chan struct{})}
-	c.window = window{meter: m, stream: m.opening, room: c.state, size: streamWindow, granted: streamWindow, grantedAt: time.Now(),
-		large: make(chan announced, 1)}
+	c.window = window{
+		meter:     m,
+		stream:    m.opening,
+		room:      c.state,
+		size:      streamWindow,
+		granted:   streamWindow,
+		grantedAt: time.Now(),
+		large:     make(chan announced, 1),
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if len(m.calls) < freeCalls {
@@ -173,6 +193,7 @@ func (m *Meter) call(stream uint32) *Call {
 	return m.calls[stream]
 }
 
+// end forgets the call of a stream, and releases its memory.
 func (m *Meter) end(stream uint32) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -185,6 +206,7 @@ func (m *Meter) end(stream uint32) {
 	}
 }
 
+// tellIdleLocked tells the underlying connection whether it has no calls.
 func (m *Meter) tellIdleLocked() {
 	if c, ok := m.Conn.Conn.(interface{ SetIdle(bool) }); ok && len(m.calls) <= 1 {
 		c.SetIdle(len(m.calls) == 0)

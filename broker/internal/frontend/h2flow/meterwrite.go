@@ -19,17 +19,18 @@ type output struct {
 	continues bool       // a CONTINUATION has to follow
 }
 
-// between reports whether another frame may be inserted here.
-func (o *output) between() bool { return o.left == 0 && len(o.header) == 0 && !o.continues }
+// betweenFrames reports whether another frame may be inserted here.
+func (o *output) betweenFrames() bool { return o.left == 0 && len(o.header) == 0 && !o.continues }
 
-// leastUpdate replaces the payload of gRPC's own rare window updates. An increment of 0 is not allowed.
-var leastUpdate = []byte{0, 0, 0, 1}
+// minUpdate replaces the payload of gRPC's own rare window updates. An increment of 0 is not allowed.
+var minUpdate = []byte{0, 0, 0, 1}
 
 // windowSetting encodes SETTINGS_INITIAL_WINDOW_SIZE.
 func windowSetting(size uint32) []byte { return binary.BigEndian.AppendUint32([]byte{0, 4}, size) }
 
-// withOwnWindow returns gRPC's first write with streamWindow in its SETTINGS. They depend only on the build, so no client
-// can cause the panic. With gRPC's window, clients could send past the memory budgets.
+// withOwnWindow returns gRPC's first write, with streamWindow instead of GRPCWindow in its SETTINGS frame. With gRPC's
+// window, clients could send past the memory budgets. It panics if the frame is missing; that depends only on the
+// build, so no client can cause it.
 func withOwnWindow(first []byte) []byte {
 	if theirs := windowSetting(GRPCWindow); len(first) > headerBytes {
 		length, kind, _, _ := parseHeader(first)
@@ -40,23 +41,24 @@ func withOwnWindow(first []byte) []byte {
 	panic(fmt.Sprintf("h2flow: the first write of gRPC has no SETTINGS with the window %d: %.64x", GRPCWindow, first))
 }
 
-// Write sends the frames of gRPC, with the flow control of window in place of its own.
+// Write sends the frames of gRPC. It replaces gRPC's flow control of calls with that of the type window.
 func (m *Meter) Write(b []byte) (int, error) {
 	o := &m.out
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	size := len(b)
-	if m.greeted.Load() == nil { // the first write has the SETTINGS
-		m.greeted.Store(new(time.Now()))
+	if m.settingsSent.Load() == nil { // the first write has the SETTINGS
+		m.settingsSent.Store(new(time.Now()))
 		b = withOwnWindow(b)
 	}
 	gap := -1 // the last position between two frames
 	for at := 0; at < len(b); {
 		if n := min(len(b)-at, o.left); n > 0 {
 			if o.update {
-				b = slices.Concat(b[:at], leastUpdate[len(leastUpdate)-o.left:][:n], b[at+n:])
+				b = slices.Concat(b[:at], minUpdate[len(minUpdate)-o.left:][:n], b[at+n:])
 			}
-			at, o.left = at+n, o.left-n
+			at += n
+			o.left -= n
 		} else {
 			n = min(len(b)-at, headerBytes-len(o.header))
 			o.header = append(o.header, b[at:at+n]...)
@@ -65,7 +67,7 @@ func (m *Meter) Write(b []byte) (int, error) {
 				m.frameLeavesLocked()
 			}
 		}
-		if o.between() {
+		if o.betweenFrames() {
 			gap = at
 		}
 	}
@@ -86,7 +88,8 @@ func (m *Meter) frameLeavesLocked() {
 	o.left = length
 	o.update = kind == frameWindowUpdate && stream != 0
 	o.continues = (kind == frameHeaders || kind == frameContinuation) && flags&flagEndHeaders == 0
-	if kind == frameReset || kind == frameHeaders && flags&flagEndStream != 0 {
+	endsCall := kind == frameReset || kind == frameHeaders && flags&flagEndStream != 0
+	if endsCall {
 		m.end(stream)
 	} else if c := m.call(stream); c != nil && kind == frameData {
 		c.transit.Add(-int64(length))
@@ -112,7 +115,7 @@ func (m *Meter) grant(stream uint32, bytes int64) {
 func (m *Meter) writeGrants() {
 	m.out.mu.Lock()
 	defer m.out.mu.Unlock()
-	if !m.out.between() {
+	if !m.out.betweenFrames() {
 		return
 	}
 	if updates := m.takeGrants(); updates != nil {
@@ -130,7 +133,8 @@ func (m *Meter) takeGrants() (frames []byte) {
 	}
 	for _, stream := range slices.Sorted(maps.Keys(m.grants)) {
 		frames = append(frames, 0, 0, 4, frameWindowUpdate, 0)
-		frames = binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(frames, stream), m.grants[stream])
+		frames = binary.BigEndian.AppendUint32(frames, stream)
+		frames = binary.BigEndian.AppendUint32(frames, m.grants[stream])
 	}
 	clear(m.grants)
 	return frames

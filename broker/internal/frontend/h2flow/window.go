@@ -28,10 +28,10 @@ type window struct {
 	taken     int64 // the handler has the requests up to here
 	wanted    bool  // the handler waits for the next request
 
-	start, end int64 // of the last request whose prefix has arrived
-	prefix     [prefixBytes]byte
-	large      chan announced // gets a request above OrdinaryBytes that the handler waits for; has room for one
-	told       int64          // the end of the last one
+	start, end   int64 // of the last request whose prefix has arrived
+	prefix       [prefixBytes]byte
+	large        chan announced // gets a request above OrdinaryBytes that the handler waits for; has room for one
+	announcedEnd int64          // the end of the last request that was sent to large
 }
 
 // announced is a request whose prefix has arrived.
@@ -40,11 +40,11 @@ type announced struct {
 	compressed bool
 }
 
-// reassureAfter is how long a request may arrive before the node sends something. On a narrow link, the client's
-// keepalive ping arrives only after the request.
+// reassureAfter is how long a request may be arriving before the node sends a window update as a sign of life. On a
+// slow link, the client's keepalive ping arrives only after the request.
 const reassureAfter = time.Second
 
-// read takes the next bytes of the requests.
+// read follows the bytes of the requests as they arrive, and finds the length prefix of each.
 func (w *window) read(b []byte) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -56,7 +56,8 @@ func (w *window) read(b []byte) {
 		b = b[n:]
 		w.arrived += int64(n)
 		if w.arrived == w.end+prefixBytes {
-			w.start, w.end = w.end, w.arrived+int64(binary.BigEndian.Uint32(w.prefix[1:]))
+			w.start = w.end
+			w.end = w.arrived + int64(binary.BigEndian.Uint32(w.prefix[1:]))
 		}
 	}
 	w.renewLocked()
@@ -76,7 +77,7 @@ func (w *window) position() int64 {
 func (w *window) progress() (arrived, announced int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.arrived, w.told
+	return w.arrived, w.announcedEnd
 }
 
 // want notes that the handler waits for a request.
@@ -107,18 +108,19 @@ func (w *window) took(bytes int64) {
 func (w *window) allow() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.told > w.granted {
-		w.grantLocked(w.told + w.size)
+	if w.announcedEnd > w.granted {
+		w.grantLocked(w.announcedEnd + w.size)
 	}
 }
 
+// renewLocked announces a large request that the handler waits for, or grants the client more bytes if it needs them.
 func (w *window) renewLocked() {
 	next := w.wanted && w.start == w.taken
 	size := int(w.end - w.start - prefixBytes)
 	switch {
-	case next && size > OrdinaryBytes && w.told < w.end:
-		w.told = w.end
-		w.large <- announced{size, w.prefix[0] != 0}
+	case next && size > OrdinaryBytes && w.announcedEnd < w.end:
+		w.announcedEnd = w.end
+		w.large <- announced{size: size, compressed: w.prefix[0] != 0}
 	case next && w.end > w.granted && size <= OrdinaryBytes:
 		w.grantLocked(w.end + w.size) // a request may be larger than the window
 	case w.taken+w.size-w.granted > w.size/4:

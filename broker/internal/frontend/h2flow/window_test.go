@@ -29,7 +29,7 @@ func meteredCall(budgets *memory.Memory) (*taped, *Meter, *window) {
 	conn := new(taped)
 	m := NewMeter(conn, budgets)
 	m.opening, m.inLeft = 1, 0
-	m.greeted.Store(new(time.Now()))
+	m.settingsSent.Store(new(time.Now()))
 	c, _ := m.Begin("", nil) // the first calls are free
 	return conn, m, &c.window
 }
@@ -77,7 +77,7 @@ func TestWindowGrowsWithinTheBudget(t *testing.T) {
 func TestGrantsComeBetweenFrames(t *testing.T) {
 	headers := slices.Concat(frameOfCall(frameHeaders, 0, 1, 2), frameOfCall(frameContinuation, flagEndHeaders, 3))
 	all := slices.Concat(headers, frameOfCall(frameWindowUpdate, 0, 4, 0, 0, 0))
-	least, grant := frameOfCall(frameWindowUpdate, 0, leastUpdate...), frameOfCall(frameWindowUpdate, 0, 0, 0, 0, 7)
+	least, grant := frameOfCall(frameWindowUpdate, 0, minUpdate...), frameOfCall(frameWindowUpdate, 0, 0, 0, 0, 7)
 	for cut := 1; cut < len(all); cut++ {
 		synctest.Test(t, func(t *testing.T) {
 			conn, m, _ := meteredCall(memory.New(math.MaxInt64))
