@@ -18,18 +18,22 @@ import (
 //
 //	1~orders:3:a,0,1z:my9x2k00:mx01a7c0~refunds:7:,4
 //
-// 1 is the version. Each stream follows a ~, with its name, its id, and the next offset of each partition from 0 on. Numbers are in base 36. A
-// partition without an offset, like a stream that is not there, is newer than the id: reading begins with its first record.
-// Two optional times follow, in Unix ms: the latest valid_time of the stream's positions, and their stream_create_time.
-// A position that the node could not check yet keeps its earlier valid_time, after a dot: a.my9x1000. A dot alone repeats
-// the last such time.
+// 1 is the version. Each stream follows a ~, with its name, its id, and the next offset of each partition from 0 on.
+// Numbers are in base 36. A partition without an offset, like a stream that is not there, is newer than the id: reading
+// begins with its first record. Two optional times follow, in Unix ms: the latest valid_time of the stream's positions,
+// and their stream_create_time. A position that the node could not check yet keeps its earlier valid_time, after a dot:
+// a.my9x1000. A dot alone repeats the last such time.
 const idVersion = "1"
 
-// mostIDBytes keeps Last-Event-ID below what proxies and package web take in a header.
-const mostIDBytes = 8000
+// maxIDBytes keeps Last-Event-ID below what proxies and package web take in a header.
+const maxIDBytes = 8000
 
-var errLongID = &wire.Error{Code: wire.CodeTooLarge, Message: fmt.Sprintf(
-	"the positions in all partitions that the filter matches need more than the %d bytes of an event id: follow fewer streams, or read ranges", mostIDBytes)}
+var errLongID = &wire.Error{
+	Code: wire.CodeTooLarge,
+	Message: fmt.Sprintf(
+		"the positions in all partitions that the filter matches need more than the %d bytes of an event id: follow fewer streams, or read ranges",
+		maxIDBytes),
+}
 
 // positions are ordered by stream id and partition.
 type positions []*logv1.Position
@@ -38,11 +42,12 @@ func comparePositions(a, b *logv1.Position) int {
 	return cmp.Or(cmp.Compare(a.StreamId, b.StreamId), cmp.Compare(a.Partition, b.Partition))
 }
 
-// pass moves the position of a record's partition after that record, and returns it.
-func (ps *positions) pass(r *logv1.Record) *logv1.Position {
+// advance moves the position of a record's partition past that record, and returns the position.
+func (ps *positions) advance(r *logv1.Record) *logv1.Position {
 	p := &logv1.Position{Stream: r.Stream, StreamId: r.StreamId, Partition: r.Partition, Offset: r.Offset + 1}
 	if i, found := slices.BinarySearchFunc(*ps, p, comparePositions); found {
-		p.ValidTime, p.StreamCreateTime = (*ps)[i].ValidTime, (*ps)[i].StreamCreateTime
+		p.ValidTime = (*ps)[i].ValidTime
+		p.StreamCreateTime = (*ps)[i].StreamCreateTime
 		(*ps)[i] = p
 	} else {
 		*ps = slices.Insert(*ps, i, p)
@@ -78,20 +83,25 @@ func (ps positions) align(keep map[int64]bool) {
 	}
 }
 
-// millis returns 0 for nil.
+// millis returns a time in Unix milliseconds; 0 for nil.
 func millis(t *timestamppb.Timestamp) int64 { return t.AsTime().UnixMilli() }
 
+// parseTime parses Unix milliseconds in base 36. parseID detects invalid text afterwards.
 func parseTime(text string) *timestamppb.Timestamp {
 	ms, _ := strconv.ParseUint(text, 36, 63)
 	return timestamppb.New(time.UnixMilli(int64(ms)))
 }
 
+// appendID appends the event id for the positions.
 func (ps positions) appendID(dst []byte) []byte {
 	dst = append(dst, idVersion...)
 	var earlier int64
 	for stream, latest := range ps.streams {
-		dst = append(append(append(dst, '~'), stream[0].Stream...), ':')
-		dst = append(strconv.AppendUint(dst, stream[0].StreamId, 36), ':')
+		dst = append(dst, '~')
+		dst = append(dst, stream[0].Stream...)
+		dst = append(dst, ':')
+		dst = strconv.AppendUint(dst, stream[0].StreamId, 36)
+		dst = append(dst, ':')
 		partition := uint32(0)
 		valid := millis(latest)
 		for _, p := range stream {
@@ -117,21 +127,25 @@ func (ps positions) appendID(dst []byte) []byte {
 	return dst
 }
 
-var errBadID = malformed("the last event id is not one that a node has sent: give it unchanged, or leave it out and say from where to read")
+var errBadID = malformed(
+	"the last event id is not one that a node has sent: give it unchanged, or leave it out and say from where to read")
 
-// parseID accepts only what appendID writes.
+// parseID returns the positions in an event id. It accepts only what appendID writes.
 func parseID(id string) (ps positions, err error) {
-	if len(id) > mostIDBytes {
+	if len(id) > maxIDBytes {
 		return nil, errBadID
 	}
 	var earlier *timestamppb.Timestamp
 	for _, stream := range strings.Split(id, "~")[1:] {
 		fields := strings.Split(stream, ":")
-		if len(fields) < 3 || fields[0] != "" && wire.ValidStreamName(fields[0]) != nil { // the name of a stream that was deleted at once is not known
+		// The name may be empty: that of a stream that was deleted at once is not known.
+		badName := fields[0] != "" && wire.ValidStreamName(fields[0]) != nil
+		if len(fields) < 3 || badName {
 			return nil, errBadID
 		}
 		number, _ := strconv.ParseUint(fields[1], 36, 64) // the comparison below finds what is no number
-		if number == 0 || len(ps) > 0 && number <= ps[len(ps)-1].StreamId {
+		outOfOrder := len(ps) > 0 && number <= ps[len(ps)-1].StreamId
+		if number == 0 || outOfOrder {
 			return nil, errBadID
 		}
 		var valid, created *timestamppb.Timestamp
@@ -143,7 +157,13 @@ func parseID(id string) (ps positions, err error) {
 		}
 		for partition, text := range strings.Split(fields[2], ",") {
 			text, own, unchecked := strings.Cut(text, ".")
-			p := &logv1.Position{Stream: fields[0], StreamId: number, Partition: uint32(partition), ValidTime: valid, StreamCreateTime: created}
+			p := &logv1.Position{
+				Stream:           fields[0],
+				StreamId:         number,
+				Partition:        uint32(partition),
+				ValidTime:        valid,
+				StreamCreateTime: created,
+			}
 			if own != "" {
 				earlier = parseTime(own)
 			}

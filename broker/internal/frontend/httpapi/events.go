@@ -18,13 +18,14 @@ import (
 )
 
 const (
-	// usualKeepalive is shorter than the time after which proxies close a silent connection.
-	usualKeepalive = 15 * time.Second
+	// defaultKeepalive is shorter than the time after which proxies close a silent connection.
+	defaultKeepalive = 15 * time.Second
 	// longestKeepalive bounds how long the node does not write to a client that has vanished.
 	longestKeepalive = time.Minute
-	// lastWordTime is how long a client has to take the rest when its call has ended.
-	lastWordTime = time.Second
-	// readyTime is how long a request waits at least for the positions at which it begins. With a longer keepalive it waits for that.
+	// finalWriteTimeout is how long a client has to read the rest of the response after its call has ended.
+	finalWriteTimeout = time.Second
+	// readyTime is how long a request waits at least for the positions at which it begins. With a longer keepalive it
+	// waits for that.
 	readyTime = 5 * time.Second
 	// idleBuffer is the largest buffer that a reader keeps between two responses.
 	idleBuffer = 2 << 10
@@ -32,19 +33,23 @@ const (
 	slowRetry = 10
 )
 
-var errNotReady = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
-	Message: "a partition that the filter matches does not say where reading begins: try again, or see `tidewire why`"}
+var errNotReady = &wire.Error{
+	Code:       wire.CodeNotLeader,
+	Bits:       wire.ErrorRetriable,
+	RetryAfter: time.Second,
+	Message:    "a partition that the filter matches does not say where reading begins: try again, or see `tidewire why`",
+}
 
-// events is an answer of server-sent events. Each event has the id with which reading continues after it.
-type events struct {
+// eventStream is a response of server-sent events. Each event has the id with which reading continues after it.
+type eventStream struct {
 	*exchange
 	call   context.Context // ends with the call; nil before the node has accepted the client
 	begun  bool            // the header is sent
 	ready  bool            // the event of that name is sent
 	broken bool            // a write has failed
 	late   *time.Timer     // ends a call that does not get ready
-	at     positions
-	saved  map[int64]bool // the times in the client's id: a position that still has one may be unchecked
+	at     positions       // where reading continues after the last event
+	saved  map[int64]bool  // the times in the client's id: a position that still has one may be unchecked
 	buffer []byte
 }
 
@@ -54,7 +59,7 @@ func follow(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	e := &events{exchange: x, at: slices.Clone(first.Positions), saved: make(map[int64]bool)}
+	e := &eventStream{exchange: x, at: slices.Clone(first.Positions), saved: make(map[int64]bool)}
 	for _, p := range e.at {
 		e.saved[millis(p.ValidTime)] = true
 		e.saved[millis(x.records.ValidHere(p))] = true
@@ -63,28 +68,34 @@ func follow(x *exchange) error {
 	defer cancel(nil)
 	e.late = time.AfterFunc(max(first.PositionsInterval.AsDuration(), readyTime), func() { cancel(errNotReady) })
 	defer e.late.Stop()
-	err = x.pass(ctx, logv1.LogService_ConsumeStream_FullMethodName, true, func(ctx context.Context) error {
-		e.allowed(ctx)
+	err = x.runCall(ctx, logv1.LogService_ConsumeStream_FullMethodName, longLived, func(ctx context.Context) error {
+		e.attach(ctx)
 		return x.records.Follow(ctx, records.Reader{First: first, Opened: func(string) error { return nil }, Send: e.send})
 	})
 	if e.broken || x.r.Context().Err() != nil {
 		return nil
 	}
 	f := x.failureOf(cmp.Or(context.Cause(ctx), err))
-	// An EventSource gives up for good at any status but 200, so it gets a passing failure as an event.
-	passes := f.retryAfter > 0 || f.status >= http.StatusInternalServerError
-	if !e.begun && (!passes || !strings.Contains(x.r.Header.Get("Accept"), "text/event-stream")) {
+	// An EventSource gives up for good at any status but 200, so it gets a temporary failure as an event.
+	temporary := f.retryAfter > 0 || f.status >= http.StatusInternalServerError
+	if !e.begun && (!temporary || !strings.Contains(x.r.Header.Get("Accept"), "text/event-stream")) {
 		return f
 	}
 	x.gate.Refused(&x.from, f.Reason, f.Message, f.about)
 	e.start()
-	_ = e.write(fmt.Appendf(nil, "retry: %d\nevent: failure\ndata: %s\n", 1000*cmp.Or(f.retryAfter, slowRetry), jsonLine(f)))
+	retryMillis := 1000 * cmp.Or(f.retryAfter, slowRetry)
+	_ = e.write(fmt.Appendf(nil, "retry: %d\nevent: failure\ndata: %s\n", retryMillis, jsonLine(f)))
 	return nil
 }
 
+// followRequest builds the first request of a ConsumeStream from the path, the query and the last event id.
 func followRequest(x *exchange) (r *logv1.ConsumeStreamRequest, err error) {
 	q := &x.query
-	r = &logv1.ConsumeStreamRequest{Filter: x.path[0], Start: q.start(), PositionsInterval: cmp.Or(q.duration("keepalive"), durationpb.New(usualKeepalive))}
+	r = &logv1.ConsumeStreamRequest{
+		Filter:            x.path[0],
+		Start:             q.start(),
+		PositionsInterval: cmp.Or(q.duration("keepalive"), durationpb.New(defaultKeepalive)),
+	}
 	if r.PositionsInterval.AsDuration() > longestKeepalive {
 		q.refuse("keepalive", "must be at most 1m")
 	}
@@ -96,15 +107,16 @@ func followRequest(x *exchange) (r *logv1.ConsumeStreamRequest, err error) {
 	return r, cmp.Or(q.err, err)
 }
 
-// allowed sees to it that a client that does not read keeps no call that has ended, nor a node that stops.
-func (e *events) allowed(call context.Context) {
+// attach ties the response to an accepted call. When the call ends, writes get a short deadline, so that a client that
+// does not read cannot hold up the call or a node that stops.
+func (e *eventStream) attach(call context.Context) {
 	e.call = call
 	e.w.Header().Set("Connection", "close") // the deadline must not meet a later request
-	context.AfterFunc(call, func() { _ = e.conn.SetWriteDeadline(time.Now().Add(lastWordTime)) })
+	context.AfterFunc(call, func() { _ = e.conn.SetWriteDeadline(time.Now().Add(finalWriteTimeout)) })
 }
 
 // start sends the header, unless it is sent.
-func (e *events) start() {
+func (e *eventStream) start() {
 	if !e.begun {
 		e.begun = true
 		e.w.Header().Set("X-Accel-Buffering", "no") // otherwise nginx holds events back
@@ -113,12 +125,12 @@ func (e *events) start() {
 }
 
 // send turns a response into events. A response with positions comes before the first record.
-func (e *events) send(r *logv1.ConsumeStreamResponse) error {
-	if err := e.barred(); err != nil { // the settings may have changed
+func (e *eventStream) send(r *logv1.ConsumeStreamResponse) error {
+	if err := e.checkAllowed(); err != nil { // the settings may have changed
 		return err
 	}
 	for _, record := range r.Records {
-		p := e.at.pass(record)
+		p := e.at.advance(record)
 		if e.saved[millis(p.ValidTime)] { // a record comes only after the check
 			p.ValidTime = nil
 		}
@@ -157,11 +169,11 @@ func (e *events) send(r *logv1.ConsumeStreamResponse) error {
 	if cap(e.buffer) > idleBuffer {
 		e.buffer = nil
 	}
-	return e.wrote(http.NewResponseController(e.w).Flush())
+	return e.noteWrite(http.NewResponseController(e.w).Flush())
 }
 
 // record writes the event of a record.
-func (e *events) record(r *logv1.Record) error {
+func (e *eventStream) record(r *logv1.Record) error {
 	if size := len(r.Value); size >= memory.LargeBytes {
 		if err := e.held.AwaitLarge(e.call, (answerCopies-1)*size); err != nil { // the record itself is prefetched
 			return err
@@ -172,34 +184,35 @@ func (e *events) record(r *logv1.Record) error {
 }
 
 // event writes the present id, and the lines that fields appends.
-func (e *events) event(fields func([]byte) []byte) error {
+func (e *eventStream) event(fields func([]byte) []byte) error {
 	const name = "id: "
 	e.at.align(e.saved)
 	b := e.at.appendID(append(e.buffer[:0], name...))
-	if len(b) > len(name)+mostIDBytes {
+	if len(b) > len(name)+maxIDBytes {
 		return errLongID
 	}
 	b = append(fields(append(b, '\n')), '\n')
-	if cap(b) <= 2*mostIDBytes {
+	if cap(b) <= 2*maxIDBytes {
 		e.buffer = b
 	}
 	e.start()
 	for piece := range slices.Chunk(b, writePiece) {
 		e.allowTime(len(piece))
-		if e.call.Err() != nil { // checked after allowTime, which may have replaced the deadline of allowed
-			_ = e.conn.SetWriteDeadline(time.Now().Add(lastWordTime))
+		if e.call.Err() != nil { // checked after allowTime, which may have replaced the deadline that attach has set
+			_ = e.conn.SetWriteDeadline(time.Now().Add(finalWriteTimeout))
 			e.broken = &piece[0] != &b[0] // a further event would continue this one
 			return context.Cause(e.call)
 		}
-		if err := e.wrote(e.write(piece)); err != nil {
+		if err := e.noteWrite(e.write(piece)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// wrote notes the result of a write. A client that has gone or does not read has cancelled its call.
-func (e *events) wrote(err error) error {
+// noteWrite notes the result of a write. After a failure, the client has disconnected or does not read, which counts as
+// cancelling its call.
+func (e *eventStream) noteWrite(err error) error {
 	e.broken = err != nil
 	if e.broken {
 		return context.Canceled

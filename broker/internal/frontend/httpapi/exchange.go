@@ -21,25 +21,32 @@ import (
 // writePiece is how many bytes of an answer one write has, at most. The kernel buffers about as many.
 const writePiece = 256 << 10
 
-// exchange is one request with its answer.
+// exchange is one HTTP request and its response.
 type exchange struct {
 	*Server
 	conn net.Conn
-	from calls.Call // without a method
+	from calls.Call // the sender, as a template for calls to the gate; it has no method
 	w    http.ResponseWriter
 	r    *http.Request
 	held *memory.Account // the body and the answer
 	sent int             // bytes of the answer
 
 	since   time.Time     // of the last allowTime
-	allowed time.Duration // by it
+	allowed time.Duration // the time that it allowed
 
 	path  []string // the values of the names in the route's path
 	query query
 }
 
-// pass calls serve if the gate lets a call of method pass. Its error is a *failure.
-func (x *exchange) pass(ctx context.Context, method string, lasts bool, serve func(context.Context) error) error {
+// The values of the argument lasts of runCall.
+const (
+	longLived  = true // a stream, without a deadline
+	shortLived = false
+)
+
+// runCall runs serve as a call of a gRPC method, through the gate's rate limit and authentication. Its error is a
+// *failure.
+func (x *exchange) runCall(ctx context.Context, method string, lasts bool, serve func(context.Context) error) error {
 	began := time.Now()
 	c := x.from
 	c.Method = method
@@ -63,12 +70,13 @@ func (x *exchange) finish(method string, began time.Time, err error) error {
 	return err
 }
 
-// change makes a call that stores a record.
-func change[R, A any](x *exchange, method string, do func(context.Context, R) (A, error), r R) (answer A, err error) {
-	err = x.pass(x.r.Context(), method, false, func(ctx context.Context) (err error) {
+// writeCall runs do as a call that stores a record, and counts it for the client.
+func writeCall[R, A any](x *exchange, method string, do func(context.Context, R) (A, error), r R) (answer A, err error) {
+	err = x.runCall(x.r.Context(), method, shortLived, func(ctx context.Context) (err error) {
 		c := calls.Of(ctx)
 		c.Received(r)
-		if answer, err = do(ctx, r); err != nil {
+		answer, err = do(ctx, r)
+		if err != nil {
 			return err
 		}
 		c.Served(r)
@@ -77,9 +85,12 @@ func change[R, A any](x *exchange, method string, do func(context.Context, R) (A
 	return answer, err
 }
 
-// read makes a call that reads records. The client pays for the part of the answer that sent returns.
-func read[R, A proto.Message](x *exchange, method string, do func(context.Context, R) (A, error), r R, sent func(A) A) (answer A, err error) {
-	err = x.pass(x.r.Context(), method, false, func(ctx context.Context) (err error) {
+// readCall runs do as a call that reads records. sent returns the part of the answer that the client gets, and only
+// that is charged to its quota.
+func readCall[R, A proto.Message](
+	x *exchange, method string, do func(context.Context, R) (A, error), r R, sent func(A) A,
+) (answer A, err error) {
+	err = x.runCall(x.r.Context(), method, shortLived, func(ctx context.Context) (err error) {
 		answer, err = memory.ReadLarge(ctx, x.held, answerCopies, func() (A, int, error) {
 			answer, err := do(ctx, r)
 			return answer, proto.Size(answer), err
@@ -101,7 +112,8 @@ func (x *exchange) body() httprules.Body {
 	return httprules.Body{Conn: x.conn, Writer: x.w, Request: x.r, Size: x.r.ContentLength, Held: x.held}
 }
 
-// allowTime gives the client time to take so many bytes. Package web counts its own time from the beginning of the request.
+// allowTime gives the client time to take so many bytes. Package web counts its own time from the beginning of the
+// request.
 func (x *exchange) allowTime(bytes int) {
 	x.since = time.Now()
 	x.allowed = link.Allow(bytes, x.env.Config().SlowConsumerTimeout)
@@ -132,7 +144,8 @@ func jsonLine(object any) []byte {
 	return line.Bytes()
 }
 
-// send writes a part of the answer. Its deadline includes the time for the bytes before it that the kernel may still hold.
+// send writes a part of the answer. Its deadline includes the time for the bytes before it that the kernel may still
+// hold.
 func (x *exchange) send(b []byte) error {
 	for piece := range slices.Chunk(b, writePiece) {
 		before := x.sent

@@ -19,12 +19,12 @@ import (
 
 // failure is the answer to a request that has failed.
 type failure struct {
-	Reason     string  `json:"reason"`
-	Message    string  `json:"message"`
-	ID         string  `json:"id,omitempty"`          // for `tidewire explain`
-	NextOffset *uint64 `json:"next_offset,omitempty"` // where reading can continue
-	Line       int     `json:"line,omitempty"`        // of JSON Lines: the one that has failed
-	Lines      *fate   `json:"lines,omitempty"`
+	Reason     string        `json:"reason"`
+	Message    string        `json:"message"`
+	ID         string        `json:"id,omitempty"`          // for `tidewire explain`
+	NextOffset *uint64       `json:"next_offset,omitempty"` // where reading can continue
+	Line       int           `json:"line,omitempty"`        // of JSON Lines: the one that has failed
+	Lines      *lineOutcomes `json:"lines,omitempty"`
 	errorinfo.Fields
 
 	about      wire.About
@@ -38,25 +38,34 @@ func (f *failure) Error() string { return f.Message }
 
 func (f *failure) is(code wire.Code) bool { return f.Reason == code.String() }
 
-// refusal is an error of HTTP itself, which no other front end has.
+// refusal returns the failure for an error of HTTP itself, which no other front end has.
 func refusal(status int, code wire.Code, why string) *failure {
-	return &failure{Reason: code.String(), Message: why, ID: explain.Wire(uint16(code)).String(), status: status, code: codes.InvalidArgument,
-		Fields: errorinfo.JSON(wire.About{}, false)}
+	const transient = false
+	return &failure{
+		Reason:  code.String(),
+		Message: why,
+		ID:      explain.Wire(uint16(code)).String(),
+		status:  status,
+		code:    codes.InvalidArgument,
+		Fields:  errorinfo.JSON(wire.About{}, transient),
+	}
 }
 
 func malformed(format string, args ...any) error {
 	return &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf(format, args...)}
 }
 
-// closerStatuses are for the reasons for which HTTP has a closer status than the one that belongs to their code of gRPC.
+// closerStatuses has the errors for which HTTP has a more exact status than the one that their gRPC code maps to.
 var closerStatuses = map[wire.Code]int{
 	wire.CodeTooLarge:    http.StatusRequestEntityTooLarge,
 	wire.CodeKeyChanged:  http.StatusPreconditionFailed,
 	wire.CodeOffsetRange: http.StatusRequestedRangeNotSatisfiable,
 }
 
-var errLate = &wire.Error{Code: wire.CodeUnknownOutcome,
-	Message: "the request was not finished in time: a change that it asked for may still be made"}
+var errLate = &wire.Error{
+	Code:    wire.CodeUnknownOutcome,
+	Message: "the request was not finished in time: a change that it asked for may still be made",
+}
 
 // failureOf converts an error. The reason, the id and the message are those that a client of gRPC gets.
 func (x *exchange) failureOf(err error) *failure {
@@ -73,7 +82,8 @@ func (x *exchange) failureOf(err error) *failure {
 	f.details = told.Metadata
 	f.about = we.About
 	f.Fields = errorinfo.JSON(we.About, we.Transient())
-	if we.Retriable() || f.code == codes.ResourceExhausted || f.code == codes.Unavailable || f.code == codes.DeadlineExceeded {
+	if we.Retriable() || f.code == codes.ResourceExhausted || f.code == codes.Unavailable ||
+		f.code == codes.DeadlineExceeded {
 		f.retryAfter = max(1, int(math.Ceil(we.RetryAfter.Seconds())))
 	}
 	if f.code == codes.OutOfRange || f.code == codes.DataLoss {
@@ -82,6 +92,7 @@ func (x *exchange) failureOf(err error) *failure {
 	return f
 }
 
+// fail counts a failure, and sends it as the response.
 func (x *exchange) fail(f *failure) {
 	f.Message = creds.HideTokens(f.Message) // it may repeat a parameter
 	x.gate.Refused(&x.from, f.Reason, f.Message, f.about)

@@ -14,13 +14,15 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// etagOf returns the ETag of a value. It has a checksum, because a store that is made anew has the same revisions again.
+// etagOf returns the ETag of a value. It has a checksum, because a bucket that is created again reuses its revisions.
 func etagOf(revision uint64, value []byte) string {
 	return fmt.Sprintf(`"%d-%08x"`, revision, crc32.ChecksumIEEE(value))
 }
 
-var errChanged = &wire.Error{Code: wire.CodeKeyChanged,
-	Message: "the key is not as If-Match or If-None-Match says: read it again, and decide whether the change is still right"}
+var errChanged = &wire.Error{
+	Code:    wire.CodeKeyChanged,
+	Message: "the key is not as If-Match or If-None-Match says: read it again, and decide whether the change is still right",
+}
 
 // conditions are the ETags in If-Match and If-None-Match (RFC 9110, 13.1). A header that is absent has none.
 type conditions struct{ match, noneMatch []string }
@@ -34,7 +36,8 @@ func parseConditions(h http.Header) (c conditions, err error) {
 			for tag := range strings.SplitSeq(list, ",") {
 				tag = strings.TrimSpace(tag)
 				if !etagForm.MatchString(tag) {
-					return c, malformed("%s: %.40q is not * or an ETag: give the ETag as the node has sent it, with its quotes", name, tag)
+					return c, malformed(
+						"%s: %.40q is not * or an ETag: give the ETag as the node has sent it, with its quotes", name, tag)
 				}
 				*tags = append(*tags, tag)
 			}
@@ -49,19 +52,23 @@ func (c *conditions) check(e *logv1.Entry) (match, noneMatch bool) {
 		return c.match == nil, true
 	}
 	etag := etagOf(e.Revision, e.Value)
-	return c.match == nil || slices.Contains(c.match, "*") || slices.Contains(c.match, etag),
-		!slices.ContainsFunc(c.noneMatch, func(tag string) bool { return tag == "*" || strings.TrimPrefix(tag, "W/") == etag })
+	match = c.match == nil || slices.Contains(c.match, "*") || slices.Contains(c.match, etag)
+	noneMatch = !slices.ContainsFunc(c.noneMatch, func(tag string) bool {
+		return tag == "*" || strings.TrimPrefix(tag, "W/") == etag
+	})
+	return match, noneMatch
 }
 
 // entry returns the present value of the request's key, or nil. sends says whether the client gets the value.
 func (x *exchange) entry(sends func(*logv1.Entry) bool) (*logv1.Entry, error) {
 	r := &logv1.GetValueRequest{Stream: x.path[0], Key: []byte(x.path[1])}
-	got, err := read(x, logv1.LogService_GetValue_FullMethodName, x.records.GetValue, r, func(got *logv1.GetValueResponse) *logv1.GetValueResponse {
-		if sends(got.Entry) {
-			return got
-		}
-		return nil
-	})
+	got, err := readCall(x, logv1.LogService_GetValue_FullMethodName, x.records.GetValue, r,
+		func(got *logv1.GetValueResponse) *logv1.GetValueResponse {
+			if sends(got.Entry) {
+				return got
+			}
+			return nil
+		})
 	return got.GetEntry(), err
 }
 
@@ -79,7 +86,12 @@ func getKey(x *exchange) error {
 		return err
 	}
 	if e == nil {
-		return &failure{Reason: "UNKNOWN_KEY", Message: "the key has no value", ID: explain.UnknownKey.String(), status: http.StatusNotFound}
+		return &failure{
+			Reason:  "UNKNOWN_KEY",
+			Message: "the key has no value",
+			ID:      explain.UnknownKey.String(),
+			status:  http.StatusNotFound,
+		}
 	}
 	h := x.w.Header()
 	h.Set("ETag", etagOf(e.Revision, e.Value))
@@ -89,7 +101,8 @@ func getKey(x *exchange) error {
 	case !noneMatch:
 		x.begin(http.StatusNotModified, "")
 	default:
-		h.Set("Content-Disposition", "attachment") // with the type and the headers of package web: a browser never shows or runs a value
+		// with the type and the headers of package web: a browser never shows or runs a value
+		h.Set("Content-Disposition", "attachment")
 		h.Set("Content-Length", strconv.Itoa(len(e.Value)))
 		x.begin(http.StatusOK, "application/octet-stream")
 		_ = x.send(e.Value) // the client may have gone
@@ -97,15 +110,17 @@ func getKey(x *exchange) error {
 	return nil
 }
 
-// changeKey calls change if the conditions of the request hold. If there are any, change gets the entry for which they hold, and must fail with
-// KEY_CHANGED if the key has another one by then. changeKey then judges that one.
+// changeKey calls change if the request's If-Match and If-None-Match hold. With such conditions, change gets the entry
+// for which they hold, and must fail with KEY_CHANGED if the key has another entry by then. changeKey then checks the
+// conditions against the new entry, and tries again.
 func (x *exchange) changeKey(change func(conditional bool, e *logv1.Entry) error) error {
 	c, err := parseConditions(x.r.Header)
 	if err != nil {
 		return err
 	}
-	if c.match == nil && c.noneMatch == nil {
-		return change(false, nil)
+	conditional := c.match != nil || c.noneMatch != nil
+	if !conditional {
+		return change(conditional, nil)
 	}
 	for {
 		e, err := x.entry(func(*logv1.Entry) bool { return false })
@@ -115,7 +130,7 @@ func (x *exchange) changeKey(change func(conditional bool, e *logv1.Entry) error
 		if match, noneMatch := c.check(e); !match || !noneMatch {
 			return errChanged
 		}
-		if err := change(true, e); err == nil || !x.failureOf(err).is(wire.CodeKeyChanged) {
+		if err := change(conditional, e); err == nil || !x.failureOf(err).is(wire.CodeKeyChanged) {
 			return err
 		}
 	}
@@ -137,7 +152,7 @@ func putKey(x *exchange) (err error) {
 		} else if conditional {
 			r.Condition = &logv1.PutValueRequest_Create{Create: true}
 		}
-		got, err := change(x, logv1.LogService_PutValue_FullMethodName, x.records.PutValue, r)
+		got, err := writeCall(x, logv1.LogService_PutValue_FullMethodName, x.records.PutValue, r)
 		if err != nil {
 			return err
 		}
@@ -156,7 +171,7 @@ func deleteKey(x *exchange) error {
 		} else if conditional {
 			return nil // there is nothing to delete
 		}
-		_, err := change(x, logv1.LogService_DeleteValue_FullMethodName, x.records.DeleteValue, r)
+		_, err := writeCall(x, logv1.LogService_DeleteValue_FullMethodName, x.records.DeleteValue, r)
 		return err
 	})
 	if err == nil {

@@ -8,7 +8,8 @@ import (
 	"github.com/tidewire/tidewire/internal/auth"
 )
 
-// answerCopies is how often the node holds the bytes of a record at once: as a record, and in JSON with base64.
+// answerCopies is how many copies of a record's bytes the node holds while it answers: the record, and its JSON with
+// base64.
 const answerCopies = 3
 
 // value returns the body as the value of a record with this subject, for a call of method. It reads nothing from an
@@ -17,7 +18,8 @@ func (x *exchange) value(method, subject string) ([]byte, error) {
 	began := time.Now()
 	c := x.from
 	c.Method = method
-	if err := x.gate.Authenticate(x.r.Context(), c, true); err != nil {
+	const rateLimited = true
+	if err := x.gate.Authenticate(x.r.Context(), c, rateLimited); err != nil {
 		return nil, x.finish(method, began, err)
 	}
 	body := x.body()
@@ -25,7 +27,7 @@ func (x *exchange) value(method, subject string) ([]byte, error) {
 	limit := x.records.RecordLimit(x.r.Context(), caller, subject, body.Size)
 	value, err := body.Value(limit)
 	if err == httprules.ErrOverLimit {
-		err = x.pass(x.r.Context(), method, false, func(ctx context.Context) error {
+		err = x.runCall(x.r.Context(), method, shortLived, func(ctx context.Context) error {
 			return x.records.CheckSize(ctx, subject, limit, max(int(body.Size), limit.Bytes()+1))
 		})
 	}

@@ -27,11 +27,11 @@ import (
 )
 
 const (
-	// mostLinesBytes limits a body of JSON Lines. It has room for the largest record in base64.
-	mostLinesBytes = 24 << 20
+	// maxLinesBytes limits a body of JSON Lines. It has room for the largest record in base64.
+	maxLinesBytes = 24 << 20
 	// chunkBytes is about how many bytes of records are decoded at once.
 	chunkBytes = 64 << 10
-	// objectBytes is about what a record or a header needs besides its contents.
+	// objectBytes is about how many bytes a record or a header needs besides its contents.
 	objectBytes = 192
 	// ackTime is how long a request waits for the next acknowledgement.
 	ackTime = 30 * time.Second
@@ -39,10 +39,10 @@ const (
 
 // upload is the state of one request with JSON Lines (records.Publisher).
 type upload struct {
-	given  *logv1.Message // what applies to all lines
+	given  *logv1.Message // the fields from the query, which apply to all lines
 	events bool           // each line is a value, not a record
 	trace  []*logv1.Header
-	late   *time.Timer
+	late   *time.Timer // ends the request if no ack arrives within ackTime
 
 	chunks     [][]byte     // the records as encoded requests, which need less memory than decoded ones
 	lines      []line       // of the records
@@ -56,16 +56,18 @@ type line struct {
 	stored bool
 }
 
-// fate says which lines of a request that has failed are stored, and which may be. Each pair is a first and a last line.
-type fate struct {
+// lineOutcomes says which lines of a request that has failed are stored, and which may be. Each pair is a first and a
+// last line.
+type lineOutcomes struct {
 	Stored  [][2]int `json:"stored"`
 	Unknown [][2]int `json:"unknown"`
 }
 
-// publishLines stores a record for each line of the body. It parses all lines first, so a line that is no record leaves nothing stored.
+// publishLines stores a record for each line of the body. It parses all lines first, so a line that is no record leaves
+// nothing stored.
 func publishLines(x *exchange) error {
 	events := x.query.flag("events")
-	given, err := x.given()
+	given, err := x.messageFromQuery()
 	if err != nil {
 		return err
 	}
@@ -74,11 +76,16 @@ func publishLines(x *exchange) error {
 	}
 	ctx, cancel := context.WithCancelCause(x.r.Context())
 	defer cancel(nil)
-	u := &upload{given: given, events: events, trace: x.trace(), late: time.AfterFunc(ackTime, func() { cancel(context.DeadlineExceeded) })}
+	u := &upload{
+		given:  given,
+		events: events,
+		trace:  x.trace(),
+		late:   time.AfterFunc(ackTime, func() { cancel(context.DeadlineExceeded) }),
+	}
 	defer u.late.Stop()
-	err = x.pass(ctx, logv1.LogService_ProduceStream_FullMethodName, true, func(ctx context.Context) error {
+	err = x.runCall(ctx, logv1.LogService_ProduceStream_FullMethodName, longLived, func(ctx context.Context) error {
 		u.late.Stop() // the body has its own deadline
-		from, err := x.body().Lines(mostLinesBytes, errLongBody)
+		from, err := x.body().Lines(maxLinesBytes, errLongBody)
 		if err == nil {
 			err = u.parse(from, x.held)
 		}
@@ -94,23 +101,32 @@ func publishLines(x *exchange) error {
 	x.answer(http.StatusOK, struct {
 		Records    int `json:"records"`
 		Duplicates int `json:"duplicates"`
-	}{len(u.lines), u.duplicates})
+	}{Records: len(u.lines), Duplicates: u.duplicates})
 	return nil
 }
 
-var errLongBody = &wire.Error{Code: wire.CodeTooLarge, Message: fmt.Sprintf(
-	"the body has more than %s bytes: send the lines in several requests", prose.Count(mostLinesBytes))}
+var errLongBody = &wire.Error{
+	Code: wire.CodeTooLarge,
+	Message: fmt.Sprintf(
+		"the body has more than %s bytes: send the lines in several requests", prose.Count(maxLinesBytes)),
+}
 
-var errTooManyIDs = &wire.Error{Code: wire.CodeTooLarge, Value: replica.MaxIDs, Message: fmt.Sprintf(
-	"a partition remembers %s ids, so a request with an id and more records would be stored again if you repeat it: "+
-		"send the lines in several requests, each with its own id", prose.Count(replica.MaxIDs))}
+var errTooManyIDs = &wire.Error{
+	Code:  wire.CodeTooLarge,
+	Value: replica.MaxIDs,
+	Message: fmt.Sprintf(
+		"a partition remembers %s ids, so a request with an id and more records would be stored again if you repeat it: "+
+			"send the lines in several requests, each with its own id", prose.Count(replica.MaxIDs)),
+}
 
 // parse reads records as `tidewire pub --from-json` or `--events` does. The body has counted their memory.
 func (u *upload) parse(from io.Reader, held *memory.Account) (err error) {
 	in := bufio.NewReader(transform.NewReader(from, unicode.BOMOverride(transform.Nop)))
 	added := objectBytes*(1+len(u.given.Headers)+len(u.trace)) + len(u.given.Id)
 	var chunk []byte
-	for number, size, ids := 1, 0, 0; err == nil; number++ {
+	size := 0 // of the records in chunk
+	ids := 0  // records with an id
+	for number := 1; err == nil; number++ {
 		var text []byte
 		text, err = in.ReadBytes('\n') // from limits the length
 		if err != nil && err != io.EOF {
@@ -136,7 +152,9 @@ func (u *upload) parse(from io.Reader, held *memory.Account) (err error) {
 				return errTooManyIDs
 			}
 		}
-		if chunk, err = (proto.MarshalOptions{}).MarshalAppend(chunk, &logv1.ProduceStreamRequest{Messages: []*logv1.Message{m}}); err != nil {
+		request := &logv1.ProduceStreamRequest{Messages: []*logv1.Message{m}}
+		chunk, err = proto.MarshalOptions{}.MarshalAppend(chunk, request)
+		if err != nil {
 			return malformed("line %s: %v", prose.Count(number), err)
 		}
 		held.Add(-decoded)
@@ -154,7 +172,8 @@ func (u *upload) parse(from io.Reader, held *memory.Account) (err error) {
 
 // elementsOf returns about how many values a line of JSON has.
 func elementsOf(text []byte) (count int) {
-	for i, quoted := 0, false; i < len(text); i++ {
+	quoted := false
+	for i := 0; i < len(text); i++ {
 		switch c := text[i]; {
 		case c == '\\':
 			i++
@@ -167,7 +186,7 @@ func elementsOf(text []byte) (count int) {
 	return count
 }
 
-// parseLine returns a record without what given says.
+// parseLine parses one line. The record lacks the fields from the query, which Recv adds.
 func (u *upload) parseLine(text []byte, number int) (*logv1.Message, error) {
 	given := u.given
 	parse := recordjson.Parse
@@ -219,7 +238,8 @@ func (u *upload) Recv() (*logv1.ProduceStreamRequest, error) {
 		if len(given.Key) > 0 {
 			m.Key = given.Key
 		}
-		if i := u.handed.Add(1) - 1; given.Id != "" && m.Id == "" {
+		i := u.handed.Add(1) - 1
+		if given.Id != "" && m.Id == "" {
 			m.Id = given.Id + "-" + strconv.Itoa(int(u.lines[i].number))
 		}
 	}
@@ -238,7 +258,7 @@ func (u *upload) Send(r *logv1.ProduceStreamResponse) error {
 	return nil
 }
 
-// explain adds to a failure what has become of the lines. The call has ended.
+// explain adds to a failure which lines are stored, and which may be. The call must have ended.
 func (u *upload) explain(f *failure) *failure {
 	failed, err := strconv.Atoi(f.details["message"])
 	answered := err == nil && !f.is(wire.CodeUnknownOutcome) // a record was refused, and Publish has waited for all others
@@ -246,7 +266,7 @@ func (u *upload) explain(f *failure) *failure {
 		f.Line = int(u.lines[failed].number)
 		f.Message = fmt.Sprintf("line %s: %s", prose.Count(f.Line), f.Message)
 	}
-	f.Lines = &fate{Stored: [][2]int{}, Unknown: [][2]int{}}
+	f.Lines = &lineOutcomes{Stored: [][2]int{}, Unknown: [][2]int{}}
 	before := 0 // the line of the record before
 	add := func(ranges *[][2]int, number int) {
 		if n := len(*ranges); n > 0 && (*ranges)[n-1][1] == before {

@@ -21,7 +21,7 @@ func TestEventID(t *testing.T) {
 	var at positions
 	for _, r := range []*logv1.Record{{Stream: "refunds", StreamId: 7, Partition: 1, Offset: 3}, {Stream: "orders", StreamId: 3, Partition: 2, Offset: 70},
 		{Stream: "orders", StreamId: 3, Offset: 2}, {Stream: "orders", StreamId: 3, Offset: 9}} {
-		at.pass(r)
+		at.advance(r)
 	}
 	const want = "1~orders:3:a,,1z~refunds:7:,4"
 	if got, err := parseID(want); string(at.appendID(nil)) != want || err != nil || len(got) != 3 {
@@ -37,9 +37,9 @@ func TestEventID(t *testing.T) {
 
 // An id has room for 1,000 partitions with two billion records each. A longer one is not sent.
 func TestLongEventID(t *testing.T) {
-	e := new(events)
+	e := new(eventStream)
 	for partition := range uint32(2000) {
-		if e.at.pass(&logv1.Record{Stream: "orders", StreamId: 1, Partition: partition, Offset: 2e9}); partition == 999 {
+		if e.at.advance(&logv1.Record{Stream: "orders", StreamId: 1, Partition: partition, Offset: 2e9}); partition == 999 {
 			if got, err := parseID(string(e.at.appendID(nil))); err != nil || len(got) != 1000 {
 				t.Errorf("%d positions, %v", len(got), err)
 			}
@@ -100,7 +100,7 @@ func FuzzRequest(f *testing.F) {
 		}
 		x := &exchange{query: q}
 		x.query.start()
-		if m, err := x.given(); err == nil {
+		if m, err := x.messageFromQuery(); err == nil {
 			if _, err := proto.Marshal(m); err != nil {
 				t.Errorf("%q gives %v: %v", raw, m, err)
 			}
@@ -113,7 +113,7 @@ func TestLinesWithoutAnswer(t *testing.T) {
 	u := &upload{lines: []line{{number: 1, stored: true}, {number: 3, stored: true}, {number: 4}, {number: 5}, {number: 6, stored: true}, {number: 7}}}
 	u.handed.Store(5)
 	got := u.explain(refusal(http.StatusServiceUnavailable, wire.CodeNotLeader, "")).Lines
-	if want := (&fate{Stored: [][2]int{{1, 3}, {6, 6}}, Unknown: [][2]int{{4, 5}}}); !reflect.DeepEqual(got, want) {
+	if want := (&lineOutcomes{Stored: [][2]int{{1, 3}, {6, 6}}, Unknown: [][2]int{{4, 5}}}); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v", got)
 	}
 }

@@ -23,7 +23,7 @@ type ack struct {
 
 // publish stores the body as one record.
 func publish(x *exchange) error {
-	m, err := x.given()
+	m, err := x.messageFromQuery()
 	if err != nil {
 		return err
 	}
@@ -33,19 +33,33 @@ func publish(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	got, err := change(x, logv1.LogService_Produce_FullMethodName, x.records.Produce, &logv1.ProduceRequest{Message: m})
+	got, err := writeCall(x, logv1.LogService_Produce_FullMethodName, x.records.Produce, &logv1.ProduceRequest{Message: m})
 	if err != nil {
 		return err
 	}
 	a := got.Ack
-	x.answer(http.StatusOK, ack{a.Stream, a.Partition, a.Offset, a.Epoch, a.Quorum, a.Voters, a.Duplicate})
+	x.answer(http.StatusOK, ack{
+		Stream:    a.Stream,
+		Partition: a.Partition,
+		Offset:    a.Offset,
+		Epoch:     a.Epoch,
+		Quorum:    a.Quorum,
+		Voters:    a.Voters,
+		Duplicate: a.Duplicate,
+	})
 	return nil
 }
 
-// given returns what the query says about a record.
-func (x *exchange) given() (*logv1.Message, error) {
+// messageFromQuery returns a message with the fields that the query sets.
+func (x *exchange) messageFromQuery() (*logv1.Message, error) {
 	q := &x.query
-	m := &logv1.Message{Subject: q.text("subject"), Key: []byte(q.Get("key")), Id: q.text("id"), Ttl: q.duration("ttl"), Delay: q.duration("delay")}
+	m := &logv1.Message{
+		Subject: q.text("subject"),
+		Key:     []byte(q.Get("key")),
+		Id:      q.text("id"),
+		Ttl:     q.duration("ttl"),
+		Delay:   q.duration("delay"),
+	}
 	for _, h := range q.Values["header"] {
 		name, value, ok := strings.Cut(h, "=")
 		if !ok || name == "" || !utf8.ValidString(name) {

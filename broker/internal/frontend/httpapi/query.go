@@ -22,7 +22,8 @@ type query struct {
 	err error
 }
 
-// parseQuery refuses a parameter that is not known, so that a misspelled one is not lost. Its errors have no values: one may be a token.
+// parseQuery refuses a parameter that is not known, so that a misspelled one is not lost. Its errors have no values:
+// one may be a token.
 func parseQuery(raw string, known []string) (query, error) {
 	values, err := url.ParseQuery(raw)
 	if err != nil {
@@ -41,6 +42,7 @@ func parseQuery(raw string, known []string) (query, error) {
 	return query{Values: values}, nil
 }
 
+// refuse records an error about a parameter, unless there already is one.
 func (q *query) refuse(name string, why any) {
 	if q.err == nil {
 		q.err = malformed("%s: %v", name, why)
@@ -67,13 +69,13 @@ func (q *query) number(name string, usual uint64) uint64 {
 	return n
 }
 
-// flag returns whether a parameter is true. One without a value is.
+// flag reports whether a parameter is true. A parameter without a value counts as true.
 func (q *query) flag(name string) bool {
 	value, ok := units.ParseBool(q.Get(name))
 	if !ok && q.Get(name) != "" {
 		q.refuse(name, "is not true or false")
 	}
-	return value || !ok && q.Has(name)
+	return value || (!ok && q.Has(name))
 }
 
 // duration returns a parameter, or nil if it is absent or 0.
@@ -94,11 +96,12 @@ func (q *query) duration(name string) *durationpb.Duration {
 // start returns the parameter from, or nil if it is absent.
 func (q *query) start() *logv1.Start {
 	text := q.Get("from")
-	offset, noOffset := strconv.ParseUint(text, 10, 64)
-	at, noTime := time.Parse(time.RFC3339, strings.Replace(text, " ", "+", 1)) // a query turns the + of a time zone into a blank
+	offset, offsetErr := strconv.ParseUint(text, 10, 64)
+	// a query turns the + of a time zone into a blank
+	at, timeErr := time.Parse(time.RFC3339, strings.Replace(text, " ", "+", 1))
 	if ago, err := units.ParseDuration(text); err == nil && ago > 0 {
 		at = time.Now().Add(-ago)
-		noTime = nil
+		timeErr = nil
 	}
 	switch {
 	case !q.Has("from"):
@@ -108,12 +111,14 @@ func (q *query) start() *logv1.Start {
 		return &logv1.Start{From: &logv1.Start_Next{Next: true}}
 	case text == "last":
 		return &logv1.Start{From: &logv1.Start_Last{Last: 1}}
-	case noOffset == nil:
+	case offsetErr == nil:
 		return &logv1.Start{From: &logv1.Start_Offset{Offset: offset}}
-	case noTime == nil:
+	case timeErr == nil:
 		return &logv1.Start{From: &logv1.Start_Time{Time: timestamppb.New(at)}}
 	default:
-		q.refuse("from", strconv.Quote(text)+" is not first, last, next, an offset (4711), a time (2026-01-02T15:04:05Z) or how long ago (10m)")
+		q.refuse("from",
+			strconv.Quote(
+				text)+" is not first, last, next, an offset (4711), a time (2026-01-02T15:04:05Z) or how long ago (10m)")
 	}
 	return nil
 }

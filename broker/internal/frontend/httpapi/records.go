@@ -13,16 +13,23 @@ import (
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
-// readRange answers with records of one partition, as JSON Lines. Its headers say where to go on.
+// readRange answers with records of one partition, as JSON Lines. Its headers say where to continue.
 func readRange(x *exchange) error {
 	q := &x.query
 	partition, err := strconv.ParseUint(x.path[1], 10, 32)
 	if err != nil {
 		return malformed("the partition %q is not a number: the first one is 0", x.path[1])
 	}
-	request := &logv1.ConsumeRequest{Stream: x.path[0], Partition: uint32(partition), Start: q.start(), MaxWait: q.duration("wait"),
-		Linearizable: q.flag("linearizable"), StreamId: q.number("stream_id", 0)}
-	to, limit := q.number("to", math.MaxUint64), q.number("limit", math.MaxUint64)
+	request := &logv1.ConsumeRequest{
+		Stream:       x.path[0],
+		Partition:    uint32(partition),
+		Start:        q.start(),
+		MaxWait:      q.duration("wait"),
+		Linearizable: q.flag("linearizable"),
+		StreamId:     q.number("stream_id", 0),
+	}
+	to := q.number("to", math.MaxUint64)
+	limit := q.number("limit", math.MaxUint64)
 	if request.MaxWait.AsDuration() > records.LongestWait {
 		q.refuse("wait", "must be at most "+records.LongestWait.String())
 	}
@@ -35,16 +42,17 @@ func readRange(x *exchange) error {
 	if q.err != nil {
 		return q.err
 	}
-	got, err := read(x, logv1.LogService_Consume_FullMethodName, x.records.Consume, request, func(got *logv1.ConsumeResponse) *logv1.ConsumeResponse {
-		for i, r := range got.Records {
-			if r.Offset >= to || uint64(i) == limit {
-				got.Records = got.Records[:i]
-				got.NextOffset = r.Offset
-				break
+	got, err := readCall(x, logv1.LogService_Consume_FullMethodName, x.records.Consume, request,
+		func(got *logv1.ConsumeResponse) *logv1.ConsumeResponse {
+			for i, r := range got.Records {
+				if r.Offset >= to || uint64(i) == limit {
+					got.Records = got.Records[:i]
+					got.NextOffset = r.Offset
+					break
+				}
 			}
-		}
-		return got
-	})
+			return got
+		})
 	if err != nil {
 		return err
 	}
@@ -74,10 +82,20 @@ func appendRecord(dst []byte, r *logv1.Record) []byte {
 	var headers iter.Seq2[string, []byte]
 	if len(r.Headers) > 0 {
 		headers = func(yield func(string, []byte) bool) {
-			for i := 0; i < len(r.Headers) && yield(r.Headers[i].Name, r.Headers[i].Value); i++ {
+			for _, h := range r.Headers {
+				if !yield(h.Name, h.Value) {
+					return
+				}
 			}
 		}
 	}
-	return recordjson.AppendWith(dst, &client.Record{Stream: r.Stream, Subject: r.Subject, Partition: r.Partition, Offset: r.Offset, Epoch: r.Epoch,
-		Key: r.Key, Value: r.Value}, r.Time.AsTime(), headers)
+	return recordjson.AppendWith(dst, &client.Record{
+		Stream:    r.Stream,
+		Subject:   r.Subject,
+		Partition: r.Partition,
+		Offset:    r.Offset,
+		Epoch:     r.Epoch,
+		Key:       r.Key,
+		Value:     r.Value,
+	}, r.Time.AsTime(), headers)
 }

@@ -1,4 +1,5 @@
-// Package httpapi is the HTTP front end of a node (docs/guides/http.md). openapi.json describes its routes, and each route has a file.
+// Package httpapi is the HTTP front end of a node (docs/guides/http.md). openapi.json describes its routes, and each
+// route has a file.
 //
 // It only parses and encodes. Package calls admits each request, and package records serves it, as they do for gRPC.
 // Before that, browsers.go refuses the requests that other sites cause.
@@ -36,7 +37,7 @@ func New(nodeEnv *env.Env, gate *calls.Gate, rs *records.Service) *Server {
 // route is one method on one path.
 type route struct {
 	method, path string // the last {name} of a path takes the rest, with its slashes
-	parameters   string // that the query may have, with blanks between them
+	parameters   string // the names that the query may have, separated by spaces
 	serve        func(*exchange) error
 }
 
@@ -68,7 +69,14 @@ func (s *Server) Serve(c net.Conn, w http.ResponseWriter, r *http.Request) {
 		from = &calls.Conn{Conn: c, Protocol: roster.HTTP}
 		s.conns.Store(c, from)
 	}
-	x := &exchange{Server: s, conn: c, from: calls.Call{Conn: from.(*calls.Conn)}, w: w, r: r, held: s.env.Memory.Transit.Open()}
+	x := &exchange{
+		Server: s,
+		conn:   c,
+		from:   calls.Call{Conn: from.(*calls.Conn)},
+		w:      w,
+		r:      r,
+		held:   s.env.Memory.Transit.Open(),
+	}
 	defer x.held.Close()
 	x.from.Transit = x.held
 	if err := x.serve(); err != nil {
@@ -98,7 +106,8 @@ func (x *exchange) serve() error {
 		}
 	}
 	if len(methods) == 0 {
-		return refusal(http.StatusNotFound, wire.CodeUnsupported, "there is no such route: /v1/openapi.json lists the routes")
+		return refusal(http.StatusNotFound, wire.CodeUnsupported,
+			"there is no such route: /v1/openapi.json lists the routes")
 	}
 	allowed := strings.Join(methods, ", ")
 	x.w.Header().Set("Allow", allowed)
@@ -109,13 +118,17 @@ func (x *exchange) serve() error {
 	return refusal(http.StatusMethodNotAllowed, wire.CodeUnsupported, "this route takes only "+allowed)
 }
 
+// run checks the path's values and the query, notes the sender's credentials, and serves the route.
 func (x *exchange) run(r *route, values []string) (err error) {
 	names := slices.Clone(values)
 	if strings.HasSuffix(r.path, "{key}") { // a key may have any bytes
 		names = names[:len(names)-1]
 	}
 	if !utf8.ValidString(strings.Join(names, "/")) {
-		return &wire.Error{Code: wire.CodeBadName, Message: fmt.Sprintf("the name %+q is not UTF-8", strings.Join(names, "/"))}
+		return &wire.Error{
+			Code:    wire.CodeBadName,
+			Message: fmt.Sprintf("the name %+q is not UTF-8", strings.Join(names, "/")),
+		}
 	}
 	x.path = values
 	x.query, err = parseQuery(x.r.URL.RawQuery, strings.Fields(r.parameters))
