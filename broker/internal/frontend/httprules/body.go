@@ -24,7 +24,7 @@ const (
 	largeWait = time.Minute
 	// readPiece is how many bytes of a body one read takes, at most.
 	readPiece = 256 << 10
-	// bodyCopies is how often the node holds the bytes of a record at once: as the body, and in a batch.
+	// bodyCopies is how many copies of a record's bytes the node holds at once: the body, and the batch.
 	bodyCopies = 2
 )
 
@@ -54,7 +54,8 @@ func (r *Refusal) Error() string { return r.Why }
 // Errors: ErrOverLimit; *Refusal; *memory.FullError; *wire.Error.
 func (b Body) Value(limit wire.RecordLimit) ([]byte, error) {
 	var value bytes.Buffer
-	from, err := b.open(int64(limit.Bytes()), false, ErrOverLimit)
+	const lines = false
+	from, err := b.open(int64(limit.Bytes()), lines, ErrOverLimit)
 	if err == nil {
 		_, err = from.Read(nil) // a large body waits for its memory
 	}
@@ -67,23 +68,35 @@ func (b Body) Value(limit wire.RecordLimit) ([]byte, error) {
 
 // Lines returns a reader for a body with one record in each line. A body above limit bytes fails with tooLarge.
 func (b Body) Lines(limit int64, tooLarge error) (io.Reader, error) {
-	return b.open(limit, true, tooLarge)
+	const lines = true
+	return b.open(limit, lines, tooLarge)
 }
 
 func (b Body) open(limit int64, lines bool, tooLarge error) (io.Reader, error) {
 	if coding := b.Request.Header.Get("Content-Encoding"); coding != "" && coding != "identity" {
-		return nil, &Refusal{http.StatusUnsupportedMediaType, wire.CodeUnsupported, "the node decodes no Content-Encoding: send the body without it"}
+		return nil, &Refusal{
+			Status: http.StatusUnsupportedMediaType,
+			Code:   wire.CodeUnsupported,
+			Why:    "the node decodes no Content-Encoding: send the body without it",
+		}
 	}
 	if b.Size > limit {
 		return nil, tooLarge
 	}
-	r := &bodyReader{Body: b, from: http.MaxBytesReader(b.Writer, b.Request.Body, limit), tooLarge: tooLarge, limit: limit, lines: lines}
+	r := &bodyReader{
+		Body:     b,
+		from:     http.MaxBytesReader(b.Writer, b.Request.Body, limit),
+		tooLarge: tooLarge,
+		limit:    limit,
+		lines:    lines,
+	}
 	if b.Size != 0 { // net/http removes the deadline at the end of a body; without a body, it would end the request
 		r.allowTime()
 	}
 	return r, nil
 }
 
+// bodyReader reads a request body. It charges the bytes to the memory budget, and renews the deadline as they arrive.
 type bodyReader struct {
 	Body
 	from     io.Reader
@@ -123,17 +136,22 @@ func (b *bodyReader) Read(p []byte) (int, error) {
 	case large:
 		return 0, b.tooLarge
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return 0, &Refusal{http.StatusRequestTimeout, wire.CodeIdle,
-			"neither the rest of the body nor 64 KiB of it have arrived within " + prose.Duration(min(time.Since(b.since).Truncate(time.Second), bodyTime))}
+		return 0, &Refusal{
+			Status: http.StatusRequestTimeout,
+			Code:   wire.CodeIdle,
+			Why: "neither the rest of the body nor 64 KiB of it have arrived within " +
+				prose.Duration(min(time.Since(b.since).Truncate(time.Second), bodyTime)),
+		}
 	}
 	return 0, &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("the body has not arrived whole: %v", err)}
 }
 
-// reserve waits for the memory of the rest of the body, as soon as a record in it may be large. TCP holds the client back
-// meanwhile.
+// reserve waits for the memory of the rest of the body, as soon as a record in it may be large. TCP holds the client
+// back meanwhile.
 func (b *bodyReader) reserve() error {
 	size := b.Size
-	large := b.record >= memory.LargeBytes || !b.lines && (size >= 0 || b.record >= readPiece)
+	largeValue := !b.lines && (size >= 0 || b.record >= readPiece)
+	large := b.record >= memory.LargeBytes || largeValue
 	if size < 0 {
 		size = b.limit
 	}

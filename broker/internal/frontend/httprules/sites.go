@@ -3,8 +3,8 @@ package httprules
 
 import "net/http"
 
-// A page of another site can make a browser send requests to a node that the site itself cannot reach. The browser even adds the user's
-// certificate. CrossOrigin and package hostcheck recognize such requests.
+// A page of another site can make a browser send requests to a node that the site itself cannot reach. The browser even
+// adds the user's certificate. CrossOrigin and package hostcheck recognize such requests.
 
 // UnknownHost says why a node refuses a request for which hostcheck.Known is false.
 const UnknownHost = "this node has no certificates, so it serves HTTP only under names that it knows: " +
@@ -14,5 +14,6 @@ var sameOrigin = http.NewCrossOriginProtection()
 
 // CrossOrigin reports whether a browser says that a page of another origin has caused a request.
 func CrossOrigin(r *http.Request) bool {
-	return sameOrigin.Check(&http.Request{Method: http.MethodPost, Host: r.Host, URL: r.URL, Header: r.Header}) != nil // Check lets every GET pass
+	// Check lets every GET pass
+	return sameOrigin.Check(&http.Request{Method: http.MethodPost, Host: r.Host, URL: r.URL, Header: r.Header}) != nil
 }
