@@ -23,14 +23,21 @@ func (c *conn) alterConfigs(req *kmsg.AlterConfigsRequest, resp *kmsg.AlterConfi
 		for _, given := range r.Configs {
 			changes[given.Name] = given.Value
 		}
-		err := find.alter(r.ResourceType, r.ResourceName, alteration{changes: changes, check: req.ValidateOnly, whole: true})
-		told := kmsg.AlterConfigsResponseResource{ResourceType: r.ResourceType, ResourceName: r.ResourceName}
-		told.ErrorCode, told.ErrorMessage = c.changeFailure(false, inTopic(told.ResourceName, err))
-		resp.Resources = append(resp.Resources, told)
+		err := find.alter(r.ResourceType, r.ResourceName, alteration{
+			changes:     changes,
+			check:       req.ValidateOnly,
+			replacesAll: true,
+		})
+		result := kmsg.AlterConfigsResponseResource{ResourceType: r.ResourceType, ResourceName: r.ResourceName}
+		result.ErrorCode, result.ErrorMessage = c.changeFailure(notApplied, inTopic(result.ResourceName, err))
+		resp.Resources = append(resp.Resources, result)
 	}
 }
 
-func (c *conn) incrementalAlterConfigs(req *kmsg.IncrementalAlterConfigsRequest, resp *kmsg.IncrementalAlterConfigsResponse) {
+// incrementalAlterConfigs sets or resets the named settings of topics, and leaves the others as they are.
+func (c *conn) incrementalAlterConfigs(
+	req *kmsg.IncrementalAlterConfigsRequest, resp *kmsg.IncrementalAlterConfigsResponse,
+) {
 	find := finder{conn: c}
 	for _, r := range req.Resources {
 		var err error
@@ -42,31 +49,33 @@ func (c *conn) incrementalAlterConfigs(req *kmsg.IncrementalAlterConfigsRequest,
 			case kmsg.IncrementalAlterConfigOpDelete:
 				changes[given.Name] = nil
 			default:
-				err = refused(kerr.InvalidConfig, "Tidewire does not append to %.100s, or subtract from it. Set its complete value.", given.Name)
+				err = refused(kerr.InvalidConfig,
+					"Tidewire does not append to %.100s, or subtract from it. Set its complete value.", given.Name)
 			}
 		}
 		if err == nil {
 			err = find.alter(r.ResourceType, r.ResourceName, alteration{changes: changes, check: req.ValidateOnly})
 		}
-		told := kmsg.IncrementalAlterConfigsResponseResource{ResourceType: r.ResourceType, ResourceName: r.ResourceName}
-		told.ErrorCode, told.ErrorMessage = c.changeFailure(false, inTopic(told.ResourceName, err))
-		resp.Resources = append(resp.Resources, told)
+		result := kmsg.IncrementalAlterConfigsResponseResource{ResourceType: r.ResourceType, ResourceName: r.ResourceName}
+		result.ErrorCode, result.ErrorMessage = c.changeFailure(notApplied, inTopic(result.ResourceName, err))
+		resp.Resources = append(resp.Resources, result)
 	}
 }
 
 // alteration is a change to the settings of a topic.
 type alteration struct {
-	changes map[string]*string // nil resets a setting
-	check   bool
-	whole   bool // the client has to repeat the settings that it keeps, so a value that reads back changes nothing
+	changes     map[string]*string // nil resets a setting
+	check       bool               // only validate the change
+	replacesAll bool               // the request lists all settings, so a value that equals the current one is no change
 }
 
 // alter changes the settings of a topic. It retries after a concurrent change.
 func (f *finder) alter(kind kmsg.ConfigResourceType, topic string, a alteration) error {
 	if kind != kmsg.ConfigResourceTypeTopic {
-		return refused(kerr.InvalidRequest, "Kafka clients can change only the settings of topics. Use tidewire config for those of a node.")
+		return refused(kerr.InvalidRequest,
+			"Kafka clients can change only the settings of topics. Use tidewire config for those of a node.")
 	}
-	ctx, cancel := f.changing()
+	ctx, cancel := f.changeContext()
 	defer cancel()
 	for ctx.Err() == nil {
 		if err := f.tryAlter(topic, a); !errors.Is(err, catalog.ErrChanged) {
@@ -76,6 +85,7 @@ func (f *finder) alter(kind kmsg.ConfigResourceType, topic string, a alteration)
 	return refused(kerr.RequestTimedOut, "Other clients keep changing topic %s. Try again.", topic)
 }
 
+// tryAlter makes one attempt to change the settings. It returns catalog.ErrChanged if the stream has changed meanwhile.
 func (f *finder) tryAlter(topic string, a alteration) error {
 	st, err := f.stream(topic)
 	if err != nil {
@@ -83,9 +93,9 @@ func (f *finder) tryAlter(topic string, a alteration) error {
 	}
 	s := settingsIn(st)
 	changes := maps.Clone(a.changes)
-	for _, holds := range topicConfigs(st) {
-		if value := changes[holds.Name]; a.whole && value != nil && *value == *holds.Value {
-			delete(changes, holds.Name)
+	for _, current := range topicConfigs(st) {
+		if value := changes[current.Name]; a.replacesAll && value != nil && *value == *current.Value {
+			delete(changes, current.Name)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(changes)) {
@@ -104,8 +114,10 @@ func (f *finder) tryAlter(topic string, a alteration) error {
 	}
 	// With the ETag, a node that lags cannot bring back a limit that somebody has just raised.
 	err = f.update(st, update, a.check, catalog.WithETag(st.ETag()))
-	if err != nil && update.KeepLatest != nil && codes[f.server.CodeOf(err)] == kerr.PolicyViolation && !errors.Is(err, catalog.ErrChanged) {
-		return refused(kerr.InvalidConfig, "%s cannot be %s: %s", cleanupPolicy, s.policy(), f.server.WireError(err).Message)
+	if err != nil && update.KeepLatest != nil && codes[f.server.CodeOf(err)] == kerr.PolicyViolation &&
+		!errors.Is(err, catalog.ErrChanged) {
+		return refused(kerr.InvalidConfig, "%s cannot be %s: %s", cleanupPolicy, s.policy(),
+			f.server.WireError(err).Message)
 	}
 	return err
 }

@@ -14,7 +14,9 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// A batch of Kafka begins with these fields, at these positions. Integers are big-endian.
+// This file converts the record batches that Kafka producers send to native batches.
+//
+// A Kafka batch begins with these fields, at these byte positions. Integers are big-endian.
 //
 //	 0  BaseOffset       i64
 //	 8  Length           i32  bytes that follow this field
@@ -30,27 +32,40 @@ import (
 //	53  BaseSequence     i32
 //	57  Count            i32
 //
-// Count records follow, compressed or not. Their numbers are zigzag varints, and bytes have such a length before them, which is -1 for null.
+// Count records follow, compressed or not. Their numbers are zigzag varints. Each byte string follows its length, which
+// is such a varint, and is -1 for null.
 //
-//	Length | Attributes i8 | TimeDelta | OffsetDelta | Key bytes | Value bytes | number of headers | for each: Name bytes, Value bytes
+//	Length | Attributes i8 | TimeDelta | OffsetDelta | Key bytes | Value bytes |
+//	number of headers | for each: Name bytes, Value bytes
 const (
-	atLength, atLeaderEpoch, atMagic, atCRC, atAttributes, atLastDelta = 8, 12, 16, 17, 21, 23
-	atBaseTime, atMaxTime, atProducer, atEpoch, atSequence, atCount    = 27, 35, 43, 51, 53, 57
-	batchHeader                                                        = 61
+	atLength      = 8
+	atLeaderEpoch = 12
+	atMagic       = 16
+	atCRC         = 17
+	atAttributes  = 21
+	atLastDelta   = 23
+	atBaseTime    = 27
+	atMaxTime     = 35
+	atProducer    = 43
+	atEpoch       = 51
+	atSequence    = 53
+	atCount       = 57
+	batchHeader   = 61 // the size of the header
 
 	magic              = 2
 	attrCompression    = 0x07
 	attrInTransactions = 0x30
 
-	// mostPacked is the size of the largest batch that may fit into a native one.
-	mostPacked = batchHeader + wire.MaxBatch
+	// maxPacked is the size of the largest batch that may fit into a native one.
+	maxPacked = batchHeader + wire.MaxBatch
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 var (
-	errFormat = refused(kerr.UnsupportedVersion, "Produce 0 to 2 have the formats from before Kafka 0.11, and later versions have "+
-		"format 2. This client mixes them up. Upgrade it.")
+	errFormat = refused(kerr.UnsupportedVersion,
+		"Produce 0 to 2 have the formats from before Kafka 0.11, and later versions have "+
+			"format 2. This client mixes them up. Upgrade it.")
 	errChecksum = refused(kerr.CorruptMessage, "The checksum of this batch is wrong.")
 	errRecords  = refused(kerr.InvalidRecord, "The records of this batch do not match its header.")
 )
@@ -77,14 +92,19 @@ func parseBatch(b []byte, version int16) (p produced, err error) {
 	case version < produceBatches:
 		return produced{records: b, messages: true}, nil
 	case len(b) < batchHeader || b[atMagic] != magic || int(be.Uint32(b[atLength:])) != len(b)-atLeaderEpoch:
-		return p, refused(kerr.InvalidRecord, "A Produce request must have exactly one batch for each partition, in format 2.")
+		return p, refused(kerr.InvalidRecord,
+			"A Produce request must have exactly one batch for each partition, in format 2.")
 	case crc32.Checksum(b[atAttributes:], castagnoli) != be.Uint32(b[atCRC:]):
 		return p, errChecksum
 	case be.Uint16(b[atAttributes:])&attrInTransactions != 0:
 		return p, refused(kerr.TransactionalIDAuthorizationFailed, noTransactions)
 	}
-	p = produced{count: int(int32(be.Uint32(b[atCount:]))), baseTime: int64(be.Uint64(b[atBaseTime:])),
-		codec: codec(be.Uint16(b[atAttributes:]) & attrCompression), records: b[batchHeader:]}
+	p = produced{
+		count:    int(int32(be.Uint32(b[atCount:]))),
+		baseTime: int64(be.Uint64(b[atBaseTime:])),
+		codec:    codec(be.Uint16(b[atAttributes:]) & attrCompression),
+		records:  b[batchHeader:],
+	}
 	if p.count < 1 || int(be.Uint32(b[atLastDelta:])) != p.count-1 {
 		return p, errRecords
 	}
@@ -94,7 +114,8 @@ func parseBatch(b []byte, version int16) (p produced, err error) {
 	switch {
 	case id < 0 || sequence < 0: // some clients leave the id 0 if they are not idempotent
 	case id == 0 || epoch < 0:
-		return p, refused(kerr.UnknownProducerID, "This cluster has not given out the producer id %d with epoch %d.", id, epoch)
+		return p, refused(kerr.UnknownProducerID,
+			"This cluster has not given out the producer id %d with epoch %d.", id, epoch)
 	default:
 		p.producer = uint64(id)
 		p.epoch = uint16(epoch)
@@ -103,7 +124,8 @@ func parseBatch(b []byte, version int16) (p produced, err error) {
 	return p, nil
 }
 
-// converter has the buffers with which a batch of Kafka becomes a native one, and is admitted.
+// converter holds the reusable buffers for converting a Kafka batch to native batches, and for handing those to the
+// engine.
 type converter struct {
 	unpacker
 	records   kafkarecord.Converter
@@ -113,11 +135,11 @@ type converter struct {
 	workspace engine.Workspace
 }
 
-// mostParts is how many native batches one batch may become. A partition must recognize all parts of the batches that
+// maxParts is how many native batches one batch may become. A partition must recognize all parts of the batches that
 // a producer has in flight.
-const mostParts = wire.MaxInFlightBatches / readAhead
+const maxParts = wire.MaxInFlightBatches / readAhead
 
-// release drops a buffer that has grown beyond what no budget counts.
+// release drops the output buffer if it has grown large, because no memory budget counts it between uses.
 func (v *converter) release() {
 	if cap(v.native) > 4*wire.MaxBatch {
 		v.native = nil
@@ -125,12 +147,14 @@ func (v *converter) release() {
 	}
 }
 
-// convert returns p as native batches of a stream, which are valid until the next call. A record without a time gets now. Headers for
-// which leftOver holds are dropped.
+// convert returns p as native batches of a stream, which are valid until the next call. A record without a time gets
+// now. Headers for which leftOver returns true are dropped.
 //
-// A batch becomes several if it has over 1 MiB unpacked, or a large record among others. Nulls take more room in a
-// native batch, so a full batch of deletions does too.
-func (v *converter) convert(p *produced, st *catalog.Stream, now int64, leftOver func(wire.Header) bool) (parts [][]byte, err error) {
+// One Kafka batch becomes several native batches if it has over 1 MiB after decompression, or if it has a large record
+// among others. A full batch of tombstones is split too, because nulls take more room in a native batch.
+func (v *converter) convert(
+	p *produced, st *catalog.Stream, now int64, leftOver func(wire.Header) bool,
+) (parts [][]byte, err error) {
 	v.native = v.native[:0]
 	begin := func() {
 		v.builder.Reset(v.native, wire.MaxBatch)
@@ -156,7 +180,7 @@ func (v *converter) convert(p *produced, st *catalog.Stream, now int64, leftOver
 		}
 		r.Headers = slices.DeleteFunc(r.Headers, leftOver)
 		err := v.records.Append(&v.builder, st.Name, &r)
-		if errors.Is(err, wire.ErrFull) && len(parts) < mostParts-1 {
+		if errors.Is(err, wire.ErrFull) && len(parts) < maxParts-1 {
 			finish(i)
 			err = v.records.Append(&v.builder, st.Name, &r)
 		}
@@ -164,7 +188,9 @@ func (v *converter) convert(p *produced, st *catalog.Stream, now int64, leftOver
 		case err == nil:
 			return nil
 		case errors.Is(err, wire.ErrFull):
-			return refused(kerr.MessageTooLarge, "The node would store this batch in over %d parts of 1 MiB or 65,535 records. Send fewer at once.", mostParts)
+			return refused(kerr.MessageTooLarge,
+				"The node would store this batch in over %d parts of 1 MiB or 65,535 records. Send fewer at once.",
+				maxParts)
 		case errors.As(err, new(*wire.TooLargeError)):
 			return refused(kerr.MessageTooLarge, "Record %d of this batch is above any max.message.bytes: %v", i, err)
 		default:
@@ -189,9 +215,9 @@ func (v *converter) eachRecord(p *produced, visit func(int, kafkarecord.Record) 
 	if err != nil {
 		return err
 	}
-	all := fields{b: raw}
+	all := fieldReader{b: raw}
 	for i := range p.count {
-		f := fields{b: all.bytes()}
+		f := fieldReader{b: all.bytes()}
 		r, delta := v.parseRecord(&f)
 		if f.bad || len(f.b) > 0 || delta != int64(i) {
 			return errRecords
@@ -209,30 +235,33 @@ func (v *converter) eachRecord(p *produced, visit func(int, kafkarecord.Record) 
 // noTime stands for a time that is not known.
 const noTime = -1
 
-// mostHeaders is how many headers a record may have. Each takes far more memory than its two bytes.
-const mostHeaders = 1 << 14
+// maxHeaders is how many headers a record may have. Each takes far more memory than its two bytes.
+const maxHeaders = 1 << 14
 
 // parseRecord returns a record with its time as a delta, and the delta of its offset.
-func (v *converter) parseRecord(f *fields) (r kafkarecord.Record, offsetDelta int64) {
+func (v *converter) parseRecord(f *fieldReader) (r kafkarecord.Record, offsetDelta int64) {
 	f.take(1) // no attributes are defined
-	r.Time, offsetDelta = f.varint(), f.varint()
-	r.Key, r.Value = f.bytes(), f.bytes()
+	r.Time = f.varint()
+	offsetDelta = f.varint()
+	r.Key = f.bytes()
+	r.Value = f.bytes()
 	count := f.varint()
-	f.bad = f.bad || count < 0 || count > mostHeaders
-	for v.headers = v.headers[:0]; count > 0 && !f.bad; count-- {
+	f.bad = f.bad || count < 0 || count > maxHeaders
+	v.headers = v.headers[:0]
+	for ; count > 0 && !f.bad; count-- {
 		v.headers = append(v.headers, wire.Header{Name: f.bytes(), Value: f.bytes()})
 	}
 	r.Headers = v.headers
 	return r, offsetDelta
 }
 
-// fields reads the fields of records. After bad is set, the results mean nothing.
-type fields struct {
+// fieldReader reads the fields of records from b. After a malformed field it sets bad, and later results mean nothing.
+type fieldReader struct {
 	b   []byte
 	bad bool
 }
 
-func (f *fields) take(n int64) (b []byte) {
+func (f *fieldReader) take(n int64) (b []byte) {
 	if n < 0 || n > int64(len(f.b)) {
 		f.bad = true
 		return nil
@@ -241,7 +270,7 @@ func (f *fields) take(n int64) (b []byte) {
 	return b
 }
 
-func (f *fields) varint() int64 {
+func (f *fieldReader) varint() int64 {
 	v, n := binary.Varint(f.b)
 	if n <= 0 {
 		f.bad = true
@@ -251,8 +280,8 @@ func (f *fields) varint() int64 {
 	return v
 }
 
-// bytes returns nil for null.
-func (f *fields) bytes() []byte {
+// bytes reads a byte string after its varint length. It returns nil for null.
+func (f *fieldReader) bytes() []byte {
 	if n := f.varint(); n != -1 {
 		return f.take(n)
 	}

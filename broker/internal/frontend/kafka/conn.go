@@ -30,13 +30,16 @@ import (
 const (
 	// readAhead is how many Produce requests may wait for their answers. Idempotent producers send as many.
 	readAhead = 5
-	// idleTime is the least time for which a known client may send nothing. Kafka's clients have no ping, and expect this time.
+	// idleTime is the shortest idle timeout for an authenticated client. Kafka clients send no pings, and expect this
+	// time.
 	idleTime = 10 * time.Minute
-	// writePiece is how many bytes one write has, at most.
+	// writePiece is the most bytes in one write to the socket.
 	writePiece = 256 << 10
 )
 
-// conn is one connection. Its reader waits while its writer serves a request, so only one of them at a time uses caller and the fields after it.
+// conn is one client connection. A reader goroutine decodes requests, and a writer goroutine serves them and writes the
+// responses in order. The reader waits while the writer serves a request, so only one of them at a time uses caller and
+// the fields after it.
 type conn struct {
 	server  *Server
 	socket  *port.Detached
@@ -46,38 +49,48 @@ type conn struct {
 	answers chan answer
 	waiting atomic.Int32 // answers that are not written yet
 	known   atomic.Bool  // the node knows who the client is
-	hangUp  func()
+	hangUp  func()       // closes the connection
 
-	caller   *engine.Caller
-	id       auth.Identity
-	clientID string         // from the first request; it is the client's own text
-	client   *roster.Client // nil until the node knows who the client is
-	meter    *quota.Meter
-	leave    func()          // takes the client off the roster and its quotas
-	held     *memory.Account // the memory of the present request
-	sasl     saslStep
-	bearer   bool // the mechanism is OAUTHBEARER
-	turn     int  // of the partition with which the next Fetch begins
-	last     bool // the connection ends after the present answer
+	caller           *engine.Caller
+	id               auth.Identity
+	clientID         string         // from the first request; it is the client's own text
+	client           *roster.Client // nil until the node knows who the client is
+	meter            *quota.Meter
+	leave            func()          // takes the client off the roster and its quotas
+	held             *memory.Account // the memory of the present request
+	sasl             saslStep
+	bearer           bool // the mechanism is OAUTHBEARER
+	firstPartition   int  // index of the partition that the next Fetch reads first
+	closeAfterAnswer bool // the connection ends after the present answer
 
 	redirected map[uint64]time.Time // by the group of a partition; see redirect
 	timedOut   map[uint64]timedOut  // by the group of a partition; see overtakes
 }
 
-// answer is a request that waits for its turn at the writer.
+// answer is a pending response in the writer's queue.
 type answer struct {
-	// finish serves the request, or waits for its outcome. It returns the frame of the response, if there is one, in a buffer of the pool. If it
-	// returns false, the connection ends after that frame.
-	finish func() (frame []byte, goOn bool)
+	// finish serves the request, or waits for its outcome. It returns the frame of the response, if there is one, in a
+	// buffer of the pool. If it returns false, the connection ends after that frame.
+	finish func() (frame []byte, keepOpen bool)
 	held   *memory.Account
 	done   chan struct{} // if not nil, it is closed after the answer
-	early  bool          // it answers ApiVersions, after which an orderly close is still fatal for franz-go
+	// it answers ApiVersions. A later close must still reset the connection: franz-go takes an orderly close for fatal
+	early bool
 }
 
+// serve runs one connection until it ends.
 func (srv *Server) serve(socket *port.Detached) {
 	ctx, cancel := context.WithCancel(srv.reading)
-	c := &conn{server: srv, socket: socket, in: bufio.NewReaderSize(socket, 4<<10), ctx: ctx, account: srv.Memory.Transit.Open(),
-		answers: make(chan answer, readAhead-1), id: socket.Identity(), leave: func() {}}
+	c := &conn{
+		server:  srv,
+		socket:  socket,
+		in:      bufio.NewReaderSize(socket, 4<<10),
+		ctx:     ctx,
+		account: srv.Memory.Transit.Open(),
+		answers: make(chan answer, readAhead-1),
+		id:      socket.Identity(),
+		leave:   func() {},
+	}
 	c.caller = srv.engine.As(c.id)
 	c.hangUp = func() {
 		cancel()
@@ -103,11 +116,12 @@ func (srv *Server) serve(socket *port.Detached) {
 		if !r.code.Retriable {
 			socket.ResetOnClose(false)
 		}
-		c.refuse(r.code, r.words, err)
+		c.refuse(r.code, r.message, err)
 	}
 }
 
-// read takes requests until the client goes, or one cannot be answered.
+// read is the reader's loop. It queues an answer for each request, until the client disconnects or a request cannot be
+// answered.
 func (c *conn) read() error {
 	var served chan struct{}
 	for {
@@ -117,7 +131,7 @@ func (c *conn) read() error {
 		if served != nil {
 			<-served
 		}
-		if c.last {
+		if c.closeAfterAnswer {
 			return nil
 		}
 		c.held = c.account.Part()
@@ -159,11 +173,12 @@ func (c *conn) awaitRequest() error {
 // readWithin sets the deadline of reads. It returns an error if the connection takes no more requests.
 func (c *conn) readWithin(wait time.Duration) error {
 	_ = c.socket.SetReadDeadline(time.Now().Add(wait))
-	return c.ctx.Err() // after the deadline, which may have replaced the one of Drain
+	return c.ctx.Err() // checked last, because the new deadline may have replaced the one that Drain set
 }
 
-// take counts bytes for the present request. While the node has no room for them, it waits, and reads nothing.
-func (c *conn) take(bytes int) error {
+// reserveMemory charges bytes to the current request. While the node has no memory for them, it waits, and the
+// connection is not read.
+func (c *conn) reserveMemory(bytes int) error {
 	const pause = 10 * time.Millisecond
 	for waited := time.Duration(0); ; waited += pause {
 		err := c.held.Take(int64(bytes))
@@ -176,20 +191,21 @@ func (c *conn) take(bytes int) error {
 	}
 }
 
-// write sends the answers. It finishes them also if the client has gone, because they count what they have stored.
+// write is the writer's loop. It finishes each answer even if the client has disconnected, because finishing updates
+// the counters for what was stored.
 func (c *conn) write() {
 	for a := range c.answers {
 		var frame []byte
-		goOn := false
+		keepOpen := false
 		err := c.server.Guarded(func() error {
-			frame, goOn = a.finish()
+			frame, keepOpen = a.finish()
 			a.held.Set(int64(len(frame)))
 			if len(frame) > 0 && !a.early {
 				c.socket.ResetOnClose(false)
 			}
 			return c.send(frame, a.held)
 		})
-		if err != nil || !goOn {
+		if err != nil || !keepOpen {
 			c.hangUp()
 		}
 		putBytes(frame)
@@ -201,6 +217,7 @@ func (c *conn) write() {
 	}
 }
 
+// send writes a frame in pieces, each with its own deadline.
 func (c *conn) send(frame []byte, held *memory.Account) error {
 	allowed := link.Allow(min(len(frame), writePiece), c.server.Config().SlowConsumerTimeout)
 	for len(frame) > 0 {
@@ -240,16 +257,18 @@ func encode(correlation int32, resp kmsg.Response) []byte {
 	return frame
 }
 
-// refuse counts a refusal, and returns the number of its code. Many responses have no field for words, so it logs them
-// once a minute for each client and code.
+// refuse reports a refusal, and returns its numeric code. Many responses have no field for a message, so the node logs
+// the message, once a minute for each client and code.
 func (c *conn) refuse(code *kerr.Error, words string, cause error) int16 {
-	c.report(c.refusal(code, words, cause))
+	c.report(c.describeRefusal(code, words, cause))
 	return code.Code
 }
 
+// report counts a refusal for the node's findings, and logs it unless it repeats a recent one.
 func (c *conn) report(f diagnose.Failure) {
 	if c.server.Failures.Add(f) {
-		c.server.Log.Warn("a Kafka client is refused", zap.String("client_id", creds.HideTokens(c.clientID)), zap.Stringer("client", c.id.Remote),
+		c.server.Log.Warn("a Kafka client is refused", zap.String("client_id", creds.HideTokens(c.clientID)),
+			zap.Stringer("client", c.id.Remote),
 			zap.String("code", f.Code), zap.String("why", creds.HideTokens(f.Words)))
 	}
 }

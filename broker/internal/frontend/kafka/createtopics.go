@@ -13,31 +13,39 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// byDefault is the number of partitions or replicas with which a client leaves the choice to the cluster.
+// byDefault, as the number of partitions or replicas, leaves the choice to the cluster.
 const byDefault = -1
 
-var errAssignment = refused(kerr.InvalidReplicaAssignment, "Tidewire places replicas by itself. Leave out the assignment; tidewire cluster moves them.")
+var errAssignment = refused(kerr.InvalidReplicaAssignment,
+	"Tidewire places replicas by itself. Leave out the assignment; tidewire cluster moves them.")
 
+// createTopics creates a stream for each topic, and reports its settings.
 func (c *conn) createTopics(req *kmsg.CreateTopicsRequest, resp *kmsg.CreateTopicsResponse) {
 	for i := range req.Topics {
-		told := kmsg.NewCreateTopicsResponseTopic()
-		told.Topic = req.Topics[i].Topic
+		result := kmsg.NewCreateTopicsResponseTopic()
+		result.Topic = req.Topics[i].Topic
 		st, err := c.createTopic(&req.Topics[i], req.ValidateOnly)
-		told.ErrorCode, told.ErrorMessage = c.changeFailure(st != nil && !req.ValidateOnly, inTopic(told.Topic, err))
+		result.ErrorCode, result.ErrorMessage = c.changeFailure(st != nil && !req.ValidateOnly, inTopic(result.Topic, err))
 		if err == nil {
-			told.NumPartitions = int32(len(st.Partitions))
-			told.ReplicationFactor = int16(st.Replicas)
+			result.NumPartitions = int32(len(st.Partitions))
+			result.ReplicationFactor = int16(st.Replicas)
 			if !req.ValidateOnly {
-				told.TopicID = topicID(st)
+				result.TopicID = topicID(st)
 			}
 			for _, s := range topicConfigs(st) {
-				told.Configs = append(told.Configs, kmsg.CreateTopicsResponseTopicConfig{Name: s.Name, Value: s.Value, ReadOnly: s.ReadOnly, Source: int8(s.Source)})
+				result.Configs = append(result.Configs, kmsg.CreateTopicsResponseTopicConfig{
+					Name:     s.Name,
+					Value:    s.Value,
+					ReadOnly: s.ReadOnly,
+					Source:   int8(s.Source),
+				})
 			}
 		}
-		resp.Topics = append(resp.Topics, told)
+		resp.Topics = append(resp.Topics, result)
 	}
 }
 
+// createTopic creates the stream for one topic. With check, it only validates.
 func (c *conn) createTopic(t *kmsg.CreateTopicsRequestTopic, check bool) (*catalog.Stream, error) {
 	nodes := max(len(c.server.Catalog.State().Nodes), 1)
 	switch {
@@ -46,9 +54,13 @@ func (c *conn) createTopic(t *kmsg.CreateTopicsRequestTopic, check bool) (*catal
 	case len(t.ReplicaAssignment) > 0:
 		return nil, errAssignment
 	case t.NumPartitions != byDefault && (t.NumPartitions < 1 || t.NumPartitions > catalog.MaxPartitions):
-		return nil, refused(kerr.InvalidPartitions, "A topic has 1 to %d partitions, not %d.", catalog.MaxPartitions, t.NumPartitions)
-	case t.ReplicationFactor != byDefault && (t.ReplicationFactor < 1 || int(t.ReplicationFactor) > min(nodes, math.MaxUint8)):
-		return nil, refused(kerr.InvalidReplicationFactor, "The replication factor is %d. Use 1 to the number of nodes, which is %d, or -1 for the default.", t.ReplicationFactor, nodes)
+		return nil, refused(kerr.InvalidPartitions,
+			"A topic has 1 to %d partitions, not %d.", catalog.MaxPartitions, t.NumPartitions)
+	case t.ReplicationFactor != byDefault &&
+		(t.ReplicationFactor < 1 || int(t.ReplicationFactor) > min(nodes, math.MaxUint8)):
+		return nil, refused(kerr.InvalidReplicationFactor,
+			"The replication factor is %d. Use 1 to the number of nodes, which is %d, or -1 for the default.",
+			t.ReplicationFactor, nodes)
 	}
 	s := settingsIn(new(catalog.Stream))
 	for _, given := range t.Configs {
@@ -72,28 +84,34 @@ func (c *conn) createTopic(t *kmsg.CreateTopicsRequestTopic, check bool) (*catal
 	return c.create(spec, check)
 }
 
-// specOf returns the stream for a new topic. It captures only its name: with NAME.> too, the topics a and a.b would overlap.
+// specOf returns the stream for a new topic. It captures only its name: with NAME.> too, the topics a and a.b would
+// overlap.
 func (c *conn) specOf(topic string) catalog.StreamSpec {
 	return catalog.StreamSpec{Name: topic, Subjects: []string{topic}, Partitions: uint32(c.server.Config().KafkaPartitions)}
 }
 
 // create creates a stream, and returns when all nodes know it: some clients fail if their next Metadata lacks it.
 func (c *conn) create(spec catalog.StreamSpec, check bool) (*catalog.Stream, error) {
-	ctx, cancel := c.changing()
+	ctx, cancel := c.changeContext()
 	defer cancel()
 	st, err := c.caller.CreateStream(ctx, spec, check)
-	if err == nil && !check || errors.Is(err, catalog.ErrStreamExists) {
+	created := err == nil && !check
+	if created || errors.Is(err, catalog.ErrStreamExists) {
 		c.server.engine.Spread(ctx)
 	}
 	return st, err
 }
 
-// changing returns the context for a change of a stream.
-func (c *conn) changing() (context.Context, context.CancelFunc) {
+// changeContext returns the context for a change of a stream.
+func (c *conn) changeContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(c.server.open, env.RequestTimeout)
 }
 
-// changeFailure is failure for a change of a stream. partly says that a part of the change was made.
+// notApplied, as the argument partly of changeFailure, says that no part of the change was made.
+const notApplied = false
+
+// changeFailure returns the Kafka code and message for the error of a change to a stream; 0 and nil for no error.
+// partly says that a part of the change was made.
 func (c *conn) changeFailure(partly bool, err error) (int16, *string) {
 	code, words := c.failure(c.server.Undecided(partly, err))
 	if code == kerr.NotLeaderForPartition.Code {

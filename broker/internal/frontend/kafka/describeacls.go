@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// aclCost is about what an ACL takes in a response, without its names.
+	// aclCost is about how many bytes an ACL takes in a response, without its names.
 	aclCost = 256
 	// anyName stands for every topic, user or host.
 	anyName = "*"
@@ -42,19 +42,34 @@ type acl struct {
 var operations = map[auth.Right][]kmsg.ACLOperation{
 	auth.RightPublish: {kmsg.ACLOperationWrite},
 	auth.RightRead:    {kmsg.ACLOperationRead},
-	auth.RightCreate:  {kmsg.ACLOperationCreate, kmsg.ACLOperationDelete, kmsg.ACLOperationAlter, kmsg.ACLOperationAlterConfigs},
-	auth.RightAdmin:   {kmsg.ACLOperationAll},
+	auth.RightCreate: {
+		kmsg.ACLOperationCreate,
+		kmsg.ACLOperationDelete,
+		kmsg.ACLOperationAlter,
+		kmsg.ACLOperationAlterConfigs,
+	},
+	auth.RightAdmin: {kmsg.ACLOperationAll},
 }
 
+// describeACLs lists the node's access rules, translated to Kafka ACLs.
 func (c *conn) describeACLs(req *kmsg.DescribeACLsRequest, resp *kmsg.DescribeACLsResponse) {
 	found, err := c.findACLs(req)
 	resp.ErrorCode, resp.ErrorMessage = c.failure(err)
 	for i, a := range found {
 		if i == 0 || a.resource != found[i-1].resource {
-			resp.Resources = append(resp.Resources, kmsg.DescribeACLsResponseResource{ResourceType: a.kind, ResourceName: a.name, ResourcePatternType: a.pattern})
+			resp.Resources = append(resp.Resources, kmsg.DescribeACLsResponseResource{
+				ResourceType:        a.kind,
+				ResourceName:        a.name,
+				ResourcePatternType: a.pattern,
+			})
 		}
 		last := &resp.Resources[len(resp.Resources)-1]
-		last.ACLs = append(last.ACLs, kmsg.DescribeACLsResponseResourceACL{Principal: a.principal, Host: anyName, Operation: a.operation, PermissionType: a.permission})
+		last.ACLs = append(last.ACLs, kmsg.DescribeACLsResponseResourceACL{
+			Principal:      a.principal,
+			Host:           anyName,
+			Operation:      a.operation,
+			PermissionType: a.permission,
+		})
 	}
 }
 
@@ -66,7 +81,8 @@ func (c *conn) findACLs(req *kmsg.DescribeACLsRequest) ([]acl, error) {
 		return nil, err
 	}
 	if !c.server.guard.ByRules() {
-		return nil, refused(kerr.SecurityDisabled, "This node does not decide by ACLs: it has no certificates, or its program authorizes clients.")
+		return nil, refused(kerr.SecurityDisabled,
+			"This node does not decide by ACLs: it has no certificates, or its program authorizes clients.")
 	}
 	state := c.server.Catalog.State()
 	found := make(map[acl]bool)
@@ -80,14 +96,17 @@ func (c *conn) findACLs(req *kmsg.DescribeACLsRequest) ([]acl, error) {
 	}
 	return slices.SortedFunc(maps.Keys(found), func(a, b acl) int {
 		return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.name, b.name), cmp.Compare(a.pattern, b.pattern),
-			cmp.Compare(a.principal, b.principal), cmp.Compare(a.operation, b.operation), cmp.Compare(a.permission, b.permission))
+			cmp.Compare(a.principal, b.principal), cmp.Compare(a.operation, b.operation),
+			cmp.Compare(a.permission, b.permission))
 	}), nil
 }
 
-// aclsOf yields the rules as ACLs of Kafka, some more than once. Kafka has no roles, so a member gets the ACLs of its roles.
+// aclsOf yields the rules as ACLs of Kafka, some more than once. Kafka has no roles, so a member gets the ACLs of its
+// roles.
 func aclsOf(state *catalog.State) iter.Seq[acl] {
 	rules := state.CurrentAccess().Rules
-	names, general := make(map[string]bool), make(map[uint64][]acl) // general: by the id of a rule, without a principal
+	names := make(map[string]bool)
+	general := make(map[uint64][]acl) // the ACLs of each rule by its ID, without a principal
 	for _, r := range rules {
 		names[r.Who] = true
 		general[r.ID] = aclsOfRule(state, &r)
@@ -110,6 +129,7 @@ func aclsOf(state *catalog.State) iter.Seq[acl] {
 	}
 }
 
+// aclsOfRule translates one rule to ACLs without a principal.
 func aclsOfRule(state *catalog.State, r *auth.Rule) (all []acl) {
 	permission := kmsg.ACLPermissionTypeAllow
 	if r.Effect == auth.Deny {
@@ -126,16 +146,21 @@ func aclsOfRule(state *catalog.State, r *auth.Rule) (all []acl) {
 	}
 	// What concerns the cluster needs admin on all subjects, so a rule that denies it for any subject takes that away.
 	if slices.Contains(r.Rights, auth.RightAdmin) && (r.Subject == ">" || r.Effect == auth.Deny) {
-		whole := resource{kmsg.ACLResourceTypeCluster, kmsg.ACLResourcePatternTypeLiteral, "kafka-cluster"}
-		all = append(all, acl{resource: whole, operation: kmsg.ACLOperationAll, permission: permission})
+		cluster := resource{
+			kind:    kmsg.ACLResourceTypeCluster,
+			pattern: kmsg.ACLResourcePatternTypeLiteral,
+			name:    "kafka-cluster",
+		}
+		all = append(all, acl{resource: cluster, operation: kmsg.ACLOperationAll, permission: permission})
 	}
 	return all
 }
 
-// topicsFor returns the topics whose names match a filter. If Kafka has no pattern for it, they are those that exist.
+// topicsFor translates a subject filter to topic resources. Kafka has no pattern for a filter with "*", so such a
+// filter becomes the list of existing topics that match it.
 func topicsFor(state *catalog.State, filter string) (all []resource) {
 	add := func(pattern kmsg.ACLResourcePatternType, name string) {
-		all = append(all, resource{kmsg.ACLResourceTypeTopic, pattern, creds.HideTokens(name)})
+		all = append(all, resource{kind: kmsg.ACLResourceTypeTopic, pattern: pattern, name: creds.HideTokens(name)})
 	}
 	switch prefix, below := strings.CutSuffix(filter, ">"); {
 	case filter == ">":
@@ -154,7 +179,7 @@ func topicsFor(state *catalog.State, filter string) (all []resource) {
 	return all
 }
 
-// matches is the filter of Kafka's AclBindingFilter.
+// matches reports whether a request asks for this ACL. It follows Kafka's AclBindingFilter.
 func (a *acl) matches(req *kmsg.DescribeACLsRequest) bool {
 	is := func(asked *string, value string) bool { return asked == nil || *asked == value }
 	pattern := req.ResourcePatternType

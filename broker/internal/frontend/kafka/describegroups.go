@@ -11,6 +11,8 @@ import (
 // dead is the state of a group that does not exist. A client that may not know of a group gets it too.
 const dead coordinator.State = "Dead"
 
+// describeGroups returns the state and members of groups. A group without members exists only if it has committed
+// offsets.
 func (c *conn) describeGroups(req *kmsg.DescribeGroupsRequest, resp *kmsg.DescribeGroupsResponse) {
 	groups := distinct(req.Groups)
 	stored := sync.OnceValues(func() (map[string]bool, error) { return c.caller.Groups().WithOffsets(c.ctx, groups) })
@@ -18,26 +20,35 @@ func (c *conn) describeGroups(req *kmsg.DescribeGroupsRequest, resp *kmsg.Descri
 		about, err := c.caller.Groups().Describe(group)
 		if about.State == coordinator.Empty {
 			var has map[string]bool
-			if has, err = stored(); has[group] {
+			has, err = stored()
+			if has[group] {
 				about.ProtocolType = consumerProtocol
 			} else {
 				about.State = dead
 			}
 		}
-		told := kmsg.NewDescribeGroupsResponseGroup()
-		told.Group, told.ErrorCode, told.State, told.ProtocolType = group, c.offsetCode(group, err), string(about.State), about.ProtocolType
+		result := kmsg.NewDescribeGroupsResponseGroup()
+		result.Group = group
+		result.ErrorCode = c.offsetCode(group, err)
+		result.State = string(about.State)
+		result.ProtocolType = about.ProtocolType
 		if req.IncludeAuthorizedOperations && err == nil {
-			told.AuthorizedOperations = 1<<kmsg.ACLOperationRead | 1<<kmsg.ACLOperationDescribe | 1<<kmsg.ACLOperationDelete
+			result.AuthorizedOperations = 1<<kmsg.ACLOperationRead | 1<<kmsg.ACLOperationDescribe | 1<<kmsg.ACLOperationDelete
 		}
 		for _, m := range about.Members {
-			member := kmsg.DescribeGroupsResponseGroupMember{MemberID: m.ID, InstanceID: orNull(m.Instance), ClientID: m.ClientID, ClientHost: m.Host}
+			member := kmsg.DescribeGroupsResponseGroupMember{
+				MemberID:   m.ID,
+				InstanceID: orNull(m.Instance),
+				ClientID:   m.ClientID,
+				ClientHost: m.Host,
+			}
 			if about.State == coordinator.Stable { // otherwise they are about to change
-				told.Protocol = about.Protocol
+				result.Protocol = about.Protocol
 				member.ProtocolMetadata = m.Metadata
 				member.MemberAssignment = m.Assignment
 			}
-			told.Members = append(told.Members, member)
+			result.Members = append(result.Members, member)
 		}
-		resp.Groups = append(resp.Groups, told)
+		resp.Groups = append(resp.Groups, result)
 	}
 }

@@ -11,10 +11,10 @@ import (
 	"github.com/tidewire/tidewire/internal/auth"
 )
 
-// replicaCost is about what a replica takes in a response to DescribeLogDirs.
+// replicaCost is about how many bytes a replica takes in a response to DescribeLogDirs.
 const replicaCost = 128
 
-// describeLogDirs tells the sizes of this node's replicas, for the streams that the client may see. As in Kafka, they
+// describeLogDirs reports the sizes of this node's replicas, for the streams that the client may see. As in Kafka, they
 // leave out object storage, and a refusal has no directory.
 func (c *conn) describeLogDirs(req *kmsg.DescribeLogDirsRequest, resp *kmsg.DescribeLogDirsResponse) {
 	total, free, err := c.caller.DiskSpace()
@@ -24,7 +24,7 @@ func (c *conn) describeLogDirs(req *kmsg.DescribeLogDirsRequest, resp *kmsg.Desc
 	}
 	local := c.server.replicas.Partitions.All()
 	dir := kmsg.DescribeLogDirsResponseDir{Dir: c.logDir(), TotalBytes: total, UsableBytes: free}
-	dir.ErrorCode = c.code(c.held.Take(int64(len(local)) * replicaCost))
+	dir.ErrorCode = c.errorCode(c.held.Take(int64(len(local)) * replicaCost))
 	if dir.ErrorCode != 0 {
 		resp.Dirs = append(resp.Dirs, dir)
 		return
@@ -35,15 +35,18 @@ func (c *conn) describeLogDirs(req *kmsg.DescribeLogDirsRequest, resp *kmsg.Desc
 	}
 	sees := c.server.guard.Sees(&c.id)
 	for _, st := range c.server.Catalog.State().Living() {
-		told := kmsg.DescribeLogDirsResponseDirTopic{Topic: st.Name}
+		result := kmsg.DescribeLogDirsResponseDirTopic{Topic: st.Name}
 		for number := range int32(len(st.Partitions)) {
 			p := local[replica.Key{Stream: st.ID, Number: uint32(number)}]
 			if p != nil && !p.Gone.Load() && (req.Topics == nil || slices.Contains(asked[st.Name], number)) {
-				told.Partitions = append(told.Partitions, kmsg.DescribeLogDirsResponseDirTopicPartition{Partition: number, Size: int64(p.State().Bytes)})
+				result.Partitions = append(result.Partitions, kmsg.DescribeLogDirsResponseDirTopicPartition{
+					Partition: number,
+					Size:      int64(p.State().Bytes),
+				})
 			}
 		}
-		if told.Partitions != nil && sees(st) {
-			dir.Topics = append(dir.Topics, told)
+		if result.Partitions != nil && sees(st) {
+			dir.Topics = append(dir.Topics, result)
 		}
 	}
 	resp.Dirs = append(resp.Dirs, dir)

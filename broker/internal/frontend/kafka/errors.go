@@ -14,19 +14,20 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// refusal is an error that has its Kafka code already.
+// refusal is an error with a Kafka error code and a message for the client.
 type refusal struct {
-	code  *kerr.Error
-	words string
+	code    *kerr.Error
+	message string
 }
 
 func refused(code *kerr.Error, format string, args ...any) error {
-	return &refusal{code, fmt.Sprintf(format, args...)}
+	return &refusal{code: code, message: fmt.Sprintf(format, args...)}
 }
 
-func (r *refusal) Error() string { return r.words }
+func (r *refusal) Error() string { return r.message }
 
-// codes has the Kafka code for each code of the node, in an answer about a topic or a partition. Any other gets UNKNOWN_SERVER_ERROR.
+// codes maps the node's error codes to Kafka's, for responses about a topic or a partition. A code that is missing here
+// becomes UNKNOWN_SERVER_ERROR.
 var codes = map[wire.Code]*kerr.Error{
 	wire.CodeMalformed:       kerr.InvalidRecord,
 	wire.CodeTooLarge:        kerr.MessageTooLarge,
@@ -55,7 +56,7 @@ var codes = map[wire.Code]*kerr.Error{
 	wire.CodeOffsetRange:     kerr.OffsetOutOfRange,
 }
 
-// reasons has the codes of the node under which refusals are counted, so that all protocols use the same ones.
+// reasons maps Kafka's codes back to the node's. Refusals are counted under the node's codes, which all protocols share.
 var reasons = map[*kerr.Error]wire.Code{
 	kerr.SaslAuthenticationFailed:   wire.CodeAuth,
 	kerr.TopicAuthorizationFailed:   wire.CodeDenied,
@@ -70,8 +71,9 @@ var reasons = map[*kerr.Error]wire.Code{
 	kerr.UnknownServerError:         wire.CodeInternal,
 }
 
-// refusal describes an error that the client gets. cause says what it concerns, and may be nil.
-func (c *conn) refusal(code *kerr.Error, words string, cause error) diagnose.Failure {
+// describeRefusal returns the record of a refusal for the node's findings. cause says which stream or consumer it
+// concerns, and may be nil.
+func (c *conn) describeRefusal(code *kerr.Error, words string, cause error) diagnose.Failure {
 	f := failures.Refusal(roster.Kafka, &c.id, c.clientID, diagnose.ReasonOther, words, env.AboutOf(cause))
 	if reason, has := reasons[code]; has {
 		f.Reason = reason.String()
@@ -80,13 +82,14 @@ func (c *conn) refusal(code *kerr.Error, words string, cause error) diagnose.Fai
 	return f
 }
 
-// inTopic names the topic of an error, which may be nil.
+// inTopic attaches the name of a topic to an error. It returns nil for nil.
 func inTopic(topic string, err error) error { return env.Concerning(err, wire.About{Stream: topic}) }
 
-// mostMessage limits the bytes of an error message, which may quote a request. A Kafka string has at most 32,767.
-const mostMessage = 4 << 10
+// maxMessage limits the bytes of an error message, which may quote a request. A Kafka string has at most 32,767.
+const maxMessage = 4 << 10
 
-// failure returns the code and the words of an error about a topic or a partition; 0 and nil for no error.
+// failure converts an error about a topic or a partition to a Kafka code and message; 0 and nil for no error. It also
+// reports the refusal, unless it is a routine one.
 func (c *conn) failure(err error) (code int16, words *string) {
 	if err == nil {
 		return 0, nil
@@ -94,37 +97,41 @@ func (c *conn) failure(err error) (code int16, words *string) {
 	var lost bool // Kafka has one code for a loss and an overload
 	r, is := errors.AsType[*refusal](err)
 	if !is {
-		told := c.server.WireError(err)
-		lost = told.Code == wire.CodeDataLoss
-		c.server.port.Counts().RefusedRequests.Add(told.Code, 1)
-		r = (&refusal{codes[told.Code], told.Message})
+		wireErr := c.server.WireError(err)
+		lost = wireErr.Code == wire.CodeDataLoss
+		c.server.port.Counts().RefusedRequests.Add(wireErr.Code, 1)
+		r = &refusal{code: codes[wireErr.Code], message: wireErr.Message}
 		if r.code == nil {
 			r.code = kerr.UnknownServerError
 		}
 	}
-	if len(r.words) > mostMessage {
-		r = &refusal{r.code, strings.ToValidUTF8(r.words[:mostMessage], "") + "…"}
+	if len(r.message) > maxMessage {
+		r = &refusal{code: r.code, message: strings.ToValidUTF8(r.message[:maxMessage], "") + "…"}
 	}
 	switch r.code {
-	case kerr.NotLeaderForPartition, kerr.LeaderNotAvailable, kerr.RequestTimedOut, kerr.TopicAlreadyExists, kerr.UnknownTopicOrPartition:
-		return r.code.Code, &r.words // every client meets these, and knows what they mean
+	case kerr.NotLeaderForPartition, kerr.LeaderNotAvailable, kerr.RequestTimedOut, kerr.TopicAlreadyExists,
+		kerr.UnknownTopicOrPartition:
+		return r.code.Code, &r.message // every client meets these, and knows what they mean
 	}
-	f := c.refusal(r.code, r.words, err)
+	f := c.describeRefusal(r.code, r.message, err)
 	if lost {
 		f.Reason = wire.CodeDataLoss.String()
 	}
 	c.report(f)
-	return r.code.Code, &r.words
+	return r.code.Code, &r.message
 }
 
-// code is failure for a response that has no field for words.
-func (c *conn) code(err error) int16 {
+// errorCode converts an error as failure does, but returns only the code. It is for responses without a message field.
+func (c *conn) errorCode(err error) int16 {
 	code, _ := c.failure(err)
 	return code
 }
 
 // The first versions of Produce and Fetch whose clients know KAFKA_STORAGE_ERROR.
-const produceStorageError, fetchStorageError = 4, 6
+const (
+	produceStorageError = 4
+	fetchStorageError   = 6
+)
 
 // storageErrorSince replaces KAFKA_STORAGE_ERROR in a version before first. A client does not retry an unknown code.
 func storageErrorSince(first, version, code int16) int16 {

@@ -21,81 +21,101 @@ import (
 )
 
 const (
-	// mostFetch is how many bytes of records a response has at most, and leastFetch how many if memory is short.
-	mostFetch, leastFetch = 4 << 20, 64 << 10
-	// mostWait is how long a Fetch waits at most.
-	mostWait = time.Minute
-	// lookEvery is how often a Fetch that waits looks whether its replicas are cut off or gone, and whether the client still has its rights.
-	lookEvery = 500 * time.Millisecond
+	// maxFetch is the most bytes of records in a response.
+	maxFetch = 4 << 20
+	// minFetch is how far that limit shrinks if memory is short.
+	minFetch = 64 << 10
+	// maxWait is how long a Fetch waits at most.
+	maxWait = time.Minute
+	// recheckInterval is how often a waiting Fetch checks whether its replicas are partitioned or gone, and whether the
+	// client still has its permissions.
+	recheckInterval = 500 * time.Millisecond
 	// readCommitted is the isolation level of a client that skips aborted transactions.
 	readCommitted = 1
 )
 
-// fetching is a Fetch request. It is answered as soon as there is a record, whatever MinBytes says: records that waited in the front end could be
-// erased meanwhile. There are no fetch sessions.
-type fetching struct {
+// fetchRequest is a Fetch request in progress. The front end answers as soon as it has a record, whatever MinBytes
+// says, because records that waited in the front end could be erased meanwhile. There are no fetch sessions.
+type fetchRequest struct {
 	finder
 	sources   []source
-	zone      string // of the client, if it reads there
+	zone      string // the client's zone, if it should read from a replica there; see rack.go
 	deadline  time.Time
 	converter kafkarecord.Converter
 
-	room, records int // how many bytes and records the response may still get
-	reserved      bool
+	room, records int  // how many bytes and records the response may still get
+	reserved      bool // reserve has taken the memory for the response
 	found         bool // a source has a record, an error or a preferred node
 }
 
 // source is a partition of a Fetch.
 type source struct {
 	topic       string
-	told        *kmsg.FetchResponseTopicPartition
+	response    *kmsg.FetchResponseTopicPartition
 	part        *replica.Partition
 	start, next uint64 // offsets; the batch covers those between them
 	room        int
-	batch       fetched
+	batch       fetchedBatch
 	err         error
 	preferred   uint64 // the node at which the client should read instead; 0: this one
 }
 
+// fetch reads records from the requested partitions. If there are none, it waits for some, until the request's deadline.
 func (c *conn) fetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	if req.SessionID != 0 && req.SessionEpoch > 0 { // with the epochs 0 and -1, the request names all its partitions
 		resp.ErrorCode = kerr.FetchSessionIDNotFound.Code
 		return
 	}
-	f := &fetching{conn: c, room: min(int(req.MaxBytes), mostFetch), records: math.MaxInt,
-		deadline: time.Now().Add(min(time.Duration(req.MaxWaitMillis)*time.Millisecond, mostWait))}
+	f := &fetchRequest{
+		conn:     c,
+		room:     min(int(req.MaxBytes), maxFetch),
+		records:  math.MaxInt,
+		deadline: time.Now().Add(min(time.Duration(req.MaxWaitMillis)*time.Millisecond, maxWait)),
+	}
 	f.zone = c.server.zoneOf(req.Rack)
 	if f.zone != "" {
-		c.server.heardRack.Store(new(time.Now()))
+		c.server.lastRackFetch.Store(new(time.Now()))
 	}
 	woken := make(chan struct{}, 1)
 	wake := func() { env.Signal(woken) }
 	for _, t := range req.Topics {
-		told := kmsg.FetchResponseTopic{Topic: t.Topic, Partitions: make([]kmsg.FetchResponseTopicPartition, len(t.Partitions))}
+		result := kmsg.FetchResponseTopic{
+			Topic:      t.Topic,
+			Partitions: make([]kmsg.FetchResponseTopicPartition, len(t.Partitions)),
+		}
 		for i, asked := range t.Partitions {
-			told.Partitions[i].Default()
-			told.Partitions[i].Partition = asked.Partition
-			s := source{topic: t.Topic, told: &told.Partitions[i], start: uint64(asked.FetchOffset), next: uint64(asked.FetchOffset), room: int(asked.PartitionMaxBytes)}
+			result.Partitions[i].Default()
+			result.Partitions[i].Partition = asked.Partition
+			s := source{
+				topic:    t.Topic,
+				response: &result.Partitions[i],
+				start:    uint64(asked.FetchOffset),
+				next:     uint64(asked.FetchOffset),
+				room:     int(asked.PartitionMaxBytes),
+			}
 			s.part, s.err = f.partition(t.Topic, asked.Partition)
 			if s.err == nil {
-				s.batch = fetched{version: req.Version, appendTime: usesLogAppendTime(s.part.Stream())}
+				s.batch = fetchedBatch{version: req.Version, appendTime: usesLogAppendTime(s.part.Stream())}
 				defer s.part.Followers.Add(wake)()
 			}
 			f.sources = append(f.sources, s)
 		}
-		resp.Topics = append(resp.Topics, told)
+		resp.Topics = append(resp.Topics, result)
 	}
-	f.locate()
-	for f.round(); !f.found && time.Now().Before(f.deadline) && c.ctx.Err() == nil; f.round() {
+	f.checkOffsets()
+	f.readAll()
+	for !f.found && time.Now().Before(f.deadline) && c.ctx.Err() == nil {
 		f.wait(woken)
+		f.readAll()
 	}
 	for i := range f.sources {
-		f.tell(&f.sources[i], req)
+		f.fillResponse(&f.sources[i], req)
 	}
 }
 
-// locate checks the offsets. A client jumps after OFFSET_OUT_OF_RANGE, so it gets that only after the leader has confirmed the bounds of the log.
-func (f *fetching) locate() {
+// checkOffsets checks the client's permissions and the requested offsets. After OFFSET_OUT_OF_RANGE, a client resets
+// its position. So it gets that error only after the leader has confirmed the bounds of the log.
+func (f *fetchRequest) checkOffsets() {
 	var unsure []*source
 	for i := range f.sources {
 		s := &f.sources[i]
@@ -134,12 +154,12 @@ func (f *fetching) locate() {
 }
 
 // wait returns when a partition may have more, or the client's quota may allow more.
-func (f *fetching) wait(woken chan struct{}) {
-	wait := lookEvery
+func (f *fetchRequest) wait(woken chan struct{}) {
+	wait := recheckInterval
 	if delay := f.meter.Delay(quota.Read); delay > 0 {
 		wait = delay
 		woken = nil
-	} else if f.behind() {
+	} else if f.hasUnread() {
 		return
 	}
 	timer := time.NewTimer(min(wait, time.Until(f.deadline)))
@@ -151,8 +171,8 @@ func (f *fetching) wait(woken chan struct{}) {
 	}
 }
 
-// behind reports whether a source has offsets that no round has looked at.
-func (f *fetching) behind() bool {
+// hasUnread reports whether a source has offsets that readAll has not read yet.
+func (f *fetchRequest) hasUnread() bool {
 	for i := range f.sources {
 		if s := &f.sources[i]; s.next < s.part.High() {
 			return true
@@ -161,36 +181,41 @@ func (f *fetching) behind() bool {
 	return false
 }
 
-// round reads what the partitions have. The first record comes whatever its size is, so the partitions take turns to be first.
-func (f *fetching) round() {
-	if issuers.Expired(&f.id) != nil { // clients renew their token between requests, and would show an error to the application
+// readAll reads once from each source. The first record of a response may exceed the size limits, so the partitions
+// take turns at being read first.
+func (f *fetchRequest) readAll() {
+	if issuers.Expired(&f.id) != nil {
+		// clients renew their token between requests, and would show an error to the application
 		f.found = true
 		return
 	}
 	allowed := f.meter.Delay(quota.Read) == 0
-	invalid := f.valid()
-	for i, first := 0, f.turn; i < len(f.sources); i++ {
+	invalid := f.checkIdentity()
+	first := f.firstPartition
+	for i := range f.sources {
 		at := (first + i) % len(f.sources)
 		s := &f.sources[at]
 		if s.err == nil && s.preferred == 0 && f.server.Draining.Load() { // the node may have begun to stop during the wait
 			s.preferred = f.preferredFor(s.part)
 		}
 		if s.err == nil && s.preferred == 0 {
-			err := f.look(s, allowed)
+			err := f.readSource(s, allowed)
 			if invalid == nil && s.batch.count > 0 { // the read may have waited for newer ACLs
-				invalid, err = f.valid(), cmp.Or(f.mayRead(s.part), err)
+				invalid = f.checkIdentity()
+				err = cmp.Or(f.mayRead(s.part), err)
 			}
 			s.err = cmp.Or(invalid, err)
 		}
-		if s.batch.count > 0 && f.turn == first {
-			f.turn = at + 1
+		if s.batch.count > 0 && f.firstPartition == first {
+			f.firstPartition = at + 1
 		}
 		f.found = f.found || s.err != nil || s.batch.count > 0 || s.preferred != 0
 	}
 }
 
-// look reads from a source, if that is allowed. It returns an error if the client cannot wait for records here.
-func (f *fetching) look(s *source, allowed bool) error {
+// readSource reads from one source, if the quota allows it and the response has room. It returns an error if the client
+// cannot wait for records on this node.
+func (f *fetchRequest) readSource(s *source, allowed bool) error {
 	p := s.part
 	high := p.High() // before the rights are checked: later records may have a new subject
 	if p.Gone.Load() {
@@ -202,7 +227,8 @@ func (f *fetching) look(s *source, allowed bool) error {
 	if s.next >= high && p.Stale() {
 		return errCutOff
 	}
-	if s.next >= high || !allowed || f.reserved && (f.room <= 0 || f.records <= 0) && f.found {
+	responseFull := f.reserved && (f.room <= 0 || f.records <= 0) && f.found
+	if s.next >= high || !allowed || responseFull {
 		return nil
 	}
 	if err := f.reserve(); err != nil {
@@ -220,25 +246,25 @@ func (f *fetching) look(s *source, allowed bool) error {
 }
 
 // reserve takes the memory for the response, and makes the response as small as memory and the client's quota require.
-func (f *fetching) reserve() error {
+func (f *fetchRequest) reserve() error {
 	if f.reserved {
 		return nil
 	}
 	f.reserved = true
 	if rates := f.meter.Rates(quota.Read); rates != (wire.Rates{}) {
-		f.room = min(f.room, int(mostFetch*f.meter.Part(0, mostFetch)))
-		f.records = max(int(mostFetch*f.meter.Part(mostFetch, 0)), 1)
+		f.room = min(f.room, int(maxFetch*f.meter.Part(0, maxFetch)))
+		f.records = max(int(maxFetch*f.meter.Part(maxFetch, 0)), 1)
 	}
-	for ; f.room > leastFetch; f.room /= 2 {
+	for ; f.room > minFetch; f.room /= 2 {
 		if f.held.TakeSpare(2 * int64(f.room)) { // for the batches, and for the frame
 			return nil
 		}
 	}
-	return f.take(2 * leastFetch)
+	return f.reserveMemory(2 * minFetch)
 }
 
 // read adds the records below high to the batch of a source, as many as fit.
-func (f *fetching) read(s *source, high uint64) error {
+func (f *fetchRequest) read(s *source, high uint64) error {
 	reader := s.part.Reader(s.next)
 	defer reader.Close()
 	room := min(s.room, f.room)
@@ -262,18 +288,21 @@ func (f *fetching) read(s *source, high uint64) error {
 		f.records--
 		return true
 	}
-	for passed, large := 0, 0; s.next < high && (passed < mostPassed || f.needsRecord(s)); passed++ {
+	large := 0 // the size of a large record that the last read needed memory for
+	for passed := 0; s.next < high && (passed < maxReadsPerSource || f.needsRecord(s)); passed++ {
 		reader.Allow(large)
 		chunk, err := reader.Next(high, min(max(room-len(s.batch.b), 1), replica.ChunkBytes))
 		large = memory.Needs(err)
 		if large > 0 {
-			if f.found || s.batch.count > 0 { // the partition has its turn to be first
+			if f.found || s.batch.count > 0 { // the record waits for a Fetch in which this partition is first
 				return nil
 			}
 			err := cmp.Or(f.awaitLarge(large), f.mayRead(s.part))
-			if _, crowded := errors.AsType[*memory.FullError](err); crowded || issuers.Expired(&f.id) != nil { // the client gets no record, and asks again
+			_, noMemory := errors.AsType[*memory.FullError](err)
+			if noMemory || issuers.Expired(&f.id) != nil { // the client gets no record, and asks again
 				return nil
-			} else if err != nil {
+			}
+			if err != nil {
 				return err
 			}
 			continue
@@ -290,44 +319,45 @@ func (f *fetching) read(s *source, high uint64) error {
 }
 
 // awaitLarge waits for the memory of a record that is to be the whole response.
-func (f *fetching) awaitLarge(size int) error {
+func (f *fetchRequest) awaitLarge(size int) error {
 	ctx, cancel := context.WithDeadline(f.ctx, f.deadline.Add(largeWait))
 	defer cancel()
 	return f.held.AwaitLarge(ctx, fetchCopies*size)
 }
 
-// mostPassed is how many reads a source gets in one round. Offsets without records fill no response, and must not keep the others waiting.
-const mostPassed = 64
+// maxReadsPerSource limits the reads of one source in readAll. Offsets without records do not fill the response, and
+// must not keep the other sources waiting.
+const maxReadsPerSource = 64
 
 // needsRecord reports whether the client would repeat its Fetch: in a message set, only a record takes it past a gap.
-func (f *fetching) needsRecord(s *source) bool {
+func (f *fetchRequest) needsRecord(s *source) bool {
 	return s.batch.version < fetchBatches && s.batch.count == 0 && f.ctx.Err() == nil
 }
 
-// tell fills in the response for a source.
-func (f *fetching) tell(s *source, req *kmsg.FetchRequest) {
-	told := s.told
-	told.RecordBatches = []byte{}
-	told.HighWatermark = -1
-	told.ErrorCode = storageErrorSince(fetchStorageError, req.Version, f.code(inTopic(s.topic, s.err)))
+// fillResponse fills in the response for a source.
+func (f *fetchRequest) fillResponse(s *source, req *kmsg.FetchRequest) {
+	result := s.response
+	result.RecordBatches = []byte{}
+	result.HighWatermark = -1
+	result.ErrorCode = storageErrorSince(fetchStorageError, req.Version, f.errorCode(inTopic(s.topic, s.err)))
 	if s.err != nil {
-		s.preferred = f.fallbackFor(s, told.ErrorCode)
+		s.preferred = f.fallbackFor(s, result.ErrorCode)
 	}
 	if s.preferred != 0 {
-		told.ErrorCode = 0
-		told.PreferredReadReplica = int32(s.preferred)
+		result.ErrorCode = 0
+		result.PreferredReadReplica = int32(s.preferred)
 	}
 	if s.err != nil || s.preferred != 0 {
 		return
 	}
 	if req.IsolationLevel == readCommitted { // Kafka sends null only to other readers
-		told.AbortedTransactions = []kmsg.FetchResponseTopicPartitionAbortedTransaction{}
+		result.AbortedTransactions = []kmsg.FetchResponseTopicPartitionAbortedTransaction{}
 	}
-	told.HighWatermark = int64(s.part.High())
-	told.LogStartOffset = int64(s.part.Start())
-	told.LastStableOffset = told.HighWatermark
-	told.RecordBatches = s.batch.finish(s.start, s.next)
-	if records, size := s.batch.count, len(told.RecordBatches); records > 0 {
+	result.HighWatermark = int64(s.part.High())
+	result.LogStartOffset = int64(s.part.Start())
+	result.LastStableOffset = result.HighWatermark
+	result.RecordBatches = s.batch.finish(s.start, s.next)
+	if records, size := s.batch.count, len(result.RecordBatches); records > 0 {
 		f.server.port.Counts().Fetched.Add(1, uint64(records), uint64(size))
 		s.part.Count.Delivered.Add(1, uint64(records), uint64(size))
 		f.client.Read(records, size)

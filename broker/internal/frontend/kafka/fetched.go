@@ -9,11 +9,12 @@ import (
 	"github.com/tidewire/tidewire/internal/interop/kafkarecord"
 )
 
-// fetched is the batch that a partition gets in a response to Fetch; see batch.go. It is not compressed, because several clients lack zstd.
-// Offsets may have no record, as after Kafka's compaction. The zero value is empty.
+// fetchedBatch builds the records of one partition in a Fetch response; batch.go has the layout. It does not compress
+// them, because several clients lack zstd. Offsets may have no record, as after Kafka's compaction. The zero value is
+// empty.
 //
 // Kafka has one log append time for a whole batch. So with appendTime, a record with another time begins another batch.
-type fetched struct {
+type fetchedBatch struct {
 	b          []byte // from the pool
 	count      int    // records in all batches
 	version    int16  // of the Fetch. Before fetchBatches, b is a message set
@@ -29,19 +30,21 @@ type fetched struct {
 const attrLogAppendTime = 0x08
 
 // add appends a record, unless the batches would then have more than room bytes.
-func (f *fetched) add(offset uint64, r *kafkarecord.Record, room int) bool {
+func (f *fetchedBatch) add(offset uint64, r *kafkarecord.Record, room int) bool {
 	if f.version < fetchBatches {
 		return f.addMessage(offset, r, room)
 	}
 	timeDelta := r.Time - f.baseTime
 	offsetDelta := int64(offset - f.base)
 	header := 0
-	if f.count == 0 || f.appendTime && timeDelta != 0 {
+	otherAppendTime := f.appendTime && timeDelta != 0
+	if f.count == 0 || otherAppendTime { // the record begins a batch
 		timeDelta = 0
 		offsetDelta = 0
 		header = batchHeader
 	}
-	size := 1 + varintLen(timeDelta) + varintLen(offsetDelta) + bytesLen(r.Key) + bytesLen(r.Value) + varintLen(int64(len(r.Headers)))
+	size := 1 + varintLen(timeDelta) + varintLen(offsetDelta) + bytesLen(r.Key) + bytesLen(r.Value) +
+		varintLen(int64(len(r.Headers)))
 	for _, h := range r.Headers {
 		size += bytesLen(h.Name) + bytesLen(h.Value)
 	}
@@ -61,9 +64,13 @@ func (f *fetched) add(offset uint64, r *kafkarecord.Record, room int) bool {
 		f.maxTime = r.Time
 		b = append(b, make([]byte, batchHeader)...)
 	}
-	b = append(binary.AppendVarint(b, int64(size)), 0)
-	b = binary.AppendVarint(binary.AppendVarint(b, timeDelta), offsetDelta)
-	b = binary.AppendVarint(appendBytes(appendBytes(b, r.Key), r.Value), int64(len(r.Headers)))
+	b = binary.AppendVarint(b, int64(size))
+	b = append(b, 0) // attributes
+	b = binary.AppendVarint(b, timeDelta)
+	b = binary.AppendVarint(b, offsetDelta)
+	b = appendBytes(b, r.Key)
+	b = appendBytes(b, r.Value)
+	b = binary.AppendVarint(b, int64(len(r.Headers)))
 	for _, h := range r.Headers {
 		b = appendBytes(appendBytes(b, h.Name), h.Value)
 	}
@@ -75,16 +82,17 @@ func (f *fetched) add(offset uint64, r *kafkarecord.Record, room int) bool {
 }
 
 // grow makes room for n more bytes.
-func (f *fetched) grow(n int) {
+func (f *fetchedBatch) grow(n int) {
 	if old := f.b; len(old)+n > cap(old) {
-		f.b = append(getBytes(len(old) + n + min(len(old)+n, mostFetch/2))[:0], old...)
+		f.b = append(getBytes(len(old) + n + min(len(old)+n, maxFetch/2))[:0], old...)
 		putBytes(old)
 	}
 }
 
-// finish returns the batch for the offsets [start, end). If they have no records, it is an empty one with which the client passes over them.
-// That one has only the last offset: a batch spans at most 2^31, and an older sarama continues after its first one.
-func (f *fetched) finish(start, end uint64) []byte {
+// finish returns the batches for the offsets [start, end). If these have no records, it returns an empty batch, with
+// which the client skips them. The empty batch covers only the last offset, because a batch spans at most 2^31 offsets,
+// and an older sarama continues after the batch's first offset.
+func (f *fetchedBatch) finish(start, end uint64) []byte {
 	switch messages := f.version < fetchBatches; {
 	case start == end, messages && f.count == 0:
 		return []byte{} // not null, which some clients cannot read
@@ -102,7 +110,7 @@ func (f *fetched) finish(start, end uint64) []byte {
 
 // seal fills in the header of the last batch, which covers the offsets below end. If it cannot reach that far, it
 // ends with its last record: the client then passes the gap in one piece, and commits no offset inside it.
-func (f *fetched) seal(end uint64) {
+func (f *fetchedBatch) seal(end uint64) {
 	if end-1-f.base > math.MaxInt32 {
 		end = f.last + 1
 	}
@@ -125,10 +133,13 @@ func (f *fetched) seal(end uint64) {
 	be.PutUint32(b[atCRC:], crc32.Checksum(b[atAttributes:], castagnoli))
 }
 
+// varintLen returns the size of v as a zigzag varint.
 func varintLen(v int64) int { return (bits.Len64(uint64(v<<1^v>>63)|1) + 6) / 7 }
 
+// bytesLen returns how many bytes appendBytes appends for b.
 func bytesLen(b []byte) int { return varintLen(int64(len(b))) + len(b) }
 
+// appendBytes appends b after its varint length, which is -1 for nil.
 func appendBytes(dst, b []byte) []byte {
 	if b == nil {
 		return binary.AppendVarint(dst, -1)

@@ -13,7 +13,7 @@ const (
 
 // findCoordinator names the leader of the catalog, for every group.
 func (c *conn) findCoordinator(req *kmsg.FindCoordinatorRequest, resp *kmsg.FindCoordinatorResponse) {
-	d := c.server
+	srv := c.server
 	resp.NodeID, resp.Port = -1, -1
 	switch req.CoordinatorType {
 	case forGroup:
@@ -21,15 +21,16 @@ func (c *conn) findCoordinator(req *kmsg.FindCoordinatorRequest, resp *kmsg.Find
 		resp.ErrorCode, resp.ErrorMessage = c.failure(refused(kerr.TransactionalIDAuthorizationFailed, noTransactions))
 		return
 	default:
-		resp.ErrorCode, resp.ErrorMessage = c.failure(refused(kerr.InvalidRequest, "Tidewire has no share groups. Use a consumer group, or a work queue."))
+		err := refused(kerr.InvalidRequest, "Tidewire has no share groups. Use a consumer group, or a work queue.")
+		resp.ErrorCode, resp.ErrorMessage = c.failure(err)
 		return
 	}
-	leader := d.Identity.Node
-	if !d.Catalog.Leads() {
-		leader = d.NodeOf(d.Catalog.Group().Leader())
+	leader := srv.Identity.Node
+	if !srv.Catalog.Leads() {
+		leader = srv.NodeOf(srv.Catalog.Group().Leader())
 	}
 	for _, b := range c.brokers(map[uint64]bool{leader: true}) {
-		if b.NodeID == int32(leader) && !d.Stalled.Load() {
+		if b.NodeID == int32(leader) && !srv.Stalled.Load() {
 			resp.NodeID = b.NodeID
 			resp.Host = b.Host
 			resp.Port = b.Port
@@ -38,5 +39,5 @@ func (c *conn) findCoordinator(req *kmsg.FindCoordinatorRequest, resp *kmsg.Find
 	}
 	resp.ErrorCode = kerr.CoordinatorNotAvailable.Code
 	resp.ErrorMessage = new("This node reaches no leader of the catalog. Ask again.")
-	c.last = d.Clustered && d.CutOff() // the client then asks another node
+	c.closeAfterAnswer = srv.Clustered && srv.CutOff() // the client then asks another node
 }

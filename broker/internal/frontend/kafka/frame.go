@@ -13,7 +13,8 @@ import (
 	"github.com/tidewire/tidewire/internal/network/link"
 )
 
-// frame reads the fields of a request from its connection. Integers are big-endian. After the first error, all results are zero.
+// frame reads the fields of one request directly from the connection. Integers are big-endian. After the first error,
+// all results are zero, and err has that error.
 type frame struct {
 	conn     *conn
 	left     int  // bytes that are not read yet
@@ -36,8 +37,8 @@ func (f *frame) has(n int) bool {
 	return f.err == nil
 }
 
-// arrived notes the outcome of reading n bytes.
-func (f *frame) arrived(n int, err error) {
+// noteRead notes the outcome of reading n bytes.
+func (f *frame) noteRead(n int, err error) {
 	f.left -= n
 	f.err = err
 	if errors.Is(err, os.ErrDeadlineExceeded) && f.conn.ctx.Err() == nil {
@@ -45,18 +46,18 @@ func (f *frame) arrived(n int, err error) {
 	}
 }
 
-// renew gives the client FrameTimeout for the next bytes.
-func (f *frame) renew() {
+// renewDeadline gives the client FrameTimeout for the next bytes.
+func (f *frame) renewDeadline() {
 	if f.err == nil {
 		f.err = f.conn.readWithin(f.conn.server.Config().FrameTimeout)
 	}
 }
 
-// fill reads len(b) bytes. Each link.Piece of them gets FrameTimeout.
+// fill reads len(b) bytes into b, and returns b. The client gets FrameTimeout for each link.Piece bytes.
 func (f *frame) fill(b []byte) []byte {
-	for rest := b; f.has(len(rest)); f.renew() {
-		n, err := f.readPiece(rest, len(b) > mostPacked)
-		f.arrived(n, err)
+	for rest := b; f.has(len(rest)); f.renewDeadline() {
+		n, err := f.readPiece(rest, len(b) > maxPacked)
+		f.noteRead(n, err)
 		rest = rest[n:]
 		if len(rest) == 0 {
 			break
@@ -68,7 +69,8 @@ func (f *frame) fill(b []byte) []byte {
 	return b
 }
 
-// readPiece reads at least a link.Piece of b, or all of it. large says that the request may have memory for large records.
+// readPiece reads at least a link.Piece of b, or all of it. large says that the request may have memory for large
+// records.
 func (f *frame) readPiece(b []byte, large bool) (int, error) {
 	if c := f.conn; large {
 		defer c.held.Hurry(time.Now(), c.server.Config().FrameTimeout, c.socket.SetReadDeadline)()
@@ -76,11 +78,11 @@ func (f *frame) readPiece(b []byte, large bool) (int, error) {
 	return io.ReadAtLeast(f.conn.in, b, min(len(b), link.Piece))
 }
 
-// skip drops n bytes. Each link.Piece of them gets FrameTimeout.
+// skip discards n bytes. The client gets FrameTimeout for each link.Piece bytes.
 func (f *frame) skip(n int) {
-	for ; f.has(n) && n > 0; f.renew() {
+	for ; f.has(n) && n > 0; f.renewDeadline() {
 		piece := min(n, link.Piece)
-		f.arrived(f.conn.in.Discard(piece))
+		f.noteRead(f.conn.in.Discard(piece))
 		n -= piece
 		if n == 0 {
 			return
@@ -112,11 +114,11 @@ func (f *frame) length() int {
 	return int(f.int32())
 }
 
-// mostText is how many bytes of a name the front end keeps. Valid names are shorter.
-const mostText = 255
+// maxText is how many bytes of a name the front end keeps. Valid names are shorter.
+const maxText = 255
 
-// text reads a string, and returns its first mostText bytes. ok is false for null.
-func (f *frame) text() (s string, ok bool) { return f.textUpTo(mostText) }
+// text reads a string, and returns its first maxText bytes. ok is false for null.
+func (f *frame) text() (s string, ok bool) { return f.textUpTo(maxText) }
 
 func (f *frame) textUpTo(most int) (s string, ok bool) {
 	var n int
@@ -133,8 +135,8 @@ func (f *frame) textUpTo(most int) (s string, ok bool) {
 	return s, true
 }
 
-// tags passes over the tags at the end of a structure.
-func (f *frame) tags() {
+// skipTags skips the tagged fields at the end of a structure.
+func (f *frame) skipTags() {
 	if !f.flexible {
 		return
 	}

@@ -14,16 +14,17 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// groupCode returns the code of an error about a group or its offsets. again is the one that has the client try again.
-func (c *conn) groupCode(group string, err error, again *kerr.Error) int16 {
+// groupCode converts an error about a group or its offsets to a Kafka code, and reports refusals. retryCode is the code
+// that makes the client try again.
+func (c *conn) groupCode(group string, err error, retryCode *kerr.Error) int16 {
 	if err != nil && group != "" {
 		err = env.Concerning(err, wire.About{Consumer: importnames.GroupName(group)})
 	}
 	if _, is := errors.AsType[*refusal](err); is || err == nil {
-		return c.code(err)
+		return c.errorCode(err)
 	}
-	if told, is := errors.AsType[*groups.Error](err); is {
-		return c.refuse(told.Code, told.Message, err)
+	if groupErr, is := errors.AsType[*groups.Error](err); is {
+		return c.refuse(groupErr.Code, groupErr.Message, err)
 	}
 	if code, is := errors.AsType[*kerr.Error](err); is {
 		if words, has := misconfigured[code]; has {
@@ -31,33 +32,36 @@ func (c *conn) groupCode(group string, err error, again *kerr.Error) int16 {
 		}
 		return code.Code
 	}
-	switch told := c.server.WireError(err); {
-	case told.Code == wire.CodeConsumerExists:
-		return c.refuse(kerr.GroupAuthorizationFailed, told.Message, err)
-	case told.Code == wire.CodeTooLarge:
-		return c.refuse(kerr.OffsetMetadataTooLarge, told.Message, err)
-	case told.Code == wire.CodeOverloaded, told.Code == wire.CodeNotLeader && again == kerr.CoordinatorLoadInProgress: // clients repeat these in silence
-		return c.refuse(again, told.Message, err)
-	case told.Bits&wire.ErrorRetriable != 0:
-		return again.Code
+	switch wireErr := c.server.WireError(err); {
+	case wireErr.Code == wire.CodeConsumerExists:
+		return c.refuse(kerr.GroupAuthorizationFailed, wireErr.Message, err)
+	case wireErr.Code == wire.CodeTooLarge:
+		return c.refuse(kerr.OffsetMetadataTooLarge, wireErr.Message, err)
+	case wireErr.Code == wire.CodeOverloaded,
+		wireErr.Code == wire.CodeNotLeader && retryCode == kerr.CoordinatorLoadInProgress:
+		// clients retry these silently, so the node reports them
+		return c.refuse(retryCode, wireErr.Message, err)
+	case wireErr.Bits&wire.ErrorRetriable != 0:
+		return retryCode.Code
 	}
-	return c.code(err)
+	return c.errorCode(err)
 }
 
 // misconfigured explains the errors of the coordinator that a retry does not cure.
 var misconfigured = map[*kerr.Error]string{
 	kerr.FencedInstanceID:          "Another member has joined the group with the same group.instance.id. Give each member its own.",
 	kerr.InconsistentGroupProtocol: "The member shares no assignor with the rest of its group. Compare their partition.assignment.strategy.",
-	kerr.InvalidSessionTimeout:     fmt.Sprintf("The session timeout must be from %v to %v.", coordinator.MinSession, coordinator.MaxSession),
-	kerr.GroupMaxSizeReached:       fmt.Sprintf("A group has at most %d members.", coordinator.MaxMembers),
+	kerr.InvalidSessionTimeout: fmt.Sprintf("The session timeout must be from %v to %v.", coordinator.MinSession,
+		coordinator.MaxSession),
+	kerr.GroupMaxSizeReached: fmt.Sprintf("A group has at most %d members.", coordinator.MaxMembers),
 }
 
-// memberCode is groupCode for the requests of members.
+// memberCode returns the Kafka code for an error of a member's request to the coordinator.
 func (c *conn) memberCode(group string, err error) int16 {
 	return c.groupCode(group, err, kerr.CoordinatorNotAvailable)
 }
 
-// offsetCode is groupCode for the requests that ask the leaders of partitions.
+// offsetCode returns the Kafka code for an error of a request that needs the leaders of partitions.
 func (c *conn) offsetCode(group string, err error) int16 {
 	return c.groupCode(group, err, kerr.CoordinatorLoadInProgress)
 }

@@ -11,18 +11,18 @@ import (
 	"github.com/tidewire/tidewire/internal/auth"
 )
 
-// admit returns an error unless the node knows who the client is, or the request serves to show that.
+// admit returns an error unless the client is authenticated, or the request is part of authenticating.
 func (c *conn) admit(key kmsg.Key) error {
-	opens := key == kmsg.ApiVersions || key == kmsg.SASLHandshake || key == kmsg.SASLAuthenticate
+	partOfLogin := key == kmsg.ApiVersions || key == kmsg.SASLHandshake || key == kmsg.SASLAuthenticate
 	switch {
 	case c.sasl == saslBegun && key != kmsg.SASLAuthenticate:
 		return refused(kerr.IllegalSaslState, "The client began SASL, and sent %s before its password.", key.Name())
-	case opens && c.server.Certs != nil && (c.id.Name == "" || c.renews()):
+	case partOfLogin && c.server.Certs != nil && (c.id.Name == "" || c.mayReauthenticate()):
 		return nil
 	}
-	err := c.valid()
+	err := c.checkIdentity()
 	if err == nil && c.client == nil {
-		err = c.enter()
+		err = c.register()
 	}
 	return c.loginError(err)
 }
@@ -33,16 +33,17 @@ func (c *conn) loginError(err error) error {
 	if err == nil {
 		return nil
 	}
-	told := c.server.WireError(err)
-	if told.Retriable() {
+	wireErr := c.server.WireError(err)
+	if wireErr.Retriable() {
 		c.hangUp()
-		return env.Concerning(refused(kerr.BrokerNotAvailable, "%s", told.Message), told.About)
+		return env.Concerning(refused(kerr.BrokerNotAvailable, "%s", wireErr.Message), wireErr.About)
 	}
-	return env.Concerning(refused(kerr.SaslAuthenticationFailed, "%s", told.Message), told.About)
+	return env.Concerning(refused(kerr.SaslAuthenticationFailed, "%s", wireErr.Message), wireErr.About)
 }
 
-// valid returns an error if the client has not shown who it is, or if its token or certificate is revoked or has expired.
-func (c *conn) valid() error {
+// checkIdentity returns an error if the client has not authenticated, or if its token or certificate is revoked or has
+// expired.
+func (c *conn) checkIdentity() error {
 	guard := c.server.guard
 	if c.server.Certs == nil {
 		return nil
@@ -54,8 +55,8 @@ func (c *conn) valid() error {
 	return guard.Unknown(&c.id, err)
 }
 
-// enter puts the client on the roster, and counts its connection for its quotas.
-func (c *conn) enter() error {
+// register adds the client to the node's list of clients, and counts its connection against its quotas.
+func (c *conn) register() error {
 	c.leave()
 	c.caller = c.server.engine.As(c.id)
 	c.meter = c.caller.Meter()
@@ -65,7 +66,8 @@ func (c *conn) enter() error {
 		return err
 	}
 	client := c.server.Clients.Add(roster.Kafka, c.id, c.clientID, func() { go c.hangUp() })
-	c.client, c.leave = client, func() {
+	c.client = client
+	c.leave = func() {
 		client.Remove()
 		end()
 	}

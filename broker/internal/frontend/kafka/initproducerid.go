@@ -9,7 +9,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 )
 
-// noTransactions are the words with which the front end refuses transactions.
+// noTransactions is the message with which the front end refuses transactions.
 const noTransactions = "Tidewire has no transactions. Remove transactional.id; idempotent producers work."
 
 // initProducerID gives out a new id, also to a producer that has one. Kafka does the same without transactions.
@@ -25,7 +25,7 @@ func (c *conn) initProducerID(req *kmsg.InitProducerIDRequest, resp *kmsg.InitPr
 	id, err := c.server.Catalog.MintProducer(ctx)
 	if err != nil {
 		resp.ErrorCode = kerr.CoordinatorLoadInProgress.Code
-		c.last = c.server.CutOff()
+		c.closeAfterAnswer = c.server.CutOff()
 		return
 	}
 	resp.ProducerID = int64(id)

@@ -13,13 +13,16 @@ import (
 )
 
 const (
-	// mostUnpacked is how many bytes of records a batch may have after decompression. See mostParts.
-	mostUnpacked = 32 << 20
-	// recordFraming is more than a record has in a batch besides what max_record_bytes counts, unless it has hundreds of headers.
+	// maxUnpacked is how many bytes of records a batch may have after decompression. See maxParts.
+	maxUnpacked = 32 << 20
+	// recordFraming is an upper bound for the bytes that a record takes in a batch beyond what max_record_bytes counts,
+	// unless it has hundreds of headers.
 	recordFraming = 1 << 10
-	// batchCopies is how often the front end holds the records of a batch at once: in Kafka's format, and in native batches.
+	// batchCopies is how many copies of a produced batch the front end holds at once: one in Kafka's format, and one in
+	// native batches.
 	batchCopies = 2
-	// fetchCopies is the same for a large record of a response: as it was read, in its batch, and in the frame.
+	// fetchCopies is how many copies of a large fetched record it holds: as read from the log, in its batch, and in the
+	// frame.
 	fetchCopies = 3
 	// largeWait is how long a Fetch waits for the memory of a large record, beyond the wait that it asks for.
 	largeWait = 5 * time.Second
@@ -28,21 +31,25 @@ const (
 // errNoRoom says that a batch unpacks to more than produced.room.
 var errNoRoom = errors.New("the batch needs more memory")
 
-var errUnpacked = refused(kerr.MessageTooLarge, "This batch has over 32 MiB of records after decompression. Send fewer at once.")
+var errUnpacked = refused(kerr.MessageTooLarge,
+	"This batch has over 32 MiB of records after decompression. Send fewer at once.")
 
-// checkPacked refuses a batch by its size as it is sent, as Kafka does. A lower limit than the default applies to each record.
+// checkPacked refuses a batch by its size as it is sent, as Kafka does. A lower limit than the default applies to each
+// record.
 func checkPacked(st *catalog.Stream, size int) error {
 	limit := st.RecordLimit.Bytes()
-	if size <= mostPacked || limit > wire.MaxBatch && size <= batchHeader+limit+recordFraming {
+	withinRaisedLimit := limit > wire.MaxBatch && size <= batchHeader+limit+recordFraming
+	if size <= maxPacked || withinRaisedLimit {
 		return nil
 	}
-	return refused(kerr.MessageTooLarge, "This batch has %d bytes, and max.message.bytes (max_record_bytes) of topic %s is %d. "+
-		"Send smaller records or batches (batch.size), or raise that config, up to 16 MiB.", size, st.Name, limit)
+	return refused(kerr.MessageTooLarge,
+		"This batch has %d bytes, and max.message.bytes (max_record_bytes) of topic %s is %d. "+
+			"Send smaller records or batches (batch.size), or raise that config, up to 16 MiB.", size, st.Name, limit)
 }
 
-// admitLarge decides about a batch above mostPacked before it is read, and waits for its memory. It returns how many
+// admitLarge decides about a batch above maxPacked before it is read, and waits for its memory. It returns how many
 // bytes of unpacked records that covers.
-func (p *producing) admitLarge(topic string, size int) (room int, err error) {
+func (p *produceRequest) admitLarge(topic string, size int) (room int, err error) {
 	st, err := p.stream(topic)
 	if err != nil {
 		return 0, err
@@ -51,53 +58,59 @@ func (p *producing) admitLarge(topic string, size int) (room int, err error) {
 		return 0, err
 	}
 	need := batchCopies * size
-	if head, _ := p.in.Peek(atAttributes + 2); p.resp.Version < produceBatches || len(head) <= atAttributes+1 || head[atAttributes+1]&attrCompression != 0 {
-		room, need = mostUnpacked, size+batchCopies*mostUnpacked
+	head, _ := p.in.Peek(atAttributes + 2)
+	mayBeCompressed := p.resp.Version < produceBatches || len(head) <= atAttributes+1 ||
+		head[atAttributes+1]&attrCompression != 0
+	if mayBeCompressed {
+		room = maxUnpacked
+		need = size + batchCopies*maxUnpacked
 	}
 	return room, p.awaitLarge(need)
 }
 
-func (p *producing) awaitLarge(bytes int) error {
-	return waitedInVain(p.held.AwaitLarge(p.ctx, bytes))
+func (p *produceRequest) awaitLarge(bytes int) error {
+	return retriableIfFull(p.held.AwaitLarge(p.ctx, bytes))
 }
 
-// waitedInVain returns the error after which a producer sends its batch again, if a line had no memory in time.
-func waitedInVain(err error) error {
+// retriableIfFull converts a wait for memory that timed out to an error after which the producer sends its batch again.
+func retriableIfFull(err error) error {
 	if _, full := errors.AsType[*memory.FullError](err); full {
 		return refused(kerr.RequestTimedOut, "%v. Nothing was stored.", err)
 	}
 	return err
 }
 
-// widen lets a batch unpack to more bytes, once there is memory for them.
-func (p *producing) widen(batch *produced) error {
-	if batch.room >= mostUnpacked {
+// growRoom raises the size to which a batch may be decompressed, and waits for that memory.
+func (p *produceRequest) growRoom(batch *produced) error {
+	if batch.room >= maxUnpacked {
 		return errUnpacked
 	}
-	batch.room = min(8*max(batch.room, wire.MaxBatch), mostUnpacked)
+	batch.room = min(8*max(batch.room, wire.MaxBatch), maxUnpacked)
 	return p.awaitLarge(batchCopies * batch.room)
 }
 
-// awaitLog waits for the turn of a batch that may have large records. The log keeps those until they are committed.
-func (p *producing) awaitLog(st *catalog.Stream, batch *produced) (*memory.Reservation, error) {
+// awaitLog reserves the memory in which the log keeps large records until they are committed. It returns nil for a
+// batch that cannot have any.
+func (p *produceRequest) awaitLog(st *catalog.Stream, batch *produced) (*memory.Reservation, error) {
 	size := max(batch.room, len(batch.records))
 	if size <= wire.MaxBatch || st.RecordLimit <= wire.MaxBatch {
 		return nil, nil
 	}
-	turn, err := p.server.Memory.LargeIn.Await(p.ctx, size)
-	return turn, waitedInVain(err)
+	reservation, err := p.server.Memory.LargeIn.Await(p.ctx, size)
+	return reservation, retriableIfFull(err)
 }
 
-// getBytes returns a buffer for putBytes. The pool would round a large one up to a power of two, and keep it.
+// getBytes returns a buffer, which the caller gives back with putBytes. A large buffer does not come from the pool,
+// which would round it up to a power of two and keep it.
 func getBytes(size int) []byte {
-	if size > 2*mostFetch {
+	if size > 2*maxFetch {
 		return make([]byte, size)
 	}
 	return byteslice.Get(size)
 }
 
 func putBytes(b []byte) {
-	if cap(b) <= 2*mostFetch {
+	if cap(b) <= 2*maxFetch {
 		byteslice.Put(b)
 	}
 }

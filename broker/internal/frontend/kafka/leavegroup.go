@@ -6,6 +6,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/engine/coordinator"
 )
 
+// leaveGroup removes members from a group. Before version 3, a request names one member; later ones name a list.
 func (c *conn) leaveGroup(req *kmsg.LeaveGroupRequest, resp *kmsg.LeaveGroupResponse) {
 	leave := func(member string, instance *string) int16 {
 		r := coordinator.Ref{Group: req.Group, Member: member, Instance: orEmpty(instance)}
@@ -20,6 +21,10 @@ func (c *conn) leaveGroup(req *kmsg.LeaveGroupRequest, resp *kmsg.LeaveGroupResp
 		return
 	}
 	for _, m := range req.Members {
-		resp.Members = append(resp.Members, kmsg.LeaveGroupResponseMember{MemberID: m.MemberID, InstanceID: m.InstanceID, ErrorCode: leave(m.MemberID, m.InstanceID)})
+		resp.Members = append(resp.Members, kmsg.LeaveGroupResponseMember{
+			MemberID:   m.MemberID,
+			InstanceID: m.InstanceID,
+			ErrorCode:  leave(m.MemberID, m.InstanceID),
+		})
 	}
 }

@@ -10,7 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// listGroups lists the groups with members, and the consumers with positions. Clients ask all nodes, so only the coordinator names any.
+// listGroups lists the groups that have members or committed offsets. Clients ask all nodes, so only the coordinator
+// returns any.
 func (c *conn) listGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGroupsResponse) {
 	if !c.server.Catalog.Leads() {
 		if leader := c.server.Catalog.Group().Leader(); leader == "" || leader == c.server.Self {
@@ -28,8 +29,13 @@ func (c *conn) listGroups(req *kmsg.ListGroupsRequest, resp *kmsg.ListGroupsResp
 	}
 	for _, name := range slices.Sorted(maps.Keys(groups)) {
 		state := string(groups[name].State)
-		if len(req.StatesFilter) == 0 || slices.ContainsFunc(req.StatesFilter, func(s string) bool { return strings.EqualFold(s, state) }) {
-			resp.Groups = append(resp.Groups, kmsg.ListGroupsResponseGroup{Group: name, ProtocolType: cmp.Or(groups[name].ProtocolType, consumerProtocol), GroupState: state})
+		isState := func(s string) bool { return strings.EqualFold(s, state) }
+		if len(req.StatesFilter) == 0 || slices.ContainsFunc(req.StatesFilter, isState) {
+			resp.Groups = append(resp.Groups, kmsg.ListGroupsResponseGroup{
+				Group:        name,
+				ProtocolType: cmp.Or(groups[name].ProtocolType, consumerProtocol),
+				GroupState:   state,
+			})
 		}
 	}
 }

@@ -18,16 +18,22 @@ const (
 	earliest = -2
 )
 
-// listOffsets answers after the leaders have confirmed the bounds of their logs. An old end would make a client read records twice.
+// listOffsets answers after the leaders have confirmed the bounds of their logs. An old end would make a client read
+// records twice.
 func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsResponse) {
 	ctx, cancel := context.WithTimeout(c.ctx, replica.ConfirmTime)
 	defer cancel()
 	find := finder{conn: c}
 	var confirmed []*replica.Partition // for each partition of the request
 	for _, t := range req.Topics {
-		told := kmsg.ListOffsetsResponseTopic{Topic: t.Topic}
+		result := kmsg.ListOffsetsResponseTopic{Topic: t.Topic}
 		for _, asked := range t.Partitions {
-			one := kmsg.ListOffsetsResponseTopicPartition{Partition: asked.Partition, Timestamp: noTime, Offset: -1, LeaderEpoch: noEpoch}
+			one := kmsg.ListOffsetsResponseTopicPartition{
+				Partition:   asked.Partition,
+				Timestamp:   noTime,
+				Offset:      -1,
+				LeaderEpoch: noEpoch,
+			}
 			p, err := find.partition(t.Topic, asked.Partition)
 			if err == nil {
 				err = c.mayRead(p)
@@ -35,21 +41,22 @@ func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsR
 			if err == nil {
 				err = p.Confirm(ctx)
 			}
-			one.ErrorCode = c.code(inTopic(t.Topic, err))
+			one.ErrorCode = c.errorCode(inTopic(t.Topic, err))
 			confirmed = append(confirmed, p)
-			told.Partitions = append(told.Partitions, one)
+			result.Partitions = append(result.Partitions, one)
 		}
-		resp.Topics = append(resp.Topics, told)
+		resp.Topics = append(resp.Topics, result)
 	}
 	seeking, stop := context.WithTimeout(c.ctx, env.RequestTimeout) // a retry continues with what is indexed by then
 	defer stop()
 	for i, t := range req.Topics {
 		for j, asked := range t.Partitions {
 			if one := &resp.Topics[i].Partitions[j]; one.ErrorCode == 0 {
-				start, high := int64(confirmed[j].Start()), int64(confirmed[j].High())
+				start := int64(confirmed[j].Start())
+				high := int64(confirmed[j].High())
 				err := c.offsetAt(seeking, confirmed[j], asked.Timestamp, one)
 				confirmed[j].YieldIfDamaged(err)
-				one.ErrorCode = c.code(inTopic(t.Topic, err))
+				one.ErrorCode = c.errorCode(inTopic(t.Topic, err))
 				if err == nil && req.Version == 0 {
 					one.OldStyleOffsets = offsetList(one.Offset, start, high, int(asked.MaxNumOffsets))
 				}
@@ -72,48 +79,56 @@ func offsetList(found, start, high int64, most int) []int64 {
 	return all[:min(len(all), max(most, 0))]
 }
 
-// offsetAt finds an end of a partition, or the first record whose timestamp is ms or later. If there is none, it changes nothing.
-func (c *conn) offsetAt(ctx context.Context, p *replica.Partition, ms int64, told *kmsg.ListOffsetsResponseTopicPartition) error {
+// offsetAt finds an end of a partition, or the first record whose timestamp is ms or later. If there is none, it
+// changes nothing.
+func (c *conn) offsetAt(
+	ctx context.Context, p *replica.Partition, ms int64, result *kmsg.ListOffsetsResponseTopicPartition,
+) error {
 	switch {
 	case ms == latest:
-		told.Offset = int64(p.High())
+		result.Offset = int64(p.High())
 		return nil
 	case ms == earliest:
-		told.Offset = int64(p.Start())
+		result.Offset = int64(p.Start())
 		return nil
 	case ms < 0:
-		return refused(kerr.UnsupportedVersion, "Tidewire finds offsets by a time, and those of the ends of a partition. It does not know the time %d.", ms)
+		return refused(kerr.UnsupportedVersion,
+			"Tidewire finds offsets by a time, and those of the ends of a partition. It does not know the time %d.", ms)
 	}
 	if limit := p.Stream().RecordLimit.Bytes(); limit > memory.LargeBytes { // the search reads whole entries
-		turn, err := c.server.Memory.LargeOut.Await(ctx, limit)
+		reservation, err := c.server.Memory.LargeOut.Await(ctx, limit)
 		if err != nil {
 			return err
 		}
-		defer turn.Release()
+		defer reservation.Release()
 	}
 	if usesLogAppendTime(p.Stream()) {
-		return storedSince(p, ms, told)
+		return offsetByAppendTime(p, ms, result)
 	}
 	found, err := p.FindTimestamp(ctx, ms)
 	if found != nil {
-		told.Offset, told.Timestamp = int64(found.Offset), found.Time
+		result.Offset = int64(found.Offset)
+		result.Timestamp = found.Time
 	}
 	return err
 }
 
-// storedSince is offsetAt by the log append time.
-func storedSince(p *replica.Partition, ms int64, told *kmsg.ListOffsetsResponseTopicPartition) error {
+// offsetByAppendTime finds the first record whose log append time is ms or later. If there is none, it changes nothing.
+func offsetByAppendTime(p *replica.Partition, ms int64, result *kmsg.ListOffsetsResponseTopicPartition) error {
 	from, err := p.Resolve(wire.Start{From: wire.FromTime, Value: uint64(ms)})
 	if err != nil {
 		return err
 	}
 	reader := p.Reader(max(from, p.Start()))
 	defer reader.Close()
-	for high := p.High(); told.Offset < 0 && reader.Position() < high && err == nil; {
+	high := p.High()
+	for result.Offset < 0 && reader.Position() < high && err == nil {
 		var chunk replica.Chunk
-		if chunk, err = reader.Next(high, 1); err == nil {
+		chunk, err = reader.Next(high, 1)
+		if err == nil {
 			err = chunk.While(func(r *replica.Record) bool {
-				told.Offset, told.Timestamp = int64(r.Offset), r.Stored
+				result.Offset = int64(r.Offset)
+				result.Timestamp = r.Stored
 				return false
 			})
 		}

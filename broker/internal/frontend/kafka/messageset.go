@@ -22,15 +22,17 @@ import (
 //	    Key, Value       each after its length, an i32 that is -1 for null
 const (
 	atMessageCRC = 12
-	leastMessage = 26 // bytes
+	minMessage   = 26 // bytes
 
-	produceBatches, fetchBatches = 3, 4 // the first versions with batches
-	fetchTimes                   = 2    // the first version with Magic 1
+	produceBatches = 3 // the first version of Produce with batches
+	fetchBatches   = 4 // the first version of Fetch with batches
+	fetchTimes     = 2 // the first version of Fetch with Magic 1
 )
 
 var errMessages = refused(kerr.InvalidRecord, "This message set is empty or malformed.")
 
-// eachMessage is eachRecord for a message set.
+// eachMessage visits the records of a message set until the first error, and decompresses nested sets. It sets p.count
+// and p.codec.
 func (v *converter) eachMessage(p *produced, visit func(int, kafkarecord.Record) error) error {
 	p.count = 0
 	plain := func(r kafkarecord.Record, c codec) error {
@@ -60,17 +62,20 @@ func (v *converter) eachMessage(p *produced, visit func(int, kafkarecord.Record)
 
 // parseMessages checks and visits the messages of a set, until the first error. They refer to set.
 func parseMessages(set []byte, visit func(kafkarecord.Record, codec) error) error {
-	for all := (fields{b: set}); ; {
+	all := fieldReader{b: set}
+	for {
 		all.take(atLength) // the log chooses the offset
-		m := fields{b: all.fixedBytes()}
+		m := fieldReader{b: all.fixedBytes()}
 		sum := uint32(m.fixed(4))
 		summed := m.b
-		format, attributes := m.fixed(1), m.fixed(1)
+		format := m.fixed(1)
+		attributes := m.fixed(1)
 		r := kafkarecord.Record{Time: noTime}
 		if format == 1 {
 			r.Time = int64(m.fixed(8))
 		}
-		r.Key, r.Value = m.fixedBytes(), m.fixedBytes()
+		r.Key = m.fixedBytes()
+		r.Value = m.fixedBytes()
 		switch {
 		case all.bad || m.bad || len(m.b) > 0 || format >= magic:
 			return errMessages
@@ -84,25 +89,25 @@ func parseMessages(set []byte, visit func(kafkarecord.Record, codec) error) erro
 }
 
 // fixed reads a big-endian number of n bytes.
-func (f *fields) fixed(n int64) (v uint64) {
+func (f *fieldReader) fixed(n int64) (v uint64) {
 	for _, b := range f.take(n) {
 		v = v<<8 | uint64(b)
 	}
 	return v
 }
 
-// fixedBytes is bytes with an i32 as the length.
-func (f *fields) fixedBytes() []byte {
+// fixedBytes reads a byte string after its length, which is an i32. It returns nil for null.
+func (f *fieldReader) fixedBytes() []byte {
 	if n := int32(f.fixed(4)); n != -1 {
 		return f.take(int64(n))
 	}
 	return nil
 }
 
-// addMessage is add for a message set.
-func (f *fetched) addMessage(offset uint64, r *kafkarecord.Record, room int) bool {
+// addMessage appends a record to a message set, unless the set would then have more than room bytes.
+func (f *fetchedBatch) addMessage(offset uint64, r *kafkarecord.Record, room int) bool {
 	be := binary.BigEndian
-	size := leastMessage + len(r.Key) + len(r.Value)
+	size := minMessage + len(r.Key) + len(r.Value)
 	timed := f.version >= fetchTimes
 	if timed {
 		size += 8

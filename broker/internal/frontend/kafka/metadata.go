@@ -18,18 +18,22 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
+// metadata describes the brokers, and the partitions and leaders of the requested topics.
 func (c *conn) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) {
-	d := c.server
+	srv := c.server
 	streams := c.askedTopics(req, resp)
 	ctx, cancel := context.WithTimeout(c.ctx, peer.StatusTime)
 	defer cancel()
-	looked := d.replicas.LookAt(ctx, slices.DeleteFunc(slices.Clone(streams), func(st *catalog.Stream) bool { return st == nil }), false)
+	existing := slices.DeleteFunc(slices.Clone(streams), func(st *catalog.Stream) bool { return st == nil })
+	const confirm = false
+	looked := srv.replicas.LookAt(ctx, existing, confirm)
 
-	resp.ClusterID, resp.ControllerID = &d.Identity.ClusterHex, int32(d.Identity.Node) // every node changes streams
+	resp.ClusterID = &srv.Identity.ClusterHex
+	resp.ControllerID = int32(srv.Identity.Node) // every node can change streams
 	if req.IncludeClusterAuthorizedOperations {
 		resp.AuthorizedOperations = clusterOperations
 	}
-	up := d.reachable() // and the nodes that lead: clients may reach them all the same
+	up := srv.reachable() // describePartitions adds the leaders: clients may reach them even if this node does not
 	for i, st := range streams {
 		if st == nil {
 			continue
@@ -42,7 +46,7 @@ func (c *conn) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) 
 		}
 	}
 	resp.Brokers = c.brokers(up)
-	c.last = d.Clustered && d.CutOff() // the client then asks another node
+	c.closeAfterAnswer = srv.Clustered && srv.CutOff() // the client then asks another node
 }
 
 // clusterOperations is what every client may do with the cluster, as bits.
@@ -57,11 +61,13 @@ func (srv *Server) reachable() map[uint64]bool {
 	return up
 }
 
-// askedTopics adds the topics to a response, without their partitions. It returns the stream of each, or nil if the topic has an error.
+// askedTopics adds the topics to a response, without their partitions. It returns the stream of each, or nil if the
+// topic has an error.
 func (c *conn) askedTopics(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) (streams []*catalog.Stream) {
 	add := func(name *string, st *catalog.Stream, err error) {
 		t := kmsg.NewMetadataResponseTopic()
-		t.Topic, t.ErrorCode = name, c.code(inTopic(orEmpty(name), err))
+		t.Topic = name
+		t.ErrorCode = c.errorCode(inTopic(orEmpty(name), err))
 		if t.ErrorCode == kerr.NotLeaderForPartition.Code || t.ErrorCode == kerr.KafkaStorageError.Code {
 			t.ErrorCode = kerr.LeaderNotAvailable.Code
 		}
@@ -71,8 +77,9 @@ func (c *conn) askedTopics(req *kmsg.MetadataRequest, resp *kmsg.MetadataRespons
 		resp.Topics = append(resp.Topics, t)
 		streams = append(streams, st)
 	}
-	if req.Topics == nil || req.Version == 0 && len(req.Topics) == 0 {
-		if c.code(c.caller.May(auth.Describe, "")) != 0 {
+	wantsAll := req.Topics == nil || (req.Version == 0 && len(req.Topics) == 0)
+	if wantsAll {
+		if c.errorCode(c.caller.May(auth.Describe, "")) != 0 {
 			return nil
 		}
 		sees := c.server.guard.Sees(&c.id)
@@ -94,7 +101,7 @@ func (c *conn) askedTopics(req *kmsg.MetadataRequest, resp *kmsg.MetadataRespons
 		if errors.Is(err, catalog.ErrUnknownStream) && (req.Version < 4 || req.AllowAutoTopicCreation) {
 			st, err = find.createOnDemand(*name, err)
 		} else if errors.Is(err, catalog.ErrUnknownStream) {
-			c.server.Failures.Add(c.refusal(kerr.UnknownTopicOrPartition, err.Error(), err))
+			c.server.Failures.Add(c.describeRefusal(kerr.UnknownTopicOrPartition, err.Error(), err))
 		}
 		add(name, st, err)
 	}
@@ -117,7 +124,8 @@ func (c *conn) brokers(up map[uint64]bool) (all []kmsg.MetadataResponseBroker) {
 	return all
 }
 
-// hostAndPort splits the address of a node. For a host such as 0.0.0.0, it returns the one at which the client has reached this node.
+// hostAndPort splits the address of a node. For a host such as 0.0.0.0, it returns the one at which the client has
+// reached this node.
 func (c *conn) hostAndPort(address string) (string, int32) {
 	host, port, _ := net.SplitHostPort(address)
 	if host == "" || net.ParseIP(host).IsUnspecified() {
@@ -127,12 +135,16 @@ func (c *conn) hostAndPort(address string) (string, int32) {
 	return host, int32(number)
 }
 
-// describePartitions adds the leaders to up.
-func (c *conn) describePartitions(st *catalog.Stream, looked map[uint64]replica.State, up map[uint64]bool) (all []kmsg.MetadataResponseTopicPartition) {
+// describePartitions returns the leader and the replicas of each partition of a stream. It adds the leaders to up.
+func (c *conn) describePartitions(
+	st *catalog.Stream, looked map[uint64]replica.State, up map[uint64]bool,
+) (all []kmsg.MetadataResponseTopicPartition) {
 	for i, info := range c.server.replicas.Describe(st, looked).Partitions {
 		p := kmsg.MetadataResponseTopicPartition{Partition: int32(i), Leader: int32(info.Leader), LeaderEpoch: noEpoch}
 		hung := info.Leader == c.server.Identity.Node && c.server.Stalled.Load()
-		if guessed := info.Epoch == 0; info.Leader == 0 || hung || guessed && !up[info.Leader] {
+		guessed := info.Epoch == 0
+		guessedAndDown := guessed && !up[info.Leader]
+		if info.Leader == 0 || hung || guessedAndDown {
 			p.Leader = -1
 			p.ErrorCode = kerr.LeaderNotAvailable.Code
 		} else {
@@ -151,19 +163,21 @@ func (c *conn) describePartitions(st *catalog.Stream, looked map[uint64]replica.
 	return all
 }
 
-// noEpoch stands for the epoch of a leader. Committed records never move, so clients need not look for a truncation.
+// noEpoch is the leader epoch in all responses, and means "unknown". Committed records never move, so clients need not
+// check for a truncation.
 const noEpoch = -1
 
 // operationsOn returns what the client may do with a stream that it sees, as bits.
 func (c *conn) operationsOn(st *catalog.Stream) int32 {
 	bits := int32(1<<kmsg.ACLOperationDescribe | 1<<kmsg.ACLOperationDescribeConfigs)
-	for action, operations := range map[auth.Action]int32{
+	byAction := map[auth.Action]int32{
 		auth.Publish:      1 << kmsg.ACLOperationWrite,
 		auth.Read:         1 << kmsg.ACLOperationRead,
 		auth.CreateStream: 1 << kmsg.ACLOperationCreate,
 		auth.DeleteStream: 1 << kmsg.ACLOperationDelete,
 		auth.UpdateStream: 1<<kmsg.ACLOperationAlter | 1<<kmsg.ACLOperationAlterConfigs,
-	} {
+	}
+	for action, operations := range byAction {
 		subjects := st.AllSubjects()
 		if action == auth.Publish {
 			subjects = []string{st.Name}

@@ -8,9 +8,11 @@ import (
 // notOffered refuses a request that ApiVersions does not list. The connection ends, as in Kafka. A response with an
 // error code would hide the refusal: sarama 1.38 takes any response about ACLs for a success.
 func notOffered(key kmsg.Key) error {
-	return refused(kerr.UnsupportedVersion, "Tidewire does not offer the request %s (%d). %s", key.Name(), key, whyNotOffered(key))
+	return refused(kerr.UnsupportedVersion,
+		"Tidewire does not offer the request %s (%d). %s", key.Name(), key, whyNotOffered(key))
 }
 
+// whyNotOffered returns the reason, and what to use instead.
 func whyNotOffered(key kmsg.Key) string {
 	switch key {
 	case kmsg.LeaderAndISR, kmsg.StopReplica, kmsg.UpdateMetadata, kmsg.ControlledShutdown, kmsg.WriteTxnMarkers, kmsg.Vote,

@@ -9,16 +9,22 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/engine/coordinator"
 )
 
-// offsetCommit answers when the leaders have stored the offsets. A negative offset says that the client has none, and changes nothing.
+// offsetCommit answers when the leaders have stored the offsets. A negative offset says that the client has none, and
+// changes nothing.
 func (c *conn) offsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetCommitResponse) {
-	r := coordinator.Ref{Group: req.Group, Member: req.MemberID, Instance: orEmpty(req.InstanceID), Generation: req.Generation}
+	r := coordinator.Ref{
+		Group:      req.Group,
+		Member:     req.MemberID,
+		Instance:   orEmpty(req.InstanceID),
+		Generation: req.Generation,
+	}
 	refusal := c.server.engine.Groups.Coordinates()
 	named := c.namedOffsets()
 	if refusal == nil {
 		given := make(map[*consume.Offset]bool)
 		for _, t := range req.Topics {
 			for _, p := range t.Partitions {
-				if o, _ := named.of(t.Topic, p.Partition); p.Offset >= 0 {
+				if o, _ := named.lookup(t.Topic, p.Partition); p.Offset >= 0 {
 					o.Next = uint64(p.Offset)
 					o.Metadata = orEmpty(p.Metadata)
 					given[o] = true
@@ -26,18 +32,22 @@ func (c *conn) offsetCommit(req *kmsg.OffsetCommitRequest, resp *kmsg.OffsetComm
 			}
 		}
 		// Not c.ctx: a client may commit, and close its connection without waiting for the answer.
-		refusal = c.caller.Groups().CommitOffsets(c.server.open, r, slices.DeleteFunc(named.open(), func(o *consume.Offset) bool { return !given[o] }))
+		offsets := slices.DeleteFunc(named.valid(), func(o *consume.Offset) bool { return !given[o] })
+		refusal = c.caller.Groups().CommitOffsets(c.server.open, r, offsets)
 	}
 	for _, t := range req.Topics {
-		told := kmsg.OffsetCommitResponseTopic{Topic: t.Topic}
+		result := kmsg.OffsetCommitResponseTopic{Topic: t.Topic}
 		for _, p := range t.Partitions {
 			err := refusal
 			if err == nil {
-				o, _ := named.of(t.Topic, p.Partition)
+				o, _ := named.lookup(t.Topic, p.Partition)
 				err = inTopic(t.Topic, o.Err)
 			}
-			told.Partitions = append(told.Partitions, kmsg.OffsetCommitResponseTopicPartition{Partition: p.Partition, ErrorCode: c.offsetCode(req.Group, err)})
+			result.Partitions = append(result.Partitions, kmsg.OffsetCommitResponseTopicPartition{
+				Partition: p.Partition,
+				ErrorCode: c.offsetCode(req.Group, err),
+			})
 		}
-		resp.Topics = append(resp.Topics, told)
+		resp.Topics = append(resp.Topics, result)
 	}
 }

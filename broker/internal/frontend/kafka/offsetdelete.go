@@ -9,19 +9,22 @@ func (c *conn) offsetDelete(req *kmsg.OffsetDeleteRequest, resp *kmsg.OffsetDele
 	named := c.namedOffsets()
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
-			named.of(t.Topic, p.Partition)
+			named.lookup(t.Topic, p.Partition)
 		}
 	}
-	resp.ErrorCode = c.offsetCode(req.Group, c.caller.Groups().DeleteOffsets(c.server.open, req.Group, named.open()))
+	resp.ErrorCode = c.offsetCode(req.Group, c.caller.Groups().DeleteOffsets(c.server.open, req.Group, named.valid()))
 	if resp.ErrorCode != 0 {
 		return
 	}
 	for _, t := range req.Topics {
-		told := kmsg.OffsetDeleteResponseTopic{Topic: t.Topic}
+		result := kmsg.OffsetDeleteResponseTopic{Topic: t.Topic}
 		for _, p := range t.Partitions {
-			o, _ := named.of(t.Topic, p.Partition)
-			told.Partitions = append(told.Partitions, kmsg.OffsetDeleteResponseTopicPartition{Partition: p.Partition, ErrorCode: c.offsetCode(req.Group, o.Err)})
+			o, _ := named.lookup(t.Topic, p.Partition)
+			result.Partitions = append(result.Partitions, kmsg.OffsetDeleteResponseTopicPartition{
+				Partition: p.Partition,
+				ErrorCode: c.offsetCode(req.Group, o.Err),
+			})
 		}
-		resp.Topics = append(resp.Topics, told)
+		resp.Topics = append(resp.Topics, result)
 	}
 }

@@ -9,7 +9,8 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/consume"
 )
 
-// offsetFetch says that a partition has no offset only if its leader confirms that. The client may then skip to the end of the partition.
+// offsetFetch returns the committed offsets of a group. It reports that a partition has no offset only if the leader
+// confirms that, because the client may then skip to the end of the partition.
 func (c *conn) offsetFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchResponse) {
 	refusal := c.server.engine.Groups.Coordinates()
 	if req.Topics == nil && req.Version >= 2 {
@@ -22,15 +23,15 @@ func (c *conn) offsetFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchR
 		for _, partition := range t.Partitions {
 			if refusal != nil {
 				asked[i] = append(asked[i], &consume.Offset{Partition: uint32(partition)})
-			} else if o, repeated := named.of(t.Topic, partition); !repeated {
+			} else if o, repeated := named.lookup(t.Topic, partition); !repeated {
 				asked[i] = append(asked[i], o)
 			}
 		}
 	}
-	c.caller.Groups().FetchOffsets(c.ctx, req.Group, named.open())
+	c.caller.Groups().FetchOffsets(c.ctx, req.Group, named.valid())
 	resp.ErrorCode = c.offsetCode(req.Group, refusal)
 	for i, t := range req.Topics {
-		told := kmsg.OffsetFetchResponseTopic{Topic: t.Topic}
+		result := kmsg.OffsetFetchResponseTopic{Topic: t.Topic}
 		for _, o := range asked[i] {
 			p := fetchedOffset(o)
 			switch code := c.offsetCode(req.Group, o.Err); code {
@@ -40,9 +41,9 @@ func (c *conn) offsetFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchR
 			default: // clients expect the other errors for the whole group
 				resp.ErrorCode = cmp.Or(resp.ErrorCode, code)
 			}
-			told.Partitions = append(told.Partitions, p)
+			result.Partitions = append(result.Partitions, p)
 		}
-		resp.Topics = append(resp.Topics, told)
+		resp.Topics = append(resp.Topics, result)
 	}
 	if resp.ErrorCode == 0 {
 		return
@@ -55,6 +56,8 @@ func (c *conn) offsetFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchR
 	}
 }
 
+// fetchAllOffsets answers a request without topics, which asks for all offsets of the group. If err is not nil, it only
+// reports that error.
 func (c *conn) fetchAllOffsets(group string, err error, resp *kmsg.OffsetFetchResponse) {
 	var offsets []*consume.Offset
 	if err == nil {
@@ -71,7 +74,12 @@ func (c *conn) fetchAllOffsets(group string, err error, resp *kmsg.OffsetFetchRe
 }
 
 func fetchedOffset(o *consume.Offset) kmsg.OffsetFetchResponseTopicPartition {
-	p := kmsg.OffsetFetchResponseTopicPartition{Partition: int32(o.Partition), Offset: -1, LeaderEpoch: noEpoch, Metadata: new("")}
+	p := kmsg.OffsetFetchResponseTopicPartition{
+		Partition:   int32(o.Partition),
+		Offset:      -1,
+		LeaderEpoch: noEpoch,
+		Metadata:    new(""),
+	}
 	if o.Found && o.Err == nil {
 		p.Offset = int64(o.Next)
 		p.Metadata = &o.Metadata

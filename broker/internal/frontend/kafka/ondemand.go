@@ -19,7 +19,8 @@ func (f *finder) createOnDemand(topic string, missing error) (*catalog.Stream, e
 		f.reportMissing(topic)
 		return nil, missing
 	}
-	st, err := f.create(f.specOf(topic), false)
+	const validateOnly = false
+	st, err := f.create(f.specOf(topic), validateOnly)
 	switch {
 	case errors.Is(err, catalog.ErrStreamExists): // another client was faster
 		return f.stream(topic)
@@ -29,10 +30,12 @@ func (f *finder) createOnDemand(topic string, missing error) (*catalog.Stream, e
 	return st, err
 }
 
+// reportMissing records for the operator that a client expected a topic to be created.
 func (c *conn) reportMissing(topic string) {
-	name, topic := creds.HideTokens(c.clientID), creds.HideTokens(topic)
+	name := creds.HideTokens(c.clientID)
+	topic = creds.HideTokens(topic)
 	why := "Topic " + topic + " does not exist, and the node creates topics on demand only with kafka.auto-create."
-	f := c.refusal(kerr.UnknownTopicOrPartition, why, nil)
+	f := c.describeRefusal(kerr.UnknownTopicOrPartition, why, nil)
 	f.Topic = topic
 	if c.server.Failures.Add(f) {
 		c.server.Log.Warn("a Kafka client asks for a missing topic: create it, or set kafka.auto-create",

@@ -24,32 +24,35 @@ import (
 )
 
 const (
-	// itemCost is about what the front end keeps for each topic and each partition of a Produce request, until it has answered.
+	// itemCost is about how many bytes the front end keeps for each topic and each partition of a Produce request,
+	// until it has answered.
 	itemCost = 512
-	// leastProduceTime is how long the front end waits for the log, if the client asks for less. Some send 0.
-	leastProduceTime = 5 * time.Second
-	// commitTime is the part of a request's time that congested partitions leave for the other ones.
-	commitTime = leastProduceTime / 2
-	// slowBatch is how long a batch may arrive before the request gets more time.
+	// minProduceTime is how long the front end waits for the log, if the client asks for less. Some send 0.
+	minProduceTime = 5 * time.Second
+	// commitTime is how much of a request's time is kept for committing. A batch stops waiting for a congested
+	// partition when less remains.
+	commitTime = minProduceTime / 2
+	// slowBatch is the time to receive a batch above which the request's deadline is extended.
 	slowBatch = 10 * time.Millisecond
 )
 
-// producing is a Produce request. The front end reads it field by field, and hands each batch to the log before it reads the next one. So a large
-// request needs no more memory than its largest batch.
+// produceRequest is a Produce request in progress. The front end reads it field by field, and hands each batch to the
+// log before it reads the next one. So a large request needs no more memory than its largest batch.
 //
 //	TransactionalID string (since version 3) | Acks i16 | Timeout i32 | topics: Name string, partitions: Number i32, Batch bytes
-type producing struct {
+type produceRequest struct {
 	finder
-	frame   *frame
-	ctx     context.Context // ends when the client stops waiting. It outlasts the connection: with acks=0, the client may go at once
+	frame *frame
+	// ends when the client stops waiting. It outlasts the connection: with acks=0, the client may go at once
+	ctx     context.Context
 	cancel  context.CancelFunc
 	refusal error // of the whole request
 	resp    kmsg.ProduceResponse
-	stored  []storing // one for each partition of resp
+	stored  []pendingBatch // one for each partition of resp
 }
 
-// storing is one batch on its way to the log.
-type storing struct {
+// pendingBatch is one batch on its way to the log.
+type pendingBatch struct {
 	producer *engine.Producer
 	parts    []*engine.Publication // that the log has taken; see converter.convert
 	bytes    int                   // of the parts
@@ -57,8 +60,9 @@ type storing struct {
 	causes   []recordError         // of err
 }
 
+// produce reads a Produce request, and hands its batches to the log. The answer waits for their outcomes.
 func (c *conn) produce(f *frame, correlation int32, version int16) (answer, error) {
-	p := &producing{conn: c, frame: f, resp: kmsg.ProduceResponse{Version: version}}
+	p := &produceRequest{conn: c, frame: f, resp: kmsg.ProduceResponse{Version: version}}
 	if version >= produceBatches {
 		if id, _ := f.text(); id != "" {
 			p.refusal = refused(kerr.TransactionalIDAuthorizationFailed, noTransactions)
@@ -69,18 +73,19 @@ func (c *conn) produce(f *frame, correlation int32, version int16) (answer, erro
 	if acks < -1 || acks > 1 {
 		p.refusal = refused(kerr.InvalidRequiredAcks, "acks is %d. Use all, 1 or 0.", acks)
 	}
-	p.allow(min(max(timeout, leastProduceTime), env.RequestTimeout))
+	p.setTimeout(min(max(timeout, minProduceTime), env.RequestTimeout))
 	for topics := f.length(); topics > 0 && f.err == nil; topics-- {
 		p.readTopic()
 	}
-	f.tags()
+	f.skipTags()
 	f.skip(f.left)
 	meter := c.meter
 	finish := func() ([]byte, bool) {
 		defer p.cancel()
 		failed, cause := p.await(meter)
 		if acks == 0 && failed != nil { // a client that gets no answers notices an error only by the end of its connection
-			c.refuse(kerr.TypedErrorForCode(failed.ErrorCode), "A producer with acks=0 may have lost records: "+*failed.ErrorMessage, cause)
+			c.refuse(kerr.TypedErrorForCode(failed.ErrorCode),
+				"A producer with acks=0 may have lost records: "+*failed.ErrorMessage, cause)
 		}
 		if acks == 0 || f.err != nil {
 			return nil, failed == nil
@@ -94,49 +99,53 @@ func (c *conn) produce(f *frame, correlation int32, version int16) (answer, erro
 	return answer{finish: finish}, f.err
 }
 
-// allow has the request end after d.
-func (p *producing) allow(d time.Duration) { p.ctx, p.cancel = context.WithTimeout(p.server.open, d) }
+// setTimeout gives the request a new context, which ends after d.
+func (p *produceRequest) setTimeout(d time.Duration) {
+	p.ctx, p.cancel = context.WithTimeout(p.server.open, d)
+}
 
-// receive reads a batch. If that takes long, the time does not count for the request: the link is narrow.
-func (p *producing) receive(into []byte) []byte {
+// receive reads a batch. If that takes long, the link is slow, and the time does not count against the request's
+// deadline.
+func (p *produceRequest) receive(into []byte) []byte {
 	began := time.Now()
 	p.frame.fill(into)
 	if time.Since(began) > slowBatch {
 		deadline, _ := p.ctx.Deadline()
 		p.cancel()
-		p.allow(deadline.Sub(began))
+		p.setTimeout(deadline.Sub(began))
 	}
 	return into
 }
 
-func (p *producing) readTopic() {
+// readTopic reads the batches for one topic, and adds the topic to the response.
+func (p *produceRequest) readTopic() {
 	f := p.frame
 	t := kmsg.NewProduceResponseTopic()
 	t.Topic, _ = f.textUpTo(math.MaxInt16) // the client looks for this name in the response, even if it is not valid
-	f.err = cmp.Or(f.err, p.take(itemCost+2*len(t.Topic)))
+	f.err = cmp.Or(f.err, p.reserveMemory(itemCost+2*len(t.Topic)))
 	for partitions := f.length(); partitions > 0 && f.err == nil; partitions-- {
 		number := f.int32()
 		size := max(f.length(), 0)
 		s := p.readBatch(t.Topic, number, size)
-		f.tags()
-		told := kmsg.NewProduceResponseTopicPartition() // kmsg would encode a zero CurrentLeader, a tag of version 10
-		told.Partition = number
-		told.BaseOffset = -1
-		told.LogAppendTime = noTime
-		told.LogStartOffset = -1
-		told.ErrorRecords = s.causes
-		t.Partitions = append(t.Partitions, told)
+		f.skipTags()
+		result := kmsg.NewProduceResponseTopicPartition() // kmsg would encode a zero CurrentLeader, a tag of version 10
+		result.Partition = number
+		result.BaseOffset = -1
+		result.LogAppendTime = noTime
+		result.LogStartOffset = -1
+		result.ErrorRecords = s.causes
+		t.Partitions = append(t.Partitions, result)
 		p.stored = append(p.stored, s)
-		f.err = cmp.Or(f.err, p.take(itemCost))
+		f.err = cmp.Or(f.err, p.reserveMemory(itemCost))
 	}
-	f.tags()
+	f.skipTags()
 	p.resp.Topics = append(p.resp.Topics, t)
 }
 
 var errUnfinished = refused(kerr.RequestTimedOut, "The request ended before this batch did.")
 
-// readBatch reads a batch of so many bytes, and sends it on its way.
-func (p *producing) readBatch(topic string, number int32, size int) (s storing) {
+// readBatch reads a batch of size bytes, and hands it to the log. If the batch is refused early, it skips the bytes.
+func (p *produceRequest) readBatch(topic string, number int32, size int) (s pendingBatch) {
 	f := p.frame
 	s.err = p.refusal
 	if s.err == nil && p.meter.Await(p.ctx, quota.Store, nil) != nil { // meanwhile the connection is not read
@@ -149,22 +158,22 @@ func (p *producing) readBatch(topic string, number int32, size int) (s storing) 
 	}
 	var room int
 	defer p.held.EndLarge(0)
-	if s.err == nil && size > mostPacked && f.has(size) {
+	if s.err == nil && size > maxPacked && f.has(size) {
 		room, s.err = p.admitLarge(topic, size)
 	}
 	if s.err == nil && f.has(size) {
-		s.err = p.take(size)
+		s.err = p.reserveMemory(size)
 	}
-	f.renew()
+	f.renewDeadline()
 	if s.err != nil || f.err != nil {
 		f.skip(size)
-		return storing{err: cmp.Or(s.err, errUnfinished)}
+		return pendingBatch{err: cmp.Or(s.err, errUnfinished)}
 	}
 	defer p.held.Add(-int64(size))
 	packed := p.receive(getBytes(size))
 	defer putBytes(packed)
 	if f.err != nil {
-		return storing{err: errUnfinished}
+		return pendingBatch{err: errUnfinished}
 	}
 	s.err = p.store(&s, topic, number, packed, room)
 	if s.err != nil {
@@ -172,15 +181,16 @@ func (p *producing) readBatch(topic string, number int32, size int) (s storing) 
 			p.server.port.Counts().RefusedBatch(p.server.CodeOf(s.err), int64(size))
 		}
 	}
-	f.renew()
+	f.renewDeadline()
 	return s
 }
 
-var errQuotaLate = refused(kerr.RequestTimedOut, "The quota of this client has not allowed the batch in time. Nothing was stored.")
+var errQuotaLate = refused(kerr.RequestTimedOut,
+	"The quota of this client has not allowed the batch in time. Nothing was stored.")
 
 // prepay waits for the client's quotas, and charges an estimate. So the batches of other connections cannot pass while
 // this one arrives. The caller calls refund when publish has charged what the log has taken.
-func (p *producing) prepay(records, bytes int) (refund func(), err error) {
+func (p *produceRequest) prepay(records, bytes int) (refund func(), err error) {
 	meter := p.meter
 	if meter.Pay(p.ctx, quota.Store, records, bytes, nil) != nil {
 		return func() {}, errQuotaLate
@@ -189,7 +199,7 @@ func (p *producing) prepay(records, bytes int) (refund func(), err error) {
 }
 
 // store hands a batch to the log.
-func (p *producing) store(s *storing, topic string, number int32, packed []byte, room int) error {
+func (p *produceRequest) store(s *pendingBatch, topic string, number int32, packed []byte, room int) error {
 	if p.server.Stalled.Load() { // the node cannot learn that it was deposed
 		return refused(kerr.NotLeaderForPartition, "A write to this node's disk hangs. Ask another node for the leader.")
 	}
@@ -210,9 +220,15 @@ func (p *producing) store(s *storing, topic string, number int32, packed []byte,
 		return refused(kerr.RequestTimedOut, "The token has expired during the request. Nothing of this batch was stored.")
 	}
 	defer func() { p.client.Published(batch.count, len(packed)) }() // convert counts the records of a message set
-	err = p.surely(func() (err error) {
+	err = p.withCurrentCatalog(func() (err error) {
 		st = cmp.Or(p.server.Catalog.State().Streams[st.ID], st)
-		s.producer, err = p.caller.Open(&wire.Open{Stream: st.ID, Partition: uint32(number), MapVersion: st.MapVersion, Producer: batch.producer, Epoch: batch.epoch})
+		s.producer, err = p.caller.Open(&wire.Open{
+			Stream:     st.ID,
+			Partition:  uint32(number),
+			MapVersion: st.MapVersion,
+			Producer:   batch.producer,
+			Epoch:      batch.epoch,
+		})
 		return err
 	})
 	if err != nil {
@@ -220,12 +236,17 @@ func (p *producing) store(s *storing, topic string, number int32, packed []byte,
 	}
 	group := s.producer.Partition().Group
 	if p.overtakes(group, &batch) {
-		return refused(kerr.RequestTimedOut, "An earlier batch of this producer has timed out. Nothing of this batch was stored.")
+		return refused(kerr.RequestTimedOut,
+			"An earlier batch of this producer has timed out. Nothing of this batch was stored.")
 	}
 	s.producer.Kafka = true
 	batch.room = room
 	now := p.server.Config().Clock().UnixMilli()
-	for err = p.publish(s, st, &batch, now); err != nil; err = p.publish(s, st, &batch, now) {
+	for {
+		err = p.publish(s, st, &batch, now)
+		if err == nil {
+			break
+		}
 		if errors.Is(err, engine.ErrNotScattered) { // outside publish, so that the wait holds no converter
 			if err := s.producer.Scatter(p.ctx); err != nil {
 				return err
@@ -233,7 +254,7 @@ func (p *producing) store(s *storing, topic string, number int32, packed []byte,
 			continue
 		}
 		if err == errNoRoom {
-			if err := p.widen(&batch); err != nil {
+			if err := p.growRoom(&batch); err != nil {
 				return err
 			}
 			continue
@@ -246,7 +267,8 @@ func (p *producing) store(s *storing, topic string, number int32, packed []byte,
 			return p.explain(err, s.producer, st)
 		}
 		// The batches after this one wait too. If they went ahead, they would meet a gap in their sequences.
-		if deadline, _ := p.ctx.Deadline(); time.Until(deadline) < wait+commitTime || !p.server.Pause(wait) || p.ctx.Err() != nil {
+		if deadline, _ := p.ctx.Deadline(); time.Until(deadline) < wait+commitTime || !p.server.Pause(wait) ||
+			p.ctx.Err() != nil {
 			p.noteTimeout(group, &batch)
 			return refused(kerr.RequestTimedOut, "%v", err)
 		}
@@ -256,43 +278,45 @@ func (p *producing) store(s *storing, topic string, number int32, packed []byte,
 }
 
 // publish hands those parts of a batch to the log that it has not taken yet.
-func (p *producing) publish(s *storing, st *catalog.Stream, batch *produced, now int64) error {
+func (p *produceRequest) publish(s *pendingBatch, st *catalog.Stream, batch *produced, now int64) error {
 	if err := p.meter.MayStore(); err != nil {
 		return err
 	}
-	turn, err := p.awaitLog(st, batch)
+	reservation, err := p.awaitLog(st, batch)
 	if err != nil {
 		return err
 	}
-	defer turn.Release()
+	defer reservation.Release()
 	v := <-p.server.converters
 	defer func() {
 		v.release()
 		p.server.converters <- v
 	}()
-	parts, err := v.convert(batch, st, now, p.leftOver(st))
+	parts, err := v.convert(batch, st, now, p.staleSubjectFilter(st))
 	if err != nil {
 		return err
 	}
-	whole := len(parts) == 1 // an error does not say which part it is about
+	singlePart := len(parts) == 1 // an error does not say which part it is about
 	parts = parts[len(s.parts):]
 	sent, err := s.producer.Publish(&v.workspace, parts)
-	if err != nil && whole {
+	if err != nil && singlePart {
 		s.causes = p.recordErrors(err, batch.count)
 	}
 	for i, pub := range sent {
-		s.parts, s.bytes = append(s.parts, pub), s.bytes+len(parts[i])
+		s.parts = append(s.parts, pub)
+		s.bytes += len(parts[i])
 		p.meter.Charge(quota.Store, int(pub.Count), len(parts[i]))
 	}
 	return err
 }
 
-// mostOrigins is how many other streams leftOver looks for in one batch. Each search compares with all streams.
-const mostOrigins = 64
+// maxOrigins is how many other streams staleSubjectFilter looks for in one batch. Each search compares with all streams.
+const maxOrigins = 64
 
-// leftOver returns a function that reports whether a header names a subject of another stream that the client may read. Programs copy the
-// headers of a fetched record when they pass it on to another topic, and st can never capture that subject.
-func (c *conn) leftOver(st *catalog.Stream) func(wire.Header) bool {
+// staleSubjectFilter returns a function that reports whether a header names a subject of another stream that the client
+// may read. Applications copy the headers of a fetched record when they forward it to another topic. st can never
+// capture that subject, so the header is dropped.
+func (c *conn) staleSubjectFilter(st *catalog.Stream) func(wire.Header) bool {
 	var origins []*catalog.Stream
 	searches := 0
 	return func(h wire.Header) bool {
@@ -307,7 +331,7 @@ func (c *conn) leftOver(st *catalog.Stream) func(wire.Header) bool {
 			return true
 		}
 		searches++
-		if searches > mostOrigins {
+		if searches > maxOrigins {
 			return false
 		}
 		other := c.server.Catalog.State().StreamOf(subject)
@@ -320,38 +344,42 @@ func (c *conn) leftOver(st *catalog.Stream) func(wire.Header) bool {
 }
 
 // explain returns what a client learns if the engine has refused its batch.
-func (p *producing) explain(err error, producer *engine.Producer, st *catalog.Stream) error {
+func (p *produceRequest) explain(err error, producer *engine.Producer, st *catalog.Stream) error {
 	if uncaptured, is := errors.AsType[*engine.SubjectError](err); is {
-		return refused(kerr.InvalidRecord, "Stream %[1]s does not capture the subject %[2]s. Run: tidewire stream edit %[1]s --add-subject %[2]s", st.Name, prose.QuoteArg(uncaptured.Subject))
+		return refused(kerr.InvalidRecord,
+			"Stream %[1]s does not capture the subject %[2]s. Run: tidewire stream edit %[1]s --add-subject %[2]s",
+			st.Name, prose.QuoteArg(uncaptured.Subject))
 	}
 	if codes[p.server.CodeOf(err)] == kerr.OutOfOrderSequenceNumber {
-		// The client answers this with a new epoch, which can store records twice. A deposed leader may only lack the earlier batches.
+		// The client answers this with a new epoch, which can store records twice. A deposed leader may only lack the
+		// earlier batches.
 		part := producer.Partition()
 		return cmp.Or(part.Confirm(p.ctx), part.CheckLeads(), err)
 	}
 	return err
 }
 
-// await fills in the outcome of each batch. It returns one that has an error, or nil.
-func (p *producing) await(meter *quota.Meter) (failed *kmsg.ProduceResponseTopicPartition, cause error) {
+// await waits for all batches, and writes their outcomes into the response. It returns the last partition that has
+// failed, with its error, or nil.
+func (p *produceRequest) await(meter *quota.Meter) (failed *kmsg.ProduceResponseTopicPartition, cause error) {
 	stored := p.stored
 	for _, t := range p.resp.Topics {
 		for i := range t.Partitions {
 			s := &stored[0]
-			told := &t.Partitions[i]
+			result := &t.Partitions[i]
 			stored = stored[1:]
 			if len(s.parts) > 0 {
-				told.BaseOffset, s.err = p.outcome(s, meter)
-				told.LogStartOffset = int64(s.producer.Partition().Start())
+				result.BaseOffset, s.err = p.outcome(s, meter)
+				result.LogStartOffset = int64(s.producer.Partition().Start())
 				if part := s.producer.Partition(); s.err == nil && usesLogAppendTime(part.Stream()) {
-					told.LogAppendTime = cmp.Or(part.AppendTime(uint64(s.parts[0].Offset)), noTime)
+					result.LogAppendTime = cmp.Or(part.AppendTime(uint64(s.parts[0].Offset)), noTime)
 				}
 			}
 			s.err = inTopic(t.Topic, s.err)
-			told.ErrorCode, told.ErrorMessage = p.failure(s.err)
+			result.ErrorCode, result.ErrorMessage = p.failure(s.err)
 			if s.err != nil {
-				told.ErrorCode = storageErrorSince(produceStorageError, p.resp.Version, told.ErrorCode)
-				failed = told
+				result.ErrorCode = storageErrorSince(produceStorageError, p.resp.Version, result.ErrorCode)
+				failed = result
 				cause = s.err
 			}
 		}
@@ -359,17 +387,17 @@ func (p *producing) await(meter *quota.Meter) (failed *kmsg.ProduceResponseTopic
 	return failed, cause
 }
 
-// outcome waits for a batch that the log has taken, and returns its first offset. After any error the batch may be stored, and only
-// REQUEST_TIMED_OUT tells a client that.
-func (p *producing) outcome(s *storing, meter *quota.Meter) (offset int64, err error) {
+// outcome waits for a batch that the log has taken, and returns its first offset. After any error the batch may be
+// stored, and only REQUEST_TIMED_OUT tells a client that.
+func (p *produceRequest) outcome(s *pendingBatch, meter *quota.Meter) (offset int64, err error) {
 	records := 0
-	apart := false
+	interleaved := false
 	err = s.err
 	for _, pub := range s.parts {
 		if err == nil {
 			err = pub.Wait(p.ctx)
 		}
-		apart = apart || err == nil && int64(pub.Offset) != int64(s.parts[0].Offset)+int64(records)
+		interleaved = interleaved || err == nil && int64(pub.Offset) != int64(s.parts[0].Offset)+int64(records)
 		records += int(pub.Count)
 	}
 	count := p.server.port.Counts()
@@ -379,7 +407,7 @@ func (p *producing) outcome(s *storing, meter *quota.Meter) (offset int64, err e
 		return -1, refused(kerr.RequestTimedOut, "The batch may be stored or not: %v", err)
 	}
 	count.Acknowledged(uint32(records), int64(s.bytes))
-	if apart { // other records lie between its parts, and clients count on from the first offset
+	if interleaved { // other records lie between its parts, and clients count on from the first offset
 		return -1, nil
 	}
 	return int64(s.parts[0].Offset), nil

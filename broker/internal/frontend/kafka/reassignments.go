@@ -13,7 +13,9 @@ import (
 
 // listReassignments names the partitions whose replicas move, or wait for their turn to reach the replication factor.
 // It leaves out topics that do not exist, or that the client may not see.
-func (c *conn) listReassignments(req *kmsg.ListPartitionReassignmentsRequest, resp *kmsg.ListPartitionReassignmentsResponse) {
+func (c *conn) listReassignments(
+	req *kmsg.ListPartitionReassignmentsRequest, resp *kmsg.ListPartitionReassignmentsResponse,
+) {
 	resp.ErrorCode, resp.ErrorMessage = c.failure(c.caller.May(auth.Describe, ""))
 	if resp.ErrorCode != 0 {
 		return
@@ -26,11 +28,12 @@ func (c *conn) listReassignments(req *kmsg.ListPartitionReassignmentsRequest, re
 	sees := c.server.guard.Sees(&c.id)
 	var targets map[uint64][]uint64 // by group
 	for _, st := range state.Living() {
-		told := kmsg.ListPartitionReassignmentsResponseTopic{Topic: st.Name}
+		result := kmsg.ListPartitionReassignmentsResponseTopic{Topic: st.Name}
 		for i := range st.Partitions {
 			at := &st.Partitions[i]
 			settled := at.Target == nil && len(at.Nodes) == int(st.Replicas)
-			if settled || req.Topics != nil && !slices.Contains(asked[st.Name], int32(i)) || !sees(st) {
+			notAsked := req.Topics != nil && !slices.Contains(asked[st.Name], int32(i))
+			if settled || notAsked || !sees(st) {
 				continue
 			}
 			if targets == nil {
@@ -39,33 +42,46 @@ func (c *conn) listReassignments(req *kmsg.ListPartitionReassignmentsRequest, re
 					targets[m.Group] = m.Target
 				}
 			}
-			has, wants := completeReplicas(at), brokerIDs(targets[at.Group])
-			adding, removing := lacking(has, wants), lacking(wants, has)
+			has := completeReplicas(at)
+			wants := brokerIDs(targets[at.Group])
+			adding := missingFrom(has, wants)
+			removing := missingFrom(wants, has)
 			if len(wants) > 0 && len(adding)+len(removing) > 0 {
-				told.Partitions = append(told.Partitions, kmsg.ListPartitionReassignmentsResponseTopicPartition{Partition: int32(i),
-					Replicas: slices.Concat(wants, removing), AddingReplicas: adding, RemovingReplicas: removing})
+				result.Partitions = append(result.Partitions, kmsg.ListPartitionReassignmentsResponseTopicPartition{
+					Partition:        int32(i),
+					Replicas:         slices.Concat(wants, removing),
+					AddingReplicas:   adding,
+					RemovingReplicas: removing,
+				})
 			}
 		}
-		if told.Partitions != nil {
-			resp.Topics = append(resp.Topics, told)
+		if result.Partitions != nil {
+			resp.Topics = append(resp.Topics, result)
 		}
 	}
 }
 
 // alterReassignments changes the replication factor of topics, for which Kafka has no other request.
-func (c *conn) alterReassignments(req *kmsg.AlterPartitionAssignmentsRequest, resp *kmsg.AlterPartitionAssignmentsResponse) {
+func (c *conn) alterReassignments(
+	req *kmsg.AlterPartitionAssignmentsRequest, resp *kmsg.AlterPartitionAssignmentsResponse,
+) {
 	find := finder{conn: c}
 	for _, t := range req.Topics {
-		code, words := c.changeFailure(false, inTopic(t.Topic, find.reassign(&t)))
-		told := kmsg.AlterPartitionAssignmentsResponseTopic{Topic: t.Topic}
+		code, words := c.changeFailure(notApplied, inTopic(t.Topic, find.reassign(&t)))
+		result := kmsg.AlterPartitionAssignmentsResponseTopic{Topic: t.Topic}
 		for _, p := range t.Partitions {
-			told.Partitions = append(told.Partitions, kmsg.AlterPartitionAssignmentsResponseTopicPartition{Partition: p.Partition, ErrorCode: code, ErrorMessage: words})
+			result.Partitions = append(result.Partitions, kmsg.AlterPartitionAssignmentsResponseTopicPartition{
+				Partition:    p.Partition,
+				ErrorCode:    code,
+				ErrorMessage: words,
+			})
 			words = nil // once is enough, and a request may have many partitions
 		}
-		resp.Topics = append(resp.Topics, told)
+		resp.Topics = append(resp.Topics, result)
 	}
 }
 
+// reassign sets the replication factor that an assignment for one topic asks for.
 func (f *finder) reassign(t *kmsg.AlterPartitionAssignmentsRequestTopic) error {
 	st, err := f.stream(t.Topic)
 	if err != nil {
@@ -77,14 +93,18 @@ func (f *finder) reassign(t *kmsg.AlterPartitionAssignmentsRequestTopic) error {
 	if err != nil {
 		return err
 	}
-	return f.update(st, catalog.StreamUpdate{Replicas: &factor}, false)
+	const validateOnly = false
+	return f.update(st, catalog.StreamUpdate{Replicas: &factor}, validateOnly)
 }
 
-// factorIn returns the replication factor that an assignment asks for, or an error if it asks for more than that.
-func factorIn(t *kmsg.AlterPartitionAssignmentsRequestTopic, st *catalog.Stream, exists func(broker int32) bool) (uint8, error) {
+// factorIn returns the replication factor that an assignment asks for, or an error if it asks for any other change.
+func factorIn(
+	t *kmsg.AlterPartitionAssignmentsRequestTopic, st *catalog.Stream, exists func(broker int32) bool,
+) (uint8, error) {
 	invalid := func(format string, args ...any) (uint8, error) {
-		return 0, refused(kerr.InvalidReplicaAssignment, format+" A reassignment can only change the replication factor of a whole topic: "+
-			"Tidewire places replicas by itself. To move them, use tidewire cluster.", args...)
+		return 0, refused(kerr.InvalidReplicaAssignment,
+			format+" A reassignment can only change the replication factor of a whole topic: "+
+				"Tidewire places replicas by itself. To move them, use tidewire cluster.", args...)
 	}
 	named := make(map[int32]bool)
 	for _, p := range t.Partitions {
@@ -92,17 +112,21 @@ func factorIn(t *kmsg.AlterPartitionAssignmentsRequestTopic, st *catalog.Stream,
 			return 0, refused(kerr.UnknownTopicOrPartition, "Topic %s has no partition %d.", st.Name, p.Partition)
 		}
 		named[p.Partition] = true
-		has, wants := completeReplicas(&st.Partitions[p.Partition]), p.Replicas
+		has := completeReplicas(&st.Partitions[p.Partition])
+		wants := p.Replicas
 		switch {
 		case wants == nil:
 			return invalid("A reassignment cannot be cancelled; ask for the earlier number of replicas.")
-		case len(wants) == 0 || len(wants) > math.MaxUint8 || len(slices.Compact(slices.Sorted(slices.Values(wants)))) < len(wants):
+		case len(wants) == 0 || len(wants) > math.MaxUint8 ||
+			len(slices.Compact(slices.Sorted(slices.Values(wants)))) < len(wants):
 			return invalid("Partition %d needs at least one replica, and each broker only once.", p.Partition)
 		case slices.ContainsFunc(wants, func(id int32) bool { return !exists(id) }):
 			return invalid("The replicas %v of partition %d name a broker that does not exist.", wants, p.Partition)
 		case len(wants) != len(t.Partitions[0].Replicas):
-			return invalid("Partitions %d and %d would have different numbers of replicas.", t.Partitions[0].Partition, p.Partition)
-		case len(lacking(has, wants)) > 0 && len(lacking(wants, has)) > 0, len(has) == len(wants) && !slices.Equal(has, wants):
+			return invalid("Partitions %d and %d would have different numbers of replicas.", t.Partitions[0].Partition,
+				p.Partition)
+		case len(missingFrom(has, wants)) > 0 && len(missingFrom(wants, has)) > 0, // it replaces a broker
+			len(has) == len(wants) && !slices.Equal(has, wants): // it reorders them
 			return invalid("Partition %d would move from %v to %v.", p.Partition, has, wants)
 		}
 	}
@@ -114,7 +138,7 @@ func factorIn(t *kmsg.AlterPartitionAssignmentsRequestTopic, st *catalog.Stream,
 
 // completeReplicas returns the brokers that have all records of a partition. Metadata names these.
 func completeReplicas(at *catalog.Partition) []int32 {
-	return lacking(brokerIDs(at.Joining), brokerIDs(at.Nodes))
+	return missingFrom(brokerIDs(at.Joining), brokerIDs(at.Nodes))
 }
 
 func brokerIDs(nodes []uint64) (ids []int32) {
@@ -124,7 +148,7 @@ func brokerIDs(nodes []uint64) (ids []int32) {
 	return ids
 }
 
-// lacking returns those of wanted that are not in has.
-func lacking(has, wanted []int32) []int32 {
+// missingFrom returns the IDs in wanted that are not in has.
+func missingFrom(has, wanted []int32) []int32 {
 	return slices.DeleteFunc(slices.Clone(wanted), func(id int32) bool { return slices.Contains(has, id) })
 }

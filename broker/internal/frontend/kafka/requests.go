@@ -13,7 +13,8 @@ type request struct {
 	serve  func(*conn, kmsg.Request, kmsg.Response)
 }
 
-// requests has what the front end offers. init sets it, because ApiVersions refers to it.
+// requests lists the requests that the front end offers. It is set in init, because apiVersions refers to it, which
+// would be an initialization cycle.
 var requests map[kmsg.Key]request
 
 func init() {
@@ -56,32 +57,40 @@ func init() {
 	}
 }
 
-// serves makes a request of a method that fills in a response. The method may block.
+// serves returns the table entry for a handler that fills in a response, in all versions up to newest. The handler may
+// block.
 func serves[Q kmsg.Request, A kmsg.Response](newest int16, serve func(*conn, Q, A)) request {
-	return request{newest, func(c *conn, req kmsg.Request, resp kmsg.Response) { serve(c, req.(Q), resp.(A)) }}
+	return request{
+		newest: newest,
+		serve:  func(c *conn, req kmsg.Request, resp kmsg.Response) { serve(c, req.(Q), resp.(A)) },
+	}
 }
 
 const (
-	// mostProduce is the size of the largest Produce request, as in Kafka. The front end holds only one of its batches at a time.
-	mostProduce = 100 << 20
-	// mostRequest is the size of any other request at most. Except for SyncGroup, it is less with little memory.
-	mostRequest = 1 << 20
-	// smallRequest is the size up to which a request needs no room to be decoded. An unknown client may send no larger one, but for its token.
+	// maxProduce is the size of the largest Produce request, as in Kafka. The front end holds only one of its batches
+	// at a time.
+	maxProduce = 100 << 20
+	// maxRequest is the size limit of any other request. With little memory, the limit is lower, except for SyncGroup.
+	maxRequest = 1 << 20
+	// smallRequest is the size up to which decoding a request needs no extra memory budget. An unauthenticated client
+	// may send no larger request, except the one with its token.
 	smallRequest = 4 << 10
-	// growth is how many bytes kmsg may allocate for each byte of a request: it makes each list as long as the rest of the request allows.
-	growth = 256
+	// decodeGrowth is how many bytes kmsg may allocate for each byte of a request: it makes each list as long as the
+	// rest of the request allows.
+	decodeGrowth = 256
 )
 
-// next reads a request. After an error, the connection ends without an answer: Kafka's protocol has none for a request that cannot be decoded.
+// next reads a request. After an error, the connection ends without an answer: Kafka's protocol has none for a request
+// that cannot be decoded.
 func (c *conn) next() (answer, error) {
 	f := &frame{conn: c, left: 4}
-	f.renew()
+	f.renewDeadline()
 	f.left = int(f.int32())
 	if c.sasl == saslBare {
-		return c.bareToken(f)
+		return c.readBareToken(f)
 	}
-	if f.left > mostProduce {
-		return answer{}, tooLarge(f.left, mostProduce)
+	if f.left > maxProduce {
+		return answer{}, tooLarge(f.left, maxProduce)
 	}
 	key := kmsg.Key(f.int16())
 	version := f.int16()
@@ -99,8 +108,9 @@ func (c *conn) next() (answer, error) {
 	case !offered:
 		return answer{}, notOffered(key)
 	case version < 0 || version > kind.newest:
-		return answer{}, refused(kerr.UnsupportedVersion, "Tidewire offers %s in the versions 0 to %d, and this client sent version %d. "+
-			"Let it ask for the versions, or set its Kafka version to 2.8.", key.Name(), kind.newest, version)
+		return answer{}, refused(kerr.UnsupportedVersion,
+			"Tidewire offers %s in the versions 0 to %d, and this client sent version %d. "+
+				"Let it ask for the versions, or set its Kafka version to 2.8.", key.Name(), kind.newest, version)
 	}
 	if err := c.admit(key); err != nil {
 		return answer{}, err
@@ -108,21 +118,25 @@ func (c *conn) next() (answer, error) {
 	req := key.Request()
 	req.SetVersion(version)
 	f.flexible = req.IsFlexible()
-	f.tags()
+	f.skipTags()
 	if key == kmsg.Produce {
 		return c.produce(f, correlation, version)
 	}
-	if key == kmsg.SASLAuthenticate && f.left > mostSASL && f.left <= mostRequest {
-		return c.largeToken(f, correlation, req.ResponseKind().(*kmsg.SASLAuthenticateResponse))
+	if key == kmsg.SASLAuthenticate && f.left > maxSASL && f.left <= maxRequest {
+		return c.refuseLargeToken(f, correlation, req.ResponseKind().(*kmsg.SASLAuthenticateResponse))
 	}
 	if err := c.decode(f, req); err != nil {
 		return answer{}, err
 	}
-	return answer{done: make(chan struct{}), early: key == kmsg.ApiVersions, finish: func() ([]byte, bool) {
-		resp := req.ResponseKind()
-		kind.serve(c, req, resp)
-		return encode(correlation, resp), !c.last
-	}}, nil
+	return answer{
+		done:  make(chan struct{}),
+		early: key == kmsg.ApiVersions,
+		finish: func() ([]byte, bool) {
+			resp := req.ResponseKind()
+			kind.serve(c, req, resp)
+			return encode(correlation, resp), !c.closeAfterAnswer
+		},
+	}, nil
 }
 
 func tooLarge(size, most int) error {
@@ -131,37 +145,39 @@ func tooLarge(size, most int) error {
 
 // decode reads the rest of a request into req.
 func (c *conn) decode(f *frame, req kmsg.Request) error {
-	most := smallRequest
-	factor := growth
+	limit := smallRequest
+	factor := decodeGrowth
 	read := req.ReadFrom
 	if sync, is := req.(*kmsg.SyncGroupRequest); is {
 		factor = 1
 		read = func(body []byte) error { return readSyncGroup(sync, body) }
 	}
 	if _, is := req.(*kmsg.SASLAuthenticateRequest); is {
-		most, factor = mostSASL, growth/8 // it has no lists, only tags
+		limit = maxSASL
+		factor = decodeGrowth / 8 // it has no lists, only tags
 	} else if c.client != nil {
-		most = int(min(mostRequest, c.server.Memory.Transit.Limit()/2/int64(factor)))
+		limit = int(min(maxRequest, c.server.Memory.Transit.Limit()/2/int64(factor)))
 	}
 	size := f.left
 	switch {
 	case f.err != nil:
 		return f.err
-	case size > most:
-		return tooLarge(size, most)
+	case size > limit:
+		return tooLarge(size, limit)
 	}
-	if err := c.take(size); err != nil {
+	if err := c.reserveMemory(size); err != nil {
 		return err
 	}
 	body := f.fill(make([]byte, size))
 	if size > smallRequest && f.err == nil { // only now, or a client that sends slowly would hold this much
-		f.err = c.take(size * factor)
+		f.err = c.reserveMemory(size * factor)
 	}
 	if f.err == nil && read(body) != nil {
 		f.malformed("it is no " + kmsg.NameForKey(req.Key()))
 	}
 	if f.err == nil {
-		c.held.Set(int64(2*size + 3*listBytes(reflect.ValueOf(req).Elem()))) // the front end and the response have an item for each in the request
+		// the front end and the response have an item for each in the request
+		c.held.Set(int64(2*size + 3*listBytes(reflect.ValueOf(req).Elem())))
 	}
 	return f.err
 }

@@ -27,15 +27,17 @@ const (
 const (
 	saslPlain  = "PLAIN"       // RFC 4616
 	saslBearer = "OAUTHBEARER" // RFC 7628
-	// mostSASL is the size of the largest request with a token.
-	mostSASL = wire.MaxTokenHello
+	// maxSASL is the size of the largest request with a token.
+	maxSASL = wire.MaxTokenHello
 )
 
 var errLargeToken = refused(kerr.SaslAuthenticationFailed, "The token is too large: the limit is %d bytes.", creds.MaxJWT)
 
-// renews reports whether the client may authenticate again on this connection (KIP-368), even after its token has expired.
-func (c *conn) renews() bool { return c.id.Method == auth.MethodOIDC }
+// mayReauthenticate reports whether the client may authenticate again on this connection (KIP-368), even after its
+// token has expired.
+func (c *conn) mayReauthenticate() bool { return c.id.Method == auth.MethodOIDC }
 
+// saslHandshake lists the mechanisms, and accepts or refuses the one that the client has chosen.
 func (c *conn) saslHandshake(req *kmsg.SASLHandshakeRequest, resp *kmsg.SASLHandshakeResponse) {
 	resp.SupportedMechanisms = []string{saslPlain}
 	if c.server.guard.Issuers.Any() {
@@ -43,8 +45,9 @@ func (c *conn) saslHandshake(req *kmsg.SASLHandshakeRequest, resp *kmsg.SASLHand
 	}
 	switch {
 	case c.server.Certs == nil: // before the client sends its password
-		resp.ErrorCode = c.refuse(kerr.IllegalSaslState, "This node has no TLS, so others could read a password. Connect without SASL, or give the node certificates.", nil)
-	case c.sasl != saslNone && !c.renews():
+		resp.ErrorCode = c.refuse(kerr.IllegalSaslState,
+			"This node has no TLS, so others could read a password. Connect without SASL, or give the node certificates.", nil)
+	case c.sasl != saslNone && !c.mayReauthenticate():
 		resp.ErrorCode = c.refuse(kerr.IllegalSaslState, "This connection has used SASL before. Open a new one.", nil)
 	case !slices.Contains(resp.SupportedMechanisms, req.Mechanism):
 		resp.ErrorCode = c.refuse(kerr.UnsupportedSaslMechanism,
@@ -54,68 +57,81 @@ func (c *conn) saslHandshake(req *kmsg.SASLHandshakeRequest, resp *kmsg.SASLHand
 	default:
 		c.sasl = saslBegun
 	}
-	c.last, c.bearer = resp.ErrorCode != 0, req.Mechanism == saslBearer
+	c.closeAfterAnswer = resp.ErrorCode != 0
+	c.bearer = req.Mechanism == saslBearer
 }
 
+// saslAuthenticate logs the client in with its token. After a failure, the connection ends.
 func (c *conn) saslAuthenticate(req *kmsg.SASLAuthenticateRequest, resp *kmsg.SASLAuthenticateResponse) {
 	resp.SASLAuthBytes = []byte{}
 	if c.sasl != saslBegun {
-		resp.ErrorCode, resp.ErrorMessage = c.failure(refused(kerr.IllegalSaslState, "SaslHandshake must come before SaslAuthenticate."))
+		err := refused(kerr.IllegalSaslState, "SaslHandshake must come before SaslAuthenticate.")
+		resp.ErrorCode, resp.ErrorMessage = c.failure(err)
 	} else {
 		resp.ErrorCode, resp.ErrorMessage = c.failure(c.login(string(req.SASLAuthBytes)))
 	}
-	c.last = resp.ErrorCode != 0
-	if !c.last && c.renews() {
+	c.closeAfterAnswer = resp.ErrorCode != 0
+	if !c.closeAfterAnswer && c.mayReauthenticate() {
 		resp.SessionLifetimeMillis = max(time.Until(c.id.Expires).Milliseconds(), 1)
 	}
 }
 
-// largeToken refuses a SaslAuthenticate without decoding it. A client that got no answer would try again for ever.
-func (c *conn) largeToken(f *frame, correlation int32, resp *kmsg.SASLAuthenticateResponse) (answer, error) {
+// refuseLargeToken refuses an oversized SaslAuthenticate without decoding it. A client that got no answer would try
+// again for ever.
+func (c *conn) refuseLargeToken(f *frame, correlation int32, resp *kmsg.SASLAuthenticateResponse) (answer, error) {
 	f.skip(f.left)
-	return answer{done: make(chan struct{}), finish: func() ([]byte, bool) {
-		resp.SASLAuthBytes = []byte{}
-		c.last = true
-		resp.ErrorCode, resp.ErrorMessage = c.failure(errLargeToken)
-		return encode(correlation, resp), false
-	}}, f.err
+	return answer{
+		done: make(chan struct{}),
+		finish: func() ([]byte, bool) {
+			resp.SASLAuthBytes = []byte{}
+			c.closeAfterAnswer = true
+			resp.ErrorCode, resp.ErrorMessage = c.failure(errLargeToken)
+			return encode(correlation, resp), false
+		},
+	}, f.err
 }
 
-// bareToken reads the message that follows version 0 of SaslHandshake. An empty frame accepts it, and the end of the connection refuses it.
-func (c *conn) bareToken(f *frame) (answer, error) {
-	if f.left > mostSASL {
-		return answer{}, tooLarge(f.left, mostSASL)
+// readBareToken reads the message that follows version 0 of SaslHandshake, which has no request header. The node
+// accepts it with an empty frame, or refuses it by closing the connection.
+func (c *conn) readBareToken(f *frame) (answer, error) {
+	if f.left > maxSASL {
+		return answer{}, tooLarge(f.left, maxSASL)
 	}
 	if !f.has(f.left) {
 		return answer{}, f.err
 	}
 	message := f.fill(make([]byte, f.left))
-	return answer{done: make(chan struct{}), finish: func() ([]byte, bool) {
-		c.last = c.code(c.login(string(message))) != 0
-		if c.last {
-			return nil, false
-		}
-		return make([]byte, 4), true
-	}}, f.err
+	return answer{
+		done: make(chan struct{}),
+		finish: func() ([]byte, bool) {
+			c.closeAfterAnswer = c.errorCode(c.login(string(message))) != 0
+			if c.closeAfterAnswer {
+				return nil, false
+			}
+			return make([]byte, 4), true
+		},
+	}, f.err
 }
 
-// login makes the client the holder of the token in a message of its mechanism.
+// login authenticates the client with the token in a SASL message.
 func (c *conn) login(message string) error {
 	c.sasl = saslDone
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.Config().HandshakeTimeout)
 	defer cancel()
-	before, id := c.id, c.id
+	before := c.id
+	id := c.id
 	if err := c.server.guard.Bearer(ctx, &id, "Bearer "+tokenIn(message, c.bearer)); err != nil {
 		return c.loginError(err)
 	}
-	if c.renews() && id.Name != before.Name {
-		return refused(kerr.SaslAuthenticationFailed, "This connection belongs to %s, and the new token to %s. Open a new connection.", before.Name, id.Name)
+	if c.mayReauthenticate() && id.Name != before.Name {
+		return refused(kerr.SaslAuthenticationFailed,
+			"This connection belongs to %s, and the new token to %s. Open a new connection.", before.Name, id.Name)
 	}
 	c.id = id
 	if before.Method == auth.MethodOIDC && id.Principal() == before.Principal() {
 		return nil
 	}
-	return c.loginError(c.enter())
+	return c.loginError(c.register())
 }
 
 // tokenIn returns the token in a message of OAUTHBEARER or PLAIN. The user name and the extensions do not matter.

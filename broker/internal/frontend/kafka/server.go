@@ -23,9 +23,9 @@ type Server struct {
 	engine   *engine.Engine
 	port     *port.Port
 
-	converters  chan *converter           // one for each core, which bounds the memory for unpacked batches
-	heardMember atomic.Pointer[time.Time] // when a member of a group last found its coordinator here
-	heardRack   atomic.Pointer[time.Time] // when a client last sent a Fetch with a zone
+	converters        chan *converter           // one for each core, which bounds the memory for unpacked batches
+	lastMemberRequest atomic.Pointer[time.Time] // when a member of a group last found its coordinator here
+	lastRackFetch     atomic.Pointer[time.Time] // when a client last sent a Fetch with a zone
 
 	reading     context.Context // ends when the connections shall take no more requests
 	stopReading context.CancelFunc
@@ -37,8 +37,18 @@ type Server struct {
 }
 
 // New returns the Server of a node. It starts nothing.
-func New(nodeEnv *env.Env, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, en *engine.Engine, pt *port.Port) *Server {
-	srv := &Server{Env: nodeEnv, guard: gd, peers: ps, replicas: rs, engine: en, port: pt, converters: make(chan *converter, port.Cores)}
+func New(
+	nodeEnv *env.Env, guard *access.Guard, peers *peer.Peers, replicas *replica.Replicas, en *engine.Engine, pt *port.Port,
+) *Server {
+	srv := &Server{
+		Env:        nodeEnv,
+		guard:      guard,
+		peers:      peers,
+		replicas:   replicas,
+		engine:     en,
+		port:       pt,
+		converters: make(chan *converter, port.Cores),
+	}
 	for range port.Cores {
 		srv.converters <- new(converter)
 	}
@@ -74,10 +84,10 @@ func (srv *Server) DropWaiting() {
 // heartbeatTime covers the usual interval of heartbeats, and a Fetch before one on its connection.
 const heartbeatTime = 5 * time.Second
 
-// AwaitMembers waits for the next heartbeats, if another node has just become the coordinator. sarama looks for that node
-// only after a response tells it to, and rebalances if it cannot connect.
+// AwaitMembers waits for the next heartbeats, if another node has just become the coordinator. sarama looks for that
+// node only after a response tells it to, and rebalances if it cannot connect.
 func (srv *Server) AwaitMembers(ctx context.Context) {
-	if heard := srv.heardMember.Load(); heard != nil && !srv.Catalog.Leads() {
+	if heard := srv.lastMemberRequest.Load(); heard != nil && !srv.Catalog.Leads() {
 		ctx, cancel := context.WithDeadline(ctx, heard.Add(heartbeatTime))
 		defer cancel()
 		<-ctx.Done()

@@ -22,15 +22,16 @@ const (
 	unlimited = -1
 )
 
-// settings are the configs of a topic.
+// settings are the Kafka configs of one topic. They translate between Kafka's names and a stream's retention and
+// compaction. What a stream has no field for is stored in its notes.
 type settings struct {
-	limits   wire.Retention
-	compacts bool
-	keeps    bool                // the policy lacks "delete", so the limits do not apply
-	atOnce   bool                // retention.ms is 0. The limit is then 1 ms, because a stream takes 0 for no limit.
-	implied  bool                // no client has set the policy: it follows from the limits
-	resized  bool                // a client has set or reset max.message.bytes
-	others   kafkatopic.Settings // it has a retention config only if the value means no limit
+	limits        wire.Retention
+	compacts      bool
+	compactOnly   bool                // the policy lacks "delete", so the limits do not apply
+	zeroRetention bool                // retention.ms is 0. The limit is then 1 ms, because a stream takes 0 for no limit.
+	policyImplied bool                // no client has set the policy: it follows from the limits
+	limitChanged  bool                // a client has set or reset max.message.bytes
+	others        kafkatopic.Settings // all other configs; also a retention config whose value means "no limit"
 }
 
 // settingsIn returns the settings that a stream has.
@@ -38,19 +39,24 @@ func settingsIn(st *catalog.Stream) settings {
 	compacts := st.KeepLatest > 0
 	implied := streamnotes.KafkaPolicy.In(st.Notes) == ""
 	deletes := st.Retention != wire.Retention{} || !implied
-	s := settings{compacts: compacts, keeps: compacts && !deletes, implied: implied, others: streamnotes.Kafka(st.Notes)}
+	s := settings{
+		compacts:      compacts,
+		compactOnly:   compacts && !deletes,
+		policyImplied: implied,
+		others:        streamnotes.Kafka(st.Notes),
+	}
 	for _, name := range []string{kafkatopic.RetentionTime, kafkatopic.RetentionBytes} {
 		if value, has := s.others[name]; has {
 			_ = s.set(name, &value) // an invalid value is no limit
 		}
 	}
-	if s.atOnce { // so is a stored 0
+	if s.zeroRetention { // a stored 0 also means no limit
 		s.limits.MaxAge = 0
 	}
-	if !s.keeps {
+	if !s.compactOnly {
 		s.limits = st.Retention
 	}
-	s.atOnce = s.limits.MaxAge == time.Millisecond && streamnotes.KafkaAtOnce.In(st.Notes)
+	s.zeroRetention = s.limits.MaxAge == time.Millisecond && streamnotes.KafkaAtOnce.In(st.Notes)
 	return s
 }
 
@@ -61,14 +67,14 @@ func (s *settings) set(name string, value *string) (err error) {
 	case cleanupPolicy:
 		return s.setPolicy(value)
 	case kafkatopic.RetentionTime:
-		s.atOnce = value != nil && strings.TrimSpace(*value) == "0"
-		if s.atOnce {
+		s.zeroRetention = value != nil && strings.TrimSpace(*value) == "0"
+		if s.zeroRetention {
 			value = new("1")
 		}
 		limit, err = parseLimit(name, value, math.MaxInt64/int64(time.Millisecond))
 		s.limits.MaxAge = time.Duration(limit) * time.Millisecond
 	case kafkatopic.MaxMessageBytes:
-		s.resized = true
+		s.limitChanged = true
 	case kafkatopic.RetentionBytes:
 		limit, err = parseLimit(name, value, math.MaxInt64-1)
 		s.limits.MaxBytes = limit
@@ -83,26 +89,28 @@ func (s *settings) set(name string, value *string) (err error) {
 	return nil
 }
 
+// setPolicy sets cleanup.policy; a nil value means its default.
 func (s *settings) setPolicy(value *string) error {
 	if value == nil {
 		s.compacts = false
-		s.keeps = false
-		s.implied = true
+		s.compactOnly = false
+		s.policyImplied = true
 		return nil
 	}
 	policies := strings.Split(strings.Join(strings.Fields(*value), ""), ",")
 	s.compacts = slices.Contains(policies, "compact")
-	s.keeps = !slices.Contains(policies, "delete")
-	s.implied = false
+	s.compactOnly = !slices.Contains(policies, "delete")
+	s.policyImplied = false
 	if slices.ContainsFunc(policies, func(p string) bool { return p != "compact" && p != "delete" }) {
 		return refused(kerr.InvalidConfig, "%s is %.40q. Use delete, compact, or both with a comma.", cleanupPolicy, *value)
 	}
 	return nil
 }
 
+// policy returns the value of cleanup.policy.
 func (s *settings) policy() string {
 	switch {
-	case s.keeps:
+	case s.compactOnly:
 		return "compact"
 	case s.compacts:
 		return "compact,delete"
@@ -133,10 +141,10 @@ func parseLimit(name string, value *string, most int64) (uint64, error) {
 	return uint64(n), nil
 }
 
-// recordLimit returns the new limit of a stream's records; nil if it stays. Call it before notes, which then keep
-// max.message.bytes only if the limit does not say it.
+// recordLimit returns the new size limit of a stream's records, or nil if it stays. It removes max.message.bytes from
+// s.others if the limit expresses it exactly, so call it before notes.
 func (s *settings) recordLimit() *wire.RecordLimit {
-	if !s.resized {
+	if !s.limitChanged {
 		return nil
 	}
 	asked := s.others[kafkatopic.MaxMessageBytes]
@@ -149,14 +157,14 @@ func (s *settings) recordLimit() *wire.RecordLimit {
 
 // retention returns the limits that apply.
 func (s *settings) retention() wire.Retention {
-	if s.keeps {
+	if s.compactOnly {
 		return wire.Retention{MaxRecords: s.limits.MaxRecords}
 	}
 	return s.limits
 }
 
-// asked returns all settings but the policy.
-func (s *settings) asked() kafkatopic.Settings {
+// configs returns all settings but the policy, under Kafka's names.
+func (s *settings) configs() kafkatopic.Settings {
 	all := maps.Clone(s.others)
 	if ms := s.limits.MaxAge.Milliseconds(); ms > 0 {
 		all[kafkatopic.RetentionTime] = strconv.FormatInt(ms, 10)
@@ -167,23 +175,25 @@ func (s *settings) asked() kafkatopic.Settings {
 	return all
 }
 
-// notes returns the change to the notes that a stream has, or nil if they are right.
+// notes returns the changes that bring a stream's notes, has, in line with the settings, or nil if none are needed.
 func (s *settings) notes(has catalog.Notes) catalog.Notes {
 	stored := s.others
-	if s.keeps { // as in Kafka, the limits apply once the policy has "delete"
-		stored = s.asked()
+	if s.compactOnly { // as in Kafka, the limits apply once the policy has "delete"
+		stored = s.configs()
 	}
 	changes := streamnotes.KafkaChanges(stored, has)
 	policy := ""
-	if !s.keeps && (!s.implied || s.compacts && s.limits == wire.Retention{}) { // in Kafka, removing a limit keeps the policy
+	// In Kafka, removing a limit keeps the policy. So the policy is stored unless it follows from the limits.
+	compactsWithoutLimits := s.compacts && s.limits == wire.Retention{}
+	if !s.compactOnly && (!s.policyImplied || compactsWithoutLimits) {
 		policy = s.policy()
 	}
 	if streamnotes.KafkaPolicy.In(has) != policy {
 		streamnotes.KafkaPolicy.Set(changes, policy)
 	}
-	if was := streamnotes.KafkaAtOnce.In(has); s.atOnce && !was {
+	if was := streamnotes.KafkaAtOnce.In(has); s.zeroRetention && !was {
 		streamnotes.KafkaAtOnce.Set(changes)
-	} else if was && !s.atOnce {
+	} else if was && !s.zeroRetention {
 		streamnotes.KafkaAtOnce.Clear(changes)
 	}
 	if len(changes) == 0 {

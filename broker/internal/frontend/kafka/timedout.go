@@ -1,9 +1,10 @@
 package kafka
 
-// mostInFlight is how many batches of one partition an idempotent Kafka producer may have in flight.
-const mostInFlight = 5
+// maxInFlight is how many batches of one partition an idempotent Kafka producer may have in flight.
+const maxInFlight = 5
 
-// timedOut is a batch of an idempotent producer that has waited in vain for its partition, as at a rate limit.
+// timedOut identifies a batch of an idempotent producer that timed out while it waited for its partition, for example
+// at a rate limit.
 type timedOut struct {
 	producer uint64
 	epoch    uint16
@@ -26,7 +27,8 @@ func (c *conn) noteTimeout(group uint64, b *produced) {
 // batch must time out too. The partition would refuse it as out of order, which `tidewire why` blames on the client. If
 // the partition has forgotten the producer, it would even store the batch ahead of the earlier one.
 //
-// A client may give up the earlier batch, so this ends after all batches that it can have had in flight.
+// A client may abandon the earlier batch, so overtakes forgets it after as many batches as the client can have in
+// flight.
 func (c *conn) overtakes(group uint64, b *produced) bool {
 	t, has := c.timedOut[group]
 	if !has || t.producer != b.producer {
@@ -34,7 +36,7 @@ func (c *conn) overtakes(group uint64, b *produced) bool {
 	}
 	follows := b.epoch == t.epoch && b.sequence != t.sequence
 	t.later++
-	if !follows || t.later >= mostInFlight {
+	if !follows || t.later >= maxInFlight {
 		delete(c.timedOut, group)
 		return false
 	}

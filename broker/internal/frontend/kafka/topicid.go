@@ -22,7 +22,7 @@ func topicID(st *catalog.Stream) (id [16]byte) {
 
 // streamWithID returns the stream of a topic id. A stream that the client may not see is unknown.
 func (f *finder) streamWithID(id [16]byte) (st *catalog.Stream, err error) {
-	err = f.surely(func() error {
+	err = f.withCurrentCatalog(func() error {
 		state := f.server.Catalog.State()
 		if known := state.Streams[binary.BigEndian.Uint64(id[8:])]; known != nil {
 			if living, err := f.caller.Stream(state, known.Name); err == nil && topicID(living) == id {

@@ -13,17 +13,20 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-var errTopicName = refused(kerr.InvalidTopicException, "A name has 1 to 128 characters of A-Z a-z 0-9 _ - and dots between them.")
+var errTopicName = refused(kerr.InvalidTopicException,
+	"A name has 1 to 128 characters of A-Z a-z 0-9 _ - and dots between them.")
 
-// finder finds the streams and partitions of one request. Before it says that one does not exist, it confirms the catalog, once for the request.
+// finder looks up the streams and partitions of one request. This node's catalog may lag. So before the finder reports
+// that something does not exist, it confirms that the catalog is current, at most once for the request.
 type finder struct {
 	*conn
-	confirmed bool
-	doubt     error // why the catalog is not confirmed
+	confirmed  bool
+	confirmErr error // why the catalog is not confirmed
 }
 
-// surely calls find. If its error may be out of date, it calls it again with the newest catalog.
-func (f *finder) surely(find func() error) error {
+// withCurrentCatalog calls find. If find fails in a way that a lagging catalog could cause, it confirms the catalog and
+// calls find again.
+func (f *finder) withCurrentCatalog(find func() error) error {
 	err := find()
 	if err == nil || !f.server.Clustered || !env.CatalogMayLag(f.server.CodeOf(err)) {
 		return err
@@ -32,20 +35,24 @@ func (f *finder) surely(find func() error) error {
 		ctx, cancel := context.WithTimeout(f.server.reading, replica.ConfirmTime)
 		defer cancel()
 		f.confirmed = true
-		f.doubt = f.server.Catalog.Confirm(ctx)
+		f.confirmErr = f.server.Catalog.Confirm(ctx)
 		err = find()
 	}
-	if err != nil && f.doubt != nil {
+	if err != nil && f.confirmErr != nil {
 		return errCutOff
 	}
 	return err
 }
 
-var errCutOff = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, Message: "this node reaches no leader, and may be stale: ask another node"}
+var errCutOff = &wire.Error{
+	Code:    wire.CodeNotLeader,
+	Bits:    wire.ErrorRetriable,
+	Message: "this node reaches no leader, and may be stale: ask another node",
+}
 
 // stream returns the stream of a topic.
 func (f *finder) stream(topic string) (st *catalog.Stream, err error) {
-	err = f.surely(func() error {
+	err = f.withCurrentCatalog(func() error {
 		st, err = f.caller.Stream(f.server.Catalog.State(), topic)
 		return err
 	})
@@ -61,7 +68,7 @@ func (f *finder) partition(topic string, number int32) (p *replica.Partition, er
 	if err != nil {
 		return nil, err
 	}
-	err = f.surely(func() error {
+	err = f.withCurrentCatalog(func() error {
 		p, err = f.server.replicas.Find(st.ID, uint32(number))
 		return err
 	})

@@ -26,10 +26,10 @@ const (
 	codecZstd
 )
 
-// mostWindow is the largest window of zstd that the front end accepts. Levels up to 19 need no larger one.
-const mostWindow = 8 << 20
+// maxWindow is the largest window of zstd that the front end accepts. Levels up to 19 need no larger one.
+const maxWindow = 8 << 20
 
-// unpacker unpacks one batch at a time. The zero value is ready.
+// unpacker decompresses one batch at a time, and reuses its buffer and decoders. The zero value is ready.
 type unpacker struct {
 	raw    []byte // has room for one byte more than an ordinary batch has
 	packed bytes.Reader
@@ -38,7 +38,7 @@ type unpacker struct {
 	zstd   *zstd.Decoder
 }
 
-// unpack returns the records of a batch, which are valid until the next call. If they exceed both room and
+// unpack returns the decompressed records of a batch, which are valid until the next call. If they exceed both room and
 // wire.MaxBatch, the error is errNoRoom.
 func (u *unpacker) unpack(c codec, packed []byte, room int) (raw []byte, err error) {
 	if c == uncompressed {
@@ -47,7 +47,7 @@ func (u *unpacker) unpack(c codec, packed []byte, room int) (raw []byte, err err
 	if u.raw == nil {
 		u.raw = make([]byte, wire.MaxBatch+1)
 		u.lz4 = lz4.NewReader(nil)
-		u.zstd, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(mostWindow))
+		u.zstd, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxWindow))
 		if err != nil {
 			panic(err) // the options are constant
 		}
@@ -69,7 +69,8 @@ func (u *unpacker) unpack(c codec, packed []byte, room int) (raw []byte, err err
 	case codecZstd:
 		raw, err = u.readAll(u.zstd, u.zstd.Reset(&u.packed))
 	default:
-		return nil, refused(kerr.UnsupportedCompressionType, "This batch has the compression %d. Use gzip, snappy, lz4 or zstd.", c)
+		return nil, refused(kerr.UnsupportedCompressionType,
+			"This batch has the compression %d. Use gzip, snappy, lz4 or zstd.", c)
 	}
 	if _, is := errors.AsType[*refusal](err); err != nil && !is && err != errNoRoom {
 		err = refused(kerr.InvalidRecord, "This batch cannot be unpacked: %v", err)
@@ -80,8 +81,10 @@ func (u *unpacker) unpack(c codec, packed []byte, room int) (raw []byte, err err
 // readAll reads r to its end, unless opening it has failed with err.
 func (u *unpacker) readAll(r io.Reader, err error) ([]byte, error) {
 	have := 0
-	for n := 0; err == nil && have < len(u.raw); have += n {
+	for err == nil && have < len(u.raw) {
+		var n int
 		n, err = r.Read(u.raw[have:])
+		have += n
 	}
 	switch {
 	case have == len(u.raw):
@@ -92,7 +95,8 @@ func (u *unpacker) readAll(r io.Reader, err error) ([]byte, error) {
 	return nil, err
 }
 
-// javaSnappy begins the framing of Java's library. Two versions of four bytes follow, and then blocks, each after its length.
+// javaSnappy begins the framing of Java's library. Two versions of four bytes follow, and then blocks, each after its
+// length.
 const javaSnappy = "\x82SNAPPY\x00"
 
 // snappy unpacks one block, or Java's framing.
@@ -101,8 +105,9 @@ func (u *unpacker) snappy(packed []byte) (raw []byte, err error) {
 	if !bytes.HasPrefix(packed, []byte(javaSnappy)) {
 		return appendBlock(raw, packed)
 	}
-	f := fields{b: packed}
-	for f.take(int64(len(javaSnappy)) + 8); len(f.b) > 0 && !f.bad && err == nil; {
+	f := fieldReader{b: packed}
+	f.take(int64(len(javaSnappy)) + 8) // the header and the two versions
+	for len(f.b) > 0 && !f.bad && err == nil {
 		if length := f.take(4); !f.bad {
 			raw, err = appendBlock(raw, f.take(int64(binary.BigEndian.Uint32(length))))
 		}
@@ -113,7 +118,8 @@ func (u *unpacker) snappy(packed []byte) (raw []byte, err error) {
 	return raw, err
 }
 
-// appendBlock appends a block of snappy to raw, within one byte less than its capacity.
+// appendBlock decompresses a snappy block and appends it to raw. It returns errNoRoom if the result would fill raw's
+// capacity.
 func appendBlock(raw, block []byte) ([]byte, error) {
 	n, err := s2.DecodedLen(block)
 	if err != nil {
