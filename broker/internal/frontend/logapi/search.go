@@ -25,10 +25,10 @@ import (
 
 // Limits of a search.
 const (
-	mostFound      = 100 // records in one answer
-	mostPartitions = 64  // that one search reads
+	maxFound       = 100 // records in one answer
+	maxPartitions  = 64  // that one search reads
 	searchParallel = 8   // partitions that one search reads at a time
-	mostSearches   = 4   // that run at a time; the others wait
+	maxSearches    = 4   // that run at a time; the others wait
 	previewBytes   = 256 // of a key or a value, unless the search asks for whole records
 	leadBytes      = 32  // of a preview, before the text that the search has found
 	largeInWindow  = 2   // large records that a backward search reads before it tries a smaller window
@@ -57,23 +57,25 @@ type Search struct {
 	Backward bool `json:"backward"`
 	// Time is the time of storing at which a forward search begins. Zero: it begins with the oldest record.
 	Time time.Time `json:"time"`
-	// At names the partitions to read, in place of Partition and Time. A forward search reads each from this offset on, and a backward search
-	// below it.
+	// At names the partitions to read, in place of Partition and Time. A forward search reads each from this offset on,
+	// and a backward search below it.
 	At    map[uint32]uint64 `json:"at"`
-	Limit int               `json:"limit"` // records, 1 to mostFound
+	Limit int               `json:"limit"` // records, 1 to maxFound
 	// Whole asks for one record with its key and headers, and PieceBytes of its value from ValueStart on.
 	Whole      bool   `json:"whole"`
 	ValueStart uint32 `json:"valueStart"`
-	// PastLosses continues after lost records, and lists them in Found.Losses. Otherwise they end the search with an error.
+	// PastLosses continues after lost records, and lists them in Found.Losses. Otherwise they end the search with an
+	// error.
 	PastLosses bool `json:"-"`
-	// Patience is how long the search goes on if it finds too few records. It makes one step in each partition, unless
-	// it has met large records.
+	// Patience is how long the search continues if it finds too few records. Even after that time, it reads once from
+	// each partition, unless it has met large records.
 	Patience time.Duration `json:"-"`
 }
 
 // Found is the answer to a Search.
 type Found struct {
-	// Hits has the records of each partition in the order of the search. Those of different partitions are merged by their time of storing.
+	// Hits has the records of each partition in the order of the search. Those of different partitions are merged by
+	// their time of storing.
 	Hits []Hit
 	// Next is Search.At for the next page. It has only the partitions with offsets that the search has not passed.
 	Next map[uint32]uint64
@@ -90,8 +92,8 @@ type Loss struct {
 	from uint64 // the lowest offset at which the search has met it
 }
 
-// Hit is a record that a search has found. Unless the search asks for a whole record, it is a preview: it has only the headers in
-// Search.Headers, and only previewBytes of each of them, of its key and of its value.
+// Hit is a record that a search has found. Unless the search asks for a whole record, it is a preview: it has only the
+// headers in Search.Headers, and only previewBytes of each of them, of its key and of its value.
 type Hit struct {
 	*logv1.Record
 	ValueBytes int // size of the whole value
@@ -113,7 +115,8 @@ func (s *Service) Search(ctx context.Context, q *Search) (found *Found, err erro
 		return nil, ctx.Err()
 	}
 	err = s.records.With(ctx, inside.Workers, auth.Read, func(c *client.Client) (err error) {
-		if found, err = q.run(ctx, c); err == nil && q.Newest && s.records.Scattered(q.Stream) {
+		found, err = q.run(ctx, c)
+		if err == nil && q.Newest && s.records.Scattered(q.Stream) {
 			found.Hits, err = withoutReplaced(ctx, c.KV(q.Stream), found.Hits)
 		}
 		return err
@@ -126,7 +129,8 @@ func withoutReplaced(ctx context.Context, kv *client.KV, hits []Hit) (left []Hit
 	for _, h := range hits {
 		var all []client.KVEntry
 		if h.key != "" {
-			if all, err = kv.History(ctx, h.key); err != nil {
+			all, err = kv.History(ctx, h.key)
+			if err != nil {
 				return nil, err
 			}
 		}
@@ -137,6 +141,7 @@ func withoutReplaced(ctx context.Context, kv *client.KV, hits []Hit) (left []Hit
 	return left, nil
 }
 
+// run scans the partitions in parallel, and merges their hits into one page.
 func (q *Search) run(ctx context.Context, c *client.Client) (*Found, error) {
 	st, err := q.stream(ctx, c)
 	if err != nil {
@@ -160,6 +165,7 @@ func (q *Search) run(ctx context.Context, c *client.Client) (*Found, error) {
 	return q.merge(scans), nil
 }
 
+// check validates the search.
 func (q *Search) check() error {
 	if err := wire.ValidStreamName(q.Stream); err != nil && (q.Stream != "" || wire.ValidSubject(q.Filter) != nil) {
 		return calls.InField("stream", err)
@@ -170,8 +176,8 @@ func (q *Search) check() error {
 		}
 	}
 	switch {
-	case q.Limit < 1 || q.Limit > mostFound:
-		return calls.BadField("limit", fmt.Sprintf("%d is not between 1 and %d", q.Limit, mostFound))
+	case q.Limit < 1 || q.Limit > maxFound:
+		return calls.BadField("limit", fmt.Sprintf("%d is not between 1 and %d", q.Limit, maxFound))
 	case q.Whole && (q.Limit != 1 || len(q.At) != 1):
 		return calls.BadField("whole", "needs the limit 1, and one partition with an offset")
 	case q.Backward && !q.Time.IsZero():
@@ -194,8 +200,11 @@ func (q *Search) stream(ctx context.Context, c *client.Client) (client.Stream, e
 			return st, nil
 		}
 	}
-	return client.Stream{}, &wire.Error{Code: wire.CodeUnknownStream, Subject: q.Filter,
-		Message: fmt.Sprintf("no stream captures the subject %q", q.Filter)}
+	return client.Stream{}, &wire.Error{
+		Code:    wire.CodeUnknownStream,
+		Subject: q.Filter,
+		Message: fmt.Sprintf("no stream captures the subject %q", q.Filter),
+	}
 }
 
 // plan returns a scan for each partition that the search reads, ordered by partition.
@@ -214,21 +223,39 @@ func (q *Search) plan(c *client.Client, partitions []client.Partition) (scans []
 			numbers = append(numbers, p.Number)
 		}
 	}
-	if len(numbers) > mostPartitions {
-		return nil, calls.BadField("partition", fmt.Sprintf("a search reads at most %d partitions, and not %d: choose one", mostPartitions, len(numbers)))
+	if len(numbers) > maxPartitions {
+		return nil, calls.BadField("partition",
+			fmt.Sprintf("a search reads at most %d partitions, and not %d: choose one", maxPartitions, len(numbers)))
 	}
 	until := time.Now().Add(q.Patience)
 	heavy := new(atomic.Bool)
 	for _, number := range numbers {
 		if int64(number) >= int64(len(partitions)) {
-			return nil, &wire.Error{Code: wire.CodeUnknownPart, Message: fmt.Sprintf("stream %s has %d partitions, numbered from 0; there is no %d", q.Stream, len(partitions), number)}
+			return nil, &wire.Error{
+				Code: wire.CodeUnknownPart,
+				Message: fmt.Sprintf("stream %s has %d partitions, numbered from 0; there is no %d", q.Stream,
+					len(partitions), number),
+			}
 		}
 		p := partitions[number]
 		if p.Leader == 0 { // its offsets are not known, so it would seem to be empty
-			return nil, &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable,
-				Message: fmt.Sprintf("partition %d of stream %s has no leader right now: choose another partition, or try again later", number, q.Stream)}
+			return nil, &wire.Error{
+				Code: wire.CodeNotLeader,
+				Bits: wire.ErrorRetriable,
+				Message: fmt.Sprintf(
+					"partition %d of stream %s has no leader right now: choose another partition, or try again later",
+					number, q.Stream),
+			}
 		}
-		sc := &scan{Search: q, client: c, until: until, heavy: heavy, number: number, start: p.LogStart, end: p.HighWatermark}
+		sc := &scan{
+			Search:   q,
+			client:   c,
+			until:    until,
+			sawLarge: heavy,
+			number:   number,
+			start:    p.LogStart,
+			end:      p.HighWatermark,
+		}
 		if at, given := q.At[number]; given && q.Backward {
 			sc.end = min(sc.end, at)
 		} else if given {
@@ -252,7 +279,8 @@ func (q *Search) merge(scans []*scan) *Found {
 		if first == nil {
 			break
 		}
-		out.Hits, first.hits = append(out.Hits, first.hits[0]), first.hits[1:]
+		out.Hits = append(out.Hits, first.hits[0])
+		first.hits = first.hits[1:]
 	}
 	for _, sc := range scans {
 		out.Losses = append(out.Losses, sc.losses...)
@@ -271,6 +299,7 @@ func (q *Search) merge(scans []*scan) *Found {
 	return out
 }
 
+// precedes reports whether a comes before b in the order of the search.
 func (q *Search) precedes(a, b Hit) bool {
 	if q.Backward {
 		a, b = b, a
@@ -283,7 +312,7 @@ type scan struct {
 	*Search
 	client     *client.Client
 	until      time.Time    // the scan begins no step after this time, except the first
-	heavy      *atomic.Bool // a scan of the search has made a step with a large record
+	sawLarge   *atomic.Bool // a scan of the search has made a step with a large record
 	number     uint32
 	start, end uint64 // the offsets that the scan has not passed
 	hits       []Hit  // in the order of the search
@@ -304,18 +333,20 @@ func (sc *scan) run(ctx context.Context) error {
 	return sc.forward(ctx)
 }
 
-func (sc *scan) late() bool { return !time.Now().Before(sc.until) }
+func (sc *scan) pastDeadline() bool { return !time.Now().Before(sc.until) }
 
-// yields reports whether the scan leaves even its first step to the next page. A large record in each of many partitions would take too long.
-func (sc *scan) yields() bool { return sc.late() && sc.heavy.Load() }
+// skipsFirstStep reports whether the scan leaves even its first step to the next page. Reading a large record in each
+// of many partitions would take too long.
+func (sc *scan) skipsFirstStep() bool { return sc.pastDeadline() && sc.sawLarge.Load() }
 
-// stepped notes the end of a step.
-func (sc *scan) stepped() {
+// endStep notes the end of a step.
+func (sc *scan) endStep() {
 	if sc.large > 0 {
-		sc.heavy.Store(true)
+		sc.sawLarge.Store(true)
 	}
 }
 
+// forward reads from the start, until it has enough hits or its time is over.
 func (sc *scan) forward(ctx context.Context) error {
 	if len(sc.At) == 0 && !sc.Time.IsZero() {
 		got, err := sc.fetch(ctx, client.FromTime(sc.Time), 1)
@@ -330,7 +361,8 @@ func (sc *scan) forward(ctx context.Context) error {
 			sc.start = got.Next
 		}
 	}
-	for size := firstFetchBytes; sc.start < sc.end && len(sc.hits) < sc.Limit && !sc.yields(); size = wire.MaxBatch {
+	for size := firstFetchBytes; sc.start < sc.end && len(sc.hits) < sc.Limit &&
+		!sc.skipsFirstStep(); size = wire.MaxBatch {
 		records, next, err := sc.read(ctx, sc.start, sc.end, size)
 		if err != nil {
 			return err
@@ -341,29 +373,32 @@ func (sc *scan) forward(ctx context.Context) error {
 		}
 		sc.hits = append(sc.hits, sc.hitsOf(records)...)
 		sc.start = next
-		sc.stepped()
-		if sc.late() {
+		sc.endStep()
+		if sc.pastDeadline() {
 			break
 		}
 	}
 	return nil
 }
 
-// backward reads windows of offsets, each before the last one and larger. A log can be read only forward, so it reads each window to its end.
-// Among large records that would take too long, so there a window has one offset.
+// backward reads from the end. A log can be read only forward, so it reads one window of offsets at a time, each before
+// the previous one and larger. It must read each window to its end. Among large records that would take too long, so
+// there a window has one offset.
 func (sc *scan) backward(ctx context.Context) error {
+	window := uint64(sc.Limit)
+	first := true
 windows:
-	for window, first := uint64(sc.Limit), true; sc.start < sc.end && len(sc.hits) < sc.Limit; {
+	for sc.start < sc.end && len(sc.hits) < sc.Limit {
 		begin := sc.end - min(window, sc.end-sc.start)
 		room := sc.Limit - len(sc.hits)
 		var newest []Hit
 		sc.large = 0
 		for at := begin; at < sc.end; {
-			if sc.large >= largeInWindow || sc.large > 0 && sc.late() {
+			if sc.large >= largeInWindow || (sc.large > 0 && sc.pastDeadline()) {
 				window = 1
 				continue windows
 			}
-			if !first && sc.late() || sc.yields() {
+			if (!first && sc.pastDeadline()) || sc.skipsFirstStep() {
 				return nil // the next page reads this window again
 			}
 			records, next, err := sc.read(ctx, at, sc.end, wire.MaxBatch)
@@ -385,7 +420,7 @@ windows:
 			})
 		}
 		slices.Reverse(newest)
-		sc.stepped()
+		sc.endStep()
 		sc.hits = append(sc.hits, newest...)
 		first = false
 		if sc.large == 0 {
@@ -397,7 +432,8 @@ windows:
 
 // read fetches once, and returns the records in [from, to) that the search wants. next is above from.
 func (sc *scan) read(ctx context.Context, from, to uint64, size int) (records []client.Record, next uint64, err error) {
-	got, err := sc.fetch(ctx, client.FromOffset(from), size, client.ReadYourWrites(client.Ack{Offset: to - 1})) // a replica may be behind
+	// a replica may be behind
+	got, err := sc.fetch(ctx, client.FromOffset(from), size, client.ReadYourWrites(client.Ack{Offset: to - 1}))
 	if e, ok := errors.AsType[*client.Error](err); ok && e.Code == wire.CodeOffsetRange && e.Value > from {
 		return nil, e.Value, nil // retention has deleted the records meanwhile
 	}
@@ -408,8 +444,11 @@ func (sc *scan) read(ctx context.Context, from, to uint64, size int) (records []
 		return nil, 0, err
 	}
 	if got.Next <= from {
-		return nil, 0, &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable,
-			Message: fmt.Sprintf("no replica of partition %d that answers has offset %d: try again later", sc.number, from)}
+		return nil, 0, &wire.Error{
+			Code:    wire.CodeNotLeader,
+			Bits:    wire.ErrorRetriable,
+			Message: fmt.Sprintf("no replica of partition %d that answers has offset %d: try again later", sc.number, from),
+		}
 	}
 	if sc.Newest { // a key that has changed since the search began has its newest record after the former end
 		sc.end = max(sc.end, got.HighWatermark)
@@ -421,14 +460,15 @@ func (sc *scan) read(ctx context.Context, from, to uint64, size int) (records []
 		if len(r.Value) > wire.MaxBatch && r.Offset < to {
 			sc.large++
 		}
-		if r.Offset < to && sc.fits(r) {
+		if r.Offset < to && sc.matches(r) {
 			records = append(records, *r)
 		}
 	}
 	return records, got.Next, nil
 }
 
-// passLoss reports whether a fetch at from has met a loss that the search passes. It notes the loss, and returns its end.
+// passLoss reports whether a fetch at from has met a loss that the search passes. It notes the loss, and returns its
+// end.
 func (sc *scan) passLoss(from uint64, err error) (end uint64, lost bool) {
 	e, ok := errors.AsType[*client.Error](err)
 	lost = ok && e.Code == wire.CodeDataLoss && !e.Retriable && e.Value > from
@@ -444,11 +484,16 @@ func (sc *scan) passLoss(from uint64, err error) (end uint64, lost bool) {
 	return loss.End, true
 }
 
-func (q *Search) fits(r *client.Record) bool {
-	return (len(q.Key) == 0 || bytes.Equal(r.Key, q.Key)) && bytes.Contains(r.Value, q.Text) && (q.Wants == nil || q.Wants(r))
+// matches reports whether a record has the key and the text that the search asks for, and passes Wants.
+func (q *Search) matches(r *client.Record) bool {
+	return (len(q.Key) == 0 || bytes.Equal(r.Key, q.Key)) && bytes.Contains(r.Value, q.Text) &&
+		(q.Wants == nil || q.Wants(r))
 }
 
-func (sc *scan) fetch(ctx context.Context, from client.Start, size int, more ...client.FetchOption) (*client.Fetched, error) {
+// fetch fetches once for each of the search's filters, and merges the results.
+func (sc *scan) fetch(
+	ctx context.Context, from client.Start, size int, more ...client.FetchOption,
+) (*client.Fetched, error) {
 	if sc.Newest {
 		more = append(more, client.NewestOfKeys(), client.WholeBucket())
 	}
@@ -458,17 +503,18 @@ func (sc *scan) fetch(ctx context.Context, from client.Start, size int, more ...
 	}
 	var all *client.Fetched
 	for _, filter := range filters {
-		got, err := sc.client.Fetch(ctx, sc.Stream, sc.number, append(more, from, client.MaxBytes(size), client.Matching(filter))...)
+		got, err := sc.client.Fetch(ctx, sc.Stream, sc.number,
+			append(more, from, client.MaxBytes(size), client.Matching(filter))...)
 		if err != nil {
 			return nil, err
 		}
-		all = joined(all, got)
+		all = mergeFetched(all, got)
 	}
 	return all, nil
 }
 
-// joined merges two fetches from the same start, as far as both have read. a may be nil.
-func joined(a, b *client.Fetched) *client.Fetched {
+// mergeFetched merges two fetches from the same start, as far as both have read. a may be nil.
+func mergeFetched(a, b *client.Fetched) *client.Fetched {
 	if a == nil {
 		return b
 	}
@@ -507,8 +553,8 @@ func (sc *scan) hitsOf(found []client.Record) []Hit {
 	return hits
 }
 
-// previewStart returns where the preview of a value begins, so that it has the text: at 0, or shortly before the text. It splits no character
-// of UTF-8.
+// previewStart returns where the preview of a value begins, so that it has the text: at 0, or shortly before the text.
+// It splits no character of UTF-8.
 func previewStart(value, text []byte) int {
 	at := bytes.Index(value, text)
 	if at+len(text) <= previewBytes {

@@ -43,27 +43,40 @@ type unary interface {
 }
 
 // New makes the service.
-func New(nodeEnv *env.Env, gd *access.Guard, replicas *replica.Replicas, rs *records.Service) *Service {
-	return &Service{unary: rs, env: nodeEnv, guard: gd, records: rs, watch: watch{env: nodeEnv, replicas: replicas},
-		searches: make(chan struct{}, mostSearches)}
+func New(nodeEnv *env.Env, guard *access.Guard, replicas *replica.Replicas, rs *records.Service) *Service {
+	return &Service{
+		unary:    rs,
+		env:      nodeEnv,
+		guard:    guard,
+		records:  rs,
+		watch:    watch{env: nodeEnv, replicas: replicas},
+		searches: make(chan struct{}, maxSearches),
+	}
 }
 
 // ProduceStream implements logv1.LogServiceServer.
-func (s *Service) ProduceStream(stream grpc.BidiStreamingServer[logv1.ProduceStreamRequest, logv1.ProduceStreamResponse]) error {
+func (s *Service) ProduceStream(
+	stream grpc.BidiStreamingServer[logv1.ProduceStreamRequest, logv1.ProduceStreamResponse],
+) error {
 	return s.records.Publish(stream.Context(), stream)
 }
 
 // GetHistory implements logv1.LogServiceServer.
-func (s *Service) GetHistory(r *logv1.GetHistoryRequest, stream grpc.ServerStreamingServer[logv1.GetHistoryResponse]) error {
+func (s *Service) GetHistory(
+	r *logv1.GetHistoryRequest, stream grpc.ServerStreamingServer[logv1.GetHistoryResponse],
+) error {
 	return s.records.GetHistory(stream.Context(), r, stream.Send)
 }
 
 // ConsumeStream implements logv1.LogServiceServer.
-func (s *Service) ConsumeStream(stream grpc.BidiStreamingServer[logv1.ConsumeStreamRequest, logv1.ConsumeStreamResponse]) error {
+func (s *Service) ConsumeStream(
+	stream grpc.BidiStreamingServer[logv1.ConsumeStreamRequest, logv1.ConsumeStreamResponse],
+) error {
 	ctx := stream.Context()
 	requests := make(chan records.Received)
 	go func() { // ends soon after the handler, which ends Recv
-		for r := (records.Received{}); r.Err == nil && ctx.Err() == nil; {
+		var r records.Received
+		for r.Err == nil && ctx.Err() == nil {
 			r.Request, r.Err = stream.Recv()
 			select {
 			case requests <- r:
@@ -80,14 +93,19 @@ func (s *Service) ConsumeStream(stream grpc.BidiStreamingServer[logv1.ConsumeStr
 		} else if first.Err != nil {
 			return first.Err
 		}
-		return s.records.Follow(ctx, records.Reader{First: first.Request, Later: requests, Send: stream.Send,
-			Opened: func(changed string) error { return stream.SendHeader(headerOf(changed)) }})
+		return s.records.Follow(ctx, records.Reader{
+			First:  first.Request,
+			Later:  requests,
+			Send:   stream.Send,
+			Opened: func(changed string) error { return stream.SendHeader(headerOf(changed)) },
+		})
 	}
 }
 
 // changedHeader says how a call has changed the consumer or queue that it joins.
 const changedHeader = "tidewire-consumer-changed"
 
+// headerOf returns the response header that reports such a change, or nil if there was none.
 func headerOf(changed string) metadata.MD {
 	if changed == "" {
 		return nil

@@ -18,8 +18,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// holdings is what a node has of the streams.
-type holdings struct {
+// nodeLayout is what WatchNode reports: the nodes of the cluster, and the replicas that this node holds or leads.
+type nodeLayout struct {
 	Cluster    string
 	Node       uint64
 	Draining   bool
@@ -36,7 +36,7 @@ type heldReplica struct {
 	Epoch     uint64 // of the node's leadership; 0: another node leads
 }
 
-func (r *holdings) equal(o *holdings) bool {
+func (r *nodeLayout) equal(o *nodeLayout) bool {
 	return r.Draining == o.Draining && r.State.MapVersion == o.State.MapVersion && slices.Equal(r.Nodes, o.Nodes) &&
 		slices.Equal(r.External, o.External) && slices.Equal(r.Partitions, o.Partitions)
 }
@@ -44,30 +44,30 @@ func (r *holdings) equal(o *holdings) bool {
 // watchInterval is how often the node looks for changes while somebody watches.
 const watchInterval = 100 * time.Millisecond
 
-// watch looks at the node for all callers of WatchNode together.
+// watch polls the node's layout, once for all callers of WatchNode.
 type watch struct {
 	env      *env.Env
 	replicas *replica.Replicas
 
 	mu      sync.Mutex // guards the fields below
 	callers int
-	stop    context.CancelFunc // ends the goroutine that looks; nil while nobody watches
-	now     *holdings
+	stop    context.CancelFunc // ends the goroutine that polls; nil while nobody watches
+	now     *nodeLayout
 	changed chan struct{} // closed when now is replaced
 }
 
-// join begins to watch. The caller of join calls leave when it ends.
+// join registers a caller, and starts polling for the first one. The caller calls leave when it is done.
 func (w *watch) join() (leave func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.callers++
 	if w.callers == 1 {
 		ctx, stop := context.WithCancel(context.Background())
-		now := w.holdings()
+		now := w.readLayout()
 		w.now = &now
 		w.changed = make(chan struct{})
 		w.stop = stop
-		go w.look(ctx)
+		go w.poll(ctx)
 	}
 	return func() {
 		w.mu.Lock()
@@ -79,7 +79,8 @@ func (w *watch) join() (leave func()) {
 	}
 }
 
-func (w *watch) look(ctx context.Context) {
+// poll replaces w.now whenever the layout has changed, until ctx ends.
+func (w *watch) poll(ctx context.Context) {
 	tick := time.NewTicker(watchInterval)
 	defer tick.Stop()
 	for {
@@ -88,7 +89,7 @@ func (w *watch) look(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		now := w.holdings()
+		now := w.readLayout()
 		w.mu.Lock()
 		if ctx.Err() == nil && !now.equal(w.now) {
 			w.now = &now
@@ -99,11 +100,17 @@ func (w *watch) look(ctx context.Context) {
 	}
 }
 
-// holdings returns what the node has at present.
-func (w *watch) holdings() holdings {
+// readLayout returns the node's current layout.
+func (w *watch) readLayout() nodeLayout {
 	state := w.env.Catalog.State()
-	out := holdings{Node: w.env.Identity.Node, Draining: w.env.Draining.Load() || w.env.CutOff(), State: state,
-		Cluster: w.env.Identity.ClusterHex, Nodes: w.env.Nodes(env.Inside, state), External: w.env.Nodes(env.Outside, state)}
+	out := nodeLayout{
+		Node:     w.env.Identity.Node,
+		Draining: w.env.Draining.Load() || w.env.CutOff(),
+		State:    state,
+		Cluster:  w.env.Identity.ClusterHex,
+		Nodes:    w.env.Nodes(env.Inside, state),
+		External: w.env.Nodes(env.Outside, state),
+	}
 	for _, nodes := range [][]wire.NodeInfo{out.Nodes, out.External} {
 		slices.SortFunc(nodes, func(a, b wire.NodeInfo) int { return cmp.Compare(a.ID, b.ID) })
 	}
@@ -116,7 +123,8 @@ func (w *watch) holdings() holdings {
 	return out
 }
 
-func (w *watch) current() (*holdings, <-chan struct{}) {
+// current returns the latest layout, and a channel that is closed at the next change.
+func (w *watch) current() (*nodeLayout, <-chan struct{}) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.now, w.changed
@@ -140,15 +148,15 @@ func (s *Service) WatchNode(_ *logv1.WatchNodeRequest, stream grpc.ServerStreami
 }
 
 // nodesFor returns the nodes with the addresses that the caller learns.
-func (s *Service) nodesFor(ctx context.Context, r *holdings) []wire.NodeInfo {
+func (s *Service) nodesFor(ctx context.Context, r *nodeLayout) []wire.NodeInfo {
 	if p, ok := peer.FromContext(ctx); ok && s.env.SideOf(p.LocalAddr) == env.Outside {
 		return r.External
 	}
 	return r.Nodes
 }
 
-// responseOf leaves out the streams that the caller may not see.
-func responseOf(l *holdings, nodes []wire.NodeInfo, sees func(*catalog.Stream) bool) *logv1.WatchNodeResponse {
+// responseOf converts a layout to a response. It leaves out the streams that the caller may not see.
+func responseOf(l *nodeLayout, nodes []wire.NodeInfo, sees func(*catalog.Stream) bool) *logv1.WatchNodeResponse {
 	out := &logv1.WatchNodeResponse{ClusterId: l.Cluster, Node: l.Node, Draining: l.Draining}
 	for _, n := range nodes {
 		out.Nodes = append(out.Nodes, &logv1.Node{Id: n.ID, Address: n.Address})
@@ -159,7 +167,13 @@ func responseOf(l *holdings, nodes []wire.NodeInfo, sees func(*catalog.Stream) b
 	}
 	for _, st := range l.State.Living() {
 		if sees(st) {
-			out.Streams = append(out.Streams, &logv1.StreamPlace{Id: st.ID, Name: st.Name, Subjects: st.Subjects, Partitions: uint32(len(st.Partitions)), Replicas: replicas[st.ID]})
+			out.Streams = append(out.Streams, &logv1.StreamPlace{
+				Id:         st.ID,
+				Name:       st.Name,
+				Subjects:   st.Subjects,
+				Partitions: uint32(len(st.Partitions)),
+				Replicas:   replicas[st.ID],
+			})
 		}
 	}
 	return out
