@@ -11,8 +11,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// place is a partition.
-type place struct {
+// partitionKey identifies a partition by its stream's ID and its number.
+type partitionKey struct {
 	stream    uint64
 	partition uint32
 }
@@ -21,11 +21,13 @@ type place struct {
 type progress struct {
 	last client.Record // without key and value
 
-	// The records last began to come again with this delivery, at this offset. 0: no record has come again.
+	// The delivery number and the offset of the record with which the latest redelivery began. Both are 0 if no record
+	// was redelivered.
 	repeatDelivery, repeatOffset uint64
 }
 
-// committer stores the positions of a consumer. Those that come while it stores others go together.
+// committer commits the offsets that the client of a consumer group sends. Offsets that arrive during a commit go
+// together into the next one.
 type committer struct {
 	consumer *client.Consumer
 	feed     *feed
@@ -33,28 +35,36 @@ type committer struct {
 
 	mu         sync.Mutex // guards the fields below
 	deliveries uint64     // how many records the call has read
-	seen       map[place]progress
-	names      map[string]uint64 // by name: the stream that was read last under it
-	wanted     map[place]*logv1.Position
-	running    bool
+	seen       map[partitionKey]progress
+	names      map[string]uint64                // by name: the stream that was read last under it
+	pending    map[partitionKey]*logv1.Position // the offsets for the next commit
+	running    bool                             // the goroutine of run is active
 }
 
 func newCommitter(c *client.Consumer, f *feed, spawn func(func())) *committer {
-	return &committer{consumer: c, feed: f, spawn: spawn, seen: make(map[place]progress), names: make(map[string]uint64), wanted: make(map[place]*logv1.Position)}
+	return &committer{
+		consumer: c,
+		feed:     f,
+		spawn:    spawn,
+		seen:     make(map[partitionKey]progress),
+		names:    make(map[string]uint64),
+		pending:  make(map[partitionKey]*logv1.Position),
+	}
 }
 
-// read notes a record that the consumer has yielded, and returns the number of this delivery. A commit needs the last record of each
-// partition: the consumer refuses those from before it lost its place.
-func (c *committer) read(r client.Record) (delivery uint64) {
+// noteDelivery notes a record that the consumer has yielded, and returns the number of this delivery. A commit needs
+// the last record of each partition, because the consumer refuses records from before it lost the partition.
+func (c *committer) noteDelivery(r client.Record) (delivery uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.deliveries++
-	at := place{r.StreamID(), r.Partition}
+	at := partitionKey{stream: r.StreamID(), partition: r.Partition}
 	seen, known := c.seen[at]
 	if known && r.Offset <= seen.last.Offset {
-		seen.repeatDelivery, seen.repeatOffset = c.deliveries, r.Offset
-		if p := c.wanted[at]; p != nil && p.Offset > r.Offset {
-			delete(c.wanted, at)
+		seen.repeatDelivery = c.deliveries
+		seen.repeatOffset = r.Offset
+		if p := c.pending[at]; p != nil && p.Offset > r.Offset {
+			delete(c.pending, at)
 			c.refuse(p)
 		}
 	}
@@ -65,12 +75,18 @@ func (c *committer) read(r client.Record) (delivery uint64) {
 	return c.deliveries
 }
 
-// refuse tells the program that a position belongs to an earlier copy of its record. The call reads ahead of the program, which may still get
-// older records after that copy. If the position were stored and the program then failed, it would never get the newer ones again.
+// refuse tells the client that a position was not committed, because it belongs to an earlier delivery of its record.
+// The call reads ahead of the client, which may get older records again after that delivery. If the position were
+// committed and the client then failed, it would never get those records again.
 func (c *committer) refuse(p *logv1.Position) {
-	c.feed.add(&logv1.ConsumeStreamResponse{Problem: &logv1.Problem{Reason: wire.CodeNotHeld.String(),
-		Stream: p.Stream, Place: &logv1.Problem_Partition{Partition: p.Partition},
-		Message: fmt.Sprintf("position %d of %s/%d was not stored, because its record is redelivered: send the position of the new copy", p.Offset, p.Stream, p.Partition)}})
+	c.feed.add(&logv1.ConsumeStreamResponse{Problem: &logv1.Problem{
+		Reason: wire.CodeNotHeld.String(),
+		Stream: p.Stream,
+		Place:  &logv1.Problem_Partition{Partition: p.Partition},
+		Message: fmt.Sprintf(
+			"position %d of %s/%d was not stored, because its record is redelivered: send the position of the new copy",
+			p.Offset, p.Stream, p.Partition),
+	}})
 }
 
 // commit stores positions in the background.
@@ -78,7 +94,7 @@ func (c *committer) commit(ctx context.Context, positions []*logv1.Position) err
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, p := range positions {
-		at := place{p.StreamId, p.Partition}
+		at := partitionKey{stream: p.StreamId, partition: p.Partition}
 		if at.stream == 0 {
 			at.stream = c.names[p.Stream]
 		}
@@ -87,42 +103,50 @@ func (c *committer) commit(ctx context.Context, positions []*logv1.Position) err
 			return calls.BadField("positions", "this call has not read "+p.Stream+" in that partition")
 		}
 		if p.Delivery > c.deliveries {
-			return calls.BadField("positions", fmt.Sprintf("this call has made no delivery %d: copy the number from the record", p.Delivery))
+			return calls.BadField("positions",
+				fmt.Sprintf("this call has made no delivery %d: copy the number from the record", p.Delivery))
 		}
 		if p.Offset == 0 {
 			continue // nothing is finished
 		}
-		p = &logv1.Position{Stream: seen.last.Stream, StreamId: at.stream, Partition: at.partition, Offset: p.Offset, Delivery: p.Delivery}
+		p = &logv1.Position{
+			Stream:    seen.last.Stream,
+			StreamId:  at.stream,
+			Partition: at.partition,
+			Offset:    p.Offset,
+			Delivery:  p.Delivery,
+		}
 		if p.Delivery != 0 && p.Delivery < seen.repeatDelivery && p.Offset > seen.repeatOffset {
 			c.refuse(p)
-		} else if old := c.wanted[at]; old == nil || old.Offset < p.Offset {
-			c.wanted[at] = p
+		} else if old := c.pending[at]; old == nil || old.Offset < p.Offset {
+			c.pending[at] = p
 		}
 	}
-	if !c.running && len(c.wanted) > 0 {
+	if !c.running && len(c.pending) > 0 {
 		c.running = true
 		c.spawn(func() { c.run(ctx) })
 	}
 	return nil
 }
 
+// run commits the pending offsets until there are none, and reports each outcome to the client.
 func (c *committer) run(ctx context.Context) {
 	for {
 		c.mu.Lock()
-		if len(c.wanted) == 0 || ctx.Err() != nil {
+		if len(c.pending) == 0 || ctx.Err() != nil {
 			c.running = false
 			c.mu.Unlock()
 			return
 		}
 		var records []client.Record
 		var stored []*logv1.Position
-		for at, p := range c.wanted {
+		for at, p := range c.pending {
 			r := c.seen[at].last
 			r.Offset = p.Offset - 1
 			records = append(records, r)
 			stored = append(stored, p)
 		}
-		clear(c.wanted)
+		clear(c.pending)
 		c.mu.Unlock()
 		err := c.consumer.CommitRecords(ctx, records)
 		if err == nil {

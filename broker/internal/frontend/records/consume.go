@@ -25,7 +25,7 @@ const (
 	responseBytes = 1 << 20
 )
 
-// startOf converts a Start; usual is for one that is absent.
+// startOf converts the start position of a request. It returns usual if the request has none.
 func startOf(s *logv1.Start, usual client.Start) (client.Start, error) {
 	switch from := s.GetFrom().(type) {
 	case *logv1.Start_First:
@@ -47,8 +47,18 @@ func startOf(s *logv1.Start, usual client.Start) (client.Start, error) {
 
 // RecordOf converts a record. Its key and value are those of r, not copies.
 func RecordOf(r *client.Record) *logv1.Record {
-	out := &logv1.Record{Stream: r.Stream, StreamId: r.StreamID(), Partition: r.Partition, Offset: r.Offset, Epoch: r.Epoch, Subject: r.Subject, Key: r.Key, Value: r.Value,
-		Time: timestamppb.New(r.Time()), StoredTime: timestamppb.New(r.Stored())}
+	out := &logv1.Record{
+		Stream:     r.Stream,
+		StreamId:   r.StreamID(),
+		Partition:  r.Partition,
+		Offset:     r.Offset,
+		Epoch:      r.Epoch,
+		Subject:    r.Subject,
+		Key:        r.Key,
+		Value:      r.Value,
+		Time:       timestamppb.New(r.Time()),
+		StoredTime: timestamppb.New(r.Stored()),
+	}
 	for name, value := range r.Headers() {
 		out.Headers = append(out.Headers, &logv1.Header{Name: name, Value: value})
 	}
@@ -91,23 +101,37 @@ func (s *Service) Consume(ctx context.Context, r *logv1.ConsumeRequest) (out *lo
 	return out, err
 }
 
-func fetch(ctx context.Context, c *client.Client, r *logv1.ConsumeRequest, options []client.FetchOption) (*logv1.ConsumeResponse, error) {
+// fetch reads the records for Consume, and cuts the response to the size limit and the client's quota. It returns an
+// error if the request's stream ID belongs to a deleted stream whose name is in use again.
+func fetch(
+	ctx context.Context, c *client.Client, r *logv1.ConsumeRequest, options []client.FetchOption,
+) (*logv1.ConsumeResponse, error) {
 	got, err := c.Fetch(ctx, r.Stream, r.Partition, options...)
 	id := r.StreamId // of the stream that has the name
 	if err == nil {
 		id = got.StreamID
-	} else if id != 0 && (errors.Is(err, client.ErrOffsetRange) || errors.Is(err, client.ErrUnknownPartition) || errors.Is(err, client.ErrDataLoss)) {
+	} else if id != 0 && mayBeOtherStream(err) {
 		now, _ := c.Stream(ctx, r.Stream)
 		id = cmp.Or(now.ID, id)
 	}
 	if r.StreamId != 0 && id != r.StreamId {
-		return nil, &wire.Error{Code: wire.CodeUnknownStream, Stream: r.Stream, Message: fmt.Sprintf(
-			"the stream %s with the id %d was deleted, and another stream has its name: read that one from its beginning, without stream_id", r.Stream, r.StreamId)}
+		return nil, &wire.Error{
+			Code:   wire.CodeUnknownStream,
+			Stream: r.Stream,
+			Message: fmt.Sprintf(
+				"the stream %s with the id %d was deleted, and another stream has its name: read that one from its beginning, without stream_id",
+				r.Stream, r.StreamId),
+		}
 	}
 	if err != nil {
 		return nil, err
 	}
-	out := &logv1.ConsumeResponse{StreamId: id, NextOffset: got.Next, HighWatermark: got.HighWatermark, LogStart: got.LogStart}
+	out := &logv1.ConsumeResponse{
+		StreamId:      id,
+		NextOffset:    got.Next,
+		HighWatermark: got.HighWatermark,
+		LogStart:      got.LogStart,
+	}
 	size := 0
 	meter := calls.Of(ctx).Meter()
 	for i := range got.Records {
@@ -123,4 +147,11 @@ func fetch(ctx context.Context, c *client.Client, r *logv1.ConsumeRequest, optio
 		out = proto.CloneOf(out)
 	}
 	return out, nil
+}
+
+// mayBeOtherStream reports whether a fetch could have failed because another stream has got the name.
+func mayBeOtherStream(err error) bool {
+	return errors.Is(err, client.ErrOffsetRange) ||
+		errors.Is(err, client.ErrUnknownPartition) ||
+		errors.Is(err, client.ErrDataLoss)
 }

@@ -22,14 +22,14 @@ const (
 	feedRecords = 1000
 )
 
-// feed is between the goroutine that reads records and the handler that sends them. What gathers while the handler sends becomes the next
-// response.
+// feed is the queue between the goroutine that reads records and the handler that sends them to the client. Records
+// that arrive while the handler sends become the next response.
 type feed struct {
 	wake  chan struct{} // tells the handler that there is something to send
-	room  chan struct{} // tells the reader that it may go on
+	room  chan struct{} // tells the reader that it may continue
 	ahead *prefetch
 	meter *quota.Meter
-	valid map[uint64]*timestamppb.Timestamp // of the reported positions, by stream; only the reader uses it
+	valid map[uint64]*timestamppb.Timestamp // the valid_time of the reported positions, by stream; only the reader uses it
 
 	checks checks
 
@@ -37,7 +37,7 @@ type feed struct {
 	out            []*logv1.ConsumeStreamResponse
 	reported       *logv1.ConsumeStreamResponse // the last one with positions
 	bytes, records int
-	counted        int  // in ahead
+	counted        int  // bytes that are charged to ahead.unsent
 	limited        bool // the client gives credit
 	credit         uint64
 	ended          bool
@@ -45,15 +45,28 @@ type feed struct {
 }
 
 func newFeed(credit uint64, ahead *prefetch) *feed {
-	return &feed{ahead: ahead, wake: make(chan struct{}, 1), room: make(chan struct{}, 1), limited: credit > 0, credit: credit,
-		valid: make(map[uint64]*timestamppb.Timestamp)}
+	return &feed{
+		ahead:   ahead,
+		wake:    make(chan struct{}, 1),
+		room:    make(chan struct{}, 1),
+		limited: credit > 0,
+		credit:  credit,
+		valid:   make(map[uint64]*timestamppb.Timestamp),
+	}
+}
+
+// mustWait reports whether a record of this size lacks room in the feed, quota or credit. The caller holds f.mu.
+func (f *feed) mustWait(size int) bool {
+	full := f.bytes > 0 && (f.bytes+size > feedBytes || f.meter.Part(f.records+1, f.bytes+size) < 1)
+	noCredit := f.limited && f.credit == 0
+	return full || noCredit
 }
 
 // put adds a record when there is room and credit for it. Errors: those of awaitClient.
 func (f *feed) put(ctx context.Context, rec *logv1.Record) error {
 	size := proto.Size(rec)
 	f.mu.Lock()
-	for f.bytes > 0 && (f.bytes+size > feedBytes || f.meter.Part(f.records+1, f.bytes+size) < 1) || f.limited && f.credit == 0 {
+	for f.mustWait(size) {
 		f.mu.Unlock()
 		if err := f.ahead.awaitClient(ctx, f.room); err != nil {
 			return err
@@ -71,7 +84,7 @@ func (f *feed) put(ctx context.Context, rec *logv1.Record) error {
 	f.out[last].Records = append(f.out[last].Records, rec)
 	f.records++
 	f.bytes += size
-	if f.bytes > f.counted { // rarely for each record
+	if f.bytes > f.counted { // charge in steps, so that few records cause a charge
 		more := f.bytes + min(f.bytes, 16<<10) - f.counted
 		f.ahead.unsent.Add(int64(more))
 		f.counted += more
@@ -81,8 +94,8 @@ func (f *feed) put(ctx context.Context, rec *logv1.Record) error {
 	return nil
 }
 
-// await waits until there is credit, and with empty until the handler has taken all records. It returns false if ctx
-// ends first.
+// await waits until there is credit. If empty is true, it also waits until the handler has taken all records. It
+// returns false if ctx ends first.
 func (f *feed) await(ctx context.Context, empty bool) bool {
 	for {
 		f.mu.Lock()
@@ -107,13 +120,17 @@ func (f *feed) add(r *logv1.ConsumeStreamResponse) {
 	signal(f.wake)
 }
 
-// deleted adds the notice that a stream was deleted.
-func (f *feed) deleted(stream string) {
-	f.add(&logv1.ConsumeStreamResponse{Problem: problemOf(&wire.Error{Code: wire.CodeUnknownStream, Stream: stream,
-		Message: "stream " + stream + " was deleted: its records after the last position are missing, if it had any"})})
+// addDeletedNotice adds the notice that a stream was deleted.
+func (f *feed) addDeletedNotice(stream string) {
+	f.add(&logv1.ConsumeStreamResponse{Problem: problemOf(&wire.Error{
+		Code:    wire.CodeUnknownStream,
+		Stream:  stream,
+		Message: "stream " + stream + " was deleted: its records after the last position are missing, if it had any",
+	})})
 }
 
-// report adds a response with positions. It replaces the one before if that is still the last, so they do not pile up for a slow client.
+// report adds a response with positions. It replaces the one before if that is still the last, so they do not pile up
+// for a slow client.
 func (f *feed) report(r *logv1.ConsumeStreamResponse) {
 	f.mu.Lock()
 	if last := len(f.out) - 1; last >= 0 && f.out[last] == f.reported {
@@ -125,21 +142,21 @@ func (f *feed) report(r *logv1.ConsumeStreamResponse) {
 	signal(f.wake)
 }
 
-// limit lets the node send so many records and no more. It is called before the reading begins.
+// limit turns on flow control with an initial credit, in records. Call it before the reading begins.
 func (f *feed) limit(credit uint64) {
 	f.limited = true
 	f.credit = credit
 }
 
-// give lets the node send more records.
-func (f *feed) give(credit uint64) {
+// addCredit lets the node send that many more records.
+func (f *feed) addCredit(credit uint64) {
 	f.mu.Lock()
 	f.credit += min(credit, 1<<63-f.credit)
 	f.mu.Unlock()
 	signal(f.room)
 }
 
-// end says that nothing follows.
+// end marks the feed as complete. The call ends with err once the feed is flushed. Only the first call counts.
 func (f *feed) end(err error) {
 	f.mu.Lock()
 	if !f.ended {
@@ -177,7 +194,12 @@ func problemOf(err error) *logv1.Problem {
 	if !ok || errors.Is(err, client.ErrOtherRecords) {
 		return nil
 	}
-	p := &logv1.Problem{Reason: we.Code.String(), Message: we.Message, Id: explain.Wire(uint16(we.Code)).String(), Stream: we.Stream}
+	p := &logv1.Problem{
+		Reason:  we.Code.String(),
+		Message: we.Message,
+		Id:      explain.Wire(uint16(we.Code)).String(),
+		Stream:  we.Stream,
+	}
 	if we.HasPartition && we.Code != wire.CodeUnknownStream {
 		p.Place = &logv1.Problem_Partition{Partition: we.Partition}
 	}

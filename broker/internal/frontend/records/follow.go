@@ -19,7 +19,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// window is how many bytes the nodes may send ahead to the client of one ConsumeStream, at first.
+// window is the initial flow-control window of one ConsumeStream: how many bytes the nodes may send ahead to it.
 const window = 256 << 10
 
 // About how many bytes an idle reader keeps, besides its call.
@@ -42,19 +42,20 @@ type source interface {
 	leave(lost bool)
 }
 
-// inOrder reads all records: from a subscription or a consumer.
-type inOrder struct {
+// orderedSource is the source that reads records in order, from a subscription or a consumer group.
+type orderedSource struct {
 	from interface {
 		All(context.Context) iter.Seq2[client.Record, error]
 		Close() error
 	}
 	all       func(context.Context) iter.Seq2[client.Record, error]
 	committer *committer // nil: the cluster does not remember positions
-	// again continues a subscription that has given way, when the client takes records again.
-	again func(unsent client.Position) (*inOrder, error)
+	// resume subscribes again after the subscription was closed to free its memory. It first waits until the client
+	// takes records again. unsent is the first record that the client did not get.
+	resume func(unsent client.Position) (*orderedSource, error)
 }
 
-// Received is a later request of a Reader, or the end of its direction.
+// Received is a request that a Reader sends after its first, or the error that ends its requests.
 type Received struct {
 	Request *logv1.ConsumeStreamRequest
 	Err     error
@@ -76,7 +77,8 @@ func (s *Service) Follow(call context.Context, r Reader) error {
 	use := inside.Readers
 	if r.First.Queue != "" {
 		use = inside.Workers
-	} else if r.First.Consumer == "" { // it also counts while it pauses. The leaders count the members
+	} else if r.First.Consumer == "" {
+		// a subscription counts against the quota even while paused; the leaders count group members
 		uncount, err := calls.Of(call).Meter().Open(auth.Subscriptions)
 		if err != nil {
 			return err
@@ -98,8 +100,9 @@ func (s *Service) Follow(call context.Context, r Reader) error {
 		defer reading.Wait()
 		defer cancel()
 		f := newFeed(r.First.Credit, ahead)
-		ahead.streams = newStreams(s.state, r.First.Filter, f)
-		from, err := s.open(link.WithMemory(link.WithRoom(ctx, ahead.room), ahead), c, r.First, f, transit, reading.Go)
+		ahead.streams = newStreamTracker(s.state, r.First.Filter, f)
+		from, err := s.open(link.WithMemory(link.WithRoom(ctx, ahead.mayGrowWindow), ahead), c, r.First, f, transit,
+			reading.Go)
 		if err != nil {
 			return err
 		}
@@ -164,43 +167,53 @@ func (s *Service) serve(ctx context.Context, r Reader, from source, f *feed) err
 }
 
 // open begins to read what the first request asks for. spawn starts a goroutine that the call waits for.
-func (s *Service) open(ctx context.Context, c *client.Client, r *logv1.ConsumeStreamRequest, f *feed, transit *memory.Account, spawn func(func())) (source, error) {
+func (s *Service) open(
+	ctx context.Context, c *client.Client, r *logv1.ConsumeStreamRequest, f *feed, transit *memory.Account,
+	spawn func(func()),
+) (source, error) {
 	interval, err := durationOf("positions_interval", r.PositionsInterval, shortestReport)
 	if err != nil {
 		return nil, err
 	}
 	if r.Token != "" {
-		return nil, calls.BadField("token", "only a later request can have it: send the first token in the metadata authorization")
+		return nil, calls.BadField("token",
+			"only a later request can have it: send the first token in the metadata authorization")
 	}
 	if interval > 0 && (r.Queue != "" || r.Consumer != "") {
-		return nil, calls.BadField("positions_interval", "the cluster knows where a consumer group or a queue continues: leave it out")
+		return nil, calls.BadField("positions_interval",
+			"the cluster knows where a consumer group or a queue continues: leave it out")
 	}
-	if n := len(r.MoreFilters); n >= wire.MaxStreamSubjects || n > 0 && r.Queue == "" && r.Consumer == "" {
-		return nil, calls.BadField("more_filters", fmt.Sprintf("only a consumer group or a queue can have several filters, and at most %d", wire.MaxStreamSubjects))
+	isSubscription := r.Queue == "" && r.Consumer == ""
+	if n := len(r.MoreFilters); n >= wire.MaxStreamSubjects || (n > 0 && isSubscription) {
+		return nil, calls.BadField("more_filters",
+			fmt.Sprintf("only a consumer group or a queue can have several filters, and at most %d",
+				wire.MaxStreamSubjects))
 	}
 	if r.Queue != "" {
 		return openQueue(ctx, c, r, f, transit)
 	}
 	if r.Consumer != "" {
 		if len(r.Positions) > 0 {
-			return nil, calls.BadField("positions", "the cluster knows where a consumer continues: leave them out, or read without a consumer")
+			return nil, calls.BadField("positions",
+				"the cluster knows where a consumer continues: leave them out, or read without a consumer")
 		}
 		start, err := startOf(r.Start, client.FromFirst())
 		if err != nil {
 			return nil, err
 		}
-		consumer, err := c.Consumer(ctx, r.Consumer, r.Filter, client.MoreFilters(r.MoreFilters...), start, client.ManualCommit(),
+		consumer, err := c.Consumer(ctx, r.Consumer, r.Filter, client.MoreFilters(r.MoreFilters...), start,
+			client.ManualCommit(),
 			client.Prefetch(window))
 		if err != nil {
 			return nil, openError(err)
 		}
-		return &inOrder{from: consumer, all: consumer.All, committer: newCommitter(consumer, f, spawn)}, nil
+		return &orderedSource{from: consumer, all: consumer.All, committer: newCommitter(consumer, f, spawn)}, nil
 	}
-	usual := client.FromNext()
+	defaultStart := client.FromNext()
 	if len(r.Positions) > 0 { // a partition that is not in the list is newer than the list
-		usual = client.FromFirst()
+		defaultStart = client.FromFirst()
 	}
-	start, err := startOf(r.Start, usual)
+	start, err := startOf(r.Start, defaultStart)
 	if err != nil {
 		return nil, err
 	}
@@ -208,7 +221,7 @@ func (s *Service) open(ctx context.Context, c *client.Client, r *logv1.ConsumeSt
 	if len(r.Positions) > 0 {
 		saved := r.Positions
 		if interval > 0 {
-			saved = tellDeleted(s.state(), saved, f)
+			saved = reportDeleted(s.state(), saved, f)
 		}
 		positions, err := s.resume(ctx, c, r.Filter, saved, f, spawn)
 		if err != nil {
@@ -219,24 +232,26 @@ func (s *Service) open(ctx context.Context, c *client.Client, r *logv1.ConsumeSt
 	return s.subscribe(ctx, c, r.Filter, interval, f, options...)
 }
 
+// subscribe opens a subscription as a source. If interval is above 0, the source also reports its positions that often.
 func (s *Service) subscribe(ctx context.Context, c *client.Client, filter string, interval time.Duration, f *feed,
-	options ...client.SubscribeOption) (*inOrder, error) {
+	options ...client.SubscribeOption) (*orderedSource, error) {
 	sub, err := c.Subscribe(ctx, filter, append(options, client.Window(window))...)
 	if err != nil {
 		return nil, openError(err)
 	}
-	out := &inOrder{from: sub, all: sub.All}
+	out := &orderedSource{from: sub, all: sub.All}
 	if interval > 0 {
-		out.all = s.reporting(sub, interval, f)
+		out.all = s.withPositionReports(sub, interval, f)
 	}
-	out.again = func(unsent client.Position) (*inOrder, error) {
-		away, back := context.WithCancel(ctx)
-		defer back()
-		go f.ahead.streams.watch(away)
-		if !f.await(ctx, true) {
+	out.resume = func(unsent client.Position) (*orderedSource, error) {
+		paused, stopWatching := context.WithCancel(ctx)
+		defer stopWatching()
+		go f.ahead.streams.watch(paused)
+		const untilEmpty = true
+		if !f.await(ctx, untilEmpty) {
 			return nil, context.Cause(ctx)
 		}
-		defer f.ahead.streams.look()
+		defer f.ahead.streams.refresh()
 		positions := f.checks.apply(f.ahead.streams.rewound(sub.Positions(), unsent), f)
 		return s.subscribe(ctx, c, filter, interval, f, client.FromPositions(positions))
 	}
@@ -250,16 +265,18 @@ func openError(err error) error {
 	return wireError(err)
 }
 
-func (s *inOrder) read(ctx context.Context, f *feed) {
+func (s *orderedSource) read(ctx context.Context, f *feed) {
 	for {
-		unsent, err := s.pass(ctx, f)
-		if s.again != nil || err == errSlow { // the handler may be stuck in Send
-			s.leave(false)
+		unsent, err := s.forward(ctx, f)
+		if s.resume != nil || err == errSlow { // the handler may be stuck in Send
+			const clientLost = false
+			s.leave(clientLost)
 			for range s.from.All(ctx) { // drops what is prefetched
 			}
 		}
-		if errors.Is(err, errTurnOver) {
-			if s, err = s.again(unsent); err == nil {
+		if errors.Is(err, errYield) {
+			s, err = s.resume(unsent)
+			if err == nil {
 				continue
 			}
 		}
@@ -268,69 +285,79 @@ func (s *inOrder) read(ctx context.Context, f *feed) {
 	}
 }
 
-// pass puts records into the feed. If the feed does not take one, pass returns its position.
-func (s *inOrder) pass(ctx context.Context, f *feed) (unsent client.Position, last error) {
+// forward puts records into the feed, and returns the last error. If the feed does not take a record, it also returns
+// that record's position.
+func (s *orderedSource) forward(ctx context.Context, f *feed) (unsent client.Position, last error) {
 	watched, cancel := f.checks.watch(ctx)
 	defer cancel(nil)
 	for rec, err := range s.all(watched) {
-		if last = err; err != nil {
+		last = err
+		if err != nil {
 			if at, ok := f.checks.beyondEnd(err); ok {
 				f.checks.await(ctx, at)
-				return unsent, errTurnOver
+				return unsent, errYield
 			}
 			if p := problemOf(err); p != nil {
-				f.ahead.streams.told(err)
+				f.ahead.streams.noteReported(err)
 				f.add(&logv1.ConsumeStreamResponse{Problem: p})
 			}
 			continue
 		}
 		out := RecordOf(&rec)
 		if s.committer != nil {
-			out.Delivery = s.committer.read(rec)
+			out.Delivery = s.committer.noteDelivery(rec)
 		}
-		if last = errTurnOver; f.checks.await(ctx, place{rec.StreamID(), rec.Partition}) {
+		last = errYield
+		if f.checks.await(ctx, partitionKey{stream: rec.StreamID(), partition: rec.Partition}) {
 			last = f.put(ctx, out)
 		}
 		if last != nil {
-			return client.Position{Stream: rec.Stream, StreamID: rec.StreamID(), Partition: rec.Partition, Offset: rec.Offset}, last
+			return client.Position{
+				Stream:    rec.Stream,
+				StreamID:  rec.StreamID(),
+				Partition: rec.Partition,
+				Offset:    rec.Offset,
+			}, last
 		}
 	}
 	return unsent, last
 }
 
 // closed does nothing: the client only reads from now on.
-func (*inOrder) closed(context.Context) (done bool, err error) { return false, nil }
+func (*orderedSource) closed(context.Context) (done bool, err error) { return false, nil }
 
-func (s *inOrder) changed() string {
+func (s *orderedSource) changed() string {
 	if s.committer == nil {
 		return ""
 	}
 	return s.committer.consumer.Changed()
 }
 
-func (s *inOrder) leave(bool) { _ = s.from.Close() } // the client learns of each commit by itself
+func (s *orderedSource) leave(bool) { _ = s.from.Close() } // the client learns of each commit by itself
 
-// onlyFirst refuses a later request that says what to read.
-func onlyFirst(r *logv1.ConsumeStreamRequest) error {
-	if r.Filter != "" || len(r.MoreFilters) > 0 || r.Start != nil || r.Consumer != "" || r.Queue != "" || r.QueueSettings != nil || r.PositionsInterval != nil {
+// checkLaterRequest refuses a later request that says what to read.
+func checkLaterRequest(r *logv1.ConsumeStreamRequest) error {
+	if r.Filter != "" || len(r.MoreFilters) > 0 || r.Start != nil || r.Consumer != "" || r.Queue != "" ||
+		r.QueueSettings != nil || r.PositionsInterval != nil {
 		return calls.BadField("filter", "only the first request says what to read: begin another call")
 	}
 	return nil
 }
 
-func (s *inOrder) request(ctx context.Context, r *logv1.ConsumeStreamRequest, f *feed) error {
-	if err := onlyFirst(r); err != nil {
+func (s *orderedSource) request(ctx context.Context, r *logv1.ConsumeStreamRequest, f *feed) error {
+	if err := checkLaterRequest(r); err != nil {
 		return err
 	}
 	if len(r.Answers) > 0 {
 		return calls.BadField("answers", "only records of a queue have answers: name one in the first request")
 	}
-	f.give(r.Credit)
+	f.addCredit(r.Credit)
 	if len(r.Positions) == 0 {
 		return nil
 	}
 	if s.committer == nil {
-		return calls.BadField("positions", "without a consumer, the cluster does not remember positions: name one in the first request, or store them yourself")
+		return calls.BadField("positions",
+			"without a consumer, the cluster does not remember positions: name one in the first request, or store them yourself")
 	}
 	return s.committer.commit(ctx, r.Positions)
 }

@@ -19,15 +19,17 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// keyRequest is a request about one key of a key-value store.
+// keyRequest is a request about one key of a KV bucket.
 type keyRequest interface {
 	proto.Message
 	GetStream() string
 	GetKey() []byte
 }
 
-// withKey checks a request, and calls f with its store and key. The store has the rights of the caller.
-func (s *Service) withKey(ctx context.Context, action auth.Action, r keyRequest, f func(store *client.KV, key string) error) error {
+// withKey validates a request, and calls f with its bucket and key. The bucket has the permissions of the caller.
+func (s *Service) withKey(
+	ctx context.Context, action auth.Action, r keyRequest, f func(store *client.KV, key string) error,
+) error {
 	if err := wire.ValidStreamName(r.GetStream()); err != nil {
 		return calls.InField("stream", err)
 	}
@@ -46,11 +48,14 @@ func (s *Service) withKey(ctx context.Context, action auth.Action, r keyRequest,
 		err := f(c.KV(r.GetStream()), string(r.GetKey()))
 		answered = err == nil || errors.Is(err, client.ErrKeyChanged)
 		if errors.Is(err, client.ErrKeyChanged) {
-			return &wire.Error{Code: wire.CodeKeyChanged, Message: "the key has changed: read it again, and decide whether the change still applies"}
+			return &wire.Error{
+				Code:    wire.CodeKeyChanged,
+				Message: "the key has changed: read it again, and decide whether the change still applies",
+			}
 		}
 		return err
 	})
-	if is(err, wire.CodeTooLarge) {
+	if hasCode(err, wire.CodeTooLarge) {
 		return calls.InField("value", err)
 	}
 	return err
@@ -107,21 +112,26 @@ func (s *Service) DeleteValue(ctx context.Context, r *logv1.DeleteValueRequest) 
 		if !conditional {
 			return store.Delete(ctx, key)
 		}
-		_, err := store.Update(ctx, key, nil, at.Revision, func(m *client.Message) { m.Headers = []client.Header{{Name: wire.DeletedHeader}} })
+		_, err := store.Update(ctx, key, nil, at.Revision, func(m *client.Message) {
+			m.Headers = []client.Header{{Name: wire.DeletedHeader}}
+		})
 		return err
 	})
 }
 
 // GetHistory sends the values of a key. Each has its own answer, because many gRPC clients take only 4 MiB.
-func (s *Service) GetHistory(ctx context.Context, r *logv1.GetHistoryRequest, to func(*logv1.GetHistoryResponse) error) error {
+func (s *Service) GetHistory(
+	ctx context.Context, r *logv1.GetHistoryRequest, to func(*logv1.GetHistoryResponse) error,
+) error {
 	return s.withKey(ctx, auth.Read, r, func(store *client.KV, key string) error {
 		held := account(ctx, &s.env.Memory.Prefetch)
 		defer held.Close()
 		all, err := store.History(link.WithPages(ctx, func(bytes int64) error {
 			err := held.TakeForRequest(bytes)
 			if e, is := errors.AsType[*wire.Error](err); is && e.Code == wire.CodeTooLarge {
-				e.Message = fmt.Sprintf("the values of this key need more than the %d bytes of memory that one request can get: "+
-					"raise memory.limit, or read them with `tidewire kv history` or the Go client", e.Value)
+				e.Message = fmt.Sprintf(
+					"the values of this key need more than the %d bytes of memory that one request can get: "+
+						"raise memory.limit, or read them with `tidewire kv history` or the Go client", e.Value)
 			}
 			return err
 		}), key)

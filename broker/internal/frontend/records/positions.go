@@ -18,17 +18,20 @@ const shortestReport = 100 * time.Millisecond
 
 var errReportDue = errors.New("it is time to send the positions")
 
-// reporting returns the records of a subscription, and adds its positions to f: at first, and then at an interval. It does so between two
-// iterations, when each record before the positions is in f.
-func (s *Service) reporting(sub *client.Subscription, interval time.Duration, f *feed) func(context.Context) iter.Seq2[client.Record, error] {
-	next := make(map[place]uint64) // the offsets that f.valid covers
+// withPositionReports returns an iterator over the records of a subscription that also adds the subscription's
+// positions to f: once at the start, and then at an interval. It adds them between two records, when all records before
+// the positions are already in f.
+func (s *Service) withPositionReports(
+	sub *client.Subscription, interval time.Duration, f *feed,
+) func(context.Context) iter.Seq2[client.Record, error] {
+	next := make(map[partitionKey]uint64) // the offsets that f.valid covers
 	untilDue := func(ctx context.Context, yield func(client.Record, error) bool) (due bool) {
 		ctx, cancel := context.WithTimeoutCause(ctx, interval, errReportDue)
 		defer cancel()
 		for rec, err := range sub.All(ctx) {
 			if err == nil {
 				id := rec.StreamID()
-				next[place{id, rec.Partition}] = rec.Offset + 1
+				next[partitionKey{stream: id, partition: rec.Partition}] = rec.Offset + 1
 				f.valid[id] = s.ValidTime(id, f.valid[id], rec.Stored())
 			}
 			due = errors.Is(err, errReportDue)
@@ -43,7 +46,7 @@ func (s *Service) reporting(sub *client.Subscription, interval time.Duration, f 
 			for due := true; due; due = untilDue(ctx, yield) {
 				out := new(logv1.ConsumeStreamResponse)
 				for _, p := range sub.Positions() {
-					at := place{p.StreamID, p.Partition}
+					at := partitionKey{stream: p.StreamID, partition: p.Partition}
 					if k := f.checks.of(at); k != nil {
 						out.Positions = append(out.Positions, proto.CloneOf(k.saved))
 						continue
@@ -53,8 +56,14 @@ func (s *Service) reporting(sub *client.Subscription, interval time.Duration, f 
 						next[at] = p.Offset
 						f.valid[p.StreamID] = s.ValidTime(p.StreamID, f.valid[p.StreamID], time.Now())
 					}
-					out.Positions = append(out.Positions, &logv1.Position{Stream: p.Stream, StreamId: p.StreamID, Partition: p.Partition,
-						Offset: p.Offset, ValidTime: f.valid[p.StreamID], StreamCreateTime: s.CreateTime(p.StreamID)})
+					out.Positions = append(out.Positions, &logv1.Position{
+						Stream:           p.Stream,
+						StreamId:         p.StreamID,
+						Partition:        p.Partition,
+						Offset:           p.Offset,
+						ValidTime:        f.valid[p.StreamID],
+						StreamCreateTime: s.CreateTime(p.StreamID),
+					})
 				}
 				f.report(out)
 			}
@@ -62,16 +71,17 @@ func (s *Service) reporting(sub *client.Subscription, interval time.Duration, f 
 	}
 }
 
-// tellDeleted adds a problem to f for each stream in positions that was deleted while the client was away. It returns the positions without those of
-// streams that cannot be undeleted any more.
-func tellDeleted(state *catalog.State, positions []*logv1.Position, f *feed) (kept []*logv1.Position) {
-	told := make(map[uint64]bool)
+// reportDeleted adds a problem to f for each stream in positions that was deleted while the client was away. It returns
+// the positions without those of streams that cannot be undeleted any more.
+func reportDeleted(state *catalog.State, positions []*logv1.Position, f *feed) (kept []*logv1.Position) {
+	reported := make(map[uint64]bool)
 	for _, p := range positions {
 		st := state.Streams[p.StreamId]
 		purged := st == nil && p.StreamId > 0 && p.StreamId < state.NextStream // this node may not know a newer stream yet
-		if (purged || st != nil && st.Deleted != 0 && (p.Stream == "" || p.Stream == st.Name)) && !told[p.StreamId] {
-			told[p.StreamId] = true
-			f.deleted(p.Stream)
+		deleted := st != nil && st.Deleted != 0 && (p.Stream == "" || p.Stream == st.Name)
+		if (purged || deleted) && !reported[p.StreamId] {
+			reported[p.StreamId] = true
+			f.addDeletedNotice(p.Stream)
 		}
 		if !purged {
 			kept = append(kept, p)

@@ -13,64 +13,74 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// prefetch counts the records that have arrived for one reader, and are not sent (link.Memory). An idle reader has none.
+// prefetch accounts for the memory of one reader's records that have arrived from the nodes, but are not sent to the
+// client yet. It implements link.Memory. An idle reader holds none.
 //
 // If a client's share of the budget is used up, its subscriptions pause, and take turns. A member of a consumer
 // group or queue cannot pause. It has a larger share, and beyond that its call ends.
 type prefetch struct {
 	service        *Service
 	ctx            context.Context
-	line           *line
+	queue          *waitQueue
 	member         bool
 	frames, unsent *memory.Account
-	streams        *streams
+	streams        *streamTracker
 
 	mu      sync.Mutex  // guards the fields below
-	held    int64       // by frames
-	large   int64       // of held, by large frames
+	held    int64       // bytes of the frames that have arrived
+	large   int64       // the part of held that is in large frames
 	grown   int64       // the largest window
-	prepaid *time.Timer // frames has room for the next one, until the timer fires; nil: it has not
-	since   time.Time   // from when on it has held frames
+	prepaid *time.Timer // not nil while Await has reserved memory for the next frame; the timer ends the reservation
+	since   time.Time   // when held last rose above 0
 }
 
 const (
-	// littleBytes is how much a subscription may hold without waiting its turn.
-	littleBytes = 8 << 10
-	// memberBytes is with how much a member counts at most, besides its large frames. Each node can send a frame beyond the window, and an older
-	// node one for each partition, so a member might never fit otherwise.
+	// unqueuedBytes is how much a subscription may hold without waiting its turn.
+	unqueuedBytes = 8 << 10
+	// memberBytes caps what a member is charged, apart from its large frames. Each node can send a frame beyond the
+	// window, and an older node one for each partition, so without the cap a member might never fit.
 	memberBytes = 2 * window
-	// turn is how long a subscription keeps its records while others wait. It reads them again later.
-	turn = time.Second
+	// timeSlice is how long a subscription keeps its records while others wait. It reads them again later.
+	timeSlice = time.Second
 )
 
-var errTurnOver = errors.New("the subscription drops what it has read ahead")
+var errYield = errors.New("the subscription drops what it has read ahead")
 
-var errNoRoom = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
-	Message: "this node has no memory left for the records of this client's readers: try again, or raise memory.limit"}
+var errNoRoom = &wire.Error{
+	Code:       wire.CodeOverloaded,
+	Bits:       wire.ErrorRetriable,
+	RetryAfter: time.Second,
+	Message:    "this node has no memory left for the records of this client's readers: try again, or raise memory.limit",
+}
 
-var errSlow = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
+var errSlow = &wire.Error{
+	Code:       wire.CodeOverloaded,
+	Bits:       wire.ErrorRetriable,
+	RetryAfter: time.Second,
 	Message: "this reader has taken no record within timeouts.slow-consumer, and other readers wait for its memory: " +
-		"continue at its last position, or raise memory.limit"}
+		"continue at its last position, or raise memory.limit",
+}
 
-// line is where the paused subscriptions of one client wait.
-type line struct {
-	turn    chan struct{} // has an item for the one that waits for memory
+// waitQueue is where the paused subscriptions of one client wait.
+type waitQueue struct {
+	turn    chan struct{} // a semaphore, held by the first in the queue while it waits for memory
 	waiting atomic.Int64
 	readers int // guarded by lines.mu
 }
 
-type lines struct {
+// waitQueues has the queue of each client that has readers.
+type waitQueues struct {
 	mu     sync.Mutex
-	byName map[string]*line
+	byName map[string]*waitQueue
 }
 
-// count adds readers to the line of a client, and returns the line.
-func (all *lines) count(name string, readers int) *line {
+// addReaders changes the number of a client's readers, and returns its queue. A queue without readers is removed.
+func (all *waitQueues) addReaders(name string, readers int) *waitQueue {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	l := all.byName[name]
 	if l == nil {
-		l = &line{turn: make(chan struct{}, 1)}
+		l = &waitQueue{turn: make(chan struct{}, 1)}
 		all.byName[name] = l
 	}
 	l.readers += readers
@@ -81,18 +91,25 @@ func (all *lines) count(name string, readers int) *line {
 }
 
 func (s *Service) newPrefetch(ctx context.Context, r *logv1.ConsumeStreamRequest) *prefetch {
-	return &prefetch{service: s, ctx: ctx, line: s.lines.count(calls.Caller(ctx).Name, 1), member: r.Consumer != "" || r.Queue != "",
-		frames: account(ctx, &s.env.Memory.Prefetch), unsent: account(ctx, &s.env.Memory.Prefetch)}
+	return &prefetch{
+		service: s,
+		ctx:     ctx,
+		queue:   s.lines.addReaders(calls.Caller(ctx).Name, 1),
+		member:  r.Consumer != "" || r.Queue != "",
+		frames:  account(ctx, &s.env.Memory.Prefetch),
+		unsent:  account(ctx, &s.env.Memory.Prefetch),
+	}
 }
 
 func (p *prefetch) close() {
 	p.frames.Close()
 	p.unsent.Close()
-	p.service.lines.count(calls.Caller(p.ctx).Name, -1)
+	p.service.lines.addReaders(calls.Caller(p.ctx).Name, -1)
 }
 
-// room lets the window grow for a distant node, while the budget has memory to spare (link.Room).
-func (p *prefetch) room(size int64) bool {
+// mayGrowWindow reports whether the window for a distant node may grow to size, which it may while the budget has
+// memory to spare. It is a link.Room.
+func (p *prefetch) mayGrowWindow(size int64) bool {
 	b := &p.service.env.Memory.Prefetch
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -108,17 +125,18 @@ func (p *prefetch) Take(bytes int64) (err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	large := p.large + largePart(bytes)
-	switch more := p.counted(p.held+bytes, large) - p.frames.Held(); {
+	switch more := p.charged(p.held+bytes, large) - p.frames.Held(); {
 	case p.prepaid != nil:
 		p.prepaid.Stop()
-		p.streams.look() // from now on, the nodes send their notices again
+		p.streams.refresh() // from now on, the nodes send their notices again
 		p.frames.Add(more)
 	case p.member:
-		if err = errNoRoom; more == 0 || p.held+bytes <= littleBytes || p.frames.HasRoom() {
+		if more == 0 || p.held+bytes <= unqueuedBytes || p.frames.HasRoom() {
 			p.frames.Add(more)
-			err = nil
+		} else {
+			err = errNoRoom
 		}
-	case p.held+bytes > littleBytes && p.line.waiting.Load() > 0:
+	case p.held+bytes > unqueuedBytes && p.queue.waiting.Load() > 0:
 		err = errNoRoom
 	default:
 		err = p.frames.TakeShare(more)
@@ -134,13 +152,15 @@ func (p *prefetch) Take(bytes int64) (err error) {
 	return err
 }
 
-func (p *prefetch) counted(held, large int64) int64 {
+// charged returns how many of the held bytes count against the budget; see memberBytes.
+func (p *prefetch) charged(held, large int64) int64 {
 	if p.member {
 		return large + min(held-large, max(memberBytes, p.grown))
 	}
 	return held
 }
 
+// largePart returns the size of a frame if it is a large one, and otherwise 0.
 func largePart(frame int64) int64 {
 	if frame < memory.LargeBytes+wire.MaxBatch { // with its largest batch after decompression
 		return 0
@@ -152,17 +172,19 @@ func largePart(frame int64) int64 {
 func (p *prefetch) Release(bytes int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.held, p.large = p.held-bytes, p.large-largePart(bytes)
-	p.frames.Set(p.counted(p.held, p.large))
+	p.held -= bytes
+	p.large -= largePart(bytes)
+	p.frames.Set(p.charged(p.held, p.large))
 }
 
-// Await implements link.Memory. The first in line gives up if slow readers have had time to end, and there is still no room.
+// Await implements link.Memory. The first in line gives up if slow readers have had time to end, and there is still no
+// room.
 func (p *prefetch) Await(bytes int64) error {
-	p.line.waiting.Add(1)
-	defer p.line.waiting.Add(-1)
+	p.queue.waiting.Add(1)
+	defer p.queue.waiting.Add(-1)
 	select {
-	case p.line.turn <- struct{}{}:
-		defer func() { <-p.line.turn }()
+	case p.queue.turn <- struct{}{}:
+		defer func() { <-p.queue.turn }()
 	case <-p.ctx.Done():
 		return context.Cause(p.ctx)
 	}
@@ -171,7 +193,7 @@ func (p *prefetch) Await(bytes int64) error {
 	if err := p.frames.AwaitShare(ctx, max(bytes, window)); err != nil { // more records may have come meanwhile
 		return err
 	}
-	p.streams.look()
+	p.streams.refresh()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var expiry *time.Timer
@@ -181,23 +203,25 @@ func (p *prefetch) Await(bytes int64) error {
 		if p.prepaid == expiry {
 			p.prepaid = nil
 			p.frames.Set(p.held)
-			p.streams.look()
+			p.streams.refresh()
 		}
 	})
 	p.prepaid = expiry
 	return nil
 }
 
-// awaitClient waits until the client has taken records. Errors: errTurnOver, errSlow, and that of ctx.
+// awaitClient waits until the client has taken records. Errors: errYield, errSlow, and that of ctx.
 func (p *prefetch) awaitClient(ctx context.Context, taken <-chan struct{}) error {
-	for began := time.Now(); ; {
+	began := time.Now()
+	for {
 		p.mu.Lock()
-		blocks := p.line.waiting.Load() > 0 && p.held > littleBytes && time.Since(p.since) >= turn
+		blocksOthers := p.queue.waiting.Load() > 0 && p.held > unqueuedBytes && time.Since(p.since) >= timeSlice
 		p.mu.Unlock()
-		stalled := time.Since(began) >= p.service.env.Config().SlowConsumerTimeout // the records may expire or be erased meanwhile
-		if (blocks || stalled) && !p.member {
-			return errTurnOver
-		} else if blocks && stalled {
+		// the records may expire or be erased meanwhile
+		stalled := time.Since(began) >= p.service.env.Config().SlowConsumerTimeout
+		if (blocksOthers || stalled) && !p.member {
+			return errYield
+		} else if blocksOthers && stalled {
 			return errSlow
 		}
 		select {
@@ -205,7 +229,7 @@ func (p *prefetch) awaitClient(ctx context.Context, taken <-chan struct{}) error
 			return nil
 		case <-ctx.Done():
 			return context.Cause(ctx)
-		case <-time.After(turn):
+		case <-time.After(timeSlice):
 		}
 	}
 }

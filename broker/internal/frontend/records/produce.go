@@ -51,16 +51,25 @@ func durationOf(field string, d *durationpb.Duration, least time.Duration) (time
 }
 
 func ackOf(number uint64, a *client.Ack) *logv1.Ack {
-	return &logv1.Ack{Message: number, Stream: a.Stream, Partition: a.Partition, Offset: a.Offset, Epoch: a.Epoch, Quorum: uint32(a.Quorum), Voters: uint32(a.Voters), Duplicate: a.Duplicate}
+	return &logv1.Ack{
+		Message:   number,
+		Stream:    a.Stream,
+		Partition: a.Partition,
+		Offset:    a.Offset,
+		Epoch:     a.Epoch,
+		Quorum:    uint32(a.Quorum),
+		Voters:    uint32(a.Voters),
+		Duplicate: a.Duplicate,
+	}
 }
 
-// publishError adds what the request did wrong.
+// publishError converts the error of a publish, and names the field of the request that caused it, if any.
 func publishError(err error) *calls.RequestError {
 	e := &calls.RequestError{Err: wireError(err)}
 	switch {
-	case is(e, wire.CodeBadName):
+	case hasCode(e, wire.CodeBadName):
 		e.In = "message.subject"
-	case is(e, wire.CodeTooLarge), is(e, wire.CodeMalformed):
+	case hasCode(e, wire.CodeTooLarge), hasCode(e, wire.CodeMalformed):
 		e.In = "message"
 	case wire.IsNeverDue(e):
 		e.In = "message.delay"
@@ -90,14 +99,17 @@ func (s *Service) Produce(ctx context.Context, r *logv1.ProduceRequest) (out *lo
 }
 
 // RecordLimit returns how large a body for a subject may be: the limit of its stream, or the default if there is none.
-// A negative size is unknown. If size exceeds the limit, RecordLimit first confirms the catalog, because another node may
-// have just raised it. A caller that may not publish there gets the default, and so no memory for large records.
-func (s *Service) RecordLimit(ctx context.Context, caller func() (*auth.Identity, error), subject string, size int64) wire.RecordLimit {
+// A negative size is unknown. If size exceeds the limit, RecordLimit first confirms the catalog, because another node
+// may have just raised it. A caller that may not publish there gets the default, and so no memory for large records.
+func (s *Service) RecordLimit(
+	ctx context.Context, caller func() (*auth.Identity, error), subject string, size int64,
+) wire.RecordLimit {
 	limit := s.knownLimit(subject)
 	if size > int64(limit.Bytes()) && s.engine.ConfirmCatalog(ctx) == nil {
 		limit = s.knownLimit(subject)
 	}
-	if ordinary := limit <= wire.MaxBatch || size >= 0 && size <= wire.MaxBatch; ordinary {
+	ordinary := limit <= wire.MaxBatch || size >= 0 && size <= wire.MaxBatch
+	if ordinary {
 		return limit
 	}
 	if id, err := caller(); err != nil || s.engine.As(*id).MayUnaudited(auth.Publish, "", subject) != nil {
@@ -106,6 +118,7 @@ func (s *Service) RecordLimit(ctx context.Context, caller func() (*auth.Identity
 	return limit
 }
 
+// knownLimit returns the record limit of the stream that captures a subject, by this node's catalog; 0 for the default.
 func (s *Service) knownLimit(subject string) wire.RecordLimit {
 	if st := s.state().StreamOf(subject); st != nil {
 		return st.RecordLimit
@@ -119,7 +132,8 @@ func (s *Service) CheckSize(ctx context.Context, subject string, limit wire.Reco
 	if err := wire.ValidSubject(subject); err != nil {
 		return publishError(err)
 	}
-	if err := s.engine.As(*who).MayUnaudited(auth.Publish, "", subject); err != nil { // the client may not even know the stream
+	if err := s.engine.As(*who).MayUnaudited(auth.Publish, "", subject); err != nil {
+		// the client may not even know the stream
 		s.guard.Audit.Refused(who, auth.Publish, "", err)
 		return err
 	}
@@ -129,14 +143,20 @@ func (s *Service) CheckSize(ctx context.Context, subject string, limit wire.Reco
 	if size <= limit.Bytes() { // a node in dev mode creates the stream
 		return nil
 	}
-	return &wire.Error{Code: wire.CodeTooLarge, Value: uint64(limit.Bytes()), Subject: subject, Message: fmt.Sprintf(
-		"the record has %d bytes, and no stream captures subject %q: create one whose max_record_bytes is high enough", size, subject)}
+	return &wire.Error{
+		Code:    wire.CodeTooLarge,
+		Value:   uint64(limit.Bytes()),
+		Subject: subject,
+		Message: fmt.Sprintf(
+			"the record has %d bytes, and no stream captures subject %q: create one whose max_record_bytes is high enough",
+			size, subject),
+	}
 }
 
-// mostUnanswered is how many bytes and records a ProduceStream may have without an answer. At the limit the node reads no more requests.
+// How many bytes and records a ProduceStream may have without an ack. At either limit, the node reads no more requests.
 const (
-	mostUnansweredBytes = 12 << 20
-	mostUnanswered      = 16 << 10
+	maxUnansweredBytes = 12 << 20
+	maxUnanswered      = 16 << 10
 )
 
 // fewUnansweredBytes is how many bytes a ProduceStream may have without an answer if the node is short of memory.
@@ -148,17 +168,19 @@ const (
 	headerBytes = 48
 )
 
-// production is the state of one ProduceStream. A goroutine reads the requests and publishes, and the handler sends the acknowledgements.
-type production struct {
+// produceCall is the state of one ProduceStream. A goroutine reads the requests and publishes, and the handler sends
+// the acknowledgements.
+type produceCall struct {
 	wake    chan struct{}   // tells the handler that something has changed
 	room    chan struct{}   // tells the reader that there is room again
 	transit *memory.Account // the records without an answer
 
-	// Only the reader uses these. After a record that will probably be denied, it waits for the answers. Each denied
-	// subject costs a round trip, which also the other callers of the client would wait for.
-	may      func(action auth.Action, stream string, subjects ...string) error
-	subject  string // of the last record
-	doubtful bool
+	// Only the reader uses these. After a record that will probably be denied, it waits for all acks before it
+	// continues. Each denied subject costs a round trip, and the other callers of the shared client would wait for that
+	// too.
+	may          func(action auth.Action, stream string, subjects ...string) error
+	subject      string // of the last record
+	likelyDenied bool   // the last record will probably be denied
 
 	mu         sync.Mutex // guards the fields below
 	acks       []*logv1.Ack
@@ -169,6 +191,7 @@ type production struct {
 	failed     uint64 // number of the record that err is about
 }
 
+// signal wakes the receiver of c without blocking.
 func signal(c chan struct{}) {
 	select {
 	case c <- struct{}{}:
@@ -188,28 +211,34 @@ func (s *Service) Publish(ctx context.Context, stream Publisher) error {
 	return s.publish(ctx, stream, nil)
 }
 
-// PublishBody is Publish for records that have all arrived, and hold so many bytes of transit.
+// PublishBody publishes like Publish, but records that have all arrived already. held is how many bytes of the transit
+// budget they hold.
 func (s *Service) PublishBody(ctx context.Context, body Publisher, held int64) (err error) {
 	ticket := s.shares.ticket(auth.Publish, held/2*3) // with the copies that are in flight
 	defer func() { ticket.leave(err == nil) }()
 	return s.publish(ctx, body, ticket.enter)
 }
 
+// publish runs a call with many records. enter is link.Publisher.Enter, and may be nil.
 func (s *Service) publish(ctx context.Context, stream Publisher, enter func(string, uint32) error) error {
 	ctx, leave := s.publishingMany(ctx, enter)
 	defer leave()
 	return s.With(ctx, inside.Requests, auth.Publish, func(c *client.Client) error {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		p := &production{wake: make(chan struct{}, 1), room: make(chan struct{}, 1), transit: account(ctx, &s.env.Memory.Transit)}
+		p := &produceCall{
+			wake:    make(chan struct{}, 1),
+			room:    make(chan struct{}, 1),
+			transit: account(ctx, &s.env.Memory.Transit),
+		}
 		p.may = s.engine.As(*calls.Caller(ctx)).MayUnaudited
 		go p.read(ctx, c, stream) // ends soon after the handler, which ends Recv
-		return p.answer(ctx, stream, s.draining)
+		return p.sendAcks(ctx, stream, s.draining)
 	})
 }
 
-// answer sends the acks.
-func (p *production) answer(ctx context.Context, stream Publisher, draining <-chan struct{}) error {
+// sendAcks sends the acks as they arrive, until the call ends.
+func (p *produceCall) sendAcks(ctx context.Context, stream Publisher, draining <-chan struct{}) error {
 	for {
 		acks, done, err := p.take()
 		if len(acks) > 0 {
@@ -233,52 +262,53 @@ func (p *production) answer(ctx context.Context, stream Publisher, draining <-ch
 }
 
 // read publishes what the client sends.
-func (p *production) read(ctx context.Context, c *client.Client, stream Publisher) {
-	for number := uint64(0); ; {
+func (p *produceCall) read(ctx context.Context, c *client.Client, stream Publisher) {
+	number := uint64(0)
+	for {
 		r, err := stream.Recv()
-		if errors.Is(err, io.EOF) {
-			err = nil
-		} else if err == nil {
-			calls.Of(ctx).Received(r)
-			for _, m := range r.Messages {
-				if !p.publish(ctx, c, number, m) {
-					return
-				}
-				number++
+		if err != nil {
+			if errors.Is(err, io.EOF) {
+				err = nil
 			}
-			continue
+			p.end(err)
+			return
 		}
-		p.end(err)
-		return
+		calls.Of(ctx).Received(r)
+		for _, m := range r.Messages {
+			if !p.publish(ctx, c, number, m) {
+				return
+			}
+			number++
+		}
 	}
 }
 
 // publish publishes one record when there is room for it. It returns false if the call takes no more.
-func (p *production) publish(ctx context.Context, c *client.Client, number uint64, m *logv1.Message) bool {
+func (p *produceCall) publish(ctx context.Context, c *client.Client, number uint64, m *logv1.Message) bool {
 	size := proto.Size(m)
 	large := size >= memory.LargeBytes
 	if large { // its request has the memory for it, until the next one is read
 		size = 0
 	}
-	if !p.begin(ctx, size) {
+	if !p.reserve(ctx, size) {
 		return false
 	}
-	if m.GetSubject() != p.subject || p.doubtful {
+	if m.GetSubject() != p.subject || p.likelyDenied {
 		p.subject = m.GetSubject()
-		p.doubtful = wire.ValidSubject(m.GetSubject()) == nil && p.may(auth.Publish, "", m.GetSubject()) != nil
+		p.likelyDenied = wire.ValidSubject(m.GetSubject()) == nil && p.may(auth.Publish, "", m.GetSubject()) != nil
 	}
 	message, err := messageOf(m)
 	if err == nil {
-		err = c.PublishAsync(ctx, message, func(ack client.Ack, err error) { p.answered(number, size, &ack, err) })
+		err = c.PublishAsync(ctx, message, func(ack client.Ack, err error) { p.noteResult(number, size, &ack, err) })
 	}
 	if err != nil {
-		p.answered(number, size, nil, err)
+		p.noteResult(number, size, nil, err)
 	}
 	return !large || p.awaitAnswers(ctx)
 }
 
 // awaitAnswers waits until all records have their answers. It returns false if ctx ends first.
-func (p *production) awaitAnswers(ctx context.Context) bool {
+func (p *produceCall) awaitAnswers(ctx context.Context) bool {
 	for {
 		p.mu.Lock()
 		unanswered := p.unanswered
@@ -294,16 +324,17 @@ func (p *production) awaitAnswers(ctx context.Context) bool {
 	}
 }
 
-// begin waits until there is room for a record. It waits only for this call's records, and for its client to read their acknowledgements.
-func (p *production) begin(ctx context.Context, size int) bool {
+// reserve waits until there is room for a record, and counts it. It returns false if the call takes no more records. It
+// waits only for this call's own records, and for its client to read their acks.
+func (p *produceCall) reserve(ctx context.Context, size int) bool {
 	for {
 		p.mu.Lock()
 		switch {
 		case p.ended:
 			p.mu.Unlock()
 			return false
-		case p.doubtful && p.unanswered > 0:
-		case p.unanswered+len(p.acks) < mostUnanswered && p.takeLocked(size):
+		case p.likelyDenied && p.unanswered > 0:
+		case p.unanswered+len(p.acks) < maxUnanswered && p.takeLocked(size):
 			p.unanswered++
 			p.bytes += size
 			p.mu.Unlock()
@@ -318,21 +349,22 @@ func (p *production) begin(ctx context.Context, size int) bool {
 	}
 }
 
-// takeLocked counts a record if there is room for it. There always is for one, as its request has found room.
-func (p *production) takeLocked(size int) bool {
+// takeLocked charges a record to the transit budget, if there is room. A single record always fits, because its request
+// did.
+func (p *produceCall) takeLocked(size int) bool {
 	bytes := int64(recordBytes + size)
 	switch {
 	case p.unanswered == 0:
 		p.transit.Add(bytes)
 		return true
 	case p.transit.Held() < fewUnansweredBytes:
-		return p.bytes+size <= mostUnansweredBytes && p.transit.Take(bytes) == nil
+		return p.bytes+size <= maxUnansweredBytes && p.transit.Take(bytes) == nil
 	}
-	return p.bytes+size <= mostUnansweredBytes && p.transit.TakeSpare(bytes)
+	return p.bytes+size <= maxUnansweredBytes && p.transit.TakeSpare(bytes)
 }
 
-// answered notes the result of one record.
-func (p *production) answered(number uint64, size int, ack *client.Ack, err error) {
+// noteResult notes the result of one record.
+func (p *produceCall) noteResult(number uint64, size int, ack *client.Ack, err error) {
 	p.mu.Lock()
 	p.unanswered--
 	p.bytes -= size
@@ -347,12 +379,15 @@ func (p *production) answered(number uint64, size int, ack *client.Ack, err erro
 	signal(p.wake)
 }
 
-// failLocked ends the call because of one record. If several fail, the client learns of the first one that may be stored, or else of the first one.
-func (p *production) failLocked(number uint64, err error) {
+// failLocked ends the call because of one record. If several fail, the client learns of the first one that may be
+// stored, or else of the first one.
+func (p *produceCall) failLocked(number uint64, err error) {
 	p.ended = true
 	unknown := errors.Is(err, client.ErrUnknownOutcome)
 	wasUnknown := errors.Is(p.err, &wire.Error{Code: wire.CodeUnknownOutcome})
-	if p.err == nil || unknown && !wasUnknown || unknown == wasUnknown && number < p.failed {
+	firstUnknown := unknown && !wasUnknown
+	earlier := unknown == wasUnknown && number < p.failed
+	if p.err == nil || firstUnknown || earlier {
 		p.failed = number
 		e := publishError(err)
 		e.Details = map[string]string{"message": strconv.FormatUint(number, 10)}
@@ -360,8 +395,8 @@ func (p *production) failLocked(number uint64, err error) {
 	}
 }
 
-// end takes no more records. What was taken is still answered.
-func (p *production) end(err error) {
+// end stops taking records. The records that were taken still get their acks.
+func (p *produceCall) end(err error) {
 	p.mu.Lock()
 	if !p.ended {
 		p.ended = true
@@ -373,7 +408,7 @@ func (p *production) end(err error) {
 }
 
 // take returns the new acknowledgements. done means that everything is answered and the call ends with err.
-func (p *production) take() (acks []*logv1.Ack, done bool, err error) {
+func (p *produceCall) take() (acks []*logv1.Ack, done bool, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	acks, p.acks = p.acks, nil

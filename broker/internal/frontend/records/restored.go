@@ -9,8 +9,11 @@ import (
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
-// All records before a position were stored by its valid_time. With that time, client.Client.FirstUnread finds the
-// records that the reader would skip in an older copy of the stream.
+// This file computes the times with which a saved position survives a restore of its stream.
+//
+// All records before a position were stored by its valid_time. If the stream is later restored from an older backup,
+// new records reuse those offsets. With the time, client.Client.FirstUnread finds the records that the reader would
+// otherwise skip.
 
 // ValidTime returns the valid_time of a reader in a stream, after it has passed the records stored up to a time. before
 // is the previous value, and nil at first.
@@ -23,7 +26,8 @@ func (s *Service) ValidTime(stream uint64, before *timestamppb.Timestamp, passed
 	switch was := before.AsTime().UnixMilli(); {
 	case before == nil:
 		ms = max(ms, created, time.Now().UnixMilli())
-	case ms <= was, created > was: // if the stream was restored meanwhile, a later time would hide that in its other partitions
+	case ms <= was, created > was:
+		// if the stream was restored meanwhile, a later time would hide that in its other partitions
 		return before
 	}
 	return timestamppb.New(time.UnixMilli(ms))
@@ -37,8 +41,9 @@ func (s *Service) CreateTime(stream uint64) *timestamppb.Timestamp {
 	return nil
 }
 
-// ValidHere returns the valid_time that a saved position has in this cluster. The reader may have stayed at the original
-// of a stream while this copy took its own records. It has had none of those, however late its time is.
+// ValidHere returns the valid_time that a saved position has in this cluster. The reader may have stayed with the
+// original stream while this copy took records of its own. It has read none of those, so the result is at most the time
+// when the copy diverged.
 func (s *Service) ValidHere(p *logv1.Position) *timestamppb.Timestamp {
 	st := s.state().Stream(p.Stream)
 	created := p.StreamCreateTime.AsTime().UnixMilli()

@@ -34,7 +34,7 @@ type Service struct {
 	engine     *engine.Engine
 	state      func() *catalog.State
 	pool       *inside.Pool
-	lines      lines
+	lines      waitQueues
 	shares     shares
 	publishing atomic.Int64  // calls that store one record
 	draining   chan struct{} // closed when the node stops
@@ -42,10 +42,17 @@ type Service struct {
 }
 
 // New makes a Service, which owns the pool. The catalog must be open.
-func New(nodeEnv *env.Env, gd *access.Guard, en *engine.Engine, pool *inside.Pool) *Service {
-	return &Service{env: nodeEnv, guard: gd, engine: en, state: nodeEnv.Catalog.State, pool: pool,
-		lines: lines{byName: make(map[string]*line)}, draining: make(chan struct{}),
-		shares: shares{memory: nodeEnv.Memory, held: make(map[partition]*share)}}
+func New(nodeEnv *env.Env, guard *access.Guard, eng *engine.Engine, pool *inside.Pool) *Service {
+	return &Service{
+		env:      nodeEnv,
+		guard:    guard,
+		engine:   eng,
+		state:    nodeEnv.Catalog.State,
+		pool:     pool,
+		lines:    waitQueues{byName: make(map[string]*waitQueue)},
+		draining: make(chan struct{}),
+		shares:   shares{memory: nodeEnv.Memory, held: make(map[shareKey]*share)},
+	}
 }
 
 // Drain makes streams end as soon as what they have taken is answered, and refuses new calls.
@@ -75,7 +82,8 @@ func (s *Service) With(ctx context.Context, use inside.Use, action auth.Action, 
 		return wireError(err)
 	}
 	defer c.Release()
-	if err = wireError(f(c.Client)); is(err, wire.CodeDenied) && !c.Host.IsValid() { // the node that refused knows no address
+	err = wireError(f(c.Client))
+	if hasCode(err, wire.CodeDenied) && !c.Host.IsValid() { // the node that refused knows no address
 		s.guard.Audit.Refused(id, action, "", err)
 	}
 	return err
@@ -86,7 +94,7 @@ func account(ctx context.Context, b *memory.Budget) *memory.Account {
 	return b.Open().For(calls.Caller(ctx).Name)
 }
 
-// send counts an answer of a stream, and sends it.
+// send charges a response of a streaming call to the client's quota, and sends it.
 func send[Answer any](ctx context.Context, to func(Answer) error, answer Answer) error {
 	if err := calls.Of(ctx).Sends(ctx, answer); err != nil {
 		return err
@@ -94,7 +102,10 @@ func send[Answer any](ctx context.Context, to func(Answer) error, answer Answer)
 	return to(answer)
 }
 
-func is(err error, code wire.Code) bool { return err != nil && errors.Is(err, &wire.Error{Code: code}) }
+// hasCode reports whether err is a wire error with this code.
+func hasCode(err error, code wire.Code) bool {
+	return err != nil && errors.Is(err, &wire.Error{Code: code})
+}
 
 // wireError turns an error of the client into the one that a node gives to its clients.
 func wireError(err error) error {

@@ -12,26 +12,27 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// answerTime is for how long after its last answer a partition may only be busy.
+// answerTime is how long a partition may be silent and still count as busy rather than down.
 const answerTime = 400 * time.Millisecond
 
-// shares counts the calls that wait for each partition, so that a silent one does not take all of a budget. Its leader
-// may be gone without the node knowing yet.
+// shares limits how much of the node's memory the calls that wait for one partition may hold. Otherwise one partition
+// that does not answer could use up a whole budget: its leader may be gone without the node knowing yet.
 type shares struct {
 	memory *memory.Memory
 
-	mu   sync.Mutex           // guards held, the shares and the tickets
-	held map[partition]*share // only those with calls
+	mu   sync.Mutex          // guards held, the shares and the tickets
+	held map[shareKey]*share // only those with calls
 }
 
-// partition names a share. Reads have their own, or long polls would keep out the publish that they wait for.
-type partition struct {
+// shareKey identifies a share. Reads and publishes have separate shares, or long polls would keep out the publish that
+// they wait for.
+type shareKey struct {
 	stream string
 	number uint32
 	action auth.Action
 }
 
-// share is what calls hold of the budgets, in bytes.
+// share is how many bytes of the budgets the calls for one partition hold.
 type share struct {
 	state, transit int64
 	delayed        int64 // the transit of the calls that have waited for the next answer
@@ -44,16 +45,17 @@ type ticket struct {
 	shares  *shares
 	action  auth.Action
 	transit int64
-	in      partition // zero before enter
+	in      shareKey // zero before enter
 	left    bool
 }
 
-// ticket is for a call that holds so many bytes of transit. The caller calls leave when the call ends.
+// ticket returns the ticket of a call that holds this many bytes of the transit budget. The caller calls leave when the
+// call ends.
 func (s *shares) ticket(action auth.Action, transit int64) *ticket {
 	return &ticket{shares: s, action: action, transit: transit}
 }
 
-// recordTicket is for a call with one record, which the node holds both encoded and decoded.
+// recordTicket returns the ticket of a call with one record, which the node holds both encoded and decoded.
 func (s *shares) recordTicket(action auth.Action, request proto.Message) *ticket {
 	size := int64(proto.Size(request))
 	if size >= memory.LargeBytes { // it is not in transit
@@ -65,29 +67,43 @@ func (s *shares) recordTicket(action auth.Action, request proto.Message) *ticket
 // enter counts the call for a partition. A call beyond the share first waits, for at most answerTime, until the
 // partition answers another one. A call counts only for its first partition.
 func (t *ticket) enter(stream string, number uint32) error {
-	p := partition{stream, number, t.action}
-	answer, patience := t.take(p, false)
+	p := shareKey{stream: stream, number: number, action: t.action}
+	answer, timeout := t.take(p, notAnswered)
 	if answer == nil {
 		return nil
 	}
 	select {
 	case <-answer:
-		t.take(p, true)
+		t.take(p, justAnswered)
 		return nil
-	case <-time.After(patience):
+	case <-time.After(timeout):
 	}
 	about := wire.About{Stream: stream, Partition: number, HasPartition: true}
-	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, About: about, Message: fmt.Sprintf(
-		"the requests that wait for partition %d of stream %s have used up its share of this node's memory: "+
-			"try again later; if `tidewire why` shows no outage, send fewer at once or raise memory.limit", number, stream)}
+	return &wire.Error{
+		Code:       wire.CodeOverloaded,
+		Bits:       wire.ErrorRetriable,
+		RetryAfter: time.Second,
+		About:      about,
+		Message: fmt.Sprintf(
+			"the requests that wait for partition %d of stream %s have used up its share of this node's memory: "+
+				"try again later; if `tidewire why` shows no outage, send fewer at once or raise memory.limit", number,
+			stream),
+	}
 }
 
-// take counts the call if it fits or the partition has answered. Otherwise it returns what to wait for, and how long.
-func (t *ticket) take(p partition, answered bool) (answer <-chan struct{}, patience time.Duration) {
+// The values of take's argument answered.
+const (
+	notAnswered  = false
+	justAnswered = true
+)
+
+// take counts the call if it fits into the share, or if the partition has just answered. Otherwise it returns a channel
+// that the partition's next answer closes, and how long to wait for that.
+func (t *ticket) take(p shareKey, answered bool) (answer <-chan struct{}, timeout time.Duration) {
 	s := t.shares
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if t.left || t.in != (partition{}) {
+	if t.left || t.in != (shareKey{}) {
 		return nil, 0
 	}
 	held := s.held[p]
@@ -95,7 +111,8 @@ func (t *ticket) take(p partition, answered bool) (answer <-chan struct{}, patie
 		held = &share{silentSince: time.Now()}
 		s.held[p] = held
 	}
-	fits := s.memory.State.PartitionMayTake(held.state, memory.CallBytes) && s.memory.Transit.PartitionMayTake(held.transit, t.transit)
+	fits := s.memory.State.PartitionMayTake(held.state, memory.CallBytes) &&
+		s.memory.Transit.PartitionMayTake(held.transit, t.transit)
 	if fits || answered {
 		t.in = p
 		held.state += memory.CallBytes
@@ -112,7 +129,7 @@ func (t *ticket) take(p partition, answered bool) (answer <-chan struct{}, patie
 	return held.answer, answerTime - time.Since(held.silentSince)
 }
 
-// leave ends a call. One that was cancelled or has timed out is not answered.
+// leave gives the call's part of the share back. answered is false if the call was cancelled or timed out.
 func (t *ticket) leave(answered bool) {
 	s := t.shares
 	s.mu.Lock()
@@ -130,7 +147,8 @@ func (t *ticket) leave(answered bool) {
 		held.delayed = 0
 		held.silentSince = time.Now()
 	}
-	held.state, held.transit = held.state-memory.CallBytes, held.transit-t.transit
+	held.state -= memory.CallBytes
+	held.transit -= t.transit
 	if held.state == 0 {
 		delete(s.held, t.in)
 	}

@@ -7,22 +7,30 @@ import (
 	"github.com/tidewire/tidewire/internal/network/link"
 )
 
+// This file bounds how long, and with how much memory, a call waits for a partition that takes no records.
+
 const (
-	// callPatience is the link.Publisher.Patience of a call with one record. Further calls arrive while it waits.
-	callPatience = time.Second
-	// streamPatience is that of a call with many records, which reads no more meanwhile. It outlasts an election.
-	streamPatience = 4 * time.Second
-	// callBytes is about what a call and its connection need besides the record.
+	// singleStallTimeout is the link.Publisher.Patience of a call with one record. It is short, because further calls
+	// arrive while it waits.
+	singleStallTimeout = time.Second
+	// streamStallTimeout is the link.Publisher.Patience of a call with many records, which reads no more records
+	// meanwhile. It outlasts an election.
+	streamStallTimeout = 4 * time.Second
+	// callBytes is about how many bytes a call and its connection need besides the record.
 	callBytes = 32 << 10
 )
 
 // publishingOne returns the context for a call that stores one record. The caller calls leave when the call ends.
 // enter is link.Publisher.Enter.
 func (s *Service) publishingOne(ctx context.Context, enter func(string, uint32) error) (_ context.Context, leave func()) {
-	from := &link.Publisher{Enter: enter, Patience: callPatience, HasRoom: func() bool {
-		fewCalls := s.publishing.Load()*callBytes <= s.env.Memory.State.Limit()/4
-		return fewCalls && s.env.Memory.Transit.HasRoomToWait()
-	}}
+	from := &link.Publisher{
+		Enter:    enter,
+		Patience: singleStallTimeout,
+		HasRoom: func() bool {
+			fewCalls := s.publishing.Load()*callBytes <= s.env.Memory.State.Limit()/4
+			return fewCalls && s.env.Memory.Transit.HasRoomToWait()
+		},
+	}
 	s.publishing.Add(1)
 	return link.WithPublisher(ctx, from), func() {
 		s.publishing.Add(-1)
@@ -30,10 +38,16 @@ func (s *Service) publishingOne(ctx context.Context, enter func(string, uint32) 
 	}
 }
 
-// publishingMany is publishingOne for a call with any number of records.
+// publishingMany returns the context for a call that stores any number of records. enter and leave are as in
+// publishingOne.
 func (s *Service) publishingMany(ctx context.Context, enter func(string, uint32) error) (_ context.Context, leave func()) {
 	ctx, end := context.WithCancelCause(ctx)
-	from := &link.Publisher{Enter: enter, Patience: streamPatience, HasRoom: s.env.Memory.Transit.HasRoomToWait, End: end}
+	from := &link.Publisher{
+		Enter:    enter,
+		Patience: streamStallTimeout,
+		HasRoom:  s.env.Memory.Transit.HasRoomToWait,
+		End:      end,
+	}
 	return link.WithPublisher(ctx, from), func() {
 		end(nil)
 		from.Left.Store(true)

@@ -16,36 +16,43 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// streams are those that the filter of a subscription matches. The notices of the nodes do not reach a subscription
-// that pauses or gives way, so it compares these with the catalog.
-type streams struct {
+// streamTracker tells a subscriber when a stream that its filter matches is deleted. The nodes send such notices
+// themselves, but those do not reach a subscription that is paused or closed to free memory. So the tracker compares
+// the streams that it knew with the current catalog.
+type streamTracker struct {
 	state  func() *catalog.State
 	filter string
 	feed   *feed
 
-	mu     sync.Mutex                  // guards the fields below
-	living map[uint64]*catalog.Stream  // at the last look
-	next   uint64                      // streams from this id on are newer than that look
-	looked weak.Pointer[catalog.State] // an idle reader must not keep an old catalog alive
+	mu          sync.Mutex                  // guards the fields below
+	living      map[uint64]*catalog.Stream  // the matching streams at the last refresh
+	next        uint64                      // streams from this id on are newer than that refresh
+	lastCatalog weak.Pointer[catalog.State] // an idle reader must not keep an old catalog alive
 }
 
-func newStreams(state func() *catalog.State, filter string, f *feed) *streams {
-	s := &streams{state: state, filter: filter, feed: f, living: make(map[uint64]*catalog.Stream), next: math.MaxUint64}
-	s.look()
+func newStreamTracker(state func() *catalog.State, filter string, f *feed) *streamTracker {
+	s := &streamTracker{
+		state:  state,
+		filter: filter,
+		feed:   f,
+		living: make(map[uint64]*catalog.Stream),
+		next:   math.MaxUint64,
+	}
+	s.refresh()
 	return s
 }
 
-// look tells the client of the streams that were deleted since the last look.
-func (s *streams) look() {
+// refresh tells the client about the streams that were deleted since the last refresh.
+func (s *streamTracker) refresh() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.state()
-	if now == s.looked.Value() {
+	if now == s.lastCatalog.Value() {
 		return
 	}
 	for id, st := range s.living {
 		if wasDeleted(now, st) {
-			s.feed.deleted(st.Name)
+			s.feed.addDeletedNotice(st.Name)
 			delete(s.living, id)
 		}
 	}
@@ -55,21 +62,22 @@ func (s *streams) look() {
 		case st.Deleted == 0:
 			s.living[id] = st
 		case id >= s.next:
-			s.feed.deleted(st.Name)
+			s.feed.addDeletedNotice(st.Name)
 		}
 	}
 	s.next = now.NextStream
-	s.looked = weak.Make(now)
+	s.lastCatalog = weak.Make(now)
 }
 
-// wasDeleted is also true if a restored stream has got the same id.
+// wasDeleted reports whether a stream is gone from the catalog now. That includes a restored stream that has got the
+// same ID.
 func wasDeleted(now *catalog.State, before *catalog.Stream) bool {
 	st := now.Streams[before.ID]
 	return st == nil || st.Deleted != 0 || st.Created != before.Created
 }
 
-// told notes a problem that the client gets from a node, so that look does not repeat it.
-func (s *streams) told(err error) {
+// noteReported notes a deletion that the client has learned from a node, so that refresh does not repeat it.
+func (s *streamTracker) noteReported(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if e, ok := errors.AsType[*client.Error](err); ok && e.Code == wire.CodeUnknownStream {
@@ -80,25 +88,31 @@ func (s *streams) told(err error) {
 	}
 }
 
-// watch looks at each turn until ctx ends. The catalog forgets a stream that is created and purged between two looks.
-func (s *streams) watch(ctx context.Context) {
+// watch refreshes once per timeSlice until ctx ends. Otherwise it would miss a stream that is created and purged during
+// a long pause, because the catalog forgets such a stream.
+func (s *streamTracker) watch(ctx context.Context) {
 	for {
-		if !backoff.Sleep(ctx, turn) {
+		if !backoff.Sleep(ctx, timeSlice) {
 			return
 		}
-		s.look()
+		s.refresh()
 	}
 }
 
-// rewound returns where a subscription continues that has not sent its last record. A partition without a position is
-// newer than the subscription. It gets offset 0, so that the client learns if retention has passed that.
-func (s *streams) rewound(positions []client.Position, unsent client.Position) []client.Position {
-	all := make(map[place]client.Position)
+// rewound returns the positions at which a subscription continues, moved back to the record unsent, which the client
+// did not get. A partition without a position is newer than the subscription. It gets offset 0, so that the client
+// learns if retention has deleted records there.
+func (s *streamTracker) rewound(positions []client.Position, unsent client.Position) []client.Position {
+	all := make(map[partitionKey]client.Position)
 	now := s.state()
 	for _, st := range now.Living() {
 		if env.Overlaps(st, s.filter) {
 			for i := range uint32(len(st.Partitions)) {
-				all[place{st.ID, i}] = client.Position{Stream: st.Name, StreamID: st.ID, Partition: i}
+				all[partitionKey{stream: st.ID, partition: i}] = client.Position{
+					Stream:    st.Name,
+					StreamID:  st.ID,
+					Partition: i,
+				}
 			}
 		}
 	}
@@ -106,12 +120,13 @@ func (s *streams) rewound(positions []client.Position, unsent client.Position) [
 		if p.StreamID == unsent.StreamID && p.Partition == unsent.Partition {
 			p.Offset = unsent.Offset
 		}
-		if st := now.Streams[p.StreamID]; st != nil && st.Created == p.StreamCreated { // only a restored stream needs the check
+		if st := now.Streams[p.StreamID]; st != nil && st.Created == p.StreamCreated {
+			// only a restored stream needs the check
 			p.Seen = 0
 			p.SeenTime = 0
 			p.StreamCreated = 0
 		}
-		all[place{p.StreamID, p.Partition}] = p
+		all[partitionKey{stream: p.StreamID, partition: p.Partition}] = p
 	}
 	return slices.Collect(maps.Values(all))
 }

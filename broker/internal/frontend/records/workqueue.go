@@ -18,23 +18,26 @@ import (
 
 // worker is a ConsumeStream that shares the records of a work queue with others. The caller answers each record.
 //
-// The credit of the feed is how many records the caller may have in addition to those that it has. worker takes a record from the queue only if
-// there is credit, so that no record waits here while another program could process it.
+// The credit of the feed is how many records the caller may have in addition to those that it has. worker takes a
+// record from the queue only if there is credit, so that no record waits here while another program could process it.
 type worker struct {
 	queue   *client.Queue
-	transit *memory.Account // open
+	transit *memory.Account // the memory of the deliveries in open
 	leaving bool            // the caller has closed its direction; only the handler uses it
 
-	mu   sync.Mutex // guards the fields below
-	last uint64     // number of the last delivery
-	open map[uint64]client.Delivery
+	mu   sync.Mutex                 // guards the fields below
+	last uint64                     // number of the last delivery
+	open map[uint64]client.Delivery // the unanswered deliveries, by number
 }
 
-// ahead is from how much credit on the queue may send records before there is credit for them. They arrive faster then.
-const ahead = 100
+// prefetchCredit is the credit from which on the queue sends records before the caller has credit for them, which is
+// faster.
+const prefetchCredit = 100
 
 // openQueue joins the queue that the first request names.
-func openQueue(ctx context.Context, c *client.Client, r *logv1.ConsumeStreamRequest, f *feed, transit *memory.Account) (source, error) {
+func openQueue(
+	ctx context.Context, c *client.Client, r *logv1.ConsumeStreamRequest, f *feed, transit *memory.Account,
+) (source, error) {
 	if r.Consumer != "" {
 		return nil, calls.BadField("queue", "a call reads from a queue or from a consumer, not from both")
 	}
@@ -47,15 +50,19 @@ func openQueue(ctx context.Context, c *client.Client, r *logv1.ConsumeStreamRequ
 	}
 	credit := max(r.Credit, 1)
 	f.limit(credit)
-	options := []client.QueueOption{start, client.MoreFilters(r.MoreFilters...), client.MaxInFlight(int(min(credit, mostUnanswered))),
-		client.Prefetch(window)}
-	if credit < ahead {
+	options := []client.QueueOption{
+		start,
+		client.MoreFilters(r.MoreFilters...),
+		client.MaxInFlight(int(min(credit, maxUnanswered))),
+		client.Prefetch(window),
+	}
+	if credit < prefetchCredit {
 		options = append(options, client.OnDemand())
 	}
 	q, err := c.Queue(ctx, r.Queue, r.Filter, append(options, settingOptions(r.QueueSettings)...)...)
 	if err != nil {
 		err = openError(err)
-		if _, said := errors.AsType[*wire.Error](err); !said && ctx.Err() == nil { // the client has refused the options
+		if _, isWire := errors.AsType[*wire.Error](err); !isWire && ctx.Err() == nil { // the client has refused the options
 			err = calls.BadField("queue_settings", err.Error())
 		}
 		return nil, err
@@ -86,11 +93,13 @@ func settingOptions(s *logv1.QueueSettings) (options []client.QueueOption) {
 
 func (w *worker) read(ctx context.Context, f *feed) {
 	var last error
-	if !f.await(ctx, false) {
+	const untilEmpty = false
+	if !f.await(ctx, untilEmpty) {
 		return
 	}
 	for d, err := range w.queue.All(ctx) {
-		if last = err; err != nil {
+		last = err
+		if err != nil {
 			if p := problemOf(err); p != nil {
 				f.add(&logv1.ConsumeStreamResponse{Problem: p})
 			}
@@ -99,7 +108,8 @@ func (w *worker) read(ctx context.Context, f *feed) {
 		rec := RecordOf(&d.Record)
 		d.Value = nil
 		d.Record = d.Clone() // without the memory that the record shares with others
-		if last = w.transit.Take(sizeOfDelivery(&d)); last != nil {
+		last = w.transit.Take(sizeOfDelivery(&d))
+		if last != nil {
 			break
 		}
 		w.mu.Lock()
@@ -108,7 +118,8 @@ func (w *worker) read(ctx context.Context, f *feed) {
 		rec.Delivery = w.last
 		rec.Deliveries = uint32(d.Deliveries)
 		w.mu.Unlock()
-		if last = f.put(ctx, rec); last != nil || !f.await(ctx, false) {
+		last = f.put(ctx, rec)
+		if last != nil || !f.await(ctx, untilEmpty) {
 			break
 		}
 	}
@@ -125,13 +136,13 @@ func sizeOfDelivery(d *client.Delivery) int64 {
 }
 
 func (w *worker) request(_ context.Context, r *logv1.ConsumeStreamRequest, f *feed) error {
-	if err := onlyFirst(r); err != nil {
+	if err := checkLaterRequest(r); err != nil {
 		return err
 	}
 	if len(r.Positions) > 0 {
 		return calls.BadField("positions", "a queue gets an answer for each record, not positions")
 	}
-	f.give(r.Credit)
+	f.addCredit(r.Credit)
 	for _, a := range r.Answers {
 		if err := w.answer(a, f); err != nil {
 			return err
@@ -140,13 +151,15 @@ func (w *worker) request(_ context.Context, r *logv1.ConsumeStreamRequest, f *fe
 	return nil
 }
 
+// answer applies the caller's outcome for one delivery. It ignores a second answer for the same delivery.
 func (w *worker) answer(a *logv1.Answer, f *feed) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	d, waits := w.open[a.Delivery]
 	switch {
 	case a.Delivery == 0 || a.Delivery > w.last:
-		return calls.BadField("answers.delivery", fmt.Sprintf("this call has not delivered a record with the number %d", a.Delivery))
+		return calls.BadField("answers.delivery",
+			fmt.Sprintf("this call has not delivered a record with the number %d", a.Delivery))
 	case !waits:
 		return nil
 	}
@@ -164,11 +177,12 @@ func (w *worker) answer(a *logv1.Answer, f *feed) error {
 		d.Extend(o.Extend.AsDuration())
 		return nil
 	default:
-		return calls.BadField("answers.outcome", "an answer says what has become of the record: done, retry, reject or extend")
+		return calls.BadField("answers.outcome",
+			"an answer says what has become of the record: done, retry, reject or extend")
 	}
 	delete(w.open, a.Delivery)
 	w.transit.Add(-sizeOfDelivery(&d))
-	f.give(1)
+	f.addCredit(1)
 	return nil
 }
 
