@@ -14,8 +14,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// Check is a condition with a name. Func returns nil, or why the condition does not hold, in words that help an operator. It may take up to
-// checkTimeout.
+// Check is a named health check. Func returns nil if it passes, and otherwise an error that helps an operator. It may
+// take up to checkTimeout.
 type Check struct {
 	Name string
 	Func func() error
@@ -26,19 +26,19 @@ type Check struct {
 // checkTimeout is how long a check may take before it counts as failed.
 const checkTimeout = 2 * time.Second
 
-// health answers with the results of checks.
-type health struct{ checks []*guarded }
+// health serves the results of a list of checks.
+type health struct{ checks []*sharedCheck }
 
 func newHealth(checks []Check, log *zap.Logger) *health {
 	h := &health{}
 	for _, c := range checks {
-		h.checks = append(h.checks, &guarded{Check: c, log: log})
+		h.checks = append(h.checks, &sharedCheck{Check: c, log: log})
 	}
 	return h
 }
 
-// guarded runs a check on one goroutine at most. Requests that come while it runs share the result.
-type guarded struct {
+// sharedCheck runs a check on at most one goroutine. Requests that arrive during a run share its result.
+type sharedCheck struct {
 	Check
 	log *zap.Logger
 	mu  sync.Mutex // guards run
@@ -53,8 +53,8 @@ type run struct {
 	note  string
 }
 
-// ask runs the check, or waits for the one that runs.
-func (g *guarded) ask() *run {
+// start starts a run of the check, or returns the one in progress.
+func (g *sharedCheck) start() *run {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.run != nil {
@@ -63,7 +63,7 @@ func (g *guarded) ask() *run {
 	r := &run{began: time.Now(), done: make(chan struct{})}
 	g.run = r
 	go func() {
-		r.note, r.err = g.contained()
+		r.note, r.err = g.runRecovering()
 		g.mu.Lock()
 		g.run = nil
 		g.mu.Unlock()
@@ -72,15 +72,17 @@ func (g *guarded) ask() *run {
 	return r
 }
 
-// contained runs the check. If the check panics, it has failed, and the log says more.
-func (g *guarded) contained() (note string, err error) {
+// runRecovering runs the check. If the check panics, it has failed, and the log says more.
+func (g *sharedCheck) runRecovering() (note string, err error) {
 	defer func() {
 		if r := recover(); r != nil {
-			g.log.Error("panic in a health check", zap.String("check", g.Name), zap.Any("panic", r), zap.ByteString("stack", debug.Stack()))
+			g.log.Error("panic in a health check", zap.String("check", g.Name), zap.Any("panic", r),
+				zap.ByteString("stack", debug.Stack()))
 			err = errPanic
 		}
 	}()
-	if err = g.Func(); err == nil && g.Note != nil {
+	err = g.Func()
+	if err == nil && g.Note != nil {
 		note = g.Note()
 	}
 	return note, err
@@ -89,8 +91,8 @@ func (g *guarded) contained() (note string, err error) {
 // errPanic is all that HTTP clients learn about a panic.
 var errPanic = errors.New("the check panicked; the node's log says more")
 
-// outcome waits for the result until the deadline.
-func (r *run) outcome(deadline <-chan struct{}) (note string, err error) {
+// wait waits for the result until the deadline.
+func (r *run) wait(deadline <-chan struct{}) (note string, err error) {
 	select {
 	case <-r.done:
 		return r.note, r.err
@@ -111,8 +113,9 @@ type outcome struct {
 	err  error
 }
 
-// all runs all checks that are asked for at the same time, and returns the results in their order.
-func (h *health) all(asked url.Values) (out []outcome, ok bool) {
+// runAll runs the checks that the query asks for concurrently, and returns the results in their order. ok says that all
+// have passed.
+func (h *health) runAll(asked url.Values) (out []outcome, ok bool) {
 	late := make(chan struct{})
 	timer := time.AfterFunc(checkTimeout, func() { close(late) })
 	defer timer.Stop()
@@ -120,15 +123,15 @@ func (h *health) all(asked url.Values) (out []outcome, ok bool) {
 	var names []string
 	for _, c := range h.checks {
 		if c.With == "" || asked.Has(c.With) {
-			runs = append(runs, c.ask())
+			runs = append(runs, c.start())
 			names = append(names, c.Name)
 		}
 	}
 	ok = true
 	for i, r := range runs {
-		note, err := r.outcome(late)
+		note, err := r.wait(late)
 		ok = ok && err == nil
-		out = append(out, outcome{names[i], note, err})
+		out = append(out, outcome{name: names[i], note: note, err: err})
 	}
 	return out, ok
 }
@@ -136,7 +139,7 @@ func (h *health) all(asked url.Values) (out []outcome, ok bool) {
 // serve answers 200 with "ok", or 503 with what fails; ?verbose names every check.
 func (h *health) serve(w http.ResponseWriter, r *http.Request) {
 	asked := r.URL.Query()
-	outcomes, ok := h.all(asked)
+	outcomes, ok := h.runAll(asked)
 	verbose := asked.Has("verbose")
 	var body bytes.Buffer
 	for _, o := range outcomes {
@@ -149,7 +152,7 @@ func (h *health) serve(w http.ResponseWriter, r *http.Request) {
 			fmt.Fprintf(&body, "[+] %s\n", o.name)
 		}
 	}
-	text(w)
+	setPlainText(w)
 	if !ok {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		body.WriteString("not ok\n")
@@ -162,7 +165,7 @@ func (h *health) serve(w http.ResponseWriter, r *http.Request) {
 // serveNATS answers as /healthz of nats-server does.
 func (h *health) serveNATS(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
-	if _, ok := h.all(nil); ok {
+	if _, ok := h.runAll(nil); ok {
 		_, _ = io.WriteString(w, `{"status":"ok"}`)
 		return
 	}

@@ -1,8 +1,8 @@
-// Package web serves a node's HTTP/1: metrics, health, version, where to sign in, the monitoring pages of nats-server, and profiles if they
-// are enabled.
+// Package web serves a node's HTTP/1: metrics, health, version, where to sign in, the monitoring pages of nats-server,
+// and profiles if they are enabled.
 //
-// For these it serves only GET and HEAD, and never sends back what a client has sent. It passes all requests for /console to the console,
-// and those for /v1 to the HTTP API.
+// For these it serves only GET and HEAD, and never sends back what a client has sent. It passes all requests for
+// /console to the console, and those for /v1 to the HTTP API.
 package web
 
 import (
@@ -37,21 +37,25 @@ type Config struct {
 	Ready    []Check             // all must pass for /readyz
 	Pprof    bool                // serve /debug/pprof to clients on this machine
 	Observe  func(path string, code int)
-	// Authorize decides who may see a page: 0, or the status of the refusal and why. c is the connection of r. Default: all clients see all
-	// pages, but profiles only those on this machine.
+	// Authorize decides who may see a page: 0, or the status of the refusal and why. c is the connection of r. Default:
+	// all clients see all pages, but profiles only those on this machine.
 	Authorize func(c net.Conn, r *http.Request, page string) (status int, why string)
-	// Hosts returns the names under which the pages are served, besides IP addresses and localhost. Default: any name, which is
-	// safe only with TLS.
+	// Hosts returns the names under which the pages are served, besides IP addresses and localhost. Default: any name,
+	// which is safe only with TLS.
 	Hosts func() []string
 	// Metrics returns what /metrics shows to the client of a request that Authorize has allowed. Default: Gatherer.
 	Metrics func(c net.Conn, r *http.Request) prometheus.Gatherer
-	// JetStream returns the JSON of /jsz for the client of a request that Authorize has allowed. nil: there is no such page.
+	// JetStream returns the JSON of /jsz for the client of a request that Authorize has allowed. nil: there is no such
+	// page.
 	JetStream func(c net.Conn, r *http.Request) ([]byte, error)
-	// NATS is JetStream for /varz, /connz, /subsz and /routez. If it is set, /healthz has the result of Ready as JSON.
+	// NATS returns the JSON of /varz, /connz, /subsz and /routez, as JetStream does for /jsz. If it is set, /healthz
+	// has the result of Ready as JSON.
 	NATS func(c net.Conn, r *http.Request) ([]byte, error)
-	// SignIn returns what /sign-in serves as JSON: to all clients, and on the client port too. nil: there is no such page.
+	// SignIn returns what /sign-in serves as JSON: to all clients, and on the client port too. nil: there is no such
+	// page.
 	SignIn func() any
-	// Console gets all requests for /console and below, and decides by itself who may make them. nil: there is no console.
+	// Console gets all requests for /console and below, and decides by itself who may make them. nil: there is no
+	// console.
 	Console Console
 	// API gets all requests for /v1 and below, and decides by itself who may make them. nil: there is no such API.
 	API interface {
@@ -78,8 +82,8 @@ const apiPath = "/v1"
 const signInPath = "/sign-in"
 
 const (
-	// scrapes is how many requests for /metrics are answered at a time.
-	scrapes = 4
+	// maxScrapes is how many requests for /metrics are answered at a time.
+	maxScrapes = 4
 	// scrapeTimeout is how long one may take.
 	scrapeTimeout = 10 * time.Second
 	// writeTimeout is how long a client may take to read an answer.
@@ -103,8 +107,8 @@ type page struct {
 	serve http.HandlerFunc
 }
 
-// How much is recorded for the profiles of waiting, if profiles are enabled: one in mutexSample of the waits for a lock, and of the other
-// waits one for each blockSample of waiting. A measurement shows the cost of neither.
+// The sampling rates of the mutex and block profiles, if profiles are enabled: one in mutexSample waits for a lock, and
+// one other wait for each blockSample of waiting. Neither has a measurable cost.
 const (
 	mutexSample = 100
 	blockSample = 100 * time.Microsecond
@@ -115,53 +119,80 @@ func New(cfg Config) *Server {
 	if cfg.Observe == nil {
 		cfg.Observe = func(string, int) {}
 	}
-	s := &Server{cfg: cfg, scraping: make(chan struct{}, scrapes)}
-	metrics := http.TimeoutHandler(http.HandlerFunc(s.metrics), scrapeTimeout, "the node has not collected its metrics in time\n")
+	s := &Server{cfg: cfg, scraping: make(chan struct{}, maxScrapes)}
+	metrics := http.TimeoutHandler(http.HandlerFunc(s.metrics), scrapeTimeout,
+		"the node has not collected its metrics in time\n")
 	live := newHealth(cfg.Live, cfg.Logger)
 	ready := newHealth(cfg.Ready, cfg.Logger)
 	s.paths = map[string]page{
-		"/":        {"", s.index},
-		"/metrics": {"metrics, for Prometheus", metrics.ServeHTTP},
-		"/livez":   {"200 while the process does its work, 503 when it hangs; add ?verbose", live.serve},
-		"/readyz":  {"200 while the node can serve, 503 when it cannot; add ?verbose, or ?replicas to wait for its replicas after a start", ready.serve},
-		"/version": {"version, as JSON", s.version},
+		"/":        {serve: s.index},
+		"/metrics": {about: "metrics, for Prometheus", serve: metrics.ServeHTTP},
+		"/livez":   {about: "200 while the process does its work, 503 when it hangs; add ?verbose", serve: live.serve},
+		"/readyz": {
+			about: "200 while the node can serve, 503 when it cannot; add ?verbose, or ?replicas to wait for its replicas after a start",
+			serve: ready.serve,
+		},
+		"/version": {about: "version, as JSON", serve: s.version},
 	}
 	if cfg.JetStream != nil {
-		s.paths["/jsz"] = page{"streams and consumers of NATS clients, for KEDA and prometheus-nats-exporter", natsPage(cfg.JetStream)}
+		s.paths["/jsz"] = page{
+			about: "streams and consumers of NATS clients, for KEDA and prometheus-nats-exporter",
+			serve: natsPage(cfg.JetStream),
+		}
 	}
 	if cfg.NATS != nil {
-		s.paths["/varz"] = page{"totals of NATS clients, for prometheus-nats-exporter; it also reads /connz, /subsz, /routez and /healthz", natsPage(cfg.NATS)}
-		s.paths["/healthz"] = page{"", ready.serveNATS}
+		s.paths["/varz"] = page{
+			about: "totals of NATS clients, for prometheus-nats-exporter; it also reads /connz, /subsz, /routez and /healthz",
+			serve: natsPage(cfg.NATS),
+		}
+		s.paths["/healthz"] = page{about: "", serve: ready.serveNATS}
 		for _, path := range []string{"/connz", "/subsz", "/routez"} {
-			s.paths[path] = page{"", natsPage(cfg.NATS)}
+			s.paths[path] = page{about: "", serve: natsPage(cfg.NATS)}
 		}
 	}
 	if cfg.SignIn != nil {
-		s.paths[signInPath] = page{"the OIDC issuers at which people sign in, as JSON", func(w http.ResponseWriter, _ *http.Request) { serveJSON(w, cfg.SignIn()) }}
+		s.paths[signInPath] = page{
+			about: "the OIDC issuers at which people sign in, as JSON",
+			serve: func(w http.ResponseWriter, _ *http.Request) { serveJSON(w, cfg.SignIn()) },
+		}
 	}
 	if cfg.Console != nil {
-		s.paths[ConsolePath] = page{"the console, for a browser", func(w http.ResponseWriter, r *http.Request) { cfg.Console.Serve(connOf(r), w, r) }}
+		s.paths[ConsolePath] = page{
+			about: "the console, for a browser",
+			serve: func(w http.ResponseWriter, r *http.Request) { cfg.Console.Serve(connOf(r), w, r) },
+		}
 	}
 	if cfg.API != nil {
-		s.paths[apiPath] = page{"publish, read and keys; /v1/openapi.json describes them", func(w http.ResponseWriter, r *http.Request) { cfg.API.Serve(connOf(r), w, r) }}
+		s.paths[apiPath] = page{
+			about: "publish, read and keys; /v1/openapi.json describes them",
+			serve: func(w http.ResponseWriter, r *http.Request) { cfg.API.Serve(connOf(r), w, r) },
+		}
 	}
 	if cfg.Pprof {
 		runtime.SetMutexProfileFraction(mutexSample)
 		runtime.SetBlockProfileRate(int(blockSample))
 		about := "profiles, for clients on this machine"
-		guarded := local
+		guarded := loopbackOnly
 		if cfg.Authorize != nil {
 			about = "profiles, for administrators"
 			guarded = func(serve http.HandlerFunc) http.HandlerFunc { return serve }
 		}
-		for name, serve := range map[string]http.HandlerFunc{"cmdline": pprof.Cmdline, "profile": pprof.Profile, "symbol": pprof.Symbol, "trace": pprof.Trace} {
-			s.paths["/debug/pprof/"+name] = page{"", guarded(serve)}
+		profiles := map[string]http.HandlerFunc{
+			"cmdline": pprof.Cmdline,
+			"profile": pprof.Profile,
+			"symbol":  pprof.Symbol,
+			"trace":   pprof.Trace,
 		}
-		s.paths["/debug/pprof/"] = page{about, guarded(pprof.Index)}
+		for name, serve := range profiles {
+			s.paths["/debug/pprof/"+name] = page{about: "", serve: guarded(serve)}
+		}
+		s.paths["/debug/pprof/"] = page{about: about, serve: guarded(pprof.Index)}
 	}
 	s.http = &http.Server{
-		Handler:           http.HandlerFunc(s.serve),
-		ConnContext:       func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
+		Handler: http.HandlerFunc(s.serve),
+		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
+			return context.WithValue(ctx, connKey{}, c)
+		},
 		ReadHeaderTimeout: 5 * time.Second,
 		ReadTimeout:       10 * time.Second,
 		WriteTimeout:      writeTimeout, // pprof extends it for a profile that takes longer
@@ -202,14 +233,18 @@ func (s *Server) metrics(w http.ResponseWriter, r *http.Request) {
 	case s.scraping <- struct{}{}:
 		defer func() { <-s.scraping }()
 	default:
-		refuse(w, http.StatusServiceUnavailable, fmt.Sprintf("%d other scrapes are under way: try again", scrapes))
+		refuse(w, http.StatusServiceUnavailable, fmt.Sprintf("%d other scrapes are under way: try again", maxScrapes))
 		return
 	}
 	shown := s.cfg.Gatherer
 	if s.cfg.Metrics != nil {
 		shown = s.cfg.Metrics(connOf(r), r)
 	}
-	options := promhttp.HandlerOpts{ErrorLog: zap.NewStdLog(s.cfg.Logger), ErrorHandling: promhttp.HTTPErrorOnError, EnableOpenMetrics: true}
+	options := promhttp.HandlerOpts{
+		ErrorLog:          zap.NewStdLog(s.cfg.Logger),
+		ErrorHandling:     promhttp.HTTPErrorOnError,
+		EnableOpenMetrics: true,
+	}
 	promhttp.HandlerFor(shown, options).ServeHTTP(w, r)
 }
 
@@ -219,7 +254,8 @@ type statusError interface {
 	HTTPStatus() int
 }
 
-// natsPage serves a page of nats-server. An error is plain text: its readers ignore the status, and would take any JSON for an answer.
+// natsPage serves a page of nats-server. An error is plain text: its readers ignore the status, and would take any JSON
+// for an answer.
 func natsPage(get func(net.Conn, *http.Request) ([]byte, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		b, err := get(connOf(r), r)
@@ -257,7 +293,7 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	h.Set("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'")
 	h.Set("Referrer-Policy", "no-referrer")
 	h.Set("Cache-Control", "no-store")
-	seen := &watched{ResponseWriter: w, code: http.StatusOK}
+	seen := &statusRecorder{ResponseWriter: w, code: http.StatusOK}
 	defer func() { s.cfg.Observe(path, seen.code) }()
 	forClients := path == apiPath || path == signInPath
 	if c, ok := connOf(r).(interface{ AdminElsewhere() string }); ok && c.AdminElsewhere() != "" && !forClients {
@@ -284,7 +320,8 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 		refuse(seen, http.StatusNotFound, "there is nothing here: / lists what there is")
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
 		h.Set("Allow", "GET, HEAD")
-		refuse(seen, http.StatusMethodNotAllowed, "only GET and HEAD are served: records are published below /v1, and the node is administered over gRPC")
+		refuse(seen, http.StatusMethodNotAllowed,
+			"only GET and HEAD are served: records are published below /v1, and the node is administered over gRPC")
 	default:
 		p.serve(seen, r)
 	}
@@ -298,22 +335,22 @@ func connOf(r *http.Request) net.Conn {
 	return c
 }
 
-// watched remembers the status of an answer.
-type watched struct {
+// statusRecorder remembers the status of an answer.
+type statusRecorder struct {
 	http.ResponseWriter
 	code int
 }
 
-func (w *watched) WriteHeader(code int) {
+func (w *statusRecorder) WriteHeader(code int) {
 	w.code = code
 	w.ResponseWriter.WriteHeader(code)
 }
 
 // Unwrap lets http.ResponseController set deadlines.
-func (w *watched) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+func (w *statusRecorder) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 func refuse(w http.ResponseWriter, code int, why string) {
-	text(w)
+	setPlainText(w)
 	w.WriteHeader(code)
 	fmt.Fprintf(w, "%d %s: %s\n", code, strings.ToLower(http.StatusText(code)), why)
 }
@@ -322,13 +359,14 @@ func refuse(w http.ResponseWriter, code int, why string) {
 func misdirected(w http.ResponseWriter, admin string) {
 	w.Header().Set("Tidewire-Admin", admin) // the commands of tidewire read it
 	w.Header().Set("Connection", "close")
-	refuse(w, http.StatusMisdirectedRequest, fmt.Sprintf("this address serves only %s: all other pages are at %s", apiPath, admin))
+	refuse(w, http.StatusMisdirectedRequest,
+		fmt.Sprintf("this address serves only %s: all other pages are at %s", apiPath, admin))
 }
 
-func text(w http.ResponseWriter) { w.Header().Set("Content-Type", "text/plain; charset=utf-8") }
+func setPlainText(w http.ResponseWriter) { w.Header().Set("Content-Type", "text/plain; charset=utf-8") }
 
-// local serves a page only to clients on this machine: a profile tells much, and takes time.
-func local(serve http.HandlerFunc) http.HandlerFunc {
+// loopbackOnly serves a page only to clients on this machine, because a profile reveals much, and takes time.
+func loopbackOnly(serve http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		peer, err := netip.ParseAddrPort(r.RemoteAddr)
 		if err != nil || !peer.Addr().Unmap().IsLoopback() {
@@ -341,7 +379,7 @@ func local(serve http.HandlerFunc) http.HandlerFunc {
 
 // index lists what there is.
 func (s *Server) index(w http.ResponseWriter, _ *http.Request) {
-	text(w)
+	setPlainText(w)
 	fmt.Fprintln(w, "A Tidewire node.")
 	fmt.Fprintln(w)
 	for _, path := range slices.Sorted(maps.Keys(s.paths)) {

@@ -159,21 +159,21 @@ func TestPanickingCheck(t *testing.T) {
 func TestHangingCheck(t *testing.T) {
 	let := make(chan struct{})
 	var calls atomic.Int32
-	g := &guarded{Name: "disk", Func: func() error { calls.Add(1); <-let; return nil }}
+	g := &sharedCheck{Name: "disk", Func: func() error { calls.Add(1); <-let; return nil }}
 	late := make(chan struct{})
 	close(late)
 	for range 5 {
-		if _, err := g.ask().outcome(late); err == nil || !strings.Contains(err.Error(), "no answer") {
+		if _, err := g.start().wait(late); err == nil || !strings.Contains(err.Error(), "no answer") {
 			t.Fatalf("a check that hangs: %v", err)
 		}
 	}
-	hung := g.ask()
+	hung := g.start()
 	close(let)
 	<-hung.done
 	if n := calls.Load(); n != 1 {
 		t.Errorf("asked %d times while it hung", n)
 	}
-	again := g.ask()
+	again := g.start()
 	<-again.done
 	if again.err != nil || calls.Load() != 2 {
 		t.Errorf("after the hang: %v, %d calls", again.err, calls.Load())
@@ -182,7 +182,7 @@ func TestHangingCheck(t *testing.T) {
 
 // If more than a few requests for /metrics come at a time, the others are told to come again.
 func TestScrapesAreBounded(t *testing.T) {
-	inside, let := make(chan struct{}, scrapes), make(chan struct{})
+	inside, let := make(chan struct{}, maxScrapes), make(chan struct{})
 	reg := prometheus.NewRegistry()
 	reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "slow", Help: "Slow."}, func() float64 {
 		inside <- struct{}{}
@@ -190,18 +190,18 @@ func TestScrapesAreBounded(t *testing.T) {
 		return 1
 	}))
 	s := server(func(c *Config) { c.Gatherer = reg })
-	codes := make(chan int, scrapes)
-	for range scrapes {
+	codes := make(chan int, maxScrapes)
+	for range maxScrapes {
 		go func() { codes <- get(s, "GET", "/metrics").Code }()
 	}
-	for range scrapes {
+	for range maxScrapes {
 		<-inside
 	}
 	if w := get(s, "GET", "/metrics"); w.Code != 503 {
 		t.Errorf("one more: %d", w.Code)
 	}
 	close(let)
-	for range scrapes {
+	for range maxScrapes {
 		if code := <-codes; code != 200 {
 			t.Errorf("one of the first: %d", code)
 		}
