@@ -16,8 +16,10 @@ import (
 
 var errReplaceWithoutJoin = env.RefusedByCluster(errors.New("--replace needs --join with the address of a node of the cluster"))
 
-// open opens the data directory, the catalog and the partitions. migrated says that the start before has migrated them.
+// open opens the data directory, the catalog and the partitions. migrated says that the previous attempt to start has
+// migrated them.
 func (n *Node) open(ctx context.Context, migrated bool) (err error) {
+	// join gives a new data directory its identity: it begins a cluster, or joins one.
 	join := func() (env.Identity, error) { return disk.NewCluster(), nil }
 	if n.Config().Others() != "" {
 		join = func() (env.Identity, error) {
@@ -73,11 +75,25 @@ func (n *Node) open(ctx context.Context, migrated bool) (err error) {
 	}
 	// Each start of a lone node raises the term, and adds an entry of that term to the log. A crash between the two
 	// looks like an older catalog, but no id is in use before the first partition.
-	older := n.Disk.CatalogOld.Load() || n.Disk.CatalogLog.Bounds().LastTerm < storage.Term(stable.Term()) && n.Disk.Data.Exists("partitions")
+	older := n.Disk.CatalogOld.Load() || n.Disk.CatalogLog.Bounds().LastTerm < storage.Term(stable.Term()) &&
+		n.Disk.Data.Exists("partitions")
 	n.Recorder.Load()
-	cfg := catalog.CatalogConfig{Node: n.Identity.Node, Server: n.Self, Log: n.Disk.CatalogLog, MaxFormat: n.Config().MaxFormat, FormatBegun: n.Disk.MarkFormat,
-		Stable: stable, Logger: n.Log.Named("catalog"), Fatal: n.Fatal, Clock: n.Config().Clock, Changed: n.streamChanged, AccessChanged: n.Guard.AccessChanged,
-		Published: n.Consumers.CatalogChanged, Applied: n.Recorder.Applied, BeforeSnapshot: n.Recorder.Save}
+	cfg := catalog.CatalogConfig{
+		Node:           n.Identity.Node,
+		Server:         n.Self,
+		Log:            n.Disk.CatalogLog,
+		MaxFormat:      n.Config().MaxFormat,
+		FormatBegun:    n.Disk.MarkFormat,
+		Stable:         stable,
+		Logger:         n.Log.Named("catalog"),
+		Fatal:          n.Fatal,
+		Clock:          n.Config().Clock,
+		Changed:        n.streamChanged,
+		AccessChanged:  n.Guard.AccessChanged,
+		Published:      n.Consumers.CatalogChanged,
+		Applied:        n.Recorder.Applied,
+		BeforeSnapshot: n.Recorder.Save,
+	}
 	if n.Clustered {
 		cfg.Peers = n.Peers.Mux.Transport(0)
 		cfg.Full = n.Disk.Space.Full.Load

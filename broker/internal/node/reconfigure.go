@@ -6,9 +6,10 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 )
 
-// reloadable are the fields of Config that Reconfigure can change while the node runs. Sessions read them when they need them, so a new
-// limit holds from the next connection or frame on. WELCOME has told each client some limits (bytes in flight, credit, idle time): these
-// hold as long as the connection, unless the new value is larger. All other fields need a restart.
+// reloadable are the fields of Config that Reconfigure can change while the node runs. Sessions read them when they
+// need them, so a new limit holds from the next connection or frame on. WELCOME has told each client some limits (bytes
+// in flight, credit, idle time): these hold as long as the connection, unless the new value is larger. All other fields
+// need a restart.
 var reloadable = map[string]bool{
 	"Dev":                 true,
 	"ConsoleMode":         true,
@@ -48,41 +49,42 @@ var reloadable = map[string]bool{
 // Reloadable reports whether the field of Config with this name can change while a node runs.
 func Reloadable(field string) bool { return reloadable[field] }
 
-// Reconfigure takes over the changes in cfg; see broker.Node.Reconfigure.
+// Reconfigure applies the reloadable changes in cfg; see broker.Node.Reconfigure.
 func (n *Node) Reconfigure(cfg env.Config) (changed, restart []string, err error) {
 	n.cfgMu.Lock()
 	defer n.cfgMu.Unlock()
 	if n.followsMemory && cfg.MemoryLimit == 0 {
 		cfg.MemoryLimit = n.Config().MemoryLimit
 	}
-	whole := cfg.WithDefaults()
-	if err := whole.Validate(); err != nil {
+	complete := cfg.WithDefaults()
+	if err := complete.Validate(); err != nil {
 		return nil, nil, err
 	}
 	next := *n.Config()
-	holds := reflect.ValueOf(&next).Elem()
+	current := reflect.ValueOf(&next).Elem()
 	given := reflect.ValueOf(&cfg).Elem()
-	said := reflect.ValueOf(whole)
-	for i := range holds.NumField() {
-		name := holds.Type().Field(i).Name
-		switch holds.Field(i).Kind() {
+	wanted := reflect.ValueOf(complete)
+	for i := range current.NumField() {
+		name := current.Type().Field(i).Name
+		switch current.Field(i).Kind() {
 		case reflect.Func, reflect.Interface, reflect.Pointer, reflect.Chan:
 			continue
 		}
 		if reloadable[name] {
 			continue
 		}
-		if !reflect.DeepEqual(holds.Field(i).Interface(), said.Field(i).Interface()) {
+		if !reflect.DeepEqual(current.Field(i).Interface(), wanted.Field(i).Interface()) {
 			restart = append(restart, name)
 		}
-		given.Field(i).Set(holds.Field(i)) // the old value stays, and so do the defaults that follow from it, such as shares of the memory
+		// the old value stays, and so do the defaults that follow from it, such as shares of the memory
+		given.Field(i).Set(current.Field(i))
 	}
 	chosen := cfg
 	cfg = cfg.WithDefaults()
-	for i := range holds.NumField() {
-		name := holds.Type().Field(i).Name
-		if reloadable[name] && !reflect.DeepEqual(holds.Field(i).Interface(), given.Field(i).Interface()) {
-			holds.Field(i).Set(given.Field(i))
+	for i := range current.NumField() {
+		name := current.Type().Field(i).Name
+		if reloadable[name] && !reflect.DeepEqual(current.Field(i).Interface(), given.Field(i).Interface()) {
+			current.Field(i).Set(given.Field(i))
 			changed = append(changed, name)
 		}
 	}
@@ -96,6 +98,7 @@ func (n *Node) Reconfigure(cfg env.Config) (changed, restart []string, err error
 	return changed, restart, nil
 }
 
+// replaceConfigLocked publishes new settings, and passes the limits to the parts that keep their own copy.
 func (n *Node) replaceConfigLocked(next env.Config) {
 	n.Configure(next)
 	n.Disk.Budget.SetLimit(next.PublishMemory)

@@ -27,7 +27,7 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Recovery says what a cluster keeps if it goes on from one node.
+// Recovery says what a cluster keeps if it continues from one node.
 type Recovery struct {
 	Cluster    string
 	Node       uint64          // the survivor
@@ -42,7 +42,7 @@ type RecoveredPartition struct {
 	Stream  string
 	Deleted bool // the stream is deleted, and could be undeleted
 	Number  uint32
-	Held    bool // the survivor has a log; otherwise the partition begins anew, without records
+	Held    bool // the survivor has a log; otherwise the partition starts again, without records
 	Only    bool // no other node had a replica, so nothing is missing
 	Copying bool // the replica was new, and may not have caught up
 
@@ -54,10 +54,14 @@ type RecoveredPartition struct {
 	group uint64
 }
 
-// Recover lets a cluster go on from the data directory of one stopped node; see broker.Recover.
+// Recover lets a cluster continue from the data directory of one stopped node; see broker.Recover.
 func Recover(ctx context.Context, dir string, confirm func(*Recovery) error) error {
 	if _, err := os.Stat(filepath.Join(dir, disk.IdentityFile)); errors.Is(err, fs.ErrNotExist) {
-		return &env.DataDirError{ID: explain.DataDirForeign, Dir: dir, Reason: "has no " + disk.IdentityFile + ": name the data directory of the surviving node"}
+		return &env.DataDirError{
+			ID:     explain.DataDirForeign,
+			Dir:    dir,
+			Reason: "has no " + disk.IdentityFile + ": name the data directory of the surviving node",
+		}
 	}
 	d, id, err := disk.OpenDataDir(sys.OS{}, dir, nil)
 	if err != nil {
@@ -70,8 +74,13 @@ func Recover(ctx context.Context, dir string, confirm func(*Recovery) error) err
 	}
 	for _, other := range plan.Lost {
 		if runsAt(ctx, other.Address, id.ClusterHex) {
-			return &env.DataDirError{ID: explain.RecoveryRefused, Dir: d.Dir, Reason: fmt.Sprintf("a node runs at %s, the address of node %d. "+
-				"If most nodes have their data, start them instead. Otherwise stop all nodes first", other.Address, other.ID)}
+			return &env.DataDirError{
+				ID:  explain.RecoveryRefused,
+				Dir: d.Dir,
+				Reason: fmt.Sprintf("a node runs at %s, the address of node %d. "+
+					"If most nodes have their data, start them instead. Otherwise stop all nodes first", other.Address,
+					other.ID),
+			}
 		}
 	}
 	if err := confirm(plan); err != nil {
@@ -109,13 +118,23 @@ func planRecovery(d *disk.Dir, id env.Identity) (me *catalog.Node, plan *Recover
 	me = state.Nodes[id.Node]
 	switch {
 	case dropped > 0 && (len(state.Nodes) < 2 || me == nil):
-		return nil, nil, &env.DataDirError{ID: explain.RecoveryRefused, Dir: d.Dir,
-			Reason: "its catalog is corrupt before it names the nodes: name the directory of another node, or restore a backup"}
+		return nil, nil, &env.DataDirError{
+			ID:     explain.RecoveryRefused,
+			Dir:    d.Dir,
+			Reason: "its catalog is corrupt before it names the nodes: name the directory of another node, or restore a backup",
+		}
 	case len(state.Nodes) < 2 && (me != nil || id.Node == 1):
-		return nil, nil, &env.DataDirError{ID: explain.RecoveryRefused, Dir: d.Dir, Reason: "its cluster has no other node, so it needs no recovery: start the node"}
+		return nil, nil, &env.DataDirError{
+			ID:     explain.RecoveryRefused,
+			Dir:    d.Dir,
+			Reason: "its cluster has no other node, so it needs no recovery: start the node",
+		}
 	case me == nil || me.Incarnation != id.Incarnation:
-		return nil, nil, &env.DataDirError{ID: explain.RecoveryRefused, Dir: d.Dir,
-			Reason: "its node has left the cluster, was replaced, or had not finished joining: name the directory of another node"}
+		return nil, nil, &env.DataDirError{
+			ID:     explain.RecoveryRefused,
+			Dir:    d.Dir,
+			Reason: "its node has left the cluster, was replaced, or had not finished joining: name the directory of another node",
+		}
 	}
 	logs, _, err := storage.ViewWAL(d.Fs, id.WAL, d.Fs, ".")
 	if err != nil {
@@ -130,8 +149,14 @@ func planRecovery(d *disk.Dir, id env.Identity) (me *catalog.Node, plan *Recover
 	for _, stream := range slices.Sorted(maps.Keys(state.Streams)) {
 		st := state.Streams[stream]
 		for i, at := range st.Partitions {
-			p := RecoveredPartition{Stream: st.Name, Deleted: st.Deleted != 0, Number: uint32(i), group: at.Group,
-				Only: slices.Equal(at.Nodes, []uint64{id.Node}), Copying: slices.Contains(at.Joining, id.Node)}
+			p := RecoveredPartition{
+				Stream:  st.Name,
+				Deleted: st.Deleted != 0,
+				Number:  uint32(i),
+				group:   at.Group,
+				Only:    slices.Equal(at.Nodes, []uint64{id.Node}),
+				Copying: slices.Contains(at.Joining, id.Node),
+			}
 			if d.Exists(disk.PartitionDir(at.Group)) { // even a replica that has moved away has more than nothing
 				if err := p.inspect(logs); err != nil {
 					return nil, nil, fmt.Errorf("stream %q, partition %d: %w", st.Name, i, err)
@@ -147,6 +172,7 @@ func planRecovery(d *disk.Dir, id env.Identity) (me *catalog.Node, plan *Recover
 	return me, plan, nil
 }
 
+// inspect reads the partition's log, and fills in what the survivor has of it.
 func (p *RecoveredPartition) inspect(fsys storage.FS) error {
 	log, err := storage.Inspect(storage.Config{FS: fsys, Dir: disk.PartitionDir(p.group), KeepCorrupt: true})
 	if errors.Is(err, storage.ErrRemoved) {
@@ -169,8 +195,8 @@ func (p *RecoveredPartition) inspect(fsys storage.FS) error {
 	return nil
 }
 
-// runsAt reports whether a node of the cluster may run at an address. A node names its cluster before it asks for the secret. A node with
-// certificates names nothing, so it counts.
+// runsAt reports whether a node of the cluster may be running at an address. An open node names its cluster before it
+// asks for the secret. A node with certificates names nothing, so runsAt assumes that it belongs to the cluster.
 func runsAt(ctx context.Context, address, clusterHex string) bool {
 	c, err := (&net.Dialer{Timeout: 2 * time.Second}).DialContext(ctx, "tcp", address)
 	if err != nil {
@@ -179,7 +205,7 @@ func runsAt(ctx context.Context, address, clusterHex string) bool {
 	defer c.Close()
 	theirs, err := peer.DialHandshake(c, "", peer.Claim{Purpose: peer.ForJoin})
 	_, refused := errors.AsType[*wire.Error](err)
-	return theirs.Cluster == clusterHex || refused && theirs.Nonce == nil
+	return theirs.Cluster == clusterHex || (refused && theirs.Nonce == nil)
 }
 
 // recoverLogs makes the node the only member of the catalog and of each partition that it holds.
@@ -194,12 +220,19 @@ func recoverLogs(d *disk.Dir, id env.Identity, me *catalog.Node, plan *Recovery)
 		return err
 	}
 	defer func() { err = errors.Join(err, votes.Close()) }()
-	change := func(dir string, group uint64, votes func(uint64) (*raft.Stable, error), f func(*storage.Log, *raft.Stable) error) error {
+	change := func(dir string, group uint64, votes func(uint64) (*raft.Stable, error),
+		f func(*storage.Log, *raft.Stable) error) error {
 		stable, err := votes(group)
 		if err != nil {
 			return err
 		}
-		log, err := storage.Open(storage.Config{FS: d.Fs, Dir: dir, Cluster: id.Cluster, Partition: group, KeepCorrupt: group != catalog.CatalogGroup})
+		log, err := storage.Open(storage.Config{
+			FS:          d.Fs,
+			Dir:         dir,
+			Cluster:     id.Cluster,
+			Partition:   group,
+			KeepCorrupt: group != catalog.CatalogGroup,
+		})
 		if err != nil {
 			return fmt.Errorf("%s: %w", dir, err)
 		}
@@ -213,9 +246,10 @@ func recoverLogs(d *disk.Dir, id env.Identity, me *catalog.Node, plan *Recovery)
 		if p.Held {
 			held = append(held, p.group)
 			all.Go(func() error {
-				return change(disk.PartitionDir(p.group), p.group, votes.Group, func(log *storage.Log, stable *raft.Stable) error {
-					return raft.Recover(log, stable, id.Server(), nil)
-				})
+				return change(disk.PartitionDir(p.group), p.group, votes.Group,
+					func(log *storage.Log, stable *raft.Stable) error {
+						return raft.Recover(log, stable, id.Server(), nil)
+					})
 			})
 		}
 	}
@@ -233,7 +267,8 @@ func recoverLogs(d *disk.Dir, id env.Identity, me *catalog.Node, plan *Recovery)
 	}
 	for _, name := range names { // a log that the catalog does not know keeps its number
 		group, err := strconv.ParseUint(name, 10, 47)
-		if err == nil && !slices.ContainsFunc(plan.Partitions, func(p RecoveredPartition) bool { return p.group == group }) {
+		hasGroup := func(p RecoveredPartition) bool { return p.group == group }
+		if err == nil && !slices.ContainsFunc(plan.Partitions, hasGroup) {
 			held = append(held, group)
 		}
 	}

@@ -8,8 +8,8 @@ import (
 	"github.com/tidewire/tidewire/internal/config/cgroup"
 )
 
-// followMemory keeps the default of MemoryLimit in step with the limit of the cgroups, until the node stops. available is
-// what they allowed before the node chose that default.
+// followMemory adjusts the default of MemoryLimit whenever the limit of the cgroups changes, until the node stops.
+// available is what the cgroups allowed when the node chose that default.
 func (n *Node) followMemory(cgroups cgroup.Files, available int64) {
 	cgroup.Follow(n.Ctx, available, func() (int64, error) { return sys.AvailableMemory(cgroups) }, n.resizeMemory)
 }
@@ -32,7 +32,8 @@ func (n *Node) resizeMemory(available int64) {
 	next.OutboundMemory = sized.OutboundMemory
 	next.InboundMemory = sized.InboundMemory
 	if err := next.Validate(); err != nil { // the kernel enforces its limit anyway, so the other shares must shrink
-		n.Log.Warn("the settings do not fit into the memory of the container, and the node would not start with them", zap.Error(err))
+		n.Log.Warn("the settings do not fit into the memory of the container, and the node would not start with them",
+			zap.Error(err))
 	}
 	n.replaceConfigLocked(next)
 	n.Memory.Resize(next.MemoryLimit)

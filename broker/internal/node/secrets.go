@@ -16,7 +16,9 @@ import (
 // other nodes of its cluster have the same secret.
 func (n *Node) checkSecrets() error {
 	for _, found := range access.Placeholders(n.Config()) {
-		if _, err := os.Stat(filepath.Join(n.Config().DataDir, disk.IdentityFile)); errors.Is(err, fs.ErrNotExist) {
+		_, err := os.Stat(filepath.Join(n.Config().DataDir, disk.IdentityFile))
+		isNewNode := errors.Is(err, fs.ErrNotExist)
+		if isNewNode {
 			return &env.ClusterError{Id: explain.ClusterSecret, Err: errors.New(found.Reason)}
 		}
 		n.Log.Warn(found.Reason)

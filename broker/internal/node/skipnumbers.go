@@ -11,11 +11,12 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog"
 )
 
-// skipNumbers keeps the catalog from giving out numbers that are in use. A catalog that was restored from a copy, or has lost its end,
-// could give a new stream the log of another one, or a new producer the id of another one. older says that the catalog does not reach to
-// the node's last start. Numbers in use can show the same.
+// skipNumbers keeps the catalog from giving out IDs that are in use. A catalog that was restored from a copy, or has
+// lost its end, could give a new stream the log of another one, or a new producer the ID of another one. older says
+// that the catalog ends before the node's last start. An ID on disk that the catalog has not given out shows the same.
 //
-// The log names partitions on disk that the catalog does not know. The node never deletes them, as the catalog may be what is wrong.
+// It also logs a warning for each partition on disk that the catalog does not know. The node never deletes these,
+// because the catalog may be what is wrong.
 func (n *Node) skipNumbers(ctx context.Context, older bool) error {
 	names, err := n.Disk.Data.Fs.List("partitions")
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -37,7 +38,8 @@ func (n *Node) skipNumbers(ctx context.Context, older bool) error {
 			group = max(group, g)
 		}
 		if err != nil || !known[g] {
-			n.Log.Warn("the catalog does not know a partition on disk; the node leaves it alone", zap.String("directory", "partitions/"+name))
+			n.Log.Warn("the catalog does not know a partition on disk; the node leaves it alone",
+				zap.String("directory", "partitions/"+name))
 		}
 	}
 	producer := uint64(0)
@@ -50,7 +52,8 @@ func (n *Node) skipNumbers(ctx context.Context, older bool) error {
 	if group < state.NextGroup && producer < state.NextProducer {
 		return nil
 	}
-	n.Log.Warn("the catalog may be older than the data, for example because it was restored from a copy. Streams that were created since are not known. The node skips numbers that may be in use",
+	n.Log.Warn(
+		"the catalog may be older than the data, for example because it was restored from a copy. Streams that were created since are not known. The node skips numbers that may be in use",
 		zap.Uint64("next_group", state.NextGroup), zap.Uint64("highest_group", group),
 		zap.Uint64("next_producer", state.NextProducer), zap.Uint64("highest_producer", producer))
 	return n.Catalog.Skip(ctx, group, producer)

@@ -18,19 +18,26 @@ func Start(ctx context.Context, host sys.Host, cfg env.Config, built string) (*N
 	return start(ctx, host, cgroup.Own, cfg, built)
 }
 
+// start starts a node. If the first attempt only migrates the data, a second one follows.
 func start(ctx context.Context, host sys.Host, cgroups cgroup.Files, cfg env.Config, built string) (*Node, error) {
-	n, err := startOnce(ctx, host, cgroups, cfg, built, false)
+	migrated := false
+	n, err := startOnce(ctx, host, cgroups, cfg, built, migrated)
 	if errors.Is(err, errMigrated) {
-		return startOnce(ctx, host, cgroups, cfg, built, true)
+		migrated = true
+		return startOnce(ctx, host, cgroups, cfg, built, migrated)
 	}
 	return n, err
 }
 
-// errMigrated ends the start in which a node has migrated together with other nodes. A new start follows, in which they
-// compare their memories of its partitions with its disk.
+// errMigrated ends the attempt to start in which a node has migrated together with other nodes. A second attempt
+// follows, in which the other nodes compare what they remember of its partitions with its disk.
 var errMigrated = errors.New("the node has migrated its data")
 
-func startOnce(ctx context.Context, host sys.Host, cgroups cgroup.Files, cfg env.Config, built string, migrated bool) (_ *Node, err error) {
+// startOnce builds the parts of a node, opens its data, and starts its servers and background jobs in order. After an
+// error, it closes all that it has opened.
+func startOnce(
+	ctx context.Context, host sys.Host, cgroups cgroup.Files, cfg env.Config, built string, migrated bool,
+) (_ *Node, err error) {
 	chosen := cfg
 	var available int64
 	if chosen.MemoryLimit == 0 {
@@ -42,7 +49,8 @@ func startOnce(ctx context.Context, host sys.Host, cgroups cgroup.Files, cfg env
 		return nil, err
 	}
 	n := build(host, cfg, built)
-	n.chosen, n.followsMemory = chosen, chosen.MemoryLimit == 0
+	n.chosen = chosen
+	n.followsMemory = chosen.MemoryLimit == 0
 	defer func() {
 		if err != nil {
 			n.Disk.NoteShutdown()
@@ -70,8 +78,8 @@ func startOnce(ctx context.Context, host sys.Host, cgroups cgroup.Files, cfg env
 	}
 	n.Disk.NoteStart()
 	n.Recorder.NoteStart()
-	n.keeping.Go(n.Recorder.KeepSaving)
-	n.keeping.Go(n.Disk.LoadDropped())
+	n.background.Go(n.Recorder.KeepSaving)
+	n.background.Go(n.Disk.LoadDropped())
 	if err := n.Manager.StartTracing(); err != nil {
 		return nil, err
 	}
@@ -85,42 +93,43 @@ func startOnce(ctx context.Context, host sys.Host, cgroups cgroup.Files, cfg env
 	n.Peers.Monitor.Start()
 	n.Manager.StartHTTP()
 	if n.Certs != nil {
-		n.keeping.Go(n.Peers.WatchCerts)
-		n.keeping.Go(func() { n.Guard.KeepIssuers(n.Peers.KeysOfOthers) })
+		n.background.Go(n.Peers.WatchCerts)
+		n.background.Go(func() { n.Guard.KeepIssuers(n.Peers.KeysOfOthers) })
 	} else if !cfg.Dev {
-		n.Log.Warn("this node is open: it has no certificates, so everybody who reaches its address may do everything; `tidewire cert init` makes some")
+		n.Log.Warn(
+			"this node is open: it has no certificates, so everybody who reaches its address may do everything; `tidewire cert init` makes some")
 	}
-	n.keeping.Go(n.Jobs.Run)
-	n.keeping.Go(n.Disk.WatchDisk)
-	n.keeping.Go(n.Jobs.Cool)
+	n.background.Go(n.Jobs.Run)
+	n.background.Go(n.Disk.WatchDisk)
+	n.background.Go(n.Jobs.Cool)
 	if n.followsMemory {
-		n.keeping.Go(func() { n.followMemory(cgroups, available) })
+		n.background.Go(func() { n.followMemory(cgroups, available) })
 	}
 	if cfg.OwnsProcess {
-		n.keeping.Go(n.Jobs.PackHeap)
+		n.background.Go(n.Jobs.PackHeap)
 	}
-	n.keeping.Go(n.Consumers.FollowCatalog)
-	n.keeping.Go(n.Definer.Run)
-	n.keeping.Go(n.Consumers.WatchBacklogs)
-	n.keeping.Go(n.Jobs.WatchTraffic)
-	n.keeping.Go(n.Manager.RunForecasts)
-	n.keeping.Go(n.Manager.KeepHistory)
-	n.keeping.Go(n.Recorder.Watch)
-	n.keeping.Go(n.Jobs.MarkAges)
-	n.keeping.Go(n.Jobs.KeepLatest)
-	n.keeping.Go(n.Engine.EndKeyChecks)
-	n.keeping.Go(n.Jobs.BoundBookkeeping)
-	n.keeping.Go(n.Jobs.SweepErasures)
-	n.keeping.Go(n.Jobs.EndErasures)
-	n.keeping.Go(n.Jobs.KeepTiers)
-	n.keeping.Go(n.Disk.NoteCatalog)
-	n.keeping.Go(n.Replicas.RepairDamage)
-	n.keeping.Go(n.Jobs.Scrub)
-	n.keeping.Go(n.Engine.ShareQuotas)
+	n.background.Go(n.Consumers.FollowCatalog)
+	n.background.Go(n.Definer.Run)
+	n.background.Go(n.Consumers.WatchBacklogs)
+	n.background.Go(n.Jobs.WatchTraffic)
+	n.background.Go(n.Manager.RunForecasts)
+	n.background.Go(n.Manager.KeepHistory)
+	n.background.Go(n.Recorder.Watch)
+	n.background.Go(n.Jobs.MarkAges)
+	n.background.Go(n.Jobs.KeepLatest)
+	n.background.Go(n.Engine.EndKeyChecks)
+	n.background.Go(n.Jobs.BoundBookkeeping)
+	n.background.Go(n.Jobs.SweepErasures)
+	n.background.Go(n.Jobs.EndErasures)
+	n.background.Go(n.Jobs.KeepTiers)
+	n.background.Go(n.Disk.NoteCatalog)
+	n.background.Go(n.Replicas.RepairDamage)
+	n.background.Go(n.Jobs.Scrub)
+	n.background.Go(n.Engine.ShareQuotas)
 	if n.Clustered {
-		n.keeping.Go(n.Peers.WatchElections)
-		n.keeping.Go(n.Peers.KeepStamps)
-		n.keeping.Go(n.Recorder.Spread)
+		n.background.Go(n.Peers.WatchElections)
+		n.background.Go(n.Peers.KeepStamps)
+		n.background.Go(n.Recorder.Spread)
 	}
 	if err := n.Peers.AwaitCatalog(ctx); err != nil {
 		return nil, err
@@ -135,48 +144,50 @@ func startOnce(ctx context.Context, host sys.Host, cgroups cgroup.Files, cfg env
 		if err := n.Replicas.StartAll(ctx); err != nil {
 			return nil, err
 		}
-		n.keeping.Go(n.Replicas.NoteCommits)
-		n.keeping.Go(n.Placer.KeepMembers)
-		n.keeping.Go(n.Placer.KeepRecovering)
-		n.keeping.Go(n.Server.WatchWrites)
-		n.keeping.Go(n.Placer.HandOverWhileStalled)
-		n.keeping.Go(n.Peers.KeepCounting)
-		n.keeping.Go(n.Peers.ReportFullDisk)
-		n.keeping.Go(n.Peers.KeepAnnouncing)
-		n.keeping.Go(n.Peers.EndIfBarred)
-		n.keeping.Go(n.Placer.AwaitReplicas)
+		n.background.Go(n.Replicas.NoteCommits)
+		n.background.Go(n.Placer.KeepMembers)
+		n.background.Go(n.Placer.KeepRecovering)
+		n.background.Go(n.Server.WatchWrites)
+		n.background.Go(n.Placer.HandOverWhileStalled)
+		n.background.Go(n.Peers.KeepCounting)
+		n.background.Go(n.Peers.ReportFullDisk)
+		n.background.Go(n.Peers.KeepAnnouncing)
+		n.background.Go(n.Peers.EndIfBarred)
+		n.background.Go(n.Placer.AwaitReplicas)
 	}
 	n.Peers.TryUpgrade(ctx)
-	n.keeping.Go(n.Peers.KeepUpgrading)
-	n.keeping.Go(n.Placer.KeepPlan)
+	n.background.Go(n.Peers.KeepUpgrading)
+	n.background.Go(n.Placer.KeepPlan)
 	if !n.Disk.StartWAL() {
-		n.keeping.Go(n.Disk.KeepStartingWAL)
+		n.background.Go(n.Disk.KeepStartingWAL)
 	}
-	n.keeping.Go(func() { n.Jobs.TendStreams(n.Engine.PublishUnlessNewer) })
+	n.background.Go(func() { n.Jobs.TendStreams(n.Engine.PublishUnlessNewer) })
 	if err := n.NATS.Listen(); err != nil {
 		return nil, err
 	}
 	n.Kafka.Start()
 	if cfg.KafkaEnabled {
-		n.keeping.Go(n.Engine.FindStrayKeys)
-		n.keeping.Go(n.Replicas.IndexTimestamps)
+		n.background.Go(n.Engine.FindStrayKeys)
+		n.background.Go(n.Replicas.IndexTimestamps)
 	}
 	if n.Clustered {
-		n.keeping.Go(n.Replicas.WatchContact)
-		n.keeping.Go(n.Replicas.WatchLag)
-		n.keeping.Go(n.Placer.KeepBridged)
+		n.background.Go(n.Replicas.WatchContact)
+		n.background.Go(n.Replicas.WatchLag)
+		n.background.Go(n.Placer.KeepBridged)
 	}
 	if n.Clustered && n.Certs != nil {
-		n.keeping.Go(n.Guard.WatchPauses)
+		n.background.Go(n.Guard.WatchPauses)
 	}
-	n.keeping.Go(n.Replicas.NoteLosses)
-	n.keeping.Go(n.Engine.LiftFences)
+	n.background.Go(n.Replicas.NoteLosses)
+	n.background.Go(n.Engine.LiftFences)
 	if cfg.KafkaEnabled {
-		n.keeping.Go(n.Engine.Groups.Sweep)
+		n.background.Go(n.Engine.Groups.Sweep)
 	}
-	n.keeping.Go(n.Manager.Judge)
+	n.background.Go(n.Manager.Judge)
 	n.Started.Store(true)
-	n.Log.Info("ready", zap.Stringer("address", n.Bound), zap.String("data", n.Disk.Data.Dir), zap.String("cluster", n.Identity.ClusterHex),
-		zap.Uint64("node", n.Identity.Node), zap.Int("partitions", len(n.Replicas.Partitions.All())), zap.Bool("dev", cfg.Dev), zap.Duration("took", time.Since(began)))
+	n.Log.Info("ready", zap.Stringer("address", n.Bound), zap.String("data", n.Disk.Data.Dir),
+		zap.String("cluster", n.Identity.ClusterHex),
+		zap.Uint64("node", n.Identity.Node), zap.Int("partitions", len(n.Replicas.Partitions.All())),
+		zap.Bool("dev", cfg.Dev), zap.Duration("took", time.Since(began)))
 	return n, nil
 }

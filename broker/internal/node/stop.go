@@ -33,26 +33,27 @@ func (n *Node) Stop(ctx context.Context) error {
 	return n.stopErr
 }
 
-// leastKafkaDrain is how long the last Kafka requests may take, if other clients have used up the drain timeout.
-const leastKafkaDrain = time.Second
+// minKafkaDrain is how long the last Kafka requests may take, if other clients have used up the drain timeout.
+const minKafkaDrain = time.Second
 
 // drainKafka closes the port, and then the Kafka connections. Kafka's protocol cannot send a client away, so the node
 // answers for as long as it accepts connections.
 func (n *Node) drainKafka(ctx, draining context.Context) {
 	deadline, _ := draining.Deadline()
-	ctx, cancel := context.WithTimeout(ctx, max(time.Until(deadline), min(leastKafkaDrain, n.Config().DrainTimeout)))
+	ctx, cancel := context.WithTimeout(ctx, max(time.Until(deadline), min(minKafkaDrain, n.Config().DrainTimeout)))
 	defer cancel()
 	n.Port.Unlisten()
 	n.Kafka.Drain(ctx)
 }
 
-// Abort ends the node without a word to clients or other nodes. A later Stop does nothing but return the error of closing. A leader with
-// entries in flight takes up to partitionHeartbeat.
+// Abort ends the node without notice to clients or other nodes. A later Stop only returns the error of closing. If the
+// node leads a partition with entries in flight, Abort takes up to partitionHeartbeat.
 func (n *Node) Abort() {
 	n.stopOnce.Do(func() { n.stopErr = errors.Join(n.Disconnect(), n.close()) })
 }
 
-// Disconnect is the quick part of Abort, which must follow. It closes all listeners and connections, so that nobody hears of the rest.
+// Disconnect is the quick first part of Abort, which must follow. It closes all listeners and connections, so that no
+// client or node notices the rest of the shutdown.
 func (n *Node) Disconnect() error {
 	n.Peers.Disconnect()
 	n.Port.Unlisten()
@@ -64,9 +65,9 @@ func (n *Node) Disconnect() error {
 	return err
 }
 
-// peersTime is how long a node that closes waits for the other nodes. Raft stops only after each entry is committed or its leader has stepped
-// down. A follower with a full disk keeps the leader from both: it answers heartbeats, and takes no entries. Without its connections, the
-// leader steps down within partitionHeartbeat.
+// peersTime is how long a node that closes waits for the other nodes. Raft stops only after each entry is committed or
+// its leader has stepped down. A follower with a full disk keeps the leader from both: it answers heartbeats, and takes
+// no entries. Without its connections, the leader steps down within partitionHeartbeat.
 const peersTime = time.Second
 
 // close ends what open and listen started, in the opposite order. Fields are nil if Start did not get that far.
@@ -84,7 +85,7 @@ func (n *Node) close() error {
 	n.Port.Unlisten()
 	n.Kafka.Drain(n.Ctx)
 	errs = append(errs, n.Server.StopLoops())
-	n.keeping.Wait()
+	n.background.Wait()
 	n.Requests.End()
 	n.Server.StopReaders()
 	errs = append(errs, n.Replicas.Close())
