@@ -22,9 +22,17 @@ import (
 func (mg *Manager) activity(now time.Time) *placement.NodeActivity {
 	disk := mg.disk.State()
 	segment := mg.Config().SegmentBytes
-	node := &adminv1.NodeActivity{Node: mg.Identity.Node, Connections: uint64(max(mg.Connections.Load(), 0)), Sync: positive(mg.disk.SyncTimes.Median(now)),
-		WriteAge: durationpb.New(mg.replicas.WriteAge()), PublishMemory: min(float64(mg.disk.Budget.Used())/float64(mg.disk.Budget.Limit()), 1), DiskFull: disk.Full,
-		ClockDistrusted: mg.disk.ClockDoubt.Load(), CatalogOlder: mg.disk.CatalogOld.Load(), SegmentBytes: uint64(segment)}
+	node := &adminv1.NodeActivity{
+		Node:            mg.Identity.Node,
+		Connections:     uint64(max(mg.Connections.Load(), 0)),
+		Sync:            durationOrNil(mg.disk.SyncTimes.Median(now)),
+		WriteAge:        durationpb.New(mg.replicas.WriteAge()),
+		PublishMemory:   min(float64(mg.disk.Budget.Used())/float64(mg.disk.Budget.Limit()), 1),
+		DiskFull:        disk.Full,
+		ClockDistrusted: mg.disk.ClockDoubt.Load(),
+		CatalogOlder:    mg.disk.CatalogOld.Load(),
+		SegmentBytes:    uint64(segment),
+	}
 	node.DiskForecast, node.ConsumerForecasts = warnings(mg.Forecast())
 	out := &placement.NodeActivity{Replicas: make(map[uint64]traffic.Rates)}
 	if lags := mg.lags.latest.Load(); lags != nil {
@@ -62,8 +70,8 @@ func (mg *Manager) activity(now time.Time) *placement.NodeActivity {
 	return out
 }
 
-// positive is d for the admin API; nil if d is 0.
-func positive(d time.Duration) *durationpb.Duration {
+// durationOrNil converts d for the admin API; nil if d is not above 0.
+func durationOrNil(d time.Duration) *durationpb.Duration {
 	if d <= 0 {
 		return nil
 	}
@@ -71,7 +79,9 @@ func positive(d time.Duration) *durationpb.Duration {
 }
 
 // clusterActivity adds up what the nodes do for each stream.
-func (mg *Manager) clusterActivity(state *catalog.State, statuses map[uint64]placement.NodeStatus, replicas map[uint64]placement.GroupReplicas) *adminv1.GetActivityResponse {
+func (mg *Manager) clusterActivity(
+	state *catalog.State, statuses map[uint64]placement.NodeStatus, replicas map[uint64]placement.GroupReplicas,
+) *adminv1.GetActivityResponse {
 	out := &adminv1.GetActivityResponse{Time: timestamppb.New(mg.Config().Clock())}
 	for _, id := range slices.Sorted(maps.Keys(statuses)) {
 		node := new(adminv1.NodeActivity)
@@ -134,7 +144,8 @@ func addTraffic(to *adminv1.StreamActivity, st *catalog.Stream, statuses map[uin
 		}
 		to.Subscriptions = max(to.Subscriptions, subscriptions)
 	}
-	to.SincePublished, to.SinceRead = positive(published), positive(read)
+	to.SincePublished = durationOrNil(published)
+	to.SinceRead = durationOrNil(read)
 	if entries > 0 {
 		to.Ack = durationpb.New(time.Duration(waited / entries * float64(time.Second)))
 	}

@@ -19,16 +19,17 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// A browser may talk only to the node that served the console. So that node collects the pulses of all nodes.
+// This file collects the current metrics ("pulses") of all nodes for the console. A browser may talk only to the node
+// that served the page, so that node asks the others.
 
-// pulses is what a node needs to measure its pulse, and to remember it.
+// pulses is the state for measuring this node's pulse, and for keeping its history.
 type pulses struct {
 	ready     atomic.Bool        // the metrics can be collected; other nodes may ask before
 	measuring singleflight.Group // calls at the same time share one measurement
 	history   chartHistory
 }
 
-// pulseAnswer is a pulse on its way between nodes.
+// pulseAnswer is the reply to AskPulse.
 type pulseAnswer struct {
 	Pulse    console.Pulse `json:"pulse"`
 	Forecast []byte        `json:"forecast"` // adminv1.Forecast; empty: there is none yet
@@ -38,7 +39,7 @@ type pulseAnswer struct {
 // pulseTime is how long a node waits for the pulses of the others.
 const pulseTime = time.Second
 
-// handleConsole lets the node answer the questions of other nodes' consoles.
+// handleConsole registers the handlers with which this node answers the consoles of other nodes.
 func (mg *Manager) handleConsole() {
 	peer.Handle(mg.peers, peer.AskPulse, mg.answerPulse)
 	peer.Handle(mg.peers, peer.AskPastPulse, mg.answerPastPulses)

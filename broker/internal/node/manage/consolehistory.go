@@ -15,11 +15,13 @@ import (
 const (
 	// historySteps is how many points a node keeps.
 	historySteps = int(30 * time.Minute / console.HistoryStep)
-	// historySeries is how many streams, and how many consumers, a point has at most. So the history needs less than 3 MiB.
+	// historySeries is how many streams, and how many consumers, a point has at most. So the history needs less than 3
+	// MiB.
 	historySeries = 200
 )
 
-// chartHistory is the recent past of this node, for the charts of the console. It is only in memory, and safe for concurrent use.
+// chartHistory is the recent past of this node, for the charts of the console. It is only in memory, and safe for
+// concurrent use.
 type chartHistory struct {
 	mu     sync.Mutex
 	points []historyPoint // the oldest first
@@ -31,7 +33,7 @@ type historyPoint struct {
 	shares []share
 }
 
-// share is this node's part of a console.Series in one stream.
+// share is this node's part of the value of a console.Series, in one stream.
 type share struct {
 	stream   uint64
 	consumer string
@@ -39,6 +41,7 @@ type share struct {
 	led      int32 // the partitions of the stream that this node leads
 }
 
+// add appends a point, and drops the oldest one if the history is full.
 func (h *chartHistory) add(p historyPoint) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -48,7 +51,8 @@ func (h *chartHistory) add(p historyPoint) {
 	h.points = append(h.points, p)
 }
 
-// steps returns the points by how many steps they are older than the newest. A step is missing if the process did not run at that time.
+// steps returns the points by their age, counted in steps from the newest. A step is missing if the process did not run
+// at that time.
 func (h *chartHistory) steps() map[int]historyPoint {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -69,7 +73,8 @@ func (mg *Manager) KeepHistory() {
 	}
 }
 
-// noteHistory adds a point. It reads only what the node counts anyway, and costs a little more than one scrape of the metrics.
+// noteHistory adds a point. It reads only what the node counts anyway, and costs a little more than one scrape of the
+// metrics.
 func (mg *Manager) noteHistory() {
 	pulse, err := mg.measurePulse()
 	if err != nil {
@@ -98,16 +103,24 @@ func (mg *Manager) noteHistory() {
 		state := mg.Catalog.State()
 		for _, b := range *backlogs {
 			if st := state.Stream(b.Stream); st != nil {
-				consumers = append(consumers, share{st.ID, b.Consumer, float32(b.Records), streams[st.ID].led})
+				consumers = append(consumers, share{
+					stream:   st.ID,
+					consumer: b.Consumer,
+					value:    float32(b.Records),
+					led:      streams[st.ID].led,
+				})
 			}
 		}
 	}
-	mg.pulses.history.add(historyPoint{pulse, slices.Concat(largest(slices.Collect(maps.Values(streams))), largest(consumers))})
+	shares := slices.Concat(largest(slices.Collect(maps.Values(streams))), largest(consumers))
+	mg.pulses.history.add(historyPoint{pulse: pulse, shares: shares})
 }
 
-// largest sorts the shares, and returns those that a point keeps.
+// largest sorts the shares by value, and returns the historySeries largest.
 func largest(all []share) []share {
-	slices.SortFunc(all, func(a, b share) int { return cmp.Or(cmp.Compare(b.value, a.value), cmp.Compare(a.stream, b.stream)) })
+	slices.SortFunc(all, func(a, b share) int {
+		return cmp.Or(cmp.Compare(b.value, a.value), cmp.Compare(a.stream, b.stream))
+	})
 	return all[:min(len(all), historySeries)]
 }
 
@@ -126,7 +139,10 @@ func (mg *Manager) answerPastSums(_ context.Context, of console.Series) (map[int
 	for step, p := range mg.pulses.history.steps() {
 		for _, s := range p.shares {
 			if s.consumer == of.Consumer && slices.Contains(of.Streams, s.stream) {
-				out[step] = console.Sum{Value: out[step].Value + float64(s.value), Partitions: out[step].Partitions + int(s.led)}
+				out[step] = console.Sum{
+					Value:      out[step].Value + float64(s.value),
+					Partitions: out[step].Partitions + int(s.led),
+				}
 			}
 		}
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 func (mg *Manager) LastForecast() *atomic.Pointer[adminv1.Forecast] { return &mg.lastForecast }
-func (mg *Manager) OpenForecasts(now time.Time) *forecasts          { return mg.openForecasts(now) }
+func (mg *Manager) OpenForecasts(now time.Time) *forecaster         { return mg.openForecasts(now) }
 
 func After(now time.Time, d time.Duration) *timestamppb.Timestamp { return timestamppb.New(now.Add(d)) }
 
@@ -26,10 +26,10 @@ var (
 	LimitsOf     = limitsOf
 )
 
-func (f *forecasts) Look(now time.Time)      { f.look(now) }
-func (f *forecasts) Update(now time.Time)    { f.update(now) }
-func (f *forecasts) Stored() *forecast.Store { return f.stored }
-func (f *forecasts) Failed() bool            { return f.failed }
+func (f *forecaster) Look(now time.Time)      { f.sample(now) }
+func (f *forecaster) Update(now time.Time)    { f.update(now) }
+func (f *forecaster) Stored() *forecast.Store { return f.stored }
+func (f *forecaster) Failed() bool            { return f.failed }
 
 func (mg *Manager) JudgeNow() { mg.judge() }
 

@@ -18,43 +18,45 @@ import (
 )
 
 const (
-	// forecastLook is how often the node reads its counters.
-	forecastLook = 5 * time.Second
+	// sampleInterval is how often the node reads its counters.
+	sampleInterval = 5 * time.Second
 	// A node with many replicas waits between two forecasts: replicaPause for each, and at most longestPause.
 	replicaPause = 5 * time.Millisecond
 	longestPause = 15 * time.Second
-	// rateDrift is the part of the traffic that has to change for a forecast before the minute is over.
+	// rateDrift is the fraction by which the traffic must change to cause a new forecast before the minute is over.
 	rateDrift = .1
-	// presentWarns is how far warnings look ahead with the present rate.
-	presentWarns = 24 * time.Hour
+	// presentWarnHorizon is how far into the future the present rate is projected for warnings.
+	presentWarnHorizon = 24 * time.Hour
 
 	presentBasis = adminv1.ForecastBasis_FORECAST_BASIS_PRESENT_RATE
 	learnedBasis = adminv1.ForecastBasis_FORECAST_BASIS_LEARNED
 )
 
-// forecasts measures the rates of this node, and forecasts from them. One goroutine uses it.
-type forecasts struct {
+// forecaster predicts when this node's disk is full. It has two methods: a forecast that it learns from the history of
+// its write rates, and a projection of the present rate. Only one goroutine uses it.
+type forecaster struct {
 	manager *Manager
 	meter
 	history
-	lesson  *lesson // nil before the first forecast
-	last    premises
+	model   *learnedModel // nil before the first forecast
+	inputs  forecastInputs
 	watched watchedAt
-	failed  bool // the rates could not be kept the last time
+	failed  bool // the last attempt to store the rates has failed
 }
 
-// premises is what the last forecast rests on.
-type premises struct {
+// forecastInputs records what the last forecast was based on, so that the forecaster notices when it is outdated.
+type forecastInputs struct {
 	time          time.Time
 	catalog       *catalog.State
 	rates         map[uint64]float64 // of meter.paces
 	full, hasRate bool
-	fills         bool // the present rate fills the disk within presentWarns
+	fills         bool // the present rate fills the disk within presentWarnHorizon
 }
 
-// openForecasts reads the rates that the node has kept. Without them it begins anew: no error here stops a node.
-func (mg *Manager) openForecasts(now time.Time) *forecasts {
-	f := &forecasts{manager: mg, meter: newMeter(now)}
+// openForecasts loads the rates that the node has stored. If that fails, it starts without them: no error here stops a
+// node.
+func (mg *Manager) openForecasts(now time.Time) *forecaster {
+	f := &forecaster{manager: mg, meter: newMeter(now)}
 	if err := f.open(mg.disk.Data.Root, now); err != nil {
 		mg.Log.Warn("some of the rates from which the node forecasts are lost", zap.Error(err))
 	}
@@ -69,11 +71,12 @@ func (mg *Manager) RunForecasts() {
 		return
 	}
 	f := mg.openForecasts(time.Now())
-	tick := time.NewTicker(forecastLook)
+	tick := time.NewTicker(sampleInterval)
 	defer tick.Stop()
 	for {
-		if r := mg.reported.Load(); r == nil || !r.Time.After(time.Now()) { // never replaces a later forecast; the clock is monotonic
-			f.look(time.Now())
+		if r := mg.reported.Load(); r == nil || !r.Time.After(time.Now()) {
+			// never replaces a later forecast; the clock is monotonic
+			f.sample(time.Now())
 		}
 		select {
 		case <-tick.C:
@@ -83,57 +86,57 @@ func (mg *Manager) RunForecasts() {
 	}
 }
 
-// look reads the counters. It keeps their rates at each forecast.Step of the clock, and forecasts each minute, and when the
-// forecast is outdated.
-func (f *forecasts) look(now time.Time) {
+// sample reads the counters, and stores their rates at each forecast.Step of the clock. It makes a new forecast once a
+// minute, and whenever the last one is outdated.
+func (f *forecaster) sample(now time.Time) {
 	mg := f.manager
 	step, minuteOver := f.count(mg, now)
 	if mg.Clustered && !mg.CaughtUp.Load() {
 		return
 	}
 	if step != nil {
-		err := f.keep(step, mg.Catalog.State(), now)
+		err := f.store(step, mg.Catalog.State(), now)
 		if err != nil && !f.failed {
 			mg.Log.Warn("the rates from which the node forecasts cannot be kept", zap.Error(err))
 		}
 		f.failed = err != nil
 	}
 	f.watchTraffic(now)
-	if minuteOver || f.lesson == nil || f.outdated(now) {
+	if minuteOver || f.model == nil || f.outdated(now) {
 		f.update(now)
 	}
 }
 
-// outdated reports whether the premises of the last forecast have changed, or a warning may rest on it.
-func (f *forecasts) outdated(now time.Time) bool {
-	if f.last.full != (f.manager.freeBytes() < 0) || f.last.hasRate != f.hasRate() {
+// outdated reports whether the inputs of the last forecast have changed, or whether a warning may depend on it.
+func (f *forecaster) outdated(now time.Time) bool {
+	if f.inputs.full != (f.manager.freeBytes() < 0) || f.inputs.hasRate != f.hasRate() {
 		return true
 	}
-	if now.Sub(f.last.time) < min(time.Duration(len(f.written))*replicaPause, longestPause) {
+	if now.Sub(f.inputs.time) < min(time.Duration(len(f.written))*replicaPause, longestPause) {
 		return false
 	}
 	var all, changed float64
 	for id, p := range f.paces {
-		all += f.last.rates[id]
-		changed += math.Abs(p.Rate() - f.last.rates[id])
+		all += f.inputs.rates[id]
+		changed += math.Abs(p.Rate() - f.inputs.rates[id])
 	}
-	return f.last.full || f.last.fills || changed > rateDrift*all || f.last.catalog != f.manager.Catalog.State()
+	return f.inputs.full || f.inputs.fills || changed > rateDrift*all || f.inputs.catalog != f.manager.Catalog.State()
 }
 
-// update makes the one forecast of the disk that the admin API, the console, the metrics and the judge get.
-func (f *forecasts) update(now time.Time) {
+// update makes a new forecast of the disk. The admin API, the console, the metrics and the findings all use this one.
+func (f *forecaster) update(now time.Time) {
 	mg := f.manager
-	f.last = premises{time: now, catalog: mg.Catalog.State(), rates: make(map[uint64]float64), hasRate: f.hasRate()}
+	f.inputs = forecastInputs{time: now, catalog: mg.Catalog.State(), rates: make(map[uint64]float64), hasRate: f.hasRate()}
 	for id, p := range f.paces {
-		f.last.rates[id] = p.Rate()
+		f.inputs.rates[id] = p.Rate()
 	}
-	streams := f.streamsHere(now)
+	streams := f.localStreams(now)
 	f.learn(streams, now)
 	window := f.window()
 	recent := f.recentRates(streams, now)
 	out := &adminv1.Forecast{Node: mg.Identity.Node, Time: timestamppb.New(now), Stored: f.pastRates(now)}
 	report := f.report(streams, now)
-	f.last.full = report.Free < 0
+	f.inputs.full = report.Free < 0
 	if window != nil && !window.troubled {
 		report.Proven = max(report.Proven, window.rate())
 	} else if window == nil && recent != nil && !mg.troubled() {
@@ -141,9 +144,12 @@ func (f *forecasts) update(now time.Time) {
 	}
 
 	chosen := outcome{Report: report}
-	learned := f.lesson.all
+	learned := f.model.all
 	if learned != nil {
-		chosen = simulate(report, learned, streams, func(s *streamHere) (float64, *forecast.Forecast) { return f.lesson.rates[s.ID], f.lesson.of[s.ID] })
+		learnedRate := func(s *localStream) (float64, *forecast.Forecast) {
+			return f.model.rates[s.ID], f.model.byStream[s.ID]
+		}
+		chosen = simulate(report, learned, streams, learnedRate)
 		out.Stored.Basis = learnedBasis
 	}
 	alarm := chosen.disk.GetAlarmTime() // long-range warnings rest on the learned forecast alone
@@ -151,13 +157,13 @@ func (f *forecasts) update(now time.Time) {
 		if present := f.present(report, recent, streams); learned == nil || prefersPresent(present, chosen) {
 			chosen = present
 			out.Stored.Basis = presentBasis
-			f.last.fills = present.fullWithin(presentWarns)
+			f.inputs.fills = present.fullWithin(presentWarnHorizon)
 		}
 	}
 	out.Disk = chosen.disk
 	if out.Disk == nil {
 		out.Stored.Reason = "the node has not measured its rates yet"
-		out.Stored.AnswerTime = timestamppb.New(now.Add(firstRate - f.counted))
+		out.Stored.AnswerTime = timestamppb.New(now.Add(minCountTime - f.counted))
 	} else {
 		out.Disk.Warns = warns(learned)
 		out.Disk.AlarmTime = nil
@@ -173,17 +179,17 @@ func (f *forecasts) update(now time.Time) {
 	}
 }
 
-// warning returns what the judge gets of an outcome. A burst stays in the present rate for minutes, but the judge sees it
-// only while it lasts.
-func (f *forecasts) warning(o outcome, streams []*streamHere) (w outlook.Warning) {
-	if f.last.full || o.disk.GetFullTime() != nil || o.disk.GetAlarmTime() != nil {
+// warning returns the part of an outcome that the findings use. A burst stays in the present rate for minutes, but
+// causes a warning only while it lasts.
+func (f *forecaster) warning(o outcome, streams []*localStream) (w outlook.Warning) {
+	if f.inputs.full || o.disk.GetFullTime() != nil || o.disk.GetAlarmTime() != nil {
 		w.Limits = o.SizeLimits(o.disk.GetStream())
 	}
-	if !f.last.fills || f.last.full {
+	if !f.inputs.fills || f.inputs.full {
 		return w
 	}
 	lasting := outcome{Report: new(*o.Report)}
-	within := presentWarns
+	within := presentWarnHorizon
 	lasting.Streams = slices.Clone(o.Streams)
 	for i, s := range streams {
 		if pace := f.paces[s.ID]; !pace.Continues() {
@@ -204,8 +210,8 @@ func (f *forecasts) warning(o outcome, streams []*streamHere) (w outlook.Warning
 func warns(learned *forecast.Forecast) bool { return learned != nil && !learned.Record.Worse() }
 
 // pastRates returns a RateForecast with only what the node has stored.
-func (f *forecasts) pastRates(now time.Time) *adminv1.RateForecast {
-	out := &adminv1.RateForecast{Highest: f.lesson.highest, Past: f.stored.Recent(storedSeries, now)}
+func (f *forecaster) pastRates(now time.Time) *adminv1.RateForecast {
+	out := &adminv1.RateForecast{Highest: f.model.highest, Past: f.stored.Recent(storedSeries, now)}
 	if len(out.Past) > 0 {
 		start := now.Truncate(forecast.Step).Add(-time.Duration(len(out.Past)) * forecast.Step)
 		out.PastStartTime = timestamppb.New(start)
@@ -214,7 +220,7 @@ func (f *forecasts) pastRates(now time.Time) *adminv1.RateForecast {
 	return out
 }
 
-// describe adds the forecast in, and the record of its basis. learned may be nil.
+// describe copies the chosen forecast, in, to a message, with its accuracy in the past. learned may be nil.
 func describe(to *adminv1.RateForecast, in, learned *forecast.Forecast, now time.Time) {
 	to.StartTime = timestamppb.New(now.Truncate(forecast.Slot))
 	to.Mean = in.Mean[:]
@@ -230,7 +236,8 @@ func describe(to *adminv1.RateForecast, in, learned *forecast.Forecast, now time
 	}
 	to.Compared = uint32(r.Forecasts)
 	if r.Level > 0 {
-		to.Error, to.YesterdayError = r.Error/r.Level, r.Yesterday/r.Level
+		to.Error = r.Error / r.Level
+		to.YesterdayError = r.Yesterday / r.Level
 	}
 }
 
@@ -265,8 +272,13 @@ func (mg *Manager) measureForecast(s *telemetry.State) {
 		return
 	}
 	disk, consumers := warnings(f)
-	out := &telemetry.Forecast{DiskLeft: until(f.Disk.FullTime), Unlearned: disk == nil,
-		DiskFull: until(disk.GetAlarmTime()), Peak: slices.Max(f.Stored.Mean), Error: f.Stored.Error}
+	out := &telemetry.Forecast{
+		DiskLeft:  until(f.Disk.FullTime),
+		Unlearned: disk == nil,
+		DiskFull:  until(disk.GetAlarmTime()),
+		Peak:      slices.Max(f.Stored.Mean),
+		Error:     f.Stored.Error,
+	}
 	for _, c := range consumers[:min(len(consumers), max(mg.Config().MetricStreams, 0))] {
 		out.Losses = append(out.Losses, telemetry.Loss{Stream: c.Stream, Consumer: c.Consumer, Until: until(c.LosesTime)})
 	}

@@ -20,7 +20,7 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// outlookAnswer is the forecast of a node on its way to another.
+// outlookAnswer is the reply to AskOutlook: the forecast of one node.
 type outlookAnswer struct {
 	Forecast []byte          `json:"forecast"` // adminv1.Forecast; empty: there is none yet
 	Report   *outlook.Report `json:"report"`
@@ -56,15 +56,25 @@ func (mg *Manager) Outlook(ctx context.Context) *outlook.Cluster {
 	down := slices.DeleteFunc(slices.Clone(c.Nodes), func(n outlook.Node) bool { return !n.Down })
 	if 2*len(down) >= len(c.Nodes) {
 		for _, n := range down {
-			n.Forecast.Stored.Reason = fmt.Sprintf("the node is down, or node %d, which was asked, is partitioned", mg.Identity.Node)
+			n.Forecast.Stored.Reason = fmt.Sprintf("the node is down, or node %d, which was asked, is partitioned",
+				mg.Identity.Node)
 		}
 	}
 	for _, st := range state.Living() {
 		keeps := streamrules.RulesOf(st).KeepsWhenFull()
 		for i, p := range st.Partitions {
-			c.Partitions = append(c.Partitions, outlook.Partition{Stream: st.Name, Number: uint32(i), Group: p.Group, Limited: st.Retention != wire.Retention{}, Sealed: st.Sealed,
-				Tiered: st.Tiering.Moves(), KeepsWhenFull: keeps,
-				Nodes: slices.DeleteFunc(slices.Clone(p.Nodes), func(id uint64) bool { return slices.Contains(p.Joining, id) || state.GivenUp(id) })})
+			c.Partitions = append(c.Partitions, outlook.Partition{
+				Stream:        st.Name,
+				Number:        uint32(i),
+				Group:         p.Group,
+				Limited:       st.Retention != wire.Retention{},
+				Sealed:        st.Sealed,
+				Tiered:        st.Tiering.Moves(),
+				KeepsWhenFull: keeps,
+				Nodes: slices.DeleteFunc(slices.Clone(p.Nodes), func(id uint64) bool {
+					return slices.Contains(p.Joining, id) || state.GivenUp(id)
+				}),
+			})
 		}
 	}
 	c.Now = time.Now()
@@ -72,7 +82,7 @@ func (mg *Manager) Outlook(ctx context.Context) *outlook.Cluster {
 	return c
 }
 
-// outlookNode is what a node has answered, or why it is unknown.
+// outlookNode converts a node's reply. If the node has no forecast or did not answer, the result says why.
 func outlookNode(id uint64, a outlookAnswer, err error) outlook.Node {
 	n := outlook.Node{ID: id, Forecast: new(adminv1.Forecast), Lags: a.Lags}
 	reason := outlook.JustStarted
@@ -90,8 +100,8 @@ func outlookNode(id uint64, a outlookAnswer, err error) outlook.Node {
 	return n
 }
 
-// placeAhead implements outlook.Cluster.Place. It asks the planner of the catalog, with a copy of the state in which the lost nodes are
-// being removed and the added ones have joined.
+// placeAhead implements outlook.Cluster.Place. It asks the planner of the catalog, with a copy of the state in which
+// the lost nodes are being removed and the added ones have joined.
 func placeAhead(state *catalog.State, c *outlook.Cluster, lost []uint64, added int) map[uint64][]uint64 {
 	if len(lost) == 0 && added == 0 && state.Settled() {
 		return nil

@@ -16,20 +16,22 @@ import (
 const (
 	forecastDir = "forecast"
 
-	// forecastSeries is how many streams have a history. Each has two series, of up to 13 KB in memory and about as much on disk.
+	// forecastSeries is the most streams that have a history. Each has two series, of up to 13 KB in memory and about
+	// as much on disk.
 	forecastSeries = 512
 
 	storedSeries   = "disk"     // all that the node stores
 	troubledSeries = "troubled" // the same, but only in the steps in which the node did not keep up
 )
 
-// history is the rates that a node keeps.
+// history holds the past write rates of this node, from which it learns its forecasts. They are stored on disk.
 type history struct {
 	stored   *forecast.Store // bytes a second that each stream stores here
 	replicas *forecast.Store // how many replicas of each stream have stored them
 	outages  *forecast.Store // 1 in the steps in which a stream could not take publishes
 }
 
+// streamSeries returns the name of a stream's series.
 func streamSeries(id uint64) string { return "stream/" + strconv.FormatUint(id, 10) }
 
 // streamOf returns the number of the stream to which a series belongs; 0 if it belongs to none.
@@ -49,8 +51,8 @@ func (h *history) open(root *os.Root, now time.Time) (all error) {
 	return all
 }
 
-// keep stores the rates of the step that has just ended, and forgets the streams that were purged.
-func (h *history) keep(t *tally, state *catalog.State, now time.Time) error {
+// store saves the rates of the step that has just ended, and forgets the streams that were purged.
+func (h *history) store(t *tally, state *catalog.State, now time.Time) error {
 	stored := map[string]float64{storedSeries: 0}
 	replicas := make(map[string]float64)
 	for id, c := range t.streams {
@@ -92,10 +94,12 @@ func ratesOf(s *forecast.Store, series string, step time.Duration, now time.Time
 	return s.History(series, now)
 }
 
-// asNow returns the rates of the node and of its streams as if it had always had the replicas that it has now. So a move leaves no jump in
-// them. step is as for ratesOf.
-func (h *history) asNow(step time.Duration, state *catalog.State, here []*streamHere, now time.Time) (all []float64, streams map[uint64][]float64) {
-	byID := make(map[uint64]*streamHere)
+// rescaledRates returns the past rates of the node and of its streams, as if it had always had the replicas that it has
+// now. So a move of replicas leaves no jump in them. step is as for ratesOf.
+func (h *history) rescaledRates(
+	step time.Duration, state *catalog.State, here []*localStream, now time.Time,
+) (all []float64, streams map[uint64][]float64) {
+	byID := make(map[uint64]*localStream)
 	for _, s := range here {
 		byID[s.ID] = s
 	}
@@ -106,18 +110,19 @@ func (h *history) asNow(step time.Duration, state *catalog.State, here []*stream
 		if st == nil || st.Deleted != 0 {
 			continue
 		}
-		was := ratesOf(h.stored, name, step, now)
-		addRates(all, was, -1)
+		recorded := ratesOf(h.stored, name, step, now)
+		addRates(all, recorded, -1)
 		s := byID[st.ID]
 		if s == nil {
 			continue
 		}
-		is := rescale(was, ratesOf(h.replicas, name, step, now), s.arrived)
+		rescaled := rescale(recorded, ratesOf(h.replicas, name, step, now), s.arrived)
 		if s.moved {
-			is = backfill(is, min(len(all), int(now.Sub(time.UnixMilli(st.Created))/step)), int(24*time.Hour/step))
+			rescaled = backfill(rescaled, min(len(all), int(now.Sub(time.UnixMilli(st.Created))/step)),
+				int(24*time.Hour/step))
 		}
-		addRates(all, is, 1)
-		streams[st.ID] = is
+		addRates(all, rescaled, 1)
+		streams[st.ID] = rescaled
 	}
 	for i := range all {
 		all[i] = max(all[i], 0) // stored rates are rounded
@@ -130,13 +135,14 @@ func (h *history) asNow(step time.Duration, state *catalog.State, here []*stream
 // addRates adds the known rates, times sign, to sum.
 func addRates(sum, rates []float64, sign float64) {
 	for back := 1; back <= min(len(sum), len(rates)); back++ {
-		if v := rates[len(rates)-back]; v == v {
+		if v := rates[len(rates)-back]; !math.IsNaN(v) {
 			sum[len(sum)-back] += sign * v
 		}
 	}
 }
 
-// rescale returns the rates that so many replicas would have had. counts say how many have had them. If one is unknown, the next counts.
+// rescale converts rates to those that this many replicas would have had. counts has the number of replicas behind each
+// rate. Where a count is unknown, the next later one applies.
 func rescale(rates, counts []float64, replicas float64) []float64 {
 	out := slices.Clone(rates)
 	then := max(replicas, 1)
@@ -149,7 +155,8 @@ func rescale(rates, counts []float64, replicas float64) []float64 {
 	return out
 }
 
-// backfill guesses the unknown ones of the last n rates, which another node has stored: that of a day later, or else the mean.
+// backfill estimates the unknown values among the last n rates, from the time when another node stored the stream. It
+// takes the rate of a day later, or else the mean. day is the number of values in a day.
 func backfill(rates []float64, n, day int) []float64 {
 	usual, known := meanOfKnown(rates)
 	if !known {
@@ -158,7 +165,7 @@ func backfill(rates []float64, n, day int) []float64 {
 	out := append(slices.Repeat([]float64{math.NaN()}, max(n-len(rates), 0)), rates...)
 	for i := len(out) - 1; i >= max(len(out)-n, 0); i-- {
 		switch {
-		case out[i] == out[i]:
+		case !math.IsNaN(out[i]):
 		case i+day < len(out):
 			out[i] = out[i+day]
 		default:
@@ -168,11 +175,13 @@ func backfill(rates []float64, n, day int) []float64 {
 	return out
 }
 
+// meanOfKnown returns the mean of the rates that are not NaN, and whether there are any.
 func meanOfKnown(rates []float64) (mean float64, known bool) {
 	n := 0.0
 	for _, v := range rates {
-		if v == v {
-			mean, n = mean+v, n+1
+		if !math.IsNaN(v) {
+			mean += v
+			n++
 		}
 	}
 	return mean / max(n, 1), n > 0

@@ -27,7 +27,7 @@ func historyOf(t *testing.T, state *catalog.State, tallies ...*tally) (*history,
 	err = h.open(root, now)
 	for _, one := range tallies {
 		now = now.Add(forecast.Slot)
-		err = errors.Join(err, h.keep(one, state, now))
+		err = errors.Join(err, h.store(one, state, now))
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -61,11 +61,11 @@ func TestHistoryAfterMoves(t *testing.T) {
 			}
 		}
 		h, now := historyOf(t, state, tallies...)
-		here := []*streamHere{{Stream: state.Streams[1], arrived: 1}}
+		here := []*localStream{{Stream: state.Streams[1], arrived: 1}}
 		if x.now > 0 {
-			here = append(here, &streamHere{Stream: state.Streams[2], arrived: x.now, moved: x.moved})
+			here = append(here, &localStream{Stream: state.Streams[2], arrived: x.now, moved: x.moved})
 		}
-		if got, _ := h.asNow(forecast.Slot, state, here, now); !slices.Equal(got, x.want) {
+		if got, _ := h.rescaledRates(forecast.Slot, state, here, now); !slices.Equal(got, x.want) {
 			t.Errorf("%s: %v, want %v", name, got, x.want)
 		}
 	}

@@ -13,7 +13,8 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// lagWatch forecasts the consumers for which this node is responsible, from the snapshots of the judge.
+// lagWatch forecasts the lag of the consumers for which this node is responsible. Its input is the snapshots that Judge
+// takes.
 type lagWatch struct {
 	mu     sync.Mutex // guards watch
 	watch  outlook.Watch
@@ -27,6 +28,7 @@ type lagForecast struct {
 	encoded   []byte // placement.NodeActivity.Lags
 }
 
+// forecastLags updates the forecasts of lag from a new snapshot of the cluster.
 func (mg *Manager) forecastLags(s *diagnose.Snapshot) {
 	w := &mg.lags
 	w.mu.Lock()

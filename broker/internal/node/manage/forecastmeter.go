@@ -12,21 +12,22 @@ import (
 )
 
 const (
-	// windowMinutes is the time over which the node measures the rate that it has proven.
+	// windowMinutes is the time over which the node averages a rate to prove that it can sustain it.
 	windowMinutes = int(forecast.Step / time.Minute)
-	// firstRate is how long the node must have counted for a present rate.
-	firstRate = 15 * time.Second
-	// shortestSample is how long the node must have counted for a rate that it keeps.
+	// minCountTime is how long the node must have counted before it has a present rate.
+	minCountTime = 15 * time.Second
+	// shortestSample is how much of a step the node must have counted to store the step's rate.
 	shortestSample = time.Minute
-	// longestCatchUp is for how long after its start a node may take what its replicas fetch for records that they have missed.
+	// longestCatchUp is how long after its start a node may attribute writes to replicas that catch up, and leave them
+	// out.
 	longestCatchUp = time.Hour
 )
 
-// meter counts the traffic of this node: in the steps of the clock for the history, in minutes since its start for the
-// window, and at each look for the present rates.
+// meter counts the bytes that this node writes, at three resolutions: by forecast.Step for the history, by minute for
+// the five-minute window, and by sample for the present rates.
 type meter struct {
-	began, looked time.Time
-	written       map[*replica.Partition]int64 // Partition.Written at the last look, of the replicas that had arrived
+	began, lastSample time.Time
+	written           map[*replica.Partition]int64 // Partition.Written at the last sample, of the replicas that had arrived
 
 	step, minute           *tally // under way
 	stepBegan, minuteBegan time.Time
@@ -34,14 +35,15 @@ type meter struct {
 
 	counted time.Duration
 	paces   map[uint64]outlook.Pace // bytes a second of one replica, by the number of the stream
-	room    float64                 // the free bytes and those of the logs, at the last look
-	drain   outlook.Pace            // bytes a second by which room shrinks: indexes, the WAL, and the files of other processes
+	room    float64                 // the free bytes and those of the logs, at the last sample
+	// bytes a second by which room shrinks: indexes, the WAL, and the files of other processes
+	drain outlook.Pace
 }
 
 // tally is what a meter has counted in some time.
 type tally struct {
 	seconds  float64
-	troubled bool             // the judge has found that the node does not keep up
+	troubled bool             // a finding says that the node does not keep up
 	streams  map[uint64]count // bytes, by the number of the stream
 }
 
@@ -52,7 +54,11 @@ type count struct {
 }
 
 func (c count) plus(d count) count {
-	return count{c.amount + d.amount, c.seconds + d.seconds, c.replicaSeconds + d.replicaSeconds}
+	return count{
+		amount:         c.amount + d.amount,
+		seconds:        c.seconds + d.seconds,
+		replicaSeconds: c.replicaSeconds + d.replicaSeconds,
+	}
 }
 
 // replicas is the mean number of replicas that were counted.
@@ -71,27 +77,36 @@ func (t *tally) add(other *tally) {
 }
 
 func newMeter(now time.Time) meter {
-	return meter{began: now, looked: now, stepBegan: now, minuteBegan: now, step: newTally(), minute: newTally(),
-		paces: make(map[uint64]outlook.Pace)}
+	return meter{
+		began:       now,
+		lastSample:  now,
+		stepBegan:   now,
+		minuteBegan: now,
+		step:        newTally(),
+		minute:      newTally(),
+		paces:       make(map[uint64]outlook.Pace),
+	}
 }
 
 // count reads the counters. It returns the tally of a forecast.Step if one has ended, and whether a minute has.
 //
-// It leaves out the time in which the counters do not show what clients publish: while the disk is full, while the replicas catch up after
-// the start, and if the machine was suspended.
+// It leaves out the time in which the counters do not show what clients publish: while the disk is full, while the
+// replicas catch up after the start, and if the machine was suspended.
 func (m *meter) count(mg *Manager, now time.Time) (step *tally, minuteOver bool) {
-	took := now.Sub(m.looked)
+	took := now.Sub(m.lastSample)
 	room := m.room
 	catchesUp := now.Sub(m.began) < longestCatchUp && mg.placer.CheckReplicas() != nil
-	if t := m.read(mg, took.Seconds()); took > 0 && took <= 2*forecast.Step && !catchesUp && !mg.disk.Space.Stays.Load() {
+	t := m.read(mg, took.Seconds())
+	plausibleTime := took > 0 && took <= 2*forecast.Step
+	if plausibleTime && !catchesUp && !mg.disk.Space.Stays.Load() {
 		m.step.add(t)
 		m.minute.add(t)
 		m.addPaces(t)
 		m.drain.Add((room-m.room)/t.seconds, t.seconds)
 		m.counted += took
 	}
-	m.looked = now
-	minuteOver = now.Sub(m.minuteBegan) >= time.Minute-forecastLook/2
+	m.lastSample = now
+	minuteOver = now.Sub(m.minuteBegan) >= time.Minute-sampleInterval/2
 	if minuteOver {
 		if m.minute.seconds > 0 {
 			m.minutes = append(m.minutes[max(len(m.minutes)+1-windowMinutes, 0):], m.minute)
@@ -109,7 +124,7 @@ func (m *meter) count(mg *Manager, now time.Time) (step *tally, minuteOver bool)
 	return step, minuteOver
 }
 
-// addPaces adds a look to the present rates, and forgets the streams that have left the node.
+// addPaces adds a sample to the present rates, and forgets the streams that have left the node.
 func (m *meter) addPaces(t *tally) {
 	maps.DeleteFunc(m.paces, func(id uint64, _ outlook.Pace) bool { return t.streams[id].seconds == 0 })
 	for id, c := range t.streams {
@@ -119,7 +134,8 @@ func (m *meter) addPaces(t *tally) {
 	}
 }
 
-// read returns what has happened since the last look. A replica counts from the look after its arrival: what it has copied is no traffic.
+// read returns what was written since the last sample. A replica counts from the sample after its arrival, because what
+// it has copied is not client traffic.
 func (m *meter) read(mg *Manager, seconds float64) *tally {
 	t := newTally()
 	t.seconds = seconds
@@ -137,7 +153,11 @@ func (m *meter) read(mg *Manager, seconds float64) *tally {
 		written[p] = p.Written.Load()
 		if before, known := m.written[p]; known {
 			c := t.streams[id]
-			t.streams[id] = count{c.amount + float64(written[p]-before), seconds, c.replicaSeconds + seconds}
+			t.streams[id] = count{
+				amount:         c.amount + float64(written[p]-before),
+				seconds:        seconds,
+				replicaSeconds: c.replicaSeconds + seconds,
+			}
 		}
 	}
 	m.written = written
@@ -164,9 +184,9 @@ func (t *tally) rate() (rate float64) {
 	return rate
 }
 
-// troubled reports whether the judge has found that this node does not keep up with what it has to store.
+// troubled reports whether the last examination has found that this node does not keep up with what it has to store.
 func (mg *Manager) troubled() bool {
-	j := mg.judged.Load()
+	j := mg.lastVerdict.Load()
 	if j == nil {
 		return false
 	}

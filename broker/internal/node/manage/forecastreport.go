@@ -13,20 +13,20 @@ import (
 	"github.com/tidewire/tidewire/internal/forecast"
 )
 
-// streamHere is what this node has of a stream.
-type streamHere struct {
+// localStream describes the replicas that this node has of one stream.
+type localStream struct {
 	*catalog.Stream
 	replicas []outlook.Replica
 	moved    bool      // replicas of the stream have changed their nodes
 	recent   []float64 // its rates for forecast.Present; nil until the node has a present rate
 
-	// Of the replicas that have arrived:
+	// The number and total size of the replicas that are complete, which leaves out those that are still joining.
 	arrived, bytes, records float64
 }
 
-// streamsHere describes the streams with replicas on this node, by their numbers.
-func (f *forecasts) streamsHere(now time.Time) []*streamHere {
-	found := make(map[uint64]*streamHere)
+// localStreams describes the streams with replicas on this node, ordered by ID.
+func (f *forecaster) localStreams(now time.Time) []*localStream {
+	found := make(map[uint64]*localStream)
 	for _, p := range f.manager.replicas.Partitions.All() {
 		if p.Gone.Load() {
 			continue
@@ -34,14 +34,22 @@ func (f *forecasts) streamsHere(now time.Time) []*streamHere {
 		st := p.Stream()
 		s := found[st.ID]
 		if s == nil {
-			s = &streamHere{Stream: st, moved: slices.ContainsFunc(st.Partitions, func(p catalog.Partition) bool { return p.Moved })}
+			s = &localStream{
+				Stream: st,
+				moved:  slices.ContainsFunc(st.Partitions, func(p catalog.Partition) bool { return p.Moved }),
+			}
 			found[st.ID] = s
 		}
-		r := outlook.Replica{Group: p.Group, Joining: p.Joining.Load(), Held: agesOf(p, now), Limits: limitsOf(p, f.manager.Config().SegmentBytes)}
+		r := outlook.Replica{
+			Group:   p.Group,
+			Joining: p.Joining.Load(),
+			Held:    agesOf(p, now),
+			Limits:  limitsOf(p, f.manager.Config().SegmentBytes),
+		}
 		if b := p.Raft.Log().Bounds(); !r.Joining {
 			s.arrived++
 			s.bytes += r.Bytes()
-			s.records = s.records + float64(p.Span(uint64(b.Start), uint64(b.End)))
+			s.records += float64(p.Span(uint64(b.Start), uint64(b.End)))
 		}
 		s.replicas = append(s.replicas, r)
 	}
@@ -52,7 +60,7 @@ func (f *forecasts) streamsHere(now time.Time) []*streamHere {
 			}
 		}
 	}
-	return slices.SortedFunc(maps.Values(found), func(a, b *streamHere) int { return cmp.Compare(a.ID, b.ID) })
+	return slices.SortedFunc(maps.Values(found), func(a, b *localStream) int { return cmp.Compare(a.ID, b.ID) })
 }
 
 // limitsOf returns what limits the size of a log.
@@ -108,21 +116,29 @@ func (mg *Manager) freeBytes() float64 {
 	return float64(max(disk.Free-disk.Floor-mg.disk.WAL.Stats().Buffered, 0) + mg.disk.Pool.Bytes())
 }
 
-// report returns what the node holds. divide adds what it expects.
-func (f *forecasts) report(streams []*streamHere, now time.Time) *outlook.Report {
+// report describes what the node stores now. divide later adds what it expects to be written.
+func (f *forecaster) report(streams []*localStream, now time.Time) *outlook.Report {
 	_, proven := f.highest(forecast.Step, now)
-	r := &outlook.Report{Time: now, Free: f.manager.freeBytes(), Proven: max(proven, f.lesson.proven)}
+	r := &outlook.Report{Time: now, Free: f.manager.freeBytes(), Proven: max(proven, f.model.proven)}
 	for _, s := range streams {
-		learned := f.lesson.of[s.ID]
-		usual := outlook.Usual{Learned: learned, Warns: warns(learned), History: f.lesson.histories[s.ID], Recent: s.recent,
-			PerByte: s.records / max(s.bytes, 1)}
+		learned := f.model.byStream[s.ID]
+		usual := outlook.Usual{
+			Learned: learned,
+			Warns:   warns(learned),
+			History: f.model.histories[s.ID],
+			Recent:  s.recent,
+			PerByte: s.records / max(s.bytes, 1),
+		}
 		r.Streams = append(r.Streams, outlook.Stream{Name: s.Name, Replicas: s.replicas, Usual: usual})
 	}
 	return r
 }
 
-// divide sets the forecast of a report, and the shares of its streams. rate returns what a stream stores, and its forecast or nil.
-func divide(r *outlook.Report, in *forecast.Forecast, streams []*streamHere, rate func(*streamHere) (float64, *forecast.Forecast)) {
+// divide sets the forecast of a report, and the shares of its streams. rate returns what a stream stores, and its
+// forecast or nil.
+func divide(
+	r *outlook.Report, in *forecast.Forecast, streams []*localStream, rate func(*localStream) (float64, *forecast.Forecast),
+) {
 	rates := make([]float64, len(streams))
 	own := make([]*forecast.Forecast, len(streams))
 	for i, s := range streams {

@@ -17,8 +17,8 @@ func (mg *Manager) liveChecks() []web.Check {
 	return []web.Check{{Name: "loops", Func: mg.server.CheckLoops}}
 }
 
-// readyChecks say whether the node can serve. They ask no other node, and fail only for a trouble of this one, or if it reaches no majority.
-// Whether the cluster is well is for package diagnose to say.
+// readyChecks say whether the node can serve. They ask no other node, and fail only for a problem of this node, or if
+// it reaches no majority. Package diagnose judges the health of the cluster.
 func (mg *Manager) readyChecks() []web.Check {
 	return []web.Check{
 		{Name: "loops", Func: mg.server.CheckLoops},
@@ -32,8 +32,9 @@ func (mg *Manager) readyChecks() []web.Check {
 	}
 }
 
-// openly returns details that name streams or the object store. Everybody may ask for the checks, so a node with certificates keeps them back.
-func (mg *Manager) openly(details string) string {
+// redact hides details that name streams or the object store if the node has certificates, because the checks need no
+// authentication.
+func (mg *Manager) redact(details string) string {
 	if mg.Certs != nil {
 		return "ask `tidewire why` for the details"
 	}
@@ -42,7 +43,7 @@ func (mg *Manager) openly(details string) string {
 
 func (mg *Manager) noteTiering() string {
 	if why := mg.replicas.Tiering.WhyUnmoved(); why != "" {
-		return "old records stay on the disks, because they cannot be moved to object storage: " + mg.openly(why)
+		return "old records stay on the disks, because they cannot be moved to object storage: " + mg.redact(why)
 	}
 	return ""
 }
@@ -61,9 +62,13 @@ func (mg *Manager) checkDraining() error {
 	return nil
 }
 
+// CheckCatalog returns an error if the catalog has no leader that this node reaches, or if the node still waits for the
+// cluster's other nodes.
 func (mg *Manager) CheckCatalog() error {
-	if mg.Catalog.Group().Leader() == "" && !mg.elected.Load() || mg.CutOff() && !mg.Stalled.Load() { // a hung disk has its own check
-		return errors.New("the catalog has no leader: streams can neither be made nor deleted; is a majority of the nodes running?")
+	if mg.Catalog.Group().Leader() == "" && !mg.elected.Load() || mg.CutOff() && !mg.Stalled.Load() {
+		// a hung disk has its own check
+		return errors.New(
+			"the catalog has no leader: streams can neither be made nor deleted; is a majority of the nodes running?")
 	}
 	if we, waits := errors.AsType[*wire.Error](mg.engine.CheckGathered(0)); waits {
 		return errors.New(we.Message)
@@ -71,12 +76,20 @@ func (mg *Manager) CheckCatalog() error {
 	return nil
 }
 
-// CheckPartitions returns an error that names a few of the partitions that this node should serve and does not. After the start, it also waits
-// for the elections that can succeed.
+// CheckPartitions returns an error that names a few of the partitions that this node should serve and does not. After
+// the start, it also waits for the elections that can succeed.
 func (mg *Manager) CheckPartitions() error {
 	elected := mg.elected.Load()
 	names := mg.namePartitions(func(p *replica.Partition) bool {
-		return p == nil || !p.Serves() && (!p.Replicated() || !elected && !p.CutOff())
+		switch {
+		case p == nil:
+			return true
+		case p.Serves():
+			return false
+		case !p.Replicated():
+			return true
+		}
+		return !elected && !p.CutOff() // the first election can still succeed
 	})
 	if names != "" {
 		return errors.New(names + "; the log says why")
@@ -96,14 +109,16 @@ func (mg *Manager) notePartitions() string {
 	return strings.TrimSuffix(names+"; they have no leader, and `tidewire why` says why. "+mg.NoteDamage(), " ")
 }
 
-// namePartitions names a few of the partitions that take no publishes; "" if there are none. such gets nil for one that is not open.
-func (mg *Manager) namePartitions(such func(*replica.Partition) bool) string {
+// namePartitions names a few of the partitions for which failing returns true; "" if there are none. failing gets nil
+// for a partition that is not open.
+func (mg *Manager) namePartitions(failing func(*replica.Partition) bool) string {
 	const named = 5
 	var first string
-	total, bad := 0, 0
+	total := 0
+	bad := 0
 	mg.replicas.EachPartition(func(stream string, number int, p *replica.Partition) {
 		total++
-		if !such(p) {
+		if !failing(p) {
 			return
 		}
 		bad++
@@ -117,10 +132,10 @@ func (mg *Manager) namePartitions(such func(*replica.Partition) bool) string {
 	if bad > named {
 		first += " …"
 	}
-	return fmt.Sprintf("%d of %d take no publishes: %s", bad, total, mg.openly(first[1:]))
+	return fmt.Sprintf("%d of %d take no publishes: %s", bad, total, mg.redact(first[1:]))
 }
 
-// checkDisk uses the last look at the disk, so that a file system that hangs does not make the check hang.
+// checkDisk uses the cached state of the disk, so that a file system that hangs does not make the check hang.
 func (mg *Manager) checkDisk() error {
 	if d := mg.disk.State(); d.Full {
 		return errors.New(d.Why() + "; publishes are refused until then")
@@ -130,7 +145,7 @@ func (mg *Manager) checkDisk() error {
 
 func (mg *Manager) checkWrites() error {
 	if err := mg.Err(); err != nil {
-		return errors.New("a write failed and the process ends: " + mg.openly(err.Error()))
+		return errors.New("a write failed and the process ends: " + mg.redact(err.Error()))
 	}
 	if age := mg.replicas.WriteAge(); age > native.WriteStall {
 		return fmt.Errorf("a write to disk has been running for %s: the disk hangs", age.Round(time.Second))
@@ -151,5 +166,5 @@ func (mg *Manager) NoteDamage() string {
 	if more > 0 {
 		notes = append(notes, fmt.Sprintf("%d more", more))
 	}
-	return "corrupt on disk and not served, though all other records are: " + mg.openly(strings.Join(notes, "; "))
+	return "corrupt on disk and not served, though all other records are: " + mg.redact(strings.Join(notes, "; "))
 }

@@ -11,7 +11,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// identify returns the client that asks for a page: the holder of the request's token, or of the connection's certificate.
+// identify returns the client that asks for a page: the holder of the request's token, or of the connection's
+// certificate.
 func (mg *Manager) identify(c net.Conn, r *http.Request) (id auth.Identity, err error) {
 	id = auth.Identity{Method: "none"}
 	if from, ok := c.(interface{ Identity() auth.Identity }); ok {

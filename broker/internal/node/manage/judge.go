@@ -10,21 +10,23 @@ import (
 	"github.com/tidewire/tidewire/internal/diagnose"
 )
 
-// judged is the result of the node's last examination of the cluster.
-type judged struct {
+// verdict is the result of the node's last examination of the cluster.
+type verdict struct {
 	findings map[telemetry.Finding]int
 	atRisk   int // partitions that this node leads
 	seen     diagnose.Seen
 }
 
-// looksPerLimit is how often the node looks at the cluster at least, within the shortest time that the autopilot waits.
-const looksPerLimit = 5
+// examinationsPerLimit is the least number of examinations within the shortest time that the autopilot waits.
+const examinationsPerLimit = 5
 
 // Judge examines the cluster until the node stops: for the metrics, for the autopilot, and to learn which findings last.
 func (mg *Manager) Judge() {
-	for began := time.Now(); ; {
+	began := time.Now()
+	for {
 		cfg := mg.Config()
-		every := min(diagnose.WatchEvery, cfg.AutopilotDownAfter/looksPerLimit, cfg.AutopilotSlowAfter/looksPerLimit, cfg.AutopilotLiftAfter/looksPerLimit)
+		every := min(diagnose.WatchEvery, cfg.AutopilotDownAfter/examinationsPerLimit,
+			cfg.AutopilotSlowAfter/examinationsPerLimit, cfg.AutopilotLiftAfter/examinationsPerLimit)
 		if !mg.Pause(max(every-time.Since(began), every/2)) {
 			return
 		}
@@ -33,6 +35,8 @@ func (mg *Manager) Judge() {
 	}
 }
 
+// judge examines the cluster once. It passes the snapshot to the autopilot and the forecasts, and counts the serious
+// findings for the metrics.
 func (mg *Manager) judge() {
 	began := time.Now()
 	s := mg.Admin.Snapshot(mg.Ctx, mg.consumers.Watched)
@@ -44,7 +48,7 @@ func (mg *Manager) judge() {
 	mg.noteTraffic(s)
 	mg.forecastLags(s)
 	found, seen := s.Watch()
-	j := &judged{make(map[telemetry.Finding]int), s.AtRisk(), seen}
+	j := &verdict{findings: make(map[telemetry.Finding]int), atRisk: s.AtRisk(), seen: seen}
 	named := make(map[string]bool)
 	for _, f := range found.Serious() {
 		if kind, _, _ := strings.Cut(f.About, " "); kind == diagnose.KindStream || kind == diagnose.KindConsumer {
@@ -56,19 +60,35 @@ func (mg *Manager) judge() {
 		}
 		j.findings[telemetry.Finding{Level: f.Level, Kind: f.Kind, About: f.About}]++
 	}
-	mg.judged.Store(j)
+	mg.lastVerdict.Store(j)
 }
 
-// observations returns what the autopilot needs of a snapshot that was begun at a time.
+// observations extracts from a snapshot what the autopilot needs. began is when the node started to take the snapshot.
 func (mg *Manager) observations(s *diagnose.Snapshot, began time.Time) *catalog.Observations {
 	cfg := mg.Config()
-	o := &catalog.Observations{Time: began, Nodes: make(map[uint64]catalog.Observed), Stopped: make(map[uint64]bool),
-		Rates: make(map[uint64]float64), Throttled: make(map[uint64]time.Time),
-		DownAfter: cfg.AutopilotDownAfter, SlowAfter: cfg.AutopilotSlowAfter, LiftAfter: cfg.AutopilotLiftAfter,
-		Fill: cfg.AutopilotFill, MoveRate: cfg.MoveRate, SegmentBytes: cfg.SegmentBytes}
+	o := &catalog.Observations{
+		Time:         began,
+		Nodes:        make(map[uint64]catalog.Observed),
+		Stopped:      make(map[uint64]bool),
+		Rates:        make(map[uint64]float64),
+		Throttled:    make(map[uint64]time.Time),
+		DownAfter:    cfg.AutopilotDownAfter,
+		SlowAfter:    cfg.AutopilotSlowAfter,
+		LiftAfter:    cfg.AutopilotLiftAfter,
+		Fill:         cfg.AutopilotFill,
+		MoveRate:     cfg.MoveRate,
+		SegmentBytes: cfg.SegmentBytes,
+	}
 	for _, n := range s.Nodes {
 		c := s.Condition(n)
-		one := catalog.Observed{Health: healthOf(c), Hangs: c.Hangs, Votes: n.Role != admin.RoleLearner, Full: c.Full, FullAfter: c.FullAfter, Replicas: n.Stored}
+		one := catalog.Observed{
+			Health:    healthOf(c),
+			Hangs:     c.Hangs,
+			Votes:     n.Role != admin.RoleLearner,
+			Full:      c.Full,
+			FullAfter: c.FullAfter,
+			Replicas:  n.Stored,
+		}
 		if total := n.Disk.GetTotalBytes(); total > 0 && !n.Freeing {
 			one.Used = int64(total - min(n.Disk.FreeBytes+n.DiskSpare, total))
 			one.Capacity = max(int64(total)-int64(n.DiskFloor), 1)
@@ -82,7 +102,8 @@ func (mg *Manager) observations(s *diagnose.Snapshot, began time.Time) *catalog.
 			}
 		}
 		o.Nodes[n.Id] = one
-		o.Mixed = o.Mixed || n.Version != "" && n.Version != mg.Built
+		otherVersion := n.Version != "" && n.Version != mg.Built
+		o.Mixed = o.Mixed || otherVersion
 	}
 	for _, st := range s.Streams {
 		for _, g := range st.Groups {

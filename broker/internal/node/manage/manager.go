@@ -32,7 +32,8 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// Manager serves what operators see and do.
+// Manager is the part of a node that serves operators: it runs the servers for gRPC and HTTP, and computes health,
+// metrics, findings and forecasts.
 type Manager struct {
 	*env.Env
 	disk      *disk.Disk
@@ -59,20 +60,50 @@ type Manager struct {
 	serving      sync.WaitGroup // the goroutines of web and admin
 	lastForecast atomic.Pointer[adminv1.Forecast]
 	reported     atomic.Pointer[outlook.Report] // from which lastForecast is made
-	judged       atomic.Pointer[judged]         // nil before the first examination
+	lastVerdict  atomic.Pointer[verdict]        // nil before the first examination
 
 	elected atomic.Bool // after the start, all partitions have had the time to elect a leader
 }
 
 // New returns the Manager of a node. It starts nothing.
-func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers, pl *placement.Placer, en *engine.Engine, pt *port.Port, srv *native.Server, lb *inside.Loopback, np *nats.Server, rec *recorder.Recorder) *Manager {
-	mg := &Manager{Env: nodeEnv, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, placer: pl, engine: en, port: pt, server: srv, loopback: lb, nats: np, recorder: rec}
+func New(
+	nodeEnv *env.Env,
+	dk *disk.Disk,
+	guard *access.Guard,
+	peers *peer.Peers,
+	replicas *replica.Replicas,
+	consumers *consume.Consumers,
+	placer *placement.Placer,
+	eng *engine.Engine,
+	clientPort *port.Port,
+	server *native.Server,
+	loopback *inside.Loopback,
+	natsServer *nats.Server,
+	rec *recorder.Recorder,
+) *Manager {
+	mg := &Manager{
+		Env:       nodeEnv,
+		disk:      dk,
+		guard:     guard,
+		peers:     peers,
+		replicas:  replicas,
+		consumers: consumers,
+		placer:    placer,
+		engine:    eng,
+		port:      clientPort,
+		server:    server,
+		loopback:  loopback,
+		nats:      natsServer,
+		recorder:  rec,
+	}
 	peer.Handle(mg.peers, peer.AskStatus, func(_ context.Context, r placement.StatusRequest) (placement.NodeStatus, error) {
 		return mg.status(r), nil
 	})
 	mg.handleConsole()
 	peer.Handle(mg.peers, peer.AskOutlook, mg.answerOutlook)
-	peer.Handle(mg.peers, peer.AskSteps, func(context.Context, peer.Nothing) (steps.Found, error) { return mg.series.Steps(), nil })
+	peer.Handle(mg.peers, peer.AskSteps, func(context.Context, peer.Nothing) (steps.Found, error) {
+		return mg.series.Steps(), nil
+	})
 	return mg
 }
 
@@ -81,9 +112,20 @@ func (mg *Manager) StartHTTP() {
 	mg.gate = calls.NewGate(mg.Env, mg.guard)
 	rs := records.New(mg.Env, mg.guard, mg.engine, mg.loopback.NewPool(records.ClientName))
 	mg.LogAPI = logapi.New(mg.Env, mg.guard, mg.replicas, rs)
-	mg.Admin = admin.New(admin.Parts{Env: mg.Env, Disk: mg.disk, Guard: mg.guard, Peers: mg.peers, Replicas: mg.replicas,
-		Consumers: mg.consumers, Recorder: mg.recorder, Placer: mg.placer, Engine: mg.engine, Gate: mg.gate, Log: mg.LogAPI,
-		Observer: mg})
+	mg.Admin = admin.New(admin.Parts{
+		Env:       mg.Env,
+		Disk:      mg.disk,
+		Guard:     mg.guard,
+		Peers:     mg.peers,
+		Replicas:  mg.replicas,
+		Consumers: mg.consumers,
+		Recorder:  mg.recorder,
+		Placer:    mg.placer,
+		Engine:    mg.engine,
+		Gate:      mg.gate,
+		Log:       mg.LogAPI,
+		Observer:  mg,
+	})
 	mg.web = web.New(mg.webConfig(rs, httpapi.New(mg.Env, mg.gate, rs)))
 	mg.pulses.ready.Store(true)
 	serve := func(what string, serve func(net.Listener) error, l net.Listener) {
@@ -97,15 +139,15 @@ func (mg *Manager) StartHTTP() {
 	serve("admin", mg.Admin.Serve, mg.port.HTTP2)
 }
 
-// Disconnect closes the connections of these servers without a word. StopHTTP must follow.
+// Disconnect closes the connections of the HTTP and gRPC servers at once. StopHTTP must follow.
 func (mg *Manager) Disconnect() {
-	now, cancel := context.WithCancel(context.Background())
+	expired, cancel := context.WithCancel(context.Background())
 	cancel()
 	mg.Admin.Disconnect()
-	_ = mg.web.Stop(now) // StopHTTP reports the errors
+	_ = mg.web.Stop(expired) // StopHTTP reports the errors
 }
 
-// StopHTTP ends these servers. Calls under way may finish until ctx ends.
+// StopHTTP stops the HTTP and gRPC servers. Calls in progress may finish until ctx ends.
 func (mg *Manager) StopHTTP(ctx context.Context) (err error) {
 	mg.port.CloseAdminPort()
 	if mg.web != nil {

@@ -26,8 +26,13 @@ import (
 // NewMetrics makes the metrics of a node. They can be collected once the node listens.
 func NewMetrics(nodeEnv *env.Env, loops int, manager func() *Manager) *telemetry.Metrics {
 	cfg := nodeEnv.Config()
-	return telemetry.New(telemetry.Config{Version: nodeEnv.Built, Commit: cfg.Commit, Go: runtime.Version(), Protocol: wire.Version,
-		Streams: cfg.MetricStreams, Loops: loops,
+	return telemetry.New(telemetry.Config{
+		Version:  nodeEnv.Built,
+		Commit:   cfg.Commit,
+		Go:       runtime.Version(),
+		Protocol: wire.Version,
+		Streams:  cfg.MetricStreams,
+		Loops:    loops,
 		State:    func() telemetry.State { return manager().Measure() },
 		Quotas:   func() []telemetry.Quota { return measureQuotas(&nodeEnv.Usage) },
 		WAL:      func() storage.WALStats { return manager().disk.WAL.Stats() },
@@ -40,6 +45,7 @@ func NewMetrics(nodeEnv *env.Env, loops int, manager func() *Manager) *telemetry
 	})
 }
 
+// measureFailures returns the counts of restarts and failures, by kind and reason.
 func (mg *Manager) measureFailures() map[telemetry.Failure]uint64 {
 	all := map[telemetry.Failure]uint64{
 		{Kind: "restarted", Reason: "crash"}:    mg.disk.Restarts.Crashes,
@@ -51,6 +57,8 @@ func (mg *Manager) measureFailures() map[telemetry.Failure]uint64 {
 	return all
 }
 
+// measureMirrors returns for each mirror the time up to which it is complete, in Unix milliseconds. Mirrors beyond the
+// limit of labels share one label, which gets the oldest time.
 func (mg *Manager) measureMirrors() map[string]int64 {
 	state := mg.Catalog.State()
 	complete := make(map[string]int64)
@@ -81,12 +89,25 @@ func (mg *Manager) webConfig(rs *records.Service, api *httpapi.Server) web.Confi
 			Platform string `json:"platform"`
 			Protocol int    `json:"protocol"`
 			Durable  bool   `json:"durable"` // false: a test build whose fsync does nothing
-		}{mg.Built, cfg.Commit, runtime.Version(), runtime.GOOS + "/" + runtime.GOARCH, wire.Version, storage.Durable},
-		Gatherer: mg.Metrics.Gatherer(), Live: mg.liveChecks(), Ready: mg.readyChecks(),
-		Console: console.New(mg.Env, mg.guard, mg.gate, mg.Admin, mg.LogAPI, rs, mg),
-		API:     api,
-		SignIn:  mg.signIn,
-		Pprof:   cfg.Pprof, Observe: mg.Metrics.HTTP, Logger: mg.Log.Named("web"), JetStream: mg.natsPage, NATS: mg.natsPage,
+		}{
+			Version:  mg.Built,
+			Commit:   cfg.Commit,
+			Go:       runtime.Version(),
+			Platform: runtime.GOOS + "/" + runtime.GOARCH,
+			Protocol: wire.Version,
+			Durable:  storage.Durable,
+		},
+		Gatherer:  mg.Metrics.Gatherer(),
+		Live:      mg.liveChecks(),
+		Ready:     mg.readyChecks(),
+		Console:   console.New(mg.Env, mg.guard, mg.gate, mg.Admin, mg.LogAPI, rs, mg),
+		API:       api,
+		SignIn:    mg.signIn,
+		Pprof:     cfg.Pprof,
+		Observe:   mg.Metrics.HTTP,
+		Logger:    mg.Log.Named("web"),
+		JetStream: mg.natsPage,
+		NATS:      mg.natsPage,
 	}
 	if mg.Certs != nil {
 		c.Authorize = mg.authorizePage
@@ -103,8 +124,11 @@ func (mg *Manager) webConfig(rs *records.Service, api *httpapi.Server) web.Confi
 func (mg *Manager) Measure() telemetry.State {
 	cfg := mg.Config()
 	s := telemetry.State{
-		Node: strconv.FormatUint(mg.Identity.Node, 10), Cluster: mg.Identity.ClusterHex,
-		Connections: mg.Connections.Load(), HTTP1: mg.port.HTTP1.Open.Load(), HTTP2: mg.port.HTTP2.Open.Load(),
+		Node:             strconv.FormatUint(mg.Identity.Node, 10),
+		Cluster:          mg.Identity.ClusterHex,
+		Connections:      mg.Connections.Load(),
+		HTTP1:            mg.port.HTTP1.Open.Load(),
+		HTTP2:            mg.port.HTTP2.Open.Load(),
 		ConnectionsLimit: int64(cfg.MaxConnections),
 		Memory: []telemetry.Budget{
 			{Name: "publish", Used: mg.disk.Budget.Used(), Limit: mg.disk.Budget.Limit()},
@@ -112,9 +136,16 @@ func (mg *Manager) Measure() telemetry.State {
 			{Name: "outbound", Used: mg.Outbound.Load(), Limit: cfg.OutboundMemory},
 			{Name: "inbound", Used: mg.Inbound.Load() + mg.InboundReserve.Load(), Limit: cfg.InboundMemory},
 		},
-		PoolBytes: mg.disk.Pool.Bytes(), WriteAge: mg.replicas.WriteAge(), Failed: mg.Err() != nil, AuditDropped: mg.guard.Audit.Dropped.Load(),
-		Groups: 1, CommitLag: mg.Catalog.CommitLag(), ConsumerStalled: mg.consumers.StalledFor(), Held: make(map[string]telemetry.Held),
-		CatalogLed: mg.Catalog.Group().Leader() != "", ClockDistrusted: mg.disk.ClockDoubt.Load(),
+		PoolBytes:       mg.disk.Pool.Bytes(),
+		WriteAge:        mg.replicas.WriteAge(),
+		Failed:          mg.Err() != nil,
+		AuditDropped:    mg.guard.Audit.Dropped.Load(),
+		Groups:          1,
+		CommitLag:       mg.Catalog.CommitLag(),
+		ConsumerStalled: mg.consumers.StalledFor(),
+		Held:            make(map[string]telemetry.Held),
+		CatalogLed:      mg.Catalog.Group().Leader() != "",
+		ClockDistrusted: mg.disk.ClockDoubt.Load(),
 	}
 	for _, b := range mg.Memory.Budgets() {
 		s.Memory = append(s.Memory, telemetry.Budget{Name: b.Name(), Used: b.Used(), Limit: b.Limit()})
@@ -124,9 +155,15 @@ func (mg *Manager) Measure() telemetry.State {
 	}
 	if mg.Certs != nil {
 		for result := range port.TLSResults {
-			s.Handshakes = append(s.Handshakes, telemetry.Tally{Reason: result.String(), Count: mg.port.Handshakes.Results[result].Load()})
+			s.Handshakes = append(s.Handshakes, telemetry.Tally{
+				Reason: result.String(),
+				Count:  mg.port.Handshakes.Results[result].Load(),
+			})
 		}
-		s.Certificates = []telemetry.Certificate{{Name: "node", Expires: mg.Certs.Leaf().NotAfter}, {Name: "ca", Expires: mg.Certs.CA().NotAfter}}
+		s.Certificates = []telemetry.Certificate{
+			{Name: "node", Expires: mg.Certs.Leaf().NotAfter},
+			{Name: "ca", Expires: mg.Certs.CA().NotAfter},
+		}
 	}
 	if all := mg.consumers.Backlogs.Load(); all != nil {
 		s.Backlogs = *all
@@ -177,7 +214,7 @@ func (mg *Manager) Measure() telemetry.State {
 		}
 	}
 	mg.measureForecast(&s)
-	if j := mg.judged.Load(); j != nil {
+	if j := mg.lastVerdict.Load(); j != nil {
 		s.Findings = j.findings
 		s.AtRisk = j.atRisk
 	}
@@ -200,18 +237,24 @@ func (mg *Manager) StartTracing() (err error) {
 		return nil
 	}
 	mg.Tracer, err = telemetry.NewTracer(telemetry.TraceConfig{
-		Endpoint: cfg.OTLPEndpoint, Insecure: cfg.OTLPInsecure, Ratio: cfg.TraceSampleRatio,
-		Version: mg.Built, Node: strconv.FormatUint(mg.Identity.Node, 10), Cluster: mg.Identity.ClusterHex,
-		Logger: mg.Log.Named("trace"), Failed: mg.Metrics.ExportFailed,
+		Endpoint: cfg.OTLPEndpoint,
+		Insecure: cfg.OTLPInsecure,
+		Ratio:    cfg.TraceSampleRatio,
+		Version:  mg.Built,
+		Node:     strconv.FormatUint(mg.Identity.Node, 10),
+		Cluster:  mg.Identity.ClusterHex,
+		Logger:   mg.Log.Named("trace"),
+		Failed:   mg.Metrics.ExportFailed,
 	})
 	return err
 }
 
-// flushTraces is how long a node that ends waits for the collector to take the last spans.
-const flushTraces = 2 * time.Second
+// traceFlushTimeout is how long a stopping node waits for the collector to take the last spans.
+const traceFlushTimeout = 2 * time.Second
 
+// StopTracing sends the last spans, and stops the tracer.
 func (mg *Manager) StopTracing() {
-	ctx, cancel := context.WithTimeout(context.Background(), flushTraces)
+	ctx, cancel := context.WithTimeout(context.Background(), traceFlushTimeout)
 	defer cancel()
 	if err := mg.Tracer.Stop(ctx); err != nil {
 		mg.Log.Debug("the last spans were not taken", zap.Error(err))

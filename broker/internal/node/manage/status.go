@@ -16,12 +16,22 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
+// status answers AskStatus with the state of this node: its disk, its links and its replicas.
 func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus {
 	disk := mg.disk.State()
-	s := placement.NodeStatus{Version: mg.Built, Now: mg.Config().Clock().UnixMilli(), DiskTotal: uint64(disk.Total), DiskFree: uint64(disk.Free)}
+	s := placement.NodeStatus{
+		Version:   mg.Built,
+		Now:       mg.Config().Clock().UnixMilli(),
+		DiskTotal: uint64(disk.Total),
+		DiskFree:  uint64(disk.Free),
+	}
 	if mg.Certs != nil {
-		leaf, ca := mg.Certs.Leaf(), mg.Certs.CA()
-		s.Certificates = []diagnose.Certificate{{Begins: leaf.NotBefore, Ends: leaf.NotAfter}, {Begins: ca.NotBefore, Ends: ca.NotAfter, CA: true}}
+		leaf := mg.Certs.Leaf()
+		ca := mg.Certs.CA()
+		s.Certificates = []diagnose.Certificate{
+			{Begins: leaf.NotBefore, Ends: leaf.NotAfter},
+			{Begins: ca.NotBefore, Ends: ca.NotAfter, CA: true},
+		}
 		s.Reached = mg.reachedQuotas()
 	}
 	s.Reaches = []uint64{mg.Identity.Node}
@@ -122,15 +132,39 @@ func (mg *Manager) Cluster(ctx context.Context) admin.ClusterInfo {
 	}
 	members := state.Nodes
 	if len(members) == 0 { // a lone node does not announce itself
-		members = map[uint64]*catalog.Node{mg.Identity.Node: {ID: mg.Identity.Node, Incarnation: mg.Identity.Incarnation, Address: mg.Address, Zone: mg.Config().Zone}}
+		members = map[uint64]*catalog.Node{
+			mg.Identity.Node: {
+				ID:          mg.Identity.Node,
+				Incarnation: mg.Identity.Incarnation,
+				Address:     mg.Address,
+				Zone:        mg.Config().Zone,
+			},
+		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(members)) {
 		m := members[id]
 		s, answered := statuses[id]
-		one := admin.Member{ID: id, Incarnation: m.Incarnation, Address: mg.AddressOf(m.Server()), Role: mg.roleOf(mg.Catalog.Group(), m.Server()),
-			Reachable: answered, Heard: heard[m.Server()], Version: s.Version, Partitions: len(s.Replicas), DiskTotal: s.DiskTotal, DiskFree: s.DiskFree,
-			Drained: m.Drained, Removing: m.Removing, Successor: m.Successor, GivenUp: state.GivenUp(id), Zone: m.Zone, Slow: state.Mark(id).Slow,
-			External: mg.ExternalOf(m.Server()), Probation: m.Probation, Leads: leads[id]}
+		one := admin.Member{
+			ID:          id,
+			Incarnation: m.Incarnation,
+			Address:     mg.AddressOf(m.Server()),
+			Role:        mg.roleOf(mg.Catalog.Group(), m.Server()),
+			Reachable:   answered,
+			Heard:       heard[m.Server()],
+			Version:     s.Version,
+			Partitions:  len(s.Replicas),
+			DiskTotal:   s.DiskTotal,
+			DiskFree:    s.DiskFree,
+			Drained:     m.Drained,
+			Removing:    m.Removing,
+			Successor:   m.Successor,
+			GivenUp:     state.GivenUp(id),
+			Zone:        m.Zone,
+			Slow:        state.Mark(id).Slow,
+			External:    mg.ExternalOf(m.Server()),
+			Probation:   m.Probation,
+			Leads:       leads[id],
+		}
 		one.NewestFormat = m.Knows()
 		if id == mg.Identity.Node {
 			one.Heard = time.Now()
@@ -176,8 +210,13 @@ func (mg *Manager) reachedQuotas() (all []diagnose.Reached) {
 	for _, t := range mg.Usage.Tabs() {
 		r := mg.Usage.Report(t, time.Now())
 		for _, l := range r.Reached {
-			all = append(all, diagnose.Reached{Who: t.Who, Limit: l.String(), Most: t.Terms().Limits[l], Rate: l < auth.Connections,
-				Now: slices.Contains(r.Recent, l) || slices.Contains(r.Hungry, l)})
+			all = append(all, diagnose.Reached{
+				Who:   t.Who,
+				Limit: l.String(),
+				Most:  t.Terms().Limits[l],
+				Rate:  l < auth.Connections,
+				Now:   slices.Contains(r.Recent, l) || slices.Contains(r.Hungry, l),
+			})
 		}
 	}
 	return all

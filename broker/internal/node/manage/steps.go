@@ -8,11 +8,11 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/peer"
 )
 
-// stepsTime is how long a node waits for the steps of the others.
+// stepsTime is how long a node waits for the other nodes' answers to AskSteps.
 const stepsTime = 500 * time.Millisecond
 
-// Steps implements admin.Observer. It takes the steps of the node with the longest history, because
-// this one may have just started.
+// Steps implements admin.Observer. A step is a lasting change of a metric, such as a publish rate. Steps
+// returns those of the node with the longest history, because this node may have just started.
 func (mg *Manager) Steps(ctx context.Context) []steps.Step {
 	best := mg.series.Steps()
 	if best.Complete() {

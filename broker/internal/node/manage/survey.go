@@ -19,13 +19,19 @@ import (
 )
 
 // survey turns the answers of the nodes into the facts from which package diagnose judges.
-func (mg *Manager) survey(ctx context.Context, state *catalog.State, statuses map[uint64]placement.NodeStatus, members []admin.Member) diagnose.Survey {
+func (mg *Manager) survey(
+	ctx context.Context, state *catalog.State, statuses map[uint64]placement.NodeStatus, members []admin.Member,
+) diagnose.Survey {
 	replicas := placement.ReplicasOf(statuses)
-	s := diagnose.Survey{Asked: mg.Identity.Node, Activity: mg.clusterActivity(state, statuses, replicas), Nodes: make(map[uint64]diagnose.NodeFacts),
-		Groups: make(map[string][]diagnose.Group)}
+	s := diagnose.Survey{
+		Asked:    mg.Identity.Node,
+		Activity: mg.clusterActivity(state, statuses, replicas),
+		Nodes:    make(map[uint64]diagnose.NodeFacts),
+		Groups:   make(map[string][]diagnose.Group),
+	}
 	s.Joined, s.Listed = mg.engine.Gathered()
 	s.Forecasts = lagForecasts(statuses)
-	if j := mg.judged.Load(); j != nil {
+	if j := mg.lastVerdict.Load(); j != nil {
 		s.Seen = j.seen
 	}
 	ports := mg.probePorts(ctx, members)
@@ -66,13 +72,36 @@ func (mg *Manager) survey(ctx context.Context, state *catalog.State, statuses ma
 	return s
 }
 
-var repairs = map[replica.RepairState]diagnose.Repair{replica.RepairWaits: diagnose.RepairWaits, replica.RepairLost: diagnose.RepairLost, replica.RepairNever: diagnose.RepairNever}
+// repairs maps the states of a repair to those of package diagnose.
+var repairs = map[replica.RepairState]diagnose.Repair{
+	replica.RepairWaits: diagnose.RepairWaits,
+	replica.RepairLost:  diagnose.RepairLost,
+	replica.RepairNever: diagnose.RepairNever,
+}
 
+// factsOf converts a node's status to the facts that package diagnose takes.
 func factsOf(s *placement.NodeStatus) diagnose.NodeFacts {
-	facts := diagnose.NodeFacts{Reaches: s.Reaches, Hears: s.Hears, Starting: s.Starting, Stopping: s.Stopping, DiskFloor: s.DiskFloor, Clock: time.UnixMilli(s.Now),
-		Certificates: s.Certificates, Reached: s.Reached, Failures: s.Failures, Restarts: s.Restarts, Credentials: s.Credentials, Hosts: s.Hosts,
-		MoreDamaged: s.MoreDamaged, Unmoved: s.Tiering, Unread: s.Unread,
-		DiskSpare: s.DiskSpare, Freeing: s.Freeing, CatalogUnheard: nodesOf(s.CatalogUnheard), Stored: make(map[uint64]int64, len(s.Replicas))}
+	facts := diagnose.NodeFacts{
+		Reaches:        s.Reaches,
+		Hears:          s.Hears,
+		Starting:       s.Starting,
+		Stopping:       s.Stopping,
+		DiskFloor:      s.DiskFloor,
+		Clock:          time.UnixMilli(s.Now),
+		Certificates:   s.Certificates,
+		Reached:        s.Reached,
+		Failures:       s.Failures,
+		Restarts:       s.Restarts,
+		Credentials:    s.Credentials,
+		Hosts:          s.Hosts,
+		MoreDamaged:    s.MoreDamaged,
+		Unmoved:        s.Tiering,
+		Unread:         s.Unread,
+		DiskSpare:      s.DiskSpare,
+		Freeing:        s.Freeing,
+		CatalogUnheard: nodesOf(s.CatalogUnheard),
+		Stored:         make(map[uint64]int64, len(s.Replicas)),
+	}
 	facts.Load = s.Load
 	facts.NoInodes = s.NoInodes
 	facts.KafkaGroups = s.KafkaGroups
@@ -89,16 +118,30 @@ func factsOf(s *placement.NodeStatus) diagnose.NodeFacts {
 		facts.Stored[r.Group] = int64(r.Bytes)
 	}
 	for _, d := range s.Damaged {
-		facts.Damaged = append(facts.Damaged, diagnose.Damage{Stream: d.Stream, Partition: d.Partition, Start: d.Start, End: d.End, Repair: repairs[d.State]})
+		facts.Damaged = append(facts.Damaged, diagnose.Damage{
+			Stream:    d.Stream,
+			Partition: d.Partition,
+			Start:     d.Start,
+			End:       d.End,
+			Repair:    repairs[d.State],
+		})
 	}
 	return facts
 }
 
-func (mg *Manager) groupOf(state *catalog.State, p *catalog.Partition, on placement.GroupReplicas) diagnose.Group {
-	furthest := furthestOf(on)
-	g := diagnose.Group{ID: p.Group, High: furthest.High, Bytes: furthest.Bytes + furthest.Moved, New: true, Skipped: p.Skipped(), Leader: mg.leaderOf(on)}
+// groupOf describes the Raft group of a partition, from the states that its replicas have reported.
+func (mg *Manager) groupOf(state *catalog.State, p *catalog.Partition, replicas placement.GroupReplicas) diagnose.Group {
+	furthest := furthestOf(replicas)
+	g := diagnose.Group{
+		ID:      p.Group,
+		High:    furthest.High,
+		Bytes:   furthest.Bytes + furthest.Moved,
+		New:     true,
+		Skipped: p.Skipped(),
+		Leader:  mg.leaderOf(replicas),
+	}
 	elected := false
-	for _, r := range on {
+	for _, r := range replicas {
 		elected = elected || r.Term > 1 // a group begins in term 1
 		g.New = g.New && r.Term <= 2 && r.End == 0
 		if r.Earlier != nil {
@@ -106,10 +149,17 @@ func (mg *Manager) groupOf(state *catalog.State, p *catalog.Partition, on placem
 		}
 	}
 	for _, id := range p.Nodes {
-		if r, open := on[id]; !state.GivenUp(id) {
-			g.Replicas = append(g.Replicas, diagnose.Replica{Node: id, Joining: slices.Contains(p.Joining, id), Votes: r.Votes,
-				Blank: open && !r.Votes && !r.Doubt && elected, End: r.End, Doubt: r.Doubt, Unheard: nodesOf(r.Unheard),
-				Undecided: r.Undecided})
+		if r, open := replicas[id]; !state.GivenUp(id) {
+			g.Replicas = append(g.Replicas, diagnose.Replica{
+				Node:      id,
+				Joining:   slices.Contains(p.Joining, id),
+				Votes:     r.Votes,
+				Blank:     open && !r.Votes && !r.Doubt && elected,
+				End:       r.End,
+				Doubt:     r.Doubt,
+				Unheard:   nodesOf(r.Unheard),
+				Undecided: r.Undecided,
+			})
 		}
 	}
 	if p.Recovery != nil {
@@ -124,11 +174,12 @@ func (mg *Manager) groupOf(state *catalog.State, p *catalog.Partition, on placem
 }
 
 // leaderOf returns the node that leads a group, or 0. One whose disk hangs does not know that it was deposed.
-func (mg *Manager) leaderOf(on placement.GroupReplicas) (leader uint64) {
+func (mg *Manager) leaderOf(replicas placement.GroupReplicas) (leader uint64) {
 	var term uint64
-	for id, r := range on {
+	for id, r := range replicas {
 		if mg.NodeOf(r.Leader) == id && r.Term >= term { // what others say may be out of date
-			leader, term = id, r.Term
+			leader = id
+			term = r.Term
 		}
 	}
 	return leader
@@ -145,7 +196,8 @@ func nodesOf(servers []raft.ServerID) (nodes []uint64) {
 // portProbeTime is how long the machine of a node may take to accept or refuse a connection.
 const portProbeTime = 500 * time.Millisecond
 
-// probePorts connects to the members that do not answer. That tells a node that has ended from one that hangs, and both from one that is cut off.
+// probePorts connects to the members that do not answer. That tells a node that has ended from one that hangs, and both
+// from one that is cut off.
 func (mg *Manager) probePorts(ctx context.Context, members []admin.Member) []diagnose.Port {
 	ports := make([]diagnose.Port, len(members))
 	var all sync.WaitGroup

@@ -14,18 +14,19 @@ import (
 	"github.com/tidewire/tidewire/internal/forecast"
 )
 
-// mostUnusual is for how many streams a node's status has the publishers.
-const mostUnusual = 64
+// maxUnusual is the most streams with unusual traffic for which a node's status lists the publishers.
+const maxUnusual = 64
 
 // trafficWatch compares each stream's traffic with its history.
 type trafficWatch struct {
 	mu          sync.Mutex
 	latest      map[uint64]diagnose.Traffic // by the number of the stream
 	suspects    []string                    // the streams that any node finds unusual
-	interrupted map[string]float64          // the next step of forecasts.outages
+	interrupted map[string]float64          // the next step of history.outages
 }
 
-// noteTraffic takes from a snapshot what a node cannot know alone. Clients also publish through nodes without a replica.
+// noteTraffic takes from a snapshot of the cluster what this node cannot know alone: which streams have unusual traffic
+// on any node, and which are interrupted. Clients also publish through nodes without a replica.
 func (mg *Manager) noteTraffic(s *diagnose.Snapshot) {
 	w := &mg.traffic
 	watched := make(map[string]bool)
@@ -45,7 +46,7 @@ func (mg *Manager) noteTraffic(s *diagnose.Snapshot) {
 			watched[st.Name] = watched[st.Name] || t.Learned
 			suspect = suspect || t.Silent || t.Flood
 		}
-		if suspect && len(w.suspects) < mostUnusual {
+		if suspect && len(w.suspects) < maxUnusual {
 			w.suspects = append(w.suspects, st.Name)
 		}
 		if w.interrupted != nil && s.Interrupted(st) {
@@ -55,7 +56,7 @@ func (mg *Manager) noteTraffic(s *diagnose.Snapshot) {
 	mg.Clients.Publishers.MakeRoom(watched)
 }
 
-// trafficFacts returns the parts of the node's status from which the judge finds unusual traffic.
+// trafficFacts returns the parts of the node's status from which the findings about unusual traffic are made.
 func (mg *Manager) trafficFacts() (traffic map[string]diagnose.Traffic, publishers []diagnose.Publisher) {
 	w := &mg.traffic
 	state := mg.Catalog.State()
@@ -73,12 +74,12 @@ func (mg *Manager) trafficFacts() (traffic map[string]diagnose.Traffic, publishe
 	return traffic, publishers
 }
 
-// watchTraffic judges the streams once in each forecast.Step, after the history has got the last one. It also does so
-// when replicas have opened or moved.
-func (f *forecasts) watchTraffic(now time.Time) {
+// watchTraffic compares each stream's rate with its history once in each forecast.Step, after the history has got the
+// last step. It also compares when replicas have opened or moved.
+func (f *forecaster) watchTraffic(now time.Time) {
 	mg := f.manager
 	w := &f.manager.traffic
-	at := watchedAt{now.Truncate(forecast.Step).Unix(), len(mg.replicas.Partitions.All())}
+	at := watchedAt{step: now.Truncate(forecast.Step).Unix(), replicas: len(mg.replicas.Partitions.All())}
 	if at == f.watched {
 		return
 	}
@@ -87,7 +88,7 @@ func (f *forecasts) watchTraffic(now time.Time) {
 	}
 	f.watched = at
 	latest := make(map[uint64]diagnose.Traffic)
-	for _, s := range f.streamsHere(now) {
+	for _, s := range f.localStreams(now) {
 		if t, known := f.trafficOf(s, now); known {
 			latest[s.ID] = t
 		}
@@ -97,14 +98,14 @@ func (f *forecasts) watchTraffic(now time.Time) {
 	w.latest = latest
 }
 
-// watchedAt says when watchTraffic has last judged.
+// watchedAt identifies the last run of watchTraffic: its step, and the number of replicas then.
 type watchedAt struct {
 	step     int64 // Unix seconds
 	replicas int
 }
 
 // keepOutages stores which streams were interrupted in the step that has just ended.
-func (f *forecasts) keepOutages(now time.Time) {
+func (f *forecaster) keepOutages(now time.Time) {
 	w := &f.manager.traffic
 	w.mu.Lock()
 	interrupted := w.interrupted
@@ -118,8 +119,8 @@ func (f *forecasts) keepOutages(now time.Time) {
 	}
 }
 
-// trafficOf judges one stream. It returns false if the node does not know the stream's latest rate.
-func (h *history) trafficOf(s *streamHere, now time.Time) (diagnose.Traffic, bool) {
+// trafficOf compares one stream's latest rate with its history. It returns false if the node does not know that rate.
+func (h *history) trafficOf(s *localStream, now time.Time) (diagnose.Traffic, bool) {
 	name := streamSeries(s.ID)
 	rates := func(step time.Duration) []float64 {
 		y := ratesOf(h.stored, name, step, now)
@@ -147,6 +148,15 @@ func (h *history) trafficOf(s *streamHere, now time.Time) (diagnose.Traffic, boo
 			r = unusual.Result{Rate: r.Rate}
 		}
 	}
-	return diagnose.Traffic{Rate: r.Rate / s.arrived, Learned: r.Learned, Low: r.Low / s.arrived, High: r.High / s.arrived,
-		Quiet: r.Quiet / s.arrived, Silent: r.Silent, Flood: r.Flood, Long: r.Long, Since: r.Since}, true
+	return diagnose.Traffic{
+		Rate:    r.Rate / s.arrived,
+		Learned: r.Learned,
+		Low:     r.Low / s.arrived,
+		High:    r.High / s.arrived,
+		Quiet:   r.Quiet / s.arrived,
+		Silent:  r.Silent,
+		Flood:   r.Flood,
+		Long:    r.Long,
+		Since:   r.Since,
+	}, true
 }

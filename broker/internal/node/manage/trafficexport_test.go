@@ -11,7 +11,7 @@ import (
 func (mg *Manager) NoteTraffic(s *diagnose.Snapshot) { mg.noteTraffic(s) }
 
 // TrafficOf judges the first stream.
-func (f *forecasts) TrafficOf(now time.Time) diagnose.Traffic {
-	t, _ := f.trafficOf(f.streamsHere(now)[0], now)
+func (f *forecaster) TrafficOf(now time.Time) diagnose.Traffic {
+	t, _ := f.trafficOf(f.localStreams(now)[0], now)
 	return t
 }
