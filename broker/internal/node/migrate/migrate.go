@@ -53,8 +53,9 @@ func WithOthers(ctx context.Context, ps *peer.Peers) error {
 	return ToFloor(ctx, ps)
 }
 
-// ToFloor begins catalog.FloorFormat, unless the cluster has it. The node's catalog must be current. Every start calls
-// it, because a node can join a cluster of 0.3.0 that is below the floor.
+// ToFloor moves the cluster to catalog.FloorFormat, the oldest data format that this build runs on, unless it is there
+// already. The node's catalog must be current. Every start calls it, because a node can join a cluster of 0.3.0 that is
+// below the floor.
 //
 // While a node of 0.3.0 runs, its rule holds: every node must accept the format, also one that is down. Otherwise a
 // majority decides.
@@ -87,6 +88,10 @@ func ToFloor(ctx context.Context, ps *peer.Peers) error {
 
 const retryPause = 100 * time.Millisecond
 
+// tooOld returns the error for a cluster that cannot move to catalog.FloorFormat.
 func tooOld(why error) error {
-	return &env.ClusterError{Id: explain.ClusterTooOld, Err: fmt.Errorf("this version needs data format %d: %w", catalog.FloorFormat, why)}
+	return &env.ClusterError{
+		Id:  explain.ClusterTooOld,
+		Err: fmt.Errorf("this version needs data format %d: %w", catalog.FloorFormat, why),
+	}
 }
