@@ -25,6 +25,7 @@ type Api struct {
 	Ctx  context.Context
 }
 
+// Administer connects to the admin API of a node without certificates.
 func Administer(t testing.TB, n *node.Node) *Api {
 	t.Helper()
 	conn, err := grpc.NewClient(n.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -34,9 +35,17 @@ func Administer(t testing.TB, n *node.Node) *Api {
 	t.Cleanup(func() { conn.Close() })
 	ctx, cancel := context.WithTimeout(context.Background(), 5*Patience) // it serves all calls of a test
 	t.Cleanup(cancel)
-	return &Api{t, adminv1.NewStreamServiceClient(conn), adminv1.NewNodeServiceClient(conn), adminv1.NewConfigServiceClient(conn), conn, ctx}
+	return &Api{
+		T:                   t,
+		StreamServiceClient: adminv1.NewStreamServiceClient(conn),
+		NodeServiceClient:   adminv1.NewNodeServiceClient(conn),
+		ConfigServiceClient: adminv1.NewConfigServiceClient(conn),
+		Conn:                conn,
+		Ctx:                 ctx,
+	}
 }
 
+// Create creates a stream, or fails the test.
 func (a *Api) Create(s *adminv1.Stream) *adminv1.Stream {
 	a.T.Helper()
 	r, err := a.CreateStream(a.Ctx, &adminv1.CreateStreamRequest{Stream: s})
@@ -46,6 +55,7 @@ func (a *Api) Create(s *adminv1.Stream) *adminv1.Stream {
 	return r.Stream
 }
 
+// Delete deletes a stream, or fails the test.
 func (a *Api) Delete(name string) *adminv1.Stream {
 	a.T.Helper()
 	r, err := a.DeleteStream(a.Ctx, &adminv1.DeleteStreamRequest{Name: name})
@@ -69,12 +79,14 @@ func (a *Api) Refused(err error, code codes.Code, reason string) {
 			help = d
 		}
 	}
-	if st.Code() != code || info.GetReason() != reason || info.GetDomain() != "tidewire" || !strings.HasPrefix(info.GetMetadata()["id"], "TW-") ||
+	if st.Code() != code || info.GetReason() != reason || info.GetDomain() != "tidewire" ||
+		!strings.HasPrefix(info.GetMetadata()["id"], "TW-") ||
 		len(help.GetLinks()) != 1 || !strings.HasSuffix(help.Links[0].Url, strings.ToLower(info.Metadata["id"])) {
 		a.T.Errorf("%v with %v, want %s %s", err, st.Details(), code, reason)
 	}
 }
 
+// Forecast returns the node's forecast, or fails the test.
 func (a *Api) Forecast() *adminv1.Forecast {
 	a.T.Helper()
 	r, err := a.GetForecast(a.Ctx, &adminv1.GetForecastRequest{})

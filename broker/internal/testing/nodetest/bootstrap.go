@@ -17,7 +17,7 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/node"
 )
 
-// Alike are nodes that have the same configuration, like pods or machines that are made together.
+// Alike starts nodes that all have the same configuration, like pods or machines that are created together.
 type Alike struct {
 	t         *testing.T
 	dir       string
@@ -25,11 +25,13 @@ type Alike struct {
 	change    func(*env.Config)
 }
 
+// NewAlike reserves an address for each of count nodes, and starts none. change adjusts each node's Config.
 func NewAlike(t *testing.T, count int, change func(*env.Config)) *Alike {
 	t.Helper()
 	a := &Alike{t: t, dir: t.TempDir(), change: change}
 	for i := range count {
-		l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.%d:0", i+2)) // connections begin at 127.0.0.1, so none takes the port meanwhile
+		// connections begin at 127.0.0.1, so none takes the port meanwhile
+		l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.%d:0", i+2))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -49,10 +51,18 @@ type Starting struct {
 	ended chan struct{}
 }
 
+// Start starts node i in the background.
 func (a *Alike) Start(i int) *Starting {
 	core, logs := observer.New(zap.InfoLevel)
-	cfg := env.Config{Address: a.Addresses[i], DataDir: a.Data(i), Nodes: strings.Join(a.Addresses, ","), Secret: testSecret,
-		MinFree: -1, MemoryLimit: 256 << 20, Logger: zap.New(core)}
+	cfg := env.Config{
+		Address:     a.Addresses[i],
+		DataDir:     a.Data(i),
+		Nodes:       strings.Join(a.Addresses, ","),
+		Secret:      testSecret,
+		MinFree:     -1,
+		MemoryLimit: 256 << 20,
+		Logger:      zap.New(core),
+	}
 	a.change(&cfg)
 	ctx, stop := context.WithCancel(a.t.Context())
 	s := &Starting{t: a.t, logs: logs, stop: stop, ended: make(chan struct{})}
@@ -70,8 +80,10 @@ func (a *Alike) Start(i int) *Starting {
 	return s
 }
 
+// Data returns the data directory of node i.
 func (a *Alike) Data(i int) string { return filepath.Join(a.dir, strconv.Itoa(i)) }
 
+// Ready waits until the node has started, or fails the test.
 func (s *Starting) Ready() *node.Node {
 	s.t.Helper()
 	select {
@@ -85,8 +97,10 @@ func (s *Starting) Ready() *node.Node {
 	return s.Node
 }
 
-// Waits returns when the node has asked all others, and waits.
+// Waits returns when the node has logged that it waits for a cluster.
 func (s *Starting) Waits() {
 	s.t.Helper()
-	Eventually(s.t, "the node says that it waits", func() bool { return s.logs.FilterMessageSnippet("waiting for a cluster").Len() > 0 })
+	Eventually(s.t, "the node says that it waits", func() bool {
+		return s.logs.FilterMessageSnippet("waiting for a cluster").Len() > 0
+	})
 }

@@ -22,19 +22,25 @@ func PutConsumer(t testing.TB, n *node.Node, stream uint64, name string, config 
 	table := n.Catalog.State().Consumers
 	c := cmp.Or(table.Reading(name, part.Replica().Stream().ForConsumers()), new(definitions.Consumer)).Next()
 	c.Config = config
-	if err := n.Catalog.ChangeConsumers(t.Context(), &definitions.Change{Edits: []definitions.Edit{table.Edit(name, c)}}); err != nil {
+	change := &definitions.Change{Edits: []definitions.Edit{table.Edit(name, c)}}
+	if err := n.Catalog.ChangeConsumers(t.Context(), change); err != nil {
 		t.Fatal(err)
 	}
 	Eventually(t, "the partition has the consumer", func() bool { return part.AwaitCatalog(t.Context(), name) == nil })
 }
 
-// SeekTo moves a consumer to an offset, after a preview that must say the same. It returns how many records are repeated and skipped.
+// SeekTo moves a consumer to an offset, after a preview that must say the same. It returns how many records are
+// repeated and skipped.
 func (a *Api) SeekTo(consumer string, offset uint64) string {
 	a.T.Helper()
 	var said []string
 	for _, preview := range []bool{true, false} {
 		got, err := adminv1.NewConsumerServiceClient(a.Conn).SeekConsumer(a.Ctx,
-			&adminv1.SeekConsumerRequest{Consumer: consumer, To: &adminv1.SeekConsumerRequest_Offset{Offset: offset}, ValidateOnly: preview})
+			&adminv1.SeekConsumerRequest{
+				Consumer:     consumer,
+				To:           &adminv1.SeekConsumerRequest_Offset{Offset: offset},
+				ValidateOnly: preview,
+			})
 		if err != nil || got.Seeks[0].AtMost {
 			a.T.Fatalf("%v, %v", got, err)
 		}
@@ -46,12 +52,19 @@ func (a *Api) SeekTo(consumer string, offset uint64) string {
 	return said[1]
 }
 
-// PutOff has the queue deliver a record again in an hour.
+// PutOff makes the queue redeliver a record in an hour.
 func (p *ConsumerPeer) PutOff(corr uint32, st wire.StreamInfo, offset uint64) {
-	p.Send((&wire.Consumed{Stream: st.ID, Offset: offset, Count: 1, Outcome: wire.OutcomeRetry, Delay: time.Hour}).AppendTo(nil, corr))
+	p.Send((&wire.Consumed{
+		Stream:  st.ID,
+		Offset:  offset,
+		Count:   1,
+		Outcome: wire.OutcomeRetry,
+		Delay:   time.Hour,
+	}).AppendTo(nil, corr))
 }
 
-// NextOfBilling asks the NATS consumer billing of the stream orders for a message, acknowledges it, and returns its headers and data.
+// NextOfBilling asks the NATS consumer billing of the stream orders for a message, acknowledges it, and returns its
+// headers and data.
 func (c *NatsClient) NextOfBilling() string {
 	c.T.Helper()
 	c.Say(fmt.Sprintf("PUB $JS.API.CONSUMER.MSG.NEXT.orders.billing %s 0\r\n\r\n", c.Inbox))
@@ -61,7 +74,8 @@ func (c *NatsClient) NextOfBilling() string {
 	return text
 }
 
-// ConsumerPeer is a client that knows consumers. Answers and records overtake each other, so it keeps the frames that a test does not want yet.
+// ConsumerPeer is a native client with the consumer feature. Answers and records overtake each other, so it keeps the
+// frames that a test does not want yet.
 type ConsumerPeer struct {
 	*WireClient
 	kept []wire.Frame
@@ -112,15 +126,25 @@ func ConnectConsumer(t testing.TB, n *node.Node) *ConsumerPeer {
 	return &ConsumerPeer{WireClient: p}
 }
 
+// Positions returns the configuration of a consumer group with these filters.
 func Positions(filters ...string) wire.ConsumerConfig {
 	return wire.ConsumerConfig{Kind: wire.KindPositions, Filters: filters}
 }
 
 // Consume joins a consumer in one partition and returns the Corr.
-func (p *ConsumerPeer) Consume(st wire.StreamInfo, partition uint32, consumer, member string, config wire.ConsumerConfig) uint32 {
+func (p *ConsumerPeer) Consume(
+	st wire.StreamInfo, partition uint32, consumer, member string, config wire.ConsumerConfig,
+) uint32 {
 	p.T.Helper()
 	corr := p.Next()
-	q := wire.Consume{Stream: st.ID, Partition: partition, Consumer: consumer, Member: member, Config: config, Credit: 1 << 20}
+	q := wire.Consume{
+		Stream:    st.ID,
+		Partition: partition,
+		Consumer:  consumer,
+		Member:    member,
+		Config:    config,
+		Credit:    1 << 20,
+	}
 	if config.Kind == wire.KindQueue {
 		q.MaxInFlight = 10
 	}
@@ -144,12 +168,20 @@ func (p *ConsumerPeer) Owns(corr uint32, change wire.OwnershipChange, offset uin
 // Answer sends CONSUMED for records [from, to).
 func (p *ConsumerPeer) Answer(corr uint32, st wire.StreamInfo, partition uint32, from, to uint64, outcome wire.Outcome) {
 	p.T.Helper()
-	p.Send((&wire.Consumed{Stream: st.ID, Partition: partition, Offset: from, Count: to - from, Outcome: outcome}).AppendTo(nil, corr))
+	p.Send((&wire.Consumed{
+		Stream:    st.ID,
+		Partition: partition,
+		Offset:    from,
+		Count:     to - from,
+		Outcome:   outcome,
+	}).AppendTo(nil, corr))
 }
 
+// Settled reads SETTLED frames until the node has confirmed count answers.
 func (p *ConsumerPeer) Settled(count uint64) {
 	p.T.Helper()
-	for s := (wire.Settled{}); s.Count < count; {
+	var s wire.Settled
+	for s.Count < count {
 		if err := s.Decode(p.Want(wire.OpSettled).Body); err != nil || s.Count > count {
 			p.T.Fatalf("SETTLED %d, %v; want %d", s.Count, err, count)
 		}

@@ -41,7 +41,7 @@ func Harm(t *testing.T, n *node.Node, p *replica.Partition, value string) {
 	t.Fatalf("%q is not on the disk of node %d", value, n.Identity.Node)
 }
 
-// FillDisk has a node keep more space free than its disk has.
+// FillDisk makes a node treat its disk as full, by demanding more free space than the disk has.
 func FillDisk(t *testing.T, n *node.Node) {
 	t.Helper()
 	cfg := *n.Config()

@@ -14,12 +14,14 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Diary publishes records of several people, and remembers what must stay when those of alice go.
+// Diary publishes records of several people for tests of erasure. Stays has the values that must remain after the
+// records of alice are erased.
 type Diary struct {
 	number int
 	Stays  []string
 }
 
+// Secret is in the value of each record of alice.
 const Secret = "SECRET-of-alice"
 
 // Publish publishes batches of 10 records, every other one compressed. The third record of each is alice's.
@@ -31,9 +33,13 @@ func (d *Diary) Publish(p *WireClient, st wire.StreamInfo, batches int) {
 		for i := range 10 {
 			d.number++
 			who := fmt.Sprint("person-", i)
-			m := Message{"users." + who, who, fmt.Sprintf("%d %s", d.number, strings.Repeat("diary ", 60))}
+			m := Message{
+				Subject: "users." + who,
+				Key:     who,
+				Value:   fmt.Sprintf("%d %s", d.number, strings.Repeat("diary ", 60)),
+			}
 			if i == 2 {
-				m = Message{"users.alice", "alice", fmt.Sprintf("%s %d", Secret, d.number)}
+				m = Message{Subject: "users.alice", Key: "alice", Value: fmt.Sprintf("%s %d", Secret, d.number)}
 			} else {
 				d.Stays = append(d.Stays, m.Value)
 			}
@@ -49,7 +55,8 @@ func (d *Diary) Publish(p *WireClient, st wire.StreamInfo, batches int) {
 	p.Recv(wire.OpOK)
 }
 
-// Erased waits until the leader of a stream's first partition has ended all erasures. A follower may not even know of them yet.
+// Erased waits until the leader of a stream's first partition has ended all erasures. A follower may not even know of
+// them yet.
 func Erased(t *testing.T, stream uint64, nodes ...*node.Node) {
 	t.Helper()
 	Eventually(t, "the end of the erasure", func() bool {
@@ -60,7 +67,8 @@ func Erased(t *testing.T, stream uint64, nodes ...*node.Node) {
 	})
 }
 
-// Gate is the core of a logger. While it is shut, everything that logs about one stream waits.
+// Gate is a zapcore.Core that lets a test hold up a node. While the gate is shut, every goroutine that logs about its
+// stream waits.
 type Gate struct {
 	zapcore.LevelEnabler
 	stream string
@@ -74,10 +82,15 @@ type barrier struct {
 	Waiting chan struct{} // one item for each call that came while the gate was shut
 }
 
+// NewGate returns an open gate for a stream.
 func NewGate(stream string) Gate {
 	open := make(chan struct{})
 	close(open)
-	return Gate{zapcore.DebugLevel, stream, false, &barrier{open: open, Waiting: make(chan struct{}, 1024)}}
+	return Gate{
+		LevelEnabler: zapcore.DebugLevel,
+		stream:       stream,
+		barrier:      &barrier{open: open, Waiting: make(chan struct{}, 1024)},
+	}
 }
 
 // Shut shuts the gate. The function that it returns opens the gate, once.

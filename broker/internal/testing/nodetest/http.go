@@ -19,15 +19,18 @@ type Browser struct {
 	token     string
 }
 
+// Browse returns a browser for the console of a node without certificates.
 func Browse(t *testing.T, n *node.Node) *Browser {
 	b := &Browser{t: t, base: "http://" + n.Port.AdminAddr().String(), transport: new(http.Transport)}
 	t.Cleanup(b.transport.CloseIdleConnections)
 	return b
 }
 
+// Browse returns a browser with the credentials of a role.
 func (m *Matrix) Browse(r Role) *Browser {
 	b := Browse(m.T, m.Node)
-	b.base, b.transport.TLSClientConfig = "https://"+m.Node.Port.AdminAddr().String(), m.Certs[r].ClientConfig("127.0.0.1", "http/1.1")
+	b.base = "https://" + m.Node.Port.AdminAddr().String()
+	b.transport.TLSClientConfig = m.Certs[r].ClientConfig("127.0.0.1", "http/1.1")
 	if r == Reader {
 		b.token = m.Token.String()
 	}

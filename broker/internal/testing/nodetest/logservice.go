@@ -35,6 +35,7 @@ func Short(t testing.TB) context.Context {
 	return ctx
 }
 
+// ProduceTo publishes one record, or fails the test.
 func ProduceTo(t testing.TB, c logv1.LogServiceClient, subject, value string) *logv1.Ack {
 	t.Helper()
 	r, err := c.Produce(Short(t), &logv1.ProduceRequest{Message: &logv1.Message{Subject: subject, Value: []byte(value)}})
@@ -55,7 +56,9 @@ func Refusal(err error) (codes.Code, string, map[string]string) {
 }
 
 // Next receives responses until it has n records.
-func Next(t testing.TB, s grpc.BidiStreamingClient[logv1.ConsumeStreamRequest, logv1.ConsumeStreamResponse], n int) (out []*logv1.Record) {
+func Next(
+	t testing.TB, s grpc.BidiStreamingClient[logv1.ConsumeStreamRequest, logv1.ConsumeStreamResponse], n int,
+) (out []*logv1.Record) {
 	t.Helper()
 	for len(out) < n {
 		r, err := s.Recv()
@@ -70,7 +73,10 @@ func Next(t testing.TB, s grpc.BidiStreamingClient[logv1.ConsumeStreamRequest, l
 	return out
 }
 
-func ConsumeStream(t testing.TB, c logv1.LogServiceClient, first *logv1.ConsumeStreamRequest) grpc.BidiStreamingClient[logv1.ConsumeStreamRequest, logv1.ConsumeStreamResponse] {
+// ConsumeStream starts a ConsumeStream call, and returns when the subscription has begun.
+func ConsumeStream(
+	t testing.TB, c logv1.LogServiceClient, first *logv1.ConsumeStreamRequest,
+) grpc.BidiStreamingClient[logv1.ConsumeStreamRequest, logv1.ConsumeStreamResponse] {
 	t.Helper()
 	s, err := c.ConsumeStream(Short(t))
 	if err == nil {
@@ -85,4 +91,5 @@ func ConsumeStream(t testing.TB, c logv1.LogServiceClient, first *logv1.ConsumeS
 	return s
 }
 
+// FromFirst returns the start position at the first record.
 func FromFirst() *logv1.Start { return &logv1.Start{From: &logv1.Start_First{First: true}} }

@@ -25,8 +25,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// The matrix has every way to ask a node for something, and who may do it. A test fails if a way has no row: a new frame, method or page needs
-// a decision here.
+// This file supports the access matrix: tests that try every way to ask a node for something, with every role. Those
+// tests fail if a way has no row, so a new frame, method or page needs a decision on who may use it.
 
 // Role is a client of the matrix.
 type Role string
@@ -63,10 +63,12 @@ type Matrix struct {
 	Names int         // of streams that were made for one cell
 }
 
+// Allow returns a rule that gives a role one permission on a subject.
 func Allow(who Role, right auth.Right, subject string) auth.Rule {
 	return auth.Rule{Effect: auth.Allow, Who: string(who), Rights: []auth.Right{right}, Subject: subject}
 }
 
+// NewMatrix starts a secure node, and gives it the streams and rules of the matrix.
 func NewMatrix(t *testing.T) *Matrix {
 	ca := NewCA(t)
 	return NewMatrixOf(t, ca, StartSecure(t, ca, func(c *env.Config) { c.Pprof = true }))
@@ -93,8 +95,10 @@ func NewMatrixOf(t *testing.T, ca *TestCA, n *node.Node) *Matrix {
 			t.Fatal(err)
 		}
 	}
-	for _, subject := range []string{"orders.>", "made.>"} { // so three roles may know of a stream that only one of them may change
-		AddRules(t, m.Node, Allow(Publisher, auth.RightPublish, subject), Allow(Reader, auth.RightRead, subject), Allow(creator, auth.RightCreate, subject))
+	for _, subject := range []string{"orders.>", "made.>"} {
+		// so three roles may know of a stream that only one of them may change
+		AddRules(t, m.Node, Allow(Publisher, auth.RightPublish, subject), Allow(Reader, auth.RightRead, subject),
+			Allow(creator, auth.RightCreate, subject))
 	}
 	m.Token = AddToken(t, m.Node, string(Reader))
 	m.Create("orders", "orders.>")
@@ -102,17 +106,23 @@ func NewMatrixOf(t *testing.T, ca *TestCA, n *node.Node) *Matrix {
 	return m
 }
 
+// AddRules adds access rules to the catalog, and returns them with their IDs.
 func AddRules(t testing.TB, n *node.Node, rules ...auth.Rule) (added []auth.Rule) {
 	t.Helper()
-	changeCatalog(t, func() (err error) { added, err = n.Catalog.AddRules(t.Context(), rules); return err })
+	changeCatalog(t, func() (err error) {
+		added, err = n.Catalog.AddRules(t.Context(), rules)
+		return err
+	})
 	return added
 }
 
+// AddToken creates a token for a client, valid for an hour.
 func AddToken(t testing.TB, n *node.Node, name string) creds.Token {
 	t.Helper()
 	token := creds.NewToken(creds.Fingerprint{})
 	hash := token.Hash()
-	if _, err := n.Catalog.AddToken(t.Context(), catalog.Token{ID: token.ID, Name: name, Hash: hash[:]}, time.Hour); err != nil {
+	stored := catalog.Token{ID: token.ID, Name: name, Hash: hash[:]}
+	if _, err := n.Catalog.AddToken(t.Context(), stored, time.Hour); err != nil {
 		t.Fatal(err)
 	}
 	return token
@@ -121,7 +131,8 @@ func AddToken(t testing.TB, n *node.Node, name string) creds.Token {
 // Create makes a stream without a client.
 func (m *Matrix) Create(name, subject string) *catalog.Stream {
 	m.T.Helper()
-	st, err := Operator(m.Node).CreateStream(m.T.Context(), catalog.StreamSpec{Name: name, Subjects: []string{subject}}, false)
+	st, err := Operator(m.Node).CreateStream(m.T.Context(), catalog.StreamSpec{Name: name, Subjects: []string{subject}},
+		false)
 	if err != nil {
 		m.T.Fatal(err)
 	}
@@ -183,11 +194,13 @@ func (p *WireClient) Ask(body interface{ AppendTo([]byte, uint32) []byte }) wire
 	return p.Outcome()
 }
 
+// Open asks to open a producer in a stream, and returns the code of the refusal, or 0.
 func (m *Matrix) Open(p *WireClient, name string) wire.Code {
 	st := m.Node.Catalog.State().Stream(name)
 	return p.Ask(&wire.Open{Stream: st.ID, MapVersion: st.MapVersion})
 }
 
+// Subscribe asks to subscribe to orders.>, and returns the code of the refusal, or 0.
 func (m *Matrix) Subscribe(p *WireClient) wire.Code {
 	return p.Ask(&wire.Subscribe{Filter: "orders.>", Credit: 1 << 20})
 }
@@ -195,8 +208,12 @@ func (m *Matrix) Subscribe(p *WireClient) wire.Code {
 // Consume joins a consumer of its own in the stream orders. It has no credit, so no records follow.
 func (m *Matrix) Consume(p *WireClient, filter, dead string) wire.Code {
 	m.Names++
-	q := wire.Consume{Stream: m.Node.Catalog.State().Stream("orders").ID, Consumer: fmt.Sprint("c", m.Names), Member: "m",
-		Config: wire.ConsumerConfig{Kind: wire.KindPositions, Filters: []string{filter}}}
+	q := wire.Consume{
+		Stream:   m.Node.Catalog.State().Stream("orders").ID,
+		Consumer: fmt.Sprint("c", m.Names),
+		Member:   "m",
+		Config:   wire.ConsumerConfig{Kind: wire.KindPositions, Filters: []string{filter}},
+	}
 	if dead != "" {
 		q.Config.Kind = wire.KindQueue
 		q.Config.DeadLetter = dead
@@ -236,9 +253,12 @@ func (b bearer) GetRequestMetadata(context.Context, ...string) (map[string]strin
 
 func (bearer) RequireTransportSecurity() bool { return true }
 
+// Grpc returns a gRPC connection with the credentials of a role.
 func (m *Matrix) Grpc(r Role) *grpc.ClientConn {
 	m.T.Helper()
-	options := []grpc.DialOption{grpc.WithTransportCredentials(credentials.NewTLS(m.Certs[r].ClientConfig("127.0.0.1", "h2")))}
+	options := []grpc.DialOption{
+		grpc.WithTransportCredentials(credentials.NewTLS(m.Certs[r].ClientConfig("127.0.0.1", "h2"))),
+	}
 	if r == Reader {
 		options = append(options, grpc.WithPerRPCCredentials(bearer(m.Token.String())))
 	}
@@ -257,7 +277,8 @@ func (m *Matrix) Services() (methods []protoreflect.MethodDescriptor) {
 	if err != nil {
 		m.T.Fatal(err)
 	}
-	if err := w.Send(&reflectpb.ServerReflectionRequest{MessageRequest: &reflectpb.ServerReflectionRequest_ListServices{}}); err != nil {
+	request := &reflectpb.ServerReflectionRequest{MessageRequest: &reflectpb.ServerReflectionRequest_ListServices{}}
+	if err := w.Send(request); err != nil {
 		m.T.Fatal(err)
 	}
 	list, err := w.Recv()
@@ -278,7 +299,9 @@ func (m *Matrix) Services() (methods []protoreflect.MethodDescriptor) {
 }
 
 // Invoke calls a method, and returns the error of the first answer.
-func (m *Matrix) Invoke(conn *grpc.ClientConn, name string, method protoreflect.MethodDescriptor, request proto.Message) error {
+func (m *Matrix) Invoke(
+	conn *grpc.ClientConn, name string, method protoreflect.MethodDescriptor, request proto.Message,
+) error {
 	m.T.Helper()
 	kind, err := protoregistry.GlobalTypes.FindMessageByName(method.Output().FullName())
 	if err != nil {
@@ -290,7 +313,10 @@ func (m *Matrix) Invoke(conn *grpc.ClientConn, name string, method protoreflect.
 	if !method.IsStreamingServer() {
 		return conn.Invoke(ctx, "/"+name, request, answer)
 	}
-	w, err := conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: method.IsStreamingClient()}, "/"+name)
+	w, err := conn.NewStream(ctx, &grpc.StreamDesc{
+		ServerStreams: true,
+		ClientStreams: method.IsStreamingClient(),
+	}, "/"+name)
 	if err != nil {
 		return err
 	}

@@ -35,6 +35,7 @@ func ask(t testing.TB, n *node.Node, path string) (code int, body string) {
 // Figures are the values of /metrics, by name and labels as they are written there.
 type Figures map[string]float64
 
+// scrape reads and parses the node's /metrics.
 func scrape(t testing.TB, n *node.Node) Figures {
 	t.Helper()
 	code, body := ask(t, n, "/metrics")
@@ -63,15 +64,16 @@ func scrape(t testing.TB, n *node.Node) Figures {
 			case dto.MetricType_GAUGE:
 				out[key] = m.Gauge.GetValue()
 			case dto.MetricType_HISTOGRAM:
-				out[key+" count"], out[key+" sum"] = float64(m.Histogram.GetSampleCount()), m.Histogram.GetSampleSum()
+				out[key+" count"] = float64(m.Histogram.GetSampleCount())
+				out[key+" sum"] = m.Histogram.GetSampleSum()
 			}
 		}
 	}
 	return out
 }
 
-// Expect compares the metrics. It collects them again until all are right, as some are counted just after the answer. NaN means that a
-// metric does not exist.
+// Expect compares the metrics. It collects them again until all are right, as some are counted just after the answer.
+// NaN means that a metric does not exist.
 func Expect(t testing.TB, n *node.Node, want Figures) Figures {
 	t.Helper()
 	var got Figures
@@ -80,7 +82,9 @@ func Expect(t testing.TB, n *node.Node, want Figures) Figures {
 		got = scrape(t, n)
 		wrong.Reset()
 		for key, v := range want {
-			if g, ok := got[key]; ok != !math.IsNaN(v) || ok && g != v {
+			g, ok := got[key]
+			shouldExist := !math.IsNaN(v)
+			if ok != shouldExist || ok && g != v {
 				fmt.Fprintf(&wrong, "\n%s is %v (there: %v), want %v", key, g, ok, v)
 			}
 		}

@@ -12,8 +12,8 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog"
 )
 
-// AwaitPlace waits until the replicas of a stream's first partition are exactly on these nodes, clients can read from each of them, and the
-// other nodes have removed their data.
+// AwaitPlace waits until the replicas of a stream's first partition are exactly on these nodes, clients can read from
+// each of them, and the other nodes have removed their data.
 func AwaitPlace(t *testing.T, nodes []*node.Node, st *catalog.Stream, want ...uint64) {
 	t.Helper()
 	group := st.Partitions[0].Group
@@ -31,10 +31,12 @@ func AwaitPlace(t *testing.T, nodes []*node.Node, st *catalog.Stream, want ...ui
 			now := slices.Clone(at.Nodes)
 			slices.Sort(now)
 			p := n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]
+			placed := at.Target == nil && slices.Equal(now, want)
 			if !here {
-				return at.Target == nil && slices.Equal(now, want) && p == nil && !n.Replicas.Leaves(&at) && !n.Disk.Data.Exists(disk.PartitionDir(group))
+				return placed && p == nil && !n.Replicas.Leaves(&at) && !n.Disk.Data.Exists(disk.PartitionDir(group))
 			}
-			return at.Target == nil && slices.Equal(now, want) && p != nil && !p.Joining.Load() && placement.HasVoters(p.Raft.Group().Members(), placement.ServersOf(n.Catalog.State(), &at))
+			return placed && p != nil && !p.Joining.Load() &&
+				placement.HasVoters(p.Raft.Group().Members(), placement.ServersOf(n.Catalog.State(), &at))
 		})
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/tidewire/tidewire/internal/auth/creds"
 )
 
-// NatsClient says the lines of the NATS protocol itself. Its inbox is private.
+// NatsClient speaks the NATS protocol line by line, without a client library. It has its own inbox.
 type NatsClient struct {
 	T testing.TB
 	net.Conn
@@ -24,6 +24,7 @@ type NatsClient struct {
 	Inbox string
 }
 
+// ServeNATS makes a node serve NATS clients on a free port.
 func ServeNATS(c *env.Config) { c.NATSAddress = "127.0.0.1:0" }
 
 // ConnectNATS connects a client. secure makes the TLS handshake; nil: there is none.
@@ -34,9 +35,10 @@ func ConnectNATS(t testing.TB, n *node.Node, options string, secure func(net.Con
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = conn.Close() })
-	bound(t, conn, Patience)
-	c := &NatsClient{t, conn, bufio.NewReader(conn), "_INBOX." + rand.Text()}
-	if line := c.Line(); !strings.HasPrefix(line, "INFO {") || strings.Contains(line, `"tls_required":true`) != (secure != nil) ||
+	setDeadline(t, conn, Patience)
+	c := &NatsClient{T: t, Conn: conn, In: bufio.NewReader(conn), Inbox: "_INBOX." + rand.Text()}
+	if line := c.Line(); !strings.HasPrefix(line, "INFO {") ||
+		strings.Contains(line, `"tls_required":true`) != (secure != nil) ||
 		strings.Contains(line, `"auth_required":true`) != (secure != nil) {
 		t.Fatalf("the server begins with %s", line)
 	}
@@ -44,21 +46,24 @@ func ConnectNATS(t testing.TB, n *node.Node, options string, secure func(net.Con
 		c.Conn = secure(conn)
 		c.In = bufio.NewReader(c.Conn)
 	}
-	c.Say(fmt.Sprintf("CONNECT {\"verbose\":false,\"headers\":true,\"no_responders\":true%s}\r\nSUB %s 1\r\nPING\r\n", options, c.Inbox))
+	c.Say(fmt.Sprintf("CONNECT {\"verbose\":false,\"headers\":true,\"no_responders\":true%s}\r\nSUB %s 1\r\nPING\r\n",
+		options, c.Inbox))
 	return c
 }
 
+// Say sends raw protocol text.
 func (c *NatsClient) Say(s string) {
 	c.T.Helper()
-	bound(c.T, c, Patience)
+	setDeadline(c.T, c, Patience)
 	if _, err := io.WriteString(c, s); err != nil {
 		c.T.Fatal(err)
 	}
 }
 
+// Line reads the next line, without its line end.
 func (c *NatsClient) Line() string {
 	c.T.Helper()
-	bound(c.T, c, Patience)
+	setDeadline(c.T, c, Patience)
 	line, err := c.In.ReadString('\n')
 	if err != nil {
 		c.T.Fatalf("reading: %v", err)
@@ -66,6 +71,7 @@ func (c *NatsClient) Line() string {
 	return strings.TrimRight(line, "\r\n")
 }
 
+// Expect fails the test unless the next line is want.
 func (c *NatsClient) Expect(want string) {
 	c.T.Helper()
 	if got := c.Line(); got != want {
@@ -73,12 +79,14 @@ func (c *NatsClient) Expect(want string) {
 	}
 }
 
-// Message reads a message, and returns the subject or the reply subject that comes last in its line, with its headers and data.
+// Message reads a message, and returns the subject or the reply subject that comes last in its line, with its headers
+// and data.
 func (c *NatsClient) Message() (reply, text string) {
 	c.T.Helper()
 	line := c.Line()
-	for ; line == "PING"; line = c.Line() {
+	for line == "PING" {
 		c.Say("PONG\r\n")
+		line = c.Line()
 	}
 	f := strings.Fields(line)
 	if len(f) < 4 || f[0] != "MSG" && f[0] != "HMSG" {
@@ -103,6 +111,7 @@ func (c *NatsClient) Ask(subject, body string, into any) {
 	}
 }
 
+// NatsError is the error in a response of the JetStream API.
 type NatsError struct {
 	Error struct {
 		Code        int
@@ -111,6 +120,7 @@ type NatsError struct {
 	}
 }
 
+// NatsInfo has the fields of a stream's or a consumer's info that tests check.
 type NatsInfo struct {
 	NatsError
 	Config struct {

@@ -34,7 +34,7 @@ func StartCluster(t *testing.T, count int, change ...func(*env.Config)) []*node.
 	return nodes
 }
 
-// InCluster has a node join another one. Without another one, the node begins a cluster.
+// InCluster makes a node join other. If other is nil, the node begins a cluster.
 func InCluster(other *node.Node) func(*env.Config) {
 	return func(c *env.Config) {
 		c.Secret = testSecret
@@ -50,7 +50,8 @@ func Eventually(t testing.TB, what any, done func() bool) {
 	t.Helper()
 	tick := time.NewTicker(2 * time.Millisecond)
 	defer tick.Stop()
-	for late := time.After(Patience); !done(); {
+	late := time.After(Patience)
+	for !done() {
 		select {
 		case <-tick.C:
 		case <-late:
@@ -59,11 +60,15 @@ func Eventually(t testing.TB, what any, done func() bool) {
 	}
 }
 
-// changeCatalog makes a change that a test builds on. It tries again after an election: on a busy machine, the nodes may hold one at any time.
+// changeCatalog makes a change that a test builds on. It tries again after an election: on a busy machine, the nodes
+// may hold one at any time.
 func changeCatalog(t testing.TB, change func() error) {
 	t.Helper()
 	var err error
-	Eventually(t, "the catalog has a leader", func() bool { err = change(); return !errors.Is(err, raft.ErrNotLeader) })
+	Eventually(t, "the catalog has a leader", func() bool {
+		err = change()
+		return !errors.Is(err, raft.ErrNotLeader)
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,8 +78,14 @@ func changeCatalog(t testing.TB, change func() error) {
 func FetchAll(t *testing.T, n *node.Node, st *catalog.Stream) (values []string) {
 	t.Helper()
 	p := Connect(t, n)
-	for start := (wire.Start{From: wire.FromFirst}); ; {
-		p.Send((&wire.Fetch{Stream: st.ID, Start: start, MaxBytes: 1 << 20, Read: wire.ReadLinearizable}).AppendTo(nil, p.Next()))
+	start := wire.Start{From: wire.FromFirst}
+	for {
+		p.Send((&wire.Fetch{
+			Stream:   st.ID,
+			Start:    start,
+			MaxBytes: 1 << 20,
+			Read:     wire.ReadLinearizable,
+		}).AppendTo(nil, p.Next()))
 		h, got := Records(t, p.Recv(wire.OpRecords))
 		if len(got) == 0 {
 			return values
@@ -97,7 +108,8 @@ var (
 // Main runs the tests of a package that starts nodes. It fails if a goroutine outlives them.
 func Main(m *testing.M) {
 	verbose := flag.Bool("node.debug", false, "log all a node says")
-	_ = flag.Set("test.parallel", "2") // several packages run at once, on any number of cores; the command line may say otherwise
+	// several packages run at once, on any number of cores; the command line may say otherwise
+	_ = flag.Set("test.parallel", "2")
 	flag.Parse()
 	if *verbose {
 		logLevel = zapcore.DebugLevel
@@ -112,8 +124,11 @@ func runWithoutLeaks(m *testing.M) (code int) {
 		// gnet's worker pool lives as long as the process.
 		goleak.IgnoreAnyFunction("github.com/panjf2000/ants/v2.(*poolCommon).purgeStaleWorkers"),
 		goleak.IgnoreAnyFunction("github.com/panjf2000/ants/v2.(*poolCommon).ticktock"),
-		goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"),                // it ends by itself, see cluster.Gossip.Close
-		goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).handleIndirectPing.func2"), // the same, for another node
-		goleak.IgnoreAnyFunction("go.opencensus.io/stats/view.(*worker).start"))                            // so does OpenCensus's
+		// it ends by itself, see cluster.Gossip.Close
+		goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"),
+		// the same, for another node
+		goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).handleIndirectPing.func2"),
+		// so does OpenCensus's
+		goleak.IgnoreAnyFunction("go.opencensus.io/stats/view.(*worker).start"))
 	return code
 }

@@ -35,16 +35,21 @@ func (p *WireClient) PublishIf(corr uint32, b []byte, c wire.Conditions, names .
 	p.Send(wire.Frame{Op: wire.OpPublish, Version: c.Version(), Corr: corr, Body: body}.AppendTo(nil))
 }
 
+// RecvDuplicates expects a frame that reports these duplicates in the batch at sequence.
 func (p *WireClient) RecvDuplicates(sequence uint64, want ...wire.Duplicate) {
 	p.T.Helper()
 	var d wire.Duplicates
-	if err := d.Decode(p.Recv(wire.OpDups).Body); err != nil || d.Sequence != sequence || !slices.Equal(d.Records, want) || d.Quorum != 1 || d.Voters != 1 {
+	if err := d.Decode(p.Recv(wire.OpDups).Body); err != nil || d.Sequence != sequence ||
+		!slices.Equal(d.Records, want) || d.Quorum != 1 || d.Voters != 1 {
 		p.T.Fatalf("%+v (%v), want %+v of the batch at %d", d, err, want, sequence)
 	}
 }
 
-// PublishIfKey publishes one record with a condition on its key, until the node has decided. It returns the offset, or the refusal.
-func (p *WireClient) PublishIfKey(corr uint32, b []byte, sequence uint64, rule wire.KeyCondition, at uint64) (offset uint64, refusal *wire.Error) {
+// PublishIfKey publishes one record with a condition on its key, until the node has decided. It returns the offset, or
+// the refusal.
+func (p *WireClient) PublishIfKey(
+	corr uint32, b []byte, sequence uint64, rule wire.KeyCondition, at uint64,
+) (offset uint64, refusal *wire.Error) {
 	p.T.Helper()
 	for {
 		p.PublishIf(corr, b, wire.Conditions{Key: rule, Offset: at})
@@ -82,6 +87,7 @@ func (p *WireClient) Fill(st wire.StreamInfo, partition uint32, batches ...[]Mes
 	p.Recv(wire.OpOK)
 }
 
+// Fetch sends a FETCH, and returns the records of its answer.
 func (p *WireClient) Fetch(q wire.Fetch) (wire.RecordsHeader, []Delivered) {
 	p.T.Helper()
 	p.Send(q.AppendTo(nil, p.Next()))
@@ -118,7 +124,11 @@ func (p *WireClient) Put(st wire.StreamInfo, from, to, keys int) {
 	corr, _ := p.Open(st, wire.Open{})
 	long := strings.Repeat("v", 300)
 	for i := from; i < to; i++ {
-		p.Send(wire.AppendPublish(nil, corr, Batch(p.T, uint64(i-from), Message{"users", fmt.Sprintf("key-%d", i%keys), fmt.Sprintf("%d %s", i, long)})))
+		p.Send(wire.AppendPublish(nil, corr, Batch(p.T, uint64(i-from), Message{
+			Subject: "users",
+			Key:     fmt.Sprintf("key-%d", i%keys),
+			Value:   fmt.Sprintf("%d %s", i, long),
+		})))
 		if (i-from)%100 != 99 && i != to-1 {
 			continue
 		}
@@ -134,4 +144,5 @@ func (p *WireClient) Put(st wire.StreamInfo, from, to, keys int) {
 	p.Recv(wire.OpOK)
 }
 
+// Idempotent opens an idempotent producer.
 var Idempotent = wire.Open{Idempotent: true}

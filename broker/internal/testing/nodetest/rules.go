@@ -7,7 +7,7 @@ import (
 	"github.com/tidewire/tidewire/internal/auth"
 )
 
-// Greeted is a client of the role after WELCOME.
+// Greeted returns a client of the role that has completed the handshake. It fails the test if the node refuses.
 func (m *Matrix) Greeted(r Role) *WireClient {
 	m.T.Helper()
 	p, code := m.Greet(r)
@@ -17,6 +17,7 @@ func (m *Matrix) Greeted(r Role) *WireClient {
 	return p
 }
 
+// RemoveRules removes access rules from the catalog, by their IDs.
 func RemoveRules(t testing.TB, n *node.Node, rules []auth.Rule) {
 	t.Helper()
 	for _, r := range rules {

@@ -37,9 +37,14 @@ func LeaderOf(t *testing.T, nodes []*node.Node, st *catalog.Stream) (leader *nod
 	return leader
 }
 
+// CreateOn creates a stream through a node, or fails the test.
 func CreateOn(t *testing.T, n *node.Node, spec catalog.StreamSpec) (st *catalog.Stream) {
 	t.Helper()
-	changeCatalog(t, func() (err error) { st, err = Operator(n).CreateStream(t.Context(), spec, false); return err })
+	changeCatalog(t, func() (err error) {
+		const validateOnly = false
+		st, err = Operator(n).CreateStream(t.Context(), spec, validateOnly)
+		return err
+	})
 	return st
 }
 
@@ -69,12 +74,14 @@ func DeleteBelow(t *testing.T, n *node.Node, stream, offset uint64) {
 // Grow gives a stream more partitions.
 func Grow(t *testing.T, n *node.Node, name string, partitions uint32) {
 	t.Helper()
-	if _, err := Operator(n).UpdateStream(t.Context(), name, catalog.StreamUpdate{Partitions: &partitions}, false); err != nil {
+	const validateOnly = false
+	update := catalog.StreamUpdate{Partitions: &partitions}
+	if _, err := Operator(n).UpdateStream(t.Context(), name, update, validateOnly); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// Operator returns the engine of a node as the client that the rules of a new cluster let do everything.
+// Operator returns the engine of a node, acting as the client "admin". The rules of a new cluster let it do everything.
 func Operator(n *node.Node) *engine.Caller {
 	return n.Engine.As(auth.Identity{Name: "admin", Method: "certificate"}).Unaudited()
 }

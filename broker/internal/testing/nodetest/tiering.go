@@ -13,7 +13,7 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog"
 )
 
-// Tiers gives nodes an object store, and has them look often for records to move.
+// Tiers gives nodes an object store, and makes them check often for records to move there.
 func Tiers(store string) func(*env.Config) {
 	return func(c *env.Config) {
 		c.TieringStore = store
@@ -28,7 +28,7 @@ func TieredStream(t *testing.T, n *node.Node) *catalog.Stream {
 	return CreateOn(t, n, catalog.StreamSpec{Name: "orders", Tiering: &catalog.Tiering{Bytes: 1}})
 }
 
-// PublishMany publishes records from number first on, and returns what comes after the last.
+// PublishMany publishes count records, numbered from first. It returns the number after the last.
 func PublishMany(t *testing.T, leader *node.Node, first, count int) int {
 	t.Helper()
 	c, err := client.Connect(t.Context(), leader.Addr().String())
@@ -37,7 +37,8 @@ func PublishMany(t *testing.T, leader *node.Node, first, count int) int {
 	}
 	defer c.Close()
 	for i := range count {
-		if err := c.PublishAsync(t.Context(), client.Message{Subject: "orders.new", Value: []byte(TieredValue(first + i))}, nil); err != nil {
+		m := client.Message{Subject: "orders.new", Value: []byte(TieredValue(first + i))}
+		if err := c.PublishAsync(t.Context(), m, nil); err != nil {
 			t.Fatal(err)
 		}
 		if i%100 == 0 { // in many entries, so that there are many segments
@@ -52,8 +53,10 @@ func PublishMany(t *testing.T, leader *node.Node, first, count int) int {
 	return first + count
 }
 
+// TieredValue returns the value that PublishMany gives record i.
 func TieredValue(i int) string { return fmt.Sprintf("%d %s", i, strings.Repeat("x", 200)) }
 
+// TierOf returns a node's replica of a stream's first partition.
 func TierOf(t *testing.T, n *node.Node, st *catalog.Stream) *replica.Partition {
 	t.Helper()
 	return ReplicaOn(t, n, st)
@@ -66,7 +69,8 @@ func AwaitMoved(t *testing.T, nodes []*node.Node, st *catalog.Stream) {
 		p := TierOf(t, n, st)
 		Eventually(t, "the sealed segments are in the store, and the node has given them up", func() bool {
 			start := p.Raft.Log().Bounds().Start // the files go when a snapshot covers them
-			return len(p.Tier.State().Chunks) > 0 && start == p.Tier.State().End && (!p.Raft.IsLeader() || p.Raft.Log().RetentionPoint(1, 0, 0) <= start)
+			return len(p.Tier.State().Chunks) > 0 && start == p.Tier.State().End &&
+				(!p.Raft.IsLeader() || p.Raft.Log().RetentionPoint(1, 0, 0) <= start)
 		})
 	}
 }

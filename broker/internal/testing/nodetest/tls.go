@@ -50,6 +50,7 @@ type TestCA struct {
 	key  *ecdsa.PrivateKey
 }
 
+// NewCA makes a self-signed CA.
 func NewCA(t testing.TB) *TestCA { return newCA(t, "test CA", nil) }
 
 // Intermediate makes a CA whose certificate ca signs.
@@ -64,8 +65,15 @@ func (ca *TestCA) PEM() []byte {
 func newCA(t testing.TB, name string, issuer *TestCA) *TestCA {
 	t.Helper()
 	ca := &TestCA{t: t, key: newKey(t)}
-	template := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-time.Hour),
-		NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}
+	template := &x509.Certificate{
+		SerialNumber:          big.NewInt(1),
+		Subject:               pkix.Name{CommonName: name},
+		NotBefore:             time.Now().Add(-time.Hour),
+		NotAfter:              time.Now().Add(time.Hour),
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		KeyUsage:              x509.KeyUsageCertSign,
+	}
 	if issuer == nil {
 		issuer = &TestCA{Cert: template, key: ca.key}
 	}
@@ -92,9 +100,15 @@ func newKey(t testing.TB) *ecdsa.PrivateKey {
 // Issue writes a certificate for h to a directory, and returns the directory.
 func (ca *TestCA) Issue(dir string, h creds.Holder, change ...func(*x509.Certificate)) string {
 	ca.t.Helper()
-	template := &x509.Certificate{SerialNumber: big.NewInt(time.Now().UnixNano()), Subject: pkix.Name{CommonName: h.Name}, URIs: []*url.URL{h.URI()},
-		NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(time.Hour), KeyUsage: x509.KeyUsageDigitalSignature,
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}}
+	template := &x509.Certificate{
+		SerialNumber: big.NewInt(time.Now().UnixNano()),
+		Subject:      pkix.Name{CommonName: h.Name},
+		URIs:         []*url.URL{h.URI()},
+		NotBefore:    time.Now().Add(-time.Minute),
+		NotAfter:     time.Now().Add(time.Hour),
+		KeyUsage:     x509.KeyUsageDigitalSignature,
+		ExtKeyUsage:  []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+	}
 	for _, f := range change {
 		f(template)
 	}
@@ -113,9 +127,11 @@ func (ca *TestCA) Issue(dir string, h creds.Holder, change ...func(*x509.Certifi
 	return dir
 }
 
+// Write writes a PEM file with one block of this kind.
 func (ca *TestCA) Write(dir, name, kind string, der []byte) {
 	ca.t.Helper()
-	if err := os.WriteFile(filepath.Join(dir, name), pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}), 0o600); err != nil {
+	text := pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
+	if err := os.WriteFile(filepath.Join(dir, name), text, 0o600); err != nil {
 		ca.t.Fatal(err)
 	}
 }
@@ -139,6 +155,7 @@ func (ca *TestCA) Node(name string, change ...func(*x509.Certificate)) string {
 	return dir
 }
 
+// Client makes a client's directory of certificates, and returns its path.
 func (ca *TestCA) Client(name string, change ...func(*x509.Certificate)) string {
 	return ca.Issue(ca.t.TempDir(), creds.Holder{Role: creds.Client, Name: name}, change...)
 }
@@ -163,7 +180,7 @@ func DialTLS(t testing.TB, n *node.Node, role creds.Role, certs, protocol string
 	return p, c.Handshake()
 }
 
-// ConnectTLS dials and shakes hands, twice.
+// ConnectTLS connects as a client, and completes the handshakes of both TLS and the native protocol.
 func ConnectTLS(t testing.TB, n *node.Node, certs string) *WireClient {
 	t.Helper()
 	p, err := DialTLS(t, n, creds.Client, certs, creds.ProtocolClient)

@@ -27,7 +27,8 @@ func Alive(t *testing.T, p *WireClient) {
 	p.Recv(wire.OpPong)
 }
 
-// StartNode runs a node on a directory and a free port, and stops it when the test ends. The node treats the process as `tidewire server` does.
+// StartNode runs a node on a directory and a free port, and stops it when the test ends. The node treats the process as
+// `tidewire server` does.
 func StartNode(t testing.TB, dir string, change ...func(*env.Config)) *node.Node {
 	t.Helper()
 	log := zaptest.NewLogger(t, zaptest.Level(logLevel)).WithOptions(zap.Hooks(func(e zapcore.Entry) error {
@@ -56,6 +57,7 @@ func TryStart(ctx context.Context, cfg env.Config) (*node.Node, error) {
 	return node.Start(ctx, host, cfg, env.Version)
 }
 
+// StopNode stops a node, and reports an error to the test.
 func StopNode(t testing.TB, n *node.Node) {
 	t.Helper()
 	if err := n.Stop(context.Background()); err != nil {
@@ -74,6 +76,7 @@ type WireClient struct {
 // Patience bounds every wait. A test that reaches it has failed.
 const Patience = time.Minute
 
+// Dial connects to a node, without a handshake.
 func Dial(t testing.TB, n *node.Node) *WireClient {
 	t.Helper()
 	conn, err := net.Dial("tcp", n.Addr().String())
@@ -81,19 +84,27 @@ func Dial(t testing.TB, n *node.Node) *WireClient {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { conn.Close() })
-	bound(t, conn, Patience)
+	setDeadline(t, conn, Patience)
 	return &WireClient{T: t, Conn: conn, Corr: 0}
 }
 
-// bound sets the deadline for the next wait at conn, so that a long test does not fail while it makes progress. Benchmarks have none.
-func bound(t testing.TB, conn net.Conn, patience time.Duration) {
+// setDeadline sets the deadline for the next wait at conn, so that a long test does not fail while it makes progress.
+// Benchmarks have none.
+func setDeadline(t testing.TB, conn net.Conn, timeout time.Duration) {
 	if _, ok := t.(*testing.T); ok {
-		_ = conn.SetDeadline(time.Now().Add(patience))
+		_ = conn.SetDeadline(time.Now().Add(timeout))
 	}
 }
 
+// Hello returns a client's HELLO without any feature.
 func Hello() *wire.Hello {
-	return &wire.Hello{MinVersion: 1, MaxVersion: 1, Role: wire.RoleClient, FrameLimit: wire.DefaultFrameLimit, Client: "test"}
+	return &wire.Hello{
+		MinVersion: 1,
+		MaxVersion: 1,
+		Role:       wire.RoleClient,
+		FrameLimit: wire.DefaultFrameLimit,
+		Client:     "test",
+	}
 }
 
 // Connect dials and shakes hands.
@@ -109,11 +120,16 @@ func Connect(t testing.TB, n *node.Node) *WireClient {
 	return p
 }
 
-func (p *WireClient) Next() uint32 { p.Corr++; return p.Corr }
+// Next returns a new correlation ID.
+func (p *WireClient) Next() uint32 {
+	p.Corr++
+	return p.Corr
+}
 
+// Send writes encoded frames, or fails the test.
 func (p *WireClient) Send(b []byte) {
 	p.T.Helper()
-	bound(p.T, p.Conn, Patience)
+	setDeadline(p.T, p.Conn, Patience)
 	if _, err := p.Conn.Write(b); err != nil {
 		p.T.Fatal(err)
 	}
@@ -122,9 +138,9 @@ func (p *WireClient) Send(b []byte) {
 // Read returns the next frame, or the error that ended the connection.
 func (p *WireClient) Read() (wire.Frame, error) { return p.ReadWithin(Patience) }
 
-// ReadWithin is Read with another patience.
-func (p *WireClient) ReadWithin(patience time.Duration) (wire.Frame, error) {
-	bound(p.T, p.Conn, patience)
+// ReadWithin returns the next frame, and waits for at most timeout.
+func (p *WireClient) ReadWithin(timeout time.Duration) (wire.Frame, error) {
+	setDeadline(p.T, p.Conn, timeout)
 	for {
 		f, n, err := wire.Decode(p.buf, wire.MaxFrameLimit)
 		if err == nil {
@@ -195,6 +211,7 @@ func (p *WireClient) StreamOf(subject string) wire.StreamInfo {
 	return p.Topology().Streams[0]
 }
 
+// Topology expects a TOPOLOGY frame, and decodes it.
 func (p *WireClient) Topology() wire.Topology {
 	p.T.Helper()
 	var t wire.Topology
@@ -214,7 +231,8 @@ func (p *WireClient) Create(c wire.CreateStream) wire.StreamInfo {
 // Open opens a producer in a partition and returns its Corr.
 func (p *WireClient) Open(st wire.StreamInfo, o wire.Open) (corr uint32, opened wire.Opened) {
 	p.T.Helper()
-	o.Stream, o.MapVersion = st.ID, st.MapVersion
+	o.Stream = st.ID
+	o.MapVersion = st.MapVersion
 	corr = p.Next()
 	p.Send(o.AppendTo(nil, corr))
 	if err := opened.Decode(p.Recv(wire.OpOpened).Body); err != nil {
@@ -226,6 +244,7 @@ func (p *WireClient) Open(st wire.StreamInfo, o wire.Open) (corr uint32, opened 
 // Message is a record for a batch.
 type Message struct{ Subject, Key, Value string }
 
+// Batch makes an uncompressed batch.
 func Batch(t testing.TB, sequence uint64, messages ...Message) []byte {
 	t.Helper()
 	return Encode(t, sequence, false, messages...)
@@ -244,15 +263,16 @@ func Encode(t testing.TB, sequence uint64, zstd bool, messages ...Message) []byt
 	return b.Finish(sequence, zstd)
 }
 
+// Values returns n messages for a subject. The value of each is its number, formatted with format.
 func Values(subject string, n int, format string) (out []Message) {
 	for i := range n {
-		out = append(out, Message{subject, "", fmt.Sprintf(format, i)})
+		out = append(out, Message{Subject: subject, Key: "", Value: fmt.Sprintf(format, i)})
 	}
 	return out
 }
 
-// Acks waits until the producer's records up to until are acknowledged. It checks that the ranges come in order from next, and without
-// gaps. It returns the ACKs.
+// Acks waits until the producer's records up to until are acknowledged. It checks that the ranges come in order from
+// next, and without gaps. It returns the ACKs.
 func (p *WireClient) Acks(corr uint32, next, until uint64) (out []wire.Ack) {
 	p.T.Helper()
 	for next < until {
@@ -285,7 +305,8 @@ func Records(t testing.TB, f wire.Frame) (h wire.RecordsHeader, out []Delivered)
 	}
 	for len(runs) > 0 {
 		var run wire.Run
-		if run, runs, err = wire.NextRun(runs); err != nil {
+		run, runs, err = wire.NextRun(runs)
+		if err != nil {
 			t.Fatal(err)
 		}
 		base := run.Base
@@ -303,7 +324,11 @@ func Records(t testing.TB, f wire.Frame) (h wire.RecordsHeader, out []Delivered)
 			}
 			it := b.Iterate(raw)
 			for rec := (wire.Record{}); it.Next(&rec); {
-				out = append(out, Delivered{base + uint64(rec.OffsetDelta), string(rec.Subject), string(rec.Value)})
+				out = append(out, Delivered{
+					Offset:  base + uint64(rec.OffsetDelta),
+					Subject: string(rec.Subject),
+					Value:   string(rec.Value),
+				})
 			}
 			if it.Err() != nil {
 				t.Fatal(it.Err())
@@ -330,6 +355,7 @@ func (p *WireClient) Receive(corr uint32, n int) (out []Delivered) {
 	return out
 }
 
+// Subscribe opens a subscription, with a default credit if q has none, and returns its Corr.
 func (p *WireClient) Subscribe(q wire.Subscribe) uint32 {
 	p.T.Helper()
 	if q.Credit == 0 {
