@@ -45,7 +45,7 @@ type chunk struct {
 }
 
 func newPipe(from, to *Host) *pipe {
-	return &pipe{net: from.net, sender: from, route: route{from.IP, to.IP}, cond: sync.Cond{L: &from.net.mu}}
+	return &pipe{net: from.net, sender: from, route: route{from: from.IP, to: to.IP}, cond: sync.Cond{L: &from.net.mu}}
 }
 
 func (p *pipe) wakeLocked() {
@@ -65,6 +65,7 @@ func (p *pipe) wakeAfter(d time.Duration) *time.Timer {
 	})
 }
 
+// sendLocked queues bytes for the link. An error that is not nil ends the pipe after them.
 func (p *pipe) sendLocked(b []byte, err error) {
 	if p.ended {
 		return
@@ -77,7 +78,7 @@ func (p *pipe) sendLocked(b []byte, err error) {
 	p.transmitLocked()
 }
 
-// transmitLocked puts unsent bytes on the link, until that is busy for a turn.
+// transmitLocked puts unsent bytes on the link. If the link is then busy for more than turnTime, the pipe pauses.
 func (p *pipe) transmitLocked() {
 	for !p.paused && (len(p.unsent.data) > 0 || p.unsent.err != nil) {
 		l, q := p.net.linkLocked(p.sender, p.route.to)
@@ -113,7 +114,8 @@ func (p *pipe) takeLocked(b []byte) (n int, err error) {
 	if p.failed != nil {
 		return 0, p.failed
 	}
-	for now := time.Now(); n < len(b) && len(p.chunks) > 0 && !p.chunks[0].at.After(now) && !p.net.cut[p.route]; {
+	now := time.Now()
+	for n < len(b) && len(p.chunks) > 0 && !p.chunks[0].at.After(now) && !p.net.cut[p.route] {
 		c := &p.chunks[0]
 		if c.err != nil {
 			if n == 0 {
@@ -136,6 +138,7 @@ func (p *pipe) takeLocked(b []byte) (n int, err error) {
 	return n, nil
 }
 
+// waitLocked waits until the pipe changes or the deadline passes.
 func (p *pipe) waitLocked(deadline time.Time) {
 	if !deadline.IsZero() {
 		defer p.wakeAfter(time.Until(deadline)).Stop()
@@ -145,13 +148,13 @@ func (p *pipe) waitLocked(deadline time.Time) {
 
 // conn is one end of a TCP connection.
 type conn struct {
-	host            *Host
-	peer            *conn
-	addr            netip.AddrPort
-	in, out         *pipe
-	readBy, writeBy time.Time
-	closed          bool
-	resets          bool // see SetLinger
+	host                        *Host
+	peer                        *conn
+	addr                        netip.AddrPort
+	in, out                     *pipe
+	readDeadline, writeDeadline time.Time
+	closed                      bool
+	resets                      bool // see SetLinger
 }
 
 // opError wraps an error as package net does.
@@ -162,6 +165,7 @@ func opError(op string, err error) error {
 	return &net.OpError{Op: op, Net: "tcp", Err: err}
 }
 
+// usableLocked returns an error if the connection is closed or the deadline has passed.
 func (c *conn) usableLocked(deadline time.Time) error {
 	if c.closed {
 		return net.ErrClosed
@@ -177,13 +181,13 @@ func (c *conn) lock() (unlock func()) { return c.host.net.lock() }
 func (c *conn) Read(b []byte) (int, error) {
 	defer c.lock()()
 	for {
-		if err := c.usableLocked(c.readBy); err != nil {
+		if err := c.usableLocked(c.readDeadline); err != nil {
 			return 0, opError("read", err)
 		}
 		if n, err := c.in.takeLocked(b); n > 0 || err != nil || len(b) == 0 {
 			return n, opError("read", err)
 		}
-		c.in.waitLocked(c.readBy)
+		c.in.waitLocked(c.readDeadline)
 	}
 }
 
@@ -192,7 +196,8 @@ func (c *conn) putLocked(b []byte) (int, error) {
 	n := min(len(b), c.out.roomLocked())
 	c.out.full = c.out.full || n < len(b)
 	refused := n == 0 && len(b) > 0 && c.peer.closed && !c.peer.host.off
-	if c.out.reset || refused { // a kernel that refuses writes ends reads too. gRPC retries without a pause until its read fails
+	if c.out.reset || refused {
+		// a kernel that refuses writes ends reads too. gRPC retries without a pause until its read fails
 		c.in.failed = syscall.ECONNRESET
 		c.in.wakeLocked()
 	}
@@ -208,7 +213,7 @@ func (c *conn) putLocked(b []byte) (int, error) {
 func (c *conn) Write(b []byte) (n int, err error) {
 	defer c.lock()()
 	for {
-		if err := c.usableLocked(c.writeBy); err != nil {
+		if err := c.usableLocked(c.writeDeadline); err != nil {
 			return n, opError("write", err)
 		}
 		k, err := c.putLocked(b[n:])
@@ -216,7 +221,7 @@ func (c *conn) Write(b []byte) (n int, err error) {
 		if err != nil || n == len(b) {
 			return n, opError("write", err)
 		}
-		c.out.waitLocked(c.writeBy)
+		c.out.waitLocked(c.writeDeadline)
 	}
 }
 
@@ -254,8 +259,10 @@ func (c *conn) Close() error {
 	return nil
 }
 
+// resetLocked drops the bytes that are not sent or not read, and sends a reset in both directions.
 func (c *conn) resetLocked() {
-	c.in.reset, c.out.reset = true, true
+	c.in.reset = true
+	c.out.reset = true
 	c.out.bytes -= len(c.out.unsent.data)
 	c.out.unsent.data = nil
 	c.out.sendLocked(nil, syscall.ECONNRESET)
@@ -282,14 +289,14 @@ func (c *conn) SetDeadline(t time.Time) error {
 
 func (c *conn) SetReadDeadline(t time.Time) error {
 	defer c.lock()()
-	c.readBy = t
+	c.readDeadline = t
 	c.in.cond.Broadcast()
 	return nil
 }
 
 func (c *conn) SetWriteDeadline(t time.Time) error {
 	defer c.lock()()
-	c.writeBy = t
+	c.writeDeadline = t
 	c.out.cond.Broadcast()
 	return nil
 }

@@ -58,14 +58,14 @@ func (d *Disk) Crash(powerOff bool) {
 		return
 	}
 	old := d.mount
-	d.Restore(Image{old.FS, old.readVotes()})
+	d.Restore(Image{files: old.FS, votes: old.readVotes()})
 	old.useCopy()
 }
 
 // Snapshot returns what a power cut would leave.
 func (d *Disk) Snapshot() Image {
 	seed := []uint64{0, 1, rand.Uint64(), rand.Uint64()}[rand.N(4)] // 0 loses everything, and 1 nothing
-	return Image{d.mount.Image(seed), d.mount.readVotes().afterPowerCut()}
+	return Image{files: d.mount.Image(seed), votes: d.mount.readVotes().afterPowerCut()}
 }
 
 // Restore replaces the content of the disk, and takes over the image. No process may run.
@@ -79,9 +79,9 @@ func (d *Disk) Restore(im Image) {
 }
 
 // Wipe empties the disk. No process may run.
-func (d *Disk) Wipe() { d.Restore(Image{crashfs.New(), votes{}}) }
+func (d *Disk) Wipe() { d.Restore(Image{files: crashfs.New(), votes: votes{}}) }
 
-// Fill has another program take all free space but that many bytes. A write that needs more fails.
+// Fill simulates another program that fills the disk until only free bytes remain. A write that needs more fails.
 func (d *Disk) Fill(free int64) { d.limit = d.mount.used() + free }
 
 // Unfill ends Fill.
@@ -94,15 +94,16 @@ func (d *Disk) free() int64 {
 	return max(d.limit-d.mount.used(), 0)
 }
 
-// step comes before each change. grows is the space that the change needs. The process may crash meanwhile, and m has
-// another disk and other files then.
+// step runs before each change to the disk. It makes a sync take time, and injects faults. grows is the space that the
+// change needs. The process may crash during the step, and then m has another disk and other files.
 func (m *mount) step(op crashfs.Op, name string, grows int64) error {
 	if d := m.disk; op == crashfs.OpSync || op == crashfs.OpSyncDir {
 		wait := d.SyncTime*3/4 + rand.N(d.SyncTime/2+1)
 		if d.IOPS > 0 {
 			wait += d.device.take(time.Second / time.Duration(d.IOPS))
 		}
-		for time.Sleep(wait); m.disk.Hung; {
+		time.Sleep(wait)
+		for m.disk.Hung {
 			time.Sleep(100 * time.Millisecond)
 		}
 	}

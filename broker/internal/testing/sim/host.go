@@ -33,7 +33,8 @@ func (h *Host) End(powerOff bool) {
 	if !powerOff {
 		h.resetLocked()
 	}
-	h.dead, h.off = true, powerOff
+	h.dead = true
+	h.off = powerOff
 	for _, c := range h.net.conns {
 		if c.host == h {
 			c.closeLocked()
@@ -110,7 +111,7 @@ func (h *Host) syn(to netip.AddrPort) (net.Conn, error) {
 	switch {
 	case h.dead:
 		return nil, syscall.ENETDOWN
-	case other != nil && other.off, n.cut[route{h.IP, to.Addr()}], n.cut[route{to.Addr(), h.IP}]:
+	case other != nil && other.off, n.cut[route{from: h.IP, to: to.Addr()}], n.cut[route{from: to.Addr(), to: h.IP}]:
 		return nil, nil
 	case l == nil || !l.openLocked():
 		return nil, syscall.ECONNREFUSED

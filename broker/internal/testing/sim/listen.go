@@ -22,6 +22,7 @@ type socket struct {
 	end  context.CancelFunc
 }
 
+// bindLocked binds an address. For port 0, it chooses a free port.
 func (h *Host) bindLocked(address string) (socket, error) {
 	at, err := h.resolve(address)
 	if err != nil {
@@ -56,7 +57,7 @@ func (h *Host) Listen(address string) (sys.Listener, error) {
 	if other := h.net.listeners[s.addr]; other != nil && other.openLocked() {
 		return nil, opError("listen", syscall.EADDRINUSE)
 	}
-	l := &listener{s, make(chan *conn, 1024)}
+	l := &listener{socket: s, backlog: make(chan *conn, 1024)}
 	h.net.listeners[s.addr] = l
 	return l, nil
 }
@@ -76,8 +77,10 @@ func (l *listener) Addr() net.Addr            { return net.TCPAddrFromAddrPort(l
 // SetDeadline is not supported: a node calls it only when it has run out of file descriptors.
 func (l *listener) SetDeadline(time.Time) error { return errors.ErrUnsupported }
 
+// Close closes the listener, and the connections that it has not accepted.
 func (l *listener) Close() error {
-	for l.end(); ; {
+	l.end()
+	for {
 		select {
 		case c := <-l.backlog:
 			_ = c.Close()
@@ -127,8 +130,8 @@ func (c *packetConn) WriteTo(b []byte, addr net.Addr) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	if to := n.sockets[at]; to != nil && c.openLocked() && !n.cut[route{c.host.IP, at.Addr()}] {
-		p := packet{c.addr, bytes.Clone(b)}
+	if to := n.sockets[at]; to != nil && c.openLocked() && !n.cut[route{from: c.host.IP, to: at.Addr()}] {
+		p := packet{from: c.addr, data: bytes.Clone(b)}
 		kernelTimer(n.transitLocked(c.host, at.Addr(), len(b)), func() {
 			select {
 			case to.received <- p:
@@ -139,4 +142,7 @@ func (c *packetConn) WriteTo(b []byte, addr net.Addr) (int, error) {
 	return len(b), nil
 }
 
-func (c *packetConn) Close() error { c.end(); return nil }
+func (c *packetConn) Close() error {
+	c.end()
+	return nil
+}

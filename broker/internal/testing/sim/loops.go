@@ -14,7 +14,8 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/frontend/native"
 )
 
-// loops replaces gnet's engine, whose epoll_wait would keep virtual time from advancing.
+// loops replaces gnet's engine with simulated event loops, because gnet's epoll_wait would keep virtual time from
+// advancing.
 type loops struct {
 	all     []*loop
 	next    int
@@ -50,6 +51,7 @@ func (ls *loops) Stop() error {
 	return nil
 }
 
+// EnrollContext hands a connection to the next loop, and returns after the handler's OnOpen.
 func (ls *loops) EnrollContext(nc net.Conn, ctx any) (gnet.Conn, error) {
 	ls.next++
 	l := ls.all[ls.next%len(ls.all)]
@@ -78,7 +80,7 @@ type loop struct {
 	calls          []func()
 }
 
-// post has the loop call f.
+// post queues f to run on the loop's goroutine.
 func (l *loop) post(f func()) {
 	l.mu.Lock()
 	l.calls = append(l.calls, f)
@@ -109,7 +111,10 @@ func (l *loop) Execute(ctx context.Context, r gnet.Runnable) error {
 	return nil
 }
 
-func (l *loop) Close(c gnet.Conn) error { c.(*loopConn).end(nil); return nil }
+func (l *loop) Close(c gnet.Conn) error {
+	c.(*loopConn).end(nil)
+	return nil
+}
 
 // loopConn is a connection of a loop. Like gnet, it buffers without a limit in both directions.
 type loopConn struct {
@@ -124,7 +129,8 @@ type loopConn struct {
 // watch sets the function that is called when the socket may have become readable or writable.
 func (c *loopConn) watch(f func()) {
 	defer c.socket.lock()()
-	c.socket.in.wakeReader, c.socket.out.wakeWriter = f, f
+	c.socket.in.wakeReader = f
+	c.socket.out.wakeWriter = f
 }
 
 // poll writes what is buffered, and reads once.
@@ -150,6 +156,7 @@ func (c *loopConn) poll() {
 	}
 }
 
+// end removes the connection from its loop, and tells the handler. It closes the socket unless that is detached.
 func (c *loopConn) end(err error) {
 	if c.closed {
 		return
@@ -208,8 +215,14 @@ func (c *loopConn) Discard(n int) (int, error) {
 	return n, nil
 }
 
-func (c *loopConn) Detach() net.Conn          { c.detached = true; return c.socket }
-func (c *loopConn) Close() error              { c.loop.post(func() { c.end(nil) }); return nil }
+func (c *loopConn) Detach() net.Conn {
+	c.detached = true
+	return c.socket
+}
+func (c *loopConn) Close() error {
+	c.loop.post(func() { c.end(nil) })
+	return nil
+}
 func (c *loopConn) CloseWrite() error         { return c.socket.CloseWrite() }
 func (c *loopConn) SetLinger(s int) error     { return c.socket.SetLinger(s) }
 func (c *loopConn) InboundBuffered() int      { return len(c.in) }

@@ -274,7 +274,7 @@ func (c logCore) Check(e zapcore.Entry, checked *zapcore.CheckedEntry) *zapcore.
 
 func (c logCore) Write(e zapcore.Entry, fields []zapcore.Field) (err error) {
 	if c.prints(e) {
-		unnoticed(func() { err = c.Core.Write(e, fields) })
+		preserveRandomState(func() { err = c.Core.Write(e, fields) })
 	}
 	return err
 }

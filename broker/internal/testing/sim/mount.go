@@ -41,7 +41,7 @@ func (m *mount) used() (bytes int64) {
 	return bytes
 }
 
-// change makes a change after its step.
+// change calls do, unless the disk's step before it fails; see step.
 func (m *mount) change(op crashfs.Op, name string, grows int64, do func() error) error {
 	if err := m.step(op, name, grows); err != nil {
 		return &fs.PathError{Op: string(op), Path: name, Err: err}
@@ -67,7 +67,11 @@ func (m *mount) Size(name string) (int64, error) {
 }
 
 func (m *mount) Create(name string) (storage.File, error) {
-	if err := m.change(crashfs.OpCreate, name, 0, func() error { _, err := m.FS.Create(name); return err }); err != nil {
+	err := m.change(crashfs.OpCreate, name, 0, func() error {
+		_, err := m.FS.Create(name)
+		return err
+	})
+	if err != nil {
 		return nil, err
 	}
 	return m.Open(name)
@@ -78,7 +82,7 @@ func (m *mount) Open(name string) (storage.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &file{inner, m, name}
+	f := &file{File: inner, mount: m, name: name}
 	m.open = append(m.open, f)
 	return f, nil
 }
@@ -100,6 +104,7 @@ func (m *mount) Remove(name string) error {
 	return err
 }
 
+// renameOpen gives the open files with the name old the name new, which is empty for a removed file.
 func (m *mount) renameOpen(old, new string) {
 	for _, f := range m.open {
 		if f.name == old {

@@ -58,8 +58,14 @@ type Network struct {
 
 // NewNetwork returns a network without hosts.
 func NewNetwork() *Network {
-	return &Network{link: LAN, hosts: map[netip.Addr]*Host{}, cut: map[route]bool{}, routes: map[route]*ownLink{},
-		listeners: map[netip.AddrPort]*listener{}, sockets: map[netip.AddrPort]*packetConn{}}
+	return &Network{
+		link:      LAN,
+		hosts:     map[netip.Addr]*Host{},
+		cut:       map[route]bool{},
+		routes:    map[route]*ownLink{},
+		listeners: map[netip.AddrPort]*listener{},
+		sockets:   map[netip.AddrPort]*packetConn{},
+	}
 }
 
 // Boot starts a process at an address, and resets the connections of the previous one. Without a disk, the process
@@ -87,7 +93,8 @@ func (n *Network) SetLink(l Link) {
 // SetRoute gives two addresses their own link, in both directions.
 func (n *Network) SetRoute(a, b netip.Addr, l Link) {
 	defer n.lock()()
-	n.routes[route{a, b}], n.routes[route{b, a}] = &ownLink{Link: l}, &ownLink{Link: l}
+	n.routes[route{from: a, to: b}] = &ownLink{Link: l}
+	n.routes[route{from: b, to: a}] = &ownLink{Link: l}
 }
 
 // linkLocked returns the link from a host to an address, and the queue before it.
@@ -95,7 +102,7 @@ func (n *Network) linkLocked(from *Host, to netip.Addr) (Link, *queue) {
 	if from.IP == to {
 		return LAN, &queue{}
 	}
-	if own := n.routes[route{from.IP, to}]; own != nil {
+	if own := n.routes[route{from: from.IP, to: to}]; own != nil {
 		return own.Link, &own.queue
 	}
 	return n.link, &from.uplink
@@ -104,7 +111,7 @@ func (n *Network) linkLocked(from *Host, to netip.Addr) (Link, *queue) {
 // Cut stops all traffic from one address to another.
 func (n *Network) Cut(from, to netip.Addr) {
 	defer n.lock()()
-	n.cut[route{from, to}] = true
+	n.cut[route{from: from, to: to}] = true
 }
 
 // Heal ends all cuts.
@@ -119,8 +126,8 @@ func (n *Network) Heal() {
 // Reconnect ends the cuts between two addresses.
 func (n *Network) Reconnect(a, b netip.Addr) {
 	defer n.lock()()
-	delete(n.cut, route{a, b})
-	delete(n.cut, route{b, a})
+	delete(n.cut, route{from: a, to: b})
+	delete(n.cut, route{from: b, to: a})
 	for _, c := range n.conns {
 		c.in.wakeLocked()
 	}
@@ -148,6 +155,7 @@ func (n *Network) transitLocked(from *Host, to netip.Addr, bytes int) time.Durat
 	return q.take(sending) + sending + l.Delay + rand.N(l.Jitter)
 }
 
+// traceLocked mixes the time and the route of a write into n.Trace.
 func (n *Network) traceLocked(r route, b []byte) {
 	now := time.Now()
 	n.Trace = (n.Trace ^ uint64(now.UnixNano())<<16 ^ uint64(r.from.As4()[3])<<8 ^ uint64(r.to.As4()[3])) * 0x100000001b3
@@ -164,7 +172,8 @@ func (n *Network) freePortLocked() uint16 {
 
 // connectLocked returns both ends of a new connection to an address of the host to.
 func (n *Network) connectLocked(from, to *Host, at netip.AddrPort) (a, b *conn) {
-	there, back := newPipe(from, to), newPipe(to, from)
+	there := newPipe(from, to)
+	back := newPipe(to, from)
 	a = &conn{host: from, addr: netip.AddrPortFrom(from.IP, n.freePortLocked()), in: back, out: there}
 	b = &conn{host: to, addr: at, in: there, out: back, peer: a}
 	a.peer = b

@@ -68,8 +68,8 @@ func Main(tests func() int) {
 	})
 }
 
-// unnoticed calls f without changing the random choices that follow.
-func unnoticed(f func()) {
+// preserveRandomState calls f without changing the random choices that follow.
+func preserveRandomState(f func()) {
 	state := randomState
 	f()
 	randomState = state
@@ -80,7 +80,7 @@ func collectGarbage() {
 	heap := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}, {Name: "/gc/heap/live:bytes"}}
 	for {
 		time.Sleep(250*time.Millisecond + 7) // odd, so that all other goroutines are blocked
-		unnoticed(func() {
+		preserveRandomState(func() {
 			metrics.Read(heap)
 			if heap[0].Value.Uint64() > 2*heap[1].Value.Uint64()+32<<20 {
 				runtime.GC()

@@ -26,15 +26,17 @@ func NewThreads() *Threads { return &Threads{newProcess()} }
 
 // Go runs f in the process. The goroutines and timers that f starts belong to it too.
 func (t *Threads) Go(f func()) {
-	defer enterProcess(enterProcess(t.process))
+	previous := enterProcess(t.process)
+	defer enterProcess(previous)
 	go f()
 }
 
 // Pause stops or continues the process. While it is paused, its kernel still accepts connections and moves bytes.
 func (t *Threads) Pause(paused bool) { pauseProcess(t.process, paused) }
 
-// kernelTimer is time.AfterFunc outside all processes.
+// kernelTimer starts a timer that belongs to no process, so that it fires even while a process is paused.
 func kernelTimer(d time.Duration, f func()) *time.Timer {
-	defer enterProcess(enterProcess(nil))
+	previous := enterProcess(nil)
+	defer enterProcess(previous)
 	return time.AfterFunc(d, f)
 }

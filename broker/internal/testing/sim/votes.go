@@ -41,19 +41,21 @@ func syncRealFile(fd uintptr) {
 	}
 }
 
+// readVotes returns the current content of the vote files, each with its last synced content.
 func (m *mount) readVotes() votes {
 	all := votes{}
 	for _, path := range must(filepath.Glob(m.dir + "/*.db*")) {
 		name := filepath.Base(path)
-		all[name] = voteFile{must(os.ReadFile(path)), m.votes[strings.TrimSuffix(name, ".new")].synced}
+		all[name] = voteFile{written: must(os.ReadFile(path)), synced: m.votes[strings.TrimSuffix(name, ".new")].synced}
 	}
 	return all
 }
 
+// afterPowerCut changes each file to either its written or its synced content, at random.
 func (v votes) afterPowerCut() votes {
 	for name, f := range v {
 		kept := [][]byte{f.written, f.synced}[rand.N(2)]
-		v[name] = voteFile{kept, kept}
+		v[name] = voteFile{written: kept, synced: kept}
 	}
 	return v
 }

@@ -106,7 +106,7 @@ func (w *world) heal() {
 func (w *world) say(format string, args ...any) {
 	text := fmt.Sprintf(format, args...) // in every run: the first formatting of a message fills caches that the nodes use too
 	if *printStory {
-		unnoticed(func() { fmt.Printf("%10.4f %s\n", time.Since(w.began).Seconds(), text) })
+		preserveRandomState(func() { fmt.Printf("%10.4f %s\n", time.Since(w.began).Seconds(), text) })
 	}
 }
 
