@@ -42,7 +42,8 @@ func findTests(packages, tests string) (jobs []job, err error) {
 			continue
 		}
 		for _, m := range testName.FindAllSubmatch(text, -1) {
-			if j := (job{dir: buildDir, pkg: pkg, test: string(m[1])}); !j.isSeed() && wantTest.MatchString(j.test) {
+			j := job{dir: buildDir, pkg: pkg, test: string(m[1])}
+			if !j.isSeed() && wantTest.MatchString(j.test) {
 				jobs = append(jobs, j)
 			}
 		}
@@ -71,13 +72,16 @@ func build(ctx context.Context, dir string, productEdits []edit, jobs []job) err
 	}
 	fmt.Println("building the simulator; the first time, this takes a few minutes")
 	cmd := exec.CommandContext(ctx, "go", args...)
-	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
+	cmd.Stdout = os.Stdout
+	cmd.Stderr = os.Stderr
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("the build failed: %w", err)
 	}
 	return nil
 }
 
+// newOverlay returns the edits of the Go runtime, together with productEdits. It fails for a toolchain that the
+// simulator does not support.
 func newOverlay(productEdits []edit) (overlay, error) {
 	if runtime.GOOS != "linux" || !strings.HasPrefix(runtime.Version(), goRelease) {
 		return nil, fmt.Errorf("the simulator needs %s on linux, and this is %s on %s; for another release of Go, update "+
@@ -88,9 +92,12 @@ func newOverlay(productEdits []edit) (overlay, error) {
 		return nil, fmt.Errorf("go env: %w", err)
 	}
 	env := strings.Split(string(out), "\n")
-	root, cache, module := env[0], env[1], filepath.Dir(env[2])
+	root := env[0]
+	cache := env[1]
+	module := filepath.Dir(env[2])
 	if strings.HasPrefix(root, cache+"/") {
-		return nil, fmt.Errorf("the go command allows no overlay for a toolchain that it has downloaded: install %s", goRelease)
+		return nil, fmt.Errorf("the go command allows no overlay for a toolchain that it has downloaded: install %s",
+			goRelease)
 	}
 	o := overlay{}
 	if err := o.add(filepath.Join(root, "src"), goEdits); err != nil {

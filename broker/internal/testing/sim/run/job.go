@@ -41,6 +41,7 @@ func (j job) command() string {
 	return command
 }
 
+// result is the outcome of a job.
 type result struct {
 	job
 	output string
@@ -51,6 +52,7 @@ type result struct {
 // jobTimeout is in real time. It ends a test in which a goroutine never blocks, so that virtual time stands still.
 const jobTimeout = 10 * time.Minute
 
+// run runs the job's test in its own process. A skipped test counts as failed.
 func (j job) run(ctx context.Context) (r result) {
 	r.job = j
 	temp, err := tempDir()
@@ -98,8 +100,8 @@ func tempDir() (string, error) {
 	return filepath.EvalSymlinks(dir)
 }
 
-// results runs the jobs on all cores, until ctx or the loop ends.
-func results(ctx context.Context, jobs []job) iter.Seq[result] {
+// runParallel runs the jobs on all cores, and yields their results, until ctx ends or the caller stops iterating.
+func runParallel(ctx context.Context, jobs []job) iter.Seq[result] {
 	return func(yield func(result) bool) {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
@@ -119,7 +121,10 @@ func results(ctx context.Context, jobs []job) iter.Seq[result] {
 				}
 			})
 		}
-		go func() { workers.Wait(); close(done) }()
+		go func() {
+			workers.Wait()
+			close(done)
+		}()
 		for r := range done {
 			if ctx.Err() == nil && !yield(r) {
 				cancel()

@@ -16,11 +16,12 @@ import (
 // fixedSeeds is how many seeds run, from 1, if no flag selects anything.
 const fixedSeeds = 36
 
+// options are the flags of the command.
 type options struct {
 	seed, seeds     uint64
 	tests, packages string
 	replay, planted bool
-	given           map[string]bool
+	given           map[string]bool // the names of the flags on the command line
 	args            []string
 }
 
@@ -45,13 +46,14 @@ func main() {
 	}
 }
 
-// mostSeeds bounds the list of jobs. That many seeds take weeks.
-const mostSeeds = 1_000_000
+// maxSeeds bounds the list of jobs. That many seeds take weeks.
+const maxSeeds = 1_000_000
 
+// run builds the simulator, and runs what the flags select.
 func (o options) run(ctx context.Context) error {
 	switch {
-	case o.seeds < 1 || o.seeds > mostSeeds:
-		return fmt.Errorf("SEEDS must be from 1 to %d", mostSeeds)
+	case o.seeds < 1 || o.seeds > maxSeeds:
+		return fmt.Errorf("SEEDS must be from 1 to %d", maxSeeds)
 	case o.planted:
 		return findPlanted(ctx)
 	case o.given["seeds"] && !o.given["seed"]:
@@ -72,13 +74,15 @@ func (o options) run(ctx context.Context) error {
 
 // jobs returns the processes that the flags select.
 func (o options) jobs() (jobs []job, err error) {
-	scripted, all := o.given["run"] || o.given["pkg"], len(o.given) == 0
+	scripted := o.given["run"] || o.given["pkg"]
+	all := len(o.given) == 0
 	if scripted && o.replay {
 		return nil, errors.New("REPLAY compares seeds, and does not work with RUN or PKG")
 	}
 	var tests []job
 	if scripted || all {
-		if tests, err = findTests(o.packages, o.tests); err != nil {
+		tests, err = findTests(o.packages, o.tests)
+		if err != nil {
 			return nil, err
 		}
 	}

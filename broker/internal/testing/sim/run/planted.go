@@ -84,7 +84,7 @@ func findPlanted(ctx context.Context) error {
 faults:
 	for _, fault := range planted {
 		j.env = []string{"PLANTED=" + fault.name}
-		for r := range results(ctx, withSeeds([]job{j}, 1, plantedSeeds, strings.Fields(fault.args))) {
+		for r := range runParallel(ctx, withSeeds([]job{j}, 1, plantedSeeds, strings.Fields(fault.args))) {
 			if found := fault.failure.FindString(r.output); r.err != nil && found != "" {
 				fmt.Printf("%s: seed %d finds it: %s\n", fault.name, r.seed, found)
 				continue faults

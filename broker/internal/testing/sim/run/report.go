@@ -24,8 +24,8 @@ func (p *progress) add() {
 	}
 }
 
-// mostFailures ends a run early in which all jobs fail, as after a wrong flag.
-const mostFailures = 10
+// maxFailures ends a run early in which all jobs fail, as after a wrong flag.
+const maxFailures = 10
 
 // runAll runs the jobs, and prints each failure with the command that replays it.
 func runAll(ctx context.Context, jobs []job) error {
@@ -35,10 +35,10 @@ func runAll(ctx context.Context, jobs []job) error {
 	var failed []string
 	var cpu time.Duration
 	var costs []cost
-	for r := range results(ctx, jobs) {
+	for r := range runParallel(ctx, jobs) {
 		p.add()
 		cpu += r.cpu
-		costs = append(costs, cost{r.cpu, r.command()})
+		costs = append(costs, cost{cpu: r.cpu, command: r.command()})
 		if r.err != nil {
 			failed = append(failed, r.command())
 			fmt.Printf("FAIL (%v): %s\n", r.err, r.command())
@@ -46,8 +46,8 @@ func runAll(ctx context.Context, jobs []job) error {
 				fmt.Print(excerpt(r.output))
 			}
 		}
-		if len(failed) == mostFailures {
-			fmt.Printf("stopping after %d failures\n", mostFailures)
+		if len(failed) == maxFailures {
+			fmt.Printf("stopping after %d failures\n", maxFailures)
 			break
 		}
 	}
@@ -101,7 +101,7 @@ func replayAll(ctx context.Context, jobs []job) error {
 	traces := map[uint64]string{}
 	alike := 0
 	failed := 0
-	for r := range results(ctx, twice) {
+	for r := range runParallel(ctx, twice) {
 		p.add()
 		if r.err != nil {
 			failed++
