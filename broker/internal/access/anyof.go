@@ -7,8 +7,8 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog"
 )
 
-// AnyOf returns a function that reports whether one of these principals may do something with all of the subjects. It audits nothing. Only one
-// goroutine at a time may call it.
+// AnyOf returns a function that reports whether one of these principals may do something with all of the subjects. It
+// audits nothing. Only one goroutine at a time may call it.
 func (gd *Guard) AnyOf(names []string) func(action auth.Action, subjects []string) bool {
 	known := make([]Answers, len(names))
 	return func(action auth.Action, subjects []string) bool {
@@ -21,13 +21,15 @@ func (gd *Guard) AnyOf(names []string) func(action auth.Action, subjects []strin
 	}
 }
 
-// ReadsMetrics reports whether a client gets all metrics.
+// ReadsMetrics reports whether a client may read all metrics.
 func (a *Rules) ReadsMetrics(id *auth.Identity) bool { return a.policy.ReadsMetrics(id.Principal()) }
 
 // AnyPublishes reports whether one of these clients may publish a subject that one of the filters matches.
 func (a *Rules) AnyPublishes(names, filters []string) bool {
 	return slices.ContainsFunc(names, func(name string) bool {
-		return slices.ContainsFunc(filters, func(filter string) bool { return a.policy.HasSome(name, auth.RightPublish, filter) })
+		return slices.ContainsFunc(filters, func(filter string) bool {
+			return a.policy.HasSome(name, auth.RightPublish, filter)
+		})
 	})
 }
 

@@ -32,10 +32,11 @@ type AuditEntry struct {
 	Request  string    `json:"request,omitempty"` // details of an administrative act
 	Outcome  string    `json:"outcome"`
 	Error    string    `json:"error,omitempty"`
-	Count    int       `json:"count,omitempty"` // the line stands for so many refusals of a flood
+	// Count is how many refusals the line stands for, if they were too many for a line each.
+	Count int `json:"count,omitempty"`
 }
 
-// The outcomes.
+// The values of AuditEntry.Outcome.
 const (
 	auditOK      = "ok"
 	auditRefused = "refused"
@@ -45,15 +46,16 @@ const (
 const (
 	// auditQueue is how many entries may wait to be written.
 	auditQueue = 4096
-	// Refusals get refusalRate lines a second, after a burst. A client that is refused a million times must neither fill the disk nor
-	// push administrative acts out of the queue. The other refusals are counted, and the counts get a line each floodEvery.
+	// Refusals get refusalRate lines a second, after a burst. A client that is refused a million times must neither
+	// fill the disk nor push administrative acts out of the queue. The other refusals are counted, and the counts get a
+	// line each floodEvery.
 	refusalRate  = 100
 	refusalBurst = 1000
 	floodEvery   = time.Second
-	// mostFloods is how many clients and actions have a count of their own. The others share one.
-	mostFloods = 100
-	// actPatience is how long an act waits for room in the queue.
-	actPatience = 5 * time.Second
+	// maxFloods is how many pairs of client and action have their own count of refusals. The others share one.
+	maxFloods = 100
+	// actQueueTimeout is how long an act waits for room in the queue.
+	actQueueTimeout = 5 * time.Second
 )
 
 // Audit writes the audit log on a goroutine of its own. A nil *Audit writes nothing.
@@ -65,7 +67,7 @@ type Audit struct {
 	Dropped  atomic.Uint64 // acts and refusals that have no line of their own
 
 	mu     sync.Mutex         // guards floods
-	floods map[AuditEntry]int // refusals without a line, by who and what
+	floods map[AuditEntry]int // the counts of refusals that got no line, by client and action
 
 	quit    chan struct{}
 	writing sync.WaitGroup
@@ -74,10 +76,15 @@ type Audit struct {
 
 // OpenAudit starts the audit log.
 func (gd *Guard) OpenAudit() error {
-	a := &Audit{path: gd.Config().AuditLog, log: gd.Log.Named("audit"), entries: make(chan AuditEntry, auditQueue),
-		refusals: rate.NewLimiter(refusalRate, refusalBurst), quit: make(chan struct{})}
+	a := &Audit{
+		path:     gd.Config().AuditLog,
+		log:      gd.Log.Named("audit"),
+		entries:  make(chan AuditEntry, auditQueue),
+		refusals: rate.NewLimiter(refusalRate, refusalBurst),
+		quit:     make(chan struct{}),
+	}
 	if a.path != "" {
-		if err := a.append(nil); err != nil {
+		if err := a.appendToFile(nil); err != nil {
 			return fmt.Errorf("audit log: %w", err)
 		}
 	}
@@ -104,7 +111,8 @@ func (a *Audit) Refused(id *auth.Identity, action auth.Action, resource string, 
 	}
 	if len(a.entries) < auditQueue/2 && a.refusals.Allow() {
 		select {
-		case a.entries <- entryOf(id, AuditEntry{Action: string(action), Resource: resource, Outcome: auditRefused, Error: err.Error()}):
+		case a.entries <- entryOf(id,
+			AuditEntry{Action: string(action), Resource: resource, Outcome: auditRefused, Error: err.Error()}):
 			return
 		default:
 		}
@@ -112,8 +120,15 @@ func (a *Audit) Refused(id *auth.Identity, action auth.Action, resource string, 
 	a.Dropped.Add(1)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	flood := AuditEntry{Who: id.String(), Method: id.Method, Token: id.Token, From: id.Remote.Addr().String(), Action: string(action), Outcome: auditRefused}
-	if a.floods[flood] == 0 && len(a.floods) >= mostFloods {
+	flood := AuditEntry{
+		Who:     id.String(),
+		Method:  id.Method,
+		Token:   id.Token,
+		From:    id.Remote.Addr().String(),
+		Action:  string(action),
+		Outcome: auditRefused,
+	}
+	if a.floods[flood] == 0 && len(a.floods) >= maxFloods {
 		flood = AuditEntry{Who: "others", Outcome: auditRefused}
 	}
 	if a.floods == nil {
@@ -122,24 +137,27 @@ func (a *Audit) Refused(id *auth.Identity, action auth.Action, resource string, 
 	a.floods[flood]++
 }
 
-// Acted notes an administrative act with its outcome. request has its details, and no secrets. It waits if the log is slow.
+// Acted notes an administrative act with its outcome. request has its details, and no secrets. It waits if the log is
+// slow.
 func (a *Audit) Acted(id *auth.Identity, action, resource, request string, err error) {
 	if a == nil {
 		return
 	}
 	e := AuditEntry{Action: action, Resource: resource, Request: request, Outcome: auditOK}
 	if err != nil {
-		e.Outcome, e.Error = auditFailed, err.Error()
+		e.Outcome = auditFailed
+		e.Error = err.Error()
 	}
 	select {
 	case a.entries <- entryOf(id, e):
-	case <-time.After(actPatience):
+	case <-time.After(actQueueTimeout):
 		a.Dropped.Add(1)
-		a.log.Error("the audit log hangs, and lacks an act", zap.Stringer("who", id), zap.String("action", action), zap.String("resource", shorten(resource)))
+		a.log.Error("the audit log hangs, and lacks an act",
+			zap.Stringer("who", id), zap.String("action", action), zap.String("resource", shorten(resource)))
 	}
 }
 
-// entryOf completes an entry.
+// entryOf adds the time and the client's identity to an entry, and shortens its texts.
 func entryOf(id *auth.Identity, e AuditEntry) AuditEntry {
 	e.Time = time.Now().UTC()
 	e.Who = id.String()
@@ -156,14 +174,15 @@ func entryOf(id *auth.Identity, e AuditEntry) AuditEntry {
 	return e
 }
 
-// shorten cuts a text that a client has chosen, so that the size of the queue has a bound. It also hides the tokens in it.
+// shorten cuts a text that a client has chosen, so that the size of the queue has a bound. It also hides the tokens in
+// it.
 func shorten(s string) string {
-	const most = 1 << 10
-	s = creds.HideTokens(s[:min(len(s), 2*most)])
-	if len(s) <= most {
+	const maxBytes = 1 << 10
+	s = creds.HideTokens(s[:min(len(s), 2*maxBytes)])
+	if len(s) <= maxBytes {
 		return s
 	}
-	return strings.ToValidUTF8(s[:most], "") + "…"
+	return strings.ToValidUTF8(s[:maxBytes], "") + "…"
 }
 
 // run writes entries until Close is called.
@@ -173,18 +192,18 @@ func (a *Audit) run() {
 	for {
 		select {
 		case e := <-a.entries:
-			a.write(append([]AuditEntry{e}, a.queued()...))
+			a.write(append([]AuditEntry{e}, a.drainQueue()...))
 		case <-tick.C:
-			a.write(a.counted())
+			a.write(a.takeFloods())
 		case <-a.quit:
-			a.write(append(a.queued(), a.counted()...))
+			a.write(append(a.drainQueue(), a.takeFloods()...))
 			return
 		}
 	}
 }
 
-// counted takes the counts of the refusals that have no line.
-func (a *Audit) counted() (all []AuditEntry) {
+// takeFloods returns an entry for each count of refusals without a line, and resets the counts.
+func (a *Audit) takeFloods() (all []AuditEntry) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for e, count := range a.floods {
@@ -196,8 +215,8 @@ func (a *Audit) counted() (all []AuditEntry) {
 	return all
 }
 
-// queued takes what is in the queue.
-func (a *Audit) queued() (all []AuditEntry) {
+// drainQueue removes all entries from the queue, and returns them.
+func (a *Audit) drainQueue() (all []AuditEntry) {
 	for {
 		select {
 		case e := <-a.entries:
@@ -217,7 +236,7 @@ func (a *Audit) write(entries []AuditEntry) {
 		for i := range entries {
 			_ = encode.Encode(&entries[i]) // strings and a time always encode
 		}
-		err := a.append(lines.Bytes())
+		err := a.appendToFile(lines.Bytes())
 		if err != nil && !a.failing {
 			a.log.Error("the file of the audit log cannot be written, so its lines go to this log", zap.Error(err))
 		}
@@ -229,23 +248,32 @@ func (a *Audit) write(entries []AuditEntry) {
 	}
 	for i := range entries {
 		e := &entries[i]
-		fields := []zap.Field{zap.String("who", e.Who), zap.String("method", e.Method), zap.String("token", e.Token), zap.String("from", e.From),
-			zap.String("action", e.Action), zap.String("resource", e.Resource), zap.String("request", e.Request), zap.String("error", e.Error)}
+		fields := []zap.Field{zap.String("who", e.Who), zap.String("method", e.Method), zap.String("token", e.Token),
+			zap.String("from", e.From),
+			zap.String("action", e.Action), zap.String("resource", e.Resource), zap.String("request",
+				e.Request), zap.String("error", e.Error)}
 		if e.Via != "" {
 			fields = append(fields, zap.String("via", e.Via))
 		}
 		if e.Count > 0 {
 			fields = append(fields, zap.Int("count", e.Count))
 		}
-		// Directly to the core, so that neither the level nor sampling leaves the line out.
-		if a.log.Core().Write(zapcore.Entry{Level: zapcore.InfoLevel, Time: e.Time.Local(), LoggerName: a.log.Name(), Message: e.Outcome}, fields) != nil {
+		// Write directly to the core, so that neither the level nor sampling drops the line.
+		entry := zapcore.Entry{
+			Level:      zapcore.InfoLevel,
+			Time:       e.Time.Local(),
+			LoggerName: a.log.Name(),
+			Message:    e.Outcome,
+		}
+		if a.log.Core().Write(entry, fields) != nil {
 			a.Dropped.Add(1)
 		}
 	}
 }
 
-// append opens the file for each write, so that an operator can move it away at any time.
-func (a *Audit) append(lines []byte) error {
+// appendToFile appends lines to the audit file. It opens the file for each write, so that an operator can rotate it at
+// any time.
+func (a *Audit) appendToFile(lines []byte) error {
 	f, err := os.OpenFile(a.path, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err

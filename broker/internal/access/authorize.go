@@ -18,18 +18,18 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Guard decides who a client is and what it may do.
+// Guard authenticates clients, and decides what they may do.
 type Guard struct {
 	*env.Env
 
 	refreshing   sync.Mutex // held by RefreshCerts; guards refreshError
-	refreshError string     // the error that the log has already
+	refreshError string     // the last error that RefreshCerts has logged
 	rulesMu      sync.Mutex // held while access is replaced
 	access       atomic.Pointer[Rules]
 	current      atomic.Bool // the catalog has been up to date since the node started
 	newer        newerRules
-	watched      watched
-	used         used
+	watched      watchedConns
+	used         usedCredentials
 	shut         atomic.Pointer[shutNames]
 	Audit        *Audit
 	Issuers      issuers.Set
@@ -37,25 +37,29 @@ type Guard struct {
 
 // New returns the Guard of a node. It starts nothing.
 func New(nodeEnv *env.Env) *Guard {
-	return &Guard{Env: nodeEnv, used: used{all: make(map[credentialID]*use)}}
+	return &Guard{Env: nodeEnv, used: usedCredentials{all: make(map[credentialID]*credentialUse)}}
 }
 
-// Rules is who may do what, as the catalog said at one time. It never changes.
+// Rules is an immutable snapshot of the catalog's ACLs and tokens, with the policy that evaluates the ACLs.
 type Rules struct {
 	*catalog.Access
 	policy *auth.Policy
 }
 
-// AccessChanged takes over the rules and tokens from the catalog. The state machine calls it before the caller that changed them gets its
-// answer, so this node decides by them from then on. Open connections notice it before their next record, or in their next sweep.
+// AccessChanged loads the ACLs and tokens from the catalog. The catalog's state machine calls it before the caller that
+// changed them gets its answer, so this node applies them from then on. Open connections notice the change before their
+// next record, or at their next regular check.
 func (gd *Guard) AccessChanged() {
 	select {
 	case <-gd.CatalogOpen:
 	default:
-		return // open calls it when the catalog is open
+		return // the node calls it again when the catalog is open
 	}
 	gd.endRevoked()
-	if gd.Certs == nil || gd.Clustered && !gd.current.Load() {
+	if gd.Certs == nil {
+		return
+	}
+	if gd.Clustered && !gd.current.Load() {
 		return // RulesKnown calls it later
 	}
 	gd.rulesMu.Lock()
@@ -68,38 +72,42 @@ func (gd *Guard) AccessChanged() {
 	var err error
 	a.policy, err = auth.NewPolicy(now.Version, now.Rules)
 	if err != nil {
-		gd.Log.Error("the ACLs in the catalog cannot be used, so this node refuses everything: is it older than the other nodes?", zap.Error(err))
+		gd.Log.Error(
+			"the ACLs in the catalog cannot be used, so this node refuses everything: is it older than the other nodes?", zap.Error(err))
 		a.policy, _ = auth.NewPolicy(now.Version, nil)
 	}
-	if old := gd.access.Load(); old == nil || !slices.EqualFunc(old.Rules, now.Rules, func(a, b auth.Rule) bool { return a.ID == b.ID }) {
+	if old := gd.access.Load(); old == nil ||
+		!slices.EqualFunc(old.Rules, now.Rules, func(a, b auth.Rule) bool { return a.ID == b.ID }) {
 		who := auth.Administrators(now.Rules)
 		for i := range who {
-			who[i] = creds.HideTokens(who[i]) // a stored rule may have one as a name
+			who[i] = creds.HideTokens(who[i]) // a stored ACL may have a token as a name
 		}
-		gd.Log.Info("ACLs are in force; these clients can change them", zap.Int("rules", len(now.Rules)), zap.Strings("administrators", who[:min(len(who), mostAdministrators)]))
+		gd.Log.Info("ACLs are in force; these clients can change them",
+			zap.Int("rules", len(now.Rules)), zap.Strings("administrators", who[:min(len(who), maxLoggedAdmins)]))
 	}
 	gd.access.Store(a)
-	if gd.ByRules() { // after the rules: the engine finds the streams of a quota by them when its terms are new
+	if gd.ByRules() { // after the ACLs, because the engine uses them to find the streams of a changed quota
 		gd.Usage.Set(now.Quotas, now.Rules, len(gd.Catalog.State().Nodes))
 	}
 }
 
-// mostAdministrators is how many names of administrators the log shows. If no administrator is left, a new certificate for one of these names
-// can change the rules. It takes ca.key to make one.
-const mostAdministrators = 10
+// maxLoggedAdmins is how many names of administrators the log shows. They help if no administrator is left: with
+// ca.key, an operator can make a certificate for one of these names, and change the ACLs with it.
+const maxLoggedAdmins = 10
 
-// RulesKnown tells that the catalog is up to date. Before that, a node that joins has the rules of a new cluster, and one that starts again
-// has those of its last run. They could let a client in that has lost its rights.
+// RulesKnown notes that the catalog is up to date, and loads its ACLs. Before that, a joining node has the ACLs of a
+// new cluster, and a restarted node has those of its last run. Either could admit a client that has lost its
+// permissions.
 func (gd *Guard) RulesKnown() {
 	gd.current.Store(true)
 	gd.AccessChanged()
 }
 
-// Rules returns who may do what at present; nil: the node does not know it yet, or is open.
+// Rules returns the current ACLs. It returns nil if the node does not know them yet, or has no access control.
 func (gd *Guard) Rules() *Rules { return gd.access.Load() }
 
-// ByRules reports whether the rules of the cluster decide. In a node without certificates nobody decides, and a Config.Authorizer goes
-// before the rules.
+// ByRules reports whether the cluster's ACLs decide about access. They do not in a node without certificates, which has
+// no access control, or in one with a custom Config.Authorizer.
 func (gd *Guard) ByRules() bool {
 	_, standard := gd.Config().Authorizer.(auth.AllowClients)
 	return gd.Certs != nil && standard
@@ -107,11 +115,14 @@ func (gd *Guard) ByRules() bool {
 
 // Authorize decides whether a client may do something. Every request on every port comes here.
 //
-// A Config.Authorizer decides by resource, which is the name of a stream, or "". The rules of the cluster know only subjects: those that are
-// published or read, or all that the stream captures. known remembers their answers for this client.
+// A custom Config.Authorizer decides by resource, which is the name of a stream, or "". The cluster's ACLs decide only
+// by subjects: those that are published or read, or all that the stream captures. known caches their answers for this
+// client.
 //
 // Errors: *auth.DeniedError; *wire.Error if the node does not know who the client is, or does not have the rules yet.
-func (gd *Guard) Authorize(known *Answers, id *auth.Identity, action auth.Action, resource string, subjects ...string) error {
+func (gd *Guard) Authorize(
+	known *Answers, id *auth.Identity, action auth.Action, resource string, subjects ...string,
+) error {
 	err := gd.Decide(known, id, action, resource, subjects)
 	if err != nil {
 		gd.Audit.Refused(id, action, resource, err)
@@ -119,10 +130,13 @@ func (gd *Guard) Authorize(known *Answers, id *auth.Identity, action auth.Action
 	return err
 }
 
-// actionConnect is the action of a client that says who it is. It is only in the audit log.
+// actionConnect is the action in the audit log for a client that authenticates.
 const actionConnect auth.Action = "connect"
 
-func (gd *Guard) Decide(known *Answers, id *auth.Identity, action auth.Action, resource string, subjects []string) error {
+// Decide does what Authorize does, but writes nothing to the audit log.
+func (gd *Guard) Decide(
+	known *Answers, id *auth.Identity, action auth.Action, resource string, subjects []string,
+) error {
 	if gd.Certs != nil {
 		if err := gd.Known(id); err != nil {
 			return err
@@ -140,7 +154,7 @@ func (gd *Guard) Decide(known *Answers, id *auth.Identity, action auth.Action, r
 		if rules == nil {
 			return errNoRules
 		}
-		known.renew(rules, id.Principal())
+		known.resetIfStale(rules, id.Principal())
 		return known.decide(id, action, resource, subjects)
 	}
 	if action != auth.Publish && action != auth.Read {
@@ -156,16 +170,19 @@ func (gd *Guard) Decide(known *Answers, id *auth.Identity, action auth.Action, r
 
 // joining reports whether the catalog has not reached the entry that added this node. It may then lack any stream.
 func (gd *Guard) joining() bool {
-	if gd.current.Load() || !gd.Clustered || gd.ByRules() { // the last waits longer, for its rules
+	// With ACLs, the node refuses requests for longer: until it has them.
+	if gd.current.Load() || !gd.Clustered || gd.ByRules() {
 		return false
 	}
 	me := gd.Catalog.State().Nodes[gd.Identity.Node]
 	return me == nil || me.Incarnation < gd.Identity.Incarnation
 }
 
-// decide decides by the rules.
+// decide decides by the ACLs. An error says which permission is missing, but names only subjects that the client may
+// know.
 func (a *Answers) decide(id *auth.Identity, action auth.Action, resource string, subjects []string) error {
-	need, named := auth.RightAdmin, false // named: the client has named the subjects, so the error may repeat them
+	need := auth.RightAdmin
+	named := false // the client has named the subjects, so the error may repeat them
 	switch action {
 	case auth.Publish:
 		need = auth.RightPublish
@@ -180,14 +197,14 @@ func (a *Answers) decide(id *auth.Identity, action auth.Action, resource string,
 		need = auth.RightCreate
 	case auth.TransferLeadership, auth.EraseRecords:
 	case auth.ChangeConsumer:
-		return nil // the admin API then asks for the right to read its subjects
+		return nil // the admin API then asks for permission to read its subjects
 	case auth.DescribeNode:
 		return nil // every client that is known may look at the nodes
 	case auth.Describe:
 		if resource == "" { // the list, which leaves out what the client may not see
 			return nil
 		}
-		if slices.ContainsFunc(subjects, func(subject string) bool { return a.ask(anyRight, subject) }) {
+		if slices.ContainsFunc(subjects, func(subject string) bool { return a.allows(anyRight, subject) }) {
 			return nil
 		}
 		return denied(id, action, resource, "a permission to one of its subjects")
@@ -207,88 +224,119 @@ func (a *Answers) decide(id *auth.Identity, action auth.Action, resource string,
 		}
 		switch {
 		case d.Rule != nil: // no rule that allows it would help
-			return &auth.DeniedError{Identity: id.String(), Action: action, Resource: resource,
-				Advice: fmt.Sprintf("ACL %d denies it; an administrator can remove the ACL with `tidewire acl rm %[1]d`", d.Rule.ID)}
+			return &auth.DeniedError{
+				Identity: id.String(),
+				Action:   action,
+				Resource: resource,
+				Advice: fmt.Sprintf(
+					"ACL %d denies it; an administrator can remove the ACL with `tidewire acl rm %[1]d`", d.Rule.ID),
+			}
 		case action == auth.Publish || action == auth.Read:
 			return denied(id, action, resource, fmt.Sprintf("the permission %s", need))
 		case named || resource == "":
-			return denied(id, action, resource, fmt.Sprintf("the permission %s on %s", need, auth.SubjectFor(subject, subjects)))
+			return denied(id, action, resource,
+				fmt.Sprintf("the permission %s on %s", need, auth.SubjectFor(subject, subjects)))
 		}
 		return denied(id, action, resource, fmt.Sprintf("the permission %s on all its subjects", need))
 	}
 	return nil
 }
 
+// Everything is the filter that matches all subjects.
 var Everything = []string{">"}
 
-// denied is the error for a client that lacks a right. It says which one, so that an administrator can give it.
+// denied returns the error for a client that lacks a permission. It names the permission, so that an administrator can
+// grant it.
 func denied(id *auth.Identity, action auth.Action, resource, lacks string) error {
-	return &auth.DeniedError{Identity: id.String(), Action: action, Resource: resource,
-		Advice: "it needs " + lacks + ", which an administrator can give with `tidewire acl allow`"}
+	return &auth.DeniedError{
+		Identity: id.String(),
+		Action:   action,
+		Resource: resource,
+		Advice:   "it needs " + lacks + ", which an administrator can give with `tidewire acl allow`",
+	}
 }
 
 var (
-	// errNobody refuses a client that has not shown who it is.
-	errNobody = &wire.Error{Code: wire.CodeAuth, Message: "this node has to know who you are: give the client a directory of certificates " +
-		"(`tidewire cert client NAME` makes one) or a token (`tidewire token create NAME` makes one)"}
-	errJoining = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
-		Detail: wire.DetailStarting, Message: "this node does not have the catalog of its cluster yet: " +
-			"try again, or use another node. If this lasts, start the nodes that are down"}
+	// errAnonymous refuses a client that has not authenticated.
+	errAnonymous = &wire.Error{
+		Code: wire.CodeAuth,
+		Message: "this node has to know who you are: give the client a directory of certificates " +
+			"(`tidewire cert client NAME` makes one) or a token (`tidewire token create NAME` makes one)",
+	}
+	errJoining = &wire.Error{
+		Code:       wire.CodeOverloaded,
+		Bits:       wire.ErrorRetriable,
+		RetryAfter: time.Second,
+		Detail:     wire.DetailStarting,
+		Message: "this node does not have the catalog of its cluster yet: " +
+			"try again, or use another node. If this lasts, start the nodes that are down",
+	}
 	// errNoRules refuses requests in a node of a cluster until its catalog is up to date. Any client gets it, so it
 	// names no nodes and no cause.
-	errNoRules = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Detail: wire.DetailStarting,
+	errNoRules = &wire.Error{
+		Code:       wire.CodeOverloaded,
+		Bits:       wire.ErrorRetriable,
+		RetryAfter: time.Second,
+		Detail:     wire.DetailStarting,
 		Message: "this node cannot check permissions, because it has not caught up with a leader of the catalog since its start: " +
-			"try again, or use another node. If this lasts, start the nodes that are down, and read the node logs"}
+			"try again, or use another node. If this lasts, start the nodes that are down, and read the node logs",
+	}
 )
 
 // Identified returns an error if the node does not know who the client is, or if the client is another node.
 func Identified(id *auth.Identity) error {
 	switch {
 	case id.Node:
-		return &wire.Error{Code: wire.CodeAuth, Message: fmt.Sprintf(
-			"the certificate of the node %s is only for connections between nodes: a client needs its own, which `tidewire cert client NAME` makes", id.Name)}
+		return &wire.Error{
+			Code: wire.CodeAuth,
+			Message: fmt.Sprintf(
+				"the certificate of the node %s is only for connections between nodes: a client needs its own, which `tidewire cert client NAME` makes", id.Name),
+		}
 	case id.Name == "":
-		return errNobody
+		return errAnonymous
 	}
 	return nil
 }
 
-// Answers remembers what the rules have said about one client, as Casbin takes microseconds for each rule. It belongs to one goroutine.
+// Answers caches the decisions of the ACLs for one client, because the policy engine (Casbin) takes microseconds for
+// each ACL. It belongs to one goroutine.
 type Answers struct {
-	by       *Rules                   // the rules that gave the answers; nil: there are no answers
-	who      string                   // a principal
-	Filters  []string                 // the subjects of the rules that concern the client
-	known    map[string]auth.Decision // by question
-	question []byte                   // for reuse
+	by        *Rules                   // the rules that gave the answers; nil: there are no answers
+	who       string                   // a principal
+	Filters   []string                 // the subjects of the rules that concern the client
+	known     map[string]auth.Decision // by the key from cacheKey
+	keyBuffer []byte                   // the buffer of cacheKey
 }
 
-// anyRight stands for any right to a part of the subject.
+// anyRight asks whether the client has any permission on some part of a subject.
 const anyRight auth.Right = ""
 
-// mostAnswers is how many answers are remembered. Then the memory begins anew.
-const mostAnswers = 1024
+// maxAnswers is how many decisions Answers caches. After that it starts with an empty cache.
+const maxAnswers = 1024
 
-// renew forgets everything if the rules have changed.
-func (a *Answers) renew(now *Rules, who string) {
+// resetIfStale empties the cache if the ACLs or the client have changed.
+func (a *Answers) resetIfStale(now *Rules, who string) {
 	if a.by != now || a.who != who {
-		*a = Answers{by: now, who: who, Filters: now.policy.Filters(who), question: a.question}
+		*a = Answers{by: now, who: who, Filters: now.policy.Filters(who), keyBuffer: a.keyBuffer}
 	}
 }
 
-// ask returns whether the client has the right to all that subject, a filter, matches; with anyRight, whether it has a right to a part of
-// it.
-func (a *Answers) ask(right auth.Right, subject string) bool {
+// allows reports whether the client has a permission on all subjects that the filter subject matches. With anyRight, it
+// reports whether the client has any permission on some of them.
+func (a *Answers) allows(right auth.Right, subject string) bool {
 	return a.decision(right, subject).Allowed
 }
 
-// questionFor returns the key of an answer, which is valid until the next call. Rules tell two subjects apart only if one of their filters does.
-// So a question consists of the right, and of how each filter meets the subject. A client that publishes to thousands of subjects asks few
-// different questions.
-func (a *Answers) questionFor(right auth.Right, subject string) []byte {
-	q := append(a.question[:0], right...)
+// cacheKey returns the key under which a decision is cached. The key is valid until the next call.
+//
+// The ACLs treat two subjects differently only if one of their filters does. So the key consists of the permission, and
+// of whether each filter covers, overlaps or misses the subject. A client that publishes to thousands of subjects then
+// needs only a few keys.
+func (a *Answers) cacheKey(right auth.Right, subject string) []byte {
+	q := append(a.keyBuffer[:0], right...)
 	if right == anyRight { // the answer also depends on which part of the subject each filter meets
-		a.question = append(append(q, ' '), subject...)
-		return a.question
+		a.keyBuffer = append(append(q, ' '), subject...)
+		return a.keyBuffer
 	}
 	for _, f := range a.Filters {
 		switch {
@@ -300,13 +348,13 @@ func (a *Answers) questionFor(right auth.Right, subject string) []byte {
 			q = append(q, '.')
 		}
 	}
-	a.question = q
+	a.keyBuffer = q
 	return q
 }
 
-// decision answers as ask does, with the rule that decided.
+// decision answers the same question as allows, and also returns the ACL that decided.
 func (a *Answers) decision(right auth.Right, subject string) auth.Decision {
-	q := a.questionFor(right, subject)
+	q := a.cacheKey(right, subject)
 	if d, known := a.known[string(q)]; known {
 		return d
 	}
@@ -316,15 +364,15 @@ func (a *Answers) decision(right auth.Right, subject string) auth.Decision {
 	} else {
 		d = a.by.policy.Decide(a.who, right, subject)
 	}
-	if a.known == nil || len(a.known) >= mostAnswers {
+	if a.known == nil || len(a.known) >= maxAnswers {
 		a.known = make(map[string]auth.Decision)
 	}
 	a.known[string(q)] = d
 	return d
 }
 
-// Sees returns a function that reports whether a client may know of a stream. Only one goroutine at a time may call it. A Config.Authorizer
-// is not asked, as it has decided about the list as a whole.
+// Sees returns a function that reports whether a client may know of a stream. Only one goroutine at a time may call it.
+// A Config.Authorizer is not asked, as it has decided about the list as a whole.
 func (gd *Guard) Sees(id *auth.Identity) func(*catalog.Stream) bool {
 	if !gd.ByRules() {
 		return func(*catalog.Stream) bool { return true }
@@ -335,8 +383,8 @@ func (gd *Guard) Sees(id *auth.Identity) func(*catalog.Stream) bool {
 	}
 }
 
-// SubjectsOf returns all subjects of a living stream. If there is none of that name, it returns what a new one would capture: only clients
-// with a right to that learn that the stream does not exist.
+// SubjectsOf returns all subjects of a stream. If no stream has that name, it returns the subjects that a new one would
+// capture, so only clients with a permission on those learn that the stream does not exist.
 func SubjectsOf(state *catalog.State, name string) []string {
 	if st := state.Stream(name); st != nil {
 		return st.AllSubjects()
@@ -344,7 +392,7 @@ func SubjectsOf(state *catalog.State, name string) []string {
 	return NewSubjects(name, nil)
 }
 
-// NewSubjects returns what a new stream captures.
+// NewSubjects returns the subjects that a new stream captures: the given ones, or by default its name and all below it.
 func NewSubjects(name string, given []string) []string {
 	if len(given) > 0 {
 		return given

@@ -15,11 +15,11 @@ func TestExpiredToken(t *testing.T) {
 	now := time.Now()
 	a := &catalog.Access{Tokens: []catalog.Token{{ID: "a", Expires: now.UnixMilli()}}}
 	for id, valid := range map[string]bool{"": true, "a": false, "b": false} {
-		if err := validIn(a, &auth.Identity{Token: id}, now); (err == nil) != valid {
+		if err := checkValid(a, &auth.Identity{Token: id}, now); (err == nil) != valid {
 			t.Errorf("%q: %v", id, err)
 		}
 	}
-	if err := validIn(a, &auth.Identity{Token: "a"}, now.Add(-time.Millisecond)); err != nil {
+	if err := checkValid(a, &auth.Identity{Token: "a"}, now.Add(-time.Millisecond)); err != nil {
 		t.Error(err)
 	}
 }
@@ -33,7 +33,7 @@ func TestRefusalNamesTheRule(t *testing.T) {
 		t.Fatal(err)
 	}
 	known := new(Answers)
-	known.renew(&Rules{policy: policy}, "ann")
+	known.resetIfStale(&Rules{policy: policy}, "ann")
 	for subject, advice := range map[string]string{"orders.secret": "`tidewire acl rm 7`", "orders.*": "`tidewire acl rm 7`", "users": "`tidewire acl allow`"} {
 		if err := known.decide(&auth.Identity{Name: "ann"}, auth.Read, "", []string{subject}); err == nil || !strings.Contains(err.Error(), advice) {
 			t.Errorf("%s: %v, want %s", subject, err, advice)
@@ -44,7 +44,7 @@ func TestRefusalNamesTheRule(t *testing.T) {
 func TestRefusalNamesOneRuleForAStream(t *testing.T) {
 	policy, _ := auth.NewPolicy(1, nil)
 	known := new(Answers)
-	known.renew(&Rules{policy: policy}, "ann")
+	known.resetIfStale(&Rules{policy: policy}, "ann")
 	err := known.decide(&auth.Identity{Name: "ann"}, auth.CreateStream, "orders", NewSubjects("orders", nil))
 	if err == nil || !strings.Contains(err.Error(), "the permission create on orders.**,") {
 		t.Error(err)
@@ -67,14 +67,14 @@ func TestAnswersAreThoseOfThePolicy(t *testing.T) {
 			t.Fatal(err)
 		}
 		known := new(Answers)
-		known.renew(&Rules{policy: policy}, "ann")
+		known.resetIfStale(&Rules{policy: policy}, "ann")
 		for _, subject := range subjects {
 			for _, right := range auth.Rights {
-				if got, want := known.ask(right, subject), policy.Decide("ann", right, subject).Allowed; got != want {
+				if got, want := known.allows(right, subject), policy.Decide("ann", right, subject).Allowed; got != want {
 					t.Fatalf("%s %s: %t, the policy says %t: %v", right, subject, got, want, rules)
 				}
 			}
-			if got, want := known.ask(anyRight, subject), policy.Sees("ann", subject); got != want {
+			if got, want := known.allows(anyRight, subject), policy.Sees("ann", subject); got != want {
 				t.Fatalf("any right to %s: %t, the policy says %t: %v", subject, got, want, rules)
 			}
 		}

@@ -10,28 +10,34 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Records and changes of the catalog reach a node on different connections. After a freeze or a partition, a record
-// could arrive before the revocation that preceded it. So nodes send the version of their Rules ahead of their records:
-// in raft.Mux, and on the routes of NATS. A node that has heard of newer Rules passes on no record until it has them.
-// A node that was frozen has heard nothing yet, so it first asks the catalog's leader.
+// Records and changes of the catalog reach a node on different connections. After a process freeze or a network
+// partition, a record could arrive before the revocation that preceded it. So nodes send the version of their Rules
+// ahead of their records, in raft.Mux and on the routes of NATS. A node that has heard of newer Rules delivers no
+// record until it has them. A node that was frozen has heard nothing yet, so it first asks the catalog's leader.
 
-// catchUpTime is how long a record waits for newer Rules. After a wait in vain, none waits for as long.
+// catchUpTime is how long a record waits for newer Rules. After a wait that timed out, records fail without waiting for
+// the same time.
 const catchUpTime = 2 * time.Second
 
-// frozenAfter is the shortest pause that a node notices. It is less than a change waits for the node's confirmation.
+// frozenAfter is the shortest pause of the process that a node notices. It is shorter than the time for which a change
+// of the ACLs waits for this node's confirmation.
 const frozenAfter = time.Second
 
-var errBehind = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: 100 * time.Millisecond,
-	Message: "this node has missed a change of the ACLs or tokens, and serves no records until it has it: ask another node"}
+var errBehind = &wire.Error{
+	Code:       wire.CodeNotLeader,
+	Bits:       wire.ErrorRetriable,
+	RetryAfter: 100 * time.Millisecond,
+	Message:    "this node has missed a change of the ACLs or tokens, and serves no records until it has it: ask another node",
+}
 
 // newerRules is what a node knows of the Rules of the others.
 type newerRules struct {
-	version atomic.Uint64             // the highest that a node has told
-	gaveUp  atomic.Pointer[time.Time] // when the last wait in vain ended
-	awake   atomic.Pointer[time.Time] // when WatchPauses last ran; nil if it does not
+	version atomic.Uint64             // the highest version that another node has reported
+	gaveUp  atomic.Pointer[time.Time] // when the last wait timed out
+	awake   atomic.Pointer[time.Time] // when WatchPauses last ran; nil if it is not running
 }
 
-// Version returns that of the Rules, or 0 if there are none.
+// Version returns the version of the current Rules, or 0 if there are none.
 func (gd *Guard) Version() uint64 {
 	if rules := gd.Rules(); rules != nil {
 		return rules.Version
@@ -41,8 +47,11 @@ func (gd *Guard) Version() uint64 {
 
 // HeardVersion notes the Version of another node. It does not block.
 func (gd *Guard) HeardVersion(version uint64) {
-	for old := gd.newer.version.Load(); old < version && !gd.newer.version.CompareAndSwap(old, version); {
-		old = gd.newer.version.Load()
+	for {
+		old := gd.newer.version.Load()
+		if old >= version || gd.newer.version.CompareAndSwap(old, version) {
+			return
+		}
 	}
 }
 
@@ -50,19 +59,20 @@ func (gd *Guard) HeardVersion(version uint64) {
 func (gd *Guard) WatchPauses() {
 	defer gd.newer.awake.Store(nil)
 	for range gd.Every(frozenAfter / 4) {
-		if gd.thawed() {
+		if gd.wasFrozen() {
 			_ = gd.confirm() // if it fails, the node is as good as cut off
 		}
 		gd.newer.awake.Store(new(time.Now()))
 	}
 }
 
-// thawed reports whether the process was frozen, and WatchPauses has not asked for the newest Rules since.
-func (gd *Guard) thawed() bool {
+// wasFrozen reports whether the process was frozen, and WatchPauses has not asked for the newest Rules since.
+func (gd *Guard) wasFrozen() bool {
 	awake := gd.newer.awake.Load()
 	return awake != nil && time.Since(*awake) > frozenAfter
 }
 
+// confirm waits for up to catchUpTime until this node's catalog is current.
 func (gd *Guard) confirm() error {
 	ctx, cancel := context.WithTimeout(gd.Ctx, catchUpTime)
 	defer cancel()
@@ -70,8 +80,9 @@ func (gd *Guard) confirm() error {
 }
 
 // Behind reports whether another node has newer Rules, or may have made some during a freeze.
-func (gd *Guard) Behind() bool { return gd.lacks(gd.newer.version.Load()) || gd.thawed() }
+func (gd *Guard) Behind() bool { return gd.lacks(gd.newer.version.Load()) || gd.wasFrozen() }
 
+// lacks reports whether this node's Rules are older than a version.
 func (gd *Guard) lacks(version uint64) bool {
 	rules := gd.Rules()
 	return rules != nil && rules.Version < version
@@ -80,7 +91,7 @@ func (gd *Guard) lacks(version uint64) bool {
 // CatchUp waits until the node has the Rules under which other nodes have sent it records. The caller checks the
 // permissions of the reader afterwards. The error is retriable.
 func (gd *Guard) CatchUp() error {
-	if gd.thawed() {
+	if gd.wasFrozen() {
 		_ = gd.confirm() // as in WatchPauses
 	}
 	version := gd.newer.version.Load()
@@ -97,7 +108,8 @@ func (gd *Guard) CatchUp() error {
 		gd.newer.version.CompareAndSwap(version, 0)
 	default:
 		if gd.newer.gaveUp.CompareAndSwap(gaveUp, new(time.Now())) {
-			gd.Log.Warn("this node has missed a change of the ACLs or tokens, and serves no records until its catalog has caught up", zap.Error(err))
+			gd.Log.Warn(
+				"this node has missed a change of the ACLs or tokens, and serves no records until its catalog has caught up", zap.Error(err))
 		}
 		return errBehind
 	}

@@ -39,7 +39,8 @@ func (gd *Guard) OpenCerts() (err error) {
 		return env.CertsError(err)
 	}
 	for _, file := range gd.Certs.Exposed() {
-		gd.Log.Warn("every user of this machine can read a secret file: take that permission from others with chmod", zap.String("file", file))
+		gd.Log.Warn("every user of this machine can read a secret file: take that permission from others with chmod",
+			zap.String("file", file))
 	}
 	gd.TLS = gd.Certs.ServerConfig(serverProtocols...)
 	if gd.Secret == "" {
@@ -65,13 +66,14 @@ func readSecret(dir string) (string, error) {
 	}
 	secret := strings.TrimSpace(text)
 	if len(secret) < env.MinSecret {
-		err = fmt.Errorf("%s: the cluster's secret has %d characters, at least %d are needed", path, len(secret), env.MinSecret)
+		err = fmt.Errorf("%s: the cluster's secret has %d characters, at least %d are needed", path, len(secret),
+			env.MinSecret)
 		return "", env.CertsError(err)
 	}
 	return secret, nil
 }
 
-// RefreshCerts takes over certificates that have changed. It logs each error once.
+// RefreshCerts loads the certificates again if their files have changed. It logs each error once.
 func (gd *Guard) RefreshCerts() {
 	if gd.Certs == nil {
 		return
@@ -86,12 +88,13 @@ func (gd *Guard) RefreshCerts() {
 	case err != nil:
 	case changed:
 		gd.refreshError = ""
-		gd.Log.Info("new certificates are in use", zap.String("holder", gd.Certs.Holder().Name), zap.Time("expire", gd.Certs.Leaf().NotAfter))
+		gd.Log.Info("new certificates are in use",
+			zap.String("holder", gd.Certs.Holder().Name), zap.Time("expire", gd.Certs.Leaf().NotAfter))
 	default:
 		gd.refreshError = ""
 	}
 }
 
-// serverProtocols are the protocols of ALPN that the node offers, the preferred first. Tools that know both versions of HTTP get the pages
-// of HTTP/1.1; gRPC knows only h2.
+// serverProtocols are the ALPN protocols that the node offers, the preferred first. HTTP/1.1 comes before h2, so tools
+// that know both get the web pages. gRPC clients know only h2.
 var serverProtocols = []string{creds.ProtocolPeer, creds.ProtocolClient, "http/1.1", "h2"}

@@ -9,7 +9,7 @@ const AuditOK = auditOK
 const AuditQueue = auditQueue
 
 var ErrNoRules = errNoRules
-var ErrNobody = errNobody
+var ErrNobody = errAnonymous
 
 // StuckAudit returns an audit log whose entries nobody writes.
 func StuckAudit(log *zap.Logger) *Audit {

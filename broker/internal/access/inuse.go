@@ -14,23 +14,28 @@ import (
 )
 
 const (
-	mostUsed     = 16 << 10 // credentials that a node remembers
-	mostReported = 100      // of those that are due, and as many of the others
+	// maxTracked is how many credentials a node remembers.
+	maxTracked = 16 << 10
+	// maxReported is how many credentials InUse returns of those that expire soon, and also of the others.
+	maxReported = 100
 )
 
-// used has the tokens and certificates that clients have shown, for the warning before they expire.
-type used struct {
+// usedCredentials tracks the tokens and certificates that clients have shown, so that the node can warn before they
+// expire.
+type usedCredentials struct {
 	mu  sync.Mutex // its holder takes no other lock
-	all map[credentialID]*use
+	all map[credentialID]*credentialUse
 }
 
-// credentialID is a token, or a certificate. A renewed certificate has the same key.
+// credentialID identifies a token, or a certificate. A renewed certificate keeps its key, so the ID includes its expiry
+// time.
 type credentialID struct {
 	token, key string
 	ends       int64
 }
 
-type use struct {
+// credentialUse is a credential, and when a client last showed it.
+type credentialUse struct {
 	diagnose.Credential
 	last time.Time
 	hash []byte // of a token
@@ -43,16 +48,17 @@ func idOf(id *auth.Identity) credentialID {
 	return credentialID{key: id.Key, ends: id.Expires.Unix()}
 }
 
-// note records a use. life is nil for a credential that note has seen before.
-func (u *used) note(id *auth.Identity, life *diagnose.Certificate, hash []byte) {
+// note records that a client has used a credential. validity may be nil, and then note only updates a credential that
+// it already tracks.
+func (u *usedCredentials) note(id *auth.Identity, validity *diagnose.Certificate, hash []byte) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	one := u.all[idOf(id)]
 	if one == nil {
-		if life == nil || len(u.all) >= mostUsed {
+		if validity == nil || len(u.all) >= maxTracked {
 			return
 		}
-		one = &use{Certificate: *life, User: id.Name, Token: id.Token, hash: hash}
+		one = &credentialUse{Certificate: *validity, User: id.Name, Token: id.Token, hash: hash}
 		u.all[idOf(id)] = one
 	}
 	one.Host = id.Remote.Addr()
@@ -64,8 +70,9 @@ func (gd *Guard) noteToken(from *auth.Identity, t *catalog.Token) {
 		&diagnose.Certificate{Begins: time.UnixMilli(t.Created), Ends: time.UnixMilli(t.Expires)}, t.Hash)
 }
 
-// pruned returns the expired token that credentials prove, if the catalog has dropped it while it was in use.
-func (u *used) pruned(credentials string) *catalog.Token {
+// findExpired returns the token that credentials prove, if it expired while it was in use and the catalog has dropped
+// it. The client can then be told that it has expired, and not that it is unknown.
+func (u *usedCredentials) findExpired(credentials string) *catalog.Token {
 	given, err := creds.ParseCredentials(credentials)
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -73,8 +80,13 @@ func (u *used) pruned(credentials string) *catalog.Token {
 	if err != nil || one == nil || time.Now().Before(one.Ends) {
 		return nil
 	}
-	a := catalog.Access{Tokens: []catalog.Token{{ID: one.Token, Name: one.User, Hash: one.hash, Created: one.Begins.UnixMilli(),
-		Expires: one.Ends.UnixMilli()}}}
+	a := catalog.Access{Tokens: []catalog.Token{{
+		ID:      one.Token,
+		Name:    one.User,
+		Hash:    one.hash,
+		Created: one.Begins.UnixMilli(),
+		Expires: one.Ends.UnixMilli(),
+	}}}
 	return a.Verify(given, time.Time{})
 }
 
@@ -85,28 +97,31 @@ func (gd *Guard) NoteCertificate(id *auth.Identity, cert *x509.Certificate) {
 	}
 }
 
-// InUse returns the credentials in use that expire first, and the newest others, which may have replaced some.
+// InUse returns the credentials in use that expire soon, the earliest first. It adds the newest of the others, because
+// they may be the replacements.
 func (gd *Guard) InUse() []diagnose.Credential {
 	for id := range gd.Clients.Identities {
 		gd.used.note(id, nil, nil)
 	}
 	var due, others []diagnose.Credential
-	for _, c := range gd.used.current(gd.Catalog) {
+	for _, c := range gd.used.pruneAndList(gd.Catalog) {
 		if c.Due(time.Now()) {
 			due = append(due, c)
 		} else {
 			others = append(others, c)
 		}
 	}
-	slices.SortFunc(due, func(a, b diagnose.Credential) int { return cmp.Or(a.Ends.Compare(b.Ends), cmp.Compare(a.User, b.User)) })
+	slices.SortFunc(due, func(a, b diagnose.Credential) int {
+		return cmp.Or(a.Ends.Compare(b.Ends), cmp.Compare(a.User, b.User))
+	})
 	slices.SortFunc(others, func(a, b diagnose.Credential) int { return b.Begins.Compare(a.Begins) })
-	return slices.Concat(due[:min(len(due), mostReported)], others[:min(len(others), mostReported)])
+	return slices.Concat(due[:min(len(due), maxReported)], others[:min(len(others), maxReported)])
 }
 
-// current forgets the credentials that are not in use, and returns the others unless they are revoked.
-func (u *used) current(cat *catalog.Catalog) (all []diagnose.Credential) {
+// pruneAndList forgets the credentials that are not in use, and returns the others unless they are revoked.
+func (u *usedCredentials) pruneAndList(cat *catalog.Catalog) (all []diagnose.Credential) {
 	u.mu.Lock()
-	seen := make(map[credentialID]use, len(u.all))
+	seen := make(map[credentialID]credentialUse, len(u.all))
 	for id, one := range u.all {
 		seen[id] = *one
 	}

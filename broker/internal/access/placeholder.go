@@ -9,8 +9,8 @@ import (
 	"github.com/tidewire/tidewire/internal/auth/creds"
 )
 
-// placeholder matches the variables of shells and template engines. A form that a random password could contain must be
-// the whole text.
+// placeholder matches the variables of shells and template engines, such as ${SECRET} or {{ secret }}. Forms that could
+// occur by chance inside a random password count only if they are the entire text.
 var placeholder = regexp.MustCompile(strings.Join([]string{
 	`\$\{[A-Za-z_][\w.-]+(:[^}]*)?\}`, `\$\([A-Za-z_]\w+\)`, `\{\{[\w .|-]+\}\}`,
 	`^[$#%]\{.*\}$`, `^\$\(.*\)$`, `^\{\{.*\}\}$`, `^\(\(.*\)\)$`, `^<%.*%>$`,
@@ -23,8 +23,10 @@ var placeholder = regexp.MustCompile(strings.Join([]string{
 func Placeholders(cfg *env.Config) (found []*env.FieldError) {
 	check := func(field, name, secret string) {
 		if placeholder.MatchString(strings.Trim(secret, "\"' \t\r\n")) {
-			found = append(found, &env.FieldError{Field: field,
-				Reason: name + " is an unexpanded placeholder: Tidewire expands no variables, so give the value itself"})
+			found = append(found, &env.FieldError{
+				Field:  field,
+				Reason: name + " is an unexpanded placeholder: Tidewire expands no variables, so give the value itself",
+			})
 		}
 	}
 	check("Secret", "cluster.secret", cfg.Secret)

@@ -11,15 +11,20 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Proof is what a client sends to show who it is, in the terms of HELLO. Without a mechanism, a certificate or a gateway
-// has shown that before.
+// Proof is the credentials that a client sends to authenticate, with the name of their mechanism, as in HELLO. If
+// Mechanism is empty, a certificate or a gateway has already identified the client.
 type Proof struct{ Mechanism, Credentials string }
 
 // ErrUnchecked is the answer to a token that this node does not know, while it cannot ask whether the other nodes do.
-var ErrUnchecked = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
-	Message: "this node cannot check the token right now, as most other nodes do not answer: connect to another node, or again in a moment"}
+var ErrUnchecked = &wire.Error{
+	Code:       wire.CodeOverloaded,
+	Bits:       wire.ErrorRetriable,
+	RetryAfter: time.Second,
+	Message:    "this node cannot check the token right now, as most other nodes do not answer: connect to another node, or again in a moment",
+}
 
-// Prove makes id that of the holder of a proof. Every protocol ends here. It may wait for the other nodes, or for an issuer.
+// Prove authenticates a client, and replaces id with the identity that p proves. All protocols use it. It may wait for
+// the other nodes, or for an issuer.
 func (gd *Guard) Prove(ctx context.Context, id *auth.Identity, p Proof) error {
 	if p.Mechanism == wire.MechanismJWT {
 		return gd.identifyJWT(id, func() (auth.Identity, error) { return gd.Issuers.Await(ctx, p.Credentials) })
@@ -35,10 +40,11 @@ func (gd *Guard) Prove(ctx context.Context, id *auth.Identity, p Proof) error {
 	return err
 }
 
-// TryProve is Prove for an event loop. If done is false, only Prove can decide.
+// TryProve does what Prove does without waiting, so an event loop may call it. If done is false, the caller must call
+// Prove.
 func (gd *Guard) TryProve(id *auth.Identity, p Proof) (done bool, err error) {
 	switch p.Mechanism {
-	case wire.MechanismJWT: // a signature takes too long
+	case wire.MechanismJWT: // checking a signature takes too long for an event loop
 		return false, nil
 	case wire.MechanismToken:
 		err = gd.Identify(id, p.Credentials)
@@ -47,7 +53,10 @@ func (gd *Guard) TryProve(id *auth.Identity, p Proof) (done bool, err error) {
 			err = gd.Accepts(id)
 		}
 	default:
-		err = &wire.Error{Code: wire.CodeAuth, Message: fmt.Sprintf("this node does not know the authentication mechanism %q", p.Mechanism)}
+		err = &wire.Error{
+			Code:    wire.CodeAuth,
+			Message: fmt.Sprintf("this node does not know the authentication mechanism %q", p.Mechanism),
+		}
 	}
 	return err != ErrToken || !gd.Clustered, err // another node may have made the token a moment ago
 }
@@ -68,17 +77,17 @@ func (gd *Guard) proofIn(header string) (Proof, error) {
 	case !strings.EqualFold(scheme, "bearer"):
 		return Proof{}, nil
 	case creds.IsJWT(text):
-		return Proof{wire.MechanismJWT, text}, nil
+		return Proof{Mechanism: wire.MechanismJWT, Credentials: text}, nil
 	}
 	t, err := creds.ParseToken(text)
 	if err != nil {
 		return Proof{}, ErrToken
 	}
-	return Proof{wire.MechanismToken, t.Credentials()}, nil
+	return Proof{Mechanism: wire.MechanismToken, Credentials: t.Credentials()}, nil
 }
 
-// Bearer makes id that of the holder of the token in an Authorization header. Other headers do not matter, and a node
-// without certificates looks at none. It audits a refusal.
+// Bearer authenticates a client by the bearer token in an Authorization header, and replaces id with the token's
+// holder. It ignores other schemes, and a node without certificates ignores the header. It audits a refusal.
 func (gd *Guard) Bearer(ctx context.Context, id *auth.Identity, header string) error {
 	if gd.Certs == nil {
 		return nil
@@ -106,7 +115,7 @@ func (gd *Guard) Claimed(id auth.Identity, header string) string {
 	return id.Principal()
 }
 
-// Unknown audits that the node does not accept who a client says it is, unless err is nil. It returns err.
+// Unknown writes a failed authentication to the audit log, unless err is nil. It returns err.
 func (gd *Guard) Unknown(id *auth.Identity, err error) error {
 	if err != nil {
 		gd.Audit.Refused(id, actionConnect, "", err)

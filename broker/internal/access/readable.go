@@ -8,8 +8,8 @@ import (
 )
 
 // Readable returns the widest filters within wanted that a client may read, sorted. The result is nil if the client may
-// read all of wanted, or if the ACLs do not decide. It is also nil if a deny takes only a part of a permission, because no
-// filter can say what is left. It audits nothing: each read is still authorized.
+// read all of wanted, or if the ACLs do not decide. It is also nil if a deny removes only a part of a permission,
+// because no filter can describe the rest. It audits nothing, as each read is still authorized.
 func (gd *Guard) Readable(id *auth.Identity, wanted []string) []string {
 	known := new(Answers)
 	mayRead := func(filters ...string) bool { return gd.Decide(known, id, auth.Read, "", filters) == nil }
@@ -17,12 +17,12 @@ func (gd *Guard) Readable(id *auth.Identity, wanted []string) []string {
 		return nil
 	}
 	var parts []string
-	for _, ruled := range known.Filters {
+	for _, aclFilter := range known.Filters {
 		for _, filter := range wanted {
-			if !wire.Overlap(ruled, filter) {
+			if !wire.Overlap(aclFilter, filter) {
 				continue
 			}
-			part := wire.Intersection(ruled, filter)
+			part := wire.Intersection(aclFilter, filter)
 			if known.deniedInPart(part) {
 				return nil
 			}
@@ -37,7 +37,7 @@ func (gd *Guard) Readable(id *auth.Identity, wanted []string) []string {
 	return parts
 }
 
-// deniedInPart reports whether a deny takes some subjects of a filter from a reader, but not all.
+// deniedInPart reports whether an ACL denies the reading of some subjects of a filter, but not of all.
 func (a *Answers) deniedInPart(filter string) bool {
 	d := a.decision(auth.RightRead, filter)
 	if d.Allowed || d.Rule == nil {
