@@ -8,10 +8,10 @@ import (
 	"github.com/tidewire/tidewire/internal/diagnose"
 )
 
-// ClusterTime is the time of most nodes, while the clock of this node is far ahead of it. By its own clock, this node
-// would hide records whose TTL is not over, and consumers would commit past them. It is safe for concurrent use.
+// ClusterTime corrects this node's clock while that is far ahead of the clocks of most nodes. By its own clock, this
+// node would hide records whose TTL is not over, and consumers would commit past them. It is safe for concurrent use.
 type ClusterTime struct {
-	now atomic.Pointer[func() time.Time]
+	now atomic.Pointer[func() time.Time] // returns the median time of the nodes; nil while this clock is not ahead
 }
 
 // Note compares the clock of this node with those of others. With fewer than two others, the last result stays.
@@ -21,12 +21,13 @@ func (c *ClusterTime) Note(own time.Time, others []time.Time) {
 	}
 	all := append([]time.Time{own}, others...)
 	slices.SortFunc(all, time.Time.Compare)
-	median, read := all[len(all)/2], time.Now()
+	median := all[len(all)/2]
+	readAt := time.Now()
 	if own.Sub(median) <= diagnose.MostClockSpread {
 		c.now.Store(nil)
 		return
 	}
-	now := func() time.Time { return median.Add(time.Since(read)) }
+	now := func() time.Time { return median.Add(time.Since(readAt)) }
 	c.now.Store(&now)
 }
 

@@ -13,9 +13,9 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// commitsFile notes how far the log of each partition was committed. It reveals a log whose end has vanished without a
-// trace, or that was put back from a copy. It is overwritten in place and rarely synced: with an older note, or
-// without one, the node only notices less. It has one record for each partition, little-endian:
+// commitsFile, the commit note, stores how far the log of each partition was committed. It reveals a log whose end has
+// vanished without a trace, or that was put back from a copy. It is overwritten in place and rarely synced: with an
+// older note, or without one, the node only notices less. It has one record for each partition, little-endian:
 //
 //	Group u64 | Generation u64 | Index u64 | Term u64 | End u64 | Files u64 | CRC-32 u32
 const (
@@ -42,7 +42,8 @@ func decodeCommits(b []byte) (all []Commit) {
 	for record := range slices.Chunk(b, commitBytes) {
 		var c Commit
 		n, err := binary.Decode(record, binary.LittleEndian, &c)
-		if err == nil && len(record) == commitBytes && binary.LittleEndian.Uint32(record[n:]) == crc32.ChecksumIEEE(record[:n]) {
+		if err == nil && len(record) == commitBytes &&
+			binary.LittleEndian.Uint32(record[n:]) == crc32.ChecksumIEEE(record[:n]) {
 			all = append(all, c)
 		}
 	}
@@ -61,14 +62,14 @@ func encodeCommits(all []Commit) []byte {
 	return b
 }
 
-// OldLog returns the error for a log that has a lower count of files than its note.
+// OldLog returns the error for a log that is an old copy: its file count is lower than the commit note says.
 func (d *Dir) OldLog(dir string) error {
 	reason := fmt.Sprintf("%s is an old copy, and may have records that were erased since. Put the newest files back, "+
 		"or replace the node. If you have restored this partition on all nodes, remove %s", dir, commitsFile)
 	return &env.DataDirError{ID: explain.DataDirDamaged, Dir: d.Dir, Reason: reason}
 }
 
-// WriteCommits replaces the note. With sync, no earlier note returns after a power cut.
+// WriteCommits replaces the commit note. With sync, a power cut cannot bring an earlier note back.
 func (d *Dir) WriteCommits(all []Commit, sync bool) error {
 	if sync {
 		return d.Replace(commitsFile, encodeCommits(all))

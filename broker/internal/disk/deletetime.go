@@ -10,108 +10,113 @@ import (
 	"go.uber.org/zap"
 )
 
-// DeleteTime decides whether the node may trust the wall clock when the clock says that something is old enough to be deleted. After a jump
-// forward, the node would otherwise delete, within seconds, everything that retention by age or the grace time of deleted streams still
-// keeps.
+// DeleteTime decides whether the node may trust the wall clock when the clock says that something is old enough to be
+// deleted. After a jump forward, the node would otherwise delete, within seconds, everything that retention by age or
+// the grace time of deleted streams still keeps.
 //
-// A jump is a change of the wall clock that the monotonic clock has not made. After it the clock is in doubt. The node then deletes no
-// record for its age until the wall clock has been steady for the settling time. A deleted stream has to wait until the node has run for the
-// grace time (GraceTime), as a wrong clock may have stamped its deletion. So an operator has time to correct the clock, and the delay
-// costs only disk space.
+// A jump is a change of the wall clock that the monotonic clock has not made. After it the clock is in doubt. The node
+// then deletes no record for its age until the wall clock has been steady for the settling time. A deleted stream has
+// to wait until the node has run for the grace time (GraceTime), as a wrong clock may have stamped its deletion. So an
+// operator has time to correct the clock, and the delay costs only disk space.
 //
-// A restart does not end the doubt: the settling time begins again. Records that were stored meanwhile prove nothing, as the same clock has
-// stamped them.
+// A restart does not end the doubt: the settling time begins again. Records that were stored meanwhile prove nothing,
+// as the same clock has stamped them.
 //
-// Only the keeper uses it.
+// Only upkeep.Jobs.Run uses it.
 type DeleteTime struct {
-	wall   func() time.Time
-	steady func() time.Duration // the time of a clock that never jumps
-	log    *zap.Logger
+	wall      func() time.Time
+	monotonic func() time.Duration // the monotonic clock
+	log       *zap.Logger
 
 	Note func(now ClockNote, durable bool) error // stores what the next start must know
 
-	lastWall time.Time // both clocks when look last ran
-	Last     time.Duration
+	lastWall time.Time     // the wall clock at the last check
+	Last     time.Duration // the monotonic clock at the last check
 	doubted  bool
-	since    time.Duration // when the doubt began, by steady; only if doubted
+	since    time.Duration // when the doubt began, on the monotonic clock; only if doubted
 
 	noted     ClockNote // the note that was stored last, or read at the start
-	noteFails bool      // note has failed the last time
+	noteFails bool      // the last call of Note has failed
 }
 
 // ClockNote is what a node remembers about its clock over restarts.
 type ClockNote struct {
-	seen    time.Time // the wall clock at a look, at most noteEvery before the last one
+	seen    time.Time // the wall clock at a check, at most noteEvery before the last one
 	doubted bool
 }
 
 const (
-	maxDrift   = time.Minute    // how far the two clocks may drift apart between two looks without a jump: NTP adjusts by less
+	maxDrift   = time.Minute    // how far the two clocks may drift apart between two checks; NTP adjusts by less
 	maxAbsence = 24 * time.Hour // how long a node may have been down before its clock is in doubt
 	noteEvery  = time.Minute    // how often the clock is noted
 )
 
+// NewDeleteTime returns a DeleteTime for a wall clock. The caller sets Note, and then calls Start.
 func NewDeleteTime(wall func() time.Time, log *zap.Logger) *DeleteTime {
 	began := time.Now()
-	return &DeleteTime{wall: wall, steady: func() time.Duration { return time.Since(began) }, log: log}
+	return &DeleteTime{wall: wall, monotonic: func() time.Duration { return time.Since(began) }, log: log}
 }
 
-// Start takes the last note, which is empty if the node is new. The clock may have jumped while the node was down, or just before, whatever
-// was stored with its times since. So the clock is in doubt if it is maxAbsence ahead of the note, or half the grace time if that is
-// shorter.
+// Start begins with the note of the last run, which is empty if the node is new. The clock may have jumped while the
+// node was down, or just before. So it is in doubt if it is far ahead of the note: by maxAbsence, or by half the grace
+// time if that is shorter.
 func (d *DeleteTime) Start(last ClockNote, grace time.Duration) {
 	d.lastWall = d.wall().Round(0)
-	d.Last = d.steady()
+	d.Last = d.monotonic()
 	d.noted = last
 	ahead := d.lastWall.Sub(last.seen)
 	switch {
 	case last.doubted:
-		d.doubt("the clock was in doubt when the node stopped, or the note about it is lost")
+		d.beginDoubt("the clock was in doubt when the node stopped, or the note about it is lost")
 	case !last.seen.IsZero() && ahead > min(maxAbsence, max(grace/2, maxDrift)):
-		d.doubt(fmt.Sprintf("the clock is %s ahead of when the node last ran", ahead.Round(time.Second)))
+		d.beginDoubt(fmt.Sprintf("the clock is %s ahead of when the node last ran", ahead.Round(time.Second)))
 	}
-	d.remember()
+	d.saveNote()
 }
 
 // Look checks whether the clock has jumped since the last call, and returns the clock's time.
 func (d *DeleteTime) Look() time.Time {
-	wall, now := d.wall().Round(0), d.steady() // Round removes the monotonic reading
+	wall := d.wall().Round(0) // Round removes the monotonic reading
+	now := d.monotonic()
 	jump := wall.Sub(d.lastWall) - (now - d.Last)
 	d.lastWall = wall
 	d.Last = now
 	if jump.Abs() > maxDrift {
-		d.doubt(fmt.Sprintf("the clock jumped by %s", jump.Round(time.Second)))
+		d.beginDoubt(fmt.Sprintf("the clock jumped by %s", jump.Round(time.Second)))
 	}
-	d.remember()
+	d.saveNote()
 	return wall
 }
 
-// Trusted reports whether the clock is not in doubt, or had been steady for the time settle at the last look.
+// Trusted reports whether the clock is not in doubt, or had been steady for the time settle at the last check.
 func (d *DeleteTime) Trusted(settle time.Duration) bool {
 	return !d.doubted || d.Last-d.since >= settle
 }
 
-// EndDoubt ends the doubt.
+// EndDoubt trusts the clock again, also after the next start.
 func (d *DeleteTime) EndDoubt() {
 	d.doubted = false
-	d.remember()
+	d.saveNote()
 }
 
-func (d *DeleteTime) doubt(why string) {
+// beginDoubt stops trusting the clock, and logs why.
+func (d *DeleteTime) beginDoubt(why string) {
 	d.doubted = true
 	d.since = d.Last
 	d.log.Warn(why+": nothing is deleted for its age until the clock has been steady for a while; correct the clock if it is wrong",
 		zap.Time("clock", d.lastWall))
 }
 
-// remember stores what a start must know. If that fails, a later look tries again.
-func (d *DeleteTime) remember() {
+// saveNote stores what the next start must know, if that has changed or is old. If it fails, a later check tries again.
+func (d *DeleteTime) saveNote() {
 	changed := d.noted.doubted != d.doubted
 	if !changed && d.lastWall.Sub(d.noted.seen).Abs() < noteEvery {
 		return
 	}
 	now := ClockNote{seen: d.lastWall, doubted: d.doubted}
-	err := d.Note(now, changed || d.noted.seen.IsZero()) // after the empty note of a new node, a start doubts nothing
+	// The first note must be durable, because a start doubts nothing after the empty note of a new node.
+	durable := changed || d.noted.seen.IsZero()
+	err := d.Note(now, durable)
 	if err == nil {
 		d.noted = now
 	} else if !d.noteFails {
@@ -129,8 +134,8 @@ const (
 	clockBytes  = len(clockLayout) + 1 + len(clockDoubt)
 )
 
-// ReadClock reads the note. It is empty if the node is new. If the file is missing or damaged, ReadClock returns an error, and a note that
-// the clock is in doubt.
+// ReadClock reads the note. It is empty if the node is new. If the file is missing or damaged, ReadClock returns an
+// error, and a note that the clock is in doubt.
 func (d *Dir) ReadClock() (ClockNote, error) {
 	f, err := d.Fs.Open(clockFile)
 	if err != nil {
@@ -150,7 +155,8 @@ func (d *Dir) ReadClock() (ClockNote, error) {
 	return ClockNote{seen: seen, doubted: belief == clockDoubt}, nil
 }
 
-// WriteClock stores a note. If the note need not be durable, a power cut may leave an older one. That can only make a start doubt more.
+// WriteClock stores a note. Without durable, a power cut may leave an older note, which only makes the next start more
+// suspicious of the clock.
 func (d *Dir) WriteClock(now ClockNote, durable bool) (err error) {
 	if !durable {
 		d = d.withoutReserve()
@@ -158,7 +164,8 @@ func (d *Dir) WriteClock(now ClockNote, durable bool) (err error) {
 	f, err := d.Fs.Open(clockFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		durable = true
-		if f, err = d.Fs.Create(clockFile); err == nil {
+		f, err = d.Fs.Create(clockFile)
+		if err == nil {
 			err = d.Fs.SyncDir(".")
 		}
 	}

@@ -37,7 +37,7 @@ func TestDeleteTime(t *testing.T) {
 		"a new node":          {time.Time{}, []look{{time.Second, time.Second, true}}, false},
 	} {
 		wall, steady := epoch, time.Duration(0)
-		d := &DeleteTime{wall: func() time.Time { return wall }, steady: func() time.Duration { return steady }, log: zap.NewNop(),
+		d := &DeleteTime{wall: func() time.Time { return wall }, monotonic: func() time.Duration { return steady }, log: zap.NewNop(),
 			Note: func(ClockNote, bool) error { return nil }}
 		d.Start(ClockNote{tc.seen, tc.doubt}, 24*time.Hour)
 		for i, l := range tc.looks {

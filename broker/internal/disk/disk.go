@@ -22,30 +22,32 @@ type Disk struct {
 	NoInodes atomic.Bool
 	Restarts Restarts
 
-	Data          *Dir
-	LogFiles      *filecache.Cache // Data.Fs for the logs and their pool, which share descriptors
-	logsOpened    atomic.Int64
-	ManyOpened    chan struct{} // gets a signal for each manyLogs logs that are opened
-	Pool          *storage.Pool
-	WAL           *storage.WAL
-	walFailed     time.Time // when StartWAL last failed
-	Hot           *storage.Memory
-	Syncs         *storage.SyncLimit
-	SyncTimes     SyncTimes
-	Budget        *raft.Budget
-	Trusted       atomic.Pointer[time.Time] // the time when keep looked last; nil: nothing may be deleted for its age
+	Data       *Dir
+	LogFiles   *filecache.Cache // Data.Fs for the logs and their pool, which share descriptors
+	logsOpened atomic.Int64
+	ManyOpened chan struct{} // gets a signal each time manyLogs more logs have been opened
+	Pool       *storage.Pool
+	WAL        *storage.WAL
+	walFailed  time.Time // when StartWAL last failed
+	Hot        *storage.Memory
+	Syncs      *storage.SyncLimit
+	SyncTimes  SyncTimes
+	Budget     *raft.Budget
+	// Trusted is the time of the last check of the clock. If it is nil, nothing may be deleted for its age.
+	Trusted       atomic.Pointer[time.Time]
 	Space         Space
-	wasFull       bool      // the disk was almost full when lookAtDisk last ran
+	wasFull       bool      // the disk was almost full at the last checkSpace
 	onReserve     bool      // writes had drawn on the reserve when keepReserve last ran
-	gaveAway      time.Time // when lookAtDisk last handed leaderships to other nodes
+	lastHandOver  time.Time // when checkSpace last handed leaderships to other nodes
 	Stable        *raft.StableStore
 	CatalogLog    *storage.Log
 	catalogSeen   storage.Index // the index that was last noted; only NoteCatalog uses it once that runs
 	CatalogOld    atomic.Bool   // the catalog is older than the data, and no operator has confirmed it
 	catalogStable *raft.CatalogStable
-	OnFull        func(context.Context) // lets other nodes lead; it is called again and again while the disk is almost full
-	ClusterTime   ClusterTime
-	ClockDoubt    atomic.Bool // trusted was nil when keep looked last
+	// OnFull hands leaderships to other nodes. It is called repeatedly while the disk is almost full.
+	OnFull      func(context.Context)
+	ClusterTime ClusterTime
+	ClockDoubt  atomic.Bool // the clock was not trusted at the last check
 }
 
 // New returns the Disk of a node. It starts nothing.
@@ -58,12 +60,13 @@ func New(nodeEnv *env.Env) *Disk {
 	return dk
 }
 
-// concurrentSyncs is how many fdatasync run at once. More only make each slower.
+// concurrentSyncs is how many calls of fdatasync run at once. More would only make each one slower.
 const concurrentSyncs = 16
 
 // Open opens what all logs share, and the log of the catalog. It returns the term and the vote of the catalog.
 func (dk *Disk) Open() (_ *raft.Stable, err error) {
-	dk.LogFiles, dk.WAL = dk.newLogFiles(), dk.newWAL()
+	dk.LogFiles = dk.newLogFiles()
+	dk.WAL = dk.newWAL()
 	dk.Pool, err = storage.NewPool(dk.LogFiles, "pool", dk.Config().PoolBytes)
 	if err != nil {
 		return nil, fmt.Errorf("segment pool: %w", err)
@@ -81,14 +84,15 @@ func (dk *Disk) Open() (_ *raft.Stable, err error) {
 	if err := dk.replayWAL(); err != nil {
 		return nil, err
 	}
-	mended := func(path string, damage error) {
+	logRepair := func(path string, damage error) {
 		if !dk.Data.Exists("catalog") {
 			return // the first start ended between the two copies
 		}
-		dk.Log.Warn("a file with this node's votes was corrupt or missing. The node has restored it from its copy, and nothing is lost. Check the disk",
+		dk.Log.Warn(
+			"a file with this node's votes was corrupt or missing. The node has restored it from its copy, and nothing is lost. Check the disk",
 			zap.String("file", path), zap.Error(damage))
 	}
-	hooks := raft.StableOptions{Repaired: mended, Retry: dk.Data.reserve.retry}
+	hooks := raft.StableOptions{Repaired: logRepair, Retry: dk.Data.reserve.retry}
 	dk.Stable, err = raft.OpenStable(dk.Data.Path("stable.db"), hooks)
 	if err != nil {
 		return nil, err
@@ -104,7 +108,13 @@ func (dk *Disk) Open() (_ *raft.Stable, err error) {
 	if stable.Voted() && !dk.Data.Exists("catalog") {
 		return nil, dk.Data.Missing("catalog", "the list of streams")
 	}
-	catalogOptions := LogOptions{Dir: "catalog", Group: catalog.CatalogGroup, Votes: stable, Replicated: true, Written: new(atomic.Int64)}
+	catalogOptions := LogOptions{
+		Dir:        "catalog",
+		Group:      catalog.CatalogGroup,
+		Votes:      stable,
+		Replicated: true,
+		Written:    new(atomic.Int64),
+	}
 	dk.CatalogLog, err = dk.OpenLog(catalogOptions, dk.Log.Named("catalog"))
 	if err != nil {
 		return nil, fmt.Errorf("catalog: %w", err)

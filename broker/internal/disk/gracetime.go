@@ -11,10 +11,12 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog"
 )
 
-// GraceTime counts for how long this node has run since it learned that a stream is deleted. At least that much time has really passed,
-// whatever the wall clock says. So the grace time of a stream ends even if every start puts the clock in doubt (DeleteTime).
+// GraceTime counts for how long this node has run since it learned that a stream is deleted. At least that much time
+// has really passed, whatever the wall clock says. So the grace time of a stream ends even if every start puts the
+// clock in doubt (DeleteTime).
 //
-// The counts are in graceFile. If it is lost or old, streams only stay longer. Only the keeper uses a GraceTime.
+// The counts are in graceFile. If it is lost or old, deleted streams only stay longer. Only upkeep.Jobs.Run uses a
+// GraceTime.
 type GraceTime struct {
 	data *Dir
 	log  *zap.Logger
@@ -26,13 +28,14 @@ type GraceTime struct {
 
 // graceWait is the count of one deleted stream.
 type graceWait struct {
-	Deleted int64         `json:"deleted"` // as in catalog.Stream; a stream that is deleted again begins anew
+	Deleted int64         `json:"deleted"` // as in catalog.Stream; the count restarts if the stream is deleted again
 	Ran     time.Duration `json:"ran_ns"`
 }
 
 // graceFile holds GraceTime.waits as JSON.
 const graceFile = "grace"
 
+// LoadGraceTime reads the counts of the last run.
 func LoadGraceTime(data *Dir, log *zap.Logger) *GraceTime {
 	g := &GraceTime{data: data, log: log}
 	b, err := readAll(data.Fs, graceFile)
@@ -46,14 +49,15 @@ func LoadGraceTime(data *Dir, log *zap.Logger) *GraceTime {
 	return g
 }
 
-// Count adds the time since the last call, by a clock that never jumps, to the streams that were deleted then and still are.
+// Count adds passed, the time since the last call on the monotonic clock, to the streams that were deleted then and
+// still are.
 func (g *GraceTime) Count(streams map[uint64]*catalog.Stream, passed, grace time.Duration) {
 	waits := make(map[uint64]graceWait)
 	for id, st := range streams {
 		switch w := g.waits[id]; {
 		case st.Deleted == 0:
 		case st.Deleted == w.Deleted:
-			waits[id] = graceWait{w.Deleted, w.Ran + passed}
+			waits[id] = graceWait{Deleted: w.Deleted, Ran: w.Ran + passed}
 		default:
 			waits[id] = graceWait{Deleted: st.Deleted}
 		}

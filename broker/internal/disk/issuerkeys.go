@@ -8,7 +8,8 @@ import (
 	"github.com/tidewire/tidewire/internal/auth/issuers"
 )
 
-// keysFile is followed by the prefix of an issuer. The file holds an issuers.Known (seal).
+// keysFile, followed by the prefix of an OIDC issuer, names the file with that issuer's public keys. The file holds an
+// issuers.Known, encoded by seal.
 const keysFile = "keys."
 
 // ReadKeys implements issuers.Store.

@@ -20,8 +20,8 @@ import (
 // PartitionDir is the directory of a partition's log. Its name is a number, never a name that a client has chosen.
 func PartitionDir(group uint64) string { return storage.PartitionDir(group) }
 
-// newLogFiles returns the file system of the logs. They may use the descriptors that neither connections nor the reserve need, and at least
-// half of the reserve.
+// newLogFiles returns the file system of the logs. They may use the descriptors that neither connections nor the
+// reserve need, and at least half of the reserve.
 func (dk *Disk) newLogFiles() *filecache.Cache {
 	files := sys.OpenFileLimit()
 	reserve := sys.FileReserve(files)
@@ -29,12 +29,13 @@ func (dk *Disk) newLogFiles() *filecache.Cache {
 	rarely := rate.Sometimes{Interval: time.Minute}
 	return filecache.New(dk.Ctx, dk.Data.Fs, limit, func(err error) {
 		rarely.Do(func() {
-			dk.Log.Error("out of file descriptors, reads and writes wait: raise the process's limit of open files", zap.Error(err))
+			dk.Log.Error("out of file descriptors, reads and writes wait: raise the process's limit of open files",
+				zap.Error(err))
 		})
 	})
 }
 
-// manyLogs is a number of partitions that together keep about a MiB of the heap.
+// manyLogs is about how many open partitions take one MiB of the heap.
 const manyLogs = 32
 
 // LogOptions describe a log for OpenLog.
@@ -50,9 +51,20 @@ type LogOptions struct {
 // OpenLog opens a log, and logs what recovery found.
 func (dk *Disk) OpenLog(o LogOptions, log *zap.Logger) (*storage.Log, error) {
 	cfg := storage.Config{
-		FS: dk.LogFiles, Dir: o.Dir, Cluster: dk.Identity.Cluster, Partition: o.Group, SegmentBytes: dk.Config().SegmentBytes,
-		Memory: dk.Hot, Pool: dk.Pool, Syncs: dk.Syncs, OnRoll: o.Sealed,
-		Observer: LogObserver{diskObserver{dk.Metrics.Storage(), &dk.Space}, o.Written, &dk.SyncTimes},
+		FS:           dk.LogFiles,
+		Dir:          o.Dir,
+		Cluster:      dk.Identity.Cluster,
+		Partition:    o.Group,
+		SegmentBytes: dk.Config().SegmentBytes,
+		Memory:       dk.Hot,
+		Pool:         dk.Pool,
+		Syncs:        dk.Syncs,
+		OnRoll:       o.Sealed,
+		Observer: LogObserver{
+			diskObserver: diskObserver{Observer: dk.Metrics.Storage(), space: &dk.Space},
+			written:      o.Written,
+			syncs:        &dk.SyncTimes,
+		},
 	}
 	if o.Group != catalog.CatalogGroup { // the catalog cannot skip a command, and is rarely written
 		cfg.KeepCorrupt = true
@@ -74,7 +86,8 @@ func (dk *Disk) OpenLog(o LogOptions, log *zap.Logger) (*storage.Log, error) {
 	return l, nil
 }
 
-// LogWork is the size of the bulk step that creates or removes a log. So at least three of them run at once.
+// LogWork is the cost, in bytes, at which the creation or removal of a log counts against the node's limit on bulk work
+// (Env.Bulk). It lets at least three of them run at once.
 const LogWork = 1 << 20 / 3
 
 // RemoveLog deletes the files of a log. If its directory does not exist, it was removed before.
@@ -83,11 +96,19 @@ func (dk *Disk) RemoveLog(dir string, group uint64) error {
 		return dk.Stable.Forget(group) // the node may have been killed between the two steps
 	}
 	defer dk.Bulk.Step(LogWork)()
-	l, err := storage.Open(storage.Config{FS: dk.LogFiles, Dir: dir, Cluster: dk.Identity.Cluster, Partition: group, Pool: dk.Pool, WAL: dk.WAL})
+	l, err := storage.Open(storage.Config{
+		FS:        dk.LogFiles,
+		Dir:       dir,
+		Cluster:   dk.Identity.Cluster,
+		Partition: group,
+		Pool:      dk.Pool,
+		WAL:       dk.WAL,
+	})
 	if err == nil {
 		err = l.Remove()
 	}
-	if err != nil && !errors.Is(err, storage.ErrRemoved) { // ErrRemoved: Open has finished a removal that a crash had interrupted
+	// ErrRemoved: Open has finished a removal that a crash had interrupted.
+	if err != nil && !errors.Is(err, storage.ErrRemoved) {
 		return err
 	}
 	if err := dk.LogFiles.SyncDir(path.Dir(dir)); err != nil { // otherwise a power cut can bring the directory back
@@ -99,13 +120,14 @@ func (dk *Disk) RemoveLog(dir string, group uint64) error {
 // reportRecovery logs what recovery found when it opened a log, if there is anything to say.
 func reportRecovery(log *zap.Logger, r storage.Report) {
 	if r.CutBytes > 0 {
-		say := log.Info
+		write := log.Info
 		why := "no later write proves that these bytes were synced, so their records were never acknowledged"
 		if r.CutNonZero {
-			say = log.Warn
+			write = log.Warn
 			why = "the last write was not synced when the node ended, or it is corrupt"
 		}
-		say("a torn tail was cut", zap.Int64("bytes", r.CutBytes), zap.Uint64("offset", uint64(r.CutOffset)), zap.Uint64("index", uint64(r.CutIndex)),
+		write("a torn tail was cut", zap.Int64("bytes", r.CutBytes), zap.Uint64("offset", uint64(r.CutOffset)),
+			zap.Uint64("index", uint64(r.CutIndex)),
 			zap.String("file", r.CutPath), zap.Int64("position", r.CutPosition), zap.String("why", why))
 	}
 	for _, d := range r.Damaged {
@@ -113,7 +135,8 @@ func reportRecovery(log *zap.Logger, r storage.Report) {
 			zap.Uint64("from_offset", uint64(d.Start)), zap.Uint64("to_offset", uint64(d.End)))
 	}
 	if r.ScannedBytes > 0 {
-		log.Debug("log recovered", zap.Bool("clean", r.Clean), zap.Int64("scanned", r.ScannedBytes), zap.Duration("took", r.ScanTime))
+		log.Debug("log recovered", zap.Bool("clean", r.Clean), zap.Int64("scanned", r.ScannedBytes),
+			zap.Duration("took", r.ScanTime))
 	}
 }
 

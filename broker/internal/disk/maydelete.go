@@ -10,8 +10,8 @@ import (
 // catalogTime bounds the wait for the catalog's leader before something is deleted.
 const catalogTime = time.Second
 
-// MayDelete reports whether retention and purges may delete what streams do not keep: the catalog is not an older copy, and this node has
-// all of it.
+// MayDelete reports whether retention and purges may delete records. They may if this node's catalog is current, and is
+// not an older copy that an operator has yet to confirm (oldercatalog.go).
 func (dk *Disk) MayDelete() bool {
 	if dk.Clustered {
 		ctx, cancel := context.WithTimeout(dk.Ctx, catalogTime)

@@ -15,35 +15,43 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// A catalog/ that was restored from a copy, or has lost its end, has the streams as they were. Some are deleted there that were undeleted
-// since, or keep less than they do since. The node notes how far its catalog reached, and so notices an older one. Until an operator has
-// checked the streams, the node then deletes nothing.
+// A catalog/ directory that was restored from a copy, or has lost its end, has outdated settings. It may list a stream
+// as deleted that was undeleted since, or with a shorter retention than it has now. To notice that, the node stores the
+// catalog's last index in a separate file. With an older catalog, the node deletes nothing until an operator has
+// checked the streams.
 const (
-	seenMark  = "catalog.seen"  // how far the catalog reached, a number of 20 digits that is overwritten in place
-	olderMark = "catalog.older" // the value of catalog.seen when the catalog did not reach that far; an operator removes the file
+	seenMark = "catalog.seen" // the catalog's last applied index, as 20 digits that are overwritten in place
+	// catalog.seen is renamed to this if the catalog ends before that index; an operator removes it.
+	olderMark = "catalog.older"
 )
 
-// catalogNoteEvery is how often the node notes how far the catalog reaches.
+// catalogNoteEvery is how often the node stores the catalog's index.
 const catalogNoteEvery = 10 * time.Second
 
-// compareCatalog notices a catalog that ends before the point that was last noted. It must run before anything is added to the catalog.
-// inDoubt says that Raft knows of a loss, and gets the entries from the other nodes if there are any.
+// compareCatalog notices a catalog that ends before the point that was last noted. It must run before anything is added
+// to the catalog. inDoubt says that Raft knows of a loss, and gets the entries from the other nodes if there are any.
 func (dk *Disk) compareCatalog(inDoubt bool) error {
 	seen, err := dk.Data.readSeen()
 	if err != nil {
-		dk.Log.Warn("the note of how far the catalog reached cannot be read: the node does not notice an older catalog", zap.Error(err))
+		dk.Log.Warn("the note of how far the catalog reached cannot be read: the node does not notice an older catalog",
+			zap.Error(err))
 	}
 	dk.catalogSeen = seen
 	if last := dk.CatalogLog.Bounds().Last; last < seen {
-		dk.Log.Warn("the catalog ends earlier than it did before", zap.Uint64("index", uint64(last)), zap.Uint64("seen", uint64(seen)))
+		dk.Log.Warn("the catalog ends earlier than it did before",
+			zap.Uint64("index", uint64(last)), zap.Uint64("seen", uint64(seen)))
 		if dk.Clustered {
 			state, err := catalog.ReadCatalog(dk.CatalogLog)
 			if inDoubt && (err != nil || len(state.Nodes) > 1 || dk.Identity.Joined()) {
 				return nil
 			}
 			if err == nil && len(state.Nodes) > 1 {
-				err = &env.ClusterError{Id: explain.ClusterRefused, Err: fmt.Errorf("catalog/ is an older copy: this node would vote without the entries that it has acknowledged since. "+
-					"Put the newer one back, or start on an empty directory with --join and --replace %d", dk.Identity.Node)}
+				err = &env.ClusterError{
+					Id: explain.ClusterRefused,
+					Err: fmt.Errorf(
+						"catalog/ is an older copy: this node would vote without the entries that it has acknowledged since. "+
+							"Put the newer one back, or start on an empty directory with --join and --replace %d", dk.Identity.Node),
+				}
 			}
 			if err != nil {
 				return err
@@ -58,36 +66,38 @@ func (dk *Disk) compareCatalog(inDoubt bool) error {
 		dk.catalogSeen = 0
 	}
 	if dk.Data.Exists(olderMark) {
-		dk.Log.Warn("the catalog is older than the data, for example because it was restored from a copy. The streams are as they were then. Until an operator has checked them, retention and purges delete nothing. "+
-			"Look at what the streams keep, and at the deleted ones (tidewire stream ls --deleted); then remove the file", zap.String("file", dk.Data.Path(olderMark)))
+		dk.Log.Warn(
+			"the catalog is older than the data, for example because it was restored from a copy. The streams are as they were then. Until an operator has checked them, retention and purges delete nothing. "+
+				"Look at what the streams keep, and at the deleted ones (tidewire stream ls --deleted); then remove the file", zap.String("file", dk.Data.Path(olderMark)))
 		dk.CatalogOld.Store(true)
 	}
 	return nil
 }
 
-// NoteCatalog notes how far the catalog reaches, until the node stops. If the node dies, the next start does not miss entries that were not
-// noted yet.
+// NoteCatalog regularly stores the catalog's applied index, until the node stops. After a crash the stored index may be
+// too low, which causes no false alarm.
 func (dk *Disk) NoteCatalog() {
 	tick := time.NewTicker(catalogNoteEvery)
 	defer tick.Stop()
-	fails := false
+	failing := false
 	for running := true; running; {
 		select {
 		case <-tick.C:
 		case <-dk.Ctx.Done():
 			running = false
 		}
-		reaches := dk.Catalog.Applied()
-		if reaches <= dk.catalogSeen {
+		applied := dk.Catalog.Applied()
+		if applied <= dk.catalogSeen {
 			continue
 		}
-		err := dk.Data.writeSeen(reaches)
+		err := dk.Data.writeSeen(applied)
 		if err == nil {
-			dk.catalogSeen = reaches
-		} else if !fails {
-			dk.Log.Warn("the node cannot note how far the catalog reaches: the next start may not notice an older catalog", zap.Error(err))
+			dk.catalogSeen = applied
+		} else if !failing {
+			dk.Log.Warn(
+				"the node cannot note how far the catalog reaches: the next start may not notice an older catalog", zap.Error(err))
 		}
-		fails = err != nil
+		failing = err != nil
 	}
 }
 

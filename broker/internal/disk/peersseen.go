@@ -11,7 +11,7 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// peersFile holds the newest Stamp that each other node has shown to this one (seal).
+// peersFile holds the newest Stamp that each other node has shown to this one, encoded by seal.
 const peersFile = "peers.seen"
 
 // ReadPeers returns what WritePeers has stored; nil if there is nothing.
@@ -35,17 +35,18 @@ func (d *Dir) WritePeers(seen map[raft.ServerID]Stamp) error {
 	return d.withoutReserve().Replace(peersFile, seal(seen))
 }
 
-// seal encodes stamps as a line of JSON, and a line with its CRC-32 in 8 hexadecimal digits. Without the checksum, a
-// flipped bit could make a healthy node pass for an old copy.
-func seal(stamps any) []byte {
-	b, _ := json.Marshal(stamps) // strings and numbers always encode
+// seal encodes a value as a line of JSON, and a line with its CRC-32 in 8 hexadecimal digits. Without the checksum, a
+// flipped bit in a Stamp could make a healthy node pass for an old copy.
+func seal(value any) []byte {
+	b, _ := json.Marshal(value) // strings and numbers always encode
 	return fmt.Appendf(b, "\n%08x\n", crc32.ChecksumIEEE(b))
 }
 
-func unseal[T any](b []byte) (stamps T, ok bool) {
+// unseal decodes what seal has encoded. It returns false if b is corrupt.
+func unseal[T any](b []byte) (value T, ok bool) {
 	line, sum, _ := bytes.Cut(b, []byte("\n"))
-	if string(sum) != fmt.Sprintf("%08x\n", crc32.ChecksumIEEE(line)) || json.Unmarshal(line, &stamps) != nil {
+	if string(sum) != fmt.Sprintf("%08x\n", crc32.ChecksumIEEE(line)) || json.Unmarshal(line, &value) != nil {
 		return *new(T), false
 	}
-	return stamps, true
+	return value, true
 }

@@ -16,9 +16,9 @@ const (
 	reserveFile  = "reserve"
 	reserveBytes = 8 << 20
 
-	// A write gets leastDraw bytes of the reserve, and twice as many after each further failure, up to mostDraw.
-	leastDraw = 4 << 10
-	mostDraw  = 64 << 10
+	// A write gets minDraw bytes of the reserve, and twice as many after each further failure, up to maxDraw.
+	minDraw = 4 << 10
+	maxDraw = 64 << 10
 	// XFS changes a directory only if about this much is free, although it then uses next to nothing.
 	directoryDraw = 512 << 10
 )
@@ -32,7 +32,7 @@ const (
 type reserve struct {
 	fs    storage.FS            // does not draw on the reserve
 	space atomic.Pointer[Space] // is told when the disk is full; nil at first
-	drawn atomic.Bool           // since the file last grew
+	drawn atomic.Bool           // a write has used the reserve since the file last grew
 
 	mu        sync.Mutex // held while the file changes, and until the write that has drawn on it is done
 	hasSpares bool       // no spare file is missing; guarded by mu
@@ -48,17 +48,20 @@ func (r *reserve) retry(write func() error) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	err = write() // the last draw may have left enough
-	for bytes := int64(leastDraw); lacksSpace(err) && r.drawLocked(bytes); bytes = min(2*bytes, mostDraw) {
+	for bytes := int64(minDraw); lacksSpace(err) && r.drawLocked(bytes); bytes = min(2*bytes, maxDraw) {
 		err = write()
 	}
 	return err
 }
 
-// lend is retry for a change of a directory. It draws much, and at once takes back what is left.
-func (r *reserve) lend(change func() error) error { return r.lendAfter(change(), change) }
+// retryDirChange does what retry does, for a change of a directory. Such a change needs much free space only for a
+// moment, so the reserve frees a lot, and then takes back what is left.
+func (r *reserve) retryDirChange(change func() error) error {
+	return r.retryDirChangeAfter(change(), change)
+}
 
-// lendAfter is lend after a first attempt with the result err.
-func (r *reserve) lendAfter(err error, change func() error) error {
+// retryDirChangeAfter continues retryDirChange after a first attempt with the result err.
+func (r *reserve) retryDirChangeAfter(err error, change func() error) error {
 	if !r.needed(err) {
 		return err
 	}
@@ -68,15 +71,16 @@ func (r *reserve) lendAfter(err error, change func() error) error {
 	for lacksSpace(err) && r.drawLocked(directoryDraw) {
 		err = change()
 	}
-	if f, missing := r.fs.Open(reserveFile); missing == nil {
-		allocate(f, before, mostDraw)
-		allocate(f, before, leastDraw)
+	if f, openErr := r.fs.Open(reserveFile); openErr == nil {
+		allocate(f, before, maxDraw)
+		allocate(f, before, minDraw)
 		_ = f.Close() // nothing was written
 	}
 	return err
 }
 
-// needed reports whether err calls for the reserve. The node then refuses publishes, which would use it up.
+// needed reports whether err means that the disk is full. If so, it also makes the node refuse publishes, which would
+// use up the reserve.
 func (r *reserve) needed(err error) bool {
 	if !lacksSpace(err) {
 		return false
@@ -116,7 +120,7 @@ func (r *reserve) grow(size int64) error {
 		return err
 	}
 	r.drawn.Store(false)
-	allocate(f, size, mostDraw)
+	allocate(f, size, maxDraw)
 	have, err := f.Size()
 	zeros := make([]byte, min(1<<20, max(size-have, 0)))
 	for ; have < size && err == nil; have += int64(len(zeros)) {
@@ -128,33 +132,36 @@ func (r *reserve) grow(size int64) error {
 // allocate extends f toward size without writing, as far as the file system can. It works in pieces, because btrfs
 // frees an extent only as a whole.
 func allocate(f storage.File, size, piece int64) {
-	quick, ok := f.(interface{ Allocate(size int64) error })
+	allocator, ok := f.(interface{ Allocate(size int64) error })
 	for have, err := f.Size(); ok && err == nil && have < size; have += piece {
-		err = quick.Allocate(min(have+piece, size))
+		err = allocator.Allocate(min(have+piece, size))
 	}
 }
 
-// keepReserve makes the reserve whole if there is plenty of space, and logs that it is in use. Only one goroutine at a
-// time may call it.
+// keepReserve restores the reserve to its full size if there is plenty of space, and logs a warning when writes begin
+// to use it. Only one goroutine at a time may call it.
 func (dk *Disk) keepReserve() error {
 	d := dk.State()
 	r := dk.Data.reserve
-	size, wal := min(reserveBytes, d.Floor/2), dk.WAL.Stats() // a small disk has a small reserve
+	size := min(reserveBytes, d.Floor/2) // a small disk has a small reserve
+	wal := dk.WAL.Stats()
 	have, err := r.fs.Size(reserveFile)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	told := dk.onReserve
+	wasOnReserve := dk.onReserve
 	dk.onReserve = r.drawn.Load()
-	if dk.onReserve && !told {
-		dk.Log.Warn("the disk is full: the node writes into its reserve, and exits when that is used up. Free space, or purge streams",
+	if dk.onReserve && !wasOnReserve {
+		dk.Log.Warn(
+			"the disk is full: the node writes into its reserve, and exits when that is used up. Free space, or purge streams",
 			zap.Int64("left", have))
 	}
 	plenty := !d.Full && d.Free > d.Floor+4*size+2*wal.Bytes
 	if size == 0 || !plenty {
 		return nil
 	}
-	if err = r.makeSpares(); have < size+wal.Bytes {
+	err = r.makeSpares()
+	if have < size+wal.Bytes {
 		err = errors.Join(err, r.grow(size+wal.Bytes))
 	}
 	return err

@@ -20,8 +20,8 @@ func TestWhatDrawsOnTheReserve(t *testing.T) {
 		fails bool
 	}{
 		"one failure":   {replace, crashfs.OpWrite, syscall.ENOSPC, 1, 0, false},
-		"a write":       {replace, crashfs.OpWrite, syscall.ENOSPC, 2, leastDraw, false},
-		"a lost race":   {replace, crashfs.OpWrite, syscall.ENOSPC, 3, 3 * leastDraw, false},
+		"a write":       {replace, crashfs.OpWrite, syscall.ENOSPC, 2, minDraw, false},
+		"a lost race":   {replace, crashfs.OpWrite, syscall.ENOSPC, 3, 3 * minDraw, false},
 		"a new file":    {replace, crashfs.OpCreate, syscall.ENOSPC, 1, directoryDraw, false},
 		"never enough":  {replace, crashfs.OpWrite, syscall.ENOSPC, 1000, whole, true},
 		"a sync":        {replace, crashfs.OpSync, syscall.ENOSPC, 1, 0, true},

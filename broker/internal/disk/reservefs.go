@@ -2,16 +2,18 @@ package disk
 
 import "github.com/tidewire/tidewire/storage"
 
-// reserveFS is a file system whose changes draw on the reserve if the disk is full. Syncs never do.
+// reserveFS is a file system that retries a change with space from the reserve (reserve.go) if the disk is full. It
+// never retries a sync.
 type reserveFS struct {
 	storage.FS
 	reserve *reserve
 }
 
-// withoutReserve returns the directory for notes that the node writes again and again, and can do without.
+// withoutReserve returns a view of the directory that does not use the reserve. It is for files that the node writes
+// often, and can do without.
 func (d *Dir) withoutReserve() *Dir {
 	if d.reserve != nil {
-		return &Dir{Dir: d.Dir, Fs: timedFS{d.reserve.fs, &d.Stalls}}
+		return &Dir{Dir: d.Dir, Fs: timedFS{FS: d.reserve.fs, stalls: &d.Stalls}}
 	}
 	return d
 }
@@ -21,7 +23,7 @@ func (r reserveFS) Create(name string) (storage.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &reserveUser{f, r.reserve}, nil
+	return &reserveUser{File: f, reserve: r.reserve}, nil
 }
 
 func (r reserveFS) Open(name string) (storage.File, error) {
@@ -29,19 +31,19 @@ func (r reserveFS) Open(name string) (storage.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &reserveUser{f, r.reserve}, nil
+	return &reserveUser{File: f, reserve: r.reserve}, nil
 }
 
 func (r reserveFS) Rename(old, new string) error {
-	return r.reserve.lend(func() error { return r.FS.Rename(old, new) })
+	return r.reserve.retryDirChange(func() error { return r.FS.Rename(old, new) })
 }
 
 func (r reserveFS) Remove(name string) error {
-	return r.reserve.lend(func() error { return r.FS.Remove(name) })
+	return r.reserve.retryDirChange(func() error { return r.FS.Remove(name) })
 }
 
 func (r reserveFS) MkdirAll(dir string) error {
-	return r.reserve.lend(func() error { return r.FS.MkdirAll(dir) })
+	return r.reserve.retryDirChange(func() error { return r.FS.MkdirAll(dir) })
 }
 
 // reserveUser is a file of a reserveFS.
@@ -51,12 +53,18 @@ type reserveUser struct {
 }
 
 func (f *reserveUser) WriteAt(b []byte, pos int64) (n int, err error) {
-	err = f.reserve.retry(func() error { n, err = f.File.WriteAt(b, pos); return err })
+	err = f.reserve.retry(func() error {
+		n, err = f.File.WriteAt(b, pos)
+		return err
+	})
 	return n, err
 }
 
 func (f *reserveUser) WriteVAt(buffers [][]byte, pos int64) (n int, err error) {
-	err = f.reserve.retry(func() error { n, err = f.File.WriteVAt(buffers, pos); return err })
+	err = f.reserve.retry(func() error {
+		n, err = f.File.WriteVAt(buffers, pos)
+		return err
+	})
 	return n, err
 }
 

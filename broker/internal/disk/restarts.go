@@ -11,12 +11,12 @@ import (
 const (
 	// restartsFile holds Restarts as JSON. It is not synced, and a node that cannot read or write it only reports less.
 	restartsFile = "restarts"
-	mostRestarts = 50
+	maxRestarts  = 50
 )
 
 // Restarts is how the earlier runs on a data directory have ended. It does not change while the node runs.
 type Restarts struct {
-	Running   bool      `json:"running"`
+	Running   bool      `json:"running"` // true in the file until a clean stop, so true at a start means a crash
 	Crashes   uint64    `json:"crashes"`
 	Shutdowns uint64    `json:"shutdowns"`
 	Last      []restart `json:"last"` // the newest first
@@ -27,11 +27,12 @@ type restart struct {
 	Crashed bool      `json:"crashed"`
 }
 
-// NoteStart counts this start.
+// NoteStart records this start, and whether the previous run ended in a crash.
 func (dk *Disk) NoteStart() {
 	var r Restarts
 	if b, err := dk.Data.Root.ReadFile(restartsFile); err == nil && json.Unmarshal(b, &r) == nil {
-		r.Last = slices.Insert(r.Last[:min(len(r.Last), mostRestarts-1)], 0, restart{time.Now().Truncate(time.Second), r.Running})
+		this := restart{At: time.Now().Truncate(time.Second), Crashed: r.Running}
+		r.Last = slices.Insert(r.Last[:min(len(r.Last), maxRestarts-1)], 0, this)
 		if r.Running {
 			r.Crashes++
 		} else {
@@ -57,7 +58,7 @@ func (dk *Disk) storeRestarts(r Restarts) {
 	}
 }
 
-// Recent returns the restarts that findings are made of, the newest first.
+// Recent returns the restarts within diagnose.RestartMemory, the newest first.
 func (r *Restarts) Recent() (all []diagnose.Restart) {
 	for _, one := range r.Last {
 		if ago := time.Since(one.At); ago >= 0 && ago < diagnose.RestartMemory {

@@ -10,16 +10,16 @@ import (
 // A refusal names the number with which the free space is compared, also while publishes still wait although the floor is free again.
 func TestRefusalNamesWhatIsCompared(t *testing.T) {
 	const floor, taken = 800, 30
-	s := &Space{look: make(chan struct{}, 1)}
-	s.endLook(s.beginLook(), floor+50, 1<<20, floor, taken)
+	s := &Space{checkSoon: make(chan struct{}, 1)}
+	s.endCheck(s.beginCheck(), floor+50, 1<<20, floor, taken)
 	if want := "850 bytes are free; publishes resume when 930 are (800 are kept free)"; !strings.Contains(s.Refusal(false).Error(), want) {
 		t.Errorf("it says %q", s.Refusal(false))
 	}
-	if room := s.endLook(s.beginLook(), s.resume.Load(), 1<<20, floor, taken); room != floor/resumeShare {
+	if room := s.endCheck(s.beginCheck(), s.resume.Load(), 1<<20, floor, taken); room != floor/resumeShare {
 		t.Errorf("with the named number free there is room for %d, want %d", room, floor/resumeShare)
 	}
 	// In a burst, publishes are refused before a look says that the disk is full.
-	s.endLook(s.beginLook(), 10*floor, 1<<20, floor, 0)
+	s.endCheck(s.beginCheck(), 10*floor, 1<<20, floor, 0)
 	s.CountWrite(10 * floor)
 	if !s.Full.Load() || !strings.Contains(s.Refusal(false).Error(), "after the next check") {
 		t.Errorf("it says %q", s.Refusal(false))
@@ -30,8 +30,8 @@ func TestRefusalNamesWhatIsCompared(t *testing.T) {
 func TestLookForgetsNothing(t *testing.T) {
 	const floor, unit = 1000, 100
 	fresh := func(free int64) *Space {
-		s := &Space{look: make(chan struct{}, 1)}
-		s.endLook(s.beginLook(), free, 1<<20, floor, 0)
+		s := &Space{checkSoon: make(chan struct{}, 1)}
+		s.endCheck(s.beginCheck(), free, 1<<20, floor, 0)
 		return s
 	}
 	fits := func(s *Space) (count int) {
@@ -59,11 +59,11 @@ func TestLookForgetsNothing(t *testing.T) {
 		if tc.before != nil {
 			tc.before(s)
 		}
-		began := s.beginLook()
+		began := s.beginCheck()
 		if tc.meanwhile != nil {
 			tc.meanwhile(s)
 		}
-		s.endLook(began, 2*floor+5*unit, 1<<20, floor, 0)
+		s.endCheck(began, 2*floor+5*unit, 1<<20, floor, 0)
 		if got := fits(s); got != tc.fit {
 			t.Errorf("%s: %d fit, want %d", name, got, tc.fit)
 		}
@@ -77,9 +77,9 @@ func TestLookForgetsNothing(t *testing.T) {
 
 	// Bytes of publishes that are admitted during a look count against what is left.
 	s = fresh(3 * floor)
-	began := s.beginLook()
+	began := s.beginCheck()
 	s.CountWrite(floor/2 - frameCost)
-	s.endLook(began, 3*floor, 1<<20, floor, 0)
+	s.endCheck(began, 3*floor, 1<<20, floor, 0)
 	if got := s.left.Load(); got != 0 {
 		t.Errorf("%d left, want 0", got)
 	}
@@ -88,9 +88,9 @@ func TestLookForgetsNothing(t *testing.T) {
 // However looks and reservations meet, no more is reserved than there is.
 func TestReserveBesideLooks(t *testing.T) {
 	const floor, unit, spares = 1 << 20, 100, 50
-	s := &Space{look: make(chan struct{}, 1)}
+	s := &Space{checkSoon: make(chan struct{}, 1)}
 	free := int64(2*floor + spares*unit) // nothing is written meanwhile
-	s.endLook(s.beginLook(), free, 1<<30, floor, 0)
+	s.endCheck(s.beginCheck(), free, 1<<30, floor, 0)
 	var promised atomic.Int64
 	var wg sync.WaitGroup
 	done := make(chan struct{})
@@ -100,7 +100,7 @@ func TestReserveBesideLooks(t *testing.T) {
 			case <-done:
 				return
 			default:
-				s.endLook(s.beginLook(), free, 1<<30, floor, 0)
+				s.endCheck(s.beginCheck(), free, 1<<30, floor, 0)
 			}
 		}
 	})
@@ -125,7 +125,7 @@ func TestReserveBesideLooks(t *testing.T) {
 func TestReplicasShareWhatTheyBorrowOfAFullDisk(t *testing.T) {
 	var s Space
 	s.Full.Store(true)
-	look := func(free int64) { s.endLook(s.beginLook(), free, 10_000, 1000, 0) }
+	look := func(free int64) { s.endCheck(s.beginCheck(), free, 10_000, 1000, 0) }
 	borrow := func(want int) {
 		t.Helper()
 		look(900)
@@ -149,7 +149,7 @@ func TestReplicasShareWhatTheyBorrowOfAFullDisk(t *testing.T) {
 func TestRoomToRewrite(t *testing.T) {
 	for free, most := range map[int64]int64{5000: 4500, 401: 100} {
 		s := new(Space)
-		s.endLook(s.beginLook(), free, 1<<20, 1000, 0)
+		s.endCheck(s.beginCheck(), free, 1<<20, 1000, 0)
 		if !s.RoomToRewrite(most) || s.RoomToRewrite(most+1) {
 			t.Errorf("with %d bytes free, the limit is not %d", free, most)
 		}
@@ -160,14 +160,14 @@ func TestRoomToRewrite(t *testing.T) {
 func TestBurstIsRefusedOnlyNearTheFloor(t *testing.T) {
 	const floor, record = 1 << 20, 16 << 20
 	for free, want := range map[int64]int{floor + 1: 1, 5 * record: 3, 200 * record: 100} {
-		s := &Space{look: make(chan struct{}, 1)}
-		s.endLook(s.beginLook(), free, 1<<40, floor, 0)
+		s := &Space{checkSoon: make(chan struct{}, 1)}
+		s.endCheck(s.beginCheck(), free, 1<<40, floor, 0)
 		admitted := 0
 		for ; !s.Full.Load(); admitted++ {
 			s.CountWrite(record)
 		}
-		if admitted != want || len(s.look) != 1 {
-			t.Errorf("with %d bytes free, %d records are admitted and %d looks asked for, want %d and 1", free, admitted, len(s.look), want)
+		if admitted != want || len(s.checkSoon) != 1 {
+			t.Errorf("with %d bytes free, %d records are admitted and %d looks asked for, want %d and 1", free, admitted, len(s.checkSoon), want)
 		}
 	}
 }

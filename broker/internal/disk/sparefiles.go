@@ -9,22 +9,27 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// XFS creates a file only while directoryDraw is free, and another program may take that before the reserve has it back.
-// A rename needs no space. So there the reserve also has empty files, which become the new files of a full disk.
+// XFS creates a file only while directoryDraw bytes are free. If the reserve frees that much, another program may take
+// it before the reserve has it back. But a rename needs no space. So on XFS the reserve includes empty spare files, and
+// on a full disk the node renames one of these instead of creating a file.
 const (
 	spareDir   = "reserve.files"
-	spareFiles = reserveBytes / leastDraw // as many as the reserve can fill
+	spareFiles = reserveBytes / minDraw // as many as the reserve can fill
 )
 
-// create is FS.Create. On a full disk it takes a spare file, or else borrows space.
+// create creates a file. On a full disk it uses a spare file, or else space from the reserve.
 func (r *reserve) create(name string) (f storage.File, err error) {
-	if f, err = r.fs.Create(name); !r.needed(err) {
+	f, err = r.fs.Create(name)
+	if !r.needed(err) {
 		return f, err
 	}
 	if r.takeSpare(name) {
 		return r.fs.Open(name)
 	}
-	err = r.lendAfter(err, func() (err error) { f, err = r.fs.Create(name); return err })
+	err = r.retryDirChangeAfter(err, func() (err error) {
+		f, err = r.fs.Create(name)
+		return err
+	})
 	return f, err
 }
 

@@ -12,12 +12,13 @@ import (
 // long queue is no stall. It is safe for concurrent use.
 type Stalls struct {
 	mu      sync.Mutex
-	running int
-	since   time.Time // when the current stall began
-	lost    time.Duration
+	running int           // writes and syncs in progress
+	since   time.Time     // when the current stall began
+	lost    time.Duration // the sum of health.StallLoss over the stalls that have ended
 }
 
-// Read returns the fields Stall and Stalled of a health.Sample.
+// Read returns the length of the current stall, and the total time lost to stalls: the fields Stall and Stalled of a
+// health.Sample.
 func (s *Stalls) Read() (stall, stalled time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -27,6 +28,7 @@ func (s *Stalls) Read() (stall, stalled time.Duration) {
 	return stall, s.lost + health.StallLoss(stall)
 }
 
+// begin notes that a write or sync starts.
 func (s *Stalls) begin() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -36,7 +38,14 @@ func (s *Stalls) begin() {
 	}
 }
 
-// end ends what begin has begun. A write may only have reached the page cache, so it ends no stall of others.
+// The arguments of Stalls.end.
+const (
+	afterWrite = false
+	afterSync  = true
+)
+
+// end notes that a write or sync has returned. Only a sync ends the stall of other calls, because a write may only have
+// reached the page cache.
 func (s *Stalls) end(synced bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -61,12 +70,12 @@ func (t timedFS) timed(f storage.File, err error) (storage.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &timedFile{f, t.stalls}, nil
+	return &timedFile{File: f, stalls: t.stalls}, nil
 }
 
 func (t timedFS) SyncDir(dir string) error {
 	t.stalls.begin()
-	defer t.stalls.end(true)
+	defer t.stalls.end(afterSync)
 	return t.FS.SyncDir(dir)
 }
 
@@ -77,18 +86,18 @@ type timedFile struct {
 
 func (f *timedFile) WriteAt(b []byte, pos int64) (int, error) {
 	f.stalls.begin()
-	defer f.stalls.end(false)
+	defer f.stalls.end(afterWrite)
 	return f.File.WriteAt(b, pos)
 }
 
 func (f *timedFile) WriteVAt(buffers [][]byte, pos int64) (int, error) {
 	f.stalls.begin()
-	defer f.stalls.end(false)
+	defer f.stalls.end(afterWrite)
 	return f.File.WriteVAt(buffers, pos)
 }
 
 func (f *timedFile) Sync() error {
 	f.stalls.begin()
-	defer f.stalls.end(true)
+	defer f.stalls.end(afterSync)
 	return f.File.Sync()
 }

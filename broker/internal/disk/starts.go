@@ -15,25 +15,28 @@ import (
 )
 
 const (
-	// StartsFile holds the count of Starts in a line of 20 digits, and then the first Stamp of each recent run (seal).
-	// In the file of an old release, the Stamps are missing.
+	// StartsFile holds the count of Starts in a line of 20 digits, and then the first Stamp of each recent run, encoded
+	// by seal. In the file of an old release, the Stamps are missing.
 	StartsFile = "starts"
 	// refusedFile is StartsFile after the cluster has refused the directory for good. A rename needs no free space, and
 	// the directory works again if its newest files are copied over it.
 	refusedFile = "starts.refused"
 
-	// How many runs the file keeps, and how many of them once the cluster has accepted the node.
-	mostRuns, acceptedRuns = 10_000, 32
+	// maxRuns is how many runs the file keeps.
+	maxRuns = 10_000
+	// acceptedRuns is how many runs it keeps once the cluster has accepted the node.
+	acceptedRuns = 32
 )
 
-// Stamp is a moment in the life of a data directory.
+// Stamp identifies a moment in the life of a data directory: the ID of a run of the node, and the count of Starts.
 type Stamp struct {
 	Run   string `json:"run"`
 	Count uint64 `json:"count"`
 }
 
-// Starts is a durable count that rises with each start of a node, and while it writes. An old copy of the directory
-// lacks the later counts, or reaches them in other runs. Starts is safe for concurrent use.
+// Starts is a durable counter that reveals an old copy of a data directory. It rises with each start of the node, and
+// while the node writes. An old copy lacks the later counts, or reaches them in other runs. Starts is safe for
+// concurrent use.
 type Starts struct {
 	dir    *Dir
 	stored atomic.Pointer[history]
@@ -52,7 +55,8 @@ func (h history) encode() []byte {
 	return append(fmt.Appendf(nil, "%020d\n", h.count), seal(h.runs)...)
 }
 
-// decodeHistory leaves out runs that are corrupt: without them, the node only notices less.
+// decodeHistory decodes StartsFile. It ignores a corrupt list of runs: without it, the node only notices fewer old
+// copies.
 func decodeHistory(b []byte) (h history, err error) {
 	_, runs, _ := bytes.Cut(b, []byte("\n"))
 	h.runs, _ = unseal[[]Stamp](runs)
@@ -70,7 +74,11 @@ func (d *Dir) readHistory() (history, error) {
 	}
 	h, err := decodeHistory(b)
 	if err != nil {
-		return h, &env.DataDirError{ID: explain.DataDirDamaged, Dir: d.Dir, Reason: StartsFile + " does not hold a number"}
+		return h, &env.DataDirError{
+			ID:     explain.DataDirDamaged,
+			Dir:    d.Dir,
+			Reason: StartsFile + " does not hold a number",
+		}
 	}
 	return h, nil
 }
@@ -81,17 +89,19 @@ func (d *Dir) CountStart(run string) (*Starts, error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(h.runs) == 0 && d.Exists(commitsFile) { // an older build has run, and has not kept that note current
-		if err := d.WriteCommits(nil, true); err != nil {
+	if len(h.runs) == 0 && d.Exists(commitsFile) { // an older build has run, and has not kept the commit note current
+		const durable = true
+		if err := d.WriteCommits(nil, durable); err != nil {
 			return nil, err
 		}
 	}
 	s := &Starts{dir: d}
-	return s, s.store(h.count+1, append(h.runs, Stamp{run, h.count + 1}), mostRuns)
+	return s, s.store(h.count+1, append(h.runs, Stamp{Run: run, Count: h.count + 1}), maxRuns)
 }
 
+// store writes the count and the newest keep runs to the file.
 func (s *Starts) store(count uint64, runs []Stamp, keep int) error {
-	h := history{count, runs[max(len(runs)-keep, 0):]}
+	h := history{count: count, runs: runs[max(len(runs)-keep, 0):]}
 	if err := s.dir.Replace(StartsFile, h.encode()); err != nil {
 		return err
 	}
@@ -113,7 +123,7 @@ func (s *Starts) Raise() error {
 // Now returns the newest stamp that is durable. It does not block.
 func (s *Starts) Now() Stamp {
 	h := s.stored.Load()
-	return Stamp{h.runs[len(h.runs)-1].Run, h.count}
+	return Stamp{Run: h.runs[len(h.runs)-1].Run, Count: h.count}
 }
 
 // Upgrading reports whether an older build has used the directory, and no start since then has got as far as Raise.
@@ -122,7 +132,8 @@ func (s *Starts) Upgrading() bool {
 	return h.runs[0].Count > 1 && h.count-h.runs[0].Count == uint64(len(h.runs)-1)
 }
 
-// Lacks reports whether a stamp of this node is certainly not in the past of this directory. It does not block.
+// Lacks reports whether this directory has certainly never had a stamp that another node has seen from this node. The
+// directory is then an old copy. It does not block.
 func (s *Starts) Lacks(seen Stamp) bool {
 	h := s.stored.Load()
 	for _, first := range slices.Backward(h.runs) {
@@ -151,8 +162,9 @@ func (d *Dir) CheckRefused(node uint64) error {
 	if !d.refused() {
 		return nil
 	}
-	return env.RefusedByCluster(fmt.Errorf("the cluster has refused this data directory before, because it is an old copy or its node was replaced (%s). "+
-		"Start with an empty data directory and --join, and with --replace %d unless another node has taken its place", d.Path(refusedFile), node))
+	return env.RefusedByCluster(fmt.Errorf(
+		"the cluster has refused this data directory before, because it is an old copy or its node was replaced (%s). "+
+			"Start with an empty data directory and --join, and with --replace %d unless another node has taken its place", d.Path(refusedFile), node))
 }
 
 // Readmit undoes MarkRefused for the survivor of a recovery. announced is the count that its catalog has.

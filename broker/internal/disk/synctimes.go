@@ -8,7 +8,7 @@ import (
 
 const (
 	syncsKept   = 32
-	fewestSyncs = 5               // fewer say little about a disk
+	fewestSyncs = 5               // fewer syncs say little about a disk
 	syncsMaxAge = 5 * time.Minute // older ones say little about the disk as it is now
 )
 
@@ -27,7 +27,7 @@ type syncTime struct {
 func (s *SyncTimes) add(ended time.Time, took time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.latest[s.next] = syncTime{ended, took}
+	s.latest[s.next] = syncTime{ended: ended, took: took}
 	s.next = (s.next + 1) % syncsKept
 }
 
@@ -38,7 +38,8 @@ func (s *SyncTimes) Last() time.Time {
 	return s.latest[(s.next+syncsKept-1)%syncsKept].ended
 }
 
-// Median returns the median of the latest syncs, which a single slow one does not change. It is 0 if there were too few lately.
+// Median returns the median of the latest syncs, which a single slow one does not change. It is 0 if there were too few
+// lately.
 func (s *SyncTimes) Median(now time.Time) time.Duration {
 	s.mu.Lock()
 	latest := s.latest

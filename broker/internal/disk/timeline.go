@@ -5,7 +5,8 @@ import (
 	"io/fs"
 )
 
-// timelineFile holds a timeline.File. A node that cannot read or write it only reports less.
+// timelineFile holds the node's timeline of events, a timeline.File. If the node cannot read or write it, it only
+// reports fewer events.
 const timelineFile = "timeline"
 
 // ReadTimeline returns the stored timeline; nothing if there is none.

@@ -15,7 +15,7 @@ import (
 // walRetry is how long the node waits after the WAL could not be started.
 const walRetry = time.Minute
 
-// markWAL implements storage.WALConfig.Mark.
+// markWAL stores the ID of the WAL in IdentityFile, or 0 if there is none. It implements storage.WALConfig.Mark.
 func (d *Dir) markWAL(wal uint32) error {
 	return d.editIdentity(func(id *env.Identity) {
 		id.WAL = wal
@@ -27,7 +27,8 @@ func (d *Dir) markWAL(wal uint32) error {
 	})
 }
 
-// ReplayWAL is storage.ReplayWAL for this directory.
+// ReplayWAL writes the records of the WAL with the given ID to their segments; see storage.ReplayWAL. Its errors say
+// what an operator can do.
 func (d *Dir) ReplayWAL(id uint32) (storage.Replayed, error) {
 	found, err := storage.ReplayWAL(d.Fs, id, d.markWAL)
 	return found, d.AdviseOnWAL(err)
@@ -39,7 +40,8 @@ func (d *Dir) AdviseOnWAL(err error) error {
 	if !ok || errors.Is(err, storage.ErrVersion) {
 		return err
 	}
-	reason := fmt.Sprintf("its write-ahead log cannot be replayed: %s: %v. Put the newest files back, or replace the node", lost.Path, lost.Err)
+	reason := fmt.Sprintf(
+		"its write-ahead log cannot be replayed: %s: %v. Put the newest files back, or replace the node", lost.Path, lost.Err)
 	if lost.Path == storage.WALNote {
 		reason += `. If only ` + IdentityFile + ` is from a copy, set "wal" to 0 in it, which loses nothing`
 	}
@@ -49,8 +51,9 @@ func (d *Dir) AdviseOnWAL(err error) error {
 	return &env.DataDirError{ID: explain.DataDirDamaged, Dir: d.Dir, Reason: reason}
 }
 
-// sameWAL returns an error if a file of the WAL was deleted. It first saves the records, which a crash would lose.
-func (dk *Disk) sameWAL() error {
+// checkWALExists returns an error if a file of the WAL was deleted. It first saves the WAL's records, which a crash
+// would lose.
+func (dk *Disk) checkWALExists() error {
 	name := dk.WAL.Missing()
 	if name == "" {
 		return nil
@@ -58,11 +61,12 @@ func (dk *Disk) sameWAL() error {
 	if err := dk.WAL.Close(); err != nil {
 		return fmt.Errorf("%w: %s was deleted: %w", env.ErrDataDirLost, dk.Data.Path(name), err)
 	}
-	return fmt.Errorf("%w: %s was deleted; the node has saved its records, so start it again", env.ErrDataDirLost, dk.Data.Path(name))
+	return fmt.Errorf("%w: %s was deleted; the node has saved its records, so start it again", env.ErrDataDirLost,
+		dk.Data.Path(name))
 }
 
-// newWAL sizes the WAL so that the buffers of the logs take at most a sixteenth of the memory, and its files a small part
-// of the disk. Tiny segments are sealed too often to gain from a large one.
+// newWAL sizes the WAL so that the buffers of the logs take at most a sixteenth of the memory, and its files a small
+// part of the disk. Tiny segments are sealed too often to gain from a large one.
 func (dk *Disk) newWAL() *storage.WAL {
 	cfg := dk.Config()
 	size := int64(32 << 20)
@@ -72,7 +76,13 @@ func (dk *Disk) newWAL() *storage.WAL {
 			size = min(size, limit)
 		}
 	}
-	return storage.NewWAL(storage.WALConfig{FS: dk.Data.Fs, FileBytes: size, Mark: dk.Data.markWAL, Space: &dk.Space, Failed: dk.Fatal})
+	return storage.NewWAL(storage.WALConfig{
+		FS:        dk.Data.Fs,
+		FileBytes: size,
+		Mark:      dk.Data.markWAL,
+		Space:     &dk.Space,
+		Failed:    dk.Fatal,
+	})
 }
 
 // replayWAL completes the logs of the partitions after a crash.
@@ -80,8 +90,9 @@ func (dk *Disk) replayWAL() error {
 	began := time.Now()
 	found, err := dk.Data.ReplayWAL(dk.Identity.WAL)
 	if found.Corrupt {
-		dk.Log.Error("the write-ahead log was corrupt, or one of its files was missing. Replicas get what they lack from other nodes; " +
-			"a partition with one replica may have lost its last records. Check the disk")
+		dk.Log.Error(
+			"the write-ahead log was corrupt, or one of its files was missing. Replicas get what they lack from other nodes; " +
+				"a partition with one replica may have lost its last records. Check the disk")
 	}
 	if found.Logs > 0 {
 		dk.Log.Info("replayed the write-ahead log", zap.Int("partitions", found.Logs), zap.Int64("bytes", found.Bytes),
@@ -101,7 +112,8 @@ func (dk *Disk) StartWAL() bool {
 	err := dk.WAL.Start()
 	if err != nil {
 		if dk.walFailed.IsZero() {
-			dk.Log.Warn("the write-ahead log is off, so publishes to many partitions are slower; the node keeps trying", zap.Error(err))
+			dk.Log.Warn("the write-ahead log is off, so publishes to many partitions are slower; the node keeps trying",
+				zap.Error(err))
 		}
 		dk.walFailed = time.Now()
 	}
