@@ -1,15 +1,6 @@
-// Package filecache lets any number of logs share a limited number of file descriptors.
-//
-// A Cache is a storage.FS. Its files stay usable until they are closed, but have a descriptor only while there is room for one. If a file
-// needs a descriptor and there is no room, the file that has been idle longest gives up its own, and so does one that stays idle (Cool). It
-// is opened again, by its name, at its next use. So nobody may rename or remove a file and go on using it.
-//
-// A file is busy during a call, and from a write until the next Sync. A busy file keeps its descriptor. The kernel reports a failed
-// write-back for certain only to a descriptor that was open when it failed, so a Sync on a new descriptor could report success for data that
-// is lost. After a failed Sync, all later Syncs of that file fail.
-//
-// Only so many files are busy at a time, and other calls wait for their turn. So a caller that has written to a file must sync or close it
-// before it uses another one. A call also waits if the process has no free descriptor, because a log that gets an error takes no more writes.
+// The number of busy files is limited, and other calls wait for a slot. So a caller that has written to a file must
+// sync or close it before it uses another one. A call also waits if the process has no free descriptor, because a log
+// that gets an error accepts no more writes.
 package filecache
 
 import (
@@ -24,8 +15,9 @@ import (
 )
 
 const (
-	// mostBusy is how many files are busy at a time, however many may be open. Each may block a thread, and Go ends a process that has 10,000.
-	mostBusy = 512
+	// maxBusy is how many files may be busy at a time, however many may be open. Each may block a thread, and Go ends a
+	// process that has 10,000 threads.
+	maxBusy = 512
 	// retryAfter is how long a call waits for others to close a descriptor, if no idle file has one.
 	retryAfter = 10 * time.Millisecond
 )
@@ -36,18 +28,21 @@ type Cache struct {
 	fs      storage.FS
 	limit   func() int
 	starved func(error)
-	turns   chan struct{} // has an element for each busy file, and for each running call of the Cache itself
+	slots   chan struct{} // a semaphore: one element for each busy file, and for each running call of the Cache itself
 
-	mu    sync.Mutex // guards the fields below, and the descriptors of idle files; taken after file.mu, and never held during a system call
-	idle  list.List  // the files that have a descriptor and are not busy; the first has been idle longest
-	round int        // counts the calls of Cool
+	// mu guards the fields below, and the descriptors of idle files. It is taken after file.mu, and never held during a
+	// system call.
+	mu    sync.Mutex
+	idle  list.List // the files that have a descriptor and are not busy; the first has been idle longest
+	round int       // counts the calls of Cool
 }
 
-// New returns a Cache that has at most limit() files of fsys open. The limit may change. A call that starts to wait for a free descriptor
-// calls starved. It waits until ctx ends.
+// New returns a Cache that has at most limit() files of fsys open. The limit may change. A call that starts to wait for
+// a free descriptor calls starved. It waits until ctx ends.
 func New(ctx context.Context, fsys storage.FS, limit func() int, starved func(error)) *Cache {
-	// A call also opens the directories on its path, for a moment.
-	return &Cache{ctx: ctx, fs: fsys, limit: limit, starved: starved, turns: make(chan struct{}, min(max(limit()/4, 1), mostBusy))}
+	// Only a quarter of the limit may be busy, because a call also opens the directories on its path for a moment.
+	busy := min(max(limit()/4, 1), maxBusy)
+	return &Cache{ctx: ctx, fs: fsys, limit: limit, starved: starved, slots: make(chan struct{}, busy)}
 }
 
 // Create implements storage.FS.
@@ -66,13 +61,19 @@ func (c *Cache) Remove(name string) error { return c.call(func() error { return 
 
 // List implements storage.FS.
 func (c *Cache) List(dir string) (names []string, err error) {
-	err = c.call(func() error { names, err = c.fs.List(dir); return err })
+	err = c.call(func() error {
+		names, err = c.fs.List(dir)
+		return err
+	})
 	return names, err
 }
 
 // Size implements storage.FS.
 func (c *Cache) Size(name string) (size int64, err error) {
-	err = c.call(func() error { size, err = c.fs.Size(name); return err })
+	err = c.call(func() error {
+		size, err = c.fs.Size(name)
+		return err
+	})
 	return size, err
 }
 
@@ -84,25 +85,29 @@ func (c *Cache) SyncDir(dir string) error { return c.call(func() error { return 
 
 // Space implements storage.FS.
 func (c *Cache) Space() (free, total int64, err error) {
-	err = c.call(func() error { free, total, err = c.fs.Space(); return err })
+	err = c.call(func() error {
+		free, total, err = c.fs.Space()
+		return err
+	})
 	return free, total, err
 }
 
-// Close implements storage.FS. It does nothing: the caller of New closes the other file system, after the files of the Cache.
+// Close implements storage.FS. It does nothing: the caller of New closes the other file system, after the files of the
+// Cache.
 func (c *Cache) Close() error { return nil }
 
 // call runs op, which needs descriptors only until it returns.
 func (c *Cache) call(op func() error) error {
-	c.turns <- struct{}{}
-	defer func() { <-c.turns }()
+	c.slots <- struct{}{}
+	defer func() { <-c.slots }()
 	return c.withRoom(op)
 }
 
-// withRoom makes room for a descriptor and runs op. It repeats op while the process has no free descriptor: op has then changed nothing.
-// The caller has a turn.
+// withRoom makes room for a descriptor and runs op. It repeats op while the process has no free descriptor, as op has
+// then changed nothing. The caller holds a slot.
 func (c *Cache) withRoom(op func() error) error {
 	limit := c.limit()
-	for c.closeIdle(func(*file) bool { return c.idle.Len()+len(c.turns) > limit }) {
+	for c.closeIdle(func(*file) bool { return c.idle.Len()+len(c.slots) > limit }) {
 	}
 	for waited := false; ; {
 		err := op()
@@ -131,24 +136,24 @@ func (c *Cache) Cool() {
 	c.round++
 }
 
-// closeIdle closes the descriptor of the file that has been idle longest, if there is one and shall returns true for it. It holds mu while it
-// calls shall. It reports whether it has closed one.
-func (c *Cache) closeIdle(shall func(*file) bool) bool {
+// closeIdle closes the descriptor of the file that has been idle longest, if there is one and shouldClose returns true
+// for it. It holds mu while it calls shouldClose. It reports whether it has closed a descriptor.
+func (c *Cache) closeIdle(shouldClose func(*file) bool) bool {
 	c.mu.Lock()
-	if c.idle.Len() == 0 || !shall(c.idle.Front().Value.(*file)) {
+	if c.idle.Len() == 0 || !shouldClose(c.idle.Front().Value.(*file)) {
 		c.mu.Unlock()
 		return false
 	}
 	f := c.idle.Remove(c.idle.Front()).(*file)
-	open := f.open
-	f.open = nil
+	open := f.handle
+	f.handle = nil
 	f.place = nil
 	c.mu.Unlock()
 	_ = open.Close() // everything that was written is synced
 	return true
 }
 
-// addIdle lets f lose its descriptor.
+// addIdle adds f to the idle files, which may lose their descriptors.
 func (c *Cache) addIdle(f *file) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -156,7 +161,7 @@ func (c *Cache) addIdle(f *file) {
 	f.round = c.round
 }
 
-// removeIdle makes f keep its descriptor, if it still has one.
+// removeIdle takes f out of the idle files, so that it keeps its descriptor if it still has one.
 func (c *Cache) removeIdle(f *file) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

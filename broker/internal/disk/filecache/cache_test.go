@@ -160,8 +160,8 @@ func TestManyLogsFewDescriptors(t *testing.T) {
 			if most := p.most.Load(); most > int64(c.limit) {
 				t.Errorf("%d files were open", most)
 			}
-			if p.open.Load() != 0 || len(cache.turns) != 0 || p.closedUnsynced.Load() != 0 {
-				t.Errorf("%d files are open, %d are busy, and %d were closed before their sync", p.open.Load(), len(cache.turns), p.closedUnsynced.Load())
+			if p.open.Load() != 0 || len(cache.slots) != 0 || p.closedUnsynced.Load() != 0 {
+				t.Errorf("%d files are open, %d are busy, and %d were closed before their sync", p.open.Load(), len(cache.slots), p.closedUnsynced.Load())
 			}
 		})
 	}
@@ -183,7 +183,7 @@ func TestOnlySyncedFilesLoseTheirDescriptors(t *testing.T) {
 	for n := range 20 {
 		create(t, c, fmt.Sprint("after", n))
 	}
-	if f.(*file).open != nil {
+	if f.(*file).handle != nil {
 		t.Error("the idle file has kept its descriptor")
 	}
 }

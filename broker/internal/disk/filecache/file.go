@@ -13,16 +13,16 @@ type file struct {
 	cache *Cache
 	name  string
 
-	mu       sync.Mutex // guards the fields below; held while the file waits for its turn
-	uses     int        // running calls, plus unsynced. The file is busy, and has a turn, while this is above 0
+	mu       sync.Mutex // guards the fields below; held while the file waits for a slot
+	uses     int        // running calls, plus unsynced. The file is busy, and holds a slot, while this is above 0
 	unsynced int        // writes that have returned since the last Sync began
 	failed   error      // of the first Sync that failed
 	closed   bool
 
 	// Cache.mu guards these while the file is idle.
-	open  storage.File  // nil if the file has no descriptor
-	place *list.Element // in Cache.idle, or nil
-	round int           // Cache.round when the file became idle
+	handle storage.File  // nil if the file has no descriptor
+	place  *list.Element // in Cache.idle, or nil
+	round  int           // Cache.round when the file became idle
 }
 
 // newFile returns the file that open opens or creates.
@@ -32,33 +32,34 @@ func (c *Cache) newFile(name string, open func(string) (storage.File, error)) (s
 		return nil, err
 	}
 	c.addIdle(f)
-	<-c.turns
+	<-c.slots
 	return f, nil
 }
 
-// wakeLocked waits for a turn, and makes sure that the idle file has a descriptor. After an error the file has no turn.
+// wakeLocked waits for a slot, and makes sure that the idle file has a descriptor. After an error the file holds no
+// slot.
 func (f *file) wakeLocked(open func(string) (storage.File, error)) error {
 	c := f.cache
-	c.turns <- struct{}{}
+	c.slots <- struct{}{}
 	c.removeIdle(f)
-	if f.open != nil {
+	if f.handle != nil {
 		return nil
 	}
 	err := c.withRoom(func() error {
 		opened, err := open(f.name)
 		if err == nil {
-			f.open = opened
+			f.handle = opened
 		}
 		return err
 	})
 	if err != nil {
-		<-c.turns
+		<-c.slots
 	}
 	return err
 }
 
-// use returns the open file, which stays open until the caller calls done.
-func (f *file) use() (storage.File, error) {
+// acquire returns the open file, which stays open until the caller calls release.
+func (f *file) acquire() (storage.File, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.closed {
@@ -70,83 +71,83 @@ func (f *file) use() (storage.File, error) {
 		}
 	}
 	f.uses++
-	return f.open, nil
+	return f.handle, nil
 }
 
-// done ends n uses.
-func (f *file) done(n int) {
+// release ends n uses.
+func (f *file) release(n int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.uses -= n
 	if f.uses == 0 && !f.closed {
 		f.cache.addIdle(f)
-		<-f.cache.turns
+		<-f.cache.slots
 	}
 }
 
-// written takes the place of done after a write: the next Sync ends the use.
-func (f *file) written() {
+// releaseAtSync takes the place of release after a write: the file stays busy until the next Sync.
+func (f *file) releaseAtSync() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.unsynced++
 }
 
 func (f *file) ReadAt(b []byte, pos int64) (int, error) {
-	open, err := f.use()
+	open, err := f.acquire()
 	if err != nil {
 		return 0, err
 	}
-	defer f.done(1)
+	defer f.release(1)
 	return open.ReadAt(b, pos)
 }
 
 func (f *file) Size() (int64, error) {
-	open, err := f.use()
+	open, err := f.acquire()
 	if err != nil {
 		return 0, err
 	}
-	defer f.done(1)
+	defer f.release(1)
 	return open.Size()
 }
 
 func (f *file) Map() (storage.Mapping, error) {
-	open, err := f.use()
+	open, err := f.acquire()
 	if err != nil {
 		return nil, err
 	}
-	defer f.done(1)
+	defer f.release(1)
 	return open.Map() // a mapping needs no descriptor
 }
 
 func (f *file) WriteAt(b []byte, pos int64) (int, error) {
-	open, err := f.use()
+	open, err := f.acquire()
 	if err != nil {
 		return 0, err
 	}
-	defer f.written()
+	defer f.releaseAtSync()
 	return open.WriteAt(b, pos)
 }
 
 func (f *file) WriteVAt(buffers [][]byte, pos int64) (int, error) {
-	open, err := f.use()
+	open, err := f.acquire()
 	if err != nil {
 		return 0, err
 	}
-	defer f.written()
+	defer f.releaseAtSync()
 	return open.WriteVAt(buffers, pos)
 }
 
 func (f *file) Truncate(size int64) error {
-	open, err := f.use()
+	open, err := f.acquire()
 	if err != nil {
 		return err
 	}
-	defer f.written()
+	defer f.releaseAtSync()
 	return open.Truncate(size)
 }
 
 func (f *file) Sync() error {
-	open, err := f.use()
+	open, err := f.acquire()
 	if err != nil {
 		return err
 	}
@@ -154,7 +155,7 @@ func (f *file) Sync() error {
 	writes := f.unsynced
 	f.unsynced = 0
 	f.mu.Unlock()
-	defer f.done(writes + 1)
+	defer f.release(writes + 1)
 	err = open.Sync()
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -172,12 +173,12 @@ func (f *file) Close() error {
 	}
 	f.closed = true
 	if f.uses == 0 {
-		f.cache.turns <- struct{}{} // so that the descriptor counts until it is closed
+		f.cache.slots <- struct{}{} // so that the descriptor counts until it is closed
 	}
-	defer func() { <-f.cache.turns }()
+	defer func() { <-f.cache.slots }()
 	f.cache.removeIdle(f)
-	if f.open == nil {
+	if f.handle == nil {
 		return nil
 	}
-	return f.open.Close()
+	return f.handle.Close()
 }
