@@ -14,9 +14,9 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// detector has the groups of another node elect new leaders long before Raft's timers do: if its link is lost, or if it hangs (Monitor).
-// One node alone may be wrong, as only its own link may be broken. So a replica stands for election only after a majority of its group's
-// voters have lost the leader.
+// detector is the failure detector. If the link to a node is lost, or the node hangs (Monitor), it makes that node's
+// groups elect new leaders long before Raft's timers would. One node alone may be wrong, as only its own link may be
+// broken. So a replica stands for election only after a majority of its group's voters have lost the leader.
 type detector struct {
 	peers  *Peers
 	ctx    context.Context
@@ -29,12 +29,12 @@ type detector struct {
 }
 
 const (
-	// downAfter is how long a lost link may take to come back before the other node counts as gone. If its host says that nothing listens
-	// there, it counts as gone at once.
+	// downAfter is how long a lost link may take to come back before the other node counts as gone. If its host says
+	// that nothing listens there, it counts as gone at once.
 	downAfter = 300 * time.Millisecond
 	// agreeTime is how long the other nodes may take to notice the same and to say so.
 	agreeTime = 300 * time.Millisecond
-	// agreeRounds is how often a node asks them. Together, the rounds take about a second.
+	// agreeRounds is how many times a node asks them. Together, the rounds take about a second.
 	agreeRounds = 3
 	// campaignEvery is how long a voter waits for the one before it to be elected.
 	campaignEvery = 150 * time.Millisecond
@@ -48,30 +48,32 @@ func newDetector(ps *Peers) *detector {
 
 func (d *detector) stop() {
 	d.mu.Lock()
-	d.end() // under the lock, so that linked starts nothing after this
+	d.end() // under the lock, so that linkChanged starts nothing after this
 	d.mu.Unlock()
 	d.checks.Wait()
 }
 
-// linked is called for each change of a link. It does not block.
-func (d *detector) linked(l raft.Link) {
+// linkChanged notes that a link is up or down, and starts a check of a server that is lost. It does not block.
+func (d *detector) linkChanged(l raft.Link) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if l.Up {
 		delete(d.down, l.To)
 		delete(d.gone, l.To)
 		if d.ctx.Err() == nil {
-			d.checks.Go(func() { d.returned(l.To) })
+			d.checks.Go(func() { d.announceReturn(l.To) })
 		}
 		return
 	}
-	since, was := d.down[l.To]
-	if !was {
+	since, wasDown := d.down[l.To]
+	if !wasDown {
 		since = time.Now()
 		d.down[l.To] = since
 	}
-	if l.Refused && d.gone[l.To] || l.Heard.IsZero() || d.ctx.Err() != nil {
-		return // known already, or never connected
+	alreadyGone := l.Refused && d.gone[l.To]
+	neverConnected := l.Heard.IsZero()
+	if alreadyGone || neverConnected || d.ctx.Err() != nil {
+		return
 	}
 	d.gone[l.To] = l.Refused
 	d.checks.Go(func() {
@@ -81,8 +83,9 @@ func (d *detector) linked(l raft.Link) {
 	})
 }
 
-// returned tells the groups that a server has a link again. The server may have been restarted: then it has forgotten what is committed.
-func (d *detector) returned(server raft.ServerID) {
+// announceReturn tells the groups that a server has a link again. If the server was restarted, it has forgotten what is
+// committed.
+func (d *detector) announceReturn(server raft.ServerID) {
 	select {
 	case <-d.peers.CatalogOpen:
 	case <-d.ctx.Done():
@@ -93,9 +96,9 @@ func (d *detector) returned(server raft.ServerID) {
 	}
 }
 
-// failed is called when a server hangs, or when gossip says that it does not answer any node. It does not block. The
-// detector may have asked the other nodes before a majority had lost the server, so it checks again.
-func (d *detector) failed(server raft.ServerID) {
+// reportFailure starts a check of a server that hangs, or that answers no node according to gossip. It does not block.
+// The detector may have checked the server before, but at a time when no majority had lost it.
+func (d *detector) reportFailure(server raft.ServerID) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.ctx.Err() == nil {
@@ -118,11 +121,14 @@ func (d *detector) suspects(server raft.ServerID) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	since, down := d.down[server]
-	return down && (d.gone[server] || time.Since(since) >= downAfter) || d.peers.Monitor.Hangs(server)
+	if down && (d.gone[server] || time.Since(since) >= downAfter) {
+		return true
+	}
+	return d.peers.Monitor.Hangs(server)
 }
 
-// suspectsSoon answers another node that asks the same. That node may have noticed the loss a moment earlier, so suspectsSoon waits a
-// little.
+// suspectsSoon reports whether this node considers a server gone, for another node that asks. That node may have
+// noticed the loss a moment earlier, so suspectsSoon waits a little before it says no.
 func (d *detector) suspectsSoon(ctx context.Context, server raft.ServerID) bool {
 	for until := time.Now().Add(agreeTime * 2 / 3); !d.suspects(server); {
 		if time.Now().After(until) || ctx.Err() != nil || !backoff.Sleep(d.ctx, 5*time.Millisecond) {
@@ -145,11 +151,12 @@ func (d *detector) replaceLeader(server raft.ServerID) (all bool) {
 		return true
 	}
 	all = true
-	agree := d.agreeing(server)
-	d.peers.Log.Warn("a node that led is gone", zap.String("node", string(server)), zap.Int("groups", len(led)), zap.Int("nodes_that_agree", len(agree)))
-	var turns [][]*raft.Group // by how long they wait before this node stands for election
+	agree := d.askWhoAgrees(server)
+	d.peers.Log.Warn("a node that led is gone",
+		zap.String("node", string(server)), zap.Int("groups", len(led)), zap.Int("nodes_that_agree", len(agree)))
+	var turns [][]*raft.Group // the groups by this node's rank among their candidates
 	for _, g := range led {
-		turn, stands := d.turn(g, server, agree)
+		turn, stands := d.campaignRank(g, server, agree)
 		if !stands {
 			all = false
 			continue
@@ -163,8 +170,9 @@ func (d *detector) replaceLeader(server raft.ServerID) (all bool) {
 	return all
 }
 
-// campaign has this node's replicas stand for election, each group in its turn. A replica that is electing another one waits for the next
-// turn. campaign ends when the server is back, as the server may lead again.
+// campaign makes this node's replicas stand for election, one rank of groups every campaignEvery. A replica that is in
+// an election for another candidate waits for the next rank. campaign ends when the lost server is back, as it may lead
+// again.
 func (d *detector) campaign(server raft.ServerID, turns [][]*raft.Group) {
 	var electing []*raft.Group
 	for i := 0; i < len(turns) || len(electing) > 0; i++ {
@@ -209,9 +217,9 @@ func stepAtTurn(leader, gone raft.ServerID, electing bool) step {
 	return stepStand
 }
 
-// turn is how many other voters of the group stand for election before this node does. stands is false if too few voters have lost the
-// leader.
-func (d *detector) turn(g *raft.Group, leader raft.ServerID, agree []raft.ServerID) (turn int, stands bool) {
+// campaignRank returns how many other voters of the group stand for election before this node does. agree has the
+// servers that have lost the leader. stands is false if they are no majority of the voters.
+func (d *detector) campaignRank(g *raft.Group, leader raft.ServerID, agree []raft.ServerID) (turn int, stands bool) {
 	var voters, left []raft.ServerID
 	for _, m := range g.Members() {
 		if m.Voter {
@@ -228,12 +236,14 @@ func (d *detector) turn(g *raft.Group, leader raft.ServerID, agree []raft.Server
 	first := int(g.ID() % uint64(len(left))) // so that the remaining nodes share what the lost node led
 	left = slices.Concat(left[first:], left[:first])
 	unfit := d.peers.Monitor.Unfit()
-	slices.SortStableFunc(left, func(a, b raft.ServerID) int { return cmp.Compare(unfit[env.NumberIn(a)], unfit[env.NumberIn(b)]) })
+	slices.SortStableFunc(left, func(a, b raft.ServerID) int {
+		return cmp.Compare(unfit[env.NumberIn(a)], unfit[env.NumberIn(b)])
+	})
 	return slices.Index(left, d.peers.Self), true
 }
 
-// agreeing returns the servers that have lost the other one too, including this one.
-func (d *detector) agreeing(server raft.ServerID) []raft.ServerID {
+// askWhoAgrees returns the servers that have also lost the given server, including this one.
+func (d *detector) askWhoAgrees(server raft.ServerID) []raft.ServerID {
 	ctx, cancel := context.WithTimeout(d.ctx, agreeTime)
 	defer cancel()
 	agree := []raft.ServerID{d.peers.Self}
@@ -248,7 +258,7 @@ func (d *detector) agreeing(server raft.ServerID) []raft.ServerID {
 	return agree
 }
 
-// answerSuspects answers askSuspects.
+// answerSuspects answers askSuspects with one byte: 1 if this node has lost the server too, and otherwise 0.
 func (d *detector) answerSuspects(ctx context.Context, server []byte) ([]byte, error) {
 	if d.suspectsSoon(ctx, raft.ServerID(server)) {
 		return []byte{1}, nil

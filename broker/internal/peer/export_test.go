@@ -7,13 +7,13 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-func (ps *Peers) CountAgain() error                                      { return ps.countAgain() }
+func (ps *Peers) CountAgain() error                                      { return ps.announceCount() }
 func (d *detector) Campaign(server raft.ServerID, turns [][]*raft.Group) { d.campaign(server, turns) }
 func (g *gossip) Mu() *sync.Mutex                                        { return &g.mu }
 func (g *gossip) Serf() *catalog.Gossip                                  { return g.serf }
 func (ps *Peers) Detector() *detector                                    { return ps.detector }
 func (ps *Peers) Gossip() *gossip                                        { return ps.gossip }
-func (ps *Peers) Reported(m catalog.Node)                                { ps.reported(m) }
+func (ps *Peers) Reported(m catalog.Node)                                { ps.learnAddress(m) }
 
 func (ps *Peers) Expelled(by *Claim, key string, refusal error) bool {
 	return ps.expelled(by, key, refusal)

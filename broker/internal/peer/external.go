@@ -2,16 +2,19 @@ package peer
 
 import "github.com/tidewire/tidewire/raft"
 
-// ExternalOfServer returns the external address of another server; "" if it has none. A handshake with its latest start
-// counts before the catalog, which learns of that start later.
+// ExternalOfServer returns the external address of another server, or "" if it has none. It prefers the address from
+// the last handshake, because the catalog learns of a restart later. It uses the catalog's if that has a newer start.
 func (ps *Peers) ExternalOfServer(of raft.ServerID) string {
 	ps.mu.Lock()
-	told, met := ps.externals[of]
+	shown, met := ps.externals[of]
 	ps.mu.Unlock()
-	if n := ps.MemberOf(of); n != nil && (!met || n.Run != told.run && n.Boot > told.boot) {
-		return n.External
+	if n := ps.MemberOf(of); n != nil {
+		catalogIsNewer := n.Run != shown.run && n.Boot > shown.boot
+		if !met || catalogIsNewer {
+			return n.External
+		}
 	}
-	return told.address
+	return shown.address
 }
 
 // external is the external address of one start of a server.

@@ -20,6 +20,7 @@ const (
 	reportLife = 3 * time.Second
 )
 
+// diskReport tells the other nodes whether a node's disk stays full (askDiskFull).
 type diskReport struct {
 	Node uint64 `json:"node"`
 	Full bool   `json:"full"`
@@ -27,14 +28,15 @@ type diskReport struct {
 
 // fullDisks has the nodes whose disks stay full, including this one.
 type fullDisks struct {
-	until sync.Map    // when its report expires, by node
-	some  atomic.Bool // a node has reported; until then, publishes need no lookups
+	until       sync.Map    // the time at which a node's report expires, by node
+	anyReported atomic.Bool // some node has reported a full disk; until then, publishes need no lookups
 }
 
-func (f *fullDisks) hear(_ context.Context, r diskReport) (Nothing, error) {
+// receive stores a node's report.
+func (f *fullDisks) receive(_ context.Context, r diskReport) (Nothing, error) {
 	if r.Full {
 		f.until.Store(r.Node, time.Now().Add(reportLife))
-		f.some.Store(true)
+		f.anyReported.Store(true)
 	} else {
 		f.until.Delete(r.Node)
 	}
@@ -46,28 +48,31 @@ func (f *fullDisks) hasRoom(node uint64) bool {
 	return !reported || time.Now().After(until.(time.Time))
 }
 
-// HasRoom reports whether a node has not said that its disk stays full.
+// HasRoom returns true unless the node has recently reported that its disk stays full.
 func (ps *Peers) HasRoom(node uint64) bool { return ps.full.hasRoom(node) }
 
 // ReportFullDisk runs until the node stops. It tells all nodes while its disk stays full, and once when that ends.
 func (ps *Peers) ReportFullDisk() {
-	told := false
+	wasFull := false
 	for range ps.Every(reportEvery) {
 		full := ps.disk.Space.Stays.Load()
-		if full || told {
+		if full || wasFull {
 			ctx, cancel := context.WithTimeout(ps.Ctx, reportEvery)
-			for range AskAll[Nothing](ctx, ps, ps.Everyone(ps.Catalog.State()), askDiskFull, diskReport{ps.Identity.Node, full}) {
+			servers := ps.Everyone(ps.Catalog.State())
+			request := diskReport{Node: ps.Identity.Node, Full: full}
+			for range AskAll[Nothing](ctx, ps, servers, askDiskFull, request) {
+				// The answers do not matter: reports are repeated, and expire.
 			}
 			cancel()
 		}
-		told = full
+		wasFull = full
 	}
 }
 
-// CheckRoom returns an error if full disks leave a partition with several replicas no majority. Full followers take
-// neither records nor changes of consumers. It does not block.
+// CheckRoom returns an error if a partition has several replicas, and too many of them are on full disks to form a
+// majority. A full follower accepts neither records nor changes of consumers. It does not block.
 func (ps *Peers) CheckRoom(st *catalog.Stream, partition uint32) error {
-	if !ps.full.some.Load() || int(partition) >= len(st.Partitions) { // the stream may just have grown
+	if !ps.full.anyReported.Load() || int(partition) >= len(st.Partitions) { // the stream may just have grown
 		return nil
 	}
 	p := &st.Partitions[partition]
@@ -85,8 +90,10 @@ func (ps *Peers) CheckRoom(st *catalog.Stream, partition uint32) error {
 	for _, node := range slices.DeleteFunc(slices.Sorted(slices.Values(p.Nodes)), ps.full.hasRoom) {
 		full = append(full, fmt.Sprint("node ", node))
 	}
-	e := ps.disk.Space.Refusal(false)
+	const othersMay = false
+	e := ps.disk.Space.Refusal(othersMay)
 	e.About = wire.About{Stream: st.Name, Partition: partition, HasPartition: true, Detail: wire.DetailDiskFull}
-	e.Message = "the disk is almost full on " + strings.Join(full, " and ") + "; nothing is stored until a majority of the replicas has room"
+	e.Message = "the disk is almost full on " + strings.Join(full, " and ") +
+		"; nothing is stored until a majority of the replicas has room"
 	return e
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// Two nodes shake hands before they exchange anything else:
+// Two nodes make a handshake before they exchange anything else:
 //
 //	dialler   magic, HELLO (role peer, mechanism SecretMechanism, its claim)
 //	acceptor  AUTH (its claim)
@@ -43,25 +43,27 @@ const (
 	ForJoin   Purpose = "join"   // one joinRequest, one joinAnswer
 	forMeet   Purpose = "meet"   // no exchange: the handshake has told each node the other's identity and address
 	forGossip Purpose = "gossip" // one exchange of Serf's state, or one ping
-	ForClient Purpose = "client" // what a client of a gateway and this node say, until it ends; see frontend/inside
+	// ForClient carries the traffic of one client that a gateway forwards, until it ends; see frontend/inside.
+	ForClient Purpose = "client"
 
 	ForNATS      Purpose = "nats"       // as ForClient, for a client of NATS; see frontend/nats
 	ForNATSRoute Purpose = "nats-route" // subscriptions and messages of all clients of NATS, until it ends
 )
 
-// Claim is what a node says about itself. The other node trusts it once the secret is proved.
+// Claim is what a node says about itself in a handshake. The other node trusts it once the secret is proved.
 type Claim struct {
-	Cluster     string  `json:"cluster,omitempty"` // empty: the node joins the cluster
-	Node        uint64  `json:"node,omitempty"`
-	Incarnation uint64  `json:"incarnation,omitempty"`
-	Boot        uint64  `json:"boot,omitempty"` // number of this start, see CountStart
-	Run         string  `json:"run,omitempty"`  // names this start
-	Address     string  `json:"address,omitempty"`
-	External    string  `json:"external,omitempty"`
-	Format      int     `json:"format,omitempty"` // the newest data format that the node's build reads; 0.3.0 does not say
-	Purpose     Purpose `json:"purpose,omitempty"`
-	Compares    bool    `json:"compares,omitempty"` // always true: without it, a node of 0.3.0 skips compareMemories
-	Nonce       []byte  `json:"nonce"`
+	Cluster     string `json:"cluster,omitempty"` // empty: the node joins the cluster
+	Node        uint64 `json:"node,omitempty"`
+	Incarnation uint64 `json:"incarnation,omitempty"`
+	Boot        uint64 `json:"boot,omitempty"` // number of this start, see CountStart
+	Run         string `json:"run,omitempty"`  // names this start
+	Address     string `json:"address,omitempty"`
+	External    string `json:"external,omitempty"`
+	// Format is the newest data format that the node's build reads. A node of 0.3.0 does not send it.
+	Format   int     `json:"format,omitempty"`
+	Purpose  Purpose `json:"purpose,omitempty"`
+	Compares bool    `json:"compares,omitempty"` // always true: without it, a node of 0.3.0 skips compareMemories
+	Nonce    []byte  `json:"nonce"`
 
 	Client       *auth.Identity `json:"client,omitempty"`        // with ForClient: whose connection it is
 	ChargesReads bool           `json:"charges_reads,omitempty"` // with ForClient: see port.Entrant
@@ -71,7 +73,7 @@ func (c *Claim) server() raft.ServerID {
 	return raft.ServerID(fmt.Sprintf("%d.%d", c.Node, c.Incarnation))
 }
 
-// encode gives the claim a fresh nonce and returns its bytes, which are what is proved.
+// encode gives the claim a fresh nonce and returns its bytes. The proofs are computed over these bytes.
 func (c Claim) encode() []byte {
 	c.Nonce = make([]byte, 16)
 	_, _ = rand.Read(c.Nonce) // never fails: crypto/rand
@@ -97,15 +99,24 @@ func proof(secret, label string, dialler, acceptor []byte) []byte {
 var errSelf = errors.New("this is the node itself")
 
 // errSecret is the answer to a wrong proof.
-var errSecret = &wire.Error{Code: wire.CodeAuth,
-	Message: "the secrets differ: give every node of the cluster the same cluster.secret"}
+var errSecret = &wire.Error{
+	Code:    wire.CodeAuth,
+	Message: "the secrets differ: give every node of the cluster the same cluster.secret",
+}
 
 // DialHandshake shakes hands on a connection that this node dialled, and returns the other node's claim.
 func DialHandshake(c net.Conn, secret string, mine Claim) (theirs Claim, err error) {
 	_ = c.SetDeadline(time.Now().Add(handshakeTime))
 	dialler := mine.encode()
-	hello := wire.Hello{MinVersion: wire.Version, MaxVersion: wire.Version, Role: wire.RolePeer, FrameLimit: wire.MaxFrameLimit,
-		Client: "tidewire/" + env.Version, Mechanism: SecretMechanism, Credentials: dialler}
+	hello := wire.Hello{
+		MinVersion:  wire.Version,
+		MaxVersion:  wire.Version,
+		Role:        wire.RolePeer,
+		FrameLimit:  wire.MaxFrameLimit,
+		Client:      "tidewire/" + env.Version,
+		Mechanism:   SecretMechanism,
+		Credentials: dialler,
+	}
 	if _, err := c.Write(hello.AppendTo([]byte(wire.Magic), 0)); err != nil {
 		return theirs, err
 	}
@@ -135,9 +146,11 @@ func DialHandshake(c net.Conn, secret string, mine Claim) (theirs Claim, err err
 	return theirs, c.SetDeadline(time.Time{})
 }
 
-// acceptHandshake shakes hands on a connection that another node dialled, and returns its claim. dialler is the claim in its HELLO, which
-// has been read. When the other node has proved the secret, admit decides whether it may connect.
-func acceptHandshake(c net.Conn, secret string, dialler []byte, mine Claim, admit func(*Claim) error) (theirs Claim, err error) {
+// acceptHandshake shakes hands on a connection that another node dialled, and returns its claim. dialler is the claim
+// in its HELLO, which has been read. When the other node has proved the secret, admit decides whether it may connect.
+func acceptHandshake(
+	c net.Conn, secret string, dialler []byte, mine Claim, admit func(*Claim) error,
+) (theirs Claim, err error) {
 	_ = c.SetDeadline(time.Now().Add(handshakeTime))
 	if err := json.Unmarshal(dialler, &theirs); err != nil {
 		return theirs, &wire.Error{Code: wire.CodeMalformed, Message: "the claim does not decode: " + err.Error()}
@@ -199,7 +212,8 @@ func readFrame(c net.Conn, limit int) (f wire.Frame, err error) {
 	if _, err := io.ReadFull(c, b[wire.HeaderBytes:]); err != nil {
 		return f, err
 	}
-	if f, _, err = wire.Decode(b, limit); err != nil {
+	f, _, err = wire.Decode(b, limit)
+	if err != nil {
 		return f, err
 	}
 	if f.Op == wire.OpError {

@@ -6,7 +6,8 @@ import (
 	"github.com/tidewire/tidewire/internal/auth/issuers"
 )
 
-// KeysOfOthers returns what the other nodes have learned from an issuer. Those that do not answer are left out.
+// KeysOfOthers returns the public keys that the other nodes have fetched from the OIDC issuer with the given prefix. It
+// leaves out nodes that do not answer.
 func (ps *Peers) KeysOfOthers(ctx context.Context, prefix string) (all []*issuers.Known) {
 	ctx, cancel := context.WithTimeout(ctx, StatusTime)
 	defer cancel()
@@ -18,6 +19,7 @@ func (ps *Peers) KeysOfOthers(ctx context.Context, prefix string) (all []*issuer
 	return all
 }
 
-func (ps *Peers) keysHere(_ context.Context, prefix string) (*issuers.Known, error) {
+// answerIssuerKeys answers askIssuerKeys with the keys that this node has.
+func (ps *Peers) answerIssuerKeys(_ context.Context, prefix string) (*issuers.Known, error) {
 	return ps.guard.Issuers.Known(prefix), nil
 }

@@ -25,8 +25,9 @@ import (
 type joinRequest struct {
 	Address string `json:"address,omitempty"` // empty: not known before the node listens
 	Replace uint64 `json:"replace,omitempty"` // the node whose disk was lost
-	Lost    bool   `json:"lost,omitempty"`    // if Address belongs to a node, its disk was lost, and this one replaces it
-	Formats int    `json:"formats,omitempty"` // the newest data format that it reads
+	// Lost says that if Address belongs to a node, that node's disk was lost, and this one replaces it.
+	Lost    bool `json:"lost,omitempty"`
+	Formats int  `json:"formats,omitempty"` // the newest data format that it reads
 }
 
 // joinAnswer tells the new node its identity.
@@ -40,24 +41,29 @@ type joinAnswer struct {
 const joinTime = 15 * time.Second
 
 // errNoJoinSecret is the error of a node that cannot join, because it has no secret.
-var errNoJoinSecret = &env.ClusterError{Id: explain.ClusterSecret, Err: errors.New("a node has to prove that it belongs to the cluster: if the other nodes have certificates, give this one its own with --certs, " +
-	"or a token with --token, which `tidewire token create --node` makes; otherwise set cluster.secret, or TIDEWIRE_CLUSTER_SECRET, to the secret that they have")}
+var errNoJoinSecret = &env.ClusterError{
+	Id: explain.ClusterSecret,
+	Err: errors.New(
+		"a node has to prove that it belongs to the cluster: if the other nodes have certificates, give this one its own with --certs, " +
+			"or a token with --token, which `tidewire token create --node` makes; otherwise set cluster.secret, or TIDEWIRE_CLUSTER_SECRET, to the secret that they have"),
+}
 
 // JoinCluster asks the nodes of Config.Join to take this one into their cluster.
 func (ps *Peers) JoinCluster(ctx context.Context) (id env.Identity, err error) {
 	if ps.Secret == "" {
 		return id, errNoJoinSecret
 	}
-	err = ps.untilOne(ctx, func(ctx context.Context, address string) error {
+	err = ps.tryJoinAddresses(ctx, func(ctx context.Context, address string) error {
 		id, err = ps.joinAt(ctx, address, "")
 		return err
 	})
 	return id, err
 }
 
-// untilOne calls ask for the nodes of Config.Join, in turn and repeatedly, until one call succeeds or a node refuses this one for good.
-func (ps *Peers) untilOne(ctx context.Context, ask func(ctx context.Context, address string) error) error {
-	told := time.Time{}
+// tryJoinAddresses calls ask for the nodes of Config.Join, in turn and repeatedly, until one call succeeds or a node
+// refuses this one for good.
+func (ps *Peers) tryJoinAddresses(ctx context.Context, ask func(ctx context.Context, address string) error) error {
+	lastWarning := time.Time{}
 	for {
 		var errs []error
 		for _, address := range env.SplitAddresses(ps.Config().Others()) {
@@ -70,8 +76,8 @@ func (ps *Peers) untilOne(ctx context.Context, ask func(ctx context.Context, add
 				return env.RefusedByCluster(fmt.Errorf("joining the cluster at %w", errors.Join(errs...)))
 			}
 		}
-		if time.Since(told) > 10*time.Second {
-			told = time.Now()
+		if time.Since(lastWarning) > 10*time.Second {
+			lastWarning = time.Now()
 			ps.Log.Warn("no node of --join has taken this one in yet; trying again", zap.Error(errors.Join(errs...)))
 		}
 		if !backoff.Sleep(ctx, 500*time.Millisecond) {
@@ -80,7 +86,8 @@ func (ps *Peers) untilOne(ctx context.Context, ask func(ctx context.Context, add
 	}
 }
 
-// joinAt asks the node at an address to take this one into its cluster. run is that of this node as a newcomer; "" if it has none.
+// joinAt asks the node at an address to add this one to its cluster. run is newcomer.run during a bootstrap, and
+// otherwise "".
 //
 // Errors: errNoCluster; errSelf; those of the other node.
 func (ps *Peers) joinAt(ctx context.Context, address, run string) (id env.Identity, err error) {
@@ -100,7 +107,12 @@ func (ps *Peers) joinAt(ctx context.Context, address, run string) (id env.Identi
 	if theirs.Cluster == "" {
 		return id, errNoCluster
 	}
-	request := joinRequest{Replace: uint64(cfg.Replace), Address: advertised(cfg, nil), Lost: cfg.Nodes != "", Formats: catalog.NewestFormat}
+	request := joinRequest{
+		Replace: uint64(cfg.Replace),
+		Address: advertised(cfg, nil),
+		Lost:    cfg.Nodes != "",
+		Formats: catalog.NewestFormat,
+	}
 	b, err := json.Marshal(request)
 	if err != nil {
 		return id, err
@@ -108,18 +120,27 @@ func (ps *Peers) joinAt(ctx context.Context, address, run string) (id env.Identi
 	if err := sendAuth(c, b); err != nil {
 		return id, err
 	}
-	if b, err = readAuth(c); err != nil {
+	b, err = readAuth(c)
+	if err != nil {
 		return id, err
 	}
 	var a joinAnswer
 	if err := json.Unmarshal(b, &a); err != nil || a.Cluster != theirs.Cluster || a.Node == 0 || a.Incarnation == 0 {
 		return id, fmt.Errorf("it answers %q: does it run another version?", b)
 	}
-	return env.Identity{Format: disk.IdentityFormat, ClusterHex: a.Cluster, Node: a.Node, Incarnation: a.Incarnation}, nil
+	return env.Identity{
+		Format:      disk.IdentityFormat,
+		ClusterHex:  a.Cluster,
+		Node:        a.Node,
+		Incarnation: a.Incarnation,
+	}, nil
 }
 
-var errJoinerGone = &wire.Error{Code: wire.CodeDenied, Bits: wire.ErrorRetriable,
-	Message: "the connection was closed while the request waited for the catalog"}
+var errJoinerGone = &wire.Error{
+	Code:    wire.CodeDenied,
+	Bits:    wire.ErrorRetriable,
+	Message: "the connection was closed while the request waited for the catalog",
+}
 
 // admitJoiner adds the node at the other end of c to the cluster, and tells it its identity.
 func (ps *Peers) admitJoiner(c net.Conn) {
@@ -149,7 +170,11 @@ func (ps *Peers) admitJoiner(c net.Conn) {
 		cancel()
 	}
 	if err == nil {
-		b, err = json.Marshal(joinAnswer{Cluster: ps.Identity.ClusterHex, Node: member.ID, Incarnation: member.Incarnation})
+		b, err = json.Marshal(joinAnswer{
+			Cluster:     ps.Identity.ClusterHex,
+			Node:        member.ID,
+			Incarnation: member.Incarnation,
+		})
 	}
 	if err != nil {
 		we := *ps.WireError(err)
@@ -164,7 +189,8 @@ func (ps *Peers) admitJoiner(c net.Conn) {
 		ps.Log.Warn("a node that wants to join is refused", zap.Stringer("address", c.RemoteAddr()), zap.Error(err))
 		return
 	}
-	ps.Log.Info("a node joins", zap.Uint64("node", member.ID), zap.Uint64("incarnation", member.Incarnation), zap.String("address", request.Address))
+	ps.Log.Info("a node joins", zap.Uint64("node", member.ID), zap.Uint64("incarnation", member.Incarnation),
+		zap.String("address", request.Address))
 	details, _ := json.Marshal(request) // strings and numbers always encode
 	ps.guard.Audit.Acted(who, actionJoin, fmt.Sprint("node ", member.ID), string(details), nil)
 	_ = sendAuth(c, b)
@@ -177,7 +203,7 @@ func (ps *Peers) addJoiner(ctx context.Context, who *auth.Identity, request *joi
 		return nil, err
 	}
 	if request.Lost && request.Replace == 0 {
-		request.Replace, err = ps.lostAt(ctx, request.Address)
+		request.Replace, err = ps.findLostNode(ctx, request.Address)
 	} else {
 		err = ps.mayReplace(ctx, request.Replace)
 	}
@@ -191,9 +217,10 @@ func (ps *Peers) addJoiner(ctx context.Context, who *auth.Identity, request *joi
 	return member, err
 }
 
-// lostAt returns the node of the cluster that had an address, and has lost its disk; 0 if no node had the address. It returns an error that says "try
-// again" while that node still seems to run: its connections may end a little later than the node.
-func (ps *Peers) lostAt(ctx context.Context, address string) (uint64, error) {
+// findLostNode returns the node of the cluster that had an address and has lost its disk, or 0 if no node had the
+// address. It returns a retriable error while that node still seems to run, because its connections may end a little
+// later than the node.
+func (ps *Peers) findLostNode(ctx context.Context, address string) (uint64, error) {
 	if err := ps.Catalog.Confirm(ctx); err != nil {
 		return 0, err
 	}
@@ -203,7 +230,12 @@ func (ps *Peers) lostAt(ctx context.Context, address string) (uint64, error) {
 		}
 		err := ps.mayReplace(ctx, id)
 		if we, ok := errors.AsType[*wire.Error](err); ok {
-			err = &wire.Error{Code: we.Code, Bits: we.Bits | wire.ErrorRetriable, RetryAfter: time.Second, Message: we.Message}
+			err = &wire.Error{
+				Code:       we.Code,
+				Bits:       we.Bits | wire.ErrorRetriable,
+				RetryAfter: time.Second,
+				Message:    we.Message,
+			}
 		}
 		return id, err
 	}
@@ -220,37 +252,52 @@ func (ps *Peers) mayReplace(ctx context.Context, node uint64) error {
 	}
 	m := ps.Catalog.State().Nodes[node]
 	if m == nil {
-		return &wire.Error{Code: wire.CodeDenied, Message: fmt.Sprintf("this cluster has no node %d to replace: leave out --replace to join as a new node", node)}
+		return &wire.Error{
+			Code: wire.CodeDenied,
+			Message: fmt.Sprintf("this cluster has no node %d to replace: leave out --replace to join as a new node",
+				node),
+		}
 	}
-	runs := m.Server() == ps.Self
+	running := m.Server() == ps.Self
 	for _, l := range ps.Mux.Links() {
-		runs = runs || l.To == m.Server() && l.Up
+		if l.To == m.Server() && l.Up {
+			running = true
+		}
 	}
-	if !runs {
+	if !running {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, StatusTime)
 	defer cancel()
-	if ps.Ask(ctx, m.Server(), AskClock, nil, new(int64)) != nil { // a connection outlives a machine that has lost its power
-		return &wire.Error{Code: wire.CodeDenied, Bits: wire.ErrorRetriable, Message: fmt.Sprintf(
-			"node %d does not answer: it can be replaced when its connection has ended", node)}
+	// A connection outlives a machine that has lost its power.
+	if ps.Ask(ctx, m.Server(), AskClock, nil, new(int64)) != nil {
+		return &wire.Error{
+			Code: wire.CodeDenied,
+			Bits: wire.ErrorRetriable,
+			Message: fmt.Sprintf(
+				"node %d does not answer: it can be replaced when its connection has ended", node),
+		}
 	}
-	return &wire.Error{Code: wire.CodeDenied, Message: fmt.Sprintf(
-		"node %d is running, at %s: stop it first if its disk is to be replaced, or leave out --replace to join as a new node", node, ps.AddressOf(m.Server()))}
+	return &wire.Error{
+		Code: wire.CodeDenied,
+		Message: fmt.Sprintf(
+			"node %d is running, at %s: stop it first if its disk is to be replaced, or leave out --replace to join as a new node", node, ps.AddressOf(m.Server())),
+	}
 }
 
-// AwaitCatalog announces this node to the cluster, and waits until its catalog is up to date. After that the node can serve clients.
+// AwaitCatalog announces this node to the cluster, and waits until its catalog is up to date. After that the node can
+// serve clients.
 func (ps *Peers) AwaitCatalog(ctx context.Context) error {
 	if !ps.Clustered {
 		return nil
 	}
-	ps.Requests.Go(ps.hearAll)
+	ps.Requests.Go(ps.runCopyCheck)
 	ps.listens.Store(true)
 	ps.Follow()
 	met := make(chan error, 1)
 	ps.Requests.Go(func() { met <- ps.meet(ps.Config().Others()) })
 	me := ps.Member()
-	told := time.Now()
+	lastWarning := time.Now()
 	wait := time.Second
 	for {
 		try, cancel := context.WithTimeout(ctx, wait)
@@ -265,13 +312,13 @@ func (ps *Peers) AwaitCatalog(ctx context.Context) error {
 		if isOldCopy(err) {
 			return ps.bar(err)
 		}
-		if err := ps.barred(); err != nil {
+		if err := ps.barredError(); err != nil {
 			return err
 		}
 		if err == nil {
 			break
 		}
-		if refused := ps.refused(); refused != nil {
+		if refused := ps.lastRefusal(); refused != nil {
 			if ps.isRemoved(refused) {
 				return ErrRemoved
 			}
@@ -283,9 +330,10 @@ func (ps *Peers) AwaitCatalog(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return fmt.Errorf("waiting for a majority of the cluster: %w", ctx.Err())
 		}
-		if time.Since(told) > 10*time.Second {
-			told = time.Now()
-			ps.Log.Warn("waiting for a majority of the cluster's nodes: start the others, or name them with --join if they have moved", zap.Error(err))
+		if time.Since(lastWarning) > 10*time.Second {
+			lastWarning = time.Now()
+			ps.Log.Warn(
+				"waiting for a majority of the cluster's nodes: start the others, or name them with --join if they have moved", zap.Error(err))
 		}
 	}
 	ps.guard.RulesKnown()
@@ -293,7 +341,7 @@ func (ps *Peers) AwaitCatalog(ctx context.Context) error {
 	if ps.disk.Data.Minted {
 		ps.awaitVoters(ctx)
 	}
-	select { // a lone node gets here without any other node, although --join may name nodes of another cluster
+	select { // a lone node gets here without any other node, so check that --join names no other cluster
 	case err := <-met:
 		if errors.Is(err, &wire.Error{Code: wire.CodeWrongCluster}) {
 			return env.RefusedByCluster(err)
@@ -301,14 +349,15 @@ func (ps *Peers) AwaitCatalog(ctx context.Context) error {
 	case <-time.After(meetTime):
 	case <-ctx.Done():
 	}
-	return ps.barred()
+	return ps.barredError()
 }
 
 // votersTime is how long a node that joins waits until the catalog has all its voters.
 const votersTime = 3 * time.Second
 
-// awaitVoters waits, after this node has joined, until the catalog has as many voters as its nodes allow. Voters are added one by one. With
-// two of them, the loss of either stops the catalog, so an operator should not take a new cluster for complete before.
+// awaitVoters waits, after this node has joined, until the catalog has as many voters as its nodes allow. Voters are
+// added one by one. With only two, the loss of either stops the catalog, so a new cluster must not look complete to an
+// operator before then.
 func (ps *Peers) awaitVoters(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, votersTime)
 	defer cancel()
@@ -321,19 +370,22 @@ func (ps *Peers) awaitVoters(ctx context.Context) {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
-			ps.Log.Info("the catalog has fewer voters than it will have: stop no node until `tidewire cluster status` says that nothing is wrong")
+			ps.Log.Info(
+				"the catalog has fewer voters than it will have: stop no node until `tidewire cluster status` says that nothing is wrong")
 			return
 		}
 	}
 }
 
-// meetTime is how long a start waits for nodes of --join that do not answer, after a majority of the cluster has answered.
+// meetTime is how long a start waits for nodes of --join that do not answer, after a majority of the cluster has
+// answered.
 const meetTime = 2 * time.Second
 
 // Transient reports whether err only says that the cluster has no leader at the moment, or cannot be reached.
 func Transient(err error) bool {
-	for _, may := range []error{context.DeadlineExceeded, raft.ErrNotLeader, raft.ErrUnknownOutcome, raft.ErrNoPeer} {
-		if errors.Is(err, may) {
+	transients := []error{context.DeadlineExceeded, raft.ErrNotLeader, raft.ErrUnknownOutcome, raft.ErrNoPeer}
+	for _, transient := range transients {
+		if errors.Is(err, transient) {
 			return true
 		}
 	}

@@ -13,11 +13,11 @@ import (
 	"github.com/tidewire/tidewire/internal/text/explain"
 )
 
-// lastWordsTime is how long a node that has failed waits for the others to hear why.
-const lastWordsTime = 50 * time.Millisecond
+// exitReportTimeout is how long a node that has failed waits for the others to receive the reason.
+const exitReportTimeout = 50 * time.Millisecond
 
-// lastWords say why a node exits. Every user may see them, so they name no stream and no path.
-type lastWords struct {
+// exitReport tells other nodes why a node exits. Every user may see it, so it names no stream and no path.
+type exitReport struct {
 	Node  uint64 `json:"node"`
 	ID    string `json:"id"`
 	Words string `json:"words"`
@@ -31,24 +31,29 @@ func (ps *Peers) TellFailure(err error) {
 		return
 	}
 	e, _ := explain.Lookup(id)
-	said := lastWords{ps.Identity.Node, id.String(), e.Name}
-	if errno, is := errors.AsType[syscall.Errno](err); is {
-		said.Words += fmt.Sprintf(" (%v)", errno)
+	report := exitReport{Node: ps.Identity.Node, ID: id.String(), Words: e.Name}
+	if errno, ok := errors.AsType[syscall.Errno](err); ok {
+		report.Words += fmt.Sprintf(" (%v)", errno)
 		if errno == syscall.ENOSPC && sys.OutOfInodes(ps.disk.Data.Dir) {
-			said.Words = "its file system has no free inodes (df -i)"
+			report.Words = "its file system has no free inodes (df -i)"
 		}
 	}
-	ctx, cancel := context.WithTimeout(ps.Ctx, lastWordsTime)
+	ctx, cancel := context.WithTimeout(ps.Ctx, exitReportTimeout)
 	defer cancel()
 	go func() { // the caller may hold any lock
 		defer cancel()
-		for range AskAll[Nothing](ctx, ps, ps.LinkedServers(), askLastWords, said) {
+		for range AskAll[Nothing](ctx, ps, ps.LinkedServers(), askLastWords, report) {
 		}
 	}()
 	<-ctx.Done()
 }
 
-func (ps *Peers) hearLastWords(_ context.Context, said lastWords) (Nothing, error) {
-	ps.Failures.Add(diagnose.Failure{Kind: diagnose.PeerFailed, Reason: said.ID, Peer: said.Node, Words: said.Words})
+func (ps *Peers) receiveExitReport(_ context.Context, report exitReport) (Nothing, error) {
+	ps.Failures.Add(diagnose.Failure{
+		Kind:   diagnose.PeerFailed,
+		Reason: report.ID,
+		Peer:   report.Node,
+		Words:  report.Words,
+	})
 	return Nothing{}, nil
 }

@@ -18,14 +18,15 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// Monitor measures this node, exchanges beats with the others, and acts on the verdicts of package health. It never
-// waits for a disk or for another node.
+// Monitor finds nodes that are too slow or hang. It measures this node's disk and links, and exchanges the results with
+// the other nodes in heartbeats ("beats"). Package health judges each node from them, and Monitor acts on the verdicts.
+// It never waits for a disk or for another node.
 type Monitor struct {
 	peers *Peers
 	// OnChange is called after Unfit has changed. It must not block.
 	OnChange func()
 
-	news      chan struct{} // another node has something to report
+	news      chan struct{} // signalled when another node's beat reports a problem
 	unfit     atomic.Pointer[map[uint64]health.Fitness]
 	proposing atomic.Bool
 
@@ -37,6 +38,7 @@ type Monitor struct {
 	beats    map[raft.ServerID]health.Beat // the last one of each server, since its link came up
 }
 
+// nodeHistory is what the Monitor remembers about one node.
 type nodeHistory struct {
 	health.History
 	incarnation uint64
@@ -44,7 +46,12 @@ type nodeHistory struct {
 }
 
 func newMonitor(ps *Peers) *Monitor {
-	m := &Monitor{peers: ps, news: make(chan struct{}, 1), histories: make(map[uint64]*nodeHistory), beats: make(map[raft.ServerID]health.Beat)}
+	m := &Monitor{
+		peers:     ps,
+		news:      make(chan struct{}, 1),
+		histories: make(map[uint64]*nodeHistory),
+		beats:     make(map[raft.ServerID]health.Beat),
+	}
 	m.unfit.Store(new(map[uint64]health.Fitness))
 	return m
 }
@@ -55,7 +62,7 @@ func (m *Monitor) Start() {
 	d.checks.Go(func() { m.run(d.ctx) })
 }
 
-// Unfit returns the nodes that are sick or on probation. The caller must not change the map.
+// Unfit returns the nodes that are unhealthy or on probation. The caller must not change the map.
 func (m *Monitor) Unfit() map[uint64]health.Fitness { return *m.unfit.Load() }
 
 // Hangs reports whether a server hangs at present.
@@ -70,14 +77,14 @@ func (m *Monitor) Fitness(state *catalog.State, node uint64) health.Fitness {
 	if n != nil && n.Probation.Active() && !m.peers.Config().ProbationOff { // state may be newer
 		f = max(f, health.OnProbation)
 	}
-	if !state.MayLead(node) || n != nil && m.stops(n.Server()) {
+	if !state.MayLead(node) || (n != nil && m.isStopping(n.Server())) {
 		f = max(f, health.Excluded)
 	}
 	return f
 }
 
-// stops reports whether another server has said that it stops.
-func (m *Monitor) stops(server raft.ServerID) bool {
+// isStopping reports whether another server has said that it is stopping.
+func (m *Monitor) isStopping(server raft.ServerID) bool {
 	b, _ := m.beatOf(server)
 	return b.Stopping
 }
@@ -97,8 +104,9 @@ func (m *Monitor) Report() health.Report {
 	return r
 }
 
-// hear takes the beat of another node: JSON, or no bytes if it is zero. It does not block.
-func (m *Monitor) hear(from raft.ServerID, encoded []byte) {
+// receiveBeat stores the beat of another node. It is JSON, or empty if the node has nothing to report. It does not
+// block.
+func (m *Monitor) receiveBeat(from raft.ServerID, encoded []byte) {
 	var b health.Beat
 	if len(encoded) > 0 && json.Unmarshal(encoded, &b) != nil {
 		return
@@ -128,7 +136,7 @@ func (m *Monitor) run(ctx context.Context) {
 		case <-timer.C:
 			now := time.Now()
 			step := sleep
-			sleep = m.beat(health.Sample{Slept: step, Late: max(now.Sub(slept)-step, 0)})
+			sleep = m.takeSample(health.Sample{Slept: step, Late: max(now.Sub(slept)-step, 0)})
 			slept = now
 			timer.Reset(sleep - time.Since(now))
 			m.judge(step)
@@ -140,11 +148,12 @@ func (m *Monitor) run(ctx context.Context) {
 	}
 }
 
-// aloneFactor makes the samples of a node without others rarer. Only findings need them.
+// aloneFactor is how much less often a node without other nodes takes samples. Only diagnoses need them then.
 const aloneFactor = 5
 
-// beat completes a sample, tells the other nodes the result, and returns when the next one is due.
-func (m *Monitor) beat(s health.Sample) (next time.Duration) {
+// takeSample adds this node's measurements to s, sends the resulting beat to the other nodes, and returns when the next
+// sample is due.
+func (m *Monitor) takeSample(s health.Sample) (next time.Duration) {
 	ps := m.peers
 	links := m.peers.Links()
 	s.Stall, s.Stalled = ps.disk.Data.Stalls.Read()
@@ -154,14 +163,20 @@ func (m *Monitor) beat(s health.Sample) (next time.Duration) {
 	for _, l := range links {
 		silence, roundTrip := ps.Mux.Silence(l.To)
 		_, beats := m.beatOf(l.To)
-		s.Links[env.NumberIn(l.To)] = health.LinkSample{Up: l.Up, Beats: beats, Run: ps.runOf(l.To), Silence: silence, RoundTrip: roundTrip}
+		s.Links[env.NumberIn(l.To)] = health.LinkSample{
+			Up:        l.Up,
+			Beats:     beats,
+			Run:       ps.runOf(l.To),
+			Silence:   silence,
+			RoundTrip: roundTrip,
+		}
 	}
 	m.mu.Lock()
 	own, hurry := m.observer.Observe(s)
 	m.own = own
 	m.mu.Unlock()
 
-	m.tell()
+	m.sendBeat()
 	next = health.MinBeat + rand.N(health.MaxBeat-health.MinBeat)
 	switch {
 	case len(links) == 0:
@@ -172,8 +187,8 @@ func (m *Monitor) beat(s health.Sample) (next time.Duration) {
 	return next
 }
 
-// tell sends the latest beat to the other nodes. It does not block.
-func (m *Monitor) tell() {
+// sendBeat sends the latest beat to the other nodes. It does not block.
+func (m *Monitor) sendBeat() {
 	m.mu.Lock()
 	own := m.own
 	m.mu.Unlock()
@@ -194,7 +209,8 @@ func (m *Monitor) beatOf(server raft.ServerID) (b health.Beat, known bool) {
 	return b, known
 }
 
-// reports returns the beats of this node, and of those that it hears. The last beat of a node may arrive after its link has ended.
+// reports returns the beats of this node, and of those that it hears. The last beat of a node may arrive after its link
+// has ended.
 func (m *Monitor) reports() map[uint64]health.Report {
 	linked := m.peers.LinkedServers()
 	m.mu.Lock()
@@ -208,17 +224,19 @@ func (m *Monitor) reports() map[uint64]health.Report {
 	return reports
 }
 
-// judge judges all nodes, step after the last time.
+// judge updates the verdicts on all nodes. step is the time since the last sample, or 0 if there is no new one.
 func (m *Monitor) judge(step time.Duration) {
 	ps := m.peers
-	nodes, reports, off := ps.Catalog.State().Nodes, m.reports(), ps.Config().ProbationOff
+	nodes := ps.Catalog.State().Nodes
+	reports := m.reports()
+	off := ps.Config().ProbationOff
 	maps.DeleteFunc(m.histories, func(id uint64, h *nodeHistory) bool {
 		return off || nodes[id] == nil || nodes[id].Incarnation != h.incarnation
 	})
 	unfit := make(map[uint64]health.Fitness)
 	for id, n := range nodes {
 		if off {
-			m.store(n, health.Probation{})
+			m.storeProbation(n, health.Probation{})
 			continue
 		}
 		h := m.histories[id]
@@ -232,9 +250,10 @@ func (m *Monitor) judge(step time.Duration) {
 			unfit[id] = f
 		}
 		if v.Sick() != "" && m.Unfit()[id] == health.Fit {
-			ps.Log.Warn("a node is sick: other nodes lead in its place", zap.Uint64("node", id), zap.String("cause", string(v.Sick())))
+			ps.Log.Warn("a node is sick: other nodes lead in its place",
+				zap.Uint64("node", id), zap.String("cause", string(v.Sick())))
 		}
-		m.store(n, h.Review())
+		m.storeProbation(n, h.Review())
 	}
 	if !maps.Equal(unfit, m.Unfit()) {
 		m.unfit.Store(&unfit)
@@ -248,19 +267,19 @@ func (m *Monitor) judge(step time.Duration) {
 // deposeEvery is how often a node looks again for groups whose leader hangs. An election may have been under way.
 const deposeEvery = time.Second
 
-// depose has the groups of a node elect other leaders if it hangs, because it cannot hand them over.
+// depose makes the groups of a node elect other leaders if it hangs, because it cannot hand them over itself.
 func (m *Monitor) depose(n *catalog.Node, f health.Fitness) {
 	switch h := m.histories[n.ID]; {
 	case f != health.Hanging || n.ID == m.peers.Identity.Node:
 		h.deposed = time.Time{}
 	case time.Since(h.deposed) >= deposeEvery && m.peers.IsUp(n.Server()): // the detector knows of lost links
 		h.deposed = time.Now()
-		m.peers.detector.failed(n.Server())
+		m.peers.detector.reportFailure(n.Server())
 	}
 }
 
-// store changes the probation of a node in the background, if this node leads the catalog.
-func (m *Monitor) store(n *catalog.Node, p health.Probation) {
+// storeProbation changes the probation of a node in the background, if this node leads the catalog.
+func (m *Monitor) storeProbation(n *catalog.Node, p health.Probation) {
 	ps := m.peers
 	if p == n.Probation || !ps.Catalog.Group().IsLeader() || m.proposing.Swap(true) {
 		return
@@ -271,9 +290,11 @@ func (m *Monitor) store(n *catalog.Node, p health.Probation) {
 		defer cancel()
 		switch err := ps.Catalog.SetProbation(ctx, n, p); {
 		case err != nil:
-			ps.Log.Debug("a probation was not stored; the node will try again", zap.Uint64("node", n.ID), zap.Error(err))
+			ps.Log.Debug("a probation was not stored; the node will try again",
+				zap.Uint64("node", n.ID), zap.Error(err))
 		case p.Active():
-			ps.Log.Info("a node is on probation", zap.Uint64("node", n.ID), zap.String("cause", string(p.Cause)), zap.Duration("term", p.Term()))
+			ps.Log.Info("a node is on probation",
+				zap.Uint64("node", n.ID), zap.String("cause", string(p.Cause)), zap.Duration("term", p.Term()))
 		case n.Probation.Active():
 			ps.Log.Info("the probation of a node has ended", zap.Uint64("node", n.ID))
 		}

@@ -25,7 +25,7 @@ import (
 //	dialler   AUTH (memory)
 //	both      AUTH (its own disk.Stamp), if its disk has all that the other one remembers
 //
-// A node whose disk lacks something marks its directory and ends.
+// A node whose disk lacks something marks its directory as refused, and exits.
 
 // memory is what one node remembers of another.
 type memory struct {
@@ -33,13 +33,14 @@ type memory struct {
 	Synced map[uint64]raft.Synced `json:"synced,omitempty"` // by group; covers the time after the last stamp
 }
 
-// hearingTime is how long a node that starts waits for the memories of all others, before it votes with any of them.
-const hearingTime = time.Second
+// copyCheckTimeout is how long a node that starts waits for the memories of all others, before it votes with any of
+// them.
+const copyCheckTimeout = time.Second
 
-// hearing is the state of the question whether this node runs on an old copy.
-type hearing struct {
+// copyCheck is the state of the check whether this node runs on an old copy of its data directory.
+type copyCheck struct {
 	heard chan raft.ServerID // gets the servers that have no objection, or do not run
-	over  chan struct{}      // closed when all are heard, or after hearingTime
+	over  chan struct{}      // closed when all are heard, or after copyCheckTimeout
 
 	once    sync.Once
 	barred  chan struct{} // closed when verdict is set
@@ -47,18 +48,23 @@ type hearing struct {
 	marked  chan struct{} // closed when the directory has its mark, or that has failed
 }
 
-func newHearing() *hearing {
-	return &hearing{heard: make(chan raft.ServerID), over: make(chan struct{}), barred: make(chan struct{}), marked: make(chan struct{})}
+func newCopyCheck() *copyCheck {
+	return &copyCheck{
+		heard:  make(chan raft.ServerID),
+		over:   make(chan struct{}),
+		barred: make(chan struct{}),
+		marked: make(chan struct{}),
+	}
 }
 
-// hearAll ends the hearing when all nodes of the catalog are heard, or after hearingTime.
-func (ps *Peers) hearAll() {
+// runCopyCheck ends the check when no node of the catalog has objected, or after copyCheckTimeout.
+func (ps *Peers) runCopyCheck() {
 	defer close(ps.hearing.over)
 	unheard := make(map[raft.ServerID]bool)
 	for _, server := range ps.Everyone(ps.Catalog.State())[1:] {
 		unheard[server] = true
 	}
-	for limit := time.After(hearingTime); len(unheard) > 0; {
+	for limit := time.After(copyCheckTimeout); len(unheard) > 0; {
 		select {
 		case server := <-ps.hearing.heard:
 			delete(unheard, server)
@@ -70,8 +76,8 @@ func (ps *Peers) hearAll() {
 	}
 }
 
-// pass notes that a server has no objection.
-func (h *hearing) pass(ctx context.Context, server raft.ServerID) {
+// noteNoObjection notes that a server does not take this node for an old copy.
+func (h *copyCheck) noteNoObjection(ctx context.Context, server raft.ServerID) {
 	select {
 	case h.heard <- server:
 	case <-h.over:
@@ -80,7 +86,7 @@ func (h *hearing) pass(ctx context.Context, server raft.ServerID) {
 }
 
 // await returns nil when this node may exchange Raft requests.
-func (h *hearing) await(ctx context.Context) error {
+func (h *copyCheck) await(ctx context.Context) error {
 	select {
 	case <-h.over:
 	case <-ctx.Done():
@@ -94,7 +100,8 @@ func (h *hearing) await(ctx context.Context) error {
 	}
 }
 
-// compareMemories follows the handshake of a connection for Raft. It returns nil if both nodes may use it.
+// compareMemories checks that neither node runs on an old copy, after the handshake of a connection for Raft. dialled
+// says whether this node has dialled. It returns nil if both nodes may use the connection.
 func (ps *Peers) compareMemories(ctx context.Context, c net.Conn, theirs *Claim, dialled bool) error {
 	_ = c.SetDeadline(time.Now().Add(handshakeTime))
 	if !dialled {
@@ -106,7 +113,7 @@ func (ps *Peers) compareMemories(ctx context.Context, c net.Conn, theirs *Claim,
 	if err := readJSON(c, &ofMe); err != nil {
 		return err
 	}
-	if what := ps.forgotten(&ofMe); what != "" {
+	if what := ps.findForgotten(&ofMe); what != "" {
 		return ps.bar(fmt.Errorf("this data directory is an old copy: node %d has seen %s. "+
 			"Put the newest data back, or start with an empty data directory and --join ... --replace %d", theirs.Node, what, ps.Identity.Node))
 	}
@@ -115,7 +122,7 @@ func (ps *Peers) compareMemories(ctx context.Context, c net.Conn, theirs *Claim,
 			return err
 		}
 	}
-	ps.hearing.pass(ctx, theirs.server())
+	ps.hearing.noteNoObjection(ctx, theirs.server())
 	if err := ps.hearing.await(ctx); err != nil {
 		return err
 	}
@@ -127,6 +134,7 @@ func (ps *Peers) compareMemories(ctx context.Context, c net.Conn, theirs *Claim,
 	return c.SetDeadline(time.Time{})
 }
 
+// memoryOf returns what this node remembers of the node with the given claim.
 func (ps *Peers) memoryOf(theirs *Claim) memory {
 	seen := ps.stamps.get(theirs.server())
 	m := memory{Stamps: []disk.Stamp{seen}, Synced: make(map[uint64]raft.Synced)}
@@ -134,7 +142,7 @@ func (ps *Peers) memoryOf(theirs *Claim) memory {
 		m.Stamps = append(m.Stamps, disk.Stamp{Run: n.Run, Count: n.Boot})
 	}
 	if seen.Run == theirs.Run {
-		return m // this run has passed before
+		return m // this run has passed the check before
 	}
 	for _, g := range ps.Groups.Groups() {
 		if synced, known := g.Witnessed(theirs.server()); known {
@@ -144,8 +152,9 @@ func (ps *Peers) memoryOf(theirs *Claim) memory {
 	return m
 }
 
-// forgotten describes something in another node's memory that this node's disk lacks; "" if there is nothing.
-func (ps *Peers) forgotten(m *memory) string {
+// findForgotten describes something that another node remembers of this one, and that this node's disk lacks. It
+// returns "" if there is nothing.
+func (ps *Peers) findForgotten(m *memory) string {
 	for _, seen := range m.Stamps {
 		if ps.starts.Lacks(seen) {
 			return fmt.Sprintf("a later state of this node (count %d of run %s)", seen.Count, seen.Run)
@@ -165,8 +174,8 @@ func isOldCopy(refusal error) bool {
 	return errors.Is(refusal, catalog.ErrOldCopy) || deniedFor(refusal) == env.DeniedOldCopy
 }
 
-// bar takes this node out of the cluster for good: it ends its Raft connections, and marks the data directory. AwaitCatalog or
-// EndIfBarred then ends the node. bar returns the error for that.
+// bar takes this node out of the cluster for good: it ends its Raft connections, and marks the data directory.
+// AwaitCatalog or EndIfBarred then ends the node. bar returns the error for that.
 func (ps *Peers) bar(why error) error {
 	h := ps.hearing
 	h.once.Do(func() {
@@ -178,14 +187,15 @@ func (ps *Peers) bar(why error) error {
 			ps.Mux.Forget(l.To)
 		}
 		if err := ps.starts.MarkRefused(); err != nil {
-			ps.Log.Error("the data directory cannot be marked as refused: do not start a node on it again", zap.Error(err))
+			ps.Log.Error("the data directory cannot be marked as refused: do not start a node on it again",
+				zap.Error(err))
 		}
 	})
 	return h.verdict
 }
 
-// barred returns the error of bar, after the mark is stored; nil if the node is not barred.
-func (ps *Peers) barred() error {
+// barredError returns the error of bar, after the directory is marked. It returns nil if the node is not barred.
+func (ps *Peers) barredError() error {
 	select {
 	case <-ps.hearing.barred:
 		<-ps.hearing.marked

@@ -15,7 +15,7 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// oldestVersion is that of the oldest nodes with which this one works.
+// oldestVersion is the oldest release with whose nodes this node works.
 const oldestVersion = "0.3.0"
 
 // refuseOldNode returns an error if a node that calls is older than oldestVersion. software is from its HELLO.
@@ -27,15 +27,21 @@ func (ps *Peers) refuseOldNode(software string, theirs *Claim) error {
 	if semver.Compare("v"+version, "v"+oldestVersion) >= 0 {
 		return nil
 	}
-	refusal := &wire.Error{Code: wire.CodeDenied, Message: fmt.Sprintf(
-		"this node works only with nodes of %s or later: start the node with the version of the others", oldestVersion)}
+	refusal := &wire.Error{
+		Code: wire.CodeDenied,
+		Message: fmt.Sprintf(
+			"this node works only with nodes of %s or later: start the node with the version of the others", oldestVersion),
+	}
 	if ps.disk.AtFloor() || ps.Catalog.State().Format >= catalog.FloorFormat {
 		return refusal
 	}
 	ps.mu.Lock()
-	ps.refusal = &env.ClusterError{Id: explain.ClusterTooOld, Err: fmt.Errorf(
-		"node %d at %s runs Tidewire %q: stop all nodes and start them with this build, or upgrade to %s first",
-		theirs.Node, theirs.Address, version, oldestVersion)}
+	ps.refusal = &env.ClusterError{
+		Id: explain.ClusterTooOld,
+		Err: fmt.Errorf(
+			"node %d at %s runs Tidewire %q: stop all nodes and start them with this build, or upgrade to %s first",
+			theirs.Node, theirs.Address, version, oldestVersion),
+	}
 	ps.mu.Unlock()
 	refusal.Bits = wire.ErrorRetriable
 	refusal.RetryAfter = time.Second
@@ -47,5 +53,7 @@ func (ps *Peers) EarlierBuildRuns() bool {
 	linked := ps.LinkedServers()
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	return slices.ContainsFunc(linked, func(server raft.ServerID) bool { return ps.formats[server] < catalog.NewestFormat })
+	return slices.ContainsFunc(linked, func(server raft.ServerID) bool {
+		return ps.formats[server] < catalog.NewestFormat
+	})
 }

@@ -28,7 +28,8 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// Peers connects a node with the other nodes of its cluster. In a node without a cluster secret, it knows only this node.
+// Peers connects a node with the other nodes of its cluster. In a node without a cluster secret, it knows only this
+// node.
 type Peers struct {
 	*env.Env
 	disk  *disk.Disk
@@ -40,7 +41,7 @@ type Peers struct {
 
 	starts  *disk.Starts
 	stamps  stamps
-	hearing *hearing
+	hearing *copyCheck
 	full    fullDisks
 
 	dialErrors sync.Map // the result of the last dial, by raft.ServerID
@@ -48,7 +49,7 @@ type Peers struct {
 	listens  atomic.Bool  // other nodes can be told this node's address: before that, it connects to none
 	Open     atomic.Int64 // connections from other nodes
 	serving  sync.WaitGroup
-	AllLed   atomic.Bool // each group had a leader at the last look of replica.Replicas.WatchContact
+	AllLed   atomic.Bool // each group had a leader at the last pass of replica.Replicas.WatchContact
 	detector *detector
 	Monitor  *Monitor
 	gossip   *gossip
@@ -63,12 +64,13 @@ type Peers struct {
 	closed    bool                       // no more connections are accepted
 	conns     map[net.Conn]raft.ServerID // from other nodes; "" until the other node has proved which one it is
 	runs      map[raft.ServerID]*run     // the start of each server that has connections here
-	locations map[raft.ServerID]location // the latest address that each server has told, to this node or to another
+	locations map[raft.ServerID]location // the latest address that each server has announced, directly or by gossip
 	externals map[raft.ServerID]external // from the last handshake with each server
 	hosts     map[raft.ServerID]net.IP   // the IP address of each server when it last shook hands
 	formats   map[raft.ServerID]int      // Claim.Format, from the last handshake with each server
 	refusal   error                      // why another node refuses this one; nil: none does
-	expellers map[raft.ServerID]string   // the servers that say that this node is removed or revoked, with the key that it had then
+	// expellers has the servers that say that this node is removed or revoked, with the key that it had then.
+	expellers map[raft.ServerID]string
 }
 
 // location is where one start of a server can be reached.
@@ -89,60 +91,98 @@ type Groups interface {
 	Group(id uint64) *raft.Group
 	// Addressed returns the group that serves a request of another node; nil if there is none at present.
 	Addressed(id uint64) *raft.Group
-	// Groups returns all.
+	// Groups returns all groups.
 	Groups() []*raft.Group
 }
 
 // Service serves a connection from another node until it ends. The handshake has proved the claim.
 type Service func(c net.Conn, theirs *Claim)
 
-// Offer has f serve the connections for a purpose. The parts of a node call it before the node listens.
+// Offer registers f to serve the connections for a purpose. The parts of a node call it before the node listens.
 func (ps *Peers) Offer(what Purpose, f Service) { ps.services[what] = f }
 
 // New returns the Peers of a node. It starts nothing.
 func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard) *Peers {
-	ps := &Peers{Env: nodeEnv, disk: dk, guard: gd, answerers: make(map[Question]answerer), services: make(map[Purpose]Service),
-		conns: make(map[net.Conn]raft.ServerID), runs: make(map[raft.ServerID]*run),
-		externals: make(map[raft.ServerID]external), formats: make(map[raft.ServerID]int),
-		locations: make(map[raft.ServerID]location), hosts: make(map[raft.ServerID]net.IP), expellers: make(map[raft.ServerID]string)}
+	ps := &Peers{
+		Env:       nodeEnv,
+		disk:      dk,
+		guard:     gd,
+		answerers: make(map[Question]answerer),
+		services:  make(map[Purpose]Service),
+		conns:     make(map[net.Conn]raft.ServerID),
+		runs:      make(map[raft.ServerID]*run),
+		externals: make(map[raft.ServerID]external),
+		formats:   make(map[raft.ServerID]int),
+		locations: make(map[raft.ServerID]location),
+		hosts:     make(map[raft.ServerID]net.IP),
+		expellers: make(map[raft.ServerID]string),
+	}
 	ps.stamps = stamps{newRun: make(chan struct{}, 1), of: make(map[raft.ServerID]disk.Stamp)}
-	ps.hearing = newHearing()
+	ps.hearing = newCopyCheck()
 	Handle(ps, askStamp, ps.stamps.answer)
-	ps.detector, ps.Monitor = newDetector(ps), newMonitor(ps)
+	ps.detector = newDetector(ps)
+	ps.Monitor = newMonitor(ps)
 	ps.gossip = &gossip{peers: ps}
 	ps.answerers[askSuspects] = ps.detector.answerSuspects
-	Handle(ps, AskReached, func(context.Context, Nothing) ([]raft.ServerID, error) { return ps.reached(), nil })
-	Handle(ps, askLastWords, ps.hearLastWords)
-	Handle(ps, askIssuerKeys, ps.keysHere)
-	Handle(ps, askDiskFull, ps.full.hear)
+	Handle(ps, AskReached, func(context.Context, Nothing) ([]raft.ServerID, error) { return ps.recentlyHeard(), nil })
+	Handle(ps, askLastWords, ps.receiveExitReport)
+	Handle(ps, askIssuerKeys, ps.answerIssuerKeys)
+	Handle(ps, askDiskFull, ps.full.receive)
 	Handle(ps, askReady, ps.answerReady)
 	Handle(ps, askDiskLost, ps.answerDiskLost)
 	Handle(ps, AskClock, func(context.Context, Nothing) (int64, error) { return ps.Config().Clock().UnixMilli(), nil })
 	return ps
 }
 
-// Start makes the node one that can have others, if it has a cluster secret. The data directory must be open.
+// Start prepares the node for connections with other nodes, if it has a cluster secret. The data directory must be
+// open.
 func (ps *Peers) Start() {
 	if ps.Secret == "" {
 		return
 	}
 	ps.run = catalog.NewRun(ps.Config().MaxFormat)
 	ps.Clustered = true
-	ps.Mux = raft.NewMux(raft.MuxConfig{Self: ps.Self, Dial: ps.dial, Ask: ps.answer,
-		Beat: ps.Monitor.hear, Link: ps.linked, Version: ps.guard.Version, HeardVersion: ps.guard.HeardVersion, Logger: ps.Log.Named("peers")}, ps.Groups.Addressed)
+	ps.Mux = raft.NewMux(raft.MuxConfig{
+		Self:         ps.Self,
+		Dial:         ps.dial,
+		Ask:          ps.answer,
+		Beat:         ps.Monitor.receiveBeat,
+		Link:         ps.linkChanged,
+		Version:      ps.guard.Version,
+		HeardVersion: ps.guard.HeardVersion,
+		Logger:       ps.Log.Named("peers"),
+	}, ps.Groups.Addressed)
 }
 
 // Member describes this start of this node.
 func (ps *Peers) Member() catalog.Node {
-	return catalog.Node{ID: ps.Identity.Node, Incarnation: ps.Identity.Incarnation, Boot: ps.Boot, Run: ps.run, Address: ps.Advertised(), Key: ps.ownKey(), Zone: ps.Config().Zone,
-		External: ps.Config().ExternalAdvertise}
+	return catalog.Node{
+		ID:          ps.Identity.Node,
+		Incarnation: ps.Identity.Incarnation,
+		Boot:        ps.Boot,
+		Run:         ps.run,
+		Address:     ps.Advertised(),
+		Key:         ps.ownKey(),
+		Zone:        ps.Config().Zone,
+		External:    ps.Config().ExternalAdvertise,
+	}
 }
 
 // Claim is what this node says about itself in a handshake.
 func (ps *Peers) Claim(what Purpose) Claim {
 	me := ps.Member()
-	return Claim{Cluster: ps.Identity.ClusterHex, Node: me.ID, Incarnation: me.Incarnation,
-		Boot: me.Boot, Run: me.Run, Address: me.Address, External: me.External, Format: catalog.NewestFormat, Purpose: what, Compares: true}
+	return Claim{
+		Cluster:     ps.Identity.ClusterHex,
+		Node:        me.ID,
+		Incarnation: me.Incarnation,
+		Boot:        me.Boot,
+		Run:         me.Run,
+		Address:     me.Address,
+		External:    me.External,
+		Format:      catalog.NewestFormat,
+		Purpose:     what,
+		Compares:    true,
+	}
 }
 
 // dial connects to a server, at its latest address, for the requests of all groups.
@@ -154,7 +194,7 @@ func (ps *Peers) dial(ctx context.Context, to raft.ServerID) (net.Conn, error) {
 	c, theirs, err := ps.Reach(ctx, address, forRaft)
 	ps.dialErrors.Store(to, err)
 	if errors.Is(err, syscall.ECONNREFUSED) {
-		ps.hearing.pass(ctx, to)
+		ps.hearing.noteNoObjection(ctx, to)
 	}
 	if err != nil {
 		return nil, err
@@ -171,6 +211,7 @@ func (ps *Peers) Reach(ctx context.Context, address string, what Purpose) (net.C
 	return ps.ReachAs(ctx, address, ps.Claim(what))
 }
 
+// ReachAs does what Reach does, with the given claim for this node.
 func (ps *Peers) ReachAs(ctx context.Context, address string, mine Claim) (net.Conn, *Claim, error) {
 	key := ps.ownKey()
 	c, err := ps.dialPeer(ctx, address)
@@ -182,10 +223,11 @@ func (ps *Peers) ReachAs(ctx context.Context, address string, mine Claim) (net.C
 	if err == nil {
 		err = ps.checkClaim(&theirs, c.RemoteAddr())
 	} else {
-		ps.refusedBy(address, err, ps.expelled(&theirs, key, err))
+		ps.handleRefusal(address, err, ps.expelled(&theirs, key, err))
 	}
 	if err == nil && mine.Purpose == forRaft {
-		err = ps.compareMemories(ctx, c, &theirs, true)
+		const dialled = true
+		err = ps.compareMemories(ctx, c, &theirs, dialled)
 	}
 	if !stop() && err == nil {
 		err = context.Cause(ctx)
@@ -197,12 +239,12 @@ func (ps *Peers) ReachAs(ctx context.Context, address string, mine Claim) (net.C
 	return c, &theirs, nil
 }
 
-// linked is called for each change of a link. It does not block.
-func (ps *Peers) linked(l raft.Link) {
-	ps.detector.linked(l)
-	ps.gossip.linked(l)
+// linkChanged passes each change of a link on to the parts that depend on it. It does not block.
+func (ps *Peers) linkChanged(l raft.Link) {
+	ps.detector.linkChanged(l)
+	ps.gossip.linkChanged(l)
 	broke := !l.Up && !l.Refused && !l.Heard.IsZero() // the other changes are failed attempts to connect
-	if broke && !ps.Monitor.stops(l.To) {
+	if broke && !ps.Monitor.isStopping(l.To) {
 		ps.Failures.Add(diagnose.Failure{Kind: diagnose.LinkLost, Peer: env.NumberIn(l.To)})
 	}
 	ps.Monitor.forget(l.To)
@@ -231,16 +273,22 @@ func (ps *Peers) locateLocked(server raft.ServerID, at location) (changed bool) 
 	return true
 }
 
-// checkClaim returns an error if the node at the other end of a connection does not belong to this cluster as it claims. Otherwise it notes
-// the node's address. The handshake has proved the claim.
+// checkClaim returns an error if the node at the other end of a connection does not belong to this cluster as it
+// claims. Otherwise it notes the node's address. The handshake has proved the claim.
 func (ps *Peers) checkClaim(theirs *Claim, at net.Addr) error {
 	switch {
 	case theirs.Cluster != ps.Identity.ClusterHex:
-		return &wire.Error{Code: wire.CodeWrongCluster, Message: fmt.Sprintf(
-			"the data directories belong to different clusters, %s and %s: start the node on an empty directory to have it join, or name nodes of its own cluster", ps.Identity.ClusterHex, theirs.Cluster)}
+		return &wire.Error{
+			Code: wire.CodeWrongCluster,
+			Message: fmt.Sprintf(
+				"the data directories belong to different clusters, %s and %s: start the node on an empty directory to have it join, or name nodes of its own cluster", ps.Identity.ClusterHex, theirs.Cluster),
+		}
 	case theirs.Node == ps.Identity.Node:
-		return &wire.Error{Code: wire.CodeDenied, Message: fmt.Sprintf(
-			"both nodes have the number %d: one data directory is a copy of the other; start the copy on an empty directory instead", theirs.Node)}
+		return &wire.Error{
+			Code: wire.CodeDenied,
+			Message: fmt.Sprintf(
+				"both nodes have the number %d: one data directory is a copy of the other; start the copy on an empty directory instead", theirs.Node),
+		}
 	}
 	// A node that starts may know none of the current nodes, and only they can send it the rest of the catalog.
 	err := ps.Catalog.State().NodeKnown(theirs.Node, theirs.Incarnation, theirs.Boot, theirs.Run)
@@ -251,23 +299,35 @@ func (ps *Peers) checkClaim(theirs *Claim, at net.Addr) error {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	if r := ps.runs[theirs.server()]; r != nil && r.name != theirs.Run {
-		return &wire.Error{Code: wire.CodeDenied, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: fmt.Sprintf(
-			"node %d is already running, at %s: if this one has a copy of its data, start it on an empty directory instead", theirs.Node, ps.locations[theirs.server()].address)}
+		return &wire.Error{
+			Code:       wire.CodeDenied,
+			Bits:       wire.ErrorRetriable,
+			RetryAfter: time.Second,
+			Message: fmt.Sprintf(
+				"node %d is already running, at %s: if this one has a copy of its data, start it on an empty directory instead", theirs.Node, ps.locations[theirs.server()].address),
+		}
 	}
 	delete(ps.expellers, theirs.server())
 	ps.formats[theirs.server()] = theirs.Format
-	ps.locateLocked(theirs.server(), location{theirs.Address, theirs.Boot})
-	ps.externals[theirs.server()] = external{location{theirs.External, theirs.Boot}, theirs.Run}
+	ps.locateLocked(theirs.server(), location{address: theirs.Address, boot: theirs.Boot})
+	ps.externals[theirs.server()] = external{
+		location: location{address: theirs.External, boot: theirs.Boot},
+		run:      theirs.Run,
+	}
 	if tcp, ok := at.(*net.TCPAddr); ok {
 		ps.hosts[theirs.server()] = tcp.IP
 	}
 	return nil
 }
 
-// refusedBy notes that another node refuses this one for good. It ends this node if that is removed, replaced, expelled or an old copy.
-func (ps *Peers) refusedBy(address string, err error, expelled bool) {
+// handleRefusal notes that another node refuses this one for good. It ends this node if the node was removed, replaced
+// or expelled, or runs on an old copy.
+func (ps *Peers) handleRefusal(address string, err error, expelled bool) {
 	we, ok := errors.AsType[*wire.Error](err)
-	if !env.Final(err) || ok && we.Code != wire.CodeDenied && we.Code != wire.CodeWrongCluster && we.Code != wire.CodeAuth {
+	if !env.Final(err) {
+		return
+	}
+	if ok && we.Code != wire.CodeDenied && we.Code != wire.CodeWrongCluster && we.Code != wire.CodeAuth {
 		return
 	}
 	refusal := fmt.Errorf("the node at %s refuses this one: %w", address, err)
@@ -291,8 +351,8 @@ func (ps *Peers) refusedBy(address string, err error, expelled bool) {
 	}
 }
 
-// isReplaced reports whether another node refuses this one because it was replaced. This node must then end, even if it has a majority: after a
-// recovery, the old nodes could form a second cluster.
+// isReplaced reports whether another node refuses this one because it was replaced. This node must then end, even if it
+// has a majority: after a recovery, the old nodes could form a second cluster.
 func isReplaced(refusal error) bool { return deniedFor(refusal) == env.DeniedReplaced }
 
 // deniedFor returns the reason of a DENIED from another node, such as env.DeniedReplaced; 0 if there is none.
@@ -303,7 +363,8 @@ func deniedFor(refusal error) uint64 {
 	return 0
 }
 
-func (ps *Peers) refused() error {
+// lastRefusal returns why another node refuses this one, or nil.
+func (ps *Peers) lastRefusal() error {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	return ps.refusal
@@ -334,6 +395,8 @@ func (ps *Peers) Accept(c net.Conn, h *wire.Hello) {
 	}()
 }
 
+// serve makes the handshake on an accepted connection, and then serves it according to its purpose. software and
+// credentials are from its HELLO.
 func (ps *Peers) serve(c net.Conn, software string, credentials []byte) {
 	theirs, err := acceptHandshake(c, ps.Secret, credentials, ps.Claim(""), func(theirs *Claim) error {
 		if theirs.Purpose == ForJoin {
@@ -343,7 +406,11 @@ func (ps *Peers) serve(c net.Conn, software string, credentials []byte) {
 			return err
 		}
 		if theirs.Purpose == ForNATS && ps.Stalled.Load() {
-			return &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, Message: "a write to this node's disk hangs: it serves no NATS clients"}
+			return &wire.Error{
+				Code:    wire.CodeNotLeader,
+				Bits:    wire.ErrorRetriable,
+				Message: "a write to this node's disk hangs: it serves no NATS clients",
+			}
 		}
 		if err := ps.checkClaim(theirs, c.RemoteAddr()); err != nil {
 			return err
@@ -360,7 +427,8 @@ func (ps *Peers) serve(c net.Conn, software string, credentials []byte) {
 		if theirs.Purpose == ForJoin {
 			ps.guard.Audit.Refused(identityOf(c), actionJoin, "", err)
 		}
-		ps.Log.Warn("this node refuses another one", zap.Stringer("address", c.RemoteAddr()), zap.Uint64("node", theirs.Node), zap.Error(err))
+		ps.Log.Warn("this node refuses another one",
+			zap.Stringer("address", c.RemoteAddr()), zap.Uint64("node", theirs.Node), zap.Error(err))
 		return
 	}
 	if theirs.Purpose == ForJoin {
@@ -374,9 +442,10 @@ func (ps *Peers) serve(c net.Conn, software string, credentials []byte) {
 	ps.Mux.Connect(from) // the node may be new, or back at another address
 	switch theirs.Purpose {
 	case forRaft:
-		ps.connected(from, theirs.Run)
-		defer ps.disconnected(from)
-		if ps.compareMemories(ps.Ctx, c, &theirs, false) == nil {
+		ps.addConnection(from, theirs.Run)
+		defer ps.removeConnection(from)
+		const dialled = false
+		if ps.compareMemories(ps.Ctx, c, &theirs, dialled) == nil {
 			ps.Mux.Serve(c, from)
 		}
 	case forGossip:
@@ -388,7 +457,8 @@ func (ps *Peers) serve(c net.Conn, software string, credentials []byte) {
 	}
 }
 
-func (ps *Peers) connected(server raft.ServerID, name string) {
+// addConnection counts a Raft connection from the start of a server with the given name.
+func (ps *Peers) addConnection(server raft.ServerID, name string) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	r := ps.runs[server]
@@ -399,7 +469,7 @@ func (ps *Peers) connected(server raft.ServerID, name string) {
 	r.connections++
 }
 
-func (ps *Peers) disconnected(server raft.ServerID) {
+func (ps *Peers) removeConnection(server raft.ServerID) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	if r := ps.runs[server]; r != nil {
@@ -439,7 +509,7 @@ func (ps *Peers) MayBePeer(from net.Addr) bool {
 // Follow keeps connections to the servers in the catalog, and to no others.
 func (ps *Peers) Follow() {
 	if !ps.listens.Load() {
-		return // AwaitCatalog calls follow later
+		return // AwaitCatalog calls Follow later
 	}
 	state := ps.Catalog.State()
 	wanted := make(map[raft.ServerID]bool)
@@ -465,14 +535,15 @@ func (ps *Peers) Follow() {
 }
 
 const (
-	// A node of --join that does not answer is tried again after meetAfter, then after twice as long each time, up to meetLimit. Nodes that
-	// have moved together may also start together.
+	// A node of --join that does not answer is tried again after meetAfter, then after twice as long each time, up to
+	// meetLimit. Nodes that have moved together may also start together.
 	meetAfter = 100 * time.Millisecond
 	meetLimit = 10 * time.Second
 )
 
-// meet connects to the nodes at the addresses, so that they and this node learn each other's address. That helps, for example, after all
-// nodes of a cluster have moved. It returns an error if one of them refuses this node. Those that do not answer are tried again later.
+// meet connects to the nodes at the addresses, so that they and this node learn each other's address. That helps, for
+// example, after all nodes of a cluster have moved. It returns an error if one of them refuses this node. Those that do
+// not answer are tried again later.
 func (ps *Peers) meet(addresses string) error {
 	var all errgroup.Group
 	for _, address := range env.SplitAddresses(addresses) {
@@ -487,6 +558,7 @@ func (ps *Peers) meet(addresses string) error {
 	return all.Wait()
 }
 
+// meetAt makes one handshake with the node at an address. again says that the caller should retry later.
 func (ps *Peers) meetAt(address string) (again bool, err error) {
 	c, theirs, err := ps.Reach(ps.Ctx, address, forMeet)
 	if err != nil && env.Final(err) {
@@ -509,7 +581,8 @@ func (ps *Peers) meetLater(address string) {
 	}
 }
 
-// FirstUp returns the first of the servers that is this node, or to which this node has a connection; "" if there is none.
+// FirstUp returns the first of the servers that is this node, or to which this node has a connection; "" if there is
+// none.
 func (ps *Peers) FirstUp(servers []raft.ServerID) raft.ServerID {
 	up := map[raft.ServerID]bool{ps.Self: true}
 	for _, l := range ps.Mux.Links() {
@@ -528,7 +601,7 @@ func (ps *Peers) IsUp(server raft.ServerID) bool { return ps.FirstUp([]raft.Serv
 
 // Leave tells the other nodes that this one stops. It does not wait.
 func (ps *Peers) Leave() {
-	ps.Monitor.tell() // ahead of the handover, so that they give no leadership back
+	ps.Monitor.sendBeat() // ahead of the handover, so that they give no leadership back
 	ps.gossip.leave()
 }
 
@@ -567,8 +640,8 @@ func (ps *Peers) closeAccepted() {
 // Advertised is the address at which other nodes reach this one.
 func (ps *Peers) Advertised() string { return advertised(ps.Config(), ps.Bound) }
 
-// advertised is the address at which other nodes reach a node. at is where the node listens, or nil before it does. The result is "" while
-// the port is not known.
+// advertised is the address at which other nodes reach a node. at is where the node listens, or nil before it does. The
+// result is "" while the port is not known.
 func advertised(cfg *env.Config, at net.Addr) string {
 	address := cfg.Address
 	if at != nil {
@@ -581,7 +654,9 @@ func advertised(cfg *env.Config, at net.Addr) string {
 	if err != nil || port == "0" {
 		return ""
 	}
-	if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() {
+	ip := net.ParseIP(host)
+	unspecified := ip != nil && ip.IsUnspecified()
+	if host == "" || unspecified {
 		host = sys.OwnAddress()
 	}
 	return net.JoinHostPort(host, port)

@@ -13,23 +13,25 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// Question is what one node asks another beside Raft. The request and the answer are JSON.
+// Question is the type of a request that one node sends another outside of Raft. The request and the answer are JSON.
 type Question uint8
 
-// The questions, with what each sends and what it gets. Numbers are never used again.
+// The comment of each question has the request before the semicolon, and the answer after it. An answer "nothing, when
+// …" is empty, and comes once that condition holds. Numbers are never reused.
 const (
-	askSuspects     Question = 1  // a server's name, not as JSON; 1 if this node has lost it too, else 0
-	AskReplicas     Question = 2  // groups; the states of their replicas
-	AskStatus       Question = 3  // what to include; the status of the node
-	AskTransfer     Question = 4  // a group and its next leader; nothing
-	AskClock        Question = 5  // nothing; the node's clock, Unix ms
-	AskUpdate       Question = 6  // a stream's id; nothing, when the node serves the stream as it is at present
-	AskReadable     Question = 7  // a group and a range of offsets; the first one that the replica can read
-	AskPublish      Question = 8  // a batch; nothing, when it is stored
-	AskConsumers    Question = 9  // a name, or a change; the consumers in the partitions that the node leads
-	AskOffsets      Question = 10 // a consumer, partitions, and what to do there; its offset in each
-	AskGroupNews    Question = 11 // a seek or a restore of a Kafka group; nothing, when the coordinator has stored it
-	AskErase        Question = 15 // a stream, and an erasure to begin; the erasures in the partitions that the node leads
+	askSuspects  Question = 1  // a server's name, not as JSON; 1 if this node has lost it too, else 0
+	AskReplicas  Question = 2  // groups; the states of their replicas
+	AskStatus    Question = 3  // what to include; the status of the node
+	AskTransfer  Question = 4  // a group and its next leader; nothing
+	AskClock     Question = 5  // nothing; the node's clock, Unix ms
+	AskUpdate    Question = 6  // a stream's id; nothing, when the node serves the stream as it is at present
+	AskReadable  Question = 7  // a group and a range of offsets; the first one that the replica can read
+	AskPublish   Question = 8  // a batch; nothing, when it is stored
+	AskConsumers Question = 9  // a name, or a change; the consumers in the partitions that the node leads
+	AskOffsets   Question = 10 // a consumer, partitions, and what to do there; its offset in each
+	AskGroupNews Question = 11 // a seek or a restore of a Kafka group; nothing, when the coordinator has stored it
+	// a stream, and an erasure to begin; the erasures in the partitions that the node leads
+	AskErase        Question = 15
 	AskErased       Question = 16 // a group; how far its replica is with the erasures
 	AskSees         Question = 17 // a chunk; why the store of the node lacks its object, or ""
 	AskChunks       Question = 18 // a group; its chunks in the object store
@@ -45,7 +47,7 @@ const (
 	askStamp        Question = 36 // stampNews; nothing
 	askDiskLost     Question = 37 // a node that is about to be replaced; nothing
 	AskVerified     Question = 38 // a group and a move; whether the replica has checked and repaired its log
-	askLastWords    Question = 39 // lastWords; nothing
+	askLastWords    Question = 39 // exitReport; nothing
 	askReady        Question = 40 // nothing; whether the node has announced this start, when its catalog is current
 	askDiskFull     Question = 41 // diskReport; nothing
 	AskClients      Question = 45 // roster.Query; roster.Answer
@@ -53,7 +55,8 @@ const (
 	AskDemand       Question = 51 // nothing; quota.Demand
 	AskOutlook      Question = 60 // nothing; the node's forecast, and the report from which it is made
 	AskCandidate    Question = 65 // a group; replica.Candidate
-	AskSurvey       Question = 67 // streams, and a consumer of the catalog; what the partitions that the node leads have of it
+	// streams, and a consumer of the catalog; what the partitions that the node leads have of it
+	AskSurvey Question = 67
 )
 
 // The questions for backups.
@@ -77,13 +80,15 @@ const (
 // The questions before a stream becomes compacted.
 const (
 	AskKeySurvey Question = 75 // a partition; whether its records have keys, and how many
-	AskKeyRoom   Question = 76 // a stream and its keys; the memory for them, when the node serves the stream as it is at present
+	// a stream and its keys; the memory for them, when the node serves the stream as it is at present
+	AskKeyRoom Question = 76
 )
 
-// AskUncompact has the id of a stream whose compaction has ended. Its answer is nothing, when the node has opened its replica again.
+// AskUncompact sends the ID of a stream whose compaction has ended. The empty answer comes when the node has reopened
+// its replica.
 const AskUncompact Question = 85
 
-// askIssuerKeys has the prefix of an issuer. Its answer is an issuers.Known, or null.
+// askIssuerKeys sends the prefix of an OIDC issuer. The answer is an issuers.Known, or null.
 const askIssuerKeys Question = 100
 
 // The questions for the timeline.
@@ -92,7 +97,8 @@ const (
 	AskSteps  Question = 111 // nothing; the steps in the series that the node keeps
 )
 
-// AskRestoreAhead has an api.Restore with After, as Raw: see engine.encodeAhead. Its answer is that of AskRestore.
+// AskRestoreAhead sends an api.Restore with After, as Raw; see engine.encodeAhead. The answer is the same as for
+// AskRestore.
 const AskRestoreAhead Question = 95
 
 // Raw is a request that is sent as it is, and not as JSON.
@@ -107,11 +113,11 @@ type Nothing struct{}
 // answerer answers one question.
 type answerer func(ctx context.Context, request []byte) ([]byte, error)
 
-// Handle has f answer a question. The parts of a node call it before the node listens.
+// Handle registers f to answer a question. The parts of a node call it before the node listens.
 func Handle[Request, Reply any](ps *Peers, q Question, f func(context.Context, Request) (Reply, error)) {
 	ps.answerers[q] = func(ctx context.Context, b []byte) ([]byte, error) {
 		var request Request
-		if raw, is := any(&request).(*Raw); is {
+		if raw, ok := any(&request).(*Raw); ok {
 			*raw = b
 		} else if err := json.Unmarshal(b, &request); err != nil {
 			return nil, err
@@ -150,11 +156,13 @@ func (ps *Peers) askRaw(ctx context.Context, to raft.ServerID, q Question, reque
 
 // Ask asks a server, which may be this one, and decodes its reply. reply may be nil.
 //
-// Errors: raft.ErrNoPeer if there is no connection; raft.ErrRefused if the server does not know the question; those of the server.
+// Errors: raft.ErrNoPeer if there is no connection; raft.ErrRefused if the server does not know the question; those of
+// the server.
 func (ps *Peers) Ask(ctx context.Context, to raft.ServerID, q Question, request, reply any) (err error) {
 	b, raw := request.(Raw)
 	if !raw {
-		if b, err = json.Marshal(request); err != nil {
+		b, err = json.Marshal(request)
+		if err != nil {
 			return err
 		}
 	}
@@ -165,7 +173,7 @@ func (ps *Peers) Ask(ctx context.Context, to raft.ServerID, q Question, request,
 	return json.Unmarshal(b, reply)
 }
 
-// Response is what one of several servers has said.
+// Response is the answer of one of several servers.
 type Response[Reply any] struct {
 	From  raft.ServerID
 	Node  uint64 // the number of the server; 0 if the catalog does not know it
@@ -174,16 +182,21 @@ type Response[Reply any] struct {
 }
 
 // AskAll asks servers the same question, as AskEach does.
-func AskAll[Reply any](ctx context.Context, ps *Peers, servers []raft.ServerID, q Question, request any) iter.Seq[Response[Reply]] {
+func AskAll[Reply any](
+	ctx context.Context, ps *Peers, servers []raft.ServerID, q Question, request any,
+) iter.Seq[Response[Reply]] {
 	return AskEach(ctx, ps, servers, func(ctx context.Context, to raft.ServerID) (reply Reply, err error) {
 		err = ps.Ask(ctx, to, q, request, &reply)
 		return reply, err
 	})
 }
 
-// AskEach calls ask for all servers at once, so that one that hangs does not delay the others. It yields one response for each, in the order of
-// their arrival. ctx bounds the wait. If the caller ends the loop, the calls that still run are cancelled.
-func AskEach[Reply any](ctx context.Context, ps *Peers, servers []raft.ServerID, ask func(context.Context, raft.ServerID) (Reply, error)) iter.Seq[Response[Reply]] {
+// AskEach calls ask for all servers at once, so that one that hangs does not delay the others. It yields one response
+// for each, in the order of their arrival. ctx bounds the wait. If the caller ends the loop, the calls that still run
+// are cancelled.
+func AskEach[Reply any](
+	ctx context.Context, ps *Peers, servers []raft.ServerID, ask func(context.Context, raft.ServerID) (Reply, error),
+) iter.Seq[Response[Reply]] {
 	return func(yield func(Response[Reply]) bool) {
 		var asked sync.WaitGroup
 		defer asked.Wait()
@@ -242,14 +255,15 @@ func (ps *Peers) WorkingServers() []raft.ServerID {
 func (ps *Peers) ConnectedServers() []raft.ServerID { return append(ps.LinkedServers(), ps.Self) }
 
 const (
-	// HeardWithin is how recently a node must have heard of another one to say that it reaches it. Nodes send pings more often.
+	// HeardWithin is how recently a node must have heard of another one to say that it reaches it. Nodes send pings
+	// more often.
 	HeardWithin = time.Second
 	// LinkTime is how much later than other nodes this one may connect to a node that is new or back.
 	LinkTime = 3 * time.Second
 )
 
-// reached returns the servers that this node has heard of just now.
-func (ps *Peers) reached() (servers []raft.ServerID) {
+// recentlyHeard returns the servers that this node has heard from within HeardWithin.
+func (ps *Peers) recentlyHeard() (servers []raft.ServerID) {
 	for _, l := range ps.Mux.Links() {
 		if l.Up && time.Since(l.Heard) < HeardWithin {
 			servers = append(servers, l.To)

@@ -18,7 +18,7 @@ const (
 	actionCert = "IssueCertificate"
 )
 
-// identityOf returns who has dialled a connection that this node has accepted.
+// identityOf returns the identity of the other end of a connection that this node has accepted.
 func identityOf(c net.Conn) *auth.Identity {
 	id := access.Anonymous(c.RemoteAddr())
 	if known, ok := c.(interface{ Identity() auth.Identity }); ok {
@@ -27,8 +27,8 @@ func identityOf(c net.Conn) *auth.Identity {
 	return &id
 }
 
-// refuseRevoked returns an error, and audits it, if a node that connects has a revoked certificate. A node that has left the cluster passes,
-// because checkClaim tells it that it was removed.
+// refuseRevoked returns an error, and audits it, if a node that connects has a revoked certificate. It lets a node pass
+// that has left the cluster, because checkClaim then tells that node that it was removed.
 func (ps *Peers) refuseRevoked(who *auth.Identity, theirs *Claim) error {
 	err := ps.guard.Revoked(who)
 	if err == nil || hasLeft(ps.Catalog.State(), theirs.server()) {
@@ -38,7 +38,8 @@ func (ps *Peers) refuseRevoked(who *auth.Identity, theirs *Claim) error {
 	return err
 }
 
-// confirmValid returns an error if the certificate of who is revoked, even if that happened on another node a moment ago.
+// confirmValid returns an error if the certificate of who is revoked, even if that happened on another node a moment
+// ago.
 func (ps *Peers) confirmValid(ctx context.Context, who *auth.Identity) error {
 	if who.Key == "" {
 		return nil
@@ -57,7 +58,8 @@ func (ps *Peers) ownKey() string {
 	return creds.KeyID(ps.Certs.Leaf())
 }
 
-// AnnounceKey tells the cluster the key of this node's certificate, if the catalog has another one. The removal of the node revokes that key.
+// AnnounceKey tells the cluster the key of this node's certificate, if the catalog has another one. The removal of the
+// node revokes that key.
 func (ps *Peers) AnnounceKey() {
 	if !ps.Clustered || !ps.CaughtUp.Load() {
 		return // AwaitCatalog announces it

@@ -14,19 +14,22 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
+// Each node has a durable count that rises while it writes (disk.Starts). It sends the count to the other nodes as a
+// "stamp", and they store it. If the node later starts with a lower count, it runs on an old copy (oldcopy.go).
+
 const (
-	// stampEvery is how often a node that writes to its logs raises its count and tells the others, and how often
-	// they store that. An older copy of its disk is recognised even after all nodes have lost their power.
+	// stampEvery is how often a node that writes to its logs raises its count and tells the others, and how often they
+	// store it. So an older copy of its disk is recognised even after all nodes have lost their power.
 	stampEvery = time.Second
 	// announceEvery is how often the count goes into the catalog, for nodes that join later.
 	announceEvery = time.Minute
-	// tellTime is how long a node waits until the others have its stamp.
-	tellTime = 250 * time.Millisecond
+	// sendStampTimeout is how long a node waits until the others have its stamp.
+	sendStampTimeout = 250 * time.Millisecond
 )
 
 // stamps are the newest stamps that the other nodes have shown to this one.
 type stamps struct {
-	newRun chan struct{} // has KeepStamps store them at once
+	newRun chan struct{} // makes KeepStamps store them at once
 
 	mu      sync.Mutex
 	of      map[raft.ServerID]disk.Stamp
@@ -86,7 +89,8 @@ func (ps *Peers) CountStart() (err error) {
 	return nil
 }
 
-// Upgrading is disk.Starts.Upgrading. The node must be clustered.
+// Upgrading reports whether an older build has used the data directory, and this build has not raised the count since.
+// The node must be clustered.
 func (ps *Peers) Upgrading() bool { return ps.starts.Upgrading() }
 
 // KeepStamps stores the stamps of the other nodes, until the node stops.
@@ -136,9 +140,11 @@ func (ps *Peers) Count() error {
 	if err := ps.starts.Raise(); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ps.Ctx, tellTime)
+	ctx, cancel := context.WithTimeout(ps.Ctx, sendStampTimeout)
 	defer cancel()
-	for range AskAll[Nothing](ctx, ps, ps.LinkedServers(), askStamp, stampNews{ps.Self, ps.starts.Now()}) {
+	servers := ps.LinkedServers()
+	request := stampNews{Server: ps.Self, Stamp: ps.starts.Now()}
+	for range AskAll[Nothing](ctx, ps, servers, askStamp, request) {
 		// A node that misses the stamp gets it with its next connection.
 	}
 	return nil
@@ -150,13 +156,15 @@ func (ps *Peers) KeepAnnouncing() {
 		if len(ps.Catalog.State().Nodes) < 2 {
 			continue
 		}
-		if err := ps.countAgain(); err != nil && ps.Ctx.Err() == nil {
-			ps.Log.Info("this node's count of starts could not be raised: the cluster may not notice if a copy of the data that is made now is restored later", zap.Error(err))
+		if err := ps.announceCount(); err != nil && ps.Ctx.Err() == nil {
+			ps.Log.Info(
+				"this node's count of starts could not be raised: the cluster may not notice if a copy of the data that is made now is restored later", zap.Error(err))
 		}
 	}
 }
 
-func (ps *Peers) countAgain() error {
+// announceCount raises this node's count, and stores it in the catalog.
+func (ps *Peers) announceCount() error {
 	if err := ps.starts.Raise(); err != nil {
 		return err
 	}

@@ -21,12 +21,13 @@ func (ps *Peers) TryUpgrade(ctx context.Context) bool {
 	if state.Format == catalog.NewestFormat {
 		return true
 	}
-	if state.Accepts(catalog.NewestFormat) != nil { // `tidewire why` says so
+	if state.Accepts(catalog.NewestFormat) != nil { // `tidewire why` reports the reason
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*StatusTime)
 	defer cancel()
-	_, err := ps.Upgrade(ctx, false)
+	const check = false
+	_, err := ps.Upgrade(ctx, check)
 	if err != nil {
 		ps.Log.Debug("the cluster cannot begin the newest data format yet", zap.Error(err))
 	}
@@ -44,8 +45,8 @@ func (ps *Peers) KeepUpgrading() {
 
 // Upgrade begins the newest data format, and returns the format before. With check, it changes nothing.
 //
-// All nodes must answer: the catalog knows only the version with which each last ran, and one that is down may have been
-// rolled back since.
+// All nodes must answer: the catalog knows only the version with which each last ran, and one that is down may have
+// been rolled back since.
 func (ps *Peers) Upgrade(ctx context.Context, check bool) (before int, err error) {
 	if err := ps.Catalog.Confirm(ctx); err != nil {
 		return 0, err
@@ -58,9 +59,13 @@ func (ps *Peers) Upgrade(ctx context.Context, check bool) (before int, err error
 	if err := state.Accepts(catalog.NewestFormat); err != nil {
 		return before, err
 	}
-	if silent := ps.notReady(ctx); len(silent) > 0 {
-		return before, &wire.Error{Code: wire.CodeUnsupported, Bits: wire.ErrorRetriable, Message: fmt.Sprintf("node %d does not answer, so its version is not known: "+
-			"start it with this version, or remove it with `tidewire cluster remove %[1]d`", slices.Min(silent))}
+	if silent := ps.syncCatalogs(ctx); len(silent) > 0 {
+		return before, &wire.Error{
+			Code: wire.CodeUnsupported,
+			Bits: wire.ErrorRetriable,
+			Message: fmt.Sprintf("node %d does not answer, so its version is not known: "+
+				"start it with this version, or remove it with `tidewire cluster remove %[1]d`", slices.Min(silent)),
+		}
 	}
 	if check {
 		return before, nil
@@ -69,12 +74,13 @@ func (ps *Peers) Upgrade(ctx context.Context, check bool) (before int, err error
 		return before, err
 	}
 	ps.Log.Info("the cluster has begun a new data format", zap.Int("format", catalog.NewestFormat))
-	ps.notReady(ctx) // so that the caller can use the format at any node
+	ps.syncCatalogs(ctx) // updates all catalogs, so that the caller can use the format at any node
 	return before, nil
 }
 
-// notReady has all nodes bring their catalogs up to date. It returns those that have not, except nodes that can never return.
-func (ps *Peers) notReady(ctx context.Context) (nodes []uint64) {
+// syncCatalogs makes all nodes bring their catalogs up to date. It returns the nodes that have not, except those that
+// can never return.
+func (ps *Peers) syncCatalogs(ctx context.Context) (nodes []uint64) {
 	ctx, cancel := context.WithTimeout(ctx, StatusTime)
 	defer cancel()
 	state := ps.Catalog.State()
@@ -86,15 +92,20 @@ func (ps *Peers) notReady(ctx context.Context) (nodes []uint64) {
 	return nodes
 }
 
+// answerReady answers askReady: it updates this node's catalog, and says whether the node has completed its start.
 func (ps *Peers) answerReady(ctx context.Context, _ Nothing) (bool, error) {
 	return ps.CaughtUp.Load(), ps.Catalog.Confirm(ctx)
 }
 
-// refuseOldJoiner refuses a node that could not read the catalog, before it gets an id or takes the place of another node.
-func (ps *Peers) refuseOldJoiner(reads int) error {
-	if used := ps.Catalog.State().Format; reads < used {
-		return &wire.Error{Code: wire.CodeDenied, Message: fmt.Sprintf(
-			"the cluster uses data format %d, which the version of the new node does not read: start it with the version of the others", used)}
+// refuseOldJoiner refuses a node that could not read the catalog, before it gets an id or takes the place of another
+// node.
+func (ps *Peers) refuseOldJoiner(newestFormat int) error {
+	if used := ps.Catalog.State().Format; newestFormat < used {
+		return &wire.Error{
+			Code: wire.CodeDenied,
+			Message: fmt.Sprintf(
+				"the cluster uses data format %d, which the version of the new node does not read: start it with the version of the others", used),
+		}
 	}
 	return nil
 }

@@ -20,7 +20,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// waiter answers at the addresses of a node that serves no clients yet: other nodes, and probes.
+// waiter is a minimal server for a node that cannot serve clients yet. It accepts other nodes, answers health probes,
+// and refuses clients with a reason.
 type waiter struct {
 	peers   *Peers
 	refusal *wire.Error // the answer to clients
@@ -29,7 +30,7 @@ type waiter struct {
 
 	listeners []sys.Listener // for clients and, if the node has a separate address for that, for HTTP
 	serving   sync.WaitGroup
-	places    chan struct{} // holds one item for each connection
+	slots     chan struct{} // a semaphore for the connections
 
 	mu    sync.Mutex
 	conns map[net.Conn]struct{}
@@ -41,7 +42,7 @@ const waiterConnections = 64
 // listen binds the node's addresses.
 func (w *waiter) listen() error {
 	ps := w.peers
-	w.places = make(chan struct{}, waiterConnections)
+	w.slots = make(chan struct{}, waiterConnections)
 	w.conns = make(map[net.Conn]struct{})
 	for _, address := range []string{ps.Config().Address, ps.Config().AdminAddress} {
 		if address == "" {
@@ -71,10 +72,10 @@ func (w *waiter) accept(l sys.Listener) {
 			return
 		}
 		if err != nil { // out of files, for example
-			time.Sleep(beginAgain)
+			time.Sleep(bootstrapRetry)
 			continue
 		}
-		w.places <- struct{}{}
+		w.slots <- struct{}{}
 		w.mu.Lock()
 		w.conns[c] = struct{}{}
 		w.mu.Unlock()
@@ -85,7 +86,7 @@ func (w *waiter) accept(l sys.Listener) {
 			w.mu.Lock()
 			delete(w.conns, c)
 			w.mu.Unlock()
-			<-w.places
+			<-w.slots
 		})
 	}
 }
@@ -103,10 +104,11 @@ func (w *waiter) close() {
 	w.serving.Wait()
 }
 
+// serve handles one connection. It reports whether meet has taken the connection over.
 func (w *waiter) serve(socket sys.Conn) (taken bool) {
 	ps := w.peers
 	_ = socket.SetDeadline(time.Now().Add(handshakeTime))
-	c := &replayed{Conn: socket, identity: access.Anonymous(socket.RemoteAddr())}
+	c := &replayConn{Conn: socket, identity: access.Anonymous(socket.RemoteAddr())}
 	if ps.Certs != nil {
 		secured := tls.Server(socket, ps.TLS)
 		if secured.Handshake() != nil {
@@ -117,14 +119,14 @@ func (w *waiter) serve(socket sys.Conn) (taken bool) {
 		}
 		c.Conn = secured
 	}
-	said, first, err := sniff.Read(c.Conn)
+	protocol, first, err := sniff.Read(c.Conn)
 	if err != nil {
 		return false
 	}
 	c.all = io.MultiReader(bytes.NewReader(first), c.Conn)
-	switch said {
+	switch protocol {
 	case sniff.HTTP1:
-		w.probe(c)
+		w.answerProbe(c)
 		sys.Linger(socket)
 		return false
 	case sniff.Wire:
@@ -145,48 +147,57 @@ func (w *waiter) serve(socket sys.Conn) (taken bool) {
 	return taken
 }
 
-// probe answers an HTTP request: the process lives, and is not ready.
-func (w *waiter) probe(c net.Conn) {
+// answerProbe answers an HTTP request: /livez succeeds, and all other paths report that the node is not ready.
+func (w *waiter) answerProbe(c net.Conn) {
 	r, err := http.ReadRequest(bufio.NewReader(io.LimitReader(c, 16<<10)))
 	if err != nil {
 		return
 	}
 	status := "503 Service Unavailable"
 	body := "[-] cluster: " + w.refusal.Message + "\nnot ok\n"
-	kind := "text/plain; charset=utf-8"
+	contentType := "text/plain; charset=utf-8"
 	if r.URL.Path == "/livez" {
-		status, body = "200 OK", "ok\n"
+		status = "200 OK"
+		body = "ok\n"
 	} else if e := w.refusal; strings.HasPrefix(r.URL.Path, "/v1/") {
-		kind = "application/json"
-		body = fmt.Sprintf(`{"reason":%q,"message":%q,"detail":%q,"transient":%t}`+"\n", e.Code, e.Message, e.Detail, e.Transient())
+		contentType = "application/json"
+		body = fmt.Sprintf(`{"reason":%q,"message":%q,"detail":%q,"transient":%t}`+"\n", e.Code, e.Message, e.Detail,
+			e.Transient())
 	}
-	_, _ = fmt.Fprintf(c, "HTTP/1.1 %s\r\nContent-Type: %s\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s", status, kind, len(body), body)
+	_, _ = fmt.Fprintf(c, "HTTP/1.1 %s\r\nContent-Type: %s\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s",
+		status, contentType, len(body), body)
 }
 
-// replayed is a connection from which some bytes were read before.
-type replayed struct {
+// replayConn is a connection whose Read first returns the bytes that were read to recognise its protocol.
+type replayConn struct {
 	net.Conn
 	all      io.Reader
 	identity auth.Identity
 }
 
-func (r *replayed) Read(b []byte) (int, error) { return r.all.Read(b) }
+func (r *replayConn) Read(b []byte) (int, error) { return r.all.Read(b) }
 
 // Identity returns the holder of the other end's certificate, or an anonymous client.
-func (r *replayed) Identity() auth.Identity { return r.identity }
+func (r *replayConn) Identity() auth.Identity { return r.identity }
 
-// starting returns the answer of a node that serves no clients yet.
-func starting(why string) *wire.Error {
-	return &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable | wire.ErrorEndsConnection, RetryAfter: time.Second,
-		Detail: wire.DetailStarting, Message: why}
+// startingError returns the answer of a node that serves no clients yet.
+func startingError(why string) *wire.Error {
+	return &wire.Error{
+		Code:       wire.CodeNotLeader,
+		Bits:       wire.ErrorRetriable | wire.ErrorEndsConnection,
+		RetryAfter: time.Second,
+		Detail:     wire.DetailStarting,
+		Message:    why,
+	}
 }
 
 // ServeOnlyNodes listens at the node's addresses until stop is called. It serves the catalog to other nodes, and tells
-// clients why they must wait. The other parts of the node do not run, so it forgets their questions and services for good.
+// clients why they must wait. The other parts of the node do not run, so it forgets their questions and services for
+// good.
 func (ps *Peers) ServeOnlyNodes(why string) (stop func(), err error) {
 	clear(ps.answerers)
 	clear(ps.services)
-	w := &waiter{peers: ps, refusal: starting(why)}
+	w := &waiter{peers: ps, refusal: startingError(why)}
 	w.meet = func(c net.Conn, h *wire.Hello) (bool, error) {
 		if ps.Certs != nil && !identityOf(c).Node {
 			return false, ErrNotPeer
