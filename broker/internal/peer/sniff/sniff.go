@@ -27,23 +27,25 @@ var http1Methods = []string{"GET ", "HEAD ", "POST ", "PUT ", "DELETE ", "OPTION
 
 // Of recognises the protocol by the first bytes of a connection. More bytes never change a decision.
 func Of(b []byte) Protocol {
-	begins := func(opening string) (whole, possible bool) {
+	// hasPrefix reports whether b begins with opening, and whether it still can with more bytes.
+	hasPrefix := func(opening string) (matches, possible bool) {
 		n := min(len(b), len(opening))
 		possible = string(b[:n]) == opening[:n]
 		return possible && n == len(opening), possible
 	}
 	undecided := false
-	for _, known := range []struct {
+	type signature struct {
 		opening string
 		Protocol
-	}{{wire.Magic, Wire}, {"\x00", Kafka}, {Http2Preface, HTTP2}} {
-		whole, possible := begins(known.opening)
-		if whole {
+	}
+	for _, known := range []signature{{wire.Magic, Wire}, {"\x00", Kafka}, {Http2Preface, HTTP2}} {
+		matches, possible := hasPrefix(known.opening)
+		if matches {
 			return known.Protocol
 		}
 		undecided = undecided || possible
 	}
-	if len(b) > 0 && b[0] <= 6 { // a length of up to 112 MiB, and then the key of Produce
+	if len(b) > 0 && b[0] <= 6 { // a large Kafka request: a length of up to 112 MiB, and then the API key of Produce
 		if key := b[min(len(b), 4):min(len(b), 6)]; string(key) == "\x00\x00" {
 			return Kafka
 		} else if strings.HasPrefix("\x00\x00", string(key)) {
@@ -51,8 +53,8 @@ func Of(b []byte) Protocol {
 		}
 	}
 	for _, method := range http1Methods {
-		whole, possible := begins(method)
-		if whole {
+		matches, possible := hasPrefix(method)
+		if matches {
 			return HTTP1
 		}
 		undecided = undecided || possible
@@ -70,14 +72,14 @@ func Printable(b []byte) string {
 }
 
 // Read reads the first bytes of a connection, until they decide about its protocol.
-func Read(c net.Conn) (said Protocol, first []byte, err error) {
+func Read(c net.Conn) (protocol Protocol, first []byte, err error) {
 	b := make([]byte, len(Http2Preface)) // enough for any decision
 	have := 0
 	for {
 		n, err := c.Read(b[have:])
 		have += n
-		if said := Of(b[:have]); have > 0 && said != Undecided {
-			return said, b[:have], nil
+		if protocol := Of(b[:have]); have > 0 && protocol != Undecided {
+			return protocol, b[:have], nil
 		}
 		if err != nil {
 			return Foreign, b[:have], err
