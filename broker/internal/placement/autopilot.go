@@ -17,15 +17,16 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// observed is what this node has last found out about the cluster.
+// observed is this node's latest view of the cluster's health, on which the autopilot decides.
 type observed struct {
 	*catalog.Observations
-	term storage.Term // in which this node led the catalog then; 0: it did not
+	term storage.Term // the term in which this node led the catalog at that time; 0 if it did not lead
 }
 
-// Observe takes the latest findings of the judge. One goroutine calls it, and must not use o afterwards.
+// Observe stores the latest observations of the cluster, and wakes KeepPlan. Only one goroutine may call it, and it
+// must not use o afterwards.
 func (pl *Placer) Observe(o *catalog.Observations) {
-	next := &observed{o, pl.leadingTerm()}
+	next := &observed{Observations: o, term: pl.leadingTerm()}
 	if last := pl.observed.Load(); last.term == next.term {
 		o.Continue(last.Observations)
 	} else {
@@ -35,6 +36,7 @@ func (pl *Placer) Observe(o *catalog.Observations) {
 	env.Signal(pl.planChanged)
 }
 
+// leadingTerm returns the term in which this node leads the catalog, or 0.
 func (pl *Placer) leadingTerm() storage.Term {
 	if g := pl.Catalog.Group(); g.IsLeader() {
 		return g.Term()
@@ -45,13 +47,15 @@ func (pl *Placer) leadingTerm() storage.Term {
 // TooFull returns the nodes whose disks should get no new partitions, the fullest first.
 func (pl *Placer) TooFull() []uint64 {
 	full := pl.Catalog.State().TooFull(pl.observed.Load().Observations, time.Now())
-	if me := pl.Identity.Node; pl.disk.Space.Full.Load() && !slices.Contains(full, me) { // the observations may be older
+	// The observations may be older.
+	if me := pl.Identity.Node; pl.disk.Space.Full.Load() && !slices.Contains(full, me) {
 		return slices.Insert(full, 0, me)
 	}
 	return full
 }
 
-// Decision returns what the autopilot does at present. It returns nil unless this node leads the catalog, and has looked at the cluster since.
+// Decision returns the autopilot's current decision. It returns nil unless this node leads the catalog, and has
+// observed the cluster since it began to lead.
 func (pl *Placer) Decision() *api.Decision {
 	if term := pl.leadingTerm(); term == 0 || pl.observed.Load().term != term {
 		return nil
@@ -59,11 +63,11 @@ func (pl *Placer) Decision() *api.Decision {
 	return pl.decision.Load()
 }
 
-// autopilot is who the audit log names for the actions of the autopilot.
+// autopilot is the identity under which the audit log records the autopilot's actions.
 var autopilot = &auth.Identity{Name: "autopilot", Method: "autopilot"}
 
-// pilot decides what the autopilot does, and carries out what is due.
-func (pl *Placer) pilot(ctx context.Context) error {
+// runAutopilot makes the autopilot's decision, and carries out the steps that are due.
+func (pl *Placer) runAutopilot(ctx context.Context) error {
 	seen := pl.observed.Load()
 	if seen.term == 0 || seen.term != pl.leadingTerm() {
 		pl.decision.Store(nil)
@@ -80,7 +84,8 @@ func (pl *Placer) pilot(ctx context.Context) error {
 		if errors.Is(err, catalog.ErrOutdated) {
 			return nil // the change of the catalog leads to another decision
 		}
-		details, target := step.Reason+" "+step.Change, fmt.Sprint("node ", step.Node)
+		details := step.Reason + " " + step.Change
+		target := fmt.Sprint("node ", step.Node)
 		if step.Stream != 0 {
 			target = fmt.Sprint("#", step.Stream) // it may be purged
 		}
@@ -89,14 +94,16 @@ func (pl *Placer) pilot(ctx context.Context) error {
 		}
 		for _, shift := range step.Shifts {
 			if st, number := state.PartitionOf(shift.Group); st != nil {
-				details += fmt.Sprintf(" Stream %s, partition %d: nodes %v become %v.", st.Name, number, shift.From, shift.To)
+				details += fmt.Sprintf(" Stream %s, partition %d: nodes %v become %v.", st.Name, number, shift.From,
+					shift.To)
 			}
 		}
 		pl.guard.Audit.Acted(autopilot, "autopilot "+string(step.Kind), target, details, err)
 		if err != nil {
 			return err
 		}
-		pl.Log.Info("the autopilot acts", zap.String("kind", string(step.Kind)), zap.Uint64("node", step.Node), zap.String("target", target),
+		pl.Log.Info("the autopilot acts",
+			zap.String("kind", string(step.Kind)), zap.Uint64("node", step.Node), zap.String("target", target),
 			zap.String("reason", step.Reason), zap.String("change", step.Change))
 	}
 	return nil

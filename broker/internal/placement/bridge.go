@@ -17,18 +17,19 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// If only the link between two nodes is broken, each has a majority, and Raft changes nothing. But neither gets the records of the groups
-// that the other leads. A third node that reaches both is a bridge, and the two let it lead. They do so also if it is sick: late
-// records are better than none.
+// If only the link between two nodes is broken, each still reaches a majority, so Raft elects no new leader. But
+// neither node gets the records of the groups that the other leads. A third node that reaches both is a "bridge", and
+// the two hand their leaderships to it. They do so even if the bridge is unhealthy, because late records are better
+// than none.
 
 // bridges holds, for each server that this node does not reach, the servers that do.
 type bridges map[raft.ServerID][]raft.ServerID
 
-// reach holds, for each server that has answered, the servers that it reaches.
-type reach map[raft.ServerID][]raft.ServerID
+// reachability holds, for each server that has answered, the servers that it reaches.
+type reachability map[raft.ServerID][]raft.ServerID
 
-// to returns the servers that reach a server.
-func (r reach) to(server raft.ServerID) (from []raft.ServerID) {
+// serversReaching returns the servers that reach a server.
+func (r reachability) serversReaching(server raft.ServerID) (from []raft.ServerID) {
 	for other, reached := range r {
 		if slices.Contains(reached, server) {
 			from = append(from, other)
@@ -39,29 +40,33 @@ func (r reach) to(server raft.ServerID) (from []raft.ServerID) {
 
 // KeepBridged gives this node's leaderships to bridges, until the node stops.
 func (pl *Placer) KeepBridged() {
-	var due map[raft.ServerID]time.Time // by lost server: from when on a bridge to it counts
+	var due map[raft.ServerID]time.Time // for each unreachable server, the time from which a bridge to it is used
 	for range pl.Every(peer.WatchEvery) {
 		links := pl.peers.Links()
 		found := make(bridges)
-		still := make(map[raft.ServerID]time.Time)
+		nextDue := make(map[raft.ServerID]time.Time)
 		reached := sync.OnceValue(pl.askLinks)
 		for _, l := range links {
 			if l.Up {
 				continue
 			}
-			switch from, known := due[l.To]; {
-			case len(reached().to(l.To)) == 0, !known && (l.Refused || l.Heard.IsZero()):
-				still[l.To] = time.Now().Add(peer.LinkTime)
+			from, known := due[l.To]
+			// A link that was refused, or has never worked, gets time to connect.
+			mayBeStarting := !known && (l.Refused || l.Heard.IsZero())
+			switch {
+			case len(reached().serversReaching(l.To)) == 0, mayBeStarting:
+				nextDue[l.To] = time.Now().Add(peer.LinkTime)
 			case known && time.Now().After(from):
-				still[l.To], found[l.To] = from, reached().to(l.To)
-			default: // a link that has just broken may be back at the next look
-				still[l.To] = from
+				nextDue[l.To] = from
+				found[l.To] = reached().serversReaching(l.To)
+			default: // a link that has just broken may be back at the next check
+				nextDue[l.To] = from
 			}
 		}
-		due = still
+		due = nextDue
 		pl.bridges.Store(&found)
-		var others reach
-		if !pl.fit(pl.Catalog.State(), pl.Identity.Node) {
+		var others reachability
+		if !pl.fitToLead(pl.Catalog.State(), pl.Identity.Node) {
 			others = reached()
 		}
 		if before := pl.othersReach.Swap(&others); !maps.EqualFunc(*before, others, slices.Equal) {
@@ -73,11 +78,11 @@ func (pl *Placer) KeepBridged() {
 	}
 }
 
-// askLinks asks the nodes to which this one has a link whom they reach.
-func (pl *Placer) askLinks() reach {
+// askLinks asks each node to which this one has a link which nodes it reaches.
+func (pl *Placer) askLinks() reachability {
 	ctx, cancel := context.WithTimeout(pl.Ctx, peer.HeardWithin)
 	defer cancel()
-	all := make(reach)
+	all := make(reachability)
 	for r := range peer.AskAll[[]raft.ServerID](ctx, pl.peers, pl.peers.LinkedServers(), peer.AskReached, nil) {
 		if r.Err == nil {
 			all[r.From] = r.Reply
@@ -86,9 +91,9 @@ func (pl *Placer) askLinks() reach {
 	return all
 }
 
-// bridge returns a voter that should lead the group instead of this node, because it reaches a member that this node does not. It returns ""
-// if there is none.
-func (pl *Placer) bridge(g *raft.Group) raft.ServerID {
+// bridgeFor returns a voter that should lead the group instead of this node, because it reaches a member that this node
+// does not. It returns "" if there is none.
+func (pl *Placer) bridgeFor(g *raft.Group) raft.ServerID {
 	found := pl.bridges.Load()
 	if found == nil || len(*found) == 0 {
 		return ""
@@ -104,8 +109,9 @@ func (pl *Placer) bridge(g *raft.Group) raft.ServerID {
 	return ""
 }
 
-// apart is the fitness of a node that needs a bridge. A bridge keeps the leadership unless its own is worse.
-const apart = health.Losing
+// needsBridge is the fitness of a node that does not reach all members of a group. A bridge keeps the leadership unless
+// its own fitness is worse.
+const needsBridge = health.Losing
 
 // fitnessIn returns how well another server would lead a group with these members.
 func (pl *Placer) fitnessIn(state *catalog.State, server raft.ServerID, members []raft.Member) health.Fitness {
@@ -117,16 +123,17 @@ func (pl *Placer) fitnessIn(state *catalog.State, server raft.ServerID, members 
 		return answers && m.Server != server && !slices.Contains(reached, m.Server)
 	}
 	if known && slices.ContainsFunc(members, lost) {
-		return max(f, apart)
+		return max(f, needsBridge)
 	}
 	return f
 }
 
-// wouldKeep reports whether a bridge would keep the leadership of a group. It does not if it may not lead, or if its replica moves away.
+// wouldKeep reports whether a bridge would keep the leadership of a group. It does not if it may not lead, or if its
+// replica moves away.
 func (pl *Placer) wouldKeep(server raft.ServerID, g *raft.Group) bool {
 	state := pl.Catalog.State()
 	node := pl.MemberOf(server)
-	if node == nil || pl.peers.Monitor.Fitness(state, node.ID) > apart {
+	if node == nil || pl.peers.Monitor.Fitness(state, node.ID) > needsBridge {
 		return false
 	}
 	p := pl.replicas.Partitions.Group(g.ID())
@@ -137,17 +144,19 @@ func (pl *Placer) wouldKeep(server raft.ServerID, g *raft.Group) bool {
 	return at != nil && slices.Contains(at.Wanted(), node.ID)
 }
 
-// handToBridges hands over the leadership of each group that has a bridge. The node asks for it again when it reaches all members.
+// handToBridges hands over the leadership of each group that has a bridge. The node asks for it again when it reaches
+// all members.
 func (pl *Placer) handToBridges() {
 	ctx, cancel := context.WithTimeout(pl.Ctx, replica.TransferTime)
 	defer cancel()
 	var all errgroup.Group
 	all.SetLimit(replica.StopParallel)
 	for _, g := range pl.replicas.Groups() {
-		if to := pl.bridge(g); to != "" && g.IsLeader() {
+		if to := pl.bridgeFor(g); to != "" && g.IsLeader() {
 			all.Go(func() error {
 				err := g.Transfer(ctx, to)
-				pl.Log.Info("this node does not reach a replica, and lets a node lead that does", zap.Uint64("group", g.ID()), zap.String("node", string(to)), zap.Error(err))
+				pl.Log.Info("this node does not reach a replica, and lets a node lead that does",
+					zap.Uint64("group", g.ID()), zap.String("node", string(to)), zap.Error(err))
 				return nil
 			})
 		}

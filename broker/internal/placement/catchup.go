@@ -6,15 +6,16 @@ import (
 	"time"
 )
 
-// After a start, a node has to fetch the records that it has missed. Until then the cluster has one good copy less, so cluster can-stop does not
-// count the node, and /readyz?replicas fails. Later the check always passes: replicas lag a little whenever clients publish, and a node must not
-// become unready because another one has failed.
+// After a start, a node has to fetch the records that it has missed. Until then the cluster has one good copy less, so
+// `cluster can-stop` does not count the node, and /readyz?replicas fails. Once the node has caught up, the check always
+// passes: replicas lag a little whenever clients publish, and a node must not become unready because another one has
+// failed.
 
-// The node compares its replicas with those of the leaders every catchUpAgain. If they take long, it does so less often, but at least every
-// catchUpLimit, because each time all nodes list their replicas.
+// The node compares its replicas with the leaders' every minCompareInterval. If catching up takes long, the interval
+// grows up to maxCompareInterval, because each comparison makes all nodes list their replicas.
 const (
-	catchUpAgain = 500 * time.Millisecond
-	catchUpLimit = 5 * time.Second
+	minCompareInterval = 500 * time.Millisecond
+	maxCompareInterval = 5 * time.Second
 )
 
 // CheckReplicas returns an error until the node's replicas have caught up once since its start.
@@ -23,28 +24,32 @@ func (pl *Placer) CheckReplicas() error {
 		if behind < 0 {
 			return fmt.Errorf("the node does not know yet what its replicas have missed")
 		}
-		return fmt.Errorf("%d replicas are catching up after the start of the node: stop no other node until they have", behind)
+		return fmt.Errorf("%d replicas are catching up after the start of the node: stop no other node until they have",
+			behind)
 	}
 	return nil
 }
 
-// AwaitReplicas compares this node's replicas with those of the leaders until none lacks more than was published since the last look.
+// AwaitReplicas returns when each replica of this node has all records that its leader had at the previous comparison,
+// or when the node stops.
 func (pl *Placer) AwaitReplicas() {
 	began := time.Now()
-	high := make(map[uint64]uint64) // by group, what the leader had at the last look
+	high := make(map[uint64]uint64) // the leader's high watermark at the previous comparison, by group
 	for {
 		high = pl.compareReplicas(high)
 		if pl.behind.Load() == 0 {
 			return
 		}
-		if !pl.Pause(min(max(time.Since(began)/10, catchUpAgain), catchUpLimit)) {
+		if !pl.Pause(min(max(time.Since(began)/10, minCompareInterval), maxCompareInterval)) {
 			return
 		}
 	}
 }
 
-// compareReplicas counts the replicas here that lack records which their leader had at the last look. It returns what the leaders have now. A replica
-// without a leader that answers counts as well, unless so many replicas are down or lost that there can be none.
+// compareReplicas counts this node's replicas that are behind, and stores the count. A replica is behind if it lacks
+// records below before, its leader's high watermark at the previous comparison. It also counts if no leader answers,
+// unless so many replicas are down or lost that there can be no leader. compareReplicas returns the current high
+// watermarks.
 func (pl *Placer) compareReplicas(before map[uint64]uint64) (high map[uint64]uint64) {
 	state := pl.Catalog.State()
 	own := pl.Identity.Node
@@ -65,10 +70,15 @@ func (pl *Placer) compareReplicas(before map[uint64]uint64) (high map[uint64]uin
 			up := slices.DeleteFunc(slices.Clone(p.Nodes), func(id uint64) bool {
 				_, answers := statuses[id]
 				r, open := on[id]
-				return !answers || open && !r.Votes
+				if !answers {
+					return true
+				}
+				return open && !r.Votes
 			})
-			if !led && len(up) <= len(p.Nodes)/2 && len(statuses) > len(state.Nodes)/2 {
-				continue // a node that has just started may not have reached the others yet, so most of the cluster must answer
+			cannotElect := !led && len(up) <= len(p.Nodes)/2
+			if cannotElect && len(statuses) > len(state.Nodes)/2 {
+				// A node that has just started may not have reached the others yet, so most of the cluster must answer.
+				continue
 			}
 			seen, known := before[p.Group]
 			if mine, ok := on[own]; !ok || !mine.Votes || !led || !known || mine.End < seen {

@@ -1,2 +1,2 @@
-// Package placement moves replicas and leaders to where the catalog wants them. Package cluster plans the moves.
+// Package placement moves replicas and leaders to where the catalog wants them. Package catalog plans the moves.
 package placement

@@ -10,4 +10,4 @@ func (pl *Placer) CompareReplicas(before map[uint64]uint64) map[uint64]uint64 {
 }
 
 var InPlace = inPlace
-var KeepsLeading = keepsLeading
+var KeepsLeading = whyMustLead

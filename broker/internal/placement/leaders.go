@@ -22,7 +22,8 @@ type transferRequest struct {
 	To    raft.ServerID `json:"to,omitempty"` // empty: the most up-to-date voter
 }
 
-// TransferGroup hands over the leadership of a group. This node does not want it back by itself.
+// TransferGroup hands over the leadership of a group. This node does not ask for it back on its own. If to is empty, it
+// chooses the new leader.
 func (pl *Placer) TransferGroup(ctx context.Context, g *raft.Group, to raft.ServerID) error {
 	ctx, cancel := context.WithTimeout(ctx, replica.TransferTime)
 	defer cancel()
@@ -30,8 +31,8 @@ func (pl *Placer) TransferGroup(ctx context.Context, g *raft.Group, to raft.Serv
 	if p != nil {
 		p.Lead.Given.Store(true)
 	}
-	if to == "" && len(pl.peers.Monitor.Unfit()) > 0 { // Raft might choose a sick node
-		to, _ = pl.heir(pl.Catalog.State(), g, 0)
+	if to == "" && len(pl.peers.Monitor.Unfit()) > 0 { // Raft might choose an unhealthy node
+		to, _ = pl.bestSuccessor(pl.Catalog.State(), g, 0)
 	}
 	err := g.Transfer(ctx, to)
 	if err != nil && p != nil {
@@ -40,8 +41,8 @@ func (pl *Placer) TransferGroup(ctx context.Context, g *raft.Group, to raft.Serv
 	return err
 }
 
-// HandOver gives this node's leaderships to other nodes, so that these take publishes at once. A node does that when it stops, and when its
-// disk is almost full or hangs.
+// HandOver gives this node's leaderships to other nodes, so that these take publishes at once. A node does that when it
+// stops, and when its disk is almost full or hangs.
 func (pl *Placer) HandOver(ctx context.Context) {
 	if !pl.Clustered || pl.Catalog == nil {
 		return
@@ -58,15 +59,16 @@ func (pl *Placer) HandOver(ctx context.Context) {
 		all.Go(func() {
 			defer func() { <-slots }()
 			if err := pl.TransferGroup(ctx, g, ""); err != nil && ctx.Err() == nil {
-				pl.Log.Info("a leadership was not handed over; the others elect a leader when this node is gone", zap.Uint64("group", g.ID()), zap.Error(err))
+				pl.Log.Info("a leadership was not handed over; the others elect a leader when this node is gone",
+					zap.Uint64("group", g.ID()), zap.Error(err))
 			}
 		})
 	}
 	all.Wait()
 }
 
-// HandOverWhileStalled runs until the node stops. A node whose disk hangs refuses clients, so it must not lead. Its idle
-// groups would not elect another leader, because none of their own writes hangs. The other nodes depose it sooner,
+// HandOverWhileStalled runs until the node stops. A node whose disk hangs refuses clients, so it must not lead. Its
+// idle groups would not elect another leader, because none of their own writes hangs. The other nodes depose it sooner,
 // unless probation is off.
 func (pl *Placer) HandOverWhileStalled() {
 	for range pl.Every(time.Second) {
@@ -78,27 +80,31 @@ func (pl *Placer) HandOverWhileStalled() {
 }
 
 const (
-	// claimAfter is how long a node waits after it has lost a leadership, or asked for it in vain, before it asks again.
+	// claimAfter is how long a node waits after it has lost a leadership, or asked for it in vain, before it asks
+	// again.
 	claimAfter = time.Second
 	// claimParallel is how many leaderships a node asks for, or gives up, at a time.
 	claimParallel = 8
 )
 
-// followLead has this node lead the partition, or stop leading it, as the catalog wants. It does not block. It returns whether it has to be
-// called again soon.
-func (pl *Placer) followLead(state *catalog.State, p *replica.Partition, at *catalog.Partition) (again bool) {
+// reconcileLeader makes this node claim or give up the leadership of a partition, as the catalog wants. It does not
+// block. It returns whether it has to be called again soon.
+func (pl *Placer) reconcileLeader(state *catalog.State, p *replica.Partition, at *catalog.Partition) (again bool) {
 	l := &p.Lead
 	now := time.Now()
-	if !pl.fit(state, pl.Identity.Node) {
-		l.Preferred, l.Wanted = 0, false // as after a start, once the node may lead again
+	if !pl.fitToLead(state, pl.Identity.Node) {
+		// Reset the state as after a start, for when the node may lead again.
+		l.Preferred = 0
+		l.Wanted = false
 		l.Lost.Store(false)
-		return p.Raft.IsLeader() && pl.giveUp(state, p.Raft.Group(), at.Wanted()[0], l)
+		return p.Raft.IsLeader() && pl.yieldLeadership(state, p.Raft.Group(), at.Wanted()[0], l)
 	}
 	if at.Target != nil {
 		return false
 	}
-	mine := at.Nodes[0] == pl.Identity.Node
-	if l.Preferred != at.Nodes[0] || state.Rebalance && !l.Wanted {
+	isPreferred := at.Nodes[0] == pl.Identity.Node
+	rebalanceBegins := state.Rebalance && !l.Wanted
+	if l.Preferred != at.Nodes[0] || rebalanceBegins {
 		l.Preferred = at.Nodes[0]
 		l.Wanted = true
 		l.Next = now
@@ -107,28 +113,34 @@ func (pl *Placer) followLead(state *catalog.State, p *replica.Partition, at *cat
 		l.Wanted = true
 		l.Next = now.Add(claimAfter)
 	}
-	l.Wanted = l.Wanted && mine && !p.Raft.IsLeader()
+	l.Wanted = l.Wanted && isPreferred && !p.Raft.IsLeader()
 	if !l.Wanted {
 		return false
 	}
 	if pl.Draining.Load() {
 		return false // this node has just handed over what it led
 	}
-	if pl.bridge(p.Raft.Group()) != "" {
+	if pl.bridgeFor(p.Raft.Group()) != "" {
 		return true
 	}
-	if now.Before(l.Next) || pl.disk.Space.Full.Load() || pl.Stalled.Load() || len(p.Damage.Kept(p.Raft.LocalStart())) > 0 ||
+	if now.Before(l.Next) || pl.disk.Space.Full.Load() || pl.Stalled.Load() ||
+		len(p.Damage.Kept(p.Raft.LocalStart())) > 0 ||
 		!l.Changes.CompareAndSwap(false, true) {
 		return true
 	}
 	l.Next = now.Add(claimAfter)
-	if !pl.Requests.Go(func() { defer l.Changes.Store(false); pl.claimLeadership(p) }) {
+	started := pl.Requests.Go(func() {
+		defer l.Changes.Store(false)
+		pl.claimLeadership(p)
+	})
+	if !started {
 		l.Changes.Store(false)
 	}
 	return true
 }
 
-// claimLeadership asks the leader of a partition to hand the leadership over to this node, if this replica has caught up.
+// claimLeadership asks the leader of a partition to hand the leadership over to this node, if this replica has caught
+// up.
 func (pl *Placer) claimLeadership(p *replica.Partition) {
 	pl.leading <- struct{}{}
 	defer func() { <-pl.leading }()
@@ -143,10 +155,12 @@ func (pl *Placer) claimLeadership(p *replica.Partition) {
 	}
 }
 
-// giveUp hands the leadership of a group to a fitter node. If there is none, this node continues to lead. It does not
-// block, and returns whether it has to be called again soon.
-func (pl *Placer) giveUp(state *catalog.State, g *raft.Group, preferred uint64, l *replica.Leadership) (again bool) {
-	to, theirs := pl.heir(state, g, preferred)
+// yieldLeadership hands the leadership of a group to a fitter node. If there is none, this node continues to lead. It
+// does not block, and returns whether it has to be called again soon.
+func (pl *Placer) yieldLeadership(
+	state *catalog.State, g *raft.Group, preferred uint64, l *replica.Leadership,
+) (again bool) {
+	to, theirs := pl.bestSuccessor(state, g, preferred)
 	switch mine := pl.peers.Monitor.Fitness(state, pl.Identity.Node); {
 	case mine == health.Hanging: // the others elect then, and a transfer would depose the winner
 		return false
@@ -167,7 +181,8 @@ func (pl *Placer) giveUp(state *catalog.State, g *raft.Group, preferred uint64, 
 		err := pl.TransferGroup(pl.Ctx, g, to)
 		<-pl.leading
 		if err != nil && pl.Ctx.Err() == nil {
-			pl.Log.Info("this node should lead nothing, and could not hand over a leadership yet", zap.Uint64("group", g.ID()), zap.Error(err))
+			pl.Log.Info("this node should lead nothing, and could not hand over a leadership yet",
+				zap.Uint64("group", g.ID()), zap.Error(err))
 			pl.Pause(time.Since(began)) // publishes have waited that long
 		}
 	})
@@ -177,23 +192,24 @@ func (pl *Placer) giveUp(state *catalog.State, g *raft.Group, preferred uint64, 
 	return true
 }
 
-// fit reports whether nothing keeps a node from leading.
-func (pl *Placer) fit(state *catalog.State, node uint64) bool {
+// fitToLead reports whether nothing keeps a node from leading.
+func (pl *Placer) fitToLead(state *catalog.State, node uint64) bool {
 	return pl.peers.Monitor.Fitness(state, node) == health.Fit
 }
 
-// heirLag is how many entries a voter may lack, and still take over without a long wait for publishers.
-const heirLag = 64
+// maxSuccessorLag is how many entries a voter may lack, and still take over without a long wait for publishers.
+const maxSuccessorLag = 64
 
-// heir returns the other voter that would lead the group best, or "" if none can take over now.
-func (pl *Placer) heir(state *catalog.State, g *raft.Group, preferred uint64) (raft.ServerID, health.Fitness) {
+// bestSuccessor returns the other voter that would lead the group best, and its fitness. It returns "" if none can take
+// over now. Among equally fit voters, it chooses the node preferred, and then the one with the longest log.
+func (pl *Placer) bestSuccessor(state *catalog.State, g *raft.Group, preferred uint64) (raft.ServerID, health.Fitness) {
 	up := pl.peers.LinkedServers()
 	applied := g.Applied()
 	members := g.Members()
 	able := slices.DeleteFunc(slices.Clone(members), func(m raft.Member) bool {
 		node := pl.NodeOf(m.Server)
 		connected := state.Nodes[node] != nil && slices.Contains(up, m.Server)
-		return !m.Voter || !connected || !pl.peers.HasRoom(node) || m.Matched+heirLag < applied
+		return !m.Voter || !connected || !pl.peers.HasRoom(node) || m.Matched+maxSuccessorLag < applied
 	})
 	if len(able) == 0 {
 		return "", 0
@@ -211,9 +227,9 @@ func (pl *Placer) heir(state *catalog.State, g *raft.Group, preferred uint64) (r
 	return best.Server, fitness(best)
 }
 
-// keepCatalogLed has another node lead the catalog if this one may not lead.
-func (pl *Placer) keepCatalogLed(state *catalog.State) {
-	if g := pl.Catalog.Group(); !pl.fit(state, pl.Identity.Node) && g.IsLeader() {
-		pl.giveUp(state, g, 0, &pl.catalogLead)
+// reconcileCatalogLeader hands the leadership of the catalog to another node if this one is not fit to lead.
+func (pl *Placer) reconcileCatalogLeader(state *catalog.State) {
+	if g := pl.Catalog.Group(); !pl.fitToLead(state, pl.Identity.Node) && g.IsLeader() {
+		pl.yieldLeadership(state, g, 0, &pl.catalogLead)
 	}
 }

@@ -12,46 +12,51 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog"
 )
 
-// The catalog knows where replicas are, but not which nodes run. So what depends on that is checked where the request of an operator arrives.
+// The catalog knows where replicas are, but not which nodes are running. So the node that gets an operator's request
+// makes the checks that depend on running nodes.
 
-// mayRemove returns an error if a node cannot be removed at present: its replicas could not be copied, or the data of a partition would be lost.
-// successor is the node that shall take its replicas, or 0. If the node is down, partitions with two replicas need the recoveries
-// that mayRemove returns, which lose nothing.
+// mayRemove returns an error if a node cannot be removed at present: its replicas could not be copied, or the data of a
+// partition would be lost. successor is the node that shall take its replicas, or 0. If the node is down, partitions
+// with two replicas need the recoveries that mayRemove returns, which lose nothing.
 func (pl *Placer) mayRemove(ctx context.Context, node, successor uint64) (first []*api.RecoveryPlan, err error) {
 	state := pl.Catalog.State()
 	statuses := pl.Statuses(ctx, state)
 	up := running(statuses)
 	if successor != 0 && state.Nodes[successor] != nil && !up[successor] {
-		return nil, unsafe("node %d, which shall take the replicas, does not answer: start it first", successor)
+		return nil, unsafeErrorf("node %d, which shall take the replicas, does not answer: start it first", successor)
 	}
-	var stay immovable
+	var blocked immovable
 	for _, st := range state.Living() {
 		for i := range st.Partitions {
 			at := &st.Partitions[i]
-			if !slices.Contains(at.Nodes, node) || at.Recovery != nil && up[at.Recovery.Node] {
+			if !slices.Contains(at.Nodes, node) {
+				continue
+			}
+			if at.Recovery != nil && up[at.Recovery.Node] {
 				continue
 			}
 			if len(at.Nodes) == 2 && !up[node] {
-				if plan, err := pl.planRecovery(ctx, state, at, statuses); err == nil && plan.Recovery.Cause == "" && plan.Damaged == 0 {
+				plan, err := pl.planRecovery(ctx, state, at, statuses)
+				if err == nil && plan.Recovery.Cause == "" && plan.Damaged == 0 {
 					first = append(first, plan)
 					continue
 				}
 			}
-			stay.check(state, st, i, up)
+			blocked.check(state, st, i, up)
 		}
 	}
-	return first, stay.err()
+	return first, blocked.err()
 }
 
 // MayShrink returns an error if the number of replicas of a stream cannot be changed at present.
 func (pl *Placer) MayShrink(ctx context.Context, st *catalog.Stream) error {
 	state := pl.Catalog.State()
 	up := running(pl.Statuses(ctx, state))
-	var stay immovable
+	var blocked immovable
 	for i := range st.Partitions {
-		stay.check(state, st, i, up)
+		blocked.check(state, st, i, up)
 	}
-	return stay.err()
+	return blocked.err()
 }
 
 // running returns the nodes that answer.
@@ -65,11 +70,13 @@ func running(statuses map[uint64]NodeStatus) map[uint64]bool {
 
 // immovable collects the streams that have partitions whose replicas cannot move, because too few of them run.
 type immovable struct {
-	lost, waiting   []string // names: no other replica has the records; most replicas do not answer
-	lostOn, waitsOn []uint64 // the nodes that do not answer
+	lost    []string // streams with a partition whose only replica does not answer
+	waiting []string // streams with a partition without a majority that answers
+	lostOn  []uint64 // the nodes that do not answer, for lost
+	waitsOn []uint64 // the nodes that do not answer, for waiting
 }
 
-// check looks at one partition. up are the nodes that answer.
+// check adds the stream if the replicas of one of its partitions cannot move. up has the nodes that answer.
 func (s *immovable) check(state *catalog.State, st *catalog.Stream, number int, up map[uint64]bool) {
 	at := &st.Partitions[number]
 	var voters, down []uint64 // new replicas do not count: they may lack everything
@@ -97,17 +104,19 @@ func (s *immovable) check(state *catalog.State, st *catalog.Stream, number int, 
 func (s *immovable) err() error {
 	switch {
 	case len(s.lost) > 0:
-		return unsafe("records would be lost, because the only replica is on a node that does not answer (%s). Start that node first, or delete the streams. Streams: %s",
+		return unsafeErrorf(
+			"records would be lost, because the only replica is on a node that does not answer (%s). Start that node first, or delete the streams. Streams: %s",
 			nodeList(distinct(s.lostOn)), someOf(distinct(s.lost)))
 	case len(s.waiting) > 0:
-		return unsafe("partitions cannot change their replicas while most of them are on nodes that do not answer (%s). Start one of these nodes first. Streams: %s. "+
-			"If the nodes are lost for good, see `tidewire partition recover`",
+		return unsafeErrorf(
+			"partitions cannot change their replicas while most of them are on nodes that do not answer (%s). Start one of these nodes first. Streams: %s. "+
+				"If the nodes are lost for good, see `tidewire partition recover`",
 			nodeList(distinct(s.waitsOn)), someOf(distinct(s.waiting)))
 	}
 	return nil
 }
 
-// distinct sorts a list and leaves out what is there twice.
+// distinct sorts a list in place and removes duplicates.
 func distinct[T cmp.Ordered](all []T) []T {
 	slices.Sort(all)
 	return slices.Compact(all)
@@ -125,7 +134,7 @@ func someOf(names []string) string {
 // unsafeError refuses a change that would lose records, or could not be finished.
 type unsafeError string
 
-func unsafe(format string, args ...any) error { return unsafeError(fmt.Sprintf(format, args...)) }
+func unsafeErrorf(format string, args ...any) error { return unsafeError(fmt.Sprintf(format, args...)) }
 
 func (e unsafeError) Error() string { return string(e) }
 

@@ -26,7 +26,8 @@ func (pl *Placer) removeLeaving(state *catalog.State) {
 
 // leave removes this node's replicas of partitions of a stream that have moved to other nodes.
 //
-// Only the catalog's word that a replica has left makes a node delete data, and the node first makes sure that it knows the catalog as it is now.
+// A node deletes data only because the catalog lists its replica as leaving, and it first confirms that its catalog is
+// current.
 func (pl *Placer) leave(stream uint64) {
 	unlock, err := pl.replicas.Partitions.Work(pl.Ctx, stream)
 	if err != nil {
@@ -42,22 +43,25 @@ func (pl *Placer) leave(stream uint64) {
 	if st == nil {
 		return // it was purged, and stopStream removes the data
 	}
-	var left []int
+	var moved []int
 	for i := range st.Partitions {
 		if at := &st.Partitions[i]; pl.replicas.Leaves(at) && !pl.replicas.Holds(at) {
-			left = append(left, i)
+			moved = append(moved, i)
 		}
 	}
 	pl.removing.Add(1)
-	defer func() { pl.removed.Store(new(time.Now())); pl.removing.Add(-1) }()
-	pl.replicas.CloseMoved(st, left)
+	defer func() {
+		pl.removed.Store(new(time.Now()))
+		pl.removing.Add(-1)
+	}()
+	pl.replicas.CloseMoved(st, moved)
 	pl.Failures.Unquote(st.ID) // later erasures may not reach this node
-	for _, i := range left {
+	for _, i := range moved {
 		group := st.Partitions[i].Group
 		log := pl.Log.With(zap.String("stream", st.Name), zap.Int("partition", i), zap.Uint64("group", group))
 		err := pl.disk.RemoveLog(disk.PartitionDir(group), group)
 		if err == nil {
-			err = pl.disk.Erase() // after a purge, nobody would look for the records here
+			err = pl.disk.Erase() // clear recycled files now, because a later purge would not include this node
 		}
 		if err != nil {
 			pl.TaskFailed("replica_move", st, fmt.Errorf("removing the old replica: %w", err))
@@ -73,8 +77,8 @@ func (pl *Placer) leave(stream uint64) {
 	}
 }
 
-// Freeing reports whether the free space of the disk may still count a replica that this node no longer lists. The autopilot would then move another
-// one without need.
+// Freeing reports whether this node is removing a replica, or has just done so. The reported free space may then not
+// include that replica's bytes yet, and the autopilot would move another replica without need.
 func (pl *Placer) Freeing() bool {
 	return pl.removing.Load() > 0 || time.Since(*pl.removed.Load()) < disk.StateAge
 }

@@ -11,18 +11,19 @@ import (
 	"github.com/tidewire/tidewire/internal/diagnose"
 )
 
-// Drain has a node lead nothing, or ends that. With check it changes nothing.
+// Drain makes a node give up all leaderships, or with on false ends that. With check it changes nothing.
 func (pl *Placer) Drain(ctx context.Context, node uint64, on, check bool) error {
 	_, err := pl.Catalog.DrainNode(ctx, node, on, onlyCheck(check)...)
 	return err
 }
 
-// Keep ends the removal of a node. With check it changes nothing.
+// Keep cancels the removal of a node. With check it changes nothing.
 func (pl *Placer) Keep(ctx context.Context, node uint64, check bool) error {
 	_, err := pl.Catalog.KeepNode(ctx, node, onlyCheck(check)...)
 	return err
 }
 
+// onlyCheck returns the options that make a change of the catalog a dry run, if check is true.
 func onlyCheck(check bool) []catalog.Option {
 	if check {
 		return []catalog.Option{catalog.CheckOnly()}
@@ -37,7 +38,8 @@ func (pl *Placer) Remove(ctx context.Context, node, successor uint64, check bool
 		return nil, err
 	}
 	if check || len(recoveries) > 0 {
-		if _, err = pl.Catalog.RemoveNode(ctx, node, successor, catalog.Foresee(&ahead)); check || err != nil {
+		_, err = pl.Catalog.RemoveNode(ctx, node, successor, catalog.Foresee(&ahead))
+		if check || err != nil {
 			return ahead, err
 		}
 	}
@@ -52,7 +54,8 @@ func (pl *Placer) Remove(ctx context.Context, node, successor uint64, check bool
 
 // Rebalance begins or ends a rebalance, and returns the moves that follow. With check it changes nothing.
 func (pl *Placer) Rebalance(ctx context.Context, on, check bool) (ahead []catalog.Move, err error) {
-	on = on && len(pl.Catalog.State().Nodes) > 1 // a node that is alone does not plan, so it would never end the rebalance
+	// A node that is alone does not plan, so it would never end the rebalance.
+	on = on && len(pl.Catalog.State().Nodes) > 1
 	if check {
 		err = pl.Catalog.Rebalance(ctx, on, catalog.Foresee(&ahead))
 		return ahead, err
@@ -64,8 +67,8 @@ func (pl *Placer) Rebalance(ctx context.Context, on, check bool) (ahead []catalo
 // Moves returns the partitions whose replicas are moving, and those whose leader is drained and cannot pass the
 // leadership on. They are ordered by stream and partition.
 //
-// The work that is left consists of the moves in ahead, and of the leaderships of node from. If from is 0, those are the
-// leaderships of all drained and leaving nodes.
+// The work that is left consists of the moves in ahead, and of the leaderships of node from. If from is 0, those are
+// the leaderships of all drained and leaving nodes.
 func (pl *Placer) Moves(ctx context.Context, ahead []catalog.Move, from uint64) (now []api.Move, left api.Work) {
 	state := pl.Catalog.State()
 	replicas := ReplicasOf(pl.Statuses(ctx, state))
@@ -78,7 +81,7 @@ func (pl *Placer) Moves(ctx context.Context, ahead []catalog.Move, from uint64) 
 		for i := range st.Partitions {
 			p := &st.Partitions[i]
 			on := replicas[p.Group]
-			if st.Deleted == 0 && len(p.Nodes) > 1 && pl.leavesLeader(state, pl.NodeOf(on.Leader()), from) {
+			if st.Deleted == 0 && len(p.Nodes) > 1 && pl.shouldHandOver(state, pl.NodeOf(on.Leader()), from) {
 				left.Leaderships++
 			}
 			for _, node := range targets[p.Group] {
@@ -90,23 +93,26 @@ func (pl *Placer) Moves(ctx context.Context, ahead []catalog.Move, from uint64) 
 				left.Bytes += size - copied
 			}
 			if p.Target != nil {
-				now = append(now, pl.moving(state, st, i, on))
-			} else if leader, reason := keepsLeading(state, st, i, on); reason != "" && (from == 0 || from == leader) {
+				now = append(now, pl.describeMove(state, st, i, on))
+			} else if leader, reason := whyMustLead(state, st, i, on); reason != "" && (from == 0 || from == leader) {
 				now = append(now, api.Move{Stream: st, Partition: i, From: []uint64{leader}, WaitsFor: reason})
 			}
 		}
 	}
-	if _, voters := pl.Catalog.Group().Quorum(); voters > 1 && pl.leavesLeader(state, pl.NodeOf(pl.Catalog.Group().Leader()), from) {
+	if _, voters := pl.Catalog.Group().Quorum(); voters > 1 &&
+		pl.shouldHandOver(state, pl.NodeOf(pl.Catalog.Group().Leader()), from) {
 		left.Leaderships++
 	}
 	slices.SortFunc(now, func(a, b api.Move) int {
-		return cmp.Or(cmp.Compare(a.Stream.Name, b.Stream.Name), cmp.Compare(a.Stream.ID, b.Stream.ID), cmp.Compare(a.Partition, b.Partition))
+		return cmp.Or(cmp.Compare(a.Stream.Name, b.Stream.Name), cmp.Compare(a.Stream.ID, b.Stream.ID),
+			cmp.Compare(a.Partition, b.Partition))
 	})
 	return now, left
 }
 
-// leavesLeader reports whether a leader should pass its leadership on: it is node from, or, if from is 0, it is drained or leaves.
-func (pl *Placer) leavesLeader(state *catalog.State, leader, from uint64) bool {
+// shouldHandOver reports whether a leader should pass its leadership on. That is node from, or, if from is 0, any node
+// that is drained or being removed.
+func (pl *Placer) shouldHandOver(state *catalog.State, leader, from uint64) bool {
 	if from != 0 {
 		return leader == from
 	}
@@ -114,9 +120,11 @@ func (pl *Placer) leavesLeader(state *catalog.State, leader, from uint64) bool {
 	return m != nil && (m.Drained || m.Removing)
 }
 
-// keepsLeading says why the leader of a partition cannot pass the leadership on although it is drained. The reason is empty if it can, or need
-// not. An only replica always leads.
-func keepsLeading(state *catalog.State, st *catalog.Stream, number int, on GroupReplicas) (leader uint64, reason string) {
+// whyMustLead says why the leader of a partition cannot pass the leadership on although it is drained. The reason is
+// empty if it can, or need not, as the only replica of a partition.
+func whyMustLead(
+	state *catalog.State, st *catalog.Stream, number int, on GroupReplicas,
+) (leader uint64, reason string) {
 	p := &st.Partitions[number]
 	if st.Deleted != 0 || len(p.Nodes) < 2 {
 		return 0, ""
@@ -142,9 +150,11 @@ func keepsLeading(state *catalog.State, st *catalog.Stream, number int, on Group
 	case leader == 0:
 		return 0, ""
 	case len(absent) > 0:
-		return leader, fmt.Sprintf("node %d is drained, but has to lead until node %s is up and has all records", leader, nodeList(absent))
+		return leader, fmt.Sprintf("node %d is drained, but has to lead until node %s is up and has all records",
+			leader, nodeList(absent))
 	}
-	return leader, fmt.Sprintf("node %d is drained, but has to lead, because the other replicas are on drained nodes too: undrain one of them (%s)", leader, nodeList(drained))
+	return leader, fmt.Sprintf(
+		"node %d is drained, but has to lead, because the other replicas are on drained nodes too: undrain one of them (%s)", leader, nodeList(drained))
 }
 
 // MustLead returns the partitions that drained nodes still have to lead, by node.
@@ -152,7 +162,7 @@ func MustLead(state *catalog.State, replicas map[uint64]GroupReplicas) map[uint6
 	found := make(map[uint64][]diagnose.MustLead)
 	for _, st := range state.Living() {
 		for i := range st.Partitions {
-			if leader, reason := keepsLeading(state, st, i, replicas[st.Partitions[i].Group]); reason != "" {
+			if leader, reason := whyMustLead(state, st, i, replicas[st.Partitions[i].Group]); reason != "" {
 				found[leader] = append(found[leader], diagnose.MustLead{Stream: st.Name, Partition: i, Reason: reason})
 			}
 		}
@@ -160,8 +170,8 @@ func MustLead(state *catalog.State, replicas map[uint64]GroupReplicas) map[uint6
 	return found
 }
 
-// moving describes the move of a partition.
-func (pl *Placer) moving(state *catalog.State, st *catalog.Stream, number int, on GroupReplicas) api.Move {
+// describeMove describes the move of a partition, with its progress.
+func (pl *Placer) describeMove(state *catalog.State, st *catalog.Stream, number int, on GroupReplicas) api.Move {
 	p := &st.Partitions[number]
 	m := api.Move{Stream: st, Partition: number, From: onlyIn(p.Nodes, p.Target)}
 	for _, node := range p.Target {
@@ -174,7 +184,8 @@ func (pl *Placer) moving(state *catalog.State, st *catalog.Stream, number int, o
 		m.Copied += copied
 		m.Rate += on[node].Rate
 		if _, answers := on[node]; !answers && m.WaitsFor == "" && state.Nodes[node] != nil {
-			m.WaitsFor = fmt.Sprintf("node %d at %s has not opened its replica yet: is it running?", node, state.Nodes[node].Address)
+			m.WaitsFor = fmt.Sprintf("node %d at %s has not opened its replica yet: is it running?", node,
+				state.Nodes[node].Address)
 		}
 	}
 	if on.Leader() == "" {

@@ -22,26 +22,28 @@ type Placer struct {
 	peers    *peer.Peers
 	replicas *replica.Replicas
 
-	behind         atomic.Int64            // replicas that have not caught up since the start; -1: not known yet, see AwaitReplicas
-	bridges        atomic.Pointer[bridges] // see KeepBridged; nil before its first look
-	othersReach    atomic.Pointer[reach]   // never nil; empty while this node is fit to lead
-	membersChanged chan struct{}           // wakes KeepMembers
-	planChanged    chan struct{}           // wakes KeepPlan
-	changes        chan struct{}           // holds one item for each partition whose members are being changed
-	leading        chan struct{}           // holds one item for each leadership that is being asked for or given up
+	// behind counts the replicas that have not caught up since the start. It is -1 while unknown; see AwaitReplicas.
+	behind  atomic.Int64
+	bridges atomic.Pointer[bridges] // see KeepBridged; nil before its first check
+	// othersReach says which nodes the other nodes reach. It is never nil, and empty while this node is fit to lead.
+	othersReach    atomic.Pointer[reachability]
+	membersChanged chan struct{} // wakes KeepMembers
+	planChanged    chan struct{} // wakes KeepPlan
+	changes        chan struct{} // a semaphore for partitions whose members are being changed
+	leading        chan struct{} // a semaphore for leaderships that are being claimed or given up
 	catalogLead    replica.Leadership
 
 	observed atomic.Pointer[observed]     // never nil
 	decision atomic.Pointer[api.Decision] // of the autopilot; see Decision
 	removing atomic.Int32                 // streams whose replicas are being removed here
-	removed  atomic.Pointer[time.Time]    // when that last ended
+	removed  atomic.Pointer[time.Time]    // when the last such removal ended
 }
 
 // New returns the Placer of a node. It starts nothing.
 func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas) *Placer {
 	pl := &Placer{Env: nodeEnv, disk: dk, guard: gd, peers: ps, replicas: rs}
 	pl.behind.Store(-1)
-	pl.othersReach.Store(new(reach))
+	pl.othersReach.Store(new(reachability))
 	pl.observed.Store(new(observed))
 	pl.removed.Store(new(time.Time))
 	pl.membersChanged = make(chan struct{}, 1)

@@ -12,31 +12,32 @@ import (
 )
 
 const (
-	// planAgain is how often the node plans while something is unfinished: nodes that were down may be back.
-	planAgain = time.Second
-	// leadersPatience is how long a rebalance waits for the preferred leaders after the last move. Some may not lead for long, such as a node
-	// whose disk is full.
-	leadersPatience = 10 * time.Second
+	// replanInterval is how often the node plans while something is unfinished, because nodes that were down may be
+	// back.
+	replanInterval = time.Second
+	// preferredLeaderTimeout is how long a rebalance waits for the preferred leaders after the last move. Some may not
+	// lead for long, such as a node whose disk is full.
+	preferredLeaderTimeout = 10 * time.Second
 )
 
-// KeepPlan runs until the node stops. While this node leads the catalog, it decides which replicas move next: those of nodes that are being
-// removed, those of streams that shall have more or fewer, and those that spread the load. It also runs the autopilot. When nothing is left to do,
-// it sleeps until the catalog changes or the judge has looked at the cluster again.
+// KeepPlan runs until the node stops. While this node leads the catalog, it decides which replicas move next: those of
+// nodes that are being removed, those of streams whose replica count has changed, and those that spread the load. It
+// also runs the autopilot. When nothing is left to do, it sleeps until the catalog changes or Observe is called.
 func (pl *Placer) KeepPlan() {
-	var even time.Time // since when a rebalance only waits for leaders
+	var balancedSince time.Time // since when a rebalance only waits for leaders
 	for {
 		select {
 		case <-pl.Catalog.Group().Leading():
 		case <-pl.Ctx.Done():
 			return
 		}
-		err := pl.plan(&even)
+		err := pl.plan(&balancedSince)
 		if err != nil && pl.Ctx.Err() == nil {
 			pl.Log.Info("replicas could not be told to move; the node will try again", zap.Error(err))
 		}
 		var again <-chan time.Time
 		if err != nil || !pl.Catalog.State().Settled() {
-			again = time.After(planAgain)
+			again = time.After(replanInterval)
 		}
 		select {
 		case <-pl.planChanged:
@@ -47,15 +48,17 @@ func (pl *Placer) KeepPlan() {
 	}
 }
 
-// plan makes the next moves. even is when the replicas were spread evenly, while a rebalance goes on; zero: they are not.
-func (pl *Placer) plan(even *time.Time) error {
+// plan starts the next moves, and ends a rebalance that is complete. balancedSince is the time since which the replicas
+// of a running rebalance are spread evenly, or zero. plan updates it.
+func (pl *Placer) plan(balancedSince *time.Time) error {
 	ctx, cancel := context.WithTimeout(pl.Ctx, env.RequestTimeout)
 	defer cancel()
-	if err := pl.pilot(ctx); err != nil || !pl.Clustered { // a lone node can only throttle
+	if err := pl.runAutopilot(ctx); err != nil || !pl.Clustered { // a lone node can only throttle
 		return err
 	}
 	state := pl.Catalog.State()
-	moves, forget, balanced := state.PlanWith(pl.observed.Load().Observations, time.Now(), catalog.MovesAtOnce, pl.NodesDown()...)
+	moves, forget, balanced := state.PlanWith(pl.observed.Load().Observations, time.Now(), catalog.MovesAtOnce,
+		pl.NodesDown()...)
 	if len(moves) > 0 {
 		if err := pl.Catalog.MoveReplicas(ctx, moves); err != nil {
 			return err
@@ -68,17 +71,18 @@ func (pl *Placer) plan(even *time.Time) error {
 		pl.Log.Info("a node has left the cluster", zap.Uint64("node", id))
 	}
 	if !balanced || !state.Rebalance {
-		*even = time.Time{}
+		*balancedSince = time.Time{}
 		return nil
 	}
-	if even.IsZero() {
-		*even = time.Now()
+	if balancedSince.IsZero() {
+		*balancedSince = time.Now()
 	}
-	if time.Since(*even) < leadersPatience && !inPlace(state, pl.Statuses(ctx, state)) {
+	if time.Since(*balancedSince) < preferredLeaderTimeout && !inPlace(state, pl.Statuses(ctx, state)) {
 		return nil // KeepPlan looks again
 	}
-	*even = time.Time{}
-	return pl.Catalog.Rebalance(ctx, false)
+	*balancedSince = time.Time{}
+	const on = false
+	return pl.Catalog.Rebalance(ctx, on)
 }
 
 // NodesDown returns the nodes to which this one has no link. They get no new replicas.
@@ -92,7 +96,8 @@ func (pl *Placer) NodesDown() (down []uint64) {
 	return down
 }
 
-// inPlace reports whether all replicas vote, and the preferred leaders lead. Nodes that do not answer or may not lead do not count.
+// inPlace reports whether all replicas vote, and the preferred leaders lead. Nodes that do not answer or may not lead
+// do not count.
 func inPlace(state *catalog.State, statuses map[uint64]NodeStatus) bool {
 	if len(state.Nodes) < 2 {
 		return true

@@ -33,8 +33,8 @@ func (pl *Placer) RecoverAll(ctx context.Context) {
 	}
 }
 
-// PlanRecovery asks the replicas of a partition, and has the best one repaired from the others. It refuses a partition
-// that can elect a leader.
+// PlanRecovery plans the recovery of a partition that has lost its majority. It chooses the replica to continue from,
+// and has that one repaired from the others. It refuses a partition that can elect a leader.
 func (pl *Placer) PlanRecovery(ctx context.Context, group uint64) (*api.RecoveryPlan, error) {
 	if err := pl.Catalog.Confirm(ctx); err != nil {
 		return nil, err
@@ -61,8 +61,14 @@ func (pl *Placer) planRecovery(ctx context.Context, state *catalog.State, at *ca
 	if err != nil {
 		return nil, notRecoverable("node %d does not answer any more: %v", pl.NodeOf(best.Server), err)
 	}
-	plan := &api.RecoveryPlan{Partition: at, Absent: absent, End: best.End, Damaged: best.Damaged, Checking: !checked,
-		Recovery: catalog.Recovery{Node: pl.NodeOf(best.Server), Server: best.Server}}
+	plan := &api.RecoveryPlan{
+		Partition: at,
+		Absent:    absent,
+		End:       best.End,
+		Damaged:   best.Damaged,
+		Checking:  !checked,
+		Recovery:  catalog.Recovery{Node: pl.NodeOf(best.Server), Server: best.Server},
+	}
 	if best.Time > 0 {
 		plan.Last = time.UnixMilli(best.Time)
 	}
@@ -75,11 +81,12 @@ func (pl *Placer) planRecovery(ctx context.Context, state *catalog.State, at *ca
 	return plan, nil
 }
 
+// notRecoverable returns the error that refuses a recovery.
 func notRecoverable(format string, args ...any) error {
 	return &api.RecoveryRefusedError{Reason: fmt.Sprintf(format, args...)}
 }
 
-// candidates asks the nodes of a partition about their replicas. absent are those that no node hears.
+// candidates asks the nodes of a partition about their replicas. absent has the nodes that no other node hears from.
 func (pl *Placer) candidates(ctx context.Context, state *catalog.State, at *catalog.Partition,
 	statuses map[uint64]NodeStatus) (all []replica.Candidate, absent []uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
@@ -88,7 +95,9 @@ func (pl *Placer) candidates(ctx context.Context, state *catalog.State, at *cata
 		if _, answers := statuses[id]; !answers {
 			for by, s := range statuses {
 				if slices.Contains(s.Hears, id) {
-					return nil, nil, notRecoverable("node %d does not answer here, but node %d hears it: fix the network, or stop node %[1]d", id, by)
+					return nil, nil,
+						notRecoverable(
+							"node %d does not answer here, but node %d hears it: fix the network, or stop node %[1]d", id, by)
 				}
 			}
 			absent = append(absent, id)
@@ -113,11 +122,15 @@ func chooseSurvivor(at *catalog.Partition, all []replica.Candidate, absent []uin
 		return nil, notRecoverable("the partition has a leader, so it needs no recovery")
 	}
 	// If only new replicas answer, an absent node may be the only voter. Nothing would keep it from leading again.
-	if !slices.ContainsFunc(at.Nodes, func(id uint64) bool { return !slices.Contains(absent, id) && !slices.Contains(at.Joining, id) }) {
-		return nil, notRecoverable("no node with a complete replica answers (%s). Start one; if its disk is lost, start it with an empty directory and --replace",
+	hasCompleteReplica := func(id uint64) bool {
+		return !slices.Contains(absent, id) && !slices.Contains(at.Joining, id)
+	}
+	if !slices.ContainsFunc(at.Nodes, hasCompleteReplica) {
+		return nil, notRecoverable(
+			"no node with a complete replica answers (%s). Start one; if its disk is lost, start it with an empty directory and --replace",
 			nodeList(absent))
 	}
-	votes := map[bool]int{true: 1}
+	votes := map[bool]int{true: 1} // a voter ranks above a learner
 	best := slices.MaxFunc(all, func(a, b replica.Candidate) int {
 		return cmp.Or(cmp.Compare(a.Term, b.Term), cmp.Compare(a.Index, b.Index), cmp.Compare(b.Damaged, a.Damaged),
 			cmp.Compare(votes[a.Votes()], votes[b.Votes()]))
@@ -128,14 +141,22 @@ func chooseSurvivor(at *catalog.Partition, all []replica.Candidate, absent []uin
 	return &best, nil
 }
 
-// canElect reports whether a majority of the voters that best knows answer, and are not in doubt while a copy is missing.
+// canElect reports whether the replicas that answer can elect a leader: a majority of the voters that best knows must
+// answer and be willing to vote. A replica that may have lost entries (Doubt) does not vote while another replica is
+// missing or empty.
 func canElect(best *replica.Candidate, all []replica.Candidate) bool {
 	missing := func(server raft.ServerID) bool {
 		return !slices.ContainsFunc(all, func(c replica.Candidate) bool { return c.Server == server })
 	}
 	waits := func(c *replica.Candidate) bool {
-		return c.Undecided || c.Doubt && (slices.ContainsFunc(slices.Concat(c.Unheard, best.Voters), missing) ||
-			slices.ContainsFunc(all, func(other replica.Candidate) bool { return other.Index == 0 }))
+		if c.Undecided {
+			return true
+		}
+		if !c.Doubt {
+			return false
+		}
+		isEmpty := func(other replica.Candidate) bool { return other.Index == 0 }
+		return slices.ContainsFunc(slices.Concat(c.Unheard, best.Voters), missing) || slices.ContainsFunc(all, isEmpty)
 	}
 	if best.Doubt && len(best.Voters) == 0 { // its Raft instance is stopped while it fetches entries
 		return !waits(best)
@@ -160,12 +181,13 @@ func (pl *Placer) Recover(ctx context.Context, plan *api.RecoveryPlan) (*catalog
 			return &st.Partitions[number], nil
 		}
 		if ctx.Err() != nil || !pl.Pause(catchUpPause) {
-			return nil, fmt.Errorf("%w: the recovery has begun, and node %d ends it by itself", raft.ErrUnknownOutcome, plan.Recovery.Node)
+			return nil, fmt.Errorf("%w: the recovery has begun, and node %d ends it by itself", raft.ErrUnknownOutcome,
+				plan.Recovery.Node)
 		}
 	}
 }
 
-// DismissLosses is catalog.Catalog.DismissLosses.
+// DismissLosses records that an operator has accepted losses of a partition; see catalog.Catalog.DismissLosses.
 func (pl *Placer) DismissLosses(ctx context.Context, group uint64, losses []catalog.Loss) error {
 	return pl.Catalog.DismissLosses(ctx, group, losses)
 }

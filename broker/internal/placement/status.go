@@ -46,7 +46,8 @@ type NodeStatus struct {
 	DiskSpare    uint64                 `json:"disk_spare,omitempty"`
 	Freeing      bool                   `json:"freeing,omitempty"`
 
-	HasAbout bool `json:"has_about,omitempty"` // true with Failures: without it, a node of 0.3.0 guesses what they concern
+	// HasAbout is true if there are Failures. Without it, a node of 0.3.0 guesses what they concern.
+	HasAbout bool `json:"has_about,omitempty"`
 	DiskFull bool `json:"disk_full,omitempty"` // the node refuses publishes
 
 	CatalogUnheard []raft.ServerID `json:"catalog_unheard,omitempty"` // see raft.Group.Doubt
@@ -78,7 +79,7 @@ func (pl *Placer) Statuses(ctx context.Context, state *catalog.State) map[uint64
 	return pl.AskStatuses(ctx, state, StatusRequest{})
 }
 
-// AskStatuses is statuses with a request.
+// AskStatuses does what Statuses does, with the given request.
 func (pl *Placer) AskStatuses(ctx context.Context, state *catalog.State, request StatusRequest) map[uint64]NodeStatus {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
@@ -96,7 +97,7 @@ type NodeActivity struct {
 	Node     []byte                   `json:"node"`     // an adminv1.NodeActivity
 	Replicas map[uint64]traffic.Rates `json:"replicas"` // by group; replicas without any traffic are missing
 
-	ForecastsLags bool   `json:"forecasts_lags,omitempty"` // it can forecast whole consumers
+	ForecastsLags bool   `json:"forecasts_lags,omitempty"` // it can forecast consumers as a whole
 	Lags          []byte `json:"lags,omitempty"`           // adminv1.Forecast with only those consumers
 }
 
@@ -114,7 +115,8 @@ func ReplicasOf(statuses map[uint64]NodeStatus) map[uint64]GroupReplicas {
 			by[r.Group][node] = r
 		}
 	}
-	// A replica that moves back to a node reads in the log that it has voted before. Until it has caught up, only the leader knows better.
+	// A replica that moves back to a node finds itself as a voter in the old part of the log. Until it has caught up,
+	// only the leader knows that it is a learner.
 	for _, on := range by {
 		for _, leader := range on {
 			for _, node := range leader.Learners {
@@ -150,7 +152,10 @@ func (g GroupReplicas) High() (high uint64) {
 
 // copied reports whether a node has a complete replica of p.
 func (g GroupReplicas) copied(p *catalog.Partition, node uint64) bool {
-	return g[node].Votes || slices.Contains(p.Nodes, node) && !slices.Contains(p.Joining, node)
+	if g[node].Votes {
+		return true
+	}
+	return slices.Contains(p.Nodes, node) && !slices.Contains(p.Joining, node)
 }
 
 // progress returns the size of a new replica in bytes, and how many of them the node has.
@@ -164,7 +169,8 @@ func (g GroupReplicas) progress(p *catalog.Partition, node uint64) (size, copied
 		}
 	}
 	if r := g[node]; r.End > first && end > first { // by records, because the files of two replicas differ in size
-		copied = uint64(float64(size) * min(1, float64(p.Span(first, r.End))/float64(max(p.Span(first, end), 1))))
+		share := min(1, float64(p.Span(first, r.End))/float64(max(p.Span(first, end), 1)))
+		copied = uint64(float64(size) * share)
 	}
 	return size, copied
 }

@@ -14,15 +14,18 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// Transfer moves leaderships, and returns how many it has moved. If a requested one has not moved, it also returns an
-// error.
+// Transfer moves leaderships at an operator's request, and returns how many it has moved. If a requested one has not
+// moved, it also returns an error.
 func (pl *Placer) Transfer(ctx context.Context, r api.TransferRequest) (moved int, err error) {
 	state := pl.Catalog.State()
 	var to raft.ServerID
 	if r.To != 0 {
 		m := state.Nodes[r.To]
 		if m == nil {
-			return 0, &wire.Error{Code: wire.CodeUnknownPart, Message: fmt.Sprintf("there is no node %d: see `tidewire cluster status`", r.To)}
+			return 0, &wire.Error{
+				Code:    wire.CodeUnknownPart,
+				Message: fmt.Sprintf("there is no node %d: see `tidewire cluster status`", r.To),
+			}
 		}
 		to = m.Server()
 	}
@@ -32,10 +35,11 @@ func (pl *Placer) Transfer(ctx context.Context, r api.TransferRequest) (moved in
 	}
 	statuses := pl.Statuses(ctx, state)
 	if _, answers := statuses[r.To]; r.To != 0 && !answers {
-		return 0, unsafe("node %d does not answer, so it cannot lead; start it, or choose another node", r.To)
+		return 0, unsafeErrorf("node %d does not answer, so it cannot lead; start it, or choose another node", r.To)
 	}
 	if r.To != 0 && state.Nodes[r.To].Probation.Strikes > 1 && state.Nodes[r.To].Probation.Active() {
-		return 0, unsafe("node %d is on probation, and would hand the leadership back; see `tidewire why node %[1]d`, or choose another node", r.To)
+		return 0, unsafeErrorf(
+			"node %d is on probation, and would hand the leadership back; see `tidewire why node %[1]d`, or choose another node", r.To)
 	}
 	leaders := make(map[uint64]raft.ServerID)
 	terms := make(map[uint64]uint64)
@@ -48,12 +52,17 @@ func (pl *Placer) Transfer(ctx context.Context, r api.TransferRequest) (moved in
 		}
 	}
 	var errs []error
+	// move transfers one group, whose replicas are on nodes. what names the group in errors.
 	move := func(what string, group uint64, nodes []uint64) {
 		leader := leaders[group]
 		switch {
 		case leader == "":
-			errs = append(errs, &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
-				Message: what + " has no leader right now: is a majority of its replicas running?"})
+			errs = append(errs, &wire.Error{
+				Code:       wire.CodeNotLeader,
+				Bits:       wire.ErrorRetriable,
+				RetryAfter: time.Second,
+				Message:    what + " has no leader right now: is a majority of its replicas running?",
+			})
 			return
 		case r.From != 0 && pl.NodeOf(leader) != r.From, to == leader, len(nodes) < 2:
 			return
@@ -67,7 +76,8 @@ func (pl *Placer) Transfer(ctx context.Context, r api.TransferRequest) (moved in
 		if !slices.Contains(nodes, r.To) {
 			target = ""
 		}
-		if err := pl.peers.Ask(ctx, leader, peer.AskTransfer, transferRequest{Group: group, To: target}, nil); err != nil {
+		request := transferRequest{Group: group, To: target}
+		if err := pl.peers.Ask(ctx, leader, peer.AskTransfer, request, nil); err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", what, err))
 			return
 		}

@@ -16,17 +16,20 @@ import (
 )
 
 const (
-	// membersTick is how often the replicas of this node are compared with the catalog, even if the catalog has not changed.
+	// membersTick is how often the replicas of this node are compared with the catalog, even if the catalog has not
+	// changed.
 	membersTick = 10 * time.Second
-	// membersParallel is how many of the partitions that this node leads get new replicas at a time. Each may have to send the whole log.
+	// membersParallel is how many of the partitions that this node leads get new replicas at a time. Each may have to
+	// send the whole log.
 	membersParallel = 4
-	// catchUpPause is how long the node waits before it looks again at partitions that have something to do.
+	// catchUpPause is how long the node waits before it returns to partitions with unfinished work.
 	catchUpPause = 100 * time.Millisecond
 )
 
-// KeepMembers runs until the node stops. The catalog says where replicas shall be and who shall lead, and KeepMembers has this node do its
-// part: it opens new replicas and removes old ones, brings the Raft groups that it leads to the members they shall have, and takes or gives
-// up leaderships. Nothing of this is remembered, so after a crash, or at another leader, it goes on where it was.
+// KeepMembers reconciles this node with the catalog, which says where replicas belong and which node should lead. It
+// opens new replicas, removes old ones, changes the members of the Raft groups that this node leads, and claims or
+// gives up leaderships. It stores no progress, so the work continues after a crash or at another leader. It returns
+// when the node stops.
 func (pl *Placer) KeepMembers() {
 	tick := time.NewTicker(membersTick)
 	defer tick.Stop()
@@ -34,14 +37,14 @@ func (pl *Placer) KeepMembers() {
 		state := pl.Catalog.State()
 		pl.openArriving(state)
 		pl.removeLeaving(state)
-		pl.keepCatalogLed(state)
-		var pending []*replica.Partition // have something to do soon
+		pl.reconcileCatalogLeader(state)
+		var pending []*replica.Partition // they have unfinished work
 		for _, p := range pl.replicas.Partitions.All() {
-			if pl.followCatalog(state, p) {
+			if pl.reconcile(state, p) {
 				pending = append(pending, p)
 			}
 		}
-		for all := false; !all; {
+		for checkAll := false; !checkAll; {
 			var soon <-chan time.Time
 			if len(pending) > 0 {
 				soon = time.After(catchUpPause)
@@ -49,11 +52,11 @@ func (pl *Placer) KeepMembers() {
 			select {
 			case <-soon:
 				state := pl.Catalog.State()
-				pending = slices.DeleteFunc(pending, func(p *replica.Partition) bool { return !pl.followCatalog(state, p) })
+				pending = slices.DeleteFunc(pending, func(p *replica.Partition) bool { return !pl.reconcile(state, p) })
 			case <-tick.C:
-				all = true
+				checkAll = true
 			case <-pl.membersChanged:
-				all = true
+				checkAll = true
 			case <-pl.Ctx.Done():
 				return
 			}
@@ -61,33 +64,38 @@ func (pl *Placer) KeepMembers() {
 	}
 }
 
-// Wake has KeepMembers look at all partitions. It does not block.
+// Wake makes KeepMembers check all partitions. It does not block.
 func (pl *Placer) Wake() {
 	env.Signal(pl.membersChanged)
 }
 
-// followCatalog has one partition follow the catalog. It does not block. It returns whether it has to be called again soon.
-func (pl *Placer) followCatalog(state *catalog.State, p *replica.Partition) (again bool) {
+// reconcile starts what is needed to bring one partition to the state that the catalog wants. It does not block. It
+// returns whether it has to be called again soon.
+func (pl *Placer) reconcile(state *catalog.State, p *replica.Partition) (again bool) {
 	at := p.PlaceIn(state)
 	if at == nil || p.Gone.Load() {
 		return false
 	}
 	again = pl.replicas.Arrive(p, at)
-	if p.Raft.IsLeader() && !asWanted(state, p, at) {
+	if p.Raft.IsLeader() && !hasWantedMembers(state, p, at) {
 		pl.changeMembers(p)
 		again = true
 	}
-	return pl.followLead(state, p, at) || again
+	return pl.reconcileLeader(state, p, at) || again
 }
 
-// asWanted reports whether the partition's group has the members that the catalog wants, and the catalog knows that.
-func asWanted(state *catalog.State, p *replica.Partition, at *catalog.Partition) bool {
+// hasWantedMembers reports whether the partition's group has the members that the catalog wants, and the catalog lists
+// no unfinished move.
+func hasWantedMembers(state *catalog.State, p *replica.Partition, at *catalog.Partition) bool {
 	wanted := ServersOf(state, at)
-	return wanted == nil || at.Target == nil && HasVoters(p.Raft.Group().Members(), wanted)
+	if wanted == nil {
+		return true
+	}
+	return at.Target == nil && HasVoters(p.Raft.Group().Members(), wanted)
 }
 
-// ServersOf returns the servers that should vote in the partition's group: the present incarnation of each of its nodes. It returns nil while
-// the catalog does not know all of them.
+// ServersOf returns the servers that should vote in the partition's group: the present incarnation of each of its
+// nodes. It returns nil while the catalog does not know all of them.
 func ServersOf(state *catalog.State, at *catalog.Partition) (servers []raft.ServerID) {
 	for _, id := range at.Wanted() {
 		m := state.Nodes[id]
@@ -101,10 +109,13 @@ func ServersOf(state *catalog.State, at *catalog.Partition) (servers []raft.Serv
 
 // HasVoters reports whether exactly the wanted servers are members, and vote.
 func HasVoters(now []raft.Member, wanted []raft.ServerID) bool {
-	return len(now) == len(wanted) && !slices.ContainsFunc(now, func(m raft.Member) bool { return !m.Voter || !slices.Contains(wanted, m.Server) })
+	return len(now) == len(wanted) && !slices.ContainsFunc(now, func(m raft.Member) bool {
+		return !m.Voter || !slices.Contains(wanted, m.Server)
+	})
 }
 
-// changeMembers begins to change the members of a partition's group, unless that is under way, or enough others are.
+// changeMembers starts a goroutine that changes the members of a partition's group. It does nothing if one runs for
+// this partition, or if membersParallel run for others.
 func (pl *Placer) changeMembers(p *replica.Partition) {
 	if !p.Changing.CompareAndSwap(false, true) {
 		return
@@ -113,8 +124,11 @@ func (pl *Placer) changeMembers(p *replica.Partition) {
 	select {
 	case pl.changes <- struct{}{}:
 		taken = pl.Requests.Go(func() {
-			defer func() { <-pl.changes; p.Changing.Store(false) }()
-			pl.change(p)
+			defer func() {
+				<-pl.changes
+				p.Changing.Store(false)
+			}()
+			pl.runMemberChanges(p)
 		})
 		if !taken {
 			<-pl.changes
@@ -126,14 +140,15 @@ func (pl *Placer) changeMembers(p *replica.Partition) {
 	}
 }
 
-// change changes the members of a partition's group, one after the other, as long as this node leads it and they get closer to what they
-// shall be. Otherwise it returns, so that another partition has its turn.
-func (pl *Placer) change(p *replica.Partition) {
+// runMemberChanges changes the members of a partition's group one at a time, as long as this node leads it and makes
+// progress. Otherwise it returns, so that another partition gets the slot.
+func (pl *Placer) runMemberChanges(p *replica.Partition) {
 	for pl.Ctx.Err() == nil && !p.Gone.Load() {
 		done, err := pl.changeOnce(p)
 		switch {
-		case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrClosed), errors.Is(err, catalog.ErrChanged), errors.Is(err, catalog.ErrUnknownStream):
-			return // the next leader goes on, or there is another target by now
+		case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrClosed), errors.Is(err, catalog.ErrChanged),
+			errors.Is(err, catalog.ErrUnknownStream):
+			return // the next leader continues, or the target has changed
 		case err != nil && pl.Ctx.Err() == nil:
 			p.TaskFailed("replica_move", err)
 			pl.Pause(time.Second)
@@ -147,8 +162,9 @@ func (pl *Placer) change(p *replica.Partition) {
 
 // changeOnce makes at most one change of members. It returns true if there is nothing to do at present.
 //
-// A node removes its data when the catalog says that it has left the group. From then on the group must not take it in again with what it had
-// before. So this leader first makes sure that it knows the catalog as it is now: only the leader can have reported that a node has left.
+// A node removes its data when the catalog says that it has left the group. From then on, the group must not add it
+// again as if it still had that data. So the leader first confirms that its catalog is current. That is enough, because
+// only the leader can report that a node has left.
 func (pl *Placer) changeOnce(p *replica.Partition) (done bool, err error) {
 	ctx, cancel := context.WithTimeout(pl.Ctx, env.RequestTimeout)
 	defer cancel()
@@ -157,7 +173,7 @@ func (pl *Placer) changeOnce(p *replica.Partition) (done bool, err error) {
 	}
 	state := pl.Catalog.State()
 	at := p.PlaceIn(state)
-	if at == nil || asWanted(state, p, at) {
+	if at == nil || hasWantedMembers(state, p, at) {
 		return true, nil
 	}
 	group := p.Raft.Group()
@@ -170,20 +186,23 @@ func (pl *Placer) changeOnce(p *replica.Partition) (done bool, err error) {
 		return err == nil && pl.waitsForNode(group, wanted), err
 	}
 	if at.Target == nil {
-		pl.Log.Info("a new replica has caught up and votes", zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number))
+		pl.Log.Info("a new replica has caught up and votes",
+			zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number))
 		return true, nil
 	}
-	if err := group.Barrier(ctx); err != nil { // the last change may have been made by a leader before this one, or after a timeout
+	// The last change may have been made by a leader before this one, or after a timeout.
+	if err := group.Barrier(ctx); err != nil {
 		return false, err
 	}
 	if err := pl.Catalog.Moved(ctx, at.Group, at.Target); err != nil {
 		return false, err
 	}
-	pl.Log.Info("the replicas of a partition have moved", zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number), zap.Uint64s("nodes", at.Target))
+	pl.Log.Info("the replicas of a partition have moved",
+		zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number), zap.Uint64s("nodes", at.Target))
 	return true, nil
 }
 
-// waitsForNode reports whether a server that shall vote in the group is not connected, so that it cannot catch up.
+// waitsForNode reports whether a wanted server does not vote yet and is not connected, so that it cannot catch up.
 func (pl *Placer) waitsForNode(g *raft.Group, wanted []raft.ServerID) bool {
 	up := pl.peers.ConnectedServers()
 	members := g.Members()
@@ -193,8 +212,8 @@ func (pl *Placer) waitsForNode(g *raft.Group, wanted []raft.ServerID) bool {
 	})
 }
 
-// NodesChanged is called by the catalog's state machine after nodes have joined, moved, been replaced or left, and after replicas were told to
-// move. It must not block.
+// NodesChanged reacts to a change of the cluster's nodes or of the placement. It ends this node if the node was
+// replaced or removed. The catalog's state machine calls it, so it must not block.
 func (pl *Placer) NodesChanged() {
 	select {
 	case <-pl.CatalogOpen:
@@ -206,7 +225,7 @@ func (pl *Placer) NodesChanged() {
 		case me == nil && pl.Identity.Node <= state.LastNode:
 			pl.Requests.Go(func() { pl.Fatal(peer.ErrRemoved) })
 		}
-	default: // settle will look at the nodes
+	default: // the node reads the catalog later during its start
 	}
 	pl.Wake()
 	env.Signal(pl.planChanged)
@@ -217,7 +236,9 @@ func (pl *Placer) openArriving(state *catalog.State) {
 	all := pl.replicas.Partitions.All()
 	for _, st := range state.Living() {
 		for i := range st.Partitions {
-			if p := &st.Partitions[i]; slices.Contains(p.Joining, pl.Identity.Node) && all[replica.Key{Stream: st.ID, Number: uint32(i)}] == nil && !pl.replicas.Partitions.Busy(st.ID) {
+			p := &st.Partitions[i]
+			key := replica.Key{Stream: st.ID, Number: uint32(i)}
+			if slices.Contains(p.Joining, pl.Identity.Node) && all[key] == nil && !pl.replicas.Partitions.Busy(st.ID) {
 				pl.Requests.Go(func() { pl.replicas.StartHere(st) })
 				break
 			}
