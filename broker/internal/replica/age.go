@@ -7,21 +7,24 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// StoredAt is raft.Partition.StoredAt by the clock of this node.
+// StoredAt returns the time, in Unix ms, from which the age of a record counts. stamp is the time stored with the
+// record. It reads this node's clock; raft.Partition.StoredAt has the rule.
 func (p *Partition) StoredAt(offset uint64, stamp int64) int64 {
 	return p.StoredBy(offset, stamp, p.replicas.Config().Clock().UnixMilli())
 }
 
-// StoredBy is StoredAt for a caller that has read the clock.
+// StoredBy does what StoredAt does, for a caller that has already read the clock. now is in Unix ms.
 func (p *Partition) StoredBy(offset uint64, stamp, now int64) int64 {
 	return p.Raft.StoredAt(storage.Offset(offset), stamp, now)
 }
 
-// AgedBelow is raft.Partition.AgedBelow.
+// AgedBelow returns an offset below which all records are known to be at least age old, whatever their timestamps say.
 func (p *Partition) AgedBelow(age time.Duration) uint64 { return uint64(p.Raft.AgedBelow(age)) }
 
-// Resolve returns the offset for a starting point. If a time in the past leads to records whose stamps are in the
-// future, their age decides. It may read the disk.
+// Resolve returns the offset at which a reader with the given starting point begins. It may read the disk.
+//
+// A leader with a wrong clock may have stamped records with a future time. If a start time in the past leads to such
+// records, their real age decides, and not their timestamps.
 func (p *Partition) Resolve(start wire.Start) (uint64, error) {
 	at, err := p.ResolveByStamp(start)
 	if err != nil || start.From != wire.FromTime {

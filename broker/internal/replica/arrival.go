@@ -7,23 +7,26 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog"
 )
 
-// arrival is a new replica of a partition that gets its data from the leader. Clients read from other replicas until it has arrived.
+// arrival tracks a new replica while it copies the partition from the leader. The replica has "arrived" when the
+// catalog stops listing it as joining. Until then, clients read from other replicas.
 type arrival struct {
 	since time.Time // when the catalog said that the replica has arrived; zero: not yet
 
-	// How fast the replica gets data:
+	// The last sample of the copy rate: when it was taken, and the size of the log at that time.
 	measured time.Time
 	bytes    int64
 }
 
 const (
-	// arrivedFor is how long a replica has arrived before clients read from it. By then all nodes know of it, and tell clients the same.
-	arrivedFor = time.Second
+	// arrivalDelay is the time from a replica's arrival until clients may read from it. By then all nodes know of the
+	// arrival, and give clients the same answer.
+	arrivalDelay = time.Second
 	// measureEvery is how often the speed of a new replica is measured.
 	measureEvery = time.Second
 )
 
-// Arrive lets clients read from a new replica once it has arrived. It returns whether it has to be called again soon.
+// Arrive measures the copy rate of a new replica, and opens it to readers once it has arrived. It returns true if the
+// caller must call it again soon.
 func (rs *Replicas) Arrive(p *Partition, at *catalog.Partition) (again bool) {
 	if !p.Joining.Load() {
 		return false
@@ -45,7 +48,7 @@ func (rs *Replicas) Arrive(p *Partition, at *catalog.Partition) (again bool) {
 	case a.since.IsZero():
 		a.since = now
 	}
-	if now.Sub(a.since) < arrivedFor {
+	if now.Sub(a.since) < arrivalDelay {
 		return true
 	}
 	p.arriving.Store(0)

@@ -14,17 +14,25 @@ import (
 
 // AtLeader asks the leader of a partition an idempotent question. The leader may be this node. During an election it
 // tries again for up to ConfirmTime.
-func (rs *Replicas) AtLeader(ctx context.Context, st *catalog.Stream, number uint32, q peer.Question, request, reply any) error {
+func (rs *Replicas) AtLeader(
+	ctx context.Context, st *catalog.Stream, number uint32, q peer.Question, request, reply any,
+) error {
 	return rs.atLeader(ctx, Key{st.ID, number}, atleader.Unanswered, q, request, reply)
 }
 
-// OnceAtLeader is AtLeader for a change that must not be made twice. It returns raft.ErrUnknownOutcome if a leader may
-// have made it.
-func (rs *Replicas) OnceAtLeader(ctx context.Context, st *catalog.Stream, number uint32, q peer.Question, request, reply any) error {
+// OnceAtLeader does what AtLeader does, for a change that must not be made twice. It retries only if no leader has
+// accepted the request, and returns raft.ErrUnknownOutcome if a leader may have made the change.
+func (rs *Replicas) OnceAtLeader(
+	ctx context.Context, st *catalog.Stream, number uint32, q peer.Question, request, reply any,
+) error {
 	return rs.atLeader(ctx, Key{st.ID, number}, atleader.NotTaken, q, request, reply)
 }
 
-func (rs *Replicas) atLeader(ctx context.Context, key Key, again func(error) bool, q peer.Question, request, reply any) error {
+// atLeader sends a question to the partition's leader, and retries for up to ConfirmTime while retriable accepts the
+// error.
+func (rs *Replicas) atLeader(
+	ctx context.Context, key Key, retriable func(error) bool, q peer.Question, request, reply any,
+) error {
 	var giveUp time.Time
 	current := func(ctx context.Context) raft.ServerID { return rs.Leaders(ctx, key)[key] }
 	return atleader.Retry(ctx, func() (bool, error) {
@@ -36,18 +44,18 @@ func (rs *Replicas) atLeader(ctx context.Context, key Key, again func(error) boo
 			return false, err
 		}
 		if leader != "" {
-			err = atleader.Await(ctx, leader, again, current, func(ctx context.Context) error {
+			err = atleader.Await(ctx, leader, retriable, current, func(ctx context.Context) error {
 				return rs.peers.Ask(ctx, leader, q, request, reply)
 			})
 		}
 		if giveUp.IsZero() {
 			giveUp = time.Now().Add(ConfirmTime)
 		}
-		return again(err) && time.Now().Before(giveUp) && rs.expectsLeader(key), err
+		return retriable(err) && time.Now().Before(giveUp) && rs.expectsLeader(key), err
 	})
 }
 
-// expectsLeader reports whether waiting for a leader of a partition is of any use.
+// expectsLeader reports whether a partition is likely to get a leader that this node can reach.
 func (rs *Replicas) expectsLeader(key Key) bool {
 	if p := rs.Partitions.All()[key]; p != nil {
 		return !p.CutOff() && rs.Ctx.Err() == nil
@@ -78,8 +86,8 @@ func (rs *Replicas) replicasOf(key Key) (group uint64, servers []raft.ServerID) 
 func (rs *Replicas) Leaders(ctx context.Context, keys ...Key) map[Key]raft.ServerID {
 	type poll struct {
 		key     Key
-		missing int    // answers until a majority has answered
-		term    uint64 // of the newest leader so far
+		missing int    // how many more replicas must answer for a majority
+		term    uint64 // the term of the newest leader reported so far
 	}
 	leaders := make(map[Key]raft.ServerID)
 	polls := make(map[uint64]*poll)
@@ -99,7 +107,8 @@ func (rs *Replicas) Leaders(ctx context.Context, keys ...Key) map[Key]raft.Serve
 	}
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
-	for r := range rs.askReplicas(ctx, groups, false) {
+	const confirm = false
+	for r := range rs.askReplicas(ctx, groups, confirm) {
 		for _, s := range r.Reply {
 			p := polls[s.Group]
 			if p == nil {

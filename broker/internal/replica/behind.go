@@ -11,9 +11,9 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// A follower is behind if it lacks records that its leader had committed behindAfter ago. It then sends its readers to
-// other replicas, as one that is cut off does. The follower has to ask the leader: on a narrow link, the commit index
-// in an append is as old as the append.
+// A follower is "behind" if it lacks records that its leader had committed behindAfter ago. It then sends its readers
+// to other replicas, as a replica that is cut off does. The follower has to ask the leader for the high watermark,
+// because on a slow link the commit index in an append is as old as the append.
 
 const (
 	behindAfter = ConfirmTime // a linearizable read would fail anyway
@@ -22,9 +22,14 @@ const (
 	readRecently = time.Minute
 )
 
-var errBehind = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: 100 * time.Millisecond,
-	Message: "this replica is several seconds behind its leader: ask another node"}
+var errBehind = &wire.Error{
+	Code:       wire.CodeNotLeader,
+	Bits:       wire.ErrorRetriable,
+	RetryAfter: 100 * time.Millisecond,
+	Message:    "this replica is several seconds behind its leader: ask another node",
+}
 
+// behind reports whether this replica is a follower that lags by more than behindAfter.
 func (p *Partition) behind() bool { return p.High() < p.overdue.Load() && !p.Raft.IsLeader() }
 
 // follows reports whether this replica knows that another one leads.
@@ -36,7 +41,7 @@ func (p *Partition) follows() bool {
 // Stale reports whether readers should not wait for records here, because the replica is cut off or behind.
 func (p *Partition) Stale() bool { return p.CutOff() || p.behind() }
 
-// WatchLag decides which followers are behind, until the node stops.
+// WatchLag regularly measures the lag of followers that have readers or are behind, until the node stops.
 func (rs *Replicas) WatchLag() {
 	var measuring sync.WaitGroup
 	defer measuring.Wait()
@@ -58,7 +63,8 @@ func (rs *Replicas) WatchLag() {
 	}
 }
 
-// measureLag asks a leader for its high watermarks, and makes them overdue after behindAfter.
+// measureLag asks a leader for the high watermarks of parts, and waits until behindAfter has passed. Each of these
+// followers is then behind until it reaches that watermark.
 func (rs *Replicas) measureLag(leader raft.ServerID, parts []*Partition) {
 	ctx, cancel := context.WithTimeout(rs.Ctx, behindAfter)
 	defer cancel()
@@ -67,7 +73,7 @@ func (rs *Replicas) measureLag(leader raft.ServerID, parts []*Partition) {
 		request.Groups = append(request.Groups, p.Group)
 	}
 	var states []State
-	late := rs.peers.Ask(ctx, leader, peer.AskReplicas, request, &states) != nil && ctx.Err() != nil
+	timedOut := rs.peers.Ask(ctx, leader, peer.AskReplicas, request, &states) != nil && ctx.Err() != nil
 	high := make(map[uint64]uint64, len(states))
 	for _, s := range states {
 		high[s.Group] = s.High
@@ -78,7 +84,7 @@ func (rs *Replicas) measureLag(leader raft.ServerID, parts []*Partition) {
 	}
 	stranded := false
 	for _, p := range parts {
-		if late && p.Raft.Group().Leader() == leader { // records take at least as long as the answer
+		if timedOut && p.Raft.Group().Leader() == leader { // records take at least as long as the answer
 			high[p.Group] = math.MaxUint64
 		}
 		p.overdue.Store(high[p.Group])

@@ -17,7 +17,7 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// closePartition ends the group and closes its log.
+// closePartition stops the partition's Raft group and closes its log.
 func (rs *Replicas) closePartition(p *Partition) error {
 	p.Raft.Close()
 	if p.Latest() != nil {
@@ -34,16 +34,20 @@ func (rs *Replicas) stopStream(st *catalog.Stream, remove bool) {
 		return // a node that is closing stops everything anyway
 	}
 	defer unlock()
-	if rs.Ctx.Err() != nil || remove && rs.Catalog.State().Purged[st.ID] == nil { // another call has removed it meanwhile
+	if rs.Ctx.Err() != nil {
 		return
 	}
-	now := rs.Catalog.State().Streams[st.ID]
-	lives := now != nil && now.Deleted == 0 // it was undeleted meanwhile, so partitions that are not gone are new ones
+	if remove && rs.Catalog.State().Purged[st.ID] == nil { // another call has removed it meanwhile
+		return
+	}
+	current := rs.Catalog.State().Streams[st.ID]
+	// If the stream was undeleted meanwhile, the partitions that are not marked as gone are new, and stay open.
+	undeleted := current != nil && current.Deleted == 0
 	var stopped []*Partition
 	rs.Partitions.change(func(next map[Key]*Partition) {
 		for i := range st.Partitions {
 			key := Key{st.ID, uint32(i)}
-			if p := next[key]; p != nil && (!lives || p.Gone.Load()) {
+			if p := next[key]; p != nil && (!undeleted || p.Gone.Load()) {
 				delete(next, key)
 				p.meta.Store(st)
 				p.Gone.Store(true)
@@ -59,34 +63,35 @@ func (rs *Replicas) stopStream(st *catalog.Stream, remove bool) {
 		p := stopped[i]
 		rs.Metrics.Release(p.Count)
 		if err := rs.closePartition(p); err != nil {
-			rs.Log.Error("a partition of a deleted stream did not close properly", zap.String("stream", st.Name), zap.Uint32("partition", p.Number), zap.Error(err))
+			rs.Log.Error("a partition of a deleted stream did not close properly",
+				zap.String("stream", st.Name), zap.Uint32("partition", p.Number), zap.Error(err))
 		}
 	})
-	if !lives {
+	if !undeleted {
 		rs.Hooks.Listener.Deleted(st, remove)
 	}
 	if !remove || !rs.HasData(st) {
 		return
 	}
-	var left atomic.Bool
+	var failed atomic.Bool
 	rs.parallel(len(st.Partitions), func(i int) {
 		if at := &st.Partitions[i]; !rs.Holds(at) && !rs.Leaves(at) {
 			return
 		}
 		group := st.Partitions[i].Group
 		if err := rs.disk.RemoveLog(disk.PartitionDir(group), group); err != nil {
-			left.Store(true)
+			failed.Store(true)
 			rs.TaskFailed("purge", st, err)
 		}
 	})
-	if left.Load() {
+	if failed.Load() {
 		return
 	}
 	if err := rs.removeTiers(st); err != nil && rs.Ctx.Err() == nil {
 		rs.TaskFailed("purge", st, fmt.Errorf("deleting from object storage: %w", err))
 		return
 	}
-	if err := rs.disk.Erase(); err != nil { // retention has recycled some of its segments before
+	if err := rs.disk.Erase(); err != nil { // recycled files may hold segments that retention deleted earlier
 		rs.TaskFailed("purge", st, fmt.Errorf("clearing recycled files: %w", err))
 		return
 	}
@@ -95,13 +100,14 @@ func (rs *Replicas) stopStream(st *catalog.Stream, remove bool) {
 	}
 }
 
-// parallel calls work with 0 to count-1 and waits for all calls. At most streamParallel run at a time, within the node's slots.
+// parallel calls work with 0 to count-1 and waits for all calls. At most streamParallel run at a time, within the
+// node's slots.
 func (rs *Replicas) parallel(count int, work func(i int)) {
 	var g errgroup.Group
 	g.SetLimit(streamParallel)
 	for i := range count {
-		g.Go(func() error { // without a context that ends: a partition that has left the set must be closed
-			return rs.Partitions.slot(context.Background(), func() error { work(i); return nil })
+		g.Go(func() error { // the context never ends, because a partition that has left the set must be closed
+			return rs.Partitions.withSlot(context.Background(), func() error { work(i); return nil })
 		})
 	}
 	_ = g.Wait()
@@ -130,16 +136,18 @@ func (rs *Replicas) Close() error {
 	return errors.Join(errs...)
 }
 
-// RemovePurged removes data of purged streams that could not be removed at once, or that were left when the node was stopped or killed.
+// RemovePurged removes data of purged streams that could not be removed at once, or that were left when the node was
+// stopped or killed.
 func (rs *Replicas) RemovePurged() {
 	for _, st := range rs.Catalog.State().Purged {
 		if rs.HasData(st) && !rs.Partitions.Busy(st.ID) {
-			rs.Requests.Go(func() { rs.stopStream(st, true) })
+			const remove = true
+			rs.Requests.Go(func() { rs.stopStream(st, remove) })
 		}
 	}
 }
 
-// CloseMoved closes replicas that have moved, and sends their clients on.
+// CloseMoved closes the replicas of the given partitions, which have moved to other nodes, and redirects their clients.
 func (rs *Replicas) CloseMoved(st *catalog.Stream, numbers []int) {
 	var stopped []*Partition
 	rs.Partitions.change(func(next map[Key]*Partition) {
@@ -162,12 +170,13 @@ func (rs *Replicas) CloseMoved(st *catalog.Stream, numbers []int) {
 		p := stopped[i]
 		rs.Metrics.Release(p.Count)
 		if err := rs.closePartition(p); err != nil {
-			rs.Log.Error("a replica that has moved did not close properly", zap.String("stream", st.Name), zap.Uint32("partition", p.Number), zap.Error(err))
+			rs.Log.Error("a replica that has moved did not close properly",
+				zap.String("stream", st.Name), zap.Uint32("partition", p.Number), zap.Error(err))
 		}
 	})
 }
 
-// GoneError is the error for a client that uses a partition which this node serves no more.
+// GoneError returns the error for a client that uses a partition which has moved away or was deleted.
 func (rs *Replicas) GoneError(p *Partition) error {
 	if p.Moved.Load() {
 		if at := p.PlaceIn(rs.Catalog.State()); at != nil {

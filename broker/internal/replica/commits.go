@@ -6,33 +6,35 @@ import (
 	"time"
 )
 
-// Commits has the times of the last commits of a partition, which are finer than those of its records.
+// Commits remembers when the last commits of a partition happened. These times are in nanoseconds, so they are more
+// precise than the timestamps of the records.
 type Commits struct {
 	started atomic.Bool // Partition.Raft is set; Raft applies old entries before that
 
 	mu   sync.Mutex
-	last []commit // a ring
-	next int
+	last []commit // a ring buffer of up to maxCommits
+	next int      // the position in last that the next commit overwrites
 }
 
+// commit is the time of a commit, in Unix nanoseconds, and the high watermark after it.
 type commit struct {
 	ns   int64
 	high uint64
 }
 
-const mostCommits = 64
+const maxCommits = 64
 
 func (c *Commits) note(now time.Time, high uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.last) < mostCommits {
+	if len(c.last) < maxCommits {
 		c.last = append(c.last, commit{})
 	}
-	c.last[c.next] = commit{now.UnixNano(), high}
-	c.next = (c.next + 1) % mostCommits
+	c.last[c.next] = commit{ns: now.UnixNano(), high: high}
+	c.next = (c.next + 1) % maxCommits
 }
 
-// Before returns an offset below which all records were committed before a time; 0 if it knows none.
+// Before returns an offset below which all records were committed before t, or 0 if it remembers no such commit.
 func (c *Commits) Before(t time.Time) (high uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -9,28 +9,30 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// A replica is cut off if it reaches no leader and cannot expect one, or if its disk hangs or has no room for records. WatchContact
-// decides that for the catalog and for each partition, and stores it in the group (raft.Group.CutOff). The node as a whole is cut off if its
-// catalog is. Everything else follows from that:
+// A replica is cut off if it reaches no leader and cannot expect one, or if its disk hangs or has no room for records.
+// WatchContact decides that for the catalog and for each partition, and stores it in the group (raft.Group.CutOff). The
+// node as a whole is cut off if its catalog is. Everything else follows from that:
 //
-//	requests       that need the leader fail with NOT_LEADER, on every door: the group does not wait
+//	requests       that need the leader fail with NOT_LEADER, in every protocol, without waiting for an election
 //	readers        get NOT_LEADER when they have read all that the replica has
 //	TOPOLOGY       marks the node as draining, so that the client asks another node
 //	gRPC           the node is not serving, and calls of LogService that wait fail
 //	NATS           clients are disconnected, so that they connect to another node
 //
-// The node still serves what needs no other node. It cannot tell whether the others are down, and then clients have no better one.
+// The node still serves requests that need no other node. It cannot tell whether the other nodes are down, in which
+// case clients have no better node.
 
 const (
-	// minorityFor is how long a replica has no link to a majority of its voters before it is cut off. A link that broke is back sooner.
-	minorityFor = peer.WatchEvery / 2
-	// electionFor is how long a replica that has these links waits for a leader before it is cut off.
-	electionFor = 2 * time.Second
-	// endWaitsEvery is how often the node looks for readers that have come to wait at a replica that is cut off.
+	// minorityTimeout is how long a replica may lack links to a majority of its voters before it is cut off. A link
+	// that merely broke reconnects sooner.
+	minorityTimeout = peer.WatchEvery / 2
+	// electionTimeout is how long a replica that has these links waits for a leader before it is cut off.
+	electionTimeout = 2 * time.Second
+	// endWaitsEvery is how often the node ends the waits of readers at replicas that stay cut off.
 	endWaitsEvery = time.Second
 )
 
-// contact is what a replica reaches of its group.
+// contact says which members of its Raft group a replica can reach.
 type contact uint8
 
 const (
@@ -39,8 +41,8 @@ const (
 	contactMinority                // neither
 )
 
-// contactOf returns what the replica on the server me reaches. up are the servers to which it has a link, and me. A replica that has just
-// been added knows no members.
+// contactOf returns the contact of the replica on the server me. up lists me and the servers to which it has a link.
+// members is empty for a replica that has just been added.
 func contactOf(me, leader raft.ServerID, members func() []raft.Member, up []raft.ServerID) contact {
 	if leader != me && slices.Contains(up, leader) {
 		return contactLeader
@@ -70,73 +72,91 @@ type lostContact struct {
 }
 
 func (l lostContact) cutOff(now time.Time) bool {
-	return l.contact == contactMinority && now.Sub(l.since) >= minorityFor || l.contact == contactMajority && now.Sub(l.since) >= electionFor
+	elapsed := now.Sub(l.since)
+	switch l.contact {
+	case contactMinority:
+		return elapsed >= minorityTimeout
+	case contactMajority:
+		return elapsed >= electionTimeout
+	}
+	return false
 }
 
 // WatchContact decides which replicas are cut off, until the node stops.
 func (rs *Replicas) WatchContact() {
 	var lost map[*raft.Group]lostContact
-	var ended time.Time // when endWaits last ran
+	var lastStranded time.Time // when Listener.Stranded was last called
 	var upBefore []raft.ServerID
 	for range rs.Every(peer.WatchEvery) {
 		now := time.Now()
 		up := rs.peers.ConnectedServers()
-		was := rs.CutOff()
-		still := make(map[*raft.Group]lostContact)
-		end := false
+		wasCutOff := rs.CutOff()
+		stillLost := make(map[*raft.Group]lostContact)
+		endWaits := false
 		allLed := true
 		sameLinks := slices.Equal(up, upBefore)
 		upBefore = up
 		for _, g := range rs.Groups() {
-			l, leader := lost[g], g.Leader()
+			l := lost[g]
+			leader := g.Leader()
 			allLed = allLed && leader != ""
-			// A leader keeps its majority while no link changes. Listing the members of each group would be most of an idle node's garbage.
+			// A leader keeps its majority while no link changes. Listing the members of each group would be most of an
+			// idle node's garbage.
 			if steady := sameLinks && leader == rs.Self && l.contact == contactLeader; !steady {
 				if c := contactOf(rs.Self, leader, g.Members, up); c != l.contact {
-					l = lostContact{c, now}
+					l = lostContact{contact: c, since: now}
 				}
 			}
 			if l.contact != contactLeader {
-				still[g] = l
+				stillLost[g] = l
 			}
 			if l.cutOff(now) {
 				if p := rs.Partitions.Group(g.ID()); p != nil {
 					p.Erasures.away.Add(1)
 				}
 			}
-			is := l.cutOff(now) || g.RefusesRecords() || rs.Stalled.Load()
-			end = end || is && (!g.CutOff() || now.Sub(ended) >= endWaitsEvery)
-			g.SetCutOff(is)
+			cutOff := l.cutOff(now) || g.RefusesRecords() || rs.Stalled.Load()
+			if !endWaits && cutOff {
+				endWaits = !g.CutOff() || now.Sub(lastStranded) >= endWaitsEvery
+			}
+			g.SetCutOff(cutOff)
 		}
-		lost = still
+		lost = stillLost
 		rs.peers.AllLed.Store(allLed)
-		if rs.CutOff() != was {
-			rs.tellCutOff(!was)
+		if rs.CutOff() != wasCutOff {
+			rs.reportCutOff(!wasCutOff)
 		}
-		if end {
-			ended = now
+		if endWaits {
+			lastStranded = now
 			rs.Hooks.Listener.Stranded()
 		}
 	}
 }
 
-// tellCutOff tells the log and the front ends that the node is cut off, or is not any more.
-func (rs *Replicas) tellCutOff(is bool) {
-	if !is {
+// reportCutOff logs that the node has become cut off or has reconnected, and informs the front ends.
+func (rs *Replicas) reportCutOff(cutOff bool) {
+	if !cutOff {
 		rs.Log.Info("this node reaches the cluster again")
 	} else if !rs.Stalled.Load() { // WatchWrites has logged that
 		rs.Log.Warn("this node reaches no leader of the cluster: it sends clients to other nodes")
 	}
-	rs.Hooks.OnCutOff(is)
+	rs.Hooks.OnCutOff(cutOff)
 }
 
-// OutOfDate reports whether the node may have missed any change of the streams or their partitions, because it is cut off or behind.
-// A follower that knows its leader names none if it has not caught up in time.
+// OutOfDate reports whether the node may have missed a change of the streams or their partitions, because it is cut off
+// or behind. A follower that knows its leader, but reports none in streams, has not caught up in time.
 func (rs *Replicas) OutOfDate(streams []wire.StreamInfo) bool {
 	all := rs.Partitions.All()
 	for i := range streams {
 		for number, info := range streams[i].Partitions {
-			if p := all[Key{streams[i].ID, uint32(number)}]; p != nil && (p.Stale() || info.Leader == 0 && p.follows()) {
+			p := all[Key{streams[i].ID, uint32(number)}]
+			if p == nil {
+				continue
+			}
+			if p.Stale() {
+				return true
+			}
+			if info.Leader == 0 && p.follows() {
 				return true
 			}
 		}

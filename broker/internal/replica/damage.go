@@ -11,34 +11,34 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Damage is what is known to be damaged in the log of a partition. Recovery found it when it opened the log, a reader or another replica met
-// it, or the node found it when it checked the segments.
+// Damage tracks the corrupt parts of a partition's log, and the attempts to repair them. Corruption is found when the
+// log is opened, when a reader or another replica reads it, or when the node checks the segments.
 type Damage struct {
 	attempt sync.Mutex // held during a repair; taken before mu
 
-	mu      sync.Mutex
-	ranges  []DamagedRange   // in ascending order, with gaps between them
-	entries []damagedEntries // also those without records
-	state   RepairState
-	wait    time.Duration // how long the next attempt waits if this one does not repair all
-	again   time.Time     // no attempt before
-	fresh   bool          // damage was found since the last attempt began
+	mu          sync.Mutex
+	ranges      []DamagedRange   // in ascending order, with gaps between them
+	entries     []damagedEntries // includes entries without records
+	state       RepairState
+	wait        time.Duration // how long the next attempt waits if this one does not repair all
+	nextAttempt time.Time     // the earliest time of the next attempt
+	foundMore   bool          // damage was found since the last attempt began
 }
 
 // RepairState says how the last attempt to repair a partition ended.
 type RepairState string
 
 const (
-	repairRuns  RepairState = ""        // there was none since the last damage was found, or it will soon be tried again
+	repairRuns  RepairState = ""        // no attempt has ended since the last damage was found, or one follows soon
 	RepairWaits RepairState = "waiting" // no replica with a good copy has answered
 	RepairLost  RepairState = "lost"    // no other replica has a good copy
-	RepairNever RepairState = "never"   // the stream keeps only the newest records of each key, and nobody knows which were there
+	RepairNever RepairState = "never"   // the stream is compacted, and it is unknown which records the range held
 )
 
 // damagedEntries are entries to be repaired.
 type damagedEntries struct {
 	*storage.CorruptError
-	never bool // nobody can repair them
+	unrepairable bool // they cannot be repaired
 }
 
 // DamagedRange is the offsets from start up to, and not including, end.
@@ -50,7 +50,7 @@ func (r DamagedRange) String() string { return fmt.Sprintf("[%d, %d)", r.start, 
 func (d *Damage) add(c *storage.CorruptError) (found bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.addRange(DamagedRange{c.Start, c.End})
+	d.addRange(DamagedRange{start: c.Start, end: c.End})
 	if slices.ContainsFunc(d.entries, func(e damagedEntries) bool {
 		return e.FirstIndex <= c.FirstIndex && e.EndIndex >= c.EndIndex && e.Start <= c.Start && e.End >= c.End
 	}) {
@@ -59,11 +59,12 @@ func (d *Damage) add(c *storage.CorruptError) (found bool) {
 	d.entries = append(d.entries, damagedEntries{CorruptError: c})
 	d.state = repairRuns
 	d.wait = 0
-	d.again = time.Time{}
-	d.fresh = true
+	d.nextAttempt = time.Time{}
+	d.foundMore = true
 	return true
 }
 
+// addRange adds r to d.ranges, merged with the ranges that it overlaps or touches.
 func (d *Damage) addRange(r DamagedRange) {
 	if r.end <= r.start {
 		return // the damaged entries have no records
@@ -76,7 +77,8 @@ func (d *Damage) addRange(r DamagedRange) {
 	})
 	j := i
 	for ; j < len(d.ranges) && d.ranges[j].start <= r.end; j++ {
-		r.start, r.end = min(r.start, d.ranges[j].start), max(r.end, d.ranges[j].end)
+		r.start = min(r.start, d.ranges[j].start)
+		r.end = max(r.end, d.ranges[j].end)
 	}
 	d.ranges = slices.Replace(d.ranges, i, j, r)
 }
@@ -85,12 +87,12 @@ func (d *Damage) addRange(r DamagedRange) {
 func (d *Damage) due(now time.Time) (out []*storage.CorruptError) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if now.Before(d.again) {
+	if now.Before(d.nextAttempt) {
 		return nil
 	}
-	d.fresh = false
+	d.foundMore = false
 	for _, e := range d.entries {
-		if !e.never {
+		if !e.unrepairable {
 			out = append(out, e.CorruptError)
 		}
 	}
@@ -111,12 +113,14 @@ func (d *Damage) repairable() bool {
 	return d.state != RepairLost
 }
 
-// repaired takes over what is left of the damage in a segment that was written again.
+// repaired replaces the known damage of a segment that a repair has rewritten with the damage that remains in it.
 func (d *Damage) repaired(r *raft.Repaired) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.entries = slices.DeleteFunc(d.entries, func(e damagedEntries) bool {
-		return e.FirstIndex >= r.First && e.FirstIndex < r.EndIndex || e.Start < e.End && e.Start >= r.Base && e.Start < r.End
+		indexInSegment := e.FirstIndex >= r.First && e.FirstIndex < r.EndIndex
+		recordsInSegment := e.Start < e.End && e.Start >= r.Base && e.Start < r.End
+		return indexInSegment || recordsInSegment
 	})
 	for _, c := range r.Left {
 		d.entries = append(d.entries, damagedEntries{CorruptError: c})
@@ -124,11 +128,11 @@ func (d *Damage) repaired(r *raft.Repaired) {
 	before := d.ranges
 	d.ranges = nil
 	for _, have := range before {
-		d.addRange(DamagedRange{have.start, min(have.end, r.Base)})
-		d.addRange(DamagedRange{max(have.start, r.End), have.end})
+		d.addRange(DamagedRange{start: have.start, end: min(have.end, r.Base)})
+		d.addRange(DamagedRange{start: max(have.start, r.End), end: have.end})
 	}
 	for _, e := range r.Left {
-		d.addRange(DamagedRange{e.Start, e.End})
+		d.addRange(DamagedRange{start: e.Start, end: e.End})
 	}
 }
 
@@ -137,49 +141,52 @@ func (d *Damage) giveUp(c *storage.CorruptError) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for i := range d.entries {
-		d.entries[i].never = d.entries[i].never || d.entries[i].CorruptError == c
+		d.entries[i].unrepairable = d.entries[i].unrepairable || d.entries[i].CorruptError == c
 	}
 }
 
-// tried notes how an attempt to repair everything ended. It returns whether the last one ended differently.
-func (d *Damage) tried(now time.Time, state RepairState) (isNew bool) {
+// noteAttempt stores the result of a repair attempt, and backs off before the next one. It returns whether the result
+// differs from the previous one. It does nothing if more damage was found during the attempt.
+func (d *Damage) noteAttempt(now time.Time, state RepairState) (isNew bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.fresh {
+	if d.foundMore {
 		return false
 	}
 	isNew = state != d.state
-	d.wait = min(max(2*d.wait, repairWait), mostRepairWait)
+	d.wait = min(max(2*d.wait, repairWait), maxRepairWait)
 	d.state = state
-	d.again = now.Add(d.wait)
+	d.nextAttempt = now.Add(d.wait)
 	return isNew
 }
 
-// retrySoon ends the wait that tried has begun.
+// retrySoon cancels the backoff, so that the next attempt is due at once.
 func (d *Damage) retrySoon() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.wait = 0
-	d.again = time.Time{}
+	d.nextAttempt = time.Time{}
 }
 
-// stateOf returns what becomes of a damaged range.
+// stateOf returns the repair state of a damaged range.
 func (d *Damage) stateOf(r DamagedRange) RepairState {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if slices.ContainsFunc(d.entries, func(e damagedEntries) bool { return !e.never && e.Start < r.end && e.End > r.start }) {
+	if slices.ContainsFunc(d.entries, func(e damagedEntries) bool {
+		return !e.unrepairable && e.Start < r.end && e.End > r.start
+	}) {
 		return d.state
 	}
 	return RepairNever
 }
 
-// Kept returns the ranges that retention has left, from start on.
+// Kept returns the damaged ranges at or after start. With the log start, these are the ones that retention has kept.
 func (d *Damage) Kept(start storage.Offset) (out []DamagedRange) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, r := range d.ranges {
 		if r.end > start {
-			out = append(out, DamagedRange{max(r.start, start), r.end})
+			out = append(out, DamagedRange{start: max(r.start, start), end: r.end})
 		}
 	}
 	return out
@@ -190,7 +197,8 @@ func (d *Damage) Touches(from, to storage.Offset) bool {
 	return slices.ContainsFunc(d.Kept(from), func(r DamagedRange) bool { return r.start < to })
 }
 
-// FoundDamage notes damage in the log of a partition, and has it repaired if other nodes have replicas. It does not block.
+// FoundDamage notes damage in the log of a partition, and has it repaired if other nodes have replicas. It does not
+// block.
 func (rs *Replicas) FoundDamage(p *Partition, c *storage.CorruptError) {
 	if !p.Damage.add(c) {
 		return
@@ -207,11 +215,11 @@ type DamagedRecords struct {
 	State     RepairState `json:"state,omitempty"`
 }
 
-// mostDamaged is how many damaged ranges a node names. There may be thousands.
-const mostDamaged = 5
+// maxDamagedReported is how many damaged ranges a node reports. There may be thousands.
+const maxDamagedReported = 5
 
-// Damaged returns the damaged records of living streams, at most mostDamaged ranges, and the number of the others.
-// It leaves out losses that an operator has dismissed.
+// Damaged returns the damaged records of living streams, at most maxDamagedReported ranges, and the number of the
+// others. It leaves out losses that an operator has dismissed.
 func (rs *Replicas) Damaged() (found []DamagedRecords, more int) {
 	rs.EachPartition(func(stream string, number int, p *Partition) {
 		if p == nil {
@@ -226,11 +234,17 @@ func (rs *Replicas) Damaged() (found []DamagedRecords, more int) {
 			if state == RepairLost && known != nil && known.Dismissed {
 				continue
 			}
-			if len(found) == mostDamaged {
+			if len(found) == maxDamagedReported {
 				more++
 				continue
 			}
-			found = append(found, DamagedRecords{stream, number, uint64(r.start), uint64(r.end), state})
+			found = append(found, DamagedRecords{
+				Stream:    stream,
+				Partition: number,
+				Start:     uint64(r.start),
+				End:       uint64(r.end),
+				State:     state,
+			})
 		}
 	})
 	return found, more

@@ -16,8 +16,8 @@ import (
 )
 
 // A follower with a full disk refuses records, so it never reaches the entries after them that would free its disk. It
-// asks the leader for those deletions instead. They are committed, so it may apply them early to the records that it has.
-// A follower that lags or was away does the same, so that its readers get no erased records.
+// asks the leader for those deletions instead. They are committed, so it may apply them early to the records that it
+// has. A follower that lags or was away does the same, so that its readers get no erased records.
 
 // catchUpTime is how long a full follower may need to reach an erasure although it has room for the remaining records.
 // After a refusal, raft waits for up to twice partitionCommit, and backs off for up to 10 s more.
@@ -30,7 +30,7 @@ type deletions struct {
 	Removed  offsets.Set     `json:"removed,omitempty"` // these wait for an erasure
 }
 
-// answerDeletions answers AskDeletions.
+// answerDeletions answers peer.AskDeletions, on the leader of the partition.
 func (rs *Replicas) answerDeletions(_ context.Context, key Key) (deletions, error) {
 	p, err := rs.FindLed(key.Stream, key.Number)
 	if err != nil {
@@ -44,8 +44,9 @@ func (rs *Replicas) answerDeletions(_ context.Context, key Key) (deletions, erro
 	return d, nil
 }
 
-// FollowDeletions applies the leader's deletions to this replica, if it cannot get them through its log in time. It waits
-// for that only with a full disk: a node that lags may have a slow link, and hundreds of such replicas.
+// FollowDeletions applies the leader's deletions to this replica, if the replica cannot get them through its log in
+// time. It waits for the answer only if the disk is full. Otherwise it asks in the background, because a node that lags
+// may have a slow link and hundreds of such replicas.
 func (p *Partition) FollowDeletions(ctx context.Context) {
 	if p.Raft.Group().RefusesRecords() {
 		_ = p.askDeletions(ctx)
@@ -60,14 +61,17 @@ func (p *Partition) RemindFollowers() {
 		g := p.Raft.Group()
 		applied := g.Applied()
 		if backoff.Sleep(ctx, lateAfter) {
-			if slices.ContainsFunc(g.Members(), func(m raft.Member) bool { return m.Matched < applied && time.Since(m.Contact) < ConfirmTime }) {
+			if slices.ContainsFunc(g.Members(), func(m raft.Member) bool {
+				return m.Matched < applied && time.Since(m.Contact) < ConfirmTime
+			}) {
 				p.replicas.AwaitFollowers(ctx, []*Partition{p})
 			}
 		}
 	})
 }
 
-// inBackground starts follow, unless such a function has started within ConfirmTime.
+// inBackground runs follow in a goroutine. It does nothing if it has started one for this partition within the last
+// ConfirmTime.
 func (p *Partition) inBackground(follow func(context.Context)) {
 	if rs := p.replicas; p.Erasures.following.CompareAndSwap(false, true) {
 		rs.Requests.Go(func() {
@@ -83,8 +87,8 @@ func (p *Partition) inBackground(follow func(context.Context)) {
 // lateAfter is how long a follower waits for entries before it asks for deletions. AwaitFollowers waits longer.
 const lateAfter = peer.StatusTime / 4
 
-// expectDeletions reports whether this replica applies all that was acked before the call within lateAfter. If not, it
-// asks for the leader's deletions.
+// expectDeletions waits for up to lateAfter until this replica has applied everything that was acked before the call,
+// and reports whether it has. If not, it asks the leader for the deletions.
 func (p *Partition) expectDeletions(ctx context.Context) bool {
 	soon, cancel := context.WithTimeout(ctx, lateAfter)
 	defer cancel()
@@ -114,14 +118,16 @@ func (p *Partition) askDeletions(ctx context.Context) error {
 	return err
 }
 
+// hasEarly reports whether the replica knows of "early" deletions: ones that the leader has reported, and that the
+// replica has not reached in its own log.
 func (e *Erasures) hasEarly() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return len(e.early)+len(e.earlyRemoved) > 0
 }
 
-// setEarly takes over the leader's erasures and removals that this replica has not applied yet. It ignores an answer if a
-// later question has one already.
+// setEarly stores the leader's erasures and removals that this replica has not applied yet. number is the sequence
+// number of the request. The answer is ignored if a later request has already been answered.
 func (e *Erasures) setEarly(number uint64, d *deletions) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -143,8 +149,8 @@ func (e *Erasures) setEarly(number uint64, d *deletions) {
 	e.replicas.ErasuresChanged()
 }
 
-// endEarlyLocked forgets the early erasures that this replica has applied. The entries before them may have brought more
-// of their records, so the replica sweeps again.
+// endEarlyLocked forgets the early erasures that this replica has applied. The entries before them may have brought
+// more of their records, so the replica sweeps again.
 func (e *Erasures) endEarlyLocked() {
 	removed, _ := e.state.Removed()
 	e.earlyRemoved = e.earlyRemoved.Without(removed)

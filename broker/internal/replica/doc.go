@@ -1,5 +1,5 @@
-// Package replica has the partitions of which this node holds a replica. It opens, finds and closes them, and knows the state of each: who leads,
-// what is damaged, what has expired, what is being erased, and what is in the object store.
+// Package replica manages the partitions of which this node holds a replica. It opens, finds and closes them, and knows
+// the state of each: which node leads it, and which records are corrupt, expired, being erased, or in object storage.
 //
-// It tells the parts above it of changes through Hooks (listener.go).
+// It reports changes to the layers above it through Hooks (listener.go).
 package replica

@@ -19,14 +19,17 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// An erasure removes records of a partition from all its replicas. It has three steps, and goes on after any node was down or killed:
+// An erasure removes records of a partition from the disks of all its replicas. It has three steps, and continues after
+// any node was down or killed:
 //
-//  1. The leader commits what has to go (eraseHere).
-//  2. Each replica removes these records from its files (SweepErasures). A replica that is down does it when it is back.
-//  3. When no replica has them any more, not even one that moves away, the leader commits the end of the erasure (EndErasures).
+//  1. The leader commits which records are to be erased (eraseHere).
+//  2. Each replica removes these records from its files (SweepErasures). A replica that is down does it when it is
+//     back.
+//  3. When no replica has them any more, not even one that moves away, the leader commits the end of the erasure
+//     (EndErasures).
 
-// replicated is the state that is replicated together with a partition: its consumers, its erasures, and which of its records are in the object
-// store (raft.Attachment).
+// replicated is the state that is replicated together with a partition: its consumers, its erasures, and which of its
+// records are in the object store (raft.Attachment).
 type replicated Partition
 
 // Apply implements raft.Attachment.
@@ -50,7 +53,8 @@ func (r *replicated) LogStart(data []byte) storage.Offset {
 // Skip implements raft.Skipper.
 func (r *replicated) Skip() { r.Attached.Skip() }
 
-// Snapshot implements raft.Attachment. What is in the object store and the erasures have a line each, if there are any, before the consumers.
+// Snapshot implements raft.Attachment. What is in the object store and the erasures have a line each, if there are any,
+// before the consumers.
 func (r *replicated) Snapshot() []byte {
 	all := r.Attached.Snapshot()
 	for _, line := range [][]byte{r.Erasures.snapshot(), r.Tier.Snapshot()} {
@@ -76,36 +80,38 @@ func (r *replicated) Restore(data []byte) error {
 	return r.Attached.Restore(data)
 }
 
-// Erasures is what this node knows of the erasures of one partition.
+// Erasures is what this node knows of the erasures of one partition. To "sweep" is to rewrite the segments without the
+// erased records.
 type Erasures struct {
 	replicas *Replicas
-	run      uint64 // another one each time the partition is opened
+	run      uint64 // differs each time the partition is opened
 
 	Expire  atomic.Bool   // the partition may have records that expire
-	asking  atomic.Bool   // a goroutine is about to note that
-	end     atomic.Uint64 // no record from this offset on is erased or removed, and still on a disk
+	asking  atomic.Bool   // a goroutine is committing Expire; see ExpectExpiry
+	end     atomic.Uint64 // all erased or removed records that may still be on a disk are below this offset
 	changes atomic.Uint64
 
 	unfinished atomic.Bool   // hidden is not empty; end may still be 0
-	following  atomic.Bool   // see inBackground
-	asked      atomic.Uint64 // numbers the questions for deletions
-	away       atomic.Uint64 // rises while the replica can miss deletions; see returned
+	following  atomic.Bool   // a goroutine of inBackground is running
+	asked      atomic.Uint64 // the sequence number of the last request for the leader's deletions
+	away       atomic.Uint64 // rises while the replica may miss deletions (returned.go)
 
 	mu       sync.Mutex
-	missed   <-chan struct{} // see askMissedDeletions
+	missed   <-chan struct{} // closed when the running askMissedDeletions ends; nil if none runs
 	state    erase.State
-	hidden   []erase.Erasure                 // state.Hidden, early and earlyRemoved
+	hidden   []erase.Erasure                 // what readers must not get: state.Hidden, early and earlyRemoved
 	early    []erase.Erasure                 // committed, but not applied here (deletions.go)
 	earlyAt  time.Time                       // when the leader last changed early
 	watchers map[*func(offsets.Set)]struct{} // see Partition.FollowRemovals
 	clean    map[string]bool                 // erasures whose records are gone here, by Instance
-	keyless  map[string]bool                 // as clean, for the records without a key (sparekeys.go)
-	filled   uint64                          // Partition.Restored plus refills when clean was begun; records that came later may have to go
-	why      string                          // why the others are not gone; empty: nobody knows yet
-	sweep    *erase.Sweep                    // the present one, or nil
+	keyless  map[string]bool                 // erasures whose records without a key are gone here (sparekeys.go)
+	// Raft.Restored plus refills when clean was reset; records that came later need a new sweep
+	filled uint64
+	why    string       // why the other erasures are not clean; empty if unknown
+	sweep  *erase.Sweep // the running sweep, or nil
 
-	earlyRemoved offsets.Set // as early, for removed records; guarded by mu
-	answered     uint64      // the question from which both come
+	earlyRemoved offsets.Set // removals that are committed, but not applied here; guarded by mu
+	answered     uint64      // the sequence number of the request that early and earlyRemoved come from
 
 	waiting time.Time // since when removed records wait for an erasure; only CollectRemoved uses it
 
@@ -116,15 +122,15 @@ type Erasures struct {
 
 	expiring sync.Mutex // held by ExpireRecords; guards the fields below
 	expiry   *erase.Expiry
-	keeper   *latest.Keeper // that of expiry
+	keeper   *latest.Keeper // the keeper for which expiry was made
 	expired  time.Time      // when expiry ran last
 
 	repairing atomic.Int32  // repairs that may bring erased records from another replica
-	refills   atomic.Uint64 // rises when one has ended, and when early changes: what was swept must be swept again
+	refills   atomic.Uint64 // rises when a repair ends or early changes, so that the replica sweeps again
 }
 
-// repair says that a repair begins. The caller calls ended when it has ended.
-func (e *Erasures) repair() (ended func()) {
+// beginRepair notes that a repair begins, which may bring erased records back. The caller calls ended afterwards.
+func (e *Erasures) beginRepair() (ended func()) {
 	e.repairing.Add(1)
 	return func() {
 		e.refills.Add(1)
@@ -133,15 +139,15 @@ func (e *Erasures) repair() (ended func()) {
 	}
 }
 
-// below returns the offset from which on no replica removes records because they were erased or have expired.
-func (e *Erasures) below() storage.Offset {
+// removalLimit returns an offset from which on no replica removes records because they were erased or have expired.
+func (e *Erasures) removalLimit() storage.Offset {
 	if e.Expire.Load() {
 		return math.MaxUint64
 	}
 	return storage.Offset(e.end.Load())
 }
 
-// publishLocked tells readers of a new state.
+// publishLocked recomputes what readers must not get, after a change of the state.
 func (e *Erasures) publishLocked() {
 	var end storage.Offset
 	e.endEarlyLocked()
@@ -157,24 +163,26 @@ func (e *Erasures) publishLocked() {
 	e.Expire.Store(e.state.Expire())
 }
 
-// Changes returns a number that rises when an erasure by subject or key begins, or may have begun. Records that were read before that may be erased.
+// Changes returns a number that rises when an erasure by subject or key begins, or may have begun. Records that were
+// read before that may be erased.
 func (e *Erasures) Changes() uint64 { return e.changes.Load() }
 
 func (e *Erasures) apply(data []byte) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	waited := e.Unfinished()
+	wasUnfinished := e.Unfinished()
 	change, err := e.state.Change(data)
 	e.publishLocked()
 	if change.Matched {
 		e.changes.Add(1)
 	}
 	if len(change.Removed) > 0 {
-		for tell := range e.watchers {
-			(*tell)(change.Removed)
+		for notify := range e.watchers {
+			(*notify)(change.Removed)
 		}
 	}
-	if _, soon := e.state.Removed(); len(change.Removed) == 0 || soon || !waited { // otherwise those goroutines look from time to time
+	// A further removal that is not urgent wakes nobody, because the goroutines also poll.
+	if _, soon := e.state.Removed(); len(change.Removed) == 0 || soon || !wasUnfinished {
 		e.replicas.ErasuresChanged()
 	}
 	return err
@@ -196,6 +204,7 @@ func (e *Erasures) restore(data []byte) error {
 	return err
 }
 
+// All returns the erasures that have begun and not ended.
 func (e *Erasures) All() []erase.Erasure {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -208,7 +217,8 @@ func (rs *Replicas) ErasuresChanged() {
 	env.Signal(rs.EndSoon)
 }
 
-// unswept returns the erasures whose records may still be here, and the present value of Partition.Restored plus refills.
+// unswept returns the erasures whose records may still be here, and the present value of Partition.Restored plus
+// refills.
 func (p *Partition) unswept() (left []erase.Erasure, filled uint64) {
 	e := &p.Erasures
 	filled = p.Raft.Restored() + e.refills.Load()
@@ -228,23 +238,27 @@ func (p *Partition) unswept() (left []erase.Erasure, filled uint64) {
 	return left, filled
 }
 
+// Wait stores why the sweep cannot continue, for ErasureProgress.Why.
 func (e *Erasures) Wait(why string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.why = why
 }
 
-// swept notes that the records of erasures are gone.
-func (e *Erasures) swept(gone []erase.Erasure, filled uint64) {
+// markSwept notes that the records of the given erasures are gone here. filled is what unswept returned before the
+// sweep. If records have arrived since, the sweep does not count.
+func (e *Erasures) markSwept(gone []erase.Erasure, filled uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.filled != filled {
 		return
 	}
-	known, keyless := make(map[string]bool), make(map[string]bool)
+	known := make(map[string]bool)
+	keyless := make(map[string]bool)
 	for _, one := range slices.Concat(e.state.Erasures(), e.early) { // not those that have ended
 		i := slices.IndexFunc(gone, func(g erase.Erasure) bool { return g.Instance() == one.Instance() })
-		known[one.Instance()] = e.clean[one.Instance()] || i >= 0 && !gone[i].Keyless
+		sweptFully := i >= 0 && !gone[i].Keyless
+		known[one.Instance()] = e.clean[one.Instance()] || sweptFully
 		keyless[one.Instance()] = e.keyless[one.Instance()] || i >= 0
 	}
 	e.clean = known
@@ -255,18 +269,18 @@ func (e *Erasures) swept(gone []erase.Erasure, filled uint64) {
 
 // ErasureProgress is what a replica says about the erasures of its partition.
 type ErasureProgress struct {
-	Clean []string `json:"clean,omitempty"` // those whose records are gone here
-	// Waiting are those that go on here when all replicas have caught up.
+	Clean []string `json:"clean,omitempty"` // the IDs of the erasures whose records are gone here
+	// Waiting has the IDs of the erasures that continue here when all replicas have caught up.
 	Waiting []string `json:"waiting,omitempty"`
 	// Instances has erase.Erasure.Instance of those in Clean.
 	Instances []string `json:"instances,omitempty"`
 	// Run changes when records come to the replica from others, and when the node starts.
 	Run  uint64 `json:"run"`
-	Left int64  `json:"left,omitempty"` // about how many bytes it still has to look at
-	Why  string `json:"why,omitempty"`  // why it does not go on
+	Left int64  `json:"left,omitempty"` // about how many bytes the sweep still has to read
+	Why  string `json:"why,omitempty"`  // why the sweep does not continue
 }
 
-// answerErased answers AskErased.
+// answerErased answers peer.AskErased with the progress of this node's replica of a Raft group.
 func (rs *Replicas) answerErased(_ context.Context, group uint64) (ErasureProgress, error) {
 	p := rs.Partitions.Group(group)
 	if p == nil { // its files may be here nevertheless
@@ -291,7 +305,8 @@ func (rs *Replicas) ErasuresHere(p *Partition) ErasureProgress {
 	}
 	for _, one := range e.state.Erasures() {
 		if e.clean[one.Instance()] && e.filled == filled && !importing {
-			r.Clean, r.Instances = append(r.Clean, one.ID), append(r.Instances, one.Instance())
+			r.Clean = append(r.Clean, one.ID)
+			r.Instances = append(r.Instances, one.Instance())
 		} else if e.keyless[one.Instance()] && !e.clean[one.Instance()] && e.sweep == nil {
 			r.Waiting = append(r.Waiting, one.ID)
 		}

@@ -7,15 +7,17 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Followers are called when the high watermark of a partition has risen.
+// Followers is a set of callbacks that run when the high watermark of a partition has risen. They belong to readers
+// that follow the end of the log, and have nothing to do with Raft's followers.
 type Followers struct {
 	Led   atomic.Uint64 // the last term in which this node led the partition
-	Count atomic.Int32
+	Count atomic.Int32  // the number of callbacks
 	mu    sync.Mutex
 	next  uint64
 	wakes map[uint64]func()
 }
 
+// Add registers wake, until the caller calls stop.
 func (f *Followers) Add(wake func()) (stop func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -41,7 +43,7 @@ func (f *Followers) lead(leads bool, term storage.Term) {
 	}
 }
 
-// wake calls all. The goroutine of the state machine calls it after each commit.
+// wake runs all callbacks. The goroutine of the state machine calls it after each commit.
 func (f *Followers) wake() {
 	if f.Count.Load() == 0 {
 		return

@@ -15,13 +15,14 @@ func (p *Partition) GapsBelow() uint64 {
 	return 0
 }
 
-// HasRemovals reports whether anything but retention and compaction may ever have removed records, here or at the source of a copy.
+// HasRemovals reports whether anything but retention and compaction may ever have removed records, here or at the
+// source of a copy.
 func (p *Partition) HasRemovals() bool {
 	return streamnotes.Copied(p.Stream()) || p.Erasures.Removals() != 0 || p.Hides()
 }
 
-// Gapless reports whether readers surely get a record for each offset that Span counts from Start to High. Otherwise
-// a count from offsets is an upper limit. It does not read the disk.
+// Gapless reports whether readers are sure to get a record for each offset from Start to High, except for those that a
+// recovery has skipped. If not, a count computed from offsets is only an upper limit. It does not read the disk.
 func (p *Partition) Gapless() bool {
 	st := p.Stream()
 	start := p.Start()

@@ -16,8 +16,8 @@ import (
 // goodCopyTime bounds the question to the other replicas. The client waits for it.
 const goodCopyTime = 2 * time.Second
 
-// goodCopyFrom returns the first offset of [start, end) that another replica can read, or end. A replica that does not answer counts as one that can: the
-// records are lost only if no replica has them. It may block.
+// goodCopyFrom returns the first offset of [start, end) that another replica can read, or end. A replica that does not
+// answer is assumed to have a good copy, because records are lost only if no replica has them. It may block.
 func (p *Partition) goodCopyFrom(start, end uint64) uint64 {
 	rs := p.replicas
 	state := rs.Catalog.State()
@@ -38,7 +38,7 @@ func (p *Partition) goodCopyFrom(start, end uint64) uint64 {
 	}
 	ctx, cancel := context.WithTimeout(rs.Ctx, goodCopyTime)
 	defer cancel()
-	request := readableRequest{p.Group, storage.Offset(start), storage.Offset(end)}
+	request := readableRequest{Group: p.Group, Offset: storage.Offset(start), End: storage.Offset(end)}
 	for r := range peer.AskAll[uint64](ctx, rs.peers, others, peer.AskReadable, request) {
 		end = min(end, max(r.Reply, start)) // without an answer, Reply is 0
 		if end == start {
@@ -48,7 +48,8 @@ func (p *Partition) goodCopyFrom(start, end uint64) uint64 {
 	return end
 }
 
-// lostUpTo is goodCopyFrom for a reader. It also counts entries that a repair can put together from corrupt copies.
+// lostUpTo returns the offset up to which the corrupt records from start on are lost, at most end. Unlike goodCopyFrom,
+// it does not count entries as lost that a repair can assemble from several corrupt copies.
 func (p *Partition) lostUpTo(damage *storage.CorruptError, start, end uint64) uint64 {
 	end = p.goodCopyFrom(start, end)
 	if end == start || !p.hasCopies() || p.placed().LossOf(start, end) != nil {
@@ -63,27 +64,30 @@ func (p *Partition) lostUpTo(damage *storage.CorruptError, start, end uint64) ui
 	return uint64(p.readableFrom(storage.Offset(start), to)) // the repair may have ended meanwhile
 }
 
-// goodCopyForPeer is raft.GroupConfig.GoodCopy.
+// goodCopyForPeer adapts goodCopyFrom to raft.GroupConfig.GoodCopy.
 func (p *Partition) goodCopyForPeer(from, to storage.Offset) storage.Offset {
 	return storage.Offset(p.goodCopyFrom(uint64(from), uint64(to)))
 }
 
-// YieldIfDamaged has another replica lead the partition if err has the reason Damaged. It is for readers that only the leader serves. It does not wait.
+// YieldIfDamaged transfers the leadership to another replica if err says that records are corrupt on this node only
+// (Damaged). It is for readers that only the leader serves. It does not wait.
 func (p *Partition) YieldIfDamaged(err error) {
 	rs := p.replicas
 	if Unread(err).Why != Damaged || !p.Raft.IsLeader() || !p.yielding.CompareAndSwap(false, true) {
 		return
 	}
 	log := rs.Log.With(zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number))
-	log.Error("this node stops leading a partition, because a consumer needs records that are corrupt here", zap.Error(err))
-	if !rs.Requests.Go(func() {
+	log.Error("this node stops leading a partition, because a consumer needs records that are corrupt here",
+		zap.Error(err))
+	started := rs.Requests.Go(func() {
 		defer p.yielding.Store(false)
 		ctx, cancel := context.WithTimeout(rs.Ctx, TransferTime)
 		defer cancel()
 		if err := p.Raft.Group().Transfer(ctx, ""); err != nil {
 			log.Warn("the leadership was not handed over", zap.Error(err))
 		}
-	}) {
+	})
+	if !started {
 		p.yielding.Store(false)
 	}
 }
@@ -95,7 +99,7 @@ type readableRequest struct {
 	End    storage.Offset `json:"end"`
 }
 
-// answerReadable answers AskReadable.
+// answerReadable answers peer.AskReadable; see readableRequest.
 func (rs *Replicas) answerReadable(_ context.Context, r readableRequest) (storage.Offset, error) {
 	p := rs.Partitions.Group(r.Group)
 	if p == nil { // it may be starting, with a good copy
@@ -111,12 +115,14 @@ func (p *Partition) readableFrom(from, end storage.Offset) storage.Offset {
 	for from < end {
 		at := max(from, p.Raft.LogStart())
 		reader.Seek(at)
-		_, err := reader.Next(p.Raft.Log().Bounds().End, 1) // a follower may not know yet that these records are committed
+		// A follower may not know yet that these records are committed.
+		_, err := reader.Next(p.Raft.Log().Bounds().End, 1)
 		if err == nil && reader.Position() > at {
 			return from
 		}
 		damage := p.NoteDamage(err)
-		if at > from || damage == nil && err != nil && !errors.Is(err, storage.ErrOutOfRange) {
+		otherFailure := damage == nil && err != nil && !errors.Is(err, storage.ErrOutOfRange)
+		if at > from || otherFailure {
 			return from // deleted, or not readable just now: neither is a loss
 		}
 		if damage == nil || damage.End <= at {

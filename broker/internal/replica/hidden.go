@@ -12,27 +12,28 @@ import (
 
 // view decides what readers get of records that are still on the disk, but are erased, removed or expired.
 //
-// Such a record is a gap. But if the stream keeps the newest records of each key, readers get a deletion of the key in the place of an expired record
-// (wire.Record.Deletion). Otherwise the key's older value would be the last one that they see.
+// Such a record becomes a gap. But in a compacted stream, readers get a tombstone (wire.Record.Deletion) in place of an
+// expired record. Otherwise the key's older value would be the last one that they see.
 //
 // The zero view shows all records. A view is not safe for concurrent use.
 type view struct {
-	part     *raft.Partition // needed with now
-	now      int64           // Unix ms; 0: no record can expire
-	deleting bool            // expired records become deletions
-	erased   *erase.Matcher  // nil: no erasure is unfinished
+	part       *raft.Partition // gives the age of records; needed only if now is set
+	now        int64           // Unix ms; 0: no record can expire
+	tombstones bool            // expired records become tombstones
+	erased     *erase.Matcher  // nil: no erasure is unfinished
 }
 
 // viewFrom returns the present view of the records from an offset on. Call learnMissed first.
 func (p *Partition) viewFrom(offset uint64) view {
-	v := view{part: p.Raft, now: p.ExpiryTime(), deleting: p.Latest() != nil}
+	v := view{part: p.Raft, now: p.ExpiryTime(), tombstones: p.Latest() != nil}
 	if offset < p.Erasures.end.Load() {
 		v.erased = p.Erasures.matcher()
 	}
 	return v
 }
 
-// ExpiryTime returns the time that decides whether a record has expired, in Unix ms; 0 if no record of the partition can expire.
+// ExpiryTime returns the time that decides whether a record has expired, in Unix ms; 0 if no record of the partition
+// can expire.
 func (p *Partition) ExpiryTime() int64 {
 	if !p.Erasures.Expire.Load() {
 		return 0
@@ -47,12 +48,18 @@ func (p *Partition) showsAll(from uint64) bool {
 
 // Hides reports whether readers may get fewer records than the disk has.
 func (p *Partition) Hides() bool {
-	return p.Erasures.Expire.Load() && p.Latest() == nil || p.Erasures.Unfinished()
+	if p.Erasures.Expire.Load() && p.Latest() == nil { // without compaction, expired records leave gaps
+		return true
+	}
+	return p.Erasures.Unfinished()
 }
 
-// entries returns what readers get of the stored entries with the offsets [from, to), and where that ends. A batch that loses records is no longer
-// compressed, so the result may end before to: when it has about maxBytes.
-func (v *view) entries(stored []storage.Entry, from, to uint64, maxBytes int) (out []storage.Entry, end uint64, err error) {
+// entries applies the view to the stored entries with the offsets [from, to). It returns the result, and the offset at
+// which the result ends. That may be before to, after about maxBytes, because a batch that loses records is returned
+// uncompressed and so can grow.
+func (v *view) entries(
+	stored []storage.Entry, from, to uint64, maxBytes int,
+) (out []storage.Entry, end uint64, err error) {
 	if v.now == 0 && v.erased == nil {
 		return stored, to, nil
 	}
@@ -64,7 +71,7 @@ func (v *view) entries(stored []storage.Entry, from, to uint64, maxBytes int) (o
 	for i := range stored {
 		whole := runOf(&stored[i])
 		run := whole.Run
-		if !v.touches(whole) {
+		if !v.mayChange(whole) {
 			if !fits(run.Batches) {
 				return out, run.Base, nil
 			}
@@ -100,8 +107,8 @@ func (v *view) entries(stored []storage.Entry, from, to uint64, maxBytes int) (o
 	return out, to, nil
 }
 
-// touches reports whether readers may get something else than the batches of a run. It opens none.
-func (v *view) touches(run Run) bool {
+// mayChange reports whether the view may hide or replace a record of the run. It decompresses no batch.
+func (v *view) mayChange(run Run) bool {
 	if v.erased != nil && v.erased.Reaches(storage.Offset(run.Base), storage.Offset(run.End)) {
 		return true
 	}
@@ -120,35 +127,36 @@ type viewBuffers struct{ raw, left []byte }
 
 var viewPool = sync.Pool{New: func() any { return new(viewBuffers) }}
 
-// batch returns what readers get of a batch whose entry has the time stored; nothing if no record is left.
+// batch applies the view to one batch. stored is the time of the batch's entry. The result is empty if no record is
+// left.
 func (v *view) batch(b *wire.Batch, base uint64, stored int64) ([]byte, error) {
 	if v.now != 0 {
 		stored = v.part.StoredAt(storage.Offset(base), stored, v.now)
 	}
-	room := viewPool.Get().(*viewBuffers)
-	defer viewPool.Put(room)
-	raw, err := b.Raw(room.raw)
+	buffers := viewPool.Get().(*viewBuffers)
+	defer viewPool.Put(buffers)
+	raw, err := b.Raw(buffers.raw)
 	if err != nil {
 		return nil, err
 	}
 	if b.Compressed() {
-		room.raw = raw[:0]
+		buffers.raw = raw[:0]
 	}
-	room.left, err = wire.AppendDeleting(room.left[:0], b, raw, func(r *wire.Record) bool {
+	buffers.left, err = wire.AppendDeleting(buffers.left[:0], b, raw, func(r *wire.Record) bool {
 		if v.erased != nil && v.erased.Match(storage.Offset(base+uint64(r.OffsetDelta)), r) {
 			return false
 		}
-		return v.now == 0 || v.deleting || !r.Expired(stored, v.now)
+		return v.now == 0 || v.tombstones || !r.Expired(stored, v.now)
 	}, stored, v.now)
-	if slices.Equal(room.left, b.Bytes) {
+	if slices.Equal(buffers.left, b.Bytes) {
 		return b.Bytes, err
 	}
-	return slices.Clone(room.left), err
+	return slices.Clone(buffers.left), err
 }
 
-// ofKeys applies the view to a run of latest.Keeper, which has one batch. It has expired records only if the keys are
-// scattered.
-func (v *view) ofKeys(run *wire.Run, scattered bool) error {
+// applyToKeyRun applies the view to a run that latest.Keeper has returned, which has one batch. Such a run has expired
+// records only if the keys are scattered (scattered.go).
+func (v *view) applyToKeyRun(run *wire.Run, scattered bool) error {
 	if v.erased == nil && (v.now == 0 || !scattered) {
 		return nil
 	}

@@ -13,17 +13,18 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// LearnKeys has a goroutine bring the directory of keys up to date, unless one does that already.
-func (rs *Replicas) LearnKeys(p *Partition) { rs.learn(p, p.Latest().Advance) }
+// LearnKeys updates the partition's directory of keys in the background, unless an update is running.
+func (rs *Replicas) LearnKeys(p *Partition) { rs.readKeysInBackground(p, p.Latest().Advance) }
 
-// CheckKey is for a condition on a key whose newest record may be in damage (latest.Keeper.Find). If that is known to be lost, it returns the error.
-// Otherwise it has a goroutine find out, which lets a replica with a good copy lead. It does not block.
+// CheckKey handles a conditional write to a key whose newest record may be in a corrupt range (latest.Keeper.Find). If
+// that range is known to be lost, it returns the error. Otherwise it starts a goroutine that finds out, and that
+// transfers the leadership if another replica has a good copy. It does not block.
 func (p *Partition) CheckKey(key []byte, subject string, damage *storage.CorruptError) (lost error) {
 	if known := p.lostKeys.Load(); known != nil && known.End == uint64(damage.End) {
 		return known
 	}
 	key = slices.Clone(key)
-	p.replicas.learn(p, func() error {
+	p.replicas.readKeysInBackground(p, func() error {
 		_, _, err := p.History(key, subject, latest.Page{Count: 1, MaxBytes: 1})
 		p.YieldIfDamaged(err)
 		if gap := Unread(err); gap.Why == Lost {
@@ -34,14 +35,16 @@ func (p *Partition) CheckKey(key []byte, subject string, damage *storage.Corrupt
 	return nil
 }
 
-func (rs *Replicas) learn(p *Partition, read func() error) {
+// readKeysInBackground runs read in a goroutine and logs its error. A partition has at most one such goroutine.
+func (rs *Replicas) readKeysInBackground(p *Partition, read func() error) {
 	if !p.learning.CompareAndSwap(false, true) {
 		return
 	}
 	taken := rs.Requests.Go(func() {
 		defer p.learning.Store(false)
 		if err := rs.Guarded(read); err != nil && !errors.Is(err, storage.ErrClosed) {
-			rs.Log.Warn("the keys of a partition cannot be read", zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number), zap.Error(err))
+			rs.Log.Warn("the keys of a partition cannot be read",
+				zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number), zap.Error(err))
 		}
 	})
 	if !taken {
@@ -49,12 +52,13 @@ func (rs *Replicas) learn(p *Partition, read func() error) {
 	}
 }
 
-// KeySeed makes the hashes of keys. Only this node uses them.
+// KeySeed is the seed for hashes of keys. The hashes never leave this node.
 var KeySeed = maphash.MakeSeed()
 
-// The next three methods are those of latest.Keeper, without the records of unfinished erasures, and with the errors of a Reader.
+// History, CachedHistory and Newest read through latest.Keeper. They leave out the records of unfinished erasures, and
+// return the same errors as a Reader.
 
-// History is latest.Keeper.Read.
+// History returns one page of the records of a key, and the position of the next page; see latest.Keeper.Read.
 func (p *Partition) History(key []byte, subject string, page latest.Page) (runs []*wire.Run, next uint64, err error) {
 	if _, err := p.learnMissed(); err != nil {
 		return nil, 0, err
@@ -63,7 +67,8 @@ func (p *Partition) History(key []byte, subject string, page latest.Page) (runs 
 	stored, older, err := p.Latest().Read(key, subject, page)
 	for i := 0; i < len(stored) && err == nil; i++ {
 		run := *stored[i] // others may have it from the cache
-		if err = v.ofKeys(&run, p.Scattered()); err == nil && p.pastMaxAge(&run) {
+		err = v.applyToKeyRun(&run, p.Scattered())
+		if err == nil && p.pastMaxAge(&run) {
 			err = expireValue(&run)
 		}
 		if len(run.Batches) > 0 {
@@ -73,7 +78,8 @@ func (p *Partition) History(key []byte, subject string, page latest.Page) (runs 
 	return runs, uint64(older), p.keysError(p.Start(), err)
 }
 
-// CachedHistory is latest.Keeper.GetCached. An event loop may call it.
+// CachedHistory returns records of a key from the cache, or false if the caller must use History. An event loop may
+// call it.
 func (p *Partition) CachedHistory(key []byte, subject string, count int) (runs []*wire.Run, ok bool) {
 	if p.hasMissed() || p.Erasures.Unfinished() {
 		return nil, false
@@ -82,7 +88,7 @@ func (p *Partition) CachedHistory(key []byte, subject string, count int) (runs [
 	return runs, ok && !(p.Erasures.Expire.Load() && p.Scattered()) && !slices.ContainsFunc(runs, p.pastMaxAge)
 }
 
-// Newest is latest.Keeper.List.
+// Newest lists the newest records of the keys from an offset on; see latest.Keeper.List.
 func (p *Partition) Newest(from uint64, what latest.Listing) (runs []wire.Run, next, high uint64, err error) {
 	if _, err := p.learnMissed(); err != nil {
 		return nil, from, p.High(), err
@@ -94,20 +100,23 @@ func (p *Partition) Newest(from uint64, what latest.Listing) (runs []wire.Run, n
 	v := p.viewFrom(from)
 	runs, end, top, err := p.Latest().List(storage.Offset(from), what)
 	for i := 0; i < len(runs) && err == nil; i++ {
-		err = v.ofKeys(&runs[i], p.Scattered())
+		err = v.applyToKeyRun(&runs[i], p.Scattered())
 	}
-	runs = slices.DeleteFunc(runs, func(r wire.Run) bool { return len(r.Batches) == 0 || r.Base >= limit || p.pastMaxAge(&r) })
+	runs = slices.DeleteFunc(runs, func(r wire.Run) bool {
+		return len(r.Batches) == 0 || r.Base >= limit || p.pastMaxAge(&r)
+	})
 	return runs, min(uint64(end), limit), uint64(top), p.keysError(from, err)
 }
 
-// keysError is ReadError for a reader of keys, which may need any of the damaged records. They count as lost only if all of them are.
+// keysError does what ReadError does, for a reader of keys. Such a reader may need any of the corrupt records, so they
+// count as lost only if all of them are.
 func (p *Partition) keysError(at uint64, err error) error {
 	damage, ok := errors.AsType[*storage.CorruptError](err)
 	for {
-		told := p.ReadError(at, err)
-		gap := Unread(told)
+		readErr := p.ReadError(at, err)
+		gap := Unread(readErr)
 		if !ok || gap.Why != Lost || gap.End >= uint64(damage.End) {
-			return told
+			return readErr
 		}
 		at = gap.End
 	}

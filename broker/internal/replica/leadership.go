@@ -15,18 +15,19 @@ const TransferTime = 5 * time.Second
 // firstElection is the term of the first leader of a new partition.
 const firstElection = 2
 
-// Leadership is what this node knows about who leads a partition, and who should.
+// Leadership is what this node knows about which node leads a partition, and which should.
 //
-// The catalog prefers one node for each partition. That node asks for the leadership once after its start, after it was drained, and after the
-// catalog began to prefer it. It also asks if it has lost the leadership without handing it over, for example because it was cut off. If an
-// operator has transferred the leadership, that stays until a rebalance. During a rebalance, the node asks without a wait.
+// The catalog prefers one node for each partition. That node asks for the leadership once after its start, after it was
+// drained, and after the catalog began to prefer it. It also asks if it has lost the leadership without handing it
+// over, for example because it was cut off. If an operator has transferred the leadership, that stays until a
+// rebalance. During a rebalance, the node asks without a wait.
 type Leadership struct {
 	Given   atomic.Bool // this node hands the leadership over
 	Lost    atomic.Bool // the leadership was lost, and not handed over
 	Changes atomic.Bool // a goroutine asks for the leadership, or hands it over
 
 	// Only KeepMembers uses these.
-	Preferred uint64    // the node that the catalog preferred at the last look; 0: there was no look
+	Preferred uint64    // the node that the catalog preferred at the last check; 0 before the first check
 	Wanted    bool      // this node asks for the leadership
 	Next      time.Time // when it may ask
 }
@@ -50,19 +51,20 @@ func (p *Partition) LedTerm() uint64 {
 	return uint64(term)
 }
 
-// avoided is a node that LeaderOf leaves out for a while.
+// avoided is a node that LeaderOf does not return until the given time.
 type avoided struct {
 	address string
 	until   time.Time
 }
 
-// Avoid has LeaderOf name other nodes for two seconds. The disk of the node at address hangs, so it may not know the leaders.
+// Avoid makes LeaderOf return other nodes than the one at address for two seconds. That node's disk hangs, so it may
+// not know the leaders.
 func (rs *Replicas) Avoid(address string) {
-	rs.avoided.Store(&avoided{address, time.Now().Add(2 * time.Second)})
+	rs.avoided.Store(&avoided{address: address, until: time.Now().Add(2 * time.Second)})
 }
 
-// LeaderOf reports whether this node leads the first partition of a stream. If not, it returns the address of the leader, or of a node that knows the
-// leader; empty if there is none at present.
+// LeaderOf reports whether this node leads the first partition of a stream. If not, it returns the address of the
+// leader, or of a node that knows the leader; empty if there is none at present.
 func (rs *Replicas) LeaderOf(stream uint64) (address string, here bool) {
 	if !rs.Clustered {
 		return "", true
@@ -84,7 +86,8 @@ func (rs *Replicas) LeaderOf(stream uint64) (address string, here bool) {
 				}
 			}
 		}
-	} else if p := rs.Partitions.All()[Key{stream, 0}]; ok && p != nil && p.Joining.Load() { // the leader has not added it yet
+	} else if p := rs.Partitions.All()[Key{stream, 0}]; ok && p != nil && p.Joining.Load() {
+		// The leader has not added it yet.
 		ask = append(ask, rs.reachable(p.placed()))
 	}
 	if a := rs.avoided.Load(); a != nil && time.Now().Before(a.until) {

@@ -5,8 +5,8 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// Listener is the part that has clients in the node's partitions. It learns of each change that concerns them. The methods do not block,
-// unless they say so.
+// Listener is the layer that serves clients from the node's partitions. It is told of each change that concerns those
+// clients. The methods do not block, unless they say so.
 type Listener interface {
 	// Wakers returns what a new partition calls after each commit.
 	Wakers() []Waker
@@ -15,22 +15,24 @@ type Listener interface {
 	Started(parts []*Partition)
 	// NotStarted says that some replicas of a stream could not be opened. Clients have to read it from other nodes.
 	NotStarted(st *catalog.Stream)
-	// Narrow says that the partitions of a stream are about to serve st. It returns when no client can read a record with a new subject
-	// without the right to it.
+	// Narrow says that the partitions of a stream are about to serve the new definition st. It returns when no client
+	// can read a record with a new subject without permission for that subject.
 	Narrow(parts []*Partition, st *catalog.Stream)
-	// Updated says that the partitions of a stream serve a change. It returns when subscriptions that match them now follow them.
+	// Updated says that the partitions serve a changed definition of their stream. It returns when the subscriptions
+	// that match the new definition read from them.
 	Updated(parts []*Partition)
 	// Arrived says that clients can read a new replica from now on.
 	Arrived(p *Partition)
 	// Stopped says that partitions are closing.
 	Stopped(parts []*Partition)
-	// Stranded says that replicas are cut off: clients that wait there wait in vain.
+	// Stranded says that some replicas are cut off or behind, so clients must not wait for records there.
 	Stranded()
 
 	// Changed says that a stream has appeared or changed.
 	Changed(st *catalog.Stream)
-	// Grown says that a stream has more partitions, and that they take publishes. looked is what their replicas have said.
-	Grown(st *catalog.Stream, looked map[uint64]State)
+	// Grown says that a stream has more partitions, and that they accept publishes. states has what their replicas have
+	// reported.
+	Grown(st *catalog.Stream, states map[uint64]State)
 	// Incomplete says that clients cannot read all partitions of a stream on this node.
 	Incomplete(st *catalog.Stream)
 	// Deleted says that a stream is deleted, whether or not this node has replicas of it.
@@ -40,7 +42,8 @@ type Listener interface {
 
 // Waker wakes readers of one partition.
 type Waker interface {
-	// Advanced says that the high watermark has risen. Raft calls it once for each commit, on the goroutine of the state machine.
+	// Advanced says that the high watermark has risen. Raft calls it once for each commit, on the goroutine of the
+	// state machine.
 	Advanced()
 	// Waits reports whether a reader waits for that.
 	Waits() bool
@@ -50,7 +53,7 @@ type Waker interface {
 type Attachment interface {
 	raft.Attachment
 	raft.Skipper
-	// Advanced is as in Waker.
+	// Advanced says that the high watermark has risen, as Waker.Advanced does.
 	Advanced()
 	// Opened says that the log can be written.
 	Opened()

@@ -16,7 +16,8 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Skipped returns the offsets that recoveries have skipped.
+// Skipped returns the offsets that recoveries have skipped. A partition that is recovered after the loss of replicas
+// continues at a higher offset, so that no offset is used twice. The catalog stores each such range as a Loss.
 func (p *Partition) Skipped() offsets.Skipped { return p.placed().Skipped() }
 
 // Span returns the number of offsets in [start, end) that no recovery has skipped.
@@ -25,11 +26,11 @@ func (p *Partition) Span(start, end uint64) uint64 { return p.placed().Span(star
 // SkippedIn returns the number of offsets in [start, end) that Span leaves out.
 func (p *Partition) SkippedIn(start, end uint64) uint64 { return p.placed().SkippedIn(start, end) }
 
-// Missed returns how many records a reader misses if [start, end) is deleted first. Skipped offsets alone count as one
-// until their loss is dismissed, so that the reader is still told.
+// Missed returns how many records a reader misses if [start, end) is deleted before it reads them. A range that
+// consists only of skipped offsets counts as one record until the loss is dismissed, so that the reader is still told.
 func (p *Partition) Missed(start, end uint64) uint64 {
-	open := func(l catalog.Loss) bool { return !l.Dismissed && max(start, l.Start) < min(end, l.End) }
-	if count := p.Span(start, end); count > 0 || !slices.ContainsFunc(p.placed().Losses, open) {
+	undismissed := func(l catalog.Loss) bool { return !l.Dismissed && max(start, l.Start) < min(end, l.End) }
+	if count := p.Span(start, end); count > 0 || !slices.ContainsFunc(p.placed().Losses, undismissed) {
 		return count
 	}
 	return 1
@@ -40,11 +41,12 @@ func (p *Partition) placed() *catalog.Partition {
 	return cmp.Or(p.PlaceIn(p.replicas.Catalog.State()), &p.opened)
 }
 
-// OffsetsOfNewest returns how many offsets the newest count records take, with those that recoveries have skipped.
+// OffsetsOfNewest returns how many offsets the newest count records span, including skipped offsets between them.
 func (p *Partition) OffsetsOfNewest(count uint64) uint64 { return p.Skipped().Width(p.High(), count) }
 
-// pastGap returns the offset after the skipped ones at the reader's position, if it may pass them; otherwise the
-// position. The log has an empty entry for each 2^32 of them, which a small read would pass one at a time.
+// pastGap returns the offset after the skipped range at the reader's position, if the reader may jump over that range.
+// Otherwise it returns the position. The log has one empty entry for every 2^32 skipped offsets, and small reads would
+// pass these one at a time.
 func (r *Reader) pastGap() uint64 {
 	p := r.part
 	at := r.next
@@ -61,8 +63,9 @@ func (r *Reader) pastGap() uint64 {
 	return at
 }
 
-// beforeLoss limits a read of [from, limit) to the offsets before the next ones that a recovery has skipped. If from is
-// among those, it returns a *ReadError. After an operator has dismissed the loss, they are an ordinary gap.
+// beforeLoss shortens a read of [from, limit) so that it ends before the next skipped range, and returns the new limit.
+// If from is inside such a range, it returns a *ReadError. After an operator has dismissed the loss, the range is an
+// ordinary gap.
 func (p *Partition) beforeLoss(from, limit uint64) (uint64, error) {
 	for _, l := range p.placed().Losses {
 		switch {
@@ -88,18 +91,26 @@ func (p *Partition) LostSince(from storage.Offset) error {
 }
 
 func (p *Partition) skippedError(from uint64, l catalog.Loss) error {
-	message := fmt.Sprintf("%v: any records from offset %d on were lost with their replicas: the partition continues at offset %d",
+	message := fmt.Sprintf(
+		"%v: any records from offset %d on were lost with their replicas: the partition continues at offset %d",
 		p, l.Start, l.End)
 	if l.Cause == catalog.LostCorruptAtSource {
-		message = fmt.Sprintf("%v: offsets %d to %d were corrupt, so the restored backup lacks them", p, l.Start, l.End-1)
+		message = fmt.Sprintf("%v: offsets %d to %d were corrupt, so the restored backup lacks them", p, l.Start,
+			l.End-1)
 	}
-	return &ReadError{Lost, from, l.End, &wire.Error{Code: wire.CodeDataLoss, Value: l.End, About: p.About(""), Message: message}}
+	return &ReadError{
+		Why:   Lost,
+		Start: from,
+		End:   l.End,
+		Told:  &wire.Error{Code: wire.CodeDataLoss, Value: l.End, About: p.About(""), Message: message},
+	}
 }
 
 // MayLeaveOut returns nil if corrupt records may become an ordinary gap: no replica has a good copy, and an operator
 // has dismissed the loss. Otherwise it returns an error that wraps c. It may block.
 func (p *Partition) MayLeaveOut(c *storage.CorruptError) error {
-	start, end := uint64(max(c.Start, p.Raft.LocalStart())), uint64(c.End)
+	start := uint64(max(c.Start, p.Raft.LocalStart()))
+	end := uint64(c.End)
 	switch l := p.placed().LossOf(start, end); {
 	case l != nil && !l.Dismissed:
 		return fmt.Errorf("records are lost; to continue without them, run `tidewire partition dismiss %s %d`: %w",
@@ -110,7 +121,7 @@ func (p *Partition) MayLeaveOut(c *storage.CorruptError) error {
 	return nil
 }
 
-// repairState returns what becomes of a corrupt range.
+// repairState returns the repair state of a corrupt range. Without other replicas, the range is lost.
 func (p *Partition) repairState(r DamagedRange) RepairState {
 	if !p.hasCopies() {
 		return RepairLost
@@ -134,7 +145,8 @@ func (rs *Replicas) NoteLosses() {
 	}
 }
 
-// noteLoss stores one such range. It returns false if that has failed. It may block.
+// noteLoss stores in the catalog that [start, end) is corrupt without a good copy. It returns false if that fails. It
+// may block.
 func (p *Partition) noteLoss(start, end uint64) bool {
 	rs := p.replicas
 	if start >= end || p.Gone.Load() || p.Joining.Load() || p.placed().LossOf(start, end) != nil {
@@ -149,7 +161,7 @@ func (p *Partition) noteLoss(start, end uint64) bool {
 	return err == nil
 }
 
-// knownLost is raft.PartitionConfig.Lost.
+// knownLost reports whether the record at an offset is known to be lost. It implements raft.PartitionConfig.Lost.
 func (p *Partition) knownLost(o storage.Offset) bool {
 	l := p.placed().LossOf(uint64(o), uint64(o)+1)
 	return l != nil && (!l.Partly || p.Damage.Touches(o, o+1))

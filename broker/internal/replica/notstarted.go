@@ -12,7 +12,8 @@ import (
 
 var errNoRoomForLogs = errors.New("the disk has no room for its new replicas: they start when there is space")
 
-// closedPartitions returns the numbers of the stream's partitions whose replica on this node is not open, and may be.
+// closedPartitions returns the numbers of the stream's partitions that should have an open replica on this node, but do
+// not. It separates them by whether their log exists on the disk.
 func (rs *Replicas) closedPartitions(st *catalog.Stream) (withLog, withoutLog []int) {
 	all := rs.Partitions.All()
 	for i := range st.Partitions {
@@ -32,7 +33,8 @@ func (rs *Replicas) Lacks(st *catalog.Stream) bool {
 	return rs.Clustered && st.Replicas > 1 && !rs.Serves(st)
 }
 
-// noteFailedStarts is called after an attempt to start the streams, with their locks.
+// noteFailedStarts remembers which replicas are still closed after an attempt to start the streams, and tells the
+// listener. The caller holds the locks of the streams.
 func (rs *Replicas) noteFailedStarts(ctx context.Context, streams []*catalog.Stream) {
 	for _, st := range streams {
 		if ctx.Err() != nil || !rs.CaughtUp.Load() || !rs.Lacks(st) {

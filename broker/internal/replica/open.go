@@ -27,16 +27,17 @@ import (
 const (
 	// StartParallel is how many partitions the node starts, stops or removes at a time. Each waits for a few fsyncs.
 	StartParallel = 16
-	// streamParallel is how many of those may belong to one stream. So a large stream leaves room for others, which wait for a few of its
-	// partitions and not for all.
+	// streamParallel is how many of those may belong to one stream. So a large stream leaves room for others, which
+	// wait for a few of its partitions and not for all.
 	streamParallel = StartParallel / 2
-	// StopParallel is how many partitions are closed at a time when the node stops. Each takes a thread while it waits for the disk, and
-	// memory for its state.
+	// StopParallel is how many partitions are closed at a time when the node stops. Each takes a thread while it waits
+	// for the disk, and memory for its state.
 	StopParallel = 64
 )
 
-// StartStream opens those of the stream's partitions that are not open, and returns when all take publishes. It only logs a
-// failure of this node's disk if the other replicas are a majority: they serve the stream, and StartMissing tries again.
+// StartStream opens those of the stream's partitions that are not open, and returns when all take publishes. It only
+// logs a failure of this node's disk if the other replicas are a majority: they serve the stream, and StartMissing
+// tries again.
 func (rs *Replicas) StartStream(ctx context.Context, st *catalog.Stream) error {
 	unlock, err := rs.Partitions.Work(ctx, st.ID)
 	if err != nil {
@@ -44,10 +45,10 @@ func (rs *Replicas) StartStream(ctx context.Context, st *catalog.Stream) error {
 	}
 	defer unlock()
 	if rs.Ctx.Err() != nil {
-		return env.ErrDraining // close has already closed all partitions
+		return env.ErrDraining // Close has already closed all partitions
 	}
-	// The stream may have been deleted meanwhile. stopStream runs after the catalog has noted the deletion, and waits for the lock. So
-	// either the deletion is seen here, or stopStream stops what is started here.
+	// The stream may have been deleted meanwhile. stopStream runs after the catalog has noted the deletion, and waits
+	// for the lock. So either the deletion is seen here, or stopStream stops what is started here.
 	now := rs.Catalog.State().Streams[st.ID]
 	if now == nil || now.Deleted != 0 {
 		return catalog.UnknownStream(st.Name, "was deleted meanwhile")
@@ -60,8 +61,8 @@ func (rs *Replicas) StartStream(ctx context.Context, st *catalog.Stream) error {
 	return err
 }
 
-// StartAll opens the partitions of all living streams that are not open. A node calls it before it serves clients, and again when it knows the
-// latest catalog.
+// StartAll opens the partitions of all living streams that are not open. A node calls it before it serves clients, and
+// again when it knows the latest catalog.
 func (rs *Replicas) StartAll(ctx context.Context) error {
 	rs.Partitions.working.RLock()
 	defer rs.Partitions.working.RUnlock()
@@ -74,11 +75,14 @@ func (rs *Replicas) StartAll(ctx context.Context) error {
 		defer unlock()
 	}
 	now := rs.Catalog.State() // some may have been deleted before they were locked
-	living = slices.DeleteFunc(slices.Clone(living), func(st *catalog.Stream) bool { return now.Streams[st.ID] == nil || now.Streams[st.ID].Deleted != 0 })
+	living = slices.DeleteFunc(slices.Clone(living), func(st *catalog.Stream) bool {
+		return now.Streams[st.ID] == nil || now.Streams[st.ID].Deleted != 0
+	})
 	return rs.startPartitions(ctx, StartParallel, living...)
 }
 
-// startPartitions opens the partitions of streams that are not open, parallel at a time. The caller holds the locks of the streams.
+// startPartitions opens the partitions of streams that are not open, parallel at a time. The caller holds the locks of
+// the streams.
 func (rs *Replicas) startPartitions(ctx context.Context, parallel int, streams ...*catalog.Stream) error {
 	defer rs.noteFailedStarts(ctx, streams)
 	var mu sync.Mutex
@@ -87,18 +91,20 @@ func (rs *Replicas) startPartitions(ctx context.Context, parallel int, streams .
 	g.SetLimit(parallel)
 	newLogs := 0
 	for _, st := range streams {
-		numbers, fresh := rs.closedPartitions(st)
-		if len(fresh) > 0 && st.Replicas > 1 && !rs.disk.State().RoomForLogs(newLogs+len(fresh), rs.Config().SegmentBytes) {
+		existing, fresh := rs.closedPartitions(st)
+		if len(fresh) > 0 && st.Replicas > 1 &&
+			!rs.disk.State().RoomForLogs(newLogs+len(fresh), rs.Config().SegmentBytes) {
 			rs.TaskFailed("replica_start", st, errNoRoomForLogs)
 			fresh = nil
 		}
 		newLogs += len(fresh)
-		for n, i := range append(numbers, fresh...) {
+		for n, i := range append(existing, fresh...) {
 			key := Key{st.ID, uint32(i)}
 			meta := st.Partitions[i]
 			g.Go(func() error {
-				return rs.Partitions.slot(gctx, func() error {
-					if n >= len(numbers) { // clients may wait for a log that exists
+				return rs.Partitions.withSlot(gctx, func() error {
+					// Only new logs are throttled, because clients may be waiting for an existing one.
+					if n >= len(existing) {
 						defer rs.Bulk.Step(disk.LogWork)()
 					}
 					p, err := rs.startPartition(gctx, st, key.Number, &meta)
@@ -120,7 +126,8 @@ func (rs *Replicas) startPartitions(ctx context.Context, parallel int, streams .
 	if len(started) == 0 {
 		return err
 	}
-	rs.Partitions.change(func(next map[Key]*Partition) { maps.Copy(next, started) }) // after an error too: what has started is kept
+	// After an error too: what has started is kept.
+	rs.Partitions.change(func(next map[Key]*Partition) { maps.Copy(next, started) })
 	rs.ErasuresChanged()
 	parts := slices.Collect(maps.Values(started))
 	for _, p := range parts { // an update may have come before the set had the partition
@@ -139,16 +146,19 @@ func (rs *Replicas) startPartitions(ctx context.Context, parallel int, streams .
 	return err
 }
 
-// Raft's timers for partitions, of which a node may have thousands. The detector notices a lost leader sooner than they do, and followers
-// are told what is committed. So the timers only repair what gets lost on the way. With a shorter partitionHeartbeat, idle groups do not rest.
+// These are Raft's timeouts for partitions. They are long, because a node may have thousands of partitions. The failure
+// detector notices a lost leader sooner, and followers are told of commits directly, so the timeouts only make up for
+// lost messages. With a shorter partitionHeartbeat, idle groups would not become quiescent.
 const (
 	partitionHeartbeat = 3 * time.Second
 	partitionCommit    = 5 * time.Second
 )
 
-// startPartition opens a log and its Raft group. If this replica is the only one, it leads when startPartition returns. Otherwise the group
-// may still have to elect a leader.
-func (rs *Replicas) startPartition(ctx context.Context, st *catalog.Stream, number uint32, meta *catalog.Partition) (*Partition, error) {
+// startPartition opens a log and its Raft group. If this replica is the only one, it leads when startPartition returns.
+// Otherwise the group may still have to elect a leader.
+func (rs *Replicas) startPartition(
+	ctx context.Context, st *catalog.Stream, number uint32, meta *catalog.Partition,
+) (*Partition, error) {
 	group := meta.Group
 	p := &Partition{replicas: rs, Number: number, Group: group, opened: *meta}
 	p.meta.Store(st)
@@ -157,7 +167,8 @@ func (rs *Replicas) startPartition(ctx context.Context, st *catalog.Stream, numb
 	p.Erasures.run = uint64(time.Now().UnixNano())
 	p.Tier = tier.NewPartition(rs.Tiering.cache, rs.tierPrefix(st.ID, group))
 	p.Wakers = rs.Hooks.Listener.Wakers()
-	log := rs.Log.WithLazy(zap.String("stream", st.Name), zap.Uint32("partition", number)) // raft adds the number of the group
+	// Package raft adds the number of the group.
+	log := rs.Log.WithLazy(zap.String("stream", st.Name), zap.Uint32("partition", number))
 	stable, err := rs.disk.Stable.Group(group)
 	if err != nil {
 		return nil, err
@@ -169,7 +180,8 @@ func (rs *Replicas) startPartition(ctx context.Context, st *catalog.Stream, numb
 	if err != nil {
 		return nil, err
 	}
-	if err := errors.Join(rs.checkEnd(p, data, stable, log), rs.doubtOldMove(p, data, stable), p.loadTimestamps(data)); err != nil {
+	err = errors.Join(rs.checkEnd(p, data, stable, log), rs.doubtOldMove(p, data, stable), p.loadTimestamps(data))
+	if err != nil {
 		return nil, errors.Join(err, data.Close())
 	}
 	for _, found := range data.Recovered().Damaged {
@@ -177,10 +189,23 @@ func (rs *Replicas) startPartition(ctx context.Context, st *catalog.Stream, numb
 	}
 	p.Count = rs.Metrics.Stream(st.Name)
 	cfg := raft.PartitionConfig{
-		ID: group, Server: rs.Self, Log: data, Stable: stable, Logger: log,
-		Fatal: rs.Fatal, Committed: rs.Hooks.Committed, Lost: p.knownLost,
-		Advanced: p.Advanced, ReadersWait: p.readersWait, Budget: rs.disk.Budget, Bulk: &rs.Bulk, Clock: rs.Config().Clock,
-		Observer: p.Traffic.Begin(time.Now(), rs.Metrics.Partition(p.Count)), Attachment: (*replicated)(p), Older: p.Tier, Damaged: func(c *storage.CorruptError) { rs.FoundDamage(p, c) },
+		ID:          group,
+		Server:      rs.Self,
+		Log:         data,
+		Stable:      stable,
+		Logger:      log,
+		Fatal:       rs.Fatal,
+		Committed:   rs.Hooks.Committed,
+		Lost:        p.knownLost,
+		Advanced:    p.Advanced,
+		ReadersWait: p.readersWait,
+		Budget:      rs.disk.Budget,
+		Bulk:        &rs.Bulk,
+		Clock:       rs.Config().Clock,
+		Observer:    p.Traffic.Begin(time.Now(), rs.Metrics.Partition(p.Count)),
+		Attachment:  (*replicated)(p),
+		Older:       p.Tier,
+		Damaged:     func(c *storage.CorruptError) { rs.FoundDamage(p, c) },
 		Leadership: func(leads bool, term storage.Term) {
 			if leads {
 				p.Erasures.away.Store(0)
@@ -209,10 +234,12 @@ func (rs *Replicas) startPartition(ctx context.Context, st *catalog.Stream, numb
 			p.Erasures.away.Add(1)
 		}
 		cfg.Room = rs.disk.Space.Borrow
-		cfg.HeartbeatTimeout, cfg.CommitTimeout = partitionHeartbeat, partitionCommit
-		if len(meta.Nodes) > 1 { // the only replica of a partition begins anew if its disk was lost
+		cfg.HeartbeatTimeout = partitionHeartbeat
+		cfg.CommitTimeout = partitionCommit
+		if len(meta.Nodes) > 1 { // the only replica of a partition starts empty if its disk was lost
 			cfg.Voters = meta.Servers
-			cfg.Join = meta.Moved || !slices.Contains(meta.Servers, rs.Self) // this replica is new, or takes the place of one that was lost
+			// This replica is new, or takes the place of one that was lost.
+			cfg.Join = meta.Moved || !slices.Contains(meta.Servers, rs.Self)
 		}
 		p.Joining.Store(slices.Contains(meta.Joining, rs.Identity.Node))
 		cfg.Joining = p.Joining.Load
@@ -271,19 +298,25 @@ func (rs *Replicas) openLog(p *Partition, votes *raft.Stable, log *zap.Logger) (
 	case votes.Voted():
 		return nil, rs.disk.Data.Missing(dir, fmt.Sprintf("stream %q, partition %d", p.Stream().Name, p.Number))
 	case slices.Contains(p.opened.Joining, rs.Identity.Node):
+		const durably = true
 		// A note about an earlier replica here would make the new log pass for an old copy.
-		if err := rs.noteCommits(true); err != nil {
+		if err := rs.noteCommits(durably); err != nil {
 			return nil, err
 		}
 	}
 	return rs.disk.OpenLog(disk.LogOptions{
-		Dir: dir, Group: p.Group, Votes: votes, Replicated: len(p.Stream().Partitions[p.Number].Nodes) > 1,
-		Sealed: func() { rs.segmentSealed(p) }, Written: &p.Written,
+		Dir:        dir,
+		Group:      p.Group,
+		Votes:      votes,
+		Replicated: len(p.Stream().Partitions[p.Number].Nodes) > 1,
+		Sealed:     func() { rs.segmentSealed(p) },
+		Written:    &p.Written,
 	}, log.WithLazy(zap.Uint64("group", p.Group)))
 }
 
-// doubtOldMove puts a new replica in doubt if an older build has begun it. Such a build may not have stored how much
-// the replica must copy before it votes, and a half-copied log can name this node as the voter that it once was.
+// doubtOldMove marks a joining replica as possibly incomplete ("in doubt") if an older build began to copy it. Such a
+// build may not have stored how much the replica must copy before it votes, and a half-copied log can name this node as
+// the voter that it once was.
 func (rs *Replicas) doubtOldMove(p *Partition, data *storage.Log, votes *raft.Stable) error {
 	begun := rs.Clustered && slices.Contains(p.opened.Joining, rs.Identity.Node) && data.Bounds().Last > 0
 	if begun && !votes.InDoubt() && rs.peers.Upgrading() {
@@ -292,14 +325,17 @@ func (rs *Replicas) doubtOldMove(p *Partition, data *storage.Log, votes *raft.St
 	return nil
 }
 
-// errNotCaughtUp keeps a partition without a log closed until the node knows the catalog as it is now. The catalog that the node had when it
-// last stopped may place a replica here that has moved away since. It would begin a second group, with other records.
+// errNotCaughtUp keeps a partition without a log closed until the node has the current catalog. The catalog from before
+// the restart may list a replica here that has since moved away. Opening it would start a second Raft group, with
+// different records.
 var errNotCaughtUp = errors.New("the node must know the latest catalog before it begins a new log")
 
-// mostSealed is how many partitions may wait to be looked at by themselves. The others are looked at with all.
-const mostSealed = 256
+// sealedQueueSize is the capacity of Replicas.Sealed. A partition that does not fit waits for the next pass over all
+// partitions.
+const sealedQueueSize = 256
 
-// segmentSealed is called by the goroutine that writes to the partition's log. It does not block.
+// segmentSealed queues a partition that has sealed a segment. The goroutine that writes to the log calls it, so it does
+// not block.
 func (rs *Replicas) segmentSealed(p *Partition) {
 	select {
 	case rs.Sealed <- p:
@@ -340,24 +376,38 @@ func (rs *Replicas) Revive(ctx context.Context, st *catalog.Stream) error {
 	return rs.reopen(ctx, st)
 }
 
-// reopen starts the partitions of a stream. First it closes those that a deletion has left open, so that their logs are free.
+// reopen starts the partitions of a stream. First it closes those that a deletion has left open, so that their logs are
+// free.
 func (rs *Replicas) reopen(ctx context.Context, st *catalog.Stream) error {
-	rs.stopStream(st, false) // closes only the partitions that the deletion has marked
+	const remove = false
+	rs.stopStream(st, remove) // closes only the partitions that the deletion has marked
 	return rs.StartStream(ctx, st)
 }
 
-// latestMemory is how much memory the node has for the newest records of keys, in bytes, at most.
+// latestMemory is the largest size, in bytes, of the node's cache for the newest records of keys.
 const latestMemory = 32 << 20
 
-// addKeeper gives a partition its directory of keys, if it has none and st keeps only the newest records of each key.
+// addKeeper gives a partition its directory of keys (latest.Keeper), if the stream is compacted and the partition has
+// none yet.
 func (rs *Replicas) addKeeper(p *Partition, st *catalog.Stream) error {
 	if st.KeepLatest == 0 || p.Latest() != nil {
 		return nil
 	}
-	keeper, err := latest.New(p.Raft, latest.Config{Keep: int(st.KeepLatest), Cache: rs.latestCache, Now: p.hidesExpiredAt, Removed: p.Erasures.removed, Pause: rs.Yield,
-		ClockDoubt: rs.disk.ClockDoubt.Load, Room: rs.disk.Space.RoomToRewrite, Missing: p.LostSince, Span: p.Span,
-		Clock: func() time.Time { return rs.Config().Clock() }, Created: st.Created,
-		Elsewhere: p.ValuesElsewhere, Memory: rs.Memory.Keys.Add, Subjects: rs.subjectCounter(p),
+	keeper, err := latest.New(p.Raft, latest.Config{
+		Keep:          int(st.KeepLatest),
+		Cache:         rs.latestCache,
+		Now:           p.hidesExpiredAt,
+		Removed:       p.Erasures.removed,
+		Pause:         rs.Yield,
+		ClockDoubt:    rs.disk.ClockDoubt.Load,
+		Room:          rs.disk.Space.RoomToRewrite,
+		Missing:       p.LostSince,
+		Span:          p.Span,
+		Clock:         func() time.Time { return rs.Config().Clock() },
+		Created:       st.Created,
+		Elsewhere:     p.ValuesElsewhere,
+		Memory:        rs.Memory.Keys.Add,
+		Subjects:      rs.subjectCounter(p),
 		KeepsReplaced: func() bool { return streamrules.RulesOf(p.Stream()).RemovesReplaced() },
 		LongerGrace:   func() time.Duration { return streamnotes.Kafka(p.Stream().Notes).TombstoneTime() },
 		Young: func(at storage.Offset, stamp int64) bool {

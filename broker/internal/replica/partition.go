@@ -22,21 +22,25 @@ type Partition struct {
 	Number   uint32
 	Group    uint64
 	Raft     *raft.Partition
-	meta     atomic.Pointer[catalog.Stream]
-	opened   catalog.Partition              // as the catalog had it when the replica was opened; a recovery opens it again
-	Upcoming atomic.Pointer[catalog.Stream] // what meta is about to become, or has become; nil if the stream never changed
-	Wakers   []Waker                        // what Listener.Wakers has returned
-	noted    disk.Commit                    // see commitNote
+	meta     atomic.Pointer[catalog.Stream] // the stream's definition; see Stream
+	// opened is the catalog's entry when the replica was opened; a recovery opens it again.
+	opened catalog.Partition
+	// Upcoming is what meta is about to become, or has become. It is nil if the stream never changed.
+	Upcoming atomic.Pointer[catalog.Stream]
+	Wakers   []Waker     // from Listener.Wakers
+	noted    disk.Commit // the commit position that was last written to the disk; see commitNote
 	verified verification
-	Gone     atomic.Bool
+	Gone     atomic.Bool // this node has stopped serving the partition
 	Moved    atomic.Bool // it is gone because its replicas are on other nodes
 	Count    *telemetry.Stream
 	Damage   Damage
 	Written  atomic.Int64 // bytes appended to the log since the partition was opened
 	Traffic  traffic.Meter
-	overdue  atomic.Uint64 // a follower with a lower high watermark is behind (behind.go)
+	overdue  atomic.Uint64 // the leader's high watermark of behindAfter ago (behind.go)
 
-	Appending sync.RWMutex  // producers hold it for reading from their last look at the stream until Raft has their batch; for writing, to keep several together
+	// Producers hold Appending for reading, from their last check of the stream until Raft has their batch. They hold
+	// it for writing to keep several batches together.
+	Appending sync.RWMutex
 	Fence     atomic.Uint64 // consumers.State.Fence, until the node has confirmed that its catalog is current
 	Commits   Commits
 	Followers Followers
@@ -57,9 +61,11 @@ type Partition struct {
 	arrival  arrival       // only KeepMembers uses it
 }
 
+// Stream returns the definition of the stream that the partition currently serves.
 func (p *Partition) Stream() *catalog.Stream { return p.meta.Load() }
 
-// Latest returns nil if the stream keeps all records of each key. Once it has returned a Keeper, it always returns that one.
+// Latest returns the directory of keys, or nil if the stream is not compacted. Once it has returned a Keeper, it always
+// returns that one.
 func (p *Partition) Latest() *latest.Keeper { return p.latest.Load() }
 
 // String names the partition in messages.
@@ -67,12 +73,13 @@ func (p *Partition) String() string {
 	return fmt.Sprintf("stream %q partition %d", p.Stream().Name, p.Number)
 }
 
-// TaskFailed is env.Env.TaskFailed for this partition.
+// TaskFailed reports the failure of a background task for this partition; see env.Env.TaskFailed.
 func (p *Partition) TaskFailed(task string, err error) {
 	p.replicas.TaskFailed(task, p.Stream(), fmt.Errorf("partition %d: %w", p.Number, err))
 }
 
-// Tombstone is what a producer keeps of a partition that is gone. It is enough to refuse batches, and holds nothing of the log.
+// Tombstone returns a stand-in that a producer keeps for a partition that is gone. It is enough to refuse batches, and
+// does not keep the log in memory.
 func (p *Partition) Tombstone() *Partition {
 	r := &Partition{Number: p.Number, Group: p.Group}
 	r.meta.Store(p.Stream())
@@ -94,7 +101,8 @@ func (p *Partition) Advanced() {
 	}
 }
 
-// readersWait reports whether a reader waits here for the next commit. Consumers do not count, because the leader serves them.
+// readersWait reports whether a reader waits here for the next commit. Consumers do not count, because the leader
+// serves them.
 func (p *Partition) readersWait() bool {
 	return p.Followers.Count.Load() > 0 || slices.ContainsFunc(p.Wakers, Waker.Waits)
 }
@@ -108,7 +116,8 @@ func (p *Partition) alone(me raft.ServerID) bool {
 // Leads reports whether this replica leads, as far as it knows, and is not Fenced.
 func (p *Partition) Leads() bool { return p.Raft.IsLeader() && !p.Fenced() }
 
-// Fenced reports whether an earlier leader has obeyed a change of the stream that this node lacks. The stream may be read-only.
+// Fenced reports whether this replica must not act as the leader yet, because an earlier leader applied a change of the
+// stream that this node's catalog lacks. That change may have made the stream read-only.
 func (p *Partition) Fenced() bool { return p.Fence.Load() > p.Stream().Revision }
 
 // Leader returns the server that leads, as far as this replica knows; "" if it knows none.
@@ -117,7 +126,7 @@ func (p *Partition) Leader() raft.ServerID {
 	return leader
 }
 
-// NotLeader returns the error that has a client look for the leader of the partition again.
+// NotLeader returns the error that makes a client look for the leader of the partition again.
 func (p *Partition) NotLeader() error { return &raft.NotLeaderError{Group: p.Group} }
 
 // CheckLeads returns a *raft.NotLeaderError unless this replica leads.
@@ -143,7 +152,7 @@ func (p *Partition) MayLag() bool { return p.Replicated() || !p.Leads() }
 
 // Lags reports whether this replica may lack the position where a reader wants to begin, although the partition has it.
 func (p *Partition) Lags(start wire.Start) bool {
-	if p.Tiered() && (start.From == wire.FromFirst || start.From == wire.FromOffset && start.Value < uint64(p.Raft.LocalStart())) {
+	if p.Tiered() && p.startsBeforeLocalLog(start) {
 		return true // this replica may not know yet which of its older records are in the object store
 	}
 	switch start.From {
@@ -153,6 +162,13 @@ func (p *Partition) Lags(start wire.Start) bool {
 		return start.Value > p.High()
 	}
 	return false
+}
+
+func (p *Partition) startsBeforeLocalLog(start wire.Start) bool {
+	if start.From == wire.FromFirst {
+		return true
+	}
+	return start.From == wire.FromOffset && start.Value < uint64(p.Raft.LocalStart())
 }
 
 // FollowerLag is how many entries the slowest follower lacks of a log that ends at last. Only the leader knows.
@@ -179,10 +195,11 @@ func (p *Partition) LagOf(follower raft.ServerID) uint64 {
 	return 0
 }
 
-// ResolveByStamp is Resolve by the stored times that readers see, also if these are in the future. Erasures use it, so
-// that they do not depend on this node's clock.
+// ResolveByStamp does what Resolve does, but trusts the stored timestamps even if they are in the future. Erasures use
+// it, so that they do not depend on this node's clock.
 func (p *Partition) ResolveByStamp(start wire.Start) (uint64, error) {
-	high, first := p.High(), p.Start()
+	high := p.High()
+	first := p.Start()
 	switch start.From {
 	case wire.FromLast:
 		return max(first, high-min(high, p.OffsetsOfNewest(1))), nil
@@ -190,8 +207,12 @@ func (p *Partition) ResolveByStamp(start wire.Start) (uint64, error) {
 		return high, nil
 	case wire.FromOffset:
 		if start.Value > high {
-			return 0, &wire.Error{Code: wire.CodeOffsetRange, Value: high, About: p.About(wire.DetailBeyondEnd),
-				Message: fmt.Sprintf("offset %d is above the high watermark %d", start.Value, high)}
+			return 0, &wire.Error{
+				Code:    wire.CodeOffsetRange,
+				Value:   high,
+				About:   p.About(wire.DetailBeyondEnd),
+				Message: fmt.Sprintf("offset %d is above the high watermark %d", start.Value, high),
+			}
 		}
 		return max(first, start.Value), nil
 	case wire.FromTime:

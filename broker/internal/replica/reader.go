@@ -9,18 +9,19 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// ChunkBytes is about how many bytes of batches one RECORDS carries.
+// ChunkBytes is about how many bytes of batches one RECORDS frame carries.
 const ChunkBytes = 256 << 10
 
-// Reader reads the records of a partition as clients get them: also those in the object store, and none that are erased or have expired (view).
-// If records cannot be read, it says why (ReadError), and stays where it is. It is not safe for concurrent use.
+// Reader reads the records of a partition as clients get them. It includes records in object storage, and leaves out
+// erased and expired ones (see view). If records cannot be read, it returns a ReadError and keeps its position. It is
+// not safe for concurrent use.
 type Reader struct {
 	part    *Partition
 	log     storage.Reader
-	next    uint64
-	scanned int64
-	survey  bool
-	hidden  bool // it also returns erased and expired records
+	next    uint64 // see Position
+	scanned int64  // see Scanned
+	survey  bool   // the reader only counts records; see Partition.Survey
+	hidden  bool   // it also returns erased and expired records
 }
 
 // Reader returns a reader that begins at an offset. The caller closes it.
@@ -28,8 +29,8 @@ func (p *Partition) Reader(from uint64) *Reader {
 	return &Reader{part: p, log: *p.Raft.Reader(storage.Offset(from)), next: from}
 }
 
-// Survey returns a reader for counting records. It waits neither for the object store nor for a repair, and it passes over damage. With hidden it
-// also returns the erased and expired records that are still on the disk.
+// Survey returns a reader for counting records. It waits neither for the object store nor for a repair, and it passes
+// over damage. With hidden it also returns the erased and expired records that are still on the disk.
 func (p *Partition) Survey(from uint64, hidden bool) *Reader {
 	return &Reader{part: p, log: *p.Raft.Log().Reader(storage.Offset(from)), next: from, survey: true, hidden: hidden}
 }
@@ -46,13 +47,15 @@ func (r *Reader) Position() uint64 { return r.next }
 // Seek moves to an offset. It does not touch the disk.
 func (r *Reader) Seek(offset uint64) { r.next = offset }
 
-// Allow limits reads to ordinary entries, and those of up to the bytes that the caller has reserved; see memory.Needs.
+// Allow lets reads return large entries up to the bytes that the caller has reserved, besides entries of ordinary size;
+// see memory.Needs.
 func (r *Reader) Allow(reserved int) { r.log.Largest = memory.Allowing(reserved) }
 
-// Scanned returns how many bytes Next has looked at, with those that it has left out.
+// Scanned returns how many bytes Next has read, including those of records that it has left out.
 func (r *Reader) Scanned() int64 { return r.scanned }
 
-// Holds reports whether the reader holds a segment, whose file then stays. If it does, Leave and Close may touch the disk.
+// Holds reports whether the reader holds a segment, which keeps the file from being deleted. If so, Leave and Close may
+// touch the disk.
 func (r *Reader) Holds() bool { return r.log.Holds() }
 
 // Leave releases the segment and most of the reader's memory, but keeps the position.
@@ -61,11 +64,15 @@ func (r *Reader) Leave() { r.log.Leave() }
 // Close releases everything that the reader holds.
 func (r *Reader) Close() { r.log.Close() }
 
-// NextHot does what Next does, if that needs no disk and no look into a batch. Otherwise it returns false. An event loop may call it.
+// NextHot does what Next does, if it needs neither to read the disk nor to decode a batch. Otherwise it returns false.
+// An event loop may call it.
 func (r *Reader) NextHot(limit uint64, maxBytes int) (c Chunk, ok bool) {
 	from := r.next
 	limit, lost := r.part.beforeLoss(from, limit)
-	if lost != nil || r.pastGap() > from || !r.part.showsAll(from) || r.log.Holds() && uint64(r.log.Position()) != from {
+	if lost != nil || r.pastGap() > from || !r.part.showsAll(from) {
+		return c, false
+	}
+	if r.log.Holds() && uint64(r.log.Position()) != from {
 		return c, false
 	}
 	r.log.Seek(storage.Offset(from))
@@ -74,18 +81,19 @@ func (r *Reader) NextHot(limit uint64, maxBytes int) (c Chunk, ok bool) {
 		return c, false
 	}
 	r.advance(uint64(r.log.Position()), limit)
-	return Chunk{entries, from, limit}, true
+	return Chunk{entries: entries, from: from, to: limit}, true
 }
 
-// advance moves to the end of a read. It does not stop inside skipped offsets, because a mirror that gets them in pieces
-// takes them for removed records.
+// advance moves to the end of a read. It does not stop inside skipped offsets, because a mirror that gets them in
+// pieces takes them for removed records.
 func (r *Reader) advance(next, limit uint64) {
 	r.next = next
 	r.next = max(next, min(r.pastGap(), limit))
 }
 
-// Next returns about maxBytes of the records from Position up to limit, and moves past them. Offsets may have no record, so Position can rise without a
-// result. The result is valid until the next call of Next, NextHot, Leave or Close.
+// Next returns about maxBytes of the records from Position up to limit, and moves past them. Offsets may have no
+// record, so Position can rise without a result. The result is valid until the next call of Next, NextHot, Leave or
+// Close.
 //
 // Errors: *ReadError; others if the partition is closed or the disk fails.
 func (r *Reader) Next(limit uint64, maxBytes int) (Chunk, error) {
@@ -106,7 +114,8 @@ func (r *Reader) nextChunk(limit uint64, maxBytes int) (Chunk, error) {
 	v := view{}
 	if !r.survey {
 		var lost error
-		if limit, lost = r.part.beforeLoss(from, limit); lost != nil {
+		limit, lost = r.part.beforeLoss(from, limit)
+		if lost != nil {
 			return Chunk{}, lost
 		}
 	}
@@ -128,14 +137,15 @@ func (r *Reader) nextChunk(limit uint64, maxBytes int) (Chunk, error) {
 	for i := range entries {
 		r.scanned += int64(len(entries[i].Payload))
 	}
-	if entries, next, err = v.entries(entries, from, min(next, limit), maxBytes); err != nil {
+	entries, next, err = v.entries(entries, from, min(next, limit), maxBytes)
+	if err != nil {
 		return Chunk{}, err
 	}
 	r.advance(max(from, next), limit)
 	if r.part.Latest() != nil && !r.survey {
 		r.part.Latest().NoteRead(from, r.next)
 	}
-	return Chunk{entries, from, limit}, nil
+	return Chunk{entries: entries, from: from, to: limit}, nil
 }
 
 // read returns the next entries as they are stored.
@@ -160,13 +170,13 @@ func (r *Reader) read(limit storage.Offset, maxBytes int) ([]storage.Entry, erro
 	return entries, err
 }
 
-// At calls visit for the record at an offset. It returns false if the offset has none: it was erased, has expired, or is not committed yet.
-// The errors are those of Reader.Next.
+// At calls visit for the record at an offset. It returns false if the offset has none: it was erased, has expired, or
+// is not committed yet. The errors are those of Reader.Next.
 func (p *Partition) At(offset uint64, visit func(*Record)) (found bool, err error) {
 	return p.AtWithin(offset, 0, visit)
 }
 
-// AtWithin is At with a limit like storage.Reader.Largest.
+// AtWithin does what At does, and limits the size of the entry to largest; see storage.Reader.Largest.
 func (p *Partition) AtWithin(offset uint64, largest int, visit func(*Record)) (found bool, err error) {
 	err = p.chunkAt(offset, largest, func(c Chunk) error {
 		return c.Records(func(r *Record) {
@@ -199,7 +209,9 @@ func FirstRecord(batch []byte) *wire.Record {
 		return nil
 	}
 	raw, err := b.Raw(nil)
-	if it, rec := b.Iterate(raw), new(wire.Record); err == nil && it.Next(rec) {
+	it := b.Iterate(raw)
+	rec := new(wire.Record)
+	if err == nil && it.Next(rec) {
 		return rec
 	}
 	return nil
@@ -223,7 +235,7 @@ func (p *Partition) chunkAt(offset uint64, largest int, use func(Chunk) error) e
 			if err != nil {
 				return err
 			}
-			return use(Chunk{entries, offset, offset + 1})
+			return use(Chunk{entries: entries, from: offset, to: offset + 1})
 		})
 		if !errors.Is(err, storage.ErrOutOfRange) {
 			return p.ReadError(offset, err)
@@ -248,25 +260,35 @@ type Chunk struct {
 	from, to uint64
 }
 
-// Run is whole batches that follow each other.
+// Run is a sequence of complete, consecutive batches.
 type Run struct {
 	wire.Run
 	End        uint64 // the offset after the last batch
 	BatchCount uint64
 }
 
-// Runs yields the batches, unopened. The first ones may begin before the position of the read, and the last ones may end after its limit.
+// Runs yields the batches without decoding them. The first ones may begin before the position of the read, and the last
+// ones may end after its limit.
 func (c Chunk) Runs(yield func(Run) bool) {
 	for i := range c.entries {
-		if run := runOf(&c.entries[i]); len(run.Batches) > 0 && !yield(run) { // a restored entry for free offsets has none
+		// A restored entry for free offsets has none.
+		if run := runOf(&c.entries[i]); len(run.Batches) > 0 && !yield(run) {
 			return
 		}
 	}
 }
 
 func runOf(e *storage.Entry) Run {
-	return Run{wire.Run{Base: uint64(e.Base), Epoch: uint64(e.Term), Time: uint64(e.Time), Batches: raft.Batches(*e)},
-		uint64(e.Base) + uint64(e.Records), uint64(raft.BatchCount(*e))}
+	return Run{
+		Run: wire.Run{
+			Base:    uint64(e.Base),
+			Epoch:   uint64(e.Term),
+			Time:    uint64(e.Time),
+			Batches: raft.Batches(*e),
+		},
+		End:        uint64(e.Base) + uint64(e.Records),
+		BatchCount: uint64(raft.BatchCount(*e)),
+	}
 }
 
 // Record is a record with its place in the log.
@@ -277,7 +299,8 @@ type Record struct {
 	Stored int64  // when that node received it, Unix ms
 }
 
-// Records calls visit for each record between the position of the read and its limit. The record is valid until visit returns.
+// Records calls visit for each record between the position of the read and its limit. The record is valid until visit
+// returns.
 func (c Chunk) Records(visit func(*Record)) error {
 	return c.While(func(r *Record) bool {
 		visit(r)
@@ -285,7 +308,7 @@ func (c Chunk) Records(visit func(*Record)) error {
 	})
 }
 
-// While is Records, but ends when visit returns false. It unpacks no batch after that.
+// While does what Records does, but stops when visit returns false. It decodes no batch after that.
 func (c Chunk) While(visit func(*Record) bool) error {
 	r := new(Record)
 	more := true

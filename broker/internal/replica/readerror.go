@@ -43,57 +43,83 @@ func Unread(err error) ReadError {
 	return ReadError{}
 }
 
-// Final reports whether the records will never be readable. A reader that goes on at End then misses nothing that it could get.
+// Final reports whether the records will never be readable. A reader that continues at End then misses nothing that it
+// could get.
 func (e ReadError) Final() bool { return (e.Why == Lost || e.Why == Deleted) && e.End > e.Start }
 
-// ReadError sorts out the result of reading at an offset. If that is damage, it counts it, has it repaired, and asks the other replicas for a good copy.
-// So it may block.
+// ReadError converts the error of a read at an offset to the error for the client, usually a *ReadError. If the records
+// are corrupt, it also counts that, schedules a repair, and asks the other replicas for a good copy. So it may block.
 func (p *Partition) ReadError(at uint64, err error) error {
 	if err == nil {
 		return nil
 	}
 	rs := p.replicas
-	told := func(code wire.Code, value uint64, format string, args ...any) *wire.Error {
-		return &wire.Error{Code: code, Value: value, About: p.About(""), Message: p.String() + ": " + fmt.Sprintf(format, args...)}
+	wireError := func(code wire.Code, value uint64, format string, args ...any) *wire.Error {
+		return &wire.Error{
+			Code:    code,
+			Value:   value,
+			About:   p.About(""),
+			Message: p.String() + ": " + fmt.Sprintf(format, args...),
+		}
 	}
 	damage := p.NoteDamage(err)
 	object, inObject := errors.AsType[*tier.DamageError](err)
 	if damage != nil || inObject {
 		rs.Metrics.DamagedForReader()
-		rs.Log.Error("a reader found corrupt records", zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number), zap.Error(err))
+		rs.Log.Error("a reader found corrupt records",
+			zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number), zap.Error(err))
 	}
 	switch {
 	case inObject:
-		return &ReadError{InStore, at, at, told(wire.CodeDataLoss, uint64(object.Chunk.End), "%v", object)}
+		return &ReadError{
+			Why:   InStore,
+			Start: at,
+			End:   at,
+			Told:  wireError(wire.CodeDataLoss, uint64(object.Chunk.End), "%v", object),
+		}
 	case damage != nil:
-		start, end := uint64(damage.Start), uint64(damage.End)
+		start := uint64(damage.Start)
+		end := uint64(damage.End)
 		if at < end {
 			start = max(start, at)
 		}
 		if good := p.lostUpTo(damage, start, end); good > start || !p.hasCopies() {
 			p.noteLoss(start, good) // before retention can remove the evidence
-			return &ReadError{Lost, start, good, told(wire.CodeDataLoss, good, "offsets %d to %d are corrupt on disk and no good copy exists", start, good-1)}
+			return &ReadError{
+				Why:   Lost,
+				Start: start,
+				End:   good,
+				Told: wireError(wire.CodeDataLoss, good,
+					"offsets %d to %d are corrupt on disk and no good copy exists", start, good-1),
+			}
 		}
-		we := told(wire.CodeDataLoss, end, "offsets %d to %d are corrupt on this node: read them from another replica", start, end-1)
+		we := wireError(wire.CodeDataLoss, end,
+			"offsets %d to %d are corrupt on this node: read them from another replica", start, end-1)
 		we.Bits = wire.ErrorRetriable
-		return &ReadError{Damaged, start, end, we}
-	case errors.Is(err, tier.ErrNoStore), errors.Is(err, tier.ErrRead), errors.Is(err, objects.ErrRefused), errors.Is(err, objects.ErrUnavailable), errors.Is(err, objects.ErrNotFound), errors.Is(err, context.Canceled):
-		we := told(wire.CodeOverloaded, 0, "%v", err)
+		return &ReadError{Why: Damaged, Start: start, End: end, Told: we}
+	case errors.Is(err, tier.ErrNoStore), errors.Is(err, tier.ErrRead), errors.Is(err, objects.ErrRefused),
+		errors.Is(err, objects.ErrUnavailable), errors.Is(err, objects.ErrNotFound), errors.Is(err, context.Canceled):
+		we := wireError(wire.CodeOverloaded, 0, "%v", err)
 		we.Bits = wire.ErrorRetriable
 		we.RetryAfter = time.Second
 		if !errors.Is(err, context.Canceled) {
 			rs.noteFailedRead(we.Message)
 		}
-		return &ReadError{InStore, at, at, we}
+		return &ReadError{Why: InStore, Start: at, End: at, Told: we}
 	case errors.Is(err, storage.ErrOutOfRange):
 		return p.DeletedError(at)
 	case errors.Is(err, storage.ErrClosed):
-		return fmt.Errorf("%w: %w", err, &wire.Error{Code: wire.CodeShutdown, Bits: wire.ErrorRetriable, Message: p.String() + " is closed on this node"})
+		return fmt.Errorf("%w: %w", err, &wire.Error{
+			Code:    wire.CodeShutdown,
+			Bits:    wire.ErrorRetriable,
+			Message: p.String() + " is closed on this node",
+		})
 	}
 	return err
 }
 
-// NoteDamage returns the damage of the log that err reports, and has it repaired. It returns nil for other errors. It does not block.
+// NoteDamage schedules a repair if err reports corruption in the log, and returns that corruption. It returns nil for
+// other errors. It does not block.
 func (p *Partition) NoteDamage(err error) *storage.CorruptError {
 	damage, ok := errors.AsType[*storage.CorruptError](err)
 	if ok {
@@ -110,16 +136,36 @@ func (p *Partition) About(detail wire.Detail) wire.About {
 // DeletedError is the error for an offset below the start of the log.
 func (p *Partition) DeletedError(at uint64) error {
 	start := p.Start()
-	return &ReadError{Deleted, at, max(at, start), &wire.Error{Code: wire.CodeOffsetRange, Value: start, About: p.About(""),
-		Message: fmt.Sprintf("%v: the log begins at offset %d: retention has deleted the records before", p, start)}}
+	return &ReadError{
+		Why:   Deleted,
+		Start: at,
+		End:   max(at, start),
+		Told: &wire.Error{
+			Code:    wire.CodeOffsetRange,
+			Value:   start,
+			About:   p.About(""),
+			Message: fmt.Sprintf("%v: the log begins at offset %d: retention has deleted the records before", p, start),
+		},
+	}
 }
 
-// BeyondError is the error for an offset above the high watermark. A replica returns it only after its leader has confirmed the watermark.
+// BeyondError is the error for an offset above the high watermark. A replica returns it only after its leader has
+// confirmed the watermark.
 func (p *Partition) BeyondError(offset, high uint64) error {
 	if p.Stream().FromBackup() {
-		return &wire.Error{Code: wire.CodeOffsetRange, Value: high, About: p.About(wire.DetailRestoring), Message: fmt.Sprintf(
-			"%v is being restored from a backup, which has reached offset %d, and may end before %d", p, high, offset)}
+		return &wire.Error{
+			Code:  wire.CodeOffsetRange,
+			Value: high,
+			About: p.About(wire.DetailRestoring),
+			Message: fmt.Sprintf(
+				"%v is being restored from a backup, which has reached offset %d, and may end before %d", p, high, offset),
+		}
 	}
-	return &wire.Error{Code: wire.CodeOffsetRange, Value: high, About: p.About(wire.DetailBeyondEnd),
-		Message: fmt.Sprintf("%v: offset %d is above the high watermark %d. If the stream was restored from an older copy, continue at %[3]d", p, offset, high)}
+	return &wire.Error{
+		Code:  wire.CodeOffsetRange,
+		Value: high,
+		About: p.About(wire.DetailBeyondEnd),
+		Message: fmt.Sprintf(
+			"%v: offset %d is above the high watermark %d. If the stream was restored from an older copy, continue at %[3]d", p, offset, high),
+	}
 }

@@ -15,12 +15,12 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// This file has a node's part in the recovery of a partition. cluster/recoverpartition.go describes the steps.
+// This file has a node's part in the recovery of a partition. catalog/recoverpartition.go describes the steps.
 
 // Addressed returns the group that serves a Raft request of another node, or nil.
 //
-// A partition answers only after the node has learned the current catalog. It may have been recovered while the node was
-// down, and the former replicas must not form a majority then.
+// A partition answers only after the node has learned the current catalog. It may have been recovered while the node
+// was down, and the former replicas must not form a majority then.
 func (rs *Replicas) Addressed(id uint64) *raft.Group {
 	if id == catalog.CatalogGroup {
 		return rs.Group(id)
@@ -36,8 +36,8 @@ func (rs *Replicas) Addressed(id uint64) *raft.Group {
 	return p.Raft.Group()
 }
 
-// survives reports whether this node is the survivor in a recovery that has not ended.
-func (rs *Replicas) survives(at *catalog.Partition) bool {
+// isSurvivor reports whether an unfinished recovery of the partition continues from this node's replica.
+func (rs *Replicas) isSurvivor(at *catalog.Partition) bool {
 	return at.Recovery != nil && at.Recovery.Server == rs.Self
 }
 
@@ -52,17 +52,19 @@ func (rs *Replicas) lostWithDisk(at *catalog.Partition) bool {
 	return err == nil && !votes.Voted()
 }
 
-// awaitsRecovery reports whether a replica that is closed must stay so until Recover has run.
+// awaitsRecovery reports whether a closed replica must stay closed until Recover has run.
 func (rs *Replicas) awaitsRecovery(at *catalog.Partition) bool {
-	return rs.survives(at) || rs.lostWithDisk(at)
+	return rs.isSurvivor(at) || rs.lostWithDisk(at)
 }
 
-// outlivesPartner reports whether the other one of two replicas was replaced, and this one can continue without a loss.
+// outlivesPartner reports whether the partition has two replicas, the other replica's node was replaced, and this
+// replica can continue alone without losing records.
 func (p *Partition) outlivesPartner(at *catalog.Partition) bool {
 	if len(at.Nodes) != 2 || p.Serves() {
 		return false
 	}
-	rs, c := p.replicas, p.candidate()
+	rs := p.replicas
+	c := p.candidate()
 	replaced := func(server raft.ServerID) bool { return rs.NodeOf(server) == 0 }
 	return c.Complete(at) && c.Damaged == 0 && slices.ContainsFunc(c.Voters, replaced)
 }
@@ -76,7 +78,7 @@ func (rs *Replicas) ToRecover(st *catalog.Stream) (numbers []int) {
 		switch {
 		case !rs.Holds(at):
 		case p == nil && rs.awaitsRecovery(at),
-			p != nil && (rs.survives(at) || p.opened.Generation != at.Generation || p.outlivesPartner(at)):
+			p != nil && (rs.isSurvivor(at) || p.opened.Generation != at.Generation || p.outlivesPartner(at)):
 			numbers = append(numbers, i)
 		}
 	}
@@ -91,7 +93,7 @@ func (rs *Replicas) Recover(ctx context.Context, stream uint64) {
 	}
 	defer unlock()
 	defer rs.Partitions.Starting(stream)()
-	st := rs.confirmed(ctx, stream)
+	st := rs.confirmedStream(ctx, stream)
 	if st == nil {
 		return
 	}
@@ -102,7 +104,7 @@ func (rs *Replicas) Recover(ctx context.Context, stream uint64) {
 			log.Warn("a partition could not be recovered; the node will try again", zap.Error(err))
 		}
 	}
-	st = rs.confirmed(ctx, stream)
+	st = rs.confirmedStream(ctx, stream)
 	if st != nil && len(numbers) > 0 {
 		if err := rs.startPartitions(ctx, streamParallel, st); err != nil {
 			rs.TaskFailed("replica_start", st, err)
@@ -110,8 +112,9 @@ func (rs *Replicas) Recover(ctx context.Context, stream uint64) {
 	}
 }
 
-// confirmed returns a stream as it is now; nil if it is deleted, or if the catalog has no leader.
-func (rs *Replicas) confirmed(ctx context.Context, stream uint64) *catalog.Stream {
+// confirmedStream returns a stream after it has confirmed that the catalog is current. It returns nil if the stream is
+// deleted, or if the catalog has no leader.
+func (rs *Replicas) confirmedStream(ctx context.Context, stream uint64) *catalog.Stream {
 	ctx, cancel := context.WithTimeout(ctx, env.RequestTimeout)
 	defer cancel()
 	if rs.Ctx.Err() != nil || rs.Catalog.Confirm(ctx) != nil {
@@ -130,7 +133,7 @@ func (rs *Replicas) recoverPartition(ctx context.Context, st *catalog.Stream, nu
 	at := &st.Partitions[number]
 	r := catalog.Recovery{Node: rs.Identity.Node, Server: rs.Self}
 	switch p := rs.Partitions.Group(at.Group); {
-	case rs.survives(at):
+	case rs.isSurvivor(at):
 	case p == nil:
 		r.Cause = catalog.LostWithDisk
 		err = rs.Catalog.BeginRecovery(ctx, at, r)
@@ -141,16 +144,16 @@ func (rs *Replicas) recoverPartition(ctx context.Context, st *catalog.Stream, nu
 		return err
 	}
 	rs.CloseMoved(st, []int{number})
-	at = rs.surviving(at.Group)
+	at = rs.recoveringHere(at.Group)
 	if at == nil { // it was only opened with an older catalog
 		return nil
 	}
 	return rs.recoverLog(ctx, at, log)
 }
 
-// surviving returns the partition of a group if this node is its survivor, or nil.
-func (rs *Replicas) surviving(group uint64) *catalog.Partition {
-	if st, number := rs.Catalog.State().PartitionOf(group); st != nil && rs.survives(&st.Partitions[number]) {
+// recoveringHere returns the catalog's entry for a group's partition if its recovery continues from this node, or nil.
+func (rs *Replicas) recoveringHere(group uint64) *catalog.Partition {
+	if st, number := rs.Catalog.State().PartitionOf(group); st != nil && rs.isSurvivor(&st.Partitions[number]) {
 		return &st.Partitions[number]
 	}
 	return nil
@@ -166,7 +169,12 @@ func (rs *Replicas) recoverLog(ctx context.Context, at *catalog.Partition, log *
 	if votes.Voted() && !rs.disk.Data.Exists(dir) {
 		return rs.disk.Data.Missing(dir, "a partition that is being recovered")
 	}
-	data, err := rs.disk.OpenLog(disk.LogOptions{Dir: dir, Group: at.Group, Votes: votes, Written: new(atomic.Int64)}, log)
+	data, err := rs.disk.OpenLog(disk.LogOptions{
+		Dir:     dir,
+		Group:   at.Group,
+		Votes:   votes,
+		Written: new(atomic.Int64),
+	}, log)
 	if err != nil {
 		return err
 	}
@@ -174,7 +182,7 @@ func (rs *Replicas) recoverLog(ctx context.Context, at *catalog.Partition, log *
 	if err := rs.Catalog.MeasureRecovery(ctx, at, uint64(data.Bounds().End)); err != nil {
 		return err
 	}
-	at = rs.surviving(at.Group)
+	at = rs.recoveringHere(at.Group)
 	if at == nil {
 		return catalog.ErrChanged
 	}

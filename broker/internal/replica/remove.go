@@ -10,18 +10,22 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Remove takes records from all readers, for good. It works only on the leader, and returns when a majority has stored that. The records leave the
-// disks with the next erasure that CollectRemoved begins; with soon, without delay.
+// Remove permanently hides records from all readers. It works only on the leader, and returns when a majority has
+// stored the removal.
+//
+// Removed records stay on the disks until an erasure rewrites their segments (erasures.go). CollectRemoved begins one
+// erasure for many removals: after collectAfter, or without that delay if soon is true.
 func (p *Partition) Remove(records offsets.Set, soon bool) error {
-	return p.remove(erase.Remove(records, soon))
+	return p.commitRemoval(erase.Remove(records, soon))
 }
 
-// Drop is Remove with the commands of erase.Drop.
+// Drop does what Remove does, for records that a rule of the stream removes. See erase.Drop for consumed.
 func (p *Partition) Drop(records offsets.Set, consumed bool) error {
-	return p.remove(erase.Drop(records, consumed))
+	return p.commitRemoval(erase.Drop(records, consumed))
 }
 
-func (p *Partition) remove(commands [][]byte) error {
+// commitRemoval commits the commands of a removal. It refuses streams with tiered storage.
+func (p *Partition) commitRemoval(commands [][]byte) error {
 	if len(commands) == 0 {
 		return nil
 	}
@@ -36,38 +40,39 @@ func (p *Partition) remove(commands [][]byte) error {
 	return nil
 }
 
-// FollowRemovals has tell called with the records that are removed from now on, until stop. tell must not block. If the replica skips removals
-// because it gets a snapshot, Erasures.Changes rises.
-func (p *Partition) FollowRemovals(tell func(offsets.Set)) (stop func()) {
+// FollowRemovals calls notify with the offsets of each later removal, until the caller calls stop. notify must not
+// block. If the replica installs a snapshot, it misses removals, and Erasures.Changes rises instead.
+func (p *Partition) FollowRemovals(notify func(offsets.Set)) (stop func()) {
 	e := &p.Erasures
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.watchers == nil {
 		e.watchers = make(map[*func(offsets.Set)]struct{})
 	}
-	e.watchers[&tell] = struct{}{}
+	e.watchers[&notify] = struct{}{}
 	return func() {
 		e.mu.Lock()
 		defer e.mu.Unlock()
-		delete(e.watchers, &tell)
+		delete(e.watchers, &notify)
 	}
 }
 
-// Revision returns erase.State.Revision and Deletions.
+// Revision returns two counters by which a caller notices that records were removed; see erase.State.Revision and
+// erase.State.Deletions.
 func (e *Erasures) Revision() (removals, deletions uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.state.Revision(), e.state.Deletions()
 }
 
-// Removals is erase.State.Removals.
+// Removals returns a number that is 0 if no record was ever removed or erased; see erase.State.Removals.
 func (e *Erasures) Removals() uint64 {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.state.Removals()
 }
 
-// Consumed is erase.State.Consumed.
+// Consumed returns the offsets that Drop has removed as consumed; see erase.State.Consumed.
 func (e *Erasures) Consumed() offsets.Set {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -77,7 +82,8 @@ func (e *Erasures) Consumed() offsets.Set {
 // Unfinished reports whether an erasure has not ended, or removed records wait for one.
 func (e *Erasures) Unfinished() bool { return e.unfinished.Load() }
 
-// matcher finds those records.
+// matcher returns a matcher for the erased and removed records that may still be on the disk, and that readers must not
+// get.
 func (e *Erasures) matcher() *erase.Matcher {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -95,16 +101,19 @@ func (e *Erasures) removed(o storage.Offset) bool {
 }
 
 const (
-	// collectAfter is how long removed records wait for an erasure, unless they have to leave soon. Meanwhile retention often deletes their segments.
+	// collectAfter is how long removed records wait for an erasure, unless they have to leave soon. Meanwhile retention
+	// often deletes their segments.
 	collectAfter = 5 * time.Minute
-	// manyRemoved is how many ranges of removed records may wait. Each removal copies them.
-	manyRemoved = 1 << 16
-	// collectAgain is how long an erasure of removed records delays the next one. It is unfinished for so long if a replica is down.
-	collectAgain = 10 * time.Minute
+	// maxWaitingRanges is how many ranges of removed records may wait for an erasure. It is limited because each
+	// removal copies them.
+	maxWaitingRanges = 1 << 16
+	// collectRetry is how long an unfinished erasure of removed records delays the next one. An erasure takes that long
+	// if a replica is down.
+	collectRetry = 10 * time.Minute
 )
 
-// CollectRemoved begins an erasure of the removed records of a partition that this node leads, if it is time. It leaves half of erase.MaxErasures
-// to clients. Only one goroutine may call it.
+// CollectRemoved begins an erasure of the removed records of a partition that this node leads, if it is time. It leaves
+// half of erase.MaxErasures to clients. Only one goroutine may call it.
 func (p *Partition) CollectRemoved(now time.Time) error {
 	e := &p.Erasures
 	e.mu.Lock()
@@ -117,9 +126,9 @@ func (p *Partition) CollectRemoved(now time.Time) error {
 	if e.waiting.IsZero() {
 		e.waiting = now
 	}
-	due := soon || len(removed) > manyRemoved || now.Sub(e.waiting).Abs() > collectAfter
+	due := soon || len(removed) > maxWaitingRanges || now.Sub(e.waiting).Abs() > collectAfter
 	busy := len(begun) >= erase.MaxErasures/2 || slices.ContainsFunc(begun, func(one erase.Erasure) bool {
-		return len(one.Offsets) > 0 && now.Sub(time.UnixMilli(one.Began)).Abs() < collectAgain
+		return len(one.Offsets) > 0 && now.Sub(time.UnixMilli(one.Began)).Abs() < collectRetry
 	})
 	if !due || busy {
 		return nil

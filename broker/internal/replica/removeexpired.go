@@ -14,29 +14,40 @@ import (
 )
 
 // ErrExpiryNotNoted refuses a batch until ExpectExpiry has taken effect.
-var ErrExpiryNotNoted = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: 20 * time.Millisecond,
-	Message: "these are the first records with a time to live in this partition, which has to note that: send them again"}
+var ErrExpiryNotNoted = &wire.Error{
+	Code:       wire.CodeOverloaded,
+	Bits:       wire.ErrorRetriable,
+	RetryAfter: 20 * time.Millisecond,
+	Message:    "these are the first records with a time to live in this partition, which has to note that: send them again",
+}
 
-// ExpectExpiry has the partition note that it has records that expire. Until that is committed, their batches are refused: a new leader would not know
-// of them. It runs on a loop.
+// ExpectExpiry starts to commit, in the background, that the partition has records that expire. It returns the error
+// for the batch with those records: such batches are refused until the commit, because a new leader would not know of
+// them. An event loop may call it.
 func (p *Partition) ExpectExpiry() error {
 	e := &p.Erasures
 	if p.Tiered() {
 		return errNoExpiry(p.Stream())
 	}
-	if e.asking.CompareAndSwap(false, true) && !e.replicas.Requests.Go(func() {
-		defer e.asking.Store(false)
-		if err := p.Raft.Control(erase.Expire()); err != nil && !errors.Is(err, raft.ErrNotLeader) && !errors.Is(err, raft.ErrClosed) {
-			e.replicas.Log.Warn("a partition cannot note that its records expire", zap.String("stream", p.Stream().Name), zap.Error(err))
+	if e.asking.CompareAndSwap(false, true) {
+		started := e.replicas.Requests.Go(func() {
+			defer e.asking.Store(false)
+			if err := p.Raft.Control(erase.Expire()); err != nil && !errors.Is(err, raft.ErrNotLeader) &&
+				!errors.Is(err, raft.ErrClosed) {
+				e.replicas.Log.Warn("a partition cannot note that its records expire",
+					zap.String("stream", p.Stream().Name), zap.Error(err))
+			}
+		})
+		if !started {
+			e.asking.Store(false)
 		}
-	}) {
-		e.asking.Store(false)
 	}
 	return cmp.Or(p.CheckLeads(), error(ErrExpiryNotNoted))
 }
 
-// NoteExpiry does what ExpectExpiry does for records that are restored, and waits until it is committed. Their stream may have got tiering after them.
-// The partition then moves nothing to the store, as its source did.
+// NoteExpiry commits that the partition has records that expire, and waits for the commit. It is for restored records.
+// Their stream may have enabled tiered storage after they were written. The partition then moves nothing to object
+// storage, like its source.
 func (p *Partition) NoteExpiry() error {
 	if p.Tier.State().Count > 0 {
 		return errNoExpiry(p.Stream())
@@ -47,7 +58,8 @@ func (p *Partition) NoteExpiry() error {
 const (
 	// expiryInterval is how often a replica removes expired records.
 	expiryInterval = 5 * time.Minute
-	// expiryDelay is how old the records of a segment get before the segment is sealed for that.
+	// expiryDelay is how old the records of the active segment may get before it is sealed, so that expired ones can be
+	// removed.
 	expiryDelay = time.Hour
 )
 
@@ -69,20 +81,26 @@ func (rs *Replicas) ExpireRecords(p *Partition, now time.Time) {
 		e.keeper = keeper
 	}
 	err := rs.expireBefore(p, now)
-	if err != nil && rs.Ctx.Err() == nil && !errors.Is(err, storage.ErrClosed) && !errors.Is(err, raft.ErrNotLeader) && !errors.Is(err, raft.ErrClosed) {
+	if err != nil && rs.Ctx.Err() == nil && !errors.Is(err, storage.ErrClosed) && !errors.Is(err, raft.ErrNotLeader) &&
+		!errors.Is(err, raft.ErrClosed) {
 		p.TaskFailed("expiry", err)
 	}
 }
 
+// expireBefore removes the records that have expired by now from the segments, after it has sealed those older than
+// expiryDelay.
 func (rs *Replicas) expireBefore(p *Partition, now time.Time) error {
 	old, err := p.Raft.Log().FindTime(now.Add(-expiryDelay).UnixMilli())
 	if err != nil {
 		return err
 	}
 	old = max(old, p.Raft.AgedBelow(expiryDelay))
-	if _, err := p.Raft.SettleBelow(min(old, p.Raft.HighWatermark()), false); err != nil { // if it is not settled yet, the next call removes its records
+	const waitForFollowers = false
+	// If it is not settled yet, the next call removes its records.
+	if _, err := p.Raft.SettleBelow(min(old, p.Raft.HighWatermark()), waitForFollowers); err != nil {
 		return err
 	}
-	// The log start stays, even if nothing is left of the oldest records. Otherwise, consumers that have not read them would get an error.
+	// The log start stays, even if nothing is left of the oldest records. Otherwise, consumers that have not read them
+	// would get an error.
 	return p.Erasures.expiry.Run(now.UnixMilli())
 }

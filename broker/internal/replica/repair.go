@@ -16,12 +16,14 @@ import (
 )
 
 const (
-	// repairInterval is how often the node looks for damage that it has to try again to repair.
+	// repairInterval is how often the node checks whether a repair is due for another attempt.
 	repairInterval = 5 * time.Second
-	// repairWait is how long the node waits after an attempt that did not repair everything. It doubles that up to mostRepairWait.
-	repairWait     = repairInterval
-	mostRepairWait = time.Minute
-	// RepairRate is how fast a repair, or a check of a segment, reads and writes, in bytes per second. Publishers and readers come first.
+	// repairWait is how long the node waits after an attempt that did not repair everything. It doubles that up to
+	// maxRepairWait.
+	repairWait    = repairInterval
+	maxRepairWait = time.Minute
+	// RepairRate is how fast a repair, or a check of a segment, reads and writes, in bytes per second. Publishers and
+	// readers come first.
 	RepairRate = 32 << 20
 )
 
@@ -50,7 +52,8 @@ func (rs *Replicas) RepairDamage() {
 // hasCopies reports whether another replica, perhaps a learner, may have a good copy of corrupt records.
 func (p *Partition) hasCopies() bool { return !p.Raft.Group().Alone() }
 
-// holders is raft.GroupConfig.Holders. The catalog knows of learners that a corrupt log hides, and of disks that are gone.
+// holders returns the servers that may have a copy of the partition; it implements raft.GroupConfig.Holders. It asks
+// the catalog, which knows of learners that a corrupt log hides, and of disks that are gone.
 func (p *Partition) holders(ctx context.Context, _ []raft.Member) ([]raft.ServerID, error) {
 	if err := p.replicas.Catalog.Confirm(ctx); err != nil {
 		return nil, err
@@ -79,8 +82,8 @@ func serversWithData(state *catalog.State, at *catalog.Partition) (servers []raf
 // errDiskFull ends a repair, which needs room for a copy of a segment.
 var errDiskFull = errors.New("the disk is almost full")
 
-// repair tries to repair everything in a partition that is known to be damaged, and whose attempt is due at a time.
-// It reports whether it has repaired anything.
+// repair tries to repair all known damage of a partition, if the next attempt is due by the given time. It reports
+// whether it has repaired anything.
 func (rs *Replicas) repair(p *Partition, due time.Time) (progress bool) {
 	p.Damage.attempt.Lock()
 	defer p.Damage.attempt.Unlock()
@@ -92,7 +95,7 @@ func (rs *Replicas) repair(p *Partition, due time.Time) (progress bool) {
 	pause := rs.Pace(RepairRate)
 	state := repairRuns
 	for _, c := range entries {
-		if !p.Damage.has(c) { // it went with other damage of its segment
+		if !p.Damage.has(c) { // it was repaired together with other damage in its segment
 			continue
 		}
 		done, err := p.repair(rs.Ctx, c, func(bytes int64) error {
@@ -121,7 +124,8 @@ func (rs *Replicas) repair(p *Partition, due time.Time) (progress bool) {
 		for _, r := range done.Filled {
 			progress = true
 			rs.Metrics.Repaired()
-			log.Info("a corrupt range was fetched again from another node, and is good now", zap.String("entries", fmt.Sprintf("[%d, %d)", r.FirstIndex, r.EndIndex)),
+			log.Info("a corrupt range was fetched again from another node, and is good now",
+				zap.String("entries", fmt.Sprintf("[%d, %d)", r.FirstIndex, r.EndIndex)),
 				zap.String("offsets", fmt.Sprintf("[%d, %d)", r.Start, r.End)))
 		}
 		switch {
@@ -135,23 +139,29 @@ func (rs *Replicas) repair(p *Partition, due time.Time) (progress bool) {
 	if p.Raft.Group().Repairing() { // it may end at any moment
 		defer p.Damage.retrySoon()
 	}
-	if p.Damage.tried(time.Now(), state) && state == RepairLost {
-		log.Error("no other node has a good copy of corrupt records: they are lost", zap.Stringers("offsets", p.Damage.Kept(p.Raft.LocalStart())))
+	if p.Damage.noteAttempt(time.Now(), state) && state == RepairLost {
+		log.Error("no other node has a good copy of corrupt records: they are lost",
+			zap.Stringers("offsets", p.Damage.Kept(p.Raft.LocalStart())))
 	}
 	return progress
 }
 
-// repair fetches damaged entries again; see raft.Group.Repair. If their segment is settled, because the stream keeps only the newest records
-// of each key or some were erased, no replica may have the entries. Then it fetches what is left of their records; see latest.Keeper.Repair and
-// raft.Partition.RepairRecords.
-func (p *Partition) repair(ctx context.Context, c *storage.CorruptError, pause func(int64) error) (done raft.Repaired, err error) {
-	defer p.Erasures.repair()()
+// repair fetches damaged entries from other replicas; see raft.Group.Repair.
+//
+// If their segment is settled, compaction or an erasure may have rewritten it, so that no replica has the original
+// entries. Then repair fetches the records that remain; see latest.Keeper.Repair and raft.Partition.RepairRecords.
+func (p *Partition) repair(
+	ctx context.Context, c *storage.CorruptError, pause func(int64) error,
+) (done raft.Repaired, err error) {
+	defer p.Erasures.beginRepair()()
 	segment, settled := p.settledAt(c.Start)
 	if !settled || c.Start == c.End {
-		if done, err = p.repairEntries(ctx, c, pause); err != nil || !done.Settled || len(done.Filled) > 0 {
+		done, err = p.repairEntries(ctx, c, pause)
+		if err != nil || !done.Settled || len(done.Filled) > 0 {
 			return done, err
 		}
-		if _, err := p.Raft.SettleBelow(c.End+1, false); err != nil {
+		const waitForFollowers = false
+		if _, err := p.Raft.SettleBelow(c.End+1, waitForFollowers); err != nil {
 			return done, err
 		}
 		segment, settled = p.settledAt(c.Start)
@@ -162,7 +172,7 @@ func (p *Partition) repair(ctx context.Context, c *storage.CorruptError, pause f
 	return p.repairRecords(ctx, c, segment, pause)
 }
 
-// settledAt returns the settled segment with an offset.
+// settledAt returns the settled segment that contains an offset.
 func (p *Partition) settledAt(o storage.Offset) (storage.SettledSegment, bool) {
 	all := p.Raft.Log().Settled()
 	if i := slices.IndexFunc(all, func(s storage.SettledSegment) bool { return o >= s.Base && o < s.End }); i >= 0 {
@@ -171,7 +181,10 @@ func (p *Partition) settledAt(o storage.Offset) (storage.SettledSegment, bool) {
 	return storage.SettledSegment{}, false
 }
 
-func (p *Partition) repairEntries(ctx context.Context, c *storage.CorruptError, pause func(int64) error) (done raft.Repaired, err error) {
+// repairEntries fetches the original entries. In a compacted stream, it also refreshes the directory of keys.
+func (p *Partition) repairEntries(
+	ctx context.Context, c *storage.CorruptError, pause func(int64) error,
+) (done raft.Repaired, err error) {
 	repair := func() bool {
 		done, err = p.Raft.Group().Repair(ctx, c, pause)
 		return err == nil && (len(done.Filled) > 0 || len(done.Left) == 0)
@@ -185,7 +198,9 @@ func (p *Partition) repairEntries(ctx context.Context, c *storage.CorruptError, 
 }
 
 // repairRecords repairs a settled segment. Records that no replica has stay corrupt.
-func (p *Partition) repairRecords(ctx context.Context, c *storage.CorruptError, s storage.SettledSegment, pause func(int64) error) (done raft.Repaired, err error) {
+func (p *Partition) repairRecords(
+	ctx context.Context, c *storage.CorruptError, s storage.SettledSegment, pause func(int64) error,
+) (done raft.Repaired, err error) {
 	if p.Latest() != nil && !s.Compacted { // whole entries need no hints
 		if done, err := p.repairEntries(ctx, c, pause); err != nil || len(done.Filled) > 0 || len(done.Left) == 0 {
 			return done, err
@@ -193,12 +208,13 @@ func (p *Partition) repairRecords(ctx context.Context, c *storage.CorruptError, 
 	}
 	err = latest.ErrNoHints
 	if p.Latest() != nil && s.Compacted {
-		_, _, err = p.Latest().Repair(c.Start, p.Erasures.below())
+		_, _, err = p.Latest().Repair(c.Start, p.Erasures.removalLimit())
 	}
 	fill := func() error { return p.Raft.RepairRecords(ctx, s, pause) }
 	switch start := max(c.Start, p.Raft.LocalStart()); {
 	case err == nil:
-	case start < c.End && p.goodCopyFrom(uint64(start), uint64(c.End)) == uint64(c.End) && p.readableFrom(start, c.End) == c.End:
+	case start < c.End && p.goodCopyFrom(uint64(start), uint64(c.End)) == uint64(c.End) &&
+		p.readableFrom(start, c.End) == c.End:
 		return raft.Repaired{Left: []*storage.CorruptError{c}, Lost: true}, nil
 	case p.Latest() == nil:
 		err = fill()

@@ -19,31 +19,33 @@ type Replicas struct {
 	peers *peer.Peers
 	guard *access.Guard
 
-	Sealed      chan *Partition // partitions that have sealed a segment, for the keeper
+	Sealed      chan *Partition // partitions that have sealed a segment, for package upkeep
 	Tiering     Tiering
 	seeding     seeding
 	latestCache *latest.Cache
 	SweepSoon   chan struct{}  // wakes SweepErasures
 	EndSoon     chan struct{}  // wakes EndErasures
-	MoveRate    *raft.Throttle // of what goes to new replicas
+	MoveRate    *raft.Throttle // limits the rate at which new replicas are sent data
 	Partitions  Set
 	Hooks       Hooks
 	note        commitNote
 	verifying   sync.Mutex    // one replica is verified at a time
 	damageFound chan struct{} // wakes RepairDamage
 
-	avoided      atomic.Pointer[avoided] // see Avoid
-	failedStarts sync.Map                // the keys are groups; see noteFailedStarts
+	avoided      atomic.Pointer[avoided] // the node that LeaderOf does not return; see Avoid
+	failedStarts sync.Map                // the set of Raft groups whose replica failed to start
 }
 
 // New returns the Replicas of a node. It starts nothing.
 func New(nodeEnv *env.Env, dk *disk.Disk, ps *peer.Peers, gd *access.Guard) *Replicas {
 	rs := &Replicas{Env: nodeEnv, disk: dk, peers: ps, guard: gd}
 	rs.Partitions.init()
-	rs.MoveRate, rs.latestCache = raft.NewThrottle(rs.Config().MoveRate), latest.NewCache(rs.cacheBytes())
-	rs.Sealed = make(chan *Partition, mostSealed)
+	rs.MoveRate = raft.NewThrottle(rs.Config().MoveRate)
+	rs.latestCache = latest.NewCache(rs.cacheBytes())
+	rs.Sealed = make(chan *Partition, sealedQueueSize)
 	rs.damageFound = make(chan struct{}, 1)
-	rs.SweepSoon, rs.EndSoon = make(chan struct{}, 1), make(chan struct{}, 1)
+	rs.SweepSoon = make(chan struct{}, 1)
+	rs.EndSoon = make(chan struct{}, 1)
 
 	peer.Handle(rs.peers, peer.AskReplicas, rs.answerReplicas)
 	peer.Handle(rs.peers, peer.AskUpdate, rs.answerUpdate)

@@ -8,8 +8,8 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// returned reports whether this replica was stopped or partitioned, and has yet to ask for the deletions that it has
-// missed. While it is cut off, it serves the records that it has.
+// returned reports whether this replica is back after a restart or a network partition, and still has to ask for the
+// deletions that it has missed. It is false while the replica is cut off: then it serves the records that it has.
 func (p *Partition) returned() bool {
 	return p.Erasures.away.Load() > 0 && !p.CutOff() && p.Raft.Group().Leader() != p.replicas.Self
 }
@@ -17,15 +17,16 @@ func (p *Partition) returned() bool {
 // hasMissed reports whether a reader has to wait in learnMissed.
 func (p *Partition) hasMissed() bool { return p.returned() || p.replicas.guard.Behind() }
 
-// learnMissed makes a reader wait for what could keep records from it: newer ACLs, and the leader's deletions if this
-// replica has returned. It reports whether it has waited for deletions. Like AwaitFollowers, it gives these up after
-// peer.StatusTime.
+// learnMissed makes a reader wait until the node knows of the changes that could hide records from it: newer ACLs, and
+// the leader's deletions if this replica has returned. It reports whether it has waited for deletions. Like
+// AwaitFollowers, it stops waiting for deletions after peer.StatusTime.
 func (p *Partition) learnMissed() (deletions bool, err error) {
 	if err := p.replicas.guard.CatchUp(); err != nil || !p.returned() {
 		return false, err
 	}
 	done := p.askMissedDeletions()
-	for _, placed := range p.Stream().Partitions { // a reader that takes them in turn must not wait for each
+	// Ask for all partitions at once, so that a reader does not wait for each in turn.
+	for _, placed := range p.Stream().Partitions {
 		if other := p.replicas.Partitions.Group(placed.Group); other != nil && other.returned() {
 			other.askMissedDeletions()
 		}
@@ -49,7 +50,8 @@ func (p *Partition) askMissedDeletions() <-chan struct{} {
 	p.replicas.Requests.Go(func() {
 		defer cancel()
 		err := atleader.Retry(ctx, func() (again bool, err error) {
-			if err = raft.ErrNotLeader; p.follows() {
+			err = raft.ErrNotLeader
+			if p.follows() {
 				err = p.askDeletions(ctx)
 			}
 			return atleader.Unanswered(err) && p.returned(), err

@@ -13,10 +13,11 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Scattered reports whether a stream has streamnotes.Scattered.
+// Scattered reports whether the keys of a KV bucket are scattered: a key may have records in other partitions than the
+// one to which it hashes. The note streamnotes.Scattered marks such a bucket.
 func Scattered(st *catalog.Stream) bool { return streamnotes.Scattered.In(st.Notes) }
 
-// MayScatter reports whether a stream is a KV bucket with several partitions that lacks streamnotes.Scattered.
+// MayScatter reports whether a stream is a KV bucket with several partitions that is not marked as scattered yet.
 func MayScatter(st *catalog.Stream) bool {
 	return st.KeepLatest > 0 && len(st.Partitions) > 1 && !Scattered(st) && st.MayHave(st.Name)
 }
@@ -26,11 +27,12 @@ func Stray(st *catalog.Stream, partition uint32, r *wire.Record) bool {
 	return len(r.Key) > 0 && wire.PartitionOf("", r.Key, uint32(len(st.Partitions))) != partition
 }
 
-// Scattered reports whether the stream has streamnotes.Scattered.
+// Scattered reports whether the keys of the partition's stream are scattered.
 func (p *Partition) Scattered() bool { return Scattered(p.Stream()) }
 
-// hidesExpiredAt is latest.Config.Now. If keys are scattered, an expired value has to hide older ones in other
-// partitions. So the Keeper returns it, and the view makes it a tombstone.
+// hidesExpiredAt returns the time by which latest.Keeper hides expired values (latest.Config.Now). It is 0 if keys are
+// scattered, because an expired value then has to hide older ones in other partitions. So the Keeper returns the value,
+// and the view turns it into a tombstone.
 func (p *Partition) hidesExpiredAt() int64 {
 	if p.Scattered() {
 		return 0
@@ -38,8 +40,8 @@ func (p *Partition) hidesExpiredAt() int64 {
 	return p.ExpiryTime()
 }
 
-// ValueMaxAge returns the age at which values expire before retention deletes them, or 0. They do if keys are scattered:
-// retention deletes whole segments, so a newer record in another partition may be gone already.
+// ValueMaxAge returns the age at which values expire before retention deletes them, or 0. They do if keys are
+// scattered: retention deletes whole segments, so a newer record in another partition may be gone already.
 func (p *Partition) ValueMaxAge() time.Duration {
 	st := p.Stream()
 	if st.Retention.MaxAge == 0 || st.Sealed || !Scattered(st) {
@@ -50,7 +52,8 @@ func (p *Partition) ValueMaxAge() time.Duration {
 
 // pastMaxAge reports whether a run is older than ValueMaxAge.
 func (p *Partition) pastMaxAge(run *wire.Run) bool {
-	rs, maxAge := p.replicas, p.ValueMaxAge()
+	rs := p.replicas
+	maxAge := p.ValueMaxAge()
 	if maxAge == 0 {
 		return false
 	}
@@ -67,22 +70,24 @@ func expireValue(run *wire.Run) error {
 	}
 	var b wire.Builder
 	b.Reset(nil, wire.MaxBatch)
-	if err := b.Append(string(r.Subject), r.Key, nil, []wire.Header{{Name: []byte(wire.DeletedHeader)}}, r.Time); err != nil {
+	headers := []wire.Header{{Name: []byte(wire.DeletedHeader)}}
+	if err := b.Append(string(r.Subject), r.Key, nil, headers, r.Time); err != nil {
 		return err
 	}
 	run.Base += uint64(r.OffsetDelta)
-	run.Batches = b.Finish(0, false)
+	const compress = false
+	run.Batches = b.Finish(0, compress)
 	return nil
 }
 
-// valuesRequest is the request of peer.AskValues.
+// valuesRequest asks a node which of some keys have a value in the partitions that it leads (peer.AskValues).
 type valuesRequest struct {
 	Stream  uint64   `json:"stream"`
 	Except  uint32   `json:"except"` // the partition that asks
 	Digests [][]byte `json:"digests"`
 }
 
-// valuesAnswer is about the partitions that a node leads.
+// valuesAnswer has the numbers of the partitions that a node leads, and the digests of the keys with a value in them.
 type valuesAnswer struct {
 	Led   []uint32 `json:"led"`
 	Found [][]byte `json:"found"`
@@ -101,9 +106,11 @@ func awaitsValues(st *catalog.Stream, now time.Time) bool {
 	return st.Restoring && (Scattered(st) || undecided)
 }
 
-// ValuesElsewhere is latest.Config.Elsewhere.
+// ValuesElsewhere returns the digests of the keys that may have a value in another partition, whose tombstones must
+// therefore stay. It implements latest.Config.Elsewhere.
 func (p *Partition) ValuesElsewhere(digests func() [][]byte) (found [][]byte, err error) {
-	rs, st := p.replicas, p.Stream()
+	rs := p.replicas
+	st := p.Stream()
 	if awaitsValues(st, rs.Config().Clock()) {
 		return digests(), nil
 	}
@@ -112,7 +119,7 @@ func (p *Partition) ValuesElsewhere(digests func() [][]byte) (found [][]byte, er
 	}
 	for some := range slices.Chunk(digests(), valuesAtOnce) {
 		ctx, cancel := context.WithTimeout(rs.Ctx, peer.StatusTime)
-		request := valuesRequest{st.ID, p.Number, some}
+		request := valuesRequest{Stream: st.ID, Except: p.Number, Digests: some}
 		answered := map[uint32]bool{p.Number: true}
 		for r := range peer.AskAll[valuesAnswer](ctx, rs.peers, rs.peers.ConnectedServers(), peer.AskValues, request) {
 			found = append(found, r.Reply.Found...)

@@ -16,18 +16,23 @@ import (
 // MaxIDs is how many ids of records a partition remembers.
 const MaxIDs = raft.MaxIDs
 
-// Set are what this node serves. Readers take a snapshot of the set. A goroutine that starts or stops a stream holds the lock of
-// that stream. Opening and closing partitions takes long, so it is done under that lock alone, and no stream waits for another.
+// Set holds the partitions that this node serves. Readers take a snapshot of the set, without a lock. A goroutine that
+// starts or stops a stream holds the lock of that stream. Opening and closing partitions is slow, so it happens under
+// that lock alone, and no stream waits for another.
 type Set struct {
 	mu  sync.Mutex // guards replacing set, and firstStart and locks; never held for long
 	set atomic.Pointer[map[Key]*Partition]
 
-	groups sync.Map // *partition by the number of its Raft group, as soon as the group runs: other nodes ask for it before the partition serves
+	// groups has each *Partition by the ID of its Raft group. It is set as soon as the group runs, because other nodes
+	// ask for it before the partition serves.
+	groups sync.Map
 
 	firstStart map[uint64]int         // streams that start for the first time, and how many goroutines start each
 	locks      map[uint64]*streamLock // by stream, while a goroutine holds the lock or waits for it
-	working    sync.RWMutex           // held shared while a stream is started or stopped; close takes it alone, to wait for those
-	slots      chan struct{}          // holds one item for each partition that is being started, stopped or removed
+	// working is held for reading while a stream is started or stopped. Replicas.Close holds it for writing, to wait
+	// for those.
+	working sync.RWMutex
+	slots   chan struct{} // holds one item for each partition that is being started, stopped or removed
 }
 
 // streamLock is held while a stream is started or stopped.
@@ -70,7 +75,7 @@ func (ps *Set) Lock(ctx context.Context, stream uint64) (unlock func(), err erro
 	}
 }
 
-// Work is lock for a caller that opens or closes partitions. The end of the node waits for such callers.
+// Work does what Lock does, for a caller that opens or closes partitions. Replicas.Close waits for such callers.
 func (ps *Set) Work(ctx context.Context, stream uint64) (done func(), err error) {
 	ps.working.RLock()
 	unlock, err := ps.Lock(ctx, stream)
@@ -114,8 +119,9 @@ func (ps *Set) change(edit func(map[Key]*Partition)) {
 	ps.set.Store(&next)
 }
 
-// slot calls work, which starts, stops or removes one partition, when fewer than StartParallel other calls run.
-func (ps *Set) slot(ctx context.Context, work func() error) error {
+// withSlot waits until fewer than StartParallel other calls run, and then calls work, which starts, stops or removes
+// one partition.
+func (ps *Set) withSlot(ctx context.Context, work func() error) error {
 	select {
 	case ps.slots <- struct{}{}:
 		defer func() { <-ps.slots }()
@@ -125,11 +131,13 @@ func (ps *Set) slot(ctx context.Context, work func() error) error {
 	}
 }
 
+// Key identifies a partition by the ID of its stream and its number.
 type Key struct {
 	Stream uint64
 	Number uint32
 }
 
+// All returns a snapshot of the set. The caller must not change the map.
 func (ps *Set) All() map[Key]*Partition { return *ps.set.Load() }
 
 // Group returns the partition of a Raft group that runs here, or nil.
@@ -139,7 +147,8 @@ func (ps *Set) Group(id uint64) *Partition {
 	return found
 }
 
-// Find returns a partition by its numbers.
+// Find returns this node's replica of a partition. If the replica is elsewhere or does not serve yet, it returns a
+// *raft.NotLeaderError.
 func (rs *Replicas) Find(stream uint64, number uint32) (*Partition, error) {
 	all := rs.Partitions.All()
 	p := all[Key{stream, number}]
@@ -151,16 +160,22 @@ func (rs *Replicas) Find(stream uint64, number uint32) (*Partition, error) {
 	case st == nil || st.Deleted != 0:
 		return nil, catalog.UnknownStream(fmt.Sprintf("#%d", stream), "does not exist: ask METADATA again")
 	case int(number) >= len(st.Partitions):
-		return nil, &wire.Error{Code: wire.CodeUnknownPart, Value: uint64(len(st.Partitions)),
-			Stream: st.Name, Partition: number, HasPartition: true,
-			Message: fmt.Sprintf("stream %q has %d partitions, none numbered %d", st.Name, len(st.Partitions), number)}
+		return nil, &wire.Error{
+			Code:         wire.CodeUnknownPart,
+			Value:        uint64(len(st.Partitions)),
+			Stream:       st.Name,
+			Partition:    number,
+			HasPartition: true,
+			Message: fmt.Sprintf("stream %q has %d partitions, none numbered %d", st.Name, len(st.Partitions),
+				number),
+		}
 	}
 	at := &st.Partitions[number]
 	if p != nil && p.Joining.Load() {
 		leader, _ := p.Raft.Leader()
 		return nil, &raft.NotLeaderError{Group: at.Group, Leader: leader}
 	}
-	if rs.reads(at, p) { // it is starting
+	if rs.readableHere(at, p) { // it is starting
 		return nil, &raft.NotLeaderError{Group: at.Group}
 	}
 	return nil, &raft.NotLeaderError{Group: at.Group, Leader: rs.replicaElsewhere(at)}
@@ -201,7 +216,7 @@ func (rs *Replicas) Groups() []*raft.Group {
 	return all
 }
 
-// FindLed returns a partition that this node leads. Errors: those of find; *raft.NotLeaderError.
+// FindLed returns a partition that this node leads. Errors: those of Find; *raft.NotLeaderError.
 func (rs *Replicas) FindLed(stream uint64, number uint32) (*Partition, error) {
 	p, err := rs.Find(stream, number)
 	if err != nil {
@@ -224,8 +239,9 @@ func (rs *Replicas) Group(id uint64) *raft.Group {
 	return nil
 }
 
-// EachPartition calls f for every partition of every living stream that has a replica here. p is nil if the partition is not open. A
-// partition that is just being created or undeleted is left out, until it serves or could not be started.
+// EachPartition calls f for every partition of every living stream that has a replica here. p is nil if the partition
+// is not open. A partition that is just being created or undeleted is left out, until it serves or could not be
+// started.
 func (rs *Replicas) EachPartition(f func(stream string, number int, p *Partition)) {
 	rs.Partitions.mu.Lock()
 	fresh := maps.Clone(rs.Partitions.firstStart)
@@ -234,7 +250,7 @@ func (rs *Replicas) EachPartition(f func(stream string, number int, p *Partition
 	for _, st := range rs.Catalog.State().Living() {
 		for i := range st.Partitions {
 			p := all[Key{st.ID, uint32(i)}]
-			if !rs.reads(&st.Partitions[i], p) { // a new replica serves nobody yet
+			if !rs.readableHere(&st.Partitions[i], p) { // a new replica serves nobody yet
 				continue
 			}
 			if p != nil || fresh[st.ID] == 0 {

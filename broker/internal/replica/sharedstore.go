@@ -15,43 +15,46 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Nodes with the same setting tiering.store may still have different stores, for example if a shared file system is not mounted. So the
-// records of a chunk stay on the disks until the replicas have seen its object themselves:
+// Nodes with the same setting tiering.store may still have different stores, for example if a shared file system is not
+// mounted. So the records of a chunk stay on the disks until the replicas have seen its object themselves:
 //
 //   - The leader writes to a directory only if the earlier objects are still there (CheckMounted).
-//   - The leader commits a chunk only if a majority sees the object, and no replica says that it does not (SeenByReplicas).
+//   - The leader commits a chunk only if a majority sees the object, and no replica says that it does not
+//     (SeenByReplicas).
 //   - Each replica looks again before it drops its copy (Release). That also covers a replica that was away.
 
-// seeTime bounds how long a node looks for one object.
-const seeTime = 10 * time.Second
+// checkObjectTimeout bounds how long a node looks for one object.
+const checkObjectTimeout = 10 * time.Second
 
-// seeRequest asks a node whether its store has the object of a chunk. The answer says why not, or is empty.
-type seeRequest struct {
+// checkObjectRequest asks a node whether its store has the object of a chunk. The answer is empty if it has, and
+// otherwise the reason.
+type checkObjectRequest struct {
 	Stream uint64     `json:"stream"`
 	Group  uint64     `json:"group"`
 	Chunk  tier.Chunk `json:"chunk"`
 }
 
-// see returns nil if the store of this node has the object.
-func (rs *Replicas) see(ctx context.Context, r seeRequest) error {
-	ctx, cancel := context.WithTimeout(ctx, seeTime)
+// checkObject returns nil if the store of this node has the object.
+func (rs *Replicas) checkObject(ctx context.Context, r checkObjectRequest) error {
+	ctx, cancel := context.WithTimeout(ctx, checkObjectTimeout)
 	defer cancel()
 	err := tier.See(ctx, rs.Tiering.Store, rs.tierPrefix(r.Stream, r.Group)+r.Chunk.Object(), r.Chunk.Bytes)
-	if errors.Is(err, objects.ErrNotFound) { // without the name, which changes with each attempt: the node logs each new text
+	// Without the name, which changes with each attempt: the node logs each new text.
+	if errors.Is(err, objects.ErrNotFound) {
 		return fmt.Errorf("%s lacks the object with the records from offset %d on", rs.Tiering.Store, r.Chunk.First)
 	}
 	return err
 }
 
-// answerSees answers AskSees.
-func (rs *Replicas) answerSees(ctx context.Context, r seeRequest) (why string, _ error) {
-	if err := rs.see(ctx, r); err != nil {
+// answerSees answers peer.AskSees; see checkObjectRequest.
+func (rs *Replicas) answerSees(ctx context.Context, r checkObjectRequest) (why string, _ error) {
+	if err := rs.checkObject(ctx, r); err != nil {
 		return err.Error(), nil
 	}
 	return "", nil
 }
 
-// answerChunks answers AskChunks.
+// answerChunks answers peer.AskChunks with the chunks of a partition that are in object storage.
 func (rs *Replicas) answerChunks(_ context.Context, group uint64) ([]tier.Chunk, error) {
 	p := rs.Partitions.Group(group)
 	if p == nil {
@@ -62,10 +65,12 @@ func (rs *Replicas) answerChunks(_ context.Context, group uint64) ([]tier.Chunk,
 
 // errUnseen is the error for a node that does not find an object.
 func errUnseen(node uint64, why string) error {
-	return fmt.Errorf("node %d does not see an object that the leader has stored, so check that all nodes share the object storage of tiering.store: %s", node, why)
+	return fmt.Errorf(
+		"node %d does not see an object that the leader has stored, so check that all nodes share the object storage of tiering.store: %s", node, why)
 }
 
-// CheckMounted returns an error if the store is a directory without the newest object of any partition of this node.
+// CheckMounted returns an error if the store is a directory that seems not to be mounted: this node's partitions have
+// objects, but the newest object of each is missing.
 func (rs *Replicas) CheckMounted(ctx context.Context) error {
 	store := rs.Tiering.Store
 	missing := ""
@@ -84,38 +89,44 @@ func (rs *Replicas) CheckMounted(ctx context.Context) error {
 	if missing == "" {
 		return nil
 	}
-	return fmt.Errorf("%s lacks the earlier objects, so check that it is mounted. If they are lost for good, create the empty file %s",
+	return fmt.Errorf(
+		"%s lacks the earlier objects, so check that it is mounted. If they are lost for good, create the empty file %s",
 		store, filepath.Join(store.String(), missing))
 }
 
 // SeenByReplicas returns nil if the leader may commit a chunk whose object it has stored and read back.
 func (rs *Replicas) SeenByReplicas(ctx context.Context, p *Partition, c tier.Chunk) error {
-	ctx, cancel := context.WithTimeout(ctx, seeTime+peer.StatusTime)
+	ctx, cancel := context.WithTimeout(ctx, checkObjectTimeout+peer.StatusTime)
 	defer cancel()
 
 	voters, seen := 0, 0
-	said := make(map[raft.ServerID]peer.Response[string])
-	for r := range peer.AskAll[string](ctx, rs.peers, rs.otherMembers(p), peer.AskSees, seeRequest{p.Stream().ID, p.Group, c}) {
-		said[r.From] = r
+	answers := make(map[raft.ServerID]peer.Response[string])
+	others := rs.otherMembers(p)
+	request := checkObjectRequest{Stream: p.Stream().ID, Group: p.Group, Chunk: c}
+	for r := range peer.AskAll[string](ctx, rs.peers, others, peer.AskSees, request) {
+		answers[r.From] = r
 	}
 	for _, m := range p.Raft.Group().Members() {
-		switch r, asked := said[m.Server]; {
+		switch r, asked := answers[m.Server]; {
 		case r.Reply != "":
 			return errUnseen(rs.NodeOf(m.Server), r.Reply)
 		case m.Voter:
 			voters++
-			if m.Server == rs.Self || asked && r.Err == nil {
+			answered := asked && r.Err == nil
+			if m.Server == rs.Self || answered {
 				seen++
 			}
 		}
 	}
 	if 2*seen <= voters {
-		return fmt.Errorf("only %d of %d replicas say that they see the object storage: are the other nodes running?", seen, voters)
+		return fmt.Errorf("only %d of %d replicas say that they see the object storage: are the other nodes running?",
+			seen, voters)
 	}
 	return nil
 }
 
-// Release implements raft.Releaser. It must not use the field raft, which is not set while the partition starts.
+// Release returns nil if this node sees the objects with the records [from, to), so that the replica may drop its local
+// copy. It implements raft.Releaser. It must not use the field Raft, which is not set while the partition starts.
 func (r *replicated) Release(ctx context.Context, from, to storage.Offset, leader raft.ServerID) error {
 	p := (*Partition)(r)
 	rs := r.replicas
@@ -133,10 +144,11 @@ func (r *replicated) Release(ctx context.Context, from, to storage.Offset, leade
 		if c.End <= from || c.First >= to {
 			continue
 		}
-		if err := rs.see(ctx, seeRequest{p.Stream().ID, p.Group, c}); err != nil {
+		if err := rs.checkObject(ctx, checkObjectRequest{Stream: p.Stream().ID, Group: p.Group, Chunk: c}); err != nil {
 			if ctx.Err() == nil {
-				why := fmt.Sprintf("stream %s partition %d: %v", p.Stream().Name, p.Number, errUnseen(rs.Identity.Node, err.Error()))
-				rs.Tiering.unseen.Store(&failedRead{why, time.Now()})
+				why := fmt.Sprintf("stream %s partition %d: %v", p.Stream().Name, p.Number,
+					errUnseen(rs.Identity.Node, err.Error()))
+				rs.Tiering.unseen.Store(&failedRead{why: why, at: time.Now()})
 			}
 			return err
 		}

@@ -11,25 +11,29 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// In a compacted stream, a record can replace a value that its key has on another subject. A replica that never got the
-// record would keep that value. So an erasure by subject spares the records with keys until all replicas have them.
+// This file orders erasures by subject in compacted streams. There, a record can replace a value that its key has on
+// another subject. If the record were erased before some replica got it, that replica would keep the old value. So such
+// an erasure first removes only records without a key (erase.Erasure.Keyless), and the others when all replicas have
+// them.
 
-// highsPause is the time between two calls of AskHighs for each partition, so that the answers fit on a narrow link.
+// highsPause is the time between two calls of AskHighs, per partition, so that the answers do not fill a slow link.
 const highsPause = 50 * time.Millisecond
 
+// waitsForReplicas reports whether an erasure must spare records with keys until all replicas have them.
 func (p *Partition) waitsForReplicas(e erase.Erasure) bool {
 	return p.Latest() != nil && len(e.Subject) > 0
 }
 
-// AskHighs asks for the high watermarks of other replicas that SweepPartition needs, and must run in its goroutine.
-// It returns how long to wait before the next call.
+// AskHighs fetches the high watermarks of the other replicas, which SweepPartition needs. It must run in the same
+// goroutine as SweepPartition. It returns how long to wait before the next call.
 func (rs *Replicas) AskHighs(parts []*Partition) (pause time.Duration) {
 	var request replicasRequest
 	var servers []raft.ServerID
 	highs := make(map[uint64]map[raft.ServerID]uint64)
 	for _, p := range parts {
 		if left, _ := p.unswept(); slices.ContainsFunc(left, p.waitsForReplicas) {
-			request.Groups, servers = append(request.Groups, p.Group), append(servers, rs.otherMembers(p)...)
+			request.Groups = append(request.Groups, p.Group)
+			servers = append(servers, rs.otherMembers(p)...)
 			highs[p.Group] = make(map[raft.ServerID]uint64)
 		}
 		p.Erasures.highs = highs[p.Group]
@@ -39,25 +43,29 @@ func (rs *Replicas) AskHighs(parts []*Partition) (pause time.Duration) {
 	defer cancel()
 	for r := range peer.AskAll[[]State](ctx, rs.peers, slices.Compact(servers), peer.AskReplicas, request) {
 		for _, s := range r.Reply {
-			if of := highs[s.Group]; of != nil {
-				of[r.From] = s.High
+			if byServer := highs[s.Group]; byServer != nil {
+				byServer[r.From] = s.High
 			}
 		}
 	}
 	return time.Duration(len(highs)) * highsPause
 }
 
-// spareKeys sets Keyless in the erasures that have to wait, and leaves out those that have done that part.
+// spareKeys limits the erasures that have to wait for other replicas to records without a key. It leaves out those
+// whose records without a key are gone already.
 func (p *Partition) spareKeys(erasures []erase.Erasure) []erase.Erasure {
 	for i, e := range erasures {
 		erasures[i].Keyless = p.waitsForReplicas(e) && !p.allHave(uint64(e.Below))
 	}
-	return slices.DeleteFunc(erasures, func(e erase.Erasure) bool { return e.Keyless && p.Erasures.keyless[e.Instance()] })
+	return slices.DeleteFunc(erasures, func(e erase.Erasure) bool {
+		return e.Keyless && p.Erasures.keyless[e.Instance()]
+	})
 }
 
 var errNewReplica = errors.New("a replica lacks the records")
 
-// guardKeys returns the Guard for a sweep of what spareKeys has returned. It stops the sweep if a replica is added.
+// guardKeys returns the erase.Config.Guard for a sweep of the erasures that spareKeys has returned. The guard stops the
+// sweep if a new replica lacks the records. It is nil if the sweep needs none.
 func (p *Partition) guardKeys(erasures []erase.Erasure) func() error {
 	var below uint64
 	for _, e := range erasures {

@@ -22,19 +22,20 @@ type replicasRequest struct {
 	Deleted bool     `json:"deleted,omitempty"` // with Confirm: that may include deletions, which must not wait
 }
 
-// State is the state of one replica of a partition.
+// State is the state of one replica of a partition, as nodes report it to each other.
 type State struct {
 	Group  uint64        `json:"group"`
-	Leader raft.ServerID `json:"leader"` // as this replica knows it; empty if the leader was asked to confirm the rest and did not
+	Leader raft.ServerID `json:"leader"` // as this replica knows it; empty if a requested confirmation failed
 	Term   uint64        `json:"term"`
 	Start  uint64        `json:"start"`
 	High   uint64        `json:"high"`
 	End    uint64        `json:"end"` // offset after the last record on its disk, committed or not
 	Bytes  uint64        `json:"bytes"`
-	Votes  bool          `json:"votes,omitempty"` // only in NodeStatus; a new replica does not vote before it has caught up
-	Rate   uint64        `json:"rate,omitempty"`  // bytes a second that a new replica gets
-	Moved  uint64        `json:"moved,omitempty"` // size of the records in the object store
-	Time   uint64        `json:"time,omitempty"`  // of the last record, Unix ms
+	// Votes is set only in NodeStatus. A new replica does not vote before it has caught up.
+	Votes bool   `json:"votes,omitempty"`
+	Rate  uint64 `json:"rate,omitempty"`  // bytes a second that a new replica gets
+	Moved uint64 `json:"moved,omitempty"` // size of the records in the object store
+	Time  uint64 `json:"time,omitempty"`  // of the last record, Unix ms
 
 	Gapless bool `json:"gapless,omitempty"` // see Partition.Gapless
 
@@ -61,7 +62,13 @@ func replicaStates(ctx context.Context, parts []*Partition, r replicasRequest) [
 	}
 	for i, p := range parts {
 		all.Go(func() error {
-			confirmed := !r.Confirm || r.Deleted && p.expectDeletions(ctx) || p.confirmed(ctx)
+			confirmed := !r.Confirm
+			if !confirmed && r.Deleted {
+				confirmed = p.expectDeletions(ctx)
+			}
+			if !confirmed {
+				confirmed = p.confirmed(ctx)
+			}
 			states[i] = p.State()
 			if !confirmed {
 				states[i].Leader = ""
@@ -78,13 +85,23 @@ func (p *Partition) confirmed(ctx context.Context) bool {
 	return !p.behind() && p.Raft.Group().Confirm(ctx) == nil
 }
 
+// State returns the current state of this replica.
 func (p *Partition) State() State {
 	leader, term := p.Raft.Leader()
 	b := p.Raft.Log().Bounds()
-	return State{Group: p.Group, Leader: leader, Term: uint64(term), Start: uint64(p.Raft.LogStart()),
-		High: uint64(p.Raft.HighWatermark()), End: uint64(b.End), Bytes: uint64(b.Bytes), Rate: p.arriving.Load(), Moved: uint64(p.Tier.State().Bytes()),
+	return State{
+		Group:   p.Group,
+		Leader:  leader,
+		Term:    uint64(term),
+		Start:   uint64(p.Raft.LogStart()),
+		High:    uint64(p.Raft.HighWatermark()),
+		End:     uint64(b.End),
+		Bytes:   uint64(b.Bytes),
+		Rate:    p.arriving.Load(),
+		Moved:   uint64(p.Tier.State().Bytes()),
 		Gapless: p.Gapless(),
-		Time:    uint64(max(p.Raft.LastTime(), 0))} // after High, so that it covers all records below that
+		Time:    uint64(max(p.Raft.LastTime(), 0)), // after High, so that it covers all records below that
+	}
 }
 
 // confirmParallel is how many partitions are confirmed at a time for one request.
@@ -103,26 +120,32 @@ func (rs *Replicas) Confirm(ctx context.Context, parts []*Partition) error {
 		all.Go(func() error { return p.Raft.Group().Confirm(ctx) })
 	}
 	err := all.Wait()
-	if err != nil && ctx.Err() != nil || errors.Is(err, raft.ErrNotLeader) {
-		return &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: 100 * time.Millisecond,
-			Detail:  wire.DetailNoLeader,
-			Message: "no leader confirms what is committed: is a majority of the replicas running? " + err.Error()}
+	timedOut := err != nil && ctx.Err() != nil
+	if timedOut || errors.Is(err, raft.ErrNotLeader) {
+		return &wire.Error{
+			Code:       wire.CodeNotLeader,
+			Bits:       wire.ErrorRetriable,
+			RetryAfter: 100 * time.Millisecond,
+			Detail:     wire.DetailNoLeader,
+			Message:    "no leader confirms what is committed: is a majority of the replicas running? " + err.Error(),
+		}
 	}
 	return err
 }
 
-// Confirm is Replicas.Confirm for one replica.
+// Confirm waits until this replica has applied all that was acknowledged before the call.
 func (p *Partition) Confirm(ctx context.Context) error {
 	return p.replicas.Confirm(ctx, []*Partition{p})
 }
 
-// AwaitFollowers waits until the other replicas of partitions that this node leads have applied what is committed. It gives up on those that do not
-// answer within peer.StatusTime.
+// AwaitFollowers waits until the other replicas of partitions that this node leads have applied what is committed. It
+// gives up on those that do not answer within peer.StatusTime.
 func (rs *Replicas) AwaitFollowers(ctx context.Context, parts []*Partition) {
 	request := replicasRequest{Confirm: true, Deleted: true}
 	var servers []raft.ServerID
 	for _, p := range parts {
-		request.Groups, servers = append(request.Groups, p.Group), append(servers, rs.otherMembers(p)...)
+		request.Groups = append(request.Groups, p.Group)
+		servers = append(servers, rs.otherMembers(p)...)
 	}
 	slices.Sort(servers)
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
@@ -145,17 +168,19 @@ func (rs *Replicas) answerReplicas(ctx context.Context, r replicasRequest) ([]St
 	return replicaStates(ctx, parts, r), nil
 }
 
-// AwaitLeaders waits up to 3 s until the new partitions of a stream, from number first on, have leaders. Otherwise the client's first requests
-// would have to be repeated. It returns what lookFrom does.
+// AwaitLeaders waits up to 3 s until the new partitions of a stream, from number first on, have leaders. Otherwise the
+// client would have to repeat its first requests. It returns the states of those partitions, by Raft group.
 func (rs *Replicas) AwaitLeaders(ctx context.Context, st *catalog.Stream, first int) map[uint64]State {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
-	looked := rs.lookFrom(ctx, []*catalog.Stream{st}, first, true)
-	for _, s := range looked {
+	const confirm = true
+	states := rs.statesFrom(ctx, []*catalog.Stream{st}, first, confirm)
+	for _, s := range states {
 		if s.Leader == "" {
-			rs.Log.Info("a new partition still has no leader", zap.String("stream", st.Name), zap.Uint64("group", s.Group))
+			rs.Log.Info("a new partition still has no leader",
+				zap.String("stream", st.Name), zap.Uint64("group", s.Group))
 			break
 		}
 	}
-	return looked
+	return states
 }

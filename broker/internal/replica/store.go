@@ -16,13 +16,14 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Tiering moves old records to the object store and reads them there. Package tier says in which steps.
+// Tiering is the node's state for tiered storage, which moves old records to the object store and reads them from
+// there. Package tier describes the steps.
 type Tiering struct {
 	Store objects.Store // nil: the node has no setting tiering.store
-	cache *tier.Cache   // nil likewise
+	cache *tier.Cache   // nil if Store is nil
 
-	Problem atomic.Pointer[string]
-	unread  atomic.Pointer[failedRead] // the last one
+	Problem atomic.Pointer[string]     // why old records do not move; nil if they do
+	unread  atomic.Pointer[failedRead] // the last read for a client that failed
 	unseen  atomic.Pointer[failedRead] // the last object that Release did not find
 
 	Moved, Failures atomic.Uint64 // bytes that were moved; attempts that failed
@@ -35,9 +36,11 @@ type failedRead struct {
 }
 
 const (
-	// failedReadLasts is how long a failed read counts as a problem. A client that still waits causes the next one sooner.
+	// failedReadLasts is how long a failed read counts as a problem. A client that still waits causes the next one
+	// sooner.
 	failedReadLasts = 30 * time.Second
-	// slowRead is how long a read may wait before it counts too. It fails much later, and until then its reader would seem to be stuck.
+	// slowRead is how long a read may wait before it counts as a problem. The read fails much later, and until then its
+	// reader would seem to be stuck.
 	slowRead = 5 * time.Second
 )
 
@@ -60,16 +63,18 @@ func (t *Tiering) WhyUnread(now time.Time) string {
 	return ""
 }
 
-// noteFailedRead remembers why a reader has to wait. Clients try again silently, so the node tells the operator. It logs only the first failure of
-// a series.
+// noteFailedRead remembers why a read from the object store failed. Clients retry silently, so the node logs it for the
+// operator, but only the first failure of a series.
 func (rs *Replicas) noteFailedRead(why string) {
 	now := time.Now()
-	if last := rs.Tiering.unread.Swap(&failedRead{why, now}); last == nil || now.Sub(last.at) >= failedReadLasts {
-		rs.Log.Warn("readers of old records wait, because the node cannot read from object storage", zap.String("error", why))
+	if last := rs.Tiering.unread.Swap(&failedRead{why: why, at: now}); last == nil ||
+		now.Sub(last.at) >= failedReadLasts {
+		rs.Log.Warn("readers of old records wait, because the node cannot read from object storage",
+			zap.String("error", why))
 	}
 }
 
-// Measure returns what metrics say, except for Stored.
+// Measure returns the metrics of tiered storage. The caller fills in the field Stored.
 func (t *Tiering) Measure() telemetry.Tiering {
 	m := telemetry.Tiering{Moved: t.Moved.Load(), MoveFailures: t.Failures.Load(), Stuck: t.Problem.Load() != nil}
 	if t.cache != nil {
@@ -78,6 +83,7 @@ func (t *Tiering) Measure() telemetry.Tiering {
 	return m
 }
 
+// OpenTiering opens the object store for tiered storage, if one is configured.
 func (rs *Replicas) OpenTiering() error {
 	address := rs.Config().TieringStore
 	if address == "" {
@@ -87,21 +93,26 @@ func (rs *Replicas) OpenTiering() error {
 	if err != nil {
 		return err
 	}
-	rs.Tiering.Store, rs.Tiering.cache = store, tier.NewCache(rs.Ctx, store)
+	rs.Tiering.Store = store
+	rs.Tiering.cache = tier.NewCache(rs.Ctx, store)
 	return nil
 }
 
-// MayTier refuses a stream whose records shall move while this node has no store.
+// MayTier returns an error if a stream's settings would move records to the object store, and this node has no store.
 func (rs *Replicas) MayTier(stream string, t *catalog.Tiering) error {
 	if !t.Moves() || rs.Tiering.Store != nil {
 		return nil
 	}
-	return &wire.Error{Code: wire.CodeUnsupported, Stream: stream,
-		Message: fmt.Sprintf("stream %q cannot move old records: give all nodes the same object storage in their setting tiering.store first", stream)}
+	return &wire.Error{
+		Code:   wire.CodeUnsupported,
+		Stream: stream,
+		Message: fmt.Sprintf(
+			"stream %q cannot move old records: give all nodes the same object storage in their setting tiering.store first", stream),
+	}
 }
 
-// tierPrefix begins the names of all objects of a partition. The number of a group is never used again, but that of a stream is if the stream is
-// restored from a backup.
+// tierPrefix returns the prefix of the names of a partition's objects. It includes the ID of the Raft group, which is
+// never reused. The ID of a stream is reused if the stream is restored from a backup.
 func (rs *Replicas) tierPrefix(stream, group uint64) string {
 	return fmt.Sprintf("%s/%d/%d/", rs.Identity.ClusterHex, stream, group)
 }
@@ -127,7 +138,7 @@ func (rs *Replicas) removeTiers(st *catalog.Stream) error {
 	return nil
 }
 
-// ListedBytes returns the size of the objects of each partition of a stream; nil if the store does not tell.
+// ListedBytes returns the size of the objects of each partition of a stream, or nil if the store cannot be listed.
 func (rs *Replicas) ListedBytes(ctx context.Context, st *catalog.Stream) []uint64 {
 	if rs.Tiering.Store == nil {
 		return nil
@@ -144,7 +155,8 @@ func (rs *Replicas) ListedBytes(ctx context.Context, st *catalog.Stream) []uint6
 	return sizes
 }
 
-// findTime returns the offset of the first record that the broker received at ms or later. It may read the disk, or the object store.
+// findTime returns the offset of the first record that the broker received at ms or later. It may read the disk, or the
+// object store.
 func (p *Partition) findTime(ms uint64) (uint64, error) {
 	at, ok, err := p.Tier.FindTime(int64(min(ms, 1<<62)))
 	if !ok && err == nil {
@@ -158,18 +170,24 @@ func (p *Partition) InStore(offset uint64) bool {
 	return offset < uint64(p.Raft.LocalStart()) && p.Tier.Has(storage.Offset(offset))
 }
 
-// Tiered reports whether records of the partition may be in the object store, now or soon. The partition can know it before the catalog of this
-// node does.
+// Tiered reports whether records of the partition may be in the object store, now or soon. The partition can know it
+// before the catalog of this node does.
 func (p *Partition) Tiered() bool { return p.Stream().Tiering != nil || p.Tier.State().Count > 0 }
 
 // ErrNoErasure refuses to erase single records of a stream whose records may be in the object store.
 func ErrNoErasure(st *catalog.Stream) error {
-	return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %q moves old records to object storage, where single records cannot be erased: "+
-		"lower its limits to delete the oldest records, or copy what shall stay to another stream and purge this one", st.Name)}
+	return &wire.Error{
+		Code: wire.CodeUnsupported,
+		Message: fmt.Sprintf("stream %q moves old records to object storage, where single records cannot be erased: "+
+			"lower its limits to delete the oldest records, or copy what shall stay to another stream and purge this one", st.Name),
+	}
 }
 
-// errNoExpiry refuses records with a time to live for the same reason.
+// errNoExpiry refuses records with a time to live in a stream with tiered storage, because objects are never rewritten.
 func errNoExpiry(st *catalog.Stream) error {
-	return &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf("stream %q moves old records to object storage, so single records cannot expire: "+
-		"publish without a time to live, and limit the age of all records with --max-age", st.Name)}
+	return &wire.Error{
+		Code: wire.CodeUnsupported,
+		Message: fmt.Sprintf("stream %q moves old records to object storage, so single records cannot expire: "+
+			"publish without a time to live, and limit the age of all records with --max-age", st.Name),
+	}
 }

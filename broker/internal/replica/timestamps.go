@@ -16,14 +16,14 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Timestamps is the index of the records' own timestamps. Each replica builds one in the background, so that a write
-// does nothing for it, and a new leader has it.
+// Timestamps is a partition's index of the timestamps that producers gave their records. Each replica builds its own in
+// the background, so writes do no work for it, and a new leader already has it.
 type Timestamps struct {
 	Scanned atomic.Int64 // bytes of the log that indexing and seeks have read
 
 	index timeindex.Index
 	mu    sync.Mutex // held by Partition.IndexTimestamps; guards the field below
-	due   int64      // Partition.Written from which there is enough to index
+	due   int64      // the value of Partition.Written at which there are enough new records to index
 }
 
 // indexInterval is how often the node indexes new records. Most are still in the page cache then.
@@ -49,8 +49,9 @@ func (rs *Replicas) IndexTimestamps() {
 	}
 }
 
-// IndexTimestamps indexes the records on this disk, and saves the index. It ends after indexInterval, so that a long log
-// does not hold up the others. It skips topics with LogAppendTime; if that setting changes, seeks index what they need.
+// IndexTimestamps indexes the records on this disk, and saves the index. It ends after indexInterval, so that a long
+// log does not hold up the others. It skips topics with LogAppendTime; if that setting changes, seeks index what they
+// need.
 func (p *Partition) IndexTimestamps() (err error) {
 	rs := p.replicas
 	t := &p.Times
@@ -60,7 +61,8 @@ func (p *Partition) IndexTimestamps() (err error) {
 		ctx, cancel := context.WithTimeout(rs.Ctx, indexInterval)
 		defer cancel()
 		high := p.High()
-		complete := high >= uint64(p.Raft.Log().Bounds().End) // a replica that starts may not know yet what is committed
+		// A replica that starts may not know yet what is committed.
+		complete := high >= uint64(p.Raft.Log().Bounds().End)
 		_, err = t.index.Cover(ctx, measurer{part: p, pause: rs.Yield}, uint64(p.Raft.LocalStart()), high)
 		if err == nil && complete {
 			t.due = written + timeindex.SpanBytes
@@ -76,7 +78,8 @@ func (p *Partition) IndexTimestamps() (err error) {
 	return err
 }
 
-// NewestTimestamp returns tier.Chunk.Newest for offsets that are still on this disk.
+// NewestTimestamp returns the newest timestamp in [from, limit), or 0 if it is unknown, as tier.Chunk.Newest stores it.
+// The records must still be on this disk.
 func (p *Partition) NewestTimestamp(from, limit uint64) int64 {
 	newest, err := p.Times.index.Cover(p.replicas.Ctx, measurer{part: p}, from, limit)
 	if err != nil || newest == timeindex.Unknown {
@@ -85,14 +88,15 @@ func (p *Partition) NewestTimestamp(from, limit uint64) int64 {
 	return max(newest, 1)
 }
 
-// Stamped is the offset of a record with its own timestamp, in Unix ms.
+// Stamped is the offset of a record, and the record's own timestamp in Unix ms.
 type Stamped struct {
 	Offset uint64
 	Time   int64
 }
 
 // FindTimestamp returns the first record that readers get whose own timestamp is ms or later, or nil. Lost records that
-// may have such a timestamp are an error, until an operator dismisses the loss. Errors: those of Reader.Next and of ctx.
+// may have such a timestamp are an error, until an operator dismisses the loss. Errors: those of Reader.Next and of
+// ctx.
 func (p *Partition) FindTimestamp(ctx context.Context, ms int64) (found *Stamped, _ error) {
 	for from, high := p.Start(), p.High(); from < high && found == nil; {
 		limit, err := p.beforeLoss(from, high) // the index takes skipped offsets for an ordinary gap
@@ -106,10 +110,11 @@ func (p *Partition) FindTimestamp(ctx context.Context, ms int64) (found *Stamped
 				continue
 			}
 		}
-		err = p.Times.index.Search(ctx, measurer{part: p}, from, limit, ms, func(s timeindex.Span) (done bool, err error) {
-			found, err = p.firstSince(s, ms)
-			return found != nil, err
-		})
+		err = p.Times.index.Search(ctx, measurer{part: p}, from, limit, ms,
+			func(s timeindex.Span) (done bool, err error) {
+				found, err = p.firstSince(s, ms)
+				return found != nil, err
+			})
 		if gap := Unread(err); gap.End > from && (gap.Why == Deleted || p.dismissed(gap)) {
 			limit = gap.End
 		} else if err != nil {
@@ -126,16 +131,17 @@ func (p *Partition) dismissed(gap ReadError) bool {
 	return gap.Why == Lost && l != nil && l.Dismissed
 }
 
-// firstSince does what FindTimestamp does, by reading one span.
+// firstSince reads one span, and returns its first record whose own timestamp is ms or later, or nil.
 func (p *Partition) firstSince(s timeindex.Span, ms int64) (found *Stamped, err error) {
 	reader := p.Reader(s.Start)
 	defer reader.Close()
 	for found == nil && err == nil && reader.Position() < s.End {
 		var chunk Chunk
-		if chunk, err = reader.Next(s.End, ChunkBytes); err == nil {
+		chunk, err = reader.Next(s.End, ChunkBytes)
+		if err == nil {
 			err = chunk.While(func(r *Record) bool {
 				if r.Time >= ms {
-					found = &Stamped{r.Offset, r.Time}
+					found = &Stamped{Offset: r.Offset, Time: r.Time}
 				}
 				return found == nil
 			})
@@ -145,12 +151,14 @@ func (p *Partition) firstSince(s timeindex.Span, ms int64) (found *Stamped, err 
 	return found, err
 }
 
-// measurer implements timeindex.Log. It also counts hidden records, so that the index does not depend on a clock.
+// measurer reads the log for the index of timestamps; it implements timeindex.Log. It includes erased and expired
+// records, so that the index does not depend on a clock.
 type measurer struct {
 	part  *Partition
 	pause func(bytes int64) error // may be nil
 }
 
+// Measure reads about timeindex.SpanBytes of [from, limit), and returns their span with its newest timestamp.
 func (m measurer) Measure(from, limit uint64) (s timeindex.Span, err error) {
 	p := m.part
 	reader := p.Raft.Reader(storage.Offset(from))

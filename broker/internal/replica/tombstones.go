@@ -7,10 +7,11 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// TombstoneCheck finds out whether compaction has dropped tombstones that one reader needs.
+// TombstoneCheck finds out whether compaction has dropped tombstones before one reader got them. Such a reader may have
+// read the value of a key, and would never learn that the key was deleted.
 type TombstoneCheck struct {
-	// Since is a time of the node's clock. Earlier drops do not concern the reader: it had read no value yet, or it has been
-	// told. With the zero time, all drops count.
+	// Since is a time on the node's clock. Earlier drops do not concern the reader, because it had read no value yet,
+	// or has been told of them. If Since is zero, all drops count.
 	Since time.Time
 }
 
@@ -33,14 +34,20 @@ func (c *TombstoneCheck) Missed(p *Partition, position uint64) (end uint64) {
 	return end
 }
 
-// DropsTombstones reports whether compaction is known to have dropped any.
+// DropsTombstones reports whether compaction is known to have dropped any tombstone in this partition.
 func (p *Partition) DropsTombstones() bool {
 	return p.Latest() != nil && p.Latest().DroppedSince(time.Time{}) > 0
 }
 
-// TombstonesError tells a reader that continues at a position of the result of TombstoneCheck.Missed.
+// TombstonesError returns the error for a reader at position that may have missed tombstones. end is the result of
+// TombstoneCheck.Missed.
 func (p *Partition) TombstonesError(position, end uint64) *wire.Error {
-	return &wire.Error{Code: wire.CodeOffsetRange, Value: position, About: p.About(wire.DetailTombstonesGone), Message: fmt.Sprintf(
-		"%v: compaction may have removed unread tombstones below offset %d, so a table from earlier records can have "+
-			"deleted keys: build it again from the first record", p, end)}
+	return &wire.Error{
+		Code:  wire.CodeOffsetRange,
+		Value: position,
+		About: p.About(wire.DetailTombstonesGone),
+		Message: fmt.Sprintf(
+			"%v: compaction may have removed unread tombstones below offset %d, so a table from earlier records can have "+
+				"deleted keys: build it again from the first record", p, end),
+	}
 }

@@ -7,9 +7,11 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog"
 )
 
-// StreamChanged is called by the catalog's state machine. It must not block. When the node starts, the state machine also calls it for
-// changes that it applies again; then there is nothing to do yet. A node that is closing stops everything anyway, and ignores the call.
-// What it has not purged, it purges after the next start.
+// StreamChanged applies a change of a stream to this node's replicas: it updates, starts or stops them in the
+// background. gone says that the stream is purged. The catalog's state machine calls it, so it must not block.
+//
+// It ignores the changes that the state machine replays when the node starts. A node that is closing stops all replicas
+// anyway, and purges what is left after its next start.
 func (rs *Replicas) StreamChanged(st *catalog.Stream, gone bool) {
 	select {
 	case <-rs.CatalogOpen:
@@ -40,8 +42,8 @@ func (rs *Replicas) StreamChanged(st *catalog.Stream, gone bool) {
 	rs.Requests.Go(func() { rs.stopStream(st, gone) })
 }
 
-// update has the partition serve st, unless the partition already serves a later change of the stream. It returns what the partition served
-// before.
+// update makes the partition serve the definition st, unless it already serves a later one. It returns the previous
+// definition.
 func (p *Partition) update(st *catalog.Stream) *catalog.Stream {
 	for {
 		old := p.meta.Load()
@@ -55,14 +57,20 @@ func (p *Partition) update(st *catalog.Stream) *catalog.Stream {
 func (p *Partition) Announce(st *catalog.Stream) {
 	for {
 		old := p.Upcoming.Load()
-		if old != nil && old.Revision >= st.Revision || p.Upcoming.CompareAndSwap(old, st) {
+		if old != nil && old.Revision >= st.Revision {
+			return
+		}
+		if p.Upcoming.CompareAndSwap(old, st) {
 			return
 		}
 	}
 }
 
-// StreamUpdated takes over a change of a stream, in three steps. First, cursors that read without a filter get one if they may not see the
-// new subjects. Then publishers may use the change. Then subscriptions that match the stream for the first time follow it.
+// StreamUpdated applies a new definition of a stream, in three steps:
+//
+//  1. Cursors that read without a filter get one, if they have no permission for the new subjects.
+//  2. Publishers may use the new definition.
+//  3. Subscriptions that match the stream for the first time begin to read it.
 func (rs *Replicas) StreamUpdated(st *catalog.Stream) {
 	var parts []*Partition
 	all := rs.Partitions.All()
@@ -75,16 +83,16 @@ func (rs *Replicas) StreamUpdated(st *catalog.Stream) {
 		return
 	}
 	for _, p := range parts {
-		p.Announce(st) // before narrow, so that a subscription that begins after narrow has its filter
+		p.Announce(st) // before Narrow, so that a subscription that begins after Narrow has its filter
 	}
 	rs.Hooks.Listener.Narrow(parts, st)
-	had := len(st.Partitions)
+	oldCount := len(st.Partitions)
 	for i, p := range parts {
 		if err := rs.addKeeper(p, st); err != nil {
 			p.TaskFailed("compaction", err)
 		}
-		if old := p.update(st); i == 0 { // so that only one of several calls sees that there are more now
-			had = len(old.Partitions)
+		if old := p.update(st); i == 0 { // so that only one of several concurrent calls sees that partitions were added
+			oldCount = len(old.Partitions)
 		}
 		if p.Latest() != nil && p.Stream().KeepLatest > 0 {
 			p.Latest().Keep(func() int { return int(p.Stream().KeepLatest) })
@@ -92,8 +100,8 @@ func (rs *Replicas) StreamUpdated(st *catalog.Stream) {
 	}
 	rs.Hooks.Listener.Updated(parts)
 	rs.Hooks.OnChange()
-	if had < len(st.Partitions) {
-		rs.Requests.Go(func() { rs.grown(st, had) })
+	if oldCount < len(st.Partitions) {
+		rs.Requests.Go(func() { rs.announceGrowth(st, oldCount) })
 	}
 }
 
@@ -108,7 +116,7 @@ func (rs *Replicas) CatchUp(ctx context.Context, stream uint64) error {
 	return nil
 }
 
-// answerUpdate answers AskUpdate.
+// answerUpdate answers peer.AskUpdate, when this node serves the current definition of the stream.
 func (rs *Replicas) answerUpdate(ctx context.Context, stream uint64) (peer.Nothing, error) {
 	return peer.Nothing{}, rs.CatchUp(ctx, stream)
 }
@@ -117,19 +125,20 @@ func (rs *Replicas) answerUpdate(ctx context.Context, stream uint64) (peer.Nothi
 //
 //   - The nodes start them like those of a new stream. Subscriptions read them from their first record.
 //   - Members of consumers learn of them, and begin with the first record (consume/follow.go, consume/kafkainherit.go).
-//   - Clients that publish to the stream are told (grown).
+//   - Clients that publish to the stream are told (announceGrowth).
 //
-// What a client has sent before stays in its partition. So a producer that sends a batch again sends it where the first copy may be.
+// What a client has sent before stays in its partition. So a producer that sends a batch again sends it where the first
+// copy may be.
 
-// grown tells the clients that publish to a stream that it has more partitions than before. First it waits until these take publishes, so that no
-// client has to.
-func (rs *Replicas) grown(st *catalog.Stream, before int) {
+// announceGrowth tells the clients that publish to a stream that it has more partitions. before is the previous number.
+// It first waits until the new partitions accept publishes, so that no client has to wait.
+func (rs *Replicas) announceGrowth(st *catalog.Stream, before int) {
 	if !rs.Serves(st) {
 		rs.StartHere(st)
 	}
-	looked := rs.AwaitLeaders(rs.Ctx, st, before)
+	states := rs.AwaitLeaders(rs.Ctx, st, before)
 	st = rs.Catalog.State().Streams[st.ID]
 	if st != nil && st.Deleted == 0 {
-		rs.Hooks.Listener.Grown(st, looked)
+		rs.Hooks.Listener.Grown(st, states)
 	}
 }

@@ -13,12 +13,15 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// The end of a log can vanish without a trace: a disk returns zeros, or an operator puts back a copy of its directory.
-// So the node notes, outside the logs, how far they are committed.
+// The end of a log can vanish without a trace: a disk returns zeros, or an operator restores an old copy of the log's
+// directory. To notice that, the node writes the commit position of each log to a separate file, the "commit note", and
+// compares each log with it at the next start.
+
+// noteCommitsEvery is how often the node updates the commit note.
 
 const noteCommitsEvery = 500 * time.Millisecond
 
-// commitNote is the state of that note.
+// commitNote is the node's state for the commit note.
 type commitNote struct {
 	lastRun sync.Map // group → disk.Commit, until the replica is opened
 
@@ -37,11 +40,13 @@ func (rs *Replicas) ReadCommits() {
 func (rs *Replicas) NoteCommits() {
 	for running := true; running; {
 		running = rs.Pause(noteCommitsEvery)
-		_ = rs.noteCommits(false) // the logs report a disk that is full or fails
+		const durably = false
+		_ = rs.noteCommits(durably) // the logs report a disk that is full or fails
 	}
 }
 
-// noteCommits notes the open partitions, and no others.
+// noteCommits writes the commit positions of the open partitions to the note, which drops those of closed ones. With
+// durably, it syncs the file.
 func (rs *Replicas) noteCommits(durably bool) error {
 	rs.note.mu.Lock()
 	defer rs.note.mu.Unlock()
@@ -50,8 +55,14 @@ func (rs *Replicas) noteCommits(durably bool) error {
 	for _, p := range all {
 		if i := p.Raft.Group().Applied(); i != p.noted.Index {
 			e, _ := p.Raft.Log().Header(i) // zero if a snapshot has replaced it, and the manifest proves that
-			p.noted = disk.Commit{Group: p.Group, Generation: uint64(p.opened.Generation), Index: i, Term: e.Term,
-				End: e.Base + storage.Offset(e.Records), Files: p.Raft.Log().FileCount()}
+			p.noted = disk.Commit{
+				Group:      p.Group,
+				Generation: uint64(p.opened.Generation),
+				Index:      i,
+				Term:       e.Term,
+				End:        e.Base + storage.Offset(e.Records),
+				Files:      p.Raft.Log().FileCount(),
+			}
 			changed = true
 		}
 	}
@@ -71,13 +82,15 @@ func (rs *Replicas) noteCommits(durably bool) error {
 	return err
 }
 
-// checkEnd compares a log that was just opened with the note of the last run.
+// checkEnd compares a log that was just opened with the commit note of the last run. If committed entries are missing,
+// it has Raft fetch them again. If the log is an old copy, it returns an error.
 func (rs *Replicas) checkEnd(p *Partition, data *storage.Log, votes *raft.Stable, log *zap.Logger) error {
 	noted, _ := rs.note.lastRun.Load(p.Group)
 	c, _ := noted.(disk.Commit)
 	switch last := data.Bounds().Last; {
 	case last >= c.Index, c.Generation != uint64(p.opened.Generation), len(p.opened.Nodes) == 1, !votes.Voted():
-	case data.FileCount() == 1: // the directory was empty: a crash has interrupted its removal, or Raft reports a lost log
+	case data.FileCount() == 1:
+		// The directory was empty: a crash has interrupted its removal, or Raft reports a lost log.
 	case data.FileCount() < c.Files:
 		return rs.disk.Data.OldLog(disk.PartitionDir(p.Group))
 	default:

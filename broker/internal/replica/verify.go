@@ -17,18 +17,21 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// A replica that leaves may have the only good copy of a record. If a new replica takes its place, that one has just read
-// everything. Otherwise a replica that stays must read its log, and repair it, before the others leave.
+// A replica that leaves may have the only good copy of a record. That is safe if a new replica takes its place, because
+// the new one has just read everything. Otherwise a replica that stays must verify its log: it reads and repairs all of
+// it, before the others leave.
 
-// verification has the verifyRequest.Move of the last one.
+// verification has the verifyRequest.Move of the last verification that has begun, and of the last that has ended.
 type verification struct{ begun, ended atomic.Uint64 }
 
-// verifiedFor is how long the verification for a preview also counts for the recovery.
-const verifiedFor = 5 * time.Minute
+// verificationValidity is how long the verification for the preview of a recovery also counts for the recovery itself.
+const verificationValidity = 5 * time.Minute
 
+// verifyRequest asks a replica whether it has verified its log (peer.AskVerified).
 type verifyRequest struct {
 	Group uint64 `json:"group"`
-	Move  uint64 `json:"move"` // catalog.Partition.Since, or a number for the replicas of a recovery
+	// Move identifies the verification: catalog.Partition.Since, or a hash of the candidates of a recovery.
+	Move uint64 `json:"move"`
 	// Recovery says that some replicas will never answer, and that the partition stands still meanwhile.
 	Recovery bool `json:"recovery,omitempty"`
 }
@@ -41,7 +44,8 @@ func (rs *Replicas) MayShrink(ctx context.Context, at *catalog.Partition, stayin
 	}
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
-	for r := range peer.AskAll[bool](ctx, rs.peers, staying, peer.AskVerified, verifyRequest{Group: at.Group, Move: uint64(at.Since)}) {
+	request := verifyRequest{Group: at.Group, Move: uint64(at.Since)}
+	for r := range peer.AskAll[bool](ctx, rs.peers, staying, peer.AskVerified, request) {
 		if r.Reply {
 			return true
 		}
@@ -52,30 +56,35 @@ func (rs *Replicas) MayShrink(ctx context.Context, at *catalog.Partition, stayin
 // MayDiscard reports whether the survivor of a recovery has all good copies that the other candidates can give it.
 // Otherwise it has the survivor fetch them, and the caller asks again later.
 func (rs *Replicas) MayDiscard(ctx context.Context, group uint64, survivor *Candidate, all []Candidate) (bool, error) {
-	name := fnv.New64a()
+	id := fnv.New64a()
 	for _, c := range all {
-		fmt.Fprintln(name, c.Server, c.Term, c.Index)
+		fmt.Fprintln(id, c.Server, c.Term, c.Index)
 	}
 	hasRecords := func(c Candidate) bool { return c.Server != survivor.Server && c.End > 0 }
-	if survivor.Verified == name.Sum64() || !slices.ContainsFunc(all, hasRecords) {
+	if survivor.Verified == id.Sum64() || !slices.ContainsFunc(all, hasRecords) {
 		return true, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
-	return false, rs.peers.Ask(ctx, survivor.Server, peer.AskVerified, verifyRequest{group, name.Sum64(), true}, new(bool))
+	return false, rs.peers.Ask(ctx, survivor.Server, peer.AskVerified,
+		verifyRequest{Group: group, Move: id.Sum64(), Recovery: true}, new(bool))
 }
 
 // answerVerified answers AskVerified. The first question about a move starts the verification.
 func (rs *Replicas) answerVerified(_ context.Context, r verifyRequest) (bool, error) {
 	p := rs.Partitions.Group(r.Group)
-	if p == nil || p.Raft.Group().Repairing() && !r.Recovery {
+	if p == nil {
+		return false, nil
+	}
+	if p.Raft.Group().Repairing() && !r.Recovery {
 		return false, nil
 	}
 	if p.verified.begun.Swap(r.Move) != r.Move {
 		rs.Requests.Go(func() { p.verify(r) })
 	}
-	awaited := func(d DamagedRange) bool { return p.repairState(d) != RepairLost }
-	return p.verified.ended.Load() == r.Move && !slices.ContainsFunc(p.Damage.Kept(p.Raft.LocalStart()), awaited), nil
+	repairable := func(d DamagedRange) bool { return p.repairState(d) != RepairLost }
+	return p.verified.ended.Load() == r.Move &&
+		!slices.ContainsFunc(p.Damage.Kept(p.Raft.LocalStart()), repairable), nil
 }
 
 // verify reads the whole log from the disk. For a recovery it does so at full speed, and repairs what it can.
@@ -88,7 +97,8 @@ func (p *Partition) verify(r verifyRequest) {
 		defer rs.verifying.Unlock()
 		pause = rs.Pace(RepairRate)
 	}
-	rs.Log.Info("the replica is checked for corruption before others leave", zap.Stringer("partition", p), zap.Int64("bytes", log.Bounds().Bytes))
+	rs.Log.Info("the replica is checked for corruption before others leave",
+		zap.Stringer("partition", p), zap.Int64("bytes", log.Bounds().Bytes))
 	for _, id := range log.SegmentIDs() {
 		if p.Scrub(id, pause) != nil {
 			p.verified.begun.Store(0)
@@ -96,18 +106,19 @@ func (p *Partition) verify(r verifyRequest) {
 		}
 	}
 	for again := r.Recovery; again; {
-		again = rs.repair(p, time.Now().Add(2*mostRepairWait))
+		again = rs.repair(p, time.Now().Add(2*maxRepairWait))
 	}
 	p.verified.ended.Store(r.Move)
 	if r.Recovery {
-		time.AfterFunc(verifiedFor, func() {
+		time.AfterFunc(verificationValidity, func() {
 			p.verified.ended.CompareAndSwap(r.Move, 0)
 			p.verified.begun.CompareAndSwap(r.Move, 0)
 		})
 	}
 }
 
-// Scrub reads a segment, and has its corrupt entries repaired. It logs errors, and ignores a segment that is gone.
+// Scrub checks a segment for corruption, and schedules the repair of what it finds. It logs errors, and ignores a
+// segment that is gone.
 func (p *Partition) Scrub(segment uint64, pause func(bytes int64) error) error {
 	rs := p.replicas
 	log := rs.Log.WithLazy(zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number))

@@ -12,6 +12,8 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
+// This file answers on which nodes the replicas of a partition are, and from which of them clients can read.
+
 // Holds reports whether this node has a replica of the partition.
 func (rs *Replicas) Holds(p *catalog.Partition) bool {
 	return slices.Contains(p.Nodes, rs.Identity.Node)
@@ -22,13 +24,15 @@ func (rs *Replicas) HoldsAny(st *catalog.Stream) bool {
 	return slices.ContainsFunc(st.Partitions, func(p catalog.Partition) bool { return rs.Holds(&p) })
 }
 
-// HasData reports whether this node may have data of any partition of the stream, also of replicas that have moved to other nodes.
+// HasData reports whether this node may have data of any partition of the stream, also of replicas that have moved to
+// other nodes.
 func (rs *Replicas) HasData(st *catalog.Stream) bool {
-	return rs.HoldsAny(st) || slices.ContainsFunc(st.Partitions, func(p catalog.Partition) bool { return rs.Leaves(&p) })
+	return rs.HoldsAny(st) || slices.ContainsFunc(st.Partitions,
+		func(p catalog.Partition) bool { return rs.Leaves(&p) })
 }
 
-// replicaElsewhere returns a server that has a replica of a partition, if clients cannot read it here. It is the preferred leader, which knows
-// the present one.
+// replicaElsewhere returns another server from which clients can read a partition, or "". It prefers the partition's
+// preferred leader, which either leads or knows the leader.
 func (rs *Replicas) replicaElsewhere(p *catalog.Partition) raft.ServerID {
 	state := rs.Catalog.State()
 	for _, id := range rs.readNodes(p, nil) {
@@ -39,10 +43,17 @@ func (rs *Replicas) replicaElsewhere(p *catalog.Partition) raft.ServerID {
 	return ""
 }
 
-// Describe is what the node tells clients about a stream. looked is the result of LookAt, or nil.
-func (rs *Replicas) Describe(st *catalog.Stream, looked map[uint64]State) wire.StreamInfo {
-	info := wire.StreamInfo{ID: st.ID, Name: st.Name, MapVersion: st.MapVersion, Created: uint64(st.Created),
-		Replicas: st.Replicas, Retention: st.Retention, Subjects: st.Subjects}
+// Describe returns what the node tells clients about a stream. states is the result of LookAt, or nil.
+func (rs *Replicas) Describe(st *catalog.Stream, states map[uint64]State) wire.StreamInfo {
+	info := wire.StreamInfo{
+		ID:         st.ID,
+		Name:       st.Name,
+		MapVersion: st.MapVersion,
+		Created:    uint64(st.Created),
+		Replicas:   st.Replicas,
+		Retention:  st.Retention,
+		Subjects:   st.Subjects,
+	}
 	if st.Deleted != 0 {
 		info.Bits |= wire.StreamDeleted
 	}
@@ -52,20 +63,21 @@ func (rs *Replicas) Describe(st *catalog.Stream, looked map[uint64]State) wire.S
 		at := &st.Partitions[i]
 		p := all[Key{st.ID, uint32(i)}]
 		pi := wire.PartitionInfo{Replicas: wire.NodeListOf(rs.readNodes(at, p)...)}
-		s, asked := looked[at.Group]
-		if p != nil && !asked && (!p.Joining.Load() || p.Raft.IsLeader()) {
+		s, known := states[at.Group]
+		if p != nil && !known && (!p.Joining.Load() || p.Raft.IsLeader()) {
 			s = p.State()
-			asked = true
+			known = true
 		}
 		switch {
-		case asked:
+		case known:
 			pi.Leader = rs.NodeOf(s.Leader)
 			pi.Epoch = s.Term
 			pi.Start = s.Start
 			pi.HighWatermark = s.High
 			pi.Bytes = s.Bytes
-			pi.Skipped, pi.LastTime = at.SkippedIn(s.Start, s.High), s.Time
-		case !rs.reads(at, p):
+			pi.Skipped = at.SkippedIn(s.Start, s.High)
+			pi.LastTime = s.Time
+		case !rs.readableHere(at, p):
 			pi.Leader = rs.NodeOf(rs.replicaElsewhere(at)) // if that node does not lead, it knows the leader
 		}
 		info.Partitions = append(info.Partitions, pi)
@@ -73,15 +85,19 @@ func (rs *Replicas) Describe(st *catalog.Stream, looked map[uint64]State) wire.S
 	return info
 }
 
-// LookAt asks other nodes about the partitions of streams that this node does not hold. With confirm, the replicas, also those of this
-// node, first apply all that was acknowledged before the call. If the leader of one does not confirm that within ConfirmTime, the result
-// has no leader for it. A partition is left out if no node answers for it.
+// LookAt returns the state of the streams' partitions that this node does not hold, by Raft group. It asks other nodes,
+// and leaves out a partition for which no node answers.
+//
+// With confirm, the result also has this node's replicas, and each replica first applies all that was acknowledged
+// before the call. If a leader does not confirm that within ConfirmTime, the state of its partition has no leader.
 func (rs *Replicas) LookAt(ctx context.Context, streams []*catalog.Stream, confirm bool) map[uint64]State {
-	return rs.lookFrom(ctx, streams, 0, confirm)
+	return rs.statesFrom(ctx, streams, 0, confirm)
 }
 
-// lookFrom is LookAt for the partitions of each stream from number first on.
-func (rs *Replicas) lookFrom(ctx context.Context, streams []*catalog.Stream, first int, confirm bool) map[uint64]State {
+// statesFrom does what LookAt does, for the partitions of each stream from number first on.
+func (rs *Replicas) statesFrom(
+	ctx context.Context, streams []*catalog.Stream, first int, confirm bool,
+) map[uint64]State {
 	if !rs.Clustered {
 		return nil
 	}
@@ -95,7 +111,7 @@ func (rs *Replicas) lookFrom(ctx context.Context, streams []*catalog.Stream, fir
 				if confirm {
 					groups[rs.Self] = append(groups[rs.Self], at.Group)
 				}
-			} else if !rs.reads(at, p) {
+			} else if !rs.readableHere(at, p) {
 				elsewhere[Key{st.ID, uint32(i)}] = at
 			}
 		}
@@ -121,15 +137,18 @@ func (rs *Replicas) lookFrom(ctx context.Context, streams []*catalog.Stream, fir
 }
 
 // askReplicas asks each server for the state of its replicas of some groups.
-func (rs *Replicas) askReplicas(ctx context.Context, groups map[raft.ServerID][]uint64, confirm bool) iter.Seq[peer.Response[[]State]] {
-	return peer.AskEach(ctx, rs.peers, slices.Collect(maps.Keys(groups)), func(ctx context.Context, to raft.ServerID) (states []State, err error) {
-		request := replicasRequest{Groups: groups[to], Confirm: confirm}
-		if to == rs.Self { // without JSON: clients ask often
-			return rs.answerReplicas(ctx, request)
-		}
-		err = rs.peers.Ask(ctx, to, peer.AskReplicas, request, &states)
-		return states, err
-	})
+func (rs *Replicas) askReplicas(
+	ctx context.Context, groups map[raft.ServerID][]uint64, confirm bool,
+) iter.Seq[peer.Response[[]State]] {
+	return peer.AskEach(ctx, rs.peers, slices.Collect(maps.Keys(groups)),
+		func(ctx context.Context, to raft.ServerID) (states []State, err error) {
+			request := replicasRequest{Groups: groups[to], Confirm: confirm}
+			if to == rs.Self { // without JSON: clients ask often
+				return rs.answerReplicas(ctx, request)
+			}
+			err = rs.peers.Ask(ctx, to, peer.AskReplicas, request, &states)
+			return states, err
+		})
 }
 
 // reachable returns a server with a replica of a partition that this node does not hold. It prefers one that works.
@@ -160,8 +179,9 @@ func (rs *Replicas) Leaves(at *catalog.Partition) bool {
 	return slices.Contains(at.Leaving, rs.Identity.Node)
 }
 
-// reads reports whether clients read the partition here. p is this node's replica, or nil if it is not open.
-func (rs *Replicas) reads(at *catalog.Partition, p *Partition) bool {
+// readableHere reports whether clients read the partition on this node. p is this node's replica, or nil if it is not
+// open.
+func (rs *Replicas) readableHere(at *catalog.Partition, p *Partition) bool {
 	if p == nil && rs.failedToStart(at) {
 		return false
 	}
@@ -172,7 +192,7 @@ func (rs *Replicas) reads(at *catalog.Partition, p *Partition) bool {
 func (rs *Replicas) ReadsAll(st *catalog.Stream) bool {
 	all := rs.Partitions.All()
 	for i := range st.Partitions {
-		if !rs.reads(&st.Partitions[i], all[Key{st.ID, uint32(i)}]) {
+		if !rs.readableHere(&st.Partitions[i], all[Key{st.ID, uint32(i)}]) {
 			return false
 		}
 	}
@@ -185,6 +205,9 @@ func (rs *Replicas) readNodes(at *catalog.Partition, p *Partition) []uint64 {
 		return at.Nodes
 	}
 	return slices.DeleteFunc(slices.Clone(at.Nodes), func(id uint64) bool {
-		return slices.Contains(at.Joining, id) || id == rs.Identity.Node && !rs.reads(at, p)
+		if slices.Contains(at.Joining, id) {
+			return true
+		}
+		return id == rs.Identity.Node && !rs.readableHere(at, p)
 	})
 }
