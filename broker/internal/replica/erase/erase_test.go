@@ -105,7 +105,7 @@ func TestConsumedOutlastsItsErasure(t *testing.T) {
 		t.Errorf("a dropped record leaves the revision %d, the deletions %d and %v; before: %d and %d", s.Revision(), s.Deletions(), s.Consumed(), removals, deletions)
 	}
 	var many offsets.Set
-	for i := range uint64(mostConsumed) {
+	for i := range uint64(maxConsumedRanges) {
 		many.Append(offsets.Range{Start: 3 + 2*i, End: 4 + 2*i})
 	}
 	if apply(Drop(many, true)...); !slices.Equal(s.Consumed(), many) {

@@ -13,7 +13,7 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Erasure says which records of a partition go. A record goes if all conditions hold.
+// Erasure says which records of a partition to erase: those that meet all its conditions.
 type Erasure struct {
 	ID string `json:"id"` // chosen by the client
 	// Subject has the tokens of the filter: "*" and ">" as they are, and digests of the others. Empty: any subject.
@@ -46,26 +46,28 @@ func New(id, filter string, key []byte, below storage.Offset) Erasure {
 	return e
 }
 
-// digest stands for a key or a token. Other erasures have other digests for it.
+// digest returns the hash that stands for a key or a subject token. It is salted with the ID, so other erasures have
+// other digests for the same text.
 func (e *Erasure) digest(text []byte) string {
-	var room [256]byte
-	sum := sha256.Sum256(append(append(append(room[:0], e.ID...), 0), text...))
+	var buf [256]byte
+	sum := sha256.Sum256(append(append(append(buf[:0], e.ID...), 0), text...))
 	return base64.RawStdEncoding.EncodeToString(sum[:18])
 }
 
-// Instance tells an erasure from an earlier one with its ID, which a client may use again.
+// Instance returns a name that distinguishes the erasure from an earlier one with the same ID, which a client may
+// reuse.
 func (e *Erasure) Instance() string { return fmt.Sprintf("%s/%d/%d", e.ID, e.Began, e.Below) }
 
-// takesAll reports whether the erasure has no condition but Below.
-func (e *Erasure) takesAll() bool { return len(e.Subject) == 0 && e.Key == "" && len(e.Offsets) == 0 }
+// matchesAll reports whether the erasure has no condition but Below.
+func (e *Erasure) matchesAll() bool { return len(e.Subject) == 0 && e.Key == "" && len(e.Offsets) == 0 }
 
 // reaches reports whether the erasure may have records of [from, to).
 func (e *Erasure) reaches(from, to storage.Offset) bool {
 	return from < e.Below && (len(e.Offsets) == 0 || e.Offsets.Overlaps(uint64(from), uint64(to)))
 }
 
-// takes reports whether the filter takes a subject.
-func (e *Erasure) takes(subject []byte) bool {
+// matchesSubject reports whether the erasure's filter matches a subject.
+func (e *Erasure) matchesSubject(subject []byte) bool {
 	for i, want := range e.Subject {
 		if want == ">" {
 			return true
@@ -82,8 +84,8 @@ func (e *Erasure) takes(subject []byte) bool {
 	return len(e.Subject) == 0
 }
 
-// takesKeyOf reports whether a record has the key of the erasure, or is a part of the dead letter of such a record.
-func (e *Erasure) takesKeyOf(r *wire.Record) bool {
+// matchesKey reports whether a record has the key of the erasure, or is a part of the dead letter of such a record.
+func (e *Erasure) matchesKey(r *wire.Record) bool {
 	if len(r.Key) > 0 && e.Key == e.digest(r.Key) {
 		return true
 	}
@@ -99,11 +101,11 @@ func (e *Erasure) takesKeyOf(r *wire.Record) bool {
 type Matcher struct {
 	erasures []Erasure
 	below    storage.Offset
-	known    []map[string]bool // for each erasure, whether it takes a subject
+	known    []map[string]bool // for each erasure, a cache of whether its filter matches a subject
 }
 
-// mostKnown is how many subjects a Matcher remembers for an erasure.
-const mostKnown = 4096
+// maxCachedSubjects is how many subjects a Matcher remembers for an erasure.
+const maxCachedSubjects = 4096
 
 // NewMatcher returns a Matcher.
 func NewMatcher(erasures []Erasure) *Matcher {
@@ -132,21 +134,23 @@ func (m *Matcher) Match(o storage.Offset, r *wire.Record) bool {
 		if e.Keyless && r.HasKey() {
 			continue
 		}
-		if e.reaches(o, o+1) && (len(e.Subject) == 0 || m.takes(i, r.Subject)) && (e.Key == "" || e.takesKeyOf(r)) {
+		if e.reaches(o, o+1) && (len(e.Subject) == 0 || m.matchesSubject(i, r.Subject)) &&
+			(e.Key == "" || e.matchesKey(r)) {
 			return true
 		}
 	}
 	return false
 }
 
-func (m *Matcher) takes(i int, subject []byte) bool {
-	takes, known := m.known[i][string(subject)]
+// matchesSubject reports whether the filter of erasure i matches a subject, and caches the result.
+func (m *Matcher) matchesSubject(i int, subject []byte) bool {
+	matches, known := m.known[i][string(subject)]
 	if !known {
-		takes = m.erasures[i].takes(subject)
-		if len(m.known[i]) == mostKnown {
+		matches = m.erasures[i].matchesSubject(subject)
+		if len(m.known[i]) == maxCachedSubjects {
 			clear(m.known[i])
 		}
-		m.known[i][string(subject)] = takes
+		m.known[i][string(subject)] = matches
 	}
-	return takes
+	return matches
 }

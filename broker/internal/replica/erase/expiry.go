@@ -17,17 +17,17 @@ type Expiry struct {
 	latest *latest.Keeper // nil if the stream keeps all records of each key
 	pause  func(bytes int64) error
 
-	filled uint64            // Partition.Restored when seen was begun
-	seen   map[uint64]expiry // by the ID of the segment
+	filled uint64                   // Partition.Restored when seen was reset; a restored log needs a new scan
+	seen   map[uint64]segmentExpiry // by the ID of the segment
 }
 
-// expiry is what is known of a segment.
-type expiry struct {
+// segmentExpiry is what a scan has found out about a segment.
+type segmentExpiry struct {
 	next    int64 // when its next record expires, Unix ms
-	changed bool  // it was written again, or is damaged
+	changed bool  // the segment was rewritten, or is corrupt
 }
 
-// NewExpiry returns an Expiry. For pause see Config.
+// NewExpiry returns an Expiry. It calls pause after each MiB or so, as a Sweep calls Config.Pause.
 func NewExpiry(p *raft.Partition, keeper *latest.Keeper, pause func(int64) error) *Expiry {
 	return &Expiry{part: p, latest: keeper, pause: pause}
 }
@@ -35,11 +35,11 @@ func NewExpiry(p *raft.Partition, keeper *latest.Keeper, pause func(int64) error
 // never is when a record without a time to live expires.
 const never = math.MaxInt64
 
-// Run removes the records that have expired at a time in Unix milliseconds, as far as the entries are settled. If the stream keeps the newest
-// records of each key, it only marks them as deletions of their keys, which the next passes remove.
+// Run removes the records that have expired by now, in Unix ms, from the settled segments. In a compacted stream it
+// only marks them as tombstones of their keys, which the next compaction passes remove.
 func (x *Expiry) Run(now int64) (err error) {
 	if filled := x.part.Restored(); x.seen == nil || filled != x.filled {
-		x.seen = make(map[uint64]expiry)
+		x.seen = make(map[uint64]segmentExpiry)
 		x.filled = filled
 	}
 	if x.latest != nil {
@@ -48,12 +48,13 @@ func (x *Expiry) Run(now int64) (err error) {
 		}
 	}
 	all := x.part.Log().Settled()
-	seen := make(map[uint64]expiry)
+	seen := make(map[uint64]segmentExpiry)
 	changed := false
 	for _, s := range all {
 		known, ok := x.seen[s.ID]
 		if !ok || known.next <= now {
-			if known, err = x.expire(s, now); err != nil {
+			known, err = x.expire(s, now)
+			if err != nil {
 				return err
 			}
 		}
@@ -68,28 +69,33 @@ func (x *Expiry) Run(now int64) (err error) {
 }
 
 // expire removes the expired records of a segment.
-func (x *Expiry) expire(s storage.SettledSegment, now int64) (expiry, error) {
-	gone, known, err := x.look(s.ID, now)
+func (x *Expiry) expire(s storage.SettledSegment, now int64) (segmentExpiry, error) {
+	gone, known, err := x.scan(s.ID, now)
 	if err == nil && len(gone) > 0 && x.latest == nil {
-		known.changed = true // the next call looks at the new segment
+		known.changed = true // the next call scans the new segment
 		err = x.rewrite([]storage.SettledSegment{s}, gone)
 	}
-	if errors.Is(err, storage.ErrCorrupt) || errors.Is(err, storage.ErrNotFound) { // a repair will write another segment, or retention has removed it
-		return expiry{never, true}, nil
+	// A repair will write another segment, or retention has removed it.
+	if errors.Is(err, storage.ErrCorrupt) || errors.Is(err, storage.ErrNotFound) {
+		return segmentExpiry{next: never, changed: true}, nil
 	}
 	return known, err
 }
 
+// rewrite writes segments again without the records at the sorted offsets gone.
 func (x *Expiry) rewrite(segments []storage.SettledSegment, gone []storage.Offset) error {
-	_, err := x.part.Rewrite(segments, raft.Thinning{All: true, Keep: func(o storage.Offset, _ *wire.Record) bool {
-		_, found := slices.BinarySearch(gone, o)
-		return !found
-	}}, x.pause)
+	_, err := x.part.Rewrite(segments, raft.Thinning{
+		All: true,
+		Keep: func(o storage.Offset, _ *wire.Record) bool {
+			_, found := slices.BinarySearch(gone, o)
+			return !found
+		},
+	}, x.pause)
 	return err
 }
 
-// look returns the records of a segment that have expired, and what is known of the others.
-func (x *Expiry) look(segment uint64, now int64) (gone []storage.Offset, known expiry, err error) {
+// scan returns the offsets of a segment's records that have expired, and when the next of the others expires.
+func (x *Expiry) scan(segment uint64, now int64) (gone []storage.Offset, known segmentExpiry, err error) {
 	var read int64
 	known.next = never
 	err = x.part.Log().Look(segment, func(e storage.Entry) error {

@@ -35,7 +35,8 @@ type command struct {
 	Consumed bool `json:"consumed,omitempty"` // only with Dropped
 }
 
-// Begin returns the command that begins an erasure and changes Removals. If there is an erasure with this ID, it changes nothing.
+// Begin returns the command that begins an erasure and changes Removals. If there is an erasure with this ID, it
+// changes nothing.
 func Begin(e *Erasure) []byte { return encode(command{Begin: e, Count: true}) }
 
 // End returns the command that ends an erasure. If there is none with this ID, it changes nothing.
@@ -44,26 +45,30 @@ func End(id string) []byte { return encode(command{End: id}) }
 // Expire returns the command that notes that the partition has records that expire.
 func Expire() []byte { return encode(command{Expire: true}) }
 
-// mostRanges is how many ranges one command has. Each takes at most 27 bytes, and an entry has at most 1 MiB.
-const mostRanges = 1 << 15
+// maxRanges is how many ranges one command has. Each takes at most 27 bytes, and an entry has at most 1 MiB.
+const maxRanges = 1 << 15
 
 // Remove returns the commands that remove records. With soon, the records also leave the disks without delay.
-func Remove(records offsets.Set, soon bool) [][]byte { return removing(records, command{Soon: soon}) }
-
-// Drop is Remove for records that the rules of the stream have dropped, and no client. With consumed, State.Consumed will
-// have them.
-func Drop(records offsets.Set, consumed bool) [][]byte {
-	return removing(records, command{Dropped: true, Consumed: consumed})
+func Remove(records offsets.Set, soon bool) [][]byte {
+	return encodeRemovals(records, command{Soon: soon})
 }
 
-func removing(records offsets.Set, c command) (all [][]byte) {
-	for c.Remove = range slices.Chunk(records, mostRanges) {
+// Drop returns the commands that remove records which the stream's own rules have dropped, and no client. With
+// consumed, State.Consumed will list them.
+func Drop(records offsets.Set, consumed bool) [][]byte {
+	return encodeRemovals(records, command{Dropped: true, Consumed: consumed})
+}
+
+// encodeRemovals returns a copy of c for each maxRanges ranges of the records.
+func encodeRemovals(records offsets.Set, c command) (all [][]byte) {
+	for c.Remove = range slices.Chunk(records, maxRanges) {
 		all = append(all, encode(c))
 	}
 	return all
 }
 
-// Collect returns the command that begins an erasure of the removed records. If there are none, it changes nothing. began is in Unix ms.
+// Collect returns the command that begins an erasure of the removed records. If there are none, it changes nothing.
+// began is in Unix ms.
 func Collect(id string, began int64) []byte {
 	return encode(command{Collect: &Erasure{ID: id, Began: began}})
 }
@@ -85,11 +90,12 @@ func decode(data []byte, v any) error {
 	return nil
 }
 
-// Written reports whether data are a command or a snapshot of this package. Those of package consumers begin with a small number.
+// Written reports whether data are a command or a snapshot of this package. Those of package consumers begin with a
+// small number.
 func Written(data []byte) bool { return len(data) > 0 && data[0] == '{' }
 
-// State has the erasures of a partition that are not finished, the removed records that wait for one, and whether the partition has records that
-// expire. Only Apply and Restore change it.
+// State has the erasures of a partition that are not finished, the removed records that wait for one, and whether the
+// partition has records that expire. Only Apply and Restore change it.
 type State struct {
 	erasures []Erasure
 	expire   bool
@@ -100,22 +106,22 @@ type State struct {
 	deletions, drops uint64 // digests of the commands; see Removals
 }
 
-// mostConsumed is how many ranges State.Consumed has. Each removal copies them.
-const mostConsumed = 1 << 14
+// maxConsumedRanges is how many ranges State.Consumed has. Each removal copies them.
+const maxConsumedRanges = 1 << 14
 
-// Consumed returns the records that Drop has removed as consumed, also after their erasure. It forgets the oldest ranges if other
-// records lie between too many.
+// Consumed returns the records that Drop has removed as consumed, also after their erasure. It keeps only the newest
+// maxConsumedRanges ranges.
 func (s *State) Consumed() offsets.Set { return s.consumed }
 
 // Removals returns a digest of all commands that have removed records by their offsets, and of the counted
 // erasures; 0 if there were none. A count would not do: after a recovery, other commands can reach the same one.
 func (s *State) Removals() uint64 { return s.deletions + s.drops }
 
-// Revision is Removals, but has another value until the erasures have ended. Meanwhile, a replica that lags may still
-// serve their records, so a copy from that time may have them.
+// Revision returns Removals, but a different value while an erasure by subject, key or offset limit is unfinished.
+// During that time a replica that lags may still serve the records, so a copy from that time may have them.
 func (s *State) Revision() uint64 { return s.Deletions() + s.drops }
 
-// Deletions is Revision without the commands of Drop. A standby drops those records too.
+// Deletions returns Revision without the commands of Drop, because a standby drops those records by its own rules.
 func (s *State) Deletions() uint64 {
 	if slices.ContainsFunc(s.erasures, func(e Erasure) bool { return len(e.Offsets) == 0 }) {
 		return s.deletions + 1
@@ -123,7 +129,7 @@ func (s *State) Deletions() uint64 {
 	return s.deletions
 }
 
-// chain returns the digest that follows another one after a command.
+// chain returns the digest after a command, given the digest before it.
 func chain(digest uint64, data []byte) uint64 {
 	sum := sha256.Sum256(append(binary.BigEndian.AppendUint64(nil, digest), data...))
 	return binary.BigEndian.Uint64(sum[:])
@@ -152,28 +158,29 @@ func (s *State) Apply(data []byte) error {
 	return err
 }
 
-// LogStart returns the offset to which a command that is not applied yet moves the log start. It is 0 unless the command
-// begins the erasure of all records below that offset.
+// LogStart returns the offset to which a command that is not applied yet moves the log start. It is 0 unless the
+// command begins the erasure of all records below that offset.
 func (s *State) LogStart(data []byte) storage.Offset {
 	var c struct{ Begin *Erasure }
-	if !Written(data) || json.Unmarshal(data, &c) != nil || c.Begin == nil || !c.Begin.takesAll() || s.at(c.Begin.ID) >= 0 {
+	if !Written(data) || json.Unmarshal(data, &c) != nil || c.Begin == nil || !c.Begin.matchesAll() ||
+		s.indexOf(c.Begin.ID) >= 0 {
 		return 0
 	}
 	return c.Begin.Below
 }
 
-// at returns the index of an erasure, or -1.
-func (s *State) at(id string) int {
+// indexOf returns the index of the erasure with an ID, or -1.
+func (s *State) indexOf(id string) int {
 	return slices.IndexFunc(s.erasures, func(e Erasure) bool { return e.ID == id })
 }
 
-// Change says which records a command has taken from readers.
+// Change says which records a command has hidden from readers.
 type Change struct {
 	Removed offsets.Set
-	Matched bool // also those with a subject or a key
+	Matched bool // an erasure by subject or key has begun, so other records may be hidden too
 }
 
-// Change does what Apply does, and returns what readers have lost.
+// Change applies a command as Apply does, and returns which records it has hidden.
 func (s *State) Change(data []byte) (Change, error) {
 	var c command
 	if err := decode(data, &c); err != nil {
@@ -181,27 +188,28 @@ func (s *State) Change(data []byte) (Change, error) {
 	}
 	s.expire = s.expire || c.Expire
 	switch {
-	case c.Begin != nil && s.at(c.Begin.ID) < 0:
+	case c.Begin != nil && s.indexOf(c.Begin.ID) < 0:
 		s.erasures = append(slices.Clip(s.erasures), *c.Begin)
 		if c.Count { // without the subject and the key, because the digest outlasts the erasure
 			s.deletions = chain(s.deletions, fmt.Append(nil, c.Begin.ID, c.Begin.Began))
 		}
 		return Change{Matched: len(c.Begin.Subject) > 0 || c.Begin.Key != ""}, nil
-	case c.End != "" && s.at(c.End) >= 0:
-		s.erasures = slices.Concat(s.erasures[:s.at(c.End)], s.erasures[s.at(c.End)+1:]) // others may be reading the old slice
+	case c.End != "" && s.indexOf(c.End) >= 0:
+		// Make a copy, because others may be reading the old slice.
+		s.erasures = slices.Concat(s.erasures[:s.indexOf(c.End)], s.erasures[s.indexOf(c.End)+1:])
 	case len(c.Remove) > 0:
 		s.removed = offsets.Union(s.removed, c.Remove)
 		s.soon = s.soon || c.Soon
 		if c.Consumed {
 			all := offsets.Union(s.consumed, c.Remove)
-			s.consumed = all[max(len(all)-mostConsumed, 0):]
+			s.consumed = all[max(len(all)-maxConsumedRanges, 0):]
 		}
 		if c.Dropped {
 			s.drops = chain(s.drops, data)
 		} else {
 			s.deletions = chain(s.deletions, data)
 		}
-	case c.Collect != nil && s.at(c.Collect.ID) < 0 && len(s.removed) > 0:
+	case c.Collect != nil && s.indexOf(c.Collect.ID) < 0 && len(s.removed) > 0:
 		s.erasures = s.Hidden()
 		last := &s.erasures[len(s.erasures)-1]
 		last.ID = c.Collect.ID
@@ -223,12 +231,20 @@ type snapshot struct {
 	Drops     uint64 `json:"drops,omitempty"`
 }
 
-// Snapshot returns the encoded state in one line, or nothing if there is nothing to say.
+// Snapshot returns the encoded state in one line, or nil if the state is empty.
 func (s *State) Snapshot() []byte {
 	if len(s.erasures) == 0 && !s.expire && len(s.removed) == 0 && s.Removals() == 0 {
 		return nil
 	}
-	return encode(snapshot{s.erasures, s.expire, s.removed, s.soon, s.consumed, s.deletions, s.drops})
+	return encode(snapshot{
+		Erasures:  s.erasures,
+		Expire:    s.expire,
+		Removed:   s.removed,
+		Soon:      s.soon,
+		Consumed:  s.consumed,
+		Deletions: s.deletions,
+		Drops:     s.drops,
+	})
 }
 
 // Restore replaces the state by one that Snapshot returned. Error: ErrFormat.
@@ -239,6 +255,14 @@ func (s *State) Restore(data []byte) error {
 			return err
 		}
 	}
-	*s = State{next.Erasures, next.Expire, next.Removed, next.Soon, next.Consumed, next.Deletions, next.Drops}
+	*s = State{
+		erasures:  next.Erasures,
+		expire:    next.Expire,
+		removed:   next.Removed,
+		soon:      next.Soon,
+		consumed:  next.Consumed,
+		deletions: next.Deletions,
+		drops:     next.Drops,
+	}
 	return nil
 }

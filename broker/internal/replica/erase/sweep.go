@@ -22,7 +22,7 @@ type Config struct {
 	// Lost reports whether no replica has a good copy of corrupt records. Their bytes are then erased too.
 	// Default: the erasure waits for a repair.
 	Lost func(*storage.CorruptError) bool
-	// Guard is as in latest.Erasing.
+	// Guard can stop the sweep of a compacted stream; see latest.Erasing.
 	Guard func() error
 	// Pause is called after each MiB or so that was read or written. It may wait, and its error ends Run.
 	Pause func(bytes int64) error
@@ -44,14 +44,14 @@ func NewSweep(cfg Config) *Sweep {
 // Below returns the offset from which on all records stay.
 func (s *Sweep) Below() storage.Offset { return s.match.Below() }
 
-// Left returns how many bytes Run still has to look at. Any goroutine may call it.
+// Left returns how many bytes Run still has to read. Any goroutine may call it.
 func (s *Sweep) Left() int64 { return s.left.Load() }
 
 // ErrNoRoom means that a segment cannot be written again because the disk is full.
 var ErrNoRoom = errors.New("the disk is full")
 
-// Run removes the records. All entries below Below must be settled (raft.Partition.SettleBelow). After an error, the caller runs it again
-// later. Only one goroutine may call it.
+// Run removes the records. All entries below Below must be settled (raft.Partition.SettleBelow). After an error, the
+// caller runs it again later. Only one goroutine may call it.
 func (s *Sweep) Run() error {
 	var all []storage.SettledSegment
 	var left int64
@@ -63,10 +63,16 @@ func (s *Sweep) Run() error {
 	}
 	s.left.Store(left)
 	if s.cfg.Latest != nil {
-		return s.cfg.Latest.Erase(latest.Erasing{Below: s.Below(), Has: s.has, Match: s.match.Match, Lost: s.lost, Guard: s.cfg.Guard})
+		return s.cfg.Latest.Erase(latest.Erasing{
+			Below: s.Below(),
+			Has:   s.hasMatches,
+			Match: s.match.Match,
+			Lost:  s.lost,
+			Guard: s.cfg.Guard,
+		})
 	}
 	for _, segment := range all {
-		has, err := s.has(segment)
+		has, err := s.hasMatches(segment)
 		if err == nil && has {
 			err = s.rewrite(segment)
 		}
@@ -77,11 +83,12 @@ func (s *Sweep) Run() error {
 	return mergeSmall(s.cfg.Partition, s.cfg.Pause)
 }
 
-// errFound ends a look at a segment.
+// errFound ends the scan of a segment at the first match.
 var errFound = errors.New("found")
 
-// has reports whether a segment has records that must go.
-func (s *Sweep) has(segment storage.SettledSegment) (bool, error) {
+// hasMatches reports whether a segment has records to erase. It returns ErrNoRoom if the disk has no room to rewrite
+// it.
+func (s *Sweep) hasMatches(segment storage.SettledSegment) (bool, error) {
 	if s.clean[segment.ID] || !s.match.Reaches(segment.Base, segment.End) {
 		return false, nil
 	}
@@ -117,7 +124,7 @@ func (s *Sweep) has(segment storage.SettledSegment) (bool, error) {
 	return false, err
 }
 
-// rewrite writes a segment again, without the records that must go.
+// rewrite writes a segment again without the erased records.
 func (s *Sweep) rewrite(segment storage.SettledSegment) error {
 	_, err := s.cfg.Partition.Rewrite([]storage.SettledSegment{segment}, raft.Thinning{
 		All:  true,

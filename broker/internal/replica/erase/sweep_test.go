@@ -141,7 +141,7 @@ func TestExpiry(t *testing.T) {
 	r := newReplica(t)
 	r.publish(10, "1000")
 	r.publish(10, "60000")
-	for range 2 * manySmall {
+	for range 2 * minMergeSegments {
 		r.publish(1, "")
 	}
 	x, at := NewExpiry(r.Partition, nil, noPause), r.now.UnixMilli()
@@ -157,7 +157,7 @@ func TestExpiry(t *testing.T) {
 	for range 3 {
 		r.must(x.Run(at + 60_000))
 	}
-	if n := len(r.Log().Settled()); n > manySmall || !slices.Equal(r.missing(), thirds(200)) {
+	if n := len(r.Log().Settled()); n > minMergeSegments || !slices.Equal(r.missing(), thirds(200)) {
 		t.Errorf("%d segments are left, and %v are gone", n, r.missing())
 	}
 }
