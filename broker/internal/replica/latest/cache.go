@@ -7,30 +7,30 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Cache keeps records in memory that Get has read, for all Keepers of a node. A record at an offset never changes, so nothing in the cache
-// is ever wrong.
+// Cache keeps the records that Get has read in memory, for all Keepers of a node. A record at an offset never changes,
+// so the cache is never stale.
 type Cache struct {
 	mu    sync.Mutex // guards the fields below
 	limit int64
-	runs  map[cached]*wire.Run
+	runs  map[cacheKey]*wire.Run
 	bytes int64
 }
 
-// cached names a record of a partition.
-type cached struct {
+// cacheKey identifies a record of a partition.
+type cacheKey struct {
 	keeper *Keeper
 	offset storage.Offset
 }
 
 // NewCache returns a cache of about limit bytes.
-func NewCache(limit int64) *Cache { return &Cache{limit: limit, runs: make(map[cached]*wire.Run)} }
+func NewCache(limit int64) *Cache { return &Cache{limit: limit, runs: make(map[cacheKey]*wire.Run)} }
 
 // cacheOverhead is about how much memory a record needs beside its batch, in bytes.
 const cacheOverhead = 200
 
 func sizeOf(r *wire.Run) int64 { return int64(cap(r.Batches)) + cacheOverhead }
 
-func (c *Cache) get(key cached) *wire.Run {
+func (c *Cache) get(key cacheKey) *wire.Run {
 	if c == nil {
 		return nil
 	}
@@ -39,8 +39,8 @@ func (c *Cache) get(key cached) *wire.Run {
 	return c.runs[key]
 }
 
-// put adds a record. If there is no room, others go, whichever the map returns first.
-func (c *Cache) put(key cached, r *wire.Run) {
+// put adds a record. If there is no room, it evicts arbitrary others.
+func (c *Cache) put(key cacheKey, r *wire.Run) {
 	if c == nil {
 		return
 	}
@@ -62,6 +62,7 @@ func (c *Cache) SetLimit(limit int64) {
 	c.trimLocked()
 }
 
+// trimLocked evicts records, in the map's random order, until the cache fits its limit.
 func (c *Cache) trimLocked() {
 	for other, old := range c.runs {
 		if c.bytes <= c.limit {
@@ -73,7 +74,7 @@ func (c *Cache) trimLocked() {
 }
 
 // remove removes a record that was erased.
-func (c *Cache) remove(key cached) {
+func (c *Cache) remove(key cacheKey) {
 	if c == nil {
 		return
 	}

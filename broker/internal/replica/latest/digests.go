@@ -2,13 +2,14 @@ package latest
 
 import "slices"
 
-// Digest returns what stands for a key in Digests, Offsets and Valued.
+// Digest returns the hash that identifies a key in Digests, Offsets and Valued.
 func Digest(key []byte) []byte {
 	d := digestOf(key, nil)
 	return d[:]
 }
 
-// Digests returns the keys whose newest record is below an offset, and that have at least so many records.
+// Digests returns the digests of the keys whose newest record is below an offset, and that have at least the given
+// number of records.
 func (k *Keeper) Digests(below uint64, records int) ([][]byte, error) {
 	dir, err := k.advance()
 	if err != nil {
@@ -20,7 +21,7 @@ func (k *Keeper) Digests(below uint64, records int) ([][]byte, error) {
 	}), nil
 }
 
-// Offsets returns where the records of each key are, the newest first.
+// Offsets returns the offsets of the records of each key, the newest first.
 func (k *Keeper) Offsets(digests [][]byte) ([][]uint64, error) {
 	dir, err := k.advance()
 	if err != nil {
@@ -35,7 +36,8 @@ func (k *Keeper) Offsets(digests [][]byte) ([][]uint64, error) {
 	return all, nil
 }
 
-// digests returns the keys that wanted chooses. It calls wanted with the lock held.
+// digests returns the digests of the keys for which wanted returns true. It calls wanted with the lock held, and
+// releases the lock every eachStep keys to let writers in.
 func (d *directory) digests(wanted func(key digest, newest place) bool) (digests [][]byte) {
 	d.mu.RLock()
 	defer d.mu.RUnlock()

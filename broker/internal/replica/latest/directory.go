@@ -14,11 +14,12 @@ import (
 // DeletedHeader is the header of a record that deletes its key.
 const DeletedHeader = wire.DeletedHeader
 
-// digest stands for a key, however long the key is. Nobody can find two keys with the same digest.
+// digest is a 128-bit hash that identifies a key of any length. It is cryptographic, so a client cannot cause a
+// collision.
 type digest [16]byte
 
-// KeyOf returns what a record is kept under: its key, or its subject if it has no key. The other result is empty. So
-// both are empty for the empty key, and only for that.
+// KeyOf returns the name under which compaction keeps a record: its key, or its subject if it has no key. The other
+// result is empty. So both are empty only for a record with the empty key.
 func KeyOf(r *wire.Record) (key, subject []byte) {
 	if r.HasKey() {
 		return r.Key, nil
@@ -28,8 +29,8 @@ func KeyOf(r *wire.Record) (key, subject []byte) {
 
 // digestOf returns the digest of what KeyOf returns.
 func digestOf(key, subject []byte) (d digest) {
-	var room [256]byte
-	b := append(room[:0], 'k')
+	var buf [256]byte
+	b := append(buf[:0], 'k')
 	if len(key) == 0 {
 		b[0] = 's'
 		key = subject
@@ -41,11 +42,11 @@ func digestOf(key, subject []byte) (d digest) {
 
 // Deletes reports whether a record deletes its key.
 func Deletes(r *wire.Record) bool {
-	return len(r.Value) == 0 && r.HasKey() && marked(r)
+	return len(r.Value) == 0 && r.HasKey() && hasDeletedHeader(r)
 }
 
-// marked reports whether a record has the header of deletions.
-func marked(r *wire.Record) bool {
+// hasDeletedHeader reports whether a record has DeletedHeader.
+func hasDeletedHeader(r *wire.Record) bool {
 	for h := range r.Headers {
 		if string(h.Name) == DeletedHeader {
 			return true
@@ -54,7 +55,8 @@ func marked(r *wire.Record) bool {
 	return false
 }
 
-// place is the offset of a record, and whether the record deletes its key.
+// place packs the offset of a record and its flags: the offset is shifted left by one, and the lowest bit is set for a
+// tombstone.
 type place uint64
 
 // unstripped marks the place of an expired value whose payload is still on disk. Hints never have this bit.
@@ -70,12 +72,13 @@ func placeOf(o storage.Offset, deletion bool) place {
 func (p place) offset() storage.Offset { return storage.Offset(p &^ unstripped >> 1) }
 func (p place) deletion() bool         { return p&1 != 0 }
 
-// directory has the newest records of each key. It is safe for concurrent use.
+// directory is the in-memory index of a compacted partition: for each key, the places of its newest records. It is safe
+// for concurrent use.
 type directory struct {
-	keep    int                       // records of each key
+	keep    int                       // how many records of each key it keeps
 	removed func(storage.Offset) bool // Config.Removed; may be nil
 
-	unread atomic.Pointer[[]*storage.CorruptError] // damaged records whose keys it lacks; ascending
+	unread atomic.Pointer[[]*storage.CorruptError] // the corrupt ranges whose keys are unknown; ascending
 
 	mu     sync.RWMutex
 	newest map[digest]place
@@ -103,7 +106,7 @@ func (d *directory) setKeep(n int) {
 		if len(older) < n {
 			continue
 		}
-		all := slices.DeleteFunc(append(slices.Clone(older), d.newest[key]), d.gone)
+		all := slices.DeleteFunc(append(slices.Clone(older), d.newest[key]), d.isRemoved)
 		all = all[max(len(all)-n, 0):]
 		if len(all) > 0 {
 			d.newest[key] = all[len(all)-1]
@@ -115,42 +118,43 @@ func (d *directory) setKeep(n int) {
 	}
 }
 
-// gone reports whether a record was removed. It then takes no place among the newest ones.
-func (d *directory) gone(p place) bool { return d.removed != nil && d.removed(p.offset()) }
+// isRemoved reports whether a record was removed. It then does not count among the newest ones of its key.
+func (d *directory) isRemoved(p place) bool { return d.removed != nil && d.removed(p.offset()) }
 
 // add adds a record. Records must be added in the order of their offsets.
 func (d *directory) add(key digest, p place) {
-	if d.gone(p) {
+	if d.isRemoved(p) {
 		return
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if before, ok := d.newest[key]; ok && d.keep > 1 {
-		d.older[key] = d.thin(d.older[key], before)
+		d.older[key] = d.appendOlder(d.older[key], before)
 	}
 	d.newest[key] = p
 	d.peak = max(d.peak, len(d.newest))
 }
 
-// thin adds the place that was the newest to the older ones. If there are too many then, a removed one goes, or else the oldest.
-func (d *directory) thin(older []place, before place) []place {
+// appendOlder adds the place that was the newest to the older ones. If these are full, it drops a removed record, or
+// else the oldest.
+func (d *directory) appendOlder(older []place, before place) []place {
 	if len(older) == d.keep-1 {
-		if d.gone(before) {
+		if d.isRemoved(before) {
 			return older
 		}
-		at := max(slices.IndexFunc(older, d.gone), 0)
+		at := max(slices.IndexFunc(older, d.isRemoved), 0)
 		older = slices.Delete(older, at, at+1)
 	}
 	return append(older, before)
 }
 
-// pass notes damaged records, in the place of add.
-func (d *directory) pass(damage *storage.CorruptError) {
+// addUnread notes corrupt records whose keys cannot be added.
+func (d *directory) addUnread(damage *storage.CorruptError) {
 	all := append(d.unreadFrom(0), damage)
 	d.unread.Store(&all)
 }
 
-// unreadFrom returns the damage that pass has noted, as far as it has records from an offset on. It never waits.
+// unreadFrom returns the corrupt ranges that addUnread has noted, and that end after an offset. It never waits.
 func (d *directory) unreadFrom(o storage.Offset) []*storage.CorruptError {
 	all := d.unread.Load()
 	if all == nil {
@@ -214,37 +218,38 @@ func (d *directory) getLocked(key digest) []place {
 	return all
 }
 
-// standing says what is to be done with a record.
-type standing uint8
+// verdict says what compaction does with a record.
+type verdict uint8
 
 const (
-	stays   standing = iota // it is one of the newest of its key, or the directory does not know the key
-	goes                    // it is not
-	expires                 // it deletes its key, and the grace time is over
+	keepRecord    verdict = iota // it is one of the newest of its key, or the directory does not know the key
+	dropRecord                   // it is not one of the newest of its key
+	dropTombstone                // it is a tombstone whose grace time is over
 )
 
-// standing returns the standing of the record of a key at an offset. Deletions below expired are over.
-func (d *directory) standing(key digest, o, expired storage.Offset) standing {
+// verdictOn returns the verdict on the record of a key at the offset o. The grace time is over for tombstones below
+// expired.
+func (d *directory) verdictOn(key digest, o, expired storage.Offset) verdict {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
 	p, ok := d.newest[key]
 	switch {
 	case !ok || o > p.offset():
-		return stays
+		return keepRecord
 	case p.deletion() && p.offset() < expired:
 		if o == p.offset() {
-			return expires
+			return dropTombstone
 		}
-		return goes
+		return dropRecord
 	case o == p.offset():
-		return stays
+		return keepRecord
 	}
 	for _, q := range d.older[key] {
 		if q.offset() == o {
-			return stays
+			return keepRecord
 		}
 	}
-	return goes
+	return dropRecord
 }
 
 // deleted reports whether the newest record of a key is a tombstone below an offset.
@@ -255,7 +260,8 @@ func (d *directory) deleted(key digest, below storage.Offset) bool {
 	return p.deletion() && p.offset() < below
 }
 
-// forget removes a key whose deletion was removed from the log, and everything before that deletion.
+// forget removes a key's records up to its tombstone at the offset deletion, after the tombstone was dropped from the
+// log.
 func (d *directory) forget(key digest, deletion storage.Offset) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -275,12 +281,14 @@ func (d *directory) forget(key digest, deletion storage.Offset) {
 	}
 }
 
-// expire notes that the record of a key at an offset counts as a deletion from now on, if it is the newest one.
+// expire notes that the record of a key at an offset counts as a tombstone from now on, if it is the newest one.
+// payload says that its value is still on the disk.
 func (d *directory) expire(key digest, o storage.Offset, payload bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if p, ok := d.newest[key]; ok && p.offset() == o {
-		p = placeOf(o, true)
+		const deletion = true
+		p = placeOf(o, deletion)
 		if payload {
 			p |= unstripped
 		}
@@ -325,10 +333,11 @@ func (d *directory) trim(start storage.Offset) {
 	}
 }
 
-// eachStep is how many keys each visits before it lets writers in.
+// eachStep is how many keys a scan of the directory visits before it releases the lock to let writers in.
 const eachStep = 1 << 12
 
-// each calls visit for the places of every key, the newest first. Keys that change meanwhile are visited once, or not at all if they are new.
+// each calls visit for the places of every key, the newest first. Keys that change meanwhile are visited once, or not
+// at all if they are new.
 func (d *directory) each(visit func(newest place, older []place)) {
 	d.mu.RLock()
 	defer d.mu.RUnlock()

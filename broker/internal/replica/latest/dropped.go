@@ -15,17 +15,19 @@ type drops struct {
 	estimated  atomic.Uint64 // raft.Partition.Restored plus 1 at the last estimate
 
 	mu  sync.Mutex
-	all []drop // none covers another one
+	all []drop // none covers another one; see drop.covers
 }
 
-// drop says that tombstones below end were dropped. Their values were gone by the time at.
+// drop says that tombstones below end were dropped, and that the values which they deleted were gone by the time at.
 type drop struct {
 	at  time.Time
 	end storage.Offset
 }
 
+// covers reports whether each reader that other affects is also affected by d.
 func (d drop) covers(other drop) bool { return d.end >= other.end && !d.at.Before(other.at) }
 
+// note adds a drop, unless a known one covers it.
 func (ds *drops) note(d drop) {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
@@ -34,9 +36,9 @@ func (ds *drops) note(d drop) {
 	}
 }
 
-// DroppedSince returns the offset after the last tombstone that was dropped after a time of Config.Clock, or 0. A reader
-// that began before that time, and is below that offset, may keep a deleted key. One that began later has not seen the
-// values of these tombstones. Call it after the read and NoteRead. It does not block.
+// DroppedSince returns the offset after the last tombstone that was dropped after a time of Config.Clock, or 0. A
+// reader that began before that time, and is below that offset, may keep a deleted key. One that began later has not
+// seen the values of these tombstones. Call it after the read and NoteRead. It does not block.
 func (k *Keeper) DroppedSince(since time.Time) (end uint64) {
 	k.drops.mu.Lock()
 	defer k.drops.mu.Unlock()
@@ -62,7 +64,7 @@ func (k *Keeper) estimateDrops() {
 	}
 	if end := k.lastOldGap(); end > 0 {
 		// A reader that began within scanPause has kept the tombstones that it needs.
-		k.drops.note(drop{k.cfg.Clock().Add(-scanPause), end})
+		k.drops.note(drop{at: k.cfg.Clock().Add(-scanPause), end: end})
 	}
 	k.drops.estimated.Store(generation)
 }
@@ -96,7 +98,8 @@ func (k *Keeper) lastOldGap() storage.Offset {
 	return 0
 }
 
-// lastGap returns the offset after the last one below limit at which a segment may lack a record, or 0.
+// lastGap returns the end of the last gap below limit in a segment's offsets, or 0. It reads the hints, and returns
+// limit if they cannot be read.
 func (k *Keeper) lastGap(s storage.SettledSegment, limit storage.Offset) (end storage.Offset) {
 	next := s.Base
 	passTo := func(offset storage.Offset) {

@@ -8,17 +8,18 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// held has the keys whose tombstones stay after their grace time, because they hide a value in another partition.
-type held struct {
+// heldTombstones has the keys whose tombstones stay after their grace time. If the keys of a KV bucket are scattered,
+// such a tombstone hides an older value in another partition, which would come back without it.
+type heldTombstones struct {
 	keys   map[digest]bool
-	passes int // since the keys were asked for
+	passes int // passes since the other partitions were last asked
 }
 
-// heldPasses is after how many passes the Keeper asks about held tombstones again.
+// heldPasses is after how many passes the Keeper asks the other partitions about held tombstones again.
 const heldPasses = 100
 
-// Valued splits the digests of Config.Elsewhere into those whose keys have a value here, and the others. A key counts
-// as having one if corrupt records may have it.
+// Valued answers Config.Elsewhere for another partition. It splits the digests into those whose keys have a value here,
+// and the others. A key counts as having a value if that may be in corrupt records.
 func (k *Keeper) Valued(digests [][]byte) (with, without [][]byte, err error) {
 	dir, err := k.advance()
 	if err != nil {
@@ -26,7 +27,8 @@ func (k *Keeper) Valued(digests [][]byte) (with, without [][]byte, err error) {
 	}
 	for _, d := range digests {
 		all := dir.get(digestFrom(d))
-		if len(all) > 0 && !all[0].deletion() && all[0].offset() >= k.part.LogStart() || k.hiding(dir, oldestOf(all, 1)) != nil {
+		hasValue := len(all) > 0 && !all[0].deletion() && all[0].offset() >= k.part.LogStart()
+		if hasValue || k.lastUnread(dir, oldestOf(all, 1)) != nil {
 			with = append(with, d)
 		} else {
 			without = append(without, d)
@@ -40,26 +42,27 @@ func digestFrom(b []byte) (d digest) {
 	return d
 }
 
-// holdTombstones counts the tombstones below over that have to stay as live records. It asks the other partitions only if
-// the pass would rewrite a segment for its tombstones, or with them.
+// holdTombstones finds the tombstones below over that must stay because of other partitions, and counts them as live
+// records. It asks the other partitions only if the pass would rewrite a segment with such tombstones. If it does not
+// ask, or gets no answer, all tombstones stay.
 func (k *Keeper) holdTombstones(dir *directory, parts []part, over storage.Offset) {
 	if k.cfg.Elsewhere == nil {
 		return
 	}
 	k.held.passes++
 	if k.held.passes > heldPasses {
-		k.held = held{}
+		k.held = heldTombstones{}
 	}
 	trial := slices.Clone(parts)
-	k.held.count(dir, trial, over)
+	k.held.countAsLive(dir, trial, over)
 	choose(trial)
 	if k.dropsTombstones(trial) {
 		if found, err := k.cfg.Elsewhere(func() [][]byte { return dir.tombstones(over) }); err == nil {
-			k.held = held{keys: make(map[digest]bool, len(found))}
+			k.held = heldTombstones{keys: make(map[digest]bool, len(found))}
 			for _, d := range found {
 				k.held.keys[digestFrom(d)] = true
 			}
-			k.held.count(dir, parts, over)
+			k.held.countAsLive(dir, parts, over)
 			return
 		}
 	}
@@ -69,14 +72,15 @@ func (k *Keeper) holdTombstones(dir *directory, parts []part, over storage.Offse
 // keepTombstones counts all tombstones as live records.
 func keepTombstones(parts []part) {
 	for i, p := range parts {
-		parts[i].live, parts[i].expired = p.live+p.expired, 0
+		parts[i].live = p.live + p.expired
+		parts[i].expired = 0
 	}
 }
 
-// dropsTombstones reports whether a pass would rewrite a segment with tombstones that may go.
+// dropsTombstones reports whether a pass would rewrite a segment that has tombstones whose grace time is over.
 func (k *Keeper) dropsTombstones(parts []part) bool {
 	for from := 0; from < len(parts); {
-		to := group(parts, from, k.cfg.Room)
+		to := mergeGroup(parts, from, k.cfg.Room)
 		if slices.ContainsFunc(parts[from:to], func(p part) bool { return p.expired > 0 }) {
 			return true
 		}
@@ -88,8 +92,9 @@ func (k *Keeper) dropsTombstones(parts []part) bool {
 // strippable reports whether a tombstone can replace an expired record; see raft.Thinning.Strip.
 func strippable(r *wire.Record) bool { return len(r.Key) > 0 && len(r.Value) > 3 }
 
-// count moves the held tombstones from expired to live. It chooses the segments in which one is still an expired value.
-func (h *held) count(dir *directory, parts []part, over storage.Offset) {
+// countAsLive moves the held tombstones from the expired to the live records of their segments. If such a tombstone is
+// still an expired value on the disk, it chooses the segment for a rewrite.
+func (h *heldTombstones) countAsLive(dir *directory, parts []part, over storage.Offset) {
 	for key := range h.keys {
 		all := dir.get(key)
 		if len(all) == 0 || !all[0].deletion() || all[0].offset() >= over {
@@ -99,7 +104,9 @@ func (h *held) count(dir *directory, parts []part, over storage.Offset) {
 		if i < len(parts) && parts[i].expired > 0 {
 			parts[i].expired--
 			parts[i].live++
-			parts[i].chosen = parts[i].chosen || all[0]&unstripped != 0 && !parts[i].damaged
+			if all[0]&unstripped != 0 && !parts[i].damaged {
+				parts[i].chosen = true
+			}
 		}
 	}
 }

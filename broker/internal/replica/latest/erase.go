@@ -7,22 +7,24 @@ import (
 
 // Erasing says which records Erase removes.
 type Erasing struct {
-	// Below is the offset from which on all records stay. The caller has settled all entries below it (raft.Partition.SettleBelow).
+	// Below is the offset from which on all records stay. The caller has settled all entries below it
+	// (raft.Partition.SettleBelow).
 	Below storage.Offset
-	// Has reports whether a segment has records that Match names.
+	// Has reports whether a segment has records for which Match returns true.
 	Has func(storage.SettledSegment) (bool, error)
-	// Match reports whether a record goes. The record is valid only until Match returns.
+	// Match reports whether a record is to be erased. The record is valid only until Match returns.
 	Match func(storage.Offset, *wire.Record) bool
-	// Lost reports whether no replica has a good copy of corrupt records. Their bytes go too, and their offsets still
-	// read as corrupt. Default: corruption is an error.
+	// Lost reports whether no replica has a good copy of corrupt records. Their bytes are then erased too, and their
+	// offsets still read as corrupt. Default: corruption is an error.
 	Lost func(*storage.CorruptError) bool
 	// Guard is called before each rewrite, and its error ends Erase. From then until the end of the rewrite, no replica
 	// copies records from this one. Default: copies continue.
 	Guard func() error
 }
 
-// Erase removes records, whether they are the newest of their key or not. It also removes all records below e.Below that need not stay.
-// Otherwise, one of them could become the newest of its key. When it returns nil, the segments have no such record any more.
+// Erase removes the records that e matches, whether they are the newest of their key or not. It also removes all
+// replaced records below e.Below, because one of them could otherwise become the newest of its key. When it returns
+// nil, the segments have no such record any more.
 func (k *Keeper) Erase(e Erasing) error {
 	k.passing.Lock()
 	defer k.passing.Unlock()
@@ -31,7 +33,7 @@ func (k *Keeper) Erase(e Erasing) error {
 	return err
 }
 
-// choose marks the segments that have to be rewritten.
+// choose marks the segments that the erasure has to rewrite. e may be nil.
 func (e *Erasing) choose(parts []part) error {
 	if e == nil {
 		return nil
@@ -41,17 +43,19 @@ func (e *Erasing) choose(parts []part) error {
 		if p.Base >= e.Below {
 			break
 		}
-		p.damaged = false // if it still is, the erasure has to wait for a repair
+		p.damaged = false // if it is still corrupt, the erasure fails and waits for a repair
 		has, err := e.Has(p.SettledSegment)
 		if err != nil {
 			return err
 		}
-		p.erases, p.chosen = has, p.chosen || has || p.dead() > 0
+		p.erases = has
+		p.chosen = p.chosen || has || p.dead() > 0
 	}
 	return nil
 }
 
-// copyHints adds the hints of corrupt records in one of the segments to noted. It returns false if there are none.
+// copyHints copies the hints for a corrupt range from the segment that contains it to noted. It returns false if that
+// segment has no hints.
 func (k *Keeper) copyHints(noted *hints, segments []storage.SettledSegment, damage *storage.CorruptError) bool {
 	for _, s := range segments {
 		if !s.Compacted || damage.Start < s.Base || damage.Start >= s.End {

@@ -12,18 +12,23 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Get returns up to n of the newest committed records of a key, each in a run of its own, in the order of their offsets. The last one may be
-// a deletion. If key is empty, it looks for records without a key on subject. It may read the disk.
+// Get returns up to n of the newest committed records of a key, each in a run of its own, in the order of their
+// offsets. The last one may be a deletion. If key is empty, it looks for records without a key on subject. It may read
+// the disk.
 //
-// Errors: *storage.CorruptError, also if the result may lack a damaged record whose key is not known; others of the disk.
+// Errors: *storage.CorruptError, also if the result may lack a damaged record whose key is not known; others of the
+// disk.
 func (k *Keeper) Get(key []byte, subject string, n int) ([]*wire.Run, error) {
 	runs, _, err := k.GetPage(key, subject, n, 0, math.MaxInt)
 	return runs, err
 }
 
-// GetPage returns the newest of the records that Get returns, as many as have a Size of at most maxBytes, but at least one. If it leaves older
-// ones out, next is above 0: a call with that as below returns them. below is 0 for the first page.
-func (k *Keeper) GetPage(key []byte, subject string, n int, below storage.Offset, maxBytes int) (runs []*wire.Run, next storage.Offset, err error) {
+// GetPage returns the newest of the records that Get returns: as many as fit into maxBytes (see Size), but at least
+// one. below is 0 for the first page. If older records remain, next is above 0, and is the value of below for the next
+// page.
+func (k *Keeper) GetPage(
+	key []byte, subject string, n int, below storage.Offset, maxBytes int,
+) (runs []*wire.Run, next storage.Offset, err error) {
 	return k.Read(key, subject, Page{Count: n, Below: uint64(below), MaxBytes: maxBytes})
 }
 
@@ -35,7 +40,7 @@ type Page struct {
 	Largest  int // as storage.Reader.Largest, for the newest record of the page
 }
 
-// Read is GetPage. Its errors include *storage.LargeError.
+// Read does what GetPage does, with the arguments in a Page. It may also return a *storage.LargeError.
 func (k *Keeper) Read(key []byte, subject string, page Page) (runs []*wire.Run, next storage.Offset, err error) {
 	n := page.Count
 	below := storage.Offset(page.Below)
@@ -46,7 +51,7 @@ func (k *Keeper) Read(key []byte, subject string, page Page) (runs []*wire.Run, 
 	}
 	places := dir.get(digestOf(key, []byte(subject)))
 	now := k.cfg.Now()
-	if err := k.doubt(dir, places, n); err != nil {
+	if err := k.checkComplete(dir, places, n); err != nil {
 		return nil, 0, err
 	}
 	if k.cfg.Removed != nil {
@@ -65,7 +70,7 @@ func (k *Keeper) Read(key []byte, subject string, page Page) (runs []*wire.Run, 
 		if err != nil {
 			return nil, 0, err
 		}
-		if run == nil { // retention has removed it, or it went with a deletion
+		if run == nil { // retention has removed it, or compaction has removed it with a tombstone
 			break
 		}
 		if k.expired(run, now) {
@@ -87,15 +92,16 @@ func (k *Keeper) Read(key []byte, subject string, page Page) (runs []*wire.Run, 
 	return runs, next, nil
 }
 
-// doubt returns damage that may hide one of the n newest records of a key with these places. Lost records count only if they may hide the newest one.
-func (k *Keeper) doubt(dir *directory, places []place, n int) error {
-	if damage := k.hiding(dir, oldestOf(places, 1)); damage != nil {
+// checkComplete returns an error if one of the n newest records of a key may be among corrupt or missing records.
+// places are the key's known records. Records that are lost for good count only if they may hide the newest one.
+func (k *Keeper) checkComplete(dir *directory, places []place, n int) error {
+	if damage := k.lastUnread(dir, oldestOf(places, 1)); damage != nil {
 		return damage
 	}
 	if err := k.cfg.Missing(oldestOf(places, 1)); err != nil {
 		return err
 	}
-	return k.repairable(dir, oldestOf(places, min(n, dir.kept())))
+	return k.firstRepairable(dir, oldestOf(places, min(n, dir.kept())))
 }
 
 // oldestOf returns the offset of the oldest of the first n places; 0 if there are fewer.
@@ -106,16 +112,17 @@ func oldestOf(places []place, n int) storage.Offset {
 	return places[n-1].offset()
 }
 
-// hiding returns the last damage from an offset on whose keys are not known, or nil. It never waits.
-func (k *Keeper) hiding(dir *directory, from storage.Offset) *storage.CorruptError {
+// lastUnread returns the last corrupt range from an offset on whose keys are unknown, or nil. It never waits.
+func (k *Keeper) lastUnread(dir *directory, from storage.Offset) *storage.CorruptError {
 	if all := dir.unreadFrom(from); len(all) > 0 && all[len(all)-1].End > k.part.LogStart() {
 		return all[len(all)-1]
 	}
 	return nil
 }
 
-// repairable returns the first damage from an offset on whose keys are not known here, but may be at another replica.
-func (k *Keeper) repairable(dir *directory, from storage.Offset) error {
+// firstRepairable returns the first corrupt range from an offset on whose keys are unknown here, and that another
+// replica may be able to repair. It returns nil if there is none.
+func (k *Keeper) firstRepairable(dir *directory, from storage.Offset) error {
 	for _, damage := range dir.unreadFrom(max(from, k.part.LogStart())) {
 		if !k.cfg.Lost(damage) {
 			return damage
@@ -124,16 +131,19 @@ func (k *Keeper) repairable(dir *directory, from storage.Offset) error {
 	return nil
 }
 
+// runOverhead is the most that a run takes in a frame besides its batches, in bytes.
+const runOverhead = 40
+
 // Size returns how many bytes runs take in a frame, at most.
 func Size(runs ...*wire.Run) (bytes int) {
 	for _, run := range runs {
-		bytes += len(run.Batches) + 40
+		bytes += len(run.Batches) + runOverhead
 	}
 	return bytes
 }
 
-// GetCached does the same as Get, but only if the directory is up to date and the records are in the cache. It never waits and reads no disk,
-// so an event loop may call it. ok is false if the caller must call Get.
+// GetCached does the same as Get, but only if the directory is up to date and the records are in the cache. It never
+// waits and reads no disk, so an event loop may call it. ok is false if the caller must call Get.
 func (k *Keeper) GetCached(key []byte, subject string, n int) (runs []*wire.Run, ok bool) {
 	if !k.mu.TryLock() {
 		return nil, false
@@ -145,12 +155,12 @@ func (k *Keeper) GetCached(key []byte, subject string, n int) (runs []*wire.Run,
 		return nil, false
 	}
 	places, ok := dir.tryGet(digestOf(key, []byte(subject)))
-	if !ok || k.hiding(dir, oldestOf(places, n)) != nil || k.cfg.Missing(oldestOf(places, 1)) != nil {
+	if !ok || k.lastUnread(dir, oldestOf(places, n)) != nil || k.cfg.Missing(oldestOf(places, 1)) != nil {
 		return nil, false
 	}
 	now := k.cfg.Now()
 	for _, p := range places[:min(n, len(places))] {
-		run := k.cfg.Cache.get(cached{k, p.offset()})
+		run := k.cfg.Cache.get(cacheKey{keeper: k, offset: p.offset()})
 		if run == nil || p.offset() < k.part.LogStart() || k.expired(run, now) {
 			return nil, false
 		}
@@ -160,19 +170,21 @@ func (k *Keeper) GetCached(key []byte, subject string, n int) (runs []*wire.Run,
 	return runs, true
 }
 
-// Find returns the newest committed record of a key. It takes all records below known into account. If a newer record
-// of the key may be among damaged ones, it returns these too. It never waits and reads no disk, so an event loop may
-// call it. ok is false if the caller must call Advance first, or try again.
-func (k *Keeper) Find(key, subject []byte) (newest raft.Newest, known storage.Offset, damage *storage.CorruptError, ok bool) {
-	now := k.current.Load()
-	if now == nil || now.restored != k.part.Restored() {
+// Find returns the newest committed record of a key, among all records below the offset known. If a newer record of the
+// key may be in a corrupt range, it returns that range too. It never waits and reads no disk, so an event loop may call
+// it. ok is false if the caller must call Advance first, or try again.
+func (k *Keeper) Find(
+	key, subject []byte,
+) (newest raft.Newest, known storage.Offset, damage *storage.CorruptError, ok bool) {
+	state := k.current.Load()
+	if state == nil || state.restored != k.part.Restored() {
 		return newest, 0, nil, false
 	}
-	p, found, ok := now.dir.tryNewest(digestOf(key, subject))
+	p, found, ok := state.dir.tryNewest(digestOf(key, subject))
 	if found {
 		newest = raft.Newest{End: p.offset() + 1, Deleted: p.deletion()}
 	}
-	return newest, now.at, k.hiding(now.dir, newest.End), ok
+	return newest, state.at, k.lastUnread(state.dir, newest.End), ok
 }
 
 // fetch reads the record of a key at an offset. It returns nil if the record is gone.
@@ -180,15 +192,15 @@ func (k *Keeper) fetch(key []byte, subject string, at storage.Offset, largest in
 	if at < k.part.LogStart() {
 		return nil, nil
 	}
-	name := cached{k, at}
+	name := cacheKey{keeper: k, offset: at}
 	if run := k.cfg.Cache.get(name); run != nil {
 		return run, nil
 	}
 	var run *wire.Run
 	err := k.part.Log().EntryAt(at, largest, func(e storage.Entry) (err error) {
 		run, err = raft.Single(e, at, func(r *wire.Record) bool {
-			has, on := KeyOf(r)
-			return bytes.Equal(has, key) && (len(key) > 0 || string(on) == subject)
+			recordKey, recordSubject := KeyOf(r)
+			return bytes.Equal(recordKey, key) && (len(key) > 0 || string(recordSubject) == subject)
 		})
 		return err
 	})
@@ -204,7 +216,7 @@ func (k *Keeper) fetch(key []byte, subject string, at storage.Offset, largest in
 	return run, nil
 }
 
-// Close frees the memory that the Keeper uses in the cache, and gives that of its keys back to Config.Memory.
+// Close removes the Keeper's records from the cache, and reports the memory of its keys as freed to Config.Memory.
 func (k *Keeper) Close() {
 	k.cfg.Cache.forget(k)
 	k.mu.Lock()

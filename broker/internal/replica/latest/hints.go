@@ -9,12 +9,14 @@ import (
 
 const hintsVersion = 1
 
-// hints collects the keys of a segment.
+// hints collects the keys and offsets of a segment's records. They are stored beside the segment, so that a restart
+// need not read the values. The package comment has the format.
 type hints struct {
-	b    []byte // without version and number of records
-	last storage.Offset
+	b    []byte         // the encoded keys and offsets, without the header
+	last storage.Offset // of the last key; offsets are stored as differences
 }
 
+// add appends a record. Records must be added in the order of their offsets.
 func (h *hints) add(key digest, p place) {
 	h.b = append(h.b, key[:]...)
 	h.b = binary.AppendUvarint(h.b, uint64(placeOf(p.offset()-h.last, p.deletion())))
@@ -33,8 +35,8 @@ func (h *hints) encode(c content) []byte {
 
 var errHints = errors.New("latest: the hints of a segment cannot be read")
 
-// readHints calls add for each key of a segment whose offsets are [from, to), and returns what is in the segment. If it returns an
-// error, it may have called add for some keys, but only for records that exist.
+// readHints calls add for each key of a segment whose offsets are [from, to), and returns what is in the segment. If it
+// returns an error, it may have called add for some keys, but only for records that exist.
 func readHints(b []byte, from, to storage.Offset, add func(digest, place)) (c content, err error) {
 	if len(b) == 0 || b[0] != hintsVersion {
 		return c, errHints

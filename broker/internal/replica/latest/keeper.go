@@ -19,10 +19,10 @@ const DefaultGrace = 24 * time.Hour
 type Config struct {
 	// Keep is how many records of each key stay. Default 1; at most MaxKeep. Each needs memory: see KeyBytes.
 	Keep int
-	// Grace is how long the record of a deletion stays, by the times of later records. Default 24 hours. A replica that was away for longer
-	// than half of it fetches all records again.
+	// Grace is how long the record of a deletion stays, by the times of later records. Default 24 hours. A replica that
+	// was away for longer than half of it fetches all records again.
 	Grace time.Duration
-	// LongerGrace returns how long tombstones stay at present, if that is longer than Grace. Default: it is not.
+	// LongerGrace returns how long tombstones currently stay, if that is longer than Grace. Default: it is not.
 	LongerGrace func() time.Duration
 	// Young reports whether the record with an offset and a log append time is within the compaction lag. It then stays
 	// although a newer record has replaced it, unless a later record of its key is erased. Default: none is.
@@ -35,8 +35,8 @@ type Config struct {
 	Subjects func(count, length int64)
 	// Cache keeps records that Get has read. Default: none.
 	Cache *Cache
-	// Now returns the time in Unix milliseconds, or 0 if no record of the partition can expire. Get leaves out records that have expired.
-	// Default: none can.
+	// Now returns the time in Unix milliseconds, or 0 if no record of the partition can expire. Get leaves out records
+	// that have expired. Default: none can.
 	Now func() int64
 	// ClockDoubt reports whether the clock may be wrong. No tombstone is removed for its age then. Default: never.
 	ClockDoubt func() bool
@@ -44,23 +44,26 @@ type Config struct {
 	Clock func() time.Time
 	// Created is when the stream was created, in Unix milliseconds. Default: long ago.
 	Created int64
-	// Removed reports whether the record at an offset waits for Erase. Such a record does not take the place of an older one, so the caller
-	// removes the records that it has replaced too. Default: none does.
+	// Removed reports whether the record at an offset is removed, and waits for Erase. Such a record does not replace
+	// an older one of its key, so the caller must also remove the records that it had replaced. Default: none is
+	// removed.
 	Removed func(storage.Offset) bool
-	// Pause is called while a Pass reads and writes, after each MiB or so, with the number of bytes. It may wait. An error ends the Pass.
-	// Default: no pause.
+	// Pause is called while a Pass reads and writes, after each MiB or so, with the number of bytes. It may wait. An
+	// error ends the Pass. Default: no pause.
 	Pause func(bytes int64) error
 	// Room reports whether the disk has space to write that many bytes again. Default: it has.
 	Room func(bytes int64) bool
-	// Fetch returns entries of another replica that hold the records [from, to), for Repair. Default: none, and Repair fails.
+	// Fetch returns entries of another replica that hold the records [from, to), for Repair. Default: none, and Repair
+	// fails.
 	Fetch func(from, to storage.Offset) ([]storage.Entry, error)
-	// Damaged is called with damage that a Pass has met. It returns whether that may soon be repaired. Then the entries stay as they are. It
-	// must not call the Keeper. Default: none.
+	// Damaged is called for corruption that a Pass has found. It returns whether that may soon be repaired. If so, the
+	// Pass leaves the entries as they are. It must not call the Keeper. Default: it returns false.
 	Damaged func(*storage.CorruptError) (wait bool)
-	// Lost reports whether no replica has any of some damaged records. It may block. Default: none has.
+	// Lost reports whether no replica has a good copy of any record in a corrupt range. It may block. Default: it
+	// returns true.
 	Lost func(*storage.CorruptError) bool
-	// Missing returns an error if the log may lack records from an offset on, without being damaged there. Get returns it
-	// for keys that have no later record. It must not block. Default: the log lacks none.
+	// Missing returns an error if the log may lack records from an offset on, without being damaged there. Get returns
+	// it for keys that have no later record. It must not block. Default: the log lacks none.
 	Missing func(from storage.Offset) error
 	// Span returns how many records were stored in the offsets [start, end). Default: one at each.
 	Span func(start, end uint64) uint64
@@ -133,19 +136,20 @@ func (c Config) Validate() error {
 	return errors.Join(errs...)
 }
 
-// Keeper keeps the newest records of each key of one replica of a partition. It is safe for concurrent use. It has no goroutine.
+// Keeper keeps the newest records of each key of one replica of a partition. It is safe for concurrent use. It has no
+// goroutine.
 type Keeper struct {
 	part *raft.Partition
 	cfg  Config
 
 	mu       sync.Mutex // held while the directory moves forward; guards the fields below
 	dir      *directory
-	at       storage.Offset // the directory knows all records below it
+	at       storage.Offset // the directory knows all records below this offset
 	restored uint64         // raft.Partition.Restored when the directory was begun
 	started  bool
 	closed   bool
-	names    names
-	charged  int64              // what Config.Memory knows of
+	names    nameStats          // for Config.Subjects
+	charged  int64              // the bytes that were reported to Config.Memory
 	contents map[uint64]content // of compacted segments, by ID
 
 	current   atomic.Pointer[progress] // for Find
@@ -155,7 +159,7 @@ type Keeper struct {
 
 	passing sync.Mutex      // held during a Pass; taken before mu; guards the fields below
 	damaged map[uint64]bool // segments that cannot be rewritten, by ID
-	held    held
+	held    heldTombstones
 }
 
 // New returns a Keeper. It reads nothing yet.
@@ -166,8 +170,8 @@ func New(p *raft.Partition, cfg Config) (*Keeper, error) {
 	return &Keeper{part: p, cfg: cfg.withDefaults(), damaged: make(map[uint64]bool)}, nil
 }
 
-// Refresh calls change, which may bring back records that were damaged. If change returns true, the directory is made anew. No Pass runs
-// meanwhile: it would remove these records, because the directory does not know them.
+// Refresh calls change, which may bring back records that were corrupt. If change returns true, the directory is
+// rebuilt. No Pass runs meanwhile: it would remove these records, because the directory does not know them.
 func (k *Keeper) Refresh(change func() bool) {
 	k.passing.Lock()
 	defer k.passing.Unlock()
@@ -176,15 +180,15 @@ func (k *Keeper) Refresh(change func() bool) {
 	}
 }
 
-// reset has the directory made anew.
+// reset makes the next advance rebuild the directory.
 func (k *Keeper) reset() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.started = false
 }
 
-// Keep changes how many records of each key stay. It calls number while it holds the Keeper's lock, so that the last of several calls sees
-// the present number. A higher number brings back no older records.
+// Keep changes how many records of each key stay. It calls number while it holds the Keeper's lock, so that the last of
+// several concurrent calls sees the current number. A higher number brings back no older records.
 func (k *Keeper) Keep(number func() int) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -200,8 +204,8 @@ func (k *Keeper) Keep(number func() int) {
 // advanceBytes is how much Advance reads at a time.
 const advanceBytes = 1 << 20
 
-// Advance brings the directory up to the high watermark. The first call reads the whole partition, mostly from hints. Get and Pass call it,
-// but the caller may call it more often, while the records are still in memory.
+// Advance brings the directory up to the high watermark. The first call reads the whole partition, mostly from hints.
+// Get and Pass call it, but the caller may call it more often, while the records are still in memory.
 func (k *Keeper) Advance() error {
 	_, err := k.advance()
 	return err
@@ -212,12 +216,13 @@ func (k *Keeper) advance() (*directory, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if now := k.part.Restored(); !k.started || now != k.restored {
-		// At first, or if the log was replaced by that of another replica, which may lack deletions that the directory knows.
+		// Build a new directory. A log that was replaced by another replica's may lack tombstones that the old
+		// directory knows.
 		k.dir = newDirectory(k.cfg.Keep)
 		k.contents = make(map[uint64]content)
 		k.restored = now
 		k.dir.removed = k.cfg.Removed
-		k.names = names{}
+		k.names = nameStats{}
 		k.at = k.part.LogStart()
 		k.started = true
 		if err := k.load(); err != nil {
@@ -226,18 +231,18 @@ func (k *Keeper) advance() (*directory, error) {
 		}
 	}
 	if high := k.part.HighWatermark(); k.at < high {
-		if err := k.read(high, nil); err != nil {
+		if err := k.readLog(high, nil); err != nil {
 			return k.dir, err
 		}
 	}
 	if now := k.current.Load(); now == nil || now.dir != k.dir || now.at != k.at {
 		k.chargeLocked()
-		k.current.Store(&progress{k.dir, k.at, k.restored})
+		k.current.Store(&progress{dir: k.dir, at: k.at, restored: k.restored})
 	}
 	return k.dir, nil
 }
 
-// progress is how far a directory has come.
+// progress is a snapshot of the directory's position, which Find and Admit read without a lock.
 type progress struct {
 	dir      *directory
 	at       storage.Offset // it knows all records below
@@ -264,7 +269,7 @@ func (k *Keeper) load() error {
 			}
 		}
 		var n uint64
-		if err := k.read(s.End, &n); err != nil {
+		if err := k.readLog(s.End, &n); err != nil {
 			return err
 		}
 		if s.Compacted {
@@ -274,14 +279,14 @@ func (k *Keeper) load() error {
 	return nil
 }
 
-// read adds the records below end, and their number to count if that is not nil.
-func (k *Keeper) read(end storage.Offset, count *uint64) error {
+// readLog adds the records from k.at up to end to the directory. It adds their number to *count, unless count is nil.
+func (k *Keeper) readLog(end storage.Offset, count *uint64) error {
 	r := k.part.Reader(k.at)
 	defer r.Close()
 	for k.at < end {
 		entries, err := r.Next(end, advanceBytes)
 		if damage, ok := errors.AsType[*storage.CorruptError](err); ok && damage.End > k.at {
-			k.dir.pass(damage)
+			k.dir.addUnread(damage)
 			k.at = min(damage.End, end)
 			r.Seek(k.at)
 			continue
@@ -326,8 +331,8 @@ func (k *Keeper) Keys() int {
 	return k.dir.size()
 }
 
-// Expire notes that a record has expired. If it is the newest one of its key, it counts as a deletion from now on: it goes after the older records
-// of the key. After a restart, the caller has to say it again.
+// Expire notes that a record has expired. If it is the newest one of its key, it counts as a tombstone from now on, and
+// so is removed only after the older records of the key. After a restart, the caller has to call Expire again.
 func (k *Keeper) Expire(r *wire.Record, at storage.Offset) {
 	k.passing.Lock() // a Pass that has counted the older records as staying would remove the deletion before them
 	defer k.passing.Unlock()
@@ -339,13 +344,17 @@ func (k *Keeper) Expire(r *wire.Record, at storage.Offset) {
 	}
 }
 
-// expired reports whether the record in run has expired at a time in Unix milliseconds. now is 0 if no record of the partition can expire.
+// expired reports whether the record in run has expired at a time in Unix milliseconds. now is 0 if no record of the
+// partition can expire.
 func (k *Keeper) expired(run *wire.Run, now int64) bool {
 	if now == 0 {
 		return false
 	}
 	b, err := wire.ParseBatch(run.Batches)
-	if err != nil || !b.Compressed() && !wire.MayExpire(run.Batches) {
+	if err != nil {
+		return false
+	}
+	if !b.Compressed() && !wire.MayExpire(run.Batches) {
 		return false
 	}
 	raw, err := b.Raw(nil)

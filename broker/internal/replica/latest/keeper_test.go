@@ -368,7 +368,7 @@ func TestTombstonesStayAfterWrongTime(t *testing.T) {
 		}
 		_, err := w.keeper.Pass()
 		w.must(err)
-		if _, over, err := w.keeper.parts(w.keeper.dir); err != nil || over != 0 {
+		if _, over, err := w.keeper.surveySegments(w.keeper.dir); err != nil || over != 0 {
 			t.Fatalf("after a jump by %d years, the tombstones below %d may go: %v", years, over, err)
 		}
 	}

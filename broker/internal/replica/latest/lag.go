@@ -10,15 +10,18 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// lagging names the replaced records that stay because they are within the compaction lag.
-type lagging struct {
-	from   storage.Offset
-	erased map[digest]storage.Offset // the last erased record of a key: an older one must not take its place
+// lagWindow says which replaced records stay because they are within the compaction lag: the minimum time for which a
+// stream keeps every record.
+type lagWindow struct {
+	from storage.Offset // replaced records stay from this offset on
+	// erased has the last erased record of each key. Older ones are removed, so that none takes its place.
+	erased map[digest]storage.Offset
 }
 
-var noLag = lagging{from: math.MaxInt64}
+var noLag = lagWindow{from: math.MaxInt64}
 
-func (l lagging) holds(key digest, o storage.Offset) bool { return o >= max(l.from, l.erased[key]) }
+// holds reports whether the replaced record of a key at an offset stays.
+func (l lagWindow) holds(key digest, o storage.Offset) bool { return o >= max(l.from, l.erased[key]) }
 
 // pastLag returns how many of the first segments are past the compaction lag.
 func pastLag(parts []part) int {
@@ -28,13 +31,13 @@ func pastLag(parts []part) int {
 	return len(parts)
 }
 
-// lagging returns the replaced records that stay. erase is nil, or has chosen its segments.
-func (k *Keeper) lagging(parts []part, erase *Erasing) (lagging, error) {
+// findLagWindow returns which replaced records stay. erase is nil, or has already chosen its segments.
+func (k *Keeper) findLagWindow(parts []part, erase *Erasing) (lagWindow, error) {
 	past := pastLag(parts)
 	if past == len(parts) {
 		return noLag, nil
 	}
-	lag := lagging{from: parts[past].Base, erased: make(map[digest]storage.Offset)}
+	lag := lagWindow{from: parts[past].Base, erased: make(map[digest]storage.Offset)}
 	if k.cfg.KeepsReplaced() {
 		return lag, nil
 	}
@@ -48,7 +51,7 @@ func (k *Keeper) lagging(parts []part, erase *Erasing) (lagging, error) {
 			continue
 		}
 		err := k.part.Log().Look(p.ID, func(e storage.Entry) error { return raft.Records(e, note) })
-		if damage, is := errors.AsType[*storage.CorruptError](err); is && erase.Lost != nil && erase.Lost(damage) {
+		if damage, ok := errors.AsType[*storage.CorruptError](err); ok && erase.Lost != nil && erase.Lost(damage) {
 			lag.from = min(p.End, erase.Below) // any key may have an erased record here
 		} else if err != nil { // the erasure cannot rewrite this segment either
 			return lag, err

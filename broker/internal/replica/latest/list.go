@@ -37,20 +37,28 @@ type lister struct {
 	size       int
 }
 
-// List returns the newest record of each key, of the keys whose newest record is at or after an offset. Deletions count as records. The caller
-// continues at next until that is high, the high watermark. If keys change between the calls, it gets their later records too.
+// List returns the newest record of each key, of the keys whose newest record is at or after an offset. Deletions count
+// as records. The caller continues at next until that is high, the high watermark. If keys change between the calls, it
+// gets their later records too.
 //
-// It reads all records from the offset on. After a Pass there are few others than the newest.
+// It reads all records from the offset on. That is cheap after a Pass, which leaves few besides the newest.
 func (k *Keeper) List(from storage.Offset, what Listing) (runs []wire.Run, next, high storage.Offset, err error) {
 	high = k.part.HighWatermark() // first, so the directory has all records below it
 	dir, err := k.advance()
 	if err == nil {
-		err = k.repairable(dir, from) // records before the damage may have been replaced there
+		err = k.firstRepairable(dir, from) // records before the damage may have been replaced there
 	}
 	if err != nil {
 		return nil, from, high, err
 	}
-	l := &lister{part: k.part, Listing: what, dir: dir, from: max(from, k.part.LogStart()), high: high, now: k.cfg.Now()}
+	l := &lister{
+		part:    k.part,
+		Listing: what,
+		dir:     dir,
+		from:    max(from, k.part.LogStart()),
+		high:    high,
+		now:     k.cfg.Now(),
+	}
 	r := k.part.Reader(l.from)
 	defer r.Close()
 	r.Largest = what.Largest
@@ -72,7 +80,7 @@ func (k *Keeper) List(from storage.Offset, what Listing) (runs []wire.Run, next,
 		}
 		for _, e := range entries {
 			read += len(e.Payload)
-			if full, err := l.entry(e); full || err != nil {
+			if full, err := l.addEntry(e); full || err != nil {
 				return l.runs, l.from, high, err
 			}
 		}
@@ -80,8 +88,9 @@ func (k *Keeper) List(from storage.Offset, what Listing) (runs []wire.Run, next,
 	return l.runs, l.from, high, nil
 }
 
-// entry adds the newest records of an entry. It returns true if the result is full before its end.
-func (l *lister) entry(e storage.Entry) (full bool, err error) {
+// addEntry adds the newest records of an entry to the result. It returns true if the result is full before the end of
+// the entry.
+func (l *lister) addEntry(e storage.Entry) (full bool, err error) {
 	base := e.Base
 	for rest := raft.Batches(e); len(rest) > 0; {
 		b, err := wire.ParseBatch(rest)
@@ -94,7 +103,7 @@ func (l *lister) entry(e storage.Entry) (full bool, err error) {
 		}
 		rest = rest[len(b.Bytes):]
 		if b.Mixed() || l.wants(b.Subject) {
-			if err := l.batch(&b, base, e); err != nil {
+			if err := l.addBatch(&b, base, e); err != nil {
 				return false, err
 			}
 		}
@@ -104,7 +113,8 @@ func (l *lister) entry(e storage.Entry) (full bool, err error) {
 	return false, nil
 }
 
-func (l *lister) batch(b *wire.Batch, base storage.Offset, e storage.Entry) error {
+// addBatch adds the newest records of a batch to the result. base is the batch's first offset, and e is its entry.
+func (l *lister) addBatch(b *wire.Batch, base storage.Offset, e storage.Entry) error {
 	raw, err := b.Raw(l.raw)
 	if err != nil {
 		return err
@@ -114,13 +124,14 @@ func (l *lister) batch(b *wire.Batch, base storage.Offset, e storage.Entry) erro
 	}
 	out, err := wire.AppendKeys(nil, b, raw, func(rec *wire.Record) (keep, value bool) {
 		at := base + storage.Offset(rec.OffsetDelta)
-		keep = at >= l.from && at < l.high && (!b.Mixed() || l.wants(rec.Subject)) && l.dir.newestBelow(digestOf(KeyOf(rec)), at, l.high) &&
-			(l.now == 0 || !rec.Expired(l.part.StoredAt(at, e.Time, l.now), l.now))
-		return keep, !l.KeysOnly || marked(rec) // without its value, a marked record would delete the key
+		selected := at >= l.from && at < l.high && (!b.Mixed() || l.wants(rec.Subject))
+		isNewest := selected && l.dir.newestBelow(digestOf(KeyOf(rec)), at, l.high)
+		keep = isNewest && (l.now == 0 || !rec.Expired(l.part.StoredAt(at, e.Time, l.now), l.now))
+		return keep, !l.KeysOnly || hasDeletedHeader(rec) // without its value, a marked record would delete the key
 	})
 	if len(out) > 0 {
 		l.runs = append(l.runs, wire.Run{Base: uint64(base), Epoch: uint64(e.Term), Time: uint64(e.Time), Batches: out})
-		l.size += len(out) + 40
+		l.size += len(out) + runOverhead
 	}
 	return err
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// KeyBytes returns how much memory a key counts for, if so many of its records are kept. It is the cost just after the
-// hash tables have grown, with a full history: updates are never refused, so they must need no more.
+// KeyBytes returns how much memory is charged for a key of which keep records are kept. It is the worst case: a full
+// history, just after the hash tables have grown. Updates of a known key are never refused, so they must need no more.
 func KeyBytes(keep int) int64 {
 	const newest, older = 64, 112
 	if keep <= 1 {
@@ -28,11 +28,11 @@ func (k *Keeper) chargeLocked() {
 	bytes := keys * KeyBytes(k.cfg.Keep)
 	k.cfg.Memory(bytes - k.charged)
 	k.charged = bytes
-	k.cfg.Subjects(k.names.among(keys))
+	k.cfg.Subjects(k.names.estimate(keys))
 }
 
-// release frees the memory of the keys that a pass has removed.
-func (k *Keeper) release() {
+// releaseMemory frees the memory of the keys that a pass has removed.
+func (k *Keeper) releaseMemory() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.dir.shrink()
@@ -44,18 +44,22 @@ func (d *directory) shrink() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if len(d.newest) < d.peak/2 {
-		d.newest, d.older, d.peak = maps.Collect(maps.All(d.newest)), maps.Collect(maps.All(d.older)), len(d.newest)
+		d.newest = maps.Collect(maps.All(d.newest))
+		d.older = maps.Collect(maps.All(d.older))
+		d.peak = len(d.newest)
 	}
 }
 
 // Admission is the answer of Admit. The zero value admits the batch.
 type Admission struct {
 	Refused []uint32 // the indexes of the records with new keys for which there is no room
-	Wait    bool     // the directory cannot tell yet, so the batch has to come again
+	Wait    bool     // the directory cannot decide yet, so the batch must be retried
 	Advance bool     // the caller has to call Advance soon
 }
 
-// allowance lets a leader admit new keys near the limit, although its directory lags behind the log.
+// allowance lets a leader admit new keys near the memory limit, although its directory lags behind the log. The leader
+// waits until the directory has reached a barrier, the end of the log at that time, and then counts the keys that it
+// admits.
 type allowance struct {
 	mu      sync.Mutex
 	term    storage.Term   // in which barrier was set; 0: it is not
@@ -66,9 +70,9 @@ type allowance struct {
 // unreadRecords is how many records the directory may lack before Admit asks for Advance.
 const unreadRecords = 1 << 13
 
-// Admit decides whether the leader takes a batch, whose records are in raw. room returns how many more keys the
-// directory may have. The last batch may exceed that. Tombstones and records of known keys
-// need no room. Admit does not block, and looks at the records only near the limit.
+// Admit decides whether the leader accepts a batch, whose records are in raw. room returns how many more keys the
+// directory may have. The last admitted batch may exceed that. Tombstones and records of known keys need no room. Admit
+// does not block, and decodes the records only near the limit.
 func (k *Keeper) Admit(b *wire.Batch, raw []byte, room func() int64) Admission {
 	now := k.current.Load()
 	tail := k.part.Tail()
@@ -82,7 +86,8 @@ func (k *Keeper) Admit(b *wire.Batch, raw []byte, room func() int64) Admission {
 	var fresh []uint32
 	if unread+int64(b.Count) > left {
 		var ok bool
-		if fresh, ok = now.dir.tryLacks(b.Iterate(raw)); len(fresh) == 0 {
+		fresh, ok = now.dir.tryFindNewKeys(b.Iterate(raw))
+		if len(fresh) == 0 {
 			return Admission{Wait: !ok}
 		}
 	}
@@ -92,7 +97,9 @@ func (k *Keeper) Admit(b *wire.Batch, raw []byte, room func() int64) Admission {
 		a.term = 0
 		return admitted
 	}
-	if term, spent := k.part.Group().Term(), a.taken > 0 && a.taken >= left; a.term != term || spent {
+	term := k.part.Group().Term()
+	spent := a.taken > 0 && a.taken >= left
+	if a.term != term || spent {
 		a.term = term
 		a.barrier = tail
 		a.taken = 0
@@ -107,8 +114,9 @@ func (k *Keeper) Admit(b *wire.Batch, raw []byte, room func() int64) Admission {
 	return Admission{Advance: true}
 }
 
-// tryLacks returns the indexes of the values whose keys the directory lacks. ok is false if a writer is in the way.
-func (d *directory) tryLacks(it wire.Iterator) (fresh []uint32, ok bool) {
+// tryFindNewKeys returns the indexes of the records that would add a key to the directory, except for tombstones. ok is
+// false if a writer holds the lock.
+func (d *directory) tryFindNewKeys(it wire.Iterator) (fresh []uint32, ok bool) {
 	if !d.tryRLock() {
 		return nil, false
 	}

@@ -31,17 +31,22 @@ type Result struct {
 // part is a settled segment, and what the directory says of its records.
 type part struct {
 	storage.SettledSegment
-	total   uint64   // records in it
-	live    uint64   // records that stay
-	expired uint64   // records of deletions whose grace time is over; they may go, but only after all older records of their keys
-	stuck   []digest // the keys of records that may go, but stay because their batches are compressed and would get larger without them
-	damaged bool
+	total uint64 // records in it
+	live  uint64 // records that stay
+	// expired counts the tombstones whose grace time is over. They may be removed, but only after all older records of
+	// their keys.
+	expired uint64
+	// stuck has the keys of removable records that stay, because their compressed batches would get larger without
+	// them.
+	stuck   []digest
+	damaged bool // it is corrupt, so it cannot be rewritten
 	young   bool // it has a record within the compaction lag
 	erases  bool // it has a record that the current erasure removes
-	chosen  bool
+	chosen  bool // this pass rewrites it
 }
 
-// dead returns the number of records that may go now. live is never above total, except for a moment after retention removed records.
+// dead returns the number of records that newer ones have replaced. live is never above total, except for a moment
+// after retention has removed records.
 func (p *part) dead() uint64 { return p.total - min(p.total, p.live+p.expired) }
 
 // removable returns the number of records that a Pass would remove.
@@ -58,17 +63,19 @@ type content struct {
 	stuck   []digest // see part
 }
 
-// worth returns about how many bytes of the segment stay.
-func (p *part) worth() int64 {
+// liveBytes returns about how many bytes of the segment stay.
+func (p *part) liveBytes() int64 {
 	if p.total == 0 {
 		return 0
 	}
 	return int64(float64(p.Bytes) * float64(min(p.live+p.expired, p.total)) / float64(p.total))
 }
 
-// Pass settles old entries, and rewrites the segments in which at least half of the records may go. It also rewrites each segment that it has
-// not written yet: a compacted segment has hints, and entries so small that a single record can be read quickly. Pass needs memory for the hints of one segment, and for one
-// batch. Only one Pass runs at a time.
+// Pass runs one round of compaction. It settles old entries, and rewrites the segments in which at least half of the
+// records may be removed. It also rewrites each segment that it has never written, because a compacted segment has
+// hints, and entries so small that a single record can be read quickly.
+//
+// Pass needs memory for the hints of one segment, and for one batch. Only one Pass runs at a time.
 func (k *Keeper) Pass() (Result, error) {
 	k.passing.Lock()
 	defer k.passing.Unlock()
@@ -78,16 +85,17 @@ func (k *Keeper) Pass() (Result, error) {
 	return k.pass(nil)
 }
 
-// pass rewrites segments. If erase is not nil, it removes all records that erase names, and all that need not stay before them.
+// pass chooses segments and rewrites them. If erase is not nil, it also removes all records that erase matches, and all
+// replaced records before them.
 func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
 	k.estimateDrops() // before this Keeper makes gaps, which it knows exactly
 	dir, err := k.advance()
 	if err != nil {
 		return done, err
 	}
-	defer k.release()
+	defer k.releaseMemory()
 	dir.trim(k.part.LogStart())
-	parts, over, err := k.parts(dir)
+	parts, over, err := k.surveySegments(dir)
 	if err != nil {
 		return done, err
 	}
@@ -101,7 +109,7 @@ func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
 	if err := erase.choose(parts); err != nil {
 		return done, err
 	}
-	lag, err := k.lagging(parts, erase)
+	lag, err := k.findLagWindow(parts, erase)
 	if err != nil {
 		return done, err
 	}
@@ -109,8 +117,12 @@ func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
 		parts = parts[:pastLag(parts)]
 	}
 	for from := 0; from < len(parts); {
-		to := group(parts, from, k.cfg.Room)
-		if to == from || erase == nil && !k.cfg.Room(parts[from].Bytes) { // an erasure must skip nothing
+		to := mergeGroup(parts, from, k.cfg.Room)
+		if to == from {
+			from++
+			continue
+		}
+		if erase == nil && !k.cfg.Room(parts[from].Bytes) { // an erasure must skip nothing
 			from++
 			continue
 		}
@@ -124,8 +136,10 @@ func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
 		}
 		if damage, ok := errors.AsType[*storage.CorruptError](err); ok { // leave this segment out until it is repaired
 			k.cfg.Damaged(damage)
-			if i := slices.IndexFunc(before, func(p part) bool { return damage.Start >= p.Base && damage.Start < p.End }); i >= 0 && !before[i].damaged {
-				before[i].damaged, before[i].chosen = true, false
+			i := slices.IndexFunc(before, func(p part) bool { return damage.Start >= p.Base && damage.Start < p.End })
+			if i >= 0 && !before[i].damaged {
+				before[i].damaged = true
+				before[i].chosen = false
 				k.damaged[before[i].ID] = true
 				continue
 			}
@@ -149,13 +163,13 @@ func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
 	return done, nil
 }
 
-// parts returns the settled segments, with the records that stay in each. Deletions below the offset over are over: their segments have no
-// record within the grace time.
-func (k *Keeper) parts(dir *directory) (parts []part, over storage.Offset, err error) {
+// surveySegments returns the settled segments, with the number of records that stay in each. The grace time is over for
+// tombstones below the offset over: their segments have no record within the grace time.
+func (k *Keeper) surveySegments(dir *directory) (parts []part, over storage.Offset, err error) {
 	grace := max(k.cfg.Grace, k.cfg.LongerGrace())
 	keeps := k.cfg.KeepsReplaced()
 	for _, s := range k.part.Log().Settled() {
-		n, err := k.count(s)
+		n, err := k.contentOf(s)
 		if errors.Is(err, storage.ErrNotFound) {
 			break
 		}
@@ -163,8 +177,15 @@ func (k *Keeper) parts(dir *directory) (parts []part, over storage.Offset, err e
 			return nil, 0, err
 		}
 		young := n.records > 0 && (keeps || k.cfg.Young(s.End-1, s.LastRecord))
-		parts = append(parts, part{SettledSegment: s, young: young, total: n.records, stuck: n.stuck, damaged: k.damaged[s.ID]})
-		if (len(parts) == 1 || over == s.Base) && !young && !k.cfg.ClockDoubt() && k.part.Outlived(s.End-1, s.LastRecord, grace) {
+		parts = append(parts, part{
+			SettledSegment: s,
+			young:          young,
+			total:          n.records,
+			stuck:          n.stuck,
+			damaged:        k.damaged[s.ID],
+		})
+		followsOver := len(parts) == 1 || over == s.Base
+		if followsOver && !young && !k.cfg.ClockDoubt() && k.part.Outlived(s.End-1, s.LastRecord, grace) {
 			over = s.End
 		}
 	}
@@ -193,8 +214,8 @@ func (k *Keeper) parts(dir *directory) (parts []part, over storage.Offset, err e
 	return parts, over, nil
 }
 
-// count returns what is in a segment.
-func (k *Keeper) count(s storage.SettledSegment) (content, error) {
+// contentOf returns how many records a segment has, and which of them are stuck.
+func (k *Keeper) contentOf(s storage.SettledSegment) (content, error) {
 	if !s.Compacted {
 		return content{records: k.cfg.Span(uint64(s.Base), uint64(s.End))}, nil
 	}
@@ -211,7 +232,7 @@ func (k *Keeper) count(s storage.SettledSegment) (content, error) {
 		return n, nil
 	}
 	counter := &Keeper{part: k.part, dir: newDirectory(1), at: s.Base}
-	if err := counter.read(s.End, &n.records); err != nil {
+	if err := counter.readLog(s.End, &n.records); err != nil {
 		return n, err
 	}
 	k.mu.Lock()
@@ -222,31 +243,37 @@ func (k *Keeper) count(s storage.SettledSegment) (content, error) {
 
 // choose marks the segments to be rewritten.
 func choose(parts []part) {
-	deletions := 0 // the segments before this one must have no record that may go, so that deletions can go from it
+	lastWithTombstones := 0 // its tombstones can be dropped only if no earlier segment has removable records
 	for i := range parts {
 		p := &parts[i]
-		if !p.Compacted && !p.damaged || p.removable() > 0 && 2*p.removable() >= p.total {
+		neverCompacted := !p.Compacted && !p.damaged
+		halfRemovable := p.removable() > 0 && 2*p.removable() >= p.total
+		if neverCompacted || halfRemovable {
 			p.chosen = true
 		}
 		if p.expired > 0 && !p.damaged && 2*(p.removable()+p.expired) >= p.total {
 			p.chosen = true
-			deletions = i
+			lastWithTombstones = i
 		}
 	}
-	for i := range parts[:deletions] {
+	for i := range parts[:lastWithTombstones] {
 		parts[i].chosen = parts[i].chosen || parts[i].removable() > 0
 	}
 }
 
-// group returns the end of the segments from parts[from] on that are to be rewritten into one; from if there is nothing to do. It adds
-// segments that are not chosen only if they are small, because then one larger segment is better. It merges only what there is room for.
-func group(parts []part, from int, room func(bytes int64) bool) (to int) {
-	var size, most int64
+// mergeGroup returns the end of the segments from parts[from] on that are to be rewritten into one, or from if there is
+// nothing to do. It includes segments that are not chosen only if they are small, because one larger segment is better
+// than many small ones. It merges only as much as the disk has room for.
+func mergeGroup(parts []part, from int, room func(bytes int64) bool) (to int) {
+	var liveBytes, diskBytes int64
 	chosen := false
 	for to = from; to < len(parts); to++ {
 		p := &parts[to]
-		size, most = size+p.worth(), most+p.Bytes
-		if to > from && (size > mergedBytes || !room(most)) || p.damaged || !p.chosen && p.worth() > mergedBytes/smallSegments {
+		liveBytes += p.liveBytes()
+		diskBytes += p.Bytes
+		full := to > from && (liveBytes > mergedBytes || !room(diskBytes))
+		largeAndUnchosen := !p.chosen && p.liveBytes() > mergedBytes/smallSegments
+		if full || p.damaged || largeAndUnchosen {
 			break
 		}
 		chosen = chosen || p.chosen
@@ -257,7 +284,7 @@ func group(parts []part, from int, room func(bytes int64) bool) (to int) {
 	return to
 }
 
-// keysBefore returns the keys of which the segments may have old records, or nil if these may be any keys.
+// keysBefore returns the keys of which the segments may still have replaced records, or nil if these may be any keys.
 func keysBefore(parts []part) map[digest]bool {
 	keys := make(map[digest]bool)
 	for i := range parts {
@@ -271,21 +298,26 @@ func keysBefore(parts []part) map[digest]bool {
 	return keys
 }
 
-// rewrite rewrites segments into one. Deletions below over are over. They go, except for those of the keys in before, or all if that is nil.
-// lost has the records that were in damaged ranges; nil if damage is an error.
-func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, lag lagging, before map[digest]bool, erase *Erasing, lost *lostRecords) (part, error) {
-	type deletion struct {
+// rewrite compacts the segments old into one, updates the directory, and returns the new segment.
+//
+// It drops the tombstones below over, except for the keys in before, which have older records in earlier segments. If
+// before is nil, it drops none. lag says which replaced records stay. erase is nil unless this is an erasure. lost is
+// nil unless this is a repair, and then fetches the records of corrupt ranges.
+func (k *Keeper) rewrite(
+	dir *directory, old []part, over storage.Offset, lag lagWindow, before map[digest]bool, erase *Erasing, lost *lostRecords,
+) (part, error) {
+	type keyedOffset struct {
 		key digest
 		at  storage.Offset
 	}
 	var (
 		segments []storage.SettledSegment
-		noted    hints
-		gone     []deletion
-		refused  []deletion // records of the last batches that need not stay
-		erased   []deletion
-		stripped []deletion // expired values that become tombstones
-		fetched  []deletion // tombstones from another replica, which may have stripped them
+		noted    hints         // of the new segment
+		gone     []keyedOffset // tombstones that are dropped
+		refused  []keyedOffset // replaced records of the last batches; they stay if their batch turns out to be stuck
+		erased   []keyedOffset
+		stripped []keyedOffset // expired values that become tombstones
+		fetched  []keyedOffset // tombstones from another replica, which may have stripped them
 		after    part
 	)
 	for _, p := range old {
@@ -312,45 +344,46 @@ func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, lag la
 	keep := func(o storage.Offset, r *wire.Record) bool {
 		key := digestOf(KeyOf(r))
 		if erase != nil && erase.Match(o, r) {
-			erased = append(erased, deletion{key, o})
+			erased = append(erased, keyedOffset{key, o})
 			return false
 		}
 		if lost.fetching() && !lost.take(o, key) {
 			return false
 		}
-		switch dir.standing(key, o, over) {
-		case goes:
+		switch dir.verdictOn(key, o, over) {
+		case dropRecord:
 			if lag.holds(key, o) {
 				break
 			}
 			if len(refused) == 2*math.MaxUint16 { // a batch has at most half as many
 				refused = refused[:copy(refused, refused[math.MaxUint16:])]
 			}
-			refused = append(refused, deletion{key, o})
+			refused = append(refused, keyedOffset{key, o})
 			if drops && before != nil && dir.deleted(key, over) { // a reader may get this record until the rewrite ends
 				before[key] = true
 			}
 			return false
-		case expires:
+		case dropTombstone:
 			if drops && before != nil && !before[key] && !k.held.keys[key] {
-				gone = append(gone, deletion{key, o})
-				k.drops.note(drop{began, o + 1}) // before a reader can pass the gap
+				gone = append(gone, keyedOffset{key, o})
+				k.drops.note(drop{at: began, end: o + 1}) // before a reader can pass the gap
 				return false
 			}
 			after.expired++
 			if k.held.keys[key] && strippable(r) {
-				stripped = append(stripped, deletion{key, o})
+				stripped = append(stripped, keyedOffset{key, o})
 			}
 		default:
 			after.live++
 		}
 		if lost.fetching() && Deletes(r) {
-			fetched = append(fetched, deletion{key, o})
+			fetched = append(fetched, keyedOffset{key, o})
 		}
 		noted.add(key, placeOf(o, Deletes(r) || strip(o)))
 		return true
 	}
-	isStuck := func(from storage.Offset) {
+	// markStuck notes that the records from an offset on stay after all, because their batch would get larger.
+	markStuck := func(from storage.Offset) {
 		for i := len(refused) - 1; i >= 0 && refused[i].at >= from; i-- {
 			after.stuck = append(after.stuck, refused[i].key)
 			if before != nil {
@@ -362,14 +395,14 @@ func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, lag la
 			gone = gone[:n-1]
 		}
 	}
-	how := raft.Thinning{Keep: keep, Strip: strip, Stuck: isStuck, All: erase != nil || lost != nil}
+	how := raft.Thinning{Keep: keep, Strip: strip, Stuck: markStuck, All: erase != nil || lost != nil}
 	if lost != nil {
 		again := false
-		mayGo := func(key digest, p place) bool {
-			switch s := dir.standing(key, p.offset(), over); {
-			case s == goes, p.offset() < k.part.LogStart():
+		mayBeMissing := func(key digest, p place) bool {
+			switch s := dir.verdictOn(key, p.offset(), over); {
+			case s == dropRecord, p.offset() < k.part.LogStart():
 				return true
-			case s == stays:
+			case s == keepRecord:
 				if p.offset() > max(lag.from, lag.erased[key]) {
 					lag.erased[key] = p.offset()
 					again = true
@@ -379,7 +412,7 @@ func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, lag la
 			return before != nil && !before[key]
 		}
 		how.Damaged = func(damage *storage.CorruptError, add func(storage.Entry) error) error {
-			if err := lost.fetch(damage, add, mayGo); err != nil || !again {
+			if err := lost.fetch(damage, add, mayBeMissing); err != nil || !again {
 				return err
 			}
 			return errErasedElsewhere
@@ -405,12 +438,13 @@ func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, lag la
 		dir.forget(d.key, d.at)
 	}
 	for _, d := range slices.Concat(stripped, fetched) {
-		dir.expire(d.key, d.at, false)
-		k.cfg.Cache.remove(cached{k, d.at})
+		const hasPayload = false
+		dir.expire(d.key, d.at, hasPayload)
+		k.cfg.Cache.remove(cacheKey{keeper: k, offset: d.at})
 	}
 	for _, d := range erased {
 		dir.remove(d.key, d.at)
-		k.cfg.Cache.remove(cached{k, d.at})
+		k.cfg.Cache.remove(cacheKey{keeper: k, offset: d.at})
 	}
 	after.total = left
 	for _, s := range k.part.Log().Settled() {
@@ -425,7 +459,7 @@ func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, lag la
 	for _, s := range segments {
 		delete(k.contents, s.ID)
 	}
-	k.contents[after.ID] = content{left, after.stuck}
+	k.contents[after.ID] = content{records: left, stuck: after.stuck}
 	k.mu.Unlock()
 	if after.damaged {
 		k.damaged[after.ID] = true
@@ -433,7 +467,8 @@ func (k *Keeper) rewrite(dir *directory, old []part, over storage.Offset, lag la
 	if !allKeys {
 		return after, nil
 	}
-	if err := k.part.Log().SaveHints(after.ID, noted.encode(content{left, after.stuck})); err != nil && !errors.Is(err, storage.ErrNotFound) && !errors.Is(err, storage.ErrTooLarge) {
+	err = k.part.Log().SaveHints(after.ID, noted.encode(content{records: left, stuck: after.stuck}))
+	if err != nil && !errors.Is(err, storage.ErrNotFound) && !errors.Is(err, storage.ErrTooLarge) {
 		return after, fmt.Errorf("latest: saving the hints of a segment: %w", err)
 	}
 	return after, nil

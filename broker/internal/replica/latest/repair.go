@@ -10,22 +10,23 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Replicas differ in which old records they still have, so a damaged segment that Pass has written cannot simply be filled with what another
-// replica has there. That may include a record whose deletion is already gone here: the key would come back. But the hints of the segment
-// say which records it had. Repair brings back exactly these, as far as they are still needed.
+// Replicas differ in which old records they still have, so a corrupt segment that Pass has written cannot simply be
+// filled with what another replica has there. That may include a value whose tombstone is already gone here, and the
+// key would come back. But the hints of the segment say which records it had. Repair fetches exactly these, as far as
+// they are still needed.
 
-// ErrNoHints means that nobody knows what was in a damaged segment.
+// ErrNoHints means that it is unknown which records a corrupt segment had.
 var ErrNoHints = errors.New("latest: the segment has no hints")
 
-// errErasedElsewhere restarts a repair that has added keys to lagging.erased, because the other replica lacks their
+// errErasedElsewhere restarts a repair that has added keys to lagWindow.erased, because the other replica lacks their
 // records. The repair may have kept older records of these keys already.
 var errErasedElsewhere = errors.New("latest: the other replica has erased a record within the compaction lag")
 
-// Repair repairs the segment that holds the record at an offset, if a Pass has written it. It returns the offsets of the segment. The other
-// replica may have removed any record below erased, because it was erased or has expired.
+// Repair repairs the segment that holds the record at an offset, if a Pass has written it. It returns the offsets of
+// the segment. The other replica may have removed any record below erased, because it was erased or has expired.
 //
-// Errors: storage.ErrNotFound for any other segment; ErrNoHints; an error that wraps the *storage.CorruptError if the other replica lacks a
-// record too; those of Config.Fetch.
+// Errors: storage.ErrNotFound for any other segment; ErrNoHints; an error that wraps the *storage.CorruptError if the
+// other replica lacks a record too; those of Config.Fetch.
 func (k *Keeper) Repair(at, erased storage.Offset) (from, to storage.Offset, err error) {
 	k.passing.Lock()
 	defer k.passing.Unlock()
@@ -33,7 +34,7 @@ func (k *Keeper) Repair(at, erased storage.Offset) (from, to storage.Offset, err
 	if err != nil {
 		return 0, 0, err
 	}
-	parts, over, err := k.parts(dir)
+	parts, over, err := k.surveySegments(dir)
 	if err != nil {
 		return 0, 0, err
 	}
@@ -44,13 +45,14 @@ func (k *Keeper) Repair(at, erased storage.Offset) (from, to storage.Offset, err
 		if k.cfg.Fetch == nil {
 			break
 		}
-		lag, err := k.lagging(parts, nil)
+		lag, err := k.findLagWindow(parts, nil)
 		for again := err == nil; again; again = errors.Is(err, errErasedElsewhere) {
 			lost := &lostRecords{keeper: k, segment: p.SettledSegment, erased: erased}
 			_, err = k.rewrite(dir, parts[i:i+1], over, lag, keysBefore(parts[:i]), nil, lost)
 		}
 		if errors.Is(err, storage.ErrNotFound) {
-			return 0, 0, fmt.Errorf("latest: retention has changed the segments: %v", err) // not ErrNotFound: the next attempt may succeed
+			// Not ErrNotFound: the next attempt may succeed.
+			return 0, 0, fmt.Errorf("latest: retention has changed the segments: %v", err)
 		} else if err != nil {
 			return 0, 0, err
 		}
@@ -63,14 +65,21 @@ func (k *Keeper) Repair(at, erased storage.Offset) (from, to storage.Offset, err
 	return 0, 0, fmt.Errorf("%w: no rewritten segment has offset %d", storage.ErrNotFound, at)
 }
 
-// Refill repairs a settled segment without hints by calling fill, which takes all that another replica has in its
-// damaged ranges. That is right as long as no replica can have dropped a deletion from the first such range on.
+// Refill repairs a settled segment without hints. It calls fill, which copies all records that another replica has in
+// the corrupt ranges. That is correct only if no replica can have dropped a tombstone from the first such range on,
+// that is, within the grace time.
 //
 // Errors: ErrNoHints if the records are too old for that; those of fill.
 func (k *Keeper) Refill(s storage.SettledSegment, fill func() error) (err error) {
 	k.Refresh(func() bool {
-		at, stamp := s.Base, s.LastRecord // if no record comes before the damage, none can come back
-		before := func(e storage.Entry) error { at, stamp = e.Base, e.Time; return nil }
+		// Find the last record before the corruption. If there is none, no old value can come back.
+		at := s.Base
+		stamp := s.LastRecord
+		before := func(e storage.Entry) error {
+			at = e.Base
+			stamp = e.Time
+			return nil
+		}
 		for _, earlier := range k.part.Log().Settled() {
 			if earlier.End <= s.Base && earlier.LastRecord > 0 {
 				at = earlier.Base
@@ -78,7 +87,8 @@ func (k *Keeper) Refill(s storage.SettledSegment, fill func() error) (err error)
 			}
 		}
 		_ = k.part.Log().Look(s.ID, before) // it ends at the damage
-		if err = ErrNoHints; !k.part.Outlived(at, stamp, k.cfg.Grace) {
+		err = ErrNoHints
+		if !k.part.Outlived(at, stamp, k.cfg.Grace) {
 			err = fill()
 		}
 		return err == nil
@@ -86,7 +96,8 @@ func (k *Keeper) Refill(s storage.SettledSegment, fill func() error) (err error)
 	return err
 }
 
-// makeHints makes the hints of a segment that has none, because another replica has sent it. Without them, it could not be repaired.
+// makeHints makes the hints of a segment that has none, because another replica has sent it. Without them, it could not
+// be repaired.
 func (k *Keeper) makeHints(s storage.SettledSegment) (b []byte, n content, err error) {
 	var noted hints
 	err = k.part.Log().Look(s.ID, func(e storage.Entry) error {
@@ -99,19 +110,21 @@ func (k *Keeper) makeHints(s storage.SettledSegment) (b []byte, n content, err e
 		return nil, n, err
 	}
 	b = noted.encode(n)
-	if err := k.part.Log().SaveHints(s.ID, b); err != nil && !errors.Is(err, storage.ErrNotFound) && !errors.Is(err, storage.ErrTooLarge) {
+	err = k.part.Log().SaveHints(s.ID, b)
+	if err != nil && !errors.Is(err, storage.ErrNotFound) && !errors.Is(err, storage.ErrTooLarge) {
 		return nil, n, fmt.Errorf("latest: saving the hints of a segment: %w", err)
 	}
 	return b, n, nil
 }
 
-// lostRecords are the records of a damaged range, while it is filled.
+// lostRecords fetches the records of a segment's corrupt ranges from another replica, during a repair.
 type lostRecords struct {
 	keeper  *Keeper
 	segment storage.SettledSegment
-	erased  storage.Offset
-	nowhere []storage.Entry               // those of which no replica has a good copy
-	wanted  map[storage.Offset]lostRecord // nil outside damaged ranges
+	erased  storage.Offset  // the other replica may have erased any record below this offset
+	nowhere []storage.Entry // the ranges of which no replica has a good copy
+	// wanted has the records that the hints list, and that are not back yet. It is nil outside corrupt ranges.
+	wanted map[storage.Offset]lostRecord
 }
 
 type lostRecord struct {
@@ -119,6 +132,7 @@ type lostRecord struct {
 	place place
 }
 
+// fetching reports whether a corrupt range is being filled. l may be nil.
 func (l *lostRecords) fetching() bool { return l != nil && l.wanted != nil }
 
 // mayBeErased reports whether the other replica may lack a record because it has removed it.
@@ -136,8 +150,11 @@ func (l *lostRecords) take(o storage.Offset, key digest) bool {
 	return true
 }
 
-// fetch fills a damaged range. mayGo reports whether a record is no longer needed, so that it does no harm if the other replica lacks it.
-func (l *lostRecords) fetch(damage *storage.CorruptError, add func(storage.Entry) error, mayGo func(digest, place) bool) error {
+// fetch fills a corrupt range with records of another replica. mayBeMissing reports whether a record is no longer
+// needed, so that it does no harm if the other replica lacks it.
+func (l *lostRecords) fetch(
+	damage *storage.CorruptError, add func(storage.Entry) error, mayBeMissing func(digest, place) bool,
+) error {
 	b, err := l.keeper.part.Log().Hints(l.segment.ID)
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrNoHints, damage)
@@ -146,7 +163,7 @@ func (l *lostRecords) fetch(damage *storage.CorruptError, add func(storage.Entry
 	defer func() { l.wanted = nil }()
 	_, err = readHints(b, l.segment.Base, l.segment.End, func(key digest, p place) {
 		if p.offset() >= damage.Start && p.offset() < damage.End {
-			l.wanted[p.offset()] = lostRecord{key, p}
+			l.wanted[p.offset()] = lostRecord{key: key, place: p}
 		}
 	})
 	if err != nil {
@@ -169,8 +186,9 @@ func (l *lostRecords) fetch(damage *storage.CorruptError, add func(storage.Entry
 		}
 	}
 	for o, w := range l.wanted {
-		if !mayGo(w.key, w.place) {
-			return fmt.Errorf("latest: the other replica lacks the record at offset %d too, at least for now: %w", o, damage)
+		if !mayBeMissing(w.key, w.place) {
+			return fmt.Errorf("latest: the other replica lacks the record at offset %d too, at least for now: %w", o,
+				damage)
 		}
 	}
 	return nil

@@ -9,20 +9,21 @@ import (
 )
 
 const (
-	scanPause   = 5 * time.Minute // a reader that has read nothing for so long has ended
-	longestHold = 12 * time.Hour  // readers that follow each other do not keep tombstones for ever
-	mostScans   = 1024
+	scanPause   = 5 * time.Minute // a reader that has read nothing for this long has ended
+	longestHold = 12 * time.Hour  // limits how long a series of readers can keep tombstones
+	maxScans    = 1024
 )
 
-// scans has the readers that are on their way through the settled segments, such as a backup or a new watch. They may
-// have read a value, so its tombstone stays until they have passed. A fetch has no session, so a reader is known only by
-// the offset at which it continues.
+// scans tracks the readers that are reading through the settled segments, such as a backup or a new watch. Such a
+// reader may have read a value, so its tombstone must stay until the reader has passed it. A fetch has no session, so a
+// reader is known only by the offset at which it continues.
 type scans struct {
 	mu      sync.Mutex
 	at      map[storage.Offset]scan
 	holding time.Time // since when they keep tombstones
 }
 
+// scan counts the readers that continue at one offset, with the time of the last read.
 type scan struct {
 	readers int
 	read    time.Time
@@ -38,6 +39,8 @@ func (k *Keeper) NoteRead(from, to uint64) {
 	}
 }
 
+// move notes that a reader has advanced from one offset to another. It forgets readers that have left the settled
+// segments.
 func (s *scans) move(from, to, settled storage.Offset, now time.Time) {
 	if from >= settled {
 		return
@@ -45,19 +48,20 @@ func (s *scans) move(from, to, settled storage.Offset, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if was := s.at[from]; was.readers > 1 {
-		s.at[from] = scan{was.readers - 1, was.read}
+		s.at[from] = scan{readers: was.readers - 1, read: was.read}
 	} else {
 		delete(s.at, from)
 	}
-	if to < settled && len(s.at) < mostScans {
+	if to < settled && len(s.at) < maxScans {
 		if s.at == nil {
 			s.at = make(map[storage.Offset]scan)
 		}
-		s.at[to] = scan{s.at[to].readers + 1, now}
+		s.at[to] = scan{readers: s.at[to].readers + 1, read: now}
 	}
 }
 
-// hold reports whether a reader still needs the tombstones below an offset.
+// hold reports whether a reader still needs the tombstones below an offset. After each longestHold it returns false for
+// scanPause, so that compaction can drop them.
 func (s *scans) hold(below storage.Offset, now time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
