@@ -15,7 +15,8 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// windowBytes is how much one request reads of a part. A replica keeps about that much in memory until it has caught up.
+// windowBytes is how much one request reads of a part. A replica keeps about that much in memory until it has caught
+// up.
 const windowBytes = 2 << 20
 
 // part is an object with the offsets [first, end) of a partition.
@@ -39,13 +40,20 @@ func listParts(ctx context.Context, store objects.Store, prefix string) (parts [
 		first, err1 := strconv.ParseUint(fields[0], 10, 64)
 		end, err2 := strconv.ParseUint(fields[1], 10, 64)
 		if err1 == nil && err2 == nil && first < end {
-			parts = append(parts, part{info.Name, storage.Offset(first), storage.Offset(end), info.Size, info.Changed})
+			parts = append(parts, part{
+				name:    info.Name,
+				first:   storage.Offset(first),
+				end:     storage.Offset(end),
+				size:    info.Size,
+				changed: info.Changed,
+			})
 		}
 	}
 	return parts, nil
 }
 
-// partAt returns the newest part that has an offset. If parts differ, the newest is the most likely to have the records of the leader.
+// partAt returns the newest part that has an offset. If parts differ, the newest is the most likely to have the records
+// of the leader.
 func partAt(parts []part, at storage.Offset) (found part, ok bool) {
 	for _, p := range parts {
 		if p.first <= at && at < p.end && (!ok || !p.changed.Before(found.changed)) {
@@ -62,6 +70,7 @@ type window struct {
 	batches    []batch // in the order of their offsets
 }
 
+// batch is an encoded batch with the offset of its first record.
 type batch struct {
 	offset storage.Offset
 	bytes  []byte
@@ -90,7 +99,7 @@ func readWindow(ctx context.Context, store objects.Store, p part, from storage.O
 			if err != nil {
 				return window{}, errors.Join(archive.ErrCorrupt, err)
 			}
-			w.batches = append(w.batches, batch{w.end, b.Bytes})
+			w.batches = append(w.batches, batch{offset: w.end, bytes: b.Bytes})
 			w.end += storage.Offset(b.Span)
 			rest = rest[len(b.Bytes):]
 		}
@@ -105,10 +114,11 @@ var errEnough = errors.New("the window is full")
 
 // partReader reads ahead, so that the blocks of a window cost one request.
 type partReader struct {
-	ctx    context.Context
-	store  objects.Store
-	name   string
-	enough bool // ReadAt returns errEnough instead of making another request
+	ctx   context.Context
+	store objects.Store
+	name  string
+	// enough makes ReadAt return errEnough instead of making another request.
+	enough bool
 
 	position int64 // of buffer in the object
 	buffer   []byte

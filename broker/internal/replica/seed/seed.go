@@ -4,8 +4,9 @@
 //
 //	records/CLUSTER/STREAM/PARTITION/FIRST-END-SUM
 //
-// It reads no manifest and takes no lock, and it never writes. It does not have to know whether a part is right, because raft compares all batches
-// with the leader's checksum. If a part is missing, damaged or different, the leader sends its records, and the replica continues with the next part.
+// It reads no manifest and takes no lock, and it never writes. It does not have to know whether a part is right,
+// because raft compares all batches with the leader's checksum. If a part is missing, damaged or different, the leader
+// sends its records, and the replica continues with the next part.
 package seed
 
 import (
@@ -25,10 +26,11 @@ import (
 )
 
 const (
-	// patience limits each step: listing the parts of a partition, or reading one window.
-	patience = 10 * time.Second
-	// pause is how long the node leaves the store alone after a failure. Otherwise each partition would wait for patience.
-	pause = 5 * time.Minute
+	// stepTimeout limits each step: listing the parts of a partition, or reading one window.
+	stepTimeout = 10 * time.Second
+	// failurePause is how long the node does not use the store after a failure. Otherwise each partition would wait for
+	// stepTimeout.
+	failurePause = 5 * time.Minute
 )
 
 var (
@@ -62,25 +64,27 @@ func (s *Store) paused() bool {
 	return s.pausedLocked()
 }
 
-func (s *Store) pausedLocked() bool { return !s.failed.IsZero() && time.Since(s.failed) < pause }
+func (s *Store) pausedLocked() bool { return !s.failed.IsZero() && time.Since(s.failed) < failurePause }
 
-// fail begins a pause and logs why, unless one is in progress.
-func (s *Store) fail(why error) {
+// beginPause stops the use of the store for failurePause and logs why, unless a pause is in progress.
+func (s *Store) beginPause(why error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.pausedLocked() {
 		s.failed = time.Now()
-		s.log.Warn("new replicas copy from the leader, because the node cannot read the backup repository", zap.Stringer("store", s.objects), zap.Error(why))
+		s.log.Warn("new replicas copy from the leader, because the node cannot read the backup repository",
+			zap.Stringer("store", s.objects), zap.Error(why))
 	}
 }
 
-// step returns the result of read, or an error after patience. A read of a network file system can hang although its context has ended. So read
-// runs on a goroutine that step does not wait for, and read must not change anything.
-func step[T any](ctx context.Context, s *Store, read func(context.Context) (T, error)) (value T, err error) {
+// runStep returns the result of read, or an error after stepTimeout. A read of a network file system can hang although
+// its context has ended. So read runs on a goroutine that runStep does not wait for, and read must not change anything.
+func runStep[T any](ctx context.Context, s *Store, read func(context.Context) (T, error)) (value T, err error) {
 	if s.paused() {
 		return value, errPaused
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, patience, fmt.Errorf("the backup repository has not answered for %s", patience))
+	ctx, cancel := context.WithTimeoutCause(ctx, stepTimeout,
+		fmt.Errorf("the backup repository has not answered for %s", stepTimeout))
 	defer cancel()
 	type result struct {
 		value T
@@ -116,7 +120,9 @@ type partition struct {
 // Read implements raft.Seed.
 func (p *partition) Read(ctx context.Context, from, to storage.Offset, size int) (batches []byte, err error) {
 	if !p.listed {
-		p.parts, err = step(ctx, p.store, func(ctx context.Context) ([]part, error) { return listParts(ctx, p.store.objects, p.prefix) })
+		p.parts, err = runStep(ctx, p.store, func(ctx context.Context) ([]part, error) {
+			return listParts(ctx, p.store.objects, p.prefix)
+		})
 		if err != nil {
 			return nil, err
 		}
@@ -130,7 +136,8 @@ func (p *partition) Read(ctx context.Context, from, to storage.Offset, size int)
 			}
 		}
 		all := p.window.batches
-		for i := sort.Search(len(all), func(i int) bool { return all[i].offset >= at }); i < len(all) && all[i].offset < to; i++ {
+		first := sort.Search(len(all), func(i int) bool { return all[i].offset >= at })
+		for i := first; i < len(all) && all[i].offset < to; i++ {
 			if len(batches)+len(all[i].bytes) > size {
 				return nil, raft.ErrSeedDiffers
 			}
@@ -147,7 +154,9 @@ func (p *partition) load(ctx context.Context, at storage.Offset) (err error) {
 	if !ok {
 		return errNoPart
 	}
-	p.window, err = step(ctx, p.store, func(ctx context.Context) (window, error) { return readWindow(ctx, p.store.objects, found, at) })
+	p.window, err = runStep(ctx, p.store, func(ctx context.Context) (window, error) {
+		return readWindow(ctx, p.store.objects, found, at)
+	})
 	return err
 }
 
@@ -162,7 +171,7 @@ func (p *partition) Skip(from storage.Offset, why error) storage.Offset {
 	case errors.Is(why, archive.ErrCorrupt), errors.Is(why, archive.ErrVersion), errors.Is(why, objects.ErrNotFound):
 		return p.skipPart(p.at, why)
 	case !errors.Is(why, errPaused):
-		p.store.fail(why)
+		p.store.beginPause(why)
 	}
 	return raft.SeedEnd
 }
@@ -187,7 +196,8 @@ func (p *partition) skipGap(at storage.Offset) storage.Offset {
 	}
 	switch {
 	case len(p.parts) == 0:
-		p.inform("the backup repository has no backup of this partition", zap.Stringer("store", p.store.objects), zap.String("prefix", p.prefix))
+		p.inform("the backup repository has no backup of this partition",
+			zap.Stringer("store", p.store.objects), zap.String("prefix", p.prefix))
 	case next == raft.SeedEnd:
 		p.inform("the backup ends", zap.Uint64("offset", uint64(at)))
 	case !earlier: // retention deletes whole segments, so the leader may have records below the start of the backup
@@ -202,11 +212,12 @@ func (p *partition) skipGap(at storage.Offset) storage.Offset {
 func (p *partition) warn(fields ...zap.Field) {
 	if !p.warned {
 		p.warned = true
-		p.log.Warn("the new replica copies records from the leader, because it cannot use a part of the backup", fields...)
+		p.log.Warn("the new replica copies records from the leader, because it cannot use a part of the backup",
+			fields...)
 	}
 }
 
-// inform logs the first time that a backup without a fault lacks records.
+// inform logs why an intact backup lacks records, but only the first time.
 func (p *partition) inform(why string, fields ...zap.Field) {
 	if !p.informed {
 		p.informed = true

@@ -141,9 +141,9 @@ func TestStoreThatHangs(t *testing.T) {
 				t.Fatalf("error %v after %v, and the log has %v; want an error after %v, and %d lines", err, time.Since(began), logs.All(), wait, lines)
 			}
 		}
-		try(patience, 1)
+		try(stepTimeout, 1)
 		try(0, 1)
-		store.failed = store.failed.Add(-pause)
-		try(patience, 2)
+		store.failed = store.failed.Add(-failurePause)
+		try(stepTimeout, 2)
 	})
 }
