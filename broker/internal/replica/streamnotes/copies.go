@@ -8,7 +8,7 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// Export puts the notes that backups and mirrors keep into the description of a stream.
+// Export copies the notes that backups and mirrors keep from a stream to its description in the admin API.
 func Export(st *catalog.Stream, to *adminv1.Stream) {
 	to.NatsSettings = NATS.In(st.Notes)
 	to.KafkaSettings = Kafka(st.Notes).List()
@@ -18,15 +18,18 @@ func Export(st *catalog.Stream, to *adminv1.Stream) {
 	}
 }
 
-// Replacing returns the change that replaces the notes of Export in a stream by those of Import.
+// Replacing returns the change of notes that removes a stream's notes of the kinds that Export copies, and sets the
+// imported ones instead.
 func Replacing(st *catalog.Stream, imported catalog.Notes) catalog.Notes {
-	change := KafkaPolicy.Set(NATS.Set(KafkaChanges(nil, st.Notes), ""), "")
+	change := KafkaChanges(nil, st.Notes)
+	change = NATS.Set(change, "")
+	change = KafkaPolicy.Set(change, "")
 	maps.Copy(change, imported)
 	return change
 }
 
-// Import returns the notes of a restored stream or a mirror. nats is what jsapi has made of from.NatsSettings. The error
-// is about from.KafkaSettings.
+// Import is the reverse of Export: it returns the notes for a restored stream or a mirror. nats has the notes that
+// package jsapi has made from from.NatsSettings. An error means that from.KafkaSettings is invalid.
 func Import(from *adminv1.Stream, nats catalog.Notes) (catalog.Notes, error) {
 	topic, err := kafkatopic.Parse(from.KafkaSettings)
 	notes := KafkaChanges(topic, nil)
@@ -40,7 +43,8 @@ func Import(from *adminv1.Stream, nats catalog.Notes) (catalog.Notes, error) {
 	return notes, err
 }
 
-// Copied reports whether a stream has got records from a backup or another stream, and so can have the gaps of its source.
+// Copied reports whether a stream has got records from a backup or another stream, and so can have the gaps of its
+// source.
 func Copied(st *catalog.Stream) bool {
 	return st.Restoring || Gaps.In(st.Notes) || Lineage.In(st.Notes) != ""
 }

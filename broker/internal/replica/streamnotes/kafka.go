@@ -18,7 +18,8 @@ func Kafka(notes catalog.Notes) kafkatopic.Settings {
 	return s
 }
 
-// KafkaChanges returns the notes to set so that a stream with the given notes has exactly s. An empty one is removed.
+// KafkaChanges returns the change that gives a stream with these notes exactly the topic configs s. It removes other
+// configs by setting them to "".
 func KafkaChanges(s kafkatopic.Settings, notes catalog.Notes) catalog.Notes {
 	changes := make(catalog.Notes)
 	for _, c := range kafkatopic.Configs {

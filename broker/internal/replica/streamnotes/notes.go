@@ -1,5 +1,5 @@
-// Package streamnotes lists the notes that nodes keep with a stream in the catalog. Only this package and the catalog
-// index catalog.Notes. It does no I/O.
+// Package streamnotes lists the notes that nodes keep with a stream in the catalog. A note is a named string, such as a
+// setting that only one protocol has. Only this package and the catalog index catalog.Notes. It does no I/O.
 //
 // A node ignores the notes that it does not know. So a new note needs a new data format only if all nodes must obey it.
 // In a change, an empty text removes its note.
@@ -37,17 +37,17 @@ const (
 // The notes that a restored stream or a mirror gets by itself.
 var (
 	// Gaps says that the stream was a mirror or was restored, and so can have the gaps of its source.
-	Gaps = Flag{"gaps", "copied"}
-	// Scattered says that keys of a KV bucket may be in other partitions than wire.PartitionOf says, because Kafka clients
-	// choose partitions in their own ways. Readers of a key then ask all partitions, and the record that was stored last
-	// counts. It is never removed.
-	Scattered = Flag{"keys.scattered", "yes"}
+	Gaps = Flag{name: "gaps", stored: "copied"}
+	// Scattered says that keys of a KV bucket may be in other partitions than wire.PartitionOf says, because Kafka
+	// clients choose partitions in their own ways. Readers of a key then ask all partitions, and the record that was
+	// stored last counts. It is never removed.
+	Scattered = Flag{name: "keys.scattered", stored: "yes"}
 )
 
-// KafkaAtOnce says that a Kafka client has asked for retention.ms=0, which is stored as 1 ms. It only makes the value read
-// back, so no backup or mirror keeps it.
-var KafkaAtOnce = Flag{"kafka-at-once", "yes"}
+// KafkaAtOnce says that a Kafka client has asked for retention.ms=0, which is stored as 1 ms. Its only use is to report
+// 0 back to Kafka clients, so no backup or mirror keeps it.
+var KafkaAtOnce = Flag{name: "kafka-at-once", stored: "yes"}
 
 // KeyCheck says that the stream is about to become compacted, so leaders hold back records without a key. No backup or
 // mirror keeps it.
-var KeyCheck = Flag{"keys.check", "yes"}
+var KeyCheck = Flag{name: "keys.check", stored: "yes"}

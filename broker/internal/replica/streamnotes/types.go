@@ -8,7 +8,7 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog"
 )
 
-// Text names a note with a text.
+// Text is the name of a note whose value is a text.
 type Text string
 
 func (n Text) name() catalog.NoteName { return catalog.NoteNamed(string(n)) }
@@ -25,17 +25,22 @@ func (n Text) Set(change catalog.Notes, text string) catalog.Notes {
 	return change
 }
 
-// Flag is a note that exists or not.
+// Flag is a note that is either set or absent.
 type Flag struct {
 	name   Text
-	stored string
+	stored string // the value of the note when it is set
 }
 
-func (n Flag) In(notes catalog.Notes) bool              { return n.name.In(notes) != "" }
-func (n Flag) Set(change catalog.Notes) catalog.Notes   { return n.name.Set(change, n.stored) }
+// In reports whether the flag is set.
+func (n Flag) In(notes catalog.Notes) bool { return n.name.In(notes) != "" }
+
+// Set makes a change, which may be nil, set the flag, and returns the change.
+func (n Flag) Set(change catalog.Notes) catalog.Notes { return n.name.Set(change, n.stored) }
+
+// Clear makes a change, which may be nil, remove the flag, and returns the change.
 func (n Flag) Clear(change catalog.Notes) catalog.Notes { return n.name.Set(change, "") }
 
-// Time names a note with Unix milliseconds, in decimal.
+// Time is the name of a note whose value is a time in Unix milliseconds, in decimal.
 type Time string
 
 // In returns the time, or 0.
@@ -44,11 +49,12 @@ func (n Time) In(notes catalog.Notes) int64 {
 	return ms
 }
 
+// Set adds the note to a change, which may be nil, and returns the change.
 func (n Time) Set(change catalog.Notes, ms int64) catalog.Notes {
 	return Text(n).Set(change, strconv.FormatInt(ms, 10))
 }
 
-// Family is the prefix of notes that differ by a key.
+// Family is the common prefix of the names of several notes. A key follows the prefix.
 type Family string
 
 // Of returns the note of a key.
