@@ -11,20 +11,23 @@ import (
 	"github.com/tidewire/tidewire/internal/record/offsets"
 )
 
-// End is the offset for a caller that needs only new records, and those that the index has already.
+// The index of a Stream may cover only the newer part of the log. This file extends it backwards when a caller needs
+// older records.
+
+// End is the offset that a caller passes if it needs no older records than the index already has.
 const End = math.MaxUint64
 
-// smallLog is how many bytes of a log are read so fast that a partial index is not worth it.
+// smallLog is the size, in bytes, up to which a log is read so fast that a partial index is not worth it.
 const smallLog = 1 << 20
 
-// missing returns the offsets that the index has to read so that it knows all records from an offset on, and about
-// their size. ok is false if it knows them.
-func (s *Stream) missing(from uint64) (r offsets.Range, bytes float64, ok bool) {
+// rangeToRead returns the offsets that the index has to read so that it knows all records from an offset on, and about
+// their size. ok is false if it knows them already.
+func (s *Stream) rangeToRead(from uint64) (r offsets.Range, bytes float64, ok bool) {
 	if s.from.Load() == 0 {
 		return r, 0, false
 	}
 	start, end, size := s.log.Bounds()
-	if size <= smallLog || s.Rules().thins() {
+	if size <= smallLog || s.Rules().limitsHistory() {
 		from = 0
 	}
 	from = max(from, start)
@@ -36,26 +39,27 @@ func (s *Stream) missing(from uint64) (r offsets.Range, bytes float64, ok bool) 
 
 // Near reports whether Cover has little or nothing to read.
 func (s *Stream) Near(from uint64) bool {
-	_, bytes, ok := s.missing(from)
+	_, bytes, ok := s.rangeToRead(from)
 	return !ok || bytes <= smallLog
 }
 
 // Cover extends the index back to an offset. The errors are those of Look.
 //
-// The rules apply in the order of the log, so it reads from there to the end into a second Stream, a build. Meanwhile
-// the index keeps serving. After an error of the log, the next call continues the build.
+// The rules apply in the order of the log, so Cover reads from that offset to the end into a second Stream, called a
+// build, and then takes over its index. Meanwhile the old index keeps serving. After an error of the log, the next call
+// continues the build.
 func (s *Stream) Cover(from uint64) error {
-	err := s.coverBeside(from)
+	err := s.coverConcurrently(from)
 	if isFull(err) {
 		return s.coverAlone(from)
 	}
 	return err
 }
 
-// coverBeside is the first attempt of Cover, which holds up no other caller.
-func (s *Stream) coverBeside(from uint64) error {
+// coverConcurrently is the first attempt of Cover. It runs beside other builds, and delays no other caller.
+func (s *Stream) coverConcurrently(from uint64) error {
 	for {
-		r, _, ok := s.missing(from)
+		r, _, ok := s.rangeToRead(from)
 		if !ok {
 			return nil
 		}
@@ -63,7 +67,7 @@ func (s *Stream) coverBeside(from uint64) error {
 		if err != nil {
 			return err
 		}
-		switch err := s.finish(b); {
+		switch err := s.finishBuild(b); {
 		case isFull(err):
 			s.closeBuildsIf(func(other *Stream) bool { return other == b })
 			return err
@@ -74,17 +78,19 @@ func (s *Stream) coverBeside(from uint64) error {
 	}
 }
 
+// isFull reports whether err says that the memory for indexes is used up.
 func isFull(err error) bool {
 	_, full := errors.AsType[*memory.FullError](err)
 	return full
 }
 
-// coverAlone is Cover with the least memory. It ends all builds, reads no more than it has to, and does not count the
-// index that it replaces. It leaves no build behind, since that would take the memory of running consumers.
+// coverAlone is the second attempt of Cover, which needs the least memory. It ends all other builds, reads no more than
+// it has to, and is not charged for the index that it replaces. It leaves no build behind, since that would take memory
+// from running consumers.
 func (s *Stream) coverAlone(from uint64) error {
 	s.alone.Lock()
 	defer s.alone.Unlock()
-	r, _, ok := s.missing(from)
+	r, _, ok := s.rangeToRead(from)
 	if !ok {
 		return nil
 	}
@@ -95,18 +101,19 @@ func (s *Stream) coverAlone(from uint64) error {
 	s.closeBuilds(0)
 	b := open(s.log, s.budget, r.Start)
 	s.Mu.Lock()
-	b.replaces, s.builds = s.memory, append(s.builds, b)
+	b.replaces = s.memory
+	s.builds = append(s.builds, b)
 	s.Mu.Unlock()
 	defer s.closeBuilds(0)
-	err := s.finish(b)
+	err := s.finishBuild(b)
 	if now, _ := s.log.Now(); isFull(err) {
 		s.refused = refusal{err: err, from: r.Start, at: now, pause: min(refusalFactor*now.Sub(began), longestRefusal)}
 	}
 	return err
 }
 
-// refusal is a build that did not fit. Callers that retry get its error for a while, so that they do not keep the node
-// reading.
+// refusal remembers a build that did not fit into memory. Callers that retry get its error for a while, so that they do
+// not keep the node reading.
 type refusal struct {
 	err   error
 	from  uint64
@@ -115,15 +122,17 @@ type refusal struct {
 }
 
 const (
-	refusalFactor  = 20 // a refusal lasts so many times as long as its build took
+	refusalFactor  = 20 // a refusal lasts this many times as long as its build took
 	longestRefusal = time.Minute
 )
 
+// applies reports whether a build of the range r is still refused.
 func (f *refusal) applies(r offsets.Range, now time.Time) bool {
 	return r.Start <= f.from && now.Sub(f.at).Abs() < f.pause
 }
 
-// LookLast is Look for a caller that needs no record before the newest one that matches a filter. f may be nil.
+// LookLast does what Look does, for a caller that needs only the newest record that matches a filter. It extends the
+// index backwards in growing steps until it finds one. f may be nil.
 func (s *Stream) LookLast(filters []string, f func(*subjectindex.Index)) error {
 	for from, back := uint64(End), uint64(1); ; back = min(back, End/16) * 16 {
 		enough := false
@@ -143,8 +152,8 @@ func (s *Stream) LookLast(filters []string, f func(*subjectindex.Index)) error {
 	}
 }
 
-// buildFor returns a build that reads a range, and at most as much again. A new one reads a quarter more, so that any
-// number of consumers with rising lags together read the log only a few times.
+// buildFor returns a build that reads a range. It reuses one that reads at most twice as much. A new one reads a
+// quarter more than needed, so that any number of consumers with rising lags together read the log only a few times.
 func (s *Stream) buildFor(r offsets.Range) (*Stream, error) {
 	s.alone.Lock()
 	defer s.alone.Unlock()
@@ -187,8 +196,8 @@ func (s *Stream) closeBuildsIf(ends func(*Stream) bool) {
 	}
 }
 
-// finish reads the rest of the log into a build, and takes over its index.
-func (s *Stream) finish(b *Stream) error {
+// finishBuild reads the rest of the log into a build, and takes over its index.
+func (s *Stream) finishBuild(b *Stream) error {
 	s.building.Add(1)
 	defer s.building.Add(-1)
 	b.reading.Lock()
@@ -197,7 +206,7 @@ func (s *Stream) finish(b *Stream) error {
 		return nil
 	}
 	for range 2 { // the second round reads what has come during the first
-		m, err := s.present()
+		m, err := s.currentState()
 		if err == nil {
 			err = b.update(m, nil)
 		}
@@ -207,7 +216,7 @@ func (s *Stream) finish(b *Stream) error {
 	}
 	s.reading.Lock()
 	defer s.reading.Unlock()
-	m, err := s.present()
+	m, err := s.currentState()
 	if err != nil || s.from.Load() <= b.from.Load() {
 		return err
 	}
@@ -225,7 +234,7 @@ func (s *Stream) finish(b *Stream) error {
 	b.lastTime = max(b.lastTime, s.lastTime)
 	s.scan, b.scan = b.scan, s.scan // closing the build releases the old reader
 	b.memory.Close()
-	s.memory.Set(s.charge())
+	s.memory.Set(s.memoryBytes())
 	s.Deleting.CompareAndSwap(false, b.Deleting.Load())
 	s.from.Store(s.Index.From)
 	b.closed.Store(true)

@@ -20,14 +20,16 @@ import (
 const (
 	// TTLHeader has the time to live of a message; see ParseTTL.
 	TTLHeader = "Nats-TTL"
-	// markerHeader says that a record stands in the place of the last one of its subject, which has expired.
+	// markerHeader identifies a delete marker: a record that the server publishes when the last record of a subject has
+	// expired.
 	markerHeader = "Nats-Marker-Reason"
 )
 
 // Never is the time to live of a message that asks not to expire.
 const Never = time.Duration(math.MaxInt64)
 
-// ParseTTL reads a number of seconds, a duration of at least a second such as 1h30m, or "never". 0: the message has no time to live of its own.
+// ParseTTL reads a number of seconds, a duration of at least a second such as 1h30m, or "never". 0: the message has no
+// time to live of its own.
 func ParseTTL(text string) (ttl time.Duration, ok bool) {
 	if strings.EqualFold(text, "never") {
 		return Never, true
@@ -39,13 +41,14 @@ func ParseTTL(text string) (ttl time.Duration, ok bool) {
 	return time.Duration(min(seconds, uint64(Never/time.Second))) * time.Second, err == nil || text == ""
 }
 
-// expiry has the records with a time to live.
+// expiry tracks the records with a time to live.
 type expiry struct {
 	now       int64 // the clock at the last Look, Unix ms
 	deadlines deadlines
-	unmarked  map[string]struct{} // subjects whose last record has expired
+	unmarked  map[string]struct{} // subjects whose last record has expired, and that have no delete marker yet
 }
 
+// deadline is when one record expires.
 type deadline struct {
 	ms         int64 // what expiresAt returned last
 	offset     uint64
@@ -54,12 +57,15 @@ type deadline struct {
 	tombstone bool
 }
 
-// deadlines is a heap, with the earliest first. Its records may be gone.
+// deadlines is a heap, with the earliest first. It may have deadlines of records that are gone.
 type deadlines []deadline
 
 func (d deadlines) Len() int { return len(d) }
 func (d deadlines) Less(i, j int) bool {
-	return d[i].ms < d[j].ms || d[i].ms == d[j].ms && d[i].offset < d[j].offset
+	if d[i].ms != d[j].ms {
+		return d[i].ms < d[j].ms
+	}
+	return d[i].offset < d[j].offset
 }
 func (d deadlines) Swap(i, j int) { d[i], d[j] = d[j], d[i] }
 func (d *deadlines) Push(x any)   { *d = append(*d, x.(deadline)) }
@@ -73,8 +79,8 @@ func (e *expiry) size() int64 {
 	return int64(40*len(e.deadlines) + subjectindex.SubjectBytes*len(e.unmarked))
 }
 
-// expect notes when the record expires that the index has just got.
-func (s *Stream) expect(r *Rules, rec *Record, subject *subjectindex.Subject, h *headers) {
+// trackExpiry adds the deadline of a record that the index has just got, if the record has a time to live.
+func (s *Stream) trackExpiry(r *Rules, rec *Record, subject *subjectindex.Subject, h *headers) {
 	e := &s.expiry
 	delete(e.unmarked, subject.Name)
 	if h.marker {
@@ -134,7 +140,7 @@ func (s *Stream) expire(r *Rules, now int64) {
 			(*d)[0].ms = ms
 			heap.Fix(d, 0)
 		} else if due := heap.Pop(d).(deadline); s.Index.At(due.offset) != 0 {
-			for _, at := range goesWith(s.Index, due.offset, due.tombstone) {
+			for _, at := range removedWith(s.Index, due.offset, due.tombstone) {
 				s.needMarker(r, at)
 				s.drop(at)
 			}
@@ -142,7 +148,8 @@ func (s *Stream) expire(r *Rules, now int64) {
 	}
 }
 
-// expireBelow drops the records that are too old, if they may need markers.
+// expireBelow drops the records below young, which are past the stream's maximum age, and notes which subjects need a
+// delete marker. It does nothing if the stream has no markers.
 func (s *Stream) expireBelow(r *Rules, young uint64) {
 	if r.Markers == 0 {
 		return
@@ -159,7 +166,7 @@ func (s *Stream) expireBelow(r *Rules, young uint64) {
 // needMarker notes that a subject needs a marker, if the record that expires is its last one, and no marker itself.
 func (s *Stream) needMarker(r *Rules, offset uint64) {
 	subject := &s.Index.Names[s.Index.At(offset)]
-	if subject.Count > 1 || subject.Marker == offset+1 || !r.marks(subject.Name) {
+	if subject.Count > 1 || subject.Marker == offset+1 || !r.getsMarker(subject.Name) {
 		return
 	}
 	if s.expiry.unmarked == nil {
@@ -186,20 +193,22 @@ func (s *Stream) nextExpiry(r *Rules) (ms int64) {
 	return ms
 }
 
-// mostMarkers is how many markers are on their way at a time.
-const mostMarkers = 256
+// maxMarkers is how many markers are being published at a time.
+const maxMarkers = 256
 
-// mark publishes some markers. It returns false if none is missing, or if it could store none.
+// publishMarkers publishes some of the missing delete markers. It returns false if none is missing, or if it could
+// store none.
 //
-// A marker replaces the older records of its subject. So it is stored only if no record has come since the index was up to date.
-func (s *Stream) mark(ctx context.Context, publish Publish, r *Rules) (some bool, err error) {
+// A marker replaces the older records of its subject. So it is stored only if no record has arrived since the index was
+// up to date.
+func (s *Stream) publishMarkers(ctx context.Context, publish Publish, r *Rules) (some bool, err error) {
 	var all errgroup.Group
 	var stored atomic.Bool
 	err = s.Look(func(x *subjectindex.Index) {
 		count := 0
 		end := x.Next
 		for subject := range s.expiry.unmarked {
-			if !r.marks(subject) {
+			if !r.getsMarker(subject) {
 				delete(s.expiry.unmarked, subject)
 				continue
 			}
@@ -209,7 +218,8 @@ func (s *Stream) mark(ctx context.Context, publish Publish, r *Rules) (some bool
 				return err
 			})
 			count++
-			if count == mostMarkers || r.stream.KeepLatest == 0 { // then any other record is in the way
+			// Without compaction, any other record makes the next marker fail.
+			if count == maxMarkers || r.stream.KeepLatest == 0 {
 				break
 			}
 		}
@@ -218,14 +228,20 @@ func (s *Stream) mark(ctx context.Context, publish Publish, r *Rules) (some bool
 	return stored.Load(), err
 }
 
-func (s *Stream) publishMarker(ctx context.Context, publish Publish, subject string, ttl time.Duration, end uint64) (stored bool, err error) {
+func (s *Stream) publishMarker(
+	ctx context.Context, publish Publish, subject string, ttl time.Duration, end uint64,
+) (stored bool, err error) {
 	var b wire.Builder
 	b.Reset(nil, wire.MaxBatch)
 	now, _ := s.log.Now()
-	headers := []wire.Header{{Name: []byte(markerHeader), Value: []byte("MaxAge")}, {Name: []byte(TTLHeader), Value: []byte(ttl.Truncate(time.Second).String())},
-		{Name: []byte(RollupHeader), Value: []byte("sub")}}
+	headers := []wire.Header{
+		{Name: []byte(markerHeader), Value: []byte("MaxAge")},
+		{Name: []byte(TTLHeader), Value: []byte(ttl.Truncate(time.Second).String())},
+		{Name: []byte(RollupHeader), Value: []byte("sub")},
+	}
 	if err := b.Append(subject, nil, nil, headers, now.UnixMilli()); err != nil {
 		return false, err
 	}
-	return publish(ctx, b.Finish(0, false), end)
+	const compress = false
+	return publish(ctx, b.Finish(0, compress), end)
 }

@@ -8,37 +8,48 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
+// This file implements the retention policies of NATS that depend on consumers. With the policy Interest, a stream
+// keeps a record only while some consumer whose filters match it has not acked it. A record that no consumer matches is
+// dropped at once. With the policy WorkQueue, the first ack removes the record.
+
 // interest is what a Stream with the policy Interest knows of the consumers.
 type interest struct {
-	present  []Consumer
-	reviewed map[uint64]Consumer // by ID, as reviewInterest last saw them, with all filters for which records have stayed since
-	late     bool                // the index has records that came under another policy
+	present []Consumer // as of the last learnInterest
+	// reviewed has the consumers as reviewInterest last saw them, by ID. Their Filters include every filter for which
+	// records were kept since.
+	reviewed map[uint64]Consumer
+	// needsFullReview is set if the index has records that arrived under another policy.
+	needsFullReview bool
 }
 
+// matches reports whether one of the consumer's filters matches a subject.
 func (c *Consumer) matches(subject string) bool {
 	return slices.ContainsFunc(c.Filters, func(f string) bool { return wire.Match(f, subject) })
 }
 
+// matches reports whether some consumer matches a subject.
 func (i *interest) matches(subject string) bool {
 	return slices.ContainsFunc(i.present, func(c Consumer) bool { return c.matches(subject) })
 }
 
-// needed reports whether one of the consumers has yet to finish a record of the index.
-func needed(x *subjectindex.Index, all []Consumer, offset uint64) bool {
+// neededByAny reports whether one of the consumers matches the record at an offset, and has not acked it.
+func neededByAny(x *subjectindex.Index, all []Consumer, offset uint64) bool {
 	subject := x.Names[x.At(offset)].Name
 	return slices.ContainsFunc(all, func(c Consumer) bool { return c.Left.Has(offset) && c.matches(subject) })
 }
 
-// heeds reports whether records go that no consumer wants. A mirror may not have its consumers yet.
-func (s *Stream) heeds(r *Rules) bool {
+// enforcesInterest reports whether the stream drops the records that no consumer needs. A stream that a restore or a
+// mirror still fills does not, because it may not have its consumers yet.
+func (s *Stream) enforcesInterest(r *Rules) bool {
 	return r.Policy == Interest && r.Stores() && !r.stream.Restoring
 }
 
-// learnInterest prepares for records that are committed by now. The caller holds Mu.
+// learnInterest loads the current consumers, before the index reads the records that are committed by now. The caller
+// holds Mu.
 func (s *Stream) learnInterest(r *Rules) {
 	i := &s.interest
-	if !s.heeds(r) {
-		*i = interest{late: true}
+	if !s.enforcesInterest(r) {
+		*i = interest{needsFullReview: true}
 		return
 	}
 	i.present = s.log.Consumers()
@@ -56,73 +67,85 @@ func (s *Stream) learnInterest(r *Rules) {
 	}
 }
 
-// reviewInterest drops the records that no consumer needs since one has gone or changed, or has finished them.
+// reviewInterest drops the records that no consumer needs any more, because consumers have acked them, changed their
+// filters, or were deleted since the last review. It extends the index back to from.
 func (s *Stream) reviewInterest(from uint64) error {
 	r := s.Rules()
-	if !s.heeds(r) {
+	if !s.enforcesInterest(r) {
 		return nil
 	}
 	return s.LookFrom(from, func(x *subjectindex.Index) {
-		now := s.log.Consumers()
+		consumers := s.log.Consumers()
 		i := &s.interest
-		review := func(from, to uint64, of *Consumer) {
-			for at := range x.In(from, to) {
-				if of.matches(x.Names[x.At(at)].Name) && !needed(x, now, at) {
+		// dropUnneeded drops the records of [start, end) that match the filters of c, and that no consumer needs.
+		dropUnneeded := func(start, end uint64, c *Consumer) {
+			for at := range x.In(start, end) {
+				if c.matches(x.Names[x.At(at)].Name) && !neededByAny(x, consumers, at) {
 					s.drop(at)
 				}
 			}
 		}
-		if i.late {
-			review(0, x.Next, &Consumer{Filters: []string{">"}})
+
+		// Records that arrived under another policy.
+		if i.needsFullReview {
+			dropUnneeded(0, x.Next, &Consumer{Filters: []string{">"}})
 		}
-		seen := make(map[uint64]Consumer, len(now))
-		for _, c := range now {
+
+		// Records that each consumer has acked since the last review.
+		seen := make(map[uint64]Consumer, len(consumers))
+		for _, c := range consumers {
 			before := i.reviewed[c.ID].Left
 			seen[c.ID] = c
 			if before == nil {
 				before = offsets.Set{{End: x.Next}}
 			}
-			for _, finished := range before.Without(c.Left) {
-				review(finished.Start, finished.End, &c)
+			for _, acked := range before.Without(c.Left) {
+				dropUnneeded(acked.Start, acked.End, &c)
 			}
 		}
+
+		// Records that were kept for a consumer that has been deleted, or has other filters now.
 		for id, before := range i.reviewed {
 			if !slices.Equal(before.Filters, seen[id].Filters) {
-				review(0, x.Next, &before)
+				dropUnneeded(0, x.Next, &before)
 			}
 		}
 		i.reviewed = seen
-		i.late = false
+		i.needsFullReview = false
 	})
 }
 
-// ConsumersChange has to be called before and after a consumer is made, changed or removed. The consumer gets no record
-// below from. Tend looks after those.
+// ConsumersChange removes the records of an interest stream that no consumer needs. The caller calls it before and
+// after it creates, changes or deletes a consumer. from is the first offset that this consumer can get. Records below
+// it may be left for Tend to remove.
 func (s *Stream) ConsumersChange(from uint64) error {
-	if !s.heeds(s.Rules()) {
+	if !s.enforcesInterest(s.Rules()) {
 		return nil
 	}
-	if err := s.reviewInterest(min(from, s.Rules().removalNeeds())); err != nil {
+	if err := s.reviewInterest(min(from, s.Rules().storeBeforeRemoval())); err != nil {
 		return err
 	}
 	return s.storeDropped(from)
 }
 
-// Acknowledged calls save, which stores that a consumer has finished records. If they go then, it removes them first: after a crash between
-// the two, nobody would look at the records of a work queue again. If two consumers each leave a record to the other, Tend removes it.
+// Acknowledged handles a consumer's ack of records. It removes those that the stream's policy does not keep any more,
+// and then calls save, which stores the ack. In the other order, a crash between the two steps would leave the records
+// in a work queue for ever. If two consumers ack a record at the same time, each may leave it for the other, and Tend
+// removes it later.
 func (s *Stream) Acknowledged(consumer string, records []uint64, save func() error) error {
 	r := s.Rules()
 	if !r.Consumed() || len(records) == 0 {
 		return save()
 	}
-	if err := s.release(r, consumer, slices.Sorted(slices.Values(records))); err != nil {
+	if err := s.removeAcked(r, consumer, slices.Sorted(slices.Values(records))); err != nil {
 		return err
 	}
 	return save()
 }
 
-// release removes those of the records that no other consumer needs.
-func (s *Stream) release(r *Rules, consumer string, records []uint64) error {
+// removeAcked removes the records that a consumer has acked, unless another consumer of an interest stream needs them.
+// records must be sorted.
+func (s *Stream) removeAcked(r *Rules, consumer string, records []uint64) error {
 	var others []Consumer
 	if r.Policy == Interest {
 		others = slices.DeleteFunc(s.log.Consumers(), func(c Consumer) bool { return c.Name == consumer })
@@ -130,7 +153,7 @@ func (s *Stream) release(r *Rules, consumer string, records []uint64) error {
 	var gone []uint64
 	err := s.LookFrom(records[0], func(x *subjectindex.Index) {
 		for _, at := range records {
-			if x.At(at) != 0 && !needed(x, others, at) {
+			if x.At(at) != 0 && !neededByAny(x, others, at) {
 				gone = append(gone, at)
 			}
 		}
@@ -138,11 +161,12 @@ func (s *Stream) release(r *Rules, consumer string, records []uint64) error {
 	if err != nil || len(gone) == 0 {
 		return err
 	}
-	return s.remove(offsets.Of(gone...), s.store)
+	return s.removeWithDrops(offsets.Of(gone...), s.removeByRule)
 }
 
-// Follow removes records from a standby stream that its source has consumed. sources are the sorted names of the consumers
-// there. The deletion of a consumer deletes nothing here, so its copy keeps its interest.
+// Follow removes records from a standby stream that its source has consumed. sources are the sorted names of the
+// consumers at the source. Records stay that any other consumer here needs. That includes the copy of a consumer that
+// was deleted at the source.
 func (s *Stream) Follow(records offsets.Set, sources []string) error {
 	r := s.Rules()
 	if !r.Follows() || len(records) == 0 {
@@ -154,15 +178,16 @@ func (s *Stream) Follow(records offsets.Set, sources []string) error {
 	})
 	var kept offsets.Set
 	if r.Policy == Interest && len(others) > 0 {
-		if err := s.LookFrom(records[0].Start, func(x *subjectindex.Index) {
+		err := s.LookFrom(records[0].Start, func(x *subjectindex.Index) {
 			for _, some := range records {
 				for at := range x.In(some.Start, some.End) {
-					if needed(x, others, at) {
+					if neededByAny(x, others, at) {
 						kept.Append(offsets.Range{Start: at, End: at + 1})
 					}
 				}
 			}
-		}); err != nil {
+		})
+		if err != nil {
 			return err
 		}
 	}

@@ -11,41 +11,50 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// dropped is what the rules have dropped, and the log still shows.
+// The rules drop a record only from the index. This file makes such drops durable: it removes the records from the log,
+// so that other replicas and readers of other protocols agree.
+
+// dropped is the records that the rules have dropped, and that the log still shows.
 type dropped struct {
 	below   uint64 // all records below this offset
 	records offsets.Set
 }
 
-// Stores reports whether the log gets all that the index drops. Otherwise it may show records to its readers of which the index does not know.
+// Stores reports whether all drops of the index are stored in the log. Otherwise the log may show its readers records
+// that the index does not have.
 func (s *Stream) Stores() bool {
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
 	return s.storesLocked(s.Rules())
 }
 
-// Removable reports whether no record that a newer one of its key has replaced could come back after Remove. It knows the records of the last Look.
+// Removable reports whether Remove is safe: no record that a newer one of its key has replaced could come back. It
+// judges by the records of the last Look.
 func (s *Stream) Removable() bool {
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
 	r := s.Rules()
-	return r.stream.KeepLatest == 0 || r.Stores() && !s.keyed
+	if r.stream.KeepLatest == 0 {
+		return true
+	}
+	return r.Stores() && !s.keyed
 }
 
 func (s *Stream) storesLocked(r *Rules) bool {
 	return r.Stores() && !s.keyed && s.log.Removes()
 }
 
-// dropped returns what may be stored now. Records that are too old are in it only with aged: they stay too old for as long as the rules stay.
-func (s *Stream) dropped(from uint64, aged bool) (d dropped, err error) {
+// collectDrops returns the drops that may be stored now. It includes records past the maximum age only if withAged is
+// true. Those rarely need to be stored, because they stay too old for as long as the rules do not change.
+func (s *Stream) collectDrops(from uint64, withAged bool) (d dropped, err error) {
 	r := s.Rules()
 	_, trusted := s.log.Now()
-	err = s.LookFrom(min(from, r.removalNeeds()), func(x *subjectindex.Index) {
+	err = s.LookFrom(min(from, r.storeBeforeRemoval()), func(x *subjectindex.Index) {
 		if !s.storesLocked(r) {
 			return
 		}
 		d.below = s.counted
-		if aged && trusted {
+		if withAged && trusted {
 			d.below = x.Deleted
 		}
 		if trusted || !r.TTL {
@@ -56,10 +65,11 @@ func (s *Stream) dropped(from uint64, aged bool) (d dropped, err error) {
 	return d, err
 }
 
-// save stores d. remove is Stream.store, or does the same for a client.
-func (s *Stream) save(d dropped, remove func(offsets.Set) error) (err error) {
+// saveDrops stores d in the log. remove is Stream.removeByRule, or the equivalent for a client's request.
+func (s *Stream) saveDrops(d dropped, remove func(offsets.Set) error) (err error) {
 	if start, _, _ := s.log.Bounds(); d.below > start {
-		if err = s.log.MoveStart(d.below); err == nil && s.Rules().Consumed() { // a standby has no limits of its own
+		err = s.log.MoveStart(d.below)
+		if err == nil && s.Rules().Consumed() { // a standby has no limits of its own
 			err = s.log.Consume(offsets.Set{{End: d.below}})
 		}
 	}
@@ -74,15 +84,16 @@ func (s *Stream) save(d dropped, remove func(offsets.Set) error) (err error) {
 	return err
 }
 
-// store removes records by the rules.
-func (s *Stream) store(records offsets.Set) error {
+// removeByRule removes records that the rules have dropped from the log.
+func (s *Stream) removeByRule(records offsets.Set) error {
 	if s.Rules().Consumed() {
 		return s.log.Consume(records)
 	}
 	return s.log.Remove(records)
 }
 
-// StoreDropped stores all that the rules have dropped. The leader calls it before the rules change, and before records are erased.
+// StoreDropped stores all that the rules have dropped. The leader calls it before the rules change, and before records
+// are erased.
 func (s *Stream) StoreDropped() error {
 	if s.Rules().Tended() {
 		return s.storeDropped(0)
@@ -94,51 +105,64 @@ func (s *Stream) storeDropped(from uint64) error {
 	if !s.Stores() {
 		return nil
 	}
-	d, err := s.dropped(from, true)
+	const withAged = true
+	d, err := s.collectDrops(from, withAged)
 	if err != nil {
 		return err
 	}
-	return s.save(d, s.store)
+	return s.saveDrops(d, s.removeByRule)
 }
 
-// Remove has remove take records from the log, together with those that the rules have dropped.
+// Remove calls remove to take records from the log at a client's request. It also stores what the rules have dropped.
 func (s *Stream) Remove(records offsets.Set, remove func(offsets.Set) error) error {
 	if s.Rules().Consumed() { // a standby does not follow what a client removes
-		if err := s.remove(nil, s.store); err != nil {
+		if err := s.removeWithDrops(nil, s.removeByRule); err != nil {
 			return err
 		}
 	}
-	return s.remove(records, remove)
+	return s.removeWithDrops(records, remove)
 }
 
-func (s *Stream) remove(records offsets.Set, remove func(offsets.Set) error) error {
-	d, err := s.dropped(End, s.Rules().Markers > 0)
+// removeWithDrops calls remove for the records, together with those that the rules have dropped.
+func (s *Stream) removeWithDrops(records offsets.Set, remove func(offsets.Set) error) error {
+	withAged := s.Rules().Markers > 0
+	d, err := s.collectDrops(End, withAged)
 	if err != nil {
 		return err
 	}
 	d.records = offsets.Union(d.records, records)
-	return s.save(d, remove)
+	return s.saveDrops(d, remove)
 }
 
 // The errors of StoreReplaced.
 var (
-	errKeyed = &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf(
-		"other clients use the stream as a KV bucket or a compacted topic, so max_msgs_per_subject stays between 1 and %d: use a new stream", wire.MaxKeepLatest)}
-	errClock = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
-		Message: "the stream was not changed, because its leader does not trust its clock: `tidewire why` says more"}
+	errKeyed = &wire.Error{
+		Code: wire.CodeUnsupported,
+		Message: fmt.Sprintf(
+			"other clients use the stream as a KV bucket or a compacted topic, so max_msgs_per_subject stays between 1 and %d: use a new stream", wire.MaxKeepLatest),
+	}
+	errClock = &wire.Error{
+		Code:       wire.CodeOverloaded,
+		Bits:       wire.ErrorRetriable,
+		RetryAfter: time.Second,
+		Message:    "the stream was not changed, because its leader does not trust its clock: `tidewire why` says more",
+	}
 )
 
 // StoreReplaced removes all records that a compacted stream does not hold. The leader calls it before compaction ends.
 //
-// Each replica compacts by itself. So another one may still have a record that is gone here, and would show it afterwards. The index
-// has never seen such a record, and StoreDropped does not know it.
+// Each replica compacts by itself. So another one may still have a record that is gone here, and would show it
+// afterwards. The index has never seen such a record, and StoreDropped does not know it.
 func (s *Stream) StoreReplaced() error {
 	if _, trusted := s.log.Now(); !trusted { // the index may lack records that have not expired
 		return errClock
 	}
 	var gone offsets.Set
 	stores := false
-	err := s.Look(func(x *subjectindex.Index) { stores, gone = s.storesLocked(s.Rules()), x.Absent() })
+	err := s.Look(func(x *subjectindex.Index) {
+		stores = s.storesLocked(s.Rules())
+		gone = x.Absent()
+	})
 	if err != nil {
 		return err
 	}
@@ -151,7 +175,8 @@ func (s *Stream) StoreReplaced() error {
 // TendEvery is how often the leader calls Tend.
 const TendEvery = time.Second
 
-// tendPause is the shortest time between two rounds of Tend, so that records which expire one after the other share entries.
+// tendPause is the shortest time between two rounds of Tend, so that records which expire one after the other share
+// entries.
 const tendPause = 100 * time.Millisecond
 
 // Due reports whether Tend may have something to do.
@@ -164,19 +189,23 @@ func (s *Stream) needsTending() bool {
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
 	r := s.Rules()
-	return r.Tended() || s.due && r.Stores()
+	if r.Tended() {
+		return true
+	}
+	return s.due && r.Stores()
 }
 
-// Tend publishes markers, stores what the rules have dropped, and frees the disk. It goes on while records expire within TendEvery. Only one
-// goroutine at a time may call it.
+// Tend does the background work of a stream: it publishes delete markers, stores what the rules have dropped, and frees
+// disk space. It continues while the next record expires within TendEvery. Only one goroutine at a time may call it.
 func (s *Stream) Tend(ctx context.Context, publish Publish) error {
-	if s.wanted.Swap(false) && s.mayFit() && isFull(s.coverBeside(0)) { // after another error, the next Estimate asks again
+	// After another error, the next Estimate asks again.
+	if s.wanted.Swap(false) && s.mayFit() && isFull(s.coverConcurrently(0)) {
 		now, _ := s.log.Now()
 		s.tooLarge.Store(now.UnixMilli())
 	}
 	for needed := s.needsTending(); needed && s.log.Leads(); {
 		r := s.Rules()
-		if err := s.tend(ctx, publish, r); err != nil {
+		if err := s.tendOnce(ctx, publish, r); err != nil {
 			return err
 		}
 		next := s.nextExpiry(r)
@@ -192,10 +221,12 @@ func (s *Stream) Tend(ctx context.Context, publish Publish) error {
 	return nil
 }
 
-func (s *Stream) tend(ctx context.Context, publish Publish, r *Rules) error {
+// tendOnce is one round of Tend.
+func (s *Stream) tendOnce(ctx context.Context, publish Publish, r *Rules) error {
 	for again := r.Markers > 0; again; {
 		var err error
-		if again, err = s.mark(ctx, publish, r); err != nil {
+		again, err = s.publishMarkers(ctx, publish, r)
+		if err != nil {
 			return err
 		}
 	}
@@ -211,7 +242,8 @@ func (s *Stream) tend(ctx context.Context, publish Publish, r *Rules) error {
 		lost = s.counted
 		oldest = s.counted
 		if trusted {
-			lost, oldest = x.Deleted, x.Deleted
+			lost = x.Deleted
+			oldest = x.Deleted
 		}
 		if r.Consumed() && lost == x.Deleted && (trusted || !r.TTL) {
 			oldest = x.OldestOrLost()
@@ -221,7 +253,7 @@ func (s *Stream) tend(ctx context.Context, publish Publish, r *Rules) error {
 		return err
 	}
 	if due || r.consumesHistory() { // see RemovesReplaced
-		if err := s.remove(nil, s.store); err != nil {
+		if err := s.removeWithDrops(nil, s.removeByRule); err != nil {
 			return err
 		}
 	}

@@ -13,14 +13,14 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// RollupHeader has a record replace the older ones: those of its subject (sub), or all.
+// RollupHeader makes a record replace older ones: with the value "sub" those of its subject, and with "all" all.
 const RollupHeader = "Nats-Rollup"
 
 // Stream knows which records a stream holds. It is safe for concurrent use.
 type Stream struct {
 	log       Store
 	term      uint64 // Store.Term when it was opened
-	compacted bool   // the stream was so when it was opened
+	compacted bool   // the stream was compacted when it was opened
 	closed    atomic.Bool
 	budget    *memory.Budget
 	rules     atomic.Pointer[Rules]
@@ -29,26 +29,28 @@ type Stream struct {
 	// goes back below it, the index lacks records that must stay.
 	doubted atomic.Int64
 
-	// Deleting is set if the stream keeps the newest records of each key, and has records that are deletions or become some when they expire.
+	// Deleting is set if the stream is compacted, and has tombstones, or records that become tombstones when they
+	// expire.
 	Deleting atomic.Bool
 
 	from     atomic.Uint64 // Index.From; it only falls
-	wanted   atomic.Bool   // Tend has to index the whole stream
-	tooLarge atomic.Int64  // when it last tried and the memory was not enough, in Unix ms
+	wanted   atomic.Bool   // Estimate asks Tend to index the entire stream
+	tooLarge atomic.Int64  // when Tend last failed to do that for lack of memory, in Unix ms
 
 	idle     atomic.Int32 // calls of Streams.Sweep since the last use
-	building atomic.Int32 // calls of finish that are under way
+	building atomic.Int32 // running calls of finishBuild
 
 	alone    sync.Mutex // held to start a build, and throughout coverAlone; guards refused; taken before reading
 	refused  refusal
 	replaces *memory.Account // if set, this build counts only what it needs beyond that account
 
-	reading sync.Mutex          // held while the index is brought up to date; taken after that of a build, and before Mu
+	// reading is held while the index is brought up to date. It is taken after that of a build, and before Mu.
+	reading sync.Mutex
 	Mu      sync.Mutex          // guards Index and builds
 	Index   *subjectindex.Index // only Look and LookFrom bring it up to date
 	builds  []*Stream           // see Cover
 	scan
-	room room
+	room inFlight
 }
 
 // scan is the state of reading the log into an index.
@@ -69,7 +71,7 @@ type scan struct {
 	interest interest
 }
 
-// removed are records that are removed, and may still be in the index.
+// removed collects the offsets that were removed from the log, until the index hides them.
 type removed struct {
 	sync.Mutex
 	offsets.Set
@@ -84,8 +86,15 @@ func (r *removed) add(records offsets.Set) {
 // open returns a Stream whose index will begin at an offset. It reads nothing yet.
 func open(log Store, budget *memory.Budget, from uint64) *Stream {
 	st := log.Stream()
-	s := &Stream{log: log, term: log.Term(), compacted: st.KeepLatest > 0, budget: budget, Index: subjectindex.New(0, RulesOf(st).perSubject()),
-		memory: budget.Open(), removed: new(removed)}
+	s := &Stream{
+		log:       log,
+		term:      log.Term(),
+		compacted: st.KeepLatest > 0,
+		budget:    budget,
+		Index:     subjectindex.New(0, RulesOf(st).perSubject()),
+		memory:    budget.Open(),
+		removed:   new(removed),
+	}
 	s.from.Store(from)
 	return s
 }
@@ -104,8 +113,8 @@ func (s *Stream) close() {
 	}
 }
 
-// Stale reports whether Streams.Of opens another Stream: the replica is gone or was elected, a wrong clock was set back,
-// compaction was turned on or off, or nobody has used this one for long.
+// Stale reports whether the caller must get a new Stream from Streams.Of. That is so if the replica is gone or was
+// elected again, a wrong clock was set back, compaction was turned on or off, or the Stream was closed as unused.
 func (s *Stream) Stale() bool {
 	if s.doubted.Load() != 0 {
 		if now, _ := s.log.Now(); now.UnixMilli() < s.doubted.Load() {
@@ -139,16 +148,18 @@ func (s *Stream) StoredAt(offset uint64, stamp int64) int64 {
 	return s.log.StoredAt(offset, stamp, now.UnixMilli())
 }
 
-// moment is the state of the log up to which an index is brought.
-type moment struct {
-	rules             *Rules
-	now               int64  // Unix ms
-	start, young, end uint64 // the log's first record, the first one that is not too old, and after the last one
-	bytes             int64  // of the log
+// logState is a snapshot of the log's bounds, the rules and the time. The index is updated to one such snapshot.
+type logState struct {
+	rules *Rules
+	now   int64  // Unix ms
+	start uint64 // the log's first record
+	young uint64 // the first record that is not too old
+	end   uint64 // after the last record
+	bytes int64  // of the log
 }
 
-// present returns the present moment.
-func (s *Stream) present() (m moment, err error) {
+// currentState returns the current logState.
+func (s *Stream) currentState() (m logState, err error) {
 	r := s.Rules()
 	now, trusted := s.log.Now()
 	if s.closed.Load() || now.UnixMilli() < s.doubted.Load() {
@@ -169,39 +180,44 @@ func (s *Stream) present() (m moment, err error) {
 }
 
 // ErrClosed is the error of a Stream that Streams has closed.
-var ErrClosed = &wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, Message: "the stream has moved or was deleted: try again"}
+var ErrClosed = &wire.Error{
+	Code:    wire.CodeNotLeader,
+	Bits:    wire.ErrorRetriable,
+	Message: "the stream has moved or was deleted: try again",
+}
 
 // Look calls f with the index, which knows all committed records that the stream holds. f must not block.
 //
 // Errors: those of the log; *memory.FullError if there is no room for the newest records; ErrClosed.
 func (s *Stream) Look(f func(*subjectindex.Index)) error { return s.LookFrom(0, f) }
 
-// LookFrom is Look for a caller that needs no record below an offset. f may be nil.
+// LookFrom does what Look does, for a caller that needs no record below an offset. f may be nil.
 func (s *Stream) LookFrom(from uint64, f func(*subjectindex.Index)) error {
 	if err := s.Cover(from); err != nil {
 		return err
 	}
 	s.reading.Lock()
 	defer s.reading.Unlock()
-	m, err := s.present()
+	m, err := s.currentState()
 	if err != nil {
 		return err
 	}
 	return s.update(m, f)
 }
 
-// update brings the index up to a moment, and calls f unless it is nil. The caller holds reading.
-func (s *Stream) update(m moment, f func(*subjectindex.Index)) (err error) {
+// update brings the index up to the state m, and calls f unless it is nil. The caller holds reading.
+func (s *Stream) update(m logState, f func(*subjectindex.Index)) (err error) {
 	if s.closed.Load() {
 		return ErrClosed
 	}
 	r := m.rules
 	x := s.Index
-	s.begin(r, m.start, m.young, m.end)
+	s.prepareRead(r, m.start, m.young, m.end)
 	s.forgetDismissed(r)
 	s.setClock(m.now)
 	defer s.reader.Leave() // an erasure waits for every reader of the file
-	if err = s.forgetErased(); err == nil {
+	err = s.forgetErased()
+	if err == nil {
 		err = s.read(r, m.end)
 	}
 	s.Mu.Lock()
@@ -211,18 +227,18 @@ func (s *Stream) update(m moment, f func(*subjectindex.Index)) (err error) {
 		s.expireBelow(r, m.young)
 		x.NoteDeleted(m.start, m.young)
 	}
-	s.limit(r)
-	s.thin(r)
+	s.applyLimits(r)
+	s.applyLimitsToHistory(r)
 	x.Trim(x.Deleted)
-	s.memory.Set(s.charge())
+	s.memory.Set(s.memoryBytes())
 	if err == nil && f != nil {
 		f(x)
 	}
 	return err
 }
 
-// charge returns how many bytes the Stream counts in its account.
-func (s *Stream) charge() int64 {
+// memoryBytes returns how many bytes the Stream is charged in its account.
+func (s *Stream) memoryBytes() int64 {
 	size := s.Index.Size() + s.expiry.size()
 	if s.replaces != nil {
 		size -= min(size, s.replaces.Held())
@@ -230,8 +246,8 @@ func (s *Stream) charge() int64 {
 	return size
 }
 
-// begin prepares the index for new records.
-func (s *Stream) begin(r *Rules, start, young, end uint64) {
+// prepareRead applies removals, the new log start and changed rules to the index, before it reads new records.
+func (s *Stream) prepareRead(r *Rules, start, young, end uint64) {
 	if s.reader == nil {
 		s.reader = s.log.Reader(start)
 		s.erasures = s.log.Erasures()
@@ -249,7 +265,7 @@ func (s *Stream) begin(r *Rules, start, young, end uint64) {
 	if x.Skipped != nil {
 		x.Missed = s.log.Missed
 	}
-	x.NoteDropped(r.set && !s.keyed)
+	x.NoteDropped(r.configured && !s.keyed)
 	for _, gone := range removed {
 		x.Stored(gone)
 	}
@@ -267,7 +283,9 @@ func (s *Stream) begin(r *Rules, start, young, end uint64) {
 	s.from.Store(x.From)
 	x.Pass(x.From)
 	if s.compacted == (r.stream.KeepLatest > 0) { // otherwise the Stream is stale, and may not have looked for keys
-		s.due = x.Keep(r.perSubject()) && r.Trims() || s.due
+		if x.Keep(r.perSubject()) && r.Trims() {
+			s.due = true
+		}
 	}
 	if x.Next < end {
 		s.learnInterest(r)
@@ -297,11 +315,13 @@ func (s *Stream) read(r *Rules, end uint64) error {
 	step := func() error {
 		s.Mu.Lock()
 		defer s.Mu.Unlock()
-		if err := s.memory.Take(s.charge() + subjectindex.SubjectBytes - s.memory.Held()); err != nil { // the records of one read come on top
+		// The records of one read come on top.
+		if err := s.memory.Take(s.memoryBytes() + subjectindex.SubjectBytes - s.memory.Held()); err != nil {
 			return err
 		}
 		next, err := s.reader.Next(func(rec *Record) {
-			if rec.Offset >= x.Next && rec.Offset < end { // a consumer for later ones may be newer than what learnInterest knows
+			// A consumer for later ones may be newer than what learnInterest knows.
+			if rec.Offset >= x.Next && rec.Offset < end {
 				s.add(r, rec)
 			}
 		})
@@ -334,20 +354,27 @@ func (s *Stream) add(r *Rules, rec *Record) {
 		s.keyed = true
 		x.NoteDropped(false)
 	}
-	if s.keyed && !r.set { // all keys may have one subject, and no NATS client has asked for a limit by subject
+	if s.keyed && !r.configured { // all keys may have one subject, and no NATS client has asked for a limit by subject
 		x.KeepAll()
 	}
-	if r.stream.KeepLatest > 0 && h.size > 0 && (rec.TTL() > 0 || h.deletes && len(rec.Value) == 0) {
-		s.Deleting.Store(true)
+	if r.stream.KeepLatest > 0 && h.size > 0 {
+		isTombstone := h.deletes && len(rec.Value) == 0
+		if rec.TTL() > 0 || isTombstone {
+			s.Deleting.Store(true)
+		}
 	}
-	if s.heeds(r) && !s.interest.matches(string(rec.Subject)) {
+	if s.enforcesInterest(r) && !s.interest.matches(string(rec.Subject)) {
 		x.Skip(rec.Offset)
 		s.due = true
 	} else {
 		had := x.Seen
-		s.expect(r, rec, x.Add(rec.Offset, rec.Subject, natssize.Message(len(rec.Subject), h.size, len(rec.Key)+len(rec.Value))), &h)
-		s.due = s.due || r.Trims() && x.Seen == had
-		s.limit(r)
+		size := natssize.Message(len(rec.Subject), h.size, len(rec.Key)+len(rec.Value))
+		subject := x.Add(rec.Offset, rec.Subject, size)
+		s.trackExpiry(r, rec, subject, &h)
+		if r.Trims() && x.Seen == had { // the record has displaced an older one of its subject
+			s.due = true
+		}
+		s.applyLimits(r)
 	}
 	switch {
 	case !r.Rollups:
@@ -382,7 +409,8 @@ func headersOf(rec *Record) (all headers) {
 		case TTLHeader:
 			all.ttl = h.Value
 		case markerHeader:
-			all.marker, all.tombstone = true, true
+			all.marker = true
+			all.tombstone = true
 		case "KV-Operation":
 			all.marker = all.marker || string(h.Value) == "PURGE"
 			all.tombstone = all.marker || string(h.Value) == "DEL"
@@ -393,14 +421,14 @@ func headersOf(rec *Record) (all headers) {
 	return all
 }
 
-// drop drops a record that no other part of the node would remove.
+// drop drops a record from the index, and notes that Tend has to store that. No other part of the node would remove it.
 func (s *Stream) drop(offset uint64) {
 	s.Index.Drop(offset)
 	s.due = true
 }
 
-// limit drops the oldest records of a stream that is beyond its limits by size and number.
-func (s *Stream) limit(r *Rules) {
+// applyLimits drops the oldest records of a stream that is beyond its limits by size and number.
+func (s *Stream) applyLimits(r *Rules) {
 	for x := s.Index; !r.KeepsWhenFull() && r.exceeds(x.Seen, x.Bytes); {
 		s.counted = x.Oldest() + 1
 		s.due = s.due || r.Consumed()
@@ -409,11 +437,12 @@ func (s *Stream) limit(r *Rules) {
 	}
 }
 
-// thin does the same for a stream that keeps the newest records of each subject. The newest one stays in any case.
-func (s *Stream) thin(r *Rules) {
+// applyLimitsToHistory applies the limits by size and number to a compacted stream. It drops the oldest records, but
+// never the newest one of a subject.
+func (s *Stream) applyLimitsToHistory(r *Rules) {
 	x := s.Index
 	beyond := func() bool { return r.exceeds(x.Seen, x.Bytes) && x.Seen > uint64(len(x.ByName)) }
-	if !r.thins() || !beyond() {
+	if !r.limitsHistory() || !beyond() {
 		return
 	}
 	for at := range x.In(x.Oldest(), x.Next) {

@@ -17,7 +17,8 @@ type Streams struct {
 	stale []*Stream          // replaced, and not closed yet
 }
 
-// Of lends the Stream of a log until it is Stale. It reads nothing, and counts as a use.
+// Of returns the Stream of a log, and opens it if necessary. The caller may use it until it is Stale. Of reads nothing,
+// and counts as a use.
 func (all *Streams) Of(log Store) *Stream {
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -40,15 +41,15 @@ func (all *Streams) Of(log Store) *Stream {
 
 // Sweep closes the stale and the unused streams, and returns the others by their ids.
 func (all *Streams) Sweep() map[uint64]*Stream {
-	return all.closeIf(func(s *Stream) bool { return s.Stale() || s.unused() })
+	return all.closeIf(func(s *Stream) bool { return s.Stale() || s.countIdleSweep() })
 }
 
 // idleSweeps is how many sweeps an index survives without a use. It is long, because the next user may have to wait
 // until the whole stream is read again.
 const idleSweeps = int32(time.Hour / TendEvery)
 
-// unused counts a sweep, and reports whether the Stream has had no user for idleSweeps. It waits for no read.
-func (s *Stream) unused() bool {
+// countIdleSweep counts a sweep, and reports whether the Stream has had no user for idleSweeps. It waits for no read.
+func (s *Stream) countIdleSweep() bool {
 	if !s.Mu.TryLock() {
 		return false
 	}
@@ -62,12 +63,13 @@ func (s *Stream) unused() bool {
 // Close closes all streams.
 func (all *Streams) Close() { all.closeIf(func(*Stream) bool { return true }) }
 
-func (all *Streams) closeIf(over func(*Stream) bool) map[uint64]*Stream {
+// closeIf closes the stale streams, and those for which shouldClose returns true. It returns the others.
+func (all *Streams) closeIf(shouldClose func(*Stream) bool) map[uint64]*Stream {
 	all.mu.Lock()
 	closing := all.stale
 	all.stale = nil
 	for id, s := range all.open {
-		if over(s) {
+		if shouldClose(s) {
 			delete(all.open, id)
 			closing = append(closing, s)
 		}
