@@ -5,14 +5,14 @@ import (
 	"unsafe"
 )
 
-// block has the subjects of blockSize records in a row. A block without records can span a multiple of that.
+// block has the subject IDs of blockSize consecutive offsets. A block without records can span a multiple of that.
 type block struct {
-	first uint64 // its first offset
-	seen  int
-	bytes uint64
-	all   uint32   // the subject of all, if each is nil; 0: there is no record
-	each  []uint32 // by the place in the block
-	sizes []uint32 // likewise; it may end early. nil: each record counts with the average
+	first uint64   // its first offset
+	seen  int      // its visible records
+	bytes uint64   // their total size
+	all   uint32   // if each is nil, the subject ID of all records; 0: there is no record
+	each  []uint32 // the subject ID at each position; nil while all are the same
+	sizes []uint32 // the size at each position; it may end early. nil: each record has the average size
 
 	unstored *[blockSize / 64]uint64 // a bit for each record of Unstored; nil: there is none
 }
@@ -31,8 +31,8 @@ func (b *block) memory() int64 {
 	return size
 }
 
-// open gives each record of the block a subject of its own. count is how many there are.
-func (b *block) open(count int) {
+// expand switches the block from one subject ID for all to an ID for each of its first count positions.
+func (b *block) expand(count int) {
 	b.each = make([]uint32, count, blockSize)
 	for i := range b.each {
 		b.each[i] = b.all
@@ -40,6 +40,7 @@ func (b *block) open(count int) {
 	b.all = 0
 }
 
+// size returns the size of the record at position i.
 func (b *block) size(i int) uint64 {
 	if b.sizes == nil {
 		return b.bytes / uint64(b.seen)
@@ -47,8 +48,8 @@ func (b *block) size(i int) uint64 {
 	return uint64(b.sizes[i])
 }
 
-// place returns the block of an offset in [First, Next), and its place there.
-func (x *Index) place(offset uint64) (*block, int) {
+// locate returns the block of an offset in [First, Next), and its position there.
+func (x *Index) locate(offset uint64) (*block, int) {
 	return &x.blocks[x.blockOf(offset)], int((offset - x.First) % blockSize)
 }
 
@@ -68,42 +69,43 @@ func (x *Index) blockEnd(offset uint64) uint64 {
 	return x.Next
 }
 
-// change calls f, which may change how much memory the block takes.
-func (x *Index) change(b *block, f func()) {
+// resize calls f, which may change how much memory the block takes, and updates the total.
+func (x *Index) resize(b *block, f func()) {
 	x.blockBytes -= b.memory()
 	f()
 	x.blockBytes += b.memory()
 }
 
-// shed releases what the block with this number does not need any more. It is not the last one.
-func (x *Index) shed(number int) {
+// shrinkBlock frees the memory that the block with this number does not need any more. It must not be the last block.
+func (x *Index) shrinkBlock(number int) {
 	b := &x.blocks[number]
-	x.change(b, func() {
+	x.resize(b, func() {
 		if b.seen == 0 {
 			b.all = 0
 			b.each = nil
 			b.sizes = nil
-		} else if x.per == 0 && number < len(x.blocks)-sizedBlocks {
+		} else if x.perSubject == 0 && number < len(x.blocks)-sizedBlocks {
 			b.sizes = nil
 		}
 	})
 }
 
-// put adds count offsets with the subject id, or as many as fit into one block.
-func (x *Index) put(id uint32, count uint64) (*block, int) {
+// appendOffsets appends count offsets with the subject id, or as many as fit into one block. It returns the block, and
+// the position of the first one there.
+func (x *Index) appendOffsets(id uint32, count uint64) (*block, int) {
 	at := int((x.Next - x.First) % blockSize)
 	if at == 0 {
 		x.blocks = append(x.blocks, block{first: x.Next, all: id})
 		x.blockBytes += new(block).memory()
 		for _, older := range []int{len(x.blocks) - 2, len(x.blocks) - sizedBlocks - 1} {
 			if older >= 0 {
-				x.shed(older)
+				x.shrinkBlock(older)
 			}
 		}
 	}
 	b := &x.blocks[len(x.blocks)-1]
 	if b.each == nil && id != b.all {
-		x.change(b, func() { b.open(at) })
+		x.resize(b, func() { b.expand(at) })
 	}
 	if at == 0 && id == 0 && count > blockSize {
 		x.Next += count - count%blockSize

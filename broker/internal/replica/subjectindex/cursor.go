@@ -2,19 +2,19 @@ package subjectindex
 
 import "slices"
 
-// Cursor is where a consumer is in the index, which counts for it how many records are left.
+// Cursor is the position of a consumer in the index. The index keeps Left and Missed up to date.
 //
 // A cursor can be below Index.From if the caller knows that each offset there has a record that the cursor wants.
 type Cursor struct {
 	Want *Selection
-	Only []uint64 // first it wants just these records; ascending
+	Only []uint64 // the cursor first wants just these records; ascending
 	Next uint64   // then all from this offset on
-	Left uint64
+	Left uint64   // how many records the cursor has yet to get
 
 	Missed Loss // records that retention has deleted before the cursor came to them
 }
 
-// Open begins to count for c.
+// Open registers c, so that the index keeps its counts up to date.
 func (x *Index) Open(c *Cursor) {
 	c.Left = uint64(len(c.Only)) + x.Count(c.Next, c.Want)
 	x.Cursors[c] = struct{}{}
@@ -22,24 +22,25 @@ func (x *Index) Open(c *Cursor) {
 
 func (c *Cursor) wants(x *Index, id uint32) bool { return x.Next > c.Next && c.Want.Wants(x, id) }
 
-// lost notes that a record is hidden.
-func (c *Cursor) lost(x *Index, offset uint64, id uint32) {
+// noteHidden updates the cursor for a record that the index has hidden.
+func (c *Cursor) noteHidden(x *Index, offset uint64, id uint32) {
 	if offset >= c.Next {
 		if c.Want.Wants(x, id) {
 			c.Left--
-			c.miss(x, offset)
+			c.noteMissed(x, offset)
 		}
 	} else if at, found := slices.BinarySearch(c.Only, offset); found {
 		c.Only = slices.Delete(c.Only, at, at+1)
 		c.Left--
-		c.miss(x, offset)
+		c.noteMissed(x, offset)
 	}
 }
 
-// miss notes a hidden record that the cursor wanted, unless a newer one has replaced it.
-func (c *Cursor) miss(x *Index, offset uint64) {
+// noteMissed adds a hidden record that the cursor wanted to Missed, if retention has deleted it. A record that a newer
+// one has replaced is not missed.
+func (c *Cursor) noteMissed(x *Index, offset uint64) {
 	if offset < x.Deleted {
-		c.Missed.Add(Loss{offset, offset + 1, 1})
+		c.Missed.Add(Loss{Start: offset, End: offset + 1, Count: 1})
 	}
 }
 
@@ -47,12 +48,12 @@ func (c *Cursor) miss(x *Index, offset uint64) {
 func (c *Cursor) missUnread(from, to uint64) {
 	for ; len(c.Only) > 0 && c.Only[0] < to; c.Only = c.Only[1:] {
 		c.Left--
-		c.Missed.Add(Loss{c.Only[0], c.Only[0] + 1, 1})
+		c.Missed.Add(Loss{Start: c.Only[0], End: c.Only[0] + 1, Count: 1})
 	}
 	from = max(from, c.Next)
 	if from < to {
 		c.Left -= to - from
-		c.Missed.Add(Loss{from, to, to - from})
+		c.Missed.Add(Loss{Start: from, End: to, Count: to - from})
 	}
 }
 
@@ -69,10 +70,12 @@ func (x *Index) Take(c *Cursor) (offset, left uint64, ok bool) {
 	if len(c.Only) > 0 {
 		offset = c.Only[0]
 		c.Only = c.Only[1:]
-	} else if offset, ok = x.Peek(c); !ok {
-		c.Next = max(c.Next, x.Next)
-		return 0, 0, false
 	} else {
+		offset, ok = x.Peek(c)
+		if !ok {
+			c.Next = max(c.Next, x.Next)
+			return 0, 0, false
+		}
 		c.Next = offset + 1
 	}
 	c.Left--

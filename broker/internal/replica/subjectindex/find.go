@@ -7,13 +7,14 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Oldest returns the offset of the oldest record that clients can see, or next if there is none.
+// Oldest returns the offset of the oldest record that clients can see, or Next if there is none.
 func (x *Index) Oldest() uint64 {
 	x.low, _ = x.Find(x.low, nil)
 	return x.low
 }
 
-// Floor returns an offset below which the stream holds no record. It is Oldest if the index knows the whole stream.
+// Floor returns an offset below which the stream holds no record. It equals Oldest if the index covers the entire
+// stream.
 func (x *Index) Floor() uint64 {
 	if x.From > x.Deleted {
 		return x.Deleted
@@ -23,10 +24,13 @@ func (x *Index) Floor() uint64 {
 
 // Gone reports whether the index knows that an offset has no record.
 func (x *Index) Gone(offset uint64) bool {
-	return offset < x.Deleted || offset >= x.From && x.At(offset) == 0
+	if offset < x.Deleted {
+		return true
+	}
+	return offset >= x.From && x.At(offset) == 0
 }
 
-// Unread returns how many offsets from this one on are below From, and not deleted.
+// Unread returns how many offsets at or after from the index has not read: they are below From, and not deleted.
 func (x *Index) Unread(from uint64) uint64 { return x.From - min(max(from, x.Deleted), x.From) }
 
 // Hidden returns how many offsets below Next are Gone.
@@ -35,8 +39,8 @@ func (x *Index) Hidden() uint64 { return x.Next - x.Seen - x.Unread(0) }
 // Find returns the first record from an offset on that the selection wants; nil wants all.
 func (x *Index) Find(from uint64, want *Selection) (offset uint64, found bool) {
 	for at := max(from, x.First, x.low); at < x.Next; at++ {
-		b, _ := x.place(at)
-		if b.seen == 0 || b.each == nil && !want.Wants(x, b.all) {
+		b, _ := x.locate(at)
+		if b.seen == 0 || (b.each == nil && !want.Wants(x, b.all)) { // the block has no wanted record
 			at = x.blockEnd(at) - 1
 			continue
 		}
@@ -51,14 +55,15 @@ func (x *Index) Find(from uint64, want *Selection) (offset uint64, found bool) {
 func (x *Index) Count(from uint64, want *Selection) (n uint64) {
 	n = x.Unread(from)
 	for at := max(from, x.First); at < x.Next; {
-		b, end := &x.blocks[x.blockOf(at)], x.blockEnd(at)
-		switch whole := at == b.first; {
+		b := &x.blocks[x.blockOf(at)]
+		end := x.blockEnd(at)
+		switch entireBlock := at == b.first; {
 		case b.seen == 0:
 		case b.each == nil:
 			if want.Wants(x, b.all) {
 				n += end - at
 			}
-		case whole && want == nil:
+		case entireBlock && want == nil:
 			n += uint64(b.seen)
 		default:
 			for _, id := range b.each[at-b.first:] {
@@ -102,7 +107,7 @@ func (x *Index) Offsets(filter string, below uint64) (all []uint64) {
 	if id := x.ByName[filter]; id != 0 { // no other subject matches, so the search can begin at its last record
 		s := &x.Names[id]
 		all = slices.Clone(s.recent)
-		for at := s.Last; uint64(len(all)) < s.Count; at = x.before(at, id) {
+		for at := s.Last; uint64(len(all)) < s.Count; at = x.previousOf(at, id) {
 			all = append(all, at)
 			if uint64(len(all)) == s.Count {
 				slices.Reverse(all)
@@ -122,10 +127,10 @@ func (x *Index) Offsets(filter string, below uint64) (all []uint64) {
 	return all
 }
 
-// before returns the last record of a subject below an offset. There must be one.
-func (x *Index) before(offset uint64, id uint32) uint64 {
+// previousOf returns the last record of a subject below an offset. There must be one.
+func (x *Index) previousOf(offset uint64, id uint32) uint64 {
 	for offset--; x.At(offset) != id; offset-- {
-		if b, _ := x.place(offset); b.each == nil {
+		if b, _ := x.locate(offset); b.each == nil {
 			offset = b.first
 		}
 	}
@@ -141,11 +146,11 @@ func (x *Index) Gaps(yield func(uint64) bool) {
 	}
 }
 
-// In returns the records of [from, to). The caller may hide each one that it gets.
+// In yields the offsets of the records in [from, to). The caller may hide each one that it gets.
 func (x *Index) In(from, to uint64) iter.Seq[uint64] {
 	return func(yield func(uint64) bool) {
 		for at := max(from, x.First, x.low); at < min(to, x.Next); at++ {
-			if b, _ := x.place(at); b.seen == 0 {
+			if b, _ := x.locate(at); b.seen == 0 {
 				at = x.blockEnd(at) - 1
 			} else if x.At(at) != 0 && !yield(at) {
 				return

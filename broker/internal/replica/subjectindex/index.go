@@ -6,28 +6,29 @@ import (
 	"github.com/tidewire/tidewire/internal/record/offsets"
 )
 
-// Index knows the subject of every record that a stream holds. It needs about 4 bytes for a record, or none if thousands in a row have the same
-// subject, and SubjectBytes for a subject. It also has the sizes of the newest million records. The caller guards it.
+// Index knows the subject of every record that a stream holds. It needs SubjectBytes for a subject, and about 4 bytes
+// for a record, or none if thousands in a row have the same subject. It also has the sizes of the newest million
+// records. The caller must guard it with a lock.
 type Index struct {
-	From   uint64 // the index knows nothing of the records below this offset
-	First  uint64 // offset of the first record of blocks[0]
-	Next   uint64 // offset of the next record
-	low    uint64 // no record is below this offset
-	blocks []block
-	Names  []Subject // by their number; 0 stands for no record
-	ByName map[string]uint32
-	free   []uint32 // numbers of subjects that have no records any more
-	Seen   uint64   // records that clients can see
-	Bytes  uint64   // their size
-	per    int      // how many records of each subject they can see; 0: all
-	all    bool     // see KeepAll
+	From       uint64 // the index knows nothing of the records below this offset
+	First      uint64 // offset of the first record of blocks[0]
+	Next       uint64 // offset of the next record
+	low        uint64 // no record is below this offset
+	blocks     []block
+	Names      []Subject // by subject ID; the ID 0 stands for no record
+	ByName     map[string]uint32
+	free       []uint32 // IDs of subjects that have no records any more
+	Seen       uint64   // records that clients can see
+	Bytes      uint64   // their size
+	perSubject int      // how many records of each subject they can see; 0: all
+	keepsAll   bool     // the limit for each subject has ended; see KeepAll
 
 	nameBytes  int64 // of the names of all subjects
 	blockBytes int64
 
-	Deleted uint64 // retention has deleted or hidden all records below this offset
-	lost    []Loss // damaged records whose subjects nobody knows; ascending
-	noting  bool   // see NoteDropped
+	Deleted     uint64 // retention has deleted or hidden all records below this offset
+	lost        []Loss // damaged records whose subjects nobody knows; ascending
+	tracksDrops bool   // dropped records are tracked; see NoteDropped
 
 	Skipped offsets.Skipped                // the caller keeps it current
 	Missed  func(start, end uint64) uint64 // counts the records of a deleted range that the index has not read
@@ -39,30 +40,39 @@ type Subject struct {
 	Name   string
 	Count  uint64   // records that clients can see
 	Last   uint64   // offset of the newest of them
-	Marker uint64   // for the caller
-	recent []uint64 // their offsets, if per is set; ascending
+	Marker uint64   // the caller's: the offset after the subject's last delete marker
+	recent []uint64 // the offsets of the visible records, if there is a limit for each subject; ascending
 }
 
 // SubjectBytes is about how much memory a subject needs, without its name.
 const SubjectBytes = 200
 
-// shortList is up to which length Subject.recent moves its offsets when the oldest one goes, and so needs no new memory.
+// shortList is the length up to which Subject.recent shifts its offsets in place when the oldest one is removed, so
+// that it needs no new memory.
 const shortList = 64
 
 // New returns an index that begins at an offset, and keeps per records of each subject; 0: all.
 func New(first uint64, per int) *Index {
-	return &Index{First: first, Next: first, per: per, Names: make([]Subject, 1), ByName: make(map[string]uint32), Cursors: make(map[*Cursor]struct{}),
-		Missed: offsets.Skipped(nil).Records}
+	return &Index{
+		First:      first,
+		Next:       first,
+		perSubject: per,
+		Names:      make([]Subject, 1),
+		ByName:     make(map[string]uint32),
+		Cursors:    make(map[*Cursor]struct{}),
+		Missed:     offsets.Skipped(nil).Records,
+	}
 }
 
-// Add adds the record at an offset, which is not below Next. Offsets that are left out have no record. The result is valid until the next change.
+// Add adds the record at an offset, which is not below Next. Offsets that are left out have no record. The result is
+// valid until the next change.
 func (x *Index) Add(offset uint64, name []byte, size uint32) *Subject {
 	x.Pass(offset)
 	id, known := x.ByName[string(name)]
 	if !known {
-		id = x.number(string(name))
+		id = x.assignID(string(name))
 	}
-	b, at := x.put(id, 1)
+	b, at := x.appendOffsets(id, 1)
 	had := cap(b.sizes)
 	b.sizes = append(append(b.sizes, make([]uint32, at-len(b.sizes))...), size)
 	x.blockBytes += 4 * int64(cap(b.sizes)-had)
@@ -78,17 +88,17 @@ func (x *Index) Add(offset uint64, name []byte, size uint32) *Subject {
 			c.Left++
 		}
 	}
-	if x.per > 0 {
+	if x.perSubject > 0 {
 		s.recent = append(s.recent, offset)
-		if len(s.recent) > x.per {
+		if len(s.recent) > x.perSubject {
 			x.Drop(s.recent[0])
 		}
 	}
 	return s
 }
 
-// number gives a subject a number.
-func (x *Index) number(name string) (id uint32) {
+// assignID gives a new subject an ID, and reuses a free one if it can.
+func (x *Index) assignID(name string) (id uint32) {
 	if n := len(x.free); n > 0 {
 		id = x.free[n-1]
 		x.free = x.free[:n-1]
@@ -105,37 +115,37 @@ func (x *Index) number(name string) (id uint32) {
 	return id
 }
 
-// Pass notes that there are no records up to an offset.
+// Pass advances Next to an offset, and notes that the offsets in between have no records.
 func (x *Index) Pass(to uint64) {
 	if len(x.blocks) == 0 && x.Next < to { // a mirror may begin at any offset
 		x.First, x.Next = to, to
 	}
 	for x.Next < to {
-		x.put(0, to-x.Next)
+		x.appendOffsets(0, to-x.Next)
 	}
 }
 
-// At returns the subject of the record at an offset; 0 if there is none.
+// At returns the subject ID of the record at an offset; 0 if there is none.
 func (x *Index) At(offset uint64) uint32 {
 	if offset < x.First || offset >= x.Next {
 		return 0
 	}
-	b, i := x.place(offset)
+	b, i := x.locate(offset)
 	if b.each == nil {
 		return b.all
 	}
 	return b.each[i]
 }
 
-// Hide has clients not see the record at an offset any more.
+// Hide removes the record at an offset from the index, so that clients do not see it any more.
 func (x *Index) Hide(offset uint64) {
 	id := x.At(offset)
 	if id == 0 {
 		return
 	}
-	b, i := x.place(offset)
+	b, i := x.locate(offset)
 	if b.each == nil {
-		x.change(b, func() { b.open(int(min(x.Next-offset+uint64(i), blockSize))) })
+		x.resize(b, func() { b.expand(int(min(x.Next-offset+uint64(i), blockSize))) })
 	}
 	size := b.size(i)
 	b.each[i] = 0
@@ -144,7 +154,7 @@ func (x *Index) Hide(offset uint64) {
 	x.Seen--
 	x.Bytes -= size
 	if number := x.blockOf(offset); b.seen == 0 && number < len(x.blocks)-1 {
-		x.shed(number)
+		x.shrinkBlock(number)
 	}
 	s := &x.Names[id]
 	if at, found := slices.BinarySearch(s.recent, offset); found && at == 0 && len(s.recent) > shortList {
@@ -154,7 +164,7 @@ func (x *Index) Hide(offset uint64) {
 	}
 	s.Count--
 	for c := range x.Cursors {
-		c.lost(x, offset, id)
+		c.noteHidden(x, offset, id)
 	}
 	switch {
 	case s.Count == 0:
@@ -162,10 +172,10 @@ func (x *Index) Hide(offset uint64) {
 		x.nameBytes -= int64(len(s.Name))
 		*s = Subject{}
 		x.free = append(x.free, id)
-	case s.Last == offset && x.per > 0:
+	case s.Last == offset && x.perSubject > 0:
 		s.Last = s.recent[len(s.recent)-1]
 	case s.Last == offset:
-		s.Last = x.before(offset, id)
+		s.Last = x.previousOf(offset, id)
 	}
 }
 
@@ -181,16 +191,16 @@ func (x *Index) HideRange(from, to uint64) {
 
 // Keep sets how many records of each subject clients can see; 0: all. It reports whether it has dropped some.
 func (x *Index) Keep(per int) (dropped bool) {
-	if per == x.per || x.all {
+	if per == x.perSubject || x.keepsAll {
 		return false
 	}
-	if x.per == 0 {
+	if x.perSubject == 0 {
 		for at := range x.In(0, x.Next) {
 			s := &x.Names[x.At(at)]
 			s.recent = append(s.recent, at)
 		}
 	}
-	x.per = per
+	x.perSubject = per
 	had := x.Seen
 	for id := range x.Names {
 		if per == 0 {
@@ -206,25 +216,27 @@ func (x *Index) Keep(per int) (dropped bool) {
 // KeepAll ends the limit for each subject. Keep has no effect afterwards.
 func (x *Index) KeepAll() {
 	x.Keep(0)
-	x.all = true
+	x.keepsAll = true
 }
 
 // Kept returns how many records of each subject clients can see; 0: all.
-func (x *Index) Kept() int { return x.per }
+func (x *Index) Kept() int { return x.perSubject }
 
-// Replaced returns how many records another one with this subject replaces, and their size.
+// Replaced returns how many records a new one with this subject would displace, and their size.
 func (x *Index) Replaced(name string) (records, bytes uint64) {
-	if s := &x.Names[x.ByName[name]]; x.per > 0 && len(s.recent) == x.per {
-		b, i := x.place(s.recent[0])
+	if s := &x.Names[x.ByName[name]]; x.perSubject > 0 && len(s.recent) == x.perSubject {
+		b, i := x.locate(s.recent[0])
 		return 1, b.size(i)
 	}
 	return 0, 0
 }
 
-// Trim hides the records below an offset, and releases the blocks at the beginning that have nothing to say.
+// Trim hides the records below an offset, and releases the blocks at the beginning that have neither records nor
+// unstored drops.
 func (x *Index) Trim(to uint64) {
 	x.HideRange(0, to)
-	for len(x.blocks) > 0 && x.blocks[0].seen == 0 && x.blocks[0].unstored == nil && (len(x.blocks) > 1 || to > x.Next) {
+	for len(x.blocks) > 0 && x.blocks[0].seen == 0 && x.blocks[0].unstored == nil &&
+		(len(x.blocks) > 1 || to > x.Next) {
 		x.blockBytes -= x.blocks[0].memory()
 		x.First = x.blockEnd(x.First)
 		x.blocks[0] = block{}
@@ -236,7 +248,7 @@ func (x *Index) Trim(to uint64) {
 // Size returns about how much memory the index takes.
 func (x *Index) Size() int64 {
 	size := int64(len(x.ByName))*SubjectBytes + x.nameBytes + x.blockBytes
-	if x.per > 0 {
+	if x.perSubject > 0 {
 		size += 8 * int64(x.Seen)
 	}
 	return size
@@ -257,7 +269,7 @@ func (x *Index) Replace(wider *Index) {
 	wider.Cursors = x.Cursors
 	*x = *wider
 	for c := range x.Cursors {
-		if c.Want != nil { // the subjects have other numbers
+		if c.Want != nil { // the subjects have other IDs
 			c.Want.Known = nil
 		}
 		c.Only = slices.DeleteFunc(c.Only, x.Gone)

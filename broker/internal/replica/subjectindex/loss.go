@@ -12,24 +12,25 @@ func (l *Loss) Add(more Loss) {
 	case l.Start >= l.End:
 		*l = more
 	default:
-		*l = Loss{min(l.Start, more.Start), max(l.End, more.End), l.Count + more.Count}
+		*l = Loss{Start: min(l.Start, more.Start), End: max(l.End, more.End), Count: l.Count + more.Count}
 	}
 }
 
 // lossOf returns the loss of all records of [start, end). Skipped offsets alone count as one, so that a client is told.
 func (x *Index) lossOf(start, end uint64) Loss {
-	return Loss{start, end, max(x.Skipped.Records(start, end), 1)}
+	return Loss{Start: start, End: end, Count: max(x.Skipped.Records(start, end), 1)}
 }
 
 // missedIn returns the loss of a cursor that had not come to the deleted offsets [start, end).
 func (x *Index) missedIn(start, end uint64) Loss {
 	if count := x.Missed(start, end); count > 0 {
-		return Loss{start, end, count}
+		return Loss{Start: start, End: end, Count: count}
 	}
 	return Loss{}
 }
 
-// NoteDeleted notes that the log begins at start, and that clients see the records from first on. Call it before the index learns of newer records.
+// NoteDeleted notes that the log begins at start, and that clients see only the records from first on. It adds what
+// cursors miss by that to their Missed. Call it before the index gets newer records.
 func (x *Index) NoteDeleted(start, first uint64) {
 	if unread := max(x.Next, x.Deleted); unread < start { // nobody knows the subjects of these
 		for c := range x.Cursors {
@@ -66,11 +67,12 @@ func (x *Index) LostIn(from, to uint64) (lost Loss) {
 	return lost
 }
 
-// MissedSince returns what a durable consumer has lost while it did not run. It has finished with the records below to, except for open.
+// MissedSince returns which records retention has deleted while a durable consumer did not run. The consumer has acked
+// the records below to, except for the offsets in open.
 func (x *Index) MissedSince(open []uint64, to uint64) (missed Loss) {
 	for _, offset := range open {
 		if offset < x.Deleted {
-			missed.Add(Loss{offset, offset + 1, 1})
+			missed.Add(Loss{Start: offset, End: offset + 1, Count: 1})
 		}
 	}
 	missed.Add(x.missedIn(to, x.Deleted))

@@ -6,39 +6,43 @@ import (
 	"github.com/tidewire/tidewire/internal/record/offsets"
 )
 
-// NoteDropped says whether the index notes the records that it drops, for Unstored. With false it forgets those that it has noted.
+// A record that the index drops is still in the log, until the caller stores the drop there. The index tracks such
+// "unstored" drops with one bit for each offset.
+
+// NoteDropped turns the tracking of drops on or off. Turning it off forgets the tracked drops.
 func (x *Index) NoteDropped(on bool) {
-	if x.noting && !on {
+	if x.tracksDrops && !on {
 		x.Stored(offsets.Range{End: x.Next})
 	}
-	x.noting = on
+	x.tracksDrops = on
 }
 
 // Drop hides a record that the log still shows to its readers.
 func (x *Index) Drop(offset uint64) {
 	if x.At(offset) != 0 {
-		x.note(x.place(offset))
+		x.markUnstored(x.locate(offset))
 		x.Hide(offset)
 	}
 }
 
-// Skip drops a record in the place of Add.
+// Skip drops the next record at once, without adding it.
 func (x *Index) Skip(offset uint64) {
 	x.Pass(offset)
-	x.note(x.put(0, 1))
+	x.markUnstored(x.appendOffsets(0, 1))
 }
 
-func (x *Index) note(b *block, i int) {
-	if !x.noting {
+// markUnstored tracks a drop at position i of a block.
+func (x *Index) markUnstored(b *block, i int) {
+	if !x.tracksDrops {
 		return
 	}
 	if b.unstored == nil {
-		x.change(b, func() { b.unstored = new([blockSize / 64]uint64) })
+		x.resize(b, func() { b.unstored = new([blockSize / 64]uint64) })
 	}
 	b.unstored[i/64] |= 1 << (i % 64)
 }
 
-// Unstored returns the dropped records of which Stored has not told.
+// Unstored returns the dropped records that the caller has not passed to Stored yet.
 func (x *Index) Unstored() (all offsets.Set) {
 	for n := range x.blocks {
 		if x.blocks[n].unstored == nil {
@@ -70,11 +74,11 @@ func (x *Index) Absent() offsets.Set {
 	return x.Skipped.Used(from, x.Next).Without(held).Without(lost)
 }
 
-// Stored notes that the log shows none of these records any more, and hides them.
+// Stored notes that the log shows none of the records in r any more. It hides them, and stops tracking their drops.
 func (x *Index) Stored(r offsets.Range) {
 	x.HideRange(r.Start, r.End)
 	for at, end := max(r.Start, x.First), min(r.End, x.Next); at < end; {
-		b, i := x.place(at)
+		b, i := x.locate(at)
 		count := min(end, x.blockEnd(at)) - at
 		at += count
 		if b.unstored == nil {
@@ -84,7 +88,7 @@ func (x *Index) Stored(r offsets.Range) {
 			b.unstored[j/64] &^= 1 << (j % 64)
 		}
 		if *b.unstored == [blockSize / 64]uint64{} {
-			x.change(b, func() { b.unstored = nil })
+			x.resize(b, func() { b.unstored = nil })
 		}
 	}
 }
