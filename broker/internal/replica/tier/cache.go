@@ -15,7 +15,8 @@ import (
 )
 
 const (
-	// blockBytes is how much of an object is read at a time. A request to an object store takes some 20 ms, whatever its size.
+	// blockBytes is how much of an object is read at a time. A request to an object store takes some 20 ms, whatever
+	// its size.
 	blockBytes = 2 << 20
 	// cacheBlocks is how many blocks are in memory: 64 MiB.
 	cacheBlocks = 32
@@ -25,14 +26,16 @@ const (
 	readTime = 20 * time.Second
 	// aheadAtOnce is how many blocks are read ahead at the same time.
 	aheadAtOnce = 4
-	// getsAtOnce is how many reads may run, with those that hang and for which no reader waits any more. Each may hold a thread.
+	// getsAtOnce is how many reads of the store may run, including hung ones for which no reader waits any more. Each
+	// may hold a thread.
 	getsAtOnce = 64
 )
 
-// ErrRead is in the error of every read that the store has failed or has not answered in time.
+// ErrRead is wrapped by the error of every read that has failed or timed out at the store.
 var ErrRead = errors.New("archived records cannot be read")
 
-// Cache reads archives from an object store. It keeps the parts that were read last, and reads ahead. It is safe for concurrent use.
+// Cache reads archives from an object store. It keeps the parts that were read last, and reads ahead. It is safe for
+// concurrent use.
 type Cache struct {
 	store objects.Store
 	ctx   context.Context // ends reads
@@ -42,8 +45,8 @@ type Cache struct {
 	recent   list.List                  // the last used first
 	archives map[string]*archive.Archive
 
-	ahead   chan struct{}
-	getting chan struct{}
+	ahead   chan struct{} // a semaphore for blocks that are being read ahead
+	getting chan struct{} // a semaphore for reads of the store
 	reading sync.WaitGroup
 	closed  bool
 
@@ -66,8 +69,14 @@ type block struct {
 
 // NewCache returns a cache for the objects of a store. Reads end with ctx.
 func NewCache(ctx context.Context, store objects.Store) *Cache {
-	return &Cache{store: store, ctx: ctx, blocks: make(map[blockKey]*list.Element), archives: make(map[string]*archive.Archive), ahead: make(chan struct{}, aheadAtOnce),
-		getting: make(chan struct{}, getsAtOnce)}
+	return &Cache{
+		store:    store,
+		ctx:      ctx,
+		blocks:   make(map[blockKey]*list.Element),
+		archives: make(map[string]*archive.Archive),
+		ahead:    make(chan struct{}, aheadAtOnce),
+		getting:  make(chan struct{}, getsAtOnce),
+	}
 }
 
 // Reads returns how many requests for parts of objects were made, how many bytes they returned, and how many failed.
@@ -105,7 +114,7 @@ func (c *Cache) Open(object string, size int64) (*archive.Archive, error) {
 	if a != nil {
 		return a, nil
 	}
-	a, err := archive.Open(&objectReader{c, object, size}, size)
+	a, err := archive.Open(&objectReader{cache: c, object: object, size: size}, size)
 	if err != nil {
 		return nil, err
 	}
@@ -144,7 +153,7 @@ func (r *objectReader) ReadAt(b []byte, at int64) (n int, err error) {
 			return n, io.EOF
 		}
 		number := at / blockBytes
-		data, err := r.cache.block(blockKey{r.object, number}, r.size)
+		data, err := r.cache.block(blockKey{object: r.object, number: number}, r.size)
 		if err != nil {
 			return n, err
 		}
@@ -159,16 +168,16 @@ func (r *objectReader) ReadAt(b []byte, at int64) (n int, err error) {
 	return n, nil
 }
 
-// block returns a block, and has the next one read in the background.
+// block returns the data of a block, and starts to read the next one in the background. size is that of the object.
 func (c *Cache) block(key blockKey, size int64) ([]byte, error) {
-	b, mine, err := c.claim(key)
+	b, mustFetch, err := c.claim(key)
 	if err != nil {
 		return nil, err
 	}
-	if next := (blockKey{key.object, key.number + 1}); next.number*blockBytes < size {
+	if next := (blockKey{object: key.object, number: key.number + 1}); next.number*blockBytes < size {
 		c.readAhead(next)
 	}
-	if mine {
+	if mustFetch {
 		c.fetch(b)
 	}
 	<-b.done
@@ -176,7 +185,7 @@ func (c *Cache) block(key blockKey, size int64) ([]byte, error) {
 }
 
 // claim returns a block, and whether the caller has to fetch it.
-func (c *Cache) claim(key blockKey) (b *block, mine bool, err error) {
+func (c *Cache) claim(key blockKey) (b *block, mustFetch bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if e := c.blocks[key]; e != nil {
@@ -197,7 +206,8 @@ func (c *Cache) claim(key blockKey) (b *block, mine bool, err error) {
 	return b, true, nil
 }
 
-// get reads a block from the store. It returns when ctx ends, also if the store does not, like a directory on a file system that hangs.
+// get reads a block from the store. It returns when ctx ends, even if the store's call does not, as on a file system
+// that hangs.
 func (c *Cache) get(ctx context.Context, key blockKey) ([]byte, error) {
 	type result struct {
 		data []byte
@@ -259,8 +269,8 @@ func (c *Cache) readAhead(key blockKey) {
 	default:
 		return
 	}
-	b, mine, err := c.claim(key)
-	if err != nil || !mine {
+	b, mustFetch, err := c.claim(key)
+	if err != nil || !mustFetch {
 		<-c.ahead
 		return
 	}

@@ -12,7 +12,8 @@ import (
 )
 
 // ErrNoStore means that this node does not know the object store with the records.
-var ErrNoStore = errors.New("the records are in object storage, and this node has no setting tiering.store: set it as on the other nodes")
+var ErrNoStore = errors.New(
+	"the records are in object storage, and this node has no setting tiering.store: set it as on the other nodes")
 
 // DamageError means that an object does not have the bytes that were stored.
 type DamageError struct {
@@ -22,25 +23,28 @@ type DamageError struct {
 }
 
 func (e *DamageError) Error() string {
-	return fmt.Sprintf("offsets %d to %d are corrupt in the object %s: restore an earlier version of that object (%v)", e.Chunk.First, e.Chunk.End-1, e.Object, e.Cause)
+	return fmt.Sprintf("offsets %d to %d are corrupt in the object %s: restore an earlier version of that object (%v)",
+		e.Chunk.First, e.Chunk.End-1, e.Object, e.Cause)
 }
 
 func (e *DamageError) Unwrap() error { return e.Cause }
 
-// Partition has the archived records of one partition (raft.Older). State is replicated; the rest is this node's way to the objects.
+// Partition reads the archived records of one partition; it implements raft.Older. Its State is replicated, and the
+// other fields are local to this node.
 type Partition struct {
 	cache  *Cache // nil if the node has no store
 	prefix string // of the names of the partition's objects
 
-	// When raft restarts, it sets the state back to a snapshot and applies the later commands again. Readers do not see that: the published
-	// state only moves forward.
+	// When raft restarts, it sets the state back to a snapshot and applies the later commands again. Readers do not see
+	// that: the published state only moves forward.
 	current *State // only the goroutine of raft's state machine uses it
 	state   atomic.Pointer[State]
 }
 
 var _ raft.Older = (*Partition)(nil)
 
-// NewPartition returns the archived records of a partition whose objects begin with prefix. cache is nil if the node has no store.
+// NewPartition returns the archived records of a partition whose objects begin with prefix. cache is nil if the node
+// has no store.
 func NewPartition(cache *Cache, prefix string) *Partition {
 	p := &Partition{cache: cache, prefix: prefix, current: new(State)}
 	p.state.Store(p.current)
@@ -62,6 +66,7 @@ func (p *Partition) Restore(data []byte) error { return p.publish(Restore(data))
 // Snapshot returns the encoded state.
 func (p *Partition) Snapshot() []byte { return p.current.Snapshot() }
 
+// publish makes next the current state. Readers get it only if it is not older than the one that they have.
 func (p *Partition) publish(next *State, err error) error {
 	if err != nil {
 		return err
@@ -85,33 +90,41 @@ func (p *Partition) First() (storage.Offset, bool) {
 // Has implements storage.Older.
 func (p *Partition) Has(at storage.Offset) bool { return p.state.Load().Find(at) != nil }
 
-// Read implements storage.Older. Errors: storage.ErrOutOfRange if retention has deleted the chunk meanwhile; *DamageError; ErrNoStore; errors
-// of package objects.
-func (p *Partition) Read(from, limit storage.Offset, maxBytes int) (entries []storage.Entry, next storage.Offset, err error) {
+// Read implements storage.Older. Errors: storage.ErrOutOfRange if retention has deleted the chunk meanwhile;
+// *DamageError; ErrNoStore; errors of package objects.
+func (p *Partition) Read(
+	from, limit storage.Offset, maxBytes int,
+) (entries []storage.Entry, next storage.Offset, err error) {
 	return p.ReadWithin(from, limit, maxBytes, 0)
 }
 
 // entryHead is more than an entry has besides its batches, in bytes.
 const entryHead = 64
 
-// ReadWithin is Read with a limit like storage.Reader.Largest. It returns the *storage.LargeError before it reads the entry.
-func (p *Partition) ReadWithin(from, limit storage.Offset, maxBytes, largest int) (entries []storage.Entry, next storage.Offset, err error) {
+// ReadWithin does what Read does, and limits the size of an entry to largest; see storage.Reader.Largest. It returns
+// the *storage.LargeError before it reads the entry.
+func (p *Partition) ReadWithin(
+	from, limit storage.Offset, maxBytes, largest int,
+) (entries []storage.Entry, next storage.Offset, err error) {
 	c, a, err := p.open(from)
 	if err != nil {
 		return nil, from, err
 	}
 	size := 0
-	for run, err := range a.RunsWhile(uint64(from), func(bytes int) error {
+	checkSize := func(bytes int) error {
 		bytes += entryHead
-		if largest > 0 && bytes > largest || len(entries) > 0 && bytes > storage.LargeEntry {
+		overLimit := largest > 0 && bytes > largest
+		largeAfterOthers := len(entries) > 0 && bytes > storage.LargeEntry
+		if overLimit || largeAfterOthers {
 			return &storage.LargeError{Bytes: bytes}
 		}
 		return nil
-	}) {
+	}
+	for run, err := range a.RunsWhile(uint64(from), checkSize) {
 		if _, large := errors.AsType[*storage.LargeError](err); large && len(entries) > 0 {
 			return entries, next, nil
 		} else if err != nil {
-			return nil, from, p.explain(c, err)
+			return nil, from, p.readError(c, err)
 		}
 		size += len(run.Batches)
 		switch {
@@ -122,7 +135,7 @@ func (p *Partition) ReadWithin(from, limit storage.Offset, maxBytes, largest int
 		}
 		e, err := raft.EntryOf(&run)
 		if err != nil {
-			return nil, from, p.explain(c, err)
+			return nil, from, p.readError(c, err)
 		}
 		entries = append(entries, e)
 		next = e.Base + storage.Offset(e.Records)
@@ -130,7 +143,8 @@ func (p *Partition) ReadWithin(from, limit storage.Offset, maxBytes, largest int
 	return entries, min(c.End, max(limit, next)), nil // no records are left in the chunk
 }
 
-// FindTime returns the first archived offset whose record the broker received at ms or later; ok is false if there is none.
+// FindTime returns the first archived offset whose record the broker received at ms or later; ok is false if there is
+// none.
 func (p *Partition) FindTime(ms int64) (at storage.Offset, ok bool, err error) {
 	for _, c := range p.state.Load().Chunks {
 		if c.Time < ms {
@@ -142,13 +156,14 @@ func (p *Partition) FindTime(ms int64) (at storage.Offset, ok bool, err error) {
 		}
 		found, err := a.FindTime(uint64(max(ms, 0)))
 		if err != nil {
-			return 0, false, p.explain(&c, err)
+			return 0, false, p.readError(&c, err)
 		}
 		return storage.Offset(found), true, nil
 	}
 	return 0, false, nil
 }
 
+// open returns the chunk that contains an offset, and its archive.
 func (p *Partition) open(at storage.Offset) (*Chunk, *archive.Archive, error) {
 	c := p.state.Load().Find(at)
 	if c == nil {
@@ -164,13 +179,13 @@ func (p *Partition) open(at storage.Offset) (*Chunk, *archive.Archive, error) {
 		}
 	}
 	if err != nil {
-		return c, nil, p.explain(c, err)
+		return c, nil, p.readError(c, err)
 	}
 	return c, a, nil
 }
 
-// explain returns the error of reading a chunk.
-func (p *Partition) explain(c *Chunk, err error) error {
+// readError converts the error of reading a chunk to one that says what has happened to the chunk.
+func (p *Partition) readError(c *Chunk, err error) error {
 	switch {
 	case p.state.Load().Find(c.First) == nil: // the object is gone because the chunk was deleted
 		return fmt.Errorf("%w: offset %d was deleted", storage.ErrOutOfRange, c.First)

@@ -1,10 +1,13 @@
 // Package tier moves old records of a partition to an object store, and reads them there.
 //
-// The leader of the partition copies whole segments that nobody is likely to read again into an object of package archive, reads the object
-// back, and compares it. The other replicas look for the object too (See). Then the leader commits that the partition has this Chunk. Only
-// after that do the replicas drop their own copies, each after it has seen the object itself.
-// So the records are always in the log of a majority or in a chunk that was read back, and all replicas know which chunks
-// there are. A chunk never changes. When retention deletes one, that is committed first, and the object goes after that.
+// The leader of the partition copies old segments into an object in the format of package archive, reads the object
+// back, and compares it. The other replicas check that they see the object too (See). Then the leader commits that the
+// partition has this Chunk. Only after that do the replicas drop their own copies, each after it has seen the object
+// itself.
+//
+// So the records are always in the log of a majority or in a chunk that was read back, and all replicas know which
+// chunks there are. A chunk never changes. When retention deletes one, the deletion is committed first, and the object
+// is removed afterwards.
 package tier
 
 import (
@@ -25,7 +28,7 @@ var ErrFormat = errors.New("tier: unknown format")
 type Chunk struct {
 	First storage.Offset `json:"f"`
 	End   storage.Offset `json:"e"`
-	Mark  int64          `json:"m"` // tells objects apart that begin at the same offset: when it was made, in Unix ms
+	Mark  int64          `json:"m"` // when it was made, in Unix ms; distinguishes objects that begin at the same offset
 	Time  int64          `json:"t"` // of the last record, Unix ms
 	Bytes int64          `json:"b"` // size of the object
 	// Newest is an upper bound of the records' own timestamps, in Unix ms; 0: unknown.
@@ -42,13 +45,14 @@ type command struct {
 	Removed storage.Offset `json:"removed,omitempty"` // their objects are gone
 }
 
-// mark is the first byte of commands and snapshots. Those of the packages erase and consumers begin with others.
-const mark = 'T'
+// magic is the first byte of commands and snapshots. Those of the packages erase and consumers begin with other bytes.
+const magic = 'T'
 
 // Written reports whether data are a command or a snapshot of this package.
-func Written(data []byte) bool { return len(data) > 0 && data[0] == mark }
+func Written(data []byte) bool { return len(data) > 0 && data[0] == magic }
 
-// Add returns the command that adds a chunk. The chunk must begin where the last one ends; otherwise the command changes nothing.
+// Add returns the command that adds a chunk. The chunk must begin where the last one ends; otherwise the command
+// changes nothing.
 func Add(c Chunk) []byte { return encode(command{Add: &c}) }
 
 // Delete returns the command that deletes the chunks that end at or below an offset. Their objects are still there.
@@ -62,7 +66,7 @@ func encode(v any) []byte {
 	if err != nil {
 		panic(fmt.Sprintf("tier: %+v: %v", v, err)) // cannot happen: there are only numbers
 	}
-	return append([]byte{mark}, b...)
+	return append([]byte{magic}, b...)
 }
 
 func decode(data []byte, v any) error {
@@ -96,7 +100,10 @@ func (s *State) Apply(data []byte) (*State, error) {
 	below := func(end storage.Offset) func(Chunk) bool { return func(c Chunk) bool { return c.End <= end } }
 	switch {
 	case c.Add != nil:
-		if c.Add.End <= c.Add.First || c.Add.First < s.End || len(s.Chunks) > 0 && c.Add.First != s.End {
+		empty := c.Add.End <= c.Add.First
+		overlaps := c.Add.First < s.End
+		leavesGap := len(s.Chunks) > 0 && c.Add.First != s.End
+		if empty || overlaps || leavesGap {
 			break
 		}
 		next.Chunks = append(slices.Clip(s.Chunks), *c.Add)
@@ -128,7 +135,7 @@ func Restore(data []byte) (*State, error) {
 	return s, decode(data, s)
 }
 
-// Find returns the chunk with the records from an offset on, or nil.
+// Find returns the chunk that contains an offset, or nil.
 func (s *State) Find(at storage.Offset) *Chunk {
 	n := sort.Search(len(s.Chunks), func(i int) bool { return s.Chunks[i].End > at })
 	if n == len(s.Chunks) || s.Chunks[n].First > at {

@@ -16,15 +16,17 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// chunkBytes is the size from which a chunk ends. The node has one in memory while it stores it.
+// chunkBytes is the size at which a chunk is complete. The node holds one chunk in memory while it stores it.
 const chunkBytes = 32 << 20
 
-// Make encodes the records of the log from first on as a chunk, and returns it with the bytes of its object. The chunk ends at to, which is the
-// start of a segment, or before. All these records must be committed. first must be below to.
+// Make encodes the records of the log from first on as a chunk, and returns it with the bytes of its object. The chunk
+// ends at to, which is the start of a segment, or before. All these records must be committed. first must be below to.
 // Make leaves out the corrupt records for which damaged returns nil.
 //
 // Errors: those of damaged and of storage.Reader.Next.
-func Make(log *storage.Log, first, to storage.Offset, now time.Time, damaged func(*storage.CorruptError) error) (Chunk, []byte, error) {
+func Make(
+	log *storage.Log, first, to storage.Offset, now time.Time, damaged func(*storage.CorruptError) error,
+) (Chunk, []byte, error) {
 	var out bytes.Buffer
 	var w *archive.Writer
 	var last int64 // a chunk without records has an age too, so that retention does not delete it at once
@@ -33,9 +35,14 @@ func Make(log *storage.Log, first, to storage.Offset, now time.Time, damaged fun
 		if raft.BatchCount(e) == 0 { // a recovery, a restore or a mirror has left its offsets free
 			return nil
 		}
-		return w.Add(&wire.Run{Base: uint64(e.Base), Epoch: uint64(e.Term), Time: uint64(e.Time), Batches: raft.Batches(e)})
+		return w.Add(&wire.Run{
+			Base:    uint64(e.Base),
+			Epoch:   uint64(e.Term),
+			Time:    uint64(e.Time),
+			Batches: raft.Batches(e),
+		})
 	}
-	deleted := raft.Thinning{Keep: func(o storage.Offset, _ *wire.Record) bool { return o >= first }, All: true}
+	dropBeforeFirst := raft.Thinning{Keep: func(o storage.Offset, _ *wire.Record) bool { return o >= first }, All: true}
 	reader := log.Reader(first)
 	defer reader.Close()
 	for reader.Position() < to && (w == nil || w.Size() < chunkBytes) {
@@ -59,7 +66,7 @@ func Make(log *storage.Log, first, to storage.Offset, now time.Time, damaged fun
 		}
 		for _, e := range entries {
 			if e.Base < first {
-				err = deleted.Thin(e, add)
+				err = dropBeforeFirst.Thin(e, add)
 			} else {
 				err = add(e, 0)
 			}
@@ -72,11 +79,17 @@ func Make(log *storage.Log, first, to storage.Offset, now time.Time, damaged fun
 	if err != nil {
 		return Chunk{}, nil, err
 	}
-	return Chunk{First: storage.Offset(sum.First), End: storage.Offset(sum.End), Mark: now.UnixMilli(), Time: cmp.Or(int64(sum.LastTime), last), Bytes: sum.Bytes}, out.Bytes(), nil
+	return Chunk{
+		First: storage.Offset(sum.First),
+		End:   storage.Offset(sum.End),
+		Mark:  now.UnixMilli(),
+		Time:  cmp.Or(int64(sum.LastTime), last),
+		Bytes: sum.Bytes,
+	}, out.Bytes(), nil
 }
 
-// Store stores the object of a chunk, reads it back and compares it. It returns nil only if the store has exactly these bytes. After an
-// error it removes what it has stored, if it can.
+// Store stores the object of a chunk, reads it back and compares it. It returns nil only if the store has exactly these
+// bytes. After an error it removes what it has stored, if it can.
 func Store(ctx context.Context, store objects.Store, name string, data []byte) (err error) {
 	if err := objects.PutNewBytes(ctx, store, name, data); err != nil {
 		return err
@@ -97,14 +110,16 @@ func Store(ctx context.Context, store objects.Store, name string, data []byte) (
 	for rest := data; ; {
 		n, err := r.Read(part)
 		if n > len(rest) || !bytes.Equal(part[:n], rest[:n]) {
-			return fmt.Errorf("%w: the object storage returns other bytes for %s than it took", archive.ErrCorrupt, name)
+			return fmt.Errorf("%w: the object storage returns other bytes for %s than it took", archive.ErrCorrupt,
+				name)
 		}
 		rest = rest[n:]
 		switch {
 		case err == io.EOF && len(rest) == 0:
 			return nil
 		case err == io.EOF:
-			return fmt.Errorf("%w: the object storage returns %d bytes less for %s than it took", archive.ErrCorrupt, len(rest), name)
+			return fmt.Errorf("%w: the object storage returns %d bytes less for %s than it took", archive.ErrCorrupt,
+				len(rest), name)
 		case err != nil:
 			return err
 		}
@@ -116,6 +131,7 @@ func See(ctx context.Context, store objects.Store, name string, size int64) erro
 	if store == nil {
 		return ErrNoStore
 	}
+	// Ask for the last byte and one more: exactly one byte comes back if the size is right.
 	r, err := store.Get(ctx, name, size-1, 2)
 	if err != nil {
 		return err
