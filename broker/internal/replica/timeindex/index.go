@@ -19,14 +19,16 @@ import (
 )
 
 const (
-	// SpanBytes is about how many bytes of the log a span covers, until there are mostSpans.
+	// SpanBytes is about how many bytes of the log a span covers, until there are maxSpans.
 	SpanBytes = 1 << 20
-	// mostSpans limits an index to 512 KiB. Beyond it, spans are merged.
-	mostSpans = 1 << 14
+	// maxSpans limits an index to 512 KiB. Beyond it, spans are merged.
+	maxSpans = 1 << 14
 	// saveFactor is how many bytes of the log are indexed for each byte of the index that is saved.
 	saveFactor = 128
 
-	version, headBytes, spanSize = 1, 9, 32
+	version   = 1  // of the encoding
+	headBytes = 9  // the version and the generation
+	spanSize  = 32 // of an encoded Span, in bytes
 )
 
 // These values of Span.Newest are no timestamps.
@@ -57,12 +59,15 @@ type Index struct {
 
 // Search calls visit, in order, for the spans within [from, limit) that have a timestamp of ms or later, until visit is
 // done. What it has read stays indexed, also after an error.
-func (x *Index) Search(ctx context.Context, log Log, from, limit uint64, ms int64, visit func(Span) (done bool, err error)) error {
+func (x *Index) Search(
+	ctx context.Context, log Log, from, limit uint64, ms int64, visit func(Span) (done bool, err error),
+) error {
 	for from < limit {
-		s, known := x.at(from, limit)
+		s, known := x.spanAt(from, limit)
 		if !known || s.Newest >= ms { // measuring again splits a merged span, and forgets removed records
 			var err error
-			if s, err = x.measure(ctx, log, s); err != nil {
+			s, err = x.measure(ctx, log, s)
+			if err != nil {
 				return err
 			}
 		}
@@ -79,9 +84,10 @@ func (x *Index) Search(ctx context.Context, log Log, from, limit uint64, ms int6
 // Cover indexes what is missing of [from, limit), and returns an upper bound of the timestamps there.
 func (x *Index) Cover(ctx context.Context, log Log, from, limit uint64) (newest int64, err error) {
 	for newest = Empty; from < limit; {
-		s, known := x.at(from, limit)
+		s, known := x.spanAt(from, limit)
 		if !known {
-			if s, err = x.measure(ctx, log, s); err != nil {
+			s, err = x.measure(ctx, log, s)
+			if err != nil {
 				return Unknown, err
 			}
 		}
@@ -91,8 +97,8 @@ func (x *Index) Cover(ctx context.Context, log Log, from, limit uint64) (newest 
 	return newest, nil
 }
 
-// at returns the span or the gap at from, cut to [from, limit).
-func (x *Index) at(from, limit uint64) (s Span, known bool) {
+// spanAt returns the indexed span at from, or the gap there if known is false. The result is cut to [from, limit).
+func (x *Index) spanAt(from, limit uint64) (s Span, known bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	i := x.afterLocked(from)
@@ -126,7 +132,8 @@ func (x *Index) measure(ctx context.Context, log Log, within Span) (Span, error)
 func (x *Index) put(s Span) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	i, j := x.afterLocked(s.Start), x.afterLocked(s.End)
+	i := x.afterLocked(s.Start)
+	j := x.afterLocked(s.End)
 	if i < len(x.spans) && x.spans[i] == s {
 		return
 	}
@@ -144,12 +151,12 @@ func (x *Index) put(s Span) {
 		x.spans[j].Bytes = max(x.spans[j].Bytes-s.Bytes, 0)
 	}
 	x.spans = slices.Replace(x.spans, i, j, merge(append(with, s), SpanBytes)...)
-	if len(x.spans) > mostSpans {
+	if len(x.spans) > maxSpans {
 		var total int64
 		for _, s := range x.spans {
 			total += s.Bytes
 		}
-		x.spans = merge(x.spans, 3*total/mostSpans)
+		x.spans = merge(x.spans, 3*total/maxSpans)
 	}
 }
 
@@ -158,7 +165,7 @@ func merge(spans []Span, bytes int64) []Span {
 	out := spans[:1]
 	for _, s := range spans[1:] {
 		if last := &out[len(out)-1]; last.End == s.Start && last.Bytes+s.Bytes <= bytes {
-			*last = Span{last.Start, s.End, max(last.Newest, s.Newest), last.Bytes + s.Bytes}
+			*last = Span{Start: last.Start, End: s.End, Newest: max(last.Newest, s.Newest), Bytes: last.Bytes + s.Bytes}
 		} else {
 			out = append(out, s)
 		}
@@ -186,8 +193,8 @@ func (x *Index) Unsaved(generation uint64) []byte {
 	return b
 }
 
-// Load takes over what Unsaved has returned. It returns false, and changes nothing, if b is malformed, has another
-// generation, or reaches beyond the end of the log: other records may get these offsets.
+// Load restores the index from what Unsaved has returned. It returns false, and changes nothing, if b is malformed, has
+// another generation, or reaches beyond the end of the log, where other records may get these offsets.
 func (x *Index) Load(b []byte, generation, end uint64) bool {
 	if len(b) < headBytes || b[0] != version || binary.LittleEndian.Uint64(b[1:]) != generation {
 		return false
@@ -197,7 +204,8 @@ func (x *Index) Load(b []byte, generation, end uint64) bool {
 		return false
 	}
 	for i, s := range spans {
-		if s.Start >= s.End || s.End > end || s.Bytes < 0 || i > 0 && s.Start < spans[i-1].End {
+		overlaps := i > 0 && s.Start < spans[i-1].End
+		if s.Start >= s.End || s.End > end || s.Bytes < 0 || overlaps {
 			return false
 		}
 	}

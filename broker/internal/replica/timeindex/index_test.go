@@ -83,7 +83,7 @@ func TestLargeLog(t *testing.T) {
 		m.times = append(m.times, i)
 	}
 	m.times[5] = 1 << 40
-	if _, err := x.Cover(t.Context(), m, 0, m.end()); err != nil || len(x.spans) > mostSpans {
+	if _, err := x.Cover(t.Context(), m, 0, m.end()); err != nil || len(x.spans) > maxSpans {
 		t.Fatal(len(x.spans), err)
 	}
 	m.times[5] = Empty
