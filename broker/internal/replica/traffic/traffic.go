@@ -11,8 +11,8 @@ import (
 
 // A rate is the difference between the counters now and in the oldest sample, so it covers the last 10 to 15 seconds.
 const (
-	Every   = 5 * time.Second
-	Samples = 3
+	Every   = 5 * time.Second // how often a sample is taken
+	Samples = 3               // how many samples a Meter keeps
 )
 
 // Meter measures what clients do with one replica of a partition. It is safe for concurrent use.
@@ -40,13 +40,16 @@ type sample struct {
 	high      uint64 // the high watermark
 }
 
+// Subscribed counts a new subscription.
 func (m *Meter) Subscribed() { m.subscriptions.Add(1) }
 
+// Unsubscribed counts the end of a subscription, which is also its last read.
 func (m *Meter) Unsubscribed() {
 	m.Read()
 	m.subscriptions.Add(-1)
 }
 
+// Read notes that a client has read just now.
 func (m *Meter) Read() { m.lastRead.Store(time.Now().UnixNano()) }
 
 // ReadWithin reports whether the replica has a subscription, or has had a reader recently.
@@ -57,7 +60,7 @@ func (m *Meter) ReadWithin(d time.Duration) bool {
 // Begin takes the first sample, and returns an observer that counts publishes besides calling next.
 func (m *Meter) Begin(now time.Time, next raft.Observer) raft.Observer {
 	m.Sample(now, 0, 0)
-	return publishObserver{next, m}
+	return publishObserver{Observer: next, meter: m}
 }
 
 // publishObserver counts what is published to a partition.
@@ -102,18 +105,19 @@ func (m *Meter) EarlierHigh() uint64 {
 	return m.samples[len(m.samples)-2].high
 }
 
-// RateSeconds is the time over which a rate is taken. It has a minimum, so that the first records of a new partition do not count as a
-// high rate.
+// RateSeconds returns the time over which a rate is taken, since a sample. It is at least Every, so that the first
+// records of a new partition do not count as a high rate.
 func RateSeconds(sampled, now time.Time) float64 {
 	return max(now.Sub(sampled), Every).Seconds()
 }
 
 // Rates is what a node tells other nodes about the traffic of one replica. Rates are for one second.
 type Rates struct {
-	Entries        float64       `json:"entries,omitempty"`
-	Records        float64       `json:"records,omitempty"`
-	Bytes          float64       `json:"bytes,omitempty"`
-	Waited         float64       `json:"waited,omitempty"` // seconds that all entries have waited for their acknowledgement
+	Entries float64 `json:"entries,omitempty"`
+	Records float64 `json:"records,omitempty"`
+	Bytes   float64 `json:"bytes,omitempty"`
+	// Waited is the seconds that all entries have waited for their acknowledgement.
+	Waited         float64       `json:"waited,omitempty"`
 	Written        float64       `json:"written,omitempty"`
 	Subscriptions  uint32        `json:"subscriptions,omitempty"`
 	SincePublished time.Duration `json:"since_published,omitempty"` // 0: never
@@ -127,9 +131,12 @@ func (m *Meter) Measure(now time.Time, written int64) Rates {
 	old := &m.samples[0]
 	seconds := RateSeconds(old.at, now)
 	r := Rates{
-		Entries: float64(m.published.entries-old.published.entries) / seconds, Records: float64(m.published.records-old.published.records) / seconds,
-		Bytes: float64(m.published.bytes-old.published.bytes) / seconds, Waited: (m.published.waited - old.published.waited).Seconds() / seconds,
-		Written: float64(max(written-old.written, 0)) / seconds, Subscriptions: uint32(m.subscriptions.Load()),
+		Entries:       float64(m.published.entries-old.published.entries) / seconds,
+		Records:       float64(m.published.records-old.published.records) / seconds,
+		Bytes:         float64(m.published.bytes-old.published.bytes) / seconds,
+		Waited:        (m.published.waited - old.published.waited).Seconds() / seconds,
+		Written:       float64(max(written-old.written, 0)) / seconds,
+		Subscriptions: uint32(m.subscriptions.Load()),
 	}
 	if !m.lastPublished.IsZero() {
 		r.SincePublished = max(now.Sub(m.lastPublished), 1)
