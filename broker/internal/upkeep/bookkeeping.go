@@ -7,8 +7,8 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// BoundBookkeeping removes old commits, acks and other entries without records from the replicas that have too many,
-// until the node stops.
+// BoundBookkeeping limits the bookkeeping in the logs, until the node stops. Bookkeeping is the entries without
+// records, such as offset commits and acks. A replica that has too much rewrites its segments without the old entries.
 func (jb *Jobs) BoundBookkeeping() {
 	jb.LowerPriority()
 	for jb.Pause(jb.Config().KeepInterval) {
@@ -17,7 +17,8 @@ func (jb *Jobs) BoundBookkeeping() {
 			if jb.Ctx.Err() != nil {
 				return
 			}
-			if err != nil && p.NoteDamage(err) == nil && !errors.Is(err, storage.ErrClosed) && !errors.Is(err, storage.ErrNotFound) {
+			if err != nil && p.NoteDamage(err) == nil && !errors.Is(err, storage.ErrClosed) &&
+				!errors.Is(err, storage.ErrNotFound) {
 				p.TaskFailed("commit_cleanup", err)
 			}
 		}
@@ -41,12 +42,13 @@ func (jb *Jobs) boundBookkeeping(p *replica.Partition) error {
 	}, jb.Yield)
 }
 
-// allowedBookkeeping returns how many bytes of bookkeeping the sealed segments of a replica may have. To remove it, the
-// replica writes its records a second time. So a stream with a few consumers and no size limit stays below the bound.
+// allowedBookkeeping returns how many bytes of bookkeeping the sealed segments of a replica may have. Removing it means
+// writing the records a second time, so the bound is generous: a stream with a few consumers and no size limit never
+// reaches it.
 func (jb *Jobs) allowedBookkeeping(p *replica.Partition) int64 {
 	allowed := 4 * p.Raft.Log().RecordBytes()
 	if limit := sizeLimits(p.Stream().Retention).Bytes; limit > 0 {
 		allowed = min(allowed, limit/4)
 	}
-	return max(allowed, min(leastSettled, jb.Config().SegmentBytes))
+	return max(allowed, min(minSealBytes, jb.Config().SegmentBytes))
 }

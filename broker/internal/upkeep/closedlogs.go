@@ -9,13 +9,14 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// closedLogs removes erased records from logs that are not open, which storage.Pool.Erase does not reach. Any log can have a segment in a
-// recycled file, with records of another stream after its end. Only SweepErasures uses it.
+// closedLogs clears erased records from logs that are not open, which storage.Pool.Erase does not reach. Any log can
+// have a segment in a recycled file, and the part of the file after the segment's end can still hold records of another
+// stream. Only SweepErasures uses it.
 type closedLogs struct {
-	clean map[uint64]int64 // the deleted streams that have no such bytes, by id: when they were deleted
+	clean map[uint64]int64 // the deleted streams whose logs are cleared, by ID, with the time of their deletion
 }
 
-// erase returns nil if no closed log of this node has bytes of other logs.
+// erase clears the closed logs of this node. It returns nil when none of them holds bytes of other logs.
 func (c *closedLogs) erase(jb *Jobs) error {
 	state := jb.Catalog.State()
 	if c.clean == nil {
@@ -40,7 +41,8 @@ func (c *closedLogs) erase(jb *Jobs) error {
 	return nil
 }
 
-// eraseClosed looks after the replicas of a stream that is deleted, and those that have moved away.
+// eraseClosed clears the closed logs of one stream: all if the stream is deleted, and otherwise those that have moved
+// away.
 func (jb *Jobs) eraseClosed(st *catalog.Stream, purged bool) error {
 	for i := range st.Partitions {
 		at := &st.Partitions[i]
@@ -54,8 +56,9 @@ func (jb *Jobs) eraseClosed(st *catalog.Stream, purged bool) error {
 	return nil
 }
 
-// eraseClosedLog looks after one replica. If that goes anyway, the erasure waits until it is gone.
-func (jb *Jobs) eraseClosedLog(stream, group uint64, goes bool) error {
+// eraseClosedLog clears one closed log. If the log is about to be removed anyway, it returns an error, so that the
+// erasure waits for the removal.
+func (jb *Jobs) eraseClosedLog(stream, group uint64, beingRemoved bool) error {
 	unlock, err := jb.replicas.Partitions.Lock(jb.Ctx, stream)
 	if err != nil {
 		return err
@@ -64,10 +67,16 @@ func (jb *Jobs) eraseClosedLog(stream, group uint64, goes bool) error {
 	switch dir := disk.PartitionDir(group); {
 	case !jb.disk.Data.Exists(dir):
 		return nil
-	case goes || jb.replicas.Partitions.Group(group) != nil:
+	case beingRemoved || jb.replicas.Partitions.Group(group) != nil:
 		return fmt.Errorf("the node has yet to close or remove %s", dir)
 	default:
-		err := storage.EraseClosed(storage.Config{FS: jb.disk.LogFiles, Dir: dir, Cluster: jb.Identity.Cluster, Partition: group, SegmentBytes: jb.Config().SegmentBytes})
+		err := storage.EraseClosed(storage.Config{
+			FS:           jb.disk.LogFiles,
+			Dir:          dir,
+			Cluster:      jb.Identity.Cluster,
+			Partition:    group,
+			SegmentBytes: jb.Config().SegmentBytes,
+		})
 		if err != nil {
 			return fmt.Errorf("%w: purge or undelete that stream", err)
 		}

@@ -1,3 +1,3 @@
-// Package upkeep runs the work in the background that deletes or moves records: retention (retention.go), purges of deleted streams, erasures,
-// compaction, tiering, and the weekly check for damage.
+// Package upkeep runs the background jobs that delete or move records: retention (retention.go), purges of deleted
+// streams, erasures, compaction, tiered storage, and the weekly check for corruption.
 package upkeep

@@ -18,12 +18,12 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// eraseRequest asks a node about the partitions of a stream that it leads.
+// eraseRequest asks a node to begin, check or list erasures in the partitions of a stream that it leads.
 type eraseRequest struct {
 	Stream uint64     `json:"stream"`
 	Begin  *api.Erase `json:"begin,omitempty"` // nil: list the erasures that are not finished
-	Sum    bool       `json:"sum,omitempty"`   // only tell Removals
-	// Prepare has a check also call DeleteUncovered.
+	Sum    bool       `json:"sum,omitempty"`   // only return eraseAnswer.Removals
+	// Prepare makes a check also call Jobs.DeleteUncovered; see Jobs.prepare.
 	Prepare bool `json:"prepare,omitempty"`
 }
 
@@ -31,13 +31,15 @@ type eraseRequest struct {
 type eraseAnswer struct {
 	Led      []uint32      `json:"led"`
 	Erasures []api.Erasure `json:"erasures,omitempty"`
-	Removals uint64        `json:"removals,omitempty"` // of the first partition, the only one in which records are removed by their offsets
-	Refused  *wire.Error   `json:"refused,omitempty"`  // why the node did not do all; nil: it did
+	// Removals is erase.State.Removals of the first partition, the only one in which records are removed by their
+	// offsets.
+	Removals uint64      `json:"removals,omitempty"`
+	Refused  *wire.Error `json:"refused,omitempty"` // why the node did not complete the request; nil if it did
 	// DeletesUncovered is always true. Without it, a node of 0.3.0 refuses some erasures in KV buckets.
 	DeletesUncovered bool `json:"deletes_uncovered,omitempty"`
 }
 
-// eraseHere answers for the partitions that this node leads.
+// eraseHere carries out a request for the partitions that this node leads.
 func (jb *Jobs) eraseHere(ctx context.Context, r eraseRequest) (a eraseAnswer, err error) {
 	if r.Sum {
 		p, err := jb.replicas.FindLed(r.Stream, 0)
@@ -56,7 +58,10 @@ func (jb *Jobs) eraseHere(ctx context.Context, r eraseRequest) (a eraseAnswer, e
 	a.DeletesUncovered = true
 	var parts []*replica.Partition
 	for key, p := range jb.replicas.Partitions.All() {
-		if key.Stream == r.Stream && !p.Gone.Load() && p.Raft.IsLeader() && (r.Begin == nil || r.Begin.Partition == nil || *r.Begin.Partition == p.Number) {
+		if key.Stream != r.Stream || p.Gone.Load() || !p.Raft.IsLeader() {
+			continue
+		}
+		if r.Begin == nil || r.Begin.Partition == nil || *r.Begin.Partition == p.Number {
 			parts = append(parts, p)
 		}
 	}
@@ -81,7 +86,8 @@ func (jb *Jobs) eraseHere(ctx context.Context, r eraseRequest) (a eraseAnswer, e
 	return a, nil
 }
 
-// listHere returns the unfinished erasures of the partitions that it can confirm. A deposed leader may not know of the latest.
+// listHere returns the partitions whose leadership this node can confirm, and their unfinished erasures. It leaves out
+// the others, because a deposed leader may not know of the latest erasures.
 func (jb *Jobs) listHere(ctx context.Context, parts []*replica.Partition) (confirmed []uint32, found []api.Erasure) {
 	soon, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
@@ -102,11 +108,15 @@ func (jb *Jobs) listHere(ctx context.Context, parts []*replica.Partition) (confi
 	return confirmed, found
 }
 
-// unwatched begins the ID of an erasure whose end no client can ask for. So a later one that covers it may take its place.
-const unwatched = "unwatched-"
+// unwatchedPrefix begins the ID of an erasure whose end no client can wait for. A later erasure that covers the same
+// records may therefore replace it.
+const unwatchedPrefix = "unwatched-"
 
-// eraseIn begins an erasure in a partition that this node leads. With r.Count it only counts the records, for the given time.
-func (jb *Jobs) eraseIn(ctx context.Context, p *replica.Partition, r *api.Erase, count time.Duration) (out api.Erasure, err error) {
+// eraseIn begins an erasure in a partition that this node leads. With r.Count it only counts the records, for the given
+// time.
+func (jb *Jobs) eraseIn(
+	ctx context.Context, p *replica.Partition, r *api.Erase, count time.Duration,
+) (out api.Erasure, err error) {
 	out = api.Erasure{ID: r.ID, Partition: p.Number, Below: p.High()}
 	if st := jb.Catalog.State().Streams[p.Stream().ID]; st != nil && (st.Tiering != nil || p.Tiered()) {
 		return out, replica.ErrNoErasure(st)
@@ -126,8 +136,8 @@ func (jb *Jobs) eraseIn(ctx context.Context, p *replica.Partition, r *api.Erase,
 	if hasBegun(p, r, &e, &out) || r.Check {
 		return out, nil
 	}
-	whole := r.Subject == "" && len(r.Key) == 0
-	if !whole {
+	allRecords := r.Subject == "" && len(r.Key) == 0
+	if !allRecords {
 		if err := jb.StoreDropped(p.Stream()); err != nil {
 			return out, err
 		}
@@ -136,11 +146,17 @@ func (jb *Jobs) eraseIn(ctx context.Context, p *replica.Partition, r *api.Erase,
 	unfinished := p.Erasures.All()
 	if len(unfinished) >= erase.MaxErasures {
 		replaced = slices.IndexFunc(unfinished, func(old erase.Erasure) bool {
-			return whole && old.Below <= e.Below && strings.HasPrefix(old.ID, unwatched)
+			return allRecords && old.Below <= e.Below && strings.HasPrefix(old.ID, unwatchedPrefix)
 		})
 		if replaced < 0 {
-			return out, &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Value: erase.MaxErasures,
-				Message: fmt.Sprintf("%d erasures of the partition are not finished, and each needs all replicas: wait for them, or start the node that is down", erase.MaxErasures)}
+			return out, &wire.Error{
+				Code:       wire.CodeOverloaded,
+				Bits:       wire.ErrorRetriable,
+				RetryAfter: time.Second,
+				Value:      erase.MaxErasures,
+				Message: fmt.Sprintf(
+					"%d erasures of the partition are not finished, and each needs all replicas: wait for them, or start the node that is down", erase.MaxErasures),
+			}
 		}
 	}
 	if sparesOlder(r) {
@@ -159,7 +175,8 @@ func (jb *Jobs) eraseIn(ctx context.Context, p *replica.Partition, r *api.Erase,
 	return out, p.Raft.ControlToFree(erase.End(unfinished[replaced].ID))
 }
 
-// hasBegun reports whether the partition has an unfinished erasure with the ID of e, and then describes that in out.
+// hasBegun reports whether the partition has an unfinished erasure with the ID of e. If so, it sets out.Below to that
+// erasure's end, and out.Other if that erasure is about other records.
 func hasBegun(p *replica.Partition, r *api.Erase, e *erase.Erasure, out *api.Erasure) bool {
 	for _, first := range p.Erasures.All() {
 		if first.ID == e.ID {
@@ -172,18 +189,21 @@ func hasBegun(p *replica.Partition, r *api.Erase, e *erase.Erasure, out *api.Era
 	return false
 }
 
-// countTime is for how long a node counts records, at most.
+// countTime is the longest time that a node spends counting records for one request.
 const countTime = 4 * time.Second
 
-// countErased counts the records that an erasure would remove.
-func countErased(p *replica.Partition, ctx context.Context, r *api.Erase, most time.Duration, out *api.Erasure) error {
+// countErased counts the records that an erasure would remove, for at most timeout, and stores the result in out.
+func countErased(
+	p *replica.Partition, ctx context.Context, r *api.Erase, timeout time.Duration, out *api.Erasure,
+) error {
 	start := p.Start()
 	high := p.High()
 	below := out.Below
 	match := erase.NewMatcher([]erase.Erasure{erase.New(r.ID, r.Subject, r.Key, storage.Offset(below))})
-	reader := p.Survey(start, true)
+	const includeHidden = true
+	reader := p.Survey(start, includeHidden)
 	defer reader.Close()
-	for began := time.Now(); reader.Position() < below && time.Since(began) < most && ctx.Err() == nil; {
+	for began := time.Now(); reader.Position() < below && time.Since(began) < timeout && ctx.Err() == nil; {
 		chunk, err := reader.Next(below, replica.ChunkBytes)
 		if gap := replica.Unread(err); gap.Why == replica.Deleted { // retention was faster
 			reader.Seek(max(gap.Start+1, gap.End))
@@ -202,16 +222,18 @@ func countErased(p *replica.Partition, ctx context.Context, r *api.Erase, most t
 		}
 	}
 	out.Complete = reader.Position() >= below
-	if !out.Complete && r.Subject == "" && len(r.Key) == 0 { // the offsets tell about how many there are
+	if !out.Complete && r.Subject == "" && len(r.Key) == 0 { // estimate the count from the offsets
 		out.Records = p.Span(start, below)
 		out.Complete = true
 		out.AtMost = !p.Gapless()
-		out.Bytes = uint64(float64(p.Raft.Log().Bounds().Bytes) * float64(out.Records) / float64(max(p.Span(start, high), 1)))
+		out.Bytes = uint64(float64(p.Raft.Log().Bounds().Bytes) * float64(out.Records) / float64(max(p.Span(start,
+			high), 1)))
 	}
 	return nil
 }
 
-// unfinished returns the erasures of a partition that this node leads, with the replicas that may still have the records.
+// unfinished returns the erasures of a partition that this node leads, with the replicas that may still have the
+// records.
 func (jb *Jobs) unfinished(ctx context.Context, p *replica.Partition) (out []api.Erasure) {
 	all := p.Erasures.All()
 	if len(all) == 0 {
@@ -229,10 +251,18 @@ func (jb *Jobs) unfinished(ctx context.Context, p *replica.Partition) (out []api
 			case r == nil:
 				one.Replicas = append(one.Replicas, api.ErasingReplica{Node: jb.NodeOf(server)})
 			case stuck && slices.Contains(r.Waiting, e.ID): // without a reason, clients would wait for ever
-				one.Replicas = append(one.Replicas, api.ErasingReplica{Node: jb.NodeOf(server), Reachable: true,
-					Reason: "it erases records with keys when all replicas have caught up"})
+				one.Replicas = append(one.Replicas, api.ErasingReplica{
+					Node:      jb.NodeOf(server),
+					Reachable: true,
+					Reason:    "it erases records with keys when all replicas have caught up",
+				})
 			case !slices.Contains(r.Clean, e.ID):
-				one.Replicas = append(one.Replicas, api.ErasingReplica{Node: jb.NodeOf(server), Reachable: true, Left: uint64(r.Left), Reason: r.Why})
+				one.Replicas = append(one.Replicas, api.ErasingReplica{
+					Node:      jb.NodeOf(server),
+					Reachable: true,
+					Left:      uint64(r.Left),
+					Reason:    r.Why,
+				})
 			}
 		}
 		slices.SortFunc(one.Replicas, func(a, b api.ErasingReplica) int { return int(a.Node) - int(b.Node) })
@@ -241,13 +271,14 @@ func (jb *Jobs) unfinished(ctx context.Context, p *replica.Partition) (out []api
 	return out
 }
 
-// Erase does the work of engine.Caller.Erase.
+// Erase begins an erasure, or only checks or counts it, and returns the result for each partition. engine.Caller.Erase
+// calls it.
 func (jb *Jobs) Erase(ctx context.Context, e api.Erase) ([]api.Erasure, error) {
 	if e.Once {
 		return jb.eraseOnce(ctx, e)
 	}
 	if e.ID == "" {
-		e.ID = unwatched + rand.Text()
+		e.ID = unwatchedPrefix + rand.Text()
 	}
 	return jb.erase(ctx, e)
 }
@@ -266,7 +297,7 @@ func (jb *Jobs) erase(ctx context.Context, e api.Erase) ([]api.Erasure, error) {
 	return jb.eraseEverywhere(ctx, request)
 }
 
-// sparesOlder reports whether an erasure can take a record of a key and leave an older one.
+// sparesOlder reports whether an erasure can remove a record of a key and leave an older record of that key.
 func sparesOlder(e *api.Erase) bool { return e.Partition != nil || e.Subject != "" }
 
 // prepare keeps older values hidden while an erasure has begun in only some partitions. The erasure continues if this
@@ -280,7 +311,7 @@ func (jb *Jobs) prepare(ctx context.Context, e api.Erase) {
 	}
 }
 
-// Removals returns erase.State.Removals of a stream, as its leader knows it.
+// Removals asks the leader of a stream's first partition for its count of removals; see erase.State.Removals.
 func (jb *Jobs) Removals(ctx context.Context, st *catalog.Stream) (uint64, error) {
 	var a eraseAnswer
 	err := jb.replicas.AtLeader(ctx, st, 0, peer.AskErase, eraseRequest{Stream: st.ID, Sum: true}, &a)
@@ -292,10 +323,11 @@ func (jb *Jobs) Removals(ctx context.Context, st *catalog.Stream) (uint64, error
 
 // Erasures returns the erasures of a stream that are not finished. unknown are the partitions without a leader.
 func (jb *Jobs) Erasures(ctx context.Context, st *catalog.Stream) (found []api.Erasure, unknown []uint32) {
-	ctx, cancel := context.WithTimeout(ctx, 3*peer.StatusTime) // a leader waits up to StatusTime for a majority, and again for all replicas
+	// A leader waits up to StatusTime for a majority, and again for all replicas.
+	ctx, cancel := context.WithTimeout(ctx, 3*peer.StatusTime)
 	defer cancel()
 	request := eraseRequest{Stream: st.ID}
-	all, _ := jb.atLeaders(ctx, jb.concerned(request), request)
+	all, _ := jb.collectAnswers(ctx, jb.partitionsOf(request), request)
 	for i := range st.Partitions {
 		if !slices.Contains(all.Led, uint32(i)) {
 			unknown = append(unknown, uint32(i))

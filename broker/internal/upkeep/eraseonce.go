@@ -15,17 +15,19 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog"
 )
 
-// eraseOnce is erase for a request whose ID a client has chosen. If it has succeeded before, it erases no newer records.
-// An erasure may have to free full disks, so it waits only briefly for the catalog.
+// eraseOnce carries out an erasure whose ID the client has chosen, so that a retry is idempotent. The catalog remembers
+// at which offset the first request ended in each partition. A retry gets those offsets, and erases no newer records.
+//
+// An erasure may be needed to free full disks, so eraseOnce waits only briefly for the catalog.
 func (jb *Jobs) eraseOnce(ctx context.Context, e api.Erase) (begun []api.Erasure, err error) {
-	briefly := func(do func(context.Context) error) error {
+	withTimeout := func(do func(context.Context) error) error {
 		ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 		defer cancel()
 		return do(ctx)
 	}
 	digest := digestOf(e)
 	if !e.Check {
-		_ = briefly(jb.Catalog.Confirm) // another node may have served the first request
+		_ = withTimeout(jb.Catalog.Confirm) // another node may have served the first request
 	}
 	ends, err := jb.Catalog.ReplayErasure(e.ID, digest)
 	if err != nil {
@@ -48,13 +50,15 @@ func (jb *Jobs) eraseOnce(ctx context.Context, e api.Erase) (begun []api.Erasure
 	for _, one := range begun {
 		ends[one.Partition] = one.Below
 	}
-	if err := briefly(func(ctx context.Context) error { return jb.Catalog.RememberErasure(ctx, e.ID, digest, ends) }); err != nil {
-		jb.Log.Warn("an erasure has begun, but the catalog may not remember its request", zap.String("id", e.ID), zap.Error(err))
+	remember := func(ctx context.Context) error { return jb.Catalog.RememberErasure(ctx, e.ID, digest, ends) }
+	if err := withTimeout(remember); err != nil {
+		jb.Log.Warn("an erasure has begun, but the catalog may not remember its request",
+			zap.String("id", e.ID), zap.Error(err))
 	}
 	return begun, nil
 }
 
-// digestOf tells requests for different records apart.
+// digestOf returns a hash of the records that a request selects, to detect an ID that is reused for other records.
 func digestOf(e api.Erase) string {
 	e.Check, e.Count = false, false
 	encoded, _ := json.Marshal(e) // it has only strings and integers

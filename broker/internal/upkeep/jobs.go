@@ -21,7 +21,7 @@ import (
 	"github.com/tidewire/tidewire/internal/diagnose"
 )
 
-// Jobs do the work in the background that deletes or moves records.
+// Jobs runs the background work that deletes or moves records.
 type Jobs struct {
 	*env.Env
 	disk      *disk.Disk
@@ -32,7 +32,8 @@ type Jobs struct {
 
 	Reconfigured chan struct{} // tells Run that its interval may have changed
 
-	// DeleteUncovered is engine.Engine.DeleteUncovered.
+	// DeleteUncovered writes tombstones for keys whose older values an erasure would expose. The node sets it to
+	// engine.Engine.DeleteUncovered.
 	DeleteUncovered func(ctx context.Context, p *replica.Partition, e *api.Erase, below uint64) error
 
 	clocksDiffer atomic.Bool // see ClocksAgree
@@ -68,17 +69,19 @@ func (jb *Jobs) Run() {
 	}
 	clock.Note = jb.disk.Data.WriteClock
 	clock.Start(noted, jb.Config().DeleteGrace)
-	waited := disk.LoadGraceTime(jb.disk.Data, jb.Log)
-	defer waited.Save()
+	graceTime := disk.LoadGraceTime(jb.disk.Data, jb.Log)
+	defer graceTime.Save()
 	for {
 		jb.replicas.StartMissing()
 		jb.replicas.RemovePurged()
 		jb.consumers.ExpireConsumers(time.Now())
 		jb.consumers.WatchProgress(time.Now())
 		before := clock.Last
-		now, settle, grace := clock.Look(), jb.Config().ClockSettle, jb.Config().DeleteGrace
-		waited.Count(jb.Catalog.State().Streams, clock.Last-before, grace)
-		linked := !jb.Clustered || jb.CaughtUp.Load() // before that, no node may have answered
+		now := clock.Look()
+		settle := jb.Config().ClockSettle
+		grace := jb.Config().DeleteGrace
+		graceTime.Count(jb.Catalog.State().Streams, clock.Last-before, grace)
+		linked := !jb.Clustered || jb.CaughtUp.Load() // before that, no other node may have answered with its clock
 		agree := jb.ClocksAgree()
 		trusted := agree && clock.Trusted(settle)
 		jb.disk.ClockDoubt.Store(!trusted)
@@ -92,21 +95,22 @@ func (jb *Jobs) Run() {
 			clock.EndDoubt()
 		}
 		jb.purgeDeleted(func(st *catalog.Stream) bool {
-			return now.UnixMilli()-st.Deleted >= grace.Milliseconds() && (steady || waited.Over(st, grace))
+			return now.UnixMilli()-st.Deleted >= grace.Milliseconds() && (steady || graceTime.Over(st, grace))
 		})
-		if !jb.untilNext(tick) {
+		if !jb.waitForNextPass(tick) {
 			return
 		}
 	}
 }
 
-// untilNext waits until it is time to look at all partitions. Meanwhile, a partition that seals a segment deletes at once what exceeds its
-// limits of size and number. It returns false when the node stops.
-func (jb *Jobs) untilNext(tick *time.Ticker) bool {
+// waitForNextPass waits until the next pass over all partitions is due. Meanwhile, it applies the limits on size and
+// record count at once to each partition that seals a segment. It returns false when the node stops.
+func (jb *Jobs) waitForNextPass(tick *time.Ticker) bool {
 	for {
 		select {
 		case p := <-jb.replicas.Sealed:
-			if jb.replicas.Partitions.All()[replica.Key{Stream: p.Stream().ID, Number: p.Number}] == p && p.Raft.IsLeader() && jb.disk.MayDelete() { // only while p is open
+			isOpen := jb.replicas.Partitions.All()[replica.Key{Stream: p.Stream().ID, Number: p.Number}] == p
+			if isOpen && p.Raft.IsLeader() && jb.disk.MayDelete() {
 				jb.retainIn(p, time.Time{})
 			}
 		case <-tick.C:
@@ -120,11 +124,12 @@ func (jb *Jobs) untilNext(tick *time.Ticker) bool {
 	}
 }
 
-// coolAfter is how long a log must be idle before it gives up the memory of its hot tail, and its descriptors.
+// coolAfter is how long a log must be idle before it releases its file descriptors and the cache of its newest entries
+// (the hot tail).
 const coolAfter = 10 * time.Second
 
-// Cool has idle logs leave descriptors, and the memory for hot tails, to the logs that are in use, and has an idle node that owns its
-// process return memory, until the node stops.
+// Cool releases the file descriptors and hot tails of idle logs, until the node stops. If the node is idle and owns its
+// process, it also returns free memory to the operating system.
 func (jb *Jobs) Cool() {
 	var idle sys.IdleMemory
 	for range jb.Every(coolAfter) {
@@ -138,8 +143,9 @@ func (jb *Jobs) Cool() {
 	}
 }
 
-// PackHeap collects garbage while many partitions are being opened, for at most a fifth of the time, until the node stops. Go never moves an
-// object. With rare collections, the objects of partitions lie scattered among garbage, and keep twice their size in pages for ever.
+// PackHeap runs the garbage collector while many partitions are being opened, for at most a fifth of the time, until
+// the node stops. Go never moves an object. With rare collections, the long-lived objects of partitions would be
+// scattered among garbage, and would permanently occupy twice their size in pages.
 func (jb *Jobs) PackHeap() {
 	for {
 		select {
@@ -163,7 +169,8 @@ func (jb *Jobs) purgeDeleted(over func(*catalog.Stream) bool) {
 			continue
 		}
 		ctx, cancel := context.WithTimeout(jb.Ctx, env.RequestTimeout)
-		_, err := jb.Catalog.PurgeStream(ctx, id, catalog.WithETag(st.ETag())) // fails if the stream was undeleted meanwhile
+		// This fails if the stream was undeleted meanwhile.
+		_, err := jb.Catalog.PurgeStream(ctx, id, catalog.WithETag(st.ETag()))
 		cancel()
 		if err != nil && jb.Ctx.Err() == nil {
 			jb.TaskFailed("purge", st, err)
@@ -171,9 +178,9 @@ func (jb *Jobs) purgeDeleted(over func(*catalog.Stream) bool) {
 	}
 }
 
-// ClocksAgree reports whether the clocks of the nodes that answer agree with this one's. The leading node stamps records and deletions with
-// its clock. A node whose clock is days ahead would take all of them for old.
-// After a difference, only the answers of a majority restore the agreement. It also updates Disk.ClusterTime.
+// ClocksAgree reports whether the clocks of the nodes that answer agree with this node's. A leader stamps records and
+// deletions with its own clock, so a node whose clock is days ahead would take all of them for old. After a difference,
+// only the answers of a majority restore the agreement. ClocksAgree also updates Disk.ClusterTime.
 func (jb *Jobs) ClocksAgree() bool {
 	ctx, cancel := context.WithTimeout(jb.Ctx, time.Second)
 	defer cancel()
@@ -184,8 +191,10 @@ func (jb *Jobs) ClocksAgree() bool {
 		if r.Err == nil {
 			others = append(others, time.UnixMilli(r.Reply))
 		}
-		if apart := jb.Config().Clock().Sub(time.UnixMilli(r.Reply)).Abs(); r.Err == nil && apart > diagnose.MostClockSpread {
-			jb.Log.Warn("clocks differ: nothing is deleted for its age until they agree", zap.String("node", string(r.From)), zap.Duration("apart", apart.Round(time.Second)))
+		if apart := jb.Config().Clock().Sub(time.UnixMilli(r.Reply)).Abs(); r.Err == nil &&
+			apart > diagnose.MostClockSpread {
+			jb.Log.Warn("clocks differ: nothing is deleted for its age until they agree",
+				zap.String("node", string(r.From)), zap.Duration("apart", apart.Round(time.Second)))
 			agree = false
 		}
 	}

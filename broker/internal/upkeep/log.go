@@ -12,16 +12,17 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Log implements streamrules.Store for a partition.
+// Log adapts a partition to streamrules.Store, whose methods are documented there. Package streamrules applies the
+// stream rules of NATS, such as limits per subject, through this interface.
 type Log struct {
 	jobs *Jobs
 	p    *replica.Partition
 }
 
 // LogOf returns the Log of a partition.
-func (jb *Jobs) LogOf(p *replica.Partition) Log { return Log{jb, p} }
+func (jb *Jobs) LogOf(p *replica.Partition) Log { return Log{jobs: jb, p: p} }
 
-// Rules lends what the rules know of a stream with one partition.
+// Rules returns the state that package streamrules keeps for the stream, which must have one partition.
 func (l Log) Rules() *streamrules.Stream { return l.jobs.rules.Of(l) }
 
 func (l Log) Stream() *catalog.Stream { return l.p.Stream() }
@@ -43,7 +44,7 @@ func (l Log) At(offset uint64, visit func(*streamrules.Record)) (found bool, err
 	return l.AtWithin(offset, 0, visit)
 }
 
-// AtWithin is At with a limit like storage.Reader.Largest.
+// AtWithin does what At does, and limits the size of the entry to largest; see storage.Reader.Largest.
 func (l Log) AtWithin(offset uint64, largest int, visit func(*streamrules.Record)) (found bool, err error) {
 	found, err = l.p.AtWithin(offset, largest, func(r *replica.Record) {
 		visit(&streamrules.Record{Record: r.Record, Offset: r.Offset, Stored: r.Stored})
@@ -54,7 +55,8 @@ func (l Log) AtWithin(offset uint64, largest int, visit func(*streamrules.Record
 	return found, l.readError(err)
 }
 
-// readError returns an error of reading as package streamrules gets it. Only the leader serves NATS clients, so another replica has to lead if it has a good copy.
+// readError converts the error of a read for package streamrules. If the records are corrupt only here, it also
+// transfers the leadership, because only the leader serves NATS clients.
 func (l Log) readError(err error) error {
 	l.p.YieldIfDamaged(err)
 	if replica.Unread(err).Why == replica.Lost {
@@ -76,11 +78,12 @@ type reader struct {
 }
 
 func (r *reader) Next(visit func(*streamrules.Record)) (next uint64, err error) {
-	p, from := r.log.p, r.Position()
+	p := r.log.p
+	from := r.Position()
 	chunk, err := r.Reader.Next(p.High(), replica.ChunkBytes)
 	if gap := replica.Unread(err); gap.Final() && gap.End > from {
 		r.Seek(gap.End)
-		if gap.Why == replica.Deleted { // the bounds of the log tell of that
+		if gap.Why == replica.Deleted { // the caller sees that from the bounds of the log
 			err = nil
 		}
 	}
@@ -89,7 +92,12 @@ func (r *reader) Next(visit func(*streamrules.Record)) (next uint64, err error) 
 	}
 	out := new(streamrules.Record)
 	err = chunk.Records(func(rec *replica.Record) {
-		*out = streamrules.Record{Record: rec.Record, Offset: rec.Offset, Stored: rec.Stored, Own: rec.Epoch == p.Followers.Led.Load()}
+		*out = streamrules.Record{
+			Record: rec.Record,
+			Offset: rec.Offset,
+			Stored: rec.Stored,
+			Own:    rec.Epoch == p.Followers.Led.Load(),
+		}
 		visit(out)
 	})
 	if err != nil {
@@ -108,15 +116,21 @@ func (l Log) StoredAt(offset uint64, stamp, now int64) int64 {
 
 func (l Log) AgedBelow(age time.Duration) uint64 { return l.p.AgedBelow(age) }
 
-func (l Log) FollowRemovals(tell func(offsets.Set)) (stop func()) {
-	return l.p.FollowRemovals(tell)
+func (l Log) FollowRemovals(notify func(offsets.Set)) (stop func()) {
+	return l.p.FollowRemovals(notify)
 }
 
 func (l Log) Removes() bool { return !l.p.Tiered() }
 
-func (l Log) Remove(records offsets.Set) error { return l.p.Drop(records, false) }
+func (l Log) Remove(records offsets.Set) error {
+	const consumed = false
+	return l.p.Drop(records, consumed)
+}
 
-func (l Log) Consume(records offsets.Set) error { return l.p.Drop(records, true) }
+func (l Log) Consume(records offsets.Set) error {
+	const consumed = true
+	return l.p.Drop(records, consumed)
+}
 
 func (l Log) MoveStart(to uint64) error { return l.jobs.MoveStart(l.p, to) }
 

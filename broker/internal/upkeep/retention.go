@@ -14,7 +14,8 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Retain has each partition delete the records that its stream does not keep. now decides about their age only if it is trusted.
+// Retain applies retention to each partition of this node. It deletes records for their age only if the clock, and so
+// now, is trusted.
 func (jb *Jobs) Retain(now time.Time, trusted bool) {
 	if !jb.disk.MayDelete() {
 		return
@@ -28,10 +29,13 @@ func (jb *Jobs) Retain(now time.Time, trusted bool) {
 	}
 }
 
-// retainIn is retain for one partition. If now is zero, only size and number count. The leader decides for all replicas.
+// retainIn applies retention to one partition. If now is zero, only size and record count matter. The leader decides
+// for all replicas.
 func (jb *Jobs) retainIn(p *replica.Partition, now time.Time) {
-	st := jb.Catalog.State().Streams[p.Stream().ID]                      // p takes over an update a moment later
-	if st == nil || st.FromBackup() || st.Tiering != nil || p.Tiered() { // KeepTiers looks after streams with tiering
+	// From the catalog, because p gets an update a moment later.
+	st := jb.Catalog.State().Streams[p.Stream().ID]
+	// KeepTiers handles streams with tiered storage.
+	if st == nil || st.FromBackup() || st.Tiering != nil || p.Tiered() {
 		return
 	}
 	switch keep := retentionOf(st, now); {
@@ -44,8 +48,9 @@ func (jb *Jobs) retainIn(p *replica.Partition, now time.Time) {
 	}
 }
 
-// retentionOf returns the limits by which a stream deletes its oldest records. If now is zero, only size and number count. For a
-// stream that package streamrules tends, they count what it holds, so Free applies them.
+// retentionOf returns the limits by which a stream deletes its oldest records. If now is zero, it has no limit on age.
+// If package streamrules manages the stream, the limits on size and count apply to the records that those rules keep,
+// so they are left out here, and Free deletes the segments.
 func retentionOf(st *catalog.Stream, now time.Time) raft.Retention {
 	r := st.Retention
 	var keep raft.Retention
@@ -67,6 +72,7 @@ func sizeLimits(r wire.Retention) raft.Retention {
 	return raft.Retention{Bytes: int64(min(r.MaxBytes, 1<<62)), Records: r.MaxRecords}
 }
 
+// retainLocal applies retention to the local log of a partition that this node leads.
 func (jb *Jobs) retainLocal(p *replica.Partition, keep raft.Retention) {
 	keep.Records = p.OffsetsOfNewest(keep.Records)
 	_, err := p.Raft.Retain(keep, lossCounter(p))
@@ -75,12 +81,14 @@ func (jb *Jobs) retainLocal(p *replica.Partition, keep raft.Retention) {
 
 // retentionFailed logs an error of retention, unless it is nil or the partition has another leader.
 func (jb *Jobs) retentionFailed(p *replica.Partition, err error) {
-	if err != nil && jb.Ctx.Err() == nil && !errors.Is(err, raft.ErrClosed) && !errors.Is(err, storage.ErrClosed) && !errors.Is(err, raft.ErrNotLeader) {
+	if err != nil && jb.Ctx.Err() == nil && !errors.Is(err, raft.ErrClosed) && !errors.Is(err, storage.ErrClosed) &&
+		!errors.Is(err, raft.ErrNotLeader) {
 		p.TaskFailed("retention", err)
 	}
 }
 
-// retainTiered applies the stream's retention to a partition that this node leads. The oldest records go first, so those in the store.
+// retainTiered applies retention to a partition with tiered storage that this node leads. The oldest records are
+// deleted first, so it begins with the chunks in the object store.
 func (jb *Jobs) retainTiered(p *replica.Partition, st *catalog.Stream) {
 	if !jb.disk.MayDelete() {
 		return
@@ -99,14 +107,16 @@ func (jb *Jobs) retainTiered(p *replica.Partition, st *catalog.Stream) {
 		keep.Bytes = 0 // the log still has records that are in the store, and they would count twice
 	}
 	p.Raft.CountBookkeeping()
-	left := state.Bytes() + p.Raft.Log().RecordBytes()
+	bytesLeft := state.Bytes() + p.Raft.Log().RecordBytes()
 	to := storage.Offset(0)
 	kept := len(state.Chunks)
 	for _, c := range state.Chunks {
-		left -= c.Bytes
+		bytesLeft -= c.Bytes
 		records := p.Span(uint64(c.End), p.High())
-		old := !keep.Since.IsZero() && p.Raft.StoredAt(c.End-1, c.Time, now.UnixMilli()) < keep.Since.UnixMilli()
-		if !(keep.Bytes > 0 && left >= keep.Bytes || keep.Records > 0 && records >= keep.Records || old) {
+		tooOld := !keep.Since.IsZero() && p.Raft.StoredAt(c.End-1, c.Time, now.UnixMilli()) < keep.Since.UnixMilli()
+		tooLarge := keep.Bytes > 0 && bytesLeft >= keep.Bytes
+		tooMany := keep.Records > 0 && records >= keep.Records
+		if !tooLarge && !tooMany && !tooOld {
 			break
 		}
 		to = c.End
@@ -124,7 +134,8 @@ func (jb *Jobs) retainTiered(p *replica.Partition, st *catalog.Stream) {
 	}
 }
 
-// MarkAges lets records age in partitions whose time is ahead of the clock, until the node stops.
+// MarkAges regularly notes the current time in each partition, until the node stops. That lets records age even if
+// their timestamps are in the future; see raft.Partition.MarkAge.
 func (jb *Jobs) MarkAges() {
 	for range jb.Every(raft.AgeInterval) {
 		now := jb.disk.ClusterTime.Cap(jb.Config().Clock())
@@ -134,8 +145,8 @@ func (jb *Jobs) MarkAges() {
 	}
 }
 
-// lossCounter returns the function that counts what consumers lose by a deletion. In a standby or a read-only stream they
-// lose nothing, because their clients get the records from another cluster.
+// lossCounter returns the function that counts what consumers lose by a deletion. In a standby or a read-only stream
+// they lose nothing, because their clients get the records from another cluster.
 func lossCounter(p *replica.Partition) func(from, to storage.Offset) {
 	if st := p.Stream(); st.Standby() || st.Frozen() {
 		return func(_, _ storage.Offset) {}

@@ -20,32 +20,39 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Package streamrules counts the records of a stream that a NATS client has set. The functions here delete what it has dropped.
+// Package streamrules decides which records to drop from a stream that a NATS client has configured. The functions here
+// run it in the background, and delete what it has dropped.
 
-// Now returns the time, and whether anything may be deleted by that clock.
+// Now returns the current time, and whether the clock is trusted enough to delete records by it.
 func (jb *Jobs) Now() (now time.Time, trusted bool) {
 	now = jb.disk.ClusterTime.Cap(jb.Config().Clock())
 	last := jb.disk.Trusted.Load()
-	// Run has not seen a jump that came after its last look.
+	// Run checks the clock only from time to time, so a jump since its last check must be caught here.
 	return now, last != nil && now.Round(0).Sub(*last) < jb.Config().KeepInterval+time.Minute
 }
 
-var errMayNotDelete = &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
-	Message: "the node deletes no records until it is sure that it knows the newest settings of the stream: `tidewire why` says more"}
+var errMayNotDelete = &wire.Error{
+	Code:       wire.CodeOverloaded,
+	Bits:       wire.ErrorRetriable,
+	RetryAfter: time.Second,
+	Message:    "the node deletes no records until it is sure that it knows the newest settings of the stream: `tidewire why` says more",
+}
 
 // MoveStart deletes the records below an offset of a partition that this node leads.
 func (jb *Jobs) MoveStart(p *replica.Partition, to uint64) error {
 	if !jb.disk.MayDelete() {
 		return errMayNotDelete
 	}
-	if st := jb.Catalog.State().Streams[p.Stream().ID]; st == nil || st.Retention != p.Stream().Retention { // p takes over an update a moment later
+	// p gets an update a moment later than the catalog.
+	if st := jb.Catalog.State().Streams[p.Stream().ID]; st == nil || st.Retention != p.Stream().Retention {
 		return errMayNotDelete
 	}
 	lossCounter(p)(p.Raft.LocalStart(), storage.Offset(to))
 	return p.Raft.DeleteBelow(storage.Offset(to))
 }
 
-// Free deletes the whole segments below oldest. The records from lost on were removed, so consumers have not lost them.
+// Free deletes the segments that lie entirely below oldest. The records from lost on were removed on purpose, so they
+// do not count as lost for consumers.
 func (jb *Jobs) Free(p *replica.Partition, lost, oldest uint64) error {
 	log := p.Raft.Log()
 	to := min(uint64(log.RetentionPoint(0, max(uint64(log.Bounds().End)-oldest, 1), 0)), oldest)
@@ -60,25 +67,28 @@ func (jb *Jobs) Free(p *replica.Partition, lost, oldest uint64) error {
 	return jb.MoveStart(p, to)
 }
 
-// Publish is streamrules.Publish for any partition that this node leads.
+// Publish stores a batch in a partition that this node leads, as streamrules.Publish describes.
 type Publish func(ctx context.Context, p *replica.Partition, batch []byte, end uint64) (stored bool, err error)
 
-// TendStreams has the streams that this node leads store what their rules drop, until the node stops.
+// TendStreams runs streamrules.Stream.Tend for the streams that this node leads, so that they store what their rules
+// have dropped. It returns when the node stops.
 func (jb *Jobs) TendStreams(publish Publish) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer jb.rules.Close()
 	var state *catalog.State
 	var tended []*catalog.Stream
-	var busy sync.Map // has the streams that a goroutine tends
+	var busy sync.Map // the streams for which a goroutine is running
 	for range jb.Every(streamrules.TendEvery) {
 		if now := jb.Catalog.State(); now != state {
 			state = now
-			tended = slices.DeleteFunc(slices.Clone(now.Living()), func(st *catalog.Stream) bool { return !streamrules.RulesOf(st).Tended() })
+			tended = slices.DeleteFunc(slices.Clone(now.Living()), func(st *catalog.Stream) bool {
+				return !streamrules.RulesOf(st).Tended()
+			})
 		}
 		for _, st := range tended {
 			if p, err := jb.replicas.FindLed(st.ID, 0); err == nil {
-				jb.LogOf(p).Rules()
+				jb.LogOf(p).Rules() // creates the stream's state, so that Sweep returns it
 			}
 		}
 		for id, s := range jb.rules.Sweep() {
@@ -86,20 +96,22 @@ func (jb *Jobs) TendStreams(publish Publish) {
 			if err != nil || !s.Due() {
 				continue
 			}
-			if _, is := busy.LoadOrStore(s, nil); !is {
+			if _, loaded := busy.LoadOrStore(s, nil); !loaded {
 				running.Go(func() {
 					defer busy.Delete(s)
-					jb.tend(p, s, publish)
+					jb.tendWithRetry(p, s, publish)
 				})
 			}
 		}
 	}
 }
 
-// tend calls Tend until that succeeds or is not needed any more. It logs the first failure.
-func (jb *Jobs) tend(p *replica.Partition, s *streamrules.Stream, publish Publish) {
+// tendWithRetry calls s.Tend until that succeeds or is not needed any more. It logs the first failure.
+func (jb *Jobs) tendWithRetry(p *replica.Partition, s *streamrules.Stream, publish Publish) {
 	for first := true; s.Due(); first = false {
-		err := s.Tend(jb.Ctx, func(ctx context.Context, batch []byte, end uint64) (bool, error) { return publish(ctx, p, batch, end) })
+		err := s.Tend(jb.Ctx, func(ctx context.Context, batch []byte, end uint64) (bool, error) {
+			return publish(ctx, p, batch, end)
+		})
 		if err == nil || s.Stale() || !p.Leads() || jb.Ctx.Err() != nil {
 			return
 		}
@@ -108,7 +120,8 @@ func (jb *Jobs) tend(p *replica.Partition, s *streamrules.Stream, publish Publis
 				zap.String("stream", p.Stream().Name), zap.Error(err))
 		}
 		// Without an index the disk would fill, so the limits apply to whole segments, as in other streams.
-		if _, full := errors.AsType[*memory.FullError](err); full && !s.Rules().KeepsWhenFull() && !s.Rules().Consumed() {
+		if _, full := errors.AsType[*memory.FullError](err); full && !s.Rules().KeepsWhenFull() &&
+			!s.Rules().Consumed() {
 			if st := jb.Catalog.State().Streams[p.Stream().ID]; st != nil && jb.disk.MayDelete() {
 				jb.retainLocal(p, sizeLimits(st.Retention))
 			}
@@ -117,7 +130,7 @@ func (jb *Jobs) tend(p *replica.Partition, s *streamrules.Stream, publish Publis
 	}
 }
 
-// StoreDropped has package streamrules store what it has dropped in a stream that this node leads.
+// StoreDropped makes the drops of package streamrules durable, in a stream that this node leads.
 func (jb *Jobs) StoreDropped(st *catalog.Stream) error {
 	if st == nil || !streamrules.RulesOf(st).Stores() {
 		return nil
@@ -135,24 +148,36 @@ func (jb *Jobs) StoreDropped(st *catalog.Stream) error {
 	return err
 }
 
-// BeforeUpdate has the leader store what the limits of a stream have dropped, if the update changes its rules. If that fails, it refuses only an
-// update that would bring records back. With check it stores nothing.
+// BeforeUpdate prepares an update of a stream, or refuses it. If the update changes the stream's rules, the leader
+// first stores what the old rules have dropped. If that fails, BeforeUpdate refuses only an update that would bring
+// records back. With check, it stores nothing.
 func (jb *Jobs) BeforeUpdate(ctx context.Context, st *catalog.Stream, u *catalog.StreamUpdate, check bool) error {
 	note := streamnotes.NATS.In(u.Notes)
-	sameFields := u.Retention == nil && u.KeepLatest == nil && u.Tiering == nil && u.Partitions == nil && !u.Seal && !u.Uncompact
+	sameFields := u.Retention == nil && u.KeepLatest == nil && u.Tiering == nil && u.Partitions == nil && !u.Seal &&
+		!u.Uncompact
 	sameNote := note == "" || note == streamnotes.NATS.In(st.Notes)
 	if sameFields && sameNote {
 		return nil
 	}
 	rules := streamrules.RulesOf(st)
-	if rules.Consumed() && (u.Tiering.Moves() || u.Partitions != nil && *u.Partitions > 1) {
-		return &wire.Error{Code: wire.CodeUnsupported, Message: "the stream removes the records that consumers have acked, so it can have neither tiered storage nor more partitions"}
+	severalPartitions := u.Partitions != nil && *u.Partitions > 1
+	if rules.Consumed() && (u.Tiering.Moves() || severalPartitions) {
+		return &wire.Error{
+			Code:    wire.CodeUnsupported,
+			Message: "the stream removes the records that consumers have acked, so it can have neither tiered storage nor more partitions",
+		}
 	}
 	if rules.TTL && u.Tiering.Moves() {
-		return &wire.Error{Code: wire.CodeUnsupported, Message: "the stream removes messages whose time to live is over (allow_msg_ttl), so it cannot have tiered storage"}
+		return &wire.Error{
+			Code:    wire.CodeUnsupported,
+			Message: "the stream removes messages whose time to live is over (allow_msg_ttl), so it cannot have tiered storage",
+		}
 	}
 	if rules.Trims() && u.Tiering.Moves() {
-		return &wire.Error{Code: wire.CodeUnsupported, Message: "the stream removes the older messages of each subject (max_msgs_per_subject), so it cannot have tiered storage"}
+		return &wire.Error{
+			Code:    wire.CodeUnsupported,
+			Message: "the stream removes the older messages of each subject (max_msgs_per_subject), so it cannot have tiered storage",
+		}
 	}
 	if !check && endsExpiry(st, u) {
 		return jb.purgeExpired(ctx, st)
@@ -160,9 +185,15 @@ func (jb *Jobs) BeforeUpdate(ctx context.Context, st *catalog.Stream, u *catalog
 	if check || !rules.Stores() {
 		return nil
 	}
-	if err := jb.replicas.AtLeader(ctx, st, 0, peer.AskStoreDropped, st.ID, nil); err != nil && streamrules.Raises(st, u) {
-		return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second,
-			Message: "the stream was not changed, because its leader could not store what its rules have dropped: " + err.Error()}
+	if err := jb.replicas.AtLeader(ctx, st, 0, peer.AskStoreDropped, st.ID, nil); err != nil &&
+		streamrules.Raises(st, u) {
+		return &wire.Error{
+			Code:       wire.CodeOverloaded,
+			Bits:       wire.ErrorRetriable,
+			RetryAfter: time.Second,
+			Message: "the stream was not changed, because its leader could not store what its rules have dropped: " +
+				err.Error(),
+		}
 	}
 	return nil
 }

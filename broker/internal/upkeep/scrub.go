@@ -11,14 +11,15 @@ import (
 )
 
 const (
-	// ScrubPeriod is how often the node reads each segment, to find damage while other replicas are still good.
+	// ScrubPeriod is how often the node reads each segment, to find corruption while other replicas still have a good
+	// copy.
 	ScrubPeriod = 7 * 24 * time.Hour
-	// scrubInterval is how often the node looks for segments whose turn has come.
+	// scrubInterval is how often the node looks for segments that are due.
 	scrubInterval = time.Minute
 )
 
-// Scrub reads each segment once in a ScrubPeriod, until the node stops. Nothing is noted, so it does not matter how often the node
-// restarts: each segment has its own time of the week (scrubTurn).
+// Scrub checks each segment for corruption once in a ScrubPeriod, until the node stops. Each segment has a fixed time
+// of the week (scrubPhase), so the node stores no progress, and restarts do not matter.
 func (jb *Jobs) Scrub() {
 	jb.LowerPriority()
 	tick := time.NewTicker(scrubInterval)
@@ -37,8 +38,9 @@ func (jb *Jobs) Scrub() {
 	}
 }
 
-// scrubTurn returns when in each ScrubPeriod a node reads a segment. It differs between the nodes, so that they do not all read at once.
-func scrubTurn(node, group, segment uint64) time.Duration {
+// scrubPhase returns when in each ScrubPeriod a node reads a segment. It differs between the nodes, so that they do not
+// all read at once.
+func scrubPhase(node, group, segment uint64) time.Duration {
 	h := fnv.New64a()
 	for _, v := range []uint64{node, group, segment} {
 		_ = binary.Write(h, binary.LittleEndian, v)
@@ -46,21 +48,23 @@ func scrubTurn(node, group, segment uint64) time.Duration {
 	return time.Duration(h.Sum64() % uint64(ScrubPeriod))
 }
 
-// ScrubFrom reads the segments whose turn comes in the given time after from.
+// ScrubFrom checks the segments that are due between from and from plus during.
 func (jb *Jobs) ScrubFrom(from time.Time, during time.Duration) {
-	since := time.Duration(from.UnixNano() % int64(ScrubPeriod))
+	startPhase := time.Duration(from.UnixNano() % int64(ScrubPeriod))
 	pause := jb.Pace(replica.RepairRate)
 	for _, p := range jb.replicas.Partitions.All() {
 		for _, id := range p.Raft.Log().SegmentIDs() {
-			if (scrubTurn(jb.Identity.Node, p.Group, id)-since+ScrubPeriod)%ScrubPeriod < during && jb.Ctx.Err() == nil {
+			dueIn := (scrubPhase(jb.Identity.Node, p.Group, id) - startPhase + ScrubPeriod) % ScrubPeriod
+			if dueIn < during && jb.Ctx.Err() == nil {
 				_ = p.Scrub(id, pause) // it logs errors
 			}
 		}
 	}
 }
 
-// checkpointIdle records the end of each log that ends where it did in ends, and returns the current ends. Otherwise
-// corruption in the last write of an idle log could pass for a torn write, however old that write is.
+// checkpointIdle writes a checkpoint for each log that has not grown since the last call. ends has the last index of
+// each log at that call, and the result has the current ones. Without a checkpoint, corruption in the last write of an
+// idle log could pass for a torn write, however old that write is.
 func (jb *Jobs) checkpointIdle(ends map[*storage.Log]storage.Index) map[*storage.Log]storage.Index {
 	logs := []*storage.Log{jb.disk.CatalogLog}
 	for _, p := range jb.replicas.Partitions.All() {
@@ -68,15 +72,15 @@ func (jb *Jobs) checkpointIdle(ends map[*storage.Log]storage.Index) map[*storage
 			logs = append(logs, p.Raft.Log())
 		}
 	}
-	now := make(map[*storage.Log]storage.Index, len(logs))
+	current := make(map[*storage.Log]storage.Index, len(logs))
 	for _, log := range logs {
-		now[log] = log.Bounds().Last
-		if now[log] != ends[log] || jb.Ctx.Err() != nil || jb.disk.Space.Full.Load() {
+		current[log] = log.Bounds().Last
+		if current[log] != ends[log] || jb.Ctx.Err() != nil || jb.disk.Space.Full.Load() {
 			continue
 		}
 		if err := log.Checkpoint(); errors.Is(err, storage.ErrFailed) {
 			jb.Fatal(err)
 		}
 	}
-	return now
+	return current
 }

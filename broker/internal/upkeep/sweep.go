@@ -15,10 +15,12 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// erasureRetry is how long a replica waits before it looks again at an erasure that had to wait, and the leader before it asks again.
+// erasureRetry is how often a replica retries an erasure that had to wait, and how often the leader asks the replicas
+// for their progress.
 const erasureRetry = 500 * time.Millisecond
 
-// eachErasure calls work for the partitions with erasures, until the node stops. While there are any, it calls it again and again.
+// eachErasure calls work with the partitions that have unfinished erasures, until the node stops. It does so after each
+// signal on wake, and every erasureRetry while there are such partitions.
 func (jb *Jobs) eachErasure(wake <-chan struct{}, work func([]*replica.Partition)) {
 	retry := time.NewTimer(erasureRetry)
 	defer retry.Stop()
@@ -42,7 +44,7 @@ func (jb *Jobs) eachErasure(wake <-chan struct{}, work func([]*replica.Partition
 	}
 }
 
-// SweepErasures removes records from the replicas of this node.
+// SweepErasures removes erased records from the files of this node's replicas, until the node stops.
 func (jb *Jobs) SweepErasures() {
 	jb.LowerPriority()
 	var closed closedLogs
@@ -68,7 +70,8 @@ func (jb *Jobs) SweepErasures() {
 		}
 		if err != nil {
 			if jb.Ctx.Err() == nil {
-				jb.TaskFailed("erasure", parts[0].Stream(), fmt.Errorf("clearing recycled files and the write-ahead log: %w", err))
+				jb.TaskFailed("erasure", parts[0].Stream(),
+					fmt.Errorf("clearing recycled files and the write-ahead log: %w", err))
 			}
 			for _, p := range parts {
 				p.Erasures.Wait(err.Error())
@@ -82,8 +85,8 @@ func (jb *Jobs) SweepErasures() {
 	})
 }
 
-// EndErasures ends the erasures of partitions that this node leads when no replica has their records any more. It also begins those of
-// removed records.
+// EndErasures commits the end of an erasure when no replica has its records any more, for the partitions that this node
+// leads. It also begins the erasures of removed records. It returns when the node stops.
 func (jb *Jobs) EndErasures() {
 	jb.eachErasure(jb.replicas.EndSoon, func(parts []*replica.Partition) {
 		for _, p := range parts {
@@ -91,24 +94,28 @@ func (jb *Jobs) EndErasures() {
 				continue
 			}
 			p.RemindFollowers()
-			if err := errors.Join(p.CollectRemoved(jb.Config().Clock()), jb.endIn(p)); err != nil && jb.Ctx.Err() == nil && !errors.Is(err, raft.ErrNotLeader) && !errors.Is(err, raft.ErrClosed) {
+			err := errors.Join(p.CollectRemoved(jb.Config().Clock()), jb.endFinishedErasures(p))
+			if err != nil && jb.Ctx.Err() == nil && !errors.Is(err, raft.ErrNotLeader) &&
+				!errors.Is(err, raft.ErrClosed) {
 				p.TaskFailed("erasure", err)
 			}
 		}
 	})
 }
 
-// endIn asks all replicas twice. A replica that has no such records could get them from another one that still does, for example after it
-// was far behind. If all are clean in both rounds and none has got records in between, all were clean at the same time. After that, there is
-// no replica from which the records could come back.
-func (jb *Jobs) endIn(p *replica.Partition) error {
+// endFinishedErasures ends the erasures of a partition whose records are gone from all replicas.
+//
+// It asks all replicas twice, because a clean replica could get the records from one that still has them, for example
+// after it was far behind. If all are clean in both rounds, and none has received records in between, all were clean at
+// the same time. After that, there is no replica from which the records could come back.
+func (jb *Jobs) endFinishedErasures(p *replica.Partition) error {
 	if here := jb.replicas.ErasuresHere(p); len(here.Clean)+len(here.Waiting) == 0 {
 		return nil
 	}
 	first := jb.erasuresOfAll(jb.Ctx, p)
 	clean := cleanIn(first)
 	if len(clean) == 0 {
-		return jb.overdue(p, first)
+		return jb.checkStalled(p, first)
 	}
 	ctx, cancel := context.WithTimeout(jb.Ctx, env.RequestTimeout)
 	defer cancel()
@@ -131,15 +138,16 @@ func (jb *Jobs) endIn(p *replica.Partition) error {
 	return nil
 }
 
-// erasurePatience is how long an erasure may wait for a node that does not answer, before that counts as a failure.
-const erasurePatience = time.Minute
+// erasureStallTimeout is how long an erasure may wait for a node that does not answer, before that counts as a failure.
+const erasureStallTimeout = time.Minute
 
-// overdue returns an error if an erasure has long been waiting for a node.
-func (jb *Jobs) overdue(p *replica.Partition, replicas map[raft.ServerID]*replica.ErasureProgress) error {
+// checkStalled returns an error if an erasure has waited for a node for erasureStallTimeout.
+func (jb *Jobs) checkStalled(p *replica.Partition, replicas map[raft.ServerID]*replica.ErasureProgress) error {
 	for _, e := range p.Erasures.All() {
 		for server, r := range replicas {
-			if r == nil && jb.Config().Clock().Sub(time.UnixMilli(e.Began)) >= erasurePatience {
-				return fmt.Errorf("node %d does not answer, and may still have the records on its disk", jb.NodeOf(server))
+			if r == nil && jb.Config().Clock().Sub(time.UnixMilli(e.Began)) >= erasureStallTimeout {
+				return fmt.Errorf("node %d does not answer, and may still have the records on its disk",
+					jb.NodeOf(server))
 			}
 		}
 	}
@@ -163,8 +171,9 @@ func cleanIn(replicas map[raft.ServerID]*replica.ErasureProgress) (ids []string)
 	return ids
 }
 
-// copiesOf returns the servers that may have records of a partition on their disks. A replica that moves away leaves the Raft group first, and
-// removes its data later. Until then the catalog names its node. A node that a recovery has given up never returns with its disk.
+// copiesOf returns the servers that may have records of a partition on their disks. A replica that moves away leaves
+// the Raft group first, and removes its data later. Until then the catalog names its node. A node that a recovery has
+// given up never returns with its disk.
 func (jb *Jobs) copiesOf(p *replica.Partition) (servers []raft.ServerID) {
 	for _, m := range p.Raft.Group().Members() {
 		servers = append(servers, m.Server)
@@ -188,7 +197,8 @@ func (jb *Jobs) erasuresOfAll(ctx context.Context, p *replica.Partition) map[raf
 	all := make(map[raft.ServerID]*replica.ErasureProgress)
 	for r := range peer.AskAll[*replica.ErasureProgress](ctx, jb.peers, jb.copiesOf(p), peer.AskErased, p.Group) {
 		all[r.From] = r.Reply
-		if r.Reply != nil && r.Reply.Instances != nil { // a replica that lags may mean an earlier erasure with the same ID
+		// A replica that lags may mean an earlier erasure with the same ID.
+		if r.Reply != nil && r.Reply.Instances != nil {
 			r.Reply.Clean = nil
 			for _, e := range p.Erasures.All() {
 				if slices.Contains(r.Reply.Instances, e.Instance()) {

@@ -16,28 +16,30 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// tierTime bounds what the node does with one object, with all its attempts.
+// tierTime bounds the work on one object, including retries.
 const tierTime = 2 * time.Minute
 
-// KeepTiers moves old records of the partitions that this node leads, until the node stops. It also applies retention to streams with tiering:
-// so nothing else moves the start of a partition while an object is made.
+// KeepTiers moves old records of the partitions that this node leads to the object store, until the node stops. It also
+// applies retention to streams with tiered storage, so that no other goroutine moves the start of a partition while an
+// object is being made.
 func (jb *Jobs) KeepTiers() {
 	jb.LowerPriority()
 	for jb.Pause(jb.Config().KeepInterval) {
-		var first error // one problem is enough: mostly all partitions have the same
-		up := true
+		var first error // one problem is enough, because all partitions usually have the same
+		storeUp := true
 		for _, p := range jb.replicas.Partitions.All() {
 			st := jb.Catalog.State().Streams[p.Stream().ID]
 			if st == nil || st.Tiering == nil || st.FromBackup() || p.Gone.Load() || !p.Raft.IsLeader() {
 				continue
 			}
 			jb.retainTiered(p, st)
-			err := jb.tierPartition(p, st, up)
-			if err == nil || jb.Ctx.Err() != nil || errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrClosed) || errors.Is(err, storage.ErrClosed) {
+			err := jb.tierPartition(p, st, storeUp)
+			if err == nil || jb.Ctx.Err() != nil || errors.Is(err, raft.ErrNotLeader) ||
+				errors.Is(err, raft.ErrClosed) || errors.Is(err, storage.ErrClosed) {
 				continue
 			}
 			jb.replicas.Tiering.Failures.Add(1)
-			up = up && errors.Is(err, storage.ErrCorrupt) // that stops only this partition
+			storeUp = storeUp && errors.Is(err, storage.ErrCorrupt) // corruption stops only this partition
 			if first == nil {
 				first = fmt.Errorf("stream %s partition %d: %w", st.Name, p.Number, err)
 			}
@@ -46,7 +48,7 @@ func (jb *Jobs) KeepTiers() {
 	}
 }
 
-// noteTierProblem remembers why old records do not move; nil: they do. It logs only what is new.
+// noteTierProblem remembers why old records do not move, or with nil that they do. It logs only changes.
 func (jb *Jobs) noteTierProblem(err error) {
 	if jb.Ctx.Err() != nil {
 		return
@@ -61,20 +63,25 @@ func (jb *Jobs) noteTierProblem(err error) {
 	}
 	text := err.Error()
 	if before == nil || *before != text {
-		jb.Log.Warn("old records stay on the disks of the nodes, because they cannot be moved to object storage; the node tries again", zap.Error(err))
+		jb.Log.Warn(
+			"old records stay on the disks of the nodes, because they cannot be moved to object storage; the node tries again", zap.Error(err))
 	}
 	jb.replicas.Tiering.Problem.Store(&text)
 }
 
-// tierPartition moves records of a partition that this node leads. With up false the store has just failed, so it is not asked again.
-func (jb *Jobs) tierPartition(p *replica.Partition, st *catalog.Stream, up bool) error {
+// tierPartition moves the old records of a partition that this node leads. If storeUp is false, the store has just
+// failed, and tierPartition does not use it.
+func (jb *Jobs) tierPartition(p *replica.Partition, st *catalog.Stream, storeUp bool) error {
 	state := p.Tier.State()
-	if state.End > p.Raft.LocalStart() { // the node that led before has not come to this
+	if state.End > p.Raft.LocalStart() { // the previous leader has not deleted the moved records yet
 		if err := p.Raft.DeleteBelow(state.End); err != nil {
 			return err
 		}
 	}
-	if !up || len(state.Deleted) == 0 && !st.Tiering.Moves() {
+	if !storeUp {
+		return nil
+	}
+	if len(state.Deleted) == 0 && !st.Tiering.Moves() {
 		return nil
 	}
 	if jb.replicas.Tiering.Store == nil {
@@ -87,7 +94,8 @@ func (jb *Jobs) tierPartition(p *replica.Partition, st *catalog.Stream, up bool)
 		return nil
 	}
 	if p.Erasures.Expire.Load() {
-		return errors.New("it has records with a time to live, which have to stay on the nodes: turn tiered storage off for this stream, or copy its other records to a new one")
+		return errors.New(
+			"it has records with a time to live, which have to stay on the nodes: turn tiered storage off for this stream, or copy its other records to a new one")
 	}
 	old := raft.Retention{Bytes: int64(min(st.Tiering.Bytes, 1<<62))}
 	if st.Tiering.After > 0 {
@@ -106,7 +114,8 @@ func (jb *Jobs) tierPartition(p *replica.Partition, st *catalog.Stream, up bool)
 	return nil
 }
 
-// moveChunk moves records from the log to the store, beginning with the first. See package tier.
+// moveChunk moves one chunk of records, which begins at from, from the log to the store. Package tier describes the
+// steps.
 func (jb *Jobs) moveChunk(p *replica.Partition, from, to storage.Offset) error {
 	if s := p.Tier.State(); len(s.Chunks) > 0 && s.End != from {
 		return fmt.Errorf("the object storage has the records below offset %d, and the log begins at %d", s.End, from)
@@ -132,7 +141,7 @@ func (jb *Jobs) moveChunk(p *replica.Partition, from, to storage.Offset) error {
 		return err
 	}
 	if err := p.Raft.ControlToFree(tier.Add(chunk)); err != nil {
-		return err // if it was committed nevertheless, the next leader goes on
+		return err // if the chunk was committed nevertheless, the next leader finishes the move
 	}
 	if added := p.Tier.State().Find(from); added == nil || *added != chunk {
 		_ = jb.replicas.Tiering.Store.Delete(ctx, p.Tier.Object(&chunk)) // the partition will never have it

@@ -11,10 +11,12 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// A partition keeps its directory of keys for as long as it is open, and readers, erasures and repairs rely on that. So when a NATS client
-// turns off compaction, each replica closes and opens again, as after a restart. Such a stream has one partition.
+// A partition keeps its directory of keys for as long as it is open, and readers, erasures and repairs rely on that. So
+// when a NATS client turns off compaction, each replica closes and opens again, as after a restart. Such a stream has
+// one partition.
 
-// EndCompaction has this node and others open their replicas again, all at once, and waits for the election.
+// EndCompaction makes this node and the given others reopen their replicas of a stream, all at once, and waits for the
+// election.
 func (jb *Jobs) EndCompaction(ctx context.Context, st *catalog.Stream, others []raft.ServerID) {
 	asking, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
@@ -26,23 +28,26 @@ func (jb *Jobs) EndCompaction(ctx context.Context, st *catalog.Stream, others []
 	jb.replicas.AwaitLeaders(ctx, st, 0)
 }
 
+// answerUncompact answers peer.AskUncompact: it reopens this node's replica, if the stream is not compacted any more.
 func (jb *Jobs) answerUncompact(ctx context.Context, stream uint64) (peer.Nothing, error) {
 	err := jb.replicas.CatchUp(ctx, stream)
-	if p := jb.replicas.Partitions.All()[replica.Key{Stream: stream}]; p != nil && jb.uncompacted(p) {
+	if p := jb.replicas.Partitions.All()[replica.Key{Stream: stream}]; p != nil && jb.needsReopen(p) {
 		err = jb.reopenUncompacted(p)
 	}
 	return peer.Nothing{}, err
 }
 
-// uncompacted reports whether a partition has a directory of keys that its stream does not need any more.
-func (jb *Jobs) uncompacted(p *replica.Partition) bool {
+// needsReopen reports whether a partition has a directory of keys that its stream does not need any more.
+func (jb *Jobs) needsReopen(p *replica.Partition) bool {
 	if p.Latest() == nil || p.Gone.Load() {
 		return false
 	}
-	st := jb.Catalog.State().Streams[p.Stream().ID] // the directory comes a moment before p.Stream is compacted
+	// From the catalog, because a partition gets its directory a moment before p.Stream says so.
+	st := jb.Catalog.State().Streams[p.Stream().ID]
 	return st != nil && st.KeepLatest == 0
 }
 
+// reopenUncompacted closes a partition and opens it again, without its directory of keys.
 func (jb *Jobs) reopenUncompacted(p *replica.Partition) error {
 	st := p.Stream()
 	unlock, err := jb.replicas.Partitions.Work(jb.Ctx, st.ID)
@@ -50,7 +55,7 @@ func (jb *Jobs) reopenUncompacted(p *replica.Partition) error {
 		return err
 	}
 	defer jb.replicas.Partitions.Starting(st.ID)()
-	if jb.uncompacted(p) { // otherwise another goroutine was faster
+	if jb.needsReopen(p) { // otherwise another goroutine was faster
 		jb.replicas.CloseMoved(st, []int{int(p.Number)})
 	}
 	unlock()
