@@ -19,11 +19,12 @@ To use completion only in this shell:
   bash, zsh   source <(tidewire completion bash), or zsh instead of bash
   fish        tidewire completion fish | source`
 
-// explainCompletion says how completion is installed.
+// explainCompletion replaces the help of cobra's completion command with instructions for installing it.
 func explainCompletion(root *cobra.Command) {
 	for _, c := range root.Commands() {
 		if c.Name() == "completion" {
-			c.Short, c.Long = "Print the completion script of a shell", completionLong
+			c.Short = "Print the completion script of a shell"
+			c.Long = completionLong
 			c.Example = "  source <(tidewire completion bash)"
 		}
 	}

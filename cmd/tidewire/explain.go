@@ -21,7 +21,7 @@ type explained struct {
 }
 
 func toExplained(e explain.Entry) explained {
-	return explained{e.ID.String(), e.Name, e.Cause, e.Remedy}
+	return explained{ID: e.ID.String(), Name: e.Name, Cause: e.Cause, Remedy: e.Remedy}
 }
 
 func explainCommand(a *cli.App) *cobra.Command {
@@ -66,18 +66,20 @@ func explainCommand(a *cli.App) *cobra.Command {
 	return c
 }
 
-// wireID finds the entry of a code of the wire protocol by its name, in whatever case and with - for _.
+// wireID returns the error number for the name of a wire protocol code. It ignores case, and accepts - for _.
 func wireID(name string) (explain.ID, bool) {
 	name = strings.ReplaceAll(strings.TrimRight(name, ":"), "-", "_")
 	for _, e := range explain.All() {
-		if code := e.ID - explain.Wire(0); code > 0 && code < 1000 && strings.EqualFold(wire.Code(code).String(), name) {
+		code := e.ID - explain.Wire(0)
+		isWireCode := code > 0 && code < 1000
+		if isWireCode && strings.EqualFold(wire.Code(code).String(), name) {
 			return e.ID, true
 		}
 	}
 	return 0, false
 }
 
-// unknownID names the entry whose number is nearest.
+// unknownID returns the error for a number that does not exist. It suggests the nearest one that does.
 func unknownID(id explain.ID) error {
 	var near explain.Entry
 	least := uint(1000)

@@ -40,5 +40,6 @@ func main() {
 	os.Exit(run(a, os.Args[1:]))
 }
 
-// getenv is os.Getenv, but removes white space around the value, such as the carriage return from a file with Windows line ends.
+// getenv is os.Getenv, but removes white space around the value, such as the carriage return from a file with Windows
+// line ends.
 func getenv(name string) string { return strings.TrimSpace(os.Getenv(name)) }

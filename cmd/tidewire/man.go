@@ -11,7 +11,7 @@ import (
 	"github.com/tidewire/tidewire/internal/text/problem"
 )
 
-// manCommand writes the manual pages, for packages.
+// manCommand returns the hidden command that writes the manual pages for distribution packages.
 func manCommand(root *cobra.Command) *cobra.Command {
 	return &cobra.Command{
 		Use:    "man DIR",
@@ -21,11 +21,20 @@ func manCommand(root *cobra.Command) *cobra.Command {
 		RunE: func(_ *cobra.Command, args []string) error {
 			err := os.MkdirAll(args[0], 0o755)
 			if err == nil {
-				root.DisableAutoGenTag = true // the same pages from the same source
-				err = doc.GenManTree(root, &doc.GenManHeader{Title: "TIDEWIRE", Section: "1", Source: "Tidewire " + broker.Built, Manual: "Tidewire"}, args[0])
+				root.DisableAutoGenTag = true // leave out the date of generation, so that the pages are reproducible
+				err = doc.GenManTree(root, &doc.GenManHeader{
+					Title:   "TIDEWIRE",
+					Section: "1",
+					Source:  "Tidewire " + broker.Built,
+					Manual:  "Tidewire",
+				}, args[0])
 			}
 			if err != nil {
-				return &problem.Error{ID: explain.NotWritten, What: "the manual pages were not written to " + args[0], Err: err}
+				return &problem.Error{
+					ID:   explain.NotWritten,
+					What: "the manual pages were not written to " + args[0],
+					Err:  err,
+				}
 			}
 			return nil
 		},

@@ -31,10 +31,12 @@ import (
 // run does what args say and returns the exit code.
 func run(a *cli.App, args []string) int {
 	built := currentVersion()
-	a.Version, a.Commit = built.Version, built.Commit
+	a.Version = built.Version
+	a.Commit = built.Commit
 	outputErr := a.EscapeOutput()
 	// A shell's alias may put flags before the request.
-	a.Completing = slices.Contains(args, cobra.ShellCompRequestCmd) || slices.Contains(args, cobra.ShellCompNoDescRequestCmd)
+	a.Completing = slices.Contains(args, cobra.ShellCompRequestCmd) ||
+		slices.Contains(args, cobra.ShellCompNoDescRequestCmd)
 	root := rootCommand(a)
 	if a.Completing {
 		plainUsage(root)
@@ -48,7 +50,8 @@ func run(a *cli.App, args []string) int {
 	return a.Report(err)
 }
 
-// plainUsage takes the backticks out of the help of flags, with which --help marks the value's name: completion shows it as it is.
+// plainUsage removes the backticks from the help of all flags. --help uses them to mark the name of the value, but
+// shell completion would show them.
 func plainUsage(c *cobra.Command) {
 	for _, set := range []*pflag.FlagSet{c.Flags(), c.PersistentFlags()} {
 		set.VisitAll(func(f *pflag.Flag) { f.Usage = strings.ReplaceAll(f.Usage, "`", "") })
@@ -187,7 +190,8 @@ func refuseHelp(root *cobra.Command) {
 		if c.Name() != "help" {
 			continue
 		}
-		c.Run, c.RunE = nil, func(_ *cobra.Command, args []string) error {
+		c.Run = nil
+		c.RunE = func(_ *cobra.Command, args []string) error {
 			about, rest, _ := root.Find(args) // rest begins with the first unknown word
 			if len(rest) > 0 {
 				return cli.Subcommands(about, rest)

@@ -16,8 +16,8 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// commit is set by the linker (-X main.commit=…) to what git describe prints: a tag, and after it the commits since then. If it is
-// empty, currentVersion uses the build information of Go.
+// commit is set by the linker (-X main.commit=…) to what git describe prints: a tag, and after it the commits since
+// then. If it is empty, currentVersion uses the build information of Go.
 var commit string
 
 // versionInfo is the result of tidewire version, as --json prints it.
@@ -32,8 +32,14 @@ type versionInfo struct {
 }
 
 func currentVersion() versionInfo {
-	v := versionInfo{Version: broker.Version, Commit: "unknown", Go: runtime.Version(),
-		Platform: runtime.GOOS + "/" + runtime.GOARCH, Protocol: wire.Version, Durable: storage.Durable}
+	v := versionInfo{
+		Version:  broker.Version,
+		Commit:   "unknown",
+		Go:       runtime.Version(),
+		Platform: runtime.GOOS + "/" + runtime.GOARCH,
+		Protocol: wire.Version,
+		Durable:  storage.Durable,
+	}
 	if commit != "" {
 		v.describedAs(commit)
 	} else if info, ok := debug.ReadBuildInfo(); ok {
@@ -45,8 +51,8 @@ func currentVersion() versionInfo {
 // described is what git describe prints in a clone that has a tag for a version: v0.2.0, or v0.2.0-3-g8784dc5-dirty.
 var described = regexp.MustCompile(`^v(\d+\.\d+\.\d+(?:-[a-z][0-9a-z.]*)?)(?:-(\d+)-(g[0-9a-f]+))?$`)
 
-// describedAs fills in the commit and version from the output of git describe. A build of a later commit than the tag has the
-// version 0.2.0+3.g8784dc5, which packages sort between 0.2.0 and 0.2.1.
+// describedAs fills in the commit and version from the output of git describe. A build of a later commit than the tag
+// has the version 0.2.0+3.g8784dc5, which packages sort between 0.2.0 and 0.2.1.
 func (v *versionInfo) describedAs(commit string) {
 	v.Commit = commit
 	clean, dirty := strings.CutSuffix(commit, "-dirty")
@@ -77,7 +83,8 @@ func (v *versionInfo) builtFrom(info *debug.BuildInfo) {
 			v.Version = strings.TrimPrefix(base, "v") + "+g" + v.Commit
 		}
 	} else if version, tagged := strings.CutPrefix(built, "v"); tagged {
-		v.Version, v.Commit = version, info.Main.Version
+		v.Version = version
+		v.Commit = info.Main.Version
 	}
 	for _, s := range info.Settings {
 		switch s.Key {
@@ -94,7 +101,8 @@ func (v versionInfo) String() string {
 	if v.Modified {
 		commit += " with changes"
 	}
-	s := fmt.Sprintf("tidewire %s\ncommit    %s\ngo        %s\nplatform  %s\nprotocol  %d\n", v.Version, commit, v.Go, v.Platform, v.Protocol)
+	s := fmt.Sprintf("tidewire %s\ncommit    %s\ngo        %s\nplatform  %s\nprotocol  %d\n",
+		v.Version, commit, v.Go, v.Platform, v.Protocol)
 	if !v.Durable {
 		s += "A TEST BUILD (tidewire_nosync): fsync does nothing, data can be lost.\n"
 	}
