@@ -46,8 +46,14 @@ const aclExample = `  tidewire acl allow billing read 'orders.eu.>'
 
 // ACLCommand returns `tidewire acl`.
 func ACLCommand(a *cli.App) *cobra.Command {
-	c := &cobra.Command{Use: "acl", Short: "Manage ACLs: the permissions of clients and roles", Long: aclLong, Example: aclExample}
-	c.AddCommand(aclAddCommand(a, auth.Allow), aclAddCommand(a, auth.Deny), aclMemberCommand(a), aclLsCommand(a), aclRmCommand(a),
+	c := &cobra.Command{
+		Use:     "acl",
+		Short:   "Manage ACLs: the permissions of clients and roles",
+		Long:    aclLong,
+		Example: aclExample,
+	}
+	c.AddCommand(aclAddCommand(a, auth.Allow), aclAddCommand(a, auth.Deny), aclMemberCommand(a), aclLsCommand(a),
+		aclRmCommand(a),
 		aclTestCommand(a), aclExplainCommand(a))
 	return c
 }
@@ -63,7 +69,7 @@ type ruleJSON struct {
 }
 
 func toRuleJSON(r *adminv1.Rule) ruleJSON {
-	return ruleJSON{r.Id, r.Effect, r.Who, r.Rights, r.Subject, r.Role}
+	return ruleJSON{ID: r.Id, Effect: r.Effect, Who: r.Who, Rights: r.Rights, Subject: r.Subject, Role: r.Role}
 }
 
 // String returns the rule in words.
@@ -74,8 +80,8 @@ func (r ruleJSON) String() string {
 	return fmt.Sprintf("ACL %d: %s %s %s %s", r.ID, r.Effect, r.Who, strings.Join(r.Rights, ","), r.Subject)
 }
 
-// noteOpen tells the user that the node does not decide by the rules.
-func noteOpen(a *cli.App, enforced bool) {
+// noteNotEnforced tells the user if the node does not enforce the ACLs.
+func noteNotEnforced(a *cli.App, enforced bool) {
 	if !enforced {
 		fmt.Fprintln(a.Err, "note: this node has no certificates, so it allows everything and does not use the ACLs yet")
 	}
@@ -84,7 +90,8 @@ func noteOpen(a *cli.App, enforced bool) {
 // ruleOf makes a rule of the arguments WHO RIGHTS SUBJECT.
 func ruleOf(c *cobra.Command, effect auth.Effect, args []string) (auth.Rule, error) {
 	r := auth.Rule{Effect: effect, Who: args[0], Subject: args[2]}
-	if err := creds.NoToken(args...); err != nil { // before the rights lose their capitals
+	// Check first, because lowercasing the permissions would hide a token in them.
+	if err := creds.NoToken(args...); err != nil {
 		return r, cli.Usage(c, err)
 	}
 	for right := range strings.SplitSeq(args[1], ",") {
@@ -125,21 +132,28 @@ WHO, PERMISSIONS and SUBJECT. Anything that no ACL allows is denied anyway.`
 	return c
 }
 
+// addRule sends a new ACL to the cluster, and prints it with its number.
 func addRule(a *cli.App, c *cobra.Command, cn *cli.Connection, v *cli.View, r auth.Rule) error {
 	a.WarnOfComma(r.Subject, cli.UseWildcard)
-	request := &adminv1.AddRuleRequest{Rule: &adminv1.Rule{Effect: string(r.Effect), Who: r.Who, Subject: r.Subject, Role: r.Role}}
+	request := &adminv1.AddRuleRequest{Rule: &adminv1.Rule{
+		Effect:  string(r.Effect),
+		Who:     r.Who,
+		Subject: r.Subject,
+		Role:    r.Role,
+	}}
 	for _, right := range r.Rights {
 		request.Rule.Rights = append(request.Rule.Rights, string(right))
 	}
 	var added *adminv1.AddRuleResponse
-	err := cn.Access(c.Context(), "the ACL was not added", func(ctx context.Context, s adminv1.AccessServiceClient) (err error) {
-		added, err = s.AddRule(ctx, request)
-		return err
-	})
+	err := cn.Access(c.Context(), "the ACL was not added",
+		func(ctx context.Context, s adminv1.AccessServiceClient) (err error) {
+			added, err = s.AddRule(ctx, request)
+			return err
+		})
 	if err != nil {
 		return err
 	}
-	noteOpen(a, added.Enforced)
+	noteNotEnforced(a, added.Enforced)
 	a.PassWarning(added.Warning)
 	out := toRuleJSON(added.Rule)
 	return v.Print(out, func() { fmt.Fprintln(a.Out, out) })
@@ -197,19 +211,21 @@ func aclLsCommand(a *cli.App) *cobra.Command {
 				return cli.Usage(c, err)
 			}
 			var got *adminv1.ListRulesResponse
-			err = cn.Access(c.Context(), "cannot list the ACLs", func(ctx context.Context, s adminv1.AccessServiceClient) (err error) {
-				got, err = s.ListRules(ctx, request)
-				return err
-			})
+			err = cn.Access(c.Context(), "cannot list the ACLs",
+				func(ctx context.Context, s adminv1.AccessServiceClient) (err error) {
+					got, err = s.ListRules(ctx, request)
+					return err
+				})
 			if err != nil {
 				return err
 			}
-			noteOpen(a, got.Enforced)
+			noteNotEnforced(a, got.Enforced)
 			out := []ruleJSON{}
 			rows := [][]string{{"ID", "EFFECT", "WHO", "PERMISSIONS", "SUBJECT OR ROLE"}}
 			for _, r := range got.Rules {
 				out = append(out, toRuleJSON(r))
-				rows = append(rows, []string{strconv.FormatUint(r.Id, 10), r.Effect, r.Who, prose.OrDash(strings.Join(r.Rights, ",")), r.Subject + r.Role})
+				rows = append(rows, []string{strconv.FormatUint(r.Id, 10), r.Effect, r.Who,
+					prose.OrDash(strings.Join(r.Rights, ",")), r.Subject + r.Role})
 			}
 			return v.Print(out, func() {
 				if len(out) == 0 {
@@ -245,10 +261,12 @@ func aclRmCommand(a *cli.App) *cobra.Command {
 		RunE: func(c *cobra.Command, args []string) error {
 			id, err := strconv.ParseUint(args[0], 10, 64)
 			if err != nil {
-				return cli.Usage(c, fmt.Errorf("%q is not the number of an ACL: see tidewire acl ls", creds.HideTokens(args[0])))
+				return cli.Usage(c, fmt.Errorf("%q is not the number of an ACL: see tidewire acl ls",
+					creds.HideTokens(args[0])))
 			}
 			var got *adminv1.RemoveRuleResponse
-			err = cn.Access(c.Context(), fmt.Sprintf("ACL %d was not removed", id), func(ctx context.Context, s adminv1.AccessServiceClient) (err error) {
+			err = cn.Access(c.Context(), fmt.Sprintf("ACL %d was not removed",
+				id), func(ctx context.Context, s adminv1.AccessServiceClient) (err error) {
 				got, err = s.RemoveRule(ctx, &adminv1.RemoveRuleRequest{RuleId: id})
 				return err
 			})

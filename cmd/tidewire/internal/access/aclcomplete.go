@@ -12,7 +12,7 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// completeRule completes WHO RIGHT SUBJECT.
+// completeRule sets up shell completion for the arguments WHO PERMISSION SUBJECT.
 func completeRule(cn *cli.Connection, c *cobra.Command) {
 	cn.CompleteWith(c, func(ctx context.Context, conn *grpc.ClientConn, args []string) (out []string, err error) {
 		switch len(args) {
@@ -33,7 +33,7 @@ func completeRule(cn *cli.Connection, c *cobra.Command) {
 	})
 }
 
-// ruleNames returns the clients and roles that rules name.
+// ruleNames returns the clients and roles that occur in the ACLs, sorted and each once.
 func ruleNames(ctx context.Context, conn *grpc.ClientConn) (names []string, err error) {
 	got, err := adminv1.NewAccessServiceClient(conn).ListRules(ctx, &adminv1.ListRulesRequest{})
 	for _, r := range got.GetRules() {

@@ -22,7 +22,7 @@ type decisionJSON struct {
 	Enforced bool      `json:"enforced" doc:"the node enforces the ACLs; without certificates it allows everything"`
 }
 
-// decide asks the node about WHO RIGHT SUBJECT.
+// decide asks the node whether the ACLs allow the arguments WHO PERMISSION SUBJECT.
 func decide(cn *cli.Connection, c *cobra.Command, args []string, groups *groupFlag) (out decisionJSON, err error) {
 	r, err := ruleOf(c, auth.Allow, args)
 	if err != nil {
@@ -35,20 +35,26 @@ func decide(cn *cli.Connection, c *cobra.Command, args []string, groups *groupFl
 	if err != nil {
 		return out, cli.Usage(c, err)
 	}
-	err = cn.Access(c.Context(), "the node did not say what the ACLs allow", func(ctx context.Context, s adminv1.AccessServiceClient) error {
-		got, err := s.Explain(ctx, &adminv1.ExplainRequest{Who: r.Who, Right: string(r.Rights[0]), Subject: r.Subject, Groups: roles})
-		if err != nil {
-			return err
-		}
-		out = decisionJSON{Allowed: got.Allowed, Enforced: got.Enforced}
-		if got.Rule != nil {
-			rule := toRuleJSON(got.Rule)
-			out.Rule = &rule
-		}
-		return nil
-	})
+	err = cn.Access(c.Context(), "the node did not say what the ACLs allow",
+		func(ctx context.Context, s adminv1.AccessServiceClient) error {
+			got, err := s.Explain(ctx, &adminv1.ExplainRequest{
+				Who:     r.Who,
+				Right:   string(r.Rights[0]),
+				Subject: r.Subject,
+				Groups:  roles,
+			})
+			if err != nil {
+				return err
+			}
+			out = decisionJSON{Allowed: got.Allowed, Enforced: got.Enforced}
+			if got.Rule != nil {
+				rule := toRuleJSON(got.Rule)
+				out.Rule = &rule
+			}
+			return nil
+		})
 	if err == nil {
-		noteOpen(cn.App, out.Enforced)
+		noteNotEnforced(cn.App, out.Enforced)
 	}
 	return out, err
 }
@@ -68,7 +74,7 @@ The exit code is 0 if the ACLs allow it, 1 if they do not, and 2 if there is no 
 		RunE: func(c *cobra.Command, args []string) error {
 			d, err := decide(cn, c, args, &groups)
 			if p, ok := errors.AsType[*problem.Error](err); ok {
-				p.Code = problem.ExitUsage // 1 is an answer
+				p.Code = problem.ExitUsage // exit code 1 means "denied", so a failure must have another one
 			}
 			if err != nil {
 				return err

@@ -61,9 +61,10 @@ func CertCommand(a *cli.App) *cobra.Command {
 	c.AddCommand(v.initCommand(), v.nodeCommand(), v.clientCommand(), v.lsCommand(), v.renewCommand())
 	for _, sub := range c.Commands() {
 		sub.Flags().StringVar(&v.dir, "certs", "", "`DIR` of the CA (default TIDEWIRE_CERTS, or "+defaultCerts+")")
-		_ = sub.MarkFlagDirname("certs") // fails for unknown flags alone
+		_ = sub.MarkFlagDirname("certs") // fails only for unknown flags
 	}
-	c.AddCommand(certRevokeCommand(a), certRevokedCommand(a)) // they ask a node, so --certs is that of a connection
+	// They ask a node, so their --certs names the caller's own certificates.
+	c.AddCommand(certRevokeCommand(a), certRevokedCommand(a))
 	return c
 }
 
@@ -108,9 +109,12 @@ missing.`,
 				made = "the CA that was there"
 			}
 			if _, err := ca.Init(dir); errors.Is(err, fs.ErrExist) {
-				return &problem.Error{ID: explain.CertExists, What: "there is a CA in " + dir + " already",
+				return &problem.Error{
+					ID:   explain.CertExists,
+					What: "there is a CA in " + dir + " already",
 					Todo: "make certificates with `tidewire cert node NAME` and `tidewire cert client NAME`, " +
-						"or choose another directory with --certs for the CA of another cluster"}
+						"or choose another directory with --certs for the CA of another cluster",
+				}
 			} else if err != nil {
 				return v.failed("no CA was made", err)
 			}
@@ -120,7 +124,8 @@ missing.`,
 			}
 			fmt.Fprintf(v.app.Out, "%s has %s, and the certificate of the client %s\n", dir, made, ca.Admin)
 			fmt.Fprintf(v.app.Err, "keep %s secret: it can make a certificate for any node or client of this cluster\n"+
-				"start a node, and use it:\n  tidewire server --data DIR --certs %s\n  export TIDEWIRE_CERTS=%s\n", filepath.Join(dir, creds.CAKeyFile), prose.QuoteArg(dir), prose.QuoteArg(full))
+				"start a node, and use it:\n  tidewire server --data DIR --certs %s\n  export TIDEWIRE_CERTS=%s\n",
+				filepath.Join(dir, creds.CAKeyFile), prose.QuoteArg(dir), prose.QuoteArg(full))
 			return nil
 		},
 	}
@@ -177,7 +182,7 @@ acl allow). tidewire cert revoke makes a certificate invalid.`,
 	}
 }
 
-// write makes the directory of a node or client.
+// write creates the directory of a node or client by calling make, and tells the user what to do with it.
 func (v *certs) write(c *cobra.Command, h creds.Holder, make func(a *ca.Authority, dir string) error) error {
 	if err := creds.ValidName(h.Name); err != nil {
 		return cli.Usage(c, err)
@@ -194,7 +199,9 @@ func (v *certs) write(c *cobra.Command, h creds.Holder, make func(a *ca.Authorit
 	if err != nil {
 		p := v.failed(fmt.Sprintf("no certificate was made for the %s %s", h.Role, h.Name), err)
 		if p.ID == explain.CertExists {
-			p.Todo = fmt.Sprintf("use it, or renew it with `tidewire cert renew %s`; for a new private key, first remove %s", h.Name, prose.QuoteArg(dir))
+			p.Todo = fmt.Sprintf(
+				"use it, or renew it with `tidewire cert renew %s`; for a new private key, first remove %s",
+				h.Name, prose.QuoteArg(dir))
 		}
 		return p
 	}
@@ -204,9 +211,12 @@ func (v *certs) write(c *cobra.Command, h creds.Holder, make func(a *ca.Authorit
 	}
 	fmt.Fprintf(v.app.Out, "%s has the certificate of the %s %s%s\n", dir, h.Role, h.Name, hosts)
 	if h.Role == creds.Node {
-		fmt.Fprintln(v.app.Err, "copy the directory to its machine, and start the node there:\n  tidewire server --data DIR --certs COPY --join HOST")
+		fmt.Fprintln(v.app.Err,
+			"copy the directory to its machine, and start the node there:\n  tidewire server --data DIR --certs COPY --join HOST")
 	} else {
-		fmt.Fprintf(v.app.Err, "give the client a permission, and use its certificate:\n  tidewire acl allow %s read SUBJECT\n  tidewire sub SUBJECT --certs %s\n", h.Name, prose.QuoteArg(dir))
+		fmt.Fprintf(v.app.Err,
+			"give the client a permission, and use its certificate:\n  tidewire acl allow %s read SUBJECT\n  tidewire sub SUBJECT --certs %s\n",
+			h.Name, prose.QuoteArg(dir))
 	}
 	return nil
 }

@@ -33,7 +33,7 @@ type certJSON struct {
 	File      string     `json:"file" doc:"file of the certificate, in the directory of --certs"`
 }
 
-// expiresSoon is when certificates that nobody renews become a worry.
+// expiresSoon is how long before its expiry a certificate gets the status "expires soon".
 const expiresSoon = 30 * 24 * time.Hour
 
 const (
@@ -54,7 +54,8 @@ func certToJSON(e *ca.Entry, now time.Time) certJSON {
 		return j
 	}
 	if c.IsCA {
-		j.Name, j.Role = c.Subject.CommonName, "ca"
+		j.Name = c.Subject.CommonName
+		j.Role = "ca"
 	}
 	before := c.NotBefore.UTC()
 	after := c.NotAfter.UTC()
@@ -127,7 +128,8 @@ func (v *certs) printList(list []certJSON, wide bool) {
 	if wide {
 		rows[0] = append(rows[0], "EXPIRES", "HOSTS", "ISSUER")
 	}
-	due, expiring := 0, true // expiring: no CA is valid for long
+	due := 0         // certificates that need renewal
+	expiring := true // all CAs have expired or expire soon
 	for _, j := range list {
 		status := j.Status
 		left := "-"
@@ -136,14 +138,16 @@ func (v *certs) printList(list []certJSON, wide bool) {
 			status += ": " + j.Reason
 		}
 		if j.NotAfter != nil {
-			left, expires = strconv.Itoa(j.DaysLeft), j.NotAfter.Format(time.RFC3339)
+			left = strconv.Itoa(j.DaysLeft)
+			expires = j.NotAfter.Format(time.RFC3339)
 		}
 		row := []string{prose.OrDash(j.Name), prose.OrDash(j.Role), left, status, j.File}
 		if wide {
 			row = append(row, expires, prose.OrDash(strings.Join(j.Hosts, " ")), prose.OrDash(j.Issuer))
 		}
 		rows = append(rows, row)
-		switch soon := j.Status == certExpired || j.Status == certSoon; {
+		soon := j.Status == certExpired || j.Status == certSoon
+		switch {
 		case j.Role == "ca":
 			expiring = expiring && soon
 		case soon:
@@ -153,15 +157,17 @@ func (v *certs) printList(list []certJSON, wide bool) {
 	v.app.Headed(rows)
 	switch {
 	case due > 0 && expiring:
-		fmt.Fprintln(v.app.Err, "no certificate outlives its CA: make a new CA in another directory with `tidewire cert init --certs DIR`")
+		fmt.Fprintln(v.app.Err,
+			"no certificate outlives its CA: make a new CA in another directory with `tidewire cert init --certs DIR`")
 	case due > 0:
-		fmt.Fprintf(v.app.Err, "%s: run `tidewire cert renew`\n", prose.Numbered(due, "certificate needs to be renewed", "certificates need to be renewed"))
+		fmt.Fprintf(v.app.Err, "%s: run `tidewire cert renew`\n",
+			prose.Numbered(due, "certificate needs to be renewed", "certificates need to be renewed"))
 	}
 }
 
-// names completes the names of nodes and clients.
-func (v *certs) names(_ *cobra.Command, _ []string, _ string) (names []string, _ cobra.ShellCompDirective) {
-	found, _ := ca.List(v.path()) // an error is no completion
+// completeNames completes the names of nodes and clients.
+func (v *certs) completeNames(_ *cobra.Command, _ []string, _ string) (names []string, _ cobra.ShellCompDirective) {
+	found, _ := ca.List(v.path()) // after an error, there is nothing to suggest
 	for i := range found {
 		if e := &found[i]; e.Holder.Name != "" {
 			names = append(names, e.Holder.Name)

@@ -41,13 +41,15 @@ Nodes that have ca.key, and nodes that joined with a token, renew their certific
 			}
 			return v.renew(args, all, hosts)
 		},
-		ValidArgsFunction: v.names,
+		ValidArgsFunction: v.completeNames,
 	}
 	c.Flags().BoolVar(&all, "all", false, "renew all certificates, even those that are far from expiry")
 	hostFlag(v.app, c, &hosts, "`HOST` to add to the certificate of a node; repeatable")
 	return c
 }
 
+// renew renews the certificates that args name, or else those that are due. It continues after a failure, and reports
+// all failures at the end.
 func (v *certs) renew(args []string, all bool, hosts []string) error {
 	authority, err := ca.Open(v.path())
 	if err != nil {
@@ -83,7 +85,8 @@ func (v *certs) renew(args []string, all bool, hosts []string) error {
 	return nil
 }
 
-// selected returns the files to renew.
+// selected returns the files to renew: those that args name by holder or by path. Without args, it returns the
+// certificates of nodes and clients that are due, or all of them if all is set.
 func (v *certs) selected(found []ca.Entry, args []string, all bool) (files []string, err error) {
 	if len(args) == 0 {
 		for i := range found {
@@ -104,7 +107,11 @@ func (v *certs) selected(found []ca.Entry, args []string, all bool) (files []str
 			}
 		}
 		if len(files) == before {
-			return nil, &problem.Error{ID: explain.UnknownCert, What: fmt.Sprintf("there is no certificate of %q in %s", arg, v.path()), Code: problem.ExitUsage}
+			return nil, &problem.Error{
+				ID:   explain.UnknownCert,
+				What: fmt.Sprintf("there is no certificate of %q in %s", arg, v.path()),
+				Code: problem.ExitUsage,
+			}
 		}
 	}
 	return files, nil

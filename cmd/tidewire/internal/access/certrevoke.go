@@ -33,7 +33,13 @@ type revocationJSON struct {
 }
 
 func toRevocationJSON(r *adminv1.Revocation) revocationJSON {
-	return revocationJSON{r.KeyId, r.Role, r.Who, r.Node, *prose.TimeOf(r.RevokeTime.AsTime())}
+	return revocationJSON{
+		Key:     r.KeyId,
+		Role:    r.Role,
+		Name:    r.Who,
+		Node:    r.Node,
+		Revoked: *prose.TimeOf(r.RevokeTime.AsTime()),
+	}
 }
 
 // holder says whose certificate it is; "" if that is not known.
@@ -69,7 +75,8 @@ remove revokes the certificate of the node that leaves.`,
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			if (len(args) == 1) == (request.Node != 0) {
-				return cli.Usage(c, errors.New("give either the NAME, FILE or KEY of a certificate, or the number of a node with --node"))
+				return cli.Usage(c,
+					errors.New("give either the NAME, FILE or KEY of a certificate, or the number of a node with --node"))
 			}
 			if len(args) == 1 {
 				if err := nameCertificate(request, args[0], cn.ProofSource(cn.Address()).Certs); err != nil {
@@ -95,20 +102,23 @@ remove revokes the certificate of the node that leaves.`,
 					return
 				}
 				fmt.Fprintf(a.Out, "the certificate of %s is revoked\n", out.holder())
-				fmt.Fprintln(a.Err, "a renewal does not make it valid again: for a certificate with a new key, remove the old files and make new ones")
+				fmt.Fprintln(a.Err,
+					"a renewal does not make it valid again: for a certificate with a new key, remove the old files and make new ones")
 			})
 		},
 	}
 	cn = a.Connection(c)
 	c.Flags().Uint64Var(&request.Node, "node", 0, "revoke the certificate that the `NODE` with this number has")
-	c.Flags().BoolVar(&request.Force, "force", false, "revoke the certificate of a node of the cluster, which stops that node")
+	c.Flags().BoolVar(&request.Force, "force", false,
+		"revoke the certificate of a node of the cluster, which stops that node")
 	c.ValidArgsFunction = cobra.FixedCompletions(nil, cobra.ShellCompDirectiveDefault) // files
 	cn.CompleteNodes(c, "node")
 	v = a.View(c, revocationJSON{})
 	return c
 }
 
-// nameCertificate puts the certificate that arg names into a request. dir is the caller's directory of certificates, if it has one.
+// nameCertificate fills in r for the certificate that arg names: a key id, a holder or a file. dir is the caller's
+// directory of certificates, or "".
 func nameCertificate(r *adminv1.RevokeCertificateRequest, arg, dir string) error {
 	if key := strings.ToLower(arg); creds.IsKeyID(key) {
 		r.KeyId = key
@@ -116,15 +126,22 @@ func nameCertificate(r *adminv1.RevokeCertificateRequest, arg, dir string) error
 	}
 	cert, err := findCertificate(arg, dir)
 	if err == nil && cert.IsCA {
-		err = fmt.Errorf("%s begins with the certificate of a CA: to stop trusting a CA, take it out of ca.crt on all nodes", arg)
+		err = fmt.Errorf(
+			"%s begins with the certificate of a CA: to stop trusting a CA, take it out of ca.crt on all nodes",
+			arg)
 	}
 	var h creds.Holder
 	if err == nil {
 		h, err = creds.HolderOf(cert)
 	}
 	if err != nil {
-		return &problem.Error{ID: explain.UnknownCert, What: notRevoked, Err: err, Code: problem.ExitUsage,
-			Todo: "name the file of the certificate; `tidewire cert ls` lists those in the directory of the CA"}
+		return &problem.Error{
+			ID:   explain.UnknownCert,
+			What: notRevoked,
+			Err:  err,
+			Code: problem.ExitUsage,
+			Todo: "name the file of the certificate; `tidewire cert ls` lists those in the directory of the CA",
+		}
 	}
 	r.KeyId = creds.KeyID(cert)
 	r.Role = string(h.Role)
@@ -173,10 +190,11 @@ func certRevokedCommand(a *cli.App) *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			var got *adminv1.ListRevocationsResponse
-			err := cn.Access(c.Context(), "cannot list the revoked certificates", func(ctx context.Context, s adminv1.AccessServiceClient) (err error) {
-				got, err = s.ListRevocations(ctx, &adminv1.ListRevocationsRequest{})
-				return err
-			})
+			err := cn.Access(c.Context(), "cannot list the revoked certificates",
+				func(ctx context.Context, s adminv1.AccessServiceClient) (err error) {
+					got, err = s.ListRevocations(ctx, &adminv1.ListRevocationsRequest{})
+					return err
+				})
 			if err != nil {
 				return err
 			}

@@ -37,8 +37,10 @@ func ClientCommand(a *cli.App) *cobra.Command {
 	return c
 }
 
-// clients makes one request about clients.
-func clients(ctx context.Context, cn *cli.Connection, what string, f func(context.Context, adminv1.ClientServiceClient) error) error {
+// callClientService calls f with the admin API's ClientService. what says what has failed if f does.
+func callClientService(
+	ctx context.Context, cn *cli.Connection, what string, f func(context.Context, adminv1.ClientServiceClient) error,
+) error {
 	return cn.AdminCall(ctx, explain.ClientRequest, what, func(ctx context.Context, conn *grpc.ClientConn) error {
 		return f(ctx, adminv1.NewClientServiceClient(conn))
 	})
@@ -84,14 +86,16 @@ type clientsJSON struct {
 	Unlisted []unlistedJSON `json:"unlisted" doc:"nodes that could not be asked"`
 }
 
-func newClientsJSON() clientsJSON { return clientsJSON{[]clientJSON{}, []unlistedJSON{}} }
+func newClientsJSON() clientsJSON {
+	return clientsJSON{Clients: []clientJSON{}, Unlisted: []unlistedJSON{}}
+}
 
 func (j *clientsJSON) add(clients []*adminv1.Client, unlisted []*adminv1.UnlistedNode) {
 	for _, c := range clients {
 		j.Clients = append(j.Clients, toClientJSON(c))
 	}
 	for _, u := range unlisted {
-		if one := (unlistedJSON{u.Node, u.Outdated}); !slices.Contains(j.Unlisted, one) {
+		if one := (unlistedJSON{Node: u.Node, Outdated: u.Outdated}); !slices.Contains(j.Unlisted, one) {
 			j.Unlisted = append(j.Unlisted, one)
 		}
 	}
@@ -99,10 +103,28 @@ func (j *clientsJSON) add(clients []*adminv1.Client, unlisted []*adminv1.Unliste
 
 func toClientJSON(c *adminv1.Client) clientJSON {
 	traffic := func(t *adminv1.ClientTraffic) clientTrafficJSON {
-		return clientTrafficJSON{t.GetRecords(), t.GetBytes(), t.GetRecordRate(), t.GetByteRate()}
+		return clientTrafficJSON{
+			Records:          t.GetRecords(),
+			Bytes:            t.GetBytes(),
+			RecordsPerSecond: t.GetRecordRate(),
+			BytesPerSecond:   t.GetByteRate(),
+		}
 	}
-	return clientJSON{c.Id, c.Node, c.Door, c.Door, c.Address, c.User, c.Method, c.TokenId, c.Name, *prose.TimeOf(c.ConnectTime.AsTime()),
-		c.Idle.AsDuration().Round(time.Millisecond).Seconds(), traffic(c.Published), traffic(c.Read)}
+	return clientJSON{
+		ID:          c.Id,
+		Node:        c.Node,
+		Protocol:    c.Door,
+		Door:        c.Door,
+		Address:     c.Address,
+		User:        c.User,
+		Method:      c.Method,
+		TokenID:     c.TokenId,
+		Name:        c.Name,
+		Connected:   *prose.TimeOf(c.ConnectTime.AsTime()),
+		IdleSeconds: c.Idle.AsDuration().Round(time.Millisecond).Seconds(),
+		Published:   traffic(c.Published),
+		Read:        traffic(c.Read),
+	}
 }
 
 func (c *clientJSON) idle() string {
@@ -121,7 +143,8 @@ func (t clientTrafficJSON) recordRate() string { return prose.Rate(t.RecordsPerS
 func (t clientTrafficJSON) byteRate() string   { return prose.Size(uint64(t.BytesPerSecond)) + "/s" }
 
 func (t clientTrafficJSON) String() string {
-	return fmt.Sprintf("%s, %s; now %s, %s", prose.Plural(t.Records, "record"), prose.Size(t.Bytes), t.recordRate(), t.byteRate())
+	return fmt.Sprintf("%s, %s; now %s, %s", prose.Plural(t.Records, "record"), prose.Size(t.Bytes), t.recordRate(),
+		t.byteRate())
 }
 
 // shownClientJSON is a client with its uses.
@@ -161,16 +184,26 @@ it has used since it connected.`,
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			var got *adminv1.GetClientResponse
-			err := clients(c.Context(), cn, "cannot show the client", func(ctx context.Context, s adminv1.ClientServiceClient) (err error) {
-				got, err = s.GetClient(ctx, &adminv1.GetClientRequest{ClientId: args[0]})
-				return err
-			})
+			err := callClientService(c.Context(), cn, "cannot show the client",
+				func(ctx context.Context, s adminv1.ClientServiceClient) (err error) {
+					got, err = s.GetClient(ctx, &adminv1.GetClientRequest{ClientId: args[0]})
+					return err
+				})
 			if err != nil {
 				return err
 			}
-			out := shownClientJSON{toClientJSON(got.Client), []clientUseJSON{}, got.Client.MoreUses}
+			out := shownClientJSON{
+				clientJSON: toClientJSON(got.Client),
+				Uses:       []clientUseJSON{},
+				MoreUses:   got.Client.MoreUses,
+			}
 			for _, u := range got.Client.Uses {
-				out.Uses = append(out.Uses, clientUseJSON{u.Kind, u.Stream, u.Subject, u.Consumer})
+				out.Uses = append(out.Uses, clientUseJSON{
+					Kind:     u.Kind,
+					Stream:   u.Stream,
+					Subject:  u.Subject,
+					Consumer: u.Consumer,
+				})
 			}
 			return v.Print(out, func() { showClient(a, &out) })
 		},
@@ -186,8 +219,18 @@ func showClient(a *cli.App, c *shownClientJSON) {
 	if c.User != "" {
 		user = strings.TrimSpace(fmt.Sprintf("%s, by %s %s", c.User, c.Method, c.TokenID))
 	}
-	rows := [][]string{{"client", c.ID}, {"node", fmt.Sprint(c.Node)}, {"protocol", c.Door}, {"address", c.Address}, {"user", user}, {"name", prose.OrDash(c.Name)},
-		{"connected", c.Connected.Format(time.RFC3339)}, {"idle", c.idle()}, {"published", c.Published.String()}, {"read", c.Read.String()}}
+	rows := [][]string{
+		{"client", c.ID},
+		{"node", fmt.Sprint(c.Node)},
+		{"protocol", c.Door},
+		{"address", c.Address},
+		{"user", user},
+		{"name", prose.OrDash(c.Name)},
+		{"connected", c.Connected.Format(time.RFC3339)},
+		{"idle", c.idle()},
+		{"published", c.Published.String()},
+		{"read", c.Read.String()},
+	}
 	label := "has used"
 	for _, u := range c.Uses {
 		rows = append(rows, []string{label, u.String()})
@@ -227,14 +270,15 @@ one of the clients cannot be asked. The other clients are still disconnected.`,
 				return cli.Usage(c, errors.New("give either the ids of clients, or --user"))
 			}
 			var got *adminv1.DisconnectClientsResponse
-			err := clients(c.Context(), cn, "cannot disconnect the clients", func(ctx context.Context, s adminv1.ClientServiceClient) (err error) {
-				got, err = s.DisconnectClients(ctx, &adminv1.DisconnectClientsRequest{ClientIds: ids, User: user})
-				return err
-			})
+			err := callClientService(c.Context(), cn, "cannot disconnect the clients",
+				func(ctx context.Context, s adminv1.ClientServiceClient) (err error) {
+					got, err = s.DisconnectClients(ctx, &adminv1.DisconnectClientsRequest{ClientIds: ids, User: user})
+					return err
+				})
 			if err != nil {
 				return err
 			}
-			out := disconnectedJSON{got.Count, newClientsJSON()}
+			out := disconnectedJSON{Count: got.Count, clientsJSON: newClientsJSON()}
 			out.add(got.Clients, got.Unlisted)
 			err = v.Print(out, func() {
 				for _, one := range out.Clients {
@@ -250,25 +294,29 @@ one of the clients cannot be asked. The other clients are still disconnected.`,
 			if err != nil {
 				return err
 			}
-			return out.missed(ids)
+			return out.missedError(ids)
 		},
 	}
 	cn = a.Connection(c)
 	c.Flags().StringVar(&user, "user", "", "disconnect all clients with this `NAME` in their certificate or token")
-	completeClients(cn, c, -1)
+	completeClients(cn, c, -1 /* any number */)
 	completeUsers(cn, c)
 	v = a.View(c, disconnectedJSON{})
 	return c
 }
 
-// missed returns an error if clients may still be connected, or if one of the ids was not connected.
-func (d *disconnectedJSON) missed(ids []string) error {
+// missedError returns an error if clients may still be connected, or if one of the ids was not connected.
+func (d *disconnectedJSON) missedError(ids []string) error {
 	if len(d.Unlisted) > 0 {
 		var why []string
 		for _, u := range d.Unlisted {
 			why = append(why, u.String())
 		}
-		return &problem.Error{ID: explain.ClientsUnlisted, What: "some clients may still be connected", Err: errors.New(prose.SomeNames(why))}
+		return &problem.Error{
+			ID:   explain.ClientsUnlisted,
+			What: "some clients may still be connected",
+			Err:  errors.New(prose.SomeNames(why)),
+		}
 	}
 	ids = slices.DeleteFunc(slices.Clone(ids), func(id string) bool {
 		return slices.ContainsFunc(d.Clients, func(c clientJSON) bool { return c.ID == id })
@@ -279,7 +327,8 @@ func (d *disconnectedJSON) missed(ids []string) error {
 	return nil
 }
 
-// completeClients completes up to so many arguments of c with the ids of clients; all of them if most is -1.
+// completeClients sets up shell completion with the ids of clients, for the first most arguments of c, or all if most
+// is -1.
 func completeClients(cn *cli.Connection, c *cobra.Command, most int) {
 	cn.CompleteWith(c, func(ctx context.Context, conn *grpc.ClientConn, args []string) (ids []string, err error) {
 		if len(args) == most {
@@ -288,7 +337,8 @@ func completeClients(cn *cli.Connection, c *cobra.Command, most int) {
 		found, err := listClients(ctx, adminv1.NewClientServiceClient(conn), new(adminv1.ListClientsRequest))
 		for _, one := range found.Clients {
 			if !slices.Contains(args, one.ID) {
-				ids = append(ids, cobra.CompletionWithDesc(one.ID, one.who())) // a name is the client's own text, so a shell does not get it
+				// Not the name: a client chooses it freely, so it must not reach a shell.
+				ids = append(ids, cobra.CompletionWithDesc(one.ID, one.who()))
 			}
 		}
 		return ids, err

@@ -30,7 +30,7 @@ func TestUnlistedNodes(t *testing.T) {
 	out := disconnectedJSON{0, newClientsJSON()}
 	out.add(nil, []*adminv1.UnlistedNode{{Node: 2}})
 	out.add(nil, []*adminv1.UnlistedNode{{Node: 2}, {Node: 3}})
-	if err := out.missed(nil); err == nil || !strings.HasSuffix(err.Error(), ": node 2 does not answer, node 3 does not answer") {
+	if err := out.missedError(nil); err == nil || !strings.HasSuffix(err.Error(), ": node 2 does not answer, node 3 does not answer") {
 		t.Error(err)
 	}
 }

@@ -63,10 +63,11 @@ If a node cannot be asked, the command names it on standard error, and lists the
 				return cli.Usage(c, errors.New("--protocol and --door are the same flag: give one of them"))
 			}
 			var out clientsJSON
-			err := clients(c.Context(), cn, "cannot list the clients", func(ctx context.Context, s adminv1.ClientServiceClient) (err error) {
-				out, err = listClients(ctx, s, request)
-				return err
-			})
+			err := callClientService(c.Context(), cn, "cannot list the clients",
+				func(ctx context.Context, s adminv1.ClientServiceClient) (err error) {
+					out, err = listClients(ctx, s, request)
+					return err
+				})
 			if err != nil {
 				return err
 			}
@@ -78,7 +79,7 @@ If a node cannot be asked, the command names it on standard error, and lists the
 				switch {
 				case len(out.Clients) > 0:
 					a.Headed(clientRows(out.Clients, v.Wide(), strings.HasSuffix(order, "-bytes"), time.Now()))
-				case request.Node != 0 || request.User+request.Door+request.Stream != "" || len(out.Unlisted) > 0:
+				case isFiltered(request) || len(out.Unlisted) > 0:
 					fmt.Fprintln(a.Err, "no client was found")
 				default:
 					fmt.Fprintln(a.Err, "no client is connected")
@@ -90,9 +91,11 @@ If a node cannot be asked, the command names it on standard error, and lists the
 	f := c.Flags()
 	f.Uint64Var(&request.Node, "node", 0, "only the clients of the node with this `NUMBER`")
 	f.StringVar(&request.User, "user", "", "only the clients with this `NAME` in their certificate or token")
-	f.StringVar(&request.Stream, "stream", "", "only the clients that have used the stream with this `NAME`, or one of its subjects")
+	f.StringVar(&request.Stream,
+		"stream", "", "only the clients that have used the stream with this `NAME`, or one of its subjects")
 	protocols := []string{"native", "nats", "kafka", "grpc", "http"}
-	a.Choose(c, f, &request.Door, "protocol", "", protocols, "only the clients of this `PROTOCOL`: "+strings.Join(protocols, ", "))
+	a.Choose(c, f, &request.Door, "protocol", "", protocols,
+		"only the clients of this `PROTOCOL`: "+strings.Join(protocols, ", "))
 	a.Choose(c, f, &request.Door, "door", "", protocols, "same as --protocol `PROTOCOL`")
 	orders := slices.Sorted(maps.Keys(clientOrders))
 	a.Choose(c, f, &order, "sort", "", orders, "`ORDER`: "+strings.Join(orders, ", "))
@@ -105,10 +108,17 @@ If a node cannot be asked, the command names it on standard error, and lists the
 	return c
 }
 
-// listClients returns all pages. It sets the fields for paging in r.
+// isFiltered reports whether a request asks only for some clients.
+func isFiltered(r *adminv1.ListClientsRequest) bool {
+	return r.Node != 0 || r.User != "" || r.Door != "" || r.Stream != ""
+}
+
+// listClients returns the clients of all pages. It overwrites the paging fields of r.
 func listClients(ctx context.Context, s adminv1.ClientServiceClient, r *adminv1.ListClientsRequest) (clientsJSON, error) {
 	out := newClientsJSON()
-	for r.PageSize, r.PageToken = 1000, ""; ; {
+	r.PageSize = 1000
+	r.PageToken = ""
+	for {
 		page, err := s.ListClients(ctx, r)
 		out.add(page.GetClients(), page.GetUnlisted())
 		r.PageToken = page.GetNextPageToken()
@@ -133,7 +143,8 @@ func clientRows(clients []clientJSON, wide, bytes bool, now time.Time) [][]strin
 	for _, c := range clients {
 		row := []string{c.ID, c.Door, c.who(), prose.OrDash(c.Name), rate(c.Published), rate(c.Read), c.idle()}
 		if wide {
-			row = append(row, prose.Roughly(max(now.Sub(c.Connected), 0)), c.Address, c.Method, total(c.Published), total(c.Read))
+			row = append(row, prose.Roughly(max(now.Sub(c.Connected), 0)), c.Address, c.Method, total(c.Published),
+				total(c.Read))
 		}
 		rows = append(rows, row)
 	}

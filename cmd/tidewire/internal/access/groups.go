@@ -17,7 +17,8 @@ import (
 type groupFlag []string
 
 func (g *groupFlag) add(a *cli.App, c *cobra.Command) {
-	c.Flags().StringArrayVar((*[]string)(g), "group", nil, "`NAME` of a group in the JWT of WHO, such as web or corp:group:web; may be repeated")
+	c.Flags().StringArrayVar((*[]string)(g), "group", nil,
+		"`NAME` of a group in the JWT of WHO, such as web or corp:group:web; may be repeated")
 	a.CompleteFlag(c, "group", cobra.NoFileCompletions)
 }
 

@@ -45,19 +45,26 @@ func LoginCommand(a *cli.App) *cobra.Command {
 	cn = a.Connection(c)
 	_ = c.Flags().MarkHidden("token-file") // fails only for unknown flags
 	c.Flags().StringVar(&prefix, "issuer", "", "`PREFIX` of the issuer, if the cluster has several")
-	a.CompleteFlag(c, "issuer", func(c *cobra.Command, _ []string, _ string) (prefixes []string, _ cobra.ShellCompDirective) {
-		ctx, cancel := context.WithTimeout(c.Context(), cli.CompletePatience)
-		defer cancel()
-		all, _ := issuersOf(ctx, cn) // an error is no completion
-		return prefixesOf(all), cobra.ShellCompDirectiveNoFileComp
-	})
+	a.CompleteFlag(c,
+		"issuer", func(c *cobra.Command, _ []string, _ string) (prefixes []string, _ cobra.ShellCompDirective) {
+			ctx, cancel := context.WithTimeout(c.Context(), cli.CompletePatience)
+			defer cancel()
+			all, _ := issuersOf(ctx, cn) // after an error, there is nothing to suggest
+			return prefixesOf(all), cobra.ShellCompDirectiveNoFileComp
+		})
 	return c
 }
 
+// login signs the user in with the OAuth device flow, checks that the cluster accepts the token, and stores the tokens
+// for later commands. prefix chooses the issuer, and may be empty if the cluster has only one.
 func login(ctx context.Context, cn *cli.Connection, prefix string) error {
 	a := cn.App
 	if cn.TokenFile != "" {
-		return &problem.Error{ID: explain.Usage, What: "login takes no --token-file: it gets a token from the issuer", Code: problem.ExitUsage}
+		return &problem.Error{
+			ID:   explain.Usage,
+			What: "login takes no --token-file: it gets a token from the issuer",
+			Code: problem.ExitUsage,
+		}
 	}
 	all, err := issuersOf(ctx, cn)
 	if err != nil {
@@ -69,7 +76,11 @@ func login(ctx context.Context, cn *cli.Connection, prefix string) error {
 	}
 	store := cn.Login()
 	if store == nil {
-		return &problem.Error{ID: explain.ContextFile, What: "there is no directory for the tokens", Todo: "set HOME or XDG_CONFIG_HOME"}
+		return &problem.Error{
+			ID:   explain.ContextFile,
+			What: "there is no directory for the tokens",
+			Todo: "set HOME or XDG_CONFIG_HOME",
+		}
 	}
 	tokens, err := is.SignIn(ctx, func(page, code string) {
 		fmt.Fprintf(a.Err, "open %s\nand confirm the code %s\n", page, code)
@@ -123,12 +134,17 @@ func issuersOf(ctx context.Context, cn *cli.Connection) (_ []cli.Issuer, err err
 		if err != nil {
 			continue
 		}
-		var said struct{ Issuers []cli.Issuer }
-		if answer.StatusCode != http.StatusOK || json.Unmarshal([]byte(text), &said) != nil {
-			return nil, &problem.Error{ID: explain.LoginFailed, What: notSignedIn, Todo: "check the address",
-				Err: fmt.Errorf("%s does not say where to sign in: it answers with the status %d", address, answer.StatusCode)}
+		var document struct{ Issuers []cli.Issuer }
+		if answer.StatusCode != http.StatusOK || json.Unmarshal([]byte(text), &document) != nil {
+			return nil, &problem.Error{
+				ID:   explain.LoginFailed,
+				What: notSignedIn,
+				Todo: "check the address",
+				Err: fmt.Errorf("%s does not say where to sign in: it answers with the status %d",
+					address, answer.StatusCode),
+			}
 		}
-		return said.Issuers, nil
+		return document.Issuers, nil
 	}
 	return nil, &problem.Error{ID: explain.NotConnected, What: "no connection to " + cn.Address(), Err: err}
 }
@@ -145,16 +161,24 @@ func chooseIssuer(all []cli.Issuer, prefix string) (*cli.Issuer, error) {
 	failed := func(why, todo string) error {
 		return &problem.Error{ID: explain.LoginFailed, What: notSignedIn, Err: errors.New(why), Todo: todo}
 	}
-	i := slices.IndexFunc(all, func(is cli.Issuer) bool { return is.Prefix == prefix || prefix == "" && len(all) == 1 })
+	takeOnlyOne := prefix == "" && len(all) == 1
+	i := slices.IndexFunc(all, func(is cli.Issuer) bool { return is.Prefix == prefix || takeOnlyOne })
 	switch {
 	case len(all) == 0:
-		return nil, failed("the cluster has no issuer for people", "let the operator add an issuer with a client-id to the setting auth.issuers")
+		return nil, failed("the cluster has no issuer for people",
+			"let the operator add an issuer with a client-id to the setting auth.issuers")
 	case i < 0:
-		return nil, &problem.Error{ID: explain.Usage, What: "give one of these with --issuer: " + strings.Join(prefixesOf(all), ", "), Code: problem.ExitUsage}
+		return nil, &problem.Error{
+			ID:   explain.Usage,
+			What: "give one of these with --issuer: " + strings.Join(prefixesOf(all), ", "),
+			Code: problem.ExitUsage,
+		}
 	case all[i].TokenEndpoint == "":
-		return nil, failed("the node has not reached the issuer yet", "try again later; `tidewire why` tells an administrator the cause")
+		return nil, failed("the node has not reached the issuer yet",
+			"try again later; `tidewire why` tells an administrator the cause")
 	case all[i].DeviceEndpoint == "":
-		return nil, failed("the issuer does not offer the device flow", "let its operator enable the device authorization grant, or get a token in another way and give it with --token-file")
+		return nil, failed("the issuer does not offer the device flow",
+			"let its operator enable the device authorization grant, or get a token in another way and give it with --token-file")
 	}
 	return &all[i], nil
 }

@@ -27,8 +27,12 @@ within seconds, also for clients that are connected.`
 
 // QuotaCommand returns `tidewire quota`.
 func QuotaCommand(a *cli.App) *cobra.Command {
-	c := &cobra.Command{Use: "quota", Short: "Limit what a client or a role may use", Long: quotaLong,
-		Example: "  tidewire quota set shop --publish-bytes 1MiB --streams 10\n  tidewire quota ls\n  tidewire quota rm shop"}
+	c := &cobra.Command{
+		Use:     "quota",
+		Short:   "Limit what a client or a role may use",
+		Long:    quotaLong,
+		Example: "  tidewire quota set shop --publish-bytes 1MiB --streams 10\n  tidewire quota ls\n  tidewire quota rm shop",
+	}
 	c.AddCommand(quotaSetCommand(a), quotaLsCommand(a), quotaRmCommand(a))
 	return c
 }
@@ -77,7 +81,8 @@ func (q quotaJSON) String() string {
 // noteNoQuotas tells the user that the node does not enforce quotas.
 func noteNoQuotas(a *cli.App, enforced bool) {
 	if !enforced {
-		fmt.Fprintln(a.Err, "note: this node has no certificates, so it does not know its clients and does not use the quotas yet")
+		fmt.Fprintln(a.Err,
+			"note: this node has no certificates, so it does not know its clients and does not use the quotas yet")
 	}
 }
 
@@ -128,7 +133,8 @@ none, or 0, takes a limit away. A quota without any limit is removed.`,
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			if !slices.ContainsFunc(flags[:], func(f limitFlag) bool { return f.given }) {
-				return cli.Usage(c, errors.New("there is nothing to set: give at least one limit, such as --publish-bytes 1MiB"))
+				return cli.Usage(c,
+					errors.New("there is nothing to set: give at least one limit, such as --publish-bytes 1MiB"))
 			}
 			asked := auth.Quota{Who: args[0]}
 			for l, f := range flags {
@@ -139,20 +145,21 @@ none, or 0, takes a limit away. A quota without any limit is removed.`,
 			}
 			q := auth.Quota{Who: asked.Who}
 			enforced := true
-			err := cn.Quotas(c.Context(), "the quota was not set", func(ctx context.Context, s adminv1.QuotaServiceClient) error {
-				got, err := s.ListQuotas(ctx, &adminv1.ListQuotasRequest{Who: q.Who})
-				if err != nil {
-					return err
-				}
-				enforced = got.Enforced
-				q.Limits = applyplan.Amounts(cli.QuotaOf(got.Quotas, q.Who).GetLimits())
-				for l, f := range flags {
-					if f.given {
-						q.Limits[l] = f.value
+			err := cn.Quotas(c.Context(), "the quota was not set",
+				func(ctx context.Context, s adminv1.QuotaServiceClient) error {
+					got, err := s.ListQuotas(ctx, &adminv1.ListQuotasRequest{Who: q.Who})
+					if err != nil {
+						return err
 					}
-				}
-				return cli.PutQuota(ctx, s, q)
-			})
+					enforced = got.Enforced
+					q.Limits = applyplan.Amounts(cli.QuotaOf(got.Quotas, q.Who).GetLimits())
+					for l, f := range flags {
+						if f.given {
+							q.Limits[l] = f.value
+						}
+					}
+					return cli.PutQuota(ctx, s, q)
+				})
 			if err != nil {
 				return err
 			}
@@ -195,10 +202,11 @@ REACHED says that the limit has throttled or refused a client in the last minute
 		RunE: func(c *cobra.Command, args []string) error {
 			request := &adminv1.ListQuotasRequest{Who: strings.Join(args, ""), Usage: true}
 			var got *adminv1.ListQuotasResponse
-			err := cn.Quotas(c.Context(), "cannot list the quotas", func(ctx context.Context, s adminv1.QuotaServiceClient) (err error) {
-				got, err = s.ListQuotas(ctx, request)
-				return err
-			})
+			err := cn.Quotas(c.Context(), "cannot list the quotas",
+				func(ctx context.Context, s adminv1.QuotaServiceClient) (err error) {
+					got, err = s.ListQuotas(ctx, request)
+					return err
+				})
 			if err != nil {
 				return err
 			}
@@ -226,9 +234,11 @@ func quotaRows(a *cli.App, quotas []quotaJSON) [][]string {
 	rows := [][]string{{"WHO", "QUOTA", "LIMIT", "USED", "REACHED"}}
 	for _, q := range quotas {
 		for _, l := range q.Limits {
-			used, reached := "-", "-"
+			used := "-"
+			reached := "-"
 			if l.Used != nil {
-				used, reached = cli.QuotaText(l.kind, *l.Used), "no"
+				used = cli.QuotaText(l.kind, *l.Used)
+				reached = "no"
 			}
 			if l.Reached {
 				reached = a.Bad("yes")
@@ -250,19 +260,23 @@ func quotaRmCommand(a *cli.App) *cobra.Command {
 		Example: "  tidewire quota rm shop",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
+			// Only the name is to be checked. The limit is a dummy, because Check refuses a quota without limits.
 			if err := (&auth.Quota{Who: args[0], Limits: auth.Amounts{1}}).Check(); err != nil {
 				return cli.Usage(c, err)
 			}
 			var got *adminv1.RemoveQuotaResponse
-			err := cn.Quotas(c.Context(), "the quota was not removed", func(ctx context.Context, s adminv1.QuotaServiceClient) (err error) {
-				got, err = s.RemoveQuota(ctx, &adminv1.RemoveQuotaRequest{Who: args[0]})
-				return err
-			})
+			err := cn.Quotas(c.Context(), "the quota was not removed",
+				func(ctx context.Context, s adminv1.QuotaServiceClient) (err error) {
+					got, err = s.RemoveQuota(ctx, &adminv1.RemoveQuotaRequest{Who: args[0]})
+					return err
+				})
 			if err != nil {
 				return err
 			}
 			if got.Quota == nil {
-				return v.Print(quotaJSON{args[0], []quotaLimitJSON{}}, func() { fmt.Fprintf(a.Out, "%s has no quota\n", args[0]) })
+				return v.Print(quotaJSON{Who: args[0], Limits: []quotaLimitJSON{}}, func() {
+					fmt.Fprintf(a.Out, "%s has no quota\n", args[0])
+				})
 			}
 			out := toQuotaJSON(got.Quota)
 			return v.Print(out, func() { fmt.Fprintln(a.Out, "removed the", out) })

@@ -55,7 +55,13 @@ type createdJSON struct {
 }
 
 func toTokenJSON(t *adminv1.Token) tokenJSON {
-	return tokenJSON{t.Id, t.Who, t.Node, *prose.TimeOf(t.CreateTime.AsTime()), *prose.TimeOf(t.ExpireTime.AsTime())}
+	return tokenJSON{
+		ID:      t.Id,
+		Who:     t.Who,
+		Node:    t.Node,
+		Created: *prose.TimeOf(t.CreateTime.AsTime()),
+		Expires: *prose.TimeOf(t.ExpireTime.AsTime()),
+	}
 }
 
 func (t *tokenJSON) holder() string {
@@ -96,24 +102,29 @@ tidewire acl --help.`,
 			}
 			if c.Flags().Changed("expires") {
 				if expires <= 0 {
-					return cli.Usage(c, fmt.Errorf("--expires %s is not above 0: every token expires, at the latest after 10 years", expires))
+					return cli.Usage(c,
+						fmt.Errorf("--expires %s is not above 0: every token expires, at the latest after 10 years",
+							expires))
 				}
 				request.Lifetime = durationpb.New(expires)
 			}
 			var got *adminv1.CreateTokenResponse
-			err := cn.Access(c.Context(), "no token was created", func(ctx context.Context, s adminv1.AccessServiceClient) (err error) {
-				got, err = s.CreateToken(ctx, request)
-				return err
-			})
+			err := cn.Access(c.Context(), "no token was created",
+				func(ctx context.Context, s adminv1.AccessServiceClient) (err error) {
+					got, err = s.CreateToken(ctx, request)
+					return err
+				})
 			if err != nil {
 				return err
 			}
-			out := createdJSON{toTokenJSON(got.Token), got.Secret}
-			if err := onlyForMe(a.Out); err != nil {
-				fmt.Fprintf(a.Err, "note: other users of this machine may be able to read the file with the token: %v\n", err)
+			out := createdJSON{tokenJSON: toTokenJSON(got.Token), Token: got.Secret}
+			if err := restrictToOwner(a.Out); err != nil {
+				fmt.Fprintf(a.Err,
+					"note: other users of this machine may be able to read the file with the token: %v\n", err)
 			}
 			return v.Print(out, func() {
-				fmt.Fprintf(a.Err, "token %s for %s, valid until %s\n", out.ID, out.holder(), out.Expires.Format(time.RFC3339))
+				fmt.Fprintf(a.Err, "token %s for %s, valid until %s\n",
+					out.ID, out.holder(), out.Expires.Format(time.RFC3339))
 				fmt.Fprintln(a.Out, out.Token)
 			})
 		},
@@ -131,8 +142,9 @@ tidewire acl --help.`,
 	return c
 }
 
-// onlyForMe takes the rights to a file from all other users, if out is one. A shell creates files that everybody can read.
-func onlyForMe(out io.Writer) error {
+// restrictToOwner makes out readable only by its owner, if it is a regular file. A shell creates files that everybody
+// can read.
+func restrictToOwner(out io.Writer) error {
 	f, ok := cli.Unescaped(out).(*os.File)
 	if !ok {
 		return nil
@@ -155,10 +167,11 @@ func tokenLsCommand(a *cli.App) *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			var got *adminv1.ListTokensResponse
-			err := cn.Access(c.Context(), "cannot list the tokens", func(ctx context.Context, s adminv1.AccessServiceClient) (err error) {
-				got, err = s.ListTokens(ctx, &adminv1.ListTokensRequest{})
-				return err
-			})
+			err := cn.Access(c.Context(), "cannot list the tokens",
+				func(ctx context.Context, s adminv1.AccessServiceClient) (err error) {
+					got, err = s.ListTokens(ctx, &adminv1.ListTokensRequest{})
+					return err
+				})
 			if err != nil {
 				return err
 			}
@@ -167,7 +180,8 @@ func tokenLsCommand(a *cli.App) *cobra.Command {
 			for _, t := range got.Tokens {
 				j := toTokenJSON(t)
 				out = append(out, j)
-				rows = append(rows, []string{j.ID, j.holder(), j.Created.Format(time.RFC3339), j.Expires.Format(time.RFC3339)})
+				rows = append(rows,
+					[]string{j.ID, j.holder(), j.Created.Format(time.RFC3339), j.Expires.Format(time.RFC3339)})
 			}
 			return v.Print(out, func() {
 				if len(out) == 0 {
@@ -198,18 +212,24 @@ ID is the one that tidewire token ls shows, not the token itself.`,
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			if len(args[0]) != 8 { // the error does not repeat it: it may be the token
-				return cli.Usage(c, errors.New("give the id of the token, which has 8 characters, and not the token itself: see tidewire token ls"))
+				return cli.Usage(c, errors.New(
+					"give the id of the token, which has 8 characters, and not the token itself: see tidewire token ls"))
 			}
 			var got *adminv1.RevokeTokenResponse
-			err := cn.Access(c.Context(), "no token was revoked", func(ctx context.Context, s adminv1.AccessServiceClient) (err error) {
-				got, err = s.RevokeToken(ctx, &adminv1.RevokeTokenRequest{TokenId: args[0]})
-				return err
-			})
+			err := cn.Access(c.Context(), "no token was revoked",
+				func(ctx context.Context, s adminv1.AccessServiceClient) (err error) {
+					got, err = s.RevokeToken(ctx, &adminv1.RevokeTokenRequest{TokenId: args[0]})
+					return err
+				})
 			if err != nil {
 				return err
 			}
 			if got.Token == nil {
-				return &problem.Error{ID: explain.UnknownToken, What: "no token was revoked", Err: fmt.Errorf("there is no token %s", args[0])}
+				return &problem.Error{
+					ID:   explain.UnknownToken,
+					What: "no token was revoked",
+					Err:  fmt.Errorf("there is no token %s", args[0]),
+				}
 			}
 			a.PassWarning(got.Warning)
 			out := toTokenJSON(got.Token)

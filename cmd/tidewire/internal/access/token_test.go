@@ -20,7 +20,7 @@ func TestTokenFileIsPrivate(t *testing.T) {
 	}
 	a := &cli.App{Out: f}
 	a.EscapeOutput()
-	if err := onlyForMe(a.Out); err != nil {
+	if err := restrictToOwner(a.Out); err != nil {
 		t.Fatal(err)
 	}
 	if info, err := f.Stat(); err != nil || info.Mode()&0o007 != 0 {

@@ -43,8 +43,16 @@ expires. The ACLs and quotas that apply to you follow. The command needs no perm
 			if err != nil {
 				return err
 			}
-			out := callerJSON{Name: me.Name, Method: me.Method, TokenID: me.TokenId, Groups: append([]string{}, me.Groups...),
-				Roles: append([]string{}, me.Roles...), Rules: []ruleJSON{}, Quotas: []quotaJSON{}, Enforced: me.Enforced}
+			out := callerJSON{
+				Name:     me.Name,
+				Method:   me.Method,
+				TokenID:  me.TokenId,
+				Groups:   append([]string{}, me.Groups...),
+				Roles:    append([]string{}, me.Roles...),
+				Rules:    []ruleJSON{},
+				Quotas:   []quotaJSON{},
+				Enforced: me.Enforced,
+			}
 			if me.ExpireTime != nil {
 				out.Expires = me.ExpireTime.AsTime().Format(time.RFC3339)
 			}
@@ -61,7 +69,7 @@ expires. The ACLs and quotas that apply to you follow. The command needs no perm
 			if err != nil {
 				return err
 			}
-			noteOpen(a, me.Enforced)
+			noteNotEnforced(a, me.Enforced)
 			return v.Print(out, func() { out.print(a) })
 		},
 	}
