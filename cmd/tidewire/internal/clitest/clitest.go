@@ -66,7 +66,7 @@ func (b *Buffer) Write(p []byte) (int, error) {
 	return b.b.Write(p)
 }
 
-// Await waits until the buffer holds word, or late comes.
+// Await waits until the buffer contains word, and returns true. It returns false if the timer late fires first.
 func (b *Buffer) Await(word string, late <-chan time.Time) bool {
 	for {
 		b.mu.Lock()

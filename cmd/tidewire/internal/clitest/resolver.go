@@ -7,16 +7,20 @@ import (
 	"net"
 )
 
-// KnowNoNames makes a name server of the test answer all questions of this process: no name exists. Names in /etc/hosts still do.
+// KnowNoNames replaces the DNS resolver of this process with one that answers every query with "no such name". Names in
+// /etc/hosts still resolve.
 func KnowNoNames() {
-	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
-		client, server := net.Pipe()
-		go denyNames(server)
-		return client, nil
-	}}
+	net.DefaultResolver = &net.Resolver{
+		PreferGo: true,
+		Dial: func(context.Context, string, string) (net.Conn, error) {
+			client, server := net.Pipe()
+			go denyNames(server)
+			return client, nil
+		},
+	}
 }
 
-// denyNames answers DNS messages as over TCP, where each begins with its length (RFC 1035, 4.2.2).
+// denyNames answers each DNS query on c with NXDOMAIN. As over TCP, each message begins with its length (RFC 1035, 4.2.2).
 func denyNames(c net.Conn) {
 	defer c.Close()
 	const head = 12
