@@ -78,17 +78,20 @@ func AutopilotCommand(a *cli.App) *cobra.Command {
 	var cn *cli.Connection
 	var throttle bool
 	c := &cobra.Command{
-		Use: "autopilot [off|advise|on]", Short: "Let the cluster move work away from nodes that are down, full or slow", Long: autopilotLong,
-		Example:   "  tidewire autopilot            # what it does, or would do\n  tidewire autopilot on\n  tidewire autopilot on --throttle\n  tidewire autopilot -o wide    # with all of its last actions",
-		Args:      cobra.MaximumNArgs(1),
-		ValidArgs: []string{"off\t" + autopilotModes["off"], "advise\t" + autopilotModes["advise"], "on\t" + autopilotModes["on"]},
+		Use:     "autopilot [off|advise|on]",
+		Short:   "Let the cluster move work away from nodes that are down, full or slow",
+		Long:    autopilotLong,
+		Example: "  tidewire autopilot            # what it does, or would do\n  tidewire autopilot on\n  tidewire autopilot on --throttle\n  tidewire autopilot -o wide    # with all of its last actions",
+		Args:    cobra.MaximumNArgs(1),
+		ValidArgs: []string{"off\t" + autopilotModes["off"], "advise\t" + autopilotModes["advise"],
+			"on\t" + autopilotModes["on"]},
 		RunE: func(c *cobra.Command, args []string) error {
 			request := new(adminv1.SetAutopilotRequest)
 			if c.Flags().Changed("throttle") {
 				request.Throttle = &throttle
 			}
 			if len(args) == 0 && request.Throttle == nil {
-				j, err := autopilot(c.Context(), cn)
+				j, err := getAutopilot(c.Context(), cn)
 				if err != nil {
 					return err
 				}
@@ -97,7 +100,9 @@ func AutopilotCommand(a *cli.App) *cobra.Command {
 			if len(args) > 0 {
 				request.Mode = args[0]
 				if autopilotModes[request.Mode] == "" {
-					return cli.Usage(c, fmt.Errorf("the autopilot has no mode %q: give off, advise or on, or nothing to see what it does", args[0]))
+					return cli.Usage(c,
+						fmt.Errorf("the autopilot has no mode %q: give off, advise or on, or nothing to see what it does",
+							args[0]))
 				}
 			}
 			j, err := setAutopilot(c.Context(), cn, request)
@@ -107,48 +112,75 @@ func AutopilotCommand(a *cli.App) *cobra.Command {
 			return v.Print(j, func() { showMode(a, &j) })
 		},
 	}
-	c.Flags().BoolVar(&throttle, "throttle", false, "in the mode on, give a rate limit to a stream that would fill a disk; =false: only advise it")
+	c.Flags().BoolVar(&throttle, "throttle", false,
+		"in the mode on, give a rate limit to a stream that would fill a disk; =false: only advise it")
 	cn = a.Connection(c)
 	v = a.View(c, autopilotJSON{})
 	return c
 }
 
 func setAutopilot(ctx context.Context, cn *cli.Connection, r *adminv1.SetAutopilotRequest) (j autopilotJSON, err error) {
-	err = cn.AdminCall(ctx, explain.NodeRequest, "the mode of the autopilot was not set", func(ctx context.Context, conn *grpc.ClientConn) error {
-		got, err := adminv1.NewAutopilotServiceClient(conn).SetAutopilot(ctx, r)
-		j = autopilotJSON{Mode: cmp.Or(r.Mode, got.GetPreviousMode()), Throttle: got.GetThrottle(), Previous: got.GetPreviousMode(),
-			Steps: []stepJSON{}, Actions: []stepJSON{}}
-		return err
-	})
+	err = cn.AdminCall(ctx, explain.NodeRequest, "the mode of the autopilot was not set",
+		func(ctx context.Context, conn *grpc.ClientConn) error {
+			got, err := adminv1.NewAutopilotServiceClient(conn).SetAutopilot(ctx, r)
+			j = autopilotJSON{
+				Mode:     cmp.Or(r.Mode, got.GetPreviousMode()),
+				Throttle: got.GetThrottle(),
+				Previous: got.GetPreviousMode(),
+				Steps:    []stepJSON{},
+				Actions:  []stepJSON{},
+			}
+			return err
+		})
 	return j, err
 }
 
-func autopilot(ctx context.Context, cn *cli.Connection) (j autopilotJSON, err error) {
-	err = cn.AdminCall(ctx, explain.NodeRequest, "the autopilot cannot be shown", func(ctx context.Context, conn *grpc.ClientConn) error {
-		got, err := adminv1.NewAutopilotServiceClient(conn).GetAutopilot(ctx, &adminv1.GetAutopilotRequest{})
-		j = autopilotJSON{Mode: got.GetMode(), Throttle: got.GetThrottle(), Unknown: got.GetUnknownReason(), Steps: toStepsJSON(got.GetSteps()), Actions: toStepsJSON(got.GetActions())}
-		return err
-	})
+func getAutopilot(ctx context.Context, cn *cli.Connection) (j autopilotJSON, err error) {
+	err = cn.AdminCall(ctx, explain.NodeRequest, "the autopilot cannot be shown",
+		func(ctx context.Context, conn *grpc.ClientConn) error {
+			got, err := adminv1.NewAutopilotServiceClient(conn).GetAutopilot(ctx, &adminv1.GetAutopilotRequest{})
+			j = autopilotJSON{
+				Mode:     got.GetMode(),
+				Throttle: got.GetThrottle(),
+				Unknown:  got.GetUnknownReason(),
+				Steps:    toStepsJSON(got.GetSteps()),
+				Actions:  toStepsJSON(got.GetActions()),
+			}
+			return err
+		})
 	return j, err
 }
 
 func toStepsJSON(steps []*adminv1.AutopilotStep) []stepJSON {
 	all := []stepJSON{}
 	for _, s := range steps {
-		one := stepJSON{Status: s.Status, Kind: s.Kind, Node: s.Node, Reason: s.Reason, Change: s.Change, Stream: s.Stream, Rate: s.PublishRate,
-			Moves: []stepMoveJSON{}}
+		one := stepJSON{
+			Status: s.Status,
+			Kind:   s.Kind,
+			Node:   s.Node,
+			Reason: s.Reason,
+			Change: s.Change,
+			Stream: s.Stream,
+			Rate:   s.PublishRate,
+			Moves:  []stepMoveJSON{},
+		}
 		if s.Time != nil {
 			one.Time = prose.TimeOf(s.Time.AsTime())
 		}
 		for _, m := range s.Moves {
-			one.Moves = append(one.Moves, stepMoveJSON{m.Stream, m.Partition, m.Before, m.After})
+			one.Moves = append(one.Moves, stepMoveJSON{
+				Stream:    m.Stream,
+				Partition: m.Partition,
+				Before:    m.Before,
+				After:     m.After,
+			})
 		}
 		all = append(all, one)
 	}
 	return all
 }
 
-// showMode shows the mode, and what has ended with the mode before.
+// showMode prints the mode. If the mode has just changed, it also says what happens to moves that have begun.
 func showMode(a *cli.App, j *autopilotJSON) {
 	fmt.Fprintf(a.Out, "autopilot %s: %s\n", j.Mode, autopilotModes[j.Mode])
 	if j.Throttle && j.Mode == "on" {
@@ -182,8 +214,11 @@ func showAutopilot(a *cli.App, j *autopilotJSON, wide bool, now time.Time) {
 	} else if slices.ContainsFunc(j.Steps, func(s stepJSON) bool { return s.Status == "would" }) {
 		fmt.Fprintln(a.Out, "\n`tidewire autopilot on` lets it act")
 	}
-	earlier := slices.DeleteFunc(slices.Clone(j.Actions), func(action stepJSON) bool { // without those that go on
-		return slices.ContainsFunc(j.Steps, func(s stepJSON) bool { return s.Time != nil && s.Time.Equal(*action.Time) && s.Node == action.Node })
+	// Without the actions that are still running.
+	earlier := slices.DeleteFunc(slices.Clone(j.Actions), func(action stepJSON) bool {
+		return slices.ContainsFunc(j.Steps, func(s stepJSON) bool {
+			return s.Time != nil && s.Time.Equal(*action.Time) && s.Node == action.Node
+		})
 	})
 	for i := range earlier {
 		if i == mostActions && !wide {
@@ -198,17 +233,19 @@ func showStep(a *cli.App, label, when string, s *stepJSON) {
 	fmt.Fprintln(a.Out)
 	a.Paragraph(label, when+s.Reason+" "+s.Change)
 	for _, m := range s.Moves {
-		fmt.Fprintf(a.Out, "%*s%s, partition %d: %s\n", cli.LabelWidth+2, "", m.Stream, m.Partition, m.way(s.Kind))
+		fmt.Fprintf(a.Out, "%*s%s, partition %d: %s\n", cli.LabelWidth+2, "", m.Stream, m.Partition, m.describe(s.Kind))
 	}
 }
 
-// way says which node loses the replica, and which one gets it.
-func (m *stepMoveJSON) way(kind string) string {
+// describe says which node loses the replica, and which one gets it.
+func (m *stepMoveJSON) describe(kind string) string {
 	if kind == string(catalog.KindGiveUp) {
 		return "stays on nodes " + cli.NodeList(m.After)
 	}
 	only := func(nodes, others []uint64) string {
-		return cli.NodeList(slices.DeleteFunc(slices.Clone(nodes), func(id uint64) bool { return slices.Contains(others, id) }))
+		return cli.NodeList(slices.DeleteFunc(slices.Clone(nodes), func(id uint64) bool {
+			return slices.Contains(others, id)
+		}))
 	}
 	return fmt.Sprintf("from node %s to node %s", only(m.Before, m.After), only(m.After, m.Before))
 }

@@ -25,7 +25,8 @@ import (
 // Command returns `tidewire cluster`.
 func Command(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
-		Use: "cluster", Short: "Show the nodes of a cluster, and change which nodes do the work",
+		Use:   "cluster",
+		Short: "Show the nodes of a cluster, and change which nodes do the work",
 		Long: `Show the nodes of a cluster and any problems, take nodes out of the cluster for a while or
 permanently, and spread the work over new ones. The commands work with any node of the cluster.`,
 		Example: "  tidewire cluster status\n  tidewire cluster can-stop 2 --wait     # before you restart node 2\n" +
@@ -33,7 +34,8 @@ permanently, and spread the work over new ones. The commands work with any node 
 			"  tidewire cluster replace 2 --with 4    # move everything from an old machine to a new one\n" +
 			"  tidewire cluster rebalance             # after nodes have joined",
 	}
-	c.AddCommand(clusterStatusCommand(a), clusterCanStopCommand(a), clusterTransferCommand(a), clusterDrainCommand(a), clusterUndrainCommand(a), clusterRemoveCommand(a),
+	c.AddCommand(clusterStatusCommand(a), clusterCanStopCommand(a), clusterTransferCommand(a), clusterDrainCommand(a),
+		clusterUndrainCommand(a), clusterRemoveCommand(a),
 		clusterReplaceCommand(a), clusterRebalanceCommand(a), clusterRecoverCommand(a), clusterUpgradeCommand(a))
 	return c
 }
@@ -90,7 +92,9 @@ func clusterStatusCommand(a *cli.App) *cobra.Command {
 	var v *cli.View
 	var cn *cli.Connection
 	c := &cobra.Command{
-		Use: "status", Aliases: []string{"show", "ls"}, Short: "Show the nodes and any problems",
+		Use:     "status",
+		Aliases: []string{"show", "ls"},
+		Short:   "Show the nodes and any problems",
 		Long: `Show every node of the cluster: whether the node answers, its role in the catalog of
 streams, how many partitions it leads and stores, and how many records its replicas still
 lack. Below the nodes, the command shows their versions, whether a rollback is possible, the
@@ -99,7 +103,8 @@ replicas that are moving, and the problems and warnings that tidewire why finds.
 With --wait, the command asks again until all nodes work and have their records, and
 everything has moved. It fails if that takes longer. It does not wait for consumers, or for
 what is only slow. Before you stop a node, ask tidewire cluster can-stop.`,
-		Example: "  tidewire cluster status\n  tidewire cluster status --wait 5m && echo healthy\n  tidewire cluster status -o json | jq -r '.problems[]'", Args: cobra.NoArgs,
+		Example: "  tidewire cluster status\n  tidewire cluster status --wait 5m && echo healthy\n  tidewire cluster status -o json | jq -r '.problems[]'",
+		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if wait < 0 {
 				return cli.Usage(c, errors.New("--wait must not be below 0"))
@@ -131,9 +136,9 @@ what is only slow. Before you stop a node, ask tidewire cluster can-stop.`,
 func awaitStable(ctx context.Context, cn *cli.Connection, wait time.Duration) (clusterJSON, error) {
 	deadline := time.Now().Add(wait)
 	for {
-		got, err := clusterStatus(ctx, cn, true)
+		got, err := clusterStatus(ctx, cn, true /* findings */)
 		left := time.Until(deadline)
-		if err == nil && got.stable() || left <= 0 {
+		if (err == nil && got.stable()) || left <= 0 {
 			return got, err
 		}
 		if !backoff.Sleep(ctx, min(left, cli.HealthAgain)) {
@@ -142,37 +147,65 @@ func awaitStable(ctx context.Context, cn *cli.Connection, wait time.Duration) (c
 	}
 }
 
+// clusterStatus asks a node for the members and the moves of the cluster. With findings, it also gets the problems and
+// the state of the mirrors.
 func clusterStatus(ctx context.Context, cn *cli.Connection, findings bool) (j clusterJSON, err error) {
-	err = cn.AdminCall(ctx, explain.NodeRequest, "the cluster cannot be shown", func(ctx context.Context, conn *grpc.ClientConn) error {
-		got, err := adminv1.NewClusterServiceClient(conn).GetCluster(ctx, &adminv1.GetClusterRequest{WithFindings: findings})
-		if err != nil {
+	err = cn.AdminCall(ctx, explain.NodeRequest, "the cluster cannot be shown",
+		func(ctx context.Context, conn *grpc.ClientConn) error {
+			got, err := adminv1.NewClusterServiceClient(conn).GetCluster(ctx,
+				&adminv1.GetClusterRequest{WithFindings: findings})
+			if err != nil {
+				return err
+			}
+			moving, err := adminv1.NewClusterServiceClient(conn).ListMoves(ctx, &adminv1.ListMovesRequest{})
+			j = toClusterJSON(got.Cluster, moving)
+			if findings && err == nil {
+				// The state of the nodes is worth showing even if the user may not list streams.
+				streams, _, _ := cli.ListStreams(ctx, adminv1.NewStreamServiceClient(conn), &adminv1.ListStreamsRequest{})
+				j.Mirrors = diagnose.SumMirrors(streams...)
+			}
 			return err
-		}
-		moving, err := adminv1.NewClusterServiceClient(conn).ListMoves(ctx, &adminv1.ListMovesRequest{})
-		j = toClusterJSON(got.Cluster, moving)
-		if findings && err == nil {
-			// The state of the nodes is worth showing even if the user may not list streams.
-			streams, _, _ := cli.ListStreams(ctx, adminv1.NewStreamServiceClient(conn), &adminv1.ListStreamsRequest{})
-			j.Mirrors = diagnose.SumMirrors(streams...)
-		}
-		return err
-	})
+		})
 	return j, err
 }
 
 func toClusterJSON(c *adminv1.Cluster, moving *adminv1.ListMovesResponse) clusterJSON {
-	j := clusterJSON{ID: c.GetId(), Quorum: c.GetQuorum(), Nodes: []memberJSON{}, Problems: append([]string{}, c.GetProblems()...),
-		Findings: diagnose.FindingsOf(c.GetFindings()), Rebalancing: c.GetRebalancing(), Moves: toMovesJSON(moving.GetMoves()), Left: moves.ToWorkJSON(moving.GetLeft())}
+	j := clusterJSON{
+		ID:          c.GetId(),
+		Quorum:      c.GetQuorum(),
+		Nodes:       []memberJSON{},
+		Problems:    append([]string{}, c.GetProblems()...),
+		Findings:    diagnose.FindingsOf(c.GetFindings()),
+		Rebalancing: c.GetRebalancing(),
+		Moves:       toMovesJSON(moving.GetMoves()),
+		Left:        moves.ToWorkJSON(moving.GetLeft()),
+	}
 	j.DataFormat = toDataFormatJSON(c)
 	for _, n := range c.GetNodes() {
-		m := memberJSON{ID: n.Id, Incarnation: n.Incarnation, Address: n.Address, Reachable: n.Reachable, Role: n.Role, Leads: n.Leads,
-			Partitions: n.Partitions, Lag: n.Lag, Version: n.Version, Drained: n.Drained, Removing: n.Removing, Successor: n.Successor, Zone: n.Zone, Slow: n.Slow,
-			NewestFormat: n.NewestFormat, External: n.ExternalAddress, Probation: n.Probation.GetCause()}
+		m := memberJSON{
+			ID:           n.Id,
+			Incarnation:  n.Incarnation,
+			Address:      n.Address,
+			Reachable:    n.Reachable,
+			Role:         n.Role,
+			Leads:        n.Leads,
+			Partitions:   n.Partitions,
+			Lag:          n.Lag,
+			Version:      n.Version,
+			Drained:      n.Drained,
+			Removing:     n.Removing,
+			Successor:    n.Successor,
+			Zone:         n.Zone,
+			Slow:         n.Slow,
+			NewestFormat: n.NewestFormat,
+			External:     n.ExternalAddress,
+			Probation:    n.Probation.GetCause(),
+		}
 		if n.HeardTime != nil {
 			m.Heard = prose.TimeOf(n.HeardTime.AsTime())
 		}
 		if n.Disk != nil {
-			m.Disk = &diskJSON{n.Disk.TotalBytes, n.Disk.FreeBytes}
+			m.Disk = &diskJSON{Total: n.Disk.TotalBytes, Free: n.Disk.FreeBytes}
 		}
 		j.Nodes = append(j.Nodes, m)
 	}
@@ -236,9 +269,10 @@ func showCluster(a *cli.App, c *clusterJSON, wide bool) {
 		if n.Heard != nil {
 			heard = n.Heard.Format(time.RFC3339)
 		}
-		row := []string{strconv.FormatUint(n.ID, 10), n.Address, state, n.Role, prose.Count(n.Leads), prose.Count(n.Partitions), prose.Count(n.Lag), free}
+		row := []string{strconv.FormatUint(n.ID, 10), n.Address, state, n.Role, prose.Count(n.Leads),
+			prose.Count(n.Partitions), prose.Count(n.Lag), free}
 		if !n.Reachable {
-			row[5], row[6] = "-", "-" // only the node itself knows
+			row[5], row[6] = "-", "-" // PARTITIONS and LAG: only the node itself knows them
 		}
 		if zones {
 			row = append(row, prose.OrDash(n.Zone))
@@ -267,7 +301,8 @@ func clusterTransferCommand(a *cli.App) *cobra.Command {
 	var v *cli.View
 	var cn *cli.Connection
 	c := &cobra.Command{
-		Use: "transfer [STREAM [PARTITION]]", Short: "Move the leadership of partitions to other nodes",
+		Use:   "transfer [STREAM [PARTITION]]",
+		Short: "Move the leadership of partitions to other nodes",
 		Long: `Move the leadership of all partitions of a stream, or of one, to another node that has a
 replica. That is the node given with --to, or else the one with the most records.
 Publishers follow the new leader automatically, and no record is lost.
@@ -292,15 +327,17 @@ become a leader again at any time. Before maintenance, use tidewire cluster drai
 			if len(args) > 1 {
 				number, err := strconv.ParseUint(args[1], 10, 32)
 				if err != nil {
-					return cli.Usage(c, fmt.Errorf("%q is not the number of a partition: partitions are numbered from 0", args[1]))
+					return cli.Usage(c,
+						fmt.Errorf("%q is not the number of a partition: partitions are numbered from 0", args[1]))
 				}
 				r.Partitions = []uint32{uint32(number)}
 			}
 			var got *adminv1.TransferLeadershipResponse
-			err := cn.AdminCall(c.Context(), explain.NodeRequest, "leadership was not transferred", func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-				got, err = adminv1.NewClusterServiceClient(conn).TransferLeadership(ctx, r)
-				return err
-			})
+			err := cn.AdminCall(c.Context(), explain.NodeRequest, "leadership was not transferred",
+				func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+					got, err = adminv1.NewClusterServiceClient(conn).TransferLeadership(ctx, r)
+					return err
+				})
 			if p := new(problem.Error); errors.As(err, &p) && p.ID == explain.BadRequest {
 				p.Todo = "`tidewire cluster status` shows the nodes, and `tidewire stream show` shows which nodes have replicas"
 			}
@@ -309,20 +346,21 @@ become a leader again at any time. Before maintenance, use tidewire cluster drai
 			} else if err != nil {
 				return err
 			}
-			return v.Print(transferJSON{got.Moved}, func() { fmt.Fprintln(a.Out, transferred(r, got.Moved)) })
+			return v.Print(transferJSON{got.Moved}, func() { fmt.Fprintln(a.Out, describeTransfer(r, got.Moved)) })
 		},
 	}
 	cn = a.Connection(c)
 	cn.CompleteStreams(c)
-	c.Flags().Uint64Var(&to, "to", 0, "number of the `NODE` that becomes leader (default the replica with the most records)")
+	c.Flags().Uint64Var(&to, "to", 0,
+		"number of the `NODE` that becomes leader (default the replica with the most records)")
 	c.Flags().Uint64Var(&from, "from", 0, "move only partitions that this `NODE` leads; without a stream, all of them")
 	cn.CompleteNodes(c, "from", "to")
 	v = a.View(c, transferJSON{})
 	return c
 }
 
-// transferred describes the result of a transfer.
-func transferred(r *adminv1.TransferLeadershipRequest, moved uint32) string {
+// describeTransfer describes the result of a transfer.
+func describeTransfer(r *adminv1.TransferLeadershipRequest, moved uint32) string {
 	if moved == 0 {
 		return "nothing had to move"
 	}

@@ -46,7 +46,7 @@ func TestTransferred(t *testing.T) {
 		{"", 4, "4 leaderships moved: node 2 leads no partition"},
 		{"", 0, "nothing had to move"},
 	} {
-		if got := transferred(&adminv1.TransferLeadershipRequest{Stream: x.stream, From: 2}, x.moved); got != x.want {
+		if got := describeTransfer(&adminv1.TransferLeadershipRequest{Stream: x.stream, From: 2}, x.moved); got != x.want {
 			t.Errorf("it says %q, want %q", got, x.want)
 		}
 	}

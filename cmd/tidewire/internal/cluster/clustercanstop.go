@@ -43,7 +43,7 @@ const (
 	waitForEver = "forever"
 	// thisHost is the NODE for callers that have no shell to find the name of their host, such as a hook of Kubernetes.
 	thisHost = "self"
-	// canStopAgain is how soon --wait asks again. Each time, all nodes list their replicas.
+	// canStopAgain is the pause between two requests of --wait. Each request makes all nodes list their replicas.
 	canStopAgain = 500 * time.Millisecond
 )
 
@@ -53,7 +53,11 @@ func clusterCanStopCommand(a *cli.App) *cobra.Command {
 	var v *cli.View
 	var cn *cli.Connection
 	c := &cobra.Command{
-		Use: "can-stop NODE", Short: "Say whether a node can stop without an outage", Long: canStopLong, Example: canStopExample, Args: cobra.RangeArgs(1, 2),
+		Use:     "can-stop NODE",
+		Short:   "Say whether a node can stop without an outage",
+		Long:    canStopLong,
+		Example: canStopExample,
+		Args:    cobra.RangeArgs(1, 2),
 		RunE: func(c *cobra.Command, args []string) error {
 			name, wait, err := canStopArguments(args, waitText)
 			if err != nil {
@@ -69,7 +73,7 @@ func clusterCanStopCommand(a *cli.App) *cobra.Command {
 			var id uint64
 			verdict, err := awaitYes(ctx, cn, wait, func() (_ *diagnose.Verdict, err error) {
 				if id == 0 {
-					if id, err = node(cn, c, name); err != nil {
+					if id, err = resolveNode(cn, c, name); err != nil {
 						return nil, err
 					}
 				}
@@ -82,19 +86,25 @@ func clusterCanStopCommand(a *cli.App) *cobra.Command {
 			if err := v.Print(verdict, func() { a.ShowVerdict(verdict, v.Wide()) }); err != nil || verdict.OK {
 				return err
 			}
-			return &problem.Error{ID: explain.CannotStop, What: fmt.Sprintf("node %d cannot stop now", id), Todo: "leave it running, and do as the findings say"}
+			return &problem.Error{
+				ID:   explain.CannotStop,
+				What: fmt.Sprintf("node %d cannot stop now", id),
+				Todo: "leave it running, and do as the findings say",
+			}
 		},
 	}
 	cn = a.Connection(c)
 	cn.CompleteNodes(c)
 	c.Flags().StringVar(&waitText, "wait", "", "ask again until the node can stop, for at most `DURATION` if you give one")
 	c.Flags().Lookup("wait").NoOptDefVal = waitForEver
-	c.Flags().BoolVar(&allowFew, "allow-few-replicas", false, "accept that streams with one or two replicas stop with the node")
+	c.Flags().BoolVar(&allowFew, "allow-few-replicas", false,
+		"accept that streams with one or two replicas stop with the node")
 	v = a.View(c, diagnose.Verdict{})
 	return c
 }
 
-// canStopArguments returns the node, and how long to wait. The duration of --wait is optional, so it comes as an argument unless = joins them.
+// canStopArguments returns the node, and how long to wait. The value of --wait is optional, so in "--wait 10m" the
+// duration arrives as a second argument, before or after the node.
 func canStopArguments(args []string, waitText string) (node string, wait time.Duration, err error) {
 	if len(args) == 2 {
 		if waitText != waitForEver {
@@ -118,31 +128,41 @@ func canStopArguments(args []string, waitText string) (node string, wait time.Du
 }
 
 func canStop(ctx context.Context, cn *cli.Connection, node uint64, allowFew bool) (*diagnose.Verdict, error) {
-	got, _, err := cli.Judged(ctx, cn, func(ctx context.Context, s adminv1.FindingServiceClient) (*adminv1.CanStopResponse, []*adminv1.Finding, error) {
-		got, err := s.CanStop(ctx, &adminv1.CanStopRequest{Node: node, AllowFewReplicas: allowFew})
-		return got, got.GetFindings(), err
-	})
-	return &diagnose.Verdict{Node: node, OK: got.GetOk(), Lasting: got.GetLasting(), Findings: diagnose.FindingsOf(got.GetFindings())}, err
+	got, _, err := cli.Judged(ctx, cn,
+		func(ctx context.Context, s adminv1.FindingServiceClient) (*adminv1.CanStopResponse, []*adminv1.Finding, error) {
+			got, err := s.CanStop(ctx, &adminv1.CanStopRequest{Node: node, AllowFewReplicas: allowFew})
+			return got, got.GetFindings(), err
+		})
+	return &diagnose.Verdict{
+		Node:     node,
+		OK:       got.GetOk(),
+		Lasting:  got.GetLasting(),
+		Findings: diagnose.FindingsOf(got.GetFindings()),
+	}, err
 }
 
-// passingTroubles are the errors of a node that is just restarting.
-var passingTroubles = []explain.ID{explain.NotConnected, explain.Disconnected, explain.Timeout, explain.NodeRequest}
+// transientErrors are the errors that a restarting node causes.
+var transientErrors = []explain.ID{explain.NotConnected, explain.Disconnected, explain.Timeout, explain.NodeRequest}
 
-// unresolved reports whether err says that the only address is a name that does not resolve. The Helm chart relies on this: its pods ask at a name
-// that resolves only while another pod stays, so that they do not wait for each other when all stop.
-func unresolved(cn *cli.Connection, err error) bool {
+// isUnresolved reports whether err says that the only address is a name that does not resolve. The Helm chart relies on
+// this: its pods ask at a name that resolves only while another pod stays, so that they do not wait for each other when
+// all stop.
+func isUnresolved(cn *cli.Connection, err error) bool {
 	_, failed := errors.AsType[*net.DNSError](err)
 	return failed && len(cli.HostPorts(cn.Address())) == 1
 }
 
-// awaitYes asks at least once, and again until the answer is yes, waiting cannot help, or the time is over. It tells the user what it waits for.
-func awaitYes(ctx context.Context, cn *cli.Connection, wait time.Duration, ask func() (*diagnose.Verdict, error)) (*diagnose.Verdict, error) {
+// awaitYes asks at least once, and again until the answer is yes, waiting cannot help, or the time is over. It tells
+// the user what it waits for.
+func awaitYes(
+	ctx context.Context, cn *cli.Connection, wait time.Duration, ask func() (*diagnose.Verdict, error),
+) (*diagnose.Verdict, error) {
 	deadline := time.Now().Add(wait)
-	told := ""
+	lastReason := ""
 	for {
 		v, err := ask()
 		reason := ""
-		if p, ok := errors.AsType[*problem.Error](err); ok && slices.Contains(passingTroubles, p.ID) && !unresolved(cn, err) {
+		if p, ok := errors.AsType[*problem.Error](err); ok && slices.Contains(transientErrors, p.ID) && !isUnresolved(cn, err) {
 			reason = p.What
 		} else if err == nil && !v.OK && !v.Lasting && len(v.Findings) > 0 {
 			reason = v.Findings[0].Why
@@ -150,8 +170,8 @@ func awaitYes(ctx context.Context, cn *cli.Connection, wait time.Duration, ask f
 		if reason == "" || time.Now().After(deadline) {
 			return v, err
 		}
-		if reason != told {
-			told = reason
+		if reason != lastReason {
+			lastReason = reason
 			fmt.Fprintln(cn.App.Err, "waiting:", reason)
 		}
 		if !backoff.Sleep(ctx, min(time.Until(deadline), canStopAgain)) {

@@ -26,7 +26,16 @@ type moveJSON struct {
 func toMovesJSON(moves []*adminv1.Move) []moveJSON {
 	out := []moveJSON{}
 	for _, m := range moves {
-		out = append(out, moveJSON{m.Stream, m.Partition, append([]uint64{}, m.From...), append([]uint64{}, m.To...), m.Bytes, m.CopiedBytes, m.BytesPerSecond, m.WaitsFor})
+		out = append(out, moveJSON{
+			Stream:    m.Stream,
+			Partition: m.Partition,
+			From:      append([]uint64{}, m.From...),
+			To:        append([]uint64{}, m.To...),
+			Bytes:     m.Bytes,
+			Copied:    m.CopiedBytes,
+			PerSecond: m.BytesPerSecond,
+			WaitsFor:  m.WaitsFor,
+		})
 	}
 	return out
 }
@@ -53,7 +62,8 @@ func showMoves(a *cli.App, moves []moveJSON, left *moves.WorkJSON) {
 		rows := [][]string{{"STREAM", "PARTITION", "FROM", "TO", "COPIED"}}
 		for i := range moves {
 			m := &moves[i]
-			rows = append(rows, []string{m.Stream, strconv.FormatUint(uint64(m.Partition), 10), cli.NodeList(m.From), cli.NodeList(m.To), m.progress()})
+			rows = append(rows, []string{m.Stream, strconv.FormatUint(uint64(m.Partition), 10), cli.NodeList(m.From),
+				cli.NodeList(m.To), m.progress()})
 		}
 		fmt.Fprintln(a.Out)
 		a.Headed(rows)

@@ -17,7 +17,8 @@ func clusterRebalanceCommand(a *cli.App) *cobra.Command {
 	var r *reshaping
 	var cancel bool
 	c := &cobra.Command{
-		Use: "rebalance", Short: "Spread replicas and leaderships evenly over the nodes",
+		Use:   "rebalance",
+		Short: "Spread replicas and leaderships evenly over the nodes",
 		Long: `Move replicas until all nodes hold and lead about the same number of partitions. Use this
 after nodes have joined: a new node gets only replicas of new streams by itself. Clients can
 publish and read all the time. The replicas of a partition go to different zones, and no
@@ -25,12 +26,18 @@ disk gets too full; both count more than equal numbers.
 
 The command waits until everything has moved. Ctrl-C ends the command, but not the moves:
 call the command again to see the progress, or with --cancel to stop.`,
-		Example: "  tidewire cluster rebalance --dry-run\n  tidewire cluster rebalance\n  tidewire cluster rebalance --cancel", Args: cobra.NoArgs,
+		Example: "  tidewire cluster rebalance --dry-run\n  tidewire cluster rebalance\n  tidewire cluster rebalance --cancel",
+		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			idle := false // there is nothing to cancel
 			change := &reshape{
-				Verb: "moving", Moves: &adminv1.ListMovesRequest{}, Again: "tidewire cluster rebalance", Stop: "tidewire cluster rebalance --cancel",
-				Done:   func(now *adminv1.Cluster, left *moves.WorkJSON) bool { return !now.Rebalancing && left.Partitions == 0 },
+				Verb:  "moving",
+				Moves: &adminv1.ListMovesRequest{},
+				Again: "tidewire cluster rebalance",
+				Stop:  "tidewire cluster rebalance --cancel",
+				Done: func(now *adminv1.Cluster, left *moves.WorkJSON) bool {
+					return !now.Rebalancing && left.Partitions == 0
+				},
 				failed: "the cluster was not rebalanced",
 				ask: func(ctx context.Context, s adminv1.ClusterServiceClient, check bool) (*adminv1.Work, error) {
 					got, err := s.Rebalance(ctx, &adminv1.RebalanceRequest{Stop: cancel, ValidateOnly: check})
@@ -78,7 +85,8 @@ call the command again to see the progress, or with --cancel to stop.`,
 	return c
 }
 
-// unequalShares says why the nodes may not have equal shares; it is empty if they have. Nodes that are drained, slow or leave get no share.
+// unequalShares returns why the nodes may lead unequal numbers of partitions, or "" if the numbers are even. It ignores
+// nodes that are drained, slow or leaving.
 func unequalShares(c *adminv1.Cluster) string {
 	var leads []uint32
 	for _, n := range c.Nodes {

@@ -51,7 +51,8 @@ func clusterRecoverCommand(a *cli.App) *cobra.Command {
 	var dryRun, yes bool
 	var v *cli.View
 	c := &cobra.Command{
-		Use: "recover [DIR]", Short: "Recover a cluster from one node after most disks are lost",
+		Use:   "recover [DIR]",
+		Short: "Recover a cluster from one node after most disks are lost",
 		Long: `Recover a cluster from the data directory of one node, after the disks of most nodes are
 lost permanently. If the other nodes are only down, start them instead.
 
@@ -63,13 +64,14 @@ Afterwards, start the node as usual, and then a new node in place of each lost o
 empty directory and --replace. The cluster refuses the old data of all other nodes.
 
 DIR is the data directory. --data names it too.`,
-		Example: "  tidewire cluster recover /var/lib/tidewire --dry-run\n  tidewire cluster recover /var/lib/tidewire", Args: cobra.MaximumNArgs(1),
+		Example: "  tidewire cluster recover /var/lib/tidewire --dry-run\n  tidewire cluster recover /var/lib/tidewire",
+		Args:    cobra.MaximumNArgs(1),
 		ValidArgsFunction: func(*cobra.Command, []string, string) ([]string, cobra.ShellCompDirective) {
 			return nil, cobra.ShellCompDirectiveFilterDirs
 		},
 		RunE: func(c *cobra.Command, args []string) error {
 			switch {
-			case (len(args) == 1) == (data != ""):
+			case (len(args) == 1) == (data != ""): // both or neither
 				return cli.Usage(c, errors.New("name the data directory of the surviving node, once"))
 			case len(args) == 1:
 				data = args[0]
@@ -87,7 +89,8 @@ DIR is the data directory. --data names it too.`,
 				case dryRun:
 					return errDryRun
 				case asks && !a.Typed:
-					return cli.Usage(c, errors.New("there is no terminal to ask on: give --yes to do it without a question"))
+					return cli.Usage(c,
+						errors.New("there is no terminal to ask on: give --yes to do it without a question"))
 				case asks && a.Ask("This cannot be undone. Type recover to continue: ") != "recover":
 					return &problem.Error{ID: explain.NotConfirmed, What: "nothing was changed: the answer was not recover"}
 				}
@@ -97,7 +100,12 @@ DIR is the data directory. --data names it too.`,
 				return err
 			}
 			if err != nil && err != errDryRun {
-				return &problem.Error{ID: broker.ErrorID(err), What: "the cluster was not recovered", Err: err, Code: cli.NodeExitCode(err)}
+				return &problem.Error{
+					ID:   broker.ErrorID(err),
+					What: "the cluster was not recovered",
+					Err:  err,
+					Code: cli.NodeExitCode(err),
+				}
 			}
 			out.Recovered = err == nil
 			return v.Print(out, func() {
@@ -105,9 +113,12 @@ DIR is the data directory. --data names it too.`,
 					fmt.Fprintln(a.Out, "nothing was changed (--dry-run)")
 					return
 				}
-				fmt.Fprintf(a.Out, "recovered. Start node %d as usual. It has the only copy of all records until you have replaced the other nodes:\n", out.Node)
+				fmt.Fprintf(a.Out,
+					"recovered. Start node %d as usual. It has the only copy of all records until you have replaced the other nodes:\n",
+					out.Node)
 				for _, n := range out.Lost {
-					fmt.Fprintf(a.Out, "  tidewire server --data EMPTY-DIR --join ADDRESS-OF-NODE-%d --replace %d …\n", out.Node, n.ID)
+					fmt.Fprintf(a.Out, "  tidewire server --data EMPTY-DIR --join ADDRESS-OF-NODE-%d --replace %d …\n",
+						out.Node, n.ID)
 				}
 			})
 		},
@@ -122,10 +133,19 @@ DIR is the data directory. --data names it too.`,
 func toRecoveryJSON(r *broker.Recovery) recoveryJSON {
 	out := recoveryJSON{Cluster: r.Cluster, Node: r.Node, Dropped: r.Dropped, Partitions: []recoveredPartitionJSON{}}
 	for _, n := range r.Lost {
-		out.Lost = append(out.Lost, lostNodeJSON{n.ID, n.Address})
+		out.Lost = append(out.Lost, lostNodeJSON{ID: n.ID, Address: n.Address})
 	}
 	for _, p := range r.Partitions {
-		j := recoveredPartitionJSON{Stream: p.Stream, Deleted: p.Deleted, Partition: p.Number, Missing: "newer", End: p.End, Next: p.Next, Copying: p.Copying, Damaged: p.Damaged}
+		j := recoveredPartitionJSON{
+			Stream:    p.Stream,
+			Deleted:   p.Deleted,
+			Partition: p.Number,
+			Missing:   "newer",
+			End:       p.End,
+			Next:      p.Next,
+			Copying:   p.Copying,
+			Damaged:   p.Damaged,
+		}
 		switch {
 		case p.Only:
 			j.Missing = "nothing"
@@ -145,10 +165,12 @@ func printRecovery(a *cli.App, r *recoveryJSON) {
 	for _, n := range r.Lost {
 		lost = append(lost, fmt.Sprintf("node %d (%s)", n.ID, n.Address))
 	}
-	fmt.Fprintf(a.Out, "Cluster %s continues from node %d. It abandons %s.\n\n", r.Cluster, r.Node, strings.Join(lost, ", "))
+	fmt.Fprintf(a.Out, "Cluster %s continues from node %d. It abandons %s.\n\n",
+		r.Cluster, r.Node, strings.Join(lost, ", "))
 	rows := [][]string{{"STREAM", "PARTITION", "LAST RECORD (UTC)", "MAY BE MISSING"}}
 	for _, p := range r.Partitions {
-		last, missing := "-", p.Missing
+		last := "-"
+		missing := p.Missing
 		if p.Last != nil {
 			last = p.Last.Format(time.DateTime)
 		}
@@ -171,7 +193,10 @@ func printRecovery(a *cli.App, r *recoveryJSON) {
 	}
 	a.Uncut(rows)
 	if r.Dropped > 0 {
-		fmt.Fprintf(a.Out, "\nTHE CATALOG IS CORRUPT: its last entries (%d) are dropped, with their streams and ACLs. Another node may have more.\n", r.Dropped)
+		fmt.Fprintf(a.Out,
+			"\nTHE CATALOG IS CORRUPT: its last entries (%d) are dropped, with their streams and ACLs. Another node may have more.\n",
+			r.Dropped)
 	}
-	fmt.Fprint(a.Out, "\nChanges that this node has missed are gone too: new streams, settings, ACLs, revoked tokens, erasures, committed offsets.\n")
+	fmt.Fprint(a.Out,
+		"\nChanges that this node has missed are gone too: new streams, settings, ACLs, revoked tokens, erasures, committed offsets.\n")
 }

@@ -17,7 +17,8 @@ func clusterRemoveCommand(a *cli.App) *cobra.Command {
 	var r *reshaping
 	var cancel bool
 	c := &cobra.Command{
-		Use: "remove NODE", Short: "Copy the replicas of a node to others, and remove it from the cluster",
+		Use:   "remove NODE",
+		Short: "Copy the replicas of a node to others, and remove it from the cluster",
 		Long: `Copy the replicas of a node to the other nodes, and then remove the node from the cluster.
 Clients can publish and read all the time. The node's process exits when it has left.
 Its data directory can never be used again, and the cluster revokes its certificate. If the
@@ -30,18 +31,19 @@ If the node is down permanently, its replicas are copied from the other nodes th
 
 NODE is the number or the address of a node, as tidewire cluster status shows them. The host name
 of an address is enough.`,
-		Example: "  tidewire cluster remove 5 --dry-run\n  tidewire cluster remove 5\n  tidewire cluster remove tidewire-4     # a pod in Kubernetes\n  tidewire cluster remove 5 --cancel", Args: cobra.ExactArgs(1),
+		Example: "  tidewire cluster remove 5 --dry-run\n  tidewire cluster remove 5\n  tidewire cluster remove tidewire-4     # a pod in Kubernetes\n  tidewire cluster remove 5 --cancel",
+		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			id, err := node(r.cn, c, args[0])
+			id, err := resolveNode(r.cn, c, args[0])
 			switch {
 			case err != nil:
 				return err
 			case cancel && r.dryRun:
 				return cli.Usage(c, errors.New("--cancel and --dry-run exclude each other"))
 			case cancel:
-				return r.keep(c, id)
+				return r.cancelRemoval(c, id)
 			}
-			return r.run(c, leave(id, 0))
+			return r.run(c, removalOf(id, 0 /* no successor */))
 		},
 	}
 	r = newReshaping(a, c)
@@ -55,7 +57,8 @@ func clusterReplaceCommand(a *cli.App) *cobra.Command {
 	var r *reshaping
 	var with uint64
 	c := &cobra.Command{
-		Use: "replace NODE --with NEW", Short: "Move the replicas of a node to a new one, and remove the old node",
+		Use:   "replace NODE --with NEW",
+		Short: "Move the replicas of a node to a new one, and remove the old node",
 		Long: `Copy the replicas of a node to another node, and then remove the old node from the cluster.
 Start the new node first, with --join. Clients can publish and read all the time.
 
@@ -65,9 +68,10 @@ old node.
 
 If the new node should start with an empty disk at the same address, because the old disk is
 lost, use tidewire server --replace instead.`,
-		Example: "  tidewire cluster replace 2 --with 4", Args: cobra.ExactArgs(1),
+		Example: "  tidewire cluster replace 2 --with 4",
+		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			id, err := node(r.cn, c, args[0])
+			id, err := resolveNode(r.cn, c, args[0])
 			switch {
 			case err != nil:
 				return err
@@ -76,7 +80,7 @@ lost, use tidewire server --replace instead.`,
 			case with == id:
 				return cli.Usage(c, fmt.Errorf("--with names node %d itself", id))
 			}
-			return r.run(c, leave(id, with))
+			return r.run(c, removalOf(id, with))
 		},
 	}
 	r = newReshaping(a, c)
@@ -86,14 +90,18 @@ lost, use tidewire server --replace instead.`,
 	return c
 }
 
-// leave is the removal of a node. If with is not 0, that node takes its replicas.
-func leave(id, with uint64) *reshape {
+// removalOf describes the removal of node id. If with is not 0, that node takes its replicas.
+func removalOf(id, with uint64) *reshape {
 	again := fmt.Sprintf("tidewire cluster remove %d", id)
 	var answer *adminv1.RemoveNodeResponse
 	change := &reshape{
-		Verb: "moving", Moves: &adminv1.ListMovesRequest{From: id}, Again: again, Stop: again + " --cancel",
-		Done:   func(now *adminv1.Cluster, _ *moves.WorkJSON) bool { return member(now, id) == nil },
-		failed: fmt.Sprintf("node %d was not removed", id), node: id,
+		Verb:   "moving",
+		Moves:  &adminv1.ListMovesRequest{From: id},
+		Again:  again,
+		Stop:   again + " --cancel",
+		Done:   func(now *adminv1.Cluster, _ *moves.WorkJSON) bool { return findMember(now, id) == nil },
+		failed: fmt.Sprintf("node %d was not removed", id),
+		node:   id,
 		ask: func(ctx context.Context, s adminv1.ClusterServiceClient, check bool) (*adminv1.Work, error) {
 			got, err := s.RemoveNode(ctx, &adminv1.RemoveNodeRequest{Node: id, Successor: with, ValidateOnly: check})
 			answer = got
@@ -104,7 +112,7 @@ func leave(id, with uint64) *reshape {
 			if with != 0 {
 				to = fmt.Sprintf("node %d", with)
 			}
-			if member(now, id) == nil {
+			if findMember(now, id) == nil {
 				return fmt.Sprintf("node %d is no longer in the cluster", id)
 			}
 			s := fmt.Sprintf("node %d passes %s to %s, and then leaves the cluster", id, w.Copies(), to)
@@ -145,18 +153,19 @@ func leave(id, with uint64) *reshape {
 	return change
 }
 
-// keep calls off the removal of a node.
-func (r *reshaping) keep(c *cobra.Command, id uint64) error {
+// cancelRemoval keeps a node that was being removed.
+func (r *reshaping) cancelRemoval(c *cobra.Command, id uint64) error {
 	var before *adminv1.Cluster
-	err := nodeCall(c.Context(), r.cn, "the removal was not cancelled", func(ctx context.Context, conn *grpc.ClientConn) error {
-		s := adminv1.NewClusterServiceClient(conn)
-		got, err := s.GetCluster(ctx, &adminv1.GetClusterRequest{})
-		if err == nil {
-			before = got.Cluster
-			_, err = s.KeepNode(ctx, &adminv1.KeepNodeRequest{Node: id})
-		}
-		return err
-	})
+	err := nodeCall(c.Context(), r.cn, "the removal was not cancelled",
+		func(ctx context.Context, conn *grpc.ClientConn) error {
+			s := adminv1.NewClusterServiceClient(conn)
+			got, err := s.GetCluster(ctx, &adminv1.GetClusterRequest{})
+			if err == nil {
+				before = got.Cluster
+				_, err = s.KeepNode(ctx, &adminv1.KeepNodeRequest{Node: id})
+			}
+			return err
+		})
 	if err != nil {
 		return err
 	}
@@ -165,9 +174,9 @@ func (r *reshaping) keep(c *cobra.Command, id uint64) error {
 	})
 }
 
-// keptText says what it meant to call off the removal of a node. before is the cluster before that.
+// keptText describes the result of cancelRemoval. before is the cluster before the call.
 func keptText(before *adminv1.Cluster, id uint64) string {
-	if n := member(before, id); n != nil && !n.Removing {
+	if n := findMember(before, id); n != nil && !n.Removing {
 		return fmt.Sprintf("node %d was not being removed: there was nothing to cancel", id)
 	}
 	return fmt.Sprintf("node %d stays; to spread the replicas evenly again, run `tidewire cluster rebalance`", id)

@@ -15,18 +15,20 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// reshape is a change of the cluster that moves replicas or leaderships.
+// reshape describes a change of the cluster that moves replicas or leaderships: a drain, a removal or a rebalance.
+// reshaping.run carries it out.
 type reshape struct {
 	moves.Change
 	failed string // what the command says if the change is refused
-	// ask makes the change, or only checks it. It returns what has to move.
+	// ask requests the change, or only validates it if check is set. It returns what has to move.
 	ask   func(ctx context.Context, s adminv1.ClusterServiceClient, check bool) (*adminv1.Work, error)
 	plan  func(now *adminv1.Cluster, w *moves.WorkJSON) string // says what will move
 	ended func(now *adminv1.Cluster) string                    // says what the user can do next
 
-	// question is for a change that cannot be undone; nil: the command does not ask. Only a protected context asks if the change is harmless.
+	// question returns the confirmation prompt for a change that cannot be undone. If it is nil, the command does not
+	// ask. For a harmless change, the command asks only in a protected context.
 	question func(*adminv1.Cluster) (text string, harmless bool)
-	node     uint64 // that the question is about
+	node     uint64 // the node that the question is about
 }
 
 // reshapeJSON is the result of a reshape, as --json prints it.
@@ -36,7 +38,7 @@ type reshapeJSON struct {
 	OnlyHere []string       `json:"only_here,omitempty" doc:"streams that have the only replica of a partition on the drained node"`
 }
 
-// reshaping is a command that reshapes the cluster.
+// reshaping has the connection and the flags that drain, remove, replace and rebalance share.
 type reshaping struct {
 	cn             *cli.Connection
 	v              *cli.View
@@ -68,7 +70,7 @@ func (r *reshaping) run(c *cobra.Command, change *reshape) error {
 		got, err := s.GetCluster(ctx, &adminv1.GetClusterRequest{})
 		if err == nil {
 			before = got.Cluster
-			work, err = change.ask(ctx, s, true)
+			work, err = change.ask(ctx, s, true /* check */)
 		}
 		return err
 	})
@@ -84,7 +86,7 @@ func (r *reshaping) run(c *cobra.Command, change *reshape) error {
 		return err
 	}
 	err = nodeCall(c.Context(), cn, change.failed, func(ctx context.Context, conn *grpc.ClientConn) error {
-		_, err := change.ask(ctx, adminv1.NewClusterServiceClient(conn), false)
+		_, err := change.ask(ctx, adminv1.NewClusterServiceClient(conn), false /* check */)
 		return err
 	})
 	if err != nil {
@@ -101,7 +103,8 @@ func (r *reshaping) run(c *cobra.Command, change *reshape) error {
 	return r.v.Print(out, func() { fmt.Fprintln(a.Out, change.ended(now)) })
 }
 
-// nodeCall is AdminCall for a request that names a node.
+// nodeCall makes an admin call that names a node. If the node refuses it as a bad request, the error points to `cluster
+// status`.
 func nodeCall(ctx context.Context, cn *cli.Connection, what string, f func(context.Context, *grpc.ClientConn) error) error {
 	err := cn.AdminCall(ctx, explain.NodeRequest, what, f)
 	if p, ok := errors.AsType[*problem.Error](err); ok && p.ID == explain.BadRequest {
@@ -115,7 +118,7 @@ func (r *reshaping) confirm(c *cobra.Command, change *reshape, now *adminv1.Clus
 	if change.question == nil {
 		return nil
 	}
-	if n := member(now, change.node); n == nil || n.Removing {
+	if n := findMember(now, change.node); n == nil || n.Removing {
 		return nil // the user confirmed it when it began
 	}
 	question, harmless := change.question(now)
@@ -127,8 +130,8 @@ func (r *reshaping) confirm(c *cobra.Command, change *reshape, now *adminv1.Clus
 	return r.cn.ConfirmChange(c, "node", fmt.Sprint(change.node), question, r.yes)
 }
 
-// member returns a node of the cluster, or nil.
-func member(c *adminv1.Cluster, id uint64) *adminv1.Member {
+// findMember returns a node of the cluster, or nil.
+func findMember(c *adminv1.Cluster, id uint64) *adminv1.Member {
 	for _, n := range c.GetNodes() {
 		if n.Id == id {
 			return n

@@ -15,8 +15,8 @@ func TestReshapeText(t *testing.T) {
 		{drainedText(now, 1, nil), "you can stop it", "nobody"},
 		{drainedText(now, 1, []string{"a", "b"}), "nobody can use these streams: a, b", "you can stop it"},
 		{drainedText(now, 2, nil), "do not stop it before it has left", "undrain"},
-		{leave(1, 5).plan(now, &moves.WorkJSON{Replicas: 5}), "If node 5 already has a replica", "other nodes"},
-		{leave(1, 0).plan(now, &moves.WorkJSON{Replicas: 5}), "to other nodes", "already has"},
+		{removalOf(1, 5).plan(now, &moves.WorkJSON{Replicas: 5}), "If node 5 already has a replica", "other nodes"},
+		{removalOf(1, 0).plan(now, &moves.WorkJSON{Replicas: 5}), "to other nodes", "already has"},
 		{keptText(now, 1), "nothing to cancel", "stays"},
 		{keptText(now, 2), "node 2 stays", "nothing to cancel"},
 	} {
@@ -41,7 +41,7 @@ func TestRemoveAsks(t *testing.T) {
 		for i := range x.nodes {
 			now.Nodes = append(now.Nodes, &adminv1.Member{Id: uint64(i + 1), Removing: i > 0 && i <= x.leaving})
 		}
-		if got, harmless := leave(1, 0).question(now); harmless != x.harmless || !strings.Contains(got, x.words) {
+		if got, harmless := removalOf(1, 0).question(now); harmless != x.harmless || !strings.Contains(got, x.words) {
 			t.Errorf("%+v: %q, harmless %t", x, got, harmless)
 		}
 	}

@@ -28,11 +28,13 @@ const upgradePause = 200 * time.Millisecond
 func clusterUpgradeCommand(a *cli.App) *cobra.Command {
 	var j upgradeJSON
 	c := &cobra.Command{
-		Use: "upgrade", Short: "Wait until the cluster uses the newest data format",
+		Use:   "upgrade",
+		Short: "Wait until the cluster uses the newest data format",
 		Long: `Wait until the cluster uses the newest data format, or say what holds it back. The command
 changes nothing. A cluster begins the format by itself, once all nodes run a build that has it,
 all are up, and none has the setting cluster.max-format.`,
-		Example: "  tidewire cluster upgrade\n  tidewire cluster upgrade --dry-run", Args: cobra.NoArgs,
+		Example: "  tidewire cluster upgrade\n  tidewire cluster upgrade --dry-run",
+		Args:    cobra.NoArgs,
 	}
 	cn := a.Connection(c)
 	v := a.View(c, j)
@@ -40,7 +42,8 @@ all are up, and none has the setting cluster.max-format.`,
 	c.Flags().Lookup("yes").Usage = "has no effect, because the command asks nothing"
 	c.Flags().BoolVar(&j.DryRun, "dry-run", false, "only check whether the nodes are ready, and do not wait")
 	c.RunE = func(c *cobra.Command, _ []string) error {
-		if err := cn.AdminCall(c.Context(), explain.NodeRequest, "the cluster does not use the newest data format", j.await); err != nil {
+		const failed = "the cluster does not use the newest data format"
+		if err := cn.AdminCall(c.Context(), explain.NodeRequest, failed, j.await); err != nil {
 			return err
 		}
 		text := "the cluster uses data format %d now\n"
@@ -73,7 +76,7 @@ func (j *upgradeJSON) await(ctx context.Context, conn *grpc.ClientConn) error {
 		}
 		select {
 		case <-time.After(upgradePause):
-		case <-ctx.Done(): // the next call says so
+		case <-ctx.Done(): // the next call returns the error of ctx
 		}
 	}
 }

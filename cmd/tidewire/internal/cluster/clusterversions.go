@@ -9,6 +9,7 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
+// dataFormatJSON is the cluster's data format and the possible rollbacks, as --json prints them.
 type dataFormatJSON struct {
 	Used       uint32         `json:"used" doc:"newest format that the cluster has written"`
 	Allowed    uint32         `json:"allowed" doc:"newest format that it may write; old nodes and cluster.max-format limit it"`
@@ -27,9 +28,10 @@ func toDataFormatJSON(c *adminv1.Cluster) *dataFormatJSON {
 	if f == nil {
 		return nil
 	}
-	j := &dataFormatJSON{f.Used, f.Allowed, f.MaxFormat, []rollbackJSON{}}
+	j := &dataFormatJSON{Used: f.Used, Allowed: f.Allowed, MaxFormat: f.MaxFormat, RollbackTo: []rollbackJSON{}}
 	for _, to := range f.RollbackTo {
-		j.RollbackTo = append(j.RollbackTo, rollbackJSON{to.Name, to.Format, f.MaxFormat != 0 && f.MaxFormat <= to.Format})
+		kept := f.MaxFormat != 0 && f.MaxFormat <= to.Format
+		j.RollbackTo = append(j.RollbackTo, rollbackJSON{Build: to.Name, Format: to.Format, Kept: kept})
 	}
 	return j
 }

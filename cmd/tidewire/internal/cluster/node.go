@@ -19,7 +19,8 @@ import (
 // NodeCommand returns `tidewire node`.
 func NodeCommand(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
-		Use: "node", Short: "Show what a node is and the limits it has",
+		Use:     "node",
+		Short:   "Show what a node is and the limits it has",
 		Long:    "Show what a node is, where it listens, and the limits it has.\n\nWhether it can serve, `tidewire health` says.",
 		Example: "  tidewire node show\n  tidewire node show --server 127.0.0.1:7420 -o json | jq .disk",
 	}
@@ -71,16 +72,20 @@ func nodeShowCommand(a *cli.App) *cobra.Command {
 	var v *cli.View
 	var cn *cli.Connection
 	c := &cobra.Command{
-		Use: "show", Aliases: []string{"info"}, Short: "Show a node",
+		Use:     "show",
+		Aliases: []string{"info"},
+		Short:   "Show a node",
 		Long:    "Show what a node is. Of several addresses the first that answers is asked.",
-		Example: "  tidewire node show\n  tidewire node show -o yaml", Args: cobra.NoArgs,
+		Example: "  tidewire node show\n  tidewire node show -o yaml",
+		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			var n *adminv1.Node
-			err := cn.AdminCall(c.Context(), explain.NodeRequest, "the node cannot be shown", func(ctx context.Context, conn *grpc.ClientConn) error {
-				got, err := adminv1.NewNodeServiceClient(conn).GetNode(ctx, &adminv1.GetNodeRequest{})
-				n = got.GetNode()
-				return err
-			})
+			err := cn.AdminCall(c.Context(), explain.NodeRequest, "the node cannot be shown",
+				func(ctx context.Context, conn *grpc.ClientConn) error {
+					got, err := adminv1.NewNodeServiceClient(conn).GetNode(ctx, &adminv1.GetNodeRequest{})
+					n = got.GetNode()
+					return err
+				})
 			if err != nil {
 				return err
 			}
@@ -94,12 +99,25 @@ func nodeShowCommand(a *cli.App) *cobra.Command {
 }
 
 func toNodeJSON(n *adminv1.Node) nodeJSON {
-	j := nodeJSON{ID: n.GetId(), Incarnation: n.GetIncarnation(), Cluster: n.GetClusterId(), Version: n.GetVersion(), Go: n.GetGoVersion(),
-		Platform: n.GetPlatform(), Addresses: append([]string{}, n.GetAddresses()...), Started: *prose.TimeOf(n.GetStartTime().AsTime()),
-		Uptime: n.GetUptime().AsDuration().Round(time.Millisecond).Seconds(), Draining: n.GetDraining(), Connections: n.GetConnections(),
-		Streams: n.GetStreams(), Partitions: n.GetPartitions(), Disk: diskJSON{n.GetDisk().GetTotalBytes(), n.GetDisk().GetFreeBytes()}, Limits: []limitJSON{}}
+	j := nodeJSON{
+		ID:          n.GetId(),
+		Incarnation: n.GetIncarnation(),
+		Cluster:     n.GetClusterId(),
+		Version:     n.GetVersion(),
+		Go:          n.GetGoVersion(),
+		Platform:    n.GetPlatform(),
+		Addresses:   append([]string{}, n.GetAddresses()...),
+		Started:     *prose.TimeOf(n.GetStartTime().AsTime()),
+		Uptime:      n.GetUptime().AsDuration().Round(time.Millisecond).Seconds(),
+		Draining:    n.GetDraining(),
+		Connections: n.GetConnections(),
+		Streams:     n.GetStreams(),
+		Partitions:  n.GetPartitions(),
+		Disk:        diskJSON{Total: n.GetDisk().GetTotalBytes(), Free: n.GetDisk().GetFreeBytes()},
+		Limits:      []limitJSON{},
+	}
 	for _, l := range n.GetLimits() {
-		j.Limits = append(j.Limits, limitJSON{l.Name, l.Value, l.Unit})
+		j.Limits = append(j.Limits, limitJSON{Name: l.Name, Value: l.Value, Unit: l.Unit})
 	}
 	return j
 }

@@ -18,7 +18,8 @@ import (
 // PartitionCommand returns `tidewire partition`.
 func PartitionCommand(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
-		Use: "partition", Short: "Recover partitions, and list or dismiss their losses",
+		Use:   "partition",
+		Short: "Recover partitions, and list or dismiss their losses",
 		Long: `Recover partitions that cannot elect a leader, and list or dismiss the records that
 partitions have lost. tidewire why names these commands when they are needed.`,
 		Example: "  tidewire partition recover orders 0 --dry-run\n  tidewire partition losses orders\n  tidewire partition dismiss orders 0",
@@ -27,8 +28,10 @@ partitions have lost. tidewire why names these commands when they are needed.`,
 	return c
 }
 
-// partitions calls the PartitionService. what says what has failed if f does.
-func partitions(ctx context.Context, cn *cli.Connection, what string, f func(context.Context, adminv1.PartitionServiceClient) error) error {
+// callPartitionService calls f with the admin API's PartitionService. what says what has failed if f does.
+func callPartitionService(
+	ctx context.Context, cn *cli.Connection, what string, f func(context.Context, adminv1.PartitionServiceClient) error,
+) error {
 	return cn.AdminCall(ctx, explain.NodeRequest, what, func(ctx context.Context, conn *grpc.ClientConn) error {
 		return f(ctx, adminv1.NewPartitionServiceClient(conn))
 	})

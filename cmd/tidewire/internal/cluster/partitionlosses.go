@@ -34,12 +34,14 @@ func partitionLossesCommand(a *cli.App) *cobra.Command {
 	var v *cli.View
 	var cn *cli.Connection
 	c := &cobra.Command{
-		Use: "losses STREAM", Short: "List the offsets whose records a stream has lost",
+		Use:   "losses STREAM",
+		Short: "List the offsets whose records a stream has lost",
 		Long: `List the known losses of a stream: corrupt records of which no replica had a good copy, and
 offsets that a recovery has skipped. The list includes dismissed losses.`,
-		Example: "  tidewire partition losses orders", Args: cobra.ExactArgs(1),
+		Example: "  tidewire partition losses orders",
+		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			losses, err := losses(c.Context(), cn, "the losses cannot be listed", args[0])
+			losses, err := listLosses(c.Context(), cn, "the losses cannot be listed", args[0])
 			if err != nil {
 				return err
 			}
@@ -57,37 +59,45 @@ func partitionDismissCommand(a *cli.App) *cobra.Command {
 	var v *cli.View
 	var cn *cli.Connection
 	c := &cobra.Command{
-		Use: "dismiss STREAM PARTITION...", Short: "End the findings about the losses of partitions",
+		Use:   "dismiss STREAM PARTITION...",
+		Short: "End the findings about the losses of partitions",
 		Long: `Dismiss the known losses of partitions, so that tidewire why and the alerts stop reporting
 them. Do this when the applications have dealt with the loss: from then on, readers pass the
 offsets that a recovery has skipped without an error. Corrupt records stay unreadable.`,
-		Example: "  tidewire partition dismiss orders 0\n  tidewire partition dismiss orders 0 3 --yes", Args: cobra.MinimumNArgs(1),
+		Example: "  tidewire partition dismiss orders 0\n  tidewire partition dismiss orders 0 3 --yes",
+		Args:    cobra.MinimumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			const failed = "the losses were not dismissed"
 			numbers, err := partitionArgs(c, args[1:])
 			if err != nil {
 				return err
 			}
-			losses, err := losses(c.Context(), cn, failed, args[0])
+			losses, err := listLosses(c.Context(), cn, failed, args[0])
 			if err != nil {
 				return err
 			}
 			for _, number := range numbers {
 				if !slices.ContainsFunc(losses, func(l *adminv1.Loss) bool { return l.Partition == number }) {
-					return &problem.Error{ID: explain.BadRequest, What: failed, Todo: "see `tidewire partition losses " + prose.QuoteArg(args[0]) + "`",
-						Err: fmt.Errorf("stream %s has no known loss in partition %d", args[0], number)}
+					return &problem.Error{
+						ID:   explain.BadRequest,
+						What: failed,
+						Todo: "see `tidewire partition losses " + prose.QuoteArg(args[0]) + "`",
+						Err:  fmt.Errorf("stream %s has no known loss in partition %d", args[0], number),
+					}
 				}
 			}
 			losses = slices.DeleteFunc(losses, func(l *adminv1.Loss) bool { return !slices.Contains(numbers, l.Partition) })
-			question := fmt.Sprintf("Dismiss %s of stream %s? Readers that have not reached the skipped offsets will not be told.",
+			question := fmt.Sprintf(
+				"Dismiss %s of stream %s? Readers that have not reached the skipped offsets will not be told.",
 				prose.Numbered(len(losses), "loss", "losses"), args[0])
 			if err := cn.Confirm(c, args[0], question, yes); err != nil {
 				return err
 			}
-			err = partitions(c.Context(), cn, failed, func(ctx context.Context, s adminv1.PartitionServiceClient) error {
-				_, err := s.DismissLosses(ctx, &adminv1.DismissLossesRequest{Stream: args[0], Losses: losses})
-				return err
-			})
+			err = callPartitionService(c.Context(), cn, failed,
+				func(ctx context.Context, s adminv1.PartitionServiceClient) error {
+					_, err := s.DismissLosses(ctx, &adminv1.DismissLossesRequest{Stream: args[0], Losses: losses})
+					return err
+				})
 			if err != nil {
 				return err
 			}
@@ -104,8 +114,8 @@ offsets that a recovery has skipped without an error. Corrupt records stay unrea
 	return c
 }
 
-func losses(ctx context.Context, cn *cli.Connection, what, stream string) (losses []*adminv1.Loss, err error) {
-	err = partitions(ctx, cn, what, func(ctx context.Context, s adminv1.PartitionServiceClient) error {
+func listLosses(ctx context.Context, cn *cli.Connection, what, stream string) (losses []*adminv1.Loss, err error) {
+	err = callPartitionService(ctx, cn, what, func(ctx context.Context, s adminv1.PartitionServiceClient) error {
 		got, err := s.ListLosses(ctx, &adminv1.ListLossesRequest{Stream: stream})
 		losses = got.GetLosses()
 		return err
@@ -122,9 +132,17 @@ func printLosses(a *cli.App, v *cli.View, stream string, losses []*adminv1.Loss)
 		if l.Dismissed {
 			state = "dismissed"
 		}
-		out.Losses = append(out.Losses, lostRangeJSON{l.Partition, l.StartOffset, l.EndOffset, l.Cause, at, l.Dismissed})
-		rows = append(rows, []string{fmt.Sprint(l.Partition), fmt.Sprintf("%d to %d", l.StartOffset, l.EndOffset-1), l.Cause,
-			at.Format(time.DateTime), state})
+		out.Losses = append(out.Losses, lostRangeJSON{
+			Partition: l.Partition,
+			Start:     l.StartOffset,
+			End:       l.EndOffset,
+			Cause:     l.Cause,
+			Time:      at,
+			Dismissed: l.Dismissed,
+		})
+		rows = append(rows,
+			[]string{fmt.Sprint(l.Partition), fmt.Sprintf("%d to %d", l.StartOffset, l.EndOffset-1), l.Cause,
+				at.Format(time.DateTime), state})
 	}
 	return v.Print(out, func() {
 		if len(losses) == 0 {

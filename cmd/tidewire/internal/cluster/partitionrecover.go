@@ -39,7 +39,8 @@ func partitionRecoverCommand(a *cli.App) *cobra.Command {
 	var v *cli.View
 	var cn *cli.Connection
 	c := &cobra.Command{
-		Use: "recover STREAM PARTITION...", Short: "Continue a partition that cannot elect a leader, from one replica",
+		Use:   "recover STREAM PARTITION...",
+		Short: "Continue a partition that cannot elect a leader, from one replica",
 		Long: `Let partitions continue from the best replica that answers, after most of their replicas are
 lost, or while they wait for a node that will not return. If the missing nodes are only down,
 start them instead. If they may still run behind a network partition, stop them first.
@@ -50,7 +51,8 @@ partition that has a leader or can elect one. The cluster keeps running.
 All other replicas are removed, also on nodes that return later, and then copied again. If
 records may be lost, the partition skips far ahead, so that no offset is used twice. Readers
 get DATA_LOSS at the skipped offsets until you run tidewire partition dismiss.`,
-		Example: "  tidewire partition recover orders 0 --dry-run\n  tidewire partition recover orders 0 3", Args: cobra.MinimumNArgs(1),
+		Example: "  tidewire partition recover orders 0 --dry-run\n  tidewire partition recover orders 0 3",
+		Args:    cobra.MinimumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			numbers, err := partitionArgs(c, args[1:])
 			if err != nil {
@@ -70,7 +72,8 @@ get DATA_LOSS at the skipped offsets until you run tidewire partition dismiss.`,
 			if dryRun {
 				return v.Print(out, func() { fmt.Fprintln(a.Out, "nothing was changed (--dry-run)") })
 			}
-			question := fmt.Sprintf("Recover %s of stream %s? This cannot be undone.", prose.Plural(len(numbers), "partition"), out.Stream)
+			question := fmt.Sprintf("Recover %s of stream %s? This cannot be undone.",
+				prose.Plural(len(numbers), "partition"), out.Stream)
 			if err := cn.Confirm(c, out.Stream, question, yes); err != nil {
 				return err
 			}
@@ -78,7 +81,8 @@ get DATA_LOSS at the skipped offsets until you run tidewire partition dismiss.`,
 				return err
 			}
 			return v.Print(out, func() {
-				fmt.Fprintln(a.Out, "recovered. There is only one copy until the other replicas are back: see `tidewire cluster status`")
+				fmt.Fprintln(a.Out,
+					"recovered. There is only one copy until the other replicas are back: see `tidewire cluster status`")
 			})
 		},
 	}
@@ -90,7 +94,8 @@ get DATA_LOSS at the skipped offsets until you run tidewire partition dismiss.`,
 	return c
 }
 
-// recoverPartitions recovers partitions as previewed. Without previews, it returns them and changes nothing.
+// recoverPartitions recovers the partitions, given the etags of their previews. If previews is nil, it changes nothing
+// and only returns the previews with their etags.
 func recoverPartitions(ctx context.Context, cn *cli.Connection, stream string, numbers []uint32,
 	previews map[uint32]string) (out partitionRecoveryJSON, etags map[uint32]string, err error) {
 	out = partitionRecoveryJSON{Stream: stream, Recovered: previews != nil}
@@ -101,15 +106,30 @@ func recoverPartitions(ctx context.Context, cn *cli.Connection, stream string, n
 			failed += ", but those before it were"
 		}
 		// A recovery begins with a preview too, because the check of the survivor may have expired.
-		got, err := recoverPartition(ctx, cn, failed, &adminv1.RecoverPartitionRequest{Stream: stream, Partition: number, ValidateOnly: true})
+		got, err := recoverPartition(ctx, cn, failed, &adminv1.RecoverPartitionRequest{
+			Stream:       stream,
+			Partition:    number,
+			ValidateOnly: true,
+		})
 		if err == nil && previews != nil {
-			got, err = recoverPartition(ctx, cn, failed, &adminv1.RecoverPartitionRequest{Stream: stream, Partition: number, Etag: previews[number]})
+			got, err = recoverPartition(ctx, cn, failed, &adminv1.RecoverPartitionRequest{
+				Stream:    stream,
+				Partition: number,
+				Etag:      previews[number],
+			})
 		}
 		if err != nil {
 			return out, nil, err
 		}
-		j := survivorJSON{Partition: number, Node: got.Survivor, Discarded: append([]uint64{}, got.Discarded...),
-			Absent: append([]uint64{}, got.Absent...), End: got.EndOffset, Next: got.NextOffset, Corrupt: got.CorruptRanges}
+		j := survivorJSON{
+			Partition: number,
+			Node:      got.Survivor,
+			Discarded: append([]uint64{}, got.Discarded...),
+			Absent:    append([]uint64{}, got.Absent...),
+			End:       got.EndOffset,
+			Next:      got.NextOffset,
+			Corrupt:   got.CorruptRanges,
+		}
 		if got.LastTime != nil {
 			j.Last = new(got.LastTime.AsTime())
 		}
@@ -119,22 +139,27 @@ func recoverPartitions(ctx context.Context, cn *cli.Connection, stream string, n
 	return out, etags, nil
 }
 
-// recoverPartition repeats a request until the survivor is checked.
+// recoverPartition repeats a request while the surviving replica checks its log, and reports the progress every 30 seconds.
 func recoverPartition(ctx context.Context, cn *cli.Connection, failed string,
 	request *adminv1.RecoverPartitionRequest) (got *adminv1.RecoverPartitionResponse, err error) {
-	for began, tell := time.Now(), time.Second; ; time.Sleep(min(time.Since(began)/4+10*time.Millisecond, time.Second)) {
-		err = partitions(ctx, cn, failed, func(ctx context.Context, s adminv1.PartitionServiceClient) (err error) {
-			got, err = s.RecoverPartition(ctx, request)
-			return err
-		})
+	began := time.Now()
+	nextReport := time.Second
+	for {
+		err = callPartitionService(ctx, cn, failed,
+			func(ctx context.Context, s adminv1.PartitionServiceClient) (err error) {
+				got, err = s.RecoverPartition(ctx, request)
+				return err
+			})
 		if err != nil || !got.Checking {
 			return got, err
 		}
-		if took := time.Since(began); took > tell {
-			tell = took + 30*time.Second
-			fmt.Fprintf(cn.App.Err, "partition %d: node %d checks its log for corruption, before the other replicas are discarded (%s)\n",
+		if took := time.Since(began); took > nextReport {
+			nextReport = took + 30*time.Second
+			fmt.Fprintf(cn.App.Err,
+				"partition %d: node %d checks its log for corruption, before the other replicas are discarded (%s)\n",
 				request.Partition, got.Survivor, prose.Span(took))
 		}
+		time.Sleep(min(time.Since(began)/4+10*time.Millisecond, time.Second))
 	}
 }
 
@@ -155,8 +180,9 @@ func printSurvivors(a *cli.App, all []survivorJSON) {
 			last = p.Last.Format(time.DateTime)
 		}
 		lossy = lossy || p.Next > p.End
-		rows = append(rows, []string{fmt.Sprint(p.Partition), fmt.Sprint("node ", p.Node), strings.Join(discarded, ", "), last,
-			fmt.Sprint(p.Next), p.mayBeLost()})
+		rows = append(rows,
+			[]string{fmt.Sprint(p.Partition), fmt.Sprint("node ", p.Node), strings.Join(discarded, ", "), last,
+				fmt.Sprint(p.Next), p.mayBeLost()})
 	}
 	a.Uncut(rows)
 	if lossy {
