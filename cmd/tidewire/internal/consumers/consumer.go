@@ -77,7 +77,8 @@ type namesakeJSON struct {
 }
 
 func (n *namesakeJSON) row() []string {
-	id, from := "without id", noStream
+	id := "without id"
+	from := noStream
 	if n.ID != 0 {
 		id = fmt.Sprint("id ", n.ID)
 	}
@@ -90,8 +91,8 @@ func (n *namesakeJSON) row() []string {
 	return []string{id, kindText(n.Kind) + ", reads " + strings.Join(n.Filters, " ") + from}
 }
 
-// oneByOne returns the consumers that c sums up.
-func oneByOne(c *adminv1.Consumer) []*adminv1.Consumer {
+// splitByName returns the single consumers in c. If several consumers share a name, c is their sum.
+func splitByName(c *adminv1.Consumer) []*adminv1.Consumer {
 	if len(c.SameName) > 0 {
 		return c.SameName
 	}
@@ -124,7 +125,7 @@ type lagJSON struct {
 	Bytes   uint64  `json:"bytes" doc:"about how many bytes these use on disk"`
 	Age     float64 `json:"age_s" doc:"seconds since the broker received the oldest of them, or since its delay ended; 0 if there is none"`
 
-	aged bool // the nodes leave the age out of a list with very many consumers
+	aged bool // Age is known; the nodes leave it out of a list with very many consumers
 }
 
 type consumerPartitionJSON struct {
@@ -160,7 +161,14 @@ func unfinishedOf(r *adminv1.UnfinishedRecord) *unfinishedJSON {
 	if r == nil {
 		return nil
 	}
-	return &unfinishedJSON{r.Offset, r.Subject, string(r.Key), r.Failures, r.LastError, diagnose.DescribeRecord(r)}
+	return &unfinishedJSON{
+		Offset:    r.Offset,
+		Subject:   r.Subject,
+		Key:       string(r.Key),
+		Failures:  r.Failures,
+		LastError: r.LastError,
+		text:      diagnose.DescribeRecord(r),
+	}
 }
 
 func lagOf(l *adminv1.Lag, now time.Time) lagJSON {
@@ -184,29 +192,60 @@ func (l *lagJSON) text() []string {
 	if !l.aged {
 		return []string{records, prose.Size(l.Bytes), "?"}
 	}
-	return []string{records, prose.Size(l.Bytes), prose.Duration(time.Duration(l.Age * float64(time.Second)).Truncate(time.Second))}
+	return []string{records, prose.Size(l.Bytes),
+		prose.Duration(time.Duration(l.Age * float64(time.Second)).Truncate(time.Second))}
 }
 
 func consumerOf(c *adminv1.Consumer, now time.Time) consumerJSON {
-	out := consumerJSON{Name: c.Name, Kind: c.Kind, Filters: append([]string{}, c.Filters...), Members: append([]string{}, c.Members...), Lag: lagOf(c.Lag, now),
-		AckWait: c.GetQueue().GetAckWait().AsDuration().Seconds(), MaxDeliveries: c.GetQueue().GetMaxDeliveries(), DeadLetter: c.GetQueue().GetDeadLetter(),
-		Expire: c.GetExpire().AsDuration().Seconds(), Unknown: c.UnknownPartitions, Lost: c.Lost, Delayed: c.Delayed}
+	out := consumerJSON{
+		Name:          c.Name,
+		Kind:          c.Kind,
+		Filters:       append([]string{}, c.Filters...),
+		Members:       append([]string{}, c.Members...),
+		Lag:           lagOf(c.Lag, now),
+		AckWait:       c.GetQueue().GetAckWait().AsDuration().Seconds(),
+		MaxDeliveries: c.GetQueue().GetMaxDeliveries(),
+		DeadLetter:    c.GetQueue().GetDeadLetter(),
+		Expire:        c.GetExpire().AsDuration().Seconds(),
+		Unknown:       c.UnknownPartitions,
+		Lost:          c.Lost,
+		Delayed:       c.Delayed,
+	}
 	out.Paused = c.PausedUntil != nil
 	out.PausedUntil = pauseEnd(c.PausedUntil)
 	out.NoStream = diagnose.ReadsNoStream(c)
 	out.silent = diagnose.AllSilent(c)
 	out.ImportNote = c.ImportNote
 	for _, one := range c.SameName {
-		out.SameName = append(out.SameName, namesakeJSON{one.Id, one.Kind, append([]string{}, one.Filters...), append([]string{}, one.Streams...),
-			one.PausedUntil != nil})
+		out.SameName = append(out.SameName, namesakeJSON{
+			ID:      one.Id,
+			Kind:    one.Kind,
+			Filters: append([]string{}, one.Filters...),
+			Streams: append([]string{}, one.Streams...),
+			Paused:  one.PausedUntil != nil,
+		})
 	}
 	if c.NextDue != nil {
 		out.NextDue = max(0, c.NextDue.AsTime().Sub(now).Truncate(time.Millisecond).Seconds())
 	}
 	for _, p := range c.PartitionStates {
-		out.Partitions = append(out.Partitions, consumerPartitionJSON{Stream: p.Stream, Partition: p.Partition, Position: p.Position, Above: p.FinishedAbove,
-			InFlight: p.InFlight, Waiting: p.Waiting, Delayed: p.Delayed, Full: p.Full, Lost: p.Lost, Owner: p.Owner, Stalled: p.Stalled.AsDuration().Seconds(), First: p.StartOffset, Next: p.HighWatermark, Lag: lagOf(p.Lag, now),
-			Oldest: unfinishedOf(p.Oldest)})
+		out.Partitions = append(out.Partitions, consumerPartitionJSON{
+			Stream:    p.Stream,
+			Partition: p.Partition,
+			Position:  p.Position,
+			Above:     p.FinishedAbove,
+			InFlight:  p.InFlight,
+			Waiting:   p.Waiting,
+			Delayed:   p.Delayed,
+			Full:      p.Full,
+			Lost:      p.Lost,
+			Owner:     p.Owner,
+			Stalled:   p.Stalled.AsDuration().Seconds(),
+			First:     p.StartOffset,
+			Next:      p.HighWatermark,
+			Lag:       lagOf(p.Lag, now),
+			Oldest:    unfinishedOf(p.Oldest),
+		})
 	}
 	return out
 }
@@ -227,16 +266,17 @@ func consumerLsCommand(a *cli.App) *cobra.Command {
 			}
 			out := []consumerJSON{}
 			var unanswered []string
-			err := cn.Consumers(c.Context(), "cannot list the consumers", func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
-				list, err := cli.ListConsumers(ctx, s, false)
-				unanswered = list.Unanswered
-				now := time.Now()
-				out = out[:0]
-				for _, one := range list.All {
-					out = append(out, consumerOf(one, now))
-				}
-				return err
-			})
+			err := cn.Consumers(c.Context(), "cannot list the consumers",
+				func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
+					list, err := cli.ListConsumers(ctx, s, false)
+					unanswered = list.Unanswered
+					now := time.Now()
+					out = out[:0]
+					for _, one := range list.All {
+						out = append(out, consumerOf(one, now))
+					}
+					return err
+				})
 			if err != nil {
 				return err
 			}
@@ -246,7 +286,11 @@ func consumerLsCommand(a *cli.App) *cobra.Command {
 				}
 			})
 			if err == nil && len(unanswered) > 0 {
-				return &problem.Error{ID: explain.SomeConsumers, What: "the list may lack consumers", Err: fmt.Errorf("no leader answers for %s", prose.SomeNames(unanswered))}
+				return &problem.Error{
+					ID:   explain.SomeConsumers,
+					What: "the list may lack consumers",
+					Err:  fmt.Errorf("no leader answers for %s", prose.SomeNames(unanswered)),
+				}
 			}
 			return err
 		},
@@ -275,7 +319,8 @@ func listConsumers(a *cli.App, all []consumerJSON, names, wide bool) {
 	var imported []string
 	for i := range all {
 		one := &all[i]
-		row := append([]string{one.Name, kindText(one.Kind), one.readsText(), strconv.Itoa(len(one.Members))}, one.Lag.text()...)
+		row := append([]string{one.Name, kindText(one.Kind), one.readsText(), strconv.Itoa(len(one.Members))},
+			one.Lag.text()...)
 		if one.Paused {
 			row[3] += " (paused)"
 		}
@@ -322,7 +367,8 @@ A NATS consumer has the name STREAM.NAME.`,
 				return err
 			}
 			if one.SettingsDiffer {
-				fmt.Fprintln(a.Err, "note: the settings are those of the first partition, and others differ; `tidewire export` shows each consumer with this name")
+				fmt.Fprintln(a.Err,
+					"note: the settings are those of the first partition, and others differ; `tidewire export` shows each consumer with this name")
 			}
 			out := consumerOf(one, time.Now())
 			return v.Print(out, func() { showConsumer(a, &out) })
@@ -336,7 +382,12 @@ A NATS consumer has the name STREAM.NAME.`,
 
 func showConsumer(a *cli.App, one *consumerJSON) {
 	seconds := func(s float64) string { return prose.Duration(time.Duration(s * float64(time.Second))) }
-	rows := [][]string{{"name", one.Name}, {"kind", kindText(one.Kind)}, {"reads", one.readsText()}, {"members", prose.OrDash(strings.Join(one.Members, " "))}}
+	rows := [][]string{
+		{"name", one.Name},
+		{"kind", kindText(one.Kind)},
+		{"reads", one.readsText()},
+		{"members", prose.OrDash(strings.Join(one.Members, " "))},
+	}
 	for i := range one.SameName {
 		rows = append(rows, one.SameName[i].row())
 	}
@@ -349,7 +400,8 @@ func showConsumer(a *cli.App, one *consumerJSON) {
 		if one.MaxDeliveries > 0 {
 			most = prose.Count(one.MaxDeliveries)
 		}
-		rows = append(rows, []string{"max deliveries", most}, []string{"dead letters", cmp.Or(one.DeadLetter, "are dropped")})
+		rows = append(rows, []string{"max deliveries", most},
+			[]string{"dead letters", cmp.Or(one.DeadLetter, "are dropped")})
 	}
 	if one.Paused {
 		rows = append(rows, []string{"paused", untilText(one.PausedUntil)})
@@ -374,10 +426,12 @@ func showConsumer(a *cli.App, one *consumerJSON) {
 	}
 	rows = append(rows, []string{"lag", behind})
 	if one.Delayed > 0 {
-		rows = append(rows, []string{"delayed", diagnose.DescribeDelayed(one.Delayed, time.Duration(one.NextDue*float64(time.Second)))})
+		rows = append(rows,
+			[]string{"delayed", diagnose.DescribeDelayed(one.Delayed, time.Duration(one.NextDue*float64(time.Second)))})
 	}
 	if one.Lost > 0 {
-		rows = append(rows, []string{"lost", "at most " + prose.Plural(one.Lost, "record") + " that retention deleted first"})
+		rows = append(rows,
+			[]string{"lost", "at most " + prose.Plural(one.Lost, "record") + " that retention deleted first"})
 	}
 	for i := range one.Partitions {
 		p := &one.Partitions[i]
@@ -385,8 +439,9 @@ func showConsumer(a *cli.App, one *consumerJSON) {
 			rows = append(rows, []string{"fails", fmt.Sprintf("%s/%d: %s", p.Stream, p.Partition, p.Oldest.text)})
 		}
 		if p.Full {
-			rows = append(rows, []string{"full", fmt.Sprintf("%s/%d delivers no later records until the one at offset %d or others are acked (%s)",
-				p.Stream, p.Partition, p.Position, diagnose.QueueLimits())})
+			rows = append(rows, []string{"full",
+				fmt.Sprintf("%s/%d delivers no later records until the one at offset %d or others are acked (%s)",
+					p.Stream, p.Partition, p.Position, diagnose.QueueLimits())})
 		}
 	}
 	a.Details(rows)
@@ -399,7 +454,8 @@ func showConsumer(a *cli.App, one *consumerJSON) {
 	}
 	for i := range one.Partitions {
 		p := &one.Partitions[i]
-		row := append([]string{p.Stream, strconv.Itoa(int(p.Partition)), prose.Count(p.Position), prose.Count(p.Next)}, p.Lag.text()...)
+		row := append([]string{p.Stream, strconv.Itoa(int(p.Partition)), prose.Count(p.Position), prose.Count(p.Next)},
+			p.Lag.text()...)
 		if one.Kind == "queue" {
 			row = append(row, prose.Count(p.InFlight), prose.Count(p.Waiting))
 		} else {
@@ -423,7 +479,8 @@ func completeConsumers(cn *cli.Connection, c *cobra.Command) {
 		}
 		ctx, cancel := context.WithTimeout(c.Context(), cli.CompletePatience)
 		defer cancel()
-		_ = cn.Consumers(ctx, "", func(ctx context.Context, s adminv1.ConsumerServiceClient) error { // an error is no completion
+		// After an error, there is nothing to suggest.
+		_ = cn.Consumers(ctx, "", func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
 			list, err := cli.ListConsumers(ctx, s, false)
 			for _, one := range list.All {
 				out = append(out, one.Name)

@@ -37,15 +37,16 @@ clears the note.`,
 			if err != nil {
 				return err
 			}
-			for _, one := range oneByOne(all) {
+			for _, one := range splitByName(all) {
 				if one.ImportNote == "" {
 					continue
 				}
 				result = "is confirmed"
-				err := cn.AdminCall(c.Context(), explain.ConsumerRequest, failed, func(ctx context.Context, conn *grpc.ClientConn) error {
-					_, err := adminv1.NewConsumerAdminServiceClient(conn).UpdateConsumer(ctx, sameExpiry(one))
-					return err
-				})
+				err := cn.AdminCall(c.Context(), explain.ConsumerRequest, failed,
+					func(ctx context.Context, conn *grpc.ClientConn) error {
+						_, err := adminv1.NewConsumerAdminServiceClient(conn).UpdateConsumer(ctx, noOpUpdate(one))
+						return err
+					})
 				if err != nil {
 					return err
 				}
@@ -59,10 +60,14 @@ clears the note.`,
 	return c
 }
 
-// sameExpiry returns an update that changes no setting. An update must name one, and both kinds have an expiry.
-func sameExpiry(c *adminv1.Consumer) *adminv1.UpdateConsumerRequest {
-	r := &adminv1.UpdateConsumerRequest{Consumer: c.Name, Settings: &adminv1.ConsumerSettings{Expire: c.Expire},
-		UpdateMask: &fieldmaskpb.FieldMask{Paths: []string{"expire"}}}
+// noOpUpdate returns an update that changes no setting, and so only clears the import note. An update must name a
+// setting, so it sets the expiry, which both kinds have, to its current value.
+func noOpUpdate(c *adminv1.Consumer) *adminv1.UpdateConsumerRequest {
+	r := &adminv1.UpdateConsumerRequest{
+		Consumer:   c.Name,
+		Settings:   &adminv1.ConsumerSettings{Expire: c.Expire},
+		UpdateMask: &fieldmaskpb.FieldMask{Paths: []string{"expire"}},
+	}
 	if len(c.Streams) > 0 {
 		r.Stream = c.Streams[0]
 	}

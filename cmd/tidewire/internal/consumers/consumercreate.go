@@ -46,29 +46,37 @@ settings. It never changes one: tidewire consumer edit does.`,
 			if len(filters) == 0 {
 				return cli.Usage(c, errors.New("give the subjects that the consumer gets, as in --filter 'orders.>'"))
 			}
-			ask := &adminv1.CreateConsumerRequest{Consumer: args[0], Kind: "positions"}
+			request := &adminv1.CreateConsumerRequest{Consumer: args[0], Kind: "positions"}
 			if isQueue {
-				ask.Kind = "queue"
+				request.Kind = "queue"
 			}
 			var err error
-			ask.Settings, _, err = givenSettings(c, isQueue)
-			if err = errors.Join(wire.ValidConsumerName(args[0]), checkFilters(a, "filter", filters), startAt(ask, from), err); err != nil {
+			request.Settings, _, err = givenSettings(c, isQueue)
+			err = errors.Join(wire.ValidConsumerName(args[0]), checkFilters(a, "filter", filters),
+				startAt(request, from), err)
+			if err != nil {
 				return cli.Usage(c, err)
 			}
-			ask.Settings.Filters = sortedSet(filters)
+			request.Settings.Filters = sortedSet(filters)
 			failed := "consumer " + args[0] + " was not created"
-			err = cn.AdminCall(c.Context(), explain.ConsumerRequest, failed, func(ctx context.Context, conn *grpc.ClientConn) error {
-				_, err := adminv1.NewConsumerAdminServiceClient(conn).CreateConsumer(ctx, ask)
-				return err
-			})
+			err = cn.AdminCall(c.Context(), explain.ConsumerRequest, failed,
+				func(ctx context.Context, conn *grpc.ClientConn) error {
+					_, err := adminv1.NewConsumerAdminServiceClient(conn).CreateConsumer(ctx, request)
+					return err
+				})
 			if err != nil {
 				return err
 			}
-			if ask.Settings.MaxDeliveries > 0 && ask.Settings.DeadLetter == "" {
+			if request.Settings.MaxDeliveries > 0 && request.Settings.DeadLetter == "" {
 				fmt.Fprintln(a.Err, "warning:", impact.DropsJobs)
 			}
-			return v.Print(createdConsumer{ask.Consumer, ask.Kind, ask.Settings.Filters}, func() {
-				fmt.Fprintf(a.Out, "%s %s reads %s\n", kindText(ask.Kind), ask.Consumer, strings.Join(ask.Settings.Filters, " and "))
+			return v.Print(createdConsumer{
+				Name:    request.Consumer,
+				Kind:    request.Kind,
+				Filters: request.Settings.Filters,
+			}, func() {
+				fmt.Fprintf(a.Out, "%s %s reads %s\n", kindText(request.Kind), request.Consumer,
+					strings.Join(request.Settings.Filters, " and "))
 			})
 		},
 	}
@@ -93,7 +101,8 @@ func startAt(r *adminv1.CreateConsumerRequest, from string) error {
 	case at.Word == "":
 		r.FromTime = timestamppb.New(at.Since)
 	case at.Word != "first":
-		return fmt.Errorf("--from %s is not first, next or a time; tidewire consumer seek moves a consumer to an offset", at.Word)
+		return fmt.Errorf("--from %s is not first, next or a time; tidewire consumer seek moves a consumer to an offset",
+			at.Word)
 	}
 	return nil
 }

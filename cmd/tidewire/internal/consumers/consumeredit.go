@@ -31,6 +31,7 @@ It cannot remove a filter while a member runs that has passed it.
 An added filter gets all records of a stream that is new to the consumer. In a stream that
 the consumer already reads, it gets the records from the committed offsets on.`
 
+// consumerEdit has the flags of `consumer edit`.
 type consumerEdit struct {
 	*cli.Connection
 	stream                  string
@@ -66,6 +67,7 @@ func consumerEditCommand(a *cli.App) *cobra.Command {
 	return c
 }
 
+// run previews the change, asks the user if it is risky, and applies it.
 func (e *consumerEdit) run(c *cobra.Command, name string) error {
 	if err := e.checkFlags(c); err != nil {
 		return cli.Usage(c, err)
@@ -79,7 +81,12 @@ func (e *consumerEdit) run(c *cobra.Command, name string) error {
 	if err != nil {
 		return cli.Usage(c, err)
 	}
-	update := &adminv1.UpdateConsumerRequest{Consumer: name, Stream: e.stream, Settings: next, UpdateMask: &fieldmaskpb.FieldMask{Paths: paths}}
+	update := &adminv1.UpdateConsumerRequest{
+		Consumer:   name,
+		Stream:     e.stream,
+		Settings:   next,
+		UpdateMask: &fieldmaskpb.FieldMask{Paths: paths},
+	}
 	preview, err := previewEdit(c.Context(), e.Connection, failed, old, update)
 	if err != nil {
 		return err
@@ -107,12 +114,13 @@ func (e *consumerEdit) run(c *cobra.Command, name string) error {
 }
 
 func (e *consumerEdit) checkFlags(c *cobra.Command) error {
-	_, paths, err := givenSettings(c, true)
+	_, paths, err := givenSettings(c, true /* isQueue */) // the kind is not known yet, and a queue allows all flags
 	switch {
 	case len(e.filters) > 0 && len(e.added)+len(e.removed) > 0:
 		return errors.New("--filter replaces all filters, so it excludes --add-filter and --remove-filter")
 	case err == nil && len(paths)+len(e.filters)+len(e.added)+len(e.removed) == 0:
-		return errors.New("nothing to change: give --filter, --add-filter, --remove-filter, or a setting such as --ack-wait")
+		return errors.New(
+			"nothing to change: give --filter, --add-filter, --remove-filter, or a setting such as --ack-wait")
 	}
 	return cmp.Or(err, checkFilters(e.App, "filter", e.filters), checkFilters(e.App, "add-filter", e.added))
 }
@@ -123,7 +131,7 @@ func (e *consumerEdit) find(ctx context.Context, failed, name string) (*adminv1.
 	if err != nil {
 		return nil, err
 	}
-	each := slices.DeleteFunc(slices.Clone(oneByOne(all)), func(c *adminv1.Consumer) bool {
+	each := slices.DeleteFunc(slices.Clone(splitByName(all)), func(c *adminv1.Consumer) bool {
 		if e.stream == "" {
 			return len(c.Streams) == 0 && len(all.Streams) > 0 // as the node chooses
 		}
@@ -136,8 +144,12 @@ func (e *consumerEdit) find(ctx context.Context, failed, name string) (*adminv1.
 	if len(each) == 0 {
 		why = fmt.Errorf("it does not read stream %s", e.stream)
 	}
-	return nil, &problem.Error{ID: explain.ConsumerRequest, What: failed, Err: why,
-		Todo: "give --stream with one of the streams that `tidewire consumer show " + prose.QuoteArg(name) + "` lists"}
+	return nil, &problem.Error{
+		ID:   explain.ConsumerRequest,
+		What: failed,
+		Err:  why,
+		Todo: "give --stream with one of the streams that `tidewire consumer show " + prose.QuoteArg(name) + "` lists",
+	}
 }
 
 // settingsAfter returns all settings that the consumer is to have, and the paths of those that the flags give.
@@ -170,7 +182,8 @@ func (e *consumerEdit) filtersAfter(has []string) ([]string, error) {
 	}
 	kept := slices.DeleteFunc(slices.Clone(has), func(f string) bool { return slices.Contains(e.removed, f) })
 	if len(kept)+len(e.added) == 0 {
-		return nil, errors.New("the consumer would read nothing: give it another filter with --add-filter, or use tidewire consumer rm")
+		return nil, errors.New(
+			"the consumer would read nothing: give it another filter with --add-filter, or use tidewire consumer rm")
 	}
 	return sortedSet(append(kept, e.added...)), nil
 }
@@ -179,9 +192,13 @@ func (e *consumerEdit) filtersAfter(has []string) ([]string, error) {
 // would remove them unseen.
 func (e *consumerEdit) checkUnchanged(ctx context.Context, failed string, old *adminv1.Consumer) error {
 	now, err := e.find(ctx, failed, old.Name)
-	if err != nil || now.Id == old.Id && slices.Equal(now.Filters, old.Filters) {
+	if err != nil || (now.Id == old.Id && slices.Equal(now.Filters, old.Filters)) {
 		return err
 	}
-	return &problem.Error{ID: explain.ConsumerRequest, What: failed, Err: errors.New("another client has changed it meanwhile"),
-		Todo: "run the command again"}
+	return &problem.Error{
+		ID:   explain.ConsumerRequest,
+		What: failed,
+		Err:  errors.New("another client has changed it meanwhile"),
+		Todo: "run the command again",
+	}
 }

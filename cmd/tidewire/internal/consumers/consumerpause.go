@@ -51,19 +51,23 @@ A Kafka group cannot be paused, because its fetches do not name the group.`,
 			}
 			out := pauseJSON{Name: args[0], Paused: true}
 			failed := "consumer " + args[0] + " was not paused"
-			err := cn.AdminCall(c.Context(), explain.ConsumerRequest, failed, func(ctx context.Context, conn *grpc.ClientConn) error {
-				got, err := adminv1.NewConsumerAdminServiceClient(conn).PauseConsumer(ctx, ask)
-				out.PausedUntil = pauseEnd(got.GetPausedUntil())
-				return err
-			})
+			err := cn.AdminCall(c.Context(), explain.ConsumerRequest, failed,
+				func(ctx context.Context, conn *grpc.ClientConn) error {
+					got, err := adminv1.NewConsumerAdminServiceClient(conn).PauseConsumer(ctx, ask)
+					out.PausedUntil = pauseEnd(got.GetPausedUntil())
+					return err
+				})
 			if err != nil {
 				return err
 			}
-			return v.Print(out, func() { fmt.Fprintf(a.Out, "consumer %s is paused %s\n", out.Name, untilText(out.PausedUntil)) })
+			return v.Print(out, func() {
+				fmt.Fprintf(a.Out, "consumer %s is paused %s\n", out.Name, untilText(out.PausedUntil))
+			})
 		},
 	}
 	cn = a.Connection(c)
-	c.Flags().StringVar(&duration, "for", "", "resume by itself after this `DURATION`: 30m, 2d (default: wait for consumer resume)")
+	c.Flags().StringVar(&duration,
+		"for", "", "resume by itself after this `DURATION`: 30m, 2d (default: wait for consumer resume)")
 	c.Flags().StringVar(&stream, "stream", "", streamHelp)
 	completeConsumers(cn, c)
 	v = a.View(c, pauseJSON{})
@@ -81,14 +85,16 @@ func consumerResumeCommand(a *cli.App) *cobra.Command {
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			ask := &adminv1.ResumeConsumerRequest{Consumer: args[0], Stream: stream}
-			result, failed := "is not paused", "consumer "+args[0]+" was not resumed"
-			err := cn.AdminCall(c.Context(), explain.ConsumerRequest, failed, func(ctx context.Context, conn *grpc.ClientConn) error {
-				got, err := adminv1.NewConsumerAdminServiceClient(conn).ResumeConsumer(ctx, ask)
-				if got.GetWasPaused() {
-					result = "is resumed"
-				}
-				return err
-			})
+			result := "is not paused"
+			failed := "consumer " + args[0] + " was not resumed"
+			err := cn.AdminCall(c.Context(), explain.ConsumerRequest, failed,
+				func(ctx context.Context, conn *grpc.ClientConn) error {
+					got, err := adminv1.NewConsumerAdminServiceClient(conn).ResumeConsumer(ctx, ask)
+					if got.GetWasPaused() {
+						result = "is resumed"
+					}
+					return err
+				})
 			if err != nil {
 				return err
 			}
@@ -102,7 +108,7 @@ func consumerResumeCommand(a *cli.App) *cobra.Command {
 	return c
 }
 
-// pauseEnd returns the zero time if there is no pause, or if it does not end by itself.
+// pauseEnd returns when a pause ends. It returns the zero time if there is no pause, or if it does not end by itself.
 func pauseEnd(until *timestamppb.Timestamp) time.Time {
 	if until == nil || until.AsTime().UnixMilli() >= wire.PausedUntilResumed {
 		return time.Time{}

@@ -62,10 +62,11 @@ and started again. The queue NAME.redrive remembers them.`,
 				r.Consumer = args[0]
 				r.Reason = reason
 				r.Subject = subject
-				err = cn.Consumers(c.Context(), failed, func(ctx context.Context, s adminv1.ConsumerServiceClient) (err error) {
-					got, err = s.RedriveConsumer(ctx, r)
-					return err
-				})
+				err = cn.Consumers(c.Context(), failed,
+					func(ctx context.Context, s adminv1.ConsumerServiceClient) (err error) {
+						got, err = s.RedriveConsumer(ctx, r)
+						return err
+					})
 				return got, err
 			}
 			found, err := ask(&adminv1.RedriveConsumerRequest{ValidateOnly: true})
@@ -75,7 +76,7 @@ and started again. The queue NAME.redrive remembers them.`,
 			out := redriveJSON{Letters: []deadLettersJSON{}}
 			all := uint64(0)
 			for _, l := range found.Letters {
-				out.Letters = append(out.Letters, deadLettersJSON{l.Reason, l.Subject, l.Count})
+				out.Letters = append(out.Letters, deadLettersJSON{Reason: l.Reason, Subject: l.Subject, Count: l.Count})
 				all += l.Count
 			}
 			wanted := all
@@ -88,17 +89,20 @@ and started again. The queue NAME.redrive remembers them.`,
 						fmt.Fprintln(a.Out, "there are no dead letters to publish again")
 						return
 					}
-					fmt.Fprintf(a.Out, "%s%s would be published again\n", lettersText(out.Letters), prose.Plural(wanted, "dead letter"))
+					fmt.Fprintf(a.Out, "%s%s would be published again\n",
+						lettersText(out.Letters), prose.Plural(wanted, "dead letter"))
 				})
 			}
 			fmt.Fprint(a.Err, lettersText(out.Letters))
-			if err := cn.ConfirmChange(c, "consumer", args[0], fmt.Sprintf("Publish %s of %s again?", prose.Plural(wanted, "dead letter"), args[0]), yes); err != nil {
+			question := fmt.Sprintf("Publish %s of %s again?", prose.Plural(wanted, "dead letter"), args[0])
+			if err := cn.ConfirmChange(c, "consumer", args[0], question, yes); err != nil {
 				return err
 			}
 			for out.Published < wanted {
 				got, err := ask(&adminv1.RedriveConsumerRequest{Count: uint32(min(wanted-out.Published, redriveStep))})
 				if err != nil && out.Published > 0 {
-					fmt.Fprintf(a.Err, "%s published again before this error; the others are still there\n", prose.Numbered(out.Published, "dead letter was", "dead letters were"))
+					fmt.Fprintf(a.Err, "%s published again before this error; the others are still there\n",
+						prose.Numbered(out.Published, "dead letter was", "dead letters were"))
 				}
 				if err != nil {
 					return err
@@ -109,7 +113,8 @@ and started again. The queue NAME.redrive remembers them.`,
 				out.Published += uint64(got.Published)
 			}
 			return v.Print(out, func() {
-				fmt.Fprintf(a.Out, "%s published again\n", prose.Numbered(out.Published, "dead letter was", "dead letters were"))
+				fmt.Fprintf(a.Out, "%s published again\n",
+					prose.Numbered(out.Published, "dead letter was", "dead letters were"))
 			})
 		},
 	}
@@ -125,7 +130,7 @@ and started again. The queue NAME.redrive remembers them.`,
 	return c
 }
 
-// lettersText lists the dead letters, most of all first.
+// lettersText lists the dead letters by subject and reason, the largest group first.
 func lettersText(all []deadLettersJSON) string {
 	var s strings.Builder
 	for i, l := range all {
@@ -133,7 +138,8 @@ func lettersText(all []deadLettersJSON) string {
 			fmt.Fprintf(&s, "  and %s more\n", prose.Plural(len(all)-cli.MostParts, "reason"))
 			break
 		}
-		fmt.Fprintf(&s, "  %s with subject %s: %s\n", prose.Plural(l.Count, "dead letter"), l.Subject, cmp.Or(l.Reason, "no reason given"))
+		fmt.Fprintf(&s, "  %s with subject %s: %s\n",
+			prose.Plural(l.Count, "dead letter"), l.Subject, cmp.Or(l.Reason, "no reason given"))
 	}
 	return s.String()
 }

@@ -30,7 +30,7 @@ func consumerRejectCommand(a *cli.App) *cobra.Command {
 	var dryRun bool
 	var v *cli.View
 	var cn *cli.Connection
-	ask := &adminv1.RejectRecordRequest{ValidateOnly: true}
+	request := &adminv1.RejectRecordRequest{ValidateOnly: true}
 	c := &cobra.Command{
 		Use:   "reject NAME OFFSET",
 		Short: "Dead-letter one record of a queue",
@@ -42,8 +42,8 @@ not stopped. The committed offset in consumer show is that of the oldest unacked
 		Example: "  tidewire consumer reject workers 4711 --reason 'no such customer'\n  tidewire consumer reject workers 4711 --stream jobs --partition 2",
 		Args:    cobra.ExactArgs(2),
 		RunE: func(c *cobra.Command, args []string) (err error) {
-			ask.Consumer = args[0]
-			ask.Offset, err = strconv.ParseUint(args[1], 10, 64)
+			request.Consumer = args[0]
+			request.Offset, err = strconv.ParseUint(args[1], 10, 64)
 			if err != nil {
 				return cli.Usage(c, fmt.Errorf("OFFSET %q is not a number from 0 on", args[1]))
 			}
@@ -51,15 +51,23 @@ not stopped. The committed offset in consumer show is that of the oldest unacked
 				if partition > math.MaxUint32 {
 					return cli.Usage(c, fmt.Errorf("there is no partition %d", partition))
 				}
-				ask.Partition = new(uint32(partition))
+				request.Partition = new(uint32(partition))
 			}
 			var out rejectJSON
 			reject := func() error {
-				return cn.AdminCall(c.Context(), explain.ConsumerRequest, "the record was not rejected", func(ctx context.Context, conn *grpc.ClientConn) error {
-					got, err := adminv1.NewQueueServiceClient(conn).RejectRecord(ctx, ask)
-					out = rejectJSON{got.GetStream(), got.GetPartition(), ask.Offset, got.GetSubject(), got.GetDeliveries(), got.GetDeadLetter()}
-					return err
-				})
+				return cn.AdminCall(c.Context(), explain.ConsumerRequest, "the record was not rejected",
+					func(ctx context.Context, conn *grpc.ClientConn) error {
+						got, err := adminv1.NewQueueServiceClient(conn).RejectRecord(ctx, request)
+						out = rejectJSON{
+							Stream:     got.GetStream(),
+							Partition:  got.GetPartition(),
+							Offset:     request.Offset,
+							Subject:    got.GetSubject(),
+							Deliveries: got.GetDeliveries(),
+							DeadLetter: got.GetDeadLetter(),
+						}
+						return err
+					})
 			}
 			if err := reject(); err != nil {
 				return err
@@ -71,20 +79,21 @@ not stopped. The committed offset in consumer show is that of the oldest unacked
 			if err := cn.ConfirmChange(c, "consumer", args[0], "Reject this record?", yes); err != nil {
 				return err
 			}
-			ask.ValidateOnly = false
+			request.ValidateOnly = false
 			if err := reject(); err != nil {
 				return err
 			}
 			return v.Print(out, func() {
-				fmt.Fprintf(a.Out, "queue %s continues without the record at offset %d\n", args[0], ask.Offset)
+				fmt.Fprintf(a.Out, "queue %s continues without the record at offset %d\n", args[0], request.Offset)
 			})
 		},
 	}
 	cn = a.Connection(c)
 	f := c.Flags()
-	f.StringVar(&ask.Stream, "stream", "", "the record is in the stream `NAME`; needed if the queue reads several")
+	f.StringVar(&request.Stream, "stream", "", "the record is in the stream `NAME`; needed if the queue reads several")
 	f.Uint64Var(&partition, "partition", 0, "the record is in partition `N`; needed if there are several")
-	f.StringVar(&ask.Reason, "reason", "", "the reason in the dead letter, as `TEXT` (default \"rejected by an operator\")")
+	f.StringVar(&request.Reason,
+		"reason", "", "the reason in the dead letter, as `TEXT` (default \"rejected by an operator\")")
 	f.BoolVar(&dryRun, "dry-run", false, "only say what would happen to the record")
 	yes.FlagFor(c, "consumer")
 	completeConsumers(cn, c)

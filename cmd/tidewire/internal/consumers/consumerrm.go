@@ -56,11 +56,15 @@ If several consumers have the name, consumer show lists their ids, and --id remo
 			}
 			from := fromStreams(one, stream)
 			if id != 0 {
-				all := oneByOne(one)
+				all := splitByName(one)
 				i := slices.IndexFunc(all, func(c *adminv1.Consumer) bool { return c.Id == id })
 				if i < 0 {
-					return &problem.Error{ID: explain.UnknownConsumer, What: failed, Err: fmt.Errorf("no consumer with this name has the id %d", id),
-						Todo: "see the consumers with `tidewire consumer show " + one.Name + "`"}
+					return &problem.Error{
+						ID:   explain.UnknownConsumer,
+						What: failed,
+						Err:  fmt.Errorf("no consumer with this name has the id %d", id),
+						Todo: "see the consumers with `tidewire consumer show " + one.Name + "`",
+					}
 				}
 				one = all[i]
 				from = fmt.Sprintf(" (id %d)", id)
@@ -71,7 +75,11 @@ If several consumers have the name, consumer show lists their ids, and --id remo
 			}
 			err = cn.Consumers(c.Context(), failed, func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
 				if stream != "" || id != 0 {
-					_, err := s.DeleteStreamConsumer(ctx, &adminv1.DeleteStreamConsumerRequest{Consumer: one.Name, Stream: stream, ConsumerId: id})
+					_, err := s.DeleteStreamConsumer(ctx, &adminv1.DeleteStreamConsumerRequest{
+						Consumer:   one.Name,
+						Stream:     stream,
+						ConsumerId: id,
+					})
 					return err
 				}
 				_, err := s.DeleteConsumer(ctx, &adminv1.DeleteConsumerRequest{Consumer: one.Name})
@@ -80,7 +88,9 @@ If several consumers have the name, consumer show lists their ids, and --id remo
 			if err != nil {
 				return err
 			}
-			return v.Print(removedConsumer{one.Name}, func() { fmt.Fprintf(a.Out, "consumer %s is removed%s\n", one.Name, from) })
+			return v.Print(removedConsumer{one.Name}, func() {
+				fmt.Fprintf(a.Out, "consumer %s is removed%s\n", one.Name, from)
+			})
 		},
 	}
 	cn = a.Connection(c)

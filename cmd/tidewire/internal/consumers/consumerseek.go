@@ -59,7 +59,12 @@ WHERE is one of these, as in sub --from:
 			"  tidewire consumer seek billing 4711 --stream orders --partition 2",
 		Args: cobra.ExactArgs(2),
 		RunE: func(c *cobra.Command, args []string) error {
-			ask := &adminv1.SeekConsumerRequest{Consumer: args[0], Stream: stream, ValidateOnly: true, PartialPreview: true}
+			request := &adminv1.SeekConsumerRequest{
+				Consumer:       args[0],
+				Stream:         stream,
+				ValidateOnly:   true,
+				PartialPreview: true,
+			}
 			if c.Flags().Changed("partition") {
 				if stream == "" {
 					return cli.Usage(c, errors.New("--partition needs --stream"))
@@ -67,16 +72,16 @@ WHERE is one of these, as in sub --from:
 				if partition > math.MaxUint32 {
 					return cli.Usage(c, fmt.Errorf("there is no partition %d", partition))
 				}
-				ask.Partition = new(uint32(partition))
+				request.Partition = new(uint32(partition))
 			}
-			if err := seekTo(ask, args[1]); err != nil {
+			if err := seekTo(request, args[1]); err != nil {
 				return cli.Usage(c, err)
 			}
 			failed := "consumer " + args[0] + " was not moved"
 			var moves *adminv1.SeekConsumerResponse
 			seek := func() error {
 				err := cn.Consumers(c.Context(), failed, func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
-					got, err := s.SeekConsumer(ctx, ask)
+					got, err := s.SeekConsumer(ctx, request)
 					moves = got
 					return err
 				})
@@ -96,7 +101,7 @@ WHERE is one of these, as in sub --from:
 						return err
 					}
 				}
-				ask.ValidateOnly = false
+				request.ValidateOnly = false
 				if err := seek(); err != nil {
 					return err
 				}
@@ -129,8 +134,10 @@ func seekTo(r *adminv1.SeekConsumerRequest, where string) error {
 	if err != nil {
 		return err
 	}
-	switch offset, number := strconv.ParseUint(at.Word, 10, 64); {
-	case number == nil:
+	offset, err := strconv.ParseUint(at.Word, 10, 64)
+	isOffset := err == nil
+	switch {
+	case isOffset:
 		r.To = &adminv1.SeekConsumerRequest_Offset{Offset: offset}
 	case at.Word == "first":
 		r.To = &adminv1.SeekConsumerRequest_First{First: true}
@@ -147,7 +154,16 @@ func seekTo(r *adminv1.SeekConsumerRequest, where string) error {
 func seeksOf(r *adminv1.SeekConsumerResponse) []seekJSON {
 	out := []seekJSON{}
 	for _, m := range r.Seeks {
-		out = append(out, seekJSON{m.Stream, m.Partition, m.From, m.To, m.Repeated, m.Skipped, m.AtMost, false})
+		out = append(out, seekJSON{
+			Stream:     m.Stream,
+			Partition:  m.Partition,
+			From:       m.From,
+			To:         m.To,
+			Repeated:   m.Repeated,
+			Skipped:    m.Skipped,
+			AtMost:     m.AtMost,
+			Unanswered: false,
+		})
 	}
 	for _, u := range r.Unanswered {
 		for _, p := range u.Partitions {
@@ -201,7 +217,8 @@ func movesText(name string, moves []*adminv1.Seek) string {
 			about = "at most "
 		}
 		if m.Repeated+m.Skipped > 0 {
-			parts = append(parts, fmt.Sprintf("  %s, partition %d: from offset %s to %s\n", m.Stream, m.Partition, prose.Count(m.From), prose.Count(m.To)))
+			parts = append(parts, fmt.Sprintf("  %s, partition %d: from offset %s to %s\n",
+				m.Stream, m.Partition, prose.Count(m.From), prose.Count(m.To)))
 		}
 	}
 	if len(parts) == 0 {

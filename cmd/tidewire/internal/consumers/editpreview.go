@@ -25,7 +25,7 @@ type editPreview struct {
 
 	skipped []*adminv1.SkippedRecords
 	removed []string // the filters that match subjects which the new ones do not
-	added   []string // the reverse
+	added   []string // the filters that match subjects which the old ones do not
 	dangers []string
 }
 
@@ -38,7 +38,8 @@ type settingChange struct {
 // previewEdit compares a consumer with an update that has all its settings.
 func previewEdit(ctx context.Context, cn *cli.Connection, failed string, old *adminv1.Consumer,
 	update *adminv1.UpdateConsumerRequest) (*editPreview, error) {
-	has, next := settingsOf(old), update.Settings
+	has := settingsOf(old)
+	next := update.Settings
 	p := &editPreview{
 		Name:    old.Name,
 		Changes: []settingChange{},
@@ -54,9 +55,9 @@ func previewEdit(ctx context.Context, cn *cli.Connection, failed string, old *ad
 		return p, nil
 	}
 	var got *adminv1.CheckConsumerFiltersResponse
-	ask := &adminv1.CheckConsumerFiltersRequest{Consumer: update.Consumer, Stream: update.Stream, Filters: next.Filters}
+	request := &adminv1.CheckConsumerFiltersRequest{Consumer: update.Consumer, Stream: update.Stream, Filters: next.Filters}
 	err := cn.AdminCall(ctx, explain.ConsumerRequest, failed, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-		got, err = adminv1.NewConsumerAdminServiceClient(conn).CheckConsumerFilters(ctx, ask)
+		got, err = adminv1.NewConsumerAdminServiceClient(conn).CheckConsumerFilters(ctx, request)
 		return err
 	})
 	p.skipped = got.GetSkipped()
@@ -68,9 +69,10 @@ func previewEdit(ctx context.Context, cn *cli.Connection, failed string, old *ad
 	return p, err
 }
 
+// note records a setting if its value changes.
 func (p *editPreview) note(setting, from, to string) {
 	if from != to {
-		p.Changes = append(p.Changes, settingChange{setting, from, to})
+		p.Changes = append(p.Changes, settingChange{Setting: setting, From: from, To: to})
 	}
 }
 
@@ -92,7 +94,8 @@ func (p *editPreview) changesText() string {
 func (p *editPreview) lossText() string {
 	var b strings.Builder
 	if len(p.removed) > 0 {
-		fmt.Fprintf(&b, "Without %s, it skips %s.\n", strings.Join(p.removed, " and "), countText(p.Skipped, p.AtMost, "unprocessed record"))
+		fmt.Fprintf(&b, "Without %s, it skips %s.\n",
+			strings.Join(p.removed, " and "), countText(p.Skipped, p.AtMost, "unprocessed record"))
 	}
 	for _, s := range p.skipped[:min(len(p.skipped), cli.MostParts)] {
 		fmt.Fprintf(&b, "  %s, partition %d: %s\n", s.Stream, s.Partition, countText(s.Records, s.AtMost, "record"))
@@ -101,10 +104,13 @@ func (p *editPreview) lossText() string {
 		fmt.Fprintf(&b, "  and %s more\n", prose.Plural(more, "partition"))
 	}
 	if len(p.Unanswered) > 0 {
-		fmt.Fprintf(&b, "It may skip more in these partitions, which do not answer or are deleted: %s.\n", prose.SomeNames(p.Unanswered))
+		fmt.Fprintf(&b, "It may skip more in these partitions, which do not answer or are deleted: %s.\n",
+			prose.SomeNames(p.Unanswered))
 	}
 	if len(p.added) > 0 {
-		fmt.Fprintf(&b, "It gets %s from its committed offsets on, and from the first record in a stream that is new to it.\n", strings.Join(p.added, " and "))
+		fmt.Fprintf(&b,
+			"It gets %s from its committed offsets on, and from the first record in a stream that is new to it.\n",
+			strings.Join(p.added, " and "))
 	}
 	for _, danger := range p.dangers {
 		b.WriteString(danger + "\n")

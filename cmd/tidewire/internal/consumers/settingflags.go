@@ -23,9 +23,9 @@ const none = "none"
 // setting is a setting of a consumer, other than its filters.
 type setting struct {
 	flag, usage string
-	ofQueue     bool
-	parse       func(text string, into *adminv1.ConsumerSettings) error // none leaves the zero value
-	text        func(*adminv1.ConsumerSettings) string                  // the value that holds
+	ofQueue     bool                                                    // only a queue has the setting
+	parse       func(text string, into *adminv1.ConsumerSettings) error // not called for none, which leaves the zero value
+	text        func(*adminv1.ConsumerSettings) string                  // formats the value that is in effect
 }
 
 // path returns the name of the setting in an update mask.
@@ -33,8 +33,9 @@ func (s *setting) path() string { return strings.ReplaceAll(s.flag, "-", "_") }
 
 var settings = []setting{
 	{
-		flag: "ack-wait", ofQueue: true,
-		usage: "a queue redelivers a job that has no ack after this `DURATION`; default " + prose.Duration(consumers.DefaultAckWait),
+		flag:    "ack-wait",
+		ofQueue: true,
+		usage:   "a queue redelivers a job that has no ack after this `DURATION`; default " + prose.Duration(consumers.DefaultAckWait),
 		parse: func(text string, into *adminv1.ConsumerSettings) (err error) {
 			into.AckWait, err = parseDuration(text)
 			return err
@@ -44,8 +45,9 @@ var settings = []setting{
 		},
 	},
 	{
-		flag: "max-deliveries", ofQueue: true,
-		usage: "a queue dead-letters a job after `N` failed deliveries; default none",
+		flag:    "max-deliveries",
+		ofQueue: true,
+		usage:   "a queue dead-letters a job after `N` failed deliveries; default none",
 		parse: func(text string, into *adminv1.ConsumerSettings) error {
 			n, err := units.ParseCount(text)
 			if n > math.MaxUint32 {
@@ -62,7 +64,8 @@ var settings = []setting{
 		},
 	},
 	{
-		flag: "backoff", ofQueue: true,
+		flag:    "backoff",
+		ofQueue: true,
 		usage: "a queue's `DELAYS` after failures, such as 1s,1m; the last one repeats; default " +
 			prose.Duration(consumers.DefaultBackoff),
 		parse: func(text string, into *adminv1.ConsumerSettings) error {
@@ -87,8 +90,9 @@ var settings = []setting{
 		},
 	},
 	{
-		flag: "dead-letter", ofQueue: true,
-		usage: "a queue publishes its dead letters to this `SUBJECT`; default none, which drops them",
+		flag:    "dead-letter",
+		ofQueue: true,
+		usage:   "a queue publishes its dead letters to this `SUBJECT`; default none, which drops them",
 		parse: func(text string, into *adminv1.ConsumerSettings) error {
 			into.DeadLetter = text
 			return wire.ValidSubject(text)
@@ -142,8 +146,14 @@ func givenSettings(c *cobra.Command, isQueue bool) (given *adminv1.ConsumerSetti
 // settingsOf returns the settings that a consumer has.
 func settingsOf(c *adminv1.Consumer) *adminv1.ConsumerSettings {
 	q := c.GetQueue()
-	return &adminv1.ConsumerSettings{Filters: sortedSet(c.Filters), Expire: c.Expire, AckWait: q.GetAckWait(),
-		MaxDeliveries: q.GetMaxDeliveries(), Backoff: q.GetBackoff(), DeadLetter: q.GetDeadLetter()}
+	return &adminv1.ConsumerSettings{
+		Filters:       sortedSet(c.Filters),
+		Expire:        c.Expire,
+		AckWait:       q.GetAckWait(),
+		MaxDeliveries: q.GetMaxDeliveries(),
+		Backoff:       q.GetBackoff(),
+		DeadLetter:    q.GetDeadLetter(),
+	}
 }
 
 // checkFilters returns an error unless the values of a flag are filters.
