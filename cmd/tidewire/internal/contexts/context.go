@@ -63,7 +63,7 @@ const contextExample = `  tidewire context add staging --server staging.example.
   tidewire ctx prod && tidewire ctx -
   PS1='$(tidewire context show --short) $ '`
 
-// toContextJSON is a context as --json prints it.
+// contextJSON is a context as --json prints it.
 type contextJSON struct {
 	cli.ContextEntry
 	Selected bool `json:"selected" doc:"the context is selected"`
@@ -99,7 +99,8 @@ func Command(a *cli.App) *cobra.Command {
 		}
 		return selectContext(a, args[0])
 	}
-	c.AddCommand(contextAddCommand(a), contextLsCommand(a), contextShowCommand(a), contextSelectCommand(a), contextEditCommand(a), contextRmCommand(a))
+	c.AddCommand(contextAddCommand(a), contextLsCommand(a), contextShowCommand(a), contextSelectCommand(a),
+		contextEditCommand(a), contextRmCommand(a))
 	return c
 }
 
@@ -128,7 +129,7 @@ func contextAddCommand(a *cli.App) *cobra.Command {
 			if e.Server == "" {
 				return cli.Usage(c, errors.New("--server is missing: give the address of a node"))
 			}
-			if err := errors.Join(e.Absolute(), e.Check(), notAVerb(c, e.Name)); err != nil {
+			if err := errors.Join(e.Absolute(), e.Check(), checkNotSubcommand(c, e.Name)); err != nil {
 				return cli.Usage(c, err)
 			}
 			if _, err := e.Proof().Open(); err != nil {
@@ -178,7 +179,8 @@ func contextLsCommand(a *cli.App) *cobra.Command {
 	return c
 }
 
-// listContexts prints the contexts in the format of v, or as text if v is nil. Text also says which node commands use, and why.
+// listContexts prints the contexts in the format of v, or as text if v is nil. Text also says which node commands use,
+// and why.
 func listContexts(a *cli.App, v *cli.View) error {
 	all, err := a.Contexts()
 	if err != nil {
@@ -189,7 +191,8 @@ func listContexts(a *cli.App, v *cli.View) error {
 	for i := range all.Contexts {
 		j := toContextJSON(a, all, &all.Contexts[i])
 		out = append(out, j)
-		rows = append(rows, []string{map[bool]string{true: "*"}[j.Selected], j.Name, j.Server, yesNo(j.Protected), prose.OrDash(j.Description)})
+		rows = append(rows, []string{map[bool]string{true: "*"}[j.Selected], j.Name, j.Server, yesNo(j.Protected),
+			prose.OrDash(j.Description)})
 	}
 	text := func() {
 		if len(out) > 0 {
@@ -197,7 +200,7 @@ func listContexts(a *cli.App, v *cli.View) error {
 		} else {
 			fmt.Fprintln(a.Err, "there are no contexts; add one with `tidewire context add NAME --server ADDRESS`")
 		}
-		fmt.Fprintln(a.Err, inForce(a, all))
+		fmt.Fprintln(a.Err, describeInUse(a, all))
 	}
 	if v == nil {
 		text()
@@ -207,11 +210,15 @@ func listContexts(a *cli.App, v *cli.View) error {
 }
 
 func toContextJSON(a *cli.App, all *cli.Contexts, e *cli.ContextEntry) contextJSON {
-	return contextJSON{*e, e.Name == all.Selected, a.Getenv("TIDEWIRE_SERVER") == "" && e.Name == a.CurrentContext(all)}
+	return contextJSON{
+		ContextEntry: *e,
+		Selected:     e.Name == all.Selected,
+		InForce:      a.Getenv("TIDEWIRE_SERVER") == "" && e.Name == a.CurrentContext(all),
+	}
 }
 
-// inForce says which node commands use without --server and --context, and why.
-func inForce(a *cli.App, all *cli.Contexts) string {
+// describeInUse says which node commands use without --server and --context, and why.
+func describeInUse(a *cli.App, all *cli.Contexts) string {
 	name := a.CurrentContext(all)
 	e, err := all.Find(name)
 	switch address := a.Getenv("TIDEWIRE_SERVER"); {
@@ -231,8 +238,9 @@ func inForce(a *cli.App, all *cli.Contexts) string {
 	return fmt.Sprintf("in use: context %s (%s), which is selected", name, e.Server)
 }
 
-// notAVerb refuses the name of a subcommand as the name of a context, because `tidewire context NAME` would run the subcommand.
-func notAVerb(c *cobra.Command, name string) error {
+// checkNotSubcommand refuses the name of a subcommand as the name of a context, because `tidewire context NAME` would
+// run the subcommand.
+func checkNotSubcommand(c *cobra.Command, name string) error {
 	for _, verb := range c.Parent().Commands() {
 		if verb.Name() == name || verb.HasAlias(name) {
 			return fmt.Errorf("%s is a command of tidewire context: choose another name", name)
@@ -241,28 +249,33 @@ func notAVerb(c *cobra.Command, name string) error {
 	return nil
 }
 
-// identifyPatience is how long identify waits for a node.
-const identifyPatience = 2 * time.Second
+// identifyTimeout is how long identify waits for a node.
+const identifyTimeout = 2 * time.Second
 
-// identify asks a node for the id of its cluster and stores the id in a protected context. If no node answers, it returns a note for
-// the user.
+// identify asks a node for the id of its cluster and stores the id in a protected context. If no node answers, it
+// returns a note for the user.
 func identify(ctx context.Context, a *cli.App, e *cli.ContextEntry) (note string) {
 	if !e.Protected {
 		e.Cluster = ""
 		return ""
 	}
-	ctx, cancel := context.WithTimeout(ctx, identifyPatience)
+	ctx, cancel := context.WithTimeout(ctx, identifyTimeout)
 	defer cancel()
 	p, err := a.ProofFor(e).Open()
 	var cl *client.Client
 	if err == nil {
-		cl, err = client.Connect(ctx, e.Server, append(p.Options(), client.WithName("tidewire"), client.WithDialTimeout(identifyPatience))...)
+		cl, err = client.Connect(ctx, e.Server,
+			append(p.Options(), client.WithName("tidewire"), client.WithDialTimeout(identifyTimeout))...)
 	}
 	if errors.Is(err, client.ErrAuth) || errors.Is(err, client.ErrNoTLS) || errors.Is(err, client.ErrUntrusted) {
-		return fmt.Sprintf("the cluster at %s cannot be identified (%s): until it is, only these addresses are protected, not its other addresses\n", e.Server, cli.Reason(err))
+		return fmt.Sprintf(
+			"the cluster at %s cannot be identified (%s): until it is, only these addresses are protected, not its other addresses\n",
+			e.Server, cli.Reason(err))
 	}
 	if err != nil {
-		return fmt.Sprintf("no node answers at %s: until one does, only these addresses are protected, not the other addresses of the cluster\n", e.Server)
+		return fmt.Sprintf(
+			"no node answers at %s: until one does, only these addresses are protected, not the other addresses of the cluster\n",
+			e.Server)
 	}
 	defer cl.Close()
 	id := cl.Server().Cluster
@@ -301,7 +314,12 @@ func contextShowCommand(a *cli.App) *cobra.Command {
 				return nil
 			}
 			if name == "" {
-				return &problem.Error{ID: explain.UnknownContext, What: "no context is selected", Code: problem.ExitUsage, Todo: inForce(a, all) + "; select one with `tidewire context select NAME`"}
+				return &problem.Error{
+					ID:   explain.UnknownContext,
+					What: "no context is selected",
+					Code: problem.ExitUsage,
+					Todo: describeInUse(a, all) + "; select one with `tidewire context select NAME`",
+				}
 			}
 			e, err := all.Find(name)
 			if err != nil {
@@ -361,11 +379,11 @@ func contextSelectCommand(a *cli.App) *cobra.Command {
 }
 
 func selectContext(a *cli.App, name string) error {
-	return selecting(a, func(all *cli.Contexts) (*cli.ContextEntry, error) { return all.Find(name) })
+	return selectWith(a, func(all *cli.Contexts) (*cli.ContextEntry, error) { return all.Find(name) })
 }
 
 func selectPrevious(a *cli.App) error {
-	return selecting(a, func(all *cli.Contexts) (*cli.ContextEntry, error) {
+	return selectWith(a, func(all *cli.Contexts) (*cli.ContextEntry, error) {
 		if all.Previous == "" {
 			return nil, &problem.Error{ID: explain.NoPrevious, What: "there is no context to go back to"}
 		}
@@ -373,7 +391,8 @@ func selectPrevious(a *cli.App) error {
 	})
 }
 
-func selecting(a *cli.App, which func(*cli.Contexts) (*cli.ContextEntry, error)) error {
+// selectWith selects the context that which finds, and warns if the environment overrides the selection.
+func selectWith(a *cli.App, which func(*cli.Contexts) (*cli.ContextEntry, error)) error {
 	var e cli.ContextEntry
 	err := a.ChangeContexts(func(all *cli.Contexts) error {
 		found, err := which(all)
@@ -472,7 +491,8 @@ func editContext(a *cli.App, c *cobra.Command, name string, with *cli.ContextEnt
 	after := *before
 	name = before.Name
 	f := c.Flags()
-	byFlags := slices.ContainsFunc([]string{"server", "certs", "token-file", "ca", "zone", "description", "protected"}, f.Changed)
+	byFlags := slices.ContainsFunc([]string{"server", "certs", "token-file", "ca", "zone", "description", "protected"},
+		f.Changed)
 	switch {
 	case byFlags:
 		if err := with.Absolute(); err != nil {
@@ -482,13 +502,13 @@ func editContext(a *cli.App, c *cobra.Command, name string, with *cli.ContextEnt
 	case !a.Typed:
 		return cli.Usage(c, errors.New("there is no terminal for an editor: give --server, --description or --protected"))
 	default:
-		if after, err = inEditor(a, before); err != nil {
+		if after, err = editInEditor(a, before); err != nil {
 			return err
 		}
 	}
 	err = after.Check()
 	if after.Name != name {
-		err = errors.Join(err, notAVerb(c, after.Name))
+		err = errors.Join(err, checkNotSubcommand(c, after.Name))
 	}
 	if err != nil {
 		return cli.Usage(c, err)
@@ -515,7 +535,11 @@ func editContext(a *cli.App, c *cobra.Command, name string, with *cli.ContextEnt
 			}
 			return nil
 		case *now != *before:
-			return &problem.Error{ID: explain.ContextExists, What: "context " + name + " was changed by another command in the meantime", Todo: "edit it again, if that is still wanted"}
+			return &problem.Error{
+				ID:   explain.ContextExists,
+				What: "context " + name + " was changed by another command in the meantime",
+				Todo: "edit it again, if that is still wanted",
+			}
 		case after.Name != name && all.Index(after.Name) >= 0:
 			return &problem.Error{ID: explain.ContextExists, What: "there is a context " + after.Name + " already"}
 		}
@@ -534,8 +558,8 @@ func editContext(a *cli.App, c *cobra.Command, name string, with *cli.ContextEnt
 	return err
 }
 
-// inEditor lets somebody change e as JSON.
-func inEditor(a *cli.App, e *cli.ContextEntry) (out cli.ContextEntry, err error) {
+// editInEditor opens e as JSON in the user's editor, and returns the result.
+func editInEditor(a *cli.App, e *cli.ContextEntry) (out cli.ContextEntry, err error) {
 	failed := func(err error) error {
 		return &problem.Error{ID: explain.EditorFailed, What: "context " + e.Name + " was not changed", Err: err}
 	}
@@ -556,7 +580,10 @@ func inEditor(a *cli.App, e *cli.ContextEntry) (out cli.ContextEntry, err error)
 	}
 	words := append(strings.Fields(editor), f.Name())
 	cmd := exec.Command(words[0], words[1:]...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = a.In, cli.Unescaped(a.Out), cli.Unescaped(a.Err) // the terminal itself, not a pipe
+	// The editor needs the terminal itself, not a pipe.
+	cmd.Stdin = a.In
+	cmd.Stdout = cli.Unescaped(a.Out)
+	cmd.Stderr = cli.Unescaped(a.Err)
 	if err := cmd.Run(); err != nil {
 		return out, failed(fmt.Errorf("%s: %w", editor, err))
 	}
