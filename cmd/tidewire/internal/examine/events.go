@@ -63,7 +63,11 @@ func EventsCommand(a *cli.App) *cobra.Command {
 	var limit int
 	request := new(adminv1.ListEventsRequest)
 	c := &cobra.Command{
-		Use: "events", Short: "Show what has changed and happened in the cluster", Long: eventsLong, Example: eventsExample, Args: cobra.NoArgs,
+		Use:     "events",
+		Short:   "Show what has changed and happened in the cluster",
+		Long:    eventsLong,
+		Example: eventsExample,
+		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) (err error) {
 			request.Since, err = timeFlag(c, "since", since)
 			if err == nil {
@@ -93,7 +97,8 @@ func EventsCommand(a *cli.App) *cobra.Command {
 	f.StringVar(&request.Stream, "stream", "", "only events that concern the stream with this `NAME`")
 	f.StringVar(&request.Consumer, "consumer", "", "only events that concern the consumer with this `NAME`")
 	f.Uint64Var(&request.Node, "node", 0, "only events that concern the node with this `NUMBER`")
-	f.StringSliceVar(&request.Kinds, "kind", nil, "only events of this `KIND`, such as acl-added, or acl for all of them; repeatable")
+	f.StringSliceVar(&request.Kinds, "kind", nil,
+		"only events of this `KIND`, such as acl-added, or acl for all of them; repeatable")
 	f.BoolVar(&request.ChangesOnly, "changes", false, "only administrative changes")
 	f.IntVar(&limit, "limit", 50, "show the newest `N` events")
 	cn.CompleteStreams(c)
@@ -120,12 +125,13 @@ func timeFlag(c *cobra.Command, name, value string) (*timestamppb.Timestamp, err
 	}
 	place, err := cli.ParsePlace("--"+name, "", value, time.Now())
 	if errors.Is(err, cli.ErrNoPlace) || err == nil && place.Since.IsZero() {
-		err = fmt.Errorf("--%s %.40q is not a time: give one such as 2027-01-05T14:00, or how long ago, such as 2h", name, value)
+		err = fmt.Errorf("--%s %.40q is not a time: give one such as 2027-01-05T14:00, or how long ago, such as 2h",
+			name, value)
 	}
 	return timestamppb.New(place.Since), err
 }
 
-// checkEvents refuses the values that the node would take for "all".
+// checkEvents validates the flags. It refuses empty values, which the node would take to mean "all".
 func checkEvents(c *cobra.Command, r *adminv1.ListEventsRequest, limit int) error {
 	for _, flag := range []struct {
 		name  string
@@ -151,7 +157,10 @@ func checkEvents(c *cobra.Command, r *adminv1.ListEventsRequest, limit int) erro
 	return nil
 }
 
-func listEvents(ctx context.Context, cn *cli.Connection, r *adminv1.ListEventsRequest, limit int) (out eventsJSON, err error) {
+// listEvents returns the newest limit events that match r, the oldest first.
+func listEvents(
+	ctx context.Context, cn *cli.Connection, r *adminv1.ListEventsRequest, limit int,
+) (out eventsJSON, err error) {
 	const mostPage = 1000
 	list := func(ctx context.Context, conn *grpc.ClientConn) error {
 		out = eventsJSON{Events: []eventJSON{}}
@@ -176,10 +185,19 @@ func listEvents(ctx context.Context, cn *cli.Connection, r *adminv1.ListEventsRe
 }
 
 func toEventJSON(e *adminv1.Event) eventJSON {
-	one := eventJSON{Time: e.Time.AsTime(), Kind: e.Kind, About: e.About, User: e.User, Text: e.Text, IsChange: e.IsChange,
-		Changes: []changeJSON{}, Streams: append([]string{}, e.Streams...), Undo: e.Undo}
+	one := eventJSON{
+		Time:     e.Time.AsTime(),
+		Kind:     e.Kind,
+		About:    e.About,
+		User:     e.User,
+		Text:     e.Text,
+		IsChange: e.IsChange,
+		Changes:  []changeJSON{},
+		Streams:  append([]string{}, e.Streams...),
+		Undo:     e.Undo,
+	}
 	for _, c := range e.Changes {
-		one.Changes = append(one.Changes, changeJSON{c.Field, c.Before, c.After})
+		one.Changes = append(one.Changes, changeJSON{Field: c.Field, Before: c.Before, After: c.After})
 	}
 	return one
 }

@@ -49,7 +49,11 @@ func ForecastCommand(a *cli.App) *cobra.Command {
 	var cn *cli.Connection
 	var ifs []string
 	c := &cobra.Command{
-		Use: "forecast", Short: "Show when disks are full and whether consumers catch up", Long: forecastLong, Args: cobra.NoArgs, Example: forecastExample,
+		Use:     "forecast",
+		Short:   "Show when disks are full and whether consumers catch up",
+		Long:    forecastLong,
+		Args:    cobra.NoArgs,
+		Example: forecastExample,
 		RunE: func(c *cobra.Command, _ []string) error {
 			request := new(adminv1.GetClusterForecastRequest)
 			for _, text := range ifs {
@@ -60,13 +64,14 @@ func ForecastCommand(a *cli.App) *cobra.Command {
 				request.Assumptions = append(request.Assumptions, one)
 			}
 			var out *adminv1.GetClusterForecastResponse
-			err := cn.AdminCall(c.Context(), explain.NodeRequest, "there is no forecast", func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-				out, err = adminv1.NewForecastServiceClient(conn).GetClusterForecast(ctx, request)
-				if status.Code(err) == codes.InvalidArgument {
-					return cli.Usage(c, errors.New("--if: "+errorinfo.Decode(err).What))
-				}
-				return err
-			})
+			err := cn.AdminCall(c.Context(), explain.NodeRequest, "there is no forecast",
+				func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+					out, err = adminv1.NewForecastServiceClient(conn).GetClusterForecast(ctx, request)
+					if status.Code(err) == codes.InvalidArgument {
+						return cli.Usage(c, errors.New("--if: "+errorinfo.Decode(err).What))
+					}
+					return err
+				})
 			if err != nil {
 				return err
 			}
@@ -76,7 +81,8 @@ func ForecastCommand(a *cli.App) *cobra.Command {
 			return v.Print(toForecastJSON(out), func() { showForecast(a, out, request.Assumptions, time.Now()) })
 		},
 	}
-	c.Flags().StringArrayVar(&ifs, "if", nil, "show what would happen after this `CHANGE`, such as traffic=2x; may be repeated")
+	c.Flags().StringArrayVar(&ifs, "if", nil,
+		"show what would happen after this `CHANGE`, such as traffic=2x; may be repeated")
 	cn = a.Connection(c)
 	v = a.View(c, []forecastJSON{})
 	completeIf(cn, c)

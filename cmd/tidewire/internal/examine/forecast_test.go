@@ -55,7 +55,7 @@ func TestShowForecast(t *testing.T) {
 	if one := all[0]; one.Majority == nil || all[1].Majority != nil || len(one.Fixes) != 3 || one.Consumers[0].First || one.Consumers[1].Needed != 310 || all[1].Basis != "present rate" {
 		t.Errorf("as JSON: %+v", all)
 	}
-	if notes := uneven(r.Nodes); len(notes) != 1 || !strings.HasPrefix(notes[0], "Node 1 will store 6.0 times as much") {
+	if notes := unevenLoadNotes(r.Nodes); len(notes) != 1 || !strings.HasPrefix(notes[0], "Node 1 will store 6.0 times as much") {
 		t.Errorf("of the spread it says %q", notes)
 	}
 	clitest.Golden(t, "forecast.txt", printed(func(a *cli.App) {

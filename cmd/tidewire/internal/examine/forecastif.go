@@ -18,7 +18,7 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// ifForm is one kind of value of --if.
+// ifForm is one form of the flag `forecast --if`, which asks what would happen after a change.
 type ifForm struct{ name, example, means string }
 
 var ifForms = []ifForm{
@@ -31,8 +31,10 @@ var ifForms = []ifForm{
 	{"add-disk", "2:50GiB", "the disk of a node is larger"},
 }
 
-// ofStream reports whether the value of a form begins with the name of a stream.
-func ofStream(form string) bool { return form == "keep" || form == "max-bytes" || form == "tier-bytes" }
+// takesStream reports whether the value of a form begins with the name of a stream.
+func takesStream(form string) bool {
+	return form == "keep" || form == "max-bytes" || form == "tier-bytes"
+}
 
 // parseIf parses one value of --if. The node checks whether it fits the cluster.
 func parseIf(text string) (*adminv1.Assumption, error) {
@@ -51,7 +53,7 @@ func parseIf(text string) (*adminv1.Assumption, error) {
 	}
 	if err != nil {
 		if wrong, ok := errors.AsType[*config.ValueError](err); ok {
-			err = fmt.Errorf("%q %s", wrong.Text, wrong.Why) // its advice is that for a setting
+			err = fmt.Errorf("%q %s", wrong.Text, wrong.Why) // leave out its advice, which is meant for settings
 		}
 		return nil, fmt.Errorf("--if %q: %v: write it as %s=%s", text, err, name, ifForms[at].example)
 	}
@@ -62,39 +64,39 @@ func parseIfValue(name, value string) (a *adminv1.Assumption, err error) {
 	a = new(adminv1.Assumption)
 	of, amount, _ := strings.Cut(value, ":")
 	switch {
-	case value == "" || (ofStream(name) || name == "add-disk") && (of == "" || amount == ""):
+	case value == "" || (takesStream(name) || name == "add-disk") && (of == "" || amount == ""):
 		err = errors.New("a value is missing")
 	case name == "lose-node":
-		a.LoseNode, err = aboveZero(value, config.ParseCount)
+		a.LoseNode, err = parsePositive(value, config.ParseCount)
 	case name == "add-nodes":
 		var n uint64
-		n, err = aboveZero(value, config.ParseCount)
+		n, err = parsePositive(value, config.ParseCount)
 		a.AddNodes = uint32(min(n, math.MaxUint32))
 	case name == "traffic":
-		a.Traffic, err = aboveZero(strings.TrimSuffix(value, "x"), config.ParseNumber)
+		a.Traffic, err = parsePositive(strings.TrimSuffix(value, "x"), config.ParseNumber)
 	case name == "add-disk":
 		a.AddDisk = new(adminv1.DiskAssumption)
-		a.AddDisk.Node, err = aboveZero(of, config.ParseCount)
+		a.AddDisk.Node, err = parsePositive(of, config.ParseCount)
 		if err == nil {
-			a.AddDisk.Bytes, err = aboveZero(amount, config.ParseBytes)
+			a.AddDisk.Bytes, err = parsePositive(amount, config.ParseBytes)
 		}
 	case name == "max-bytes":
 		a.Keep = &adminv1.KeepAssumption{Stream: of}
-		a.Keep.MaxBytes, err = aboveZero(amount, config.ParseBytes)
+		a.Keep.MaxBytes, err = parsePositive(amount, config.ParseBytes)
 	case name == "tier-bytes":
 		a.Keep = &adminv1.KeepAssumption{Stream: of}
-		a.Keep.LocalBytes, err = aboveZero(amount, config.ParseBytes)
+		a.Keep.LocalBytes, err = parsePositive(amount, config.ParseBytes)
 	case strings.HasSuffix(amount, "x"):
 		a.Keep = &adminv1.KeepAssumption{Stream: of}
-		a.Keep.Factor, err = aboveZero(strings.TrimSuffix(amount, "x"), config.ParseNumber)
+		a.Keep.Factor, err = parsePositive(strings.TrimSuffix(amount, "x"), config.ParseNumber)
 	default:
-		age, err := aboveZero(amount, config.ParseDuration)
+		age, err := parsePositive(amount, config.ParseDuration)
 		return &adminv1.Assumption{Keep: &adminv1.KeepAssumption{Stream: of, MaxAge: durationpb.New(age)}}, err
 	}
 	return a, err
 }
 
-func aboveZero[N ~uint64 | ~int64 | ~float64](text string, parse func(string) (N, error)) (N, error) {
+func parsePositive[N ~uint64 | ~int64 | ~float64](text string, parse func(string) (N, error)) (N, error) {
 	n, err := parse(text)
 	if err == nil && n <= 0 {
 		err = fmt.Errorf("%q is not above 0", text)
@@ -112,28 +114,34 @@ func ifText(a *adminv1.Assumption) (value, clause string) {
 	case a.AddNodes != 0:
 		return fmt.Sprintf("add-nodes=%d", a.AddNodes), prose.Numbered(a.AddNodes, "node is", "nodes are") + " added"
 	case d != nil:
-		return fmt.Sprintf("add-disk=%d:%s", d.Node, size(d.Bytes)), fmt.Sprintf("node %d has %s more", d.Node, prose.Size(d.Bytes))
+		return fmt.Sprintf("add-disk=%d:%s", d.Node, size(d.Bytes)), fmt.Sprintf("node %d has %s more",
+			d.Node, prose.Size(d.Bytes))
 	case k.GetMaxBytes() > 0:
-		return fmt.Sprintf("max-bytes=%s:%s", k.Stream, size(k.MaxBytes)), fmt.Sprintf("stream %s keeps %s per partition", k.Stream, prose.Size(k.MaxBytes))
+		return fmt.Sprintf("max-bytes=%s:%s", k.Stream,
+			size(k.MaxBytes)), fmt.Sprintf("stream %s keeps %s per partition", k.Stream, prose.Size(k.MaxBytes))
 	case k.GetLocalBytes() > 0:
-		return fmt.Sprintf("tier-bytes=%s:%s", k.Stream, size(k.LocalBytes)), fmt.Sprintf("stream %s keeps %s per partition on disk", k.Stream, prose.Size(k.LocalBytes))
+		return fmt.Sprintf("tier-bytes=%s:%s", k.Stream,
+			size(k.LocalBytes)), fmt.Sprintf("stream %s keeps %s per partition on disk", k.Stream, prose.Size(k.LocalBytes))
 	case k.GetMaxAge() != nil:
 		age := prose.Duration(k.MaxAge.AsDuration())
-		return fmt.Sprintf("keep=%s:%s", k.Stream, age), fmt.Sprintf("stream %s keeps its records for at most %s", k.Stream, age)
+		return fmt.Sprintf("keep=%s:%s", k.Stream, age), fmt.Sprintf("stream %s keeps its records for at most %s",
+			k.Stream, age)
 	case k != nil:
-		return fmt.Sprintf("keep=%s:%sx", k.Stream, factor(k.Factor)), fmt.Sprintf("stream %s keeps its records %s times as long", k.Stream, factor(k.Factor))
+		return fmt.Sprintf("keep=%s:%sx", k.Stream,
+			factor(k.Factor)), fmt.Sprintf("stream %s keeps its records %s times as long", k.Stream, factor(k.Factor))
 	}
 	return "traffic=" + factor(a.Traffic) + "x", "there is " + factor(a.Traffic) + " times as much traffic"
 }
 
-// ifTexts is ifText for several assumptions.
+// ifTexts returns several assumptions as values of --if, and as one clause that follows "if".
 func ifTexts(all []*adminv1.Assumption) (values []string, clause string) {
 	var clauses []string
 	for _, a := range all {
 		value, clause := ifText(a)
-		values, clauses = append(values, value), append(clauses, clause)
+		values = append(values, value)
+		clauses = append(clauses, clause)
 	}
-	return values, listed(clauses)
+	return values, joinWithAnd(clauses)
 }
 
 // completeIf completes --if with its forms, and then with the nodes or the streams.
@@ -142,30 +150,31 @@ func completeIf(cn *cli.Connection, c *cobra.Command) {
 	cn.CompleteNodes(nodes)
 	cn.CompleteFrom(streams, func(st *client.Stream) []string { return []string{st.Name} })
 	const goesOn = cobra.ShellCompDirectiveNoFileComp | cobra.ShellCompDirectiveNoSpace
-	cn.App.CompleteFlag(c, "if", func(c *cobra.Command, _ []string, typed string) (out []string, _ cobra.ShellCompDirective) {
-		name, _, named := strings.Cut(typed, "=")
-		from := nodes
-		end := ":"
-		directive := goesOn
-		switch {
-		case !named:
-			for _, f := range ifForms {
-				out = append(out, cobra.CompletionWithDesc(f.name+"=", f.means))
+	cn.App.CompleteFlag(c,
+		"if", func(c *cobra.Command, _ []string, typed string) (out []string, _ cobra.ShellCompDirective) {
+			name, _, named := strings.Cut(typed, "=")
+			from := nodes
+			end := ":"
+			directive := goesOn
+			switch {
+			case !named:
+				for _, f := range ifForms {
+					out = append(out, cobra.CompletionWithDesc(f.name+"=", f.means))
+				}
+				return out, goesOn
+			case takesStream(name):
+				from = streams
+			case name == "lose-node":
+				end = ""
+				directive = cobra.ShellCompDirectiveNoFileComp
+			case name != "add-disk":
+				return nil, cobra.ShellCompDirectiveNoFileComp
 			}
-			return out, goesOn
-		case ofStream(name):
-			from = streams
-		case name == "lose-node":
-			end = ""
-			directive = cobra.ShellCompDirectiveNoFileComp
-		case name != "add-disk":
-			return nil, cobra.ShellCompDirectiveNoFileComp
-		}
-		words, _ := from.ValidArgsFunction(c, nil, "")
-		for _, w := range words {
-			w, _, _ = strings.Cut(w, "\t")
-			out = append(out, name+"="+w+end)
-		}
-		return out, directive
-	})
+			words, _ := from.ValidArgsFunction(c, nil, "")
+			for _, w := range words {
+				w, _, _ = strings.Cut(w, "\t")
+				out = append(out, name+"="+w+end)
+			}
+			return out, directive
+		})
 }

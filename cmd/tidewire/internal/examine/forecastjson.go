@@ -93,10 +93,24 @@ func toForecastJSON(r *adminv1.GetClusterForecastResponse) (all []forecastJSON) 
 	for _, n := range r.Nodes {
 		f := n.Forecast
 		s := n.Forecast.GetStored()
-		out := forecastJSON{Node: f.Node, Reason: s.GetReason(), Answers: at(s.GetAnswerTime()), Sure: s.GetSure(), Compared: s.GetCompared(), Error: s.GetError(),
-			Yesterday: s.GetYesterdayError(), Consumers: []consumerFullJSON{}}
+		out := forecastJSON{
+			Node:      f.Node,
+			Reason:    s.GetReason(),
+			Answers:   at(s.GetAnswerTime()),
+			Sure:      s.GetSure(),
+			Compared:  s.GetCompared(),
+			Error:     s.GetError(),
+			Yesterday: s.GetYesterdayError(),
+			Consumers: []consumerFullJSON{},
+		}
 		if len(s.GetMean()) > 0 {
-			out.Stored = &rateForecastJSON{s.StartTime.AsTime(), s.Mean, s.Low, s.High, s.Highest}
+			out.Stored = &rateForecastJSON{
+				Start:   s.StartTime.AsTime(),
+				Mean:    s.Mean,
+				Low:     s.Low,
+				High:    s.High,
+				Highest: s.Highest,
+			}
 			out.Basis = basisText(s.Basis)
 		}
 		if n.Lost {
@@ -105,19 +119,44 @@ func toForecastJSON(r *adminv1.GetClusterForecastResponse) (all []forecastJSON) 
 			out.Assumed = "added"
 		}
 		if d := f.Disk; d != nil {
-			out.Disk = &diskFullJSON{at(d.FullTime), at(d.EarlyTime), at(d.LateTime), d.Stream, d.FreeBytes, horizonDays(r)}
+			out.Disk = &diskFullJSON{
+				Full:   at(d.FullTime),
+				Early:  at(d.EarlyTime),
+				Late:   at(d.LateTime),
+				Stream: d.Stream,
+				Free:   d.FreeBytes,
+				Days:   horizonDays(r),
+			}
 		}
 		if f.Disk.GetFullTime() != nil {
 			out.Fixes = fixes
 		}
 		if p := n.Peak; p != nil {
-			out.Peak = &peakJSON{p.Time.AsTime(), p.Rate, p.High, p.Proven, p.Fits}
+			out.Peak = &peakJSON{Time: p.Time.AsTime(), Rate: p.Rate, High: p.High, Proven: p.Proven, Fits: p.Fits}
 		}
 		if m := r.MajorityLoss; len(m.GetNodes()) > 0 && m.Nodes[len(m.Nodes)-1] == f.Node {
-			out.Majority = &majorityJSON{m.Stream, m.Partition, at(m.Time), at(m.EarlyTime), at(m.LateTime), m.Nodes, m.Others}
+			out.Majority = &majorityJSON{
+				Stream:    m.Stream,
+				Partition: m.Partition,
+				Time:      at(m.Time),
+				Early:     at(m.EarlyTime),
+				Late:      at(m.LateTime),
+				Nodes:     m.Nodes,
+				Others:    m.Others,
+			}
 		}
 		for _, c := range f.Consumers {
-			one := consumerFullJSON{c.Stream, c.Consumer, c.LeftRecords, c.LeftAtMost, c.Speed, at(c.CaughtUpTime), at(c.LosesTime), at(c.EarlyTime), at(c.LateTime), false, 0}
+			one := consumerFullJSON{
+				Stream:   c.Stream,
+				Consumer: c.Consumer,
+				Left:     c.LeftRecords,
+				AtMost:   c.LeftAtMost,
+				Speed:    c.Speed,
+				CaughtUp: at(c.CaughtUpTime),
+				Loses:    at(c.LosesTime),
+				Early:    at(c.EarlyTime),
+				Late:     at(c.LateTime),
+			}
 			one.First = proto.Equal(c, r.FirstLoss)
 			if one.First {
 				one.Needed = r.NeededSpeed

@@ -26,9 +26,10 @@ type forecastText struct {
 
 // showForecast prints the answers for the cluster, then the tables, then what is not known and what would help.
 func showForecast(a *cli.App, r *adminv1.GetClusterForecastResponse, assumed []*adminv1.Assumption, now time.Time) {
-	t := forecastText{r, now, slices.DeleteFunc(slices.Clone(r.Nodes), func(n *adminv1.NodeOutlook) bool {
+	known := slices.DeleteFunc(slices.Clone(r.Nodes), func(n *adminv1.NodeOutlook) bool {
 		return n.Forecast.Disk == nil || len(n.Forecast.Stored.GetMean()) == 0
-	})}
+	})
+	t := forecastText{GetClusterForecastResponse: r, now: now, known: known}
 	gap := ""
 	paragraph := func(lines []string) {
 		if len(lines) > 0 {
@@ -57,7 +58,7 @@ func showForecast(a *cli.App, r *adminv1.GetClusterForecastResponse, assumed []*
 	table(t.consumers())
 	notes := t.notes()
 	if len(assumed) == 0 && !slices.ContainsFunc(t.known, byPresentRate) { // a few minutes are no reason to move replicas
-		notes = append(notes, uneven(t.known)...)
+		notes = append(notes, unevenLoadNotes(t.known)...)
 	}
 	paragraph(notes)
 	paragraph(t.fixes())
@@ -87,7 +88,7 @@ func (t *forecastText) when(at *timestamppb.Timestamp, within string) string {
 	return prose.When(new(at.AsTime()), t.now)
 }
 
-// between gives a range of times. It is empty if the range is none, or a single time.
+// between describes a range of times. It returns "" if both ends read the same.
 func (t *forecastText) between(early, late *timestamppb.Timestamp) string {
 	from := strings.TrimPrefix(t.when(early, ""), "in ")
 	to := strings.TrimPrefix(t.when(late, ""), "in ")
@@ -114,10 +115,11 @@ func (t *forecastText) event(expected, early, late *timestamppb.Timestamp) strin
 	}
 }
 
+// majority returns the sentence about the first partition that loses its majority.
 func (t *forecastText) majority() string {
 	m := t.MajorityLoss
 	if m == nil {
-		return "No partition loses its majority " + t.within() + t.asKnown() + "."
+		return "No partition loses its majority " + t.within() + t.caveat() + "."
 	}
 	name := fmt.Sprintf("Partition %d of stream %s", m.Partition, m.Stream)
 	if m.Stream == "" {
@@ -138,36 +140,40 @@ func (t *forecastText) majority() string {
 	if len(full) == 1 {
 		causes = append(causes, "the disk of node "+full[0]+" is full")
 	} else if len(full) > 1 {
-		causes = append(causes, "the disks of nodes "+listed(full)+" are full")
+		causes = append(causes, "the disks of nodes "+joinWithAnd(full)+" are full")
 	}
-	text := fmt.Sprintf("%s loses its majority %s: %s.", name, t.event(m.Time, m.EarlyTime, m.LateTime), listed(causes))
+	text := fmt.Sprintf("%s loses its majority %s: %s.",
+		name, t.event(m.Time, m.EarlyTime, m.LateTime), joinWithAnd(causes))
 	if m.Others > 0 {
 		text += " " + prose.Numbered(m.Others, "other partition does", "other partitions do") + " too."
 	}
 	return text
 }
 
-// asKnown limits a reassuring answer if some nodes are unknown.
-func (t *forecastText) asKnown() string {
+// caveat returns a phrase that qualifies good news if some nodes have no forecast; otherwise "".
+func (t *forecastText) caveat() string {
 	if slices.ContainsFunc(t.Nodes, (*adminv1.NodeOutlook).GetUnknown) {
 		return ", as far as the nodes are known"
 	}
 	return ""
 }
 
+// firstLoss returns the sentence about the first consumer that loses records.
 func (t *forecastText) firstLoss() string {
 	c := t.FirstLoss
 	if c == nil {
-		return "No lagging consumer loses records within a week" + t.asKnown() + "."
+		return "No lagging consumer loses records within a week" + t.caveat() + "."
 	}
-	text := fmt.Sprintf("Consumer %s is the first to lose records, of stream %s, %s.", c.Consumer, c.Stream, t.event(c.LosesTime, c.EarlyTime, c.LateTime))
+	text := fmt.Sprintf("Consumer %s is the first to lose records, of stream %s, %s.",
+		c.Consumer, c.Stream, t.event(c.LosesTime, c.EarlyTime, c.LateTime))
 	if t.NeededSpeed > c.Speed {
 		text += fmt.Sprintf(" There it processes %s, and needs %s.", prose.Rate(c.Speed), prose.Rate(t.NeededSpeed))
 	}
 	return text
 }
 
-// peak names the node whose peak is furthest above what it has stored. An added node has stored nothing, so it does not count.
+// peak returns the sentence about the next day's peak. It names the node whose peak is furthest above the highest rate
+// that it has stored so far. An added node has stored nothing, so it does not count.
 func (t *forecastText) peak() string {
 	over := slices.DeleteFunc(slices.Clone(t.known), func(n *adminv1.NodeOutlook) bool { return n.Added || n.Peak.Fits })
 	if len(over) == 0 {
@@ -176,14 +182,15 @@ func (t *forecastText) peak() string {
 			fits += " if the present rate continues"
 		}
 		if slices.ContainsFunc(t.known, (*adminv1.NodeOutlook).GetAdded) {
-			return fits + t.asKnown() + ": each current node has stored as much without trouble."
+			return fits + t.caveat() + ": each current node has stored as much without trouble."
 		}
-		return fits + t.asKnown() + ": each node has stored as much without trouble."
+		return fits + t.caveat() + ": each node has stored as much without trouble."
 	}
 	n := slices.MaxFunc(over, func(a, b *adminv1.NodeOutlook) int {
 		return cmp.Compare(a.Peak.Rate/max(a.Peak.Proven, 1), b.Peak.Rate/max(b.Peak.Proven, 1))
 	})
-	return fmt.Sprintf("The peak of the next day may not fit: node %d is to store %s (up to %s), and has stored at most %s without trouble.",
+	return fmt.Sprintf(
+		"The peak of the next day may not fit: node %d is to store %s (up to %s), and has stored at most %s without trouble.",
 		n.Forecast.Node, byteRate(n.Peak.Rate), byteRate(n.Peak.High), byteRate(n.Peak.Proven))
 }
 
@@ -209,19 +216,22 @@ func (t *forecastText) nodes() [][]string {
 		}
 		peak := slices.Max(s.Mean)
 		if peak > slices.Min(s.Mean) {
-			at = s.StartTime.AsTime().Add(time.Duration(slices.Index(s.Mean, peak)) * 30 * time.Minute).Local().Format("15:04")
+			at = s.StartTime.AsTime().Add(time.Duration(slices.Index(s.Mean,
+				peak)) * 30 * time.Minute).Local().Format("15:04")
 		}
 		if s.Compared > 0 {
 			off = fmt.Sprintf("%.0f%%", 100*s.Error)
 		}
-		basis, filler := basisText(s.Basis), ""
+		basis := basisText(s.Basis)
+		filler := ""
 		if d.FullTime != nil || d.EarlyTime != nil {
 			filler = d.Stream
 		}
 		if !s.Sure && !n.Added && !byPresentRate(n) {
 			basis += ", not sure yet"
 		}
-		rows = append(rows, []string{node, t.when(d.FullTime, t.within()), prose.OrDash(t.between(d.EarlyTime, d.LateTime)), prose.OrDash(filler), byteRate(peak), at, proven, basis, off})
+		rows = append(rows, []string{node, t.when(d.FullTime, t.within()), prose.OrDash(t.between(d.EarlyTime,
+			d.LateTime)), prose.OrDash(filler), byteRate(peak), at, proven, basis, off})
 	}
 	return rows
 }
@@ -260,7 +270,8 @@ func (t *forecastText) consumers() [][]string {
 		if d := c.CaughtUpTime.AsTime().Sub(t.now); c.CaughtUpTime != nil && d >= time.Second && d < time.Hour {
 			caughtUp = "in " + prose.Roughly(d) // as why says it
 		}
-		rows = append(rows, []string{name, prose.SomeNames(in), prose.AtMost(c.LeftAtMost, prose.Count(c.LeftRecords)), prose.Rate(c.Speed),
+		rows = append(rows, []string{name, prose.SomeNames(in), prose.AtMost(c.LeftAtMost, prose.Count(c.LeftRecords)),
+			prose.Rate(c.Speed),
 			caughtUp, t.when(c.LosesTime, within), prose.OrDash(t.between(c.EarlyTime, c.LateTime))})
 	}
 	return rows
@@ -296,16 +307,17 @@ func (t *forecastText) fixes() (lines []string) {
 	return lines
 }
 
-// listed joins the parts of a sentence with commas, and the last with "and".
-func listed(parts []string) string {
+// joinWithAnd joins the parts of a sentence with commas, and the last with "and".
+func joinWithAnd(parts []string) string {
 	if len(parts) < 2 {
 		return strings.Join(parts, "")
 	}
 	return strings.Join(parts[:len(parts)-1], ", ") + " and " + parts[len(parts)-1]
 }
 
-// uneven names the node that will store much more than the others, and among three or more nodes the one that will store much less.
-func uneven(all []*adminv1.NodeOutlook) (notes []string) {
+// unevenLoadNotes names the node that will store much more than the others, and among three or more nodes the one that
+// will store much less.
+func unevenLoadNotes(all []*adminv1.NodeOutlook) (notes []string) {
 	day := make(map[uint64]float64)
 	total := 0.0
 	for _, n := range all {
@@ -321,9 +333,13 @@ func uneven(all []*adminv1.NodeOutlook) (notes []string) {
 		others := (total - day[node]) / float64(len(day)-1)
 		switch part := day[node] / max(others, 1); {
 		case part > 1.5:
-			notes = append(notes, fmt.Sprintf("Node %d will store %.1f times as much as the other nodes on average. To spread the work: tidewire cluster rebalance", node, part))
+			notes = append(notes, fmt.Sprintf(
+				"Node %d will store %.1f times as much as the other nodes on average. To spread the work: tidewire cluster rebalance",
+				node, part))
 		case part < 1/1.5 && len(day) > 2:
-			notes = append(notes, fmt.Sprintf("Node %d will store only %.0f%% of what the other nodes do on average. To spread the work: tidewire cluster rebalance", node, 100*part))
+			notes = append(notes, fmt.Sprintf(
+				"Node %d will store only %.0f%% of what the other nodes do on average. To spread the work: tidewire cluster rebalance",
+				node, 100*part))
 		}
 	}
 	return notes

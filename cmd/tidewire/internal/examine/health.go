@@ -33,7 +33,11 @@ func HealthCommand(a *cli.App) *cobra.Command {
 	var v *cli.View
 	var cn *cli.Connection
 	c := &cobra.Command{
-		Use: "health", Short: "Show whether a node is ready", Long: healthLong, Example: healthExample, Args: cobra.NoArgs,
+		Use:     "health",
+		Short:   "Show whether a node is ready",
+		Long:    healthLong,
+		Example: healthExample,
+		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if wait < 0 || cn.Timeout <= 0 {
 				return cli.Usage(c, errors.New("--wait must not be below 0, and --timeout must be above it"))
@@ -53,8 +57,8 @@ func HealthCommand(a *cli.App) *cobra.Command {
 				}
 				return nil
 			}
-			if shown := v.Print(nodes, func() { showHealth(a, nodes) }); shown != nil {
-				return shown
+			if printErr := v.Print(nodes, func() { showHealth(a, nodes) }); printErr != nil {
+				return printErr
 			}
 			return err
 		},
@@ -66,9 +70,11 @@ func HealthCommand(a *cli.App) *cobra.Command {
 	return c
 }
 
-// waitReady asks all nodes, at least once, until all are ready or the time wait is over. The error is that of the first node that is
-// not ready.
-func waitReady(ctx context.Context, p *cli.Proof, addresses []string, timeout, wait time.Duration) ([]cli.HealthJSON, error) {
+// waitReady asks all nodes, at least once, until all are ready or the time wait is over. The error is that of the first
+// node that is not ready.
+func waitReady(
+	ctx context.Context, p *cli.Proof, addresses []string, timeout, wait time.Duration,
+) ([]cli.HealthJSON, error) {
 	deadline := time.Now().Add(wait)
 	for {
 		var nodes []cli.HealthJSON

@@ -41,6 +41,7 @@ func readProgress(a *cli.App, r *inspect.Progress, verb string) *cli.Progress {
 	began := time.Now()
 	return a.Progress(verb, r.Total, func() (int64, string) {
 		n := r.Done()
-		return n, fmt.Sprintf("%s of %s, %s/s", prose.Size(n), prose.Size(r.Total), prose.Size(int64(float64(n)/max(time.Since(began).Seconds(), 0.001))))
+		return n, fmt.Sprintf("%s of %s, %s/s", prose.Size(n), prose.Size(r.Total),
+			prose.Size(int64(float64(n)/max(time.Since(began).Seconds(), 0.001))))
 	})
 }

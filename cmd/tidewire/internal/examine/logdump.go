@@ -53,7 +53,7 @@ func logDumpCommand(a *cli.App) *cobra.Command {
 	return c
 }
 
-// dump prints logs.
+// dump has the flags and the state of `log dump`.
 type dump struct {
 	app   *cli.App
 	from  uint64
@@ -63,11 +63,11 @@ type dump struct {
 	view  *cli.View
 
 	out     *cli.Output
-	catalog bool   // the log at hand is the catalog's
-	printed uint64 // of the log at hand: records and entries without records
+	catalog bool   // the current log is the catalog's
+	printed uint64 // in the current log: records, and entries without records
 	damaged bool
 	found   bool     // a log holds the offset that was given
-	held    []string // what logs hold, for the error if none does
+	held    []string // the offsets that each log has, for the error if none has the given one
 }
 
 var errEnough = errors.New("limit reached")
@@ -87,7 +87,8 @@ func (d *dump) run(dir string) error {
 	err = set.Each(func(dir string, l *storage.Log, err error) error {
 		defer read.Past(dir)
 		d.printed = 0
-		head, name := &dumpLog{Name: set.Name(dir)}, set.Name(dir)
+		name := set.Name(dir)
+		head := &dumpLog{Name: name}
 		if o := set.Owner(dir); o != nil {
 			head.Stream = o.Stream
 			head.Number = &o.Partition
@@ -112,12 +113,21 @@ func (d *dump) run(dir string) error {
 	case err != nil:
 		return err
 	case set.WALError != nil:
-		return &problem.Error{ID: explain.DataDirDamaged, What: "the dump may be incomplete", Err: set.WALError, Code: problem.ExitError}
+		return &problem.Error{
+			ID:   explain.DataDirDamaged,
+			What: "the dump may be incomplete",
+			Err:  set.WALError,
+			Code: problem.ExitError,
+		}
 	case d.damaged:
 		return problem.Silent(problem.ExitError)
 	case d.seek && !d.found:
-		return &problem.Error{ID: explain.OffsetBeyond, What: fmt.Sprintf("no record there has the offset %d", d.from),
-			Err: errors.New("what is there: " + strings.Join(d.held, "; ")), Todo: "give --from an offset that is kept, or leave it out"}
+		return &problem.Error{
+			ID:   explain.OffsetBeyond,
+			What: fmt.Sprintf("no record there has the offset %d", d.from),
+			Err:  errors.New("what is there: " + strings.Join(d.held, "; ")),
+			Todo: "give --from an offset that is kept, or leave it out",
+		}
 	}
 	return nil
 }
@@ -205,6 +215,7 @@ func (d *dump) print(item dumpItem, format string, args ...any) error {
 	})
 }
 
+// log prints the header of one log, and then its entries.
 func (d *dump) log(head *dumpLog, name string, l *storage.Log) error {
 	b := l.Bounds()
 	found := l.Recovered()
@@ -217,7 +228,8 @@ func (d *dump) log(head *dumpLog, name string, l *storage.Log) error {
 	head.Segments = b.Segments
 	head.Bytes = b.Bytes
 	head.Clean = found.Clean
-	err := d.print(dumpItem{Log: head}, "%s: cluster %x, log %d, entries [%d, %d), %s, %s, %s\n", name, cluster, partition, b.First, b.Last+1,
+	err := d.print(dumpItem{Log: head}, "%s: cluster %x, log %d, entries [%d, %d), %s, %s, %s\n",
+		name, cluster, partition, b.First, b.Last+1,
 		cli.OffsetsText(b.Start, b.End), prose.Plural(b.Segments, "segment"), prose.Size(b.Bytes))
 	if err != nil {
 		return err
@@ -248,7 +260,11 @@ func (d *dump) log(head *dumpLog, name string, l *storage.Log) error {
 			continue
 		}
 		if err != nil {
-			return &problem.Error{ID: explain.LookingStopped, What: fmt.Sprintf("entry %d of %s cannot be read", index, head.Name), Err: err}
+			return &problem.Error{
+				ID:   explain.LookingStopped,
+				What: fmt.Sprintf("entry %d of %s cannot be read", index, head.Name),
+				Err:  err,
+			}
 		}
 		if err := d.entry(&e); err != nil {
 			return err
@@ -272,7 +288,11 @@ func (d *dump) printSettled(l *storage.Log, from, end storage.Offset) error {
 			continue
 		}
 		if err != nil {
-			return &problem.Error{ID: explain.LookingStopped, What: fmt.Sprintf("the records from offset %d cannot be read", reader.Position()), Err: err}
+			return &problem.Error{
+				ID:   explain.LookingStopped,
+				What: fmt.Sprintf("the records from offset %d cannot be read", reader.Position()),
+				Err:  err,
+			}
 		}
 		for i := range entries {
 			if err := d.entry(&entries[i]); err != nil {
@@ -283,7 +303,8 @@ func (d *dump) printSettled(l *storage.Log, from, end storage.Offset) error {
 	return nil
 }
 
-// find gives the entry that holds an offset; of a log without that offset nothing is printed.
+// find returns the index of the entry that has offset o. If the log lacks that offset, it returns an index beyond its
+// end, so that no entry is printed.
 func (d *dump) find(l *storage.Log, o storage.Offset) (storage.Index, error) {
 	i, err := l.FindOffset(o)
 	if c, ok := errors.AsType[*storage.CorruptError](err); ok {
@@ -298,10 +319,11 @@ func (d *dump) find(l *storage.Log, o storage.Offset) (storage.Index, error) {
 func (d *dump) damage(c *storage.CorruptError) error {
 	d.damaged = true
 	return d.print(dumpItem{Damage: new(inspect.DamageOf(c))},
-		"CORRUPT: entries [%d, %d), %s: %s (%s, byte %d)\n", c.FirstIndex, c.EndIndex, cli.OffsetsText(c.Start, c.End), c.Reason, c.Path, c.Position)
+		"CORRUPT: entries [%d, %d), %s: %s (%s, byte %d)\n",
+		c.FirstIndex, c.EndIndex, cli.OffsetsText(c.Start, c.End), c.Reason, c.Path, c.Position)
 }
 
-// count stops the log when enough is printed.
+// count counts one printed item, and returns errEnough when --limit is reached.
 func (d *dump) count() error {
 	d.printed++
 	if d.printed == d.limit {
@@ -311,14 +333,22 @@ func (d *dump) count() error {
 }
 
 func (d *dump) entry(e *storage.Entry) error {
-	item := &dumpEntry{Index: uint64(e.Index), Term: uint64(e.Term), Kind: inspect.EntryKind(e, d.catalog), Base: uint64(e.Base), Records: e.Records,
-		Time: unixMilli(e.Time), Bytes: len(e.Payload)}
+	item := &dumpEntry{
+		Index:   uint64(e.Index),
+		Term:    uint64(e.Term),
+		Kind:    inspect.EntryKind(e, d.catalog),
+		Base:    uint64(e.Base),
+		Records: e.Records,
+		Time:    unixMilli(e.Time),
+		Bytes:   len(e.Payload),
+	}
 	text := ""
 	if e.Records > 0 && !d.catalog {
 		if _, err := raft.Descriptors(*e); err == nil && raft.BatchCount(*e) == 0 { // it only leaves offsets free
 			item.Records = 0
 		}
-		text = fmt.Sprintf(", %s, %s", prose.Plural(item.Records, "record"), cli.OffsetsText(e.Base, e.Base+storage.Offset(e.Records)))
+		text = fmt.Sprintf(", %s, %s", prose.Plural(item.Records, "record"),
+			cli.OffsetsText(e.Base, e.Base+storage.Offset(e.Records)))
 	} else if json.Valid(e.Payload) {
 		item.Command = e.Payload
 		text = " " + string(e.Payload)
@@ -337,7 +367,11 @@ func (d *dump) entry(e *storage.Entry) error {
 		return err
 	}
 	d.damaged = true
-	return d.print(dumpItem{Damage: &inspect.Damage{Start: uint64(e.Base), End: uint64(e.Base) + uint64(e.Records), Reason: err.Error()}},
+	return d.print(dumpItem{Damage: &inspect.Damage{
+		Start:  uint64(e.Base),
+		End:    uint64(e.Base) + uint64(e.Records),
+		Reason: err.Error(),
+	}},
 		"CORRUPT: %s: %v\n", cli.OffsetsText(e.Base, e.Base+storage.Offset(e.Records)), err)
 }
 
@@ -345,7 +379,15 @@ func (d *dump) batch(desc raft.Descriptor, b *wire.Batch, raw []byte) error {
 	if uint64(desc.Offset)+uint64(desc.Count) <= d.from {
 		return nil
 	}
-	item := &dumpBatch{uint64(desc.Offset), b.Count, len(b.Bytes), b.Compressed(), desc.Producer, desc.Epoch, b.Sequence}
+	item := &dumpBatch{
+		Offset:     uint64(desc.Offset),
+		Records:    b.Count,
+		Bytes:      len(b.Bytes),
+		Compressed: b.Compressed(),
+		Producer:   desc.Producer,
+		Epoch:      desc.Epoch,
+		Sequence:   b.Sequence,
+	}
 	text := ""
 	if b.Compressed() {
 		text = ", zstd"
@@ -353,7 +395,8 @@ func (d *dump) batch(desc raft.Descriptor, b *wire.Batch, raw []byte) error {
 	if desc.Producer != 0 {
 		text += fmt.Sprintf(", producer %d epoch %d sequence %d", desc.Producer, desc.Epoch, b.Sequence)
 	}
-	err := d.print(dumpItem{Batch: item}, "  batch: %s, %s, %s%s\n", prose.Plural(b.Count, "record"), cli.OffsetsText(desc.Offset, desc.Offset+storage.Offset(b.Span)),
+	err := d.print(dumpItem{Batch: item}, "  batch: %s, %s, %s%s\n",
+		prose.Plural(b.Count, "record"), cli.OffsetsText(desc.Offset, desc.Offset+storage.Offset(b.Span)),
 		prose.Size(len(b.Bytes)), text)
 	if err != nil {
 		return err
@@ -372,7 +415,13 @@ func (d *dump) batch(desc raft.Descriptor, b *wire.Batch, raw []byte) error {
 }
 
 func (d *dump) record(offset uint64, r *wire.Record) error {
-	item := &dumpRecord{Offset: offset, Time: unixMilli(r.Time), Subject: string(r.Subject), Value: r.Value, Encoding: "utf8"}
+	item := &dumpRecord{
+		Offset:   offset,
+		Time:     unixMilli(r.Time),
+		Subject:  string(r.Subject),
+		Value:    r.Value,
+		Encoding: "utf8",
+	}
 	if !utf8.Valid(r.Value) {
 		item.Encoding = "base64"
 	}
@@ -382,10 +431,11 @@ func (d *dump) record(offset uint64, r *wire.Record) error {
 		text = " key=" + cli.Quoted(r.Key, d.full)
 	}
 	for h := range r.Headers {
-		item.Headers = append(item.Headers, dumpHeader{string(h.Name), h.Value})
+		item.Headers = append(item.Headers, dumpHeader{Name: string(h.Name), Value: h.Value})
 		text += " " + string(h.Name) + "=" + cli.Quoted(h.Value, d.full)
 	}
-	if err := d.print(dumpItem{Record: item}, "    %d  %s  %s%s  %s\n", offset, item.Time, item.Subject, text, cli.Quoted(r.Value, d.full)); err != nil {
+	if err := d.print(dumpItem{Record: item}, "    %d  %s  %s%s  %s\n",
+		offset, item.Time, item.Subject, text, cli.Quoted(r.Value, d.full)); err != nil {
 		return err
 	}
 	return d.count()

@@ -56,7 +56,7 @@ func logVerifyCommand(a *cli.App) *cobra.Command {
 			if err := set.CheckStopped(); err != nil { // started meanwhile
 				return err
 			}
-			if err := v.Print(reports, func() { sumUp(a, reports) }); err != nil {
+			if err := v.Print(reports, func() { printSummary(a, reports) }); err != nil {
 				return err
 			}
 			if slices.ContainsFunc(reports, func(r *inspect.Report) bool { return r.State != "ok" }) {
@@ -70,41 +70,45 @@ func logVerifyCommand(a *cli.App) *cobra.Command {
 	return c
 }
 
+// verifyAll verifies all logs. For text output, it also prints a line for each.
 func verifyAll(a *cli.App, set *inspect.Logs, v *cli.View) ([]*inspect.Report, error) {
 	reports := []*inspect.Report{}
 	read := set.Progress(inspect.VerifyPasses)
 	bar := readProgress(a, read, "verified")
 	text := v.Is(cli.FormatText) || v.Wide()
-	later := a.Terminal && a.Width > 0 // lines would stand in the middle of the bar
+	later := a.Terminal && a.Width > 0 // print after the progress bar has ended, so that lines do not break it
 	err := set.Verify(read, func(r *inspect.Report) {
 		reports = append(reports, r)
 		if text && !later {
-			sayVerified(a, r)
+			printVerified(a, r)
 		}
 	})
 	bar.Stop()
 	for _, r := range reports {
 		if text && later {
-			sayVerified(a, r)
+			printVerified(a, r)
 		}
 	}
 	return reports, err
 }
 
-func sayVerified(a *cli.App, r *inspect.Report) {
+func printVerified(a *cli.App, r *inspect.Report) {
 	var s []string
 	if r.Error != "" {
 		s = append(s, r.Error)
 	} else {
-		s = append(s, prose.Numbered(r.Entries, "entry", "entries"), prose.Plural(r.Segments, "segment"), prose.Size(r.Bytes))
+		s = append(s, prose.Numbered(r.Entries, "entry", "entries"), prose.Plural(r.Segments, "segment"),
+			prose.Size(r.Bytes))
 		if r.Next > 0 {
-			s = append([]string{fmt.Sprintf("%s in %s", prose.Plural(r.Records, "record"), prose.Numbered(r.Batches, "batch", "batches")), cli.OffsetsText(storage.Offset(r.First), storage.Offset(r.Next))}, s...)
+			s = append([]string{fmt.Sprintf("%s in %s", prose.Plural(r.Records, "record"), prose.Numbered(r.Batches,
+				"batch", "batches")), cli.OffsetsText(storage.Offset(r.First), storage.Offset(r.Next))}, s...)
 		}
 		if !r.Clean {
 			s = append(s, "not closed cleanly")
 		}
 	}
-	name, state := r.Log, r.State
+	name := r.Log
+	state := r.State
 	if r.Owner != nil {
 		name += " " + r.Owner.String()
 	}
@@ -121,12 +125,14 @@ func sayVerified(a *cli.App, r *inspect.Report) {
 		}
 		fmt.Fprintf(a.Out, "%-14s  %s  %s\n", name, state, strings.Join(s, ", "))
 	case r.Owner != nil:
-		fmt.Fprintf(a.Out, "%s (stream %s, partition %d): %s, %s\n", r.Log, r.Owner.Stream, r.Owner.Partition, state, r.Error)
+		fmt.Fprintf(a.Out, "%s (stream %s, partition %d): %s, %s\n",
+			r.Log, r.Owner.Stream, r.Owner.Partition, state, r.Error)
 	default:
 		fmt.Fprintf(a.Out, "%s: %s, %s\n", r.Log, state, r.Error)
 	}
 	if t := r.Torn; t != nil {
-		fmt.Fprintf(a.Out, "               torn tail: %s at byte %s of %s are an incomplete or destroyed write; the next start removes them\n",
+		fmt.Fprintf(a.Out,
+			"               torn tail: %s at byte %s of %s are an incomplete or destroyed write; the next start removes them\n",
 			prose.Plural(t.Bytes, "byte"), prose.Count(t.Position), t.Path)
 	}
 	for _, d := range r.Damage {
@@ -134,11 +140,12 @@ func sayVerified(a *cli.App, r *inspect.Report) {
 		if d.Path != "" {
 			where = fmt.Sprintf(" (%s, byte %s)", d.Path, prose.Count(d.Position))
 		}
-		fmt.Fprintf(a.Out, "               %s cannot be read: %s%s\n", cli.OffsetsText(storage.Offset(d.Start), storage.Offset(d.End)), d.Reason, where)
+		fmt.Fprintf(a.Out, "               %s cannot be read: %s%s\n",
+			cli.OffsetsText(storage.Offset(d.Start), storage.Offset(d.End)), d.Reason, where)
 	}
 }
 
-func sumUp(a *cli.App, reports []*inspect.Report) {
+func printSummary(a *cli.App, reports []*inspect.Report) {
 	var records uint64
 	damaged := 0
 	missing := 0

@@ -34,7 +34,7 @@ const topExample = `  tidewire top
   tidewire top consumers --sort lag
   tidewire top --once -o json | jq '.consumers[] | select(.lag_s > 60) | .name'`
 
-// fastestTop limits the load on the nodes, which all answer each request.
+// fastestTop is the shortest --interval. It limits the load on the nodes, because all of them answer each request.
 const fastestTop = 500 * time.Millisecond
 
 // TopCommand returns `tidewire top`.
@@ -45,8 +45,12 @@ func TopCommand(a *cli.App) *cobra.Command {
 	var cn *cli.Connection
 	order := byRate
 	c := &cobra.Command{
-		Use: "top [streams|consumers|nodes]", Short: "Watch the rates and the lag of streams, consumers and nodes", Long: topLong, Example: topExample,
-		Args: cobra.MaximumNArgs(1), ValidArgs: topTables,
+		Use:       "top [streams|consumers|nodes]",
+		Short:     "Watch the rates and the lag of streams, consumers and nodes",
+		Long:      topLong,
+		Example:   topExample,
+		Args:      cobra.MaximumNArgs(1),
+		ValidArgs: topTables,
 		RunE: func(c *cobra.Command, args []string) error {
 			tables := topTables
 			if len(args) > 0 {
@@ -58,25 +62,33 @@ func TopCommand(a *cli.App) *cobra.Command {
 			if interval < fastestTop {
 				return cli.Usage(c, fmt.Errorf("--interval %v is below %v", interval, fastestTop))
 			}
-			s, err := sightingOf(cli.Judged(c.Context(), cn, examiningAll))
+			s, err := clusterViewOf(cli.Judged(c.Context(), cn, examiningAll))
 			if err != nil {
 				return err
 			}
-			if once || !v.Is(cli.FormatText) || !a.Typed || a.Width == 0 || a.Getenv("TERM") == "dumb" {
+			printOnce := once || !v.Is(cli.FormatText) || !a.Typed || a.Width == 0 || a.Getenv("TERM") == "dumb"
+			if printOnce {
 				top := topOf(s, order)
 				return v.Print(top, func() { showTop(a, top, tables) })
 			}
-			screen := &topScreen{interval: interval, table: tables[0], order: order, color: a.OutColor, flags: cli.ConnectionFlags(c)}
-			var asking sync.Mutex // guards cn
-			screen.take = func(last *sighting) (*sighting, error) {
-				asking.Lock()
-				defer asking.Unlock()
-				return sightingOf(cli.JudgedAt(c.Context(), cn, topAddresses(cn, last), examiningAll))
+			screen := &topScreen{
+				interval: interval,
+				table:    tables[0],
+				order:    order,
+				color:    a.OutColor,
+				flags:    cli.ConnectionFlags(c),
 			}
-			screen.examine = func(last *sighting, t diagnose.Target) (*diagnose.Report, error) {
+			var asking sync.Mutex // guards cn
+			screen.fetch = func(last *clusterView) (*clusterView, error) {
 				asking.Lock()
 				defer asking.Unlock()
-				got, _, err := cli.JudgedAt(c.Context(), cn, topAddresses(cn, last), cli.Examining(&adminv1.ExamineRequest{Kind: t.Kind, Target: t.Name}))
+				return clusterViewOf(cli.JudgedAt(c.Context(), cn, topAddresses(cn, last), examiningAll))
+			}
+			screen.examine = func(last *clusterView, t diagnose.Target) (*diagnose.Report, error) {
+				asking.Lock()
+				defer asking.Unlock()
+				got, _, err := cli.JudgedAt(c.Context(), cn, topAddresses(cn, last),
+					cli.Examining(&adminv1.ExamineRequest{Kind: t.Kind, Target: t.Name}))
 				return diagnose.ReportOf(got.GetReport()), err
 			}
 			screen.show(s)
@@ -86,21 +98,24 @@ func TopCommand(a *cli.App) *cobra.Command {
 	cn = a.Connection(c)
 	c.Flags().BoolVar(&once, "once", false, "print the tables once, and exit")
 	c.Flags().DurationVar(&interval, "interval", 2*time.Second, "time between two updates")
-	a.Choose(c, c.Flags(), &order, "sort", "", []string{byRate, byLag, byName}, "sort by `WHAT`: rate, lag (OLDEST, or LAG for nodes), name")
+	a.Choose(c, c.Flags(), &order, "sort", "", []string{byRate, byLag, byName},
+		"sort by `WHAT`: rate, lag (OLDEST, or LAG for nodes), name")
 	v = a.View(c, topJSON{})
 	return c
 }
 
 // tableNamed returns the table whose name begins with prefix; "" if there is none.
 func tableNamed(prefix string) string {
-	if i := slices.IndexFunc(topTables, func(name string) bool { return prefix != "" && strings.HasPrefix(name, prefix) }); i >= 0 {
+	matches := func(name string) bool { return prefix != "" && strings.HasPrefix(name, prefix) }
+	if i := slices.IndexFunc(topTables, matches); i >= 0 {
 		return topTables[i]
 	}
 	return ""
 }
 
-// topAddresses are the addresses at which top asks next: the one that has answered, those that the user gave, and those of all nodes.
-func topAddresses(cn *cli.Connection, last *sighting) (all []string) {
+// topAddresses are the addresses at which top asks next: the one that has answered, those that the user gave, and those
+// of all nodes.
+func topAddresses(cn *cli.Connection, last *clusterView) (all []string) {
 	for _, address := range slices.Concat([]string{last.from}, cli.HostPorts(cn.Address()), last.Addresses()) {
 		if !slices.Contains(all, address) {
 			all = append(all, address)
@@ -126,23 +141,28 @@ func showTop(a *cli.App, top *topJSON, tables []string) {
 func runScreen(a *cli.App, screen *topScreen) error {
 	_, err := tea.NewProgram(screen, tea.WithInput(a.In), tea.WithOutput(cli.Unescaped(a.Out))).Run()
 	if err != nil && !errors.Is(err, tea.ErrInterrupted) {
-		return &problem.Error{ID: explain.OutputFailed, What: "the terminal cannot show the screen", Err: err, Todo: "`tidewire top --once` needs no terminal"}
+		return &problem.Error{
+			ID:   explain.OutputFailed,
+			What: "the terminal cannot show the screen",
+			Err:  err,
+			Todo: "`tidewire top --once` needs no terminal",
+		}
 	}
 	return nil
 }
 
-// sighting is the state of the cluster with what is wrong with it, from one node.
-type sighting struct {
-	*diagnose.Snapshot // only what the admin API shows, so nothing judges from it
+// clusterView is the state of the cluster and its findings, as one node has reported them.
+type clusterView struct {
+	*diagnose.Snapshot // has only what the admin API shows, which is not enough to compute findings
 	report             *diagnose.Report
 	from               string // the address of the node
 }
 
 var examiningAll = cli.Examining(&adminv1.ExamineRequest{WithState: true})
 
-func sightingOf(got *adminv1.ExamineResponse, from string, err error) (*sighting, error) {
+func clusterViewOf(got *adminv1.ExamineResponse, from string, err error) (*clusterView, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &sighting{diagnose.NewSnapshot(got.State), diagnose.ReportOf(got.Report), from}, nil
+	return &clusterView{Snapshot: diagnose.NewSnapshot(got.State), report: diagnose.ReportOf(got.Report), from: from}, nil
 }

@@ -18,13 +18,13 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-func sighted(s *diagnose.Snapshot) *sighting {
-	return &sighting{Snapshot: s, report: s.Why(diagnose.Target{})}
+func sighted(s *diagnose.Snapshot) *clusterView {
+	return &clusterView{Snapshot: s, report: s.Why(diagnose.Target{})}
 }
 
 func newScreen(s *diagnose.Snapshot, width, height int) *topScreen {
 	screen := &topScreen{table: topStreams, order: byRate, interval: time.Hour}
-	screen.examine = func(last *sighting, about diagnose.Target) (*diagnose.Report, error) {
+	screen.examine = func(last *clusterView, about diagnose.Target) (*diagnose.Report, error) {
 		if about.Kind == diagnose.KindStream && last.Named[about.Name] == nil {
 			return nil, errors.New("there is no such stream")
 		}
@@ -84,9 +84,9 @@ func TestTopUpdates(t *testing.T) {
 	next := diagnosetest.Healthy()
 	next.Streams[0].Activity.PublishedRecords = 1e6
 	for _, x := range []struct {
-		update taken
+		update fetched
 		first  string
-	}{{taken{snapshot: sighted(next)}, "nothing is wrong"}, {taken{err: errors.New("\x1b[2J")}, "not updated since"}, {taken{snapshot: sighted(next)}, "nothing is wrong"}} {
+	}{{fetched{snapshot: sighted(next)}, "nothing is wrong"}, {fetched{err: errors.New("\x1b[2J")}, "not updated since"}, {fetched{snapshot: sighted(next)}, "nothing is wrong"}} {
 		_, again := screen.Update(x.update)
 		lines := strings.Split(screen.View().Content, "\n")
 		if again == nil || !strings.HasPrefix(lines[0], x.first) || strings.Contains(lines[0], "\x1b") || !strings.HasPrefix(lines[3], "> clicks  1.00 M/s") {
@@ -96,7 +96,7 @@ func TestTopUpdates(t *testing.T) {
 	screen.keys("enter")
 	next = diagnosetest.Healthy()
 	next.Streams, next.Named = nil, nil
-	_, both := screen.Update(taken{snapshot: sighted(next)}) // the next update, and the report for the page
+	_, both := screen.Update(fetched{snapshot: sighted(next)}) // the next update, and the report for the page
 	if screen.Update(both().(tea.BatchMsg)[1]()); !strings.Contains(screen.View().Content, "there is no such stream") {
 		t.Errorf("a stream that is gone:\n%s", screen.View().Content)
 	}

@@ -32,15 +32,15 @@ const topKeys = `  1 2 3, tab     streams, consumers, nodes; also :streams, :con
 // topScreen is the screen of top (tea.Model).
 type topScreen struct {
 	// These ask the cluster, on other goroutines.
-	take    func(last *sighting) (*sighting, error)
-	examine func(last *sighting, about diagnose.Target) (*diagnose.Report, error)
+	fetch   func(last *clusterView) (*clusterView, error)
+	examine func(last *clusterView, about diagnose.Target) (*diagnose.Report, error)
 
 	interval time.Duration
 	flags    [][2]string // for the commands that explanations suggest
 	color    bool
 
 	width, height int
-	snapshot      *sighting
+	snapshot      *clusterView
 	top           *topJSON
 	failure       string // why the latest update has failed
 
@@ -65,24 +65,26 @@ type examined struct {
 	err    error
 }
 
-// taken is the result of an update.
-type taken struct {
-	snapshot *sighting
+// fetched is the message with the result of a periodic update.
+type fetched struct {
+	snapshot *clusterView
 	err      error
 }
 
-func (t *topScreen) show(s *sighting) {
-	t.snapshot, t.top, t.failure = s, topOf(s, t.order), ""
+func (t *topScreen) show(s *clusterView) {
+	t.snapshot = s
+	t.top = topOf(s, t.order)
+	t.failure = ""
 }
 
 // Init implements tea.Model.
-func (t *topScreen) Init() tea.Cmd { return t.takeNext() }
+func (t *topScreen) Init() tea.Cmd { return t.fetchNext() }
 
-func (t *topScreen) takeNext() tea.Cmd {
+func (t *topScreen) fetchNext() tea.Cmd {
 	last := t.snapshot
 	return tea.Tick(t.interval, func(time.Time) tea.Msg {
-		s, err := t.take(last)
-		return taken{s, err}
+		s, err := t.fetch(last)
+		return fetched{snapshot: s, err: err}
 	})
 }
 
@@ -91,12 +93,12 @@ func (t *topScreen) Update(msg tea.Msg) (_ tea.Model, next tea.Cmd) {
 	switch msg := msg.(type) {
 	case tea.WindowSizeMsg:
 		t.width, t.height = msg.Width, msg.Height
-	case taken:
+	case fetched:
 		t.failure = failureText(msg.err)
 		if msg.err == nil {
 			t.show(msg.snapshot)
 		}
-		next = tea.Batch(t.takeNext(), t.examineNext())
+		next = tea.Batch(t.fetchNext(), t.examineNext())
 	case examined:
 		t.asking = false
 		if t.explained != nil && *t.explained == msg.about {
@@ -117,7 +119,8 @@ func (t *topScreen) Update(msg tea.Msg) (_ tea.Model, next tea.Cmd) {
 
 func failureText(err error) string {
 	code := status.Code(err)
-	if silent := code == codes.Unavailable || code == codes.DeadlineExceeded; silent && !errors.Is(err, bearer.ErrLate) {
+	noAnswer := code == codes.Unavailable || code == codes.DeadlineExceeded
+	if noAnswer && !errors.Is(err, bearer.ErrLate) {
 		return "no node answers"
 	}
 	return status.Convert(err).Message()
@@ -131,8 +134,20 @@ func (t *topScreen) press(key tea.KeyPressMsg) (quit bool) {
 		return t.edit(key)
 	}
 	const far = 1 << 30
-	moves := map[string]int{"j": 1, "down": 1, "k": -1, "up": -1, "g": -far, "home": -far, "G": far, "end": far,
-		"ctrl+f": t.room(), "pgdown": t.room(), "ctrl+b": -t.room(), "pgup": -t.room()}
+	moves := map[string]int{
+		"j":      1,
+		"down":   1,
+		"k":      -1,
+		"up":     -1,
+		"g":      -far,
+		"home":   -far,
+		"G":      far,
+		"end":    far,
+		"ctrl+f": t.bodyHeight(),
+		"pgdown": t.bodyHeight(),
+		"ctrl+b": -t.bodyHeight(),
+		"pgup":   -t.bodyHeight(),
+	}
 	switch name {
 	case "q", "ctrl+c":
 		return true
@@ -145,7 +160,8 @@ func (t *topScreen) press(key tea.KeyPressMsg) (quit bool) {
 		t.top = topOf(t.snapshot, t.order)
 		t.selected = diagnose.Target{}
 	case ":", "/":
-		t.prompt, t.typed = name, ""
+		t.prompt = name
+		t.typed = ""
 	case "enter", "d":
 		if _, rows, at := t.rows(); len(rows) > 0 && t.page == nil {
 			t.selected = rows[at].target
@@ -222,7 +238,7 @@ func (t *topScreen) explain(about diagnose.Target) {
 	t.explained = &about
 }
 
-// examineNext asks for the report of the page, unless it does already.
+// examineNext requests the report for the open page, unless a request is already running.
 func (t *topScreen) examineNext() tea.Cmd {
 	if t.explained == nil || t.asking {
 		return nil
@@ -232,7 +248,7 @@ func (t *topScreen) examineNext() tea.Cmd {
 	about := *t.explained
 	return func() tea.Msg {
 		r, err := t.examine(last, about)
-		return examined{about, r, err}
+		return examined{about: about, report: r, err: err}
 	}
 }
 
@@ -245,13 +261,14 @@ func (t *topScreen) showExamined(e examined) {
 	t.page = func() []string {
 		var text strings.Builder
 		(&cli.App{Out: &text, Width: t.width}).ShowReport(e.report, false)
-		return strings.Split(runewidth.Wrap(strings.TrimSpace(text.String()), max(t.width, 1)), "\n") // also commands must be shown in full
+		// Also commands must be shown in full.
+		return strings.Split(runewidth.Wrap(strings.TrimSpace(text.String()), max(t.width, 1)), "\n")
 	}
 }
 
 func (t *topScreen) move(by int) {
 	if t.page != nil {
-		t.pageLine = max(min(t.pageLine+by, len(t.page())-t.room()), 0)
+		t.pageLine = max(min(t.pageLine+by, len(t.page())-t.bodyHeight()), 0)
 	} else if _, rows, at := t.rows(); len(rows) > 0 {
 		t.selected = rows[max(min(at+by, len(rows)-1), 0)].target
 	}
@@ -266,8 +283,8 @@ func (t *topScreen) rows() (head []string, rows []topRow, selected int) {
 	return head, rows, max(slices.IndexFunc(rows, func(r topRow) bool { return r.target == t.selected }), 0)
 }
 
-// room is the number of lines between the two at the top of the screen and the one at its bottom.
-func (t *topScreen) room() int { return max(t.height-3, 2) }
+// bodyHeight is the number of lines between the two header lines and the bottom line.
+func (t *topScreen) bodyHeight() int { return max(t.height-3, 2) }
 
 // styled escapes a line, cuts it to the width of the screen, and gives it an attribute. Every line of the screen passes it.
 func (t *topScreen) styled(style, line string) string {
@@ -282,7 +299,8 @@ func (t *topScreen) styled(style, line string) string {
 func (t *topScreen) View() tea.View {
 	state := t.styled(cli.StyleBold, t.top.State)
 	if t.failure != "" {
-		state = t.styled(cli.StyleRed, fmt.Sprintf("not updated since %s, trying again: %s", t.snapshot.Now.Local().Format(time.TimeOnly), t.failure))
+		state = t.styled(cli.StyleRed, fmt.Sprintf("not updated since %s, trying again: %s",
+			t.snapshot.Now.Local().Format(time.TimeOnly), t.failure))
 	}
 	body := t.tableLines
 	hint := "enter why  w cluster  / filter  R L N sort  ? keys  q quit"
@@ -291,7 +309,7 @@ func (t *topScreen) View() tea.View {
 		hint = "esc back  j k scroll  q quit"
 	}
 	lines := append([]string{state, t.styled("", t.tabs())}, body()...)
-	for len(lines) < t.room()+2 {
+	for len(lines) < t.bodyHeight()+2 {
 		lines = append(lines, "")
 	}
 	if t.prompt != "" {
@@ -320,8 +338,8 @@ func (t *topScreen) tabs() (line string) {
 
 func (t *topScreen) pageLines() []string {
 	lines := t.page()
-	first := max(min(t.pageLine, len(lines)-t.room()), 0)
-	lines = lines[first:min(first+t.room(), len(lines))]
+	first := max(min(t.pageLine, len(lines)-t.bodyHeight()), 0)
+	lines = lines[first:min(first+t.bodyHeight(), len(lines))]
 	for i, line := range lines {
 		lines[i] = t.styled("", line)
 	}
@@ -337,12 +355,12 @@ func (t *topScreen) tableLines() []string {
 	case len(rows) == 0:
 		return []string{"  there are no " + t.table}
 	}
-	room := t.room() - 1
+	room := t.bodyHeight() - 1
 	t.scrolled = max(min(t.scrolled, at, len(rows)-room), at-room+1, 0)
 	rows = rows[t.scrolled:min(t.scrolled+room, len(rows))]
 	at -= t.scrolled
 	var text strings.Builder
-	(&cli.App{Out: &text, Width: max(t.width-2, 1)}).Table(fitting(cellsOf(head, rows), t.width-2))
+	(&cli.App{Out: &text, Width: max(t.width-2, 1)}).Table(dropColumnsToFit(cellsOf(head, rows), t.width-2))
 	lines := strings.Split(strings.TrimSuffix(text.String(), "\n"), "\n")
 	for i, line := range lines {
 		switch {
@@ -359,8 +377,9 @@ func (t *topScreen) tableLines() []string {
 	return lines
 }
 
-// fitting leaves out the least important columns until the table fits a width, so that names and numbers stay whole.
-func fitting(cells [][]string, width int) [][]string {
+// dropColumnsToFit leaves out the least important columns until the table fits a width, so that names and numbers are
+// not cut.
+func dropColumnsToFit(cells [][]string, width int) [][]string {
 	for _, name := range []string{"ADDRESS", "BYTES", "WRITES", "SIZE", "STREAMS", "ACK", "LEADS", "MEMBERS", "READERS"} {
 		needed := -cli.ColumnGap
 		for _, w := range cli.ColumnWidths(cells) {

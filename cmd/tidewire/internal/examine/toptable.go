@@ -75,8 +75,8 @@ type topNodeJSON struct {
 	Trouble     []string `json:"trouble" doc:"as for streams"`
 }
 
-// topOf returns the tables in an order. Rows that it does not tell apart keep the order of their names.
-func topOf(s *sighting, order string) *topJSON {
+// topOf builds the tables of top, sorted by order. Rows that tie stay sorted by name.
+func topOf(s *clusterView, order string) *topJSON {
 	r := s.report
 	kinds := make(map[string][]string)
 	for _, f := range r.Findings.Serious() {
@@ -91,25 +91,62 @@ func topOf(s *sighting, order string) *topJSON {
 		}
 	}
 	trouble := func(about string) []string { return append([]string{}, slices.Compact(kinds[about])...) }
-	top := &topJSON{Time: *prose.TimeOf(s.Now), State: r.Findings.Summary() + "; " + r.State, Streams: []topStreamJSON{}, Consumers: []topConsumerJSON{}}
+	top := &topJSON{
+		Time:      *prose.TimeOf(s.Now),
+		State:     r.Findings.Summary() + "; " + r.State,
+		Streams:   []topStreamJSON{},
+		Consumers: []topConsumerJSON{},
+	}
 	for _, st := range s.Streams {
 		a := st.Activity
 		lag := time.Duration(0)
 		for _, c := range st.Consumers {
 			lag = max(lag, s.Lag(c))
 		}
-		top.Streams = append(top.Streams, topStreamJSON{Name: st.Name, Rate: a.PublishedRecords, ByteRate: a.PublishedBytes, Ack: a.Ack.AsDuration().Seconds(),
-			Records: a.Records, AtMost: a.RecordsAtMost, Bytes: a.Bytes, Subscriptions: a.Subscriptions, Consumers: len(st.Consumers), Lag: lag.Truncate(time.Millisecond).Seconds(), Trouble: trouble(st.About())})
+		top.Streams = append(top.Streams, topStreamJSON{
+			Name:          st.Name,
+			Rate:          a.PublishedRecords,
+			ByteRate:      a.PublishedBytes,
+			Ack:           a.Ack.AsDuration().Seconds(),
+			Records:       a.Records,
+			AtMost:        a.RecordsAtMost,
+			Bytes:         a.Bytes,
+			Subscriptions: a.Subscriptions,
+			Consumers:     len(st.Consumers),
+			Lag:           lag.Truncate(time.Millisecond).Seconds(),
+			Trouble:       trouble(st.About()),
+		})
 	}
 	for _, c := range s.Consumers {
-		top.Consumers = append(top.Consumers, topConsumerJSON{Name: c.Name, Kind: c.Kind, Streams: append([]string{}, c.Streams...), Members: len(c.Members), Rate: c.Speed,
-			Paused: c.PausedUntil != nil, Silent: diagnose.AllSilent(c),
-			Left: c.Lag.GetRecords(), AtMost: c.Lag.GetAtMost(), Lag: s.Lag(c).Truncate(time.Millisecond).Seconds(), Trouble: trouble(diagnose.AboutConsumer(c))})
+		top.Consumers = append(top.Consumers, topConsumerJSON{
+			Name:    c.Name,
+			Kind:    c.Kind,
+			Streams: append([]string{}, c.Streams...),
+			Members: len(c.Members),
+			Rate:    c.Speed,
+			Paused:  c.PausedUntil != nil,
+			Silent:  diagnose.AllSilent(c),
+			Left:    c.Lag.GetRecords(),
+			AtMost:  c.Lag.GetAtMost(),
+			Lag:     s.Lag(c).Truncate(time.Millisecond).Seconds(),
+			Trouble: trouble(diagnose.AboutConsumer(c)),
+		})
 	}
 	for _, n := range s.Nodes {
 		a := n.Activity
-		top.Nodes = append(top.Nodes, topNodeJSON{ID: n.Id, Address: n.Address, Reachable: n.Reachable, Leads: n.Leads, Connections: a.GetConnections(),
-			Rate: a.GetPublishedRecords(), Stored: a.GetStoredBytes(), Sync: a.GetSync().AsDuration().Seconds(), Lag: n.Lag, Free: n.Disk.GetFreeBytes(), Trouble: trouble(n.About())})
+		top.Nodes = append(top.Nodes, topNodeJSON{
+			ID:          n.Id,
+			Address:     n.Address,
+			Reachable:   n.Reachable,
+			Leads:       n.Leads,
+			Connections: a.GetConnections(),
+			Rate:        a.GetPublishedRecords(),
+			Stored:      a.GetStoredBytes(),
+			Sync:        a.GetSync().AsDuration().Seconds(),
+			Lag:         n.Lag,
+			Free:        n.Disk.GetFreeBytes(),
+			Trouble:     trouble(n.About()),
+		})
 	}
 	sortTop(top.Streams, order, func(r *topStreamJSON) (rate, lag float64) { return r.Rate, r.Lag })
 	sortTop(top.Consumers, order, func(r *topConsumerJSON) (rate, lag float64) { return r.Rate, r.Lag })
@@ -143,13 +180,18 @@ type topRow struct {
 func (t *topJSON) table(name string) (head []string, rows []topRow) {
 	add := func(kind, name string, trouble []string, cells ...string) {
 		cells = slices.Concat([]string{name}, cells, []string{prose.OrDash(strings.Join(trouble, " "))})
-		rows = append(rows, topRow{diagnose.Target{Kind: kind, Name: name}, cells, len(trouble) > 0})
+		rows = append(rows, topRow{
+			target:  diagnose.Target{Kind: kind, Name: name},
+			cells:   cells,
+			trouble: len(trouble) > 0,
+		})
 	}
 	switch name {
 	case topStreams:
 		head = []string{"STREAM", "RATE", "BYTES", "ACK", "SIZE", "READERS", "OLDEST", "TROUBLE"}
 		for _, r := range t.Streams {
-			add(diagnose.KindStream, r.Name, r.Trouble, prose.Rate(r.Rate), prose.Size(uint64(r.ByteRate))+"/s", secondsText(r.Ack, prose.Span), prose.Size(r.Bytes), prose.Count(int(r.Subscriptions)+r.Consumers),
+			add(diagnose.KindStream, r.Name, r.Trouble, prose.Rate(r.Rate), prose.Size(uint64(r.ByteRate))+"/s",
+				secondsText(r.Ack, prose.Span), prose.Size(r.Bytes), prose.Count(int(r.Subscriptions)+r.Consumers),
 				secondsText(r.Lag, prose.Roughly))
 		}
 	case topConsumers:
@@ -163,14 +205,17 @@ func (t *topJSON) table(name string) (head []string, rows []topRow) {
 			if r.Paused {
 				members += " (paused)"
 			}
-			add(diagnose.KindConsumer, r.Name, r.Trouble, prose.OrDash(prose.SomeNames(r.Streams)), members, prose.Rate(r.Rate), left, secondsText(r.Lag, prose.Roughly))
+			add(diagnose.KindConsumer, r.Name, r.Trouble, prose.OrDash(prose.SomeNames(r.Streams)), members,
+				prose.Rate(r.Rate), left, secondsText(r.Lag, prose.Roughly))
 		}
 	case topNodes:
 		head = []string{"NODE", "ADDRESS", "LEADS", "RATE", "WRITES", "SYNC", "LAG", "FREE", "TROUBLE"}
 		for _, r := range t.Nodes {
 			cells := []string{r.Address, "-", "-", "-", "-", "-", "-"}
 			if r.Reachable {
-				cells = []string{r.Address, prose.Count(r.Leads), prose.Rate(r.Rate), prose.Size(uint64(r.Stored)) + "/s", secondsText(r.Sync, prose.Span), prose.Count(r.Lag), prose.Size(r.Free)}
+				cells = []string{r.Address, prose.Count(r.Leads), prose.Rate(r.Rate),
+					prose.Size(uint64(r.Stored)) + "/s", secondsText(r.Sync, prose.Span), prose.Count(r.Lag),
+					prose.Size(r.Free)}
 			}
 			add(diagnose.KindNode, strconv.FormatUint(r.ID, 10), r.Trouble, cells...)
 		}

@@ -37,7 +37,11 @@ func WhyCommand(a *cli.App) *cobra.Command {
 	var v *cli.View
 	var cn *cli.Connection
 	c := &cobra.Command{
-		Use: "why [[KIND] NAME]", Short: "Explain what is wrong, and how to fix it", Long: whyLong, Example: whyExample, Args: cobra.MaximumNArgs(2),
+		Use:     "why [[KIND] NAME]",
+		Short:   "Explain what is wrong, and how to fix it",
+		Long:    whyLong,
+		Example: whyExample,
+		Args:    cobra.MaximumNArgs(2),
 		RunE: func(c *cobra.Command, args []string) error {
 			request := new(adminv1.ExamineRequest)
 			if len(args) > 0 {
@@ -49,7 +53,8 @@ func WhyCommand(a *cli.App) *cobra.Command {
 			if len(args) == 2 {
 				request.Kind = args[0]
 				if !slices.Contains(diagnose.TargetKinds, request.Kind) {
-					return cli.Usage(c, fmt.Errorf("the kind %q is none of %s", request.Kind, strings.Join(diagnose.TargetKinds, ", ")))
+					return cli.Usage(c, fmt.Errorf("the kind %q is none of %s",
+						request.Kind, strings.Join(diagnose.TargetKinds, ", ")))
 				}
 			}
 			got, _, err := cli.Judged(c.Context(), cn, cli.Examining(request))
@@ -77,10 +82,11 @@ func completeTargets(cn *cli.Connection, c *cobra.Command, args []string) (out [
 	if len(args) == 0 {
 		out = slices.Clone(diagnose.TargetKinds)
 	}
-	ctx, cancel := context.WithTimeout(c.Context(), 3*cli.CompletePatience) // the cluster waits two seconds for a node that hangs
+	// The cluster waits two seconds for a node that hangs.
+	ctx, cancel := context.WithTimeout(c.Context(), 3*cli.CompletePatience)
 	defer cancel()
-	s, err := sightingOf(cli.JudgedAt(ctx, cn, cli.HostPorts(cn.Address()), examiningAll))
-	if err != nil { // an error is no completion
+	s, err := clusterViewOf(cli.JudgedAt(ctx, cn, cli.HostPorts(cn.Address()), examiningAll))
+	if err != nil { // after an error, only the kinds can be suggested
 		return out, cobra.ShellCompDirectiveNoFileComp
 	}
 	for _, t := range s.Targets() {
