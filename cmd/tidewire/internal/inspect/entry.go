@@ -15,7 +15,7 @@ func IsCatalog(l *storage.Log) bool {
 	return partition == catalog.CatalogGroup
 }
 
-// EntryKind names an entry by Raft's type of it.
+// EntryKind returns the name of an entry's Raft type. ofCatalog says that the entry is in the catalog's log.
 func EntryKind(e *storage.Entry, ofCatalog bool) string {
 	switch e.Type {
 	case 0:
@@ -33,8 +33,8 @@ func EntryKind(e *storage.Entry, ofCatalog bool) string {
 	return fmt.Sprintf("type %d", e.Type)
 }
 
-// EachBatch calls visit for each batch of an entry. Before that, it checks the CRC and the records of the batch, and that the entry
-// describes the batch correctly. An error says what is wrong.
+// EachBatch calls visit for each batch of an entry. Before that, it checks the CRC and the records of the batch, and
+// that the entry describes the batch correctly. An error says what is wrong.
 func EachBatch(e *storage.Entry, visit func(d raft.Descriptor, b *wire.Batch, raw []byte) error) error {
 	descriptors, err := raft.Descriptors(*e)
 	if err != nil {
@@ -49,7 +49,8 @@ func EachBatch(e *storage.Entry, visit func(d raft.Descriptor, b *wire.Batch, ra
 		rest = rest[len(b.Bytes):]
 		raw, err := checkBatch(&b)
 		if err == nil && (b.Span != d.Count || d.Producer != 0 && b.Sequence != d.Sequence) {
-			err = fmt.Errorf("it holds %d records from sequence %d, its entry tells %d from %d", b.Count, b.Sequence, d.Count, d.Sequence)
+			err = fmt.Errorf("it holds %d records from sequence %d, its entry tells %d from %d",
+				b.Count, b.Sequence, d.Count, d.Sequence)
 		}
 		if err != nil {
 			return fmt.Errorf("batch at offset %d: %w", d.Offset, err)
@@ -64,6 +65,7 @@ func EachBatch(e *storage.Entry, visit func(d raft.Descriptor, b *wire.Batch, ra
 	return nil
 }
 
+// checkBatch verifies the checksum and the records of a batch, and returns the uncompressed records.
 func checkBatch(b *wire.Batch) (raw []byte, err error) {
 	if err := b.Verify(); err != nil {
 		return nil, err

@@ -15,19 +15,19 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// inventory is what a whole data directory should hold: what its catalog says, and which logs have votes.
+// inventory lists what a data directory should contain, according to its catalog and its Raft votes.
 type inventory struct {
 	owners     map[string]Owner // by directory: "partitions/1"
 	catalogErr error            // why owners are not known
-	held       map[uint64]bool  // Raft groups that elected somebody: their logs hold entries
+	held       map[uint64]bool  // Raft groups that have elected a leader, so their logs must have entries
 	heldErr    error            // why held is not known
 }
 
-// Owner is whose a partition's directory is.
+// Owner is the stream and the partition to which a log's directory belongs.
 type Owner struct {
 	Stream    string
 	Partition uint32
-	fate      string // "deleted" or "purged", of a stream that does not live
+	fate      string // "deleted" or "purged"; empty for a live stream
 }
 
 func (o Owner) String() string {
@@ -38,10 +38,10 @@ func (o Owner) String() string {
 	return s
 }
 
-// Why there is nothing to read in a directory.
+// The reasons why a directory has nothing to read.
 var (
-	errMissing = errors.New("missing")                // though there was something
-	ErrEmpty   = errors.New("nothing was stored yet") // nor ever
+	errMissing = errors.New("missing")                // the log has had entries
+	ErrEmpty   = errors.New("nothing was stored yet") // the log has never had entries
 )
 
 // missingError says what is missing. It unwraps to errMissing.
@@ -51,7 +51,8 @@ func (e *missingError) Error() string { return e.detail }
 
 func (e *missingError) Unwrap() error { return errMissing }
 
-// takeInventory reads the catalog and the votes, and adds what they name to the set.
+// takeInventory reads the catalog and the votes. It adds the logs that should exist to s.dirs, so that missing ones are
+// reported.
 func (s *Logs) takeInventory() {
 	inv := &inventory{owners: map[string]Owner{}, held: map[uint64]bool{}}
 	s.inventory = inv
@@ -77,7 +78,7 @@ func (s *Logs) takeInventory() {
 	own := func(st *catalog.Stream, fate string) {
 		for i, p := range st.Partitions {
 			dir := "partitions/" + strconv.FormatUint(p.Group, 10)
-			inv.owners[dir] = Owner{st.Name, uint32(i), fate}
+			inv.owners[dir] = Owner{Stream: st.Name, Partition: uint32(i), fate: fate}
 			if fate == "" && !slices.Contains(s.dirs, dir) {
 				s.dirs = append(s.dirs, dir)
 			}
@@ -93,7 +94,7 @@ func (s *Logs) takeInventory() {
 	for _, st := range state.Purged {
 		own(st, "purged")
 	}
-	slices.SortFunc(s.dirs, byNumber) // the catalog's is the shortest
+	slices.SortFunc(s.dirs, byNumber) // "catalog" is the shortest name, so it comes first
 }
 
 // Stray reports whether dir holds a partition that the catalog does not know.
@@ -105,7 +106,7 @@ func (s *Logs) Stray(dir string) bool {
 	return !known
 }
 
-// Owner tells whose directory it is, if the catalog says so.
+// Owner returns the partition that dir belongs to, or nil if the catalog does not say.
 func (s *Logs) Owner(dir string) *Owner {
 	if s.inventory == nil {
 		return nil
@@ -116,14 +117,14 @@ func (s *Logs) Owner(dir string) *Owner {
 	return nil
 }
 
-// lacking words why a directory has no manifest, or a log no entries; nil if that is as it should be.
-func (s *Logs) lacking(dir string) error {
+// whyEmpty returns why a directory has no manifest, or its log no entries. The error is ErrEmpty if that is normal, and
+// a *missingError if data should be there.
+func (s *Logs) whyEmpty(dir string) error {
 	names, err := s.fs.List(dir)
 	switch {
 	case errors.Is(err, fs.ErrPermission):
 		return err
-	case slices.ContainsFunc(names, func(n string) bool { return strings.HasSuffix(n, ".seg") || strings.HasSuffix(n, ".snap") }) &&
-		!slices.Contains(names, "manifest"):
+	case slices.ContainsFunc(names, isLogData) && !slices.Contains(names, "manifest"):
 		return storage.ErrNoManifest
 	}
 	how := "the directory holds nothing"
@@ -154,4 +155,9 @@ func (s *Logs) lacking(dir string) error {
 		return &missingError{how + fmt.Sprintf(", and whether it held entries is not known (%v)", inv.heldErr)}
 	}
 	return ErrEmpty
+}
+
+// isLogData reports whether a file is a segment or a snapshot.
+func isLogData(name string) bool {
+	return strings.HasSuffix(name, ".seg") || strings.HasSuffix(name, ".snap")
 }

@@ -1,7 +1,7 @@
 // Package inspect reads and checks the logs in the data directory of a stopped node, for tidewire log. It writes nothing.
 //
-// Open refuses a directory that it cannot read, or on which a node runs, with a *problem.Error. Damage is no error: Verify reports it
-// for each log. Only Progress is safe for concurrent use.
+// Open refuses a directory that it cannot read, or on which a node runs, with a *problem.Error. Damage is no error:
+// Verify reports it for each log. Only Progress is safe for concurrent use.
 package inspect
 
 import (
@@ -23,13 +23,13 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Logs is the logs below a directory that a user named.
+// Logs is the set of logs below the directory that a user has named.
 type Logs struct {
 	fs   countedFS
 	base string   // where fs is rooted
 	dirs []string // below base: "catalog", "partitions/1", …; "." for one log
 
-	whole     bool       // base is a node's data directory
+	isDataDir bool       // base is a node's data directory
 	inventory *inventory // of a whole data directory; otherwise nil
 
 	WALError error // why records of the write-ahead log may be missing
@@ -48,28 +48,38 @@ func Open(dir string) (*Logs, error) {
 		set.fs.Close()
 		return nil, err
 	}
-	if set.whole {
+	if set.isDataDir {
 		set.takeInventory()
 	}
 	return set, nil
 }
 
-// findLogs takes a data directory, or the directory of one log.
+// findLogs lists the logs in dir, which is a data directory, its directory partitions, or the directory of one log.
 func findLogs(dir string) (_ *Logs, err error) {
 	info, err := os.Stat(dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, &problem.Error{ID: explain.NoData, What: "there is no directory " + dir, Todo: "name a node's data directory, or the directory of one partition in it", Code: problem.ExitNoInput}
+		return nil, &problem.Error{
+			ID:   explain.NoData,
+			What: "there is no directory " + dir,
+			Todo: "name a node's data directory, or the directory of one partition in it",
+			Code: problem.ExitNoInput,
+		}
 	case err != nil:
 		return nil, cannotLook(dir, err)
 	case !info.IsDir():
-		return nil, &problem.Error{ID: explain.NoData, What: dir + " is a file", Todo: "name the directory that contains the file", Code: problem.ExitNoInput}
+		return nil, &problem.Error{
+			ID:   explain.NoData,
+			What: dir + " is a file",
+			Todo: "name the directory that contains the file",
+			Code: problem.ExitNoInput,
+		}
 	}
 	files, err := storage.ReadFS(dir)
 	if err != nil {
 		return nil, cannotLook(dir, err)
 	}
-	fsys := countedFS{files, new(atomic.Int64)}
+	fsys := countedFS{FS: files, read: new(atomic.Int64)}
 	set := &Logs{fs: fsys, base: dir}
 	defer func() {
 		if err != nil {
@@ -93,7 +103,7 @@ func findLogs(dir string) (_ *Logs, err error) {
 		partitions = "."
 	}
 	numbers, err := fsys.List(partitions)
-	if err != nil && !errors.Is(err, fs.ErrNotExist) { // none: said below
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // the lack of any log is reported below
 		return nil, cannotLook(filepath.Join(dir, partitions), err)
 	}
 	slices.SortFunc(numbers, byNumber)
@@ -102,15 +112,20 @@ func findLogs(dir string) (_ *Logs, err error) {
 			set.dirs = append(set.dirs, filepath.ToSlash(filepath.Join(partitions, n)))
 		}
 	}
-	set.whole = slices.Contains(here, "node.json") || slices.Contains(here, "catalog") || slices.Contains(here, "catalog.db")
-	if len(set.dirs) == 0 && !set.whole {
-		return nil, &problem.Error{ID: explain.NoData, What: "there is no log in " + dir, Code: problem.ExitNoInput,
-			Todo: "name a node's data directory, or the directory of one partition in it (DIR/partitions/1)"}
+	set.isDataDir = slices.Contains(here, "node.json") || slices.Contains(here, "catalog") ||
+		slices.Contains(here, "catalog.db")
+	if len(set.dirs) == 0 && !set.isDataDir {
+		return nil, &problem.Error{
+			ID:   explain.NoData,
+			What: "there is no log in " + dir,
+			Code: problem.ExitNoInput,
+			Todo: "name a node's data directory, or the directory of one partition in it (DIR/partitions/1)",
+		}
 	}
 	return set, nil
 }
 
-// cannotLook is the error of a directory that cannot be examined, which says nothing of what is in it.
+// cannotLook returns the error for a directory that cannot be read. It does not mean that the data are corrupt.
 func cannotLook(name string, err error) *problem.Error {
 	p := &problem.Error{ID: explain.CannotLook, What: "cannot look at " + name, Err: err, Code: problem.ExitNoInput}
 	if errors.Is(err, fs.ErrPermission) {
@@ -119,6 +134,7 @@ func cannotLook(name string, err error) *problem.Error {
 	return p
 }
 
+// byNumber orders names that end in decimal numbers: shorter ones first, then alphabetically.
 func byNumber(a, b string) int {
 	if len(a) != len(b) {
 		return len(a) - len(b)
@@ -126,7 +142,7 @@ func byNumber(a, b string) int {
 	return strings.Compare(a, b)
 }
 
-// Name is how a log is called in what is printed.
+// Name returns the name of a log in the output.
 func (s *Logs) Name(dir string) string {
 	if dir == "." {
 		return filepath.Clean(s.base)
@@ -134,7 +150,7 @@ func (s *Logs) Name(dir string) string {
 	return dir
 }
 
-// CheckStopped reports a node that runs on the directory: what it is writing would look like damage.
+// CheckStopped returns an error if a node runs on the directory, because its unfinished writes would look like corruption.
 func (s *Logs) CheckStopped() error {
 	abs, err := filepath.Abs(s.base)
 	if err != nil {
@@ -147,25 +163,31 @@ func (s *Logs) CheckStopped() error {
 		}
 		defer f.Close()
 		if unix.Flock(int(f.Fd()), unix.LOCK_SH|unix.LOCK_NB) == nil {
-			continue // free; closing lets go of it again
+			continue // no node holds the lock; closing the file releases ours
 		}
 		pid, _ := io.ReadAll(io.LimitReader(f, 32))
-		return &problem.Error{ID: explain.NodeRuns, What: "a node runs on " + filepath.Join(abs, up), Code: problem.ExitDataDir,
-			Err:  fmt.Errorf("process %s holds its lock, and its incomplete writes would look like corruption", strings.TrimSpace(string(pid))),
-			Todo: "stop that process first, or examine a copy of the directory"}
+		return &problem.Error{
+			ID:   explain.NodeRuns,
+			What: "a node runs on " + filepath.Join(abs, up),
+			Code: problem.ExitDataDir,
+			Err: fmt.Errorf("process %s holds its lock, and its incomplete writes would look like corruption",
+				strings.TrimSpace(string(pid))),
+			Todo: "stop that process first, or examine a copy of the directory",
+		}
 	}
 	return nil
 }
 
-// Each opens one log after the other.
+// Each opens the logs one by one, and calls f with each log, or with the error that kept it from opening.
 func (s *Logs) Each(f func(dir string, l *storage.Log, err error) error) error {
 	for _, dir := range s.dirs {
 		l, err := s.open(dir)
 		if errors.Is(err, fs.ErrPermission) {
 			return cannotLook(s.Name(dir), err)
 		}
-		if err = f(dir, l, err); l != nil {
-			_ = l.Close() // writes nothing, and says so
+		err = f(dir, l, err)
+		if l != nil {
+			_ = l.Close() // the log is read-only, so this loses nothing
 		}
 		if err != nil {
 			return err
@@ -178,13 +200,13 @@ func (s *Logs) open(dir string) (*storage.Log, error) {
 	l, err := storage.Inspect(storage.Config{FS: s.fs, Dir: dir, KeepCorrupt: dir != "catalog"})
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, s.lacking(dir)
+		return nil, s.whyEmpty(dir)
 	case err != nil:
 		return nil, err
 	}
 	b := l.Bounds()
 	if b.Last < b.First && len(l.Snapshots()) == 0 && b.First <= 1 {
-		if err := s.lacking(dir); errors.Is(err, errMissing) {
+		if err := s.whyEmpty(dir); errors.Is(err, errMissing) {
 			_ = l.Close()
 			return nil, err
 		}

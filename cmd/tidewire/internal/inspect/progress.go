@@ -9,11 +9,11 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// sizes are the bytes of the files of each log, and of all.
+// sizes returns the size of each log's files in bytes, and their sum.
 func (s *Logs) sizes() (of map[string]int64, total int64) {
 	of = map[string]int64{}
 	for _, dir := range s.dirs {
-		names, _ := s.fs.List(dir) // what cannot be read is said when it is opened
+		names, _ := s.fs.List(dir) // opening the log reports the error
 		for _, name := range names {
 			if n, err := s.fs.Size(path.Join(dir, name)); err == nil {
 				of[dir] += n
@@ -24,20 +24,20 @@ func (s *Logs) sizes() (of map[string]int64, total int64) {
 	return of, total
 }
 
-// Progress tells how much of a Logs is read, log by log. Each byte is read so many times.
+// Progress tracks how many bytes of a set of logs have been processed.
 type Progress struct {
 	set   *Logs
-	times int64
+	times int64 // how often the work reads each byte
 	sizes map[string]int64
 	Total int64
 
 	mu     sync.Mutex
 	before int64 // bytes of the logs that are done
-	at     int64 // fs.read when the present log was begun
-	size   int64 // of the present log
+	at     int64 // the value of fs.read when the current log began
+	size   int64 // of the current log
 }
 
-// Progress begins to tell how much of s is read by work that reads everything so many times.
+// Progress starts tracking work that reads each byte of s the given number of times.
 func (s *Logs) Progress(times int64) *Progress {
 	r := &Progress{set: s, times: times, at: s.fs.read.Load()}
 	r.sizes, r.Total = s.sizes()
@@ -47,18 +47,19 @@ func (s *Logs) Progress(times int64) *Progress {
 	return r
 }
 
-// Past says that dir's log is done.
+// Past records that the log in dir is done.
 func (r *Progress) Past(dir string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.before += r.sizes[dir]
-	r.at, r.size = r.set.fs.read.Load(), 0
+	r.at = r.set.fs.read.Load()
+	r.size = 0
 	if i := slices.Index(r.set.dirs, dir) + 1; i < len(r.set.dirs) {
 		r.size = r.sizes[r.set.dirs[i]]
 	}
 }
 
-// Done is how many bytes are read; it never goes back, nor beyond the total.
+// Done returns how many bytes have been processed. It never decreases, and never exceeds Total.
 func (r *Progress) Done() int64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -76,7 +77,7 @@ func (c countedFS) Open(name string) (storage.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return countedFile{f, c.read}, nil
+	return countedFile{File: f, read: c.read}, nil
 }
 
 type countedFile struct {

@@ -53,7 +53,7 @@ type Damage struct {
 
 // DamageOf describes a range that storage cannot read.
 func DamageOf(c *storage.CorruptError) Damage {
-	return Damage{c.Path, c.Position, uint64(c.Start), uint64(c.End), c.Reason}
+	return Damage{Path: c.Path, Position: c.Position, Start: uint64(c.Start), End: uint64(c.End), Reason: c.Reason}
 }
 
 // VerifyPasses is how often Verify reads each byte.
@@ -73,25 +73,30 @@ func (s *Logs) Verify(read *Progress, done func(*Report)) error {
 		}
 		defer read.Past(dir)
 		if err != nil {
-			r.unreadable(err)
+			r.setOpenError(err)
 		} else if err := r.verify(l); err != nil {
 			return &problem.Error{ID: explain.LookingStopped, What: "verifying " + r.Log + " stopped", Err: err}
 		}
-		if dir == "catalog" && s.inventory != nil && r.State == "ok" && !errors.Is(err, ErrEmpty) && s.inventory.catalogErr != nil {
-			r.State, r.Error = "damaged", s.inventory.catalogErr.Error()
+		if dir == "catalog" && s.inventory != nil && r.State == "ok" &&
+			!errors.Is(err, ErrEmpty) && s.inventory.catalogErr != nil {
+			r.State = "damaged"
+			r.Error = s.inventory.catalogErr.Error()
 		}
 		done(r)
 		return nil
 	})
 }
 
-func (r *Report) unreadable(err error) {
-	r.State, r.Error = "unreadable", Unreadable(err)
+// setOpenError sets the state of a log that could not be opened.
+func (r *Report) setOpenError(err error) {
+	r.State = "unreadable"
+	r.Error = Unreadable(err)
 	switch {
 	case errors.Is(err, storage.ErrRemoved), errors.Is(err, ErrEmpty):
 		r.State = "ok"
 	case errors.Is(err, errMissing):
-		r.State, r.Error = "missing", err.Error()
+		r.State = "missing"
+		r.Error = err.Error()
 	}
 }
 
@@ -105,18 +110,23 @@ func (r *Report) verify(l *storage.Log) error {
 	r.First, r.Next = uint64(bounds.Start), uint64(bounds.End)
 	r.Entries = uint64(bounds.Last + 1 - bounds.First)
 	if found.CutNonZero {
-		r.Torn = &TornTail{found.CutPath, found.CutPosition, found.CutBytes, uint64(found.CutOffset)}
+		r.Torn = &TornTail{
+			Path:     found.CutPath,
+			Position: found.CutPosition,
+			Bytes:    found.CutBytes,
+			Offset:   uint64(found.CutOffset),
+		}
 	}
 	damage, err := l.Verify()
 	if err != nil {
 		return err
 	}
 	for _, c := range append(found.Damaged, damage...) {
-		r.damaged(DamageOf(c))
+		r.addDamage(DamageOf(c))
 	}
 	if IsCatalog(l) {
 		r.Next = r.First // its entries are commands, no records
-	} else if err := r.batches(l, bounds); err != nil {
+	} else if err := r.verifyBatches(l, bounds); err != nil {
 		return err
 	}
 	r.State = "ok"
@@ -126,28 +136,28 @@ func (r *Report) verify(l *storage.Log) error {
 	return nil
 }
 
-// damaged adds what is not known yet: the active segment is looked at twice.
-func (r *Report) damaged(d Damage) {
+// addDamage adds a corrupt range, unless the report has it. Both passes can find the same range.
+func (r *Report) addDamage(d Damage) {
 	if !slices.Contains(r.Damage, d) {
 		r.Damage = append(r.Damage, d)
 	}
 }
 
-// batches checks what is in the frames, and that nothing is missing between them.
-func (r *Report) batches(l *storage.Log, bounds storage.Bounds) error {
+// verifyBatches checks the batches in the frames, and that no offsets are missing between them.
+func (r *Report) verifyBatches(l *storage.Log, bounds storage.Bounds) error {
 	reader := l.Reader(bounds.Start)
 	defer reader.Close()
 	next := bounds.Start
 	compacted := l.Settled()
 	missing := func(end storage.Offset, reason string) {
 		if !compactedAway(compacted, next, end) {
-			r.damaged(Damage{Start: uint64(next), End: uint64(end), Reason: reason})
+			r.addDamage(Damage{Start: uint64(next), End: uint64(end), Reason: reason})
 		}
 	}
 	for next < bounds.End {
 		entries, err := reader.Next(bounds.End, 4<<20)
 		if c, ok := errors.AsType[*storage.CorruptError](err); ok && c.End > next {
-			r.damaged(DamageOf(c))
+			r.addDamage(DamageOf(c))
 			next = c.End
 			reader.Seek(next)
 			continue
@@ -172,7 +182,11 @@ func (r *Report) batches(l *storage.Log, bounds storage.Bounds) error {
 				return nil
 			})
 			if err != nil {
-				r.damaged(Damage{Start: uint64(e.Base), End: uint64(end), Reason: fmt.Sprintf("entry %d: %v", e.Index, err)})
+				r.addDamage(Damage{
+					Start:  uint64(e.Base),
+					End:    uint64(end),
+					Reason: fmt.Sprintf("entry %d: %v", e.Index, err),
+				})
 			} else {
 				r.Records += min(records, uint64(end-max(e.Base, bounds.Start)))
 			}
@@ -182,7 +196,7 @@ func (r *Report) batches(l *storage.Log, bounds storage.Bounds) error {
 	return nil
 }
 
-// compactedAway reports whether all offsets of [from, to) lie in segments from which the node removes records that are not the newest of their key.
+// compactedAway reports whether all offsets of [from, to) lie in compacted segments, where gaps are normal.
 func compactedAway(settled []storage.SettledSegment, from, to storage.Offset) bool {
 	for _, s := range settled {
 		if s.Compacted && s.Base <= from && from < s.End {

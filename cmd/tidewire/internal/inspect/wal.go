@@ -11,7 +11,8 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// addWAL lets the logs show the records that a crashed node has left in its write-ahead log.
+// addWAL overlays the logs with the records that a crashed node has left in its write-ahead log. If that log cannot be
+// read, it sets WALError.
 func (s *Logs) addWAL() error {
 	logs, err := filepath.Abs(s.base)
 	if err == nil {
@@ -20,13 +21,17 @@ func (s *Logs) addWAL() error {
 	if err != nil {
 		return cannotLook(s.base, err)
 	}
-	data, dir := logs, "."
+	// data is the node's data directory, and dir the path of s.base in it.
+	data := logs
+	dir := "."
 	switch up := filepath.Dir(logs); {
-	case s.whole:
+	case s.isDataDir:
 	case filepath.Base(logs) == "partitions":
-		data, dir = up, "partitions"
+		data = up
+		dir = "partitions"
 	case filepath.Base(up) == "partitions":
-		data, dir = filepath.Dir(up), "partitions/"+filepath.Base(logs)
+		data = filepath.Dir(up)
+		dir = "partitions/" + filepath.Base(logs)
 	}
 	files, err := storage.ReadFS(data)
 	if err != nil {
