@@ -30,8 +30,8 @@ type ChildConfig struct {
 	Outlives bool     // if false, the kernel ends the child when this process is killed
 }
 
-// childPatience is how long a node may take to start or to stop.
-const childPatience = 30 * time.Second
+// childTimeout is how long a node may take to start or to stop.
+const childTimeout = 30 * time.Second
 
 // StartChild starts a node and waits until it is ready.
 func StartChild(ctx context.Context, cfg ChildConfig) (*Child, error) {
@@ -45,7 +45,7 @@ func StartChild(ctx context.Context, cfg ChildConfig) (*Child, error) {
 	n.cmd.Stderr = f
 	n.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C reaches only this process, which then stops the child
 	if !cfg.Outlives {
-		dieWithUs(n.cmd.SysProcAttr)
+		killWithParent(n.cmd.SysProcAttr)
 	}
 	stdout, err := n.cmd.StdoutPipe()
 	if err != nil {
@@ -54,7 +54,7 @@ func StartChild(ctx context.Context, cfg ChildConfig) (*Child, error) {
 	lines := make(chan string, 1)
 	started := make(chan error, 1)
 	go func() {
-		runtime.LockOSThread() // for dieWithUs: this thread lives as long as the child
+		runtime.LockOSThread() // for killWithParent: this thread lives as long as the child
 		defer runtime.UnlockOSThread()
 		err := n.cmd.Start()
 		started <- err
@@ -80,9 +80,9 @@ func StartChild(ctx context.Context, cfg ChildConfig) (*Child, error) {
 			return nil, n.Err
 		}
 		return nil, fmt.Errorf("it said %q instead of ready", line)
-	case <-time.After(childPatience):
+	case <-time.After(childTimeout):
 		_ = n.Kill()
-		return nil, fmt.Errorf("it was not ready within %v", childPatience)
+		return nil, fmt.Errorf("it was not ready within %v", childTimeout)
 	case <-ctx.Done():
 		_ = n.Kill()
 		return nil, context.Cause(ctx)
@@ -115,8 +115,8 @@ func (n *Child) Stop() error {
 			return fmt.Errorf("the node at %s did not stop in good order: %w", n.Address, n.Err)
 		}
 		return nil
-	case <-time.After(childPatience):
+	case <-time.After(childTimeout):
 		_ = n.Kill()
-		return fmt.Errorf("the node at %s did not stop within %v", n.Address, childPatience)
+		return fmt.Errorf("the node at %s did not stop within %v", n.Address, childTimeout)
 	}
 }

@@ -2,5 +2,5 @@ package localcluster
 
 import "syscall"
 
-// dieWithUs lets the kernel end the child when the thread that started it ends, whatever ends us.
-func dieWithUs(attr *syscall.SysProcAttr) { attr.Pdeathsig = syscall.SIGKILL }
+// killWithParent makes the kernel kill the child when the thread that started it ends, even if this process is killed.
+func killWithParent(attr *syscall.SysProcAttr) { attr.Pdeathsig = syscall.SIGKILL }

@@ -4,5 +4,5 @@ package localcluster
 
 import "syscall"
 
-// dieWithUs does nothing: only Linux can do it. Then a SIGKILL of this process leaves the child behind.
-func dieWithUs(*syscall.SysProcAttr) {}
+// killWithParent does nothing, because only Linux supports it. So a SIGKILL of this process leaves the child running.
+func killWithParent(*syscall.SysProcAttr) {}

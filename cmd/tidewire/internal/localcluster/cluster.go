@@ -1,7 +1,8 @@
 // Package localcluster runs nodes in child processes on this machine, for tidewire dev and tidewire demo.
 //
-// A cluster has one directory. It holds the file secret, and for each node the data directory nodeN and the log nodeN.log. A node that
-// does not start gives a *NotStartedError with the end of its log. The caller stops the nodes, also after an error.
+// A cluster has one directory. It holds the file secret, and for each node the data directory nodeN and the log
+// nodeN.log. A node that does not start gives a *NotStartedError with the end of its log. The caller stops the nodes,
+// also after an error.
 package localcluster
 
 import (
@@ -84,10 +85,12 @@ func New(self, dir, listen string, nodes int, ask Asker) (*Cluster, error) {
 
 func (l *Cluster) secretFile() string { return filepath.Join(l.Dir, "secret") }
 
-// addressesFrom returns addresses with consecutive ports, beginning with listen. For port 0 it returns addresses whose ports are free.
+// addressesFrom returns addresses with consecutive ports, beginning with listen. For port 0 it returns addresses whose
+// ports are free.
 //
-// It looks for free ports below the range that the system uses for outgoing connections, so that no connection takes the port of a
-// node that is down. The search begins at a port that depends on dir, so that another cluster is unlikely to take it either.
+// It looks for free ports below the range that the system uses for outgoing connections, so that no connection takes
+// the port of a node that is down. The search begins at a port that depends on dir, so that another cluster is unlikely
+// to take it either.
 func addressesFrom(listen, dir string, nodes int) (all []string, err error) {
 	host, text, err := net.SplitHostPort(listen)
 	if err != nil {
@@ -109,8 +112,13 @@ func addressesFrom(listen, dir string, nodes int) (all []string, err error) {
 	if dir, err = filepath.Abs(dir); err != nil {
 		return nil, err
 	}
-	const lowest, beginnings, outgoing = 7500, 1500, 32768 // it begins below the port of Kafka, which a node may listen on too
-	for port = lowest + int(crc32.ChecksumIEEE([]byte(dir))%beginnings); len(all) < nodes && port < outgoing; port++ {
+	const (
+		lowest     = 7500  // the search begins below the port of Kafka, on which a node may listen too
+		beginnings = 1500  // the number of ports at which it may begin
+		outgoing   = 32768 // the first port for outgoing connections
+	)
+	first := lowest + int(crc32.ChecksumIEEE([]byte(dir))%beginnings)
+	for port = first; len(all) < nodes && port < outgoing; port++ {
 		address := net.JoinHostPort(host, strconv.Itoa(port))
 		if free, err := net.Listen("tcp", address); err == nil {
 			_ = free.Close()
@@ -127,14 +135,14 @@ func addressesFrom(listen, dir string, nodes int) (all []string, err error) {
 func (l *Cluster) arguments(n *Node, joins bool) []string {
 	args := append([]string{"server", "--dev", "--data", n.data, "--listen", n.listen}, l.Flags...)
 	if joins {
-		args = append(args, "--join", strings.Join(l.others(n), ","))
+		args = append(args, "--join", strings.Join(l.addressesExcept(n), ","))
 	}
 	return args
 }
 
-func (l *Cluster) others(than *Node) (all []string) {
+func (l *Cluster) addressesExcept(except *Node) (all []string) {
 	for _, n := range l.Nodes {
-		if n != than {
+		if n != except {
 			all = append(all, n.listen)
 		}
 	}
@@ -144,14 +152,14 @@ func (l *Cluster) others(than *Node) (all []string) {
 // Command returns the shell command that starts n again.
 func (l *Cluster) Command(name string, n *Node) string {
 	words := []string{"TIDEWIRE_CLUSTER_SECRET=$(cat " + prose.QuoteArg(l.secretFile()) + ")", prose.QuoteArg(name)}
-	for _, arg := range l.arguments(n, true) {
+	for _, arg := range l.arguments(n, true /* joins */) {
 		words = append(words, prose.QuoteArg(arg))
 	}
 	return strings.Join(words, " ")
 }
 
 // Addresses returns the addresses of all nodes, separated by commas.
-func (l *Cluster) Addresses() string { return strings.Join(l.others(nil), ",") }
+func (l *Cluster) Addresses() string { return strings.Join(l.addressesExcept(nil), ",") }
 
 // Start starts all nodes and waits until they are one cluster.
 func (l *Cluster) Start(ctx context.Context) error {
@@ -163,23 +171,24 @@ func (l *Cluster) Start(ctx context.Context) error {
 			fresh = append(fresh, i)
 		}
 	}
-	// Nodes that already form a cluster start together, because they become ready only together. New nodes join one after the other, so
-	// that each gets its own number.
+	// Nodes that already form a cluster start together, because they become ready only together. New nodes join one
+	// after the other, so that each gets its own number.
 	errs := make([]error, len(l.Nodes))
 	var starting sync.WaitGroup
 	for _, i := range known {
-		starting.Go(func() { errs[i] = l.Launch(ctx, i, true) })
+		starting.Go(func() { errs[i] = l.Launch(ctx, i, true /* joins */) })
 	}
 	starting.Wait()
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
 	for at, i := range fresh {
-		if err := l.Launch(ctx, i, at > 0 || len(known) > 0); err != nil {
+		joins := at > 0 || len(known) > 0
+		if err := l.Launch(ctx, i, joins); err != nil {
 			return err
 		}
 	}
-	return l.unite(ctx)
+	return l.awaitCluster(ctx)
 }
 
 // Launch starts one node and waits until it is ready.
@@ -189,16 +198,22 @@ func (l *Cluster) Launch(ctx context.Context, i int, joins bool) error {
 	if info, err := os.Stat(n.log); err == nil {
 		before = info.Size()
 	}
-	child, err := StartChild(ctx, ChildConfig{Self: l.self, Args: l.arguments(n, joins), env: []string{"TIDEWIRE_CLUSTER_SECRET=" + l.secret, "TIDEWIRE_TOKEN="},
-		Log: n.log, Outlives: l.Outlives})
+	child, err := StartChild(ctx, ChildConfig{
+		Self:     l.self,
+		Args:     l.arguments(n, joins),
+		env:      []string{"TIDEWIRE_CLUSTER_SECRET=" + l.secret, "TIDEWIRE_TOKEN="},
+		Log:      n.log,
+		Outlives: l.Outlives,
+	})
 	if err != nil {
-		return &NotStartedError{i + 1, logEnd(n.log, before), err}
+		return &NotStartedError{Node: i + 1, Said: logEnd(n.log, before), err: err}
 	}
 	n.Child = child
 	return nil
 }
 
-// logEnd returns the error that ended a node, or else the last 10 lines of its log. It ignores the log before from, in bytes.
+// logEnd returns the error that ended a node, or else the last 10 lines of its log. It ignores the log before from, in
+// bytes.
 func logEnd(log string, from int64) string {
 	b, err := os.ReadFile(log)
 	if err != nil || int64(len(b)) <= from {
@@ -212,9 +227,10 @@ func logEnd(log string, from int64) string {
 	return strings.Join(lines[max(0, len(lines)-10):], "\n")
 }
 
-// unite waits until every node answers and the final number of nodes vote: 1, 3 or 5.
-func (l *Cluster) unite(ctx context.Context) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, childPatience, fmt.Errorf("the nodes did not form a cluster within %v", childPatience))
+// awaitCluster waits until every node answers and the final number of nodes vote: 1, 3 or 5.
+func (l *Cluster) awaitCluster(ctx context.Context) error {
+	ctx, cancel := context.WithTimeoutCause(ctx, childTimeout, fmt.Errorf("the nodes did not form a cluster within %v",
+		childTimeout))
 	defer cancel()
 	voters := min(len(l.Nodes)-1+len(l.Nodes)%2, 5)
 	tick := time.NewTicker(50 * time.Millisecond)
@@ -259,8 +275,8 @@ func (l *Cluster) Stop() error { return l.each(func(n *Node) error { return n.St
 // Kill ends all nodes at once.
 func (l *Cluster) Kill() error { return l.each(func(n *Node) error { return n.Kill() }) }
 
-// SameSignal is how long after the first signal another one counts as the same. A terminal sends Ctrl-C to a whole process group, and
-// the parent process may forward it too.
+// SameSignal is how long after the first signal another one counts as the same. A terminal sends Ctrl-C to a whole
+// process group, and the parent process may forward it too.
 const SameSignal = 200 * time.Millisecond
 
 // StopUnless stops all nodes normally. If another signal arrives meanwhile, it kills them and returns false.
