@@ -5,8 +5,9 @@ import "strings"
 const moreOfBinary = "A key, header or value of which 0 bytes are shown is binary, so it cannot be searched for secrets. " +
 	"Only the user can change that, by starting `tidewire mcp` with --allow-binary."
 
-// withholdBinary empties the key, value and header values of a printed record that newText cannot search for secrets. They
-// keep their sizes, so the answer lists them as left out. It reports whether there were any.
+// withholdBinary empties the key, the value and the header values of a printed record if they are binary, because
+// newText cannot search them for secrets. They keep their sizes, so the answer lists them as left out. It reports
+// whether it has emptied any.
 func withholdBinary(record object) (found bool) {
 	encoding, _ := record.get("encoding").(text)
 	for i, m := range record {
@@ -16,7 +17,7 @@ func withholdBinary(record object) (found bool) {
 				found = withholdBinary(header.(object)) || found
 			}
 		case text:
-			inBase64 := strings.HasSuffix(m.name, "_base64") || m.name == "value" && encoding.start == "base64"
+			inBase64 := strings.HasSuffix(m.name, "_base64") || (m.name == "value" && encoding.start == "base64")
 			if inBase64 || hasWideSecret(v.start) {
 				record[i].value = text{bytes: v.bytes}
 				found = true

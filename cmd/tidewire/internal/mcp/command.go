@@ -68,7 +68,9 @@ func Command(a *cli.App, root func(*cli.App) *cobra.Command) *cobra.Command {
 	var allowChanges, allowBinary bool
 	var cn *cli.Connection
 	c := &cobra.Command{
-		Use: "mcp", Short: "Let an assistant examine the cluster, through the Model Context Protocol", Long: long,
+		Use:     "mcp",
+		Short:   "Let an assistant examine the cluster, through the Model Context Protocol",
+		Long:    long,
 		Example: "  tidewire mcp --context production\n  tidewire mcp --context staging --allow-changes",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -76,7 +78,8 @@ func Command(a *cli.App, root func(*cli.App) *cobra.Command) *cobra.Command {
 				return err
 			}
 			if a.Typed {
-				fmt.Fprintln(a.Err, "waiting for an MCP client on standard input; put this command into the settings of your assistant")
+				fmt.Fprintln(a.Err,
+					"waiting for an MCP client on standard input; put this command into the settings of your assistant")
 			}
 			ctx, stop := cli.Interruptible(c.Context())
 			defer stop()
@@ -86,7 +89,8 @@ func Command(a *cli.App, root func(*cli.App) *cobra.Command) *cobra.Command {
 	}
 	cn = a.Connection(c)
 	c.Flags().BoolVar(&allowChanges, "allow-changes", false, "also offer the tools that change the cluster")
-	c.Flags().BoolVar(&allowBinary, "allow-binary", false, "also return binary keys, headers and values, which cannot be searched for secrets")
+	c.Flags().BoolVar(&allowBinary, "allow-binary", false,
+		"also return binary keys, headers and values, which cannot be searched for secrets")
 	return c
 }
 
@@ -100,7 +104,10 @@ func (s *server) serve(ctx context.Context, allowChanges bool) error {
 		mode = changeInstructions
 	}
 	srv := sdk.NewServer(&sdk.Implementation{Name: "tidewire", Version: a.Version},
-		&sdk.ServerOptions{Instructions: instructions + mode, Capabilities: &sdk.ServerCapabilities{Tools: new(sdk.ToolCapabilities)}})
+		&sdk.ServerOptions{
+			Instructions: instructions + mode,
+			Capabilities: &sdk.ServerCapabilities{Tools: new(sdk.ToolCapabilities)},
+		})
 	for _, t := range tools {
 		srv.AddTool(t.describe(), func(request context.Context, r *sdk.CallToolRequest) (*sdk.CallToolResult, error) {
 			request, cancel := context.WithTimeout(request, callTimeouts*s.cn.Timeout)
@@ -110,15 +117,23 @@ func (s *server) serve(ctx context.Context, allowChanges bool) error {
 			return &sdk.CallToolResult{Content: []sdk.Content{&sdk.TextContent{Text: text}}, IsError: failed}, nil
 		})
 	}
-	err := srv.Run(ctx, &sdk.IOTransport{Reader: io.NopCloser(a.In), Writer: unclosed{cli.Unescaped(a.Out)}, MaxLineLength: mostRequestBytes})
+	err := srv.Run(ctx, &sdk.IOTransport{
+		Reader:        io.NopCloser(a.In),
+		Writer:        nopWriteCloser{cli.Unescaped(a.Out)},
+		MaxLineLength: mostRequestBytes,
+	})
 	if err == nil || ctx.Err() != nil {
 		return nil
 	}
-	return &problem.Error{ID: explain.Usage, What: "the MCP session has ended", Err: err,
-		Todo: "let an MCP client start this command; see tidewire mcp --help"}
+	return &problem.Error{
+		ID:   explain.Usage,
+		What: "the MCP session has ended",
+		Err:  err,
+		Todo: "let an MCP client start this command; see tidewire mcp --help",
+	}
 }
 
-// call runs a tool when its turn has come.
+// call parses the arguments of a tool, and runs it as soon as fewer than mostCalls others run.
 func (s *server) call(ctx context.Context, t *tool, raw []byte) *answer {
 	in, err := t.parse(raw)
 	if err != nil {
@@ -133,6 +148,6 @@ func (s *server) call(ctx context.Context, t *tool, raw []byte) *answer {
 	return t.run(ctx, s, in)
 }
 
-type unclosed struct{ io.Writer }
+type nopWriteCloser struct{ io.Writer }
 
-func (unclosed) Close() error { return nil }
+func (nopWriteCloser) Close() error { return nil }

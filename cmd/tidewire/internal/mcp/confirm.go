@@ -15,7 +15,7 @@ import (
 
 const (
 	previewLifetime = 10 * time.Minute
-	mostPreviews    = 100 // that wait; a further one replaces the oldest
+	mostPreviews    = 100 // previews that wait for confirmation; one more replaces the oldest
 )
 
 // preview says what a change would do.
@@ -24,13 +24,13 @@ type preview struct {
 	Command      string   `json:"command"`
 	Server       string   `json:"server"`
 	Cluster      string   `json:"cluster"`
-	About        string   `json:"about"` // with its id, if another thing can get its name
+	About        string   `json:"about"` // the thing that changes; with its id, if its name can be reused
 	Changes      []change `json:"changes"`
-	Consequences []string `json:"consequences,omitempty"` // they may have figures that move
+	Consequences []string `json:"consequences,omitempty"` // their numbers may vary, so confirm does not compare them
 
-	line       line
-	streamETag string // of the stream that it is about, if any
-	again      func(context.Context) (*preview, error)
+	line       line                                    // the command that makes the change
+	streamETag string                                  // of the stream that it is about, if any
+	again      func(context.Context) (*preview, error) // makes the same preview for the current state
 	expires    time.Time
 }
 
@@ -68,23 +68,23 @@ func (all *previews) take(id, command string, now time.Time) (*preview, error) {
 	i := slices.IndexFunc(all.waiting, func(p *preview) bool { return p.ID == id })
 	switch {
 	case i < 0:
-		return nil, stale("this session has no such preview, or it is used up")
+		return nil, staleError("this session has no such preview, or it is used up")
 	case now.After(all.waiting[i].expires):
-		return nil, stale("the preview has expired")
+		return nil, staleError("the preview has expired")
 	case all.waiting[i].Command != command:
-		return nil, stale("the command is not that of the preview")
+		return nil, staleError("the command is not that of the preview")
 	}
 	p := all.waiting[i]
 	all.waiting = slices.Delete(all.waiting, i, i+1)
 	return p, nil
 }
 
-func stale(why string) error {
+func staleError(why string) error {
 	return &problem.Error{ID: explain.StalePreview, What: unchanged, Err: errors.New(why)}
 }
 
-// previewed returns the function of a tool that makes previews.
-func previewed(plan planner) func(context.Context, *server, arguments) *answer {
+// previewTool returns the run function of a tool that calls plan, and stores the preview for confirm.
+func previewTool(plan planner) func(context.Context, *server, arguments) *answer {
 	return func(ctx context.Context, s *server, in arguments) *answer {
 		look := func(ctx context.Context) (*preview, error) {
 			cn := s.connection()
@@ -119,7 +119,7 @@ func confirm(ctx context.Context, s *server, in arguments) *answer {
 	if err != nil {
 		return &answer{err: err}
 	}
-	changed := &answer{err: stale(p.About + " has changed since the preview")}
+	changed := &answer{err: staleError(p.About + " has changed since the preview")}
 	sameThing := now.Cluster == p.Cluster && now.About == p.About
 	if !sameThing || now.Command != p.Command || !slices.Equal(now.Changes, p.Changes) {
 		return changed

@@ -28,7 +28,7 @@ import (
 
 const (
 	thenConfirm = " It changes nothing until confirm_change."
-	unchanged   = "nothing was changed" // of a preview that fails, also when confirm_change repeats it
+	unchanged   = "nothing was changed" // the message of a failed preview, also when confirm_change repeats the preview
 )
 
 // streamLimits is the allow list of the settings of a stream, by their keys in streamsettings.All.
@@ -46,19 +46,28 @@ func changingTools() []*tool {
 			name:   "preview_quota",
 			doc:    "Preview new limits for a client or a role. The limits that you leave out stay. For `tidewire quota set`." + thenConfirm,
 			params: append([]param{{name: "who", required: true, doc: "The client or role."}}, quotaLimits()...),
-			run:    previewed(planQuota),
+			run:    previewTool(planQuota),
 		},
 		{
 			name:   "preview_stream_limits",
 			doc:    "Preview higher limits for a stream. A lower limit is refused. For `tidewire stream edit`." + thenConfirm,
 			params: append([]param{{name: "name", required: true, doc: "The stream."}}, streamLimits...),
-			run:    previewed(planStreamLimits),
+			run:    previewTool(planStreamLimits),
 		},
 		{
-			name:   "preview_undelete",
-			doc:    "Preview bringing back a deleted stream with its records. For `tidewire stream undelete`." + thenConfirm,
-			params: []param{{name: "id", required: true, kind: aNumber, least: 1, most: mostNumber, doc: "The id that streams shows with deleted."}},
-			run:    previewed(planUndelete),
+			name: "preview_undelete",
+			doc:  "Preview bringing back a deleted stream with its records. For `tidewire stream undelete`." + thenConfirm,
+			params: []param{
+				{
+					name:     "id",
+					required: true,
+					kind:     aNumber,
+					least:    1,
+					most:     mostNumber,
+					doc:      "The id that streams shows with deleted.",
+				},
+			},
+			run: previewTool(planUndelete),
 		},
 		{
 			name: "preview_consumer",
@@ -69,26 +78,43 @@ func changingTools() []*tool {
 				{name: "for", doc: "How long the pause lasts: 30m, 2h. A pause needs it."},
 				{name: "stream", doc: "A stream that the consumer reads, if several have its name."},
 			},
-			run: previewed(planConsumer),
+			run: previewTool(planConsumer),
 		},
 		{
 			name: "preview_cluster",
 			doc: "Preview draining or undraining a node, or a new mode of the autopilot. Give one argument. " +
 				"For `tidewire cluster drain`, `undrain` and `tidewire autopilot`." + thenConfirm,
 			params: []param{
-				{name: "drain", kind: aNumber, least: 1, most: mostNumber, doc: "The node that passes its leaderships to others."},
-				{name: "undrain", kind: aNumber, least: 1, most: mostNumber, doc: "The node whose drain or probation ends."},
+				{
+					name:  "drain",
+					kind:  aNumber,
+					least: 1,
+					most:  mostNumber,
+					doc:   "The node that passes its leaderships to others.",
+				},
+				{
+					name:  "undrain",
+					kind:  aNumber,
+					least: 1,
+					most:  mostNumber,
+					doc:   "The node whose drain or probation ends.",
+				},
 				{name: "autopilot", oneOf: []string{"off", "advise", "on"}, doc: "The new mode."},
 			},
-			run: previewed(planCluster),
+			run: previewTool(planCluster),
 		},
 		{
-			name: "confirm_change", changes: true,
+			name:    "confirm_change",
+			changes: true,
 			doc: "Make the change of a preview, after the user has agreed to it. It fails if what the preview showed has changed. " +
 				"A preview is valid once, for 10 minutes.",
 			params: []param{
 				{name: "preview_id", required: true, doc: "From the preview."},
-				{name: "command", required: true, doc: "The command of the preview, unchanged, so that the user sees what this call does."},
+				{
+					name:     "command",
+					required: true,
+					doc:      "The command of the preview, unchanged, so that the user sees what this call does.",
+				},
 			},
 			run: confirm,
 		},
@@ -115,13 +141,14 @@ func planQuota(ctx context.Context, cn *cli.Connection, in arguments) (*preview,
 		return nil, badArguments("%w", err)
 	}
 	var got *adminv1.ListQuotasResponse
-	err := cn.AdminCall(ctx, explain.AccessRequest, unchanged, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-		// A user who may not list the ACLs does not see the quotas of others, so the preview would wrongly show none.
-		if _, err = adminv1.NewAccessServiceClient(conn).ListRules(ctx, new(adminv1.ListRulesRequest)); err == nil {
-			got, err = adminv1.NewQuotaServiceClient(conn).ListQuotas(ctx, &adminv1.ListQuotasRequest{Who: who})
-		}
-		return err
-	})
+	err := cn.AdminCall(ctx, explain.AccessRequest, unchanged,
+		func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+			// A user who may not list the ACLs does not see the quotas of others, so the preview would wrongly show none.
+			if _, err = adminv1.NewAccessServiceClient(conn).ListRules(ctx, new(adminv1.ListRulesRequest)); err == nil {
+				got, err = adminv1.NewQuotaServiceClient(conn).ListQuotas(ctx, &adminv1.ListQuotasRequest{Who: who})
+			}
+			return err
+		})
 	if err != nil {
 		return nil, err
 	}
@@ -137,7 +164,11 @@ func planQuota(ctx context.Context, cn *cli.Connection, in arguments) (*preview,
 		} else if before == 0 {
 			continue
 		}
-		p.Changes = append(p.Changes, change{l.String(), applyplan.LimitText(l, before), applyplan.LimitText(l, after)})
+		p.Changes = append(p.Changes, change{
+			Field:  l.String(),
+			Before: applyplan.LimitText(l, before),
+			After:  applyplan.LimitText(l, after),
+		})
 		if after != 0 && (before == 0 || after < before) {
 			p.Consequences = append(p.Consequences, lowerQuota(l))
 		}
@@ -178,7 +209,11 @@ func planStreamLimits(ctx context.Context, cn *cli.Connection, in arguments) (p 
 		now := got.Stream
 		next := proto.CloneOf(got.Stream)
 		mask := new(fieldmaskpb.FieldMask)
-		p = &preview{About: streamAbout(now), streamETag: now.Etag, line: line{command: "stream edit", operands: []string{now.Name}}}
+		p = &preview{
+			About:      streamAbout(now),
+			streamETag: now.Etag,
+			line:       line{command: "stream edit", operands: []string{now.Name}},
+		}
 		for _, setting := range streamsettings.All {
 			if !in.has(setting.Key) {
 				continue
@@ -187,7 +222,11 @@ func planStreamLimits(ctx context.Context, cn *cli.Connection, in arguments) (p 
 				return badArguments("%s: %w", setting.Key, err)
 			}
 			after := applyplan.SettingText(next, setting)
-			p.Changes = append(p.Changes, change{setting.Key, applyplan.SettingText(now, setting), after})
+			p.Changes = append(p.Changes, change{
+				Field:  setting.Key,
+				Before: applyplan.SettingText(now, setting),
+				After:  after,
+			})
 			if setting.Get(next) == 0 {
 				after = "0" // not every flag takes none
 			}
@@ -198,11 +237,11 @@ func planStreamLimits(ctx context.Context, cn *cli.Connection, in arguments) (p 
 		case len(mask.Paths) == 0:
 			return badArguments("give at least one limit")
 		case impact.Lowers(mask, now.Retention, next.Retention):
-			return refused("a lower limit deletes records, now or later")
+			return refusedError("a lower limit deletes records, now or later")
 		case wire.RecordLimit(next.MaxRecordBytes).Bytes() < wire.RecordLimit(now.MaxRecordBytes).Bytes():
-			return refused("a lower max_record_bytes makes publishes fail")
+			return refusedError("a lower max_record_bytes makes publishes fail")
 		case next.MaxPublishRate != 0 && (now.MaxPublishRate == 0 || next.MaxPublishRate < now.MaxPublishRate):
-			return refused("a lower max_publish_rate can make publishes time out")
+			return refusedError("a lower max_publish_rate can make publishes time out")
 		}
 		p.Consequences = []string{"The stream can take more disk space. Once it has, only deleting records frees that space."}
 		_, err = s.UpdateStream(ctx, &adminv1.UpdateStreamRequest{Stream: next, UpdateMask: mask, ValidateOnly: true})
@@ -213,7 +252,7 @@ func planStreamLimits(ctx context.Context, cn *cli.Connection, in arguments) (p 
 
 func streamAbout(st *adminv1.Stream) string { return fmt.Sprintf("stream %s (id %d)", st.Name, st.Id) }
 
-func refused(why string) error {
+func refusedError(why string) error {
 	return &problem.Error{ID: explain.ChangeRefused, What: "this change is not allowed through mcp", Err: errors.New(why)}
 }
 
@@ -225,11 +264,20 @@ func planUndelete(ctx context.Context, cn *cli.Connection, in arguments) (p *pre
 		}
 		st := got.Stream
 		if st.DeleteTime == nil {
-			return &problem.Error{ID: explain.NotDeleted, What: unchanged, Err: fmt.Errorf("stream %s is not deleted", st.Name), Todo: "nothing: the stream exists"}
+			return &problem.Error{
+				ID:   explain.NotDeleted,
+				What: unchanged,
+				Err:  fmt.Errorf("stream %s is not deleted", st.Name),
+				Todo: "nothing: the stream exists",
+			}
 		}
-		p = &preview{About: streamAbout(st), streamETag: st.Etag, line: line{command: "stream undelete", flags: in.flags("id")},
+		p = &preview{
+			About:        streamAbout(st),
+			streamETag:   st.Etag,
+			line:         line{command: "stream undelete", flags: in.flags("id")},
 			Changes:      []change{{"deleted_at", st.DeleteTime.AsTime().Format(time.RFC3339Nano), "none"}},
-			Consequences: []string{"It captures " + prose.SomeNames(st.Subjects) + " again, and its records can be read. Its retention applies as before."}}
+			Consequences: []string{"It captures " + prose.SomeNames(st.Subjects) + " again, and its records can be read. Its retention applies as before."},
+		}
 		_, err = s.UndeleteStream(ctx, &adminv1.UndeleteStreamRequest{Id: st.Id, ValidateOnly: true})
 		return err
 	})
@@ -239,7 +287,7 @@ func planUndelete(ctx context.Context, cn *cli.Connection, in arguments) (p *pre
 func planConsumer(ctx context.Context, cn *cli.Connection, in arguments) (*preview, error) {
 	name := in.text("name")
 	pause := in.text("action") == "pause"
-	p := &preview{line: line{"consumer resume", in.flags("stream"), in["name"]}}
+	p := &preview{line: line{command: "consumer resume", flags: in.flags("stream"), operands: in["name"]}}
 	after := "no"
 	if pause != in.has("for") {
 		return nil, badArguments("pause needs for, and resume has none")
@@ -249,7 +297,7 @@ func planConsumer(ctx context.Context, cn *cli.Connection, in arguments) (*previ
 		if err != nil || d <= 0 {
 			return nil, badArguments("for is not a duration above 0, such as 30m")
 		}
-		p.line = line{"consumer pause", in.flags("for", "stream"), in["name"]}
+		p.line = line{command: "consumer pause", flags: in.flags("for", "stream"), operands: in["name"]}
 		after = "for " + config.DurationText(d)
 		p.Consequences = []string{"Its members get no records, so its lag grows. Retention continues, and can delete records that it has not processed."}
 	}
@@ -262,7 +310,9 @@ func planConsumer(ctx context.Context, cn *cli.Connection, in arguments) (*previ
 		all = []*adminv1.Consumer{c}
 	}
 	if in.has("stream") {
-		all = slices.DeleteFunc(all, func(c *adminv1.Consumer) bool { return !slices.Contains(c.Streams, in.text("stream")) })
+		all = slices.DeleteFunc(all, func(c *adminv1.Consumer) bool {
+			return !slices.Contains(c.Streams, in.text("stream"))
+		})
 	}
 	if len(all) != 1 {
 		return nil, badArguments("%d consumers fit: give a stream that only one with this name reads", len(all))
@@ -277,7 +327,8 @@ func planConsumer(ctx context.Context, cn *cli.Connection, in arguments) (*previ
 	p.About = fmt.Sprintf("consumer %s (id %d)", name, c.Id)
 	p.Changes = []change{{"paused", before, after}}
 	p.Consequences = append(p.Consequences, fmt.Sprintf("It has %s, and a lag of %s.",
-		prose.Plural(len(c.Members), "member"), prose.AtMost(c.Lag.GetAtMost(), prose.Plural(c.Lag.GetRecords(), "record"))))
+		prose.Plural(len(c.Members), "member"),
+		prose.AtMost(c.Lag.GetAtMost(), prose.Plural(c.Lag.GetRecords(), "record"))))
 	return p, nil
 }
 
@@ -289,7 +340,8 @@ func planCluster(ctx context.Context, cn *cli.Connection, in arguments) (p *prev
 		if in.has("autopilot") {
 			p, err = planAutopilot(ctx, adminv1.NewAutopilotServiceClient(conn), in.text("autopilot"))
 		} else {
-			p, err = planDrain(ctx, adminv1.NewClusterServiceClient(conn), cmp.Or(in.number("drain"), in.number("undrain")), in.has("drain"))
+			p, err = planDrain(ctx, adminv1.NewClusterServiceClient(conn),
+				cmp.Or(in.number("drain"), in.number("undrain")), in.has("drain"))
 		}
 		return err
 	})
@@ -301,7 +353,11 @@ func planAutopilot(ctx context.Context, s adminv1.AutopilotServiceClient, mode s
 	if err != nil {
 		return nil, err
 	}
-	p := &preview{About: "the autopilot", line: line{command: "autopilot", operands: []string{mode}}, Changes: []change{{"mode", got.Mode, mode}}}
+	p := &preview{
+		About:   "the autopilot",
+		line:    line{command: "autopilot", operands: []string{mode}},
+		Changes: []change{{"mode", got.Mode, mode}},
+	}
 	switch mode {
 	case "off":
 		p.Consequences = []string{"It cancels the moves that it has begun, lifts its rate limits, and gives no more advice."}
@@ -326,9 +382,11 @@ func planDrain(ctx context.Context, s adminv1.ClusterServiceClient, id uint64, d
 		}
 		p.line.command = "cluster drain"
 		p.line.flags = []string{"--no-wait"}
-		p.Consequences = []string{"It passes " + prose.Plural(got.Work.GetLeaderships(), "leadership") + " to other nodes, and gets no new replicas until undrain."}
+		p.Consequences = []string{"It passes " + prose.Plural(got.Work.GetLeaderships(),
+			"leadership") + " to other nodes, and gets no new replicas until undrain."}
 		if len(got.OnlyHere) > 0 {
-			p.Consequences = append(p.Consequences, "While it is stopped, nobody can use these streams: "+prose.SomeNames(got.OnlyHere)+".")
+			p.Consequences = append(p.Consequences,
+				"While it is stopped, nobody can use these streams: "+prose.SomeNames(got.OnlyHere)+".")
 		}
 	} else {
 		if _, err := s.UndrainNode(ctx, &adminv1.UndrainNodeRequest{Node: id, ValidateOnly: true}); err != nil {
@@ -346,7 +404,7 @@ func planDrain(ctx context.Context, s adminv1.ClusterServiceClient, id uint64, d
 		}
 		p.Changes = []change{{"drained", strconv.FormatBool(n.Drained), strconv.FormatBool(drain)}}
 		if !drain && n.Probation != nil {
-			p.Changes = append(p.Changes, change{"probation", n.Probation.Cause, "none"})
+			p.Changes = append(p.Changes, change{Field: "probation", Before: n.Probation.Cause, After: "none"})
 		}
 	}
 	return p, err

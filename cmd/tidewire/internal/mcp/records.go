@@ -14,13 +14,15 @@ import (
 )
 
 const (
-	// mostRecords is low, because `sub --last` holds twice as many in memory, and the key and headers of each may have 1 MiB.
+	// mostRecords is low, because `sub --last` holds twice as many in memory, and the key and headers of each may have
+	// 1 MiB.
 	mostRecords  = 25
 	usualRecords = "10"
 	// keptValueBytes is more than newText looks at, so the answer is the same as with the complete value.
 	keptValueBytes = 2 * mostTextBytes
 )
 
+// readRecords is the tool records. It runs `tidewire sub`, shortens large records, and withholds binary parts.
 func readRecords(ctx context.Context, s *server, in arguments) *answer {
 	limit := "count"
 	if !in.has("from") {
@@ -29,9 +31,10 @@ func readRecords(ctx context.Context, s *server, in arguments) *answer {
 			return &answer{err: badArguments("until needs from")}
 		}
 	}
-	flags := append(in.flags("from", "until", "partition"), "--no-follow", flag(limit, cmp.Or(in.text("count"), usualRecords)))
+	flags := append(in.flags("from", "until", "partition"),
+		"--no-follow", flag(limit, cmp.Or(in.text("count"), usualRecords)))
 	cut := shortRecords{}
-	a := s.run(ctx, line{"sub", flags, in["filter"]}, options{lines: true, shorten: cut.shorten})
+	a := s.run(ctx, line{command: "sub", flags: flags, operands: in["filter"]}, options{lines: true, shorten: cut.shorten})
 	a.more = "To see more of a record, ask for it alone, with partition, from and count 1. The command line prints all of it."
 	withheld := false
 	for _, record := range a.result.(list) {
@@ -63,7 +66,7 @@ func (all shortRecords) shorten(r client.Record) client.Record {
 	if len(r.Value) <= keptValueBytes && r.HeaderCount() <= mostListItems {
 		return r
 	}
-	all[placeOf(r.Stream, r.Partition, r.Offset)] = recordSize{len(r.Value), r.HeaderCount()}
+	all[placeOf(r.Stream, r.Partition, r.Offset)] = recordSize{valueBytes: len(r.Value), headers: r.HeaderCount()}
 	m := client.Message{Subject: r.Subject, Key: r.Key, Value: r.Value, Time: r.Time()}
 	if end := keptValueBytes; len(r.Value) > end {
 		for end > keptValueBytes-utf8.UTFMax && !utf8.RuneStart(r.Value[end]) {

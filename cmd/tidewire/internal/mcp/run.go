@@ -17,8 +17,11 @@ import (
 	"github.com/tidewire/tidewire/internal/text/problem"
 )
 
-var errLate = &problem.Error{ID: explain.Timeout, What: "the call was cancelled, or has reached its time limit",
-	Todo: "ask for less, or start `tidewire mcp` with a longer --timeout"}
+var errLate = &problem.Error{
+	ID:   explain.Timeout,
+	What: "the call was cancelled, or has reached its time limit",
+	Todo: "ask for less, or start `tidewire mcp` with a longer --timeout",
+}
 
 // options say how a command runs.
 type options struct {
@@ -27,7 +30,7 @@ type options struct {
 	shorten    func(client.Record) client.Record
 }
 
-// run runs a command.
+// run executes a tidewire command in this process, and decodes its JSON output.
 func (s *server) run(ctx context.Context, l line, o options) *answer {
 	printed, out := io.Pipe()
 	values := list{}
@@ -37,8 +40,8 @@ func (s *server) run(ctx context.Context, l line, o options) *answer {
 		values, unreadable = decodeAll(printed)
 		printed.CloseWithError(unreadable)
 	})
-	var said notes
-	app := s.cn.Nested(link.MCPAgent, out, &said)
+	var stderr notes
+	app := s.cn.Nested(link.MCPAgent, out, &stderr)
 	app.StreamETag = o.streamETag
 	app.Shorten = o.shorten
 	root := s.root(app)
@@ -47,7 +50,7 @@ func (s *server) run(ctx context.Context, l line, o options) *answer {
 	_ = out.Close()
 	reading.Wait()
 
-	a := &answer{err: err, notes: said.lines()}
+	a := &answer{err: err, notes: stderr.lines()}
 	if _, silent := errors.AsType[problem.Silent](err); silent && ctx.Err() != nil {
 		a.err = errLate
 	} else if silent {
@@ -67,7 +70,8 @@ func (s *server) run(ctx context.Context, l line, o options) *answer {
 func decodeAll(r io.Reader) (list, error) {
 	all := list{}
 	d := json.NewDecoder(r)
-	for d.UseNumber(); d.More(); {
+	d.UseNumber()
+	for d.More() {
 		v, err := decode(d)
 		if err != nil {
 			return all, err

@@ -63,21 +63,37 @@ func (t *tool) describe() *sdk.Tool {
 			required = append(required, p.name)
 		}
 	}
-	return &sdk.Tool{Name: t.name, Description: t.doc,
-		InputSchema: map[string]any{"type": "object", "properties": properties, "required": required, "additionalProperties": false},
+	return &sdk.Tool{
+		Name:        t.name,
+		Description: t.doc,
+		InputSchema: map[string]any{
+			"type":                 "object",
+			"properties":           properties,
+			"required":             required,
+			"additionalProperties": false,
+		},
 		// In MCP, a change is destructive unless it only adds something. These replace settings.
-		Annotations: &sdk.ToolAnnotations{ReadOnlyHint: !t.changes, DestructiveHint: new(t.changes), IdempotentHint: true, OpenWorldHint: new(false)}}
+		Annotations: &sdk.ToolAnnotations{
+			ReadOnlyHint:    !t.changes,
+			DestructiveHint: new(t.changes),
+			IdempotentHint:  true,
+			OpenWorldHint:   new(false),
+		},
+	}
 }
 
 func (p *param) schema() map[string]any {
 	s := map[string]any{"description": p.doc, "type": "string"}
 	switch {
 	case p.kind == aNumber:
-		s["type"], s["minimum"], s["maximum"] = "integer", p.least, p.most
+		s["type"] = "integer"
+		s["minimum"], s["maximum"] = p.least, p.most
 	case p.kind == aSwitch:
 		s["type"] = "boolean"
 	case p.kind == someTexts:
-		s["type"], s["items"], s["maxItems"] = "array", map[string]any{"type": "string"}, mostTexts
+		s["type"] = "array"
+		s["items"] = map[string]any{"type": "string"}
+		s["maxItems"] = mostTexts
 	case p.oneOf != nil:
 		s["enum"] = p.oneOf
 	}
@@ -110,7 +126,8 @@ func (t *tool) parse(raw []byte) (arguments, error) {
 		}
 	}
 	if len(given) > 0 {
-		return nil, badArguments("%s has no argument %q; it has %s", t.name, slices.Min(slices.Collect(maps.Keys(given))), strings.Join(names, ", "))
+		return nil, badArguments("%s has no argument %q; it has %s",
+			t.name, slices.Min(slices.Collect(maps.Keys(given))), strings.Join(names, ", "))
 	}
 	return in, nil
 }
@@ -168,7 +185,12 @@ func (p *param) check(text string) error {
 }
 
 func badArguments(format string, a ...any) error {
-	return &problem.Error{ID: explain.Usage, What: "the arguments are wrong", Err: fmt.Errorf(format, a...), Todo: "correct them, and call the tool again"}
+	return &problem.Error{
+		ID:   explain.Usage,
+		What: "the arguments are wrong",
+		Err:  fmt.Errorf(format, a...),
+		Todo: "correct them, and call the tool again",
+	}
 }
 
 func (in arguments) has(name string) bool { return len(in[name]) > 0 }

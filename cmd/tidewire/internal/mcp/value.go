@@ -13,7 +13,8 @@ import (
 	"github.com/tidewire/tidewire/internal/auth/creds"
 )
 
-// A value is an object, a list, a shortList, a text, a json.Number, a bool or nil. Unlike a map, an object keeps its order.
+// A value is decoded JSON: an object, a list, a shortList, a text, a json.Number, a bool or nil. Unlike a map, an
+// object keeps its order. A shortList and a text have only the start of their content, and its full size.
 type (
 	value  any
 	object []member
@@ -68,7 +69,8 @@ func decode(d *json.Decoder) (value, error) {
 			items = append(items, v)
 		}
 	}
-	if _, err = d.Token(); token == json.Delim('{') {
+	_, err = d.Token() // the closing bracket
+	if token == json.Delim('{') {
 		return members, err
 	}
 	return items, err
@@ -79,7 +81,7 @@ var privateKey = regexp.MustCompile(`(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(-
 
 // newText hides the secrets in s before it cuts s, so that a cut does not disguise one.
 func newText(s string) text {
-	const slack = 1 << 10 // a token is recognised by less
+	const slack = 1 << 10 // more bytes than it takes to recognise a token
 	seen := clip(s, mostTextBytes+slack)
 	hidden := privateKey.ReplaceAllLiteralString(creds.HideTokens(seen), "(a private key)")
 	t := text{bytes: len(hidden) + len(s) - len(seen)}
@@ -149,7 +151,7 @@ func (e *encoder) encode(v value, path, pattern string) {
 	case text:
 		shown := clip(v.start, e.bytes)
 		if len(shown) < v.bytes {
-			e.cuts = append(e.cuts, cut{path, "bytes", len(shown), v.bytes})
+			e.cuts = append(e.cuts, cut{Path: path, Unit: "bytes", Shown: len(shown), Of: v.bytes})
 		}
 		e.out = appendQuoted(e.out, shown)
 	case nil:
@@ -161,7 +163,8 @@ func (e *encoder) encode(v value, path, pattern string) {
 
 func (e *encoder) encodeObject(v object, path, pattern string) {
 	if path != "" {
-		path, pattern = path+".", pattern+"."
+		path += "."
+		pattern += "."
 	}
 	e.out = append(e.out, '{')
 	comma := ""
@@ -190,7 +193,7 @@ func (e *encoder) encodeList(v list, items int, path, pattern string) {
 		}
 	}
 	if len(shown) < items {
-		e.cuts = append(e.cuts, cut{path, "items", len(shown), items})
+		e.cuts = append(e.cuts, cut{Path: path, Unit: "items", Shown: len(shown), Of: items})
 	}
 	e.out = append(e.out, '[')
 	for i, item := range shown {
