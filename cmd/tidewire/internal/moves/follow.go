@@ -24,8 +24,8 @@ type Change struct {
 }
 
 const (
-	followAgain    = 300 * time.Millisecond // how soon the command asks again
-	followPatience = time.Minute            // how long it may get no answer
+	followAgain   = 300 * time.Millisecond // how soon the command asks again
+	followTimeout = time.Minute            // how long it may get no answer
 )
 
 // GoesOn says how to watch a change after the command has ended, and how to stop it.
@@ -37,18 +37,19 @@ func (f *Change) GoesOn() string {
 	return s
 }
 
-// Follow shows the progress of a change until the change is complete, or until Ctrl-C. It returns the state of the cluster after the change.
-// Any node can answer, so nodes may stop and leave meanwhile.
+// Follow shows the progress of a change until the change is complete, or until Ctrl-C. It returns the state of the
+// cluster after the change. Any node can answer, so nodes may stop and leave meanwhile.
 func Follow(ctx context.Context, cn *cli.Connection, f *Change) (*adminv1.Cluster, error) {
 	ctx, stop := cli.Interruptible(ctx)
 	defer stop()
 	var bar *cli.Progress
 	defer func() { bar.Stop() }()
-	var at advance
+	var at tracker
 	addresses := cn.Candidates()
 	var advertised []string
-	for answered := time.Now(); ; {
-		now, moves, err := look(ctx, cn, addresses, f.Moves)
+	answered := time.Now()
+	for {
+		now, moves, err := fetchState(ctx, cn, addresses, f.Moves)
 		switch {
 		case ctx.Err() != nil:
 		case err == nil:
@@ -60,12 +61,17 @@ func Follow(ctx context.Context, cn *cli.Connection, f *Change) (*adminv1.Cluste
 			if f.Done(now, &left) {
 				return now, nil
 			}
-			at.set(now, left, moves.Moves)
+			at.update(now, left, moves.Moves)
 			if bar == nil {
-				bar = cn.App.Progress(f.Verb, at.total, at.look)
+				bar = cn.App.Progress(f.Verb, at.total, at.status)
 			}
-		case time.Since(answered) > followPatience:
-			return nil, &problem.Error{ID: explain.NodeRequest, What: "the progress cannot be shown", Err: err, Todo: f.GoesOn()}
+		case time.Since(answered) > followTimeout:
+			return nil, &problem.Error{
+				ID:   explain.NodeRequest,
+				What: "the progress cannot be shown",
+				Err:  err,
+				Todo: f.GoesOn(),
+			}
 		default:
 			addresses = cli.Union(addresses, cn.Answering(ctx, advertised))
 			addresses = append(addresses[1:], addresses[0]) // the first node may hang
@@ -79,8 +85,10 @@ func Follow(ctx context.Context, cn *cli.Connection, f *Change) (*adminv1.Cluste
 	}
 }
 
-// look asks the first node that answers for the state of the cluster and for the moves.
-func look(ctx context.Context, cn *cli.Connection, addresses []string, r *adminv1.ListMovesRequest) (now *adminv1.Cluster, moves *adminv1.ListMovesResponse, err error) {
+// fetchState asks the first node that answers for the state of the cluster and for the moves.
+func fetchState(
+	ctx context.Context, cn *cli.Connection, addresses []string, r *adminv1.ListMovesRequest,
+) (now *adminv1.Cluster, moves *adminv1.ListMovesResponse, err error) {
 	ctx, cancel := cn.Request(ctx)
 	defer cancel()
 	err = cn.AskAdminAt(ctx, addresses, func(ctx context.Context, conn *grpc.ClientConn) error {

@@ -11,19 +11,19 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// advance is how far a change of the cluster is. One goroutine sets it, and another shows it.
-type advance struct {
-	total int64 // of units, when the change was first seen
+// tracker keeps the progress of a change of the cluster. One goroutine updates it, and another shows it.
+type tracker struct {
+	total int64 // units of work when the change was first seen
 
 	mu          sync.Mutex
 	first, left WorkJSON
-	changed     time.Time // when less was left than before
+	changed     time.Time // when left last changed
 	waits       string    // why there is no progress
-	marks       []mark    // of the last rateTime
+	samples     []sample  // of the last rateTime
 }
 
-// mark is how much was left at some time.
-type mark struct {
+// sample is the number of bytes that were left at some time.
+type sample struct {
 	at    time.Time
 	bytes uint64
 }
@@ -39,13 +39,14 @@ func (w *WorkJSON) units() int64 {
 	return int64(w.Bytes) + int64(w.Replicas+w.Partitions+w.Leaderships)<<20
 }
 
-// set takes over what is left.
-func (a *advance) set(cluster *adminv1.Cluster, left WorkJSON, moves []*adminv1.Move) {
+// update records the work that is left, and why it waits.
+func (a *tracker) update(cluster *adminv1.Cluster, left WorkJSON, moves []*adminv1.Move) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	now := time.Now()
 	if a.total == 0 {
-		a.first, a.total = left, max(left.units(), 1)
+		a.first = left
+		a.total = max(left.units(), 1)
 	}
 	if a.changed.IsZero() || left != a.left {
 		a.changed = now
@@ -59,16 +60,16 @@ func (a *advance) set(cluster *adminv1.Cluster, left WorkJSON, moves []*adminv1.
 		}
 	}
 	if a.waits == "" && now.Sub(a.changed) > stillTime {
-		a.waits = whyStill(cluster, &left, moves)
+		a.waits = whyNoProgress(cluster, &left, moves)
 	}
-	a.marks = append(a.marks, mark{now, left.Bytes})
-	for now.Sub(a.marks[0].at) > rateTime {
-		a.marks = a.marks[1:]
+	a.samples = append(a.samples, sample{at: now, bytes: left.Bytes})
+	for now.Sub(a.samples[0].at) > rateTime {
+		a.samples = a.samples[1:]
 	}
 }
 
-// whyStill says what the cluster does while nothing is copied, and no move has a reason of its own.
-func whyStill(now *adminv1.Cluster, left *WorkJSON, moves []*adminv1.Move) string {
+// whyNoProgress says what the cluster is doing while nothing is copied and no move gives a reason.
+func whyNoProgress(now *adminv1.Cluster, left *WorkJSON, moves []*adminv1.Move) string {
 	var down, leaving []uint64
 	leads := false
 	for _, n := range now.GetNodes() {
@@ -102,8 +103,8 @@ func whyStill(now *adminv1.Cluster, left *WorkJSON, moves []*adminv1.Move) strin
 	return ""
 }
 
-// look returns how much is done, in units and as text.
-func (a *advance) look() (done int64, text string) {
+// status returns how much is done, in units and as text.
+func (a *tracker) status() (done int64, text string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	of := func(first, left uint32, one string) string {
@@ -117,7 +118,8 @@ func (a *advance) look() (done int64, text string) {
 	default:
 		text = of(a.first.Partitions, a.left.Partitions, "partition")
 	}
-	begin, end := a.marks[0], a.marks[len(a.marks)-1]
+	begin := a.samples[0]
+	end := a.samples[len(a.samples)-1]
 	if took := end.at.Sub(begin.at).Seconds(); took > 0 && begin.bytes > end.bytes {
 		text += fmt.Sprintf(", %s/s", prose.Size(int64(float64(begin.bytes-end.bytes)/took)))
 	}

@@ -9,11 +9,11 @@ import (
 )
 
 func TestAdvance(t *testing.T) {
-	var a advance
-	a.set(nil, WorkJSON{Partitions: 4, Replicas: 4, Bytes: 4 << 30}, nil)
-	a.marks[0].at = a.marks[0].at.Add(-2 * time.Second)
-	a.set(nil, WorkJSON{Partitions: 3, Replicas: 3, Bytes: 3 << 30}, []*adminv1.Move{{Stream: "orders", Partition: 2, WaitsFor: "start node 4"}})
-	done, text := a.look()
+	var a tracker
+	a.update(nil, WorkJSON{Partitions: 4, Replicas: 4, Bytes: 4 << 30}, nil)
+	a.samples[0].at = a.samples[0].at.Add(-2 * time.Second)
+	a.update(nil, WorkJSON{Partitions: 3, Replicas: 3, Bytes: 3 << 30}, []*adminv1.Move{{Stream: "orders", Partition: 2, WaitsFor: "start node 4"}})
+	done, text := a.status()
 	if share := float64(done) / float64(a.total); share < 0.2 || share > 0.3 {
 		t.Errorf("%.2f is done", share)
 	}
@@ -43,14 +43,14 @@ func TestAdvanceSaysWhyNothingMoves(t *testing.T) {
 		"waiting for node 3 to leave":   {nodes(func(n []*adminv1.Member) { n[2].Removing = true }), WorkJSON{}, nil},
 		"waiting for other replicas th": {nodes(func([]*adminv1.Member) {}), WorkJSON{Leaderships: 1}, nil},
 	} {
-		var a advance
-		a.set(x.now, x.left, x.moves)
-		if _, text := a.look(); strings.Contains(text, want) {
+		var a tracker
+		a.update(x.now, x.left, x.moves)
+		if _, text := a.status(); strings.Contains(text, want) {
 			t.Errorf("it gives a reason at once: %q", text)
 		}
 		a.changed = a.changed.Add(-time.Minute)
-		a.set(x.now, x.left, x.moves)
-		if _, text := a.look(); !strings.Contains(text, want) {
+		a.update(x.now, x.left, x.moves)
+		if _, text := a.status(); !strings.Contains(text, want) {
 			t.Errorf("%q lacks %q", text, want)
 		}
 	}

@@ -13,8 +13,14 @@ type WorkJSON struct {
 	Leaderships uint32 `json:"leaderships" doc:"leaderships that drained and leaving nodes have to pass to other nodes"`
 }
 
+// ToWorkJSON converts the work that the admin API reports. w may be nil.
 func ToWorkJSON(w *adminv1.Work) WorkJSON {
-	return WorkJSON{w.GetPartitions(), w.GetReplicas(), w.GetBytes(), w.GetLeaderships()}
+	return WorkJSON{
+		Partitions:  w.GetPartitions(),
+		Replicas:    w.GetReplicas(),
+		Bytes:       w.GetBytes(),
+		Leaderships: w.GetLeaderships(),
+	}
 }
 
 // Copies is the number and the size of the replicas.
