@@ -23,8 +23,14 @@ const configExample = `  tidewire config example > tidewire.yaml    # every sett
 
 // ConfigCommand returns `tidewire config`.
 func ConfigCommand(a *cli.App) *cobra.Command {
-	c := &cobra.Command{Use: "config", Short: "Check, show and reload a node's configuration", Long: configLong, Example: configExample}
-	c.AddCommand(configCheckCommand(a), configShowCommand(a), configReloadCommand(a), configExampleCommand(a), configSchemaCommand(a))
+	c := &cobra.Command{
+		Use:     "config",
+		Short:   "Check, show and reload a node's configuration",
+		Long:    configLong,
+		Example: configExample,
+	}
+	c.AddCommand(configCheckCommand(a), configShowCommand(a), configReloadCommand(a), configExampleCommand(a),
+		configSchemaCommand(a))
 	return c
 }
 
@@ -46,8 +52,15 @@ func wrongConfig(c *cobra.Command, err error) error {
 	if !ok {
 		return err
 	}
-	p := &problem.Error{ID: problems[0].ID, What: "the configuration is wrong", Err: err, Code: problem.ExitUsage,
-		Todo: fmt.Sprintf("correct the configuration and check it with `tidewire config check FILE`; `tidewire explain %v` says more", problems[0].ID)}
+	p := &problem.Error{
+		ID:   problems[0].ID,
+		What: "the configuration is wrong",
+		Err:  err,
+		Code: problem.ExitUsage,
+		Todo: fmt.Sprintf(
+			"correct the configuration and check it with `tidewire config check FILE`; `tidewire explain %v` says more",
+			problems[0].ID),
+	}
 	wrong := slices.DeleteFunc(slices.Clone(problems), func(one *config.Problem) bool { return one.Warning })
 	if len(wrong) > 1 {
 		p.What = fmt.Sprintf("the configuration is wrong in %d places", len(wrong))
@@ -80,18 +93,22 @@ Exit codes: 0 no mistakes, 78 mistakes.`
 func configCheckCommand(a *cli.App) *cobra.Command {
 	var v *cli.View
 	c := &cobra.Command{
-		Use: "check [FILE]", Short: "List every mistake in a configuration", Long: configCheckLong,
-		Example: "  tidewire config check /etc/tidewire/tidewire.yaml", Args: cobra.MaximumNArgs(1),
+		Use:     "check [FILE]",
+		Short:   "List every mistake in a configuration",
+		Long:    configCheckLong,
+		Example: "  tidewire config check /etc/tidewire/tidewire.yaml",
+		Args:    cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			o := configOptions(a, c, strings.Join(args, ""))
-			o.Partial, o.RefusePlaceholders = true, true
+			o.Partial = true
+			o.RefusePlaceholders = true
 			found := configChecked{OK: true, Problems: []configProblem{}}
 			loaded, err := config.Load(o)
 			warn(a, loaded)
 			if problems, ok := errors.AsType[config.Problems](err); ok {
 				found.OK = false
 				for _, p := range problems {
-					found.Problems = append(found.Problems, configProblem{p.ID.String(), p.Where, p.What})
+					found.Problems = append(found.Problems, configProblem{ID: p.ID.String(), Where: p.Where, What: p.What})
 				}
 			}
 			if err != nil && (found.OK || v.Is(cli.FormatText) || v.Wide()) {
@@ -125,9 +142,12 @@ type configProblem struct {
 
 func configExampleCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use: "example", Aliases: []string{"init"}, Short: "Print a file with every setting, commented out",
+		Use:     "example",
+		Aliases: []string{"init"},
+		Short:   "Print a file with every setting, commented out",
 		Long:    "Print a configuration file that lists every setting with its default, commented out.",
-		Example: "  tidewire config example > tidewire.yaml", Args: cobra.NoArgs,
+		Example: "  tidewire config example > tidewire.yaml",
+		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			_, err := fmt.Fprint(a.Out, config.Example())
 			return err
@@ -137,9 +157,11 @@ func configExampleCommand(a *cli.App) *cobra.Command {
 
 func configSchemaCommand(a *cli.App) *cobra.Command {
 	return &cobra.Command{
-		Use: "schema", Short: "Print the JSON schema of a configuration file",
+		Use:     "schema",
+		Short:   "Print the JSON schema of a configuration file",
 		Long:    "Print the JSON schema of a configuration file. Editors use it to complete and check the file.",
-		Example: "  tidewire config schema > tidewire.schema.json", Args: cobra.NoArgs,
+		Example: "  tidewire config schema > tidewire.schema.json",
+		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			_, err := fmt.Fprint(a.Out, config.Schema())
 			return err

@@ -38,23 +38,27 @@ func configShowCommand(a *cli.App) *cobra.Command {
 	var v *cli.View
 	var cn *cli.Connection
 	c := &cobra.Command{
-		Use: "show", Short: "Show the settings of a node and where they come from", Long: configShowLong,
+		Use:     "show",
+		Short:   "Show the settings of a node and where they come from",
+		Long:    configShowLong,
 		Example: "  tidewire config show --origin\n  tidewire config show --config tidewire.yaml --output yaml\n  tidewire config show --node --origin",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
-			settings, err := func() ([]shownSetting, error) {
-				if running {
-					return settingsOfNode(c, cn)
-				}
-				return settingsHere(a, c, file)
-			}()
+			var settings []shownSetting
+			var err error
+			if running {
+				settings, err = settingsOfNode(c, cn)
+			} else {
+				settings, err = settingsHere(a, c, file)
+			}
 			if err != nil {
 				return err
 			}
 			return showSettings(a, v, settings, origin)
 		},
 	}
-	c.Flags().BoolVar(&origin, "origin", false, "show where each value comes from: file and line, variable, flag or default")
+	c.Flags().BoolVar(&origin, "origin", false,
+		"show where each value comes from: file and line, variable, flag or default")
 	c.Flags().BoolVar(&running, "node", false, "ask a running node, instead of reading the file, environment and flags")
 	c.Flags().StringVar(&file, "config", "", "`FILE` of settings (default: TIDEWIRE_CONFIG, or none)")
 	cn = a.Connection(c)
@@ -64,7 +68,8 @@ func configShowCommand(a *cli.App) *cobra.Command {
 	return c
 }
 
-// settingFlags adds a flag to c for each setting, except those in except. The shell completes flags that accept only a few words.
+// settingFlags adds a flag to c for each setting, except those in except. The shell completes flags that accept only a
+// few words.
 func settingFlags(a *cli.App, c *cobra.Command, own map[string]string, except ...string) {
 	config.AddFlags(c.Flags(), own, except...)
 	for _, s := range config.Table() {
@@ -92,7 +97,7 @@ func settingsHere(a *cli.App, c *cobra.Command, file string) (out []shownSetting
 	}
 	warn(a, loaded)
 	for _, s := range loaded.Settings() {
-		out = append(out, shown(s.Key, s.Value, s.Origin, s.DefaultText(), s.Reloadable, s.Secret))
+		out = append(out, newShownSetting(s.Key, s.Value, s.Origin, s.DefaultText(), s.Reloadable, s.Secret))
 	}
 	return out, nil
 }
@@ -106,30 +111,40 @@ func settingsOfNode(c *cobra.Command, cn *cli.Connection) (out []shownSetting, e
 		}
 		return nil, cli.Usage(c, errors.New("--node and "+which+" exclude each other: a running node has its own settings"))
 	}
-	err = cn.AdminCall(c.Context(), explain.NodeRequest, "the node's configuration cannot be shown", func(ctx context.Context, conn *grpc.ClientConn) error {
-		got, err := adminv1.NewConfigServiceClient(conn).GetConfig(ctx, &adminv1.GetConfigRequest{})
-		out = nil
-		for _, s := range got.GetSettings() {
-			out = append(out, shown(s.Key, s.Value, s.Origin, s.DefaultValue, s.Reloadable, s.Secret))
-		}
-		return err
-	})
+	err = cn.AdminCall(c.Context(), explain.NodeRequest, "the node's configuration cannot be shown",
+		func(ctx context.Context, conn *grpc.ClientConn) error {
+			got, err := adminv1.NewConfigServiceClient(conn).GetConfig(ctx, &adminv1.GetConfigRequest{})
+			out = nil
+			for _, s := range got.GetSettings() {
+				out = append(out, newShownSetting(s.Key, s.Value, s.Origin, s.DefaultValue, s.Reloadable, s.Secret))
+			}
+			return err
+		})
 	return out, err
 }
 
-func shown(key, value, origin, byDefault string, reload, secret bool) shownSetting {
+func newShownSetting(key, value, origin, byDefault string, reload, secret bool) shownSetting {
 	if secret {
 		value = "(not shown)"
 	}
-	s := shownSetting{Key: key, Value: typed(key, value), Origin: origin, Default: typed(key, byDefault), Change: "restart", value: value, byDefault: byDefault}
+	s := shownSetting{
+		Key:       key,
+		Value:     typedJSON(key, value),
+		Origin:    origin,
+		Default:   typedJSON(key, byDefault),
+		Change:    "restart",
+		value:     value,
+		byDefault: byDefault,
+	}
 	if reload {
 		s.Change = "reload"
 	}
 	return s
 }
 
-// typed returns a setting's value as JSON, with the type that the value has in a file. A default that is described in words is text.
-func typed(key, text string) json.RawMessage {
+// typedJSON returns a setting's value as JSON, with the type that the value has in a file. A default that is described
+// in words is text.
+func typedJSON(key, text string) json.RawMessage {
 	for _, s := range config.Table() {
 		if s.Key != key {
 			continue
@@ -138,7 +153,9 @@ func typed(key, text string) json.RawMessage {
 			return json.RawMessage(list)
 		}
 		_, err := strconv.ParseFloat(text, 64)
-		if s.Kind == config.Bool && (text == "true" || text == "false") || (s.Kind == config.Count || s.Kind == config.Ratio) && err == nil && json.Valid([]byte(text)) {
+		isBool := s.Kind == config.Bool && (text == "true" || text == "false")
+		isNumber := (s.Kind == config.Count || s.Kind == config.Ratio) && err == nil && json.Valid([]byte(text))
+		if isBool || isNumber {
 			return json.RawMessage(text)
 		}
 	}
@@ -181,30 +198,35 @@ func configReloadCommand(a *cli.App) *cobra.Command {
 	var v *cli.View
 	var cn *cli.Connection
 	c := &cobra.Command{
-		Use: "reload", Short: "Tell a running node to read its configuration again", Long: configReloadLong,
-		Example: "  tidewire config check /etc/tidewire/tidewire.yaml && tidewire config reload", Args: cobra.NoArgs,
+		Use:     "reload",
+		Short:   "Tell a running node to read its configuration again",
+		Long:    configReloadLong,
+		Example: "  tidewire config check /etc/tidewire/tidewire.yaml && tidewire config reload",
+		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			out := reloadedJSON{Changed: []string{}, RestartNeeded: []string{}}
 			var now map[string]string
-			err := cn.AdminCall(c.Context(), explain.NodeRequest, "the configuration was not reloaded", func(ctx context.Context, conn *grpc.ClientConn) error {
-				service := adminv1.NewConfigServiceClient(conn)
-				got, err := service.ReloadConfig(ctx, &adminv1.ReloadConfigRequest{})
-				if err != nil {
-					return err
-				}
-				out.Changed = append(out.Changed, got.Changed...)
-				out.RestartNeeded = append(out.RestartNeeded, got.RestartNeeded...)
-				now = map[string]string{}
-				settings, _ := service.GetConfig(ctx, &adminv1.GetConfigRequest{}) // the reload succeeded even if this fails
-				for _, s := range settings.GetSettings() {
-					now[s.Key] = s.Value
-				}
-				return nil
-			})
+			err := cn.AdminCall(c.Context(), explain.NodeRequest, "the configuration was not reloaded",
+				func(ctx context.Context, conn *grpc.ClientConn) error {
+					service := adminv1.NewConfigServiceClient(conn)
+					got, err := service.ReloadConfig(ctx, &adminv1.ReloadConfigRequest{})
+					if err != nil {
+						return err
+					}
+					out.Changed = append(out.Changed, got.Changed...)
+					out.RestartNeeded = append(out.RestartNeeded, got.RestartNeeded...)
+					now = map[string]string{}
+					// The reload succeeded even if this fails.
+					settings, _ := service.GetConfig(ctx, &adminv1.GetConfigRequest{})
+					for _, s := range settings.GetSettings() {
+						now[s.Key] = s.Value
+					}
+					return nil
+				})
 			if err != nil {
 				return err
 			}
-			return v.Print(out, func() { sayReloaded(a, out, now) })
+			return v.Print(out, func() { printReloaded(a, out, now) })
 		},
 	}
 	cn = a.Connection(c)
@@ -212,7 +234,7 @@ func configReloadCommand(a *cli.App) *cobra.Command {
 	return c
 }
 
-func sayReloaded(a *cli.App, r reloadedJSON, now map[string]string) {
+func printReloaded(a *cli.App, r reloadedJSON, now map[string]string) {
 	var rows [][]string
 	for _, key := range r.Changed {
 		rows = append(rows, []string{key, "changed", "now " + prose.OrDash(now[key])})

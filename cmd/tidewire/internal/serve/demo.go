@@ -38,7 +38,7 @@ file once.`
 const (
 	demoRecords = 1_000_000
 	demoTime    = 5 * time.Second
-	demoLimit   = 10 * time.Minute // for all of it; only a large --file comes near
+	demoLimit   = 10 * time.Minute // for the entire demo; only a large --file comes near it
 )
 
 // demo is one run of the demonstration.
@@ -53,10 +53,10 @@ type demo struct {
 	text  *demoText
 	node  *localcluster.Child   // if there is one
 	nodes *localcluster.Cluster // if there are several
-	kept  bool                  // the nodes and dir stay
+	kept  bool                  // the nodes keep running, and dir is not removed
 
-	cancel  context.CancelFunc // ends all of it
-	unheard error              // why stdout could not be written
+	cancel    context.CancelFunc // ends the demo
+	outputErr error              // why stdout could not be written
 }
 
 // DemoCommand returns `tidewire demo`.
@@ -70,13 +70,14 @@ func DemoCommand(a *cli.App) *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if d.count != 1 && (d.count < 3 || d.count > maxDevNodes) {
-				return cli.Usage(c, fmt.Errorf("--nodes %d is neither 1 nor 3 to %d: a cluster of two cannot lose a node", d.count, maxDevNodes))
+				return cli.Usage(c, fmt.Errorf("--nodes %d is neither 1 nor 3 to %d: a cluster of two cannot lose a node",
+					d.count, maxDevNodes))
 			}
-			// Whatever comes, the node is stopped and the files are removed; so a second signal ends nothing early.
+			// The demo always stops the node and removes its files, so a second signal does not end it early.
 			ctx, stop := signal.NotifyContext(c.Context(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT)
 			defer stop()
-			// To ask for SIGPIPE makes a write to a closed stdout an error, which say looks at. The signal itself must end nothing: a write to
-			// the node that the demo has killed raises it too.
+			// With SIGPIPE caught, a write to a closed stdout returns an error, which printf handles. The signal itself
+			// must not end the demo, because a write to the killed node raises it too.
 			brokenPipe := make(chan os.Signal, 1)
 			signal.Notify(brokenPipe, syscall.SIGPIPE)
 			defer signal.Stop(brokenPipe)
@@ -106,14 +107,20 @@ func (d *demo) run(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(err, d.clean()) }()
 	d.text, err = collectText(d.file, filepath.Join(d.dir, "text"))
 	if err != nil {
-		return &problem.Error{ID: explain.DemoFailed, What: "there is no text to publish", Err: err, Todo: "name a text file with --file"}
+		return &problem.Error{
+			ID:   explain.DemoFailed,
+			What: "there is no text to publish",
+			Err:  err,
+			Todo: "name a text file with --file",
+		}
 	}
-	for _, name := range []string{"TIDEWIRE_CERTS", "TIDEWIRE_TOKEN", "TIDEWIRE_CA"} { // the child processes use neither: the demo's nodes are only for it
+	// The demo's nodes have no TLS, so child processes must not use credentials.
+	for _, name := range []string{"TIDEWIRE_CERTS", "TIDEWIRE_TOKEN", "TIDEWIRE_CA"} {
 		if err := os.Unsetenv(name); err != nil {
 			return err
 		}
 	}
-	d.say("Tidewire demo: %s\n", d.text)
+	d.printf("Tidewire demo: %s\n", d.text)
 	steps := []func(context.Context) error{d.start, d.publish, d.kill, d.restart, d.compare}
 	if d.count > 1 {
 		steps = (&clusterDemo{demo: d}).steps()
@@ -121,52 +128,61 @@ func (d *demo) run(ctx context.Context) (err error) {
 	for _, step := range steps {
 		err := step(ctx)
 		if ctx.Err() != nil && !errors.Is(ctx.Err(), context.DeadlineExceeded) {
-			return &problem.Error{ID: explain.DemoInterrupted, What: "the demo was interrupted", Err: d.unheard, Todo: "nothing: its node is stopped and its files are removed"}
+			return &problem.Error{
+				ID:   explain.DemoInterrupted,
+				What: "the demo was interrupted",
+				Err:  d.outputErr,
+				Todo: "nothing: its node is stopped and its files are removed",
+			}
 		}
 		if err != nil {
 			return d.failed(err)
 		}
 	}
-	d.say("\nEvery acknowledged record is there.\n")
+	d.printf("\nEvery acknowledged record is there.\n")
 	if d.keep {
-		d.leave()
+		d.leaveRunning()
 	}
-	if d.unheard != nil {
-		return &problem.Error{ID: explain.OutputFailed, What: "the output could not be written", Err: d.unheard}
+	if d.outputErr != nil {
+		return &problem.Error{ID: explain.OutputFailed, What: "the output could not be written", Err: d.outputErr}
 	}
 	return nil
 }
 
-// say tells the story. When nobody can hear it any more the demo ends.
-func (d *demo) say(format string, args ...any) {
-	if _, err := fmt.Fprintf(d.app.Out, format, args...); err != nil && d.unheard == nil {
-		d.unheard = err
+// printf prints a step of the demo. If the output fails, it ends the demo.
+func (d *demo) printf(format string, args ...any) {
+	if _, err := fmt.Fprintf(d.app.Out, format, args...); err != nil && d.outputErr == nil {
+		d.outputErr = err
 		d.cancel()
 	}
 }
 
 func (d *demo) start(ctx context.Context) error {
-	d.say("\n1. Start a node on an empty directory.\n")
+	d.printf("\n1. Start a node on an empty directory.\n")
 	return d.launch(ctx, "127.0.0.1:0")
 }
 
 func (d *demo) launch(ctx context.Context, listen string) error {
 	data := filepath.Join(d.dir, "data")
-	d.say("   $ tidewire server --dev --data %s --listen %s\n", prose.QuoteArg(data), prose.QuoteArg(listen))
+	d.printf("   $ tidewire server --dev --data %s --listen %s\n", prose.QuoteArg(data), prose.QuoteArg(listen))
 	began := time.Now()
 	var err error
-	d.node, err = localcluster.StartChild(ctx, localcluster.ChildConfig{Self: d.self, Args: []string{"server", "--dev", "--data", data, "--listen", listen},
-		Log: filepath.Join(d.dir, "node.log"), Outlives: d.keep})
+	d.node, err = localcluster.StartChild(ctx, localcluster.ChildConfig{
+		Self:     d.self,
+		Args:     []string{"server", "--dev", "--data", data, "--listen", listen},
+		Log:      filepath.Join(d.dir, "node.log"),
+		Outlives: d.keep,
+	})
 	if err != nil {
 		return &problem.Error{ID: explain.DemoFailed, What: "the node did not start", Err: err}
 	}
-	d.say("   ready at %s after %s; process %d\n", d.node.Address, prose.Span(time.Since(began)), d.node.PID())
+	d.printf("   ready at %s after %s; process %d\n", d.node.Address, prose.Span(time.Since(began)), d.node.PID())
 	return nil
 }
 
-// publish feeds the text to the pub verb, pass after pass.
+// publish pipes the text to `tidewire pub`, possibly several times, and checks that every line was acknowledged.
 func (d *demo) publish(ctx context.Context) error {
-	d.say("\n2. Publish every line as a record.\n   $ cat text | tidewire pub demo -\n")
+	d.printf("\n2. Publish every line as a record.\n   $ cat text | tidewire pub demo -\n")
 	cmd := d.command(ctx, "pub", "demo", "-", "--json", "--server", d.node.Address)
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
@@ -196,15 +212,21 @@ func (d *demo) publish(ctx context.Context) error {
 		return &problem.Error{ID: explain.DemoFailed, What: "the summary of pub does not decode", Err: err}
 	}
 	if want := d.text.records(); s.Records != want {
-		return &problem.Error{ID: explain.DemoFailed, What: "not every line was acknowledged", Err: fmt.Errorf("%s of %s", prose.Count(s.Records), prose.Count(want))}
+		return &problem.Error{
+			ID:   explain.DemoFailed,
+			What: "not every line was acknowledged",
+			Err:  fmt.Errorf("%s of %s", prose.Count(s.Records), prose.Count(want)),
+		}
 	}
-	d.say("   %s (%s, %s) in %s: %s, %s/s\n", prose.Plural(s.Records, "record"), times(d.text.passes), prose.Size(s.Bytes), prose.Span(s.Took), prose.Rate(s.PerSecond),
+	d.printf("   %s (%s, %s) in %s: %s, %s/s\n", prose.Plural(s.Records, "record"), passesText(d.text.passes),
+		prose.Size(s.Bytes), prose.Span(s.Took), prose.Rate(s.PerSecond),
 		prose.Size(uint64(float64(s.Bytes)/max(s.Took.Seconds(), 1e-9))))
-	d.say("   ack p50 %s, p99 %s; every ack rests on: %s\n", prose.Span(s.Latency.P50), prose.Span(s.Latency.P99), cli.RestsOn(s.Quorum, s.Voters))
+	d.printf("   ack p50 %s, p99 %s; every ack rests on: %s\n",
+		prose.Span(s.Latency.P50), prose.Span(s.Latency.P99), cli.RestsOn(s.Quorum, s.Voters))
 	return nil
 }
 
-func times(n uint64) string {
+func passesText(n uint64) string {
 	if n == 1 {
 		return "the text once"
 	}
@@ -212,21 +234,21 @@ func times(n uint64) string {
 }
 
 func (d *demo) kill(context.Context) error {
-	d.say("\n3. Kill the node: no warning, no clean stop.\n   $ kill -9 %d\n", d.node.PID())
+	d.printf("\n3. Kill the node: no warning, no clean stop.\n   $ kill -9 %d\n", d.node.PID())
 	return d.node.Kill()
 }
 
 func (d *demo) restart(ctx context.Context) error {
-	d.say("\n4. Start it again on the same directory.\n")
+	d.printf("\n4. Start it again on the same directory.\n")
 	return d.launch(ctx, d.node.Address)
 }
 
 // compare reads everything back in a process of its own.
 func (d *demo) compare(ctx context.Context) error {
-	d.say("\n5. Read everything back, in another process, and compare.\n")
+	d.printf("\n5. Read everything back, in another process, and compare.\n")
 	said, err := d.check(ctx, d.node.Address)
 	if err == nil {
-		d.say("   %s", said)
+		d.printf("   %s", said)
 	}
 	return err
 }
@@ -237,7 +259,11 @@ func (d *demo) check(ctx context.Context, address string) (string, error) {
 	var out, stderr tail
 	cmd.Stdout, cmd.Stderr = &out, &stderr
 	if err := cmd.Run(); err != nil {
-		return "", &problem.Error{ID: explain.DemoFailed, What: "what came back from " + address + " is not what was acknowledged", Err: fmt.Errorf("%w\n%s", err, stderr)}
+		return "", &problem.Error{
+			ID:   explain.DemoFailed,
+			What: "what came back from " + address + " is not what was acknowledged",
+			Err:  fmt.Errorf("%w\n%s", err, stderr),
+		}
 	}
 	return out.String(), nil
 }
@@ -248,9 +274,10 @@ func (d *demo) command(ctx context.Context, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// failed shows what the node had to say, and keeps its data to be looked at.
+// failed prints the end of each node log, kills the nodes, and keeps their data for examination. It returns the error
+// for the user.
 func (d *demo) failed(err error) error {
-	logs, _ := filepath.Glob(filepath.Join(d.dir, "*.log")) // fails for bad patterns alone
+	logs, _ := filepath.Glob(filepath.Join(d.dir, "*.log")) // fails only for a bad pattern
 	for _, log := range logs {
 		fmt.Fprintf(d.app.Err, "\n%s ends so:\n%s\n", log, lastLines(log, 20))
 	}
@@ -269,13 +296,13 @@ func (d *demo) failed(err error) error {
 	return p
 }
 
-// leave lets the node run on.
-func (d *demo) leave() {
+// leaveRunning lets the node keep running after the demo, and prints how to use and stop it.
+func (d *demo) leaveRunning() {
 	if d.nodes != nil {
 		d.leaveNodes()
 		return
 	}
-	d.say(`
+	d.printf(`
 The node is still running at %[1]s, process %[2]d. Try:
 
   %[4]s stream show demo --server %[1]s
@@ -287,7 +314,7 @@ The node is still running at %[1]s, process %[2]d. Try:
 Stop it with:            kill %[2]d
 Then its data can go:    rm -r %[3]s
 `, prose.QuoteArg(d.node.Address), d.node.PID(), prose.QuoteArg(d.dir), prose.QuoteArg(d.app.Self))
-	d.kept = d.unheard == nil // else nobody knows how to stop it
+	d.kept = d.outputErr == nil // without the output, the user would not know how to stop the node
 }
 
 // clean stops the node and removes everything.
@@ -308,7 +335,7 @@ func (d *demo) clean() error {
 	return errors.Join(err, os.RemoveAll(d.dir))
 }
 
-// tail keeps the end of what a child process says.
+// tail keeps the last tailBytes of a child process's output.
 type tail struct{ b []byte }
 
 const tailBytes = 64 << 10

@@ -20,8 +20,8 @@ import (
 	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
-// demoCheckCommand is the process that reads back: it knows the text, how often it was published, and
-// the node, and nothing else of what went before.
+// demoCheckCommand returns the hidden command that reads the demo's records back. It runs as a separate process, and
+// knows only the text, how often it was published, and the node's address.
 func demoCheckCommand(a *cli.App) *cobra.Command {
 	var cn *cli.Connection
 	var passes uint64
@@ -54,6 +54,8 @@ func dialOnly(addresses []string) func(context.Context, string) (net.Conn, error
 	}
 }
 
+// checkDemo reads the stream demo, and returns an error unless it has exactly the lines of the file text, passes times
+// over.
 func checkDemo(ctx context.Context, a *cli.App, cn *cli.Connection, cl *client.Client, text string, passes uint64) error {
 	st, err := cl.Stream(ctx, "demo")
 	if err != nil {
@@ -67,7 +69,7 @@ func checkDemo(ctx context.Context, a *cli.App, cn *cli.Connection, cl *client.C
 	}
 	defer sub.Close()
 	began := time.Now()
-	// Nothing for so long ends it: a record that is missing at the end would be waited for for ever.
+	// Give up when no records arrive for the timeout. Otherwise a missing last record would block forever.
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	watch := time.AfterFunc(cn.Timeout, func() { cancel(fmt.Errorf("nothing more came for %v", cn.Timeout)) })
@@ -76,7 +78,11 @@ func checkDemo(ctx context.Context, a *cli.App, cn *cli.Connection, cl *client.C
 	var records, size uint64
 	for r, err := range sub.All(ctx) {
 		if err != nil {
-			return &problem.Error{ID: explain.DemoFailed, What: fmt.Sprintf("reading stopped after %s of %s", prose.Count(records), prose.Plural(end, "record")), Err: err}
+			return &problem.Error{
+				ID:   explain.DemoFailed,
+				What: fmt.Sprintf("reading stopped after %s of %s", prose.Count(records), prose.Plural(end, "record")),
+				Err:  err,
+			}
 		}
 		if records%4096 == 0 {
 			watch.Reset(cn.Timeout)
@@ -84,13 +90,24 @@ func checkDemo(ctx context.Context, a *cli.App, cn *cli.Connection, cl *client.C
 		line, err := want.next()
 		switch {
 		case errors.Is(err, io.EOF):
-			return &problem.Error{ID: explain.DemoFailed, What: fmt.Sprintf("offset %d holds a record that was never published: %s", r.Offset, cli.Quoted(r.Value, false))}
+			return &problem.Error{
+				ID: explain.DemoFailed,
+				What: fmt.Sprintf("offset %d holds a record that was never published: %s",
+					r.Offset, cli.Quoted(r.Value, false)),
+			}
 		case err != nil:
 			return err
 		case r.Offset != records:
-			return &problem.Error{ID: explain.DemoFailed, What: fmt.Sprintf("offset %d came where %d belongs", r.Offset, records)}
+			return &problem.Error{
+				ID:   explain.DemoFailed,
+				What: fmt.Sprintf("offset %d came where %d belongs", r.Offset, records),
+			}
 		case !bytes.Equal(line, r.Value):
-			return &problem.Error{ID: explain.DemoFailed, What: fmt.Sprintf("offset %d holds %s, published was %s", r.Offset, cli.Quoted(r.Value, false), cli.Quoted(line, false))}
+			return &problem.Error{
+				ID: explain.DemoFailed,
+				What: fmt.Sprintf("offset %d holds %s, published was %s",
+					r.Offset, cli.Quoted(r.Value, false), cli.Quoted(line, false)),
+			}
 		}
 		size += uint64(len(r.Value))
 		records++
@@ -99,14 +116,18 @@ func checkDemo(ctx context.Context, a *cli.App, cn *cli.Connection, cl *client.C
 		}
 	}
 	if line, err := want.next(); err == nil {
-		return &problem.Error{ID: explain.DemoFailed, What: fmt.Sprintf("the record after offset %d is missing: %s", records, cli.Quoted(line, false))}
+		return &problem.Error{
+			ID:   explain.DemoFailed,
+			What: fmt.Sprintf("the record after offset %d is missing: %s", records, cli.Quoted(line, false)),
+		}
 	}
 	took := time.Since(began)
-	fmt.Fprintf(a.Out, "%s in %s: %s; each is there once, in order, byte for byte\n", prose.Plural(records, "record"), prose.Span(took), prose.Rate(float64(records)/took.Seconds()))
+	fmt.Fprintf(a.Out, "%s in %s: %s; each is there once, in order, byte for byte\n",
+		prose.Plural(records, "record"), prose.Span(took), prose.Rate(float64(records)/took.Seconds()))
 	return nil
 }
 
-// expectation gives the lines of a file, several times over.
+// expectation iterates over the lines of a file, passes times.
 type expectation struct {
 	path   string
 	passes uint64
@@ -125,7 +146,8 @@ func (e *expectation) next() ([]byte, error) {
 				return nil, err
 			}
 			e.passes--
-			e.file, e.lines = f, cli.NewLineReader(f, 1<<30)
+			e.file = f
+			e.lines = cli.NewLineReader(f, 1<<30)
 		}
 		line, err := e.lines.Next()
 		if !errors.Is(err, io.EOF) {

@@ -21,7 +21,7 @@ import (
 // clusterDemo is the demonstration with several nodes.
 type clusterDemo struct {
 	*demo
-	killed int // which of them was
+	killed int // index of the killed node
 }
 
 func (d *clusterDemo) steps() []func(context.Context) error {
@@ -29,7 +29,7 @@ func (d *clusterDemo) steps() []func(context.Context) error {
 }
 
 func (d *clusterDemo) start(ctx context.Context) (err error) {
-	d.say("\n1. Start %d nodes, which become one cluster.\n", d.count)
+	d.printf("\n1. Start %d nodes, which become one cluster.\n", d.count)
 	d.nodes, err = localcluster.New(d.self, d.dir, "127.0.0.1:0", d.count, (*cli.Proof)(nil).ClusterAt)
 	if err != nil {
 		return err
@@ -40,15 +40,15 @@ func (d *clusterDemo) start(ctx context.Context) (err error) {
 		return &problem.Error{ID: explain.DemoFailed, What: "the nodes did not start", Err: err}
 	}
 	for i, n := range d.nodes.Nodes {
-		d.say("   node %d at %s, process %d\n", i+1, n.Address, n.PID())
+		d.printf("   node %d at %s, process %d\n", i+1, n.Address, n.PID())
 	}
-	d.say("   one cluster after %s\n", prose.Span(time.Since(began)))
+	d.printf("   one cluster after %s\n", prose.Span(time.Since(began)))
 	return nil
 }
 
-// publish publishes the text, kills the leader in the middle of it, and goes on.
+// publish publishes the text, and kills the leader halfway through.
 func (d *clusterDemo) publish(ctx context.Context) error {
-	d.say("\n2. Publish every line as a record, and in the middle kill the node that leads.\n")
+	d.printf("\n2. Publish every line as a record, and in the middle kill the node that leads.\n")
 	cl, err := client.Connect(ctx, d.nodes.Addresses(), client.WithName("tidewire demo"))
 	if err != nil {
 		return &problem.Error{ID: explain.DemoFailed, What: "there is no connection to the nodes", Err: err}
@@ -65,10 +65,15 @@ func (d *clusterDemo) publish(ctx context.Context) error {
 	}
 	took := time.Since(began)
 	if acked, want := run.acked.Load(), d.text.records(); acked != want {
-		return &problem.Error{ID: explain.DemoFailed, What: "not every line was acknowledged", Err: fmt.Errorf("%s of %s", prose.Count(acked), prose.Count(want))}
+		return &problem.Error{
+			ID:   explain.DemoFailed,
+			What: "not every line was acknowledged",
+			Err:  fmt.Errorf("%s of %s", prose.Count(acked), prose.Count(want)),
+		}
 	}
-	d.say("   the next ack came %s after that, from the new leader\n", prose.Span(run.gap))
-	d.say("   %s (%s) in %s, all acknowledged; every ack rests on: %s\n", prose.Plural(d.text.records(), "record"), times(d.text.passes), prose.Span(took),
+	d.printf("   the next ack came %s after that, from the new leader\n", prose.Span(run.gap))
+	d.printf("   %s (%s) in %s, all acknowledged; every ack rests on: %s\n",
+		prose.Plural(d.text.records(), "record"), passesText(d.text.passes), prose.Span(took),
 		cli.RestsOn(run.quorum, run.replicas))
 	return nil
 }
@@ -87,38 +92,42 @@ func (d *clusterDemo) killLeader(ctx context.Context, cl *client.Client) (at tim
 		d.killed = i
 		at = time.Now()
 		err := n.Kill()
-		d.say("   $ kill -9 %d     node %d, the leader\n", n.PID(), i+1)
+		d.printf("   $ kill -9 %d     node %d, the leader\n", n.PID(), i+1)
 		return at, p.Epoch, err
 	}
 	return at, 0, fmt.Errorf("node %d at %q leads, which is none of ours", p.Leader, p.LeaderAddress)
 }
 
-// failover publishes through the death of a leader.
+// failover publishes while the leader is killed, and measures the time until the next ack.
 type failover struct {
 	cl               *client.Client
 	quorum, replicas int
 
 	acked atomic.Uint64
 	epoch atomic.Uint64 // of the leader that was killed; 0: none yet
-	at    time.Time     // when; set before epoch
+	at    time.Time     // when it was killed; set before epoch
 	next  atomic.Int64  // when the first ack of a later epoch came, in ns after at
 	gap   time.Duration // the same, at the end
 	err   atomic.Pointer[error]
 }
 
-// publish hands over the text, with repeat until there are enough records or the time is over, and calls kill halfway.
-func (f *failover) publish(ctx context.Context, text *demoText, repeat bool, kill func(context.Context, *client.Client) (time.Time, uint64, error)) error {
+// publish publishes the text, and calls kill halfway. With repeat, it repeats the text until there are demoRecords
+// records or demoTime is over.
+func (f *failover) publish(
+	ctx context.Context, text *demoText, repeat bool, kill func(context.Context, *client.Client) (time.Time, uint64, error),
+) error {
 	began := time.Now()
 	sent := uint64(0)
 	half := text.lines / 2
 	if repeat {
 		half = demoRecords / 2
 	}
-	for text.passes == 0 || repeat && sent < demoRecords && time.Since(began) < demoTime {
+	for text.passes == 0 || (repeat && sent < demoRecords && time.Since(began) < demoTime) {
 		want := &expectation{path: text.path, passes: 1}
 		text.passes++
 		for {
-			if f.at.IsZero() && (sent >= half || repeat && sent%1024 == 0 && time.Since(began) > demoTime/2) {
+			// Kill the leader once: after half of the records, or half of the time.
+			if f.at.IsZero() && (sent >= half || (repeat && sent%1024 == 0 && time.Since(began) > demoTime/2)) {
 				at, epoch, err := kill(ctx, f.cl)
 				if err != nil {
 					want.close()
@@ -166,35 +175,36 @@ func (f *failover) done(ack client.Ack, err error) {
 }
 
 func (d *clusterDemo) restart(ctx context.Context) error {
-	d.say("\n3. Start the killed node again, on what it had on disk.\n")
+	d.printf("\n3. Start the killed node again, on what it had on disk.\n")
 	began := time.Now()
 	if err := d.nodes.Launch(ctx, d.killed, true); err != nil {
 		return &problem.Error{ID: explain.DemoFailed, What: "the killed node did not start again", Err: err}
 	}
-	d.say("   node %d is ready after %s; process %d\n", d.killed+1, prose.Span(time.Since(began)), d.nodes.Nodes[d.killed].PID())
+	d.printf("   node %d is ready after %s; process %d\n",
+		d.killed+1, prose.Span(time.Since(began)), d.nodes.Nodes[d.killed].PID())
 	return nil
 }
 
 // compare reads everything back from each node, in a process of its own.
 func (d *clusterDemo) compare(ctx context.Context) error {
-	d.say("\n4. Read everything back from each node, in other processes, and compare.\n")
+	d.printf("\n4. Read everything back from each node, in other processes, and compare.\n")
 	for i, n := range d.nodes.Nodes {
 		said, err := d.check(ctx, n.Address)
 		if err != nil {
 			return err
 		}
-		d.say("   node %d: %s", i+1, said)
+		d.printf("   node %d: %s", i+1, said)
 	}
 	return nil
 }
 
-// leaveNodes lets the nodes run on.
+// leaveNodes lets the nodes keep running after the demo, and prints how to use and stop them.
 func (d *demo) leaveNodes() {
 	var pids []string
 	for _, n := range d.nodes.Nodes {
 		pids = append(pids, strconv.Itoa(n.PID()))
 	}
-	d.say(`
+	d.printf(`
 The nodes are still running. Try:
 
   export TIDEWIRE_SERVER=%[1]s
@@ -205,5 +215,5 @@ The nodes are still running. Try:
 Stop them with:          kill %[2]s
 Then their data can go:  rm -r %[3]s
 `, prose.QuoteArg(d.nodes.Addresses()), strings.Join(pids, " "), prose.QuoteArg(d.dir), prose.QuoteArg(d.app.Self))
-	d.kept = d.unheard == nil // else nobody knows how to stop them
+	d.kept = d.outputErr == nil // without the output, the user would not know how to stop the nodes
 }

@@ -18,9 +18,9 @@ import (
 )
 
 const (
-	demoFileBytes = 4 << 20 // larger ones are no source and no document
+	demoFileBytes = 4 << 20 // a larger file is unlikely to be source code or a document
 	demoTextBytes = 64 << 20
-	demoLineBytes = 1_000_000 // what surely fits a record
+	demoLineBytes = 1_000_000 // a line of this size certainly fits into a record
 )
 
 // demoText is what the demo publishes: a file of lines, and how often it was published.
@@ -43,7 +43,8 @@ func (t *demoText) String() string {
 
 func (t *demoText) records() uint64 { return t.lines * t.passes }
 
-// collectText puts the text into the file path: the one called name, or all text files here.
+// collectText writes the demo's text to the file path. The text is the file name, or all text files in the current
+// directory if name is empty.
 func collectText(name, path string) (*demoText, error) {
 	t := &demoText{path: path, named: name}
 	out, err := os.Create(path)
@@ -52,7 +53,7 @@ func collectText(name, path string) (*demoText, error) {
 	}
 	defer out.Close()
 	if name != "" {
-		if err = shortLines(name); err == nil {
+		if err = checkLineLengths(name); err == nil {
 			err = t.add(out, name)
 		}
 	} else {
@@ -106,6 +107,8 @@ func (c *lineCounter) Write(b []byte) (int, error) {
 	return n, err
 }
 
+// addAll appends the text files of the current directory, up to about demoTextBytes. Without any, it appends Tidewire's
+// own help.
 func (t *demoText) addAll(out io.Writer) error {
 	names, err := trackedFiles()
 	if err != nil || len(names) == 0 {
@@ -143,7 +146,7 @@ func (t *demoText) addOwn(out io.Writer) error {
 	return nil
 }
 
-// trackedFiles asks git.
+// trackedFiles returns the files that git tracks in the current directory.
 func trackedFiles() ([]string, error) {
 	out, err := exec.Command("git", "ls-files", "-z").Output()
 	if err != nil {
@@ -152,12 +155,12 @@ func trackedFiles() ([]string, error) {
 	return strings.FieldsFunc(string(out), func(r rune) bool { return r == 0 }), nil
 }
 
-// allFiles walks, past what is hidden.
+// allFiles returns all regular files below the current directory, except those in hidden directories.
 func allFiles() (names []string, err error) {
 	err = filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
-			return nil //nolint:nilerr // what cannot be read is no text of ours
+			return nil //nolint:nilerr // skip what cannot be read
 		case d.IsDir() && path != "." && strings.HasPrefix(d.Name(), "."):
 			return fs.SkipDir
 		case d.Type().IsRegular():
@@ -168,7 +171,7 @@ func allFiles() (names []string, err error) {
 	return names, err
 }
 
-// isText tells text from anything else as git does: no zero byte at the beginning.
+// isText reports whether a file is text that the demo can publish. As in git, a text has no zero byte at its beginning.
 func isText(name string) bool {
 	info, err := os.Lstat(name)
 	if err != nil || !info.Mode().IsRegular() || info.Size() > demoFileBytes {
@@ -180,11 +183,11 @@ func isText(name string) bool {
 	}
 	defer f.Close()
 	head, err := io.ReadAll(io.LimitReader(f, 8000))
-	return err == nil && len(head) > 0 && bytes.IndexByte(head, 0) < 0 && shortLines(name) == nil
+	return err == nil && len(head) > 0 && bytes.IndexByte(head, 0) < 0 && checkLineLengths(name) == nil
 }
 
-// shortLines reports a line that fits no record.
-func shortLines(name string) error {
+// checkLineLengths returns an error if a line of the file is too long for a record.
+func checkLineLengths(name string) error {
 	f, err := os.Open(name)
 	if err != nil {
 		return err
@@ -200,7 +203,7 @@ func shortLines(name string) error {
 	}
 }
 
-// feed writes the text to w, with repeat as often as makes a million records or takes five seconds.
+// feed writes the text to w. With repeat, it repeats the text until there are demoRecords lines or demoTime is over.
 func (t *demoText) feed(w io.Writer, repeat bool) error {
 	began := time.Now()
 	for {

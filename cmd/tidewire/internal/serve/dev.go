@@ -42,8 +42,18 @@ const devExample = `  tidewire dev
 
 // DevCommand returns `tidewire dev`.
 func DevCommand(a *cli.App) *cobra.Command {
-	v := &server{app: a, attended: true, defaults: map[string]string{"data": "tidewire-data", "log.level": "warn", "dev": "true", "nats.listen": "127.0.0.1:4222",
-		"kafka.enabled": "true", "kafka.listen": "127.0.0.1:9092"}}
+	v := &server{
+		app:      a,
+		attended: true,
+		defaults: map[string]string{
+			"data":          "tidewire-data",
+			"log.level":     "warn",
+			"dev":           "true",
+			"nats.listen":   "127.0.0.1:4222",
+			"kafka.enabled": "true",
+			"kafka.listen":  "127.0.0.1:9092",
+		},
+	}
 	var temp, secure bool
 	var nodes int
 	c := &cobra.Command{
@@ -94,7 +104,9 @@ func DevCommand(a *cli.App) *cobra.Command {
 	c.Flags().IntVar(&nodes, "nodes", 1, "number of nodes to run as one cluster")
 	v.flags(c, "dev", "insecure")
 	c.Flags().VisitAll(func(f *pflag.Flag) { // these flags work, but would fill a page of help that few users of dev need
-		for _, section := range []string{"autopilot-", "kafka-group-", "limits-", "memory-", "timeouts-", "streams-", "storage-", "telemetry-"} {
+		sections := []string{"autopilot-", "kafka-group-", "limits-", "memory-", "timeouts-", "streams-", "storage-",
+			"telemetry-"}
+		for _, section := range sections {
 			if strings.HasPrefix(f.Name, section) || strings.HasSuffix(f.Name, "-external") {
 				f.Hidden = true
 			}
@@ -143,7 +155,8 @@ Ctrl-C stops the node.
 `, n.Addr(), dir, fate, at, v.certsAdvice(), others, v.consoleLine(n.AdminAddr().String()))
 }
 
-// consoleLine is the line of the welcome that says where the console of the node at address is. It is empty if the console is off.
+// consoleLine is the line of the welcome that says where the console of the node at address is. It is empty if the
+// console is off.
 func (v *server) consoleLine(address string) string {
 	if !v.console {
 		return ""

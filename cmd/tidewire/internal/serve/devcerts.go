@@ -18,7 +18,8 @@ import (
 	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
-// secureDev finds the certificates of the nodes that dev runs. If they are to use TLS (wanted) and have no certificates, it makes some.
+// secureDev finds the certificates of the nodes that dev runs. If they are to use TLS (wanted) and have no
+// certificates, it makes some.
 func (v *server) secureDev(c *cobra.Command, wanted bool) error {
 	if !c.Flags().Changed("join") && v.token == "" { // the token in the environment is then that of a client
 		v.fixed = append(v.fixed, config.Given{Key: "token", Value: "none", Origin: "dev"})
@@ -50,11 +51,14 @@ func (v *server) secureDev(c *cobra.Command, wanted bool) error {
 	return nil
 }
 
-// loadEarly is load before secureDev has made the certificates. With --tls, it accepts settings that need them.
+// loadEarly loads the configuration before secureDev has made the certificates. With --tls, it accepts settings that
+// need them.
 func (v *server) loadEarly(c *cobra.Command, tls bool) (*config.Loaded, error) {
-	if fixed := v.fixed; tls {
+	if tls {
+		fixed := v.fixed
 		defer func() { v.fixed = fixed }()
-		v.fixed = append(fixed, config.Given{Key: "certs", Value: "certs", Origin: "--tls"}) // the real path depends on the result
+		// The real path depends on the result.
+		v.fixed = append(fixed, config.Given{Key: "certs", Value: "certs", Origin: "--tls"})
 	}
 	_, loaded, err := v.load(c)
 	return loaded, err

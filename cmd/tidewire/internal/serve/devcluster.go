@@ -42,8 +42,12 @@ func (v *server) runNodes(c *cobra.Command, nodes int, temp, secure bool) error 
 		return err
 	}
 	if _, err := os.Stat(filepath.Join(v.data, "node.json")); err == nil {
-		return &problem.Error{ID: explain.DataDirForeign, What: v.data + " is the data directory of one node", Code: problem.ExitDataDir,
-			Todo: "name another directory for the cluster, such as ./tidewire-cluster; `tidewire dev " + prose.QuoteArg(v.data) + "` runs this node"}
+		return &problem.Error{
+			ID:   explain.DataDirForeign,
+			What: v.data + " is the data directory of one node",
+			Code: problem.ExitDataDir,
+			Todo: "name another directory for the cluster, such as ./tidewire-cluster; `tidewire dev " + prose.QuoteArg(v.data) + "` runs this node",
+		}
 	}
 	if err := v.secureDev(c, secure); err != nil {
 		return err
@@ -74,11 +78,11 @@ func (v *server) runNodes(c *cobra.Command, nodes int, temp, secure bool) error 
 	if v.certs != "" {
 		l.Flags = append(l.Flags, "--certs="+v.certs)
 	}
-	return v.attend(c.Context(), l, temp)
+	return v.supervise(c.Context(), l, temp)
 }
 
-// attend starts the nodes, reports each node that ends, and stops the nodes at a signal. A second signal kills them.
-func (v *server) attend(ctx context.Context, l *localcluster.Cluster, temp bool) error {
+// supervise starts the nodes, reports each node that ends, and stops the nodes at a signal. A second signal kills them.
+func (v *server) supervise(ctx context.Context, l *localcluster.Cluster, temp bool) error {
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer signal.Stop(signals)
@@ -104,7 +108,11 @@ func (v *server) attend(ctx context.Context, l *localcluster.Cluster, temp bool)
 	switch {
 	case err != nil && ctx.Err() != nil: // a signal arrived before all nodes were ready
 	case errors.As(err, &why) && why.Said != "":
-		return &problem.Error{ID: explain.NodesNotStarted, What: fmt.Sprintf("node %d did not start, so the other nodes were stopped", why.Node), Err: errors.New(why.Said)}
+		return &problem.Error{
+			ID:   explain.NodesNotStarted,
+			What: fmt.Sprintf("node %d did not start, so the other nodes were stopped", why.Node),
+			Err:  errors.New(why.Said),
+		}
 	case err != nil:
 		return &problem.Error{ID: explain.NodesNotStarted, What: "the nodes did not form a cluster", Err: err}
 	}
@@ -132,7 +140,8 @@ func (v *server) reportEnds(ctx context.Context, l *localcluster.Cluster) {
 			if n.Err != nil {
 				how = n.Err.Error()
 			}
-			fmt.Fprintf(v.app.Out, "\nNode %d has exited: %s. To start it again, run this in another terminal:\n\n  %s\n", i+1, how, l.Command(v.app.Self, n))
+			fmt.Fprintf(v.app.Out, "\nNode %d has exited: %s. To start it again, run this in another terminal:\n\n  %s\n",
+				i+1, how, l.Command(v.app.Self, n))
 		})
 	}
 	watching.Wait()
@@ -175,6 +184,7 @@ To start that node again, run:
   %[9]s
 
 Ctrl-C stops all nodes that run in this terminal.
-`, len(l.Nodes), nodes.String(), l.Dir, fate, replicas/2+1, replicas, at, last.PID(), l.Command(v.app.Self, last), v.certsAdvice(),
+`, len(l.Nodes), nodes.String(), l.Dir, fate, replicas/2+1, replicas, at, last.PID(), l.Command(v.app.Self, last),
+		v.certsAdvice(),
 		v.consoleLine(l.Nodes[0].Address))
 }

@@ -18,8 +18,9 @@ import (
 // GenerateCommand returns `tidewire generate`.
 func GenerateCommand(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
-		Use: "generate", Short: "Write alert rules and dashboards for Prometheus and Grafana",
-		Long: "Write files for monitoring: alert rules for Prometheus, and dashboards for Grafana.",
+		Use:   "generate",
+		Short: "Write alert rules and dashboards for Prometheus and Grafana",
+		Long:  "Write files for monitoring: alert rules for Prometheus, and dashboards for Grafana.",
 		Example: "  tidewire generate alerts /etc/prometheus\n" +
 			"  tidewire generate dashboards /var/lib/grafana/dashboards",
 	}
@@ -32,24 +33,26 @@ const (
 	formatKubernetes = "kubernetes"
 )
 
-// generated is where and how the files are written.
-type generated struct {
+// generator has the flags that the generate commands share: where and how to write the files.
+type generator struct {
 	app     *cli.App
 	options monitoring.Options
 	format  string
 	labels  []string
 }
 
-func (g *generated) addFlags(c *cobra.Command, object string) {
+func (g *generator) addFlags(c *cobra.Command, object string) {
 	f := c.Flags()
 	g.format = formatFiles
-	g.app.Choose(c, f, &g.format, "format", "", []string{formatFiles, formatKubernetes}, "`FORMAT`: files, or kubernetes for "+object)
+	g.app.Choose(c, f, &g.format, "format", "", []string{formatFiles, formatKubernetes},
+		"`FORMAT`: files, or kubernetes for "+object)
 	f.StringArrayVar(&g.labels, "label", nil, "`NAME=VALUE` of a label of the Kubernetes object; repeatable")
-	f.StringVar(&g.options.ClusterLabel, "cluster-label", "job", "`LABEL` in Prometheus that tells clusters apart, such as job or namespace")
+	f.StringVar(&g.options.ClusterLabel,
+		"cluster-label", "job", "`LABEL` in Prometheus that tells clusters apart, such as job or namespace")
 }
 
 // objectLabels are the values of --label.
-func (g *generated) objectLabels() (map[string]string, error) {
+func (g *generator) objectLabels() (map[string]string, error) {
 	labels := make(map[string]string)
 	for _, l := range g.labels {
 		name, value, ok := strings.Cut(l, "=")
@@ -65,7 +68,7 @@ func (g *generated) objectLabels() (map[string]string, error) {
 }
 
 // write writes the files into the directory that args name, or prints the only file.
-func (g *generated) write(c *cobra.Command, args []string, files ...monitoring.File) error {
+func (g *generator) write(c *cobra.Command, args []string, files ...monitoring.File) error {
 	dir := "."
 	if len(args) > 0 {
 		dir = args[0]
@@ -92,9 +95,10 @@ func (g *generated) write(c *cobra.Command, args []string, files ...monitoring.F
 }
 
 func generateAlertsCommand(a *cli.App) *cobra.Command {
-	g := generated{app: a}
+	g := generator{app: a}
 	c := &cobra.Command{
-		Use: "alerts [DIR]", Short: "Write alert rules for Prometheus",
+		Use:   "alerts [DIR]",
+		Short: "Write alert rules for Prometheus",
 		Long: `Write tidewire-alerts.yaml, a file with alert rules, into DIR or the current directory. If DIR
 is -, the command prints it. A file of that name is replaced.
 
@@ -119,14 +123,16 @@ Each alert has a link to a page that says what it means and what to do.`,
 	}
 	g.addFlags(c, "a PrometheusRule")
 	c.Flags().StringVar(&g.options.Job, "job", monitoring.DefaultJob, "`REGEXP` for the Prometheus jobs that scrape nodes")
-	c.Flags().StringVar(&g.options.Runbooks, "runbooks", "", "`URL` of your copy of the page that says what to do (default the installed docs/runbooks.md)")
+	c.Flags().StringVar(&g.options.Runbooks,
+		"runbooks", "", "`URL` of your copy of the page that says what to do (default the installed docs/runbooks.md)")
 	return c
 }
 
 func generateDashboardsCommand(a *cli.App) *cobra.Command {
-	g := generated{app: a}
+	g := generator{app: a}
 	c := &cobra.Command{
-		Use: "dashboards [DIR]", Short: "Write dashboards for Grafana",
+		Use:   "dashboards [DIR]",
+		Short: "Write dashboards for Grafana",
 		Long: `Write three dashboards into DIR or the current directory: a cluster, its streams and consumers,
 and a single node. Files of the same names are replaced. Grafana 10 or later can import them,
 or load them from a directory. In Grafana you choose the Prometheus server, the cluster, nodes

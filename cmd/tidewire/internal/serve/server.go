@@ -107,10 +107,12 @@ func (v *server) flags(c *cobra.Command, except ...string) {
 	settingFlags(v.app, c, v.defaults, except...)
 }
 
+// load reads the configuration from the file, the environment and the flags, and notes some of its values in v.
 func (v *server) load(c *cobra.Command) (config.Options, *config.Loaded, error) {
 	o := configOptions(v.app, c, v.file)
 	if strings.HasPrefix(v.token, "tw_") {
-		return o, nil, cli.Usage(c, errors.New("--token takes a file, because other users of this machine can read arguments: write the token to a file, or set TIDEWIRE_TOKEN"))
+		return o, nil, cli.Usage(c, errors.New(
+			"--token takes a file, because other users of this machine can read arguments: write the token to a file, or set TIDEWIRE_TOKEN"))
 	}
 	if v.token != "" {
 		o.Flags = append(o.Flags, config.Given{Key: "token", Value: v.token, Origin: "--token"})
@@ -159,12 +161,14 @@ func (v *server) run(c *cobra.Command, ready func(*broker.Node)) error {
 	cfg.OwnsProcess = true
 	cfg.Fatal = func(err error) { // the node has logged err
 		_ = log.Sync()
-		if cli.NodeExitCode(err) == problem.ExitDataDir && broker.ErrorID(err) != explain.ClusterRefused { // the node cannot read its catalog
+		// The node cannot read its catalog.
+		if cli.NodeExitCode(err) == problem.ExitDataDir && broker.ErrorID(err) != explain.ClusterRefused {
 			v.app.Exit(v.app.Report(v.notStarted(err)))
 		}
 		v.app.Exit(cli.NodeExitCode(err))
 	}
-	defer keepThreads(v.app.Getenv, cgroup.Own, runtime.GOMAXPROCS)()
+	stopFollowingCPULimit := keepThreads(v.app.Getenv, cgroup.Own, runtime.GOMAXPROCS)
+	defer stopFollowingCPULimit()
 	source := config.NewSource(options, cfg, level, log.Named("config"))
 	cfg.Config.Config.Settings = source.Admin()
 	n, err := v.start(c.Context(), cfg.Config.Config, signals, log)
@@ -176,8 +180,8 @@ func (v *server) run(c *cobra.Command, ready func(*broker.Node)) error {
 	tell := &supervisor{address: v.app.Getenv("NOTIFY_SOCKET"), log: log}
 	tell.send("READY=1")
 	running, stopped := context.WithCancel(c.Context())
-	var beside sync.WaitGroup
-	beside.Go(func() {
+	var reloader sync.WaitGroup
+	reloader.Go(func() {
 		for {
 			select {
 			case <-hangups:
@@ -189,14 +193,16 @@ func (v *server) run(c *cobra.Command, ready func(*broker.Node)) error {
 			}
 		}
 	})
-	defer beside.Wait()
+	defer reloader.Wait()
 	defer stopped()
 	return v.wait(n, signals, log, tell)
 }
 
-// start starts the node. At a signal it cancels the start, waits until everything has stopped, and returns neither a node nor an
-// error. At a second signal it returns an error at once.
-func (v *server) start(ctx context.Context, cfg broker.Config, signals <-chan os.Signal, log *zap.Logger) (*broker.Node, error) {
+// start starts the node. At a signal it cancels the start, waits until everything has stopped, and returns neither a
+// node nor an error. At a second signal it returns an error at once.
+func (v *server) start(
+	ctx context.Context, cfg broker.Config, signals <-chan os.Signal, log *zap.Logger,
+) (*broker.Node, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	type result struct {
@@ -225,7 +231,8 @@ func (v *server) start(ctx context.Context, cfg broker.Config, signals <-chan os
 			switch {
 			case began.IsZero():
 				began = time.Now()
-				log.Info("stopping before the node is ready; the same signal again stops at once", zap.Stringer("signal", s))
+				log.Info("stopping before the node is ready; the same signal again stops at once",
+					zap.Stringer("signal", s))
 				cancel()
 			case time.Since(began) >= localcluster.SameSignal:
 				return nil, v.stoppedAtOnce(log)
@@ -255,7 +262,12 @@ func (v *server) wait(n *broker.Node, signals <-chan os.Signal, log *zap.Logger,
 		tell.send("STOPPING=1")
 		log.Info("draining; the same signal again stops at once", zap.Stringer("signal", s))
 	case <-n.Failed():
-		return &problem.Error{ID: broker.ErrorID(n.Err()), What: "the node failed and cannot continue", Err: n.Err(), Code: cli.NodeExitCode(n.Err())}
+		return &problem.Error{
+			ID:   broker.ErrorID(n.Err()),
+			What: "the node failed and cannot continue",
+			Err:  n.Err(),
+			Code: cli.NodeExitCode(n.Err()),
+		}
 	}
 	stopped := make(chan error, 1)
 	go func() { stopped <- n.Stop(context.Background()) }()
@@ -272,6 +284,7 @@ func (v *server) wait(n *broker.Node, signals <-chan os.Signal, log *zap.Logger,
 	}
 }
 
+// notStarted turns an error of the node's start into a problem with advice.
 func (v *server) notStarted(err error) error {
 	p := &problem.Error{ID: broker.ErrorID(err), What: "the node did not start", Err: err, Code: cli.NodeExitCode(err)}
 	if e, ok := errors.AsType[*fs.PathError](err); ok && e.Op == "mkdir" && errors.Is(err, fs.ErrNotExist) {
@@ -282,7 +295,8 @@ func (v *server) notStarted(err error) error {
 		p.Todo = "name a directory on a disk: this file system does not allow new directories"
 		return p
 	}
-	if info, statErr := os.Stat(v.data); statErr == nil && !info.IsDir() { // checked here, because os.Root has its own error for this
+	// Checked here, because os.Root has its own error for this.
+	if info, statErr := os.Stat(v.data); statErr == nil && !info.IsDir() {
 		p.ID = explain.DataDirNoDir
 		p.Code = problem.ExitDataDir
 		p.Todo = "name a directory: " + v.data + " is a file"

@@ -14,8 +14,9 @@ import (
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 )
 
-// These limits prevent a client from filling a disk with log lines. In each logPeriod, the log has the first logFirst lines of the same
-// message, and then one in logThereafter. In total it has at most logRate error lines a second, and logRate other lines.
+// These limits prevent a client from filling a disk with log lines. In each logPeriod, the log has the first logFirst
+// lines of the same message, and then one in logThereafter. In total it has at most logRate error lines a second, and
+// logRate other lines.
 const (
 	logPeriod     = 10 * time.Second
 	logFirst      = 20
@@ -24,7 +25,7 @@ const (
 	logTally      = int64(time.Minute) // how often the log says how many were left out
 )
 
-// logger writes to stderr: text for people, json for programs. The level can be changed.
+// logger returns the node's logger, which writes to stderr as text or JSON, and its level, which can be changed.
 func logger(a *cli.App, level, format string) (*zap.Logger, zap.AtomicLevel, error) {
 	at := zap.NewAtomicLevel()
 	var l zapcore.Level
@@ -38,7 +39,9 @@ func logger(a *cli.App, level, format string) (*zap.Logger, zap.AtomicLevel, err
 	switch format {
 	case "text":
 		cfg.ConsoleSeparator = "  "
-		cfg.EncodeTime = func(t time.Time, to zapcore.PrimitiveArrayEncoder) { to.AppendString(t.UTC().Format(cli.TimeLayout)) }
+		cfg.EncodeTime = func(t time.Time, to zapcore.PrimitiveArrayEncoder) {
+			to.AppendString(t.UTC().Format(cli.TimeLayout))
+		}
 		cfg.EncodeLevel = zapcore.LowercaseLevelEncoder
 		if a.Color {
 			cfg.EncodeLevel = paintLevel
@@ -51,7 +54,7 @@ func logger(a *cli.App, level, format string) (*zap.Logger, zap.AtomicLevel, err
 		return nil, at, fmt.Errorf("--log-format %q is not text or json", format)
 	}
 	f := &flood{}
-	return zap.New(bounded(zapcore.NewCore(enc, &lines{out: a.Err, dropped: &f.dropped}, at), f)), at, nil
+	return zap.New(rateLimited(zapcore.NewCore(enc, &lineWriter{out: a.Err, dropped: &f.dropped}, at), f)), at, nil
 }
 
 func paintLevel(l zapcore.Level, to zapcore.PrimitiveArrayEncoder) {
@@ -68,23 +71,23 @@ func paintLevel(l zapcore.Level, to zapcore.PrimitiveArrayEncoder) {
 }
 
 const (
-	logQueue   = 1024        // lines that may wait to be written
-	logPatient = time.Second // how long Sync waits for these lines
+	logQueue       = 1024        // lines that may wait to be written
+	logSyncTimeout = time.Second // how long Sync waits for these lines
 )
 
-// lines writes log lines on its own goroutine. So an event loop that logs never waits for a stopped terminal or a full pipe. If too many
-// lines wait, Write drops and counts the new ones.
-type lines struct {
+// lineWriter writes log lines on its own goroutine. So an event loop that logs never waits for a stopped terminal or a
+// full pipe. If too many lines wait, Write drops and counts the new ones.
+type lineWriter struct {
 	out     io.Writer
 	dropped *atomic.Int64
 
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	queue [][]byte
-	done  chan struct{} // closed when all is written; nil: it is
+	done  chan struct{} // closed when the queue is written; nil if no goroutine is writing
 }
 
-// Write takes one line.
-func (l *lines) Write(b []byte) (int, error) {
+// Write queues one line.
+func (l *lineWriter) Write(b []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.queue) >= logQueue {
@@ -99,7 +102,7 @@ func (l *lines) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-func (l *lines) write() {
+func (l *lineWriter) write() {
 	for {
 		l.mu.Lock()
 		queue := l.queue
@@ -112,13 +115,13 @@ func (l *lines) write() {
 		}
 		l.mu.Unlock()
 		for _, line := range queue {
-			_, _ = l.out.Write(line) // nobody could be told
+			_, _ = l.out.Write(line) // there is no other place to report the error
 		}
 	}
 }
 
-// Sync waits until all lines are written, at most for logPatient.
-func (l *lines) Sync() error {
+// Sync waits until all lines are written, at most for logSyncTimeout.
+func (l *lineWriter) Sync() error {
 	l.mu.Lock()
 	done := l.done
 	l.mu.Unlock()
@@ -127,14 +130,14 @@ func (l *lines) Sync() error {
 	}
 	select {
 	case <-done:
-	case <-time.After(logPatient):
+	case <-time.After(logSyncTimeout):
 	}
 	return nil
 }
 
-// bounded writes to core what the limits leave, and counts the rest.
-func bounded(core zapcore.Core, f *flood) zapcore.Core {
-	sampled := zapcore.NewSamplerWithOptions(&floodCore{core, f}, logPeriod, logFirst, logThereafter,
+// rateLimited wraps core in the limits on log lines. f counts the lines that they drop.
+func rateLimited(core zapcore.Core, f *flood) zapcore.Core {
+	sampled := zapcore.NewSamplerWithOptions(&floodCore{Core: core, flood: f}, logPeriod, logFirst, logThereafter,
 		zapcore.SamplerHook(func(_ zapcore.Entry, d zapcore.SamplingDecision) {
 			if d&zapcore.LogDropped != 0 {
 				f.dropped.Add(1)
@@ -143,22 +146,23 @@ func bounded(core zapcore.Core, f *flood) zapcore.Core {
 	return sampled
 }
 
-// flood counts what was written and left out.
+// flood counts the log lines that were written and dropped.
 type flood struct {
-	dropped atomic.Int64
-	told    atomic.Int64    // when dropped was last told, in ns
-	second  [2]atomic.Int64 // that lines counts, of errors and of what is less
-	lines   [2]atomic.Int64
+	dropped  atomic.Int64
+	reported atomic.Int64    // when dropped was last reported, in Unix ns
+	second   [2]atomic.Int64 // the Unix second that lines counts; index 1 is for errors, 0 for lower levels
+	lines    [2]atomic.Int64 // the lines in that second
 }
 
-// floodCore lets logRate lines a second through: messages that differ from one another are no way around the sampler.
+// floodCore lets at most logRate lines a second through. The sampler alone is not enough, because it limits only
+// repeats of the same message.
 type floodCore struct {
 	zapcore.Core
 	flood *flood
 }
 
 func (c *floodCore) With(fields []zapcore.Field) zapcore.Core {
-	return &floodCore{c.Core.With(fields), c.flood}
+	return &floodCore{Core: c.Core.With(fields), flood: c.flood}
 }
 
 func (c *floodCore) Check(e zapcore.Entry, ce *zapcore.CheckedEntry) *zapcore.CheckedEntry {
@@ -177,9 +181,14 @@ func (c *floodCore) Check(e zapcore.Entry, ce *zapcore.CheckedEntry) *zapcore.Ch
 		f.dropped.Add(1)
 		return ce
 	}
-	if told, now := f.told.Load(), e.Time.UnixNano(); now-told >= logTally && f.told.CompareAndSwap(told, now) {
+	last, now := f.reported.Load(), e.Time.UnixNano()
+	if now-last >= logTally && f.reported.CompareAndSwap(last, now) {
 		if n := f.dropped.Swap(0); n > 0 {
-			_ = c.Write(zapcore.Entry{Level: zapcore.WarnLevel, Time: e.Time, Message: "log lines were dropped: there were too many, or nothing read them"},
+			_ = c.Write(zapcore.Entry{
+				Level:   zapcore.WarnLevel,
+				Time:    e.Time,
+				Message: "log lines were dropped: there were too many, or nothing read them",
+			},
 				[]zapcore.Field{zap.Int64("lines", n)})
 		}
 	}

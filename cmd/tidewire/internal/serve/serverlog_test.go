@@ -41,7 +41,7 @@ func TestLogThatNobodyReads(t *testing.T) {
 
 	var dropped atomic.Int64
 	out := stuck{make(chan struct{}, 1), make(chan struct{})}
-	l := &lines{out: out, dropped: &dropped}
+	l := &lineWriter{out: out, dropped: &dropped}
 	_, _ = l.Write([]byte("line\n"))
 	<-out.entered
 	for range logQueue + 3 {

@@ -10,11 +10,12 @@ import (
 
 var cores = runtime.GOMAXPROCS(0) // those that the cgroup allows at the start
 
-// keepThreads lets the node run Go code on one thread more than there are cores, unless the environment sets GOMAXPROCS. A goroutine in fdatasync
-// keeps its thread until the runtime notices, and the event loops must go on meanwhile. More threads only compete for the cores.
+// keepThreads lets the node run Go code on one thread more than there are cores, unless the environment sets
+// GOMAXPROCS. A goroutine in fdatasync keeps its thread until the runtime notices, and the event loops must go on
+// meanwhile. More threads only compete for the cores.
 //
-// The runtime does not follow the CPU limit of a program that has set GOMAXPROCS, so keepThreads does that until stop. set
-// is runtime.GOMAXPROCS.
+// The runtime does not follow the CPU limit of a program that has set GOMAXPROCS, so keepThreads follows it until stop
+// is called. set is runtime.GOMAXPROCS, except in tests.
 func keepThreads(getenv func(string) string, cgroups cgroup.Files, set func(int) int) (stop func()) {
 	if getenv("GOMAXPROCS") != "" {
 		return func() {}
