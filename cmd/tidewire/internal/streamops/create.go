@@ -21,14 +21,16 @@ type Settings map[streamsettings.Setting]uint64
 
 // Create creates a stream with the further settings. It never changes an existing stream: if that has the same
 // configuration, it is no error. what is "stream" or "KV bucket".
-func Create(ctx context.Context, cn *cli.Connection, cl *client.Client, cfg *client.StreamConfig, more Settings, what string) (j StreamJSON, st client.Stream, existed bool, err error) {
-	if whole := cfg.MaxAge.Truncate(time.Millisecond); whole != cfg.MaxAge { // nodes store whole milliseconds
-		cfg.MaxAge = max(whole, whole+time.Millisecond) // the sum may overflow
+func Create(
+	ctx context.Context, cn *cli.Connection, cl *client.Client, cfg *client.StreamConfig, more Settings, what string,
+) (j StreamJSON, st client.Stream, existed bool, err error) {
+	if truncated := cfg.MaxAge.Truncate(time.Millisecond); truncated != cfg.MaxAge { // nodes store whole milliseconds
+		cfg.MaxAge = max(truncated, truncated+time.Millisecond) // the sum may overflow
 	}
 	if len(more) == 0 || cfg.Partitions > wire.MaxPartitions { // create refuses so many
 		return create(ctx, cn, cl, cfg, more, what)
 	}
-	made, err := createWhole(ctx, cn, cl, cfg, more, what)
+	made, err := createWithSettings(ctx, cn, cl, cfg, more, what)
 	if err != nil {
 		return j, st, false, adviseReplicas(err, cfg)
 	}
@@ -54,30 +56,38 @@ func toAdmin(cfg *client.StreamConfig, more Settings) *adminv1.Stream {
 	s.Name = cfg.Name
 	s.Subjects = cfg.Subjects
 	s.KeepLatest = uint32(cfg.KeepLatest)
-	s.Partitions, s.Replicas = uint32(cfg.Partitions), uint32(cfg.Replicas)
+	s.Partitions = uint32(cfg.Partitions)
+	s.Replicas = uint32(cfg.Replicas)
 	s.Retention = &adminv1.Retention{MaxAge: durationpb.New(cfg.MaxAge), MaxBytes: cfg.MaxBytes, MaxRecords: cfg.MaxRecords}
 	return s
 }
 
-// createWhole creates a stream and its further settings in one step, so that it never exists without them. It returns nil
-// if the stream exists.
-func createWhole(ctx context.Context, cn *cli.Connection, cl *client.Client, cfg *client.StreamConfig, more Settings, what string) (made *adminv1.Stream, err error) {
+// createWithSettings creates a stream and its further settings in one step, so that it never exists without them. It
+// returns nil if the stream exists.
+func createWithSettings(
+	ctx context.Context, cn *cli.Connection, cl *client.Client, cfg *client.StreamConfig, more Settings, what string,
+) (made *adminv1.Stream, err error) {
 	if _, err := cl.Stream(ctx, cfg.Name); err == nil {
 		return nil, nil
 	}
 	want := toAdmin(cfg, more)
-	err = cn.Admin(ctx, what+" "+cfg.Name+" was not created", func(ctx context.Context, s adminv1.StreamServiceClient) error {
-		got, err := s.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want})
-		made = got.GetStream()
-		if cli.HasCode(err, wire.CodeStreamExists) { // create compares it
-			return nil
-		}
-		return err
-	})
+	err = cn.Admin(ctx,
+		what+" "+cfg.Name+" was not created", func(ctx context.Context, s adminv1.StreamServiceClient) error {
+			got, err := s.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want})
+			made = got.GetStream()
+			if cli.HasCode(err, wire.CodeStreamExists) { // create compares it
+				return nil
+			}
+			return err
+		})
 	return made, err
 }
 
-func create(ctx context.Context, cn *cli.Connection, cl *client.Client, cfg *client.StreamConfig, more Settings, what string) (j StreamJSON, st client.Stream, existed bool, err error) {
+// create creates a stream over the native protocol, which cannot set more. If the stream exists, it compares it with
+// cfg and more instead.
+func create(
+	ctx context.Context, cn *cli.Connection, cl *client.Client, cfg *client.StreamConfig, more Settings, what string,
+) (j StreamJSON, st client.Stream, existed bool, err error) {
 	_, missing := cl.Stream(ctx, cfg.Name)
 	st, err = cl.CreateStream(ctx, *cfg)
 	if errors.Is(err, client.ErrUnknownOutcome) { // for example, the node was cut off meanwhile
@@ -94,13 +104,20 @@ func create(ctx context.Context, cn *cli.Connection, cl *client.Client, cfg *cli
 			return j, there, true, err
 		}
 	}
-	if err == nil && len(more) > 0 { // the stream that createWhole has seen was deleted meanwhile, and this one may lack the settings
+	// The stream that createWithSettings has seen was deleted meanwhile, and this one may lack the settings.
+	if err == nil && len(more) > 0 {
 		j, err = compare(ctx, cn, &st, cfg, more, what)
 		return j, st, existed, err
 	}
 	if err != nil {
-		p := &problem.Error{ID: explain.StreamRequest, What: what + " " + cfg.Name + " was not created", Err: cn.Blamed(err)}
-		if _, refused := errors.AsType[*client.Error](err); errors.Is(err, client.ErrUnknownOutcome) || !refused && ctx.Err() != nil {
+		p := &problem.Error{
+			ID:   explain.StreamRequest,
+			What: what + " " + cfg.Name + " was not created",
+			Err:  cn.Blamed(err),
+		}
+		_, refused := errors.AsType[*client.Error](err)
+		interrupted := !refused && ctx.Err() != nil
+		if errors.Is(err, client.ErrUnknownOutcome) || interrupted {
 			p.What = what + " " + cfg.Name + " may or may not have been created"
 		}
 		err = adviseReplicas(p, cfg)

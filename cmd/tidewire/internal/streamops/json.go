@@ -65,6 +65,7 @@ type StreamJSON struct {
 	ErasingSince *time.Time `json:"erasing_since,omitempty" doc:"when the first of these erasures began"`
 }
 
+// PartitionJSON is a partition as --json prints it.
 type PartitionJSON struct {
 	Number        uint32 `json:"number" doc:"number of the partition, from 0"`
 	First         uint64 `json:"first_offset" doc:"offset of the oldest record that the partition keeps"`
@@ -79,6 +80,7 @@ type PartitionJSON struct {
 	Replicas []ReplicaJSON `json:"replicas,omitempty" doc:"replicas of the partition; only in stream show, and only if the stream has several replicas"`
 }
 
+// ReplicaJSON is a replica as --json prints it.
 type ReplicaJSON struct {
 	Node      uint64 `json:"node" doc:"number of the node"`
 	Role      string `json:"role" doc:"leader, voter or learner; empty if the node does not answer"`
@@ -87,30 +89,72 @@ type ReplicaJSON struct {
 	Lag       uint64 `json:"lag" doc:"records that the leader has and the replica lacks"`
 }
 
+// ToJSON converts a stream of the Go client. The Set methods add what only the admin API reports.
 func ToJSON(st *client.Stream) StreamJSON {
-	out := StreamJSON{Name: st.Name, ID: st.ID, Subjects: st.Subjects, Created: st.Created.UTC(), Replicas: st.Replicas,
-		MaxAge: st.MaxAge.Seconds(), MaxBytes: st.MaxBytes, MaxRecords: st.MaxRecords, Deleted: st.Deleted, RecordSize: uint32(st.MaxRecordBytes),
-		Records: st.Records(), Bytes: st.Bytes(), Unknown: UnknownPartitions(st), Partitions: []PartitionJSON{}}
+	out := StreamJSON{
+		Name:       st.Name,
+		ID:         st.ID,
+		Subjects:   st.Subjects,
+		Created:    st.Created.UTC(),
+		Replicas:   st.Replicas,
+		MaxAge:     st.MaxAge.Seconds(),
+		MaxBytes:   st.MaxBytes,
+		MaxRecords: st.MaxRecords,
+		Deleted:    st.Deleted,
+		RecordSize: uint32(st.MaxRecordBytes),
+		Records:    st.Records(),
+		Bytes:      st.Bytes(),
+		Unknown:    UnknownPartitions(st),
+		Partitions: []PartitionJSON{},
+	}
 	for _, p := range st.Partitions {
-		out.Partitions = append(out.Partitions, PartitionJSON{p.Number, p.LogStart, p.HighWatermark, p.Bytes, p.Leader, p.LeaderAddress, p.Epoch, p.Skipped, false, nil})
+		out.Partitions = append(out.Partitions, PartitionJSON{
+			Number:        p.Number,
+			First:         p.LogStart,
+			Next:          p.HighWatermark,
+			Bytes:         p.Bytes,
+			Leader:        p.Leader,
+			LeaderAddress: p.LeaderAddress,
+			Epoch:         p.Epoch,
+			Skipped:       p.Skipped,
+			AtMost:        false,
+			Replicas:      nil,
+		})
 	}
 	out.SetExact(nil)
 	return out
 }
 
-// FromAdmin is a stream of the admin API as the client's.
+// FromAdmin converts a stream of the admin API to the type of the Go client.
 func FromAdmin(s *adminv1.Stream) client.Stream {
-	st := client.Stream{Name: s.Name, ID: s.Id, Subjects: s.Subjects, Created: s.CreateTime.AsTime(), Replicas: int(s.Replicas),
-		MaxAge: s.Retention.GetMaxAge().AsDuration(), MaxBytes: s.Retention.GetMaxBytes(), MaxRecords: s.Retention.GetMaxRecords(), Deleted: s.DeleteTime != nil,
-		MaxRecordBytes: int(s.MaxRecordBytes), Compacted: s.KeepLatest > 0}
+	st := client.Stream{
+		Name:           s.Name,
+		ID:             s.Id,
+		Subjects:       s.Subjects,
+		Created:        s.CreateTime.AsTime(),
+		Replicas:       int(s.Replicas),
+		MaxAge:         s.Retention.GetMaxAge().AsDuration(),
+		MaxBytes:       s.Retention.GetMaxBytes(),
+		MaxRecords:     s.Retention.GetMaxRecords(),
+		Deleted:        s.DeleteTime != nil,
+		MaxRecordBytes: int(s.MaxRecordBytes),
+		Compacted:      s.KeepLatest > 0,
+	}
 	for _, p := range s.PartitionStates {
-		st.Partitions = append(st.Partitions, client.Partition{Number: p.Number, Leader: p.Leader, Epoch: p.Epoch,
-			LogStart: p.StartOffset, HighWatermark: p.HighWatermark, Bytes: p.Bytes, Skipped: p.SkippedOffsets})
+		st.Partitions = append(st.Partitions, client.Partition{
+			Number:        p.Number,
+			Leader:        p.Leader,
+			Epoch:         p.Epoch,
+			LogStart:      p.StartOffset,
+			HighWatermark: p.HighWatermark,
+			Bytes:         p.Bytes,
+			Skipped:       p.SkippedOffsets,
+		})
 	}
 	return st
 }
 
-// AdminJSON is a stream of the admin API as it is shown.
+// AdminJSON converts a stream of the admin API for --json.
 func AdminJSON(s *adminv1.Stream) StreamJSON {
 	st := FromAdmin(s)
 	out := ToJSON(&st)
@@ -134,7 +178,8 @@ func (j *StreamJSON) SetSettings(s *adminv1.Stream) {
 	j.Kafka = s.GetKafkaSettings()
 	j.IDWindow = s.GetIdWindow().AsDuration().Seconds()
 	j.RecordSize = cmp.Or(s.GetMaxRecordBytes(), j.RecordSize)
-	j.Rate, j.AutoRate = s.GetMaxPublishRate(), s.GetAutopilotPublishRate()
+	j.Rate = s.GetMaxPublishRate()
+	j.AutoRate = s.GetAutopilotPublishRate()
 	if name := importnames.NATSName(s.GetName(), s.GetNatsSettings()); name != s.GetName() {
 		j.NATSName = name
 	}
@@ -162,7 +207,8 @@ func (j *StreamJSON) SetRole(s *adminv1.Stream) {
 	j.MirrorOf = m.GetSource()
 	j.Standby = m.GetStandby()
 	j.Problem = m.GetProblem()
-	j.ReadOnly, j.MovesTo = s.GetReadOnly() != nil, s.GetReadOnly().GetMovesTo()
+	j.ReadOnly = s.GetReadOnly() != nil
+	j.MovesTo = s.GetReadOnly().GetMovesTo()
 	if t := m.GetCompleteTime(); t != nil {
 		j.Complete = prose.TimeOf(t.AsTime())
 	}
@@ -186,14 +232,16 @@ func (j *StreamJSON) SettingFacts() (facts [][]string) {
 		facts = append(facts, []string{"rate limit", "it takes " + prose.ExactSize(j.Rate) + " a second"})
 	}
 	if j.AutoRate > 0 {
-		facts = append(facts, []string{"throttle", "the autopilot limits it to " + prose.Size(j.AutoRate) + " a second, so that no disk fills"})
+		facts = append(facts, []string{"throttle",
+			"the autopilot limits it to " + prose.Size(j.AutoRate) + " a second, so that no disk fills"})
 	}
 	topic, _ := kafkatopic.Parse(j.Kafka) // a newer node may know more of them
 	if lag := topic.CompactionLag(); lag > 0 && j.KeepLatest > 0 {
 		facts = append(facts, []string{"compaction", "it compacts only records older than " + prose.Duration(lag)})
 	}
 	if topic[kafkatopic.DeleteRetention] != "" && j.KeepLatest > 0 {
-		facts = append(facts, []string{"tombstones", "it keeps tombstones for at least " + prose.Duration(topic.TombstoneTime())})
+		facts = append(facts,
+			[]string{"tombstones", "it keeps tombstones for at least " + prose.Duration(topic.TombstoneTime())})
 	}
 	if topic[kafkatopic.TimestampType] == kafkatopic.LogAppendTime {
 		facts = append(facts, []string{"timestamps", "Kafka clients get the log append time"})
@@ -201,8 +249,8 @@ func (j *StreamJSON) SettingFacts() (facts [][]string) {
 	return facts
 }
 
-// AddDetails asks the node for what the native protocol does not tell, such as the replicas of each partition. It leaves st as it is if the
-// node does not answer.
+// AddDetails asks the node for what the native protocol does not tell, such as the replicas of each partition. It
+// leaves st as it is if the node does not answer.
 func AddDetails(ctx context.Context, cn *cli.Connection, st *StreamJSON) {
 	if got := cn.Stream(ctx, &adminv1.GetStreamRequest{Id: st.ID}); got != nil {
 		setDetails(st, got)
@@ -223,7 +271,13 @@ func setDetails(st *StreamJSON, got *adminv1.Stream) {
 			break
 		}
 		for _, r := range p.Replicas {
-			st.Partitions[i].Replicas = append(st.Partitions[i].Replicas, ReplicaJSON{r.Node, r.Role, r.Reachable, r.EndOffset, r.Lag})
+			st.Partitions[i].Replicas = append(st.Partitions[i].Replicas, ReplicaJSON{
+				Node:      r.Node,
+				Role:      r.Role,
+				Reachable: r.Reachable,
+				Next:      r.EndOffset,
+				Lag:       r.Lag,
+			})
 		}
 	}
 }

@@ -12,7 +12,9 @@ import (
 )
 
 // Loses estimates how much the limits in keep delete from a stream.
-func Loses(ctx context.Context, cn *cli.Connection, st *adminv1.Stream, keep *adminv1.Retention) (out impact.Loss, err error) {
+func Loses(
+	ctx context.Context, cn *cli.Connection, st *adminv1.Stream, keep *adminv1.Retention,
+) (out impact.Loss, err error) {
 	err = cn.Call(ctx, func(ctx context.Context, cl *client.Client) error {
 		out = impact.Estimate(ctx, cl, st, keep)
 		return nil
@@ -27,7 +29,8 @@ func Loses(ctx context.Context, cn *cli.Connection, st *adminv1.Stream, keep *ad
 	return out, err
 }
 
-// ArchivedText says what a stream has in the object store, to follow its size on disk. It is empty for a stream without tiering.
+// ArchivedText says what a stream has in the object store, to follow its size on disk. It is empty for a stream without
+// tiering.
 func ArchivedText(st *adminv1.Stream) string {
 	bytes := st.GetDeletedArchivedBytes()
 	for _, p := range st.GetPartitionStates() {

@@ -16,8 +16,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// NoStream returns the error for a stream that could not be found. If the stream is deleted, the error says how to bring it back. If
-// err has another cause, NoStream reports that cause.
+// NoStream returns the error for a stream that could not be found. If the stream is deleted, the error says how to
+// bring it back. If err has another cause, NoStream reports that cause.
 func NoStream(ctx context.Context, cn *cli.Connection, what, name string, err error) error {
 	p := &problem.Error{ID: explain.StreamRequest, What: what, Err: err}
 	if of, ok := errors.AsType[*problem.Error](err); ok {
@@ -33,10 +33,12 @@ func NoStream(ctx context.Context, cn *cli.Connection, what, name string, err er
 	gone := Deleted(ctx, cn)
 	if i := slices.IndexFunc(gone, func(st *adminv1.Stream) bool { return st.Name == name }); i >= 0 {
 		st := gone[i] // the newest of that name
-		p.Err = fmt.Errorf("the stream was deleted at %s; the node keeps its data (%s) until %s", st.DeleteTime.AsTime().UTC().Format(time.RFC3339),
+		p.Err = fmt.Errorf("the stream was deleted at %s; the node keeps its data (%s) until %s",
+			st.DeleteTime.AsTime().UTC().Format(time.RFC3339),
 			prose.Size(st.DeletedBytes), st.PurgeTime.AsTime().UTC().Format(time.RFC3339))
-		p.Todo = fmt.Sprintf("`tidewire stream undelete %s` brings it back, `tidewire stream purge %s` removes its data at once; "+
-			"`tidewire stream ls --deleted` lists all deleted streams", name, name)
+		p.Todo = fmt.Sprintf(
+			"`tidewire stream undelete %s` brings it back, `tidewire stream purge %s` removes its data at once; "+
+				"`tidewire stream ls --deleted` lists all deleted streams", name, name)
 	}
 	p.Err = cli.Concerning(p.Err, wire.About{Stream: name})
 	return p

@@ -50,7 +50,8 @@ func PerSubject(s *adminv1.Stream) int64 {
 	return max(nats.PerSubject, 0)
 }
 
-// OfEachSubject follows KeepsOf and UntilFinished. count is PerSubject.
+// OfEachSubject returns the phrase for a limit of count records a subject, or "" if count is 0. Callers append it to
+// the texts of KeepsOf and UntilFinished.
 func OfEachSubject(count int64) string {
 	if count == 0 {
 		return ""
@@ -58,9 +59,13 @@ func OfEachSubject(count int64) string {
 	return ", but only the newest " + prose.Plural(count, "record") + " of each subject"
 }
 
-// UntilFinished follows KeepsOf. policy is RemovesFinished of the admin API.
+// UntilFinished returns the phrase for a stream that removes acked records, or "" for any other. policy is
+// RemovesFinished of the admin API. Callers append it to the text of KeepsOf.
 func UntilFinished(policy string) string {
-	return map[string]string{"workqueue": ", until a consumer has acked it", "interest": ", until all its consumers have acked it"}[policy]
+	return map[string]string{
+		"workqueue": ", until a consumer has acked it",
+		"interest":  ", until all its consumers have acked it",
+	}[policy]
 }
 
 // keeps is a stream's retention in words.
