@@ -18,6 +18,8 @@ import (
 // settingFlags are the flags of stream create or stream edit for the table of settings.
 type settingFlags []*settingFlag
 
+// addSettingFlags adds a flag to c for each stream setting that has a help text. create is true for stream create, and
+// false for stream edit.
 func addSettingFlags(c *cobra.Command, create bool) (all settingFlags) {
 	for _, s := range streamsettings.All {
 		f := &settingFlag{Setting: s, create: create}
@@ -29,7 +31,8 @@ func addSettingFlags(c *cobra.Command, create bool) (all settingFlags) {
 		if help == "" {
 			continue
 		}
-		if flag := c.Flags().VarPF(f, s.Flag(), "", help); s.Unit == streamsettings.Switch {
+		flag := c.Flags().VarPF(f, s.Flag(), "", help)
+		if s.Unit == streamsettings.Switch {
 			flag.NoOptDefVal = "true"
 		}
 		all = append(all, f)
@@ -108,7 +111,8 @@ func (f *settingFlag) parseDuration(text string) (uint64, error) {
 	var age cli.Age
 	err := age.Set(text)
 	if n := uint64(age); err == nil && f.Most > 0 && (n < f.Least || n > f.Most) {
-		err = fmt.Errorf("it is not %s to %s", config.DurationText(time.Duration(f.Least)), config.DurationText(time.Duration(f.Most)))
+		err = fmt.Errorf("it is not %s to %s", config.DurationText(time.Duration(f.Least)),
+			config.DurationText(time.Duration(f.Most)))
 	}
 	return uint64(age), err
 }

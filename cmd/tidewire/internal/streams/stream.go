@@ -73,8 +73,9 @@ func streamLsCommand(a *cli.App) *cobra.Command {
 	return c
 }
 
-// described returns the streams by their numbers, with what the native protocol does not tell. Without the admin API there is no answer.
-func described(ctx context.Context, cn *cli.Connection) map[uint64]*adminv1.Stream {
+// adminStreams returns the streams by id, as the admin API describes them. It has details that the native protocol
+// lacks. If the admin API does not answer, the result is empty.
+func adminStreams(ctx context.Context, cn *cli.Connection) map[uint64]*adminv1.Stream {
 	out := make(map[uint64]*adminv1.Stream)
 	_ = cn.Admin(ctx, "", func(ctx context.Context, s adminv1.StreamServiceClient) error {
 		all, _, err := cli.ListStreams(ctx, s, &adminv1.ListStreamsRequest{ShowPartitions: true})
@@ -86,9 +87,11 @@ func described(ctx context.Context, cn *cli.Connection) map[uint64]*adminv1.Stre
 	return out
 }
 
-func printStreams(ctx context.Context, a *cli.App, cn *cli.Connection, v *cli.View, streams []client.Stream, names bool) error {
+func printStreams(
+	ctx context.Context, a *cli.App, cn *cli.Connection, v *cli.View, streams []client.Stream, names bool,
+) error {
 	out := []streamops.StreamJSON{}
-	described := described(ctx, cn)
+	described := adminStreams(ctx, cn)
 	for i := range streams {
 		st := streamops.ToJSON(&streams[i])
 		st.Finished = described[st.ID].GetRemovesFinished()
@@ -110,7 +113,8 @@ func printStreams(ctx context.Context, a *cli.App, cn *cli.Connection, v *cli.Vi
 			}
 			fmt.Fprintf(a.Err, "there are no streams%s; create one with `tidewire stream create NAME`\n", which)
 			if n := len(streamops.Deleted(ctx, cn)); n > 0 {
-				fmt.Fprintf(a.Err, "%s deleted and not yet purged: see `tidewire stream ls --deleted`\n", prose.Numbered(n, "stream is", "streams are"))
+				fmt.Fprintf(a.Err, "%s deleted and not yet purged: see `tidewire stream ls --deleted`\n",
+					prose.Numbered(n, "stream is", "streams are"))
 			}
 		default:
 			a.Headed(streamRows(streams, out, described, v.Wide()))
@@ -118,7 +122,9 @@ func printStreams(ctx context.Context, a *cli.App, cn *cli.Connection, v *cli.Vi
 	})
 }
 
-func streamRows(streams []client.Stream, shown []streamops.StreamJSON, described map[uint64]*adminv1.Stream, wide bool) [][]string {
+func streamRows(
+	streams []client.Stream, shown []streamops.StreamJSON, described map[uint64]*adminv1.Stream, wide bool,
+) [][]string {
 	rows := [][]string{{"NAME", "SUBJECTS", "PARTITIONS", "RECORDS", "ON DISK", "KEEPS"}}
 	if wide {
 		rows[0] = append(rows[0], "ID", "REPLICAS", "CREATED")
@@ -130,11 +136,14 @@ func streamRows(streams []client.Stream, shown []streamops.StreamJSON, described
 	for i := range streams {
 		st := &streams[i]
 		more := described[streams[i].ID]
-		row := []string{st.Name, strings.Join(st.Subjects, " "), strconv.Itoa(len(st.Partitions)), recordsOf(st, &shown[i]), bytesOf(st),
-			streamops.KeepsOf(st, more.GetKeepLatest(), more.GetKeepsWhenFull()) + streamops.UntilFinished(more.GetRemovesFinished()) +
+		row := []string{st.Name, strings.Join(st.Subjects, " "), strconv.Itoa(len(st.Partitions)),
+			recordsOf(st, &shown[i]), bytesOf(st),
+			streamops.KeepsOf(st, more.GetKeepLatest(),
+				more.GetKeepsWhenFull()) + streamops.UntilFinished(more.GetRemovesFinished()) +
 				streamops.OfEachSubject(streamops.PerSubject(more))}
 		if wide {
-			row = append(row, strconv.FormatUint(st.ID, 10), strconv.Itoa(st.Replicas), st.Created.UTC().Format(time.RFC3339))
+			row = append(row, strconv.FormatUint(st.ID, 10), strconv.Itoa(st.Replicas),
+				st.Created.UTC().Format(time.RFC3339))
 		}
 		if roles {
 			row = append(row, prose.OrDash(diagnose.SumMirrors(more).Describe(time.Now())))
@@ -146,10 +155,11 @@ func streamRows(streams []client.Stream, shown []streamops.StreamJSON, described
 
 func listDeleted(a *cli.App, c *cobra.Command, cn *cli.Connection, v *cli.View, names bool) error {
 	var streams []*adminv1.Stream
-	err := cn.Admin(c.Context(), "cannot list the streams", func(ctx context.Context, s adminv1.StreamServiceClient) (err error) {
-		streams, err = cli.DeletedStreams(ctx, s)
-		return err
-	})
+	err := cn.Admin(c.Context(), "cannot list the streams",
+		func(ctx context.Context, s adminv1.StreamServiceClient) (err error) {
+			streams, err = cli.DeletedStreams(ctx, s)
+			return err
+		})
 	if err != nil {
 		return err
 	}
@@ -158,8 +168,9 @@ func listDeleted(a *cli.App, c *cobra.Command, cn *cli.Connection, v *cli.View, 
 	for _, st := range streams {
 		j := streamops.AdminJSON(st)
 		out = append(out, j)
-		rows = append(rows, []string{j.Name, strconv.FormatUint(j.ID, 10), strings.Join(j.Subjects, " "), prose.Size(j.Bytes),
-			j.DeletedAt.Format(time.RFC3339), j.PurgeAt.Format(time.RFC3339)})
+		rows = append(rows,
+			[]string{j.Name, strconv.FormatUint(j.ID, 10), strings.Join(j.Subjects, " "), prose.Size(j.Bytes),
+				j.DeletedAt.Format(time.RFC3339), j.PurgeAt.Format(time.RFC3339)})
 	}
 	return v.Print(out, func() {
 		switch {
@@ -176,13 +187,14 @@ func listDeleted(a *cli.App, c *cobra.Command, cn *cli.Connection, v *cli.View, 
 }
 
 func recordsOf(st *client.Stream, j *streamops.StreamJSON) string {
-	return asKnown(st, prose.AtMost(j.AtMost, prose.Count(j.Records)))
+	return qualifySum(st, prose.AtMost(j.AtMost, prose.Count(j.Records)))
 }
 
-func bytesOf(st *client.Stream) string { return asKnown(st, prose.Size(st.Bytes())) }
+func bytesOf(st *client.Stream) string { return qualifySum(st, prose.Size(st.Bytes())) }
 
-// asKnown is the sum of something over all partitions, as far as it is known.
-func asKnown(st *client.Stream, sum string) string {
+// qualifySum returns the text of a sum over all partitions, with a note if some of them are not known. It returns "?"
+// if none is.
+func qualifySum(st *client.Stream, sum string) string {
 	switch n := streamops.UnknownPartitions(st); n {
 	case 0:
 		return sum

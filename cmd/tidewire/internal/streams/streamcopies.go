@@ -86,7 +86,8 @@ it from the list, and deletes no records.`,
 		Example: "  tidewire stream copies users\n  tidewire stream copies users --forget /var/backups/old",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			name, failed := args[0], "cannot list the copies of stream "+args[0]
+			name := args[0]
+			failed := "cannot list the copies of stream " + name
 			if c.Flags().Changed("forget") {
 				if forget == "" {
 					return cli.Usage(c, errors.New("--forget is empty"))
@@ -128,8 +129,12 @@ func forgetCopy(ctx context.Context, cn *cli.Connection, stream, place string) e
 		return streamops.NoStream(ctx, cn, failed, stream, err)
 	}
 	if !got.Found {
-		return &problem.Error{ID: explain.StreamRequest, What: failed, Err: fmt.Errorf("stream %s has no backup, mirror or restored stream at %q", stream, place),
-			Todo: "give the place as `tidewire stream copies " + prose.QuoteArg(stream) + "` shows it"}
+		return &problem.Error{
+			ID:   explain.StreamRequest,
+			What: failed,
+			Err:  fmt.Errorf("stream %s has no backup, mirror or restored stream at %q", stream, place),
+			Todo: "give the place as `tidewire stream copies " + prose.QuoteArg(stream) + "` shows it",
+		}
 	}
 	return nil
 }

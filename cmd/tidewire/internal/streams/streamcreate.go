@@ -52,8 +52,12 @@ the node setting tiering.store names. Clients read them as before, and the limit
 		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			value := func(key string) uint64 { return settings.of(key).value }
-			cfg.Partitions, cfg.Replicas, cfg.KeepLatest = int(value("partitions")), int(value("replicas")), int(value("keep_latest"))
-			cfg.MaxAge, cfg.MaxBytes, cfg.MaxRecords = time.Duration(value("max_age")), value("max_bytes"), value("max_records")
+			cfg.Partitions = int(value("partitions"))
+			cfg.Replicas = int(value("replicas"))
+			cfg.KeepLatest = int(value("keep_latest"))
+			cfg.MaxAge = time.Duration(value("max_age"))
+			cfg.MaxBytes = value("max_bytes")
+			cfg.MaxRecords = value("max_records")
 			if c.Flags().Changed("partitions") && cfg.Partitions < 1 {
 				return cli.Usage(c, fmt.Errorf("--partitions %d is below 1", cfg.Partitions))
 			}
@@ -64,7 +68,8 @@ the node setting tiering.store names. Clients read them as before, and the limit
 				return cli.Usage(c, fmt.Errorf("--keep-latest %d is not 1 to %d", cfg.KeepLatest, wire.MaxKeepLatest))
 			}
 			if cfg.KeepLatest > 0 && (value("tier_after") > 0 || value("tier_bytes") > 0) {
-				return cli.Usage(c, errors.New("--keep-latest excludes --tier-after and --tier-bytes: the newest records of each key have to stay on the nodes"))
+				return cli.Usage(c, errors.New(
+					"--keep-latest excludes --tier-after and --tier-bytes: the newest records of each key have to stay on the nodes"))
 			}
 			if err := cmp.Or(creds.NoTokenInStream(args[0], cfg.Subjects), wire.ValidStreamName(args[0])); err != nil {
 				return cli.Usage(c, err)
@@ -83,7 +88,8 @@ the node setting tiering.store names. Clients read them as before, and the limit
 				}
 				return v.Print(j, func() {
 					there := map[bool]string{true: "already exists: it "}[existed]
-					fmt.Fprintf(a.Out, "stream %s %scaptures %s in %s and keeps %s\n", st.Name, there, strings.Join(st.Subjects, " and "),
+					fmt.Fprintf(a.Out, "stream %s %scaptures %s in %s and keeps %s\n",
+						st.Name, there, strings.Join(st.Subjects, " and "),
 						spreadOver(&st), streamops.KeepsOf(&st, j.KeepLatest, j.KeepsWhenFull)+settingsText(&j))
 				})
 			})
@@ -91,8 +97,9 @@ the node setting tiering.store names. Clients read them as before, and the limit
 	}
 	cn = a.Connection(c)
 	f := c.Flags()
-	f.StringArrayVar(&cfg.Subjects, "subject", nil, "`FILTER` of subjects that the stream captures; repeatable (default NAME and NAME.>)")
-	settings = addSettingFlags(c, true)
+	f.StringArrayVar(&cfg.Subjects, "subject", nil,
+		"`FILTER` of subjects that the stream captures; repeatable (default NAME and NAME.>)")
+	settings = addSettingFlags(c, true /* create */)
 	v = a.View(c, streamops.StreamJSON{})
 	return c
 }

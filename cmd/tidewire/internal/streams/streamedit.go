@@ -61,17 +61,18 @@ for both turns that off.`,
 			"  tidewire stream edit orders --replicas 3\n  tidewire stream edit orders --partitions 8",
 		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			with := &adminv1.Stream{Name: args[0], Retention: new(adminv1.Retention)}
+			want := &adminv1.Stream{Name: args[0], Retention: new(adminv1.Retention)}
 			seal := settings.of("sealed")
 			seal.given = seal.value != 0 // --seal=false asks for no change
-			mask := &fieldmaskpb.FieldMask{Paths: settings.applyTo(with)}
+			mask := &fieldmaskpb.FieldMask{Paths: settings.applyTo(want)}
 			if len(subjects)+len(removed) > 0 {
 				mask.Paths = append(mask.Paths, "subjects")
 			}
 			if len(mask.Paths) == 0 {
 				return cli.Usage(c, nothingToChange(settings))
 			}
-			spread.replicas, spread.partitions = settings.of("replicas").value, settings.of("partitions").value
+			spread.replicas = settings.of("replicas").value
+			spread.partitions = settings.of("partitions").value
 			if err := spread.check(c); err != nil {
 				return cli.Usage(c, err)
 			}
@@ -93,21 +94,23 @@ for both turns that off.`,
 			if err != nil {
 				return streamops.NoStream(c.Context(), cn, failed, args[0], err)
 			}
-			with.Tiering = proto.CloneOf(now.Tiering) // an update replaces all of it
-			settings.applyTo(with)
-			with.Etag = cmp.Or(a.StreamETag, now.Etag) // so the update fails if the stream has changed since
-			with.Subjects = cli.Union(now.Subjects, subjects)
-			with.Subjects, err = withoutSubjects(now.Name, with.Subjects, removed)
+			want.Tiering = proto.CloneOf(now.Tiering) // an update replaces all of it
+			settings.applyTo(want)
+			want.Etag = cmp.Or(a.StreamETag, now.Etag) // so the update fails if the stream has changed since
+			want.Subjects = cli.Union(now.Subjects, subjects)
+			want.Subjects, err = withoutSubjects(now.Name, want.Subjects, removed)
 			if err != nil {
 				return cli.Usage(c, err)
 			}
-			if with.Sealed && !now.Sealed {
-				if err := cn.Confirm(c, now.Name, fmt.Sprintf("Seal stream %s? It will never take a record again.", now.Name), yes); err != nil {
+			if want.Sealed && !now.Sealed {
+				question := fmt.Sprintf("Seal stream %s? It will never take a record again.", now.Name)
+				if err := cn.Confirm(c, now.Name, question, yes); err != nil {
 					return err
 				}
 			}
-			if impact.Thins(now, with) {
-				question := fmt.Sprintf("Keep only %s of stream %s? This permanently deletes the older ones.", impact.NewestOfKey(with.KeepLatest), now.Name)
+			if impact.Thins(now, want) {
+				question := fmt.Sprintf("Keep only %s of stream %s? This permanently deletes the older ones.",
+					impact.NewestOfKey(want.KeepLatest), now.Name)
 				if now.KeepLatest == 0 {
 					question += " " + impact.Compacts
 				}
@@ -115,13 +118,13 @@ for both turns that off.`,
 					return err
 				}
 			}
-			if impact.Lowers(mask, now.Retention, with.Retention) {
-				if err := confirmLoss(cn, c, now, with.Retention, yes); err != nil {
+			if impact.Lowers(mask, now.Retention, want.Retention) {
+				if err := confirmLoss(cn, c, now, want.Retention, yes); err != nil {
 					return err
 				}
 			}
 			before := now
-			change := &adminv1.UpdateStreamRequest{Stream: with, UpdateMask: mask, RemoveSubjects: len(removed) > 0}
+			change := &adminv1.UpdateStreamRequest{Stream: want, UpdateMask: mask, RemoveSubjects: len(removed) > 0}
 			if err := spread.confirm(c, cn, now, change, yes); err != nil {
 				return err
 			}
@@ -147,7 +150,11 @@ for both turns that off.`,
 				if spread.replicas+spread.partitions > 0 {
 					in = " in " + spreadOver(&st)
 				}
-				fmt.Fprintf(a.Out, "stream %s captures %s%s and keeps %s%s\n", st.Name, strings.Join(st.Subjects, " and "), in, streamops.KeepsOf(&st, now.KeepLatest, now.KeepsWhenFull)+streamops.UntilFinished(now.RemovesFinished)+streamops.OfEachSubject(streamops.PerSubject(now)),
+				keeps := streamops.KeepsOf(&st, now.KeepLatest, now.KeepsWhenFull) +
+					streamops.UntilFinished(now.RemovesFinished) +
+					streamops.OfEachSubject(streamops.PerSubject(now))
+				fmt.Fprintf(a.Out, "stream %s captures %s%s and keeps %s%s\n",
+					st.Name, strings.Join(st.Subjects, " and "), in, keeps,
 					settingsText(&j)+defaultsText(settings))
 				if now.Sealed {
 					fmt.Fprintln(a.Out, "it is sealed, and takes no more records")
@@ -157,10 +164,11 @@ for both turns that off.`,
 	}
 	cn = a.Connection(c)
 	f := c.Flags()
-	settings = addSettingFlags(c, false)
+	settings = addSettingFlags(c, false /* create */)
 	f.StringArrayVar(&subjects, "add-subject", nil, "`FILTER` of more subjects to capture; repeatable")
 	f.StringArrayVar(&removed, "remove-subject", nil, "stop capturing this `FILTER`; its records stay; repeatable")
-	f.BoolVar(&spread.noWait, "no-wait", false, "do not wait until the replicas are copied: the cluster continues by itself")
+	f.BoolVar(&spread.noWait, "no-wait", false,
+		"do not wait until the replicas are copied: the cluster continues by itself")
 	a.ProgressFlags(c)
 	yes.Flag(c)
 	cn.CompleteStreams(c)
@@ -168,7 +176,8 @@ for both turns that off.`,
 	return c
 }
 
-// defaultsText says what holds for the settings that the user has reset, because settingsText has only those that are set.
+// defaultsText describes the defaults of the settings that the user has reset, because settingsText covers only
+// settings that are set.
 func defaultsText(settings settingFlags) string {
 	reset := func(key string) bool { return settings.of(key).given && settings.of(key).value == 0 }
 	held := new(adminv1.Stream)
@@ -196,8 +205,8 @@ func nothingToChange(settings settingFlags) error {
 	return fmt.Errorf("nothing to change: give --%s or --partitions", strings.Join(append(limits, others...), ", --"))
 }
 
-// confirmLoss says what the lower limits in keep delete from st, and asks for confirmation. If they delete nothing at present,
-// confirmLoss asks only on a protected context, because the limits will delete later records too.
+// confirmLoss says what the lower limits in keep delete from st, and asks for confirmation. If they delete nothing at
+// present, confirmLoss asks only on a protected context, because the limits will delete later records too.
 func confirmLoss(cn *cli.Connection, c *cobra.Command, st *adminv1.Stream, keep *adminv1.Retention, yes cli.Answer) error {
 	gone, err := streamops.Loses(c.Context(), cn, st, keep)
 	if err != nil {
@@ -210,28 +219,31 @@ func confirmLoss(cn *cli.Connection, c *cobra.Command, st *adminv1.Stream, keep 
 			return err
 		}
 	}
-	return cn.Confirm(c, st.Name, fmt.Sprintf("Lower the limits of stream %s? This permanently deletes the records beyond them.", st.Name), yes)
+	return cn.Confirm(c, st.Name,
+		fmt.Sprintf("Lower the limits of stream %s? This permanently deletes the records beyond them.", st.Name), yes)
 }
 
 // withoutSubjects returns the filters of a stream that stay if removed go.
 func withoutSubjects(stream string, subjects, removed []string) ([]string, error) {
 	for _, s := range removed {
 		if !slices.Contains(subjects, s) {
-			return nil, fmt.Errorf("stream %s has no filter %s to remove: it captures %s", stream, s, strings.Join(subjects, " and "))
+			return nil, fmt.Errorf("stream %s has no filter %s to remove: it captures %s",
+				stream, s, strings.Join(subjects, " and "))
 		}
 	}
 	left := slices.DeleteFunc(slices.Clone(subjects), func(s string) bool { return slices.Contains(removed, s) })
 	if len(left) == 0 {
-		return nil, fmt.Errorf("stream %s would capture nothing: give it another subject with --add-subject, or use --seal", stream)
+		return nil, fmt.Errorf("stream %s would capture nothing: give it another subject with --add-subject, or use --seal",
+			stream)
 	}
 	return left, nil
 }
 
-// withPartitions asks for the state of st's partitions, which answers to changes do not have.
+// withPartitions returns st with the state of its partitions, which the response to a change lacks.
 func withPartitions(ctx context.Context, s adminv1.StreamServiceClient, st *adminv1.Stream) *adminv1.Stream {
 	got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Id: st.Id})
 	if err != nil {
-		return st // the change is made all the same
+		return st // the change has succeeded anyway
 	}
 	return got.Stream
 }

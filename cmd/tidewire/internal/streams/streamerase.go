@@ -24,7 +24,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// erasure is the flags of stream purge that choose records of a living stream.
+// erasure has the flags of stream purge that select records to erase from a live stream.
 type erasure struct {
 	subject, key, before string
 	partition            uint64
@@ -51,7 +51,9 @@ func (e *erasure) given(c *cobra.Command) bool {
 }
 
 // request returns the request for the flags, and the choice in words.
-func (e *erasure) request(a *cli.App, c *cobra.Command, stream string) (r *adminv1.EraseRecordsRequest, words string, err error) {
+func (e *erasure) request(
+	a *cli.App, c *cobra.Command, stream string,
+) (r *adminv1.EraseRecordsRequest, words string, err error) {
 	r = &adminv1.EraseRecordsRequest{Name: stream, Subject: e.subject, Key: []byte(e.key), RequestId: rand.Text()}
 	var which []string
 	for flag, value := range map[string]string{"subject": e.subject, "key": e.key, "before": e.before} {
@@ -115,7 +117,7 @@ func (e *erasure) setBefore(a *cli.App, r *adminv1.EraseRecordsRequest) (text st
 	return "stored before " + at.Since.Format(time.RFC3339), nil
 }
 
-// erase removes records of a living stream.
+// erase counts the selected records of a live stream, asks the user, erases them, and waits until no replica has them.
 func erase(cn *cli.Connection, c *cobra.Command, v *cli.View, e *erasure, stream string, yes cli.Answer) error {
 	a := cn.App
 	failed := "no record of stream " + stream + " was erased"
@@ -127,7 +129,8 @@ func erase(cn *cli.Connection, c *cobra.Command, v *cli.View, e *erasure, stream
 	var found []*adminv1.Erasure
 	call := func(check bool) error {
 		r.ValidateOnly = check
-		for began := time.Now(); ; time.Sleep(erasurePause) {
+		began := time.Now()
+		for { // retry while a partition has no leader
 			err := cn.Admin(c.Context(), failed, func(ctx context.Context, s adminv1.StreamServiceClient) error {
 				got, err := s.EraseRecords(ctx, r)
 				found = got.GetErasures()
@@ -135,12 +138,14 @@ func erase(cn *cli.Connection, c *cobra.Command, v *cli.View, e *erasure, stream
 				return err
 			})
 			p, ok := errors.AsType[*problem.Error](err)
-			if !ok || p.ID != explain.Wire(uint16(wire.CodeNotLeader)) || time.Since(began) > cn.Timeout || c.Context().Err() != nil {
+			notLeader := ok && p.ID == explain.Wire(uint16(wire.CodeNotLeader))
+			if !notLeader || time.Since(began) > cn.Timeout || c.Context().Err() != nil {
 				return err
 			}
+			time.Sleep(erasurePause)
 		}
 	}
-	if err := call(true); err != nil {
+	if err := call(true /* check */); err != nil {
 		return streamops.NoStream(c.Context(), cn, failed, stream, err)
 	}
 	for _, p := range found {
@@ -163,8 +168,9 @@ func erase(cn *cli.Connection, c *cobra.Command, v *cli.View, e *erasure, stream
 	}
 	ctx, stop := cli.Interruptible(c.Context()) // from here on, a Ctrl-C ends only the wait
 	defer stop()
-	failed = "the erasure in stream " + stream + " may have begun" // the answer may be lost, and other partitions may have taken it
-	if err := call(false); err != nil {
+	// The answer may be lost, and other partitions may have taken it.
+	failed = "the erasure in stream " + stream + " may have begun"
+	if err := call(false /* check */); err != nil {
 		if p, ok := errors.AsType[*problem.Error](err); ok && p.ID == explain.Wire(uint16(wire.CodeUnknownOutcome)) {
 			p.Todo = "run the same command again: it erases the matching records that remain"
 		}
@@ -185,8 +191,8 @@ const notReached = "the erasure does not reach these, which may still have a cop
 const (
 	// erasurePause is how long the command waits between two looks at the erasure.
 	erasurePause = 300 * time.Millisecond
-	// stuckPatience is how long the command waits for replicas that do not go on.
-	stuckPatience = 5 * time.Second
+	// stuckTimeout is how long the command waits for replicas that make no progress.
+	stuckTimeout = 5 * time.Second
 )
 
 // awaitErasure waits until no replica has the records any more.
@@ -199,21 +205,31 @@ func awaitErasure(ctx context.Context, cn *cli.Connection, stream, id string) er
 		return 0, now.progress()
 	})
 	defer bar.Stop()
-	for went := time.Now(); ; {
-		next, err := lookAtErasure(ctx, cn, stream, id)
+	lastProgress := time.Now()
+	for {
+		next, err := fetchErasure(ctx, cn, stream, id)
 		switch {
-		case err == nil && next.over():
+		case err == nil && next.done():
 			return nil
 		case ctx.Err() != nil:
-			return &problem.Error{ID: explain.NotErased, What: "interrupted: the nodes continue erasing the records of stream " + stream, Code: problem.ExitInterrupted,
-				Todo: "to see whether all are gone, run the same command again"}
-		case err == nil && next.moves(&now):
-			went = time.Now()
-		case err == nil && next.stuck() && time.Since(went) > stuckPatience, time.Since(went) > max(cn.Timeout, stuckPatience) && err != nil:
+			return &problem.Error{
+				ID:   explain.NotErased,
+				What: "interrupted: the nodes continue erasing the records of stream " + stream,
+				Code: problem.ExitInterrupted,
+				Todo: "to see whether all are gone, run the same command again",
+			}
+		case err == nil && next.changedSince(&now):
+			lastProgress = time.Now()
+		case err == nil && next.stuck() && time.Since(lastProgress) > stuckTimeout,
+			err != nil && time.Since(lastProgress) > max(cn.Timeout, stuckTimeout):
 			if err == nil {
 				err = errors.New(next.reason())
 			}
-			return &problem.Error{ID: explain.NotErased, What: "records of stream " + stream + " are not erased everywhere yet", Err: err}
+			return &problem.Error{
+				ID:   explain.NotErased,
+				What: "records of stream " + stream + " are not erased everywhere yet",
+				Err:  err,
+			}
 		}
 		if err == nil {
 			mu.Lock()
@@ -231,25 +247,26 @@ type erasing struct {
 	unknown  int                       // partitions without a leader
 }
 
-func lookAtErasure(ctx context.Context, cn *cli.Connection, stream, id string) (now erasing, err error) {
-	err = cn.Admin(ctx, "cannot see whether the records are erased", func(ctx context.Context, s adminv1.StreamServiceClient) error {
-		got, err := s.ListErasures(ctx, &adminv1.ListErasuresRequest{Name: stream})
-		now = erasing{unknown: len(got.GetUnknownPartitions())}
-		for _, e := range got.GetErasures() {
-			if e.Id != id {
-				continue
+func fetchErasure(ctx context.Context, cn *cli.Connection, stream, id string) (now erasing, err error) {
+	err = cn.Admin(ctx, "cannot see whether the records are erased",
+		func(ctx context.Context, s adminv1.StreamServiceClient) error {
+			got, err := s.ListErasures(ctx, &adminv1.ListErasuresRequest{Name: stream})
+			now = erasing{unknown: len(got.GetUnknownPartitions())}
+			for _, e := range got.GetErasures() {
+				if e.Id != id {
+					continue
+				}
+				now.replicas = append(now.replicas, e.Replicas...)
+				if len(e.Replicas) == 0 {
+					now.ending++
+				}
 			}
-			now.replicas = append(now.replicas, e.Replicas...)
-			if len(e.Replicas) == 0 {
-				now.ending++
-			}
-		}
-		return err
-	})
+			return err
+		})
 	return now, err
 }
 
-func (e *erasing) over() bool { return len(e.replicas)+e.ending+e.unknown == 0 }
+func (e *erasing) done() bool { return len(e.replicas)+e.ending+e.unknown == 0 }
 
 func (e *erasing) left() (bytes uint64) {
 	for _, r := range e.replicas {
@@ -258,12 +275,14 @@ func (e *erasing) left() (bytes uint64) {
 	return bytes
 }
 
-// moves reports whether something has changed since before.
-func (e *erasing) moves(before *erasing) bool {
-	return len(e.replicas) != len(before.replicas) || e.left() != before.left() || e.unknown != before.unknown || e.ending != before.ending
+// changedSince reports whether the erasure has changed since before.
+func (e *erasing) changedSince(before *erasing) bool {
+	return len(e.replicas) != len(before.replicas) || e.left() != before.left() || e.unknown != before.unknown ||
+		e.ending != before.ending
 }
 
-// stuck reports whether only those are missing that do not go on by themselves.
+// stuck reports whether the erasure cannot continue by itself: each remaining replica is unreachable or reports a
+// problem, and no partition is about to finish.
 func (e *erasing) stuck() bool {
 	for _, r := range e.replicas {
 		if r.Reachable && r.Reason == "" {

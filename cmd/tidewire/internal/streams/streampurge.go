@@ -75,8 +75,10 @@ copy.`,
 			if err != nil {
 				return err
 			}
-			question := fmt.Sprintf("Purge stream %s, number %d, deleted at %s? This permanently removes its data (%s).", gone.Name, gone.Id,
-				gone.DeleteTime.AsTime().UTC().Format(time.RFC3339), prose.Size(gone.DeletedBytes)+streamops.ArchivedText(gone))
+			question := fmt.Sprintf("Purge stream %s, number %d, deleted at %s? This permanently removes its data (%s).",
+				gone.Name, gone.Id,
+				gone.DeleteTime.AsTime().UTC().Format(time.RFC3339),
+				prose.Size(gone.DeletedBytes)+streamops.ArchivedText(gone))
 			if err := cn.Confirm(c, gone.Name, question, yes); err != nil {
 				return err
 			}
@@ -88,7 +90,9 @@ copy.`,
 			if err != nil {
 				return err
 			}
-			return v.Print(purged{Name: gone.Name, Purged: true}, func() { fmt.Fprintf(a.Out, "stream %s is purged: its data are being removed\n", gone.Name) })
+			return v.Print(purged{Name: gone.Name, Purged: true}, func() {
+				fmt.Fprintf(a.Out, "stream %s is purged: its data are being removed\n", gone.Name)
+			})
 		},
 	}
 	cn = a.Connection(c)

@@ -51,7 +51,7 @@ undelete brings the stream back. --purge removes the records now, which frees th
 				if err != nil {
 					return err
 				}
-				return sayRemoved(a, v, gone)
+				return printRemoved(a, v, gone)
 			})
 		},
 	}
@@ -63,8 +63,8 @@ undelete brings the stream back. --purge removes the records now, which frees th
 	return c
 }
 
-// remove deletes the stream st, but not another stream that has taken its name since. With purge it also removes the data. Otherwise
-// the result says until when the node keeps them.
+// remove deletes the stream st, but not another stream that has taken its name since. With purge it also removes the
+// data. Otherwise the result says until when the node keeps them.
 func remove(ctx context.Context, cn *cli.Connection, st *client.Stream, purge bool) (removed, error) {
 	what := "stream " + st.Name + " was not deleted"
 	out := removed{Name: st.Name, Purged: purge}
@@ -91,7 +91,7 @@ func remove(ctx context.Context, cn *cli.Connection, st *client.Stream, purge bo
 	return out, err
 }
 
-func sayRemoved(a *cli.App, v *cli.View, r removed) error {
+func printRemoved(a *cli.App, v *cli.View, r removed) error {
 	return v.Print(r, func() {
 		switch {
 		case r.Purged:

@@ -16,7 +16,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// spread is the flags of stream edit that change how many partitions and replicas a stream has.
+// spread has the flags of stream edit that change how many partitions and replicas a stream has.
 type spread struct {
 	replicas, partitions uint64
 	noWait               bool
@@ -36,17 +36,25 @@ func (s *spread) check(c *cobra.Command) error {
 }
 
 // confirm says what new numbers of replicas and partitions mean for a stream. It asks if that is dangerous.
-func (s *spread) confirm(c *cobra.Command, cn *cli.Connection, now *adminv1.Stream, r *adminv1.UpdateStreamRequest, yes cli.Answer) error {
+func (s *spread) confirm(
+	c *cobra.Command, cn *cli.Connection, now *adminv1.Stream, r *adminv1.UpdateStreamRequest, yes cli.Answer,
+) error {
 	if !slices.Contains(r.UpdateMask.Paths, "replicas") && !slices.Contains(r.UpdateMask.Paths, "partitions") {
 		return nil
 	}
-	check := &adminv1.UpdateStreamRequest{Stream: r.Stream, UpdateMask: r.UpdateMask, RemoveSubjects: r.RemoveSubjects, ValidateOnly: true}
+	check := &adminv1.UpdateStreamRequest{
+		Stream:         r.Stream,
+		UpdateMask:     r.UpdateMask,
+		RemoveSubjects: r.RemoveSubjects,
+		ValidateOnly:   true,
+	}
 	var work *adminv1.Work
-	err := cn.Admin(c.Context(), "stream "+now.Name+" was not changed", func(ctx context.Context, api adminv1.StreamServiceClient) error {
-		got, err := api.UpdateStream(ctx, check)
-		work = got.GetWork()
-		return err
-	})
+	err := cn.Admin(c.Context(),
+		"stream "+now.Name+" was not changed", func(ctx context.Context, api adminv1.StreamServiceClient) error {
+			got, err := api.UpdateStream(ctx, check)
+			work = got.GetWork()
+			return err
+		})
 	if err != nil {
 		return err
 	}
@@ -61,8 +69,12 @@ func (s *spread) confirm(c *cobra.Command, cn *cli.Connection, now *adminv1.Stre
 // follow waits until the replicas of a stream are where they should be.
 func (s *spread) follow(ctx context.Context, cn *cli.Connection, before *adminv1.Stream) error {
 	edit := "tidewire stream edit " + before.Name + " --replicas "
-	f := &moves.Change{Verb: "moving", Moves: &adminv1.ListMovesRequest{Stream: before.Name}, Again: edit + fmt.Sprint(s.replicas),
-		Done: func(_ *adminv1.Cluster, left *moves.WorkJSON) bool { return left.Partitions == 0 }}
+	f := &moves.Change{
+		Verb:  "moving",
+		Moves: &adminv1.ListMovesRequest{Stream: before.Name},
+		Again: edit + fmt.Sprint(s.replicas),
+		Done:  func(_ *adminv1.Cluster, left *moves.WorkJSON) bool { return left.Partitions == 0 },
+	}
 	if uint64(before.Replicas) != s.replicas {
 		f.Stop = edit + fmt.Sprint(before.Replicas)
 	}

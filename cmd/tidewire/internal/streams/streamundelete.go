@@ -30,6 +30,7 @@ func (b *byNameOrID) flag(c *cobra.Command) {
 	c.Flags().Uint64Var(&b.id, "id", 0, "number of the stream, instead of its name; tidewire stream ls --deleted shows it")
 }
 
+// take reads the name from args, and checks that either a name or --id is given.
 func (b *byNameOrID) take(c *cobra.Command, args []string) error {
 	if (len(args) == 1) == (b.id != 0) {
 		return cli.Usage(c, errors.New("give either the stream's name or --id"))
@@ -68,7 +69,11 @@ func streamUndeleteCommand(a *cli.App) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				got, err := s.UndeleteStream(ctx, &adminv1.UndeleteStreamRequest{Id: st.Id, Etag: a.StreamETag, RequestId: request})
+				got, err := s.UndeleteStream(ctx, &adminv1.UndeleteStreamRequest{
+					Id:        st.Id,
+					Etag:      a.StreamETag,
+					RequestId: request,
+				})
 				if err != nil {
 					return notUndeleted(err, failed, st)
 				}
@@ -100,8 +105,11 @@ func notUndeleted(err error, failed string, st *adminv1.Stream) error {
 	return err
 }
 
-// find returns the deleted stream that b selects. If there is none, or more than one, the error says what to do with the command c.
-func (b *byNameOrID) find(ctx context.Context, s adminv1.StreamServiceClient, c *cobra.Command, failed string) (*adminv1.Stream, error) {
+// find returns the deleted stream that b selects. If there is none, or more than one, the error says what to do with
+// the command c.
+func (b *byNameOrID) find(
+	ctx context.Context, s adminv1.StreamServiceClient, c *cobra.Command, failed string,
+) (*adminv1.Stream, error) {
 	if b.id != 0 {
 		got, err := s.GetStream(ctx, &adminv1.GetStreamRequest{Id: b.id})
 		switch {
@@ -129,17 +137,27 @@ func (b *byNameOrID) find(ctx context.Context, s adminv1.StreamServiceClient, c 
 	}
 	var which, ids []string
 	for _, st := range all {
-		which = append(which, fmt.Sprintf("number %d, deleted at %s", st.Id, st.DeleteTime.AsTime().UTC().Format(time.RFC3339)))
+		which = append(which, fmt.Sprintf("number %d, deleted at %s",
+			st.Id, st.DeleteTime.AsTime().UTC().Format(time.RFC3339)))
 		ids = append(ids, fmt.Sprintf("`%s --id %d`", c.CommandPath(), st.Id))
 	}
-	return nil, &problem.Error{ID: explain.BadRequest, What: failed, Err: fmt.Errorf("%d deleted streams had that name: %s", len(all), strings.Join(which, "; ")),
-		Todo: "choose one: " + strings.Join(ids, " or ") + "; `tidewire stream ls --deleted` shows more about them", Code: problem.ExitUsage}
+	return nil, &problem.Error{
+		ID:   explain.BadRequest,
+		What: failed,
+		Err:  fmt.Errorf("%d deleted streams had that name: %s", len(all), strings.Join(which, "; ")),
+		Todo: "choose one: " + strings.Join(ids, " or ") + "; `tidewire stream ls --deleted` shows more about them",
+		Code: problem.ExitUsage,
+	}
 }
 
 // notDeleted returns the error of undelete and purge for a stream that is not deleted.
 func notDeleted(c *cobra.Command, failed, name string) error {
-	p := &problem.Error{ID: explain.NotDeleted, What: failed, Err: fmt.Errorf("stream %s is not deleted", name),
-		Todo: "nothing: the stream exists, and `tidewire stream show " + prose.QuoteArg(name) + "` shows it"}
+	p := &problem.Error{
+		ID:   explain.NotDeleted,
+		What: failed,
+		Err:  fmt.Errorf("stream %s is not deleted", name),
+		Todo: "nothing: the stream exists, and `tidewire stream show " + prose.QuoteArg(name) + "` shows it",
+	}
 	if c.Name() == "purge" {
 		p.Todo = "to delete the stream and remove its data now, use `tidewire stream rm " + prose.QuoteArg(name) + " --purge`"
 	}
@@ -163,7 +181,8 @@ func completeDeleted(cn *cli.Connection, c *cobra.Command) {
 		}
 		ctx, cancel := context.WithTimeout(c.Context(), cli.CompletePatience)
 		defer cancel()
-		_ = cn.Proof.Admin(ctx, cli.HostPorts(cn.Address())[0], func(ctx context.Context, conn *grpc.ClientConn) error { // after an error there is nothing to complete
+		// After an error there is nothing to complete.
+		_ = cn.Proof.Admin(ctx, cli.HostPorts(cn.Address())[0], func(ctx context.Context, conn *grpc.ClientConn) error {
 			streams, err := cli.DeletedStreams(ctx, adminv1.NewStreamServiceClient(conn))
 			for _, st := range streams {
 				out = append(out, st.Name)
