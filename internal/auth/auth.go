@@ -23,11 +23,13 @@ type Identity struct {
 	// Expires is when the certificate or the JWT expires, if that is the method. Then the node ends the connection.
 	Expires time.Time
 	Remote  netip.AddrPort
-	// Key is the id of the key in the certificate that the client has shown (creds.KeyID), also beside a token. Revocations name it.
+	// Key is the id of the key in the certificate that the client has shown (creds.KeyID), also beside a token.
+	// Revocations name it.
 	Key string `json:",omitempty"`
 	// WithGroups is the principal, if a JWT has groups. It is one string, so that identities stay comparable.
 	WithGroups string `json:",omitempty"`
-	// Via is "mcp" if an admin call says that it comes from `tidewire mcp`. The node cannot verify that: it is only for the audit log.
+	// Via is "mcp" if an admin call says that it comes from `tidewire mcp`. The node cannot verify that: it is only for
+	// the audit log.
 	Via string `json:",omitempty"`
 }
 
@@ -71,8 +73,8 @@ const (
 	Peer Action = "peer" // empty; to speak Raft as a node of the cluster
 )
 
-// words says what a client does with an action, for errors. Actions that are missing here say it themselves.
-var words = map[Action]string{
+// actionPhrases describes each action in an error, after "may not". For a missing action, the error uses its name.
+var actionPhrases = map[Action]string{
 	Describe:           "see the stream",
 	CreateStream:       "create the stream",
 	UpdateStream:       "change the stream",
@@ -109,7 +111,7 @@ type DeniedError struct {
 }
 
 func (e *DeniedError) Error() string {
-	what := words[e.Action]
+	what := actionPhrases[e.Action]
 	switch {
 	case what == "":
 		what = string(e.Action)
@@ -132,8 +134,8 @@ func (e *DeniedError) Error() string {
 }
 func (e *DeniedError) Unwrap() error { return ErrDenied }
 
-// AllowClients allows every client everything except to be a peer. Use it only if nobody else can reach the node, for example on a
-// loopback address.
+// AllowClients allows every client everything except to be a peer. Use it only if nobody else can reach the node, for
+// example on a loopback address.
 type AllowClients struct{}
 
 // Authorize implements Authorizer.

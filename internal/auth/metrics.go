@@ -17,6 +17,6 @@ func (p *Policy) ReadsMetrics(who string) bool {
 		return false
 	}
 	reserved := func(filter string) bool { return strings.HasPrefix(filter, "$SYS.") }
-	return slices.ContainsFunc(p.about(who).filters(Allow, RightRead, MetricsSubject), reserved) ||
+	return slices.ContainsFunc(p.partFor(who).filters(Allow, RightRead, MetricsSubject), reserved) ||
 		p.Decide(who, RightRead, ">").Allowed || p.Decide(who, RightAdmin, ">").Allowed
 }

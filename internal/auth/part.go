@@ -12,24 +12,25 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// mostParts is how many clients' parts of a policy are kept. Each takes some 20 KB, and 50 µs to make.
+// mostParts limits how many parts a policy caches. Each takes some 20 KB, and 50 µs to make.
 const mostParts = 256
 
-// part is the rules that allow or deny something to one client. Casbin takes 1 to 2 µs for each rule in every decision, and a node decides on its
-// event loops, so Casbin gets only these. It gets no roles, because it follows only 10 in a row: Concerning resolves them.
+// part is the subset of a policy's rules that allow or deny something to one client. Casbin takes 1 to 2 µs for each
+// rule in every decision, and a node decides on its event loops, so Casbin gets only these rules. It gets no roles,
+// because it follows a chain of only 10: Concerning resolves them.
 type part struct {
 	rules    []Rule
 	enforcer *casbin.Enforcer
 }
 
-// parts are the parts of a policy that are in use.
+// parts caches the part of each principal.
 type parts struct {
 	mu sync.Mutex
 	of map[string]*part // by principal
 }
 
-// partModel is the model for Casbin. meets compares rights and subjects, as wildcards need more than its own functions. at is the place of a
-// rule in part.rules.
+// partModel is the model for Casbin. The function meets compares permissions and subjects, because Casbin's own
+// functions cannot match these wildcards. at is the index of a rule in part.rules.
 const partModel = `
 [request_definition]
 r = right, subject
@@ -41,8 +42,8 @@ e = some(where (p.eft == allow)) && !some(where (p.eft == deny))
 m = meets(r.right, r.subject, p.right, p.subject, p.eft)
 `
 
-// about returns the part of the policy that concerns who.
-func (p *Policy) about(who string) *part {
+// partFor returns the part of the policy that applies to the principal who.
+func (p *Policy) partFor(who string) *part {
 	p.parts.mu.Lock()
 	defer p.parts.mu.Unlock()
 	if known := p.parts.of[who]; known != nil {
@@ -91,10 +92,12 @@ func newPart(rules []Rule) (*part, error) {
 	return p, err
 }
 
-// includes reports whether a rule that names the right named concerns the right asked. This is the same for rules that allow and that deny.
+// includes reports whether a rule that names the right named concerns the right asked. This is the same for rules that
+// allow and that deny.
 func includes(named, asked Right) bool { return named == asked || named == RightAdmin }
 
-// meets reports whether a rule concerns a request. subject and its filter in the rule are filters; a subject is a filter without wildcards.
+// meets reports whether a rule applies to a request. An allow must cover the whole requested filter, and a deny only
+// has to overlap with it. A plain subject is a filter without wildcards.
 func meets(right Right, subject string, ruleRight Right, ruleSubject string, effect Effect) bool {
 	if effect == Allow {
 		return includes(ruleRight, right) && wire.Covers(ruleSubject, subject)
@@ -108,7 +111,7 @@ func (p *part) decide(right Right, subject string) (d Decision) {
 	}
 	ok, why, err := p.enforcer.EnforceEx(string(right), subject)
 	d.Allowed = ok && err == nil
-	if len(why) == 4 {
+	if len(why) == 4 { // the fields of the deciding policy line: right, subject, eft, at
 		at, _ := strconv.Atoi(why[3]) // newPart has written it
 		d.Rule = &p.rules[at]
 	}

@@ -14,7 +14,8 @@ type Policy struct {
 	parts   parts
 }
 
-// NewPolicy makes a policy of rules that Check accepts. It also accepts rules with a token in them, which a catalog may have stored.
+// NewPolicy makes a policy of rules that Check accepts. It also accepts rules with a token in them, which a catalog may
+// have stored.
 func NewPolicy(version uint64, rules []Rule) (*Policy, error) {
 	for i := range rules {
 		if err := rules[i].checkForm(); err != nil {
@@ -32,15 +33,17 @@ type Decision struct {
 
 // Decide returns whether the named client has the right to everything that the filter subject matches.
 func (p *Policy) Decide(who string, right Right, subject string) Decision {
-	return p.about(who).decide(right, subject)
+	return p.partFor(who).decide(right, subject)
 }
 
-// Explain is Decide for the subject of a rule, which may end with .**. It names a rule that denies a part of it, if there is one.
-// For read on MetricsSubject, it answers as ReadsMetrics does.
+// Explain decides as Decide does, but subject may end with .**, as in a rule. If a rule denies a part of the subject,
+// the decision names that rule. For read on MetricsSubject, it answers as ReadsMetrics does.
 func (p *Policy) Explain(who string, right Right, subject string) Decision {
 	all := Decision{Allowed: true}
 	for _, filter := range filtersOf(subject) {
-		if d := p.Decide(who, right, filter); all.Allowed || !d.Allowed && all.Rule == nil {
+		d := p.Decide(who, right, filter)
+		namesFirstDeny := !d.Allowed && all.Rule == nil
+		if all.Allowed || namesFirstDeny {
 			all = d
 		}
 	}
@@ -50,24 +53,25 @@ func (p *Policy) Explain(who string, right Right, subject string) Decision {
 	return all
 }
 
-// Sees reports whether the named client has any right to a subject that the filter matches. A right that a rule denies does not count.
+// Sees reports whether the named client has any right to a subject that the filter matches. A right that a rule denies
+// does not count.
 func (p *Policy) Sees(who, filter string) bool {
 	return slices.ContainsFunc(Rights, func(right Right) bool { return p.HasSome(who, right, filter) })
 }
 
 // HasSome reports whether the named client has the right to at least one subject that the filter matches.
 func (p *Policy) HasSome(who string, right Right, filter string) bool {
-	part := p.about(who)
+	part := p.partFor(who)
 	denied := part.filters(Deny, right, filter)
 	return slices.ContainsFunc(part.filters(Allow, right, filter), func(allowed string) bool {
 		return len(denied) == 0 || !covered(wire.Intersection(allowed, filter), denied)
 	})
 }
 
-// Filters returns the filters of all rules about the client, each once. Two subjects that match the same of these filters get the same
-// answers from Decide.
+// Filters returns the filters of all rules about the client, each once. Two subjects that match the same of these
+// filters get the same answers from Decide.
 func (p *Policy) Filters(who string) (filters []string) {
-	for _, r := range p.about(who).rules {
+	for _, r := range p.partFor(who).rules {
 		filters = append(filters, r.Filters()...)
 	}
 	slices.Sort(filters)

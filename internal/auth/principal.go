@@ -11,8 +11,8 @@ import (
 // MethodOIDC is the Method of an identity that a JWT has proved.
 const MethodOIDC = "oidc"
 
-// betweenNames separates the names in a principal.
-const betweenNames = ","
+// nameSeparator separates the names in a principal.
+const nameSeparator = ","
 
 // maxPrincipal is the size of the largest principal, in bytes. Nodes send it to each other.
 const maxPrincipal = 32 << 10
@@ -24,11 +24,11 @@ const groupMark = "group:"
 func (id *Identity) Principal() string { return cmp.Or(id.WithGroups, id.Name) }
 
 // Groups returns the roles that the issuer gives the client, sorted.
-func (id *Identity) Groups() []string { return strings.Split(id.Principal(), betweenNames)[1:] }
+func (id *Identity) Groups() []string { return strings.Split(id.Principal(), nameSeparator)[1:] }
 
 // NameIn returns the name in a principal.
 func NameIn(principal string) string {
-	name, _, _ := strings.Cut(principal, betweenNames)
+	name, _, _ := strings.Cut(principal, nameSeparator)
 	return name
 }
 
@@ -41,7 +41,9 @@ func Relevant(principal string, rules []Rule, quotas []Quota) string {
 	for i := range quotas {
 		named[fold(quotas[i].Who)] = true
 	}
-	return strings.Join(slices.DeleteFunc(strings.Split(principal, betweenNames), func(name string) bool { return !named[fold(name)] }), betweenNames)
+	return strings.Join(slices.DeleteFunc(strings.Split(principal, nameSeparator), func(name string) bool {
+		return !named[fold(name)]
+	}), nameSeparator)
 }
 
 // Holds reports whether one of the names in a principal is among holders. It ignores the case of an issuer's names, so
@@ -53,7 +55,8 @@ func Holds(holders []string, principal string) bool {
 	principal = fold(principal)
 	return slices.ContainsFunc(holders, func(name string) bool {
 		name = fold(name)
-		return NameIn(principal) == name || strings.HasSuffix(principal, betweenNames+name) || strings.Contains(principal, betweenNames+name+betweenNames)
+		return NameIn(principal) == name || strings.HasSuffix(principal, nameSeparator+name) ||
+			strings.Contains(principal, nameSeparator+name+nameSeparator)
 	})
 }
 
@@ -77,10 +80,11 @@ func FromIssuer(prefix, name string, groups []string) (Identity, error) {
 	}
 	slices.Sort(roles)
 	if len(roles) > 0 {
-		id.WithGroups = id.Name + betweenNames + strings.Join(slices.Compact(roles), betweenNames)
+		id.WithGroups = id.Name + nameSeparator + strings.Join(slices.Compact(roles), nameSeparator)
 	}
 	if len(id.WithGroups) > maxPrincipal {
-		return Identity{}, fmt.Errorf("the names of its %d groups have %d bytes, and the limit is %d", len(roles), len(id.WithGroups), maxPrincipal)
+		return Identity{}, fmt.Errorf("the names of its %d groups have %d bytes, and the limit is %d",
+			len(roles), len(id.WithGroups), maxPrincipal)
 	}
 	return id, nil
 }

@@ -24,7 +24,8 @@ const (
 	limits
 )
 
-var limitNames = [limits]string{"publish_bytes", "publish_records", "read_bytes", "read_records", "connections", "subscriptions", "streams", "consumers", "stored_bytes"}
+var limitNames = [limits]string{"publish_bytes", "publish_records", "read_bytes", "read_records", "connections",
+	"subscriptions", "streams", "consumers", "stored_bytes"}
 
 // String returns the name that the limit has in the admin API, in metrics and in errors.
 func (l Limit) String() string { return limitNames[l] }
@@ -60,7 +61,8 @@ func (a *Amounts) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
-// Quota limits what a client may use, or all members of a role together. A client is held to its own quota and to those of all its roles.
+// Quota limits what a client may use, or all members of a role together. A client is held to its own quota and to those
+// of all its roles.
 type Quota struct {
 	Who    string  `json:"who"`
 	Limits Amounts `json:"limits"` // 0: no limit
@@ -76,7 +78,9 @@ var ErrQuota = errors.New("invalid quota")
 func (q *Quota) Check() error {
 	switch err := checkName(q.Who); {
 	case q.Who == Everyone:
-		return fmt.Errorf("%w: * cannot have one, because it would also hold back the administrators: name a client or a role", ErrQuota)
+		return fmt.Errorf(
+			"%w: * cannot have one, because it would also hold back the administrators: name a client or a role",
+			ErrQuota)
 	case err != nil:
 		return fmt.Errorf("%w: %w", ErrQuota, err)
 	case q.Limits == Amounts{}:
@@ -88,8 +92,8 @@ func (q *Quota) Check() error {
 	return nil
 }
 
-// Holders returns the names that a quota of who holds for: who, its members at any depth, and the other spellings that
-// these have in the rules.
+// Holders returns the names to which a quota of who applies: who itself, its direct and indirect members, and the other
+// spellings that these names have in the rules.
 func Holders(rules []Rule, who string) []string {
 	members := roles{}
 	for i := range rules {

@@ -20,7 +20,8 @@ const (
 	RightPublish Right = "publish"
 	RightRead    Right = "read"
 	RightCreate  Right = "create" // create, change and delete streams whose subjects are all in the rule's
-	RightAdmin   Right = "admin"  // everything, also in a rule that denies; with subject > also nodes, settings, rules and tokens
+	// RightAdmin: everything, also in a rule that denies; with subject > also nodes, settings, rules and tokens.
+	RightAdmin Right = "admin"
 )
 
 // Rights lists all rights.
@@ -45,7 +46,8 @@ type Rule struct {
 	Effect Effect  `json:"effect"`
 	Who    string  `json:"who"` // a client, a role, or Everyone
 	Rights []Right `json:"rights,omitempty"`
-	// Subject is a filter, or a.** for both a and a.>. Allow concerns requests that it covers, Deny also those that it only meets.
+	// Subject is a filter, or a.** for both a and a.>. Allow concerns requests that it covers, Deny also those that it
+	// only meets.
 	Subject string `json:"subject,omitempty"`
 	Role    string `json:"role,omitempty"` // only for Member
 }
@@ -94,7 +96,7 @@ func (r *Rule) Check() error {
 	return r.checkForm()
 }
 
-// checkForm is Check for a rule that is stored already.
+// checkForm checks a rule as Check does, but accepts a token in it, because a stored rule may have one.
 func (r *Rule) checkForm() error {
 	bad := func(format string, args ...any) error {
 		return fmt.Errorf("%w: %s", ErrRule, fmt.Sprintf(format, args...))
@@ -153,8 +155,11 @@ func checkSpelling(name string) error {
 	case len(name) > maxName:
 		return fmt.Errorf("a name has %d bytes, and the limit is %d", len(name), maxName)
 	case strings.Contains(name, "*"):
-		return fmt.Errorf("%q cannot be a name: * stands for every client only if it is alone; to give a permission to several clients, give it to a role", name)
-	case !utf8.ValidString(name) || strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r == ',' || r == 0x7f }):
+		return fmt.Errorf(
+			"%q cannot be a name: * stands for every client only if it is alone; to give a permission to several clients, give it to a role",
+			name)
+	case !utf8.ValidString(name) ||
+		strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r == ',' || r == 0x7f }):
 		return fmt.Errorf("%q cannot be a name: it has spaces, commas or control characters%s", name, escapeAdvice(name))
 	}
 	return nil
@@ -178,7 +183,8 @@ func (r *Rule) Normal() Rule {
 
 // Same reports whether two normal rules say the same. Their ids may differ.
 func (r *Rule) Same(other *Rule) bool {
-	return r.Effect == other.Effect && r.Who == other.Who && r.Role == other.Role && r.Subject == other.Subject && slices.Equal(r.Rights, other.Rights)
+	return r.Effect == other.Effect && r.Who == other.Who && r.Role == other.Role && r.Subject == other.Subject &&
+		slices.Equal(r.Rights, other.Rights)
 }
 
 // roles says which roles each name has directly.
@@ -196,7 +202,7 @@ func rolesIn(rules []Rule) roles {
 
 // of returns the names in the principal who, Everyone and all their roles, also the roles of these roles.
 func (all roles) of(who string) []string {
-	names := strings.Split(who, betweenNames)
+	names := strings.Split(who, nameSeparator)
 	seen := map[string]bool{Everyone: true}
 	for _, name := range names {
 		seen[name] = true
@@ -215,12 +221,13 @@ func (all roles) of(who string) []string {
 	return names
 }
 
-// Concerning returns the rules that concern a principal or role, in their order: its own, those of its roles, and those for Everyone.
-// Denies also count if they concern another spelling of an issuer's name, or a group that Shorten has left out.
+// Concerning returns the rules that concern a principal or role, in their order: its own, those of its roles, and those
+// for Everyone. Denies also count if they concern another spelling of an issuer's name, or a group that Shorten has
+// left out.
 func Concerning(rules []Rule, who string) (found []Rule) {
 	all := rolesIn(rules)
 	exact := all.of(who)
-	anySpelling := all.of(strings.Join(append(digestedNames(rules, who), WithSpellings(rules, who)), betweenNames))
+	anySpelling := all.of(strings.Join(append(digestedNames(rules, who), WithSpellings(rules, who)), nameSeparator))
 	slices.Sort(exact)
 	slices.Sort(anySpelling)
 	for _, r := range rules {
@@ -235,11 +242,11 @@ func Concerning(rules []Rule, who string) (found []Rule) {
 	return found
 }
 
-// Administered reports whether there is a name with which a client may change the rules. Rules without such a name would lock everybody
-// out.
+// Administered reports whether there is a name with which a client may change the rules. Rules without such a name
+// would lock everybody out.
 //
-// The catalog refuses changes by this function and by Administers. All nodes must come to the same result, so a change of these functions
-// needs a new format of the catalog.
+// The catalog refuses changes by this function and by Administers. All nodes must come to the same result, so a change
+// of these functions needs a new format of the catalog.
 func Administered(rules []Rule) bool {
 	a := administrators(rules)
 	for who := range a.allowed {
@@ -252,14 +259,16 @@ func Administered(rules []Rule) bool {
 
 // AdministeredLocally is Administered for the names that the cluster's own certificates and tokens can have.
 func AdministeredLocally(rules []Rule) bool {
-	return slices.ContainsFunc(Administrators(rules), func(name string) bool { return name == Everyone || creds.ValidName(name) == nil })
+	return slices.ContainsFunc(Administrators(rules), func(name string) bool {
+		return name == Everyone || creds.ValidName(name) == nil
+	})
 }
 
 // Administers reports whether a principal may change the rules.
 func Administers(rules []Rule, who string) bool { return administrators(rules).has(who) }
 
-// Administrators returns the names with which a client may change the rules, sorted. Some may be roles, which are names like those of
-// clients. Everyone stands for all others.
+// Administrators returns the names with which a client may change the rules, sorted. Some may be roles, which are names
+// like those of clients. Everyone stands for all others.
 func Administrators(rules []Rule) (names []string) {
 	a := administrators(rules)
 	for i := range rules {
@@ -278,7 +287,7 @@ type admins struct {
 }
 
 func administrators(rules []Rule) admins {
-	a := admins{rolesIn(rules), map[string]bool{}, map[string]bool{}}
+	a := admins{roles: rolesIn(rules), allowed: map[string]bool{}, denied: map[string]bool{}}
 	for i := range rules {
 		switch r := &rules[i]; {
 		case !slices.Contains(r.Rights, RightAdmin):

@@ -8,17 +8,18 @@ import (
 	"strings"
 )
 
-// digestsMark begins the last part of a principal from Shorten. The rest of that part is base64, with the CRC-32 of each
-// folded group in 4 bytes. No name has a *, so a build that does not know the part takes it for a group without rules.
+// digestsMark begins the last part of a principal from Shorten. The rest of that part is base64, with 4 bytes for each
+// omitted group: the CRC-32 of its case-folded name. No name has a *, so a build that does not know the part takes it
+// for a group without rules.
 const digestsMark = "*"
 
 // Shorten returns a principal for storage. It keeps the names of the groups that are Relevant, and only a digest of each
 // other group. A later deny for such a group applies to the result. A later allow does not, because digests can collide.
 func Shorten(principal string, rules []Rule, quotas []Quota) string {
 	relevant := Relevant(principal, rules, quotas)
-	kept := strings.Split(relevant, betweenNames)
+	kept := strings.Split(relevant, nameSeparator)
 	var digests []byte
-	for name := range strings.SplitSeq(principal, betweenNames) {
+	for name := range strings.SplitSeq(principal, nameSeparator) {
 		if !slices.Contains(kept, name) {
 			digests = binary.BigEndian.AppendUint32(digests, digestOf(name))
 		}
@@ -26,14 +27,14 @@ func Shorten(principal string, rules []Rule, quotas []Quota) string {
 	if digests == nil {
 		return relevant
 	}
-	return relevant + betweenNames + digestsMark + base64.RawStdEncoding.EncodeToString(digests)
+	return relevant + nameSeparator + digestsMark + base64.RawStdEncoding.EncodeToString(digests)
 }
 
 func digestOf(name string) uint32 { return crc32.ChecksumIEEE([]byte(fold(name))) }
 
 // digestedNames returns the names in the rules of which a principal from Shorten has a digest.
 func digestedNames(rules []Rule, principal string) (names []string) {
-	_, text, shortened := strings.Cut(principal, betweenNames+digestsMark)
+	_, text, shortened := strings.Cut(principal, nameSeparator+digestsMark)
 	if !shortened {
 		return nil
 	}

@@ -9,10 +9,12 @@ import (
 // token to the next. So denies and quotas ignore the case of an issuer's names. Allows do not, because at some issuers
 // two users differ only in case.
 
-// fold returns what all spellings of a name or a principal have in common. Only the names of issuers have several.
+// fold returns a name or a principal in lower case if it comes from an issuer, so that all its spellings are equal. It
+// leaves other names as they are.
 func fold(name string) string {
 	_, rest, prefixed := strings.Cut(name, ":")
-	if isURI := strings.HasPrefix(rest, "//"); !prefixed || isURI {
+	isURI := strings.HasPrefix(rest, "//")
+	if !prefixed || isURI {
 		return name
 	}
 	return strings.ToLower(strings.ToUpper(name)) // some letters have two lower cases, such as the sigma
@@ -42,6 +44,6 @@ func otherSpellings(rules []Rule, names []string) (others []string) {
 // WithSpellings returns a principal together with the other spellings that its names have in the rules. The denies of
 // the result apply to the principal. Its allows do not.
 func WithSpellings(rules []Rule, principal string) string {
-	names := strings.Split(principal, betweenNames)
-	return strings.Join(append(names, otherSpellings(rules, names)...), betweenNames)
+	names := strings.Split(principal, nameSeparator)
+	return strings.Join(append(names, otherSpellings(rules, names)...), nameSeparator)
 }

@@ -7,7 +7,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// andBelow ends the subject of a rule that concerns a subject and all below it: a.** stands for a and a.>. No filter ends like this.
+// andBelow ends the subject of a rule that concerns a subject and all below it: a.** stands for a and a.>. No filter
+// ends like this.
 const andBelow = ".**"
 
 // filtersOf returns the filters that the subject of a rule stands for.
@@ -18,7 +19,8 @@ func filtersOf(subject string) []string {
 	return []string{subject}
 }
 
-// Filters returns the filters that the rule concerns: one, or two if its subject ends with .**. A rule for a member has none.
+// Filters returns the filters that the rule concerns: one, or two if its subject ends with .**. A rule for a member has
+// none.
 func (r *Rule) Filters() []string {
 	if r.Effect == Member {
 		return nil
@@ -26,7 +28,8 @@ func (r *Rule) Filters() []string {
 	return filtersOf(r.Subject)
 }
 
-// SubjectFor returns the subject for a rule that covers filter, which is one of all. If all has both a and a.>, it returns a.** for either.
+// SubjectFor returns the subject for a rule that covers filter, which is one of all. If all has both a and a.>, it
+// returns a.** for either.
 func SubjectFor(filter string, all []string) string {
 	if top := strings.TrimSuffix(filter, ".>"); slices.Contains(all, top) && slices.Contains(all, top+".>") {
 		return top + andBelow
