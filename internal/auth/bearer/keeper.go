@@ -92,7 +92,8 @@ func (k *Keeper) Get(ctx context.Context) (Token, error) {
 	k.askIfDueLocked()
 	useless := k.token.Text == "" || k.expiresWithinLocked(0)
 	doubtful := k.refused || k.expiresWithinLocked(k.lifetime/5)
-	if useless || doubtful && k.err == nil { // a failing source must not hold up a token that may still work
+	mustWait := useless || (doubtful && k.err == nil) // a failing source must not hold up a token that may still work
+	if mustWait {
 		for k.asking {
 			if err := k.waitLocked(ctx, nil); err != nil {
 				return Token{}, fmt.Errorf("the token source has not answered: %w", err)
@@ -174,6 +175,7 @@ func (k *Keeper) askIfDueLocked() {
 	}
 }
 
+// ask calls the source once, stores the result, and schedules the next call.
 func (k *Keeper) ask() {
 	t, err := k.call()
 	k.mu.Lock()
@@ -227,8 +229,11 @@ func (k *Keeper) takeLocked(t Token, now time.Time) {
 	}
 	// The token is new if the source had another one a moment ago, or if the clock agrees with that. The first token may
 	// have any age, which a wrong clock can hide.
-	if recent := k.lifetime / 5; !before.IsZero() && (now.Sub(before) <= recent || now.Sub(t.issued).Abs() <= recent) {
-		k.due, k.expires = now.Add(k.lifetime/2), now.Add(k.lifetime)
+	recent := k.lifetime / 5
+	isNew := !before.IsZero() && (now.Sub(before) <= recent || now.Sub(t.issued).Abs() <= recent)
+	if isNew {
+		k.due = now.Add(k.lifetime / 2)
+		k.expires = now.Add(k.lifetime)
 		if early := left * 3 / 4; k.caches && early > 0 && early < k.lifetime/2 { // the source may have handed it on late
 			k.due = now.Add(max(early, k.pollLocked()))
 		}
@@ -237,7 +242,8 @@ func (k *Keeper) takeLocked(t Token, now time.Time) {
 	if left <= 0 || left > k.lifetime { // the clock is wrong, or the node will say that the token has expired
 		left = k.lifetime
 	}
-	k.due, k.expires = now.Add(k.pollLocked()), now.Add(left)
+	k.due = now.Add(k.pollLocked())
+	k.expires = now.Add(left)
 }
 
 // pollLocked returns the wait before the source is asked whether it has a new token by now.
@@ -270,7 +276,7 @@ func (k *Keeper) call() (Token, error) {
 	select {
 	case err := <-done:
 		if err != nil {
-			return Token{}, hidden{err}
+			return Token{}, redactedError{err}
 		}
 		return Parse(text)
 	case <-ctx.Done():

@@ -11,8 +11,8 @@ import (
 // client or a command that is running waits for that token.
 var ErrLate = errors.New("the next token is late")
 
-// Late decides whether a later token can cure a node's refusal of t, which has the code AUTH and this detail. It also
-// returns the error of the source if that is failing. k may be nil.
+// Late reports whether the client should wait for a newer token, after a node has refused t with the code AUTH and the
+// given detail. failing is the error of the token source, if it currently fails. k may be nil.
 func (k *Keeper) Late(ctx context.Context, t Token, detail wire.Detail) (late bool, failing error) {
 	if detail == wire.DetailShutOut || !k.Renews() {
 		return false, nil

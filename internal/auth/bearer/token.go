@@ -45,7 +45,8 @@ func (t Token) ClientConfig(host, protocol string, ca *creds.CA, certs *creds.Di
 
 var (
 	errEmpty   = errors.New("the token is empty")
-	errNoToken = errors.New("this is not a token: a JWT has three parts with dots between them, and a token of `tidewire token create` begins with tw_")
+	errNoToken = errors.New(
+		"this is not a token: a JWT has three parts with dots between them, and a token of `tidewire token create` begins with tw_")
 )
 
 // Parse reads a token. Spaces, line ends and a byte-order mark around it do not matter.
@@ -61,7 +62,8 @@ func Parse(text string) (Token, error) {
 		}
 		return Token{Text: text, Own: &own}, nil
 	case strings.HasPrefix(text, "{"), strings.HasPrefix(strings.ToLower(text), "bearer "):
-		return Token{}, errors.New(`this has more than the token: leave out "Bearer", or the JSON around the field access_token`)
+		return Token{}, errors.New(
+			`this has more than the token: leave out "Bearer", or the JSON around the field access_token`)
 	case !creds.IsJWT(text):
 		return Token{}, errNoToken
 	}
@@ -112,8 +114,8 @@ func Resembles(text string) bool {
 	return strings.HasPrefix(text, "tw_") || strings.HasPrefix(text, "eyJ") || creds.HideTokens(text) != text
 }
 
-// hidden is an error of the application's source. Its text may contain a token.
-type hidden struct{ err error }
+// redactedError wraps an error of the application's token source, and hides any token in its text.
+type redactedError struct{ err error }
 
-func (h hidden) Error() string { return creds.HideTokens(h.err.Error()) }
-func (h hidden) Unwrap() error { return h.err }
+func (h redactedError) Error() string { return creds.HideTokens(h.err.Error()) }
+func (h redactedError) Unwrap() error { return h.err }
