@@ -1,11 +1,12 @@
 // Package ca is a small certificate authority for the nodes and clients of one cluster.
 //
-// An authority is a directory of certificates (internal/auth/creds) that also has ca.key. Every private key and cluster.secret have mode 0600.
-// All files are written whole, and only Renew and EnsureNode replace one: the certificate, never the key. So a process that stops in the
-// middle leaves a directory that the next call completes.
+// An authority is a directory of certificates (internal/auth/creds) that also has ca.key. Every private key and
+// cluster.secret have mode 0600. All files are written whole, and only Renew and EnsureNode replace one: the
+// certificate, never the key. So a process that stops in the middle leaves a directory that the next call completes.
 //
-// The package takes keys and requests from cfssl. It signs with crypto/x509, because the signer of cfssl (and so its initca) brings SQL,
-// a linter for public certificates and a client for certificate transparency, which together add more than 4 MB to the program.
+// The package takes keys and requests from cfssl. It signs with crypto/x509, because the signer of cfssl (and so its
+// initca) brings SQL, a linter for public certificates and a client for certificate transparency, which together add
+// more than 4 MB to the program.
 package ca
 
 import (
@@ -54,8 +55,8 @@ type Authority struct {
 	secret []byte // cluster.secret; nil if the directory has none
 }
 
-// Init makes an authority in dir: ca.key, ca.crt, cluster.secret, and the certificate of the client Admin. It keeps what is there
-// already, for example the ca.crt and ca.key of a company.
+// Init makes an authority in dir: ca.key, ca.crt, cluster.secret, and the certificate of the client Admin. It keeps
+// what is there already, for example the ca.crt and ca.key of a company.
 //
 // Errors: an error that unwraps to fs.ErrExist if nothing was missing; *creds.FileError.
 func Init(dir string) (*Authority, error) {
@@ -65,7 +66,10 @@ func Init(dir string) (*Authority, error) {
 	keyPath := filepath.Join(dir, creds.CAKeyFile)
 	caPath := filepath.Join(dir, creds.CAFile)
 	if exists(caPath) && !exists(keyPath) {
-		return nil, &creds.FileError{Path: caPath, Err: errors.New("belongs to a CA that was made elsewhere: choose another directory for a new one")}
+		return nil, &creds.FileError{
+			Path: caPath,
+			Err:  errors.New("belongs to a CA that was made elsewhere: choose another directory for a new one"),
+		}
 	}
 	key, made, err := ensureKey(keyPath)
 	if err != nil {
@@ -102,13 +106,17 @@ func Init(dir string) (*Authority, error) {
 	}
 }
 
+// selfSigned returns the certificate of a new CA for key, as PEM.
 func selfSigned(key crypto.Signer) ([]byte, error) {
 	now := time.Now()
 	t := &x509.Certificate{
-		Subject:   pkix.Name{CommonName: "Tidewire CA " + rand.Text()[:8]}, // clusters have different ones
-		NotBefore: now.Add(-backdate), NotAfter: now.Add(CALifetime),
-		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true,
-		KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign | x509.KeyUsageDigitalSignature,
+		Subject:               pkix.Name{CommonName: "Tidewire CA " + rand.Text()[:8]}, // clusters have different ones
+		NotBefore:             now.Add(-backdate),
+		NotAfter:              now.Add(CALifetime),
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		MaxPathLenZero:        true,
+		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageCRLSign | x509.KeyUsageDigitalSignature,
 	}
 	der, err := x509.CreateCertificate(rand.Reader, t, t, key.Public(), key)
 	return encode("CERTIFICATE", der), err
@@ -148,11 +156,18 @@ func Open(dir string) (*Authority, error) {
 	}
 	switch now := time.Now(); {
 	case a.cert == nil:
-		return nil, &creds.FileError{Path: caPath, Err: fmt.Errorf("does not belong to %s: they are from different CAs", creds.CAKeyFile)}
+		return nil, &creds.FileError{
+			Path: caPath,
+			Err:  fmt.Errorf("does not belong to %s: they are from different CAs", creds.CAKeyFile),
+		}
 	case !a.cert.IsCA:
 		return nil, &creds.FileError{Path: caPath, Err: errors.New("is not the certificate of a CA: it cannot sign others")}
 	case now.After(a.cert.NotAfter):
-		return nil, &creds.FileError{Path: caPath, Err: fmt.Errorf("expired on %s UTC: make a new CA in another directory", a.cert.NotAfter.UTC().Format(time.DateTime))}
+		return nil, &creds.FileError{
+			Path: caPath,
+			Err: fmt.Errorf("expired on %s UTC: make a new CA in another directory",
+				a.cert.NotAfter.UTC().Format(time.DateTime)),
+		}
 	}
 	a.secret, err = load(filepath.Join(dir, creds.SecretFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -183,8 +198,9 @@ func (a *Authority) Issue(h creds.Holder, hosts []string, lifetime time.Duration
 	return cert, key, err
 }
 
+// sign returns a certificate for the public key, as PEM. It expires no later than the CA's own certificate.
 func (a *Authority) sign(public crypto.PublicKey, h creds.Holder, hosts []string, lifetime time.Duration) ([]byte, error) {
-	if err := errors.Join(check(h), checkPublic(public)); err != nil {
+	if err := errors.Join(checkHolder(h), checkPublic(public)); err != nil {
 		return nil, err
 	}
 	if lifetime == 0 {
@@ -192,9 +208,11 @@ func (a *Authority) sign(public crypto.PublicKey, h creds.Holder, hosts []string
 	}
 	now := time.Now()
 	t := &x509.Certificate{
-		Subject:   pkix.Name{CommonName: h.Name},
-		NotBefore: now.Add(-backdate), NotAfter: now.Add(lifetime),
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+		Subject:               pkix.Name{CommonName: h.Name},
+		NotBefore:             now.Add(-backdate),
+		NotAfter:              now.Add(lifetime),
+		KeyUsage:              x509.KeyUsageDigitalSignature,
+		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 		BasicConstraintsValid: true,
 		URIs:                  []*url.URL{h.URI()},
 	}
@@ -215,7 +233,7 @@ func (a *Authority) sign(public crypto.PublicKey, h creds.Holder, hosts []string
 	return encode("CERTIFICATE", der), err
 }
 
-func check(h creds.Holder) error {
+func checkHolder(h creds.Holder) error {
 	if h.Role != creds.Node && h.Role != creds.Client {
 		return fmt.Errorf("%q is not a role: a certificate is for a node or a client", h.Role)
 	}
@@ -251,7 +269,7 @@ func newKey() (crypto.Signer, []byte, error) {
 	return made.(crypto.Signer), encode("PRIVATE KEY", der), err
 }
 
-// parseKey never repeats the content in an error.
+// parseKey returns the first private key in a PEM file. Its errors never repeat the content.
 func parseKey(b []byte) (crypto.Signer, error) {
 	if creds.HasPassword(b) {
 		return nil, creds.ErrPassword

@@ -25,8 +25,8 @@ type Bundle struct {
 	Secret []byte // cluster.secret; only for nodes
 }
 
-// Write writes the files for a node or client to dir, which it makes if necessary. A file that is there already must have the same
-// content.
+// Write writes the files for a node or client to dir, which it makes if necessary. A file that is there already must
+// have the same content.
 //
 // Errors: *creds.FileError, which unwraps to fs.ErrExist if a file has other content.
 func (b *Bundle) Write(dir string, role creds.Role) error {
@@ -60,7 +60,8 @@ func (b *Bundle) Write(dir string, role creds.Role) error {
 	return nil
 }
 
-// WriteNode makes the directory of a node, ready to be copied to its machine. The certificate is for hosts, for name, and for localhost.
+// WriteNode makes the directory of a node, ready to be copied to its machine. The certificate is for hosts, for name,
+// and for localhost.
 //
 // Errors: *creds.FileError, which unwraps to fs.ErrExist if dir has a certificate already.
 func (a *Authority) WriteNode(dir, name string, hosts []string) error {
@@ -73,7 +74,7 @@ func (a *Authority) WriteClient(dir, name string) error {
 }
 
 func (a *Authority) write(dir string, h creds.Holder, hosts []string) error {
-	if err := check(h); err != nil {
+	if err := checkHolder(h); err != nil {
 		return err
 	}
 	if _, _, err := nodeHosts(h.Name, hosts); err != nil { // before anything is written
@@ -86,7 +87,8 @@ func (a *Authority) write(dir string, h creds.Holder, hosts []string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return fileError(dir, err)
 	}
-	// A key without a certificate is from a call that was interrupted, or from another process that makes the certificate just now.
+	// A key without a certificate is from a call that was interrupted, or from another process that makes the
+	// certificate just now.
 	key, _, err := ensureKey(filepath.Join(dir, h.Role.KeyFile()))
 	if err != nil {
 		return err
@@ -102,12 +104,16 @@ func (a *Authority) write(dir string, h creds.Holder, hosts []string) error {
 	return b.Write(dir, h.Role)
 }
 
-// EnsureNode makes node.crt in a directory that has ca.key. If the authority there has made node.crt before, EnsureNode renews it when it
-// is Due or not for all hosts. In a directory without ca.key it does nothing.
+// EnsureNode makes node.crt in a directory that has ca.key. If the authority there has made node.crt before, EnsureNode
+// renews it when it is Due or not for all hosts. In a directory without ca.key it does nothing.
 //
-// The node's name is that of the machine. Several processes may call EnsureNode at the same time, and a running node may repeat it.
+// The node's name is that of the machine. Several processes may call EnsureNode at the same time, and a running node
+// may repeat it.
 func EnsureNode(dir string, hosts []string) error {
-	if !exists(filepath.Join(dir, creds.CAKeyFile)) || !exists(filepath.Join(dir, creds.Node.CertFile())) && exists(filepath.Join(dir, "tls.crt")) {
+	if !exists(filepath.Join(dir, creds.CAKeyFile)) {
+		return nil
+	}
+	if !exists(filepath.Join(dir, creds.Node.CertFile())) && exists(filepath.Join(dir, "tls.crt")) {
 		return nil
 	}
 	path := filepath.Join(dir, creds.Node.CertFile())
@@ -117,7 +123,8 @@ func EnsureNode(dir string, hosts []string) error {
 		if err != nil {
 			return err
 		}
-		if err = a.WriteNode(dir, machine(), hosts); errors.Is(err, fs.ErrExist) && exists(path) { // another process has just made it
+		// Another process has just made it.
+		if err = a.WriteNode(dir, machineName(), hosts); errors.Is(err, fs.ErrExist) && exists(path) {
 			return nil
 		}
 		return err
@@ -141,19 +148,21 @@ func Due(cert *x509.Certificate) bool {
 	return time.Until(cert.NotAfter) < cert.NotAfter.Sub(cert.NotBefore)/3
 }
 
-// Missing returns those of hosts that a certificate is not for. It leaves out what is not a host, so that this does not hinder a renewal.
+// Missing returns the hosts that a certificate does not cover. It ignores invalid hosts, so that they do not block a
+// renewal.
 func Missing(cert *x509.Certificate, hosts []string) (missing []string) {
 	for _, host := range hosts {
 		name, ip, err := ParseHost(host)
-		if err == nil && !slices.Contains(cert.DNSNames, name) && !(ip != nil && slices.ContainsFunc(cert.IPAddresses, ip.Equal)) {
+		if err == nil && !slices.Contains(cert.DNSNames, name) &&
+			!(ip != nil && slices.ContainsFunc(cert.IPAddresses, ip.Equal)) {
 			missing = append(missing, host)
 		}
 	}
 	return missing
 }
 
-// machine is the name of this machine, as the name of a node.
-func machine() string {
+// machineName returns the host name of this machine, changed so that it is a valid node name.
+func machineName() string {
 	name, _ := os.Hostname()
 	name = strings.TrimLeft(strings.Map(func(r rune) rune {
 		if creds.ValidName("x"+string(r)) != nil {
@@ -168,8 +177,8 @@ func machine() string {
 	return name
 }
 
-// Renew replaces the file of a certificate that this authority has made. It keeps the key, the holder and the hosts, so only this one file
-// changes. The certificate of a node can get more hosts.
+// Renew replaces the file of a certificate that this authority has made. It keeps the key, the holder and the hosts, so
+// only this one file changes. The certificate of a node can get more hosts.
 //
 // Errors: *creds.FileError.
 func (a *Authority) Renew(path string, more ...string) error {
@@ -184,8 +193,8 @@ func (a *Authority) Renew(path string, more ...string) error {
 	return replace(path, cert, 0o644)
 }
 
-// Again makes a certificate, as PEM, with the key, the holder and the hosts of one that this authority has made. A node can get more hosts.
-// Beyond maxHosts the new certificate lacks some of the old ones: the node may have moved often.
+// Again makes a certificate, as PEM, with the key, the holder and the hosts of one that this authority has made. A node
+// can get more hosts. Beyond maxHosts the new certificate lacks some of the old ones: the node may have moved often.
 func (a *Authority) Again(cert *x509.Certificate, more ...string) ([]byte, error) {
 	if cert.IsCA {
 		return nil, errors.New("is the certificate of a CA: only those of nodes and clients can be renewed")
@@ -262,12 +271,13 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// create writes a new file whole. If the file exists, it changes nothing and returns an error that unwraps to fs.ErrExist.
+// create writes a new file atomically. If the file exists, it changes nothing and returns an error that unwraps to
+// fs.ErrExist.
 func create(path string, content []byte, mode fs.FileMode) error {
 	if exists(path) {
 		return fileError(path, fs.ErrExist)
 	}
-	return put(path, content, mode, func(tmp string) error {
+	return writeAtomically(path, content, mode, func(tmp string) error {
 		err := os.Link(tmp, path) // fails if path exists, which a rename does not
 		if err == nil || errors.Is(err, fs.ErrExist) {
 			return errors.Join(err, os.Remove(tmp))
@@ -279,13 +289,13 @@ func create(path string, content []byte, mode fs.FileMode) error {
 	})
 }
 
-// replace writes a file whole in place of the old one.
+// replace overwrites a file atomically.
 func replace(path string, content []byte, mode fs.FileMode) error {
-	return put(path, content, mode, func(tmp string) error { return os.Rename(tmp, path) })
+	return writeAtomically(path, content, mode, func(tmp string) error { return os.Rename(tmp, path) })
 }
 
-// put writes and syncs a temporary file, and lets move give it its name.
-func put(path string, content []byte, mode fs.FileMode, move func(tmp string) error) (err error) {
+// writeAtomically writes and syncs a temporary file, calls move to give it its final name, and syncs the directory.
+func writeAtomically(path string, content []byte, mode fs.FileMode, move func(tmp string) error) (err error) {
 	dir := filepath.Dir(path)
 	f, err := os.CreateTemp(dir, "."+filepath.Base(path)+"-*.tmp") // mode 0600
 	if err != nil {
@@ -311,10 +321,12 @@ func put(path string, content []byte, mode fs.FileMode, move func(tmp string) er
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// fileError is err for a path. Paths in err are left out, because they may be those of temporary files.
-func fileError(path string, err error) error { return &creds.FileError{Path: path, Err: reason(err)} }
+// fileError returns a *creds.FileError for path. It drops the paths in err, because they may name temporary files.
+func fileError(path string, err error) error {
+	return &creds.FileError{Path: path, Err: withoutPath(err)}
+}
 
-func reason(err error) error {
+func withoutPath(err error) error {
 	if e, ok := errors.AsType[*creds.FileError](err); ok {
 		return e.Err
 	} else if e, ok := errors.AsType[*fs.PathError](err); ok {

@@ -12,10 +12,11 @@ import (
 	"golang.org/x/net/idna"
 )
 
-var hostname = regexp.MustCompile(`^(\*\.)?([a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?\.)*[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?$`)
+var hostname = regexp.MustCompile(
+	`^(\*\.)?([a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?\.)*[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?$`)
 
-// ParseHost returns a host as certificates have it: an IP address, or a name in lower case. A name may begin with "*.". Exactly one of
-// name and ip is set.
+// ParseHost returns a host as certificates have it: an IP address, or a name in lower case. A name may begin with "*.".
+// Exactly one of name and ip is set.
 func ParseHost(host string) (name string, ip net.IP, err error) {
 	s := strings.TrimSuffix(strings.TrimSpace(host), ".")
 	if strings.HasPrefix(s, "[") && strings.HasSuffix(s, "]") {
@@ -40,7 +41,7 @@ func ParseHost(host string) (name string, ip net.IP, err error) {
 	return s, nil, nil
 }
 
-// hostsOf returns for which hosts a certificate is.
+// hostsOf returns the DNS names and IP addresses in a certificate.
 func hostsOf(cert *x509.Certificate) []string {
 	hosts := slices.Clone(cert.DNSNames)
 	for _, ip := range cert.IPAddresses {
@@ -49,8 +50,8 @@ func hostsOf(cert *x509.Certificate) []string {
 	return hosts
 }
 
-// nodeHosts returns for which hosts a node's certificate is: those given, the node's own name if it can be a host, and this machine's
-// loopback addresses.
+// nodeHosts returns the hosts for a node's certificate: the given ones, the node's own name if it is a valid host name,
+// and the loopback addresses.
 func nodeHosts(node string, hosts []string) (names []string, ips []net.IP, err error) {
 	add := func(host string) error {
 		name, ip, err := ParseHost(host)

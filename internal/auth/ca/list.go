@@ -11,7 +11,8 @@ import (
 	"github.com/tidewire/tidewire/internal/auth/creds"
 )
 
-// HolderDir returns the directory below dir where the files of a node or client wait to be copied: nodes/NAME or clients/NAME.
+// HolderDir returns the directory below dir where the files of a node or client wait to be copied: nodes/NAME or
+// clients/NAME.
 func HolderDir(dir string, h creds.Holder) string {
 	return filepath.Join(dir, string(h.Role)+"s", h.Name)
 }
@@ -34,7 +35,7 @@ func List(dir string) ([]Entry, error) {
 	var found []Entry
 	cas, err := readCertificates(filepath.Join(dir, creds.CAFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		found = append(found, Entry{File: creds.CAFile, Err: reason(err)})
+		found = append(found, Entry{File: creds.CAFile, Err: withoutPath(err)})
 	}
 	for _, c := range cas {
 		found = append(found, Entry{File: creds.CAFile, Cert: c})
@@ -44,7 +45,7 @@ func List(dir string) ([]Entry, error) {
 		all := filepath.Base(HolderDir(dir, creds.Holder{Role: role}))
 		entries, err := os.ReadDir(filepath.Join(dir, all))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			found = append(found, Entry{File: all, Err: reason(err)})
+			found = append(found, Entry{File: all, Err: withoutPath(err)})
 		}
 		for _, e := range entries {
 			if e.IsDir() {
@@ -59,7 +60,7 @@ func List(dir string) ([]Entry, error) {
 func listIn(dir, sub string, cas []*x509.Certificate) (found []Entry) {
 	entries, err := os.ReadDir(filepath.Join(dir, sub))
 	if err != nil {
-		return []Entry{{File: sub, Err: reason(err)}}
+		return []Entry{{File: sub, Err: withoutPath(err)}}
 	}
 	for _, f := range entries {
 		if f.Name() == creds.CAFile || filepath.Ext(f.Name()) != ".crt" {
@@ -70,19 +71,24 @@ func listIn(dir, sub string, cas []*x509.Certificate) (found []Entry) {
 		if err == nil {
 			e.Cert = chain[0]
 			e.Holder, err = creds.HolderOf(e.Cert)
-			if err == nil && !trusted(chain, cas) {
+			if err == nil && !isTrusted(chain, cas) {
 				err = errors.New("is from another CA")
 			}
 		}
-		e.Err = reason(err)
+		e.Err = withoutPath(err)
 		found = append(found, e)
 	}
 	return found
 }
 
-// trusted reports whether one of cas vouches for the first certificate in chain. An expired certificate is judged by its last day.
-func trusted(chain, cas []*x509.Certificate) bool {
-	o := x509.VerifyOptions{Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}
+// isTrusted reports whether the first certificate in chain leads to one of cas. It ignores whether that certificate is
+// valid now, by verifying it at the nearest time when it is.
+func isTrusted(chain, cas []*x509.Certificate) bool {
+	o := x509.VerifyOptions{
+		Roots:         x509.NewCertPool(),
+		Intermediates: x509.NewCertPool(),
+		KeyUsages:     []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
+	}
 	for _, c := range cas {
 		o.Roots.AddCert(c)
 	}

@@ -24,11 +24,11 @@ type NodeRequest struct {
 	key crypto.PublicKey
 }
 
-// Request makes a key and a request for the certificate of a node, both PEM. Only the request leaves the machine. Without a name, the
-// node gets that of the machine.
+// Request makes a key and a request for the certificate of a node, both PEM. Only the request leaves the machine.
+// Without a name, the node gets that of the machine.
 func Request(name string, hosts []string) (request, key []byte, err error) {
 	if name == "" {
-		name = machine()
+		name = machineName()
 	}
 	if err := creds.ValidName(name); err != nil {
 		return nil, nil, err
@@ -49,8 +49,8 @@ func Request(name string, hosts []string) (request, key []byte, err error) {
 	return encode("CERTIFICATE REQUEST", der), key, err
 }
 
-// ParseRequest reads what Request made on another machine. It accepts only requests of nodes, with valid names and hosts. The caller
-// decides whether the asker may have that name.
+// ParseRequest reads what Request made on another machine. It accepts only requests of nodes, with valid names and
+// hosts. The caller decides whether the asker may have that name.
 func ParseRequest(request []byte) (*NodeRequest, error) {
 	block, _ := pem.Decode(request)
 	if block == nil {
@@ -76,7 +76,11 @@ func ParseRequest(request []byte) (*NodeRequest, error) {
 	if h.Role != creds.Node || r.URIs[0].String() != h.URI().String() {
 		return nil, fmt.Errorf("the request for a certificate is for %s: only nodes can join", r.URIs[0])
 	}
-	n := &NodeRequest{Name: h.Name, Hosts: hostsOf(&x509.Certificate{DNSNames: r.DNSNames, IPAddresses: r.IPAddresses}), key: r.PublicKey}
+	n := &NodeRequest{
+		Name:  h.Name,
+		Hosts: hostsOf(&x509.Certificate{DNSNames: r.DNSNames, IPAddresses: r.IPAddresses}),
+		key:   r.PublicKey,
+	}
 	if err := CheckHosts(n.Hosts); err != nil {
 		return nil, err
 	}
@@ -90,7 +94,9 @@ func CheckHosts(hosts []string) error {
 	}
 	for _, host := range hosts {
 		if _, _, err := ParseHost(host); err != nil || strings.Contains(host, "*") {
-			return fmt.Errorf("the request for a certificate has the host %q, which is not the name or address of one machine", host)
+			return fmt.Errorf(
+				"the request for a certificate has the host %q, which is not the name or address of one machine",
+				host)
 		}
 	}
 	return nil
