@@ -25,10 +25,10 @@ func (c *CA) Refresh() error {
 	b, err := ReadFile(c.path)
 	var cas []*x509.Certificate
 	if err == nil {
-		cas, err = certificates(b)
+		cas, err = parseCertificates(b)
 	}
 	if err != nil {
-		return &FileError{HideTokens(c.path), reason(err)}
+		return &FileError{Path: HideTokens(c.path), Err: withoutPath(err)}
 	}
 	roots := x509.NewCertPool()
 	for _, ca := range cas {

@@ -27,20 +27,28 @@ func HasPassword(file []byte) bool {
 	return false
 }
 
-// misplaced returns an error if key belongs to a certificate in the file that is not the first one. Both files are PEM.
-func misplaced(file, key []byte) error {
-	chain, _ := certificates(file) // the caller reports a file that cannot be read
+// checkChainOrder returns an error if key belongs to a certificate in the file that is not the first one. Both are PEM.
+func checkChainOrder(file, key []byte) error {
+	chain, _ := parseCertificates(file) // the caller reports a file that cannot be read
 	for i, c := range chain {
-		if _, err := tls.X509KeyPair(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw}), key); err == nil && i > 0 {
-			return fmt.Errorf("has its chain in the wrong order: the key belongs to certificate %d of %d: put that one first, and then the CAs that signed it", i+1, len(chain))
+		certPEM := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw})
+		if _, err := tls.X509KeyPair(certPEM, key); err == nil && i > 0 {
+			return fmt.Errorf(
+				"has its chain in the wrong order: the key belongs to certificate %d of %d: put that one first, and then the CAs that signed it",
+				i+1, len(chain))
 		}
 	}
 	return nil
 }
 
-// verify returns the chains from the holder's certificate to a CA in roots. It returns an error if others will not accept the certificate.
+// verify returns the chains from the holder's certificate to a CA in roots. It returns an error if others will not
+// accept the certificate.
 func verify(own *tls.Certificate, roots *x509.CertPool, role Role) ([][]*x509.Certificate, error) {
-	options := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool(), KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}
+	options := x509.VerifyOptions{
+		Roots:         roots,
+		Intermediates: x509.NewCertPool(),
+		KeyUsages:     []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
+	}
 	for _, der := range own.Certificate[1:] {
 		if c, err := x509.ParseCertificate(der); err == nil {
 			options.Intermediates.AddCert(c)
@@ -53,14 +61,17 @@ func verify(own *tls.Certificate, roots *x509.CertPool, role Role) ([][]*x509.Ce
 	case err == nil:
 		return chains, nil
 	case now.After(own.Leaf.NotAfter):
-		return nil, fmt.Errorf("%w on %s UTC: renew it with `tidewire cert renew`", ErrExpired, own.Leaf.NotAfter.UTC().Format(time.DateTime))
+		return nil, fmt.Errorf("%w on %s UTC: renew it with `tidewire cert renew`",
+			ErrExpired, own.Leaf.NotAfter.UTC().Format(time.DateTime))
 	case now.Before(own.Leaf.NotBefore):
-		return nil, fmt.Errorf("the certificate is valid only from %s UTC: check this machine's clock", own.Leaf.NotBefore.UTC().Format(time.DateTime))
+		return nil, fmt.Errorf("the certificate is valid only from %s UTC: check this machine's clock",
+			own.Leaf.NotBefore.UTC().Format(time.DateTime))
 	}
 	return nil, fmt.Errorf("%s does not vouch for the certificate: %w", CAFile, err)
 }
 
-// checkNodeUsage returns an error unless a valid certificate serves both ends of a connection. A CA in its chain can restrict that too.
+// checkNodeUsage returns an error unless a valid certificate serves both ends of a connection. A CA in its chain can
+// restrict that too.
 func checkNodeUsage(leaf *x509.Certificate, options x509.VerifyOptions) error {
 	for _, need := range []struct {
 		usage     x509.ExtKeyUsage
@@ -71,7 +82,9 @@ func checkNodeUsage(leaf *x509.Certificate, options x509.VerifyOptions) error {
 	} {
 		options.KeyUsages = []x509.ExtKeyUsage{need.usage}
 		if _, err := leaf.Verify(options); err != nil {
-			return fmt.Errorf("the certificate or its CA lacks the extended key usage %s, with which a node %s: get a certificate for both serverAuth and clientAuth", need.name, need.why)
+			return fmt.Errorf(
+				"the certificate or its CA lacks the extended key usage %s, with which a node %s: get a certificate for both serverAuth and clientAuth",
+				need.name, need.why)
 		}
 	}
 	return nil
@@ -82,7 +95,8 @@ func pathUp(c *x509.Certificate, cas []*x509.Certificate) []*x509.Certificate {
 	path := []*x509.Certificate{c}
 	for !bytes.Equal(c.RawIssuer, c.RawSubject) {
 		i := slices.IndexFunc(cas, func(ca *x509.Certificate) bool {
-			return bytes.Equal(c.RawIssuer, ca.RawSubject) && !slices.ContainsFunc(path, ca.Equal) && c.CheckSignatureFrom(ca) == nil
+			return bytes.Equal(c.RawIssuer, ca.RawSubject) && !slices.ContainsFunc(path, ca.Equal) &&
+				c.CheckSignatureFrom(ca) == nil
 		})
 		if i < 0 {
 			break
@@ -93,8 +107,9 @@ func pathUp(c *x509.Certificate, cas []*x509.Certificate) []*x509.Certificate {
 	return path
 }
 
-// anchor finds the CAs that new tokens name, and adds the CAs of the verified chains to what the holder sends. A client with a token knows only
-// the fingerprint of a CA, so the node has to send that CA. Tokens name the topmost one, because intermediate CAs change more often.
+// anchor finds the CAs that new tokens name, and adds the CAs of the verified chains to what the holder sends. A client
+// with a token knows only the fingerprint of a CA, so the node has to send that CA. Tokens name the topmost one,
+// because intermediate CAs change more often.
 func (f *files) anchor(chains [][]*x509.Certificate) {
 	for _, chain := range chains {
 		last := len(chain) - 1

@@ -56,7 +56,8 @@ func ValidName(name string) error {
 	if validName.MatchString(name) {
 		return nil
 	}
-	return fmt.Errorf("%q cannot be a name: use 1 to 64 of A-Z a-z 0-9 _ . @ -, and begin with a letter, a digit or _", name)
+	return fmt.Errorf("%q cannot be a name: use 1 to 64 of A-Z a-z 0-9 _ . @ -, and begin with a letter, a digit or _",
+		name)
 }
 
 // HolderOf returns who cert belongs to. The caller has verified cert.
@@ -73,9 +74,11 @@ func HolderOf(cert *x509.Certificate) (Holder, error) {
 		return Holder{}, fmt.Errorf("the certificate names several holders: %s and %s", ours[0], ours[1])
 	}
 	if len(ours) == 1 {
-		h := Holder{Role(ours[0].Host), strings.TrimPrefix(ours[0].Path, "/")}
+		h := Holder{Role: Role(ours[0].Host), Name: strings.TrimPrefix(ours[0].Path, "/")}
 		if h.Role != Node && h.Role != Client {
-			return Holder{}, fmt.Errorf("the certificate is for %s: it must be tidewire://node/NAME or tidewire://client/NAME", ours[0])
+			return Holder{}, fmt.Errorf(
+				"the certificate is for %s: it must be tidewire://node/NAME or tidewire://client/NAME",
+				ours[0])
 		}
 		return h, ValidName(h.Name)
 	}
@@ -87,12 +90,14 @@ func HolderOf(cert *x509.Certificate) (Holder, error) {
 	case len(names) == 1:
 		name = names[0]
 	case len(names) > 1 && !slices.Contains(names, name):
-		return Holder{}, fmt.Errorf("the certificate has several names, %q: its common name must be one of them, or it needs the URI tidewire://client/NAME", names)
+		return Holder{}, fmt.Errorf(
+			"the certificate has several names, %q: its common name must be one of them, or it needs the URI tidewire://client/NAME",
+			names)
 	case name == "":
 		return Holder{}, errors.New("the certificate has no name: it needs the URI tidewire://client/NAME")
 	}
 	if len(name) > 200 || strings.ContainsFunc(name, func(r rune) bool { return r <= ' ' || r == ',' || r == 0x7f }) {
 		return Holder{}, fmt.Errorf("the certificate's name %q is too long, or has spaces or commas", name)
 	}
-	return Holder{Client, name}, nil
+	return Holder{Role: Client, Name: name}, nil
 }

@@ -23,7 +23,8 @@ const (
 	SecretFile = "cluster.secret" // only nodes have it
 )
 
-// CertFile and KeyFile are the files of the holder itself. tls.crt and tls.key, the names in a Kubernetes secret, work as well.
+// CertFile returns the name of the file with the holder's own certificate. tls.crt and tls.key, the names in a
+// Kubernetes secret, work as well.
 func (r Role) CertFile() string { return string(r) + ".crt" }
 
 // KeyFile is the file with the private key.
@@ -58,7 +59,8 @@ type FileError struct {
 func (e *FileError) Error() string { return e.Path + ": " + e.Err.Error() }
 func (e *FileError) Unwrap() error { return e.Err }
 
-// Open reads the certificates in a directory. A node needs ca.crt and its own certificate. A client needs at least one of them.
+// Open reads the certificates in a directory. A node needs ca.crt and its own certificate. A client needs at least one
+// of them.
 //
 // Errors: *FileError.
 func Open(path string, role Role) (*Dir, error) {
@@ -88,25 +90,26 @@ func (d *Dir) names() []string {
 	return []string{CAFile, d.role.CertFile(), d.role.KeyFile(), "tls.crt", "tls.key"}
 }
 
-// stamp is a hash of the contents of the files. Their sizes and times are not enough: a renewed certificate often has the size of the old
-// one, and some tools give all files the same time.
+// stamp is a hash of the contents of the files. Their sizes and times are not enough: a renewed certificate often has
+// the size of the old one, and some tools give all files the same time.
 func (d *Dir) stamp() (string, error) {
 	if info, err := os.Stat(d.path); err != nil {
-		return "", &FileError{d.path, reason(err)}
+		return "", &FileError{Path: d.path, Err: withoutPath(err)}
 	} else if !info.IsDir() {
-		return "", &FileError{d.path, errors.New("is not a directory")}
+		return "", &FileError{Path: d.path, Err: errors.New("is not a directory")}
 	}
 	h := sha256.New()
 	for _, name := range d.names() {
-		if b, err := os.ReadFile(filepath.Join(d.path, name)); err == nil { // read reports a file that is needed and cannot be read
+		// Read reports a file that is needed and cannot be read.
+		if b, err := os.ReadFile(filepath.Join(d.path, name)); err == nil {
 			fmt.Fprintf(h, "%s %d %s", name, len(b), b)
 		}
 	}
 	return string(h.Sum(nil)), nil
 }
 
-// reason is err without the path, which FileError has.
-func reason(err error) error {
+// withoutPath removes the path from a file system error, because FileError already has it.
+func withoutPath(err error) error {
 	if e := (*fs.PathError)(nil); errors.As(err, &e) {
 		return e.Err
 	}
@@ -121,9 +124,9 @@ func (d *Dir) read() (*files, error) {
 	case err != nil:
 		return nil, err
 	default:
-		f.cas, err = certificates(b)
+		f.cas, err = parseCertificates(b)
 		if err != nil {
-			return nil, &FileError{filepath.Join(d.path, CAFile), err}
+			return nil, &FileError{Path: filepath.Join(d.path, CAFile), Err: err}
 		}
 		f.roots = x509.NewCertPool()
 		for _, ca := range f.cas {
@@ -134,14 +137,15 @@ func (d *Dir) read() (*files, error) {
 		return nil, err
 	}
 	if f.roots == nil && f.own == nil {
-		return nil, &FileError{d.path, fmt.Errorf("has neither %s nor %s", CAFile, d.role.CertFile())}
+		return nil, &FileError{Path: d.path, Err: fmt.Errorf("has neither %s nor %s", CAFile, d.role.CertFile())}
 	}
 	return f, nil
 }
 
 // readOwn reads the holder's certificate and key.
 func (d *Dir) readOwn(f *files) error {
-	certFile, keyFile := d.role.CertFile(), d.role.KeyFile()
+	certFile := d.role.CertFile()
+	keyFile := d.role.KeyFile()
 	cert, err := d.load(certFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		if other, otherErr := d.load("tls.crt"); otherErr == nil {
@@ -165,22 +169,26 @@ func (d *Dir) readOwn(f *files) error {
 	own, err := tls.X509KeyPair(cert, key)
 	if err != nil {
 		if HasPassword(key) {
-			return &FileError{filepath.Join(d.path, keyFile), ErrPassword}
+			return &FileError{Path: filepath.Join(d.path, keyFile), Err: ErrPassword}
 		}
-		if err := misplaced(cert, key); err != nil {
-			return &FileError{at, err}
+		if err := checkChainOrder(cert, key); err != nil {
+			return &FileError{Path: at, Err: err}
 		}
-		return &FileError{at, fmt.Errorf("with %s: %w", keyFile, err)}
+		return &FileError{Path: at, Err: fmt.Errorf("with %s: %w", keyFile, err)}
 	}
 	if d.role == Node && !slices.ContainsFunc(own.Leaf.URIs, func(u *url.URL) bool { return u.Scheme == scheme }) {
-		return &FileError{at, errors.New("does not say that it belongs to a node: the certificate needs the subject alternative name URI:tidewire://node/NAME")}
+		return &FileError{
+			Path: at,
+			Err: errors.New(
+				"does not say that it belongs to a node: the certificate needs the subject alternative name URI:tidewire://node/NAME"),
+		}
 	}
 	f.holder, err = HolderOf(own.Leaf)
 	if err != nil {
-		return &FileError{at, err}
+		return &FileError{Path: at, Err: err}
 	}
 	if f.holder.Role != d.role {
-		return &FileError{at, fmt.Errorf("is the certificate of a %s, not of a %s", f.holder.Role, d.role)}
+		return &FileError{Path: at, Err: fmt.Errorf("is the certificate of a %s, not of a %s", f.holder.Role, d.role)}
 	}
 	f.own = &own
 	if f.roots == nil {
@@ -188,7 +196,7 @@ func (d *Dir) readOwn(f *files) error {
 	}
 	chains, err := verify(&own, f.roots, d.role)
 	if err != nil {
-		return &FileError{at, err}
+		return &FileError{Path: at, Err: err}
 	}
 	f.anchor(chains)
 	return nil
@@ -199,12 +207,12 @@ func (d *Dir) load(name string) ([]byte, error) {
 	path := filepath.Join(d.path, name)
 	b, err := ReadFile(path)
 	if err != nil {
-		return nil, &FileError{path, reason(err)}
+		return nil, &FileError{Path: path, Err: withoutPath(err)}
 	}
 	return b, nil
 }
 
-func certificates(b []byte) (found []*x509.Certificate, err error) {
+func parseCertificates(b []byte) (found []*x509.Certificate, err error) {
 	for {
 		var block *pem.Block
 		block, b = pem.Decode(b)
@@ -232,7 +240,8 @@ func (d *Dir) Path() string { return d.path }
 // Holder returns who the directory's own certificate belongs to; zero if it has none.
 func (d *Dir) Holder() Holder { return d.files.Load().holder }
 
-// CA returns the topmost CA in ca.crt that vouches for the directory's own certificate. Without such a certificate it returns the first in ca.crt.
+// CA returns the topmost CA in ca.crt that vouches for the directory's own certificate. Without such a certificate it
+// returns the first in ca.crt.
 func (d *Dir) CA() *x509.Certificate {
 	f := d.files.Load()
 	if f.ownCA == nil && len(f.cas) > 0 {
@@ -241,8 +250,9 @@ func (d *Dir) CA() *x509.Certificate {
 	return f.ownCA
 }
 
-// NewToken makes a token for the cluster of the node that has this directory. The token names the node's own CA. If ca.crt has other CAs, the token
-// also names the last of them, so that it still works after the nodes have changed to that CA.
+// NewToken makes a token for the cluster of the node that has this directory. The token names the node's own CA. If
+// ca.crt has other CAs, the token also names the last of them, so that it still works after the nodes have changed to
+// that CA.
 func (d *Dir) NewToken() Token {
 	f := d.files.Load()
 	t := NewToken(FingerprintOf(f.ownCA))

@@ -16,10 +16,10 @@ func (d *Dir) Exposed() (files []string) {
 	return files
 }
 
-// Exposed reports whether every user of this machine can read a file: the file and all directories above it allow it. On Windows it reports
-// false, because the mode of a file says nothing there.
+// Exposed reports whether every user of this machine can read a file: the file and all directories above it allow it.
+// On Windows it reports false, because the mode of a file says nothing there.
 func Exposed(path string) bool {
-	const read, search = 0o004, 0o001 // for others
+	const read, search = 0o004, 0o001 // the permissions that other users need on the file, and on its directories
 	path, err := filepath.Abs(path)
 	if err != nil || runtime.GOOS == "windows" {
 		return false

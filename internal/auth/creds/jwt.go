@@ -26,13 +26,16 @@ func IsJWT(text string) bool {
 	return opensObject && strings.Contains(text, ".")
 }
 
-var errJWT = errors.New("the token is not a signed JWT, which has three parts with dots between them: it may be cut off or encrypted, or have a malformed or repeated claim")
+var errJWT = errors.New(
+	"the token is not a signed JWT, which has three parts with dots between them: it may be cut off or encrypted, or have a malformed or repeated claim")
 
 // ParseJWT reads the claims of a JWT, without verifying it. Their names are case-sensitive and must be unique (RFC 7519,
 // sections 4 and 7.3). Its errors do not repeat the text.
 func ParseJWT(text string) (JWT, error) {
 	if len(text) > MaxJWT {
-		return JWT{}, fmt.Errorf("the token has %d bytes, and the limit is %d: let the issuer put fewer groups or claims into it", len(text), MaxJWT)
+		return JWT{}, fmt.Errorf(
+			"the token has %d bytes, and the limit is %d: let the issuer put fewer groups or claims into it",
+			len(text), MaxJWT)
 	}
 	parts := strings.SplitN(text, ".", 4)
 	if len(parts) != 3 || !IsJWT(text) || strings.ContainsAny(text, " \t\r\n") {
@@ -48,7 +51,12 @@ func ParseJWT(text string) (JWT, error) {
 	if err != nil || json.Unmarshal(payload, &claims) != nil {
 		return JWT{}, errJWT
 	}
-	return JWT{Issuer: claims.Iss, Issued: claimTime(claims.Iat), NotBefore: claimTime(claims.Nbf), Expires: claimTime(claims.Exp)}, nil
+	return JWT{
+		Issuer:    claims.Iss,
+		Issued:    claimTime(claims.Iat),
+		NotBefore: claimTime(claims.Nbf),
+		Expires:   claimTime(claims.Exp),
+	}, nil
 }
 
 // claimTime converts seconds since 1970. It limits them to the year 9999, so that the time can be written as JSON.

@@ -7,8 +7,8 @@ import (
 	"strings"
 )
 
-// KeyID returns the id of a certificate's key: the SHA-256 of the public key (DER), in lower-case hex. It is not secret. A renewal keeps the
-// key, so a revocation names this id and not one certificate.
+// KeyID returns the id of a certificate's key: the SHA-256 of the public key (DER), in lower-case hex. It is not
+// secret. A renewal keeps the key, so a revocation names this id and not one certificate.
 func KeyID(cert *x509.Certificate) string {
 	sum := sha256.Sum256(cert.RawSubjectPublicKeyInfo)
 	return hex.EncodeToString(sum[:])

@@ -8,16 +8,22 @@ import (
 	"slices"
 )
 
-// ServerConfig configures a node that accepts connections. A client may come without a certificate; one that it shows must be valid. The
-// configuration follows Refresh.
+// ServerConfig configures a node that accepts connections. A client may come without a certificate; one that it shows
+// must be valid. The configuration follows Refresh.
 func (d *Dir) ServerConfig(protocols ...string) *tls.Config {
 	c := &tls.Config{MinVersion: tls.VersionTLS12, NextProtos: protocols}
 	c.GetConfigForClient = func(*tls.ClientHelloInfo) (*tls.Config, error) {
 		f := d.files.Load()
-		return &tls.Config{MinVersion: tls.VersionTLS12, NextProtos: protocols, Certificates: []tls.Certificate{*f.own},
-			ClientCAs: f.roots, ClientAuth: tls.VerifyClientCertIfGiven, VerifyConnection: hasHolder,
-			SessionTicketsDisabled:      true,      // a client that resumes a session would not show its certificate again
-			DynamicRecordSizingDisabled: true}, nil // small first records only help browsers
+		return &tls.Config{
+			MinVersion:                  tls.VersionTLS12,
+			NextProtos:                  protocols,
+			Certificates:                []tls.Certificate{*f.own},
+			ClientCAs:                   f.roots,
+			ClientAuth:                  tls.VerifyClientCertIfGiven,
+			VerifyConnection:            checkHolder,
+			SessionTicketsDisabled:      true, // a client that resumes a session would not show its certificate again
+			DynamicRecordSizingDisabled: true,
+		}, nil // small first records only help browsers
 	}
 	return c
 }
@@ -25,8 +31,8 @@ func (d *Dir) ServerConfig(protocols ...string) *tls.Config {
 // ErrHolder means that a certificate is valid and does not name its holder as it should (HolderOf).
 var ErrHolder = errors.New("the certificate does not say whose it is")
 
-// hasHolder refuses a client's certificate without a holder.
-func hasHolder(s tls.ConnectionState) error {
+// checkHolder refuses a client certificate that does not name its holder.
+func checkHolder(s tls.ConnectionState) error {
 	if len(s.PeerCertificates) == 0 {
 		return nil
 	}
@@ -36,10 +42,12 @@ func hasHolder(s tls.ConnectionState) error {
 	return nil
 }
 
-// ClientConfig configures a connection to a node at host. A node's certificate from the cluster's own CA is enough: the node may have any
-// address. Another certificate must be for host.
+// ClientConfig configures a connection to a node at host. A node's certificate from the cluster's own CA is enough: the
+// node may have any address. Another certificate must be for host.
 func (d *Dir) ClientConfig(host, protocol string) *tls.Config {
-	c := clientConfig(host, protocol, func(chain []*x509.Certificate) (*x509.CertPool, error) { return d.files.Load().roots, nil })
+	c := clientConfig(host, protocol, func(chain []*x509.Certificate) (*x509.CertPool, error) {
+		return d.files.Load().roots, nil
+	})
 	c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		if own := d.files.Load().own; own != nil {
 			return own, nil
@@ -66,13 +74,17 @@ func (t Token) ClientConfig(host, protocol string) *tls.Config {
 }
 
 // ErrOtherCA means that a node does not belong to the cluster that has made a token.
-var ErrOtherCA = errors.New("the node's certificate is from another CA than the token: this is another cluster, or its CA was replaced")
+var ErrOtherCA = errors.New(
+	"the node's certificate is from another CA than the token: this is another cluster, or its CA was replaced")
 
 // clientConfig verifies the node in VerifyConnection, because the standard verification always compares the host.
 func clientConfig(host, protocol string, roots func(chain []*x509.Certificate) (*x509.CertPool, error)) *tls.Config {
 	return &tls.Config{
-		MinVersion: tls.VersionTLS12, NextProtos: []string{protocol}, ServerName: host, DynamicRecordSizingDisabled: true,
-		InsecureSkipVerify: true, //nolint:gosec // VerifyConnection verifies the certificate
+		MinVersion:                  tls.VersionTLS12,
+		NextProtos:                  []string{protocol},
+		ServerName:                  host,
+		DynamicRecordSizingDisabled: true,
+		InsecureSkipVerify:          true, //nolint:gosec // VerifyConnection verifies the certificate
 		VerifyConnection: func(s tls.ConnectionState) error {
 			if len(s.PeerCertificates) == 0 {
 				return errors.New("the node shows no certificate")

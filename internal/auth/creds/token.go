@@ -10,11 +10,11 @@ import (
 	"strings"
 )
 
-// Token proves who a client is, or lets a node join. Its text is tw_ID_SECRET_CA. The last part lets the holder recognize the cluster
-// without a copy of its CA's certificate.
+// Token proves who a client is, or lets a node join. Its text is tw_ID_SECRET_CA. The last part lets the holder
+// recognize the cluster without a copy of its CA's certificate.
 //
-// A token can name a second CA. Its fingerprint is then the last 52 characters of SECRET, after the 26 random ones. A program that does not
-// know this still reads the token, and recognizes the first CA.
+// A token can name a second CA. Its fingerprint is then the last 52 characters of SECRET, after the 26 random ones. A
+// program that does not know this still reads the token, and recognizes the first CA.
 type Token struct {
 	ID     string // names the token in lists; not secret
 	Secret string
@@ -55,7 +55,8 @@ func (t Token) Credentials() string { return t.ID + "_" + t.Secret }
 func (t Token) Hash() [sha256.Size]byte { return sha256.Sum256([]byte(t.Secret)) }
 
 // errToken does not repeat the text: it may be a secret with a small mistake.
-var errToken = errors.New("this is not a token: a token begins with tw_ and has four parts; `tidewire token create` prints one")
+var errToken = errors.New(
+	"this is not a token: a token begins with tw_ and has four parts; `tidewire token create` prints one")
 
 // ParseToken reads the text of a token. Spaces, line ends and a byte-order mark around it do not matter.
 func ParseToken(text string) (t Token, err error) {
@@ -79,8 +80,8 @@ func ParseToken(text string) (t Token, err error) {
 // secretPart matches the secret in the text of a token.
 var secretPart = regexp.MustCompile(`[A-Z2-7]{26}`)
 
-// HasSecret reports whether text may contain the secret of a token, even if ParseToken refuses it. An error must not repeat such a text,
-// for example as the name of a file that does not exist.
+// HasSecret reports whether text may contain the secret of a token, even if ParseToken refuses it. An error must not
+// repeat such a text, for example as the name of a file that does not exist.
 func HasSecret(text string) bool { return secretPart.MatchString(text) || tokenText.MatchString(text) }
 
 // Trim returns text without the spaces, the line ends and the byte-order mark around it.
@@ -91,7 +92,8 @@ func Trim(text string) string {
 // ParseCredentials reads what Credentials returned.
 func ParseCredentials(text string) (t Token, err error) {
 	id, secret, ok := strings.Cut(text, "_")
-	if !ok || len(id) != 8 || len(secret) < 26 || len(secret) > 200 || strings.Trim(id+secret, "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567") != "" {
+	const alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"
+	if !ok || len(id) != 8 || len(secret) < 26 || len(secret) > 200 || strings.Trim(id+secret, alphabet) != "" {
 		return t, errToken
 	}
 	return Token{ID: id, Secret: secret}, nil
