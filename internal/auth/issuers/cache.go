@@ -10,15 +10,15 @@ import (
 // cacheBytes bounds the memory of a cache.
 const cacheBytes = 8 << 20
 
-// verified is what a token proves while its issuer has these keys.
+// verified is the identity that a token proves. It holds only while the issuer by still has these keys.
 type verified struct {
 	id   auth.Identity
 	by   *issuer
 	keys *Known
 }
 
-// cache remembers verified tokens, because gRPC and HTTP clients send theirs with each call. It begins again when it
-// is full, which costs each token in use one more verification.
+// cache remembers verified tokens, because gRPC and HTTP clients send theirs with each call. A full cache is emptied,
+// which costs each token in use one more verification.
 type cache struct {
 	mu    sync.RWMutex
 	all   map[string]verified

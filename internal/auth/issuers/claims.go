@@ -18,7 +18,8 @@ func (c *Config) identify(claims map[string]any) (auth.Identity, error) {
 	}
 	name, _ := value.(string)
 	if name == "" {
-		return auth.Identity{}, fmt.Errorf("its claim %s, which name-claim selects, is missing or not a string", c.NameClaim)
+		return auth.Identity{}, fmt.Errorf("its claim %s, which name-claim selects, is missing or not a string",
+			c.NameClaim)
 	}
 	// At some issuers a user can enter any address.
 	verified, said := claims["email_verified"]
@@ -35,7 +36,8 @@ func (c *Config) identify(claims map[string]any) (auth.Identity, error) {
 var errGroupsElsewhere = errors.New("it only refers to its groups, as some issuers do if there are too many: " +
 	"let the issuer send only those of this application")
 
-// groups refuses what it cannot read: without the groups, an ACL that denies something to one of them would not apply.
+// groups returns the groups in the claims. It fails if it cannot read them all, because an ACL that denies something to
+// a missed group would not apply.
 func (c *Config) groups(claims map[string]any) ([]string, error) {
 	elsewhere, _ := claims["_claim_names"].(map[string]any) // OpenID Connect Core 5.6.2
 	if _, refers := elsewhere[stepsOf(c.GroupsClaim)[0]]; refers {
@@ -47,7 +49,8 @@ func (c *Config) groups(claims map[string]any) ([]string, error) {
 	}
 	groups, ok := stringsIn(value)
 	if !ok {
-		return nil, fmt.Errorf("its claim %s, which groups-claim selects, is neither a string nor a list of strings", c.GroupsClaim)
+		return nil, fmt.Errorf("its claim %s, which groups-claim selects, is neither a string nor a list of strings",
+			c.GroupsClaim)
 	}
 	if text, isString := value.(string); isString && c.joinsGroups(text) {
 		return nil, fmt.Errorf("its claim %s, which groups-claim selects, may have several groups in one string: "+
@@ -144,9 +147,12 @@ func claimAt(claims map[string]any, setting string) (any, error) {
 	if at != nil {
 		return at, nil
 	}
-	// The node does not take that claim: its groups would bring allows that the setting has not given so far.
+	// A claim at a similar path only yields an error with a hint. If the node used it, its groups could grant
+	// permissions that the operator has not intended.
 	if pointer := pointerFor(claims, strings.TrimLeft(setting, "$./")); pointer != "" {
-		return nil, fmt.Errorf("%s selects no claim, but the token has one at %s: let the operator set it to that JSON pointer", setting, pointer)
+		return nil, fmt.Errorf(
+			"%s selects no claim, but the token has one at %s: let the operator set it to that JSON pointer",
+			setting, pointer)
 	}
 	return nil, nil
 }
@@ -164,7 +170,8 @@ func pointerFor(object map[string]any, path string) string {
 			return step
 		}
 		inner, _ := object[name].(map[string]any)
-		if separated := rest[0] == '.' || rest[0] == '/'; !separated {
+		separated := rest[0] == '.' || rest[0] == '/'
+		if !separated {
 			continue
 		}
 		if below := pointerFor(inner, rest[1:]); below != "" {

@@ -72,7 +72,7 @@ var validPrefix = regexp.MustCompile(`^[a-z][a-z0-9-]{0,19}$`)
 func Validate(all []Config) (errs []*ConfigError) {
 	for i, c := range all {
 		bad := func(key, format string, args ...any) {
-			errs = append(errs, &ConfigError{i, key, fmt.Sprintf(format, args...)})
+			errs = append(errs, &ConfigError{Index: i, Key: key, Reason: fmt.Sprintf(format, args...)})
 		}
 		switch {
 		case c.Prefix == "":

@@ -11,9 +11,9 @@ import (
 	"github.com/tidewire/tidewire/internal/auth/creds"
 )
 
-// An issuer without a url in its settings is the one that has made the node's own token, usually Kubernetes. An
-// administrator can change its URL. New pods then get tokens with the new one at once, and the others, including the
-// node, when the kubelet next replaces their tokens.
+// An issuer without a url in its settings is a "followed" issuer: the node takes the URL from its own token, which
+// usually comes from Kubernetes. An administrator can change that URL. New pods then get tokens with the new URL at
+// once. Other pods, including the node, get them when the kubelet next replaces their tokens.
 
 const (
 	// earlierURLsLast is how long a URL counts after the issuer has changed it. The kubelet replaces a token after 24
@@ -46,8 +46,9 @@ func (is *issuer) url() string {
 	return is.URL
 }
 
-// follow returns the URLs that count: the current ones that are not empty, and those of last whose time is not over.
-func (is *issuer) follow(last []FollowedURL, current ...string) (all []FollowedURL) {
+// acceptedURLs returns the URLs that the node accepts for a followed issuer: the current ones that are not empty, and
+// those in last that have not expired.
+func (is *issuer) acceptedURLs(last []FollowedURL, current ...string) (all []FollowedURL) {
 	if !is.follows() {
 		return nil
 	}
@@ -75,7 +76,7 @@ func (s *Set) awaitURL(ctx context.Context, url string) {
 			continue
 		}
 		answered := is.ask().await(ctx)
-		if s.named(url) != nil {
+		if s.issuerByURL(url) != nil {
 			return
 		}
 		if answered {

@@ -65,8 +65,12 @@ func (r *round) await(ctx context.Context) bool {
 
 // newIssuer checks the files in the settings, and loads the last good keys.
 func newIssuer(c Config, store Store, log *zap.Logger) (*issuer, error) {
-	is := &issuer{Config: c.withDefaults(), log: log.With(zap.String("issuer", c.Prefix)), wanted: make(chan struct{}, 1),
-		next: &round{done: make(chan struct{})}}
+	is := &issuer{
+		Config: c.withDefaults(),
+		log:    log.With(zap.String("issuer", c.Prefix)),
+		wanted: make(chan struct{}, 1),
+		next:   &round{done: make(chan struct{})},
+	}
 	f, err := is.newFetcher(nil)
 	if err != nil {
 		return nil, err
@@ -75,7 +79,8 @@ func newIssuer(c Config, store Store, log *zap.Logger) (*issuer, error) {
 	last, err := store.ReadKeys(c.Prefix)
 	switch {
 	case err != nil:
-		is.log.Warn("the stored keys of an issuer cannot be used, so its tokens have to wait until it answers", zap.Error(err))
+		is.log.Warn("the stored keys of an issuer cannot be used, so its tokens have to wait until it answers",
+			zap.Error(err))
 	case last == nil:
 	case last.Source == known.Source:
 		known = *last
@@ -83,7 +88,7 @@ func newIssuer(c Config, store Store, log *zap.Logger) (*issuer, error) {
 	case strings.HasSuffix(last.Source, " "+c.Keys): // the URL has changed while the node was down
 		known.URLs = last.URLs
 	}
-	known.URLs = is.follow(known.URLs, f.URL)
+	known.URLs = is.acceptedURLs(known.URLs, f.URL)
 	if c.KeysAreFile() {
 		known.Keys, err = f.keys(context.Background(), c.Keys)
 		if err != nil {
@@ -193,7 +198,7 @@ func (is *issuer) refresh(ctx context.Context, dial DialFunc) error {
 		announced = f.announcedURL(ctx)
 	}
 	now.Source = f.source()
-	now.URLs = is.follow(last.URLs, announced, f.URL)
+	now.URLs = is.acceptedURLs(last.URLs, announced, f.URL)
 	if !same(last.Keys, now.Keys) {
 		now.Since = time.Now().UTC()
 	}

@@ -53,7 +53,8 @@ func parseKeys(text []byte) (keys []jose.JSONWebKey, skipped []skippedKey, err e
 	}
 	switch {
 	case len(keys) == 0 && len(skipped) > 0:
-		return nil, skipped, fmt.Errorf("has 0 public keys for signatures; the key %q is skipped: %s", skipped[0].id, skipped[0].why)
+		return nil, skipped, fmt.Errorf("has 0 public keys for signatures; the key %q is skipped: %s",
+			skipped[0].id, skipped[0].why)
 	case len(keys) == 0 || len(keys) > maxKeys:
 		return nil, skipped, fmt.Errorf("has %d public keys for signatures, and must have 1 to %d", len(keys), maxKeys)
 	}

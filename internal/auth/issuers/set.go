@@ -62,8 +62,8 @@ func (s *Set) Run(ctx context.Context, dial DialFunc, others Others) {
 	running.Wait()
 }
 
-// named returns the issuer of the tokens with this claim iss, or nil. A URL in the settings goes before a followed one.
-func (s *Set) named(url string) *issuer {
+// issuerByURL returns the issuer of the tokens with this claim iss, or nil. A configured URL wins over a followed one.
+func (s *Set) issuerByURL(url string) *issuer {
 	if at := slices.IndexFunc(s.all, func(is *issuer) bool { return !is.follows() && is.URL == url }); at >= 0 {
 		return s.all[at]
 	}
@@ -90,11 +90,12 @@ func (s *Set) Owns(name string) bool {
 	return found && s.Known(prefix) != nil
 }
 
-// Doubt says why no token has a name that looks like that of an issuer's user or group. Otherwise it returns "". A typing
-// error in an ACL that shuts somebody out must not go unnoticed.
+// Doubt returns a warning if name looks like an issuer's user or group, but no token can have it. Otherwise it returns
+// "". A typo in an ACL that is meant to deny access must not go unnoticed.
 func (s *Set) Doubt(name string) string {
 	prefix, claim, found := strings.Cut(name, ":")
-	if isURI := strings.HasPrefix(claim, "//"); !s.Any() || !found || isURI {
+	isURI := strings.HasPrefix(claim, "//")
+	if !s.Any() || !found || isURI {
 		return ""
 	}
 	if !s.Owns(name) {
@@ -102,7 +103,8 @@ func (s *Set) Doubt(name string) string {
 	}
 	group, isGroup := strings.CutPrefix(claim, "group:")
 	plain, err := url.PathUnescape(group)
-	if id, _ := auth.FromIssuer(prefix, plain, []string{plain}); err == nil && (id.Name == name || isGroup && slices.Contains(id.Groups(), name)) {
+	id, _ := auth.FromIssuer(prefix, plain, []string{plain})
+	if err == nil && (id.Name == name || (isGroup && slices.Contains(id.Groups(), name))) {
 		return ""
 	}
 	return "no token gives this name: write % as %25, and encode only spaces, commas and *, in upper case"
@@ -112,7 +114,13 @@ func (s *Set) Doubt(name string) string {
 func (s *Set) Status() (all []diagnose.Issuer) {
 	for _, is := range s.all {
 		is.mu.Lock()
-		one := diagnose.Issuer{Prefix: is.Prefix, URL: is.url(), Keys: len(is.known.Load().Keys), Problem: is.problem, Skew: is.skew}
+		one := diagnose.Issuer{
+			Prefix:  is.Prefix,
+			URL:     is.url(),
+			Keys:    len(is.known.Load().Keys),
+			Problem: is.problem,
+			Skew:    is.skew,
+		}
 		if is.problem != "" {
 			one.Failing = time.Since(is.failed)
 		}
@@ -141,7 +149,14 @@ func (s *Set) SignIn() []SignIn {
 		if is.ClientID == "" {
 			continue
 		}
-		one := SignIn{Prefix: is.Prefix, URL: is.url(), ClientID: is.ClientID, Scopes: is.Scopes, Resource: is.Resource, Token: "access"}
+		one := SignIn{
+			Prefix:   is.Prefix,
+			URL:      is.url(),
+			ClientID: is.ClientID,
+			Scopes:   is.Scopes,
+			Resource: is.Resource,
+			Token:    "access",
+		}
 		if slices.Contains(is.Audiences, is.ClientID) {
 			one.Token = "id"
 		}

@@ -11,7 +11,8 @@ const algEd25519 jose.SignatureAlgorithm = "Ed25519"
 
 // algorithms are the signatures that a token may have. All of them need a private key.
 var algorithms = []jose.SignatureAlgorithm{
-	jose.RS256, jose.RS384, jose.RS512, jose.PS256, jose.PS384, jose.PS512, jose.ES256, jose.ES384, jose.ES512, jose.EdDSA, algEd25519,
+	jose.RS256, jose.RS384, jose.RS512, jose.PS256, jose.PS384, jose.PS512, jose.ES256, jose.ES384, jose.ES512,
+	jose.EdDSA, algEd25519,
 }
 
 // checkSignature returns the payload of a token that one of the keys has signed. The error is a missingKey if a newer
@@ -41,7 +42,7 @@ func (is *issuer) checkSignature(token string, keys []jose.JSONWebKey) ([]byte, 
 		}
 	}
 	if !named {
-		return nil, missingKey{is, header.KeyID}
+		return nil, missingKey{issuer: is, id: header.KeyID}
 	}
 	return nil, invalid()
 }

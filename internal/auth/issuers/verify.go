@@ -24,9 +24,14 @@ func refusal(detail wire.Detail, format string, args ...any) error {
 	return &wire.Error{Code: wire.CodeAuth, Detail: detail, Message: creds.HideTokens(fmt.Sprintf(format, args...))}
 }
 
-// ErrIdentityChanged ends a connection or a call whose client has renewed its JWT with one for another name or other groups.
-var ErrIdentityChanged = &wire.Error{Code: wire.CodeAuth, Bits: wire.ErrorRetriable, Detail: wire.DetailIdentityChanged,
-	Message: "the new token has another name or other groups: connect again with it"}
+// ErrIdentityChanged ends a connection or a call whose client has renewed its JWT with one for another name or other
+// groups.
+var ErrIdentityChanged = &wire.Error{
+	Code:    wire.CodeAuth,
+	Bits:    wire.ErrorRetriable,
+	Detail:  wire.DetailIdentityChanged,
+	Message: "the new token has another name or other groups: connect again with it",
+}
 
 // missingKey says that the token may be valid by a key that the node does not have yet.
 type missingKey struct {
@@ -37,8 +42,13 @@ type missingKey struct {
 func (m missingKey) Error() string { return m.Unwrap().Error() }
 
 func (m missingKey) Unwrap() error {
-	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Detail: wire.DetailIssuerDown,
-		Message: "this node lacks the key that has signed the token, and cannot get it from the issuer " + m.Prefix + " now: try again, or use another node"}
+	return &wire.Error{
+		Code:       wire.CodeOverloaded,
+		Bits:       wire.ErrorRetriable,
+		RetryAfter: time.Second,
+		Detail:     wire.DetailIssuerDown,
+		Message:    "this node lacks the key that has signed the token, and cannot get it from the issuer " + m.Prefix + " now: try again, or use another node",
+	}
 }
 
 // refusal is the error after the issuer has answered without a usable key of this id.
@@ -46,7 +56,8 @@ func (m missingKey) refusal() error {
 	if why := m.whySkipped(m.id); why != "" {
 		return refusal("", "the token is signed with a key of the issuer %s that this node cannot use: %s", m.Prefix, why)
 	}
-	return refusal("", "the token is signed with a key that the issuer %s does not have, or has withdrawn: get a new token", m.Prefix)
+	return refusal("",
+		"the token is signed with a key that the issuer %s does not have, or has withdrawn: get a new token", m.Prefix)
 }
 
 // unknownIssuer is the claim iss of a token that belongs to no issuer of this node.
@@ -55,7 +66,8 @@ type unknownIssuer string
 func (u unknownIssuer) Error() string { return u.Unwrap().Error() }
 
 func (u unknownIssuer) Unwrap() error {
-	return refusal(wire.DetailTokenIssuer, "the token is from the issuer %.200q, which is not in this node's setting auth.issuers", string(u))
+	return refusal(wire.DetailTokenIssuer,
+		"the token is from the issuer %.200q, which is not in this node's setting auth.issuers", string(u))
 }
 
 // Verify returns the identity that a JWT proves, with its expiry. It never waits, but the first call for a token can
@@ -73,8 +85,8 @@ func (s *Set) Verify(token string) (auth.Identity, error) {
 	return id, Expired(&id)
 }
 
-// Await is Verify, but first asks for a key that the node lacks, or for the new URL of an issuer that it follows. It
-// waits for at most Patience.
+// Await verifies a token as Verify does. If the node lacks the key, or the token may have the new URL of a followed
+// issuer, it asks the issuer and tries again. It waits for at most Patience.
 func (s *Set) Await(ctx context.Context, token string) (auth.Identity, error) {
 	id, err := s.Verify(token)
 	if err == nil {
@@ -121,21 +133,22 @@ func Expired(id *auth.Identity) error {
 	if now.Before(id.Expires) {
 		return nil
 	}
-	return refusal(wire.DetailTokenExpired, "the token of %s expired on %s UTC, and this node's clock says %s UTC: get a new token from the issuer",
+	return refusal(wire.DetailTokenExpired,
+		"the token of %s expired on %s UTC, and this node's clock says %s UTC: get a new token from the issuer",
 		id.Name, id.Expires.UTC().Format(time.DateTime), now.UTC().Format(time.DateTime))
 }
 
 // verify checks everything but the expiry.
 func (s *Set) verify(token string) (v verified, err error) {
-	said, err := creds.ParseJWT(token)
+	unverified, err := creds.ParseJWT(token)
 	if err != nil {
 		return v, refusal("", "%v", err)
 	}
-	is := s.named(said.Issuer)
+	is := s.issuerByURL(unverified.Issuer)
 	if !s.Any() {
 		return v, refusal(wire.DetailTokenIssuer, "the token is a JWT, but this node has no setting auth.issuers")
 	} else if is == nil {
-		return v, unknownIssuer(said.Issuer)
+		return v, unknownIssuer(unverified.Issuer)
 	}
 	known := is.known.Load()
 	payload, err := is.checkSignature(token, known.Keys)
@@ -150,22 +163,25 @@ func (s *Set) verify(token string) (v verified, err error) {
 	latest := time.Now().Add(leeway)
 	switch {
 	case len(audiences) == 0:
-		return v, refusal(wire.DetailTokenAudience, "the token of the issuer %s names no audience, but this node needs one of %q in the claim aud, "+
-			"or in the one that the setting audience-claim selects", is.Prefix, is.Audiences)
+		return v, refusal(wire.DetailTokenAudience,
+			"the token of the issuer %s names no audience, but this node needs one of %q in the claim aud, "+
+				"or in the one that the setting audience-claim selects", is.Prefix, is.Audiences)
 	case !slices.ContainsFunc(audiences, func(one string) bool { return slices.Contains(is.Audiences, one) }):
-		return v, refusal(wire.DetailTokenAudience, "the token of the issuer %s is for the audience %.100q, but this node needs one of %q",
+		return v, refusal(wire.DetailTokenAudience,
+			"the token of the issuer %s is for the audience %.100q, but this node needs one of %q",
 			is.Prefix, audiences[:min(len(audiences), 4)], is.Audiences)
-	case said.Expires.IsZero():
+	case unverified.Expires.IsZero():
 		return v, refusal("", "the token has no expiry: the issuer %s must set the claim exp", is.Prefix)
-	case said.NotBefore.After(latest) || said.Issued.After(latest):
-		begins := slices.MaxFunc([]time.Time{said.NotBefore, said.Issued}, time.Time.Compare)
-		return v, refusal(wire.DetailTokenEarly, "the token is valid from %s UTC, but this node's clock says %s UTC: correct the clock of the node, or of the issuer %s",
+	case unverified.NotBefore.After(latest) || unverified.Issued.After(latest):
+		begins := slices.MaxFunc([]time.Time{unverified.NotBefore, unverified.Issued}, time.Time.Compare)
+		return v, refusal(wire.DetailTokenEarly,
+			"the token is valid from %s UTC, but this node's clock says %s UTC: correct the clock of the node, or of the issuer %s",
 			begins.Format(time.DateTime), time.Now().UTC().Format(time.DateTime), is.Prefix)
 	}
 	id, err := is.identify(claims)
 	if err != nil {
 		return v, refusal("", "the token of the issuer %s cannot be used: %v", is.Prefix, err)
 	}
-	id.Expires = said.Expires
+	id.Expires = unverified.Expires
 	return verified{id: id, by: is, keys: known}, nil
 }
