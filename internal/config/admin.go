@@ -9,13 +9,21 @@ import (
 // Admin returns the source in the form that the admin API needs.
 func (s *Source) Admin() broker.Settings { return forAdmin{s} }
 
+// forAdmin adapts a Source to broker.Settings.
 type forAdmin struct{ source *Source }
 
 // Settings implements broker.Settings.
 func (a forAdmin) Settings() (all []broker.Setting) {
 	for _, v := range a.source.Settings() {
-		all = append(all, broker.Setting{Key: v.Key, Value: v.Value, Origin: v.Origin, Default: v.DefaultText(), Doc: v.doc(),
-			Reloadable: v.Reloadable, Secret: v.Secret})
+		all = append(all, broker.Setting{
+			Key:        v.Key,
+			Value:      v.Value,
+			Origin:     v.Origin,
+			Default:    v.DefaultText(),
+			Doc:        v.doc(),
+			Reloadable: v.Reloadable,
+			Secret:     v.Secret,
+		})
 	}
 	return all
 }

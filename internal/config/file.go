@@ -30,7 +30,7 @@ func readFile(name string) (map[string]value, Problems) {
 		return nil, problems
 	}
 	if err != nil {
-		problems.add(idUnreadable, name, "%v: give the path of a file that this user may read", reason(err))
+		problems.add(idUnreadable, name, "%v: give the path of a file that this user may read", withoutPath(err))
 		return nil, problems
 	}
 	defer f.Close()
@@ -40,25 +40,26 @@ func readFile(name string) (map[string]value, Problems) {
 	}
 	b, err := io.ReadAll(io.LimitReader(f, maxFile+1))
 	if err != nil {
-		problems.add(idUnreadable, name, "%v", reason(err))
+		problems.add(idUnreadable, name, "%v", withoutPath(err))
 		return nil, problems
 	}
 	return parse(name, b)
 }
 
-// reason returns err without its path, because the message already begins with the path.
-func reason(err error) error {
+// withoutPath returns err without its path, because the message already begins with the path.
+func withoutPath(err error) error {
 	if p, ok := errors.AsType[*os.PathError](err); ok {
 		return p.Err
 	}
 	return err
 }
 
-// parse reads YAML: a mapping of settings, nested by section or with dots in the keys. After a wrong value parse continues, so that
-// it reports all problems at once. After a syntax error it stops.
+// parse reads YAML: a mapping of settings, nested by section or with dots in the keys. After a wrong value parse
+// continues, so that it reports all problems at once. After a syntax error it stops.
 func parse(name string, b []byte) (_ map[string]value, problems Problems) {
 	if len(b) > maxFile {
-		problems.add(idUnreadable, name, "it is larger than %s, the limit for a configuration: is it the right file?", BytesText(maxFile))
+		problems.add(idUnreadable, name, "it is larger than %s, the limit for a configuration: is it the right file?",
+			BytesText(maxFile))
 		return nil, problems
 	}
 	var documents []*yaml.Node
@@ -72,10 +73,11 @@ func parse(name string, b []byte) (_ map[string]value, problems Problems) {
 	}
 	r := &reader{name: name, values: make(map[string]value)}
 	if len(documents) > 0 {
-		r.mapping("", documents[0])
+		r.readMapping("", documents[0])
 	}
 	if len(documents) > 1 {
-		r.problems.add(idSyntax, r.at(documents[1]), "a second document begins: a configuration is one document, so remove the ---")
+		r.problems.add(idSyntax, r.at(documents[1]),
+			"a second document begins: a configuration is one document, so remove the ---")
 	}
 	return r.values, r.problems
 }
@@ -88,6 +90,7 @@ type reader struct {
 	problems Problems
 }
 
+// at returns the position of n for a message, as file:line:column.
 func (r *reader) at(n *yaml.Node) string {
 	if r.inline {
 		return r.name
@@ -95,8 +98,8 @@ func (r *reader) at(n *yaml.Node) string {
 	return fmt.Sprintf("%s:%d:%d", r.name, n.Line, n.Column)
 }
 
-// mapping reads the settings below prefix, which is "" or ends with a dot.
-func (r *reader) mapping(prefix string, n *yaml.Node) {
+// readMapping reads the settings below prefix, which is "" or ends with a dot.
+func (r *reader) readMapping(prefix string, n *yaml.Node) {
 	pairs, ok := yamlfile.Pairs(n)
 	for _, pair := range pairs {
 		r.pair(prefix, pair)
@@ -106,10 +109,12 @@ func (r *reader) mapping(prefix string, n *yaml.Node) {
 		if prefix != "" {
 			what = strings.TrimSuffix(prefix, ".")
 		}
-		r.problems.add(idType, r.at(n), "%s is %s, but must contain settings, each written as name: value", what, yamlfile.Describe(n))
+		r.problems.add(idType, r.at(n), "%s is %s, but must contain settings, each written as name: value",
+			what, yamlfile.Describe(n))
 	}
 }
 
+// pair reads one key with its value, which is a setting or a section with more settings.
 func (r *reader) pair(prefix string, pair yamlfile.Pair) {
 	key, ok := pair.Name()
 	if !ok {
@@ -118,11 +123,11 @@ func (r *reader) pair(prefix string, pair yamlfile.Pair) {
 	}
 	where := r.at(pair.Key)
 	key = prefix + key
-	section := sectionOf(key)
+	section := isSection(key)
 	s := find(key)
 	switch {
 	case s == nil && section:
-		r.mapping(key+".", pair.Value)
+		r.readMapping(key+".", pair.Value)
 		return
 	case s == nil:
 		say := fmt.Sprintf("%.*q is not a setting", maxKey, key)
@@ -145,14 +150,15 @@ func (r *reader) pair(prefix string, pair yamlfile.Pair) {
 		ok = true
 	}
 	if !ok {
-		r.problems.add(idType, r.at(pair.Value), "%s is %s, but must be a single value: %s", key, yamlfile.Describe(pair.Value), s.Kind)
+		r.problems.add(idType, r.at(pair.Value), "%s is %s, but must be a single value: %s",
+			key, yamlfile.Describe(pair.Value), s.Kind)
 		return
 	}
 	if first, twice := r.values[key]; twice {
 		r.problems.add(idTwice, where, "%s is already set at %s: keep one of them", key, first.Origin)
 		return
 	}
-	r.values[key] = value{text, where}
+	r.values[key] = value{Text: text, Origin: where}
 }
 
 // scalar returns the text of n, and whether it is a single value. The text of null is empty, which means not set.
@@ -166,8 +172,8 @@ func scalar(n *yaml.Node, path bool) (string, bool) {
 	return "", true
 }
 
-// sectionOf reports whether key is a section, which means that some settings begin with it.
-func sectionOf(key string) bool {
+// isSection reports whether key is a section, which means that some settings begin with it.
+func isSection(key string) bool {
 	for i := range table {
 		if strings.HasPrefix(table[i].Key, key+".") {
 			return true

@@ -73,28 +73,36 @@ func Schema() string {
 		p := map[string]any{"description": s.doc(), "default": s.DefaultText()}
 		switch s.Kind {
 		case Bool:
-			p["type"], p["default"] = "boolean", s.DefaultText() == "true"
+			p["type"] = "boolean"
+			p["default"] = s.DefaultText() == "true"
 		case Count:
-			p["type"], p["minimum"], p["maximum"] = "integer", s.Min, s.Max
+			p["type"] = "integer"
+			p["minimum"], p["maximum"] = s.Min, s.Max
 			if s.None {
-				p["type"], p["pattern"] = []string{"integer", "string"}, "^none$"
+				p["type"] = []string{"integer", "string"}
+				p["pattern"] = "^none$"
 			}
 			delete(p, "default")
 		case Bytes:
-			p["type"], p["pattern"] = []string{"integer", "string"}, `^[0-9_]+(\.[0-9]+)? ?([kKmMgGtTpP][iI]?)?[bB]?$`
+			p["type"] = []string{"integer", "string"}
+			p["pattern"] = `^[0-9_]+(\.[0-9]+)? ?([kKmMgGtTpP][iI]?)?[bB]?$`
 			p["minimum"], p["maximum"] = s.Min, s.Max
 			if s.None {
 				p["pattern"] = p["pattern"].(string) + "|^none$"
 			}
 		case Duration:
-			p["type"], p["pattern"] = "string", `^([0-9.]+ ?[a-zA-Zµ]+ ?)+$`
+			p["type"] = "string"
+			p["pattern"] = `^([0-9.]+ ?[a-zA-Zµ]+ ?)+$`
 			if s.None {
 				p["pattern"] = p["pattern"].(string) + "|^none$"
 			}
 		case List:
-			p["type"], p["items"], p["default"] = "array", issuerSchema(), []any{}
+			p["type"] = "array"
+			p["items"] = issuerSchema()
+			p["default"] = []any{}
 		case Ratio:
-			p["type"], p["minimum"], p["maximum"] = "number", 0, 1
+			p["type"] = "number"
+			p["minimum"], p["maximum"] = 0, 1
 			delete(p, "default")
 		default:
 			p["type"] = "string"
@@ -112,8 +120,13 @@ func Schema() string {
 		}
 		top[in].(map[string]any)["properties"].(map[string]any)[name] = p
 	}
-	b, err := json.MarshalIndent(map[string]any{"$schema": "https://json-schema.org/draft/2020-12/schema", "title": "Tidewire node",
-		"type": "object", "additionalProperties": false, "properties": top}, "", "  ")
+	b, err := json.MarshalIndent(map[string]any{
+		"$schema":              "https://json-schema.org/draft/2020-12/schema",
+		"title":                "Tidewire node",
+		"type":                 "object",
+		"additionalProperties": false,
+		"properties":           top,
+	}, "", "  ")
 	if err != nil {
 		panic(err) // maps of plain values
 	}

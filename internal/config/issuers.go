@@ -35,30 +35,80 @@ type issuerKey struct {
 
 // issuerKeys lists every key of an issuer. TestIssuerKeys fails if it lacks a field of broker.Issuer.
 var issuerKeys = []issuerKey{
-	{name: "prefix", field: func(i *broker.Issuer) any { return &i.Prefix },
-		doc: "Begins the names from this issuer. With corp, a user is corp:ann, and a group is the role corp:group:admins."},
-	{name: "url", byDefault: "the iss of the token in token-file", field: func(i *broker.Issuer) any { return &i.URL },
-		doc: "URL of the issuer, exactly as in the claim iss of its tokens."},
-	{name: "audience", field: func(i *broker.Issuer) any { return &i.Audiences },
-		doc: "One value or a list. The claim aud of a token must have one of them."},
-	{name: "audience-claim", byDefault: "none", field: func(i *broker.Issuer) any { return &i.AudienceClaim },
-		doc: "Claim that takes the place of aud in a token without aud, such as client_id for the access tokens of Amazon Cognito."},
-	{name: "keys", byDefault: "found by discovery at url", path: true, field: func(i *broker.Issuer) any { return &i.Keys },
-		doc: "URL or file of the issuer's public keys, as a JWKS."},
-	{name: "ca", byDefault: "the CAs of the system", path: true, field: func(i *broker.Issuer) any { return &i.CA },
-		doc: "PEM file with the CA of the issuer's TLS certificate."},
-	{name: "token-file", byDefault: "none", path: true, field: func(i *broker.Issuer) any { return &i.TokenFile },
-		doc: "File with a bearer token that the node sends to the issuer. The node reads it for each request."},
-	{name: "name-claim", byDefault: "sub", field: func(i *broker.Issuer) any { return &i.NameClaim },
-		doc: "Claim with the name. A value that begins with / is a JSON pointer."},
-	{name: "groups-claim", byDefault: "groups", field: func(i *broker.Issuer) any { return &i.GroupsClaim },
-		doc: "Claim with a list of groups, or with one. A value that begins with / is a JSON pointer."},
-	{name: "client-id", byDefault: "none", field: func(i *broker.Issuer) any { return &i.ClientID },
-		doc: "Public OAuth client for tidewire login and the console. Without it, people cannot sign in through this issuer."},
-	{name: "scopes", byDefault: "openid, profile, email, offline_access", words: true, field: func(i *broker.Issuer) any { return &i.Scopes },
-		doc: "Scopes that people ask for when they sign in."},
-	{name: "resource", byDefault: "none", field: func(i *broker.Issuer) any { return &i.Resource },
-		doc: "Resource indicator (RFC 8707) that people send when they sign in."},
+	{
+		name:  "prefix",
+		field: func(i *broker.Issuer) any { return &i.Prefix },
+		doc:   "Begins the names from this issuer. With corp, a user is corp:ann, and a group is the role corp:group:admins.",
+	},
+	{
+		name:      "url",
+		byDefault: "the iss of the token in token-file",
+		field:     func(i *broker.Issuer) any { return &i.URL },
+		doc:       "URL of the issuer, exactly as in the claim iss of its tokens.",
+	},
+	{
+		name:  "audience",
+		field: func(i *broker.Issuer) any { return &i.Audiences },
+		doc:   "One value or a list. The claim aud of a token must have one of them.",
+	},
+	{
+		name:      "audience-claim",
+		byDefault: "none",
+		field:     func(i *broker.Issuer) any { return &i.AudienceClaim },
+		doc:       "Claim that takes the place of aud in a token without aud, such as client_id for the access tokens of Amazon Cognito.",
+	},
+	{
+		name:      "keys",
+		byDefault: "found by discovery at url",
+		path:      true,
+		field:     func(i *broker.Issuer) any { return &i.Keys },
+		doc:       "URL or file of the issuer's public keys, as a JWKS.",
+	},
+	{
+		name:      "ca",
+		byDefault: "the CAs of the system",
+		path:      true,
+		field:     func(i *broker.Issuer) any { return &i.CA },
+		doc:       "PEM file with the CA of the issuer's TLS certificate.",
+	},
+	{
+		name:      "token-file",
+		byDefault: "none",
+		path:      true,
+		field:     func(i *broker.Issuer) any { return &i.TokenFile },
+		doc:       "File with a bearer token that the node sends to the issuer. The node reads it for each request.",
+	},
+	{
+		name:      "name-claim",
+		byDefault: "sub",
+		field:     func(i *broker.Issuer) any { return &i.NameClaim },
+		doc:       "Claim with the name. A value that begins with / is a JSON pointer.",
+	},
+	{
+		name:      "groups-claim",
+		byDefault: "groups",
+		field:     func(i *broker.Issuer) any { return &i.GroupsClaim },
+		doc:       "Claim with a list of groups, or with one. A value that begins with / is a JSON pointer.",
+	},
+	{
+		name:      "client-id",
+		byDefault: "none",
+		field:     func(i *broker.Issuer) any { return &i.ClientID },
+		doc:       "Public OAuth client for tidewire login and the console. Without it, people cannot sign in through this issuer.",
+	},
+	{
+		name:      "scopes",
+		byDefault: "openid, profile, email, offline_access",
+		words:     true,
+		field:     func(i *broker.Issuer) any { return &i.Scopes },
+		doc:       "Scopes that people ask for when they sign in.",
+	},
+	{
+		name:      "resource",
+		byDefault: "none",
+		field:     func(i *broker.Issuer) any { return &i.Resource },
+		doc:       "Resource indicator (RFC 8707) that people send when they sign in.",
+	},
 }
 
 // defaultText returns the default after label, or says that k is required.
@@ -69,7 +119,8 @@ func (k *issuerKey) defaultText(label string) string {
 	return label + k.byDefault
 }
 
-// parseIssuers reads auth.issuers from a text in YAML or JSON, such as that of a variable. All problems are at the origin of v.
+// parseIssuers reads auth.issuers from a text in YAML or JSON, such as that of a variable. All problems are at the
+// origin of v.
 func parseIssuers(v value) ([]broker.Issuer, Problems) {
 	r := &reader{name: v.Origin, inline: true}
 	var documents []*yaml.Node
@@ -96,7 +147,8 @@ func (r *reader) issuers(n *yaml.Node) (all []broker.Issuer) {
 		if _, one := yamlfile.Pairs(n); one {
 			todo = "put a - before the first key of the issuer, or [ ] around its { }"
 		}
-		r.problems.add(idType, r.at(n), "%s is %s, but must be a list of issuers: %s", issuersKey, yamlfile.Describe(n), todo)
+		r.problems.add(idType, r.at(n), "%s is %s, but must be a list of issuers: %s",
+			issuersKey, yamlfile.Describe(n), todo)
 		return nil
 	}
 	read := make([]issuerPlaces, len(list))
@@ -124,7 +176,8 @@ type issuerPlaces struct {
 func (r *reader) issuer(what string, n *yaml.Node) (issuer broker.Issuer, places issuerPlaces) {
 	pairs, ok := yamlfile.Pairs(n)
 	if !ok {
-		r.problems.add(idType, r.at(n), "%s is %s, but must have keys, as in %s", what, yamlfile.Describe(n), issuersExample)
+		r.problems.add(idType, r.at(n), "%s is %s, but must have keys, as in %s",
+			what, yamlfile.Describe(n), issuersExample)
 		return issuer, places
 	}
 	places = issuerPlaces{item: r.at(n), keys: map[string]string{}, wrong: map[string]bool{}}
@@ -143,7 +196,8 @@ func (r *reader) issuer(what string, n *yaml.Node) (issuer broker.Issuer, places
 			}
 			r.problems.add(idUnknown, where, "%s: %.*q is not a key: %s", what, maxKey, name, todo)
 		case places.keys[name] != "":
-			r.problems.add(idTwice, where, "%s: %s is already set at %s: keep one of them, or begin the next issuer with a -",
+			r.problems.add(idTwice, where,
+				"%s: %s is already set at %s: keep one of them, or begin the next issuer with a -",
 				what, name, places.keys[name])
 		default:
 			before := len(r.problems)

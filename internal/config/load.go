@@ -53,13 +53,13 @@ func (l *Loaded) Origin(key string) string {
 	return "default"
 }
 
-// Load reads the configuration. Its error is Problems, which lists every mistake and every warning. An empty value counts as not
-// set.
+// Load reads the configuration. Its error is Problems, which lists every mistake and every warning. An empty value
+// counts as not set.
 func Load(o Options) (*Loaded, error) {
 	var problems Problems
 	merged := make(map[string]value)
 	for k, text := range o.Defaults {
-		merged[k] = value{text, "default"}
+		merged[k] = value{Text: text, Origin: "default"}
 	}
 	var layers []map[string]value
 	if o.File != "" {
@@ -70,7 +70,7 @@ func Load(o Options) (*Loaded, error) {
 	values, wrong, ignored := readEnv(o.Environ)
 	flags := make(map[string]value)
 	for _, g := range o.Flags {
-		flags[g.Key] = value{g.Value, g.Origin}
+		flags[g.Key] = value{Text: g.Value, Origin: g.Origin}
 	}
 	layers = append(layers, values, flags)
 	c := defaults()
@@ -107,22 +107,25 @@ func Load(o Options) (*Loaded, error) {
 	if (o.Partial || unread) && check.DataDir == "" {
 		check.DataDir = "."
 	}
-	for _, err := range each(check.Validate()) {
-		where, why := l.invalid(err)
+	for _, err := range unjoin(check.Validate()) {
+		where, why := l.describeInvalid(err)
 		problems.add(idConflict, where, "%s", why)
 	}
 	if o.RefusePlaceholders {
 		for _, err := range l.Placeholders() {
-			where, why := l.invalid(err)
+			where, why := l.describeInvalid(err)
 			problems.add(idType, where, "%s", why)
 		}
 	}
 	if v, ok := merged["data"]; ok && l.DataDir != "" && l.DataDir != v.Text && exists(v.Text) {
-		problems.add(idConflict, v.Origin, "data: an older version created the directory %q from this value: rename it to %q, or remove it if it is empty",
+		problems.add(idConflict, v.Origin,
+			"data: an older version created the directory %q from this value: rename it to %q, or remove it if it is empty",
 			v.Text, l.DataDir)
 	}
-	if from := l.Origin("token"); l.Token != "" && l.Join == "" && l.Nodes == "" && from != "TIDEWIRE_TOKEN" { // which may be for client commands
-		problems.add(idConflict, from, "a token needs --join, or the setting join, with the address of a node of the cluster: otherwise this node would begin a new cluster")
+	// Which may be for client commands.
+	if from := l.Origin("token"); l.Token != "" && l.Join == "" && l.Nodes == "" && from != "TIDEWIRE_TOKEN" {
+		problems.add(idConflict, from,
+			"a token needs --join, or the setting join, with the address of a node of the cluster: otherwise this node would begin a new cluster")
 	}
 	problems = append(problems, wrong...)
 	if len(problems) > 0 {
@@ -136,9 +139,10 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// invalid describes an error of broker.Config.Validate: where the value was set, and why it is wrong.
-func (l *Loaded) invalid(err error) (where, why string) {
-	field, reason := "", err.Error()
+// describeInvalid describes an error of broker.Config.Validate: where the value was set, and why it is wrong.
+func (l *Loaded) describeInvalid(err error) (where, why string) {
+	field := ""
+	reason := err.Error()
 	if e, ok := errors.AsType[*broker.FieldError](err); ok {
 		field = e.Field
 		if e.Insecure { // its reason ends with the name of that setting
@@ -147,7 +151,8 @@ func (l *Loaded) invalid(err error) (where, why string) {
 	}
 	switch field {
 	case "DataDir":
-		return "configuration", "data is not set: name the node's data directory with --data, with TIDEWIRE_DATA or in the file"
+		return "configuration",
+			"data is not set: name the node's data directory with --data, with TIDEWIRE_DATA or in the file"
 	case broker.MemoryShares:
 		return l.memoryShares()
 	}
@@ -174,7 +179,8 @@ func (l *Loaded) memoryShares() (where, why string) {
 		}
 	}
 	limit := l.WithDefaults().MemoryLimit
-	return where, fmt.Sprintf("%s are together more than 3/4 of memory.limit (%s), the most that is allowed: lower them, or raise memory.limit",
+	return where, fmt.Sprintf(
+		"%s are together more than 3/4 of memory.limit (%s), the most that is allowed: lower them, or raise memory.limit",
 		strings.Join(parts, ", "), BytesText(limit))
 }
 
@@ -198,8 +204,8 @@ func (l *Loaded) originText(key string) string {
 	return "default of " + key
 }
 
-// each returns the errors that errors.Join joined.
-func each(err error) []error {
+// unjoin returns the errors that errors.Join joined.
+func unjoin(err error) []error {
 	if many, ok := err.(interface{ Unwrap() []error }); ok {
 		return many.Unwrap()
 	}
@@ -210,13 +216,15 @@ func each(err error) []error {
 }
 
 // others matches variables that begin like settings but belong to clients, the command line or tests.
-var others = regexp.MustCompile(`^TIDEWIRE_(SERVER|CONTEXT|CA|CONFIG|FIGURES|SEED|KEEP|KILLS|POWER_CUTS|RECORDS|FAULTS|NODES|PAIRS|PAUSE_SECONDS|TEST_.*|CLIENT_.*)$`)
+var others = regexp.MustCompile(
+	`^TIDEWIRE_(SERVER|CONTEXT|CA|CONFIG|FIGURES|SEED|KEEP|KILLS|POWER_CUTS|RECORDS|FAULTS|NODES|PAIRS|PAUSE_SECONDS|TEST_.*|CLIENT_.*)$`)
 
 // service matches the variables that Kubernetes sets for a Service whose name begins with tidewire.
-var service = regexp.MustCompile(`^TIDEWIRE_(.*_)?(SERVICE_HOST|SERVICE_PORT(_.*)?|PORT(_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?)$`)
+var service = regexp.MustCompile(
+	`^TIDEWIRE_(.*_)?(SERVICE_HOST|SERVICE_PORT(_.*)?|PORT(_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?)?)$`)
 
-// readEnv reads the settings in the environment. A variable that looks like a misspelt setting is a problem. Any other variable that
-// begins with TIDEWIRE_ may belong to another program, so readEnv ignores it and returns a warning.
+// readEnv reads the settings in the environment. A variable that looks like a misspelt setting is a problem. Any other
+// variable that begins with TIDEWIRE_ may belong to another program, so readEnv ignores it and returns a warning.
 func readEnv(environ []string) (values map[string]value, problems, ignored Problems) {
 	values = make(map[string]value)
 	known := make(map[string]*Setting, len(table))
@@ -229,7 +237,7 @@ func readEnv(environ []string) (values map[string]value, problems, ignored Probl
 			continue
 		}
 		if s := known[name]; s != nil {
-			values[s.Key] = value{text, name}
+			values[s.Key] = value{Text: text, Origin: name}
 			continue
 		}
 		if others.MatchString(name) || service.MatchString(name) {
@@ -244,7 +252,7 @@ func readEnv(environ []string) (values map[string]value, problems, ignored Probl
 			name = name[:maxKey]
 		}
 		best := nearestEnv(name)
-		if section, _, _ := strings.Cut(strings.ToLower(name[len("TIDEWIRE_"):]), "_"); best == "" && !sectionOf(section) {
+		if section, _, _ := strings.Cut(strings.ToLower(name[len("TIDEWIRE_"):]), "_"); best == "" && !isSection(section) {
 			say := "it is not a setting, and the node ignores it"
 			if near := beginningOf(name); near != "" {
 				say += ": did you mean " + near + "?"
@@ -261,7 +269,8 @@ func readEnv(environ []string) (values map[string]value, problems, ignored Probl
 	return values, problems, ignored
 }
 
-// beginningOf returns the longest variable of a setting that name begins with, such as TIDEWIRE_DATA for TIDEWIRE_DATA_DIR, or "".
+// beginningOf returns the longest variable of a setting that name begins with, such as TIDEWIRE_DATA for
+// TIDEWIRE_DATA_DIR, or "".
 func beginningOf(name string) (longest string) {
 	for i := range table {
 		if own := table[i].Env(); strings.HasPrefix(name, own+"_") && len(own) > len(longest) {
@@ -271,7 +280,8 @@ func beginningOf(name string) (longest string) {
 	return longest
 }
 
-// nearestEnv returns the variable, of a setting or of the command line, that is spelled most like name, or "" if none is similar.
+// nearestEnv returns the variable, of a setting or of the command line, that is spelled most like name, or "" if none
+// is similar.
 func nearestEnv(name string) string {
 	rest := strings.TrimPrefix(name, "TIDEWIRE_")
 	_, short, _ := strings.Cut(rest, "_")

@@ -73,8 +73,8 @@ func (l *Loaded) Settings() []View {
 	return views
 }
 
-// shown returns the value of s in c, or "" for a secret. If the node chooses the value, shown returns the value that it chooses on
-// this machine.
+// shown returns the value of s in c, or "" for a secret. If the node chooses the value, shown returns the value that it
+// chooses on this machine.
 func (s *Setting) shown(c *Config) string {
 	full := *c
 	full.Config = c.WithDefaults()
@@ -91,9 +91,9 @@ func (s *Setting) shown(c *Config) string {
 // ErrNotRunning is returned by Reload before the node has started.
 var ErrNotRunning = errors.New("config: the node has not started yet")
 
-// Reload reads the file again and applies every changed setting that can change while the node runs. The environment and the
-// flags are those from the start of the process. If the configuration has any mistake, Reload changes nothing. Reload logs the
-// changes, or the reasons why there are none. Errors: Problems; ErrNotRunning.
+// Reload reads the file again and applies every changed setting that can change while the node runs. The environment
+// and the flags are those from the start of the process. If the configuration has any mistake, Reload changes nothing.
+// Reload logs the changes, or the reasons why there are none. Errors: Problems; ErrNotRunning.
 func (s *Source) Reload(context.Context) (Reloaded, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -110,10 +110,12 @@ func (s *Source) Reload(context.Context) (Reloaded, error) {
 		s.log.Info("setting changed", zap.String("key", c.Key), zap.String("from", c.From), zap.String("to", c.To))
 	}
 	for _, c := range done.Restart {
-		s.log.Warn("setting needs a restart; the node keeps the old value", zap.String("key", c.Key), zap.String("holds", c.From),
+		s.log.Warn("setting needs a restart; the node keeps the old value",
+			zap.String("key", c.Key), zap.String("holds", c.From),
 			zap.String("in the configuration", c.To))
 	}
-	s.log.Info("configuration reloaded", zap.Int("changed", len(done.Changed)), zap.Int("need a restart", len(done.Restart)))
+	s.log.Info("configuration reloaded",
+		zap.Int("changed", len(done.Changed)), zap.Int("need a restart", len(done.Restart)))
 	return done, nil
 }
 
@@ -133,22 +135,23 @@ func (s *Source) reloadLocked() (done Reloaded, err error) {
 		return done, err
 	}
 	s.level.SetLevel(level)
-	holds := &Loaded{Config: s.current.Config, origins: make(map[string]string)}
+	inUse := &Loaded{Config: s.current.Config, origins: make(map[string]string)}
 	for i := range table {
 		t := &table[i]
-		from, to := t.text(&s.current.Config), t.text(&next.Config)
+		from := t.text(&s.current.Config)
+		to := t.text(&next.Config)
 		if from != to {
-			change := Change{t.Key, t.shown(&s.current.Config), t.shown(&next.Config)}
+			change := Change{Key: t.Key, From: t.shown(&s.current.Config), To: t.shown(&next.Config)}
 			if !t.Reloadable {
 				done.Restart = append(done.Restart, change)
-				holds.origins[t.Key] = s.current.Origin(t.Key)
+				inUse.origins[t.Key] = s.current.Origin(t.Key)
 				continue
 			}
 			done.Changed = append(done.Changed, change)
-			reflect.ValueOf(t.field(&holds.Config)).Elem().Set(reflect.ValueOf(t.field(&next.Config)).Elem())
+			reflect.ValueOf(t.field(&inUse.Config)).Elem().Set(reflect.ValueOf(t.field(&next.Config)).Elem())
 		}
-		holds.origins[t.Key] = next.Origin(t.Key)
+		inUse.origins[t.Key] = next.Origin(t.Key)
 	}
-	s.current = holds
+	s.current = inUse
 	return done, nil
 }
