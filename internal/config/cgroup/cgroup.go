@@ -35,7 +35,7 @@ func (f Files) Memory() (int64, error) {
 			file = "memory.max"
 		}
 		text, err := read(path.Join(dir, file))
-		return positive(text), err
+		return parseLimit(text), err
 	})
 }
 
@@ -54,7 +54,8 @@ func (f Files) Cores() (int64, error) {
 }
 
 func cores(quotaText, periodText string) int64 {
-	quota, period := positive(quotaText), positive(periodText)
+	quota := parseLimit(quotaText)
+	period := parseLimit(periodText)
 	if quota == None || period == None {
 		return None
 	}
@@ -101,8 +102,8 @@ func read(file string) (string, error) {
 	return strings.TrimSpace(string(b)), err
 }
 
-// positive parses a limit. The kernel writes "max" or -1 if there is none.
-func positive(text string) int64 {
+// parseLimit parses a limit, and returns None if there is none. The kernel then writes "max" or -1.
+func parseLimit(text string) int64 {
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil && n > 0 {
 		return n
 	}
@@ -115,7 +116,8 @@ const Interval = 2 * time.Second
 // Follow calls changed whenever a limit differs from its last value, until ctx ends. After an error the last value holds:
 // a process that is out of file descriptors has not lost its limit.
 func Follow(ctx context.Context, last int64, limit func() (int64, error), changed func(int64)) {
-	for tick := time.Tick(Interval); ; {
+	tick := time.Tick(Interval)
+	for {
 		select {
 		case <-tick:
 		case <-ctx.Done():
