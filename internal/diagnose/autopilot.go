@@ -9,7 +9,7 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// Condition is what the findings say of a node, for the autopilot. If nothing in it is set, the node is well.
+// Condition sums up the findings about a node for the autopilot. The zero value means that the node is healthy.
 type Condition struct {
 	Down, Hangs, Slow, Full bool
 	Unclear                 bool          // for example, only some nodes reach it
@@ -28,9 +28,9 @@ func (s *Snapshot) Condition(n *Node) Condition {
 	c.Slow = !c.Hangs && (v.SlowDisk || v.SlowerDisk || v.Loses == health.DiskStalls)
 	sickOtherwise := v.Sick() != "" && !c.Slow
 	c.Unclear = !c.Down && (!n.Reachable || n.Stopping || sickOtherwise || has("node-cut-off", "node-unmeasured"))
-	for _, f := range s.lasting(found, false) {
+	for _, f := range s.lasting(found, false /* asked */) {
 		if f.Kind == "disk-filling" {
-			c.FullAfter = max(f.left, time.Second)
+			c.FullAfter = max(f.fullAfter, time.Second)
 		}
 	}
 	return c
@@ -39,7 +39,7 @@ func (s *Snapshot) Condition(n *Node) Condition {
 // StepDone is the status of an action of the past.
 const StepDone = "done"
 
-// actedLately is for how long an action of the autopilot may explain what a user sees.
+// actedLately is how long after an action of the autopilot a report still mentions it.
 const actedLately = time.Hour
 
 // examineAutopilot adds what the autopilot does about a node, or else what it has done lately.
@@ -67,8 +67,10 @@ func (s *Snapshot) examineAutopilot(found *Findings, n *Node) {
 	actions := s.Autopilot.GetActions()
 	if i := slices.IndexFunc(actions, about); i >= 0 && !slices.ContainsFunc(steps, about) {
 		if ago := max(s.Now.Sub(actions[i].Time.AsTime()), 0); ago < actedLately {
-			found.add(levelNote, "autopilot-"+StepDone, n.About(), "The autopilot acted on node %d %s ago.", n.Id, prose.Roughly(ago)).
-				because("It noted: %s %s", actions[i].Reason, actions[i].Change).do("See all that the autopilot has done:", "autopilot")
+			found.add(levelNote, "autopilot-"+StepDone, n.About(), "The autopilot acted on node %d %s ago.",
+				n.Id, prose.Roughly(ago)).
+				because("It noted: %s %s", actions[i].Reason,
+					actions[i].Change).do("See all that the autopilot has done:", "autopilot")
 		}
 	}
 }

@@ -7,8 +7,8 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// arriving is how many records the streams of a consumer get in a second.
-func (s *Snapshot) arriving(c *adminv1.Consumer) (rate float64) {
+// arrivalRate is how many records the streams of a consumer get in a second.
+func (s *Snapshot) arrivalRate(c *adminv1.Consumer) (rate float64) {
 	for _, st := range s.StreamsOf(c) {
 		rate += st.Activity.PublishedRecords
 	}
@@ -26,10 +26,13 @@ func (st *Stream) hotShare(partition uint32) float64 {
 	return 0
 }
 
-// explainBehind adds a consumer that works, but has old records left.
+// explainBehind adds a finding for a consumer that makes progress but lags. The remedy depends on where the lag is: a
+// hot key, one slow member, too few partitions, or too few members.
 func (s *Snapshot) explainBehind(found *Findings, c *adminv1.Consumer) *Finding {
-	f := found.add(levelWarning, "consumer-behind", AboutConsumer(c), "Consumer %s lags by %s.", c.Name, prose.Roughly(s.Lag(c))).
-		because("It has %s. It processes %s, and its streams get %s.", s.left(c), prose.Rate(c.Speed), prose.Rate(s.arriving(c)))
+	f := found.add(levelWarning, "consumer-behind", AboutConsumer(c), "Consumer %s lags by %s.",
+		c.Name, prose.Roughly(s.Lag(c))).
+		because("It has %s. It processes %s, and its streams get %s.",
+			s.describeLag(c), prose.Rate(c.Speed), prose.Rate(s.arrivalRate(c)))
 	if ahead := s.Forecasts.Of(c.Name, c.Streams...); ahead.GetCaughtUpTime() != nil {
 		f.because("By the forecast it catches up in %s.", prose.Roughly(max(ahead.CaughtUpTime.AsTime().Sub(s.Now), 0)))
 	} else if ahead != nil {
@@ -61,13 +64,16 @@ func (s *Snapshot) explainBehind(found *Findings, c *adminv1.Consumer) *Finding 
 	case shares:
 		f.do("Make its application faster. See where it lags:", "consumer", "show", operand(c.Name))
 	default:
-		f.do("Make its application faster, or run more instances of it. See where it lags:", "consumer", "show", operand(c.Name))
+		f.do("Make its application faster, or run more instances of it. See where it lags:",
+			"consumer", "show", operand(c.Name))
 	}
 	return f
 }
 
 func hasOtherOwner(c *adminv1.Consumer, member string) bool {
-	return slices.ContainsFunc(c.PartitionStates, func(p *adminv1.ConsumerPartition) bool { return p.Owner != "" && p.Owner != member })
+	return slices.ContainsFunc(c.PartitionStates, func(p *adminv1.ConsumerPartition) bool {
+		return p.Owner != "" && p.Owner != member
+	})
 }
 
 // lagOf returns the lag in the partitions of one member.

@@ -18,11 +18,12 @@ type Verdict struct {
 	Findings Findings `json:"findings" doc:"what would stop, followed by the troubles of other nodes that are the cause"`
 }
 
-// CanStop says whether all partitions and the catalog would commit without a node. With allowFew, those may stop that have too few replicas to
-// bear the loss of any.
+// CanStop reports whether all partitions and the catalog could still commit if node n stopped. With allowFew, it
+// accepts an outage of the groups that have too few replicas to survive the loss of any node.
 func (s *Snapshot) CanStop(n *Node, allowFew bool) *Verdict {
-	var needed, few []*Stream
-	var groups []*Group
+	var needed []*Stream // streams with enough replicas that still need n
+	var few []*Stream    // streams that need n because they have too few replicas
+	var groups []*Group  // the groups of needed, and perhaps the catalog
 	for _, st := range slices.Concat(s.Streams, s.Hidden) {
 		var of []*Group
 		for i := range st.Groups {
@@ -80,20 +81,25 @@ func (s *Snapshot) RequireCommitted(of *Snapshot) {
 	}
 }
 
-// needs reports whether stopping a node harms a group. A replica that cannot store records may go, so that an operator can mend its node,
-// unless the group would then have no leader for its readers.
+// needs reports whether stopping node n would harm group g. A node whose replica cannot store records may stop, so that
+// an operator can repair it, unless the group would then have no leader for its readers.
 func (s *Snapshot) needs(g *Group, n *Node) bool {
 	r := g.replicaOn(n.Id)
-	if r == nil || r.Joining && !r.Votes && n.Reachable || s.commitsWithout(g, n.Id, func(t trouble) bool { return t == troubleNone }) {
+	if r == nil {
+		return false
+	}
+	learner := r.Joining && !r.Votes && n.Reachable
+	healthy := func(t trouble) bool { return t == troubleNone }
+	if learner || s.commitsWithout(g, n.Id, healthy) {
 		return false
 	}
 	switch s.troubleOf(g, r) {
-	case troubleDown: // unless it is the node that was asked that is cut off
+	case troubleDown: // n is needed only if it may be running, and the node that was asked may be the partitioned one
 		return n.Port != PortRefuses && !s.commits(s.catalog())
 	case troubleHangs:
 		return false
 	case troubleFull:
-		return s.answers(g, 0) && !s.answers(g, n.Id)
+		return s.canHaveLeader(g, 0) && !s.canHaveLeader(g, n.Id)
 	}
 	return true
 }
@@ -115,7 +121,7 @@ func (s *Snapshot) streamNames(streams []*Stream) (text string, names []string) 
 	return text, names
 }
 
-// explainFew adds what stops with any of its nodes.
+// explainFew adds a finding for the streams, or the catalog, that have too few replicas to survive the stop of n.
 func (s *Snapshot) explainFew(found *Findings, n *Node, few []*Stream, fewNodes, allowed bool) {
 	level := LevelProblem
 	if allowed {
@@ -123,15 +129,19 @@ func (s *Snapshot) explainFew(found *Findings, n *Node, few []*Stream, fewNodes,
 	}
 	var f *Finding
 	if text, names := s.streamNames(few); len(few) > 0 {
-		f = found.add(level, "few-replicas", n.About(), "These streams take no publishes in some partitions while node %d is stopped: %s.", n.Id, text).
+		f = found.add(level, "few-replicas", n.About(),
+			"These streams take no publishes in some partitions while node %d is stopped: %s.", n.Id, text).
 			because("They have fewer than %d replicas.", enoughReplicas)
 		f.Streams = names
 	} else {
-		f = found.add(level, "few-replicas", n.About(), "Streams cannot be created, changed or deleted while node %d is stopped.", n.Id)
+		f = found.add(level, "few-replicas", n.About(),
+			"Streams cannot be created, changed or deleted while node %d is stopped.", n.Id)
 	}
 	if len(s.Nodes) < enoughReplicas {
-		f.because("The cluster has only %s.", prose.Plural(len(s.Nodes), "node")).do("To stop any one node without harm, run three.")
-	} else if i := slices.IndexFunc(f.Streams, func(name string) bool { return len(s.stopped(s.Named[name])) == 0 }); i >= 0 { // others cannot grow
+		f.because("The cluster has only %s.",
+			prose.Plural(len(s.Nodes), "node")).do("To stop any one node without harm, run three.")
+	} else if i := slices.IndexFunc(f.Streams, func(name string) bool { return len(s.stopped(s.Named[name])) == 0 }); i >= 0 {
+		// Others cannot grow.
 		f.do("Give each of them more replicas:", "stream", "edit", operand(f.Streams[i]), "--replicas", enoughReplicas)
 	} else if len(f.Streams) > 0 {
 		f.do("They are already unavailable. See why:", "why")
@@ -153,14 +163,17 @@ func (s *Snapshot) explainSickOthers(found *Findings, n *Node) {
 	}
 }
 
-// explainNeeded adds the groups that need a node because of troubles of others, and the findings about those.
+// explainNeeded adds a finding for the groups that need n because other nodes have problems. It also adds the findings
+// about these problems.
 func (s *Snapshot) explainNeeded(found *Findings, n *Node, streams []*Stream, groups []*Group) {
 	var f *Finding
 	if text, names := s.streamNames(streams); len(streams) > 0 {
-		f = found.add(LevelProblem, "node-needed", n.About(), "Without node %d, these streams would take no publishes in some partitions: %s.", n.Id, text)
+		f = found.add(LevelProblem, "node-needed", n.About(),
+			"Without node %d, these streams would take no publishes in some partitions: %s.", n.Id, text)
 		f.Streams = names
 	} else {
-		f = found.add(LevelProblem, "node-needed", n.About(), "Without node %d, streams could not be created, changed or deleted.", n.Id)
+		f = found.add(LevelProblem, "node-needed", n.About(),
+			"Without node %d, streams could not be created, changed or deleted.", n.Id)
 	}
 	advice := "Wait until they have:"
 	if causes := s.causes(n.Id, groups...); causes != "" {
@@ -171,7 +184,9 @@ func (s *Snapshot) explainNeeded(found *Findings, n *Node, streams []*Stream, gr
 	}
 	f.do(advice, "cluster", "can-stop", n.Id, "--wait", "10m")
 	for _, other := range s.examine(Target{}).Findings.Unsettling() {
-		if other.About != "cluster" && (other.About != n.About() || other.Kind == "no-quorum" || other.Kind == "node-cut-off") && other.Kind != "certificate-expires" {
+		aboutOtherNode := other.About != n.About()
+		aboutNetwork := other.Kind == "no-quorum" || other.Kind == "node-cut-off"
+		if other.About != "cluster" && (aboutOtherNode || aboutNetwork) && other.Kind != "certificate-expires" {
 			*found = append(*found, other)
 		}
 	}

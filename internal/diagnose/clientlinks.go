@@ -12,10 +12,12 @@ import (
 const MostHosts = 1000
 
 const (
-	// So many short connections of a client in 30 seconds get a note, or a warning.
-	someShortLived, manyShortLived = 40, 60
-	// resetSteps is in how many steps of resetPeriod a host must have resets. A cron job that is killed has fewer.
-	resetSteps, resetPeriod = 4, 2 * time.Minute
+	// A client that opens this many short connections in 30 seconds gets a note, or a warning.
+	someShortLived = 40
+	manyShortLived = 60
+	// A host is reported if it has resets in resetSteps steps within resetPeriod. A cron job that is killed has fewer.
+	resetSteps  = 4
+	resetPeriod = 2 * time.Minute
 )
 
 // lostHosts returns the hosts whose connections to a node timed out at least so long ago, and have not come back. A host
@@ -27,7 +29,8 @@ func (s *Snapshot) lostHosts(n *Node, ago time.Duration) (hosts []string) {
 		if t.Ago < ago || connected(n) || len(n.Hosts) == MostHosts || n.lostPeerAround(t.Ago) {
 			continue
 		}
-		if len(n.Hosts) == 0 && len(lost) > 1 || slices.ContainsFunc(s.Nodes, connected) {
+		lostAllClients := len(n.Hosts) == 0 && len(lost) > 1
+		if lostAllClients || slices.ContainsFunc(s.Nodes, connected) {
 			hosts = append(hosts, t.Client)
 		}
 	}
@@ -47,7 +50,9 @@ func (s *Snapshot) examineLostClients(found *Findings, nodes []*Node) {
 	slices.Sort(hosts)
 	if len(ids) > 0 {
 		*found = slices.DeleteFunc(*found, func(f Finding) bool { // the same cause, with less evidence
-			return f.Kind == "node-unreached" && slices.ContainsFunc(ids, func(id uint64) bool { return s.Node(id).About() == f.About })
+			return f.Kind == "node-unreached" && slices.ContainsFunc(ids, func(id uint64) bool {
+				return s.Node(id).About() == f.About
+			})
 		})
 		found.addShared(levelWarning, "clients-lost", ids,
 			"The connections between %s and the clients at %s have timed out, and have not come back.",
@@ -62,8 +67,8 @@ func (n *Node) lostPeerAround(ago time.Duration) bool {
 	return slices.ContainsFunc(n.Failures, func(f Failure) bool { return f.Kind == LinkLost && f.Ago < ago+leastPause })
 }
 
-// constant returns the causes of a kind that have occurred in each of the last three complete steps.
-func constant(nodes []*Node, kind string) []*tally {
+// persistentFailures returns the failures of a kind that have occurred in each of the last three complete steps.
+func persistentFailures(nodes []*Node, kind string) []*tally {
 	return slices.DeleteFunc(tallies(nodes, kind, byCause), func(t *tally) bool {
 		return len(t.Counts) <= repeatedSteps || slices.Contains(t.Counts[1:repeatedSteps+1], 0)
 	})
@@ -71,14 +76,16 @@ func constant(nodes []*Node, kind string) []*tally {
 
 // examineSlowReaders finds NATS clients for which messages keep waiting.
 func (s *Snapshot) examineSlowReaders(found *Findings) {
-	for _, t := range constant(s.Nodes, ReaderLags) {
-		found.add(levelWarning, "client-reads-slowly", "cluster", "The %s reads more slowly than its messages arrive.", t.who()).
+	for _, t := range persistentFailures(s.Nodes, ReaderLags) {
+		found.add(levelWarning, "client-reads-slowly", "cluster", "The %s reads more slowly than its messages arrive.",
+			t.who()).
 			because("The messages wait in %s. At a limit, the node disconnects it as a slow consumer, and core NATS messages are lost.",
 				t.where()).
 			do("Make the client or its network faster, spread the messages over a queue group, or use a pull consumer with small batches.")
 	}
 }
 
+// hostsOf returns the nodes that have counted the failures, and the hosts of the clients. Both lists are sorted.
 func hostsOf(all []*tally) (nodes []uint64, hosts []string) {
 	for _, t := range all {
 		nodes = append(nodes, t.nodes...)
@@ -89,23 +96,25 @@ func hostsOf(all []*tally) (nodes []uint64, hosts []string) {
 	return slices.Compact(nodes), hosts
 }
 
-// examineClientLinks finds clients with a bad network, unless found has one of a node.
+// examineClientLinks finds clients with a bad network. It does nothing if found already blames a node's network.
 func (s *Snapshot) examineClientLinks(found *Findings, nodes []*Node) {
 	if found.has("network-slow", "node-cut-off", "node-flapping") {
 		return
 	}
-	// The connections of one outage can time out in repeatedSteps.
+	// One outage can cause timeouts in repeatedSteps steps, so only failures over a longer time count.
 	breaking := slices.DeleteFunc(tallies(nodes, ClientLost, byCause), func(t *tally) bool {
 		return !t.continues() || len(t.Counts)-t.steps()[0] <= repeatedSteps
 	})
 	if ids, hosts := hostsOf(breaking); len(ids) > 0 && !found.has("clients-lost") {
-		found.addShared(levelWarning, "clients-lost", ids, "The connections between %s and the clients at %s keep timing out.",
+		found.addShared(levelWarning, "clients-lost", ids,
+			"The connections between %s and the clients at %s keep timing out.",
 			prose.Nodes(ids), prose.SomeNames(hosts)).because("The clients reconnect, but their requests wait each time.").
 			do("Check the network of these hosts: outages, its MTU, and a firewall, NAT or load balancer that forgets connections.")
 	}
-	slow := constant(nodes, ClientSlow)
+	slow := persistentFailures(nodes, ClientSlow)
 	if ids, hosts := hostsOf(slow); len(ids) > 0 {
-		found.addShared(levelWarning, "client-network-slow", ids, "The network between %s and the clients at %s is slow, congested or lossy.",
+		found.addShared(levelWarning, "client-network-slow",
+			ids, "The network between %s and the clients at %s is slow, congested or lossy.",
 			prose.Nodes(ids), prose.SomeNames(hosts)).because("To %s, %s.", slow[0].Client, slow[0].Words).
 			do("Check the route to these hosts, and whether their link is full. See which clients read most:",
 				"client", "ls", "--sort", "read-bytes").
@@ -123,7 +132,12 @@ func (s *Snapshot) examineChurn(found *Findings) {
 	}
 	t := slices.MaxFunc(all, func(a, b *tally) int { return cmp.Compare(a.within(leastPause), b.within(leastPause)) })
 	f := found.add(levelWarning, "client-reconnects", "cluster", "The %s has opened and closed %s in 30 seconds.",
-		Sender{Door: t.Protocol, Name: t.Words, User: t.User, Host: t.Client}, prose.Plural(t.within(leastPause), "connection")).
+		Sender{
+			Door: t.Protocol,
+			Name: t.Words,
+			User: t.User,
+			Host: t.Client,
+		}, prose.Plural(t.within(leastPause), "connection")).
 		because("Each one costs round trips and CPU time, and new connections of other clients wait for it.").
 		do("Have the application keep one client instead of creating one for each request, or look in its log why it reconnects.")
 	if t.within(leastPause) < manyShortLived {
@@ -140,8 +154,10 @@ func (s *Snapshot) examineResets(found *Findings) {
 		return !t.repeats(resetSteps) || time.Duration(t.steps()[resetSteps-1])*FailureStep >= resetPeriod
 	})
 	ids, hosts := hostsOf(all)
-	if len(ids) > 0 && len(found.Unsettling()) == 0 && !found.has("clients-lost", "client-network-slow", "network-slow", "node-flapping") {
-		found.addShared(levelWarning, "client-reconnects", ids, "The connections between %s and the clients at %s keep ending abruptly.",
+	if len(ids) > 0 && len(found.Unsettling()) == 0 &&
+		!found.has("clients-lost", "client-network-slow", "network-slow", "node-flapping") {
+		found.addShared(levelWarning, "client-reconnects", ids,
+			"The connections between %s and the clients at %s keep ending abruptly.",
 			prose.Nodes(ids), prose.SomeNames(hosts)).
 			because("%s A proxy, firewall or NAT closes them, or the clients crash or time out.", all[0].Words).
 			do("Raise the idle timeouts of the devices between them, or have the clients ping more often. Look in the logs of the clients.")

@@ -4,8 +4,8 @@ import (
 	"slices"
 )
 
-// A group commits if a majority of its voters can store records and one of them reaches the others. All findings about outages, and
-// CanStop, follow from commitsWithout.
+// A group commits if a majority of its voters can store records and one of them reaches the others. All findings about
+// outages, and CanStop, follow from commitsWithout.
 
 // trouble is why a replica does not count for a majority.
 type trouble uint8
@@ -25,16 +25,26 @@ const (
 )
 
 // troubleTexts complete a sentence that begins with a node.
-var troubleTexts = map[trouble]string{troubleDown: "is down", troubleUnseen: "does not answer", troubleHangs: "has a disk that hangs", troubleFull: "has a full disk",
-	troubleDoubt: "may have lost records that it acknowledged",
-	troubleBlank: "has lost its copy", troubleCopies: "still copies records", troubleLags: "lags", troubleStarting: "catches up after its start", troubleStopping: "is stopping"}
+var troubleTexts = map[trouble]string{
+	troubleDown:     "is down",
+	troubleUnseen:   "does not answer",
+	troubleHangs:    "has a disk that hangs",
+	troubleFull:     "has a full disk",
+	troubleDoubt:    "may have lost records that it acknowledged",
+	troubleBlank:    "has lost its copy",
+	troubleCopies:   "still copies records",
+	troubleLags:     "lags",
+	troubleStarting: "catches up after its start",
+	troubleStopping: "is stopping",
+}
 
-// passing reports whether the replica may well count at present. CanStop does not rely on it.
-func (t trouble) passing() bool {
+// mayCount reports whether a replica with this trouble probably still counts for a majority. CanStop does not rely on it.
+func (t trouble) mayCount() bool {
 	return t == troubleNone || t == troubleUnseen || t == troubleStarting || t == troubleStopping
 }
 
-// catalogEnd stands for the end of the catalog's replicas. They take changes also on a full disk, and are too small to lag.
+// catalogEnd is the Replica.End that marks a replica of the catalog. Such a replica takes changes even on a full disk,
+// and is too small to lag.
 const catalogEnd = ^uint64(0)
 
 // catalog returns the voters of the catalog as a group.
@@ -55,6 +65,7 @@ func (g *Group) replicaOn(node uint64) *Replica {
 	return nil
 }
 
+// troubleOf returns why replica r of group g does not count for a majority, or troubleNone.
 func (s *Snapshot) troubleOf(g *Group, r *Replica) trouble {
 	switch n := s.Node(r.Node); {
 	case n == nil, !n.Reachable && s.reacherOf(n) == nil:
@@ -81,8 +92,8 @@ func (s *Snapshot) troubleOf(g *Group, r *Replica) trouble {
 	return troubleNone
 }
 
-// reacherOf returns a node that answers and hears from n, other than the one that was asked; nil if there is none. If the port refuses,
-// the other node has not noticed the end yet.
+// reacherOf returns a node that answers and hears from n, other than the node that was asked. It returns nil if there
+// is none, or if the port of n refuses connections: then n has exited, and the other node has not noticed yet.
 func (s *Snapshot) reacherOf(n *Node) *Node {
 	for _, other := range s.Nodes {
 		if other.Reachable && other.Id != s.Asked && other != n && n.Port != PortRefuses && slices.Contains(other.Hears, n.Id) {
@@ -102,7 +113,8 @@ func (g *Group) voters() []Replica {
 	return slices.DeleteFunc(slices.Clone(g.Replicas), func(r Replica) bool { return r.Joining && !r.Votes })
 }
 
-// commitsWithout reports whether a group commits without a node, if only the replicas with certain troubles count. 0 is no node.
+// commitsWithout reports whether g could commit if the given node stopped; node 0 means that none stops. counts says
+// which troubles still let a replica count for the majority.
 func (s *Snapshot) commitsWithout(g *Group, node uint64, counts func(trouble) bool) bool {
 	var good []*Node
 	voters := 0
@@ -130,10 +142,11 @@ func (s *Snapshot) commitsWithout(g *Group, node uint64, counts func(trouble) bo
 }
 
 // commits reports whether a group can commit now, if it has a leader.
-func (s *Snapshot) commits(g *Group) bool { return s.commitsWithout(g, 0, trouble.passing) }
+func (s *Snapshot) commits(g *Group) bool { return s.commitsWithout(g, 0, trouble.mayCount) }
 
-// answers reports whether a group can have a leader without a node. It then serves readers and consumers, also if it has no room for records.
-func (s *Snapshot) answers(g *Group, without uint64) bool {
+// canHaveLeader reports whether g can have a leader if the node without stops; 0 means that none stops. A group with a
+// leader serves readers and consumers, even if it has no room for records.
+func (s *Snapshot) canHaveLeader(g *Group, without uint64) bool {
 	return s.commitsWithout(g, without, func(t trouble) bool {
 		return t != troubleDown && t != troubleHangs && t != troubleBlank && t != troubleDoubt
 	})
@@ -143,7 +156,9 @@ func (s *Snapshot) answers(g *Group, without uint64) bool {
 func (s *Snapshot) stopped(st *Stream) (numbers []uint32) {
 	for i := range st.Groups {
 		g := &st.Groups[i]
-		opening := g.Leader == 0 && s.commitsWithout(g, 0, func(t trouble) bool { return t.passing() || t == troubleCopies })
+		opening := g.Leader == 0 && s.commitsWithout(g, 0, func(t trouble) bool {
+			return t.mayCount() || t == troubleCopies
+		})
 		if !opening && !s.commits(g) {
 			numbers = append(numbers, uint32(i))
 		}
@@ -156,22 +171,25 @@ func (s *Snapshot) electing(st *Stream) (numbers []uint32) {
 	stopped := s.stopped(st)
 	for i := range st.Groups {
 		g := &st.Groups[i]
-		unseen := slices.ContainsFunc(g.Replicas, func(r Replica) bool { return s.troubleOf(g, &r) == troubleUnseen }) // it may lead
-		if _, is := slices.BinarySearch(stopped, uint32(i)); g.Leader == 0 && !is && !unseen {
+		// It may lead.
+		unseen := slices.ContainsFunc(g.Replicas, func(r Replica) bool { return s.troubleOf(g, &r) == troubleUnseen })
+		_, isStopped := slices.BinarySearch(stopped, uint32(i))
+		if g.Leader == 0 && !isStopped && !unseen {
 			numbers = append(numbers, uint32(i))
 		}
 	}
 	return numbers
 }
 
-// AtRisk counts the partitions that the node that was asked leads, and that commit only until one more replica fails. It leaves out those
-// with too few replicas to bear the loss of any.
+// AtRisk counts the partitions that would stop if one more replica failed. It counts only partitions that the asked
+// node leads, and leaves out those with too few replicas to survive any failure.
 func (s *Snapshot) AtRisk() (partitions int) {
 	for _, st := range s.Streams {
 		for i := range st.Groups {
 			g := &st.Groups[i]
-			needed := func(r Replica) bool { return !s.commitsWithout(g, r.Node, trouble.passing) }
-			if g.Leader == s.Asked && len(g.voters()) >= enoughReplicas && s.commits(g) && slices.ContainsFunc(g.Replicas, needed) {
+			needed := func(r Replica) bool { return !s.commitsWithout(g, r.Node, trouble.mayCount) }
+			if g.Leader == s.Asked && len(g.voters()) >= enoughReplicas && s.commits(g) &&
+				slices.ContainsFunc(g.Replicas, needed) {
 				partitions++
 			}
 		}
@@ -182,15 +200,16 @@ func (s *Snapshot) AtRisk() (partitions int) {
 // outage reports whether the catalog or any partition takes no changes.
 func (s *Snapshot) outage() bool {
 	if s.hasOutage == nil {
-		s.hasOutage = new(!s.commits(s.catalog()) || slices.ContainsFunc(slices.Concat(s.Streams, s.Hidden), func(st *Stream) bool {
-			return len(s.stopped(st))+len(s.electing(st)) > 0
-		}))
+		s.hasOutage = new(!s.commits(s.catalog()) ||
+			slices.ContainsFunc(slices.Concat(s.Streams, s.Hidden), func(st *Stream) bool {
+				return len(s.stopped(st))+len(s.electing(st)) > 0
+			}))
 	}
 	return *s.hasOutage
 }
 
-// isolated reports whether nothing at all comes back from any other node. More likely than that all their machines are off, the node that was
-// asked is cut off.
+// isolated reports whether no other node replies in any way. It is then more likely that the node that was asked is
+// partitioned than that all other machines are off.
 func (s *Snapshot) isolated() bool {
 	return len(s.Nodes) > 2 && !slices.ContainsFunc(s.Nodes, func(n *Node) bool {
 		return n.Id != s.Asked && (n.Reachable || n.Port != PortUnreachable || n.GivenUp)

@@ -45,11 +45,12 @@ func (s *Snapshot) describeConsumer(c *adminv1.Consumer) string {
 	if AllSilent(c) {
 		return fmt.Sprintf("reads %s; none of its partitions answers", prose.SomeNames(c.Filters))
 	}
-	return fmt.Sprintf("reads %s with %s; processes %s; %s", prose.SomeNames(c.Filters), prose.Plural(len(c.Members), "member"), prose.Rate(c.Speed), s.left(c)) + s.delayed(c, "; ")
+	return fmt.Sprintf("reads %s with %s; processes %s; %s", prose.SomeNames(c.Filters),
+		prose.Plural(len(c.Members), "member"), prose.Rate(c.Speed), s.describeLag(c)) + s.describeDelays(c, "; ")
 }
 
-// delayed says after a separator what a queue holds back because of delays; "" if nothing.
-func (s *Snapshot) delayed(c *adminv1.Consumer, separator string) string {
+// describeDelays returns the separator and a phrase about the delayed records of a queue, or "" if it has none.
+func (s *Snapshot) describeDelays(c *adminv1.Consumer, separator string) string {
 	if c.Delayed == 0 {
 		return ""
 	}
@@ -61,8 +62,8 @@ func DescribeDelayed(records uint64, next time.Duration) string {
 	return fmt.Sprintf("%s delayed, the next due in %s", prose.Plural(records, "record"), prose.Roughly(max(next, 0)))
 }
 
-// left describes a consumer's lag.
-func (s *Snapshot) left(c *adminv1.Consumer) string {
+// describeLag returns a phrase such as "a lag of 900 records, the oldest 2s old".
+func (s *Snapshot) describeLag(c *adminv1.Consumer) string {
 	if c.Lag.GetRecords() == 0 {
 		return "no lag"
 	}
@@ -84,7 +85,8 @@ func (s *Snapshot) examineConsumers(found *Findings, all []*adminv1.Consumer) {
 		}
 	}
 	if len(idle) > 0 {
-		found.add(levelWarning, "groups-idle", "cluster", "No client uses %s: %s.", prose.Plural(len(idle), "Kafka consumer group"), prose.SomeNames(idle)).
+		found.add(levelWarning, "groups-idle", "cluster", "No client uses %s: %s.",
+			prose.Plural(len(idle), "Kafka consumer group"), prose.SomeNames(idle)).
 			because("The cluster has so many idle groups that they get no lag metrics, forecasts or findings of their own.").
 			do("To examine one:", "why", "consumer", operand(idle[0])).
 			do("To delete such groups automatically, set or lower kafka.group-expiry on all nodes.")
@@ -108,7 +110,8 @@ func (s *Snapshot) examineConsumer(found *Findings, c *adminv1.Consumer) {
 	c = here
 	var own Findings
 	crashes := s.failuresOf(c).exitsWithin(c.MostIdle.GetIdle().AsDuration())
-	if Temporary(c.Expire.AsDuration()) && len(c.Members) == 0 && !crashes { // it waits to expire, and nobody waits for its records
+	// It waits to expire, and nobody waits for its records.
+	if Temporary(c.Expire.AsDuration()) && len(c.Members) == 0 && !crashes {
 		s.examineGivenUp(found, c)
 		return
 	}
@@ -122,7 +125,8 @@ func (s *Snapshot) examineConsumer(found *Findings, c *adminv1.Consumer) {
 	}
 	s.examineGivenUp(&own, c)
 	if !own.has("consumer-paused") &&
-		!own.Serious().has("consumer-stuck", "consumer-full", "consumer-rebalancing", "consumer-dropping", "consumer-dead-letters") {
+		!own.Serious().has("consumer-stuck", "consumer-full", "consumer-rebalancing",
+			"consumer-dropping", "consumer-dead-letters") {
 		s.examineRetries(&own, c)
 	}
 	*found = append(*found, own...)
@@ -135,26 +139,29 @@ func examineImported(found *Findings, c *adminv1.Consumer) {
 	if c.ImportNote == "" {
 		return
 	}
-	found.add(levelWarning, "consumer-imported", AboutConsumer(c), "Consumer %s may not have the settings or streams that its application expects.", c.Name).
+	found.add(levelWarning, "consumer-imported", AboutConsumer(c),
+		"Consumer %s may not have the settings or streams that its application expects.", c.Name).
 		because("An upgrade or a restore had to choose them: %s. No offset has moved.", c.ImportNote).
 		do("Check its filters, streams and settings:", "consumer", "show", operand(c.Name)).
-		do("If they are wrong, change them in its application or with tidewire apply. If they are right:", "consumer", "confirm", operand(c.Name))
+		do("If they are wrong, change them in its application or with tidewire apply. If they are right:",
+			"consumer", "confirm", operand(c.Name))
 }
 
-// waitsForCluster reports whether a trouble of the cluster keeps a consumer from its records. The finding about that trouble is then the cause.
+// waitsForCluster reports whether a trouble of the cluster keeps a consumer from its records. The finding about that
+// trouble is then the cause.
 func (s *Snapshot) waitsForCluster(c *adminv1.Consumer) bool {
 	return slices.ContainsFunc(s.StreamsOf(c), func(st *Stream) bool { return s.holdsUp(st, len(c.Members) > 0) })
 }
 
 // holdsUp reports whether a stream cannot be read, or cannot store the commits and acks of a consumer with members.
 func (s *Snapshot) holdsUp(st *Stream, members bool) bool {
-	return slices.ContainsFunc(st.Groups, func(g Group) bool { return g.Leader == 0 || !s.answers(&g, 0) }) ||
+	return slices.ContainsFunc(st.Groups, func(g Group) bool { return g.Leader == 0 || !s.canHaveLeader(&g, 0) }) ||
 		members && len(s.stopped(st)) > 0 ||
 		slices.ContainsFunc(s.nodesOf(st), func(n *Node) bool { return n.Unread != "" && st.Tiering != nil })
 }
 
-// patienceFor returns how long a consumer may work on a record.
-func patienceFor(c *adminv1.Consumer) time.Duration {
+// stallTimeout returns how long a consumer may work on a record before it counts as stalled.
+func stallTimeout(c *adminv1.Consumer) time.Duration {
 	return max(ShortStall, c.Queue.GetAckWait().AsDuration())
 }
 
@@ -178,7 +185,7 @@ func (s *Snapshot) explainPaused(found *Findings, c *adminv1.Consumer, p *adminv
 	level := levelNote
 	end := p.PausedUntil.AsTime()
 	until := ""
-	if s.Lag(c) >= 2*patienceFor(c) && end.Sub(s.Now) > longPause {
+	if s.Lag(c) >= 2*stallTimeout(c) && end.Sub(s.Now) > longPause {
 		level = levelWarning
 	}
 	if end.UnixMilli() < wire.PausedUntilResumed {
@@ -189,32 +196,38 @@ func (s *Snapshot) explainPaused(found *Findings, c *adminv1.Consumer, p *adminv
 		resume = append(resume, "--stream", p.Stream)
 	}
 	found.add(level, "consumer-paused", AboutConsumer(c), "Consumer %s is paused%s.", c.Name, until).
-		because("It has %s.", s.left(c)).do("Resume it, if the reason for the pause is over.", resume...)
+		because("It has %s.", s.describeLag(c)).do("Resume it, if the reason for the pause is over.", resume...)
 }
 
+// examineProgress classifies a consumer that has lag: absent, full, stuck, paused or only behind. It adds at most one
+// finding. The first case that matches wins, so the more specific causes come first.
 func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
-	idle, patience := c.MostIdle.GetIdle().AsDuration(), patienceFor(c)
+	idle := c.MostIdle.GetIdle().AsDuration()
+	timeout := stallTimeout(c)
 	failures := s.failuresOf(c)
 	restarts := failures.exitsWithin(idle) || failures.redelivered.continues()
 	absent := len(c.Members) == 0 && !restarts
 	justCreated := failures.exits.Total == 0 && idle < time.Second // its first member may be joining
-	switch blocked, stuck := blockedIn(c, patience), s.stuckIn(c); {
+	switch blocked, stuck := blockedIn(c, timeout), s.stuckIn(c); {
 	case c.MostIdle.GetHalted() != "":
-		found.add(LevelProblem, "consumer-stuck", AboutConsumer(c), "Consumer %s is stuck: the client that created it has lost a permission.", c.Name).
-			because("The node says: %s.", c.MostIdle.Halted).because("It has %s.", s.left(c)).
+		found.add(LevelProblem, "consumer-stuck", AboutConsumer(c),
+			"Consumer %s is stuck: the client that created it has lost a permission.", c.Name).
+			because("The node says: %s.", c.MostIdle.Halted).because("It has %s.", s.describeLag(c)).
 			do("Restore the permission, or create the consumer again from a NATS client that has it. The consumer keeps its acks.")
 	case !restarts && failures.leavesByItself() && failures.exitsWithin(s.Lag(c)) && !failures.mayDeploy():
 		// It commits a little as it leaves.
-		explainRebalances(found, &failures.exits).because("It has %s. %s", s.left(c), pollTimeout).
+		explainRebalances(found, &failures.exits).because("It has %s. %s", s.describeLag(c), pollTimeout).
 			do("If so, raise max.poll.interval.ms, or take smaller batches.")
 	case absent && (justCreated || slices.ContainsFunc(c.PartitionStates, (*adminv1.ConsumerPartition).GetRejoining)):
 	case absent:
 		s.explainAbsent(found, c, failures)
 	case c.Full:
-		f := found.add(LevelProblem, "consumer-full", AboutConsumer(c), "Queue %s is full: so many records wait that it delivers no later ones.", c.Name).
+		f := found.add(LevelProblem, "consumer-full", AboutConsumer(c),
+			"Queue %s is full: so many records wait that it delivers no later ones.", c.Name).
 			because("Each partition has %s.", QueueLimits())
 		if c.Delayed > 0 {
-			f.because("It has %s. Delayed records count for these limits, and hold back later ones that are due.", s.delayed(c, "")).
+			f.because("It has %s. Delayed records count for these limits, and hold back later ones that are due.",
+				s.describeDelays(c, "")).
 				do("Give records with long delays a stream of their own, or give the stream more partitions.")
 		}
 		if len(blocked) > 0 {
@@ -227,57 +240,66 @@ func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 		s.explainBlocked(found, c, blocked)
 	case len(stuck) > 0, restarts && c.Queue == nil:
 		s.explainStuck(found, c, stuck)
-	case slices.ContainsFunc(c.PartitionStates, func(p *adminv1.ConsumerPartition) bool { return p.MembersPaused && s.storedFor(p) >= s.Lag(c) }):
+	case slices.ContainsFunc(c.PartitionStates,
+		func(p *adminv1.ConsumerPartition) bool { return p.MembersPaused && s.storedFor(p) >= s.Lag(c) }):
 		level := levelNote
 		if s.Lag(c) >= longPause {
 			level = levelWarning
 		}
 		found.add(level, "consumer-paused", AboutConsumer(c), "Consumer %s is paused by its application.", c.Name).
-			because("It has %s.", s.left(c)).do("If that is not intended, look in its log why it does not call Resume.")
-	case idle >= patience:
-		s.explainBehind(found, c).because("It has committed nothing in %s/%d for %s, while that member works on another partition.",
+			because("It has %s.",
+				s.describeLag(c)).do("If that is not intended, look in its log why it does not call Resume.")
+	case idle >= timeout:
+		s.explainBehind(found,
+			c).because("It has committed nothing in %s/%d for %s, while that member works on another partition.",
 			c.MostIdle.Stream, c.MostIdle.Partition, prose.Roughly(idle))
-	case s.Lag(c) >= 2*patience:
+	case s.Lag(c) >= 2*timeout:
 		s.explainBehind(found, c)
-	case s.Lag(c)-idle >= patience, s.Lag(c)-idle >= patience/3 && c.Speed < keepingUp*s.arriving(c):
+	case s.Lag(c)-idle >= timeout, s.Lag(c)-idle >= timeout/3 && c.Speed < keepingUp*s.arrivalRate(c):
 		// A consumer that only commits seldom is as idle as it is behind.
-		s.explainBehind(found, c).after(burstPatience)
+		s.explainBehind(found, c).after(burstGrace)
 	}
 }
 
 // explainAbsent adds a consumer with a backlog and no members.
 func (s *Snapshot) explainAbsent(found *Findings, c *adminv1.Consumer, failures *consumerFailures) {
-	f := found.add(LevelProblem, "consumer-absent", AboutConsumer(c), "Consumer %s is stuck: no client reads its records.", c.Name).
-		because("It has %s.", s.left(c)).
-		do("Start its application, or look in its log why it has exited. See where it has stopped:", "consumer", "show", operand(c.Name))
+	f := found.add(LevelProblem, "consumer-absent", AboutConsumer(c),
+		"Consumer %s is stuck: no client reads its records.", c.Name).
+		because("It has %s.", s.describeLag(c)).
+		do("Start its application, or look in its log why it has exited. See where it has stopped:",
+			"consumer", "show", operand(c.Name))
 	for _, n := range s.Nodes {
 		if !n.Reachable && n.HeardTime != nil && (s.Now.Sub(n.HeardTime.AsTime())-s.Lag(c)).Abs() < 2*FailureStep {
-			f.because("It stopped at about the same time as node %d, so its clients may know only the address of that node.", n.Id).
+			f.because("It stopped at about the same time as node %d, so its clients may know only the address of that node.",
+				n.Id).
 				do("Give its clients the addresses of all nodes.")
 			break
 		}
 	}
 	if failures.exits.Total > 0 {
 		f.because("%s", f.lastExit(&failures.exits))
-		if s.leftBehind(c) {
+		if s.seemsToChangeGroupID(c) {
 			f.Do = nil
 			f.because("That client has left several groups on this stream, one after the other. It seems to take a new group id at each start.").
-				do("Give it a fixed group id, or it repeats or skips records after each start. See its groups:", "consumer", "ls").
+				do("Give it a fixed group id, or it repeats or skips records after each start. See its groups:",
+					"consumer", "ls").
 				do("If these are different applications, start them again.")
 		} else if failures.leavesByItself() {
 			f.because(pollTimeout)
 		}
 	} else if s.Lag(c) >= abandonedAfter && failures.redelivered.Total == 0 && c.PausedUntil == nil {
-		s.adviseSkip(f, c, "If the consumer is not needed any more, delete it and its offsets:", "consumer", "rm", operand(c.Name))
+		s.adviseSkip(f, c, "If the consumer is not needed any more, delete it and its offsets:",
+			"consumer", "rm", operand(c.Name))
 	}
 }
 
-// adviseSkip adds a remedy that gives up records, unless there is an outage. A program may then fail only because the cluster does.
+// adviseSkip adds a remedy that gives up records, unless there is an outage. A program may then fail only because the
+// cluster does.
 func (s *Snapshot) adviseSkip(f *Finding, c *adminv1.Consumer, text string, args ...any) {
 	switch {
 	case slices.ContainsFunc(s.Nodes, func(n *Node) bool { return s.verdict(n.Id).Lossy }):
 		f.do("Do not skip or reject records yet: the network loses packets, which may be the cause.")
-	case len(c.Members) > 0 && c.Queue == nil && len(s.suspects(c)) > 0:
+	case len(c.Members) > 0 && c.Queue == nil && len(s.suspectedCauses(c)) > 0:
 		f.do("Do not skip or reject records yet: a quota or the network of a client may be the cause.")
 	case !s.outage():
 		f.do(text, args...)
@@ -286,19 +308,26 @@ func (s *Snapshot) adviseSkip(f *Finding, c *adminv1.Consumer, text string, args
 	}
 }
 
-// blockedIn returns the partitions in which the oldest record of a queue is not finished, whatever the later ones do. Those with most
-// failures come first.
-func blockedIn(c *adminv1.Consumer, patience time.Duration) (all []*adminv1.ConsumerPartition) {
-	round := queueRound(c)
+// blockedIn returns the partitions in which the oldest record of a queue stays unacked, even if later records are
+// acked. The partitions with the most failures come first.
+func blockedIn(c *adminv1.Consumer, timeout time.Duration) (all []*adminv1.ConsumerPartition) {
+	round := prefetchWait(c)
 	for _, p := range c.PartitionStates {
 		failures := p.Oldest.GetFailures()
 		held := p.PositionIdle.AsDuration()
-		if c.Queue != nil && p.Oldest != nil && (failures >= manyFailures && held >= failingFor || failures > 0 && held >= patience ||
-			p.InFlight > 0 && held >= 2*patience+round) {
+		if c.Queue == nil || p.Oldest == nil {
+			continue
+		}
+		failsOften := failures >= manyFailures && held >= failingFor
+		failsLong := failures > 0 && held >= timeout
+		workerHangs := p.InFlight > 0 && held >= 2*timeout+round
+		if failsOften || failsLong || workerHangs {
 			all = append(all, p)
 		}
 	}
-	slices.SortStableFunc(all, func(a, b *adminv1.ConsumerPartition) int { return cmp.Compare(b.Oldest.Failures, a.Oldest.Failures) })
+	slices.SortStableFunc(all, func(a, b *adminv1.ConsumerPartition) int {
+		return cmp.Compare(b.Oldest.Failures, a.Oldest.Failures)
+	})
 	return all
 }
 
@@ -309,11 +338,13 @@ func (s *Snapshot) explainBlocked(found *Findings, c *adminv1.Consumer, blocked 
 	if c.Queue.MaxDeliveries > 0 && p.Oldest.Failures > 0 && !p.Oldest.Rejected { // it ends by itself
 		level = levelWarning
 	}
-	f := found.add(level, "consumer-stuck", AboutConsumer(c), "Queue %s is stuck at offset %d of %s/%d.", c.Name, p.Oldest.Offset, p.Stream, p.Partition)
+	f := found.add(level, "consumer-stuck", AboutConsumer(c), "Queue %s is stuck at offset %d of %s/%d.",
+		c.Name, p.Oldest.Offset, p.Stream, p.Partition)
 	s.explainRecord(f, c, blocked)
-	f.because("The queue has %s.", s.left(c))
+	f.because("The queue has %s.", s.describeLag(c))
 	if len(blocked) > 1 {
-		f.because("It is also stuck in %s.", prose.Plural(len(blocked)-1, "other partition")).do("See all partitions:", "consumer", "show", operand(c.Name))
+		f.because("It is also stuck in %s.", prose.Plural(len(blocked)-1, "other partition")).do("See all partitions:",
+			"consumer", "show", operand(c.Name))
 	}
 }
 
@@ -330,21 +361,24 @@ func (s *Snapshot) explainRecord(f *Finding, c *adminv1.Consumer, blocked []*adm
 		f.because("The queue has stopped redelivering it, but cannot store its dead letter.").do("See what becomes of dead letters:", "why", "subject", operand(c.Queue.DeadLetter))
 		return
 	case r.Failures == 0:
-		f.because("A worker has had it for %s.", prose.Roughly(p.PositionIdle.AsDuration())).do("If the worker hangs, restart it.")
+		f.because("A worker has had it for %s.",
+			prose.Roughly(p.PositionIdle.AsDuration())).do("If the worker hangs, restart it.")
 		if len(blocked) > 1 { // it may only have prefetched this record
 			return
 		}
 	case c.Queue.MaxDeliveries == 0:
 		f.because("The queue redelivers a failing record without limit.").do("Fix the worker. The queue then continues by itself.")
 	default:
-		f.because("The queue stops redelivering it after %s.", prose.Numbered(c.Queue.MaxDeliveries, "delivery", "deliveries")).do("Fix the worker. The queue then continues by itself.")
+		f.because("The queue stops redelivering it after %s.", prose.Numbered(c.Queue.MaxDeliveries,
+			"delivery", "deliveries")).do("Fix the worker. The queue then continues by itself.")
 	}
 	s.adviseRead(f, c, p, r.Offset)
 	text := "To dead-letter the record:"
 	if c.Queue.DeadLetter == "" {
 		text = "To drop the record; the queue keeps no dead letters:"
 	}
-	s.adviseSkip(f, c, text, "consumer", "reject", operand(c.Name), r.Offset, "--stream", p.Stream, "--partition", p.Partition)
+	s.adviseSkip(f, c, text, "consumer", "reject", operand(c.Name), r.Offset, "--stream", p.Stream,
+		"--partition", p.Partition)
 }
 
 // mostKey is how many bytes of a key a text shows.
@@ -371,16 +405,19 @@ func DescribeRecord(r *adminv1.UnfinishedRecord) string {
 	return said
 }
 
-// examineMembers says why a program gets nothing from a consumer that works. Only a question about the consumer leads here.
+// examineMembers explains why a client may get no records from a healthy consumer. It runs only if the user asks about
+// that consumer.
 func (s *Snapshot) examineMembers(found *Findings, c *adminv1.Consumer) {
 	if c.UnknownPartitions > 0 {
-		found.add(LevelProblem, "consumer-unserved", AboutConsumer(c), "Consumer %s gets nothing from %s without a leader.", c.Name, prose.Plural(c.UnknownPartitions, "partition")).
+		found.add(LevelProblem, "consumer-unserved", AboutConsumer(c),
+			"Consumer %s gets nothing from %s without a leader.", c.Name, prose.Plural(c.UnknownPartitions, "partition")).
 			do("Look at the entire cluster:", "why")
 		return
 	}
 	if ReadsNoStream(c) {
 		found.add(levelNote, "consumer-no-stream", AboutConsumer(c), "Consumer %s reads no stream.", c.Name).
-			because("It keeps its settings, and reads any new stream that captures %s from the first record.", prose.SomeNames(c.Filters)).
+			because("It keeps its settings, and reads any new stream that captures %s from the first record.",
+				prose.SomeNames(c.Filters)).
 			do("See the streams:", "stream", "ls").
 			do("If the consumer is not needed any more, delete it:", "consumer", "rm", operand(c.Name))
 		return
@@ -389,14 +426,17 @@ func (s *Snapshot) examineMembers(found *Findings, c *adminv1.Consumer) {
 		return
 	}
 	if spare := len(c.Members) - int(c.Partitions); c.Queue == nil && spare > 0 {
-		found.add(levelNote, "consumer-spare", AboutConsumer(c), "Consumer %s has %s for %s, so some members get nothing.", c.Name, prose.Plural(len(c.Members), "member"), prose.Plural(c.Partitions, "partition")).
+		found.add(levelNote, "consumer-spare", AboutConsumer(c),
+			"Consumer %s has %s for %s, so some members get nothing.",
+			c.Name, prose.Plural(len(c.Members), "member"), prose.Plural(c.Partitions, "partition")).
 			because("Only one member reads each partition. Another takes over if it fails.").do("See which members read:", "consumer", "show", operand(c.Name))
 	}
 	if c.Delayed > 0 {
-		found.add(levelNote, "consumer-delayed", AboutConsumer(c), "Queue %s has %s.", c.Name, s.delayed(c, "")).
+		found.add(levelNote, "consumer-delayed", AboutConsumer(c), "Queue %s has %s.", c.Name, s.describeDelays(c, "")).
 			because("Its workers get a record when its delay is over. Later records with the same key wait for it.").do("See its partitions:", "consumer", "show", operand(c.Name))
 	} else if c.Lag.GetRecords() == 0 && c.Lost == 0 {
-		found.add(levelNote, "consumer-caught-up", AboutConsumer(c), "Consumer %s has processed all records that match %s.", c.Name, prose.SomeNames(c.Filters)).
+		found.add(levelNote, "consumer-caught-up", AboutConsumer(c),
+			"Consumer %s has processed all records that match %s.", c.Name, prose.SomeNames(c.Filters)).
 			because("Its clients get only new records.").do("See its offsets:", "consumer", "show", operand(c.Name)).
 			do("To get old records again:", "consumer", "seek", operand(c.Name), "WHERE")
 	}
@@ -404,5 +444,7 @@ func (s *Snapshot) examineMembers(found *Findings, c *adminv1.Consumer) {
 
 // QueueLimits says when a queue is full.
 func QueueLimits() string {
-	return fmt.Sprintf("limits: %s records with workers, waiting for a retry or delayed, %s runs of records waiting for their key", prose.Count(uint64(consumers.MaxOpen)), prose.Count(uint64(consumers.MaxRuns)))
+	return fmt.Sprintf(
+		"limits: %s records with workers, waiting for a retry or delayed, %s runs of records waiting for their key",
+		prose.Count(uint64(consumers.MaxOpen)), prose.Count(uint64(consumers.MaxRuns)))
 }

@@ -13,12 +13,14 @@ import (
 )
 
 const (
-	// A consumer fails if failures are this part of the records that it processes. A few are normal in a busy queue.
+	// A consumer counts as failing if its failures exceed this fraction of the records that it processes. A few are
+	// normal in a busy queue.
 	manyRedelivered = 0.1
 	manyGivenUp     = 0.01
 	// fewDeadLetters get only a note, however slow the queue is.
 	fewDeadLetters = 10
-	// churnSteps is repeatedSteps for members that leave in order, as they do in each deployment.
+	// churnSteps replaces repeatedSteps for members that leave cleanly. It is higher, because each deployment has such
+	// exits.
 	churnSteps = 6
 )
 
@@ -38,8 +40,8 @@ type consumerFailures struct {
 	replaced   tally
 }
 
-// failing returns the failures of the consumers, by name.
-func (s *Snapshot) failing() map[string]*consumerFailures {
+// failuresByConsumer returns the failures of the consumers, by name.
+func (s *Snapshot) failuresByConsumer() map[string]*consumerFailures {
 	if s.byConsumer != nil {
 		return s.byConsumer
 	}
@@ -87,7 +89,7 @@ func (c *consumerFailures) add(f *Failure, node uint64) {
 	}
 }
 
-// exitsWithin reports whether members have repeatedly left during the last time, and continue to.
+// exitsWithin reports whether members have left repeatedly within the period last, and keep leaving.
 func (c *consumerFailures) exitsWithin(last time.Duration) bool {
 	return c.exits.continues() && time.Duration(c.exits.steps()[repeatedSteps-1])*FailureStep <= last
 }
@@ -99,19 +101,20 @@ func (c *consumerFailures) mayDeploy() bool {
 	return c.rebalances.Total > 0 && !c.exits.repeats(churnSteps)
 }
 
-// leavesByItself reports whether the members that have left are Kafka clients that said so.
+// leavesByItself reports whether the members are Kafka clients that left on purpose, and were not lost or replaced.
 func (c *consumerFailures) leavesByItself() bool {
 	return c.exits.Protocol == "kafka" && c.lost.Total == 0 && c.exits.Reason != MemberReplaced
 }
 
 func (s *Snapshot) failuresOf(c *adminv1.Consumer) *consumerFailures {
-	if found := s.failing()[c.Name]; found != nil {
+	if found := s.failuresByConsumer()[c.Name]; found != nil {
 		return found
 	}
 	return new(consumerFailures)
 }
 
-// exceeds reports whether the failures are more than a part of what the consumer processes, in the last minute or in the window.
+// exceeds reports whether the failures are more than a part of what the consumer processes, in the last minute or in
+// the window.
 func (t *tally) exceeds(part float64, c *adminv1.Consumer) bool {
 	return slices.ContainsFunc([]time.Duration{time.Minute, FailureWindow}, func(last time.Duration) bool {
 		return float64(t.within(last)) > part*c.Speed*last.Seconds()
@@ -147,7 +150,8 @@ func (s *Snapshot) examineGivenUp(found *Findings, c *adminv1.Consumer) {
 		}
 	}
 	if t := &failures.deadLettered; t.Total > 0 {
-		f := found.add(levelNote, "consumer-dead-letters", AboutConsumer(c), "Queue %s has dead-lettered %s, last %s ago.", c.Name,
+		f := found.add(levelNote, "consumer-dead-letters",
+			AboutConsumer(c), "Queue %s has dead-lettered %s, last %s ago.", c.Name,
 			prose.Plural(t.Total, "record"), prose.Roughly(t.Ago)).
 			because("Its workers have rejected them or failed on each delivery.").lastError(t).do("Fix the worker.")
 		if (t.continues() || t.within(FailureWindow) >= fewDeadLetters) && t.exceeds(manyGivenUp, c) {
@@ -159,7 +163,8 @@ func (s *Snapshot) examineGivenUp(found *Findings, c *adminv1.Consumer) {
 	}
 }
 
-// adviseRewind adds a seek that repeats a record of a stream that was stored at ms, and skips none of the backlog.
+// adviseRewind adds a seek command that redelivers the records of a stream from the Unix time ms on, and skips none of
+// the backlog. incomplete says that earlier records may have been dropped too.
 func (s *Snapshot) adviseRewind(f *Finding, c *adminv1.Consumer, st *Stream, ms int64, incomplete bool) {
 	if ms == 0 {
 		return
@@ -191,15 +196,18 @@ func (s *Snapshot) examineRetries(found *Findings, c *adminv1.Consumer) {
 		found.add(levelWarning, "consumer-failing", AboutConsumer(c), "Queue %s has had %s %s.", c.Name,
 			prose.Numbered(t.within(FailureWindow), "redelivery", "redeliveries"), t.period()).
 			because("Its workers fail, exit, or take longer than the ack wait of %s. They ack %s.",
-				prose.Duration(cmp.Or(c.Queue.GetAckWait().AsDuration(), consumers.DefaultAckWait)), prose.Rate(c.Speed)).lastError(t).
-			do("Fix the worker, or give it a longer ack wait. See the settings and the oldest records:", "consumer", "show", operand(c.Name))
+				prose.Duration(cmp.Or(c.Queue.GetAckWait().AsDuration(), consumers.DefaultAckWait)),
+				prose.Rate(c.Speed)).lastError(t).
+			do("Fix the worker, or give it a longer ack wait. See the settings and the oldest records:",
+				"consumer", "show", operand(c.Name))
 	}
 	if t := &failures.rewound; t.continues() {
 		found.add(levelWarning, "consumer-rewinding", AboutConsumer(c),
 			"The offsets of consumer %s have moved back repeatedly %s.", c.Name, t.period()).
 			because("It gets these records again. Its client seeks at each start, "+
 				"or two clients commit under this name without joining the group.").
-			do("Remove that seek, or give each application its own group id. See its offsets:", "consumer", "show", operand(c.Name))
+			do("Remove that seek, or give each application its own group id. See its offsets:",
+				"consumer", "show", operand(c.Name))
 	}
 	if failures.lost.continues() || failures.rebalances.repeats(churnSteps) {
 		explainRebalances(found, &failures.rebalances).do("See its members:", "consumer", "show", operand(c.Name))
@@ -225,7 +233,8 @@ func (f *Finding) lastExit(t *tally) string {
 		return "Member " + t.Words + " was replaced " + prose.Roughly(t.Ago) + " ago. " + sharedID
 	}
 	if t.Reason == MemberLost && t.Session > 0 {
-		return fmt.Sprintf("Member %s lost its session %s ago: it sent no heartbeat within its session timeout of %s, or missed a rebalance.",
+		return fmt.Sprintf(
+			"Member %s lost its session %s ago: it sent no heartbeat within its session timeout of %s, or missed a rebalance.",
 			t.Words, prose.Roughly(t.Ago), prose.Duration(t.Session))
 	}
 	how := " left "
@@ -250,8 +259,10 @@ func (f *consumerFailures) allFail(c *adminv1.Consumer, blocked []*adminv1.Consu
 }
 
 func (s *Snapshot) explainAllFail(found *Findings, c *adminv1.Consumer, redelivered *tally, p *adminv1.ConsumerPartition) {
-	found.add(LevelProblem, "consumer-stuck", AboutConsumer(c), "Queue %s is stuck: its workers get many records, and ack none.", c.Name).
-		because("It has %s, and %s %s. So all records fail, unless one fails each batch; the oldest is at offset %d of %s/%d.", s.left(c),
+	found.add(LevelProblem, "consumer-stuck", AboutConsumer(c),
+		"Queue %s is stuck: its workers get many records, and ack none.", c.Name).
+		because("It has %s, and %s %s. So all records fail, unless one fails each batch; the oldest is at offset %d of %s/%d.",
+			s.describeLag(c),
 			prose.Numbered(redelivered.within(FailureWindow), "redelivery", "redeliveries"), redelivered.period(),
 			p.Oldest.Offset, p.Stream, p.Partition).
 		lastError(redelivered).

@@ -18,7 +18,8 @@ const (
 	replacedAfter = 15 * time.Second
 )
 
-// Due reports whether the certificate should have been renewed by now. That is usually done when a third of its life is left.
+// Due reports whether the certificate should have been renewed by now. That is usually done when a third of its life is
+// left.
 func (c Certificate) Due(now time.Time) bool {
 	return c.Ends.Sub(now) < min(expiryWarning, c.Ends.Sub(c.Begins)/4)
 }
@@ -45,7 +46,7 @@ func (c *Credential) abandoned(now time.Time) bool {
 	return c.Ends.Sub(c.Begins) <= shortLife && c.Ago > time.Minute+max(now.Sub(c.Ends), 0)
 }
 
-// expiring returns the credentials that are due and in use, each once, the first to end first.
+// expiring returns the credentials that are due for renewal and still in use, each once, ordered by expiry.
 func (s *Snapshot) expiring() (due []Credential) {
 	byUser := make(map[string][]Credential)
 	for _, n := range s.Nodes {
@@ -54,7 +55,9 @@ func (s *Snapshot) expiring() (due []Credential) {
 			if !c.Due(s.Now) || c.abandoned(s.Now) {
 				continue
 			}
-			i := slices.IndexFunc(due, func(d Credential) bool { return d.User == c.User && d.Token == c.Token && d.Ends.Equal(c.Ends) })
+			i := slices.IndexFunc(due, func(d Credential) bool {
+				return d.User == c.User && d.Token == c.Token && d.Ends.Equal(c.Ends)
+			})
 			if i < 0 {
 				due = append(due, c)
 			} else if c.Ago < due[i].Ago {
@@ -81,14 +84,16 @@ func (s *Snapshot) examineCredentials(found *Findings, about Target) {
 		var f *Finding
 		switch {
 		case left <= 0:
-			f = found.add(levelWarning, "credential-expires", "cluster", "%s expired on %s, so the nodes refuse its clients.", whose, c.date())
+			f = found.add(levelWarning,
+				"credential-expires", "cluster", "%s expired on %s, so the nodes refuse its clients.", whose, c.date())
 			if about.Kind != "" { // the node does not know which streams the client would use
 				f.Level = levelNote
 			} else if c.Ago < min(time.Minute-left, FailureWindow) {
 				f.Level = LevelProblem
 			}
 		case about.Kind == "":
-			f = found.add(levelWarning, "credential-expires", "cluster", "%s expires in %s, on %s.", whose, prose.Roughly(left), c.date())
+			f = found.add(levelWarning, "credential-expires", "cluster", "%s expires in %s, on %s.",
+				whose, prose.Roughly(left), c.date())
 		default:
 			continue
 		}

@@ -15,7 +15,7 @@ const (
 	// FullSoon is the time within which the present rates count more than a learned forecast.
 	FullSoon   = time.Hour
 	fullLater  = 3 * 24 * time.Hour
-	fullShare  = 60  // the present rates count when they have lasted for this part of the time until the disk is full
+	fullShare  = 60  // a warning waits until the current rates have lasted for 1/fullShare of the time until the disk is full
 	busyMemory = 0.9 // part of the memory for publishes
 )
 
@@ -28,10 +28,13 @@ func (s *Snapshot) examineSpace(found *Findings, n *Node) {
 	var f *Finding
 	switch {
 	case a.DiskFull:
-		f = found.add(LevelProblem, "disk-full", n.About(), "The disk of node %d is almost full, so the node stores no records.", n.Id).unsettling()
+		f = found.add(LevelProblem, "disk-full", n.About(),
+			"The disk of node %d is almost full, so the node stores no records.", n.Id).unsettling()
 		if n.DiskFloor > 0 && n.DiskFloor >= n.Disk.GetTotalBytes() {
-			f.because("The node must keep %s free, but its entire disk has only %s.", prose.Size(n.DiskFloor), prose.Size(n.Disk.GetTotalBytes())).
-				do("Lower storage.min-free in its configuration, and have it read that:", "config", "reload", "--server", n.Address)
+			f.because("The node must keep %s free, but its entire disk has only %s.",
+				prose.Size(n.DiskFloor), prose.Size(n.Disk.GetTotalBytes())).
+				do("Lower storage.min-free in its configuration, and have it read that:",
+					"config", "reload", "--server", n.Address)
 			s.explainWeakened(f, n)
 			return
 		}
@@ -42,17 +45,20 @@ func (s *Snapshot) examineSpace(found *Findings, n *Node) {
 		s.explainWeakened(f.because("It continues by itself when there is space."), n)
 		if used := s.streamBytes(n); used+n.Disk.GetFreeBytes() >= n.DiskFloor {
 			stream = a.LargestStream
-			f.shares(n, stream, "The disks of %s are almost full, so these nodes store no records.")
+			f.mergeable(n, stream, "The disks of %s are almost full, so these nodes store no records.")
 		} else {
 			f.because("Its streams use only %s, so keeping less of them would not be enough.", prose.Size(used))
 		}
 	case a.FullAfter != nil && (forecast == nil || a.FullAfter.AsDuration() < FullSoon):
-		f = found.add(levelWarning, "disk-filling", n.About(), "The disk of node %d is full in %s if the current rate continues.", n.Id, prose.Roughly(a.FullAfter.AsDuration())).
-			because("The node stores %s/s, and %s are free. It will then refuse publishes.", prose.Size(uint64(a.StoredBytes)), free).
-			after(max(burstPatience, a.FullAfter.AsDuration()/fullShare))
+		f = found.add(levelWarning, "disk-filling", n.About(),
+			"The disk of node %d is full in %s if the current rate continues.",
+			n.Id, prose.Roughly(a.FullAfter.AsDuration())).
+			because("The node stores %s/s, and %s are free. It will then refuse publishes.",
+				prose.Size(uint64(a.StoredBytes)), free).
+			after(max(burstGrace, a.FullAfter.AsDuration()/fullShare))
 		stream = a.FillingStream
-		f.left = a.FullAfter.AsDuration()
-		f.shares(n, stream, "The disks of %s are filling. The first is full in "+prose.Roughly(f.left)+" if the current rate continues.")
+		f.fullAfter = a.FullAfter.AsDuration()
+		f.mergeable(n, stream, "The disks of %s are filling. The first is full in "+prose.Roughly(f.fullAfter)+" if the current rate continues.")
 	case forecast.GetAlarmTime() != nil && forecast.AlarmTime.AsTime().Sub(s.Now) < fullLater:
 		at := forecast.FullTime
 		will := "will probably be"
@@ -62,10 +68,10 @@ func (s *Snapshot) examineSpace(found *Findings, n *Node) {
 		}
 		when := prose.When(prose.TimeOf(at.AsTime()), s.Now)
 		f = found.add(levelWarning, "disk-filling", n.About(), "The disk of node %d %s full %s.", n.Id, will, when).
-			shares(n, forecast.Stream, "The disks of %s are filling. The first "+will+" full "+when+".").
+			mergeable(n, forecast.Stream, "The disks of %s are filling. The first "+will+" full "+when+".").
 			because("%s are free. The node will then refuse publishes.", free).do("See the forecast:", "forecast")
 		stream = forecast.Stream
-		f.left = forecast.AlarmTime.AsTime().Sub(s.Now)
+		f.fullAfter = forecast.AlarmTime.AsTime().Sub(s.Now)
 	default:
 		return
 	}
@@ -84,8 +90,8 @@ func (s *Snapshot) examineSpace(found *Findings, n *Node) {
 	}
 }
 
-// sizeLimit returns the limit with which a stream fits the disk of n, and those of the other nodes for which a limit is
-// enough. It is nil if n has named none.
+// sizeLimit returns the size limit with which a stream fits the disk of n. If another node needs a lower limit, it
+// returns that one. It returns nil if n has reported no limit for the stream.
 func (s *Snapshot) sizeLimit(n *Node, st *Stream) (least *adminv1.SizeLimit) {
 	of := func(n *Node) *adminv1.SizeLimit {
 		for _, l := range n.Activity.GetSizeLimits() {
@@ -138,7 +144,7 @@ func (s *Snapshot) adviseLimit(f *Finding, n *Node, st *Stream) {
 	}
 }
 
-// streamBytes is at most how much the streams use of the disk of a node.
+// streamBytes returns an upper bound for the bytes that streams use on the disk of n.
 func (s *Snapshot) streamBytes(n *Node) (bytes uint64) {
 	for _, st := range slices.Concat(s.Streams, s.Hidden) {
 		if slices.Contains(st.Activity.Nodes, n.Id) {
@@ -158,30 +164,39 @@ func (s *Snapshot) examineSpeed(found *Findings, n *Node) {
 	var f *Finding
 	switch {
 	case n.DiskHangs:
-		f = found.add(LevelProblem, "disk-hangs", n.About(), "The disk of node %d hangs: a write has been running for %s.", n.Id, prose.Roughly(a.WriteAge.AsDuration())).unsettling()
+		f = found.add(LevelProblem, "disk-hangs", n.About(),
+			"The disk of node %d hangs: a write has been running for %s.",
+			n.Id, prose.Roughly(a.WriteAge.AsDuration())).unsettling()
 		s.explainWeakened(f.because("The node stores nothing until the write returns."), n)
 		f.do(lookAtDisk + " The node continues by itself when the disk does.")
 		return
 	case slower:
-		f = found.add(levelWarning, "disk-slow", n.About(), "The disk of node %d is slow: a sync takes %s, and %s on the other nodes.", n.Id, prose.Span(sync), prose.Span(others))
+		f = found.add(levelWarning, "disk-slow", n.About(),
+			"The disk of node %d is slow: a sync takes %s, and %s on the other nodes.",
+			n.Id, prose.Span(sync), prose.Span(others))
 	case v.SlowDisk:
-		f = found.add(levelWarning, "disk-slow", n.About(), "The disk of node %d is slow: a sync takes %s.", n.Id, prose.Span(sync)).
-			shares(n, "", "The disks of %s are slow: a sync takes "+prose.Span(health.SlowSync)+" or more.")
+		f = found.add(levelWarning, "disk-slow", n.About(), "The disk of node %d is slow: a sync takes %s.",
+			n.Id, prose.Span(sync)).
+			mergeable(n, "", "The disks of %s are slow: a sync takes "+prose.Span(health.SlowSync)+" or more.")
 	}
 	switch {
 	case f != nil:
-		f.after(burstPatience).because("Acknowledgements wait for syncs. The disk may be failing or throttled, or busy with this node or another process.").
+		f.after(burstGrace).because(
+			"Acknowledgements wait for syncs. The disk may be failing or throttled, or busy with this node or another process.").
 			do(lookAtDisk)
 		if lost := slices.IndexFunc(s.Nodes, func(other *Node) bool { return !other.Reachable }); slower && lost >= 0 {
-			f.do(fmt.Sprintf("Start node %d again. Until then, its partitions have to wait for this disk.", s.Nodes[lost].Id))
+			f.do(fmt.Sprintf("Start node %d again. Until then, its partitions have to wait for this disk.",
+				s.Nodes[lost].Id))
 		} else if slower && n.mayLead() && s.othersCanLead(n) {
 			f.do("Let the other nodes lead meanwhile:", "cluster", "drain", n.Id)
 		}
 	case a.PublishMemory >= busyMemory && !s.outage():
-		found.add(levelWarning, "node-overloaded", n.About(), "Node %d gets publishes faster than it can store them.", n.Id).after(burstPatience).
-			shares(n, "", "Publishes arrive faster than %s can store them.").
+		found.add(levelWarning, "node-overloaded", n.About(), "Node %d gets publishes faster than it can store them.",
+			n.Id).after(burstGrace).
+			mergeable(n, "", "Publishes arrive faster than %s can store them.").
 			because("They fill %.0f%% of the memory for publishes, so publishers have to wait.", 100*a.PublishMemory).
-			do("See which streams get most:", "top", "streams").do("See which clients publish most:", "client", "ls", "--node", n.Id, "--sort", "publish-bytes")
+			do("See which streams get most:", "top", "streams").do("See which clients publish most:",
+			"client", "ls", "--node", n.Id, "--sort", "publish-bytes")
 	}
 }
 
@@ -192,13 +207,16 @@ func (s *Snapshot) othersCanLead(n *Node) bool {
 // examineDeleting finds why a node does not free space.
 func (s *Snapshot) examineDeleting(found *Findings, n *Node) {
 	if n.Activity.CatalogOlder {
-		found.add(levelWarning, "catalog-older", n.About(), "Node %d deletes nothing, neither by retention nor by purging.", n.Id).
+		found.add(levelWarning, "catalog-older", n.About(),
+			"Node %d deletes nothing, neither by retention nor by purging.", n.Id).
 			because("Its catalog of streams is older than its data, for example after a restore.").
-			do("Check what the streams keep:", "stream", "ls").do("Then remove the file catalog.older from the node's data directory.")
+			do("Check what the streams keep:",
+				"stream", "ls").do("Then remove the file catalog.older from the node's data directory.")
 	}
 	if _, _, differ := s.clocks(); n.Activity.ClockDistrusted && !differ {
-		found.add(levelWarning, "clock-distrusted", n.About(), "Node %d deletes no records for their age, and purges no deleted streams.", n.Id).
-			shares(n, "", "No records are deleted for their age, and no deleted streams are purged, on %s.").
+		found.add(levelWarning, "clock-distrusted", n.About(),
+			"Node %d deletes no records for their age, and purges no deleted streams.", n.Id).
+			mergeable(n, "", "No records are deleted for their age, and no deleted streams are purged, on %s.").
 			because("Its clock has jumped, or cannot be confirmed by the clocks of the other nodes. The node continues when the clocks agree and have been steady for a while.").
 			do("Correct the clocks if they are wrong.")
 	}

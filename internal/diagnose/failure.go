@@ -57,13 +57,13 @@ const (
 	// FailureWindow is the time that all of them cover.
 	FailureWindow = 15 * time.Minute
 
-	// repeatedSteps is in how many steps a failure must occur to be more than one incident.
+	// repeatedSteps is the number of steps in which a failure must occur to count as more than one incident.
 	repeatedSteps = 3
 	// leastPause is how long a failure must not occur before it counts as over.
 	leastPause = 30 * time.Second
 )
 
-// Cause tells one failure from another.
+// Cause is the key by which nodes count failures: failures with equal causes share one counter.
 type Cause struct {
 	Kind   string `json:"kind"`
 	Reason string `json:"reason,omitempty"` // one of a few values
@@ -103,7 +103,8 @@ type Failure struct {
 	Ago    time.Duration `json:"ago"`              // since the last occurrence
 }
 
-// tally is the sum of failures, over nodes. It has the description of the newest. The zero value has none.
+// tally is the sum of failures over several nodes. Its descriptive fields are those of the newest failure. The zero
+// value has no failures.
 type tally struct {
 	Failure
 	nodes []uint64
@@ -129,7 +130,7 @@ func (t *tally) add(f *Failure, node uint64) {
 	}
 }
 
-// within counts the failures of the last time.
+// within counts the failures in the most recent period of the length last.
 func (t *tally) within(last time.Duration) (sum uint64) {
 	for _, count := range t.Counts[:min(len(t.Counts), int(last/FailureStep))] {
 		sum += count
@@ -147,8 +148,9 @@ func (t *tally) steps() (all []int) {
 	return all
 }
 
-// repeats reports whether the failure has occurred in so many steps, and continues. It is over after twice its recent
-// interval. So a client that fails every few minutes is reported all the time, and a fix shows soon.
+// repeats reports whether the failure has occurred in at least that many steps, and continues. A failure counts as over
+// when it has not occurred for twice its recent interval. So a client that fails every few minutes is reported all the
+// time, and a fix shows soon.
 func (t *tally) repeats(least int) bool {
 	steps := t.steps()
 	if len(steps) < least {
@@ -158,15 +160,18 @@ func (t *tally) repeats(least int) bool {
 	return t.Ago < max(leastPause, 2*interval)
 }
 
+// continues reports whether the failure is more than one incident, and is not over.
 func (t *tally) continues() bool { return t.repeats(repeatedSteps) }
 
 // period says when the failures of the window occurred.
 func (t *tally) period() string {
-	return fmt.Sprintf("in the last %s, last %s ago", prose.Roughly(time.Duration(len(t.Counts))*FailureStep), prose.Roughly(t.Ago))
+	return fmt.Sprintf("in the last %s, last %s ago",
+		prose.Roughly(time.Duration(len(t.Counts))*FailureStep), prose.Roughly(t.Ago))
 }
 
 func (t *tally) where() string { return prose.Nodes(t.nodes) }
 
+// byCause is the grouping for tallies that keeps all causes apart.
 func byCause(c Cause) Cause { return c }
 
 // tallies sums the failures of a kind for which group returns the same cause. The newest come first.

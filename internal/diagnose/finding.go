@@ -19,7 +19,7 @@ const (
 
 var levels = []string{LevelProblem, levelWarning, levelNote}
 
-// Finding is one thing that the judge has noticed.
+// Finding is one problem, warning or note that an examination of the cluster has found.
 type Finding struct {
 	Level string   `json:"level" doc:"problem: something does not work; warning: it works badly, or will stop working; note: it may be intended"`
 	Kind  string   `json:"kind" doc:"what was found, such as consumer-stuck; the guide 'When something is wrong' lists all kinds"`
@@ -31,14 +31,14 @@ type Finding struct {
 	Streams []string `json:"streams,omitempty" doc:"the streams that a finding about the cluster concerns"`
 	Nodes   []uint64 `json:"nodes,omitempty" doc:"the nodes, if the finding stands for one cause on several nodes"`
 
-	patience  time.Duration // a burst can cause it, so it counts only when it has lasted so long
-	variant   string        // a change of it begins that time again
-	refusal   *Cause        // of the refusal that it quotes
-	sharedID  bool          // it says that members fence each other
-	early     bool          // it is a note until then
-	unsettles bool          // cluster status --wait waits for its end
-	left      time.Duration // until a disk that fills is full
-	common    common        // see Findings.merged
+	gracePeriod time.Duration // the finding counts only when it has lasted this long, because a burst can cause it
+	variant     string        // a change of this value restarts the grace period
+	refusal     *Cause        // the refusal that the finding names as its cause, or nil
+	sharedID    bool          // the finding says that members fence each other
+	early       bool          // during the grace period, the finding is a note instead of being left out
+	unsettles   bool          // cluster status --wait waits until the finding ends
+	fullAfter   time.Duration // until a disk that fills is full
+	common      common        // see Findings.merged
 }
 
 // Findings are the results of an examination.
@@ -46,7 +46,13 @@ type Findings []Finding
 
 // add adds a finding, and returns it so that the caller can complete it before the next add.
 func (all *Findings) add(level, kind, about, format string, args ...any) *Finding {
-	*all = append(*all, Finding{Level: level, Kind: kind, About: about, What: prose.Printable(fmt.Sprintf(format, args...)), Do: []Remedy{}})
+	*all = append(*all, Finding{
+		Level: level,
+		Kind:  kind,
+		About: about,
+		What:  prose.Printable(fmt.Sprintf(format, args...)),
+		Do:    []Remedy{},
+	})
 	return &(*all)[len(*all)-1]
 }
 
@@ -85,7 +91,8 @@ func (f *Finding) Text() string {
 	return strings.Join(slices.DeleteFunc(parts, func(s string) bool { return s == "" }), " ")
 }
 
-// sorted returns the findings, the most serious first. Within a level, those about first come first, and those of a kind stay together.
+// sorted returns the findings, the most serious first. Within a level, the findings whose About equals first lead, and
+// findings of one kind stay together.
 func (all Findings) sorted(first string) Findings {
 	place := make(map[string]int) // of the first finding of each kind
 	for i, f := range slices.Backward(all) {

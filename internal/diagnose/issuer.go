@@ -19,8 +19,8 @@ type Issuer struct {
 	Skew    time.Duration `json:"skew,omitempty"`    // how far the node's clock was ahead of the issuer's at the last success
 }
 
-// issuerPatience is how long refreshes must fail before that is a warning. The nodes still have their keys.
-const issuerPatience = 30 * time.Second
+// issuerGrace is how long refreshes must fail before that is a warning. The nodes still have their keys.
+const issuerGrace = 30 * time.Second
 
 // issuerAt is an issuer as one node knows it.
 type issuerAt struct {
@@ -28,7 +28,7 @@ type issuerAt struct {
 	node *Node
 }
 
-// issuersWith returns the issuers that match at some nodes, each with these nodes.
+// issuersWith returns one list for each issuer that matches on some node. The list has an element for each such node.
 func (s *Snapshot) issuersWith(match func(Issuer) bool) (found [][]issuerAt) {
 	for _, n := range s.Nodes {
 		for _, is := range n.Issuers {
@@ -40,7 +40,7 @@ func (s *Snapshot) issuersWith(match func(Issuer) bool) (found [][]issuerAt) {
 				at = len(found)
 				found = append(found, nil)
 			}
-			found[at] = append(found[at], issuerAt{is, n})
+			found[at] = append(found[at], issuerAt{Issuer: is, node: n})
 		}
 	}
 	return found
@@ -65,13 +65,15 @@ func (s *Snapshot) examineIssuers(found *Findings, about Target) {
 		case len(keyless) > 0:
 			level = LevelProblem
 			effect = "All its tokens are refused by " + nodesOfIssuer(keyless) + ", for lack of any key."
-		case slices.ContainsFunc(s.refusals(func(Cause) bool { return true }), func(t *tally) bool { return t.About.Detail == wire.DetailIssuerDown && t.continues() }):
+		case slices.ContainsFunc(s.refusals(func(Cause) bool { return true }),
+			func(t *tally) bool { return t.About.Detail == wire.DetailIssuerDown && t.continues() }):
 			level = LevelProblem
 			effect = "Clients are refused, because their tokens have a key that the nodes do not know."
-		case first.Failing >= issuerPatience && about.Kind == "":
+		case first.Failing >= issuerGrace && about.Kind == "":
 			level = levelWarning
 		}
-		f := found.add(level, "issuer-unreachable", "cluster", "The keys of the issuer %s (%s) cannot be read by %s, for %s.",
+		f := found.add(level,
+			"issuer-unreachable", "cluster", "The keys of the issuer %s (%s) cannot be read by %s, for %s.",
 			first.Prefix, first.URL, nodesOfIssuer(all), prose.Roughly(first.Failing)).
 			because("%s The last error: %s", effect, first.Problem).
 			do("Check that the issuer runs and that the nodes reach it. Then check url, keys, ca and token-file in the setting auth.issuers.")
@@ -86,7 +88,8 @@ func (s *Snapshot) examineIssuers(found *Findings, about Target) {
 			}
 		}
 		if len(without) > 0 {
-			f := found.add(levelWarning, "issuers-differ", "cluster", "The issuer %s (%s) is not in the settings of %s.", all[0].Prefix, all[0].URL, prose.Nodes(without)).
+			f := found.add(levelWarning, "issuers-differ", "cluster",
+				"The issuer %s (%s) is not in the settings of %s.", all[0].Prefix, all[0].URL, prose.Nodes(without)).
 				because("Clients with its tokens cannot connect there, so they cannot publish to the partitions that are led there.").
 				do("Give all nodes the same setting auth.issuers, and restart those that you change.")
 			f.variant = all[0].Prefix
@@ -119,7 +122,8 @@ var tokenAdvice = map[wire.Detail]string{
 		"`tidewire token create` replaces a token of the cluster itself.",
 }
 
-// adviceOnJWT returns what to do about a refusal, if the cluster has issuers or the client has sent a JWT. Otherwise it returns "".
+// adviceOnJWT returns what to do about a refusal, if the cluster has issuers or the client has sent a JWT. Otherwise it
+// returns "".
 func (s *Snapshot) adviceOnJWT(t *tally) string {
 	if t.About.Detail == wire.DetailTokenExpired && len(s.issuersWith(func(Issuer) bool { return true })) == 0 {
 		return ""

@@ -21,7 +21,8 @@ type KafkaGroup struct {
 	Waited  time.Duration `json:"waited,omitempty"`
 	Left    time.Duration `json:"left,omitempty"` // until the rebalance timeout
 
-	Silent    string        `json:"silent,omitempty"` // the member that has sent nothing for longest, if that is at least LongSilence
+	// Silent: the member that has sent nothing for longest, if that is at least LongSilence.
+	Silent    string        `json:"silent,omitempty"`
 	SilentID  string        `json:"silent_id,omitempty"`
 	SilentFor time.Duration `json:"silent_for,omitempty"`
 	Session   time.Duration `json:"session,omitempty"` // its timeout
@@ -43,14 +44,16 @@ func (s *Snapshot) kafkaGroups() []KafkaGroup {
 	return nil
 }
 
-// is reports whether a consumer has the offsets of the group. Other teams may use the same name.
-func (g *KafkaGroup) is(c *adminv1.Consumer) bool {
+// matches reports whether consumer c has the offsets of the group. The name is not enough, as other teams may use it too.
+func (g *KafkaGroup) matches(c *adminv1.Consumer) bool {
 	return c != nil && c.Name == g.Name && c.Queue == nil &&
-		slices.ContainsFunc(c.PartitionStates, func(p *adminv1.ConsumerPartition) bool { return slices.Contains(g.Streams, p.StreamId) })
+		slices.ContainsFunc(c.PartitionStates, func(p *adminv1.ConsumerPartition) bool {
+			return slices.Contains(g.Streams, p.StreamId)
+		})
 }
 
 func (s *Snapshot) isKafka(c *adminv1.Consumer) bool {
-	return slices.ContainsFunc(s.kafkaGroups(), func(g KafkaGroup) bool { return g.is(c) })
+	return slices.ContainsFunc(s.kafkaGroups(), func(g KafkaGroup) bool { return g.matches(c) })
 }
 
 // silentOwns reports whether a partition is stuck and belongs to the silent member. If a host with several members has
@@ -67,12 +70,13 @@ func (s *Snapshot) examineCoordinated(found *Findings, c *adminv1.Consumer) bool
 		return false
 	}
 	for _, g := range s.kafkaGroups() {
-		if g.waitsLong() && g.is(c) {
+		if g.waitsLong() && g.matches(c) {
 			g.explainWait(found)
 			return true
 		}
-		if g.Silent != "" && g.is(c) && slices.ContainsFunc(c.PartitionStates, g.silentOwns) {
-			found.add(LevelProblem, "consumer-stuck", AboutConsumer(c), "Consumer group %s is stuck: member %s has sent no heartbeat for %s.",
+		if g.Silent != "" && g.matches(c) && slices.ContainsFunc(c.PartitionStates, g.silentOwns) {
+			found.add(LevelProblem, "consumer-stuck", AboutConsumer(c),
+				"Consumer group %s is stuck: member %s has sent no heartbeat for %s.",
 				g.Name, g.Silent, prose.Roughly(g.SilentFor)).
 				because("Its process or host is down, frozen or partitioned. It keeps its partitions until its session timeout of %s ends.",
 					prose.Duration(g.Session)).
@@ -85,7 +89,8 @@ func (s *Snapshot) examineCoordinated(found *Findings, c *adminv1.Consumer) bool
 
 func (g *KafkaGroup) explainWait(found *Findings) {
 	found.add(LevelProblem, "consumer-stuck", KindConsumer+" "+g.Name,
-		"Consumer group %s is stuck: its rebalance has waited %s for member %s.", g.Name, prose.Roughly(g.Waited), g.Awaited).
+		"Consumer group %s is stuck: its rebalance has waited %s for member %s.",
+		g.Name, prose.Roughly(g.Waited), g.Awaited).
 		because("That member hangs, works on a long batch, or has died. The group waits until its session times out, "+
 			"and at most %s longer (max.poll.interval.ms).", prose.Roughly(g.Left)).
 		do("Look at that member, and restart it if it hangs. Lower session.timeout.ms and max.poll.interval.ms to shorten such waits.")
@@ -122,11 +127,13 @@ func (s *Snapshot) uncommitted() (found Findings) {
 		return nil
 	}
 	known := s.consumersByName()
-	told := make(map[string]bool)
+	reported := make(map[string]bool)
 	busy := make(map[uint64]bool)
-	for _, name := range slices.Sorted(maps.Keys(s.failing())) {
-		if f := s.failing()[name]; known[name] == nil && f.exits.Protocol == "kafka" && (f.lost.continues() || f.exits.repeats(churnSteps)) {
-			told[name] = true
+	for _, name := range slices.Sorted(maps.Keys(s.failuresByConsumer())) {
+		f := s.failuresByConsumer()[name]
+		uncommittedKafka := known[name] == nil && f.exits.Protocol == "kafka"
+		if uncommittedKafka && (f.lost.continues() || f.exits.repeats(churnSteps)) {
+			reported[name] = true
 			explainRebalances(&found, &f.exits).because("The group has never committed an offset.")
 		}
 	}
@@ -135,12 +142,14 @@ func (s *Snapshot) uncommitted() (found Findings) {
 	}
 	for _, g := range s.kafkaGroups() {
 		switch {
-		case told[g.Name], g.is(known[g.Name]), !slices.ContainsFunc(g.Streams, func(id uint64) bool { return busy[id] }):
+		case reported[g.Name], g.matches(known[g.Name]), !slices.ContainsFunc(g.Streams,
+			func(id uint64) bool { return busy[id] }):
 		case g.waitsLong():
 			g.explainWait(&found)
 		default:
 			found.add(levelWarning, "consumer-uncommitted", KindConsumer+" "+g.Name,
-				"Consumer group %s has members and its topics get records, but it has no committed offset.", g.Name).after(firstCommit).
+				"Consumer group %s has members and its topics get records, but it has no committed offset.",
+				g.Name).after(firstCommit).
 				because("Its members hang or do not commit. After a restart or rebalance they begin at auto.offset.reset, " +
 					"and repeat or skip records.").
 				do("Look in their logs, and check enable.auto.commit. A client that needs no offsets can assign its partitions without a group.")
@@ -151,7 +160,8 @@ func (s *Snapshot) uncommitted() (found Findings) {
 
 var applicationInID = regexp.MustCompile(`^([A-Za-z]{3,40})(?:$|[-_.]|\d{1,3}$)`)
 
-// ApplicationsOf returns the first words of client ids, if there are exactly two. Many different ones are names of hosts.
+// ApplicationsOf guesses the names of the applications in a group from the first words of its client ids. It returns
+// them only if there are exactly two, because many different words are probably host names.
 func ApplicationsOf(ids []string) (names []string) {
 	for _, id := range ids {
 		m := applicationInID.FindStringSubmatch(id)
@@ -169,13 +179,15 @@ func ApplicationsOf(ids []string) (names []string) {
 	return names
 }
 
-// examineMixedGroups finds groups that two applications seem to share. Only their names suggest that, so it soon becomes a note.
+// examineMixedGroups finds groups that two applications seem to share. Only their names suggest that, so it soon
+// becomes a note.
 func (s *Snapshot) examineMixedGroups(found *Findings) {
 	for _, g := range s.kafkaGroups() {
 		if len(g.Applications) != 2 {
 			continue
 		}
-		f := found.add(levelWarning, "consumer-shared", KindConsumer+" "+g.Name, "Two applications seem to share the consumer group %s.", g.Name).
+		f := found.add(levelWarning, "consumer-shared", KindConsumer+" "+g.Name,
+			"Two applications seem to share the consumer group %s.", g.Name).
 			because("The client ids of some members begin with %s, and of others with %s. Each record goes to only one member, "+
 				"so each application misses the records of the other.", g.Applications[0], g.Applications[1]).
 			do("Unless they do the same work, give each its own group.id, and seek back to get what it has missed.").after(time.Minute)

@@ -4,25 +4,26 @@ import (
 	"time"
 )
 
-// A snapshot cannot tell a burst from a trouble. So a node examines its cluster every WatchEvery, and remembers since when it has seen each
-// finding. Those that a burst can cause count only when they have lasted.
+// One snapshot cannot tell a short burst from a lasting problem. So a node examines its cluster every WatchEvery, and
+// remembers when it first saw each finding. A finding that a burst can cause counts only after a grace period.
 
 const (
 	// WatchEvery is how often a node calls Watch.
 	WatchEvery = 10 * time.Second
 
-	burstPatience = 30 * time.Second // rates are those of 15 seconds, so a short burst shows for that long
-	linkPatience  = 5 * time.Second  // a node that has started connects to all others sooner
+	burstGrace = 30 * time.Second // rates are those of 15 seconds, so a short burst shows for that long
+	linkGrace  = 5 * time.Second  // a node that has started connects to all others sooner
 )
 
-// Seen says since when a node has seen each finding in all its examinations, by kind and subject. Nobody changes it after Watch has returned it.
+// Seen says since when a node has seen each finding in all its examinations, by kind and subject. Nobody changes it
+// after Watch has returned it.
 type Seen map[[2]string]time.Time
 
 func (f *Finding) key() [2]string { return [2]string{f.Kind, f.About + f.variant} }
 
-// after has a finding count only when it has lasted so long.
-func (f *Finding) after(patience time.Duration) *Finding {
-	f.patience = patience
+// after gives the finding a grace period: it counts only when it has lasted that long.
+func (f *Finding) after(gracePeriod time.Duration) *Finding {
+	f.gracePeriod = gracePeriod
 	return f
 }
 
@@ -31,7 +32,7 @@ func (s *Snapshot) Watch() (Findings, Seen) {
 	all := s.examine(Target{}).Findings
 	next := make(Seen)
 	for i := range all {
-		if f := &all[i]; f.patience > 0 {
+		if f := &all[i]; f.gracePeriod > 0 {
 			since, known := s.Seen[f.key()]
 			if !known || since.After(s.Now) { // the clock was set back
 				since = s.Now
@@ -39,14 +40,15 @@ func (s *Snapshot) Watch() (Findings, Seen) {
 			next[f.key()] = since
 		}
 	}
-	return s.lasting(all, false), next
+	return s.lasting(all, false /* asked */), next
 }
 
-// lasting leaves out the findings that have not lasted long enough. If the user has asked about something, they become notes instead.
+// lasting leaves out the findings that are still in their grace period. If asked is set, the user has asked about a
+// specific target, and such findings become notes instead.
 func (s *Snapshot) lasting(all Findings, asked bool) (kept Findings) {
 	for _, f := range all {
 		switch since, known := s.Seen[f.key()]; {
-		case f.patience == 0 || known && s.Now.Sub(since) >= f.patience:
+		case f.gracePeriod == 0 || known && s.Now.Sub(since) >= f.gracePeriod:
 			kept = append(kept, f)
 		case f.early:
 			f.Level = levelNote

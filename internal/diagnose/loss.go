@@ -11,15 +11,16 @@ import (
 )
 
 const (
-	// nearLimit is the part of a limit of retention at which a consumer's oldest unfinished record is in danger.
+	// nearLimit is the fraction of a retention limit at which a consumer's oldest unprocessed record is in danger.
 	nearLimit = 0.75
-	// burstAge is how old that record must be, if a program reads and the limit is one of size or number. A burst can fill a small stream at once.
+	// burstAge is how old that record must be, if a program reads and the limit is one of size or number. A burst can
+	// fill a small stream at once.
 	burstAge = 10 * time.Second
 	// freshLoss is for how long a loss is a problem after a program has learned of it. Then it is a note.
 	freshLoss = 30 * time.Second
 )
 
-// limit is a limit of retention, as the flag that sets it.
+// limit is a kind of retention limit. Its value is the flag that sets the limit.
 type limit string
 
 const (
@@ -28,7 +29,8 @@ const (
 	numberLimit limit = "--max-records"
 )
 
-// adviseKeeping adds a command that at least doubles a limit, and raises each so that the backlog takes at most half of it.
+// adviseKeeping adds a command that raises the stream's retention. It at least doubles the limit doubled, and raises
+// each limit until the backlog takes at most half of it.
 func (s *Snapshot) adviseKeeping(f *Finding, text string, st *Stream, c *adminv1.Consumer, doubled limit) {
 	parts := map[limit]float64{doubled: 1}
 	for _, p := range partitionsIn(c, st) {
@@ -53,7 +55,8 @@ func (s *Snapshot) adviseKeeping(f *Finding, text string, st *Stream, c *adminv1
 	f.do(text, args...)
 }
 
-// nearest returns the limit that the oldest unfinished record of a partition comes nearest to, and how near: 1 is at the limit.
+// nearest returns the limit that the oldest unfinished record of a partition comes nearest to, and how near: 1 is at
+// the limit.
 func (s *Snapshot) nearest(st *Stream, p *adminv1.ConsumerPartition) (l limit, part float64) {
 	s.eachLimit(st, p, func(other limit, near float64) {
 		if near > part || l == "" {
@@ -64,7 +67,8 @@ func (s *Snapshot) nearest(st *Stream, p *adminv1.ConsumerPartition) (l limit, p
 	return l, part
 }
 
-// eachLimit calls visit for each limit that can delete that record.
+// eachLimit calls visit for each retention limit that can delete the consumer's oldest unprocessed record in p. part is
+// the fraction of the limit that the record has reached.
 func (s *Snapshot) eachLimit(st *Stream, p *adminv1.ConsumerPartition, visit func(l limit, part float64)) {
 	consider := func(l limit, used, most float64) {
 		if most > 0 {
@@ -79,10 +83,12 @@ func (s *Snapshot) eachLimit(st *Stream, p *adminv1.ConsumerPartition, visit fun
 	if int(p.Partition) < len(st.Groups) {
 		g = st.Groups[p.Partition]
 	}
-	after := float64(g.Skipped.Records(max(p.Position, p.StartOffset, p.Oldest.GetOffset()), p.HighWatermark)) // records that push it out
+	// Records that push it out.
+	after := float64(g.Skipped.Records(max(p.Position, p.StartOffset, p.Oldest.GetOffset()), p.HighWatermark))
 	consider(numberLimit, after, float64(st.Retention.GetMaxRecords()))
 	if int(p.Partition) < len(st.Groups) {
-		consider(sizeLimit, after*float64(g.Bytes)/float64(max(g.Skipped.Records(p.StartOffset, p.HighWatermark), 1)), float64(st.Retention.GetMaxBytes()))
+		consider(sizeLimit, after*float64(g.Bytes)/float64(max(g.Skipped.Records(p.StartOffset, p.HighWatermark), 1)),
+			float64(st.Retention.GetMaxBytes()))
 	}
 }
 
@@ -102,7 +108,8 @@ func partitionsIn(c *adminv1.Consumer, st *Stream) []*adminv1.ConsumerPartition 
 	return all[start:end]
 }
 
-// nearestOf is nearest for all partitions of a stream that a consumer reads. at is nil if it has nothing left there.
+// nearestOf returns the retention limit that a consumer is nearest to in any partition of a stream, how near it is, and
+// that partition. at is nil if the consumer has no backlog in the stream.
 func (s *Snapshot) nearestOf(st *Stream, c *adminv1.Consumer) (l limit, part float64, at *adminv1.ConsumerPartition) {
 	for _, p := range partitionsIn(c, st) {
 		other, near := s.nearest(st, p)
@@ -124,7 +131,8 @@ func (s *Snapshot) examineLosing(found *Findings, c *adminv1.Consumer) {
 	}
 	for _, st := range s.StreamsOf(c) {
 		if age := st.Retention.GetMaxAge().AsDuration(); age > 0 && longestDelay(c, st) >= age { // the limit was lowered
-			f := found.add(levelWarning, "consumer-losing", AboutConsumer(c), "Queue %s will lose delayed records of stream %s before they are due.", c.Name, st.Name).
+			f := found.add(levelWarning, "consumer-losing", AboutConsumer(c),
+				"Queue %s will lose delayed records of stream %s before they are due.", c.Name, st.Name).
 				because("The stream %s, and the longest delay is %s.", st.keeps(), prose.Duration(longestDelay(c, st)))
 			s.adviseKeeping(f, "Keep records for longer:", st, c, ageLimit)
 			continue
@@ -133,7 +141,8 @@ func (s *Snapshot) examineLosing(found *Findings, c *adminv1.Consumer) {
 		if p == nil || l == "" {
 			continue
 		}
-		near := part >= nearLimit && (l == ageLimit || len(c.Members) == 0 && !p.Rejoining || s.Lag(c) >= burstAge || p.Delayed > 0)
+		beyondBurst := l == ageLimit || (len(c.Members) == 0 && !p.Rejoining) || s.Lag(c) >= burstAge || p.Delayed > 0
+		near := part >= nearLimit && beyondBurst
 		ahead := s.Forecasts.Of(c.Name, st.Name)
 		when := "soon"
 		switch expected := ahead.GetLosesTime(); {
@@ -146,7 +155,8 @@ func (s *Snapshot) examineLosing(found *Findings, c *adminv1.Consumer) {
 		case ahead != nil:
 			when = "if it falls further behind"
 		}
-		f := found.add(levelWarning, "consumer-losing", AboutConsumer(c), "Consumer %s may lose records of stream %s %s.", c.Name, st.Name, when).
+		f := found.add(levelWarning, "consumer-losing", AboutConsumer(c),
+			"Consumer %s may lose records of stream %s %s.", c.Name, st.Name, when).
 			because("The stream %s, whether consumers have processed the records or not.", st.keeps())
 		if near {
 			f.because("In partition %d, the oldest unprocessed record has reached %.0f%% of that.", p.Partition, 100*part)
@@ -188,10 +198,12 @@ func (s *Snapshot) examineLost(found *Findings, c *adminv1.Consumer) {
 		return
 	}
 	since, known := sinceLost(c)
-	level, what := LevelProblem, "has lost "
+	level := LevelProblem
+	what := "has lost "
 	switch {
 	case atLeast == 0:
-		level, what = levelWarning, "may have lost up to "
+		level = levelWarning
+		what = "may have lost up to "
 	case atLeast < c.Lost:
 		what = "has lost between " + prose.Count(atLeast) + " and "
 	}
@@ -204,7 +216,8 @@ func (s *Snapshot) examineLost(found *Findings, c *adminv1.Consumer) {
 	if !known || since >= freshLoss || !limited {
 		level = levelNote
 	}
-	f := found.add(level, "consumer-lost", AboutConsumer(c), "Consumer %s %s%s.", c.Name, what, prose.Plural(c.Lost, "record")).
+	f := found.add(level, "consumer-lost", AboutConsumer(c), "Consumer %s %s%s.", c.Name, what,
+		prose.Plural(c.Lost, "record")).
 		because("%s deleted them before the consumer had processed them.", cause)
 	if atLeast < c.Lost {
 		f.because("Some may not have matched its filters, or may have been removed before.")
@@ -215,7 +228,8 @@ func (s *Snapshot) examineLost(found *Findings, c *adminv1.Consumer) {
 	if limited {
 		f.because("Stream %s %s.", st.Name, st.keeps())
 		if l, _, _ := s.nearestOf(st, c); l != "" {
-			s.adviseKeeping(f, "If it was retention, keep enough for the consumer's longest outage or lag, for example:", st, c, l)
+			s.adviseKeeping(f,
+				"If it was retention, keep enough for the consumer's longest outage or lag, for example:", st, c, l)
 		}
 	}
 	if known && since == 0 && len(c.Members) == 0 {

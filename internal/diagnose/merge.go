@@ -8,8 +8,8 @@ import (
 	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
-// The judge finds troubles node by node, as the metrics, the alerts and the autopilot need them. A report merges those with
-// one cause.
+// The examination finds problems node by node, because the metrics, the alerts and the autopilot need them that way. A
+// report for a user merges the findings that have the same cause.
 
 // common is what a finding about a node may have in common with those about other nodes.
 type common struct {
@@ -19,8 +19,8 @@ type common struct {
 	parts Findings // of a merged finding
 }
 
-// shares marks a finding whose cause may also concern other nodes.
-func (f *Finding) shares(n *Node, cause, what string) *Finding {
+// mergeable marks a finding about n that may be merged with findings about other nodes that have the same cause.
+func (f *Finding) mergeable(n *Node, cause, what string) *Finding {
 	f.common = common{node: n.Id, cause: cause, what: what}
 	return f
 }
@@ -39,7 +39,7 @@ func (all Findings) merged() (out Findings) {
 		case f.common.node == 0 || len(parts) == 1:
 			out = append(out, f)
 		case f.common.node == parts[0].common.node:
-			one := slices.MinFunc(parts, func(a, b Finding) int { return cmp.Compare(a.left, b.left) })
+			one := slices.MinFunc(parts, func(a, b Finding) int { return cmp.Compare(a.fullAfter, b.fullAfter) })
 			for i := range parts {
 				one.Nodes = append(one.Nodes, parts[i].common.node)
 			}

@@ -66,7 +66,8 @@ func SumMirrors(streams ...*adminv1.Stream) *Mirrors {
 	unknown := false
 	for _, st := range streams {
 		if st.GetReadOnly() != nil {
-			sum.ReadOnly, sum.MovesTo = sum.ReadOnly+1, append(sum.MovesTo, st.ReadOnly.MovesTo)
+			sum.ReadOnly++
+			sum.MovesTo = append(sum.MovesTo, st.ReadOnly.MovesTo)
 		}
 		m := st.GetMirror()
 		if m == nil {
@@ -90,7 +91,8 @@ func SumMirrors(streams ...*adminv1.Stream) *Mirrors {
 	if unknown {
 		sum.Complete = nil
 	}
-	sum.Sources, sum.MovesTo = distinct(sum.Sources), distinct(sum.MovesTo)
+	sum.Sources = distinct(sum.Sources)
+	sum.MovesTo = distinct(sum.MovesTo)
 	return sum
 }
 
@@ -128,7 +130,7 @@ func (m *Mirrors) Describe(now time.Time) string {
 	return prose.Printable(strings.Join(parts, "; "))
 }
 
-// timeOfDay has the date only if that is not today's.
+// timeOfDay formats t in UTC, and leaves out the date if it is that of now.
 func timeOfDay(t, now time.Time) string {
 	return strings.TrimPrefix(t.UTC().Format(time.DateTime+" MST"), now.UTC().Format(time.DateOnly+" "))
 }
@@ -159,12 +161,14 @@ func (s *Snapshot) examineMirrors(found *Findings, streams []*Stream) {
 	}
 	for _, kind := range mirrorTroubles {
 		// Without a quorum, the node learns of no report.
-		if some := where(func(st *Stream) bool { return mirrorTrouble(st.Mirror, s.Now) == kind }); len(some) > 0 && !found.has("no-quorum") {
+		hasTrouble := func(st *Stream) bool { return mirrorTrouble(st.Mirror, s.Now) == kind }
+		if some := where(hasTrouble); len(some) > 0 && !found.has("no-quorum") {
 			s.explainMirrors(found, kind, some)
 		}
 	}
 	if some := where(func(st *Stream) bool { return st.ReadOnly != nil }); len(some) > 0 {
-		found.aboutStreams(levelNote, "stream-read-only", some, "A move to %[2]s has made %[1]s read-only.", prose.SomeNames(sumOf(some).MovesTo)).
+		found.aboutStreams(levelNote, "stream-read-only", some, "A move to %[2]s has made %[1]s read-only.",
+			prose.SomeNames(sumOf(some).MovesTo)).
 			because("Publishers get an error, and consumers get no records. Clients have to use that cluster.").
 			do("If the move was interrupted, run the same `tidewire mirror promote` again. Add `--cancel` to call it off, "+
 				"which works until the other cluster takes writes.").
@@ -173,7 +177,8 @@ func (s *Snapshot) examineMirrors(found *Findings, streams []*Stream) {
 	}
 }
 
-// aboutStreams adds a finding about one stream, or about the cluster if there are several. Their names are the first argument of format.
+// aboutStreams adds a finding about one stream, or about the cluster if there are several. Their names are the first
+// argument of format.
 func (all *Findings) aboutStreams(level, kind string, streams []*Stream, format string, args ...any) *Finding {
 	if len(streams) == 1 {
 		return all.add(level, kind, streams[0].About(), format, append([]any{streams[0].About()}, args...)...)
@@ -203,24 +208,27 @@ func (s *Snapshot) explainMirrors(found *Findings, kind string, streams []*Strea
 	var f *Finding
 	switch kind {
 	case mirrorStopped:
-		f = found.aboutStreams(levelWarning, kind, streams, "The mirror process of %s has not reported for %s.", s.elapsed(heard)).
+		f = found.aboutStreams(levelWarning, kind, streams, "The mirror process of %s has not reported for %s.",
+			s.elapsed(heard)).
 			because("It has stopped, or cannot reach this cluster.").
 			do("Look in the log of `tidewire mirror` why it has ended, and start it again with the same flags. It continues where it stopped.")
 		if sum.Standby > 0 {
 			f.Level = LevelProblem
 		}
 	case mirrorBehind:
-		f = found.aboutStreams(levelWarning, kind, streams, "The mirror of %s is %s behind its source.", s.elapsed(*sum.Complete)).
+		f = found.aboutStreams(levelWarning, kind, streams, "The mirror of %s is %s behind its source.",
+			s.elapsed(*sum.Complete)).
 			do("Look in the log of `tidewire mirror`. Check the source, and the network between the clusters.")
 	default: // each new stream has this state for a moment
-		f = found.aboutStreams(levelWarning, kind, streams, "The first copy of %s is not complete.").after(burstPatience).
+		f = found.aboutStreams(levelWarning, kind, streams, "The first copy of %s is not complete.").after(burstGrace).
 			do("Wait for it. The log of `tidewire mirror` shows its progress.")
 		f.early = true
 	}
 	if source := prose.SomeNames(sum.Sources); sum.Complete == nil {
 		f.because("Until the first copy is complete, the mirror is no protection against a loss of %s.", source)
 	} else {
-		f.because("The mirror is complete up to %s. Only %s has later records and acks.", timeOfDay(*sum.Complete, s.Now), source)
+		f.because("The mirror is complete up to %s. Only %s has later records and acks.",
+			timeOfDay(*sum.Complete, s.Now), source)
 	}
 	problems = distinct(problems)
 	if len(problems) > 0 {
@@ -238,7 +246,9 @@ func (s *Snapshot) explainMirrors(found *Findings, kind string, streams []*Strea
 
 // examineUnmirrored adds the streams that a mirror process could not create.
 func (s *Snapshot) examineUnmirrored(found *Findings) {
-	current := slices.DeleteFunc(slices.Clone(s.Unmirrored), func(u Unmirrored) bool { return s.Now.Sub(u.Heard) > catalog.MirrorSilence })
+	current := slices.DeleteFunc(slices.Clone(s.Unmirrored), func(u Unmirrored) bool {
+		return s.Now.Sub(u.Heard) > catalog.MirrorSilence
+	})
 	if len(current) == 0 {
 		return
 	}
@@ -253,8 +263,8 @@ func (s *Snapshot) examineUnmirrored(found *Findings) {
 		do("If a stream needs no mirror, leave it out with `tidewire mirror --streams`.")
 }
 
-// servedHere returns a consumer without its partitions in mirrors and read-only streams, whose lag the clients of this
-// cluster do not work off. It returns nil if the consumer has no others.
+// servedHere returns a copy of the consumer without its partitions in mirrors and read-only streams, because clients of
+// another cluster process those. It returns c itself if there are none, and nil if nothing is left.
 func (s *Snapshot) servedHere(c *adminv1.Consumer) *adminv1.Consumer {
 	elsewhere := func(stream string) bool { return s.Named[stream] != nil && s.Named[stream].servedElsewhere() }
 	if !slices.ContainsFunc(c.Streams, elsewhere) {
@@ -268,7 +278,9 @@ func (s *Snapshot) servedHere(c *adminv1.Consumer) *adminv1.Consumer {
 	c.Streams = streams
 	c.Lag = &adminv1.Lag{AtMost: c.Lag.GetAtMost()}
 	c.MostIdle = nil
-	c.PartitionStates = slices.DeleteFunc(c.PartitionStates, func(p *adminv1.ConsumerPartition) bool { return elsewhere(p.Stream) })
+	c.PartitionStates = slices.DeleteFunc(c.PartitionStates, func(p *adminv1.ConsumerPartition) bool {
+		return elsewhere(p.Stream)
+	})
 	for _, p := range c.PartitionStates {
 		c.Lag.Records += p.Lag.GetRecords()
 		if oldest := p.Lag.GetOldest(); oldest != nil && (c.Lag.Oldest == nil || oldest.AsTime().Before(c.Lag.Oldest.AsTime())) {

@@ -17,29 +17,32 @@ func (s *Snapshot) examineDelays(found *Findings, n *Node) {
 	switch {
 	case v.KeepsPausing:
 		f = found.add(levelWarning, "cpu-slow", n.About(), "The process of node %d keeps pausing.", n.Id).
-			shares(n, "pauses", "The processes of %s keep pausing.").
+			mergeable(n, "pauses", "The processes of %s keep pausing.").
 			because("It has paused %s in about a minute, once for at least %s. Its partitions wait meanwhile, or elect new leaders.",
 				prose.Plural(n.Pauses.Count, "time"), prose.Span(n.Pauses.Longest)).
 			do(lookAtPauses)
 	case v.Starved:
 		f = found.add(levelWarning, "cpu-slow", n.About(), "Node %d does not get enough CPU time.", n.Id).
-			shares(n, "", "The processes of %s do not get enough CPU time.").
+			mergeable(n, "", "The processes of %s do not get enough CPU time.").
 			because("Its timers fire %s late on average, and each request waits likewise.", prose.Span(n.Lateness)).
 			do("Check its CPU limit, other processes on its machine, swapping, and pauses of its virtual machine.")
 	case v.Lossy:
-		f = found.add(levelWarning, "network-slow", n.About(), "The network of node %d loses packets or is congested.", n.Id).
-			shares(n, "", "The network between %s loses packets or is congested.").
-			because("A round trip to another node takes %s on average, and %s at best.", prose.Span(best.Mean), prose.Span(best.Least)).
+		f = found.add(levelWarning, "network-slow", n.About(), "The network of node %d loses packets or is congested.",
+			n.Id).
+			mergeable(n, "", "The network between %s loses packets or is congested.").
+			because("A round trip to another node takes %s on average, and %s at best.",
+				prose.Span(best.Mean), prose.Span(best.Least)).
 			do(lookAtNetwork)
 	case v.Far:
 		f = found.add(levelWarning, "network-slow", n.About(), "The network of node %d is slow.", n.Id).
 			because("A round trip to another node takes %s, and %s between the others. Each ack of its partitions waits for one.",
-				prose.Span(best.Least), prose.Span(others)).do("Check the route to its machine, and whether its link is full.")
+				prose.Span(best.Least),
+				prose.Span(others)).do("Check the route to its machine, and whether its link is full.")
 	default:
 		return
 	}
 	alone := best.Mean >= health.FarWorse*others || v.StarvedAlone
-	f.after(burstPatience)
+	f.after(burstGrace)
 	if others > 0 && alone && n.mayLead() {
 		f.do("Let the other nodes lead meanwhile:", "cluster", "drain", n.Id)
 	}
@@ -52,7 +55,8 @@ func (s *Snapshot) examineStalls(found *Findings, n *Node) bool {
 	if i < 0 || n.Port != PortAccepts || n.Revoked {
 		return false
 	}
-	found.add(LevelProblem, "node-cut-off", n.About(), "The connections to node %d at %s open and then stall: %s %s.", n.Id, n.Address,
+	found.add(LevelProblem, "node-cut-off", n.About(), "The connections to node %d at %s open and then stall: %s %s.",
+		n.Id, n.Address,
 		prose.Plural(all[i].within(FailureWindow), "time"), all[i].period()).unsettling().
 		because("Its network probably drops large packets or many packets, unless its process keeps pausing. It may still lead partitions.").
 		do("Check the MTU of its network, for example with ping -M do -s 1472, and look for packet loss.").
@@ -74,8 +78,9 @@ func (s *Snapshot) examineReach(found *Findings, n *Node) {
 	if idle == 0 {
 		return
 	}
-	f := found.add(levelNote, "node-unreached", n.About(), "Clients do not seem to reach node %d. Streams: %s.", n.Id, prose.SomeNames(names)).
-		after(burstPatience).
+	f := found.add(levelNote, "node-unreached", n.About(), "Clients do not seem to reach node %d. Streams: %s.",
+		n.Id, prose.SomeNames(names)).
+		after(burstGrace).
 		because("Its %s no records while those of the other leaders do, and their clients have no connection to it.",
 			prose.Numbered(idle, "partition gets", "partitions get"))
 	if idle > 1 {
@@ -88,7 +93,9 @@ func (s *Snapshot) examineReach(found *Findings, n *Node) {
 	f.do("Check from a client's machine that " + address + " leads to this node: the setting, DNS, and firewalls.")
 }
 
-// avoided returns how many partitions of a stream a node leads, if examineReach has to report them.
+// avoided returns how many partitions of a stream n leads, if publishers seem unable to reach n. Otherwise it returns
+// 0. The signs are that these partitions get no records, at least 80% of the others do, and some client host is
+// connected to all busy leaders but not to n.
 func (s *Snapshot) avoided(st *Stream, n *Node) (led int) {
 	var busy []*Node
 	for _, g := range st.Groups {
@@ -105,7 +112,8 @@ func (s *Snapshot) avoided(st *Stream, n *Node) (led int) {
 		return 0
 	}
 	for _, host := range busy[0].Hosts {
-		if lacks := func(n *Node) bool { return !slices.Contains(n.Hosts, host) }; lacks(n) && !slices.ContainsFunc(busy, lacks) {
+		lacksHost := func(n *Node) bool { return !slices.Contains(n.Hosts, host) }
+		if lacksHost(n) && !slices.ContainsFunc(busy, lacksHost) {
 			return led
 		}
 	}

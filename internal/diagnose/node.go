@@ -50,8 +50,9 @@ func (s *Snapshot) examineNode(found *Findings, n *Node) {
 	s.examineDrain(found, n)
 	s.examineLeads(found, n)
 	if n.Activity == nil {
-		found.add(levelNote, "node-unmeasured", n.About(), "Node %d did not say what it does, so its disk and its readers were not checked.", n.Id).
-			shares(n, "", "The disks and the readers of %s were not checked.").
+		found.add(levelNote, "node-unmeasured", n.About(),
+			"Node %d did not say what it does, so its disk and its readers were not checked.", n.Id).
+			mergeable(n, "", "The disks and the readers of %s were not checked.").
 			because("It has answered only some of the questions.").do("Run the command again.")
 		return
 	}
@@ -77,9 +78,12 @@ func (s *Snapshot) examineSilence(found *Findings, n *Node) {
 		return
 	}
 	if other := s.reacherOf(n); other != nil {
-		found.add(LevelProblem, "node-cut-off", n.About(), "Node %d at %s does not answer node %d, but node %d reaches it.", n.Id, n.Address, s.Asked, other.Id).unsettling().
+		found.add(LevelProblem, "node-cut-off", n.About(),
+			"Node %d at %s does not answer node %d, but node %d reaches it.",
+			n.Id, n.Address, s.Asked, other.Id).unsettling().
 			because("The network between the two is cut, or the node is too busy to answer. Its disk and its replicas were not checked.").
-			do(fmt.Sprintf("Check routes and firewalls between the machines of node %d and node %d, in both directions.", s.Asked, n.Id))
+			do(fmt.Sprintf("Check routes and firewalls between the machines of node %d and node %d, in both directions.",
+				s.Asked, n.Id))
 		return
 	}
 	heard := "has not answered yet"
@@ -87,22 +91,26 @@ func (s *Snapshot) examineSilence(found *Findings, n *Node) {
 		heard = "has not answered for " + prose.Roughly(max(s.Now.Sub(n.HeardTime.AsTime()), 0))
 	}
 	if n.GivenUp {
-		found.add(LevelProblem, "node-down", n.About(), "Node %d at %s was abandoned when the cluster was recovered.", n.Id, n.Address).unsettling().
+		found.add(LevelProblem, "node-down", n.About(), "Node %d at %s was abandoned when the cluster was recovered.",
+			n.Id, n.Address).unsettling().
 			because("Until it is replaced, its partitions get no new copies.").
 			do(fmt.Sprintf("Start a new node with an empty directory and --replace %d.", n.Id)).
 			do("Or lower the replicas of any stream that needs all nodes, and remove it:", "cluster", "remove", n.Id)
 		return
 	}
 	f := found.add(LevelProblem, "node-down", n.About(), "Node %d at %s %s.", n.Id, n.Address, heard).unsettling()
-	switch failed, empty := s.lastWords(n), s.ofPeer(JoinsAsNew, n); {
+	switch failed, empty := s.lastExitError(n), s.ofPeer(JoinsAsNew, n); {
 	case empty.Total > 0 && n.HeardTime != nil && empty.Ago < s.Now.Sub(n.HeardTime.AsTime()):
-		f.because("A node with an empty data directory has asked to join from its address, last %s ago.", prose.Roughly(empty.Ago)).
+		f.because("A node with an empty data directory has asked to join from its address, last %s ago.",
+			prose.Roughly(empty.Ago)).
 			do("Stop that process, check that its data volume is mounted and that --data is right, and start it again.")
-	case failed != nil && n.HeardTime != nil && failed.Ago < s.Now.Sub(n.HeardTime.AsTime())+FailureStep: // it has not run since
+	case failed != nil && n.HeardTime != nil && failed.Ago < s.Now.Sub(n.HeardTime.AsTime())+FailureStep:
+		// It has not run since.
 		f.because("It does not run: it has exited with %s, %s.", failed.Reason, failed.Words).
 			do("Fix that, and start it again. Its log has the details:", "explain", failed.Reason)
 	case n.DialError != "" && !n.Revoked:
-		f.because("Node %d cannot connect to it: %s.", s.Asked, n.DialError).do("Correct its DNS name, certificate or cluster secret.")
+		f.because("Node %d cannot connect to it: %s.",
+			s.Asked, n.DialError).do("Correct its DNS name, certificate or cluster secret.")
 	case n.Revoked:
 		f.because("Its certificate is revoked, so the other nodes refuse it.").
 			do("Give it a certificate with a new key, from `tidewire cert node`, and start it.")
@@ -133,7 +141,7 @@ func (s *Snapshot) examineSilence(found *Findings, n *Node) {
 	}
 }
 
-// explainWeakened names the streams that go on without the replicas of a node.
+// explainWeakened names the streams that continue without the replicas on n, and those of which n has the only copy.
 func (s *Snapshot) explainWeakened(f *Finding, n *Node) {
 	var names, only []string
 	for _, st := range s.Streams {
@@ -144,37 +152,42 @@ func (s *Snapshot) explainWeakened(f *Finding, n *Node) {
 		}
 	}
 	if len(only) > 0 {
-		f.because("Its disk has the only copy of partitions of %s, so replacing it loses their records.", prose.SomeNames(only))
+		f.because("Its disk has the only copy of partitions of %s, so replacing it loses their records.",
+			prose.SomeNames(only))
 	}
 	if len(names) > 0 {
 		f.because("These streams continue with fewer replicas: %s.", prose.SomeNames(names))
 	}
 }
 
-// examineLinks finds a node that answers, and has no connection to another one that does. A pair is reported at the node that is
-// partitioned from more others, or else at its higher number.
+// examineLinks finds a node that answers, and has no connection to another one that does. A pair is reported at the
+// node that is partitioned from more others, or else at its higher number.
 func (s *Snapshot) examineLinks(found *Findings, n *Node) {
 	var names []string
-	patience := linkPatience
+	gracePeriod := linkGrace
 	cut := s.cutFrom(n)
 	for _, other := range cut {
 		if cmp.Or(cmp.Compare(len(cut), len(s.cutFrom(other))), cmp.Compare(n.Id, other.Id)) > 0 {
 			names = append(names, other.About())
 			if !n.Starting && !other.Starting && !n.Stopping && !other.Stopping {
-				patience = 0
+				gracePeriod = 0
 			}
 		}
 	}
 	if len(names) > 0 {
-		found.add(LevelProblem, "node-cut-off", n.About(), "Node %d is partitioned from %s.", n.Id, prose.SomeNames(names)).unsettling().after(patience).
+		found.add(LevelProblem, "node-cut-off", n.About(), "Node %d is partitioned from %s.",
+			n.Id, prose.SomeNames(names)).unsettling().after(gracePeriod).
 			because("All of them run, but a replica gets no records from a leader that it does not reach. " +
 				"Core NATS messages between them are lost.").
 			do("Check routes and firewalls between their machines, in both directions.")
 	}
 }
 
+// cutFrom returns the nodes that answer, but have no connection to n.
 func (s *Snapshot) cutFrom(n *Node) []*Node {
-	return slices.DeleteFunc(slices.Clone(s.Nodes), func(other *Node) bool { return other == n || !other.Reachable || linked(n, other) })
+	return slices.DeleteFunc(slices.Clone(s.Nodes), func(other *Node) bool {
+		return other == n || !other.Reachable || linked(n, other)
+	})
 }
 
 // isPartitioned reports whether a node runs, and has no link to another one that does.
@@ -208,13 +221,15 @@ func (s *Snapshot) examineLag(found *Findings, n *Node) {
 	var f *Finding
 	switch {
 	case copying > 0:
-		f = found.add(levelWarning, "node-behind", n.About(), "Node %d still copies %d of its %d partitions.", n.Id, copying, held)
+		f = found.add(levelWarning, "node-behind", n.About(), "Node %d still copies %d of its %d partitions.",
+			n.Id, copying, held)
 	case behind > 0:
-		f = found.add(levelWarning, "node-behind", n.About(), "Node %d lags in %d of its %d partitions: it lacks %s.", n.Id, behind, held, prose.Plural(n.Lag, "record"))
+		f = found.add(levelWarning, "node-behind", n.About(), "Node %d lags in %d of its %d partitions: it lacks %s.",
+			n.Id, behind, held, prose.Plural(n.Lag, "record"))
 	default:
 		return
 	}
-	f.shares(n, "", "The replicas on %s lag behind their leaders.").
+	f.mergeable(n, "", "The replicas on %s lag behind their leaders.").
 		unsettling().because("It catches up by itself, unless its disk or its network is slower than the publishers.").
 		do("Stop no other node until it has caught up:", "cluster", "status", "--wait", "1h")
 }
@@ -226,9 +241,12 @@ func (s *Snapshot) examineCertificates(found *Findings, n *Node) {
 		if !c.Due(s.Now) {
 			continue
 		}
-		whose, about, date := "A certificate of "+n.About(), n.About(), c.date()
+		whose := "A certificate of " + n.About()
+		about := n.About()
+		date := c.date()
 		if c.CA {
-			whose, about = "The certificate of the CA", "cluster"
+			whose = "The certificate of the CA"
+			about = "cluster"
 		}
 		level := levelWarning
 		what := whose + " expires on " + date + "."
@@ -241,10 +259,12 @@ func (s *Snapshot) examineCertificates(found *Findings, n *Node) {
 		if slices.ContainsFunc(*found, func(f Finding) bool { return f.What == what }) {
 			continue // the nodes share the CA
 		}
-		if f := found.add(level, "certificate-expires", about, "%s", what).unsettling().because("%s", why); c.CA {
+		f := found.add(level, "certificate-expires", about, "%s", what).unsettling().because("%s", why)
+		if c.CA {
 			f.do("Give the cluster a new CA, as docs/guides/certificates.md describes.")
 		} else {
-			f.shares(n, c.Ends.UTC().Format(time.DateOnly), strings.Replace(what, whose, "A certificate of each of %s", 1)).
+			f.mergeable(n, c.Ends.UTC().Format(time.DateOnly),
+				strings.Replace(what, whose, "A certificate of each of %s", 1)).
 				do("Renew it with `tidewire cert renew` where ca.key is, or with its issuer. Then copy the new file to the certificates of the node.")
 		}
 	}
@@ -265,7 +285,7 @@ func (s *Snapshot) examineExternal(found *Findings, n *Node) {
 			continue
 		}
 		found.add(levelWarning, "external-address", n.About(), what, n.Id, other.Id).
-			shares(n, what, "The external addresses of %s are missing or not unique.").
+			mergeable(n, what, "The external addresses of %s are missing or not unique.").
 			because("Outside clients may not reach the partitions that it leads.").
 			do("Set advertise-external to an address that leads only to this node, and restart the node.")
 		return
@@ -277,9 +297,12 @@ func (s *Snapshot) examineDrain(found *Findings, n *Node) {
 	if len(n.MustLead) == 0 {
 		return
 	}
-	f := found.add(levelWarning, "drain-waits", n.About(), "Node %d is drained and still leads %s that no other node can take.", n.Id, prose.Plural(len(n.MustLead), "partition")).unsettling()
+	f := found.add(levelWarning, "drain-waits", n.About(),
+		"Node %d is drained and still leads %s that no other node can take.",
+		n.Id, prose.Plural(len(n.MustLead), "partition")).unsettling()
 	if i := slices.IndexFunc(n.MustLead, func(m MustLead) bool { return s.Named[m.Stream] != nil }); i >= 0 {
-		f.because("For example, stream %s, partition %d: %s.", n.MustLead[i].Stream, n.MustLead[i].Partition, n.MustLead[i].Reason)
+		f.because("For example, stream %s, partition %d: %s.",
+			n.MustLead[i].Stream, n.MustLead[i].Partition, n.MustLead[i].Reason)
 	}
 	f.do("Do not stop it before this says that you can:", "cluster", "can-stop", n.Id)
 }
@@ -287,7 +310,8 @@ func (s *Snapshot) examineDrain(found *Findings, n *Node) {
 // examineLeads finds a node that leads nothing, or much more than its share.
 func (s *Snapshot) examineLeads(found *Findings, n *Node) {
 	if n.Drained && !n.Removing && len(n.MustLead) == 0 {
-		found.add(levelNote, "node-drained", n.About(), "Node %d is drained, so it leads nothing and gets no new replicas.", n.Id).
+		found.add(levelNote, "node-drained", n.About(),
+			"Node %d is drained, so it leads nothing and gets no new replicas.", n.Id).
 			do("When its maintenance is over:", "cluster", "undrain", n.Id)
 	}
 	if slices.ContainsFunc(s.Nodes, s.isPartitioned) { // the nodes with all links lead more on purpose
@@ -296,11 +320,13 @@ func (s *Snapshot) examineLeads(found *Findings, n *Node) {
 	leads, leaders := 0, 0
 	for _, other := range s.Nodes {
 		if other.Reachable && other.mayLead() && !other.Removing {
-			leads, leaders = leads+int(other.Leads), leaders+1
+			leads += int(other.Leads)
+			leaders++
 		}
 	}
 	if leaders > 1 && int(n.Leads) > leads*3/(2*leaders)+2 {
-		found.add(levelNote, "node-leads-much", n.About(), "Node %d leads %s of %s.", n.Id, prose.Count(n.Leads), prose.Plural(leads, "partition")).
+		found.add(levelNote, "node-leads-much", n.About(), "Node %d leads %s of %s.",
+			n.Id, prose.Count(n.Leads), prose.Plural(leads, "partition")).
 			because("A leader takes all publishes of its partitions, and serves their consumers.").do("Spread the work:", "cluster", "rebalance")
 	}
 }

@@ -18,12 +18,14 @@ const (
 	// RestartMemory is for how long a restart counts.
 	RestartMemory = 24 * time.Hour
 	// A node keeps restarting after manyCrashes, or after manyRestarts of any kind within an hour.
-	manyCrashes, manyRestarts = 3, 5
+	manyCrashes  = 3
+	manyRestarts = 5
 	// leastUptime is how long such a node must run before the finding ends.
 	leastUptime = 5 * time.Minute
 )
 
-// recurs reports whether the newest restarts came within a period, and the node has not run for as long as they took.
+// recurs reports whether a node keeps restarting: its newest least restarts came within period, and it has since run
+// for less time than they spanned, or less than leastUptime.
 func recurs(restarts []Restart, least int, period time.Duration) bool {
 	if len(restarts) < least {
 		return false
@@ -55,7 +57,8 @@ func (s *Snapshot) examineNodeFailures(found *Findings, nodes []*Node) {
 	s.examineDroppedPublishes(found, nodes)
 	for _, t := range tallies(nodes, Exhausted, byCause) {
 		if t.continues() {
-			found.addShared(levelWarning, "memory-exhausted", t.nodes, "The memory budget %s of %s had no room %s %s.", t.Reason,
+			found.addShared(levelWarning, "memory-exhausted", t.nodes, "The memory budget %s of %s had no room %s %s.",
+				t.Reason,
 				t.where(), prose.Plural(t.within(FailureWindow), "time"), t.period()).
 				because("It is for %s. Clients that need more are refused.", t.Words).
 				do("Look for a client that opens or sends too much:", "client", "ls", "--node", t.nodes[0]).
@@ -67,7 +70,8 @@ func (s *Snapshot) examineNodeFailures(found *Findings, nodes []*Node) {
 func (s *Snapshot) examineDroppedPublishes(found *Findings, nodes []*Node) {
 	for _, t := range tallies(nodes, PublishDropped, byCause) {
 		if i := slices.IndexFunc(s.Streams, func(st *Stream) bool { return st.Id == t.Stream }); i >= 0 {
-			found.addShared(levelWarning, "publishes-dropped", t.nodes, "For stream %s, %s dropped %s %s.", s.Streams[i].Name,
+			found.addShared(levelWarning, "publishes-dropped", t.nodes, "For stream %s, %s dropped %s %s.",
+				s.Streams[i].Name,
 				t.where(), prose.Plural(t.within(FailureWindow), "unacknowledged record"), t.period()).
 				because("A partition took no records for too long, and their clients had left or memory was short.").
 				do("Publish them again. A client that waits for its acks knows which ones.")
@@ -91,9 +95,10 @@ func (s *Snapshot) examineRestarts(found *Findings, nodes []*Node) {
 		f := found.addShared(level, kind, ids, format, prose.Nodes(ids))
 		for _, id := range ids {
 			n := s.Node(id)
-			f.because("Node %d has had %s in %s, %d after a crash, kill or power cut, and has been up for %s.", id, prose.Plural(len(n.Restarts), "restart"),
+			f.because("Node %d has had %s in %s, %d after a crash, kill or power cut, and has been up for %s.",
+				id, prose.Plural(len(n.Restarts), "restart"),
 				prose.Roughly(n.Restarts[len(n.Restarts)-1].Ago), len(n.crashes()), prose.Roughly(n.Restarts[0].Ago))
-			if failed := s.lastWords(n); failed != nil {
+			if failed := s.lastExitError(n); failed != nil {
 				f.because("It exited %s ago with %s, %s.", prose.Roughly(failed.Ago), failed.Reason, failed.Words)
 			}
 		}
@@ -113,15 +118,16 @@ func (s *Snapshot) ofPeer(kind string, n *Node) *tally {
 	return new(tally)
 }
 
-// lastWords returns the last error with which a node has exited, or nil.
-func (s *Snapshot) lastWords(n *Node) *tally {
+// lastExitError returns the last error with which a node has exited, or nil.
+func (s *Snapshot) lastExitError(n *Node) *tally {
 	if t := s.ofPeer(PeerFailed, n); t.Total > 0 {
 		return t
 	}
 	return nil
 }
 
-// examineFlapping finds nodes that run all the time, and keep losing their connections. It blames those with most such peers.
+// examineFlapping finds nodes that keep losing their connections to other nodes without a restart. A broken connection
+// has two ends, so it blames the nodes that have lost the most different peers.
 func (s *Snapshot) examineFlapping(found *Findings, nodes []*Node) {
 	peers := make(map[uint64]map[uint64]bool)
 	most := 0
@@ -172,7 +178,8 @@ func (s *Snapshot) examineFlapping(found *Findings, nodes []*Node) {
 func (s *Snapshot) examineBackground(found *Findings) {
 	for _, t := range tallies(s.Nodes, Background, func(c Cause) Cause { return Cause{Reason: c.Reason} }) {
 		if t.continues() {
-			found.addShared(levelWarning, "task-stuck", t.nodes, "The background task %q does not finish on %s.", t.Reason, t.where()).
+			found.addShared(levelWarning, "task-stuck", t.nodes, "The background task %q does not finish on %s.",
+				t.Reason, t.where()).
 				because("Its attempts have failed %s: %s.", t.period(), t.Words).
 				do("Remove that cause, and the task continues by itself. The node log names all affected streams.")
 		}

@@ -26,34 +26,43 @@ func (s *Snapshot) examineCatalog(found *Findings) {
 		return // the node may not know who votes
 	case !s.commits(catalog):
 		found.add(LevelProblem, "no-quorum", "cluster", "Streams cannot be created, changed or deleted.").unsettling().
-			because("That needs %d of the %d nodes that vote, but %s.", len(catalog.Replicas)/2+1, len(catalog.Replicas), s.causes(0, catalog)).
+			because("That needs %d of the %d nodes that vote, but %s.",
+				len(catalog.Replicas)/2+1, len(catalog.Replicas), s.causes(0, catalog)).
 			do("Start or fix these nodes. If their disks are permanently lost, `tidewire cluster recover` lets the cluster continue from one node.")
 	}
 	givenUp := slices.ContainsFunc(s.Nodes, func(n *Node) bool { return n.GivenUp })
-	if will := min(len(s.Nodes)-1+len(s.Nodes)%2, 5); len(catalog.Replicas) < will && !givenUp {
-		found.add(levelWarning, "few-voters", "cluster", "Only %d of the %d nodes that will vote on streams do so yet.", len(catalog.Replicas), will).unsettling().
-			because("The others catch up by themselves.").do("Stop no node until they have:", "cluster", "status", "--wait", "5m")
+	wantVoters := min(len(s.Nodes)-1+len(s.Nodes)%2, 5) // the largest odd number of nodes, up to 5
+	if len(catalog.Replicas) < wantVoters && !givenUp {
+		found.add(levelWarning, "few-voters", "cluster", "Only %d of the %d nodes that will vote on streams do so yet.",
+			len(catalog.Replicas), wantVoters).unsettling().
+			because("The others catch up by themselves.").do("Stop no node until they have:",
+			"cluster", "status", "--wait", "5m")
 	}
 	switch {
 	case s.Joined < s.Listed:
-		found.add(levelWarning, "nodes-missing", "cluster", "Only %d of the %d nodes of cluster.nodes have joined.", s.Joined, s.Listed).unsettling().
+		found.add(levelWarning, "nodes-missing", "cluster", "Only %d of the %d nodes of cluster.nodes have joined.",
+			s.Joined, s.Listed).unsettling().
 			because("New streams wait until they can have their replicas.").do("Start the other nodes, or look at their logs.")
 	case len(s.Nodes) == 2:
-		found.add(levelWarning, "two-nodes", "cluster", "The cluster has two nodes, and needs both to take publishes.").unsettling().
+		found.add(levelWarning,
+			"two-nodes", "cluster", "The cluster has two nodes, and needs both to take publishes.").unsettling().
 			do("Add a third, so that any one may fail.")
 	}
 }
 
-// causes names the nodes whose replicas of groups do not count, each once. It leaves out the node except.
+// causes returns a phrase that says why the groups lack a majority, such as "node 2 is down and node 3 lags". It names
+// each node once, and leaves out the node except.
 func (s *Snapshot) causes(except uint64, groups ...*Group) string {
 	worst := make(map[uint64]trouble)
 	cut := false
 	for _, g := range groups {
 		// If the group would be stopped even with the replicas that lag, they lag because it is.
-		lagIsCause := except != 0 || s.commitsWithout(g, 0, func(t trouble) bool { return t.passing() || t == troubleLags })
+		lagIsCause := except != 0 || s.commitsWithout(g, 0, func(t trouble) bool {
+			return t.mayCount() || t == troubleLags
+		})
 		for _, r := range g.voters() {
 			switch t := s.troubleOf(g, &r); {
-			case r.Node == except, t == troubleNone, except == 0 && t.passing(), t == troubleLags && !lagIsCause:
+			case r.Node == except, t == troubleNone, except == 0 && t.mayCount(), t == troubleLags && !lagIsCause:
 			case worst[r.Node] == troubleNone || t < worst[r.Node]:
 				worst[r.Node] = t
 			}
@@ -75,8 +84,12 @@ func (s *Snapshot) causes(except uint64, groups ...*Group) string {
 
 // cutBetween reports whether two nodes of a group answer, and have no connection to each other.
 func (s *Snapshot) cutBetween(g *Group, except uint64) bool {
-	up := slices.DeleteFunc(slices.Clone(s.Nodes), func(n *Node) bool { return !n.Reachable || n.Id == except || g.replicaOn(n.Id) == nil })
-	return slices.ContainsFunc(up, func(a *Node) bool { return slices.ContainsFunc(up, func(b *Node) bool { return !linked(a, b) }) })
+	up := slices.DeleteFunc(slices.Clone(s.Nodes), func(n *Node) bool {
+		return !n.Reachable || n.Id == except || g.replicaOn(n.Id) == nil
+	})
+	return slices.ContainsFunc(up, func(a *Node) bool {
+		return slices.ContainsFunc(up, func(b *Node) bool { return !linked(a, b) })
+	})
 }
 
 // groups returns some partitions of a stream.
@@ -87,10 +100,12 @@ func (st *Stream) groups(numbers []uint32) (all []*Group) {
 	return all
 }
 
-// adviseMending says what helps groups that cannot commit.
-func (s *Snapshot) adviseMending(f *Finding, streams []*Stream, groups []*Group) *Finding {
+// adviseRepair adds the remedies for groups that cannot commit.
+func (s *Snapshot) adviseRepair(f *Finding, streams []*Stream, groups []*Group) *Finding {
 	lost := func(g *Group) bool {
-		blank := slices.DeleteFunc(g.voters(), func(r Replica) bool { return s.troubleOf(g, &r) != troubleBlank && !r.Undecided })
+		blank := slices.DeleteFunc(g.voters(), func(r Replica) bool {
+			return s.troubleOf(g, &r) != troubleBlank && !r.Undecided
+		})
 		return 2*len(blank) >= len(g.voters())
 	}
 	if slices.ContainsFunc(groups, func(g *Group) bool { return !lost(g) }) {
@@ -114,7 +129,8 @@ func (s *Snapshot) adviseElection(f *Finding) *Finding {
 // firstElection is how long a new stream may have no leaders.
 const firstElection = 3 * time.Second
 
-// examineOutages adds one finding for all streams with partitions that cannot commit, and one for all that wait for an election.
+// examineOutages adds one finding for all streams with partitions that cannot commit, and one for all that wait for an
+// election.
 func (s *Snapshot) examineOutages(found *Findings, streams []*Stream) {
 	if s.isolated() {
 		return
@@ -124,26 +140,31 @@ func (s *Snapshot) examineOutages(found *Findings, streams []*Stream) {
 	added := true
 	for _, st := range streams {
 		if numbers := s.stopped(st); len(numbers) > 0 {
-			stopped, groups = append(stopped, st.Name), append(groups, st.groups(numbers)...)
+			stopped = append(stopped, st.Name)
+			groups = append(groups, st.groups(numbers)...)
 			if st.Replicas < 3 {
 				few = append(few, st.Name+" has "+prose.Plural(st.Replicas, "replica"))
 			}
 		}
 		if len(s.electing(st)) > 0 && s.Now.Sub(st.CreateTime.AsTime()).Abs() >= firstElection {
-			electing, added = append(electing, st.Name), added && s.onlyAddedElect(st)
+			electing = append(electing, st.Name)
+			added = added && s.onlyAddedElect(st)
 		}
 	}
 	if len(stopped) > 0 {
-		f := found.add(LevelProblem, "streams-stopped", "cluster", "Some partitions take no publishes. Streams: %s.", prose.SomeNames(stopped)).unsettling().
+		f := found.add(LevelProblem, "streams-stopped", "cluster", "Some partitions take no publishes. Streams: %s.",
+			prose.SomeNames(stopped)).unsettling().
 			because("A record needs a majority of its replicas, but %s.", s.causes(0, groups...))
-		s.adviseMending(f, streams, groups).Streams = stopped
+		s.adviseRepair(f, streams, groups).Streams = stopped
 		if len(few) > 0 && len(s.Nodes) >= 3 && s.commits(s.catalog()) {
 			f.because("With fewer than three replicas, a partition stops if one fails: %s.", prose.SomeNames(few)).
 				do("When they work again, give these streams three replicas.")
 		}
 	}
 	if len(electing) > 0 {
-		f := found.add(LevelProblem, "streams-electing", "cluster", "Some partitions have no leader yet, so publishes and consumers wait. Streams: %s.", prose.SomeNames(electing)).unsettling()
+		f := found.add(LevelProblem, "streams-electing", "cluster",
+			"Some partitions have no leader yet, so publishes and consumers wait. Streams: %s.",
+			prose.SomeNames(electing)).unsettling()
 		s.adviseElection(f).Streams = electing
 		if added {
 			f.after(firstElection)
@@ -153,25 +174,31 @@ func (s *Snapshot) examineOutages(found *Findings, streams []*Stream) {
 
 // onlyAddedElect reports whether the partitions without a leader seem to have just been added to a working stream.
 func (s *Snapshot) onlyAddedElect(st *Stream) bool {
-	return st.Groups[0].Leader != 0 && !slices.ContainsFunc(st.groups(s.electing(st)), func(g *Group) bool { return !g.New }) &&
+	return st.Groups[0].Leader != 0 &&
+		!slices.ContainsFunc(st.groups(s.electing(st)), func(g *Group) bool { return !g.New }) &&
 		!slices.ContainsFunc(s.nodesOf(st), func(n *Node) bool {
-			return !n.Reachable || n.Stopping || n.lostPeerAround(0) || len(n.Restarts) > 0 && n.Restarts[0].Ago < leastPause
+			return !n.Reachable || n.Stopping || n.lostPeerAround(0) || len(n.Restarts) > 0 &&
+				n.Restarts[0].Ago < leastPause
 		})
 }
 
-// examinePartitions is examineOutages for a stream about which the user has asked.
+// examinePartitions reports the partitions of one stream that cannot commit or have no leader. It runs if the user asks
+// about that stream.
 func (s *Snapshot) examinePartitions(found *Findings, st *Stream) {
 	if stopped := s.stopped(st); len(stopped) > 0 && !s.isolated() {
-		f := found.add(LevelProblem, "stream-stopped", st.About(), "Stream %s takes no publishes in %s.", st.Name, partitionNames(stopped))
+		f := found.add(LevelProblem, "stream-stopped", st.About(), "Stream %s takes no publishes in %s.",
+			st.Name, partitionNames(stopped))
 		if causes := s.causes(0, st.groups(stopped)...); st.Replicas == 1 {
 			f.because("Each partition has only one replica, and %s.", causes)
 		} else {
 			f.because("A record needs %d of the %d replicas, but %s.", st.Replicas/2+1, st.Replicas, causes)
 		}
-		s.adviseMending(f, []*Stream{st}, st.groups(stopped)).do("See where the replicas are:", "stream", "show", operand(st.Name))
+		s.adviseRepair(f, []*Stream{st}, st.groups(stopped)).do("See where the replicas are:",
+			"stream", "show", operand(st.Name))
 	}
 	if electing := s.electing(st); len(electing) > 0 {
-		f := found.add(LevelProblem, "stream-electing", st.About(), "Stream %s has no leader for %s yet, so publishes and consumers wait.", st.Name, partitionNames(electing))
+		f := found.add(LevelProblem, "stream-electing", st.About(),
+			"Stream %s has no leader for %s yet, so publishes and consumers wait.", st.Name, partitionNames(electing))
 		s.adviseElection(f)
 	}
 }

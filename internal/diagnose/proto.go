@@ -10,7 +10,15 @@ import (
 func (all Findings) Proto() (out []*adminv1.Finding) {
 	for i := range all {
 		f := &all[i]
-		one := &adminv1.Finding{Level: f.Level, Kind: f.Kind, About: f.About, What: f.What, Why: f.Why, Streams: f.Streams, Nodes: f.Nodes}
+		one := &adminv1.Finding{
+			Level:   f.Level,
+			Kind:    f.Kind,
+			About:   f.About,
+			What:    f.What,
+			Why:     f.Why,
+			Streams: f.Streams,
+			Nodes:   f.Nodes,
+		}
 		for _, do := range f.Do {
 			one.Remedies = append(one.Remedies, &adminv1.Remedy{Text: do.Text, Command: do.Command})
 		}
@@ -23,9 +31,18 @@ func (all Findings) Proto() (out []*adminv1.Finding) {
 func FindingsOf(all []*adminv1.Finding) Findings {
 	out := Findings{}
 	for _, f := range all {
-		one := Finding{Level: f.Level, Kind: f.Kind, About: f.About, What: f.What, Why: f.Why, Streams: f.Streams, Nodes: f.Nodes, Do: []Remedy{}}
+		one := Finding{
+			Level:   f.Level,
+			Kind:    f.Kind,
+			About:   f.About,
+			What:    f.What,
+			Why:     f.Why,
+			Streams: f.Streams,
+			Nodes:   f.Nodes,
+			Do:      []Remedy{},
+		}
 		for _, do := range f.Remedies {
-			one.Do = append(one.Do, Remedy{do.Text, do.Command})
+			one.Do = append(one.Do, Remedy{Text: do.Text, Command: do.Command})
 		}
 		out = append(out, one)
 	}
@@ -50,5 +67,11 @@ func (r *Report) Proto() *adminv1.Report {
 
 // ReportOf is the reverse of Report.Proto.
 func ReportOf(r *adminv1.Report) *Report {
-	return &Report{About: r.GetAbout(), OK: r.GetOk(), State: r.GetState(), Findings: FindingsOf(r.GetFindings()), Checked: r.GetChecked()}
+	return &Report{
+		About:    r.GetAbout(),
+		OK:       r.GetOk(),
+		State:    r.GetState(),
+		Findings: FindingsOf(r.GetFindings()),
+		Checked:  r.GetChecked(),
+	}
 }

@@ -17,11 +17,11 @@ type Reached struct {
 	Now   bool   `json:"now,omitempty"` // in the last seconds
 }
 
-// quotaPatience is longer than one burst stays in Reached.
-const quotaPatience = time.Minute + WatchEvery + WatchEvery/2
+// quotaGrace is longer than one burst stays in Reached.
+const quotaGrace = time.Minute + WatchEvery + WatchEvery/2
 
-// reached returns the limits that any node has reached, each once.
-func (s *Snapshot) reached() (all []Reached) {
+// reachedQuotas returns the limits that any node has reached, each once.
+func (s *Snapshot) reachedQuotas() (all []Reached) {
 	for _, n := range s.Nodes {
 		for _, r := range n.Reached {
 			if i := slices.IndexFunc(all, func(o Reached) bool { return o.Who == r.Who && o.Limit == r.Limit }); i < 0 {
@@ -36,7 +36,7 @@ func (s *Snapshot) reached() (all []Reached) {
 
 // examineQuotas finds the quotas that hold their clients back. That is what they are for, so a burst gets a note.
 func (s *Snapshot) examineQuotas(found *Findings, about Target) {
-	for _, r := range s.reached() {
+	for _, r := range s.reachedQuotas() {
 		what := "The cluster has refused requests of %s in the last minute: its quota %s is %d."
 		if r.Rate {
 			what = "The cluster has throttled %s in the last minute: its quota %s is %d a second."
@@ -47,11 +47,11 @@ func (s *Snapshot) examineQuotas(found *Findings, about Target) {
 				"quota", "set", operand(r.Who), "--"+strings.ReplaceAll(r.Limit, "_", "-"), min(2*r.Most, 1<<53))
 		if about.Kind == "" {
 			f.Level = levelWarning
-			f.patience = quotaPatience
+			f.gracePeriod = quotaGrace
 			f.early = true
 			f.variant = r.Who + " " + r.Limit
 			if r.Now {
-				f.patience = burstPatience
+				f.gracePeriod = burstGrace
 			}
 		}
 	}
@@ -59,17 +59,22 @@ func (s *Snapshot) examineQuotas(found *Findings, about Target) {
 
 // examineRateLimit finds a stream whose rate limit holds its publishers back.
 func (s *Snapshot) examineRateLimit(found *Findings, st *Stream) {
-	own, auto := st.MaxPublishRate, st.AutopilotPublishRate
+	own := st.MaxPublishRate
+	auto := st.AutopilotPublishRate
 	waited := func(f Failure) bool { return f.Kind == Throttled && f.Stream == st.Id && f.Ago < WatchEvery }
-	if own == 0 && auto == 0 || !slices.ContainsFunc(s.Nodes, func(n *Node) bool { return slices.ContainsFunc(n.Failures, waited) }) {
+	throttled := func(n *Node) bool { return slices.ContainsFunc(n.Failures, waited) }
+	if (own == 0 && auto == 0) || !slices.ContainsFunc(s.Nodes, throttled) {
 		return
 	}
-	f := found.add(levelWarning, "quota-reached", st.About(), "The rate limit of stream %s throttles its publishers.", st.Name).
+	f := found.add(levelWarning, "quota-reached", st.About(), "The rate limit of stream %s throttles its publishers.",
+		st.Name).
 		do("See which clients publish most to it:", "client", "ls", "--stream", st.Name, "--sort", "publish-bytes")
-	f.patience = burstPatience
+	f.gracePeriod = burstGrace
 	f.early = true
-	if auto == 0 || own != 0 && own <= auto {
-		f.because("An operator has set it to %s/s.", prose.Size(own)).do("Raise the limit, or remove it:", "stream", "edit", operand(st.Name), "--max-publish-rate", 0)
+	setByOperator := auto == 0 || (own != 0 && own <= auto)
+	if setByOperator {
+		f.because("An operator has set it to %s/s.", prose.Size(own)).do("Raise the limit, or remove it:",
+			"stream", "edit", operand(st.Name), "--max-publish-rate", 0)
 	} else {
 		f.because("The autopilot has set it to %s/s, because the stream would fill a disk.", prose.Size(auto)).
 			do("Stop the flood, or make room. To lift the autopilot's limits at once:", "autopilot", "--throttle=false")

@@ -21,7 +21,8 @@ var recoveryCauses = map[string]string{
 	"source-recovery":    "The partition was restored from a backup that has this loss.",
 }
 
-// mostNamed is how many losses of a stream get a finding of their own, and how many streams get a command for their recovery.
+// mostNamed is how many losses of a stream get a finding of their own, and how many streams get a command for their
+// recovery.
 const mostNamed = 5
 
 // examineLosses adds the known losses of a stream. They do not unsettle the cluster, because waiting does not help.
@@ -39,16 +40,19 @@ func (s *Snapshot) examineLosses(found *Findings, st *Stream) {
 		}
 	}
 	if count > mostNamed {
-		found.add(LevelProblem, "records-lost", st.About(), "Stream %s has %s.", st.Name, prose.Numbered(count-mostNamed, "more loss", "more losses")).
+		found.add(LevelProblem, "records-lost", st.About(), "Stream %s has %s.", st.Name,
+			prose.Numbered(count-mostNamed, "more loss", "more losses")).
 			do("List them:", "partition", "losses", operand(st.Name))
 	}
 }
 
 func describeLoss(found *Findings, st *Stream, number int, l Loss) *Finding {
 	if cause := recoveryCauses[l.Cause]; cause != "" {
-		return found.add(LevelProblem, "records-lost", st.About(), "Stream %s, partition %d, has lost any records that it had from offset %d on.",
+		return found.add(LevelProblem, "records-lost", st.About(),
+			"Stream %s, partition %d, has lost any records that it had from offset %d on.",
 			st.Name, number, l.Start).
-			because("%s It continues at offset %d. Readers get DATA_LOSS at the offsets between, and Kafka readers wait there.", cause, l.End)
+			because("%s It continues at offset %d. Readers get DATA_LOSS at the offsets between, and Kafka readers wait there.",
+				cause, l.End)
 	}
 	which := "the records"
 	cause := "They were corrupt, and no node had a good copy."
@@ -63,12 +67,13 @@ func describeLoss(found *Findings, st *Stream, number int, l Loss) *Finding {
 }
 
 func (f *Finding) adviseDismissal(stream string, partition int) {
-	f.do("A backup may have the records. When the applications have dealt with the loss:", "partition", "dismiss", operand(stream), partition)
+	f.do("A backup may have the records. When the applications have dealt with the loss:",
+		"partition", "dismiss", operand(stream), partition)
 }
 
 // damageShows reports whether examineDamage has a finding for the same loss.
 func (s *Snapshot) damageShows(st *Stream, partition int, l Loss) bool {
-	same := Damage{st.Name, partition, l.Start, l.End, RepairLost}
+	same := Damage{Stream: st.Name, Partition: partition, Start: l.Start, End: l.End, Repair: RepairLost}
 	return slices.ContainsFunc(s.Nodes, func(n *Node) bool { return slices.Contains(n.Damaged, same) })
 }
 
@@ -84,7 +89,8 @@ func examineRecovered(found *Findings, st *Stream) {
 	var numbers []uint32
 	for i := range st.Groups {
 		if node := st.Groups[i].Survivor; node != 0 {
-			found.add(levelWarning, "stream-recovering", st.About(), "Stream %s, partition %d, waits until node %d has recovered it.", st.Name, i, node).
+			found.add(levelWarning, "stream-recovering", st.About(),
+				"Stream %s, partition %d, waits until node %d has recovered it.", st.Name, i, node).
 				unsettling().because("That takes seconds if the node runs.").do("Start it if it is down. See its state:", "why", "node", node).
 				do("If that node is lost too:", "partition", "recover", operand(st.Name), i)
 		} else if st.Groups[i].Recovering {
@@ -92,14 +98,17 @@ func examineRecovered(found *Findings, st *Stream) {
 		}
 	}
 	if len(numbers) > 0 {
-		found.add(levelWarning, "stream-recovering", st.About(), "Stream %s has only one copy of %s, because of a recovery.", st.Name, partitionNames(numbers)).
-			unsettling().because("It gets its replicas back by itself when %s can take one.", prose.Plural(st.Replicas, "node")).
+		found.add(levelWarning, "stream-recovering", st.About(),
+			"Stream %s has only one copy of %s, because of a recovery.", st.Name, partitionNames(numbers)).
+			unsettling().because("It gets its replicas back by itself when %s can take one.",
+			prose.Plural(st.Replicas, "node")).
 			do("Replace the nodes that are lost. See which ones:", "cluster", "status").
 			do("Or lower the number of replicas:", "stream", "edit", operand(st.Name), "--replicas", "N")
 	}
 }
 
-// waitsFor returns the nodes without which a replica in doubt takes no part, and that are down or have lost their copy.
+// waitsFor returns the nodes that keep a replica in doubt from taking part in its group: it needs their answer, but
+// they are down or have lost their copy. A replica is in doubt if it may lack entries that it has acknowledged.
 func (s *Snapshot) waitsFor(g *Group, r *Replica) (ids []uint64) {
 	for _, id := range r.Unheard {
 		if n := s.Node(id); n == nil || !n.Reachable {
@@ -162,6 +171,8 @@ func (s *Snapshot) oneOfTwoDown(g Group) bool {
 	return len(g.Replicas) == 2 && slices.ContainsFunc(g.Replicas, down) && s.recoverable(&g)
 }
 
+// recoverable reports whether `partition recover` can help: at least half of the voters are down, empty or in doubt, at
+// least one answers, and the catalog takes changes.
 func (s *Snapshot) recoverable(g *Group) bool {
 	voters := g.voters()
 	missing := 0
@@ -184,8 +195,10 @@ func (s *Snapshot) examineCatalogDoubt(found *Findings) bool {
 	}
 	for _, n := range s.Nodes {
 		if ids := s.waitsFor(new(Group), &Replica{Unheard: n.CatalogUnheard}); len(ids) > 0 {
-			found.add(LevelProblem, "no-quorum", "cluster", "Streams cannot be created, changed or deleted, and nodes cannot finish their start.").unsettling().
-				because("Node %d may have lost changes of the catalog that it acknowledged. It waits for %s, which may have the only good copy.", n.Id, prose.Nodes(ids)).
+			found.add(LevelProblem, "no-quorum", "cluster",
+				"Streams cannot be created, changed or deleted, and nodes cannot finish their start.").unsettling().
+				because("Node %d may have lost changes of the catalog that it acknowledged. It waits for %s, which may have the only good copy.",
+					n.Id, prose.Nodes(ids)).
 				do("Start or fix " + prose.Nodes(ids) + ". If that is impossible, `tidewire cluster recover` lets the cluster continue from one node.")
 			return true
 		}

@@ -21,13 +21,14 @@ const (
 )
 
 const (
-	// manyRefusals get a note also if they are over.
+	// manyRefusals is the number of refusals that get a note even if they have stopped.
 	manyRefusals = 10
 	// mostRefused is how many findings about refusals a report has.
 	mostRefused = 32
 )
 
-// refusals returns the refusals of all nodes, the newest first. Those that match are summed apart from the others.
+// refusals sums the refusals of all nodes by client and reason, the newest first. A refusal for which match is true is
+// never summed with one for which it is false.
 func (s *Snapshot) refusals(match func(Cause) bool) []*tally {
 	return tallies(s.Nodes, Refused, func(c Cause) Cause {
 		if !match(c) {
@@ -52,7 +53,9 @@ func (s *Snapshot) concerns(c Cause, target Target) bool {
 		if st := s.Named[target.Name]; st != nil {
 			return c.inStream(st.Stream)
 		}
-		return slices.ContainsFunc(s.Deleted, func(st *adminv1.Stream) bool { return st.Name == target.Name && c.inStream(st) })
+		return slices.ContainsFunc(s.Deleted, func(st *adminv1.Stream) bool {
+			return st.Name == target.Name && c.inStream(st)
+		})
 	case KindSubject:
 		if c.About.Subject != "" {
 			return wire.Overlap(c.About.Subject, target.Name)
@@ -79,12 +82,15 @@ func (s *Snapshot) examineRefusals(found *Findings, about Target) {
 	var all Findings
 	for _, t := range s.refusals(func(c Cause) bool { return s.concerns(c, about) }) {
 		concerns := s.concerns(t.Cause, about) ||
-			t.Reason == wire.CodeOverloaded.String() && slices.ContainsFunc(t.nodes, func(id uint64) bool { return s.Node(id).About() == about.String() })
+			t.Reason == wire.CodeOverloaded.String() && slices.ContainsFunc(t.nodes, func(id uint64) bool {
+				return s.Node(id).About() == about.String()
+			})
 		// Many Kafka responses have no room for the reason.
 		unexplained := t.Protocol == "kafka" && (t.Topic != "" || t.Reason != wire.CodeUnknownStream.String())
 		switch {
 		case s.explains(*found, t):
-		case found.has("stream-deleted") && slices.ContainsFunc(s.Deleted, func(st *adminv1.Stream) bool { return s.misses(t, st) }):
+		case found.has("stream-deleted") &&
+			slices.ContainsFunc(s.Deleted, func(st *adminv1.Stream) bool { return s.needsDeleted(t, st) }):
 		case concerns && t.continues() && s.explainFull(&all, t):
 		case concerns && (t.continues() || t.mayLose() && t.Ago < 2*time.Minute):
 			s.explainRefusal(&all, levelWarning, t)
@@ -94,7 +100,8 @@ func (s *Snapshot) examineRefusals(found *Findings, about Target) {
 	}
 	all = all.sorted("")
 	if len(all) > mostRefused {
-		all[mostRefused-1].because("The report leaves out %s like this.", prose.Plural(len(all)-mostRefused, "older finding"))
+		all[mostRefused-1].because("The report leaves out %s like this.",
+			prose.Plural(len(all)-mostRefused, "older finding"))
 		all = all[:mostRefused]
 	}
 	*found = append(*found, all...)
@@ -102,7 +109,7 @@ func (s *Snapshot) examineRefusals(found *Findings, about Target) {
 
 // explains reports whether another finding has the cause of a refusal.
 func (s *Snapshot) explains(found Findings, t *tally) bool {
-	if slices.ContainsFunc(found, func(f Finding) bool { return f.quotes(t) && f.patience == 0 }) {
+	if slices.ContainsFunc(found, func(f Finding) bool { return f.citesRefusal(t) && f.gracePeriod == 0 }) {
 		return true
 	}
 	switch t.About.Detail {
@@ -114,8 +121,11 @@ func (s *Snapshot) explains(found Findings, t *tally) bool {
 	switch t.Reason {
 	case wire.CodeOverloaded.String():
 		return found.has("disk-full", "disk-hangs", "memory-exhausted", "no-quorum", "streams-stopped", "stream-stopped") ||
-			s.lasting(found, false).has("node-overloaded", "disk-slow", "cpu-slow", "network-slow", "node-cut-off") ||
-			t.Code == "KAFKA_STORAGE_ERROR" && slices.ContainsFunc(t.nodes, func(id uint64) bool { return s.Node(id).Unread != "" }) ||
+			s.lasting(found,
+				false /* asked */).has("node-overloaded", "disk-slow", "cpu-slow", "network-slow", "node-cut-off") ||
+			t.Code == "KAFKA_STORAGE_ERROR" && slices.ContainsFunc(t.nodes, func(id uint64) bool {
+				return s.Node(id).Unread != ""
+			}) ||
 			t.Protocol == "" && found.has("connections-high")
 	case ReasonOther:
 		return t.Code == "FENCED_INSTANCE_ID" && slices.ContainsFunc(found, func(f Finding) bool { return f.sharedID })
@@ -136,9 +146,10 @@ func (t *tally) mayLose() bool {
 	return dropped || resets
 }
 
-// misses reports whether a client keeps being refused because a stream is deleted.
-func (s *Snapshot) misses(t *tally, st *adminv1.Stream) bool {
-	if t.Reason != wire.CodeUnknownStream.String() && t.Reason != ReasonNoResponders || s.Named[st.Name] != nil || !t.continues() {
+// needsDeleted reports whether a client keeps being refused because a stream is deleted.
+func (s *Snapshot) needsDeleted(t *tally, st *adminv1.Stream) bool {
+	noSuchStream := t.Reason == wire.CodeUnknownStream.String() || t.Reason == ReasonNoResponders
+	if !noSuchStream || s.Named[st.Name] != nil || !t.continues() {
 		return false
 	}
 	return t.inStream(st)
@@ -159,10 +170,12 @@ func (t *tally) who() string {
 	return who
 }
 
+// explainRefusal adds a finding for a refused client, with a remedy for the reason of the refusal.
 func (s *Snapshot) explainRefusal(found *Findings, level string, t *tally) {
 	who := t.who()
 	if t.Topic != "" {
-		found.add(level, "topic-missing", "cluster", "The %s asked %s for the missing topic %s, last %s ago.", who, t.where(), t.Topic, prose.Roughly(t.Ago)).
+		found.add(level, "topic-missing", "cluster", "The %s asked %s for the missing topic %s, last %s ago.",
+			who, t.where(), t.Topic, prose.Roughly(t.Ago)).
 			because("%s", t.Words).do("To create it:", "stream", "create", operand(t.Topic), "--subject", t.Topic)
 		return
 	}
@@ -199,11 +212,14 @@ func (s *Snapshot) explainRefusal(found *Findings, level string, t *tally) {
 		if t.About.Detail == wire.DetailOutOfFiles {
 			f.do("Raise LimitNOFILE= in its systemd unit, or ulimit -n. prlimit changes the limit of the running process.")
 		}
-		f.do("If that continues, see which clients take the connections or send most:", "client", "ls").do("See the usual causes:", "explain", t.Reason)
+		f.do("If that continues, see which clients take the connections or send most:",
+			"client", "ls").do("See the usual causes:", "explain", t.Reason)
 	case wire.CodeDenied.String():
-		f.do("If the client should do that, add or restore its ACL. The audit log has recent changes. See the ACLs:", "acl", "ls")
+		f.do("If the client should do that, add or restore its ACL. The audit log has recent changes. See the ACLs:",
+			"acl", "ls")
 	case wire.CodeAuth.String():
-		f.do("Give the client a valid token or certificate, and restart it if it still uses an old one. See the valid tokens:", "token", "ls")
+		f.do("Give the client a valid token or certificate, and restart it if it still uses an old one. See the valid tokens:",
+			"token", "ls")
 	case ReasonOther:
 		if t.Code == OffsetOutOfRange {
 			f.do("The client continues at auto.offset.reset, so it may have skipped or repeated records. " +

@@ -49,7 +49,8 @@ func isOperand(arg any) bool {
 	return is
 }
 
-// AddFlags adds flags to the commands that ask a cluster. Otherwise a command that the user copies could change another cluster.
+// AddFlags adds flags to the commands that ask a cluster. Otherwise a command that the user copies could change another
+// cluster.
 func (all Findings) AddFlags(flags [][2]string) {
 	for i := range all {
 		for j := range all[i].Do {

@@ -9,10 +9,10 @@ import (
 )
 
 const (
-	// mostAdvised is for how many streams a finding has a command.
+	// mostAdvised is the largest number of streams for which a finding suggests a command.
 	mostAdvised = 5
-	// copyPatience is how long new replicas may get no records.
-	copyPatience = 10 * time.Minute
+	// copyGrace is how long new replicas may get no records.
+	copyGrace = 10 * time.Minute
 )
 
 // examineReplication finds streams with one replica in a cluster that has room for three. That is probably intended,
@@ -26,7 +26,8 @@ func (s *Snapshot) examineReplication(found *Findings, streams []*Stream) {
 	for _, st := range streams {
 		switch {
 		case st.Replicas != 1:
-		case staying[enoughReplicas-1].Id == enoughReplicas && st.CreateTime.AsTime().Before(staying[enoughReplicas-1].Joined):
+		case staying[enoughReplicas-1].Id == enoughReplicas &&
+			st.CreateTime.AsTime().Before(staying[enoughReplicas-1].Joined):
 			older = append(older, st.Name)
 		default:
 			newer = append(newer, st.Name)
@@ -36,7 +37,8 @@ func (s *Snapshot) examineReplication(found *Findings, streams []*Stream) {
 	if len(names) == 0 {
 		return
 	}
-	f := found.add(levelNote, "streams-unreplicated", "cluster", "The cluster has %d nodes, but %s only one replica: %s.", len(staying),
+	f := found.add(levelNote, "streams-unreplicated",
+		"cluster", "The cluster has %d nodes, but %s only one replica: %s.", len(staying),
 		prose.Numbered(len(names), "stream has", "streams have"), prose.SomeNames(names)).
 		because("Such a stream stops with its node, and is lost with that node's disk.")
 	f.Streams = names
@@ -55,13 +57,18 @@ func (s *Snapshot) examineReplication(found *Findings, streams []*Stream) {
 func examineMoves(found *Findings, streams []*Stream) {
 	var names []string
 	for _, st := range streams {
-		if slices.ContainsFunc(st.Groups, func(g Group) bool { return slices.ContainsFunc(g.Replicas, func(r Replica) bool { return r.Joining }) }) {
+		hasJoining := func(g Group) bool {
+			return slices.ContainsFunc(g.Replicas, func(r Replica) bool { return r.Joining })
+		}
+		if slices.ContainsFunc(st.Groups, hasJoining) {
 			names = append(names, st.Name)
 		}
 	}
 	if len(names) > 0 {
-		found.add(levelNote, "replicas-moving", "cluster", "Some partitions get new replicas. Streams: %s.", prose.SomeNames(names)).
-			because("Copying their records takes a share of the disks and the network.").do("See how much is left:", "cluster", "status")
+		found.add(levelNote, "replicas-moving", "cluster", "Some partitions get new replicas. Streams: %s.",
+			prose.SomeNames(names)).
+			because("Copying their records takes a share of the disks and the network.").do("See how much is left:",
+			"cluster", "status")
 	}
 }
 
@@ -82,7 +89,8 @@ func (s *Snapshot) examineCopying(found *Findings) {
 	slices.Sort(nodes)
 	if len(nodes) > 0 {
 		found.add(levelWarning, "moves-stuck", "cluster", "The new replicas on %s have copied nothing for %s or more.",
-			prose.Nodes(slices.Compact(nodes)), prose.Duration(copyPatience)).after(copyPatience).
-			because("Their node may be down, full, or partitioned from the leaders.").do("See the nodes and the moves:", "cluster", "status").variant = fmt.Sprint(progress)
+			prose.Nodes(slices.Compact(nodes)), prose.Duration(copyGrace)).after(copyGrace).
+			because("Their node may be down, full, or partitioned from the leaders.").do("See the nodes and the moves:",
+			"cluster", "status").variant = fmt.Sprint(progress)
 	}
 }

@@ -26,7 +26,8 @@ const leastBusy = 100 << 10
 func (f *Finding) nameBusiest(nodes ...*Node) {
 	for _, n := range nodes {
 		if c := n.Load.Busiest; c.Publishes+c.Reads >= leastBusy {
-			f.because("Most client traffic of node %d comes from the %s, which publishes %s/s and reads %s/s there.", n.Id, c.Sender,
+			f.because("Most client traffic of node %d comes from the %s, which publishes %s/s and reads %s/s there.",
+				n.Id, c.Sender,
 				prose.Size(uint64(c.Publishes)), prose.Size(uint64(c.Reads))).
 				do("If that client is the cause, reduce its traffic, or throttle it with a quota.")
 			return
@@ -48,7 +49,7 @@ type Budget struct {
 func examineResources(found *Findings, n *Node) {
 	if l := &n.Load; l.High() {
 		f := found.add(levelWarning, "connections-high", n.About(), "Node %d is running out of connections.", n.Id).
-			shares(n, "", "The connections of %s are running out.").
+			mergeable(n, "", "The connections of %s are running out.").
 			because("It has %s, and refuses new clients at %s.", prose.Count(l.Open), prose.Count(l.Limit))
 		if l.Held > 1 {
 			f.because("The %s holds %s of them.", l.Holder, prose.Count(l.Held))
@@ -61,12 +62,13 @@ func examineResources(found *Findings, n *Node) {
 			found.add(levelWarning, "memory-filling", n.About(), "Node %d is running out of memory for %s.", n.Id, b.Holds).
 				because("They take %s. At %s, the KV buckets that it leads refuse new %s.",
 					prose.Size(uint64(b.Used)), prose.Size(uint64(b.Limit)), b.Holds).
-				do("Raise memory.limit and restart the node, or purge what is not needed. Look for the largest streams:", "stream", "ls")
+				do("Raise memory.limit and restart the node, or purge what is not needed. Look for the largest streams:",
+					"stream", "ls")
 		}
 	}
 	if n.NoInodes {
 		found.add(LevelProblem, "disk-no-inodes", n.About(), "The file system of node %d has no free inodes.", n.Id).
-			shares(n, "", "The file systems of %s have no free inodes.").
+			mergeable(n, "", "The file systems of %s have no free inodes.").
 			because("The node exits when it cannot create a file, however many bytes are free.").
 			do("Remove other small files from it; df -i and du --inodes show them.")
 	}

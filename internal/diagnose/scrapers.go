@@ -22,10 +22,12 @@ func (s *Snapshot) examineScrapers(found *Findings) {
 		if !t.continues() && t.Ago >= leastPause {
 			continue
 		}
-		f := found.add(levelNote, "metrics-partial", "cluster", "The scraper %s gets only a part of the metrics of %s.", t.User, t.where()).
+		f := found.add(levelNote, "metrics-partial", "cluster", "The scraper %s gets only a part of the metrics of %s.",
+			t.User, t.where()).
 			because("It gets none of the streams, consumers and quotas that it may not see, so its alerts about them never fire.").
 			because("It last asked from %s, %s ago.", t.Host, prose.Roughly(t.Ago)).
-			do("If it is to watch the whole cluster, give it all metrics:", "acl", "allow", operand(t.User), "read", "$SYS.METRICS")
+			do("If it is to watch the whole cluster, give it all metrics:",
+				"acl", "allow", operand(t.User), "read", "$SYS.METRICS")
 		if t.continues() && slices.ContainsFunc(t.nodes, unwatched) {
 			f.Level = levelWarning
 		}

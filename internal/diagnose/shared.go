@@ -12,18 +12,25 @@ import (
 // MostClockSpread is how far the clocks of the nodes may differ. Beyond that, nothing is deleted for its age.
 const MostClockSpread = time.Minute
 
-// examineShared adds the troubles that several nodes usually have together, each once.
+// examineShared reports the problems that usually affect several nodes at once, with one finding for each problem:
+// corrupt records, failing object storage, clocks that differ, and a data format that cannot begin.
 func (s *Snapshot) examineShared(found *Findings) {
 	s.examineDamage(found)
-	s.examineStore(found, LevelProblem, "Readers of old records wait, because %s cannot read from object storage.", func(n *Node) string { return n.Unread })
-	s.examineStore(found, levelWarning, "Old records stay on the disks, because %s cannot move them to object storage.", func(n *Node) string { return n.Unmoved })
+	s.examineStore(found, LevelProblem, "Readers of old records wait, because %s cannot read from object storage.",
+		func(n *Node) string { return n.Unread })
+	s.examineStore(found, levelWarning, "Old records stay on the disks, because %s cannot move them to object storage.",
+		func(n *Node) string { return n.Unmoved })
 	if first, last, differ := s.clocks(); differ {
-		found.add(levelWarning, "clocks-differ", "cluster", "The clocks of the nodes differ by %s.", last.Clock.Sub(first.Clock).Round(time.Second)).unsettling().
-			because("The clock of node %d is ahead of node %d. Until they agree, no record is deleted for its age and no deleted stream is purged.", last.Id, first.Id).
+		found.add(levelWarning, "clocks-differ", "cluster", "The clocks of the nodes differ by %s.",
+			last.Clock.Sub(first.Clock).Round(time.Second)).unsettling().
+			because("The clock of node %d is ahead of node %d. Until they agree, no record is deleted for its age and no deleted stream is purged.",
+				last.Id, first.Id).
 			do("Set them by NTP.")
 	}
 	if s.FormatWaits != "" {
-		found.add(levelNote, "format-held", "cluster", "The cluster does not use data format %d, so the features and fixes that need it are off.", catalog.NewestFormat).
+		found.add(levelNote, "format-held", "cluster",
+			"The cluster does not use data format %d, so the features and fixes that need it are off.",
+			catalog.NewestFormat).
 			because("It begins the format by itself when that is possible. For now, %s.", s.FormatWaits).
 			do("See the versions of the nodes, and whether a rollback is possible:", "cluster", "status")
 	}
@@ -45,17 +52,20 @@ func (s *Snapshot) clocks() (first, last *Node, differ bool) {
 	return first, last, first != nil && last.Clock.Sub(first.Clock) > MostClockSpread
 }
 
-// examineStore adds one finding for all nodes for which why returns a reason.
+// examineStore reports a failure of object storage. why returns a node's error, or "" if it has none. All nodes with an
+// error share one finding.
 func (s *Snapshot) examineStore(found *Findings, level, format string, why func(*Node) string) {
 	var ids []uint64
 	reason := ""
 	for _, n := range s.Nodes {
 		if why(n) != "" {
-			ids, reason = append(ids, n.Id), why(n)
+			ids = append(ids, n.Id)
+			reason = why(n)
 		}
 	}
 	if len(ids) > 0 {
-		found.add(level, "store-fails", "cluster", format, prose.Nodes(ids)).unsettling().because("The last error: %s.", reason).
+		found.add(level, "store-fails", "cluster", format, prose.Nodes(ids)).unsettling().because("The last error: %s.",
+			reason).
 			do("Check that the object storage is running or mounted, and check its address (tiering.store) and credentials. " +
 				"The nodes try again by themselves.")
 	}
@@ -74,7 +84,8 @@ func (s *Snapshot) examineDamage(found *Findings) {
 		}
 	}
 	for _, d := range all {
-		f := found.add(levelWarning, "records-damaged", "stream "+d.Stream, "Offsets %d to %d of stream %s, partition %d, are corrupt on the disk of %s.",
+		f := found.add(levelWarning, "records-damaged", "stream "+d.Stream,
+			"Offsets %d to %d of stream %s, partition %d, are corrupt on the disk of %s.",
 			d.Start, d.End-1, d.Stream, d.Partition, prose.Nodes(nodes[d])).unsettling()
 		switch d.Repair {
 		case RepairLost:
@@ -86,14 +97,16 @@ func (s *Snapshot) examineDamage(found *Findings) {
 			f.because("They will be fetched again when a node with a good copy answers.")
 		case RepairNever:
 			f.because("The stream is compacted, and the node cannot tell which records it had there.").
-				do(fmt.Sprintf("To copy all its data again, start it with an empty directory and --replace %d.", nodes[d][0]))
+				do(fmt.Sprintf("To copy all its data again, start it with an empty directory and --replace %d.",
+					nodes[d][0]))
 		default:
 			f.because("They are being fetched again from another node.")
 		}
 		f.do("Check the disk.")
 	}
 	for _, n := range slices.DeleteFunc(slices.Clone(s.Nodes), func(n *Node) bool { return n.MoreDamaged == 0 }) {
-		found.add(levelWarning, "records-damaged", n.About(), "Node %d has %s.", n.Id, prose.Numbered(n.MoreDamaged, "more corrupt range", "more corrupt ranges")).unsettling().
+		found.add(levelWarning, "records-damaged", n.About(), "Node %d has %s.", n.Id,
+			prose.Numbered(n.MoreDamaged, "more corrupt range", "more corrupt ranges")).unsettling().
 			do("Check the disk.")
 	}
 }

@@ -12,8 +12,13 @@ func (s *Snapshot) verdict(node uint64) health.Verdict {
 	reports := make(map[uint64]health.Report, len(s.Nodes))
 	for _, n := range s.Nodes {
 		if n.Reachable {
-			reports[n.Id] = health.Report{Beat: n.Beat, Sync: n.Activity.GetSync().AsDuration(),
-				Lateness: n.Lateness, Pauses: n.Pauses, RoundTrips: n.RoundTrips}
+			reports[n.Id] = health.Report{
+				Beat:       n.Beat,
+				Sync:       n.Activity.GetSync().AsDuration(),
+				Lateness:   n.Lateness,
+				Pauses:     n.Pauses,
+				RoundTrips: n.RoundTrips,
+			}
 		}
 	}
 	return health.Judge(node, len(s.Nodes), reports)
@@ -52,7 +57,8 @@ func (s *Snapshot) examineSickness(found *Findings, n *Node) (f *Finding) {
 			because("Most other nodes do not have that trouble.").do(words.remedy)
 	case p.GetStrikes() > 1: // the probation for one hang ends within seconds
 		words := illnesses[health.Cause(p.Cause)]
-		f = found.add(levelWarning, "node-sick", n.About(), "Node %d is on probation: %s.", n.Id, words.was).do(words.remedy)
+		f = found.add(levelWarning, "node-sick", n.About(), "Node %d is on probation: %s.",
+			n.Id, words.was).do(words.remedy)
 		if !n.Drained {
 			f.do("If you have fixed the cause, end the probation now:", "cluster", "undrain", n.Id)
 		}
@@ -60,7 +66,8 @@ func (s *Snapshot) examineSickness(found *Findings, n *Node) (f *Finding) {
 		return nil
 	}
 	if p != nil {
-		f.because("Until it has been healthy for %s, it leads only what no other node can lead.", prose.Roughly(p.Term.AsDuration()))
+		f.because("Until it has been healthy for %s, it leads only what no other node can lead.",
+			prose.Roughly(p.Term.AsDuration()))
 	} else if n.Leads > 0 && n.mayLead() && s.othersCanLead(n) {
 		f.do("Let the other nodes lead meanwhile:", "cluster", "drain", n.Id)
 	}

@@ -1,8 +1,10 @@
-// Package diagnose explains the state of a cluster. It turns a Snapshot into findings, each with its cause, its level and what helps.
+// Package diagnose explains the state of a cluster. It turns a Snapshot into findings, each with its cause, its level
+// and what helps.
 //
-// Every node runs it, for the admin API and for its metrics. So tidewire why, top, cluster status, cluster can-stop, the console and the
-// alerts all say the same. The package does no I/O: the same snapshot always gives the same findings. The limits by which it judges are the
-// constants at the top of its files, and testdata has a script for each trouble.
+// Every node runs it, for the admin API and for its metrics. So tidewire why, top, cluster status, cluster can-stop,
+// the console and the alerts all say the same. The package does no I/O: the same snapshot always gives the same
+// findings. The limits by which it judges are the constants at the top of its files, and testdata has a script for each
+// trouble.
 package diagnose
 
 import (
@@ -35,7 +37,7 @@ type Snapshot struct {
 	Seen           Seen
 
 	hasOutage  *bool                        // the result of outage; nil: not known yet
-	byConsumer map[string]*consumerFailures // the same for failing
+	byConsumer map[string]*consumerFailures // the result of failuresByConsumer; nil: not known yet
 
 	Unwatched map[string]bool // the names of idle Kafka groups, if there are many
 	Withheld  map[uint64]bool // the streams with consumers that the user may not see
@@ -50,12 +52,12 @@ type Node struct {
 	NodeFacts
 }
 
-// NodeFacts is what the judge needs of a node besides what the admin API shows.
+// NodeFacts is what an examination needs to know about a node, besides what the admin API shows.
 type NodeFacts struct {
-	Port      Port   // of a node that does not answer
+	Port      Port   // how the port of a node that does not answer reacts
 	DialError string // why it cannot connect, if the network is not the cause
-	GivenUp   bool   // by a recovery; no new node has replaced it yet
-	Revoked   bool   // the last certificate that it has told the cluster
+	GivenUp   bool   // a recovery has abandoned the node, and no new node has replaced it yet
+	Revoked   bool   // the last certificate that the node reported to the cluster is revoked
 
 	Joined time.Time // when it joined the cluster
 
@@ -69,7 +71,7 @@ type NodeFacts struct {
 	DiskFloor    uint64    // bytes that it keeps free
 	Clock        time.Time // zero: not known
 	Certificates []Certificate
-	Reached      []Reached
+	Reached      []Reached // the quotas that clients have reached
 	Failures     []Failure
 	Restarts     []Restart    // the newest first
 	Hosts        []netip.Addr // of its clients, at most MostHosts
@@ -112,7 +114,7 @@ const (
 	PortAccepts
 )
 
-// Certificate is one that a node needs.
+// Certificate is the period of validity of a certificate.
 type Certificate struct {
 	Begins time.Time `json:"begins"` // zero: not known
 	Ends   time.Time `json:"ends"`
@@ -227,7 +229,8 @@ type Survey struct {
 	Forecasts      catchup.Forecasts
 }
 
-// Add completes a snapshot with the survey from which its activity comes. It sets the partitions that are stopped or electing there.
+// Add completes a snapshot with the survey from which its activity comes. It also fills in Stopped and Electing in the
+// activity of each stream.
 func (s *Snapshot) Add(survey *Survey) {
 	s.Asked = survey.Asked
 	s.Joined = survey.Joined
@@ -238,7 +241,8 @@ func (s *Snapshot) Add(survey *Survey) {
 	}
 	for _, st := range s.Streams {
 		st.Groups = survey.Groups[st.Name]
-		st.Activity.Stopped, st.Activity.Electing = s.stopped(st), s.electing(st)
+		st.Activity.Stopped = s.stopped(st)
+		st.Activity.Electing = s.electing(st)
 	}
 }
 

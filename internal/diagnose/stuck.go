@@ -11,7 +11,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// explainStuck adds a consumer whose members finish nothing in some partitions, the most idle one first.
+// explainStuck adds a finding for a consumer that processes nothing in the partitions stuck, of which the most idle
+// comes first. It names the most likely cause, and offers commands to read and skip a record if one is suspect.
 func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer, stuck []*adminv1.ConsumerPartition) {
 	p := c.MostIdle
 	if len(stuck) > 0 { // otherwise its members keep exiting
@@ -19,10 +20,11 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer, stuck []*a
 	}
 	f := found.add(LevelProblem, "consumer-stuck", AboutConsumer(c),
 		"Consumer %s is stuck: it has processed nothing in %s/%d for %s.", c.Name, p.Stream, p.Partition,
-		prose.Roughly(p.Idle.AsDuration())).because("It has %s.", s.left(c))
+		prose.Roughly(p.Idle.AsDuration())).because("It has %s.", s.describeLag(c))
 	if st := s.Named[p.Stream]; st != nil && int(p.Partition) < len(st.Groups) {
-		if n := s.Node(st.Groups[p.Partition].Leader); n != nil && s.unreached(c, st, n) {
-			f.because("Its members do not seem to reach node %d, which leads that partition.", n.Id).do("Look at that node:", "why", "node", n.Id)
+		if n := s.Node(st.Groups[p.Partition].Leader); n != nil && s.membersCutOff(c, st, n) {
+			f.because("Its members do not seem to reach node %d, which leads that partition.",
+				n.Id).do("Look at that node:", "why", "node", n.Id)
 			return
 		}
 	}
@@ -34,7 +36,8 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer, stuck []*a
 		return
 	case failures.exitsWithin(p.Idle.AsDuration()) && failures.leavesByItself():
 		f.because("Its members keep leaving and rejoining without a commit there. A Kafka client does that if a batch takes longer than "+
-			"max.poll.interval.ms, or if its application closes it after an error at offset %d or later. %s", offset, f.lastExit(&failures.exits)).
+			"max.poll.interval.ms, or if its application closes it after an error at offset %d or later. %s",
+			offset, f.lastExit(&failures.exits)).
 			do("Look in their logs. Raise max.poll.interval.ms, take smaller batches, or fix the error. See its members:",
 				"consumer", "show", operand(c.Name))
 		return
@@ -48,16 +51,19 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer, stuck []*a
 		f.because("Its members are connected, but commit in none of its %d partitions with a backlog, so they do not commit at all, or hang. "+
 			"Each rebalance or restart delivers that backlog again.", len(stuck)).
 			do("If they process records, make them commit: check enable.auto.commit and its interval, or their own commit calls.").
-			do("If not, look in their logs what they wait for. See the members and offsets:", "consumer", "show", operand(c.Name))
+			do("If not, look in their logs what they wait for. See the members and offsets:",
+				"consumer", "show", operand(c.Name))
 		return
 	case c.Queue == nil && p.Owner != "" && s.isKafka(c) && worksElsewhere(c, p):
 		f.because("Member %s commits in its other partitions. It has paused this one and not resumed it, "+
 			"or keeps retrying the record at offset %d.",
 			p.Owner, offset)
 	case c.Queue == nil && p.Owner != "" && s.isKafka(c):
-		f.because("Member %s has paused the partition, hangs, fails on the record at offset %d, or does not commit.", p.Owner, offset)
+		f.because("Member %s has paused the partition, hangs, fails on the record at offset %d, or does not commit.",
+			p.Owner, offset)
 	case c.Queue == nil && p.Owner != "":
-		f.because("The client %s is connected, but hangs, fails on the record at offset %d, or does not commit.", p.Owner, offset)
+		f.because("The client %s is connected, but hangs, fails on the record at offset %d, or does not commit.",
+			p.Owner, offset)
 	case c.Queue == nil && c.Speed > 0:
 		explainUnread(f, c)
 		return
@@ -70,7 +76,8 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer, stuck []*a
 	if len(stuck) > 1 {
 		f.because("It is stuck in %d partitions, so the cause may be in another one.", len(stuck))
 	}
-	f.do("Look at the application log, and fix or restart it. See all partitions and their members:", "consumer", "show", operand(c.Name))
+	f.do("Look at the application log, and fix or restart it. See all partitions and their members:",
+		"consumer", "show", operand(c.Name))
 	exits := s.failuresOf(c).exitsWithin(p.Idle.AsDuration())
 	if c.Queue != nil || len(stuck) > 1 && !exits { // no record is suspect
 		return
@@ -96,10 +103,12 @@ func (s *Snapshot) adviseRead(f *Finding, c *adminv1.Consumer, p *adminv1.Consum
 	} else if st := s.Named[p.Stream]; st != nil {
 		subjects = slices.Concat(st.Subjects, st.FormerSubjects)
 	}
-	text, at := "Read the record:", fmt.Sprint("offset:", offset)
+	text := "Read the record:"
+	at := fmt.Sprint("offset:", offset)
 	for _, filter := range c.Filters {
 		if most > 0 && slices.ContainsFunc(subjects, func(subject string) bool { return wire.Overlap(filter, subject) }) {
-			f.do(text, "sub", operand(filter), "--partition", fmt.Sprintf("%s/%d", p.Stream, p.Partition), "--from", at, "--until", at)
+			f.do(text, "sub", operand(filter), "--partition", fmt.Sprintf("%s/%d", p.Stream, p.Partition), "--from", at,
+				"--until", at)
 			text = "If that prints no record, try another of the consumer's filters:"
 			most--
 		}
@@ -120,10 +129,11 @@ func explainUnread(f *Finding, c *adminv1.Consumer) {
 	}
 	f.because("It commits in other partitions, but no member seems to read %s.%s", prose.SomeNames(unread), since).
 		do("Check that all its clients work, and still subscribe to that stream. If partitions were added, restart them, "+
-			"and extend any fixed list of partitions that they assign. See all partitions:", "consumer", "show", operand(c.Name))
+			"and extend any fixed list of partitions that they assign. See all partitions:",
+			"consumer", "show", operand(c.Name))
 }
 
-// largestTurn is how many records of one partition a member may process before it turns to the next.
+// largestTurn is how many records of one partition a member may process before it moves on to the next partition.
 const largestTurn = 1 << 16
 
 // stuckIn returns the partitions in which a consumer makes no progress, the most idle one first. Clients process a large
@@ -138,19 +148,19 @@ func (s *Snapshot) stuckIn(c *adminv1.Consumer) (stuck []*adminv1.ConsumerPartit
 			all = append(all, p)
 		}
 	}
-	round := queueRound(c)
+	round := prefetchWait(c)
 	busy := make(map[string]bool) // by owner; a queue has none
 	for _, p := range all {
-		works := p.Idle.AsDuration() < patienceFor(c) && !p.MembersPaused && (p.Owner != "" || c.Queue != nil)
-		busy[p.Owner] = busy[p.Owner] || works && (s.storedFor(p) >= patienceFor(c) || s.catchesUp(p))
+		works := p.Idle.AsDuration() < stallTimeout(c) && !p.MembersPaused && (p.Owner != "" || c.Queue != nil)
+		busy[p.Owner] = busy[p.Owner] || works && (s.storedFor(p) >= stallTimeout(c) || s.catchesUp(p))
 	}
 	for _, p := range all {
 		idle := p.Idle.AsDuration()
 		passedOver := idle >= FailureWindow && idle.Seconds()*c.Speed > largestTurn*float64(c.Partitions)
 		if c.Queue != nil {
-			passedOver = idle >= patienceFor(c)+round
+			passedOver = idle >= stallTimeout(c)+round
 		}
-		if idle >= patienceFor(c) && (!busy[p.Owner] || passedOver) {
+		if idle >= stallTimeout(c) && (!busy[p.Owner] || passedOver) {
 			stuck = append(stuck, p)
 		}
 	}
@@ -160,13 +170,15 @@ func (s *Snapshot) stuckIn(c *adminv1.Consumer) (stuck []*adminv1.ConsumerPartit
 	return stuck
 }
 
-// queueRound returns how long a record may wait at a worker: twice the time for all that the workers have prefetched.
-func queueRound(c *adminv1.Consumer) time.Duration {
+// prefetchWait returns how long a record may wait at a worker: twice the time that the workers need for all records
+// that they have prefetched.
+func prefetchWait(c *adminv1.Consumer) time.Duration {
 	var records, each float64
 	for _, p := range c.PartitionStates {
 		records += float64(max(p.InFlight, min(p.Lag.GetRecords(), 1)))
-		if acks := p.Speed > 0 || p.Idle != nil && p.Idle.AsDuration() < patienceFor(c); acks {
-			each = min(1/c.Speed, patienceFor(c).Seconds())
+		acksRecords := p.Speed > 0 || (p.Idle != nil && p.Idle.AsDuration() < stallTimeout(c))
+		if acksRecords {
+			each = min(1/c.Speed, stallTimeout(c).Seconds())
 		}
 	}
 	return time.Duration(min(2*(records-1)*each, FailureWindow.Seconds())) * time.Second
@@ -181,6 +193,7 @@ func (s *Snapshot) catchesUp(p *adminv1.ConsumerPartition) bool {
 // worksElsewhere reports whether the owner of a stuck partition seems to commit in another one.
 func worksElsewhere(c *adminv1.Consumer, stuck *adminv1.ConsumerPartition) bool {
 	return c.Speed > 0 && slices.ContainsFunc(c.PartitionStates, func(p *adminv1.ConsumerPartition) bool {
-		return p.Owner == stuck.Owner && p.Idle.AsDuration() < ShortStall/2 && (p.Lag.GetRecords() > 0 || len(c.Members) == 1)
+		return p.Owner == stuck.Owner && p.Idle.AsDuration() < ShortStall/2 &&
+			(p.Lag.GetRecords() > 0 || len(c.Members) == 1)
 	})
 }

@@ -37,31 +37,31 @@ func (t Target) String() string {
 // Targets returns everything that has a name, including deleted streams.
 func (s *Snapshot) Targets() (all []Target) {
 	for _, st := range s.Streams {
-		all = append(all, Target{KindStream, st.Name})
+		all = append(all, Target{Kind: KindStream, Name: st.Name})
 	}
 	for i, st := range s.Deleted { // ordered by name
 		if s.Named[st.Name] == nil && (i == 0 || s.Deleted[i-1].Name != st.Name) {
-			all = append(all, Target{KindStream, st.Name})
+			all = append(all, Target{Kind: KindStream, Name: st.Name})
 		}
 	}
 	for _, c := range s.Consumers {
-		all = append(all, Target{KindConsumer, c.Name})
+		all = append(all, Target{Kind: KindConsumer, Name: c.Name})
 	}
 	known := s.consumersByName()
 	groups := s.kafkaGroups()
 	for i, g := range groups {
 		if known[g.Name] == nil && !s.Unanswered && (i == 0 || groups[i-1].Name != g.Name) {
-			all = append(all, Target{KindConsumer, g.Name})
+			all = append(all, Target{Kind: KindConsumer, Name: g.Name})
 		}
 	}
 	for _, n := range s.Nodes {
-		all = append(all, Target{KindNode, strconv.FormatUint(n.Id, 10)})
+		all = append(all, Target{Kind: KindNode, Name: strconv.FormatUint(n.Id, 10)})
 	}
 	return all
 }
 
-// Resolve finds what a name means. kind may be empty. Then a name is a subject only if nothing else has it, because a stream usually
-// captures its own name.
+// Resolve finds what a name means. kind may be empty. Then a name is a subject only if nothing else has it, because a
+// stream usually captures its own name.
 func (s *Snapshot) Resolve(kind, name string) (Target, error) {
 	var found []Target
 	var names []string
@@ -76,7 +76,7 @@ func (s *Snapshot) Resolve(kind, name string) (Target, error) {
 	}
 	for _, n := range s.Nodes {
 		if n.Address == name && (kind == "" || kind == KindNode) {
-			found = append(found, Target{KindNode, strconv.FormatUint(n.Id, 10)})
+			found = append(found, Target{Kind: KindNode, Name: strconv.FormatUint(n.Id, 10)})
 		}
 	}
 	invalid := wire.ValidFilter(name)
@@ -89,12 +89,23 @@ func (s *Snapshot) Resolve(kind, name string) (Target, error) {
 			kinds = append(kinds, "a "+t.Kind)
 			commands = append(commands, "tidewire why "+t.Kind+" "+prose.QuoteArg(t.Name))
 		}
-		return Target{}, &problem.Error{ID: explain.AmbiguousName, What: fmt.Sprintf("%q is %s", name, strings.Join(kinds, " and ")), Code: problem.ExitUsage,
-			Todo: "say which: " + strings.Join(commands, ", or ")}
+		return Target{}, &problem.Error{
+			ID:   explain.AmbiguousName,
+			What: fmt.Sprintf("%q is %s", name, strings.Join(kinds, " and ")),
+			Code: problem.ExitUsage,
+			Todo: "say which: " + strings.Join(commands, ", or "),
+		}
 	case kind == KindSubject && invalid != nil:
-		return Target{}, &problem.Error{ID: explain.Usage, What: "that is not a subject", Err: invalid, Code: problem.ExitUsage, Todo: "see tidewire why --help"}
-	case kind == KindSubject, kind == "" && invalid == nil && (len(s.capturing(name)) > 0 || strings.ContainsAny(name, ".*>") && !strings.Contains(name, ":")):
-		return Target{KindSubject, name}, nil
+		return Target{}, &problem.Error{
+			ID:   explain.Usage,
+			What: "that is not a subject",
+			Err:  invalid,
+			Code: problem.ExitUsage,
+			Todo: "see tidewire why --help",
+		}
+	case kind == KindSubject, kind == "" && invalid == nil &&
+		(len(s.capturing(name)) > 0 || strings.ContainsAny(name, ".*>") && !strings.Contains(name, ":")):
+		return Target{Kind: KindSubject, Name: name}, nil
 	}
 	return Target{}, s.unknown(kind, name, names)
 }

@@ -11,8 +11,13 @@ func (s *Snapshot) examineTopicConfigs(found *Findings, st *Stream) {
 		return
 	}
 	asked, _ := kafkatopic.Parse(st.KafkaSettings) // the node has checked them
-	topic := kafkatopic.Topic{Settings: asked, Replicas: int(st.Replicas), Compacted: st.KeepLatest > 0,
-		Tiered: st.Tiering != nil, RecordLimit: wire.RecordLimit(st.MaxRecordBytes)}
+	topic := kafkatopic.Topic{
+		Settings:    asked,
+		Replicas:    int(st.Replicas),
+		Compacted:   st.KeepLatest > 0,
+		Tiered:      st.Tiering != nil,
+		RecordLimit: wire.RecordLimit(st.MaxRecordBytes),
+	}
 	var note *Finding
 	for _, c := range kafkatopic.Configs {
 		value, shortfall := topic.Value(&c)
@@ -20,7 +25,8 @@ func (s *Snapshot) examineTopicConfigs(found *Findings, st *Stream) {
 			continue
 		}
 		if note == nil {
-			note = found.add(levelNote, "topic-config-unmet", st.About(), "Stream %s gives less than a Kafka client has asked for.", st.Name).
+			note = found.add(levelNote, "topic-config-unmet", st.About(),
+				"Stream %s gives less than a Kafka client has asked for.", st.Name).
 				do("If the application does not rely on the config, delete it with a Kafka client.")
 		}
 		if value == "" {

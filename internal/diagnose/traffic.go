@@ -52,7 +52,8 @@ func (p *Publisher) RateAt(now time.Time) float64 {
 	return p.Rate * math.Exp(-max(now.Sub(p.Last), 0).Seconds()/PublisherWindow.Seconds())
 }
 
-// Interrupted reports whether an outage, a restore, a move or a mirror process decides what the stream stores, instead of its publishers.
+// Interrupted reports whether an outage, a restore, a move or a mirror process decides what the stream stores, instead
+// of its publishers.
 func (s *Snapshot) Interrupted(st *Stream) bool {
 	restored := st.Restoring && st.Mirror == nil
 	return restored || st.ReadOnly != nil || mirrorTrouble(st.Mirror, s.Now) != "" || len(s.stopped(st)) > 0
@@ -60,8 +61,9 @@ func (s *Snapshot) Interrupted(st *Stream) bool {
 
 // trafficOf combines the reports of the nodes. Its rates are those of the whole stream.
 //
-// One node cannot decide: its replica may lag or catch up, and it may lack partitions. So a silence needs quiet on
-// all replicas. A flood needs most replicas of one partition, and a total above the usual range. So does a long one.
+// One node cannot decide: its replica may lag or catch up, and it may lack partitions. So a stream is silent only if
+// all replicas are quiet. It is flooded if most replicas of one partition say so, and the total is above the usual
+// range. Long needs such a majority too.
 func (s *Snapshot) trafficOf(st *Stream) (sum Traffic) {
 	var learned, rate, busiest float64
 	var silent, flood []time.Time
@@ -122,22 +124,27 @@ func (s *Snapshot) examineTraffic(found *Findings, st *Stream) {
 		return
 	}
 	since := fmt.Sprintf("for %s, since %s", s.elapsed(t.Since), t.Since.UTC().Format("Jan 2 15:04 MST"))
-	rates := fmt.Sprintf("It stores %s. Its usual range at this hour is %s to %s.", perSecond(t.Rate), perSecond(t.Low), perSecond(t.High))
+	rates := fmt.Sprintf("It stores %s. Its usual range at this hour is %s to %s.",
+		perSecond(t.Rate), perSecond(t.Low), perSecond(t.High))
 	if t.Silent {
-		f := found.add(levelNote, "stream-silent", st.About(), "Stream %s has been silent %s.", st.Name, since).because("%s", rates)
+		f := found.add(levelNote, "stream-silent", st.About(), "Stream %s has been silent %s.",
+			st.Name, since).because("%s", rates)
 		if t.Low <= t.Quiet {
 			f.because("The silence includes times at which it usually gets records.")
 		}
 		s.nameStopped(f, s.PublishersOf(st), t.Since)
-		f.do("Check that its publishers run, and read their errors. To see which are connected:", "client", "ls", "--stream", st.Name)
+		f.do("Check that its publishers run, and read their errors. To see which are connected:",
+			"client", "ls", "--stream", st.Name)
 		return
 	}
-	f := found.add(levelNote, "stream-flood", st.About(), "Stream %s has had far more traffic than usual %s.", st.Name, since).because("%s", rates)
+	f := found.add(levelNote, "stream-flood", st.About(), "Stream %s has had far more traffic than usual %s.",
+		st.Name, since).because("%s", rates)
 	if t.Long {
 		f.Level = levelWarning
 	}
 	s.nameFlooding(f, s.PublishersOf(st), t.Since)
-	f.do("If that is not intended, stop or fix the publisher. To see the busiest clients:", "client", "ls", "--stream", st.Name, "--sort", "publish-bytes").
+	f.do("If that is not intended, stop or fix the publisher. To see the busiest clients:",
+		"client", "ls", "--stream", st.Name, "--sort", "publish-bytes").
 		do("See whether the disks have room for it:", "forecast")
 }
 
@@ -184,6 +191,7 @@ func busiestAt(all []Publisher, at time.Time) []Publisher {
 	return all
 }
 
+// nameStopped adds to a finding about a silence what the stream's busiest earlier publishers do now.
 func (s *Snapshot) nameStopped(f *Finding, all []Publisher, since time.Time) {
 	all = slices.DeleteFunc(all, func(p Publisher) bool { return p.First.Sub(since) > changeWithin })
 	for _, p := range busiestAt(all, since) {
@@ -198,6 +206,7 @@ func (s *Snapshot) nameStopped(f *Finding, all []Publisher, since time.Time) {
 	}
 }
 
+// nameFlooding adds the busiest publishers to a finding about a flood.
 func (s *Snapshot) nameFlooding(f *Finding, all []Publisher, since time.Time) {
 	for _, p := range busiestAt(all, s.Now) {
 		does := "sends " + perSecond(p.RateAt(s.Now))

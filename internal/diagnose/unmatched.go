@@ -22,6 +22,8 @@ func (s *Snapshot) examineUnmatched(found *Findings, streams []*Stream) {
 		}
 		st := streams[i]
 		m := matched[j]
+		// Report only a clear change: no record has matched since the misses began, and until then at least ten records
+		// matched for each one that did not.
 		earlier := t.Total - t.within(m.Ago+2*FailureStep)
 		if m.Ago < time.Duration(t.steps()[unmatchedSteps-1])*FailureStep || m.Total < 4+10*earlier {
 			continue

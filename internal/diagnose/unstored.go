@@ -9,9 +9,11 @@ import (
 )
 
 const (
-	// Retries cause a few duplicates and conflicts: so many in a minute, or this part of the stored records.
-	fewUnstored, manyUnstored = 10, 0.2
-	// manyConflicts is more in a minute than some clients cause that wait for a lock.
+	// Retries cause a few duplicates and conflicts. Fewer than fewUnstored in a minute are normal, and so are fewer
+	// than the fraction manyUnstored of the stored records.
+	fewUnstored  = 10
+	manyUnstored = 0.2
+	// manyConflicts is more conflicts in a minute than a few clients cause while they wait for a lock.
 	manyConflicts = 300
 )
 
@@ -23,21 +25,25 @@ func (s *Snapshot) examineUnstored(found *Findings, streams []*Stream) {
 			continue
 		}
 		st := streams[i]
-		count, rate := float64(t.within(time.Minute)), st.Activity.PublishedRecords
+		count := float64(t.within(time.Minute))
+		rate := st.Activity.PublishedRecords
 		switch stored := rate * time.Minute.Seconds(); {
 		case count < max(fewUnstored, manyUnstored*stored):
 		case t.Kind == Deduplicated:
-			found.add(levelWarning, "stream-duplicates", st.About(), "Stream %s has discarded %s as duplicates %s.", st.Name,
+			found.add(levelWarning, "stream-duplicates", st.About(), "Stream %s has discarded %s as duplicates %s.",
+				st.Name,
 				prose.Plural(t.within(FailureWindow), "record"), t.period()).
 				because("They had the message id of an earlier record, so they were acked but not stored. It stores %s.%s",
 					prose.Rate(rate), s.namePublishers(st)).
-				do("Unless these are retries, give each record its own id (Nats-Msg-Id). See the clients:", "client", "ls", "--stream", st.Name)
+				do("Unless these are retries, give each record its own id (Nats-Msg-Id). See the clients:",
+					"client", "ls", "--stream", st.Name)
 		default:
 			f := found.add(levelNote, "stream-conflicts", st.About(), "Stream %s has refused %s %s.", st.Name,
 				prose.Numbered(t.within(FailureWindow), "conditional publish", "conditional publishes"), t.period()).
 				because("Their expected offset, sequence or revision was not the latest. It stores %s.%s",
 					prose.Rate(rate), s.namePublishers(st)).
-				do("Look for writers that compete for one key, or that retry without reading again:", "client", "ls", "--stream", st.Name)
+				do("Look for writers that compete for one key, or that retry without reading again:",
+					"client", "ls", "--stream", st.Name)
 			if count >= max(manyConflicts, stored/2) {
 				f.Level = levelWarning
 			}
@@ -62,13 +68,15 @@ func (s *Snapshot) namePublishers(st *Stream) string {
 // Unstored returns the names of the streams that have left out publishes in the last minute.
 func (s *Snapshot) Unstored() (names []string) {
 	for _, t := range s.unstored() {
-		if i := slices.IndexFunc(s.Streams, func(st *Stream) bool { return st.Id == t.Stream }); i >= 0 && t.within(time.Minute) >= fewUnstored {
+		i := slices.IndexFunc(s.Streams, func(st *Stream) bool { return st.Id == t.Stream })
+		if i >= 0 && t.within(time.Minute) >= fewUnstored {
 			names = append(names, s.Streams[i].Name)
 		}
 	}
 	return names
 }
 
+// unstored returns the publishes that were not stored because they were duplicates, or their condition did not hold.
 func (s *Snapshot) unstored() []*tally {
 	return append(tallies(s.Nodes, Deduplicated, byCause), tallies(s.Nodes, Conflict, byCause)...)
 }
@@ -80,7 +88,8 @@ func (s *Snapshot) explainFull(found *Findings, t *tally) bool {
 		return false
 	}
 	if !slices.ContainsFunc(*found, func(f Finding) bool { return f.About == st.About() }) {
-		found.add(LevelProblem, "stream-full", st.About(), "Stream %s is full, and refuses the publishes of NATS clients.", st.Name).
+		found.add(LevelProblem, "stream-full", st.About(),
+			"Stream %s is full, and refuses the publishes of NATS clients.", st.Name).
 			because("It %s, and has discard: new. The %s was refused %s %s.", st.keeps(), t.who(),
 				prose.Plural(t.within(FailureWindow), "time"), t.period()).
 			do("Raise its max_msgs or max_bytes with a NATS client. With work-queue or interest retention, " +

@@ -20,7 +20,11 @@ func (s *Snapshot) Why(t Target) *Report {
 
 // examine returns a report with all findings, also those that have not lasted yet.
 func (s *Snapshot) examine(t Target) *Report {
-	r := &Report{About: t.String(), State: "it does not exist", Checked: slices.Concat(streamChecks, consumerChecks, nodeChecks)}
+	r := &Report{
+		About:   t.String(),
+		State:   "it does not exist",
+		Checked: slices.Concat(streamChecks, consumerChecks, nodeChecks),
+	}
 	found := &r.Findings
 	s.examineCatalog(found)
 	switch t.Kind {
@@ -51,7 +55,8 @@ func (s *Snapshot) examine(t Target) *Report {
 	s.examineCredentials(found, t)
 	s.examineIssuers(found, t)
 	s.examineRefusals(found, t)
-	r.Checked = append(r.Checked, "failures: refused clients, expiring tokens, redeliveries, dropped records, rebalances, restarts and background tasks")
+	r.Checked = append(r.Checked,
+		"failures: refused clients, expiring tokens, redeliveries, dropped records, rebalances, restarts and background tasks")
 	r.Checked = append(r.Checked, "cluster: a majority answers; clocks, certificates, corrupt records and object storage")
 	return r
 }
@@ -87,7 +92,8 @@ func (s *Snapshot) whyCluster(r *Report) {
 	for _, st := range s.Deleted {
 		s.examineDeleted(&r.Findings, st)
 	}
-	r.State = fmt.Sprintf("%d of %s up, %s, %s; %s published", up, prose.Plural(len(s.Nodes), "node"), prose.Plural(len(s.Streams), "stream"),
+	r.State = fmt.Sprintf("%d of %s up, %s, %s; %s published",
+		up, prose.Plural(len(s.Nodes), "node"), prose.Plural(len(s.Streams), "stream"),
 		prose.Plural(len(s.Consumers), "consumer")+youMaySee(len(s.Withheld) > 0), prose.Rate(published))
 	if s.Unanswered {
 		r.State += "; the consumers of partitions without a leader are not known"
@@ -100,7 +106,9 @@ func (s *Snapshot) whyNode(r *Report, n *Node) {
 	r.Checked = slices.Concat(nodeChecks, []string{"streams: those with replicas on the node take publishes"})
 	s.examineNode(&r.Findings, n)
 	s.examineNodeFailures(&r.Findings, []*Node{n})
-	s.examineOutages(&r.Findings, slices.DeleteFunc(slices.Clone(s.Streams), func(st *Stream) bool { return !slices.Contains(st.Activity.Nodes, n.Id) }))
+	s.examineOutages(&r.Findings, slices.DeleteFunc(slices.Clone(s.Streams), func(st *Stream) bool {
+		return !slices.Contains(st.Activity.Nodes, n.Id)
+	}))
 	if st := s.Named[n.Activity.GetLargestStream()]; st != nil {
 		s.examineRetention(&r.Findings, st)
 	}
@@ -159,7 +167,8 @@ func (s *Snapshot) whySubject(r *Report, filter string) {
 
 // explainUncaptured adds a subject or filter that no stream captures.
 func (s *Snapshot) explainUncaptured(found *Findings, filter string) {
-	f := found.add(LevelProblem, "subject-uncaptured", "subject "+filter, "No stream%s captures %s.", youMaySee(len(s.Hidden) > 0), filter).
+	f := found.add(LevelProblem, "subject-uncaptured", "subject "+filter, "No stream%s captures %s.",
+		youMaySee(len(s.Hidden) > 0), filter).
 		because("Readers get nothing, and only a node for experiments (tidewire dev) creates a stream for a publish.")
 	if len(s.Hidden) > 0 {
 		f.do("If the stream exists, ask an administrator for a permission on this subject.")
@@ -172,7 +181,9 @@ func (s *Snapshot) explainUncaptured(found *Findings, filter string) {
 	if near := prose.Nearest(filter, names); near != "" {
 		f.do("If you meant "+near+":", "why", operand(near))
 	} else if st := s.Named[prose.Nearest(first, names)]; st != nil {
-		f.because("Stream %s captures %s.", st.Name, prose.SomeNames(st.Subjects)).do("Correct the subject, or add it to that stream:", "stream", "edit", operand(st.Name), "--add-subject", filter)
+		f.because("Stream %s captures %s.", st.Name, prose.SomeNames(st.Subjects)).
+			do("Correct the subject, or add it to that stream:",
+				"stream", "edit", operand(st.Name), "--add-subject", filter)
 	}
 	f.do("Create a stream for it:", "stream", "create", "NAME", "--subject", filter)
 	for _, st := range s.Deleted {
