@@ -14,36 +14,38 @@ import (
 // Forecasts has a forecast for each consumer and stream with lag.
 type Forecasts []*adminv1.ConsumerForecast
 
-// Of returns the forecast of a consumer in some streams, or nil if it has none. The consumer has caught up when it has in
-// all of them. The other times, Stream, Basis and Warns are those of the stream that loses records first.
-func (all Forecasts) Of(consumer string, streams ...string) (whole *adminv1.ConsumerForecast) {
+// Of combines the forecasts of a consumer in some streams, and returns nil if there are none. The consumer has caught
+// up when it has caught up in all streams. The other times, Stream, Basis and Warns come from the stream that loses
+// records first.
+func (all Forecasts) Of(consumer string, streams ...string) (combined *adminv1.ConsumerForecast) {
 	for _, f := range all {
 		if f.Consumer != consumer || !slices.Contains(streams, f.Stream) {
 			continue
 		}
-		if whole == nil {
-			whole = proto.CloneOf(f)
+		if combined == nil {
+			combined = proto.CloneOf(f)
 			continue
 		}
-		left := whole.LeftRecords + f.LeftRecords
-		speed := whole.Speed + f.Speed
-		caughtUp := whole.CaughtUpTime
-		atMost := whole.LeftAtMost || f.LeftAtMost
+		left := combined.LeftRecords + f.LeftRecords
+		speed := combined.Speed + f.Speed
+		caughtUp := combined.CaughtUpTime
+		atMost := combined.LeftAtMost || f.LeftAtMost
 		if before(caughtUp, f.CaughtUpTime) {
 			caughtUp = f.CaughtUpTime
 		}
-		if LosesBefore(f, whole) {
-			whole = proto.CloneOf(f)
+		if LosesBefore(f, combined) {
+			combined = proto.CloneOf(f)
 		}
-		whole.LeftRecords = left
-		whole.Speed = speed
-		whole.CaughtUpTime = caughtUp
-		whole.LeftAtMost = atMost
+		combined.LeftRecords = left
+		combined.Speed = speed
+		combined.CaughtUpTime = caughtUp
+		combined.LeftAtMost = atMost
 	}
-	return whole
+	return combined
 }
 
-// LosesBefore reports whether a loses records before b, which may be nil. If neither is expected to, the fast course decides.
+// LosesBefore reports whether a loses records before b, which may be nil. If neither is expected to lose any, it
+// compares their EarlyTime.
 func LosesBefore(a, b *adminv1.ConsumerForecast) bool {
 	if a.LosesTime == nil && b.GetLosesTime() == nil {
 		return before(a.EarlyTime, b.GetEarlyTime())
