@@ -23,13 +23,16 @@ type Verdict struct {
 	Broke bool    // its links were down a moment ago, while it ran
 	Hangs Cause   // Silent, DiskHung or empty
 	Loses Cause   // Pausing, DiskStalls, Dropouts or empty
-	Share float64 // of the time that it loses
+	Share float64 // the fraction of time that the node loses
 
 	// These make a node slow, but not sick. They can hold for all nodes at once.
-	SlowDisk, SlowerDisk  bool // by itself; compared to OthersSync
-	Starved, KeepsPausing bool
-	StarvedAlone          bool
-	Lossy, Far            bool
+	SlowDisk     bool // its syncs are slow in absolute terms
+	SlowerDisk   bool // its syncs are far slower than OthersSync
+	Starved      bool // it lacks CPU time
+	KeepsPausing bool // it is starved, with several long pauses
+	StarvedAlone bool // it is starved, and the other nodes are far better off
+	Lossy        bool // its mean round trip is far above its shortest
+	Far          bool // its round trips are far longer than those between the other nodes
 
 	OthersSync time.Duration // the median of the other nodes, or the shorter of two; 0: not known
 	Trip       RoundTrip     // its fastest
@@ -50,7 +53,7 @@ const (
 	// FarWorse is the factor between a node and those that are far better off.
 	FarWorse = 4
 
-	slowerSync = 10 * time.Millisecond // no faster disk is slower than the others
+	slowerSync = 10 * time.Millisecond // a disk with faster syncs never counts as SlowerDisk
 	// SlowSync is the sync time of a slow disk.
 	SlowSync = 100 * time.Millisecond
 	// starvedLateness is the lateness of a node that lacks CPU time. Busy nodes have a few milliseconds.
@@ -82,7 +85,8 @@ func Judge(node uint64, nodes int, reports map[uint64]Report) (v Verdict) {
 	switch {
 	case majority(func(r Report) bool { return r.Links[node].Silent }):
 		v.Hangs = Silent
-	case own.DiskHangs > 0 && majority(func(r Report) bool { return r.DiskHangs == 0 && own.DiskHangs >= FarWorse*max(r.Longest, r.Usual) }):
+	case own.DiskHangs > 0 &&
+		majority(func(r Report) bool { return r.DiskHangs == 0 && own.DiskHangs >= FarWorse*max(r.Longest, r.Usual) }):
 		v.Hangs = DiskHung
 	case majority(func(r Report) bool { return r.Links[node].Silent || r.Links[node].Broke }):
 		v.Broke = true
@@ -95,7 +99,8 @@ func Judge(node uint64, nodes int, reports map[uint64]Report) (v Verdict) {
 	case majority(stallsLess):
 		v.Loses = DiskStalls
 		v.Share = own.Stalled
-	case answers && losesMore(silent, own.Paused) && majority(func(r Report) bool { return losesMore(r.Links[node].Lost, othersSilent) }):
+	case answers && losesMore(silent, own.Paused) &&
+		majority(func(r Report) bool { return losesMore(r.Links[node].Lost, othersSilent) }):
 		v.Loses = Dropouts
 		v.Share = silent
 	}
@@ -104,9 +109,11 @@ func Judge(node uint64, nodes int, reports map[uint64]Report) (v Verdict) {
 	return v
 }
 
+// losesMore reports whether a share of lost time is enough to be sick, and far worse than other.
 func losesMore(share, other float64) bool { return share >= max(sickShare, FarWorse*other) }
 
-// silences returns the largest shares of silences: those of a node, and those between the other nodes.
+// silences returns the largest share of time in which any node heard nothing from the given node, and the largest such
+// share between the other nodes.
 func silences(node uint64, reports map[uint64]Report) (own, others float64) {
 	for from, r := range reports {
 		for to, l := range r.Links {
@@ -120,6 +127,7 @@ func silences(node uint64, reports map[uint64]Report) (own, others float64) {
 	return own, others
 }
 
+// judgeDisk sets OthersSync, SlowDisk and SlowerDisk. It needs Starved, so judgeDelays must run first.
 func (v *Verdict) judgeDisk(node uint64, reports map[uint64]Report) {
 	var others []time.Duration
 	for id, r := range reports {
@@ -139,6 +147,7 @@ func (v *Verdict) judgeDisk(node uint64, reports map[uint64]Report) {
 	v.SlowerDisk = v.OthersSync > 0 && sync >= max(slowerSync, FarWorse*v.OthersSync)
 }
 
+// judgeDelays sets the fields about CPU time and round trips.
 func (v *Verdict) judgeDelays(node uint64, reports map[uint64]Report) {
 	own := reports[node]
 	othersLateness := time.Duration(0)

@@ -8,7 +8,8 @@ import (
 
 const (
 	// A node sends a beat after MinBeat to MaxBeat. With a fixed time, it could miss pauses of the same period.
-	MinBeat, MaxBeat = 150 * time.Millisecond, 250 * time.Millisecond
+	MinBeat = 150 * time.Millisecond
+	MaxBeat = 250 * time.Millisecond
 	// HurriedBeat replaces them while a silence or a stall may soon be unusual.
 	HurriedBeat = 50 * time.Millisecond
 
@@ -20,17 +21,20 @@ const (
 	MaxLoss = time.Second
 
 	// shareWindow and usualWindow are the time constants of the shares, and of what is usual for a link.
-	shareWindow, usualWindow = 10 * time.Second, 30 * time.Second
+	shareWindow = 10 * time.Second
+	usualWindow = 30 * time.Second
 
 	// A silence is unusual after silentAfter, and a stall after hungAfter, or later on a slow link or disk.
-	silentAfter, hungAfter = 600 * time.Millisecond, time.Second
+	silentAfter = 600 * time.Millisecond
+	hungAfter   = time.Second
 	// brokeFor is how long a node reports Link.Broke. The other nodes may connect later.
 	brokeFor = 2 * time.Second
-	// unusual is how many times the usual delay of a link or a disk is far outside it.
+	// unusual is the factor by which a delay must exceed the usual delay of a link or a disk to count.
 	unusual = 10
 )
 
-// Sample is what a node measures before each beat.
+// Sample is what a node measures before each beat. It has three kinds of lost time: in a pause the process does not
+// run, in a stall the disk completes no sync, and in a silence another node sends nothing.
 type Sample struct {
 	Slept, Late time.Duration // since the last sample: the time of the timer, and by how much it was late
 	Excused     bool          // the node starts or stops, which is much work for its process and its disk
@@ -124,13 +128,19 @@ func (o *Observer) Observe(s Sample) (b Beat, hurry bool) {
 		o.stalled = 0
 		o.stall = 0
 	}
-	b = Beat{Paused: rounded(o.paused), Stalled: rounded(o.stalled), Longest: o.longest.Truncate(MinStall), Usual: o.sync.Truncate(slowerSync)}
+	b = Beat{
+		Paused:  rounded(o.paused),
+		Stalled: rounded(o.stalled),
+		Longest: o.longest.Truncate(MinStall),
+		Usual:   o.sync.Truncate(slowerSync),
+	}
 	if DiskHangs(o.stall, s.Sync) {
 		b.DiskHangs = o.stall
 	}
 	hurry = b.DiskHangs == 0 && DiskHangs(o.stall+MaxBeat, s.Sync)
 
-	links, connected := make(map[uint64]linkState, len(s.Links)), s.reachesMajority()
+	links := make(map[uint64]linkState, len(s.Links))
+	connected := s.reachesMajority()
 	for node, sample := range s.Links {
 		l := o.links[node].after(sample, s.Slept, pause)
 		if !connected { // the fault may be that of this node
@@ -138,11 +148,12 @@ func (o *Observer) Observe(s Sample) (b Beat, hurry bool) {
 		}
 		links[node] = l
 		hurry = hurry || l.silence >= minSilence && !l.Silent
-		if told := (Link{l.Silent, l.Broke, rounded(l.Lost)}); told != (Link{}) {
+		reported := Link{Silent: l.Silent, Broke: l.Broke, Lost: rounded(l.Lost)}
+		if reported != (Link{}) {
 			if b.Links == nil {
 				b.Links = make(map[uint64]Link)
 			}
-			b.Links[node] = told
+			b.Links[node] = reported
 		}
 	}
 	o.links = links
@@ -164,7 +175,8 @@ func (l linkState) after(s LinkSample, slept, pause time.Duration) linkState {
 
 	before := l.silence
 	l.silence = min(s.Silence, before+slept)
-	least := max(minSilence, 2*s.RoundTrip) // on a narrow link that is full, a beat waits behind the packets of other connections
+	// On a narrow link that is full, a beat waits behind the packets of other connections.
+	least := max(minSilence, 2*s.RoundTrip)
 	l.Lost = addLoss(l.Lost, max(loss(l.silence, least)-loss(before, least)-pause, 0), slept)
 
 	limit := silentAfter + 2*s.RoundTrip + time.Duration(unusual*l.usual)
@@ -179,10 +191,12 @@ func weight(step, window time.Duration) float64 {
 	return -math.Expm1(-step.Seconds() / window.Seconds())
 }
 
+// faded returns d after it has decayed exponentially for one step.
 func faded(d, step time.Duration) time.Duration {
 	return time.Duration(float64(d) * (1 - weight(step, shareWindow)))
 }
 
+// addLoss updates the moving average share with a step in which the time lost was lost.
 func addLoss(share float64, lost, step time.Duration) float64 {
 	return share + (lost.Seconds()/step.Seconds()-share)*weight(step, shareWindow)
 }
@@ -191,11 +205,12 @@ func rounded(share float64) float64 { return math.Floor(100*min(share, 1)) / 100
 
 func (o *Observer) noteLateness(s Sample) {
 	o.age += s.Slept + s.Late
-	o.late = append(o.late, lateSample{o.age, s.Slept, s.Late})
+	o.late = append(o.late, lateSample{at: o.age, slept: s.Slept, late: s.Late})
 	o.late = o.late[slices.IndexFunc(o.late, func(l lateSample) bool { return o.age-l.at < time.Minute }):]
 }
 
-// Lateness returns the fields of a Report with that name and Pauses. One pause is no trouble, so the mean lacks the longest.
+// Lateness returns the values for Report.Lateness and Report.Pauses. A single pause is no problem, so the mean leaves
+// out the longest one.
 func (o *Observer) Lateness() (mean time.Duration, p Pauses) {
 	var most time.Duration
 	for _, l := range o.late {

@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// Probation is what the catalog remembers of a node that was sick.
+// Probation is what the catalog remembers of a node that was sick. The node should not lead until it has been healthy
+// for Term. Each new illness is a strike, and more strikes make the term longer.
 type Probation struct {
 	Cause   Cause `json:"cause,omitempty"` // empty: the probation has ended
 	Strikes int   `json:"strikes,omitempty"`
@@ -13,8 +14,9 @@ type Probation struct {
 
 const (
 	// firstTerm is the probation for a single hang. The second strike gets secondTerm, and each later one doubles that.
-	firstTerm, secondTerm = 3 * time.Second, time.Minute
-	maxStrikes            = 7
+	firstTerm  = 3 * time.Second
+	secondTerm = time.Minute
+	maxStrikes = 7
 	// forgiveAfter is for how long a node must be healthy to lose its strikes.
 	forgiveAfter = time.Hour
 )
@@ -42,7 +44,8 @@ type History struct {
 	relapsed  bool // it has become sick since probation was stored
 }
 
-// Note adds the time since the last call. stored is from the catalog.
+// Note records the node's current verdict. step is the time since the last call, and stored is the node's probation in
+// the catalog.
 func (h *History) Note(step time.Duration, v Verdict, stored Probation) {
 	if stored.Strikes > h.probation.Strikes { // this node may see that illness only later, for example if it was cut off itself
 		h.ill = true
@@ -51,7 +54,9 @@ func (h *History) Note(step time.Duration, v Verdict, stored Probation) {
 	h.verdict = v
 	h.unchanged += step
 	if stored != h.probation {
-		h.probation, h.unchanged, h.relapsed = stored, 0, h.relapsed && !stored.Active()
+		h.probation = stored
+		h.unchanged = 0
+		h.relapsed = h.relapsed && !stored.Active()
 	}
 	switch {
 	case v.Sick() != "" || v.Broke:
@@ -77,11 +82,11 @@ func (h *History) Review() Probation {
 	mayGrow := !p.Active() || p.Strikes < 2 || h.unchanged >= p.Term()
 	switch {
 	case losing && mayGrow:
-		return Probation{h.lastCause, min(max(p.Strikes+1, 2), maxStrikes)}
+		return Probation{Cause: h.lastCause, Strikes: min(max(p.Strikes+1, 2), maxStrikes)}
 	case h.relapsed && mayGrow:
-		return Probation{h.lastCause, min(p.Strikes+1, maxStrikes)}
+		return Probation{Cause: h.lastCause, Strikes: min(p.Strikes+1, maxStrikes)}
 	case losing && (p.Cause == Silent || p.Cause == DiskHung): // this cause says more
-		return Probation{h.lastCause, p.Strikes}
+		return Probation{Cause: h.lastCause, Strikes: p.Strikes}
 	case h.healthy >= forgiveAfter && !p.Active():
 		return Probation{}
 	case min(h.healthy, h.unchanged) >= p.Term():

@@ -10,13 +10,14 @@ package health
 
 import "time"
 
-// Beat is what a node tells the others about five times a second. That of a healthy node in a healthy cluster is zero.
-// A share is the part of about the last ten seconds that was lost.
+// Beat is the heartbeat that a node sends to the others about five times a second. It is zero for a healthy node in a
+// healthy cluster. A share is the fraction of about the last ten seconds that was lost.
 type Beat struct {
-	Paused    float64         `json:"paused,omitempty"`     // the share in which its process did not run
-	Stalled   float64         `json:"stalled,omitempty"`    // the share in which writes waited, and its disk completed no sync
-	Longest   time.Duration   `json:"longest,omitempty"`    // of its recent stalls
-	Usual     time.Duration   `json:"usual,omitempty"`      // the time of a sync when it last had work, unless that is negligible
+	Paused  float64       `json:"paused,omitempty"`  // the share in which its process did not run
+	Stalled float64       `json:"stalled,omitempty"` // the share in which writes waited, and its disk completed no sync
+	Longest time.Duration `json:"longest,omitempty"` // of its recent stalls
+	// Usual: the time of a sync when it last had work, unless that is negligible.
+	Usual     time.Duration   `json:"usual,omitempty"`
 	DiskHangs time.Duration   `json:"disk_hangs,omitempty"` // the current stall, if that is far longer than usual
 	Links     map[uint64]Link `json:"links,omitempty"`      // by the other node
 	Stopping  bool            `json:"stopping,omitempty"`   // it has begun to stop, which is no sickness
@@ -24,14 +25,15 @@ type Beat struct {
 
 // IsZero reports whether the node has nothing to report.
 func (b Beat) IsZero() bool {
-	return b.Paused == 0 && b.Stalled == 0 && b.Longest == 0 && b.Usual == 0 && b.DiskHangs == 0 && len(b.Links) == 0 && !b.Stopping
+	return b.Paused == 0 && b.Stalled == 0 && b.Longest == 0 && b.Usual == 0 && b.DiskHangs == 0 && len(b.Links) == 0 &&
+		!b.Stopping
 }
 
-// Link is what a node says about the silences of another one.
+// Link is what a node reports about the times in which it heard nothing from another node.
 type Link struct {
-	Silent bool    `json:"silent,omitempty"` // the current one is far longer than usual
+	Silent bool    `json:"silent,omitempty"` // the current silence is far longer than usual
 	Broke  bool    `json:"broke,omitempty"`  // the link has just come back after a while, and the node has not restarted
-	Lost   float64 `json:"lost,omitempty"`   // their share
+	Lost   float64 `json:"lost,omitempty"`   // the share of time that was lost in silences
 }
 
 // Report is all that Judge knows of a node. Only Beat decides whether it is sick.
