@@ -231,7 +231,7 @@ func TestRealDisks(t *testing.T) {
 				return
 			}
 			f := &Forecast{Mean: p.mix}
-			l.course(n, f)
+			l.setSimulationInputs(n, f)
 			for i, q := range []float64{.8, .9, .97} {
 				size := quantile(sorted, q)
 				if used[n-1] >= .995*size {

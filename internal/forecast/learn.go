@@ -15,11 +15,11 @@ const (
 	day  = 48
 	week = 7 * day
 
-	// every is how many slots lie between the past forecasts from which the next one learns.
+	// every is the number of slots between two of the past forecasts that the learner replays.
 	every = 6
-	// remembered is how many of their errors give the range: those of about 20 days.
+	// remembered is how many errors of past forecasts decide the range: those of about 20 days.
 	remembered = 160
-	// judged is how many of them are the record of accuracy: those of two weeks.
+	// judged is how many past forecasts make up the Record of accuracy: those of two weeks.
 	judged = 2 * week / every
 	// enough is how many errors a range or a judgement needs.
 	enough = 12
@@ -29,7 +29,8 @@ const (
 type Forecast struct {
 	Mean      [Horizon]float64
 	Low, High [Horizon]float64 // 90% of the values should lie between them
-	// Sure is false if less than a week is known, if more than half of the last week is missing, or if there are too few past forecasts to judge.
+	// Sure is false if less than a week is known, if more than half of the last week is missing, or if there are too
+	// few past forecasts to judge.
 	Sure   bool
 	Record Record
 
@@ -37,7 +38,8 @@ type Forecast struct {
 	Excess [Horizon][11]float64 // quantiles, in steps of 10%, of the error in the sum of all slots up to this one; see Over
 }
 
-// Record says how good earlier forecasts of the same series were. Errors are means of two weeks, in the unit of the series.
+// Record is the track record of earlier forecasts of the same series. Errors are means over two weeks, in the unit of
+// the series.
 type Record struct {
 	Forecasts int     // how many were compared with what came; 0: there is no record yet
 	Error     float64 // of the forecasts
@@ -46,44 +48,47 @@ type Record struct {
 	Present   float64 // the error of "the latest half hour goes on"
 }
 
-// Worse reports whether "the same as yesterday" was better. Such a forecast is not worth a warning. Less than 2% of the level does not count: a rate
-// that repeats exactly leaves nothing to improve.
+// Worse reports whether "the same as yesterday" was better. Such a forecast is not worth a warning. Less than 2% of the
+// level does not count: a rate that repeats exactly leaves nothing to improve.
 func (r *Record) Worse() bool {
-	return r.Forecasts >= enough && r.behind(r.Yesterday)
+	return r.Forecasts >= enough && r.worseThan(r.Yesterday)
 }
 
-// BeatsPresent reports whether the learned forecast should take over from that of Present. It needs a record, and it wins a tie.
-func (r *Record) BeatsPresent() bool { return r.Forecasts > 0 && !r.behind(r.Present) }
+// BeatsPresent reports whether the learned forecast should take over from that of Present. It needs a record, and it
+// wins a tie.
+func (r *Record) BeatsPresent() bool { return r.Forecasts > 0 && !r.worseThan(r.Present) }
 
-func (r *Record) behind(other float64) bool { return r.Error > other+r.Level/50+1e-6 }
+// worseThan reports whether the error of the forecasts exceeds another error by more than 2% of the level.
+func (r *Record) worseThan(other float64) bool { return r.Error > other+r.Level/50+1e-6 }
 
-// past is a forecast that waits for what comes.
+// past is a replayed forecast that waits to be compared with the actual values.
 type past struct {
-	n     int
-	parts [models][Horizon]float64
-	mix   [Horizon]float64
+	n     int                      // the first slot that it forecasts
+	parts [models][Horizon]float64 // the forecast of each model
+	mix   [Horizon]float64         // their weighted mean
 
-	spread float64 // as of then
+	spread float64 // learner.spread at that time
 }
 
-// learner goes through a history and repeats the forecasts that would have been made. So a forecast needs no state besides the history.
+// learner goes through a history and repeats the forecasts that would have been made. So a forecast needs no state
+// besides the history.
 type learner struct {
-	y       []float64
+	y       []float64 // the history: one mean for each slot
 	sums    []float64 // of all values before the index
-	usual   []float64
+	usual   []float64 // the usual value of each slot, from earlier days
 	smooth  *smoothers
 	smooths int // values that smooth has seen
 	line    *ridge
 	lines   int // values that line has seen
 
-	scale   float64 // the mean difference between a value and yesterday's
-	errs    [models][3]float64
+	scale   float64            // the mean difference between a value and yesterday's
+	errs    [models][3]float64 // the recent error of each model in each span, relative to scale
 	pending []past
 
 	resid  [Horizon][]float64 // errors of past forecasts
 	sum    [Horizon][]float64 // errors of the sum of all slots until then, relative to spread
-	spread float64
-	full   int // how many of the errors are of all models
+	spread float64            // the recent error of forecasts for more than 8 hours ahead
+	full   int                // how many compared forecasts were made with all models
 	record []Record
 }
 
@@ -98,8 +103,8 @@ func span(h int) int {
 	return 2
 }
 
-// Learn returns the forecast for the half hours that follow y, the half-hour means until now, oldest first. Unknown values are NaN. It returns nil
-// if less than a day is known.
+// Learn returns the forecast for the half hours that follow y, the half-hour means until now, oldest first. Unknown
+// values are NaN. It returns nil if less than a day is known.
 func Learn(y []float64) *Forecast {
 	var f *Forecast
 	learn(y, len(y), func(l *learner, n int, p *past) {
@@ -119,13 +124,22 @@ func Learn(y []float64) *Forecast {
 	return f
 }
 
-// learn visits every origin until len(y) that lies a multiple of every slots from end.
+// learn replays the forecasts of the history y, oldest first, and calls visit with each. The forecasts begin at the
+// slots whose distance from end is a multiple of every.
 func learn(y []float64, end int, visit func(*learner, int, *past)) {
 	if len(y) < day {
 		return
 	}
 	y = fill(y)
-	l := &learner{y: y, sums: make([]float64, len(y)+1), usual: make([]float64, len(y)+day), line: newRidge(), lines: 3 * day, smooth: newSmoothers(y[:day]), smooths: day}
+	l := &learner{
+		y:       y,
+		sums:    make([]float64, len(y)+1),
+		usual:   make([]float64, len(y)+day),
+		line:    newRidge(),
+		lines:   3 * day,
+		smooth:  newSmoothers(y[:day]),
+		smooths: day,
+	}
 	for i, v := range y {
 		l.sums[i+1] = l.sums[i] + v
 	}
@@ -178,7 +192,8 @@ func (l *learner) newScale(n int) {
 	}
 }
 
-// compare learns from the forecasts whose day is over at slot n.
+// compare takes the pending forecasts whose day is over at slot n, and compares them with the actual values. It updates
+// the error of each model, the errors for the ranges, and the track record.
 func (l *learner) compare(n int) {
 	for len(l.pending) > 0 && l.pending[0].n+Horizon <= n {
 		p := &l.pending[0]
@@ -224,7 +239,12 @@ func (l *learner) compare(n int) {
 		if !early {
 			l.spread = .8*l.spread + .2*max(far, l.scale/1000)
 		}
-		l.record = newest(append(l.record, Record{Error: err, Yesterday: yesterday, Level: level, Present: present}), judged)
+		l.record = newest(append(l.record, Record{
+			Error:     err,
+			Yesterday: yesterday,
+			Level:     level,
+			Present:   present,
+		}), judged)
 		l.pending = l.pending[1:]
 	}
 }
@@ -238,7 +258,8 @@ func (l *learner) predict(n int) *past {
 	y := l.y[:n]
 	mid := median(slices.Clone(y[n-day:]))
 	for h := range Horizon {
-		p.parts[last][h], p.parts[median24h][h] = y[n-1], mid
+		p.parts[last][h] = y[n-1]
+		p.parts[median24h][h] = mid
 	}
 	use := holtWinters // without a week of history, only the first three, and yesterday for the same day last week
 	copy(p.parts[lastWeek][:], y[n-day:])
@@ -252,6 +273,7 @@ func (l *learner) predict(n int) *past {
 		profile(y, l.usual, &p.parts[dayProfile])
 		l.regress(n, &p.parts[regression])
 	}
+	// Mix the models. The weight of a model falls with the fourth power of its recent error.
 	for h := range Horizon {
 		total := 0.0
 		for m := range use {
@@ -265,19 +287,20 @@ func (l *learner) predict(n int) *past {
 	return p
 }
 
+// regress trains the regression on the values before slot n that it has not seen, and writes its forecast to out.
 func (l *learner) regress(n int, out *[Horizon]float64) {
 	var x [features]float64
 	for ; l.lines+Horizon <= n; l.lines++ {
 		in := newInputs(l.y, l.sums, l.lines)
 		for _, h := range [...]int{0, 3, 11, 23, 47} {
-			in.of(h, &x)
+			in.fill(h, &x)
 			l.line.add(&x, min(5, l.y[l.lines+h]/in.scale))
 		}
 	}
 	l.line.solve()
 	in := newInputs(l.y, l.sums, n)
 	for h := range out {
-		in.of(h, &x)
+		in.fill(h, &x)
 		out[h] = in.scale * l.line.predict(&x)
 	}
 }
@@ -292,13 +315,13 @@ func (l *learner) forecast(n int, p *past) *Forecast {
 		f.Record.Present += r.Present / float64(len(l.record))
 	}
 	f.Record.Forecasts = len(l.record)
-	l.ranges(n, f)
-	l.course(n, f)
+	l.setRanges(n, f)
+	l.setSimulationInputs(n, f)
 	return f
 }
 
-// course sets what a simulation needs.
-func (l *learner) course(n int, f *Forecast) {
+// setSimulationInputs sets Later and Excess, which the simulations of disks and readers need.
+func (l *learner) setSimulationInputs(n int, f *Forecast) {
 	f.Later = l.y[max(0, n-week):n]
 	for h := range f.Excess {
 		sorted := slices.Clone(l.sum[h])
@@ -309,9 +332,9 @@ func (l *learner) course(n int, f *Forecast) {
 	}
 }
 
-// ranges sets Low and High: halfway between the quantiles of past errors, which are too narrow, and those of a normal distribution, which are too
-// wide. Without past errors, the range is that of the latest day.
-func (l *learner) ranges(n int, f *Forecast) {
+// setRanges sets Low and High: halfway between the quantiles of past errors, which are too narrow, and those of a
+// normal distribution, which are too wide. Without past errors, the range is that of the latest day.
+func (l *learner) setRanges(n int, f *Forecast) {
 	if len(l.resid[0]) < enough {
 		today := slices.Clone(l.y[n-day : n])
 		slices.Sort(today)
@@ -349,7 +372,8 @@ func (f *Forecast) At(h int) float64 {
 	return f.Later[h%week]
 }
 
-// Over returns by how much the sum of the slots until h, and h itself, will exceed the sum of the forecasts, with probability 1-q.
+// Over returns by how much the sum of the slots until h, and h itself, will exceed the sum of the forecasts, with
+// probability 1-q.
 func (f *Forecast) Over(h int, q float64) float64 {
 	at := f.Excess[min(h, Horizon-1)]
 	v := quantile(at[:], q)
@@ -359,8 +383,9 @@ func (f *Forecast) Over(h int, q float64) float64 {
 	return v
 }
 
-// in returns the rate in slot h of the course that the part q of all courses stay below. 0.5 is the expected course.
-func (f *Forecast) in(h int, q float64) float64 {
+// rateAtQuantile returns the rate in slot h for a scenario whose total traffic is the quantile q of all scenarios. 0.5
+// is the expected scenario.
+func (f *Forecast) rateAtQuantile(h int, q float64) float64 {
 	rate := f.At(h)
 	if q == likely {
 		return rate

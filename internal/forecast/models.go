@@ -16,7 +16,8 @@ const (
 	models
 )
 
-// smoothers are damped additive Holt-Winters models with different parameters. The one with the least recent error forecasts.
+// smoothers are damped additive Holt-Winters models with different parameters. The one with the least recent error
+// forecasts.
 type smoothers [12]smoother
 
 type smoother struct {
@@ -39,6 +40,7 @@ func newSmoothers(first []float64) *smoothers {
 	return &s
 }
 
+// add updates all models with the value y of slot i. a, b and g are the smoothing factors of level, trend and season.
 func (s *smoothers) add(i int, y float64) {
 	k := 0
 	for _, a := range [...]float64{.05, .2, .5} {
@@ -57,6 +59,7 @@ func (s *smoothers) add(i int, y float64) {
 	}
 }
 
+// forecast writes to out the forecast of the best model for the day that begins at slot n.
 func (s *smoothers) forecast(n int, out *[Horizon]float64) {
 	best := &s[0]
 	for i := range s {
@@ -64,7 +67,8 @@ func (s *smoothers) forecast(n int, out *[Horizon]float64) {
 			best = &s[i]
 		}
 	}
-	sum, power := 0.0, 1.0
+	sum := 0.0
+	power := 1.0
 	for h := range out {
 		power *= damping
 		sum += power
@@ -72,7 +76,8 @@ func (s *smoothers) forecast(n int, out *[Horizon]float64) {
 	}
 }
 
-// usual is the value that slot i has on other days: the median of the seven days before, and half of it last week's.
+// usual returns the typical value of slot i: the median of that time on the seven days before. With a full week of
+// history, it is the average of that median and the value a week ago.
 func usual(y []float64, i int) float64 {
 	var buf [7]float64
 	v := buf[:0]
@@ -86,7 +91,8 @@ func usual(y []float64, i int) float64 {
 	return m
 }
 
-// profile forecasts the usual values of a day. It adds half of the present deviation, and the rest of it as long as such deviations last.
+// profile forecasts the usual values of a day, corrected by the current deviation from them. Half of the last day's
+// median deviation stays. The rest of the latest deviation decays at the rate of the deviations' autocorrelation.
 func profile(y, usual []float64, out *[Horizon]float64) {
 	n := len(y)
 	var r [day]float64
@@ -110,7 +116,8 @@ func profile(y, usual []float64, out *[Horizon]float64) {
 // features is how many inputs the regression has.
 const features = 9
 
-// ridge is a linear regression that forgets slowly. Until it has learned, it keeps to its first weights.
+// ridge is a ridge regression that slowly forgets old observations. It begins with fixed weights. The weights w solve
+// a·w = b.
 type ridge struct {
 	a    [features][features]float64
 	b, w [features]float64
@@ -120,7 +127,8 @@ func newRidge() *ridge {
 	r := &ridge{w: [features]float64{.5, .05, .05, .03, .3, -.05, .02, .1, .1}}
 	const trust = 30 // in observations
 	for i := range r.a {
-		r.a[i][i], r.b[i] = trust, trust*r.w[i]
+		r.a[i][i] = trust
+		r.b[i] = trust * r.w[i]
 	}
 	return r
 }
@@ -135,6 +143,7 @@ func (r *ridge) add(x *[features]float64, y float64) {
 	}
 }
 
+// solve computes the weights from the observations so far.
 func (r *ridge) solve() {
 	a := r.a
 	b := r.b
@@ -168,10 +177,13 @@ func (r *ridge) predict(x *[features]float64) (s float64) {
 
 // inputs describes the history before slot n to the regression. Values are relative to scale, the mean of three days.
 type inputs struct {
-	y                      []float64
-	n                      int
-	scale                  float64
-	day, change, hours, at float64
+	y      []float64
+	n      int
+	scale  float64
+	day    float64 // the mean of the last day
+	change float64 // the latest value, minus that of a day before
+	hours  float64 // the mean of the last two hours, minus that of a day before
+	at     float64 // the latest value
 }
 
 func newInputs(y, sums []float64, n int) inputs {
@@ -184,7 +196,8 @@ func newInputs(y, sums []float64, n int) inputs {
 	return in
 }
 
-func (in *inputs) of(h int, x *[features]float64) {
+// fill writes to x the features for the slot that lies h slots ahead.
+func (in *inputs) fill(h int, x *[features]float64) {
 	i := in.n + h
 	yesterday := in.y[i-day] / in.scale
 	before := in.y[i-2*day] / in.scale
@@ -193,7 +206,8 @@ func (in *inputs) of(h int, x *[features]float64) {
 		weekAgo = in.y[i-week] / in.scale
 	}
 	fades := fade[h]
-	*x = [features]float64{1, yesterday, before, weekAgo, in.day, in.change * fades, in.hours, in.hours * fades, in.at * fades}
+	*x = [features]float64{1, yesterday, before, weekAgo, in.day, in.change * fades, in.hours, in.hours * fades,
+		in.at * fades}
 }
 
 // fade is how much of a present deviation is left after so many slots.
@@ -212,7 +226,7 @@ func mean(a []float64) float64 {
 	return s / math.Max(1, float64(len(a)))
 }
 
-// median sorts a.
+// median returns the median of a. It sorts a in place.
 func median(a []float64) float64 {
 	slices.Sort(a)
 	return quantile(a, .5)

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// PresentRate returns the present one of rates, which are those of each Step, oldest first. It is the mean of the last half hour, or of the
-// time since the rate last doubled or halved. The last rate must be known.
+// PresentRate returns the current rate of a series. rates has one value for each Step, oldest first, and the last one
+// must be known. The result is the mean of the last half hour, or of the time since the rate last doubled or halved.
 func PresentRate(rates []float64) float64 {
 	latest := rates[len(rates)-1]
 	first := len(rates) - 1
@@ -16,8 +16,8 @@ func PresentRate(rates []float64) float64 {
 	return mean(rates[first:])
 }
 
-// Present returns the forecast that the PresentRate of rates goes on. Unknown rates are NaN. Its ranges include what the rates were in
-// the last day, and are wider further ahead and if less of that day is known.
+// Present returns a forecast in which the current rate continues. Unknown rates are NaN. Its ranges include the rates
+// of the last day. They are wider further ahead, and wider if less of that day is known.
 func Present(rates []float64) *Forecast {
 	rate := PresentRate(rates)
 	known := slices.DeleteFunc(slices.Clone(newest(rates, steps)), math.IsNaN)
@@ -26,7 +26,9 @@ func Present(rates []float64) *Forecast {
 	f := new(Forecast)
 	for h := range Horizon {
 		doubt := math.Pow(leastDoubt+firstDoubt/math.Sqrt(float64(len(known))), min(.6+float64(h)/doubtSlots, 1))
-		low, high := min(rate, usual)/doubt, max(rate, usual)*doubt // of the mean rate from now until slot h
+		// low and high bound the mean rate from now until slot h.
+		low := min(rate, usual) / doubt
+		high := max(rate, usual) * doubt
 		f.Mean[h] = rate
 		f.Low[h] = min(low, quantile(known, .05)/doubt)
 		f.High[h] = max(high, quantile(known, .95)*doubt)
@@ -41,6 +43,6 @@ func Present(rates []float64) *Forecast {
 // Present widens its ranges by a factor. The values are tuned to the series of TestRealPresent.
 const (
 	leastDoubt = 1.1 // the factor with many rates
-	firstDoubt = 3   // what it is higher with one rate
+	firstDoubt = 3   // how much larger the factor is if only one rate is known
 	doubtSlots = 30  // sets how fast it rises in the first hours
 )

@@ -8,10 +8,10 @@ import (
 
 // Reader is a consumer that has something left to read. Amounts may be records or bytes.
 type Reader struct {
-	Left      float64   // what it has not finished
-	Speed     float64   // what it finishes in a second
-	In        *Forecast // what comes for it in a second
-	Scale     float64   // the unit of In and Past in that of Left and Speed; 0 means 1
+	Left      float64   // its lag
+	Speed     float64   // how much it processes in a second
+	In        *Forecast // how much arrives for it in a second
+	Scale     float64   // converts the unit of In and Past to that of Left and Speed; 0 means 1
 	Past      []float64 // what came in each half hour until now, as a mean rate
 	MaxLeft   float64   // retention deletes what is further behind; 0: never
 	MaxAge    time.Duration
@@ -21,21 +21,22 @@ type Reader struct {
 // Outcome says when a reader has caught up, and when it begins to lose records to retention. Either may be Never.
 type Outcome struct{ CaughtUp, Loses time.Duration }
 
-// Outcome is Simulate for one reader. A reader that loses records does not count as caught up.
+// Outcome simulates one reader alone. A reader that loses records does not count as caught up.
 func (r *Reader) Outcome(q float64) Outcome {
 	caughtUp, loses := Simulate([]Reader{*r}, q)
 	if loses[0] != Never {
 		caughtUp = Never
 	}
-	return Outcome{caughtUp, loses[0]}
+	return Outcome{CaughtUp: caughtUp, Loses: loses[0]}
 }
 
-// Simulate says when a worker has caught up in all its partitions, and when each begins to lose records. Any of these may be
-// Never. The speed that a partition does not need goes to the others, in proportion to their lag.
+// Simulate says when a worker has caught up in all its partitions, and when each begins to lose records. Any of these
+// may be Never. The speed that a partition does not need goes to the others, in proportion to their lag.
 //
 // The traffic is higher than simulated with the probability 1-q, so 0.5 is the expected course.
 func Simulate(partitions []Reader, q float64) (caughtUp time.Duration, loses []time.Duration) {
-	all, loses := make([]reading, len(partitions)), slices.Repeat([]time.Duration{Never}, len(partitions))
+	all := make([]reading, len(partitions))
+	loses = slices.Repeat([]time.Duration{Never}, len(partitions))
 	for i := range partitions {
 		all[i] = startReading(&partitions[i])
 	}
@@ -47,7 +48,7 @@ func Simulate(partitions []Reader, q float64) (caughtUp time.Duration, loses []t
 		for i := range all {
 			r := &all[i]
 			if t%Slot == 0 {
-				r.rates = append(r.rates, max(0, r.In.in(int(t/Slot), q)))
+				r.rates = append(r.rates, max(0, r.In.rateAtQuantile(int(t/Slot), q)))
 			}
 			left := r.leftAfter(step)
 			before += r.left
@@ -59,9 +60,9 @@ func Simulate(partitions []Reader, q float64) (caughtUp time.Duration, loses []t
 		}
 		for i := range all {
 			r := &all[i]
-			was := r.nearness(t)
+			was := r.retentionUsed(t)
 			r.advance(t, step, max(r.leftAfter(step), 0)*(1-spare/lag))
-			if is := r.nearness(t + step); is >= 1 && loses[i] == Never {
+			if is := r.retentionUsed(t + step); is >= 1 && loses[i] == Never {
 				loses[i] = t + time.Duration(max(1-was, 0)/max(is-was, 1e-9)*float64(step))
 			}
 		}
@@ -93,18 +94,19 @@ func (r *reading) leftAfter(step time.Duration) float64 {
 	return r.left + (r.rates[len(r.rates)-1]*r.scale-r.Speed)*step.Seconds()
 }
 
-// advance ends the step that begins at t with a lag.
+// advance simulates the step that begins at t. left is the lag at its end.
 func (r *reading) advance(t, step time.Duration, left float64) {
 	if left == 0 {
 		r.oldest = r.index(t + step)
 	} else {
-		r.oldest = passed(r.rates, r.oldest, r.Speed*step.Seconds()+(r.leftAfter(step)-left), r.scale*Slot.Seconds())
+		r.oldest = positionAfter(r.rates, r.oldest, r.Speed*step.Seconds()+(r.leftAfter(step)-left), r.scale*Slot.Seconds())
 	}
 	r.left = left
 }
 
-// nearness says how near the reader is to a limit of retention at t. It loses records from 1 on.
-func (r *reading) nearness(t time.Duration) (part float64) {
+// retentionUsed returns the fraction of the nearest retention limit that the lag takes at t. From 1 on, the reader
+// loses records.
+func (r *reading) retentionUsed(t time.Duration) (part float64) {
 	if r.MaxLeft > 0 {
 		part = r.left / r.MaxLeft
 	}
@@ -114,8 +116,9 @@ func (r *reading) nearness(t time.Duration) (part float64) {
 	return part
 }
 
-// passed returns where a reader is that has finished amount since at. Both are indexes into rates, which hold unit each.
-func passed(rates []float64, at, amount, unit float64) float64 {
+// positionAfter returns the position of a reader that was at the position at, and has then processed amount. Positions
+// are fractional indexes into rates. Slot i holds the amount rates[i]*unit.
+func positionAfter(rates []float64, at, amount, unit float64) float64 {
 	for amount > 0 && at < float64(len(rates)) {
 		i := int(max(at, 0))
 		if at < 0 { // older than what is known: as if its rate was that of the first half hour

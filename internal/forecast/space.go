@@ -7,13 +7,15 @@ import (
 	"time"
 )
 
-// Ahead is how many slots a simulation looks ahead by default: a week. After the first day it assumes that the rates of the last week repeat.
+// Ahead is how many slots a simulation looks ahead by default: a week. After the first day it assumes that the rates of
+// the last week repeat.
 const Ahead = week
 
 // Never is the time of an event that does not happen within the time that a simulation looks ahead.
 const Never = time.Duration(math.MaxInt64)
 
-// The courses that a simulation follows. Each is the part of all courses that store less.
+// A course is one scenario of future traffic. These are the courses that a simulation follows, each as a quantile: the
+// fraction of all courses that store less.
 const (
 	slow   = .1
 	likely = .5
@@ -21,14 +23,14 @@ const (
 	fast   = .9
 )
 
-// Space is the free space of a disk, and the logs that fill it. It is the one simulation of a disk.
+// Space describes a disk for a simulation: its free space, and the logs that fill it.
 type Space struct {
 	Free   float64 // bytes that may still be used; below 0 if the disk is full
 	Logs   []Log
 	Within time.Duration // how far the simulation looks ahead; default Ahead slots
 }
 
-// Log is bytes that grow at one end, and that retention deletes at the other.
+// Log is data that grows at one end, and that retention deletes at the other.
 type Log struct {
 	Name     string    // several logs may have the same
 	In       *Forecast // bytes a second, of which the log gets Share
@@ -68,8 +70,8 @@ func (s Share) Times(factor float64) Share {
 	return out
 }
 
-// Divide divides the rate of in by weights. If a weight has a forecast of its own, that gives its share a course over the first day. own has
-// one entry for each weight, which may be nil.
+// Divide splits the rate of in into shares, in proportion to weights. own has one entry for each weight: its own
+// forecast, or nil. With such a forecast, the share varies over the first day.
 func Divide(in *Forecast, weights []float64, own []*Forecast) []Share {
 	sum := 0.0
 	courses := false
@@ -113,7 +115,8 @@ type Full struct {
 func (s *Space) Full() Full {
 	c := s.course(likely)
 	f := Full{Likely: c.full(), Early: s.course(fast).full(), Alarm: s.course(alarm).full(), Latest: s.course(slow).full()}
-	f.Early, f.Latest = min(f.Early, f.Likely), max(f.Latest, f.Likely)
+	f.Early = min(f.Early, f.Likely)
+	f.Latest = max(f.Latest, f.Likely)
 	f.Stream = c.grownMost(Horizon * Slot)
 	if f.Likely != Never {
 		f.Stream = c.grownMost(f.Likely)
@@ -137,10 +140,13 @@ type course struct {
 	logs   []growing
 }
 
-// growing is a Log in one course. Element i of a slice is the sum before slot i, or before Held[i].
+// growing is a Log in one course. Its slices are prefix sums of bytes: element i is the sum before slot i, or before
+// Held[i].
 type growing struct {
 	*Log
-	all, day, held []float64 // the bytes of In; the log's own bytes while Share.Day lasts; those of Held
+	all  []float64 // of In
+	day  []float64 // of the log's own share, while Share.Day lasts
+	held []float64 // of Held
 }
 
 func (s *Space) course(q float64) *course {
@@ -152,17 +158,24 @@ func (s *Space) course(q float64) *course {
 			continue
 		}
 		if sums[l.In] == nil {
-			sums[l.In] = sumsOf(int(c.within/Slot)+1, func(h int) float64 { return l.In.in(h, q) * Slot.Seconds() })
+			sums[l.In] = sumsOf(int(c.within/Slot)+1, func(h int) float64 {
+				return l.In.rateAtQuantile(h, q) * Slot.Seconds()
+			})
 		}
 		all := sums[l.In]
-		c.logs = append(c.logs, growing{l, all,
-			sumsOf(min(len(l.Share.Day), len(all)-1), func(h int) float64 { return (all[h+1] - all[h]) * l.Share.Day[h] }),
-			sumsOf(len(l.Held), func(i int) float64 { return l.Held[i].Bytes })})
+		c.logs = append(c.logs, growing{
+			Log: l,
+			all: all,
+			day: sumsOf(min(len(l.Share.Day), len(all)-1), func(h int) float64 {
+				return (all[h+1] - all[h]) * l.Share.Day[h]
+			}),
+			held: sumsOf(len(l.Held), func(i int) float64 { return l.Held[i].Bytes }),
+		})
 	}
 	return c
 }
 
-// sumsOf returns the sums of the first 0 to n values. A sum never falls below an earlier one.
+// sumsOf returns the n+1 prefix sums of n values. A sum never falls below an earlier one.
 func sumsOf(n int, value func(int) float64) []float64 {
 	sums := make([]float64, n+1)
 	sum := 0.0
@@ -185,7 +198,9 @@ func (g *growing) came(t time.Duration) float64 {
 
 // grown returns by how many bytes the log has grown at t.
 func (g *growing) grown(t time.Duration) float64 {
-	had, came, gone := g.held[len(g.Held)], g.came(t), 0.0
+	had := g.held[len(g.Held)]
+	came := g.came(t)
+	gone := 0.0
 	if g.MaxAge > 0 {
 		gone = g.held[sort.Search(len(g.Held), func(i int) bool { return g.Held[i].Age+t <= g.MaxAge })]
 		if old := t - g.MaxAge; old > 0 { // a segment ends when it is full, or when its first byte is too old

@@ -57,13 +57,14 @@ type series struct {
 	weight float64 // about how high the rates are; decides which series stays if there are too many
 }
 
+// unknown marks a missing rate. It is NaN, so v == v tests whether a rate is known.
 var unknown = float32(math.NaN())
 
-// Open reads a store in the directory dir of root, and creates it if necessary. The store uses root until the last call of Save. So if the disk is
-// unmounted, it writes nothing to the directory below.
+// Open reads a store in the directory dir of root, and creates it if necessary. The store uses root until the last call
+// of Save. So if the disk is unmounted, it writes nothing to the directory below.
 //
-// The store keeps at most so many series: those with the highest rates. A file that it cannot read gets another name, and is part of the error. The
-// store can be used in spite of the error.
+// The store keeps at most so many series: those with the highest rates. A file that it cannot read gets another name,
+// and is part of the error. The store can be used in spite of the error.
 func Open(root *os.Root, dir string, most int, now time.Time) (*Store, error) {
 	s := &Store{root: root, dir: dir, most: most}
 	if err := root.MkdirAll(dir, 0o750); err != nil {
@@ -127,8 +128,9 @@ func (s *Store) list(suffix string) (names []string) {
 	return names
 }
 
-// Add stores the rates of the five minutes that end at now. A series that is not among them has an unknown rate. If the clock was set back, Add
-// forgets the rates from what is now the future. After a jump to another day it reads the files again, and may return an error as Open does.
+// Add stores the rates of the five minutes that end at now. A series that is not among them has an unknown rate. If the
+// clock was set back, Add forgets the rates from what is now the future. After a jump to another day it reads the files
+// again, and may return an error as Open does.
 func (s *Store) Add(now time.Time, rates map[string]float64) (err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -170,7 +172,7 @@ func (s *Store) Add(now time.Time, rates map[string]float64) (err error) {
 		} else {
 			one.weight -= one.weight / float64(steps)
 		}
-		one.sum(today)
+		one.updateMeans(today)
 	}
 	return err
 }
@@ -188,7 +190,8 @@ func (s *Store) nextDayLocked() {
 	}
 }
 
-// admitLocked makes a series. If there are too many, the one with the lowest rates must go; it returns nil if that is the new one.
+// admitLocked makes a series. If there are too many, the one with the lowest rates must go; it returns nil if that is
+// the new one.
 func (s *Store) admitLocked(rate float64) *series {
 	one := &series{days: make(map[int64]*[day]float32), weight: rate / float64(steps)}
 	one.forget()
@@ -196,7 +199,8 @@ func (s *Store) admitLocked(rate float64) *series {
 	if len(s.series) < s.most {
 		return one
 	}
-	least, lowest := "", rate/2 // so that two series do not take turns
+	least := ""
+	lowest := rate / 2 // a clear margin, so that two series do not keep evicting each other
 	for name, other := range s.series {
 		if other.weight < lowest {
 			least = name
@@ -210,18 +214,19 @@ func (s *Store) admitLocked(rate float64) *series {
 	return one
 }
 
-// sum updates the half-hour means of a day from its rates.
-func (one *series) sum(today int64) {
+// updateMeans updates the half-hour means of a day from its rates.
+func (one *series) updateMeans(today int64) {
 	means := one.days[today]
 	if means == nil {
 		means = new([day]float32)
 		one.days[today] = means
 	}
 	for i := range means {
-		total, n := float32(0), float32(0)
+		var total, n float32
 		for _, v := range one.today[i*stepsInSlot : (i+1)*stepsInSlot] {
 			if v == v {
-				total, n = total+v, n+1
+				total += v
+				n++
 			}
 		}
 		means[i] = total / n // NaN if none is known
@@ -242,8 +247,8 @@ func (s *Store) Names() []string {
 	return slices.Sorted(maps.Keys(s.series))
 }
 
-// History returns the half-hour means of a series until now, from the first that is known. Unknown ones are NaN. The half hour that is not over is
-// not among them.
+// History returns the half-hour means of a series until now, from the first that is known. Unknown ones are NaN. The
+// half hour that is not over is not among them.
 func (s *Store) History(name string, now time.Time) []float64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -266,8 +271,8 @@ func (s *Store) History(name string, now time.Time) []float64 {
 	return y
 }
 
-// Recent returns the rates of a series in the last 24 hours, one for each Step, from the first that is known. Unknown ones are NaN. The step
-// that is not over is not among them.
+// Recent returns the rates of a series in the last 24 hours, one for each Step, from the first that is known. Unknown
+// ones are NaN. The step that is not over is not among them.
 func (s *Store) Recent(name string, now time.Time) (rates []float64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -291,10 +296,12 @@ func (s *Store) Recent(name string, now time.Time) (rates []float64) {
 	return rates
 }
 
-// Save writes today's rates. After a crash the file has its old content or the new one. It also deletes the files of days that are no longer kept.
+// Save writes today's rates. After a crash the file has its old content or the new one. It also deletes the files of
+// days that are no longer kept.
 func (s *Store) Save() error {
 	s.mu.Lock()
-	today, b := s.today, s.encodeLocked()
+	today := s.today
+	b := s.encodeLocked()
 	s.mu.Unlock()
 	name := path.Join(s.dir, time.Unix(today*86400, 0).UTC().Format(time.DateOnly)+fileSuffix)
 	if err := s.replace(name, b); err != nil {
@@ -325,7 +332,8 @@ func (s *Store) replace(name string, b []byte) error {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// growth is the ratio of two neighbouring codes.
+// A file stores each rate in one byte, on a logarithmic scale. growth is the logarithm of the ratio between the rates
+// of two neighbouring codes.
 var growth = math.Log(1.03)
 
 const (
@@ -344,10 +352,10 @@ func (s *Store) encodeLocked() []byte {
 		_, _ = w.Write(b) // to memory
 	}
 	_ = w.Close()
-	return checked(out.Bytes())
+	return appendChecksum(out.Bytes())
 }
 
-func checked(b []byte) []byte {
+func appendChecksum(b []byte) []byte {
 	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
 
@@ -385,7 +393,10 @@ var errDamaged = errors.New("the file is corrupt")
 
 // decode adds the series of one day.
 func (s *Store) decode(b []byte, at int64) error {
-	if len(b) < len(magic)+5 || string(b[:len(magic)]) != magic || crc32.Checksum(b[:len(b)-4], castagnoli) != binary.LittleEndian.Uint32(b[len(b)-4:]) {
+	if len(b) < len(magic)+5 || string(b[:len(magic)]) != magic {
+		return errDamaged
+	}
+	if crc32.Checksum(b[:len(b)-4], castagnoli) != binary.LittleEndian.Uint32(b[len(b)-4:]) {
 		return errDamaged
 	}
 	if b[len(magic)] != version {
@@ -413,6 +424,7 @@ func (s *Store) decode(b []byte, at int64) error {
 	return nil
 }
 
+// restore decodes the rates of one series for the day at, and scales them so that they have the stored mean.
 func (s *Store) restore(name string, at int64, mean float64, codes []byte) {
 	one := s.series[name]
 	if one == nil {
@@ -444,5 +456,5 @@ func (s *Store) restore(name string, at int64, mean float64, codes []byte) {
 		one.yesterday = one.today
 	}
 	one.weight += (mean - one.weight) / 2
-	one.sum(at)
+	one.updateMeans(at)
 }

@@ -166,7 +166,7 @@ func FuzzDecode(f *testing.F) {
 func seal(b []byte) []byte {
 	s := &Store{}
 	whole := s.encodeLocked()
-	return checked(append(whole[:len(magic)+1], b...))
+	return appendChecksum(append(whole[:len(magic)+1], b...))
 }
 
 // The rates of the last 24 hours reach across midnight and across a restart, with the gap of the restart.
