@@ -1,5 +1,5 @@
-// Package importnames says what the names and headers of other systems become in Tidewire. The front ends and the mirror both use it, so that
-// a copy behaves as if its clients had come through a front end.
+// Package importnames says what the names and headers of other systems become in Tidewire. The front ends and the
+// mirror both use it, so that a copy behaves as if its clients had come through a front end.
 package importnames
 
 import (
@@ -11,7 +11,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// ConsumerName returns the name that a consumer of a stream has among all consumers of the cluster, where `tidewire consumer ls` shows it.
+// ConsumerName returns the name that a consumer of a stream has among all consumers of the cluster, where `tidewire
+// consumer ls` shows it.
 func ConsumerName(stream, name string) string {
 	name = stream + "." + name
 	if wire.ValidConsumerName(name) == nil {
@@ -44,10 +45,12 @@ func hashed(text, separator string) string {
 	return strings.Join(tokens, ".") + separator + hex.EncodeToString(hash[:hashBytes])
 }
 
-// PassedHeader marks a record that plain subscribers have got before it was stored. NATS clients neither see nor set it.
+// PassedHeader marks a record that core NATS subscribers received before it was stored. NATS clients neither see nor
+// set it.
 const PassedHeader = "Tidewire-Passed"
 
-// NATSHeaders returns the headers of a message, in their order. Their values refer to head. It leaves out lines that are no headers, and PassedHeader.
+// NATSHeaders returns the headers of a message, in their order. Their values refer to head. It leaves out lines that
+// are no headers, and PassedHeader.
 func NATSHeaders(head []byte) (all []client.Header) {
 	_, rest, _ := bytes.Cut(head, []byte("\r\n"))
 	for len(rest) > 0 {
