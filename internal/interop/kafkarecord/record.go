@@ -1,11 +1,12 @@
-// Package kafkarecord converts records between the form of Kafka and that of Tidewire. A record that goes in and out again is the same.
+// Package kafkarecord converts records between the form of Kafka and that of Tidewire. A record that goes in and out
+// again is the same.
 //
 // A record of Tidewire has a subject, and does not tell null from empty. Three headers carry the difference:
 //
 //	Tidewire-Record-Subject  only in Kafka's form: the subject, if it is not the name of the topic
 //	Tidewire-Deleted         only in Tidewire's form: the value is null
-//	Tidewire-Kafka           only in Tidewire's form, and rare: "key" if the key is empty and not null, and the numbers of the headers
-//	                         whose values are null, from 0. Commas separate them, as in "key,0,2"
+//	Tidewire-Kafka           only in Tidewire's form, and rare: "key" if the key is empty and not null, and the numbers
+//	                         of the headers whose values are null, from 0. Commas separate them, as in "key,0,2"
 package kafkarecord
 
 import (
@@ -23,7 +24,11 @@ const (
 	notesHeader = wire.KafkaHeader
 )
 
-var subjectName, notesName, deletedName = []byte(SubjectHeader), []byte(notesHeader), []byte(wire.DeletedHeader)
+var (
+	subjectName = []byte(SubjectHeader)
+	notesName   = []byte(notesHeader)
+	deletedName = []byte(wire.DeletedHeader)
+)
 
 // Record is a record in Kafka's form. A nil key, value or value of a header is null.
 type Record struct {
@@ -38,7 +43,8 @@ type Converter struct {
 	notes   []byte
 }
 
-// Append adds a record of a topic to a batch. Errors: those of wire.Builder.Append; *wire.MalformedError for a header that only Tidewire may set.
+// Append adds a record of a topic to a batch. Errors: those of wire.Builder.Append; *wire.MalformedError for a header
+// that only Tidewire may set.
 func (c *Converter) Append(b *wire.Builder, topic string, r *Record) error {
 	subject := topic
 	c.headers = c.headers[:0]
@@ -52,7 +58,10 @@ func (c *Converter) Append(b *wire.Builder, topic string, r *Record) error {
 			subject = string(h.Value)
 			continue
 		case notesHeader:
-			return &wire.MalformedError{What: "record", Reason: fmt.Sprintf("only Tidewire sets the header %s: give yours another name", notesHeader)}
+			return &wire.MalformedError{
+				What:   "record",
+				Reason: fmt.Sprintf("only Tidewire sets the header %s: give yours another name", notesHeader),
+			}
 		}
 		if h.Value == nil {
 			c.notes = strconv.AppendInt(append(c.notes, ','), int64(len(c.headers)), 10)
@@ -102,7 +111,8 @@ func (c *Converter) takeHeaders(r *wire.Record, out *Record) {
 		c.headers = append(c.headers, wire.Header{Name: h.Name, Value: notNull(h.Value)})
 	}
 	for note := range bytes.SplitSeq(notes, []byte(",")) {
-		if i, err := strconv.ParseUint(string(note), 10, 31); err == nil && int(i) < len(c.headers) && len(c.headers[i].Value) == 0 {
+		if i, err := strconv.ParseUint(string(note), 10, 31); err == nil &&
+			int(i) < len(c.headers) && len(c.headers[i].Value) == 0 {
 			c.headers[i].Value = nil
 		}
 	}
