@@ -35,7 +35,12 @@ const forever = "9223372036854775807"
 
 // The types of values, with the numbers that DescribeConfigs uses.
 const (
-	typeBool, typeString, typeInt, typeLong, typeDouble, typeList = 1, 2, 3, 5, 6, 7
+	typeBool   = 1
+	typeString = 2
+	typeInt    = 3
+	typeLong   = 5
+	typeDouble = 6
+	typeList   = 7
 )
 
 // Config is a topic config.
@@ -54,25 +59,48 @@ type Config struct {
 var Configs = []Config{
 	{Name: RetentionTime, Type: typeLong, Broker: "log.retention.ms", byDefault: "-1", least: -1},
 	{Name: RetentionBytes, Type: typeLong, Broker: "log.retention.bytes", byDefault: "-1", least: -1},
-	{Name: TimestampType, Type: typeString, Broker: "log.message.timestamp.type", byDefault: "CreateTime",
-		oneOf: []string{"CreateTime", LogAppendTime}},
+	{
+		Name:      TimestampType,
+		Type:      typeString,
+		Broker:    "log.message.timestamp.type",
+		byDefault: "CreateTime",
+		oneOf:     []string{"CreateTime", LogAppendTime},
+	},
 	{Name: MinCompactionLag, Type: typeLong, Broker: "log.cleaner.min.compaction.lag.ms", byDefault: "0"},
-	{Name: DeleteRetention, Type: typeLong, Broker: "log.cleaner.delete.retention.ms",
-		byDefault: fmt.Sprint(MinTombstoneTime.Milliseconds()), lenient: true},
+	{
+		Name:      DeleteRetention,
+		Type:      typeLong,
+		Broker:    "log.cleaner.delete.retention.ms",
+		byDefault: fmt.Sprint(MinTombstoneTime.Milliseconds()),
+		lenient:   true,
+	},
 
 	// Topic.Value limits these.
 	{Name: MaxMessageBytes, Type: typeInt, Broker: "message.max.bytes", byDefault: fmt.Sprint(wire.MaxBatch), least: 1},
 	{Name: minInSync, Type: typeInt, Broker: minInSync, least: 1, lenient: true},
-	{Name: maxCompactionLag, Type: typeLong, Broker: "log.cleaner.max.compaction.lag.ms", byDefault: forever, least: 1, lenient: true},
+	{
+		Name:      maxCompactionLag,
+		Type:      typeLong,
+		Broker:    "log.cleaner.max.compaction.lag.ms",
+		byDefault: forever,
+		least:     1,
+		lenient:   true,
+	},
 	{Name: uncleanElection, Type: typeBool, Broker: uncleanElection, byDefault: "false"},
 	{Name: remoteStorage, Type: typeBool},
 	{Name: timestampBefore, Type: typeLong},
 	{Name: timestampAfter, Type: typeLong},
 	{Name: timestampDifference, Type: typeLong},
 
-	// These only read back.
-	{Name: "compression.type", Type: typeString, Broker: "compression.type", byDefault: "producer", lenient: true,
-		oneOf: []string{"producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"}},
+	// These have no effect. Clients can only set them and read them back.
+	{
+		Name:      "compression.type",
+		Type:      typeString,
+		Broker:    "compression.type",
+		byDefault: "producer",
+		lenient:   true,
+		oneOf:     []string{"producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"},
+	},
 	{Name: "compression.gzip.level", Type: typeInt, least: -1},
 	{Name: "compression.lz4.level", Type: typeInt, least: 1},
 	{Name: "compression.zstd.level", Type: typeInt, least: -1 << 17},

@@ -19,7 +19,8 @@ func RecordLimit(asked string) wire.RecordLimit {
 	return wire.RecordLimit(min(n, wire.MaxRecord))
 }
 
-// maxMessageBytes is Value for that config. The limit of the stream holds, and asked only says what a client wanted.
+// maxMessageBytes returns the value of max.message.bytes that is in effect, which is the stream's record limit. asked
+// is the value that a client has set. shortfall explains why the limit is lower than asked, or is "".
 func (t *Topic) maxMessageBytes(asked string) (value, shortfall string) {
 	n, _ := strconv.ParseInt(asked, 10, 64)
 	holds := strconv.Itoa(t.RecordLimit.Bytes())

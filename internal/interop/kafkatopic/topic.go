@@ -7,7 +7,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Topic has the facts that decide which values hold for a stream.
+// Topic has the properties of a stream that decide which values of its Kafka configs are in effect.
 type Topic struct {
 	Settings          Settings
 	Replicas          int
@@ -23,10 +23,11 @@ func (t *Topic) Default(c *Config) string {
 	return c.byDefault
 }
 
-// Value returns the value that holds, or "" if there is none. If the topic gives less than a client has asked for,
-// shortfall is a sentence with the reason.
+// Value returns the value of a config that is in effect, or "" if there is none. If the topic gives less than a client
+// has asked for, shortfall is a sentence with the reason.
 func (t *Topic) Value(c *Config) (value, shortfall string) {
-	asked, byDefault := t.Settings[c.Name], t.Default(c)
+	asked := t.Settings[c.Name]
+	byDefault := t.Default(c)
 	switch {
 	case c.Name == MaxMessageBytes:
 		return t.maxMessageBytes(asked)
@@ -36,7 +37,8 @@ func (t *Topic) Value(c *Config) (value, shortfall string) {
 		return byDefault, "The value must be " + c.expected() + "."
 	}
 	n, _ := strconv.ParseInt(asked, 10, 64)
-	on, limited := strings.EqualFold(asked, "true"), n < number(forever)
+	on := strings.EqualFold(asked, "true")
+	limited := n < number(forever)
 	switch name := c.Name; {
 	case name == minInSync && n > number(byDefault):
 		return byDefault, "A record is acknowledged when a majority of the replicas have synced it."
