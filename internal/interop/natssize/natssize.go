@@ -5,9 +5,12 @@ import "github.com/tidewire/tidewire/proto/wire"
 
 // Message returns the size of a message from the lengths of its parts. headers is the sum of Header.
 func Message(subject, headers, value int) uint32 {
-	const fixed, headed = 30, 4 + len("NATS/1.0\r\n\r\n")
+	const (
+		fixed       = 30                          // for each message
+		headerBlock = 4 + len("NATS/1.0\r\n\r\n") // for a message with headers
+	)
 	if headers > 0 {
-		headers += headed
+		headers += headerBlock
 	}
 	return uint32(fixed + subject + headers + value)
 }
@@ -15,7 +18,7 @@ func Message(subject, headers, value int) uint32 {
 // Header returns the size of the line of a header.
 func Header(name, value int) int { return name + len(": \r\n") + value }
 
-// Record is Message for a stored record.
+// Record returns the size of a stored record as a NATS message.
 func Record(r *wire.Record) uint32 {
 	headers := 0
 	for h := range r.Headers {
