@@ -1,5 +1,5 @@
-// Package gather has the connection below TLS. TLS writes each record, of at most 16 KiB, on its own. Conn gathers
-// the records, so that a large message needs few system calls.
+// Package gather wraps the connection below TLS, to combine its writes. TLS writes each record, of at most 16 KiB, on
+// its own. Conn gathers the records, so that a large message needs few system calls.
 package gather
 
 import (
