@@ -11,11 +11,14 @@ import (
 	"strings"
 )
 
-// Known reports whether the Host header of a request is one that no other site can have: an IP address, localhost, or one of names.
+// Known reports whether the Host header of a request is one that no other site can have: an IP address, localhost, or
+// one of names.
 func Known(header string, names []string) bool {
 	host := strings.TrimSuffix((&url.URL{Host: header}).Hostname(), ".")
 	if _, err := netip.ParseAddr(host); err == nil || strings.EqualFold(host, "localhost") {
 		return true
 	}
-	return host != "" && slices.ContainsFunc(names, func(name string) bool { return strings.EqualFold(strings.TrimSuffix(name, "."), host) })
+	return host != "" && slices.ContainsFunc(names, func(name string) bool {
+		return strings.EqualFold(strings.TrimSuffix(name, "."), host)
+	})
 }

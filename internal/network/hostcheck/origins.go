@@ -18,8 +18,9 @@ func Origins(list string) (origins []string, err error) {
 		u, err := url.Parse(origin)
 		if err != nil || u.Hostname() == "" || origin != u.Scheme+"://"+u.Host || strings.HasSuffix(origin, ":") ||
 			strings.ContainsFunc(text, func(r rune) bool { return r == '*' || r > unicode.MaxASCII }) {
-			return nil, fmt.Errorf("%q is not an origin: give the scheme, the complete host name in ASCII and the port, without a path or a *, "+
-				"such as https://shop.example.org or http://localhost:5173", text)
+			return nil, fmt.Errorf(
+				"%q is not an origin: give the scheme, the complete host name in ASCII and the port, without a path or a *, "+
+					"such as https://shop.example.org or http://localhost:5173", text)
 		}
 		origins = append(origins, strings.TrimSuffix(origin, map[string]string{"http": ":80", "https": ":443"}[u.Scheme]))
 	}
