@@ -5,13 +5,14 @@ import (
 	"time"
 )
 
-// FirstPage is how many bytes a copy asks for before it knows the link.
+// FirstPage is how many bytes a copy of records asks for before it knows the speed of the link.
 const FirstPage = 1 << 20
 
 const (
 	// flightTime is how long the bytes of a copy should be in flight. A failure wastes about that much of the link.
 	flightTime = 2 * time.Second
-	// mostGrowth limits what a short transfer proves, because a narrow link may let a burst pass.
+	// mostGrowth is the largest factor by which one fast transfer raises the next, because a narrow link may let a
+	// short burst pass.
 	mostGrowth = 16
 )
 

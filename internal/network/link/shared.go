@@ -10,7 +10,8 @@ import (
 // record if its Publisher has left or has no room.
 const HoldTime = 30 * time.Second
 
-// Shared marks a Go client inside a node, whose callers do not know of each other.
+// Shared marks a Go client that runs inside a node and publishes for many independent callers. Its callbacks connect
+// the client to the node.
 type Shared struct {
 	// Dropped counts the records that the client gives up after HoldTime. It must not block, and may be nil.
 	Dropped func(stream uint64, records int, why string)
@@ -35,7 +36,7 @@ func SharedOf(ctx context.Context) *Shared {
 
 // Publisher is a connection or a call for which a shared client publishes.
 type Publisher struct {
-	// Enter learns the partition of each record, and may delay it briefly or refuse it. It may be nil.
+	// Enter is called with the partition of each record, and may delay the record briefly or refuse it. It may be nil.
 	Enter func(stream string, partition uint32) error
 	// HasRoom reports whether the node can spare memory for the records of stalled partitions. It must not block.
 	HasRoom func() bool
