@@ -1,7 +1,8 @@
 // Package localname connects to names below .localhost, also on machines whose resolver does not know them.
 //
-// These names mean this machine (RFC 6761, 6.3). The nodes of deploy/image/compose.yaml have such names: between containers they resolve to a
-// container, and on the host they lead to its published port. So the resolver is asked first.
+// These names mean this machine (RFC 6761, 6.3). The nodes of deploy/image/compose.yaml have such names: between
+// containers they resolve to a container, and on the host they lead to its published port. So the resolver is asked
+// first.
 package localname
 
 import (
