@@ -29,16 +29,19 @@ func Unanswered(err error) bool { return NotTaken(err) || errors.Is(err, ErrUnkn
 
 const (
 	// The pause between two attempts is a tenth of the time since the first one, within these limits.
-	minPause, maxPause = 10 * time.Millisecond, 250 * time.Millisecond
+	minPause = 10 * time.Millisecond
+	maxPause = 250 * time.Millisecond
 	// firstLook is when Await first looks for a new leader. It then pauses as Retry does.
 	firstLook = 50 * time.Millisecond
-	// lastAnswer is how long the old leader then has to answer. After a transfer it does, and only that tells the outcome.
+	// lastAnswer is how long the old leader has to answer once a new one is known. After a transfer it does answer, and
+	// only that answer tells the outcome.
 	lastAnswer = 450 * time.Millisecond
 )
 
 // Retry calls attempt until it returns false, and returns the last error. If ctx ends first, it adds the error of ctx.
 func Retry(ctx context.Context, attempt func() (again bool, err error)) error {
-	for began := time.Now(); ; {
+	began := time.Now()
+	for {
 		again, err := attempt()
 		if !again {
 			return err
@@ -54,16 +57,20 @@ func pause(began time.Time) time.Duration { return min(max(time.Since(began)/10,
 // Await calls ask, which sends a request to leader. If current names another leader meanwhile, Await cancels ask and
 // returns ErrUnknownOutcome. current runs on another goroutine, and returns "" if it knows no leader. again is
 // NotTaken or Unanswered, and tells whether the caller needs the outcome.
-func Await[S ~string](ctx context.Context, leader S, again func(error) bool, current func(context.Context) S, ask func(context.Context) error) error {
+func Await[S ~string](
+	ctx context.Context, leader S, again func(error) bool, current func(context.Context) S, ask func(context.Context) error,
+) error {
 	asking, cancel := context.WithCancel(ctx)
 	watched := make(chan struct{})
 	watch := time.AfterFunc(firstLook, func() {
 		defer close(watched)
 		defer cancel()
-		for began := time.Now(); asking.Err() == nil; backoff.Sleep(asking, max(pause(began), firstLook)) {
+		began := time.Now()
+		for asking.Err() == nil {
 			if now := current(asking); now != "" && now != leader {
 				break
 			}
+			backoff.Sleep(asking, max(pause(began), firstLook))
 		}
 		if !again(ErrUnknownOutcome) {
 			backoff.Sleep(asking, lastAnswer)
@@ -82,8 +89,8 @@ func Await[S ~string](ctx context.Context, leader S, again func(error) bool, cur
 	return err
 }
 
-// Successor is the result of current in Await, if a server was asked about several groups that have these leaders now. Its
-// answer is of use while it leads any of them, or may do so.
+// Successor returns what Await's current should return when one server was asked about several groups. leaders holds
+// the present leader of each group. The server's answer stays useful while it leads any group, or a leader is unknown.
 func Successor[K comparable, S ~string](asked S, leaders map[K]S) (next S) {
 	for _, leader := range leaders {
 		next = leader
