@@ -18,18 +18,21 @@ import (
 
 const (
 	// minWindow is one full entry. Smaller writes cost more throughput than they save latency.
-	minWindow, maxWindow = 1 << 20, 64 << 20
+	minWindow = 1 << 20
+	maxWindow = 64 << 20
 	// growth makes the window settle where about one small write in twelve is late.
 	growth = 16
 
 	// A small write is late after lateFactor times the usual time, plus lateMargin.
-	lateFactor, lateMargin = 3, time.Millisecond
+	lateFactor = 3
+	lateMargin = time.Millisecond
 	// quietAfter is the time after the last small write, or the last step, at which that kind of work counts as ended.
 	quietAfter = time.Second
 
 	// Overdue writes may hold the steps for holdPercent of the time, and for longestHold at once.
-	holdPercent               = 30
-	shortestHold, longestHold = time.Millisecond, 50 * time.Millisecond
+	holdPercent  = 30
+	shortestHold = time.Millisecond
+	longestHold  = 50 * time.Millisecond
 
 	// A step begins in any case if the queue has not moved for stuckAfter. If the disk hangs, each leader must begin a
 	// write to notice that.
@@ -81,10 +84,10 @@ func (g *Gate) Waited() time.Duration {
 }
 
 // Step waits until a step may begin that is as much work as a write of that many bytes. The caller must call end once.
-func (g *Gate) Step(bytes int) (end func()) { return g.step(bytes, false) }
+func (g *Gate) Step(bytes int) (end func()) { return g.step(bytes, false /* urgent */) }
 
 // UrgentStep is Step without the wait. Other steps wait in its place.
-func (g *Gate) UrgentStep(bytes int) (end func()) { return g.step(bytes, true) }
+func (g *Gate) UrgentStep(bytes int) (end func()) { return g.step(bytes, true /* urgent */) }
 
 func (g *Gate) step(bytes int, urgent bool) (end func()) {
 	if g == nil {
@@ -149,7 +152,10 @@ func (g *Gate) EndSmall(began time.Time) {
 	g.admitLocked()
 }
 
-func (g *Gate) limitLocked() int          { return max(g.window, minWindow) }
+// limitLocked returns the window, but at least minWindow.
+func (g *Gate) limitLocked() int { return max(g.window, minWindow) }
+
+// lateLocked returns the time after which a small write counts as late.
 func (g *Gate) lateLocked() time.Duration { return lateFactor*g.usual + lateMargin }
 
 // admitLocked begins the steps that may begin, and sets the timer for the next one.
