@@ -1,6 +1,7 @@
 // Package offsets has sets of offsets of a partition.
 //
-// As text, a set is the base64 of two uvarints for each range: its distance from the end of the range before, and its length.
+// As text, a set is the base64 of two uvarints for each range: its distance from the end of the range before, and its
+// length.
 package offsets
 
 import (
@@ -19,7 +20,7 @@ type Set []Range
 // Of returns the set of ascending offsets.
 func Of(ascending ...uint64) (s Set) {
 	for _, o := range ascending {
-		s.Append(Range{o, o + 1})
+		s.Append(Range{Start: o, End: o + 1})
 	}
 	return s
 }
@@ -54,7 +55,7 @@ func Union(a, b Set) (all Set) {
 func (s Set) Without(other Set) (rest Set) {
 	for _, r := range s {
 		for ; len(other) > 0 && other[0].Start < r.End; other = other[1:] {
-			rest.Append(Range{r.Start, other[0].Start})
+			rest.Append(Range{Start: r.Start, End: other[0].Start})
 			r.Start = max(r.Start, other[0].End)
 			if r.Start >= r.End { // it may reach into the next range too
 				break
@@ -124,7 +125,7 @@ func (s *Set) UnmarshalText(text []byte) error {
 	for len(b) > 0 {
 		gap, n := binary.Uvarint(b)
 		length, m := binary.Uvarint(b[max(n, 0):])
-		r := Range{all.End() + gap, all.End() + gap + length}
+		r := Range{Start: all.End() + gap, End: all.End() + gap + length}
 		if n <= 0 || m <= 0 || r.Start < all.End() || r.End <= r.Start || gap == 0 && len(all) > 0 {
 			return errRanges
 		}

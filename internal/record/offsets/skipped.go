@@ -12,9 +12,9 @@ const RecoveryStep = 1_000_000_000_000
 // LooksSkipped reports whether [start, end), which has no records, is the gap of a recovery, or what retention has left
 // of one. It is for copies, which know only the offsets of their source.
 func LooksSkipped(start, end uint64) bool {
-	whole := end-min(start, end) >= RecoveryStep/2
-	rest := start/RecoveryStep < end/RecoveryStep
-	return whole || rest
+	wide := end-min(start, end) >= RecoveryStep/2
+	crossesStep := start/RecoveryStep < end/RecoveryStep
+	return wide || crossesStep
 }
 
 // Skipped is the offsets of a partition that recoveries have skipped: 10^12 or more each time. So code that counts or
@@ -58,7 +58,7 @@ type Reported interface {
 func SkippedOf[R Reported](ranges []R) Skipped {
 	var s Set
 	for _, r := range ranges {
-		s.Append(Range{r.GetStartOffset(), r.GetEndOffset()})
+		s.Append(Range{Start: r.GetStartOffset(), End: r.GetEndOffset()})
 	}
 	return Skipped(s)
 }
