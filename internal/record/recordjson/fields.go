@@ -37,7 +37,7 @@ func (f *field) UnmarshalJSON(b []byte) error {
 		if bytes.IndexByte(b, '\\') >= 0 {
 			var s string
 			err := json.Unmarshal(b, &s)
-			*f = field{aString, []byte(s)}
+			*f = field{kind: aString, text: []byte(s)}
 			return err
 		}
 		f.kind = aString
@@ -65,7 +65,8 @@ func (f *field) checkIdentifier(name string) error {
 
 // timeForm matches RFC 3339 and its variants from databases, strftime and Go. The groups are the date, the time of day,
 // UTC, and the hours and minutes of an offset.
-var timeForm = regexp.MustCompile(`(?i)^(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d:\d\d(?:[.,]\d+)?) ?(?:(Z|UTC)|([+-]\d\d)(?::?(\d\d))?(?: [A-Z]{3,5})?)?$`)
+var timeForm = regexp.MustCompile(
+	`(?i)^(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d:\d\d(?:[.,]\d+)?) ?(?:(Z|UTC)|([+-]\d\d)(?::?(\d\d))?(?: [A-Z]{3,5})?)?$`)
 
 // time returns the zero time for an absent field. It guesses neither a time zone nor the unit of a number.
 func (f *field) time() (t time.Time, _ error) {
@@ -97,7 +98,8 @@ func (l *headerList) UnmarshalJSON(b []byte) error {
 	dec.DisallowUnknownFields()
 	if b[0] != '{' {
 		if err := dec.Decode((*[]header)(l)); err != nil {
-			return fmt.Errorf(`its headers are neither {"NAME":"VALUE"} nor [{"name":"…","value":"…"}]: %s`, jsonError(err).Error())
+			return fmt.Errorf(`its headers are neither {"NAME":"VALUE"} nor [{"name":"…","value":"…"}]: %s`,
+				jsonError(err).Error())
 		}
 		return nil
 	}

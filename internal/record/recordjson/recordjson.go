@@ -1,4 +1,5 @@
-// Package recordjson writes and reads a record as one line of JSON. The command line and the HTTP front end share this format.
+// Package recordjson writes and reads a record as one line of JSON. The command line and the HTTP front end share this
+// format.
 package recordjson
 
 import (
