@@ -3,14 +3,15 @@
 //
 // It promises only what storage.FS promises:
 //
-//   - Written bytes and changed lengths are durable only after Sync of the file. Until then, a power cut keeps or loses each 512-byte
-//     sector of each write independently.
-//   - A created, renamed or removed file, or a new directory, is durable only after SyncDir of the directory that holds the (new) name.
-//     Until then, a power cut keeps or loses each such change independently, unless it depends on another one. A rename is atomic.
+//   - Written bytes and changed lengths are durable only after Sync of the file. Until then, a power cut keeps or loses
+//     each 512-byte sector of each write independently.
+//   - A created, renamed or removed file, or a new directory, is durable only after SyncDir of the directory that holds
+//     the (new) name. Until then, a power cut keeps or loses each such change independently, unless it depends on
+//     another one. A rename is atomic.
 //   - After a failed Sync, the bytes written before it are lost, whatever later Syncs report (as on ext4).
 //
-// A test runs a program on an FS and stops it at a step of its choice (StopAt). Then it asks for images of what a power cut would leave
-// (Image), or continues as if only the process had died (Revive).
+// A test runs a program on an FS and stops it at a step of its choice (StopAt). Then it asks for images of what a power
+// cut would leave (Image), or continues as if only the process had died (Revive).
 package crashfs
 
 import (
@@ -58,7 +59,8 @@ type FS struct {
 	// SyncLies and SyncDirLies make Sync and SyncDir do nothing and report success.
 	SyncLies, SyncDirLies bool
 
-	// Fault, if set, is called before each step. If it returns an error, the step is not done and the caller gets the error.
+	// Fault, if set, is called before each step. If it returns an error, the step is not done and the caller gets the
+	// error.
 	Fault func(op Op, name string) error
 
 	// ReadFault, if set, is called before each read of n bytes at pos.
@@ -87,7 +89,8 @@ func newInode(b []byte) *inode {
 	return &inode{data: contents{b: b, shared: true}, durable: contents{b: b, shared: true}}
 }
 
-// contents are the bytes of a file. Images share them until one of them writes, because most files of an image are only read.
+// contents are the bytes of a file. Images share them until one of them writes, because most files of an image are only
+// read.
 type contents struct {
 	b      []byte
 	shared bool // others have b too, so it must not change
@@ -242,7 +245,8 @@ func (c change) apply(names map[string]*inode) {
 
 // before reports whether c, which was made earlier than d, must survive if d survives.
 func (c change) before(d change) bool {
-	return c.node != nil && c.node == d.node || c.name == d.name || c.name == d.to || c.to != "" && (c.to == d.name || c.to == d.to)
+	return c.node != nil && c.node == d.node || c.name == d.name || c.name == d.to ||
+		c.to != "" && (c.to == d.name || c.to == d.to)
 }
 
 // dir returns the directory whose sync makes the change durable.
@@ -253,8 +257,8 @@ func (c change) dir() string {
 	return path.Dir(c.name)
 }
 
-// step counts a step. If done is false, the caller must return err and change nothing. Otherwise the caller must make the change and then
-// return err, which is ErrStopped at the step where the FS stops.
+// step counts a step. If done is false, the caller must return err and change nothing. Otherwise the caller must make
+// the change and then return err, which is ErrStopped at the step where the FS stops.
 func (f *FS) step(op Op, name string) (done bool, err error) {
 	if f.stopped {
 		return false, ErrStopped
@@ -419,7 +423,8 @@ func (f *FS) SyncDir(dir string) error {
 	if f.SyncDirLies {
 		return nil
 	}
-	// The journal keeps the order of the changes to each file and to each name. So a durable change makes all earlier ones durable too.
+	// The journal keeps the order of the changes to each file and to each name. So a durable change makes all earlier
+	// ones durable too.
 	certain := make([]bool, len(f.pending))
 	for i, c := range f.pending {
 		certain[i] = c.dir() == dir
