@@ -1,4 +1,5 @@
-// Package deaf gives tests an address that refuses connections. The test holds the port, so no other program can get it meanwhile.
+// Package deaf gives tests an address that refuses connections. The test holds the port, so no other program can get it
+// meanwhile.
 package deaf
 
 import (
