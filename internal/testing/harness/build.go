@@ -90,8 +90,8 @@ func dependOnSources(root string) {
 	})
 }
 
-// Release returns the path of the program of an earlier commit. The first call builds it and keeps it in build/releases/. It needs the
-// history of the repository.
+// Release returns the path of the program of an earlier commit. The first call builds it and keeps it in
+// build/releases/. It needs the history of the repository.
 func Release(t testing.TB, commit string) string {
 	t.Helper()
 	root, err := Root()

@@ -45,13 +45,13 @@ func (v *Result) Err() error {
 		v.Acked, v.Lost, v.Records, strings.Join(v.Problems, "\n  "))
 }
 
-// Check reads every partition of the stream, from its first offset to its high watermark, from the node at address. It compares the records
-// with the journal:
+// Check reads every partition of the stream, from its first offset to its high watermark, from the node at address. It
+// compares the records with the journal:
 //
 //   - Offsets have no gaps. They begin at 0, or at the log start if the stream has a size limit.
 //   - Each record that was acknowledged before the check began is at its offset.
-//   - No record is there twice. The records of each producer are in order and complete, because a producer numbers what it sends to a partition,
-//     and the node stores nothing before the number that precedes it.
+//   - No record is there twice. The records of each producer are in order and complete, because a producer numbers what
+//     it sends to a partition, and the node stores nothing before the number that precedes it.
 //   - Each record was published, and is the same byte for byte.
 //   - Retention has kept at least half of the size limit. This is only checked where it deleted nothing during the check.
 //
@@ -155,7 +155,7 @@ func (j *Journal) CheckLast(address string) error {
 		err := r.Each(info.ID, uint32(number), l.offset, l.offset+1, func(_ uint64, rec *wire.Record) error {
 			var buf []byte
 			want := l.writer.message(l.sequence, &buf)
-			return same(rec, &want)
+			return compareRecord(rec, &want)
 		})
 		if err != nil {
 			return fmt.Errorf("partition %d, offset %d, the last acknowledged record: %w", number, l.offset, err)
@@ -191,8 +191,8 @@ func (c *checker) begin(partition uint32) {
 	}
 }
 
-// nextIn returns the first sequence, not below from, whose record belongs to the partition. If there is none, it returns the number of
-// published records.
+// nextIn returns the first sequence, not below from, whose record belongs to the partition. If there is none, it
+// returns the number of published records.
 func (w *Writer) nextIn(partition uint32, from uint64) uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -210,29 +210,34 @@ func (c *checker) record(offset uint64, rec *wire.Record) error {
 		return nil
 	}
 	want := writer.message(sequence, &c.buf)
-	if err := same(rec, &want); err != nil {
-		c.v.problem("partition %d, offset %d, record %d of producer %d: %v", c.partition, offset, sequence, writer.number, err)
+	if err := compareRecord(rec, &want); err != nil {
+		c.v.problem("partition %d, offset %d, record %d of producer %d: %v",
+			c.partition, offset, sequence, writer.number, err)
 		return nil
 	}
 	writer.mu.Lock()
 	s := writer.outcomes[sequence]
 	writer.mu.Unlock()
 	n := writer.number
-	if err := c.j.delivered(c.partition, offset, recordID{n, sequence}); err != nil {
+	if err := c.j.delivered(c.partition, offset, recordID{producer: n, sequence: sequence}); err != nil {
 		c.v.problem("%v", err)
 	}
 	switch {
 	case s.partition != c.partition:
-		c.v.problem("partition %d, offset %d: record %d of producer %d belongs to partition %d", c.partition, offset, sequence, n, s.partition)
+		c.v.problem("partition %d, offset %d: record %d of producer %d belongs to partition %d",
+			c.partition, offset, sequence, n, s.partition)
 		return nil
 	case s.offset != unacked && s.offset != offset:
-		c.v.problem("partition %d, offset %d: record %d of producer %d was acknowledged at offset %d", c.partition, offset, sequence, n, s.offset)
+		c.v.problem("partition %d, offset %d: record %d of producer %d was acknowledged at offset %d",
+			c.partition, offset, sequence, n, s.offset)
 		return nil // so that the record also counts as lost
 	case sequence < c.next[n]:
-		c.v.problem("partition %d, offset %d: record %d of producer %d is there twice or out of order (expected %d)", c.partition, offset, sequence, n, c.next[n])
+		c.v.problem("partition %d, offset %d: record %d of producer %d is there twice or out of order (expected %d)",
+			c.partition, offset, sequence, n, c.next[n])
 		return nil
 	case sequence > c.next[n] && (c.met[n] || c.start == 0): // after a log start any record may be the first
-		c.v.problem("partition %d, offset %d: record %d of producer %d follows, but record %d is missing", c.partition, offset, sequence, n, c.next[n])
+		c.v.problem("partition %d, offset %d: record %d of producer %d follows, but record %d is missing",
+			c.partition, offset, sequence, n, c.next[n])
 	}
 	c.met[n] = true
 	c.next[n] = writer.nextIn(c.partition, sequence+1)
@@ -247,8 +252,10 @@ func (c *checker) record(offset uint64, rec *wire.Record) error {
 
 // kept checks that retention has not deleted too much.
 func (c *checker) kept() {
-	if c.start > 0 && c.bytes < c.j.MaxBytes/2 { // half, because the size limit also counts what the node stores beside the batches
-		c.v.problem("partition %d: retention left only %d bytes of batches, the limit is %d", c.partition, c.bytes, c.j.MaxBytes)
+	// half, because the size limit also counts what the node stores beside the batches.
+	if c.start > 0 && c.bytes < c.j.MaxBytes/2 {
+		c.v.problem("partition %d: retention left only %d bytes of batches, the limit is %d",
+			c.partition, c.bytes, c.j.MaxBytes)
 	}
 }
 
@@ -276,7 +283,8 @@ func (c *checker) end(high uint64) {
 func (j *Journal) identify(rec *wire.Record) (*Writer, uint64, error) {
 	v := rec.Value
 	if len(v) < 20 || binary.LittleEndian.Uint64(v) != splitmix64(j.seed) {
-		return nil, 0, fmt.Errorf("a value of %d bytes with subject %q does not begin with the journal's mark", len(v), rec.Subject)
+		return nil, 0, fmt.Errorf("a value of %d bytes with subject %q does not begin with the journal's mark",
+			len(v), rec.Subject)
 	}
 	number := binary.LittleEndian.Uint32(v[8:])
 	sequence := binary.LittleEndian.Uint64(v[12:])
@@ -294,7 +302,8 @@ func (j *Journal) identify(rec *wire.Record) (*Writer, uint64, error) {
 	return w, sequence, nil
 }
 
-// Published checks a single record: it was published, is the same byte for byte, and is at the offset of its acknowledgement.
+// Published checks a single record: it was published, is the same byte for byte, and is at the offset of its
+// acknowledgement.
 func (j *Journal) Published(offset uint64, partition uint32, rec *wire.Record) error {
 	w, sequence, err := j.identify(rec)
 	if err != nil {
@@ -302,7 +311,7 @@ func (j *Journal) Published(offset uint64, partition uint32, rec *wire.Record) e
 	}
 	var buf []byte
 	want := w.message(sequence, &buf)
-	if err := same(rec, &want); err != nil {
+	if err := compareRecord(rec, &want); err != nil {
 		return fmt.Errorf("offset %d, record %d of producer %d: %w", offset, sequence, w.number, err)
 	}
 	w.mu.Lock()
@@ -314,8 +323,8 @@ func (j *Journal) Published(offset uint64, partition uint32, rec *wire.Record) e
 	return nil
 }
 
-// same compares a record that was read with the published message.
-func same(rec *wire.Record, want *client.Message) error {
+// compareRecord compares a record that was read with the published message.
+func compareRecord(rec *wire.Record, want *client.Message) error {
 	switch {
 	case string(rec.Subject) != want.Subject:
 		return fmt.Errorf("subject %q, published as %q", rec.Subject, want.Subject)
@@ -326,13 +335,15 @@ func same(rec *wire.Record, want *client.Message) error {
 	case rec.HeaderCount() != len(want.Headers):
 		return fmt.Errorf("%d headers, published with %d", rec.HeaderCount(), len(want.Headers))
 	case !bytes.Equal(rec.Value, want.Value):
-		return fmt.Errorf("the value has %d bytes and differs from the published one of %d bytes", len(rec.Value), len(want.Value))
+		return fmt.Errorf("the value has %d bytes and differs from the published one of %d bytes",
+			len(rec.Value), len(want.Value))
 	}
 	var err error
 	n := 0
 	rec.Headers(func(h wire.Header) bool {
 		if string(h.Name) != want.Headers[n].Name || !bytes.Equal(h.Value, want.Headers[n].Value) {
-			err = fmt.Errorf("header %q: %q, published as %q: %q", h.Name, h.Value, want.Headers[n].Name, want.Headers[n].Value)
+			err = fmt.Errorf("header %q: %q, published as %q: %q",
+				h.Name, h.Value, want.Headers[n].Name, want.Headers[n].Value)
 		}
 		n++
 		return err == nil

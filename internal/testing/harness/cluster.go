@@ -13,8 +13,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Cluster is several nodes that replicate. The first starts the cluster, and the others join it. Its methods may be called only by the
-// goroutine of the test.
+// Cluster is several nodes that replicate. The first starts the cluster, and the others join it. Its methods may be
+// called only by the goroutine of the test.
 type Cluster struct {
 	t     testing.TB
 	cfg   ClusterConfig
@@ -103,7 +103,8 @@ func (c *Cluster) Addresses() string {
 	return strings.Join(all, ",")
 }
 
-// Start starts nodes at the same time, and waits until all are ready. A node may have to wait for the others before it is ready.
+// Start starts nodes at the same time, and waits until all are ready. A node may have to wait for the others before it
+// is ready.
 func (c *Cluster) Start(nodes ...*Server) {
 	c.t.Helper()
 	if err := c.TryStart(nodes...); err != nil {
@@ -151,7 +152,9 @@ func (c *Cluster) leader(j *Journal, partition uint32) (leader *Server, err erro
 			continue
 		}
 		p := top.Streams[0].Partitions[partition]
-		self := slices.ContainsFunc(top.Nodes, func(n wire.NodeInfo) bool { return n.ID == p.Leader && n.Bits&wire.NodeSelf != 0 })
+		self := slices.ContainsFunc(top.Nodes, func(n wire.NodeInfo) bool {
+			return n.ID == p.Leader && n.Bits&wire.NodeSelf != 0
+		})
 		if self && p.Epoch > epoch {
 			leader = s
 			epoch = p.Epoch
@@ -182,8 +185,8 @@ func (c *Cluster) Others(than *Server) []*Server {
 // ErrLost means that acknowledged records are missing.
 var ErrLost = errors.New("acknowledged records are lost")
 
-// Check runs Journal.Check on every node, up to the last acknowledged record. All nodes must also have the same bytes in the same batches.
-// No producer may publish meanwhile.
+// Check runs Journal.Check on every node, up to the last acknowledged record. All nodes must also have the same bytes
+// in the same batches. No producer may publish meanwhile.
 func (c *Cluster) Check(j *Journal) (*Result, error) {
 	var first *Result
 	info, err := c.committed(j)
@@ -209,7 +212,8 @@ func (c *Cluster) Check(j *Journal) (*Result, error) {
 			first = v
 		}
 		if !slices.Equal(v.digests, first.digests) {
-			return nil, fmt.Errorf("nodes 1 and %d have different batches: the digests of the partitions are %x and %x", i+1, first.digests, v.digests)
+			return nil, fmt.Errorf("nodes 1 and %d have different batches: the digests of the partitions are %x and %x",
+				i+1, first.digests, v.digests)
 		}
 	}
 	return first, nil
@@ -225,7 +229,8 @@ func (c *Cluster) MustCheck(j *Journal) *Result {
 	return v
 }
 
-// committed describes the stream with the highest high watermark that any node returns. It is at least the end of the acknowledged records.
+// committed describes the stream with the highest high watermark that any node returns. It is at least the end of the
+// acknowledged records.
 func (c *Cluster) committed(j *Journal) (*wire.StreamInfo, error) {
 	var all wire.StreamInfo
 	for i, s := range c.Nodes {

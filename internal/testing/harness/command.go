@@ -68,7 +68,10 @@ func Python(t testing.TB, example, stdin string, args ...string) string {
 	if _, err := exec.LookPath("python3"); err != nil {
 		t.Fatal("the examples need python3: install the package python3-minimal")
 	}
-	return Command{Args: append([]string{"python3", filepath.Join("docs/examples/python", example)}, args...), Stdin: stdin}.Run(t)
+	return Command{
+		Args:  append([]string{"python3", filepath.Join("docs/examples/python", example)}, args...),
+		Stdin: stdin,
+	}.Run(t)
 }
 
 // Fail returns the standard error of a command that must fail.

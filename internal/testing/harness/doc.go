@@ -1,5 +1,5 @@
-// Package harness runs Tidewire for the end-to-end tests: real processes on real disks. A journal of all records and acknowledgements is in the
-// test process, so no fault of a node can change it.
+// Package harness runs Tidewire for the end-to-end tests: real processes on real disks. A journal of all records and
+// acknowledgements is in the test process, so no fault of a node can change it.
 //
 //	run*.go        temporary files and mounts that end with the tests, and how many tests run at a time
 //	build.go       builds each variant of the binary once per run
@@ -21,8 +21,9 @@
 //	volume_*.go    ext4 on a loop device whose power can be cut
 //	figures.go     what a run measured
 //
-// Tests do not sleep. They wait for an event, such as a ready line, an acknowledgement or the end of a process, and fail if it does not come in
-// time.
+// Tests do not sleep. They wait for an event, such as a ready line, an acknowledgement or the end of a process, and
+// fail if it does not come in time.
 //
-// A fault happens after a random number of acknowledgements. The random numbers depend on a seed, which each run prints and TIDEWIRE_SEED sets.
+// A fault happens after a random number of acknowledgements. The random numbers depend on a seed, which each run prints
+// and TIDEWIRE_SEED sets.
 package harness

@@ -13,8 +13,9 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// deliveries has the record that readers received at each offset, from any node and at any time. A record that was once readable must stay
-// at its offset. If a node returns a record that is not committed, another node or the final check contradicts it.
+// deliveries has the record that readers received at each offset, from any node and at any time. A record that was once
+// readable must stay at its offset. If a node returns a record that is not committed, another node or the final check
+// contradicts it.
 type deliveries struct {
 	mu         sync.Mutex
 	partitions [][]delivery // by offset
@@ -38,15 +39,16 @@ func (j *Journal) delivered(partition uint32, offset uint64, id recordID) error 
 	}
 	s := &(*p)[offset]
 	if s.any && s.recordID != id {
-		return fmt.Errorf("partition %d, offset %d: one reader received record %d of producer %d, another received record %d of producer %d",
+		return fmt.Errorf(
+			"partition %d, offset %d: one reader received record %d of producer %d, another received record %d of producer %d",
 			partition, offset, s.sequence, s.producer, id.sequence, id.producer)
 	}
-	*s = delivery{id, true}
+	*s = delivery{recordID: id, any: true}
 	return nil
 }
 
-// Fetcher reads everything from one node, and only from that node, while faults happen. It uses the three kinds of read in turn, and
-// compares each answer with what was acknowledged before the request.
+// Fetcher reads everything from one node, and only from that node, while faults happen. It uses the three kinds of read
+// in turn, and compares each answer with what was acknowledged before the request.
 type Fetcher struct {
 	journal *Journal
 	address string
@@ -61,7 +63,14 @@ type Fetcher struct {
 // StartFetcher begins to read. If the node does not answer, the Fetcher tries again until Finish or the end of the test.
 func StartFetcher(t testing.TB, j *Journal, address string) *Fetcher {
 	ctx, cancel := context.WithCancel(context.Background())
-	w := &Fetcher{journal: j, address: address, cancel: cancel, done: make(chan struct{}), varied: make(chan struct{}), next: make([]uint64, j.Partitions)}
+	w := &Fetcher{
+		journal: j,
+		address: address,
+		cancel:  cancel,
+		done:    make(chan struct{}),
+		varied:  make(chan struct{}),
+		next:    make([]uint64, j.Partitions),
+	}
 	t.Cleanup(func() { cancel(); <-w.done })
 	go w.run(ctx)
 	return w
@@ -117,8 +126,14 @@ func (w *Fetcher) session(ctx context.Context) error {
 func (w *Fetcher) read(r *Reader, stream uint64, partition uint32, kind wire.Read) error {
 	j := w.journal
 	acked := j.ackedEnds[partition].Load() // before the request
-	ask := wire.Fetch{Stream: stream, Partition: partition, Start: wire.Start{From: wire.FromOffset, Value: w.next[partition]},
-		MaxBytes: 64 << 10, MaxWait: 100 * time.Millisecond, Read: kind}
+	ask := wire.Fetch{
+		Stream:    stream,
+		Partition: partition,
+		Start:     wire.Start{From: wire.FromOffset, Value: w.next[partition]},
+		MaxBytes:  64 << 10,
+		MaxWait:   100 * time.Millisecond,
+		Read:      kind,
+	}
 	if kind == wire.ReadMinOffset {
 		if acked == 0 {
 			return nil
@@ -128,7 +143,7 @@ func (w *Fetcher) read(r *Reader, stream uint64, partition uint32, kind wire.Rea
 	h, next, err := r.Fetch(ask, math.MaxUint64, func(offset uint64, rec *wire.Record) error {
 		writer, sequence, err := j.identify(rec)
 		if err == nil {
-			err = j.delivered(partition, offset, recordID{writer.number, sequence})
+			err = j.delivered(partition, offset, recordID{producer: writer.number, sequence: sequence})
 		}
 		if err != nil {
 			return fmt.Errorf("%w of %s at offset %d of partition %d: %w", errWrong, w.address, offset, partition, err)
@@ -143,7 +158,8 @@ func (w *Fetcher) read(r *Reader, stream uint64, partition uint32, kind wire.Rea
 	switch {
 	case h.HighWatermark >= acked:
 	case kind == wire.ReadLinearizable, kind == wire.ReadMinOffset && hasRecords:
-		return fmt.Errorf("%w of %s: a read of kind %d in partition %d was served up to high watermark %d, but offset %d was acknowledged before",
+		return fmt.Errorf(
+			"%w of %s: a read of kind %d in partition %d was served up to high watermark %d, but offset %d was acknowledged before",
 			errWrong, w.address, kind, partition, h.HighWatermark, acked-1)
 	}
 	w.reads[kind]++

@@ -46,8 +46,8 @@ func Report(t testing.TB, name, format string, args ...any) {
 	}
 }
 
-// Seed returns a random seed, or the one in TIDEWIRE_SEED, and logs it. The seed determines the records, and the number of acknowledgements
-// after which each fault happens. What the node does at that moment still differs between runs.
+// Seed returns a random seed, or the one in TIDEWIRE_SEED, and logs it. The seed determines the records, and the number
+// of acknowledgements after which each fault happens. What the node does at that moment still differs between runs.
 func Seed(t testing.TB) uint64 {
 	t.Helper()
 	seed := rand.Uint64()

@@ -10,12 +10,14 @@ import (
 	"time"
 )
 
-// Freeze stops all threads of the node at once, as a power cut does. After it returns, no thread of the node runs until the node is killed.
-// The kernel may still finish a system call, such as an fsync, but the node does not learn its result.
+// Freeze stops all threads of the node at once, as a power cut does. After it returns, no thread of the node runs until
+// the node is killed. The kernel may still finish a system call, such as an fsync, but the node does not learn its
+// result.
 //
-// Tests need this because the ioctl that cuts the power of a disk takes time. If the node runs meanwhile, the kernel sometimes returns
-// success for an fdatasync whose data it then loses. Of 1,500 cuts under a program that only wrote and synced (Linux 6.18), 51 lost a write
-// whose fdatasync returned 0 after the ioctl began. No cut lost a write whose fdatasync had returned before that.
+// Tests need this because the ioctl that cuts the power of a disk takes time. If the node runs meanwhile, the kernel
+// sometimes returns success for an fdatasync whose data it then loses. Of 1,500 cuts under a program that only wrote
+// and synced (Linux 6.18), 51 lost a write whose fdatasync returned 0 after the ioctl began. No cut lost a write whose
+// fdatasync had returned before that.
 func (s *Server) Freeze() {
 	s.t.Helper()
 	p := s.current()

@@ -21,9 +21,9 @@ type Injection struct {
 	trace   string // file to which strace writes the calls
 }
 
-// Inject makes every call of the given kind (such as fdatasync) in the process fail with an error (such as EIO). It affects all threads,
-// from the moment when Inject returns until the process or the test ends. strace counts calls for each thread, so Inject cannot choose a
-// single call.
+// Inject makes every call of the given kind (such as fdatasync) in the process fail with an error (such as EIO). It
+// affects all threads, from the moment when Inject returns until the process or the test ends. strace counts calls for
+// each thread, so Inject cannot choose a single call.
 func Inject(t testing.TB, pid int, call, errno string) *Injection {
 	t.Helper()
 	return inject(t, pid, call, "error="+errno)
@@ -42,7 +42,8 @@ func inject(t testing.TB, pid int, call, what string) *Injection {
 		t.Fatal("the test needs strace: install the package strace")
 	}
 	i := &Injection{t: t, trace: filepath.Join(Dir(t), "trace")}
-	cmd := exec.Command(path, "-f", "-o", i.trace, "-e", "trace="+call, "-e", "inject="+call+":"+what, "-p", strconv.Itoa(pid))
+	cmd := exec.Command(path, "-f", "-o", i.trace, "-e", "trace="+call, "-e", "inject="+call+":"+what,
+		"-p", strconv.Itoa(pid))
 	stderr, err := cmd.StderrPipe()
 	if err != nil {
 		t.Fatal(err)

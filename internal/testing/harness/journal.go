@@ -14,11 +14,11 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Journal notes which records of one stream were published, and where each was acknowledged. It is in the test process, so no fault of a node
-// can change it.
+// Journal notes which records of one stream were published, and where each was acknowledged. It is in the test process,
+// so no fault of a node can change it.
 //
-// The journal does not store the records, because each is a function of seed, producer and sequence. The value of a record begins with a mark,
-// the producer and the sequence:
+// The journal does not store the records, because each is a function of seed, producer and sequence. The value of a
+// record begins with a mark, the producer and the sequence:
 //
 //	0      8      12         20
 //	+------+------+----------+-- ... --+
@@ -73,7 +73,14 @@ const unacked = math.MaxUint64
 
 // NewJournal makes an empty journal for a stream that captures NAME and NAME.>.
 func NewJournal(seed uint64, stream string, partitions uint32) *Journal {
-	j := &Journal{Stream: stream, Partitions: partitions, Dial: directly, seed: seed, ackedEnds: make([]atomic.Uint64, partitions), leaders: make([]leaders, partitions)}
+	j := &Journal{
+		Stream:     stream,
+		Partitions: partitions,
+		Dial:       dialDirectly,
+		seed:       seed,
+		ackedEnds:  make([]atomic.Uint64, partitions),
+		leaders:    make([]leaders, partitions),
+	}
 	j.deliveries.partitions = make([][]delivery, partitions)
 	j.target.Store(math.MaxInt64)
 	return j
@@ -96,7 +103,10 @@ func (w *Writer) Next() (sequence uint64, m client.Message) {
 	w.mu.Unlock()
 	m = w.message(sequence, &w.value)
 	w.mu.Lock()
-	w.outcomes = append(w.outcomes, outcome{offset: unacked, partition: wire.PartitionOf(m.Subject, m.Key, w.journal.Partitions)})
+	w.outcomes = append(w.outcomes, outcome{
+		offset:    unacked,
+		partition: wire.PartitionOf(m.Subject, m.Key, w.journal.Partitions),
+	})
 	w.mu.Unlock()
 	return sequence, m
 }
@@ -163,7 +173,8 @@ func (w *Writer) Complete(sequence uint64, ack client.Ack, err error) {
 	s := &w.outcomes[sequence]
 	switch {
 	case s.offset != unacked:
-		err = fmt.Errorf("producer %d, record %d: acknowledged twice, at offsets %d and %d", w.number, sequence, s.offset, ack.Offset)
+		err = fmt.Errorf("producer %d, record %d: acknowledged twice, at offsets %d and %d",
+			w.number, sequence, s.offset, ack.Offset)
 	case ack.Stream != j.Stream || ack.Partition != s.partition:
 		err = fmt.Errorf("producer %d, record %d: acknowledged in %s/%d, but it belongs to %s/%d",
 			w.number, sequence, ack.Stream, ack.Partition, j.Stream, s.partition)
@@ -214,8 +225,8 @@ func (j *Journal) noteLeader(ack client.Ack) {
 	}
 }
 
-// Outages returns how long producers waited whenever the leader of a partition changed: from the last acknowledgement of the old leader to
-// the first of the new one. The shortest comes first.
+// Outages returns how long producers waited whenever the leader of a partition changed: from the last acknowledgement
+// of the old leader to the first of the new one. The shortest comes first.
 func (j *Journal) Outages() (all []time.Duration) {
 	for i := range j.leaders {
 		l := &j.leaders[i]
@@ -270,8 +281,8 @@ func (j *Journal) Failures() []error {
 	return j.failures[:len(j.failures):len(j.failures)]
 }
 
-// AwaitAcks waits until n records are acknowledged. It returns an error if a publish fails, if stop is closed (for example because the node
-// has ended), or after the timeout. Only one goroutine may wait at a time.
+// AwaitAcks waits until n records are acknowledged. It returns an error if a publish fails, if stop is closed (for
+// example because the node has ended), or after the timeout. Only one goroutine may wait at a time.
 func (j *Journal) AwaitAcks(n int64, stop <-chan struct{}, limit time.Duration) error {
 	timeout := time.NewTimer(limit)
 	defer timeout.Stop()
@@ -293,7 +304,8 @@ func (j *Journal) AwaitAcks(n int64, stop <-chan struct{}, limit time.Duration) 
 		case <-stop:
 			return fmt.Errorf("the node ended after %d of %d acknowledgements", j.acks.Load(), n)
 		case <-timeout.C:
-			return fmt.Errorf("%d of %d acknowledgements within %v (%d records were given to clients)", j.acks.Load(), n, limit, j.Submitted())
+			return fmt.Errorf("%d of %d acknowledgements within %v (%d records were given to clients)",
+				j.acks.Load(), n, limit, j.Submitted())
 		}
 	}
 }

@@ -18,8 +18,8 @@ type MemoryGroup struct {
 	v2  bool
 }
 
-// NewMemoryGroup makes a cgroup with a limit in bytes. It is removed after the test, when its processes have ended. The test fails if there
-// is no memory controller.
+// NewMemoryGroup makes a cgroup with a limit in bytes. It is removed after the test, when its processes have ended. The
+// test fails if there is no memory controller.
 func NewMemoryGroup(t testing.TB, bytes int64) *MemoryGroup {
 	t.Helper()
 	b, err := os.ReadFile("/proc/self/cgroup")

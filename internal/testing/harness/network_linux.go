@@ -18,8 +18,8 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-// Network is several hosts on one switch. Each host is a network namespace with one address. A test can make the packets between two hosts
-// disappear.
+// Network is several hosts on one switch. Each host is a network namespace with one address. A test can make the
+// packets between two hosts disappear.
 type Network struct {
 	t     testing.TB
 	name  string
@@ -29,13 +29,19 @@ type Network struct {
 
 var networks atomic.Int64 // that this process has made
 
-// NewNetwork makes the hosts, numbered from 0. They are removed after the test; all processes on them must have ended by then.
+// NewNetwork makes the hosts, numbered from 0. They are removed after the test; all processes on them must have ended
+// by then.
 func NewNetwork(t testing.TB, hosts int) *Network {
 	t.Helper()
 	if _, err := exec.LookPath("ip"); err != nil {
 		t.Fatal("the test needs ip: install the package iproute2")
 	}
-	n := &Network{t: t, name: fmt.Sprintf("tidewire-%d-%d", os.Getpid(), networks.Add(1)), hosts: hosts, cut: make(map[[2]int]bool)}
+	n := &Network{
+		t:     t,
+		name:  fmt.Sprintf("tidewire-%d-%d", os.Getpid(), networks.Add(1)),
+		hosts: hosts,
+		cut:   make(map[[2]int]bool),
+	}
 	middle := n.name + "-switch"
 	n.namespace(middle)
 	n.in(middle, "link", "add", "bridge", "type", "bridge")
@@ -78,8 +84,8 @@ func (n *Network) Address(host int) string { return net.JoinHostPort(hostIP(host
 // Wrapper returns a command for Config.Wrapper that runs a node on the host.
 func (n *Network) Wrapper(host int) []string { return enter(n.host(host)) }
 
-// enter runs a command in a namespace. It does not use "ip netns exec" or "ip -n", because these copy all mounts: a copied mount prevents the
-// test from unmounting the original.
+// enter runs a command in a namespace. It does not use "ip netns exec" or "ip -n", because these copy all mounts: a
+// copied mount prevents the test from unmounting the original.
 func enter(namespace string) []string {
 	return []string{"nsenter", "--net=" + filepath.Join(namespaces, namespace)}
 }
@@ -91,12 +97,13 @@ func (n *Network) Dial(host int) client.DialFunc {
 	}
 }
 
-// Drop makes all packets from one host to another disappear: they go to an Ethernet address that nobody has. No kernel reports an error,
-// just as when a machine loses power or a switch fails.
+// Drop makes all packets from one host to another disappear: they go to an Ethernet address that nobody has. No kernel
+// reports an error, just as when a machine loses power or a switch fails.
 func (n *Network) Drop(from, to int) {
 	n.t.Helper()
 	n.cut[[2]int{from, to}] = true
-	n.in(n.host(from), "neighbour", "replace", hostIP(to), "lladdr", "02:00:00:00:00:99", "nud", "permanent", "dev", "cable")
+	n.in(n.host(from), "neighbour", "replace", hostIP(to),
+		"lladdr", "02:00:00:00:00:99", "nud", "permanent", "dev", "cable")
 }
 
 // Cut drops all packets between two hosts, in both directions.
@@ -124,11 +131,13 @@ func (n *Network) in(namespace string, args ...string) {
 func (n *Network) run(command ...string) {
 	n.t.Helper()
 	if out, err := exec.Command(command[0], command[1:]...).CombinedOutput(); err != nil {
-		n.t.Fatalf("%s: %v: %s (the test needs root, and a kernel with network namespaces, bridges and veth)", strings.Join(command, " "), err, out)
+		n.t.Fatalf("%s: %v: %s (the test needs root, and a kernel with network namespaces, bridges and veth)",
+			strings.Join(command, " "), err, out)
 	}
 }
 
-// dialFrom dials a numeric address from a network namespace. A socket belongs to the namespace of the thread that creates it.
+// dialFrom dials a numeric address from a network namespace. A socket belongs to the namespace of the thread that
+// creates it.
 func dialFrom(ctx context.Context, namespace, address string) (net.Conn, error) {
 	type dialled struct {
 		conn net.Conn

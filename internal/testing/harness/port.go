@@ -15,12 +15,12 @@ var givenAddresses sync.Map
 
 // FreeAddress returns a loopback address that a node can use again after a restart.
 //
-// The port is below the range that the kernel uses for outgoing connections and for port 0. Otherwise a client that dials the address while
-// the node is down could get the same port as its own, connect to itself (RFC 9293, 3.5: simultaneous open), and prevent the node from
-// binding.
+// The port is below the range that the kernel uses for outgoing connections and for port 0. Otherwise a client that
+// dials the address while the node is down could get the same port as its own, connect to itself (RFC 9293, 3.5:
+// simultaneous open), and prevent the node from binding.
 //
-// No address is returned twice: the node of another test could be down for a moment. Nor is one that the stored clusters of test/compat
-// remember: their nodes dial it at their start, and end if a stranger refuses them.
+// No address is returned twice: the node of another test could be down for a moment. Nor is one that the stored
+// clusters of test/compat remember: their nodes dial it at their start, and end if a stranger refuses them.
 func FreeAddress(t testing.TB) string {
 	t.Helper()
 	const first, firstStored, lastStored = 10_000, 27_900, 27_909

@@ -11,8 +11,8 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-// Producer publishes the records of a writer as fast as its client accepts them. The client reconnects after every fault. The producer ends
-// with the test.
+// Producer publishes the records of a writer as fast as its client accepts them. The client reconnects after every
+// fault. The producer ends with the test.
 type Producer struct {
 	Client *client.Client
 	Tap    *Tap // nil unless ProducerConfig.Tap is set
@@ -87,11 +87,12 @@ func (p *Producer) run(ctx context.Context, records int, pause time.Duration) {
 			p.writer.Complete(sequence, ack, err)
 		})
 		if err != nil {
-			// The client did not accept the record, so it was never published. It is the last record of this writer, and stays
-			// unacknowledged.
+			// The client did not accept the record, so it was never published. It is the last record of this writer,
+			// and stays unacknowledged.
 			if ctx.Err() == nil {
 				p.err = err
-				p.writer.journal.fail(fmt.Errorf("producer %d: the client did not accept record %d: %w", p.writer.number, sequence, err))
+				p.writer.journal.fail(fmt.Errorf("producer %d: the client did not accept record %d: %w",
+					p.writer.number, sequence, err))
 			}
 			return
 		}
@@ -107,8 +108,8 @@ func Hold(producers []*Producer, do func()) {
 	do()
 }
 
-// Finish stops publishing, or waits for the last record if ProducerConfig.Records is set. Then it waits until everything is acknowledged,
-// and closes the client.
+// Finish stops publishing, or waits for the last record if ProducerConfig.Records is set. Then it waits until
+// everything is acknowledged, and closes the client.
 func (p *Producer) Finish(t testing.TB) {
 	t.Helper()
 	if !p.finite {

@@ -41,7 +41,8 @@ func NewProgress(t testing.TB) *Progress {
 	return p
 }
 
-// Repeat adds a client. operation must return when its context ends. It must succeed only if the cluster has done something new for it.
+// Repeat adds a client. operation must return when its context ends. It must succeed only if the cluster has done
+// something new for it.
 func (p *Progress) Repeat(name string, operation func(context.Context) error) {
 	last := new(lastOperation)
 	p.mu.Lock()
@@ -66,8 +67,9 @@ func (p *Progress) Repeat(name string, operation func(context.Context) error) {
 	})
 }
 
-// Await waits until each client has finished an operation that it began after the call, and returns how long the slowest one took. Call it
-// after a fault has begun, and before it ends. After limit, the error names the clients that have stalled.
+// Await waits until each client has finished an operation that it began after the call, and returns how long the
+// slowest one took. Call it after a fault has begun, and before it ends. After limit, the error names the clients that
+// have stalled.
 func (p *Progress) Await(limit time.Duration) (slowest time.Duration, err error) {
 	since := time.Now()
 	for late := time.After(limit); ; {

@@ -12,8 +12,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Reader reads from a node with the wire protocol alone, so that a check does not depend on the client library. It sends one request at a
-// time, and is not safe for concurrent use.
+// Reader reads from a node with the wire protocol alone, so that a check does not depend on the client library. It
+// sends one request at a time, and is not safe for concurrent use.
 type Reader struct {
 	conn net.Conn
 	buf  []byte // buf[r:w] has arrived, but is not decoded yet
@@ -32,10 +32,12 @@ type Reader struct {
 const readTimeout = Timeout
 
 // DialReader connects to a node and does the handshake.
-func DialReader(address string) (*Reader, error) { return dialReader(directly, address, readTimeout) }
+func DialReader(address string) (*Reader, error) {
+	return dialReader(dialDirectly, address, readTimeout)
+}
 
-// directly dials from the network of this process.
-func directly(ctx context.Context, address string) (net.Conn, error) {
+// dialDirectly dials from the network of this process.
+func dialDirectly(ctx context.Context, address string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", address)
 }
 
@@ -47,8 +49,13 @@ func dialReader(dial client.DialFunc, address string, timeout time.Duration) (*R
 		return nil, err
 	}
 	r := &Reader{conn: conn, timeout: timeout, buf: make([]byte, 4+wire.DefaultFrameLimit)}
-	hello := wire.Hello{MinVersion: wire.Version, MaxVersion: wire.Version, Role: wire.RoleClient,
-		FrameLimit: wire.DefaultFrameLimit, Client: "tidewire-check"}
+	hello := wire.Hello{
+		MinVersion: wire.Version,
+		MaxVersion: wire.Version,
+		Role:       wire.RoleClient,
+		FrameLimit: wire.DefaultFrameLimit,
+		Client:     "tidewire-check",
+	}
 	f, err := r.ask(hello.AppendTo([]byte(wire.Magic), r.corr), wire.OpWelcome) // Corr 0 is the connection itself
 	if err == nil {
 		var w wire.Welcome
@@ -145,15 +152,26 @@ func (r *Reader) Topology(stream string) (wire.Topology, error) {
 	return top, nil
 }
 
-// Each calls f with every record of [from, to) in a partition, in order. All of them must be committed. If the replica does not know yet
-// that they are, Each waits. A record is valid until f returns.
-func (r *Reader) Each(stream uint64, partition uint32, from, to uint64, f func(offset uint64, rec *wire.Record) error) error {
+// Each calls f with every record of [from, to) in a partition, in order. All of them must be committed. If the replica
+// does not know yet that they are, Each waits. A record is valid until f returns.
+func (r *Reader) Each(
+	stream uint64, partition uint32, from, to uint64, f func(offset uint64, rec *wire.Record) error,
+) error {
 	moved := time.Now()
 	for at := from; at < to; {
-		h, next, err := r.Fetch(wire.Fetch{Stream: stream, Partition: partition, Start: wire.Start{From: wire.FromOffset, Value: at},
-			MaxBytes: 1 << 20, MaxWait: 10 * time.Second, Read: wire.ReadMinOffset, MinOffset: to - 1}, to, f)
-		if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.CodeNotLeader && e.Retriable() && time.Since(moved) < Timeout {
-			<-time.After(e.RetryAfter) // an election takes long, for example because a replica with a torn log does not vote yet
+		h, next, err := r.Fetch(wire.Fetch{
+			Stream:    stream,
+			Partition: partition,
+			Start:     wire.Start{From: wire.FromOffset, Value: at},
+			MaxBytes:  1 << 20,
+			MaxWait:   10 * time.Second,
+			Read:      wire.ReadMinOffset,
+			MinOffset: to - 1,
+		}, to, f)
+		if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.CodeNotLeader && e.Retriable() &&
+			time.Since(moved) < Timeout {
+			// An election takes long, for example because a replica with a torn log does not vote yet.
+			<-time.After(e.RetryAfter)
 			continue
 		}
 		if err != nil {
@@ -162,17 +180,20 @@ func (r *Reader) Each(stream uint64, partition uint32, from, to uint64, f func(o
 		if next > at {
 			moved = time.Now()
 		} else if time.Since(moved) > Timeout { // until then the replica may still be catching up
-			return fmt.Errorf("fetch partition %d from offset %d of %d: the answer has no records (high watermark %d)", partition, at, to, h.HighWatermark)
+			return fmt.Errorf("fetch partition %d from offset %d of %d: the answer has no records (high watermark %d)",
+				partition, at, to, h.HighWatermark)
 		}
 		at = next
 	}
 	return nil
 }
 
-// Fetch sends one FETCH that starts at an offset, and calls f with the records below to. It checks what each answer must fulfil: runs and
-// batches follow one another without a gap, the checksums are right, and no record is above the high watermark. It returns the offset after
-// the last record.
-func (r *Reader) Fetch(ask wire.Fetch, to uint64, f func(offset uint64, rec *wire.Record) error) (h wire.RecordsHeader, at uint64, err error) {
+// Fetch sends one FETCH that starts at an offset, and calls f with the records below to. It checks what each answer
+// must fulfil: runs and batches follow one another without a gap, the checksums are right, and no record is above the
+// high watermark. It returns the offset after the last record.
+func (r *Reader) Fetch(
+	ask wire.Fetch, to uint64, f func(offset uint64, rec *wire.Record) error,
+) (h wire.RecordsHeader, at uint64, err error) {
 	partition := ask.Partition
 	at = ask.Start.Value
 	r.corr++
@@ -206,7 +227,9 @@ func (r *Reader) Fetch(ask wire.Fetch, to uint64, f func(offset uint64, rec *wir
 			}
 			base += uint64(b.Span)
 			if at < min(base, to) {
-				return h, at, fmt.Errorf("partition %d: offset %d is missing, or not below the high watermark %d of the answer", partition, at, h.HighWatermark)
+				return h, at, fmt.Errorf(
+					"partition %d: offset %d is missing, or not below the high watermark %d of the answer",
+					partition, at, h.HighWatermark)
 			}
 		}
 	}
@@ -214,7 +237,9 @@ func (r *Reader) Fetch(ask wire.Fetch, to uint64, f func(offset uint64, rec *wir
 }
 
 // records calls f with the records of a batch whose offsets are in [at, to), and returns the offset after them.
-func (r *Reader) records(b *wire.Batch, partition uint32, base, at, to uint64, f func(offset uint64, rec *wire.Record) error) (uint64, error) {
+func (r *Reader) records(
+	b *wire.Batch, partition uint32, base, at, to uint64, f func(offset uint64, rec *wire.Record) error,
+) (uint64, error) {
 	if err := b.Verify(); err != nil {
 		return at, fmt.Errorf("partition %d, batch at offset %d: %w", partition, base, err)
 	}

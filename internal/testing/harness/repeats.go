@@ -11,9 +11,9 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-// Repeats checks the order in which one consumer or queue gives records again. If a record comes again, all later ones of its partition
-// must come again too; in a queue, those of its key. Otherwise a program that keeps a copy ends with an old value. It is safe for
-// concurrent use.
+// Repeats checks the order in which one consumer or queue gives records again. If a record comes again, all later ones
+// of its partition must come again too; in a queue, those of its key. Otherwise a program that keeps a copy ends with
+// an old value. It is safe for concurrent use.
 type Repeats struct {
 	byKey bool
 	moved chan struct{} // a record has come
@@ -77,7 +77,8 @@ func (r *Repeats) Check() (repeats int, err error) {
 	defer r.mu.Unlock()
 	for at, h := range r.lanes {
 		if owed := slices.Sorted(maps.Keys(h.owed)); len(owed) > 0 {
-			err = errors.Join(err, fmt.Errorf("partition %d, key %q: offset %d came after %d later records, from offset %d on, and these did not come again",
+			err = errors.Join(err, fmt.Errorf(
+				"partition %d, key %q: offset %d came after %d later records, from offset %d on, and these did not come again",
 				at.partition, at.key, h.owed[owed[0]], len(owed), owed[0]))
 		}
 	}

@@ -28,7 +28,8 @@ func newRun(base string) (dir string, end func() error, err error) {
 		return "", nil, err
 	}
 	defer all.Close()
-	if err := unix.Flock(int(all.Fd()), unix.LOCK_EX); err != nil { // another process may just make its directory, or remove one
+	// Another process may just make its directory, or remove one.
+	if err := unix.Flock(int(all.Fd()), unix.LOCK_EX); err != nil {
 		return "", nil, err
 	}
 	if err := removeDeadRuns(base); err != nil {
@@ -44,15 +45,17 @@ func newRun(base string) (dir string, end func() error, err error) {
 	return dir, func() error { return errors.Join(os.RemoveAll(dir), lock.Close()) }, nil
 }
 
-// isolate gives the process mounts of its own if it runs as root: its file systems and the names of its network namespaces. The kernel removes them
-// when the last process of the run has ended, also after a kill. And no other process can copy the mounts: a container that starts after a power
-// cut would otherwise keep the old file system alive.
+// isolate gives the process mounts of its own if it runs as root: its file systems and the names of its network
+// namespaces. The kernel removes them when the last process of the run has ended, also after a kill. And no other
+// process can copy the mounts: a container that starts after a power cut would otherwise keep the old file system
+// alive.
 func isolate() error {
 	if os.Geteuid() != 0 {
 		return nil
 	}
 	if os.Getenv(ownMounts) == "" {
-		runtime.LockOSThread() // Linux gives the new mounts to one thread. The program then starts again in it, with the same process id.
+		// Linux gives the new mounts to one thread. The program then starts again in it, with the same process id.
+		runtime.LockOSThread()
 		if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
 			runtime.UnlockOSThread()
 			return nil // see below
@@ -103,8 +106,8 @@ func removeDeadRuns(base string) error {
 	return nil
 }
 
-// thaw resumes the disks of a run that was killed while one was suspended. Until then the processes that use the disk cannot end, and their mounts
-// stay.
+// thaw resumes the disks of a run that was killed while one was suspended. Until then the processes that use the disk
+// cannot end, and their mounts stay.
 func thaw(dir string) {
 	threads, _ := filepath.Glob("/proc/[0-9]*/task/*/mounts")
 	for _, name := range threads {

@@ -30,7 +30,8 @@ var certs = sync.OnceValues(func() (*creds.Dir, error) {
 	return creds.Open(dir, creds.Client)
 })
 
-// Certificates returns the directory with which another process connects to a cluster; "" if the nodes of clusters use no TLS.
+// Certificates returns the directory with which another process connects to a cluster; "" if the nodes of clusters use
+// no TLS.
 func Certificates(t testing.TB) string {
 	t.Helper()
 	if !secure() {

@@ -33,8 +33,8 @@ const (
 	ExitLost     = 79
 )
 
-// Server is one node: a data directory, an address, and at most one process at a time. It belongs to one test, and only one goroutine at a
-// time may call its methods.
+// Server is one node: a data directory, an address, and at most one process at a time. It belongs to one test, and only
+// one goroutine at a time may call its methods.
 type Server struct {
 	t       testing.TB
 	binary  string
@@ -84,7 +84,15 @@ func NewServer(t testing.TB, cfg Config) *Server {
 	if cfg.Binary == "" {
 		cfg.Binary = Binary(t, cfg.Variant)
 	}
-	s := &Server{t: t, binary: cfg.Binary, dir: cfg.Dir, address: cfg.Address, flags: cfg.Flags, wrapper: cfg.Wrapper, env: cfg.Env}
+	s := &Server{
+		t:       t,
+		binary:  cfg.Binary,
+		dir:     cfg.Dir,
+		address: cfg.Address,
+		flags:   cfg.Flags,
+		wrapper: cfg.Wrapper,
+		env:     cfg.Env,
+	}
 	t.Cleanup(s.close)
 	if !cfg.Manual {
 		s.Start()
@@ -136,8 +144,8 @@ func (s *Server) Start() {
 	}
 }
 
-// StartUntil starts the process, and returns after a number of write calls or when the node is ready, whichever is first. So it usually
-// returns during recovery. The test must end the process.
+// StartUntil starts the process, and returns after a number of write calls or when the node is ready, whichever is
+// first. So it usually returns during recovery. The test must end the process.
 func (s *Server) StartUntil(writes int64) {
 	s.t.Helper()
 	p, err := s.launch()
@@ -147,7 +155,8 @@ func (s *Server) StartUntil(writes int64) {
 	deadline := time.Now().Add(readyTimeout)
 	for len(p.ready) == 0 && !p.ended() && writeCalls(p.cmd.Process.Pid) < writes {
 		if time.Now().After(deadline) {
-			s.t.Fatalf("the node was not ready and made fewer than %d write calls within %v:\n%s", writes, readyTimeout, p.log.String())
+			s.t.Fatalf("the node was not ready and made fewer than %d write calls within %v:\n%s",
+				writes, readyTimeout, p.log.String())
 		}
 	}
 }
@@ -167,7 +176,8 @@ func (s *Server) TryStart() error {
 		if err := p.wait(exitTimeout); err != nil {
 			return err
 		}
-		return fmt.Errorf("the node ended with exit code %d before it was ready:\n%s", p.cmd.ProcessState.ExitCode(), p.log.String())
+		return fmt.Errorf("the node ended with exit code %d before it was ready:\n%s",
+			p.cmd.ProcessState.ExitCode(), p.log.String())
 	case <-time.After(readyTimeout):
 		p.signal(syscall.SIGQUIT) // the node writes its goroutines to the log
 		_ = p.wait(exitTimeout)
@@ -201,7 +211,8 @@ func (s *Server) launch() (*process, error) {
 // launch starts a process and reads its output.
 func launch(env []string, binary string, args ...string) (*process, error) {
 	p := &process{cmd: exec.Command(binary, args...), ready: make(chan string, 1), exited: make(chan struct{})}
-	p.cmd.Env = append(append(os.Environ(), "GOTRACEBACK=all", "GORACE=halt_on_error=1 exitcode=66 atexit_sleep_ms=0"), env...)
+	p.cmd.Env = append(append(os.Environ(), "GOTRACEBACK=all", "GORACE=halt_on_error=1 exitcode=66 atexit_sleep_ms=0"),
+		env...)
 	stdout, err := p.cmd.StdoutPipe()
 	if err != nil {
 		return nil, err

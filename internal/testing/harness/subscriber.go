@@ -12,8 +12,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Subscriber is a subscription to all records of a journal's stream, from the first one. It lasts through every fault. In the end, it must
-// have received exactly the records that the node has, each once and in order.
+// Subscriber is a subscription to all records of a journal's stream, from the first one. It lasts through every fault.
+// In the end, it must have received exactly the records that the node has, each once and in order.
 type Subscriber struct {
 	journal *Journal
 	client  *client.Client
@@ -38,11 +38,18 @@ func StartSubscriber(t testing.TB, j *Journal, address string, opts ...client.Su
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), readyTimeout)
 	defer cancel()
-	c, err := client.Connect(ctx, address, client.WithName("subscriber"), client.WithBackoff(5*time.Millisecond, 100*time.Millisecond), client.WithDialer(j.Dial))
+	c, err := client.Connect(ctx, address, client.WithName("subscriber"),
+		client.WithBackoff(5*time.Millisecond, 100*time.Millisecond), client.WithDialer(j.Dial))
 	if err != nil {
 		t.Fatalf("connect: %v", err)
 	}
-	o := &Subscriber{journal: j, client: c, done: make(chan struct{}), moved: make(chan struct{}, 1), seen: make([][]recordID, j.Partitions)}
+	o := &Subscriber{
+		journal: j,
+		client:  c,
+		done:    make(chan struct{}),
+		moved:   make(chan struct{}, 1),
+		seen:    make([][]recordID, j.Partitions),
+	}
 	t.Cleanup(o.Stop)
 	o.sub, err = c.Subscribe(ctx, j.Stream+".>", append([]client.SubscribeOption{client.FromFirst()}, opts...)...)
 	if err != nil {
@@ -101,7 +108,7 @@ func (o *Subscriber) record(rec *client.Record, buf *[]byte) error {
 	want := w.message(sequence, buf)
 	headers := want.Headers
 	want.Headers = nil // compared below, because raw has no headers
-	if err := same(&raw, &want); err != nil {
+	if err := compareRecord(&raw, &want); err != nil {
 		return fmt.Errorf("%s, record %d of producer %d: %w", where, sequence, w.number, err)
 	}
 	if rec.HeaderCount() != len(headers) {
@@ -113,7 +120,7 @@ func (o *Subscriber) record(rec *client.Record, buf *[]byte) error {
 		}
 	}
 	o.mu.Lock()
-	o.seen[rec.Partition] = append(o.seen[rec.Partition], recordID{w.number, sequence})
+	o.seen[rec.Partition] = append(o.seen[rec.Partition], recordID{producer: w.number, sequence: sequence})
 	o.mu.Unlock()
 	return nil
 }
@@ -129,7 +136,8 @@ func (o *Subscriber) Seen() (int, error) {
 	return n, o.err
 }
 
-// AwaitAll waits until every record that the node at address has now has arrived. Then it compares the two, offset by offset.
+// AwaitAll waits until every record that the node at address has now has arrived. Then it compares the two, offset by
+// offset.
 func (o *Subscriber) AwaitAll(address string) (int, error) {
 	r, info, err := o.journal.openStream(address)
 	if err != nil {
@@ -164,12 +172,14 @@ func (o *Subscriber) AwaitAll(address string) (int, error) {
 		seen := o.seen[number]
 		o.mu.Unlock()
 		if uint64(len(seen)) < p.HighWatermark {
-			return want, fmt.Errorf("partition %d: only %d of %d records have arrived, but another partition has too many", number, len(seen), p.HighWatermark)
+			return want, fmt.Errorf("partition %d: only %d of %d records have arrived, but another partition has too many",
+				number, len(seen), p.HighWatermark)
 		}
 		err := r.Each(info.ID, uint32(number), 0, p.HighWatermark, func(offset uint64, rec *wire.Record) error {
 			w, sequence, err := o.journal.identify(rec)
-			if err == nil && (recordID{w.number, sequence}) != seen[offset] {
-				err = fmt.Errorf("partition %d, offset %d: the subscriber received record %d of producer %d, but the node has record %d of producer %d",
+			if err == nil && (recordID{producer: w.number, sequence: sequence}) != seen[offset] {
+				err = fmt.Errorf(
+					"partition %d, offset %d: the subscriber received record %d of producer %d, but the node has record %d of producer %d",
 					number, offset, seen[offset].sequence, seen[offset].producer, sequence, w.number)
 			}
 			return err

@@ -11,8 +11,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Tap counts the batches in flight: those that its client has written to the socket, and that the node has not acknowledged. It looks at
-// the client's connections, and is given to client.WithDialer.
+// Tap counts the batches in flight: those that its client has written to the socket, and that the node has not
+// acknowledged. It looks at the client's connections, and is given to client.WithDialer.
 type Tap struct {
 	mu       sync.Mutex
 	conns    map[*tapConn]struct{}
@@ -54,8 +54,8 @@ func (t *Tap) InFlight() int {
 	return t.inFlight
 }
 
-// AwaitDown waits until the client has closed all its connections. It returns how many batches were in flight on the connections that were
-// closed since the last call.
+// AwaitDown waits until the client has closed all its connections. It returns how many batches were in flight on the
+// connections that were closed since the last call.
 func (t *Tap) AwaitDown(bound time.Duration) (int, error) {
 	t.mu.Lock()
 	down := t.down
@@ -75,8 +75,8 @@ func (t *Tap) AwaitDown(bound time.Duration) (int, error) {
 	return n, nil
 }
 
-// tapConn forwards all bytes and looks at their frames. It has none of the other methods of *net.TCPConn, so the client cannot send bytes
-// past it.
+// tapConn forwards all bytes and looks at their frames. It has none of the other methods of *net.TCPConn, so the client
+// cannot send bytes past it.
 type tapConn struct {
 	net.Conn
 	tap     *Tap
@@ -163,8 +163,8 @@ func (c *tapConn) read(op wire.Op, corr uint32, body []byte) {
 	c.add(-n)
 }
 
-// frameScanner finds the frames in a stream of bytes without storing them. It calls frame at the end of each, with the first bytes of its
-// body.
+// frameScanner finds the frames in a stream of bytes without storing them. It calls frame at the end of each, with the
+// first bytes of its body.
 type frameScanner struct {
 	skip  int // bytes to ignore: before the first frame, or at the end of the current one
 	frame func(op wire.Op, corr uint32, body []byte)

@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// Lines returns the first n lines of a real text: the source of Go's standard library, which every machine that runs these tests has. Some
-// of the lines are empty.
+// Lines returns the first n lines of a real text: the source of Go's standard library, which every machine that runs
+// these tests has. Some of the lines are empty.
 func Lines(t testing.TB, n int) [][]byte {
 	t.Helper()
 	out, err := exec.Command("go", "env", "GOROOT").Output()

@@ -16,9 +16,10 @@ import (
 
 // Volume is a file system on a loop device. If it is ext4, a test can cut its power.
 //
-// For a power cut the test calls the ioctl EXT4_IOC_SHUTDOWN with NOLOGFLUSH (fs/ext4/ioctl.c). From then on every call fails with EIO, and
-// neither dirty pages nor the journal in memory reach the device. After the next mount the file system has everything that was synced, and
-// whatever else the kernel had already written. A machine finds the same after it has lost power, if its disk honours flushes.
+// For a power cut the test calls the ioctl EXT4_IOC_SHUTDOWN with NOLOGFLUSH (fs/ext4/ioctl.c). From then on every call
+// fails with EIO, and neither dirty pages nor the journal in memory reach the device. After the next mount the file
+// system has everything that was synced, and whatever else the kernel had already written. A machine finds the same
+// after it has lost power, if its disk honours flushes.
 type Volume struct {
 	t       testing.TB
 	dir     string // with the image and the mount point
@@ -109,7 +110,8 @@ func (v *Volume) format(bytes int64) error {
 	return err
 }
 
-// attachLoop attaches f to a free loop device. The device releases f when it is closed and unmounted, also if the process is killed.
+// attachLoop attaches f to a free loop device. The device releases f when it is closed and unmounted, also if the
+// process is killed.
 func attachLoop(f *os.File) (*os.File, error) {
 	control, err := os.OpenFile("/dev/loop-control", os.O_RDWR, 0)
 	if err != nil {
@@ -165,8 +167,9 @@ func (v *Volume) unmount() error {
 	return v.awaitClosed()
 }
 
-// awaitClosed waits until the kernel has closed the file system, which can be later than the unmount: a process that has a copy of all mounts,
-// such as `ip -n`, also has this one. Mounted again before that, the file system would still be the one whose power was cut.
+// awaitClosed waits until the kernel has closed the file system, which can be later than the unmount: a process that
+// has a copy of all mounts, such as `ip -n`, also has this one. Mounted again before that, the file system would still
+// be the one whose power was cut.
 func (v *Volume) awaitClosed() error {
 	again := time.NewTicker(time.Millisecond)
 	defer again.Stop()
@@ -193,8 +196,8 @@ func (v *Volume) checkUnused() error {
 	return f.Close()
 }
 
-// unmountPath tries again until the last file is closed. The kernel closes the files of a killed process some time after its end, without
-// an event.
+// unmountPath tries again until the last file is closed. The kernel closes the files of a killed process some time
+// after its end, without an event.
 func unmountPath(path string) error {
 	again := time.NewTicker(time.Millisecond)
 	defer again.Stop()
