@@ -80,8 +80,13 @@ func (is *Issuer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		defer is.mu.Unlock()
 		_, _ = w.Write(is.publicLocked())
 	case r.URL.Path == "/.well-known/openid-configuration":
-		_ = json.NewEncoder(w).Encode(map[string]string{"issuer": is.URL, "jwks_uri": is.URL + "/keys",
-			"authorization_endpoint": is.URL + "/auth", "token_endpoint": is.URL + "/token", "device_authorization_endpoint": is.URL + "/device"})
+		_ = json.NewEncoder(w).Encode(map[string]string{
+			"issuer":                        is.URL,
+			"jwks_uri":                      is.URL + "/keys",
+			"authorization_endpoint":        is.URL + "/auth",
+			"token_endpoint":                is.URL + "/token",
+			"device_authorization_endpoint": is.URL + "/device",
+		})
 	default:
 		http.NotFound(w, r)
 	}
@@ -128,7 +133,13 @@ func (is *Issuer) Token(name string, lifetime time.Duration, groups ...string) s
 
 // Sign returns a token with these claims. By default it is for ann, and valid for an hour.
 func (is *Issuer) Sign(claims Claims) string {
-	all := Claims{"iss": is.URL, "aud": Audience, "sub": "ann", "iat": time.Now().Unix(), "exp": time.Now().Add(time.Hour).Unix()}
+	all := Claims{
+		"iss": is.URL,
+		"aud": Audience,
+		"sub": "ann",
+		"iat": time.Now().Unix(),
+		"exp": time.Now().Add(time.Hour).Unix(),
+	}
 	maps.Copy(all, claims)
 	maps.DeleteFunc(all, func(_ string, value any) bool { return value == nil })
 	payload, err := json.Marshal(all)
