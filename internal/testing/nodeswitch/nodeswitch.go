@@ -10,9 +10,9 @@ import (
 	"testing"
 )
 
-// Switch carries the connections between nodes. Each node advertises the address of a port of the switch, which passes the bytes on. The
-// switch reads the HELLO of a connection to learn which node has dialled, so the nodes must not use TLS. All methods take the addresses on
-// which the nodes listen.
+// Switch carries the connections between nodes. Each node advertises the address of a port of the switch, which passes
+// the bytes on. The switch reads the HELLO of a connection to learn which node has dialled, so the nodes must not use
+// TLS. All methods take the addresses on which the nodes listen.
 type Switch struct {
 	t       testing.TB
 	running sync.WaitGroup
@@ -56,7 +56,8 @@ func (s *Switch) Port(node string) string {
 	return l.Addr().String()
 }
 
-// Cut holds back everything that two nodes send to each other, also the end of a connection. They get no error, as when packets are lost.
+// Cut holds back everything that two nodes send to each other, also the end of a connection. They get no error, as when
+// packets are lost.
 func (s *Switch) Cut(a, b string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -123,8 +124,8 @@ func (s *Switch) await(pair [2]string) {
 // claim finds the advertised address in the HELLO of a node. The HELLO of a client has no such claim.
 var claim = regexp.MustCompile(`(?s)tidewire-secret.*"address":"([^"]+)"`)
 
-// opening reads the first bytes of a connection. If a node has dialled, it also returns the address that this node advertises. A node writes
-// its HELLO at once, so on the loopback interface one read returns all of it.
+// opening reads the first bytes of a connection. If a node has dialled, it also returns the address that this node
+// advertises. A node writes its HELLO at once, so on the loopback interface one read returns all of it.
 func opening(c net.Conn) (first []byte, advertised string) {
 	first = make([]byte, 4<<10)
 	n, _ := c.Read(first) // the next read fails too
