@@ -1,5 +1,5 @@
-// Package s3test runs an S3 server inside of a test. It keeps its objects in memory, does not check secrets, and fails when a test wants it to.
-// deploy/objects/test.sh runs the same calls on a server that checks them.
+// Package s3test runs an S3 server inside of a test. It keeps its objects in memory, does not check secrets, and fails
+// when a test wants it to. deploy/objects/test.sh runs the same calls on a server that checks them.
 package s3test
 
 import (
