@@ -34,8 +34,13 @@ func JSON(a wire.About, transient bool) Fields {
 
 // Metadata returns the fields of an error for an ErrorInfo.
 func Metadata(e *wire.Error) map[string]string {
-	m := map[string]string{"stream": e.Stream, "subject": strings.ToValidUTF8(e.Subject, "?"), "consumer": strings.ToValidUTF8(e.Consumer, "?"),
-		"detail": string(e.Detail), "transient": strconv.FormatBool(e.Transient())}
+	m := map[string]string{
+		"stream":    e.Stream,
+		"subject":   strings.ToValidUTF8(e.Subject, "?"),
+		"consumer":  strings.ToValidUTF8(e.Consumer, "?"),
+		"detail":    string(e.Detail),
+		"transient": strconv.FormatBool(e.Transient()),
+	}
 	if e.HasPartition {
 		m["partition"] = strconv.FormatUint(uint64(e.Partition), 10)
 	}
@@ -76,11 +81,20 @@ func Decode(err error) *Status {
 			}
 		}
 	}
-	s.Message, s.ID, s.What, s.Todo = st.Message(), m["id"], cmp.Or(m["what"], st.Message()), m["do"]
+	s.Message = st.Message()
+	s.ID = m["id"]
+	s.What = cmp.Or(m["what"], st.Message())
+	s.Todo = m["do"]
 	s.Code, _ = wire.CodeNamed(s.Reason)
 	s.Value, _ = strconv.ParseUint(m["limit"], 10, 64) // most errors have none
 	partition, none := strconv.ParseUint(m["partition"], 10, 32)
-	s.About = wire.About{Stream: m["stream"], Partition: uint32(partition), HasPartition: none == nil,
-		Subject: m["subject"], Consumer: m["consumer"], Detail: wire.Detail(m["detail"])}
+	s.About = wire.About{
+		Stream:       m["stream"],
+		Partition:    uint32(partition),
+		HasPartition: none == nil,
+		Subject:      m["subject"],
+		Consumer:     m["consumer"],
+		Detail:       wire.Detail(m["detail"]),
+	}
 	return s
 }
