@@ -1,5 +1,5 @@
-// Package explain lists the errors that people see when they use or operate Tidewire. Each has a number, a cause and a remedy.
-// `tidewire explain TW-1020` prints one entry, and docs/reference/errors.md has all of them.
+// Package explain lists the errors that people see when they use or operate Tidewire. Each has a number, a cause and a
+// remedy. `tidewire explain TW-1020` prints one entry, and docs/reference/errors.md has all of them.
 //
 // A number is never used again for another error. The ranges are:
 //
@@ -38,7 +38,8 @@ type Entry struct {
 
 // catalogue is all entries, sorted by number.
 var catalogue = slices.SortedFunc(
-	slices.Values(slices.Concat(wireEntries, configEntries, adminEntries, nodeEntries, connectionEntries, commandEntries, certEntries)),
+	slices.Values(slices.Concat(wireEntries, configEntries, adminEntries, nodeEntries, connectionEntries,
+		commandEntries, certEntries)),
 	func(a, b Entry) int { return cmp.Compare(a.ID, b.ID) })
 
 // All returns the entries, sorted by number.
