@@ -1,5 +1,5 @@
-// Package problem has the errors that end a command: what happened, why, what to do, and the exit code. Packages that work for a command
-// return them, and cmd/tidewire prints them.
+// Package problem has the errors that end a command: what happened, why, what to do, and the exit code. Packages that
+// work for a command return them, and cmd/tidewire prints them.
 package problem
 
 import (
