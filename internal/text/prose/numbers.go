@@ -1,4 +1,4 @@
-// Package prose writes numbers, times and names as they stand in sentences and tables for people: 1,234 records, 1.50 MiB, in 18h.
+// Package prose formats numbers, times and names for sentences and tables: 1,234 records, 1.50 MiB, in 18h.
 // It also decides which characters are escaped for a terminal, and finds the name that a person may have misspelt.
 // Its functions do no I/O and cannot fail.
 package prose
@@ -9,7 +9,7 @@ import (
 	"strconv"
 )
 
-// Count gives n with commas: 1,234,567.
+// Count formats n with commas: 1,234,567.
 func Count[N int | int64 | uint64 | uint32](n N) string {
 	s := strconv.FormatUint(uint64(n), 10)
 	for i := len(s) - 3; i > 0; i -= 3 {
@@ -18,7 +18,7 @@ func Count[N int | int64 | uint64 | uint32](n N) string {
 	return s
 }
 
-// Size gives bytes as a person says them: 1.5 MiB.
+// Size formats a number of bytes with a unit: 1.5 MiB.
 func Size[N int | int64 | uint64](n N) string {
 	f := float64(n)
 	unit := 0
@@ -33,7 +33,7 @@ func Size[N int | int64 | uint64](n N) string {
 	return fmt.Sprintf("%.*f %s", decimals(f), f, units[unit])
 }
 
-// Rate gives something a second, three digits: 1.25 M/s.
+// Rate formats an amount per second with three digits: 1.25 M/s.
 func Rate(f float64) string {
 	switch {
 	case math.IsInf(f, 0) || math.IsNaN(f):
@@ -46,7 +46,7 @@ func Rate(f float64) string {
 	return fmt.Sprintf("%.*f/s", decimals(f), f)
 }
 
-// decimals keeps three digits in sight.
+// decimals returns the number of decimal places that shows three digits in all.
 func decimals(f float64) int {
 	switch {
 	case f >= 100:
@@ -57,12 +57,12 @@ func decimals(f float64) int {
 	return 2
 }
 
-// Plural gives n with a noun whose plural ends in s: 1 record, 2 records.
+// Plural returns n with a noun whose plural ends in s: 1 record, 2 records.
 func Plural[N int | int64 | uint64 | uint32](n N, one string) string {
 	return Numbered(n, one, one+"s")
 }
 
-// Numbered gives n with the form that fits it: 1 batch, 2 batches.
+// Numbered returns n with the singular or the plural form: 1 batch, 2 batches.
 func Numbered[N int | int64 | uint64 | uint32](n N, one, many string) string {
 	if n == 1 {
 		return "1 " + one
@@ -78,7 +78,7 @@ func AtMost(upperLimit bool, figure string) string {
 	return figure
 }
 
-// ExactSize gives a size that must not be rounded, such as a limit: 1.50 KiB, 500 MB, 1,234,567 B.
+// ExactSize formats a size that must not be rounded, such as a limit: 1.50 KiB, 500 MB, 1,234,567 B.
 func ExactSize(n uint64) string {
 	unit := uint64(1)
 	for n/unit >= 1024 {
@@ -91,7 +91,16 @@ func ExactSize(n uint64) string {
 	for _, u := range []struct {
 		bytes uint64
 		name  string
-	}{{1e12, "TB"}, {1e9, "GB"}, {1e6, "MB"}, {1 << 40, "TiB"}, {1 << 30, "GiB"}, {1 << 20, "MiB"}, {1e3, "kB"}, {1 << 10, "KiB"}} {
+	}{
+		{1e12, "TB"},
+		{1e9, "GB"},
+		{1e6, "MB"},
+		{1 << 40, "TiB"},
+		{1 << 30, "GiB"},
+		{1 << 20, "MiB"},
+		{1e3, "kB"},
+		{1 << 10, "KiB"},
+	} {
 		if n%u.bytes == 0 {
 			return Count(n/u.bytes) + " " + u.name
 		}

@@ -8,9 +8,9 @@ import (
 	"unicode/utf8"
 )
 
-// PrintableLines returns text with escapes for everything that could command a terminal or reorder what it shows: control characters
-// except newline and tab (\r, \x1b, \u009b), bidirectional controls (\u202e), and bytes that are not UTF-8 (\xff). If there is nothing to
-// escape, it returns text itself.
+// PrintableLines returns text with escapes for everything that could command a terminal or reorder what it shows:
+// control characters except newline and tab (\r, \x1b, \u009b), bidirectional controls (\u202e), and bytes that are not
+// UTF-8 (\xff). If there is nothing to escape, it returns text itself.
 //
 // JSON stays valid and keeps its values: each of these characters that a JSON string may contain gets an escape of JSON.
 func PrintableLines(text []byte) []byte {

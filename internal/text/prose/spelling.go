@@ -23,7 +23,7 @@ func Distance(a, b string) int {
 	return row[len(b)]
 }
 
-// Nearest is the name that was perhaps meant: one that begins so, or differs in at most two letters.
+// Nearest returns the name that was perhaps meant: one that begins with the typed text, or differs in at most two letters.
 func Nearest(name string, names []string) string {
 	best := ""
 	least := 3

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Span gives a duration with three digits: 412 µs, 1.25 ms.
+// Span formats a duration with three digits: 412 µs, 1.25 ms.
 func Span(d time.Duration) string {
 	switch f := float64(d); {
 	case d >= time.Minute:
@@ -19,7 +19,7 @@ func Span(d time.Duration) string {
 	return fmt.Sprintf("%.*f µs", min(1, decimals(float64(d)/1e3)), float64(d)/1e3)
 }
 
-// Roughly gives a duration with at most two units: 45s, 3m20s, 5h12m, 3d4h.
+// Roughly formats a duration with at most two units: 45s, 3m20s, 5h12m, 3d4h.
 func Roughly(d time.Duration) string {
 	const day = 24 * time.Hour
 	switch {
@@ -47,9 +47,13 @@ func When(t *time.Time, now time.Time) string {
 }
 
 // TimeOf returns t as JSON shows it: in UTC, to the millisecond.
-func TimeOf(t time.Time) *time.Time { t = t.UTC().Truncate(time.Millisecond); return &t }
+func TimeOf(t time.Time) *time.Time {
+	t = t.UTC().Truncate(time.Millisecond)
+	return &t
+}
 
-// Duration gives d exactly, in the largest unit that divides it, up to days: 90m, 2d. Flags and settings accept the result.
+// Duration formats d exactly, in the largest unit that divides it, up to days: 90m, 2d. Flags and settings accept the
+// result.
 func Duration(d time.Duration) string {
 	const day = 24 * time.Hour
 	switch {
