@@ -1,5 +1,6 @@
-// Package units parses the values that people write: in settings, variables, flags and URLs. A point separates a number from its fraction.
-// Other signs and spaces may separate groups of three digits. A value that can mean two things is an error.
+// Package units parses the values that people write: in settings, variables, flags and URLs. A point separates a number
+// from its fraction. Other signs and spaces may separate groups of three digits. A value that can mean two things is an
+// error.
 package units
 
 import (
@@ -46,14 +47,18 @@ const (
 // quotes are the quotation marks that people and word processors put around a text.
 const quotes = "\"'`“”„‘’«»"
 
-// trim removes white space around a value, such as the carriage return from a file with Windows line ends. It refuses a value in
-// quotes. A shell and YAML remove quotes; if nothing has removed them, they would become part of a name.
+// trim removes white space around a value, such as the carriage return from a file with Windows line ends. It refuses a
+// value in quotes. A shell and YAML remove quotes; if nothing has removed them, they would become part of a name.
 func trim(s string) (string, error) {
 	text := strings.TrimSpace(s)
 	first, n := utf8.DecodeRuneInString(text)
 	last, _ := utf8.DecodeLastRuneInString(text)
 	if len(text) > n && strings.ContainsRune(quotes, first) && strings.ContainsRune(quotes, last) {
-		return "", &ValueError{s, "has quotes as part of the value, because no shell removed them", "write it without quotes"}
+		return "", &ValueError{
+			Text: s,
+			Why:  "has quotes as part of the value, because no shell removed them",
+			Todo: "write it without quotes",
+		}
 	}
 	return text, nil
 }
@@ -62,7 +67,7 @@ func trim(s string) (string, error) {
 func ParseText(s string) (string, error) {
 	text, err := trim(s)
 	if err == nil && strings.ContainsFunc(text, unicode.IsControl) {
-		err = &ValueError{s, "has a control character in it", "remove that character"}
+		err = &ValueError{Text: s, Why: "has a control character in it", Todo: "remove that character"}
 	}
 	return text, err
 }
@@ -71,10 +76,15 @@ func ParseText(s string) (string, error) {
 func ParsePath(s string) (string, error) {
 	text, err := ParseText(s)
 	if err == nil && strings.HasPrefix(text, "~") {
-		err = &ValueError{s, "begins with ~, which only a shell replaces with the home directory", "write the whole path"}
+		err = &ValueError{
+			Text: s,
+			Why:  "begins with ~, which only a shell replaces with the home directory",
+			Todo: "write the whole path",
+		}
 	}
 	if e, ok := errors.AsType[*ValueError](err); ok {
-		if name := strings.TrimSpace(s); !strings.ContainsFunc(name, unicode.IsControl) { // an older version may have created this name
+		// An older version may have created this name.
+		if name := strings.TrimSpace(s); !strings.ContainsFunc(name, unicode.IsControl) {
 			e.Todo += ", or ./" + name + " if that is its real name"
 		}
 	}
@@ -83,13 +93,23 @@ func ParsePath(s string) (string, error) {
 
 // ParseBool parses true or false. It also accepts t and f, yes and no, on and off, 1 and 0.
 func ParseBool(s string) (value, ok bool) {
-	value, ok = map[string]bool{"true": true, "t": true, "yes": true, "on": true, "1": true,
-		"false": false, "f": false, "no": false, "off": false, "0": false}[strings.ToLower(strings.TrimSpace(s))]
+	value, ok = map[string]bool{
+		"true":  true,
+		"t":     true,
+		"yes":   true,
+		"on":    true,
+		"1":     true,
+		"false": false,
+		"f":     false,
+		"no":    false,
+		"off":   false,
+		"0":     false,
+	}[strings.ToLower(strings.TrimSpace(s))]
 	return value, ok
 }
 
-// ungroup removes the signs that separate groups of three digits: 1_000, 1 000, 1'000, 1.000.000. ambiguous reports that the only
-// such sign could also be a decimal one, as in 1,000 and 500.000.
+// ungroup removes the signs that separate groups of three digits: 1_000, 1 000, 1'000, 1.000.000. ambiguous reports
+// that the only such sign could also be a decimal one, as in 1,000 and 500.000.
 func ungroup(s string) (digits string, ambiguous bool) {
 	if !strings.HasPrefix(s, "_") && !strings.HasSuffix(s, "_") && !strings.Contains(s, "__") {
 		s = strings.ReplaceAll(s, "_", "")
@@ -111,11 +131,12 @@ func ungroup(s string) (digits string, ambiguous bool) {
 	return strings.Join(groups, ""), len(groups) == 2 && (sign == '.' || sign == ',')
 }
 
-// errFraction is returned by whole for a number with a fraction.
+// errFraction is returned by parseWhole for a number with a fraction.
 var errFraction = errors.New("not whole")
 
-// whole parses a whole number, which may end in .0 or have an exponent. Errors: errFraction; strconv.ErrRange; strconv.ErrSyntax.
-func whole(digits string) (uint64, error) {
+// parseWhole parses a whole number, which may end in .0 or have an exponent. Errors: errFraction; strconv.ErrRange;
+// strconv.ErrSyntax.
+func parseWhole(digits string) (uint64, error) {
 	digits = strings.TrimPrefix(digits, "+")
 	n, err := strconv.ParseUint(digits, 10, 64)
 	if err == nil || errors.Is(err, strconv.ErrRange) {
@@ -133,19 +154,23 @@ func whole(digits string) (uint64, error) {
 	return uint64(f), nil
 }
 
-// twoMeanings returns the error for a number that ungroup calls ambiguous.
-func twoMeanings(number, digits string) error {
+// ambiguousError returns the error for a number that ungroup calls ambiguous.
+func ambiguousError(number, digits string) error {
 	sign := map[bool]string{true: "comma", false: "point"}[strings.Contains(number, ",")]
 	fraction, _ := strconv.ParseFloat(strings.Replace(number, ",", ".", 1), 64) // ungroup has checked the digits
-	return &ValueError{number, fmt.Sprintf("may mean %s or %v", digits, fraction), "write it without the " + sign}
+	return &ValueError{
+		Text: number,
+		Why:  fmt.Sprintf("may mean %s or %v", digits, fraction),
+		Todo: "write it without the " + sign,
+	}
 }
 
-// unread returns the error for a value that cannot be parsed. If the value has a comma, the advice is about commas.
-func unread(s, why, todo string) error {
+// parseError returns the error for a value that cannot be parsed. If the value has a comma, the advice is about commas.
+func parseError(s, why, todo string) error {
 	if strings.Contains(s, ",") {
 		todo = "write a fraction with a point, and thousands without a comma"
 	}
-	return &ValueError{s, why, todo}
+	return &ValueError{Text: s, Why: why, Todo: todo}
 }
 
 // ParseCount parses a whole number: 5000, 5_000, 1,000,000, 0x1388. A leading 0 does not make the number octal.
@@ -161,14 +186,14 @@ func ParseCount(s string) (uint64, error) {
 	}
 	digits, ambiguous := ungroup(text)
 	if ambiguous {
-		return 0, twoMeanings(text, digits)
+		return 0, ambiguousError(text, digits)
 	}
-	n, err := whole(digits)
+	n, err := parseWhole(digits)
 	switch {
 	case errors.Is(err, strconv.ErrRange):
 		return 0, &ValueError{Text: s, Why: "is too large"}
 	case err != nil:
-		return 0, unread(s, "is not a whole number", "")
+		return 0, parseError(s, "is not a whole number", "")
 	}
 	return n, nil
 }
@@ -182,13 +207,13 @@ func ParseNumber(s string) (float64, error) {
 	digits, ambiguous := ungroup(text)
 	switch {
 	case ambiguous && strings.Contains(text, ","):
-		return 0, twoMeanings(text, digits)
+		return 0, ambiguousError(text, digits)
 	case ambiguous: // the sign is a point, which begins a fraction here
 		digits = text
 	}
 	f, err := strconv.ParseFloat(digits, 64)
 	if err != nil || math.IsNaN(f) || math.IsInf(f, 0) {
-		return 0, unread(s, "is not a number", "")
+		return 0, parseError(s, "is not a number", "")
 	}
 	return f, nil
 }
@@ -196,14 +221,14 @@ func ParseNumber(s string) (float64, error) {
 // powers has the first letter of each unit of bytes: kilo, mega, giga, tera, peta.
 const powers = "kmgtp"
 
-// ParseBytes parses a number of bytes: 4096, 64KiB, 10G, 500 MB, 1.5GiB. Without a unit, it refuses a number below 1000 that has a
-// fraction. For larger numbers, which a program may have computed, it drops the fraction.
+// ParseBytes parses a number of bytes: 4096, 64KiB, 10G, 500 MB, 1.5GiB. Without a unit, it refuses a number below 1000
+// that has a fraction. For larger numbers, which a program may have computed, it drops the fraction.
 func ParseBytes(s string) (uint64, error) {
 	text, err := trim(s)
 	if err != nil {
 		return 0, err
 	}
-	bad := unread(s, "is not a number of bytes", bytesTodo)
+	bad := parseError(s, "is not a number of bytes", bytesTodo)
 	number := strings.TrimRightFunc(text, unicode.IsLetter)
 	unit := strings.ToLower(text[len(number):])
 	number = strings.TrimSpace(number)
@@ -227,16 +252,20 @@ func ParseBytes(s string) (uint64, error) {
 	digits, ambiguous := ungroup(number)
 	switch {
 	case ambiguous && (factor == 1 || strings.Contains(number, ",")):
-		return 0, twoMeanings(number, digits)
+		return 0, ambiguousError(number, digits)
 	case ambiguous: // the sign is a point, which begins a fraction if there is a unit
 		digits = number
 	}
-	n, err := whole(digits)
+	n, err := parseWhole(digits)
 	switch {
 	case errors.Is(err, errFraction):
-		f, _ := strconv.ParseFloat(digits, 64) // whole has already parsed digits
+		f, _ := strconv.ParseFloat(digits, 64) // parseWhole has already parsed digits
 		if factor == 1 && f < 1000 {
-			return 0, &ValueError{s, "is not a whole number of bytes", "write it without a fraction, or with a unit, such as 1.5GiB"}
+			return 0, &ValueError{
+				Text: s,
+				Why:  "is not a whole number of bytes",
+				Todo: "write it without a fraction, or with a unit, such as 1.5GiB",
+			}
 		}
 		f *= float64(factor)
 		if f < 1 || f >= 1<<63 {
@@ -267,14 +296,38 @@ var term = regexp.MustCompile(`^([0-9._]+(?:[eE][+-]?[0-9]+)?)\s*(\pL+)\s*`)
 
 // units has the units of durations by their names in lower case.
 var units = map[string]time.Duration{
-	"ns": time.Nanosecond, "nanosecond": time.Nanosecond, "nanoseconds": time.Nanosecond,
-	"us": time.Microsecond, "µs": time.Microsecond, "μs": time.Microsecond, "microsecond": time.Microsecond, "microseconds": time.Microsecond,
-	"ms": time.Millisecond, "millisecond": time.Millisecond, "milliseconds": time.Millisecond,
-	"s": time.Second, "sec": time.Second, "secs": time.Second, "second": time.Second, "seconds": time.Second,
-	"m": time.Minute, "min": time.Minute, "mins": time.Minute, "minute": time.Minute, "minutes": time.Minute,
-	"h": time.Hour, "hr": time.Hour, "hrs": time.Hour, "hour": time.Hour, "hours": time.Hour,
-	"d": 24 * time.Hour, "day": 24 * time.Hour, "days": 24 * time.Hour,
-	"w": 7 * 24 * time.Hour, "week": 7 * 24 * time.Hour, "weeks": 7 * 24 * time.Hour,
+	"ns":           time.Nanosecond,
+	"nanosecond":   time.Nanosecond,
+	"nanoseconds":  time.Nanosecond,
+	"us":           time.Microsecond,
+	"µs":           time.Microsecond,
+	"μs":           time.Microsecond,
+	"microsecond":  time.Microsecond,
+	"microseconds": time.Microsecond,
+	"ms":           time.Millisecond,
+	"millisecond":  time.Millisecond,
+	"milliseconds": time.Millisecond,
+	"s":            time.Second,
+	"sec":          time.Second,
+	"secs":         time.Second,
+	"second":       time.Second,
+	"seconds":      time.Second,
+	"m":            time.Minute,
+	"min":          time.Minute,
+	"mins":         time.Minute,
+	"minute":       time.Minute,
+	"minutes":      time.Minute,
+	"h":            time.Hour,
+	"hr":           time.Hour,
+	"hrs":          time.Hour,
+	"hour":         time.Hour,
+	"hours":        time.Hour,
+	"d":            24 * time.Hour,
+	"day":          24 * time.Hour,
+	"days":         24 * time.Hour,
+	"w":            7 * 24 * time.Hour,
+	"week":         7 * 24 * time.Hour,
+	"weeks":        7 * 24 * time.Hour,
 }
 
 // ParseDuration parses a duration, also in days and weeks: 30s, 10m, 36h, 7d, 2w, 1d12h, 30 days.
@@ -289,21 +342,25 @@ func ParseDuration(s string) (time.Duration, error) {
 	rest, negative := strings.CutPrefix(text, "-")
 	rest = strings.TrimPrefix(rest, "+")
 	if _, err := strconv.ParseFloat(rest, 64); err == nil {
-		return 0, &ValueError{s, "has no unit", durationTodo}
+		return 0, &ValueError{Text: s, Why: "has no unit", Todo: durationTodo}
 	}
 	var sum float64 // exact up to 104 days; above that, exact for whole seconds
 	for {
 		m := term.FindStringSubmatch(rest)
 		if m == nil {
-			return 0, unread(s, "is not a duration", durationTodo)
+			return 0, parseError(s, "is not a duration", durationTodo)
 		}
 		name := strings.ToLower(m[2])
 		if m[2] == "M" || strings.HasPrefix(name, "mo") || name == "y" || strings.HasPrefix(name, "year") {
-			return 0, &ValueError{s, "may be in months or years, which vary in length", "give days as 30d, or minutes as 30m"}
+			return 0, &ValueError{
+				Text: s,
+				Why:  "may be in months or years, which vary in length",
+				Todo: "give days as 30d, or minutes as 30m",
+			}
 		}
 		n, err := strconv.ParseFloat(strings.ReplaceAll(m[1], "_", ""), 64)
 		if err != nil || units[name] == 0 {
-			return 0, unread(s, "is not a duration", durationTodo)
+			return 0, parseError(s, "is not a duration", durationTodo)
 		}
 		sum += math.Round(n * float64(units[name]))
 		if sum >= math.MaxInt64 {
