@@ -43,7 +43,8 @@ func (r *resolver) resolve(at **yaml.Node) int {
 		if !complete {
 			r.refuse(n, noAnchor(n.Value))
 		} else if r.expanded > maxExpansion {
-			r.refuse(n, fmt.Sprintf("its aliases expand to more than %d MiB: nest fewer of them, or split the file", maxExpansion>>20))
+			r.refuse(n, fmt.Sprintf("its aliases expand to more than %d MiB: nest fewer of them, or split the file",
+				maxExpansion>>20))
 		}
 		*at = n.Alias
 		return nodeBytes + size

@@ -33,7 +33,8 @@ func explain(b []byte, err error) *Mistake {
 	lines := strings.Split(strings.TrimSuffix(text, "\n"), "\n")
 	at := e.Mark
 	// The parser notices only later that a key lacks its colon, or a quote or a bracket its end.
-	unfinished := at.Line > len(lines) || e.Message == "could not find expected ':'" || e.Message == "found unexpected end of stream"
+	unfinished := at.Line > len(lines) || e.Message == "could not find expected ':'" ||
+		e.Message == "found unexpected end of stream"
 	if unfinished && e.ContextMark.Line > 0 {
 		at = e.ContextMark
 	}
@@ -62,7 +63,8 @@ func explain(b []byte, err error) *Mistake {
 	case secretKey.MatchString(previous + line): // the value may be on the line after its key
 		m.What = `YAML cannot read this: write name: "value" on one line (the line is not shown, because it may hold a secret)`
 	case address != nil:
-		m.What = fmt.Sprintf("YAML reads a value that begins with [ as a list: write the address in quotes, as %.80q", address[1])
+		m.What = fmt.Sprintf("YAML reads a value that begins with [ as a list: write the address in quotes, as %.80q",
+			address[1])
 	case alias != nil:
 		m.What = noAnchor(alias[1])
 	default:

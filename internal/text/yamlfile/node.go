@@ -16,7 +16,7 @@ type Pair struct {
 
 // Pairs returns the entries of n, and whether it is a mapping.
 func Pairs(n *yaml.Node) ([]Pair, bool) {
-	if !is(n, yaml.MappingNode) {
+	if !isPlain(n, yaml.MappingNode) {
 		return nil, false
 	}
 	pairs := make([]Pair, len(n.Content)/2)
@@ -35,13 +35,13 @@ func (p Pair) Name() (string, bool) {
 }
 
 // Merges reports whether the key is the merge key, <<.
-func (p Pair) Merges() bool { return is(p.Key, yaml.ScalarNode) && p.Key.Tag == mergeTag }
+func (p Pair) Merges() bool { return isPlain(p.Key, yaml.ScalarNode) && p.Key.Tag == mergeTag }
 
 const mergeTag = "!!merge"
 
 // Items returns the items of n, and whether it is a list.
 func Items(n *yaml.Node) ([]*yaml.Node, bool) {
-	if !is(n, yaml.SequenceNode) {
+	if !isPlain(n, yaml.SequenceNode) {
 		return nil, false
 	}
 	return n.Content, true
@@ -49,7 +49,7 @@ func Items(n *yaml.Node) ([]*yaml.Node, bool) {
 
 // Scalar returns the text of n as it is written, and whether it is a single value other than null.
 func Scalar(n *yaml.Node) (string, bool) {
-	if !is(n, yaml.ScalarNode) || IsNull(n) {
+	if !isPlain(n, yaml.ScalarNode) || IsNull(n) {
 		return "", false
 	}
 	if n.Style&(yaml.LiteralStyle|yaml.FoldedStyle) != 0 {
@@ -59,7 +59,7 @@ func Scalar(n *yaml.Node) (string, bool) {
 }
 
 // IsNull reports whether n is nothing, null or ~.
-func IsNull(n *yaml.Node) bool { return is(n, yaml.ScalarNode) && n.Tag == "!!null" }
+func IsNull(n *yaml.Node) bool { return isPlain(n, yaml.ScalarNode) && n.Tag == "!!null" }
 
 // Describe names the kind of a node for a message.
 func Describe(n *yaml.Node) string {
@@ -78,6 +78,8 @@ func Describe(n *yaml.Node) string {
 	return "a single value"
 }
 
-func is(n *yaml.Node, kind yaml.Kind) bool { return n.Kind == kind && n.Anchor == "" && !hasTag(n) }
+func isPlain(n *yaml.Node, kind yaml.Kind) bool {
+	return n.Kind == kind && n.Anchor == "" && !hasTag(n)
+}
 
 func hasTag(n *yaml.Node) bool { return n.Style&yaml.TaggedStyle != 0 || n.Tag == "!" }

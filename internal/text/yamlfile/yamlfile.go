@@ -79,8 +79,8 @@ func checkDepth(depth int, _ *yaml.DepthContext) error {
 // version makes no difference to them.
 var version12 = regexp.MustCompile(`(?m)^(%YAML +1\.)2`)
 
-// Parse returns the documents that are not empty. b is a result of Text. A mapping may have a key twice, so that the caller can name
-// both places.
+// Parse returns the documents that are not empty. b is a result of Text. A mapping may have a key twice, so that the
+// caller can name both places.
 func Parse(b []byte) ([]*yaml.Node, *Mistake) {
 	b = version12.ReplaceAll(b, []byte("${1}1"))
 	limits := loaderlimits.New(loaderlimits.DepthFunc(checkDepth))
