@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// MostOfKind is how many events of each kind a node keeps. Each kind has its own limit, so a storm of one pushes out no other.
+// MostOfKind is how many events of each kind a node keeps. Each kind has its own limit, so a storm of one pushes out no
+// other.
 const MostOfKind = 200
 
 // farAhead is how far in the future the time of an event must be to count as wrong.
@@ -85,10 +86,11 @@ func (b *Book) addLocked(e Event, now time.Time) {
 	if has {
 		return
 	}
-	all = slices.Insert(all, at, entry{e, b.count + 1})
+	all = slices.Insert(all, at, entry{Event: e, number: b.count + 1})
 	if len(all) > MostOfKind {
 		drop := 0
-		if last := len(all) - 1; all[last].Time.Sub(now) > farAhead { // or the events of a wrong clock would push out all later ones
+		// Or the events of a wrong clock would push out all later ones.
+		if last := len(all) - 1; all[last].Time.Sub(now) > farAhead {
 			drop = last
 		}
 		all = slices.Delete(all, drop, drop+1)
@@ -105,7 +107,7 @@ func (b *Book) addLocked(e Event, now time.Time) {
 func (b *Book) Since(c Cursor) (events []Event, next Cursor) {
 	b.mu.Lock()
 	b.initLocked()
-	next = Cursor{b.run, b.count}
+	next = Cursor{Run: b.run, Count: b.count}
 	if c.Run != b.run {
 		c.Count = 0
 	}

@@ -1,5 +1,6 @@
-// Package timeline is the list of what has happened in a cluster: its events, their wording, and the bounded book in which
-// each node keeps them. It does no I/O. Package recorder in broker/internal makes the events, and copies them between nodes.
+// Package timeline is the list of what has happened in a cluster: its events, their wording, and the bounded book in
+// which each node keeps them. It does no I/O. Package recorder in broker/internal makes the events, and copies them
+// between nodes.
 package timeline
 
 import (
@@ -19,7 +20,8 @@ type Event struct {
 	ID   string    `json:"id"`   // unique together with Time
 	Time time.Time `json:"time"` // by the clock of the node that saw it; for a change of the catalog, of its leader
 	Kind Kind      `json:"kind"`
-	User string    `json:"user,omitempty"` // the user who made the change; empty if the cluster made it, or if the user is unknown
+	// User: the user who made the change; empty if the cluster made it, or if the user is unknown.
+	User string `json:"user,omitempty"`
 
 	Name    string   `json:"name,omitempty"`    // of the stream, consumer, ACL, token, or holder of a quota
 	Node    uint64   `json:"node,omitempty"`    // the node that it is about
@@ -89,16 +91,16 @@ const (
 // bounded returns the event, cut to its limits and without tokens.
 func (e Event) bounded() Event {
 	e.Time = e.Time.UTC().Truncate(time.Millisecond)
-	e.User = cut(e.User)
-	e.Name = cut(e.Name)
-	e.Holder = cut(e.Holder)
-	e.Detail = cut(e.Detail)
-	e.Client.Name = cut(e.Client.Name)
+	e.User = sanitize(e.User)
+	e.Name = sanitize(e.Name)
+	e.Holder = sanitize(e.Holder)
+	e.Detail = sanitize(e.Detail)
+	e.Client.Name = sanitize(e.Client.Name)
 	e.Streams = slices.Clone(e.Streams[:min(len(e.Streams), MostStreams)])
 	e.Changes = slices.Clone(e.Changes[:min(len(e.Changes), mostChanges)])
 	for i := range e.Changes {
 		c := &e.Changes[i]
-		c.Before, c.After = cut(c.Before), cut(c.After)
+		c.Before, c.After = sanitize(c.Before), sanitize(c.After)
 	}
 	if len(strings.Join(e.Filters, " ")) > mostFilters {
 		e.Filters = []string{">"} // fewer users see it, and none more
@@ -109,8 +111,8 @@ func (e Event) bounded() Event {
 	return e
 }
 
-// cut shortens a text that a client has chosen, and hides the tokens in it.
-func cut(s string) string {
+// sanitize shortens a text that a client has chosen, and hides the tokens in it.
+func sanitize(s string) string {
 	s = creds.HideTokens(s)
 	if len(s) > mostText {
 		s = s[:mostText-len("…")] + "…"
@@ -122,12 +124,12 @@ func cut(s string) string {
 func Differences(before, after map[string]string) (all []Change) {
 	for field, is := range after {
 		if before[field] != is {
-			all = append(all, Change{field, before[field], is})
+			all = append(all, Change{Field: field, Before: before[field], After: is})
 		}
 	}
 	for field, was := range before {
 		if _, has := after[field]; !has && was != "" {
-			all = append(all, Change{field, was, ""})
+			all = append(all, Change{Field: field, Before: was, After: ""})
 		}
 	}
 	slices.SortFunc(all, func(a, b Change) int { return strings.Compare(a.Field, b.Field) })

@@ -77,7 +77,8 @@ const (
 // traits describe a kind.
 type traits struct {
 	topic Topic
-	// A change has a verb and an object: "admin VERB OBJECT", or "OBJECT was VERB". Without a verb, text is the whole sentence.
+	// A change has a verb and an object: "admin VERB OBJECT", or "OBJECT was VERB". Without a verb, text is the whole
+	// sentence.
 	verb, text string
 }
 
@@ -171,7 +172,8 @@ func (e *Event) About() string {
 
 // Object names what a change was made to, such as "the quota of shop".
 func (e *Event) Object() string {
-	return prose.Printable(strings.NewReplacer("{name}", e.Name, "{node}", fmt.Sprint("node ", e.Node), "{seen}", prose.Nodes(e.SeenBy),
+	return prose.Printable(strings.NewReplacer("{name}", e.Name, "{node}", fmt.Sprint("node ", e.Node),
+		"{seen}", prose.Nodes(e.SeenBy),
 		"{client}", e.Client.String()).Replace(kinds[e.Kind].text))
 }
 
@@ -200,7 +202,8 @@ func (e *Event) Text() string {
 		if e.Kind == StreamCreated || e.Kind == ConsumerCreated {
 			changes = append(changes, c.Field+" "+c.After)
 		} else {
-			changes = append(changes, fmt.Sprintf("%s from %s to %s", c.Field, cmp.Or(c.Before, "none"), cmp.Or(c.After, "none")))
+			changes = append(changes,
+				fmt.Sprintf("%s from %s to %s", c.Field, cmp.Or(c.Before, "none"), cmp.Or(c.After, "none")))
 		}
 	}
 	if len(changes) > 0 {

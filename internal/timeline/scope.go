@@ -30,14 +30,15 @@ func (s *Scope) Has(e *Event) bool {
 	case OfQuota, OfAccess:
 		return s.hasHolderOf(e) || s.hasSubjectOf(e)
 	case OfClient:
-		return s.hasStreamOf(e) || s.hasHolderOf(e) || len(s.Streams) == 0 && s.hasNodeOf(e)
+		return s.hasStreamOf(e) || s.hasHolderOf(e) || (len(s.Streams) == 0 && s.hasNodeOf(e))
 	case OfLeaders:
-		return s.hasStreamOf(e) || (len(s.Streams) == 0 || e.Kind.IsChange() && len(e.Streams) == 0) && s.hasNodeOf(e)
+		matchByNode := len(s.Streams) == 0 || (e.Kind.IsChange() && len(e.Streams) == 0)
+		return s.hasStreamOf(e) || (matchByNode && s.hasNodeOf(e))
 	}
 	if len(e.Streams) > 0 {
 		return s.hasStreamOf(e)
 	}
-	return slices.Contains(s.Nodes, e.Node) || e.Node == 0 && len(s.Nodes) > 0
+	return slices.Contains(s.Nodes, e.Node) || (e.Node == 0 && len(s.Nodes) > 0)
 }
 
 func (s *Scope) hasStreamOf(e *Event) bool {
