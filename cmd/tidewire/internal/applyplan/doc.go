@@ -1,4 +1,5 @@
-// Package applyplan reads and writes the file of `tidewire apply`, and decides which steps make a cluster match it. It does no I/O.
+// Package applyplan reads and writes the file of `tidewire apply`, and decides which steps make a cluster match it.
+// It does no I/O.
 //
 // All YAML documents of all files together make one File. Each of the four sections may be missing:
 //
@@ -16,8 +17,8 @@
 //	  shop:
 //	    publish_bytes: 1MiB
 //
-// The tables in fields.go and in package streamsettings have the keys. Parse, File.Text and Make all use them, so they
-// agree on what a value means. Make returns no step for the result of Export.
+// The keys are defined by the tables in fields.go and in package streamsettings. Parse, File.Text and Make all use
+// those tables, so they agree on what a value means. Make returns no step for the result of Export.
 package applyplan
 
 import (
@@ -40,7 +41,7 @@ const (
 	KindQuota    Kind = "quota"
 )
 
-// File says what a cluster shall have.
+// File is the desired state of a cluster.
 type File struct {
 	Has       map[Kind]bool // the sections of the file, also the empty ones
 	Streams   []Stream
@@ -71,7 +72,7 @@ type Consumer struct {
 	Backoff       []time.Duration
 	DeadLetter    string
 	Expire        time.Duration
-	FromNext      bool // a new consumer skips the records that are stored; it means nothing for one that exists
+	FromNext      bool // a new consumer skips the stored records; ignored if the consumer exists
 }
 
 // Mistakes has one sentence for each mistake in a file, or for each change that is not possible.

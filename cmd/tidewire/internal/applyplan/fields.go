@@ -17,41 +17,53 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// field is one key of a stream, consumer or quota. It points into that thing.
+// field describes one YAML key of a stream, consumer or quota. Its functions set and texts write and read the value
+// in one particular struct, so that parsing, comparing and printing need no code for each key.
 type field struct {
-	key   string
-	list  bool
-	bare  bool                    // a list with one element is written without brackets
-	free  bool                    // the value is the user's text, even if it looks like a number or a boolean
-	set   func(text string) error // for a list, it adds one element
-	texts func() []string         // empty for the default
-	unset string                  // the default in a diff; empty: none
-	path  string                  // in the update mask of the admin API
+	key              string
+	list             bool                    // the value is a list
+	bracketsOptional bool                    // a list with one element is written without brackets
+	isUserText       bool                    // the value is the user's text, even if it looks like a number or a boolean
+	set              func(text string) error // parses and stores the value; for a list, it adds one element
+	texts            func() []string         // formats the value or its elements; empty if the field is not set
+	defaultText      string                  // the default, as a diff shows it; empty if there is none
+	path             string                  // the field's path in the update mask of the admin API
 }
 
-// held returns the value that holds: the default, unless the field is set. It is empty if there is neither.
-func (f field) held() []string {
-	if texts := f.texts(); len(texts) > 0 || f.unset == "" {
+// effectiveTexts returns the field's value if it is set, and otherwise its default. It is empty if there is neither.
+func (f field) effectiveTexts() []string {
+	if texts := f.texts(); len(texts) > 0 || f.defaultText == "" {
 		return texts
 	}
-	return []string{f.unset}
+	return []string{f.defaultText}
 }
 
-func (f field) text() string { return cmp.Or(strings.Join(f.held(), ", "), none) }
+// text returns the effective value on one line, or "none".
+func (f field) text() string { return cmp.Or(strings.Join(f.effectiveTexts(), ", "), none) }
 
+// fields returns the keys of a stream, bound to s.
 func (s *Stream) fields() []field {
-	all := []field{{key: "subjects", path: "subjects", list: true, free: true, set: s.addSubject, texts: s.Filters}}
+	all := []field{{
+		key:        "subjects",
+		path:       "subjects",
+		list:       true,
+		isUserText: true,
+		set:        s.addSubject,
+		texts:      s.Filters,
+	}}
 	for _, setting := range streamsettings.All {
-		all = append(all, s.field(setting))
+		all = append(all, s.boundField(setting))
 	}
 	return all
 }
 
-func (s *Stream) field(setting streamsettings.Setting) field {
+// boundField returns the field for one setting of s. A setting is reached only through Get and Set, so the field
+// works on a copy of the value, and writes the copy back to s after each parse.
+func (s *Stream) boundField(setting streamsettings.Setting) field {
 	n := setting.Get(s.Stream)
 	f := settingField(setting, &n)
 	if setting.Unset != 0 {
-		f.unset = settingField(setting, &setting.Unset).text()
+		f.defaultText = settingField(setting, &setting.Unset).text()
 	}
 	parse := f.set
 	f.path = setting.Mask()
@@ -63,15 +75,16 @@ func (s *Stream) field(setting streamsettings.Setting) field {
 	return f
 }
 
-// settingField returns a field for a value in the unit of a setting.
+// settingField returns a field that parses and formats *n in the unit of the setting.
 func settingField(setting streamsettings.Setting, n *uint64) (f field) {
 	switch setting.Unit {
 	case streamsettings.Count:
-		f = count(setting.Key, n, setting.Least, cmp.Or(setting.Most, math.MaxUint64))
+		f = countField(setting.Key, n, setting.Least, cmp.Or(setting.Most, math.MaxUint64))
 	case streamsettings.Bytes:
-		f = single(setting.Key, n, func(text string) (uint64, error) { return setting.CheckBytes(parseBytes(text)) }, bytesText)
+		parse := func(text string) (uint64, error) { return setting.CheckBytes(parseBytes(text)) }
+		f = scalarField(setting.Key, n, parse, bytesText)
 	case streamsettings.Duration:
-		f = single(setting.Key, n, func(text string) (uint64, error) {
+		parseNanoseconds := func(text string) (uint64, error) {
 			parse := parseDuration
 			if setting.Fine {
 				parse = parseFineDuration
@@ -81,21 +94,24 @@ func settingField(setting streamsettings.Setting, n *uint64) (f field) {
 				err = fmt.Errorf("%q is shorter than %s", text, durationText(least))
 			}
 			return uint64(d), err
-		}, func(n uint64) string { return durationText(time.Duration(n)) })
+		}
+		format := func(n uint64) string { return durationText(time.Duration(n)) }
+		f = scalarField(setting.Key, n, parseNanoseconds, format)
 	case streamsettings.Switch:
-		f = either(setting.Key, n, 1, "false", "true")
+		const enabled = 1 // how a switch stores "true"
+		f = choiceField(setting.Key, n, enabled, "false", "true")
 	}
 	return f
 }
 
 // SetSetting parses the value of a setting as in a file, and sets it in st.
 func SetSetting(st *adminv1.Stream, setting streamsettings.Setting, text string) error {
-	return (&Stream{Stream: st}).field(setting).set(text)
+	return (&Stream{Stream: st}).boundField(setting).set(text)
 }
 
 // SettingText returns the value of a setting as `export` writes it. Without one, it returns the default or "none".
 func SettingText(st *adminv1.Stream, setting streamsettings.Setting) string {
-	return (&Stream{Stream: st}).field(setting).text()
+	return (&Stream{Stream: st}).boundField(setting).text()
 }
 
 func (s *Stream) addSubject(filter string) error {
@@ -109,7 +125,8 @@ func (s *Stream) addSubject(filter string) error {
 	return validFilter(filter)
 }
 
-// validFilter also refuses a filter that is probably a list, or that has quotes which YAML did not remove.
+// validFilter checks the syntax of a subject filter. It also refuses a filter that is probably a list, or that has
+// quotes which YAML did not remove.
 func validFilter(filter string) error {
 	if strings.Contains(filter, ", ") {
 		return fmt.Errorf("%q is one value: write a list of subjects as [a, b]", filter)
@@ -123,24 +140,33 @@ func validFilter(filter string) error {
 // longestWait is the longest duration in the settings of a consumer.
 const longestWait = math.MaxUint32 * time.Millisecond
 
+// fields returns the keys of a consumer, bound to c.
 func (c *Consumer) fields() []field {
-	ackWait := duration("ack_wait", &c.AckWait, longestWait)
-	ackWait.unset = config.DurationText(consumers.DefaultAckWait)
-	backoff := field{key: "backoff", list: true, set: c.addBackoff, unset: durationText(consumers.DefaultBackoff), texts: func() (all []string) {
+	ackWait := durationField("ack_wait", &c.AckWait, longestWait)
+	ackWait.defaultText = config.DurationText(consumers.DefaultAckWait)
+	backoff := field{key: "backoff", list: true, set: c.addBackoff, defaultText: durationText(consumers.DefaultBackoff)}
+	backoff.texts = func() (all []string) {
 		for _, d := range c.Backoff {
 			all = append(all, durationText(d))
 		}
 		return all
-	}}
+	}
 	return []field{
-		either("kind", &c.Queue, true, "positions", "queue"),
-		{key: "filter", list: true, bare: true, free: true, set: c.addFilter, texts: func() []string { return c.Filters }},
+		choiceField("kind", &c.Queue, true, "positions", "queue"),
+		{
+			key:              "filter",
+			list:             true,
+			bracketsOptional: true,
+			isUserText:       true,
+			set:              c.addFilter,
+			texts:            func() []string { return c.Filters },
+		},
 		ackWait,
-		count("max_deliveries", &c.MaxDeliveries, 0, math.MaxInt32),
+		countField("max_deliveries", &c.MaxDeliveries, 0, math.MaxInt32),
 		backoff,
-		word("dead_letter", &c.DeadLetter, wire.ValidSubject),
-		duration("expire", &c.Expire, longestWait),
-		either("from", &c.FromNext, true, "first", "next"),
+		stringField("dead_letter", &c.DeadLetter, wire.ValidSubject),
+		durationField("expire", &c.Expire, longestWait),
+		choiceField("from", &c.FromNext, true, "first", "next"),
 	}
 }
 
@@ -165,25 +191,28 @@ func (c *Consumer) addBackoff(text string) error {
 	return err
 }
 
-// normal sets the fields to zero that have their default.
-func (c *Consumer) normal() {
+// clearDefaults zeroes each setting that equals its default, so that equivalent consumers compare equal.
+func (c *Consumer) clearDefaults() {
 	if c.AckWait == consumers.DefaultAckWait {
 		c.AckWait = 0
 	}
 }
 
+// quotaFields returns the keys of a quota, bound to q.
 func quotaFields(q *auth.Quota) (all []field) {
 	for i := range q.Limits {
 		l := auth.Limit(i)
-		all = append(all, single(l.String(), &q.Limits[l], func(s string) (uint64, error) { return ParseLimit(l, s) },
-			func(n uint64) string { return LimitText(l, n) }))
+		parse := func(s string) (uint64, error) { return ParseLimit(l, s) }
+		format := func(n uint64) string { return LimitText(l, n) }
+		all = append(all, scalarField(l.String(), &q.Limits[l], parse, format))
 	}
 	return all
 }
 
-// single returns a field with one value. The zero value is its default.
-func single[T comparable](key string, p *T, parse func(string) (T, error), text func(T) string) field {
-	return field{key: key,
+// scalarField returns a field for the single value *p. The zero value means that the field is not set.
+func scalarField[T comparable](key string, p *T, parse func(string) (T, error), text func(T) string) field {
+	return field{
+		key: key,
 		set: func(s string) (err error) {
 			*p, err = parse(s)
 			return err
@@ -193,11 +222,13 @@ func single[T comparable](key string, p *T, parse func(string) (T, error), text 
 				return nil
 			}
 			return []string{text(*p)}
-		}}
+		},
+	}
 }
 
-func count(key string, p *uint64, least, most uint64) field {
-	return single(key, p, func(s string) (uint64, error) {
+// countField returns a field for a number from least to most. If least is 0, it also accepts "none".
+func countField(key string, p *uint64, least, most uint64) field {
+	return scalarField(key, p, func(s string) (uint64, error) {
 		if least == 0 && isNone(s) {
 			return 0, nil
 		}
@@ -209,8 +240,8 @@ func count(key string, p *uint64, least, most uint64) field {
 	}, countText)
 }
 
-func duration(key string, p *time.Duration, most time.Duration) field {
-	return single(key, p, func(s string) (time.Duration, error) { return parseDuration(s, most) }, durationText)
+func durationField(key string, p *time.Duration, most time.Duration) field {
+	return scalarField(key, p, func(s string) (time.Duration, error) { return parseDuration(s, most) }, durationText)
 }
 
 // parseDuration reads a duration that nodes store in whole milliseconds.
@@ -222,6 +253,7 @@ func parseDuration(s string, most time.Duration) (time.Duration, error) {
 	return d, err
 }
 
+// parseFineDuration reads a duration from 0 to most, of any precision. "none" is 0.
 func parseFineDuration(s string, most time.Duration) (time.Duration, error) {
 	if isNone(s) {
 		return 0, nil
@@ -245,15 +277,17 @@ func durationText(d time.Duration) string {
 	return config.DurationText(d)
 }
 
-func word(key string, p *string, valid func(string) error) field {
-	f := single(key, p, func(s string) (string, error) { return s, valid(s) }, func(s string) string { return s })
-	f.free = true
+// stringField returns a field for a string that valid checks.
+func stringField(key string, p *string, valid func(string) error) field {
+	f := scalarField(key, p, func(s string) (string, error) { return s, valid(s) }, func(s string) string { return s })
+	f.isUserText = true
 	return f
 }
 
-// either returns a field that has one of two words. The word off is its default, and the word on stands for value.
-func either[T comparable](key string, p *T, value T, off, on string) field {
-	f := single(key, p, func(s string) (zero T, _ error) {
+// choiceField returns a field that takes one of two words. The word off is the default, and sets *p to zero. The
+// word on sets *p to value. If on is "true", every spelling of a boolean is accepted.
+func choiceField[T comparable](key string, p *T, value T, off, on string) field {
+	f := scalarField(key, p, func(s string) (zero T, _ error) {
 		if b, ok := config.ParseBool(s); ok && on == "true" {
 			s = strconv.FormatBool(b)
 		}
@@ -265,6 +299,6 @@ func either[T comparable](key string, p *T, value T, off, on string) field {
 		}
 		return zero, fmt.Errorf("%q is neither %s nor %s", s, off, on)
 	}, func(T) string { return on })
-	f.unset = off
+	f.defaultText = off
 	return f
 }

@@ -23,7 +23,7 @@ func isNone(s string) bool {
 // CountsBytes reports whether l is a number of bytes.
 func CountsBytes(l auth.Limit) bool { return strings.HasSuffix(l.String(), "_bytes") }
 
-// IsRate reports whether l counts for each second.
+// IsRate reports whether l is a limit per second.
 func IsRate(l auth.Limit) bool { return l <= auth.ReadRecords }
 
 // ParseLimit parses the value of a limit of a quota. It returns 0 for "none". A rate may end in "/s".
@@ -68,17 +68,20 @@ func bytesText(n uint64) string {
 	if n == 0 || n > auth.MaxAmount {
 		return text
 	}
-	for _, unit := range []string{"kB", "MB", "GB", "TB"} {
-		if whole, ok := strings.CutSuffix(strings.TrimRight(text, "kMGTB"), "000"); ok {
-			text = whole + unit
+	for _, unit := range []string{"kB", "MB", "GB", "TB"} { // each step replaces three zeros with the next unit
+		digits := strings.TrimRight(text, "kMGTB")
+		if thousands, ok := strings.CutSuffix(digits, "000"); ok {
+			text = thousands + unit
 		}
 	}
+	// Prefer the binary form unless it is longer, not counting the "i" of its unit.
 	if binary := config.BytesText(int64(n)); len(binary) <= len(text)+1 && strings.HasSuffix(binary, "B") {
 		return binary
 	}
 	return text
 }
 
+// amountField returns the protobuf field of m that has the name of limit number l.
 func amountField(m *adminv1.QuotaAmounts, l int) protoreflect.FieldDescriptor {
 	return m.ProtoReflect().Descriptor().Fields().ByName(protoreflect.Name(auth.Limit(l).String()))
 }

@@ -50,18 +50,19 @@ type Difference struct {
 	To   string `json:"to" doc:"the new value"`
 }
 
-// Plan says how a cluster comes to match a file.
+// Plan has the steps that make a cluster match a file.
 type Plan struct {
 	Steps []Step   // in the order in which they must be made
 	Extra []Thing  // what the file lacks, and what only prune would remove
 	Notes []string // about consumers and rules that stay although the file lacks them
 }
 
-// Make returns the steps that make a cluster match a file. With prune, they also remove what the sections of the file lack. The error is
-// Mistakes, and has all changes that are not possible.
+// Make returns the steps that make a cluster match a file. With prune, they also remove what the sections of the file
+// lack. The error is Mistakes, and has all changes that are not possible.
 //
-// Streams and consumers come before rules, so the user needs only the rights that it has now. A quota is set before the rules give its
-// clients more rights, and is removed last. A quota that only grows comes first, since new streams may need it.
+// Streams and consumers come before rules, so the user needs only the rights that it has now. A quota is set before the
+// rules give its clients more rights, and is removed last. A quota that only grows comes first, since new streams may
+// need it.
 func Make(want *File, now *State, prune bool) (*Plan, error) {
 	p := &planner{want: want, now: now, prune: prune}
 	streams, captured := p.streams()
@@ -71,7 +72,11 @@ func Make(want *File, now *State, prune bool) (*Plan, error) {
 	if len(p.mistakes) > 0 {
 		return nil, p.mistakes
 	}
-	return &Plan{Steps: slices.Concat(raised, oldConsumers, streams, consumers, quotas, rules, oldQuotas), Extra: p.extra, Notes: p.notes}, nil
+	return &Plan{
+		Steps: slices.Concat(raised, oldConsumers, streams, consumers, quotas, rules, oldQuotas),
+		Extra: p.extra,
+		Notes: p.notes,
+	}, nil
 }
 
 // Lacking returns the streams and consumers that Make would remove with prune.
@@ -81,6 +86,7 @@ func Lacking(want *File, now *State) []Thing {
 	return p.extra
 }
 
+// planner has the state of one call of Make.
 type planner struct {
 	want     *File
 	now      *State
@@ -90,11 +96,13 @@ type planner struct {
 	mistakes Mistakes
 }
 
+// refuse adds a mistake: a change of t that is not possible.
 func (p *planner) refuse(t Thing, format string, args ...any) {
 	p.mistakes = append(p.mistakes, t.String()+" "+fmt.Sprintf(format, args...))
 }
 
-// removes decides whether a thing goes that the file lacks.
+// removes decides whether to remove a thing that the file lacks. If only --prune is missing for that, it adds the
+// thing to p.extra.
 func (p *planner) removes(t Thing) bool {
 	if !p.want.Has[t.Kind] || p.now.Keep[t] {
 		return false
@@ -111,8 +119,8 @@ func compare(old, next []field) (all []Difference, paths []string) {
 		switch {
 		case old == nil && len(f.texts()) > 0:
 			all = append(all, Difference{Key: f.key, To: f.text()})
-		case old != nil && !slices.Equal(old[i].held(), f.held()):
-			all = append(all, Difference{f.key, old[i].text(), f.text()})
+		case old != nil && !slices.Equal(old[i].effectiveTexts(), f.effectiveTexts()):
+			all = append(all, Difference{Key: f.key, From: old[i].text(), To: f.text()})
 			if !slices.Contains(paths, f.path) {
 				paths = append(paths, f.path)
 			}
@@ -157,6 +165,7 @@ func (p *planner) consumersIn(stream string) (names []string) {
 	return names
 }
 
+// changeStream returns the step that gives the stream st the settings of want, and refuses impossible changes.
 func (p *planner) changeStream(st *adminv1.Stream, want Stream) Step {
 	has, s := Stream{st}, Stream{want.message()}
 	s.Partitions = cmp.Or(s.Partitions, has.Partitions)
@@ -214,10 +223,12 @@ func (p *planner) orderStreams(steps []Step, captured map[string][]string) (orde
 			break
 		}
 		captured[steps[i].Name] = steps[i].Stream.GetSubjects()
-		ordered, steps = append(ordered, steps[i]), slices.Delete(steps, i, i+1)
+		ordered = append(ordered, steps[i])
+		steps = slices.Delete(steps, i, i+1)
 	}
 	for _, s := range steps {
-		other, todo := holder(&s), "give one of them other subjects"
+		other := holder(&s)
+		todo := "give one of them other subjects"
 		if slices.ContainsFunc(steps, func(s Step) bool { return s.Name == other }) {
 			todo = "apply a file in which " + other + " has given it up first"
 		}
@@ -229,7 +240,8 @@ func (p *planner) orderStreams(steps []Step, captured map[string][]string) (orde
 	return ordered
 }
 
-// consumers returns the steps for consumers. The other arguments are the results of streams.
+// consumers returns the steps that create or change consumers, and those that remove some. Its arguments are the
+// results of planner.streams.
 func (p *planner) consumers(streams []Step, captured map[string][]string) (steps, removals []Step) {
 	removed, restoring := map[string]bool{}, map[string]bool{}
 	for _, s := range streams {
@@ -247,9 +259,9 @@ func (p *planner) consumers(streams []Step, captured map[string][]string) (steps
 	lacking := map[*adminv1.Consumer]bool{}
 	exported := p.now.exported()
 	for _, c := range p.now.Consumers {
-		// Outside the catalog, a consumer goes with its last stream.
+		// A consumer that is not in the catalog is deleted with its last stream.
 		lacking[c] = InCatalog(c) || !allRemoved(c.Streams, removed)
-		ceded := exported.ceded(c)
+		ceded := exported.streamsOfNamesakes(c)
 		for _, at := range claims(c.Name, after.streams(c.Filters...), c.Filters...) {
 			if !slices.Contains(ceded, at.stream) {
 				old[at] = append(old[at], c)
@@ -264,7 +276,8 @@ func (p *planner) consumers(streams []Step, captured map[string][]string) (steps
 		twice := false
 		matches := 0
 		for _, at := range claims(c.Name, reads, c.Filters...) {
-			twice, wanted[at] = twice || wanted[at], true
+			twice = twice || wanted[at]
+			wanted[at] = true
 			for _, has := range old[at] {
 				if lacking[has] {
 					step = p.changeConsumer(has, c)
@@ -281,14 +294,18 @@ func (p *planner) consumers(streams []Step, captured map[string][]string) (steps
 		losesStreams := len(reads) == 0 && allRemoved(step.OldConsumer.GetStreams(), removed)
 		switch {
 		case matches > 1:
-			p.refuse(step.Thing, "would read the streams of %d consumers with this name: write them as a list, each with its own filter", matches)
+			p.refuse(step.Thing, "would read the streams of %d consumers with this name: write them as a list, "+
+				"each with its own filter", matches)
 		case twice:
-			p.refuse(step.Thing, "is in the file twice, with filters that match the same stream: give one of them another name")
+			p.refuse(step.Thing, "is in the file twice, with filters that match the same stream: "+
+				"give one of them another name")
 		case c.DeadLetter != "" && before.overlaps(c.DeadLetter) && !after.overlaps(c.DeadLetter):
-			p.refuse(step.Thing, "publishes dead letters as %s, but no stream would capture that any more: keep the stream, or remove dead_letter", c.DeadLetter)
+			p.refuse(step.Thing, "publishes dead letters as %s, but no stream would capture that any more: "+
+				"keep the stream, or remove dead_letter", c.DeadLetter)
 		case len(step.Differences) == 0 && !losesStreams:
 		case len(reads) == 0:
-			p.refuse(step.Thing, "reads %s, but no stream captures that: add a stream, or correct the filter", prose.SomeNames(c.Filters))
+			p.refuse(step.Thing, "reads %s, but no stream captures that: add a stream, or correct the filter",
+				prose.SomeNames(c.Filters))
 		case c.DeadLetter != "" && !after.overlaps(c.DeadLetter):
 			p.refuse(step.Thing, "publishes dead letters as %s, but no stream captures that: add a stream", c.DeadLetter)
 		default:
@@ -324,14 +341,16 @@ func (p *planner) removeConsumers(lacking map[*adminv1.Consumer]bool, removed ma
 		switch {
 		case !lacking[c]:
 		case hasNoStream(c):
-			p.notes = append(p.notes, fmt.Sprintf("the file lacks the %s that reads %s; it stays, also with --prune: %s", t, prose.SomeNames(c.Filters), noStream(c)))
+			p.notes = append(p.notes, fmt.Sprintf("the file lacks the %s that reads %s; it stays, "+
+				"also with --prune: %s", t, prose.SomeNames(c.Filters), noStream(c)))
 		case foreignConsumer(c, exported) != "":
 		case stays[c.Name] && allRemoved(c.Streams, removed):
 			if p.removes(t) {
 				removals = append(removals, Step{Action: Remove, Thing: t, Removed: []*adminv1.Consumer{c}, ByID: true})
 			}
 		case stays[c.Name]:
-			p.notes = append(p.notes, fmt.Sprintf("the file lacks the %s that reads %s; it stays, also with --prune, because another consumer has the same name", t, prose.SomeNames(c.Filters)))
+			p.notes = append(p.notes, fmt.Sprintf("the file lacks the %s that reads %s; it stays, also with --prune, "+
+				"because another consumer has the same name", t, prose.SomeNames(c.Filters)))
 		case c == all[0] && p.removes(t):
 			removals = append(removals, Step{Action: Remove, Thing: t, Removed: all})
 		}
@@ -366,7 +385,11 @@ func newStreams(old *adminv1.Consumer, reads []string, restoring map[string]bool
 	if len(more) == 0 {
 		return nil
 	}
-	return []Difference{{"streams", strings.Join(old.Streams, ", "), strings.Join(slices.Concat(old.Streams, more), ", ")}}
+	return []Difference{{
+		Key:  "streams",
+		From: strings.Join(old.Streams, ", "),
+		To:   strings.Join(slices.Concat(old.Streams, more), ", "),
+	}}
 }
 
 func (p *planner) changeConsumer(old *adminv1.Consumer, c Consumer) Step {
@@ -382,7 +405,8 @@ func (p *planner) changeConsumer(old *adminv1.Consumer, c Consumer) Step {
 		endsExpiry := d.Key == "expire" && c.Expire == 0 && !c.Queue // a join without any setting keeps the old one
 		switch {
 		case (addsFilters || endsExpiry) && !InCatalog(old):
-			p.refuse(step.Thing, "cannot change %s from %s to %s: that needs data format 21, which `tidewire cluster upgrade` begins, "+
+			p.refuse(step.Thing, "cannot change %s from %s to %s: that needs data format 21, "+
+				"which `tidewire cluster upgrade` begins, "+
 				"and a consumer that no NATS or Kafka client has created", d.Key, d.From, d.To)
 		case addsFilters:
 			step.Mask = append(step.Mask, "filters")
@@ -391,20 +415,27 @@ func (p *planner) changeConsumer(old *adminv1.Consumer, c Consumer) Step {
 			for _, f := range c.Filters {
 				command += " --filter " + prose.QuoteArg(f)
 			}
-			p.refuse(step.Thing, "cannot change filter from %s to %s, which can skip records: choose another name, or first run `%s`",
+			p.refuse(step.Thing, "cannot change filter from %s to %s, which can skip records: choose another name, "+
+				"or first run `%s`",
 				d.From, d.To, command)
 		case d.Key == "kind":
-			p.refuse(step.Thing, "cannot change kind from %s to %s: choose another name, or remove it with `tidewire consumer rm %s`",
+			p.refuse(step.Thing, "cannot change kind from %s to %s: choose another name, "+
+				"or remove it with `tidewire consumer rm %s`",
 				d.From, d.To, c.Name)
 		}
 	}
 	if old.SettingsDiffer {
-		step.Differences = append(step.Differences, Difference{"settings", "not the same in all partitions", "those of the file"})
+		step.Differences = append(step.Differences, Difference{
+			Key:  "settings",
+			From: "not the same in all partitions",
+			To:   "those of the file",
+		})
 	}
 	return step
 }
 
-// quotas returns the steps for quotas: those that only raise limits, the other ones that set limits, and those that remove a quota.
+// quotas returns the steps for quotas: those that only raise limits, the other ones that set limits, and those that
+// remove a quota.
 func (p *planner) quotas() (raised, set, removals []Step) {
 	old := map[string]*auth.Quota{}
 	for _, q := range p.now.Quotas {
@@ -433,12 +464,14 @@ func (p *planner) quotas() (raised, set, removals []Step) {
 		}
 	}
 	if all := slices.Concat(raised, set, removals); len(all) > 0 && len(p.now.Rules) == 0 {
-		p.refuse(all[0].Thing, "differs, but quotas need the admin permission on >: remove the section quotas, or let an administrator apply the file")
+		p.refuse(all[0].Thing, "differs, but quotas need the admin permission on >: remove the section quotas, "+
+			"or let an administrator apply the file")
 	}
 	return raised, set, removals
 }
 
-// OverQuota returns the first step that creates a stream beyond a quota of the user, and the limit at that time. It returns nil if there is none.
+// OverQuota returns the first step that creates a stream beyond a quota of the user, and the limit at that time. It
+// returns nil if there is none.
 func OverQuota(steps []Step, q *adminv1.Quota) (over *Step, limit uint64) {
 	used, limit := q.Used.GetStreams(), q.Limits.GetStreams()
 	for i, s := range steps {

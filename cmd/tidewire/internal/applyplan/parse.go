@@ -32,8 +32,8 @@ type Source struct {
 	Text []byte
 }
 
-// Parse is ParseAll for one file.
-func Parse(name string, b []byte) (*File, error) { return ParseAll(Source{name, b}) }
+// Parse parses a single file, as ParseAll does.
+func Parse(name string, b []byte) (*File, error) { return ParseAll(Source{Name: name, Text: b}) }
 
 // ParseAll returns the union of all documents of the sources. The error is Mistakes, and has all wrong keys and values,
 // each with its file and line.
@@ -51,7 +51,9 @@ func ParseAll(sources ...Source) (*File, error) {
 // documentsOf returns the documents of a file, with their aliases resolved.
 func documentsOf(b []byte) (documents []*yaml.Node, bad *yamlfile.Mistake) {
 	if len(b) > MaxFileBytes {
-		return nil, &yamlfile.Mistake{What: fmt.Sprintf("it is larger than %s: is it the right file?", config.BytesText(MaxFileBytes))}
+		return nil, &yamlfile.Mistake{
+			What: fmt.Sprintf("it is larger than %s: is it the right file?", config.BytesText(MaxFileBytes)),
+		}
 	}
 	b, bad = yamlfile.Text(b)
 	if bad == nil {
@@ -86,13 +88,16 @@ func (r *reader) source(s Source) {
 	before := len(r.mistakes)
 	empty := true
 	for _, d := range documents {
-		r.known(d, topLevel, sections, func(section string, n *yaml.Node) {
+		r.eachKnownKey(d, topLevel, sections, func(section string, n *yaml.Node) {
 			empty = false
 			r.section(section, n)
 		})
 	}
 	if empty && len(r.mistakes) == before {
-		r.report(&yamlfile.Mistake{What: "it has none of the sections " + strings.Join(sections, ", ") + ": `tidewire export` writes a file to begin with"})
+		r.report(&yamlfile.Mistake{
+			What: "it has none of the sections " + strings.Join(sections,
+				", ") + ": `tidewire export` writes a file to begin with",
+		})
 	}
 }
 
@@ -100,16 +105,19 @@ func (r *reader) report(m *yamlfile.Mistake) {
 	r.mistakes = append(r.mistakes, m.Where(r.name)+": "+prose.Printable(fmt.Sprintf("%.400s", creds.HideTokens(m.What))))
 }
 
-func (r *reader) wrong(at *yaml.Node, format string, args ...any) {
+// mistakeAt reports a mistake at the line of a node.
+func (r *reader) mistakeAt(at *yaml.Node, format string, args ...any) {
 	r.report(&yamlfile.Mistake{Line: at.Line, What: fmt.Sprintf(format, args...)})
 }
 
-// pairs calls visit for each key of a mapping. normal returns the key that a text stands for.
+// eachPair calls visit for each key of a mapping. normal normalizes a key. what and form are for messages.
 // A merge key (<<) adds the keys that the mapping lacks; of several merged mappings, the first wins.
-func (r *reader) pairs(n *yaml.Node, what, form string, normal func(string) string, visit func(key string, pair yamlfile.Pair)) {
+func (r *reader) eachPair(
+	n *yaml.Node, what, form string, normal func(string) string, visit func(key string, pair yamlfile.Pair),
+) {
 	all, ok := yamlfile.Pairs(n)
 	if !ok && !yamlfile.IsNull(n) {
-		r.wrong(n, "%s is %s, but must have lines such as %s", what, yamlfile.Describe(n), form)
+		r.mistakeAt(n, "%s is %s, but must have lines such as %s", what, yamlfile.Describe(n), form)
 	}
 	lines := map[string]int{}
 	var merged []*yaml.Node
@@ -123,9 +131,9 @@ func (r *reader) pairs(n *yaml.Node, what, form string, normal func(string) stri
 		key = normal(key)
 		switch first, twice := lines[key]; {
 		case !ok:
-			r.wrong(pair.Key, "a key is %s: write a word, if necessary in quotes", yamlfile.Describe(pair.Key))
+			r.mistakeAt(pair.Key, "a key is %s: write a word, if necessary in quotes", yamlfile.Describe(pair.Key))
 		case twice:
-			r.wrong(pair.Key, "%s already has %q in line %d: keep one of them", what, key, first)
+			r.mistakeAt(pair.Key, "%s already has %q in line %d: keep one of them", what, key, first)
 		default:
 			lines[key] = pair.Key.Line
 			if list, ok := yamlfile.Items(pair.Value); merges && ok {
@@ -138,7 +146,7 @@ func (r *reader) pairs(n *yaml.Node, what, form string, normal func(string) stri
 		}
 	}
 	for _, m := range merged {
-		r.pairs(m, "the value of <<", form, normal, func(key string, pair yamlfile.Pair) {
+		r.eachPair(m, "the value of <<", form, normal, func(key string, pair yamlfile.Pair) {
 			if _, overridden := lines[key]; !overridden {
 				lines[key] = pair.Key.Line
 				visit(key, pair)
@@ -147,20 +155,22 @@ func (r *reader) pairs(n *yaml.Node, what, form string, normal func(string) stri
 	}
 }
 
-// known calls visit for each key of a mapping that is one of keys, and reports the others. A key may be spelt like its flag, with a hyphen.
-func (r *reader) known(n *yaml.Node, what string, keys []string, visit func(key string, value *yaml.Node)) {
+// eachKnownKey calls visit for each key of a mapping that is one of keys, and reports the others. A key may be
+// spelt like its flag, with a hyphen.
+func (r *reader) eachKnownKey(n *yaml.Node, what string, keys []string, visit func(key string, value *yaml.Node)) {
 	normal := func(key string) string { return strings.ReplaceAll(strings.ToLower(key), "-", "_") }
-	r.pairs(n, what, "`"+keys[0]+": …`", normal, func(key string, pair yamlfile.Pair) {
+	r.eachPair(n, what, "`"+keys[0]+": …`", normal, func(key string, pair yamlfile.Pair) {
 		switch near := prose.Nearest(key[:min(len(key), 100)], keys); {
 		case slices.Contains(keys, key):
 			visit(key, pair.Value)
 		case what == topLevel && strings.HasPrefix(key, "x_"): // holds anchors, as in Docker Compose
 		case near != "":
-			r.wrong(pair.Key, "%s has the unknown key %.100q: did you mean %s?", what, key, near)
+			r.mistakeAt(pair.Key, "%s has the unknown key %.100q: did you mean %s?", what, key, near)
 		case what == topLevel:
-			r.wrong(pair.Key, "%s has the unknown key %.100q: the keys are %s; a key that only holds anchors begins with x-", what, key, strings.Join(keys, ", "))
+			r.mistakeAt(pair.Key, "%s has the unknown key %.100q: the keys are %s; "+
+				"a key that only holds anchors begins with x-", what, key, strings.Join(keys, ", "))
 		default:
-			r.wrong(pair.Key, "%s has the unknown key %.100q: the keys are %s", what, key, strings.Join(keys, ", "))
+			r.mistakeAt(pair.Key, "%s has the unknown key %.100q: the keys are %s", what, key, strings.Join(keys, ", "))
 		}
 	})
 }
@@ -173,18 +183,19 @@ func (r *reader) section(section string, n *yaml.Node) {
 		return
 	}
 	add := map[Kind]func(string, *yaml.Node) error{KindStream: r.stream, KindConsumer: r.consumers, KindQuota: r.quota}[kind]
-	r.pairs(n, section, "`NAME:`, each with its settings below it", strings.TrimSpace, func(name string, pair yamlfile.Pair) {
-		thing := Thing{Kind: kind, Name: name}
-		if first, twice := r.defined[thing]; twice {
-			r.wrong(pair.Key, "%s %s is already defined at %s: define each name in one place", kind, name, first)
-			return
-		}
-		r.defined[thing] = fmt.Sprintf("%s:%d", r.name, pair.Key.Line)
-		before := len(r.mistakes)
-		if err := add(name, pair.Value); err != nil && len(r.mistakes) == before { // a wrong value can cause this error
-			r.wrong(pair.Key, "%s %s: %v", kind, name, err)
-		}
-	})
+	r.eachPair(n, section, "`NAME:`, each with its settings below it",
+		strings.TrimSpace, func(name string, pair yamlfile.Pair) {
+			thing := Thing{Kind: kind, Name: name}
+			if first, twice := r.defined[thing]; twice {
+				r.mistakeAt(pair.Key, "%s %s is already defined at %s: define each name in one place", kind, name, first)
+				return
+			}
+			r.defined[thing] = fmt.Sprintf("%s:%d", r.name, pair.Key.Line)
+			before := len(r.mistakes)
+			if err := add(name, pair.Value); err != nil && len(r.mistakes) == before { // a wrong value can cause this error
+				r.mistakeAt(pair.Key, "%s %s: %v", kind, name, err)
+			}
+		})
 }
 
 // settings reads a mapping into fields.
@@ -193,21 +204,21 @@ func (r *reader) settings(n *yaml.Node, what string, fields []field) {
 	for _, f := range fields {
 		keys = append(keys, f.key)
 	}
-	r.known(n, what, keys, func(key string, value *yaml.Node) {
+	r.eachKnownKey(n, what, keys, func(key string, value *yaml.Node) {
 		f := fields[slices.Index(keys, key)]
 		values := []*yaml.Node{value}
 		if list, ok := yamlfile.Items(value); ok && f.list {
 			values = list
 		}
 		if yamlfile.IsNull(value) || len(values) == 0 {
-			r.wrong(value, "%s: %s has no value: give one, or remove the line", what, key)
+			r.mistakeAt(value, "%s: %s has no value: give one, or remove the line", what, key)
 			return
 		}
 		for _, v := range values {
 			if text, ok := yamlfile.Scalar(v); !ok {
-				r.wrong(v, "%s: %s has %s in place of a single value", what, key, describe(v))
+				r.mistakeAt(v, "%s: %s has %s in place of a single value", what, key, describe(v))
 			} else if err := f.set(text); err != nil {
-				r.wrong(v, "%s: %s: %v", what, key, err)
+				r.mistakeAt(v, "%s: %s: %v", what, key, err)
 			}
 		}
 	})
@@ -229,7 +240,8 @@ func (r *reader) stream(name string, n *yaml.Node) error {
 	}
 	r.file.Streams = append(r.file.Streams, s)
 	if s.KeepLatest > 0 && s.Tiering != nil {
-		return errors.New("keep_latest excludes tier_after and tier_bytes: the newest records of each key have to stay on the nodes")
+		return errors.New("keep_latest excludes tier_after and tier_bytes: " +
+			"the newest records of each key have to stay on the nodes")
 	}
 	return cmp.Or(creds.NoTokenInStream(name, s.Subjects), wire.ValidStreamName(name))
 }
@@ -253,11 +265,13 @@ func (r *reader) consumer(name string, n *yaml.Node) error {
 	case len(c.Filters) == 0:
 		return errors.New("it has no filter: say which subjects it reads, such as `filter: orders.>`")
 	case !c.Queue && (c.AckWait > 0 || c.MaxDeliveries > 0 || len(c.Backoff) > 0 || c.DeadLetter != ""):
-		return errors.New("only a queue has ack_wait, max_deliveries, backoff and dead_letter: add `kind: queue`, or remove them")
+		return errors.New("only a queue has ack_wait, max_deliveries, backoff and dead_letter: add `kind: queue`, " +
+			"or remove them")
 	case c.DeadLetter != "" && overlap(c.Filters, c.DeadLetter):
-		return errors.New("its filter matches dead_letter, so its dead letters would come back to it: choose another subject")
+		return errors.New("its filter matches dead_letter, so its dead letters would come back to it: " +
+			"choose another subject")
 	}
-	c.normal()
+	c.clearDefaults()
 	r.file.Consumers = append(r.file.Consumers, c)
 	return wire.ValidConsumerName(name)
 }
@@ -275,19 +289,19 @@ func (r *reader) rules(n *yaml.Node) {
 	list, ok := yamlfile.Items(n)
 	if !ok {
 		if !yamlfile.IsNull(n) {
-			r.wrong(n, "rules is %s, but must be a list: %s", yamlfile.Describe(n), ruleForm)
+			r.mistakeAt(n, "rules is %s, but must be a list: %s", yamlfile.Describe(n), ruleForm)
 		}
 		return
 	}
 	for _, item := range list {
 		text, ok := yamlfile.Scalar(item)
 		if !ok {
-			r.wrong(item, "a rule is %s, but must be one line: %s", yamlfile.Describe(item), ruleForm)
+			r.mistakeAt(item, "a rule is %s, but must be one line: %s", yamlfile.Describe(item), ruleForm)
 			continue
 		}
 		rule, err := parseRule(text)
 		if err != nil {
-			r.wrong(item, "%v", err)
+			r.mistakeAt(item, "%v", err)
 		} else if text = RuleText(rule); !r.hasRule[text] { // a rule says the same if it is there twice
 			r.hasRule[text] = true
 			r.file.Rules = append(r.file.Rules, rule)

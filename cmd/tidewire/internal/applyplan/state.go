@@ -23,8 +23,8 @@ type State struct {
 
 	User string // the principal of the user; empty if it is not known, or if the node does not use the rules
 
-	OfIssuer bool           // a JWT proves the user, who must then leave an administrator that needs no issuer
-	Keep     map[Thing]bool // what Make must not remove, because the user lacks the right
+	OfIssuer bool           // the user has signed in with a JWT, and must leave an administrator who needs no issuer
+	Keep     map[Thing]bool // what Make must not remove, because the user lacks the permission
 }
 
 // Thing names a stream, consumer, rule or quota. The name of a rule is its RuleText.
@@ -35,7 +35,8 @@ type Thing struct {
 
 func (t Thing) String() string { return string(t.Kind) + " " + t.Name }
 
-// Export returns the file that describes a cluster. It leaves out what a file cannot create, and has a note for each such thing.
+// Export returns the file that describes a cluster. It leaves out what a file cannot create, and has a note for each
+// such thing.
 func Export(now *State) (f *File, notes []string) {
 	seesRules := len(now.Rules) > 0
 	f = &File{Has: map[Kind]bool{KindStream: true, KindConsumer: true, KindRule: seesRules, KindQuota: seesRules}}
@@ -46,11 +47,13 @@ func Export(now *State) (f *File, notes []string) {
 		}
 		f.Streams = append(f.Streams, Stream{st})
 		if st.KafkaCompactDelete && proto.Size(st.Retention) == 0 { // a limit implies this policy
-			notes = append(notes, fmt.Sprintf("stream %s has cleanup.policy=compact,delete, which the file lacks: in another cluster, set it with a Kafka client", st.Name))
+			notes = append(notes, fmt.Sprintf("stream %s has cleanup.policy=compact,delete, which the file lacks: "+
+				"in another cluster, set it with a Kafka client", st.Name))
 		}
 		topic, _ := kafkatopic.Parse(st.KafkaSettings) // a newer node may know more of them
 		for _, name := range topic.Enforced() {
-			notes = append(notes, fmt.Sprintf("stream %s has %s=%s, which the file lacks: in another cluster, set it with a Kafka client", st.Name, name, topic[name]))
+			notes = append(notes, fmt.Sprintf("stream %s has %s=%s, which the file lacks: "+
+				"in another cluster, set it with a Kafka client", st.Name, name, topic[name]))
 		}
 	}
 	exported := now.exported()
@@ -67,13 +70,14 @@ func Export(now *State) (f *File, notes []string) {
 	for _, r := range now.Rules {
 		f.Rules = append(f.Rules, r.Normal())
 	}
-	// The numbers of the rules depend on the order in which they were added, so they would order two equal clusters differently.
+	// Sort by text. The ids depend on the order in which the rules were added, so they differ between equal clusters.
 	slices.SortFunc(f.Rules, func(a, b auth.Rule) int { return strings.Compare(RuleText(a), RuleText(b)) })
 	f.Quotas = now.Quotas
 	return f, notes
 }
 
-// foreignStream says why a file cannot create the stream, or returns "". Export leaves such a stream out, and Make does not remove it.
+// foreignStream says why a file cannot create the stream, or returns "". Export leaves such a stream out, and Make
+// does not remove it.
 func foreignStream(st *adminv1.Stream) string {
 	switch {
 	case st.Mirror != nil:
@@ -90,13 +94,16 @@ func foreignStream(st *adminv1.Stream) string {
 type exportedStreams struct {
 	subjectTree
 	named   map[string]*adminv1.Stream
-	readers map[claim]*adminv1.Consumer // of the catalog
+	readers map[claim]*adminv1.Consumer // the catalog's consumers, by name and stream
 }
 
 func (now *State) exported() *exportedStreams {
 	all := &exportedStreams{named: map[string]*adminv1.Stream{}, readers: map[claim]*adminv1.Consumer{}}
 	for _, c := range now.Consumers {
-		for i := 0; i < len(c.Streams) && InCatalog(c); i++ {
+		if !InCatalog(c) {
+			continue
+		}
+		for i := range c.Streams {
 			all.readers[claim{name: c.Name, stream: c.Streams[i]}] = c
 		}
 	}
@@ -115,11 +122,13 @@ func InCatalog(c *adminv1.Consumer) bool { return c.Id != 0 }
 
 func hasNoStream(c *adminv1.Consumer) bool { return len(c.Streams) == 0 && c.UnknownPartitions == 0 }
 
+// noStream explains why a file cannot describe a consumer without a stream.
 func noStream(c *adminv1.Consumer) string {
-	return fmt.Sprintf("it has no stream, so a file cannot create it; `tidewire consumer rm %s --id %d` removes it", c.Name, c.Id)
+	return fmt.Sprintf("it has no stream, so a file cannot create it; `tidewire consumer rm %s --id %d` removes it",
+		c.Name, c.Id)
 }
 
-// foreignConsumer is foreignStream for a consumer.
+// foreignConsumer says why a file cannot create the consumer, or returns "".
 func foreignConsumer(c *adminv1.Consumer, exported *exportedStreams) string {
 	switch dead := c.Queue.GetDeadLetter(); {
 	case hasNoStream(c):
@@ -134,16 +143,18 @@ func foreignConsumer(c *adminv1.Consumer, exported *exportedStreams) string {
 		return "it is a Kafka group"
 	case !InCatalog(c) && len(c.Filters) > 1 && exported.mayBeKafka(c): // an older node does not say so
 		return "its filters repeat the subjects of a stream, as those of a Kafka group do"
-	case len(exported.ceded(c)) > 0:
-		return fmt.Sprintf("its filters reach a stream of another consumer with its name; `tidewire consumer rm %s --id %d` removes it", c.Name, c.Id)
+	case len(exported.streamsOfNamesakes(c)) > 0:
+		return fmt.Sprintf("its filters reach a stream of another consumer with its name; "+
+			"`tidewire consumer rm %s --id %d` removes it", c.Name, c.Id)
 	case dead != "" && !exported.overlaps(dead):
 		return "no exported stream captures its dead letters"
 	}
 	return ""
 }
 
-// ceded returns the streams that the filters of c reach, but that an import has given to another consumer with its name.
-func (e *exportedStreams) ceded(c *adminv1.Consumer) (streams []string) {
+// streamsOfNamesakes returns the streams that the filters of c match, but that an import has given to another
+// consumer with the same name.
+func (e *exportedStreams) streamsOfNamesakes(c *adminv1.Consumer) (streams []string) {
 	for _, name := range e.streams(c.Filters...) {
 		if other := e.readers[claim{name: c.Name, stream: name}]; InCatalog(c) && other != nil && other != c {
 			streams = append(streams, name)
@@ -152,8 +163,8 @@ func (e *exportedStreams) ceded(c *adminv1.Consumer) (streams []string) {
 	return streams
 }
 
-// mayBeKafka reports whether a consumer has filters that a Kafka client's commit gives it: the subjects of a stream. The
-// stream may have got more since.
+// mayBeKafka reports whether c looks like a Kafka group: all its filters are subjects of one of its streams, as
+// after a Kafka client's commit. The stream may have gained more subjects since.
 func (e *exportedStreams) mayBeKafka(c *adminv1.Consumer) bool {
 	return c.Queue == nil && slices.ContainsFunc(c.Streams, func(name string) bool {
 		subjects := slices.Concat(e.named[name].GetSubjects(), e.named[name].GetFormerSubjects())
@@ -189,11 +200,18 @@ func (s *Stream) message() *adminv1.Stream {
 }
 
 func consumerOf(c *adminv1.Consumer) Consumer {
-	out := Consumer{Name: c.Name, Queue: c.Queue != nil, Filters: slices.Sorted(slices.Values(c.Filters)), AckWait: c.Queue.GetAckWait().AsDuration(),
-		MaxDeliveries: uint64(c.Queue.GetMaxDeliveries()), DeadLetter: c.Queue.GetDeadLetter(), Expire: c.Expire.AsDuration()}
+	out := Consumer{
+		Name:          c.Name,
+		Queue:         c.Queue != nil,
+		Filters:       slices.Sorted(slices.Values(c.Filters)),
+		AckWait:       c.Queue.GetAckWait().AsDuration(),
+		MaxDeliveries: uint64(c.Queue.GetMaxDeliveries()),
+		DeadLetter:    c.Queue.GetDeadLetter(),
+		Expire:        c.Expire.AsDuration(),
+	}
 	for _, d := range c.Queue.GetBackoff() {
 		out.Backoff = append(out.Backoff, d.AsDuration())
 	}
-	out.normal()
+	out.clearDefaults()
 	return out
 }

@@ -5,13 +5,14 @@ import (
 	"strings"
 )
 
-// subjectTree finds the streams that have a filter which overlaps another one, as wire.Overlap defines it. It has a
-// level for each token. A search builds the nodes that it visits, so all calls of add must come before the first one.
+// subjectTree is a trie of the streams' subject filters, with one level for each token. It finds the streams whose
+// filters overlap a given filter, as wire.Overlap defines it. A search builds the nodes that it visits, so all
+// calls of add must come before the first search.
 type subjectTree struct {
 	ends   []string // streams with a filter that ends at this node
-	longer []suffix // the filters that continue
+	longer []suffix // the filters that have more tokens
 
-	children map[string]*subjectTree // longer, by the next token
+	children map[string]*subjectTree // the filters in longer, grouped by their next token; nil until split
 	merged   *subjectTree            // all children in one, so that a search for * need not visit each
 }
 
@@ -23,7 +24,7 @@ func (t *subjectTree) add(stream string, filters ...string) {
 		if f == "" {
 			t.ends = append(t.ends, stream)
 		} else {
-			t.longer = append(t.longer, suffix{stream, f})
+			t.longer = append(t.longer, suffix{stream: stream, tokens: f})
 		}
 	}
 }
@@ -45,7 +46,8 @@ func (t *subjectTree) overlaps(filter string) bool {
 	return t.search(filter, func(string) bool { return true })
 }
 
-// search calls stop for each overlap with filter, until it returns true. It reports whether that has happened.
+// search calls stop with the stream of each filter that overlaps filter, until stop returns true. It reports
+// whether stop has returned true.
 func (t *subjectTree) search(filter string, stop func(stream string) bool) bool {
 	switch {
 	case t == nil:

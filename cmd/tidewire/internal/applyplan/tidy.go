@@ -7,10 +7,12 @@ import (
 	"github.com/tidewire/tidewire/internal/text/yamlfile"
 )
 
-// tidy rewrites what people type and YAML refuses or misreads: tabs, and a value that is > or begins with *. Each line keeps its number.
+// tidy prepares a file for the YAML parser. It rewrites what people type and YAML refuses or misreads: it replaces
+// tabs with spaces, and quotes each value that is > or begins with the wildcard *. Line numbers do not change.
 func tidy(b []byte) ([]byte, *yamlfile.Mistake) {
 	lines := strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(string(b)), "\n")
-	var tabs, spaces, depth int // tabs and spaces are the first lines with such an indent
+	var firstTabLine, firstSpaceLine int // the number of the first line that is indented this way, or 0
+	var depth int                        // open brackets
 	for i, line := range lines {
 		text := strings.TrimLeft(line, " \t")
 		if text == "" || text[0] == '#' {
@@ -18,23 +20,28 @@ func tidy(b []byte) ([]byte, *yamlfile.Mistake) {
 			continue
 		}
 		indent := line[:len(line)-len(text)]
-		if tabs == 0 && strings.Contains(indent, "\t") {
-			tabs = i + 1
+		if firstTabLine == 0 && strings.Contains(indent, "\t") {
+			firstTabLine = i + 1
 		}
-		if spaces == 0 && strings.Contains(indent, " ") {
-			spaces = i + 1
+		if firstSpaceLine == 0 && strings.Contains(indent, " ") {
+			firstSpaceLine = i + 1
 		}
-		if tabs > 0 && spaces > 0 {
-			return nil, &yamlfile.Mistake{Line: tabs, What: "a tab indents this line, and spaces indent too, so its depth is not clear: use only spaces"}
+		if firstTabLine > 0 && firstSpaceLine > 0 {
+			return nil, &yamlfile.Mistake{
+				Line: firstTabLine,
+				What: "a tab indents this line, and spaces indent too, so its depth is not clear: use only spaces",
+			}
 		}
-		lines[i] = strings.ReplaceAll(indent, "\t", "  ") + quoteWildcards(strings.ReplaceAll(text, "\t", " "), &depth)
+		indent = strings.ReplaceAll(indent, "\t", "  ")
+		text = strings.ReplaceAll(text, "\t", " ")
+		lines[i] = indent + quoteWildcards(text, &depth)
 	}
 	return []byte(strings.Join(lines, "\n")), nil
 }
 
 var (
 	anchor = regexp.MustCompile(`^&[^ ,\[\]{}]*`)
-	// alias matches no valid filter, because a wildcard is a whole token.
+	// alias matches a YAML alias such as *name. No valid filter matches, because a wildcard is an entire token.
 	alias = regexp.MustCompile(`^\*[^.*, ][^ ]*$`)
 	// quotedValue matches a value in quotes.
 	quotedValue = regexp.MustCompile(`^(?:"(?:[^"\\]|\\.)*"|'(?:[^']|'')*')`)
@@ -43,11 +50,12 @@ var (
 	flowValue  = regexp.MustCompile(`^(.*?) *(?::(?: |$)| #|[,\[\]{}]|$)`)
 )
 
-// quoteWildcards puts quotes around each value of a line that is > or begins with the wildcard *. depth counts the open brackets.
+// quoteWildcards puts quotes around each value of a line that is > or begins with the wildcard *. depth counts the
+// open brackets, across lines.
 func quoteWildcards(line string, depth *int) string {
 	var out strings.Builder
 	for line != "" {
-		n := 1
+		n := 1 // how many bytes to copy unchanged
 		switch c := line[0]; {
 		case c == '#':
 			n = len(line)
@@ -68,8 +76,9 @@ func quoteWildcards(line string, depth *int) string {
 			if *depth > 0 {
 				value = flowValue
 			}
-			n = max(1, value.FindStringSubmatchIndex(line)[3])
-			if c == '*' && !alias.MatchString(line[:n]) || line[:n] == ">" {
+			n = max(1, value.FindStringSubmatchIndex(line)[3]) // the end of the first group
+			beginsWithWildcard := c == '*' && !alias.MatchString(line[:n])
+			if beginsWithWildcard || line[:n] == ">" {
 				out.WriteString("'" + strings.ReplaceAll(line[:n], "'", "''") + "'")
 				line = line[n:]
 				n = 0

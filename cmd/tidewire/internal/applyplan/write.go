@@ -12,6 +12,7 @@ import (
 // Text returns the file as YAML. Parse reads the same file from it.
 func (f *File) Text() string {
 	var b strings.Builder
+	// section writes a heading. A section without entries gets empty, the YAML for an empty map or list.
 	section := func(kind Kind, entries int, empty string) {
 		if !f.Has[kind] {
 			return
@@ -29,7 +30,7 @@ func (f *File) Text() string {
 		writeEntry(&b, s.Name, s.fields())
 	}
 	section(KindConsumer, len(f.Consumers), " {}")
-	for rest := f.Consumers; len(rest) > 0; {
+	for rest := f.Consumers; len(rest) > 0; { // adjacent consumers with the same name share an entry
 		var all [][]field
 		name := rest[0].Name
 		for ; len(rest) > 0 && rest[0].Name == name; rest = rest[1:] {
@@ -65,7 +66,7 @@ func writeFields(b *strings.Builder, indent string, fields []field) {
 	for _, f := range fields {
 		var values []string
 		for _, text := range f.texts() {
-			if f.free {
+			if f.isUserText {
 				text = quoteUnless(plainValue, text)
 			}
 			values = append(values, text)
@@ -73,7 +74,7 @@ func writeFields(b *strings.Builder, indent string, fields []field) {
 		switch {
 		case len(values) == 0:
 			continue
-		case f.list && (len(values) > 1 || !f.bare):
+		case f.list && (len(values) > 1 || !f.bracketsOptional):
 			fmt.Fprintf(b, "%s%s: [%s]\n", indent, f.key, strings.Join(values, ", "))
 		default:
 			fmt.Fprintf(b, "%s%s: %s\n", indent, f.key, values[0])
@@ -82,8 +83,8 @@ func writeFields(b *strings.Builder, indent string, fields []field) {
 	}
 }
 
-// These match the texts that need no quotes, and the exceptions. In YAML 1.1 and 1.2, every other number, date or
-// special value begins with a character that is not a letter.
+// A text needs no quotes if it matches its plain pattern, and is no keyword. In YAML 1.1 and 1.2, every other
+// number, date or special value begins with a character that is not a letter.
 var (
 	plainName  = regexp.MustCompile(`^[A-Za-z][\w.@/-]*$`)
 	plainValue = regexp.MustCompile(`^[A-Za-z][\w.*>/-]*$`)
@@ -98,7 +99,7 @@ func quoteUnless(plain *regexp.Regexp, text string) string {
 	return strconv.Quote(text)
 }
 
-// RuleText returns a rule as a file has it.
+// RuleText formats a rule as it is written in a file, such as "allow shop publish,read orders.>".
 func RuleText(r auth.Rule) string {
 	words := []string{string(r.Effect), r.Who, auth.JoinRights(r.Rights), r.Subject}
 	if r.Effect == auth.Member {
