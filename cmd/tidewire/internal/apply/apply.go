@@ -58,7 +58,8 @@ func streamKeys() string {
 	for _, s := range streamsettings.All {
 		keys = append(keys, s.Key)
 	}
-	half, last := (len(keys)+1)/2, len(keys)-1
+	half := (len(keys) + 1) / 2
+	last := len(keys) - 1
 	return strings.Join(keys[:half], ", ") + ",\n" + strings.Join(keys[half:last], ", ") + " and " + keys[last]
 }
 
@@ -90,11 +91,13 @@ func Command(a *cli.App) *cobra.Command {
 	var v *cli.View
 	var cn *cli.Connection
 	c := &cobra.Command{
-		Use:     "apply -f FILE",
-		Short:   "Make streams, consumers, ACLs and quotas match a file",
-		Long:    applyLong,
-		Example: "  tidewire apply -f cluster.yaml --dry-run\n  tidewire apply -f streams.yaml -f acls.yaml\n  tidewire apply -f cluster/ --prune --yes",
-		Args:    cobra.NoArgs,
+		Use:   "apply -f FILE",
+		Short: "Make streams, consumers, ACLs and quotas match a file",
+		Long:  applyLong,
+		Example: "  tidewire apply -f cluster.yaml --dry-run\n" +
+			"  tidewire apply -f streams.yaml -f acls.yaml\n" +
+			"  tidewire apply -f cluster/ --prune --yes",
+		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if len(f.files) == 0 || slices.Contains(f.files, "") {
 				return cli.Usage(c, errors.New("the file is missing: give -f FILE, or -f - for standard input"))
@@ -107,14 +110,15 @@ func Command(a *cli.App) *cobra.Command {
 		},
 	}
 	cn = a.Connection(c)
-	c.Flags().FuncP("file", "f", "the YAML `FILE`, or a folder of them; - for standard input; repeatable", func(name string) error {
-		if slices.Contains(f.files, name) {
-			return errors.New("this file is given twice")
-		}
-		f.files = append(f.files, name)
-		return nil
-	})
-	_ = c.MarkFlagFilename("file", "yaml", "yml") // fails for unknown flags alone
+	c.Flags().FuncP("file", "f", "the YAML `FILE`, or a folder of them; - for standard input; repeatable",
+		func(name string) error {
+			if slices.Contains(f.files, name) {
+				return errors.New("this file is given twice")
+			}
+			f.files = append(f.files, name)
+			return nil
+		})
+	_ = c.MarkFlagFilename("file", "yaml", "yml") // fails only for unknown flags
 	c.Flags().BoolVar(&f.dryRun, "dry-run", false, "check the file and show the changes, but make none")
 	c.Flags().BoolVar(&f.prune, "prune", false, "also remove what the sections of the file lack")
 	f.yes.FlagFor(c, "context")
@@ -125,7 +129,7 @@ func Command(a *cli.App) *cobra.Command {
 // notApplied begins each error that comes before the first change.
 const notApplied = "nothing was changed"
 
-// readWanted reads the files, and warns of filters with a comma.
+// readWanted reads and parses the files with the desired state, and warns of filters with a comma.
 func readWanted(a *cli.App, names []string) (*applyplan.File, error) {
 	wrong := func(err error) error {
 		return &problem.Error{ID: explain.WrongFile, What: notApplied, Err: err, Code: problem.ExitConfig}
@@ -135,7 +139,8 @@ func readWanted(a *cli.App, names []string) (*applyplan.File, error) {
 		return nil, wrong(err)
 	}
 	for _, folder := range sources.subfolders {
-		fmt.Fprintf(a.Err, "note: the YAML files in the subfolder %s are left out: add it with -f\n", prose.Printable(folder))
+		fmt.Fprintf(a.Err, "note: the YAML files in the subfolder %s are left out: add it with -f\n",
+			prose.Printable(folder))
 	}
 	want, err := applyplan.ParseAll(sources.files...)
 	if err != nil {
@@ -157,11 +162,12 @@ func readWanted(a *cli.App, names []string) (*applyplan.File, error) {
 	return want, nil
 }
 
-// apply plans the changes, checks them, asks, and makes them.
+// apply plans the changes and checks them with the cluster. It asks for confirmation if one has a warning, and then
+// makes them.
 func apply(cn *cli.Connection, c *cobra.Command, v *cli.View, want *applyplan.File, f *applyFlags) error {
 	a := cn.App
 	ctx := c.Context()
-	steps, notes, err := planned(ctx, cn, want, f.prune)
+	steps, notes, err := makePlan(ctx, cn, want, f.prune)
 	if err != nil {
 		return err
 	}
@@ -176,9 +182,15 @@ func apply(cn *cli.Connection, c *cobra.Command, v *cli.View, want *applyplan.Fi
 		if err != nil {
 			return err
 		}
-		out.Changes = append(out.Changes, changeJSON{string(s.Action), string(s.Kind), s.Name, s.Differences, warning})
+		out.Changes = append(out.Changes, changeJSON{
+			Action:   string(s.Action),
+			Kind:     string(s.Kind),
+			Name:     s.Name,
+			Settings: s.Differences,
+			Warning:  warning,
+		})
 	}
-	if err := checkTogether(ctx, cn, steps); err != nil {
+	if err := checkStreamQuota(ctx, cn, steps); err != nil {
 		return err
 	}
 	risky := slices.DeleteFunc(slices.Clone(out.Changes), func(c changeJSON) bool { return c.Warning == "" })
@@ -203,7 +215,8 @@ func apply(cn *cli.Connection, c *cobra.Command, v *cli.View, want *applyplan.Fi
 		}
 	}
 	for i := 0; i < len(steps) && !f.dryRun; i++ {
-		what := fmt.Sprintf("%d of %s made, but not the one of %s", i, prose.Numbered(len(steps), "change was", "changes were"), steps[i].Thing)
+		what := fmt.Sprintf("%d of %s made, but not the one of %s",
+			i, prose.Numbered(len(steps), "change was", "changes were"), steps[i].Thing)
 		if err := makeStep(ctx, cn, what, &steps[i]); err != nil {
 			return err
 		}
@@ -213,7 +226,8 @@ func apply(cn *cli.Connection, c *cobra.Command, v *cli.View, want *applyplan.Fi
 		case len(steps) == 0:
 			fmt.Fprintln(a.Out, "nothing to change")
 		case f.dryRun:
-			fmt.Fprintf(a.Out, "would make %s; without --dry-run, the command makes them\n", prose.Plural(len(steps), "change"))
+			fmt.Fprintf(a.Out, "would make %s; without --dry-run, the command makes them\n",
+				prose.Plural(len(steps), "change"))
 		default:
 			fmt.Fprintf(a.Out, "made %s\n", prose.Plural(len(steps), "change"))
 		}

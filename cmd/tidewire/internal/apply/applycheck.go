@@ -22,16 +22,20 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// planned returns the steps that make the cluster match a file, and notes about what stays although the file lacks it.
-func planned(ctx context.Context, cn *cli.Connection, want *applyplan.File, prune bool) (steps []applyplan.Step, notes []string, err error) {
-	now, err := present(ctx, cn, notApplied, want.Has, func(st *adminv1.Stream, inCatalog bool) bool {
-		return prune || !inCatalog && want.Reads(st)
+// makePlan returns the steps that make the cluster match a file, and notes about what stays although the file lacks
+// it.
+func makePlan(
+	ctx context.Context, cn *cli.Connection, want *applyplan.File, prune bool,
+) (steps []applyplan.Step, notes []string, err error) {
+	now, err := readState(ctx, cn, notApplied, want.Has, func(st *adminv1.Stream, inCatalog bool) bool {
+		return prune || (!inCatalog && want.Reads(st))
 	})
 	if err != nil {
 		return nil, nil, err
 	}
 	if prune {
-		if notes, err = keepOthers(ctx, cn, want, now); err != nil {
+		notes, err = keepOthers(ctx, cn, want, now)
+		if err != nil {
 			return nil, nil, err
 		}
 	}
@@ -50,9 +54,11 @@ func planned(ctx context.Context, cn *cli.Connection, want *applyplan.File, prun
 	return p.Steps, notes, nil
 }
 
-// checkTogether returns an error if the new streams of the steps together exceed a quota of the user.
-func checkTogether(ctx context.Context, cn *cli.Connection, steps []applyplan.Step) error {
-	creates := slices.ContainsFunc(steps, func(s applyplan.Step) bool { return s.Kind == applyplan.KindStream && s.Action == applyplan.Create })
+// checkStreamQuota returns an error if the new streams of the steps together exceed a quota of the user.
+func checkStreamQuota(ctx context.Context, cn *cli.Connection, steps []applyplan.Step) error {
+	creates := slices.ContainsFunc(steps, func(s applyplan.Step) bool {
+		return s.Kind == applyplan.KindStream && s.Action == applyplan.Create
+	})
 	if !creates {
 		return nil
 	}
@@ -74,25 +80,32 @@ func checkTogether(ctx context.Context, cn *cli.Connection, steps []applyplan.St
 			continue
 		}
 		var now applyplan.State // an administrator also sees the quotas of others
-		if err := cn.Access(ctx, notApplied, func(ctx context.Context, s adminv1.AccessServiceClient) error { return readRules(ctx, cn, s, &now) }); err != nil {
+		read := func(ctx context.Context, s adminv1.AccessServiceClient) error { return readRules(ctx, cn, s, &now) }
+		if err := cn.Access(ctx, notApplied, read); err != nil {
 			return err
 		}
 		if len(now.Rules) == 0 || auth.Holds(auth.Holders(now.Rules, q.Who), now.User) {
-			return &problem.Error{ID: explain.Wire(28), What: refused(over), Err: fmt.Errorf("%s would have more than %s, which is its quota", q.Who, prose.Plural(limit, "stream")),
-				Todo: "remove a stream, or let an administrator raise the quota with `tidewire quota set`"}
+			return &problem.Error{
+				ID:   explain.Wire(28),
+				What: refusedText(over),
+				Err:  fmt.Errorf("%s would have more than %s, which is its quota", q.Who, prose.Plural(limit, "stream")),
+				Todo: "remove a stream, or let an administrator raise the quota with `tidewire quota set`",
+			}
 		}
 	}
 	return nil
 }
 
-// refused begins the error for a step that the cluster would refuse.
-func refused(s *applyplan.Step) string {
+// refusedText returns the start of the error message for a step that the cluster would refuse.
+func refusedText(s *applyplan.Step) string {
 	return fmt.Sprintf("%s, because the cluster refuses to %s %s", notApplied, s.Action, s.Thing)
 }
 
-// keepOthers notes in now.Keep the streams and consumers that the file lacks and that the user may not remove. A team also sees those
-// of other teams if it may read some of their subjects.
-func keepOthers(ctx context.Context, cn *cli.Connection, want *applyplan.File, now *applyplan.State) (notes []string, err error) {
+// keepOthers protects from pruning the streams and consumers that the user may not remove, by adding them to
+// now.Keep. A team can see those of other teams if it may read some of their subjects.
+func keepOthers(
+	ctx context.Context, cn *cli.Connection, want *applyplan.File, now *applyplan.State,
+) (notes []string, err error) {
 	keep := func(t applyplan.Thing, err error) error {
 		if status.Code(err) != codes.PermissionDenied {
 			return err
@@ -110,8 +123,12 @@ func keepOthers(ctx context.Context, cn *cli.Connection, want *applyplan.File, n
 			})
 		case applyplan.KindConsumer:
 			err = cn.Consumers(ctx, notApplied, func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
-				// DeleteConsumer has no validate_only. Moving a consumer needs the same rights.
-				_, err := s.SeekConsumer(ctx, &adminv1.SeekConsumerRequest{Consumer: t.Name, To: &adminv1.SeekConsumerRequest_Next{Next: true}, ValidateOnly: true})
+				// DeleteConsumer has no validate_only, but a seek needs the same permissions.
+				_, err := s.SeekConsumer(ctx, &adminv1.SeekConsumerRequest{
+					Consumer:     t.Name,
+					To:           &adminv1.SeekConsumerRequest_Next{Next: true},
+					ValidateOnly: true,
+				})
 				return keep(t, err)
 			})
 		}
@@ -122,10 +139,12 @@ func keepOthers(ctx context.Context, cn *cli.Connection, want *applyplan.File, n
 	return notes, nil
 }
 
-// checkStep returns an error if the cluster would refuse a step, as far as it can tell before. Otherwise it returns what the step loses
-// or risks, or "". earlier are the steps that come before it.
-func checkStep(ctx context.Context, cn *cli.Connection, s *applyplan.Step, earlier []applyplan.Step, protected bool) (warning string, err error) {
-	what := refused(s)
+// checkStep returns an error if the cluster would refuse a step, as far as that is known in advance. Otherwise it
+// returns a warning about what the step loses or risks, or "". earlier are the steps that come before it.
+func checkStep(
+	ctx context.Context, cn *cli.Connection, s *applyplan.Step, earlier []applyplan.Step, protected bool,
+) (warning string, err error) {
+	what := refusedText(s)
 	switch {
 	case s.Kind == applyplan.KindStream:
 		return checkStream(ctx, cn, what, s, earlier, protected)
@@ -135,7 +154,7 @@ func checkStep(ctx context.Context, cn *cli.Connection, s *applyplan.Step, earli
 		}
 		return strings.TrimSpace(warning), nil
 	case s.Kind == applyplan.KindConsumer:
-		return consumerRisks(s), mayUse(ctx, cn, what, s)
+		return consumerRisks(s), checkConsumerPermissions(ctx, cn, what, s)
 	case s.Kind == applyplan.KindRule && s.Action == applyplan.Remove:
 		return "The permissions of clients change at once.", nil
 	case s.Action == applyplan.Remove:
@@ -144,7 +163,10 @@ func checkStep(ctx context.Context, cn *cli.Connection, s *applyplan.Step, earli
 	return "", nil
 }
 
-func checkStream(ctx context.Context, cn *cli.Connection, what string, s *applyplan.Step, earlier []applyplan.Step, protected bool) (warning string, err error) {
+// checkStream does the work of checkStep for a stream. protected says that the context is protected.
+func checkStream(
+	ctx context.Context, cn *cli.Connection, what string, s *applyplan.Step, earlier []applyplan.Step, protected bool,
+) (warning string, err error) {
 	var now *adminv1.Stream
 	var work *adminv1.Work
 	err = cn.Admin(ctx, what, func(ctx context.Context, api adminv1.StreamServiceClient) (err error) {
@@ -155,9 +177,11 @@ func checkStream(ctx context.Context, cn *cli.Connection, what string, s *applyp
 				return err
 			}
 		}
-		work, err = putStream(ctx, api, s, "")
-		raised := len(earlier) > 0 && earlier[0].Kind == applyplan.KindQuota
-		if s.Follows && cli.HasCode(err, wire.CodeSubjectOverlap) || raised && cli.HasCode(err, wire.CodeLimit) {
+		work, err = putStream(ctx, api, s, "") // without a request id, the node only validates
+		quotaChanges := len(earlier) > 0 && earlier[0].Kind == applyplan.KindQuota
+		subjectsGetFree := s.Follows && cli.HasCode(err, wire.CodeSubjectOverlap)
+		quotaMayRise := quotaChanges && cli.HasCode(err, wire.CodeLimit)
+		if subjectsGetFree || quotaMayRise {
 			return nil // an earlier step removes the cause
 		}
 		return err
@@ -172,7 +196,8 @@ func checkStream(ctx context.Context, cn *cli.Connection, what string, s *applyp
 	if s.Action == applyplan.Remove {
 		warning = streamops.RemovedRecords(&st, now, false)
 		if len(s.Consumers) > 0 {
-			warning = strings.TrimSpace(warning) + "\nThe committed offsets of these consumers are deleted with it: " + prose.Printable(prose.SomeNames(s.Consumers)) + "."
+			warning = strings.TrimSpace(warning) + "\nThe committed offsets of these consumers are deleted with it: " +
+				prose.Printable(prose.SomeNames(s.Consumers)) + "."
 		}
 		return warning, nil
 	}
@@ -198,7 +223,8 @@ func hidesDeleted(ctx context.Context, cn *cli.Connection, what, name string) (w
 	err = cn.Admin(ctx, what, func(ctx context.Context, api adminv1.StreamServiceClient) error {
 		all, err := cli.DeletedStreams(ctx, api)
 		if slices.ContainsFunc(all, func(st *adminv1.Stream) bool { return st.Name == name }) {
-			warning = "It begins empty. A deleted stream has this name: to get its records back, run `tidewire stream undelete " + name + "` first."
+			warning = "It begins empty. A deleted stream has this name: to get its records back, " +
+				"run `tidewire stream undelete " + name + "` first."
 		}
 		return err
 	})
@@ -213,12 +239,14 @@ func consumerRisks(s *applyplan.Step) string {
 	return strings.Join(impact.ConsumerDangers(s.OldConsumer, settingsOf(&s.Consumer)), "\n")
 }
 
-// mayUse returns an error if the user lacks a right that the consumer needs before or after the step.
-func mayUse(ctx context.Context, cn *cli.Connection, what string, s *applyplan.Step) error {
+// checkConsumerPermissions returns an error if the user lacks a permission that the consumer needs before or after
+// the step.
+func checkConsumerPermissions(ctx context.Context, cn *cli.Connection, what string, s *applyplan.Step) error {
 	return cn.AdminCall(ctx, explain.ConsumerRequest, what, func(ctx context.Context, conn *grpc.ClientConn) error {
 		for _, dead := range slices.Compact([]string{s.Consumer.DeadLetter, s.OldConsumer.GetQueue().GetDeadLetter()}) {
 			for _, filter := range s.Consumer.Filters {
-				_, err := adminv1.NewQueueServiceClient(conn).CheckQueue(ctx, &adminv1.CheckQueueRequest{Filter: filter, DeadLetter: dead})
+				_, err := adminv1.NewQueueServiceClient(conn).CheckQueue(ctx,
+					&adminv1.CheckQueueRequest{Filter: filter, DeadLetter: dead})
 				if err != nil {
 					return err
 				}

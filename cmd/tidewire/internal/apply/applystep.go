@@ -12,16 +12,20 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// makeStep makes one change. what begins its error.
+// makeStep carries out one step of a plan through the admin API. what is the start of its error message.
 func makeStep(ctx context.Context, cn *cli.Connection, what string, s *applyplan.Step) error {
-	request := rand.Text()
+	requestID := rand.Text()
 	switch {
 	case s.Kind == applyplan.KindStream:
 		return cn.Admin(ctx, what, func(ctx context.Context, api adminv1.StreamServiceClient) (err error) {
 			if s.Action == applyplan.Remove {
-				_, err = api.DeleteStream(ctx, &adminv1.DeleteStreamRequest{Name: s.Name, Etag: s.OldStream.Etag, RequestId: request})
+				_, err = api.DeleteStream(ctx, &adminv1.DeleteStreamRequest{
+					Name:      s.Name,
+					Etag:      s.OldStream.Etag,
+					RequestId: requestID,
+				})
 			} else {
-				_, err = putStream(ctx, api, s, request)
+				_, err = putStream(ctx, api, s, requestID)
 			}
 			return err
 		})
@@ -52,19 +56,36 @@ func makeStep(ctx context.Context, cn *cli.Connection, what string, s *applyplan
 
 func maskOf(s *applyplan.Step) *fieldmaskpb.FieldMask { return &fieldmaskpb.FieldMask{Paths: s.Mask} }
 
-// putStream creates or changes a stream. request makes the call safe to repeat. Without it, the node only checks the change. A change
-// names only the fields that differ, so the stream keeps what a file does not describe.
-func putStream(ctx context.Context, api adminv1.StreamServiceClient, s *applyplan.Step, request string) (*adminv1.Work, error) {
-	check := request == ""
+// putStream creates or changes a stream. requestID makes the call safe to repeat. If it is empty, the node only
+// validates the change. A change names only the fields that differ, so the stream keeps the settings that a file
+// does not describe.
+func putStream(
+	ctx context.Context, api adminv1.StreamServiceClient, s *applyplan.Step, requestID string,
+) (*adminv1.Work, error) {
+	validateOnly := requestID == ""
 	if s.Action == applyplan.Change {
-		got, err := api.UpdateStream(ctx, &adminv1.UpdateStreamRequest{Stream: s.Stream, UpdateMask: maskOf(s), RemoveSubjects: true, ValidateOnly: check, RequestId: request})
+		got, err := api.UpdateStream(ctx, &adminv1.UpdateStreamRequest{
+			Stream:         s.Stream,
+			UpdateMask:     maskOf(s),
+			RemoveSubjects: true,
+			ValidateOnly:   validateOnly,
+			RequestId:      requestID,
+		})
 		return got.GetWork(), err
 	}
-	open := proto.CloneOf(s.Stream)
-	open.Sealed = false // only an update can seal a stream
-	_, err := api.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: open, ValidateOnly: check, RequestId: request})
-	if err == nil && s.Stream.Sealed && !check {
-		_, err = api.UpdateStream(ctx, &adminv1.UpdateStreamRequest{Stream: s.Stream, UpdateMask: &fieldmaskpb.FieldMask{Paths: []string{"sealed"}}, RequestId: request + "-seal"})
+	unsealed := proto.CloneOf(s.Stream)
+	unsealed.Sealed = false // only an update can seal a stream
+	_, err := api.CreateStream(ctx, &adminv1.CreateStreamRequest{
+		Stream:       unsealed,
+		ValidateOnly: validateOnly,
+		RequestId:    requestID,
+	})
+	if err == nil && s.Stream.Sealed && !validateOnly {
+		_, err = api.UpdateStream(ctx, &adminv1.UpdateStreamRequest{
+			Stream:     s.Stream,
+			UpdateMask: &fieldmaskpb.FieldMask{Paths: []string{"sealed"}},
+			RequestId:  requestID + "-seal",
+		})
 	}
 	return nil, err
 }

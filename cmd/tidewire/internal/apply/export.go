@@ -31,11 +31,13 @@ streams and consumers that you may see.
 
 The file lacks what apply cannot create: mirrors, and the streams and consumers of NATS
 clients. A note on standard error names each of them.`,
-		Example: "  tidewire export > cluster.yaml\n  tidewire export --context staging | tidewire apply -f - --context test",
-		Args:    cobra.NoArgs,
+		Example: "  tidewire export > cluster.yaml\n" +
+			"  tidewire export --context staging | tidewire apply -f - --context test",
+		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			all := map[applyplan.Kind]bool{applyplan.KindConsumer: true, applyplan.KindRule: true, applyplan.KindQuota: true}
-			now, err := present(c.Context(), cn, "nothing was exported", all, func(*adminv1.Stream, bool) bool { return true })
+			everyStream := func(*adminv1.Stream, bool) bool { return true }
+			now, err := readState(c.Context(), cn, "nothing was exported", all, everyStream)
 			if err != nil {
 				return err
 			}
@@ -51,33 +53,47 @@ clients. A note on standard error names each of them.`,
 	return c
 }
 
-// present returns the streams of the cluster, and the other kinds of things that are asked for. what begins an error. Only the streams
-// for which needed is true must tell their consumers. Its second argument says that the catalog defines consumers.
-func present(ctx context.Context, cn *cli.Connection, what string, kinds map[applyplan.Kind]bool, needed func(*adminv1.Stream, bool) bool) (*applyplan.State, error) {
+// readState fetches the streams of the cluster, and also its consumers, ACLs and quotas if kinds has them. what is
+// the start of an error message.
+//
+// It fails if a partition does not report its consumers, unless needed returns false for that partition's stream.
+func readState(
+	ctx context.Context, cn *cli.Connection, what string, kinds map[applyplan.Kind]bool,
+	needed func(st *adminv1.Stream, consumersInCatalog bool) bool,
+) (*applyplan.State, error) {
 	now := &applyplan.State{Keep: map[applyplan.Thing]bool{}}
-	// This comes first, because the node catches up with the catalog for it. The catalog also has the rules and quotas.
+	// The streams come first, because Confirmed makes the node catch up with the catalog, which also has the ACLs and
+	// quotas.
 	err := cn.Admin(ctx, what, func(ctx context.Context, s adminv1.StreamServiceClient) (err error) {
 		now.Streams, _, err = cli.ListStreams(ctx, s, &adminv1.ListStreamsRequest{Confirmed: true})
 		return err
 	})
 	if err == nil && kinds[applyplan.KindConsumer] {
 		err = cn.Consumers(ctx, what, func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
-			list, err := cli.ListConsumers(ctx, s, true)
+			const separate = true
+			list, err := cli.ListConsumers(ctx, s, separate)
 			unanswered := list.Unanswered
 			for _, st := range now.Streams {
 				if len(unanswered) > 0 && !needed(st, list.InCatalog) {
-					unanswered = slices.DeleteFunc(unanswered, func(partition string) bool { return strings.HasPrefix(partition, st.Name+"/") })
+					ofStream := func(partition string) bool { return strings.HasPrefix(partition, st.Name+"/") }
+					unanswered = slices.DeleteFunc(unanswered, ofStream)
 				}
 			}
 			now.Consumers = list.All
 			if len(unanswered) > 0 {
-				return &problem.Error{ID: explain.SomeConsumers, What: what, Err: fmt.Errorf("these partitions do not tell their consumers: %s", prose.SomeNames(unanswered))}
+				return &problem.Error{
+					ID:   explain.SomeConsumers,
+					What: what,
+					Err:  fmt.Errorf("these partitions do not tell their consumers: %s", prose.SomeNames(unanswered)),
+				}
 			}
 			return err
 		})
 	}
 	if err == nil && (kinds[applyplan.KindRule] || kinds[applyplan.KindQuota]) {
-		err = cn.Access(ctx, what, func(ctx context.Context, s adminv1.AccessServiceClient) error { return readRules(ctx, cn, s, now) })
+		err = cn.Access(ctx, what, func(ctx context.Context, s adminv1.AccessServiceClient) error {
+			return readRules(ctx, cn, s, now)
+		})
 	}
 	if err == nil && kinds[applyplan.KindQuota] {
 		err = cn.Quotas(ctx, what, func(ctx context.Context, s adminv1.QuotaServiceClient) (err error) {
@@ -88,7 +104,8 @@ func present(ctx context.Context, cn *cli.Connection, what string, kinds map[app
 	return now, err
 }
 
-// readRules sets the rules and the user of now, if the user may see the rules.
+// readRules stores the cluster's ACLs and the user's identity in now. It does nothing if the user may not see the
+// ACLs.
 func readRules(ctx context.Context, cn *cli.Connection, s adminv1.AccessServiceClient, now *applyplan.State) error {
 	got, err := s.ListRules(ctx, &adminv1.ListRulesRequest{})
 	if status.Code(err) == codes.PermissionDenied {

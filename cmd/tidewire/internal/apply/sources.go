@@ -14,11 +14,11 @@ import (
 // sources are the files that the arguments of -f stand for.
 type sources struct {
 	files      []applyplan.Source
-	opened     []os.FileInfo
-	subfolders []string // that have YAML files, and were not read
+	opened     []os.FileInfo // the files read so far, so that none is read twice
+	subfolders []string      // subfolders that have YAML files, but were not read
 }
 
-// readSources reads files and folders, and in for -.
+// readSources reads the named files and folders. For the name "-" it reads in, which is standard input.
 func readSources(in io.Reader, names []string) (*sources, error) {
 	s := new(sources)
 	for _, name := range names {
