@@ -23,16 +23,22 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Admin makes one request about streams.
-func (cn *Connection) Admin(ctx context.Context, what string, f func(context.Context, adminv1.StreamServiceClient) error) error {
+// Admin calls f with a client of the stream service, as AdminCall describes.
+func (cn *Connection) Admin(
+	ctx context.Context, what string, f func(context.Context, adminv1.StreamServiceClient) error,
+) error {
 	return cn.AdminCall(ctx, explain.StreamRequest, what, func(ctx context.Context, conn *grpc.ClientConn) error {
 		return f(ctx, adminv1.NewStreamServiceClient(conn))
 	})
 }
 
-// AdminCall makes one request to the admin API, at the next address if one cannot be asked; so it must be safe to repeat.
-// It connects as other verbs do first: what is wrong with a connection is then said in the same words. id is of an error that tells none.
-func (cn *Connection) AdminCall(ctx context.Context, id explain.ID, what string, f func(context.Context, *grpc.ClientConn) error) error {
+// AdminCall calls f with a connection to the admin API. It retries after transient errors and at other addresses,
+// so f must be safe to repeat. what is the start of the error message, and id is the error number for a failure
+// that has none of its own.
+func (cn *Connection) AdminCall(
+	ctx context.Context, id explain.ID, what string, f func(context.Context, *grpc.ClientConn) error,
+) error {
+	// Connect as a client first, so that all commands report a connection problem in the same words.
 	cl, err := cn.newClient(ctx)
 	if err == nil {
 		_ = cl.Close()
@@ -70,14 +76,17 @@ func leaderless(err error) bool { return HasCode(err, wire.CodeNotLeader) }
 // HasCode reports whether err is an error of the admin API with this code.
 func HasCode(err error, code wire.Code) bool { return errorinfo.Decode(err).Code == code }
 
-// AskAdmin makes a request at the first address that serves the admin API. It tries the addresses that the user gave, and then those that
-// the nodes there name for it (admin.listen). Behind a port mapping a named address may lead nowhere, or to another node.
+// AskAdmin calls f at the first address that serves the admin API. It tries the addresses that the user gave, and
+// then the admin addresses that those nodes name (admin.listen). Behind a port mapping, such an address may lead
+// nowhere, or to another node.
 func (cn *Connection) AskAdmin(ctx context.Context, f func(context.Context, *grpc.ClientConn) error) error {
 	return cn.AskAdminAt(ctx, cn.Candidates(), f)
 }
 
-// AskAdminAt is AskAdmin for other addresses than those that the user gave.
-func (cn *Connection) AskAdminAt(ctx context.Context, addresses []string, f func(context.Context, *grpc.ClientConn) error) error {
+// AskAdminAt does what AskAdmin does, at the given addresses. It prefers nodes that report themselves as serving.
+func (cn *Connection) AskAdminAt(
+	ctx context.Context, addresses []string, f func(context.Context, *grpc.ClientConn) error,
+) error {
 	if len(addresses) < 2 {
 		return cn.askFirst(ctx, slices.Values(addresses), f)
 	}
@@ -107,20 +116,24 @@ func (cn *Connection) Answering(ctx context.Context, advertised []string) []stri
 	return slices.DeleteFunc(found, func(address string) bool { return address == "" })
 }
 
-// ifServing returns a request that makes f, unless the node says that it stops or is cut off from the others. Such a node knows less.
+// ifServing wraps f so that it fails with UNAVAILABLE if the node is stopping or partitioned from the others. Such
+// a node's answers may be out of date.
 func ifServing(f func(context.Context, *grpc.ClientConn) error) func(context.Context, *grpc.ClientConn) error {
 	return func(ctx context.Context, conn *grpc.ClientConn) error {
-		said, _ := healthpb.NewHealthClient(conn).Check(ctx, new(healthpb.HealthCheckRequest)) // after an error, f fails as well
-		if said.GetStatus() == healthpb.HealthCheckResponse_NOT_SERVING {
+		// An error is ignored, because f then fails as well.
+		health, _ := healthpb.NewHealthClient(conn).Check(ctx, new(healthpb.HealthCheckRequest))
+		if health.GetStatus() == healthpb.HealthCheckResponse_NOT_SERVING {
 			return status.Error(codes.Unavailable, "the node is stopping, or is partitioned from the other nodes")
 		}
 		return f(ctx, conn)
 	}
 }
 
-// askFirst makes a request at one address after the other, until a node is available. The error of a node without a leader comes before
-// that of an address at which no node answers.
-func (cn *Connection) askFirst(ctx context.Context, addresses iter.Seq[string], f func(context.Context, *grpc.ClientConn) error) (err error) {
+// askFirst calls f at one address after the other, until a node is available. If none is, it prefers the error of a
+// node without a leader to that of an address at which no node answers.
+func (cn *Connection) askFirst(
+	ctx context.Context, addresses iter.Seq[string], f func(context.Context, *grpc.ClientConn) error,
+) (err error) {
 	agent := grpc.WithUserAgent(cn.App.agent)
 	for address := range addresses {
 		next := cn.Proof.Admin(ctx, address, f, agent)
@@ -131,21 +144,23 @@ func (cn *Connection) askFirst(ctx context.Context, addresses iter.Seq[string], 
 			err = next
 		}
 	}
+	// Then try the separate admin addresses that the nodes name.
 	for address := range addresses {
 		other := cn.Proof.AdminAddress(ctx, address)
 		if other == "" {
 			continue
 		}
 		dialing, cancel := context.WithTimeout(ctx, cn.Timeout/4)
-		c, lost := (&net.Dialer{}).DialContext(dialing, "tcp", other)
+		c, dialErr := (&net.Dialer{}).DialContext(dialing, "tcp", other)
 		cancel()
-		if lost != nil {
-			err = &namedError{address, other, Reason(lost)}
+		if dialErr != nil {
+			err = &adminAddressError{address: address, other: other, why: Reason(dialErr)}
 			continue
 		}
 		_ = c.Close()
-		if err = cn.Proof.Admin(ctx, other, f, agent); errors.Is(err, errOtherCluster) {
-			err = &namedError{address, other, err.Error()}
+		err = cn.Proof.Admin(ctx, other, f, agent)
+		if errors.Is(err, errOtherCluster) {
+			err = &adminAddressError{address: address, other: other, why: err.Error()}
 		}
 		if status.Code(err) != codes.Unavailable {
 			return err
@@ -154,16 +169,18 @@ func (cn *Connection) askFirst(ctx context.Context, addresses iter.Seq[string], 
 	return err
 }
 
-// namedError says why the address that a node names for its admin API is of no use.
-type namedError struct{ address, other, why string }
+// adminAddressError says that the node at address names other as its admin address, and why that does not work.
+type adminAddressError struct{ address, other, why string }
 
-func (e *namedError) Error() string {
-	return fmt.Sprintf("%s serves only clients, and names %s for the admin API, metrics and health: %s", e.address, e.other, e.why)
+func (e *adminAddressError) Error() string {
+	return fmt.Sprintf("%s serves only clients, and names %s for the admin API, metrics and health: %s",
+		e.address, e.other, e.why)
 }
 
 var errOtherCluster = errors.New("a node of another cluster answers there")
 
-// sameCluster refuses a node of another cluster than the one that Connect found. If Connect found only an admin port, it learns the cluster.
+// sameCluster returns an error if the node is in another cluster than the one that Connect found. If Connect found
+// only an admin port, sameCluster learns the cluster's id from this node.
 func (cn *Connection) sameCluster(ctx context.Context, conn *grpc.ClientConn) error {
 	got, err := adminv1.NewNodeServiceClient(conn).GetNode(ctx, &adminv1.GetNodeRequest{})
 	if status.Code(err) == codes.PermissionDenied && cn.Cluster != "" {
@@ -173,7 +190,7 @@ func (cn *Connection) sameCluster(ctx context.Context, conn *grpc.ClientConn) er
 		return err
 	}
 	if cn.Cluster == "" {
-		cn.learn(got.Node.GetClusterId())
+		cn.setCluster(got.Node.GetClusterId())
 	}
 	if got.Node.GetClusterId() != cn.Cluster {
 		return errOtherCluster
@@ -181,7 +198,8 @@ func (cn *Connection) sameCluster(ctx context.Context, conn *grpc.ClientConn) er
 	return nil
 }
 
-// AdminAddress is where the node at address serves HTTP and gRPC if it is not there, as it says to who asks; "" if it says nothing.
+// AdminAddress asks the node at address for its separate address for HTTP and gRPC. It returns "" if the node names
+// none.
 func (p *Proof) AdminAddress(ctx context.Context, address string) string {
 	_, answer, err := p.Get(ctx, address, "/version")
 	if err != nil || answer.StatusCode != http.StatusMisdirectedRequest {
@@ -190,16 +208,17 @@ func (p *Proof) AdminAddress(ctx context.Context, address string) string {
 	return link.AdminAddress(address, answer.Header.Get("Tidewire-Admin"))
 }
 
-// AdminProblem is an error of the admin API as all others are shown: its number stands in the details.
+// AdminProblem converts an error of the admin API to a *problem.Error. It takes the error number from the gRPC
+// details or the status code, and otherwise uses id.
 func AdminProblem(id explain.ID, what string, err error) error {
 	if _, ok := errors.AsType[*problem.Error](err); ok {
 		return err
 	}
-	if _, ok := errors.AsType[*namedError](err); ok {
+	if _, ok := errors.AsType[*adminAddressError](err); ok {
 		return &problem.Error{ID: explain.AdminElsewhere, What: what, Err: err}
 	}
 	st, _ := status.FromError(err)
-	p := &problem.Error{ID: id, What: what, Err: &reworded{errors.New(st.Message()), err}}
+	p := &problem.Error{ID: id, What: what, Err: &reworded{error: errors.New(st.Message()), original: err}}
 	switch st.Code() {
 	case codes.Unimplemented:
 		p.ID = explain.NoAdminService
@@ -220,6 +239,7 @@ func AddressesOf(n *adminv1.Member) []string {
 	return slices.DeleteFunc([]string{n.Address, n.ExternalAddress}, func(a string) bool { return a == "" })
 }
 
+// Union returns a, followed by the strings of b that are not in the result yet.
 func Union(a, b []string) []string {
 	out := slices.Clone(a)
 	for _, s := range b {

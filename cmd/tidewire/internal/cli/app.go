@@ -33,12 +33,15 @@ type App struct {
 	bars   barFlags                 // --progress, --no-progress
 	Views  map[*cobra.Command]*View // by command
 
-	// The command that has made a nested App may set these.
-	StreamETag string                            // `stream edit` and `stream undelete` fail unless the stream has this ETag; empty: any
-	Shorten    func(client.Record) client.Record // returns the part of a record that `sub` keeps and prints; nil: all
+	// A nested App runs a command inside another command: see Connection.Nested. The outer command may set these.
 
-	outer *Connection // of the command inside which this App runs; see Connection.Nested
-	agent string      // what a nested App calls itself at the nodes
+	// StreamETag makes `stream edit` and `stream undelete` fail unless the stream has this ETag. Empty accepts any.
+	StreamETag string
+	// Shorten returns the part of a record that `sub` keeps and prints. Nil keeps the entire record.
+	Shorten func(client.Record) client.Record
+
+	outer *Connection // the connection of the outer command; nil unless the App is nested
+	agent string      // the client name that a nested App gives to the nodes
 
 	refreshing sync.Mutex // held while a Login trades its refresh token; taken after the lock of its file
 }

@@ -14,21 +14,26 @@ import (
 	"github.com/tidewire/tidewire/internal/text/errorinfo"
 )
 
-// sendToken is the interceptor that adds the current token to each call of the admin API.
-func (p *Proof) sendToken(ctx context.Context, method string, request, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker,
-	options ...grpc.CallOption) error {
+// sendToken is the gRPC interceptor that adds the current token to each call of the admin API. It returns a
+// lateToken if the call has failed only because the next token has not arrived yet.
+func (p *Proof) sendToken(
+	ctx context.Context, method string, request, reply any,
+	conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption,
+) error {
 	token, err := p.tokens.Get(ctx)
 	if err != nil {
 		return lateToken{err}
 	}
-	err = invoke(metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+token.Text), method, request, reply, conn, options...)
-	if err == nil && method != healthpb.Health_Check_FullMethodName { // a node tells its health to anybody
+	withToken := metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+token.Text)
+	err = invoke(withToken, method, request, reply, conn, options...)
+	if err == nil && method != healthpb.Health_Check_FullMethodName { // a health check needs no valid token
 		p.accepted.Store(true)
 	}
 	if status.Code(err) != codes.Unauthenticated || !p.accepted.Load() {
 		return err
 	}
-	if late, _ := p.tokens.Late(ctx, token, errorinfo.Decode(err).Detail); late { // warnOfFailures reports a failing source
+	// The error of the token source is ignored here, because warnOfFailures reports it.
+	if late, _ := p.tokens.Late(ctx, token, errorinfo.Decode(err).Detail); late {
 		return lateToken{err}
 	}
 	return err
@@ -40,8 +45,8 @@ func (p *Proof) awaitsToken(err error) bool {
 	return p != nil && p.accepted.Load() && errors.Is(err, bearer.ErrLate)
 }
 
-// lateToken is the error of an admin call that the next token can cure. It has the code UNAVAILABLE, after which all
-// commands that outlast a node's failure try again.
+// lateToken is the error of an admin call that may succeed with the next token. It has the gRPC code UNAVAILABLE,
+// so every command that retries after a node's failure also retries after this error.
 type lateToken struct{ cause error }
 
 func (e lateToken) Error() string        { return e.GRPCStatus().Message() }
@@ -49,7 +54,7 @@ func (e lateToken) Is(target error) bool { return target == bearer.ErrLate }
 
 // GRPCStatus keeps the message and the details of a node's refusal.
 func (e lateToken) GRPCStatus() *status.Status {
-	said := status.Convert(e.cause).Proto()
-	said.Code = int32(codes.Unavailable)
-	return status.FromProto(said)
+	s := status.Convert(e.cause).Proto()
+	s.Code = int32(codes.Unavailable)
+	return status.FromProto(s)
 }

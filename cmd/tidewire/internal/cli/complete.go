@@ -14,14 +14,16 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-const CompletePatience = time.Second // somebody waits at a prompt
+// CompletePatience is the timeout for a shell completion. It is short, because the user waits at a prompt.
+const CompletePatience = time.Second
 
-// CompleteStreams completes the first argument of c with the names of the streams there are.
+// CompleteStreams completes the first argument of c with the names of the cluster's streams.
 func (cn *Connection) CompleteStreams(c *cobra.Command) {
 	cn.CompleteFrom(c, func(st *client.Stream) []string { return []string{st.Name} })
 }
 
-// CompleteSubjects completes it with what streams capture; published to can be a subject alone, and no filter with wildcards.
+// CompleteSubjects completes the first argument of c with the subjects of the streams. With publish it omits those
+// with wildcards, to which a client cannot publish.
 func (cn *Connection) CompleteSubjects(c *cobra.Command, publish bool) {
 	cn.CompleteFrom(c, func(st *client.Stream) []string {
 		if !publish {
@@ -31,6 +33,7 @@ func (cn *Connection) CompleteSubjects(c *cobra.Command, publish bool) {
 	})
 }
 
+// CompleteFrom completes the first argument of c with what words returns for each stream of the cluster.
 func (cn *Connection) CompleteFrom(c *cobra.Command, words func(*client.Stream) []string) {
 	c.ValidArgsFunction = func(c *cobra.Command, args []string, _ string) (out []string, _ cobra.ShellCompDirective) {
 		if len(args) > 0 || cn.Check() != nil {
@@ -43,7 +46,7 @@ func (cn *Connection) CompleteFrom(c *cobra.Command, words func(*client.Stream) 
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
 		defer cl.Close()
-		streams, _ := cl.Streams(ctx) // an error is no completion
+		streams, _ := cl.Streams(ctx) // after an error there is nothing to complete
 		for i := range streams {
 			out = append(out, words(&streams[i])...)
 		}
@@ -59,7 +62,8 @@ func (cn *Connection) CompleteNodes(c *cobra.Command, flags ...string) {
 		}
 		ctx, cancel := context.WithTimeout(c.Context(), CompletePatience)
 		defer cancel()
-		_ = cn.AskAdmin(ctx, func(ctx context.Context, conn *grpc.ClientConn) error { // an error is no completion
+		// After an error there is nothing to complete.
+		_ = cn.AskAdmin(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
 			got, err := adminv1.NewClusterServiceClient(conn).GetCluster(ctx, &adminv1.GetClusterRequest{})
 			for _, n := range got.GetCluster().GetNodes() {
 				out = append(out, cobra.CompletionWithDesc(strconv.FormatUint(n.Id, 10), n.Address))
@@ -83,15 +87,19 @@ func (cn *Connection) CompleteNodes(c *cobra.Command, flags ...string) {
 	}
 }
 
-// CompleteWith completes arguments with what words returns. args are those before.
-func (cn *Connection) CompleteWith(c *cobra.Command, words func(ctx context.Context, conn *grpc.ClientConn, args []string) ([]string, error)) {
+// CompleteWith completes the arguments of c with what words returns. words gets a connection to the admin API, and
+// the arguments that the user has typed so far.
+func (cn *Connection) CompleteWith(
+	c *cobra.Command, words func(ctx context.Context, conn *grpc.ClientConn, args []string) ([]string, error),
+) {
 	c.ValidArgsFunction = func(c *cobra.Command, args []string, _ string) (out []string, _ cobra.ShellCompDirective) {
 		if cn.Check() != nil {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
 		ctx, cancel := context.WithTimeout(c.Context(), CompletePatience)
 		defer cancel()
-		_ = cn.AskAdmin(ctx, func(ctx context.Context, conn *grpc.ClientConn) (err error) { // after an error there is nothing to complete
+		// After an error there is nothing to complete.
+		_ = cn.AskAdmin(ctx, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 			out, err = words(ctx, conn, args)
 			return err
 		})

@@ -31,9 +31,11 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
+// DefaultServer is the address that a command uses if no flag, variable or context names one.
 const DefaultServer = "127.0.0.1:7420"
 
-// Connection is the flags of every verb that talks to a node.
+// Connection has the flags with which a command finds a node and authenticates, and what it has learned about the
+// cluster.
 type Connection struct {
 	App        *App
 	Server     string
@@ -42,7 +44,7 @@ type Connection struct {
 	TokenFile  string
 	CA         string
 	Anonymous  bool        // use TLS, and no token
-	Side       string      // begins the names of the flags for Certs, TokenFile and CA, if a command has a second connection
+	Side       string      // a prefix for the flags of Certs, TokenFile and CA, such as "from-" for a second connection
 	Zone       *pflag.Flag // --zone; nil if the command reads no records
 	ServerFlag *pflag.Flag // --server
 	Timeout    time.Duration
@@ -51,22 +53,25 @@ type Connection struct {
 	readEntry func() (*ContextEntry, error) // set by entry
 
 	checked  bool   // Check has succeeded
-	Proof    *Proof // set once, by Check; after that, any goroutine may read it
-	Cluster  string // id of the one that Connect found; before, empty
-	answered string // address of the node that Connect found; before, empty
-	reminded bool   // Remind has spoken
+	Proof    *Proof // the credentials; set once, by Check, and then any goroutine may read it
+	Cluster  string // the id of the cluster that Connect has found; empty until then
+	answered string // the address of the node that Connect has found; empty until then
+	reminded bool   // Remind has run
 
-	latest atomic.Pointer[client.Client] // what Connect has returned last
+	latest atomic.Pointer[client.Client] // the last result of Connect
 }
 
+// Connection adds the flags for connecting to a node to c, and returns the Connection that holds their values.
 func (a *App) Connection(c *cobra.Command) *Connection {
 	cn := &Connection{App: a}
-	c.Flags().StringVar(&cn.Server, "server", "", "`ADDRESS` of a node, or several with commas (see tidewire context --help)")
+	c.Flags().StringVar(&cn.Server, "server", "",
+		"`ADDRESS` of a node, or several with commas (see tidewire context --help)")
 	c.Flags().StringVar(&cn.Context, "context", "", "`NAME` of the context whose node to use")
 	a.CompleteFlag(c, "context", func(c *cobra.Command, _ []string, s string) ([]string, cobra.ShellCompDirective) {
 		return a.ContextNames(c, nil, s)
 	})
-	c.Flags().StringVar(&cn.Certs, "certs", "", "`DIR` with your certificates, for nodes with TLS (see tidewire context --help)")
+	c.Flags().StringVar(&cn.Certs, "certs", "",
+		"`DIR` with your certificates, for nodes with TLS (see tidewire context --help)")
 	c.Flags().StringVar(&cn.TokenFile, "token-file", "", "`FILE` with your token or JWT, for nodes with TLS")
 	c.Flags().StringVar(&cn.CA, "ca", "", "`FILE` with the CA of the nodes, for a JWT or a login")
 	cn.ServerFlag = c.Flags().Lookup("server")
@@ -78,7 +83,7 @@ func (a *App) Connection(c *cobra.Command) *Connection {
 	return cn
 }
 
-// Address is where to connect to. Why there is none, check says.
+// Address returns the address to connect to, or several with commas. If it is empty, Check says why.
 func (cn *Connection) Address() string {
 	address, _ := cn.target()
 	return address
@@ -105,8 +110,8 @@ func (cn *Connection) target() (string, error) {
 	return e.Server, nil
 }
 
-// entry is the context that is named or selected, whether it is in force or not; nil if there is none. It is read only once, so
-// that a command stays with its cluster when another terminal selects another context.
+// entry returns the named or selected context, even if --server overrides it, or nil if there is none. It reads the
+// context only once, so that a command stays with its cluster when another terminal selects another context.
 func (cn *Connection) entry() (*ContextEntry, error) {
 	if cn.readEntry == nil {
 		cn.readEntry = sync.OnceValues(cn.findEntry)
@@ -129,7 +134,7 @@ func (cn *Connection) findEntry() (*ContextEntry, error) {
 	return all.Find(name)
 }
 
-// Remind tells a person that TIDEWIRE_SERVER goes before the context that is selected, and leads elsewhere.
+// Remind tells a user at a terminal, once, if TIDEWIRE_SERVER overrides the selected context with another address.
 func (cn *Connection) Remind() {
 	address := cn.App.Getenv("TIDEWIRE_SERVER")
 	if cn.reminded || !cn.App.Terminal || cn.ServerFlag.Changed || cn.Context != "" || address == "" {
@@ -140,16 +145,19 @@ func (cn *Connection) Remind() {
 	if err != nil || e == nil || slices.Equal(HostPorts(e.Server), HostPorts(address)) {
 		return // a file of contexts that is not needed may be broken
 	}
-	fmt.Fprintf(cn.App.Err, "talking to %s, which TIDEWIRE_SERVER says, and not to context %s (%s)\n", address, e.Name, e.Server)
+	fmt.Fprintf(cn.App.Err, "talking to %s, which TIDEWIRE_SERVER says, and not to context %s (%s)\n",
+		address, e.Name, e.Server)
 }
 
-// learn keeps the cluster's id, also in the protected context that led to it, unless that knows another: then it says so.
-func (cn *Connection) learn(cluster string) {
+// setCluster notes the id of the cluster that has answered. If a protected context has led there, it stores the id
+// in that context, or warns if the context has another id.
+func (cn *Connection) setCluster(cluster string) {
 	if cn.Cluster == cluster {
 		return
 	}
 	cn.Cluster = cluster
-	if cn.ServerFlag.Changed || cn.Context == "" && cn.App.Getenv("TIDEWIRE_SERVER") != "" {
+	serverFromEnvironment := cn.Context == "" && cn.App.Getenv("TIDEWIRE_SERVER") != ""
+	if cn.ServerFlag.Changed || serverFromEnvironment { // no context has led here
 		return
 	}
 	switch e, err := cn.entry(); {
@@ -162,7 +170,7 @@ func (cn *Connection) learn(cluster string) {
 	}
 }
 
-// checkAddress refuses what no node can listen on.
+// checkAddress refuses a HOST:PORT that is malformed, or whose port is too high.
 func checkAddress(address string) error {
 	_, port, err := net.SplitHostPort(address)
 	if err != nil {
@@ -174,8 +182,8 @@ func checkAddress(address string) error {
 	return nil
 }
 
-// Check refuses an address that can be no node's, and certificates or a token that cannot be used. It reads these only once: a command may
-// connect many times, and a pipe gives its token only once.
+// Check validates the address, and loads the certificates or the token. It does so only once, because a command may
+// connect many times, and a token from a pipe can be read only once.
 func (cn *Connection) Check() error {
 	if cn.checked {
 		return nil
@@ -187,7 +195,7 @@ func (cn *Connection) Check() error {
 	source := cn.ProofSource(cn.Address())
 	open := source.Open
 	if cn.Anonymous {
-		open = source.trust
+		open = source.openTLS
 	}
 	cn.Proof, err = open()
 	if err != nil {
@@ -199,12 +207,13 @@ func (cn *Connection) Check() error {
 		for i := range files {
 			files[i] = prose.QuoteArg(files[i])
 		}
-		fmt.Fprintf(cn.App.Err, "note: every user of this machine can read your secrets: run `chmod go= %s`\n", strings.Join(files, " "))
+		fmt.Fprintf(cn.App.Err, "note: every user of this machine can read your secrets: run `chmod go= %s`\n",
+			strings.Join(files, " "))
 	}
 	return nil
 }
 
-// CheckAddress is Check without the certificates and the token.
+// CheckAddress validates the address, without loading any credentials.
 func (cn *Connection) CheckAddress() error {
 	bad := func(why string) error {
 		return &problem.Error{ID: explain.BadAddress, What: why, Code: problem.ExitUsage}
@@ -222,7 +231,7 @@ func (cn *Connection) CheckAddress() error {
 	return nil
 }
 
-// checkServers refuses addresses that can be no node's. The port may be left out.
+// checkServers validates a comma-separated list of addresses. The port may be left out.
 func checkServers(addresses string) error {
 	if _, err := config.ParseText(addresses); err != nil {
 		return fmt.Errorf("the address %w", err)
@@ -245,15 +254,19 @@ func checkServers(addresses string) error {
 	return nil
 }
 
-// CheckFlags is Check, and also refuses a timeout that no request can meet.
+// CheckFlags validates --timeout, and then calls Check.
 func (cn *Connection) CheckFlags() error {
 	if cn.Timeout <= 0 {
-		return &problem.Error{ID: explain.Usage, What: fmt.Sprintf("--timeout %v is not above 0", cn.Timeout), Code: problem.ExitUsage}
+		return &problem.Error{
+			ID:   explain.Usage,
+			What: fmt.Sprintf("--timeout %v is not above 0", cn.Timeout),
+			Code: problem.ExitUsage,
+		}
 	}
 	return cn.Check()
 }
 
-// Connect finds the node, and says on stderr what becomes of the connection afterwards.
+// Connect connects to a node. The client prints to stderr when it loses and regains the connection.
 func (cn *Connection) Connect(ctx context.Context, opts ...client.Option) (*client.Client, error) {
 	c, err := cn.newClient(ctx, opts...)
 	if err == nil {
@@ -262,7 +275,7 @@ func (cn *Connection) Connect(ctx context.Context, opts ...client.Option) (*clie
 	return c, err
 }
 
-// newClient is Connect for a client that only tests the connection.
+// newClient connects, with retries after transient errors. Unlike Connect, it does not store the client in cn.latest.
 func (cn *Connection) newClient(ctx context.Context, opts ...client.Option) (c *client.Client, err error) {
 	if err := cn.CheckFlags(); err != nil {
 		return nil, err
@@ -276,6 +289,8 @@ func (cn *Connection) newClient(ctx context.Context, opts ...client.Option) (c *
 	return c, err
 }
 
+// connectOnce makes one attempt to connect. If a single address stays silent, it checks whether that is an HTTP
+// server, and then fails early.
 func (cn *Connection) connectOnce(ctx context.Context, opts ...client.Option) (*client.Client, error) {
 	zone, err := cn.readZone()
 	if err != nil {
@@ -287,7 +302,7 @@ func (cn *Connection) connectOnce(ctx context.Context, opts ...client.Option) (*
 	defer giveUp(nil)
 	if addresses := HostPorts(cn.Address()); len(addresses) == 1 {
 		defer time.AfterFunc(silentAfter, func() {
-			if said := cn.Proof.httpOf(addresses[0], silentAfter); said != "" {
+			if said := cn.Proof.foreignHTTPStatus(addresses[0], silentAfter); said != "" {
 				giveUp(notANode(said))
 			}
 		}).Stop()
@@ -326,25 +341,28 @@ func (cn *Connection) connectOnce(ctx context.Context, opts ...client.Option) (*
 	}
 	found := c.Server()
 	cn.answered = HostPorts(found.Address)[0]
-	cn.learn(hex.EncodeToString(found.Cluster[:]))
+	cn.setCluster(hex.EncodeToString(found.Cluster[:]))
 	return c, nil
 }
 
-// Candidates returns the addresses that the user gave, beginning with the one at which connect found a node. Those before it may be silent.
+// Candidates returns the addresses that the user gave, beginning with the one at which Connect has found a node.
+// The ones before that may not answer.
 func (cn *Connection) Candidates() []string {
 	addresses := HostPorts(cn.Address())
 	i := max(slices.Index(addresses, cn.answered), 0)
 	return slices.Concat(addresses[i:], addresses[:i])
 }
 
-// silentAfter is how long a server says nothing before a command asks whether it is another kind of server, or skips its address.
+// silentAfter is how long a command waits for a server before it checks whether that is another kind of server, or
+// skips its address.
 const silentAfter = time.Second
 
-// notConnected says why there is no connection. Of a peer that does not speak our protocol it finds out what it is.
+// notConnected explains why a connection has failed. If the server does not speak the native protocol, it probes
+// what kind of server that is.
 func (cn *Connection) notConnected(err error) error {
 	p := &problem.Error{ID: explain.NotConnected, What: "no connection to " + cn.Address(), Err: err}
 	address := HostPorts(cn.Address())[0]
-	patience := min(cn.Timeout, silentAfter)
+	timeout := min(cn.Timeout, silentAfter)
 	switch {
 	case errors.Is(err, errNotANode):
 		p.ID = explain.NotTidewire
@@ -357,25 +375,29 @@ func (cn *Connection) notConnected(err error) error {
 		p.Todo = fmt.Sprintf("run `tidewire login`, or give --%stoken-file FILE or a client certificate", cn.Side)
 	case errors.Is(err, client.ErrUntrusted):
 	case errors.Is(err, client.ErrNoTLS):
-		if (*Proof)(nil).Health(context.Background(), address, patience).Err == nil {
+		if (*Proof)(nil).Health(context.Background(), address, timeout).Err == nil {
 			p.Err = errNoTLS
-			p.Todo = "give the address of a node with TLS, or leave out the certificates or token, which come from " + cn.Proof.origin
+			p.Todo = "give the address of a node with TLS, or leave out the certificates or token, which come from " +
+				cn.Proof.origin
 		} else {
 			p.ID = explain.NotTidewire
-			p.Err = notANode(saysOf(address, patience))
+			p.Err = notANode(probeFirstLine(address, timeout))
 		}
-	case otherProtocol(err) && !allRefuse(HostPorts(cn.Address()), patience): // a node that is killed resets its connections too
-		p.ID, p.Err = explain.NotTidewire, notANode(saysOf(address, patience)) // the code of err would say something else
-		if cn.Proof == nil && speaksTLS(address, patience) {
+	case otherProtocol(err) && !allRefuse(HostPorts(cn.Address()), timeout):
+		// A node that is killed resets its connections too.
+		p.ID = explain.NotTidewire
+		p.Err = notANode(probeFirstLine(address, timeout)) // replaces err, whose code would mislead
+		if cn.Proof == nil && speaksTLS(address, timeout) {
 			p.ID = explain.TLSOnPlain
 			p.Err = errors.New("the server there requires TLS")
 			p.Todo = adviseProof(cn.Side)
-		} else if cn.Proof.Health(context.Background(), address, patience).Err == nil {
+		} else if cn.Proof.Health(context.Background(), address, timeout).Err == nil {
 			p.Err = errAdminPort
-			p.Todo = "give the address that its clients use: `listen` in its configuration, and not `admin.listen`. A command that needs both takes both, with a comma between them"
+			p.Todo = "give the address that its clients use: `listen` in its configuration, and not `admin.listen`. " +
+				"A command that needs both takes both, with a comma between them"
 		}
 	case errors.Is(err, context.DeadlineExceeded):
-		if said := cn.Proof.httpOf(address, patience); said != "" {
+		if said := cn.Proof.foreignHTTPStatus(address, timeout); said != "" {
 			p.ID = explain.NotTidewire
 			p.Err = notANode(said)
 		}
@@ -383,20 +405,21 @@ func (cn *Connection) notConnected(err error) error {
 	return p
 }
 
-// otherProtocol reports whether the peer was reached, and answered the handshake with what is not of our protocol, or not at all.
+// otherProtocol reports whether err means that the server was reached, but answered the handshake in another
+// protocol or closed the connection.
 func otherProtocol(err error) bool {
 	if errors.Is(err, client.ErrMalformed) || errors.Is(err, client.ErrTooLarge) || errors.Is(err, syscall.ECONNRESET) {
 		return true
 	}
-	_, said := errors.AsType[*client.Error](err)
+	_, fromNode := errors.AsType[*client.Error](err)
 	_, unreached := errors.AsType[*net.OpError](err)
-	return !said && !unreached && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled)
+	return !fromNode && !unreached && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled)
 }
 
 // allRefuse reports whether nothing listens at any of the addresses.
-func allRefuse(addresses []string, patience time.Duration) bool {
+func allRefuse(addresses []string, timeout time.Duration) bool {
 	return !slices.ContainsFunc(addresses, func(address string) bool {
-		c, err := net.DialTimeout("tcp", address, patience)
+		c, err := net.DialTimeout("tcp", address, timeout)
 		if err == nil {
 			c.Close()
 		}
@@ -404,20 +427,22 @@ func allRefuse(addresses []string, patience time.Duration) bool {
 	})
 }
 
-// httpOf is the first line that an HTTP server says that is no node; otherwise empty. Such a one says nothing to a client: it waits
-// for the end of what it takes for a line. A node speaks HTTP too.
-func (p *Proof) httpOf(address string, patience time.Duration) string {
-	said := saysOf(address, patience)
-	if strings.HasPrefix(said, "HTTP/") && !strings.Contains(said, " 421 ") && errors.Is(p.Health(context.Background(), address, patience).Err, errNoHealth) {
+// foreignHTTPStatus returns the status line of an HTTP server at address that is not a node, and otherwise "". Such
+// a server never answers the native handshake, because it waits for the end of a request line. A node speaks HTTP
+// too, so its health report tells the two apart.
+func (p *Proof) foreignHTTPStatus(address string, timeout time.Duration) string {
+	said := probeFirstLine(address, timeout)
+	if strings.HasPrefix(said, "HTTP/") && !strings.Contains(said, " 421 ") &&
+		errors.Is(p.Health(context.Background(), address, timeout).Err, errNoHealth) {
 		return said
 	}
 	return ""
 }
 
-// errAdminPort is why a client cannot use a node's admin.listen.
+// errAdminPort means that the address is a node's admin.listen, which serves no clients.
 var errAdminPort = errors.New("that is a node's port for its admin API, metrics and health")
 
-// errNotANode is what an address unwraps to at which something else answers.
+// errNotANode is wrapped by the error for an address at which another kind of server answers.
 var errNotANode = errors.New("the server there is not a Tidewire node")
 
 func notANode(said string) error {
@@ -427,15 +452,16 @@ func notANode(said string) error {
 	return fmt.Errorf("%w: it says %q", errNotANode, said)
 }
 
-// saysOf is the first line of what a server says by itself or to a line of HTTP; empty if it is no text.
-func saysOf(address string, patience time.Duration) string {
-	c, err := net.DialTimeout("tcp", address, patience)
+// probeFirstLine sends an HTTP request to address, and returns the first line that the server sends. It returns ""
+// if that is not printable text.
+func probeFirstLine(address string, timeout time.Duration) string {
+	c, err := net.DialTimeout("tcp", address, timeout)
 	if err != nil {
 		return ""
 	}
 	defer c.Close()
-	_ = c.SetDeadline(time.Now().Add(patience))
-	_, _ = c.Write([]byte("HEAD / HTTP/1.0\r\n\r\n")) // who has closed already may have spoken
+	_ = c.SetDeadline(time.Now().Add(timeout))
+	_, _ = c.Write([]byte("HEAD / HTTP/1.0\r\n\r\n")) // even if this fails, the server may have sent a greeting
 	b := make([]byte, 64)
 	n, _ := c.Read(b)
 	line, _, _ := strings.Cut(string(b[:n]), "\n")
@@ -447,9 +473,12 @@ func saysOf(address string, patience time.Duration) string {
 }
 
 // speaksTLS finds out whether a server answers a TLS handshake, with whatever certificate.
-func speaksTLS(address string, patience time.Duration) bool {
-	d := &tls.Dialer{NetDialer: &net.Dialer{Timeout: patience}, Config: &tls.Config{InsecureSkipVerify: true}} //nolint:gosec // nothing is sent
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+func speaksTLS(address string, timeout time.Duration) bool {
+	d := &tls.Dialer{
+		NetDialer: &net.Dialer{Timeout: timeout},
+		Config:    &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // nothing is sent
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	c, err := d.DialContext(ctx, "tcp", address)
 	if err == nil {
@@ -459,49 +488,51 @@ func speaksTLS(address string, patience time.Duration) bool {
 	return alert || strings.Contains(err.Error(), "remote error: tls:")
 }
 
-// troubleError is a check of a node's health that fails.
+// troubleError is a failing health check of a node.
 type troubleError struct{ check, reason string }
 
 func (e *troubleError) Error() string { return e.reason }
 
-// Trouble is what a node's health says of why nothing can be stored: its disk has no room, or there is no leader. If the nodes are
-// ready, it is the outage that they find. It is nil if all is well, or nobody answers.
+// Trouble asks the nodes why nothing can be stored. It returns a failing health check, such as a full disk or a
+// missing leader, or else an outage that the nodes have found. It returns nil if all is well, or no node answers.
 func (cn *Connection) Trouble() error {
 	for _, address := range HostPorts(cn.Address()) {
 		checks := cn.Proof.Health(context.Background(), address, min(cn.Timeout, silentAfter)).Checks
 		for _, name := range []string{"disk", "catalog", "partitions"} {
 			if i := slices.IndexFunc(checks, func(c CheckJSON) bool { return c.Name == name && !c.OK }); i >= 0 {
-				return &troubleError{name, checks[i].Reason}
+				return &troubleError{check: name, reason: checks[i].Reason}
 			}
 		}
 	}
 	return cn.outage()
 }
 
-// WithTrouble adds what Trouble finds to the text of an unknown outcome that names no cause. Its number stays.
+// WithTrouble adds the result of Trouble to the message of err, if err is an unknown outcome without a cause. The
+// error number does not change.
 func (cn *Connection) WithTrouble(err error) error {
-	told, ok := errors.AsType[*client.Error](err)
-	if !ok || told.Code != wire.CodeUnknownOutcome || told.Detail != "" {
+	refusal, ok := errors.AsType[*client.Error](err)
+	if !ok || refusal.Code != wire.CodeUnknownOutcome || refusal.Detail != "" {
 		return err
 	}
 	why := cn.Trouble()
 	if why == nil {
 		return err
 	}
-	told = new(*told)
-	told.Message = Reason(err) + "\n" + why.Error()
-	told.Err = nil
-	return told
+	extended := new(*refusal)
+	extended.Message = Reason(err) + "\n" + why.Error()
+	extended.Err = nil
+	return extended
 }
 
-// Blamed says what keeps the node from storing anything if err says only that there was no answer, or that the node has no room.
+// Blamed looks for the cause of err if that says only that no answer came, or that the node is overloaded. The
+// cause can be a failing health check, an unreachable leader or a rate limit. Other errors stay as they are.
 func (cn *Connection) Blamed(err error) error {
 	noAnswer := errors.Is(err, ErrNoAck) || errors.Is(err, bench.ErrNoAnswer)
 	if !noAnswer && !errors.Is(err, client.ErrOverloaded) && !errors.Is(err, context.DeadlineExceeded) {
 		return err
 	}
-	if told := refusalIn(err); told != nil && told.Detail == wire.DetailDiskFull {
-		return &reworded{&troubleError{"disk", Reason(err)}, err}
+	if refusal := refusalIn(err); refusal != nil && refusal.Detail == wire.DetailDiskFull {
+		return &reworded{error: &troubleError{check: "disk", reason: Reason(err)}, original: err}
 	}
 	why := cn.Trouble()
 	if c := cn.latest.Load(); why == nil && c != nil {
@@ -516,11 +547,11 @@ func (cn *Connection) Blamed(err error) error {
 	case noAnswer:
 		return fmt.Errorf("%w: %w", err, why)
 	default:
-		return &reworded{why, err}
+		return &reworded{error: why, original: err}
 	}
 }
 
-// Request bounds one request to the node.
+// Request returns a context for one request, which ends after --timeout.
 func (cn *Connection) Request(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, cn.Timeout)
 }
@@ -537,8 +568,7 @@ func (cn *Connection) Call(ctx context.Context, f func(ctx context.Context, c *c
 	return f(ctx, c)
 }
 
-// Interruptible gives a context that ends with the first Ctrl-C or SIGTERM; the second one ends the
-// process as it would have without us.
+// Interruptible returns a context that ends with the first Ctrl-C or SIGTERM. A second signal kills the process.
 func Interruptible(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop)
@@ -559,14 +589,16 @@ func (a *App) PassWarning(text string) {
 	}
 }
 
-// WatchLeaders tells the user while a leader stays out of reach, or refuses the token. A reader continues without its partitions meanwhile.
-// unreachable is that method of the reader's client.
+// WatchLeaders tells the user when a leader stays unreachable or refuses the token, and when that ends. A reader
+// continues without those partitions meanwhile. unreachable is the method Unreachable of the reader's client.
 func (cn *Connection) WatchLeaders(unreachable func() error) (stop func()) {
 	const warnAt = 2 // the first failure may be an election
 	stopping, stopped := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(stopped)
-		for failures, refused := 0, false; ; {
+		failures := 0
+		refused := false // the failures are refusals of the credentials
+		for {
 			select {
 			case <-stopping:
 				return
@@ -586,7 +618,8 @@ func (cn *Connection) WatchLeaders(unreachable func() error) (stop func()) {
 			}
 			failures++
 			if failures == warnAt && refused {
-				fmt.Fprintf(cn.App.Err, "records are delayed until the nodes accept this client\n  why: %s\n  do:  %s\n", Reason(err), Advice(err))
+				fmt.Fprintf(cn.App.Err, "records are delayed until the nodes accept this client\n  why: "+
+					"%s\n  do:  %s\n", Reason(err), Advice(err))
 			} else if failures == warnAt {
 				fmt.Fprintf(cn.App.Err, "the records of some partitions may be delayed: %v\n", err)
 			}
@@ -598,7 +631,7 @@ func (cn *Connection) WatchLeaders(unreachable func() error) (stop func()) {
 	}
 }
 
-// ReadingConnection is Connection for a command that reads records. It also has --zone.
+// ReadingConnection does what App.Connection does, and also adds --zone, for a command that reads records.
 func (a *App) ReadingConnection(c *cobra.Command) *Connection {
 	cn := a.Connection(c)
 	c.Flags().String("zone", "", "`NAME` of your zone, to read from a replica there (see tidewire context --help)")

@@ -56,19 +56,25 @@ const contextsVersion = 1
 
 var contextName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}$`)
 
-// contextsPath is XDG_CONFIG_HOME/tidewire/contexts.json, or where the system has such files.
+// contextsPath returns XDG_CONFIG_HOME/tidewire/contexts.json, or that path in the system's default directory.
 func (a *App) contextsPath() (string, error) {
 	dir := a.Getenv("XDG_CONFIG_HOME")
-	if !filepath.IsAbs(dir) { // the XDG specification: others are to be ignored
+	if !filepath.IsAbs(dir) { // the XDG specification says to ignore a relative path
 		var err error
-		if dir, err = os.UserConfigDir(); err != nil {
-			return "", &problem.Error{ID: explain.ContextFile, What: "there is no directory for contexts", Err: err, Todo: "set HOME or XDG_CONFIG_HOME"}
+		dir, err = os.UserConfigDir()
+		if err != nil {
+			return "", &problem.Error{
+				ID:   explain.ContextFile,
+				What: "there is no directory for contexts",
+				Err:  err,
+				Todo: "set HOME or XDG_CONFIG_HOME",
+			}
 		}
 	}
 	return filepath.Join(dir, "tidewire", "contexts.json"), nil
 }
 
-// Contexts reads the file; without one there are none.
+// Contexts reads the file of contexts. If it does not exist, the result is empty.
 func (a *App) Contexts() (*Contexts, error) {
 	path, err := a.contextsPath()
 	if err != nil {
@@ -80,13 +86,19 @@ func (a *App) Contexts() (*Contexts, error) {
 	}
 	if err == nil {
 		var all *Contexts
-		if all, err = parseContexts(b); err == nil {
+		all, err = parseContexts(b)
+		if err == nil {
 			all.path = path
 			return all, nil
 		}
 	}
-	return nil, &problem.Error{ID: explain.ContextFile, What: "the contexts in " + path + " cannot be read", Err: err,
-		Todo: "fix the file by hand, or move it away and add the contexts again: no command changes an invalid file; --server ADDRESS works without it"}
+	return nil, &problem.Error{
+		ID:   explain.ContextFile,
+		What: "the contexts in " + path + " cannot be read",
+		Err:  err,
+		Todo: "fix the file by hand, or move it away and add the contexts again: no command changes an invalid file; " +
+			"--server ADDRESS works without it",
+	}
 }
 
 // ReadText reads a file that may have been edited by hand: also with a byte-order mark, or in UTF-16.
@@ -127,7 +139,8 @@ func parseContexts(b []byte) (*Contexts, error) {
 		}
 		seen[e.Name] = true
 	}
-	all.Selected, all.Previous = all.Spelt(all.Selected), all.Spelt(all.Previous)
+	all.Selected = all.Spelt(all.Selected)
+	all.Previous = all.Spelt(all.Previous)
 	return all, nil
 }
 
@@ -144,23 +157,26 @@ func StrictJSON(b []byte, v any) error {
 	return nil
 }
 
+// Check validates the context's name, addresses, zone and paths.
 func (e *ContextEntry) Check() error {
 	if !contextName.MatchString(e.Name) {
-		return fmt.Errorf("%q is not a valid context name: use 1 to 64 of A-Z a-z 0-9 _ . -, and do not begin with a dot or dash", e.Name)
+		return fmt.Errorf("%q is not a valid context name: use 1 to 64 of A-Z a-z 0-9 _ . -, "+
+			"and do not begin with a dot or dash", e.Name)
 	}
 	if err := errors.Join(checkServers(e.Server), catalog.ValidZone(e.Zone)); err != nil {
 		return fmt.Errorf("context %s: %w", e.Name, err)
 	}
 	for _, path := range []string{e.Certs, e.TokenFile, e.CA} {
 		if path != "" && !filepath.IsAbs(path) {
-			return fmt.Errorf("context %s: %s is not an absolute path, so it would depend on the current directory", e.Name, path)
+			return fmt.Errorf("context %s: %s is not an absolute path, so it would depend on the current directory",
+				e.Name, path)
 		}
 	}
 	return nil
 }
 
-// ChangeContexts calls f to change the contexts, and then replaces the file. It holds a lock, so that two processes do not overwrite
-// each other's changes.
+// ChangeContexts calls f to change the contexts, and then replaces the file. It holds a lock, so that two processes do
+// not overwrite each other's changes.
 func (a *App) ChangeContexts(f func(*Contexts) error) error {
 	path, err := a.contextsPath()
 	if err != nil {
@@ -195,7 +211,8 @@ func (a *App) ChangeContexts(f func(*Contexts) error) error {
 	return nil
 }
 
-// lockFile waits for the lock of a file. The lock is a separate file, because replaceJSON replaces that one.
+// lockFile waits for an exclusive lock on path. It locks a separate file, because replaceJSON replaces the one at
+// path.
 func lockFile(path string) (unlock func(), err error) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return nil, err
@@ -205,14 +222,15 @@ func lockFile(path string) (unlock func(), err error) {
 		return nil, err
 	}
 	for {
-		if err = unix.Flock(int(lock.Fd()), unix.LOCK_EX); !errors.Is(err, unix.EINTR) {
+		err = unix.Flock(int(lock.Fd()), unix.LOCK_EX)
+		if !errors.Is(err, unix.EINTR) {
 			break
 		}
 	}
 	if err != nil {
 		return nil, errors.Join(err, lock.Close())
 	}
-	return func() { _ = lock.Close() }, nil // lets go of it
+	return func() { _ = lock.Close() }, nil // closing releases the lock
 }
 
 // replaceJSON replaces a file atomically and durably, with one that only the user can read.
@@ -231,7 +249,8 @@ func replaceJSON(path string, value any) (err error) {
 			_ = os.Remove(f.Name())
 		}
 	}()
-	if _, err = f.Write(b.Bytes()); err == nil {
+	_, err = f.Write(b.Bytes())
+	if err == nil {
 		err = f.Sync()
 	}
 	if err = errors.Join(err, f.Close()); err != nil {
@@ -247,29 +266,36 @@ func replaceJSON(path string, value any) (err error) {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// Find gives the context of a name.
+// Find returns the context that name means (see Spelt), or an error for the user.
 func (all *Contexts) Find(name string) (*ContextEntry, error) {
 	if i := all.Index(all.Spelt(name)); i >= 0 {
 		return &all.Contexts[i], nil
 	}
-	p := &problem.Error{ID: explain.UnknownContext, What: fmt.Sprintf("there is no context %q", name), Code: problem.ExitUsage}
+	p := &problem.Error{
+		ID:   explain.UnknownContext,
+		What: fmt.Sprintf("there is no context %q", name),
+		Code: problem.ExitUsage,
+	}
 	if near := prose.Nearest(name, all.names()); near != "" {
 		p.Todo = "did you mean " + near + "? `tidewire context ls` lists them"
 	}
 	return nil, p
 }
 
+// Index returns the position of the context with exactly this name, or -1.
 func (all *Contexts) Index(name string) int {
 	return slices.IndexFunc(all.Contexts, func(e ContextEntry) bool { return e.Name == name })
 }
 
-// Spelt returns the exact name of the context that name means. That is the context with this name, or else the only one whose name
-// differs just in case or in surrounding space. If there is none, spelt returns name.
+// Spelt returns the exact name of the context that name means. That is the context with this name, or else the only one
+// whose name differs just in case or in surrounding space. If there is none, spelt returns name.
 func (all *Contexts) Spelt(name string) string {
 	if all.Index(name) >= 0 {
 		return name
 	}
-	like := slices.DeleteFunc(all.names(), func(other string) bool { return !strings.EqualFold(other, strings.TrimSpace(name)) })
+	like := slices.DeleteFunc(all.names(), func(other string) bool {
+		return !strings.EqualFold(other, strings.TrimSpace(name))
+	})
 	if len(like) == 1 {
 		return like[0]
 	}
@@ -290,8 +316,8 @@ func (all *Contexts) Choose(name string) {
 	}
 }
 
-// protects returns the name of a protected context that has one of the addresses or the cluster, or "" if there is none. cluster is
-// empty if it is not known.
+// protects returns the name of a protected context that has one of the addresses or the cluster, or "" if there is
+// none. cluster is empty if it is not known.
 func (all *Contexts) protects(ctx context.Context, addresses, cluster string) string {
 	var mine []string
 	for i := range all.Contexts {
@@ -303,21 +329,22 @@ func (all *Contexts) protects(ctx context.Context, addresses, cluster string) st
 			return e.Name
 		}
 		if mine == nil {
-			mine = resolved(ctx, addresses)
+			mine = withResolvedIPs(ctx, addresses)
 		}
-		if slices.ContainsFunc(resolved(ctx, e.Server), func(s string) bool { return slices.Contains(mine, s) }) {
+		if slices.ContainsFunc(withResolvedIPs(ctx, e.Server), func(s string) bool { return slices.Contains(mine, s) }) {
 			return e.Name
 		}
 	}
 	return ""
 }
 
-// resolvePatience bounds what is asked of the resolver to compare addresses.
-const resolvePatience = 2 * time.Second
+// resolveTimeout limits the DNS lookups for comparing addresses.
+const resolveTimeout = 2 * time.Second
 
-// resolved are addresses in one spelling, and what their hosts resolve to: localhost:7420 is 127.0.0.1:7420 too.
-func resolved(ctx context.Context, addresses string) []string {
-	ctx, cancel := context.WithTimeout(ctx, resolvePatience)
+// withResolvedIPs returns the normalized addresses, and also the IP addresses of their hosts. So localhost:7420
+// matches 127.0.0.1:7420.
+func withResolvedIPs(ctx context.Context, addresses string) []string {
+	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
 	out := HostPorts(addresses)
 	for _, address := range slices.Clone(out) {
@@ -333,7 +360,8 @@ func resolved(ctx context.Context, addresses string) []string {
 	return out
 }
 
-// HostPorts are addresses in one spelling.
+// HostPorts splits a comma-separated list, and normalizes each address to a lower-case HOST:PORT, with the default
+// port if it has none.
 func HostPorts(addresses string) (out []string) {
 	_, defaultPort, _ := net.SplitHostPort(DefaultServer)
 	for address := range strings.SplitSeq(strings.ToLower(addresses), ",") {
@@ -350,6 +378,7 @@ func HostPorts(addresses string) (out []string) {
 	return out
 }
 
+// ContextNames completes the first argument with the names of the contexts.
 func (a *App) ContextNames(_ *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 	all, err := a.Contexts()
 	if err != nil || len(args) > 0 {
@@ -358,8 +387,8 @@ func (a *App) ContextNames(_ *cobra.Command, args []string, _ string) ([]string,
 	return all.names(), cobra.ShellCompDirectiveNoFileComp
 }
 
-// rememberCluster stores the id of the cluster in the context, unless the context has changed or already has an id. It ignores write
-// errors, because the next command tries again.
+// rememberCluster stores the id of the cluster in the context, unless the context has changed or already has an id. It
+// ignores write errors, because the next command tries again.
 func (a *App) rememberCluster(of *ContextEntry, cluster string) {
 	_ = a.ChangeContexts(func(all *Contexts) error {
 		if i := all.Index(of.Name); i >= 0 && all.Contexts[i].Server == of.Server && all.Contexts[i].Cluster == "" {
@@ -369,7 +398,8 @@ func (a *App) rememberCluster(of *ContextEntry, cluster string) {
 	})
 }
 
-// CurrentContext returns the context that commands use without --context: that of TIDEWIRE_CONTEXT, or else the selected one.
+// CurrentContext returns the context that commands use without --context: that of TIDEWIRE_CONTEXT, or else the
+// selected one.
 func (a *App) CurrentContext(all *Contexts) string {
 	if name := a.Getenv("TIDEWIRE_CONTEXT"); name != "" {
 		return all.Spelt(name)
@@ -377,7 +407,7 @@ func (a *App) CurrentContext(all *Contexts) string {
 	return all.Selected
 }
 
-// Merge takes over what was given.
+// Merge copies those fields of with into e whose flags the user has given.
 func (e *ContextEntry) Merge(given func(string) bool, with *ContextEntry) {
 	if given("server") {
 		e.Server = with.Server

@@ -31,7 +31,8 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// ProofSource is what a user gives to prove who they are. Empty fields are not given.
+// ProofSource says where the user's credentials are: a "proof" is a client certificate or a token, with the CA to
+// trust. Open loads them. Empty fields are not given.
 type ProofSource struct {
 	Certs     string // directory with certificates
 	TokenFile string
@@ -46,7 +47,8 @@ type ProofSource struct {
 // Given reports whether s has certificates or a token.
 func (s ProofSource) Given() bool { return s.Certs != "" || s.TokenFile != "" || s.token != "" }
 
-// Proof is how a command encrypts its connections and proves who the user is. It is nil for nodes without TLS.
+// Proof has the loaded credentials with which a command encrypts its connections and authenticates the user. It is
+// nil for nodes without TLS.
 type Proof struct {
 	origin string
 	Certs  *creds.Dir     // nil if none are given
@@ -58,16 +60,16 @@ type Proof struct {
 	accepted atomic.Bool // a node has accepted the proof
 }
 
-// EnvironmentProof returns what the environment gives.
+// EnvironmentProof returns the credentials that the environment variables name.
 func (a *App) EnvironmentProof() ProofSource {
 	s := ProofSource{Certs: a.Getenv("TIDEWIRE_CERTS"), token: a.Getenv("TIDEWIRE_TOKEN"),
 		ca: a.Getenv("TIDEWIRE_CA"), caOrigin: "TIDEWIRE_CA", explicit: true}
-	s.name("TIDEWIRE_CERTS", "TIDEWIRE_TOKEN")
+	s.setOrigin("TIDEWIRE_CERTS", "TIDEWIRE_TOKEN")
 	return s
 }
 
-// name sets origin: to certs, to token, or to both.
-func (s *ProofSource) name(certs, token string) {
+// setOrigin sets Origin to certs, to token, or to both, depending on which credentials s has.
+func (s *ProofSource) setOrigin(certs, token string) {
 	switch {
 	case s.Certs == "":
 		s.Origin = token
@@ -78,22 +80,38 @@ func (s *ProofSource) name(certs, token string) {
 	}
 }
 
+// Proof returns the credentials that the context names.
 func (e *ContextEntry) Proof() ProofSource {
-	return ProofSource{Certs: e.Certs, TokenFile: e.TokenFile, Origin: "context " + e.Name, ca: e.CA, caOrigin: "context " + e.Name}
+	return ProofSource{
+		Certs:     e.Certs,
+		TokenFile: e.TokenFile,
+		Origin:    "context " + e.Name,
+		ca:        e.CA,
+		caOrigin:  "context " + e.Name,
+	}
 }
 
 // covers reports whether the context has all of the addresses. e may be nil.
 func (e *ContextEntry) covers(addresses string) bool {
-	return e != nil && !slices.ContainsFunc(HostPorts(addresses), func(a string) bool { return !slices.Contains(HostPorts(e.Server), a) })
+	return e != nil && !slices.ContainsFunc(HostPorts(addresses), func(a string) bool {
+		return !slices.Contains(HostPorts(e.Server), a)
+	})
 }
 
-// ProofSource returns the first of these that gives certificates or a token: the flags, the context of --context, the environment, and the
-// context in use. The last one counts only for its own addresses, because its certificates belong to that cluster. A login counts as part of
-// its context. The CA comes from the first of them that has one, but not from any after the one that gives the certificates.
+// ProofSource returns the first of these that gives certificates or a token: the flags, the context of --context, the
+// environment, and the context in use. The last one counts only for its own addresses, because its certificates belong
+// to that cluster. A login counts as part of its context. The CA comes from the first of them that has one, but not
+// from any after the one that gives the certificates.
 func (cn *Connection) ProofSource(address string) ProofSource {
-	flags := ProofSource{Certs: cn.Certs, TokenFile: cn.TokenFile, ca: cn.CA, caOrigin: "--" + cn.Side + "ca", explicit: true}
-	flags.name("--"+cn.Side+"certs", "--"+cn.Side+"token-file")
-	places := []ProofSource{flags, cn.App.EnvironmentProof()}
+	flags := ProofSource{
+		Certs:     cn.Certs,
+		TokenFile: cn.TokenFile,
+		ca:        cn.CA,
+		caOrigin:  "--" + cn.Side + "ca",
+		explicit:  true,
+	}
+	flags.setOrigin("--"+cn.Side+"certs", "--"+cn.Side+"token-file")
+	places := []ProofSource{flags, cn.App.EnvironmentProof()} // in the order of precedence
 	login := cn.Login()
 	if !login.Exists() {
 		login = nil
@@ -105,14 +123,16 @@ func (cn *Connection) ProofSource(address string) ProofSource {
 		places = append(places, e.Proof())
 	}
 	var s ProofSource
-	if i := slices.IndexFunc(places, func(s ProofSource) bool { return s.Given() || login != nil && !s.explicit }); i >= 0 {
+	hasCredentials := func(s ProofSource) bool { return s.Given() || (login != nil && !s.explicit) }
+	if i := slices.IndexFunc(places, hasCredentials); i >= 0 {
 		s = places[i]
 		if s.Certs != "" {
 			places = places[:i+1]
 		}
 	}
 	if i := slices.IndexFunc(places, func(s ProofSource) bool { return s.ca != "" }); i >= 0 {
-		s.ca, s.caOrigin = places[i].ca, places[i].caOrigin
+		s.ca = places[i].ca
+		s.caOrigin = places[i].caOrigin
 	}
 	s.login = login
 	return s
@@ -120,14 +140,19 @@ func (cn *Connection) ProofSource(address string) ProofSource {
 
 // ProofFor returns what a command would use with --context, if e were stored.
 func (a *App) ProofFor(e *ContextEntry) ProofSource {
-	cn := &Connection{App: a, Context: e.Name, ServerFlag: new(pflag.Flag), readEntry: func() (*ContextEntry, error) { return e, nil }}
+	cn := &Connection{
+		App:        a,
+		Context:    e.Name,
+		ServerFlag: new(pflag.Flag),
+		readEntry:  func() (*ContextEntry, error) { return e, nil },
+	}
 	return cn.ProofSource(e.Server)
 }
 
-// Overrides returns what goes before a login for these nodes, or "".
+// Overrides names the flags or variables that take precedence over a login for these nodes, or returns "".
 func (cn *Connection) Overrides() string {
 	s := cn.ProofSource(cn.Address())
-	if p, err := s.trust(); err != nil || !s.overrides(p) {
+	if p, err := s.openTLS(); err != nil || !s.overrides(p) {
 		return ""
 	}
 	return s.Origin
@@ -139,7 +164,12 @@ func (s ProofSource) overrides(p *Proof) bool {
 }
 
 func badProof(what, origin string, err error) *problem.Error {
-	return &problem.Error{ID: explain.BadProof, What: what + " of " + origin + " cannot be used", Err: err, Code: problem.ExitUsage}
+	return &problem.Error{
+		ID:   explain.BadProof,
+		What: what + " of " + origin + " cannot be used",
+		Err:  err,
+		Code: problem.ExitUsage,
+	}
 }
 
 // Open reads the certificates and the token. It returns nil if nothing is given.
@@ -147,7 +177,7 @@ func (s ProofSource) Open() (*Proof, error) {
 	if !s.Given() && s.ca == "" && s.login == nil {
 		return nil, nil
 	}
-	p, err := s.trust()
+	p, err := s.openTLS()
 	if err != nil {
 		return nil, err
 	}
@@ -156,14 +186,15 @@ func (s ProofSource) Open() (*Proof, error) {
 		p.follow(s.login.token)
 	} else if err := s.readToken(p); err != nil {
 		bad := badProof("the token", s.Origin, err)
-		bad.Todo = "Give one whole token and nothing else: a JWT from your issuer, or what `tidewire token create NAME` prints. Or leave it out, and use `tidewire login`."
+		bad.Todo = "Give one whole token and nothing else: a JWT from your issuer, " +
+			"or what `tidewire token create NAME` prints. Or leave it out, and use `tidewire login`."
 		return nil, bad
 	}
 	return p, nil
 }
 
-// trust is Open without the token. Its result is not nil, so connections use TLS.
-func (s ProofSource) trust() (*Proof, error) {
+// openTLS loads the certificates and the CA, but no token. Its result is not nil, so connections use TLS.
+func (s ProofSource) openTLS() (*Proof, error) {
 	p := &Proof{origin: cmp.Or(s.Origin, s.caOrigin)}
 	if s.Certs != "" {
 		dir, err := config.ParsePath(s.Certs)
@@ -176,7 +207,8 @@ func (s ProofSource) trust() (*Proof, error) {
 	}
 	if s.ca == "" && s.Certs == "" && s.login != nil && !s.overrides(p) {
 		if kept, err := s.login.read(); err == nil { // asking for the token reports the error
-			s.ca, s.caOrigin = kept.CA, "`tidewire login`"
+			s.ca = kept.CA
+			s.caOrigin = "`tidewire login`"
 		}
 	}
 	if s.ca != "" {
@@ -221,11 +253,13 @@ func (s ProofSource) readToken(p *Proof) (err error) {
 		info, err := os.Stat(path)
 		switch { // these errors do not repeat the text, because it may be a token with a mistake
 		case err != nil && s.TokenFile == "":
-			return errors.New("it is neither a token, which begins with tw_ or is a JWT, nor the path of a file that holds one")
+			return errors.New("it is neither a token, which begins with tw_ or is a JWT, " +
+				"nor the path of a file that holds one")
 		case err != nil && (bearer.Resembles(path) || bearer.Resembles(filepath.Base(path)) || creds.HasSecret(path)):
 			return errors.New("this is the token itself: write it to a file and give the path, or set TIDEWIRE_TOKEN")
 		}
-		if text, err = bearer.File(path)(context.Background()); err != nil {
+		text, err = bearer.File(path)(context.Background())
+		if err != nil {
 			return err
 		}
 		regular = info != nil && info.Mode().IsRegular()
@@ -240,7 +274,10 @@ func (s ProofSource) readToken(p *Proof) (err error) {
 }
 
 // follow makes p take its tokens from source.
-func (p *Proof) follow(source bearer.Source) { p.source, p.tokens = source, bearer.New(source, nil) }
+func (p *Proof) follow(source bearer.Source) {
+	p.source = source
+	p.tokens = bearer.New(source, nil)
+}
 
 // warnOfFailures makes p tell the user when its source stops giving tokens, and again if the user has to sign in. A
 // running command waits for the next token.
@@ -253,9 +290,9 @@ func (p *Proof) warnOfFailures(w io.Writer) {
 	p.follow(func(ctx context.Context) (string, error) {
 		text, err := source(ctx)
 		login, _ := errors.AsType[loginError](err)
-		begins := works.Swap(err == nil) && err != nil
-		ends := waits.Swap(err != nil && !login.ended) && login.ended
-		if (begins || ends) && ctx.Err() == nil {
+		beginsToFail := works.Swap(err == nil) && err != nil
+		nowNeedsSignIn := waits.Swap(err != nil && !login.ended) && login.ended
+		if (beginsToFail || nowNeedsSignIn) && ctx.Err() == nil {
 			fmt.Fprintln(w, "warning: there is no new token:", err)
 		}
 		return text, err
@@ -291,7 +328,7 @@ func (p *Proof) CAFile() string {
 	return ""
 }
 
-// Options are for a client.
+// Options returns the options that give these credentials to a native client. p may be nil.
 func (p *Proof) Options() (out []client.Option) {
 	if p == nil {
 		return nil
@@ -310,7 +347,7 @@ func (p *Proof) Options() (out []client.Option) {
 	return out
 }
 
-// TLS configures a connection to address. protocol is that of ALPN.
+// TLS returns the configuration for a connection to address. protocol is the name for ALPN.
 func (p *Proof) TLS(address, protocol string) *tls.Config {
 	host, _, _ := net.SplitHostPort(address) // HostPorts joined it
 	if p.ca != nil {
@@ -320,7 +357,9 @@ func (p *Proof) TLS(address, protocol string) *tls.Config {
 }
 
 // Admin calls f with a connection to the admin API at address.
-func (p *Proof) Admin(ctx context.Context, address string, f func(context.Context, *grpc.ClientConn) error, more ...grpc.DialOption) error {
+func (p *Proof) Admin(
+	ctx context.Context, address string, f func(context.Context, *grpc.ClientConn) error, more ...grpc.DialOption,
+) error {
 	conn, err := p.DialAdmin(address, append(more, grpc.WithUnaryInterceptor(noteUnanswered))...)
 	if err != nil {
 		return err
@@ -353,11 +392,12 @@ func (p *Proof) Get(ctx context.Context, address, path string) (string, *http.Re
 			return nil, err
 		}
 		used := make(chan struct{})
-		return &askFirst{conn, used, sync.OnceFunc(func() { close(used) })}, nil
+		return &writeFirstConn{Conn: conn, used: used, use: sync.OnceFunc(func() { close(used) })}, nil
 	}
 	scheme := "http://"
 	if p != nil {
-		scheme, transport.TLSClientConfig = "https://", p.TLS(address, "http/1.1")
+		scheme = "https://"
+		transport.TLSClientConfig = p.TLS(address, "http/1.1")
 	}
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, scheme+address+path, nil)
 	if err != nil {
@@ -381,24 +421,35 @@ func (p *Proof) Get(ctx context.Context, address, path string) (string, *http.Re
 	return string(b), answer, err
 }
 
-// askFirst is a connection that reads nothing before its first write. A node at its connection limit refuses unasked, and
-// net/http would log that to standard error.
-type askFirst struct {
+// writeFirstConn is a connection that reads nothing before its first write. A node at its connection limit sends a
+// refusal before any request, and net/http would log that to standard error.
+type writeFirstConn struct {
 	net.Conn
 	used chan struct{}
 	use  func() // closes used
 }
 
-func (c *askFirst) Read(b []byte) (int, error)  { <-c.used; return c.Conn.Read(b) }
-func (c *askFirst) Write(b []byte) (int, error) { c.use(); return c.Conn.Write(b) }
-func (c *askFirst) Close() error                { c.use(); return c.Conn.Close() }
+func (c *writeFirstConn) Read(b []byte) (int, error) {
+	<-c.used
+	return c.Conn.Read(b)
+}
+
+func (c *writeFirstConn) Write(b []byte) (int, error) {
+	c.use()
+	return c.Conn.Write(b)
+}
+
+func (c *writeFirstConn) Close() error {
+	c.use()
+	return c.Conn.Close()
+}
 
 var (
 	errNoTLS    = errors.New("the node does not use TLS")
 	errWantsTLS = errors.New("the node wants TLS")
 )
 
-// secureError says in the words of the client why a TLS handshake failed.
+// secureError converts the error of a TLS handshake to the one that the native client would return.
 func secureError(err error) error {
 	if _, ok := errors.AsType[tls.RecordHeaderError](err); ok {
 		return errNoTLS
@@ -412,8 +463,9 @@ func secureError(err error) error {
 	return err
 }
 
-// adviseProof says how to give the certificates in the current directory, if there are any. They are never used without being named: whoever
-// runs a command in the directory of somebody else would act in their name. Otherwise it is empty, and the advice is the usual one.
+// adviseProof tells the user how to give credentials, or returns "" if the standard advice fits. side is
+// Connection.Side. It points out certificates in the current directory. Commands never use those unasked, because a
+// user who ran one in somebody else's directory would act in their name.
 func adviseProof(side string) string {
 	if side != "" {
 		return fmt.Sprintf("give --%scerts DIR or --%[1]stoken-file FILE", side)
@@ -422,7 +474,8 @@ func adviseProof(side string) string {
 	if _, err := os.Stat(filepath.Join(dir, creds.Client.CertFile())); err != nil {
 		return ""
 	}
-	return "this directory has certificates: give --certs " + dir + ", or for all commands `export TIDEWIRE_CERTS=\"$PWD/" + dir + "\"`"
+	return "this directory has certificates: give --certs " + dir +
+		", or for all commands `export TIDEWIRE_CERTS=\"$PWD/" + dir + "\"`"
 }
 
 // ClusterAt asks the node at address for the state of its cluster.

@@ -19,7 +19,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Report says err on stderr and returns the exit code.
+// Report prints err to stderr, as text or JSON, and returns the exit code.
 func (a *App) Report(err error) int {
 	if err == nil {
 		return 0
@@ -28,21 +28,21 @@ func (a *App) Report(err error) int {
 		return int(code)
 	}
 	p := asProblem(err)
-	said := toProblemJSON(p)
+	report := toProblemJSON(p)
 	if a.Format == FormatJSON {
-		_ = WriteJSON(a.Err, said)
+		_ = WriteJSON(a.Err, report)
 		return cmp.Or(p.Code, problem.ExitError)
 	}
 	label := "error:"
-	if said.ID != "" {
-		label = "error " + said.ID + ":"
+	if report.ID != "" {
+		label = "error " + report.ID + ":"
 	}
-	fmt.Fprintf(a.Err, "%s %s\n", a.Red(label), said.What)
-	if said.Why != "" {
-		fmt.Fprintf(a.Err, "  why: %s\n", indent(said.Why))
+	fmt.Fprintf(a.Err, "%s %s\n", a.Red(label), report.What)
+	if report.Why != "" {
+		fmt.Fprintf(a.Err, "  why: %s\n", indent(report.Why))
 	}
-	if said.Do != "" {
-		fmt.Fprintf(a.Err, "  do:  %s\n", indent(said.Do))
+	if report.Do != "" {
+		fmt.Fprintf(a.Err, "  do:  %s\n", indent(report.Do))
 	}
 	return cmp.Or(p.Code, problem.ExitError)
 }
@@ -69,7 +69,7 @@ type ProblemJSON struct {
 	errorinfo.Fields
 }
 
-// toProblemJSON returns p as text. If p has no advice of its own, it takes it from internal/text/explain.
+// toProblemJSON converts p for printing. If p has no advice of its own, the advice comes from internal/text/explain.
 func toProblemJSON(p *problem.Error) ProblemJSON {
 	id := p.ID
 	if narrower, ok := causeID(p.Err); ok {
@@ -79,8 +79,8 @@ func toProblemJSON(p *problem.Error) ProblemJSON {
 	if p.Err != nil {
 		out.Why = strings.TrimSpace(Reason(p.Err))
 	}
-	if told := refusalIn(p.Err); told != nil {
-		out.Fields = errorinfo.JSON(told.About, told.Transient)
+	if refusal := refusalIn(p.Err); refusal != nil {
+		out.Fields = errorinfo.JSON(refusal.About, refusal.Transient)
 	} else if id == explain.DiskAlmostFull {
 		out.Fields = errorinfo.JSON(wire.About{Detail: wire.DetailDiskFull}, false)
 	}
@@ -94,7 +94,7 @@ func toProblemJSON(p *problem.Error) ProblemJSON {
 
 func indent(s string) string { return strings.ReplaceAll(strings.TrimSpace(s), "\n", "\n       ") }
 
-// Reason is err in words, without what every error of the client begins with.
+// Reason returns the message of err for the user, without the prefix that the client library adds.
 func Reason(err error) string {
 	if e, ok := errors.AsType[*client.Error](err); ok {
 		switch {
@@ -115,13 +115,14 @@ func Reason(err error) string {
 	return prose.Unprefixed(err, "tidewire")
 }
 
-// Advice is what the catalogue says to do about err; empty if it has no number of its own.
+// Advice tells the user what to do about err. It is empty if err has no error number of its own.
 func Advice(err error) string {
-	if told := refusalIn(err); told != nil && told.Detail == wire.DetailReadOnly { // its number is that of UNSUPPORTED
+	refusal := refusalIn(err)
+	if refusal != nil && refusal.Detail == wire.DetailReadOnly { // this shares its error number with UNSUPPORTED
 		return "Connect to the cluster that takes the writes."
 	}
-	if told := refusalIn(err); told != nil && tokenAdvice[told.Detail] != "" && !isLoginError(err) {
-		return tokenAdvice[told.Detail]
+	if refusal != nil && tokenAdvice[refusal.Detail] != "" && !isLoginError(err) {
+		return tokenAdvice[refusal.Detail]
 	}
 	if id, ok := causeID(err); ok {
 		e, _ := explain.Lookup(id)
@@ -132,14 +133,18 @@ func Advice(err error) string {
 
 // tokenAdvice is what to do about a token that a node has refused. These refusals have the number of AUTH or OVERLOADED.
 var tokenAdvice = map[wire.Detail]string{
-	wire.DetailTokenExpired:  "Get a new token. For a long command, keep replacing the file of --token-file before its token expires, or use `tidewire login`.",
-	wire.DetailTokenEnded:    "Run the command again, with a token that is valid for longer or with `tidewire login`.",
-	wire.DetailTokenAudience: "Ask the issuer for a token with the audience that the setting auth.issuers has. In Kubernetes, set `audience` of the projected token.",
-	wire.DetailTokenIssuer:   "Use a token of an issuer that this cluster trusts, or let the operator add this one to the setting auth.issuers.",
-	wire.DetailTokenEarly:    "Correct the clock of the node or of the issuer.",
-	wire.DetailNeedsUpgrade:  "Let an administrator run `tidewire cluster upgrade` when all nodes have the new version. Until then, use a certificate or a token of `tidewire token create`.",
-	wire.DetailIssuerDown:    "Try again later. `tidewire why` tells an administrator why the node does not reach the issuer.",
-	wire.DetailShutOut:       "Ask an administrator, who can remove the ACL with `tidewire acl rm`. A new token does not help.",
+	wire.DetailTokenExpired: "Get a new token. For a long command, keep replacing the file of --token-file " +
+		"before its token expires, or use `tidewire login`.",
+	wire.DetailTokenEnded: "Run the command again, with a token that is valid for longer or with `tidewire login`.",
+	wire.DetailTokenAudience: "Ask the issuer for a token with the audience that the setting auth.issuers has. " +
+		"In Kubernetes, set `audience` of the projected token.",
+	wire.DetailTokenIssuer: "Use a token of an issuer that this cluster trusts, " +
+		"or let the operator add this one to the setting auth.issuers.",
+	wire.DetailTokenEarly: "Correct the clock of the node or of the issuer.",
+	wire.DetailNeedsUpgrade: "Let an administrator run `tidewire cluster upgrade` when all nodes have the new version. " +
+		"Until then, use a certificate or a token of `tidewire token create`.",
+	wire.DetailIssuerDown: "Try again later. `tidewire why` tells an administrator why the node does not reach the issuer.",
+	wire.DetailShutOut:    "Ask an administrator, who can remove the ACL with `tidewire acl rm`. A new token does not help.",
 }
 
 func isLoginError(err error) bool {
@@ -147,7 +152,7 @@ func isLoginError(err error) bool {
 	return ok
 }
 
-// causeID is the number that err itself tells: of the wire's code, of the admin API's error, or of what ended a connection.
+// causeID derives an error number from err itself: from a node's error code, or from the way a connection has failed.
 func causeID(err error) (explain.ID, bool) {
 	if err == nil {
 		return 0, false
@@ -155,8 +160,9 @@ func causeID(err error) (explain.ID, bool) {
 	if isLoginError(err) {
 		return explain.LoginEnded, true
 	}
-	// Scripts know this number for a change of a consumer, and that of OVERLOADED for the other admin calls.
-	if told := refusalIn(err); told != nil && told.Consumer != "" && told.Detail == wire.DetailDiskFull {
+	// On a full disk, scripts expect this number for a change of a consumer, and OVERLOADED for other admin calls.
+	refusal := refusalIn(err)
+	if refusal != nil && refusal.Consumer != "" && refusal.Detail == wire.DetailDiskFull {
 		return explain.DiskAlmostFull, true
 	}
 	if e, ok := errors.AsType[*troubleError](err); ok {
@@ -165,7 +171,7 @@ func causeID(err error) (explain.ID, bool) {
 		}
 		return explain.NotReady, true
 	}
-	if _, ok := errors.AsType[*namedError](err); ok {
+	if _, ok := errors.AsType[*adminAddressError](err); ok {
 		return explain.AdminElsewhere, true
 	}
 	if e, ok := errors.AsType[*client.Error](err); ok {
@@ -204,18 +210,20 @@ func causeID(err error) (explain.ID, bool) {
 	return 0, false
 }
 
+// known reports whether this build has an explanation for an error number.
 func known(id explain.ID) bool {
 	_, ok := explain.Lookup(id)
 	return ok
 }
 
-// ErrNoAck is what unwraps to it that records are on their way, and no ack came.
+// ErrNoAck is wrapped by the error for records that were sent, and not acked in time.
 var ErrNoAck = errors.New("no ack came")
 
 // NodeExitCode returns the exit code for an error that stopped a node or kept it from starting.
 func NodeExitCode(err error) int {
 	switch broker.ErrorID(err) {
-	case explain.DataDirInUse, explain.DataDirForeign, explain.DataDirVersion, explain.DataDirDamaged, explain.DataDirReadOnly,
+	case explain.DataDirInUse, explain.DataDirForeign, explain.DataDirVersion, explain.DataDirDamaged,
+		explain.DataDirReadOnly,
 		explain.DataDirNoDir, explain.DataDirDenied, explain.DataDirUnread, explain.CatalogUnreadable:
 		return problem.ExitDataDir
 	case explain.ClusterRefused:

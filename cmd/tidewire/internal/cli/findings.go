@@ -22,9 +22,11 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// Question is a call of the service that judges the cluster. It also returns the findings of its answer.
+// Question is a call of the FindingService, which diagnoses the cluster. It returns the answer, and the findings in
+// it.
 type Question[Answer any] func(context.Context, adminv1.FindingServiceClient) (Answer, []*adminv1.Finding, error)
 
+// Examining returns the Question that calls Examine with r.
 func Examining(r *adminv1.ExamineRequest) Question[*adminv1.ExamineResponse] {
 	const answerBytes = 256 << 20 // the answer has no pages
 	return func(ctx context.Context, s adminv1.FindingServiceClient) (*adminv1.ExamineResponse, []*adminv1.Finding, error) {
@@ -33,8 +35,9 @@ func Examining(r *adminv1.ExamineRequest) Question[*adminv1.ExamineResponse] {
 	}
 }
 
-// Judged asks at one of the addresses that the user gave. Unlike other commands it asks the admin API first, because a node whose disk hangs
-// refuses clients.
+// Judged asks a Question at the addresses that the user gave, and returns the answer and the address that it came
+// from. Unlike other commands it calls the admin API without connecting as a client first, because a node whose
+// disk hangs refuses clients.
 func Judged[Answer any](ctx context.Context, cn *Connection, ask Question[Answer]) (answer Answer, from string, err error) {
 	if err := cn.CheckFlags(); err != nil {
 		return answer, "", err
@@ -43,7 +46,8 @@ func Judged[Answer any](ctx context.Context, cn *Connection, ask Question[Answer
 	waiting, cancel := cn.Request(ctx)
 	defer cancel()
 	err = cn.whileTransient(waiting, func() (err error) {
-		if answer, from, err = JudgedAt(ctx, cn, HostPorts(cn.Address()), ask); err != nil {
+		answer, from, err = JudgedAt(ctx, cn, HostPorts(cn.Address()), ask)
+		if err != nil {
 			err = cn.notJudged(ctx, err)
 		}
 		return err
@@ -56,12 +60,13 @@ func wrongRequest(err error) bool {
 	return status.Code(err) == codes.NotFound || status.Code(err) == codes.InvalidArgument
 }
 
-// notJudged says why no node has answered.
+// notJudged converts the error of JudgedAt to one for the user.
 func (cn *Connection) notJudged(ctx context.Context, err error) error {
 	failed := AdminProblem(explain.NodeRequest, "the state of the cluster is not known", err)
 	if p, ok := errors.AsType[*problem.Error](failed); ok && wrongRequest(err) {
-		told := errorinfo.Decode(err)
-		p.What, p.Todo = told.What, told.Todo
+		info := errorinfo.Decode(err)
+		p.What = info.What
+		p.Todo = info.Todo
 		p.Err = nil
 		if status.Code(err) == codes.InvalidArgument {
 			p.Code = problem.ExitUsage
@@ -76,7 +81,8 @@ func (cn *Connection) notJudged(ctx context.Context, err error) error {
 		_ = cl.Close()
 	} else if p, ok := errors.AsType[*problem.Error](unconnected); ok && !errors.Is(p, errAdminPort) {
 		if p.ID == explain.NotConnected && p.Todo == "" && unreached(p.Err) {
-			p.Todo = "start the node, or correct the address. If the node is part of a cluster, ask another one with --server"
+			p.Todo = "start the node, or correct the address. If the node is part of a cluster, " +
+				"ask another one with --server"
 		}
 		return p
 	}
@@ -89,20 +95,23 @@ func unreached(err error) bool {
 	return id == explain.Refused || id == explain.Unreachable || id == explain.Timeout
 }
 
-// JudgedAt asks at the first address that answers. A node without a majority knows less, so its answer counts only if no other node has one.
-// The error is that of the first address.
-func JudgedAt[Answer any](ctx context.Context, cn *Connection, addresses []string, ask Question[Answer]) (best Answer, from string, first error) {
+// JudgedAt asks at the first address that answers. A node without a majority knows less, so its answer counts only if
+// no other node has one. The error is that of the first address.
+func JudgedAt[Answer any](
+	ctx context.Context, cn *Connection, addresses []string, ask Question[Answer],
+) (best Answer, from string, first error) {
 	for i, address := range addresses {
-		patience := cn.Timeout
+		connectTimeout := cn.Timeout
 		if i+1 < len(addresses) || from != "" {
-			patience /= 5 // another node can answer instead of one that hangs
+			connectTimeout /= 5 // another node can answer instead of one that hangs
 		}
 		var answer Answer
 		var found []*adminv1.Finding
 		each, cancel := cn.Request(ctx)
-		late := time.AfterFunc(patience, cancel)
+		late := time.AfterFunc(connectTimeout, cancel)
 		err := cn.AskAdminAt(each, []string{address}, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-			if err = cn.sameCluster(ctx, conn); err == nil {
+			err = cn.sameCluster(ctx, conn)
+			if err == nil {
 				late.Stop()
 				answer, found, err = ask(ctx, adminv1.NewFindingServiceClient(conn))
 			}
@@ -128,7 +137,8 @@ func JudgedAt[Answer any](ctx context.Context, cn *Connection, addresses []strin
 	return best, "", first
 }
 
-// outageTime is how long a command that has failed waits to learn why. A node waits up to three seconds for others that hang.
+// outageTime is how long a command that has failed waits to learn why. A node waits up to three seconds for others that
+// hang.
 const outageTime = 4 * time.Second
 
 // outage says which streams take no publishes, and why; nil if there are none, or if no node says so.
@@ -138,12 +148,13 @@ func (cn *Connection) outage() error {
 	got, _, _ := JudgedAt(ctx, cn, HostPorts(cn.Address()), Examining(new(adminv1.ExamineRequest)))
 	for _, f := range got.GetReport().GetFindings() {
 		if len(f.Streams) > 0 {
-			return &troubleError{"partitions", f.What + " " + f.Why}
+			return &troubleError{check: "partitions", reason: f.What + " " + f.Why}
 		}
 	}
 	return nil
 }
 
+// ShowVerdict prints whether a node can stop, and the findings. With all, it leaves out none.
 func (a *App) ShowVerdict(v *diagnose.Verdict, all bool) {
 	if v.OK {
 		fmt.Fprintf(a.Out, "node %d can stop\n", v.Node)
@@ -163,7 +174,7 @@ func ConnectionFlags(c *cobra.Command) (flags [][2]string) {
 	return flags
 }
 
-// Unless it is wide, the text has at most so many findings of one kind, and a report so many notes.
+// Unless the output is wide, it has at most this many findings of one kind, and this many notes.
 const (
 	mostOfKind = 5
 	mostNotes  = 3
@@ -183,7 +194,8 @@ func (a *App) ShowReport(r *diagnose.Report, all bool) {
 	}
 	a.ShowFindings(shown, all)
 	if more := len(r.Findings) - len(shown); more > 0 {
-		fmt.Fprintf(a.Out, "\nand %s; tidewire why with -o wide shows all\n", prose.Numbered(more, "more note", "more notes"))
+		fmt.Fprintf(a.Out, "\nand %s; tidewire why with -o wide shows all\n",
+			prose.Numbered(more, "more note", "more notes"))
 	}
 	if len(r.Findings.Serious()) == 0 || all {
 		fmt.Fprintln(a.Out)
@@ -221,7 +233,8 @@ func (a *App) ShowFindings(found diagnose.Findings, all bool) {
 		}
 	}
 	if more > 0 {
-		fmt.Fprintf(a.Out, "\nand %s of the same kinds; tidewire why -o wide shows all\n", prose.Numbered(more, "more finding", "more findings"))
+		fmt.Fprintf(a.Out, "\nand %s of the same kinds; tidewire why -o wide shows all\n",
+			prose.Numbered(more, "more finding", "more findings"))
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
-// Age is a flag's duration that also knows days and weeks: 36h, 7d, 2w.
+// Age is a flag value for a positive duration, which may also be in days or weeks: 36h, 7d, 2w.
 type Age time.Duration
 
 func (a *Age) String() string {
@@ -32,7 +32,7 @@ func (a *Age) Set(s string) error {
 	return err
 }
 
-// ByteCount is a flag's number of bytes: 4096, 64KiB, 10GB.
+// ByteCount is a flag value for a number of bytes: 4096, 64KiB, 10GB.
 type ByteCount uint64
 
 func (b *ByteCount) String() string {
@@ -49,8 +49,9 @@ func (b *ByteCount) Set(s string) error {
 	return err
 }
 
-// selectors are the flags that select what a command works on and take one value, by command. A user who repeats one means both values, so a
-// second value is an error. For other flags the last value counts, so that a wrapper can override them.
+// selectors lists, for each command, the flags that select what it works on and take only one value. A user who
+// repeats such a flag means both values, so a second value is an error. For other flags the last value counts, so
+// that a wrapper script can override them.
 var selectors = map[string][]string{
 	"backup restore":    {"stream"},
 	"bench sub":         {"subject"},
@@ -74,20 +75,24 @@ func RefuseRepeats(root *cobra.Command) {
 		c, _, _ := root.Find(strings.Fields(path))
 		for _, name := range names {
 			f := c.Flags().Lookup(name)
-			f.Value = &single{Value: f.Value}
+			f.Value = &singleValue{Value: f.Value}
 		}
 	}
 }
 
-// single is a flag that takes one value. The same value may come again.
-type single struct {
+// singleValue wraps a flag value, and refuses a second value that differs from the first.
+type singleValue struct {
 	pflag.Value
 	first string
 }
 
-func (s *single) Set(text string) error {
+func (s *singleValue) Set(text string) error {
 	if s.first != "" && s.first != text {
-		return &config.ValueError{Text: text, Why: "is a second value, but the flag takes only one", Todo: "run the command once for each"}
+		return &config.ValueError{
+			Text: text,
+			Why:  "is a second value, but the flag takes only one",
+			Todo: "run the command once for each",
+		}
 	}
 	s.first = text
 	return s.Value.Set(text)

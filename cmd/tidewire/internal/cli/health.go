@@ -28,6 +28,7 @@ type HealthJSON struct {
 	Err error `json:"-"` // the error that Error describes
 }
 
+// CheckJSON is the result of one health check of a node.
 type CheckJSON struct {
 	Name   string `json:"name" doc:"name of the check"`
 	OK     bool   `json:"ok" doc:"the check passes"`
@@ -38,7 +39,7 @@ type CheckJSON struct {
 // Refuses reports whether the node has answered that it takes no more connections.
 func (h *HealthJSON) Refuses() bool { return errors.Is(h.Err, client.ErrOverloaded) }
 
-// Problem is why the node is not ready; nil if it is.
+// Problem returns an error that says why the node is not ready, or nil if it is ready.
 func (h *HealthJSON) Problem() error {
 	switch {
 	case h.Err != nil:
@@ -58,15 +59,19 @@ func (h *HealthJSON) Problem() error {
 			why = append(why, c.Name+": "+c.Reason)
 		}
 	}
-	return &problem.Error{ID: explain.NotReady, What: h.Address + " is not ready", Err: errors.New(strings.Join(why, "\n"))}
+	return &problem.Error{
+		ID:   explain.NotReady,
+		What: h.Address + " is not ready",
+		Err:  errors.New(strings.Join(why, "\n")),
+	}
 }
 
 // errNoHealth is the error for an answer that does not come from a node.
 var errNoHealth = errors.New("the answer is not the health report of a node")
 
-// overloaded returns the refusal of a node that has too many connections, or nil. It comes in the native protocol, and
-// before any TLS handshake.
-func (p *Proof) overloaded(ctx context.Context, address string) error {
+// overloadError connects to a node, and returns its refusal if it has too many connections, or else nil. An HTTP
+// client cannot read that refusal, because the node sends it in the native protocol, before any TLS handshake.
+func (p *Proof) overloadError(ctx context.Context, address string) error {
 	c, err := client.Connect(ctx, address, append(p.Options(), client.WithFailFast(true))...)
 	if err == nil {
 		_ = c.Close()
@@ -77,19 +82,21 @@ func (p *Proof) overloaded(ctx context.Context, address string) error {
 	return err
 }
 
-// Health asks one node over HTTP, at the address for clients. If the node refers to a separate admin address, health asks there.
+// Health asks one node for its health over HTTP, at its client address. If the node refers to a separate admin
+// address, Health asks there.
 func (p *Proof) Health(ctx context.Context, address string, timeout time.Duration) HealthJSON {
 	h := HealthJSON{Address: address, Checks: []CheckJSON{}}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	text, answer, err := p.Get(ctx, address, "/readyz?verbose")
 	if err != nil && !errors.Is(err, client.ErrUntrusted) {
-		err = cmp.Or(p.overloaded(ctx, address), err)
+		err = cmp.Or(p.overloadError(ctx, address), err)
 	}
 	if err == nil && answer.StatusCode == http.StatusMisdirectedRequest {
 		if other := p.AdminAddress(ctx, address); other != "" {
-			if text, answer, err = p.Get(ctx, other, "/readyz?verbose"); err != nil {
-				err = &namedError{address, other, Reason(err)}
+			text, answer, err = p.Get(ctx, other, "/readyz?verbose")
+			if err != nil {
+				err = &adminAddressError{address, other, Reason(err)}
 			}
 		}
 	}
@@ -100,14 +107,16 @@ func (p *Proof) Health(ctx context.Context, address string, timeout time.Duratio
 		}
 	}
 	if err != nil {
-		h.Err, h.Error = err, Reason(err)
+		h.Err = err
+		h.Error = Reason(err)
 		return h
 	}
 	h.Ready = answer.StatusCode == http.StatusOK
 	return h
 }
 
-// parseHealth reads what /readyz?verbose says: "[+] name", "[+] name: note" or "[-] name: reason" a line, and at last ok or not ok.
+// parseHealth parses the body of /readyz?verbose. Each check is a line "[+] name", "[+] name: note" or "[-] name:
+// reason". The last line is "ok" or "not ok".
 func parseHealth(text string) ([]CheckJSON, error) {
 	checks := []CheckJSON{}
 	lines := strings.Split(strings.TrimRight(text, "\n"), "\n")
@@ -115,13 +124,13 @@ func parseHealth(text string) ([]CheckJSON, error) {
 		return nil, errNoHealth
 	}
 	for _, line := range lines[:len(lines)-1] {
-		if held, ok := strings.CutPrefix(line, "[+] "); ok {
-			name, note, _ := strings.Cut(held, ": ")
+		if passed, ok := strings.CutPrefix(line, "[+] "); ok {
+			name, note, _ := strings.Cut(passed, ": ")
 			checks = append(checks, CheckJSON{Name: name, OK: true, Note: note})
 		} else if failed, ok := strings.CutPrefix(line, "[-] "); ok {
 			name, why, _ := strings.Cut(failed, ": ")
 			checks = append(checks, CheckJSON{Name: name, Reason: why})
-		} else if n := len(checks); n > 0 { // the reason goes on
+		} else if n := len(checks); n > 0 { // the previous reason continues
 			checks[n-1].Reason += "\n" + line
 		}
 	}

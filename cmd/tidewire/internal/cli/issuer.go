@@ -32,7 +32,7 @@ type Issuer struct {
 	DeviceEndpoint string   `json:"device_authorization_endpoint"`
 }
 
-// Tokens are what an issuer gives.
+// Tokens are the tokens that an issuer returns after a sign-in or a refresh.
 type Tokens struct {
 	JWT     string // for the nodes
 	Refresh string // empty if there is none
@@ -41,22 +41,31 @@ type Tokens struct {
 // issuerTimeout limits one request. It is below the default of --timeout, so that a command can tell why it failed.
 const issuerTimeout = 8 * time.Second
 
-// SignIn runs the device flow of RFC 8628. It calls show with the page and the code for the user, as printable text,
-// and waits until the user has answered there. It calls warn for each failure that it outlasts.
+// SignIn runs the device flow of RFC 8628. It calls show with the page and the code for the user, as printable
+// text, and waits until the user has answered there. It calls warn for each failure after which it keeps polling.
 func (is *Issuer) SignIn(ctx context.Context, show func(page, code string), warn func(error)) (Tokens, error) {
-	ctx, err := is.with(ctx, is.TokenEndpoint, is.DeviceEndpoint)
+	ctx, err := is.withHTTPClient(ctx, is.TokenEndpoint, is.DeviceEndpoint)
 	if err != nil {
 		return Tokens{}, err
 	}
-	config := oauth2.Config{ClientID: is.ClientID, Scopes: is.Scopes,
-		Endpoint: oauth2.Endpoint{DeviceAuthURL: is.DeviceEndpoint, TokenURL: is.TokenEndpoint, AuthStyle: oauth2.AuthStyleInParams}}
+	config := oauth2.Config{
+		ClientID: is.ClientID,
+		Scopes:   is.Scopes,
+		Endpoint: oauth2.Endpoint{
+			DeviceAuthURL: is.DeviceEndpoint,
+			TokenURL:      is.TokenEndpoint,
+			AuthStyle:     oauth2.AuthStyleInParams,
+		},
+	}
 	verifier := oauth2.GenerateVerifier() // an issuer may demand PKCE of this client, which the console uses too
-	begin, end := []oauth2.AuthCodeOption{oauth2.S256ChallengeOption(verifier)}, []oauth2.AuthCodeOption{oauth2.VerifierOption(verifier)}
+	authOptions := []oauth2.AuthCodeOption{oauth2.S256ChallengeOption(verifier)}
+	pollOptions := []oauth2.AuthCodeOption{oauth2.VerifierOption(verifier)}
 	if is.Resource != "" {
 		resource := oauth2.SetAuthURLParam("resource", is.Resource)
-		begin, end = append(begin, resource), append(end, resource)
+		authOptions = append(authOptions, resource)
+		pollOptions = append(pollOptions, resource)
 	}
-	device, err := config.DeviceAuth(ctx, begin...)
+	device, err := config.DeviceAuth(ctx, authOptions...)
 	if err != nil {
 		return Tokens{}, issuerFailure(err, "")
 	}
@@ -64,8 +73,9 @@ func (is *Issuer) SignIn(ctx context.Context, show func(page, code string), warn
 	if !isProtected(page) || device.UserCode == "" || device.DeviceCode == "" {
 		return Tokens{}, errors.New("the issuer's answer lacks the code, or an https page to enter it")
 	}
-	show(issuerText(page, 2000), issuerText(device.UserCode, 100))
-	got, err := poll(ctx, &config, *device, warn, end...)
+	const maxPageLength, maxCodeLength = 2000, 100
+	show(issuerText(page, maxPageLength), issuerText(device.UserCode, maxCodeLength))
+	got, err := poll(ctx, &config, *device, warn, pollOptions...)
 	if err != nil {
 		return Tokens{}, err
 	}
@@ -104,13 +114,17 @@ func poll(ctx context.Context, config *oauth2.Config, device oauth2.DeviceAuthRe
 
 // refresh trades a refresh token for new tokens. The next refresh token may come together with an error.
 func (is *Issuer) refresh(ctx context.Context, refreshToken string) (Tokens, error) {
-	ctx, err := is.with(ctx, is.TokenEndpoint)
+	ctx, err := is.withHTTPClient(ctx, is.TokenEndpoint)
 	if err != nil {
 		return Tokens{}, err
 	}
 	// The refresh of oauth2.Config cannot send a resource. This type takes any grant.
-	config := clientcredentials.Config{ClientID: is.ClientID, TokenURL: is.TokenEndpoint, AuthStyle: oauth2.AuthStyleInParams,
-		EndpointParams: url.Values{"grant_type": {"refresh_token"}, "refresh_token": {refreshToken}}}
+	config := clientcredentials.Config{
+		ClientID:       is.ClientID,
+		TokenURL:       is.TokenEndpoint,
+		AuthStyle:      oauth2.AuthStyleInParams,
+		EndpointParams: url.Values{"grant_type": {"refresh_token"}, "refresh_token": {refreshToken}},
+	}
 	if is.Resource != "" {
 		config.EndpointParams.Set("resource", is.Resource)
 	}
@@ -121,24 +135,32 @@ func (is *Issuer) refresh(ctx context.Context, refreshToken string) (Tokens, err
 	return is.tokensIn(got)
 }
 
+// tokensIn picks the token that the nodes accept from the issuer's response, and checks that it is a JWT.
 func (is *Issuer) tokensIn(got *oauth2.Token) (Tokens, error) {
-	t := Tokens{got.AccessToken, got.RefreshToken}
+	t := Tokens{JWT: got.AccessToken, Refresh: got.RefreshToken}
 	kind := "access token"
 	if is.Token == "id" {
 		t.JWT, _ = got.Extra("id_token").(string)
 		kind = "ID token"
 	}
 	if t.JWT == "" {
-		return t, &issuerError{issuerRefuses, fmt.Sprintf("the issuer gave no %s: check `scopes` of the issuer in the settings of the nodes", kind)}
+		return t, &issuerError{
+			verdict: issuerRefuses,
+			text:    fmt.Sprintf("the issuer gave no %s: check `scopes` of the issuer in the settings of the nodes", kind),
+		}
 	}
 	if _, err := creds.ParseJWT(t.JWT); err != nil {
-		return t, &issuerError{issuerRefuses, fmt.Sprintf("the issuer's %s is of no use to the nodes: %v", kind, err)}
+		return t, &issuerError{
+			verdict: issuerRefuses,
+			text:    fmt.Sprintf("the issuer's %s is of no use to the nodes: %v", kind, err),
+		}
 	}
 	return t, nil
 }
 
-// with returns a context with the HTTP client for requests to these endpoints.
-func (is *Issuer) with(ctx context.Context, endpoints ...string) (context.Context, error) {
+// withHTTPClient returns a context with the HTTP client for requests to these endpoints. It fails if one is not
+// secure.
+func (is *Issuer) withHTTPClient(ctx context.Context, endpoints ...string) (context.Context, error) {
 	for _, endpoint := range endpoints {
 		if !isProtected(endpoint) {
 			return nil, fmt.Errorf("the issuer's endpoint %q is not an https URL", issuerText(endpoint, 200))
@@ -151,8 +173,13 @@ func (is *Issuer) with(ctx context.Context, endpoints ...string) (context.Contex
 			return nil, errors.New("the CA that the node names for the issuer holds no certificate")
 		}
 	}
-	stay := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse } // a redirect would take the secrets along
-	return context.WithValue(ctx, oauth2.HTTPClient, &http.Client{Transport: transport, Timeout: issuerTimeout, CheckRedirect: stay}), nil
+	httpClient := &http.Client{
+		Transport: transport,
+		Timeout:   issuerTimeout,
+		// Follow no redirect, because it would take the secrets along.
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
+	return context.WithValue(ctx, oauth2.HTTPClient, httpClient), nil
 }
 
 // isProtected reports whether a URL has https, or http on loopback.
@@ -162,10 +189,10 @@ func isProtected(text string) bool {
 		return false
 	}
 	loopback := u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback()
-	return u.Scheme == "https" || u.Scheme == "http" && loopback
+	return u.Scheme == "https" || (u.Scheme == "http" && loopback)
 }
 
-// issuerText makes a text of the issuer one line for the terminal, of at most so many characters.
+// issuerText truncates a text from the issuer to most characters, and escapes it to one printable line.
 func issuerText(text string, most int) string {
 	return prose.Printable(fmt.Sprintf("%.*s", most, text))
 }

@@ -11,7 +11,8 @@ import (
 	"github.com/tidewire/tidewire/internal/auth/creds"
 )
 
-// issuerVerdict says what a failed request to an issuer means for the next one. The sign-in and the refresh both decide by it.
+// issuerVerdict classifies a failed request to an OIDC issuer. The sign-in and the token refresh use it to decide
+// whether to try again.
 type issuerVerdict int
 
 const (
@@ -20,7 +21,8 @@ const (
 	issuerRefuses                      // the same request will never give a token
 )
 
-// issuerError is a failed request to an issuer. It hides the cause, which other code would take for one of a node.
+// issuerError is a failed request to an issuer. It does not wrap its cause, which other code would mistake for the
+// error of a node.
 type issuerError struct {
 	verdict issuerVerdict
 	text    string
@@ -36,25 +38,27 @@ func verdictOn(err error) issuerVerdict {
 	return issuerUnclear
 }
 
-// issuerFailure converts an error of package oauth2, which may quote a whole answer. secret was in the request.
+// issuerFailure converts an error of package oauth2 to an *issuerError. The original may quote an entire response,
+// so issuerFailure shortens it and hides tokens in it, including secret, which was in the request.
 func issuerFailure(err error, secret string) error {
 	e := &issuerError{verdict: issuerBusy, text: "the issuer cannot be asked: " + err.Error()}
-	if said, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
-		e.verdict = judgeAnswer(said.Response.StatusCode, said.ErrorCode)
-		e.text = "the issuer answers " + cmp.Or(said.ErrorCode, said.Response.Status)
-		if said.ErrorDescription != "" {
-			e.text += " (" + said.ErrorDescription + ")"
+	if response, ok := errors.AsType[*oauth2.RetrieveError](err); ok {
+		e.verdict = judgeAnswer(response.Response.StatusCode, response.ErrorCode)
+		e.text = "the issuer answers " + cmp.Or(response.ErrorCode, response.Response.Status)
+		if response.ErrorDescription != "" {
+			e.text += " (" + response.ErrorDescription + ")"
 		}
 	}
 	if secret != "" {
 		e.text = strings.ReplaceAll(e.text, secret, "(a token)")
 	}
-	e.text = issuerText(creds.HideTokens(e.text), 400)
+	const maxLength = 400
+	e.text = issuerText(creds.HideTokens(e.text), maxLength)
 	return e
 }
 
-// judgeAnswer decides by the HTTP status and the error code of an answer (RFC 6749, section 5.2). Issuers add codes of
-// their own, such as interaction_required, so any code is a refusal unless it asks for patience.
+// judgeAnswer classifies a response by its HTTP status and OAuth error code (RFC 6749, section 5.2). Issuers add
+// codes of their own, such as interaction_required, so every code is a refusal unless it is known to be temporary.
 func judgeAnswer(status int, code string) issuerVerdict {
 	switch {
 	case status >= http.StatusInternalServerError, status == http.StatusTooManyRequests, status == http.StatusRequestTimeout:

@@ -9,24 +9,25 @@ import (
 	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
-// LineReader cuts its input into lines. Lines longer than limit are an error: memory stays bounded
-// whatever comes in.
+// LineReader splits its input into lines. A line longer than Limit is an error, which bounds the memory for any
+// input.
 type LineReader struct {
 	r     *bufio.Reader
-	Limit int
+	Limit int    // in bytes
 	long  []byte // a line that did not fit the reader's buffer
 	Line  int    // number of the line last returned, from 1
 }
 
-// ErrLongLine is what a line unwraps to that is longer than the limit.
+// ErrLongLine is wrapped by the error for a line that is longer than the limit.
 var ErrLongLine = errors.New("it is longer")
 
+// NewLineReader returns a reader of lines that have at most limit bytes.
 func NewLineReader(r io.Reader, limit int) *LineReader {
 	return &LineReader{r: bufio.NewReaderSize(r, 256<<10), Limit: limit}
 }
 
-// Next gives the next line without its newline, valid until the call after; io.EOF after the last. A last line
-// need not end in a newline.
+// Next returns the next line without its newline, or io.EOF after the last line. The result is valid until the next
+// call. The last line need not end in a newline.
 func (l *LineReader) Next() ([]byte, error) {
 	l.Line++
 	b, err := l.r.ReadSlice('\n')
@@ -44,7 +45,7 @@ func (l *LineReader) Next() ([]byte, error) {
 		b = b[:len(b)-1]
 	case errors.Is(err, io.EOF) && len(b) == 0:
 		return nil, io.EOF
-	case errors.Is(err, io.EOF), errors.Is(err, bufio.ErrBufferFull): // too long, said below
+	case errors.Is(err, io.EOF), errors.Is(err, bufio.ErrBufferFull): // the last line, or one that is too long
 	default:
 		return nil, err
 	}

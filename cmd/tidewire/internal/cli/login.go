@@ -53,7 +53,11 @@ func (a *App) LoginOf(e *ContextEntry) *Login {
 	}
 	addresses := slices.Compact(slices.Sorted(slices.Values(HostPorts(e.Server))))
 	sum := sha256.Sum256([]byte(e.Name + " " + strings.Join(addresses, ",")))
-	l := &Login{For: e.Server, app: a, path: filepath.Join(filepath.Dir(contexts), "logins", fmt.Sprintf("%x.json", sum[:12]))}
+	l := &Login{
+		For:  e.Server,
+		app:  a,
+		path: filepath.Join(filepath.Dir(contexts), "logins", fmt.Sprintf("%x.json", sum[:12])),
+	}
 	if e.Name != "" {
 		l.For = "context " + e.Name
 	}
@@ -85,7 +89,7 @@ func (l *Login) Store(is Issuer, t Tokens, ca string) error {
 	}
 	defer unlock()
 	s := &session{Issuer: is, CA: ca}
-	s.take(t)
+	s.setTokens(t)
 	return replaceJSON(l.path, s)
 }
 
@@ -119,7 +123,7 @@ func (l *Login) read() (*session, error) {
 	return s, nil
 }
 
-// token is a bearer.Source. It refreshes the token after half of its lifetime.
+// token returns a valid token, as a bearer.Source. It refreshes the token after half of its lifetime.
 func (l *Login) token(ctx context.Context) (string, error) {
 	s, err := l.read()
 	if err == nil && s.due() {
@@ -127,8 +131,9 @@ func (l *Login) token(ctx context.Context) (string, error) {
 	}
 	switch {
 	case err != nil && l.Exists() && s != nil: // the refresh token is still good
-		return "", loginError{error: fmt.Errorf("the sign-in for %s cannot be renewed now: %w; try again when the issuer answers", l.For, err)}
-	case err != nil:
+		why := fmt.Errorf("the sign-in for %s cannot be renewed now: %w; try again when the issuer answers", l.For, err)
+		return "", loginError{error: why}
+	case err != nil: // reported below
 	case time.Now().Before(s.Expires):
 		return s.Token, nil
 	case s.Ended != "":
@@ -136,13 +141,15 @@ func (l *Login) token(ctx context.Context) (string, error) {
 	default:
 		err = errors.New("the token has expired, and the issuer gave no refresh token")
 	}
-	return "", loginError{error: fmt.Errorf("the sign-in for %s cannot be renewed: %w; run `tidewire login` again", l.For, err), ended: true}
+	why := fmt.Errorf("the sign-in for %s cannot be renewed: %w; run `tidewire login` again", l.For, err)
+	return "", loginError{error: why, ended: true}
 }
 
 // refreshPause is the longest wait after a refresh has failed, while the token is still valid.
 const refreshPause = 30 * time.Second
 
-// refresh gets new tokens, unless another command has just done that. A failure is an error only if the old token has expired.
+// refresh gets new tokens, unless another command has just done that. A failure is an error only if the old token has
+// expired.
 func (l *Login) refresh(ctx context.Context) (*session, error) {
 	unlock, err := lockFile(l.path)
 	if err != nil {
@@ -166,7 +173,7 @@ func (l *Login) refresh(ctx context.Context) (*session, error) {
 	}
 	switch left := time.Until(s.Expires); {
 	case err == nil:
-		s.take(t)
+		s.setTokens(t)
 	case verdictOn(err) == issuerRefuses:
 		s.RefreshToken = ""
 		s.Ended = err.Error()
@@ -184,10 +191,12 @@ func (a *App) AwaitRefresh() {
 	defer a.refreshing.Unlock()
 }
 
+// due reports whether it is time to refresh the token, and whether that is possible.
 func (s *session) due() bool { return s.RefreshToken != "" && !time.Now().Before(s.Refresh) }
 
-// take notes new tokens. It counts their lifetime from now, so that the clock of this machine may differ from the issuer's.
-func (s *session) take(t Tokens) {
+// setTokens stores new tokens in s. It counts their lifetime from now, so that the clock of this machine may differ
+// from the issuer's.
+func (s *session) setTokens(t Tokens) {
 	jwt, _ := creds.ParseJWT(t.JWT) // the Issuer has checked it
 	lifetime := time.Until(jwt.Expires)
 	if !jwt.Issued.IsZero() {

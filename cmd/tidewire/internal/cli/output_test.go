@@ -21,7 +21,7 @@ func TestPace(t *testing.T) {
 		{0, 100, 10 * time.Second, ", 10s"},
 		{200, 100, 10 * time.Second, ", 10s"},
 	} {
-		if got := pace(x.done, x.total, x.took); got != x.want {
+		if got := timeText(x.done, x.total, x.took); got != x.want {
 			t.Errorf("%d of %d after %v: %q, want %q", x.done, x.total, x.took, got, x.want)
 		}
 	}

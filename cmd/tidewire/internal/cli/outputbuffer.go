@@ -5,30 +5,34 @@ import (
 	"sync"
 )
 
+// outputBytes is how many bytes may wait in an Output before Append blocks.
 const outputBytes = 1 << 20
 
-// Output writes appended bytes on its own goroutine. While one write runs, output collects the bytes of the next. So bytes never wait
-// for a timer, and under load the writes are large.
+// Output is a buffered writer that writes on its own goroutine. While one write runs, it collects the bytes for the
+// next. So bytes never wait for a timer, and under load the writes are large.
 type Output struct {
 	w      io.Writer
-	Direct bool // append writes by itself, and returns when the bytes are written
+	Direct bool // Append does the write itself, and returns when the bytes are written
 
 	mu     sync.Mutex
-	work   sync.Cond // bytes to write, or closed
-	room   sync.Cond // fewer than outputBytes wait
+	work   sync.Cond // signalled when there are bytes to write, or at Close
+	room   sync.Cond // signalled when buf was emptied, or a write has failed
 	buf    []byte
 	closed bool
 	err    error
 	ended  chan struct{}
 }
 
+// NewOutput returns an Output that writes to w. The caller must close it.
 func NewOutput(w io.Writer) *Output {
 	o := &Output{w: w, ended: make(chan struct{})}
-	o.work.L, o.room.L = &o.mu, &o.mu
+	o.work.L = &o.mu
+	o.room.L = &o.mu
 	go o.run()
 	return o
 }
 
+// run writes the buffer whenever it has bytes, until Close or an error. It alternates between two buffers.
 func (o *Output) run() {
 	defer close(o.ended)
 	var taken []byte
@@ -53,7 +57,7 @@ func (o *Output) run() {
 	}
 }
 
-// Append adds what f appends. It waits while too much is unwritten, and returns what a write failed with.
+// Append lets f append to the buffer. It blocks while the buffer is full, and returns the error of a failed write.
 func (o *Output) Append(f func([]byte) []byte) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -73,7 +77,7 @@ func (o *Output) Append(f func([]byte) []byte) error {
 	return o.err
 }
 
-// Close writes what is left.
+// Close writes the remaining bytes, and returns the error of a failed write.
 func (o *Output) Close() error {
 	o.mu.Lock()
 	o.closed = true
@@ -83,7 +87,7 @@ func (o *Output) Close() error {
 	return o.err
 }
 
-// Failed is what a write failed with, or nil.
+// Failed returns the error of a failed write, or nil.
 func (o *Output) Failed() error {
 	o.mu.Lock()
 	defer o.mu.Unlock()

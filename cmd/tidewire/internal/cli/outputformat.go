@@ -29,10 +29,11 @@ const (
 
 // View prints the result of a command in the format of --output.
 type View struct {
-	app    *App
-	lines  bool         // the command prints one value on each line, as the values arrive; otherwise it prints a single value
+	app *App
+	// the command prints one value on each line, as the values arrive; otherwise it prints a single value
+	lines  bool
 	Schema reflect.Type // type of a value
-	OfMany reflect.Type // type of the result for many records; nil: the same as schema
+	OfMany reflect.Type // type of the result for many records; nil: the same as Schema
 }
 
 // View adds the flags --output and --json to c. value has the type that JSON and YAML show.
@@ -46,7 +47,8 @@ func (a *App) View(c *cobra.Command, value any, formats ...string) *View {
 	}
 	a.Views[c] = v
 	a.Format = FormatText
-	a.Choose(c, c.Flags(), &a.Format, "output", "o", append(formats, formatSchema), "`FORMAT` of the result: "+strings.Join(formats, ", ")+"; help: its schema")
+	usage := "`FORMAT` of the result: " + strings.Join(formats, ", ") + "; help: its schema"
+	a.Choose(c, c.Flags(), &a.Format, "output", "o", append(formats, formatSchema), usage)
 	c.Flags().BoolFunc("json", "short for --output json", func(s string) error {
 		on, err := strconv.ParseBool(s)
 		if on {
@@ -60,6 +62,7 @@ func (a *App) View(c *cobra.Command, value any, formats ...string) *View {
 // Is reports whether format is the format of --output.
 func (v *View) Is(format string) bool { return v.app.Format == format }
 
+// Wide reports whether the user has asked for --output wide.
 func (v *View) Wide() bool { return v.Is(FormatWide) }
 
 // Print prints value as JSON or YAML, or calls text to print it as text.
@@ -85,8 +88,9 @@ func writeYAML(w io.Writer, v any) error {
 	if err := yaml.Unmarshal([]byte(flow), &n); err != nil {
 		return err
 	}
-	unflow(&n)
-	if b, err = yaml.Dump(&n, yaml.WithV3Defaults(), yaml.WithIndent(2), yaml.WithLineWidth(-1)); err == nil {
+	clearFlowStyle(&n)
+	b, err = yaml.Dump(&n, yaml.WithV3Defaults(), yaml.WithIndent(2), yaml.WithLineWidth(-1))
+	if err == nil {
 		_, err = w.Write(b)
 	}
 	return err
@@ -95,7 +99,8 @@ func writeYAML(w io.Writer, v any) error {
 // nonCharacters escapes what JSON may contain as it is, but YAML may not.
 var nonCharacters = strings.NewReplacer("\ufffe", `\ufffe`, "\uffff", `\uffff`)
 
-// otherTypes matches what some readers take for another type than text, above all those of YAML 1.1, such as PyYAML.
+// otherTypes matches strings that some YAML parsers would read as a boolean, number, date or special key if they
+// had no quotes. That is mainly a problem of YAML 1.1 parsers, such as PyYAML.
 var otherTypes = regexp.MustCompile(`^(` + strings.Join([]string{
 	`(?i:y|n|yes|no|on|off)|=|<<`,
 	`[-+]?0(b[01_]+|o[0-7_]+|x[[:xdigit:]_]+)`,
@@ -103,19 +108,23 @@ var otherTypes = regexp.MustCompile(`^(` + strings.Join([]string{
 	`\d{4}-\d\d?-\d\d?([Tt \t].*)?`,
 }, "|") + `)$`)
 
-// oddLines matches lines on which readers disagree: the line breaks that only YAML 1.1 knows, and a line of blanks.
+// oddLines matches text on which YAML parsers disagree: the line breaks that only YAML 1.1 knows, and a line of
+// blanks.
 var oddLines = regexp.MustCompile(`(?m)[\x{2028}\x{2029}]|^[ \t]+$`)
 
-// unflow lets the encoder choose the style again. Empty lists and objects have none but the flow style.
-func unflow(n *yaml.Node) {
+// clearFlowStyle removes the JSON style from n and its children, so that the encoder writes block YAML. Empty lists
+// and objects keep their brackets, and strings that may need quotes keep those.
+func clearFlowStyle(n *yaml.Node) {
 	value := []byte(n.Value)
-	escaped := !bytes.Equal(prose.PrintableLines(value), value) // only in double quotes do the escapes of SafeOutput keep the value
+	// SafeOutput escapes control characters, and YAML reads such escapes only within double quotes.
+	escaped := !bytes.Equal(prose.PrintableLines(value), value)
 	mayNeedQuotes := escaped || otherTypes.Match(value) || oddLines.Match(value)
-	if n.Kind == yaml.ScalarNode && !mayNeedQuotes || len(n.Content) > 0 {
+	plainScalar := n.Kind == yaml.ScalarNode && !mayNeedQuotes
+	if plainScalar || len(n.Content) > 0 {
 		n.Style = 0
 	}
 	for _, c := range n.Content {
-		unflow(c)
+		clearFlowStyle(c)
 	}
 }
 
@@ -138,12 +147,14 @@ func (c choice) Set(s string) error {
 }
 
 // Choose adds a flag that takes one of a few words, and completes them.
-func (a *App) Choose(c *cobra.Command, f *pflag.FlagSet, value *string, name, short string, allowed []string, usage string) {
-	f.VarP(choice{value, allowed}, name, short, usage)
+func (a *App) Choose(
+	c *cobra.Command, f *pflag.FlagSet, value *string, name, short string, allowed []string, usage string,
+) {
+	f.VarP(choice{value: value, allowed: allowed}, name, short, usage)
 	a.CompleteFlag(c, name, cobra.FixedCompletions(allowed, cobra.ShellCompDirectiveNoFileComp))
 }
 
-// WriteJSON writes v as one object, for programs.
+// WriteJSON writes v as indented JSON.
 func WriteJSON(w io.Writer, v any) error {
 	enc := json.NewEncoder(w)
 	enc.SetEscapeHTML(false)

@@ -8,20 +8,21 @@ import (
 	"time"
 )
 
-// SchemaField is one field of what a verb prints as JSON: where it stands, its type and meaning.
+// SchemaField describes one field of a command's JSON output: its path, its type and its meaning.
 type SchemaField struct{ Path, Kind, Doc string }
 
-// shaped is a type that writes JSON of its own: a value that looks like what it writes.
+// shaped is a type with its own JSON encoding. JSONShape returns a value whose fields describe that encoding.
 type shaped interface{ JSONShape() any }
 
-// SchemaOf lists the fields of a type in the order in which they are printed, those of objects within
-// below them: partitions[].number.
+// SchemaOf lists the JSON fields of a type in the order in which they are printed. Nested fields follow their
+// parent, with paths such as partitions[].number.
 func SchemaOf(t reflect.Type) []SchemaField {
 	var out []SchemaField
 	walkSchema(t, "", &out)
 	return out
 }
 
+// walkSchema appends the fields of t to out. path is the path of t itself.
 func walkSchema(t reflect.Type, path string, out *[]SchemaField) {
 	for t.Kind() == reflect.Pointer || isList(t) {
 		if isList(t) {
@@ -29,7 +30,7 @@ func walkSchema(t reflect.Type, path string, out *[]SchemaField) {
 		}
 		t = t.Elem()
 	}
-	t = shape(t)
+	t = encodedType(t)
 	if t.Kind() != reflect.Struct || t == reflect.TypeFor[time.Time]() {
 		return
 	}
@@ -47,22 +48,25 @@ func walkSchema(t reflect.Type, path string, out *[]SchemaField) {
 		if strings.Contains(options, "omitempty") {
 			kind += ", may be missing"
 		}
-		*out = append(*out, SchemaField{at, kind, f.Tag.Get("doc")})
+		*out = append(*out, SchemaField{Path: at, Kind: kind, Doc: f.Tag.Get("doc")})
 		walkSchema(f.Type, at, out)
 	}
 }
 
+// isList reports whether JSON encodes t as an array. A []byte becomes a string.
 func isList(t reflect.Type) bool {
 	return t.Kind() == reflect.Slice && t.Elem().Kind() != reflect.Uint8
 }
 
-func shape(t reflect.Type) reflect.Type {
+// encodedType returns the type whose fields describe the JSON of t. That is t itself, unless t is shaped.
+func encodedType(t reflect.Type) reflect.Type {
 	if s, ok := reflect.New(t).Interface().(shaped); ok {
 		return reflect.TypeOf(s.JSONShape())
 	}
 	return t
 }
 
+// kindOf names the JSON type of t for the user.
 func kindOf(t reflect.Type) string {
 	switch t {
 	case reflect.TypeFor[time.Time]():
@@ -90,7 +94,7 @@ func kindOf(t reflect.Type) string {
 	return "whole number"
 }
 
-// printSchema is -o help.
+// printSchema prints the schema of the command's JSON output, for `--output help`.
 func (v *View) printSchema() {
 	fmt.Fprintf(v.app.Out, "-o json prints %s:\n\n", v.Shows())
 	v.app.Table(schemaRows(v.Schema))
@@ -100,7 +104,7 @@ func (v *View) printSchema() {
 	}
 }
 
-// Shows is what JSON has as its outermost.
+// Shows describes the top level of the command's JSON output, such as "a list of objects".
 func (v *View) Shows() string {
 	switch {
 	case v.lines:

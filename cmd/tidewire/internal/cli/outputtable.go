@@ -11,24 +11,27 @@ import (
 )
 
 const (
+	// ColumnGap is the number of spaces between two columns.
 	ColumnGap = 2
-	columnMin = 8 // a column is not cut below that
+	// columnMin is the width below which no column is truncated.
+	columnMin = 8
 )
 
-// Table writes rows in columns. On a terminal the widest columns are cut until a row fits its width;
-// elsewhere nothing is cut.
+// Table writes rows in columns. On a terminal, it truncates the widest columns until the rows fit. Other outputs
+// get the full text.
 func (a *App) Table(rows [][]string) { a.Columns(rows, false) }
 
-// Headed is a table whose first row is the head.
+// Headed writes a table as Table does, with the first row as its header.
 func (a *App) Headed(rows [][]string) { a.Columns(rows, true) }
 
-// Uncut is headed for a table of which the user must see every word, even if the terminal wraps its lines.
+// Uncut writes a table with a header, and truncates nothing, even if the terminal then wraps its lines.
 func (a *App) Uncut(rows [][]string) {
 	defer func(width int) { a.Width = width }(a.Width)
 	a.Width = 0
 	a.Headed(rows)
 }
 
+// Columns writes rows as Table describes. With head, the first row is bold if the output has colours.
 func (a *App) Columns(rows [][]string, head bool) {
 	widths := ColumnWidths(rows)
 	if a.Width > 0 {
@@ -62,6 +65,7 @@ func cellText(cell string) (style, text string) {
 	return style, prose.Printable(text)
 }
 
+// ColumnWidths returns the width of the widest cell in each column, in terminal cells.
 func ColumnWidths(rows [][]string) []int {
 	var widths []int
 	for _, row := range rows {
@@ -76,7 +80,7 @@ func ColumnWidths(rows [][]string) []int {
 	return widths
 }
 
-// narrow takes from the widest columns until all fit total.
+// narrow reduces the widest columns until the table fits into the width total, or no column exceeds columnMin.
 func narrow(widths []int, total int) {
 	sum := ColumnGap * (len(widths) - 1)
 	for _, w := range widths {
@@ -91,14 +95,15 @@ func narrow(widths []int, total int) {
 	}
 }
 
-// Details writes names and values; a value that does not fit the terminal goes on in lines below.
+// Details writes rows of a name and a value. A value that does not fit the terminal continues on the next lines.
 func (a *App) Details(rows [][]string) {
 	if a.Width > 0 {
 		rows = wrapValues(rows, a.Width)
 	}
-	a.Columns(rows, false)
+	a.Table(rows)
 }
 
+// wrapValues splits each value at spaces into rows that fit the width total. Only the first row has the name.
 func wrapValues(rows [][]string, total int) (out [][]string) {
 	room := max(total-ColumnWidths(rows)[0]-ColumnGap, 2*columnMin)
 	for _, row := range rows {

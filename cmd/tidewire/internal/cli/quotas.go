@@ -38,7 +38,8 @@ func QuotaText(l auth.Limit, n uint64) string {
 
 var errSlowed = errors.New("the node throttles this client")
 
-// Slowed returns an error that names a rate that has slowed this client down in the last minute, or nil.
+// Slowed explains why the nodes throttle this client. It returns an error that names a rate limit which the client
+// has reached in the last minute, or nil.
 func (cn *Connection) Slowed() (why error) {
 	if c := cn.latest.Load(); c != nil {
 		if limit, is := errors.AsType[*client.Error](c.Throttled()); is {
@@ -47,11 +48,14 @@ func (cn *Connection) Slowed() (why error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 2*silentAfter) // the node waits for the other nodes
 	defer cancel()
-	_ = cn.AskAdmin(ctx, func(ctx context.Context, conn *grpc.ClientConn) error { // the caller has an error to report anyway
+	// A failure is ignored, because the caller has an error to report anyway.
+	_ = cn.AskAdmin(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
 		got, err := adminv1.NewQuotaServiceClient(conn).ListQuotas(ctx, &adminv1.ListQuotasRequest{Own: true, Usage: true})
 		for _, q := range got.GetQuotas() {
 			for i, n := range applyplan.Amounts(q.Limits) {
-				if l := auth.Limit(i); n > 0 && l <= auth.ReadRecords && slices.Contains(q.Reached, l.String()) && why == nil {
+				l := auth.Limit(i)
+				reachedRate := n > 0 && applyplan.IsRate(l) && slices.Contains(q.Reached, l.String())
+				if reachedRate && why == nil {
 					why = fmt.Errorf("%w: %s has reached its quota %s of %s", errSlowed, q.Who, l, QuotaText(l, n))
 				}
 			}

@@ -20,36 +20,44 @@ import (
 
 const retryPause = 250 * time.Millisecond
 
-// whileTransient calls ask again while a node refuses it for a cause that passes by itself, or while the next token
+// whileTransient calls ask, and retries it while a node refuses it for a transient cause, or while the next token
 // is late. If ctx ends first, it returns the last refusal.
 func (cn *Connection) whileTransient(ctx context.Context, ask func() error) error {
 	err := ask()
 	first := time.Now()
-	mayPass := func(e *client.Error) bool {
-		return e.Transient || e.Detail == wire.DetailDiskFull && time.Since(first) < link.DiskRecheck
+	isTransient := func(e *client.Error) bool {
+		return e.Transient || (e.Detail == wire.DetailDiskFull && time.Since(first) < link.DiskRecheck)
 	}
-	for told := refusalIn(err); told != nil && mayPass(told) || cn.Proof.awaitsToken(err); told = refusalIn(err) {
+	for {
+		refusal := refusalIn(err)
+		transient := refusal != nil && isTransient(refusal)
+		if !transient && !cn.Proof.awaitsToken(err) {
+			return err
+		}
 		if !backoff.Sleep(ctx, retryPause) {
 			return err
 		}
 		next := ask()
-		late := status.Code(next) == codes.DeadlineExceeded || next != nil && ctx.Err() != nil
-		starts := told != nil && told.Detail == wire.DetailStarting
-		opens := starts && unconnected(next) // a node that has joined closes its port for a moment
-		if !late && !opens {
+
+		// In two cases the earlier refusal says more than the new error, and stays. One is a timeout. The other is a
+		// starting node, which closes its port for a moment after it has joined.
+		timedOut := status.Code(next) == codes.DeadlineExceeded || (next != nil && ctx.Err() != nil)
+		wasStarting := refusal != nil && refusal.Detail == wire.DetailStarting
+		reopensPort := wasStarting && unconnected(next)
+		if !timedOut && !reopensPort {
 			err = next
 		}
 	}
-	return err
 }
 
 // unconnected reports whether a connection has failed without an answer of a node.
 func unconnected(err error) bool {
 	p, ok := errors.AsType[*problem.Error](err)
-	return ok && refusalIn(err) == nil && slices.Contains([]explain.ID{explain.NotConnected, explain.NotTidewire, explain.Disconnected}, p.ID)
+	return ok && refusalIn(err) == nil &&
+		slices.Contains([]explain.ID{explain.NotConnected, explain.NotTidewire, explain.Disconnected}, p.ID)
 }
 
-// reworded is an error that is printed in place of another one, and keeps its fields.
+// reworded is an error that is printed in place of original. refusalIn still finds the fields of original.
 type reworded struct {
 	error
 	original error
@@ -57,18 +65,20 @@ type reworded struct {
 
 func (r *reworded) Unwrap() error { return r.error }
 
-// Concerning gives the fields of a lasting refusal to an error that a command has found by itself.
+// Concerning attaches about to an error that the command has found itself, so that it is reported with the same
+// fields as a node's permanent refusal.
 func Concerning(err error, about wire.About) error {
-	return &reworded{err, &client.Error{About: about}}
+	return &reworded{error: err, original: &client.Error{About: about}}
 }
 
-// refusalIn returns the error of the client or of the admin API that err has; nil if there is none.
+// refusalIn returns the *client.Error in err, or the refusal of the admin API converted to one. It returns nil if
+// err has neither.
 func refusalIn(err error) *client.Error {
 	if r, ok := errors.AsType[*reworded](err); ok {
 		err = r.original
 	}
-	if told := errorinfo.Decode(err); told.Reason != "" {
-		return &client.Error{Code: told.Code, Transient: told.Transient(), About: told.About}
+	if info := errorinfo.Decode(err); info.Reason != "" {
+		return &client.Error{Code: info.Code, Transient: info.Transient(), About: info.About}
 	}
 	e, _ := errors.AsType[*client.Error](err)
 	return e

@@ -11,14 +11,19 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// Access makes one request about rules or tokens.
-func (cn *Connection) Access(ctx context.Context, what string, f func(context.Context, adminv1.AccessServiceClient) error) error {
+// This file has shortcuts for calling the services of the admin API. The parameter "what" is the start of the error
+// message, such as "the quotas cannot be read".
+
+// Access calls f with a client of the service for ACLs and tokens.
+func (cn *Connection) Access(
+	ctx context.Context, what string, f func(context.Context, adminv1.AccessServiceClient) error,
+) error {
 	return cn.AdminCall(ctx, explain.AccessRequest, what, func(ctx context.Context, conn *grpc.ClientConn) error {
 		return f(ctx, adminv1.NewAccessServiceClient(conn))
 	})
 }
 
-// DeletedStreams are those that wait for their purge.
+// DeletedStreams returns the streams that are deleted, but not purged yet.
 func DeletedStreams(ctx context.Context, s adminv1.StreamServiceClient) ([]*adminv1.Stream, error) {
 	all, _, err := ListStreams(ctx, s, &adminv1.ListStreamsRequest{ShowDeleted: true, ShowPartitions: true})
 	return slices.DeleteFunc(all, func(st *adminv1.Stream) bool { return st.DeleteTime == nil }), err
@@ -34,8 +39,10 @@ type ConsumerList struct {
 // ListConsumers returns all consumers, and the names of the partitions that did not answer.
 func ListConsumers(ctx context.Context, s adminv1.ConsumerServiceClient, separate bool) (list ConsumerList, err error) {
 	known := make(map[string]bool)
-	for token := ""; ; {
-		page, err := s.ListConsumers(ctx, &adminv1.ListConsumersRequest{PageSize: 1000, PageToken: token, Separate: separate})
+	token := ""
+	for {
+		page, err := s.ListConsumers(ctx, &adminv1.ListConsumersRequest{PageSize: 1000, PageToken: token,
+			Separate: separate})
 		if err != nil {
 			return ConsumerList{}, err
 		}
@@ -57,8 +64,11 @@ func ListConsumers(ctx context.Context, s adminv1.ConsumerServiceClient, separat
 }
 
 // ListStreams returns the streams of all pages of r. partial says that the cluster has more than the user may see.
-func ListStreams(ctx context.Context, s adminv1.StreamServiceClient, r *adminv1.ListStreamsRequest) (all []*adminv1.Stream, partial bool, err error) {
-	for r.PageSize = 1000; ; {
+func ListStreams(
+	ctx context.Context, s adminv1.StreamServiceClient, r *adminv1.ListStreamsRequest,
+) (all []*adminv1.Stream, partial bool, err error) {
+	r.PageSize = 1000
+	for {
 		page, err := s.ListStreams(ctx, r)
 		if err != nil {
 			return nil, false, err
@@ -81,14 +91,19 @@ func (cn *Connection) Stream(ctx context.Context, r *adminv1.GetStreamRequest) (
 	return st
 }
 
-func (cn *Connection) Backups(ctx context.Context, what string, f func(context.Context, adminv1.BackupServiceClient) error) error {
+// Backups calls f with a client of the backup service.
+func (cn *Connection) Backups(
+	ctx context.Context, what string, f func(context.Context, adminv1.BackupServiceClient) error,
+) error {
 	return cn.AdminCall(ctx, explain.StreamRequest, what, func(ctx context.Context, conn *grpc.ClientConn) error {
 		return f(ctx, adminv1.NewBackupServiceClient(conn))
 	})
 }
 
-// Consumers makes one request about consumers.
-func (cn *Connection) Consumers(ctx context.Context, what string, f func(context.Context, adminv1.ConsumerServiceClient) error) error {
+// Consumers calls f with a client of the consumer service.
+func (cn *Connection) Consumers(
+	ctx context.Context, what string, f func(context.Context, adminv1.ConsumerServiceClient) error,
+) error {
 	return cn.AdminCall(ctx, explain.ConsumerRequest, what, func(ctx context.Context, conn *grpc.ClientConn) error {
 		return f(ctx, adminv1.NewConsumerServiceClient(conn))
 	})
@@ -104,8 +119,10 @@ func (cn *Connection) Consumer(ctx context.Context, what, name string) (one *adm
 	return one, err
 }
 
-// Quotas makes one request about quotas.
-func (cn *Connection) Quotas(ctx context.Context, what string, f func(context.Context, adminv1.QuotaServiceClient) error) error {
+// Quotas calls f with a client of the quota service.
+func (cn *Connection) Quotas(
+	ctx context.Context, what string, f func(context.Context, adminv1.QuotaServiceClient) error,
+) error {
 	return cn.AdminCall(ctx, explain.AccessRequest, what, func(ctx context.Context, conn *grpc.ClientConn) error {
 		return f(ctx, adminv1.NewQuotaServiceClient(conn))
 	})

@@ -7,19 +7,22 @@ import (
 	"time"
 )
 
-// skippingSilent yields the first address, and those of the others that are not silent. An address is silent if it says nothing
-// for patience after another has answered, like that of a frozen node. A request there would use up the whole timeout.
+// skippingSilent yields the addresses that are worth trying, in order. It always yields the first one. It skips
+// another one if that is silent, like a frozen node, where a request would use up the entire timeout. An address is
+// silent if it has not answered a probe within grace after the first answer of any address.
 //
-// It probes the addresses only when the first is of no use. stop ends the probes.
-func (cn *Connection) skippingSilent(ctx context.Context, addresses []string, patience time.Duration) (usable iter.Seq[string], stop func()) {
+// The probes begin only when the caller asks for a second address. stop ends them.
+func (cn *Connection) skippingSilent(
+	ctx context.Context, addresses []string, grace time.Duration,
+) (usable iter.Seq[string], stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
-	answered := sync.OnceFunc(func() { time.AfterFunc(patience, cancel) })
-	silent := make([]func() bool, len(addresses)) // each waits for its probe
+	startGrace := sync.OnceFunc(func() { time.AfterFunc(grace, cancel) })
+	silent := make([]func() bool, len(addresses)) // each probes its address once, and blocks until it has the result
 	for i, address := range addresses {
 		silent[i] = sync.OnceValue(func() bool {
 			_, _, err := cn.Proof.Get(ctx, address, "/version")
 			if err == nil {
-				answered()
+				startGrace()
 			}
 			return err != nil && ctx.Err() != nil
 		})
@@ -41,5 +44,8 @@ func (cn *Connection) skippingSilent(ctx context.Context, addresses []string, pa
 			}
 		}
 	}
-	return usable, func() { cancel(); probes.Wait() }
+	return usable, func() {
+		cancel()
+		probes.Wait()
+	}
 }

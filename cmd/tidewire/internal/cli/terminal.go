@@ -10,14 +10,14 @@ import (
 	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
-// SafeOutput is the writer through which commands print. It escapes control characters, except newline and tab, so that no text of a
-// user or a node can command a terminal. It does so for pipes too, because they often end at a terminal. Each write must consist of whole
-// characters.
+// SafeOutput is the writer through which commands print. It escapes control characters, except newline and tab, so
+// that text from a user or a node cannot control the terminal. It does so for pipes too, because they often end at
+// a terminal. A write must not split a character.
 //
 // It also remembers the last failed write, so that commands need not check every write.
 type SafeOutput struct {
 	w     io.Writer
-	exact bool // escape nothing; see app.ExactIfPiped
+	exact bool // escape nothing; see App.ExactIfPiped
 
 	mu  sync.Mutex // guards err
 	err error
@@ -41,21 +41,23 @@ func (o *SafeOutput) Write(b []byte) (int, error) {
 	return min(n, len(b)), err
 }
 
+// Failed returns the error of the last failed write, or nil.
 func (o *SafeOutput) Failed() error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.err
 }
 
-// ExactIfPiped is for commands whose purpose is the bytes of keys and values. After it, a pipe or a file at standard output gets these
-// bytes unchanged, except in the wide format, which is for people. Call it before the first write.
+// ExactIfPiped turns escaping off if stdout is a pipe or a file, except in the wide format, which is for people. It
+// is for commands that must output the exact bytes of keys and values. Call it before the first write.
 func (a *App) ExactIfPiped() {
 	if out, ok := a.Out.(*SafeOutput); ok {
 		out.exact = a.Width == 0 && a.Format != FormatWide
 	}
 }
 
-// Unescaped returns the writer behind w, for code that needs the file or that moves the cursor. Such code escapes users' text itself.
+// Unescaped returns the writer that a SafeOutput wraps, or else w. It is for code that needs the file or moves the
+// cursor. Such code must escape users' text itself.
 func Unescaped(w io.Writer) io.Writer {
 	if out, ok := w.(*SafeOutput); ok {
 		return out.w
@@ -81,7 +83,7 @@ func Paint(style, text string) string {
 	return string(styleMark) + style + "m" + text + string(styleMark) + "0m"
 }
 
-// unpaint undoes paint. style is empty if s is not painted.
+// unpaint undoes Paint. style is empty if s is not painted.
 func unpaint(s string) (style, text string) {
 	rest, painted := strings.CutPrefix(s, string(styleMark))
 	if !painted {
@@ -91,7 +93,7 @@ func unpaint(s string) (style, text string) {
 	return style, strings.TrimSuffix(text, string(styleMark)+"0m")
 }
 
-// Red is s in red on standard error.
+// Red returns s in red for standard error, if that has colours.
 func (a *App) Red(s string) string {
 	if !a.Color {
 		return s
@@ -99,7 +101,7 @@ func (a *App) Red(s string) string {
 	return Paint(StyleRed, s)
 }
 
-// Bad is s in red on standard output.
+// Bad returns s in red for standard output, if that has colours.
 func (a *App) Bad(s string) string {
 	if !a.OutColor {
 		return s
@@ -107,9 +109,11 @@ func (a *App) Bad(s string) string {
 	return Paint(StyleRed, s)
 }
 
-// EscapeOutput puts a SafeOutput in front of both outputs. The function that it returns reports a failed write of results.
+// EscapeOutput wraps stdout and stderr in a SafeOutput each. The function that it returns reports a failed write to
+// stdout.
 func (a *App) EscapeOutput() (failed func() error) {
 	out := &SafeOutput{w: a.Out}
-	a.Out, a.Err = out, &SafeOutput{w: a.Err}
+	a.Out = out
+	a.Err = &SafeOutput{w: a.Err}
 	return out.Failed
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// NodeList lists nodes.
+// NodeList formats node ids as "1,2,3", or as a dash if there are none.
 func NodeList(nodes []uint64) string {
 	var s []string
 	for _, n := range nodes {
@@ -21,7 +21,8 @@ func NodeList(nodes []uint64) string {
 	return prose.OrDash(strings.Join(s, ","))
 }
 
-// ConsumerUse says what a consumer reads, how far it is behind, and how many programs use it. Several teams may have its name.
+// ConsumerUse describes a consumer in one sentence: its filters, its lag and how many clients use it. That helps
+// the user to recognize it, since several teams may have chosen the same name.
 func ConsumerUse(c *adminv1.Consumer) string {
 	lag := "a lag of " + prose.AtMost(c.Lag.GetAtMost(), prose.Plural(c.Lag.GetRecords(), "record"))
 	if c.UnknownPartitions > 0 {
@@ -31,7 +32,7 @@ func ConsumerUse(c *adminv1.Consumer) string {
 		lag, prose.Numbered(len(c.Members), "client uses", "clients use"))
 }
 
-// OffsetsText is a half-open range of offsets.
+// OffsetsText formats the half-open range of offsets [start, end).
 func OffsetsText(start, end storage.Offset) string {
 	switch {
 	case end == math.MaxUint64:
@@ -42,7 +43,7 @@ func OffsetsText(start, end storage.Offset) string {
 	return fmt.Sprintf("offsets [%s, %s)", prose.Count(uint64(start)), prose.Count(uint64(end)))
 }
 
-// Quoted is b with everything unprintable escaped, cut at 80 bytes unless all of it is wanted.
+// Quoted returns b as a quoted Go string. Unless full is set, it truncates b to 80 bytes.
 func Quoted(b []byte, full bool) string {
 	const most = 80
 	if full || len(b) <= most {
@@ -51,10 +52,11 @@ func Quoted(b []byte, full bool) string {
 	return fmt.Sprintf("%s… %s bytes", strconv.Quote(string(b[:most])), prose.Count(len(b)))
 }
 
-// RestsOn is what an ack stands for.
+// RestsOn describes the durability that an ack guarantees, such as "fsynced on 2 of 3".
 func RestsOn(quorum, voters int) string { return fmt.Sprintf("fsynced on %d of %d", quorum, voters) }
 
 // MostParts is how many partitions or reasons a preview lists.
 const MostParts = 10
 
+// TimeLayout is the layout in which commands print the time of a record.
 const TimeLayout = recordjson.TimeLayout

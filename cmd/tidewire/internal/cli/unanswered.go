@@ -15,12 +15,13 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Unsure follows the words for a failed change if its outcome is unknown.
+// Unsure is appended to the message about a failed change if the change may still take effect.
 const Unsure = ", as far as is known: the change got no answer, and may take effect"
 
 // readOnly matches the gRPC methods that change nothing.
 var readOnly = regexp.MustCompile(`/(Get|List|Check|Examine|Explain|CanStop)\w*$`)
 
+// unansweredKey is the context key for the flag of watchChanges.
 type unansweredKey struct{}
 
 // watchChanges returns a context for admin calls, and a flag that is set when a change may have been made despite its
@@ -30,27 +31,31 @@ func watchChanges(ctx context.Context) (context.Context, *atomic.Bool) {
 	return context.WithValue(ctx, unansweredKey{}, unanswered), unanswered
 }
 
-// noteUnanswered is the interceptor that sets the flag of watchChanges.
-func noteUnanswered(ctx context.Context, method string, request, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker,
-	options ...grpc.CallOption) error {
+// noteUnanswered is the gRPC interceptor that sets the flag of watchChanges.
+func noteUnanswered(
+	ctx context.Context, method string, request, reply any,
+	conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption,
+) error {
 	err := invoke(ctx, method, request, reply, conn, options...)
-	if unanswered, watched := ctx.Value(unansweredKey{}).(*atomic.Bool); watched && leavesOpen(err) && changes(method, request) {
+	unanswered, watched := ctx.Value(unansweredKey{}).(*atomic.Bool)
+	if watched && outcomeUnknown(err) && isMutation(method, request) {
 		unanswered.Store(true)
 	}
 	return err
 }
 
-func changes(method string, request any) bool {
+// isMutation reports whether a call can change the cluster.
+func isMutation(method string, request any) bool {
 	if r, ok := request.(interface{ GetValidateOnly() bool }); ok {
 		return !r.GetValidateOnly()
 	}
 	return !readOnly.MatchString(method)
 }
 
-// leavesOpen reports whether a node may have carried out a call with this error.
-func leavesOpen(err error) bool {
-	if told := errorinfo.Decode(err); told.Reason != "" {
-		return told.Code == wire.CodeUnknownOutcome
+// outcomeUnknown reports whether a node may have carried out a call despite its error.
+func outcomeUnknown(err error) bool {
+	if info := errorinfo.Decode(err); info.Reason != "" {
+		return info.Code == wire.CodeUnknownOutcome
 	}
 	if errors.Is(err, bearer.ErrLate) { // the call was not sent
 		return false

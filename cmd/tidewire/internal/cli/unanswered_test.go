@@ -17,7 +17,7 @@ func TestWhichCallsChange(t *testing.T) {
 		{adminv1.ConsumerService_SeekConsumer_FullMethodName, &adminv1.SeekConsumerRequest{}, true},
 		{adminv1.QuotaService_SetQuota_FullMethodName, &adminv1.SetQuotaRequest{}, true},
 	} {
-		if changes(c.method, c.request) != c.want {
+		if isMutation(c.method, c.request) != c.want {
 			t.Errorf("%s with %v: want %t", c.method, c.request, c.want)
 		}
 	}

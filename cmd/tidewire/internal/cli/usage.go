@@ -21,8 +21,12 @@ func Subcommands(c *cobra.Command, args []string) error {
 	if c.HasParent() {
 		what = c.Name() + " command"
 	}
-	p := &problem.Error{ID: explain.UnknownVerb, What: fmt.Sprintf("there is no %s %q", what, args[0]), Code: problem.ExitUsage,
-		Todo: fmt.Sprintf("see %s --help", c.CommandPath())}
+	p := &problem.Error{
+		ID:   explain.UnknownVerb,
+		What: fmt.Sprintf("there is no %s %q", what, args[0]),
+		Code: problem.ExitUsage,
+		Todo: fmt.Sprintf("see %s --help", c.CommandPath()),
+	}
 	if near := c.SuggestionsFor(args[0]); len(near) > 0 {
 		if best := prose.Nearest(args[0], near); best != "" {
 			near = Union([]string{best}, near)
@@ -32,15 +36,16 @@ func Subcommands(c *cobra.Command, args []string) error {
 	return p
 }
 
-// CountsArguments is the annotation of a command with subcommands whose arguments are checked like those of a command without.
+// CountsArguments is a cobra annotation for a command that has subcommands and also checks arguments of its own.
 const CountsArguments = "counts arguments"
 
-// OnlyGroups reports whether an argument that c does not want is probably a misspelt subcommand.
+// OnlyGroups reports whether c only groups subcommands, so that an argument is probably a misspelt subcommand.
 func OnlyGroups(c *cobra.Command) bool {
 	return c.HasSubCommands() && c.Annotations[CountsArguments] == ""
 }
 
-// RefuseUnknown makes wrong arguments of c and of its subcommands usage errors.
+// RefuseUnknown makes c and all commands below it report unknown subcommands and wrong arguments as usage errors.
+// It also lets `--output help` print the schema before the arguments are checked.
 func (a *App) RefuseUnknown(c *cobra.Command) {
 	c.SuggestionsMinimumDistance = 2
 	if OnlyGroups(c) {
@@ -69,11 +74,16 @@ func (a *App) RefuseUnknown(c *cobra.Command) {
 	}
 }
 
-// Usage returns err as a usage error of the command c.
+// Usage returns err as a usage error of the command c. An err that has a *problem.Error stays as it is.
 func Usage(c *cobra.Command, err error) error {
 	if p := new(problem.Error); errors.As(err, &p) {
 		return err
 	}
-	return &problem.Error{ID: explain.Usage, What: c.CommandPath() + ": invalid usage", Err: err, Code: problem.ExitUsage,
-		Todo: "see " + c.CommandPath() + " --help"}
+	return &problem.Error{
+		ID:   explain.Usage,
+		What: c.CommandPath() + ": invalid usage",
+		Err:  err,
+		Code: problem.ExitUsage,
+		Todo: "see " + c.CommandPath() + " --help",
+	}
 }
