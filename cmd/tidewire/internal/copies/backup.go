@@ -43,8 +43,14 @@ const backupExample = `  tidewire backup create /var/backups/tidewire
 
 // BackupCommand returns `tidewire backup`.
 func BackupCommand(a *cli.App) *cobra.Command {
-	c := &cobra.Command{Use: "backup", Short: "Back up streams to a directory or S3, and restore them", Long: backupLong, Example: backupExample}
-	c.AddCommand(backupCreateCommand(a), backupLsCommand(a), backupShowCommand(a), backupVerifyCommand(a), backupRestoreCommand(a), backupRmCommand(a))
+	c := &cobra.Command{
+		Use:     "backup",
+		Short:   "Back up streams to a directory or S3, and restore them",
+		Long:    backupLong,
+		Example: backupExample,
+	}
+	c.AddCommand(backupCreateCommand(a), backupLsCommand(a), backupShowCommand(a), backupVerifyCommand(a),
+		backupRestoreCommand(a), backupRmCommand(a))
 	return c
 }
 
@@ -79,7 +85,8 @@ func withConsumers(n int) string {
 	return ", with " + prose.Plural(n, "consumer")
 }
 
-// noter returns a function that prints a note and adds it to notes, unless they have it. It is safe for concurrent use.
+// noter returns a function that prints a note and appends it to notes, unless it is there already. That function is
+// safe for concurrent use.
 func noter(a *cli.App, notes *[]string) func(string) {
 	var mu sync.Mutex
 	return func(text string) {
@@ -92,7 +99,7 @@ func noter(a *cli.App, notes *[]string) func(string) {
 	}
 }
 
-// backupProblem returns an error of package backup or objects as one for the user.
+// backupProblem converts an error of package backup or objects to one for the user.
 func backupProblem(what string, err error) error {
 	if _, ok := errors.AsType[*problem.Error](err); ok || err == nil {
 		return err
@@ -123,8 +130,8 @@ func openStore(c *cobra.Command, address string) (objects.Store, error) {
 	return store, nil
 }
 
-// locked calls f while no other command can change the store.
-func locked(ctx context.Context, a *cli.App, store objects.Store, f func(context.Context) error) error {
+// withLock calls f while no other command can change the store.
+func withLock(ctx context.Context, a *cli.App, store objects.Store, f func(context.Context) error) error {
 	held, release, err := backup.Lock(ctx, store, func(holder string) {
 		fmt.Fprintf(a.Err, "waiting: another command may be running (%s)\n", holder)
 	})
@@ -154,8 +161,9 @@ func backupLsCommand(a *cli.App) *cobra.Command {
 		Use:     "ls REPOSITORY",
 		Aliases: []string{"list"},
 		Short:   "List the backups in a repository",
-		Example: "  tidewire backup ls /var/backups/tidewire\n  tidewire backup ls 's3://backups/tidewire?region=eu-central-1' --json | jq '.[-1]'",
-		Args:    cobra.ExactArgs(1),
+		Example: "  tidewire backup ls /var/backups/tidewire\n" +
+			"  tidewire backup ls 's3://backups/tidewire?region=eu-central-1' --json | jq '.[-1]'",
+		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			store, err := openStore(c, args[0])
 			if err != nil {
@@ -191,7 +199,8 @@ func backupLsCommand(a *cli.App) *cobra.Command {
 					if len(b.Streams) > 5 && !v.Wide() {
 						streams = fmt.Sprintf("%s and %d more", strings.Join(b.Streams[:4], " "), len(b.Streams)-4)
 					}
-					rows = append(rows, []string{b.ID, b.Time.Format(time.RFC3339), prose.Count(b.Records), prose.Size(b.Bytes), prose.Count(b.Consumers), streams})
+					rows = append(rows, []string{b.ID, b.Time.Format(time.RFC3339), prose.Count(b.Records),
+						prose.Size(b.Bytes), prose.Count(b.Consumers), streams})
 				}
 				a.Headed(rows)
 			})
@@ -237,10 +246,11 @@ type backupPartitionJSON struct {
 func backupShowCommand(a *cli.App) *cobra.Command {
 	var v *cli.View
 	c := &cobra.Command{
-		Use:     "show REPOSITORY [BACKUP]",
-		Short:   "Show what a backup has, by default the newest",
-		Example: "  tidewire backup show /var/backups/tidewire\n  tidewire backup show /var/backups/tidewire 20261224T020000Z",
-		Args:    cobra.RangeArgs(1, 2),
+		Use:   "show REPOSITORY [BACKUP]",
+		Short: "Show what a backup has, by default the newest",
+		Example: "  tidewire backup show /var/backups/tidewire\n" +
+			"  tidewire backup show /var/backups/tidewire 20261224T020000Z",
+		Args: cobra.RangeArgs(1, 2),
 		RunE: func(c *cobra.Command, args []string) error {
 			store, err := openStore(c, args[0])
 			if err != nil {
@@ -250,8 +260,15 @@ func backupShowCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return backupProblem("the backup cannot be shown", err)
 			}
-			out := backupShownJSON{backupJSON: toBackupJSON(m), Details: []backupStreamJSON{}, Rules: len(m.Rules), Quotas: len(m.Quotas), Revocations: len(m.Revocations)}
-			rows := [][]string{{"STREAM", "PARTITION", "FIRST OFFSET", "NEXT OFFSET", "RECORDS", "SIZE", "LAST RECORD", "CONSUMERS"}}
+			out := backupShownJSON{
+				backupJSON:  toBackupJSON(m),
+				Details:     []backupStreamJSON{},
+				Rules:       len(m.Rules),
+				Quotas:      len(m.Quotas),
+				Revocations: len(m.Revocations),
+			}
+			rows := [][]string{{"STREAM", "PARTITION", "FIRST OFFSET", "NEXT OFFSET", "RECORDS", "SIZE", "LAST RECORD",
+				"CONSUMERS"}}
 			for i := range m.Streams {
 				st := &m.Streams[i]
 				j := backupStreamJSON{Name: st.Name, Subjects: st.Subjects, Records: st.Records(), Bytes: st.Bytes(),
@@ -272,8 +289,10 @@ func backupShowCommand(a *cli.App) *cobra.Command {
 							j.Last = t
 						}
 					}
-					j.Partitions = append(j.Partitions, backupPartitionJSON{n, p.Start, p.End, p.Lost})
-					rows = append(rows, []string{st.Name, fmt.Sprint(n), prose.Count(p.Start), prose.Count(p.End), prose.Count(records), prose.Size(bytes), last,
+					j.Partitions = append(j.Partitions,
+						backupPartitionJSON{Number: n, First: p.Start, Next: p.End, Lost: p.Lost})
+					rows = append(rows, []string{st.Name, fmt.Sprint(n), prose.Count(p.Start), prose.Count(p.End),
+						prose.Count(records), prose.Size(bytes), last,
 						prose.Count(len(p.Consumers))})
 				}
 				out.Details = append(out.Details, j)
@@ -286,7 +305,8 @@ func backupShowCommand(a *cli.App) *cobra.Command {
 				if len(m.Revocations) > 0 {
 					access += ", " + prose.Plural(len(m.Revocations), "revocation")
 				}
-				a.Details([][]string{{"backup", m.ID}, {"time", m.Began.Format(time.RFC3339)}, {"cluster", m.Cluster}, {"access", access}})
+				a.Details([][]string{{"backup", m.ID}, {"time", m.Began.Format(time.RFC3339)}, {"cluster", m.Cluster},
+					{"access", access}})
 				fmt.Fprintln(a.Out)
 				a.Headed(rows)
 			})
@@ -316,8 +336,9 @@ func backupVerifyCommand(a *cli.App) *cobra.Command {
 
 The exit code is 0 if the backup is intact, and 1 if it is corrupt. The output names corrupt
 parts by stream, partition and offsets.`,
-		Example: "  tidewire backup verify /var/backups/tidewire\n  tidewire backup verify --quick 's3://backups/tidewire?region=eu-central-1'",
-		Args:    cobra.RangeArgs(1, 2),
+		Example: "  tidewire backup verify /var/backups/tidewire\n" +
+			"  tidewire backup verify --quick 's3://backups/tidewire?region=eu-central-1'",
+		Args: cobra.RangeArgs(1, 2),
 		RunE: func(c *cobra.Command, args []string) error {
 			ctx, stop := cli.Interruptible(c.Context())
 			defer stop()
@@ -331,7 +352,9 @@ parts by stream, partition and offsets.`,
 			}
 			of := toBackupJSON(m)
 			var read backup.Progress
-			bar := a.Progress("checking", of.Bytes, func() (int64, string) { return read.Done.Load(), prose.Size(read.Done.Load()) })
+			bar := a.Progress("checking", of.Bytes, func() (int64, string) {
+				return read.Done.Load(), prose.Size(read.Done.Load())
+			})
 			faults, err := m.Verify(ctx, store, quick, &read)
 			bar.Stop()
 			if err != nil {
@@ -348,12 +371,17 @@ parts by stream, partition and offsets.`,
 					if quick {
 						how = "only the sizes were checked"
 					}
-					fmt.Fprintf(a.Out, "backup %s is intact: %s in %s, %s; %s\n", m.ID, prose.Plural(of.Records, "record"), prose.Plural(len(m.Streams), "stream"),
+					fmt.Fprintf(a.Out, "backup %s is intact: %s in %s, %s; %s\n",
+						m.ID, prose.Plural(of.Records, "record"), prose.Plural(len(m.Streams), "stream"),
 						prose.Size(of.Bytes)+withConsumers(of.Consumers), how)
 				}
 			})
 			if err == nil && len(faults) > 0 {
-				return &problem.Error{ID: explain.DamagedBackup, What: fmt.Sprintf("%s of backup %s %s missing or changed", prose.Plural(len(faults), "part"), m.ID, areOf(len(faults)))}
+				return &problem.Error{
+					ID: explain.DamagedBackup,
+					What: fmt.Sprintf("%s of backup %s %s missing or changed",
+						prose.Plural(len(faults), "part"), m.ID, areOf(len(faults))),
+				}
 			}
 			return err
 		},
@@ -396,7 +424,7 @@ func backupRmCommand(a *cli.App) *cobra.Command {
 				return cli.Usage(c, errors.New("name each backup as `tidewire backup ls` does, such as 20261224T020000Z"))
 			}
 			out := backupRemovedJSON{Removed: slices.Compact(slices.Sorted(slices.Values(args[1:])))}
-			err = locked(ctx, a, store, func(ctx context.Context) (err error) {
+			err = withLock(ctx, a, store, func(ctx context.Context) (err error) {
 				for _, id := range out.Removed {
 					if _, err := backup.Find(ctx, store, id); err != nil {
 						return err
@@ -409,7 +437,8 @@ func backupRmCommand(a *cli.App) *cobra.Command {
 				return backupProblem("the removal is incomplete", err)
 			}
 			return v.Print(out, func() {
-				fmt.Fprintf(a.Out, "removed %s, which frees %s\n", prose.Plural(len(out.Removed), "backup"), prose.Size(out.Bytes))
+				fmt.Fprintf(a.Out, "removed %s, which frees %s\n",
+					prose.Plural(len(out.Removed), "backup"), prose.Size(out.Bytes))
 			})
 		},
 	}
@@ -440,7 +469,7 @@ tidewire_backup_duration_seconds{cluster=%[1]q} %[5]g
 	return os.Rename(next, path)
 }
 
-// noteLosses names the records that the cluster had lost before the streams were backed up.
+// noteLosses tells the user of the records that the cluster had lost before the streams were backed up.
 func noteLosses(streams []backup.Stream, note func(string)) {
 	for _, st := range streams {
 		for number, p := range st.Partitions {
@@ -451,17 +480,23 @@ func noteLosses(streams []backup.Stream, note func(string)) {
 	}
 }
 
-// restoreLosses makes the losses of st open losses of the restored stream.
+// restoreLosses records the lost ranges of st as losses of the restored stream.
 func (t *restoreTarget) restoreLosses(ctx context.Context, into *adminv1.Stream, st *backup.Stream) error {
 	for number, p := range st.Partitions {
 		for _, r := range p.Lost {
-			request := &adminv1.RestoreRecordsRequest{Id: into.Id, Partition: uint32(number), LostStartOffset: r.First, LostEndOffset: r.End}
-			err := t.patiently(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
+			request := &adminv1.RestoreRecordsRequest{
+				Id:              into.Id,
+				Partition:       uint32(number),
+				LostStartOffset: r.First,
+				LostEndOffset:   r.End,
+			}
+			err := t.withRetry(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
 				_, err := adminv1.NewStreamServiceClient(conn).RestoreRecords(ctx, request)
 				return err
 			})
 			if err != nil {
-				return cli.AdminProblem(explain.StreamRequest, fmt.Sprintf("partition %d was not restored completely", number), err)
+				return cli.AdminProblem(explain.StreamRequest,
+					fmt.Sprintf("partition %d was not restored completely", number), err)
 			}
 		}
 	}

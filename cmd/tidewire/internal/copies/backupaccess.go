@@ -17,7 +17,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// backupQuotas returns the quotas for a backup.
+// backupQuotas fetches the cluster's quotas, in the form in which a backup stores them.
 func backupQuotas(ctx context.Context, cn *cli.Connection) (out []backup.Quota, err error) {
 	var all []auth.Quota
 	err = cn.Quotas(ctx, "the quotas cannot be read", func(ctx context.Context, s adminv1.QuotaServiceClient) (err error) {
@@ -31,7 +31,7 @@ func backupQuotas(ctx context.Context, cn *cli.Connection) (out []backup.Quota, 
 	return out, err
 }
 
-// addQuotas restores the quotas of the names that have none.
+// addQuotas restores the quotas of a backup. It skips each client or role that has a quota in the cluster.
 func addQuotas(ctx context.Context, cn *cli.Connection, quotas []backup.Quota, note func(string, ...any)) error {
 	for _, saved := range quotas {
 		q := auth.Quota{Who: saved.Who}
@@ -39,7 +39,8 @@ func addQuotas(ctx context.Context, cn *cli.Connection, quotas []backup.Quota, n
 			note("the quota of %s is not restored: %v", q.Who, err)
 			continue
 		}
-		err := cn.Quotas(ctx, "the streams are restored, but not all quotas, and no ACLs", func(ctx context.Context, s adminv1.QuotaServiceClient) error {
+		const what = "the streams are restored, but not all quotas, and no ACLs"
+		err := cn.Quotas(ctx, what, func(ctx context.Context, s adminv1.QuotaServiceClient) error {
 			got, err := s.ListQuotas(ctx, &adminv1.ListQuotasRequest{Who: q.Who})
 			if err != nil || cli.QuotaOf(got.Quotas, q.Who) != nil {
 				return err
@@ -53,7 +54,8 @@ func addQuotas(ctx context.Context, cn *cli.Connection, quotas []backup.Quota, n
 	return nil
 }
 
-// backupRevocations returns the revocations, if the user may see them.
+// backupRevocations fetches the cluster's revoked certificates for a backup. It returns none if the user may not
+// see them.
 func backupRevocations(ctx context.Context, cn *cli.Connection) (out []backup.Revocation, err error) {
 	err = cn.Access(ctx, "the revocations cannot be read", func(ctx context.Context, s adminv1.AccessServiceClient) error {
 		got, err := s.ListRevocations(ctx, &adminv1.ListRevocationsRequest{})
@@ -68,15 +70,18 @@ func backupRevocations(ctx context.Context, cn *cli.Connection) (out []backup.Re
 	return out, err
 }
 
-// addRevocations revokes the keys of a backup. If the node cannot revoke any, that is only a note.
+// addRevocations restores the revocations of a backup. If the node cannot revoke certificates at all, it only tells
+// the user, and returns no error.
 func addRevocations(ctx context.Context, cn *cli.Connection, all []backup.Revocation, note func(string, ...any)) error {
 	for _, r := range all {
 		var unable error
-		what := "the streams are restored, but no ACLs, because the certificate of " + prose.Printable(cmp.Or(r.Who, r.Key)) + " cannot be revoked again"
+		what := "the streams are restored, but no ACLs, because the certificate of " +
+			prose.Printable(cmp.Or(r.Who, r.Key)) + " cannot be revoked again"
 		err := cn.Access(ctx, what, func(ctx context.Context, s adminv1.AccessServiceClient) error {
 			_, err := s.RevokeCertificate(ctx, &adminv1.RevokeCertificateRequest{KeyId: r.Key, Role: r.Role, Who: r.Who})
 			if errorinfo.Decode(err).Detail == wire.DetailNoCertificates {
-				unable, err = err, nil
+				unable = err
+				return nil
 			}
 			return err
 		})

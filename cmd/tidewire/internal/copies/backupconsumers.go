@@ -18,35 +18,44 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// savedPartitions has the consumers for a new backup.
+// savedPartitions holds the state of the consumers in each partition, for a new backup.
 //
-// The command saves the consumers of all streams before it marks the end of any. So the backup has every record that a
-// consumer has acked, and all that was published before that ack, such as a dead letter or a forwarded result.
+// The command saves the consumers of all streams before it fixes the end offset of any. So the backup has every
+// record that a consumer has acked, and all that was published before that ack, such as a dead letter or a
+// forwarded result.
 type savedPartitions map[wire.PartitionRef]*savedPartition
 
-// savedPartition is the answer to SavePartition.
+// savedPartition is the result of SavePartition for one partition, over all pages.
 type savedPartition struct {
 	stream    *adminv1.Stream
 	number    uint32
 	consumers []backup.Consumer
 	removals  uint64
-	withheld  bool
-	refused   string // why the cluster cannot tell
+	withheld  bool   // the node has left out consumers that the user may not see
+	refused   string // the node's reason if it has refused the call
 }
 
 // savingRounds is how often a backup saves the consumers of partitions that have appeared meanwhile.
 const savingRounds = 3
 
-// chosenWithConsumers does what chosen does, and saves the consumers. It lists the streams last, because the result
-// of an acked job may be in a new one.
-func chosenWithConsumers(ctx context.Context, cn *cli.Connection, named []string, into savedPartitions, note func(string)) (all []*adminv1.Stream, names []string, err error) {
+// savesAtOnce is how many calls of SavePartition run concurrently.
+const savesAtOnce = 16
+
+// chosenWithConsumers lists the streams for a backup, as listForBackup does, and saves their consumers in into. It lists
+// the streams again after saving, because an acked job may have published its result to a new stream.
+func chosenWithConsumers(
+	ctx context.Context, cn *cli.Connection, named []string, into savedPartitions, note func(string),
+) (all []*adminv1.Stream, names []string, err error) {
 	for round := 0; ; round++ {
-		if all, names, err = chosen(ctx, cn, named, note); err != nil || round == savingRounds {
+		all, names, err = listForBackup(ctx, cn, named, note)
+		if err != nil || round == savingRounds {
 			return all, names, err
 		}
 		var missing []*savedPartition
 		for _, st := range all {
-			if len(names) > 0 && !slices.Contains(names, st.Name) || st.Restoring && st.Mirror == nil {
+			excluded := len(names) > 0 && !slices.Contains(names, st.Name)
+			beingRestored := st.Restoring && st.Mirror == nil
+			if excluded || beingRestored {
 				continue
 			}
 			for n := range st.Partitions {
@@ -59,32 +68,36 @@ func chosenWithConsumers(ctx context.Context, cn *cli.Connection, named []string
 		if len(missing) == 0 {
 			return all, names, nil
 		}
-		for some := range slices.Chunk(missing, 16) {
-			if err := cn.Backups(ctx, "there is no new backup", func(ctx context.Context, s adminv1.BackupServiceClient) error {
-				var asking errgroup.Group
+		for some := range slices.Chunk(missing, savesAtOnce) {
+			saveAll := func(ctx context.Context, s adminv1.BackupServiceClient) error {
+				var calls errgroup.Group
 				for _, p := range some {
-					asking.Go(func() error { return p.save(ctx, s) })
+					calls.Go(func() error { return p.save(ctx, s) })
 				}
-				return asking.Wait()
-			}); err != nil {
+				return calls.Wait()
+			}
+			if err := cn.Backups(ctx, "there is no new backup", saveAll); err != nil {
 				return nil, nil, err
 			}
 		}
 	}
 }
 
+// save fetches the consumers of the partition into p. It discards the result of an earlier attempt.
 func (p *savedPartition) save(ctx context.Context, s adminv1.BackupServiceClient) error {
 	*p = savedPartition{stream: p.stream, number: p.number}
-	for request := (&adminv1.SavePartitionRequest{Id: p.stream.Id, Partition: p.number}); ; {
+	request := &adminv1.SavePartitionRequest{Id: p.stream.Id, Partition: p.number}
+	for {
 		page, err := s.SavePartition(ctx, request, grpc.MaxCallRecvMsgSize(math.MaxInt32))
-		switch told := status.Convert(err).Proto(); status.Code(err) {
+		failure := status.Convert(err).Proto()
+		switch status.Code(err) {
 		case codes.OK:
 		case codes.FailedPrecondition, codes.NotFound: // the backup leaves out a deleted stream
-			p.refused = told.Message
+			p.refused = failure.Message
 			return nil
 		default:
-			told.Message = fmt.Sprintf("stream %s, partition %d: %s", p.stream.Name, p.number, told.Message)
-			return status.ErrorProto(told)
+			failure.Message = fmt.Sprintf("stream %s, partition %d: %s", p.stream.Name, p.number, failure.Message)
+			return status.ErrorProto(failure)
 		}
 		for _, data := range page.Consumers {
 			c, err := saved.Decode(data)
@@ -102,7 +115,7 @@ func (p *savedPartition) save(ctx context.Context, s adminv1.BackupServiceClient
 	}
 }
 
-// addTo gives a stream of the backup its consumers.
+// addTo copies the saved consumers into a stream of the backup, and tells the user of any that are missing.
 func (all savedPartitions) addTo(st *backup.Stream, note func(string)) {
 	st.AllConsumers = true
 	for n := range st.Partitions {

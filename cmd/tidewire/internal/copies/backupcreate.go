@@ -65,8 +65,9 @@ With --stream, --keep neither counts nor removes backups that have other streams
 
 If the cluster enforces ACLs, you need the read permission on the streams' subjects. With the
 admin permission, the backup also has the ACLs, the quotas and the revocations.`,
-		Example: "  tidewire backup create /var/backups/tidewire --keep 30\n  tidewire backup create 's3://backups/tidewire?region=eu-central-1' --stream orders --rate 50MB",
-		Args:    cobra.ExactArgs(1),
+		Example: "  tidewire backup create /var/backups/tidewire --keep 30\n" +
+			"  tidewire backup create 's3://backups/tidewire?region=eu-central-1' --stream orders --rate 50MB",
+		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			if f.keep < 0 || f.parallel < 1 || f.parallel > 64 {
 				return cli.Usage(c, errors.New("--keep must be at least 1, and --parallel 1 to 64"))
@@ -76,10 +77,13 @@ admin permission, the backup also has the ACLs, the quotas and the revocations.`
 				return backupProblem("there is no new backup", err)
 			}
 			return v.Print(out, func() {
-				fmt.Fprintf(a.Out, "backup %s: %s in %s, %s%s; new: %s, %s; took %s\n", out.ID, prose.Plural(out.Records, "record"), prose.Plural(len(out.Streams), "stream"),
-					prose.Size(out.Bytes), withConsumers(out.Consumers), prose.Plural(out.NewRecords, "record"), prose.Size(out.NewBytes), prose.Span(time.Duration(out.Seconds*float64(time.Second))))
+				fmt.Fprintf(a.Out, "backup %s: %s in %s, %s%s; new: %s, %s; took %s\n",
+					out.ID, prose.Plural(out.Records, "record"), prose.Plural(len(out.Streams), "stream"),
+					prose.Size(out.Bytes), withConsumers(out.Consumers), prose.Plural(out.NewRecords, "record"),
+					prose.Size(out.NewBytes), prose.Span(time.Duration(out.Seconds*float64(time.Second))))
 				if len(out.Removed) > 0 {
-					fmt.Fprintf(a.Out, "removed %s: %s\n", prose.Plural(len(out.Removed), "older backup"), strings.Join(out.Removed, " "))
+					fmt.Fprintf(a.Out, "removed %s: %s\n",
+						prose.Plural(len(out.Removed), "older backup"), strings.Join(out.Removed, " "))
 				}
 			})
 		},
@@ -90,13 +94,18 @@ admin permission, the backup also has the ACLs, the quotas and the revocations.`
 	c.Flags().IntVar(&f.keep, "keep", 0, "afterwards keep only the newest `N` backups; default: all")
 	c.Flags().Var(&f.rate, "rate", "read at most this many `BYTES` per second, such as 50MB")
 	c.Flags().IntVar(&f.parallel, "parallel", 4, "read `N` partitions at a time; each needs about 100 MB of memory")
-	c.Flags().StringVar(&f.metrics, "metrics-file", "", "after a backup, write metrics to this `FILE`, for the node exporter of Prometheus")
+	c.Flags().StringVar(&f.metrics, "metrics-file", "",
+		"after a backup, write metrics to this `FILE`, for the node exporter of Prometheus")
 	a.ProgressFlags(c)
 	v = a.View(c, backupCreatedJSON{})
 	return c
 }
 
-func createBackup(cn *cli.Connection, c *cobra.Command, address string, f *backupCreation) (out backupCreatedJSON, err error) {
+// createBackup makes a backup in the repository at address, and then removes old ones as --keep says. It holds the
+// repository's lock meanwhile.
+func createBackup(
+	cn *cli.Connection, c *cobra.Command, address string, f *backupCreation,
+) (out backupCreatedJSON, err error) {
 	a := cn.App
 	ctx, stop := cli.Interruptible(c.Context())
 	defer stop()
@@ -110,14 +119,14 @@ func createBackup(cn *cli.Connection, c *cobra.Command, address string, f *backu
 	}
 	defer cl.Close()
 	note := noter(a, &out.Notes)
-	err = locked(ctx, a, store, func(ctx context.Context) error {
+	err = withLock(ctx, a, store, func(ctx context.Context) error {
 		began := time.Now()
 		consumers := make(savedPartitions)
 		all, names, err := chosenWithConsumers(ctx, cn, f.streams, consumers, note)
 		if err != nil {
 			return err
 		}
-		streams, err := marked(ctx, cn, cl, all, names, note)
+		streams, err := streamsWithMarks(ctx, cn, cl, all, names, note)
 		if err != nil {
 			return err
 		}
@@ -129,14 +138,16 @@ func createBackup(cn *cli.Connection, c *cobra.Command, address string, f *backu
 			consumers.addTo(&streams[i], note)
 			numbers = append(numbers, streams[i].ID)
 		}
-		addCopies(ctx, cn, "backup", store.String(), note, numbers...) // first, because an interrupted backup leaves records too
+		// First, because an interrupted backup leaves records too.
+		addCopies(ctx, cn, "backup", store.String(), note, numbers...)
 		rules, err := rules(ctx, cn)
 		if err != nil {
 			return err
 		}
 		var quotas []backup.Quota
 		if len(rules) > 0 { // a user that may not see the rules sees only its own quotas
-			if quotas, err = backupQuotas(ctx, cn); err != nil {
+			quotas, err = backupQuotas(ctx, cn)
+			if err != nil {
 				return err
 			}
 		}
@@ -148,13 +159,28 @@ func createBackup(cn *cli.Connection, c *cobra.Command, address string, f *backu
 		bar := a.Progress("backing up", 0, func() (int64, string) {
 			text := prose.Plural(done.Done.Load(), "record")
 			if total := done.Total.Load(); total > 0 {
-				text = fmt.Sprintf("%d %%, %s of %s", 100*done.Done.Load()/total, prose.Count(done.Done.Load()), prose.Plural(total, "record"))
+				text = fmt.Sprintf("%d %%, %s of %s",
+					100*done.Done.Load()/total, prose.Count(done.Done.Load()), prose.Plural(total, "record"))
 			}
 			return done.Done.Load(), text
 		})
-		work := backup.Creation{Source: cl, Cluster: cn.Cluster, Version: cn.App.Version, Began: began, Streams: streams, Rules: rules, Quotas: quotas,
-			Revocations: revocations, Full: f.full, Parallel: f.parallel, Rate: int(f.rate), Note: note, Progress: &done,
-			Compacted: compactedIn(cn), Marks: laterMarks(cn, cl, all, names, streams, note)}
+		work := backup.Creation{
+			Source:      cl,
+			Cluster:     cn.Cluster,
+			Version:     cn.App.Version,
+			Began:       began,
+			Streams:     streams,
+			Rules:       rules,
+			Quotas:      quotas,
+			Revocations: revocations,
+			Full:        f.full,
+			Parallel:    f.parallel,
+			Rate:        int(f.rate),
+			Note:        note,
+			Progress:    &done,
+			Compacted:   compactedIn(cn),
+			Marks:       laterMarks(cn, cl, all, names, streams, note),
+		}
 		got, err := work.Create(ctx, store)
 		bar.Stop()
 		if err != nil {
@@ -178,14 +204,19 @@ func createBackup(cn *cli.Connection, c *cobra.Command, address string, f *backu
 			_, err = backup.Remove(ctx, store, out.Removed...)
 		}
 		if err != nil {
-			return &problem.Error{ID: explain.BackupFailed, What: "backup " + out.ID + " is complete, but older ones were not removed", Err: err}
+			return &problem.Error{
+				ID:   explain.BackupFailed,
+				What: "backup " + out.ID + " is complete, but older ones were not removed",
+				Err:  err,
+			}
 		}
 		return nil
 	})
 	return out, err
 }
 
-// backupsOf returns the backups that have only streams with these names, the oldest first. Without names, it returns all backups.
+// backupsOf returns the backups that have only streams with these names, the oldest first. Without names, it returns
+// all backups.
 func backupsOf(ctx context.Context, store objects.Store, names []string) ([]string, error) {
 	all, err := backup.IDs(ctx, store)
 	if err != nil || len(names) == 0 {
@@ -204,14 +235,18 @@ func backupsOf(ctx context.Context, store objects.Store, names []string) ([]stri
 	return ids, nil
 }
 
-// chosen returns the streams that the user may see, as a majority confirms them, and the names of those to back up; no names mean all streams
-// of the cluster. If the user may see only some streams, it is as if the user had named these.
-func chosen(ctx context.Context, cn *cli.Connection, named []string, note func(string)) (all []*adminv1.Stream, names []string, err error) {
+// listForBackup returns all streams that the user may see, as a majority confirms them, and the names of those to
+// back up. No names mean all streams of the cluster. If the user may see only some streams, the result is as if the
+// user had named these.
+func listForBackup(
+	ctx context.Context, cn *cli.Connection, named []string, note func(string),
+) (all []*adminv1.Stream, names []string, err error) {
 	var partial bool
-	err = cn.Admin(ctx, "the streams cannot be listed", func(ctx context.Context, s adminv1.StreamServiceClient) (err error) {
-		all, partial, err = cli.ListStreams(ctx, s, &adminv1.ListStreamsRequest{Confirmed: true})
-		return err
-	})
+	err = cn.Admin(ctx, "the streams cannot be listed",
+		func(ctx context.Context, s adminv1.StreamServiceClient) (err error) {
+			all, partial, err = cli.ListStreams(ctx, s, &adminv1.ListStreamsRequest{Confirmed: true})
+			return err
+		})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -224,7 +259,10 @@ func chosen(ctx context.Context, cn *cli.Connection, named []string, note func(s
 	case len(named) > 0 || !partial:
 		return all, named, nil
 	case len(all) == 0:
-		return nil, nil, &client.Error{Code: wire.CodeDenied, Message: "you may read none of the streams: an administrator can give the permission with `tidewire acl allow`"}
+		return nil, nil, &client.Error{
+			Code:    wire.CodeDenied,
+			Message: "you may read none of the streams: an administrator can give the permission with `tidewire acl allow`",
+		}
 	}
 	note("the cluster has more streams, which you may not read: the backup lacks them")
 	for _, st := range all {
@@ -233,9 +271,12 @@ func chosen(ctx context.Context, cn *cli.Connection, named []string, note func(s
 	return all, names, nil
 }
 
-// marked returns the named streams with the offsets up to which everything was acknowledged. A majority confirms each offset: a node that lags,
-// or a leader that has just been elected, knows too little by itself.
-func marked(ctx context.Context, cn *cli.Connection, cl *client.Client, all []*adminv1.Stream, names []string, note func(string)) (out []backup.Stream, err error) {
+// streamsWithMarks describes the named streams for a backup. Each partition gets its mark: the offset up to which
+// everything was acknowledged. A majority confirms each mark, because a node that lags, or a leader that has just
+// been elected, may report too low an offset.
+func streamsWithMarks(
+	ctx context.Context, cn *cli.Connection, cl *client.Client, all []*adminv1.Stream, names []string, note func(string),
+) (out []backup.Stream, err error) {
 	out = make([]backup.Stream, len(all))
 	marking, ctx := errgroup.WithContext(ctx)
 	marking.SetLimit(8)
@@ -246,8 +287,14 @@ func marked(ctx context.Context, cn *cli.Connection, cl *client.Client, all []*a
 			note(fmt.Sprintf("stream %s is left out: it is being restored", st.Name))
 		default:
 			marking.Go(func() (err error) {
-				out[i] = backup.Stream{ID: st.Id, Name: st.Name, Subjects: st.Subjects, Former: st.FormerSubjects, KeepLatest: st.KeepLatest,
-					Consumed: st.RemovesFinished != ""}
+				out[i] = backup.Stream{
+					ID:         st.Id,
+					Name:       st.Name,
+					Subjects:   st.Subjects,
+					Former:     st.FormerSubjects,
+					KeepLatest: st.KeepLatest,
+					Consumed:   st.RemovesFinished != "",
+				}
 				out[i].Settings, err = protojson.Marshal(st)
 				if err != nil {
 					return err
@@ -265,8 +312,10 @@ func marked(ctx context.Context, cn *cli.Connection, cl *client.Client, all []*a
 	return slices.DeleteFunc(out, func(st backup.Stream) bool { return st.Partitions == nil }), err
 }
 
-// laterMarks returns backup.Creation.Marks for the streams that marked has returned.
-func laterMarks(cn *cli.Connection, cl *client.Client, all []*adminv1.Stream, names []string, streams []backup.Stream, note func(string)) func(context.Context) (map[uint64][]backup.Partition, error) {
+// laterMarks returns the function for backup.Creation.Marks. streams is the result of streamsWithMarks.
+func laterMarks(
+	cn *cli.Connection, cl *client.Client, all []*adminv1.Stream, names []string, streams []backup.Stream, note func(string),
+) func(context.Context) (map[uint64][]backup.Partition, error) {
 	consumed := slices.DeleteFunc(slices.Clone(streams), func(st backup.Stream) bool { return !st.Consumed })
 	for i := range consumed {
 		consumed[i].Removals = consumed[i].Partitions[0].Removals // that number is from before the marks
@@ -274,10 +323,11 @@ func laterMarks(cn *cli.Connection, cl *client.Client, all []*adminv1.Stream, na
 	return func(ctx context.Context) (map[uint64][]backup.Partition, error) {
 		before := slices.Clone(consumed)
 		err := addRemovals(ctx, cn, consumed)
-		if err != nil || slices.EqualFunc(before, consumed, func(a, b backup.Stream) bool { return a.Removals == b.Removals }) {
+		if err != nil || slices.EqualFunc(before, consumed,
+			func(a, b backup.Stream) bool { return a.Removals == b.Removals }) {
 			return nil, err
 		}
-		now, err := marked(ctx, cn, cl, all, names, note)
+		now, err := streamsWithMarks(ctx, cn, cl, all, names, note)
 		marks := make(map[uint64][]backup.Partition)
 		for _, st := range now {
 			marks[st.ID] = st.Partitions
@@ -286,10 +336,10 @@ func laterMarks(cn *cli.Connection, cl *client.Client, all []*adminv1.Stream, na
 	}
 }
 
-// compactedIn returns backup.Creation.Compacted.
+// compactedIn returns the function for backup.Creation.Compacted.
 func compactedIn(cn *cli.Connection) func(context.Context) ([]uint64, error) {
 	return func(ctx context.Context) (ids []uint64, err error) {
-		all, _, err := chosen(ctx, cn, nil, func(string) {})
+		all, _, err := listForBackup(ctx, cn, nil, func(string) {})
 		for _, st := range all {
 			if st.KeepLatest > 0 {
 				ids = append(ids, st.Id)
@@ -300,8 +350,11 @@ func compactedIn(cn *cli.Connection) func(context.Context) ([]uint64, error) {
 }
 
 // marks asks the leaders of a stream where its partitions end. It waits for elections.
-func marks(ctx context.Context, cn *cli.Connection, cl *client.Client, want *adminv1.Stream) (marks []backup.Partition, err error) {
-	for began := time.Now(); ; {
+func marks(
+	ctx context.Context, cn *cli.Connection, cl *client.Client, want *adminv1.Stream,
+) (marks []backup.Partition, err error) {
+	began := time.Now()
+	for {
 		asking, cancel := cn.Request(ctx)
 		st, err := cl.Stream(asking, want.Name)
 		cancel()
@@ -317,7 +370,8 @@ func marks(ctx context.Context, cn *cli.Connection, cl *client.Client, want *adm
 		case st.ID != want.Id || len(st.Partitions) < int(want.Partitions):
 			err = fmt.Errorf("the node that answers does not know all partitions of stream %s yet", st.Name)
 		default:
-			for _, p := range st.Partitions[:want.Partitions] { // a newer partition has no record from before the backup began
+			// A newer partition has no record from before the backup began.
+			for _, p := range st.Partitions[:want.Partitions] {
 				marks = append(marks, backup.Partition{Start: p.LogStart, End: p.HighWatermark, Skipped: p.Skipped})
 			}
 			return marks, nil
@@ -331,23 +385,25 @@ func marks(ctx context.Context, cn *cli.Connection, cl *client.Client, want *adm
 	}
 }
 
-// addRemovals sets backup.Stream.Removals. Several streams share a connection, and each may wait for a replica that does not answer.
+// addRemovals fetches backup.Stream.Removals for each stream. It asks for several at once, because each call may
+// wait for a replica that does not answer.
 func addRemovals(ctx context.Context, cn *cli.Connection, streams []backup.Stream) error {
 	for some := range slices.Chunk(streams, 16) {
-		if err := cn.Admin(ctx, "it is not known which streams have removed records", func(ctx context.Context, s adminv1.StreamServiceClient) error {
-			var asking errgroup.Group
-			for i := range some {
-				asking.Go(func() error {
-					got, err := s.ListErasures(ctx, &adminv1.ListErasuresRequest{Name: some[i].Name, RemovalsOnly: true})
-					if status.Code(err) == codes.NotFound { // the backup leaves out a deleted stream
-						return nil
-					}
-					some[i].Removals = got.GetRemovals()
-					return err
-				})
-			}
-			return asking.Wait()
-		}); err != nil {
+		if err := cn.Admin(ctx, "it is not known which streams have removed records",
+			func(ctx context.Context, s adminv1.StreamServiceClient) error {
+				var asking errgroup.Group
+				for i := range some {
+					asking.Go(func() error {
+						got, err := s.ListErasures(ctx, &adminv1.ListErasuresRequest{Name: some[i].Name, RemovalsOnly: true})
+						if status.Code(err) == codes.NotFound { // the backup leaves out a deleted stream
+							return nil
+						}
+						some[i].Removals = got.GetRemovals()
+						return err
+					})
+				}
+				return asking.Wait()
+			}); err != nil {
 			return err
 		}
 	}

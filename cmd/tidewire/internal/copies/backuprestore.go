@@ -47,18 +47,19 @@ type restoredStreamJSON struct {
 	Consumers int `json:"consumers" doc:"number of restored consumers"`
 }
 
-// restoration is the flags of backup restore.
-type restoration struct {
+// restoreFlags are the flags of `tidewire backup restore`.
+type restoreFlags struct {
 	stream, as, until     string
 	keepAll, access       bool
 	noConsumers, keepAcks bool
 	parallel              int
 	replicas              int
-	before                time.Time // until
+	before                time.Time // until, as check has parsed it
 }
 
+// backupRestoreCommand returns `tidewire backup restore`.
 func backupRestoreCommand(a *cli.App) *cobra.Command {
-	var f restoration
+	var f restoreFlags
 	var v *cli.View
 	var cn *cli.Connection
 	c := &cobra.Command{
@@ -98,9 +99,11 @@ Records that were erased from the cluster after the backup are back after a rest
 					if st.From != st.Name {
 						name += " (" + st.From + " in the backup)"
 					}
-					fmt.Fprintf(a.Out, "restored %s: %s\n", name, prose.Plural(st.Records, "record")+withConsumers(st.Consumers))
+					fmt.Fprintf(a.Out, "restored %s: %s\n",
+						name, prose.Plural(st.Records, "record")+withConsumers(st.Consumers))
 				}
-				fmt.Fprintf(a.Out, "backup %s is restored; took %s\n", out.ID, prose.Span(time.Duration(out.Seconds*float64(time.Second))))
+				fmt.Fprintf(a.Out, "backup %s is restored; took %s\n",
+					out.ID, prose.Span(time.Duration(out.Seconds*float64(time.Second))))
 			})
 		},
 	}
@@ -108,8 +111,10 @@ Records that were erased from the cluster after the backup are back after a rest
 	c.Flags().StringVar(&f.stream, "stream", "", "restore only the stream with this `NAME`")
 	c.Flags().StringVar(&f.as, "as", "", "give the restored stream this `NAME`; needs --stream")
 	c.Flags().StringVar(&f.until, "until", "", "leave out records that the broker received at this `TIME` or later")
-	c.Flags().BoolVar(&f.keepAll, "keep-all", false, "have the restored streams keep all records, whatever the backup says about retention")
-	c.Flags().BoolVar(&f.noConsumers, "no-consumers", false, "restore only the records; existing consumers start at the first one")
+	c.Flags().BoolVar(&f.keepAll, "keep-all", false,
+		"have the restored streams keep all records, whatever the backup says about retention")
+	c.Flags().BoolVar(&f.noConsumers, "no-consumers",
+		false, "restore only the records; existing consumers start at the first one")
 	c.Flags().BoolVar(&f.keepAcks, "keep-acks", false, "with --until, keep the later acks of the restored records")
 	c.Flags().BoolVar(&f.access, "access", false, "also restore the ACLs, quotas and revocations that the cluster lacks")
 	c.Flags().IntVar(&f.replicas, "replicas", 0, "keep each restored stream on `N` nodes; default: as in the backup")
@@ -119,7 +124,8 @@ Records that were erased from the cluster after the backup are back after a rest
 	return c
 }
 
-func (f *restoration) check(a *cli.App) error {
+// check validates the flags, and parses --until.
+func (f *restoreFlags) check(a *cli.App) error {
 	switch {
 	case f.as != "" && f.stream == "":
 		return errors.New("--as needs --stream: only one stream can get another name at a time")
@@ -137,13 +143,17 @@ func (f *restoration) check(a *cli.App) error {
 		return fmt.Errorf("--until %q is not a time: write 2026-12-24T10:00:00Z, or how long ago (2h)", f.until)
 	}
 	if !at.Local.IsZero() && a.Terminal {
-		fmt.Fprintf(a.Err, "until %s, in this machine's time zone; for UTC, end the time with Z\n", at.Local.Format(time.RFC3339))
+		fmt.Fprintf(a.Err, "until %s, in this machine's time zone; for UTC, end the time with Z\n",
+			at.Local.Format(time.RFC3339))
 	}
 	f.before = at.Since
 	return nil
 }
 
-func restore(cn *cli.Connection, c *cobra.Command, address, id string, f *restoration) (out restoredJSON, err error) {
+// restore restores the backup id from the repository at address. For each stream, it creates the stream closed to
+// clients, and restores its records and consumers. Then it opens all streams, and with --access restores the access
+// settings.
+func restore(cn *cli.Connection, c *cobra.Command, address, id string, f *restoreFlags) (out restoredJSON, err error) {
 	a := cn.App
 	began := time.Now()
 	ctx, stop := cli.Interruptible(c.Context())
@@ -160,13 +170,17 @@ func restore(cn *cli.Connection, c *cobra.Command, address, id string, f *restor
 	if f.stream != "" {
 		st := m.Stream(f.stream)
 		if st == nil {
-			return out, &problem.Error{ID: explain.UnknownBackup, What: "nothing was restored", Err: fmt.Errorf("backup %s has no stream %s", m.ID, f.stream),
-				Todo: "`tidewire backup show` lists the streams of a backup"}
+			return out, &problem.Error{
+				ID:   explain.UnknownBackup,
+				What: "nothing was restored",
+				Err:  fmt.Errorf("backup %s has no stream %s", m.ID, f.stream),
+				Todo: "`tidewire backup show` lists the streams of a backup",
+			}
 		}
 		streams = []backup.Stream{*st}
 	}
-	tell := noter(a, &out.Notes)
-	note := func(format string, args ...any) { tell(fmt.Sprintf(format, args...)) }
+	noteText := noter(a, &out.Notes)
+	note := func(format string, args ...any) { noteText(fmt.Sprintf(format, args...)) }
 	if f.before.After(m.Began) {
 		note("backup %s ends at %s, before --until", m.ID, m.Began.Format(time.RFC3339))
 	}
@@ -178,14 +192,14 @@ func restore(cn *cli.Connection, c *cobra.Command, address, id string, f *restor
 	out.ID = m.ID
 	t := &restoreTarget{cn: cn, client: cl}
 	defer t.close()
-	if err := t.free(ctx, streams, f.as); err != nil {
+	if err := t.checkNamesAvailable(ctx, streams, f.as); err != nil {
 		return out, err
 	}
 	plans, err := f.planConsumers(ctx, store, m, streams, note)
 	if err != nil {
 		return out, err
 	}
-	noteLosses(streams, tell)
+	noteLosses(streams, noteText)
 	var done backup.Progress
 	total := int64(0)
 	for i := range streams {
@@ -195,7 +209,7 @@ func restore(cn *cli.Connection, c *cobra.Command, address, id string, f *restor
 		return done.Done.Load(), prose.Count(done.Done.Load()) + " of " + prose.Plural(total, "record")
 	})
 	defer func() { bar.Stop() }()
-	sealed := make(map[string]bool)
+	sealed := make(map[string]bool) // the streams to seal at the end
 	for i := range streams {
 		st := &streams[i]
 		into, err := t.create(ctx, m, st, f, plans[i].complete, note)
@@ -203,13 +217,22 @@ func restore(cn *cli.Connection, c *cobra.Command, address, id string, f *restor
 			return out, err
 		}
 		sealed[into.Name] = into.Sealed
-		addCopies(ctx, cn, "backup", store.String(), tell, into.Id)
-		r := backup.Restoration{Manifest: m, Stream: st, Target: t, ID: into.Id, Name: into.Name, Until: f.before, Parallel: f.parallel, Progress: &done}
+		addCopies(ctx, cn, "backup", store.String(), noteText, into.Id)
+		r := backup.Restoration{
+			Manifest: m,
+			Stream:   st,
+			Target:   t,
+			ID:       into.Id,
+			Name:     into.Name,
+			Until:    f.before,
+			Parallel: f.parallel,
+			Progress: &done,
+		}
 		if f.as != "" {
 			to := renaming(st, f.as)
 			r.Rename = func(s []byte) string { return to.Subject(string(s)) }
 			if m.Cluster == cn.Cluster && into.Id != st.ID {
-				addCopies(ctx, cn, "restored stream", f.as, tell, st.ID)
+				addCopies(ctx, cn, "restored stream", f.as, noteText, st.ID)
 			}
 		}
 		records, err := r.Restore(ctx, store)
@@ -217,21 +240,27 @@ func restore(cn *cli.Connection, c *cobra.Command, address, id string, f *restor
 			err = t.restoreLosses(ctx, into, st)
 		}
 		if err != nil {
-			return out, t.incomplete(into.Name, err, len(streams) > 1)
+			return out, t.incompleteError(into.Name, err, len(streams) > 1)
 		}
 		if err := t.restoreConsumers(ctx, into, plans[i], f.parallel, note); err != nil {
 			return out, err
 		}
-		out.Streams = append(out.Streams, restoredStreamJSON{into.Name, st.Name, records, len(plans[i].names)})
+		out.Streams = append(out.Streams, restoredStreamJSON{
+			Name:      into.Name,
+			From:      st.Name,
+			Records:   records,
+			Consumers: len(plans[i].names),
+		})
 	}
-	// The streams open only when all are complete, because an open stream would keep the same command from continuing. For the same reason,
-	// Ctrl-C does not end this loop.
+	// The streams open only when all are complete, because an open stream would keep the same command from continuing.
+	// For the same reason, Ctrl-C does not end this loop.
 	for _, st := range out.Streams {
 		if err := t.finish(context.WithoutCancel(ctx), st.Name, sealed[st.Name]); err != nil {
-			return out, t.incomplete(st.Name, err, len(streams) > 1)
+			return out, t.incompleteError(st.Name, err, len(streams) > 1)
 		}
 	}
-	if f.access { // the rules come last, so that no client gets its rights with a revoked certificate, or without its limits
+	// The ACLs come last, so that no client gets its permissions with a revoked certificate, or without its quota.
+	if f.access {
 		if err := addRevocations(ctx, cn, m.Revocations, note); err != nil {
 			return out, err
 		}
@@ -246,12 +275,16 @@ func restore(cn *cli.Connection, c *cobra.Command, address, id string, f *restor
 	return out, nil
 }
 
+// addRules restores the ACLs of a backup.
 func addRules(ctx context.Context, cn *cli.Connection, rules []backup.Rule) error {
 	for _, r := range rules {
-		err := cn.Access(ctx, "the streams are restored, but not all ACLs", func(ctx context.Context, s adminv1.AccessServiceClient) error {
-			_, err := s.AddRule(ctx, &adminv1.AddRuleRequest{Rule: &adminv1.Rule{Effect: r.Effect, Who: r.Who, Rights: r.Rights, Subject: r.Subject, Role: r.Role}})
-			return err
-		})
+		err := cn.Access(ctx, "the streams are restored, but not all ACLs",
+			func(ctx context.Context, s adminv1.AccessServiceClient) error {
+				_, err := s.AddRule(ctx, &adminv1.AddRuleRequest{
+					Rule: &adminv1.Rule{Effect: r.Effect, Who: r.Who, Rights: r.Rights, Subject: r.Subject, Role: r.Role},
+				})
+				return err
+			})
 		if err != nil {
 			return err
 		}
@@ -259,22 +292,24 @@ func addRules(ctx context.Context, cn *cli.Connection, rules []backup.Rule) erro
 	return nil
 }
 
-// restoreTarget is the cluster that gets the records (backup.Target).
+// restoreTarget is the cluster that gets the records, as a backup.Target. It keeps one connection to the admin API,
+// and moves to another node if that fails.
 type restoreTarget struct {
 	cn      *cli.Connection
 	client  *client.Client
-	resumed map[string]bool // the streams that an interrupted command has created; free sets it
+	resumed map[string]bool // the streams that an interrupted restore has created; set by checkNamesAvailable
 
 	mu         sync.Mutex
-	addresses  []string // of the admin API
-	advertised []string // by the nodes; after a failure, those that answer join addresses
+	addresses  []string // of the admin API, tried in turn
+	advertised []string // the addresses that the nodes advertise; used once all of addresses have failed
 	conn       *grpc.ClientConn
-	at         int      // in addresses, that of conn
-	replaced   sync.Map // the connections before conn that are still open
+	at         int      // conn leads to addresses[at%len(addresses)]
+	replaced   sync.Map // earlier connections that are not closed yet
 }
 
-// free returns an error if a stream is in the way. A stream that is being restored is not.
-func (t *restoreTarget) free(ctx context.Context, streams []backup.Stream, as string) error {
+// checkNamesAvailable returns an error if the cluster has a stream with a name that the restore needs. A stream
+// from an interrupted restore is no obstacle, and is noted in t.resumed.
+func (t *restoreTarget) checkNamesAvailable(ctx context.Context, streams []backup.Stream, as string) error {
 	var taken []string
 	err := t.cn.Admin(ctx, "nothing was restored", func(ctx context.Context, s adminv1.StreamServiceClient) error {
 		taken = nil
@@ -303,12 +338,17 @@ func (t *restoreTarget) free(ctx context.Context, streams []backup.Stream, as st
 	if len(taken) > 5 {
 		names = fmt.Sprintf("%s and %d more", strings.Join(taken[:4], ", "), len(taken)-4)
 	}
-	return &problem.Error{ID: explain.RestoreOver, What: "nothing was restored", Err: fmt.Errorf("the cluster has %s: %s", prose.Plural(len(taken), "stream")+" of the backup", names),
-		Todo: fmt.Sprintf("restore it under another name, with --stream %s --as %[1]s-restored. Or delete the stream first, with `tidewire stream rm %[1]s`", taken[0])}
+	return &problem.Error{
+		ID:   explain.RestoreOver,
+		What: "nothing was restored",
+		Err:  fmt.Errorf("the cluster has %s: %s", prose.Plural(len(taken), "stream")+" of the backup", names),
+		Todo: fmt.Sprintf("restore it under another name, with --stream %s --as %[1]s-restored. "+
+			"Or delete the stream first, with `tidewire stream rm %[1]s`", taken[0]),
+	}
 }
 
-// withoutInterest returns the settings of a NATS stream with retention by limits in the place of interest. Otherwise the restored stream would
-// remove the records of the consumers that it lacks.
+// withoutInterest changes interest retention to retention by limits in the settings of a NATS stream. A restored
+// stream with interest retention would delete the records that its missing consumers still need.
 func withoutInterest(settings string) (_ string, changed bool) {
 	var fields map[string]json.RawMessage
 	if json.Unmarshal([]byte(settings), &fields) != nil || string(fields["retention"]) != `"interest"` {
@@ -319,8 +359,10 @@ func withoutInterest(settings string) (_ string, changed bool) {
 	return string(b), true
 }
 
-// create creates the stream, unless an interrupted command has done that. In the result, Sealed says whether finish is to seal the stream.
-func (t *restoreTarget) create(ctx context.Context, m *backup.Manifest, st *backup.Stream, f *restoration, allConsumers bool,
+// create creates the stream for a restore, or checks the one that an interrupted restore has left. The stream is
+// not sealed yet: in the result, Sealed says whether finish must seal it.
+func (t *restoreTarget) create(ctx context.Context, m *backup.Manifest, st *backup.Stream, f *restoreFlags,
+	allConsumers bool,
 	note func(string, ...any)) (*adminv1.Stream, error) {
 	want := &adminv1.Stream{}
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(st.Settings, want); err != nil {
@@ -352,7 +394,8 @@ func (t *restoreTarget) create(ctx context.Context, m *backup.Manifest, st *back
 	}
 	if settings, changed := withoutInterest(want.NatsSettings); changed && !allConsumers {
 		want.NatsSettings = settings
-		note("stream %s keeps its records by limits now, because it may lack consumers: create them, and then update its retention to interest", want.Name)
+		note("stream %s keeps its records by limits now, because it may lack consumers: create them, "+
+			"and then update its retention to interest", want.Name)
 	}
 	var out *adminv1.Stream
 	var mayLackNodes bool
@@ -364,11 +407,14 @@ func (t *restoreTarget) create(ctx context.Context, m *backup.Manifest, st *back
 			return nil
 		}
 		made, err := s.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want})
-		if status.Code(err) == codes.FailedPrecondition && want.Replicas > 1 && f.replicas == 0 { // there may be fewer nodes than there were
+		// There may be fewer nodes than there were.
+		if status.Code(err) == codes.FailedPrecondition && want.Replicas > 1 && f.replicas == 0 {
 			asked := want.Replicas
 			want.Replicas = 0
-			if made, err = s.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want}); err == nil {
-				note("stream %s had %d replicas, and has %d now: the cluster has fewer nodes", want.Name, asked, made.Stream.Replicas)
+			made, err = s.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want})
+			if err == nil {
+				note("stream %s had %d replicas, and has %d now: the cluster has fewer nodes",
+					want.Name, asked, made.Stream.Replicas)
 			}
 			want.Replicas = asked
 		}
@@ -388,16 +434,24 @@ func (t *restoreTarget) create(ctx context.Context, m *backup.Manifest, st *back
 		return nil, &problem.Error{ID: explain.RestoreOver, What: what, Err: errors.New("a stream of that name exists")}
 	}
 	if lineage, id, known := strings.Cut(out.RestoreLineage, " "); known && lineage != m.Lineage(st) {
-		return nil, &problem.Error{ID: explain.RestoreOver, What: what,
-			Err:  fmt.Errorf("an interrupted restore has filled it from backup %q, whose records differ from those of %s", id, m.ID),
-			Todo: "name that backup to resume, or remove the stream with `tidewire stream rm " + want.Name + " --purge`"}
+		return nil, &problem.Error{
+			ID:   explain.RestoreOver,
+			What: what,
+			Err: fmt.Errorf("an interrupted restore has filled it from backup %q, "+
+				"whose records differ from those of %s", id, m.ID),
+			Todo: "name that backup to resume, or remove the stream with `tidewire stream rm " + want.Name + " --purge`",
+		}
 	}
 	if _, interest := withoutInterest(out.NatsSettings); interest && !allConsumers {
-		return nil, &problem.Error{ID: explain.RestoreOver, What: what,
-			Err:  errors.New("an interrupted restore has created it with interest retention, so it would lose its records without its consumers"),
-			Todo: "remove it with `tidewire stream rm " + want.Name + " --purge`, and run the same command again"}
+		return nil, &problem.Error{
+			ID:   explain.RestoreOver,
+			What: what,
+			Err: errors.New("an interrupted restore has created it with interest retention, " +
+				"so it would lose its records without its consumers"),
+			Todo: "remove it with `tidewire stream rm " + want.Name + " --purge`, and run the same command again",
+		}
 	}
-	t.warn(st, out, note)
+	t.warnOfExpiry(st, out, note)
 	out.Sealed = sealed
 	return out, nil
 }
@@ -406,8 +460,8 @@ func renaming(st *backup.Stream, as string) saved.Renaming {
 	return saved.Renaming{From: st.Name, To: as, Subjects: slices.Concat(st.Subjects, st.Former)}
 }
 
-// warn says which records retention will delete as soon as the stream is restored.
-func (t *restoreTarget) warn(st *backup.Stream, out *adminv1.Stream, note func(string, ...any)) {
+// warnOfExpiry tells the user how many records retention will delete as soon as the stream is restored.
+func (t *restoreTarget) warnOfExpiry(st *backup.Stream, out *adminv1.Stream, note func(string, ...any)) {
 	age := out.Retention.GetMaxAge().AsDuration()
 	if age == 0 {
 		return
@@ -421,7 +475,8 @@ func (t *restoreTarget) warn(st *backup.Stream, out *adminv1.Stream, note func(s
 		}
 	}
 	if old > 0 {
-		note("stream %s keeps its records for %s, so at least %s of the backup will be deleted soon: with --keep-all, they stay", out.Name, prose.Duration(age), prose.Plural(old, "record"))
+		note("stream %s keeps its records for %s, so at least %s of the backup will be deleted soon: "+
+			"with --keep-all, they stay", out.Name, prose.Duration(age), prose.Plural(old, "record"))
 	}
 }
 
@@ -431,21 +486,28 @@ func (t *restoreTarget) finish(ctx context.Context, name string, seal bool) erro
 	if seal {
 		mask.Paths = append(mask.Paths, "sealed")
 	}
-	return t.cn.Admin(ctx, "stream "+name+" is restored, but still closed", func(ctx context.Context, s adminv1.StreamServiceClient) error {
-		_, err := s.UpdateStream(ctx, &adminv1.UpdateStreamRequest{Stream: &adminv1.Stream{Name: name, Sealed: seal}, UpdateMask: mask})
-		return err
-	})
+	return t.cn.Admin(ctx, "stream "+name+" is restored, but still closed",
+		func(ctx context.Context, s adminv1.StreamServiceClient) error {
+			_, err := s.UpdateStream(ctx, &adminv1.UpdateStreamRequest{
+				Stream:     &adminv1.Stream{Name: name, Sealed: seal},
+				UpdateMask: mask,
+			})
+			return err
+		})
 }
 
-// incomplete says what to do about a stream that was not restored completely. several means that the command restores other streams too.
-func (t *restoreTarget) incomplete(name string, err error, several bool) error {
+// incompleteError wraps the error of a stream that was not restored completely, with advice for the user. several
+// means that the command restores other streams too.
+func (t *restoreTarget) incompleteError(name string, err error, several bool) error {
 	p, ok := errors.AsType[*problem.Error](backupProblem("stream "+name+" was not restored completely", err))
 	if !ok {
 		return err
 	}
-	again := "run the same command again: it continues. Or remove the incomplete stream with `tidewire stream rm " + prose.QuoteArg(name) + " --purge`"
+	again := "run the same command again: it continues. Or remove the incomplete stream with `tidewire stream rm " +
+		prose.QuoteArg(name) + " --purge`"
 	if errors.Is(err, backup.ErrDamaged) || errors.Is(err, backup.ErrOtherRecords) {
-		again = "remove the incomplete stream with `tidewire stream rm " + prose.QuoteArg(name) + " --purge`, and restore another backup"
+		again = "remove the incomplete stream with `tidewire stream rm " + prose.QuoteArg(name) +
+			" --purge`, and restore another backup"
 	}
 	if several {
 		again += ". To complete one of the other streams alone, add --stream NAME"
@@ -456,50 +518,65 @@ func (t *restoreTarget) incomplete(name string, err error, several bool) error {
 }
 
 const (
-	// restorePatience is how long the cluster may refuse records before the command gives up.
-	restorePatience = time.Minute
-	restoreTimeout  = 30 * time.Second
+	// restoreRetryTime is how long the cluster may refuse records before the command gives up.
+	restoreRetryTime = time.Minute
+	restoreTimeout   = 30 * time.Second
 )
 
 // Restore implements backup.Target.
-func (t *restoreTarget) Restore(ctx context.Context, stream uint64, partition int, runs []byte, end, start uint64) (uint64, error) {
-	got, err := t.RestoreRecords(ctx, &adminv1.RestoreRecordsRequest{Id: stream, Partition: uint32(partition), Runs: runs, EndOffset: end, StartOffset: start})
+func (t *restoreTarget) Restore(
+	ctx context.Context, stream uint64, partition int, runs []byte, end, start uint64,
+) (uint64, error) {
+	got, err := t.RestoreRecords(ctx, &adminv1.RestoreRecordsRequest{
+		Id:          stream,
+		Partition:   uint32(partition),
+		Runs:        runs,
+		EndOffset:   end,
+		StartOffset: start,
+	})
 	return got.GetEndOffset(), err
 }
 
-// RestoreRecords is Restore for any request. With it, package backup has several calls for a partition in flight.
-func (t *restoreTarget) RestoreRecords(ctx context.Context, request *adminv1.RestoreRecordsRequest) (*adminv1.RestoreRecordsResponse, error) {
+// RestoreRecords sends one request, with retries. Package backup uses it to keep several calls for a partition in
+// flight.
+func (t *restoreTarget) RestoreRecords(
+	ctx context.Context, request *adminv1.RestoreRecordsRequest,
+) (*adminv1.RestoreRecordsResponse, error) {
 	var got *adminv1.RestoreRecordsResponse
-	err := t.patiently(ctx, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+	err := t.withRetry(ctx, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 		got, err = adminv1.NewStreamServiceClient(conn).RestoreRecords(ctx, request)
 		return err
 	})
 	if err != nil && ctx.Err() == nil {
-		err = cli.AdminProblem(explain.StreamRequest, fmt.Sprintf("partition %d was not restored completely", request.Partition), err)
+		err = cli.AdminProblem(explain.StreamRequest,
+			fmt.Sprintf("partition %d was not restored completely", request.Partition), err)
 	}
 	return got, err
 }
 
-// patiently makes a request, and repeats it at other nodes while it may succeed later.
-func (t *restoreTarget) patiently(ctx context.Context, ask func(context.Context, *grpc.ClientConn) error) error {
-	for began, attempt := time.Now(), 0; ; attempt++ {
+// withRetry calls ask, and repeats it after transient errors for up to restoreRetryTime. It moves to another node
+// if one is unavailable or times out.
+func (t *restoreTarget) withRetry(ctx context.Context, ask func(context.Context, *grpc.ClientConn) error) error {
+	began := time.Now()
+	for attempt := 0; ; attempt++ {
 		conn, err := t.connection(ctx)
 		if err != nil {
 			return err
 		}
 		asked := time.Now()
 		err = ask(ctx, conn)
-		if status.Code(err) == codes.Unavailable && time.Since(asked) > silentNode { // the request was on its way over a narrow link
+		// On a slow link, the request may have been in transit all that time, so the retry time starts again.
+		if status.Code(err) == codes.Unavailable && time.Since(asked) > silentNode {
 			began = time.Now()
 		}
 		if err != nil && ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		if err == nil || !mayRepeat(err) || time.Since(began) > restorePatience {
+		if err == nil || !mayRepeat(err) || time.Since(began) > restoreRetryTime {
 			return err
 		}
 		if c := status.Code(err); c == codes.Unavailable || c == codes.DeadlineExceeded {
-			t.next(conn)
+			t.switchNode(conn)
 		}
 		backoff.Sleep(ctx, min(time.Duration(attempt+1)*50*time.Millisecond, time.Second))
 	}
@@ -524,7 +601,8 @@ func (t *restoreTarget) connection(ctx context.Context) (_ *grpc.ClientConn, err
 			cancel()
 			t.addresses = append(t.addresses, address)
 		}
-		_ = t.cn.AskAdmin(ctx, func(ctx context.Context, conn *grpc.ClientConn) error { // without the other nodes, it works as long as these do
+		// Learn the addresses of the other nodes. If that fails, the addresses that the user gave must suffice.
+		_ = t.cn.AskAdmin(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
 			got, err := adminv1.NewClusterServiceClient(conn).GetCluster(ctx, &adminv1.GetClusterRequest{})
 			for _, n := range got.GetCluster().GetNodes() {
 				t.advertised = cli.Union(t.advertised, cli.AddressesOf(n))
@@ -543,8 +621,8 @@ func (t *restoreTarget) connection(ctx context.Context) (_ *grpc.ClientConn, err
 	return t.conn, err
 }
 
-// next has the next request go to another node, if conn is still in use.
-func (t *restoreTarget) next(conn *grpc.ClientConn) {
+// switchNode makes the next request go to another node, unless conn was replaced already.
+func (t *restoreTarget) switchNode(conn *grpc.ClientConn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.conn == conn {

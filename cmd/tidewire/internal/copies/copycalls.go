@@ -24,19 +24,23 @@ import (
 )
 
 const (
-	// silentNode is longer than the keepalive of copyOptions takes to find a silent node.
+	// silentNode is longer than the keepalive of copyOptions needs to detect a node that has stopped answering.
 	silentNode = 40 * time.Second
-	// copiesAtOnce is how many partitions share the link.
+	// copiesAtOnce is how many partitions are assumed to share the network link, when a timeout is computed.
 	copiesAtOnce = 4
 )
 
-// copyOptions returns the options for a connection on which a restore or a mirror sends records. Each call
-// names the cluster, if that is known.
+// copyOptions returns the gRPC options for a connection on which a restore or a mirror sends records. Each call
+// carries the id of the cluster, if that is known.
 //
-// On a narrow link, a large request takes minutes. So it has no deadline that the node knows of: the node then limits
-// the time after the request has arrived, and the keepalive finds a silent node.
+// On a slow link, a large request takes minutes to arrive. Such a call therefore sends no deadline to the node. The
+// node limits only the time after the request has arrived, and the keepalive detects a node that has stopped
+// answering.
 func copyOptions(address, cluster string, timeout time.Duration) []grpc.DialOption {
-	limit := func(ctx context.Context, method string, request, answer any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
+	withTimeout := func(
+		ctx context.Context, method string, request, answer any,
+		conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption,
+	) error {
 		size := proto.Size(request.(proto.Message))
 		call, cancel := copyContext(ctx, size, timeout)
 		defer cancel()
@@ -47,22 +51,26 @@ func copyOptions(address, cluster string, timeout time.Duration) []grpc.DialOpti
 		switch {
 		case status.Code(err) != codes.Canceled || ctx.Err() != nil:
 			return err
-		case call.Err() != nil:
+		case call.Err() != nil: // the timeout of copyContext has cancelled the call
 			return status.FromContextError(context.DeadlineExceeded).Err()
 		}
 		return status.Error(codes.Unavailable, "the connection was closed, because another call had failed")
 	}
-	options := []grpc.DialOption{grpc.WithChainUnaryInterceptor(limit),
-		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 15 * time.Second, Timeout: 15 * time.Second})}
+	options := []grpc.DialOption{
+		grpc.WithChainUnaryInterceptor(withTimeout),
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 15 * time.Second, Timeout: 15 * time.Second}),
+	}
 	proxy, err := http.ProxyFromEnvironment(&http.Request{URL: &url.URL{Scheme: "https", Host: address}})
-	if proxy == nil && err == nil || localname.Is(address) { // only the dialer of gRPC can use HTTPS_PROXY
+	noProxy := proxy == nil && err == nil
+	if noProxy || localname.Is(address) { // only the dialer of gRPC can use HTTPS_PROXY
 		options = append(options, grpc.WithContextDialer(dialHidden))
 	}
 	return options
 }
 
-// dialHidden hides the socket from gRPC, whose keepalive would set TCP_USER_TIMEOUT. That ends a connection to a tunnel
-// that takes nothing while it passes its buffer on.
+// dialHidden dials, and wraps the connection so that gRPC cannot reach the socket. gRPC's keepalive would set
+// TCP_USER_TIMEOUT on it. That would end a connection through a tunnel that accepts no bytes while it drains its
+// buffer.
 func dialHidden(ctx context.Context, address string) (net.Conn, error) {
 	c, err := localname.Dial(ctx, address)
 	if err != nil {
@@ -71,6 +79,7 @@ func dialHidden(ctx context.Context, address string) (net.Conn, error) {
 	return struct{ net.Conn }{c}, nil
 }
 
+// copyContext returns the context for a call of that many bytes. A large call gets more time than timeout.
 func copyContext(ctx context.Context, bytes int, timeout time.Duration) (context.Context, context.CancelFunc) {
 	if allowed := link.Allow(copiesAtOnce*bytes, timeout); allowed > timeout {
 		return link.WithStallTimeout(ctx, allowed, context.DeadlineExceeded)
@@ -78,11 +87,13 @@ func copyContext(ctx context.Context, bytes int, timeout time.Duration) (context
 	return context.WithTimeout(ctx, timeout)
 }
 
-// addCopies tells the cluster that a place has records of the streams. A failure is only a note: a cluster that cannot
-// store this, for example on full disks, needs its backup all the more.
+// addCopies records in the cluster that a backup or mirror at place has records of the streams, so that an erasure
+// can name that copy. A failure is only a note: a cluster that cannot store this, for example on full disks, needs
+// its backup all the more.
 func addCopies(ctx context.Context, cn *cli.Connection, kind, place string, note func(string), streams ...uint64) {
-	for some := range slices.Chunk(streams, 16) {
-		if err := cn.Backups(ctx, "an erasure may not name this "+kind, func(ctx context.Context, s adminv1.BackupServiceClient) error {
+	const callsAtOnce = 16
+	for some := range slices.Chunk(streams, callsAtOnce) {
+		addAll := func(ctx context.Context, s adminv1.BackupServiceClient) error {
 			var adding errgroup.Group
 			for _, id := range some {
 				adding.Go(func() error {
@@ -94,7 +105,8 @@ func addCopies(ctx context.Context, cn *cli.Connection, kind, place string, note
 				})
 			}
 			return adding.Wait()
-		}); err != nil && ctx.Err() == nil {
+		}
+		if err := cn.Backups(ctx, "an erasure may not name this "+kind, addAll); err != nil && ctx.Err() == nil {
 			note(err.Error())
 		}
 	}

@@ -31,7 +31,7 @@ type mirrorJSON struct {
 	Problem       string     `json:"problem,omitempty" doc:"why the last attempt has failed; the command tries again"`
 }
 
-// mirroring is the command mirror.
+// mirroring has the flags and the state of `tidewire mirror`.
 type mirroring struct {
 	*mirrorSides
 	view     *cli.View
@@ -39,7 +39,7 @@ type mirroring struct {
 	replicas int
 	interval time.Duration
 	metrics  string
-	hosts    []string // under which the metrics are served
+	hosts    []string // the host names under which the metrics are served
 	save     string
 	yes      cli.Answer
 
@@ -111,9 +111,11 @@ The exit code is 0 after Ctrl-C, after a promotion, and with --once when all is 
 	v.yes.FlagFor(c, "context")
 	f.BoolVar(&v.once, "once", false, "copy what the source has, and exit; the copy stays a mirror")
 	f.IntVar(&v.replicas, "replicas", 0, "keep a new mirror on `N` nodes; default: 3, or all nodes if there are fewer")
-	f.DurationVar(&v.interval, "interval", time.Second, "pause before asking the source for more; 200ms with --all or --streams")
+	f.DurationVar(&v.interval, "interval", time.Second,
+		"pause before asking the source for more; 200ms with --all or --streams")
 	f.StringVar(&v.metrics, "metrics", "", "serve the lag for Prometheus at `ADDRESS`, without TLS")
-	f.StringSliceVar(&v.hosts, "metrics-hosts", nil, "host `NAMES` for --metrics, besides its own, localhost and IP addresses")
+	f.StringSliceVar(&v.hosts, "metrics-hosts",
+		nil, "host `NAMES` for --metrics, besides its own, localhost and IP addresses")
 	v.target.CompleteStreams(c)
 	v.view = a.View(c, mirrorJSON{}, cli.FormatText, cli.FormatJSON)
 	c.AddCommand(mirrorPromoteCommand(a))
@@ -126,7 +128,8 @@ func (v *mirroring) run(c *cobra.Command, args []string) error {
 	}
 	switch {
 	case v.from == "":
-		return cli.Usage(c, errors.New("--from is missing: give a kafka:// or nats:// URL, a context, or the address of a node"))
+		return cli.Usage(c, errors.New("--from is missing: give a kafka:// or nats:// URL, a context, "+
+			"or the address of a node"))
 	case v.replicas < 0 || v.replicas > 255:
 		return cli.Usage(c, fmt.Errorf("--replicas %d is not 1 to 255", v.replicas))
 	case v.interval < time.Millisecond:
@@ -148,6 +151,7 @@ func (v *mirroring) note(text string) {
 	fmt.Fprintln(v.target.App.Err, "note: "+text)
 }
 
+// runStream runs the mirror of a single stream.
 func (v *mirroring) runStream(c *cobra.Command, ctx context.Context, stream string) error {
 	a := v.target.App
 	m, err := v.openTarget(c, ctx, stream, v.note)
@@ -176,7 +180,8 @@ func (v *mirroring) runStream(c *cobra.Command, ctx context.Context, stream stri
 		fmt.Fprintf(a.Err, "created stream %s as a mirror of %s\n", stream, source)
 		fmt.Fprintln(a.Err, "note: "+mirror.RemovalsStay)
 	}
-	switch err = v.follow(ctx); {
+	err = v.follow(ctx)
+	switch {
 	case ctx.Err() != nil && v.once:
 		return problem.Silent(problem.ExitInterrupted)
 	case ctx.Err() != nil:
@@ -184,7 +189,7 @@ func (v *mirroring) runStream(c *cobra.Command, ctx context.Context, stream stri
 	case err != nil:
 		return mirrorProblem("the mirror of stream "+stream+" has stopped", err)
 	case v.once:
-		v.report(true)
+		v.printProgress()
 	default:
 		fmt.Fprintf(a.Err, "stream %s was promoted: the mirror has ended\n", stream)
 	}
@@ -201,11 +206,13 @@ func (v *mirroring) follow(ctx context.Context) error {
 	if v.once {
 		return v.job.Once(ctx)
 	}
-	return v.job.Run(ctx, v.interval, func() { v.report(false) })
+	return v.job.Run(ctx, v.interval, v.printProgressIfDue)
 }
 
+// mirrorProblem wraps an error of package mirror for the user. It keeps only the text of err, because the standard
+// wording for a client's error would hide which side has failed.
 func mirrorProblem(what string, err error) error {
-	return &problem.Error{ID: mirrorID(err), What: what, Err: errors.New(err.Error())} // the words for a client's error would hide the side
+	return &problem.Error{ID: mirrorID(err), What: what, Err: errors.New(err.Error())}
 }
 
 func mirrorID(err error) explain.ID {
@@ -218,10 +225,16 @@ func mirrorID(err error) explain.ID {
 	return explain.MirrorFailed
 }
 
-// state returns how far the mirror is.
+// state returns the mirror's current progress.
 func (v *mirroring) state() mirrorJSON {
 	p := v.job.Progress()
-	j := mirrorJSON{Time: time.Now().UTC(), Stream: v.name, Copied: p.Copied, BehindSeconds: v.secondsBehind(p), Consumers: p.Consumers}
+	j := mirrorJSON{
+		Time:          time.Now().UTC(),
+		Stream:        v.name,
+		Copied:        p.Copied,
+		BehindSeconds: v.secondsBehind(p),
+		Consumers:     p.Consumers,
+	}
 	if v.name == "" {
 		j.Streams = new(len(v.streams()))
 	}
@@ -241,7 +254,7 @@ func (v *mirroring) secondsBehind(p mirror.Progress) float64 {
 	return time.Since(cmp.Or(p.AsOf, v.began)).Round(time.Millisecond).Seconds()
 }
 
-// reportUntil reports during rounds that take long.
+// reportUntil prints the progress until ctx ends, so that the user also sees it during a long round.
 func (v *mirroring) reportUntil(ctx context.Context) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
@@ -249,7 +262,7 @@ func (v *mirroring) reportUntil(ctx context.Context) {
 		select {
 		case <-tick.C:
 			if time.Since(v.began) >= cli.LineInterval {
-				v.report(false)
+				v.printProgressIfDue()
 			}
 		case <-ctx.Done():
 			return
@@ -257,8 +270,15 @@ func (v *mirroring) reportUntil(ctx context.Context) {
 	}
 }
 
-// report prints a line: always, or if the mirror has begun, failed or recovered. Otherwise it prints one every few seconds, and as text
-// only while something happens.
+// printProgress prints a line of progress now.
+func (v *mirroring) printProgress() { v.report(true) }
+
+// printProgressIfDue prints a line of progress if one is due: see report.
+func (v *mirroring) printProgressIfDue() { v.report(false) }
+
+// report prints a line of progress if always is set, if the mirror has just failed or recovered, or if a standby
+// has just completed its first copy. Otherwise it prints one every few seconds, and in the text format only while
+// the mirror is busy.
 func (v *mirroring) report(always bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -266,22 +286,29 @@ func (v *mirroring) report(always bool) {
 	last := &v.last
 	usual := (v.interval + cli.LineInterval).Seconds()
 	late := j.BehindSeconds > usual
-	busy := j.Copied != last.Copied || j.Consumers != last.Consumers || j.Problem != "" || late || last.BehindSeconds > usual || last.Behind == nil || *last.Behind > 0
-	turned := (j.Problem == "") != (last.Problem == "") || j.Streams != nil && j.Complete != nil && last.Complete == nil
-	if !always && !turned && (j.Time.Sub(last.Time) < cli.LineInterval || !busy && v.view.Is(cli.FormatText)) {
+	changed := j.Copied != last.Copied || j.Consumers != last.Consumers
+	wasBehind := last.BehindSeconds > usual || last.Behind == nil || *last.Behind > 0
+	busy := changed || j.Problem != "" || late || wasBehind
+	failedOrRecovered := (j.Problem == "") != (last.Problem == "")
+	firstCopyDone := j.Streams != nil && j.Complete != nil && last.Complete == nil
+	tooSoon := j.Time.Sub(last.Time) < cli.LineInterval
+	idleText := !busy && v.view.Is(cli.FormatText)
+	due := always || failedOrRecovered || firstCopyDone || (!tooSoon && !idleText)
+	if !due {
 		return
 	}
 	*last = j
 	out := v.target.App.Out
 	if v.view.Is(cli.FormatJSON) {
-		_ = json.NewEncoder(out).Encode(j) // the mirror goes on without its reader
+		_ = json.NewEncoder(out).Encode(j) // the mirror continues even if nobody reads its output
 		return
 	}
 	subject := j.Stream
 	if j.Streams != nil {
 		subject = prose.Plural(*j.Streams, "stream")
 	}
-	text := fmt.Sprintf("%s: copied %s and %s", subject, prose.Plural(j.Copied, "record"), prose.Plural(j.Consumers, "consumer"))
+	text := fmt.Sprintf("%s: copied %s and %s",
+		subject, prose.Plural(j.Copied, "record"), prose.Plural(j.Consumers, "consumer"))
 	lag := prose.Span(time.Duration(j.BehindSeconds * float64(time.Second)))
 	switch {
 	case j.Problem != "":

@@ -29,10 +29,10 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// mirrorSides is the flags that say where a mirror reads and writes, and the connections that they lead to.
+// mirrorSides has the flags that name the source and the target of a mirror, and the connections to them.
 type mirrorSides struct {
 	target  *cli.Connection
-	source  *cli.Connection // nil unless that is a Tidewire cluster
+	source  *cli.Connection // nil unless the source is a Tidewire cluster
 	standby standbyFlags
 
 	from, to, toNATS, oversize           string
@@ -51,7 +51,8 @@ func newMirrorSides(a *cli.App, c *cobra.Command) *mirrorSides {
 	f.StringVar(&s.to, "to", "", "the `TARGET`: a context, or the address of a node; default: as for other commands")
 	f.StringVar(&s.toNATS, "to-nats", "", "`ADDRESS` at which the target serves NATS clients, to create their consumers")
 	f.BoolVar(&s.noConsumers, "no-consumers", false, "copy no consumers")
-	f.StringVar(&s.oversize, "oversize", "", "save records that no stream can store, such as those above 16 MiB, in `DIR`, and continue")
+	f.StringVar(&s.oversize, "oversize", "", "save records that no stream can store, such as those above 16 MiB, "+
+		"in `DIR`, and continue")
 	f.StringVar(&s.fromCerts, "from-certs", "", "`DIR` with your certificates for a Tidewire source")
 	f.StringVar(&s.fromTokenFile, "from-token-file", "", "`FILE` with your token for a Tidewire source")
 	f.StringVar(&s.fromCA, "from-ca", "", "`FILE` with the CA of a Tidewire source, for a JWT")
@@ -76,8 +77,8 @@ func (s *mirrorSides) close() {
 	}
 }
 
-// point has cn lead to a context with this name if there is one, and otherwise to this address.
-func point(cn *cli.Connection, to string) error {
+// setDestination points cn at the context named to if there is one, and otherwise at to as an address.
+func setDestination(cn *cli.Connection, to string) error {
 	all, err := cn.App.Contexts()
 	if err != nil {
 		return err
@@ -91,8 +92,10 @@ func point(cn *cli.Connection, to string) error {
 	return nil
 }
 
-// openTarget returns a mirror that has its target and no source.
-func (s *mirrorSides) openTarget(c *cobra.Command, ctx context.Context, stream string, note func(string)) (*mirror.Mirror, error) {
+// openTarget connects to the target, and returns a Mirror that has no source yet.
+func (s *mirrorSides) openTarget(
+	c *cobra.Command, ctx context.Context, stream string, note func(string),
+) (*mirror.Mirror, error) {
 	name := stream
 	if !strings.HasPrefix(s.from, "kafka") {
 		name = importnames.StreamName(stream)
@@ -104,7 +107,14 @@ func (s *mirrorSides) openTarget(c *cobra.Command, ctx context.Context, stream s
 	if err != nil {
 		return nil, err
 	}
-	m := &mirror.Mirror{Name: name, NATSName: stream, Target: target, TargetAddress: s.target.Address(), SkipConsumers: s.noConsumers, Note: note}
+	m := &mirror.Mirror{
+		Name:          name,
+		NATSName:      stream,
+		Target:        target,
+		TargetAddress: s.target.Address(),
+		SkipConsumers: s.noConsumers,
+		Note:          note,
+	}
 	if s.oversize != "" {
 		m.Oversize, err = openStore(c, s.oversize)
 		if err != nil {
@@ -129,10 +139,11 @@ func (s *mirrorSides) openTarget(c *cobra.Command, ctx context.Context, stream s
 
 func (s *mirrorSides) targetCluster(c *cobra.Command, ctx context.Context) (mirror.Cluster, error) {
 	if strings.Contains(s.to, "://") {
-		return mirror.Cluster{}, cli.Usage(c, errors.New("--to is a context or the address of a Tidewire node, and no URL: give its NATS address as --to-nats"))
+		return mirror.Cluster{}, cli.Usage(c, errors.New("--to is a context or the address of a Tidewire node, "+
+			"and no URL: give its NATS address as --to-nats"))
 	}
 	if s.to != "" {
-		if err := point(s.target, s.to); err != nil {
+		if err := setDestination(s.target, s.to); err != nil {
 			return mirror.Cluster{}, err
 		}
 	}
@@ -140,9 +151,17 @@ func (s *mirrorSides) targetCluster(c *cobra.Command, ctx context.Context) (mirr
 }
 
 func (s *mirrorSides) sourceCluster(ctx context.Context) (mirror.Cluster, error) {
-	s.source = &cli.Connection{App: s.target.App, Certs: s.fromCerts, TokenFile: s.fromTokenFile, ServerFlag: new(pflag.Flag), Timeout: s.target.Timeout,
-		CA: s.fromCA, Zone: s.target.Zone, Side: "from-"}
-	if err := point(s.source, s.from); err != nil {
+	s.source = &cli.Connection{
+		App:        s.target.App,
+		Certs:      s.fromCerts,
+		TokenFile:  s.fromTokenFile,
+		ServerFlag: new(pflag.Flag),
+		Timeout:    s.target.Timeout,
+		CA:         s.fromCA,
+		Zone:       s.target.Zone,
+		Side:       "from-",
+	}
+	if err := setDestination(s.source, s.from); err != nil {
 		return mirror.Cluster{}, err
 	}
 	return s.cluster(ctx, s.source)
@@ -159,7 +178,7 @@ func (s *mirrorSides) cluster(ctx context.Context, cn *cli.Connection) (mirror.C
 	return mirror.Cluster{Admin: anyNode{nodes}, Client: cl}, nil
 }
 
-// openSource gives m its source. It returns where that is, without credentials.
+// openSource connects to the source, and sets it in m. It returns the source's address without credentials.
 func (s *mirrorSides) openSource(ctx context.Context, m *mirror.Mirror) (where string, err error) {
 	a := s.target.App
 	if !strings.Contains(s.from, "://") {
@@ -174,19 +193,28 @@ func (s *mirrorSides) openSource(ctx context.Context, m *mirror.Mirror) (where s
 		return where, s.openKafka(ctx, m, where)
 	}
 	for one := range strings.SplitSeq(s.from, ",") {
-		if u, err := url.Parse(strings.TrimSpace(one)); err != nil || u.Scheme != "nats" && u.Scheme != "tls" || u.Host == "" { // err may have the password
-			return "", &problem.Error{ID: explain.BadAddress, What: "--from " + where + " is not a nats:// or tls:// URL", Code: problem.ExitUsage,
-				Todo: "write nats://HOST:PORT or kafka://HOST:PORT, and give a password with special characters as NATS_PASSWORD"}
+		u, err := url.Parse(strings.TrimSpace(one)) // err is not shown, because it may have the password
+		if err != nil || (u.Scheme != "nats" && u.Scheme != "tls") || u.Host == "" {
+			return "", &problem.Error{
+				ID:   explain.BadAddress,
+				What: "--from " + where + " is not a nats:// or tls:// URL",
+				Code: problem.ExitUsage,
+				Todo: "write nats://HOST:PORT or kafka://HOST:PORT, " +
+					"and give a password with special characters as NATS_PASSWORD",
+			}
 		}
 	}
-	options := []nats.Option{nats.UserInfo(a.Getenv("NATS_USER"), a.Getenv("NATS_PASSWORD")), nats.Token(a.Getenv("NATS_TOKEN"))}
+	options := []nats.Option{nats.UserInfo(a.Getenv("NATS_USER"), a.Getenv("NATS_PASSWORD")),
+		nats.Token(a.Getenv("NATS_TOKEN"))}
 	if file := cmp.Or(s.natsCreds, a.Getenv("NATS_CREDS")); file != "" {
 		options = append(options, nats.UserCredentials(file))
 	}
 	if file := cmp.Or(s.natsCA, a.Getenv("NATS_CA")); file != "" {
 		options = append(options, nats.RootCAs(file))
 	}
-	if cert, key := cmp.Or(s.natsCert, a.Getenv("NATS_CERT")), cmp.Or(s.natsKey, a.Getenv("NATS_KEY")); cert != "" || key != "" {
+	cert := cmp.Or(s.natsCert, a.Getenv("NATS_CERT"))
+	key := cmp.Or(s.natsKey, a.Getenv("NATS_KEY"))
+	if cert != "" || key != "" {
 		options = append(options, nats.ClientCert(cert, key))
 	}
 	source, err := mirror.DialJetStream(s.from, s.target.Timeout, options...)
@@ -200,7 +228,8 @@ func (s *mirrorSides) openSource(ctx context.Context, m *mirror.Mirror) (where s
 	return where, nil
 }
 
-// withoutSecrets returns URLs without their users, passwords and tokens. These may have commas, so it leaves out all before the last @.
+// withoutSecrets returns a list of URLs without their users, passwords and tokens. Those may contain commas, so it
+// drops everything between the first scheme and the last @.
 func withoutSecrets(urls string) string {
 	at := strings.LastIndex(urls, "@")
 	if at < 0 {
@@ -212,8 +241,8 @@ func withoutSecrets(urls string) string {
 	return urls[at+1:]
 }
 
-// natsOptions are for a connection to the NATS addresses of a cluster. It may go to any node, so each handshake is checked for the address
-// that was dialled last.
+// natsOptions returns the TLS and token options for a connection to the NATS addresses of a Tidewire cluster. The
+// connection may go to any node, so each handshake is verified against the address that was dialled last.
 func natsOptions(p *cli.Proof, timeout time.Duration) []nats.Option {
 	if p == nil {
 		return nil
@@ -221,11 +250,13 @@ func natsOptions(p *cli.Proof, timeout time.Duration) []nats.Option {
 	dialer := &lastDialer{Timeout: timeout}
 	config := p.TLS("", "")
 	config.NextProtos = nil
-	config.VerifyConnection = func(s tls.ConnectionState) error { return p.TLS(*dialer.address.Load(), "").VerifyConnection(s) }
+	config.VerifyConnection = func(s tls.ConnectionState) error {
+		return p.TLS(*dialer.address.Load(), "").VerifyConnection(s)
+	}
 	token := func() string { // the node closes the connection when a JWT expires, and nats.go connects again
 		ctx, cancel := context.WithTimeout(context.Background(), timeout)
 		defer cancel()
-		text, _ := p.Token(ctx) // the proof has warned of it, and the node refuses this attempt
+		text, _ := p.Token(ctx) // after an error, p has warned the user, and the node refuses this attempt
 		return text
 	}
 	return []nats.Option{nats.TokenHandler(token), nats.Secure(config), nats.SetCustomDialer(dialer), nats.SkipHostLookup()}
@@ -242,7 +273,8 @@ func (d *lastDialer) Dial(network, address string) (net.Conn, error) {
 	return d.Dialer.Dial(network, address)
 }
 
-// anyNode is a connection to the admin API of a cluster. If a node fails, it repeats the call at the other nodes, so calls must be safe to repeat.
+// anyNode is a connection to the admin API of a cluster. If a node fails, it repeats the call at the other nodes, so
+// calls must be safe to repeat.
 type anyNode struct{ nodes *restoreTarget }
 
 // anyNodeAttempts is at how many nodes a call is tried.
@@ -251,14 +283,17 @@ const anyNodeAttempts = 3
 func (n anyNode) Invoke(ctx context.Context, method string, request, answer any, options ...grpc.CallOption) (err error) {
 	for range anyNodeAttempts {
 		var conn *grpc.ClientConn
-		if conn, err = n.nodes.connection(ctx); err != nil {
+		conn, err = n.nodes.connection(ctx)
+		if err != nil {
 			return err
 		}
 		err = conn.Invoke(ctx, method, request, answer, options...)
-		if c := status.Code(err); c != codes.Unavailable && c != codes.DeadlineExceeded || ctx.Err() != nil {
+		code := status.Code(err)
+		nodeFailed := code == codes.Unavailable || code == codes.DeadlineExceeded
+		if !nodeFailed || ctx.Err() != nil {
 			break
 		}
-		n.nodes.next(conn)
+		n.nodes.switchNode(conn)
 	}
 	return err
 }

@@ -37,17 +37,28 @@ func (k *kafkaFlags) add(f *pflag.FlagSet) {
 	f.StringVar(&k.key, "kafka-key", "", "`FILE` with the key of that certificate; default: KAFKA_KEY")
 }
 
-// openKafka gives m a topic as its source. where is --from without credentials.
+// openKafka connects to both sides in Kafka's protocol, and sets a topic as the source of m. where is the value of
+// --from without credentials, for messages.
 func (s *mirrorSides) openKafka(ctx context.Context, m *mirror.Mirror, where string) error {
 	from, ok := parseKafkaURL(s.from)
 	if !ok {
-		return &problem.Error{ID: explain.BadAddress, What: "--from " + where + " is not a kafka:// or kafka+tls:// URL", Code: problem.ExitUsage,
-			Todo: "write kafka://HOST:PORT,HOST:PORT, and give a password with special characters as KAFKA_PASSWORD"}
+		return &problem.Error{
+			ID:   explain.BadAddress,
+			What: "--from " + where + " is not a kafka:// or kafka+tls:// URL",
+			Code: problem.ExitUsage,
+			Todo: "write kafka://HOST:PORT,HOST:PORT, and give a password with special characters as KAFKA_PASSWORD",
+		}
 	}
 	const todo = "check the URL and the credentials; `tidewire mirror --help` says how to give them"
 	options, err := s.kafka.options(from, s.target.App.Getenv)
 	if err != nil {
-		return &problem.Error{ID: explain.MirrorFailed, What: "cannot connect to " + where, Err: err, Code: problem.ExitUsage, Todo: todo}
+		return &problem.Error{
+			ID:   explain.MirrorFailed,
+			What: "cannot connect to " + where,
+			Err:  err,
+			Code: problem.ExitUsage,
+			Todo: todo,
+		}
 	}
 	source, err := mirror.NewKafka(from.brokers, s.target.Timeout, options...)
 	if err == nil {
@@ -57,7 +68,8 @@ func (s *mirrorSides) openKafka(ctx context.Context, m *mirror.Mirror, where str
 	if err != nil {
 		return &problem.Error{ID: explain.NotConnected, What: "no connection to " + where, Err: err, Todo: todo}
 	}
-	m.TargetKafka, err = mirror.NewKafka(cli.HostPorts(s.target.Address()), s.target.Timeout, kafkaOptions(s.target.Proof)...)
+	targets := cli.HostPorts(s.target.Address())
+	m.TargetKafka, err = mirror.NewKafka(targets, s.target.Timeout, kafkaOptions(s.target.Proof)...)
 	if err != nil {
 		return err
 	}
@@ -73,7 +85,7 @@ type kafkaURL struct {
 	brokers        []string
 }
 
-// parseKafkaURL returns no error, because that might show the password.
+// parseKafkaURL parses the value of --from. It returns a bool and no error, because an error might show the password.
 func parseKafkaURL(text string) (u kafkaURL, ok bool) {
 	scheme, rest, _ := strings.Cut(text, "://")
 	u.secure = scheme == "kafka+tls"
@@ -82,11 +94,11 @@ func parseKafkaURL(text string) (u kafkaURL, ok bool) {
 	}
 	if at := strings.LastIndex(rest, "@"); at >= 0 {
 		user, password, _ := strings.Cut(rest[:at], ":")
-		var bad [2]error
-		u.user, bad[0] = url.PathUnescape(user)
-		u.password, bad[1] = url.PathUnescape(password)
+		var userErr, passwordErr error
+		u.user, userErr = url.PathUnescape(user)
+		u.password, passwordErr = url.PathUnescape(password)
 		rest = rest[at+1:]
-		if bad[0] != nil || bad[1] != nil || strings.Contains(password, "://") {
+		if userErr != nil || passwordErr != nil || strings.Contains(password, "://") {
 			return u, false
 		}
 	}
@@ -163,7 +175,7 @@ func kafkaTLS(ca, cert, key string) (*tls.Config, error) {
 	return config, nil
 }
 
-// kafkaOptions are for connections to the nodes of a cluster in Kafka's protocol.
+// kafkaOptions returns the TLS and SASL options for connecting to Tidewire nodes in Kafka's protocol. p may be nil.
 func kafkaOptions(p *cli.Proof) []kgo.Opt {
 	if p == nil {
 		return nil
@@ -174,10 +186,11 @@ func kafkaOptions(p *cli.Proof) []kgo.Opt {
 		return (&tls.Dialer{Config: config}).DialContext(ctx, network, address)
 	})}
 	if p.HasToken() {
-		options = append(options, kgo.SASL(plain.Plain(func(ctx context.Context) (plain.Auth, error) { // also for each re-authentication
+		authenticate := func(ctx context.Context) (plain.Auth, error) { // also called for each re-authentication
 			token, err := p.Token(ctx)
 			return plain.Auth{User: "token", Pass: token}, err
-		})))
+		}
+		options = append(options, kgo.SASL(plain.Plain(authenticate)))
 	}
 	return options
 }

@@ -20,14 +20,19 @@ var (
 		"At most so many records were missing at the target when the source last answered.", []string{"stream"}, nil)
 )
 
-// serveMetrics serves the lag until the command ends, if --metrics says so.
+// serveMetrics serves the mirror's lag as Prometheus metrics at the address of --metrics, until the command ends.
 func (v *mirroring) serveMetrics() error {
 	if v.metrics == "" {
 		return nil
 	}
 	l, err := net.Listen("tcp", v.metrics)
 	if err != nil {
-		return &problem.Error{ID: explain.MirrorFailed, What: "cannot serve metrics at " + v.metrics, Err: err, Todo: "give --metrics a free address, such as 127.0.0.1:9420"}
+		return &problem.Error{
+			ID:   explain.MirrorFailed,
+			What: "cannot serve metrics at " + v.metrics,
+			Err:  err,
+			Todo: "give --metrics a free address, such as 127.0.0.1:9420",
+		}
 	}
 	all := prometheus.NewRegistry()
 	all.MustRegister(prometheus.CollectorFunc(func(out chan<- prometheus.Metric) {
@@ -36,10 +41,16 @@ func (v *mirroring) serveMetrics() error {
 			out <- prometheus.MustNewConstMetric(behindRecords, prometheus.GaugeValue, float64(p.Behind), name)
 		}
 	}))
-	server := &http.Server{Handler: v.forKnownHosts(promhttp.HandlerFor(all, promhttp.HandlerOpts{})), ReadHeaderTimeout: v.target.Timeout}
+	server := &http.Server{
+		Handler:           v.forKnownHosts(promhttp.HandlerFor(all, promhttp.HandlerOpts{})),
+		ReadHeaderTimeout: v.target.Timeout,
+	}
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(l) }) // it ends with Close
-	v.closers = append(v.closers, func() { _ = server.Close(); serving.Wait() })
+	v.closers = append(v.closers, func() {
+		_ = server.Close()
+		serving.Wait()
+	})
 	return nil
 }
 
@@ -49,7 +60,8 @@ func (v *mirroring) forKnownHosts(next http.Handler) http.Handler {
 	names := append([]string{own}, v.hosts...)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !hostcheck.Known(r.Host, names) {
-			http.Error(w, "the mirror serves its metrics only under names that it knows: use its IP address, or add the name to --metrics-hosts",
+			http.Error(w, "the mirror serves its metrics only under names that it knows: "+
+				"use its IP address, or add the name to --metrics-hosts",
 				http.StatusMisdirectedRequest)
 			return
 		}

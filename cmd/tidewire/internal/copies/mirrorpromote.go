@@ -29,6 +29,7 @@ type promotedJSON struct {
 	Streams []standbyStreamJSON `json:"streams,omitzero" doc:"with --all or --streams: the streams that the command has changed, or would change"`
 }
 
+// mirrorPromoteCommand returns `tidewire mirror promote`.
 func mirrorPromoteCommand(a *cli.App) *cobra.Command {
 	var sides *mirrorSides
 	var yes cli.Answer
@@ -75,7 +76,8 @@ oversize.`,
 				}
 				fmt.Fprintf(a.Out, "stream %s has stopped mirroring %s, and %s\n", out.Stream, out.Source, state)
 				if out.Saved != "" {
-					fmt.Fprintf(a.Out, "missing: the records that no stream can store, which are saved in %s\n", prose.Printable(out.Saved))
+					fmt.Fprintf(a.Out, "missing: the records that no stream can store, which are saved in %s\n",
+						prose.Printable(out.Saved))
 				}
 				switch {
 				case out.Missing == nil:
@@ -85,7 +87,8 @@ oversize.`,
 				case *out.Missing == 0:
 					fmt.Fprintln(a.Out, "no record is missing")
 				default:
-					fmt.Fprintf(a.Out, "missing: up to %s that the source has after the last one here\n", prose.Plural(*out.Missing, "record"))
+					fmt.Fprintf(a.Out, "missing: up to %s that the source has after the last one here\n",
+						prose.Plural(*out.Missing, "record"))
 				}
 			})
 		},
@@ -101,6 +104,8 @@ oversize.`,
 	return c
 }
 
+// promote ends the mirror of one stream. It copies the last records if the source answers, asks for confirmation,
+// and promotes the stream.
 func (s *mirrorSides) promote(c *cobra.Command, stream string, yes cli.Answer) (out promotedJSON, err error) {
 	ctx := c.Context()
 	failed := "stream " + stream + " was not promoted"
@@ -111,13 +116,19 @@ func (s *mirrorSides) promote(c *cobra.Command, stream string, yes cli.Answer) (
 	}
 	out.Source, err = m.Find(ctx)
 	if err != nil {
-		return out, &problem.Error{ID: mirrorID(err), What: failed, Err: err, Todo: "check --to; `tidewire stream show` says whether a stream is a mirror"}
+		return out, &problem.Error{
+			ID:   mirrorID(err),
+			What: failed,
+			Err:  err,
+			Todo: "check --to; `tidewire stream show` says whether a stream is a mirror",
+		}
 	}
-	var unconnected error
+	var connectErr error
 	if s.from != "" {
-		_, unconnected = s.openSource(ctx, m)
-		if p, ok := errors.AsType[*problem.Error](unconnected); ok && !isDown(p.Err) { // the source may have more, and the user can still get it
-			return out, unconnected
+		_, connectErr = s.openSource(ctx, m)
+		// Continue only if the source is down. After any other error it may have more records, which the user can still get.
+		if p, ok := errors.AsType[*problem.Error](connectErr); ok && !isDown(p.Err) {
+			return out, connectErr
 		}
 	}
 	catchUp := func() error {
@@ -127,9 +138,14 @@ func (s *mirrorSides) promote(c *cobra.Command, stream string, yes cli.Answer) (
 			if errors.Is(err, mirror.ErrDropped) {
 				first = "give the stream more room at the source, delete it at the target and mirror it again"
 			}
-			return &problem.Error{ID: mirrorID(err), What: failed, Err: errors.New(err.Error()), Todo: first + ", or leave out --from to promote what the target has"}
+			return &problem.Error{
+				ID:   mirrorID(err),
+				What: failed,
+				Err:  errors.New(err.Error()),
+				Todo: first + ", or leave out --from to promote what the target has",
+			}
 		}
-		if why := cmp.Or(unconnected, unreached); why != nil && out.Unknown == "" {
+		if why := cmp.Or(connectErr, unreached); why != nil && out.Unknown == "" {
 			out.Unknown = why.Error()
 			note("the last records and committed offsets were not copied: " + out.Unknown)
 		}
@@ -138,10 +154,11 @@ func (s *mirrorSides) promote(c *cobra.Command, stream string, yes cli.Answer) (
 	if err := catchUp(); err != nil {
 		return out, err
 	}
-	if err := s.target.Confirm(c, stream, fmt.Sprintf("Promote stream %s? It will get no more records from %s.", stream, out.Source), yes); err != nil {
+	if err := s.target.Confirm(c, stream, fmt.Sprintf("Promote stream %s? It will get no more records from %s.",
+		stream, out.Source), yes); err != nil {
 		return out, err
 	}
-	if yes == "" && out.Unknown == "" { // the answer may have taken long
+	if yes == "" && out.Unknown == "" { // the source may have new records, after the wait for the user
 		if err := catchUp(); err != nil {
 			return out, err
 		}
@@ -162,8 +179,10 @@ func (s *mirrorSides) promote(c *cobra.Command, stream string, yes cli.Answer) (
 	return out, nil
 }
 
-// isDown reports whether a connection has failed because nothing answers, and not because of an address or credentials that are wrong.
+// isDown reports whether a connection has failed because nothing answers, and not because of an address or credentials
+// that are wrong.
 func isDown(err error) bool {
 	op, isNetwork := errors.AsType[*net.OpError](err)
-	return isNetwork && (op.Op == "dial" || op.Timeout()) || errors.Is(err, nats.ErrNoServers) || errors.Is(err, context.DeadlineExceeded)
+	noAnswer := isNetwork && (op.Op == "dial" || op.Timeout())
+	return noAnswer || errors.Is(err, nats.ErrNoServers) || errors.Is(err, context.DeadlineExceeded)
 }

@@ -21,17 +21,21 @@ import (
 
 // consumerPlan has the consumers that a restored stream gets.
 type consumerPlan struct {
-	partitions [][]*saved.Consumer
-	names      map[string]bool
-	complete   bool // they are all that the stream had
+	partitions [][]*saved.Consumer // by partition number
+	names      map[string]bool     // of all consumers in partitions
+	complete   bool                // the plan has every consumer that the stream had
 }
 
-// planConsumers returns a plan for each stream.
-func (f *restoration) planConsumers(ctx context.Context, store objects.Store, m *backup.Manifest, streams []backup.Stream, note func(string, ...any)) (plans []consumerPlan, err error) {
+// planConsumers decides which consumers each stream gets, and with which acks. With --until, the acks come from an
+// earlier backup, unless --keep-acks is given.
+func (f *restoreFlags) planConsumers(
+	ctx context.Context, store objects.Store, m *backup.Manifest, streams []backup.Stream, note func(string, ...any),
+) (plans []consumerPlan, err error) {
 	rewinds := !f.before.IsZero() && !f.keepAcks && !f.noConsumers && !m.EndsBefore(f.before)
 	var earlier map[string]*backup.Manifest
 	if rewinds {
-		if earlier, err = m.AcksBefore(ctx, store, streams, f.before); err != nil {
+		earlier, err = m.AcksBefore(ctx, store, streams, f.before)
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -39,16 +43,19 @@ func (f *restoration) planConsumers(ctx context.Context, store objects.Store, m 
 		st := &streams[i]
 		var acks *backup.Stream
 		switch old := earlier[st.Name]; {
-		case !rewinds || len(st.Consumers()) == 0:
+		case !rewinds || len(st.Consumers()) == 0: // keep the acks of this backup
 		case old == nil:
 			acks = new(backup.Stream)
-			note("the consumers of stream %s begin at its first record, because no backup has their acks from before --until; see --keep-acks", st.Name)
+			note("the consumers of stream %s begin at its first record, "+
+				"because no backup has their acks from before --until; see --keep-acks", st.Name)
 		default:
 			acks = old.Stream(st.Name)
-			note("the consumers of stream %s get the acks of backup %s, the last one before --until; see --keep-acks", st.Name, old.ID)
+			note("the consumers of stream %s get the acks of backup %s, the last one before --until; see --keep-acks",
+				st.Name, old.ID)
 		}
 		if st.Consumed && !f.before.IsZero() && !m.EndsBefore(f.before) {
-			note("stream %s removes acked records, so backup %s lacks the jobs that were acked after --until, and they cannot run again; "+
+			note("stream %s removes acked records, so backup %s lacks the jobs that were acked after --until, "+
+				"and they cannot run again; "+
 				"an earlier backup may have them", st.Name, m.ID)
 		}
 		if !st.AllConsumers && !f.noConsumers {
@@ -59,7 +66,8 @@ func (f *restoration) planConsumers(ctx context.Context, store objects.Store, m 
 			return nil, fmt.Errorf("%w: a consumer of stream %s: %w", backup.ErrVersion, st.Name, err)
 		}
 		if f.as != "" && slices.ContainsFunc(st.Consumers(), func(name string) bool { return plan.names[name] }) {
-			note("the consumers of stream %s keep their names, so `consumer rm` and `consumer seek` need --stream to spare the original; "+
+			note("the consumers of stream %s keep their names, "+
+				"so `consumer rm` and `consumer seek` need --stream to spare the original; "+
 				"--no-consumers restores only the records", f.as)
 		}
 		plans = append(plans, plan)
@@ -68,7 +76,7 @@ func (f *restoration) planConsumers(ctx context.Context, store objects.Store, m 
 }
 
 // planStream returns the plan for a stream. If acks is not nil, the consumers get the progress that they have there.
-func (f *restoration) planStream(st, acks *backup.Stream, note func(string, ...any)) (consumerPlan, error) {
+func (f *restoreFlags) planStream(st, acks *backup.Stream, note func(string, ...any)) (consumerPlan, error) {
 	plan := consumerPlan{partitions: make([][]*saved.Consumer, len(st.Partitions)), names: make(map[string]bool)}
 	if f.noConsumers {
 		return plan, nil
@@ -119,8 +127,11 @@ func rewind(c *saved.Consumer, earlier *backup.Stream, partition int, start uint
 	return nil
 }
 
-// restoreConsumers gives a stream that has its records the consumers of the plan, and no others.
-func (t *restoreTarget) restoreConsumers(ctx context.Context, into *adminv1.Stream, plan consumerPlan, parallel int, note func(string, ...any)) error {
+// restoreConsumers creates the consumers of the plan in a stream whose records are restored. It first removes the
+// consumers that an interrupted restore has left there.
+func (t *restoreTarget) restoreConsumers(
+	ctx context.Context, into *adminv1.Stream, plan consumerPlan, parallel int, note func(string, ...any),
+) error {
 	restoring, ctx := errgroup.WithContext(ctx)
 	restoring.SetLimit(parallel)
 	for n, all := range plan.partitions {
@@ -133,23 +144,25 @@ func (t *restoreTarget) restoreConsumers(ctx context.Context, into *adminv1.Stre
 			}
 			if t.resumed[into.Name] { // the interrupted command may have used another backup
 				request.Change = &adminv1.RestoreConsumerRequest_RemoveAll{RemoveAll: true}
-				if err := t.patiently(ctx, send); err != nil {
+				if err := t.withRetry(ctx, send); err != nil {
 					return consumerNotRestored("the consumers of stream "+into.Name+" were not restored", err)
 				}
 			}
 			for _, c := range all {
 				for _, piece := range c.Pieces() {
 					request.Change = &adminv1.RestoreConsumerRequest_Consumer{Consumer: piece}
-					if err := t.patiently(ctx, send); err != nil {
+					if err := t.withRetry(ctx, send); err != nil {
 						return consumerNotRestored("consumer "+c.Name+" of stream "+into.Name+" was not restored", err)
 					}
 				}
 				if got.StartsOver {
-					note("consumer %s starts at the first record of stream %s, because its kind or filters have changed since the backup; "+
+					note("consumer %s starts at the first record of stream %s, "+
+						"because its kind or filters have changed since the backup; "+
 						"`tidewire consumer seek` moves it", c.Name, into.Name)
 				}
 				if got.Halted != "" {
-					note("consumer %s pushes nothing until its application creates or updates it with valid credentials: %s", c.Name, got.Halted)
+					note("consumer %s pushes nothing until its application creates or updates it with "+
+						"valid credentials: %s", c.Name, got.Halted)
 				}
 			}
 			return nil
@@ -158,6 +171,7 @@ func (t *restoreTarget) restoreConsumers(ctx context.Context, into *adminv1.Stre
 	return restoring.Wait()
 }
 
+// consumerNotRestored wraps an error of restoreConsumers with advice for the user.
 func consumerNotRestored(what string, err error) error {
 	if errors.Is(err, context.Canceled) {
 		return err

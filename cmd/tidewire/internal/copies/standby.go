@@ -30,10 +30,12 @@ type standbyFlags struct {
 
 func (f *standbyFlags) add(c *cobra.Command) {
 	c.Flags().BoolVar(&f.all, "all", false, "all streams of a Tidewire cluster, also new ones, instead of STREAM")
-	c.Flags().StringSliceVar(&f.streams, "streams", nil, "like --all, but only the streams that match a `PATTERN`, such as 'orders*,payments'")
+	c.Flags().StringSliceVar(&f.streams, "streams",
+		nil, "like --all, but only the streams that match a `PATTERN`, such as 'orders*,payments'")
 	c.Flags().BoolVar(&f.access, "access", false, "with --all or --streams: also copy ACLs, quotas and revocations")
 }
 
+// chosen reports whether the user has given --all or --streams.
 func (f *standbyFlags) chosen() bool { return f.all || f.streams != nil }
 
 // asGiven returns the flag that has chosen the streams.
@@ -46,13 +48,14 @@ func (f *standbyFlags) asGiven() string {
 
 // args checks the number of arguments.
 func (f *standbyFlags) args(c *cobra.Command, args []string) error {
-	if f.chosen() && len(args) <= 1 { // check explains one
+	if f.chosen() && len(args) <= 1 { // check has a better message for one argument too many
 		return nil
 	}
 	return cobra.ExactArgs(1)(c, args)
 }
 
-// check refuses the flags of the other form of a command. own are those that only a standby has.
+// check refuses flags that do not fit the form of the command: for one STREAM, or for a standby. own are the
+// command's flags that only the form for a standby has.
 func (f *standbyFlags) check(c *cobra.Command, args []string, own ...string) error {
 	refused := append(own, "access")
 	why := "needs --all or --streams"
@@ -74,10 +77,13 @@ func (f *standbyFlags) check(c *cobra.Command, args []string, own ...string) err
 	return cli.Usage(c, err)
 }
 
-// openStandby connects to the clusters that a command needs.
-func (s *mirrorSides) openStandby(c *cobra.Command, ctx context.Context, note func(string), source, target bool) (_ *mirror.Standby, err error) {
+// openStandby connects to the source cluster, the target cluster or both, as source and target say.
+func (s *mirrorSides) openStandby(
+	c *cobra.Command, ctx context.Context, note func(string), source, target bool,
+) (_ *mirror.Standby, err error) {
 	if strings.Contains(s.from, "://") {
-		return nil, cli.Usage(c, errors.New("a standby follows a Tidewire cluster, so --from is a context or the address of a node; from Kafka or NATS, mirror one STREAM at a time"))
+		return nil, cli.Usage(c, errors.New("a standby follows a Tidewire cluster, "+
+			"so --from is a context or the address of a node; from Kafka or NATS, mirror one STREAM at a time"))
 	}
 	standby := &mirror.Standby{Patterns: s.standby.streams, Access: s.standby.access, Note: note}
 	if s.standby.all {
@@ -120,18 +126,22 @@ func (v *mirroring) runStandby(c *cobra.Command, ctx context.Context) error {
 	if !c.Flags().Changed("interval") {
 		v.interval = standbyInterval
 	}
-	standby, err := v.openStandby(c, ctx, v.note, true, true)
+	const needsSource, needsTarget = true, true
+	standby, err := v.openStandby(c, ctx, v.note, needsSource, needsTarget)
 	if err != nil {
 		return err
 	}
-	standby.Replicas, v.job, v.streams = v.replicas, standby, standby.Streams
+	standby.Replicas = v.replicas
+	v.job = standby
+	v.streams = standby.Streams
 	if err := v.failBack(c, ctx, standby); err != nil {
 		return err
 	}
 	if err := v.serveMetrics(); err != nil {
 		return err
 	}
-	switch err = v.follow(ctx); {
+	err = v.follow(ctx)
+	switch {
 	case ctx.Err() != nil && v.once:
 		return problem.Silent(problem.ExitInterrupted)
 	case ctx.Err() != nil:
@@ -141,12 +151,13 @@ func (v *mirroring) runStandby(c *cobra.Command, ctx context.Context) error {
 	case err != nil:
 		return mirrorProblem("the standby is not up to date", err)
 	case v.once:
-		v.report(true)
+		v.printProgress()
 	}
 	return nil
 }
 
-// failBack turns the streams of the target into standbys that are none yet, after a confirmation.
+// failBack turns existing streams of the target into standbys, after the user has confirmed that. It does nothing
+// if there are no such streams.
 func (v *mirroring) failBack(c *cobra.Command, ctx context.Context, standby *mirror.Standby) error {
 	const failed = "the failback is not complete"
 	a := v.target.App
@@ -158,48 +169,56 @@ func (v *mirroring) failBack(c *cobra.Command, ctx context.Context, standby *mir
 		return nil
 	}
 	failsBack := slices.ContainsFunc(plan, func(t mirror.Takeover) bool { return t.Relation == mirror.Superseded })
-	if unattended := v.yes == "" && !a.Typed; unattended && !failsBack { // a service must still protect the other streams
+	unattended := v.yes == "" && !a.Typed
+	if unattended && !failsBack { // nobody can confirm, but the mirror must still copy the other streams
 		for _, t := range plan {
 			v.note(fmt.Sprintf("stream %s exists at the target; with --yes, it becomes a standby", t.Name))
 		}
 		return nil
 	}
-	var only uint64
+	var only uint64 // records that only the target has
 	for _, t := range plan {
 		only += t.Records
 		fmt.Fprintf(a.Err, "%s: %s\n", t.Name, describeTakeover(t))
 		if len(t.Settings) > 0 {
-			fmt.Fprintf(a.Err, "%s: it gets the settings of the source: %s; to keep a value, set it at the source first\n", t.Name, strings.Join(t.Settings, ", "))
+			fmt.Fprintf(a.Err, "%s: it gets the settings of the source: %s; to keep a value, "+
+				"set it at the source first\n", t.Name, strings.Join(t.Settings, ", "))
 		}
 	}
 	for _, l := range left {
-		fmt.Fprintf(a.Err, "%s: the source has no successor of this stream, so it stays as it is, with up to %s\n", l.Name, prose.Plural(l.Records, "record"))
+		fmt.Fprintf(a.Err, "%s: the source has no successor of this stream, so it stays as it is, with up to %s\n",
+			l.Name, prose.Plural(l.Records, "record"))
 	}
 	unsaved := &problem.Error{ID: explain.MirrorUnsaved, What: "nothing was changed", Code: problem.ExitUsage,
 		Err:  fmt.Errorf("only %s keeps %s", standby.TargetAddress, prose.Plural(only, "acknowledged record")),
 		Todo: "add --save DIR, and the command saves them there before it changes their streams"}
 	var store objects.Store
 	if v.save != "" {
-		if store, err = openStore(c, v.save); err != nil {
+		store, err = openStore(c, v.save)
+		if err != nil {
 			return err
 		}
 	} else if only > 0 {
 		return unsaved
 	}
-	question := fmt.Sprintf("Make %s at %s a read-only standby of %s?", prose.Plural(len(plan), "stream"), standby.TargetAddress, standby.SourceAddress)
+	question := fmt.Sprintf("Make %s at %s a read-only standby of %s?",
+		prose.Plural(len(plan), "stream"), standby.TargetAddress, standby.SourceAddress)
 	if err := confirmCluster(c, v.target, question, v.yes); err != nil {
 		return err
 	}
 	err = standby.Failback(ctx, plan, store, func(t mirror.Takeover) {
-		if planned := slices.IndexFunc(plan, func(p mirror.Takeover) bool { return p.Name == t.Name }); plan[planned].Replaced != t.Replaced {
+		planned := slices.IndexFunc(plan, func(p mirror.Takeover) bool { return p.Name == t.Name })
+		if plan[planned].Replaced != t.Replaced {
 			fmt.Fprintf(a.Err, "%s has changed meanwhile: %s\n", t.Name, describeTakeover(t))
 		}
 		if t.File != "" {
 			file := strings.TrimSuffix(store.String(), "/") + "/" + t.File
-			fmt.Fprintf(a.Err, "%s: saved %s in %s; `tidewire pub --from-json` publishes them\n", t.Name, prose.Plural(t.Records, "record"), file)
+			fmt.Fprintf(a.Err, "%s: saved %s in %s; `tidewire pub --from-json` publishes them\n",
+				t.Name, prose.Plural(t.Records, "record"), file)
 		}
 		if t.Doubtful {
-			fmt.Fprintf(a.Err, "%s: the source has also erased or purged records, and does not know which: check the file for them\n", t.Name)
+			fmt.Fprintf(a.Err, "%s: the source has also erased or purged records, and does not know which: "+
+				"check the file for them\n", t.Name)
 		}
 	})
 	switch {
@@ -207,7 +226,8 @@ func (v *mirroring) failBack(c *cobra.Command, ctx context.Context, standby *mir
 		unsaved.What = failed
 		unsaved.Err = errors.New(err.Error())
 		unsaved.Code = problem.ExitError
-		unsaved.Todo = "run the command again, with a --save DIR that takes the file; until then the stream is read-only, and has all its records"
+		unsaved.Todo = "run the command again, with a --save DIR that takes the file; " +
+			"until then the stream is read-only, and has all its records"
 		return unsaved
 	case err != nil:
 		return mirrorProblem(failed, err)
@@ -215,6 +235,7 @@ func (v *mirroring) failBack(c *cobra.Command, ctx context.Context, standby *mir
 	return nil
 }
 
+// describeTakeover tells the user what the failback will do to one stream.
 func describeTakeover(t mirror.Takeover) string {
 	const adopted = "it is a mirror, and continues as a standby; the consumers of the source replace its own"
 	next := "the stream is deleted and copied again"
@@ -235,7 +256,8 @@ func describeTakeover(t mirror.Takeover) string {
 		only = append(only, "only the target has "+prose.Plural(own, "record"))
 	}
 	if t.Shared > 0 {
-		only = append(only, "the source has dropped or is about to drop "+prose.Plural(t.Shared, "record")+" that the target keeps")
+		only = append(only, "the source has dropped or is about to drop "+prose.Plural(t.Shared,
+			"record")+" that the target keeps")
 	}
 	return fmt.Sprintf("%s; after saving them, %s", strings.Join(only, ", and "), next)
 }
@@ -249,7 +271,8 @@ func (v *mirroring) takenProblem(ctx context.Context, m *mirror.Mirror, what str
 		p.Err = fmt.Errorf("%w; it has %s that the source lacks", err, prose.Plural(records, "record"))
 	}
 	if superseded {
-		p.Todo = fmt.Sprintf("to fail back, give --streams %s --save DIR instead of STREAM: that saves such records first", m.Name)
+		p.Todo = fmt.Sprintf("to fail back, give --streams %s --save DIR instead of STREAM: "+
+			"that saves such records first", m.Name)
 	}
 	return p
 }

@@ -38,19 +38,23 @@ type standbyPromotion struct {
 
 func (p *standbyPromotion) flags(c *cobra.Command) {
 	f := c.Flags()
-	f.BoolVar(&p.sourceLost, "source-lost", false, "with --all or --streams: promote what the standby has, without asking the source")
+	f.BoolVar(&p.sourceLost, "source-lost", false,
+		"with --all or --streams: promote what the standby has, without asking the source")
 	f.BoolVar(&p.dryRun, "dry-run", false, "with --all or --streams: show what would be promoted, and change nothing")
 	f.DurationVar(&p.drain, "drain", 10*time.Second, "in a planned move, how long consumers may take to ack what they hold")
 	f.BoolVar(&p.cancel, "cancel", false, "with --all or --streams: call off a move, so that the source takes writes again")
-	f.BoolVar(&p.targetLost, "target-lost", false, "with --cancel: do not ask the standby; you know that it was not promoted")
+	f.BoolVar(&p.targetLost, "target-lost", false,
+		"with --cancel: do not ask the standby; you know that it was not promoted")
 }
 
+// run checks the flags, and then carries out a planned move, a failover, or the cancellation of a move.
 func (p *standbyPromotion) run(c *cobra.Command) error {
 	switch {
 	case p.cancel && (p.from == "" || p.sourceLost || p.dryRun):
 		return cli.Usage(c, errors.New("--cancel needs --from, and takes neither --source-lost nor --dry-run"))
 	case (p.from != "") == p.sourceLost:
-		return cli.Usage(c, errors.New("give either --from for a planned move, which loses nothing, or --source-lost after a disaster"))
+		return cli.Usage(c, errors.New("give either --from for a planned move, which loses nothing, "+
+			"or --source-lost after a disaster"))
 	case p.targetLost && !p.cancel:
 		return cli.Usage(c, errors.New("--target-lost needs --cancel"))
 	case p.drain < 0:
@@ -59,7 +63,8 @@ func (p *standbyPromotion) run(c *cobra.Command) error {
 	ctx, stop := cli.Interruptible(c.Context())
 	defer stop()
 	standby, err := p.openStandby(c, ctx, noter(p.target.App, &p.out.Notes), !p.sourceLost, !p.targetLost)
-	if e, ok := errors.AsType[*problem.Error](err); ok && p.cancel && !p.targetLost && p.source == nil && e.ID == explain.NotConnected {
+	targetFailed := p.cancel && !p.targetLost && p.source == nil // openStandby connects to the target first
+	if e, ok := errors.AsType[*problem.Error](err); ok && targetFailed && e.ID == explain.NotConnected {
 		e.Todo = "if the standby is lost, and you know that it was not promoted, add --target-lost"
 	}
 	if err != nil {
@@ -69,7 +74,7 @@ func (p *standbyPromotion) run(c *cobra.Command) error {
 	p.out.Streams = []standbyStreamJSON{}
 	switch {
 	case p.cancel:
-		return p.callOff(c, ctx, standby)
+		return p.cancelMove(c, ctx, standby)
 	case p.sourceLost:
 		return p.failOver(c, ctx, standby)
 	}
@@ -78,13 +83,15 @@ func (p *standbyPromotion) run(c *cobra.Command) error {
 
 const notPromoted = "the standby was not promoted"
 
+// move carries out a planned move: the source becomes read-only, and the standby is promoted once it has caught up.
 func (p *standbyPromotion) move(c *cobra.Command, ctx context.Context, standby *mirror.Standby) error {
 	a := p.target.App
 	plan, before, err := standby.PlanMove(ctx)
 	if err != nil {
 		todo := "correct that; if the source is lost, give --source-lost instead of --from"
 		if errors.Is(err, mirror.ErrTwoWriters) {
-			todo = "fail back now: `tidewire mirror " + p.standby.asGiven() + " --save DIR` in the other direction stops the source, and saves such records"
+			todo = "fail back now: `tidewire mirror " + p.standby.asGiven() +
+				" --save DIR` in the other direction stops the source, and saves such records"
 		}
 		return &problem.Error{ID: mirrorID(err), What: notPromoted, Err: errors.New(err.Error()), Todo: todo}
 	}
@@ -93,9 +100,12 @@ func (p *standbyPromotion) move(c *cobra.Command, ctx context.Context, standby *
 	}
 	p.preview(plan)
 	if p.dryRun {
-		return p.view.Print(p.out, func() { fmt.Fprintf(a.Out, "%s would move; nothing was changed\n", prose.Plural(len(plan), "stream")) })
+		return p.view.Print(p.out, func() {
+			fmt.Fprintf(a.Out, "%s would move; nothing was changed\n", prose.Plural(len(plan), "stream"))
+		})
 	}
-	question := fmt.Sprintf("Make %s read-only at %s, and promote the standby %s?", prose.Plural(len(plan), "stream"), standby.SourceAddress, standby.TargetAddress)
+	question := fmt.Sprintf("Make %s read-only at %s, and promote the standby %s?",
+		prose.Plural(len(plan), "stream"), standby.SourceAddress, standby.TargetAddress)
 	if err := confirmCluster(c, p.protectedSide(ctx), question, *p.yes); err != nil {
 		return err
 	}
@@ -114,18 +124,22 @@ func (p *standbyPromotion) move(c *cobra.Command, ctx context.Context, standby *
 	p.setState(names, "promoted")
 	p.out.Missing = new(uint64(0))
 	return p.view.Print(p.out, func() {
-		fmt.Fprintf(a.Out, "promoted %s at %s; no record and no ack is missing\n", prose.Plural(len(names), "stream"), standby.TargetAddress)
-		fmt.Fprintf(a.Out, "move your clients there; `tidewire mirror %s` in the other direction makes %s the standby\n", p.standby.asGiven(), standby.SourceAddress)
+		fmt.Fprintf(a.Out, "promoted %s at %s; no record and no ack is missing\n",
+			prose.Plural(len(names), "stream"), standby.TargetAddress)
+		fmt.Fprintf(a.Out, "move your clients there; "+
+			"`tidewire mirror %s` in the other direction makes %s the standby\n", p.standby.asGiven(), standby.SourceAddress)
 	})
 }
 
 func (p *standbyPromotion) nothingToDo(promoted int) error {
 	return p.view.Print(p.out, func() {
-		fmt.Fprintf(p.target.App.Out, "nothing to do: %s has promoted %s already\n", p.target.Address(), prose.Plural(promoted, "stream"))
+		fmt.Fprintf(p.target.App.Out, "nothing to do: %s has promoted %s already\n",
+			p.target.Address(), prose.Plural(promoted, "stream"))
 	})
 }
 
-// protectedSide returns the source, unless only the target belongs to a protected context.
+// protectedSide returns the connection on which to ask for confirmation: the source if its context is protected or
+// cannot be checked, and otherwise the target.
 func (p *standbyPromotion) protectedSide(ctx context.Context) *cli.Connection {
 	if name, err := p.source.Protected(ctx); name == "" && err == nil {
 		return p.target
@@ -133,17 +147,24 @@ func (p *standbyPromotion) protectedSide(ctx context.Context) *cli.Connection {
 	return p.source
 }
 
+// failOver promotes the standby with the records that it has, because the source is lost.
 func (p *standbyPromotion) failOver(c *cobra.Command, ctx context.Context, standby *mirror.Standby) error {
 	a := p.target.App
 	plan, before, err := standby.PlanFailover(ctx)
 	if err != nil {
-		return &problem.Error{ID: mirrorID(err), What: notPromoted, Err: errors.New(err.Error()), Todo: "check --to; `tidewire stream ls` shows the standby streams"}
+		return &problem.Error{
+			ID:   mirrorID(err),
+			What: notPromoted,
+			Err:  errors.New(err.Error()),
+			Todo: "check --to; `tidewire stream ls` shows the standby streams",
+		}
 	}
 	if len(plan) == 0 {
 		return p.nothingToDo(before)
 	}
 	count, state := summary(plan)
-	p.out.Source, p.out.Unknown = plan[0].Source, "the source is lost"
+	p.out.Source = plan[0].Source
+	p.out.Unknown = "the source is lost"
 	p.preview(plan)
 	if p.dryRun {
 		return p.view.Print(p.out, func() {
@@ -156,12 +177,19 @@ func (p *standbyPromotion) failOver(c *cobra.Command, ctx context.Context, stand
 	}
 	names, err := standby.Failover(ctx)
 	if err != nil {
-		return &problem.Error{ID: mirrorID(err), What: "the failover is not complete", Err: errors.New(err.Error()), Todo: "run the same command again: it continues"}
+		return &problem.Error{
+			ID:   mirrorID(err),
+			What: "the failover is not complete",
+			Err:  errors.New(err.Error()),
+			Todo: "run the same command again: it continues",
+		}
 	}
 	p.setState(names, "promoted")
 	return p.view.Print(p.out, func() {
 		fmt.Fprintf(a.Out, "promoted %s at %s, %s\n", prose.Plural(len(names), "stream"), standby.TargetAddress, state)
-		fmt.Fprintf(a.Out, "when the source returns, `tidewire mirror %s --save DIR` in the other direction saves the records that only it has\n", p.standby.asGiven())
+		fmt.Fprintf(a.Out, "when the source returns, "+
+			"`tidewire mirror %s --save DIR` in the other direction saves the records that only it has\n",
+			p.standby.asGiven())
 	})
 }
 
@@ -183,7 +211,7 @@ func summary(plan []mirror.Move) (count int, state string) {
 	return len(plan) - len(lacking), state
 }
 
-// completeText says how old a standby is.
+// completeText says up to which time a standby is complete.
 func completeText(at time.Time) string {
 	switch {
 	case at.IsZero():
@@ -194,7 +222,8 @@ func completeText(at time.Time) string {
 	return "complete up to " + at.Local().Format(time.TimeOnly)
 }
 
-func (p *standbyPromotion) callOff(c *cobra.Command, ctx context.Context, standby *mirror.Standby) error {
+// cancelMove calls off a planned move, so that the source takes writes again.
+func (p *standbyPromotion) cancelMove(c *cobra.Command, ctx context.Context, standby *mirror.Standby) error {
 	if p.targetLost {
 		question := "Let " + standby.SourceAddress + " take writes again? If the standby was promoted, both take writes."
 		if err := confirmCluster(c, p.source, question, *p.yes); err != nil {
@@ -203,9 +232,14 @@ func (p *standbyPromotion) callOff(c *cobra.Command, ctx context.Context, standb
 	}
 	names, err := standby.Cancel(ctx, p.targetLost)
 	if err != nil {
-		failure := &problem.Error{ID: explain.MirrorFailed, What: "the move was not called off", Err: errors.New(err.Error())}
+		failure := &problem.Error{
+			ID:   explain.MirrorFailed,
+			What: "the move was not called off",
+			Err:  errors.New(err.Error()),
+		}
 		if errors.Is(err, mirror.ErrTooLate) {
-			failure.Todo = "if the move is not complete, finish it without --cancel; to return, mirror in the other direction and move back"
+			failure.Todo = "if the move is not complete, finish it without --cancel; to return, " +
+				"mirror in the other direction and move back"
 		}
 		return failure
 	}
@@ -215,7 +249,8 @@ func (p *standbyPromotion) callOff(c *cobra.Command, ctx context.Context, standb
 			fmt.Fprintf(p.target.App.Out, "nothing to do: no such stream is read-only at %s\n", standby.SourceAddress)
 			return
 		}
-		fmt.Fprintf(p.target.App.Out, "the move is called off: %s takes writes again in %s\n", standby.SourceAddress, prose.Plural(len(names), "stream"))
+		fmt.Fprintf(p.target.App.Out, "the move is called off: %s takes writes again in %s\n",
+			standby.SourceAddress, prose.Plural(len(names), "stream"))
 	})
 }
 
@@ -227,14 +262,16 @@ func (p *standbyPromotion) preview(plan []mirror.Move) {
 		behind := "unknown"
 		state := completeText(m.Complete)
 		if !p.sourceLost {
-			j.Behind, behind = &m.Behind, prose.Count(m.Behind)
+			j.Behind = &m.Behind
+			behind = prose.Count(m.Behind)
 		}
 		if !m.Complete.IsZero() {
 			j.Complete = prose.TimeOf(m.Complete)
 		}
 		switch {
 		case m.Lacking:
-			j.State, state = "missing", "not mirrored: "+prose.Printable(m.Problem)
+			j.State = "missing"
+			state = "not mirrored: " + prose.Printable(m.Problem)
 		case m.New:
 			state = "new"
 		case m.Deleted:
@@ -250,7 +287,8 @@ func (p *standbyPromotion) preview(plan []mirror.Move) {
 	}
 }
 
-// setState leaves only the named streams in the result, and the missing ones.
+// setState gives the named streams this state in the result. It drops all other streams from it, except the missing
+// ones.
 func (p *standbyPromotion) setState(names []string, state string) {
 	planned := make(map[string]standbyStreamJSON)
 	for _, j := range p.out.Streams {
@@ -259,7 +297,8 @@ func (p *standbyPromotion) setState(names []string, state string) {
 	p.out.Streams = slices.DeleteFunc(p.out.Streams, func(j standbyStreamJSON) bool { return j.State != "missing" })
 	for _, name := range names {
 		j := planned[name]
-		j.Name, j.State = name, state
+		j.Name = name
+		j.State = state
 		p.out.Streams = append(p.out.Streams, j)
 	}
 }
