@@ -15,14 +15,16 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// accessSettings are those of one cluster.
+// accessSettings are the ACLs, quotas and certificate revocations of one cluster. A standby copies them from its
+// source.
 type accessSettings struct {
 	rules       []*adminv1.Rule
 	quotas      []*adminv1.Quota
 	revocations []*adminv1.Revocation
 }
 
-// access lists the ACLs first. So each comes with the revocations and quotas from before it.
+// access fetches the cluster's access settings. It lists the ACLs first, so the result has every quota and
+// revocation that was made before one of its ACLs.
 func (c *Cluster) access(ctx context.Context) (a accessSettings, err error) {
 	rules, err := adminv1.NewAccessServiceClient(c.Admin).ListRules(ctx, new(adminv1.ListRulesRequest))
 	if err != nil {
@@ -33,7 +35,7 @@ func (c *Cluster) access(ctx context.Context) (a accessSettings, err error) {
 		return a, err
 	}
 	revoked, err := adminv1.NewAccessServiceClient(c.Admin).ListRevocations(ctx, new(adminv1.ListRevocationsRequest))
-	return accessSettings{rules.Rules, quotas.Quotas, revoked.GetRevocations()}, err
+	return accessSettings{rules: rules.Rules, quotas: quotas.Quotas, revocations: revoked.GetRevocations()}, err
 }
 
 func (a *accessSettings) has(r *adminv1.Rule) bool {
@@ -47,13 +49,13 @@ func describeRule(r *adminv1.Rule) string {
 	return fmt.Sprintf("%s %s to %s on %s", r.Effect, r.Who, strings.Join(r.Rights, ","), r.Subject)
 }
 
-// copyAccess adds the ACLs, quotas and revocations that the target lacks. It follows a survey, and stops
-// after a promotion, when the target decides. Progress has its error.
+// copyAccess adds the ACLs, quotas and revocations that the target lacks, if s.Access asks for that. It does
+// nothing after a promotion, because the target then manages its own. It stores its error for Progress to report.
 func (s *Standby) copyAccess(ctx context.Context) {
 	var err error
-	follows := false
-	s.update(func() { follows = s.Access && !s.promoted })
-	if follows {
+	enabled := false
+	s.update(func() { enabled = s.Access && !s.promoted })
+	if enabled {
 		if err = s.addAccess(ctx); err != nil {
 			err = fmt.Errorf("the ACLs, quotas and revocations are not copied: %w", err)
 		}
@@ -61,7 +63,8 @@ func (s *Standby) copyAccess(ctx context.Context) {
 	s.update(func() { s.denied = err })
 }
 
-// addAccess copies the restrictions first, so that no client gets permissions without them.
+// addAccess copies the access settings that the target lacks. It copies revocations, quotas and deny rules before
+// the allow rules, so that no client gets a permission without its restrictions.
 func (s *Standby) addAccess(ctx context.Context) error {
 	theirs, err := s.Source.access(ctx)
 	if err != nil {
@@ -86,13 +89,16 @@ func (s *Standby) addAccess(ctx context.Context) error {
 	}
 	for _, q := range theirs.quotas {
 		if !slices.ContainsFunc(ours.quotas, func(own *adminv1.Quota) bool { return proto.Equal(own, q) }) {
-			if _, err := adminv1.NewQuotaServiceClient(s.Target.Admin).SetQuota(ctx, &adminv1.SetQuotaRequest{Quota: q}); err != nil {
+			_, err := adminv1.NewQuotaServiceClient(s.Target.Admin).SetQuota(ctx, &adminv1.SetQuotaRequest{Quota: q})
+			if err != nil {
 				return atTarget(err)
 			}
 		}
 	}
-	order := map[string]int{"deny": -2, "member": -1}
-	slices.SortStableFunc(theirs.rules, func(a, b *adminv1.Rule) int { return cmp.Compare(order[a.Effect], order[b.Effect]) })
+	order := map[string]int{"deny": -2, "member": -1} // "allow" is 0, and comes last
+	slices.SortStableFunc(theirs.rules, func(a, b *adminv1.Rule) int {
+		return cmp.Compare(order[a.Effect], order[b.Effect])
+	})
 	for _, r := range theirs.rules {
 		if !ours.has(r) {
 			if _, err := target.AddRule(ctx, &adminv1.AddRuleRequest{Rule: r}); err != nil {
@@ -104,16 +110,19 @@ func (s *Standby) addAccess(ctx context.Context) error {
 	return nil
 }
 
-// noteOwnAccess names what only the target has. The source may have removed it, or the target may need it for itself.
+// noteOwnAccess tells the user of ACLs and quotas that only the target has. They are not removed: the source may
+// have deleted them, but the target may also need them for itself.
 func (s *Standby) noteOwnAccess(theirs, ours *accessSettings) {
 	for _, r := range ours.rules {
 		if !theirs.has(r) {
-			s.note(fmt.Sprint("ACL ", r.Id), "only the target has the ACL %q; `tidewire acl rm %d` removes it there", describeRule(r), r.Id)
+			s.note(fmt.Sprint("ACL ", r.Id), "only the target has the ACL %q; `tidewire acl rm %d` removes it there",
+				describeRule(r), r.Id)
 		}
 	}
 	for _, q := range ours.quotas {
 		if !slices.ContainsFunc(theirs.quotas, func(other *adminv1.Quota) bool { return other.Who == q.Who }) {
-			s.note("quota "+q.Who, "only the target has a quota for %s; `tidewire quota rm` removes it there", prose.Printable(q.Who))
+			s.note("quota "+q.Who, "only the target has a quota for %s; `tidewire quota rm` removes it there",
+				prose.Printable(q.Who))
 		}
 	}
 }

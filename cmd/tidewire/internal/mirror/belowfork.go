@@ -10,12 +10,15 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Below the fork both clusters have had the same records, but the target may have their only copy by now. The source may
-// have run with outdated limits, or have lost records. A failback gives the target those limits, or replaces its stream.
+// This file finds the records below the fork that a failback must save.
 //
-// So a failback saves each record that the target's own settings keep, if the source lacks it or is about to delete it.
-// The exception is a record that an erasure, a purge, an ack or a newer value has removed. A cluster does not remember which
-// records these were. If one of its limits can also be the cause, the record is saved.
+// Below the fork, both clusters once had the same records, but the target may have their only copy by now. The
+// source may have run with outdated limits, or have lost records. A failback gives the target those limits, or
+// replaces its stream.
+//
+// So a failback saves each record that the target's own settings keep, if the source lacks it or is about to delete
+// it. The exception is a record that an erasure, a purge, an ack or a newer value has removed. A cluster does not
+// remember which records these were, so if a limit can also be the cause, the record is saved.
 
 // reactionTime is how long an operator has to raise a lower age limit of the source. Records that expire earlier are saved.
 const reactionTime = 24 * time.Hour
@@ -32,7 +35,7 @@ type belowFork struct {
 
 func newBelowFork(ctx context.Context, h *holding, old, theirs history) (b *belowFork, err error) {
 	b = &belowFork{holding: h, old: old, theirs: theirs}
-	b.lower, err = lowerAt(h.source, h.target)
+	b.lower, err = lowerLimitsOf(h.source, h.target)
 	if err != nil {
 		return nil, err
 	}
@@ -92,7 +95,7 @@ func (b *belowFork) toSave(ctx context.Context, number int, fork uint64) (save o
 	if err != nil {
 		return nil, false, err
 	}
-	suspects := p.suspects(shared)
+	suspects := p.candidateOffsets(shared)
 	if len(suspects) == 0 {
 		return nil, false, nil
 	}
@@ -100,7 +103,7 @@ func (b *belowFork) toSave(ctx context.Context, number int, fork uint64) (save o
 		return nil, false, err
 	}
 	err = eachFate(suspects, b.old.reader(ctx, number, atTarget), func(offset uint64, r *wire.Record, f fate) error {
-		if p.saves(offset, r, f) {
+		if p.mustSave(offset, r, f) {
 			save.Append(offsets.Range{Start: offset, End: offset + 1})
 			mayBeDeleted := p.removed.deletions != 0 && !p.other.has.Has(offset)
 			doubtful = doubtful || mayBeDeleted
@@ -121,13 +124,15 @@ func (b *belowFork) partition(ctx context.Context, number int, fork uint64) (p *
 		end := now.Start + skipped.Records(now.Start, now.End) // skipped offsets displace no records
 		return &heldPartition{holding: back, number: number, end: end, has: offsets.Set{offsets.Range(now)}}
 	}
-	p.own, p.other = under(b.target), under(b.source)
+	p.own = under(b.target)
+	p.other = under(b.source)
 	p.ownKept, err = p.own.keptFrom(ctx)
 	return p, err
 }
 
-// suspects returns the offsets at which saves can be true. Usually there are none, and nothing has to be read.
-func (p *sharedPartition) suspects(shared offsets.Range) offsets.Set {
+// candidateOffsets returns the offsets at which mustSave can be true. Usually there are none, and nothing has to be
+// read.
+func (p *sharedPartition) candidateOffsets(shared offsets.Range) offsets.Set {
 	end := p.start
 	if p.lower.any() {
 		end = p.fork
@@ -137,10 +142,10 @@ func (p *sharedPartition) suspects(shared offsets.Range) offsets.Set {
 		suspects = offsets.Union(suspects, offsets.Set{{Start: p.ownKept, End: end}})
 	}
 	all := offsets.Set{shared}
-	return all.Without(all.Without(suspects))
+	return all.Without(all.Without(suspects)) // the intersection
 }
 
-// survey finds out what saves needs to know.
+// survey fills in the fields that mustSave needs.
 func (p *sharedPartition) survey(ctx context.Context, shared offsets.Range) (err error) {
 	p.otherKept, err = p.other.keptFrom(ctx)
 	if err != nil {
@@ -176,11 +181,12 @@ func (p *sharedPartition) readCauses(ctx context.Context, shared offsets.Range) 
 		p.otherRules.perKey = 1
 	}
 	if p.target.KeepLatest > 0 || countsMessages(p.target) {
-		err = eachFate(offsets.Set{shared}, p.old.reader(ctx, p.own.number, atTarget), func(offset uint64, r *wire.Record, f fate) error {
-			p.ownRules.add(offset, r, f)
-			p.largest = max(p.largest, uint64(natssize.Record(r)))
-			return nil
-		})
+		err = eachFate(offsets.Set{shared}, p.old.reader(ctx, p.own.number, atTarget),
+			func(offset uint64, r *wire.Record, f fate) error {
+				p.ownRules.add(offset, r, f)
+				p.largest = max(p.largest, uint64(natssize.Record(r)))
+				return nil
+			})
 	}
 	needsCauses := p.removesSingly() || countsMessages(p.source)
 	if err != nil || !needsCauses {
@@ -193,7 +199,8 @@ func (p *sharedPartition) readCauses(ctx context.Context, shared offsets.Range) 
 			p.ownRules.add(offset, r, f)
 		}
 	})
-	p.ownRules.records, p.ownRules.size = p.otherRules.records, p.otherRules.size
+	p.ownRules.records = p.otherRules.records
+	p.ownRules.size = p.otherRules.size
 	return err
 }
 
@@ -209,7 +216,8 @@ func (p *sharedPartition) endangeredBelow(ctx context.Context) (uint64, error) {
 	records, bytes := p.otherRules.records, p.otherRules.size
 	if p.lower.size && !countsMessages(p.source) {
 		var err error
-		if bytes, err = p.other.storedBytes(ctx); err != nil {
+		bytes, err = p.other.storedBytes(ctx)
+		if err != nil {
 			return 0, err
 		}
 		records = p.other.end - p.start
@@ -226,8 +234,8 @@ func (p *sharedPartition) endangeredBelow(ctx context.Context) (uint64, error) {
 	return 0, nil
 }
 
-// saves decides about one record of the target.
-func (p *sharedPartition) saves(offset uint64, r *wire.Record, f fate) bool {
+// mustSave reports whether the failback must save one record of the target.
+func (p *sharedPartition) mustSave(offset uint64, r *wire.Record, f fate) bool {
 	temporary := p.target.KeepLatest > 0 || r.TTL() != 0
 	endsItsKey := f == endsKey && temporary
 	ends := f == expires || endsItsKey
@@ -244,7 +252,8 @@ func (p *sharedPartition) saves(offset uint64, r *wire.Record, f fate) bool {
 		return false
 	case p.lower.policy, offset < p.formerKept:
 		return true
-	case p.consumed.Has(offset) && !p.lower.size && p.removed.deletions == 0: // limits and erasures also mark records as consumed
+	case p.consumed.Has(offset) && !p.lower.size && p.removed.deletions == 0:
+		// Limits and erasures also mark records as consumed.
 		return false
 	}
 	byLimit := offset < p.otherKept || p.otherRules.leaveNoRoom(p.largest)

@@ -11,9 +11,11 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// This file creates and moves the consumers of a foreignSource, as their clients would.
+// This file copies the consumers of a Kafka or NATS source (a foreignSource). It creates each at the target as its
+// own clients would, and then seeks it to its offset at the source.
 
-// errNotCopied means that the target cannot get a consumer until somebody changes something. The mirror goes on without it.
+// errNotCopied means that a consumer cannot be copied until the user changes something. The mirror continues
+// without it.
 var errNotCopied = errors.New("is not copied")
 
 // copyConsumers creates the consumers at the target, and moves them.
@@ -33,18 +35,19 @@ func (m *Mirror) copyConsumers(ctx context.Context, all []Consumer) error {
 	return nil
 }
 
-// copyConsumer brings a consumer to its positions at the source, but not beyond the end of the target. It moves none back: a program may
-// already use the target.
+// copyConsumer creates c at the target if needed, and seeks it to its offsets at the source, but not beyond the end
+// of the target. It never seeks backwards, because an application may already use the target.
 func (m *Mirror) copyConsumer(ctx context.Context, c *Consumer) error {
 	if c.Hidden {
-		return fmt.Errorf("%w: if it reads this topic, you need the Describe permission on that group at the source", errNotCopied)
+		return fmt.Errorf("%w: if it reads this topic, you need the Describe permission on that group at the source",
+			errNotCopied)
 	}
 	has, err := m.Target.consumer(ctx, m.Name, c.Name)
 	if err != nil {
 		return err
 	}
 	isNew := len(has.Positions) == 0
-	var stale error // the consumer exists, with older settings
+	var stale error // set if the consumer exists at the target, but could not be updated
 	settingsChanged := c.NATS != nil && m.sent[c.Name] != string(c.NATS)
 	sendsSettings := settingsChanged && m.TargetNATS != nil
 	if !has.covers(c) || sendsSettings {
@@ -73,19 +76,24 @@ func (m *Mirror) copyConsumer(ctx context.Context, c *Consumer) error {
 			continue
 		}
 		partition := uint32(number)
-		if _, err := adminv1.NewConsumerServiceClient(m.Target.Admin).SeekConsumer(ctx,
-			&adminv1.SeekConsumerRequest{Consumer: c.Name, Stream: m.Name, Partition: &partition, To: &adminv1.SeekConsumerRequest_Offset{Offset: to}}); err != nil {
+		_, err := adminv1.NewConsumerServiceClient(m.Target.Admin).SeekConsumer(ctx, &adminv1.SeekConsumerRequest{
+			Consumer:  c.Name,
+			Stream:    m.Name,
+			Partition: &partition,
+			To:        &adminv1.SeekConsumerRequest_Offset{Offset: to},
+		})
+		if err != nil {
 			return err
 		}
 	}
 	return stale
 }
 
-// positionOf returns where a consumer of the source belongs in a partition of the target.
+// positionOf returns the offset that the source's consumer c should have in a partition of the target.
 func (m *Mirror) positionOf(c *Consumer, number int) uint64 {
 	position := c.Positions[number]
 	part := &m.partitions[number]
-	if m.source.Consumed { // trim must not look like a loss
+	if m.source.Consumed { // skip the records that trim deletes, or the consumer would see them as lost
 		position = max(position, part.want.Start)
 	}
 	return min(position, part.at)
@@ -101,7 +109,7 @@ func (c *Consumer) covers(other *Consumer) bool {
 	return true
 }
 
-// startOf returns the first offset of a partition that a consumer of Cluster.consumer reads.
+// startOf returns the start offset of a partition that c reads, or 0. c must come from Cluster.consumer.
 func (c *Consumer) startOf(stream string, number int) uint64 {
 	for _, p := range c.state.GetPartitionStates() {
 		if p.Stream == stream && int(p.Partition) == number {
@@ -111,7 +119,9 @@ func (c *Consumer) startOf(stream string, number int) uint64 {
 	return 0
 }
 
-// createConsumer creates a consumer at the target as its programs would, but never beyond its position: a kill may come before it is moved.
+// createConsumer creates or updates c at the target, as its Kafka or NATS clients would. has is its current state
+// there. The new consumer never starts beyond its offset at the source, because the mirror may be killed before the
+// seek.
 func (m *Mirror) createConsumer(ctx context.Context, c, has *Consumer) error {
 	switch {
 	case c.Group:
@@ -125,8 +135,8 @@ func (m *Mirror) createConsumer(ctx context.Context, c, has *Consumer) error {
 	if err := json.Unmarshal(c.NATS, &given); err != nil {
 		return err
 	}
-	err := m.TargetNATS.ask(ctx, "CONSUMER.CREATE."+m.NATSName+"."+given.Durable,
-		map[string]any{"stream_name": m.NATSName, "config": c.NATS, "tidewire_position": m.positionOf(c, 0)}, new(struct{}))
+	request := map[string]any{"stream_name": m.NATSName, "config": c.NATS, "tidewire_position": m.positionOf(c, 0)}
+	err := m.TargetNATS.ask(ctx, "CONSUMER.CREATE."+m.NATSName+"."+given.Durable, request, new(struct{}))
 	if e, ok := errors.AsType[*apiError](err); ok && e.Status != http.StatusServiceUnavailable {
 		return fmt.Errorf("%w with its current settings: %v", errNotCopied, err)
 	} else if err != nil {

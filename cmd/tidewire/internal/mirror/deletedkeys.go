@@ -12,24 +12,26 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// ErrDeletedKeys means that the mirror of a KV bucket may have missed tombstones. It does not erase those keys, because a
-// copy must survive a mistaken purge. Run continues, since stopping would remove no key either.
+// ErrDeletedKeys means that the mirror of a KV bucket may have missed tombstones, so the target has keys that the
+// source lacks. The mirror does not erase those keys, because a copy must survive a mistaken purge. Run continues,
+// since stopping would remove no key either.
 var ErrDeletedKeys = errors.New("the target has keys that the source has deleted")
 
 const (
 	// After a comparison of the keys, Run waits for keysPause, or for keysPauseFactor times as long as it took.
 	keysPause       = 10 * time.Second
 	keysPauseFactor = 20
-	// keysPasses is how often a comparison reads on to the new end of the source, where changed keys have moved.
+	// keysPasses is how often a comparison continues to the source's new end, to find keys that were updated meanwhile.
 	keysPasses = 4
-	namedKeys  = 20 // in an error
+	// namedKeys is how many keys an error lists.
+	namedKeys = 20
 )
 
 // keyComparison is the state of checkKeys.
 type keyComparison struct {
-	agree atomic.Bool // the last one has found no difference, and no gap was copied since
-	due   time.Time
-	err   error
+	agree atomic.Bool // the last comparison found no difference, and the mirror has passed no offset gap since
+	due   time.Time   // the earliest time for the next comparison
+	err   error       // the result of the last comparison
 }
 
 // checkKeys compares the keys of a bucket if the mirror has just started, or has passed an offset gap. Between two
@@ -55,7 +57,8 @@ func (m *Mirror) checkKeys(ctx context.Context) error {
 }
 
 func deletedKeysError(stream string, keys []keycopy.Key) error {
-	flag, names := "--key", ""
+	flag := "--key"
+	names := ""
 	if keys[0].IsSubject {
 		flag = "--subject"
 	}
@@ -67,13 +70,14 @@ func deletedKeysError(stream string, keys []keycopy.Key) error {
 		ErrDeletedKeys, names, prose.Plural(len(keys), "key"), stream, flag)
 }
 
-// deletedKeys reads all of the target. If that has a gap after a value, it reads all of the source too.
+// deletedKeys returns the keys that the target has and the source has deleted. It reads the entire target. If an
+// offset gap follows a value there, a tombstone may be missing, so it reads the entire source too.
 func (m *Mirror) deletedKeys(ctx context.Context) (keys []keycopy.Key, err error) {
 	source := m.source
 	check := keycopy.New(len(source.Ranges), m.target.Retention.GetMaxAge().AsDuration())
 	for i := range source.Ranges {
 		c := &copier{Mirror: m, number: i, id: m.target.Id}
-		if err := c.send(ctx, nil, 0, 0); err != nil { // then its log shows what it holds
+		if err := c.send(ctx, nil, 0, 0); err != nil { // an empty call, after which the target's log is up to date
 			return nil, err
 		}
 		if err := c.scan(c.targetReader(ctx), Range{End: c.at}, check.Copied); err != nil {
@@ -83,20 +87,21 @@ func (m *Mirror) deletedKeys(ctx context.Context) (keys []keycopy.Key, err error
 	if !check.Suspect() {
 		return nil, nil
 	}
-	read := make([]uint64, len(source.Ranges))
+	readTo := make([]uint64, len(source.Ranges)) // for each partition of the source
 	for range keysPasses {
 		if source, err = m.Source.Describe(ctx); err != nil {
 			return nil, atSource(err)
 		}
-		if source.Origin != m.source.Origin || len(source.Ranges) != len(read) {
+		if source.Origin != m.source.Origin || len(source.Ranges) != len(readTo) {
 			return nil, errors.New("the stream has changed at the source meanwhile")
 		}
 		for i, r := range source.Ranges {
 			c := &copier{Mirror: m, number: i}
-			if err := c.scan(c.sourceReader(ctx, source), Range{max(read[i], r.Start), r.End}, check.Confirm); err != nil {
+			unread := Range{Start: max(readTo[i], r.Start), End: r.End}
+			if err := c.scan(c.sourceReader(ctx, source), unread, check.Confirm); err != nil {
 				return nil, err
 			}
-			read[i] = r.End
+			readTo[i] = r.End
 		}
 		keys = check.Unconfirmed(time.Now().Add(expirySlack))
 		if len(keys) == 0 {
@@ -104,12 +109,12 @@ func (m *Mirror) deletedKeys(ctx context.Context) (keys []keycopy.Key, err error
 		}
 	}
 	if nats, is := m.Source.(*natsSource); is {
-		keys, err = nats.absent(ctx, keys)
+		keys, err = nats.keysWithoutMessage(ctx, keys)
 	}
 	return keys, atSource(err)
 }
 
-// scan gives the records in a range of the partition to take.
+// scan reads the range r of the partition, and calls take with the result of each read.
 func (c *copier) scan(read reader, r Range, take func(partition int, runs []wire.Run, from, next uint64) error) error {
 	for at := r.Start; at < r.End; {
 		runs, next, err := read(at, r.End)
@@ -127,9 +132,9 @@ func (c *copier) scan(read reader, r Range, take func(partition int, runs []wire
 	return nil
 }
 
-// absent returns the keys that have no message. A NATS server removes a replaced value at once, so a scan may never reach
-// a key that changes often.
-func (s *natsSource) absent(ctx context.Context, keys []keycopy.Key) (absent []keycopy.Key, err error) {
+// keysWithoutMessage asks the NATS server for each key, and returns those that have no message. A scan is not
+// enough: the server removes a replaced value at once, so a scan may never reach a key that changes often.
+func (s *natsSource) keysWithoutMessage(ctx context.Context, keys []keycopy.Key) (absent []keycopy.Key, err error) {
 	for _, key := range keys {
 		err := s.ask(ctx, "STREAM.MSG.GET."+s.name, map[string]string{"last_by_subj": key.Name}, &struct{}{})
 		if e, ok := errors.AsType[*apiError](err); ok && e.Number == noMessage {

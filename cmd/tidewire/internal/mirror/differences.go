@@ -13,14 +13,15 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// differences describes the settings that the target gets from the source as its standby, if they differ.
+// differences lists the settings that would change if target became the standby of source, each as "name old → new".
 func differences(source, target *adminv1.Stream) (all []string) {
 	theirs, ours := copiedSettings(source), copiedSettings(target)
 	both := maps.Clone(theirs)
 	maps.Copy(both, ours)
 	for _, name := range slices.Sorted(maps.Keys(both)) {
 		if theirs[name] != ours[name] {
-			all = append(all, prose.Printable(fmt.Sprintf("%s %s → %s", name, cmp.Or(ours[name], "none"), cmp.Or(theirs[name], "none"))))
+			change := fmt.Sprintf("%s %s → %s", name, cmp.Or(ours[name], "none"), cmp.Or(theirs[name], "none"))
+			all = append(all, prose.Printable(change))
 		}
 	}
 	return all
@@ -41,7 +42,8 @@ func copiedSettings(st *adminv1.Stream) map[string]string {
 	var nats map[string]json.RawMessage
 	_ = json.Unmarshal([]byte(st.NatsSettings), &nats) // empty unless a NATS client has set the stream
 	for name, value := range nats {
-		if !slices.Contains([]string{"subjects", "max_age", "max_bytes", "max_msgs", "sealed"}, name) { // the stream has these itself
+		isStreamSetting := slices.Contains([]string{"subjects", "max_age", "max_bytes", "max_msgs", "sealed"}, name)
+		if !isStreamSetting {
 			values["nats."+name] = strings.Trim(string(value), `"`)
 		}
 	}
@@ -50,15 +52,17 @@ func copiedSettings(st *adminv1.Stream) map[string]string {
 
 // lowerLimits says by which settings a source keeps fewer records than its target.
 type lowerLimits struct {
-	age, size bool // size also stands for the number of records
-	perKey    bool
-	history   bool // a lower size limit drops older values of keys in a NATS bucket
-	policy    bool // it removes records that its consumers have finished, and the target has another policy
+	age     bool // the source has a lower age limit
+	size    bool // the source has a lower limit of bytes or records
+	perKey  bool // the source keeps fewer values of each key
+	history bool // the source's lower size limit drops older values of keys in a NATS bucket
+	policy  bool // the source deletes acked records, and the target has another policy
 }
 
 func (l lowerLimits) any() bool { return l != lowerLimits{} }
 
-func lowerAt(source, target *adminv1.Stream) (l lowerLimits, err error) {
+// lowerLimitsOf compares the retention of two streams, and returns the limits that are lower at source.
+func lowerLimitsOf(source, target *adminv1.Stream) (l lowerLimits, err error) {
 	theirs, err := rulesOf(source)
 	if err != nil {
 		return l, atSource(err)
@@ -79,8 +83,8 @@ func lowerAt(source, target *adminv1.Stream) (l lowerLimits, err error) {
 	from, to := deletingLimits(source), deletingLimits(target)
 	l.age = below(uint64(from.GetMaxAge().AsDuration()), uint64(to.GetMaxAge().AsDuration()))
 	l.size = smaller(from, to)
-	thinsSooner := !ours.thins || smaller(source.Retention, target.Retention)
-	l.history = theirs.thins && thinsSooner
+	compactsSooner := !ours.limitDropsHistory || smaller(source.Retention, target.Retention)
+	l.history = theirs.limitDropsHistory && compactsSooner
 	l.perKey = l.history || below(uint64(theirs.perKey), uint64(ours.perKey))
 	l.policy = source.RemovesFinished != "" && source.RemovesFinished != target.RemovesFinished
 	return l, nil

@@ -11,46 +11,51 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// The limits of a stream that a NATS client has set count the messages that it holds. A message that only the source has deleted still counts
-// at the target. So the target can drop an older one that the source holds. The same happens if the source gets higher limits.
+// This file detects records that the target's limits have dropped while the source still holds them. The limits of
+// a NATS stream count the messages that the stream holds. A message that only the source has deleted still counts
+// at the target, so the target can reach its limit first and drop an older message. The same happens if the
+// source's limits are raised.
 
 // ErrDropped means that the target had records, and has dropped them while the source holds them.
 var ErrDropped = errors.New("the target has dropped records that the source holds")
 
-// expirySlack is how much later than the target the source may remove a record whose time is over.
+// expirySlack is how much later than the target the source may remove an expired record.
 const expirySlack = 2 * time.Second
 
-// checkDropped compares both sides after a round. Errors: ErrDropped.
+// checkDropped returns ErrDropped if the target of a NATS stream lacks records that the source still holds. It runs
+// after a round of copying.
 func (m *Mirror) checkDropped(ctx context.Context) error {
 	if m.target.NatsSettings == "" || len(m.source.Ranges) > 1 {
 		return nil
 	}
 	theirs := (&copier{Mirror: m}).sourceReader(ctx, m.source)
-	lacks, err := m.lacking(ctx)
+	lacks, err := m.possiblyDropped(ctx)
 	if err == nil {
-		lacks, err = present(lacks, theirs)
+		lacks, err = offsetsWithRecords(lacks, theirs)
 	}
 	if err != nil || len(lacks) == 0 {
 		return err
 	}
 	if m.source.JetStream == nil { // the log of a cluster has records that its limits have dropped
 		m.note("dropped", "the limits of the target have dropped records that the log of the source still has; "+
-			"they count as missing only if the source has deleted single messages or has higher limits, and the command cannot tell that")
+			"they count as missing only if the source has deleted single messages or has higher limits, "+
+			"and the command cannot tell that")
 		return nil
 	}
 	time.Sleep(expirySlack)
-	if lacks, err = present(lacks, theirs); err != nil || len(lacks) == 0 {
+	if lacks, err = offsetsWithRecords(lacks, theirs); err != nil || len(lacks) == 0 {
 		return err
 	}
-	return fmt.Errorf("%w: %s, from sequence %d on. Its limits also count the messages that only the source has deleted, and they may differ",
+	return fmt.Errorf("%w: %s, from sequence %d on. "+
+		"Its limits also count the messages that only the source has deleted, and they may differ",
 		ErrDropped, prose.Plural(lacks.Count(), "message"), lacks[0].Start+1)
 }
 
-// lacking returns the offsets in the range of the source at which the target may have dropped a record. It also notes if a store of keys
-// or objects has more records at the target.
-func (m *Mirror) lacking(ctx context.Context) (lacks offsets.Set, err error) {
+// possiblyDropped returns the offsets in the source's range at which the target may have dropped a record. It also
+// tells the user if a KV bucket or object store has more records at the target than at the source.
+func (m *Mirror) possiblyDropped(ctx context.Context) (lacks offsets.Set, err error) {
 	c := &copier{Mirror: m, id: m.target.Id}
-	if err := c.send(ctx, nil, 0, 0); err != nil { // then its log shows what it holds
+	if err := c.send(ctx, nil, 0, 0); err != nil { // an empty call, after which the target's log is up to date
 		return nil, err
 	}
 	ranges, _, err := m.Target.ranges(ctx, m.target)
@@ -60,12 +65,14 @@ func (m *Mirror) lacking(ctx context.Context) (lacks offsets.Set, err error) {
 	want := m.source.Ranges[0]
 	has := offsets.Set{offsets.Range(ranges[0])}
 	if latest := max(m.target.KeepLatest, m.source.Settings.KeepLatest); latest > 0 || m.source.Rollups {
-		found, err := present(has, c.targetReader(ctx))
+		found, err := offsetsWithRecords(has, c.targetReader(ctx))
 		if err != nil {
 			return nil, err
 		}
 		if count := found.Count(); m.source.JetStream != nil && count > m.source.Messages {
-			m.note("more", "the target holds %s more than the source, so deleted keys may come back, and deleted objects may keep their space; to be without them, delete the stream at the target and mirror it again",
+			m.note("more", "the target holds %s more than the source, so deleted keys may come back, "+
+				"and deleted objects may keep their space; "+
+				"to be without them, delete the stream at the target and mirror it again",
 				prose.Plural(count-m.source.Messages, "message"))
 		}
 		if latest > 1 { // otherwise the limits drop only the oldest records, or those that the source drops too
@@ -92,8 +99,8 @@ func (c *copier) targetReader(ctx context.Context) reader {
 	}
 }
 
-// present returns those offsets of a set at which read finds a record.
-func present(among offsets.Set, read reader) (found offsets.Set, err error) {
+// offsetsWithRecords returns those offsets in among at which read finds a record.
+func offsetsWithRecords(among offsets.Set, read reader) (found offsets.Set, err error) {
 	err = eachRecord(among, read, func(offset uint64, _ *wire.Record) error {
 		found.Append(offsets.Range{Start: offset, End: offset + 1})
 		return nil
@@ -101,9 +108,10 @@ func present(among offsets.Set, read reader) (found offsets.Set, err error) {
 	return found, err
 }
 
-// eachRecord calls f for the records that read finds at the offsets of a set, until it fails.
+// eachRecord calls f for each record that read finds at an offset in among. It stops at the first error.
 func eachRecord(among offsets.Set, read reader, f func(offset uint64, r *wire.Record) error) error {
-	at, end := uint64(0), among.End()
+	at := uint64(0)
+	end := among.End()
 	for _, r := range among {
 		for at = max(at, r.Start); at < r.End; {
 			runs, next, err := read(at, end)
@@ -117,7 +125,8 @@ func eachRecord(among offsets.Set, read reader, f func(offset uint64, r *wire.Re
 				}
 				it := b.Iterate(raw)
 				for rec := (wire.Record{}); it.Next(&rec); {
-					if offset := one.Base + uint64(rec.OffsetDelta); at <= offset && offset < next && among.Has(offset) {
+					offset := one.Base + uint64(rec.OffsetDelta)
+					if at <= offset && offset < next && among.Has(offset) {
 						if err := f(offset, &rec); err != nil {
 							return err
 						}

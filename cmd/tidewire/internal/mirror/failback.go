@@ -11,11 +11,14 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// A failback makes a stream that takes writes the standby of the one that has taken over from it:
+// After a failover, the old primary may have records that the promoted cluster lacks. A failback makes each of its
+// streams (the target) a standby of the promoted stream (the source), without losing those records:
 //
-//  1. The stream becomes read-only, and settles.
-//  2. The records that only it has are saved, and read back: all above the fork, and those below it that belowFork finds.
-//  3. It becomes a standby. If it cannot continue with the records of the source, its origin marks it as Discarded.
+//  1. The stream becomes read-only, and the failback waits until its writes have settled.
+//  2. The records that only this stream has are saved to a file, and read back. Those are all records above the
+//     fork, where the two histories diverge, and those below it that belowFork finds.
+//  3. The stream becomes a standby. If it cannot continue with the records of the source, its origin marks it as
+//     Discarded.
 //  4. The next round deletes a Discarded stream, and creates a new standby.
 //
 // After a kill, the state of the stream says which step comes next.
@@ -24,12 +27,12 @@ import (
 type Takeover struct {
 	Name     string
 	Relation Relation // Superseded, Adoptable or Unrelated
-	Records  uint64   // that only the target has, or soon will
+	Records  uint64   // how many records only the target has, or soon will
 	Shared   uint64   // see Divergence
 	Doubtful bool     // see Divergence
-	Settings []string // that change at the target, each with both values
-	Replaced string   // why it needs a full copy; empty if it continues
-	File     string   // with those records, after Failback
+	Settings []string // the settings that change at the target, each with its old and new value
+	Replaced string   // why the stream needs a full copy; empty if it can keep its records
+	File     string   // the file in which Failback has saved the records that only the target had
 }
 
 // Leftover is a stream of the target to which the source has no counterpart. It stays as it is.
@@ -56,10 +59,10 @@ func (c *Cluster) checkStandbys(ctx context.Context) error {
 	return err
 }
 
-// PlanFailback returns the streams of the target that become standbys only after a confirmation. If there are some, it
-// also returns the streams that only the target has. It changes nothing.
+// PlanFailback returns the streams of the target that need the user's confirmation to become standbys. If one of
+// them is Superseded, it also returns the streams that only the target has. It changes nothing.
 func (s *Standby) PlanFailback(ctx context.Context) (plan []Takeover, left []Leftover, err error) {
-	err = patiently(ctx, func() error {
+	err = withRetry(ctx, func() error {
 		v, err := s.survey(ctx)
 		plan = nil
 		left = nil
@@ -79,19 +82,21 @@ func (s *Standby) PlanFailback(ctx context.Context) (plan []Takeover, left []Lef
 			}
 		}
 		if len(v.with(Superseded)) > 0 {
-			left, err = s.leftovers(ctx, slices.DeleteFunc(v.with(TargetOnly, Unrelated), planned(plan)))
+			left, err = s.leftovers(ctx, slices.DeleteFunc(v.with(TargetOnly, Unrelated), inPlan(plan)))
 		}
 		return err
 	})
 	return plan, left, err
 }
 
-func planned(plan []Takeover) func(*Pair) bool {
+// inPlan returns a function that reports whether plan has the stream of a pair.
+func inPlan(plan []Takeover) func(*Pair) bool {
 	return func(p *Pair) bool {
 		return slices.ContainsFunc(plan, func(t Takeover) bool { return t.Name == p.Name })
 	}
 }
 
+// leftovers describes the target's streams of these pairs.
 func (s *Standby) leftovers(ctx context.Context, pairs []*Pair) (left []Leftover, err error) {
 	for _, p := range pairs {
 		ranges, _, err := s.Target.ranges(ctx, p.Target)
@@ -107,11 +112,12 @@ func (s *Standby) leftovers(ctx context.Context, pairs []*Pair) (left []Leftover
 	return left, nil
 }
 
-// planTakeover returns nil for an Unrelated stream, unless that has never had a record.
+// planTakeover decides how the target's stream of p becomes a standby. It returns a nil Takeover for an Unrelated
+// stream, unless that has never had a record.
 func (s *Standby) planTakeover(ctx context.Context, p *Pair) (*Takeover, *Divergence, error) {
 	t := &Takeover{Name: p.Name, Relation: p.Relation, Settings: differences(p.Source, p.Target)}
 	if p.Relation == Adoptable { // it keeps its records, unless it gets lower limits
-		if lower, err := lowerAt(p.Source, p.Target); err != nil || !lower.any() {
+		if lower, err := lowerLimitsOf(p.Source, p.Target); err != nil || !lower.any() {
 			return t, nil, err
 		}
 	}
@@ -132,12 +138,13 @@ func (s *Standby) planTakeover(ctx context.Context, p *Pair) (*Takeover, *Diverg
 	t.Records = d.Records
 	t.Shared = d.Shared
 	t.Doubtful = d.Doubtful
-	from, to := p.Source, p.Target
+	from := p.Source
+	to := p.Target
 	keysFit := from.KeepLatest > 0 && from.Partitions == to.Partitions
 	otherKeys := to.KeepLatest > 0 && !keysFit
 	switch {
-	case p.Relation == Adoptable:
-	case d.parted():
+	case p.Relation == Adoptable: // it is a copy of the source already
+	case d.diverged():
 		t.Replaced = "the histories differ"
 	case to.Partitions > from.Partitions, otherKeys, to.Sealed && !from.Sealed, to.Tiering != nil && from.KeepLatest > 0:
 		t.Replaced = "it cannot get the settings of the source"
@@ -147,21 +154,24 @@ func (s *Standby) planTakeover(ctx context.Context, p *Pair) (*Takeover, *Diverg
 	return t, d, err
 }
 
-// otherRemovals says if one side has removed records that the other one holds. Only a full copy ends that difference.
+// otherRemovals checks whether one side has deleted records that the other still holds, which only a full copy can
+// fix. It returns the reason for that copy, or "".
 func (s *Standby) otherRemovals(ctx context.Context, p *Pair) (string, error) {
 	const erased = "the source has erased or removed records that it may hold"
 	ever, since, err := s.Source.hasDeleted(ctx, p.Source)
 	if err != nil || since {
 		return erased, atSource(err)
 	}
-	if err = s.holding(p).check(ctx, false); errors.Is(err, ErrDropped) {
+	err = s.holding(p).check(ctx, false)
+	if errors.Is(err, ErrDropped) {
 		return "it has dropped records that the source holds", nil
 	} else if err != nil {
 		return "", err
 	}
-	// An erasure from its time as a standby may have reached both sides. If not, the target would keep those records on its disks.
+	// An erasure from the time when the source was the standby may have reached both sides. If it has not, the target
+	// would keep those records on its disks.
 	switch {
-	case ever && p.Source.KeepLatest > 0: // no comparison shows it
+	case ever && p.Source.KeepLatest > 0: // a comparison cannot detect that in a compacted stream
 		return erased, nil
 	case ever:
 		err = s.holding(p).reversed().check(ctx, false)
@@ -178,12 +188,13 @@ func (s *Standby) otherRemovals(ctx context.Context, p *Pair) (string, error) {
 //
 // Errors: ErrUnsaved. After an error, some streams may be read-only, and none has lost a record.
 func (s *Standby) Failback(ctx context.Context, plan []Takeover, store objects.Store, done func(Takeover)) error {
-	return patiently(ctx, func() error {
+	return withRetry(ctx, func() error {
 		v, err := s.survey(ctx)
 		if err != nil {
 			return err
 		}
-		pairs := slices.DeleteFunc(v.with(Superseded, Adoptable, Unrelated), func(p *Pair) bool { return !planned(plan)(p) })
+		isPlanned := inPlan(plan)
+		pairs := slices.DeleteFunc(v.with(Superseded, Adoptable, Unrelated), func(p *Pair) bool { return !isPlanned(p) })
 		if err := forEach(pairs, func(p *Pair) (err error) {
 			switch {
 			case p.Relation == Adoptable:
@@ -207,7 +218,8 @@ func (s *Standby) Failback(ctx context.Context, plan []Takeover, store objects.S
 	})
 }
 
-// takeOver takes steps 2 and 3. The etag of the stream makes sure that it has been read-only all the time.
+// takeOver carries out steps 2 and 3 of a failback for one stream. The stream's etag guarantees that it has been
+// read-only all the time.
 func (s *Standby) takeOver(ctx context.Context, p *Pair, store objects.Store) (*Takeover, error) {
 	t, d, err := s.planTakeover(ctx, p)
 	switch {

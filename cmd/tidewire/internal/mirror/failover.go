@@ -17,7 +17,9 @@ func (l *listing) standbys() (pairs []*Pair) {
 	return pairs
 }
 
-// PlanFailover is PlanMove for Failover. It needs no Source. It also has the streams that are Lacking. Errors: ErrNoStandby.
+// PlanFailover returns the streams that Failover would promote, and how many are promoted already. The plan also
+// lists the source's streams that have no standby, marked as Lacking. It does not contact the source. Errors:
+// ErrNoStandby.
 func (s *Standby) PlanFailover(ctx context.Context) (plan []Move, promoted int, err error) {
 	targets, err := s.Target.list(ctx, s.chooses)
 	if err != nil {
@@ -28,7 +30,8 @@ func (s *Standby) PlanFailover(ctx context.Context) (plan []Move, promoted int, 
 		case strings.HasPrefix(st.Mirror.GetOrigin(), discarded):
 			s.note("discarded "+name, "stream %s has only its old records, because a failback was about to replace it", name)
 		case st.Mirror != nil && !st.Mirror.Standby:
-			s.note("mirror "+name, "stream %s is a mirror, but no standby: `tidewire mirror promote %[1]s` promotes it", name)
+			s.note("mirror "+name, "stream %s is a mirror, but no standby: `tidewire mirror promote %[1]s` promotes it",
+				name)
 		case st.Fork != nil && st.ReadOnly == nil:
 			promoted++
 		}
@@ -47,9 +50,10 @@ func (s *Standby) PlanFailover(ctx context.Context) (plan []Move, promoted int, 
 	return plan, promoted, nil
 }
 
-// Failover promotes what the target has. It needs no Source.
+// Failover promotes the chosen standby streams with the records that they have, and returns their names. It does
+// not contact the source.
 func (s *Standby) Failover(ctx context.Context) (promoted []string, err error) {
-	err = patiently(ctx, func() error {
+	err = withRetry(ctx, func() error {
 		targets, err := s.Target.list(ctx, s.chooses)
 		if err != nil {
 			return atTarget(err)

@@ -13,21 +13,28 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
+// This file finds the fork of two streams: in each partition, the offset at which their records begin to differ
+// because both clusters took writes after a failover.
+
 // partitionsAtOnce is how many partitions are compared at a time.
 const partitionsAtOnce = 8
 
-// history is a stream in one cluster, as far as it had records at one time.
+// history is a snapshot of a stream's offset ranges in one cluster, with the means to read its records.
 type history struct {
 	source *tidewireSource
 	*Stream
 }
 
-func (c Cluster) history(ctx context.Context, st *adminv1.Stream, note func(key, format string, args ...any)) (h history, err error) {
-	h.source = &tidewireSource{c, st.Name, note}
+// history takes a snapshot of the stream st in this cluster.
+func (c Cluster) history(
+	ctx context.Context, st *adminv1.Stream, note func(key, format string, args ...any),
+) (h history, err error) {
+	h.source = &tidewireSource{Cluster: c, name: st.Name, note: note}
 	h.Stream, err = h.source.describe(ctx, st, nil)
 	return h, err
 }
 
+// reader returns a reader of one partition. side is atSource or atTarget, and labels its errors.
 func (h history) reader(ctx context.Context, partition int, side func(error) error) reader {
 	return func(from, end uint64) ([]wire.Run, uint64, error) {
 		runs, next, err := h.source.Read(ctx, h.Stream, partition, from, end)
@@ -37,17 +44,18 @@ func (h history) reader(ctx context.Context, partition int, side func(error) err
 
 // Divergence says how a stream at the target differs from one at the source that may have been promoted from it.
 type Divergence struct {
-	Records  uint64 // that only the target has, or soon will
-	Shared   uint64 // those of them below the fork, after compareBelow
-	Doubtful bool   // an erasure or a purge at the source may have removed some of those
+	Records  uint64 // how many records only the target has, or soon will
+	Shared   uint64 // how many of them are below the fork; set by compareBelow
+	Doubtful bool   // an erasure or a purge at the source may have removed some of the Shared records
 
-	old, theirs history
-	common      []uint64      // for each partition of the target, the offset at which the histories part
-	below       []offsets.Set // for each, the Shared records
+	old    history       // of the target, the old primary
+	theirs history       // of the source
+	common []uint64      // for each partition of the target, the offset of the fork
+	below  []offsets.Set // for each partition of the target, the offsets of the Shared records
 }
 
-// parted reports whether the target has used offsets that have other records at the source, or may get them.
-func (d *Divergence) parted() bool {
+// diverged reports whether the target has used offsets that have other records at the source, or may get them.
+func (d *Divergence) diverged() bool {
 	for i, r := range d.old.Ranges {
 		if d.common[i] < r.End {
 			return true
@@ -91,7 +99,9 @@ func (d *Divergence) compareBelow(ctx context.Context, h *holding) error {
 }
 
 // diverge finds the fork of two streams, and counts the records of the target above it.
-func diverge(ctx context.Context, from, to Cluster, source, target *adminv1.Stream, note func(key, format string, args ...any)) (*Divergence, error) {
+func diverge(
+	ctx context.Context, from, to Cluster, source, target *adminv1.Stream, note func(key, format string, args ...any),
+) (*Divergence, error) {
 	theirs, err := from.history(ctx, source, note)
 	if err != nil {
 		return nil, atSource(err)
@@ -100,13 +110,18 @@ func diverge(ctx context.Context, from, to Cluster, source, target *adminv1.Stre
 	if err != nil {
 		return nil, atTarget(err)
 	}
-	d := &Divergence{old: old, theirs: theirs, common: make([]uint64, len(old.Ranges)), below: make([]offsets.Set, len(old.Ranges))}
-	forked := make([]uint64, len(old.Ranges))
+	d := &Divergence{
+		old:    old,
+		theirs: theirs,
+		common: make([]uint64, len(old.Ranges)),
+		below:  make([]offsets.Set, len(old.Ranges)),
+	}
+	forked := make([]uint64, len(old.Ranges)) // the end offsets that the promotion has stored
 	counts := make([]uint64, len(old.Ranges))
 	if source.Fork.GetOrigin() == old.Origin {
 		copy(forked, source.Fork.EndOffsets)
 	}
-	if target.Mirror.GetOrigin() == theirs.Origin { // it has no records of its own
+	if target.Mirror.GetOrigin() == theirs.Origin { // a mirror has no records of its own
 		for i, r := range old.Ranges {
 			forked[i] = r.End
 		}
@@ -116,13 +131,18 @@ func diverge(ctx context.Context, from, to Cluster, source, target *adminv1.Stre
 	for i, r := range old.Ranges {
 		comparing.Go(func() (err error) {
 			if i < len(theirs.Ranges) {
-				both := Range{max(r.Start, theirs.Ranges[i].Start), min(r.End, theirs.Ranges[i].End)}
-				d.common[i], err = commonEnd(old.reader(ctx, i, atTarget), theirs.reader(ctx, i, atSource), both, min(forked[i], r.End, theirs.Ranges[i].End))
+				other := theirs.Ranges[i]
+				both := Range{Start: max(r.Start, other.Start), End: min(r.End, other.End)}
+				storedFork := min(forked[i], r.End, other.End)
+				d.common[i], err = commonEnd(old.reader(ctx, i, atTarget), theirs.reader(ctx, i, atSource), both, storedFork)
 			}
 			if err != nil {
 				return err
 			}
-			return d.eachOwn(ctx, i, func(uint64, *wire.Record) error { counts[i]++; return nil })
+			return d.eachOwn(ctx, i, func(uint64, *wire.Record) error {
+				counts[i]++
+				return nil
+			})
 		})
 	}
 	err = comparing.Wait()
@@ -135,13 +155,13 @@ func diverge(ctx context.Context, from, to Cluster, source, target *adminv1.Stre
 // forkWindow is the most offsets that commonEnd compares at a time.
 const forkWindow = 1 << 18
 
-// commonEnd returns the offset up to which two partitions have one history. both is where both may have records, and
-// forked is what the promotion has stored.
+// commonEnd returns the offset up to which two partitions have the same history. both is the range in which both
+// may have records, and forked is the end offset that the promotion has stored.
 //
-// It looks for the newest batch that both have, from the end backwards, so it reads about as much as only one has. The
-// stored offset can be too low, and counts where retention or compaction has left nothing to compare. It is too high only
-// if a cluster has lost records since, and a batch below it then differs. In doubt the result is lower, which saves
-// more records than needed.
+// It searches backwards from the end for the newest batch that both have, so it reads little more than the records
+// that differ. The stored offset alone is not enough, because it can be too low. It decides if retention or
+// compaction has left nothing to compare. It is too high only if a cluster has lost records since, and then a batch
+// below it differs. In doubt the result is too low, so the failback saves more records than needed.
 func commonEnd(a, b reader, both Range, forked uint64) (uint64, error) {
 	for end, width := both.End, uint64(1); end > both.Start; width = min(2*width, forkWindow) {
 		start := end - min(width, end-both.Start)
@@ -171,7 +191,8 @@ func commonEnd(a, b reader, both Range, forked uint64) (uint64, error) {
 	return forked, nil
 }
 
-// stamp identifies a batch. Two clusters do not store the same batch at the same offset and in the same millisecond, unless one has copied it.
+// stamp identifies a batch. Two clusters never store the same batch at the same offset and in the same millisecond,
+// unless one has copied it from the other.
 type stamp struct {
 	mark
 	stored uint64
@@ -188,7 +209,7 @@ func stampsIn(read reader, start, end uint64) (map[uint64]stamp, error) {
 		if err == nil {
 			err = eachBatch(runs, func(one *wire.Run, b *wire.Batch) error {
 				if one.Base < end && one.Base+uint64(b.Span) > start && b.Count > 0 {
-					all[one.Base] = stamp{mark{one.Base, b.Sequence, b.Span, b.BaseTime}, one.Time}
+					all[one.Base] = stamp{mark: mark{one.Base, b.Sequence, b.Span, b.BaseTime}, stored: one.Time}
 				}
 				return nil
 			})
@@ -201,7 +222,8 @@ func stampsIn(read reader, start, end uint64) (map[uint64]stamp, error) {
 	return all, nil
 }
 
-// lastUsed returns an offset in [start, end] from which on there is no record, at most forkWindow above the last one.
+// lastUsed skips a long gap at the end of [start, end) by bisection. It returns an offset in [start, end] from
+// which on there is no record, at most forkWindow above the last record.
 func lastUsed(read reader, start, end uint64) (uint64, error) {
 	for end-start > forkWindow {
 		middle := start + (end-start)/2
@@ -224,7 +246,8 @@ func lastUsed(read reader, start, end uint64) (uint64, error) {
 }
 
 // OnlyAtTarget counts the records that the target's stream has and the source's lacks, after Create has returned
-// ErrNoMirror. superseded says that a failback can save them. ok is false unless the source is a Tidewire cluster that answers.
+// ErrNoMirror. superseded says that a failback can save them. ok is false unless the source is a Tidewire cluster
+// that answers.
 func (m *Mirror) OnlyAtTarget(ctx context.Context) (records uint64, superseded, ok bool) {
 	from, ok := m.Source.(*tidewireSource)
 	if !ok {
@@ -241,7 +264,7 @@ func (m *Mirror) OnlyAtTarget(ctx context.Context) (records uint64, superseded, 
 	d, err := diverge(ctx, from.Cluster, m.Target, source, target, m.note)
 	superseded = relate(from.clusterOrigin(), m.Target.clusterOrigin(), source, target) == Superseded
 	if err == nil && superseded {
-		err = d.compareBelow(ctx, &holding{from.Cluster, m.Target, source, target, m.note})
+		err = d.compareBelow(ctx, &holding{from: from.Cluster, to: m.Target, source: source, target: target, note: m.note})
 	}
 	if err != nil {
 		return 0, false, false

@@ -51,7 +51,7 @@ func TestCommonEnd(t *testing.T) {
 func TestSavedFileIsReadBack(t *testing.T) {
 	const a, b = `{"subject":"s","value":"a"}` + "\n", `{"subject":"s","value":"b"}` + "\n"
 	for file, ok := range map[string]bool{a + b: true, b + a + b: true, a: false, b + a: false, a + b[:10]: false, a + "{}\n" + b: false} {
-		if err := hasLines(strings.NewReader(file), strings.NewReader(a+b)); (err == nil) != ok {
+		if err := checkContainsLines(strings.NewReader(file), strings.NewReader(a+b)); (err == nil) != ok {
 			t.Errorf("%q: %v", file, err)
 		}
 	}

@@ -13,22 +13,25 @@ import (
 // clockSlack is how much the clock of a change may lag that of the nodes that have applied an age limit.
 const clockSlack = time.Minute
 
-// formerLimits says which records a stream may have dropped by limits that it has had. A zero time stands for none.
+// formerLimits says which records a stream may have deleted under retention limits that have since been changed. A
+// zero time means that there was no such limit.
 type formerLimits struct {
-	before time.Time // any record that was stored before this time
+	// An age or size limit may have deleted any record that was stored before this time.
+	before time.Time
 
-	counted time.Time // and those before this time, unless they are among
-	newest  uint64    // so many of the newest records
+	// A limit on the number of records may have deleted those stored before counted, except for the newest ones.
+	counted time.Time
+	newest  uint64 // the lowest such limit
 }
 
-// formerLimits reads the changes of a stream from the timeline.
+// formerLimits finds the earlier limits of a stream in the cluster's timeline of events.
 func (c *Cluster) formerLimits(ctx context.Context, st *adminv1.Stream) (formerLimits, error) {
 	request := &adminv1.ListEventsRequest{Kinds: []string{string(timeline.StreamChanged)}, PageSize: 1000}
 	got, err := adminv1.NewEventServiceClient(c.Admin).ListEvents(ctx, request)
 	return formerLimitsIn(got.GetEvents(), st.Name), err
 }
 
-// formerLimitsIn looks through the changes of all streams, the newest first.
+// formerLimitsIn collects the earlier limits of one stream. events has the changes of all streams, the newest first.
 func formerLimitsIn(events []*adminv1.Event, stream string) (f formerLimits) {
 	for _, e := range events {
 		if slices.Contains(e.Streams, stream) {
@@ -43,7 +46,7 @@ func formerLimitsIn(events []*adminv1.Event, stream string) (f formerLimits) {
 	return f
 }
 
-// add takes a value that a setting has had until some time.
+// add takes into account that a setting had this value until the given time.
 func (f *formerLimits) add(setting, value string, until time.Time) {
 	if value == "" {
 		return
@@ -71,14 +74,15 @@ func (f *formerLimits) add(setting, value string, until time.Time) {
 	}
 }
 
+// dropBefore notes that any record from before t may have been deleted.
 func (f *formerLimits) dropBefore(t time.Time) {
 	if t.After(f.before) {
 		f.before = t
 	}
 }
 
-// keptFrom returns the offset below which the limits may have deleted records. p tells the times of the records, and end
-// is that of the partition that has had the limits.
+// keptFrom returns the offset below which the former limits may have deleted records. p maps times to offsets. end
+// is the end offset of the partition that had the limits.
 func (f *formerLimits) keptFrom(ctx context.Context, p *heldPartition, end uint64) (kept uint64, err error) {
 	if !f.before.IsZero() {
 		if kept, err = p.firstSince(ctx, f.before); err != nil {

@@ -16,9 +16,11 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Equal ends do not show that a target holds what its source holds. It may have applied an older retention while it was
-// not mirrored, or somebody may have removed records only there. Messages that only the source has deleted count against
-// the limits of a NATS stream, and displace older ones. A mirror copies no offset twice, so only a new copy helps.
+// This file checks that a target still holds all records that its source holds.
+//
+// Equal end offsets do not prove that. The target may have applied an older retention while it was not mirrored, or
+// somebody may have removed records only there. Also, messages that only the source has deleted count against the
+// limits of a NATS stream, and displace older ones. A mirror copies no offset twice, so only a new copy helps.
 
 const (
 	// holdsEvery is how often a running standby compares where its partitions start.
@@ -27,7 +29,7 @@ const (
 	revivedTime = 5 * time.Second
 )
 
-// holding compares one stream in two clusters.
+// holding compares the records that one stream holds in two clusters. source is in from, and target in to.
 type holding struct {
 	from, to       Cluster
 	source, target *adminv1.Stream
@@ -35,13 +37,15 @@ type holding struct {
 }
 
 func (s *Standby) holding(p *Pair) *holding {
-	return &holding{s.Source, s.Target, p.Source, p.Target, s.note}
+	return &holding{from: s.Source, to: s.Target, source: p.Source, target: p.Target, note: s.note}
 }
 
-// reversed compares in the other direction.
-func (h *holding) reversed() *holding { return &holding{h.to, h.from, h.target, h.source, h.note} }
+// reversed returns the comparison in the other direction.
+func (h *holding) reversed() *holding {
+	return &holding{from: h.to, to: h.from, source: h.target, target: h.source, note: h.note}
+}
 
-// lackError is ErrDropped, with one of the records.
+// lackError wraps ErrDropped, and names one of the missing records.
 type lackError struct{ record string }
 
 func (e *lackError) Error() string {
@@ -56,9 +60,10 @@ func countsMessages(st *adminv1.Stream) bool {
 	return st.NatsSettings != "" && st.Partitions == 1 && st.Tiering == nil
 }
 
-// check returns a lackError if the target lacks a record below its end that the source holds, and that its retention and
-// compaction keep. It reads all of a partition if that is compacted or has had removals. With quick it reads none, and
-// notices only what is missing at the start of other partitions.
+// check returns a lackError if the target lacks a record below its end that the source holds, and that retention
+// and compaction would keep. It reads an entire partition if that is compacted or has had removals. With quick it
+// scans no partition: it skips compacted ones, and notices only records that are missing at the start of the
+// others.
 func (h *holding) check(ctx context.Context, quick bool) error {
 	ours, err := h.to.history(ctx, h.target, h.note) // first: the source must not get ahead with its own removals
 	if err != nil {
@@ -70,25 +75,27 @@ func (h *holding) check(ctx context.Context, quick bool) error {
 	}
 	var removed, displacing []*savedPartition
 	if !quick {
-		if removed, err = h.to.removals(ctx, h.target); err != nil {
+		removed, err = h.to.removals(ctx, h.target)
+		if err != nil {
 			return atTarget(err)
 		}
 	}
 	if !quick && h.source.KeepLatest > 1 {
-		if displacing, err = h.from.removals(ctx, h.source); err != nil {
+		displacing, err = h.from.removals(ctx, h.source)
+		if err != nil {
 			return atSource(err)
 		}
 	}
 	for i, has := range ours.Ranges[:min(len(ours.Ranges), len(theirs.Ranges))] {
-		want := Range{theirs.Ranges[i].Start, min(theirs.Ranges[i].End, has.End)}
+		want := Range{Start: theirs.Ranges[i].Start, End: min(theirs.Ranges[i].End, has.End)}
 		compacted := h.source.KeepLatest > 0 && has.Start > want.Start
 		tooSlow := quick && compacted
 		if want.Start >= want.End || tooSlow {
 			continue
 		}
 		p := &heldPartition{holding: h, number: i, end: theirs.Ranges[i].End, has: offsets.Set{offsets.Range(has)}}
-		some := func(all []*savedPartition) bool { return i < len(all) && all[i].removals != 0 }
-		if compacted || some(removed) || some(displacing) {
+		hasRemovals := func(all []*savedPartition) bool { return i < len(all) && all[i].removals != 0 }
+		if compacted || hasRemovals(removed) || hasRemovals(displacing) {
 			if err := p.scan(ours.reader(ctx, i, atTarget)); err != nil {
 				return err
 			}
@@ -114,13 +121,15 @@ func (c *Cluster) removals(ctx context.Context, st *adminv1.Stream) ([]*savedPar
 	return s.partitions, nil
 }
 
-// hasDeleted reports whether clients have erased or removed records of a stream: ever, and since its promotion if it has had one.
+// hasDeleted reports whether clients have erased or removed records of a stream: ever, and since its promotion if it
+// has had one.
 func (c *Cluster) hasDeleted(ctx context.Context, st *adminv1.Stream) (ever, since bool, err error) {
 	now, err := c.removals(ctx, st)
 	then := make([]uint64, len(now)) // it may have more partitions now
 	copy(then, st.Fork.GetDeletions())
 	for i, p := range now {
-		ever, since = ever || p.deletions != 0, since || p.deletions != then[i]
+		ever = ever || p.deletions != 0
+		since = since || p.deletions != then[i]
 	}
 	return ever, since, err
 }
@@ -155,13 +164,14 @@ func (n newest) offsets() offsets.Set {
 	return offsets.Of(all...)
 }
 
-// fate says what each cluster removes by itself, and at its own time, because of a record.
+// fate says whether a record is about to disappear without a purge. Each cluster removes such records by itself, at
+// its own time, so a difference in them is no error.
 type fate int
 
 const (
-	lasts   fate = iota
-	expires      // its TTL of NATS is about over
-	endsKey      // it is a tombstone, or its own TTL is about over: the older records of its key go with it
+	lasts   fate = iota // it stays
+	expires             // its TTL of NATS is about over
+	endsKey             // it is a tombstone, or its own TTL is about over: the older records of its key go with it
 )
 
 func fateOf(r *wire.Record, stored time.Time) fate {
@@ -188,7 +198,7 @@ func fateOf(r *wire.Record, stored time.Time) fate {
 // scan finds out at which offsets the target holds a record.
 func (p *heldPartition) scan(read reader) (err error) {
 	if p.source.KeepLatest == 0 {
-		p.has, err = present(p.has, read)
+		p.has, err = offsetsWithRecords(p.has, read)
 		return err
 	}
 	held := make(newest)
@@ -200,7 +210,7 @@ func (p *heldPartition) scan(read reader) (err error) {
 	return err
 }
 
-// compare looks for a record of the source where the target has none.
+// compare returns a lackError if the source has a record in want that the target lacks and should have.
 func (p *heldPartition) compare(ctx context.Context, want Range, read reader) error {
 	gaps := offsets.Set{offsets.Range(want)}.Without(p.has)
 	if len(gaps) == 0 {
@@ -214,7 +224,7 @@ func (p *heldPartition) compare(ctx context.Context, want Range, read reader) er
 	if p.source.KeepLatest == 0 {
 		return eachFate(gaps, read, func(offset uint64, _ *wire.Record, f fate) error {
 			if f == lasts {
-				return p.lacks(offset)
+				return p.lackErrorAt(offset)
 			}
 			return nil
 		})
@@ -225,36 +235,38 @@ func (p *heldPartition) compare(ctx context.Context, want Range, read reader) er
 	}
 	held := make(newest)
 	var expiring offsets.Set
-	if err := eachFate(offsets.Set{{Start: gaps[0].Start, End: now[p.number].End}}, read, func(offset uint64, r *wire.Record, f fate) error {
-		held.add(offset, r, p.source.KeepLatest)
-		switch f {
-		case expires:
-			expiring.Append(offsets.Range{Start: offset, End: offset + 1})
-		case endsKey:
-			delete(held, keyOf(r))
-		}
-		return nil
-	}); err != nil {
+	if err := eachFate(offsets.Set{{Start: gaps[0].Start, End: now[p.number].End}}, read,
+		func(offset uint64, r *wire.Record, f fate) error {
+			held.add(offset, r, p.source.KeepLatest)
+			switch f {
+			case expires:
+				expiring.Append(offsets.Range{Start: offset, End: offset + 1})
+			case endsKey:
+				delete(held, keyOf(r))
+			}
+			return nil
+		}); err != nil {
 		return err
 	}
 	for offset := range held.offsets().Without(expiring).All {
 		if gaps.Has(offset) {
-			return p.lacks(offset)
+			return p.lackErrorAt(offset)
 		}
 	}
 	return nil
 }
 
-func (p *heldPartition) lacks(offset uint64) error {
+// lackErrorAt returns the error for a missing record at offset.
+func (p *heldPartition) lackErrorAt(offset uint64) error {
 	if countsMessages(p.source) {
 		return &lackError{fmt.Sprint("sequence ", offset+1)}
 	}
 	return &lackError{fmt.Sprintf("offset %d of partition %d", offset, p.number)}
 }
 
-// eachFate is eachRecord, and also tells the fate of each record.
+// eachFate calls f for records as eachRecord does, and also passes each record's fate.
 func eachFate(among offsets.Set, read reader, f func(uint64, *wire.Record, fate) error) error {
-	var runs []wire.Run // from that of the present record on
+	var runs []wire.Run // the runs of the last read, from that of the current record on
 	remembering := func(from, end uint64) (_ []wire.Run, next uint64, err error) {
 		runs, next, err = read(from, end)
 		return runs, next, err
@@ -319,7 +331,8 @@ func (p *heldPartition) storedBytes(ctx context.Context) (uint64, error) {
 	return state.Bytes + state.ArchivedBytes, nil
 }
 
-// checkHolds is holding.check for a running standby. Between two checks it returns the last result.
+// checkHolds runs a quick holding.check for a running standby, at most every holdsEvery. In between it returns the
+// last result.
 func (s *Standby) checkHolds(ctx context.Context, f *follower, p *Pair) error {
 	if p.Relation != Following || countsMessages(p.Source) || time.Since(f.compared) < holdsEvery {
 		return f.dropped
@@ -332,7 +345,7 @@ func (s *Standby) checkHolds(ctx context.Context, f *follower, p *Pair) error {
 	return err
 }
 
-// checkLiveHolds is holding.check for the streams of a move that can be compared while they take writes.
+// checkLiveHolds runs holding.check for those streams of a move that can be compared while they take writes.
 func (s *Standby) checkLiveHolds(ctx context.Context, pairs []*Pair) error {
 	return forEach(pairs, func(p *Pair) error {
 		if countsMessages(p.Source) {
@@ -342,7 +355,8 @@ func (s *Standby) checkLiveHolds(ctx context.Context, pairs []*Pair) error {
 	})
 }
 
-// checkFrozenHolds is that for another stream. Its source is read-only and has settled, and the standby has all records and acks.
+// checkFrozenHolds checks a stream that checkLiveHolds has skipped. Its source must be read-only and settled, and
+// the standby must have all records and acks.
 func (s *Standby) checkFrozenHolds(ctx context.Context, p *Pair) error {
 	if !countsMessages(p.Source) {
 		return nil
@@ -371,7 +385,8 @@ func (s *Standby) noteRevived(ctx context.Context, pairs []*Pair) {
 			_, hidden, err = s.Source.hasDeleted(ctx, p.Source)
 		}
 		if e, ok := errors.AsType[*lackError](err); ok {
-			s.Note(fmt.Sprintf("stream %s has records again that were purged, erased or deleted only at the source, such as %s", p.Name, e.record))
+			s.Note(fmt.Sprintf("stream %s has records again that were purged, "+
+				"erased or deleted only at the source, such as %s", p.Name, e.record))
 		} else if err != nil || hidden {
 			s.update(func() { unsure = append(unsure, p.Name) })
 		}
@@ -379,6 +394,7 @@ func (s *Standby) noteRevived(ctx context.Context, pairs []*Pair) {
 	})
 	slices.Sort(unsure)
 	if unsure != nil {
-		s.Note("if records of " + prose.SomeNames(unsure) + " were purged, erased or deleted only at the source, they are back; the command could not tell")
+		s.Note("if records of " + prose.SomeNames(unsure) +
+			" were purged, erased or deleted only at the source, they are back; the command could not tell")
 	}
 }

@@ -18,22 +18,30 @@ type JetStream struct {
 	timeout time.Duration
 }
 
-// DialJetStream connects to one of the URLs, which commas separate. The connection comes back by itself after it was lost. timeout is for each
-// request.
+// DialJetStream connects to one of the comma-separated URLs. A lost connection reconnects by itself. timeout
+// applies to each request.
 func DialJetStream(urls string, timeout time.Duration, options ...nats.Option) (*JetStream, error) {
-	conn, err := nats.Connect(urls, append([]nats.Option{nats.Name("tidewire mirror"), nats.Timeout(timeout), nats.MaxReconnects(-1), nats.ReconnectWait(250 * time.Millisecond),
-		nats.ReconnectBufSize(-1), nats.IgnoreAuthErrorAbort(), nats.PingInterval(timeout),
-		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {})}, options...)...) // ask reports what matters
+	defaults := []nats.Option{
+		nats.Name("tidewire mirror"),
+		nats.Timeout(timeout),
+		nats.MaxReconnects(-1), // no limit
+		nats.ReconnectWait(250 * time.Millisecond),
+		nats.ReconnectBufSize(-1), // buffer nothing while disconnected
+		nats.IgnoreAuthErrorAbort(),
+		nats.PingInterval(timeout),
+		nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}), // ask reports the errors that matter
+	}
+	conn, err := nats.Connect(urls, append(defaults, options...)...)
 	if err != nil {
 		return nil, err
 	}
-	return &JetStream{conn, timeout}, nil
+	return &JetStream{conn: conn, timeout: timeout}, nil
 }
 
 // Close ends the connection.
 func (j *JetStream) Close() { j.conn.Close() }
 
-// apiError is a refusal of the JetStream API.
+// apiError is an error response of the JetStream API.
 type apiError struct {
 	Status      int    `json:"code"`
 	Number      int    `json:"err_code"`
@@ -42,7 +50,7 @@ type apiError struct {
 
 func (e *apiError) Error() string { return e.Description }
 
-// noMessage is the number of the refusal of STREAM.MSG.GET if there is no such message.
+// noMessage is the err_code with which STREAM.MSG.GET says that there is no such message.
 const noMessage = 10037
 
 // ask sends request, unless it is nil, to $JS.API.<function>, and decodes the answer.
@@ -78,8 +86,9 @@ func (j *JetStream) ask(ctx context.Context, function string, request, answer an
 	return json.Unmarshal(m.Data, answer)
 }
 
-// portable returns the configuration of a stream or consumer without the fields in drop, and without the metadata that a server adds.
-func portable(config json.RawMessage, drop ...string) (json.RawMessage, error) {
+// portableConfig returns the configuration of a stream or consumer without the fields in drop, and without the
+// metadata that a server adds.
+func portableConfig(config json.RawMessage, drop ...string) (json.RawMessage, error) {
 	var fields map[string]json.RawMessage
 	if err := json.Unmarshal(config, &fields); err != nil {
 		return nil, err

@@ -13,7 +13,8 @@ import (
 	"github.com/tidewire/tidewire/internal/interop/importnames"
 )
 
-// Consumers returns the groups that have committed an offset in the topic. Kafka may list only those that the user may describe.
+// Consumers returns the consumer groups that have committed an offset in the topic. Kafka may list only the groups
+// that the user may describe.
 func (s *kafkaSource) Consumers(ctx context.Context) (all []Consumer, err error) {
 	t, err := s.locate(ctx)
 	if err != nil {
@@ -47,9 +48,12 @@ func (s *kafkaSource) Consumers(ctx context.Context) (all []Consumer, err error)
 	for _, shard := range s.client.RequestSharded(ctx, request) {
 		var groups []kmsg.OffsetFetchResponseGroup
 		switch {
-		case errors.Is(shard.Err, kerr.GroupAuthorizationFailed): // their coordinators are not told
+		case errors.Is(shard.Err, kerr.GroupAuthorizationFailed): // Kafka does not name these groups' coordinators
 			for _, g := range shard.Req.(*kmsg.OffsetFetchRequest).Groups {
-				groups = append(groups, kmsg.OffsetFetchResponseGroup{Group: g.Group, ErrorCode: kerr.GroupAuthorizationFailed.Code})
+				groups = append(groups, kmsg.OffsetFetchResponseGroup{
+					Group:     g.Group,
+					ErrorCode: kerr.GroupAuthorizationFailed.Code,
+				})
 			}
 		case shard.Err != nil:
 			return nil, kafkaError("the offsets of the groups", shard.Err)
@@ -72,13 +76,20 @@ func (s *kafkaSource) Consumers(ctx context.Context) (all []Consumer, err error)
 
 // consumerOf returns a group with the offsets that it has committed.
 func consumerOf(g *kmsg.OffsetFetchResponseGroup) (Consumer, error) {
-	c := Consumer{Name: importnames.GroupName(g.Group), GroupID: g.Group, Positions: make(map[int]uint64), Group: true, Hidden: g.ErrorCode == kerr.GroupAuthorizationFailed.Code}
+	c := Consumer{
+		Name:      importnames.GroupName(g.Group),
+		GroupID:   g.Group,
+		Positions: make(map[int]uint64),
+		Group:     true,
+		Hidden:    g.ErrorCode == kerr.GroupAuthorizationFailed.Code,
+	}
 	if c.Hidden || g.ErrorCode == kerr.GroupIDNotFound.Code { // it may have been deleted just now
 		return c, nil
 	}
 	for _, answer := range g.Topics {
 		for _, p := range answer.Partitions {
-			if err := codeError(p.ErrorCode, "the offset of group %.128q in partition %d", g.Group, p.Partition); err != nil {
+			if err := codeError(p.ErrorCode, "the offset of group %.128q in partition %d",
+				g.Group, p.Partition); err != nil {
 				return c, err
 			}
 			if p.Offset >= 0 && p.Partition >= 0 {
@@ -89,8 +100,9 @@ func consumerOf(g *kmsg.OffsetFetchResponseGroup) (Consumer, error) {
 	return c, codeError(g.ErrorCode, "the offsets of group %.128q", g.Group)
 }
 
-// createGroup commits the offsets of a group at the target, in the partitions in which has, the consumer there, does not exist. So the group
-// has no offset in a partition in which it has none at the source, and it can have offsets in other streams.
+// createGroup creates the consumer group c at the target by committing its offsets in Kafka's protocol. has is the
+// group's current state at the target, and its partitions are skipped. With commits, the group gets offsets only in
+// the partitions in which it has one at the source, and it can also have offsets in other streams.
 func (m *Mirror) createGroup(ctx context.Context, c, has *Consumer) error {
 	request := kmsg.NewPtrOffsetCommitRequest()
 	request.Group = c.GroupID
@@ -105,7 +117,8 @@ func (m *Mirror) createGroup(ctx context.Context, c, has *Consumer) error {
 	}
 	got, err := request.RequestWith(ctx, m.TargetKafka)
 	if _, answered := errors.AsType[*kerr.Error](err); err != nil && !answered {
-		return fmt.Errorf("no answer in Kafka's protocol: set kafka.enabled on all nodes of the target, or give --no-consumers: %w", err)
+		return fmt.Errorf("no answer in Kafka's protocol: "+
+			"set kafka.enabled on all nodes of the target, or give --no-consumers: %w", err)
 	} else if err != nil {
 		return err
 	}
@@ -113,10 +126,13 @@ func (m *Mirror) createGroup(ctx context.Context, c, has *Consumer) error {
 		for _, p := range answer.Partitions {
 			switch err := kerr.ErrorForCode(p.ErrorCode); {
 			case err == nil:
-			case errors.Is(err, kerr.UnknownMemberID), errors.Is(err, kerr.IllegalGeneration), errors.Is(err, kerr.RebalanceInProgress):
+			case errors.Is(err, kerr.UnknownMemberID),
+				errors.Is(err, kerr.IllegalGeneration),
+				errors.Is(err, kerr.RebalanceInProgress):
 				return fmt.Errorf("%w while the group has members at the target: stop them for a moment", errNotCopied)
 			case !kerr.IsRetriable(err):
-				return fmt.Errorf("%w: the target refuses its offsets with %s; `tidewire why` has the reason", errNotCopied, kerr.TypedErrorForCode(p.ErrorCode).Message)
+				return fmt.Errorf("%w: the target refuses its offsets with %s; `tidewire why` has the reason",
+					errNotCopied, kerr.TypedErrorForCode(p.ErrorCode).Message)
 			default:
 				return fmt.Errorf("partition %d: %w", p.Partition, err)
 			}

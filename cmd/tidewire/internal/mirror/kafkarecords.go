@@ -21,12 +21,15 @@ const (
 	unpackBytes = 16 << 20
 )
 
-// Read fetches from the leader. The topic's id and the leader's epoch make sure that the log is the one that Describe has seen.
-func (s *kafkaSource) Read(ctx context.Context, st *Stream, partition int, from, end uint64) ([]wire.Run, uint64, error) {
-	led := &st.topic.partitions[partition]
+// Read implements Source with one Kafka fetch from the partition's leader. The topic id and the leader epoch in the
+// request ensure that the log is the one that Describe has seen.
+func (s *kafkaSource) Read(
+	ctx context.Context, st *Stream, partition int, from, end uint64,
+) ([]wire.Run, uint64, error) {
+	metadata := &st.topic.partitions[partition]
 	one := kmsg.NewFetchRequestTopicPartition()
-	one.Partition = led.Partition
-	one.CurrentLeaderEpoch = led.LeaderEpoch
+	one.Partition = metadata.Partition
+	one.CurrentLeaderEpoch = metadata.LeaderEpoch
 	one.FetchOffset = int64(from)
 	one.PartitionMaxBytes = fetchBytes
 	request := kmsg.NewPtrFetchRequest()
@@ -34,8 +37,12 @@ func (s *kafkaSource) Read(ctx context.Context, st *Stream, partition int, from,
 	request.MinBytes = 1
 	request.MaxBytes = fetchBytes
 	request.MaxWaitMillis = 500
-	request.Topics = []kmsg.FetchRequestTopic{{Topic: s.name, TopicID: st.topic.id, Partitions: []kmsg.FetchRequestTopicPartition{one}}}
-	answer, err := s.ask(ctx, s.client.Broker(int(led.Leader)), request)
+	request.Topics = []kmsg.FetchRequestTopic{{
+		Topic:      s.name,
+		TopicID:    st.topic.id,
+		Partitions: []kmsg.FetchRequestTopicPartition{one},
+	}}
+	answer, err := s.ask(ctx, s.client.Broker(int(metadata.Leader)), request)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -47,8 +54,9 @@ func (s *kafkaSource) Read(ctx context.Context, st *Stream, partition int, from,
 		return nil, 0, fmt.Errorf("partition %d: the broker has sent nothing; a quota may hold the mirror back", partition)
 	}
 	raw := &got.Topics[0].Partitions[0]
-	fetched, next := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: int64(from), IsolationLevel: kgo.ReadCommitted()}, raw,
-		&rationed{s.decompressor, unpackBytes}, nil)
+	options := kgo.ProcessFetchPartitionOpts{Offset: int64(from), IsolationLevel: kgo.ReadCommitted()}
+	decompressor := &limitedDecompressor{Decompressor: s.decompressor, left: unpackBytes}
+	fetched, next := kgo.ProcessFetchPartition(options, raw, decompressor, nil)
 	if err := fetched.Err; err != nil && !errors.Is(err, errEnough) { // next may be after a batch that was not read
 		return nil, 0, kafkaError(fmt.Sprintf("partition %d from offset %d", partition, from), err)
 	}
@@ -62,8 +70,16 @@ func (s *kafkaSource) Read(ctx context.Context, st *Stream, partition int, from,
 		if err != nil && uint64(r.Offset) > from { // the target gets all before this record first
 			return p.finish(), uint64(r.Offset), nil
 		} else if err != nil {
-			return nil, 0, &unfitError{partition: partition, offset: from, time: r.Timestamp, subject: s.name, key: r.Key, value: r.Value,
-				headers: p.headers, why: err}
+			return nil, 0, &unfitError{
+				partition: partition,
+				offset:    from,
+				time:      r.Timestamp,
+				subject:   s.name,
+				key:       r.Key,
+				value:     r.Value,
+				headers:   p.headers,
+				why:       err,
+			}
 		}
 	}
 	return p.finish(), min(uint64(next), end), nil
@@ -71,13 +87,13 @@ func (s *kafkaSource) Read(ctx context.Context, st *Stream, partition int, from,
 
 var errEnough = errors.New("enough is decompressed")
 
-// rationed is a decompressor that stops after so many bytes, between two batches.
-type rationed struct {
+// limitedDecompressor returns errEnough for every further batch once it has produced a given number of bytes.
+type limitedDecompressor struct {
 	kgo.Decompressor
 	left int
 }
 
-func (r *rationed) Decompress(src []byte, codec kgo.CompressionCodecType) ([]byte, error) {
+func (r *limitedDecompressor) Decompress(src []byte, codec kgo.CompressionCodecType) ([]byte, error) {
 	if r.left <= 0 {
 		return nil, errEnough
 	}
@@ -86,21 +102,22 @@ func (r *rationed) Decompress(src []byte, codec kgo.CompressionCodecType) ([]byt
 	return out, err
 }
 
-// packer makes runs of the records of one fetch. A batch of Kafka becomes one batch, unless it has gaps or is too large.
+// packer converts the Kafka records of one fetch into runs of Tidewire batches. One Kafka batch becomes one batch,
+// unless it has offset gaps or is too large.
 //
-// The time of a run is that of its newest record, so that retention deletes no record early, and a seek by time skips none. It is never in
-// the future, because the target's times cannot go back afterwards.
+// The time of a run is that of its newest record, so that retention deletes no record early, and a seek by time
+// skips none. It is never in the future, because the target's times cannot go back afterwards.
 type packer struct {
 	topic   string
 	now     int64  // Unix ms
-	batches []byte // Kafka's batches that begin after the last record
+	batches []byte // the rest of the raw fetch: the Kafka batches that begin after the last added record
 	runs    []wire.Run
 	// exactTimes begins a run whenever the time rises. If several partitions have a key, the times of the runs decide
 	// which value counts.
 	exactTimes bool
 
 	builder    wire.Builder
-	open       wire.Run // has no Batches yet
+	open       wire.Run // the run that builder is filling; it has no Batches yet
 	count      uint64   // records in open
 	compressed bool
 	converter  kafkarecord.Converter
@@ -142,7 +159,8 @@ func (p *packer) add(r *kgo.Record) error {
 		}
 		p.finish()
 	}
-	p.open.Time, p.count = max(p.open.Time, uint64(at)), p.count+1
+	p.open.Time = max(p.open.Time, uint64(at))
+	p.count++
 	return nil
 }
 

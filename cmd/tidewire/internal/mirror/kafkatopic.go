@@ -21,7 +21,8 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// kafkaSource is a topic of Kafka. A partition ends at its last stable offset, which is where the oldest open transaction begins.
+// kafkaSource is a Kafka topic as a Source. A partition ends at its last stable offset, which is where the oldest
+// open transaction begins.
 type kafkaSource struct {
 	*Kafka
 	name         string
@@ -30,7 +31,7 @@ type kafkaSource struct {
 
 // FromKafka returns a topic as a source.
 func FromKafka(k *Kafka, topic string) Source {
-	return &kafkaSource{k, topic, kgo.DefaultDecompressor()}
+	return &kafkaSource{Kafka: k, name: topic, decompressor: kgo.DefaultDecompressor()}
 }
 
 // topic says where the partitions of a topic are.
@@ -42,8 +43,13 @@ type topic struct {
 
 // Values in Kafka's requests.
 const (
-	earliest, latest               = -2, -1 // in place of a time
-	readUncommitted, readCommitted = 0, 1
+	// Special timestamps of ListOffsets.
+	earliest = -2
+	latest   = -1
+
+	// Isolation levels.
+	readUncommitted = 0
+	readCommitted   = 1
 )
 
 func (s *kafkaSource) Describe(ctx context.Context) (*Stream, error) {
@@ -65,11 +71,12 @@ func (s *kafkaSource) Describe(ctx context.Context) (*Stream, error) {
 	}
 	st := &Stream{Origin: fmt.Sprintf("Kafka cluster %s, topic %x", t.cluster, t.id), topic: t}
 	for i, p := range t.partitions {
-		st.Ranges = append(st.Ranges, Range{min(starts[i], stable[i]), stable[i]})
+		st.Ranges = append(st.Ranges, Range{Start: min(starts[i], stable[i]), End: stable[i]})
 		st.Unstable += ends[i] - min(stable[i], ends[i])
 		st.Session += fmt.Sprint(p.Leader, ":", p.LeaderEpoch, " ")
 	}
-	if t.id == [16]byte{} { // only its records can show that the topic is another one
+	// Without a topic id, only the records can show that the topic was recreated. So each round gets a new session.
+	if t.id == [16]byte{} {
 		st.Session = rand.Text()
 	}
 	st.Settings, err = s.settings(ctx)
@@ -93,7 +100,9 @@ func (s *kafkaSource) locate(ctx context.Context) (*topic, error) {
 	if got.ClusterID != nil {
 		t.cluster = *got.ClusterID
 	}
-	slices.SortFunc(t.partitions, func(a, b kmsg.MetadataResponseTopicPartition) int { return cmp.Compare(a.Partition, b.Partition) })
+	slices.SortFunc(t.partitions, func(a, b kmsg.MetadataResponseTopicPartition) int {
+		return cmp.Compare(a.Partition, b.Partition)
+	})
 	for i, p := range t.partitions {
 		if int(p.Partition) != i || p.Leader < 0 {
 			return nil, fmt.Errorf("partition %d has no leader", i)
@@ -138,10 +147,13 @@ func (s *kafkaSource) offsets(ctx context.Context, t *topic, which int64, isolat
 	return offsets, nil
 }
 
-// settings returns the settings of a stream that keeps what the topic keeps.
+// settings translates the topic's configs into the settings of a stream that retains the same records.
 func (s *kafkaSource) settings(ctx context.Context) (*adminv1.Stream, error) {
 	request := kmsg.NewPtrDescribeConfigsRequest()
-	request.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: s.name}}
+	request.Resources = []kmsg.DescribeConfigsRequestResource{{
+		ResourceType: kmsg.ConfigResourceTypeTopic,
+		ResourceName: s.name,
+	}}
 	got, err := request.RequestWith(ctx, s)
 	if err != nil {
 		return nil, err
@@ -169,8 +181,10 @@ func (s *kafkaSource) settings(ctx context.Context) (*adminv1.Stream, error) {
 		return st, nil
 	}
 	st.KafkaCompactDelete = st.KeepLatest > 0
-	// -1 means no limit. Kafka's 0 is the lowest limit, but Tidewire's is none. An age of centuries is no limit either.
-	if ms, err := strconv.ParseInt(values["retention.ms"], 10, 64); err == nil && ms >= 0 && ms <= math.MaxInt64/int64(time.Millisecond) {
+	// In Kafka, -1 means no limit and 0 is the lowest limit. In Tidewire, 0 means no limit, so Kafka's 0 becomes 1. An
+	// age that overflows a time.Duration counts as no limit.
+	ms, err := strconv.ParseInt(values["retention.ms"], 10, 64)
+	if err == nil && ms >= 0 && ms <= math.MaxInt64/int64(time.Millisecond) {
 		st.Retention.MaxAge = durationpb.New(time.Duration(max(ms, 1)) * time.Millisecond)
 	}
 	if size, err := strconv.ParseInt(values["retention.bytes"], 10, 64); err == nil && size >= 0 {

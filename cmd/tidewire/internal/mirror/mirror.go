@@ -23,7 +23,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Mirror copies a source into the target. Set the exported fields, and call Create or Find first. Only Progress may be called beside another method.
+// Mirror copies a source into the target. Set the exported fields, and call Create or Find first. Only Progress may be
+// called beside another method.
 type Mirror struct {
 	Name string // of the stream, on both sides
 	// NATSName is that name for a NATS server and for NATS clients; see importnames.StreamName.
@@ -46,17 +47,16 @@ type Mirror struct {
 
 	target     *adminv1.Stream
 	source     *Stream           // as last seen
-	checked    string            // the session of the source in which the last records were compared; empty after an error
-	refused    string            // an origin that the target does not store
-	sent       map[string]string // by consumer: the settings that the target has got
+	checked    string            // the source's session in which the last records were compared; empty after an error
+	refused    string            // an origin that the target has refused to store
+	sent       map[string]string // by consumer: the NATS settings last sent to the target
 	keys       keyComparison
-	introduced bool
+	introduced bool       // the target's client has learned of the other nodes
 	registered bool       // at the source; see register
 	fresh      bool       // this Mirror has created the target, and has not finished a round
-	widen      sync.Mutex // guards target while partitions are copied
+	targetMu   sync.Mutex // guards target while partitions are copied
 
-	overlaps int // rounds in a row in which another stream has had one of its subjects
-
+	overlaps    int      // rounds in a row in which another stream has had one of its subjects
 	restorer    restorer // for the consumers of a Tidewire source
 	restoreMode restoreMode
 	reporter    reporter
@@ -70,10 +70,10 @@ type Mirror struct {
 
 // partition says how far the copy of a partition is.
 type partition struct {
-	at      uint64          // where it ends at the target
-	want    Range           // at the source
-	skipped offsets.Skipped // at the source
-	trimmed uint64          // see trim
+	at      uint64          // the end offset at the target
+	want    Range           // the offsets at the source
+	skipped offsets.Skipped // the offsets that recoveries have skipped at the source
+	trimmed uint64          // the start offset that trim has last set
 }
 
 // Progress says how far a mirror is.
@@ -99,13 +99,14 @@ func (m *Mirror) Progress() Progress {
 	return p
 }
 
+// update calls change while it holds m.mu.
 func (m *Mirror) update(change func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	change()
 }
 
-// notes has the keys of what the user was told.
+// notes remembers, by key, which notes the user has seen.
 type notes struct{ told sync.Map }
 
 // once tells the user something, unless it has told something with this key before.
@@ -121,7 +122,8 @@ func (m *Mirror) streams() adminv1.StreamServiceClient {
 	return adminv1.NewStreamServiceClient(m.Target.Admin)
 }
 
-// Find looks for the mirror at the target, and returns where it was copied from. Errors: ErrNoMirror; one with the code NotFound.
+// Find looks for the mirror at the target, and returns where it was copied from. Errors: ErrNoMirror; one with the code
+// NotFound.
 func (m *Mirror) Find(ctx context.Context) (source string, err error) {
 	got, err := m.streams().GetStream(ctx, &adminv1.GetStreamRequest{Name: m.Name, Id: m.target.GetId()})
 	switch {
@@ -139,7 +141,8 @@ func (m *Mirror) Find(ctx context.Context) (source string, err error) {
 // ErrNeedsNATS means that the source has consumers of NATS clients, and there is no TargetNATS.
 var ErrNeedsNATS = errors.New("the stream has durable consumers of NATS clients")
 
-// Create creates the mirror at the target, unless it exists. source says where the source is. With replicas 0, the target decides.
+// Create creates the mirror at the target, unless it exists. source says where the source is. With replicas 0, the
+// target decides.
 //
 // Errors: ErrRefused, ErrNeedsNATS, ErrNoMirror, ErrAnew. Nothing is created then.
 func (m *Mirror) Create(ctx context.Context, source string, replicas int) (created bool, err error) {
@@ -179,20 +182,23 @@ func (m *Mirror) Create(ctx context.Context, source string, replicas int) (creat
 	want.Mirror = &adminv1.Mirror{Source: source, Origin: st.Origin, Settings: digest(st)}
 	request := &adminv1.CreateStreamRequest{Stream: want, JetstreamConfig: string(st.JetStream), RequestId: rand.Text()}
 	made, err := m.streams().CreateStream(ctx, request)
-	if told := errorinfo.Decode(err); told.Field == "jetstream_config" {
-		return false, fmt.Errorf("a setting of the stream: %w: %s", ErrRefused, told.What)
+	if info := errorinfo.Decode(err); info.Field == "jetstream_config" {
+		return false, fmt.Errorf("a setting of the stream: %w: %s", ErrRefused, info.What)
 	}
 	m.target = made.GetStream()
 	m.fresh = true
 	return err == nil, atTarget(err)
 }
 
-// digest sums up the settings that a mirror takes over only when it is created.
+// digest returns a hash of the settings that a mirror copies only when it is created. It shows whether they have
+// changed at the source since.
 func digest(st *Stream) string {
 	s := st.Settings
-	text := fmt.Append(nil, s.Retention.GetMaxAge().AsDuration(), s.Retention.GetMaxBytes(), s.Retention.GetMaxRecords(), s.KeepLatest,
+	text := fmt.Append(nil, s.Retention.GetMaxAge().AsDuration(), s.Retention.GetMaxBytes(),
+		s.Retention.GetMaxRecords(), s.KeepLatest,
 		withoutField(cmp.Or(string(st.JetStream), s.NatsSettings), "subjects"))
-	if s.KafkaCompactDelete && proto.Size(s.Retention) == 0 { // a limit implies this policy, and such mirrors keep their stored digest
+	// A limit implies this policy, and such mirrors keep their stored digest.
+	if s.KafkaCompactDelete && proto.Size(s.Retention) == 0 {
 		text = append(text, " compact,delete"...)
 	}
 	sum := sha256.Sum256(text)
@@ -200,21 +206,23 @@ func digest(st *Stream) string {
 }
 
 func withoutField(config, name string) string {
-	rest, _ := portable([]byte(config), name) // empty for a stream without such settings
+	rest, _ := portableConfig([]byte(config), name) // empty for a stream without such settings
 	return string(rest)
 }
 
-// stubborn is in how many rounds in a row an error must seem to last before it ends the mirror. A node that lags can cause one too.
-const stubborn = 3
+// maxPermanentFailures is in how many rounds in a row a permanent error must occur before it ends the mirror. One
+// is not enough, because a node that lags can cause such an error too.
+const maxPermanentFailures = 3
 
-// Run makes a round after each pause, and calls after when one has ended. It returns nil when the mirror was promoted, and an error if ctx
-// ends or trying again is of no use.
+// Run makes rounds, with a pause between them. It calls after at the end of each round that had no permanent error.
+// It returns nil when the mirror was promoted, and an error if ctx ends or permanent errors persist.
 func (m *Mirror) Run(ctx context.Context, pause time.Duration, after func()) error {
 	defer m.startReports(ctx)()
-	for failures := 0; ; {
+	failures := 0 // permanent errors in a row
+	for {
 		err := m.Round(ctx)
 		failures++
-		if !lasting(err) {
+		if !isPermanent(err) {
 			failures = 0
 		}
 		switch {
@@ -222,7 +230,7 @@ func (m *Mirror) Run(ctx context.Context, pause time.Duration, after func()) err
 			return ctx.Err()
 		case errors.Is(err, ErrNoMirror):
 			return nil
-		case failures == stubborn:
+		case failures == maxPermanentFailures:
 			return err
 		case failures == 0:
 			after()
@@ -231,7 +239,8 @@ func (m *Mirror) Run(ctx context.Context, pause time.Duration, after func()) err
 	}
 }
 
-// Once makes so many rounds at most, because a leader may change, or another mirror may write at the same time.
+// withRetry, and so Once, makes at most onceRounds attempts. It needs several, because a leader may change, or
+// another mirror may write at the same time.
 const (
 	onceRounds = 10
 	oncePause  = 500 * time.Millisecond
@@ -241,7 +250,7 @@ const (
 func (m *Mirror) Once(ctx context.Context) error {
 	defer m.startReports(ctx)()
 	m.restoreMode = everything
-	return patiently(ctx, func() error {
+	return withRetry(ctx, func() error {
 		m.keys.due = time.Time{}
 		return m.Round(ctx)
 	})
@@ -258,13 +267,15 @@ func (m *Mirror) Round(ctx context.Context) (err error) {
 	if _, err := m.Find(ctx); err != nil {
 		return err
 	}
-	if !m.introduced { // the native client learns of the other nodes with its first question, and needs them if its node fails
+	// The native client learns of the other nodes with its first question, and needs them if its node fails.
+	if !m.introduced {
 		asking, cancel := context.WithTimeout(ctx, requestTime)
 		_, err := m.Target.Client.Stream(asking, m.Name)
 		cancel()
 		m.introduced = err == nil
 	}
-	// The positions come before the ends, so that the target reaches them in this round. If they fail, the records are still copied.
+	// Fetch the consumers before the end offsets, so that this round copies all records that they have acked. If that
+	// fails, the records are still copied.
 	asked := time.Now()
 	copyConsumers := m.planConsumers(ctx)
 	began := time.Now()
@@ -285,9 +296,9 @@ func (m *Mirror) Round(ctx context.Context) (err error) {
 	return m.checkKeys(ctx)
 }
 
-// copyRecords copies the settings and records of the source, which was described after a time.
+// copyRecords copies the settings and records of the source. st describes the source at some time after began.
 func (m *Mirror) copyRecords(ctx context.Context, st *Stream, began time.Time) error {
-	if err := m.look(ctx, st); err != nil {
+	if err := m.acceptSource(ctx, st); err != nil {
 		return err
 	}
 	m.register(ctx)
@@ -305,8 +316,8 @@ func (m *Mirror) copyRecords(ctx context.Context, st *Stream, began time.Time) e
 	return nil
 }
 
-// look takes over how the source stands.
-func (m *Mirror) look(ctx context.Context, st *Stream) error {
+// acceptSource checks the origin of st, and makes st the current description of the source.
+func (m *Mirror) acceptSource(ctx context.Context, st *Stream) error {
 	if err := m.checkOrigin(ctx, st); err != nil {
 		return err
 	}
@@ -322,7 +333,8 @@ func (m *Mirror) look(ctx context.Context, st *Stream) error {
 		}
 	})
 	if !m.target.Mirror.Standby && digest(st) != m.target.Mirror.Settings {
-		m.note("settings", "the settings of the stream have changed at the source since the mirror began, and the target does not follow them: compare both")
+		m.note("settings", "the settings of the stream have changed at the source since the mirror began, "+
+			"and the target does not follow them: compare both")
 	}
 	m.noteDifferences()
 	return m.storeOrigin(ctx)
@@ -338,7 +350,11 @@ func (m *Mirror) adapt(ctx context.Context) error {
 		return err
 	}
 	has, wants := m.target, m.source.Settings
-	change := &adminv1.Stream{Subjects: wants.Subjects, FormerSubjects: wants.FormerSubjects, Partitions: uint32(len(m.source.Ranges))}
+	change := &adminv1.Stream{
+		Subjects:       wants.Subjects,
+		FormerSubjects: wants.FormerSubjects,
+		Partitions:     uint32(len(m.source.Ranges)),
+	}
 	var paths []string
 	if !slices.Equal(has.Subjects, wants.Subjects) {
 		paths = append(paths, "subjects")
@@ -357,15 +373,16 @@ func (m *Mirror) adapt(ctx context.Context) error {
 		m.overlaps = 0
 		return err
 	}
-	m.giveWay(ctx)
+	m.releaseSubjects(ctx)
 	m.overlaps++
-	if m.overlaps <= stubborn { // it does not count as lasting yet, because the other stream may give way too
+	// Hide the status code for now, because the other stream may release its subjects too.
+	if m.overlaps <= maxPermanentFailures {
 		return errors.New(err.Error())
 	}
 	return err
 }
 
-// change updates the stream at the target, unless somebody else has changed it since the mirror has looked.
+// change updates the stream at the target, unless somebody else has changed it since the mirror last read it.
 func (m *Mirror) change(ctx context.Context, to *adminv1.Stream, paths ...string) (err error) {
 	m.target, err = m.Target.update(ctx, m.target, to, paths...)
 	return atTarget(err)

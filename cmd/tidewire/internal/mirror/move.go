@@ -28,7 +28,7 @@ import (
 // Cancel reads the etag of the source, gives the standby a new one, and makes the source writable if it still has its etag.
 // However the two commands overlap, one of them fails before both clusters take writes.
 
-// streamsAtOnce is for how many streams a step is taken at a time.
+// streamsAtOnce is how many streams go through a step concurrently.
 const streamsAtOnce = 8
 
 // forEach calls do for all pairs, and returns the first error.
@@ -48,29 +48,40 @@ func forEach(pairs []*Pair, do func(*Pair) error) error {
 
 // update changes a stream, unless somebody else has changed it since st was read.
 func (c *Cluster) update(ctx context.Context, st, to *adminv1.Stream, paths ...string) (*adminv1.Stream, error) {
-	to.Name, to.Etag = st.Name, st.Etag
+	to.Name = st.Name
+	to.Etag = st.Etag
 	got, err := adminv1.NewStreamServiceClient(c.Admin).UpdateStream(ctx,
-		&adminv1.UpdateStreamRequest{Stream: to, UpdateMask: &fieldmaskpb.FieldMask{Paths: paths}, RemoveSubjects: true, RequestId: rand.Text()})
+		&adminv1.UpdateStreamRequest{
+			Stream:         to,
+			UpdateMask:     &fieldmaskpb.FieldMask{Paths: paths},
+			RemoveSubjects: true,
+			RequestId:      rand.Text(),
+		})
 	if err != nil {
 		return st, err
 	}
 	return got.Stream, nil
 }
 
+// settle waits until all leaders enforce the stream's read-only state and have committed their earlier writes.
+// It returns the end offsets.
 func (c *Cluster) settle(ctx context.Context, st *adminv1.Stream) (ends []uint64, err error) {
 	got, err := adminv1.NewMirrorServiceClient(c.Admin).SettleStream(ctx, &adminv1.SettleStreamRequest{Id: st.Id})
 	return got.GetEndOffsets(), err
 }
 
-// stop makes a stream read-only, and returns its ends when all leaders obey that.
-func (c *Cluster) stop(ctx context.Context, st *adminv1.Stream, how *adminv1.ReadOnly) (_ *adminv1.Stream, ends []uint64, err error) {
-	if st, err = c.update(ctx, st, &adminv1.Stream{ReadOnly: how}, "read_only"); err == nil {
+// stop makes a stream read-only, and returns its end offsets once all leaders enforce that.
+func (c *Cluster) stop(
+	ctx context.Context, st *adminv1.Stream, how *adminv1.ReadOnly,
+) (_ *adminv1.Stream, ends []uint64, err error) {
+	st, err = c.update(ctx, st, &adminv1.Stream{ReadOnly: how}, "read_only")
+	if err == nil {
 		ends, err = c.settle(ctx, st)
 	}
 	return st, ends, err
 }
 
-// frozen reports whether a stream refuses acks too.
+// frozen reports whether a stream is read-only and past draining, so that it refuses acks too.
 func frozen(st *adminv1.Stream) bool { return st.ReadOnly != nil && !st.ReadOnly.Draining }
 
 // Move makes the source read-only, and promotes the standby when it has everything. It waits at most drain for consumers
@@ -78,7 +89,7 @@ func frozen(st *adminv1.Stream) bool { return st.ReadOnly != nil && !st.ReadOnly
 func (s *Standby) Move(ctx context.Context, drain time.Duration, step func(string)) (promoted []string, err error) {
 	defer s.remind(ctx, step)()
 	for { // clients can create streams until they have moved
-		v, err := s.surveyPatiently(ctx)
+		v, err := s.surveyWithRetry(ctx)
 		if err != nil {
 			return promoted, err
 		}
@@ -103,7 +114,7 @@ func (s *Standby) Move(ctx context.Context, drain time.Duration, step func(strin
 // remindEvery is how often a move says that it keeps clients waiting. A cluster that is cut off answers nothing for long.
 const remindEvery = 15 * time.Second
 
-// remind calls step now and then while the source refuses writes, until stop.
+// remind calls step every remindEvery while the source refuses writes, until stop.
 func (s *Standby) remind(ctx context.Context, step func(string)) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var reminding sync.WaitGroup
@@ -121,21 +132,22 @@ func (s *Standby) remind(ctx context.Context, step func(string)) (stop func()) {
 	}
 }
 
-func (s *Standby) surveyPatiently(ctx context.Context) (v *survey, err error) {
-	err = patiently(ctx, func() (err error) {
+func (s *Standby) surveyWithRetry(ctx context.Context) (v *survey, err error) {
+	err = withRetry(ctx, func() (err error) {
 		v, err = s.surveyForMove(ctx)
 		return err
 	})
 	return v, err
 }
 
-// freeze takes steps 1 and 2. It copies first, so that a standby that cannot take over stops no client.
+// freeze carries out steps 1 and 2. It copies and checks first, so that no client is stopped for a standby that
+// cannot take over.
 func (s *Standby) freeze(ctx context.Context, drain time.Duration, step func(string)) error {
 	step("copying what the standby lacks")
 	if err := s.catchUp(ctx, everything); err != nil {
 		return err
 	}
-	if err := patiently(ctx, func() error {
+	if err := withRetry(ctx, func() error {
 		v, err := s.surveyForMove(ctx)
 		if err != nil {
 			return err
@@ -147,26 +159,31 @@ func (s *Standby) freeze(ctx context.Context, drain time.Duration, step func(str
 	s.refusing.CompareAndSwap(nil, new(time.Now()))
 	var stopped []*Pair
 	stop := func(draining bool) error {
-		return patiently(ctx, func() error {
+		return withRetry(ctx, func() error {
 			v, err := s.surveyForMove(ctx)
 			if err != nil {
 				return err
 			}
 			stopped = v.with(Following)
 			return forEach(stopped, func(p *Pair) error {
-				_, _, err := s.Source.stop(ctx, p.Source, &adminv1.ReadOnly{MovesTo: s.TargetAddress, Draining: draining && !frozen(p.Source)})
+				_, _, err := s.Source.stop(ctx, p.Source, &adminv1.ReadOnly{
+					MovesTo:  s.TargetAddress,
+					Draining: draining && !frozen(p.Source),
+				})
 				return atSource(err)
 			})
 		})
 	}
-	if err := stop(true); err != nil {
+	const draining = true
+	if err := stop(draining); err != nil {
 		return err
 	}
 	step("the source takes no more records; waiting for its consumers to ack what they hold")
 	if busy := s.drain(ctx, namesOf(stopped), drain); len(busy) > 0 {
-		s.Note(fmt.Sprintf("after %s, these consumers still hold records, and will get them again at the target: %s", prose.Span(drain), prose.SomeNames(busy)))
+		s.Note(fmt.Sprintf("after %s, these consumers still hold records, and will get them again at the target: %s",
+			prose.Span(drain), prose.SomeNames(busy)))
 	}
-	if err := stop(false); err != nil {
+	if err := stop(!draining); err != nil {
 		return err
 	}
 	step("the source is read-only; copying the last records and acks")
@@ -176,11 +193,13 @@ func (s *Standby) freeze(ctx context.Context, drain time.Duration, step func(str
 // drainPoll is how often a move asks whether the consumers have acked.
 const drainPoll = 200 * time.Millisecond
 
-// drain waits until no consumer of the streams holds a record, and otherwise returns those that do.
-func (s *Standby) drain(ctx context.Context, streams []string, patience time.Duration) (busy []string) {
-	for end := time.Now().Add(patience); ; backoff.Sleep(ctx, drainPoll) {
+// drain waits until no consumer of the streams holds an unacked record. After timeout, it returns those that still
+// do.
+func (s *Standby) drain(ctx context.Context, streams []string, timeout time.Duration) (busy []string) {
+	for end := time.Now().Add(timeout); ; backoff.Sleep(ctx, drainPoll) {
 		var err error
-		if busy, err = s.Source.busyConsumers(ctx, streams); err == nil && len(busy) == 0 {
+		busy, err = s.Source.busyConsumers(ctx, streams)
+		if err == nil && len(busy) == 0 {
 			return nil
 		}
 		if time.Now().After(end) || ctx.Err() != nil {
@@ -192,15 +211,17 @@ func (s *Standby) drain(ctx context.Context, streams []string, patience time.Dur
 	}
 }
 
-// busyConsumers returns the consumers that have got records of the streams, and have not acked or committed them. Kafka
-// clients read what they like, so their groups are busy while they have members and lag.
+// busyConsumers returns the consumers that have received records of the streams, and have not acked or committed
+// them. The node does not know what Kafka clients have received, so their groups count as busy while they have
+// members and lag.
 func (c *Cluster) busyConsumers(ctx context.Context, streams []string) (busy []string, err error) {
 	err = c.eachConsumer(ctx, func(one *adminv1.Consumer) error {
 		i := slices.IndexFunc(one.Streams, func(name string) bool { return slices.Contains(streams, name) })
 		if i < 0 || len(one.Members) == 0 || one.Lag.GetRecords() == 0 {
 			return nil
 		}
-		got, err := adminv1.NewConsumerServiceClient(c.Admin).GetConsumer(ctx, &adminv1.GetConsumerRequest{Consumer: one.Name, Stream: one.Streams[i]})
+		got, err := adminv1.NewConsumerServiceClient(c.Admin).GetConsumer(ctx,
+			&adminv1.GetConsumerRequest{Consumer: one.Name, Stream: one.Streams[i]})
 		if slices.ContainsFunc(got.GetConsumer().GetPartitionStates(), func(p *adminv1.ConsumerPartition) bool {
 			hasReader := one.Kafka || p.Owner != ""
 			reads := hasReader && p.Lag.GetRecords() > 0
@@ -218,7 +239,7 @@ var errCalledOff = errors.New("the source takes writes again, so somebody has ca
 
 // handOver takes steps 3 to 5 for the streams that are read-only at the source, or deleted there.
 func (s *Standby) handOver(ctx context.Context) (promoted []string, err error) {
-	err = patiently(ctx, func() error {
+	err = withRetry(ctx, func() error {
 		v, err := s.surveyForMove(ctx)
 		if err != nil {
 			return err
@@ -237,7 +258,8 @@ func (s *Standby) handOver(ctx context.Context) (promoted []string, err error) {
 	return promoted, err
 }
 
-// finish returns nil when the standbys have all records and acks of their sources, and will keep them.
+// finish carries out steps 3 and 4, and copies the rest. It returns nil if the standbys have all records and acks
+// of their sources, and will keep them.
 func (s *Standby) finish(ctx context.Context, pairs []*Pair) error {
 	if len(pairs) == 0 {
 		return nil
@@ -261,7 +283,8 @@ func (s *Standby) finish(ctx context.Context, pairs []*Pair) error {
 	}
 	return forEach(pairs, func(p *Pair) error {
 		has, _, err := s.Target.ranges(ctx, p.Target)
-		if err == nil && !slices.EqualFunc(has, ends[slices.Index(pairs, p)], func(r Range, end uint64) bool { return r.End == end }) {
+		if err == nil && !slices.EqualFunc(has, ends[slices.Index(pairs, p)],
+			func(r Range, end uint64) bool { return r.End == end }) {
 			err = errors.New("it does not end where the source does")
 		}
 		if err != nil {
@@ -297,7 +320,7 @@ var ErrTooLate = errors.New("the standby takes writes already")
 // Cancel makes the read-only streams of the source writable again, unless one of them is promoted at the target. With
 // targetLost, it needs no Target and takes the caller's word for that. It returns their names.
 func (s *Standby) Cancel(ctx context.Context, targetLost bool) (names []string, err error) {
-	err = patiently(ctx, func() error {
+	err = withRetry(ctx, func() error {
 		sources, err := s.Source.list(ctx, s.chooses) // before the target
 		if err != nil {
 			return atSource(err)
@@ -325,7 +348,8 @@ func (s *Standby) Cancel(ctx context.Context, targetLost bool) (names []string, 
 	return names, err
 }
 
-// keepStandbys returns nil if a move that is under way can promote none of the streams.
+// keepStandbys gives the standbys new etags, so that a move that is under way can promote none of them. It fails if
+// one is promoted already.
 func (s *Standby) keepStandbys(ctx context.Context, pairs []*Pair) error {
 	targets, err := s.Target.list(ctx, s.chooses)
 	if err != nil {
@@ -338,7 +362,8 @@ func (s *Standby) keepStandbys(ctx context.Context, pairs []*Pair) error {
 		case Promoted:
 			return fmt.Errorf("stream %s: %w", p.Name, ErrTooLate)
 		default:
-			return fmt.Errorf("stream %s: %w: it moves to %s, and this target is not its standby", p.Name, ErrRefused, p.Source.ReadOnly.MovesTo)
+			return fmt.Errorf("stream %s: %w: it moves to %s, and this target is not its standby",
+				p.Name, ErrRefused, p.Source.ReadOnly.MovesTo)
 		}
 	}
 	return forEach(pairs, func(p *Pair) error {

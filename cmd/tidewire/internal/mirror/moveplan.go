@@ -11,20 +11,25 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// Move describes one stream of a promotion.
+// Move describes one stream in the plan of a promotion, whether that is a planned move or a failover.
 type Move struct {
 	Name     string
-	Source   string    // of its mirror
-	New      bool      // the target does not have it yet
-	Lacking  bool      // and never will, because the source is lost
+	Source   string    // the address that the stream's mirror copies from
+	New      bool      // the target does not have the stream yet
+	Lacking  bool      // the target will never have it, because the source is lost
 	Deleted  bool      // the source has deleted it
 	Behind   uint64    // offsets that the source has and the target lacks; not known if the source is lost
-	Complete time.Time // as the target knows it; zero: it never was
-	Problem  string    // as its mirror has reported it
+	Complete time.Time // up to when the target knows its copy to be complete; zero if it never was
+	Problem  string    // the last problem that the mirror has reported
 }
 
 func moveOf(p *Pair) Move {
-	m := Move{Name: p.Name, Source: p.Target.GetMirror().GetSource(), New: p.Target == nil, Deleted: p.Relation == Orphaned}
+	m := Move{
+		Name:    p.Name,
+		Source:  p.Target.GetMirror().GetSource(),
+		New:     p.Target == nil,
+		Deleted: p.Relation == Orphaned,
+	}
 	if at := p.Target.GetMirror().GetCompleteTime(); at != nil {
 		m.Complete = at.AsTime()
 	}
@@ -42,7 +47,7 @@ func (s *Standby) PlanMove(ctx context.Context) (plan []Move, promoted int, err 
 	if err := s.Source.checkStandbys(ctx); err != nil {
 		return nil, 0, atSource(err)
 	}
-	err = patiently(ctx, func() error {
+	err = withRetry(ctx, func() error {
 		v, err := s.surveyForMove(ctx)
 		if err != nil {
 			return err
@@ -55,7 +60,7 @@ func (s *Standby) PlanMove(ctx context.Context) (plan []Move, promoted int, err 
 		s.noteSplitConsumers(ctx, v.with(Following, Missing, Discarded))
 		for _, p := range v.with(moving...) {
 			m := moveOf(p)
-			m.Behind, err = s.behind(ctx, p)
+			m.Behind, err = s.lagOf(ctx, p)
 			if err != nil {
 				return fmt.Errorf("stream %s: %w", p.Name, err)
 			}
@@ -69,10 +74,11 @@ func (s *Standby) PlanMove(ctx context.Context) (plan []Move, promoted int, err 
 // ErrNoStandby means that the target has nothing to promote.
 var ErrNoStandby = errors.New("the target has no standby stream that matches")
 
-// ErrTwoWriters means that a planned move comes too late.
-var ErrTwoWriters = errors.New("it was promoted without its source, so both clusters have taken writes, and the source may have records that the target lacks")
+// ErrTwoWriters means that a planned move is impossible, because a failover has already promoted the stream.
+var ErrTwoWriters = errors.New("it was promoted without its source, so both clusters have taken writes, " +
+	"and the source may have records that the target lacks")
 
-// surveyForMove returns an error if a stream of the source could not move.
+// surveyForMove lists the streams of both clusters, and returns an error if one of the source could not move.
 func (s *Standby) surveyForMove(ctx context.Context) (*survey, error) {
 	v, err := s.survey(ctx)
 	switch {
@@ -84,7 +90,8 @@ func (s *Standby) surveyForMove(ctx context.Context) (*survey, error) {
 		return nil, ErrNoStandby
 	}
 	for _, p := range v.pairs {
-		switch err = p.obstacle(); {
+		err = p.obstacle()
+		switch {
 		case p.Relation == Promoted && !frozen(p.Source) && p.Source.Mirror == nil:
 			err = ErrTwoWriters
 		case p.Source.GetMirror() != nil && slices.Contains(moving, p.Relation):
@@ -97,7 +104,8 @@ func (s *Standby) surveyForMove(ctx context.Context) (*survey, error) {
 	return v, nil
 }
 
-// checkMoved returns ErrTwoWriters if the source of a promoted stream has more records. An interrupted failback has then made it read-only.
+// checkMoved returns ErrTwoWriters if the read-only source of a promoted stream has records that the target lacks.
+// Such a source was made read-only by an interrupted failback, not by a move.
 func (s *Standby) checkMoved(ctx context.Context, p *Pair) error {
 	if !frozen(p.Source) {
 		return nil
@@ -122,7 +130,8 @@ func (s *Standby) noteSplitConsumers(ctx context.Context, pairs []*Pair) {
 		someMove := len(staying) < len(c.Streams)
 		someStay := len(staying) > 0 || leavesLetters
 		if someMove && someStay {
-			s.note("split "+c.Name, "consumer %s also needs a stream that does not move, for its records or its dead letters: it will work in neither cluster",
+			s.note("split "+c.Name, "consumer %s also needs a stream that does not move, "+
+				"for its records or its dead letters: it will work in neither cluster",
 				prose.Printable(c.Name))
 		}
 		return nil
@@ -132,8 +141,10 @@ func (s *Standby) noteSplitConsumers(ctx context.Context, pairs []*Pair) {
 	}
 }
 
+// eachConsumer calls do for each consumer of the cluster, and stops at the first error.
 func (c *Cluster) eachConsumer(ctx context.Context, do func(*adminv1.Consumer) error) error {
-	for request := (&adminv1.ListConsumersRequest{PageSize: 1000, Separate: true}); ; {
+	request := &adminv1.ListConsumersRequest{PageSize: 1000, Separate: true}
+	for {
 		page, err := adminv1.NewConsumerServiceClient(c.Admin).ListConsumers(ctx, request)
 		for i := 0; i < len(page.GetConsumers()) && err == nil; i++ {
 			err = do(page.Consumers[i])
@@ -145,7 +156,8 @@ func (c *Cluster) eachConsumer(ctx context.Context, do func(*adminv1.Consumer) e
 	}
 }
 
-func (s *Standby) behind(ctx context.Context, p *Pair) (uint64, error) {
+// lagOf returns how many offsets of the source's stream the target lacks.
+func (s *Standby) lagOf(ctx context.Context, p *Pair) (uint64, error) {
 	var ends []Range
 	var err error
 	if p.Relation == Following {
@@ -158,5 +170,5 @@ func (s *Standby) behind(ctx context.Context, p *Pair) (uint64, error) {
 	if err != nil {
 		return 0, atSource(err)
 	}
-	return missing(source, ends), nil
+	return countMissing(source, ends), nil
 }

@@ -18,15 +18,16 @@ import (
 
 // natsSource is a stream of JetStream. The offset of a message is its sequence minus 1.
 //
-// It gets single messages with STREAM.MSG.GET, which works for every stream. It gets many with a consumer, which is faster, unless that
-// could disturb the source: a work queue refuses one more, with interest retention it decides which messages stay, and it counts for max_consumers.
+// It reads with STREAM.MSG.GET, which works for every stream. For many messages it uses a consumer, which is
+// faster, unless that could disturb the source: a work queue refuses another consumer, with interest retention a
+// consumer decides which messages stay, and it counts against max_consumers.
 type natsSource struct {
 	*JetStream
 	name   string
 	stride uint64 // how many offsets a lane gets; see get
 
 	limit   int64 // of a message, in bytes
-	largest int64 // the size of a message for which get leaves room in each lane; 0: limit
+	largest int64 // the message size that get expects; 0: limit
 
 	mayPull   bool      // the stream can have one more consumer
 	pullAgain time.Time // see pullPause
@@ -68,15 +69,26 @@ func (s *natsSource) Describe(ctx context.Context) (*Stream, error) {
 		return nil, err
 	}
 	s.mayPull = given.Retention == "limits" && given.MaxConsumers <= 0
-	// The offsets take the place of first_seq, the target places its replicas itself, and a seal has to wait for the last record.
-	config, err := portable(info.Config, "first_seq", "placement", "num_replicas", "sealed")
+	// The offsets take the place of first_seq, the target places its replicas itself, and a seal has to wait for the
+	// last record.
+	config, err := portableConfig(info.Config, "first_seq", "placement", "num_replicas", "sealed")
 	if err != nil {
 		return nil, err
 	}
-	st := &Stream{Origin: jetStreamOrigin + info.Created.UTC().Format(time.RFC3339Nano), Session: fmt.Sprint(s.conn.Stats().Reconnects, info.Cluster.Leader),
-		Ranges:    []Range{{min(max(info.State.First, 1)-1, info.State.Last), info.State.Last}},
-		Settings:  &adminv1.Stream{Subjects: given.Subjects, Sealed: given.Sealed, KeepLatest: uint32(min(max(given.MaxPer, 0), wire.MaxKeepLatest))},
-		JetStream: config, Rollups: given.Rollups, Messages: info.State.Messages, LastTime: info.State.LastTime.UnixMilli()}
+	st := &Stream{
+		Origin:  jetStreamOrigin + info.Created.UTC().Format(time.RFC3339Nano),
+		Session: fmt.Sprint(s.conn.Stats().Reconnects, info.Cluster.Leader),
+		Ranges:  []Range{{Start: min(max(info.State.First, 1)-1, info.State.Last), End: info.State.Last}},
+		Settings: &adminv1.Stream{
+			Subjects:   given.Subjects,
+			Sealed:     given.Sealed,
+			KeepLatest: uint32(min(max(given.MaxPer, 0), wire.MaxKeepLatest)),
+		},
+		JetStream: config,
+		Rollups:   given.Rollups,
+		Messages:  info.State.Messages,
+		LastTime:  info.State.LastTime.UnixMilli(),
+	}
 	s.limit = s.conn.MaxPayload()
 	if given.MaxSize > 0 {
 		s.limit = min(s.limit, given.MaxSize)
@@ -89,9 +101,12 @@ func (s *natsSource) Describe(ctx context.Context) (*Stream, error) {
 	return st, nil
 }
 
-func (s *natsSource) Read(ctx context.Context, st *Stream, _ int, from, end uint64) (runs []wire.Run, next uint64, err error) {
+func (s *natsSource) Read(
+	ctx context.Context, st *Stream, _ int, from, end uint64,
+) (runs []wire.Run, next uint64, err error) {
 	if s.mayPull && end-from >= pullFrom && time.Now().After(s.pullAgain) {
-		if runs, err = s.pull(ctx, from, end); err != nil && s.conn.IsConnected() {
+		runs, err = s.pull(ctx, from, end)
+		if err != nil && s.conn.IsConnected() {
 			s.pullAgain = time.Now().Add(pullPause)
 		}
 	}
@@ -103,7 +118,8 @@ func (s *natsSource) Read(ctx context.Context, st *Stream, _ int, from, end uint
 	if err != nil && !errors.Is(err, ErrRefused) {
 		return nil, 0, err
 	}
-	// The answers do not say from which stream they are. And a server that has lost messages would seem to have deleted them.
+	// Check that the source is still the same. The answers do not name their stream, and a server that has lost
+	// messages would seem to have deleted them.
 	switch now, failed := s.Describe(ctx); {
 	case failed != nil:
 		return nil, 0, failed
@@ -120,15 +136,22 @@ func runOf(sequence uint64, stored time.Time, subject string, headers []wire.Hea
 	b.Reset(nil, wire.MaxBatch)
 	b.AllowLarge()
 	if err := b.Append(subject, nil, data, headers, ms); err != nil {
-		return wire.Run{}, &unfitError{offset: sequence - 1, sequence: sequence, time: time.UnixMilli(ms), subject: subject, value: data,
-			headers: headers, why: err}
+		return wire.Run{}, &unfitError{
+			offset:   sequence - 1,
+			sequence: sequence,
+			time:     time.UnixMilli(ms),
+			subject:  subject,
+			value:    data,
+			headers:  headers,
+			why:      err,
+		}
 	}
 	return wire.Run{Base: sequence - 1, Time: uint64(ms), Batches: b.Finish(0, false)}, nil
 }
 
 const (
-	// mostLanes is how many requests for small messages are in flight. In base64, the messages of all lanes must fit into the
-	// 64 MiB that a server buffers for a client, so they have at most allLanesBytes.
+	// mostLanes is how many requests for small messages are in flight. In base64, the messages of all lanes must fit
+	// into the 64 MiB that a server buffers for a client, so they have at most allLanesBytes.
 	mostLanes     = 32
 	allLanesBytes = 40 << 20
 	// A lane ends early after this many messages or bytes.
@@ -145,8 +168,10 @@ type lane struct {
 	largest int   // the size of the largest message
 }
 
-// get divides the next offsets into lanes of the same length. Each lane asks for the next message that exists, so a gap costs one request,
-// whatever its size. The lanes grow until one of them is too long for its limits. get returns the lanes up to that one.
+// get reads the next messages with parallel STREAM.MSG.GET requests. It divides the next offsets into ranges of the
+// same length, the lanes, with one goroutine each. Each lane asks for the next message that exists, so a gap costs
+// one request, whatever its size. If a lane ends early at its limits, get returns the messages only up to there. It
+// adapts the length of the lanes from call to call.
 //
 // There are fewer lanes while messages are large, and after a failure, which large messages may have caused.
 func (s *natsSource) get(ctx context.Context, from, end uint64) (runs []wire.Run, next uint64, err error) {
@@ -265,16 +290,24 @@ func (s *natsSource) Consumers(ctx context.Context) (all []Consumer, err error) 
 			if given.Durable == "" {
 				continue
 			}
-			position, above := info.Delivered.Stream, uint64(0) // the floor stays behind skipped messages and those that were given up
+			// Without pending acks, use the last delivery. The ack floor stays below skipped and abandoned messages.
+			position := info.Delivered.Stream
+			above := uint64(0)
 			if info.Pending > 0 {
-				position = min(max(info.Floor.Stream, max(given.Start, 1)-1), position) // with replicas, the floor is 0 until the first ack
+				// With replicas, the floor is 0 until the first ack.
+				position = min(max(info.Floor.Stream, max(given.Start, 1)-1), position)
 				above = max(info.Delivered.Stream-position, info.Pending) - info.Pending
 			}
-			config, err := portable(info.Config, "num_replicas")
+			config, err := portableConfig(info.Config, "num_replicas")
 			if err != nil {
 				return nil, err
 			}
-			all = append(all, Consumer{Name: importnames.ConsumerName(importnames.StreamName(s.name), given.Durable), Positions: map[int]uint64{0: position}, Above: above, NATS: config})
+			all = append(all, Consumer{
+				Name:      importnames.ConsumerName(importnames.StreamName(s.name), given.Durable),
+				Positions: map[int]uint64{0: position},
+				Above:     above,
+				NATS:      config,
+			})
 		}
 		offset += len(page.Consumers)
 		if offset >= page.Total || len(page.Consumers) == 0 {

@@ -11,17 +11,19 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// A NATS client renames an object by describing its chunks under a new subject, and purging the old one. A mirror does
-// not copy the purge. Both names then refer to the same chunks, and deleting the old one would destroy the object.
+// This file removes the old names of renamed objects from the copy of a NATS object store. A NATS client renames an
+// object by publishing its metadata under a new subject, and purging the old subject. A mirror does not copy the
+// purge. Both names then refer to the same chunks, and deleting the old name would destroy the object.
 
-// objectName is the newest description under one subject of an object store.
+// objectName is the newest metadata record under one subject of an object store.
 type objectName struct {
 	Name   string `json:"name"`
 	Chunks string `json:"nuid"`
 	offset uint64
 }
 
-// removeOldNames erases the names of the target whose chunks have a newer name. It needs no source.
+// removeOldNames erases each object name at the target whose chunks have a newer name. It does not contact the
+// source.
 func (m *Mirror) removeOldNames(ctx context.Context) error {
 	bucket, isStore := strings.CutPrefix(importnames.NATSName(m.Name, m.target.NatsSettings), "OBJ_")
 	filter := "$O." + bucket + ".M.>"
@@ -36,8 +38,12 @@ func (m *Mirror) removeOldNames(ctx context.Context) error {
 		if n.Chunks == "" || newest[n.Chunks] == n.offset {
 			continue
 		}
-		if _, err := m.streams().EraseRecords(ctx, &adminv1.EraseRecordsRequest{Name: m.Name, Subject: subject,
-			Before: &adminv1.EraseRecordsRequest_Offset{Offset: n.offset + 1}}); err != nil {
+		_, err := m.streams().EraseRecords(ctx, &adminv1.EraseRecordsRequest{
+			Name:    m.Name,
+			Subject: subject,
+			Before:  &adminv1.EraseRecordsRequest_Offset{Offset: n.offset + 1},
+		})
+		if err != nil {
 			return err
 		}
 		m.note("renamed "+subject, "the source has renamed the object %s, so that name is removed", prose.Printable(n.Name))
@@ -45,13 +51,17 @@ func (m *Mirror) removeOldNames(ctx context.Context) error {
 	return nil
 }
 
-// objectNames returns the descriptions by subject, and the offset of the newest one by the id of the chunks.
-func (m *Mirror) objectNames(ctx context.Context, filter string) (names map[string]objectName, newest map[string]uint64, err error) {
+// objectNames reads the metadata records of the target. names has the newest record of each subject. newest maps
+// the id of an object's chunks to the offset of the newest record that refers to them.
+func (m *Mirror) objectNames(
+	ctx context.Context, filter string,
+) (names map[string]objectName, newest map[string]uint64, err error) {
 	names = make(map[string]objectName)
 	newest = make(map[string]uint64)
-	for from := client.FromFirst(); ; {
-		asking, cancel := context.WithTimeout(ctx, requestTime)
-		got, err := m.Target.Client.Fetch(asking, m.Name, 0, from, client.Matching(filter), client.Linearizable())
+	from := client.FromFirst()
+	for {
+		fetchCtx, cancel := context.WithTimeout(ctx, requestTime)
+		got, err := m.Target.Client.Fetch(fetchCtx, m.Name, 0, from, client.Matching(filter), client.Linearizable())
 		cancel()
 		if err != nil {
 			return nil, nil, err

@@ -14,7 +14,11 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// jetStreamOrigin begins the origin of a stream of JetStream. Its creation time follows, since it has no id.
+// An origin is a string that identifies a source stream. The target stores it, so that the mirror notices when the
+// source was deleted and created again under the same name.
+
+// jetStreamOrigin is the prefix of a JetStream stream's origin. The creation time follows, since the stream has no
+// id.
 const jetStreamOrigin = "JetStream, created "
 
 // origin returns the last origin of the source that the mirror has accepted.
@@ -27,9 +31,9 @@ func (m *Mirror) origin() string {
 
 // checkOrigin returns ErrAnew unless st is the stream that the target is a copy of.
 //
-// After a restart, nats-server can report another creation time for the same stream (its issue 8470). The messages
-// decide then: the server gives each its time, so a recreated stream has none with the sequence and time of an old one.
-// Without such evidence the mirror stops, because it could mix two streams.
+// After a restart, nats-server can report another creation time for the same stream (its issue 8470). The mirror
+// then compares messages. The server timestamps each message, so no message of a recreated stream has both the
+// sequence and the time of an old one. Without such evidence the mirror stops, because it could mix two streams.
 func (m *Mirror) checkOrigin(ctx context.Context, st *Stream) error {
 	last := m.source
 	known := m.origin()
@@ -53,7 +57,8 @@ func (m *Mirror) checkOrigin(ctx context.Context, st *Stream) error {
 	if m.SourceAddress != m.target.Mirror.Source || digest(st) != m.target.Mirror.Settings {
 		return ErrAnew
 	}
-	m.note("origin", "the source reports another creation time, and may be a new stream; the mirror follows it, because it has copied nothing yet")
+	m.note("origin", "the source reports another creation time, and may be a new stream; "+
+		"the mirror follows it, because it has copied nothing yet")
 	return nil
 }
 
@@ -68,12 +73,14 @@ func (m *Mirror) storeOrigin(ctx context.Context) error {
 		return err
 	}
 	m.refused = origin
-	m.note("refused origin", "the source reports another creation time, which cannot be stored, so the next start compares messages again: %v", err)
+	m.note("refused origin", "the source reports another creation time, which cannot be stored, "+
+		"so the next start compares messages again: %v", err)
 	return nil
 }
 
-// findCommonRecord looks for the newest offset that both sides know. It returns ErrAnew if there is none, or
-// if any records that it compares differ.
+// findCommonRecord checks that the source st and the target share a record, which proves that they are the same
+// stream. It searches backwards from the end, in windows that double in size. It returns ErrAnew if it finds no
+// common record, or if any records that it compares differ.
 func (c *copier) findCommonRecord(ctx context.Context, st *Stream) error {
 	ranges, _, err := c.Target.ranges(ctx, c.target)
 	if err != nil {
@@ -90,15 +97,19 @@ func (c *copier) findCommonRecord(ctx context.Context, st *Stream) error {
 			return ErrAnew
 		}
 	}
-	start, end := max(source.Start, ranges[0].Start), min(source.End, c.at)
+	start := max(source.Start, ranges[0].Start)
+	end := min(source.End, c.at)
 	for width := uint64(1); start < end; width *= 2 {
 		from := end - min(width, end-start)
 		found := false
-		err := eachRecord(offsets.Set{{Start: from, End: end}}, c.sourceReader(ctx, st), func(offset uint64, theirs *wire.Record) error {
+		window := offsets.Set{{Start: from, End: end}}
+		err := eachRecord(window, c.sourceReader(ctx, st), func(offset uint64, theirs *wire.Record) error {
 			switch ours, err := c.copyAt(ctx, offset); {
 			case err != nil || ours == nil:
 				return err
-			case ours.Time == theirs.Time && bytes.Equal(ours.Subject, theirs.Subject) && bytes.Equal(ours.Value, theirs.Value):
+			case ours.Time == theirs.Time &&
+				bytes.Equal(ours.Subject, theirs.Subject) &&
+				bytes.Equal(ours.Value, theirs.Value):
 				found = true // a later record can still differ
 				return nil
 			}
@@ -109,14 +120,16 @@ func (c *copier) findCommonRecord(ctx context.Context, st *Stream) error {
 		}
 		end = from
 	}
-	return fmt.Errorf("%w, as far as the mirror can tell: it has another creation time, and none of the copied messages", ErrAnew)
+	return fmt.Errorf("%w, as far as the mirror can tell: it has another creation time, and none of the copied messages",
+		ErrAnew)
 }
 
 // copyAt returns the record of the target at an offset, or nil.
 func (c *copier) copyAt(ctx context.Context, offset uint64) (found *wire.Record, err error) {
-	err = eachRecord(offsets.Set{{Start: offset, End: offset + 1}}, c.targetReader(ctx), func(_ uint64, r *wire.Record) error {
-		found = new(*r)
-		return nil
-	})
+	err = eachRecord(offsets.Set{{Start: offset, End: offset + 1}}, c.targetReader(ctx),
+		func(_ uint64, r *wire.Record) error {
+			found = new(*r)
+			return nil
+		})
 	return found, err
 }

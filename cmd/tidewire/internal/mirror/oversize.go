@@ -18,8 +18,9 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// unfitError is a record of Kafka or NATS that no stream can store, usually because it exceeds wire.MaxRecord. Source.Read
-// returns it only if no other record comes before it.
+// unfitError reports a Kafka or NATS record that no stream can store, usually because it exceeds wire.MaxRecord. It
+// carries the record, so that the mirror can save it to files (--oversize) and continue. Source.Read returns this
+// error only for the first record of a read.
 type unfitError struct {
 	partition int
 	offset    uint64
@@ -71,28 +72,45 @@ type savedHeader struct {
 	Value   []byte `json:"value_base64"`
 }
 
-// unlessText returns the bytes of a string that JSON would change.
-func unlessText(s string) []byte {
+// bytesIfNotUTF8 returns the bytes of s if JSON cannot represent it as a string, and otherwise nil.
+func bytesIfNotUTF8(s string) []byte {
 	if utf8.ValidString(s) {
 		return nil
 	}
 	return []byte(s)
 }
 
-// savedPrefix begins the names of the saved records of the source. Those of a recreated source have other names.
+// savedPrefix returns the directory for the saved records of this source. A recreated source gets another one.
 func (m *Mirror) savedPrefix() string {
 	sum := sha256.Sum256([]byte(m.source.Origin))
 	return fmt.Sprintf("%s-%x/", m.Name, sum[:4])
 }
 
-// save stores a record in Oversize, and returns when that is durable. The description comes last, so its value is complete.
+// save stores a record in Oversize, as a value file and a JSON description, and returns when both are durable. It
+// writes the description last, so a described value is always complete.
 func (m *Mirror) save(ctx context.Context, e *unfitError) error {
 	name := fmt.Sprintf("%s%d-%d", m.savedPrefix(), e.partition, e.offset)
-	s := savedRecord{Stream: m.Name, Origin: m.source.Origin, Partition: e.partition, Offset: e.offset, Sequence: e.sequence,
-		Time: millisOf(e.time), Subject: e.subject, RawSubject: unlessText(e.subject), Key: e.key, Headers: []savedHeader{},
-		Bytes: len(e.value), Sum: fmt.Sprintf("%x", sha256.Sum256(e.value)), Reason: e.why.Error()}
+	s := savedRecord{
+		Stream:     m.Name,
+		Origin:     m.source.Origin,
+		Partition:  e.partition,
+		Offset:     e.offset,
+		Sequence:   e.sequence,
+		Time:       millisOf(e.time),
+		Subject:    e.subject,
+		RawSubject: bytesIfNotUTF8(e.subject),
+		Key:        e.key,
+		Headers:    []savedHeader{},
+		Bytes:      len(e.value),
+		Sum:        fmt.Sprintf("%x", sha256.Sum256(e.value)),
+		Reason:     e.why.Error(),
+	}
 	for _, h := range e.headers {
-		s.Headers = append(s.Headers, savedHeader{string(h.Name), unlessText(string(h.Name)), h.Value})
+		s.Headers = append(s.Headers, savedHeader{
+			Name:    string(h.Name),
+			RawName: bytesIfNotUTF8(string(h.Name)),
+			Value:   h.Value,
+		})
 	}
 	var err error
 	if e.value != nil || e.sequence > 0 {
@@ -106,14 +124,15 @@ func (m *Mirror) save(ctx context.Context, e *unfitError) error {
 	if err != nil {
 		return fmt.Errorf("%s cannot be saved in %s: %w", e.name(), m.Oversize, err)
 	}
-	m.note("saved "+name, "%s is not copied, and leaves a gap: %v; it is saved in %s as %s.json", e.name(), e.why, m.Oversize, name)
+	m.note("saved "+name, "%s is not copied, and leaves a gap: %v; it is saved in %s as %s.json",
+		e.name(), e.why, m.Oversize, name)
 	return m.storeOversize(ctx)
 }
 
 // storeOversize notes at the target where records are saved, so that a promotion from any machine can say so.
 func (m *Mirror) storeOversize(ctx context.Context) error {
-	m.widen.Lock()
-	defer m.widen.Unlock()
+	m.targetMu.Lock()
+	defer m.targetMu.Unlock()
 	if m.target.Mirror.GetOversize() == m.Oversize.String() {
 		return nil
 	}
@@ -121,23 +140,25 @@ func (m *Mirror) storeOversize(ctx context.Context) error {
 	if status.Code(err) != codes.PermissionDenied {
 		return err
 	}
-	m.note("refused oversize", "the target does not remember that it lacks such records, so give --oversize to the promotion too: %v", err)
+	m.note("refused oversize", "the target does not remember that it lacks such records, "+
+		"so give --oversize to the promotion too: %v", err)
 	return nil
 }
 
-// saved returns where the records are that no stream can store; "" if the target lacks none.
-func (m *Mirror) saved(ctx context.Context) (place string, err error) {
+// oversizeLocation returns where the mirror has saved the records that no stream can store, or "" if there are none.
+func (m *Mirror) oversizeLocation(ctx context.Context) (place string, err error) {
 	place = m.target.Mirror.GetOversize()
 	if place != "" || m.Oversize == nil || m.source == nil {
 		return place, nil
 	}
-	for _, err := range m.Oversize.List(ctx, m.savedPrefix(), "") { // storeOversize may have been denied
+	// storeOversize may have been denied, so check whether at least one saved file exists.
+	for _, err := range m.Oversize.List(ctx, m.savedPrefix(), "") {
 		return m.Oversize.String(), err
 	}
 	return "", nil
 }
 
-// readCopyable is Source.Read for comparisons. It leaves out the records that no stream can store.
+// readCopyable calls Source.Read, but skips a record that no stream can store. Comparisons of both sides use it.
 func (c *copier) readCopyable(ctx context.Context, st *Stream, from, end uint64) ([]wire.Run, uint64, error) {
 	runs, next, err := c.Source.Read(ctx, st, c.number, from, end)
 	if unfit, is := errors.AsType[*unfitError](err); is {
@@ -161,7 +182,8 @@ func (m *Mirror) notePayload() {
 	limit := int64(m.target.MaxRecordBytes)
 	allowed := m.TargetNATS != nil && m.TargetNATS.conn.MaxPayload() >= limit
 	if m.target.NatsSettings != "" && limit > wire.MaxBatch && !allowed {
-		m.note("payload", "the stream takes messages of up to %s; NATS clients can publish them only if nats.max-payload of the target's nodes is as high",
+		m.note("payload", "the stream takes messages of up to %s; "+
+			"NATS clients can publish them only if nats.max-payload of the target's nodes is as high",
 			prose.Size(uint64(limit)))
 	}
 }

@@ -20,22 +20,26 @@ type Promotion struct {
 
 var errNoSource = errors.New("no source was given")
 
-// CatchUp makes a last round before a promotion, and notes what the target will lack. unreached says why it could not ask the source,
-// which may be nil. After err, the source may have records that another attempt can copy.
+// CatchUp copies a last round before a promotion, and tells the user what the target will lack. m.Source may be nil.
+//
+// If the source cannot be asked, unreached says why. err is any other failure: the source may then have records
+// that another attempt can copy.
 func (m *Mirror) CatchUp(ctx context.Context) (unreached, err error) {
 	m.note("removals", RemovalsStay)
 	if m.target.RemovesFinished == "interest" {
-		m.note("interest", "the stream has interest retention: after the promotion, it removes the records for which no consumer of the target waits, also those that have used up max_deliver")
+		m.note("interest", "the stream has interest retention: after the promotion, it removes the records "+
+			"for which no consumer of the target waits, also those that have used up max_deliver")
 	}
 	if m.target.RemovesFinished == "workqueue" {
-		m.note("workqueue", "the stream is a work queue: records that were acked after its oldest unacked one stay at the target until you purge them")
+		m.note("workqueue", "the stream is a work queue: "+
+			"records that were acked after its oldest unacked one stay at the target until you purge them")
 	}
 	m.notePayload()
 	if m.Source == nil {
 		return errNoSource, nil
 	}
 	// After these errors, the source may be running, or be the wrong server.
-	if _, err := m.Source.Describe(ctx); lasting(err) || errors.Is(err, bearer.ErrLate) || errors.Is(err, errNoStream) {
+	if _, err := m.Source.Describe(ctx); isPermanent(err) || errors.Is(err, bearer.ErrLate) || errors.Is(err, errNoStream) {
 		return nil, atSource(err)
 	} else if err != nil {
 		return atSource(err), nil
@@ -46,7 +50,7 @@ func (m *Mirror) CatchUp(ctx context.Context) (unreached, err error) {
 	return nil, m.compare(ctx)
 }
 
-// RemovalsStay says what no mirror carries over.
+// RemovalsStay is the note that a mirror does not copy deletions.
 const RemovalsStay = "records that the source deletes, purges or erases after they were copied stay at the target"
 
 // compare notes how the target differs from the source after a round.
@@ -60,14 +64,17 @@ func (m *Mirror) compare(ctx context.Context) error {
 	}
 	for i, r := range m.source.Ranges {
 		if i < len(ranges) && ranges[i].Start < r.Start && !m.source.Rollups { // otherwise checkDropped has counted
-			m.note("start", "the source has removed all records below offset %d of partition %d, and the target may still have them; `tidewire stream purge` removes records", r.Start, i)
+			m.note("start", "the source has removed all records below offset %d of partition %d, "+
+				"and the target may still have them; `tidewire stream purge` removes records", r.Start, i)
 		}
 		if i < len(ranges) && ranges[i].Start > r.Start && m.source.topic != nil {
-			m.note("retention", "the retention of the target has removed all records below offset %d of partition %d, and the source may still have them", ranges[i].Start, i)
+			m.note("retention", "the retention of the target has removed all records below offset %d of partition %d, "+
+				"and the source may still have them", ranges[i].Start, i)
 		}
 	}
 	if m.source.Unstable > 0 {
-		m.note("unstable", "a transaction is open at the source, so up to %s cannot be copied yet: wait until it ends", prose.Plural(m.source.Unstable, "record"))
+		m.note("unstable", "a transaction is open at the source, so up to %s cannot be copied yet: wait until it ends",
+			prose.Plural(m.source.Unstable, "record"))
 	}
 	source, foreign := m.Source.(foreignSource)
 	if m.SkipConsumers || !foreign { // the round has compared those of a Tidewire source
@@ -76,7 +83,7 @@ func (m *Mirror) compare(ctx context.Context) error {
 	return m.compareConsumers(ctx, source)
 }
 
-// compareConsumers notes which consumers will not go on exactly as at the source.
+// compareConsumers tells the user which consumers will not continue exactly as at the source.
 func (m *Mirror) compareConsumers(ctx context.Context, source foreignSource) error {
 	theirs, err := source.Consumers(ctx)
 	if err != nil {
@@ -84,7 +91,8 @@ func (m *Mirror) compareConsumers(ctx context.Context, source foreignSource) err
 	}
 	for _, c := range theirs {
 		if c.Above > 0 {
-			m.note("above "+c.Name, "consumer %s gets up to %s that it has acked or skipped at the source", c.Name, prose.Plural(c.Above, "record"))
+			m.note("above "+c.Name, "consumer %s gets up to %s that it has acked or skipped at the source",
+				c.Name, prose.Plural(c.Above, "record"))
 		}
 	}
 	ours, err := m.Target.consumerNames(ctx, m.Name)
@@ -96,26 +104,28 @@ func (m *Mirror) compareConsumers(ctx context.Context, source foreignSource) err
 	return atTarget(err)
 }
 
-// Promote ends the mirror: the stream takes publishes, and no more records of the source. If the source is sealed and the target has all
-// its records, Promote seals the target too. Source may be nil.
+// Promote ends the mirror: the stream accepts publishes, and no more records from the source. If the source is
+// sealed and the target has all its records, Promote seals the target too. m.Source may be nil.
 func (m *Mirror) Promote(ctx context.Context) (p Promotion, err error) {
 	if _, err := m.Find(ctx); err != nil {
 		return p, err
 	}
-	p.Saved, err = m.saved(ctx)
+	p.Saved, err = m.oversizeLocation(ctx)
 	if err != nil {
 		return p, err
 	}
 	if err := m.removeOldNames(ctx); err != nil { // this must not prevent a failover
-		m.note("old names", "renamed objects may still have their old names, and deleting such a name destroys the object: %s", textOf(err))
+		m.note("old names", "renamed objects may still have their old names, "+
+			"and deleting such a name destroys the object: %s", textOf(err))
 	}
-	// A publisher may come as soon as the mirror has ended, so the ends must be known before. A mirror that still runs can only add to them.
-	ends, _, unknown := m.Target.ranges(ctx, m.target)
-	unknown = atTarget(unknown)
+	// Read the end offsets before the promotion, because publishers can raise them right after it. A mirror process
+	// that still runs can only add to them.
+	ends, _, endsErr := m.Target.ranges(ctx, m.target)
+	endsErr = atTarget(endsErr)
 	origin := m.origin()
 	paths := []string{"restoring"}
 	sourceSealed := m.source != nil && m.source.Settings.Sealed
-	if unknown == nil && sourceSealed && missing(m.source, ends) == 0 {
+	if endsErr == nil && sourceSealed && countMissing(m.source, ends) == 0 {
 		p.Sealed = true
 		paths = append(paths, "sealed")
 	}
@@ -131,16 +141,16 @@ func (m *Mirror) Promote(ctx context.Context) (p Promotion, err error) {
 		p.Unknown = atSource(err)
 	case st.Origin != origin:
 		p.Unknown = ErrAnew
-	case unknown != nil:
-		p.Unknown = unknown
+	case endsErr != nil:
+		p.Unknown = endsErr
 	default:
-		p.Missing = missing(st, ends) + st.Unstable
+		p.Missing = countMissing(st, ends) + st.Unstable
 	}
 	return p, nil
 }
 
-// missing counts the records of source beyond the ends of target.
-func missing(source *Stream, target []Range) (n uint64) {
+// countMissing counts the records of source beyond the end offsets of target.
+func countMissing(source *Stream, target []Range) (n uint64) {
 	for i, r := range source.Ranges {
 		at := uint64(0)
 		if i < len(target) {

@@ -41,7 +41,7 @@ var readMemory = semaphore.NewWeighted(readBytes)
 // windows has an *inflight.Window for each Cluster.Client. So the mirrors that share a connection share its window.
 var windows sync.Map
 
-// copyPartitions copies the partitions at the same time. Without check, it makes no call for those that have nothing new.
+// copyPartitions copies the partitions concurrently. Without check, it makes no call for those that have nothing new.
 func (m *Mirror) copyPartitions(ctx context.Context, check bool) error {
 	copying, ctx := errgroup.WithContext(ctx)
 	if _, is := m.Source.(*tidewireSource); is {
@@ -66,12 +66,12 @@ type copier struct {
 	page   int // bytes to read at once
 }
 
-// copyPartition copies a partition up to where the source ended when the round began. With check, it first makes sure where the target ends, and
-// that the source continues from there.
+// copyPartition copies a partition up to where the source ended when the round began. With check, it first makes sure
+// where the target ends, and that the source continues from there.
 func (m *Mirror) copyPartition(ctx context.Context, number int, check bool) error {
-	m.widen.Lock()
+	m.targetMu.Lock()
 	target := m.target
-	m.widen.Unlock()
+	m.targetMu.Unlock()
 	c := &copier{Mirror: m, number: number, id: target.Id, want: m.source.Ranges[number], page: link.FirstPage}
 	m.update(func() { c.at = m.partitions[number].at })
 	if check {
@@ -80,7 +80,8 @@ func (m *Mirror) copyPartition(ctx context.Context, number int, check bool) erro
 		}
 	}
 	if c.at > c.want.End {
-		return fmt.Errorf("%w: partition %d ends at offset %d there, and at %d in the mirror", ErrDiverged, number, c.want.End, c.at)
+		return fmt.Errorf("%w: partition %d ends at offset %d there, and at %d in the mirror",
+			ErrDiverged, number, c.want.End, c.at)
 	}
 	start := uint64(0) // where the partition is to begin; 0: where it does
 	if c.at == 0 {
@@ -107,7 +108,8 @@ func (m *Mirror) window() *inflight.Window {
 	return w.(*inflight.Window)
 }
 
-// copyPage reads the next records, and sends them without waiting for the answers. With checkGap, it calls that method.
+// copyPage reads the next records, and sends them without waiting for the answers. start is the partition's new
+// start offset, or 0. With checkGap, it tells the user if the source has removed records before these.
 func (c *copier) copyPage(ctx context.Context, start uint64, checkGap bool) error {
 	least := int64(max(int(c.source.Settings.MaxRecordBytes), link.FirstPage))
 	if err := readMemory.Acquire(ctx, min(least, readBytes)); err != nil {
@@ -175,7 +177,7 @@ func (c *copier) checkGap(ctx context.Context, runs []wire.Run, next uint64) err
 	return atSource(err)
 }
 
-// check asks the target where it ends, and compares its last batch with that of the source, if both still have it.
+// check asks the target for its end offset, and compares its last batch with the source's, if both still have it.
 func (c *copier) check(ctx context.Context) error {
 	if err := c.send(ctx, nil, 0, 0); err != nil {
 		return err
@@ -203,16 +205,21 @@ func (c *copier) check(ctx context.Context) error {
 	if err != nil {
 		return atTarget(err)
 	}
-	if a, b := markOf(theirs, c.at-1), markOf(ours, c.at-1); a != b && a != (mark{}) && b != (mark{}) {
+	theirMark := markOf(theirs, c.at-1)
+	ourMark := markOf(ours, c.at-1)
+	bothHaveIt := theirMark != (mark{}) && ourMark != (mark{})
+	if bothHaveIt && theirMark != ourMark {
 		return fmt.Errorf("%w: partition %d has another record at offset %d there", ErrDiverged, c.number, c.at-1)
 	}
 	return nil
 }
 
-// checkedOffsets is how many offsets checkRecords compares. The last ones of a partition may be those of transaction markers and aborted records.
+// checkedOffsets is how many offsets checkRecords compares. The last ones of a partition may be those of transaction
+// markers and aborted records.
 const checkedOffsets = 64
 
-// checkRecords compares the last records that both sides have. Kafka's compaction changes batches, so their marks would differ.
+// checkRecords compares the last records that both sides have. Kafka's compaction changes batches, so their marks would
+// differ.
 func (c *copier) checkRecords(ctx context.Context) error {
 	last := offsets.Set{{Start: max(c.want.Start, c.at-min(c.at, checkedOffsets)), End: c.at}}
 	sumOf := func(r *wire.Record) [sha256.Size]byte {
@@ -234,7 +241,7 @@ func (c *copier) checkRecords(ctx context.Context) error {
 	})
 }
 
-// mark has what stays the same in a batch if records are removed from it.
+// mark identifies a batch by the fields that stay the same if records are removed from it.
 type mark struct {
 	base, sequence uint64
 	span           uint32
@@ -245,7 +252,7 @@ type mark struct {
 func markOf(runs []wire.Run, offset uint64) (found mark) {
 	_ = eachBatch(runs, func(one *wire.Run, b *wire.Batch) error { // the batches before a damaged one are enough
 		if one.Base <= offset && offset < one.Base+uint64(b.Span) && b.Count > 0 {
-			found = mark{one.Base, b.Sequence, b.Span, b.BaseTime}
+			found = mark{base: one.Base, sequence: b.Sequence, span: b.Span, time: b.BaseTime}
 		}
 		return nil
 	})
@@ -275,15 +282,21 @@ func eachBatch(runs []wire.Run, f func(one *wire.Run, b *wire.Batch) error) erro
 // write sends the batches of runs that the target lacks, up to next.
 func (c *copier) write(ctx context.Context, runs []wire.Run, next, start uint64) error {
 	var message []byte
-	var records, latest, reach uint64 // of message
+	var records, latest, reach uint64 // the record count, the last time and the end offset of message
 	flush := func(end uint64) error {
 		if c.at+records != end {
 			c.keys.agree.Store(false)
 		}
-		request := &adminv1.RestoreRecordsRequest{Id: c.id, Partition: uint32(c.number), Runs: message, EndOffset: end, StartOffset: start}
+		request := &adminv1.RestoreRecordsRequest{
+			Id:          c.id,
+			Partition:   uint32(c.number),
+			Runs:        message,
+			EndOffset:   end,
+			StartOffset: start,
+		}
 		count := records
 		last := time.UnixMilli(int64(latest))
-		err := c.pipe.Send(request, end, func(at uint64) { c.stored(at, count, last) })
+		err := c.pipe.Send(request, end, func(at uint64) { c.noteStored(at, count, last) })
 		c.at = c.pipe.End()
 		message = nil
 		records = 0
@@ -313,8 +326,9 @@ func (c *copier) write(ctx context.Context, runs []wire.Run, next, start uint64)
 	return flush(next)
 }
 
-// stored notes that the partition ends at an offset after a call with so many records. last is the time of the last one.
-func (c *copier) stored(at, records uint64, last time.Time) {
+// noteStored updates the progress after a call that has stored records, and has left the partition ending at offset
+// at. last is the time of the last record.
+func (c *copier) noteStored(at, records uint64, last time.Time) {
 	c.update(func() {
 		c.partitions[c.number].at = at
 		c.progress.Known = true
@@ -335,8 +349,15 @@ func (m *Mirror) restore(ctx context.Context, r *adminv1.RestoreRecordsRequest) 
 // send makes one call, and notes where the partition ends then. No other call for the partition may be in flight.
 func (c *copier) send(ctx context.Context, runs []byte, end, start uint64) error {
 	pipe := c.window().Open(ctx, c.restore, 0)
-	request := &adminv1.RestoreRecordsRequest{Id: c.id, Partition: uint32(c.number), Runs: runs, EndOffset: end, StartOffset: start}
-	if err := cmp.Or(pipe.Send(request, end, func(at uint64) { c.stored(at, 0, time.Time{}) }), pipe.Close()); err != nil {
+	request := &adminv1.RestoreRecordsRequest{
+		Id:          c.id,
+		Partition:   uint32(c.number),
+		Runs:        runs,
+		EndOffset:   end,
+		StartOffset: start,
+	}
+	if err := cmp.Or(pipe.Send(request, end, func(at uint64) { c.noteStored(at, 0, time.Time{}) }),
+		pipe.Close()); err != nil {
 		return err
 	}
 	c.at = pipe.End()
@@ -357,7 +378,8 @@ func (m *Mirror) trim(ctx context.Context) error {
 	return nil
 }
 
-// admitAll calls admit for the subjects of a batch. A cluster tells all its subjects, so the mirror does not open its mixed batches.
+// admitAll calls admit for the subjects of a batch. Only a Kafka source needs the records of a mixed batch to be
+// read, because a cluster reports all its subjects.
 func (c *copier) admitAll(ctx context.Context, b *wire.Batch) error {
 	if !b.Mixed() || c.source.topic == nil {
 		return c.admit(ctx, string(b.Subject))
@@ -370,11 +392,12 @@ func (c *copier) admitAll(ctx context.Context, b *wire.Batch) error {
 	return err
 }
 
-// admit makes the target take records with a subject that the source has captured before. A NATS server does not say which these are, and a
-// record of Kafka can name any subject in a header. The target remembers few filters, so it gets all subjects with the same first token.
+// admit makes the target accept records with a subject that the source's current subjects do not cover. A NATS
+// server does not report its former subjects, and a Kafka record can name any subject in a header. The target
+// stores only few filters, so admit adds all subjects with the same first token.
 func (m *Mirror) admit(ctx context.Context, subject string) error {
-	m.widen.Lock()
-	defer m.widen.Unlock()
+	m.targetMu.Lock()
+	defer m.targetMu.Unlock()
 	if subject == "" || mayHave(m.target, subject) {
 		return nil
 	}
@@ -382,7 +405,8 @@ func (m *Mirror) admit(ctx context.Context, subject string) error {
 	if first, _, more := strings.Cut(subject, "."); more {
 		filter = first + ".>"
 	}
-	m.note("former "+filter, "the source has records of %s, which the copy does not capture: permissions on the entire stream must cover %s", prose.Printable(subject), prose.Printable(filter))
+	m.note("former "+filter, "the source has records of %s, which the copy does not capture: "+
+		"permissions on the entire stream must cover %s", prose.Printable(subject), prose.Printable(filter))
 	return m.change(ctx, &adminv1.Stream{FormerSubjects: []string{filter}}, "former_subjects")
 }
 

@@ -18,38 +18,39 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// Relation says what two streams with one name are to each other.
+// Relation says how the streams with the same name at the source and at the target are related.
 type Relation int
 
-// The relations of a stream at the source, and its namesake at the target.
+// The relations. "The source" and "the target" stand for the stream in that cluster.
 const (
-	Unrelated  Relation = iota // the target's is another stream, or the mirror of another one
-	Missing                    // the target has none
-	Following                  // the target's is the standby of the source's
-	Promoted                   // the target's was that, and has taken over
-	Superseded                 // the source's has taken over from the target's
-	Adoptable                  // the target's is a mirror of the source's, but no standby
-	Discarded                  // a failback has saved the records of the target's, and has not deleted it yet
-	Reversed                   // the source's is a mirror of the target cluster
-	Orphaned                   // the source has deleted the stream of which the target's is the standby
-	TargetOnly                 // the source has none
+	Unrelated  Relation = iota // the target is another stream, or the mirror of another one
+	Missing                    // the target does not exist
+	Following                  // the target is the standby of the source
+	Promoted                   // the target was the standby of the source, and was promoted
+	Superseded                 // the source was the standby of the target, and was promoted
+	Adoptable                  // the target is a mirror of the source, but no standby
+	Discarded                  // a failback has saved the target's records, and has not deleted it yet
+	Reversed                   // the source is a mirror of a stream in the target's cluster
+	Orphaned                   // the target is a standby whose source was deleted
+	TargetOnly                 // the source does not exist
 )
 
-// discarded begins the origin of a stream that is Discarded.
+// discarded is the prefix of the origin of a stream that is Discarded.
 const discarded = "to be replaced by "
 
-// Pair is a name in both clusters. One of the streams may be nil.
+// Pair has the streams with the same name in both clusters. One of the two may be nil.
 type Pair struct {
 	Name           string
 	Source, Target *adminv1.Stream
 	Relation       Relation
 }
 
-// clusterOrigin begins the origins of the streams of a cluster.
+// clusterOrigin returns the prefix that the origins of all streams in this cluster share.
 func (c *Cluster) clusterOrigin() string {
 	return fmt.Sprintf("cluster %x, ", c.Client.Server().Cluster)
 }
 
+// originOf returns the string that identifies a stream across clusters. cluster is a result of clusterOrigin.
 func originOf(cluster string, st *adminv1.Stream) string {
 	return fmt.Sprintf("%sstream %d of %d", cluster, st.Id, st.CreateTime.AsTime().UnixMilli())
 }
@@ -67,7 +68,9 @@ func relate(from, to string, source, target *adminv1.Stream) Relation {
 		return Orphaned
 	case source == nil:
 		return TargetOnly
-	case target != nil && target.Fork.GetOrigin() == originOf(from, source) && generationOf(target) > generationOf(source):
+	case target != nil &&
+		target.Fork.GetOrigin() == originOf(from, source) &&
+		generationOf(target) > generationOf(source):
 		return Promoted
 	case strings.HasPrefix(strings.TrimPrefix(source.Mirror.GetOrigin(), discarded), to):
 		return Reversed
@@ -79,7 +82,9 @@ func relate(from, to string, source, target *adminv1.Stream) Relation {
 		return Following
 	case target.Mirror.GetOrigin() == originOf(from, source):
 		return Adoptable
-	case !target.Restoring && source.Fork.GetOrigin() == originOf(to, target) && generationOf(source) > generationOf(target):
+	case !target.Restoring &&
+		source.Fork.GetOrigin() == originOf(to, target) &&
+		generationOf(source) > generationOf(target):
 		return Superseded
 	}
 	return Unrelated
@@ -90,16 +95,20 @@ func (p *Pair) obstacle() error {
 	switch p.Relation {
 	case Unrelated:
 		if p.Target.Mirror != nil {
-			return fmt.Errorf("%w, or the target mirrors another source (%s): promote the stream at the target, or delete it there", ErrAnew, p.Target.Mirror.Source)
+			return fmt.Errorf("%w, or the target mirrors another source (%s): "+
+				"promote the stream at the target, or delete it there", ErrAnew, p.Target.Mirror.Source)
 		}
-		return fmt.Errorf("%w, and may have the only copy of its records: leave it out with --streams, or save them and delete it", ErrNoMirror)
+		return fmt.Errorf("%w, and may have the only copy of its records: "+
+			"leave it out with --streams, or save them and delete it", ErrNoMirror)
 	case Superseded, Adoptable:
-		return fmt.Errorf("%w: it becomes a standby only after a confirmation, so run `tidewire mirror` for it again", ErrNoMirror)
+		return fmt.Errorf("%w: it becomes a standby only after a confirmation, so run `tidewire mirror` for it again",
+			ErrNoMirror)
 	}
 	return nil
 }
 
-var errReversed = errors.New("the source is a mirror of the target, and there is no mirror in both directions: swap --from and --to")
+var errReversed = errors.New(
+	"the source is a mirror of the target, and there is no mirror in both directions: swap --from and --to")
 
 // CheckPatterns returns an error if a pattern for the names of streams is malformed.
 func CheckPatterns(patterns []string) error {
@@ -111,11 +120,11 @@ func CheckPatterns(patterns []string) error {
 	return nil
 }
 
-// survey is both clusters at one time.
+// survey is a snapshot of the chosen streams in both clusters.
 type survey struct {
 	began time.Time
 	pairs []*Pair // by name
-	// led has what the leaders of the source say, by name. It is nil if the user may not read all subjects.
+	// led has the offsets that the source's leaders report, by stream. It may be empty: see askLeaders.
 	led     map[string]*client.Stream
 	partial bool // the user may not see all streams of the source
 }
@@ -132,14 +141,16 @@ func namesOf(pairs []*Pair) (names []string) {
 	return names
 }
 
-// survey lists the chosen streams of both clusters. It has every stream and every record that the source had when it began.
+// survey lists the chosen streams of both clusters. The result includes every stream and every record that the
+// source had when the call began.
 func (s *Standby) survey(ctx context.Context) (*survey, error) {
 	v := &survey{began: time.Now()}
 	var sources, targets listing
 	var asking errgroup.Group
 	asking.Go(func() (err error) {
 		// The target comes first. Otherwise a new stream that another process has mirrored meanwhile would seem deleted.
-		if targets, err = s.Target.list(ctx, s.chooses); err != nil {
+		targets, err = s.Target.list(ctx, s.chooses)
+		if err != nil {
 			return atTarget(err)
 		}
 		sources, err = s.Source.list(ctx, s.chooses)
@@ -154,16 +165,24 @@ func (s *Standby) survey(ctx context.Context) (*survey, error) {
 	}
 	// A stream that is being restored from a backup has no certain records yet.
 	maps.DeleteFunc(sources.all, func(_ string, st *adminv1.Stream) bool { return st.Restoring && st.Mirror == nil })
-	from, to := s.Source.clusterOrigin(), s.Target.clusterOrigin()
-	for _, name := range slices.Compact(slices.Sorted(slices.Values(slices.Concat(sources.names(), targets.names())))) {
+	from := s.Source.clusterOrigin()
+	to := s.Target.clusterOrigin()
+	names := slices.Sorted(slices.Values(slices.Concat(sources.names(), targets.names())))
+	for _, name := range slices.Compact(names) {
 		source, target := sources.all[name], targets.all[name]
-		v.pairs = append(v.pairs, &Pair{name, source, target, relate(from, to, source, target)})
+		v.pairs = append(v.pairs, &Pair{
+			Name:     name,
+			Source:   source,
+			Target:   target,
+			Relation: relate(from, to, source, target),
+		})
 	}
 	v.partial = sources.partial
 	return v, nil
 }
 
-// askLeaders returns the ends of all streams of the source with one request to each node. Without them, each stream asks by itself.
+// askLeaders fetches the offsets of all streams of the source, with one request to each node. That needs the
+// permission to read all subjects. If it fails, each stream's mirror asks for its own offsets.
 func (s *Standby) askLeaders(ctx context.Context) map[string]*client.Stream {
 	if s.limited.Load() {
 		return nil
@@ -179,6 +198,7 @@ func (s *Standby) askLeaders(ctx context.Context) map[string]*client.Stream {
 	return led
 }
 
+// chooses reports whether a stream's name matches one of the patterns.
 func (s *Standby) chooses(name string) bool {
 	return slices.ContainsFunc(s.Patterns, func(pattern string) bool {
 		matches, _ := path.Match(pattern, name) // see CheckPatterns
@@ -198,8 +218,10 @@ func (l *listing) names() []string { return slices.Sorted(maps.Keys(l.all)) }
 // list returns the chosen streams, as a majority has confirmed them.
 func (c *Cluster) list(ctx context.Context, chooses func(string) bool) (listing, error) {
 	l := listing{all: make(map[string]*adminv1.Stream), unmirrored: make(map[string]string)}
-	for request := (&adminv1.ListStreamsRequest{PageSize: 1000, Confirmed: true}); ; {
-		page, err := adminv1.NewStreamServiceClient(c.Admin).ListStreams(ctx, request, grpc.MaxCallRecvMsgSize(math.MaxInt32))
+	request := &adminv1.ListStreamsRequest{PageSize: 1000, Confirmed: true}
+	for {
+		page, err := adminv1.NewStreamServiceClient(c.Admin).ListStreams(ctx, request,
+			grpc.MaxCallRecvMsgSize(math.MaxInt32))
 		if err != nil {
 			return listing{}, err
 		}

@@ -10,12 +10,14 @@ import (
 )
 
 const (
-	// reportEvery is how often the target learns how old its mirrors are. It takes a longer silence for a dead process.
+	// reportEvery is how often the mirror process tells the target cluster how far its copies lag. After a longer
+	// silence, the cluster assumes that the process is dead.
 	reportEvery = 10 * time.Second
 	// reportTime is how long a report may take.
 	reportTime = 5 * time.Second
 )
 
+// reportOf builds the report for one mirrored stream. complete is the time up to which the copy is complete, or zero.
 func reportOf(name string, id uint64, complete time.Time, problem error) *adminv1.MirrorReport {
 	r := &adminv1.MirrorReport{Name: name, Id: id}
 	if !complete.IsZero() {
@@ -27,7 +29,7 @@ func reportOf(name string, id uint64, complete time.Time, problem error) *adminv
 	return r
 }
 
-// report sends reports in one call. After an error, the next report follows soon.
+// report sends reports to the cluster in one call. It ignores errors, because the next report follows soon.
 func (c *Cluster) report(ctx context.Context, reports ...*adminv1.MirrorReport) {
 	ctx, cancel := context.WithTimeout(ctx, reportTime)
 	defer cancel()
@@ -39,23 +41,28 @@ func (c *Cluster) report(ctx context.Context, reports ...*adminv1.MirrorReport) 
 // reporter sends reports in the background, so that a long round does not look like a dead process.
 type reporter struct{ soon chan struct{} }
 
-// startReports calls report now, in each reportEvery, after each hurry, and at stop, unless ctx has ended.
+// startReports calls report at once, and then in the background: every reportEvery, after each call of hurry, and a
+// last time in stop. The reports also end when ctx ends.
 func startReports(ctx context.Context, report func(context.Context)) (r reporter, stop func()) {
 	report(ctx)
 	r.soon = make(chan struct{}, 1)
 	stopping, done := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(done)
-		for last := false; !last && ctx.Err() == nil; report(ctx) {
+		for last := false; !last && ctx.Err() == nil; {
 			select {
 			case <-time.After(reportEvery):
 			case <-r.soon:
 			case <-stopping:
 				last = true
 			}
+			report(ctx)
 		}
 	}()
-	return r, func() { close(stopping); <-done }
+	return r, func() {
+		close(stopping)
+		<-done
+	}
 }
 
 // hurry asks for a report now, because a mirror is complete for the first time.
@@ -66,7 +73,7 @@ func (r reporter) hurry() {
 	}
 }
 
-// startReports reports on a mirror that Create or Find has found.
+// startReports starts the background reports of m. Create or Find must have succeeded before.
 func (m *Mirror) startReports(ctx context.Context) (stop func()) {
 	id := m.target.Id
 	m.reporter, stop = startReports(ctx, func(ctx context.Context) {
@@ -87,7 +94,8 @@ func (m *Mirror) noteComplete(at time.Time) {
 	})
 }
 
-// asOf returns how new a stream is that was read at a time. A source that is a mirror itself is older.
+// asOf returns the time up to which s was complete when the mirror read it. That is the time of the read, unless s
+// is itself a mirror and lags. It is zero if s is a mirror that was never complete.
 func (s *Stream) asOf(read time.Time) time.Time {
 	switch {
 	case s.mirror == nil:

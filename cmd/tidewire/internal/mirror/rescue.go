@@ -17,9 +17,12 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// save writes the records that only the target has into a file for `tidewire pub --from-json`. It returns the name of the
-// file when that is synced and read back. It never replaces a file: retention may have deleted some of its records since.
-func (d *Divergence) save(ctx context.Context, store objects.Store, stream string, generation uint64) (name string, records uint64, err error) {
+// save rescues the records that only the target has, before a failback discards them. It writes them to a file in
+// store that `tidewire pub --from-json` can publish, and returns the file's name once it is synced and read back.
+// It never replaces an existing file, which may have records that retention has deleted since.
+func (d *Divergence) save(
+	ctx context.Context, store objects.Store, stream string, generation uint64,
+) (name string, records uint64, err error) {
 	sum := sha256.Sum256(fmt.Append(nil, d.old.Origin, generation))
 	name = fmt.Sprintf("%s-%x.jsonl", stream, sum[:4])
 	spool, err := os.CreateTemp("", "tidewire-failback-")
@@ -27,8 +30,8 @@ func (d *Divergence) save(ctx context.Context, store objects.Store, stream strin
 		return name, 0, err
 	}
 	defer spool.Close()
-	_ = os.Remove(spool.Name()) // so that a kill leaves no records behind; Windows refuses that
-	defer os.Remove(spool.Name())
+	_ = os.Remove(spool.Name())   // unlink it now, so that a kill leaves no records behind
+	defer os.Remove(spool.Name()) // Windows refuses to remove an open file
 	size, records, err := d.write(ctx, spool, stream)
 	if err != nil {
 		return name, 0, err
@@ -41,19 +44,20 @@ func (d *Divergence) save(ctx context.Context, store objects.Store, stream strin
 		return name, 0, err
 	}
 	defer stored.Close()
-	if err := hasLines(stored, io.NewSectionReader(spool, 0, size)); err != nil {
+	if err := checkContainsLines(stored, io.NewSectionReader(spool, 0, size)); err != nil {
 		return name, 0, fmt.Errorf("%s in %s: %w", name, store, err)
 	}
 	return name, records, nil
 }
 
+// write writes the records that only the target has as JSON lines. It returns the number of bytes and of records.
 func (d *Divergence) write(ctx context.Context, to io.Writer, stream string) (size int64, records uint64, err error) {
 	out := bufio.NewWriter(to)
 	var line []byte
 	for i := range d.old.Ranges {
 		if err := d.eachOwn(ctx, i, func(offset uint64, r *wire.Record) error {
 			line = appendLine(line[:0], stream, i, offset, r)
-			size = size + int64(len(line))
+			size += int64(len(line))
 			records++
 			_, err := out.Write(line)
 			return err
@@ -64,8 +68,16 @@ func (d *Divergence) write(ctx context.Context, to io.Writer, stream string) (si
 	return size, records, out.Flush()
 }
 
+// appendLine appends a record to dst as one line of JSON.
 func appendLine(dst []byte, stream string, partition int, offset uint64, r *wire.Record) []byte {
-	record := &client.Record{Stream: stream, Subject: string(r.Subject), Partition: uint32(partition), Offset: offset, Key: r.Key, Value: r.Value}
+	record := &client.Record{
+		Stream:    stream,
+		Subject:   string(r.Subject),
+		Partition: uint32(partition),
+		Offset:    offset,
+		Key:       r.Key,
+		Value:     r.Value,
+	}
 	if r.HeaderCount() == 0 {
 		return recordjson.AppendWith(dst, record, time.UnixMilli(r.Time), nil)
 	}
@@ -78,8 +90,9 @@ func appendLine(dst []byte, stream string, partition int, offset uint64, r *wire
 	})
 }
 
-// hasLines returns an error unless a file has all the lines of want, in their order, and `pub` takes each of its lines.
-func hasLines(file, want io.Reader) error {
+// checkContainsLines returns an error unless file has all the lines of want, in their order. The file may have
+// other lines between them, if `tidewire pub` can parse those.
+func checkContainsLines(file, want io.Reader) error {
 	has, wanted := bufio.NewReader(file), bufio.NewReader(want)
 	next, err := wanted.ReadBytes('\n')
 	for number := 1; err == nil; number++ {

@@ -12,11 +12,14 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// An old primary still has the records that the new one has dropped since the fork. As a standby, it drops them only for
-// a cause that it can copy: the settings that the new primary has now, the records that it holds now, and its acks. The
-// first cause may be gone, such as a rollup that has expired, or a limit that was raised again.
+// This file checks whether a failback would revive records: keep some that the new primary has dropped.
+//
+// The old primary still has the records that the new one has dropped since the fork. As a standby, it drops them
+// only for a cause that it can copy: the new primary's current settings, its current records, and its acks. The
+// original cause may be gone, such as a rollup that has expired, or a limit that was raised again.
 
-// checkRevived returns a lackError if the target, when it has caught up as a standby, would keep a record that its source has dropped.
+// checkRevived returns a lackError if the target, once it has caught up as a standby, would keep a record that its
+// source has dropped.
 func (h *holding) checkRevived(ctx context.Context) error {
 	old, err := h.to.history(ctx, h.target, h.note)
 	if err != nil {
@@ -40,14 +43,17 @@ func (h *holding) checkRevived(ctx context.Context) error {
 		if ours.Start >= ours.End || holdsAll {
 			continue
 		}
-		if err := p.checkRevived(ctx, ours, hasGaps, old.reader(ctx, i, atTarget), theirs.reader(ctx, i, atSource)); err != nil {
+		readOld := old.reader(ctx, i, atTarget)
+		readNew := theirs.reader(ctx, i, atSource)
+		if err := p.checkRevived(ctx, ours, hasGaps, readOld, readNew); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// checkRevived does that for a partition of the reversed holding. ours is the range of the old primary.
+// checkRevived checks one partition for revived records. p describes what the new primary holds, and ours is the
+// offset range of the old primary.
 func (p *heldPartition) checkRevived(ctx context.Context, ours Range, hasGaps bool, readOld, readNew reader) error {
 	kept, err := p.keptFrom(ctx)
 	if err != nil {
@@ -68,6 +74,7 @@ func (p *heldPartition) checkRevived(ctx context.Context, ours Range, hasGaps bo
 	if err != nil {
 		return err
 	}
+	// The offsets that only the old primary has, except for those that acks or retention will remove there too.
 	gaps := offsets.Set{offsets.Range(ours)}.Without(p.has).Without(consumed).Without(offsets.Set{{End: kept}})
 	type survivor struct{ offset, size uint64 }
 	left := make(map[[sha256.Size]byte]survivor) // the newest of each key, if the stream is compacted
@@ -77,7 +84,7 @@ func (p *heldPartition) checkRevived(ctx context.Context, ours Range, hasGaps bo
 			key = keyOf(r)
 		}
 		if f == lasts && !c.displace(offset, r) {
-			left[key] = survivor{offset, uint64(natssize.Record(r))}
+			left[key] = survivor{offset: offset, size: uint64(natssize.Record(r))}
 		} else if f == endsKey && p.source.KeepLatest > 0 {
 			delete(left, key)
 		}
@@ -86,8 +93,9 @@ func (p *heldPartition) checkRevived(ctx context.Context, ours Range, hasGaps bo
 		return err
 	}
 	for _, last := range left { // limits drop the oldest first, so the newest one decides
-		if oldest := len(p.has) > 0 && last.offset < p.has[0].Start; !oldest || !c.leaveNoRoom(last.size) {
-			return p.lacks(last.offset)
+		belowAllHeld := len(p.has) > 0 && last.offset < p.has[0].Start
+		if !belowAllHeld || !c.leaveNoRoom(last.size) {
+			return p.lackErrorAt(last.offset)
 		}
 	}
 	return nil
@@ -106,7 +114,8 @@ func (p *heldPartition) consumed(ctx context.Context) (consumed offsets.Set, err
 	return consumed, atSource(err)
 }
 
-// scanCauses reads the new primary, and then what its clients have published meanwhile: that may have dropped records.
+// scanCauses calls add for each record of the new primary, and rebuilds p.has. It also reads what clients publish
+// meanwhile, because those records may have displaced older ones.
 func (p *heldPartition) scanCauses(ctx context.Context, read reader, add func(uint64, *wire.Record, fate)) error {
 	next := p.has[0]
 	p.has = nil
@@ -127,23 +136,26 @@ func (p *heldPartition) scanCauses(ctx context.Context, read reader, add func(ui
 	return nil
 }
 
-// causes are the records of a partition, as far as they make a standby drop older ones.
+// causes has what makes a standby drop older records of a partition: the stream's rules, and a summary of the newer
+// records.
 type causes struct {
-	perKey              uint32 // how many records of a key it keeps; 0: all
+	// The rules.
+	perKey              uint32 // how many records of a key the stream keeps; 0: all
 	rollups, compacted  bool
 	maxRecords, maxSize uint64
-	thins               bool // a limit by size or number drops older values of keys
+	limitDropsHistory   bool // a limit by size or number drops older values of keys
 
+	// The records.
 	newest        newest
-	keyEnds       map[[sha256.Size]byte]uint64 // the offset of the last tombstone or rollup of a key
-	allEnd        uint64                       // that of the last rollup of the stream
+	keyEnds       map[[sha256.Size]byte]uint64 // the offset of the last tombstone or rollup of each key
+	allEnd        uint64                       // the offset of the last rollup of the entire stream
 	records, size uint64
 }
 
-// causesOf is rulesOf for a standby of the stream.
+// causesOf returns causes with the rules that a standby of the stream applies, and no records.
 func causesOf(st *adminv1.Stream) (*causes, error) {
 	c, err := rulesOf(st)
-	if err == nil && countsMessages(st) && st.RemovesFinished != "" { // it has no limits
+	if err == nil && countsMessages(st) && st.RemovesFinished != "" { // such a standby applies no limits
 		c.perKey = 0
 		c.maxRecords = 0
 		c.maxSize = 0
@@ -153,7 +165,12 @@ func causesOf(st *adminv1.Stream) (*causes, error) {
 
 // rulesOf returns causes with the rules of a stream, and no records.
 func rulesOf(st *adminv1.Stream) (*causes, error) {
-	c := &causes{perKey: st.KeepLatest, compacted: st.KeepLatest > 0, newest: make(newest), keyEnds: make(map[[sha256.Size]byte]uint64)}
+	c := &causes{
+		perKey:    st.KeepLatest,
+		compacted: st.KeepLatest > 0,
+		newest:    make(newest),
+		keyEnds:   make(map[[sha256.Size]byte]uint64),
+	}
 	if !countsMessages(st) {
 		return c, nil
 	}
@@ -164,7 +181,7 @@ func rulesOf(st *adminv1.Stream) (*causes, error) {
 	c.rollups = limits.Rollups
 	limited := st.Retention.GetMaxRecords() > 0 || st.Retention.GetMaxBytes() > 0
 	dropsOldest := limited && limits.Discard != "new" && !st.Sealed
-	c.thins = dropsOldest && st.KeepLatest > 1
+	c.limitDropsHistory = dropsOldest && st.KeepLatest > 1
 	c.perKey = cmp.Or(st.KeepLatest, uint32(min(max(limits.PerSubject, 0), 1<<31)))
 	if !st.KeepsWhenFull && !st.Sealed {
 		c.maxRecords = st.Retention.GetMaxRecords()
@@ -173,11 +190,13 @@ func rulesOf(st *adminv1.Stream) (*causes, error) {
 	return c, nil
 }
 
+// add takes a record of the new primary into account.
 func (c *causes) add(offset uint64, r *wire.Record, f fate) {
 	if f == expires { // the standby may not get it
 		return
 	}
-	c.records, c.size = c.records+1, c.size+uint64(natssize.Record(r))
+	c.records++
+	c.size += uint64(natssize.Record(r))
 	if c.perKey > 0 {
 		c.newest.add(offset, r, c.perKey)
 	}
@@ -189,6 +208,7 @@ func (c *causes) add(offset uint64, r *wire.Record, f fate) {
 	}
 }
 
+// rollupOf returns the record's Nats-Rollup header, or "" if it has none or the stream allows no rollups.
 func (c *causes) rollupOf(r *wire.Record) string {
 	for h := range r.Headers {
 		if c.rollups && string(h.Name) == "Nats-Rollup" {
@@ -198,18 +218,19 @@ func (c *causes) rollupOf(r *wire.Record) string {
 	return ""
 }
 
-// displace reports whether they drop a record by its key.
+// displace reports whether the added records drop r: by newer values of its key, a tombstone or a rollup.
 func (c *causes) displace(offset uint64, r *wire.Record) bool {
 	return c.replaced(offset, r) || offset < max(c.keyEnds[keyOf(r)], c.allEnd)
 }
 
-// replaced reports whether they leave no room for a record among those of its key.
+// replaced reports whether r's key has so many newer records that r exceeds the limit per key.
 func (c *causes) replaced(offset uint64, r *wire.Record) bool {
 	newer := c.newest[keyOf(r)]
 	return c.perKey > 0 && len(newer) == int(c.perKey) && offset < newer[0]
 }
 
-// leaveNoRoom reports whether the limits of the stream drop a message of that size before them.
+// leaveNoRoom reports whether the added records fill the stream's limits so far that an older message of that size
+// is dropped.
 func (c *causes) leaveNoRoom(size uint64) bool {
 	tooMany := c.maxRecords > 0 && c.records >= c.maxRecords
 	tooLarge := c.maxSize > 0 && c.size+size > c.maxSize

@@ -19,9 +19,10 @@ type natsLimits struct {
 	Rollups    bool   `json:"allow_rollup_hdrs"`
 }
 
-// checkRoom returns ErrDropped if a work queue or an interest stream could drop messages that its source holds, when its
-// limits begin to apply at its promotion. Limits drop the oldest messages first, so only those count that follow the oldest
-// one of the source. Both sides have settled.
+// checkRoom checks that a work queue or an interest stream stays within its limits, which begin to apply at its
+// promotion. The target can hold messages that the source has deleted, and they could push out messages that the
+// source still holds. checkRoom then returns ErrDropped. Limits drop the oldest messages first, so it counts only
+// from the source's oldest message on. Both sides must have stopped changing.
 func (h *holding) checkRoom(ctx context.Context) error {
 	st := h.source
 	var limits natsLimits
@@ -29,7 +30,9 @@ func (h *holding) checkRoom(ctx context.Context) error {
 		return atSource(err)
 	}
 	limits.PerSubject = cmp.Or(int64(st.KeepLatest), limits.PerSubject)
-	dropsOldest := limits.Discard != "new" && st.KeepLatest != 1 && max(st.Retention.GetMaxRecords(), st.Retention.GetMaxBytes()) > 0
+	dropsOldest := limits.Discard != "new" &&
+		st.KeepLatest != 1 &&
+		max(st.Retention.GetMaxRecords(), st.Retention.GetMaxBytes()) > 0
 	displaces := dropsOldest || limits.PerSubject > 1
 	if st.RemovesFinished == "" || !displaces {
 		return nil
@@ -43,14 +46,16 @@ func (h *holding) checkRoom(ctx context.Context) error {
 		return atTarget(err)
 	}
 	all := offsets.Range(theirs.Ranges[0])
-	held, err := present(offsets.Set{all}, theirs.reader(ctx, 0, atSource))
+	held, err := offsetsWithRecords(offsets.Set{all}, theirs.reader(ctx, 0, atSource))
 	if err != nil || len(held) == 0 {
 		return err
 	}
-	var extra, records, bytes uint64
+	var records, bytes uint64 // at the target
+	var extra uint64          // records that only the target has
 	perSubject := make(map[string]int64)
 	full := false
-	err = eachRecord(offsets.Set{{Start: held[0].Start, End: all.End}}, ours.reader(ctx, 0, atTarget), func(offset uint64, r *wire.Record) error {
+	counted := offsets.Set{{Start: held[0].Start, End: all.End}}
+	err = eachRecord(counted, ours.reader(ctx, 0, atTarget), func(offset uint64, r *wire.Record) error {
 		records++
 		if !held.Has(offset) {
 			extra++
@@ -67,11 +72,14 @@ func (h *holding) checkRoom(ctx context.Context) error {
 	if err != nil || extra == 0 || !full {
 		return err
 	}
-	return &roomError{extra, held[0].Start}
+	return &roomError{extra: extra, oldest: held[0].Start}
 }
 
-// roomError is ErrDropped before it happens.
-type roomError struct{ extra, oldest uint64 }
+// roomError says that a promotion could drop messages. It wraps ErrDropped.
+type roomError struct {
+	extra  uint64 // how many messages only the target has
+	oldest uint64 // the offset of the source's oldest message
+}
 
 func (e *roomError) Error() string {
 	return fmt.Sprintf("after the promotion, its limits could drop messages that the source holds, from sequence %d on: "+

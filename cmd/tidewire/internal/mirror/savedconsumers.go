@@ -21,8 +21,9 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Between two clusters, consumers travel in the encoding of backups. The caller saves them, copies the records, and then
-// restores them. So the target has every record that a consumer has acked, and all that was published before that ack.
+// This file copies consumers between two Tidewire clusters, in the encoding of backups. The caller saves them at
+// the source, copies the records, and then restores them at the target. So the target has every record that a
+// consumer has acked, and all that was published before that ack.
 
 const (
 	partitionsInCall = 256
@@ -47,7 +48,7 @@ type savedPartition struct {
 	removals  uint64
 	deletions uint64
 	consumed  []byte // the records that a work queue or an interest stream has removed
-	err       error  // they are not saved, or not restored
+	err       error  // why the consumers were not saved, or not restored
 }
 
 // snapshot has the consumers of some streams.
@@ -69,7 +70,8 @@ func (c *Cluster) saveConsumers(ctx context.Context, routes ...route) (*snapshot
 		for _, p := range left[:min(len(left), partitionsInCall)] {
 			request.Partitions = append(request.Partitions, &adminv1.SavePartitionRequest{Id: p.source, Partition: p.number})
 		}
-		got, err := adminv1.NewMirrorServiceClient(c.Admin).SaveConsumers(ctx, request, grpc.MaxCallRecvMsgSize(math.MaxInt32))
+		got, err := adminv1.NewMirrorServiceClient(c.Admin).SaveConsumers(ctx, request,
+			grpc.MaxCallRecvMsgSize(math.MaxInt32))
 		if err != nil {
 			return nil, err
 		}
@@ -101,7 +103,8 @@ func (c *Cluster) savePages(ctx context.Context, p *savedPartition, first *admin
 		if page.GetConsumed() != nil {
 			p.consumed = page.Consumed
 		}
-		p.removals, p.deletions = page.GetRemovals(), page.GetDeletions()
+		p.removals = page.GetRemovals()
+		p.deletions = page.GetDeletions()
 		if page.GetWithheld() {
 			p.err = atSource(errWithheld)
 		}
@@ -109,13 +112,16 @@ func (c *Cluster) savePages(ctx context.Context, p *savedPartition, first *admin
 			return nil
 		}
 		request := &adminv1.SavePartitionRequest{Id: p.source, Partition: p.number, PageToken: page.GetNextPageToken()}
-		if page, err = adminv1.NewBackupServiceClient(c.Admin).SavePartition(ctx, request, grpc.MaxCallRecvMsgSize(math.MaxInt32)); err != nil {
+		page, err = adminv1.NewBackupServiceClient(c.Admin).SavePartition(ctx, request,
+			grpc.MaxCallRecvMsgSize(math.MaxInt32))
+		if err != nil {
 			return err
 		}
 	}
 }
 
-var errWithheld = errors.New("a consumer of the stream reads more than you may: it needs the permission read on all of its filter")
+var errWithheld = errors.New("a consumer of the stream reads more than you may: " +
+	"it needs the permission read on all of its filter")
 
 // restorer gives a target the consumers of snapshots. It is not safe for concurrent use.
 type restorer struct {
@@ -124,7 +130,7 @@ type restorer struct {
 	sent   map[wire.PartitionRef]*sentPartition // by the id at the target
 }
 
-// sentPartition is what a partition has got.
+// sentPartition remembers what the restorer has sent to one partition of the target.
 type sentPartition struct {
 	sums     map[string][sha256.Size]byte
 	refused  map[string]string
@@ -136,9 +142,9 @@ type sentPartition struct {
 type restoreMode int
 
 const (
-	changes    restoreMode = iota
-	everything             // also what was sent before
-	exactly                // and a standby drops the consumers that its source lacks
+	changes    restoreMode = iota // send the consumers that have changed
+	everything                    // also send those that were sent before
+	exactly                       // also make a standby drop the consumers that its source lacks
 )
 
 // restore sends the consumers. It sets the err of each partition that lacks some.
@@ -163,16 +169,19 @@ func (r *restorer) restore(ctx context.Context, s *snapshot, mode restoreMode) e
 		sent[p.ref()] = last
 	}
 	for len(parts) > 0 {
-		n, size := 1, proto.Size(parts[0])
+		// Send as many parts as fit into one call, and at least one.
+		n := 1
+		size := proto.Size(parts[0])
 		for ; n < min(len(parts), partitionsInCall) && size+proto.Size(parts[n]) <= messageBytes; n++ {
 			size += proto.Size(parts[n])
 		}
-		got, err := adminv1.NewMirrorServiceClient(r.target.Admin).MirrorConsumers(ctx, &adminv1.MirrorConsumersRequest{Partitions: parts[:n]})
+		got, err := adminv1.NewMirrorServiceClient(r.target.Admin).MirrorConsumers(ctx,
+			&adminv1.MirrorConsumersRequest{Partitions: parts[:n]})
 		if err != nil {
 			return err
 		}
 		for i, result := range got.Partitions {
-			r.take(of[i], result, sent[of[i].ref()])
+			r.handleResult(of[i], result, sent[of[i].ref()])
 		}
 		parts = parts[n:]
 		of = of[n:]
@@ -234,8 +243,8 @@ func (p *savedPartition) requests(last *sentPartition, mode restoreMode) (parts 
 	return parts
 }
 
-// take tells the user what the target has said.
-func (r *restorer) take(p *savedPartition, result *adminv1.MirroredResult, sent *sentPartition) {
+// handleResult records the target's answer for one partition, and tells the user of consumers that differ.
+func (r *restorer) handleResult(p *savedPartition, result *adminv1.MirroredResult, sent *sentPartition) {
 	if result.Problem != "" {
 		p.err = cmp.Or(p.err, atTarget(errors.New(result.Problem)))
 	}
@@ -244,7 +253,8 @@ func (r *restorer) take(p *savedPartition, result *adminv1.MirroredResult, sent 
 		r.note("consumer "+name+why, "consumer %s %v: %s", prose.Printable(name), errNotCopied, why)
 	}
 	for name, why := range result.Halted {
-		r.note("halted "+name, "at the target, consumer %s pushes nothing until its application creates or updates it with valid credentials: %s",
+		r.note("halted "+name, "at the target, consumer %s pushes nothing until its application creates or "+
+			"updates it with valid credentials: %s",
 			prose.Printable(name), why)
 	}
 	for _, name := range result.Ahead {
@@ -256,7 +266,8 @@ func (r *restorer) take(p *savedPartition, result *adminv1.MirroredResult, sent 
 }
 
 const (
-	noteAhead        = "consumer %s is further at the target than at the source, and stays there; `tidewire consumer seek` moves it back"
+	noteAhead = "consumer %s is further at the target than at the source, and stays there; " +
+		"`tidewire consumer seek` moves it back"
 	noteOnlyAtTarget = "consumer %s exists only at the target; `tidewire consumer rm` removes it"
 )
 
@@ -289,7 +300,12 @@ func (m *Mirror) planConsumers(ctx context.Context) (copyThem func() error) {
 	st, err := source.get(ctx)
 	var s *snapshot
 	if err == nil {
-		s, err = source.saveConsumers(ctx, route{m.Name, st.Id, int(st.Partitions), m.target})
+		s, err = source.saveConsumers(ctx, route{
+			name:       m.Name,
+			source:     st.Id,
+			partitions: int(st.Partitions),
+			target:     m.target,
+		})
 	}
 	return func() error {
 		if err != nil {

@@ -10,8 +10,9 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// standbySettings returns the settings that a standby stream needs to have the records of its source. It is sealed only
-// at its promotion. Until then it has no retention, because that of a sealed source deletes nothing.
+// standbySettings returns the settings that a standby stream needs to hold the same records as its source. The
+// standby of a sealed source is sealed only at its promotion. Until then it has no retention, because a sealed
+// source deletes nothing.
 func standbySettings(source *adminv1.Stream) *adminv1.Stream {
 	want := proto.CloneOf(source)
 	if want.Sealed {
@@ -21,8 +22,9 @@ func standbySettings(source *adminv1.Stream) *adminv1.Stream {
 	return want
 }
 
-// noteDifferences reports the settings that the mirror of one stream does not follow, and that digest lacks. They cannot
-// join it, because existing mirrors have stored theirs. Only a Tidewire source has these settings.
+// noteDifferences tells the user if id_window or max_publish_rate differ between a Tidewire source and a mirror
+// that is no standby. Such a mirror does not copy changes of these settings, and digest does not cover them. They
+// cannot be added to digest, because existing mirrors have stored its result.
 func (m *Mirror) noteDifferences() {
 	if _, native := m.Source.(*tidewireSource); !native || m.target.Mirror.Standby {
 		return
@@ -35,15 +37,18 @@ func (m *Mirror) noteDifferences() {
 	}
 }
 
-// giveWay frees the subjects that the source has lost, because two standbys may wait for each other's. A stream needs a
-// subject, so it may get one that the source has had in between. If none is free, the caller's error stays.
-func (m *Mirror) giveWay(ctx context.Context) {
+// releaseSubjects makes the target give up the subjects that its source no longer has. Otherwise two standby
+// streams could each wait for a subject of the other. A stream needs at least one subject, so if none would remain,
+// it tries the source's current and former subjects one by one. If all are taken, nothing changes.
+func (m *Mirror) releaseSubjects(ctx context.Context) {
 	has := m.target.Subjects
 	wants := m.source.Settings
-	choices := [][]string{slices.DeleteFunc(slices.Clone(has), func(f string) bool { return !slices.Contains(wants.Subjects, f) })}
+	droppedBySource := func(f string) bool { return !slices.Contains(wants.Subjects, f) }
+	choices := [][]string{slices.DeleteFunc(slices.Clone(has), droppedBySource)}
 	if len(choices[0]) == 0 {
-		between := slices.DeleteFunc(slices.Concat(wants.Subjects, wants.FormerSubjects), func(f string) bool { return slices.Contains(has, f) })
-		choices = slices.Collect(slices.Chunk(between, 1))
+		atTargetAlready := func(f string) bool { return slices.Contains(has, f) }
+		candidates := slices.DeleteFunc(slices.Concat(wants.Subjects, wants.FormerSubjects), atTargetAlready)
+		choices = slices.Collect(slices.Chunk(candidates, 1))
 	}
 	for _, subjects := range choices {
 		if slices.Equal(subjects, has) || m.change(ctx, &adminv1.Stream{Subjects: subjects}, "subjects") == nil {
@@ -52,9 +57,10 @@ func (m *Mirror) giveWay(ctx context.Context) {
 	}
 }
 
-// followSettings gives a standby stream all settings of its source, but for those that each cluster has for itself.
+// followSettings copies the source's settings to a standby stream, except for those that are local to each cluster.
 func (m *Mirror) followSettings(ctx context.Context) error {
-	has, want := m.target, standbySettings(m.source.Settings)
+	has := m.target
+	want := standbySettings(m.source.Settings)
 	if has.Sealed {
 		want.Sealed = true
 		want.Retention = has.Retention

@@ -40,16 +40,17 @@ type Standby struct {
 	reporter reporter
 	rounds   sync.WaitGroup
 	notes    notes
-	// finishing says that a move copies the streams which an interrupted one has not promoted, also those that the target lacks.
+	// finishing says that a move copies the streams which an interrupted one has not promoted, also those that the
+	// target lacks.
 	finishing bool
 	refusing  atomic.Pointer[time.Time] // when a move began to make the source read-only
 
 	mu        sync.Mutex // guards the fields below, and those of each follower
 	followers map[string]*follower
 	orphans   []*Pair
-	surveyed  time.Time // when the last survey began
-	surveying time.Time // when the present one began; zero: none runs
-	promoted  bool      // some streams have been
+	surveyed  time.Time // when the last successful survey began
+	surveying time.Time // when the current one began; zero if none runs
+	promoted  bool      // some streams have been promoted
 	failure   error     // of the last survey
 	denied    error     // of the last copy of the access settings
 	consumers int
@@ -59,8 +60,8 @@ type Standby struct {
 // follower is the state of one stream of the source.
 type follower struct {
 	mirror *Mirror
-	route  route // its target is nil until there is a standby stream
-	busy   bool
+	route  route     // its target is nil until there is a standby stream
+	busy   bool      // a round is running
 	ended  time.Time // of its last round
 
 	records      time.Time // the target has the records that the source had then
@@ -99,7 +100,8 @@ func (s *Standby) update(change func()) {
 	change()
 }
 
-// Run copies until ctx ends. It calls after when it has surveyed the clusters. Errors: ErrPromoted; one for which trying again is of no use.
+// Run copies until ctx ends. It calls after when it has surveyed the clusters. Errors: ErrPromoted; one for which
+// trying again is of no use.
 func (s *Standby) Run(ctx context.Context, pause time.Duration, after func()) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer s.startReports(ctx)()
@@ -117,10 +119,10 @@ func (s *Standby) Run(ctx context.Context, pause time.Duration, after func()) er
 		began := time.Now()
 		err := s.advance(ctx, false)
 		failures++
-		if !lasting(err) {
+		if !isPermanent(err) {
 			failures = 0
 		}
-		if errors.Is(err, ErrPromoted) || errors.Is(err, errReversed) || failures == stubborn {
+		if errors.Is(err, ErrPromoted) || errors.Is(err, errReversed) || failures == maxPermanentFailures {
 			return err
 		}
 		after()
@@ -151,7 +153,7 @@ func (s *Standby) Once(ctx context.Context) error {
 
 // catchUp makes passes until one has copied everything.
 func (s *Standby) catchUp(ctx context.Context, mode restoreMode) error {
-	return patiently(ctx, func() error {
+	return withRetry(ctx, func() error {
 		if err := s.pass(ctx); err != nil { // the consumers need their streams
 			return err
 		}
@@ -162,31 +164,32 @@ func (s *Standby) catchUp(ctx context.Context, mode restoreMode) error {
 	})
 }
 
-// patiently repeats an idempotent step, because a leader may change, or another mirror may work at the same time.
-func patiently(ctx context.Context, do func() error) error {
+// withRetry repeats an idempotent step, because a leader may change, or another mirror may work at the same time.
+func withRetry(ctx context.Context, do func() error) error {
 	for round := 1; ; round++ {
 		err := do()
 		lastRound := round == onceRounds || ctx.Err() != nil
-		if err == nil || final(err) || lastRound {
+		if err == nil || needsOperator(err) || lastRound {
 			return err
 		}
 		backoff.Sleep(ctx, oncePause)
 	}
 }
 
-// final reports whether an error waits for an operator.
-func final(err error) bool {
+// needsOperator reports whether an error persists until an operator acts.
+func needsOperator(err error) bool {
 	is := func(e error) bool { return errors.Is(err, e) }
-	return lasting(err) || slices.ContainsFunc([]error{ErrNoMirror, ErrDeletedKeys, ErrPromoted, ErrNoStandby, ErrUnsaved, ErrTooLate, ErrTwoWriters, errCalledOff, errReversed}, is)
+	return isPermanent(err) || slices.ContainsFunc([]error{ErrNoMirror, ErrDeletedKeys, ErrPromoted, ErrNoStandby,
+		ErrUnsaved, ErrTooLate, ErrTwoWriters, errCalledOff, errReversed}, is)
 }
 
-// pass makes a round for each stream, and waits for all. Their errors are in Progress.
+// pass runs one round for each stream, and waits for all. Progress reports their errors.
 func (s *Standby) pass(ctx context.Context) error {
 	defer s.rounds.Wait()
 	return s.advance(ctx, true)
 }
 
-// advance surveys the clusters, and starts the rounds that are due, or all.
+// advance surveys the clusters, and starts the rounds that are due. With all, it does not wait after a failed round.
 func (s *Standby) advance(ctx context.Context, all bool) error {
 	s.update(func() { s.surveying = time.Now() })
 	v, err := s.survey(ctx)
@@ -227,7 +230,8 @@ func (s *Standby) advance(ctx context.Context, all bool) error {
 		f := s.followerOf(p, before[p.Name], v.began)
 		s.followers[p.Name] = f
 		// A survey from before the end of the last round may lack what that round has changed.
-		if due := f.err == nil || all || time.Since(f.ended) > failedPause; !f.busy && due && !f.ended.After(v.began) {
+		due := f.err == nil || all || time.Since(f.ended) > failedPause
+		if !f.busy && due && !f.ended.After(v.began) {
 			f.busy = true
 			s.rounds.Go(func() { s.round(ctx, f, p, v) })
 		}
@@ -274,7 +278,12 @@ func (s *Standby) followerOf(p *Pair, f *follower, surveyed time.Time) *follower
 			return f
 		}
 	}
-	m := &Mirror{Name: p.Name, Target: s.Target, TargetAddress: s.TargetAddress, Note: func(text string) { s.Note("stream " + p.Name + ": " + text) }}
+	m := &Mirror{
+		Name:          p.Name,
+		Target:        s.Target,
+		TargetAddress: s.TargetAddress,
+		Note:          func(text string) { s.Note("stream " + p.Name + ": " + text) },
+	}
 	m.Source = m.FromTidewire(s.Source)
 	return &follower{mirror: m, route: route{name: p.Name, source: p.Source.Id}}
 }
@@ -284,7 +293,8 @@ func (s *Standby) round(ctx context.Context, f *follower, p *Pair, v *survey) {
 	m := f.mirror
 	copied := false
 	st, err := m.Source.(*tidewireSource).describe(ctx, p.Source, v.led[p.Name])
-	if err = cmp.Or(p.obstacle(), atSource(err)); err == nil {
+	err = cmp.Or(p.obstacle(), atSource(err))
+	if err == nil {
 		m.target = p.Target
 		if p.Relation != Following {
 			err = s.create(ctx, m, st, p.Target)
@@ -321,7 +331,8 @@ func (s *Standby) create(ctx context.Context, m *Mirror, st *Stream, old *adminv
 	defer func() { <-creating }()
 	want := standbySettings(st.Settings)
 	if old != nil {
-		if _, err := m.streams().DeleteStream(ctx, &adminv1.DeleteStreamRequest{Name: old.Name, Etag: old.Etag, RequestId: rand.Text()}); err != nil {
+		if _, err := m.streams().DeleteStream(ctx,
+			&adminv1.DeleteStreamRequest{Name: old.Name, Etag: old.Etag, RequestId: rand.Text()}); err != nil {
 			return atTarget(err)
 		}
 		for _, setting := range streamsettings.All {
@@ -356,7 +367,7 @@ func (s *Standby) copyConsumers(ctx context.Context, mode restoreMode, await fun
 	var followers []*follower
 	s.update(func() {
 		for _, f := range s.followers {
-			stuck := lasting(f.err) && !errors.Is(f.err, ErrDropped)
+			stuck := isPermanent(f.err) && !errors.Is(f.err, ErrDropped)
 			if f.route.target != nil && !stuck {
 				routes = append(routes, f.route)
 				followers = append(followers, f)
@@ -364,8 +375,10 @@ func (s *Standby) copyConsumers(ctx context.Context, mode restoreMode, await fun
 		}
 	})
 	snapshot, err := s.Source.saveConsumers(ctx, routes...)
-	if err = atSource(err); err == nil {
-		if err = await(snapshot.ended); err == nil {
+	err = atSource(err)
+	if err == nil {
+		err = await(snapshot.ended)
+		if err == nil {
 			err = s.lacksRecords(snapshot.ended)
 		}
 	}
@@ -385,11 +398,13 @@ func (s *Standby) copyConsumers(ctx context.Context, mode restoreMode, await fun
 		if f.consumersErr != nil {
 			continue
 		}
-		if whole := f.records.After(snapshot.ended) && routes[i].partitions == f.route.partitions; whole && !errors.Is(f.err, ErrDropped) {
+		hasAllRecords := f.records.After(snapshot.ended) && routes[i].partitions == f.route.partitions
+		if hasAllRecords && !errors.Is(f.err, ErrDropped) {
 			if f.complete.IsZero() {
 				s.reporter.hurry()
 			}
-			f.consumers, f.complete = snapshot.began, f.source.asOf(snapshot.began)
+			f.consumers = snapshot.began
+			f.complete = f.source.asOf(snapshot.began)
 		}
 	}
 }
@@ -403,7 +418,7 @@ func (s *Standby) lacksRecords(at time.Time) error {
 		return cmp.Or(s.failure, errors.New("the consumers wait for the list of streams"))
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.followers)) {
-		if f := s.followers[name]; f.records.Before(at) && !final(f.err) {
+		if f := s.followers[name]; f.records.Before(at) && !needsOperator(f.err) {
 			return fmt.Errorf("the consumers wait for the records of stream %s", name)
 		}
 	}
@@ -438,7 +453,8 @@ func (s *Standby) awaitRecords(ctx context.Context, at time.Time, poll time.Dura
 	return ctx.Err()
 }
 
-// surveyErrorLocked also covers a survey that hangs. Its calls try several nodes before they fail.
+// surveyErrorLocked returns the error of the last survey, or an error if the current one hangs. A survey can take
+// long to fail, because its calls try several nodes.
 func (s *Standby) surveyErrorLocked() error {
 	if waits := time.Since(s.surveying); s.failure == nil && !s.surveying.IsZero() && waits > reportEvery {
 		return fmt.Errorf("the source or the target has not answered for %s", prose.Roughly(waits))
@@ -464,7 +480,14 @@ func (s *Standby) Streams() map[string]Progress {
 func (s *Standby) Progress() (sum Progress) {
 	all := s.Streams()
 	s.update(func() {
-		sum = Progress{Known: !s.surveyed.IsZero(), Copied: s.copied, AsOf: s.surveyed, Complete: s.surveyed, Consumers: s.consumers, Err: cmp.Or(s.surveyErrorLocked(), s.denied)}
+		sum = Progress{
+			Known:     !s.surveyed.IsZero(),
+			Copied:    s.copied,
+			AsOf:      s.surveyed,
+			Complete:  s.surveyed,
+			Consumers: s.consumers,
+			Err:       cmp.Or(s.surveyErrorLocked(), s.denied),
+		}
 	})
 	earlier := func(a, b time.Time) time.Time { return slices.MinFunc([]time.Time{a, b}, time.Time.Compare) }
 	for _, name := range slices.Sorted(maps.Keys(all)) {
@@ -476,7 +499,7 @@ func (s *Standby) Progress() (sum Progress) {
 		if p.Err == nil {
 			continue
 		}
-		worse := final(p.Err) && !final(sum.Err)
+		worse := needsOperator(p.Err) && !needsOperator(sum.Err)
 		if sum.Err == nil || worse {
 			sum.Err = fmt.Errorf("stream %s: %w", name, p.Err)
 		}

@@ -18,7 +18,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// requestTime is how long a request of a native client may take. Without a limit, it would wait in silence for a cluster that is down.
+// requestTime is how long a request of a native client may take. Without a limit, the client would wait silently
+// for a cluster that is down.
 const requestTime = 30 * time.Second
 
 // registerTime is how long register may hold up a round.
@@ -34,11 +35,13 @@ type tidewireSource struct {
 }
 
 // FromTidewire returns the mirror's stream in a cluster as a source.
-func (m *Mirror) FromTidewire(c Cluster) Source { return &tidewireSource{c, m.Name, m.note} }
+func (m *Mirror) FromTidewire(c Cluster) Source {
+	return &tidewireSource{Cluster: c, name: m.Name, note: m.note}
+}
 
 func (s *tidewireSource) get(ctx context.Context) (*adminv1.Stream, error) {
 	got, err := adminv1.NewStreamServiceClient(s.Admin).GetStream(ctx, &adminv1.GetStreamRequest{Name: s.name})
-	if status.Code(err) == codes.NotFound { // it may be undeleted
+	if status.Code(err) == codes.NotFound { // not a permanent error, because the stream may be undeleted
 		return nil, errNoStream
 	}
 	return got.GetStream(), err
@@ -52,7 +55,8 @@ func (s *tidewireSource) Describe(ctx context.Context) (*Stream, error) {
 	return s.describe(ctx, st, nil)
 }
 
-// describe is Describe for a stream that is known. It asks the leaders, unless led has all their answers.
+// describe builds the description of a stream whose settings st are known. It takes the offsets from led, an
+// earlier answer of the leaders, and asks them again if led is nil or incomplete.
 func (s *tidewireSource) describe(ctx context.Context, st *adminv1.Stream, led *client.Stream) (*Stream, error) {
 	ranges, epochs, err := s.rangesOf(st, led)
 	if err != nil {
@@ -61,8 +65,14 @@ func (s *tidewireSource) describe(ctx context.Context, st *adminv1.Stream, led *
 	if err != nil {
 		return nil, err
 	}
-	settings := &adminv1.Stream{Id: st.Id, Subjects: st.Subjects, FormerSubjects: st.FormerSubjects,
-		NatsSettings: st.NatsSettings, KafkaCompactDelete: st.KafkaCompactDelete, KafkaSettings: st.KafkaSettings}
+	settings := &adminv1.Stream{
+		Id:                 st.Id,
+		Subjects:           st.Subjects,
+		FormerSubjects:     st.FormerSubjects,
+		NatsSettings:       st.NatsSettings,
+		KafkaCompactDelete: st.KafkaCompactDelete,
+		KafkaSettings:      st.KafkaSettings,
+	}
 	for _, setting := range streamsettings.All {
 		if !setting.Local {
 			setting.Set(settings, setting.Get(st))
@@ -72,8 +82,15 @@ func (s *tidewireSource) describe(ctx context.Context, st *adminv1.Stream, led *
 	for _, p := range st.PartitionStates {
 		skipped[int(p.Number)] = offsets.SkippedOf(p.SkippedRanges)
 	}
-	return &Stream{Origin: originOf(s.clusterOrigin(), st), Session: fmt.Sprint(epochs), Ranges: ranges, Skipped: skipped, Settings: settings,
-		mirror: st.Mirror, generation: generationOf(st)}, nil
+	return &Stream{
+		Origin:     originOf(s.clusterOrigin(), st),
+		Session:    fmt.Sprint(epochs),
+		Ranges:     ranges,
+		Skipped:    skipped,
+		Settings:   settings,
+		mirror:     st.Mirror,
+		generation: generationOf(st),
+	}, nil
 }
 
 // register tells a Tidewire source where its records are copied to. After a failure, the next round tries again.
@@ -86,7 +103,7 @@ func (m *Mirror) register(ctx context.Context) {
 	defer cancel()
 	_, err := adminv1.NewBackupServiceClient(source.Admin).AddCopy(ctx,
 		&adminv1.AddCopyRequest{Id: m.source.Settings.Id, Copy: &adminv1.Copy{Kind: "mirror", Place: m.TargetAddress}})
-	m.registered = err == nil || lasting(err)
+	m.registered = err == nil || isPermanent(err)
 	if err != nil {
 		m.note("register", "an erasure at the source may not name this mirror: %s", textOf(err))
 	}
@@ -103,6 +120,7 @@ func (c *Cluster) ranges(ctx context.Context, st *adminv1.Stream) (ranges []Rang
 	return c.rangesOf(st, &led)
 }
 
+// rangesOf extracts the offset ranges and epochs from the leaders' answer led. It fails if led is incomplete.
 func (c *Cluster) rangesOf(st *adminv1.Stream, led *client.Stream) (ranges []Range, epochs []uint64, err error) {
 	if led == nil || led.ID != st.Id || len(led.Partitions) < int(st.Partitions) {
 		return nil, nil, errors.New("the nodes do not agree on the stream yet")
@@ -111,13 +129,15 @@ func (c *Cluster) rangesOf(st *adminv1.Stream, led *client.Stream) (ranges []Ran
 		if p.Leader == 0 {
 			return nil, nil, cmp.Or(c.Client.Unreachable(), fmt.Errorf("partition %d has no leader", p.Number))
 		}
-		ranges = append(ranges, Range{p.LogStart, p.HighWatermark})
+		ranges = append(ranges, Range{Start: p.LogStart, End: p.HighWatermark})
 		epochs = append(epochs, p.Epoch)
 	}
 	return ranges, epochs, nil
 }
 
-func (s *tidewireSource) Read(ctx context.Context, st *Stream, partition int, from, end uint64) ([]wire.Run, uint64, error) {
+func (s *tidewireSource) Read(
+	ctx context.Context, st *Stream, partition int, from, end uint64,
+) ([]wire.Run, uint64, error) {
 	runs, next, err := s.read(ctx, s.name, st.Settings.Id, partition, from, end)
 	e, ok := errors.AsType[*client.Error](err)
 	lostEverywhere := ok && e.Code == wire.CodeDataLoss && !e.Retriable
@@ -135,20 +155,23 @@ func (s *tidewireSource) passLoss(ctx context.Context, partition int, from uint6
 	}
 	for _, l := range got.Losses {
 		switch {
-		case int(l.Partition) != partition || from < l.StartOffset || from >= l.EndOffset:
+		case int(l.Partition) != partition || from < l.StartOffset || from >= l.EndOffset: // another loss
 		case l.Dismissed:
 			s.note(fmt.Sprint("loss ", partition, l.StartOffset), "the source has lost offsets %d to %d of partition %d; "+
 				"that loss is dismissed, so the mirror continues after them", l.StartOffset, l.EndOffset-1, partition)
 			return min(lost.Value, l.EndOffset), nil
 		default:
-			return 0, fmt.Errorf("%w; to continue without them, run `tidewire partition dismiss %s %d` there", lost, s.name, partition)
+			return 0, fmt.Errorf("%w; to continue without them, run `tidewire partition dismiss %s %d` there",
+				lost, s.name, partition)
 		}
 	}
 	return 0, lost
 }
 
 // read does what Source.Read does, in the stream with this name and id.
-func (c *Cluster) read(ctx context.Context, name string, id uint64, partition int, from, end uint64) ([]wire.Run, uint64, error) {
+func (c *Cluster) read(
+	ctx context.Context, name string, id uint64, partition int, from, end uint64,
+) ([]wire.Run, uint64, error) {
 	ctx, cancel := link.WithStallTimeout(ctx, requestTime, context.DeadlineExceeded)
 	defer cancel()
 	got, err := c.Client.FetchRuns(ctx, name, uint32(partition), from)
@@ -166,8 +189,10 @@ func (c *Cluster) read(ctx context.Context, name string, id uint64, partition in
 
 // consumerNames returns the consumers that read a stream.
 func (c *Cluster) consumerNames(ctx context.Context, stream string) (names []string, err error) {
-	for token := ""; ; {
-		page, err := adminv1.NewConsumerServiceClient(c.Admin).ListConsumers(ctx, &adminv1.ListConsumersRequest{Stream: stream, PageSize: 1000, PageToken: token})
+	token := ""
+	for {
+		request := &adminv1.ListConsumersRequest{Stream: stream, PageSize: 1000, PageToken: token}
+		page, err := adminv1.NewConsumerServiceClient(c.Admin).ListConsumers(ctx, request)
 		if err != nil {
 			return nil, err
 		}
@@ -189,7 +214,8 @@ func (c *Cluster) consumerNames(ctx context.Context, stream string) (names []str
 
 // consumer returns a consumer with its positions in a stream. It has none if the consumer does not exist.
 func (c *Cluster) consumer(ctx context.Context, stream, name string) (Consumer, error) {
-	got, err := adminv1.NewConsumerServiceClient(c.Admin).GetConsumer(ctx, &adminv1.GetConsumerRequest{Consumer: name, Stream: stream})
+	request := &adminv1.GetConsumerRequest{Consumer: name, Stream: stream}
+	got, err := adminv1.NewConsumerServiceClient(c.Admin).GetConsumer(ctx, request)
 	if err != nil && status.Code(err) != codes.NotFound {
 		return Consumer{}, err
 	}
