@@ -43,7 +43,7 @@ func BenchCommand(a *cli.App) *cobra.Command {
 	return c
 }
 
-// newBenchRun is what the three workloads have in common.
+// benchRun has the connection, flags and output that the three workloads share.
 type benchRun struct {
 	*cli.Connection
 	disk string
@@ -58,7 +58,7 @@ func newBenchRun(a *cli.App, c *cobra.Command) *benchRun {
 	return r
 }
 
-// benchJSON is what bench shows.
+// benchJSON is the result of bench, as --json prints it.
 type benchJSON struct {
 	*bench.Result
 	PerSecond    float64     `json:"records_per_s" doc:"throughput"`
@@ -72,51 +72,77 @@ type benchJSON struct {
 	Version      string      `json:"version" doc:"of this binary"`
 }
 
-// run measures the disk if asked to, runs a workload and prints the result.
-func (r *benchRun) run(c *cobra.Command, expected func(done uint64, took time.Duration) (total int64), work func(context.Context, *atomic.Uint64) (*bench.Result, error)) error {
+// run measures the disk if --disk asks for that, runs the workload work and prints the result. work counts its
+// records in the atomic that it gets. expected comes from byTime or byCount, and drives the progress bar.
+func (r *benchRun) run(
+	c *cobra.Command,
+	expected func(done uint64, took time.Duration) (total int64),
+	work func(context.Context, *atomic.Uint64) (*bench.Result, error),
+) error {
 	ctx, stop := cli.Interruptible(c.Context())
 	defer stop()
-	if err := r.reachable(ctx); err != nil {
+	if err := r.checkReachable(ctx); err != nil {
 		return err
 	}
 	var disk *bench.Disk
 	if r.disk != "" {
 		var err error
-		if disk, err = bench.MeasureDisk(r.disk, 4<<10); err != nil {
-			return &problem.Error{ID: explain.DiskNotMeasured, What: "the disk could not be measured", Err: err, Todo: "give --disk a directory that you may write to"}
+		disk, err = bench.MeasureDisk(r.disk, 4<<10)
+		if err != nil {
+			return &problem.Error{
+				ID:   explain.DiskNotMeasured,
+				What: "the disk could not be measured",
+				Err:  err,
+				Todo: "give --disk a directory that you may write to",
+			}
 		}
 	}
 	var done atomic.Uint64
 	began := time.Now()
 	bar := r.App.Progress(c.Name(), expected(0, 0), func() (int64, string) {
 		n := done.Load()
-		return expected(n, time.Since(began)), fmt.Sprintf("%s, %s", prose.Plural(n, "record"), prose.Rate(float64(n)/time.Since(began).Seconds()))
+		progress := expected(n, time.Since(began))
+		rate := prose.Rate(float64(n) / time.Since(began).Seconds())
+		return progress, fmt.Sprintf("%s, %s", prose.Plural(n, "record"), rate)
 	})
 	res, err := work(ctx, &done)
 	bar.Stop()
 	interrupted := ctx.Err() != nil
 	switch {
 	case interrupted && (res == nil || res.Records == 0):
-		return r.nothing(done.Load(), time.Since(began))
+		return r.noResultError(done.Load(), time.Since(began))
 	case interrupted:
 		fmt.Fprintln(r.App.Err, "interrupted; this is what was measured until then")
 	case err != nil:
 		return &problem.Error{ID: explain.BenchUnfinished, What: "the benchmark did not finish", Err: r.Blamed(err)}
 	}
-	return r.view.Print(benchJSON{Result: res, PerSecond: res.PerSecond(), MiBPerSecond: res.BytesPerSecond() / (1 << 20),
-		Durability: durability(res), Disk: disk, Node: r.Address(), CPUs: runtime.NumCPU(), Go: runtime.Version(),
-		Platform: runtime.GOOS + "/" + runtime.GOARCH, Version: r.App.Version},
-		func() { r.print(res, disk) })
+	result := benchJSON{
+		Result:       res,
+		PerSecond:    res.PerSecond(),
+		MiBPerSecond: res.BytesPerSecond() / (1 << 20),
+		Durability:   durability(res),
+		Disk:         disk,
+		Node:         r.Address(),
+		CPUs:         runtime.NumCPU(),
+		Go:           runtime.Version(),
+		Platform:     runtime.GOOS + "/" + runtime.GOARCH,
+		Version:      r.App.Version,
+	}
+	return r.view.Print(result, func() { r.print(res, disk) })
 }
 
-// options are of every client of a benchmark: what is to be acknowledged is, before it is closed, or was waited for.
+// options returns the client options for a benchmark that publishes. Close may be brief, because the benchmark has
+// waited for its acks before.
 func (r *benchRun) options() []client.Option {
 	return append(r.Proof.Options(), client.WithFailFast(true), client.WithCloseTimeout(100*time.Millisecond))
 }
 
-// nothing says why an interrupted run has nothing to show, though records may have been answered.
-func (r *benchRun) nothing(answered uint64, took time.Duration) error {
-	p := &problem.Error{ID: explain.BenchInterrupted, What: fmt.Sprintf("interrupted after %s: nothing was measured", prose.Span(took))}
+// noResultError explains why an interrupted run has no result. answered counts the records of the warm-up.
+func (r *benchRun) noResultError(answered uint64, took time.Duration) error {
+	p := &problem.Error{
+		ID:   explain.BenchInterrupted,
+		What: fmt.Sprintf("interrupted after %s: nothing was measured", prose.Span(took)),
+	}
 	if answered > 0 {
 		p.Err = fmt.Errorf("%s came back, all of the warm-up", prose.Plural(answered, "record"))
 		return p
@@ -130,8 +156,8 @@ func (r *benchRun) nothing(answered uint64, took time.Duration) error {
 	return p
 }
 
-// reachable finds out in --timeout whether there is a node at all.
-func (r *benchRun) reachable(ctx context.Context) error {
+// checkReachable returns an error unless a node answers within --timeout.
+func (r *benchRun) checkReachable(ctx context.Context) error {
 	cl, err := r.Connect(ctx)
 	if err != nil {
 		return err
@@ -146,8 +172,10 @@ func durability(r *bench.Result) string {
 	return "every ack: " + cli.RestsOn(r.Quorum, r.Voters)
 }
 
+// print writes the result as text. disk may be nil.
 func (r *benchRun) print(res *bench.Result, disk *bench.Disk) {
-	shape := fmt.Sprintf("%s of %s on %s, %s", prose.Plural(res.Records, "record"), prose.Size(res.Bytes/res.Records), res.Subject, prose.Plural(res.Partitions, "partition"))
+	shape := fmt.Sprintf("%s of %s on %s, %s", prose.Plural(res.Records, "record"), prose.Size(res.Bytes/res.Records),
+		res.Subject, prose.Plural(res.Partitions, "partition"))
 	load := prose.Plural(res.Connections, "connection")
 	if res.InFlight > 0 {
 		load += fmt.Sprintf(", %s in flight on each", prose.Count(res.InFlight))
@@ -175,23 +203,33 @@ func (r *benchRun) print(res *bench.Result, disk *bench.Disk) {
 		}
 		rows = append(rows, []string{"checked", "CRC of every batch, offset of every record; gaps: " + gaps})
 	}
-	rows = append(rows, []string{"throughput", fmt.Sprintf("%s, %s/s, in %s", prose.Rate(res.PerSecond()), prose.Size(uint64(res.BytesPerSecond())), prose.Span(res.Took))})
+	throughput := fmt.Sprintf("%s, %s/s, in %s",
+		prose.Rate(res.PerSecond()), prose.Size(uint64(res.BytesPerSecond())), prose.Span(res.Took))
+	rows = append(rows, []string{"throughput", throughput})
 	if l := res.Latency; l != nil {
-		rows = append(rows, []string{"latency", "p50 " + prose.Span(l.P50) + "  p90 " + prose.Span(l.P90) + "  p99 " + prose.Span(l.P99) + "  p99.9 " + prose.Span(l.P999) + "  max " + prose.Span(l.Max)},
-			[]string{"", "from " + res.From})
+		latency := "p50 " + prose.Span(l.P50) + "  p90 " + prose.Span(l.P90) + "  p99 " + prose.Span(l.P99) +
+			"  p99.9 " + prose.Span(l.P999) + "  max " + prose.Span(l.Max)
+		rows = append(rows, []string{"latency", latency}, []string{"", "from " + res.From})
 	}
 	if disk != nil {
-		rows = append(rows, []string{"disk", fmt.Sprintf("4 KiB write+fdatasync p50 %s  p99 %s  in %s, just before", prose.Span(disk.Latency.P50), prose.Span(disk.Latency.P99), disk.Dir)})
+		syncs := fmt.Sprintf("4 KiB write+fdatasync p50 %s  p99 %s  in %s, just before",
+			prose.Span(disk.Latency.P50), prose.Span(disk.Latency.P99), disk.Dir)
+		rows = append(rows, []string{"disk", syncs})
 	}
 	host, _ := os.Hostname()
-	rows = append(rows, []string{"machine", fmt.Sprintf("%s, %s, %s, node %s", prose.OrDash(host), prose.Plural(runtime.NumCPU(), "CPU"), runtime.Version(), r.Address())})
+	machine := fmt.Sprintf("%s, %s, %s, node %s",
+		prose.OrDash(host), prose.Plural(runtime.NumCPU(), "CPU"), runtime.Version(), r.Address())
+	rows = append(rows, []string{"machine", machine})
 	if res.Stream != "" {
-		rows = append(rows, []string{"cleanup", fmt.Sprintf("stream %s keeps what was published; `tidewire stream rm %s --purge` removes the stream", res.Stream, res.Stream)})
+		cleanup := fmt.Sprintf("stream %s keeps what was published; `tidewire stream rm %s --purge` removes the stream",
+			res.Stream, res.Stream)
+		rows = append(rows, []string{"cleanup", cleanup})
 	}
 	r.App.Details(rows)
 }
 
-// byTime is the progress of a run that lasts so long, in milliseconds.
+// byTime returns a function that measures a run's progress in milliseconds. Called with an elapsed time of 0, the
+// function returns the total.
 func byTime(total time.Duration) func(uint64, time.Duration) int64 {
 	return func(_ uint64, took time.Duration) int64 {
 		if took == 0 {
@@ -201,7 +239,8 @@ func byTime(total time.Duration) func(uint64, time.Duration) int64 {
 	}
 }
 
-// byCount is the progress of a run over so many records; 0: nobody knows.
+// byCount returns a function that measures a run's progress in records. Called with an elapsed time of 0, the
+// function returns the total, which is 0 if it is not known.
 func byCount(total uint64) func(uint64, time.Duration) int64 {
 	return func(done uint64, took time.Duration) int64 {
 		if took == 0 {

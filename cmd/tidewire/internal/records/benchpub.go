@@ -14,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
+// benchPubCommand returns `tidewire bench pub`, which measures the throughput and ack latency of publishing.
 func benchPubCommand(a *cli.App) *cobra.Command {
 	var cfg bench.PublishConfig
 	size := cli.ByteCount(128)
@@ -44,8 +45,9 @@ func benchPubCommand(a *cli.App) *cobra.Command {
 			if f.Changed("records") && !f.Changed("duration") {
 				cfg.Duration = 0
 			}
-			if cfg.Warmup == 0 || f.Changed("records") && !f.Changed("warmup") { // --records 1000 stores 1000
-				cfg.Warmup = -1
+			countsAllRecords := f.Changed("records") && !f.Changed("warmup") // --records 1000 stores exactly 1000
+			if cfg.Warmup == 0 || countsAllRecords {
+				cfg.Warmup = -1 // no warm-up; 0 would mean the default
 			}
 			if err := cfg.Validate(); err != nil {
 				return cli.Usage(c, err)
@@ -59,21 +61,25 @@ func benchPubCommand(a *cli.App) *cobra.Command {
 				expected = byCount(cfg.Records)
 			}
 			return r.run(c, expected, func(ctx context.Context, done *atomic.Uint64) (*bench.Result, error) {
-				cfg.Progress, cfg.Timeout, cfg.Options = done, r.Timeout, r.options()
+				cfg.Progress = done
+				cfg.Timeout = r.Timeout
+				cfg.Options = r.options()
 				return bench.Publish(ctx, cfg)
 			})
 		},
 	}
 	r = newBenchRun(a, c)
 	f := c.Flags()
-	f.StringVar(&cfg.Subject, "subject", "bench", "`SUBJECT` to publish to; a stream is created if none captures it, and stays")
+	f.StringVar(&cfg.Subject, "subject", "bench",
+		"`SUBJECT` to publish to; a stream is created if none captures it, and stays")
 	f.IntVar(&cfg.Partitions, "partitions", 0, "of that stream (default as it is, or 1)")
 	f.IntVar(&cfg.Connections, "connections", 1, "each sends from a goroutine of its own")
 	f.IntVar(&cfg.InFlight, "in-flight", 20_000, "calls without an answer, on each connection; 1 waits for each ack")
 	f.IntVar(&cfg.Batch, "batch", 500, "most records in a batch; 1 sends each in a frame of its own")
 	f.Var(&size, "size", "`BYTES` of a value")
 	f.Uint64Var(&cfg.Records, "records", 0, "measure `N` records instead of a time")
-	f.DurationVar(&cfg.Duration, "duration", 10*time.Second, "how long to measure; a run that falls behind --rate takes longer")
+	f.DurationVar(&cfg.Duration, "duration", 10*time.Second,
+		"how long to measure; a run that falls behind --rate takes longer")
 	f.DurationVar(&cfg.Warmup, "warmup", time.Second, "how long to publish before that; with --records only if it is given")
 	f.Float64Var(&cfg.Rate, "rate", 0, "records a second, over all connections (default flat out)")
 	return c

@@ -14,6 +14,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
+// benchRttCommand returns `tidewire bench rtt`, which measures the latency from a publish to its delivery.
 func benchRttCommand(a *cli.App) *cobra.Command {
 	var cfg bench.RoundTripConfig
 	size := cli.ByteCount(128)
@@ -32,14 +33,17 @@ func benchRttCommand(a *cli.App) *cobra.Command {
 				return cli.Usage(c, errors.New("--size 0 is below 16"))
 			}
 			if cfg.Warmup == 0 {
-				cfg.Warmup = -1
+				cfg.Warmup = -1 // no warm-up; 0 would mean the default
 			}
 			if err := wire.ValidSubject(cfg.Subject); err != nil {
 				return cli.Usage(c, err)
 			}
 			cfg.Server = r.Address()
-			return r.run(c, byTime(cfg.Duration+max(cfg.Warmup, 0)), func(ctx context.Context, done *atomic.Uint64) (*bench.Result, error) {
-				cfg.Progress, cfg.Timeout, cfg.Options = done, r.Timeout, r.options()
+			expected := byTime(cfg.Duration + max(cfg.Warmup, 0))
+			return r.run(c, expected, func(ctx context.Context, done *atomic.Uint64) (*bench.Result, error) {
+				cfg.Progress = done
+				cfg.Timeout = r.Timeout
+				cfg.Options = r.options()
 				return bench.RoundTrip(ctx, cfg)
 			})
 		},

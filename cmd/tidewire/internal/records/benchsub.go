@@ -11,6 +11,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
+// benchSubCommand returns `tidewire bench sub`, which measures how fast stored records are read.
 func benchSubCommand(a *cli.App) *cobra.Command {
 	var cfg bench.ReplayConfig
 	var window cli.ByteCount

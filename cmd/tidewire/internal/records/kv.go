@@ -34,12 +34,16 @@ Applications use a bucket with Client.KV.`
 // KVCommand returns `tidewire kv`.
 func KVCommand(a *cli.App) *cobra.Command {
 	c := &cobra.Command{
-		Use:     "kv",
-		Short:   "Store and read values by key",
-		Long:    kvLong,
-		Example: "  tidewire kv create users\n  tidewire kv put users 4711 Ada\n  tidewire kv get users 4711\n  tidewire kv watch users",
+		Use:   "kv",
+		Short: "Store and read values by key",
+		Long:  kvLong,
+		Example: "  tidewire kv create users\n" +
+			"  tidewire kv put users 4711 Ada\n" +
+			"  tidewire kv get users 4711\n" +
+			"  tidewire kv watch users",
 	}
-	c.AddCommand(kvCreateCommand(a), kvGetCommand(a), kvPutCommand(a), kvRmCommand(a), kvLsCommand(a), kvHistoryCommand(a), kvWatchCommand(a))
+	c.AddCommand(kvCreateCommand(a), kvGetCommand(a), kvPutCommand(a), kvRmCommand(a), kvLsCommand(a),
+		kvHistoryCommand(a), kvWatchCommand(a))
 	return c
 }
 
@@ -55,12 +59,21 @@ type kvJSON struct {
 }
 
 func kvOf(e *client.KVEntry) kvJSON {
-	out := kvJSON{Key: e.Key, Revision: e.Revision, Time: e.Time.UTC(), Deleted: e.Deleted, Value: string(e.Value), Encoding: "utf8"}
+	out := kvJSON{
+		Key:      e.Key,
+		Revision: e.Revision,
+		Time:     e.Time.UTC(),
+		Deleted:  e.Deleted,
+		Value:    string(e.Value),
+		Encoding: "utf8",
+	}
 	if !utf8.ValidString(e.Key) {
-		out.Key, out.KeyBase64 = "", base64.StdEncoding.EncodeToString([]byte(e.Key))
+		out.Key = ""
+		out.KeyBase64 = base64.StdEncoding.EncodeToString([]byte(e.Key))
 	}
 	if !utf8.Valid(e.Value) {
-		out.Value, out.Encoding = base64.StdEncoding.EncodeToString(e.Value), "base64"
+		out.Value = base64.StdEncoding.EncodeToString(e.Value)
+		out.Encoding = "base64"
 	}
 	return out
 }
@@ -134,8 +147,12 @@ stream rm. If the bucket exists and has the same settings, the command succeeds.
 					return err
 				}
 				return v.Print(j, func() {
-					there := map[bool]string{true: "already exists: it "}[existed]
-					fmt.Fprintf(a.Out, "KV bucket %s %skeeps the newest %s of each key\n", st.Name, there, prose.Plural(cfg.KeepLatest, "value"))
+					there := ""
+					if existed {
+						there = "already exists: it "
+					}
+					fmt.Fprintf(a.Out, "KV bucket %s %skeeps the newest %s of each key\n",
+						st.Name, there, prose.Plural(cfg.KeepLatest, "value"))
 				})
 			})
 		},
@@ -153,11 +170,13 @@ func kvGetCommand(a *cli.App) *cobra.Command {
 	var v *cli.View
 	var cn *cli.Connection
 	c := &cobra.Command{
-		Use:     "get NAME KEY",
-		Short:   "Print the value of a key",
-		Long:    "Print the value of a key, and a newline. If the key has no value, the exit code is 1.",
-		Example: "  tidewire kv get users 4711\n  tidewire kv get users 4711 --json | jq .revision\n  tidewire kv get pictures cat --raw > cat.png",
-		Args:    cobra.ExactArgs(2),
+		Use:   "get NAME KEY",
+		Short: "Print the value of a key",
+		Long:  "Print the value of a key, and a newline. If the key has no value, the exit code is 1.",
+		Example: "  tidewire kv get users 4711\n" +
+			"  tidewire kv get users 4711 --json | jq .revision\n" +
+			"  tidewire kv get pictures cat --raw > cat.png",
+		Args: cobra.ExactArgs(2),
 		RunE: func(c *cobra.Command, args []string) error {
 			return cn.Call(c.Context(), func(ctx context.Context, cl *client.Client) error {
 				e, err := cl.KV(args[0]).Get(ctx, args[1])
@@ -210,15 +229,22 @@ the exit code is 1, and nothing is stored.`,
 			if create && conditional {
 				return cli.Usage(c, errors.New("--create and --revision exclude each other"))
 			}
-			value, failed := []byte(args[2]), fmt.Sprintf("key %s was not changed", args[1])
+			value := []byte(args[2])
+			failed := fmt.Sprintf("key %s was not changed", args[1])
 			if args[2] == "-" {
 				var err error
-				if value, err = io.ReadAll(io.LimitReader(a.In, wire.MaxRecord+1)); err != nil {
+				value, err = io.ReadAll(io.LimitReader(a.In, wire.MaxRecord+1))
+				if err != nil {
 					return &problem.Error{ID: explain.InputFailed, What: failed, Err: err}
 				}
 			}
 			if len(value) > wire.MaxRecord {
-				return &problem.Error{ID: explain.Wire(3), What: failed, Err: fmt.Errorf("the value is %w", errTooLong), Todo: splitIt}
+				return &problem.Error{
+					ID:   explain.Wire(3),
+					What: failed,
+					Err:  fmt.Errorf("the value is %w", errTooLong),
+					Todo: splitIt,
+				}
 			}
 			cn.Timeout = link.AllowRecord(len(value), cn.Timeout)
 			return cn.Call(c.Context(), func(ctx context.Context, cl *client.Client) (err error) {
@@ -319,7 +345,7 @@ func kvLsCommand(a *cli.App) *cobra.Command {
 			out := make([]keyJSON, len(keys))
 			for i, key := range keys {
 				e := kvOf(&client.KVEntry{Key: key})
-				out[i] = keyJSON{e.Key, e.KeyBase64}
+				out[i] = keyJSON{Key: e.Key, KeyBase64: e.KeyBase64}
 			}
 			return v.Print(out, func() {
 				a.ExactIfPiped()
@@ -357,7 +383,8 @@ func kvHistoryCommand(a *cli.App) *cobra.Command {
 				rows := [][]string{{"REVISION", "TIME", "VALUE"}}
 				for i := range all {
 					out = append(out, kvOf(&all[i]))
-					rows = append(rows, []string{fmt.Sprint(all[i].Revision), all[i].Time.UTC().Format(cli.TimeLayout), valueText(&all[i])})
+					rows = append(rows, []string{fmt.Sprint(all[i].Revision), all[i].Time.UTC().Format(cli.TimeLayout),
+						valueText(&all[i])})
 				}
 				return v.Print(out, func() { a.Headed(rows) })
 			})
@@ -407,7 +434,8 @@ print only these.`,
 				case v.Is(cli.FormatJSON):
 					err = lines.Encode(kvOf(&e))
 				case v.Wide():
-					_, err = fmt.Fprintf(a.Out, "%s  %d  %s  %s\n", e.Time.UTC().Format(cli.TimeLayout), e.Revision, e.Key, valueText(&e))
+					_, err = fmt.Fprintf(a.Out, "%s  %d  %s  %s\n",
+						e.Time.UTC().Format(cli.TimeLayout), e.Revision, e.Key, valueText(&e))
 				default:
 					_, err = fmt.Fprintf(a.Out, "%s  %s\n", e.Key, valueText(&e))
 				}

@@ -68,6 +68,7 @@ const pubExample = `  tidewire pub orders.new '{"id": 7}'
   tidewire pub mails.remind anna --delay 10m
   tidewire sub 'orders.>' --no-follow --json | tidewire pub --from-json --server 10.0.0.7`
 
+// pub has the flags and the state of `tidewire pub`.
 type pub struct {
 	*cli.Connection
 	key          string
@@ -87,11 +88,11 @@ type pub struct {
 	ttl          cli.Age
 	delay        delay
 	offset       uint64 // --expect-offset
-	atOffset     bool   // it was given
+	atOffset     bool   // --expect-offset was given
 	patient      bool   // --timeout was not given, so lines wait as long as a rate limit takes
 
 	subject string
-	noted   bool // note has spoken
+	noted   bool // note has printed its warning
 }
 
 // PubCommand returns `tidewire pub`.
@@ -131,25 +132,31 @@ func PubCommand(a *cli.App) *cobra.Command {
 }
 
 func (v *pub) run(c *cobra.Command, args []string) error {
-	dash := len(args) == 2 && args[1] == "-" || v.fromJSON && len(args) == 1 && args[0] == "-"
+	dashAfterSubject := len(args) == 2 && args[1] == "-"
+	dashAlone := v.fromJSON && len(args) == 1 && args[0] == "-"
+	dash := dashAfterSubject || dashAlone
 	fromInput := len(args) < 2 || dash
 	switch {
 	case len(args) == 0 && !v.fromJSON:
-		return cli.Usage(c, fmt.Errorf("an argument is missing: it is called as %s; without SUBJECT, --from-json publishes what `tidewire sub --json` printed", c.UseLine()))
+		return cli.Usage(c, fmt.Errorf("an argument is missing: it is called as %s; without SUBJECT, "+
+			"--from-json publishes what `tidewire sub --json` printed", c.UseLine()))
 	case len(args) == 1 && args[0] == "-" && !v.fromJSON:
 		return cli.Usage(c, errors.New("SUBJECT is missing before -"))
 	case v.events && (v.whole || v.fromJSON || !fromInput):
-		return cli.Usage(c, errors.New("--events excludes DATA, --whole and --from-json: it reads lines, as in --events < FILE"))
+		return cli.Usage(c, errors.New("--events excludes DATA, --whole and --from-json: it reads lines, "+
+			"as in --events < FILE"))
 	case v.partition.stream != "":
 		return cli.Usage(c, errors.New("the subject chooses the stream, so give --partition only a number"))
 	case v.spread && (v.key != "" || c.Flags().Changed("partition") || c.Flags().Changed("expect-offset")):
-		return cli.Usage(c, errors.New("--spread excludes --key, --partition and --expect-offset, which apply to one partition"))
+		return cli.Usage(c, errors.New("--spread excludes --key, --partition and --expect-offset, "+
+			"which apply to one partition"))
 	case v.whole && v.fromJSON:
 		return cli.Usage(c, errors.New("--whole and --from-json exclude each other"))
 	case c.Flags().Changed("expect-offset") && fromInput && !v.whole:
 		return cli.Usage(c, errors.New("--expect-offset is for one record: give DATA, or --whole"))
 	case v.whole && !fromInput:
-		return cli.Usage(c, errors.New("DATA and --whole exclude each other: --whole reads standard input, as in --whole < FILE"))
+		return cli.Usage(c, errors.New("DATA and --whole exclude each other: --whole reads standard input, "+
+			"as in --whole < FILE"))
 	case v.fromJSON && !fromInput:
 		return cli.Usage(c, errors.New("DATA and --from-json exclude each other: --from-json reads standard input"))
 	case fromInput && !dash && v.App.Typed:
@@ -164,12 +171,19 @@ func (v *pub) run(c *cobra.Command, args []string) error {
 			return cli.Usage(c, err)
 		}
 		if v.fromJSON && v.mayNote(v.subject) {
-			fmt.Fprintf(v.App.Err, "%s is the subject of all records; to publish the file of that name: tidewire pub --from-json < %[1]s\n", prose.QuoteArg(v.subject))
+			fmt.Fprintf(v.App.Err, "%s is the subject of all records; to publish the file of that name: "+
+				"tidewire pub --from-json < %[1]s\n", prose.QuoteArg(v.subject))
 		}
 	}
 	v.atOffset = c.Flags().Changed("expect-offset")
 	v.patient = !c.Flags().Changed("timeout")
-	m := client.Message{Subject: v.subject, Key: []byte(v.key), ID: v.id, TTL: time.Duration(v.ttl), Delay: time.Duration(v.delay.Age)}
+	m := client.Message{
+		Subject: v.subject,
+		Key:     []byte(v.key),
+		ID:      v.id,
+		TTL:     time.Duration(v.ttl),
+		Delay:   time.Duration(v.delay.Age),
+	}
 	if v.spread {
 		m.Placement = client.Spread()
 	} else if c.Flags().Changed("partition") {
@@ -197,25 +211,41 @@ func (v *pub) run(c *cobra.Command, args []string) error {
 		return v.lines(ctx, cl, m)
 	}
 	if v.whole {
-		m.Value, err = v.input(ctx, wire.MaxRecord)
+		m.Value, err = v.readInput(ctx, wire.MaxRecord)
 		if errors.Is(err, context.Canceled) {
-			return &problem.Error{ID: explain.NotStored, What: "interrupted before the input ended: nothing was stored", Todo: "publish it again", Code: problem.ExitInterrupted}
+			return &problem.Error{
+				ID:   explain.NotStored,
+				What: "interrupted before the input ended: nothing was stored",
+				Todo: "publish it again",
+				Code: problem.ExitInterrupted,
+			}
 		}
 		if err != nil {
-			return &problem.Error{ID: explain.InputFailed, What: "the record was not stored", Err: err, Todo: "see why the input ended, and publish it again"}
+			return &problem.Error{
+				ID:   explain.InputFailed,
+				What: "the record was not stored",
+				Err:  err,
+				Todo: "see why the input ended, and publish it again",
+			}
 		}
 	} else {
 		m.Value = []byte(args[1])
 		v.noteFile(args[1])
 	}
 	if len(m.Value) > wire.MaxRecord {
-		return &problem.Error{ID: explain.Wire(3), What: "the record was not stored", Err: fmt.Errorf("it is %w", errTooLong), Todo: splitIt}
+		return &problem.Error{
+			ID:   explain.Wire(3),
+			What: "the record was not stored",
+			Err:  fmt.Errorf("it is %w", errTooLong),
+			Todo: splitIt,
+		}
 	}
 	return v.one(ctx, cl, m)
 }
 
-// input reads all of the input, or a byte more than limit. A pipe that has nothing to say does not keep it from stopping.
-func (v *pub) input(ctx context.Context, limit int) ([]byte, error) {
+// readInput reads all of the input, up to one byte more than limit. It returns when ctx ends, even if the read
+// blocks.
+func (v *pub) readInput(ctx context.Context, limit int) ([]byte, error) {
 	type input struct {
 		bytes []byte
 		err   error
@@ -239,22 +269,24 @@ func (v *pub) mayNote(name string) bool {
 	return err == nil && info.Mode().IsRegular() && !v.quiet
 }
 
-// noteFile says how to publish a file to somebody who gave a file's name as the record.
+// noteFile tells a user who gave a file's name as DATA how to publish that file.
 func (v *pub) noteFile(data string) {
 	name := strings.TrimPrefix(data, "@")
 	if v.mayNote(name) {
-		fmt.Fprintf(v.App.Err, "the record is the text %q; the file of that name: tidewire pub %s --whole < %s\n", data, prose.QuoteArg(v.subject), prose.QuoteArg(name))
+		fmt.Fprintf(v.App.Err, "the record is the text %q; the file of that name: tidewire pub %s --whole < %s\n",
+			data, prose.QuoteArg(v.subject), prose.QuoteArg(name))
 	}
 }
 
-// note says what somebody may not expect of the lines that are published, once.
+// note warns, at most once, if the input lines will be stored differently than the user may expect.
 func (v *pub) note(number int, line []byte) {
 	said := ""
 	switch {
 	case v.quiet || v.noted:
 		return
 	case !utf8.Valid(line) || bytes.IndexByte(line, 0) >= 0:
-		said = "line " + prose.Count(number) + " is not text in UTF-8. Each line is stored as it is; --whole stores a file as one record"
+		said = "line " + prose.Count(number) +
+			" is not text in UTF-8. Each line is stored as it is; --whole stores a file as one record"
 	case number > 1:
 		return
 	case bytes.IndexByte(bytes.TrimRight(line, "\r"), '\r') >= 0:
@@ -278,7 +310,7 @@ func (v *pub) options(c *cobra.Command) ([]client.Option, error) {
 		}
 		inFlight = int(v.inFlight)
 	}
-	// What was to be flushed is, or was waited for long enough: Close does not wait again.
+	// The command flushes before Close, or has given up, so Close need not wait.
 	opts := []client.Option{client.WithMaxInFlight(inFlight), client.WithCloseTimeout(time.Millisecond)}
 	if c.Flags().Changed("batch-records") {
 		if v.batchRecords < 1 || v.batchRecords > 65535 {
@@ -298,7 +330,7 @@ func (v *pub) options(c *cobra.Command) ([]client.Option, error) {
 	return opts, nil
 }
 
-// oneAck is what is shown of a single record.
+// oneAck is the result of publishing a single record, as --json prints it.
 type oneAck struct {
 	Stream    string  `json:"stream" doc:"where it is stored"`
 	Partition uint32  `json:"partition" doc:"where it is stored"`
@@ -314,12 +346,22 @@ type oneAck struct {
 func (v *pub) one(ctx context.Context, cl *client.Client, m client.Message) error {
 	ack, took, err := v.publish(ctx, cl, m)
 	if err != nil {
-		return v.refused(ctx, err)
+		return v.publishProblem(ctx, err)
 	}
 	if v.quiet {
 		return nil
 	}
-	return v.view.Print(oneAck{ack.Stream, ack.Partition, ack.Offset, ack.Epoch, ack.Quorum, ack.Voters, float64(took) / 1e3, ack.Duplicate}, func() {
+	result := oneAck{
+		Stream:    ack.Stream,
+		Partition: ack.Partition,
+		Offset:    ack.Offset,
+		Epoch:     ack.Epoch,
+		Quorum:    ack.Quorum,
+		Voters:    ack.Voters,
+		Took:      float64(took) / 1e3,
+		Duplicate: ack.Duplicate,
+	}
+	return v.view.Print(result, func() {
 		stored := "stored"
 		if ack.Duplicate {
 			stored = "was stored before"
@@ -329,9 +371,12 @@ func (v *pub) one(ctx context.Context, cl *client.Client, m client.Message) erro
 	})
 }
 
-// publish stores one record, in time. If it does not, it closes the client, which says only then whether the record is on its
-// way: if every attempt was refused, or none was made, it is not.
-func (v *pub) publish(ctx context.Context, cl *client.Client, m client.Message) (ack client.Ack, took time.Duration, err error) {
+// publish publishes one record, and waits for its ack until the timeout. After a timeout it closes the client,
+// because only then does the client say whether the record may be stored. It is not stored if every attempt was
+// refused, or none was made.
+func (v *pub) publish(
+	ctx context.Context, cl *client.Client, m client.Message,
+) (ack client.Ack, took time.Duration, err error) {
 	v.Timeout = link.AllowRecord(len(m.Value), v.Timeout)
 	ctx, cancel := v.Request(ctx)
 	defer cancel()
@@ -346,7 +391,7 @@ func (v *pub) publish(ctx context.Context, cl *client.Client, m client.Message) 
 	if err := cl.PublishAsync(ctx, m, func(a client.Ack, e error) { ack, took, err = a, time.Since(began), e }); err != nil {
 		return ack, 0, err
 	}
-	_ = cl.Flush(ctx) // the callback is told more
+	_ = cl.Flush(ctx) // the callback gets a more precise error
 	if ctx.Err() != nil {
 		_ = cl.Close()
 	}
@@ -370,25 +415,29 @@ func (v *pub) unacknowledged(ctx context.Context, err error) error {
 	return &client.Error{Code: wire.CodeUnknownOutcome, Err: late}
 }
 
-// publishAdvice is what to do about an error of publishing.
+// publishAdvice tells the user what to do about an error of publishing.
 func (v *pub) publishAdvice(err error) string {
-	if v.subject != "" && (errors.Is(err, client.ErrUnknownStream) || errors.Is(err, client.ErrBadName) && wire.ValidSubject(v.subject) == nil) {
-		return fmt.Sprintf("create a stream for it with `tidewire stream create NAME --subject %s`, or see `tidewire stream ls`; a node run with --dev creates them itself", prose.QuoteArg(v.subject))
+	if v.subject != "" && (errors.Is(err, client.ErrUnknownStream) ||
+		errors.Is(err, client.ErrBadName) && wire.ValidSubject(v.subject) == nil) {
+		return fmt.Sprintf("create a stream for it with `tidewire stream create NAME --subject %s`, "+
+			"or see `tidewire stream ls`; a node run with --dev creates them itself", prose.QuoteArg(v.subject))
 	}
 	return cli.Advice(err)
 }
 
-// worded names the first token, which a node run with --dev could not name a stream after.
-func (v *pub) worded(err error) error {
+// explainBadName rewords the error of a node with --dev that cannot name a new stream after the subject's first
+// token.
+func (v *pub) explainBadName(err error) error {
 	if errors.Is(err, client.ErrBadName) && wire.ValidSubject(v.subject) == nil {
 		first, _, _ := strings.Cut(v.subject, ".")
-		return fmt.Errorf("no stream captures it, and %q, its first token, can name none: allowed are 1 to 128 of A-Z a-z 0-9 _ - and dot", first)
+		return fmt.Errorf("no stream captures it, and %q, its first token, can name none: "+
+			"allowed are 1 to 128 of A-Z a-z 0-9 _ - and dot", first)
 	}
 	return err
 }
 
-// refused words an error of publishing one record.
-func (v *pub) refused(ctx context.Context, err error) error {
+// publishProblem converts the error of publishing one record to one for the user.
+func (v *pub) publishProblem(ctx context.Context, err error) error {
 	what := "the record was not stored"
 	unknown := errors.Is(err, client.ErrUnknownOutcome)
 	if unknown {
@@ -397,7 +446,12 @@ func (v *pub) refused(ctx context.Context, err error) error {
 		err = v.Blamed(err)
 	}
 	if ctx.Err() != nil {
-		p := &problem.Error{ID: explain.NotStored, What: "interrupted: " + what, Todo: "publish it again", Code: problem.ExitInterrupted}
+		p := &problem.Error{
+			ID:   explain.NotStored,
+			What: "interrupted: " + what,
+			Todo: "publish it again",
+			Code: problem.ExitInterrupted,
+		}
 		if unknown {
 			p.ID = explain.Wire(47)
 			p.Todo = ""
@@ -405,7 +459,7 @@ func (v *pub) refused(ctx context.Context, err error) error {
 		return p
 	}
 	err = v.WithTrouble(err)
-	return &problem.Error{ID: explain.NotStored, What: what, Err: v.worded(err), Todo: v.publishAdvice(err)}
+	return &problem.Error{ID: explain.NotStored, What: what, Err: v.explainBadName(err), Todo: v.publishAdvice(err)}
 }
 
 const splitIt = "split it, or store it elsewhere and publish a reference"
@@ -426,10 +480,9 @@ func (v *pub) lines(ctx context.Context, cl *client.Client, m client.Message) er
 	defer stopWatching()
 	bar := v.App.Progress("published", inputSize(v.App.In), t.progress)
 
-	// Reading is on a goroutine of its own: a terminal or pipe that has nothing to say must not keep
-	// us from stopping.
+	// Read on another goroutine, so that a blocked terminal or pipe cannot keep the command from stopping.
 	read := make(chan error, 1)
-	input := &stoppable{r: inUTF8(v.App.In)}
+	input := &stoppableReader{r: inUTF8(v.App.In)}
 	limit := recordjson.MaxLineBytes
 	if !v.fromJSON {
 		limit = wire.MaxRecord
@@ -442,24 +495,25 @@ func (v *pub) lines(ctx context.Context, cl *client.Client, m client.Message) er
 	case <-ctx.Done():
 		err = context.Cause(ctx)
 		switch reading, cut := input.stop(); {
-		case !reading || inputSize(v.App.In) > 0: // a file always answers
-			<-read // it hands over what it has, or says what it could not
+		case !reading || inputSize(v.App.In) > 0: // a read from a file always returns
+			<-read // wait until feed has handed over or refused its lines
 		case cut:
-			t.refuse(in.Line) // half a line is no record
+			t.refuse(in.Line) // an incomplete line is not published
 		}
 	}
 	gaveUp := false
 	interrupted := errors.Is(err, context.Canceled)
-	if interrupted { // Ctrl-C: what was read is finished
+	if interrupted { // Ctrl-C: still flush the lines that were read
 		err = nil
 	} else if ctx.Err() != nil { // an error, or no acks for too long: waiting again changes nothing
 		gaveUp = true
 	}
 	if !gaveUp {
-		flushCtx, stop := v.flushing(ctx)
+		flushCtx, stop := v.flushContext(ctx)
 		flushErr := cl.Flush(flushCtx)
 		stop()
-		if cause := context.Cause(ctx); err == nil && flushErr != nil && cause != nil && !errors.Is(cause, context.Canceled) {
+		if cause := context.Cause(ctx); err == nil && flushErr != nil && cause != nil &&
+			!errors.Is(cause, context.Canceled) {
 			err = cause
 		} else if err == nil {
 			err = flushErr
@@ -467,21 +521,29 @@ func (v *pub) lines(ctx context.Context, cl *client.Client, m client.Message) er
 	}
 	_ = cl.Close() // every record has its answer now, or none that will be waited for
 	bar.Stop()
-	if err = v.ended(t, err); err == nil && interrupted && t.refused() {
+	err = v.reportOutcome(t, err)
+	if err == nil && interrupted && t.refused() {
 		fate := t.fate()
-		return &problem.Error{ID: explain.NotAllStored, What: "interrupted: not every line was stored", Todo: fate.Text, Fate: fate, Code: problem.ExitInterrupted}
+		return &problem.Error{
+			ID:   explain.NotAllStored,
+			What: "interrupted: not every line was stored",
+			Todo: fate.Text,
+			Fate: fate,
+			Code: problem.ExitInterrupted,
+		}
 	}
 	return err
 }
 
-// ended says what publishing came to, and which lines are stored if that is not all of them.
-func (v *pub) ended(t *tracker, err error) error {
+// reportOutcome prints the summary of publishing lines. After a failure, it returns an error that says which lines
+// are stored.
+func (v *pub) reportOutcome(t *tracker, err error) error {
 	if err == nil {
 		err = t.failure()
 	}
 	err = v.Blamed(err)
 	if s := t.summary(); err == nil || s.Records > 0 {
-		v.say(s)
+		v.printSummary(s)
 	}
 	if err == nil {
 		return nil
@@ -489,11 +551,23 @@ func (v *pub) ended(t *tracker, err error) error {
 	fate := t.fate()
 	switch {
 	case errors.Is(err, errLine):
-		return &problem.Error{ID: explain.LineTooLong, What: "not every line was stored", Err: err, Todo: splitIt + "; " + fate.Text, Fate: fate}
+		return &problem.Error{
+			ID:   explain.LineTooLong,
+			What: "not every line was stored",
+			Err:  err,
+			Todo: splitIt + "; " + fate.Text,
+			Fate: fate,
+		}
 	case errors.Is(err, recordjson.ErrNoRecord), errors.Is(err, recordjson.ErrNoEvent):
-		return &problem.Error{ID: explain.NoRecord, What: "not every line was stored", Err: err, Todo: "correct the line; " + fate.Text, Fate: fate}
+		return &problem.Error{
+			ID:   explain.NoRecord,
+			What: "not every line was stored",
+			Err:  err,
+			Todo: "correct the line; " + fate.Text,
+			Fate: fate,
+		}
 	}
-	p := &problem.Error{ID: explain.NotAllStored, What: "not every line was stored", Err: v.worded(err), Fate: fate}
+	p := &problem.Error{ID: explain.NotAllStored, What: "not every line was stored", Err: v.explainBadName(err), Fate: fate}
 	if inner, ok := errors.AsType[*problem.Error](err); ok {
 		p.Err = errors.New(inner.Error())
 	}
@@ -504,19 +578,24 @@ func (v *pub) ended(t *tracker, err error) error {
 	return p
 }
 
-// errLine is what a line unwraps to that no record can hold.
+// errLine is wrapped by the error for a line that is too long for a record.
 var errLine = errors.New("the lines after it were not published")
 
-// flushing bounds the wait for the last acks: by the watch while all goes well, by the timeout once ctx has ended.
-func (v *pub) flushing(ctx context.Context) (context.Context, context.CancelFunc) {
+// flushContext returns the context for waiting for the last acks. Until ctx ends, tracker.watch limits that wait.
+// After that, --timeout does.
+func (v *pub) flushContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	if ctx.Err() == nil {
 		return context.WithCancel(ctx)
 	}
 	return context.WithTimeout(context.WithoutCancel(ctx), v.Timeout)
 }
 
-// feed hands over one line after the other. given is what the command line says of every record.
-func (v *pub) feed(ctx context.Context, cl *client.Client, given client.Message, in *cli.LineReader, t *tracker, cancel context.CancelCauseFunc) error {
+// feed publishes one input line after the other, without waiting for the acks. given has the fields that the
+// command line sets for every record.
+func (v *pub) feed(
+	ctx context.Context, cl *client.Client, given client.Message, in *cli.LineReader, t *tracker,
+	cancel context.CancelCauseFunc,
+) error {
 	m := given
 	m.Headers = slices.Clone(given.Headers) // recordjson.Parse writes over them
 	for {
@@ -551,14 +630,15 @@ func (v *pub) feed(ctx context.Context, cl *client.Client, given client.Message,
 			}
 			v.subject = m.Subject
 			if errors.Is(err, client.ErrTooLarge) && !v.fromJSON {
-				return fmt.Errorf("line %s is too long: %s; %w", prose.Count(in.Line), prose.Unprefixed(err, client.ErrTooLarge.Error()), errLine)
+				return fmt.Errorf("line %s is too long: %s; %w",
+					prose.Count(in.Line), prose.Unprefixed(err, client.ErrTooLarge.Error()), errLine)
 			}
 			return err
 		}
 	}
 }
 
-// notRead says why the line that in is at is not published.
+// notRead explains why the current line of in is not published.
 func (v *pub) notRead(ctx context.Context, in *cli.LineReader, err error) error {
 	at := "line " + prose.Count(in.Line)
 	switch {
@@ -576,13 +656,13 @@ func (v *pub) notRead(ctx context.Context, in *cli.LineReader, err error) error 
 	return &problem.Error{ID: explain.InputFailed, What: "reading stopped at " + at, Err: err}
 }
 
-func (v *pub) say(s pubSummary) {
+func (v *pub) printSummary(s pubSummary) {
 	if !v.quiet {
 		_ = v.view.Print(s, func() { fmt.Fprintln(v.App.Out, s) })
 	}
 }
 
-// inputSize is how much there is to read, if that is known.
+// inputSize returns the size of the input if it is a regular file, and otherwise 0.
 func inputSize(r io.Reader) int64 {
 	if f, ok := r.(*os.File); ok {
 		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() {

@@ -12,36 +12,38 @@ import (
 
 // inUTF8 converts text with a byte-order mark to UTF-8 without one. It changes no other input.
 func inUTF8(r io.Reader) io.Reader {
-	return transform.NewReader(r, &undelayed{Transformer: unicode.BOMOverride(transform.Nop)})
+	return transform.NewReader(r, &shortLineTransformer{Transformer: unicode.BOMOverride(transform.Nop)})
 }
 
-// undelayed passes a first line of one or two bytes on at once. unicode.BOMOverride waits for three bytes, so the line
-// "1" of a slow pipe would wait for the next one.
-type undelayed struct {
+// shortLineTransformer wraps unicode.BOMOverride, and passes on a first line of one or two bytes at once.
+// BOMOverride alone waits for three bytes, so the line "1" from a slow pipe would wait for the next line.
+type shortLineTransformer struct {
 	transform.Transformer
-	begun bool
+	begun bool // the transformer has consumed input
 }
 
-func (u *undelayed) Transform(dst, src []byte, atEOF bool) (nDst, nSrc int, err error) {
+func (u *shortLineTransformer) Transform(dst, src []byte, atEOF bool) (nDst, nSrc int, err error) {
 	shortLine := !u.begun && len(src) < 3 && bytes.IndexByte(src, '\n') >= 0
 	nDst, nSrc, err = u.Transformer.Transform(dst, src, atEOF || shortLine)
 	u.begun = u.begun || nSrc > 0
 	return nDst, nSrc, err
 }
 
-// stoppable is an input that can be told to end. It waits for nothing then: who may never write again keeps nobody.
-type stoppable struct {
+// stoppableReader is the input of pub, which another goroutine can stop. Stopping does not wait for a blocked Read,
+// because the process that writes the input may never write again.
+type stoppableReader struct {
 	r io.Reader
 
-	mu               sync.Mutex
-	stopped, reading bool
-	cut              bool // what was read ends within a line
+	mu      sync.Mutex
+	stopped bool
+	reading bool // a Read is in progress
+	cut     bool // the input so far ends in the middle of a line
 }
 
-// errStopped is what reading a stoppable gives once it is stopped.
+// errStopped is the error of Read after stop.
 var errStopped = errors.New("interrupted")
 
-func (s *stoppable) Read(b []byte) (int, error) {
+func (s *stoppableReader) Read(b []byte) (int, error) {
 	s.mu.Lock()
 	if s.stopped {
 		s.mu.Unlock()
@@ -62,9 +64,9 @@ func (s *stoppable) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// stop lets no other Read begin, and reports whether one is under way, which may never end and gives nothing any more, and
-// whether what was read before ends within a line.
-func (s *stoppable) stop() (reading, cut bool) {
+// stop makes all further reads fail. reading reports whether a Read is in progress: that call may block forever,
+// and its data is discarded. cut reports whether the input so far ends in the middle of a line.
+func (s *stoppableReader) stop() (reading, cut bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.stopped = true

@@ -16,32 +16,33 @@ import (
 	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
-// tracker follows records from the hand-over to the ack.
+// tracker follows the records of `tidewire pub` from their hand-over to the client until their ack. It collects
+// statistics, and after a failure it can say which input lines are stored.
 type tracker struct {
 	timeout   time.Duration // for an ack
-	throttled func() error  // Client.Throttled, if the timeout does not run at a rate limit; else nil
+	throttled func() error  // Client.Throttled, if the timeout pauses during throttling; else nil
 	began     time.Time
-	spare     []*inFlight // of the goroutine that hands over
+	spare     []*inFlight // a free list that only the publishing goroutine uses
 
 	mu             sync.Mutex
-	back           []*inFlight // returned by acks, taken over by spare as a whole
+	back           []*inFlight // a free list that the acks fill; swapped with spare when that is empty
 	latency        *bench.Histogram
-	handed, acked  uint64 // records
-	duplicates     uint64 // of those acked: stored before
-	bytes          uint64 // of acknowledged values
-	read           int64  // bytes of acknowledged lines
-	quorum, voters int
-	err            error
-	last           time.Time
-	patientUntil   time.Time // a large record may be on its way until then
+	handed, acked  uint64    // records
+	duplicates     uint64    // acked records that were stored before
+	bytes          uint64    // of acknowledged values
+	read           int64     // bytes of acknowledged lines
+	quorum, voters int       // of the ack with the smallest quorum
+	err            error     // the first failure
+	last           time.Time // of the last ack
+	pausedUntil    time.Time // the timeout pauses until then, because a large record may be in transit
 
-	// Lines that are not acknowledged; 0: none.
-	failedFrom               int // the first one
-	unknownFrom, unknownUpTo int // that may or may not be stored
-	ackedUpTo                int // the last one that is
+	// Numbers of input lines; 0 means none.
+	failedFrom               int // the first line that has failed
+	unknownFrom, unknownUpTo int // the first and last line that may or may not be stored
+	ackedUpTo                int // the last line that is acked
 }
 
-// inFlight is one record on its way. Its callback is made once and used again.
+// inFlight is one record that waits for its ack. The tracker reuses it with its callback, to avoid allocations.
 type inFlight struct {
 	began time.Time
 	line  int // of the input, from 1
@@ -55,13 +56,13 @@ func newTracker() *tracker {
 	return &tracker{began: now, last: now, latency: bench.NewHistogram()}
 }
 
-// handOver gives the callback for the next record: of a line of so many bytes, with a value of so many. Its first failure ends
-// everything through cancel.
+// handOver registers the next record, and returns its ack callback. line is its line number, length the size of
+// that line, and value the size of its value. The first record that fails calls cancel.
 func (t *tracker) handOver(line, length, value int, cancel context.CancelCauseFunc) func(client.Ack, error) {
 	t.mu.Lock()
 	t.handed++
-	if more := link.AllowRecord(value, t.timeout) - t.timeout; more > 0 && time.Until(t.patientUntil) < more {
-		t.patientUntil = time.Now().Add(more)
+	if more := link.AllowRecord(value, t.timeout) - t.timeout; more > 0 && time.Until(t.pausedUntil) < more {
+		t.pausedUntil = time.Now().Add(more)
 	}
 	if len(t.spare) == 0 {
 		t.spare, t.back = t.back, t.spare
@@ -82,7 +83,7 @@ func (t *tracker) handOver(line, length, value int, cancel context.CancelCauseFu
 	return f.done
 }
 
-// takeBack says that the record last handed over was not taken.
+// takeBack undoes the last handOver, because the client has not accepted that record.
 func (t *tracker) takeBack(line int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -90,7 +91,7 @@ func (t *tracker) takeBack(line int) {
 	t.failedLocked(line)
 }
 
-// refuse says that a line was never handed over.
+// refuse marks a line as failed that was never handed over.
 func (t *tracker) refuse(line int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -123,7 +124,7 @@ func (t *tracker) fate() *problem.Fate {
 	if before > 0 {
 		stored = linesText(1, before) + " stored"
 	}
-	if t.ackedUpTo > next { // others came after one that failed
+	if t.ackedUpTo > next { // some lines after the failed one are stored
 		stored += fmt.Sprintf(", and of the lines from %s to %s some", prose.Count(next+1), prose.Count(t.ackedUpTo))
 	}
 	if t.unknownFrom > next && t.ackedUpTo < next {
@@ -132,9 +133,12 @@ func (t *tracker) fate() *problem.Fate {
 	if t.unknownFrom > 0 {
 		unknown := linesText(t.unknownFrom, t.unknownUpTo)
 		unknown = strings.TrimSuffix(strings.TrimSuffix(unknown, " is"), " are")
-		return &problem.Fate{StoredLines: &before, NextLine: 0, Text: fmt.Sprintf("%s; %s may or may not be: look with `tidewire sub`, then publish each line that is missing", stored, unknown)}
+		text := fmt.Sprintf("%s; %s may or may not be: look with `tidewire sub`, then publish each line that is missing",
+			stored, unknown)
+		return &problem.Fate{StoredLines: &before, NextLine: 0, Text: text}
 	}
-	return &problem.Fate{StoredLines: &before, NextLine: next, Text: fmt.Sprintf("%s; continue from line %s", stored, prose.Count(next))}
+	text := fmt.Sprintf("%s; continue from line %s", stored, prose.Count(next))
+	return &problem.Fate{StoredLines: &before, NextLine: next, Text: text}
 }
 
 func linesText(from, to int) string {
@@ -144,6 +148,7 @@ func linesText(from, to int) string {
 	return fmt.Sprintf("lines %s-%s are", prose.Count(from), prose.Count(to))
 }
 
+// done records the ack or the failure of one record.
 func (t *tracker) done(f *inFlight, ack client.Ack, err error, cancel context.CancelCauseFunc) {
 	now := time.Now()
 	t.mu.Lock()
@@ -183,24 +188,26 @@ func (t *tracker) failure() error {
 	return t.err
 }
 
+// progress returns the input bytes that are acked, and a text for the progress bar.
 func (t *tracker) progress() (done int64, text string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	text = fmt.Sprintf("%s acknowledged, %s", prose.Plural(t.acked, "record"), prose.Rate(float64(t.acked)/time.Since(t.began).Seconds()))
+	rate := float64(t.acked) / time.Since(t.began).Seconds()
+	text = fmt.Sprintf("%s acknowledged, %s", prose.Plural(t.acked, "record"), prose.Rate(rate))
 	if t.throttled != nil && t.throttled() != nil {
 		text += ", throttled"
 	}
 	return t.read, text
 }
 
-// watch ends everything when something is in flight and no ack has come for so long. The function it
-// returns stops the watch.
+// watch calls cancel if records are in flight and no ack has arrived for t.timeout. The function that it returns
+// stops the watch.
 func (t *tracker) watch(cancel context.CancelCauseFunc) (stop func()) {
 	return bench.Watch(t.timeout, func() (handed, acked uint64) {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		if time.Now().Before(t.patientUntil) || t.throttled != nil && t.throttled() != nil {
-			return t.acked, t.acked
+		if time.Now().Before(t.pausedUntil) || (t.throttled != nil && t.throttled() != nil) {
+			return t.acked, t.acked // report nothing in flight, which pauses the timeout
 		}
 		return t.handed, t.acked
 	}, func() { cancel(noAck(t.timeout)) })
@@ -226,7 +233,15 @@ type pubSummary struct {
 func (t *tracker) summary() pubSummary {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	s := pubSummary{Records: t.acked, Bytes: t.bytes, Took: t.last.Sub(t.began), Latency: t.latency.Latency(), Quorum: t.quorum, Voters: t.voters, Duplicates: t.duplicates}
+	s := pubSummary{
+		Records:    t.acked,
+		Bytes:      t.bytes,
+		Took:       t.last.Sub(t.began),
+		Latency:    t.latency.Latency(),
+		Quorum:     t.quorum,
+		Voters:     t.voters,
+		Duplicates: t.duplicates,
+	}
 	if s.Took > 0 {
 		s.PerSecond = float64(s.Records) / s.Took.Seconds()
 	}
@@ -241,7 +256,8 @@ func (s pubSummary) String() string {
 	if s.Duplicates > 0 {
 		records += fmt.Sprintf(" (%s stored before)", prose.Count(s.Duplicates))
 	}
+	bytesPerSecond := uint64(float64(s.Bytes) / max(s.Took.Seconds(), 1e-9))
 	return fmt.Sprintf("%s, %s in %s: %s, %s/s; ack p50 %s, p99 %s; every ack: %s",
-		records, prose.Size(s.Bytes), prose.Span(s.Took), prose.Rate(s.PerSecond), prose.Size(uint64(float64(s.Bytes)/max(s.Took.Seconds(), 1e-9))),
+		records, prose.Size(s.Bytes), prose.Span(s.Took), prose.Rate(s.PerSecond), prose.Size(bytesPerSecond),
 		prose.Span(s.Latency.P50), prose.Span(s.Latency.P99), cli.RestsOn(s.Quorum, s.Voters))
 }

@@ -92,6 +92,7 @@ const subExample = `  tidewire sub orders.new
   tidewire sub '>' --partition orders/3 --from 4711 --until 4711 --json
   tidewire sub pictures.cat --last 1 --count 1 --format %v > cat.png`
 
+// sub has the flags and the state of `tidewire sub`.
 type sub struct {
 	*cli.Connection
 	from     string
@@ -102,7 +103,7 @@ type sub struct {
 	format   string
 	view     *cli.View
 	quiet    bool
-	as       string // of a consumer
+	as       string // the name of a consumer group
 	queue    string
 	exec     string
 
@@ -110,7 +111,7 @@ type sub struct {
 	untilText string
 	until     bound
 
-	losses map[string]bool // those that were printed; a node reports one again after a reconnect
+	losses map[string]bool // the data losses printed so far; a node reports one again after a reconnect
 }
 
 // SubCommand returns `tidewire sub`.
@@ -147,6 +148,8 @@ func SubCommand(a *cli.App) *cobra.Command {
 	return c
 }
 
+// run checks the flags, connects, and chooses how to read: as a member of a consumer, with fetches, or with a
+// subscription.
 func (v *sub) run(c *cobra.Command, filters []string) error {
 	for _, filter := range filters {
 		if err := wire.ValidFilter(filter); err != nil {
@@ -156,7 +159,8 @@ func (v *sub) run(c *cobra.Command, filters []string) error {
 	filter := filters[0]
 	shared := v.as != "" || v.queue != ""
 	if len(filters) > 1 && !shared {
-		return cli.Usage(c, errors.New("several filters need --as or --queue; otherwise give one, in quotes if it has a wildcard"))
+		return cli.Usage(c, errors.New("several filters need --as or --queue; otherwise give one, "+
+			"in quotes if it has a wildcard"))
 	}
 	start, err := v.parseRange(c, time.Now())
 	if err != nil {
@@ -227,11 +231,14 @@ func (v *sub) run(c *cobra.Command, filters []string) error {
 	return v.follow(ctx, cl, filter, start, nil, write)
 }
 
-// follow prints the records of before, if there are any, and then those of a subscription.
-func (v *sub) follow(ctx context.Context, cl *client.Client, filter string, start client.SubscribeOption, before iter.Seq2[client.Record, error], write func([]byte, *client.Record) []byte) error {
+// follow prints the records of before, which may be nil, and then those of a subscription.
+func (v *sub) follow(
+	ctx context.Context, cl *client.Client, filter string, start client.SubscribeOption,
+	before iter.Seq2[client.Record, error], write func([]byte, *client.Record) []byte,
+) error {
 	defer v.WatchLeaders(cl.Unreachable)()
 	s, err := v.subscribe(ctx, cl, filter, start)
-	if _, worded := errors.AsType[*problem.Error](err); worded {
+	if _, isProblem := errors.AsType[*problem.Error](err); isProblem {
 		return err
 	}
 	if err != nil {
@@ -259,7 +266,9 @@ func concat(first, second iter.Seq2[client.Record, error]) iter.Seq2[client.Reco
 // onePartition reports whether the flags limit the reading to one partition.
 func (v *sub) onePartition() bool { return v.partition.text != "" || v.until.end > 0 }
 
-func (v *sub) subscribe(ctx context.Context, cl *client.Client, filter string, start client.SubscribeOption) (*client.Subscription, error) {
+func (v *sub) subscribe(
+	ctx context.Context, cl *client.Client, filter string, start client.SubscribeOption,
+) (*client.Subscription, error) {
 	ctx, cancel := v.Request(ctx)
 	defer cancel()
 	if offset, err := strconv.ParseUint(v.from, 10, 64); err == nil {
@@ -277,25 +286,27 @@ func (v *sub) subscribe(ctx context.Context, cl *client.Client, filter string, s
 	}
 	s, err := cl.Subscribe(ctx, filter, options...)
 	if err == nil {
-		v.sayIfNone(ctx, cl, filter)
+		v.noteIfNoStream(ctx, cl, filter)
 	}
 	return s, err
 }
 
-// sayIfNone tells the user that the command waits for a stream, as the filter may be misspelt.
-func (v *sub) sayIfNone(ctx context.Context, cl *client.Client, filter string) {
+// noteIfNoStream tells the user if no stream captures the filter yet, since the filter may be misspelt.
+func (v *sub) noteIfNoStream(ctx context.Context, cl *client.Client, filter string) {
 	if v.quiet {
 		return
 	}
-	if streams, err := cl.Streams(ctx); err == nil && !slices.ContainsFunc(streams, func(st client.Stream) bool { return captures(&st, filter) }) {
+	streams, err := cl.Streams(ctx)
+	if err == nil && !slices.ContainsFunc(streams, func(st client.Stream) bool { return captures(&st, filter) }) {
 		fmt.Fprintf(v.App.Err, "no stream captures %s yet; waiting for one\n", filter)
 	}
 }
 
-// checkOffset refuses an offset that names no place: of several partitions, or behind the end.
+// checkOffset refuses an offset as the start if the streams have several partitions, or if it is beyond the end.
 func checkOffset(streams []client.Stream, filter string, offset uint64) error {
 	const elsewhere = "first, last, next, or a time (10m, 2026-01-02T15:04:05Z)"
-	err := checkOnePartition(streams, fmt.Sprintf("cannot read %s from offset %s", filter, prose.Count(offset)), "--from "+elsewhere)
+	err := checkOnePartition(streams, fmt.Sprintf("cannot read %s from offset %s", filter, prose.Count(offset)),
+		"--from "+elsewhere)
 	if err != nil || len(streams) == 0 || len(streams[0].Partitions) == 0 {
 		return err
 	}
@@ -305,10 +316,13 @@ func checkOffset(streams []client.Stream, filter string, offset uint64) error {
 		return errNotServed(of, &p)
 	}
 	if offset > p.HighWatermark {
-		return &problem.Error{ID: explain.OffsetBeyond, What: fmt.Sprintf("cannot read %s from offset %s", filter, prose.Count(offset)),
+		return &problem.Error{
+			ID:   explain.OffsetBeyond,
+			What: fmt.Sprintf("cannot read %s from offset %s", filter, prose.Count(offset)),
 			Err: fmt.Errorf("stream %s, partition %d has %s; the next record gets %s", of.Name, p.Number,
 				cli.OffsetsText(storage.Offset(p.LogStart), storage.Offset(p.HighWatermark)), prose.Count(p.HighWatermark)),
-			Todo: fmt.Sprintf("give --from %d to %d, or %s", p.LogStart, p.HighWatermark, elsewhere)}
+			Todo: fmt.Sprintf("give --from %d to %d, or %s", p.LogStart, p.HighWatermark, elsewhere),
+		}
 	}
 	return nil
 }
@@ -322,11 +336,15 @@ func checkOnePartition(streams []client.Stream, what, instead string) error {
 	if partitions <= 1 {
 		return nil
 	}
-	return &problem.Error{ID: explain.OffsetOfMany, What: what, Err: fmt.Errorf("it selects %d partitions, and each has offsets of its own", partitions),
-		Todo: "choose one with --partition, or give " + instead}
+	return &problem.Error{
+		ID:   explain.OffsetOfMany,
+		What: what,
+		Err:  fmt.Errorf("it selects %d partitions, and each has offsets of its own", partitions),
+		Todo: "choose one with --partition, or give " + instead,
+	}
 }
 
-// captures reports whether some subject is both the stream's and matched by filter.
+// captures reports whether filter matches some subject of a stream that is not deleted.
 func captures(st *client.Stream, filter string) bool {
 	return !st.Deleted && slices.ContainsFunc(st.Subjects, func(s string) bool { return wire.Overlap(s, filter) })
 }
@@ -336,33 +354,35 @@ func (v *sub) read(ctx context.Context, filter string, all iter.Seq2[client.Reco
 	began := time.Now()
 	var records, bytes uint64
 	var failed error
-	damaged, plain := false, wire.ValidSubject(filter) == nil
+	damaged := false                          // reading has continued after an error, so the exit code is 1
+	plain := wire.ValidSubject(filter) == nil // the filter has no wildcards
 	var read atomic.Uint64
 	showsRecords := v.App.Terminal && v.App.Width > 0
 	if v.count > 0 && !showsRecords && v.exec == "" { // a command's output would break the bar
 		bar := v.App.Progress("read", int64(v.count), func() (int64, string) {
 			n := read.Load()
-			return int64(n), fmt.Sprintf("%s, %s", prose.Plural(n, "record"), prose.Rate(float64(n)/time.Since(began).Seconds()))
+			return int64(n), fmt.Sprintf("%s, %s",
+				prose.Plural(n, "record"), prose.Rate(float64(n)/time.Since(began).Seconds()))
 		})
 		defer bar.Stop()
 	}
-	var passed error // the last item, if that was a passable error
+	var passed error // the last item, if that was an error after which reading continues
 	for r, err := range all {
 		passed = nil
 		if err != nil {
-			if v.passable(err) {
+			if v.reportIfRecoverable(err) {
 				damaged = true
 				passed = err
 				continue
 			}
 			if errors.Is(err, client.ErrUnknownStream) && !plain {
 				if !v.quiet {
-					fmt.Fprintln(v.App.Err, cli.Reason(err)) // it says that reading goes on
+					fmt.Fprintln(v.App.Err, cli.Reason(err)) // the message says that reading continues
 				}
 				continue
 			}
 			if ctx.Err() == nil {
-				failed = stopped(err, filter)
+				failed = stoppedError(err, filter)
 			}
 			break
 		}
@@ -395,19 +415,25 @@ func (v *sub) read(ctx context.Context, filter string, all iter.Seq2[client.Reco
 		fmt.Fprintf(v.App.Err, "%s%s, %s in %s\n", prose.Plural(records, "record"), of, prose.Size(bytes), prose.Span(took))
 	}
 	bounded := v.noFollow || v.until.given()
+	unfinished := records < v.count || bounded || (cutShort && v.count > 0)
 	switch {
 	case failed != nil:
 		return failed
 	case passed != nil && !bounded && ctx.Err() == nil: // the node has ended the subscription with it
-		return stopped(passed, filter)
+		return stoppedError(passed, filter)
 	case damaged:
 		return problem.Silent(problem.ExitError)
-	case ctx.Err() != nil && (records < v.count || bounded || cutShort && v.count > 0):
+	case ctx.Err() != nil && unfinished:
 		return problem.Silent(problem.ExitInterrupted)
 	case bounded && records < v.count:
-		return &problem.Error{ID: explain.TooFew, What: fmt.Sprintf("there are fewer records than asked for: %s of %s", prose.Count(records), prose.Count(v.count))}
+		return &problem.Error{
+			ID: explain.TooFew,
+			What: fmt.Sprintf("there are fewer records than asked for: %s of %s",
+				prose.Count(records), prose.Count(v.count)),
+		}
 	case v.until.given() && records == 0 && !v.quiet:
-		fmt.Fprintf(v.App.Err, "no record in this range matches %s; retention, compaction, expiry and erasure leave offsets without a record\n", filter)
+		fmt.Fprintf(v.App.Err, "no record in this range matches %s; retention, compaction, "+
+			"expiry and erasure leave offsets without a record\n", filter)
 	}
 	return nil
 }
@@ -420,8 +446,9 @@ func (v *sub) shortened(r client.Record) client.Record {
 	return v.App.Shorten(r)
 }
 
-// stopped words why reading ended. Of a stream that was deleted a subscription says that it goes on, as one with wildcards does.
-func stopped(err error, filter string) error {
+// stoppedError explains why reading has ended. It rewords the error for a deleted stream, whose own message says
+// that the subscription continues.
+func stoppedError(err error, filter string) error {
 	if errors.Is(err, client.ErrUnknownStream) {
 		return &problem.Error{ID: explain.Wire(20), What: "reading stopped",
 			Err: cli.Concerning(fmt.Errorf("the stream that captures %s was deleted", filter), wire.About{Subject: filter})}
@@ -429,18 +456,20 @@ func stopped(err error, filter string) error {
 	return &problem.Error{ID: explain.ReadingStopped, What: "reading stopped", Err: err}
 }
 
-// passable says what is missing and reports whether reading goes on behind it.
-func (v *sub) passable(err error) bool {
+// reportIfRecoverable reports whether reading can continue after err. If so, it tells the user what is missing or
+// corrupt.
+func (v *sub) reportIfRecoverable(err error) bool {
 	e, ok := errors.AsType[*client.Error](err)
 	switch {
 	case !ok, errors.Is(err, client.ErrOtherRecords):
 		return false
-	case errors.Is(err, client.ErrDataLoss) && v.losses[e.Message]:
+	case errors.Is(err, client.ErrDataLoss) && v.losses[e.Message]: // printed before
 	case errors.Is(err, client.ErrOffsetRange), errors.Is(err, client.ErrDataLoss):
 		if errors.Is(err, client.ErrDataLoss) {
 			v.losses[e.Message] = true
 		}
-		fmt.Fprintf(v.App.Err, "%s %s; continuing at offset %s\n", v.App.Red("missing:"), cli.Reason(err), prose.Count(e.Value))
+		fmt.Fprintf(v.App.Err, "%s %s; continuing at offset %s\n",
+			v.App.Red("missing:"), cli.Reason(err), prose.Count(e.Value))
 	case errors.Is(err, client.ErrChecksum):
 		fmt.Fprintf(v.App.Err, "%s %s; asking for it again\n", v.App.Red("corrupted in transit:"), cli.Reason(err))
 	default:
@@ -463,14 +492,15 @@ func (v *sub) parseRange(c *cobra.Command, now time.Time) (client.Start, error) 
 	return at.Start, err
 }
 
-// clarify refuses a number like 2026 at a terminal, because it may be a year, and prints the time zone that it assumes.
-// In a script, such a number is an offset.
+// clarify deals with an ambiguous value of --from or --until. At a terminal, it refuses a number like 2026, which
+// may be a year, and prints the time zone that it assumes. In a script, such a number is an offset.
 func (v *sub) clarify(flag string, at cli.Place) error {
 	switch {
 	case at.Year && v.App.Width > 0:
 		return fmt.Errorf("--%s %s may be an offset or a year: write offset:%[2]s or %[2]s-01-01", flag, at.Word)
 	case !at.Local.IsZero() && v.App.Terminal && !v.quiet:
-		fmt.Fprintf(v.App.Err, "reading %s %s, in this machine's time zone; for UTC, end the time with Z\n", flag, at.Local.Format(time.RFC3339))
+		fmt.Fprintf(v.App.Err, "reading %s %s, in this machine's time zone; for UTC, end the time with Z\n",
+			flag, at.Local.Format(time.RFC3339))
 	}
 	return nil
 }

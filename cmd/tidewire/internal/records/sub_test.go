@@ -14,7 +14,7 @@ import (
 // A partition that nobody serves is not an empty one.
 func TestSubPresentOfWhatIsNotServed(t *testing.T) {
 	st := client.Stream{Name: "s", Subjects: []string{"s"}, Partitions: []client.Partition{{}}}
-	for _, err := range present(t.Context(), nil, []client.Stream{st}, "s", func(*client.Stream, uint32) client.Start { return client.FromFirst() }, nil, true) {
+	for _, err := range fetchStreams(t.Context(), nil, []client.Stream{st}, "s", func(*client.Stream, uint32) client.Start { return client.FromFirst() }, nil, true) {
 		if err == nil || !strings.Contains(err.Error(), "stream s, partition 0 is not served") {
 			t.Errorf("%v", err)
 		}
@@ -40,7 +40,7 @@ func TestSubPresentLacksTheEnd(t *testing.T) {
 	}
 	st.Partitions[0].HighWatermark = 3 // as a leader has said that is gone now
 	var got []string
-	for r, err := range present(t.Context(), cl, []client.Stream{st}, "s", func(*client.Stream, uint32) client.Start { return client.FromFirst() }, nil, true) {
+	for r, err := range fetchStreams(t.Context(), cl, []client.Stream{st}, "s", func(*client.Stream, uint32) client.Start { return client.FromFirst() }, nil, true) {
 		got = append(got, fmt.Sprintf("%s %v", r.Value, err))
 	}
 	if want := []string{"one <nil>", " stream s, partition 0: no replica that answers has offsets 1 to 2: try again"}; !slices.Equal(got, want) {
@@ -58,7 +58,7 @@ func TestServed(t *testing.T) {
 		asked++
 		return []client.Stream{stream("orders", uint64(asked-1))}, nil
 	}
-	if got, err := served(t.Context(), elected); err != nil || asked != 2 || got[0].Partitions[1].Leader == 0 {
+	if got, err := listUntilLed(t.Context(), elected); err != nil || asked != 2 || got[0].Partitions[1].Leader == 0 {
 		t.Errorf("asked %d times: %+v, %v", asked, got, err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -66,7 +66,7 @@ func TestServed(t *testing.T) {
 		defer cancel()
 		return []client.Stream{stream("orders", 0)}, ctx.Err()
 	}
-	if got, err := served(ctx, never); err != nil || len(got) != 1 {
+	if got, err := listUntilLed(ctx, never); err != nil || len(got) != 1 {
 		t.Errorf("without a leader: %+v, %v", got, err)
 	}
 }

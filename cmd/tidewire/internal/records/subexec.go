@@ -21,10 +21,10 @@ import (
 type runner struct {
 	app        *cli.App
 	command    string
-	write      func([]byte, *client.Record) []byte // gives stdin
-	keyOnStdin bool                                // in JSON
-	deliveries *int                                // of the current job; nil outside a queue
-	input      []byte
+	write      func([]byte, *client.Record) []byte // appends a record as the command gets it on stdin
+	keyOnStdin bool                                // stdin is JSON, which includes the key
+	deliveries *int                                // the delivery count of the current job; nil outside a queue
+	input      []byte                              // reused buffer for stdin
 }
 
 // jobError says that the command has failed for one record, and may succeed for others.
@@ -47,7 +47,8 @@ func (v *sub) runner(write func([]byte, *client.Record) []byte) *runner {
 	return &runner{app: v.App, command: v.exec, write: write, keyOnStdin: v.view.Is(cli.FormatJSON)}
 }
 
-// put lets the command finish even if ctx ends, so that a worker stops between two jobs.
+// put runs the command for one record. It lets the command finish even if ctx ends, so that a worker stops only
+// between two jobs.
 func (x *runner) put(ctx context.Context, r *client.Record) error {
 	err := x.run(r)
 	if err == nil {
@@ -56,7 +57,11 @@ func (x *runner) put(ctx context.Context, r *client.Record) error {
 	if !backoff.Sleep(ctx, signalGrace) {
 		return errInterrupted
 	}
-	return &problem.Error{ID: explain.CommandFailed, What: "the record at " + placeOf(r) + " was not processed", Err: err}
+	return &problem.Error{
+		ID:   explain.CommandFailed,
+		What: "the record at " + placeOf(r) + " was not processed",
+		Err:  err,
+	}
 }
 
 func (x *runner) run(r *client.Record) error {
@@ -64,7 +69,7 @@ func (x *runner) run(r *client.Record) error {
 	if err != nil {
 		return jobError{err}
 	}
-	// With a pipe, the command would take a part of the record for all of it if sub is killed.
+	// Stdin is a file. With a pipe, the command would mistake a partial record for a complete one if sub were killed.
 	stdin, err := namelessFile()
 	if err != nil {
 		return err
@@ -92,7 +97,7 @@ func (x *runner) run(r *client.Record) error {
 	return jobError{fmt.Errorf("the command of --exec has failed (%v)", exit)}
 }
 
-// variables returns what the environment says about a record.
+// variables returns the environment variables that describe a record to the command.
 func (x *runner) variables(r *client.Record) ([]string, error) {
 	key := r.Key
 	if len(key) > mostKeyBytes || bytes.IndexByte(key, 0) >= 0 {

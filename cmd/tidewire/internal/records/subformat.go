@@ -18,7 +18,7 @@ const (
 	wideFormat    = `%t  %S/%p  %o  %s  %k  %v\n`
 )
 
-// formatHelp lists what may stand in a format.
+// formatHelp lists the placeholders and escapes of a format.
 const formatHelp = `  %v value    %k key        %s subject   %h headers, name=value, with commas
   %o offset   %p partition  %S stream    %t time of the record, RFC 3339 in UTC
   %%  a percent sign; \n newline, \t tab, \r return, \0 zero byte, \\ backslash`
@@ -44,18 +44,19 @@ func parseFormat(s string) (format, error) {
 			return nil, fmt.Errorf("--format %q ends with a single %c: write it twice, or one of\n%s", s, lead, formatHelp)
 		}
 		if lead == '\\' {
-			at := strings.IndexByte(`ntr0\`, s[i])
+			const escapeLetters, escapedBytes = `ntr0\`, "\n\t\r\x00\\"
+			at := strings.IndexByte(escapeLetters, s[i])
 			if at < 0 {
 				return nil, fmt.Errorf(`--format %q has an unknown \%c; known are`+"\n%s", s, s[i], formatHelp)
 			}
-			literal = append(literal, "\n\t\r\x00\\"[at])
+			literal = append(literal, escapedBytes[at])
 			continue
 		}
 		if s[i] == '%' {
 			literal = append(literal, '%')
 			continue
 		}
-		piece := field(s[i])
+		piece := placeholder(s[i])
 		if piece == nil {
 			return nil, fmt.Errorf("--format %q has an unknown %%%c; known are\n%s", s, s[i], formatHelp)
 		}
@@ -66,7 +67,8 @@ func parseFormat(s string) (format, error) {
 	return f, nil
 }
 
-func field(c byte) func([]byte, *client.Record) []byte {
+// placeholder returns the function that appends the value of %c for a record, or nil if there is no such placeholder.
+func placeholder(c byte) func([]byte, *client.Record) []byte {
 	switch c {
 	case 'v':
 		return func(dst []byte, r *client.Record) []byte { return append(dst, r.Value...) }
@@ -95,7 +97,9 @@ func appendHeaders(dst []byte, r *client.Record) []byte {
 			dst = append(dst, ',')
 		}
 		first = false
-		dst = append(append(append(dst, name...), '='), value...)
+		dst = append(dst, name...)
+		dst = append(dst, '=')
+		dst = append(dst, value...)
 	}
 	return dst
 }
@@ -108,7 +112,7 @@ func (f format) append(dst []byte, r *client.Record) []byte {
 	return dst
 }
 
-// recordShown is what recordjson.Append writes. It is for the schema alone.
+// recordShown describes the JSON that recordjson.Append writes. It serves only to generate the output schema.
 type recordShown struct {
 	Stream    string         `json:"stream" doc:"where it is stored"`
 	Subject   string         `json:"subject" doc:"what it was published to"`

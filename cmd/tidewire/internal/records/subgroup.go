@@ -14,10 +14,13 @@ import (
 
 const (
 	commitInterval = 100 * time.Millisecond
-	mostInPipe     = 1024 // put looks into the pipe after so many records, which bounds the memory between two commits
+	// mostInPipe is after how many records put checks what the reader has taken. That bounds the memory between two
+	// commits.
+	mostInPipe = 1024
 )
 
-// groupMember commits the records of a consumer group that have left the pipe. It must have client.ManualCommit.
+// groupMember is sub as a member of a consumer group. If stdout is a pipe, it commits a record only after the next
+// process has read it from the pipe. The Consumer must have the option client.ManualCommit.
 type groupMember struct {
 	*client.Consumer
 	out   sink
@@ -27,8 +30,8 @@ type groupMember struct {
 	committing sync.WaitGroup
 
 	mu     sync.Mutex
-	inPipe []writtenRecord                      // oldest first
-	taken  map[client.PartitionID]client.Record // the newest of each partition that has left the pipe, until its commit
+	inPipe []writtenRecord                      // written, but not known to be read; oldest first
+	taken  map[client.PartitionID]client.Record // for each partition, the newest record that is read and uncommitted
 }
 
 // writtenRecord is a record without its data, and the position in the pipe at which it ends.
@@ -37,19 +40,21 @@ type writtenRecord struct {
 	end uint64
 }
 
+// serve starts the periodic commits. It returns the group's records, and the sink that the caller must put them into.
 func (g *groupMember) serve(ctx context.Context, out sink, piped *pipe) (iter.Seq2[client.Record, error], sink) {
 	g.out = out
 	g.piped = piped
 	g.taken = make(map[client.PartitionID]client.Record)
 	ctx, g.stop = context.WithCancelCause(ctx)
 	g.committing.Go(func() {
-		for ticks := time.Tick(commitInterval); ; {
+		ticks := time.Tick(commitInterval)
+		for {
 			select {
 			case <-ctx.Done():
 				return
 			case <-ticks:
 			}
-			if err := g.commit(); err != nil { // other members take over, also if no further record comes
+			if err := g.commit(); err != nil { // the pipe is broken: stop now, so that other members take over
 				g.stop(err)
 			}
 		}
@@ -66,7 +71,7 @@ func (g *groupMember) put(ctx context.Context, r *client.Record) error {
 	bare.Value = nil
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.inPipe = append(g.inPipe, writtenRecord{bare.Clone(), g.piped.end()})
+	g.inPipe = append(g.inPipe, writtenRecord{Record: bare.Clone(), end: g.piped.end()})
 	if len(g.inPipe)%mostInPipe == 0 {
 		return g.noteTakenLocked()
 	}
@@ -85,8 +90,8 @@ func (g *groupMember) noteTakenLocked() error {
 	return err
 }
 
-// commit sends the offsets of the records that have left the pipe. It does not wait for the leaders: Close does, and
-// reports a commit that is not stored. Its error is about the pipe.
+// commit sends the offsets of the records that have left the pipe. It does not wait for the leaders to answer:
+// Close waits, and reports a commit that was not stored. commit returns only errors of the pipe.
 func (g *groupMember) commit() error {
 	g.mu.Lock()
 	defer g.mu.Unlock()

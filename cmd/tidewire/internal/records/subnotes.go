@@ -12,10 +12,11 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// noteTimeout limits how long a note delays the reading.
+// noteTimeout limits how long the admin call for a note on stderr may delay the reading.
 const noteTimeout = 2 * time.Second
 
-// askForNote calls the admin API. If that fails, for example for lack of permission, sub reads without the note.
+// askForNote calls the admin API to find out whether the user needs a warning, unless sub is quiet. If the call
+// fails, for example for lack of permission, sub reads without the warning.
 func (v *sub) askForNote(ctx context.Context, ask func(context.Context, *grpc.ClientConn) error) {
 	if !v.quiet {
 		ctx, cancel := context.WithTimeout(ctx, noteTimeout)
@@ -54,8 +55,10 @@ func (v *sub) noteRestoring(ctx context.Context, streams []client.Stream) {
 		for {
 			got, err := adminv1.NewStreamServiceClient(conn).ListStreams(ctx, request)
 			for _, st := range got.GetStreams() {
-				if st.Restoring && st.Mirror == nil && slices.ContainsFunc(streams, func(read client.Stream) bool { return read.ID == st.Id }) {
-					fmt.Fprintf(v.App.Err, "note: the restore of stream %s is not complete, so records may be missing\n", st.Name)
+				isSame := func(read client.Stream) bool { return read.ID == st.Id }
+				if st.Restoring && st.Mirror == nil && slices.ContainsFunc(streams, isSame) {
+					fmt.Fprintf(v.App.Err, "note: the restore of stream %s is not complete, "+
+						"so records may be missing\n", st.Name)
 				}
 			}
 			request.PageToken = got.GetNextPageToken()
@@ -69,7 +72,8 @@ func (v *sub) noteRestoring(ctx context.Context, streams []client.Stream) {
 // notePause says why a member of a paused consumer gets no records. c may be nil.
 func (v *sub) notePause(c *adminv1.Consumer) {
 	if c.GetPausedUntil() != nil && !v.quiet {
-		fmt.Fprintf(v.App.Err, "note: the %s %s is paused, so the command waits; to resume it: tidewire consumer resume %[2]s --stream %s\n",
+		fmt.Fprintf(v.App.Err, "note: the %s %s is paused, so the command waits; "+
+			"to resume it: tidewire consumer resume %[2]s --stream %s\n",
 			kindNames[c.Kind], c.Name, c.Streams[0])
 	}
 }

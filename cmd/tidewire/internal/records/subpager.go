@@ -13,7 +13,7 @@ import (
 // checksumRetries is how often a pager fetches records again that were corrupted in transit.
 const checksumRetries = 3
 
-// pager fetches one partition, page by page.
+// pager reads one partition with one Fetch call for each page.
 type pager struct {
 	cl        *client.Client
 	stream    *client.Stream
@@ -21,17 +21,23 @@ type pager struct {
 	filter    string
 
 	at      client.Start // where the next page begins
-	next    uint64       // no offset below it is left to read
+	next    uint64       // the lowest offset that is still to be read
 	corrupt int          // checksum errors since the last good page
 
 	tombstones *client.TombstoneCheck // nil: the reader needs no tombstones
 }
 
-func (p *pager) seek(offset uint64) { p.next, p.at = offset, client.FromOffset(offset) }
+// seek makes the next page begin at offset.
+func (p *pager) seek(offset uint64) {
+	p.next = offset
+	p.at = client.FromOffset(offset)
+}
 
-// fetch returns the next page; the caller then seeks past it. After an error, fetch yields the error, skips any missing
-// records, and returns no page. more reports whether reading can continue.
-func (p *pager) fetch(ctx context.Context, yield func(client.Record, error) bool, opts ...client.FetchOption) (_ *client.Fetched, more bool) {
+// fetch returns the next page, and the caller then seeks past it. After an error, fetch passes the error to yield,
+// skips any missing records, and returns no page. more reports whether reading can continue.
+func (p *pager) fetch(
+	ctx context.Context, yield func(client.Record, error) bool, opts ...client.FetchOption,
+) (_ *client.Fetched, more bool) {
 	got, err := p.cl.Fetch(ctx, p.stream.Name, p.partition, append(opts, p.at, client.Matching(p.filter), p.tombstones)...)
 	e, _ := errors.AsType[*client.Error](err)
 	gone := errors.Is(err, client.ErrOffsetRange) || errors.Is(err, client.ErrDataLoss)
@@ -46,11 +52,20 @@ func (p *pager) fetch(ctx context.Context, yield func(client.Record, error) bool
 		more = true
 	case gone && e.Detail == wire.DetailTombstonesGone:
 		more = true
-	case gone && (e.Value > p.next || e.Value == p.next && p.at != client.FromOffset(p.next)): // or at is before next
+	case gone && p.advancesTo(e.Value): // e.Value is the offset at which the records continue
 		p.seek(e.Value)
 		more = true
-	case !errors.Is(err, client.ErrDenied): // for that one, run says what the user can do
+	case !errors.Is(err, client.ErrDenied): // ErrDenied stays as it is, so that run can add advice
 		err = fmt.Errorf("%s: %s", p.stream.Name, cli.Reason(err))
 	}
 	return nil, yield(client.Record{}, err) && more
+}
+
+// advancesTo reports whether a seek to offset would make progress. A seek to p.next does so unless p.at is that
+// offset already.
+func (p *pager) advancesTo(offset uint64) bool {
+	if offset == p.next {
+		return p.at != client.FromOffset(p.next)
+	}
+	return offset > p.next
 }

@@ -19,7 +19,7 @@ import (
 //
 // One goroutine may write while another one calls taken.
 type pipe struct {
-	to       io.Writer // leads to fd
+	to       io.Writer // the writer whose bytes end up in fd
 	fd       int
 	isSocket bool
 
@@ -27,7 +27,8 @@ type pipe struct {
 	writing atomic.Bool   // a write is running, or has failed
 }
 
-var errReaderGone = errors.New("the process that reads the output has exited; the records that it has not read are redelivered")
+var errReaderGone = errors.New(
+	"the process that reads the output has exited; the records that it has not read are redelivered")
 
 // pipeBehind returns the pipe to which w writes, or nil.
 func pipeBehind(w io.Writer) *pipe {
@@ -58,8 +59,8 @@ func (p *pipe) end() uint64 {
 	return p.written.Load()
 }
 
-// taken returns how many of the written bytes the other process has read, at least. It also returns an error if the
-// process has exited before it had read all of them.
+// taken returns a lower bound for the number of bytes that the other process has read. It also returns an error if
+// that process has exited without reading all bytes.
 func (p *pipe) taken() (uint64, error) {
 	if p == nil {
 		return 0, nil
@@ -73,7 +74,8 @@ func (p *pipe) taken() (uint64, error) {
 	if p.isSocket {
 		// The kernel discards what a closed socket has not read. It then sets an error, which a write may clear.
 		events := p.events()
-		if events&unix.POLLERR != 0 || events != 0 && p.writing.Load() {
+		hasError := events&unix.POLLERR != 0
+		if hasError || (events != 0 && p.writing.Load()) {
 			return 0, outputFailed(errReaderGone)
 		}
 	}
@@ -97,9 +99,10 @@ func (p *pipe) events() int16 {
 	}
 }
 
-// No event says that a pipe is empty, so drain polls. It pauses for a part of the time that it has waited.
+// No event says that a pipe is empty, so drain polls. It spins for spinTime, and then pauses for an eighth of the
+// time that it has waited so far, up to longestPause.
 const (
-	spinTime     = 50 * time.Microsecond // a pause takes at least as long
+	spinTime     = 50 * time.Microsecond // even the shortest pause would take this long
 	longestPause = 20 * time.Millisecond
 )
 

@@ -22,30 +22,36 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// readPresent prints what filter selects of what there is now, or the last of that, and goes on with what follows unless told not to.
-func (v *sub) readPresent(ctx context.Context, cl *client.Client, filter string, start client.Start, write func([]byte, *client.Record) []byte) error {
+// readPresent fetches and prints the matching records that exist now, or with --last the newest of them. Unless
+// --no-follow is given, it then continues with new records.
+func (v *sub) readPresent(
+	ctx context.Context, cl *client.Client, filter string, start client.Start, write func([]byte, *client.Record) []byte,
+) error {
 	asking, cancel := v.Request(ctx)
 	defer cancel()
 	from := func(*client.Stream, uint32) client.Start { return start }
 	streams, err := v.servedStreams(asking, cl, filter)
 	if err == nil && (v.last > 0 || v.from == "last") {
-		if from, err = lastOf(asking, cl, filter, int(max(v.last, 1))); err == nil {
-			streams, err = v.servedStreams(asking, cl, filter) // the last records may be newer than the first ends
+		from, err = lastOf(asking, cl, filter, int(max(v.last, 1)))
+		if err == nil {
+			streams, err = v.servedStreams(asking, cl, filter) // again, so that the end offsets include those records
 		}
 	}
-	if offset, number := strconv.ParseUint(v.from, 10, 64); err == nil && number == nil {
-		if err = checkOffset(streams, filter, offset); err == nil && len(streams) > 0 {
+	if offset, parseErr := strconv.ParseUint(v.from, 10, 64); err == nil && parseErr == nil {
+		err = checkOffset(streams, filter, offset)
+		if err == nil && len(streams) > 0 {
 			p := &streams[0].Partitions[0]
 			p.LogStart = min(p.LogStart, offset) // so a range that retention has deleted is reported as missing
 		}
 	}
 	if err == nil && v.until.end > 0 {
-		err = checkOnePartition(streams, fmt.Sprintf("cannot read %s until offset %s", filter, prose.Count(v.until.end-1)), "--until a time")
+		err = checkOnePartition(streams, fmt.Sprintf("cannot read %s until offset %s",
+			filter, prose.Count(v.until.end-1)), "--until a time")
 	}
 	if err == nil {
 		err = v.until.clip(ctx, v.Connection, cl, streams, filter)
 	}
-	if _, worded := errors.AsType[*problem.Error](err); worded {
+	if _, isProblem := errors.AsType[*problem.Error](err); isProblem {
 		return err
 	}
 	if err != nil {
@@ -59,7 +65,7 @@ func (v *sub) readPresent(ctx context.Context, cl *client.Client, filter string,
 	if v.noFollow && !v.until.given() {
 		replaces = func(st *client.Stream) bool { return mayKeepLatest(ctx, v.Connection, st) }
 	}
-	records := present(ctx, cl, streams, filter, from, replaces, v.needsTombstones())
+	records := fetchStreams(ctx, cl, streams, filter, from, replaces, v.needsTombstones())
 	if v.last > 0 {
 		records = newest(records, int(v.last), v.shortened)
 	}
@@ -71,43 +77,52 @@ func (v *sub) readPresent(ctx context.Context, cl *client.Client, filter string,
 		st := &streams[0]
 		p := streams[0].Partitions[0]
 		if v.until.end > p.HighWatermark && !v.quiet {
-			fmt.Fprintf(v.App.Err, "the next record of %s/%d gets offset %s; waiting for offset %s\n", st.Name, p.Number, prose.Count(p.HighWatermark), prose.Count(v.until.end-1))
+			fmt.Fprintf(v.App.Err, "the next record of %s/%d gets offset %s; waiting for offset %s\n",
+				st.Name, p.Number, prose.Count(p.HighWatermark), prose.Count(v.until.end-1))
 		}
 		defer v.WatchLeaders(cl.Unreachable)()
 		pages := &pager{cl: cl, stream: st, partition: p.Number, filter: filter, tombstones: new(client.TombstoneCheck)}
 		pages.seek(p.HighWatermark)
 		return v.read(ctx, filter, concat(records, v.until.polled(ctx, pages)), v.sink(write))
 	}
-	var ends []client.Position // of what is present
+	var ends []client.Position // the subscription begins where the fetched records end
 	for i := range streams {
 		st := &streams[i]
 		for _, p := range st.Partitions {
-			ends = append(ends, client.Position{Stream: st.Name, StreamID: st.ID, Partition: p.Number, Offset: p.HighWatermark})
+			ends = append(ends, client.Position{
+				Stream:    st.Name,
+				StreamID:  st.ID,
+				Partition: p.Number,
+				Offset:    p.HighWatermark,
+			})
 		}
 	}
 	return v.follow(ctx, cl, filter, client.FromPositions(ends), records, write)
 }
 
-// needsTombstones reports whether the user is told of tombstones that compaction has removed from the present records.
-// A look at the last records, or at a single one, starts at an offset too, but continues no earlier read.
+// needsTombstones reports whether to warn the user if compaction has removed tombstones from the range that is
+// read. That matters only if the read continues an earlier one, which a look at the last records or at a single
+// offset does not.
 func (v *sub) needsTombstones() bool {
 	oneOffset := v.until.end > 0 && v.from == strconv.FormatUint(v.until.end-1, 10)
 	return v.last == 0 && v.from != "last" && !oneOffset
 }
 
-// mayKeepLatest reports whether a stream keeps only the newest records of each key, or no node says whether it does.
+// mayKeepLatest reports whether a stream is compacted. If no node answers, it assumes so.
 func mayKeepLatest(ctx context.Context, cn *cli.Connection, st *client.Stream) bool {
 	got := cn.Stream(ctx, &adminv1.GetStreamRequest{Id: st.ID})
 	return got == nil || got.KeepLatest > 0
 }
 
-// served lists streams. While one of their partitions has no leader, for example because nodes have just restarted, it asks again
-// until ctx ends.
-func served(ctx context.Context, list func(context.Context) ([]client.Stream, error)) (streams []client.Stream, err error) {
+// listUntilLed calls list until every partition of its streams has a leader, or ctx ends. Leaders can be missing
+// because nodes have just restarted.
+func listUntilLed(
+	ctx context.Context, list func(context.Context) ([]client.Stream, error),
+) (streams []client.Stream, err error) {
 	for {
 		next, err := list(ctx)
 		if err != nil && streams != nil && ctx.Err() != nil {
-			return streams, nil // they say which partition is missing
+			return streams, nil // the previous answer shows which partition has no leader
 		}
 		streams = next
 		if err != nil || !slices.ContainsFunc(streams, func(st client.Stream) bool {
@@ -122,7 +137,9 @@ func served(ctx context.Context, list func(context.Context) ([]client.Stream, er
 }
 
 // lastOf finds where the last n records that filter matches begin in each partition.
-func lastOf(ctx context.Context, cl *client.Client, filter string, n int) (func(*client.Stream, uint32) client.Start, error) {
+func lastOf(
+	ctx context.Context, cl *client.Client, filter string, n int,
+) (func(*client.Stream, uint32) client.Start, error) {
 	s, err := cl.Subscribe(ctx, filter, client.FromLastN(n), client.Window(1)) // it finds them before it returns
 	if err != nil {
 		return nil, err
@@ -134,19 +151,21 @@ func lastOf(ctx context.Context, cl *client.Client, filter string, n int) (func(
 	}
 	begins := map[partition]uint64{}
 	for _, p := range s.Positions() {
-		begins[partition{p.StreamID, p.Partition}] = p.Offset
+		begins[partition{stream: p.StreamID, number: p.Partition}] = p.Offset
 	}
 	return func(st *client.Stream, number uint32) client.Start {
 		if offset, ok := begins[partition{st.ID, number}]; ok {
 			return client.FromOffset(offset)
 		}
-		return client.FromFirst() // it was made since
+		return client.FromFirst() // the partition is newer
 	}, nil
 }
 
-// newest yields the last n of records, in the order in which the broker took them; those of one partition stay in their order. It keeps
-// up to 2n of them in memory, and of each only what shortened returns.
-func newest(records iter.Seq2[client.Record, error], n int, shortened func(client.Record) client.Record) iter.Seq2[client.Record, error] {
+// newest yields the last n of records, ordered by the time at which the broker stored them. The records of one
+// partition keep their order. It holds up to 2n records in memory, and of each only what shortened returns.
+func newest(
+	records iter.Seq2[client.Record, error], n int, shortened func(client.Record) client.Record,
+) iter.Seq2[client.Record, error] {
 	type taken struct {
 		client.Record
 		at time.Time // not before that of the record before it in its partition: a clock may have been set back
@@ -165,7 +184,7 @@ func newest(records iter.Seq2[client.Record, error], n int, shortened func(clien
 				}
 				continue
 			}
-			next := taken{shortened(r).Clone(), r.Stored()}
+			next := taken{Record: shortened(r).Clone(), at: r.Stored()}
 			if r.PartitionID() == last.PartitionID() && next.at.Before(last.at) {
 				next.at = last.at
 			}
@@ -184,16 +203,18 @@ func newest(records iter.Seq2[client.Record, error], n int, shortened func(clien
 	}
 }
 
-// present yields the records of those streams as they are now, one partition after the other. from is where to begin in each. replaces
-// reports whether newer records of a key remove older ones in a stream.
-func present(ctx context.Context, cl *client.Client, streams []client.Stream, filter string, from func(*client.Stream, uint32) client.Start,
+// fetchStreams yields the current records of the streams, one partition after the other. from says where to begin
+// in each. replaces reports whether a stream is compacted.
+func fetchStreams(ctx context.Context, cl *client.Client, streams []client.Stream, filter string,
+	from func(*client.Stream, uint32) client.Start,
 	replaces func(*client.Stream) bool, needsTombstones bool) iter.Seq2[client.Record, error] {
 	return func(yield func(client.Record, error) bool) {
 		for i := range streams {
 			st := &streams[i]
 			replaced := sync.OnceValue(func() bool { return replaces(st) })
 			for j := range st.Partitions {
-				if p := &st.Partitions[j]; !presentOf(ctx, cl, st, p, filter, from(st, p.Number), replaced, needsTombstones, yield) {
+				p := &st.Partitions[j]
+				if !fetchPartition(ctx, cl, st, p, filter, from(st, p.Number), replaced, needsTombstones, yield) {
 					return
 				}
 			}
@@ -201,17 +222,19 @@ func present(ctx context.Context, cl *client.Client, streams []client.Stream, fi
 	}
 }
 
-// errNotServed is said of a partition that nobody can look into.
+// errNotServed returns the error for a partition without a leader.
 func errNotServed(st *client.Stream, p *client.Partition) error {
 	return fmt.Errorf("stream %s, partition %d is not served at the moment: try again", st.Name, p.Number)
 }
 
-// presentOf yields those of one partition, and reports whether there may be more. Errors are yielded as a subscription does, with the
-// offset behind what is missing.
+// fetchPartition yields the current records of one partition, and reports whether the caller should continue. It
+// yields errors as a subscription does, with the offset after the missing records.
 //
-// A record above the end may replace one below it during the reading, which would then lack that key. So if records are missing from an answer of
-// such a stream, the end moves to where the partition ended at that time. A backup does the same.
-func presentOf(ctx context.Context, cl *client.Client, st *client.Stream, p *client.Partition, filter string, at client.Start, replaced func() bool,
+// In a compacted stream, a new record above the end may replace one below it during the read, which would then lack
+// that key. So if records are missing from an answer of such a stream, the end moves to the partition's end at that
+// time. A backup does the same.
+func fetchPartition(ctx context.Context, cl *client.Client, st *client.Stream, p *client.Partition, filter string,
+	at client.Start, replaced func() bool,
 	needsTombstones bool, yield func(client.Record, error) bool) bool {
 	if p.Leader == 0 {
 		yield(client.Record{}, errNotServed(st, p))
@@ -230,7 +253,8 @@ func presentOf(ctx context.Context, cl *client.Client, st *client.Stream, p *cli
 			continue
 		}
 		next := pages.next
-		if got.HighWatermark > end && next+uint64(len(got.Records)) < got.Next && replaced() {
+		hasGaps := next+uint64(len(got.Records)) < got.Next
+		if got.HighWatermark > end && hasGaps && replaced() {
 			end = got.HighWatermark
 		}
 		for i := range got.Records {
@@ -243,7 +267,8 @@ func presentOf(ctx context.Context, cl *client.Client, st *client.Stream, p *cli
 			}
 		}
 		if got.Next <= next && len(got.Records) == 0 {
-			yield(client.Record{}, fmt.Errorf("stream %s, partition %d: no replica that answers has offsets %d to %d: try again", st.Name, p.Number, next, end-1))
+			yield(client.Record{}, fmt.Errorf("stream %s, partition %d: "+
+				"no replica that answers has offsets %d to %d: try again", st.Name, p.Number, next, end-1))
 			return false
 		}
 		pages.seek(got.Next)
@@ -251,9 +276,10 @@ func presentOf(ctx context.Context, cl *client.Client, st *client.Stream, p *cli
 	return true
 }
 
-// servedStreams is the function served, but fails if a partition that filter selects still has no leader when the time of ctx is over.
+// servedStreams lists the streams and partitions that filter and --partition select. It waits for their leaders,
+// and fails if one is still missing at the deadline of ctx.
 func (v *sub) servedStreams(ctx context.Context, cl *client.Client, filter string) ([]client.Stream, error) {
-	streams, err := served(ctx, func(ctx context.Context) ([]client.Stream, error) {
+	streams, err := listUntilLed(ctx, func(ctx context.Context) ([]client.Stream, error) {
 		streams, err := cl.StreamsMatching(ctx, filter)
 		if err != nil {
 			return nil, err
@@ -274,7 +300,8 @@ func (v *sub) servedStreams(ctx context.Context, cl *client.Client, filter strin
 	return streams, nil
 }
 
-// whyNotServed is errNotServed with the nodes that are down, if the admin API tells them.
+// whyNotServed returns the error for a partition without a leader. It names the nodes that are down, if the admin
+// API reports them.
 func whyNotServed(ctx context.Context, cn *cli.Connection, cl *client.Client, st *client.Stream, p *client.Partition) error {
 	var down []string
 	for _, at := range cn.Stream(ctx, &adminv1.GetStreamRequest{Id: st.ID}).GetPartitionStates() {
@@ -288,7 +315,9 @@ func whyNotServed(ctx context.Context, cn *cli.Connection, cl *client.Client, st
 	case 0:
 		return cmp.Or(cl.Unreachable(), errNotServed(st, p))
 	case 1:
-		return fmt.Errorf("stream %s, partition %d has no leader, because node %s is down: start it", st.Name, p.Number, down[0])
+		return fmt.Errorf("stream %s, partition %d has no leader, because node %s is down: start it",
+			st.Name, p.Number, down[0])
 	}
-	return fmt.Errorf("stream %s, partition %d has no leader, because nodes %s are down: start them", st.Name, p.Number, strings.Join(down, " and "))
+	return fmt.Errorf("stream %s, partition %d has no leader, because nodes %s are down: start them",
+		st.Name, p.Number, strings.Join(down, " and "))
 }

@@ -35,13 +35,18 @@ func (p *partitionFlag) Type() string   { return "N" }
 func (p *partitionFlag) Set(text string) error {
 	stream, digits, named := strings.Cut(text, "/")
 	if !named {
-		stream, digits = "", text
+		stream = ""
+		digits = text
 	}
 	number, err := strconv.ParseUint(digits, 10, 32)
-	if err != nil || named && stream == "" {
-		return &config.ValueError{Text: text, Why: "is not one partition", Todo: "write its number (3), or its stream and number (orders/3)"}
+	if err != nil || (named && stream == "") {
+		return &config.ValueError{
+			Text: text,
+			Why:  "is not one partition",
+			Todo: "write its number (3), or its stream and number (orders/3)",
+		}
 	}
-	*p = partitionFlag{text, stream, uint32(number)}
+	*p = partitionFlag{text: text, stream: stream, number: uint32(number)}
 	return nil
 }
 
@@ -52,7 +57,12 @@ func (p *partitionFlag) narrow(streams []client.Stream, filter string) ([]client
 	}
 	refuse := func(code wire.Code, todo, format string, args ...any) ([]client.Stream, error) {
 		return nil, &problem.Error{ID: explain.Wire(uint16(code)), What: "cannot read partition " + p.text,
-			Err: cli.Concerning(fmt.Errorf(format, args...), wire.About{Stream: p.stream, Subject: filter, Partition: p.number, HasPartition: true}), Todo: todo}
+			Err: cli.Concerning(fmt.Errorf(format, args...), wire.About{
+				Stream:       p.stream,
+				Subject:      filter,
+				Partition:    p.number,
+				HasPartition: true,
+			}), Todo: todo}
 	}
 	var names []string
 	for i := range streams {
@@ -63,14 +73,16 @@ func (p *partitionFlag) narrow(streams []client.Stream, filter string) ([]client
 	case len(streams) == 0:
 		return refuse(wire.CodeUnknownStream, "see `tidewire stream ls`", "no stream captures %s", filter)
 	case p.stream != "" && at < 0:
-		return refuse(wire.CodeUnknownStream, "see `tidewire stream ls`", "%s selects %s, but no stream %s", filter, prose.SomeNames(names), p.stream)
+		return refuse(wire.CodeUnknownStream, "see `tidewire stream ls`", "%s selects %s, but no stream %s",
+			filter, prose.SomeNames(names), p.stream)
 	case p.stream == "" && len(streams) > 1:
 		return refuse(wire.CodeUnknownPart, fmt.Sprintf("name the stream, as in --partition %s/%d", names[0], p.number),
 			"%s selects several streams: %s", filter, prose.SomeNames(names))
 	}
 	st := streams[max(at, 0)]
 	if count := len(st.Partitions); int64(p.number) >= int64(count) {
-		return refuse(wire.CodeUnknownPart, "see `tidewire stream show "+st.Name+"`", "stream %s has %s, numbered from 0", st.Name, prose.Plural(count, "partition"))
+		return refuse(wire.CodeUnknownPart, "see `tidewire stream show "+st.Name+"`",
+			"stream %s has %s, numbered from 0", st.Name, prose.Plural(count, "partition"))
 	}
 	st.Partitions = st.Partitions[p.number:][:1]
 	return []client.Stream{st}, nil
@@ -79,7 +91,7 @@ func (p *partitionFlag) narrow(streams []client.Stream, filter string) ([]client
 // bound is where --until ends the reading. At most one field is set; the zero value never ends it.
 type bound struct {
 	end  uint64    // the offset after the last one to print
-	time time.Time // when the last record to print may have been stored
+	time time.Time // the latest time at which a printed record may have been stored
 }
 
 // commitGrace is how long sub keeps reading after the time of --until. A record gets its time before it is committed.
@@ -89,7 +101,7 @@ func (b bound) given() bool { return b != bound{} }
 
 // excludes reports whether r is after the bound. All later records of its partition then are too.
 func (b bound) excludes(r *client.Record) bool {
-	return b.reached(r.Offset) || !b.time.IsZero() && r.Stored().After(b.time)
+	return b.reached(r.Offset) || (!b.time.IsZero() && r.Stored().After(b.time))
 }
 
 func (b bound) reached(offset uint64) bool { return b.end > 0 && offset >= b.end }
@@ -104,33 +116,40 @@ func (v *sub) parseUntil(from cli.Place, now time.Time) (bound, error) {
 	at, err := cli.ParsePlace("--until", "", v.untilText, now)
 	if ahead, ok := strings.CutPrefix(strings.TrimSpace(v.untilText), "+"); ok {
 		var d time.Duration
-		if d, err = config.ParseDuration(ahead); err != nil {
+		d, err = config.ParseDuration(ahead)
+		if err != nil {
 			return bound{}, fmt.Errorf("--until %w", err)
 		}
 		at = cli.Place{Since: now.Add(d)}
 	}
-	last, noOffset := strconv.ParseUint(at.Word, 10, 64)
+	last, parseErr := strconv.ParseUint(at.Word, 10, 64)
+	isOffset := parseErr == nil
 	first, _ := strconv.ParseUint(from.Word, 10, 64)
+	timeBeforeStart := at.Since.Before(from.Since) || (from.Word == "next" && at.Since.Before(now))
 	switch {
 	case err != nil && !errors.Is(err, cli.ErrNoPlace):
 		return bound{}, err
-	case noOffset != nil && at.Since.IsZero():
-		return bound{}, fmt.Errorf("--until %q is not an offset (4711), a time (2026-01-02 15:04), how long ago (10m) or how long from now (+10m); "+
+	case !isOffset && at.Since.IsZero():
+		return bound{}, fmt.Errorf("--until %q is not an offset (4711), a time (2026-01-02 15:04), "+
+			"how long ago (10m) or how long from now (+10m); "+
 			"--no-follow ends with the newest record", v.untilText)
 	case v.last > 0:
 		return bound{}, errors.New("--last counts from the newest record, so it excludes --until: give --from")
-	case noOffset == nil && last < first:
+	case isOffset && last < first:
 		return bound{}, fmt.Errorf("--until %d is before --from %d", last, first)
-	case noOffset != nil && (at.Since.Before(from.Since) || from.Word == "next" && at.Since.Before(now)):
-		return bound{}, fmt.Errorf("--until %s is before --from; a duration such as 10m means ago, and +10m means from now", v.untilText)
-	case noOffset == nil:
+	case !isOffset && timeBeforeStart:
+		return bound{}, fmt.Errorf("--until %s is before --from; a duration such as 10m means ago, "+
+			"and +10m means from now", v.untilText)
+	case isOffset:
 		return bound{end: min(last, math.MaxUint64-1) + 1}, v.clarify("until", at)
 	}
 	return bound{time: at.Since}, v.clarify("until", at)
 }
 
 // clip lowers the high watermark of each partition to the bound.
-func (b bound) clip(ctx context.Context, cn *cli.Connection, cl *client.Client, streams []client.Stream, filter string) error {
+func (b bound) clip(
+	ctx context.Context, cn *cli.Connection, cl *client.Client, streams []client.Stream, filter string,
+) error {
 	if !b.given() {
 		return nil
 	}
@@ -157,8 +176,11 @@ func (b bound) clip(ctx context.Context, cn *cli.Connection, cl *client.Client, 
 }
 
 // offsetAfter returns an offset that separates the matching records stored up to t from the later ones.
-func offsetAfter(ctx context.Context, cl *client.Client, stream string, partition uint32, filter string, t time.Time) (uint64, error) {
-	got, err := cl.Fetch(ctx, stream, partition, client.FromTime(t.Add(time.Millisecond)), client.Matching(filter), client.MaxBytes(1),
+func offsetAfter(
+	ctx context.Context, cl *client.Client, stream string, partition uint32, filter string, t time.Time,
+) (uint64, error) {
+	got, err := cl.Fetch(ctx, stream, partition, client.FromTime(t.Add(time.Millisecond)), client.Matching(filter),
+		client.MaxBytes(1),
 		client.Linearizable()) // a lagging replica would answer with its own end
 	if e, ok := errors.AsType[*client.Error](err); ok && e.Code == wire.CodeDataLoss {
 		return e.Value, nil // the lost records may be in the range, so the reading reports them
@@ -178,7 +200,13 @@ func (b bound) subscribed(ctx context.Context, s *client.Subscription) iter.Seq2
 		return s.All(ctx)
 	}
 	return func(yield func(client.Record, error) bool) {
-		pass := func(r client.Record, err error) bool { return err == nil && b.excludes(&r) || yield(r, err) }
+		// pass yields a record unless it is after the bound, and reports whether to continue.
+		pass := func(r client.Record, err error) bool {
+			if err == nil && b.excludes(&r) {
+				return true
+			}
+			return yield(r, err)
+		}
 		waiting, cancel := context.WithDeadline(ctx, b.time.Add(commitGrace))
 		defer cancel()
 		for r, err := range s.All(waiting) {
@@ -189,7 +217,7 @@ func (b bound) subscribed(ctx context.Context, s *client.Subscription) iter.Seq2
 				return
 			}
 		}
-		s.CatchUp(ctx)(pass)
+		s.CatchUp(ctx)(pass) // the records that were stored in time, but have not arrived yet
 	}
 }
 

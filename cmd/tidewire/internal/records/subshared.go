@@ -25,7 +25,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// checkShared checks the flags --as and --queue.
+// checkShared checks the flags --as and --queue, with which sub shares the records with other members of a consumer
+// group or a queue.
 func (v *sub) checkShared(c *cobra.Command) error {
 	name, flag := v.as, "--as"
 	if c.Flags().Changed("queue") {
@@ -45,8 +46,11 @@ func (v *sub) checkShared(c *cobra.Command) error {
 }
 
 // readShared prints records as a member of a consumer or queue. The filters are sorted.
-func (v *sub) readShared(ctx context.Context, cl *client.Client, filters []string, start client.Start, write func([]byte, *client.Record) []byte) error {
-	old := v.existing(ctx, cl, filters)
+func (v *sub) readShared(
+	ctx context.Context, cl *client.Client, filters []string, start client.Start,
+	write func([]byte, *client.Record) []byte,
+) error {
+	old := v.existingConsumer(ctx, cl, filters)
 	asking, cancel := v.Request(ctx)
 	defer cancel()
 	named := strings.Join(filters, " and ")
@@ -58,7 +62,7 @@ func (v *sub) readShared(ctx context.Context, cl *client.Client, filters []strin
 	if err == nil {
 		joined, err = v.join(asking, cl, filters, start)
 	}
-	if _, worded := errors.AsType[*problem.Error](err); worded {
+	if _, isProblem := errors.AsType[*problem.Error](err); isProblem {
 		return err
 	}
 	if err != nil {
@@ -66,7 +70,7 @@ func (v *sub) readShared(ctx context.Context, cl *client.Client, filters []strin
 	}
 	v.notePause(old)
 	for _, filter := range filters {
-		v.sayIfNone(asking, cl, filter)
+		v.noteIfNoStream(asking, cl, filter)
 	}
 	// With this, a write to a closed pipe fails and does not end the process, which still has to commit and leave.
 	brokenPipe := make(chan os.Signal, 1)
@@ -75,20 +79,26 @@ func (v *sub) readShared(ctx context.Context, cl *client.Client, filters []strin
 	out, piped := v.directSink(write)
 	records, out := joined.serve(ctx, out, piped)
 	err = v.read(ctx, named, records, out)
-	if left := joined.Close(); err == nil && left != nil {
-		return &problem.Error{ID: explain.ReadingStopped, What: "some of these records may be redelivered", Err: v.WithTrouble(left)}
+	closeErr := joined.Close()
+	if err == nil && closeErr != nil {
+		return &problem.Error{
+			ID:   explain.ReadingStopped,
+			What: "some of these records may be redelivered",
+			Err:  v.WithTrouble(closeErr),
+		}
 	}
 	return err
 }
 
 // member is a member of a consumer group or a queue.
 type member interface {
-	// serve returns the records, and a sink that passes them to out. It commits or acks those that out has taken, and that
-	// have left the pipe.
+	// serve returns the records, and a sink that passes them to out. The member commits or acks a record once out has
+	// accepted it and the next process has read it from the pipe.
 	serve(ctx context.Context, out sink, piped *pipe) (iter.Seq2[client.Record, error], sink)
 	Close() error
 }
 
+// join joins the consumer group of --as, or the queue of --queue.
 func (v *sub) join(ctx context.Context, cl *client.Client, filters []string, start client.Start) (member, error) {
 	more := client.MoreFilters(filters[1:]...)
 	if v.as != "" {
@@ -103,7 +113,7 @@ func (v *sub) join(ctx context.Context, cl *client.Client, filters []string, sta
 	return &queueWorker{Queue: q, app: v.App}, err
 }
 
-// checkSharedOffset is checkOffset for the streams of all filters, if --from is an offset.
+// checkSharedOffset checks the offset of --from against the streams of all filters, if --from is an offset.
 func (v *sub) checkSharedOffset(ctx context.Context, cl *client.Client, filters []string) error {
 	offset, notNumber := strconv.ParseUint(v.from, 10, 64)
 	if notNumber != nil {
@@ -122,14 +132,17 @@ func (v *sub) checkSharedOffset(ctx context.Context, cl *client.Client, filters 
 	return checkOffset(slices.Collect(maps.Values(all)), strings.Join(filters, " and "), offset)
 }
 
-// existing returns the consumer that the command is about to join, or nil if it is new or the admin API does not tell.
-// If several consumers have the name, it chooses one whose stream the filters select.
-func (v *sub) existing(ctx context.Context, cl *client.Client, filters []string) *adminv1.Consumer {
-	ctx, cancel := v.Request(ctx) // a partitioned node can use all of it, and the join then tries another node
+// existingConsumer returns the consumer that the command is about to join, or nil if it is new or the admin API
+// gives no answer. If several consumers have the name, it chooses one whose stream the filters select.
+func (v *sub) existingConsumer(ctx context.Context, cl *client.Client, filters []string) *adminv1.Consumer {
+	// This call gets its own timeout. A partitioned node can use up all of it, and the join then tries another node.
+	ctx, cancel := v.Request(ctx)
 	defer cancel()
 	one, err := v.Consumer(ctx, "", cmp.Or(v.as, v.queue))
 	switch {
-	case err != nil, diagnose.ReadsNoStream(one): // the join says what is wrong; without a stream, there are no offsets to protect
+	case err != nil: // the join reports what is wrong
+		return nil
+	case diagnose.ReadsNoStream(one): // it has no offsets to protect
 		return nil
 	case len(one.Streams) < 2 && len(one.SameName) == 0:
 		return one
@@ -137,7 +150,8 @@ func (v *sub) existing(ctx context.Context, cl *client.Client, filters []string)
 	// After an error below, the caller compares the filters of all consumers with the name, which is safe.
 	streams, _ := cl.Streams(ctx)
 	i := slices.IndexFunc(streams, func(st client.Stream) bool {
-		return slices.ContainsFunc(filters, func(f string) bool { return captures(&st, f) }) && slices.Contains(one.Streams, st.Name)
+		selected := slices.ContainsFunc(filters, func(f string) bool { return captures(&st, f) })
+		return selected && slices.Contains(one.Streams, st.Name)
 	})
 	if i >= 0 {
 		_ = v.Consumers(ctx, "", func(ctx context.Context, s adminv1.ConsumerServiceClient) error {
@@ -159,10 +173,14 @@ func checkFilters(old *adminv1.Consumer, filters []string) error {
 	if len(old.Filters) > 1 {
 		give = "each of these filters as an argument"
 	}
-	return &problem.Error{ID: explain.ConsumerRequest, What: "cannot read " + strings.Join(filters, " and "),
-		Err: cli.Concerning(fmt.Errorf("the %s %s reads %s, also for other clients", kindNames[old.Kind], old.Name, reads),
-			wire.About{Consumer: old.Name}),
-		Todo: "give " + give + ", or another name"}
+	why := fmt.Errorf("the %s %s reads %s, also for other clients", kindNames[old.Kind], old.Name, reads)
+	return &problem.Error{
+		ID:   explain.ConsumerRequest,
+		What: "cannot read " + strings.Join(filters, " and "),
+		Err:  cli.Concerning(why, wire.About{Consumer: old.Name}),
+		Todo: "give " + give + ", or another name",
+	}
 }
 
+// kindNames maps the admin API's kinds of consumers to the words for the user.
 var kindNames = map[string]string{"positions": "consumer group", "queue": "queue"}

@@ -10,7 +10,8 @@ import (
 	"github.com/tidewire/tidewire/internal/text/problem"
 )
 
-// sink takes the records that sub reads. Its errors are the two below, or are worded for the user.
+// sink is the destination of the records that sub reads: stdout, or the command of --exec. It returns
+// errRedelivered, errInterrupted, or an error that is ready to show to the user.
 type sink interface {
 	put(ctx context.Context, r *client.Record) error
 	close(ctx context.Context) error
@@ -21,13 +22,13 @@ var (
 	errInterrupted = errors.New("the user has ended the command before a record was taken")
 )
 
-// sink returns where the records of a read without a consumer go.
+// sink returns a sink that may buffer, for reading without a consumer. write formats one record.
 func (v *sub) sink(write func([]byte, *client.Record) []byte) sink {
 	if v.exec != "" {
 		return v.runner(write)
 	}
 	v.App.ExactIfPiped()
-	return &printer{cli.NewOutput(v.App.Out), write}
+	return &printer{out: cli.NewOutput(v.App.Out), write: write}
 }
 
 // directSink returns a sink that buffers nothing, and the pipe behind it, which may be nil.
@@ -43,7 +44,7 @@ func (v *sub) directSink(write func([]byte, *client.Record) []byte) (sink, *pipe
 	}
 	out := cli.NewOutput(to)
 	out.Direct = true
-	return &printer{out, write}, piped
+	return &printer{out: out, write: write}, piped
 }
 
 // printer writes records to the output.
@@ -58,6 +59,7 @@ func (p *printer) put(_ context.Context, r *client.Record) error {
 
 func (p *printer) close(context.Context) error { return outputFailed(p.out.Close()) }
 
+// outputFailed wraps an error of the output for the user. It returns nil for nil.
 func outputFailed(err error) error {
 	if err == nil {
 		return nil
