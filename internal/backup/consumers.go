@@ -15,7 +15,7 @@ type Consumer struct {
 	Data []byte `json:"data"` // from SavePartition of the admin API
 }
 
-// Consumers returns the names of the consumers that the backup has of the stream, in order.
+// Consumers returns the sorted names of the stream's consumers in this backup.
 func (s *Stream) Consumers() (names []string) {
 	for i := range s.Partitions {
 		for _, c := range s.Partitions[i].Consumers {
@@ -26,34 +26,39 @@ func (s *Stream) Consumers() (names []string) {
 	return slices.Compact(names)
 }
 
-// EndsBefore reports whether the broker has received all records of the backup before a time.
+// EndsBefore reports whether the broker received every record of the backup before t.
 func (m *Manifest) EndsBefore(t time.Time) bool {
 	return !slices.ContainsFunc(m.parts(), func(p part) bool { return int64(p.chunk.LastTime) >= t.UnixMilli() })
 }
 
-// AcksBefore returns the newest backup with consumers from before a time for each of the streams, by its name. It
-// leaves out the streams that have none.
+// AcksBefore finds, for each stream, the newest earlier backup that has its consumers and dates from before t. The
+// result is keyed by stream name, and lacks the streams without such a backup.
 //
-// A restore up to a time cannot use later acks, because it leaves out the records that these jobs have produced.
-func (m *Manifest) AcksBefore(ctx context.Context, store objects.Store, streams []Stream, t time.Time) (map[string]*Manifest, error) {
+// A restore up to a time needs these. It omits the records that were produced after t, so it must not count the
+// jobs that produced them as acked.
+func (m *Manifest) AcksBefore(
+	ctx context.Context, store objects.Store, streams []Stream, t time.Time,
+) (map[string]*Manifest, error) {
 	ids, err := IDs(ctx, store)
 	if err != nil {
 		return nil, err
 	}
 	found := make(map[string]*Manifest)
-	open := slices.DeleteFunc(slices.Clone(streams), func(st Stream) bool { return len(st.Consumers()) == 0 })
+	pending := slices.DeleteFunc(slices.Clone(streams), func(st Stream) bool { return len(st.Consumers()) == 0 })
 	for _, id := range slices.Backward(ids) {
-		if id >= m.ID || len(open) == 0 {
+		if id >= m.ID || len(pending) == 0 {
 			continue
 		}
 		old, err := Load(ctx, store, id)
 		switch {
-		case errors.Is(err, ErrDamaged), errors.Is(err, ErrNoBackup):
+		case errors.Is(err, ErrDamaged), errors.Is(err, ErrNoBackup): // try the next older backup
 		case err != nil:
 			return nil, err
 		case old.Cluster == m.Cluster && old.Began.Before(t) && old.EndsBefore(t):
-			open = slices.DeleteFunc(open, func(st Stream) bool {
-				if was := old.Stream(st.Name); was != nil && was.ID == st.ID && was.Created == st.Created && len(was.Consumers()) > 0 {
+			pending = slices.DeleteFunc(pending, func(st Stream) bool {
+				earlier := old.Stream(st.Name)
+				sameStream := earlier != nil && earlier.ID == st.ID && earlier.Created == st.Created
+				if sameStream && len(earlier.Consumers()) > 0 {
 					found[st.Name] = old
 				}
 				return found[st.Name] != nil
@@ -66,11 +71,12 @@ func (m *Manifest) AcksBefore(ctx context.Context, store objects.Store, streams 
 // mostRounds is the longest chain of work queues that readConsumed follows.
 const mostRounds = 8
 
-// readConsumed reads the streams that remove acked records, before all others.
+// readConsumed reads the streams that delete acked records, such as work queues. It runs before the other streams
+// are read.
 //
-// If a worker acks a job before the backup has read it, the backup lacks the job, so it needs the results of that job.
-// It therefore moves the marks of all streams. A result can be a job in the next such stream, so each of them allows
-// one more round.
+// If a worker acks a job before the backup has read it, the backup lacks the job, so it needs the records that the
+// job produced. After each round, readConsumed therefore raises the end offset up to which every partition is read
+// (its mark). A produced record can be a job in another work queue, so there is one round for each such stream.
 func (b *creator) readConsumed(ctx context.Context, jobs []*job) error {
 	consumed := slices.DeleteFunc(slices.Clone(jobs), func(j *job) bool { return !j.stream.Consumed })
 	for range min(len(consumed), mostRounds) {
@@ -85,8 +91,8 @@ func (b *creator) readConsumed(ctx context.Context, jobs []*job) error {
 			return err
 		}
 		for _, j := range jobs {
-			if now := marks[j.stream.ID]; j.number < len(now) && now[j.number].End > j.part.End {
-				j.part.End = now[j.number].End
+			if ranges := marks[j.stream.ID]; j.number < len(ranges) && ranges[j.number].End > j.part.End {
+				j.part.End = ranges[j.number].End
 				j.estimate(j.from)
 			}
 		}

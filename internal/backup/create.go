@@ -26,33 +26,34 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// ChunkBytes is about the size of the largest objects with records.
+// ChunkBytes is the approximate size limit of a chunk, which is one object with records of a partition.
 const ChunkBytes = 32 << 20
 
 const (
-	// mostSmall is how many small chunks may follow each other at the end of a partition. The next backup then writes them anew, as one.
+	// If a partition ends with mostSmall or more chunks below smallChunk bytes, the next backup does not reuse them,
+	// and so merges them.
 	mostSmall  = 16
 	smallChunk = 4 << 20
-	// thinsAfter is the age of a backup from which on a stream that keeps the newest records of each key is read as a whole. The cluster keeps the
-	// deletion of a key for a day. Without the deletion, an older chunk would bring the key back.
-	thinsAfter = 12 * time.Hour
-	// readPatience is how long a partition may give no records before the backup fails.
-	readPatience = 2 * time.Minute
+	// compactedReuseAge limits the age of a backup whose chunks are reused for a compacted stream. The cluster keeps a
+	// tombstone for a day. If a backup missed it, the older chunk would bring the key back.
+	compactedReuseAge = 12 * time.Hour
+	// readTimeout is how long a partition may deliver no records before the backup fails.
+	readTimeout = 2 * time.Minute
 	// lagPause is the time between two reads from a replica that does not have the records yet.
 	lagPause = 50 * time.Millisecond
 )
 
 // Source is the cluster that is backed up.
 type Source interface {
-	// FetchRuns is that of client.Client.
+	// FetchRuns reads records as client.Client.FetchRuns does.
 	FetchRuns(ctx context.Context, stream string, partition uint32, from uint64) (*client.Runs, error)
 }
 
 // Creation says what to back up.
 type Creation struct {
 	Source Source
-	// Cluster, Version, Streams, Rules, Quotas and Revocations go into the manifest. Partitions have Start and End: what the cluster had acknowledged
-	// when the backup began.
+	// These fields go into the manifest. The caller sets Start and End of each partition to the offsets that the
+	// cluster had acknowledged when the backup began. End is called the partition's mark.
 	Cluster, Version string
 	Began            time.Time
 	Streams          []Stream
@@ -60,8 +61,8 @@ type Creation struct {
 	Quotas           []Quota
 	Revocations      []Revocation
 
-	// Marks returns where the partitions end now, by the ID of their stream. It returns nothing if no Consumed stream has
-	// removed a record since the last marks. nil: the marks stay.
+	// Marks returns the current offsets of the partitions, by the ID of their stream. It returns nil if no Consumed
+	// stream has removed a record since the last marks. If Marks is nil, readConsumed raises no marks.
 	Marks func(context.Context) (map[uint64][]Partition, error)
 	// Compacted returns the IDs of the streams that are compacted now. nil: none becomes so during the backup.
 	Compacted func(context.Context) ([]uint64, error)
@@ -69,7 +70,8 @@ type Creation struct {
 	Full     bool // use no records of earlier backups
 	Parallel int  // partitions that are read at a time; default 4, each with about twice ChunkBytes of memory
 	Rate     int  // bytes a second that are read at most; 0: no limit
-	// Note is called with what the user should know, such as a stream that was deleted meanwhile. It may be called by several goroutines.
+	// Note is called with what the user should know, such as a stream that was deleted meanwhile. It may be called by
+	// several goroutines.
 	Note func(string)
 	// Progress counts the records. It may be nil.
 	Progress *Progress
@@ -85,7 +87,8 @@ type Result struct {
 	NewBytes   int64
 }
 
-// Create makes a backup. After an error there is none, but the next one continues where this one has ended.
+// Create makes a backup. After an error there is no new backup, but the next call reuses the chunks that this one
+// has stored.
 func (c *Creation) Create(ctx context.Context, store objects.Store) (*Result, error) {
 	if c.Parallel == 0 {
 		c.Parallel = 4
@@ -96,11 +99,16 @@ func (c *Creation) Create(ctx context.Context, store objects.Store) (*Result, er
 	if c.Note == nil {
 		c.Note = func(string) {}
 	}
-	b := &creator{Creation: c, store: store, started: time.Now().Round(0), limit: rate.NewLimiter(rate.Inf, archive.MaxBlockBytes)}
+	b := &creator{
+		Creation: c,
+		store:    store,
+		started:  time.Now().Round(0),
+		limit:    rate.NewLimiter(rate.Inf, archive.MaxBlockBytes),
+	}
 	if c.Rate > 0 {
 		b.limit.SetLimit(rate.Limit(c.Rate))
 	}
-	if err := b.earlier(ctx); err != nil {
+	if err := b.findPrevious(ctx); err != nil {
 		return nil, err
 	}
 	var jobs []*job
@@ -124,8 +132,16 @@ func (c *Creation) Create(ctx context.Context, store objects.Store) (*Result, er
 	if err := c.checkNotCompacted(ctx); err != nil {
 		return nil, err
 	}
-	m := &Manifest{Format: manifestFormat, Cluster: c.Cluster, Version: c.Version, Began: c.Began.UTC(), Ended: time.Now().UTC(), Rules: c.Rules, Quotas: c.Quotas,
-		Revocations: c.Revocations}
+	m := &Manifest{
+		Format:      manifestFormat,
+		Cluster:     c.Cluster,
+		Version:     c.Version,
+		Began:       c.Began.UTC(),
+		Ended:       time.Now().UTC(),
+		Rules:       c.Rules,
+		Quotas:      c.Quotas,
+		Revocations: c.Revocations,
+	}
 	for i := range c.Streams {
 		if _, gone := b.gone.Load(c.Streams[i].ID); !gone {
 			m.Streams = append(m.Streams, c.Streams[i])
@@ -137,7 +153,8 @@ func (c *Creation) Create(ctx context.Context, store objects.Store) (*Result, er
 	if slices.ContainsFunc(m.parts(), func(p part) bool { return p.chunk.Large }) {
 		m.Format = largeFormat
 	}
-	faults, err := m.Verify(ctx, store, true, nil)
+	const quick = true
+	faults, err := m.Verify(ctx, store, quick, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -147,11 +164,12 @@ func (c *Creation) Create(ctx context.Context, store objects.Store) (*Result, er
 	if err := m.write(ctx, store); err != nil {
 		return nil, err
 	}
-	return &Result{m, b.records.Load(), b.bytes.Load()}, nil
+	return &Result{Manifest: m, NewRecords: b.records.Load(), NewBytes: b.bytes.Load()}, nil
 }
 
-// readAll reads the partitions. A purge that overtakes the backup in one partition of a KV bucket leaves tombstones in
-// the others, after their marks. So those are then read to their ends.
+// readAll reads all partitions. A purge of a KV bucket can delete records of one partition before the backup has
+// read them, and then leaves tombstones in the other partitions, after their marks. readAll therefore continues
+// reading all partitions of such a bucket, up to their current ends.
 func (b *creator) readAll(ctx context.Context, jobs []*job) error {
 	for len(jobs) > 0 {
 		if err := each(ctx, b.Parallel, jobs, (*job).readChecked); err != nil {
@@ -160,7 +178,8 @@ func (b *creator) readAll(ctx context.Context, jobs []*job) error {
 		purged := make(map[*Stream]bool)
 		for _, j := range jobs {
 			purged[j.stream] = purged[j.stream] || j.overtaken
-			j.overtaken, j.toEnd = false, true
+			j.overtaken = false
+			j.toEnd = true
 		}
 		jobs = slices.DeleteFunc(jobs, func(j *job) bool { return !purged[j.stream] })
 	}
@@ -180,6 +199,7 @@ func each[T any](ctx context.Context, parallel int, items []T, f func(T, context
 	return g.Wait()
 }
 
+// creator has the state that all jobs of one call of Create share.
 type creator struct {
 	*Creation
 	store   objects.Store
@@ -198,8 +218,9 @@ type earlier struct {
 	id     string
 }
 
-// earlier finds each stream in the last backup that has it. Only a few backups are looked at, in case that each had other streams.
-func (b *creator) earlier(ctx context.Context) error {
+// findPrevious finds each stream in the last backup that has it. Backups can have different streams, so it looks at
+// several, but only at the newest few.
+func (b *creator) findPrevious(ctx context.Context) error {
 	b.before = map[uint64]*earlier{}
 	if b.Full {
 		return nil
@@ -209,7 +230,8 @@ func (b *creator) earlier(ctx context.Context) error {
 		return err
 	}
 	slices.Reverse(ids)
-	for _, id := range ids[:min(len(ids), 8)] {
+	const maxBackups = 8
+	for _, id := range ids[:min(len(ids), maxBackups)] {
 		m, err := Load(ctx, b.store, id)
 		if errors.Is(err, ErrDamaged) || errors.Is(err, ErrNoBackup) {
 			b.Note(fmt.Sprintf("backup %s is not used: %v", id, err))
@@ -228,7 +250,7 @@ func (b *creator) earlier(ctx context.Context) error {
 				continue
 			}
 			if at := slices.IndexFunc(m.Streams, func(s Stream) bool { return s.ID == want }); at >= 0 {
-				b.before[want] = &earlier{&m.Streams[at], m.Began, m.ID}
+				b.before[want] = &earlier{stream: &m.Streams[at], began: m.Began, id: m.ID}
 			} else {
 				missing = true
 			}
@@ -265,17 +287,23 @@ func (j *job) reuse(ctx context.Context) error {
 		return nil
 	}
 	before := j.before[j.stream.ID]
-	if j.stream.KeepLatest > 0 && (before == nil || j.Began.Sub(before.began) > thinsAfter) {
+	if j.stream.KeepLatest > 0 && (before == nil || j.Began.Sub(before.began) > compactedReuseAge) {
 		return nil
 	}
-	if before == nil && j.stream.Removals > 0 || before != nil && before.stream.Removals != j.stream.Removals { // older objects have removed records
+	// Reuse nothing if records were removed or erased since, because the older chunks would bring them back.
+	var removalsBefore uint64
+	if before != nil {
+		removalsBefore = before.stream.Removals
+	}
+	if removalsBefore != j.stream.Removals {
 		return nil
 	}
 	var was Partition
 	if before != nil && j.number < len(before.stream.Partitions) {
 		was = before.stream.Partitions[j.number]
 	}
-	if was.Removals != p.Removals || before != nil && before.stream.Created != j.stream.Created { // they may have erased records
+	restoredSince := before != nil && before.stream.Created != j.stream.Created
+	if was.Removals != p.Removals || restoredSince {
 		return nil
 	}
 	p.Lost = slices.Clone(was.Lost)
@@ -285,16 +313,19 @@ func (j *job) reuse(ctx context.Context) error {
 		return err
 	}
 	if n := slices.IndexFunc(chunks, func(c Chunk) bool { return sizes[c.name(j.prefix)] != c.Bytes }); n >= 0 {
-		j.Note(fmt.Sprintf("%s: %s of an earlier backup is missing or was changed: the records are read again", j.where(), chunks[n].name(j.prefix)))
+		j.Note(fmt.Sprintf("%s: %s of an earlier backup is missing or was changed: the records are read again",
+			j.where(), chunks[n].name(j.prefix)))
 		chunks = chunks[:n]
-	} else if j.stream.KeepLatest == 0 && j.stream.Removals == 0 && p.Removals == 0 { // an object does not say how many removals came before it
-		if chunks, err = j.leftOver(ctx, chunks, sizes, was.End); err != nil {
+	} else if j.stream.KeepLatest == 0 && j.stream.Removals == 0 && p.Removals == 0 {
+		// Only without removals: a chunk that no manifest lists does not say how many came before it.
+		chunks, err = j.appendLeftovers(ctx, chunks, sizes, was.End)
+		if err != nil {
 			return err
 		}
 	}
 	chunks = slices.DeleteFunc(chunks, func(c Chunk) bool { return c.End > p.End })
 	p.Lost = slices.DeleteFunc(p.Lost, func(r Range) bool { return r.End <= p.Start })
-	if same, err := j.same(ctx, chunks); err != nil || !same {
+	if same, err := j.matchesCluster(ctx, chunks); err != nil || !same {
 		p.Lost = nil
 		return err
 	}
@@ -318,21 +349,24 @@ func (j *job) useChunks(chunks []Chunk) {
 	}
 }
 
-// leftOver adds chunks that follow, and that a backup has left which did not end. It ignores those up to covered, where
-// the last backup ends: that one may have left them out because their records were erased.
-func (j *job) leftOver(ctx context.Context, chunks []Chunk, sizes map[string]int64, covered uint64) ([]Chunk, error) {
+// appendLeftovers appends the chunks that an interrupted backup has stored, as far as they continue chunks without
+// a gap. It ignores those that end at or below covered, where the last backup ends: that backup may have left them
+// out because their records were erased.
+func (j *job) appendLeftovers(ctx context.Context, chunks []Chunk, sizes map[string]int64, covered uint64) ([]Chunk, error) {
 	end := j.part.Start
 	if n := len(chunks); n > 0 {
 		end = chunks[n-1].End
 	}
 	for _, object := range slices.Sorted(maps.Keys(sizes)) {
-		name := strings.Split(strings.TrimPrefix(object, j.prefix), "-")
+		name := strings.Split(strings.TrimPrefix(object, j.prefix), "-") // FIRST-END-SUM
 		if len(name) != 3 {
 			continue
 		}
 		first, err1 := strconv.ParseUint(name[0], 10, 64)
 		last, err2 := strconv.ParseUint(name[1], 10, 64)
-		if err1 != nil || err2 != nil || last <= covered || first != end && !(len(chunks) == 0 && first <= end && last > end) {
+		continues := first == end
+		containsStart := len(chunks) == 0 && first <= end && last > end
+		if err1 != nil || err2 != nil || last <= covered || (!continues && !containsStart) {
 			continue
 		}
 		a, err := archive.Open(&objectReader{ctx: ctx, store: j.store, name: object}, sizes[object])
@@ -353,8 +387,17 @@ func (j *job) leftOver(ctx context.Context, chunks []Chunk, sizes map[string]int
 }
 
 func chunkOf(s *archive.Summary, sum string) Chunk {
-	return Chunk{First: s.First, End: s.End, Records: s.Records, Bytes: s.Bytes, FirstTime: s.FirstTime, LastTime: s.LastTime, LastEpoch: s.LastEpoch,
-		Sum: sum, Large: s.Large}
+	return Chunk{
+		First:     s.First,
+		End:       s.End,
+		Records:   s.Records,
+		Bytes:     s.Bytes,
+		FirstTime: s.FirstTime,
+		LastTime:  s.LastTime,
+		LastEpoch: s.LastEpoch,
+		Sum:       sum,
+		Large:     s.Large,
+	}
 }
 
 // objectReader reads parts of an object.
@@ -373,9 +416,9 @@ func (r *objectReader) ReadAt(b []byte, at int64) (int, error) {
 	return io.ReadFull(o, b)
 }
 
-// same reports whether the cluster still has the last record of the chunks as it was. If a node began again with an older copy of its data, other
-// records can have the same offsets.
-func (j *job) same(ctx context.Context, chunks []Chunk) (bool, error) {
+// matchesCluster reports whether the cluster still has the last record of the chunks unchanged. If a node was
+// restarted with an older copy of its data, other records can have the same offsets.
+func (j *job) matchesCluster(ctx context.Context, chunks []Chunk) (bool, error) {
 	for n := len(chunks) - 1; n >= 0; n-- {
 		last := &chunks[n]
 		if last.Records == 0 {
@@ -407,8 +450,8 @@ func ignoreGone(err error) error {
 	return err
 }
 
-// hasNewer reports whether the cluster has a record below the end of a chunk that is newer than all records of the chunk. Times and epochs never
-// fall in a log, so it does a binary search for the last record below that end.
+// hasNewer reports whether the cluster has a record below the end of a chunk that is newer than all records of the
+// chunk. Times and epochs never fall in a log, so it does a binary search for the last record below that end.
 func (j *job) hasNewer(ctx context.Context, c *Chunk) (bool, error) {
 	for low, high := j.part.Start, c.End; low < high; {
 		middle := low + (high-low)/2
@@ -442,7 +485,8 @@ func (j *job) fetch(ctx context.Context, from uint64) (*client.Runs, error) {
 	if _, gone := j.gone.Load(j.stream.ID); gone {
 		return nil, nil
 	}
-	reading, cancel := link.WithStallTimeout(ctx, readPatience, fmt.Errorf("no node has given the records from offset %d on for %s", from, readPatience))
+	reading, cancel := link.WithStallTimeout(ctx, readTimeout,
+		fmt.Errorf("no node has given the records from offset %d on for %s", from, readTimeout))
 	defer cancel()
 	got, err := j.Source.FetchRuns(reading, j.stream.Name, uint32(j.number), from)
 	for err == nil && got.Stream == j.stream.ID && got.Next <= from && from < j.part.End { // the replica lags
@@ -453,14 +497,16 @@ func (j *job) fetch(ctx context.Context, from uint64) (*client.Runs, error) {
 			err = reading.Err()
 		}
 	}
-	if errors.Is(err, client.ErrUnknownStream) || err == nil && got.Stream != j.stream.ID {
+	recreated := err == nil && got.Stream != j.stream.ID
+	if errors.Is(err, client.ErrUnknownStream) || recreated {
 		if _, before := j.gone.Swap(j.stream.ID, true); !before {
 			j.Note(fmt.Sprintf("stream %s was deleted while the backup ran: it is left out", j.stream.Name))
 		}
 		return nil, nil
 	}
 	if err != nil {
-		if cause := context.Cause(reading); cause != nil && !errors.Is(err, cause) { // the client may have added why it has waited
+		// The client may have added why it has waited.
+		if cause := context.Cause(reading); cause != nil && !errors.Is(err, cause) {
 			err = cause
 		}
 		return nil, fmt.Errorf("%s: %w", j.where(), err)
@@ -480,25 +526,31 @@ func sizeOf(runs []wire.Run) (bytes int) {
 
 // read reads the records from j.from up to the mark, and stores them.
 //
-// A stream that keeps the newest records of each key may remove a record below the mark meanwhile, because one above it has replaced it. The
-// backup would then lack the key. So if records are missing from an answer, the mark moves to where the partition ended at that time.
-// check gets the records of such a stream, and is otherwise nil.
+// Meanwhile, a compacted stream may remove a record below the mark, because one above the mark has replaced it. The
+// backup would then lack the key. So if records are missing from an answer, the mark moves to the partition's end
+// at that time.
+//
+// For such a stream, read passes the records to check. Otherwise check is nil.
 func (j *job) read(ctx context.Context, check *keycopy.Check) error {
 	p := j.part
 	at := j.from
 	o := output{job: j}
-	for skipped, page := j.toEnd, link.FirstPage; at < p.End || skipped; {
+	skipped := j.toEnd     // offsets were skipped, so the next answer moves the mark
+	page := link.FirstPage // how many bytes to ask for
+	for at < p.End || skipped {
 		asked := time.Now()
 		got, err := j.fetch(link.WithPage(ctx, page), at)
 		if e, ok := errors.AsType[*client.Error](err); ok && e.Value > at {
-			missing := Range{at, min(e.Value, p.End)}
+			missing := Range{First: at, End: min(e.Value, p.End)}
 			switch e.Code {
 			case wire.CodeOffsetRange:
 				skipped = j.stream.KeepLatest > 0
 				if skipped {
-					p.Start, j.overtaken = e.Value, true // the values that were read may have lost their tombstones
+					p.Start = e.Value
+					j.overtaken = true // the values that were read may have lost their tombstones
 				} else {
-					j.Note(fmt.Sprintf("%s: offsets %d to %d were deleted before the backup could read them: the backup lacks them", j.where(), missing.First, missing.End-1))
+					j.Note(fmt.Sprintf("%s: offsets %d to %d were deleted before the backup could read them: "+
+						"the backup lacks them", j.where(), missing.First, missing.End-1))
 				}
 				at = e.Value
 				continue

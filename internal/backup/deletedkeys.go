@@ -16,36 +16,44 @@ import (
 // bucketAttempts is how often a backup reads a partition of a KV bucket before it fails.
 const bucketAttempts = 3
 
-// readChecked is read. It reads a partition of a KV bucket again if it may have a value without its tombstone. That
-// happens after an erasure, if compaction runs during a long pause, or if the job continues at another replica.
+// readChecked copies the job's partition into the backup. For a KV bucket, it also checks that a restore would not
+// bring deleted keys back, and reads the partition again if it could.
 //
-// A later attempt may keep a value that was purged only after the one before it. That value was valid while the backup
-// ran, and otherwise no backup would end while an application purges keys.
+// The danger is that the backup reads a value, and the cluster then removes both the value and its tombstone before
+// the backup reaches the tombstone. That can happen after an erasure, if compaction runs during a long pause, or if
+// the job continues at another replica.
+//
+// A repeated attempt accepts a value that was purged only after the previous attempt. That value was valid while
+// the backup ran. Without this exception, no backup would finish while an application keeps purging keys.
 func (j *job) readChecked(ctx context.Context) error {
 	if j.stream.KeepLatest == 0 || j.stream.Consumed {
 		return j.read(ctx, nil)
 	}
-	earlier := keycopy.New(1, 0)
-	mark := uint64(math.MaxUint64)
+	const partitions, noMaxAge = 1, 0
+	earlier := keycopy.New(partitions, noMaxAge) // the check of the previous attempt
+	earlierEnd := uint64(math.MaxUint64)         // the end offset of that attempt
 	for range bucketAttempts {
-		check := keycopy.New(1, 0)
+		check := keycopy.New(partitions, noMaxAge)
 		from := j.from
 		continues := from > j.part.Start
 		if err := j.read(ctx, check); err != nil {
 			return err
 		}
-		// The check knows nothing of earlier chunks. Their values rely on the time for which the cluster keeps tombstones.
-		if outdated := continues && time.Since(j.started) > thinsAfter; !outdated {
+		// The check has not seen the chunks that were reused from earlier backups. They are safe only while the cluster
+		// still keeps the tombstones of their values.
+		tombstonesMayBeGone := continues && time.Since(j.started) > compactedReuseAge
+		if !tombstonesMayBeGone {
 			if err := j.confirmValues(ctx, check, from); err != nil {
 				return err
 			}
-			check.ConfirmSince(earlier, mark)
-			if _, deleted := j.gone.Load(j.stream.ID); deleted || len(check.Unconfirmed(time.Now())) == 0 {
+			check.ConfirmSince(earlier, earlierEnd)
+			_, streamDeleted := j.gone.Load(j.stream.ID)
+			if streamDeleted || len(check.Unconfirmed(time.Now())) == 0 {
 				return nil
 			}
 		}
 		earlier = check
-		mark = j.part.End
+		earlierEnd = j.part.End
 		j.Note(j.where() + ": deleted keys may have lost their tombstones while the backup ran: it is read again")
 		j.part.Lost = nil
 		j.reused = 0
@@ -56,8 +64,8 @@ func (j *job) readChecked(ctx context.Context) error {
 		"try again, with a higher rate if it is limited", j.where())
 }
 
-// checkNotCompacted fails if a stream has become compacted while it was read. Records above the marks may have replaced
-// some below them, so the backup would lack their keys.
+// checkNotCompacted fails if compaction was turned on for a stream while the backup read it. Records after the
+// backup's end offsets may have replaced earlier ones, so the backup could lack their keys.
 func (c *Creation) checkNotCompacted(ctx context.Context) error {
 	if c.Compacted == nil {
 		return nil
@@ -65,23 +73,27 @@ func (c *Creation) checkNotCompacted(ctx context.Context) error {
 	compacted, err := c.Compacted(ctx)
 	for _, st := range c.Streams {
 		if st.KeepLatest == 0 && slices.Contains(compacted, st.ID) {
-			return fmt.Errorf("stream %s became compacted while the backup ran, so the backup may lack keys: try again", st.Name)
+			return fmt.Errorf("stream %s became compacted while the backup ran, so the backup may lack keys: try again",
+				st.Name)
 		}
 	}
 	return err
 }
 
-// confirmValues reads the partition a second time from an offset on, if a gap follows a value.
+// confirmValues reads the partition a second time from offset at, so that check learns which values still exist. It
+// does nothing unless the first read found an offset gap after a value, where a tombstone may have been.
 func (j *job) confirmValues(ctx context.Context, check *keycopy.Check, at uint64) error {
 	if !check.Suspect() {
 		return nil
 	}
 	for end := j.part.End; at < end; {
 		got, err := j.fetch(ctx, at)
-		if e, ok := errors.AsType[*client.Error](err); ok && e.Value > at && ignoreGone(err) == nil {
+		e, fromNode := errors.AsType[*client.Error](err)
+		if fromNode && e.Value > at && ignoreGone(err) == nil { // the records are gone, and continue at e.Value
 			at = e.Value
-			if e.Code == wire.CodeOffsetRange { // as in read; readAll moves the marks
-				j.part.Start, j.overtaken = max(at, j.part.Start), j.overtaken || at > j.part.Start
+			if e.Code == wire.CodeOffsetRange { // the log starts later now; readAll then raises the end offsets
+				j.overtaken = j.overtaken || at > j.part.Start
+				j.part.Start = max(at, j.part.Start)
 				check.Forget(at)
 			}
 			continue

@@ -2,24 +2,32 @@
 //
 // A store has these objects:
 //
-//	backups/ID.json                                    a manifest: one backup. ID is its time, 20261224T163000Z
-//	records/CLUSTER/STREAM/PARTITION/FIRST-END-SUM     records of one partition (package archive): the offsets [FIRST, END), with 20 digits,
-//	                                                   and the first 32 digits of the SHA-256 of the object
-//	lock                                               exists while a command changes the store
-//	lock-SUM-ROUND                                     exists while the command runs that has taken over an abandoned lock
+//	backups/ID.json
+//		a manifest: one backup. ID is its time, 20261224T163000Z
+//	records/CLUSTER/STREAM/PARTITION/FIRST-END-SUM
+//		a chunk: records of one partition (package archive). The name has the offsets [FIRST, END), with 20 digits,
+//		and the first 32 digits of the SHA-256 of the object
+//	lock
+//		exists while a command changes the store
+//	lock-SUM-ROUND
+//		exists while a command runs that has taken over an abandoned lock
 //
-// A backup first notes where each partition ends. Everything below these marks was acknowledged before, and nothing above them gets into the
-// backup, except records that replace older ones of their keys meanwhile, and the results of jobs that a work queue removes meanwhile.
-// Then it reads what the store does not have yet, in objects of up to
-// ChunkBytes. It checks that the store has each object with the right size, and writes the manifest last. So a backup exists as a whole or not
-// at all, and the next one uses the objects that a broken one has left. Backups share objects. Remove deletes those that no manifest names.
+// A backup first notes the end offset of each partition, its mark. All records below the marks are acknowledged.
+// The backup gets later records only in two cases: if they replace older records of their keys meanwhile, or if
+// they are the results of jobs that a work queue removes meanwhile.
+//
+// The backup then reads what the store does not have yet, in chunks of up to ChunkBytes. It checks that the store
+// has each chunk with the right size, and writes the manifest last. So a backup exists completely or not at all,
+// and the next one reuses the chunks that an interrupted one has left. Backups share chunks. Remove deletes those
+// that no manifest names.
 //
 // The manifest has the consumers. They were saved before the marks, so they are never ahead of the records.
 //
-// Objects never change, and a manifest has the checksum of each. The numbers of clusters and streams are never used again, so a stream that was
-// deleted and created anew begins with objects of its own.
+// Objects never change, and a manifest has the checksum of each. The ids of clusters and streams are never reused,
+// so a stream that was deleted and recreated begins with objects of its own.
 //
-// The node's package seed reads the objects with records too. It may not import this package, so it has its own code for their names.
+// The node's package seed reads the objects with records too. It may not import this package, so it has its own code
+// for their names.
 package backup
 
 import (
@@ -89,19 +97,22 @@ type Quota struct {
 
 // Stream is a stream with all its settings.
 type Stream struct {
-	// Settings is the stream as the admin API shows it, in the JSON of protobuf. It has all settings, also those without a field below.
+	// Settings is the stream as the admin API shows it, in the JSON of protobuf. It has all settings, also those
+	// without a field below.
 	Settings json.RawMessage `json:"settings"`
 
 	ID         uint64      `json:"id"`
 	Name       string      `json:"name"`
 	Subjects   []string    `json:"subjects"`
-	Former     []string    `json:"former_subjects,omitempty"` // filters that the stream has captured before; it may have such records
+	Former     []string    `json:"former_subjects,omitempty"` // earlier filters; the stream may have such records
 	KeepLatest uint32      `json:"keep_latest,omitempty"`
 	Partitions []Partition `json:"partitions"`
-	// Removals is that of ListErasures in the admin API, before the records were read. A backup with another number cannot use the objects of this one.
+	// Removals is the count of removals that ListErasures of the admin API gave before the records were read. A backup
+	// with another count cannot reuse the chunks of this one.
 	Removals uint64 `json:"removals,omitempty"`
-	// Created is when the stream was created or restored, in Unix ms. It is 0 if the cluster has not told Partition.Removals.
-	// A backup with another time cannot use the objects of this one, because it cannot know what was erased in between.
+	// Created is when the stream was created or restored, in Unix ms. It is 0 if the cluster has not reported
+	// Partition.Removals. A backup with another time cannot reuse the chunks of this one, because it cannot know what
+	// was erased in between.
 	Created int64 `json:"created,omitempty"`
 
 	Consumed     bool `json:"consumed,omitempty"`      // the stream removes records when consumers have acked them
@@ -116,9 +127,10 @@ type Partition struct {
 	Lost   []Range `json:"lost,omitempty"` // the cluster has no good copy of these records
 
 	Consumers []Consumer `json:"consumers,omitempty"`
-	// Removals is that of SavePartition in the admin API. It is like Stream.Removals, but also covers erasures.
+	// Removals is the count that SavePartition of the admin API gave. It is like Stream.Removals, but also covers
+	// erasures.
 	Removals uint64 `json:"removals,omitempty"`
-	// Skipped is that of client.Partition. Only the progress of Create uses it.
+	// Skipped is client.Partition.Skipped. Create uses it only to estimate its progress.
 	Skipped uint64 `json:"-"`
 }
 
@@ -141,7 +153,7 @@ type Chunk struct {
 	Large     bool   `json:"large,omitempty"` // it has a record above 1 MiB
 }
 
-// Rule is a rule of access.
+// Rule is an ACL.
 type Rule struct {
 	Effect  string   `json:"effect"`
 	Who     string   `json:"who"`
@@ -150,7 +162,8 @@ type Rule struct {
 	Role    string   `json:"role,omitempty"`
 }
 
-// Records returns the number of records in the backup of the stream. It counts records that retention has deleted since from a chunk.
+// Records returns the number of records in the backup of the stream. It counts records that retention has deleted since
+// from a chunk.
 func (s *Stream) Records() (n uint64) {
 	for i := range s.Partitions {
 		for _, c := range s.Partitions[i].Chunks {
@@ -183,6 +196,7 @@ func partitionPrefix(cluster string, stream uint64, partition int) string {
 	return fmt.Sprintf("%s%s/%d/%d/", recordsPrefix, cluster, stream, partition)
 }
 
+// name returns the name of the chunk's object. prefix comes from partitionPrefix.
 func (c *Chunk) name(prefix string) string {
 	return fmt.Sprintf("%s%020d-%020d-%s", prefix, c.First, c.End, c.Sum)
 }
@@ -190,14 +204,14 @@ func (c *Chunk) name(prefix string) string {
 // sumOf returns the checksum that is part of an object's name.
 func sumOf(hash []byte) string { return hex.EncodeToString(hash[:16]) }
 
-// sealed is a manifest as it is stored.
-type sealed struct {
+// storedManifest is the content of a manifest's object: the manifest as JSON, and its checksum.
+type storedManifest struct {
 	Sum    string          `json:"sha256"` // of the bytes of Backup
 	Backup json.RawMessage `json:"backup"`
 }
 
-// write stores the manifest under a new ID. The ID sorts after all others, even if the clock is behind them. Otherwise the new backup would count
-// as an old one, and be the first to be removed.
+// write stores the manifest under a new ID. The ID sorts after all others, even if the clock is behind them. Otherwise
+// the new backup would count as an old one, and be the first to be removed.
 func (m *Manifest) write(ctx context.Context, store objects.Store) error {
 	ids, err := IDs(ctx, store)
 	if err != nil {
@@ -216,10 +230,12 @@ func (m *Manifest) write(ctx context.Context, store objects.Store) error {
 			return err
 		}
 		sum := sha256.Sum256(b)
-		if b, err = json.Marshal(sealed{hex.EncodeToString(sum[:]), b}); err != nil {
+		b, err = json.Marshal(storedManifest{Sum: hex.EncodeToString(sum[:]), Backup: b})
+		if err != nil {
 			return err
 		}
-		if err = objects.PutNewBytes(ctx, store, manifestPrefix+m.ID+".json", b); !errors.Is(err, objects.ErrExists) {
+		err = objects.PutNewBytes(ctx, store, manifestPrefix+m.ID+".json", b)
+		if !errors.Is(err, objects.ErrExists) {
 			return err
 		}
 	}
@@ -263,7 +279,7 @@ func Load(ctx context.Context, store objects.Store, id string) (*Manifest, error
 	if err != nil {
 		return nil, err
 	}
-	var s sealed
+	var s storedManifest
 	m := new(Manifest)
 	if err := json.Unmarshal(b, &s); err != nil {
 		return nil, fmt.Errorf("%w: the manifest of %s cannot be read: %w", ErrDamaged, id, err)

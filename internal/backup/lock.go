@@ -16,16 +16,25 @@ import (
 	"github.com/tidewire/tidewire/internal/pacing/backoff"
 )
 
-const lockName = "lock"
+const (
+	// lockName is the name of the object that locks a repository.
+	lockName = "lock"
+	// maxLockBytes limits how much of that object is read.
+	maxLockBytes = 1 << 10
+)
 
-// lockTimes are how the lock is kept. Its holder writes it anew after each interval. Others take a lock that stays the same for abandoned.
-var lockTimes = struct{ interval, abandoned time.Duration }{15 * time.Second, time.Minute}
+// lockTimes make the lock a lease. Its holder rewrites it after each interval. Other commands consider the lock
+// abandoned if it has not changed for the time abandoned.
+var lockTimes = struct{ interval, abandoned time.Duration }{interval: 15 * time.Second, abandoned: time.Minute}
 
-// Lock keeps other commands from changing the store until release is called. If a command has ended without releasing the lock, Lock waits until
-// that is certain, and calls waiting first. ctx ends when the lock is lost.
+// Lock keeps other commands from changing the store until release is called. If another command may have ended
+// without releasing the lock, Lock calls waiting, and waits until the lock counts as abandoned. The context held
+// ends if the lock is lost.
 //
 // Errors: ErrLocked; objects.ErrRefused if the store has no conditional writes, without which no lock holds.
-func Lock(ctx context.Context, store objects.Store, waiting func(holder string)) (held context.Context, release func(), err error) {
+func Lock(
+	ctx context.Context, store objects.Store, waiting func(holder string),
+) (held context.Context, release func(), err error) {
 	l := &lock{store: store, space: processSpace(), id: rand.Text()[:8]}
 	if err := l.acquire(ctx, waiting); err != nil {
 		return ctx, nil, err
@@ -33,7 +42,7 @@ func Lock(ctx context.Context, store objects.Store, waiting func(holder string))
 	held, lose := context.WithCancelCause(ctx)
 	stop := make(chan struct{})
 	var kept sync.WaitGroup
-	kept.Go(func() { l.keep(held, lose, stop) })
+	kept.Go(func() { l.renew(held, lose, stop) })
 	return held, func() {
 		close(stop)
 		kept.Wait()
@@ -46,11 +55,12 @@ type lock struct {
 	store  objects.Store
 	space  string   // see processSpace
 	id     string   // random
-	claims []string // objects of takeOver
+	claims []string // the names of the objects that takeOver has created
 }
 
-// processSpace names the processes whose ids this one can check: those of the same PID namespace since the same boot. A host name does not
-// do that, because containers can share it. The result is empty if the system does not tell.
+// processSpace returns an id of this PID namespace in this boot of the machine. Two processes with the same id can
+// check whether the other one still runs. A host name is not enough, because containers can share it. The result is
+// empty if the system does not provide the information.
 func processSpace() string {
 	boot, err1 := os.ReadFile("/proc/sys/kernel/random/boot_id")
 	namespace, err2 := os.Readlink("/proc/self/ns/pid")
@@ -60,30 +70,37 @@ func processSpace() string {
 	return fmt.Sprintf("%.8x", sha256.Sum256(append(boot, namespace...)))
 }
 
+// content returns the text of the lock object: who holds it, and the current time.
 func (l *lock) content() []byte {
 	host, _ := os.Hostname()
-	return fmt.Appendf(nil, "process %d on %s (%s/%s), %s", os.Getpid(), host, l.space, l.id, time.Now().UTC().Format(time.RFC3339Nano))
+	return fmt.Appendf(nil, "process %d on %s (%s/%s), %s",
+		os.Getpid(), host, l.space, l.id, time.Now().UTC().Format(time.RFC3339Nano))
 }
 
-// ended reports whether the process that wrote a lock has certainly ended.
-func (l *lock) ended(content string) bool {
+// holderHasEnded reports whether the process that wrote a lock with this content has certainly ended.
+func (l *lock) holderHasEnded(content string) bool {
 	var pid int
 	_, err := fmt.Sscanf(content, "process %d on", &pid)
-	return err == nil && l.space != "" && strings.Contains(content, " ("+l.space+"/") && errors.Is(syscall.Kill(pid, 0), syscall.ESRCH)
+	canCheck := err == nil && l.space != "" && strings.Contains(content, " ("+l.space+"/")
+	return canCheck && errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) // signal 0 only tests for the process
 }
 
+// acquire creates the lock object. If one exists, it watches it: a lock that changes has a live holder, and one
+// that stays the same is taken over.
 func (l *lock) acquire(ctx context.Context, waiting func(holder string)) error {
-	var seen string
-	var since time.Time
-	for told, round := false, 0; ; {
+	var seen string     // the content of the other command's lock
+	var since time.Time // when it was first seen, or the last takeover began
+	notified := false
+	round := 0
+	for {
 		err := objects.PutNewBytes(ctx, l.store, lockName, l.content())
 		if err == nil {
-			return l.prove(ctx)
+			return l.checkConditionalWrites(ctx)
 		}
 		if !errors.Is(err, objects.ErrExists) {
 			return err
 		}
-		b, err := objects.ReadAll(ctx, l.store, lockName, 1<<10)
+		b, err := objects.ReadAll(ctx, l.store, lockName, maxLockBytes)
 		if errors.Is(err, objects.ErrNotFound) {
 			continue
 		}
@@ -97,15 +114,15 @@ func (l *lock) acquire(ctx context.Context, waiting func(holder string)) error {
 		switch {
 		case string(b) != seen:
 			return fmt.Errorf("%w: %s", ErrLocked, b)
-		case round == 0 && l.ended(seen), time.Since(since) > lockTimes.abandoned:
+		case round == 0 && l.holderHasEnded(seen), time.Since(since) > lockTimes.abandoned:
 			if err := l.takeOver(ctx, seen, round); err != nil {
 				return err
 			}
 			round++
 			since = time.Now()
 			continue
-		case !told:
-			told = true
+		case !notified:
+			notified = true
 			waiting(seen)
 		}
 		if !backoff.Sleep(ctx, lockTimes.interval/10) {
@@ -114,8 +131,9 @@ func (l *lock) acquire(ctx context.Context, waiting func(holder string)) error {
 	}
 }
 
-// takeOver deletes an abandoned lock, unless another command does. If both did, the second would delete the new lock of the first. So a command
-// first creates an object whose name comes from the abandoned lock. If that command dies too, the next round has another name.
+// takeOver deletes an abandoned lock, unless another command is doing so. If both deleted it, the second would
+// delete the new lock of the first. So a command must first create a claim: an object whose name is derived from
+// the abandoned lock. If the command with the claim dies too, the next round uses another name.
 func (l *lock) takeOver(ctx context.Context, abandoned string, round int) error {
 	claim := fmt.Sprintf("%s-%.8x-%d", lockName, sha256.Sum256([]byte(abandoned)), round)
 	err := objects.PutNewBytes(ctx, l.store, claim, l.content())
@@ -129,8 +147,9 @@ func (l *lock) takeOver(ctx context.Context, abandoned string, round int) error 
 	return l.store.Delete(ctx, lockName)
 }
 
-// prove tries to create the lock a second time. Some services accept the condition of a write and ignore it.
-func (l *lock) prove(ctx context.Context) error {
+// checkConditionalWrites tries to create the lock a second time, which must fail. Some services accept the
+// condition of a write and ignore it.
+func (l *lock) checkConditionalWrites(ctx context.Context) error {
 	err := objects.PutNewBytes(ctx, l.store, lockName, l.content())
 	if errors.Is(err, objects.ErrExists) {
 		return nil
@@ -139,17 +158,22 @@ func (l *lock) prove(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return &objects.Error{Do: "lock " + l.store.String(), Kind: objects.ErrRefused,
-		Why: "the repository ignores conditional writes (If-None-Match), so two commands could destroy each other's backups: use a service that has them, or a directory"}
+	return &objects.Error{
+		Do:   "lock " + l.store.String(),
+		Kind: objects.ErrRefused,
+		Why: "the repository ignores conditional writes (If-None-Match), " +
+			"so two commands could destroy each other's backups: use a service that has them, or a directory",
+	}
 }
 
-// keep writes the lock anew until stop is closed. It gives the lock up before another command may take it for abandoned.
-func (l *lock) keep(held context.Context, lose context.CancelCauseFunc, stop <-chan struct{}) {
-	patience := lockTimes.abandoned - lockTimes.interval
-	late := time.AfterFunc(patience, func() {
-		lose(fmt.Errorf("%w, or may be: this one could not write its lock for %s", ErrLocked, patience))
+// renew rewrites the lock at each interval, until stop is closed. It calls lose if another command has taken the
+// lock, or if the writes fail for so long that one soon could.
+func (l *lock) renew(held context.Context, lose context.CancelCauseFunc, stop <-chan struct{}) {
+	timeout := lockTimes.abandoned - lockTimes.interval
+	expiry := time.AfterFunc(timeout, func() {
+		lose(fmt.Errorf("%w, or may be: this one could not write its lock for %s", ErrLocked, timeout))
 	})
-	defer late.Stop()
+	defer expiry.Stop()
 	tick := time.NewTicker(lockTimes.interval)
 	defer tick.Stop()
 	for {
@@ -158,27 +182,30 @@ func (l *lock) keep(held context.Context, lose context.CancelCauseFunc, stop <-c
 			return
 		case <-tick.C:
 		}
-		b, err := objects.ReadAll(held, l.store, lockName, 1<<10)
-		if errors.Is(err, objects.ErrNotFound) || err == nil && holder(b) != holder(l.content()) {
+		b, err := objects.ReadAll(held, l.store, lockName, maxLockBytes)
+		hasOtherHolder := err == nil && holder(b) != holder(l.content())
+		if errors.Is(err, objects.ErrNotFound) || hasOtherHolder {
 			lose(fmt.Errorf("%w: it has taken the lock of this one, which had not written for too long", ErrLocked))
 			return
 		}
 		if err == nil && objects.PutBytes(held, l.store, lockName, l.content()) == nil {
-			late.Reset(patience)
+			expiry.Reset(timeout)
 		}
 	}
 }
 
-// holder returns a lock without its time.
+// holder returns the part of a lock's content that names its holder, without the time.
 func holder(content []byte) string {
 	name, _, _ := strings.Cut(string(content), ", ")
 	return name
 }
 
-// remove deletes the lock, unless another command has taken it. If that fails, the next command waits until the lock is abandoned.
+// remove deletes the lock, unless another command has taken it. If that fails, the next command waits until the
+// lock is abandoned.
 func (l *lock) remove(ctx context.Context) {
 	ctx = context.WithoutCancel(ctx)
-	if b, err := objects.ReadAll(ctx, l.store, lockName, 1<<10); err == nil && holder(b) == holder(l.content()) {
+	b, err := objects.ReadAll(ctx, l.store, lockName, maxLockBytes)
+	if err == nil && holder(b) == holder(l.content()) {
 		_ = l.store.Delete(ctx, lockName)
 	}
 	for _, name := range l.claims {

@@ -10,32 +10,38 @@ import (
 	"github.com/tidewire/tidewire/internal/record/offsets"
 )
 
-// skipped reports whether a range of Partition.Lost is the gap of a recovery.
+// skipped reports whether a range of Partition.Lost looks like the offsets that a recovery skipped after the loss
+// of replicas. The other ranges are corrupt records.
 func (r Range) skipped() bool { return offsets.LooksSkipped(r.First, r.End) }
 
 // Loss describes a range of Partition.Lost.
 func (r Range) Loss() string {
 	if r.skipped() {
-		return fmt.Sprintf("any records at offsets %d to %d were lost with their replicas: the backup lacks them", r.First, r.End-1)
+		return fmt.Sprintf("any records at offsets %d to %d were lost with their replicas: the backup lacks them",
+			r.First, r.End-1)
 	}
 	return fmt.Sprintf("offsets %d to %d are corrupt, and no good copy exists: the backup lacks them", r.First, r.End-1)
 }
 
-// addLoss notes offsets that the cluster has lost, and names the earlier backup if that reaches into them.
+// addLoss records that the cluster has lost the offsets in r, and tells the user. If the previous backup may still
+// have some of those records, the note names it.
 func (j *job) addLoss(r Range) {
 	j.part.Lost = append(j.part.Lost, r)
 	text := j.where() + ": " + r.Loss()
 	if before := j.before[j.stream.ID]; before != nil && j.number < len(before.stream.Partitions) {
-		was := before.stream.Partitions[j.number]
-		if was.End > r.First && !slices.ContainsFunc(was.Lost, func(o Range) bool { return o.First <= r.First && r.First < o.End }) {
-			text += fmt.Sprintf(". Backup %s reaches to offset %d: restore it with --as before it is pruned", before.id, was.End-1)
+		earlier := before.stream.Partitions[j.number]
+		containsStart := func(lost Range) bool { return lost.First <= r.First && r.First < lost.End }
+		if earlier.End > r.First && !slices.ContainsFunc(earlier.Lost, containsStart) {
+			text += fmt.Sprintf(". Backup %s reaches to offset %d: restore it with --as before it is pruned",
+				before.id, earlier.End-1)
 		}
 	}
 	j.Note(text)
 }
 
-// leaveOut ends the chunk before a loss, and begins the next one after it. Only a manifest lists losses, so a backup that
-// continues an interrupted one must stop using its chunks there, and find the loss itself.
+// leaveOut ends the current chunk before the lost range r, and begins the next chunk after it. Losses are listed
+// only in the manifest, which an interrupted backup lacks. The gap between the chunks makes the next backup stop
+// reusing chunks there, so that it finds the loss itself.
 func (o *output) leaveOut(ctx context.Context, r Range) (err error) {
 	if o.w != nil {
 		err = o.flush(ctx, o.w.End())
@@ -44,8 +50,8 @@ func (o *output) leaveOut(ctx context.Context, r Range) (err error) {
 	return err
 }
 
-// reviewLosses keeps the losses of the earlier backup as far as the cluster still reports them. The job reads again from
-// the first one that was repaired or dismissed.
+// reviewLosses asks the cluster whether the ranges that the previous backup lists as lost are still lost. If one
+// was repaired or dismissed, the job drops the reused chunks from there on, and reads those offsets again.
 func (j *job) reviewLosses(ctx context.Context) error {
 	p := j.part
 	for _, r := range p.Lost {
@@ -56,7 +62,9 @@ func (j *job) reviewLosses(ctx context.Context) error {
 		if ignoreGone(err) != nil {
 			return err
 		}
-		if e, ok := errors.AsType[*client.Error](err); !ok || e.Value < r.End {
+		e, fromNode := errors.AsType[*client.Error](err)
+		stillLost := fromNode && e.Value >= r.End // e.Value is the offset at which the records continue
+		if !stillLost {
 			j.useChunks(slices.DeleteFunc(p.Chunks, func(c Chunk) bool { return c.End > r.First }))
 		}
 	}

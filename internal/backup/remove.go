@@ -9,7 +9,15 @@ import (
 	"github.com/tidewire/tidewire/internal/backup/objects"
 )
 
-// Remove deletes backups, and the objects that no other backup needs. It also deletes what broken backups have left. The caller holds the lock.
+const (
+	// parallelDeletes is how many objects Remove deletes at once.
+	parallelDeletes = 16
+	// chunkNameSlashes is the number of slashes in the name of a chunk. Remove leaves other objects alone.
+	chunkNameSlashes = 4
+)
+
+// Remove deletes the backups with these ids, and all chunks that no remaining backup needs, including those of
+// interrupted backups. It returns the size of those chunks. The caller must hold the repository's lock.
 //
 // It first deletes the manifests. So if it is interrupted, no backup is damaged, and the next call deletes the rest.
 func Remove(ctx context.Context, store objects.Store, ids ...string) (bytes int64, err error) {
@@ -24,7 +32,8 @@ func Remove(ctx context.Context, store objects.Store, ids ...string) (bytes int6
 		}
 		m, err := Load(ctx, store, id)
 		if err != nil {
-			return 0, fmt.Errorf("nothing was removed, because backup %s cannot be read, and may need the same records: %w", id, err)
+			return 0, fmt.Errorf(
+				"nothing was removed, because backup %s cannot be read, and may need the same records: %w", id, err)
 		}
 		for _, p := range m.parts() {
 			needed[p.chunk.name(p.prefix)] = true
@@ -35,15 +44,17 @@ func Remove(ctx context.Context, store objects.Store, ids ...string) (bytes int6
 			return 0, err
 		}
 	}
-	var gone []objects.Info
+	var unneeded []objects.Info
 	for info, err := range store.List(ctx, recordsPrefix, "") {
 		if err != nil {
 			return 0, err
 		}
-		if !needed[info.Name] && strings.Count(info.Name, "/") == 4 {
-			gone = append(gone, info)
+		if !needed[info.Name] && strings.Count(info.Name, "/") == chunkNameSlashes {
+			unneeded = append(unneeded, info)
 			bytes += info.Size
 		}
 	}
-	return bytes, each(ctx, 16, gone, func(o objects.Info, ctx context.Context) error { return store.Delete(ctx, o.Name) })
+	return bytes, each(ctx, parallelDeletes, unneeded, func(o objects.Info, ctx context.Context) error {
+		return store.Delete(ctx, o.Name)
+	})
 }

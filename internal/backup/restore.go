@@ -19,9 +19,11 @@ import (
 // messageBytes is about how many bytes of records go to the cluster at a time.
 const messageBytes = 1 << 20
 
-// Target is the cluster that gets the records. It waits for as long as the cluster may need, and repeats calls whose outcome is unknown.
+// Target is the cluster that gets the records. It waits for as long as the cluster may need, and repeats calls whose
+// outcome is unknown.
 type Target interface {
-	// Restore adds runs to a partition, as the call RestoreRecords of the admin API does, and returns where the partition ends then.
+	// Restore adds runs to a partition, as the call RestoreRecords of the admin API does, and returns where the
+	// partition ends then.
 	Restore(ctx context.Context, stream uint64, partition int, runs []byte, end, start uint64) (uint64, error)
 	// Last returns the run with the last record below an offset of the partition, or nil if that record is gone.
 	Last(ctx context.Context, stream string, partition int, end uint64) (*wire.Run, error)
@@ -32,7 +34,8 @@ type caller interface {
 	RestoreRecords(context.Context, *adminv1.RestoreRecordsRequest) (*adminv1.RestoreRecordsResponse, error)
 }
 
-// call makes a call at the target. If that is no caller, the answers have no window, so no request is ahead.
+// call sends a request to the target. If that does not implement caller, its answers allow no window, so the pipe
+// sends no request ahead.
 func (r *Restoration) call(ctx context.Context, q *adminv1.RestoreRecordsRequest) (*adminv1.RestoreRecordsResponse, error) {
 	if c, is := r.Target.(caller); is {
 		return c.RestoreRecords(ctx, q)
@@ -111,6 +114,8 @@ type restoring struct {
 	records uint64
 }
 
+// run restores the partition. It asks the target for its end offset, sends the records from there on, and finally
+// sets the start and end offsets.
 func (r *restoring) run(ctx context.Context) (err error) {
 	r.at, err = r.send(ctx, nil, 0, 0)
 	if err != nil {
@@ -124,7 +129,8 @@ func (r *restoring) run(ctx context.Context) (err error) {
 	}
 	r.at = r.pipe.End()
 	if end < r.at {
-		return fmt.Errorf("%w: partition %d of stream %s ends at offset %d, and in the backup at %d", ErrOtherRecords, r.number, r.Name, r.at, end)
+		return fmt.Errorf("%w: partition %d of stream %s ends at offset %d, and in the backup at %d",
+			ErrOtherRecords, r.number, r.Name, r.at, end)
 	}
 	r.at, err = r.send(ctx, nil, end, min(r.part.Start, end))
 	return err
@@ -138,7 +144,8 @@ func (r *restoring) chunks(ctx context.Context) (end uint64, err error) {
 	}
 	for i := range r.part.Chunks {
 		c := &r.part.Chunks[i]
-		if c.End <= r.at && r.checked || c.End < r.at {
+		atTarget := c.End < r.at || (c.End == r.at && r.checked) // unless the last record still has to be compared
+		if atTarget {
 			r.count(c.Records)
 			continue
 		}
@@ -160,7 +167,7 @@ func (r *restoring) send(ctx context.Context, runs []byte, end, start uint64) (u
 
 // chunk copies a chunk from r.at on. It returns false if it has reached the time until.
 func (r *restoring) chunk(ctx context.Context, c *Chunk, until uint64) (full bool, err error) {
-	p := part{r.Stream.Name, r.number, r.prefix, c}
+	p := part{stream: r.Stream.Name, partition: r.number, prefix: r.prefix, chunk: c}
 	b, err := objects.ReadAll(ctx, r.store, c.name(r.prefix), c.Bytes)
 	if errors.Is(err, objects.ErrNotFound) {
 		return false, p.fault("missing")
@@ -189,7 +196,8 @@ func (r *restoring) chunk(ctx context.Context, c *Chunk, until uint64) (full boo
 	return true, r.flush()
 }
 
-// add sends a run together with others. It splits a large one.
+// add appends the batches of a run that the partition lacks to the next request. It flushes whenever a request is
+// full, so a large run is split.
 func (r *restoring) add(ctx context.Context, run *wire.Run) error {
 	offset := run.Base
 	part := *run
@@ -250,7 +258,8 @@ func (r *restoring) flush() error {
 	return err
 }
 
-// check compares the last record that the partition had before with the backup. run is the first one that ends at r.at or later.
+// check compares the last record that the partition had before with the backup. run is the first one that ends at r.at
+// or later.
 func (r *restoring) check(ctx context.Context, run *wire.Run) error {
 	r.checked = true
 	last, err := r.Target.Last(ctx, r.Name, r.number, r.at)
@@ -262,7 +271,8 @@ func (r *restoring) check(ctx context.Context, run *wire.Run) error {
 	if there == nil || here == nil { // the record is gone in one of them
 		return nil
 	}
-	if base != want || last.Time != run.Time || there.Sequence != here.Sequence || there.BaseTime != here.BaseTime || there.Span != here.Span {
+	sameBatch := there.Sequence == here.Sequence && there.BaseTime == here.BaseTime && there.Span == here.Span
+	if base != want || last.Time != run.Time || !sameBatch {
 		return fmt.Errorf("%w: partition %d of stream %s differs at offset %d", ErrOtherRecords, r.number, r.Name, r.at-1)
 	}
 	return nil

@@ -23,12 +23,13 @@ type Fault struct {
 }
 
 func (f *Fault) Error() string {
-	return fmt.Sprintf("stream %s, partition %d, offsets %d to %d: %s is %s", f.Stream, f.Partition, f.First, f.End-1, f.Object, f.Why)
+	return fmt.Sprintf("stream %s, partition %d, offsets %d to %d: %s is %s",
+		f.Stream, f.Partition, f.First, f.End-1, f.Object, f.Why)
 }
 
 func (f *Fault) Unwrap() error { return ErrDamaged }
 
-// part is one object of a backup.
+// part is one chunk of records in a backup, with the partition that it belongs to.
 type part struct {
 	stream    string
 	partition int
@@ -37,7 +38,14 @@ type part struct {
 }
 
 func (p *part) fault(why string) *Fault {
-	return &Fault{Stream: p.stream, Partition: p.partition, First: p.chunk.First, End: p.chunk.End, Object: p.chunk.name(p.prefix), Why: why}
+	return &Fault{
+		Stream:    p.stream,
+		Partition: p.partition,
+		First:     p.chunk.First,
+		End:       p.chunk.End,
+		Object:    p.chunk.name(p.prefix),
+		Why:       why,
+	}
 }
 
 // parts returns all objects with records of a backup.
@@ -46,16 +54,26 @@ func (m *Manifest) parts() (all []part) {
 		st := &m.Streams[i]
 		for n := range st.Partitions {
 			for k := range st.Partitions[n].Chunks {
-				all = append(all, part{st.Name, n, partitionPrefix(m.Cluster, st.ID, n), &st.Partitions[n].Chunks[k]})
+				all = append(all, part{
+					stream:    st.Name,
+					partition: n,
+					prefix:    partitionPrefix(m.Cluster, st.ID, n),
+					chunk:     &st.Partitions[n].Chunks[k],
+				})
 			}
 		}
 	}
 	return all
 }
 
-// Verify looks for parts of a backup that are missing or were changed. It reads every byte. With quick it only looks whether each part exists and has
-// the right size. progress counts bytes; it may be nil.
-func (m *Manifest) Verify(ctx context.Context, store objects.Store, quick bool, progress *Progress) (faults []Fault, err error) {
+// parallelChecksums is how many objects Verify reads at once.
+const parallelChecksums = 8
+
+// Verify looks for parts of a backup that are missing or were changed. It reads every byte, unless quick is set:
+// then it only checks that each part exists and has the right size. progress counts bytes, and may be nil.
+func (m *Manifest) Verify(
+	ctx context.Context, store objects.Store, quick bool, progress *Progress,
+) (faults []Fault, err error) {
 	if progress == nil {
 		progress = new(Progress)
 	}
@@ -66,7 +84,7 @@ func (m *Manifest) Verify(ctx context.Context, store objects.Store, quick bool, 
 	}
 	progress.Total.Store(total)
 	var mu sync.Mutex
-	found := func(p *part, why string) {
+	addFault := func(p *part, why string) {
 		mu.Lock()
 		defer mu.Unlock()
 		faults = append(faults, *p.fault(why))
@@ -77,29 +95,29 @@ func (m *Manifest) Verify(ctx context.Context, store objects.Store, quick bool, 
 			if len(m.Streams[i].Partitions[n].Chunks) == 0 {
 				continue
 			}
-			of, err := sizesOf(ctx, store, partitionPrefix(m.Cluster, m.Streams[i].ID, n))
+			listed, err := sizesOf(ctx, store, partitionPrefix(m.Cluster, m.Streams[i].ID, n))
 			if err != nil {
 				return nil, err
 			}
-			maps.Copy(sizes, of)
+			maps.Copy(sizes, listed)
 		}
 	}
-	var there []*part
+	var rightSize []*part
 	for i := range parts {
 		p := &parts[i]
 		switch size, ok := sizes[p.chunk.name(p.prefix)]; {
 		case !ok:
-			found(p, "missing")
+			addFault(p, "missing")
 		case size != p.chunk.Bytes:
-			found(p, fmt.Sprintf("changed: it has %d bytes, not %d", size, p.chunk.Bytes))
+			addFault(p, fmt.Sprintf("changed: it has %d bytes, not %d", size, p.chunk.Bytes))
 		default:
-			there = append(there, p)
+			rightSize = append(rightSize, p)
 		}
 	}
 	if quick {
 		return faults, nil
 	}
-	return faults, each(ctx, 8, there, func(p *part, ctx context.Context) error {
+	return faults, each(ctx, parallelChecksums, rightSize, func(p *part, ctx context.Context) error {
 		hash := sha256.New()
 		err := func() error {
 			r, err := store.Get(ctx, p.chunk.name(p.prefix), 0, -1)
@@ -112,11 +130,11 @@ func (m *Manifest) Verify(ctx context.Context, store objects.Store, quick bool, 
 		}()
 		switch {
 		case errors.Is(err, objects.ErrNotFound):
-			found(p, "missing")
+			addFault(p, "missing")
 		case err != nil:
 			return err
 		case sumOf(hash.Sum(nil)) != p.chunk.Sum:
-			found(p, "changed: its checksum is wrong")
+			addFault(p, "changed: its checksum is wrong")
 		}
 		return nil
 	})

@@ -1,19 +1,20 @@
-// Package archive encodes the records of one partition for storage outside of the cluster: backups and old segments in an object store use it.
-// It does no I/O of its own.
+// Package archive encodes the records of one partition for storage outside the cluster. Backups and tiered storage
+// use it. It does no I/O of its own.
 //
-// An archive is one object. It holds runs as RECORDS carries them (docs/protocol.md, section 9): the batches are byte for byte those of the log,
-// with the offset, leader epoch and broker time beside them. Replicas cut their segments differently, so an archive has runs and not segments.
-// Fixed integers are little-endian:
+// An archive is one object. It holds runs as RECORDS carries them (docs/protocol.md, section 9): the batches are byte
+// for byte those of the log, with the offset, leader epoch and broker time beside them. Replicas cut their segments
+// differently, so an archive has runs and not segments. Fixed integers are little-endian:
 //
 //	blocks             Length u32 | CRC-32C u32 of the runs | the runs, Length bytes, at least one
 //	index              for each block: Position u64 | Base u64 | Time u64 | Length u32
-//	footer (72 bytes)  First u64 | End u64 | Records u64 | FirstTime u64 | LastTime u64 | LastEpoch u64 | Index u64 (its position) | Blocks u32 |
-//	                   CRC-32C u32 of the index and of the footer up to here | Version u32 | Magic "TWAR"
+//	footer (72 bytes)  First u64 | End u64 | Records u64 | FirstTime u64 | LastTime u64 | LastEpoch u64 |
+//	                   Index u64 (its position) | Blocks u32 | CRC-32C u32 of the index and of the footer up to here |
+//	                   Version u32 | Magic "TWAR"
 //
-// A run is Base, Epoch and Time as uvarints, and then the batches with their size as a uvarint. Runs are in the order of their offsets, and
-// their times never decrease. The archive covers the offsets [First, End). Offsets that no batch covers belong to records that were removed:
-// they stay free. A block has about BlockBytes, and at most MaxBlockBytes. A reader needs two or three reads to find an offset: the end of the
-// archive, and the block.
+// A run is Base, Epoch and Time as uvarints, and then the batches with their size as a uvarint. Runs are in the order
+// of their offsets, and their times never decrease. The archive covers the offsets [First, End). Offsets that no batch
+// covers belong to records that were removed: they stay free. A block has about BlockBytes, and at most MaxBlockBytes.
+// A reader needs two or three reads to find an offset: the end of the archive, and the block.
 //
 // The version is 2 if the archive has a large batch (wire.MaxLargeBatch), and otherwise 1. The run of a large batch is
 // alone in its block, which may exceed MaxBlockBytes.
@@ -34,22 +35,22 @@ import (
 )
 
 const (
-	// BlockBytes is the size from which a block ends. A reader reads whole blocks.
+	// BlockBytes is the size at which a Writer ends a block. A reader always reads entire blocks.
 	BlockBytes = 256 << 10
 	// MaxBlockBytes is the size of the largest block without a large batch: one run of the largest entry, also if a node has
 	// removed records from all its batches.
 	MaxBlockBytes = 8 << 20
 	// maxLargeBlock is the size of the largest block with a large batch.
 	maxLargeBlock = wire.MaxLargeBatch + runHead
-	runHead       = 64 // more than a run has besides its batches
+	runHead       = 64 // an upper bound for the bytes of a run besides its batches
 
 	version      = 1
 	largeVersion = 2
 
 	magic       = "TWAR"
 	footerBytes = 8*7 + 4 + 4 + 8
-	itemBytes   = 8 + 8 + 8 + 4
-	blockHead   = 8
+	itemBytes   = 8 + 8 + 8 + 4 // one block's entry in the index
+	blockHead   = 8             // the length and the CRC before a block's runs
 	// tailBytes is how much Open reads at first: the footer, and the index of an archive of 64 MiB.
 	tailBytes = 16 << 10
 )
@@ -127,8 +128,8 @@ func (w *Writer) End() uint64 { return w.sum.End }
 
 // Add appends a run. It checks the CRC of each batch, and does not keep run.Batches.
 //
-// Errors: ErrOrder; those of wire.ParseBatch and wire.ErrChecksum for a bad batch; those of the io.Writer. After an error of the io.Writer, all
-// calls fail.
+// Errors: ErrOrder; those of wire.ParseBatch and wire.ErrChecksum for a bad batch; those of the io.Writer. After an
+// error of the io.Writer, all calls fail.
 func (w *Writer) Add(run *wire.Run) error {
 	end, records, err := span(run)
 	_, large := run.FirstLarge()
@@ -138,7 +139,8 @@ func (w *Writer) Add(run *wire.Run) error {
 	case err != nil:
 		return fmt.Errorf("archive: run at offset %d: %w", run.Base, err)
 	case run.Base < w.sum.End || run.Time < w.sum.LastTime || records == 0:
-		return fmt.Errorf("%w: %d records at offset %d and time %d after offset %d and time %d", ErrOrder, records, run.Base, run.Time, w.sum.End, w.sum.LastTime)
+		return fmt.Errorf("%w: %d records at offset %d and time %d after offset %d and time %d",
+			ErrOrder, records, run.Base, run.Time, w.sum.End, w.sum.LastTime)
 	case len(run.Batches) > blockLimit(large)-runHead:
 		return fmt.Errorf("archive: run at offset %d: %d bytes are too many", run.Base, len(run.Batches))
 	}
@@ -184,6 +186,7 @@ func span(run *wire.Run) (end, records uint64, err error) {
 	return end, records, nil
 }
 
+// endBlock writes the current block, unless it is empty, and adds it to the index.
 func (w *Writer) endBlock() {
 	if len(w.block) == blockHead {
 		return
@@ -212,7 +215,8 @@ func (w *Writer) Finish(end uint64) (Summary, error) {
 		tail = binary.LittleEndian.AppendUint64(tail, i.time)
 		tail = binary.LittleEndian.AppendUint32(tail, i.length)
 	}
-	for _, n := range []uint64{w.sum.First, end, w.sum.Records, w.sum.FirstTime, w.sum.LastTime, w.sum.LastEpoch, uint64(position)} {
+	for _, n := range []uint64{w.sum.First, end, w.sum.Records, w.sum.FirstTime, w.sum.LastTime, w.sum.LastEpoch,
+		uint64(position)} {
 		tail = binary.LittleEndian.AppendUint64(tail, n)
 	}
 	tail = binary.LittleEndian.AppendUint32(tail, uint32(len(w.index)))
@@ -234,7 +238,7 @@ type Archive struct {
 	index []item
 }
 
-// Open reads the header and the index of an archive of size bytes.
+// Open reads the footer and the index of an archive of size bytes.
 //
 // Errors: ErrCorrupt, ErrVersion, and those of r.
 func Open(r io.ReaderAt, size int64) (*Archive, error) {
@@ -251,10 +255,13 @@ func Open(r io.ReaderAt, size int64) (*Archive, error) {
 	}
 	v := binary.LittleEndian.Uint32(foot[footerBytes-8:])
 	if v != version && v != largeVersion {
-		return nil, fmt.Errorf("%w: version %d, and this version of Tidewire reads up to version %d", ErrVersion, v, largeVersion)
+		return nil, fmt.Errorf("%w: version %d, and this version of Tidewire reads up to version %d",
+			ErrVersion, v, largeVersion)
 	}
-	position := binary.LittleEndian.Uint64(foot[48:])
-	blocks := binary.LittleEndian.Uint32(foot[56:])
+	// The positions of fields within the footer: see the package comment.
+	const indexAt, blocksAt, checksumAt = 48, 56, 60
+	position := binary.LittleEndian.Uint64(foot[indexAt:])
+	blocks := binary.LittleEndian.Uint32(foot[blocksAt:])
 	length := uint64(blocks)*itemBytes + footerBytes
 	if length > uint64(size) || position != uint64(size)-length {
 		return nil, corrupt("an index of %d blocks does not fit into %d bytes", blocks, size)
@@ -267,20 +274,37 @@ func Open(r io.ReaderAt, size int64) (*Archive, error) {
 	}
 	tail = tail[uint64(len(tail))-length:]
 	foot = tail[len(tail)-footerBytes:]
-	if crc32.Checksum(tail[:len(tail)-12], castagnoli) != binary.LittleEndian.Uint32(foot[60:]) {
+	checked := tail[:len(tail)-footerBytes+checksumAt]
+	if crc32.Checksum(checked, castagnoli) != binary.LittleEndian.Uint32(foot[checksumAt:]) {
 		return nil, corrupt("the checksum of the index is wrong")
 	}
 	u64 := func(at int) uint64 { return binary.LittleEndian.Uint64(foot[at:]) }
 	a := &Archive{r: r, index: make([]item, blocks),
-		sum: Summary{First: u64(0), End: u64(8), Records: u64(16), FirstTime: u64(24), LastTime: u64(32), LastEpoch: u64(40), Bytes: size,
-			Large: v == largeVersion}}
+		sum: Summary{
+			First:     u64(0),
+			End:       u64(8),
+			Records:   u64(16),
+			FirstTime: u64(24),
+			LastTime:  u64(32),
+			LastEpoch: u64(40),
+			Bytes:     size,
+			Large:     v == largeVersion,
+		}}
+	// Check that the blocks are contiguous, that their offsets rise, and that their times do not fall.
 	at := uint64(0)
 	base := a.sum.First
 	ms := a.sum.FirstTime
 	for n := range a.index {
 		b := tail[n*itemBytes:]
-		i := item{binary.LittleEndian.Uint64(b), binary.LittleEndian.Uint64(b[8:]), binary.LittleEndian.Uint64(b[16:]), binary.LittleEndian.Uint32(b[24:])}
-		if i.position != at || i.base < base || i.time < ms || i.length == 0 || int64(i.length) > int64(blockLimit(a.sum.Large)) {
+		i := item{
+			position: binary.LittleEndian.Uint64(b),
+			base:     binary.LittleEndian.Uint64(b[8:]),
+			time:     binary.LittleEndian.Uint64(b[16:]),
+			length:   binary.LittleEndian.Uint32(b[24:]),
+		}
+		inOrder := i.position == at && i.base >= base && i.time >= ms
+		validLength := i.length > 0 && int64(i.length) <= int64(blockLimit(a.sum.Large))
+		if !inOrder || !validLength {
 			return nil, corrupt("impossible block %d in the index", n)
 		}
 		a.index[n] = i
@@ -308,15 +332,17 @@ func readAt(r io.ReaderAt, b []byte, at int64) error {
 // Summary describes the archive.
 func (a *Archive) Summary() Summary { return a.sum }
 
-// Runs returns the runs with offsets from from on. The first run can begin before from, because runs are whole. It checks the CRC of each block
-// and of each batch. A run's Batches are valid until the next one. After an error it ends.
+// Runs returns the runs that have offsets of at least from. The first run can begin earlier, because runs are never
+// split. It checks the CRC of each block and of each batch. A run's Batches are valid until the next run. The
+// sequence ends after an error.
 //
 // Errors: ErrCorrupt, and those of the io.ReaderAt.
 func (a *Archive) Runs(from uint64) iter.Seq2[wire.Run, error] {
 	return a.RunsWhile(from, func(int) error { return nil })
 }
 
-// RunsWhile is Runs, but passes the size of each block to admit before it reads the block. It ends with an error of admit.
+// RunsWhile does what Runs does, but calls admit with the size of each block before it reads the block. An error of
+// admit ends the sequence.
 func (a *Archive) RunsWhile(from uint64, admit func(bytes int) error) iter.Seq2[wire.Run, error] {
 	return func(yield func(wire.Run, error) bool) {
 		first := max(sort.Search(len(a.index), func(i int) bool { return a.index[i].base > from })-1, 0)
@@ -338,7 +364,8 @@ func (a *Archive) RunsWhile(from uint64, admit func(bytes int) error) iter.Seq2[
 			}
 			for rest := block; len(rest) > 0; {
 				var run wire.Run
-				if run, rest, err = wire.NextRun(rest); err != nil {
+				run, rest, err = wire.NextRun(rest)
+				if err != nil {
 					yield(wire.Run{}, corrupt("block %d: %v", n, err))
 					return
 				}
@@ -353,7 +380,8 @@ func (a *Archive) RunsWhile(from uint64, admit func(bytes int) error) iter.Seq2[
 					yield(wire.Run{}, err)
 					return
 				}
-				next, ms = end, run.Time
+				next = end
+				ms = run.Time
 				if end > from && !yield(run, nil) {
 					return
 				}
@@ -385,15 +413,18 @@ var errNextBlock = errors.New("archive: the block has ended")
 // FindTime returns the first offset whose run has a broker time of at least ms, or the end of the archive if there is none.
 func (a *Archive) FindTime(ms uint64) (uint64, error) {
 	n := sort.Search(len(a.index), func(i int) bool { return a.index[i].time >= ms })
-	if n > 0 && a.index[n-1].length <= MaxBlockBytes { // the end of the block before may be late enough, unless it has only one run
+	// The block before block n begins earlier than ms, but a later run in it may be the answer. A block above
+	// MaxBlockBytes has only one run.
+	if n > 0 && a.index[n-1].length <= MaxBlockBytes {
 		blocks := 0
-		for run, err := range a.RunsWhile(a.index[n-1].base, func(int) error {
+		onlyOneBlock := func(int) error {
 			blocks++
 			if blocks > 1 {
 				return errNextBlock
 			}
 			return nil
-		}) {
+		}
+		for run, err := range a.RunsWhile(a.index[n-1].base, onlyOneBlock) {
 			switch {
 			case errors.Is(err, errNextBlock):
 			case err != nil:

@@ -11,18 +11,20 @@ import (
 // Call calls RestoreRecords. Several goroutines use it at once.
 type Call func(context.Context, *adminv1.RestoreRecordsRequest) (*adminv1.RestoreRecordsResponse, error)
 
-// attempts is how often a plain call is made while it stores too little. Another writer can make its entries void.
+// attempts is how often a plain call is made while the partition still ends before its records. That can happen
+// because another writer can invalidate the call's log entries.
 const attempts = 3
 
-// Pipe sends the records of one partition in order. One goroutine uses it.
+// Pipe sends the records of one partition in order, with several calls in flight. The package comment explains
+// plain calls and calls that are sent ahead. Only one goroutine may use a Pipe.
 type Pipe struct {
 	window *Window
 	call   Call
 	ctx    context.Context // its cause is the first error
 	fail   context.CancelCauseFunc
-	end    atomic.Uint64 // see End
-	reach  uint64        // where the partition ends after the last call
-	last   chan struct{} // closed when that call and all before it have ended
+	end    atomic.Uint64 // the highest end offset that the cluster has confirmed
+	reach  uint64        // the partition's end offset once the newest call has succeeded
+	last   chan struct{} // closed when the newest call and all earlier ones have ended
 }
 
 // Open returns a pipe for a partition that is known to end at this offset or later. The caller must close it.
@@ -38,19 +40,20 @@ func (w *Window) Open(ctx context.Context, call Call, end uint64) *Pipe {
 // another writer is further.
 func (p *Pipe) End() uint64 { return max(p.reach, p.end.Load()) }
 
-// Send begins a call when the window has room, and keeps the request. The caller must have sent all earlier records.
-// Only the first request of a pipe may have a StartOffset. reach is where the partition ends after the call.
+// Send starts a call in the background as soon as the window has room. It takes ownership of r. The caller must
+// have sent all earlier records, and only the first request of a pipe may have a StartOffset. reach is the
+// partition's end offset after the call.
 //
-// stored gets the end of the partition after the call has succeeded, in the order of the calls. Send returns the error of
-// an earlier call, after which no call succeeds.
+// When the call has succeeded, the pipe calls stored with the partition's end offset, in the order of the calls.
+// Send returns the error of an earlier call. After an error, no further call succeeds.
 func (p *Pipe) Send(r *adminv1.RestoreRecordsRequest, reach uint64, stored func(end uint64)) error {
 	if err := context.Cause(p.ctx); err != nil {
 		return err
 	}
-	before := p.last
-	after := p.reach
+	previousDone := p.last
+	previousEnd := p.reach
 	done := make(chan struct{})
-	place, err := p.window.take(p.ctx, len(r.Runs), before)
+	slot, err := p.window.acquire(p.ctx, len(r.Runs), previousDone)
 	if err != nil {
 		return err
 	}
@@ -58,12 +61,16 @@ func (p *Pipe) Send(r *adminv1.RestoreRecordsRequest, reach uint64, stored func(
 	p.reach = max(p.reach, reach)
 	go func() {
 		var got *adminv1.RestoreRecordsResponse
-		if place.ahead { // after an error, the plain call shows whether it lasts
-			got, _ = p.call(p.ctx, &adminv1.RestoreRecordsRequest{Id: r.Id, Partition: r.Partition,
-				Ahead: &adminv1.RecordsAhead{AfterOffset: after, Runs: r.Runs, EndOffset: r.EndOffset}})
+		if slot.ahead {
+			// An error is ignored here. If it persists, the plain call in complete reports it.
+			got, _ = p.call(p.ctx, &adminv1.RestoreRecordsRequest{
+				Id:        r.Id,
+				Partition: r.Partition,
+				Ahead:     &adminv1.RecordsAhead{AfterOffset: previousEnd, Runs: r.Runs, EndOffset: r.EndOffset},
+			})
 		}
-		missed := place.ahead && got.GetEndOffset() < reach && p.ctx.Err() == nil
-		<-before
+		missed := slot.ahead && got.GetEndOffset() < reach && p.ctx.Err() == nil
+		<-previousDone
 		got, err := p.complete(r, reach, got)
 		if err != nil {
 			p.fail(err)
@@ -71,15 +78,17 @@ func (p *Pipe) Send(r *adminv1.RestoreRecordsRequest, reach uint64, stored func(
 			p.end.Store(max(p.end.Load(), got.EndOffset))
 			stored(p.end.Load())
 		}
-		close(done) // first, because the next call may wait in the window to be plain
-		p.window.release(place, got.GetWindowBytes(), missed)
+		close(done) // before release, which wakes the next call: that one can then be sent as a plain call
+		p.window.release(slot, got.GetWindowBytes(), missed)
 	}()
 	return nil
 }
 
-// complete makes plain calls until the partition ends at reach. The calls before it have ended, and got is the answer to
-// the call ahead, if there is one.
-func (p *Pipe) complete(r *adminv1.RestoreRecordsRequest, reach uint64, got *adminv1.RestoreRecordsResponse) (*adminv1.RestoreRecordsResponse, error) {
+// complete makes plain calls until the partition ends at reach or later. All earlier calls must have ended. got is
+// the answer to the call that was sent ahead, or nil.
+func (p *Pipe) complete(
+	r *adminv1.RestoreRecordsRequest, reach uint64, got *adminv1.RestoreRecordsResponse,
+) (*adminv1.RestoreRecordsResponse, error) {
 	err := context.Cause(p.ctx) // after a failed call, this one would leave a gap
 	for attempt := 0; err == nil && (got == nil || got.EndOffset < reach); attempt++ {
 		if attempt == attempts {

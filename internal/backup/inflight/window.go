@@ -1,9 +1,12 @@
 // Package inflight keeps several calls of RestoreRecords in flight, for a restore and a mirror.
 //
-// A plain call leaves all offsets before its records free, so it must never overtake the call before it. A Pipe sends a
-// call plain only after that one has succeeded. Until then it sends the records in the field ahead, which the leader
-// stores only if it has all before them. If that attempt stores too little, for any reason, the Pipe sends the records
-// again as a plain call when their turn has come.
+// There are two kinds of calls. A plain call stores its records even if that leaves an offset gap before them, so
+// it must never overtake the previous call. A call that is sent ahead has its records in the field Ahead, and the
+// leader stores them only if it has all earlier records.
+//
+// A Pipe makes a plain call if the previous call has succeeded, and otherwise sends the call ahead. If the leader
+// does not store all of those records, for any reason, the Pipe waits for the previous call and repeats them in a
+// plain call.
 package inflight
 
 import (
@@ -16,10 +19,12 @@ import (
 )
 
 const (
-	// callBytes is what a call counts for besides its records. A node keeps about that much for it.
-	callBytes = 16 << 10
-	// calmTime is for how long nothing is sent ahead after the cluster has not stored such a call.
-	calmTime = 10 * time.Second
+	// callOverheadBytes is added to the size of each call's records. A node needs about that much memory for a call.
+	callOverheadBytes = 16 << 10
+	// aheadPause is how long no call is sent ahead after the cluster has failed to store one.
+	aheadPause = 10 * time.Second
+	// defaultCalls is the default of Window.Calls.
+	defaultCalls = 4
 )
 
 // Window limits the calls that are in flight to one cluster. It grows while answers come quickly, up to the size that
@@ -28,35 +33,38 @@ type Window struct {
 	// Calls is how many plain calls may be in flight whatever their size. Default 4.
 	Calls int
 
-	mu      sync.Mutex
-	size    int // bytes
-	used    int // bytes
-	plain   int // calls
-	calm    time.Time
-	changed chan struct{} // closed when a call ends; nil if nobody waits
+	mu           sync.Mutex
+	size         int           // the current limit, in bytes
+	used         int           // bytes in flight
+	plain        int           // plain calls in flight
+	noAheadUntil time.Time     // see aheadPause
+	changed      chan struct{} // closed when a call ends; nil if nobody waits
 }
 
-// place is the room of one call in a Window.
-type place struct {
+// reservation is the share of a Window that one call holds.
+type reservation struct {
 	ahead    bool
 	bytes    int
 	inFlight int // bytes of all calls when it began
 	began    time.Time
 }
 
-// take waits for room. The call is ahead if the channel before is still open.
-func (w *Window) take(ctx context.Context, bytes int, before <-chan struct{}) (place, error) {
+// acquire waits until the window has room for a call. If previousDone is still open then, the call is to be sent
+// ahead.
+func (w *Window) acquire(ctx context.Context, bytes int, previousDone <-chan struct{}) (reservation, error) {
 	for {
 		w.mu.Lock()
-		p := place{ahead: true, bytes: bytes + callBytes, began: time.Now()}
+		p := reservation{ahead: true, bytes: bytes + callOverheadBytes, began: time.Now()}
 		select {
-		case <-before:
+		case <-previousDone:
 			p.ahead = false
 		default:
 		}
 		p.inFlight = w.used + p.bytes
 		fits := p.inFlight <= w.size
-		if p.ahead && fits && p.began.After(w.calm) || !p.ahead && (fits || w.plain < cmp.Or(w.Calls, 4)) {
+		maySendAhead := p.ahead && fits && p.began.After(w.noAheadUntil)
+		maySendPlain := !p.ahead && (fits || w.plain < cmp.Or(w.Calls, defaultCalls))
+		if maySendAhead || maySendPlain {
 			w.used = p.inFlight
 			if !p.ahead {
 				w.plain++
@@ -77,9 +85,10 @@ func (w *Window) take(ctx context.Context, bytes int, before <-chan struct{}) (p
 	}
 }
 
-// release ends a call. allowed is the window of the node, and 0 after an error. missed says that the cluster has not
-// stored what was sent ahead.
-func (w *Window) release(p place, allowed uint64, missed bool) {
+// release frees the room of a call that has ended, and resizes the window by how long the call took. allowed is the
+// node's limit in bytes, or 0 after an error. missed says that the call was sent ahead and the cluster did not
+// store it.
+func (w *Window) release(p reservation, allowed uint64, missed bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.used -= p.bytes
@@ -87,7 +96,7 @@ func (w *Window) release(p place, allowed uint64, missed bool) {
 		w.plain--
 	}
 	if missed {
-		w.calm = time.Now().Add(calmTime)
+		w.noAheadUntil = time.Now().Add(aheadPause)
 	}
 	if proven := link.Flight(p.inFlight, time.Since(p.began)); proven < p.inFlight {
 		w.size = min(w.size, proven)

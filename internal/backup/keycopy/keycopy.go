@@ -1,8 +1,9 @@
 // Package keycopy finds the keys that a copy of a KV bucket has, although its source has deleted them.
 //
-// A backup or a mirror reads a value before its tombstone. If the source removes the tombstone in between, the copy sees
-// only an offset gap. But no tombstone goes before the values that it hides. So a value before a gap is valid only if
-// a second read of the source still finds its key.
+// A backup or a mirror reads a value before its tombstone. If the source compacts the tombstone away in between,
+// the copy has the value, and only an offset gap where the tombstone was. But the source never removes a tombstone
+// before the values that it hides. So a value that a gap follows is "suspect", and a second read of the source
+// "confirms" it if it still finds the key.
 package keycopy
 
 import (
@@ -31,20 +32,27 @@ type record struct {
 	confirmed bool
 }
 
+// expireAfter lowers the record's time to live to ttl, unless ttl is 0.
 func (r *record) expireAfter(ttl time.Duration) {
-	if ttl > 0 && (r.ttl == 0 || ttl < r.ttl) {
+	if ttl <= 0 {
+		return
+	}
+	if r.ttl == 0 || ttl < r.ttl {
 		r.ttl = ttl
 	}
 }
 
-// extent has the offsets of a partition that were copied.
-type extent struct{ end, lastGapEnd uint64 }
+// extent describes the copied offsets of one partition.
+type extent struct {
+	end        uint64 // the next offset to copy
+	lastGapEnd uint64 // the offset after the last gap; 0 if there is no gap
+}
 
 // Check compares a copy with its source. Call Copied for all of the copy, then Suspect, and then Confirm for all of the
 // source. It needs memory for each key, and is not safe for concurrent use.
 type Check struct {
-	newest  map[Key]record
-	extents []extent
+	newest  map[Key]record // the newest record of each key in the copy
+	extents []extent       // by partition
 	maxAge  time.Duration
 }
 
@@ -58,21 +66,24 @@ func (c *Check) Copied(partition int, runs []wire.Run, from, next uint64) error 
 	x := &c.extents[partition]
 	skipTo := func(offset uint64) {
 		if offset > x.end {
-			x.end, x.lastGapEnd = offset, offset
+			x.end = offset
+			x.lastGapEnd = offset
 		}
 	}
 	defer skipTo(next)
 	return c.each(partition, runs, from, next, func(key Key, r record) {
 		skipTo(r.Offset)
 		x.end++
-		known, is := c.newest[key]
-		if replaces := !is || known.partition == r.partition || r.Compare(known.Version) > 0; replaces && key.Name != "" {
+		known, isKnown := c.newest[key]
+		replaces := !isKnown || known.partition == r.partition || r.Compare(known.Version) > 0
+		if replaces && key.Name != "" {
 			c.newest[key] = r
 		}
 	})
 }
 
-// Suspect confirms the values that no gap may follow, and reports whether there are others.
+// Suspect reports whether any value needs confirmation by the source. It confirms the other values at once: those
+// with no gap after them, and none in another partition.
 func (c *Check) Suspect() (suspect bool) {
 	withGaps := 0
 	for _, x := range c.extents {
@@ -83,7 +94,8 @@ func (c *Check) Suspect() (suspect bool) {
 	maps.DeleteFunc(c.newest, func(_ Key, r record) bool { return r.tombstone })
 	for key, r := range c.newest {
 		gapEnd := c.extents[r.partition].lastGapEnd
-		gapElsewhere := withGaps > 1 || withGaps == 1 && gapEnd == 0 // Kafka clients write a key to any partition
+		// A gap in another partition counts too, because Kafka clients can write a key to any partition.
+		gapElsewhere := withGaps > 1 || (withGaps == 1 && gapEnd == 0)
 		r.confirmed = gapEnd <= r.Offset && !gapElsewhere
 		c.newest[key] = r
 		suspect = suspect || !r.confirmed
@@ -91,27 +103,31 @@ func (c *Check) Suspect() (suspect bool) {
 	return suspect
 }
 
-// Confirm takes the next records of a partition of the source: those of runs in [from, next).
+// Confirm takes the next records of a partition of the source, those of runs in [from, next), and confirms the
+// values whose keys it finds.
 func (c *Check) Confirm(partition int, runs []wire.Run, from, next uint64) error {
 	return c.each(partition, runs, from, next, func(key Key, r record) {
-		value, is := c.newest[key]
+		value, inCopy := c.newest[key]
 		switch {
-		case !is:
+		case !inCopy:
 			return
 		case r.Offset >= c.extents[partition].end: // the copy has not come that far
 			value.confirmed = true
-		case r.partition == value.partition && r.Offset >= value.Offset: // this replica may have a tombstone that another one lacks
+		case r.partition == value.partition && r.Offset >= value.Offset:
+			// This replica may still have a tombstone that the replica of the first read had removed.
 			value.confirmed = !r.tombstone || r.Offset == value.Offset
 		}
 		c.newest[key] = value
 	})
 }
 
-// ConfirmSince confirms the values that were valid during an earlier Check of the same single partition, or were stored
-// after it, from offset end on.
+// ConfirmSince confirms the values that an earlier Check has confirmed, and those stored after it, at offset end or
+// later. Both Checks must be of the same single partition.
 func (c *Check) ConfirmSince(earlier *Check, end uint64) {
 	for key, r := range c.newest {
-		if was := earlier.newest[key]; r.Offset >= end || was.confirmed && was.Offset == r.Offset {
+		previous := earlier.newest[key]
+		wasConfirmed := previous.confirmed && previous.Offset == r.Offset
+		if r.Offset >= end || wasConfirmed {
 			r.confirmed = true
 			c.newest[key] = r
 		}
@@ -127,7 +143,8 @@ func (c *Check) Forget(below uint64) {
 // expired by now.
 func (c *Check) Unconfirmed(now time.Time) (keys []Key) {
 	for key, r := range c.newest {
-		if !r.confirmed && (r.ttl == 0 || now.Sub(time.UnixMilli(r.Stored)) < r.ttl) {
+		expired := r.ttl != 0 && now.Sub(time.UnixMilli(r.Stored)) >= r.ttl
+		if !r.confirmed && !expired {
 			keys = append(keys, key)
 		}
 	}
@@ -163,7 +180,8 @@ func (c *Check) each(partition int, runs []wire.Run, from, next uint64, f func(K
 	return nil
 }
 
-// describe returns the empty Key for a record that no tombstone deletes.
+// describe extracts the key, order, time to live and tombstone mark of a record. The Key is empty for a record
+// without a key, which no tombstone can delete.
 func (c *Check) describe(r *wire.Record, partition uint32, offset uint64, stored int64) (Key, record) {
 	key := Key{Name: string(r.Key)}
 	if !r.HasKey() && bytes.HasPrefix(r.Subject, []byte("$KV.")) {

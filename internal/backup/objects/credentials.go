@@ -20,30 +20,31 @@ type roleError struct{ error }
 
 func (e roleError) Unwrap() error { return e.error }
 
-// chain returns the credentials of the first provider that has some. Without any, it returns an error, so that no anonymous request is sent.
+// chain is a credentials.Provider that returns the S3 credentials of the first of its providers that has some. If
+// none has, it returns an error, so that no anonymous request is sent.
 type chain struct {
 	providers []credentials.Provider
-	role      bool
-	current   credentials.Provider
+	role      bool                 // the credentials are those of a machine or pod, so the error says why there are none
+	current   credentials.Provider // the provider that last gave credentials, or nil
 }
 
 func (c *chain) Retrieve() (credentials.Value, error) { return c.RetrieveWithCredContext(nil) }
 
 func (c *chain) RetrieveWithCredContext(cc *credentials.CredContext) (credentials.Value, error) {
-	var first error
+	var firstErr error
 	for _, p := range c.providers {
 		v, err := p.RetrieveWithCredContext(cc)
 		if err == nil && v.AccessKeyID != "" && v.SecretAccessKey != "" {
 			c.current = p
 			return v, nil
 		}
-		if first == nil {
-			first = err
+		if firstErr == nil {
+			firstErr = err
 		}
 	}
 	c.current = nil
-	if c.role && first != nil {
-		return credentials.Value{}, fmt.Errorf("%w: %w", errNoCredentials, roleError{first})
+	if c.role && firstErr != nil {
+		return credentials.Value{}, fmt.Errorf("%w: %w", errNoCredentials, roleError{firstErr})
 	}
 	return credentials.Value{}, errNoCredentials
 }
@@ -52,14 +53,17 @@ func (c *chain) IsExpired() bool { return c.current == nil || c.current.IsExpire
 
 // roleProvider returns the provider that asks for the credentials of this machine or pod. See openS3 for service.
 func roleProvider(service string, transport http.RoundTripper) credentials.Provider {
-	return &credentials.IAM{Endpoint: service, Client: &http.Client{Transport: roleTransport{transport}, Timeout: 10 * time.Second}}
+	return &credentials.IAM{
+		Endpoint: service,
+		Client:   &http.Client{Transport: roleTransport{next: transport}, Timeout: 10 * time.Second},
+	}
 }
 
 // maxRoleAnswerBytes limits an answer with credentials, which has a few KiB.
 const maxRoleAnswerBytes = 1 << 20
 
-// roleTransport turns each answer that is worth another attempt into an error of the request. The library would report the status of an
-// answer only as text.
+// roleTransport turns each HTTP status that is worth a retry into a transport error, which roleMayRecover
+// recognizes. The S3 library would report the status only as text.
 type roleTransport struct{ next http.RoundTripper }
 
 func (t roleTransport) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -72,15 +76,17 @@ func (t roleTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	switch code := answer.StatusCode; {
-	case code >= 500, code == http.StatusTooManyRequests, code == http.StatusRequestTimeout,
-		// If the session token of an instance takes more than a second, the library asks without one. IMDSv2 answers that with 401.
-		code == http.StatusUnauthorized && r.Header.Get("Authorization") == "":
+	code := answer.StatusCode
+	temporary := code >= 500 || code == http.StatusTooManyRequests || code == http.StatusRequestTimeout
+	// If getting an instance's session token takes more than a second, the library asks without one. IMDSv2 answers
+	// that with 401.
+	lacksSessionToken := code == http.StatusUnauthorized && r.Header.Get("Authorization") == ""
+	if temporary || lacksSessionToken {
 		return nil, errors.New(answer.Status)
 	}
-	whole := *answer
-	whole.Body = io.NopCloser(bytes.NewReader(body))
-	return &whole, nil
+	buffered := *answer
+	buffered.Body = io.NopCloser(bytes.NewReader(body))
+	return &buffered, nil
 }
 
 // roleMayRecover reports whether another attempt may get the credentials of a role, after one has failed with err.

@@ -16,16 +16,18 @@ import (
 	"time"
 )
 
-// temporary is the directory, in the root, of files that are being written. A file that is older than staleAfter was left by a crash.
+// temporary is the directory, in the root, of files that are being written. A file that is older than staleAfter was
+// left by a crash.
 const (
 	temporary  = ".incomplete"
 	staleAfter = 24 * time.Hour
 )
 
-// directory is a store in a file system: an object is a file. A file is written under another name and synced first, so that it appears whole.
+// directory is a Store in a file system: each object is a file. A file is written under a temporary name and synced
+// first, so that it appears atomically.
 type directory struct {
-	root  string // absolute
-	clean sync.Once
+	root  string    // absolute
+	clean sync.Once // runs removeStale before the first write
 }
 
 func openDirectory(path string) (Store, error) {
@@ -38,8 +40,8 @@ func openDirectory(path string) (Store, error) {
 
 func (d *directory) String() string { return d.root }
 
-// fail describes an error of the file system.
-func (d *directory) fail(verb, name string, err error) error {
+// wrapError converts an error of the file system to an *Error. verb and name say which operation has failed.
+func (d *directory) wrapError(verb, name string, err error) error {
 	kind := ErrRefused
 	why := err.Error()
 	if p, ok := errors.AsType[*fs.PathError](err); ok {
@@ -58,7 +60,8 @@ func (d *directory) fail(verb, name string, err error) error {
 		why += fmt.Sprintf(": let user %d write there", os.Geteuid())
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
 		why += ": free some space, or choose another directory"
-	case errors.Is(err, syscall.EIO), errors.Is(err, syscall.ESTALE), errors.Is(err, syscall.ETIMEDOUT), errors.Is(err, syscall.EINTR):
+	case errors.Is(err, syscall.EIO), errors.Is(err, syscall.ESTALE), errors.Is(err, syscall.ETIMEDOUT),
+		errors.Is(err, syscall.EINTR):
 		kind = ErrUnavailable
 	}
 	do := fmt.Sprintf("%s %s in %s", verb, name, d.root)
@@ -76,13 +79,15 @@ func (d *directory) Put(ctx context.Context, name string, body io.ReaderAt, size
 
 func (d *directory) PutNew(ctx context.Context, name string, body io.ReaderAt, size int64) error {
 	if _, err := os.Lstat(d.path(name)); err == nil {
-		return d.fail("store", name, fs.ErrExist) // without writing the bytes first
+		return d.wrapError("store", name, fs.ErrExist) // without writing the bytes first
 	}
 	return d.put(ctx, name, body, size, os.Link)
 }
 
-// put writes a file under a temporary name, and gives it its name by place.
-func (d *directory) put(ctx context.Context, name string, body io.ReaderAt, size int64, place func(old, new string) error) (err error) {
+// put writes a file under a temporary name, and then calls place, which is os.Rename or os.Link, to give it its name.
+func (d *directory) put(
+	ctx context.Context, name string, body io.ReaderAt, size int64, place func(old, new string) error,
+) (err error) {
 	if err := checkName(name); err != nil {
 		return err
 	}
@@ -90,35 +95,37 @@ func (d *directory) put(ctx context.Context, name string, body io.ReaderAt, size
 	if err := os.Mkdir(d.root, 0o750); err == nil {
 		err = syncDirectory(filepath.Dir(d.root))
 		if err != nil {
-			return d.fail("create", "", err)
+			return d.wrapError("create", "", err)
 		}
 	} else if errors.Is(err, fs.ErrNotExist) {
 		return &Error{Do: "write to " + d.root, Kind: ErrRefused, Cause: err,
 			Why: fmt.Sprintf("there is no directory %s: mount its volume, or create it", filepath.Dir(d.root))}
 	} else if !errors.Is(err, fs.ErrExist) {
-		return d.fail("create", "", err)
+		return d.wrapError("create", "", err)
 	}
 	d.clean.Do(d.removeStale)
 	if err := os.Mkdir(filepath.Join(d.root, temporary), 0o750); err != nil && !errors.Is(err, fs.ErrExist) {
-		return d.fail("store", name, err)
+		return d.wrapError("store", name, err)
 	}
 	f, err := os.CreateTemp(filepath.Join(d.root, temporary), "*")
 	if err != nil {
-		return d.fail("store", name, err)
+		return d.wrapError("store", name, err)
 	}
 	defer os.Remove(f.Name())
-	if err = copyBody(ctx, f, body, size); err == nil {
+	err = copyBody(ctx, f, body, size)
+	if err == nil {
 		err = f.Sync()
 	}
 	if e := f.Close(); err == nil {
 		err = e
 	}
 	if err != nil {
-		return d.fail("store", name, err)
+		return d.wrapError("store", name, err)
 	}
 	path := d.path(name)
-	for range 10 { // Delete may remove the directory that was created here
-		if err = d.makeDirectory(filepath.Dir(path)); err == nil {
+	for range 10 { // retry, because a concurrent Delete may remove the directory that was created here
+		err = d.makeDirectory(filepath.Dir(path))
+		if err == nil {
 			err = place(f.Name(), path)
 		}
 		if !errors.Is(err, fs.ErrNotExist) {
@@ -129,12 +136,13 @@ func (d *directory) put(ctx context.Context, name string, body io.ReaderAt, size
 		err = syncDirectory(filepath.Dir(path))
 	}
 	if err != nil {
-		return d.fail("store", name, err)
+		return d.wrapError("store", name, err)
 	}
 	return nil
 }
 
-// writeStep is how many bytes of an object go to the disk at once. A node may use the same disk, and its syncs wait for them.
+// writeStep is how many bytes of an object go to the disk at once. It is small because a node may use the same
+// disk, and its syncs wait for these bytes.
 const writeStep = 1 << 20
 
 // copyBody writes size bytes of body to f, and stops when ctx ends.
@@ -200,14 +208,14 @@ func (d *directory) Get(ctx context.Context, name string, offset, length int64) 
 	}
 	f, err := os.Open(d.path(name))
 	if err != nil {
-		return nil, d.fail("read", name, err)
+		return nil, d.wrapError("read", name, err)
 	}
 	if info, err := f.Stat(); err != nil || !info.Mode().IsRegular() {
 		f.Close()
 		if err == nil {
 			err = fs.ErrNotExist
 		}
-		return nil, d.fail("read", name, err)
+		return nil, d.wrapError("read", name, err)
 	}
 	if length < 0 {
 		length = 1<<63 - 1 - offset
@@ -226,11 +234,11 @@ type fileReader struct {
 
 func (r *fileReader) Read(b []byte) (int, error) {
 	if err := r.ctx.Err(); err != nil {
-		return 0, r.d.fail("read", r.name, err)
+		return 0, r.d.wrapError("read", r.name, err)
 	}
 	n, err := r.SectionReader.Read(b)
 	if err != nil && !errors.Is(err, io.EOF) {
-		err = r.d.fail("read", r.name, err)
+		err = r.d.wrapError("read", r.name, err)
 	}
 	return n, err
 }
@@ -240,13 +248,15 @@ func (r *fileReader) Close() error { return r.file.Close() }
 func (d *directory) List(ctx context.Context, prefix, after string) iter.Seq2[Info, error] {
 	return func(yield func(Info, error) bool) {
 		if _, err := d.list(ctx, "", prefix, after, yield); err != nil {
-			yield(Info{}, d.fail("list", "", err))
+			yield(Info{}, d.wrapError("list", "", err))
 		}
 	}
 }
 
-// list yields the objects in a directory, whose name is empty or ends with "/". more is false if yield wants no more.
-func (d *directory) list(ctx context.Context, dir, prefix, after string, yield func(Info, error) bool) (more bool, err error) {
+// list yields the objects in and below dir, which is empty or ends with "/". more is false if yield wants no more.
+func (d *directory) list(
+	ctx context.Context, dir, prefix, after string, yield func(Info, error) bool,
+) (more bool, err error) {
 	if err := ctx.Err(); err != nil {
 		return false, err
 	}
@@ -261,7 +271,7 @@ func (d *directory) list(ctx context.Context, dir, prefix, after string, yield f
 	for _, e := range entries {
 		name := dir + e.Name()
 		if e.IsDir() {
-			name += "/" // so that the order is that of whole names
+			name += "/" // so that it sorts as the names of its objects do
 		}
 		if checkName(strings.TrimSuffix(name, "/")) == nil {
 			names = append(names, name)
@@ -270,7 +280,9 @@ func (d *directory) list(ctx context.Context, dir, prefix, after string, yield f
 	slices.Sort(names)
 	for _, name := range names {
 		if strings.HasSuffix(name, "/") {
-			if name < after && !strings.HasPrefix(after, name) || !strings.HasPrefix(name, prefix) && !strings.HasPrefix(prefix, name) {
+			allTooEarly := name < after && !strings.HasPrefix(after, name)
+			noneHasPrefix := !strings.HasPrefix(name, prefix) && !strings.HasPrefix(prefix, name)
+			if allTooEarly || noneHasPrefix {
 				continue
 			}
 			if more, err := d.list(ctx, name, prefix, after, yield); err != nil || !more {
@@ -303,14 +315,14 @@ func (d *directory) Delete(_ context.Context, name string) error {
 	if err := os.Remove(path); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	} else if err != nil {
-		return d.fail("delete", name, err)
+		return d.wrapError("delete", name, err)
 	}
 	dir := filepath.Dir(path)
-	for dir != d.root && os.Remove(dir) == nil { // until one is not empty
+	for dir != d.root && os.Remove(dir) == nil { // remove the parent directories that have become empty
 		dir = filepath.Dir(dir)
 	}
 	if err := syncDirectory(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return d.fail("delete", name, err)
+		return d.wrapError("delete", name, err)
 	}
 	return nil
 }

@@ -286,7 +286,7 @@ func TestDirectoryIsNotMounted(t *testing.T) {
 
 // quick shortens the time for which s retries.
 func quick(s Store, d time.Duration) Store {
-	s.(*s3).patience = d
+	s.(*s3).retryTime = d
 	return s
 }
 

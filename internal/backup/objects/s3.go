@@ -27,11 +27,11 @@ import (
 )
 
 const (
-	// patience is how long a call is retried while the store is too busy or does not answer.
-	patience = 30 * time.Second
+	// retryTime is how long a call is retried while the store is too busy or does not answer.
+	retryTime = 30 * time.Second
 	// firstPause is the longest pause before the second attempt. It doubles with each attempt, up to lastPause.
 	firstPause, lastPause = 200 * time.Millisecond, 5 * time.Second
-	// silence is how long a connection may stand still.
+	// silence is how long a connection may transfer no bytes before it fails.
 	silence = 30 * time.Second
 	// largest is the size of the largest object that S3 takes in one request. One request is atomic, and can be conditional.
 	largest = 5 << 30
@@ -41,13 +41,13 @@ const (
 
 // s3 is a store in a bucket.
 type s3 struct {
-	client   minio.Core
-	bucket   string
-	prefix   string // empty, or ends with "/"
-	endpoint string // host and port
-	url      string
-	region   string // as given; may be empty
-	patience time.Duration
+	client    minio.Core
+	bucket    string
+	prefix    string // empty, or ends with "/"
+	endpoint  string // host and port
+	url       string
+	region    string // as given; may be empty
+	retryTime time.Duration
 
 	transport *http.Transport
 }
@@ -59,15 +59,17 @@ func Release(store Store) {
 	}
 }
 
-// openS3 opens the store at address. With role=instance, credentials come from the service at the URL roleService. If that is empty, the
-// environment decides between the services of AWS.
+// openS3 opens the store at address. With role=instance, credentials come from the service at the URL roleService.
+// If that is empty, the environment decides between the services of AWS.
 func openS3(address, roleService string) (Store, error) {
 	u, err := url.Parse(address)
 	if err != nil {
-		return nil, fmt.Errorf("the storage address is not a URL: %w", errors.Unwrap(err)) // without the URL: it may have a secret
+		// Without the URL: it may have a secret.
+		return nil, fmt.Errorf("the storage address is not a URL: %w", errors.Unwrap(err))
 	}
 	if u.User != nil {
-		return nil, errors.New("a storage address must not have credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY instead")
+		return nil, errors.New("a storage address must not have credentials: " +
+			"set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY instead")
 	}
 	query, err := url.ParseQuery(u.RawQuery)
 	if err != nil {
@@ -76,7 +78,7 @@ func openS3(address, roleService string) (Store, error) {
 	if err := checkBucket(u.Host); err != nil {
 		return nil, err
 	}
-	s := &s3{bucket: u.Host, patience: patience}
+	s := &s3{bucket: u.Host, retryTime: retryTime}
 	s.prefix = strings.Trim(u.Path, "/")
 	if s.prefix != "" {
 		if err := checkName(s.prefix); err != nil {
@@ -92,10 +94,11 @@ func openS3(address, roleService string) (Store, error) {
 		case "endpoint":
 			scheme, host, found := strings.Cut(v, "://")
 			if !found {
-				scheme, host = "https", v
+				scheme = "https"
+				host = v
 			}
 			host = strings.TrimSuffix(host, "/")
-			if scheme != "https" && scheme != "http" || host == "" || strings.ContainsAny(host, "/?#@ ") {
+			if (scheme != "https" && scheme != "http") || host == "" || strings.ContainsAny(host, "/?#@ ") {
 				return nil, fmt.Errorf("endpoint=%s is not the address of a server: write endpoint=https://HOST:PORT", v)
 			}
 			secure = scheme == "https"
@@ -127,35 +130,47 @@ func openS3(address, roleService string) (Store, error) {
 	if role != "" {
 		providers = []credentials.Provider{roleProvider(roleService, transport)}
 	}
-	client, err := minio.NewCore(s.endpoint, &minio.Options{Creds: credentials.New(&chain{providers: providers, role: role != ""}), Secure: secure, Region: region,
-		Transport: transport, MaxRetries: 1}) // call retries
+	client, err := minio.NewCore(s.endpoint, &minio.Options{
+		Creds:      credentials.New(&chain{providers: providers, role: role != ""}),
+		Secure:     secure,
+		Region:     region,
+		Transport:  transport,
+		MaxRetries: 1, // s3.call does the retries
+	})
 	if err != nil {
 		return nil, fmt.Errorf("the storage address: %w", err)
 	}
 	s.client = *client
 	s.transport = transport
-	s.url = (&url.URL{Scheme: "s3", Host: s.bucket, Path: "/" + strings.TrimSuffix(s.prefix, "/"), RawQuery: u.RawQuery}).String()
+	s.url = (&url.URL{
+		Scheme:   "s3",
+		Host:     s.bucket,
+		Path:     "/" + strings.TrimSuffix(s.prefix, "/"),
+		RawQuery: u.RawQuery,
+	}).String()
 	if s.prefix == "" {
 		s.url = strings.Replace(s.url, s.bucket+"/", s.bucket, 1)
 	}
 	return s, nil
 }
 
-// checkBucket returns an error for a name with which no call can succeed. The library applies the same rule before each request. The rule is
-// wider than that of AWS for new buckets: old buckets and other services also have capitals and underscores.
+// checkBucket returns an error for a name with which no call can succeed. The library applies the same rule before each
+// request. The rule is wider than that of AWS for new buckets: old buckets and other services also have capitals and
+// underscores.
 func checkBucket(name string) error {
 	err := s3utils.CheckValidBucketName(name)
 	if strings.Contains(name, ":") {
 		err = errors.New("it has a port")
 	}
 	if err != nil {
-		return fmt.Errorf("%q is not the name of a bucket (%s): write s3://BUCKET/PREFIX, and the server as ?endpoint=https://HOST:PORT",
+		return fmt.Errorf("%q is not the name of a bucket (%s): write s3://BUCKET/PREFIX, "+
+			"and the server as ?endpoint=https://HOST:PORT",
 			name, strings.Replace(err.Error(), "Bucket name", "it", 1))
 	}
 	return nil
 }
 
-// newTransport returns a transport whose connections fail when they stand still.
+// newTransport returns a transport whose connections fail when they stall.
 func newTransport() *http.Transport {
 	dialer := &net.Dialer{Timeout: 10 * time.Second, KeepAlive: 15 * time.Second}
 	return &http.Transport{
@@ -192,7 +207,8 @@ func (c *watchedConn) Write(b []byte) (int, error) {
 
 func (s *s3) String() string { return s.url }
 
-// call runs attempt until it succeeds, fails for good, or the patience ends. verb and name are for the message.
+// call runs attempt, and retries it while the store is unavailable, for a limited time. verb and name are for the
+// error message.
 func (s *s3) call(ctx context.Context, verb, name string, attempt func() error) error {
 	begin := time.Now()
 	pauses := backoff.Pauses{First: firstPause, Limit: lastPause}
@@ -204,7 +220,7 @@ func (s *s3) call(ctx context.Context, verb, name string, attempt func() error) 
 		e := s.explain(ctx, verb, name, err)
 		pause := pauses.Next()
 		wait := time.Duration(mathrand.Int64N(int64(pause))) + pause/4
-		if !errors.Is(e, ErrUnavailable) || ctx.Err() != nil || time.Since(begin)+wait > s.patience {
+		if !errors.Is(e, ErrUnavailable) || ctx.Err() != nil || time.Since(begin)+wait > s.retryTime {
 			return e
 		}
 		if !backoff.Sleep(ctx, wait) {
@@ -228,8 +244,8 @@ func (s *s3) put(ctx context.Context, name string, body io.ReaderAt, size int64,
 	if size > largest {
 		return fmt.Errorf("an object of %d bytes is too large for S3, which takes %d", size, int64(largest))
 	}
-	// The service checks the MD5 of what it received before it stores it. All services know this checksum. The signature covers the MD5, so a
-	// SHA-256 of the content would add nothing.
+	// The service checks the MD5 of what it received before it stores it. All services know this checksum. The
+	// signature covers the MD5, so a SHA-256 of the content would add nothing.
 	options := minio.PutObjectOptions{SendContentMd5: true, DisableContentSha256: true, DisableMultipart: true}
 	mark := ""
 	if onlyNew {
@@ -368,7 +384,8 @@ func (s *s3) List(ctx context.Context, prefix, after string) iter.Seq2[Info, err
 		var all []Info
 		err := s.call(ctx, "list", "", func() error {
 			all = all[:0]
-			for o := range s.client.ListObjectsIter(ctx, s.bucket, minio.ListObjectsOptions{Prefix: s.prefix + prefix, Recursive: true}) {
+			for o := range s.client.ListObjectsIter(ctx, s.bucket,
+				minio.ListObjectsOptions{Prefix: s.prefix + prefix, Recursive: true}) {
 				if o.Err != nil {
 					return o.Err
 				}
@@ -414,6 +431,7 @@ func (s *s3) explain(ctx context.Context, verb, name string, err error) error {
 	return &Error{Do: do, Kind: kind, Why: why, Cause: err}
 }
 
+// reason says why a call has failed and what to do, and returns the kind of the error.
 func (s *s3) reason(ctx context.Context, err error) (why string, kind error) {
 	if ctx.Err() != nil {
 		return "it took too long, or was interrupted", ErrUnavailable
@@ -424,16 +442,18 @@ func (s *s3) reason(ctx context.Context, err error) (why string, kind error) {
 			detail = ": " + role.Error()
 		}
 		if roleMayRecover(err) {
-			return "the service for the credentials of this machine or pod fails: try again, or remove role=instance if there is no such service" + detail, ErrUnavailable
+			return "the service for the credentials of this machine or pod fails: try again, " +
+				"or remove role=instance if there is no such service" + detail, ErrUnavailable
 		}
 		if detail != "" {
 			return "this machine or pod has no credentials: give it a role (role=instance asks for it)" + detail, ErrRefused
 		}
-		return "there are no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, write them to ~/.aws/credentials, or add role=instance to the address", ErrRefused
+		return "there are no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, " +
+			"write them to ~/.aws/credentials, or add role=instance to the address", ErrRefused
 	}
 	var response minio.ErrorResponse
 	if errors.As(err, &response) && response.StatusCode != 0 {
-		return s.answered(response)
+		return s.responseReason(response)
 	}
 	if file, ok := errors.AsType[*fs.PathError](err); ok {
 		return "the data to store cannot be read: " + file.Error(), ErrRefused
@@ -447,13 +467,15 @@ func (s *s3) reason(ctx context.Context, err error) (why string, kind error) {
 	case errors.As(err, &dns) && dns.IsNotFound:
 		return fmt.Sprintf("the name %s has no address: correct endpoint=", dns.Name), ErrRefused
 	case errors.As(err, &unknown), errors.As(err, &invalid), errors.As(err, &host):
-		return fmt.Sprintf("the certificate of %s is not trusted: set SSL_CERT_FILE to its authority's certificate (%v)", s.endpoint, innermost(err)), ErrRefused
+		return fmt.Sprintf("the certificate of %s is not trusted: "+
+			"set SSL_CERT_FILE to its authority's certificate (%v)", s.endpoint, innermost(err)), ErrRefused
 	case strings.Contains(text, "server gave HTTP response to HTTPS client"):
 		return fmt.Sprintf("%s does not speak TLS: write endpoint=http://%s", s.endpoint, s.endpoint), ErrRefused
 	case errors.Is(err, io.ErrUnexpectedEOF), errors.Is(err, io.EOF):
 		return fmt.Sprintf("%s ended the connection half-way: try again", s.endpoint), ErrUnavailable
 	}
-	return fmt.Sprintf("%s does not answer: check endpoint= and the network, then try again (%v)", s.endpoint, innermost(err)), ErrUnavailable
+	return fmt.Sprintf("%s does not answer: check endpoint= and the network, then try again (%v)",
+		s.endpoint, innermost(err)), ErrUnavailable
 }
 
 // innermost returns the first cause of err, which has no URL in its text.
@@ -467,15 +489,16 @@ func innermost(err error) error {
 	}
 }
 
-// answered describes an error that the server returned.
-func (s *s3) answered(r minio.ErrorResponse) (why string, kind error) {
+// responseReason does the work of reason for an error response of the server.
+func (s *s3) responseReason(r minio.ErrorResponse) (why string, kind error) {
 	region := s.region
 	if region == "" {
 		region = "none given"
 	}
 	switch r.Code {
 	case "NoSuchBucket":
-		return fmt.Sprintf("there is no bucket %s at %s: create it, or correct the address", s.bucket, s.endpoint), ErrRefused
+		return fmt.Sprintf("there is no bucket %s at %s: create it, or correct the address",
+			s.bucket, s.endpoint), ErrRefused
 	case "NoSuchKey":
 		return "it is not there", ErrNotFound
 	case "PreconditionFailed":
@@ -486,7 +509,8 @@ func (s *s3) answered(r minio.ErrorResponse) (why string, kind error) {
 		return "the object storage does not know this access key: correct AWS_ACCESS_KEY_ID", ErrRefused
 	case "SignatureDoesNotMatch":
 		return "the secret key is wrong: correct AWS_SECRET_ACCESS_KEY", ErrRefused
-	case "AuthorizationHeaderMalformed", "InvalidRegion", "IllegalLocationConstraintException", "PermanentRedirect", "TemporaryRedirect":
+	case "AuthorizationHeaderMalformed", "InvalidRegion", "IllegalLocationConstraintException", "PermanentRedirect",
+		"TemporaryRedirect":
 		hint := "add region=REGION to the address"
 		if r.Region != "" {
 			hint = "write region=" + r.Region + " in the address"
@@ -494,28 +518,32 @@ func (s *s3) answered(r minio.ErrorResponse) (why string, kind error) {
 		return fmt.Sprintf("the bucket is in another region (%s): %s", region, hint), ErrRefused
 	case "ExpiredToken", "ExpiredTokenException", "InvalidToken", "TokenRefreshRequired":
 		return "the credentials have expired: renew them", ErrRefused
-	case "BadDigest", "IncompleteBody", "RequestTimeout", "XAmzContentSHA256Mismatch", "ConditionalRequestConflict", "OperationAborted":
+	case "BadDigest", "IncompleteBody", "RequestTimeout", "XAmzContentSHA256Mismatch", "ConditionalRequestConflict",
+		"OperationAborted":
 		return fmt.Sprintf("the data did not arrive intact (%s): try again", r.Code), ErrUnavailable
 	case "NotImplemented":
-		return fmt.Sprintf("%s cannot do this (%s): use a service with conditional writes", s.endpoint, plain(r)), ErrRefused
+		return fmt.Sprintf("%s cannot do this (%s): use a service with conditional writes",
+			s.endpoint, statusText(r)), ErrRefused
 	}
 	switch {
 	case r.StatusCode == http.StatusNotFound:
 		return "it is not there", ErrNotFound
 	case r.StatusCode == http.StatusPreconditionFailed:
 		return "there is an object of this name already", ErrExists
-	case r.StatusCode == http.StatusTooManyRequests || r.StatusCode == http.StatusServiceUnavailable || strings.HasPrefix(r.Code, "SlowDown"):
-		return fmt.Sprintf("the object storage is too busy (%s): try again later", plain(r)), ErrUnavailable
+	case r.StatusCode == http.StatusTooManyRequests || r.StatusCode == http.StatusServiceUnavailable ||
+		strings.HasPrefix(r.Code, "SlowDown"):
+		return fmt.Sprintf("the object storage is too busy (%s): try again later", statusText(r)), ErrUnavailable
 	case r.StatusCode >= 500:
-		return fmt.Sprintf("the object storage has an internal error (%s): try again later", plain(r)), ErrUnavailable
+		return fmt.Sprintf("the object storage has an internal error (%s): try again later", statusText(r)), ErrUnavailable
 	case r.StatusCode == http.StatusForbidden || r.StatusCode == http.StatusUnauthorized:
-		return "the object storage denies access: allow s3:ListBucket, s3:GetObject, s3:PutObject and s3:DeleteObject on " + s.bucket + " to these credentials", ErrRefused
+		return "the object storage denies access: allow s3:ListBucket, s3:GetObject, " +
+			"s3:PutObject and s3:DeleteObject on " + s.bucket + " to these credentials", ErrRefused
 	}
-	return fmt.Sprintf("the object storage answers %s: check the address", plain(r)), ErrRefused
+	return fmt.Sprintf("the object storage answers %s: check the address", statusText(r)), ErrRefused
 }
 
-// plain returns the code and the status of an answer.
-func plain(r minio.ErrorResponse) string {
+// statusText returns the HTTP status and the error code of a response.
+func statusText(r minio.ErrorResponse) string {
 	if r.Code == "" {
 		return fmt.Sprint(r.StatusCode)
 	}

@@ -1,7 +1,7 @@
-// Package saved has a consumer of one partition as a backup holds it. It does no I/O.
+// Package saved represents the state of one consumer in one partition, as a backup stores it. It does no I/O.
 //
-// The encoding is a snapshot of package consumers with exactly one consumer. A consumer with a Kafka commit has no
-// use for its mark, so the mark holds its Group as JSON.
+// The encoding is a snapshot of package consumers with exactly one consumer. A consumer with a Kafka commit does
+// not use the field Mark, so the encoding stores its Group there, as JSON.
 package saved
 
 import (
@@ -20,8 +20,8 @@ type Consumer struct {
 	Name        string
 	Config      wire.ConsumerConfig
 	Note        string // of a NATS consumer: its NATS name, a space, and its settings as JSON
-	Committed   bool
-	Group       Group // only if Committed
+	Committed   bool   // a client has committed an offset
+	Group       Group  // only if Committed
 	PausedUntil int64
 	Since       int64
 	Progress
@@ -35,18 +35,29 @@ type Group struct {
 
 // Progress says how far a consumer is.
 type Progress struct {
-	Floor          uint64
-	Done           []consumers.Range   // above Floor, ascending
+	Floor          uint64              // all offsets below it are acked or committed
+	Done           []consumers.Range   // the acked offsets above Floor, ascending
 	Failures       []consumers.Failure // ascending
-	Lost           uint64
-	Untold         consumers.Range
-	Mark, Metadata string
+	Lost           uint64              // how many records were deleted before the consumer had processed them
+	Untold         consumers.Range     // the lost offsets of which no member has been notified yet
+	Mark, Metadata string              // see consumers.Consumer
 }
 
 // Of copies a consumer. It leaves out which member of a consumer group has the partition, and the roster of a queue.
 func Of(c *consumers.Consumer) *Consumer {
-	s := &Consumer{Name: c.Name, Config: c.Config, Note: c.Note, Committed: c.Committed, Since: c.Since,
-		Floor: c.Floor, Done: c.Finished(c.Floor), Lost: c.Lost, Untold: c.Untold, Mark: c.Counters(), Metadata: c.Metadata}
+	s := &Consumer{
+		Name:      c.Name,
+		Config:    c.Config,
+		Note:      c.Note,
+		Committed: c.Committed,
+		Since:     c.Since,
+		Floor:     c.Floor,
+		Done:      c.Finished(c.Floor),
+		Lost:      c.Lost,
+		Untold:    c.Untold,
+		Mark:      c.Counters(),
+		Metadata:  c.Metadata,
+	}
 	s.PausedUntil = c.PausedUntil
 	if c.Config.Kind == wire.KindQueue {
 		s.Failures = c.Failures()
@@ -76,18 +87,20 @@ func (c *Consumer) Encode() []byte { return c.state().Snapshot() }
 
 // state returns a state that has only this consumer.
 func (c *Consumer) state() *consumers.State {
+	const id = 1 // the id that an empty state gives to its first consumer
 	var commands consumers.Commands
 	c.Create(&commands)
-	c.Advance(&consumers.Consumer{ID: 1}, &commands)
+	c.Advance(&consumers.Consumer{ID: id}, &commands)
 	if c.Group != (Group{}) {
 		mark, _ := json.Marshal(c.Group) // it has no type that can fail
-		commands.Mark(1, string(mark))
+		commands.Mark(id, string(mark))
 	}
 	state := new(consumers.State)
 	apply(state, &commands, c.Name)
 	return state
 }
 
+// apply applies commands to state, and panics if one is invalid. name is for the panic's message.
 func apply(state *consumers.State, commands *consumers.Commands, name string) {
 	for _, entry := range commands.Entries() {
 		if err := state.Apply(entry); err != nil {
@@ -96,7 +109,7 @@ func apply(state *consumers.State, commands *consumers.Commands, name string) {
 	}
 }
 
-// Create adds the commands that create the consumer at its floor.
+// Create appends to out the commands that create the consumer at the offset Floor.
 func (c *Consumer) Create(out *consumers.Commands) {
 	if c.Note == "" {
 		out.Configure(c.Name, c.Floor, &c.Config)
@@ -114,7 +127,8 @@ func (c *Consumer) Create(out *consumers.Commands) {
 	}
 }
 
-// Advance adds the commands that give the rest of the progress to the consumer that Create has made. It is idempotent.
+// Advance appends to out the commands that give the rest of the progress to the consumer that Create has made. It
+// is idempotent.
 func (p *Progress) Advance(to *consumers.Consumer, out *consumers.Commands) {
 	for _, r := range p.Done {
 		if to.Next(r.Start) < r.End {
@@ -123,7 +137,9 @@ func (p *Progress) Advance(to *consumers.Consumer, out *consumers.Commands) {
 	}
 	known := to.Failures()
 	for i, f := range p.Failures {
-		at, found := slices.BinarySearchFunc(known, f.Offset, func(k consumers.Failure, o uint64) int { return cmp.Compare(k.Offset, o) })
+		at, found := slices.BinarySearchFunc(known, f.Offset, func(k consumers.Failure, offset uint64) int {
+			return cmp.Compare(k.Offset, offset)
+		})
 		if !found || known[at] != f {
 			out.Failed(to.ID, &p.Failures[i])
 		}
@@ -133,7 +149,7 @@ func (p *Progress) Advance(to *consumers.Consumer, out *consumers.Commands) {
 	}
 	switch {
 	case p.Lost <= to.Lost:
-	case p.Untold.Empty(): // the command needs a range
+	case p.Untold.Empty(): // Lost needs a range, so it gets a dummy one, which Told then clears
 		out.Lost(to.ID, consumers.Range{End: 1}, p.Lost-to.Lost)
 		out.Told(to.ID, 1)
 	default:
@@ -141,7 +157,7 @@ func (p *Progress) Advance(to *consumers.Consumer, out *consumers.Commands) {
 	}
 }
 
-// A piece has at most so many ranges, of up to 20 bytes, or failures, of up to about 300 bytes.
+// The limits for one result of Pieces. A range takes up to 20 bytes, and a failure up to about 300.
 const (
 	pieceRanges   = 1 << 14
 	pieceFailures = 1 << 10
@@ -197,8 +213,8 @@ func (p *Progress) Truncate(end uint64) {
 	p.Untold.End = min(p.Untold.End, end)
 }
 
-// Rewind gives the consumer the progress that it had earlier. It never acks a record: after a seek back, for example,
-// the earlier progress has acks that do not count any more.
+// Rewind gives the consumer the progress that it had earlier. It never acks a record that is unacked now. After a
+// seek backwards, for example, the earlier progress has such acks, and Rewind then keeps only the lower Floor.
 func (c *Consumer) Rewind(earlier Progress) {
 	now := c.state().Consumer(c.Name)
 	unacked := func(r consumers.Range) bool { return now.Next(r.Start) < r.End }

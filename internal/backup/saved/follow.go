@@ -6,13 +6,14 @@ import (
 	"github.com/tidewire/tidewire/internal/consumers"
 )
 
-// Same reports whether two consumers are equal in all that a partition stores.
+// Same reports whether two consumers have the same state in a partition. It ignores Group.
 func (c Consumer) Same(other Consumer) bool {
 	c.Group, other.Group = Group{}, Group{}
 	return bytes.Equal(c.Encode(), other.Encode())
 }
 
-// Follow adds the commands that give the acks, commits and failures of c to an existing consumer. It never moves that back.
+// Follow appends to out the commands that bring the existing consumer "to" up to the acks, commits and failures of
+// c. The commands never move that consumer back.
 func (c *Consumer) Follow(to *consumers.Consumer, out *consumers.Commands) {
 	switch {
 	case c.Committed && c.Floor >= to.Floor:
@@ -23,7 +24,8 @@ func (c *Consumer) Follow(to *consumers.Consumer, out *consumers.Commands) {
 	c.Advance(to, out)
 }
 
-// Extends reports whether Follow makes an earlier copy the Same as c. That fails after a seek back, or with other settings.
+// Extends reports whether c is a later state of earlier: whether the commands of Follow turn earlier into c. They
+// do not after a seek backwards, or after a change of settings.
 func (c *Consumer) Extends(earlier *Consumer) bool {
 	var commands consumers.Commands
 	state := earlier.state()

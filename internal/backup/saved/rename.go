@@ -12,10 +12,12 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Renaming describes a stream that is restored under another name.
+// Renaming describes a stream that is restored under another name, which changes its subjects too. With From
+// "orders" and To "copy", orders.eu becomes copy.eu. If some subject of the stream does not begin with "orders",
+// the new name is prepended to all of them, and orders.eu becomes copy.orders.eu.
 type Renaming struct {
 	From, To string
-	Subjects []string // all that the records can have in the backup
+	Subjects []string // filters that cover every subject of the stream's records in the backup
 }
 
 // replaced returns the tokens at the start of each subject that the new name replaces. That is the old name if all
@@ -55,15 +57,17 @@ func (r Renaming) filters(old []string) (all []string) {
 	return all
 }
 
-// tailsAfter returns what a filter lets follow the tokens of prefix: "", or a dot and a filter.
+// tailsAfter returns what may follow prefix in a subject that matches filter. Each tail is empty, or a dot and a
+// filter. For the prefix "a", the filter "*.b" gives ".b", the filter ">" gives "" and ".>", and "x.b" gives
+// nothing.
 func tailsAfter(prefix, filter string) []string {
 	tokens := strings.Split(filter, ".")
 	for want := range strings.SplitSeq(prefix, ".") {
 		switch {
 		case len(tokens) > 0 && tokens[0] == ">":
 			return []string{"", ".>"}
-		case want == "":
-		case len(tokens) == 0 || tokens[0] != want && tokens[0] != "*":
+		case want == "": // the prefix is empty
+		case len(tokens) == 0 || (tokens[0] != want && tokens[0] != "*"):
 			return nil
 		default:
 			tokens = tokens[1:]
@@ -75,16 +79,19 @@ func tailsAfter(prefix, filter string) []string {
 // ErrPushes means that a consumer cannot follow its stream to another name.
 var ErrPushes = errors.New("it would push old records to the subscribers of the original stream")
 
-// Rename makes the consumer one of the renamed stream. Errors: ErrPushes, consumers.ErrFormat.
+// Rename rewrites the consumer's filters, dead-letter subject and NATS settings for the renamed stream. Errors:
+// ErrPushes, consumers.ErrFormat.
 func (c *Consumer) Rename(r Renaming) error {
 	c.Group.Owner = "" // or the members of the group would need to read the copy too
 	c.Config.Filters = r.filters(c.Config.Filters)
-	if dead := c.Config.DeadLetter; dead != "" && slices.ContainsFunc(r.Subjects, func(f string) bool { return wire.Match(f, dead) }) {
+	dead := c.Config.DeadLetter
+	if dead != "" && slices.ContainsFunc(r.Subjects, func(f string) bool { return wire.Match(f, dead) }) {
 		c.Config.DeadLetter = r.Subject(dead)
 	}
 	if c.Note == "" {
 		return nil
 	}
+	// The note of a NATS consumer is its NATS name, a space, and JSON with its settings.
 	name, text, _ := strings.Cut(c.Note, " ")
 	var note map[string]any
 	decoder := json.NewDecoder(strings.NewReader(text))
@@ -103,6 +110,7 @@ func (c *Consumer) Rename(r Renaming) error {
 		config["filter_subjects"] = c.Config.Filters
 	}
 	b, err := json.Marshal(note)
-	c.Name, c.Note = importnames.ConsumerName(r.To, name), name+" "+string(b)
+	c.Name = importnames.ConsumerName(r.To, name)
+	c.Note = name + " " + string(b)
 	return err
 }
