@@ -137,10 +137,10 @@ func (c *Caller) StreamFor(ctx context.Context, subject string) (st *catalog.Str
 		name, _, _ := strings.Cut(subject, ".")
 		const check = false
 		st, err = c.create(ctx, catalog.StreamSpec{Name: name}, "for a publish to "+subject, check, nil)
-		if !errors.Is(err, catalog.ErrStreamExists) {
+		if !errors.Is(err, catalog.ErrStreamExists) && !errors.Is(err, catalog.ErrOverlap) {
 			return st, err
 		}
-		// Another client was faster, or the stream of that name captures other subjects.
+		// Another client was faster, this node's catalog was behind, or the stream in the way captures other subjects.
 	}
 	st = en.Catalog.State().StreamOf(subject)
 	if st == nil {
