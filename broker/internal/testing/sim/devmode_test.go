@@ -19,7 +19,9 @@ func TestDevModeFindsANewStream(t *testing.T) {
 	leader, distant := w.machines[0], w.machines[2]
 	c := must(client.Connect(w.ctx, distant.address(), client.WithDialer(w.newHost().DialContext)))
 	defer c.Close()
-	w.net.SetRoute(leader.ip, distant.ip, Link{Delay: 100 * time.Millisecond})
+	slow := LAN
+	slow.Delay = 100 * time.Millisecond
+	w.net.SetRoute(leader.ip, distant.ip, slow)
 	_, err := leader.node().Catalog.CreateStream(w.ctx, catalog.StreamSpec{Name: "a", Subjects: []string{"b"}})
 	w.ok(err, "create")
 	if distant.node().Catalog.State().Stream("a") != nil {
