@@ -57,6 +57,63 @@ func TestWALCrashAtEveryStep(t *testing.T) {
 	}
 }
 
+// A power cut at any step of a replay does not change whether Open finds a torn tail.
+func TestPowerCutInReplayKeepsVerdict(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name string
+		node *walNode
+		cut  int // bytes that the segment has lost at its end
+		torn []int
+	}{
+		{name: "new file", node: newWALNode(t, 1, 64<<10)},
+		{name: "recycled file", node: newRecycledWALNode(t)},
+		{name: "truncated file", node: newWALNode(t, 1, 64<<10), cut: 8, torn: []int{0}},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			n := tc.node
+			noError(t, n.put(0, 5000), n.put(0, 5000))
+			crashed := changed(n.fs, segmentOf(0), func(b []byte) []byte { return b[:len(b)-tc.cut] })
+			var checked crashfs.Images
+			for stop, replayed := 1, false; !replayed; stop++ {
+				image := crashed.Image(0)
+				image.StopAt = stop
+				_, err := replay(image)
+				replayed = !errors.Is(err, crashfs.ErrStopped)
+				if replayed {
+					noError(t, err)
+				}
+				for seed := range uint64(50) {
+					after := image.Image(seed)
+					if !checked.Add(after) {
+						continue
+					}
+					if torn := n.restart(t, after).torn; !slices.Equal(torn, tc.torn) {
+						t.Fatalf("step %d, seed %d: logs %v are in doubt, want %v", stop, seed, torn, tc.torn)
+					}
+				}
+			}
+		})
+	}
+}
+
+// newRecycledWALNode returns an empty WAL, and one log whose active segment is in a recycled file.
+func newRecycledWALNode(t *testing.T) *walNode {
+	fsys := crashfs.New()
+	cfg := storage.Config{FS: fsys, Dir: storage.PartitionDir(0), SegmentBytes: 32 << 10}
+	cfg.Pool = recycledPool(t, cfg)
+	l, err := storage.Open(cfg)
+	noError(t, err)
+	first := &walNode{logs: []*storage.Log{l}, acked: make([][][]byte, 1)}
+	noError(t, first.put(0, 3000), l.Close())
+
+	n, err := openLogs(fsys, 1, 64<<10)
+	noError(t, err)
+	n.acked = first.acked
+	noError(t, n.wal.StartIdle())
+	return n
+}
+
 // Each step fails in turn, and then a step of the replay. A failed sync loses its bytes, though reads still return them.
 func TestWALFaultAtEveryStep(t *testing.T) {
 	t.Parallel()

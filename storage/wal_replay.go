@@ -85,6 +85,8 @@ type patch struct {
 	// size is the new length of the file. If records may be lost, size is deliberately not a multiple of a block. Open
 	// takes such a length for a torn tail, so every later Open learns of the possible loss.
 	size int64
+	// oldBytes is set if the range still has bytes of the last owner of a recycled file.
+	oldBytes bool
 	// manifest, unless it is nil, records a synced end after corrupt records that have a receipt. So Open reports them
 	// as damage, and they keep their indexes and offsets.
 	manifest *manifest
@@ -95,15 +97,7 @@ func (p patch) apply(fsys FS, name string) error {
 	if err != nil {
 		return err
 	}
-	err = f.Truncate(p.size)
-	if err == nil {
-		// Write even the bytes that the file seems to have: after a failed sync, they may be only in the page cache.
-		_, err = f.WriteVAt(p.pieces, p.from)
-		if err == nil {
-			err = f.Sync()
-		}
-	}
-	err = errors.Join(err, f.Close())
+	err = errors.Join(p.write(f), f.Close())
 	if err != nil || p.manifest == nil {
 		return err
 	}
@@ -112,6 +106,32 @@ func (p patch) apply(fsys FS, name string) error {
 		return err
 	}
 	return writeManifest(fsys, dir, p.manifest)
+}
+
+// write changes the segment's file. A power cut may keep any sectors of a write, and the next replay must still reach
+// the same verdict. So each step is durable before the next one begins.
+func (p patch) write(f File) error {
+	// A torn write that extends the file could leave any length, and so add or remove the sign of a torn tail.
+	if err := f.Truncate(p.size); err != nil {
+		return err
+	}
+	if err := f.Sync(); err != nil {
+		return err
+	}
+	// Once the file has a part of the records, old bytes after them look like a torn write.
+	if p.oldBytes {
+		if err := writeZeros(f, p.from, p.end); err != nil {
+			return err
+		}
+		if err := f.Sync(); err != nil {
+			return err
+		}
+	}
+	// Write even the bytes that the file seems to have: after a failed sync, they may be only in the page cache.
+	if _, err := f.WriteVAt(p.pieces, p.from); err != nil {
+		return err
+	}
+	return f.Sync()
 }
 
 // planReplay reads the WAL with this id, and computes a patch for each segment that needs one. It changes no file.
@@ -303,8 +323,9 @@ func (s *segment) patchWith(records []walRecord, from int64, doubt bool) (patch,
 		return patch{}, err
 	}
 	_, bad := decodeFrame(b[end-from:], s.seed)
-	if s.meta.reused && allZero(b[:s.zeroedTo(from)-from]) && bad != "" {
-		clear(b) // the flush has not begun, so these are bytes of the file's last owner
+	oldBytes := s.meta.reused && allZero(b[:s.zeroedTo(from)-from]) && bad != "" // the flush has not begun
+	if oldBytes {
+		clear(b)
 	}
 	lost := false // Open might not see that frames are missing at the end
 	for _, w := range records {
@@ -319,8 +340,9 @@ func (s *segment) patchWith(records []walRecord, from int64, doubt bool) (patch,
 		lost = !good && !w.confirmed() && unreadable
 	}
 	p := patch{
-		overlay: overlay{from: from, end: s.zeroedTo(end), pieces: [][]byte{b}},
-		size:    max(size, s.zeroedTo(end)),
+		overlay:  overlay{from: from, end: s.zeroedTo(end), pieces: [][]byte{b}},
+		size:     max(size, s.zeroedTo(end)),
+		oldBytes: oldBytes,
 	}
 	torn := doubt || lost || size%indexBlock != 0
 	if torn && p.size%indexBlock == 0 {
