@@ -36,7 +36,7 @@ func TestFloodIsHeldToItsQuota(t *testing.T) {
 			}
 		})
 	}
-	small := value[:1000]
+	small := make([]byte, 1000)
 	spread, ordered, js, rpc := must(noisy.native(0))(t), must(noisy.native(1))(t), must(noisy.nats(2))(t), noisy.grpc(1)
 	repeat(func(i int) {
 		_ = spread.PublishAsync(ctx, client.Message{Subject: wide, Key: fmt.Append(nil, i), Value: small}, nil)
