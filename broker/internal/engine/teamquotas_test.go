@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/base/quota"
@@ -43,7 +42,7 @@ const (
 
 var value = make([]byte, recordBytes)
 
-// slowed fails the test if move is faster than the quota allows. A slow machine cannot make it fail.
+// slowed fails the test if move is faster than the quota allows.
 func (m *team) slowed(limit auth.Limit, move func()) {
 	m.t.Helper()
 	var limits auth.Amounts
@@ -169,7 +168,12 @@ var rates = map[string]func(m *team){
 	"native fetches": func(m *team) {
 		c := must(m.native(0))(m.t)
 		m.publishAll(c)
-		m.slowed(auth.ReadRecords, func() {
+		m.limit(auth.Amounts{auth.ReadRecords: records})
+		// The client asks the replicas in turn, and each node answers one fetch before it is paid for. So with the burst
+		// allowance, a second's worth can pass at once. Only a longer run shows the rate.
+		const seconds = 10
+		began := time.Now()
+		for range seconds {
 			for at := uint64(0); at < records; {
 				got := must(c.Fetch(m.t.Context(), m.name, 0, client.FromOffset(at)))(m.t)
 				if n := uint64(len(got.Records)); n > records/5+1 || got.Next != at+n || got.Records[0].Offset != at {
@@ -177,7 +181,12 @@ var rates = map[string]func(m *team){
 				}
 				at = got.Next
 			}
-		})
+		}
+		const burst, oneFetch = time.Second / 2, time.Second / 5
+		least := seconds*time.Second - burst - time.Duration(len(m.nodes))*oneFetch
+		if took := time.Since(began); took < least {
+			m.t.Errorf("%d seconds' worth of records took %s, want at least %s", seconds, took, least)
+		}
 	},
 	"native subscribes": func(m *team) {
 		c := must(m.native(0))(m.t)
@@ -422,17 +431,9 @@ var counts = map[string]func(m *team){
 func TestQuotasHoldOnEveryDoor(t *testing.T) {
 	ca := NewCA(t)
 	nodes := StartSecureCluster(t, ca, 3, ServeNATS, func(c *env.Config) { c.KeepInterval = 200 * time.Millisecond })
-	// The tests wait for rates, so a few run at once. Under the race detector they need the processor: all at once
-	// would keep a handshake waiting for longer than the client's timeout.
-	var all errgroup.Group
-	all.SetLimit(3)
 	for _, tests := range []map[string]func(*team){rates, counts} {
 		for name, test := range tests {
-			all.Go(func() error {
-				t.Run(name, func(t *testing.T) { test(newTeam(t, ca, nodes, auth.Amounts{auth.Streams: 100})) })
-				return nil
-			})
+			t.Run(name, func(t *testing.T) { test(newTeam(t, ca, nodes, auth.Amounts{auth.Streams: 100})) })
 		}
 	}
-	_ = all.Wait()
 }
