@@ -24,6 +24,8 @@ const (
 	clientPort = ":7420"
 	natsPort   = ":4222"
 	minFree    = 256 << 10
+
+	clusterSecret = "a secret of the tests"
 )
 
 // machine runs one node. It has an address, a disk and a clock.
@@ -140,7 +142,7 @@ func (m *machine) start() {
 func (m *machine) config(p *process) env.Config {
 	cfg := env.Config{
 		Address: m.address(), NATSAddress: m.ip.String() + natsPort, KafkaEnabled: true,
-		Secret: "a secret of the tests", Join: m.w.addresses(clientPort, m),
+		Secret: clusterSecret, Join: m.w.addresses(clientPort, m),
 		DataDir: m.disk.Dir(), SegmentBytes: 16 << 10, PoolBytes: 128 << 10, MinFree: minFree,
 		MemoryLimit: 256 << 20, MaxConnections: 500, KeepInterval: 2 * time.Second, AutopilotDownAfter: 5 * time.Second,
 		Clock: m.now, Logger: m.logger(p), Fatal: func(err error) { m.exit(p, err) },

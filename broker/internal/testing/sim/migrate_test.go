@@ -4,11 +4,16 @@ package sim
 
 import (
 	"archive/tar"
+	"bytes"
 	"compress/gzip"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
+	"maps"
+	"net"
 	"os"
 	"path"
 	"slices"
@@ -18,9 +23,14 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/disk"
+	"github.com/tidewire/tidewire/broker/internal/peer"
 	client "github.com/tidewire/tidewire/client/go"
+	"github.com/tidewire/tidewire/internal/auth/ca"
+	"github.com/tidewire/tidewire/internal/auth/creds"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/testing/crashfs"
+	"github.com/tidewire/tidewire/internal/text/explain"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 type oldRecord struct {
@@ -115,17 +125,121 @@ func TestMigrationNeedsAMajority(t *testing.T) {
 	check()
 }
 
-func (m *machine) isMigrated() bool {
-	var id env.Identity
+func (m *machine) identity() (id env.Identity) {
 	m.w.ok(json.Unmarshal(m.disk.Files().ReadFile(disk.IdentityFile), &id), "decode")
-	return id.Format >= 3
+	return id
 }
 
-// The crash hits one node of a bare majority, at each step until both have migrated. The disks need no replay of
-// their write-ahead logs: after a power cut in that, a replica may wait for the third node.
+func (m *machine) isMigrated() bool { return m.identity().Format >= 3 }
+
+// With TLS, nodes migrate together too. Meanwhile, the certificate of a client does not pass for that of a node.
+func TestMigrationWithTLS(t *testing.T) {
+	w := newWorld(t)
+	check := w.addOldMachines("d28cc50-three-killed")
+	authority := must(ca.Init(t.TempDir()))
+	configure := w.configure
+	w.configure = func(m *machine, c *env.Config) {
+		configure(m, c)
+		c.Secret = ""
+		c.Certs = t.TempDir()
+		w.ok(authority.WriteNode(c.Certs, "node", []string{m.ip.String()}), "certificate")
+	}
+	w.clientProof = func() []client.Option { return []client.Option{client.WithCertificates(authority.Dir())} }
+
+	first := w.machines[0]
+	first.start()
+	time.Sleep(5 * time.Second)
+	config := must(creds.Open(authority.Dir(), creds.Client)).ClientConfig(first.ip.String(), creds.ProtocolPeer)
+	conn := tls.Client(must(w.newHost().DialContext(w.ctx, first.address())), config)
+	defer conn.Close()
+	_, err := peer.DialHandshake(conn, string(authority.Secret()), w.machines[1].claim())
+	if !strings.Contains(fmt.Sprint(err), peer.ErrNotPeer.Message) {
+		t.Errorf("a client that calls as a node gets %v", err)
+	}
+
+	w.heal()
+	w.await("start", patience, w.complete)
+	w.checkFormat(catalog.NewestFormat)
+	check()
+}
+
+// claim returns what the node would say about itself after its next start.
+func (m *machine) claim() peer.Claim {
+	id := m.identity()
+	return peer.Claim{
+		Cluster: id.ClusterHex, Node: id.Node, Incarnation: id.Incarnation,
+		Boot: 100, Run: "next", Address: m.address(), Purpose: "raft",
+	}
+}
+
+// A node that waits to migrate exits if a node of 0.2.0 calls it. Its old build can still use the disk.
+func TestOldNodeEndsMigration(t *testing.T) {
+	w := newWorld(t)
+	check := w.addOldMachines("d28cc50-three-stopped")
+	m := w.machines[0]
+	before := m.identityAndPartitions()
+	var exit error
+	m.mayExit = func(err error) bool {
+		exit = err
+		m.staysDown = true
+		return true
+	}
+	m.start()
+	time.Sleep(5 * time.Second)
+
+	conn := oldNodeConn{must(w.newHost().DialContext(w.ctx, m.address()))}
+	defer conn.Close()
+	_, err := peer.DialHandshake(conn, clusterSecret, w.machines[1].claim())
+	if refusal, ok := errors.AsType[*wire.Error](err); !ok || refusal.Bits&wire.ErrorRetriable == 0 {
+		t.Errorf("the old node gets %v, want a refusal that lets it continue", err)
+	}
+	w.catch("exit", 5*time.Second, 100*time.Millisecond, func() bool { return exit != nil })
+	if e, ok := errors.AsType[*env.ClusterError](exit); !ok || e.Id != explain.ClusterTooOld {
+		t.Errorf("the node exits with %#v, want %v", exit, explain.ClusterTooOld)
+	}
+	if !maps.Equal(m.identityAndPartitions(), before) {
+		t.Error("the node has changed its identity file or a partition")
+	}
+
+	m.mayExit = isDiskError
+	m.staysDown = false
+	w.heal()
+	w.await("start", patience, w.complete)
+	check()
+}
+
+// oldNodeConn names version 0.2.0 in the HELLO that is written to it.
+type oldNodeConn struct{ net.Conn }
+
+func (c oldNodeConn) Write(b []byte) (int, error) {
+	frame, isHello := bytes.CutPrefix(b, []byte(wire.Magic))
+	if !isHello {
+		return c.Conn.Write(b)
+	}
+	var hello wire.Hello
+	if err := hello.Decode(frame[wire.HeaderBytes:]); err != nil {
+		return 0, err
+	}
+	hello.Client = "tidewire/0.2.0"
+	_, err := c.Conn.Write(hello.AppendTo([]byte(wire.Magic), 0))
+	return len(b), err
+}
+
+// identityAndPartitions returns the contents of these files, by name.
+func (m *machine) identityAndPartitions() map[string]string {
+	contents := make(map[string]string)
+	for _, name := range m.disk.Files().Files() {
+		if name == disk.IdentityFile || strings.HasPrefix(name, "partitions/") {
+			contents[name] = string(m.disk.Files().ReadFile(name))
+		}
+	}
+	return contents
+}
+
+// The crash hits one node of a bare majority, at each step until both have replayed their write-ahead logs and migrated.
 func TestCrashInMigration(t *testing.T) {
 	atEveryStep(t, func(p *crashPoint) {
-		check := p.addOldMachines("d28cc50-three-stopped")
+		check := p.addOldMachines("d28cc50-three-killed")
 		victim, other := p.machines[0], p.machines[1]
 		crashed := victim.crashAtStep(p.step, p.powerOff)
 		victim.start()
