@@ -20,6 +20,7 @@
 // Every replica stores the same entries in the same order (Log Matching, Raft §5.3), so every replica assigns the same
 // offsets. The state machine reads headers and descriptors and never copies payload. Consumers read from the log
 // itself, below the high watermark.
+//
 // # Terms
 //
 //	hole       a range of corrupt entries in a replica's log
@@ -30,6 +31,10 @@
 //	rest       the state of an idle group that sends no heartbeats, elsewhere called quiescence
 //	settled    said of entries that a snapshot has replaced, while their records stay readable by offset
 //	ballot     the stored term and vote of a group
+//	missing    the position in a ballot up to which a replica in doubt may have acknowledged entries
+//	chain      the term and number of the last valid data entry; see "Void entries"
+//	outline    an append without its batches, which a new replica takes from a backup
+//	seal       to complete an entry, after which it takes no more batches; also to close a segment of the log
 //
 // # Void entries
 //

@@ -35,26 +35,26 @@ type Group struct {
 	learners atomic.Pointer[map[ServerID]bool]
 	// single is true if this server is the only one of the group. It is set at each start of raft, because raft's
 	// timers depend on it.
-	single  atomic.Bool
-	refused atomic.Bool // the last entries of a leader were refused with ErrFull
-	cutOff  atomic.Bool // this replica gets nothing from a leader, and will not soon (SetCutOff)
-	growing atomic.Bool // another server is about to be added
+	single        atomic.Bool
+	refusedAsFull atomic.Bool // the last entries of a leader were refused with ErrFull
+	cutOff        atomic.Bool // this replica gets nothing from a leader, and will not soon (SetCutOff)
+	growing       atomic.Bool // another server is about to be added
 	// reportedDamage is the index of the first damaged entry that was needed in this run or leadership; 0 if there was
 	// none.
 	reportedDamage atomic.Uint64
-	slots          chan struct{} // one for each proposal in raft's hands
+	slots          chan struct{} // a semaphore: one value for each unresolved Propose or Barrier
 
-	members   atomic.Pointer[hraft.Configuration] // while raft is stopped
+	members   atomic.Pointer[hraft.Configuration] // the last known configuration, for use while raft is stopped
 	offline   atomic.Bool                         // raft is stopped until the log is repaired
 	repairing sync.Mutex                          // held while a repair changes the log
-	doubts    doubts
+	doubts    doubts                              // what a replica in doubt knows of the others
 
-	began        time.Time
+	began        time.Time    // when StartGroup created the group
 	readersUntil atomic.Int64 // until when the replica counts as having readers, in nanoseconds after began
 
 	seeding atomic.Pointer[seeding] // nil without a Seed, and after the replica has caught up
 
-	tombstones tombstoneLease
+	tombstones tombstoneLease // keeps tombstones while another replica copies records
 
 	grace     atomic.Int64 // how long tombstones stay, as a time.Duration (PartitionConfig.Grace)
 	importing sync.Mutex   // held by InstallRecords; taken before restartMu
@@ -62,22 +62,22 @@ type Group struct {
 	restartMu sync.Mutex   // held during a start, stop or install, so that there is one at a time; taken before mu
 
 	// mu guards the fields below. It is taken while a partition's lock is held, so nothing is called while holding it.
-	mu      sync.Mutex
-	run     *run // nil while raft is stopped
-	stopped bool
-	leads   bool
-	ledFrom rpc.Position  // the barrier with which this leadership began
-	changed time.Time     // when leads changed
-	leading chan struct{} // closed while this node leads
+	mu             sync.Mutex
+	run            *run // nil while raft is stopped
+	stopped        bool
+	leads          bool          // the answer of IsLeader
+	ledFrom        rpc.Position  // the barrier with which this leadership began
+	leadsChangedAt time.Time     // when leads changed
+	leading        chan struct{} // closed while this node leads
 
 	votes        votes
 	transferring atomic.Bool // one transfer at a time, so that calls do not accumulate while the disk hangs
 	reconcileMu  sync.Mutex  // held during a change of members, so that there is one at a time
 
-	ctx        context.Context // ends with the group; context.Cause returns the reason
-	end        context.CancelCauseFunc
-	background sync.WaitGroup // snapshots, barriers and transfers; see goBackground
-	snapshots  atomic.Int32   // the state of snapshotSoon
+	ctx           context.Context // ends with the group; context.Cause returns the reason
+	end           context.CancelCauseFunc
+	background    sync.WaitGroup // snapshotState, barriers and transfers; see goBackground
+	snapshotState atomic.Int32   // the state of snapshotSoon
 }
 
 // Stop ends the group. It first waits until everything in flight is answered. If raft has applied

@@ -38,16 +38,16 @@ func (c chain) accepts(term storage.Term, h entryfmt.Header) bool {
 // entryRule decides how many records an entry holds. It gives the same results
 // on every replica, because all replicas store the entries in the same order.
 type entryRule interface {
-	// evaluate returns how many records the entry holds, its time, and the chain after it. end is where the log ends
-	// before it.
+	// evaluate returns how many records the entry holds, its time in Unix ms, and the chain after it. c and end are the
+	// chain and the log's end offset before the entry.
 	evaluate(
 		c chain, end storage.Offset, term storage.Term, payload []byte,
 	) (records uint32, ms int64, after chain, err error)
 	// chainAfter returns the chain after a valid entry with this payload. Errors: errKeepsChain; ErrFormat.
 	chainAfter(term storage.Term, payload []byte) (chain, error)
-	// published reports whether clients caused the entry: it holds their records, or what they did with
+	// fromClient reports whether clients caused the entry: it holds their records, or what they did with
 	// records (a control entry). A replica without room on its disk refuses such entries.
-	published(payload []byte) bool
+	fromClient(payload []byte) bool
 }
 
 // commandRule is the rule for the catalog and other ordinary state machines. Each
@@ -62,7 +62,7 @@ func (commandRule) evaluate(
 
 func (commandRule) chainAfter(storage.Term, []byte) (chain, error) { return chain{}, nil }
 
-func (commandRule) published([]byte) bool { return false }
+func (commandRule) fromClient([]byte) bool { return false }
 
 // errKeepsChain means that an entry has records, but the chain after it is the one before it.
 var errKeepsChain = errors.New("raft: the entry does not change the chain")
@@ -78,6 +78,7 @@ func (partitionRule) evaluate(
 		return 0, 0, c, err
 	}
 	if h.Kind == entryfmt.KindRestored {
+		// A restored entry names its first offset in Number, and is void anywhere else.
 		if storage.Offset(h.Number) != end {
 			return 0, 0, c, nil
 		}
@@ -105,38 +106,38 @@ func (partitionRule) chainAfter(term storage.Term, payload []byte) (chain, error
 	return chain{term: term, number: h.Number}, nil
 }
 
-func (partitionRule) published(payload []byte) bool {
+func (partitionRule) fromClient(payload []byte) bool {
 	h, err := entryfmt.ParseHeader(payload)
 	return err == nil && h.Kind != entryfmt.KindLogStart
 }
 
-// rebuildChain finds the chain after the last entry of the log. It walks back to the
-// last valid entry, but not beyond entry from, because the chain before from is known.
+// rebuildChain finds the chain after the last entry of the log. It walks back to the last valid entry. If it finds none
+// from index from on, it returns known, which is the chain before that index.
 //
-// If damage hides the chain, it returns the highest term that the damage can have as lost: data entries of terms up to
-// lost cannot be checked. A group that elects a new leader can still continue, because the chain starts again with each
-// term.
+// If it meets a corrupt entry first, the chain is unknown. It then returns in unknownUpTo the highest term that the
+// corrupt entry can have: data entries of terms up to that one cannot be checked. A group that elects a new leader can
+// still continue, because the chain starts again with each term.
 func rebuildChain(
 	log entryReader, rule entryRule, b storage.Bounds, from storage.Index, known chain,
-) (c chain, lost storage.Term, err error) {
-	hidden := b.LastTerm
+) (c chain, unknownUpTo storage.Term, err error) {
+	highestTerm := b.LastTerm
 	for i := b.Last; i >= from; i-- {
 		h, err := log.Header(i)
 		if errors.Is(err, storage.ErrCorrupt) {
-			return chain{}, hidden, nil
+			return chain{}, highestTerm, nil
 		}
 		if err != nil {
 			return chain{}, 0, err
 		}
 		if hraft.LogType(h.Type) == hraft.LogNoop { // the first entry of its term
-			hidden = h.Term - 1
+			highestTerm = h.Term - 1
 		}
 		if hraft.LogType(h.Type) != hraft.LogCommand || h.Records == 0 {
 			continue
 		}
 		e, err := log.Entry(i)
 		if errors.Is(err, storage.ErrCorrupt) {
-			return chain{}, hidden, nil
+			return chain{}, highestTerm, nil
 		}
 		if err != nil {
 			return chain{}, 0, err
@@ -151,7 +152,7 @@ func rebuildChain(
 		return c, 0, nil
 	}
 	if known.number == unknownNumber {
-		return chain{}, hidden, nil
+		return chain{}, highestTerm, nil
 	}
 	return known, 0, nil
 }

@@ -32,11 +32,13 @@ func (s *survey) copyLog(server ServerID, term storage.Term, from, to storage.In
 		if sameLog && from < a.First && !a.Leads {
 			return s.skipToSnapshot(server, a.First-1, same)
 		}
+		// An older log must not replace this one, unless the requested entries are committed.
 		outdated := sameLog && a.End.Below(endOf(log)) && a.Committed < to
 		if !sameLog || len(a.Entries) == 0 || outdated {
 			return fmt.Errorf("raft: %s cannot send entry %d of group %d now", server, from, g.cfg.ID)
 		}
 		entries := a.List()
+		// Skip the entries that this log has already, up to the first one whose term differs.
 		for len(entries) > 0 && from <= log.Bounds().Last {
 			own, err := log.Header(from)
 			if err != nil && !errors.Is(err, storage.ErrCorrupt) {
@@ -55,7 +57,7 @@ func (s *survey) copyLog(server ServerID, term storage.Term, from, to storage.In
 		switch {
 		case len(entries) == 0:
 			continue
-		case same < log.Bounds().Last:
+		case same < log.Bounds().Last: // remove the conflicting end; the next round asks for these entries again
 			err = g.truncate(same + 1)
 		default:
 			err = g.appendCopies(entries, a.Committed)
@@ -69,8 +71,9 @@ func (s *survey) copyLog(server ServerID, term storage.Term, from, to storage.In
 	return nil
 }
 
-// skipToSnapshot extends the log with a hole up to the server's snapshot, because the server has the entries up to last
-// only as that snapshot and as records. closeHoles and Repair then fetch these. Both logs agree up to index same.
+// skipToSnapshot handles a server that cannot send the entries up to last, because a snapshot has replaced them there.
+// It extends this log with a hole up to that snapshot. closeHoles later fetches the snapshot, and Repair the records.
+// Both logs agree up to index same.
 func (s *survey) skipToSnapshot(server ServerID, last, same storage.Index) error {
 	g := s.group
 	_, blob, err := s.askSnapshot(server, last)

@@ -27,7 +27,8 @@ func (g *Group) replayAtStart() (boot *snapshotBlob, hole bool, err error) {
 			return nil, false, err
 		}
 		g.members.Store(&found.newest)
-		growing := g.growing.Swap(false) // it lasts for one start: after that, the log names the new server
+		// prepareToGrow sets this flag for one start. After that, the log names the new server.
+		growing := g.growing.Swap(false)
 		single = !growing && g.onlyMember(found)
 		hole = found.hole
 	}
@@ -52,7 +53,9 @@ func (g *Group) onlyMember(found foundMembers) bool {
 	if !g.mayLackEntries() {
 		return true
 	}
-	return g.lastWriteTorn() && !g.cfg.Joining() // a new replica may have been alone once
+	// A torn write cannot hide a change of members (see StoreLogs). But a joining replica replays old configurations,
+	// and one of them may name it alone.
+	return g.lastWriteTorn() && !g.cfg.Joining()
 }
 
 // damaged is called with the error of a damaged entry that this replica cannot skip. If this replica leads, a follower
@@ -68,7 +71,8 @@ func (g *Group) damaged(err error) {
 	}
 	g.logger.Error("an entry is needed but corrupt", zap.Error(err))
 	g.goBackground(func() {
-		if g.cfg.Compact { // nobody else repairs a log without readers
+		// The owner of a partition calls Repair. A log without readers, such as the catalog's, repairs itself here.
+		if g.cfg.Compact {
 			done, err := g.Repair(g.ctx, damage, nil)
 			resolved := len(done.Left) == 0 || g.logs.lost.has(damage.FirstIndex)
 			if err == nil && resolved {
@@ -97,7 +101,7 @@ func (g *Group) damaged(err error) {
 // snapshotAfterLoss takes a snapshot after a lost entry, so that the next start need not ask all replicas about it.
 func (g *Group) snapshotAfterLoss() {
 	// Only partitions do this. Any other state machine refuses to continue, and a copy of its log may still help.
-	if _, records := g.cfg.Machine.(recordMachine); records && !g.cfg.noPeers() {
+	if _, isPartition := g.cfg.Machine.(recordMachine); isPartition && !g.cfg.noPeers() {
 		g.snapshotSoon()
 	}
 }

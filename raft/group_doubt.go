@@ -16,9 +16,11 @@ import (
 
 // A replica is in doubt if its log may lack entries that it has acknowledged. If it voted by what is left, a candidate
 // without those entries could win. So before it removes anything, it stores in its ballot how far the log may have
-// reached. Until the log reaches that far again, the replica votes only for logs that do, and not for itself.
+// reached (Stable.Missing). Until the log reaches that far again, the replica votes only for logs that do, and not for
+// itself.
 //
-// A torn last write causes doubt too, because an acknowledged write that was corrupted later looks the same.
+// A torn last write causes doubt too, because an acknowledged write that was corrupted later looks the same. The
+// replica cannot know where that write ended, so the index in Stable.Missing is then rpc.UnknownIndex.
 //
 // No timer ends the doubt. Either a leader confirms that the replica has everything, or all other replicas tell where
 // their logs end. No disk has more than the longest of these logs, so that one may lead. After a torn write, the
@@ -72,9 +74,10 @@ func (g *Group) lastWriteTorn() bool {
 // checkCandidateLog returns an error if this replica must not vote for a candidate whose log ends at end, because that
 // log may lack entries that this replica has acknowledged and forgotten.
 func (g *Group) checkCandidateLog(end rpc.Position) error {
+	// The candidate's log must reach the lowest known bound of what this replica may have acknowledged.
 	needed := g.cfg.Stable.Missing()
 	if r := g.current(); r != nil {
-		for _, bound := range []*rpc.Position{r.longest.Load(), r.vouched.Load()} {
+		for _, bound := range []*rpc.Position{r.longest.Load(), r.formerLeaderEnd.Load()} {
 			if bound != nil && bound.Below(needed) {
 				needed = *bound
 			}
@@ -92,7 +95,7 @@ func (g *Group) mayCampaign() error { return g.checkCandidateLog(endOf(g.cfg.Log
 
 // resolveDoubt works in the background until this run of raft has no doubt.
 func (g *Group) resolveDoubt(r *run) {
-	if g.cfg.Stable.Missing() == (rpc.Position{}) || r.doubted.Swap(true) {
+	if g.cfg.Stable.Missing() == (rpc.Position{}) || r.resolvingDoubt.Swap(true) {
 		return
 	}
 	g.goBackground(func() {
@@ -104,7 +107,7 @@ func (g *Group) resolveDoubt(r *run) {
 	})
 	g.goBackground(func() {
 		defer g.doubts.forget()
-		defer r.doubted.Store(false)
+		defer r.resolvingDoubt.Store(false)
 		g.retry(r.trans.ctx, func() bool {
 			if g.mayLackEntries() && g.Leader() == "" {
 				g.compareEnds(r)
@@ -126,7 +129,9 @@ func (g *Group) endDoubt(r *run) {
 	}
 }
 
-// compareEnds limits the doubt to the log of the former leader, and to the longest log if all replicas answer.
+// compareEnds asks the other replicas where their logs end, to lower the position that a candidate's log must reach.
+// The former leader's end is one such bound. If all replicas answer, the end of the longest log is another, and if this
+// replica has that log itself, its doubt ends. If the owner of the longest log cannot lead, a voter copies the log.
 func (g *Group) compareEnds(r *run) {
 	s := g.newSurvey(r.trans.ctx)
 	complete := s.askAll(rpc.SurveyRequest{}, func(server ServerID, a *rpc.SurveyResponse) bool {
@@ -165,25 +170,28 @@ func (g *Group) compareEnds(r *run) {
 	}
 }
 
-// mayEndDoubt reports whether a survey that all holders have answered may end this replica's doubt. It may not if lost
-// disks have taken entries that certainly existed, or half of the voters: an operator has to accept that loss.
+// mayEndDoubt reports whether a survey that all holders (GroupConfig.Holders) have answered may end this replica's
+// doubt. A voter without an answer has then lost its disk. In that case the doubt may end only if another log has the
+// missing entries, or if it comes from a torn write and most voters still have their disks. Otherwise an operator has
+// to accept the loss.
 func (s *survey) mayEndDoubt() bool {
 	g := s.group
-	if g.cfg.Joining() && !s.anyAnswer(func(a *rpc.SurveyResponse) bool { return !a.Fresh }) {
-		return false
+	established := func(a *rpc.SurveyResponse) bool { return !a.Fresh }
+	if g.cfg.Joining() && !s.anyAnswer(established) {
+		return false // only new replicas are left, and they know nothing of the old log
 	}
-	voters, gone := 0, 0
+	voters, disksLost := 0, 0
 	for _, m := range s.newestMembers() {
 		if m.Voter {
 			voters++
 			if m.Server != g.cfg.Server && s.answers[m.Server] == nil {
-				gone++
+				disksLost++
 			}
 		}
 	}
-	onlyTorn := g.lastWriteTorn() && 2*gone < voters
+	onlyTorn := g.lastWriteTorn() && 2*disksLost < voters
 	hasMissing := func(a *rpc.SurveyResponse) bool { return !a.End.Below(g.cfg.Stable.Missing()) }
-	return gone == 0 || onlyTorn || s.anyAnswer(hasMissing)
+	return disksLost == 0 || onlyTorn || s.anyAnswer(hasMissing)
 }
 
 // doubts is what a replica in doubt knows about the others.

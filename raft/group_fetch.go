@@ -14,9 +14,9 @@ type fetcher struct {
 	limit storage.Index // only entries below this index are fetched
 
 	// These fields describe the entries that could not be fetched.
-	unsure    bool // a replica may still have a good copy of one
-	settled   bool // a replica has settled one
-	confirmed bool // a replica already knows that one is lost
+	copyMayExist  bool // a replica may still have a good copy of one
+	settled       bool // a replica has settled one
+	confirmedLost bool // a replica already knows that one is lost
 }
 
 // repair rewrites the segment that holds the damage, if another replica has any of the damaged entries.
@@ -32,7 +32,7 @@ func (f *fetcher) repair(damage *storage.CorruptError, pause func(int64) error) 
 func (f *fetcher) fill(damage *storage.CorruptError, add func(storage.Entry) error) error {
 	h := describeHole(f.group.cfg.Log, damage)
 	end := min(damage.EndIndex, f.limit)
-	f.unsure = f.unsure || end < damage.EndIndex
+	f.copyMayExist = f.copyMayExist || end < damage.EndIndex
 	for at := damage.FirstIndex; at < end; {
 		var entries []storage.Entry
 		entries, at = f.get(&h, at, end)
@@ -47,14 +47,21 @@ func (f *fetcher) fill(damage *storage.CorruptError, add func(storage.Entry) err
 
 // get asks the other replicas for the entries [from, end) of a hole. It returns good copies from entry from on, if
 // there are any, and the index of the next entry that is worth asking for.
+//
+// Another replica's entry at the same index may be from another term. So get accepts a copy only if the two logs are
+// known to agree there, or if it resembles the corrupt bytes that remain here (storage.Remains).
 func (f *fetcher) get(h *hole, from, end storage.Index) (entries []storage.Entry, next storage.Index) {
 	next = end
-	var knownLost, ambiguous, settled bool
+	var (
+		knownLost bool // a replica has already given the entry up
+		ambiguous bool // a replica may have its contents, but cannot prove that they are the same
+		settled   bool // a replica has replaced the entry by a snapshot, and still has records
+	)
 	complete := f.askAll(rpc.SurveyRequest{From: from, To: end}, func(_ ServerID, a *rpc.SurveyResponse) bool {
 		list := a.List()
-		agreed := h.agreed(f.group.committed(), a)
+		agreed := h.sameUpTo(f.group.committed(), a)
 		switch {
-		case len(list) == 0:
+		case len(list) == 0: // that replica has no readable copy
 			if from < a.First {
 				ambiguous = true
 				settled = settled || a.Settled > a.Start
@@ -69,7 +76,7 @@ func (f *fetcher) get(h *hole, from, end storage.Index) (entries []storage.Entry
 			entries = slices.DeleteFunc(list, func(e storage.Entry) bool { return e.Index > agreed })
 		case f.group.cfg.Log.Remains(from).Resembles(list[0]):
 			entries = list[:1]
-		default: // nobody needs a no-op or a barrier
+		default: // it may be another entry; that matters only if it has a payload, unlike a no-op or a barrier
 			if h.mayHold(list[0]) && len(list[0].Payload) > 0 {
 				ambiguous = true
 			}
@@ -87,9 +94,9 @@ func (f *fetcher) get(h *hole, from, end storage.Index) (entries []storage.Entry
 	if hasRemains {
 		next = from + 1 // the next entry may have remains too
 	}
-	f.confirmed = f.confirmed || knownLost
+	f.confirmedLost = f.confirmedLost || knownLost
 	if !knownLost {
-		f.unsure = f.unsure || !complete || ambiguous
+		f.copyMayExist = f.copyMayExist || !complete || ambiguous
 		f.settled = f.settled || settled
 	}
 	return nil, next
@@ -106,7 +113,8 @@ func (f *fetcher) splice(h *hole, i storage.Index) (_ *storage.Entry, hasRemains
 		e, ok := remains.Splice(all)
 		own := n == 0
 		if ok && e.Index == i {
-			if own || i <= h.agreed(f.group.committed(), f.answers[f.answered()[n-1]]) {
+			// all[n] is from the server f.answered()[n-1]. Its entry is usable only if both logs agree up to i.
+			if own || i <= h.sameUpTo(f.group.committed(), f.answers[f.answered()[n-1]]) {
 				return &e, true
 			}
 		}

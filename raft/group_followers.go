@@ -24,36 +24,39 @@ type followers struct {
 	byServer  map[hraft.ServerID]*follower
 	calls     sync.WaitGroup // pushes, probes and appends of pipelines
 	writing   []*hraft.Log   // the entries that the leader is writing, if they may be sent before its sync
-	late      latePush
-	witness   witness // what other servers have synced; unlike the rest, it outlasts the term
+	late      latePush       // the timer for a postponed push of the commit index (group_push.go)
+	witness   witness        // what other servers have synced; unlike the rest, it outlasts the term
 
 	reads      atomic.Uint64 // numbers the reads that need a majority (group_readindex.go)
 	probeEnded chan struct{} // closed when the next probe ends; nil if nobody waits for that
 }
 
-// follower describes one follower. followers.mu guards it.
+// follower is what the leader knows about one follower. followers.mu guards it.
+//
+// Besides entries and heartbeats, a follower gets two kinds of empty appends. A push tells it the commit index
+// (group_push.go), and a probe confirms the leadership for a read (group_readindex.go).
 type follower struct {
-	id            hraft.ServerID
-	matched, term uint64      // the last entry that the follower is known to have, and the term of that entry
-	firstAsked    uint64      // PrevLogEntry of the first append to it: where the leader's log ended then
-	knownCommit   uint64      // the highest commit index that the follower knows; never above matched
-	sentCommit    uint64      // the highest one that was sent to it, perhaps without an answer
-	noReaders     bool        // its last answer said that no reader waits there
-	pauseEnd      time.Time   // without readers, it gets no push before this time
-	appending     bool        // raft waits for the answer to an append
-	broke         bool        // the connection broke during the last append
-	refuses       bool        // the last append to it has failed, for example because its disk is full
-	pushing       bool        // a push waits for its answer
-	probing       bool        // a probe waits for its answer
-	confirmed     uint64      // the last read that an answered probe covers
-	pipeline      *pipeline   // nil until it accepts an append
-	lastSize      int         // pipeline.size of the last pipeline
-	current       time.Time   // it has all entries that the leader had at this time
-	heartbeats    int         // how many it has answered since its last entry or probe
-	rest          *leaderRest // nil if it does not rest
-	contact       time.Time   // when it last answered
-	accepted      time.Time   // when it last accepted entries; zero if it must get the next heartbeat
-	credit        throttleCredit
+	id              hraft.ServerID
+	matched, term   uint64         // the last entry that the follower is known to have, and the term of that entry
+	firstPrevIndex  uint64         // PrevLogEntry of the first append to it: where the leader's log ended then
+	knownCommit     uint64         // the highest commit index that the follower knows; never above matched
+	sentCommit      uint64         // the highest one that was sent to it, perhaps without an answer
+	noReaders       bool           // its last answer said that no reader waits there
+	pauseEnd        time.Time      // without readers, it gets no push of the commit index before this time
+	appending       bool           // raft waits for the answer to an append
+	connectionBroke bool           // the connection broke during the last append
+	appendFailed    bool           // the last append to it has failed, for example because its disk is full
+	pushing         bool           // a push waits for its answer
+	probing         bool           // a probe waits for its answer
+	confirmed       uint64         // the last read (followers.reads) for which it has confirmed the leadership
+	pipeline        *pipeline      // nil until it accepts an append
+	lastSize        int            // pipeline.size of the last pipeline
+	upToDateAt      time.Time      // it has all entries that the leader had at this time
+	heartbeats      int            // heartbeats that it has answered since its last entry or probe
+	rest            *leaderRest    // nil if it does not rest
+	lastAnswer      time.Time      // when it last answered
+	acceptedAt      time.Time      // when it last accepted entries; zero if it must get the next heartbeat
+	credit          throttleCredit // bytes that it may get without waiting for the Throttle, as a learner
 
 	resumeOutlines storage.Offset // the follower wants no outlines of records below this offset (group_seed.go)
 }
@@ -90,9 +93,9 @@ func (s *followers) forget(id hraft.ServerID) {
 	s.witness.forget(ServerID(id))
 }
 
-// lost ends the calls of a leadership. Otherwise, calls to a server that is down would keep their entries in memory
+// leadershipLost ends the calls of a leadership. Otherwise, calls to a server that is down would keep their entries in memory
 // until it comes back.
-func (s *followers) lost(term uint64) {
+func (s *followers) leadershipLost(term uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.endedTerm = max(s.endedTerm, term)
@@ -122,7 +125,7 @@ func (s *followers) close() {
 func (s *followers) shortenAfterBreak(f *follower, req *hraft.AppendEntriesRequest) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if f.broke {
+	if f.connectionBroke {
 		req.Entries = req.Entries[:min(1, len(req.Entries))]
 	}
 }
@@ -132,7 +135,7 @@ func (s *followers) appendBegan(f *follower, req *hraft.AppendEntriesRequest) (c
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f.appending = true
-	f.firstAsked = cmp.Or(f.firstAsked, req.PrevLogEntry)
+	f.firstPrevIndex = cmp.Or(f.firstPrevIndex, req.PrevLogEntry)
 	if len(req.Entries) > 0 {
 		f.heartbeats = 0
 	}
@@ -147,8 +150,8 @@ func (s *followers) noteAnswer(
 	defer s.mu.Unlock()
 	if req != nil {
 		f.appending = false
-		f.refuses = err != nil
-		f.broke = rpc.ConnectionBroke(err)
+		f.appendFailed = err != nil
+		f.connectionBroke = rpc.ConnectionBroke(err)
 		if err != nil || !resp.Success {
 			f.closePipelineLocked()
 		}
@@ -156,7 +159,7 @@ func (s *followers) noteAnswer(
 	if err != nil {
 		return
 	}
-	f.contact = time.Now()
+	f.lastAnswer = time.Now()
 	if req == nil {
 		f.heartbeats++
 	}
@@ -166,12 +169,12 @@ func (s *followers) noteAnswer(
 		f.knownCommit = max(f.knownCommit, min(req.LeaderCommitIndex, f.matched))
 		f.noReaders = resp.NoRetryBackoff // Group.Deliver reuses this flag in successful answers
 		if len(req.Entries) > 0 {
-			f.accepted = f.contact
+			f.acceptedAt = f.lastAnswer
 		}
 	}
 }
 
-// currentFor is how far a follower may lag and still count as current.
+// currentFor is the longest time by which a follower may lag and still count as up to date.
 const currentFor = time.Second
 
 // isCurrent reports whether a server has all entries that the leader had currentFor ago, however many came since.
@@ -179,7 +182,7 @@ func (s *followers) isCurrent(id ServerID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f := s.byServer[hraft.ServerID(id)]
-	return f != nil && time.Since(f.current) < currentFor
+	return f != nil && time.Since(f.upToDateAt) < currentFor
 }
 
 // refuses reports whether the last append to a server has failed.
@@ -187,7 +190,7 @@ func (s *followers) refuses(id ServerID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f := s.byServer[hraft.ServerID(id)]
-	return f != nil && f.refuses
+	return f != nil && f.appendFailed
 }
 
 // appendAfter returns an empty append that follows the last entry that f is known to have. The caller holds

@@ -57,18 +57,18 @@ func (g *Group) serveLed(req *rpc.LedRequest) (*rpc.LedResponse, error) {
 }
 
 // askFormerLeader tries to bound the doubt after a torn write. If the survey answer a shows that the server's log ends
-// in the term of that write, it asks whether the server led then, and stores its last entry in r.vouched.
+// in the term of that write, it asks whether the server led then, and stores its last entry in r.formerLeaderEnd.
 func (s *survey) askFormerLeader(r *run, server ServerID, a *rpc.SurveyResponse) {
 	g := s.group
 	term := g.cfg.Stable.Missing().Term
 	onlyTorn := g.lastWriteTorn() && !g.cfg.Joining() // a new replica has forgotten its terms too
-	if !onlyTorn || a.End.Term != term || r.vouched.Load() != nil {
+	if !onlyTorn || a.End.Term != term || r.formerLeaderEnd.Load() != nil {
 		return
 	}
 	ctx, cancel := s.limitWait(server)
 	defer cancel()
 	var led rpc.LedResponse
 	if g.call(ctx, server, &rpc.LedRequest{Term: term}, &led, nil) == nil && led.Last > 0 {
-		r.vouched.Store(&rpc.Position{Term: term, Index: led.Last})
+		r.formerLeaderEnd.Store(&rpc.Position{Term: term, Index: led.Last})
 	}
 }

@@ -39,7 +39,8 @@ type recordMachine interface {
 	// LastTime returns the time of the last applied record, Unix milliseconds.
 	LastTime() int64
 
-	// knownSince returns the value for rpc.InstallRecordsRequest.Since, given that tombstones are kept for grace.
+	// knownSince returns the time, in Unix ms, since which this replica still has all tombstones, given that it keeps
+	// them for grace (rpc.InstallRecordsRequest.Since).
 	knownSince(grace time.Duration) int64
 
 	// release is called before a snapshot of leader replaces the records below an offset. If it fails, the group keeps
@@ -60,13 +61,13 @@ type fsm struct {
 	failed  func() error
 	fail    func(error)
 	// configured is called with each committed configuration.
-	configured func(hraft.Configuration)
-	moved      func() // called after entries were applied
-	skipped    func() // called after a lost entry
+	configured     func(hraft.Configuration)
+	afterApply     func() // called after entries were applied
+	afterLostEntry func() // called after a lost entry
 
 	applied progress
-	mark    mark          // used only by the FSM goroutine
-	one     [1]*hraft.Log // used only by the FSM goroutine
+	mark    mark          // the chain and the end offset after the last applied entry; only for the FSM goroutine
+	one     [1]*hraft.Log // saves Apply an allocation; only for the FSM goroutine
 }
 
 var (
@@ -104,7 +105,7 @@ func (f *fsm) ApplyBatch(logs []*hraft.Log) []any {
 		}
 		f.applied.advance(l.Index)
 	}
-	f.moved()
+	f.afterApply()
 	return out
 }
 
@@ -124,7 +125,7 @@ func (f *fsm) applyCommand(e storage.Entry) any {
 	out := f.machine.Apply(e)
 	if isLost(e) {
 		f.mark.chain = chain{term: e.Term, number: unknownNumber}
-		f.skipped()
+		f.afterLostEntry()
 	}
 	if e.Records > 0 {
 		if c, err := f.rule.chainAfter(e.Term, e.Payload); err == nil { // a damaged entry has no number

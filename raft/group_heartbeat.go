@@ -8,18 +8,18 @@ import (
 	hraft "github.com/hashicorp/raft"
 )
 
-// Entries that a follower has accepted replace its heartbeats for LeaderLease/freshPerLease. So a leader that is
-// partitioned steps down at most that much later.
-const freshPerLease = 30
+// The leader sends no heartbeat to a follower that has accepted entries within the last LeaderLease/skipsPerLease. So a
+// leader that is partitioned steps down at most that much later.
+const skipsPerLease = 30
 
 // sendHeartbeat sends a heartbeat, unless f has just accepted entries. raft counts those as contact on both replicas.
 func (t *transport) sendHeartbeat(
 	ctx context.Context, f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse,
 ) error {
 	t.followers.mu.Lock()
-	fresh := time.Since(f.accepted) < t.group.cfg.LeaderLease/freshPerLease
+	justAccepted := time.Since(f.acceptedAt) < t.group.cfg.LeaderLease/skipsPerLease
 	t.followers.mu.Unlock()
-	if fresh {
+	if justAccepted {
 		*resp = hraft.AppendEntriesResponse{Term: req.Term, Success: true}
 		return nil
 	}

@@ -5,7 +5,7 @@ import "testing"
 // A group with steady entries sends no heartbeats and keeps its leader. A partitioned leader still steps down.
 func TestEntriesStandInForHeartbeats(t *testing.T) {
 	watchTrio(t, nil, func(t *testing.T, w *watchedTrio) {
-		const fresh, records = watchedTimeout / freshPerLease, 6 * freshPerLease
+		const fresh, records = watchedTimeout / skipsPerLease, 6 * skipsPerLease
 		w.count()
 		for range records {
 			pass(fresh / 2)

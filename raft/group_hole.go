@@ -14,9 +14,9 @@ import (
 // hole is a range of corrupt entries, with what can be concluded about them from the readable entries around it.
 type hole struct {
 	*storage.CorruptError
-	lowest, highest storage.Term   // the bounds for the terms of its entries
-	last            storage.Term   // the term of its last entry; lowest if that is unknown
-	known           []rpc.Position // positions that the log certainly has, at or after the hole's last entry
+	minTerm, maxTerm storage.Term   // the bounds for the terms of its entries
+	lastTerm         storage.Term   // the term of its last entry; lowest if that is unknown
+	known            []rpc.Position // positions that the log certainly has, at or after the hole's last entry
 }
 
 // describeHole derives the possible terms of corrupt entries from their readable neighbours. It relies on each term
@@ -25,32 +25,33 @@ func describeHole(log *storage.Log, damage *storage.CorruptError) hole {
 	after := readableFrom(log, damage.EndIndex)
 	h := hole{
 		CorruptError: damage,
-		lowest:       readableBefore(log, damage.FirstIndex).Term,
-		highest:      after.Term,
+		minTerm:      readableBefore(log, damage.FirstIndex).Term,
+		maxTerm:      after.Term,
 	}
-	h.last = h.lowest
+	h.lastTerm = h.minTerm
 	h.known = []rpc.Position{{Term: after.Term, Index: after.Index}, endOf(log)}
 	switch {
-	case hraft.LogType(after.Type) == hraft.LogNoop:
-		h.highest = max(h.lowest, after.Term-1)
+	case hraft.LogType(after.Type) == hraft.LogNoop: // the next entry begins a term, so the hole has earlier ones
+		h.maxTerm = max(h.minTerm, after.Term-1)
 	case after.Index <= damage.EndIndex && hraft.LogType(after.Type) != hraft.LogConfiguration:
 		// The next entry continues a term. A configuration might not, because Recover begins a term with one.
-		h.last = after.Term
+		h.lastTerm = after.Term
 	}
 	oneWithRecords := damage.EndIndex == damage.FirstIndex+1 && damage.End > damage.Start
+	// An entry with records does not begin a term, so it has the term of the entry directly before it.
 	if oneWithRecords && readableBefore(log, damage.FirstIndex).Index+1 == damage.FirstIndex {
-		h.highest = h.lowest
+		h.maxTerm = h.minTerm
 	}
-	if h.lowest == h.highest {
-		h.known = append(h.known, rpc.Position{Term: h.lowest, Index: damage.EndIndex - 1})
+	if h.minTerm == h.maxTerm {
+		h.known = append(h.known, rpc.Position{Term: h.minTerm, Index: damage.EndIndex - 1})
 	}
 	return h
 }
 
-// agreed returns the index up to which this log is certainly the same as the log that answer a describes. Committed
+// sameUpTo returns the index up to which this log is certainly the same as the log that answer a describes. Committed
 // entries are the same (Raft §5.4.3). And if two logs have entries of one term, both are, up to these entries, a prefix
 // of the log of that term's leader (§5.3).
-func (h *hole) agreed(committed storage.Index, a *rpc.SurveyResponse) storage.Index {
+func (h *hole) sameUpTo(committed storage.Index, a *rpc.SurveyResponse) storage.Index {
 	upTo := min(committed, a.Committed)
 	theirs := []rpc.Position{a.After, a.End}
 	for _, e := range a.List() {
@@ -70,7 +71,7 @@ func (h *hole) agreed(committed storage.Index, a *rpc.SurveyResponse) storage.In
 
 // mayHold reports whether the term and offsets of e, an entry of another log, fit into the hole.
 func (h *hole) mayHold(e storage.Entry) bool {
-	termFits := e.Term >= h.lowest && e.Term <= h.highest
+	termFits := e.Term >= h.minTerm && e.Term <= h.maxTerm
 	offsetsFit := e.Base >= h.Start && e.Base+storage.Offset(e.Records) <= h.End
 	return termFits && offsetsFit
 }

@@ -77,5 +77,5 @@ func (s *followers) passedJoin(id hraft.ServerID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f := s.byServer[id]
-	return f != nil && f.firstAsked > 0 && f.matched >= f.firstAsked
+	return f != nil && f.firstPrevIndex > 0 && f.matched >= f.firstPrevIndex
 }

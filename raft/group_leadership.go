@@ -74,7 +74,7 @@ func (g *Group) followLeadership(r *run) {
 				g.reportedDamage.Store(0)
 				submitBarrier()
 			} else {
-				r.trans.followers.lost(uint64(term))
+				r.trans.followers.leadershipLost(uint64(term))
 			}
 		case res := <-r.barriers:
 			switch {
@@ -113,7 +113,7 @@ func (g *Group) setLeading(leads bool, from rpc.Position) {
 	defer g.mu.Unlock()
 	g.leads = leads
 	g.ledFrom = from
-	g.changed = time.Now()
+	g.leadsChangedAt = time.Now()
 	if leads {
 		close(g.leading)
 	} else {

@@ -54,12 +54,13 @@ func (t *transport) payload(l *hraft.Log) ([]byte, error) {
 func (g *Group) loadNext(req *hraft.AppendEntriesRequest, last storage.Index, size int) (err error) {
 	from := storage.Index(req.PrevLogEntry) + 1
 	inMemory := g.nearEnd(from, last) // a guess: the log keeps its newest entries in memory
+	// add appends e to the request, and counts size down to the bytes that are left.
 	add := func(e storage.Entry) error {
 		size -= len(e.Payload)
 		if size < 0 && len(req.Entries) > 0 {
 			return errEnough
 		}
-		if !inMemory {
+		if !inMemory { // Scan reuses its buffer
 			e.Payload = bytes.Clone(e.Payload)
 		}
 		req.Entries = append(req.Entries, &hraft.Log{

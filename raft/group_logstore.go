@@ -56,7 +56,7 @@ type logStore struct {
 	scratch []storage.Entry
 	seals   uint64 // Bounds.Seals of the log at the last call of StoreLogs
 
-	yield   yielding
+	yield   writePriority
 	writes  *writeTimes  // nil if there is no observer
 	written atomic.Int64 // bytes of payload that StoreLogs has written in this run of the process
 }
@@ -201,13 +201,13 @@ func (s *logStore) header(i storage.Index) (storage.Entry, error) {
 		return h, err
 	}
 	lost := describeHole(s.log, damage)
-	h = storage.Entry{Index: i, Term: lost.lowest, Type: uint8(hraft.LogCommand), Base: damage.End}
+	h = storage.Entry{Index: i, Term: lost.minTerm, Type: uint8(hraft.LogCommand), Base: damage.End}
 	if i == max(damage.FirstIndex, 2) {
 		h.Base = damage.Start
 		h.Records = uint32(damage.End - damage.Start)
 	}
 	if i+1 == damage.EndIndex {
-		h.Term = lost.last
+		h.Term = lost.lastTerm
 	}
 	return h, nil
 }

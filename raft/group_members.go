@@ -55,7 +55,7 @@ func (s *followers) progress(id hraft.ServerID) (matched storage.Index, contact 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if f := s.byServer[id]; f != nil {
-		return storage.Index(f.matched), f.contact
+		return storage.Index(f.matched), f.lastAnswer
 	}
 	return 0, time.Time{}
 }
@@ -63,10 +63,12 @@ func (s *followers) progress(id hraft.ServerID) (matched storage.Index, contact 
 // isResponsive reports whether the leader has heard from the server within HeartbeatTimeout.
 func (g *Group) isResponsive(m Member) bool { return time.Since(m.Contact) < g.cfg.HeartbeatTimeout }
 
-// membersCommitted handles a committed configuration. A server that is no longer the only voter stores that in a
-// snapshot. Otherwise damage in its log could hide the other voters from it after a restart, and it would elect itself
-// beside their leader. raft refuses a snapshot if the next configuration is already committed, so each later one asks
-// again.
+// membersCommitted handles a committed configuration. It closes the pipelines to servers that were removed.
+//
+// A server that was the only voter and no longer is takes a snapshot, which stores the configuration a second time.
+// Otherwise damage in its log could hide the other voters from it after a restart, and it would elect itself beside
+// their leader. raft refuses a snapshot if the next configuration is already committed, so the server takes one after
+// each later configuration too.
 func (g *Group) membersCommitted(c hraft.Configuration) {
 	g.setMembers(c)
 	if r := g.current(); r != nil {

@@ -46,13 +46,13 @@ type pipeline struct {
 
 // sentAppend is an append of a pipeline. It keeps no payload.
 type sentAppend struct {
-	prev, commit uint64
+	prev, commit uint64 // its PrevLogEntry and LeaderCommitIndex
 	await        rpc.AwaitAnswer
 
 	// These are set before await returns without an error.
-	last    hraft.Log
-	bytes   int
-	current time.Time // when last was the end of the leader's log; zero if it was not
+	last       hraft.Log
+	bytes      int
+	upToDateAt time.Time // when last was the end of the leader's log; zero if it was not
 }
 
 const (
@@ -173,13 +173,14 @@ func (t *transport) quorumRoundTrip() time.Duration {
 		if f.pipeline == nil || len(f.pipeline.sent) >= farAppends || t.group.isLearner(ServerID(id)) {
 			continue
 		}
-		if f.pipeline.isFar() || time.Since(f.current) < currentFor { // a near follower that lags does not help
+		if f.pipeline.isFar() || time.Since(f.upToDateAt) < currentFor { // a near follower that lags does not help
 			times = append(times, f.pipeline.lane.RoundTrip())
 		}
 	}
 	slices.Sort(times)
-	if others := int(t.group.voters.Load()) / 2; others < len(times) {
-		return times[others]
+	// A majority is the leader and the nearest half of the voters, so the farthest of these decides.
+	if needed := int(t.group.voters.Load()) / 2; needed < len(times) {
+		return times[needed]
 	}
 	return 0
 }
@@ -229,13 +230,14 @@ func (t *transport) fillLocked(f *follower) {
 	f.sentCommit = max(f.sentCommit, min(a.commit, f.matched))
 	if early {
 		req.Entries = s.writing
-		a.current = time.Now()
+		a.upToDateAt = time.Now()
 		a.await = p.lane.TrySend(&req)
 		if a.await != nil {
 			p.noteSent(a, req.Entries)
 			return
 		}
 	}
+	// The append cannot go out without blocking, so a goroutine sends it.
 	size := p.size
 	sent := make(chan rpc.AwaitAnswer, 1)
 	p.loading = true
@@ -259,10 +261,10 @@ func (t *transport) loadAndSend(
 			return rpc.AnswerWith(nil, err)
 		}
 		if last, _ := rpc.LastOf(req); last == uint64(end) {
-			a.current = now
+			a.upToDateAt = now
 		}
 	}
-	if err := t.slowDown(p.ctx, f, rpc.PayloadBytes(req.Entries)); err != nil {
+	if err := t.throttle(p.ctx, f, rpc.PayloadBytes(req.Entries)); err != nil {
 		return rpc.AnswerWith(nil, err)
 	}
 	t.followers.mu.Lock()
@@ -314,7 +316,7 @@ func (t *transport) answerFromPipeline(
 	if err != nil || !resp.Success {
 		f.closePipelineLocked()
 		f.appending = false
-		f.broke = rpc.ConnectionBroke(err)
+		f.connectionBroke = rpc.ConnectionBroke(err)
 		return false
 	}
 	req.Entries = append(req.Entries[:0], &a.last)
@@ -322,8 +324,8 @@ func (t *transport) answerFromPipeline(
 	p.sent = slices.Delete(p.sent, 0, 1)
 	p.bytes -= a.bytes
 	p.size = min(p.size+a.bytes, rpc.MaxAppendBytes)
-	if !a.current.IsZero() {
-		f.current = a.current
+	if !a.upToDateAt.IsZero() {
+		f.upToDateAt = a.upToDateAt
 	}
 	t.fillLocked(f)
 	return true

@@ -21,7 +21,8 @@ import (
 // heartbeat, the leader repeats the last push with an answer, because it may have been lost. An idle group sends none.
 
 const (
-	// pushEvery is how long a follower without readers may wait for a commit: in a pause, or for a write.
+	// pushEvery is the shortest time between two pushes to a follower without readers. It is also how long such a push
+	// may wait for the next write to the follower's node.
 	pushEvery = mux.GatherTime
 	// readersFor is how long a follower counts as one with readers after a reader last waited. A reader that keeps up
 	// does not wait while it gets records.
@@ -30,8 +31,8 @@ const (
 
 // latePush sends the commits that followers have missed during their pause. followers.mu guards it.
 type latePush struct {
-	timer *time.Timer
-	runs  bool // the timer is set
+	timer     *time.Timer
+	scheduled bool // the timer is set
 }
 
 // push tells the followers which entries are committed, if this node leads.
@@ -84,10 +85,10 @@ func (t *transport) pushLocked(noReadersMode rpc.SendMode) {
 // pushAtLocked schedules a push, unless one is scheduled. That push has already waited, so it is written at once.
 func (t *transport) pushAtLocked(at time.Time) {
 	s := &t.followers
-	if s.late.runs {
+	if s.late.scheduled {
 		return
 	}
-	s.late.runs = true
+	s.late.scheduled = true
 	if s.late.timer != nil {
 		s.late.timer.Reset(time.Until(at))
 		return
@@ -95,7 +96,7 @@ func (t *transport) pushAtLocked(at time.Time) {
 	s.late.timer = time.AfterFunc(time.Until(at), func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		s.late.runs = false
+		s.late.scheduled = false
 		t.pushLocked(rpc.SendWithoutBlocking)
 	})
 }
@@ -136,7 +137,7 @@ func (t *transport) awaitPush(ctx context.Context, f *follower, req *hraft.Appen
 	case err != nil:
 	case resp.Success:
 		f.knownCommit = max(f.knownCommit, req.LeaderCommitIndex)
-		f.contact = time.Now()
+		f.lastAnswer = time.Now()
 		t.pushLocked(rpc.SendGathered)
 	default:
 		f.matched = 0 // the follower has lost that entry; raft will notice it with its next append

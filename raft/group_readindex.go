@@ -140,7 +140,7 @@ func (r *run) probe(ctx context.Context, f *follower, req *hraft.AppendEntriesRe
 	}
 	if resp.Term > req.Term {
 		r.trans.followers.mu.Lock()
-		f.accepted = time.Time{}
+		f.acceptedAt = time.Time{}
 		r.trans.followers.mu.Unlock()
 		r.raft.VerifyLeader() // raft sends its own heartbeats now, and steps down when they are refused
 	}

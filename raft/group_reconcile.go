@@ -71,7 +71,9 @@ func (g *Group) prepareToGrow(ctx context.Context) error {
 	}
 }
 
-// nextChange returns the next change for Reconcile, or nil if there is none at the moment.
+// nextChange returns the next change for Reconcile, or nil if there is none at the moment. now is the current
+// configuration. In this order, it adds new servers as learners, removes unwanted learners, promotes learners, and
+// demotes or removes unwanted voters.
 func (g *Group) nextChange(
 	now []Member, voters, learners []ServerID,
 ) (change func(context.Context) error, settled bool) {
@@ -94,10 +96,10 @@ func (g *Group) nextChange(
 	var (
 		voterCount int      // the current voters
 		answering  int      // the voters that answer
-		missing    int      // the learners that should become voters
+		toPromote  int      // the learners that should become voters
 		ready      []Member // those of them that have caught up
 		surplus    []Member // the voters that should lose their vote
-		gone       []Member // the learners that should be removed
+		toRemove   []Member // the learners that should be removed
 	)
 	last := g.cfg.Log.Bounds().Last
 	for _, m := range now {
@@ -112,24 +114,25 @@ func (g *Group) nextChange(
 			}
 		case wantsVote(m.Server):
 			caughtUp := g.nearEnd(m.Matched, last) || r.trans.followers.isCurrent(m.Server)
-			missing++
+			toPromote++
 			if g.isResponsive(m) && caughtUp && r.trans.followers.passedJoin(hraft.ServerID(m.Server)) {
 				ready = append(ready, m)
 			}
 		case !slices.Contains(learners, m.Server):
-			gone = append(gone, m)
+			toRemove = append(toRemove, m)
 		}
 	}
-	if len(gone) > 0 {
-		return g.changeMember(gone[0].Server, removeServer), false
+	if len(toRemove) > 0 {
+		return g.changeMember(toRemove[0].Server, removeServer), false
 	}
-	pair := voterCount%2 == 1 && missing > 1 && len(surplus) == 0
-	awaitsSecond := pair && len(ready) < 2
-	keepsQuorum := answering+1 >= (voterCount+1)/2+1
+	// One more voter would make the number even, so the first of two waits until the second has caught up too.
+	inPairs := voterCount%2 == 1 && toPromote > 1 && len(surplus) == 0
+	awaitsSecond := inPairs && len(ready) < 2
+	keepsQuorum := answering+1 >= majority(voterCount+1)
 	if len(ready) > 0 && !awaitsSecond && keepsQuorum {
 		return g.changeMember(ready[0].Server, (*hraft.Raft).AddVoter), false
 	}
-	if missing > 0 {
+	if toPromote > 0 {
 		return nil, false
 	}
 	for _, m := range surplus {
@@ -138,7 +141,7 @@ func (g *Group) nextChange(
 			left--
 		}
 		switch {
-		case left < (voterCount-1)/2+1: // without this voter, no majority would answer
+		case left < majority(voterCount-1): // without this voter, no majority would answer
 		case m.Server == g.cfg.Server:
 			return func(ctx context.Context) error { return g.Transfer(ctx, "") }, false
 		case slices.Contains(learners, m.Server):
@@ -149,6 +152,8 @@ func (g *Group) nextChange(
 	}
 	return nil, len(surplus) == 0
 }
+
+func majority(voters int) int { return voters/2 + 1 }
 
 // nearEnd reports whether the index matched is at most one full append behind last, the end of the leader's log. A
 // learner that is so near may become a voter.

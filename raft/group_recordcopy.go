@@ -72,10 +72,11 @@ func (c *recordCopy) resize(took time.Duration, err error) {
 	if lane := c.group.cfg.Peers.Lane(c.group.cfg.ID, c.server); lane != nil {
 		roundTrip = lane.RoundTrip()
 	}
-	linkIdles := took < 6*roundTrip
+	linkIdles := took < 6*roundTrip // the link is idle for one round trip of each request
 	quickAndSmall := took < time.Second/4 && c.bytes < recordsBytes
+	tooSlow := took > max(time.Second, 16*roundTrip)
 	switch {
-	case err != nil || took > max(time.Second, 16*roundTrip):
+	case err != nil || tooSlow:
 		c.bytes = max(c.bytes/2, firstAppendBytes)
 	case linkIdles || quickAndSmall:
 		c.bytes = min(2*c.bytes, rpc.MaxRecordsBytes)

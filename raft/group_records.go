@@ -45,6 +45,7 @@ func (g *Group) readRecords(r *rpc.RecordsRequest, bytes int) (*rpc.RecordsRespo
 			if damage.Start > r.From { // compaction has removed the records before the damage
 				return &rpc.RecordsResponse{Next: min(damage.Start, r.To)}, nil
 			}
+			// Send the records of which no replica has a good copy as one lost entry, so that the copy can continue.
 			if to := g.cfg.GoodCopy(r.From, min(damage.End, r.To, r.From+maxRecords)); to > r.From {
 				lost := storage.Entry{Index: damage.FirstIndex, Base: r.From, Records: uint32(to - r.From)}
 				return &rpc.RecordsResponse{Next: to, Entries: rpc.AppendEntry(nil, lost)}, nil
@@ -76,7 +77,7 @@ func (g *Group) serveRecords(ctx context.Context, r *rpc.RecordsRequest, bytes i
 	if err != nil {
 		return nil, err
 	}
-	return a, g.slowDownAnswer(ctx, len(a.Entries))
+	return a, g.throttleAnswer(ctx, len(a.Entries))
 }
 
 // InstallRecords installs the snapshot of a leader with settled records. While it fetches the records, raft runs as
@@ -112,6 +113,7 @@ func (g *Group) InstallRecords(
 		return g.Install(req.InstallSnapshotRequest, body) // which changes nothing
 	}
 	after := max(g.Applied(), g.cfg.Log.Bounds().First-1) // a snapshot may cover barriers, which are not applied here
+	// If the leader may have dropped tombstones that this replica lacks, fetch everything again.
 	if g.lastTime() < req.Since {
 		after = 0
 	}
@@ -157,7 +159,7 @@ func (g *Group) fetch(
 		}
 		if g.cfg.Full() {
 			if !g.cfg.Room(bytes) {
-				g.refused.Store(true)
+				g.refusedAsFull.Store(true)
 				return ErrFull
 			}
 			reserved += bytes
@@ -180,9 +182,10 @@ func (g *Group) fetch(
 	return err
 }
 
-// snapshotRequests returns a function that makes the request for each attempt to install a snapshot of this leader. The
-// request differs if the follower has to fetch records before the snapshot. Its kind and its log start belong to the
-// snapshot, so later retention does not change them.
+// snapshotRequests returns a function that makes the request for each attempt to send this leader's snapshot. That is
+// req itself if the snapshot is at the log start and no records are settled. Otherwise it is an InstallRecordsRequest,
+// which makes the follower fetch the records first. The choice and the log start are fixed now, so that later retention
+// does not change them.
 func (g *Group) snapshotRequests(req *hraft.InstallSnapshotRequest) func() any {
 	infos := g.cfg.Log.Snapshots()
 	b := g.cfg.Log.Bounds()

@@ -139,15 +139,16 @@ func (s *survey) closeHole(damage *storage.CorruptError) (changed bool, err erro
 	f := &fetcher{survey: s, limit: rpc.UnknownIndex}
 	log := g.logger.With(zap.String("entries", fmt.Sprintf("[%d, %d)", damage.FirstIndex, damage.EndIndex)),
 		zap.String("offsets", fmt.Sprintf("[%d, %d)", damage.Start, damage.End)))
+	// Way 1: fetch the entries.
 	if g.cfg.Full() { // there is no room to rewrite the segment, so only check whether a good copy exists
 		if f.fill(damage, func(storage.Entry) error { return errEnough }) != nil {
-			f.unsure = true
+			f.copyMayExist = true
 		}
 	} else {
 		done, err := f.repair(damage, nil)
 		switch {
 		case errors.Is(err, storage.ErrSequence):
-			f.unsure = true // the header of a corrupt last entry was wrong
+			f.copyMayExist = true // the header of a corrupt last entry was wrong
 		case err != nil:
 			return false, err
 		case len(done.Filled) > 0:
@@ -155,11 +156,12 @@ func (s *survey) closeHole(damage *storage.CorruptError) (changed bool, err erro
 			return true, nil
 		}
 	}
-	if blob := s.snapshotWithin(damage); blob != nil {
+	if blob := s.snapshotWithin(damage); blob != nil { // way 3, for a log without readers
 		log.Info("the replica takes the state after corrupt entries from another node")
 		return true, g.saveSnapshot(blob)
 	}
 	from := max(damage.FirstIndex, newestSnapshot(g.cfg.Log)+1)
+	// Way 2: truncate the log, because another one can replace its end.
 	for _, id := range s.answered() {
 		if s.supersedes(id, from, damage.Start) {
 			log.Info("the replica truncates its log before corrupt entries, because another node has a good log",
@@ -167,19 +169,21 @@ func (s *survey) closeHole(damage *storage.CorruptError) (changed bool, err erro
 			return true, g.truncate(from)
 		}
 	}
+	// Way 3: take the snapshot of a replica that has applied the entries.
 	for _, id := range s.answered() {
 		if s.answers[id].Applied+1 >= damage.EndIndex {
-			f.unsure = true // its state is better than one without the entries
+			f.copyMayExist = true // its state is better than one without the entries
 			if taken, err := s.takeSnapshot(id, damage); taken || err != nil {
 				return taken, err
 			}
 		}
 	}
+	// Ways 4 and 5 give the entries up, so they need certainty that no good copy exists.
 	askEveryone := func(ServerID, *rpc.SurveyResponse) bool { return false }
 	switch {
-	case f.unsure:
+	case f.copyMayExist:
 		return false, nil
-	case f.confirmed: // another replica has decided
+	case f.confirmedLost: // another replica has decided
 	case !s.askAll(rpc.SurveyRequest{From: from, To: from + 1}, askEveryone):
 		return false, nil
 	case s.neverAcknowledged(from):
@@ -247,7 +251,7 @@ func (s *survey) takeSnapshot(server ServerID, damage *storage.CorruptError) (ta
 		return false, err
 	}
 	h := describeHole(g.cfg.Log, damage)
-	agreed := h.agreed(g.committed(), a)
+	agreed := h.sameUpTo(g.committed(), a)
 	if agreed < blob.index && !g.holdsEntry(blob.index, blob.term) {
 		if err := s.copyLog(server, a.End.Term, max(agreed, g.committed())+1, blob.index); err != nil {
 			return false, err

@@ -89,7 +89,7 @@ func (g *Group) Repair(
 	if g.Repairing() && damage.EndIndex > newestSnapshot(g.cfg.Log)+1 {
 		// closeHoles may be waiting at an earlier hole. Only it decides that these entries are lost.
 		f.limit = rpc.UnknownIndex
-		f.unsure = true
+		f.copyMayExist = true
 	}
 	var done Repaired
 	var err error
@@ -100,7 +100,7 @@ func (g *Group) Repair(
 			g.fail(err)
 		}
 	}
-	done.Lost = err == nil && len(done.Left) > 0 && !f.unsure
+	done.Lost = err == nil && len(done.Left) > 0 && !f.copyMayExist
 	done.Settled = f.settled && f.limit != rpc.UnknownIndex
 	if done.Lost {
 		for _, c := range done.Left {

@@ -97,9 +97,10 @@ func (t *transport) restOf(ctx context.Context, f *follower, req *hraft.AppendEn
 	return f.rest
 }
 
-// isSecondLocked is true for every second follower, in the order of their names. Such a follower counts as heard half a
-// beat (mux.RestBeat) later than the others. So the leader's last contact to a majority is never older than half a
-// beat, and its lease outlasts a longer pause of the process.
+// isSecondLocked is true for every second follower, in the order of their names. While a group rests, the leader's
+// transport answers each follower's heartbeat once in mux.RestBeat, and for these followers it does so half a period
+// later. So the leader's last contact to a majority is never older than half a period, and its lease outlasts a longer
+// pause of the process.
 func (s *followers) isSecondLocked(f *follower) (second bool) {
 	for id := range s.byServer {
 		if id < f.id {

@@ -23,9 +23,9 @@ type run struct {
 	done     sync.WaitGroup
 
 	// These fields serve a replica in doubt (group_doubt.go).
-	doubted atomic.Bool                  // resolveDoubt is at work
-	longest atomic.Pointer[rpc.Position] // the end of the longest log of all replicas; nil until compareEnds knows it
-	vouched atomic.Pointer[rpc.Position] // the end of the former leader's log; nil until askFormerLeader knows it
+	resolvingDoubt  atomic.Bool                  // resolveDoubt is at work
+	longest         atomic.Pointer[rpc.Position] // the end of the longest log of all replicas; nil until compareEnds knows it
+	formerLeaderEnd atomic.Pointer[rpc.Position] // the end of the former leader's log; nil until askFormerLeader knows it
 
 	led ledEnd // the last entry that this run has written as the leader
 

@@ -57,7 +57,7 @@ func (g *Group) Deliver(request any) (any, error) {
 		return nil, err
 	}
 	run := g.current()
-	if run == nil || run.doubted.Load() {
+	if run == nil || run.resolvingDoubt.Load() {
 		g.doubts.noteSender(request)
 	}
 	if run == nil {
@@ -71,7 +71,7 @@ func (g *Group) Deliver(request any) (any, error) {
 		}
 		full := g.onlyClientData(r.Entries) && g.cfg.Full()
 		if len(r.Entries) > 0 {
-			g.refused.Store(full)
+			g.refusedAsFull.Store(full)
 		}
 		if full {
 			// Deliver the commit index all the same: the replica can delete only what it knows to be committed.
@@ -130,14 +130,14 @@ func (g *Group) Deliver(request any) (any, error) {
 }
 
 // RefusesRecords reports whether this replica falls behind its leader because its disk has no room.
-func (g *Group) RefusesRecords() bool { return g.refused.Load() && g.cfg.Full() && !g.IsLeader() }
+func (g *Group) RefusesRecords() bool { return g.refusedAsFull.Load() && g.cfg.Full() && !g.IsLeader() }
 
 // onlyClientData reports whether there are entries, and clients have caused all of them. A replica with a full disk
 // refuses only such requests. It accepts all others completely, because entries such as a new log start, the first
 // entry of a new leader or the deletion of a stream are needed to free space.
 func (g *Group) onlyClientData(entries []*hraft.Log) bool {
 	for _, l := range entries {
-		if l.Type != hraft.LogCommand || !g.cfg.rule.published(l.Data) {
+		if l.Type != hraft.LogCommand || !g.cfg.rule.fromClient(l.Data) {
 			return false
 		}
 	}

@@ -55,15 +55,15 @@ func StartGroup(cfg GroupConfig) (*Group, error) {
 		g.logs.writes = new(writeTimes)
 	}
 	g.fsm = &fsm{
-		machine:    cfg.Machine,
-		header:     g.logs.header,
-		entry:      g.logs.entry,
-		rule:       cfg.rule,
-		failed:     g.Failed,
-		fail:       g.fail,
-		configured: g.membersCommitted,
-		moved:      g.push,
-		skipped:    g.snapshotAfterLoss,
+		machine:        cfg.Machine,
+		header:         g.logs.header,
+		entry:          g.logs.entry,
+		rule:           cfg.rule,
+		failed:         g.Failed,
+		fail:           g.fail,
+		configured:     g.membersCommitted,
+		afterApply:     g.push,
+		afterLostEntry: g.snapshotAfterLoss,
 	}
 	g.snaps = &snapshotStore{log: cfg.Log, fail: g.fail}
 	if cfg.ready != nil {
@@ -112,10 +112,11 @@ func (g *Group) checkState() (empty bool, err error) {
 		// the ballot records what it held.
 		alone := !g.cfg.Join && len(g.cfg.Voters) == 1
 		tornAlone := alone && vote.Missing.Index == rpc.UnknownIndex
-		noted := vote.Missing != (rpc.Position{}) && !tornAlone
+		// A single voter that has only noted a torn write cannot get entries back from anyone.
+		lossRecorded := vote.Missing != (rpc.Position{}) && !tornAlone
 		laterTerm := vote.Term > 1 && !g.cfg.Join
 		hadEntries := vote.VoteTerm > 0 || laterTerm
-		if hadEntries && !noted {
+		if hadEntries && !lossRecorded {
 			return false, &LogLostError{Group: g.cfg.ID}
 		}
 		return true, nil

@@ -9,7 +9,7 @@ import (
 	"go.uber.org/zap"
 )
 
-// These are the states of Group.snapshots.
+// These are the states of Group.snapshotState.
 const (
 	snapshotIdle = iota
 	snapshotRunning
@@ -20,15 +20,15 @@ const (
 // to one more snapshot. raft's main goroutine calls it when a segment is full.
 func (g *Group) snapshotSoon() {
 	for {
-		switch g.snapshots.Load() {
+		switch g.snapshotState.Load() {
 		case snapshotAgain:
 			return
 		case snapshotRunning:
-			if g.snapshots.CompareAndSwap(snapshotRunning, snapshotAgain) {
+			if g.snapshotState.CompareAndSwap(snapshotRunning, snapshotAgain) {
 				return
 			}
 		case snapshotIdle:
-			if g.snapshots.CompareAndSwap(snapshotIdle, snapshotRunning) {
+			if g.snapshotState.CompareAndSwap(snapshotIdle, snapshotRunning) {
 				g.goBackground(g.takeSnapshots)
 				return
 			}
@@ -39,11 +39,11 @@ func (g *Group) snapshotSoon() {
 // takeSnapshots takes snapshots until nobody has asked for another one.
 func (g *Group) takeSnapshots() {
 	for {
-		g.snapshots.Store(snapshotRunning)
+		g.snapshotState.Store(snapshotRunning)
 		if r := g.current(); r != nil && g.Failed() == nil {
 			g.takeSnapshot(r)
 		}
-		if g.snapshots.CompareAndSwap(snapshotRunning, snapshotIdle) {
+		if g.snapshotState.CompareAndSwap(snapshotRunning, snapshotIdle) {
 			return
 		}
 	}

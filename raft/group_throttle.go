@@ -46,8 +46,8 @@ func (t *Throttle) fillLocked(now time.Time) {
 		return
 	}
 	earned := float64(t.rate) * now.Sub(t.filled).Seconds()
-	most := float64(t.rate) * throttleBurst.Seconds()
-	t.budget = int64(min(float64(t.budget)+earned, most))
+	burst := float64(t.rate) * throttleBurst.Seconds()
+	t.budget = int64(min(float64(t.budget)+earned, burst))
 	t.filled = now
 }
 
@@ -94,9 +94,9 @@ type throttleCredit struct {
 // creditFor is the longest pause within a catch-up. Records that are published during a longer pause give no credit.
 const creditFor = 10 * time.Second
 
-// slowDown waits until the Throttle allows bytes to be sent to f, if f is a learner. Only the goroutines that serve
+// throttle waits until the Throttle allows bytes to be sent to f, if f is a learner. Only the goroutines that serve
 // this learner wait.
-func (t *transport) slowDown(ctx context.Context, f *follower, bytes int) error {
+func (t *transport) throttle(ctx context.Context, f *follower, bytes int) error {
 	g := t.group
 	mu := &t.followers.mu
 	c := &f.credit
@@ -123,8 +123,8 @@ func (t *transport) slowDown(ctx context.Context, f *follower, bytes int) error 
 	return err
 }
 
-// slowDownAnswer throttles an answer with that many bytes of records, which the sender of the request in ctx fetches.
-func (g *Group) slowDownAnswer(ctx context.Context, bytes int) error {
+// throttleAnswer throttles an answer with that many bytes of records, which the sender of the request in ctx fetches.
+func (g *Group) throttleAnswer(ctx context.Context, bytes int) error {
 	r := g.current()
 	if r == nil || g.learners.Load() == nil {
 		return nil
@@ -135,7 +135,7 @@ func (g *Group) slowDownAnswer(ctx context.Context, bytes int) error {
 	if f == nil { // probably a learner, because those ask for most of the records
 		return g.cfg.Learners.Wait(ctx, int64(bytes))
 	}
-	return r.trans.slowDown(ctx, f, bytes)
+	return r.trans.throttle(ctx, f, bytes)
 }
 
 // isLearner reports whether a server is a member without a vote.

@@ -27,7 +27,7 @@ type timers struct {
 
 	mu       sync.Mutex // held while raft's configuration changes; taken last
 	measured time.Time  // when the last vote was measured
-	resting  bool
+	resting  bool       // this replica is a follower that rests (group_rest.go), so its timeouts are singleTimeout
 }
 
 // electionTimeout returns how long an election may take at present.
@@ -54,12 +54,12 @@ func (r *run) electionEnded() {
 	}
 }
 
-// votesDue reports whether, once the duration after has passed, other replicas may still be storing their votes in the
-// present election.
-func (s *timers) votesDue(after time.Duration) bool {
+// votesDue reports whether other replicas may still be storing their votes of the present election, at the given delay
+// from now.
+func (s *timers) votesDue(delay time.Duration) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return time.Since(s.measured)+after < time.Duration(s.needed.Load())
+	return time.Since(s.measured)+delay < time.Duration(s.needed.Load())
 }
 
 // setTimers makes a change, and gives raft the timeouts that follow from it. It does not block.

@@ -110,5 +110,5 @@ func (g *Group) successor(ctx context.Context, to ServerID) (ServerID, error) {
 func (g *Group) ledFor() time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	return time.Since(g.changed)
+	return time.Since(g.leadsChangedAt)
 }

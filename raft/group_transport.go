@@ -76,14 +76,14 @@ func (t *transport) deliver(request any) (any, error) {
 func (t *transport) handOver(request any) (any, error) {
 	switch request.(type) {
 	case *hraft.RequestVoteRequest, *hraft.RequestPreVoteRequest:
-		return t.handOverBriefly(request)
+		return t.handOverInElection(request)
 	}
 	return t.handOverUntil(t.ctx, request)
 }
 
-// handOverBriefly returns ErrDiskStalled if raft does not take the request within the election timeout, which
+// handOverInElection returns ErrDiskStalled if raft does not take the request within the election timeout, which
 // may grow meanwhile.
-func (t *transport) handOverBriefly(request any) (any, error) {
+func (t *transport) handOverInElection(request any) (any, error) {
 	for began := time.Now(); time.Since(began) < t.electionTimeout(); {
 		ctx, cancel := context.WithDeadline(t.ctx, began.Add(t.electionTimeout()))
 		response, err := t.handOverUntil(ctx, request)
@@ -134,8 +134,8 @@ func (t *transport) sendOneWay(to hraft.ServerID, req *hraft.AppendEntriesReques
 	return t.group.Failed() == nil && t.group.cfg.Peers.Tell(t.group.cfg.ID, ServerID(to), req, mode)
 }
 
-// callBriefly sends a request whose answer is useless after the time of an election.
-func (t *transport) callBriefly(to hraft.ServerID, request, response any) error {
+// callInElection sends a request whose answer is useless after the time of an election.
+func (t *transport) callInElection(to hraft.ServerID, request, response any) error {
 	ctx, cancel := context.WithTimeout(t.ctx, t.electionTimeout())
 	defer cancel()
 	return t.call(ctx, to, request, response, nil)
@@ -178,7 +178,7 @@ func (t *transport) sendEntries(
 	if err != nil {
 		return err
 	}
-	if err := t.slowDown(ctx, f, rpc.PayloadBytes(req.Entries)); err != nil {
+	if err := t.throttle(ctx, f, rpc.PayloadBytes(req.Entries)); err != nil {
 		return err
 	}
 	for {
@@ -194,7 +194,7 @@ func (t *transport) sendEntries(
 			t.openPipeline(f)
 		}
 		t.push()
-		resend := err != nil && len(req.Entries) > 0 && t.awaitsReturn(f, err)
+		resend := err != nil && len(req.Entries) > 0 && t.shouldResend(f, err)
 		if !resend || !backoff.Sleep(ctx, resendAfter) {
 			return err
 		}
@@ -205,9 +205,9 @@ func (t *transport) sendEntries(
 // resendAfter is how long the leader waits before it sends entries again that did not reach a follower.
 const resendAfter = 100 * time.Millisecond
 
-// awaitsReturn reports whether err means that f has lost its connection or is restarting, and f is still a member. raft
+// shouldResend reports whether err means that f has lost its connection or is restarting, and f is still a member. raft
 // would send the entries again only with the next one, or after CommitTimeout. Reads on f would wait that long.
-func (t *transport) awaitsReturn(f *follower, err error) bool {
+func (t *transport) shouldResend(f *follower, err error) bool {
 	return t.group.cfg.Peers.Transient(err) && t.group.isMember(ServerID(f.id))
 }
 
@@ -242,14 +242,14 @@ func (t *transport) RequestPreVote(
 ) error {
 	// The request is sent even if the answer must not count, so that a replica in doubt learns of this one
 	// (doubts.noteSender).
-	err := t.callBriefly(id, req, resp)
+	err := t.callInElection(id, req, resp)
 	return cmp.Or(t.group.mayCampaign(), err)
 }
 
 func (t *transport) TimeoutNow(
 	id hraft.ServerID, _ hraft.ServerAddress, req *hraft.TimeoutNowRequest, resp *hraft.TimeoutNowResponse,
 ) error {
-	return t.callBriefly(id, req, resp)
+	return t.callInElection(id, req, resp)
 }
 
 // InstallSnapshot sends the log-start snapshot, which has a few KB. The entries follow as ordinary appends. If older
@@ -272,7 +272,7 @@ func (t *transport) InstallSnapshot(
 	// Each attempt sends the same snapshot. A newer one would not fit the records that the follower has fetched so far.
 	for {
 		err := t.call(ctx, id, request(), resp, bytes.NewReader(snapshot))
-		resend := rpc.ConnectionBroke(err) && t.awaitsReturn(f, err)
+		resend := rpc.ConnectionBroke(err) && t.shouldResend(f, err)
 		if !resend || !backoff.Sleep(ctx, resendAfter) {
 			return err
 		}

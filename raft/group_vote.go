@@ -17,18 +17,18 @@ const (
 	// winnerWithin is how soon after a vote the voter expects to hear from the new leader. The winner's node may have
 	// thousands of elections at once.
 	winnerWithin = time.Second
-	// standAfter is how long a replica that has refused a weaker candidate waits before it starts an election itself.
+	// campaignDelay is how long a replica that has refused a weaker candidate waits before it starts an election itself.
 	// The other voters may still elect that candidate.
-	standAfter = 100 * time.Millisecond
+	campaignDelay = 100 * time.Millisecond
 )
 
 // votes tracks the part of this replica in elections.
 type votes struct {
-	deciding atomic.Int32              // requests of other candidates in progress
-	asking   atomic.Int32              // this replica's own requests without an answer
-	storing  atomic.Pointer[time.Time] // when the write in progress began
-	term     atomic.Uint64             // of the last vote that was granted
-	until    atomic.Int64              // winnerWithin after that vote, in nanoseconds after Group.began
+	deciding          atomic.Int32              // requests of other candidates in progress
+	asking            atomic.Int32              // this replica's own requests without an answer
+	storing           atomic.Pointer[time.Time] // when the write in progress began
+	term              atomic.Uint64             // of the last vote that was granted
+	expectLeaderUntil atomic.Int64              // winnerWithin after that vote, in nanoseconds after Group.began
 }
 
 // storesSlowly reports whether a write of the term or the vote is in progress, and may still end within an election.
@@ -47,7 +47,7 @@ func (g *Group) Electing() bool {
 	if g.Leader() != "" {
 		return false
 	}
-	justVoted := int64(time.Since(g.began)) < g.votes.until.Load()
+	justVoted := int64(time.Since(g.began)) < g.votes.expectLeaderUntil.Load()
 	votesDue := r != nil && r.trans.timers.votesDue(0)
 	return justVoted || votesDue
 }
@@ -86,7 +86,7 @@ func (t *transport) deliverVote(request any) (any, error) {
 	switch {
 	case ok && r.Granted:
 		g.votes.term.Store(rival.Term)
-		g.votes.until.Store(int64(time.Since(g.began) + winnerWithin))
+		g.votes.expectLeaderUntil.Store(int64(time.Since(g.began) + winnerWithin))
 	case ok && g.electionOpen(rival.Term) && g.outranks(rival):
 		g.goBackground(func() { t.startNextElection(rival.Term) })
 	}
@@ -135,7 +135,7 @@ func (r *run) forgetSilentLeader() error {
 		return nil
 	}
 	nobody := hraft.RPCHeader{ProtocolVersion: hraft.ProtocolVersionMax}
-	_, err := r.trans.handOverBriefly(&hraft.AppendEntriesRequest{RPCHeader: nobody, Term: term})
+	_, err := r.trans.handOverInElection(&hraft.AppendEntriesRequest{RPCHeader: nobody, Term: term})
 	return err
 }
 
@@ -155,7 +155,7 @@ func (g *Group) outranks(rival *hraft.RequestVoteRequest) bool {
 	return theirs.Below(mine)
 }
 
-// startNextElection starts a new election if the election of term still has no winner after standAfter. That happens if
+// startNextElection starts a new election if the election of term still has no winner after campaignDelay. That happens if
 // the candidate has a shorter log than this replica, or if both have voted for themselves. The group would otherwise
 // wait for a timer. Only the replica that outranks the other calls it, so the two do not collide again.
 //
@@ -165,8 +165,8 @@ func (t *transport) startNextElection(term uint64) {
 	g := t.group
 	for due := true; due; {
 		// A voter with a slow disk may still decide the election.
-		due = g.votes.asking.Load() > 0 && t.timers.votesDue(standAfter)
-		if !backoff.Sleep(t.ctx, standAfter) {
+		due = g.votes.asking.Load() > 0 && t.timers.votesDue(campaignDelay)
+		if !backoff.Sleep(t.ctx, campaignDelay) {
 			return
 		}
 	}

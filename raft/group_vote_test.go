@@ -46,13 +46,13 @@ func TestSplitVote(t *testing.T) {
 			}
 			synctest.Wait()
 			release()
-			pass(standAfter / 2)
+			pass(campaignDelay / 2)
 			for _, id := range threeServers[1:] {
 				if g := w.replicas[id].Group(); !g.electionOpen(uint64(term) + 1) {
 					t.Fatalf("the vote is not split: %s follows %q in term %d", id, g.Leader(), g.Term())
 				}
 			}
-			pass(standAfter)
+			pass(campaignDelay)
 			for _, id := range threeServers[1:] {
 				if got := w.replicas[id].Group().Leader(); got != winner {
 					t.Errorf("%s follows %q, want %s", id, got, winner)
@@ -73,7 +73,7 @@ func TestRivalLosesToAMajority(t *testing.T) {
 		}
 		synctest.Wait()
 		release()
-		pass(3 * standAfter)
+		pass(3 * campaignDelay)
 		for id, p := range w.replicas {
 			if g := p.Group(); g.Leader() == "" || g.Term() != term+1 {
 				t.Errorf("%s follows %q in term %d, want a leader in term %d", id, g.Leader(), g.Term(), term+1)
@@ -89,7 +89,7 @@ func TestLongerLogStandsNext(t *testing.T) {
 		w.publish("1.1")
 		w.silence("1.1")
 		must(t, w.replicas["2.1"].Group().Campaign())
-		pass(2 * standAfter)
+		pass(2 * campaignDelay)
 		if got := w.replicas["2.1"].Group().Leader(); got != "3.1" {
 			t.Errorf("2.1 follows %q, want 3.1", got)
 		}
@@ -103,7 +103,7 @@ func contest(t *testing.T, w *watchedTrio) (loser *Group) {
 	w.silence("3.1")
 	must(t, loser.Campaign())
 	must(t, winner.Campaign())
-	pass(standAfter / 2)
+	pass(campaignDelay / 2)
 	if !winner.IsLeader() || winner.Term() != loser.Term() {
 		t.Fatalf("%q leads in term %d, and the loser has term %d", winner.Leader(), winner.Term(), loser.Term())
 	}

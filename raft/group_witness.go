@@ -18,8 +18,8 @@ type Synced struct {
 // leader what it has declared committed. This knowledge outlasts a leadership, and reveals a server that returns with
 // an old copy of its disk.
 type witness struct {
-	mu sync.Mutex
-	of map[ServerID]*Synced
+	mu       sync.Mutex
+	byServer map[ServerID]*Synced
 }
 
 // note records that a server had synced its log up to index in term, unless a later position is known.
@@ -29,13 +29,13 @@ func (w *witness) note(server ServerID, term, index uint64) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	switch s := w.of[server]; {
+	switch s := w.byServer[server]; {
 	case s == nil:
-		if w.of == nil {
-			w.of = make(map[ServerID]*Synced)
+		if w.byServer == nil {
+			w.byServer = make(map[ServerID]*Synced)
 		}
 		key := ServerID(strings.Clone(string(server))) // the clone keeps the argument off the heap
-		w.of[key] = &Synced{Term: term, Index: index}
+		w.byServer[key] = &Synced{Term: term, Index: index}
 	case term > s.Term, term == s.Term && index > s.Index:
 		*s = Synced{Term: term, Index: index}
 	}
@@ -44,7 +44,7 @@ func (w *witness) note(server ServerID, term, index uint64) {
 func (w *witness) forget(server ServerID) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	delete(w.of, server)
+	delete(w.byServer, server)
 }
 
 // Witnessed returns what this replica knows another server to have synced.
@@ -56,14 +56,14 @@ func (g *Group) Witnessed(server ServerID) (_ Synced, known bool) {
 	w := &r.trans.followers.witness
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if s := w.of[server]; s != nil {
+	if s := w.byServer[server]; s != nil {
 		return *s, true
 	}
 	return Synced{}, false
 }
 
-// Forgot reports whether this replica lacks entries that another one has Witnessed, and knows no reason for that, such
-// as corruption or a move.
+// Forgot reports whether this replica has lost entries without noticing it. s is what another replica has seen it sync
+// (Witnessed). A known reason for a shorter log, such as corruption, a move or a later term, does not count.
 func (g *Group) Forgot(s Synced) bool {
 	r := g.current()
 	if doubt, _ := g.Doubt(); r == nil || doubt || g.cfg.Joining() {

@@ -32,33 +32,34 @@ type Partition struct {
 	tracksKeys    atomic.Bool // a copy of keys.on, for readers without mu
 	logStart      atomic.Uint64
 	restored      atomic.Uint64 // how often the state was restored from a snapshot
-	aging         aging
+	aging         aging         // the age of records, independent of wall clocks (partition_age.go)
 
 	mu     sync.Mutex // held only briefly, never while waiting; Publish takes it on event loops
 	idle   *sync.Cond // uses mu; signalled when nothing is queued or in flight
 	closed bool
 	term   storage.Term   // the term in which this node accepts publishes; 0 if it does not
 	number uint64         // number of the last entry that was sealed in that term
-	stamp  int64          // time of the last entry that was sealed or applied
+	stamp  int64          // time of the last entry that was sealed or applied, Unix ms
 	tail   storage.Offset // offset of the next record that Enqueue accepts in this term
 
-	// The queue: entries that are full, and the entry that is being filled
-	// (nil if there is none). queued is the size of their batches in bytes.
+	// A batch is copied into the entry open (nil if there is none). If that entry has no room, it moves to full. These
+	// entries are the queue, and queued is the size of their batches in bytes. An entry that leaves the queue is sealed
+	// (it gets its header), is given to raft, and stays in inFlight until it is applied.
 	full   []*outgoing
 	open   *outgoing
 	queued int64
 
-	inFlight []*outgoing // ordered by number
-	pace     pace
-	wait     producerWait
-	turn     turn
+	inFlight []*outgoing          // ordered by number
+	pace     pace                 // allows more entries in flight if the replicas are far away
+	wait     producerWait         // delays the next entry, so that more batches can join it
+	turn     turn                 // the permission to write a large entry
 	flights  map[uint64]*flight   // the batches that are queued or in flight, by producer
 	claimed  map[wire.ID]struct{} // ids of records that are queued or in flight
 
 	nextIDWarning int64 // the earliest time for the next warning about a full id window, in Unix ms
 
-	keys    recentKeys
-	size    sizeHint
+	keys    recentKeys    // for conditions on keys
+	size    sizeHint      // the expected size of the next entry
 	latency time.Duration // average time of recent entries, from seal to apply
 
 	retry *time.Timer // resubmits entries that raft refused because of a leadership transfer
@@ -70,7 +71,7 @@ type Partition struct {
 	answering bool
 	answerMu  sync.Mutex // held during a call of Committed, so that there is one at a time; never taken while holding mu
 
-	trimming   bool // the goroutine trim runs
+	trimming   bool // a goroutine is running Partition.trim
 	background sync.WaitGroup
 
 	// Only the FSM goroutine changes state, and it holds mu for that. It reads state without mu.

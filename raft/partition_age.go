@@ -22,14 +22,15 @@ import (
 const AgeInterval = 250 * time.Millisecond
 
 const (
-	// aheadAfter is how far the time of a partition may be ahead of the leader's clock before records get marks.
-	aheadAfter = time.Second
+	// maxClockLead is how far the time of a partition may be ahead of the leader's clock before records get marks.
+	maxClockLead = time.Second
 	// markShare spaces the marks of an idle partition: the next one is due after 1/markShare of the age of the newest
 	// marked record. A restart loses at most that much time, and a year takes about 500 marks.
 	markShare = 32
 )
 
-// stopwatch is the age marks of a replica, with the moment of their last reading. It never changes.
+// stopwatch is a replica's age marks, together with the local time of their last reading. From these it computes the
+// current reading. It is immutable: each new mark replaces it.
 type stopwatch struct {
 	ageMarks
 	read  time.Time // when the stopwatch showed ageMarks.reading, or later
@@ -128,7 +129,7 @@ func (p *Partition) MarkAge(now time.Time) {
 
 // dueMark returns the mark that the leader has to propose, or nil.
 func (p *Partition) dueMark(now time.Time) *proposedMark {
-	ahead := func() bool { return p.state.time > now.Add(aheadAfter).UnixMilli() }
+	ahead := func() bool { return p.state.time > now.Add(maxClockLead).UnixMilli() }
 	p.mu.Lock()
 	leads := p.term != 0
 	usesMarks := ahead() || p.state.ages.last().End != 0
@@ -142,8 +143,8 @@ func (p *Partition) dueMark(now time.Time) *proposedMark {
 	last := p.state.ages.last()
 	unmarked := p.state.end > max(last.End, start) && ahead()
 	hasMarked := last.End > start
-	concerned := unmarked || hasMarked
-	if p.term == 0 || !concerned {
+	needsMarks := unmarked || hasMarked
+	if p.term == 0 || !needsMarks {
 		return nil
 	}
 	m := &proposedMark{AgeMark: entryfmt.AgeMark{End: last.End}, read: time.Now()}
@@ -155,6 +156,7 @@ func (p *Partition) dueMark(now time.Time) *proposedMark {
 		m.End = p.state.end
 		return m
 	}
+	// All records are marked, so a new mark only saves the stopwatch's reading. That is due after a pause (see markShare).
 	// The uptime limits the pause too. Otherwise the stopwatch of a node that restarts every day would stand still.
 	uptime := max(w.read.Sub(w.began), time.Minute)
 	pause := min((m.At-last.At)/markShare, uptime.Milliseconds())

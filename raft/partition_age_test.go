@@ -152,7 +152,7 @@ func TestAgeMarksMerge(t *testing.T) {
 	var ages [20]int64
 	for i := range int64(5000) {
 		a.reading = 251 * i
-		a.cover(storage.Offset(i + 1))
+		a.addMark(storage.Offset(i + 1))
 		for offset := range min(i, int64(len(ages))) {
 			age, _ := a.age(storage.Offset(offset), a.reading)
 			if want := a.reading - 251*offset; age < ages[offset] || age > want || age < want-want/100 {

@@ -9,11 +9,13 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// ageMarks is the replicated part of the stopwatch by which a partition measures the age of records (partition_age.go).
+// ageMarks is the replicated part of the stopwatch by which a partition measures the age of records, when their
+// timestamps come from a clock that was ahead (partition_age.go). A reading is what the stopwatch shows, in ms. A mark
+// says that all records below the offset End existed at the reading At.
 type ageMarks struct {
 	marks   []entryfmt.AgeMark // both fields ascend; readers share the slice, so it is replaced and never changed
-	reading int64              // of the last mark that was applied, also if that covered no new record
-	stamp   int64              // no marked record has a later time
+	reading int64              // the highest reading of any applied mark, even of one that covered no new record
+	stamp   int64              // the partition's time, Unix ms, when records were last marked; none of them has a later one
 }
 
 // agePrecision bounds the number of marks: an age may be too low by 1/agePrecision of it. A year then takes about 2,500
@@ -25,7 +27,7 @@ const agePrecision = 128
 // stands still before each rounding step instead of falling, so a record that has expired stays expired.
 func coarsen(at, reading int64) (rounded, age int64) {
 	for step := int64(2); ; step *= 2 {
-		next := (at + step - 1) &^ (step - 1)
+		next := (at + step - 1) &^ (step - 1) // at, rounded up to a multiple of step
 		if reading-next < step*agePrecision {
 			return at, min(reading-at, step*agePrecision)
 		}
@@ -52,8 +54,8 @@ func (a *ageMarks) age(offset storage.Offset, reading int64) (ms int64, marked b
 	return ms, true
 }
 
-// cover adds a mark at the current reading, and merges the marks that coarsen makes equal.
-func (a *ageMarks) cover(end storage.Offset) {
+// addMark adds a mark at the current reading, and merges the marks that coarsen makes equal.
+func (a *ageMarks) addMark(end storage.Offset) {
 	kept := make([]entryfmt.AgeMark, 0, len(a.marks)+1)
 	add := func(m entryfmt.AgeMark) {
 		m.At, _ = coarsen(m.At, a.reading)
@@ -89,7 +91,7 @@ func (s *partitionState) mark(m entryfmt.AgeMark) {
 			return age
 		})
 	}
-	a.cover(m.End)
+	a.addMark(m.End)
 	a.stamp = s.time
 }
 

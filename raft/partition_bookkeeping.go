@@ -10,18 +10,19 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Commits, acks and elections add entries without records to the log: bookkeeping. Once a snapshot covers such an entry,
-// only a follower that lags needs it. Retention never reaches it in a partition that gets few records. So each replica
-// settles its bookkeeping when there is too much, and writes the segments again without it.
+// Consumers' commits and acks, and elections, add entries without records to the log: bookkeeping. Once a snapshot
+// covers such an entry, only a follower that lags needs it. Retention never reaches it in a partition that gets few
+// records. So when there is too much, each replica settles these entries (it stops serving them to followers, who get
+// the snapshot instead), and rewrites the segments without them.
 
-// countAtOnce is how many bytes one call of CountBookkeeping scans, of segments whose index has no count. Older
+// maxCountBytes is how many bytes one call of CountBookkeeping scans, of segments whose index has no count. Older
 // segments count as records until a later call reaches them.
-const countAtOnce = 256 << 20
+const maxCountBytes = 256 << 20
 
 // CountBookkeeping counts the bookkeeping bytes of the log, so that a size limit can exclude them
 // (storage.Log.RecordBytes). It may read the disk.
 func (p *Partition) CountBookkeeping() {
-	if _, err := p.cfg.Log.CountBookkeeping(countAtOnce); err != nil && !errors.Is(err, storage.ErrClosed) {
+	if _, err := p.cfg.Log.CountBookkeeping(maxCountBytes); err != nil && !errors.Is(err, storage.ErrClosed) {
 		p.group.logger.Warn("a segment cannot be read, so all its bytes count for the size limit", zap.Error(err))
 	}
 }
@@ -50,17 +51,17 @@ func (p *Partition) SettleBookkeeping(allowed int64) (bool, error) {
 	return true, p.checkWrite("settling entries", p.cfg.Log.Settle(last))
 }
 
-// DropBookkeeping rewrites a segment only if more than 1/worthDropping of it is bookkeeping.
-const worthDropping = 16
+// DropBookkeeping rewrites a segment only if more than 1/minBookkeepingShare of it is bookkeeping.
+const minBookkeepingShare = 16
 
-// DropBookkeeping rewrites settled segments without their bookkeeping, if may returns true for the segment. All records
+// DropBookkeeping rewrites settled segments without their bookkeeping, if allowed returns true for the segment. All records
 // stay. It merges only segments without records, so that retention can still delete in the same steps.
 //
 // Errors: those of Rewrite.
-func (p *Partition) DropBookkeeping(may func(storage.SettledSegment) bool, pause func(bytes int64) error) error {
+func (p *Partition) DropBookkeeping(allowed func(storage.SettledSegment) bool, pause func(bytes int64) error) error {
 	worth := make(map[uint64]bool)
 	for _, u := range p.cfg.Log.Usage() {
-		worth[u.ID] = u.Bookkeeping > u.Bytes/worthDropping
+		worth[u.ID] = u.Bookkeeping > u.Bytes/minBookkeepingShare
 	}
 	keepAll := Thinning{
 		All:  true,
@@ -73,12 +74,13 @@ func (p *Partition) DropBookkeeping(may func(storage.SettledSegment) bool, pause
 		},
 	}
 	for rest := p.cfg.Log.Settled(); len(rest) > 0; {
+		// rest[:n] is the next segment and, if it has no records, the following ones without records.
 		n := 1
 		for n < len(rest) && rest[n].End == rest[0].Base {
 			n++
 		}
 		hasMuch := func(s storage.SettledSegment) bool { return worth[s.ID] }
-		if slices.ContainsFunc(rest[:n], hasMuch) && may(rest[0]) {
+		if slices.ContainsFunc(rest[:n], hasMuch) && allowed(rest[0]) {
 			if _, err := p.Rewrite(rest[:n], keepAll, pause); err != nil {
 				return err
 			}

@@ -8,7 +8,7 @@ import (
 // Budget limits how many bytes are queued and in flight in all partitions of a
 // node. It never blocks and is safe for concurrent use. A nil Budget has no limit.
 //
-// The partitions that share a Budget also take turns at the disk.
+// The partitions that share a Budget also take turns at the disk (partition_turn.go).
 type Budget struct {
 	limit atomic.Int64
 	used  atomic.Int64
@@ -63,14 +63,14 @@ func (b *Budget) take(n int64) bool {
 	}
 }
 
-// maxClientToFree and maxPartitionToFree limit what one client or partition may hold of a budget that is more than half
-// used, as multiples of the bytes that stay free.
+// Once a budget is more than half used, a client or a partition may hold at most so many times the bytes that stay
+// free. So one client leaves an eighth of the available bytes to others, and one partition a hundredth.
 const (
-	maxClientToFree    = 7
-	maxPartitionToFree = 99
+	clientHeldPerFree    = 7
+	partitionHeldPerFree = 99
 )
 
-// takeFor reserves n bytes for a client. It refuses a client that already has a share and would exceed maxClientToFree.
+// takeFor reserves n bytes for a client. It refuses a client that already has a share and would exceed clientHeldPerFree.
 func (b *Budget) takeFor(client string, n int64) (s share, ok bool) {
 	if b == nil || client == "" || b.Used()+n <= b.Limit()/2 {
 		return s, b.take(n)
@@ -81,7 +81,7 @@ func (b *Budget) takeFor(client string, n int64) (s share, ok bool) {
 		b.shares = make(map[string]int64)
 	}
 	held := b.shares[client]
-	tooMuch := held > 0 && held+n > maxClientToFree*(b.Limit()-b.Used()-n)
+	tooMuch := held > 0 && held+n > clientHeldPerFree*(b.Limit()-b.Used()-n)
 	if tooMuch || !b.take(n) {
 		return s, false
 	}
@@ -89,8 +89,8 @@ func (b *Budget) takeFor(client string, n int64) (s share, ok bool) {
 	return share{client: client, bytes: n}, true
 }
 
-// give releases n bytes. shares are the parts of them that were counted for clients.
-func (b *Budget) give(n int64, shares ...share) {
+// release releases n bytes. shares are the parts of them that were counted for clients.
+func (b *Budget) release(n int64, shares ...share) {
 	if len(shares) > 0 {
 		b.mu.Lock()
 		defer b.mu.Unlock()
@@ -113,7 +113,7 @@ func (b *Budget) leavesRoom(held func() int64, n int64) bool {
 		return true
 	}
 	own := held()
-	return own == 0 || own <= maxPartitionToFree*(b.Limit()-b.Used()-n)
+	return own == 0 || own <= partitionHeldPerFree*(b.Limit()-b.Used()-n)
 }
 
 // heldLocked returns how many bytes of the budget the partition has.

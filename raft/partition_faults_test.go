@@ -64,10 +64,10 @@ func TestDeposedLeaderSeesASequenceGap(t *testing.T) {
 		pending := func(sequence uint64) *Pending { return &Pending{Producer: 99, Sequence: sequence, Count: 1} }
 		first := old.publish(pending(0), batch(99, 0, 100))
 		must(t, first.Err)
-		pass(standAfter)
+		pass(campaignDelay)
 		w.silence("1.1")
 		must(t, successor.Group().Campaign())
-		pass(standAfter)
+		pass(campaignDelay)
 		must(t, successor.publish(pending(1), batch(99, 1, 100)).Err)
 		wantErr(t, old.Publish(pending(2), batch(99, 2, 100)), ErrSequenceGap)
 		if last := successor.publish(pending(2), batch(99, 2, 100)); last.Err != nil || last.Offset != first.Offset+2 {

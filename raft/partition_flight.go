@@ -320,7 +320,7 @@ func (p *Partition) failLocked(o *outgoing, err error) {
 // finishLocked releases the resources of an answered entry.
 func (p *Partition) finishLocked(o *outgoing) {
 	o.finished = true
-	p.cfg.Budget.give(o.charged, o.shares...)
+	p.cfg.Budget.release(o.charged, o.shares...)
 	o.charged = 0
 	o.shares = nil
 	p.recycleLocked(o)

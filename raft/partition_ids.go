@@ -31,8 +31,8 @@ const (
 	idOverhead = 80
 )
 
-// idWindow has the ids of the newest records that were published with one. It changes only when entries are applied, in
-// the same way on every replica. So a new leader recognises duplicates at once.
+// idWindow has the deduplication ids of the newest records that were published with one. It changes only when entries
+// are applied, in the same way on every replica. So a new leader recognises duplicates at once.
 type idWindow struct {
 	slots map[wire.ID]uint32 // where ring has the id
 	ring  []storedID         // the length is a power of two

@@ -18,6 +18,7 @@ const (
 	// quickly.
 	partBytes = 4 << 10
 
+	batchCountAt  = 2  // the position of the number of batches in a part's header
 	recordCountAt = 10 // the position of the number of records in a batch's header (proto/wire)
 )
 
@@ -49,20 +50,21 @@ type Thinning struct {
 //
 // Errors: ErrFormat; those of part.
 func (t *Thinning) Thin(e storage.Entry, part func(e storage.Entry, records uint32) error) error {
-	o := thinPool.Get().(*thinBuffers)
-	defer thinPool.Put(o)
-	out := newPart(o.out)
+	buffers := thinPool.Get().(*thinBuffers)
+	defer thinPool.Put(buffers)
+	// The current part is in out, and covers the offsets [base, offset). batches and records count its contents.
+	out := newPart(buffers.out)
 	batches := 0
 	records := uint32(0)
 	base := e.Base
 	offset := e.Base
-	defer func() { o.out = out[:0] }()
+	defer func() { buffers.out = out[:0] }()
 	// endPart passes on the part in out, unless it is empty.
 	endPart := func() error {
 		if batches == 0 {
 			return nil
 		}
-		binary.LittleEndian.PutUint32(out[2:], uint32(batches))
+		binary.LittleEndian.PutUint32(out[batchCountAt:], uint32(batches))
 		p := e
 		p.Base = base
 		p.Records = uint32(offset - base)
@@ -75,7 +77,7 @@ func (t *Thinning) Thin(e storage.Entry, part func(e storage.Entry, records uint
 			return rpc.Malformed("entry", "batch at offset %d: %v", offset, err)
 		}
 		rest = rest[len(b.Bytes):]
-		raw, err := o.unpack(&b)
+		raw, err := buffers.unpack(&b)
 		if err != nil {
 			return rpc.Malformed("entry", "batch at offset %d: %v", offset, err)
 		}
@@ -100,6 +102,7 @@ func (t *Thinning) Thin(e storage.Entry, part func(e storage.Entry, records uint
 			records = 0
 			base = offset + storage.Offset(b.Span)
 		default:
+			// A compressed batch can grow when records are removed. It then stays as it was, if that is allowed.
 			kept := binary.LittleEndian.Uint16(out[before+recordCountAt:])
 			noSmaller := kept < uint16(b.Count) && len(out)-before >= len(b.Bytes)
 			if noSmaller && !mustRewrite {

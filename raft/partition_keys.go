@@ -11,7 +11,7 @@ import (
 // A publish may have a condition on its key: that the key has no record, or that its newest record is at an offset.
 // This file checks such conditions on the leader.
 
-// maxRecentKeys is how many keys each half of recentKeys has.
+// maxRecentKeys is how many keys each of the two maps of recentKeys holds.
 const maxRecentKeys = 1 << 15
 
 // directoryWait is the least delay before a batch may be retried whose condition cannot be decided yet, because the
@@ -70,7 +70,7 @@ func (r *recentKeys) add(keys *Keys, offset storage.Offset, count uint32) {
 		return
 	}
 	if len(r.newer) >= maxRecentKeys {
-		if !r.asked {
+		if !r.asked { // nobody uses conditions any more, so stop tracking
 			*r = recentKeys{}
 			return
 		}
@@ -114,8 +114,8 @@ func (p *Partition) ForgetKeys() {
 	p.forgetKeysLocked()
 }
 
-// forgetKeysLocked is called when this node begins or stops to lead. The records in flight may be lost, and others may
-// get their offsets.
+// forgetKeysLocked stops tracking keys. That is necessary when this node begins or stops to lead: the records in flight
+// may be lost, and others may get their offsets.
 func (p *Partition) forgetKeysLocked() {
 	p.keys = recentKeys{}
 	p.tracksKeys.Store(false)

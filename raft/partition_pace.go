@@ -40,6 +40,7 @@ func (p *Partition) afterWrite(logs []*hraft.Log, roundTrip time.Duration) {
 		return
 	}
 	for _, o := range p.inFlight {
+		// raft passes the proposed slice on, so the address of its first byte identifies the entry.
 		isEntry := func(l *hraft.Log) bool { return len(l.Data) > 0 && &l.Data[0] == &o.buf[0] }
 		if o.written || !slices.ContainsFunc(logs, isEntry) {
 			continue

@@ -23,14 +23,16 @@ const (
 
 // tableLimits holds the constants above, or smaller values in tests.
 type tableLimits struct {
-	producers, ranges, summed int
-	retention                 time.Duration
+	producers int
+	ranges    int // of all producers together
+	withSums  int // producers whose checksums are remembered
+	retention time.Duration
 }
 
 var defaultLimits = tableLimits{
 	producers: maxProducers,
 	ranges:    maxTotalRanges,
-	summed:    maxSummed,
+	withSums:  maxSummed,
 	retention: producerRetention,
 }
 
@@ -61,8 +63,8 @@ type producer struct {
 	ranges  []seqRange
 	dropped int
 
-	sums   batchSums // checksums of the last batches, up to next
-	summed bool      // whether it is one of the producers whose checksums are remembered
+	sums    batchSums // checksums of the last batches, up to next
+	hasSums bool      // whether it is one of the producers whose checksums are remembered
 
 	older, newer *producer // neighbours in the order of their last entries
 }
@@ -82,13 +84,13 @@ func (p *producer) find(sequence, count uint64) (seqRange, bool) {
 // producerTable makes publishing idempotent. For each producer it has the sequences of the last batches and their
 // offsets. It changes only when entries are applied, in the same way on every replica.
 type producerTable struct {
-	limits    tableLimits
-	producers map[uint64]*producer
-	oldest    *producer
-	newest    *producer
-	summed    *producer // the producer that has been idle longest among those with checksums
-	sums      int       // number of producers with checksums
-	ranges    int       // number of ranges of all producers
+	limits         tableLimits
+	producers      map[uint64]*producer
+	oldest         *producer
+	newest         *producer
+	oldestWithSums *producer // the producer that has been idle longest among those with checksums
+	countWithSums  int       // number of producers with checksums
+	ranges         int       // number of ranges of all producers
 	// expired is the highest id that was ever forgotten. An unknown producer with an id up to this one may have been
 	// forgotten.
 	expired uint64
@@ -177,28 +179,28 @@ func (t *producerTable) link(p *producer) {
 		t.oldest = p
 	}
 	t.newest = p
-	p.summed = true
-	t.sums++
-	if t.summed == nil {
-		t.summed = p
+	p.hasSums = true
+	t.countWithSums++
+	if t.oldestWithSums == nil {
+		t.oldestWithSums = p
 	}
-	if t.sums > t.limits.summed {
-		last := t.summed
+	if t.countWithSums > t.limits.withSums {
+		last := t.oldestWithSums
 		last.sums = nil
-		last.summed = false
-		t.summed = last.newer
-		t.sums--
+		last.hasSums = false
+		t.oldestWithSums = last.newer
+		t.countWithSums--
 	}
 }
 
 // unlink removes p from the list of producers.
 func (t *producerTable) unlink(p *producer) {
-	if p.summed {
-		p.summed = false
-		t.sums--
+	if p.hasSums {
+		p.hasSums = false
+		t.countWithSums--
 	}
-	if t.summed == p {
-		t.summed = p.newer
+	if t.oldestWithSums == p {
+		t.oldestWithSums = p.newer
 	}
 	if p.older != nil {
 		p.older.newer = p.newer

@@ -59,7 +59,7 @@ func (n *naiveTable) record(id uint64, epoch uint16, r seqRange, ms int64, sum b
 	}
 	p.last = ms
 	n.producers = append(n.producers, p)
-	for i := range len(n.producers) - n.limits.summed {
+	for i := range len(n.producers) - n.limits.withSums {
 		n.producers[i].sums = nil
 	}
 	for {
@@ -106,7 +106,7 @@ func TestProducerTableProperty(t *testing.T) {
 		limits := tableLimits{
 			producers: rapid.IntRange(1, 6).Draw(t, "producers"),
 			ranges:    rapid.IntRange(1, 600).Draw(t, "ranges"),
-			summed:    rapid.IntRange(1, 4).Draw(t, "summed"),
+			withSums:  rapid.IntRange(1, 4).Draw(t, "summed"),
 			retention: time.Duration(rapid.IntRange(1, 200).Draw(t, "retention")) * time.Millisecond,
 		}
 		state := &partitionState{table: newProducerTable(limits)}

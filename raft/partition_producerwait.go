@@ -24,12 +24,12 @@ type producerWait struct {
 	expected int         // batches; 0: no entry waits
 	until    time.Time   // the end of the wait
 	timer    *time.Timer // created by the first wait
-	skipped  int         // entries that did not wait after the last wrong guess; 0 if the last guess was right
+	skipped  int         // how many entries the last wrong guess made skip the wait; 0 if the last guess was right
 	toSkip   int         // entries that still must not wait
 }
 
 const (
-	waitBytes  = 64 << 10
+	waitBytes  = 64 << 10              // no wait if the last entry and the queue together are larger
 	fewBatches = 4                     // fewer batches than this make the wait shorter
 	minWait    = 50 * time.Microsecond // timers are not more precise
 	maxSkipped = 63

@@ -264,7 +264,7 @@ func (p *Partition) lookupLocked(pend *Pending, conditions *wire.Conditions) (fo
 	}
 	switch {
 	case pend.Sequence > next && conditions != nil && pend.Sequence-conditions.Skipped <= next:
-		return false, nil
+		return false, nil // the producer has given up the sequences in the gap
 	case pend.Sequence > next:
 		return false, sequenceError(ErrSequenceGap)
 	case pend.Sequence+count < pend.Sequence: // the sequence overflows
@@ -274,6 +274,7 @@ func (p *Partition) lookupLocked(pend *Pending, conditions *wire.Conditions) (fo
 	case pend.Sequence+count > next:
 		return false, sequenceError(ErrBadSequence)
 	}
+	// The batch was sent before. Its first copy is either in flight or committed.
 	if f != nil && f.epoch == epoch {
 		for _, r := range f.ranges {
 			if pend.Sequence >= r.sequence && pend.Sequence+count <= r.end() {

@@ -112,6 +112,6 @@ func EntryOf(run *wire.Run) (storage.Entry, error) {
 		e.Records += uint32(b.Span)
 		rest = rest[len(b.Bytes):]
 	}
-	binary.LittleEndian.PutUint32(e.Payload[2:], batches)
+	binary.LittleEndian.PutUint32(e.Payload[batchCountAt:], batches)
 	return e, nil
 }

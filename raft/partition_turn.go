@@ -27,9 +27,9 @@ const (
 // A turn ends when the entry is on the disk of this node. So followers that are slow or gone do not delay other
 // partitions.
 type turn struct {
-	held    atomic.Bool // the partition has a place in Budget.turns
-	waiting bool        // awaitTurn runs; guarded by Partition.mu, like waited
-	waited  bool        // awaitTurn is submitting the queue, with or without a turn
+	held     atomic.Bool // the partition has a place in Budget.turns
+	waiting  bool        // awaitTurn runs; guarded by Partition.mu, like waited
+	waitOver bool        // awaitTurn is submitting the queue, with or without a turn
 }
 
 // takeTurnLocked reports whether the partition may seal an entry now. If it may not, it submits its queue when its turn
@@ -40,7 +40,7 @@ func (p *Partition) takeTurnLocked() bool {
 	switch {
 	case b == nil || b.turns == nil:
 		return true
-	case t.held.Load() || t.waited:
+	case t.held.Load() || t.waitOver:
 		return true
 	case t.waiting:
 		return false
@@ -69,13 +69,13 @@ func (p *Partition) awaitTurn() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	t := &p.turn
-	sealed := p.number
+	numberBefore := p.number
 	t.held.Store(got)
 	t.waiting = false
-	t.waited = true
+	t.waitOver = true
 	p.submitQueuedLocked()
-	t.waited = false
-	if p.number == sealed { // for example, this node no longer leads
+	t.waitOver = false
+	if p.number == numberBefore { // no entry was sealed, for example because this node no longer leads
 		p.endTurn()
 	}
 }

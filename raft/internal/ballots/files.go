@@ -93,14 +93,14 @@ func openBallots(path string, openFile func(string) (ballotFile, error), opts Op
 
 // open reads both files and merges their ballots. It then updates or rebuilds each file, so that both have all ballots.
 func (s *Files) open() error {
-	var held [2]map[uint64][]byte
-	var older [2]bool
-	var bad [2]error // why each file cannot be used
+	var held [2]map[uint64][]byte // the ballots in each file
+	var oldFormat [2]bool         // the file is of an older version, which has both copies
+	var bad [2]error              // why each file cannot be used
 	for i, path := range s.paths {
 		info, err := os.Stat(path)
 		switch {
 		case err == nil && info.Size() > 0:
-			s.files[i], held[i], older[i], bad[i] = openCopy(path, s.openFile)
+			s.files[i], held[i], oldFormat[i], bad[i] = openCopy(path, s.openFile)
 			if bad[i] != nil && !errors.Is(bad[i], ErrStable) && !errors.Is(bad[i], syscall.EIO) {
 				return bad[i]
 			}
@@ -128,7 +128,7 @@ func (s *Files) open() error {
 	}
 	// Begin with the second file: until that is written, a first file of an older version has the only copies.
 	for _, i := range []int{1, 0} {
-		if bad[i] == nil && !older[i] {
+		if bad[i] == nil && !oldFormat[i] {
 			if err := s.catchUp(i, held[i]); err != nil {
 				return err
 			}
@@ -143,7 +143,8 @@ func (s *Files) open() error {
 		if err := s.rebuild(i, nil); err != nil {
 			return err
 		}
-		if bad[i] != nil && !isNew && !older[1-i] {
+		// A file that is missing because the store is new, or had both copies in the other file, is not damage.
+		if bad[i] != nil && !isNew && !oldFormat[1-i] {
 			s.repaired(s.paths[i], bad[i])
 		}
 	}
@@ -252,7 +253,7 @@ func (s *Files) Load(group uint64) []byte {
 }
 
 // Store stores a record and returns when it is durable in both files. If record is nil, it deletes the ballot. Groups
-// that call store during a write share the next one. So a thousand groups that elect leaders at the same time need only
+// that call Store during a write share the next one. So a thousand groups that elect leaders at the same time need only
 // two writes.
 func (s *Files) Store(group uint64, record []byte) error {
 	s.mu.Lock()

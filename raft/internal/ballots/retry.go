@@ -35,8 +35,9 @@ func (f *retryingFile) write(ballots map[uint64][]byte) error {
 	return f.attempt(func() error { return f.ballotFile.write(ballots) })
 }
 
-// attempt lets retry repeat a transaction that bbolt has rolled back after a failed write, but never after a failed
-// sync.
+// attempt runs a transaction through f.retry, and returns its last result. It shows retry only the errors of a failed
+// open or write, after which bbolt has rolled back. A failed sync must never be repeated, because the kernel may have
+// dropped the data.
 func (f *retryingFile) attempt(transaction func() error) (err error) {
 	_ = f.retry(func() error { // err has the last result
 		err = transaction()

@@ -178,12 +178,12 @@ type Stable struct {
 	box   Box
 	group uint64
 
-	mu       sync.Mutex
-	current  Ballot
-	exists   bool   // whether anything was ever stored
-	heldTerm uint64 // LastVoteTerm that waits for its candidate; 0 if there is none
+	mu              sync.Mutex
+	current         Ballot
+	exists          bool   // whether anything was ever stored
+	pendingVoteTerm uint64 // LastVoteTerm that waits for its candidate; 0 if there is none
 
-	lacking atomic.Pointer[rpc.Position] // current.missing, for readers that must not wait for the disk; nil: zero
+	missingCopy atomic.Pointer[rpc.Position] // current.Missing, for readers that must not wait for the disk; nil: zero
 }
 
 var _ hraft.StableStore = (*Stable)(nil)
@@ -201,7 +201,7 @@ func OpenStable(box Box, group uint64) (*Stable, error) {
 		return nil, &StableError{Group: group, Reason: "both copies are bad", Cause: err}
 	}
 	s.exists = true
-	s.lacking.Store(new(s.current.Missing))
+	s.missingCopy.Store(new(s.current.Missing))
 	return s, nil
 }
 
@@ -230,7 +230,7 @@ func (s *Stable) updateLocked(next Ballot) error {
 	}
 	s.current = next
 	s.exists = true
-	s.lacking.Store(new(next.Missing))
+	s.missingCopy.Store(new(next.Missing))
 	return nil
 }
 
@@ -244,7 +244,7 @@ func (s *Stable) SetUint64(key []byte, v uint64) error {
 		next.Term = v
 		return s.updateLocked(next)
 	case keyLastVoteTerm:
-		s.heldTerm = v
+		s.pendingVoteTerm = v
 		return nil
 	}
 	return fmt.Errorf("raft: unknown stable key %q", key)
@@ -262,13 +262,13 @@ func (s *Stable) Set(key, value []byte) error {
 	}
 	next := s.current
 	next.Candidate = string(value)
-	if s.heldTerm != 0 {
-		next.VoteTerm = s.heldTerm
+	if s.pendingVoteTerm != 0 {
+		next.VoteTerm = s.pendingVoteTerm
 	}
 	if err := s.updateLocked(next); err != nil {
 		return err
 	}
-	s.heldTerm = 0
+	s.pendingVoteTerm = 0
 	return nil
 }
 
@@ -370,7 +370,7 @@ func (s *Stable) ClearMissing() error {
 // Missing returns how far the log reached before it was cut, or zero if it lacks nothing. It does not wait for a
 // write, so a node whose disk hangs can report that.
 func (s *Stable) Missing() rpc.Position {
-	if p := s.lacking.Load(); p != nil {
+	if p := s.missingCopy.Load(); p != nil {
 		return *p
 	}
 	return rpc.Position{}

@@ -22,17 +22,18 @@ const (
 	// arrive on another connection.
 	dataPingAfter = time.Second
 	dataLostAfter = 10 * time.Second
-	// starvedFor is how long a slow frame on one connection excuses the silence of the others of that node.
-	starvedFor = 30 * time.Second
+	// maxStarvation is how long a connection may stay silent while a frame arrives slowly on another connection with
+	// the same node. That frame may be using all of the bandwidth.
+	maxStarvation = 30 * time.Second
 )
 
 var errSilent = errors.New("raft: nothing arrived from the other node for too long")
 
 // peerActivity is what all connections with one node have seen. The times are readings of its clock.
 type peerActivity struct {
-	clock monotonic
-	heard atomic.Int64 // when the last bytes arrived
-	slow  atomic.Int64 // the last progress of a frame or a packet that has taken longer than PingAfter
+	clock            monotonic
+	lastArrival      atomic.Int64 // when the last bytes arrived
+	lastSlowProgress atomic.Int64 // when a frame or packet last made progress after more than PingAfter on its way
 
 	version      func() uint64 // Config.Version
 	heardVersion func(uint64)  // Config.HeardVersion
@@ -60,7 +61,7 @@ func (m *Mux) activity(of rpc.ServerID) *peerActivity {
 // receiving reports whether a large frame from a server has recently been arriving slowly (rpc.Transport.Receiving).
 func (m *Mux) receiving(from rpc.ServerID) bool {
 	peer := m.activity(from)
-	return peer.clock.since(peer.slow.Load()) < dataLostAfter
+	return peer.clock.since(peer.lastSlowProgress.Load()) < dataLostAfter
 }
 
 // keepAlive sends a PING if this end has sent nothing, and closes the connection if the other end is silent. Both ends
@@ -80,7 +81,7 @@ func (c *muxConn) keepAlive(ctx context.Context) {
 				tick.Reset(dataPingAfter)
 			}
 			c.mu.Lock()
-			if c.measures && n%2 == 0 {
+			if c.measures && n%2 == 0 { // measure the round trip at every second tick
 				c.sendTimedPingLocked()
 			} else if !c.wrote && time.Now().After(c.pongDue) {
 				c.sendPingLocked(wire.OpPing, wire.Ping{}, 0)
@@ -99,11 +100,11 @@ func (c *muxConn) keepAlive(ctx context.Context) {
 // noteCongestion counts the slow progress of this end's own packets as a sign of life. The other node's TCP stops
 // sending while the acks that it waits for stand in the same queue.
 func (c *muxConn) noteCongestion() {
-	if !c.isData.Load() && c.peer.clock.since(c.heard.Load()) < AliveFor {
+	if !c.isData.Load() && c.peer.clock.since(c.lastArrival.Load()) < AliveFor {
 		return
 	}
-	if at := congestedAt(c.conn); at.After(c.peer.clock.timeOf(c.peer.slow.Load())) {
-		c.peer.slow.Store(c.peer.clock.readingAt(at))
+	if at := congestedAt(c.conn); at.After(c.peer.clock.timeOf(c.peer.lastSlowProgress.Load())) {
+		c.peer.lastSlowProgress.Store(c.peer.clock.readingAt(at))
 	}
 }
 
@@ -113,7 +114,7 @@ func (c *muxConn) silent() bool {
 		if c.silence() > dataLostAfter {
 			return true
 		}
-		lastSignOfLife := max(c.peer.heard.Load(), c.peer.slow.Load()) // on any connection with that node
+		lastSignOfLife := max(c.peer.lastArrival.Load(), c.peer.lastSlowProgress.Load()) // on any connection with that node
 		return c.peer.clock.since(lastSignOfLife) > lostAfter
 	}
 	return c.silence() > lostAfter
@@ -122,13 +123,13 @@ func (c *muxConn) silent() bool {
 // silence returns for how long nothing has arrived. On a narrow link, the packets of one connection can crowd out those
 // of the others, so a slow frame counts for all of them.
 func (c *muxConn) silence() time.Duration {
-	heard := c.heard.Load()
-	slowProgress := min(c.peer.slow.Load(), heard+int64(starvedFor))
+	heard := c.lastArrival.Load()
+	slowProgress := min(c.peer.lastSlowProgress.Load(), heard+int64(maxStarvation))
 	return c.peer.clock.since(max(heard, slowProgress))
 }
 
 // lastHeard returns when the last bytes arrived.
-func (c *muxConn) lastHeard() time.Time { return c.peer.clock.timeOf(c.heard.Load()) }
+func (c *muxConn) lastHeard() time.Time { return c.peer.clock.timeOf(c.lastArrival.Load()) }
 
 // Read reads from the connection, for c.in.
 func (c *muxConn) Read(b []byte) (int, error) {
@@ -144,12 +145,12 @@ func (c *muxConn) Read(b []byte) (int, error) {
 // noteArrival records that bytes have arrived. The goroutine that reads calls it.
 func (c *muxConn) noteArrival() {
 	now := c.peer.clock.now()
-	c.heard.Store(now)
-	c.peer.heard.Store(now)
+	c.lastArrival.Store(now)
+	c.peer.lastArrival.Store(now)
 	if c.frameBegan == 0 {
 		c.frameBegan = now
 	} else if now-c.frameBegan > int64(PingAfter) {
-		c.peer.slow.Store(now)
+		c.peer.lastSlowProgress.Store(now)
 	}
 }
 
@@ -161,13 +162,15 @@ func (c *muxConn) measure() {
 	c.sendTimedPingLocked()
 }
 
-// sendTimedPingLocked sends a PING whose Corr is the time.
+// sendTimedPingLocked sends a PING that has the current time in place of a correlation number (Corr). The PONG returns
+// it, which gives the round trip.
 func (c *muxConn) sendTimedPingLocked() { c.sendPingLocked(wire.OpPing, wire.Ping{}, c.clock()) }
 
 // clock returns the age of the connection in microseconds. It wraps around, and is never 0.
 func (c *muxConn) clock() uint32 { return uint32(time.Since(c.opened).Microseconds()) | 1 }
 
-// sendPingLocked sends a PING or a PONG. One without a Corr waits for other frames.
+// sendPingLocked sends a PING or a PONG. One with a Corr measures the round trip, and is written at once. Any other
+// waits up to GatherTime for more frames.
 func (c *muxConn) sendPingLocked(op wire.Op, p wire.Ping, corr uint32) {
 	c.small = p.AppendTo(c.small, op, corr)
 	if corr == 0 {
@@ -195,10 +198,10 @@ func (c *muxConn) handlePing(op wire.Op, p wire.Ping, corr uint32) {
 // for a busy CPU. Load makes round trips vary, and distance does not. So the estimate rises only if most round trips of
 // the last four seconds are close to each other.
 type roundTrips struct {
-	recent [8]time.Duration // only the goroutine that reads uses recent and count
-	count  int
-	least  atomic.Int64 // the estimate, in nanoseconds
-	mean   atomic.Int64 // a moving average, in nanoseconds; not used for the estimate
+	recent   [8]time.Duration // only the goroutine that reads uses recent and count
+	count    int
+	estimate atomic.Int64 // in nanoseconds
+	mean     atomic.Int64 // a moving average, in nanoseconds; not used for the estimate
 }
 
 func (r *roundTrips) add(d time.Duration) {
@@ -211,14 +214,14 @@ func (r *roundTrips) add(d time.Duration) {
 	slices.Sort(sorted[:])
 	mostAgree := sorted[len(sorted)*5/8] < sorted[0]*3/2 // six of the eight are within half of the shortest
 	if r.count == 1 || d < r.shortest() {
-		r.least.Store(int64(d))
+		r.estimate.Store(int64(d))
 	} else if mostAgree {
-		r.least.Store(int64(sorted[0]))
+		r.estimate.Store(int64(sorted[0]))
 	}
 }
 
 // shortest returns the estimated delay of the network; 0 before the first measurement.
-func (r *roundTrips) shortest() time.Duration { return time.Duration(r.least.Load()) }
+func (r *roundTrips) shortest() time.Duration { return time.Duration(r.estimate.Load()) }
 
 // RoundTrips calls visit for each link that has measured its round trip.
 func (m *Mux) RoundTrips(visit func(to rpc.ServerID, least, mean time.Duration)) {

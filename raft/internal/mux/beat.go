@@ -24,13 +24,13 @@ func (m *Mux) Silence(of rpc.ServerID) (silence, roundTrip time.Duration) {
 	if s == nil {
 		return 0, 0
 	}
-	if s.peer.clock.since(s.peer.heard.Load()) > PingAfter {
+	if s.peer.clock.since(s.peer.lastArrival.Load()) > PingAfter {
 		s.noteCongestion()
 		if data := s.data.Load(); data != nil {
 			data.small.noteCongestion()
 			data.bulk.noteCongestion()
 		}
 	}
-	lastSignOfLife := max(s.peer.heard.Load(), s.peer.slow.Load())
+	lastSignOfLife := max(s.peer.lastArrival.Load(), s.peer.lastSlowProgress.Load())
 	return s.peer.clock.since(lastSignOfLife), time.Duration(s.trips.mean.Load())
 }

@@ -53,27 +53,27 @@ type muxConn struct {
 	appends atomic.Int32  // appends with entries that are not answered yet
 
 	// These fields decide whether the connection is alive (alive.go).
-	opened     time.Time
-	heard      atomic.Int64 // when the last bytes arrived, by peer.clock
-	frameBegan int64        // when the first bytes of the frame that is being read arrived; 0 between frames
-	peer       *peerActivity
-	isData     atomic.Bool
-	trips      roundTrips
+	opened      time.Time
+	lastArrival atomic.Int64 // when the last bytes arrived, by peer.clock
+	frameBegan  int64        // when the first bytes of the frame that is being read arrived; 0 between frames
+	peer        *peerActivity
+	isData      atomic.Bool
+	trips       roundTrips
 
 	background sync.WaitGroup // everything that this connection has started
 
-	mu          sync.Mutex // guards the fields below
-	closed      bool
-	measures    bool          // this end measures the round trip
-	pongDue     time.Time     // if the other end measures, this end will send a PONG by then, and needs no PING
-	writing     bool          // a goroutine is writing, or is about to
-	wrote       bool          // something was written since keepAlive last checked
-	small       []byte        // encoded frames without a body
-	ready       []rpc.Message // frames with a body; each head is the whole frame without the body
-	bulk        []rpc.Message // frames with more payload than BulkBytes
-	gather      *time.Timer
-	waiting     bool   // whether the gather timer runs
-	sentVersion uint64 // the last Config.Version that was sent to the other end
+	mu            sync.Mutex // guards the fields below
+	closed        bool
+	measures      bool          // this end measures the round trip
+	pongDue       time.Time     // if the other end measures, this end will send a PONG by then, and needs no PING
+	writing       bool          // a goroutine is writing, or is about to
+	wrote         bool          // something was written since keepAlive last checked
+	small         []byte        // encoded frames without a body
+	ready         []rpc.Message // frames with a body; each head is the whole frame without the body
+	bulk          []rpc.Message // frames with more payload than BulkBytes
+	gather        *time.Timer   // writes the queue after GatherTime
+	gatherRunning bool          // the timer gather is set
+	sentVersion   uint64        // the last Config.Version that was sent to the other end
 
 	// Only the goroutine that writes uses these.
 	spare   []byte
@@ -116,7 +116,7 @@ func (c *muxConn) closeLocked() {
 	c.small = nil
 	c.ready = nil
 	c.bulk = nil
-	if c.waiting {
+	if c.gatherRunning {
 		c.gather.Stop()
 	}
 	close(c.wake)
@@ -275,10 +275,10 @@ func (c *muxConn) withdraw(corr uint32) {
 
 // writeSoonLocked makes another goroutine write the queue within GatherTime.
 func (c *muxConn) writeSoonLocked() {
-	if c.closed || c.writing || c.waiting {
+	if c.closed || c.writing || c.gatherRunning {
 		return
 	}
-	c.waiting = true
+	c.gatherRunning = true
 	if c.gather == nil {
 		c.gather = time.AfterFunc(GatherTime, c.gathered)
 	} else {
@@ -290,7 +290,7 @@ func (c *muxConn) writeSoonLocked() {
 func (c *muxConn) gathered() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.waiting = false
+	c.gatherRunning = false
 	if !c.writing {
 		c.wakeWriterLocked()
 	}

@@ -70,7 +70,7 @@ func TestANodeThatDoesNotReadBlocksNoSender(t *testing.T) {
 	for range 64 << 20 / len(entry.Data) { // more than the buffers of a socket hold
 		m, err := rpc.EncodeRequest(1, &hraft.AppendEntriesRequest{Term: 1, Entries: []*hraft.Log{entry}}, nil)
 		must(t, err)
-		s.heard.Store(s.peer.clock.now())
+		s.lastArrival.Store(s.peer.clock.now())
 		must(t, s.send(m, NoAnswer, rpc.SendWithoutBlocking)) // a write that blocks ends when the connection is lost
 	}
 }

@@ -18,7 +18,8 @@ import (
 // dataConns are the data connections of a link.
 type dataConns struct{ small, bulk *session }
 
-// runData adds the data connections to a control connection, and returns when one of them has ended.
+// runData adds the data connections to a control connection, and returns when one of them has ended. On each
+// connection, a RoleRequest first tells the other node which kind it is.
 func (l *link) runData(ctx context.Context, control *session) error {
 	role, _ := rpc.EncodeRequest(0, &rpc.RoleRequest{}, nil) // fails only for other requests
 	if _, err := control.exchange(ctx, role, rpc.SendNow); err != nil {
@@ -29,7 +30,7 @@ func (l *link) runData(ctx context.Context, control *session) error {
 	var first atomic.Pointer[session]
 	// The data connections are used only when both are open, because records on one could starve the other's handshake.
 	opened := func(s *session) {
-		if !first.CompareAndSwap(nil, s) {
+		if !first.CompareAndSwap(nil, s) { // s is the second one
 			control.setData(dataConns{small: first.Load(), bulk: s})
 		}
 	}

@@ -29,11 +29,11 @@ const (
 
 // link keeps this node's connection to another node.
 type link struct {
-	mux    *Mux
-	to     rpc.ServerID
-	ctx    context.Context // ends with Forget and Close
-	cancel context.CancelFunc
-	now    chan struct{} // has a value if run must dial without waiting
+	mux        *Mux
+	to         rpc.ServerID
+	ctx        context.Context // ends with Forget and Close
+	cancel     context.CancelFunc
+	dialSignal chan struct{} // has a value if run must dial without waiting
 
 	mu      sync.Mutex    // guards the fields below
 	current *session      // nil if there is no connection
@@ -43,7 +43,7 @@ type link struct {
 }
 
 func newLink(m *Mux, to rpc.ServerID) *link {
-	l := &link{mux: m, to: to, up: make(chan struct{}), now: make(chan struct{}, 1)}
+	l := &link{mux: m, to: to, up: make(chan struct{}), dialSignal: make(chan struct{}, 1)}
 	l.ctx, l.cancel = context.WithCancel(m.ctx)
 	return l
 }
@@ -80,7 +80,7 @@ func (l *link) run() {
 		}
 		select {
 		case <-time.After(pauses.Next()):
-		case <-l.now:
+		case <-l.dialSignal:
 		case <-l.ctx.Done():
 		}
 	}
@@ -114,7 +114,7 @@ func (l *link) dialNow() {
 	defer l.mu.Unlock()
 	if l.current == nil {
 		select {
-		case l.now <- struct{}{}:
+		case l.dialSignal <- struct{}{}:
 		default:
 		}
 	}

@@ -37,8 +37,9 @@ type Config struct {
 	Link func(Link)
 	// Logger logs when connections are made and lost. Default: none.
 	Logger *zap.Logger
-	// Version returns the version of some state of this node. HeardVersion of another node gets it before that node sees
-	// any later request or answer. Neither may block. Set both or none.
+	// Version returns the version of some state of this node. The Mux sends it ahead of its messages, and the
+	// other node passes it to its HeardVersion before it handles any later request or answer. Neither may block. Set
+	// both or none.
 	Version      func() uint64
 	HeardVersion func(uint64)
 }

@@ -15,7 +15,7 @@ import (
 type session struct {
 	*muxConn
 	to         rpc.ServerID
-	unanswered *semaphore.Weighted // payload of bulk frames
+	unanswered *semaphore.Weighted // limits the payload of the bulk frames that wait for an answer
 	smallBytes atomic.Int64        // payload of the other frames that wait for an answer
 
 	// Only a control connection has these.

@@ -10,7 +10,9 @@ import (
 	"github.com/tidewire/tidewire/raft/internal/rpc"
 )
 
-// transport is the rpc.Transport for the groups of one generation.
+// transport is the rpc.Transport for the groups of one generation. A group gets a new generation when it is recovered
+// after the loss of its majority (raft.Recover). The generation is part of the group's number in each message, so the
+// old replicas cannot be mistaken for the new ones.
 type transport struct {
 	mux  *Mux
 	bits uint64 // the generation, shifted to its place in a group's number
