@@ -43,10 +43,10 @@ func (c *Client) access() link.Access {
 	}
 }
 
-// mainAddress returns the address of the main connection. With other, it first tries to move that to another node.
-func (c *Client) mainAddress(ctx context.Context, other bool) (string, error) {
+// mainAddress returns the address of the main connection. With switchNode, it first tries to move to another node.
+func (c *Client) mainAddress(ctx context.Context, switchNode bool) (string, error) {
 	cn, err := c.main(ctx)
-	if err == nil && other && c.leave(ctx, cn) {
+	if err == nil && switchNode && c.leave(ctx, cn) {
 		cn, err = c.main(ctx)
 	}
 	if err != nil {

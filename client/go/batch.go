@@ -18,19 +18,19 @@ type batch struct {
 	count         uint32
 	cost          int64  // bytes of the budget that it uses
 	number        uint64 // counts the batches of a producer, for Flush
-	shift         uint64 // how many records before it were dropped: its sequence falls by this number before it is sent again
-	takenBackCost int64  // cost of the records in buf that were taken back
+	shift         uint64 // how many earlier records were dropped; first must fall by this number before it is sent
+	takenBackCost int64  // cost of the records in buf whose callers have withdrawn them (takeback.go)
 
 	sentAt time.Time // set only if the round trip is long; see pipeline
-	began  time.Time // zero without WithAckFunc
+	began  time.Time // when its first record was added; zero without WithAckFunc
 
 	wasSent     bool // given to a connection at least once
 	resend      bool // refused for the moment: must be sent again
 	finished    bool // acknowledged or failed; it leaves the queue once it is at the front
 	maybeStored bool // it was sent, and no answer has said whether it is stored
 
-	from []*link.Publisher // in a shared client (see Client.shared): the callers whose records it has
-	held time.Duration     // in a shared client: how long it has waited while its partition was stalled
+	publishers []*link.Publisher // in a shared client (see Client.shared): the callers whose records it has
+	stalledFor time.Duration     // in a shared client: how long it has waited while its partition was stalled
 
 	drops int // how often refused records were removed from it
 
@@ -38,15 +38,15 @@ type batch struct {
 	allOrNone bool // all records are stored, or none (PublishAll)
 	placed    bool // a record has a Placement
 
-	conditions *wire.Conditions // nil for ordinary records; the field Skipped is not used here
-	extra      int              // encoded size of the conditions when it was last sent
+	conditions     *wire.Conditions // nil for ordinary records; the field Skipped is not used here
+	conditionBytes int              // encoded size of the conditions when it was last sent
 
 	waits []completion // calls of Publish
 	calls []completion // callbacks of PublishAsync
 }
 
 // size returns the bytes of the body of its PUBLISH.
-func (b *batch) size() int { return len(b.buf) - wire.HeaderBytes + b.extra }
+func (b *batch) size() int { return len(b.buf) - wire.HeaderBytes + b.conditionBytes }
 
 // inFlightBytes returns the bytes that count against the node's in-flight limit for the connection. The node reserves
 // memory for a large batch separately (see ANNOUNCE), so such a batch counts as a single byte.
@@ -89,8 +89,8 @@ func (p *batches) put(b *batch) {
 		b.buf = nil
 	}
 	clear(b.waits)
-	clear(b.from)
-	*b = batch{buf: b.buf[:0], waits: b.waits[:0], from: b.from[:0]}
+	clear(b.publishers)
+	*b = batch{buf: b.buf[:0], waits: b.waits[:0], publishers: b.publishers[:0]}
 	p.pool.Put(b)
 }
 

@@ -14,11 +14,11 @@ import (
 // While there is room, it needs no lock. At the limit, callers wait. The callers of one partition are served in order,
 // and the partitions round-robin.
 type budget struct {
-	limit int64
-	rates atomic.Pointer[wire.Rates] // the client's quotas; nil if it has none
-	used  atomic.Int64
-	queue atomic.Int32 // the number of callers that wait
-	full  atomic.Bool  // a caller waits for the overall limit, and not only for its partition's share
+	limit       int64
+	rates       atomic.Pointer[wire.Rates] // the client's quotas; nil if it has none
+	used        atomic.Int64
+	waiterCount atomic.Int32 // the number of callers that wait
+	full        atomic.Bool  // a caller waits for the overall limit, and not only for its partition's share
 
 	mu      sync.Mutex
 	waiting []*producer // the producers that have waiting callers
@@ -27,9 +27,9 @@ type budget struct {
 
 // share is one partition's part of the budget: the bytes that it uses, and its waiting callers.
 type share struct {
-	used    atomic.Int64
-	queue   atomic.Int32 // len(waiting), readable without the lock
-	waiting []*grant     // guarded by budget.mu
+	used        atomic.Int64
+	waiterCount atomic.Int32 // len(waiting), readable without the lock
+	waiting     []*grant     // guarded by budget.mu
 }
 
 // grant is the request of a waiting caller for n bytes.
@@ -75,6 +75,7 @@ func (b *budget) allows(p *producer, n, limit int64) bool {
 		return true
 	}
 	own := p.share.used.Load()
+	// One stream may use half of the reserve, in equal parts for its partitions.
 	little := limit / 16 / int64(len(*p.stream.producers.Load()))
 	staysSmall := own == 0 || own+n <= little
 	return staysSmall && p.stall.Load() == nil
@@ -104,8 +105,8 @@ func (b *budget) tryAcquire(p *producer, n, limit int64) bool {
 // acquire takes n bytes for records of p's partition. If there is no room, it waits until ctx ends.
 func (b *budget) acquire(ctx context.Context, p *producer, n, records int64) error {
 	limit := b.limitFor(n, records)
-	first := p.share.queue.Load() == 0 && !b.full.Load()
-	if first && b.allows(p, n, limit) && b.tryAcquire(p, n, limit) {
+	nobodyAhead := p.share.waiterCount.Load() == 0 && !b.full.Load()
+	if nobodyAhead && b.allows(p, n, limit) && b.tryAcquire(p, n, limit) {
 		return nil
 	}
 	g := &grant{n: n, records: records, given: make(chan error, 1)}
@@ -115,10 +116,10 @@ func (b *budget) acquire(ctx context.Context, p *producer, n, records int64) err
 		return ErrClosed
 	}
 	p.share.waiting = append(p.share.waiting, g)
-	if p.share.queue.Add(1) == 1 {
+	if p.share.waiterCount.Add(1) == 1 {
 		b.waiting = append(b.waiting, p)
 	}
-	b.queue.Add(1) // before the attempt: a release either comes first and makes room, or sees the queue
+	b.waiterCount.Add(1) // before the attempt: a release either comes first and makes room, or sees this caller
 	b.grantLocked()
 	b.mu.Unlock()
 	select {
@@ -154,7 +155,7 @@ func (b *budget) transfer(from, to *producer, n int64) {
 
 // wake serves the callers that have room now.
 func (b *budget) wake() {
-	if b.queue.Load() > 0 {
+	if b.waiterCount.Load() > 0 {
 		b.mu.Lock()
 		b.grantLocked()
 		b.mu.Unlock()
@@ -187,10 +188,10 @@ func (b *budget) answerLocked(p *producer, i int, err error) {
 	copy(all[1:], all[:i])
 	all[0] = nil
 	p.share.waiting = all[1:]
-	b.queue.Add(-1)
+	b.waiterCount.Add(-1)
 	at := slices.Index(b.waiting, p)
 	b.waiting = slices.Delete(b.waiting, at, at+1)
-	if p.share.queue.Add(-1) > 0 {
+	if p.share.waiterCount.Add(-1) > 0 {
 		b.waiting = append(b.waiting, p)
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// call is one request on one connection. It stays in the table until the answer comes,
-// even if the caller has stopped waiting. So a late answer still has its conversation.
+// call is one request on one connection. It stays in conn.table until the answer comes, even if the caller has stopped
+// waiting. So a late answer still finds its handler.
 type call struct {
 	corr   uint32
 	reads  atomic.Bool  // the request only reads, so it can be repeated at another node
@@ -200,24 +200,25 @@ func (c *Client) retry(ctx context.Context, attempt int, once bool, err error) e
 	return err
 }
 
-// shouldRetry reports whether the client repeats a request after a retriable error with this cause. It does, except
-// with WithFailFast when a disk has been full for link.DiskRecheck. After ten seconds, that time starts again.
+// shouldRetry reports whether the client repeats a request after a retriable error with this cause. The only exception
+// is a full disk with WithFailFast: the client then retries for link.DiskRecheck after the first such error, and fails
+// from then on. Ten seconds after the first error, the next one counts as the first again.
 func (c *Client) shouldRetry(cause wire.Detail) bool {
-	const forget = 10 * time.Second
+	const forgetAfter = 10 * time.Second
 	if !c.cfg.failFast || cause != wire.DetailDiskFull {
 		return true
 	}
-	if first := c.diskFull.Load(); first != nil && time.Since(*first) < forget {
+	if first := c.diskFull.Load(); first != nil && time.Since(*first) < forgetAfter {
 		return time.Since(*first) < link.DiskRecheck
 	}
 	c.diskFull.Store(new(time.Now()))
 	return true
 }
 
-// sleep waits for the backoff of the attempt, or for least if that
+// sleep waits for the backoff of the attempt, or for minWait if that
 // is longer. If ctx or the client ends first, it returns an error.
-func (c *Client) sleep(ctx context.Context, attempt int, least time.Duration) error {
-	return c.pause(ctx, max(least, c.cfg.backoff(attempt)))
+func (c *Client) sleep(ctx context.Context, attempt int, minWait time.Duration) error {
+	return c.pause(ctx, max(minWait, c.cfg.backoff(attempt)))
 }
 
 // pause waits for d. If ctx or the client ends first, it returns an error.

@@ -33,11 +33,11 @@ var waiters = sync.Pool{New: func() any { return &waiter{done: make(chan struct{
 
 // batchResult is the result of a batch, on its way to the callbacks.
 type batchResult struct {
-	number uint64 // of the batch; 0 if the result need not wait for earlier ones
-	ack    Ack    // of the first record
-	err    error
-	calls  []completion
-	mark   chan struct{} // if set, this is a barrier for Flush, not a result: run closes it after all earlier callbacks
+	number  uint64 // of the batch; 0 if the result need not wait for earlier ones
+	ack     Ack    // of the first record
+	err     error
+	calls   []completion
+	barrier chan struct{} // if set, this is a barrier for Flush, not a result: run closes it after all earlier callbacks
 }
 
 // maxSpares is how many slices of completions are kept for reuse. A client of hundreds of partitions needs a few for each.
@@ -108,8 +108,8 @@ func (c *callbacks) run() {
 		}
 		for i := range batch {
 			t := &batch[i]
-			if t.mark != nil {
-				close(t.mark)
+			if t.barrier != nil {
+				close(t.barrier)
 				continue
 			}
 			prefetch(t.calls)

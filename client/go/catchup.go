@@ -54,7 +54,8 @@ type backlog struct {
 	yielded map[Error]bool // the losses that the iteration has already yielded
 }
 
-// backlog asks the leaders where all partitions end.
+// backlog asks the leaders where the chosen partitions end, and retries until they answer. It returns the partitions
+// that the subscription has not read to that end.
 func (s *Subscription) backlog(ctx context.Context, chosen partitionChoice) (*backlog, error) {
 	for attempt := 0; ; attempt++ {
 		left, err := s.backlogNow(ctx, chosen)

@@ -18,11 +18,11 @@ const minClaimWait = time.Second
 
 // claims is the state that a worker carries from one session of a partition to the next.
 type claims struct {
-	ticket  uint64 // from the last CLAIMED; the next CONSUME presents it; 0: none
-	newest  int64  // no claimed record was stored after this time, Unix ms
-	away    bool   // a session with a ticket has ended, and no leader has answered the claims yet
-	jobs    jobTable
-	pending []pendingAnswer // only while away
+	ticket         uint64 // a number from the last CLAIMED, which entitles the next CONSUME to claim jobs; 0: none
+	newest         int64  // no claimed record was stored after this time, Unix ms
+	betweenLeaders bool   // a session with a ticket has ended, and no leader has answered the claims yet
+	jobs           jobTable
+	pending        []pendingAnswer // only while betweenLeaders is set
 }
 
 // pendingAnswer is an answer that waits for the next leader.
@@ -35,8 +35,8 @@ type pendingAnswer struct {
 // carryLocked keeps an answer whose session has ended, to send it to the next leader. If the worker cannot claim the
 // record, it counts the answer as lost instead.
 func (p *queuePart) carryLocked(s *memberSession, a answer) {
-	ends := a.outcome == wire.OutcomeDone || a.failure != nil
-	if p.away && ends && !a.refused {
+	endsJob := a.outcome == wire.OutcomeDone || a.failure != nil
+	if p.betweenLeaders && endsJob && !a.refused {
 		p.pending = append(p.pending, pendingAnswer{answer: a, from: s})
 	} else {
 		p.lostLocked(s, a)
@@ -77,6 +77,7 @@ func (p *queuePart) claimLocked() wire.Claims {
 		})
 	}
 	slices.SortFunc(all, func(a, b wire.Claim) int { return cmp.Compare(a.Offset, b.Offset) })
+	// A CONSUME has at most one claim for an offset, and wire.MaxClaims in all. The worker gives up the rest.
 	all = slices.CompactFunc(all, func(a, b wire.Claim) bool { return a.Offset == b.Offset })
 	if len(all) > wire.MaxClaims {
 		p.loseLocked(spans{{all[wire.MaxClaims].Offset, all[len(all)-1].End()}})
@@ -138,7 +139,7 @@ func (p *queuePart) claimedLocked(s *memberSession, c *wire.Claimed) {
 			})
 		}
 	}
-	p.away = false
+	p.betweenLeaders = false
 	p.pending = nil
 	p.unconfirmed = p.unconfirmedAcks.end()
 	p.m.changedLocked()

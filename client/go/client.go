@@ -36,40 +36,40 @@ type Client struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // all goroutines of the client
 
-	budget     budget
-	callbacks  callbacks
-	topology   topology
-	failures   failures
-	batches    batches
-	stats      counters
-	limit      atomic.Int64              // the node's limit for a batch, in bytes
-	rotation   atomic.Uint64             // counts calls of rankNodes, so that subscriptions use the replicas round-robin
-	throttle   atomic.Pointer[refusal]   // the last refusal because of a stream's rate limit
-	unaccepted atomic.Pointer[error]     // why the client waits for another token; nil if it does not
-	diskFull   atomic.Pointer[time.Time] // when a node first reported a full disk; see shouldRetry
-	moves      atomic.Uint64             // counts producers that ended because their stream was deleted
-	replaced   chan struct{}             // tells supervise that another connection is the main one
+	budget       budget
+	callbacks    callbacks
+	topology     topology
+	failures     failures
+	batches      batches
+	stats        counters
+	batchLimit   atomic.Int64              // the node's limit for a batch, in bytes
+	rotation     atomic.Uint64             // counts calls of rankNodes, so that subscriptions use the replicas round-robin
+	throttle     atomic.Pointer[refusal]   // the last refusal because of a stream's rate limit
+	tokenRefusal atomic.Pointer[error]     // why the client waits for another token; nil if it does not
+	diskFull     atomic.Pointer[time.Time] // when a node first reported a full disk; see shouldRetry
+	moves        atomic.Uint64             // counts producers that ended because their stream was deleted
+	replaced     chan struct{}             // tells supervise that another connection is the main one
 
-	mu            sync.Mutex
-	closing       bool                 // Close was called: nothing new begins
-	current       *conn                // the main connection, for requests about the cluster; nil while there is none
-	lastMain      *conn                // the main connection, or the one before
-	currentSet    chan struct{}        // closed when current or lockedOut is set
-	lockedOut     error                // why no node accepts the client any more; nil while there is a connection
-	goawayAddress string               // the address that the node of the main connection named in its GOAWAY, or empty
-	lastServer    Server               // the node of the main connection, or of the one before
-	conns         map[uint64]*conn     // by node: the connections that can take new requests, current included
-	endpoints     map[string]*endpoint // by address
-	dialed        chan struct{}        // closed and replaced when an attempt to connect ends
-	penalties     map[uint64]penalty   // by node
-	producers     map[*producer]struct{}
-	subs          map[*Subscription]struct{}
-	members       map[*member]struct{}    // consumers and queues; nil until there is one
-	following     bool                    // followStreams runs
-	watches       map[string]*streamWatch // by their filter
-	producer      identity                // shared by the producers of all partitions
-	closed        chan struct{}           // closed when Close is done
-	closeErr      error
+	mu               sync.Mutex
+	closing          bool                 // Close was called: nothing new begins
+	current          *conn                // the main connection, for requests about the cluster; nil while there is none
+	lastMain         *conn                // the main connection, or the one before
+	currentSet       chan struct{}        // closed when current or lockedOut is set
+	lockedOut        error                // why no node accepts the client any more; nil while there is a connection
+	goawayAddress    string               // the address that the node of the main connection named in its GOAWAY, or empty
+	lastServer       Server               // the node of the main connection, or of the one before
+	conns            map[uint64]*conn     // by node: the connections that can take new requests, current included
+	endpoints        map[string]*endpoint // by address
+	dialed           chan struct{}        // closed and replaced when an attempt to connect ends
+	penalties        map[uint64]penalty   // by node
+	producers        map[*producer]struct{}
+	subs             map[*Subscription]struct{}
+	members          map[*member]struct{}    // consumers and queues; nil until there is one
+	followingStreams bool                    // followStreams runs
+	watches          map[string]*streamWatch // by their filter
+	producer         identity                // shared by the producers of all partitions
+	closed           chan struct{}           // closed when Close is done
+	closeErr         error
 }
 
 // identity is the id of an idempotent producer, as a node gave it. If it is zero, the client has none yet.
@@ -230,7 +230,7 @@ func (c *Client) Close() error {
 	if ctx.Err() != nil { // the remaining records fail below, with a more precise error
 		err = nil
 	}
-	left := c.closeMembers(ctx)
+	membersErr := c.closeMembers(ctx)
 	cancel()
 
 	c.cancel()
@@ -255,7 +255,7 @@ func (c *Client) Close() error {
 		err = c.failures.take()
 	}
 	if err == nil {
-		err = left
+		err = membersErr
 	}
 	c.closeErr = err
 	close(c.closed)

@@ -19,7 +19,7 @@ func (c *Consumer) CommitRecords(ctx context.Context, records []Record) error {
 		for _, r := range records {
 			of := c.m.parts[partitionKey{r.streamID, r.Partition}]
 			if of == nil {
-				about := About{Stream: r.Stream, Partition: r.Partition, HasPartition: true, Consumer: c.m.ask.Consumer}
+				about := About{Stream: r.Stream, Partition: r.Partition, HasPartition: true, Consumer: c.m.request.Consumer}
 				failed = notHeld(about, "%s/%d was not read by this consumer, or its stream was deleted",
 					r.Stream, r.Partition)
 				continue
@@ -43,7 +43,7 @@ func (c *Consumer) CommitAll(ctx context.Context) error {
 	return c.commit(ctx, func() (goals []commitGoal, failed error) {
 		for _, of := range c.m.parts {
 			p := of.kind.(*consumerPart)
-			if !p.known {
+			if !p.granted {
 				continue
 			}
 			next, _ := p.progressLocked()
@@ -51,25 +51,26 @@ func (c *Consumer) CommitAll(ctx context.Context) error {
 				next = last.Offset
 			}
 			goals = append(goals, commitGoal{p: p, assignmentSeq: p.assignmentSeq, next: c.batch.limitLocked(p, next)})
-			if p.dropped > p.committed {
+			if p.yieldedBeforeLoss > p.committed {
 				failed = p.lostError()
 			}
-			p.dropped = 0
+			p.yieldedBeforeLoss = 0
 		}
 		return goals, failed
 	})
 }
 
-// commitGoal asks to commit the offset next in a partition. It is valid only while the partition has this assignmentSeq,
-// that is, until the member loses its place there.
+// commitGoal asks to commit the offset next in a partition. It is valid only while the partition has this
+// assignmentSeq, that is, until the member loses its place there (see consumerPart).
 type commitGoal struct {
 	p             *consumerPart
 	assignmentSeq uint64
 	next          uint64
 }
 
-// commit sends the offsets that goalsLocked returns, and waits until they are stored. It does so even if goalsLocked also
-// returns an error, which it then returns unless a commit fails too.
+// commit calls goalsLocked under the member's lock, sends the offsets that it returns, and waits until they are stored.
+// An error of goalsLocked concerns only some partitions, so commit still stores the other offsets. It then returns that
+// error, unless a commit fails too.
 func (c *Consumer) commit(ctx context.Context, goalsLocked func() ([]commitGoal, error)) error {
 	m := c.m
 	m.mu.Lock()
@@ -81,8 +82,8 @@ func (c *Consumer) commit(ctx context.Context, goalsLocked func() ([]commitGoal,
 	}
 	m.mu.Unlock()
 
-	late := time.NewTimer(2 * m.ask.Session)
-	defer late.Stop()
+	deadline := time.NewTimer(2 * m.request.Session)
+	defer deadline.Stop()
 	tooLate := false
 	for _, g := range goals {
 		for {
@@ -108,7 +109,7 @@ func (c *Consumer) commit(ctx context.Context, goalsLocked func() ([]commitGoal,
 			}
 			select {
 			case <-changed:
-			case <-late.C:
+			case <-deadline.C:
 				tooLate = true
 			case <-ctx.Done():
 				return context.Cause(ctx)
@@ -122,5 +123,7 @@ func (c *Consumer) commit(ctx context.Context, goalsLocked func() ([]commitGoal,
 // is redelivered, and the first copy must not be committed: that would also commit the older records that are being
 // redelivered, which the application may not have processed again.
 func (p *consumerPart) outdatedLocked(r *Record) bool {
-	return r.assignmentSeq != 0 && r.assignmentSeq != p.assignmentSeq+1 && r.Offset >= p.committed
+	// A Record holds the assignmentSeq plus 1, so that 0 can mean that no Consumer has yielded it.
+	earlierAssignment := r.assignmentSeq != 0 && r.assignmentSeq != p.assignmentSeq+1
+	return earlierAssignment && r.Offset >= p.committed
 }

@@ -32,27 +32,27 @@ type terms struct {
 	id       wire.ID
 	atOffset bool // the record must get this offset
 	key      wire.KeyCondition
-	offset   uint64
-	onlyHere bool      // see wire.Conditions
-	in       *producer // of the partition that gets the record; nil: the key decides
+	offset   uint64    // for atOffset, or for the condition wire.KeyAt
+	onlyHere bool      // the node must refuse the record if keys may be in other partitions too (kvscattered.go)
+	target   *producer // of the partition that gets the record; nil: the key decides
 }
 
-// place applies t.in, which overrides the producer p that the key has chosen. It returns the producer to use, and the
+// place applies t.target, which overrides the producer p that the key has chosen. It returns the producer to use, and the
 // remaining terms, or nil if there are none.
 func (t *terms) place(p *producer) (*producer, *terms) {
-	if t.in.stream == p.stream {
-		p = t.in
+	if t.target.stream == p.stream {
+		p = t.target
 	}
 	left := *t
-	left.in = nil
+	left.target = nil
 	if left == (terms{}) {
 		return p, nil
 	}
 	return p, &left
 }
 
-// alone reports whether the record needs a batch of its own.
-func (t *terms) alone() bool { return t.atOffset || t.key != 0 }
+// needsOwnBatch reports whether the record needs a batch of its own.
+func (t *terms) needsOwnBatch() bool { return t.atOffset || t.key != 0 }
 
 // termsOf returns the terms of a plain publish: the message's ID, or nil if it has none.
 func termsOf(m *Message) *terms {
@@ -69,7 +69,7 @@ func (p *producer) separateLocked(t *terms) {
 	}
 	_, seen := p.ids[t.id]
 	twice := seen && p.open.conditions != nil
-	if t.alone() || p.builder.Count() >= wire.MaxIDs || twice {
+	if t.needsOwnBatch() || p.builder.Count() >= wire.MaxIDs || twice {
 		p.sealLocked()
 	}
 }
@@ -136,8 +136,8 @@ func (p *producer) conditionsLocked(b *batch) []byte {
 		}
 		c = *b.conditions
 	}
-	if p.gaps && b.first > p.follows {
-		c.Skipped = b.first - p.follows
+	if p.gaps && b.first > p.sentEnd {
+		c.Skipped = b.first - p.sentEnd
 	}
 	if b.conditions == nil && c.Skipped == 0 {
 		return nil
@@ -282,7 +282,8 @@ func (b *batch) remove(gone func(index uint32, done completion) bool) (removed u
 // replaceRecords replaces the records of the encoded batch, whose header is old. For the byte positions, see
 // proto/wire/batch.go.
 func (b *batch) replaceRecords(old *wire.Batch, records []byte) {
-	raw := b.buf[wire.HeaderBytes:][:29+len(old.Subject)]
+	const fixedHeaderBytes = 29 // of a batch, up to its subject
+	raw := b.buf[wire.HeaderBytes:][:fixedHeaderBytes+len(old.Subject)]
 	if old.Compressed() {
 		if short := wire.Compress(nil, records); len(short)+4 < len(records) {
 			raw = binary.LittleEndian.AppendUint32(raw, uint32(len(records)))

@@ -44,27 +44,27 @@ type conn struct {
 	reader     frameReader
 	bufferKept bool // the handler keeps the buffer of the last frame; only the reader goroutine uses this
 
-	dead      chan struct{} // closed by the first call of fail
-	removed   chan struct{} // closed when nothing new begins here, because the connection is lost or draining
-	isRemoved bool          // removed is closed; guarded by Client.mu
-	began     time.Time     // when HELLO was sent
-	shortest  atomic.Int64  // the shortest round trip so far, in nanoseconds
-	received  atomic.Uint64 // bytes that have arrived
-	unacked   atomic.Int64  // bytes of batches that were sent and not answered
-	opening   atomic.Int32  // producers that wait for the answer to OPEN
-	largest   atomic.Int64  // bytes of the largest batch that was sent recently
-	retired   atomic.Bool   // dead or draining: no producer sends anything new here
+	dead         chan struct{} // closed by the first call of fail
+	removed      chan struct{} // closed when nothing new begins here, because the connection is lost or draining
+	isRemoved    bool          // removed is closed; guarded by Client.mu
+	began        time.Time     // when HELLO was sent
+	minRoundTrip atomic.Int64  // the shortest round trip so far, in nanoseconds
+	received     atomic.Uint64 // bytes that have arrived
+	unacked      atomic.Int64  // bytes of batches that were sent and not answered
+	opening      atomic.Int32  // producers that wait for the answer to OPEN
+	largestBatch atomic.Int64  // bytes of the largest batch that was sent recently
+	retired      atomic.Bool   // dead or draining: no producer sends anything new here
 
 	sick        []wire.SickNode // from the node's last HEALTH; guarded by Client.mu
 	dispatching sync.Mutex      // held while a handler gets a frame; taken first
-	following   sync.Mutex      // held while evacuate looks for new leaders
+	evacuating  sync.Mutex      // held while evacuate looks for new leaders
 
 	mu         sync.Mutex         // taken last: under it, only the lock of the outbox may be taken
 	table      map[uint32]handler // the open conversations, by Corr
 	lastCorr   uint32             // the last number that a conversation got
 	calls      int                // requests without an answer
 	credit     int64              // bytes that the subscriptions have reserved
-	session    time.Duration      // the shortest session time of a member of a consumer; 0: there is none
+	minSession time.Duration      // the shortest session time of a member of a consumer; 0: there is none
 	err        error              // why the connection is dead
 	draining   bool               // GOAWAY arrived: nothing new begins here
 	drainTimer *time.Timer
@@ -103,7 +103,7 @@ func (c *Client) dial(ctx context.Context, address string) (*conn, error) {
 	}
 	cn.began = time.Now()
 	err = cn.handshake(ctx)
-	cn.shortest.Store(int64(time.Since(cn.began)))
+	cn.minRoundTrip.Store(int64(time.Since(cn.began)))
 	if !stop() && err == nil {
 		err = context.Cause(ctx)
 	}
@@ -386,7 +386,8 @@ func (cn *conn) keepAlive() {
 	tick := max(min(idle/3, answerTimeout/3), time.Millisecond)
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
-	var seen, reported uint64
+	var seen uint64           // cn.received at the last tick
+	var reported uint64       // cn.received when the node was last told that its bytes arrive
 	urgent := false           // at the last tick, the node owed an answer or served readers
 	var silent time.Duration  // since the last bytes arrived
 	var unasked time.Duration // since the last ping
@@ -396,17 +397,17 @@ func (cn *conn) keepAlive() {
 			return
 		case <-ticker.C:
 		}
-		bound := idle // sets the interval of the pings
-		limit := idle // the longest silence; lower than bound while the node serves readers
+		pingWithin := idle // three pings go out in this time
+		limit := idle      // the longest silence; lower than pingWithin while the node serves readers
 		if cn.c.topology.hasAlternative() {
 			answer := answerTimeout + cn.uploadTime()
-			bound = min(bound, silenceTimeout)
+			pingWithin = min(pingWithin, silenceTimeout)
 			if cn.awaitsAnswer() {
-				bound = min(bound, answer)
+				pingWithin = min(pingWithin, answer)
 			}
-			limit = bound
+			limit = pingWithin
 			if cn.hasReaders() {
-				limit = min(bound, readerSilence+answer)
+				limit = min(pingWithin, readerSilence+answer)
 			}
 			was := urgent
 			urgent = limit < min(idle, silenceTimeout)
@@ -415,7 +416,7 @@ func (cn *conn) keepAlive() {
 			}
 		}
 		if cn.unacked.Load() == 0 {
-			cn.largest.Store(0)
+			cn.largestBatch.Store(0)
 		}
 		silent += tick
 		if received := cn.received.Load(); received != seen {
@@ -431,8 +432,8 @@ func (cn *conn) keepAlive() {
 			cn.out.writeSoon()
 		}
 		unasked += tick
-		pingDue := unasked+tick > min(bound, cn.sessionTime(bound))/3
-		readersWait := limit < bound && silent >= readerSilence
+		pingDue := unasked+tick > min(pingWithin, cn.sessionTime(pingWithin))/3
+		readersWait := limit < pingWithin && silent >= readerSilence
 		if pingDue || readersWait {
 			unasked = 0
 			cn.out.add(wire.Ping{Data: uint64(time.Since(cn.began))}.AppendTo(nil, wire.OpPing, 0))
@@ -444,14 +445,14 @@ func (cn *conn) keepAlive() {
 // uploadTime returns how much longer the node may be silent because it receives a large batch. A second is enough,
 // because the node sends PONGs while bytes arrive.
 func (cn *conn) uploadTime() time.Duration {
-	return min(time.Duration(cn.largest.Load())*time.Second/slowestLink, time.Second)
+	return min(time.Duration(cn.largestBatch.Load())*time.Second/slowestLink, time.Second)
 }
 
-// sessionTime returns the shortest session time of the consumer members on this connection, or most if there are none.
-func (cn *conn) sessionTime(most time.Duration) time.Duration {
+// sessionTime returns the shortest session time of the consumer members on this connection, or fallback if there are none.
+func (cn *conn) sessionTime(fallback time.Duration) time.Duration {
 	cn.mu.Lock()
 	defer cn.mu.Unlock()
-	return cmp.Or(cn.session, most)
+	return cmp.Or(cn.minSession, fallback)
 }
 
 // awaitsAnswer reports whether the node owes an answer.

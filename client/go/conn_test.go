@@ -220,7 +220,7 @@ func TestCloseDuringEverything(t *testing.T) {
 	for range 4 { // Streams, Fetch, Subscribe's and Publish's METADATA wait for their answers
 		wait(t, p.in)
 	}
-	for c.budget.queue.Load() == 0 {
+	for c.budget.waiterCount.Load() == 0 {
 	}
 	c.Close()
 	for i, call := range calls {

@@ -24,13 +24,13 @@ type position struct {
 	stream string
 	next   atomic.Uint64 // offset of the next record to deliver
 
-	created atomic.Int64 // creation time of the stream that next refers to, Unix ms
-	passed  atomic.Int64 // see Position.PassedTime; 0: unknown
+	created    atomic.Int64 // creation time of the stream that next refers to, Unix ms
+	passedTime atomic.Int64 // see Position.PassedTime; 0: unknown
 
 	// For checkRestored. Only the iterating goroutine uses them.
-	unchecked bool       // the stream may have been restored from an older copy since the last check
-	checked   chan error // the result of the running check; nil: none runs
-	via       *conn      // the connection on which the last frame came
+	unchecked   bool       // the stream may have been restored from an older copy since the last check
+	checkResult chan error // the result of the running check; nil: none runs
+	via         *conn      // the connection on which the last frame came
 
 	mu       sync.Mutex // held to change seen and seenTime, and to read them from other goroutines than the iterating one
 	seen     uint64     // offset and time of the run whose records were delivered last; see Position

@@ -23,21 +23,21 @@ type MemberOption interface {
 
 // consumeConfig collects the options of Client.Consumer and Client.Queue.
 type consumeConfig struct {
-	settings    wire.ConsumerConfig
-	given       wire.SettingBits // the settings that options have set
-	start       wire.Start
-	session     time.Duration
-	handover    time.Duration // RebalanceTimeout
-	window      int
-	fixed       bool          // Window or Prefetch was given, so the window does not grow
-	prefetch    bool          // the option was Prefetch
-	manual      bool          // ManualCommit
-	recordTime  time.Duration // RecordTimeout
-	maxInFlight int
-	onDemand    bool
-	joinAll     bool
-	join        wire.Join
-	rebalance   rebalanceFuncs
+	settings         wire.ConsumerConfig
+	given            wire.SettingBits // the settings that options have set
+	start            wire.Start
+	session          time.Duration
+	rebalanceTimeout time.Duration
+	window           int
+	fixedWindow      bool // Window or Prefetch was given, so the window does not grow
+	prefetch         bool // the option was Prefetch
+	manual           bool // ManualCommit
+	recordTimeout    time.Duration
+	maxInFlight      int
+	onDemand         bool
+	joinAll          bool
+	join             wire.Join
+	rebalance        rebalanceFuncs
 }
 
 func (s Start) consumer(c *consumeConfig) { c.start = s.at }
@@ -64,7 +64,7 @@ func ManualCommit() ConsumerOption { return consumerFunc(func(c *consumeConfig) 
 // it leaves the consumer, so that other applications get its partitions and this record. The iteration then ends with
 // ErrNotHeld. By default an application that hangs keeps its partitions.
 func RecordTimeout(d time.Duration) ConsumerOption {
-	return consumerFunc(func(c *consumeConfig) { c.recordTime = d })
+	return consumerFunc(func(c *consumeConfig) { c.recordTimeout = d })
 }
 
 // SessionTime sets how long the cluster waits for an application that it does not hear from, before others get its
@@ -77,7 +77,7 @@ func SessionTime(d time.Duration) MemberOption {
 // another member waits. After that, the other member gets them too. Default, and with 0: the SessionTime. With
 // ManualCommit, a partition whose last record is not committed waits for all of this time.
 func RebalanceTimeout(d time.Duration) ConsumerOption {
-	return consumerFunc(func(c *consumeConfig) { c.handover = d })
+	return consumerFunc(func(c *consumeConfig) { c.rebalanceTimeout = d })
 }
 
 // Prefetch sets how many bytes of records the nodes may send before the application has taken them, over all partitions.
@@ -86,7 +86,7 @@ func RebalanceTimeout(d time.Duration) ConsumerOption {
 func Prefetch(bytes int) MemberOption {
 	return memberFunc(func(c *consumeConfig) {
 		c.window = bytes
-		c.fixed = true
+		c.fixedWindow = true
 		c.prefetch = true
 	})
 }
@@ -178,8 +178,8 @@ func (c *consumeConfig) validate(kind wire.ConsumerKind) error {
 	check(c.start.From != wire.FromLast || c.start.Value <= 1,
 		"FromLastN(%d): a consumer begins with the last record of each partition, or with another Start", c.start.Value)
 	check(c.session >= minSession && inRange(c.session), "SessionTime: %v is below %v or too long", c.session, minSession)
-	handoverInRange := c.handover >= time.Second && inRange(c.handover)
-	check(c.handover == 0 || handoverInRange, "RebalanceTimeout: %v is below 1s or too long", c.handover)
+	handoverInRange := c.rebalanceTimeout >= time.Second && inRange(c.rebalanceTimeout)
+	check(c.rebalanceTimeout == 0 || handoverInRange, "RebalanceTimeout: %v is below 1s or too long", c.rebalanceTimeout)
 	check(!c.prefetch || c.window > 0, "Prefetch: %d bytes: it must be at least 1", c.window)
 	check(len(s.Filters) <= wire.MaxStreamSubjects, "MoreFilters: %d filters, limit %d",
 		len(s.Filters), wire.MaxStreamSubjects)

@@ -31,7 +31,8 @@ type Consumer struct {
 	records deliveredRecords
 	damage  damage
 
-	// The frame that the application reads. The iterating goroutine holds member.mu to change part and assignmentSeq.
+	// These describe the frame of records that the application is reading. The iterating goroutine holds member.mu to
+	// change part and assignmentSeq.
 	part          *consumerPart // nil: none
 	assignmentSeq uint64        // of part, when the frame began
 	next          atomic.Uint64 // offset after the last record that the application got
@@ -85,7 +86,7 @@ func (c *Client) Consumer(ctx context.Context, name, filter string, opts ...Cons
 	out := &Consumer{m: m, manual: cfg.manual}
 	out.rebalanceFuncs = cfg.rebalance
 	out.reported = make(map[*consumerPart]uint64)
-	if d := cfg.recordTime; d > 0 {
+	if d := cfg.recordTimeout; d > 0 {
 		out.startRecordTimer = func() func() bool {
 			return time.AfterFunc(d, func() {
 				m.end(notHeld(About{Consumer: name},
@@ -176,7 +177,7 @@ func (c *Consumer) advance(ctx context.Context, r *Record) (ok, final bool, err 
 		return false, final, err
 	}
 	before := c.next.Swap(r.Offset + 1)
-	if c.skipFrame.Load() { // check again after setting next: a recall either sees the new next, or is seen here
+	if c.skipFrame.Load() { // check again: a revocation sets skipFrame and then reads next, so one sees the other
 		c.next.Store(before)
 		return false, false, nil
 	}
@@ -251,7 +252,7 @@ func (c *Consumer) beginFrameLocked(d delivered) {
 	p := d.session.p.kind.(*consumerPart)
 	c.part = p
 	c.assignmentSeq = p.assignmentSeq
-	p.dropped = 0
+	p.yieldedBeforeLoss = 0
 	if p.unconfirmed > p.next && !c.m.closing { // the application gets those records again, and Close commits them then
 		p.unconfirmed = 0
 	}

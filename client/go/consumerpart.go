@@ -10,24 +10,28 @@ import (
 //
 // The member "loses its place" when it may not continue where it was, for example because another member may have had
 // the partition. It then restarts at the committed offset, so uncommitted records are redelivered.
+//
+// An offset passes through these fields in order: the node has sent the record (received), the application has got it
+// (next) and processed it (finished), the member has sent the commit (commitSent), and the node has stored it
+// (committed).
 type consumerPart struct {
 	*memberPart
-	c             *Consumer
-	known         bool     // the partition was granted at least once, so the offsets below are set
-	owned         bool     // the partition belongs to this member
-	recalled      bool     // the node has asked for the partition back
-	fenced        bool     // another member may have had it since, so this one restarts where the node says
-	assignmentSeq uint64   // increases each time that the member loses its place
-	next          uint64   // offset after the last record that the application got
-	finished      uint64   // offset after the last record that the application has finished
-	yielded       uint64   // like next, but not advanced over records that the filter skipped
-	dropped       uint64   // the value of yielded when the member lost its place, until CommitAll reports that
-	unsent        uint64   // offset after the last record whose results Forward could not publish
-	received      uint64   // the node accepts positions up to this offset
-	asked         uint64   // the last position that this session has sent in a CONSUMED
-	commits       []uint64 // the positions in CONSUMED frames that the node has not confirmed (settled) yet
-	answered      uint64   // how many CONSUMED of this session are settled
-	committed     uint64   // the last position that is on stable storage
+	c                 *Consumer
+	granted           bool     // the partition was granted at least once, so the offsets below are set
+	owned             bool     // the partition belongs to this member
+	recalled          bool     // the node has asked for the partition back
+	fenced            bool     // another member may have had it since, so this one restarts where the node says
+	assignmentSeq     uint64   // increases each time that the member loses its place
+	next              uint64   // offset after the last record that the application got
+	finished          uint64   // offset after the last record that the application has finished
+	yielded           uint64   // like next, but not advanced over records that the filter skipped
+	yieldedBeforeLoss uint64   // the value of yielded when the member lost its place, until CommitAll reports that
+	forwardFailedEnd  uint64   // offset after the last record whose results Forward could not publish
+	received          uint64   // the node accepts positions up to this offset
+	commitSent        uint64   // the last position that this session has sent in a CONSUMED
+	commits           []uint64 // the positions in CONSUMED frames that the node has not confirmed (settled) yet
+	answered          uint64   // how many CONSUMED frames of this session the node has confirmed
+	committed         uint64   // the last position that is on stable storage
 
 	expiry *time.Timer // reports the partition as lost if the member does not get it back; see expireLocked
 }
@@ -58,7 +62,7 @@ func (p *consumerPart) yieldedLocked() uint64 {
 // fenceLocked notes that the member has lost its place. The records that are not committed are redelivered.
 func (p *consumerPart) fenceLocked() {
 	if yielded := p.yieldedLocked(); yielded > p.committed {
-		p.dropped = yielded
+		p.yieldedBeforeLoss = yielded
 		if !p.c.manual { // otherwise the application's commit fails
 			p.unconfirmed = p.c.batch.limitLocked(p, yielded)
 		}
@@ -75,11 +79,11 @@ func (p *consumerPart) fenceLocked() {
 func (p *consumerPart) commitLocked() {
 	_, finished := p.progressLocked()
 	to := min(finished, p.received)
-	if !p.owned || to <= p.asked {
+	if !p.owned || to <= p.commitSent {
 		return
 	}
-	p.session.consumedLocked(wire.Consumed{Offset: p.asked, Count: to - p.asked, Outcome: wire.OutcomeDone})
-	p.asked = to
+	p.session.consumedLocked(wire.Consumed{Offset: p.commitSent, Count: to - p.commitSent, Outcome: wire.OutcomeDone})
+	p.commitSent = to
 	p.commits = append(p.commits, to)
 }
 
@@ -117,27 +121,27 @@ func (p *consumerPart) onJoined(s *memberSession) {
 
 func (p *consumerPart) confirmLoss(s *memberSession, c wire.Consumed) {
 	s.consumedLocked(c)
-	p.commits = append(p.commits, p.asked)
+	p.commits = append(p.commits, p.commitSent)
 }
 
 func (p *consumerPart) onOwnership(s *memberSession, o wire.Ownership) error {
 	switch {
 	case o.Change == wire.OwnershipGranted && !p.owned:
-		if !p.known || p.fenced || o.Offset < p.committed { // otherwise the application continues where it was
+		if !p.granted || p.fenced || o.Offset < p.committed { // otherwise the application continues where it was
 			p.next = o.Offset
 			p.finished = o.Offset
 			p.yielded = o.Offset
-			if p.known {
+			if p.granted {
 				p.assignmentSeq++
 			}
 		}
 		p.next = max(p.next, o.Offset)
 		p.finished = max(p.finished, o.Offset)
-		p.known = true
+		p.granted = true
 		p.owned = true
 		p.fenced = false
 		p.received, _ = p.progressLocked()
-		p.asked = o.Offset
+		p.commitSent = o.Offset
 		p.committed = o.Offset
 		p.leaderCommitted = o.Offset
 		p.expiry = nil

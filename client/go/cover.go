@@ -10,9 +10,10 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// A subscription reads everything from one node, if that node has a replica of every partition that the filter
-// matches. Otherwise the client reads the missing partitions from other nodes, with one conversation for each node.
-// The first node reports the partitions that it does not have in TOPOLOGY frames, at the start and after each change.
+// A subscription reads everything from one node, if that node has a replica of every partition that the filter matches.
+// That conversation is its main session. Otherwise the client reads the missing partitions from other nodes, with one
+// extra session for each node. The first node reports the partitions that it does not have in TOPOLOGY frames, at the
+// start and after each change.
 
 // chooseNode returns the connection to the node at which to subscribe: the one that has all matching
 // partitions, or else the most. Among these, it prefers a node that leads none of the partitions,
@@ -57,6 +58,7 @@ func (c *Client) rankNodes(places map[partitionKey]place) []uint64 {
 		turn := int(c.rotation.Add(1) % uint64(len(nodes)))
 		nodes = append(nodes[turn:len(nodes):len(nodes)], nodes[:turn]...)
 	}
+	// The node with the most partitions comes first, and among equals one that leads none.
 	slices.SortStableFunc(nodes, func(a, b uint64) int { return cmp.Or(has[b]-has[a], leads[a]-leads[b]) })
 	c.sortForReading(nodes)
 	return nodes
@@ -119,7 +121,7 @@ func (s *Subscription) readMissing() {
 		s.mu.Unlock()
 		err := s.readSome(places)
 		if err == nil {
-			attempt = -1
+			attempt = -1 // progress resets the backoff
 			continue
 		}
 		if e := (*Error)(nil); errors.As(err, &e) && servedElsewhere(e) {
@@ -139,7 +141,8 @@ func (s *Subscription) readMissing() {
 	}
 }
 
-// keepMissingLocked removes the partitions from places that the subscription already reads.
+// keepMissingLocked reduces places to the partitions that need a new extra session: the main node lacks them, and no
+// extra session reads them. If the main session has to be reopened first, it removes all.
 func (s *Subscription) keepMissingLocked(places map[partitionKey]place) {
 	if s.main == nil {
 		clear(places)
@@ -163,7 +166,7 @@ func (s *Subscription) keepMissingLocked(places map[partitionKey]place) {
 // ownSessionLocked returns the extra session that reads the partition, or nil.
 func (s *Subscription) ownSessionLocked(key partitionKey) *readSession {
 	for _, b := range s.extra {
-		if b.parts[key] {
+		if b.partitions[key] {
 			return b
 		}
 	}

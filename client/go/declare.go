@@ -9,8 +9,9 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// declaration is what a member knows of its consumer's definition. A member declares the consumer when it joins: it
-// sends its filters and settings, with which the cluster creates or changes the consumer. member.mu guards it.
+// declaration is what a member knows of its consumer's definition. A member declares the consumer when it joins: its
+// first CONSUME has its filters and settings, with which the cluster creates or changes the consumer. The leader
+// answers with STORED, which has the definition that now holds. member.mu guards it.
 type declaration struct {
 	stored       wire.ConsumerConfig // the definition from the last STORED; until then, the member's own
 	id, revision uint64              // from the last STORED; 0 unless the catalog has the consumer
@@ -18,8 +19,8 @@ type declaration struct {
 	gotStored    bool                // a leader has sent STORED
 	overruled    bool                // somebody has changed a setting that this member declared
 
-	declaring []*memberSession // the sessions that have sent CONSUME before the first STORED
-	declared  time.Time        // when the last of them sent it
+	declaring  []*memberSession // the sessions that have sent CONSUME before the first STORED
+	declaredAt time.Time        // when the last of them sent it
 }
 
 // declareTimeout is how long a member waits for the answer to its declaration, before it also tries another node.
@@ -32,12 +33,12 @@ func (s *memberSession) awaitDeclarationLocked() {
 	m := s.p.m
 	for m.err == nil && !m.gotStored {
 		m.declaring = slices.DeleteFunc(m.declaring, func(other *memberSession) bool { return !other.live })
-		wait := declareTimeout - time.Since(m.declared)
+		wait := declareTimeout - time.Since(m.declaredAt)
 		if slices.ContainsFunc(m.declaring, func(other *memberSession) bool { return other.cn == s.cn }) {
-			wait = declareTimeout
+			wait = declareTimeout // this node already has a declaration, so a second one would not be faster
 		} else if len(m.declaring) == 0 || wait <= 0 {
 			m.declaring = append(m.declaring, s)
-			m.declared = time.Now()
+			m.declaredAt = time.Now()
 			return
 		}
 		changed := m.changed
@@ -57,8 +58,8 @@ func isChangeNotice(e *wire.Error) bool {
 
 // noteChangeLocked records and logs how joining has changed the consumer.
 func (m *member) noteChangeLocked(how string) {
-	if m.reconfigured != how { // every partition sends the same notice
-		m.reconfigured = how
+	if m.lastChangeNotice != how { // every partition sends the same notice
+		m.lastChangeNotice = how
 		m.c.cfg.logger.Warn(how)
 	}
 }
@@ -78,9 +79,9 @@ func (s *memberSession) storedLocked(stored *wire.Stored) {
 	m.adoptLocked(stored)
 	s.p.consumerID = stored.ID
 	s.p.leaderCommitted = stored.Committed
-	s.p.valid = stored.Time
+	s.p.storedBy = stored.Time
 	s.gotStored = true
-	m.overruled = m.overruled || overrules(&stored.Config, &m.ask)
+	m.overruled = m.overruled || overrules(&stored.Config, &m.request)
 	if !m.gotStored {
 		m.gotStored = true
 		m.declaring = nil
@@ -92,7 +93,7 @@ func (s *memberSession) storedLocked(stored *wire.Stored) {
 // operator or a newer application may have changed or removed it since.
 func (p *memberPart) consumeLocked(credit uint64) wire.Consume {
 	m := p.m
-	q := p.m.ask
+	q := p.m.request
 	q.Stream = p.stream.id
 	q.Partition = p.number
 	q.Start = p.start
@@ -103,12 +104,12 @@ func (p *memberPart) consumeLocked(credit uint64) wire.Consume {
 	}
 	if p.join != wire.JoinDeclare {
 		q.Config = m.stored
-		q.Config.Kind = m.ask.Config.Kind
-		q.Config.Filters = m.ask.Config.Filters
+		q.Config.Kind = m.request.Config.Kind
+		q.Config.Filters = m.request.Config.Filters
 		q.Keep = 0
 		q.Join = p.join
 		q.Committed = p.leaderCommitted
-		q.Time = p.valid
+		q.Time = p.storedBy
 		q.ID = cmp.Or(p.consumerID, m.id)
 		q.Revision = m.revision
 	}
@@ -145,14 +146,14 @@ func (p *memberPart) mayJoinLocked() bool {
 		expected = expected || other.join == wire.JoinAgain
 	}
 	if !current && expected && !m.overruled {
-		if p.waits.IsZero() {
-			p.waits = time.Now()
+		if p.waitingSince.IsZero() {
+			p.waitingSince = time.Now()
 		}
-		if time.Since(p.waits) < m.ask.Session {
+		if time.Since(p.waitingSince) < m.request.Session {
 			return false
 		}
 	}
-	p.waits = time.Time{}
+	p.waitingSince = time.Time{}
 	if !current || m.overruled {
 		p.join = wire.JoinAdded
 	}
@@ -162,7 +163,7 @@ func (p *memberPart) mayJoinLocked() bool {
 // overrules reports whether a stored consumer differs in a setting that q declares.
 func overrules(stored *wire.ConsumerConfig, q *wire.Consume) bool {
 	c := &q.Config
-	for bit, same := range map[wire.SettingBits]bool{
+	unchanged := map[wire.SettingBits]bool{
 		wire.SettingAckWait:       stored.AckWait == wholeMs(c.AckWait),
 		wire.SettingMaxDeliveries: stored.MaxDeliveries == c.MaxDeliveries,
 		wire.SettingBackoff: slices.EqualFunc(stored.Backoff, c.Backoff, func(a, b time.Duration) bool {
@@ -170,9 +171,13 @@ func overrules(stored *wire.ConsumerConfig, q *wire.Consume) bool {
 		}),
 		wire.SettingDeadLetter: stored.DeadLetter == c.DeadLetter,
 		wire.SettingExpire:     stored.Expire == wholeMs(c.Expire),
-	} {
-		if !same && q.Keep&bit == 0 {
-			return c.Unset() != new(wire.ConsumerConfig).Unset() // a join without any setting declares none
+	}
+	for bit, same := range unchanged {
+		declared := q.Keep&bit == 0 // Keep has the settings that the member leaves as they are stored
+		if !same && declared {
+			// A join in which all settings are zero declares none of them.
+			allUnset := new(wire.ConsumerConfig).Unset()
+			return c.Unset() != allUnset
 		}
 	}
 	return false

@@ -110,7 +110,7 @@ func (d Delivery) answer(c wire.Consumed) {
 	case j == nil && !d.session.live:
 		p.lostLocked(d.session, a)
 		p.sendAgainLocked(a.span)
-	case p.away:
+	case p.betweenLeaders:
 		p.carryLocked(d.session, a)
 	case c.Outcome == wire.OutcomeExtend:
 		p.sendLocked(c)

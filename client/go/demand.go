@@ -9,7 +9,8 @@ import (
 )
 
 // This file implements the queue option OnDemand, with which nodes send only as many records as the application waits
-// for. A paused queue uses the same means to get none.
+// for. The client tells each node its demand, a number of records, and tracks that in the node's allowance
+// (prefetch.go). A paused queue uses the same means to get none.
 
 // next waits for a record. With OnDemand it first asks for one.
 func (q *Queue) next(ctx context.Context) (d Delivery, final bool, err error) {
@@ -64,7 +65,7 @@ func (q *Queue) returnAllLocked() {
 	if q.open {
 		q.returnLocked(&q.records)
 		q.open = false
-		q.left = 0
+		q.unread = 0
 	}
 	frames := m.queue
 	m.queue = nil
@@ -82,7 +83,7 @@ func (q *Queue) returnAllLocked() {
 // askLocked asks the nodes for the records that the application waits for and that have not arrived. The client cannot
 // know which node has records, so it asks each for an equal share, and for at least 1.
 func (q *Queue) askLocked() {
-	missing := q.wanted - q.left
+	missing := q.wanted - q.unread
 	for i := range q.m.queue {
 		missing -= q.m.queue[i].count
 	}
@@ -103,8 +104,8 @@ func (q *Queue) askLocked() {
 }
 
 const (
-	// maxUnusedFrames is how many frames of a node may arrive too late to be used, in a row, before the worker favors it.
-	maxUnusedFrames = 4
+	// maxLateFrames is how many frames of a node may arrive too late to be used, in a row, before the worker favors it.
+	maxLateFrames = 4
 	// headStart is how long a favored node may take to answer, besides two round trips.
 	headStart = 10 * time.Millisecond
 )
@@ -117,7 +118,7 @@ func (q *Queue) favorLocked() {
 	}
 	q.favored = nil
 	a := slices.MaxFunc(q.m.allowances, func(a, b *allowance) int { return a.unused - b.unused })
-	if a.unused < maxUnusedFrames {
+	if a.unused < maxLateFrames {
 		return
 	}
 	q.favored = a

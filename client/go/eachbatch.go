@@ -48,8 +48,8 @@ type recordBatch struct {
 	parts   map[*consumerPart]*batchPart
 
 	// The iterating goroutine holds member.mu to change these.
-	before    map[*consumerPart]uint64 // consumerPart.yielded before the batch began to read the partition
-	delivered bool                     // the batch was passed to the handler
+	yieldedBefore map[*consumerPart]uint64 // consumerPart.yielded before the batch began to read the partition
+	delivered     bool                     // the batch was passed to the handler
 }
 
 // batchPart is the share of one partition in a batch.
@@ -66,7 +66,7 @@ func (b *recordBatch) beginFrameLocked(p *consumerPart, d delivered) {
 	if b.has(p) {
 		b.parts[p].frames = append(b.parts[p].frames, d)
 	} else if b != nil {
-		b.before[p] = p.yielded
+		b.yieldedBefore[p] = p.yielded
 	}
 }
 
@@ -74,7 +74,7 @@ func (b *recordBatch) beginFrameLocked(p *consumerPart, d delivered) {
 // nil.
 func (b *recordBatch) limitLocked(p *consumerPart, next uint64) uint64 {
 	if b != nil && !b.delivered {
-		if before, reads := b.before[p]; reads {
+		if before, reads := b.yieldedBefore[p]; reads {
 			return min(next, before)
 		}
 	}
@@ -83,17 +83,17 @@ func (b *recordBatch) limitLocked(p *consumerPart, next uint64) uint64 {
 
 // rewindLocked makes a later iteration yield the batch's records of partition p again.
 func (b *recordBatch) rewindLocked(p *consumerPart, part *batchPart) {
-	p.rewindLocked(part.start, b.before[p], part.frames)
+	p.rewindLocked(part.start, b.yieldedBefore[p], part.frames)
 }
 
 func (c *Consumer) beginBatch() {
 	c.m.mu.Lock()
 	defer c.m.mu.Unlock()
-	c.batch = &recordBatch{parts: make(map[*consumerPart]*batchPart), before: make(map[*consumerPart]uint64)}
+	c.batch = &recordBatch{parts: make(map[*consumerPart]*batchPart), yieldedBefore: make(map[*consumerPart]uint64)}
 	if p := c.part; p != nil {
-		c.batch.before[p] = p.yieldedLocked()
+		c.batch.yieldedBefore[p] = p.yieldedLocked()
 		if last := p.interruptedLocked(); c.repeats(last) {
-			c.batch.before[p] = last.Offset
+			c.batch.yieldedBefore[p] = last.Offset
 		}
 	}
 }

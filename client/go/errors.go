@@ -178,7 +178,7 @@ type refusal struct {
 	at      time.Time
 }
 
-// refusalAge is how old a refusal may be to explain a missing answer.
-const refusalAge = 10 * time.Second
+// maxRefusalAge is how old a refusal may be to explain a missing answer.
+const maxRefusalAge = 10 * time.Second
 
-func (r *refusal) recent() bool { return r != nil && time.Since(r.at) < refusalAge }
+func (r *refusal) recent() bool { return r != nil && time.Since(r.at) < maxRefusalAge }

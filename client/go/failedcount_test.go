@@ -21,7 +21,7 @@ func TestFailedCountsInAnOutage(t *testing.T) {
 	eventually(t, "the batch waits", func() bool { return c.Stats().InFlightBytes > before })
 	noRoom := async(func() (Ack, error) { return c.Publish(ctx, message(strings.Repeat("x", 1000))) })
 	noRoute := async(func() (Ack, error) { return c.Publish(ctx, Message{Subject: "elsewhere"}) })
-	eventually(t, "a call waits for room", func() bool { return c.budget.queue.Load() > 0 })
+	eventually(t, "a call waits for room", func() bool { return c.budget.waiterCount.Load() > 0 })
 	cancel()
 	for i, call := range []<-chan result[Ack]{sent, unsent, both, noRoom, noRoute} {
 		if r := wait(t, call); !errors.Is(r.err, context.Canceled) {

@@ -88,11 +88,12 @@ func (c *Client) Fetch(ctx context.Context, stream string, partition uint32, opt
 	return out, err
 }
 
-// part is the answer to one FETCH.
+// part is the undecoded answer to one FETCH: the header of its last frame, and the runs (encoded batches with their
+// first offset) of all its frames.
 type part struct {
 	wire.RecordsHeader
 	runs       []byte
-	scattered  bool // see wire.NextScattered
+	scattered  bool // the node says that keys may be in any partition (kvscattered.go)
 	oneSubject bool // Fetch.Bucket was not sent, because the node lacks wire.FeatureBuckets
 
 	// Where the last frame with records begins: its byte position in runs, and its first offset.
@@ -172,6 +173,8 @@ func (c *Client) fetch(ctx context.Context, st *stream, m *wire.Fetch) (out *par
 	if needsEnd && at.leader != 0 {
 		nodes = append([]uint64{at.leader}, nodes...)
 	}
+	// need is the high watermark that a replica must have reached. The partition's producer remembers the highest one
+	// that this client has seen, also if it publishes nothing.
 	var seen *producer
 	need := uint64(0)
 	if all := *st.producers.Load(); int64(m.Partition) < int64(len(all)) {
@@ -305,7 +308,9 @@ func (c *Client) lastOf(ctx context.Context, name string, partition uint32, filt
 	}
 	p := s.Partitions[partition]
 	from := p.HighWatermark - min(n, p.HighWatermark-p.LogStart)
-	if from/offsets.RecoveryStep < p.HighWatermark/offsets.RecoveryStep {
+	// After a loss, a recovery continues at a multiple of RecoveryStep.
+	mayHaveGap := from/offsets.RecoveryStep < p.HighWatermark/offsets.RecoveryStep
+	if mayHaveGap {
 		var st *stream
 		st, err = c.streamByName(ctx, name)
 		if err == nil {

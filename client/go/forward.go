@@ -73,7 +73,7 @@ func (m *member) publishResults(ctx context.Context, r *Record, results []Messag
 		result := &results[i]
 		w := waiters.Get().(*waiter)
 		if result.ID == "" { // after a restore from a backup, another record can have the offset, but not the time
-			result.ID = fmt.Sprintf("%s/%d/%d/%d/%d/%d", m.ask.Consumer, r.streamID, r.Partition, r.Offset, r.stored, i)
+			result.ID = fmt.Sprintf("%s/%d/%d/%d/%d/%d", m.request.Consumer, r.streamID, r.Partition, r.Offset, r.stored, i)
 		}
 		if err := c.publish(ctx, result, termsOf(result), w, nil); err != nil {
 			waiters.Put(w)

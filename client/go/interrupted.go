@@ -11,9 +11,9 @@ type interrupted struct {
 func (c *Consumer) interrupt(r Record, failed bool) {
 	c.m.mu.Lock()
 	defer c.m.mu.Unlock()
-	forwardFailed := c.part.unsent == r.Offset+1
+	forwardFailed := c.part.forwardFailedEnd == r.Offset+1
 	c.interrupted = &interrupted{Record: r, failed: failed || forwardFailed}
-	c.part.unsent = 0
+	c.part.forwardFailedEnd = 0
 }
 
 // repeats reports whether the next iteration begins with last, which may be nil.
@@ -38,7 +38,7 @@ func (c *Consumer) noteUnforwarded(r *Record) {
 	c.m.mu.Lock()
 	defer c.m.mu.Unlock()
 	if of := c.m.parts[partitionKey{r.streamID, r.Partition}]; of != nil {
-		of.kind.(*consumerPart).unsent = r.Offset + 1
+		of.kind.(*consumerPart).forwardFailedEnd = r.Offset + 1
 	}
 }
 

@@ -34,10 +34,10 @@ var (
 // asks all of them. The record that was stored last counts, and a change goes to the partition of that record. There, a
 // revision is not the offset, and it can fall if the key moves again.
 type KV struct {
-	c       *Client
-	name    string
-	marks   bool                   // see MarkCaughtUp
-	checked atomic.Pointer[stream] // the stream that is known to keep the newest records of each key
+	c             *Client
+	name          string
+	marksCaughtUp bool                   // see MarkCaughtUp
+	checked       atomic.Pointer[stream] // the stream that is known to keep the newest records of each key
 }
 
 // KVEntry is one value of a key, or its deletion.
@@ -159,9 +159,9 @@ func (kv *KV) Update(
 }
 
 // putIf stores a value if the newest record of its key meets a condition. The condition comes in two forms: given is
-// for the node to check, and may is the client's own check, which returns the error for the caller.
+// for the node to check, and checkNewest is the client's own check, which returns the error for the caller.
 func (kv *KV) putIf(
-	ctx context.Context, m Message, given terms, may func(newest *KVEntry) error,
+	ctx context.Context, m Message, given terms, checkNewest func(newest *KVEntry) error,
 ) (revision uint64, err error) {
 	if err := kv.check(ctx, string(m.Key)); err != nil {
 		return 0, err
@@ -169,11 +169,11 @@ func (kv *KV) putIf(
 	t := given
 	for attempt := 0; ; attempt++ {
 		if st := kv.scattered(); st != nil {
-			if revision, err := kv.putScatteredIf(ctx, st, m, may); !errors.Is(err, ErrUnknownStream) {
+			if revision, err := kv.putScatteredIf(ctx, st, m, checkNewest); !errors.Is(err, ErrUnknownStream) {
 				return revision, err
 			}
 			kv.forget(st)
-			return kv.putIf(ctx, m, given, may)
+			return kv.putIf(ctx, m, given, checkNewest)
 		}
 		t.onlyHere = true
 		ack, err := kv.c.publishAndWait(ctx, &m, &t)
@@ -185,7 +185,7 @@ func (kv *KV) putIf(
 		if err != nil {
 			return 0, err
 		}
-		if err := may(newest); err != nil {
+		if err := checkNewest(newest); err != nil {
 			return 0, err
 		}
 		// The condition holds, but the node has refused: its newest record has expired or was replaced since, or it was a
@@ -346,7 +346,7 @@ func (kv *KV) Watch(ctx context.Context, keys ...string) iter.Seq2[KVEntry, erro
 // values and the changes. They do so also if the bucket is empty.
 //
 //	for e, err := range users.MarkCaughtUp().Watch(ctx) { … }
-func (kv *KV) MarkCaughtUp() *KV { return &KV{c: kv.c, name: kv.name, marks: true} }
+func (kv *KV) MarkCaughtUp() *KV { return &KV{c: kv.c, name: kv.name, marksCaughtUp: true} }
 
 // WatchKeys is Watch for exactly these keys. Without keys it yields no entry.
 func (kv *KV) WatchKeys(ctx context.Context, keys []string) iter.Seq2[KVEntry, error] {
@@ -362,7 +362,7 @@ func (kv *KV) watch(ctx context.Context, wanted func(key []byte) bool) iter.Seq2
 		}
 		defer sub.Close()
 		w := newWatcher(kv, st, sub, wanted)
-		present, err := w.present(ctx)
+		present, err := w.currentValues(ctx)
 		if err != nil {
 			yield(KVEntry{}, err)
 			return
@@ -372,7 +372,7 @@ func (kv *KV) watch(ctx context.Context, wanted func(key []byte) bool) iter.Seq2
 				return
 			}
 		}
-		if !kv.marks || yield(KVEntry{CaughtUp: true}, nil) {
+		if !kv.marksCaughtUp || yield(KVEntry{CaughtUp: true}, nil) {
 			w.follow(ctx, yield)
 		}
 	}

@@ -28,12 +28,12 @@ type doubts struct {
 	partitions map[uint32]bool          // the partitions in doubt
 	all        bool                     // all partitions are in doubt
 	scattered  bool                     // a key may be in any partition, so a removal in one puts all in doubt
-	maxAge     time.Duration            // as in wire.Removals
-	blind      bool                     // the watch has read from a node that is too old to send REMOVALS
+	maxAge     time.Duration            // the bucket's retention by age, from the last notice; 0: none
+	noNotices  bool                     // the watch has read from a node that is too old to send REMOVALS
 
-	notBefore time.Time     // the earliest time for the next comparison
-	retry     time.Duration // the last pause after a failure; 0 after a success
-	recheckAt time.Time     // by the wall clock, which also runs while the machine sleeps
+	notBefore  time.Time     // the earliest time for the next comparison
+	retryPause time.Duration // the last pause after a failure; 0 after a success
+	recheckAt  time.Time     // when a watch without notices compares again; by the wall clock, which runs during sleep
 }
 
 func newDoubts(stream uint64) *doubts {
@@ -50,6 +50,7 @@ func (d *doubts) note(r wire.Removals, hasBelow func(partition uint32, offset ui
 	was := d.known[r.Partition]
 	d.known[r.Partition] = r
 	d.scattered = d.scattered || r.Scattered
+	// The node changes the revision when it removes single records. Retention only moves the log start.
 	removed := r.Revision != was.Revision
 	if !removed && r.LogStart != was.LogStart {
 		removed = hasBelow(r.Partition, r.LogStart)
@@ -61,11 +62,11 @@ func (d *doubts) note(r wire.Removals, hasBelow func(partition uint32, offset ui
 		d.maxAge = r.MaxAge
 		d.all = true
 	}
-	if d.blind {
-		d.blind = false
+	if d.noNotices {
+		d.noNotices = false
 		d.all = true
 	}
-	if d.retry > 0 { // the partition may be back
+	if d.retryPause > 0 { // the partition may be back
 		d.notBefore = earlier(d.notBefore, time.Now().Add(minPause))
 	}
 }
@@ -80,7 +81,7 @@ func (d *doubts) noteValue(partition uint32, offset uint64) {
 
 // next returns when the next comparison is due; zero if none is needed.
 func (d *doubts) next() time.Time {
-	if d.blind && time.Now().After(d.recheckAt) {
+	if d.noNotices && time.Now().After(d.recheckAt) {
 		d.all = true
 	}
 	if !d.all && len(d.partitions) == 0 {
@@ -108,8 +109,8 @@ func (d *doubts) scope() scope {
 	return scope{all: d.all || d.scattered, partitions: maps.Clone(d.partitions)}
 }
 
-// settle clears the doubts about the partitions in s. Call it just before listing their keys.
-func (d *doubts) settle(s scope) {
+// clearScope clears the doubts about the partitions in s. Call it just before listing their keys.
+func (d *doubts) clearScope(s scope) {
 	maps.DeleteFunc(d.partitions, func(partition uint32, _ bool) bool { return s.has(partition) })
 	if s.all {
 		d.all = false
@@ -119,7 +120,7 @@ func (d *doubts) settle(s scope) {
 
 // succeeded schedules the pause after a comparison that took the given time.
 func (d *doubts) succeeded(took time.Duration) {
-	d.retry = 0
+	d.retryPause = 0
 	d.notBefore = time.Now().Add(min(max(pauseFactor*took, minPause), maxPause))
 }
 
@@ -127,8 +128,8 @@ func (d *doubts) succeeded(took time.Duration) {
 func (d *doubts) failed(s scope) {
 	d.all = d.all || s.all
 	maps.Copy(d.partitions, s.partitions)
-	d.retry = min(max(2*d.retry, minPause), longestRetry)
-	d.notBefore = time.Now().Add(d.retry)
+	d.retryPause = min(max(2*d.retryPause, minPause), longestRetry)
+	d.notBefore = time.Now().Add(d.retryPause)
 }
 
 // earlier returns the earlier of two times. The zero time means never.

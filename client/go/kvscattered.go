@@ -27,7 +27,8 @@ type placedEntry struct {
 	keyVersion
 }
 
-// rank returns the keyorder.Rank of a partition for a key, which depends on the partition that the key's hash selects.
+// rank orders the partitions for a key. It decides between records of the key that were stored in the same millisecond.
+// The partition that the key's hash selects has rank 0 (keyorder.Rank).
 func (st *stream) rank(key []byte, partition uint32) uint32 {
 	p, err := st.producer(st.name, key)
 	if err != nil {
@@ -49,7 +50,7 @@ func (st *stream) versionOf(r *Record) keyVersion {
 		deleted:   deletes(r),
 	}
 	if mark, _ := r.Header(deletedHeader); v.deleted && string(mark) == keyorder.Replaced {
-		v.Stored = 0
+		v.Stored = 0 // this tombstone only clears an outdated value (see putScattered), so it loses against other partitions
 	}
 	return v
 }
@@ -141,7 +142,7 @@ func (kv *KV) putScattered(ctx context.Context, st *stream, m Message) (revision
 			_, err := kv.putIn(ctx, st, tombstone, terms{
 				key:    wire.KeyAt,
 				offset: e.Offset,
-				in:     (*st.producers.Load())[e.partition],
+				target: (*st.producers.Load())[e.partition],
 			})
 			refusal, refused := errors.AsType[*Error](err)
 			changedMeanwhile := refused && refusal.Code == wire.CodeKeyChanged
@@ -150,28 +151,28 @@ func (kv *KV) putScattered(ctx context.Context, st *stream, m Message) (revision
 			}
 		}
 	}
-	return kv.putIn(ctx, st, m, terms{in: next, id: wire.IDOf(m.ID)})
+	return kv.putIn(ctx, st, m, terms{target: next, id: wire.IDOf(m.ID)})
 }
 
 // putScatteredIf does what putIf does, for scattered keys. The node checks the condition in the partition with the
 // key's newest record.
 func (kv *KV) putScatteredIf(
-	ctx context.Context, st *stream, m Message, may func(*KVEntry) error,
+	ctx context.Context, st *stream, m Message, checkNewest func(*KVEntry) error,
 ) (revision uint64, err error) {
-	free := terms{key: wire.KeyFree}
+	ifAbsent := terms{key: wire.KeyFree} // the condition to send if the key has no readable record
 	for attempt := 0; ; attempt++ {
 		all, next, err := kv.readAllPartitions(ctx, st, string(m.Key), 1)
 		if err != nil {
 			return 0, err
 		}
-		t := free
+		t := ifAbsent
 		newest := (*KVEntry)(nil)
 		if len(all) > 0 {
 			e := &all[len(all)-1]
-			t = terms{key: wire.KeyAt, offset: e.Offset, in: next}
+			t = terms{key: wire.KeyAt, offset: e.Offset, target: next}
 			newest = &e.KVEntry
 		}
-		if err := may(newest); err != nil {
+		if err := checkNewest(newest); err != nil {
 			return 0, err
 		}
 		revision, err := kv.putIn(ctx, st, m, t)
@@ -179,9 +180,9 @@ func (kv *KV) putScatteredIf(
 		if !refused || refusal.Code != wire.CodeKeyChanged {
 			return revision, err
 		}
-		free = terms{key: wire.KeyFree}
+		ifAbsent = terms{key: wire.KeyFree}
 		if newest == nil && refusal.Value > 0 { // an erased record may be in the way
-			free = terms{key: wire.KeyAt, offset: refusal.Value - 1}
+			ifAbsent = terms{key: wire.KeyAt, offset: refusal.Value - 1}
 		}
 		if err := kv.c.sleep(ctx, attempt, 0); err != nil {
 			return 0, err
@@ -189,10 +190,10 @@ func (kv *KV) putScatteredIf(
 	}
 }
 
-// putIn publishes m to the partition t.in, or to that of its key if t.in is nil, and returns its revision.
+// putIn publishes m to the partition t.target, or to that of its key if that is nil, and returns its revision.
 func (kv *KV) putIn(ctx context.Context, st *stream, m Message, t terms) (revision uint64, err error) {
-	if t.in == nil {
-		t.in, err = st.producer(kv.name, m.Key)
+	if t.target == nil {
+		t.target, err = st.producer(kv.name, m.Key)
 		if err != nil {
 			return 0, err
 		}
@@ -209,7 +210,7 @@ func (kv *KV) putIn(ctx context.Context, st *stream, m Message, t terms) (revisi
 type keyOrder struct {
 	stream *stream
 	wanted func(key []byte) bool
-	live   bool // the watch has the current values
+	live   bool // the watch has read the current values, and now follows changes
 	// recent, older: the newest version of each key; in a live watch, recent replaces older when it is full.
 	recent, older map[string]keyVersion
 }
@@ -223,8 +224,8 @@ func (o *keyOrder) forget(key string) {
 	delete(o.older, key)
 }
 
-// takes reports whether a record is wanted, and is the newest of its key so far.
-func (o *keyOrder) takes(r *Record) bool {
+// accepts reports whether a record is wanted, and is the newest of its key so far.
+func (o *keyOrder) accepts(r *Record) bool {
 	if wanted := o.wanted(r.Key); !wanted || len(*o.stream.producers.Load()) == 1 {
 		return wanted
 	}

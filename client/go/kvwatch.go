@@ -13,14 +13,18 @@ import (
 )
 
 // watcher turns the records of a subscription into the entries of KV.Watch.
+//
+// A value can vanish without a tombstone, so the watcher also yields deletions of its own. It finds them with timers
+// for the values that expire (kvexpiry.go), and by comparing its keys with a listing of the bucket (kvmissed.go)
+// whenever a node reports a removal (kvdoubts.go).
 type watcher struct {
 	kv       *KV
 	sub      *Subscription
-	order    *keyOrder
+	order    *keyOrder // drops unwanted keys and outdated records
 	expiring *expiries
-	values   watchedValues
-	doubts   *doubts
-	missed   missedChanges // of the running comparison, without the keys that have changed since
+	values   watchedValues // the keys that have a value, according to the entries yielded so far
+	doubts   *doubts       // the partitions that need a comparison
+	missed   missedChanges // what the running comparison has found, without the keys that have changed since
 }
 
 func newWatcher(kv *KV, st *stream, sub *Subscription, wanted func(key []byte) bool) *watcher {
@@ -35,10 +39,10 @@ func newWatcher(kv *KV, st *stream, sub *Subscription, wanted func(key []byte) b
 	}
 }
 
-// present reads what the subscription has now, and returns the value of each wanted key.
-func (w *watcher) present(ctx context.Context) (present map[string]KVEntry, err error) {
+// currentValues reads what the subscription has now, and returns the value of each wanted key.
+func (w *watcher) currentValues(ctx context.Context) (present map[string]KVEntry, err error) {
 	present = make(map[string]KVEntry)
-	_, unanswered := w.compare(ctx, w.doubts.scope(), func(e KVEntry, failure error) bool {
+	_, compareErr := w.compare(ctx, w.doubts.scope(), func(e KVEntry, failure error) bool {
 		err = failure
 		if e.Deleted {
 			delete(present, e.Key)
@@ -49,12 +53,12 @@ func (w *watcher) present(ctx context.Context) (present map[string]KVEntry, err 
 	})
 	w.order.live = true
 	w.doubts.succeeded(0)
-	return present, cmp.Or(err, unanswered)
+	return present, cmp.Or(err, compareErr)
 }
 
 // follow yields the changes until the watch ends.
 func (w *watcher) follow(ctx context.Context, yield func(KVEntry, error) bool) {
-	for w.changes(ctx, yield) {
+	for w.yieldChanges(ctx, yield) {
 		if deletion, ok := w.expiring.take(ctx, w.kv); ok {
 			delete(w.values, deletion.Key)
 			if !yield(deletion, nil) {
@@ -69,9 +73,9 @@ func (w *watcher) follow(ctx context.Context, yield func(KVEntry, error) bool) {
 
 var errWatchDue = errors.New("tidewire: a watch has to look for values that are gone")
 
-// changes yields entries until a value may have expired, a comparison may be due, or the time of either has changed. It
+// yieldChanges yields entries until a value may have expired, a comparison may be due, or the time of either has changed. It
 // reports whether the watch continues.
-func (w *watcher) changes(ctx context.Context, yield func(KVEntry, error) bool) (more bool) {
+func (w *watcher) yieldChanges(ctx context.Context, yield func(KVEntry, error) bool) (more bool) {
 	due := earlier(w.expiring.next(), w.doubts.next())
 	if !due.IsZero() {
 		var cancel context.CancelFunc
@@ -87,7 +91,7 @@ func (w *watcher) changes(ctx context.Context, yield func(KVEntry, error) bool) 
 				return false
 			}
 		default:
-			if more, expiresFirst := w.take(&rec, yield); !more || expiresFirst || w.doubts.due() {
+			if more, expiresFirst := w.yieldRecord(&rec, yield); !more || expiresFirst || w.doubts.due() {
 				return more
 			}
 		}
@@ -108,7 +112,7 @@ func (w *watcher) noteRemoval(err error) bool {
 		return true
 	}
 	if errors.Is(err, errNoRemovals) {
-		w.doubts.blind = true
+		w.doubts.noNotices = true
 		return true
 	}
 	e, ok := errors.AsType[*Error](err)
@@ -116,16 +120,17 @@ func (w *watcher) noteRemoval(err error) bool {
 	if !outOfRange || e.Err != nil || !e.HasPartition {
 		return false
 	}
-	passed := e.Detail == "" || e.Detail == wire.DetailTombstonesGone
-	if passed { // the deleted records may have had tombstones
+	recordsDeleted := e.Detail == "" || e.Detail == wire.DetailTombstonesGone
+	if recordsDeleted { // the deleted records may have had tombstones
 		w.doubts.partitions[e.Partition] = true
 	}
-	return passed
+	return recordsDeleted
 }
 
-// take yields the entry of a record, if the watch wants it.
-func (w *watcher) take(r *Record, yield func(KVEntry, error) bool) (more, expiresFirst bool) {
-	if !w.order.takes(r) {
+// yieldRecord yields the entry of a record, if the watch wants it. expiresFirst says that its value is now the next to expire,
+// so the caller's deadline is out of date.
+func (w *watcher) yieldRecord(r *Record, yield func(KVEntry, error) bool) (more, expiresFirst bool) {
+	if !w.order.accepts(r) {
 		return true, false
 	}
 	w.expiring.stored[r.Partition] = r.Stored()
@@ -156,7 +161,7 @@ func (w *watcher) recheck(ctx context.Context, yield func(KVEntry, error) bool) 
 		w.doubts.succeeded(time.Since(began))
 		return more
 	}
-	if ctx.Err() == nil && w.doubts.retry == 0 {
+	if ctx.Err() == nil && w.doubts.retryPause == 0 {
 		w.kv.c.cfg.logger.Warn("a watch could not look for deletions that it has missed, and tries again later",
 			"bucket", w.kv.name, "error", err)
 	}
@@ -171,7 +176,7 @@ func (w *watcher) compare(ctx context.Context, in scope, yield func(KVEntry, err
 	if more, err := w.catchUp(ctx, in, yield); !more || err != nil {
 		return more, err
 	}
-	w.doubts.settle(in)
+	w.doubts.clearScope(in)
 	if !w.order.live && len(w.values) == 0 {
 		return true, nil
 	}
@@ -204,7 +209,7 @@ func (w *watcher) yieldMissed(yield func(KVEntry, error) bool) (more bool) {
 	for _, key := range slices.Sorted(maps.Keys(w.missed)) {
 		w.order.forget(key)
 		if r := w.missed[key].record; r != nil {
-			more, _ = w.take(r, yield)
+			more, _ = w.yieldRecord(r, yield)
 		} else if v, is := w.values[key]; is {
 			w.forget(key)
 			more = yield(v.deletion(key, time.Now()), nil)
@@ -225,7 +230,7 @@ func (w *watcher) catchUp(ctx context.Context, in scope, yield func(KVEntry, err
 			switch {
 			case err == nil:
 				noteProgress(ctx)
-				more, _ = w.take(&rec, yield)
+				more, _ = w.yieldRecord(&rec, yield)
 			case w.noteRemoval(err):
 			case ctx.Err() != nil:
 				return err

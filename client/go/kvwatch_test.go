@@ -106,7 +106,7 @@ func pausedWatch(t *testing.T, n int) (p *peer, corr uint32, entries func() []st
 		}
 		defer sub.Close()
 		w := newWatcher(kv, st, sub, allKeys.key)
-		if _, err := w.present(t.Context()); err != nil {
+		if _, err := w.currentValues(t.Context()); err != nil {
 			return nil, err
 		}
 		w.doubts.recheckAt, w.doubts.notBefore = time.Now().Add(-time.Hour), time.Now()

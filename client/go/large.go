@@ -10,13 +10,13 @@ import (
 // A record above wire.MaxBatch travels alone in a large batch. The producer first sends ANNOUNCE, and sends the batch only
 // when the node has reserved memory for it and has answered with CONTINUE.
 
-// framing is an upper bound of the bytes that a batch needs in addition to the cost of its only record.
-const framing = 64
+// framingBytes is an upper bound of the bytes that a batch needs in addition to the cost of its only record.
+const framingBytes = 64
 
 // checkSize returns ErrTooLarge if a stream does not take a record of this cost. The limit may have risen, so the
 // client asks the cluster before it refuses.
 func (c *Client) checkSize(ctx context.Context, st *stream, m *Message, cost int64) error {
-	if cost+framing <= int64(st.limit().Bytes()) {
+	if cost+framingBytes <= int64(st.limit().Bytes()) {
 		return nil
 	}
 	headers := make([]wire.Header, len(m.Headers))
@@ -26,11 +26,11 @@ func (c *Client) checkSize(ctx context.Context, st *stream, m *Message, cost int
 	size := wire.SizeOf(m.Subject, m.Key, m.Value, headers)
 	refusal := st.limit().Check(st.name, size)
 	if refusal != nil && size.Record <= wire.MaxRecord {
-		now, err := c.askStreamOf(ctx, m.Subject, false)
+		fresh, err := c.askStreamOf(ctx, m.Subject, false)
 		if err != nil {
 			return err
 		}
-		refusal = now.limit().Check(now.name, size)
+		refusal = fresh.limit().Check(fresh.name, size)
 	}
 	if e, refused := errors.AsType[*wire.Error](refusal); refused {
 		return fromWire(e)

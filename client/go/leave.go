@@ -29,6 +29,7 @@ func (c *Client) leave(ctx context.Context, cn *conn, tried ...uint64) bool {
 			_, _ = c.learn(frames) // otherwise the client knows only the addresses given to Connect
 		}
 	}
+	// moved takes the result of an attempt to connect, and reports whether cn is no longer the main connection.
 	moved := func(other *conn, err error) bool {
 		if err == nil && other.welcome.Node != cn.welcome.Node && !slices.Contains(tried, other.welcome.Node) {
 			return c.replaceMain(cn, other)
@@ -56,12 +57,12 @@ func (c *Client) isMain(cn *conn) bool {
 	return c.current == cn
 }
 
-// nodesAfter returns all nodes except left, in this client's own random order, rotated to begin after left.
-func (c *Client) nodesAfter(left uint64) []uint64 {
+// nodesAfter returns all nodes except the given one, in this client's own random order, rotated to begin after it.
+func (c *Client) nodesAfter(node uint64) []uint64 {
 	nodes := slices.SortedFunc(maps.Keys(c.topology.addresses()), func(a, b uint64) int {
 		return cmp.Compare(maphash.Comparable(c.seed, a), maphash.Comparable(c.seed, b))
 	})
-	at := slices.Index(nodes, left)
+	at := slices.Index(nodes, node)
 	return slices.Concat(nodes[at+1:], nodes[:max(at, 0)])
 }
 

@@ -38,18 +38,18 @@ type lostAcks struct {
 	offsets spans
 	until   int64 // the records were stored by this time, Unix ms; after a restore, newer ones can reuse their offsets
 
-	generation uint64 // of the session
+	generation uint64 // of that session; it changes when the queue forgets its acks, as in a seek back; 0: unknown
 }
 
-// holdsIn reports whether the acks still count in a session. After a seek back they do not.
-func (l *lostAcks) holdsIn(s *memberSession) bool {
+// validIn reports whether the acks still count in a session. After a seek back they do not.
+func (l *lostAcks) validIn(s *memberSession) bool {
 	return l.generation == s.generation || l.generation == 0 || s.generation == 0
 }
 
 // lostLocked notes an answer whose session has ended. Nobody knows whether it is stored.
 func (p *queuePart) lostLocked(s *memberSession, a answer) {
 	if a.final() || a.outcome == wire.OutcomeRetry {
-		p.lateLocked(a, int(a.end-a.start))
+		p.noteUnconfirmedLocked(a, int(a.end-a.start))
 	}
 	if a.outcome != wire.OutcomeDone {
 		return
@@ -73,7 +73,7 @@ func (s *spans) addBounded(r span) {
 // these records.
 func (p *queuePart) ackedBeforeLocked(r span, stored int64) bool {
 	return slices.ContainsFunc(p.lostAcks, func(l lostAcks) bool {
-		return stored <= l.until && l.holdsIn(p.session) && slices.Contains(l.offsets.within(r), r)
+		return stored <= l.until && l.validIn(p.session) && slices.Contains(l.offsets.within(r), r)
 	})
 }
 
@@ -88,7 +88,7 @@ func (p *queuePart) sendAgainLocked(r span) {
 		return
 	}
 	for _, l := range p.lostAcks {
-		if s.newest <= l.until && l.holdsIn(s) {
+		if s.newest <= l.until && l.validIn(s) {
 			for _, part := range l.offsets.within(span{r.start, min(r.end, s.end)}) {
 				p.sendLocked(wire.Consumed{Offset: part.start, Count: part.end - part.start, Outcome: wire.OutcomeDone})
 			}
@@ -96,9 +96,9 @@ func (p *queuePart) sendAgainLocked(r span) {
 	}
 }
 
-// lateLocked notes answers that may not be stored, for Flush and Close.
-func (p *queuePart) lateLocked(a answer, count int) {
-	p.q.late += count
+// noteUnconfirmedLocked notes answers that may not be stored, for Flush and Close.
+func (p *queuePart) noteUnconfirmedLocked(a answer, count int) {
+	p.q.unconfirmedAnswers += count
 	if a.final() {
 		p.unconfirmedAcks.addBounded(a.span)
 		p.unconfirmed = p.unconfirmedAcks.end()

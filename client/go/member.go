@@ -19,9 +19,9 @@ import (
 const (
 	// streamPollInterval is how often a member looks for new streams and partitions.
 	streamPollInterval = 5 * time.Second
-	// askAnyway is the number of such intervals after which the member looks even though a streamWatch reports new
+	// pollWatchedEvery is the number of such intervals after which the member looks even though a streamWatch reports new
 	// streams, because the watched node may be partitioned from the others.
-	askAnyway = 12
+	pollWatchedEvery = 12
 	// defaultSession is how long a node waits for a member that it does not hear from, before it replaces the member.
 	defaultSession = 10 * time.Second
 	// firstCredit is how many bytes a partition may send ahead at first. It is small, because a client may have
@@ -33,39 +33,39 @@ const (
 // partition that its filters match, and reopens it after a lost connection or a new leader. Consumer and Queue build on it.
 type member struct {
 	c           *Client
-	window      int64
-	room        link.Room // nil: the window does not grow
+	window      int64     // bytes that the nodes may send ahead (Prefetch)
+	room        link.Room // permits the window to grow; nil: it does not
 	memory      frameMemory
 	joinAll     bool
-	firstJoin   wire.Join
-	ask         wire.Consume // what all CONSUME frames have in common
+	firstJoin   wire.Join    // whether the first CONSUME declares the consumer, or only joins it
+	request     wire.Consume // what all CONSUME frames have in common
 	newPart     func(p *memberPart) partKind
 	flushLocked func() // sends what must be stored before the member leaves
-	crashed     func() // is called before the member leaves during a panic; nil: nothing to do
+	onPanic     func() // is called before the member leaves during a panic; nil: nothing to do
 
 	leaving  sync.Once
 	closing  bool // confirmAll has begun; mu guards it
 	leaveErr error
 
-	mu      sync.Mutex // taken before conn.mu
-	parts   map[partitionKey]*memberPart
-	begun   bool             // the member has found the partitions that exist
-	late    []*wire.Topology // topology updates that arrived before begun was set
-	joined  bool             // a node has accepted the member
-	queue   []delivered      // frames and errors that the application has not taken
-	err     error            // the final error
-	wake    chan struct{}
-	done    chan struct{} // closed with err
-	changed chan struct{} // closed and replaced when something happened that a call may wait for
+	mu              sync.Mutex // taken before conn.mu
+	parts           map[partitionKey]*memberPart
+	begun           bool             // the member has found the partitions that exist
+	earlyTopologies []*wire.Topology // topology updates that arrived before begun was set
+	joined          bool             // a node has accepted the member
+	queue           []delivered      // frames and errors that the application has not taken
+	err             error            // the final error
+	wake            chan struct{}
+	done            chan struct{} // closed with err
+	changed         chan struct{} // closed and replaced when something happened that a call may wait for
 
-	allowances []*allowance // of the sessions that are ready
+	allowances []*allowance // each node's part of the window
 	// polling: calls of Fetch that wait for answers to POLL; while above 0, each frame with records signals changed.
 	polling int
 
 	declaration
 
-	reconfigured string // how joining has last changed the consumer, in the words of the node
-	undecided    string // the message of a leader that could not decide whether it may create the consumer
+	lastChangeNotice string // how joining has last changed the consumer, in the words of the node
+	undecidedMessage string // the message of a leader that could not decide whether it may create the consumer
 }
 
 // newMember returns a member that has not joined yet.
@@ -91,16 +91,16 @@ func (c *Client) newMember(
 		Member:    memberName(c.cfg.name),
 		Config:    cfg.settings,
 		Session:   cfg.session,
-		Rebalance: cmp.Or(cfg.handover, cfg.session, defaultSession),
+		Rebalance: cmp.Or(cfg.rebalanceTimeout, cfg.session, defaultSession),
 	}
 	return &member{
 		c:         c,
 		window:    int64(cfg.window),
-		room:      roomFor(ctx, cfg.fixed),
+		room:      roomFor(ctx, cfg.fixedWindow),
 		memory:    frameMemory{link.MemoryOf(ctx)},
 		joinAll:   cfg.joinAll,
 		firstJoin: cfg.join,
-		ask:       ask,
+		request:   ask,
 		stored:    cfg.settings,
 		parts:     make(map[partitionKey]*memberPart),
 		wake:      make(chan struct{}, 1),
@@ -135,8 +135,8 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 		c.members = make(map[*member]struct{})
 	}
 	c.members[m] = struct{}{}
-	if !c.following {
-		c.following = true
+	if !c.followingStreams {
+		c.followingStreams = true
 		c.wg.Go(c.followStreams)
 	}
 	c.mu.Unlock()
@@ -146,14 +146,14 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 		return err
 	}
 	m.mu.Lock()
-	late := m.late
+	early := m.earlyTopologies
 	m.begun = true
-	m.late = nil
+	m.earlyTopologies = nil
 	m.mu.Unlock()
-	for _, top := range late {
+	for _, top := range early {
 		m.joinNew(top, wire.Start{From: wire.FromFirst})
 	}
-	for _, filter := range m.ask.Config.Filters {
+	for _, filter := range m.request.Config.Filters {
 		c.watchStreams(ctx, filter)
 	}
 	attempt := 0
@@ -187,7 +187,7 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 		case <-ctx.Done():
 			m.end(ErrSubscriptionClosed)
 			m.mu.Lock()
-			undecided := m.undecided
+			undecided := m.undecidedMessage
 			m.mu.Unlock()
 			if undecided != "" {
 				return &Error{
@@ -208,15 +208,15 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 func (m *member) joinExisting(ctx context.Context, start wire.Start) (waits bool, _ error) {
 	var refusal *Error
 	for attempt := 0; ; attempt++ {
-		found := false // a stream matches
-		doubt := false // a node that answered is out of date
-		for _, filter := range m.ask.Config.Filters {
+		found := false       // a stream matches
+		staleAnswer := false // a node that answered is out of date
+		for _, filter := range m.request.Config.Filters {
 			top, err := m.joinMatching(ctx, filter, start)
 			if err != nil {
 				return false, refusal.explain(ctx, err)
 			}
 			found = found || len(top.Streams) > 0
-			doubt = doubt || outOfDate(top)
+			staleAnswer = staleAnswer || outOfDate(top)
 		}
 		m.mu.Lock()
 		m.start = nil
@@ -228,7 +228,7 @@ func (m *member) joinExisting(ctx context.Context, start wire.Start) (waits bool
 			return false, nil
 		}
 		err := error(errNoStreamKnown)
-		if !doubt {
+		if !staleAnswer {
 			err = m.declareWaiting(ctx)
 		}
 		if err == nil {
@@ -257,7 +257,9 @@ func (m *member) joinMatching(ctx context.Context, filter string, start wire.Sta
 	}
 }
 
-func (m *member) hasFilter(filter string) bool { return slices.Contains(m.ask.Config.Filters, filter) }
+func (m *member) hasFilter(filter string) bool {
+	return slices.Contains(m.request.Config.Filters, filter)
+}
 
 // readyLocked reports whether join may return.
 func (m *member) readyLocked() bool {
@@ -292,22 +294,22 @@ func (c *Client) followStreams() {
 			case <-m.done:
 				return true
 			default:
-				for _, f := range m.ask.Config.Filters {
+				for _, f := range m.request.Config.Filters {
 					filters[f] = append(filters[f], m)
 					watched[f] = c.watches[f] != nil
 				}
 				return false
 			}
 		})
-		c.following = len(c.members) > 0
-		following := c.following
+		c.followingStreams = len(c.members) > 0
+		following := c.followingStreams
 		c.mu.Unlock()
 		c.endWatches(filters)
 		if !following {
 			return
 		}
 		for filter := range filters {
-			if watched[filter] && round%askAnyway != 0 {
+			if watched[filter] && round%pollWatchedEvery != 0 {
 				continue
 			}
 			ctx, cancel := context.WithTimeout(c.ctx, streamPollInterval)
@@ -431,5 +433,5 @@ func (q *Queue) Changed() string { return q.m.lastChange() }
 func (m *member) lastChange() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.reconfigured
+	return m.lastChangeNotice
 }

@@ -106,9 +106,9 @@ func (p *memberPart) unconfirmedError() error {
 		About: p.about(),
 		Message: fmt.Sprintf(
 			"consumer %s: the last commits or acks may not be stored in %s; some records may be redelivered",
-			p.m.ask.Consumer, p),
+			p.m.request.Consumer, p),
 	}
-	if why := p.m.c.unaccepted.Load(); why != nil {
+	if why := p.m.c.tokenRefusal.Load(); why != nil {
 		e.Err = *why
 	}
 	return e

@@ -19,14 +19,14 @@ type memberPart struct {
 	// Guarded by member.mu.
 	session         *memberSession // nil: none at present
 	opening         bool
-	since           time.Time // when it last began to open a session
-	waits           time.Time // since when mayJoinLocked has returned false
+	openBegan       time.Time // when it last began to open a session
+	waitingSince    time.Time // since when mayJoinLocked has returned false
 	gone            bool      // the partition does not exist any more
 	join            wire.Join // how the next CONSUME joins
 	leaderCommitted uint64    // the committed offset, as last reported by a leader
-	valid           uint64    // all records below leaderCommitted were stored by this time, Unix ms
+	storedBy        uint64    // all records below leaderCommitted were stored by this time, Unix ms
 	consumerID      uint64    // the consumer that leaderCommitted belongs to; see wire.Stored
-	afterWaiting    bool      // its last CONSUME had the ID from declareWaiting
+	afterWaiting    bool      // its last CONSUME named a consumer that was created before any stream matched (waiting.go)
 
 	// unconfirmed is the offset after the last processed record whose commit or ack has got no answer. It counts only
 	// while it is above leaderCommitted.
@@ -37,7 +37,7 @@ func (p *memberPart) id() PartitionID { return PartitionID{p.stream.name, p.numb
 func (p *memberPart) String() string  { return p.id().String() }
 
 func (p *memberPart) about() About {
-	return About{Stream: p.stream.name, Partition: p.number, HasPartition: true, Consumer: p.m.ask.Consumer}
+	return About{Stream: p.stream.name, Partition: p.number, HasPartition: true, Consumer: p.m.request.Consumer}
 }
 
 // partKind is the behavior in one partition that differs between a consumer group (consumerPart) and a queue (queuePart).
@@ -66,7 +66,7 @@ type partKind interface {
 // openLocked begins to open a session with the leader.
 func (p *memberPart) openLocked(hint string, delay time.Duration) {
 	if !p.opening && !p.gone && p.m.err == nil {
-		p.since = time.Now()
+		p.openBegan = time.Now()
 		p.opening = p.m.c.spawn(func() { p.open(hint, delay) })
 	}
 }
@@ -97,7 +97,7 @@ func (p *memberPart) open(hint string, delay time.Duration) {
 		}
 		p.m.mu.Unlock()
 		c.cfg.logger.Debug("the leader does not accept the member",
-			"consumer", p.m.ask.Consumer, "partition", p, "error", err)
+			"consumer", p.m.request.Consumer, "partition", p, "error", err)
 	}
 }
 
@@ -120,16 +120,16 @@ func (p *memberPart) failedLocked(err error) (delay time.Duration, hint string, 
 		return 0, "", true
 	case e.Code == wire.CodeNoDeadLetters && p.m.joined:
 		p.m.c.cfg.logger.Warn("a queue gets no records of a new partition",
-			"consumer", p.m.ask.Consumer, "partition", p, "error", err)
+			"consumer", p.m.request.Consumer, "partition", p, "error", err)
 		return streamPollInterval, "", true
-	case e.Code == wire.CodeUndecided && p.m.undecided == "":
-		p.m.undecided = e.Message
+	case e.Code == wire.CodeUndecided && p.m.undecidedMessage == "":
+		p.m.undecidedMessage = e.Message
 		p.m.c.cfg.logger.Warn("a member waits to join its consumer", "partition", p, "error", err)
 		return e.RetryAfter, "", true
 	case e.Retriable && p.m.c.shouldRetry(e.Detail), e.Code == wire.CodeNotLeader:
 		return e.RetryAfter, hint, true
 	}
-	p.m.endLocked(fmt.Errorf("consumer %s, partition %s: %w", p.m.ask.Consumer, p, err))
+	p.m.endLocked(fmt.Errorf("consumer %s, partition %s: %w", p.m.request.Consumer, p, err))
 	return 0, "", false
 }
 

@@ -16,25 +16,25 @@ type memberSession struct {
 	result chan error // the answer to CONSUME; buffered
 
 	// Guarded by member.mu.
-	live       bool   // neither side has ended the conversation
-	ready      bool   // the node has accepted the member
-	paused     bool   // the node knows of a pause
-	gotStored  bool   // the leader has sent STORED
-	rewinds    int    // unanswered OwnershipRewound; the records that arrive meanwhile come again
-	uncredited int64  // processed bytes for which the node has no new credit yet
-	sent       uint64 // how many CONSUMED were sent
-	answered   uint64 // how many of them the node has confirmed with SETTLED
-	frames     uint64 // how many frames with records have arrived
-	newest     int64  // when the newest of their records was stored, Unix ms
-	end        uint64 // the offset after that record
-	polls      uint64 // the number of the last POLL that was sent
-	polled     uint64 // the number of the last POLL that was answered
-	allowance  *allowance
+	live       bool        // neither side has ended the conversation
+	ready      bool        // the node has accepted the member
+	paused     bool        // the node knows of a pause
+	gotStored  bool        // the leader has sent STORED
+	rewinds    int         // unanswered requests to send dropped records again (parkLocked); until then, frames are ignored
+	uncredited int64       // processed bytes for which the node has no new credit yet
+	sent       uint64      // how many CONSUMED were sent
+	answered   uint64      // how many of them the node has confirmed with SETTLED
+	frames     uint64      // how many frames with records have arrived
+	newest     int64       // when the newest of their records was stored, Unix ms
+	end        uint64      // the offset after that record
+	polls      uint64      // the number of the last POLL that was sent
+	polled     uint64      // the number of the last POLL that was answered
+	allowance  *allowance  // the node's part of the member's window
 	parked     []delivered // frames of a paused partition; they come before those in member.queue
 
 	// Of a queue, from CLAIMED.
 	ticketed   bool   // the next leader takes claims for the records of this session
-	generation uint64 // 0: unknown
+	generation uint64 // changes when the queue forgets its acks, as in a seek back; 0: unknown
 }
 
 // openOn opens a session on a connection: it reserves the first credit, sends CONSUME, and waits for the answer.
@@ -70,8 +70,8 @@ func (p *memberPart) openOn(cn *conn) error {
 	if err == nil {
 		cn.credit += own.granted
 		cn.calls++ // without the answer, the member would not know whether it still has its place
-		if cn.session == 0 || m.ask.Session < cn.session {
-			cn.session = m.ask.Session
+		if cn.minSession == 0 || m.request.Session < cn.minSession {
+			cn.minSession = m.request.Session
 		}
 	}
 	cn.mu.Unlock()
@@ -138,14 +138,14 @@ func (s *memberSession) frame(cn *conn, f wire.Frame, own *buffer) error {
 			return err
 		}
 		return s.p.kind.onOwnership(s, o)
-	case f.Op == wire.OpSettings && m.ask.Config.Kind == wire.KindQueue:
+	case f.Op == wire.OpSettings && m.request.Config.Kind == wire.KindQueue:
 		var settings wire.Settings
 		if err := settings.Decode(f.Body); err != nil || !s.live {
 			return err
 		}
 		s.p.kind.(*queuePart).adoptLocked(settings)
 		return nil
-	case f.Op == wire.OpClaimed && m.ask.Config.Kind == wire.KindQueue:
+	case f.Op == wire.OpClaimed && m.request.Config.Kind == wire.KindQueue:
 		var claimed wire.Claimed
 		if err := claimed.Decode(f.Body); err != nil || !s.live {
 			return err
@@ -180,7 +180,7 @@ func (s *memberSession) frame(cn *conn, f wire.Frame, own *buffer) error {
 
 // recordsOp returns the op of the frames that bring this member its records.
 func (m *member) recordsOp() wire.Op {
-	if m.ask.Config.Kind == wire.KindPositions {
+	if m.request.Config.Kind == wire.KindPositions {
 		return wire.OpRecords
 	}
 	return wire.OpDeliver
@@ -233,7 +233,7 @@ func (s *memberSession) noteRunsLocked(d *delivered) {
 		rest = more
 	}
 	s.end = max(s.end, d.header.Next)
-	s.p.valid = max(s.p.valid, uint64(s.newest))
+	s.p.storedBy = max(s.p.storedBy, uint64(s.newest))
 }
 
 // consumedLocked sends a CONSUMED: a commit, or the outcome for records of a queue.

@@ -8,9 +8,9 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// remakeAttempts is how often the client looks for another stream for the records of a deleted one. This takes about
+// findStreamAttempts is how often the client looks for another stream for the records of a deleted one. This takes about
 // three seconds, because applications that recreate a stream delete it first.
-const remakeAttempts = 8
+const findStreamAttempts = 8
 
 // streamGoneLocked ends the producer because its stream was deleted. Records that may be stored
 // there fail with err. All others were refused or never sent, and move to the stream that
@@ -131,7 +131,7 @@ func (m *move) recordLocked(b *batch, index uint32, msg *Message, t *terms) bool
 			m.to[msg.Subject] = to
 		case to.err != nil:
 			err = to.err
-		case t != nil && t.alone():
+		case t != nil && t.needsOwnBatch():
 			err = unknownStream("stream %s was deleted", m.p.stream.name) // the condition was meant for that stream
 		case b.placed && !to.stream.takesPlacementsOf(m.p.stream):
 			err = unknownStream("stream %s was deleted", m.p.stream.name) // so was the partition number
@@ -200,10 +200,10 @@ func (m *move) find(subject string, before *stream) (to destination) {
 		}
 	}
 	for ; ; m.attempts++ {
-		last := m.attempts >= remakeAttempts
+		lastAttempt := m.attempts >= findStreamAttempts
 		to = destination{stream: c.topology.capturing(subject)}
 		if to.stream == nil {
-			to.stream, to.err = c.askStreamOf(c.ctx, subject, last)
+			to.stream, to.err = c.askStreamOf(c.ctx, subject, lastAttempt)
 		}
 		// If it is the deleted stream again, either the node does not know yet, or somebody has undeleted the stream.
 		stillListed := to.err == nil && to.stream.id == m.p.stream.id && m.attempts == 0
@@ -211,7 +211,7 @@ func (m *move) find(subject string, before *stream) (to destination) {
 		if c.ctx.Err() != nil {
 			return destination{err: ErrClosed}
 		}
-		if !again || last {
+		if !again || lastAttempt {
 			return to
 		}
 		_ = c.sleep(c.ctx, m.attempts, 0) // ends early only if the client is closed

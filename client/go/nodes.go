@@ -20,7 +20,7 @@ const nodeTimeout = time.Second
 // supervise is the goroutine that replaces the main connection whenever it is lost, and reports the state changes.
 func (c *Client) supervise() {
 	state := Connected
-	soon := 0 // how many connections in a row ended soon after they began
+	shortLived := 0 // how many connections in a row ended soon after they began
 	for {
 		c.reportState(state, nil)
 		began := time.Now()
@@ -31,20 +31,20 @@ func (c *Client) supervise() {
 		err := cn.reason()
 		c.cfg.logger.Warn("connection lost", "address", cn.address, "error", err)
 		if errors.Is(err, ErrAuth) && c.security.tokens.Renews() {
-			c.unaccepted.Store(&err)
+			c.tokenRefusal.Store(&err)
 		}
 		c.reportState(Disconnected, err)
 		if errors.Is(err, ErrAuth) {
 			c.awaitRefusals()
 		}
 		if time.Since(began) > c.cfg.backoffMax {
-			soon = 0
+			shortLived = 0
 		}
-		cn = c.reconnect(cn.address, errors.Is(err, errGoaway), soon)
+		cn = c.reconnect(cn.address, errors.Is(err, errGoaway), shortLived)
 		if cn == nil {
 			return
 		}
-		soon++
+		shortLived++
 		c.cfg.logger.Info("connected again", "address", cn.address)
 		state = Reconnected
 	}
@@ -58,7 +58,7 @@ func (c *Client) serveLocked(cn *conn) *conn {
 	e := c.endpointLocked(cn.address)
 	if e.node != 0 && e.node != node && !e.balanced {
 		e.balanced = true
-		e.probed = time.Time{}
+		e.probeAllowedAt = time.Time{}
 	}
 	e.node = node
 	if old := c.conns[node]; old != nil && !old.retired.Load() {
@@ -104,10 +104,10 @@ func (c *Client) useLocked(cn *conn) {
 		Software:   w.Server,
 		BatchLimit: batchLimit(w),
 	}
-	c.limit.Store(int64(c.lastServer.BatchLimit))
+	c.batchLimit.Store(int64(c.lastServer.BatchLimit))
 	c.lastMain = cn
 	c.goawayAddress = ""
-	c.unaccepted.Store(nil)
+	c.tokenRefusal.Store(nil)
 	if !cn.isRemoved && c.current == nil {
 		c.current = cn
 		c.lockedOut = nil
@@ -119,8 +119,8 @@ func batchLimit(w *wire.Welcome) int { return int(min(w.BatchLimit, wire.MaxBatc
 
 // candidates returns the addresses at which the client may find the cluster: those given to Connect, and the advertised
 // addresses of all other nodes. Each client has its own order, so that clients spread over the nodes. The list is rotated
-// so that left, the address of the lost connection, comes last. An address from GOAWAY comes first.
-func (c *Client) candidates(left string) []string {
+// so that lostAddress, that of the previous connection, comes last. An address from GOAWAY comes first.
+func (c *Client) candidates(lostAddress string) []string {
 	nodes := c.topology.addresses()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -138,7 +138,7 @@ func (c *Client) candidates(left string) []string {
 	slices.SortFunc(list, func(a, b string) int {
 		return cmp.Compare(maphash.String(c.seed, a), maphash.String(c.seed, b))
 	})
-	at := slices.Index(list, left) + 1
+	at := slices.Index(list, lostAddress) + 1
 	list = append(list[at:len(list):len(list)], list[:at]...)
 	if c.goawayAddress != "" {
 		list = append([]string{c.goawayAddress}, list...)
@@ -146,18 +146,18 @@ func (c *Client) candidates(left string) []string {
 	return list
 }
 
-// reconnect finds a new main connection after the one to the address left was lost, or its node sent GOAWAY (goaway).
-// It uses an existing connection to another node if there is one, and otherwise tries all candidates in turn. It returns
-// nil if the client was closed.
+// reconnect finds a new main connection. The previous one, to lostAddress, was lost, or its node sent GOAWAY (goaway).
+// reconnect uses an existing connection to another node if there is one, and otherwise tries all candidates in turn. It
+// returns nil if the client was closed.
 //
-// soon counts the connections in a row that ended soon after they began. Each time that this has happened once for every
-// candidate, reconnect first backs off.
-func (c *Client) reconnect(left string, goaway bool, soon int) *conn {
-	unsteady := goaway || soon > 0
-	if n := len(c.candidates(left)); (soon+1)%n == 0 && unsteady {
-		round := (soon + 1) / n
+// shortLived counts the connections in a row that ended soon after they began. Each time that this has happened once
+// for every candidate, reconnect first backs off.
+func (c *Client) reconnect(lostAddress string, goaway bool, shortLived int) *conn {
+	unsteady := goaway || shortLived > 0
+	if n := len(c.candidates(lostAddress)); (shortLived+1)%n == 0 && unsteady {
+		round := (shortLived + 1) / n
 		if goaway && round == 1 {
-			c.cfg.logger.Info("there is no other node: waiting until this one is back", "address", left)
+			c.cfg.logger.Info("there is no other node: waiting until this one is back", "address", lostAddress)
 		}
 		if c.sleep(c.ctx, round-1, 0) != nil {
 			return nil
@@ -166,9 +166,9 @@ func (c *Client) reconnect(left string, goaway bool, soon int) *conn {
 	warned := false
 	notBefore := make(map[string]time.Time) // by address: the end of the RetryAfter of a refusal
 	for round := 0; c.ctx.Err() == nil; round++ {
-		targets := c.candidates(left)
-		var refused error // by a node that does not accept the client's certificate or token
-		forToken := false // an attempt has waited for a token, or may have
+		targets := c.candidates(lostAddress)
+		var refused error     // by a node that does not accept the client's certificate or token
+		tokenInDoubt := false // an attempt has waited for a token, or may have
 		for _, a := range targets {
 			if cn := c.useExisting(); cn != nil {
 				return cn
@@ -190,27 +190,27 @@ func (c *Client) reconnect(left string, goaway bool, soon int) *conn {
 				return cn
 			}
 			level := slog.LevelDebug
-			refusal, said := errors.AsType[*Error](err)
-			passes := said && refusal.Retriable
-			if passes {
+			refusal, isRefusal := errors.AsType[*Error](err)
+			temporary := isRefusal && refusal.Retriable
+			if temporary {
 				notBefore[a] = time.Now().Add(refusal.RetryAfter)
 			}
-			waitsForToken := passes && refusal.Code == wire.CodeAuth
-			mayLast := !passes || waitsForToken
-			if said && mayLast && !warned {
+			waitsForToken := temporary && refusal.Code == wire.CodeAuth
+			mayLast := !temporary || waitsForToken
+			if isRefusal && mayLast && !warned {
 				level = slog.LevelWarn
 				warned = true
 			}
 			c.cfg.logger.Log(c.ctx, level, "no connection", "address", a, "error", err)
-			forToken = forToken || errors.Is(err, ErrAuth) || errors.Is(err, context.DeadlineExceeded)
+			tokenInDoubt = tokenInDoubt || errors.Is(err, ErrAuth) || errors.Is(err, context.DeadlineExceeded)
 			if waitsForToken {
-				c.unaccepted.Store(&err)
+				c.tokenRefusal.Store(&err)
 			} else if errors.Is(err, ErrAuth) || errors.Is(err, ErrDenied) {
 				refused = err
 			}
 		}
-		if !forToken { // the nodes are down, and the token may be good by now
-			c.unaccepted.Store(nil)
+		if !tokenInDoubt { // the nodes are down, and the token may be good by now
+			c.tokenRefusal.Store(nil)
 		}
 		pause := time.Duration(0)
 		if refused != nil {

@@ -290,7 +290,7 @@ func (w windowOption) subscribe(c *subscribeConfig) {
 
 func (w windowOption) consumer(c *consumeConfig) {
 	c.window = int(w)
-	c.fixed = true
+	c.fixedWindow = true
 }
 
 func (w windowOption) queue(c *consumeConfig) { w.consumer(c) }

@@ -26,7 +26,7 @@ const (
 type outbox struct {
 	nc     net.Conn
 	raw    syscall.RawConn // nil if nc is not a plain socket; the writer goroutine then writes everything
-	vector io.Writer       // nc, to write several slices at once
+	vector io.Writer       // for net.Buffers.WriteTo: nc if it is a plain socket, which uses writev; otherwise a wrapper
 	secure *secureConn     // nc, if it uses TLS
 
 	mu      sync.Mutex
@@ -44,7 +44,7 @@ type outbox struct {
 	unwritten []byte // what writeNow could not write
 	scratch   []byte
 	slices    net.Buffers
-	try       func(fd uintptr) bool // tries once to write tryFrom
+	try       func(fd uintptr) bool // writes tryFrom once, and stores the result in tryN and tryErr
 	tryFrom   []byte
 	tryN      int
 	tryErr    error

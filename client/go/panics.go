@@ -37,17 +37,17 @@ func (q *Queue) failFetched() {
 	}
 }
 
-// notePanic calls m.crashed if this goroutine runs deferred calls because of a panic. It looks at the stack, because
+// notePanic calls m.onPanic if this goroutine runs deferred calls because of a panic. It looks at the stack, because
 // recover would end the panic.
 func (m *member) notePanic() {
 	var stack [32]uintptr
 	frames := runtime.CallersFrames(stack[:runtime.Callers(0, stack[:])])
-	more := m.crashed != nil
+	more := m.onPanic != nil
 	for more {
 		var f runtime.Frame
 		f, more = frames.Next()
 		if f.Function == "runtime.gopanic" {
-			m.crashed()
+			m.onPanic()
 			return
 		}
 	}

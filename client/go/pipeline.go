@@ -11,9 +11,9 @@ import (
 // open batch early, at intervals of a fraction of the round trip.
 
 const (
-	// earlyBatches is the most early batches in one round trip. Compression needs larger batches, and so gets fewer.
-	earlyBatches           = 32
-	earlyCompressedBatches = 4
+	// maxEarlyBatches is the most early batches in one round trip. Compression needs larger batches, and so gets fewer.
+	maxEarlyBatches           = 32
+	maxEarlyCompressedBatches = 4
 	// minEarlyGap is the shortest interval between early batches, which limits their CPU cost.
 	minEarlyGap = 250 * time.Microsecond
 	// busyRoundTrips: if an ack takes more round trips than this, CPU, disk or bandwidth dominate, not the distance.
@@ -55,18 +55,18 @@ func (pl *pipeline) acked(cn *conn, b *batch) {
 	}
 }
 
-// earlyLocked reports whether the open batch leaves now, although others are in flight. If it may leave a moment later,
+// maySendEarlyLocked reports whether the open batch leaves now, although others are in flight. If it may leave a moment later,
 // a timer sends it.
-func (p *producer) earlyLocked(cn *conn) bool {
+func (p *producer) maySendEarlyLocked(cn *conn) bool {
 	pl := &p.pipeline
 	network := pl.network(cn)
 	waitsForNetwork := network > 0 && pl.latency <= busyRoundTrips*network
-	if !waitsForNetwork || pl.armed || p.inFlight >= 2*earlyBatches {
+	if !waitsForNetwork || pl.armed || p.inFlight >= 2*maxEarlyBatches {
 		return false
 	}
-	gap := network / earlyBatches
+	gap := network / maxEarlyBatches
 	if p.c.cfg.compress || p.open.compress {
-		gap = network / earlyCompressedBatches
+		gap = network / maxEarlyCompressedBatches
 	}
 	wait := max(gap, minEarlyGap) - time.Since(pl.lastSent)
 	if wait <= 0 {
@@ -81,7 +81,7 @@ func (p *producer) earlyLocked(cn *conn) bool {
 	return false
 }
 
-// endGap runs when the timer of earlyLocked fires, and sends the open batch if it may leave now.
+// endGap runs when the timer of maySendEarlyLocked fires, and sends the open batch if it may leave now.
 func (p *producer) endGap() {
 	p.mu.Lock()
 	p.pipeline.armed = false
@@ -103,11 +103,11 @@ func (p *producer) setDistance(s *session, replication time.Duration) {
 }
 
 // roundTrip returns the shortest time in which the node has answered. Load adds to most answers, but hardly to all.
-func (cn *conn) roundTrip() time.Duration { return time.Duration(cn.shortest.Load()) }
+func (cn *conn) roundTrip() time.Duration { return time.Duration(cn.minRoundTrip.Load()) }
 
 // noteRoundTrip records how long an answer took, if it is the fastest so far. Only the reader goroutine calls it.
 func (cn *conn) noteRoundTrip(d time.Duration) {
 	if d >= 0 && d < cn.roundTrip() {
-		cn.shortest.Store(int64(d))
+		cn.minRoundTrip.Store(int64(d))
 	}
 }

@@ -42,7 +42,7 @@ func (c *Client) placed(ctx context.Context, st *stream, m *Message, t *terms) (
 		}
 	}
 	producers := *st.producers.Load()
-	conditional := t != nil && t.alone()
+	conditional := t != nil && t.needsOwnBatch()
 	needsOnePartition := len(m.Key) > 0 || conditional
 	n := uint32(len(producers))
 	switch {

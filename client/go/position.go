@@ -53,7 +53,7 @@ func (p Position) checksum(filter string) uint32 {
 }
 
 // FirstUnread checks a saved offset of a partition against a restore from an older copy. The application has had all
-// records before that offset that match filter, and none of them was stored after valid. FirstUnread returns the offset
+// records before that offset that match filter, and none of them was stored after the time valid. FirstUnread returns the offset
 // if that still holds. Otherwise it returns a lower one, at which the application skips nothing. FromPositions does
 // this by itself.
 //
@@ -72,13 +72,13 @@ func (c *Client) FirstUnread(
 		max(valid.UnixMilli(), 0))
 }
 
-// firstUnread returns the offset of the first matching record that was stored after valid, in Unix ms, or the end of the
-// partition. It returns p.Offset at most.
-func (c *Client) firstUnread(ctx context.Context, st *stream, filter string, p *Position, valid int64) (uint64, error) {
+// firstUnread returns the offset of the first matching record that was stored after afterMs (Unix ms), or the end of
+// the partition. It returns p.Offset at most.
+func (c *Client) firstUnread(ctx context.Context, st *stream, filter string, p *Position, afterMs int64) (uint64, error) {
 	q := wire.Fetch{
 		Stream:    st.id,
 		Partition: p.Partition,
-		Start:     wire.Start{From: wire.FromTime, Value: uint64(valid + 1)},
+		Start:     wire.Start{From: wire.FromTime, Value: uint64(afterMs + 1)},
 		MaxBytes:  1,
 		Filter:    filter,
 	}
@@ -151,14 +151,14 @@ func unreadableUntil(err error) (offset uint64, ok bool) {
 	return 0, false
 }
 
-// slowCheck is after how long the client logs that it waits for a partition.
-const slowCheck = 5 * time.Second
+// slowCheckWarning is after how long the client logs that it waits for a partition.
+const slowCheckWarning = 5 * time.Second
 
 // checkPosition returns ErrOtherRecords if p is stale in st, which has the name of its stream. Otherwise it makes p a
 // position of st, unless that is a new stream. It waits for an answer until ctx ends.
 func (c *Client) checkPosition(ctx context.Context, st *stream, filter string, p *Position) error {
 	id := PartitionID{p.Stream, p.Partition}
-	defer time.AfterFunc(slowCheck, func() {
+	defer time.AfterFunc(slowCheckWarning, func() {
 		c.cfg.logger.Warn("a subscription waits for a partition, to check its position", "partition", id)
 	}).Stop()
 	created := st.created.Load()
@@ -197,24 +197,28 @@ func (c *Client) checkPosition(ctx context.Context, st *stream, filter string, p
 }
 
 // times returns the times to check the position against, the most exact one first. If a matching record before p was
-// stored after one of them, p is stale. created is the creation time of the stream as it is now.
+// stored after one of them, p is stale. created is the creation time of the stream as it is now, and seen says what it
+// has at p.Seen.
+//
+// The candidates are the time of the last record that the application had (SeenTime), the moment before this copy of
+// the stream or the earlier one was created, and the time up to which the reader found no match (PassedTime).
 func (p *Position) times(filter string, created int64, seen seenState) (valid []int64) {
 	if p.SeenTime == 0 && p.Checksum&hadSeen != 0 { // the application has cleared it, as after ErrOtherRecords
 		return nil
 	}
 	// An application that has moved the offset or changed its filter has passed records on purpose. Without a checksum,
 	// only its last record can show that.
-	showsEdits := p.Checksum != 0 || seen == seenSame
-	edited := showsEdits && p.Checksum != p.checksum(filter)
-	showsCopies := p.StreamCreated != 0 || created > p.SeenTime
-	otherCopy := showsCopies && p.StreamCreated != created
+	canDetectEdit := p.Checksum != 0 || seen == seenSame
+	edited := canDetectEdit && p.Checksum != p.checksum(filter)
+	canDetectCopy := p.StreamCreated != 0 || created > p.SeenTime
+	otherCopy := canDetectCopy && p.StreamCreated != created
 	onPurpose := edited && !otherCopy && seen != seenOther
 	if p.SeenTime != 0 && !onPurpose {
 		valid = append(valid, p.SeenTime)
 	}
 	// The reader may have kept reading one copy while the other stored its own records, so a late time proves nothing.
-	mayHaveStayed := seen == seenNone && otherCopy && p.StreamCreated != 0
-	if seen == seenOther || mayHaveStayed {
+	mayHaveReadOldCopy := seen == seenNone && otherCopy && p.StreamCreated != 0
+	if seen == seenOther || mayHaveReadOldCopy {
 		valid = append(valid, max(created, p.StreamCreated)-1)
 	} else if p.PassedTime != 0 && p.Checksum == p.checksum(filter) {
 		valid = append(valid, p.PassedTime)

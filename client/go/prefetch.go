@@ -7,8 +7,12 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// allowance is the part of a member's prefetch budget that one node may use. The node divides it among its partitions,
-// because only it knows which have records. member.mu guards it.
+// allowance is the part of a member's prefetch budget (its window) that one node may use. The node divides it among its
+// partitions, because only it knows which have records. member.mu guards it.
+//
+// The node may send granted bytes ahead. The client returns them as credit when the application has processed them. An
+// allowance starts small, and grows in two stages while the application reads: up to the node's share of the window
+// (growLocked), and then by doubling, if a long round trip limits the throughput (widenLocked).
 type allowance struct {
 	m        *member
 	cn       *conn
@@ -17,9 +21,9 @@ type allowance struct {
 	doubled  int              // how often it has grown beyond its part of the budget, for a distant node
 	gauge    link.Gauge       // detects whether the round trip limits the throughput
 
-	uncredited int64            // processed bytes for which the node has got no new credit yet
-	owing      []*memberSession // the sessions that have such bytes
-	parked     int64            // bytes in memberSession.parked
+	uncredited     int64            // processed bytes for which the node has got no new credit yet
+	awaitingCredit []*memberSession // the sessions that have such bytes
+	parked         int64            // bytes in memberSession.parked
 
 	asked  int // with OnDemand: records that the node may still send
 	unused int // with OnDemand: frames that have come since the application last took a record of this node
@@ -27,7 +31,9 @@ type allowance struct {
 
 // maxGrantLocked returns the size up to which granted may grow: this node's share of the member's window.
 func (a *allowance) maxGrantLocked() int64 {
-	return max(a.m.window/int64(max(len(a.m.parts), 1))*int64(len(a.sessions)), firstCredit) << a.doubled
+	perPartition := a.m.window / int64(max(len(a.m.parts), 1))
+	share := max(perPartition*int64(len(a.sessions)), firstCredit)
+	return share << a.doubled
 }
 
 // sendLocked sends a CREDIT that concerns all sessions.
@@ -86,7 +92,7 @@ func (s *memberSession) leaveAllowanceLocked() {
 	a := s.allowance
 	a.uncredited -= s.uncredited
 	a.sessions = without(a.sessions, s)
-	a.owing = without(a.owing, s)
+	a.awaitingCredit = without(a.awaitingCredit, s)
 	if len(a.sessions) == 0 {
 		a.m.allowances = without(a.m.allowances, a)
 		a.cn.releaseCredit(a.granted)
@@ -110,7 +116,7 @@ func (s *memberSession) creditLocked(size int64) {
 	}
 	a := s.allowance
 	if s.uncredited == 0 {
-		a.owing = append(a.owing, s)
+		a.awaitingCredit = append(a.awaitingCredit, s)
 	}
 	s.uncredited += size
 	a.uncredited += size
@@ -127,12 +133,12 @@ func (s *memberSession) creditLocked(size int64) {
 	if a.granted != before {
 		a.sendLocked(wire.Credit{Budget: uint64(a.granted)})
 	}
-	for _, s := range a.owing {
+	for _, s := range a.awaitingCredit {
 		a.cn.out.add(wire.Credit{Bytes: uint64(s.uncredited)}.AppendTo(nil, s.corr))
 		s.uncredited = 0
 	}
-	clear(a.owing)
-	a.owing = a.owing[:0]
+	clear(a.awaitingCredit)
+	a.awaitingCredit = a.awaitingCredit[:0]
 	a.uncredited = 0
 	a.cn.out.writeSoon()
 }
@@ -140,7 +146,11 @@ func (s *memberSession) creditLocked(size int64) {
 // widenLocked doubles a full-grown allowance if the round trip limits the member, and reports whether it did.
 func (a *allowance) widenLocked(processed int64) bool {
 	limits := a.granted >= a.maxGrantLocked() && a.gauge.Limits(processed, a.granted, a.cn.roundTrip())
-	if !limits || !a.cn.widen(a.granted, 2*a.granted*int64(len(a.m.parts))/int64(len(a.sessions)), a.m.room) {
+	if !limits {
+		return false
+	}
+	newWindow := 2 * a.granted * int64(len(a.m.parts)) / int64(len(a.sessions)) // if all nodes had as much
+	if !a.cn.widen(a.granted, newWindow, a.m.room) {
 		return false
 	}
 	a.granted *= 2
@@ -153,7 +163,8 @@ func (a *allowance) growLocked(step int64) {
 	cn := a.cn
 	cn.mu.Lock()
 	defer cn.mu.Unlock()
-	more := max(0, min(step, a.maxGrantLocked()-a.granted, int64(min(cn.welcome.CreditLimit, 1<<62))-cn.credit))
+	connectionRoom := int64(min(cn.welcome.CreditLimit, 1<<62)) - cn.credit
+	more := max(0, min(step, a.maxGrantLocked()-a.granted, connectionRoom))
 	cn.credit += more
 	a.granted += more
 }

@@ -23,7 +23,7 @@ type producer struct {
 	c         *Client
 	stream    *stream
 	partition uint32
-	share     share
+	share     share // its part of the client's budget
 
 	// These change under mu.
 	stall    atomic.Pointer[stall]   // nil: the partition takes records, as far as the producer knows
@@ -49,19 +49,19 @@ type producer struct {
 	began     int64 // clock at the first record of the open batch
 	clockSkip int   // how many more records of this batch use clock
 
-	session      *session // nil while it is being opened, or not needed yet
-	opening      bool     // openSession runs
-	inFlight     int      // batches sent and not answered
-	bytes        int      // size of the batches in flight
-	waitsForRoom bool     // this producer is in conn.waiting
-	announced    announcement
+	session      *session     // nil while it is being opened, or not needed yet
+	opening      bool         // openSession runs
+	inFlight     int          // batches sent and not answered
+	bytes        int          // size of the batches in flight
+	waitsForRoom bool         // this producer is in conn.waiting
+	announced    announcement // the large batch that waits for the node's permission (large.go)
 	identity     identity
 	next         uint64 // sequence of the next record
 	expected     uint64 // sequence that the partition expects after the last ack
 	epoch        uint64 // leader epoch of the last ack
 	created      int64  // of the stream to which epoch refers
-	follows      uint64 // sequence after the last batch that was sent; after a pause, like expected
-	gaps         bool   // some sequences were given up, so a batch may begin above follows
+	sentEnd      uint64 // sequence after the last batch that was sent; after a pause, like expected
+	gaps         bool   // some sequences were given up, so a batch may begin above sentEnd
 
 	ids map[wire.ID]struct{} // those of the open batch, if it has conditions
 
@@ -100,8 +100,8 @@ func (p *producer) append(m *Message, t *terms, cost int64, from *link.Publisher
 		return err
 	}
 	headers := p.headersOf(m)
-	doubtful := p.delayMayBeRefused(headers)
-	if doubtful && p.building() {
+	mayBeRefused := p.delayMayBeRefused(headers)
+	if mayBeRefused && p.building() {
 		p.sealLocked()
 	}
 	err = wire.ErrFull
@@ -144,22 +144,22 @@ func (p *producer) append(m *Message, t *terms, cost int64, from *link.Publisher
 	}
 	count := p.builder.Count()
 	atLimit := count >= p.c.cfg.maxBatchRecords || p.builder.Size() >= p.c.cfg.maxBatchBytes
-	if atLimit || b.full(count) || doubtful {
+	if atLimit || b.full(count) || mayBeRefused {
 		p.sealLocked()
 	}
 	var out *outbox
-	alone := false
+	wasIdle := false // nothing was in flight on the connection
 	if s := p.session; s != nil {
 		before := s.cn.unacked.Load()
 		if p.sendLocked() {
 			out = &s.cn.out
-			alone = before == 0
+			wasIdle = before == 0
 		}
 	}
 	p.mu.Unlock()
 	switch {
 	case out == nil:
-	case alone || w != nil:
+	case wasIdle || w != nil:
 		out.writeNow() // a caller may be waiting for this frame
 	default:
 		out.writeSoon() // so that records published meanwhile go out together
@@ -219,15 +219,15 @@ func (p *producer) beginLocked(cost int) {
 		p.open.began = time.Now()
 	}
 	limit := p.c.cfg.maxBatchBytes
-	most := int(p.c.limit.Load())
-	if cost+framing > limit { // a large record gets a batch of its own
-		limit = most
+	nodeLimit := int(p.c.batchLimit.Load())
+	if cost+framingBytes > limit { // a large record gets a batch of its own
+		limit = nodeLimit
 	}
 	// A reused buffer that is too small would grow several times.
 	if cap(p.open.buf) < max(wire.HeaderBytes, min(p.lastBytes, limit)) {
 		p.open.buf = make([]byte, wire.HeaderBytes, max(512, p.lastBytes+p.lastBytes/8))
 	}
-	p.builder.Reset(p.open.buf[:wire.HeaderBytes], min(limit, most))
+	p.builder.Reset(p.open.buf[:wire.HeaderBytes], min(limit, nodeLimit))
 }
 
 // sealLocked finishes the open batch and adds it to the queue.
@@ -269,17 +269,17 @@ func (p *producer) sendLocked() (queued bool) {
 	if s == nil || held || s.cn.retired.Load() {
 		return false
 	}
-	most := min(p.c.cfg.inFlightBatches, max(1, int(s.cn.welcome.InFlightBatches)))
+	maxBatches := min(p.c.cfg.inFlightBatches, max(1, int(s.cn.welcome.InFlightBatches)))
 	if p.throttled > 0 { // the node would refuse the further batches too
-		most = 1
+		maxBatches = 1
 	}
 	for p.announced.batch == nil {
 		if p.sent == p.queue.len() {
-			if !p.building() || p.inFlight >= most {
+			if !p.building() || p.inFlight >= maxBatches {
 				return queued
 			}
 			mayCollect := p.inFlight > 0 && p.open.number > p.flushTo
-			if mayCollect && !p.overdue() && !p.earlyLocked(s.cn) {
+			if mayCollect && !p.overdue() && !p.maySendEarlyLocked(s.cn) {
 				return queued
 			}
 			p.sealLocked()
@@ -289,20 +289,20 @@ func (p *producer) sendLocked() (queued bool) {
 			p.sent++
 			continue
 		}
-		if p.inFlight >= most {
+		if p.inFlight >= maxBatches {
 			return queued
 		}
 		if !b.wasSent {
 			p.prepareLocked(b)
 		}
 		conditions := p.conditionsLocked(b)
-		b.extra = len(conditions)
+		b.conditionBytes = len(conditions)
 		if !s.cn.admit(p, b.inFlightBytes()) {
 			p.waitsForRoom = true
 			return queued
 		}
-		if n := int64(b.size()); n > s.cn.largest.Load() {
-			s.cn.largest.Store(n)
+		if n := int64(b.size()); n > s.cn.largestBatch.Load() {
+			s.cn.largestBatch.Store(n)
 		}
 		if b.wasSent {
 			p.c.stats.retries.Add(1)
@@ -321,7 +321,7 @@ func (p *producer) sendLocked() (queued bool) {
 		} else {
 			s.cn.out.add(frame)
 		}
-		p.follows = b.first + uint64(b.count)
+		p.sentEnd = b.first + uint64(b.count)
 		p.sent++
 		p.inFlight++
 		p.bytes += b.inFlightBytes()

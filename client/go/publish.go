@@ -38,17 +38,17 @@ func (c *Client) publishAndWait(ctx context.Context, m *Message, t *terms) (Ack,
 
 // await waits for the answer to what was published with w. The caller must not use w afterwards.
 func (c *Client) await(ctx context.Context, w *waiter) (Ack, error) {
-	if answered, crowded := c.awaitAnswer(ctx, w); !answered {
+	if answered, noMemory := c.awaitAnswer(ctx, w); !answered {
 		takenBack := w.takeBack()
 		switch {
 		case w.reported == 0: // the answer came at the same moment. In the other cases, the producer still uses w
 			<-w.done
-		case takenBack && crowded != nil:
-			return Ack{}, crowded
+		case takenBack && noMemory != nil:
+			return Ack{}, noMemory
 		case takenBack:
 			return Ack{}, c.cause(ctx)
-		case crowded != nil:
-			return Ack{}, mayBeStored(crowded)
+		case noMemory != nil:
+			return Ack{}, mayBeStored(noMemory)
 		default:
 			return Ack{}, w.producer.Load().unknownOutcome(ctx)
 		}
@@ -62,8 +62,8 @@ func (c *Client) await(ctx context.Context, w *waiter) (Ack, error) {
 }
 
 // awaitAnswer waits for w.done until ctx ends. In a shared client, a waiting caller holds memory of the node. So if the
-// partition is stalled and memory is short, awaitAnswer gives up early, and returns the reason in crowded.
-func (c *Client) awaitAnswer(ctx context.Context, w *waiter) (answered bool, crowded *Error) {
+// partition is stalled and memory is short, awaitAnswer gives up early, and returns the reason in noMemory.
+func (c *Client) awaitAnswer(ctx context.Context, w *waiter) (answered bool, noMemory *Error) {
 	var check <-chan time.Time
 	from := c.publisherOf(ctx)
 	if from != nil {
@@ -76,7 +76,7 @@ func (c *Client) awaitAnswer(ctx context.Context, w *waiter) (answered bool, cro
 		case <-ctx.Done():
 			return false, nil
 		case <-check:
-			if p := w.producer.Load(); p.crowdedOut(from) {
+			if p := w.producer.Load(); p.mustStopWaiting(from) {
 				return false, p.noRoom()
 			}
 		}
@@ -121,7 +121,7 @@ func (c *Client) publish(ctx context.Context, m *Message, t *terms, w *waiter, d
 			return c.notTaken(ctx, 1, err)
 		}
 		left := t
-		if t != nil && t.in != nil {
+		if t != nil && t.target != nil {
 			p, left = t.place(p)
 		}
 		if err := p.reserve(ctx, from, cost, 1); err != nil {
@@ -167,9 +167,10 @@ func (st *stream) producer(subject string, key []byte) (*producer, error) {
 // cost returns how many bytes of the budget a record uses: an upper bound
 // of its space in the batch, plus its share of the batch's other bytes.
 func (c *Client) cost(m *Message) int64 {
-	n := len(m.Subject) + len(m.Key) + len(m.Value) + 24 + 1024/c.cfg.maxBatchRecords
+	const recordOverhead, headerOverhead, batchOverhead = 24, 8, 1024
+	n := len(m.Subject) + len(m.Key) + len(m.Value) + recordOverhead + batchOverhead/c.cfg.maxBatchRecords
 	for i := range m.Headers {
-		n += len(m.Headers[i].Name) + len(m.Headers[i].Value) + 8
+		n += len(m.Headers[i].Name) + len(m.Headers[i].Value) + headerOverhead
 	}
 	return int64(n)
 }
@@ -210,7 +211,7 @@ func (c *Client) flushAll(ctx context.Context) error {
 		again = c.moves.Load() != moves // records went to another producer, which may not have been flushed
 	}
 	mark := make(chan struct{})
-	c.callbacks.add(batchResult{mark: mark})
+	c.callbacks.add(batchResult{barrier: mark})
 	select {
 	case <-mark:
 	case <-c.closed:

@@ -397,7 +397,7 @@ func TestPublishAsyncWaitsForRoom(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	reason := errors.New("enough")
 	blocked := async(func() (int, error) { return 0, c.PublishAsync(ctx, message("y"), nil) })
-	for c.budget.queue.Load() == 0 {
+	for c.budget.waiterCount.Load() == 0 {
 		runtime.Gosched()
 	}
 	cancel(reason)
@@ -405,7 +405,7 @@ func TestPublishAsyncWaitsForRoom(t *testing.T) {
 		t.Fatal(r.err)
 	}
 	blocked = async(func() (int, error) { return 0, c.PublishAsync(t.Context(), message("z"), nil) })
-	for c.budget.queue.Load() == 0 {
+	for c.budget.waiterCount.Load() == 0 {
 		runtime.Gosched()
 	}
 	p.publish()

@@ -64,7 +64,9 @@ func (c *Client) publishAll(ctx context.Context, messages []Message, condition C
 		if ids[m.ID] {
 			return &Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("two messages have the ID %q", m.ID)}
 		}
-		ids[m.ID] = m.ID != ""
+		if m.ID != "" {
+			ids[m.ID] = true
+		}
 		c.addContextHeaders(ctx, m)
 		cost += c.cost(m)
 	}
@@ -164,7 +166,7 @@ func (p *producer) sealAllLocked(messages []Message, t terms, cost int64, from *
 			_, large := errors.AsType[*wire.TooLargeError](err)
 			largeAmongOthers := large && len(messages) > 1
 			if err == wire.ErrFull || largeAmongOthers {
-				err = &wire.TooLargeError{What: "batch", Size: uint64(cost), Limit: uint64(p.c.limit.Load())}
+				err = &wire.TooLargeError{What: "batch", Size: uint64(cost), Limit: uint64(p.c.batchLimit.Load())}
 			}
 			return publicError(err)
 		}

@@ -31,27 +31,27 @@ type Queue struct {
 	m           *member
 	maxInFlight int // MaxInFlight
 
-	taking  sync.Mutex // held while a goroutine takes a record; locked before member.mu
-	records deliveredRecords
-	open    bool   // records has a frame
-	flags   []bool // preallocated values for Delivery.answered, to save an allocation for each record
-	damage  damage
+	taking        sync.Mutex // held while a goroutine takes a record; locked before member.mu
+	records       deliveredRecords
+	open          bool   // records has a frame
+	answeredFlags []bool // preallocated values for Delivery.answered, to save an allocation for each record
+	damage        damage
 
 	onDemand bool
 
 	// Guarded by member.mu.
-	ackWait time.Duration // as a node has last told it
-	fetched []Delivery    // the last batch of Fetch
-	wanted  int           // with onDemand: how many records the application waits for
-	left    int           // with onDemand: how many records of the open frame the application has not taken
-	limit   int           // how many records of each partition the application may have at present
-	taken   int           // records that the application has taken since the time in since
-	since   time.Time
-	waiting int // goroutines that wait for a record
-	paused  bool
-	idle    bool        // the client has given records back, and the application has not asked for one since
-	late    int         // answers since the last Flush that the nodes refused, or that may not be stored
-	timer   *time.Timer // gives back records that wait too long; nil: there are none
+	ackWait            time.Duration // as a node has last told it
+	fetched            []Delivery    // the last batch of Fetch
+	wanted             int           // with onDemand: how many records the application waits for
+	unread             int           // with onDemand: how many records of the open frame the application has not taken
+	holdLimit          int           // how many records of each partition the application may have at present
+	taken              int           // records that the application has taken since the time in since
+	since              time.Time
+	waiting            int // goroutines that wait for a record
+	paused             bool
+	idle               bool        // the client has given records back, and the application has not asked for one since
+	unconfirmedAnswers int         // answers since the last Flush that the nodes refused, or that may not be stored
+	timer              *time.Timer // gives back records that wait too long; nil: there are none
 
 	favored *allowance // with onDemand: only this node is asked at present; see favorLocked
 }
@@ -62,15 +62,16 @@ type queuePart struct {
 	q               *Queue
 	held            int        // records that the application has and has not answered
 	done            spans      // acknowledged by the application, not sent yet
-	gathered        int        // number of records in done
+	doneCount       int        // number of records in done
 	unsettled       []answer   // the CONSUMED frames that the node has not confirmed (settled) yet
 	answered        uint64     // how many CONSUMED of this session are settled
 	lostAcks        []lostAcks // unconfirmed acks of earlier sessions
 	unconfirmedAcks spans      // acked or rejected since the last Flush, and not known to be stored
-	// Records with a key that the application has acknowledged in this session: the latest ones, and those before.
-	acked   [2]spans
-	limited bool // the queue has MaxDeliveries, so the node must learn of each record that the application begins
-	keyed   bool // the application has got a record with a key
+	// Records with a key that the application has acknowledged in this session. When acked[0] is full, it replaces
+	// acked[1], which bounds the memory.
+	acked            [2]spans
+	hasMaxDeliveries bool // the queue has MaxDeliveries, so the node must learn of each record that the application begins
+	keyed            bool // the application has got a record with a key
 
 	claims
 }
@@ -102,16 +103,16 @@ func (c *Client) Queue(ctx context.Context, name, filter string, opts ...QueueOp
 		m:           m,
 		maxInFlight: cfg.maxInFlight,
 		ackWait:     cmp.Or(cfg.settings.AckWait, defaultAckWait),
-		limit:       1,
+		holdLimit:   1,
 		onDemand:    cfg.onDemand,
 	}
 	if q.onDemand {
-		q.limit = q.maxInFlight
+		q.holdLimit = q.maxInFlight
 	}
 	m.newPart = func(p *memberPart) partKind { return &queuePart{memberPart: p, q: q} }
 	m.flushLocked = q.flushLocked
-	m.crashed = q.failFetched
-	m.ask.Keep = cfg.settings.Unset() &^ cfg.given
+	m.onPanic = q.failFetched
+	m.request.Keep = cfg.settings.Unset() &^ cfg.given
 	if err := m.join(ctx, cfg.start); err != nil {
 		return nil, err
 	}
@@ -205,7 +206,7 @@ func (q *Queue) needMoreLocked() {
 	} else {
 		q.growLocked()
 		if q.idle {
-			q.setLimitLocked(q.limit)
+			q.setLimitLocked(q.holdLimit)
 		}
 	}
 }
@@ -223,11 +224,11 @@ func (q *Queue) take(d *Delivery, atOnce bool) (ok, begun bool, err error) {
 			s := q.records.d.session
 			p := s.p.kind.(*queuePart)
 			m.mu.Lock()
-			q.left--
+			q.unread--
 			switch {
 			case !got || !s.live: // what is left of a lost session is redelivered
 				q.open = false
-				q.left = 0
+				q.unread = 0
 				q.records.endLocked()
 			case p.isDoneLocked(&d.Record):
 				p.held++
@@ -245,11 +246,11 @@ func (q *Queue) take(d *Delivery, atOnce bool) (ok, begun bool, err error) {
 				if q.waiting > 0 {
 					m.signalLocked()
 				}
-				if len(q.flags) == 0 {
-					q.flags = make([]bool, 64)
+				if len(q.answeredFlags) == 0 {
+					q.answeredFlags = make([]bool, 64)
 				}
-				d.answered = &q.flags[0]
-				q.flags = q.flags[1:]
+				d.answered = &q.answeredFlags[0]
+				q.answeredFlags = q.answeredFlags[1:]
 				begun = atOnce && p.beginLocked(d, q.records.d.arrived)
 				m.mu.Unlock()
 				return true, begun, nil
@@ -263,7 +264,7 @@ func (q *Queue) take(d *Delivery, atOnce bool) (ok, begun bool, err error) {
 			return false, false, nil
 		}
 		next := m.takeLocked()
-		q.left = next.count
+		q.unread = next.count
 		m.mu.Unlock()
 		if next.err != nil {
 			return false, false, next.err
@@ -276,19 +277,19 @@ func (q *Queue) take(d *Delivery, atOnce bool) (ok, begun bool, err error) {
 // growLocked asks for more records at a time if the application was quick, or if it takes more records before it has
 // answered all.
 func (q *Queue) growLocked() {
-	more := q.taken >= q.limit && time.Since(q.since) < growWithin
+	more := q.taken >= q.holdLimit && time.Since(q.since) < growWithin
 	for _, p := range q.m.parts {
-		more = more || p.kind.(*queuePart).held >= q.limit
+		more = more || p.kind.(*queuePart).held >= q.holdLimit
 	}
-	if more && q.limit < q.maxInFlight {
-		q.setLimitLocked(min(2*q.limit, q.maxInFlight))
+	if more && q.holdLimit < q.maxInFlight {
+		q.setLimitLocked(min(2*q.holdLimit, q.maxInFlight))
 	}
 	q.taken = 0
 	q.since = time.Now()
 }
 
 func (q *Queue) setLimitLocked(n int) {
-	q.limit = n
+	q.holdLimit = n
 	q.idle = false
 	for _, s := range q.m.sessionsLocked() {
 		s.cn.out.add(wire.Credit{MaxInFlight: uint32(n)}.AppendTo(nil, s.corr))
@@ -315,8 +316,9 @@ func (q *Queue) returnOld() {
 	waits := func() bool { return len(m.queue) > 0 && m.queue[0].err == nil && m.queue[0].arrived.Before(before) }
 	open := q.open && q.records.d.arrived.Before(before)
 	if open || waits() {
-		if q.limit > 1 {
-			// First: it also says that the application is ready, and the returned records say that it is not.
+		if q.holdLimit > 1 {
+			// This must come first. The node takes a new limit as a sign that the worker is ready for records, and the
+			// returned records as a sign that it is not.
 			q.setLimitLocked(1)
 		}
 		q.idle = true
@@ -378,8 +380,8 @@ func (q *Queue) Flush(ctx context.Context) error {
 		p.unconfirmed = 0
 		p.kind.(*queuePart).unconfirmedAcks = nil
 	}
-	late := q.late
-	q.late = 0
+	late := q.unconfirmedAnswers
+	q.unconfirmedAnswers = 0
 	if late > 0 {
 		return &Error{
 			Code:    wire.CodeNotHeld,
@@ -429,18 +431,18 @@ func (p *queuePart) ackedLocked(offset uint64) {
 // collects, so that one frame can be about many records.
 func (p *queuePart) doneLocked(offset uint64) {
 	p.done.add(span{offset, offset + 1})
-	p.gathered++
+	p.doneCount++
 	s := p.session
 	if s == nil {
 		return
 	}
-	if s.sent == s.answered || 2*p.gathered >= p.q.limit {
+	if s.sent == s.answered || 2*p.doneCount >= p.q.holdLimit {
 		p.flushLocked()
 	}
 }
 
 func (p *queuePart) flushLocked() {
-	if p.gathered == 0 || p.session == nil || !p.session.ready {
+	if p.doneCount == 0 || p.session == nil || !p.session.ready {
 		return
 	}
 	p.addDoneLocked()
@@ -454,7 +456,7 @@ func (p *queuePart) addDoneLocked() {
 		p.session.addConsumedLocked(wire.Consumed{Offset: r.start, Count: r.end - r.start, Outcome: wire.OutcomeDone})
 	}
 	p.done = p.done[:0]
-	p.gathered = 0
+	p.doneCount = 0
 }
 
 // sendLocked sends an answer. The partition must have a session.
@@ -474,7 +476,7 @@ func (p *queuePart) failLocked(a answer) {
 func (p *queuePart) beginLocked(d *Delivery, since time.Time) (told bool) {
 	p.jobs.add(d, since, p.q.ackWait)
 	p.m.c.stats.received.Add(1)
-	if d.Deliveries <= 1 && !p.limited {
+	if d.Deliveries <= 1 && !p.hasMaxDeliveries {
 		return false
 	}
 	p.addDoneLocked() // if this record kills the application, those that it has acked must not count as failed
@@ -487,7 +489,7 @@ func (p *queuePart) completeConsume(q *wire.Consume) {
 	if q.Join == wire.JoinAgain {
 		q.Claims = p.claimLocked()
 	}
-	q.MaxInFlight = uint32(p.q.limit)
+	q.MaxInFlight = uint32(p.q.holdLimit)
 	if p.q.onDemand {
 		q.Credit = 0
 	}
@@ -496,7 +498,7 @@ func (p *queuePart) completeConsume(q *wire.Consume) {
 func (p *queuePart) onJoined(s *memberSession) {
 	s.tellPausedLocked(p.q.paused)
 	p.answered = 0
-	p.limited = false
+	p.hasMaxDeliveries = false
 	if p.q.paused {
 		s.allowance.askForLocked(0)
 	} else if p.q.onDemand {
@@ -511,7 +513,7 @@ func (p *queuePart) adoptLocked(s wire.Settings) {
 		q.timer.Reset(s.AckWait / 4)
 	}
 	q.ackWait = s.AckWait
-	p.limited = s.MaxDeliveries > 0
+	p.hasMaxDeliveries = s.MaxDeliveries > 0
 }
 
 func (p *queuePart) onRecords(s *memberSession, f wire.Frame) (*delivered, error) {
@@ -556,16 +558,16 @@ func (p *queuePart) onRefused(_ *memberSession, number uint64) {
 	a.refused = true
 	repeats := !p.keyed && p.ackedBeforeLocked(a.span, 0) // they have been counted
 	if !repeats && a.outcome != wire.OutcomeBegun {
-		p.lateLocked(*a, 1)
+		p.noteUnconfirmedLocked(*a, 1)
 	}
 }
 
 func (p *queuePart) willResend() bool { return len(p.pending) > 0 }
 
 func (p *queuePart) onSessionEnd(s *memberSession, fenced bool) {
-	p.away = p.away || s.ticketed
+	p.betweenLeaders = p.betweenLeaders || s.ticketed
 	p.newest = max(p.newest, s.newest)
-	if !p.away {
+	if !p.betweenLeaders {
 		p.dropClaimsLocked()
 	}
 	for _, a := range p.unsettled {
@@ -580,6 +582,6 @@ func (p *queuePart) onSessionEnd(s *memberSession, fenced bool) {
 	p.acked = [2]spans{}
 	p.done = nil
 	p.unsettled = nil
-	p.gathered = 0
+	p.doneCount = 0
 	p.held = 0
 }

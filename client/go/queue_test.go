@@ -56,7 +56,7 @@ func take(t *testing.T, q *Queue, n int) (all []Delivery) {
 func TestQueueAnswers(t *testing.T) {
 	_, q, p, corr := queue(t)
 	q.m.mu.Lock()
-	q.limit = 100
+	q.holdLimit = 100
 	q.m.mu.Unlock()
 	p.send(deliverFrame(corr, 1, 10, "0", "1", "2", "3", "4", "5", "6", "7"))
 	all := take(t, q, 8)

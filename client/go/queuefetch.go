@@ -98,7 +98,7 @@ func (b *jobBatch) poll(ctx context.Context, limit time.Duration) error {
 			before, asked := frames[s]
 			switch {
 			case s == nil || !s.ready:
-				open = open || time.Since(p.since) < pollTime // a partition that is down does not slow every call
+				open = open || time.Since(p.openBegan) < pollTime // a partition that is down does not slow every call
 			case !asked || before != s.frames:
 				frames[s] = s.frames
 				active = append(active, s)

@@ -26,14 +26,14 @@ const (
 
 // endpoint is what the client knows about an address. Client.mu guards it.
 type endpoint struct {
-	node     uint64    // the node that answered last; 0 if none has
-	balanced bool      // different nodes have answered, so it is probably a load balancer
-	last     *dialing  // the latest attempt; nil if there was none
-	probed   time.Time // the rate limit of probes: each probe moves this time forward
+	node           uint64    // the node that answered last; 0 if none has
+	balanced       bool      // different nodes have answered, so it is probably a load balancer
+	last           *dialing  // the latest attempt; nil if there was none
+	probeAllowedAt time.Time // the rate limit of probes: each probe moves it forward, and a burst may run it ahead of now
 }
 
-// leadsTo reports whether this node, and no other, has answered at the address.
-func (e *endpoint) leadsTo(node uint64) bool { return e.node == node && node != 0 && !e.balanced }
+// onlyReaches reports whether this node, and no other, has answered at the address.
+func (e *endpoint) onlyReaches(node uint64) bool { return e.node == node && node != 0 && !e.balanced }
 
 // dialing is an attempt to connect. Client.mu guards it until done is closed.
 type dialing struct {
@@ -98,7 +98,7 @@ func (c *Client) probe(first *dialing, burst bool) (running bool) {
 	for _, addr := range c.addresses {
 		owner, _ := c.topology.nodeAt(addr)
 		c.mu.Lock()
-		if e := c.endpointLocked(addr); !e.leadsTo(owner) { // a node's own address leads to no other one
+		if e := c.endpointLocked(addr); !e.onlyReaches(owner) { // a node's own address leads to no other one
 			if e.takeProbe(first.began, burst) {
 				c.dialLocked(addr)
 			}
@@ -114,21 +114,21 @@ func (c *Client) probe(first *dialing, burst bool) (running bool) {
 func (e *endpoint) takeProbe(began time.Time, burst bool) bool {
 	now := time.Now()
 	d := e.last
-	if e.probed.Before(now) {
-		e.probed = now
+	if e.probeAllowedAt.Before(now) {
+		e.probeAllowedAt = now
 	}
-	ahead := e.probed.Sub(now)
+	ahead := e.probeAllowedAt.Sub(now)
 	justDialed := d.running() && now.Sub(d.began) < probeAfter
 	rateLimited := ahead >= probeBurst || ahead > 0 && !burst
 	switch {
 	case justDialed, rateLimited:
 		return false
 	case e.balanced:
-		e.probed = e.probed.Add(probeBalancerEvery)
+		e.probeAllowedAt = e.probeAllowedAt.Add(probeBalancerEvery)
 	case d != nil && d.err != nil && !d.began.Before(began): // it has already failed in this search
 		return false
 	default:
-		e.probed = e.probed.Add(probeEvery)
+		e.probeAllowedAt = e.probeAllowedAt.Add(probeEvery)
 	}
 	return true
 }
@@ -199,7 +199,7 @@ func (c *Client) search(ctx context.Context, node uint64, addr string) (*conn, e
 		cn := c.conns[node]
 		result := *d
 		dialed := c.dialed
-		burst := !c.endpointLocked(addr).leadsTo(node) // otherwise the node is probably down
+		burst := !c.endpointLocked(addr).onlyReaches(node) // otherwise the node is probably down
 		c.mu.Unlock()
 		err := result.err
 		switch {
@@ -265,7 +265,7 @@ func (c *Client) addressOf(node uint64) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, a := range c.addresses {
-		if c.endpointLocked(a).leadsTo(node) {
+		if c.endpointLocked(a).onlyReaches(node) {
 			return a
 		}
 	}

@@ -241,7 +241,7 @@ func (p *consumerPart) expireLocked() {
 		return
 	}
 	var timer *time.Timer
-	timer = time.AfterFunc(p.m.ask.Session, func() {
+	timer = time.AfterFunc(p.m.request.Session, func() {
 		p.m.mu.Lock()
 		defer p.m.mu.Unlock()
 		if p.expiry == timer {

@@ -328,7 +328,7 @@ func TestDeletedStreamComesBack(t *testing.T) {
 				gone := unknown
 				gone.Bits = wire.ErrorEndsCorr
 				p.fail(p.next(wire.OpOpen).Corr, gone)
-				for range remakeAttempts + 1 {
+				for range findStreamAttempts + 1 {
 					p.fail(p.next(wire.OpMetadata).Corr, gone)
 				}
 				if got := wait(t, r); !errors.Is(got.err, ErrUnknownStream) || errors.Is(got.err, ErrUnknownOutcome) {

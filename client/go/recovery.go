@@ -8,13 +8,13 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// recovery collects what the answers to refused batches ask for. The producer acts
-// on it when nothing is in flight any more, and then sends the batches again.
+// recovery collects what the producer must do because the node has refused batches: wait, reconnect, or get a new
+// identity. The producer acts on it when nothing is in flight any more, and then sends the batches again.
 type recovery struct {
 	paused  bool   // send nothing
 	expired bool   // the producer needs a new identity
 	reopen  bool   // the producer needs a new session
-	limited bool   // the stream is at its rate limit. That is no stall: the partition takes the records in time
+	limited bool   // the stream is at its rate limit, which does not count as a stall (stall.go)
 	hint    string // address of the leader, if a node has named it
 	delay   time.Duration
 	rounds  int // how often batches were sent again since the last ack
@@ -134,27 +134,27 @@ func (p *producer) resendLocked(s *session) {
 	if !p.paused || p.inFlight > 0 {
 		return
 	}
-	t := p.recovery
-	p.recovery = recovery{rounds: t.rounds + 1}
+	plan := p.recovery
+	p.recovery = recovery{rounds: plan.rounds + 1}
 	p.compactLocked()
-	if t.delay == 0 && t.rounds > 0 {
-		t.delay = p.c.cfg.backoff(t.rounds - 1)
+	if plan.delay == 0 && plan.rounds > 0 {
+		plan.delay = p.c.cfg.backoff(plan.rounds - 1)
 	}
 	switch {
-	case t.expired:
+	case plan.expired:
 		p.dropIdentityLocked(nil)
-		p.reopenLocked(s, t.hint, t.delay)
-	case t.reopen:
-		p.reopenLocked(s, t.hint, t.delay)
-	case t.delay > 0:
+		p.reopenLocked(s, plan.hint, plan.delay)
+	case plan.reopen:
+		p.reopenLocked(s, plan.hint, plan.delay)
+	case plan.delay > 0:
 		p.paused = true
-		if t.limited {
+		if plan.limited {
 			p.endStallLocked()
 		} else if p.queue.len() > 0 {
 			p.beginStallLocked()
 		}
 		p.c.spawn(func() {
-			if p.c.sleep(p.c.ctx, 0, t.delay) == nil {
+			if p.c.sleep(p.c.ctx, 0, plan.delay) == nil {
 				p.resume(s)
 			}
 		})
@@ -188,7 +188,7 @@ func (p *producer) compactLocked() {
 	p.inFlight = 0
 	p.bytes = 0
 	p.announced = announcement{}
-	p.follows = p.expected
+	p.sentEnd = p.expected
 	p.flushedLocked()
 }
 
@@ -215,7 +215,7 @@ func (p *producer) renumberLocked() {
 func (p *producer) restartSequenceLocked(first uint64) {
 	p.expected = first
 	p.next = first
-	p.follows = first
+	p.sentEnd = first
 	p.gaps = false
 	for i := range p.queue.len() {
 		b := p.queue.at(i)
@@ -247,19 +247,19 @@ func (p *producer) dropIdentityLocked(cause *Error) {
 // failMaybeStoredLocked fails the batches that were sent and will get no answer, so they may be stored.
 func (p *producer) failMaybeStoredLocked(err error) {
 	unsure := fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
-	any := false
+	someFailed := false
 	for i := range p.queue.len() {
 		b := p.queue.at(i)
 		inFlight := i < p.sent && !b.resend && b != p.announced.batch
 		inDoubt := b.maybeStored || inFlight
 		if inDoubt && !b.finished {
-			any = true
+			someFailed = true
 			b.buf = nil // an outbox may still use the bytes
 			p.finishLocked(b, Ack{}, unsure)
 		}
 	}
 	p.compactLocked()
-	if any {
+	if someFailed {
 		p.c.forgetIdentity(p.identity)
 		p.identity = identity{}
 		p.expected = 0

@@ -16,13 +16,13 @@ const maxDrops = 16
 // dropRefusedLocked fails only the records that the error e is about, and keeps the rest of the batch to send it again:
 // its records may come from different callers. b has index i in the queue. It returns false if the whole batch must fail.
 func (p *producer) dropRefusedLocked(i int, b *batch, e *wire.Error) bool {
-	named := e.Records != ""
-	if named {
+	hasBitmap := e.Records != "" // the node has marked the refused records, one bit for each
+	if hasBitmap {
 		p.rounds = 0 // the later batches need not wait
 	}
 	checkable := e.Code == wire.CodeDenied || wire.IsNeverDue(e)
-	implied := checkable && e.Value > 0 // the client can tell which records the error means
-	aboutRecords := named || implied
+	derivable := checkable && e.Value > 0 // the client can work out which records the error means
+	aboutRecords := hasBitmap || derivable
 	splittable := b.count != 1 && !b.allOrNone && !b.maybeStored
 	if !splittable || !aboutRecords {
 		return false
@@ -31,7 +31,7 @@ func (p *producer) dropRefusedLocked(i int, b *batch, e *wire.Error) bool {
 	if b.drops > maxDrops && len(b.waits) == 0 && p.c.shared == nil {
 		return false
 	}
-	b.buf = bytes.Clone(b.buf) // see putHeader
+	b.buf = bytes.Clone(b.buf) // a change in place would alarm the race detector; see putHeader
 	encoded, raw := b.decode()
 	records := make([]wire.Record, b.count)
 	it := encoded.Iterate(raw)
@@ -43,8 +43,8 @@ func (p *producer) dropRefusedLocked(i int, b *batch, e *wire.Error) bool {
 	errs := make([]error, len(records))
 	for n := range records {
 		switch {
-		case named:
-			if n/8 < len(e.Records) && e.Records[n/8]>>(n%8)&1 != 0 { // e.Records is a bitmap
+		case hasBitmap:
+			if n/8 < len(e.Records) && e.Records[n/8]>>(n%8)&1 != 0 {
 				errs[n] = fromWire(e)
 			}
 		case e.Code == wire.CodeLimit:
@@ -88,8 +88,8 @@ func (p *producer) failCallbacksLocked(b *batch, errs []error) {
 			p.results = append(p.results, batchResult{err: err, calls: []completion{done}, number: b.number})
 		default:
 			before := kept.call
-			kept.call = func(ack Ack, its error) {
-				before(ack, its)
+			kept.call = func(ack Ack, keptErr error) {
+				before(ack, keptErr)
 				done.call(Ack{}, err)
 			}
 		}

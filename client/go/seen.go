@@ -10,8 +10,10 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// This file keeps the times in a subscription's positions up to date, and uses them to detect that a stream was restored
-// from an older copy while the subscription runs. position.go explains the check.
+// This file keeps the times in a subscription's positions up to date, and uses them to detect that a stream was
+// restored from an older copy while the subscription runs. A position has two such times: when the last delivered
+// record was stored (seenTime), and, if it has had none, a time after which no matching record before the position was
+// stored (passedTime). position.go explains the check.
 
 // see remembers the run of the record that is delivered next.
 func (p *position) see(run *wire.Run) {
@@ -22,28 +24,28 @@ func (p *position) see(run *wire.Run) {
 	p.edited = false
 }
 
-// noteEnd sets the position's passed time before the first frame. now is the current state of the partition: no record
-// before the position was stored after its last record.
-func (p *position) noteEnd(now wire.PartitionInfo) {
+// noteEnd sets the position's passedTime before the first frame, from the partition's current state. No record before
+// the position was stored after the partition's last record.
+func (p *position) noteEnd(info wire.PartitionInfo) {
 	next := p.next.Load()
 	switch {
 	case next == 0:
-		p.passed.Store(1) // no record comes before offset 0, so any time holds; 0 would mean unknown
-	case next <= now.HighWatermark && !p.unchecked:
-		p.passed.Store(max(p.passed.Load(), int64(now.LastTime)))
+		p.passedTime.Store(1) // no record comes before offset 0, so any time holds; 0 would mean unknown
+	case next <= info.HighWatermark && !p.unchecked:
+		p.passedTime.Store(max(p.passedTime.Load(), int64(info.LastTime)))
 	}
 }
 
 // clockMargin is by how much the client's clock may be ahead of the nodes'.
 const clockMargin = time.Minute
 
-// notePassing advances the passed time when a frame without records arrives, at the time arrived in Unix ms. A later
-// check then need not scan all the records that the filter has skipped.
+// notePassing advances passedTime when a frame without records arrives. arrived is the time of its arrival, in Unix ms.
+// A later check then need not scan all the records that the filter has skipped.
 func (p *position) notePassing(arrived int64) {
-	known := p.passed.Load()
+	known := p.passedTime.Load()
 	at := arrived - clockMargin.Milliseconds()
 	if known != 0 && at > known && !p.unchecked {
-		p.passed.Store(at)
+		p.passedTime.Store(at)
 	}
 }
 
@@ -63,7 +65,7 @@ func (p *position) public(filter string) Position {
 		out.SeenTime = p.seenTime
 	}
 	if p.seenTime == 0 && out.checkable() {
-		out.PassedTime = p.passed.Load()
+		out.PassedTime = p.passedTime.Load()
 	}
 	if p.edited {
 		out.Checksum = p.checksum
@@ -122,12 +124,12 @@ func (c *cursor) checkRestored(ctx context.Context, it *item) error {
 	if !pos.unchecked || c.header.Next <= pos.next.Load() {
 		return nil
 	}
-	if pos.checked == nil {
-		pos.checked = c.s.startCheck(pos)
+	if pos.checkResult == nil {
+		pos.checkResult = c.s.startCheck(pos)
 	}
 	select {
-	case err := <-pos.checked:
-		pos.checked = nil
+	case err := <-pos.checkResult:
+		pos.checkResult = nil
 		pos.unchecked = err != nil
 		return err
 	case <-ctx.Done():
@@ -210,7 +212,7 @@ func (s *Subscription) resume(ctx context.Context, saved []Position) (err error)
 	for _, p := range saved {
 		listed[partitionKey{p.StreamID, p.Partition}] = true
 	}
-	in := make([]*stream, len(saved)) // nil: not checked
+	checkedIn := make([]*stream, len(saved)) // the stream against which each position was checked; nil: none
 	errs := make([]error, len(saved))
 	err = inParallel(ctx, len(saved), func(ctx context.Context, i int) error {
 		p := &saved[i]
@@ -225,7 +227,7 @@ func (s *Subscription) resume(ctx context.Context, saved []Position) (err error)
 		if errors.Is(err, ErrUnknownStream) || errors.Is(err, ErrUnknownPartition) {
 			return nil
 		}
-		in[i] = st
+		checkedIn[i] = st
 		errs[i] = err
 		return err
 	})
@@ -239,14 +241,14 @@ func (s *Subscription) resume(ctx context.Context, saved []Position) (err error)
 		pos := s.startAt(partitionKey{p.StreamID, p.Partition}, p.Stream, p.Offset)
 		pos.created.Store(p.StreamCreated)
 		if p.Checksum == p.checksum(s.filter) {
-			pos.passed.Store(p.PassedTime)
+			pos.passedTime.Store(p.PassedTime)
 		}
 		pos.seen = p.Seen
 		pos.seenTime = p.SeenTime
 		pos.edited = p.SeenTime != 0 && p.Checksum != p.checksum(s.filter)
 		pos.checksum = p.Checksum
-		pos.unchecked = p.checkable() && in[i] == nil
-		if st := in[i]; st != nil && st.id != p.StreamID {
+		pos.unchecked = p.checkable() && checkedIn[i] == nil
+		if st := checkedIn[i]; st != nil && st.id != p.StreamID {
 			s.successors = append(s.successors, partitionKey{st.id, p.Partition})
 		}
 	}

@@ -18,8 +18,8 @@ const (
 	// lateAfter is how long a node is silent, in addition to two round trips, before the client asks another one.
 	lateAfter = 250 * time.Millisecond
 	// The client polls for new leaders at a tenth of the time since a node began to hang, within these limits.
-	minLeaderLook = 20 * time.Millisecond
-	maxLeaderLook = time.Second
+	minLeaderPoll = 20 * time.Millisecond
+	maxLeaderPoll = time.Second
 	// deposedWithin is the time within which a running leader notices that it was deposed, or sends its clients away.
 	deposedWithin = 10 * time.Second
 )
@@ -107,11 +107,11 @@ func (cn *conn) evacuate(hangs bool) {
 	if !hangs {
 		return
 	}
-	cn.following.Lock()
-	defer cn.following.Unlock()
+	cn.evacuating.Lock()
+	defer cn.evacuating.Unlock()
 	began := time.Now()
 	for c.hangs(cn.welcome.Node) && !cn.retired.Load() {
-		if c.pause(c.ctx, min(max(time.Since(began)/10, minLeaderLook), maxLeaderLook)) != nil {
+		if c.pause(c.ctx, min(max(time.Since(began)/10, minLeaderPoll), maxLeaderPoll)) != nil {
 			return
 		}
 		cn.followLeaders()
@@ -157,7 +157,8 @@ func (cn *conn) conversations() map[uint32]handler {
 	return maps.Clone(cn.table)
 }
 
-// abandon ends a conversation as if the node had answered NOT_LEADER. It tells the node with a frame, unless end is 0.
+// abandon ends a conversation as if the node had answered NOT_LEADER, so that its handler retries at another node. It
+// tells the node with a frame of the op end, unless end is 0.
 func (cn *conn) abandon(corr uint32, h handler, end wire.Op) {
 	cn.dispatching.Lock()
 	defer cn.dispatching.Unlock()
@@ -215,7 +216,7 @@ func (cn *conn) watchSilence() {
 		wait := (lateAfter + 2*cn.roundTrip()) << min(failures, 8)
 		if !alone || !c.topology.hasSeveralNodes() {
 			wait = readerSilence
-		} else if late := cn.awaitsAnswer() && cn.received.Load() == seen; late || cn.hasReaders() {
+		} else if answerLate := cn.awaitsAnswer() && cn.received.Load() == seen; answerLate || cn.hasReaders() {
 			others := c.nodesAfter(cn.welcome.Node)
 			node := others[failures%len(others)]
 			if _, err := c.search(c.ctx, node, c.addressOf(node)); err != nil {

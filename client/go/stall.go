@@ -24,8 +24,8 @@ type stall struct {
 const (
 	// stallCheck is how often a waiting caller of a shared client checks whether there is still room for it.
 	stallCheck = 250 * time.Millisecond
-	// holdStep is the precision of link.HoldTime.
-	holdStep = time.Second
+	// holdTick is the precision of link.HoldTime.
+	holdTick = time.Second
 )
 
 func (p *producer) beginStallLocked() {
@@ -70,7 +70,7 @@ func (p *producer) reserve(ctx context.Context, from *link.Publisher, cost, reco
 		}
 		p.mu.Unlock()
 	}
-	for s := p.crowdedStall(from, cost); s != nil; s = p.crowdedStall(from, cost) {
+	for s := p.stallWithoutMemory(from, cost); s != nil; s = p.stallWithoutMemory(from, cost) {
 		if time.Since(s.since) >= from.Patience {
 			return p.noRoom()
 		}
@@ -84,9 +84,9 @@ func (p *producer) reserve(ctx context.Context, from *link.Publisher, cost, reco
 	return p.c.budget.acquire(ctx, p, cost, records)
 }
 
-// crowdedStall returns the partition's stall if it is stalled and there is no memory for cost more bytes of the caller
+// stallWithoutMemory returns the partition's stall if it is stalled and there is no memory for cost more bytes of the caller
 // from. Otherwise, and if from is nil, it returns nil.
-func (p *producer) crowdedStall(from *link.Publisher, cost int64) *stall {
+func (p *producer) stallWithoutMemory(from *link.Publisher, cost int64) *stall {
 	s := p.stall.Load()
 	if s == nil || from == nil || p.hasRoomIfStalled(from, cost, p.c.budget.limit) {
 		return nil
@@ -115,13 +115,13 @@ func (p *producer) noRoom() *Error {
 
 // watchStall runs during a stall in a shared client, and frees memory once a second.
 func (p *producer) watchStall(s *stall) {
-	tick := time.NewTicker(holdStep)
+	tick := time.NewTicker(holdTick)
 	defer tick.Stop()
 	for {
 		select {
 		case <-tick.C:
 			p.c.budget.wake() // a long stall lifts the rate limit; see outageAfter
-			p.endCrowdedCalls()
+			p.endWaitingCalls()
 			p.dropOverdue()
 		case <-s.over:
 			return
@@ -131,21 +131,22 @@ func (p *producer) watchStall(s *stall) {
 	}
 }
 
-// crowdedOut reports whether a caller must stop waiting for its acks: memory is short, and the stall has outlasted its
+// mustStopWaiting reports whether a caller must stop waiting for its acks: memory is short, and the stall has outlasted its
 // Patience.
-func (p *producer) crowdedOut(from *link.Publisher) bool {
-	s := p.crowdedStall(from, 0)
+func (p *producer) mustStopWaiting(from *link.Publisher) bool {
+	s := p.stallWithoutMemory(from, 0)
 	return s != nil && time.Since(s.since) >= from.Patience
 }
 
-// endCrowdedCalls ends the requests that are crowded out, and that the node accepted before it knew of the stall.
-func (p *producer) endCrowdedCalls() {
+// endWaitingCalls ends the requests of the callers that must stop waiting (mustStopWaiting). The node has accepted
+// their records before it knew of the stall.
+func (p *producer) endWaitingCalls() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for i := range p.queue.len() {
 		b := p.queue.at(i)
-		for _, from := range b.from {
-			if !b.finished && from.End != nil && p.crowdedOut(from) {
+		for _, from := range b.publishers {
+			if !b.finished && from.End != nil && p.mustStopWaiting(from) {
 				from.End(mayBeStored(p.noRoom()))
 			}
 		}
@@ -157,7 +158,7 @@ func mayBeStored(why *Error) *Error {
 	return &Error{Code: wire.CodeUnknownOutcome, Message: "records without an ack may still be stored; " + why.Message}
 }
 
-// dropOverdue ages the waiting batches by holdStep. It fails those above link.HoldTime whose callers have all left or
+// dropOverdue ages the waiting batches by holdTick. It fails those above link.HoldTime whose callers have all left or
 // lack memory.
 func (p *producer) dropOverdue() {
 	p.mu.Lock()
@@ -173,9 +174,9 @@ func (p *producer) dropOverdue() {
 	wanted := func(from *link.Publisher) bool { return !from.Left.Load() && from.HasRoom() }
 	for i := range p.queue.len() {
 		b := p.queue.at(i)
-		b.held += holdStep
-		overdue := !b.finished && b.held > link.HoldTime
-		if !overdue || len(b.from) == 0 || slices.ContainsFunc(b.from, wanted) {
+		b.stalledFor += holdTick
+		overdue := !b.finished && b.stalledFor > link.HoldTime
+		if !overdue || len(b.publishers) == 0 || slices.ContainsFunc(b.publishers, wanted) {
 			continue
 		}
 		why := fmt.Sprintf("partition %d of stream %s has taken no records for %s",
@@ -209,7 +210,7 @@ func (b *batch) addPublisher(from *link.Publisher) {
 	if from == nil {
 		return
 	}
-	if len(b.from) == 0 || b.from[len(b.from)-1] != from {
-		b.from = append(b.from, from)
+	if len(b.publishers) == 0 || b.publishers[len(b.publishers)-1] != from {
+		b.publishers = append(b.publishers, from)
 	}
 }

@@ -33,7 +33,7 @@ func (c *Client) describe(ctx context.Context, m wire.Metadata) (*wire.Topology,
 		return top, errNoStreamKnown
 	}
 	m.Create = false
-	seen := map[uint64]bool{0: true}
+	seen := map[uint64]bool{0: true} // the nodes not to ask: 0 means "no leader", and one node has answered already
 	for _, n := range top.Nodes {
 		if n.Bits&wire.NodeSelf != 0 {
 			seen[n.ID] = true
@@ -66,8 +66,9 @@ func (c *Client) describe(ctx context.Context, m wire.Metadata) (*wire.Topology,
 	return top, err
 }
 
-// replaceLed updates the partitions in top that leader leads from said, the leader's own answer. A partition that the node
-// does not confirm leading gets no leader, because its end is unknown, and causes an error.
+// replaceLed replaces the state of the partitions in top that the given node leads by the state in that node's own
+// answer. A partition that the node does not confirm leading gets no leader, because its end is unknown, and causes an
+// error.
 func replaceLed(top, answer *wire.Topology, leader uint64) (err error) {
 	streams := make(map[uint64][]wire.PartitionInfo)
 	for i := range answer.Streams {

@@ -125,7 +125,7 @@ func (c *Client) joinNew(filter string, top *wire.Topology) {
 		m.mu.Lock()
 		begun := m.begun
 		if !begun {
-			m.late = append(m.late, top)
+			m.earlyTopologies = append(m.earlyTopologies, top)
 		}
 		m.mu.Unlock()
 		if begun {

@@ -29,7 +29,7 @@ type Subscription struct {
 	c      *Client
 	filter string
 	window int64
-	room   link.Room // nil: the window does not grow
+	room   link.Room // permits the window to grow; nil: it does not
 	memory frameMemory
 	lent   bool // a record is valid only until the next one
 
@@ -45,7 +45,7 @@ type Subscription struct {
 	received       map[partitionKey]uint64 // by partition: the offset that the node sends next
 	queue          []item                  // frames that the iterating goroutine has not taken yet
 	unconsumed     int64                   // bytes of frames that arrived and are not consumed
-	lacks          int64                   // if above 0, the subscription is paused until memory has room for this many bytes
+	neededMemory   int64                   // if above 0, the subscription is paused until memory has room for this many bytes
 	main           *readSession            // reads all partitions that its node has; nil while it is being opened
 	extra          []*readSession          // read the partitions that the node of main does not have
 	opening        bool                    // reopenLocked runs
@@ -157,22 +157,22 @@ func (c *Client) Subscribe(ctx context.Context, filter string, opts ...Subscribe
 
 // readSession is the conversation of a subscription with one node.
 type readSession struct {
-	s      *Subscription
-	cn     *conn
-	corr   uint32
-	parts  map[partitionKey]bool // the partitions to read; nil: all that the node has
-	ready  bool                  // OK arrived; only the reader goroutine uses this
-	result chan error            // the answer to SUBSCRIBE; buffered
+	s          *Subscription
+	cn         *conn
+	corr       uint32
+	partitions map[partitionKey]bool // the partitions to read; nil: all that the node has
+	ready      bool                  // OK arrived; only the reader goroutine uses this
+	result     chan error            // the answer to SUBSCRIBE; buffered
 
 	// Guarded by Subscription.mu.
 	live     bool  // neither side has ended the conversation
 	reserved int64 // its part of the node's limit for the connection
 	granted  int64 // its part of the window
-	// uncredited: consumed bytes for which the node has no new credit yet; below 0 while more bytes wait than granted
-	// allows.
+	// uncredited is the consumed bytes for which the node has got no new credit yet. It is below 0 while more bytes
+	// wait than granted allows.
 	uncredited int64
-	credit     int64 // what the node may still send, at most
-	gauge      link.Gauge
+	credit     int64                 // what the node may still send, at most
+	gauge      link.Gauge            // detects whether the round trip limits the throughput
 	skipped    map[partitionKey]bool // partitions whose records were dropped, because another session reads them
 }
 
@@ -192,7 +192,7 @@ func (s *Subscription) openOnce(ctx context.Context) error {
 
 // openOn subscribes on a connection: to parts, or to all partitions that the node has if parts is nil.
 func (s *Subscription) openOn(ctx context.Context, cn *conn, parts map[partitionKey]bool) error {
-	sub := &readSession{s: s, cn: cn, parts: parts, result: make(chan error, 1)}
+	sub := &readSession{s: s, cn: cn, partitions: parts, result: make(chan error, 1)}
 	s.mu.Lock()
 	switch {
 	case s.err != nil:
@@ -387,7 +387,7 @@ func (b *readSession) lost(cn *conn, err error) {
 	switch {
 	case !b.ready:
 		b.answer(err)
-	case live && b.parts != nil:
+	case live && b.partitions != nil:
 		b.s.readMissingLocked(0)
 	case live:
 		b.s.reopenLocked(0)
@@ -397,7 +397,7 @@ func (b *readSession) lost(cn *conn, err error) {
 // endedLocked decides what to do after the node has ended the conversation.
 func (b *readSession) endedLocked(err *Error) {
 	switch {
-	case b.parts != nil && servedElsewhere(err):
+	case b.partitions != nil && servedElsewhere(err):
 		b.s.readMissingLocked(max(err.RetryAfter, b.s.c.cfg.backoffMin))
 	case err.Retriable || err.Code == wire.CodeNotLeader || err.Code == wire.CodeStaleMap:
 		b.s.reopenLocked(err.RetryAfter)
@@ -408,12 +408,12 @@ func (b *readSession) endedLocked(err *Error) {
 
 // reopenLocked subscribes again in the background, after delay.
 func (s *Subscription) reopenLocked(delay time.Duration) {
-	paused := s.lacks > 0 && s.unconsumed > 0 // consumed ends the pause
+	paused := s.neededMemory > 0 && s.unconsumed > 0 // consumed ends the pause
 	if s.opening || s.err != nil || paused {
 		return
 	}
-	lacks := s.lacks
-	s.lacks = 0
+	lacks := s.neededMemory
+	s.neededMemory = 0
 	s.opening = s.c.spawn(func() {
 		err := error(nil)
 		if lacks > 0 {
@@ -490,7 +490,7 @@ func (s *Subscription) records(b *readSession, f wire.Frame, own *buffer) error 
 	}
 	it.cost, err = s.memory.take(runs)
 	if err != nil {
-		s.lacks = it.cost
+		s.neededMemory = it.cost
 		s.received[key] = max(s.received[key], h.First) // so it learns if retention passes it
 		s.unsubscribeLocked()
 		s.reopenLocked(0)
@@ -514,7 +514,7 @@ func (s *Subscription) records(b *readSession, f wire.Frame, own *buffer) error 
 // partition from another node. Once it has dropped records it is ahead, so it keeps dropping them even after the extra
 // session ends, until keepMissingLocked subscribes again.
 func (b *readSession) dropsLocked(key partitionKey) bool {
-	if b.parts != nil {
+	if b.partitions != nil {
 		return false
 	}
 	return b.skipped[key] || b.s.ownSessionLocked(key) != nil
@@ -545,7 +545,7 @@ func (s *Subscription) consumed(it item) {
 	s.mu.Lock()
 	s.unconsumed -= it.size
 	s.memory.release(it.cost)
-	if s.lacks > 0 {
+	if s.neededMemory > 0 {
 		s.reopenLocked(0)
 	}
 	sub := it.from

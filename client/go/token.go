@@ -155,7 +155,7 @@ func (cn *conn) renew(ctx context.Context) {
 // withRefusal takes the error of a context. If the client is waiting for a token that the nodes accept, it adds their
 // refusal to it. It leaves a plain cancellation as it is; any other cause may be a timeout.
 func (c *Client) withRefusal(err error) error {
-	if why := c.unaccepted.Load(); why != nil && err != nil && !errors.Is(err, context.Canceled) {
+	if why := c.tokenRefusal.Load(); why != nil && err != nil && !errors.Is(err, context.Canceled) {
 		return fmt.Errorf("%w: %w", err, *why)
 	}
 	return err

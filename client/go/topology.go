@@ -70,10 +70,10 @@ type stream struct {
 
 // place says which nodes have a partition.
 type place struct {
-	leader   uint64 // node id; 0: no leader is known
-	epoch    uint64 // leader epoch of that leader
-	replicas []uint64
-	placed   uint64 // the version of the catalog from which replicas come
+	leader         uint64 // node id; 0: no leader is known
+	epoch          uint64 // leader epoch of that leader
+	replicas       []uint64
+	catalogVersion uint64 // the version of the catalog from which replicas come
 }
 
 func (t *topology) init(c *Client) {
@@ -134,13 +134,13 @@ func (st *stream) learn(c *Client, info *wire.StreamInfo, catalog uint64) {
 			st.places = append(st.places, place{})
 		}
 		at := &st.places[i]
-		// With older replicas, a subscription would wait at a node that has given up the partition. But a recovery
-		// can set the catalog back.
+		// Ignore a list of replicas from an older catalog: a subscription would wait at a node that has given up the
+		// partition. But a recovery can set the catalog back, which shows as a newer leader that the known list lacks.
 		unlistedLeader := p.Leader != 0 && p.Epoch > at.epoch && !slices.Contains(at.replicas, p.Leader)
-		current := catalog >= at.placed || unlistedLeader
+		current := catalog >= at.catalogVersion || unlistedLeader
 		if replicas := p.Replicas.IDs(); len(replicas) > 0 && current {
 			at.replicas = replicas
-			at.placed = catalog
+			at.catalogVersion = catalog
 		}
 		// Nodes do not all know the same. A deposed leader, or a node that is behind, reports
 		// an older epoch. A node that knows no leader cannot tell that there is none.
@@ -164,7 +164,8 @@ func (st *stream) learn(c *Client, info *wire.StreamInfo, catalog uint64) {
 		st.producers.Store(&grown)
 		producers = grown
 	}
-	for i, p := range info.Partitions { // an application that reads up to this end must not take the end of a follower for it
+	// The application may now read up to these high watermarks. Fetch must then not accept a follower that ends earlier.
+	for i, p := range info.Partitions {
 		producers[i].raiseKnownEnd(p.HighWatermark)
 	}
 }
@@ -200,7 +201,7 @@ func (st *stream) clearLeader(partition uint32, node uint64) {
 
 // readOrder returns the nodes that have a replica of a partition, in the order in which
 // to ask them. Followers come first, because the leader is busy with publishers. Another
-// follower is the first each time. sortForReading has the last word.
+// follower is the first each time. sortForReading then gives priority to zone and health.
 func (st *stream) readOrder(c *Client, partition uint32) []uint64 {
 	_, at := st.placeOf(partition)
 	if len(at.replicas) < 2 {

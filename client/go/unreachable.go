@@ -40,14 +40,14 @@ func (c *Client) noteUnreachable(node uint64, why error) {
 // If the reason is that nodes refuse the client, as after the expiry of its token, the error has that refusal instead,
 // and also matches ErrAuth.
 func (c *Client) Unreachable() error {
-	if why := c.unaccepted.Load(); why != nil {
+	if why := c.tokenRefusal.Load(); why != nil {
 		return fmt.Errorf("%w: %w", ErrUnreachable, *why)
 	}
 	c.mu.Lock()
 	penalties := maps.Clone(c.penalties)
 	c.mu.Unlock()
 	for _, node := range slices.Sorted(maps.Keys(penalties)) {
-		if p := penalties[node]; p.unreachable != nil && time.Since(p.since) < refusalAge && c.topology.leads(node) {
+		if p := penalties[node]; p.unreachable != nil && time.Since(p.since) < maxRefusalAge && c.topology.leads(node) {
 			if errors.Is(p.unreachable, ErrAuth) { // the address is right
 				return fmt.Errorf("%w: node %d: %w", ErrUnreachable, node, p.unreachable)
 			}

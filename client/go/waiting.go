@@ -55,7 +55,7 @@ func (m *member) declareAgainLocked() {
 	if m.joined {
 		return
 	}
-	m.stored = m.ask.Config
+	m.stored = m.request.Config
 	m.id = 0
 	m.revision = 0
 	for _, p := range m.parts {
@@ -82,7 +82,7 @@ func (c *Client) renewWaiting() {
 			members[i].end(err)
 		} else if err != nil {
 			c.cfg.logger.Debug("a member without a stream could not renew its consumer",
-				"consumer", members[i].ask.Consumer, "error", err)
+				"consumer", members[i].request.Consumer, "error", err)
 		}
 		return nil
 	})

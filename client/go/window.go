@@ -31,7 +31,8 @@ func (cn *conn) widen(more, window int64, room link.Room) bool {
 	return true
 }
 
-// widenLocked doubles the session's share of the window, if there is room. A share that was cut has kept its reservation.
+// widenLocked doubles the session's share of the window, if there is room. If the share was reduced earlier for another
+// session, its credit is still reserved, so it needs less new credit.
 func (b *readSession) widenLocked() {
 	more := max(0, 2*b.granted-b.reserved)
 	if b.cn.widen(more, 2*b.granted*int64(1+len(b.s.extra)), b.s.room) {

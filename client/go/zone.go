@@ -63,7 +63,7 @@ func (b *readSession) returnToZoneLocked() {
 	c.spawn(func() {
 		places := s.places()
 		for key := range places {
-			if b.parts != nil && !b.parts[key] {
+			if b.partitions != nil && !b.partitions[key] {
 				delete(places, key)
 			}
 		}

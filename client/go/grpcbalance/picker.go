@@ -23,8 +23,8 @@ type topology struct {
 	nodes   map[string]bool // by address: whether the node takes new calls; one that is stopping does not
 	streams map[uint64]*stream
 
-	found    sync.Map     // a cache, by subject: the *stream that captures it, or nil
-	subjects atomic.Int64 // number of entries in found
+	bySubject sync.Map     // a cache, by subject: the *stream that captures it, or nil
+	subjects  atomic.Int64 // number of entries in bySubject
 }
 
 // maxCachedSubjects is about how many subjects the cache holds before it is cleared.
@@ -32,7 +32,7 @@ const maxCachedSubjects = 10_000
 
 // streamOf returns the stream that captures a subject, or nil.
 func (t *topology) streamOf(subject string) *stream {
-	if known, ok := t.found.Load(subject); ok {
+	if known, ok := t.bySubject.Load(subject); ok {
 		return known.(*stream)
 	}
 	var found *stream
@@ -44,10 +44,10 @@ func (t *topology) streamOf(subject string) *stream {
 		}
 	}
 	if t.subjects.Add(1) > maxCachedSubjects {
-		t.found.Clear()
+		t.bySubject.Clear()
 		t.subjects.Store(0)
 	}
-	t.found.Store(subject, found)
+	t.bySubject.Store(subject, found)
 	return found
 }
 
@@ -60,9 +60,9 @@ type stream struct {
 }
 
 type partition struct {
-	leader string // empty: none is known
-	epoch  uint64
-	at     []string // the nodes that have a replica
+	leader   string   // empty: none is known
+	epoch    uint64   // the highest leader epoch that any node has reported
+	replicas []string // the nodes that have a replica
 }
 
 // add merges the report of the node at address into the topology.
@@ -82,8 +82,8 @@ func (t *topology) add(address string, report *logv1.WatchNodeResponse) {
 				continue
 			}
 			p := &st.partitions[r.Partition]
-			p.at = append(p.at, address)
-			if r.Epoch > p.epoch {
+			p.replicas = append(p.replicas, address)
+			if r.Epoch > p.epoch { // only a leader reports an epoch, and a deposed one reports an older one
 				p.leader = address
 				p.epoch = r.Epoch
 			}
@@ -104,7 +104,7 @@ func (t *topology) leader(a *callTarget) string {
 func (t *topology) followers(a *callTarget) map[string]bool {
 	out := make(map[string]bool)
 	add := func(p *partition) {
-		for _, address := range p.at {
+		for _, address := range p.replicas {
 			if address != p.leader {
 				out[address] = true
 			}
@@ -161,19 +161,19 @@ func (b *balancing) Build(info base.PickerBuildInfo) balancer.Picker {
 	if len(info.ReadySCs) == 0 {
 		return base.NewErrPicker(balancer.ErrNoSubConnAvailable)
 	}
-	p := &picker{rotation: &b.rotation, topology: b.topology, at: make(map[string]balancer.SubConn)}
+	p := &picker{rotation: &b.rotation, topology: b.topology, conns: make(map[string]balancer.SubConn)}
 	if p.topology == nil { // the application has chosen this balancer, but another resolver
 		p.topology = new(topology)
 	}
 	for conn, i := range info.ReadySCs {
-		p.at[i.Address.Addr] = conn
+		p.conns[i.Address.Addr] = conn
 		if p.topology.nodes[i.Address.Addr] {
-			p.taking = append(p.taking, i.Address.Addr)
+			p.accepting = append(p.accepting, i.Address.Addr)
 		}
 	}
-	if len(p.taking) == 0 {
-		for address := range p.at {
-			p.taking = append(p.taking, address)
+	if len(p.accepting) == 0 {
+		for address := range p.conns {
+			p.accepting = append(p.accepting, address)
 		}
 	}
 	return p
@@ -181,16 +181,16 @@ func (b *balancing) Build(info base.PickerBuildInfo) balancer.Picker {
 
 // picker chooses the node for each call.
 type picker struct {
-	topology *topology
-	at       map[string]balancer.SubConn
-	taking   []string // the nodes that take new calls
-	rotation *atomic.Uint64
+	topology  *topology
+	conns     map[string]balancer.SubConn // the ready connections, by address
+	accepting []string                    // the nodes that take new calls
+	rotation  *atomic.Uint64
 }
 
 // Pick implements balancer.Picker.
 func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	return balancer.PickResult{
-		SubConn:  p.at[p.choose(info.Ctx, info.FullMethodName)],
+		SubConn:  p.conns[p.choose(info.Ctx, info.FullMethodName)],
 		Metadata: metadata.Pairs(logv1.ClusterHeader, p.topology.cluster),
 	}, nil
 }
@@ -199,18 +199,18 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 // node, it uses all nodes that take calls, round-robin.
 func (p *picker) choose(ctx context.Context, method string) string {
 	a, hasTarget := ctx.Value(callTargetKey{}).(callTarget)
-	among := p.taking
+	among := p.accepting
 	switch {
 	case strings.Contains(method, "/Produce"):
 		if hasTarget {
-			if leader := p.topology.leader(&a); p.at[leader] != nil && p.topology.nodes[leader] {
+			if leader := p.topology.leader(&a); p.conns[leader] != nil && p.topology.nodes[leader] {
 				return leader
 			}
 		}
 	case strings.Contains(method, "/Consume"):
 		followers := p.topology.followers(&a)
 		var ready []string
-		for _, address := range p.taking {
+		for _, address := range p.accepting {
 			if followers[address] {
 				ready = append(ready, address)
 			}

@@ -33,7 +33,7 @@ func (*builder) Scheme() string { return Scheme }
 func (b *builder) Build(
 	target resolver.Target, cc resolver.ClientConn, o resolver.BuildOptions,
 ) (resolver.Resolver, error) {
-	r := &discovery{cc: cc, options: b.options, watched: make(map[string]*watched)}
+	r := &discovery{cc: cc, options: b.options, watches: make(map[string]*addressWatch)}
 	if r.options == nil {
 		if o.DialCreds == nil {
 			return nil, errors.New("grpcbalance: give grpc.WithTransportCredentials")
@@ -53,7 +53,7 @@ func (b *builder) Build(
 			a = net.JoinHostPort(strings.Trim(a, "[]"), defaultPort)
 		}
 		r.seeds = append(r.seeds, a)
-		r.watchLocked(a)
+		r.startWatchLocked(a)
 	}
 	return r, nil
 }
@@ -63,43 +63,43 @@ func (b *builder) Build(
 type discovery struct {
 	cc      resolver.ClientConn
 	options []grpc.DialOption
-	seeds   []string
+	seeds   []string // the addresses in the target of NewClient
 	ctx     context.Context
 	cancel  context.CancelFunc
 	running sync.WaitGroup
 
-	mu      sync.Mutex               // guards the fields below, and those of watched
-	watched map[string]*watched      // by address
-	home    *logv1.WatchNodeResponse // the last message of any node of the cluster
+	mu         sync.Mutex               // guards the fields below, and those of each addressWatch
+	watches    map[string]*addressWatch // by address
+	lastReport *logv1.WatchNodeResponse // the last report of any node of the cluster; it has the cluster's id
 }
 
-// watched is the state of one address that discovery watches.
-type watched struct {
+// addressWatch is the state of one address that discovery watches.
+type addressWatch struct {
 	cancel context.CancelFunc
 	seed   bool                     // the address is in the target of NewClient
 	report *logv1.WatchNodeResponse // the node's last report; nil if no node answers there
 	err    error                    // why no node answers
 }
 
-func (r *discovery) watchLocked(address string) {
+func (r *discovery) startWatchLocked(address string) {
 	ctx, cancel := context.WithCancel(r.ctx)
-	w := &watched{cancel: cancel, seed: slices.Contains(r.seeds, address)}
-	r.watched[address] = w
+	w := &addressWatch{cancel: cancel, seed: slices.Contains(r.seeds, address)}
+	r.watches[address] = w
 	r.running.Go(func() { r.watch(ctx, address, w) })
 }
 
 // The wait before an address is tried again doubles each time.
 const (
-	firstRetry = 50 * time.Millisecond
-	lastRetry  = 5 * time.Second
+	firstRetryPause = 50 * time.Millisecond
+	maxRetryPause   = 5 * time.Second
 )
 
-// watch follows the node at an address until ctx ends.
-func (r *discovery) watch(ctx context.Context, address string, w *watched) {
-	pauses := backoff.Pauses{First: firstRetry, Limit: lastRetry}
+// watch receives the reports of the node at an address, and reconnects after each failure, until ctx ends.
+func (r *discovery) watch(ctx context.Context, address string, w *addressWatch) {
+	pauses := backoff.Pauses{First: firstRetryPause, Limit: maxRetryPause}
 	for ctx.Err() == nil {
 		accepted := false
-		err := r.follow(ctx, address, func(report *logv1.WatchNodeResponse) {
+		err := r.receiveReports(ctx, address, func(report *logv1.WatchNodeResponse) {
 			pauses.Reset()
 			accepted = true
 			r.update(w, report, nil)
@@ -112,8 +112,8 @@ func (r *discovery) watch(ctx context.Context, address string, w *watched) {
 	}
 }
 
-// follow calls WatchNode at an address, and passes each report to heard, until the call fails.
-func (r *discovery) follow(ctx context.Context, address string, heard func(*logv1.WatchNodeResponse)) error {
+// receiveReports calls WatchNode at an address, and passes each report to onReport, until the call fails.
+func (r *discovery) receiveReports(ctx context.Context, address string, onReport func(*logv1.WatchNodeResponse)) error {
 	conn, err := grpc.NewClient("passthrough:///"+address, r.options...)
 	if err != nil {
 		return err
@@ -124,42 +124,43 @@ func (r *discovery) follow(ctx context.Context, address string, heard func(*logv
 		var report *logv1.WatchNodeResponse
 		report, err = s.Recv()
 		if err == nil {
-			heard(report)
+			onReport(report)
 		}
 	}
 	return err
 }
 
 // update records a node's report, or the error why there is none, and gives gRPC the new topology.
-func (r *discovery) update(w *watched, report *logv1.WatchNodeResponse, err error) {
+func (r *discovery) update(w *addressWatch, report *logv1.WatchNodeResponse, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.ctx.Err() != nil {
 		return
 	}
-	if report != nil && !w.seed && report.ClusterId != r.home.GetClusterId() {
+	if report != nil && !w.seed && report.ClusterId != r.lastReport.GetClusterId() {
 		report = nil
 		err = errOtherCluster
 	}
-	changed := report != nil || w.report != nil
+	stillDown := report == nil && w.report == nil
 	w.report = report
 	w.err = err
 	if report != nil {
-		r.home = report
-		r.followNodesLocked(report.Nodes)
+		r.lastReport = report
+		r.updateWatchesLocked(report.Nodes)
 	}
 	t := r.topologyLocked()
 	switch {
 	case len(t.nodes) == 0: // keep the connections for calls: perhaps only the watches have failed
 		var errs []error
-		for _, w := range r.watched {
+		for _, w := range r.watches {
 			errs = append(errs, w.err)
 		}
-		if !slices.Contains(errs, nil) {
+		allFailed := !slices.Contains(errs, nil) // a watch without an error has not got its first answer yet
+		if allFailed {
 			r.cc.ReportError(errors.Join(errs...))
 		}
-	case changed:
-		t.cluster = r.home.GetClusterId()
+	case !stillDown:
+		t.cluster = r.lastReport.GetClusterId()
 		state := resolver.State{
 			Attributes:    attributes.New(topologyKey{}, t),
 			ServiceConfig: r.cc.ParseServiceConfig(`{"loadBalancingConfig":[{"` + Scheme + `":{}}]}`),
@@ -167,28 +168,30 @@ func (r *discovery) update(w *watched, report *logv1.WatchNodeResponse, err erro
 		for _, address := range slices.Sorted(maps.Keys(t.nodes)) {
 			state.Addresses = append(state.Addresses, resolver.Address{Addr: address, ServerName: address})
 		}
-		_ = r.cc.UpdateState(state) // an error asks for another attempt, and the next change is one
+		// An error asks the resolver to resolve again. It does so anyway, with the next report.
+		_ = r.cc.UpdateState(state)
 	}
 }
 
 var errOtherCluster = errors.New("grpcbalance: a node of another cluster answers at an advertised address")
 
-// followNodesLocked watches the nodes of the cluster, and the seeds.
-func (r *discovery) followNodesLocked(nodes []*logv1.Node) {
+// updateWatchesLocked makes the watches match the seeds and the given nodes of the cluster: it starts the missing ones,
+// and stops all others.
+func (r *discovery) updateWatchesLocked(nodes []*logv1.Node) {
 	wanted := make(map[string]bool)
 	for _, a := range r.seeds {
 		wanted[a] = true
 	}
 	for _, n := range nodes {
 		wanted[n.Address] = true
-		if r.watched[n.Address] == nil {
-			r.watchLocked(n.Address)
+		if r.watches[n.Address] == nil {
+			r.startWatchLocked(n.Address)
 		}
 	}
-	for a, w := range r.watched {
+	for a, w := range r.watches {
 		if !wanted[a] {
 			w.cancel()
-			delete(r.watched, a)
+			delete(r.watches, a)
 		}
 	}
 }
@@ -196,8 +199,8 @@ func (r *discovery) followNodesLocked(nodes []*logv1.Node) {
 // topologyLocked builds a topology from the last reports of all nodes.
 func (r *discovery) topologyLocked() *topology {
 	known := make(map[uint64]string) // by node: its address; a seed may be another name for it
-	for _, a := range slices.Sorted(maps.Keys(r.watched)) {
-		report := r.watched[a].report
+	for _, a := range slices.Sorted(maps.Keys(r.watches)) {
+		report := r.watches[a].report
 		if report == nil {
 			continue
 		}
@@ -210,7 +213,7 @@ func (r *discovery) topologyLocked() *topology {
 	}
 	t := &topology{nodes: make(map[string]bool), streams: make(map[uint64]*stream)}
 	for _, a := range known {
-		t.add(a, r.watched[a].report)
+		t.add(a, r.watches[a].report)
 	}
 	return t
 }
