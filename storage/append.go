@@ -106,7 +106,9 @@ func (l *Log) appendTo(s *segment, entries []Entry, commit Index) (int, error) {
 	return n, nil
 }
 
-// store makes l.vector, the frames of s from pos to last, durable. It returns how long it waited for the sync.
+// store makes the encoded frames in l.vector durable, through the WAL if possible, and otherwise in the segment's own
+// file. The frames begin at position pos of s, and last is the state after them. It returns how long it waited for the
+// sync.
 func (l *Log) store(s *segment, pos int64, last mark) (time.Duration, error) {
 	end := last.position
 	if l.usesWAL(end - pos) {
@@ -117,7 +119,8 @@ func (l *Log) store(s *segment, pos int64, last mark) (time.Duration, error) {
 			return 0, l.fail("write", err)
 		}
 	}
-	// The buffer gets its own sync: recovery relies on the zeros after it to tell whether this write is torn.
+	// First write and sync the frames that so far only the WAL has (flushActive). They need a sync of their own:
+	// recovery relies on the zeros after them to tell whether this write is torn.
 	if err := l.flushActive(); err != nil {
 		return 0, err
 	}
@@ -206,6 +209,7 @@ func (l *Log) grow(s *segment, from, end int64) error {
 		return nil
 	}
 	if !s.isLargeWrite(end-from) && !l.cfg.WAL.running() {
+		// Write zeros ahead of small writes, in steps that grow with the file.
 		step := min(max(s.ready, s.minGrowthBytes()), maxGrowth)
 		target = max(min(roundUp(target, step), s.meta.capacity), target)
 	} else if last := roundUp(end, indexBlock) - indexBlock; from <= s.ready && last > s.ready {

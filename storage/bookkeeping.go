@@ -9,8 +9,8 @@ import (
 // its records. These bytes do not count toward a size limit. The log counts them as it writes, and stores the count of
 // a sealed segment in its index file. A compacted segment has no bookkeeping.
 
-// tally is the number of bookkeeping bytes in a segment that ends at position end. It is invalid once the segment has
-// another end.
+// tally is the count of bookkeeping bytes in a segment, together with the position at which the segment ended when they
+// were counted. The count is invalid once the segment has another end.
 type tally struct{ end, bookkeeping int64 }
 
 // Usage describes what a segment holds.

@@ -18,8 +18,8 @@ func (p *Pool) Erase() error {
 	p.moving.Lock()
 	p.mu.Lock()
 	p.erasing = true
-	p.excess = append(p.excess, p.used...)
-	p.used = nil
+	p.excess = append(p.excess, p.recycled...)
+	p.recycled = nil
 	p.bytes = 0
 	logs := slices.Collect(maps.Keys(p.logs))
 	p.mu.Unlock()
@@ -30,7 +30,8 @@ func (p *Pool) Erase() error {
 		p.mu.Unlock()
 	}()
 
-	_ = p.deleteExcess() // cutting may need the space; a failure repeats below
+	// Delete first, because cutting may need the space. If this fails, the second attempt below reports it.
+	_ = p.deleteExcess()
 	var errs []error
 	for _, l := range logs {
 		errs = append(errs, l.cutOldBytes())

@@ -48,7 +48,7 @@ func (w *WAL) Together(appends ...func()) {
 func (p *Pool) Used() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return len(p.used)
+	return len(p.recycled)
 }
 
 // Extent says where an entry lies.

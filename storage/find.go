@@ -88,7 +88,7 @@ func (l *Log) entryAt(offset Offset, largest int, read func(Entry) error) error 
 		f, b, g, err = scan.next()
 		switch {
 		case err != nil:
-		case g != nil && g.to.offset > offset:
+		case g != nil && g.to.offset > offset: // the offset lies in a damaged range
 			return l.corrupt(s, g)
 		case g == nil && f.end() > offset:
 			return read(f.entry(b))
@@ -209,7 +209,8 @@ func (l *Log) findActiveTime(ms int64) (Offset, bool) {
 	return 0, false
 }
 
-// findTimeIn returns the first offset from start on, in the sealed segment at p, with a time of ms or later.
+// findTimeIn searches the sealed segment p. It returns the first offset, not below start, whose entry has a time of ms
+// or later.
 func (l *Log) findTimeIn(p *place, ms int64, start Offset) (Offset, bool, error) {
 	s := p.segment
 	if err := s.hold(); err != nil {

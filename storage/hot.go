@@ -40,7 +40,8 @@ func (h *hotTail) push(e *Entry) {
 	for h.n > 0 && h.tooFull() {
 		h.drop()
 	}
-	if h.n == 0 && len(h.ring) > minRing { // other logs use the budget; the ring itself is not counted, so free it
+	// If not even the new entry could stay, other logs use up the budget. Free the ring too, which no limit counts.
+	if h.n == 0 && len(h.ring) > minRing {
 		h.ring = nil
 		h.head = 0
 	}

@@ -5,22 +5,24 @@ import (
 	"fmt"
 )
 
-// Import catches a log up to a peer's snapshot when the peer has settled the missing entries (see Log.Settle), so that
-// it can send only their records. The records keep their offsets. Add collects them in files that the manifest does not
-// list yet, while the log accepts entries as usual. Commit then adds the files to the log.
+// Import lets a log catch up with a peer that can no longer send the missing entries, because it has replaced them by a
+// snapshot and kept only their records (see Log.Settle). The records keep their offsets. Add collects them in files
+// that the manifest does not list yet, while the log accepts entries as usual. Commit then adds the files to the log,
+// together with the peer's snapshot.
 type Import struct {
 	log        *Log
-	after      Index            // the last entry of the log that stays
-	replaceAll bool             // the import replaces the whole log
-	from       Offset           // the first offset to get
-	start      Offset           // log start of the peer
-	w          *segmentWriter   // the segment that is being written; nil if there is none
-	full       []*segmentWriter // finished segments
-	at         mark             // the state after the last added entry
+	after      Index          // the last entry of the log that stays
+	replaceAll bool           // the import replaces the whole log
+	from       Offset         // the first offset to get
+	start      Offset         // log start of the peer
+	w          *segmentWriter // the segment that is being written; nil if there is none
+	finished   []*segmentWriter
+	at         mark // the state after the last added entry
 }
 
-// Import begins an import. The entries up to after stay: they are committed, so the peer has the same. start is the
-// peer's log start. If after is 0, or the log ends below start or is damaged at after, nothing of the log stays.
+// Import begins an import. The log keeps its entries up to the index after: they are committed, so the peer has the
+// same. start is the peer's log start. The import replaces the whole log instead if after is 0, if that entry is
+// damaged, or if its records end below start.
 func (l *Log) Import(after Index, start Offset) (*Import, error) {
 	l.writeMu.Lock()
 	defer l.writeMu.Unlock()
@@ -56,7 +58,7 @@ func (im *Import) From() Offset { return im.from }
 
 // Add adds an entry that a Reader of the peer returned. Entries must come in order. It does not keep the payload.
 func (im *Import) Add(e Entry) error {
-	first := im.w == nil && len(im.full) == 0
+	first := im.w == nil && len(im.finished) == 0
 	if im.replaceAll && first && e.Index > 0 {
 		im.at = mark{index: e.Index - 1, offset: min(im.from, e.Base)} // the peer's log start may lie within an entry
 	}
@@ -93,20 +95,20 @@ func (im *Import) finish(end mark) error {
 	if err := im.w.finish(end); err != nil {
 		return err
 	}
-	im.full = append(im.full, im.w)
+	im.finished = append(im.finished, im.w)
 	im.w = nil
 	return nil
 }
 
 // Discard removes the files of an import that is not committed.
 func (im *Import) Discard() {
-	for _, w := range im.full {
+	for _, w := range im.finished {
 		w.discard()
 	}
 	if im.w != nil {
 		im.w.discard()
 	}
-	im.full = nil
+	im.finished = nil
 	im.w = nil
 }
 
@@ -163,8 +165,8 @@ func (im *Import) commit(s *Snapshot) error {
 		start = min(im.start, s.Offset)
 	}
 	segments := append([]*segment(nil), l.segments[:keep]...)
-	added := im.full
-	im.full = nil // even if the commit fails, the manifest on disk may list the files
+	added := im.finished
+	im.finished = nil // even if the commit fails, the manifest on disk may list the files
 	err = l.commitManifest(func(m *manifest) {
 		m.segments = m.segments[:keep]
 		for _, w := range added {

@@ -13,23 +13,25 @@ const (
 	indexHead = 48
 	indexItem = 32
 
-	// tallyVersion is the version of an index file with a tally.
+	// tallyVersion is the version of an index file that also has the segment's bookkeeping bytes (bookkeeping.go).
 	tallyVersion = 2
 
 	// indexBlock is the number of bytes of a segment that share one item.
 	indexBlock = 4 << 10
 )
 
+// These lines check at compile time that the sizes are the sums of the fields.
 var (
 	_ = [1]struct{}{}[indexHead-(envelopeBytes+8+8+16)]
 	_ = [1]struct{}{}[indexItem-(8+8+8+4+4)]
 )
 
-// sparseItem is an item of a sparse index: the first frame of a block, and the greatest time before it.
+// sparseItem is an item of a sealed segment's sparse index, which has one for each 4 KiB block of the segment. It
+// describes the first frame that begins in the block. format.go has the layout of the file.
 type sparseItem struct {
 	index    Index
 	offset   Offset
-	earlier  int64
+	earlier  int64 // the greatest time of a record before this frame, Unix ms
 	position int64
 }
 

@@ -12,9 +12,11 @@ const (
 	shortWriteBytes = 16
 )
 
-// reachedDisk reports whether every sector of [from, to) was written, by a write that began at position proven.
+// reachedDisk reports whether every sector of [from, to) was written. proven is the position up to which the file is
+// known to be synced, and so where the last write began.
 func (s *segment) reachedDisk(scan *scanner, proven, from, to int64) (bool, error) {
-	if s.meta.reused && to > s.zeroedTo(proven) { // a missing sector has old bytes there
+	// A recycled file has zeros only up to here. Beyond, a missing sector has old bytes, and cannot be recognised.
+	if s.meta.reused && to > s.zeroedTo(proven) {
 		return false, nil
 	}
 	last, err := scan.bytes(to-shortWriteBytes, shortWriteBytes)
@@ -48,7 +50,7 @@ func (s *segment) corruptTail(scan *scanner, proven int64) (*gap, error) {
 		if !continues || !hasRecords {
 			break
 		}
-		if int64(f.synced) == scan.at.position {
+		if int64(f.synced) == scan.at.position { // a new write began with this frame
 			proven = scan.at.position
 		}
 		complete, err := s.reachedDisk(scan, proven, scan.at.position, scan.at.position+f.size())

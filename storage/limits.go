@@ -46,7 +46,7 @@ func (m *Memory) halfUsed() bool { return m != nil && m.used.Load() > m.limit.Lo
 // hundred threads, and each additional sync would make the slowest one slower.
 type SyncLimit struct {
 	slots chan struct{}
-	most  atomic.Int64 // the most slots in use at the start of a sync, since the last call of Most
+	peak  atomic.Int64 // the most slots in use at the start of a sync, since the last call of Most
 }
 
 // NewSyncLimit returns a limit of n syncs, but at least one.
@@ -61,11 +61,11 @@ func (s *SyncLimit) sync(f File) error {
 	defer func() { <-s.slots }()
 	inUse := int64(len(s.slots))
 	for {
-		if most := s.most.Load(); inUse <= most || s.most.CompareAndSwap(most, inUse) {
+		if most := s.peak.Load(); inUse <= most || s.peak.CompareAndSwap(most, inUse) {
 			return f.Sync()
 		}
 	}
 }
 
 // Most returns the largest number of syncs that ran at the same time since the last call.
-func (s *SyncLimit) Most() int { return max(int(s.most.Swap(0)), len(s.slots)) }
+func (s *SyncLimit) Most() int { return max(int(s.peak.Swap(0)), len(s.slots)) }

@@ -1,8 +1,8 @@
 package storage
 
-// Look calls each for every entry with records in the settled segment id, in order. Unlike a Reader, it also finds
-// records below the log start whose bytes are still in the file. The payload is valid only until each returns. If each
-// returns an error, Look stops and returns that error. Close waits until Look returns.
+// Look calls each for every entry with records in the settled segment id (see settle.go), in order. Unlike a Reader, it
+// also finds records below the log start whose bytes are still in the file. The payload is valid only until each
+// returns. If each returns an error, Look stops and returns that error. Close waits until Look returns.
 //
 // Errors: ErrNotFound if the log no longer has the segment; *CorruptError if it is damaged; ErrClosed.
 func (l *Log) Look(id uint64, each func(Entry) error) error {

@@ -80,7 +80,8 @@ func (l *Log) checkEntryLocked(i Index) error {
 	return nil
 }
 
-// place says where to start looking for an entry.
+// place says in which segment, and where in it, a scan for an entry begins. It is a copy of state that Log.mu guards,
+// so that the scan needs no lock.
 type place struct {
 	segment *segment
 	end     mark  // end of the segment
@@ -98,6 +99,7 @@ func (l *Log) placeLocked(s *segment, i Index) place {
 	if it := l.index.entry(i); !it.damaged {
 		p.item = it
 	}
+	// A damaged entry has no position, so go back to the nearest one that has.
 	for ; i > s.meta.first; i-- {
 		if it := l.index.entry(i); !it.damaged {
 			p.from = mark{position: int64(it.position), index: i - 1, offset: it.base}

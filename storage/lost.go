@@ -60,7 +60,8 @@ func (l *Log) AppendLost(last Entry, commit Index) error {
 // such entries, and the log then reports their offsets as corrupt.
 func (e Entry) Lost() bool { return e.Records > 0 && len(e.Payload) == 0 }
 
-// addLost leaves a gap for the offsets [from, to), between two frames without records.
+// addLost marks the offsets [from, to) as lost. It writes zeros between two frames without records, which begin at
+// these offsets. A scan takes the zeros for damage, and so reports exactly this range as corrupt.
 func (w *segmentWriter) addLost(from, to Offset) error {
 	edge := Entry{Index: max(w.at.index, 1), Term: w.at.term, Base: max(from, w.at.offset)}
 	if edge.Base >= to {

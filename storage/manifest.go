@@ -37,7 +37,7 @@ type manifest struct {
 	snapshots []SnapshotInfo
 }
 
-// mark is the state at the end of an entry in a segment.
+// mark is a point between two entries of a segment: a position in the file, with the state of the log there.
 type mark struct {
 	position int64 // where the next frame begins
 	index    Index // of the last entry before it; 0 if there is none

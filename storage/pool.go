@@ -43,17 +43,17 @@ func writeZeros(file File, pos, end int64) error {
 type Pool struct {
 	fs  FS
 	dir string
-	max int64
+	max int64 // limit for bytes
 
 	working sync.Mutex   // held while files are deleted; taken before all other locks
 	moving  sync.RWMutex // read-locked while a file is renamed into or out of the pool; taken before mu
 
-	mu     sync.Mutex // guards the fields below
-	next   uint64     // number of the next file name
-	bytes  int64      // of all files in the pool
-	used   []poolFile // recycled, oldest first
-	excess []poolFile // files to be deleted
-	closed bool
+	mu       sync.Mutex // guards the fields below
+	next     uint64     // number of the next file name
+	bytes    int64      // of all files in the pool
+	recycled []poolFile // files that logs may take, oldest first
+	excess   []poolFile // files to be deleted
+	closed   bool
 
 	logs    map[*Log]struct{} // the logs that are open with this pool
 	erasing bool              // Erase is running: the pool keeps no file for logs
@@ -136,13 +136,13 @@ func (p *Pool) Close() error {
 
 // keep adds a recycled file to the pool, or marks it for deletion if the pool is full or being erased.
 func (p *Pool) keep(f poolFile) {
-	full := p.bytes+f.size > p.max || len(p.used) >= maxPoolFiles
+	full := p.bytes+f.size > p.max || len(p.recycled) >= maxPoolFiles
 	if p.erasing || full || f.size == 0 {
 		p.excess = append(p.excess, f)
 		return
 	}
 	p.bytes += f.size
-	p.used = append(p.used, f)
+	p.recycled = append(p.recycled, f)
 }
 
 // register adds l to the logs that Erase covers, until unregister is called. It does nothing if the log has no pool.
@@ -191,24 +191,24 @@ func (p *Pool) take(size int64, name string) (bool, error) {
 	p.moving.RLock()
 	defer p.moving.RUnlock()
 	p.mu.Lock()
-	i := p.largestUsedLocked(size)
+	i := p.largestRecycledLocked(size)
 	if i < 0 {
 		p.mu.Unlock()
 		return false, nil
 	}
-	f := p.used[i]
-	p.used = slices.Delete(p.used, i, i+1)
+	f := p.recycled[i]
+	p.recycled = slices.Delete(p.recycled, i, i+1)
 	p.bytes -= f.size
 	p.mu.Unlock()
 	return true, p.fs.Rename(f.name, name)
 }
 
-// largestUsedLocked returns the position in p.used of the largest recycled file of at most size bytes, or -1 if there
+// largestRecycledLocked returns the position in p.recycled of the largest recycled file of at most size bytes, or -1 if there
 // is none.
-func (p *Pool) largestUsedLocked(size int64) int {
+func (p *Pool) largestRecycledLocked(size int64) int {
 	best := -1
-	for i, u := range p.used {
-		larger := best < 0 || u.size > p.used[best].size
+	for i, u := range p.recycled {
+		larger := best < 0 || u.size > p.recycled[best].size
 		if u.size <= size && larger {
 			best = i
 		}
@@ -219,8 +219,8 @@ func (p *Pool) largestUsedLocked(size int64) int {
 // Shrink deletes all files of the pool in the background. Call it if the disk runs out of space.
 func (p *Pool) Shrink() {
 	p.mu.Lock()
-	p.excess = append(p.excess, p.used...)
-	p.used = nil
+	p.excess = append(p.excess, p.recycled...)
+	p.recycled = nil
 	p.bytes = 0
 	p.mu.Unlock()
 	signal(p.wake)

@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// Repairing says how Repair gets damaged entries and how fast it may go.
+// Repairing has the options of Log.Repair: how it gets good copies of damaged entries, and how fast it may go.
 type Repairing struct {
 	// Fill is called for each damaged range, in order. It calls add with entries of that range, in order, as another
 	// replica has them. What it leaves out stays damaged. add does not keep the payload. Required.

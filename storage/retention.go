@@ -85,10 +85,10 @@ func (l *Log) trim(to Offset, head mark, snapshots, segments int) error {
 //
 //	maxBytes    is more than 0, and the log without the segment still has at least that many bytes (RecordBytes)
 //	maxRecords  is more than 0, and the log without the segment still has at least that many records
-//	before      is more than 0, and all records of the segment are older than it (Unix milliseconds)
+//	minTime     is more than 0, and all records of the segment are older than it (Unix milliseconds)
 //
 // The active segment always stays. To apply an age limit to its records, call Roll first.
-func (l *Log) RetentionPoint(maxBytes int64, maxRecords uint64, before int64) Offset {
+func (l *Log) RetentionPoint(maxBytes int64, maxRecords uint64, minTime int64) Offset {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	bytes := l.recordBytesLocked(l.segments...)
@@ -101,7 +101,7 @@ func (l *Log) RetentionPoint(maxBytes int64, maxRecords uint64, before int64) Of
 		records := uint64(l.tail.offset - s.meta.end.offset)
 		tooLarge := maxBytes > 0 && bytes >= maxBytes
 		tooMany := maxRecords > 0 && records >= maxRecords
-		tooOld := before > 0 && s.meta.maxTime < before
+		tooOld := minTime > 0 && s.meta.maxTime < minTime
 		if !tooLarge && !tooMany && !tooOld {
 			break
 		}

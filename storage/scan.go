@@ -220,7 +220,9 @@ func (s *scanner) next() (f frame, payload []byte, g *gap, err error) {
 	return frame{}, nil, g, err
 }
 
-// checkKnown returns a gap if the frames read so far do not lead to the known state.
+// checkKnown compares the scan with s.known, a state that the caller is sure of, such as the end of a sealed segment.
+// If the scan has reached that position with another index or offset, or no frame fits before it, checkKnown moves
+// there and returns the gap.
 func (s *scanner) checkKnown() *gap {
 	from := s.at
 	left := s.known.position - s.at.position

@@ -8,14 +8,14 @@ import (
 // segmentWriter writes a sealed segment in one go, for compaction, repair or an import. The file is not part of the log
 // until the manifest lists it. If the node crashes before that, the next Open removes the file.
 type segmentWriter struct {
-	log     *Log
-	segment *segment
-	wait    func(bytes int64) error // Rewriting.Pause; may be nil
-	file    File
-	at      mark
-	buffer  []byte // frames that are not written yet; they end at at.position
-	index   sparseBuilder
-	passed  int64 // bytes read and written since the last call of wait
+	log           *Log
+	segment       *segment
+	wait          func(bytes int64) error // Rewriting.Pause; may be nil
+	file          File
+	at            mark
+	buffer        []byte // frames that are not written yet; they end at at.position
+	index         sparseBuilder
+	unpausedBytes int64 // bytes read and written since the last call of wait
 }
 
 // rewriteChunk is how many bytes are written and synced at a time. A large sync at the end would hold up the syncs of
@@ -49,8 +49,9 @@ func (l *Log) newSegmentWriter(meta segmentMeta, wait func(int64) error) (*segme
 	return w, nil
 }
 
-// create creates the file. It first commits that the file's number is taken: if Open finds an unknown segment with a
-// number that is still free, it takes the manifest for an old one.
+// create creates the file. It first commits in the manifest that the file's number is taken. Otherwise, after a crash,
+// Open would find a segment with frames under an unassigned number, and conclude that the manifest is outdated
+// (checkOrphans).
 func (w *segmentWriter) create(meta segmentMeta) error {
 	l := w.log
 	if err := l.beginWrite(); err != nil {
@@ -154,8 +155,8 @@ func (w *segmentWriter) flush() error {
 
 // pause counts bytes that were read or written. From time to time it lets the caller wait.
 func (w *segmentWriter) pause(bytes int64) error {
-	w.passed += bytes
-	if w.passed < rewriteChunk {
+	w.unpausedBytes += bytes
+	if w.unpausedBytes < rewriteChunk {
 		return nil
 	}
 	w.log.mu.RLock()
@@ -164,8 +165,8 @@ func (w *segmentWriter) pause(bytes int64) error {
 	if closed {
 		return ErrClosed
 	}
-	n := w.passed
-	w.passed = 0
+	n := w.unpausedBytes
+	w.unpausedBytes = 0
 	if w.wait == nil {
 		return nil
 	}

@@ -77,7 +77,7 @@ func (l *Log) Settled() []SettledSegment {
 	return out
 }
 
-// Rewriting says how Rewrite changes records and how fast it may go.
+// Rewriting has the options of Log.Rewrite: how it changes records, and how fast it may go.
 type Rewriting struct {
 	// Entry is called for each entry with records, in order. It calls keep with what must stay of the entry: the entry
 	// itself, or parts of it, each with its own Base, Records and Payload, in order. The payload of e is valid only

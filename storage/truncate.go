@@ -98,7 +98,8 @@ func (l *Log) endBefore(from Index) (keep int, end mark, err error) {
 	return keep, scan.at, nil
 }
 
-// cut seals the log at end, in the last of the first keep segments, and drops the later segments.
+// cut ends the log at the mark end. keep is the number of segments that stay. cut seals the last of them at end, and
+// drops the later ones.
 func (l *Log) cut(keep int, end mark) error {
 	active := l.activeLocked()
 	wasActive := active != nil && keep == len(l.segments)
