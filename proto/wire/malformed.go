@@ -13,7 +13,7 @@ var ErrMalformed = errors.New("wire: malformed")
 
 // MalformedError says why bytes cannot be decoded.
 type MalformedError struct {
-	What   string // name of the frame, batch or field, as in the document
+	What   string // name of the frame, batch or field, as in docs/protocol.md
 	Reason string
 }
 

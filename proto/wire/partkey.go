@@ -1,5 +1,5 @@
 package wire
 
-// PartKeyHeader is a header of dead letters that are split into parts. A part with a key of its own has the key of the
-// original record in this header, so that an erasure of that key removes the part too.
+// PartKeyHeader is a header of dead letters that are split into several records (parts). If a part has another key than
+// the original record, this header has the original key. So an erasure of that key removes the part too.
 const PartKeyHeader = "Tidewire-Part-Key"

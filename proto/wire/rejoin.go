@@ -5,7 +5,7 @@ import "encoding/binary"
 // Join says whether a CONSUME may create or change its consumer. Only JoinDeclare changes an existing one.
 type Join uint8
 
-// These are the joins of version 1.
+// These are the values of Join.
 const (
 	JoinDeclare Join = 0 // the member starts: it creates the consumer, or changes it
 	JoinAgain   Join = 1 // the member was in this partition before: it creates the consumer only if that can have expired

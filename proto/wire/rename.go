@@ -15,7 +15,8 @@ func AppendRenamed(dst []byte, h *Batch, rename func(subject []byte) string) ([]
 		if err := ValidSubject(subject); err != nil {
 			return dst[:at], err
 		}
-		dst[at+28] = byte(len(subject))
+		const subjectLengthAt = 28 // position in the batch's header
+		dst[at+subjectLengthAt] = byte(len(subject))
 		dst = append(dst, subject...)
 		dst = append(dst, h.Bytes[batchFixed+len(h.Subject):]...)
 	} else {
@@ -62,6 +63,7 @@ func (h *Batch) renamed(rename func(subject []byte) string) (out []byte, err err
 		if err := ValidSubject(subject); err != nil {
 			return nil, err
 		}
+		// Copy the encoded record field by field, with a new length and subject. batch.go has the layout.
 		record := before[:len(before)-len(it.rest)]
 		if h.Filtered() {
 			_, n := binary.Uvarint(record) // OffsetDelta

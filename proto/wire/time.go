@@ -23,5 +23,6 @@ func CheckTime(ms int64) error {
 	}
 }
 
-// CheckTimes returns the error of CheckTime if an earlier call of Check has found a record with an invalid time.
+// CheckTimes returns the error of CheckTime if a record of the batch has an invalid time. It does not read the records:
+// call Check first, which notes such a time.
 func (h *Batch) CheckTimes() error { return CheckTime(h.badTime) }
