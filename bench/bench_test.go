@@ -449,7 +449,7 @@ func TestRateOfBroker(t *testing.T) {
 
 func TestLowRateIsNotOverstated(t *testing.T) {
 	s := newSender(nil, &PublishConfig{Rate: 1, Connections: 1}, 0)
-	s.measured, s.last = 2, int64(time.Second+time.Millisecond)
+	s.measured, s.lastAckAt = 2, int64(time.Second+time.Millisecond)
 	r := &Result{Rate: 1}
 	if collect(r, []*sender{s}); r.PerSecond() != 1 {
 		t.Errorf("%d records in %v", r.Records, r.Took)

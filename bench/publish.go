@@ -224,14 +224,14 @@ func collect(r *Result, senders []*sender) {
 	acks := uint64(0)
 	for _, s := range senders {
 		h.Add(s.histogram)
-		last = max(last, s.last)
+		last = max(last, s.lastAckAt)
 		acks += s.acks
 		if s.measured == 0 {
 			continue
 		}
 		r.Records += s.measured
-		if first < 0 || s.first < first {
-			first = s.first
+		if first < 0 || s.firstSentAt < first {
+			first = s.firstSentAt
 		}
 		if r.Voters == 0 || s.quorum < r.Quorum {
 			r.Quorum, r.Voters = s.quorum, s.voters
@@ -264,19 +264,19 @@ type sender struct {
 	values   values
 	keys     [][]byte
 	firstKey uint64
-	names    []string // the subjects
-	quota    uint64   // number of records to measure; 0: until Duration is over
+	subjects []string
+	quota    uint64 // number of records to measure; 0: until Duration is over
 
-	first int64         // when the first measured record was sent
-	sent  atomic.Uint64 // records sent, including the warm-up
+	firstSentAt int64         // when the first measured record was sent
+	sent        atomic.Uint64 // records sent, including the warm-up
 
 	// Only the goroutine that receives acks writes these: the callback goroutine of the client, or the sender itself if
 	// it waits for each ack.
 	histogram      *Histogram
-	measured       uint64 // measured records that are acknowledged
-	last           int64  // when the last ack arrived, including the warm-up
-	acks           uint64 // acks during the measurement, if it has a duration and no rate
-	quorum, voters int
+	measured       uint64     // measured records that are acknowledged
+	lastAckAt      int64      // when the last ack arrived, including the warm-up
+	acks           uint64     // acks during the measurement, if it has a duration and no rate
+	quorum, voters int        // of the measured ack with the smallest quorum
 	failed         chan error // has room for one: the first failure
 }
 
@@ -286,7 +286,7 @@ func newSender(c Publisher, cfg *PublishConfig, index int) *sender {
 		cfg:       cfg,
 		window:    newWindow(cfg.InFlight),
 		pacer:     newPacer(cfg.Rate, index, cfg.Connections),
-		names:     subjects(cfg.Subject, cfg.Subjects),
+		subjects:  subjects(cfg.Subject, cfg.Subjects),
 		histogram: NewHistogram(),
 		failed:    make(chan error, 1),
 	}
@@ -304,15 +304,15 @@ func (s *sender) run(ctx context.Context) error {
 		return nil // fewer records than connections
 	}
 	if s.cfg.InFlight == 1 {
-		return s.sync(ctx)
+		return s.runSync(ctx)
 	}
-	return s.async(ctx)
+	return s.runAsync(ctx)
 }
 
 // fill makes m record i. Each connection starts at another key, so that they do not all publish to the same partition
 // at once.
 func (s *sender) fill(m *client.Message, i uint64) {
-	m.Subject = s.names[i%uint64(len(s.names))]
+	m.Subject = s.subjects[i%uint64(len(s.subjects))]
 	m.Key = s.keys[(s.firstKey+i)%uint64(len(s.keys))]
 	m.Value = s.values.next()
 }
@@ -336,8 +336,8 @@ func (s *sender) next(ctx context.Context, i, measured uint64) (began int64, mea
 	return began, measure, over || ctx.Err() != nil
 }
 
-// sync publishes one record after the other and waits for each ack.
-func (s *sender) sync(ctx context.Context) error {
+// runSync publishes one record after the other and waits for each ack.
+func (s *sender) runSync(ctx context.Context) error {
 	var m client.Message
 	for i := uint64(0); ; i++ {
 		began, measure, over := s.next(ctx, i, s.measured)
@@ -351,14 +351,14 @@ func (s *sender) sync(ctx context.Context) error {
 			return err
 		}
 		if measure && s.measured == 0 {
-			s.first = began
+			s.firstSentAt = began
 		}
 		s.acked(ack, began, measure)
 	}
 }
 
-// async publishes records with up to InFlight calls without an answer.
-func (s *sender) async(ctx context.Context) error {
+// runAsync publishes records with up to InFlight calls without an answer.
+func (s *sender) runAsync(ctx context.Context) error {
 	w := s.window
 	var m client.Message
 	sent := uint64(0) // number of measured records
@@ -384,7 +384,7 @@ func (s *sender) async(ctx context.Context) error {
 		p.measured = measure
 		if measure {
 			if sent == 0 {
-				s.first = began
+				s.firstSentAt = began
 			}
 			sent++
 		}
@@ -437,8 +437,8 @@ func (s *sender) awaitAcks(ctx context.Context, w *window) error {
 // acked counts the ack of a record. measure says whether the record is one of the measured ones.
 func (s *sender) acked(ack client.Ack, began int64, measure bool) {
 	s.cfg.Progress.Add(1)
-	s.last = s.clock.now()
-	sinceWarmup := time.Duration(s.last) - s.cfg.Warmup
+	s.lastAckAt = s.clock.now()
+	sinceWarmup := time.Duration(s.lastAckAt) - s.cfg.Warmup
 	countsAcks := s.cfg.Records == 0 && s.cfg.Rate == 0
 	if countsAcks && sinceWarmup >= 0 && sinceWarmup < s.cfg.Duration {
 		s.acks++
@@ -446,7 +446,7 @@ func (s *sender) acked(ack client.Ack, began int64, measure bool) {
 	if !measure {
 		return
 	}
-	s.histogram.Record(time.Duration(s.last - began))
+	s.histogram.Record(time.Duration(s.lastAckAt - began))
 	s.measured++
 	if s.voters == 0 || ack.Quorum < s.quorum {
 		s.quorum, s.voters = ack.Quorum, ack.Voters

@@ -50,9 +50,9 @@ func chooseSystems(cases []*Case, list string, base bool) (chosen []*Case, err e
 	}
 	for _, c := range cases {
 		c.Entries = choose(c.Entries)
-		c.Then = slices.Clone(c.Then)
-		for i := range c.Then {
-			c.Then[i].Entries = choose(c.Then[i].Entries)
+		c.FollowUps = slices.Clone(c.FollowUps)
+		for i := range c.FollowUps {
+			c.FollowUps[i].Entries = choose(c.FollowUps[i].Entries)
 		}
 		if len(c.Entries) > 0 {
 			chosen = append(chosen, c)
@@ -66,12 +66,12 @@ func chooseSystems(cases []*Case, list string, base bool) (chosen []*Case, err e
 
 // canEvaluate reports whether the row has results for the systems that the goal compares.
 func (r *Row) canEvaluate(g Goal) bool {
-	mine, err := r.mine()
+	mine, err := r.tidewireColumn()
 	if err != nil {
 		return false
 	}
-	if g.Than == "" {
+	if g.VsSystem == "" {
 		return true
 	}
-	return g.Than != mine.System && r.clients(g.Than) > 0
+	return g.VsSystem != mine.System && r.clients(g.VsSystem) > 0
 }

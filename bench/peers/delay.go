@@ -18,7 +18,7 @@ const (
 
 // via returns the address at which other nodes reach an address of this node.
 func (n node) via(address string) string {
-	if !n.far {
+	if !n.delayed {
 		return address
 	}
 	return strings.Replace(address, nearHost, farHost, 1)
@@ -33,7 +33,7 @@ func dialNear(ctx context.Context, address string) (net.Conn, error) {
 func delayPeerTraffic(ctx context.Context, nodes []node, roundTrip time.Duration) error {
 	for i := range nodes {
 		n := &nodes[i]
-		n.far = true
+		n.delayed = true
 		for _, address := range []string{n.address, n.peers} {
 			l, err := net.Listen("tcp", n.via(address))
 			if err != nil {

@@ -16,11 +16,11 @@ var distantCases = slices.Concat(
 // Absolute goals for a round trip of 50 ms.
 var (
 	regionLatencyGoals = []Goal{
-		{Reach: 57_500},           // p50 in microseconds: 1.15 round trips
-		{Of: &p99, Reach: 75_000}, // p99 in microseconds: 1.5 round trips
+		{Limit: 57_500},                    // p50 in microseconds: 1.15 round trips
+		{OtherMetric: &p99, Limit: 75_000}, // p99 in microseconds: 1.5 round trips
 	}
 	regionThroughputGoals = []Goal{
-		{Reach: 164}, // thousand records a second: 8 MiB in each round trip
+		{Limit: 164}, // thousand records a second: 8 MiB in each round trip
 	}
 )
 
@@ -31,28 +31,28 @@ func casesWithDelay(roundTrip time.Duration, latencyGoals, throughputGoals []Goa
 	delayed := func(s Spec) Spec {
 		s.Kind = publish
 		s.Batch = perBatch
-		s.Apart = roundTrip
+		s.NodeRoundTrip = roundTrip
 		return replicated(s)
 	}
 	latencyCase := func(clients string, connections int) Case {
 		return Case{
-			Name:        name + "300/s from " + clients + ", p50",
-			Spec:        delayed(Spec{Connections: connections, InFlight: 1000, Size: 128, Rate: 300}),
-			Metric:      median,
-			WarmsItself: true,
-			Entries:     []Entry{{System: "tidewire"}, {System: "jetstream-always", Client: "raw"}},
-			Goals:       append([]Goal{{Than: "jetstream-always", Reach: 1}}, latencyGoals...),
+			Name:      name + "300/s from " + clients + ", p50",
+			Spec:      delayed(Spec{Connections: connections, InFlight: 1000, Size: 128, Rate: 300}),
+			Metric:    p50,
+			OwnWarmup: true,
+			Entries:   []Entry{{System: "tidewire"}, {System: "jetstream-always", Client: "raw"}},
+			Goals:     append([]Goal{{VsSystem: "jetstream-always", Limit: 1}}, latencyGoals...),
 		}
 	}
 	latency := latencyCase("1 client", 1)
-	latency.Then = []Case{latencyCase("32 clients", 32)}
+	latency.FollowUps = []Case{latencyCase("32 clients", 32)}
 	batching := Case{
-		Name:        name + "1 KiB, batching",
-		Spec:        delayed(Spec{Connections: 1, InFlight: inFlight, Size: 1024}),
-		Metric:      throughput,
-		WarmsItself: true,
-		Entries:     []Entry{{System: "tidewire"}, {System: "jetstream", Client: "raw"}},
-		Goals:       append([]Goal{{Than: "jetstream", Reach: 1}}, throughputGoals...),
+		Name:      name + "1 KiB, batching",
+		Spec:      delayed(Spec{Connections: 1, InFlight: inFlight, Size: 1024}),
+		Metric:    throughput,
+		OwnWarmup: true,
+		Entries:   []Entry{{System: "tidewire"}, {System: "jetstream", Client: "raw"}},
+		Goals:     append([]Goal{{VsSystem: "jetstream", Limit: 1}}, throughputGoals...),
 	}
 	return []Case{latency, batching}
 }

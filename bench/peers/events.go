@@ -21,7 +21,7 @@ type event struct {
 	prepare step // runs before the probe starts; may be nil
 	run     step
 	heal    step // ends a fault that run has left; may be nil
-	work    bool // the event is planned work, such as a backup, and has no victim
+	planned bool // the event is planned work, such as a backup, and has no victim
 }
 
 // rig is the fault injector that an event needs. A rig may add latency by itself, so each one also has a control event
@@ -36,7 +36,7 @@ const (
 
 var events = []event{
 	{name: "none", run: wait(10)},
-	{name: "restart", run: (*trial).rollingRestart, work: true},
+	{name: "restart", run: (*trial).rollingRestart, planned: true},
 	{name: "crash", run: steps(kill, wait(12))},
 	{name: "freeze", run: steps(freeze, wait(12)), heal: thaw},
 	{name: "network-none", rig: linkRig, run: wait(10)},
@@ -46,10 +46,10 @@ var events = []event{
 	{name: "disk-stutter", rig: diskRig, run: repeat(25, block, wait(0.5), unblock, wait(0.5))},
 	{name: "stutter", run: repeat(25, freeze, wait(0.5), thaw, wait(0.5))},
 	{name: "hang-loop", run: repeat(4, freeze, wait(4), kill, revive, wait(8))},
-	{name: "batches", prepare: bulkStream(3, 0), run: (*trial).batches, work: true},
-	{name: "copy", prepare: bulkStream(1, bulkRecords), run: replicate, work: true},
-	{name: "backup", prepare: bulkStream(3, bulkRecords), run: backUp, work: true},
-	{name: "create", run: createPartitions, work: true},
+	{name: "batches", prepare: bulkStream(3, 0), run: (*trial).batches, planned: true},
+	{name: "copy", prepare: bulkStream(1, bulkRecords), run: replicate, planned: true},
+	{name: "backup", prepare: bulkStream(3, bulkRecords), run: backUp, planned: true},
+	{name: "create", run: createPartitions, planned: true},
 }
 
 // eventsNamed returns the events in a list with commas, or every event for "all".

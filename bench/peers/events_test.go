@@ -60,7 +60,7 @@ func TestLeadershipEndsWithTheLastLoss(t *testing.T) {
 func TestEventTable(t *testing.T) {
 	l := &bench.Latency{P50: ms, P99: 2 * ms, Max: 3 * ms}
 	leads := &EventRun{Ack: l, Delivery: l, Took: time.Second, Led: 4, Repeats: 7}
-	relieved := &EventRun{Ack: l, Delivery: l, Took: time.Second, Led: 4, Relief: &Relief{500 * ms, l, l}}
+	relieved := &EventRun{Ack: l, Delivery: l, Took: time.Second, Led: 4, AfterFailover: &AfterFailover{500 * ms, l, l}}
 	r := &Report{Events: []*EventRow{
 		{Runs: []*EventRun{relieved, leads, relieved}}, {Runs: []*EventRun{leads, leads, relieved}}, {Unsupported: "no root"}}}
 	for i, want := range []string{"7 1.00 - 4 0.50 2.00 / 2.00 - - -", "7 1.00 - 4 the end - - - -"} {

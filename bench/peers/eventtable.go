@@ -61,23 +61,24 @@ func (row *EventRow) latencyCell(of func(*EventRun) *bench.Latency) string {
 // victimCells returns the columns about failover: how many partitions the faulty node led, after how many seconds it
 // led none, and the p99 latencies from then on. A round in which it leads until the end counts as infinitely slow.
 func (row *EventRow) victimCells() []string {
-	relief := func(of func(*Relief) time.Duration) float64 {
+	// medianMs returns the median of a time from the part of the fault after the failover.
+	medianMs := func(of func(*AfterFailover) time.Duration) float64 {
 		return medianOf(row.Runs, func(r *EventRun) float64 {
-			if r.Relief == nil {
+			if r.AfterFailover == nil {
 				return math.Inf(1)
 			}
-			return milli(of(r.Relief))
+			return milli(of(r.AfterFailover))
 		})
 	}
 	led := medianOf(row.Runs, func(r *EventRun) float64 { return float64(r.Led) })
-	after := relief(func(r *Relief) time.Duration { return r.After })
+	after := medianMs(func(r *AfterFailover) time.Duration { return r.After })
 	switch {
 	case led == 0:
 		return []string{"-", "-", "-"}
 	case math.IsInf(after, 1):
 		return []string{fmt.Sprint(led), "the end", "-"}
 	}
-	ack := relief(func(r *Relief) time.Duration { return r.Ack.P99 })
-	delivery := relief(func(r *Relief) time.Duration { return r.Delivery.P99 })
+	ack := medianMs(func(r *AfterFailover) time.Duration { return r.Ack.P99 })
+	delivery := medianMs(func(r *AfterFailover) time.Duration { return r.Delivery.P99 })
 	return []string{fmt.Sprint(led), figure(after / 1e3), figure(ack) + " / " + figure(delivery)}
 }

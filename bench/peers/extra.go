@@ -48,7 +48,7 @@ var extraCases = append([]Case{
 			{
 				Name:  "256 partitions",
 				Vary:  func(s *Spec) { s.Partitions = 256 },
-				Goals: []Goal{{Beside: "1 partition", Reach: 0.4}},
+				Goals: []Goal{{VsVariant: "1 partition", Limit: 0.4}},
 			},
 		},
 	},
@@ -66,7 +66,7 @@ var extraCases = append([]Case{
 					s.Readers = 1
 					s.ReadRate = 100e6
 				},
-				Goals: []Goal{{Beside: "alone", Reach: 2}, {Of: &read, Reach: 95}},
+				Goals: []Goal{{VsVariant: "alone", Limit: 2}, {OtherMetric: &readRate, Limit: 95}},
 			},
 			{
 				Name: "beside 10 consumers of 100 MB/s each",
@@ -74,14 +74,14 @@ var extraCases = append([]Case{
 					s.Readers = 10
 					s.ReadRate = 100e6
 				},
-				Goals: []Goal{{Beside: "alone", Reach: 2}, {Of: &read, Reach: 95}},
+				Goals: []Goal{{VsVariant: "alone", Limit: 2}, {OtherMetric: &readRate, Limit: 95}},
 			},
 		},
 	},
 	{
 		Name:   "end to end, p50",
 		Spec:   Spec{Kind: roundTrip, Size: 128},
-		Metric: median,
+		Metric: p50,
 		Entries: []Entry{
 			{System: "tidewire"},
 			{System: "jetstream", Client: "ordered"},
@@ -96,7 +96,7 @@ var extraCases = append([]Case{
 		Name:    "replay of 1 of 1,000 subjects",
 		Spec:    Spec{Kind: replay, Size: 128, Subjects: 1000},
 		Fill:    2_000_000,
-		Metric:  took,
+		Metric:  elapsed,
 		Entries: []Entry{{System: "tidewire"}, {System: "jetstream", Client: "ordered"}},
 	},
 	{
@@ -105,7 +105,7 @@ var extraCases = append([]Case{
 		Fill:    400_000,
 		Metric:  throughput,
 		Entries: []Entry{{System: "tidewire", Client: "acks"}, {System: "jetstream", Client: "acks"}},
-		Goals:   []Goal{{Than: "jetstream", Reach: 3}},
+		Goals:   []Goal{{VsSystem: "jetstream", Limit: 3}},
 	},
 	{
 		Name:    "get by key, 10,000 keys",
@@ -113,7 +113,7 @@ var extraCases = append([]Case{
 		Fill:    400_000,
 		Metric:  throughput,
 		Entries: []Entry{{System: "tidewire"}, {System: "jetstream"}},
-		Goals:   []Goal{{Reach: 200}},
+		Goals:   []Goal{{Limit: 200}},
 	},
 	{
 		Name:    "1 KiB that compresses to a quarter",
@@ -139,16 +139,16 @@ var extraCases = append([]Case{
 					s.Readers = 1
 					s.ReadRate = 1e6
 				},
-				Goals: []Goal{{Beside: "alone", Reach: 0.9}, {Of: &read, Reach: 0.95}},
+				Goals: []Goal{{VsVariant: "alone", Limit: 0.9}, {OtherMetric: &readRate, Limit: 0.95}},
 			},
 		},
 	},
 	{
 		Name:    "bytes to the disk a byte, into fresh segments",
 		Spec:    Spec{Kind: publish, Connections: 1, InFlight: inFlight, Batch: perBatch, Size: 1 << 10},
-		Metric:  device,
+		Metric:  diskWrites,
 		Entries: []Entry{{System: "tidewire"}},
-		Goals:   []Goal{{Reach: 2.1}},
+		Goals:   []Goal{{Limit: 2.1}},
 	},
 	{
 		Name: "bytes to the disk a byte, into recycled segments",
@@ -161,16 +161,16 @@ var extraCases = append([]Case{
 			MaxBytes:    512 << 20,
 		},
 		Fill:    2_000_000,
-		Metric:  device,
+		Metric:  diskWrites,
 		Entries: []Entry{{System: "tidewire"}},
-		Goals:   []Goal{{Reach: 1.1}},
+		Goals:   []Goal{{Limit: 1.1}},
 	},
 	{
 		Name:    "1,000 idle streams",
 		Spec:    Spec{Kind: idle, Streams: 1000},
 		Metric:  busy,
 		Entries: []Entry{{System: "tidewire"}, {System: "jetstream"}},
-		Goals:   []Goal{{Reach: 1}, {Of: &anonymous, Reach: 80}},
+		Goals:   []Goal{{Limit: 1}, {OtherMetric: &anonymous, Limit: 80}},
 	},
 	{
 		Name:    "50 GB under 2 GB of retention, 5 GB at a time",
@@ -187,11 +187,11 @@ var extraCases = append([]Case{
 			Records:     5_000_000_000 / (1 << 10),
 		},
 		Goals: []Goal{
-			{Of: &p99, Flat: true, Reach: 1.5},
-			{Of: &anonymous, Flat: true, Reach: 1.2},
-			{Of: &stored, Flat: true, Reach: 1.1},
-			{Of: &kept, Reach: 2000},
-			{Of: &stored, Reach: 3500},
+			{OtherMetric: &p99, NoGrowth: true, Limit: 1.5},
+			{OtherMetric: &anonymous, NoGrowth: true, Limit: 1.2},
+			{OtherMetric: &stored, NoGrowth: true, Limit: 1.1},
+			{OtherMetric: &logSize, Limit: 2000},
+			{OtherMetric: &stored, Limit: 3500},
 		},
 	}, // includes segments that wait to be recycled
 }, append(natsClientCases, kafkaClientCases("", func(s Spec) Spec { return s })...)...)

@@ -36,7 +36,7 @@ type getter struct {
 	conn    net.Conn
 	stream  uint64
 	out     []byte      // frames to write
-	free    chan uint32 // numbers of free slots; the Corr of a slot is its number + 1
+	free    chan uint32 // numbers of free slots; a request's correlation number is that of its slot + 1
 	running sync.WaitGroup
 
 	mu    sync.Mutex
@@ -54,7 +54,7 @@ func newGetter(ctx context.Context, address string, inFlight int) (*getter, erro
 		return nil, err
 	}
 	defer c.Close()
-	st, err := c.Stream(ctx, subject)
+	st, err := c.Stream(ctx, streamName)
 	if err != nil {
 		return nil, err
 	}
@@ -147,7 +147,7 @@ func (g *getter) finish(i uint32, err error) {
 // checkKey returns an error unless the body of a RECORDS frame has an intact record with this key.
 func checkKey(body []byte, key string) error {
 	var h wire.RecordsHeader
-	runs, err := h.Decode(body)
+	runs, err := h.Decode(body) // a run is a sequence of batches with its first offset
 	if err != nil {
 		return err
 	}
@@ -212,7 +212,7 @@ func (g *getter) Close() error {
 type natsGetter struct{ *natsRaw }
 
 func (g natsGetter) PublishAsync(ctx context.Context, m client.Message, done func(client.Ack, error)) error {
-	m.Subject = "$JS.API.DIRECT.GET." + subject + "." + m.Subject
+	m.Subject = "$JS.API.DIRECT.GET." + streamName + "." + m.Subject
 	m.Value = nil
 	return g.natsRaw.PublishAsync(ctx, m, done)
 }

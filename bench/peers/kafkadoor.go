@@ -97,15 +97,15 @@ func (p *recordPool) PutRecords(records []kgo.Record) { p.Put(&records) }
 // kafkaClientCases compare franz-go with Tidewire's own client. vary places a load on one node or on three.
 func kafkaClientCases(prefix string, vary func(Spec) Spec) []Case {
 	entries := []Entry{{System: "tidewire-kafka"}, {System: "tidewire"}}
-	halfOfNative := []Goal{{Than: "tidewire", Reach: 0.5}}
+	halfOfNative := []Goal{{VsSystem: "tidewire", Limit: 0.5}}
 	return []Case{
 		{
-			Name:        prefix + "franz-go, batching",
-			Spec:        vary(Spec{Kind: publish, Connections: 1, InFlight: inFlight, Batch: perBatch, Size: 128}),
-			Metric:      throughput,
-			Entries:     entries,
-			Goals:       halfOfNative,
-			WarmsItself: true,
+			Name:      prefix + "franz-go, batching",
+			Spec:      vary(Spec{Kind: publish, Connections: 1, InFlight: inFlight, Batch: perBatch, Size: 128}),
+			Metric:    throughput,
+			Entries:   entries,
+			Goals:     halfOfNative,
+			OwnWarmup: true,
 		},
 		{
 			Name:    prefix + "franz-go, replay",

@@ -28,9 +28,9 @@ func (l *leadership) note(partition int, isVictim bool, now time.Time) {
 	}
 }
 
-// state returns how many partitions the victim leads. relieved is the time from start until the victim lost its last
+// state returns how many partitions the victim leads. lastLost is the time from start until the victim lost its last
 // partition, or never if it still leads one.
-func (l *leadership) state(start time.Time) (leads int, relieved time.Duration) {
+func (l *leadership) state(start time.Time) (leads int, lastLost time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.led) > 0 {

@@ -39,7 +39,7 @@ type Spec struct {
 	Replicas    int    `json:"replicas,omitempty"`  // of each stream, on as many nodes; 0 means one node
 	Streams     int    `json:"streams,omitempty"`   // number of streams; all but one stay empty
 	MaxBytes    uint64 `json:"max_bytes,omitempty"` // most bytes that a partition keeps; 0: no limit
-	// Subjects: records rotate over this many subjects, and a replay reads one of them; 0 means one subject.
+	// Subjects is the number of subjects over which records rotate. A replay reads one of them. 0 means one subject.
 	Subjects  int           `json:"subjects,omitempty"`
 	Redundant bool          `json:"redundant,omitempty"` // values compress to a quarter; otherwise they do not compress
 	Compress  bool          `json:"compress,omitempty"`
@@ -59,7 +59,7 @@ type Spec struct {
 
 	Sustained bool `json:"sustained,omitempty"` // the load is long, and retention deletes segments during it
 
-	Apart time.Duration `json:"apart_ns,omitempty"` // the round trip between the nodes
+	NodeRoundTrip time.Duration `json:"apart_ns,omitempty"` // the round trip between the nodes
 
 	ToSource time.Duration `json:"to_source_ns,omitempty"` // the round trip between a mirror's process and its source
 	ToTarget time.Duration `json:"to_target_ns,omitempty"` // the round trip between a mirror's process and its target
@@ -121,7 +121,7 @@ type Run struct {
 	Busiest          float64       `json:"busiest_node_cores"`              // cores that the busiest node used
 	Read             float64       `json:"read_bytes_per_second,omitempty"` // by each consumer that ran during the load
 	Stored           int64         `json:"stored_bytes"`                    // bytes on the disk at the end
-	// Kept: part of Stored in the segments of Tidewire's partitions.
+	// Kept is the part of Stored that is in the segments of Tidewire's partitions.
 	Kept         int64   `json:"kept_bytes,omitempty"`
 	Device       float64 `json:"device_bytes_per_payload_byte,omitempty"` // 0 if unknown
 	Allocs       float64 `json:"client_allocations_per_batch"`
@@ -132,7 +132,8 @@ type Run struct {
 	Stops        *Stops  `json:"machine_stops,omitempty"`
 }
 
-// runJob reads a job, runs it, and writes the Run.
+// runJob is the main function of a load process. It reads a job, notes the usage counters of the server and of this
+// process, runs the load, reads the counters again, and writes the differences as a Run.
 func runJob(ctx context.Context, in io.Reader, out io.Writer) error {
 	var j job
 	if err := json.NewDecoder(in).Decode(&j); err != nil {
@@ -149,7 +150,8 @@ func runJob(ctx context.Context, in io.Reader, out io.Writer) error {
 	segments := segmentFiles(j.Dir)
 	var heapBefore, heapAfter runtime.MemStats
 	runtime.ReadMemStats(&heapBefore)
-	mine, err := cpuOf(0)
+	const thisProcess = 0
+	clientCPUBefore, err := cpuOf(thisProcess)
 	if err != nil {
 		return err
 	}
@@ -166,7 +168,7 @@ func runJob(ctx context.Context, in io.Reader, out io.Writer) error {
 		return err
 	}
 	var records atomic.Uint64
-	beside, err := startReaders(ctx, system, j.Address, j.Spec)
+	readers, err := startReaders(ctx, system, j.Address, j.Spec)
 	if err != nil {
 		return err
 	}
@@ -214,14 +216,14 @@ func runJob(ctx context.Context, in io.Reader, out io.Writer) error {
 		return fmt.Errorf("an ack names %d of %d replicas, but the stream has %d",
 			r.Quorum, r.Voters, max(1, j.Spec.Replicas))
 	}
-	read, err := beside.stop()
+	read, err := readers.stop()
 	if err != nil {
 		return err
 	}
 	if err := profiles.write(); err != nil {
 		return err
 	}
-	now, err := cpuOf(0)
+	clientCPUAfter, err := cpuOf(thisProcess)
 	if err != nil {
 		return err
 	}
@@ -238,17 +240,17 @@ func runJob(ctx context.Context, in io.Reader, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	n := float64(max(1, records.Load()+neighbor))
-	cpu, most := after.since(before)
+	n := float64(max(1, records.Load()+neighbor)) // the records over which the costs are spread
+	cpu, busiestCPU := after.since(before)
 	run := Run{
 		Result:           r,
 		Busy:             cpu.Seconds() / took.Seconds(),
-		Busiest:          most.Seconds() / took.Seconds(),
+		Busiest:          busiestCPU.Seconds() / took.Seconds(),
 		Read:             read,
 		Stored:           stored,
 		Kept:             kept,
 		ServerCPU:        micro(cpu) / n,
-		ClientCPU:        micro(now-mine) / n,
+		ClientCPU:        micro(clientCPUAfter-clientCPUBefore) / n,
 		Resident:         after.Resident,
 		Anonymous:        after.Anonymous,
 		Largest:          after.Largest,

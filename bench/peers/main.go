@@ -59,9 +59,9 @@ func main() {
 func measure(ctx context.Context) error {
 	in := &runner{
 		length: length{
-			warming:  500 * time.Millisecond,
-			warmup:   300 * time.Millisecond,
-			measured: 1500 * time.Millisecond,
+			serverWarmup: 500 * time.Millisecond,
+			warmup:       300 * time.Millisecond,
+			measured:     1500 * time.Millisecond,
 		},
 		fillDivisor: 1,
 	}
@@ -115,11 +115,15 @@ func measure(ctx context.Context) error {
 	if in.quick {
 		in.rounds = 1
 		// No warm-up before the measurement: a slow disk could spend the whole run on it.
-		in.length = length{warming: 100 * time.Millisecond, measured: 400 * time.Millisecond}
+		in.length = length{serverWarmup: 100 * time.Millisecond, measured: 400 * time.Millisecond}
 		in.fillDivisor = 40
 	}
 	in.sustains = !in.quick && *profiled == ""
-	flag.Visit(func(f *flag.Flag) { in.sustains = in.sustains && f.Name != "duration" })
+	flag.Visit(func(f *flag.Flag) {
+		if f.Name == "duration" { // an explicit duration holds for all cases
+			in.sustains = false
+		}
+	})
 	if *profiled != "" && *eventList != "" {
 		return errors.New("-profile takes no events")
 	}
@@ -175,8 +179,8 @@ func measure(ctx context.Context) error {
 	}
 	missing := leaveOutMissing(cases)
 	if slices.ContainsFunc(cases, func(c *Case) bool { return c.Spec.Steady }) {
-		trial, err := countSyncs([]int{os.Getpid()}, in.dir)
-		trial.close()
+		counter, err := countSyncs([]int{os.Getpid()}, in.dir) // only to see whether this machine can count them
+		counter.close()
 		in.countsSyncs = err == nil
 		if err != nil {
 			missing = append(missing, "Syncs are not counted: "+err.Error())
@@ -255,7 +259,7 @@ func casesLike(pattern string, all bool, nodes int) (cases []*Case, err error) {
 		3: {threeNodeCases},
 	}[nodes]
 	for _, some := range sets {
-		extra := &some[0] == &extraCases[0]
+		extra := &some[0] == &extraCases[0] // this set is extraCases
 		for _, c := range some {
 			c.Extra = extra
 			matches := false
@@ -263,7 +267,8 @@ func casesLike(pattern string, all bool, nodes int) (cases []*Case, err error) {
 				names = append(names, row.Name)
 				matches = matches || like.MatchString(row.Name)
 			}
-			if matches && (pattern != "" || all || !extra) {
+			wanted := pattern != "" || all || !extra
+			if matches && wanted {
 				cases = append(cases, &c)
 			}
 		}

@@ -14,15 +14,16 @@ import (
 	"github.com/tidewire/tidewire/internal/pacing/backoff"
 )
 
-// Row is a Case with its results.
+// Row is a Case with its results. The case is measured in several rounds. In each round, every Column (a system with
+// one of its clients) gets a fresh server, and adds one Run. The row reports the medians of the runs.
 type Row struct {
-	Case    *Case    `json:"-"`
-	Name    string   `json:"case"`
-	Metric  string   `json:"metric"`
-	Unit    string   `json:"unit"`
-	Less    bool     `json:"less_is_better"`
-	Entries []Column `json:"entries"`
-	Goals   []Met    `json:"goals"`
+	Case         *Case        `json:"-"`
+	Name         string       `json:"case"`
+	Metric       string       `json:"metric"`
+	Unit         string       `json:"unit"`
+	LessIsBetter bool         `json:"less_is_better"`
+	Entries      []Column     `json:"entries"`
+	Goals        []GoalResult `json:"goals"`
 }
 
 // Column is the part of one system, and one of its clients, in a Row.
@@ -39,16 +40,17 @@ type Column struct {
 	Max    float64 `json:"max"`
 	P99    float64 `json:"p99,omitempty"` // median of the p99 of the runs, if the metric is p50
 
-	// Took: of all rounds, with starting and filling the servers; only in the first row of a case with Then.
+	// Took is the time of all rounds, including the start and the filling of the servers. In a case with FollowUps,
+	// only the first row has it.
 	Took time.Duration `json:"took_ns,omitempty"`
 }
 
-// Met is a Goal with its result.
-type Met struct {
+// GoalResult is a Goal with its result.
+type GoalResult struct {
 	Goal
 	Figure string  `json:"figure,omitempty"` // name of the metric, if it is not that of the row
 	Unit   string  `json:"unit,omitempty"`   // unit of Figure
-	AtMost bool    `json:"at_most"`          // Reach is an upper limit
+	AtMost bool    `json:"at_most"`          // Goal.Limit is a maximum, not a minimum
 	Ratio  float64 `json:"ratio"`            // the ratio that the goal compares, or the metric itself
 	Held   bool    `json:"held"`
 }
@@ -116,17 +118,19 @@ func (c cell) needsRound(rounds int) bool {
 	runs := time.Duration(len(mine.Runs))
 	allowed := roundTime
 	if row.Case.Spec.Sustained {
-		allowed += sustainedLength.warming + sustainedLength.measured
+		allowed += sustainedLength.serverWarmup + sustainedLength.measured
 	}
-	inTime := strings.HasPrefix(mine.System, "tidewire") || mine.Took/runs*(runs+1) <= time.Duration(rounds)*allowed
-	return inTime && max(mine.Median/best.Median, best.Median/mine.Median) < slowClientFactor
+	afterNextRound := mine.Took / runs * (runs + 1)
+	inTime := strings.HasPrefix(mine.System, "tidewire") || afterNextRound <= time.Duration(rounds)*allowed
+	worseByFactor := max(mine.Median/best.Median, best.Median/mine.Median)
+	return inTime && worseByFactor < slowClientFactor
 }
 
 // measure measures a case and returns its rows. Each round measures every entry that still needs one.
 func (in *runner) measure(ctx context.Context, c *Case) (rows []*Row, err error) {
 	var cells []cell
 	for _, rc := range c.rows() {
-		row := &Row{Case: rc, Name: rc.Name, Metric: rc.Metric.Name, Unit: rc.Metric.Unit, Less: rc.Metric.Less}
+		row := &Row{Case: rc, Name: rc.Name, Metric: rc.Metric.Name, Unit: rc.Metric.Unit, LessIsBetter: rc.Metric.LessIsBetter}
 		for i, e := range rc.Entries {
 			s, err := systemNamed(e.System)
 			if err != nil {
@@ -254,7 +258,7 @@ const (
 
 // restDisk waits before a case that measures latency, so that it does not pay for the writes of the load before it.
 func (in *runner) restDisk(ctx context.Context, c *Case) {
-	measuresLatency := c.Metric.Name == median.Name || c.Metric.Name == p99.Name
+	measuresLatency := c.Metric.Name == p50.Name || c.Metric.Name == p99.Name
 	if in.quick || !measuresLatency {
 		return
 	}
@@ -286,8 +290,8 @@ func (in *runner) withServer(
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if c.Spec.Apart > 0 {
-		if err := delayPeerTraffic(ctx, nodes, c.Spec.Apart); err != nil {
+	if c.Spec.NodeRoundTrip > 0 {
+		if err := delayPeerTraffic(ctx, nodes, c.Spec.NodeRoundTrip); err != nil {
 			return err
 		}
 	}
@@ -310,20 +314,20 @@ func (in *runner) withServer(
 		if err := in.fill(ctx, s, spec, fill, 0); err != nil {
 			return err
 		}
-		s.holds = fill
+		s.storedRecords = fill
 		if spec.Kind != publish && spec.Kind != get {
 			spec.Records = fill
 		}
-	} else if c.WarmsItself {
+	} else if c.OwnWarmup {
 		warming := spec
-		warming.Duration = in.lengthOf(spec).warming
+		warming.Duration = in.lengthOf(spec).serverWarmup
 		warming.Neighbor = false
 		if _, err := in.load(ctx, s, warming); err != nil {
 			return err
 		}
 	} else if spec.Kind == publish || spec.Kind == roundTrip {
 		// Warm the server up: a new process is slower, because it uses memory that it has not touched before.
-		if err := in.fill(ctx, s, spec, 0, in.length.warming); err != nil {
+		if err := in.fill(ctx, s, spec, 0, in.length.serverWarmup); err != nil {
 			return err
 		}
 	}
@@ -336,10 +340,10 @@ func fillSpec(spec Spec) Spec {
 }
 
 // fill publishes to a server as fast as it can: a number of records, or for a duration.
-func (in *runner) fill(ctx context.Context, s *server, spec Spec, records uint64, long time.Duration) error {
+func (in *runner) fill(ctx context.Context, s *server, spec Spec, records uint64, duration time.Duration) error {
 	b := fillSpec(spec)
 	b.Records = records
-	b.Duration = long
+	b.Duration = duration
 	b.Partitions = spec.Partitions
 	b.Subjects = spec.Subjects
 	b.Redundant = spec.Redundant
@@ -390,7 +394,7 @@ func (in *runner) restart(ctx context.Context, s **server, spec Spec) (*Run, err
 		return nil, err
 	}
 	*s = next
-	next.holds = old.holds
+	next.storedRecords = old.storedRecords
 	one := Spec{Kind: replay, Client: "ordered", Size: spec.Size, Records: 1}
 	if _, err := next.system.Replay(ctx, next.address, one); err != nil {
 		return nil, err
@@ -405,11 +409,11 @@ func (in *runner) restart(ctx context.Context, s **server, spec Spec) (*Run, err
 		return nil, err
 	}
 	took := time.Since(began)
-	if ack.Offset != next.holds {
+	if ack.Offset != next.storedRecords {
 		return nil, fmt.Errorf("after the restart the server stored record %d, but it had %d records",
-			ack.Offset, next.holds)
+			ack.Offset, next.storedRecords)
 	}
-	next.holds++
+	next.storedRecords++
 	u, err := measureUsage(next.pids(), next.dir)
 	if err != nil {
 		return nil, err
@@ -428,7 +432,7 @@ func (r *Row) computeMedians() (low bool) {
 	for i := range r.Entries {
 		c := &r.Entries[i]
 		c.Median, c.Min, c.Max = c.of(r.Case.Metric)
-		if r.Case.Metric.Name == median.Name {
+		if r.Case.Metric.Name == p50.Name {
 			c.P99, _, _ = c.of(p99)
 		}
 		c.Low = false
@@ -452,7 +456,7 @@ func (c *Column) figures() string {
 
 // of returns the median, the lowest and the highest value of a metric in the runs.
 func (c *Column) of(m Metric) (median, least, most float64) {
-	return spread(c.Runs, m.Of)
+	return spread(c.Runs, m.Value)
 }
 
 func medianOf[R any](runs []R, of func(R) float64) float64 {
@@ -477,7 +481,8 @@ const lowFactor = 0.8
 // known returns the known value of a system in this case, with its best client, or 0 if there is none.
 func (r *Row) known(system string) (known float64) {
 	for _, c := range r.Entries {
-		if c.System == system && c.Known > 0 && (known == 0 || (c.Known < known) == r.Less) {
+		better := known == 0 || (c.Known < known) == r.LessIsBetter
+		if c.System == system && c.Known > 0 && better {
 			known = c.Known
 		}
 	}
@@ -486,7 +491,7 @@ func (r *Row) known(system string) (known float64) {
 
 func (r *Row) belowKnown(c *Column) bool {
 	known := r.known(c.System)
-	if r.Less {
+	if r.LessIsBetter {
 		return known > 0 && c.Median > known/lowFactor
 	}
 	return c.Median < known*lowFactor
@@ -497,7 +502,7 @@ func (r *Row) best(system string) (*Column, error) {
 	var best *Column
 	for i := range r.Entries {
 		c := &r.Entries[i]
-		if c.System == system && (best == nil || (c.Median < best.Median) == r.Less) {
+		if c.System == system && (best == nil || (c.Median < best.Median) == r.LessIsBetter) {
 			best = c
 		}
 	}
@@ -507,9 +512,9 @@ func (r *Row) best(system string) (*Column, error) {
 	return best, nil
 }
 
-// mine returns the column that the goals are about: Tidewire's best client. It prefers the Kafka client if the row has
+// tidewireColumn returns the column that the goals are about: Tidewire's best client. It prefers the Kafka client if the row has
 // one, then the native clients, then those of NATS.
-func (r *Row) mine() (*Column, error) {
+func (r *Row) tidewireColumn() (*Column, error) {
 	for _, system := range []string{"tidewire-kafka", "tidewire"} {
 		if c, err := r.best(system); err == nil {
 			return c, nil
@@ -529,39 +534,39 @@ func (r *Row) clients(system string) (n int) {
 }
 
 // evaluate evaluates a goal. rows are the rows of the same case.
-func (r *Row) evaluate(g Goal, rows []*Row) Met {
-	m := Met{Goal: g}
-	mine, err := r.mine()
+func (r *Row) evaluate(g Goal, rows []*Row) GoalResult {
+	m := GoalResult{Goal: g}
+	mine, err := r.tidewireColumn()
 	if err != nil {
 		return m
 	}
-	less := r.Less
+	less := r.LessIsBetter
 	median := func(c *Column) float64 { return c.Median }
-	if g.Of != nil {
-		m.Figure = g.Of.Name
-		m.Unit = g.Of.Unit
-		less = g.Of.Less
-		median = func(c *Column) float64 { of, _, _ := c.of(*g.Of); return of }
+	if g.OtherMetric != nil {
+		m.Figure = g.OtherMetric.Name
+		m.Unit = g.OtherMetric.Unit
+		less = g.OtherMetric.LessIsBetter
+		median = func(c *Column) float64 { of, _, _ := c.of(*g.OtherMetric); return of }
 	}
 	switch {
-	case g.Flat:
+	case g.NoGrowth:
 		if len(mine.Runs) < 2 {
 			return m
 		}
 		less = true
-		m.Ratio = g.Of.Of(mine.Runs[len(mine.Runs)-1]) / g.Of.Of(mine.Runs[1])
-	case g.Than != "":
-		peer, err := r.best(g.Than)
+		m.Ratio = g.OtherMetric.Value(mine.Runs[len(mine.Runs)-1]) / g.OtherMetric.Value(mine.Runs[1])
+	case g.VsSystem != "":
+		peer, err := r.best(g.VsSystem)
 		if err != nil {
 			return m
 		}
 		m.Ratio = median(mine) / median(peer)
-	case g.Beside != "":
-		i := slices.IndexFunc(rows, func(other *Row) bool { return strings.HasSuffix(other.Name, ", "+g.Beside) })
+	case g.VsVariant != "":
+		i := slices.IndexFunc(rows, func(other *Row) bool { return strings.HasSuffix(other.Name, ", "+g.VsVariant) })
 		if i < 0 {
 			return m
 		}
-		other, err := rows[i].mine()
+		other, err := rows[i].tidewireColumn()
 		if err != nil {
 			return m
 		}
@@ -570,9 +575,9 @@ func (r *Row) evaluate(g Goal, rows []*Row) Met {
 		m.Ratio = median(mine)
 	}
 	m.AtMost = less
-	m.Held = m.Ratio >= g.Reach
+	m.Held = m.Ratio >= g.Limit
 	if less {
-		m.Held = m.Ratio <= g.Reach
+		m.Held = m.Ratio <= g.Limit
 	}
 	return m
 }

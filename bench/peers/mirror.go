@@ -20,22 +20,23 @@ const lagFactor = 10
 
 var (
 	perRoundTrip = Metric{
-		Name: "copied in a round trip",
-		Unit: "MiB",
-		Of:   func(r *Run) float64 { return r.PerRoundTrip / (1 << 20) },
+		Name:  "copied in a round trip",
+		Unit:  "MiB",
+		Value: func(r *Run) float64 { return r.PerRoundTrip / (1 << 20) },
 	}
 	lag = Metric{
-		Name: "lag p99",
-		Unit: "ms",
-		Less: true,
-		Of:   func(r *Run) float64 { return milli(r.Result.Latency.P99) },
+		Name:         "lag p99",
+		Unit:         "ms",
+		LessIsBetter: true,
+		Value:        func(r *Run) float64 { return milli(r.Result.Latency.P99) },
 	}
 )
 
 // mirrorCases returns the cases for `tidewire mirror` between two clusters with the given number of replicas. Each has
 // variants with a network delay to the source and to the target.
 func mirrorCases(prefix string, replicas int) []Case {
-	sides := func(roundTrips ...time.Duration) (all []Variant) {
+	// delays returns two variants for each round trip: the mirror's process is far from the source, or from the target.
+	delays := func(roundTrips ...time.Duration) (all []Variant) {
 		for _, d := range roundTrips {
 			all = append(all,
 				Variant{
@@ -56,16 +57,16 @@ func mirrorCases(prefix string, replicas int) []Case {
 			Fill:     500_000,
 			Metric:   perRoundTrip,
 			Entries:  []Entry{{System: "tidewire"}},
-			Goals:    []Goal{{Reach: 4}},
-			Variants: sides(50*time.Millisecond, 150*time.Millisecond),
+			Goals:    []Goal{{Limit: 4}},
+			Variants: delays(50*time.Millisecond, 150*time.Millisecond),
 		},
 		{
 			Name:     prefix + "mirror of 100 partitions at 2,000/s",
 			Spec:     Spec{Kind: follow, Size: 1 << 10, Replicas: replicas, Partitions: 100, Keys: 10_000, Rate: 2000},
 			Metric:   lag,
 			Entries:  []Entry{{System: "tidewire"}},
-			Goals:    []Goal{{Reach: 1000}},
-			Variants: sides(50 * time.Millisecond),
+			Goals:    []Goal{{Limit: 1000}},
+			Variants: delays(50 * time.Millisecond),
 		},
 	}
 }
@@ -74,7 +75,7 @@ func mirrorCases(prefix string, replicas int) []Case {
 // clients have no delay.
 func delayMirrorTraffic(ctx context.Context, nodes []node, roundTrip time.Duration) (err error) {
 	for i := 0; i < len(nodes) && roundTrip > 0; i++ {
-		nodes[i].outside, err = freeAddress()
+		nodes[i].mirrorAddress, err = freeAddress()
 		if err != nil {
 			return err
 		}
@@ -90,7 +91,10 @@ func delayMirrorTraffic(ctx context.Context, nodes []node, roundTrip time.Durati
 
 // forMirror returns the address at which a mirror's process reaches the node.
 func (n node) forMirror() string {
-	return cmp.Or(strings.Replace(n.outside, nearHost, farHost, 1), n.address)
+	if n.mirrorAddress == "" {
+		return n.address
+	}
+	return strings.Replace(n.mirrorAddress, nearHost, farHost, 1)
 }
 
 // mirror starts a second server of the same kind, and measures `tidewire mirror` from s to it.
@@ -131,7 +135,7 @@ func (in *runner) mirror(ctx context.Context, s **server, spec Spec) (*Run, erro
 	defer func() { fail(nil); <-ended }()
 	go func() {
 		defer close(ended)
-		fail(t.runCLI(ctx, source, "mirror", "--streams", subject, "--from", source.nodes[0].forMirror(),
+		fail(t.runCLI(ctx, source, "mirror", "--streams", streamName, "--from", source.nodes[0].forMirror(),
 			"--to", nodes[0].forMirror()))
 	}()
 	run := new(Run)
@@ -151,7 +155,7 @@ func awaitCopy(ctx context.Context, target *client.Client, records uint64) (uint
 	ctx, cancel := context.WithTimeout(ctx, trialTimeout)
 	defer cancel()
 	for {
-		st, err := target.Stream(ctx, subject)
+		st, err := target.Stream(ctx, streamName)
 		has := uint64(0)
 		for _, p := range st.Partitions {
 			has += p.HighWatermark

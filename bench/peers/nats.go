@@ -104,7 +104,7 @@ func (j *jetStream) leader(ctx context.Context, nc *nats.Conn) (string, error) {
 	for {
 		// A cluster may leave the request unanswered while it elects a leader.
 		asking, stop := context.WithTimeout(ctx, time.Second)
-		st, err := js.Stream(asking, subject)
+		st, err := js.Stream(asking, streamName)
 		stop()
 		if err == nil && allCurrent(st.CachedInfo().Cluster) {
 			return st.CachedInfo().Cluster.Leader, nil
@@ -157,7 +157,7 @@ func (j *jetStream) Prepare(ctx context.Context, address string, spec Spec) erro
 		Replicas:           max(1, spec.Replicas),
 	}
 	first := config
-	first.Name = subject
+	first.Name = streamName
 	first.Subjects = []string{spec.captured()}
 	if spec.Kind == get {
 		first.AllowDirect = true
@@ -551,7 +551,7 @@ func (j *jetStream) Replay(ctx context.Context, address string, spec Spec) (*ben
 }
 
 func (j *jetStream) replayOrdered(ctx context.Context, js jetstream.JetStream, spec Spec, count func(jetstream.Msg)) error {
-	c, err := js.OrderedConsumer(ctx, subject, jetstream.OrderedConsumerConfig{FilterSubjects: []string{spec.filter()}})
+	c, err := js.OrderedConsumer(ctx, streamName, jetstream.OrderedConsumerConfig{FilterSubjects: []string{spec.filter()}})
 	if err != nil {
 		return err
 	}
@@ -584,7 +584,7 @@ func consumeAll(ctx context.Context, c jetstream.Consumer, n uint64, each func(j
 }
 
 func (j *jetStream) replayFetch(ctx context.Context, js jetstream.JetStream, spec Spec, count func(jetstream.Msg)) error {
-	c, err := js.CreateConsumer(ctx, subject, jetstream.ConsumerConfig{AckPolicy: jetstream.AckNonePolicy})
+	c, err := js.CreateConsumer(ctx, streamName, jetstream.ConsumerConfig{AckPolicy: jetstream.AckNonePolicy})
 	if err != nil {
 		return err
 	}
@@ -614,7 +614,7 @@ func (j *jetStream) Read(ctx context.Context, address string, spec Spec, each fu
 	if err != nil {
 		return err
 	}
-	c, err := js.OrderedConsumer(ctx, subject, jetstream.OrderedConsumerConfig{FilterSubjects: []string{spec.captured()}})
+	c, err := js.OrderedConsumer(ctx, streamName, jetstream.OrderedConsumerConfig{FilterSubjects: []string{spec.captured()}})
 	if err != nil {
 		return err
 	}
@@ -676,7 +676,7 @@ func (j *jetStream) route(ctx context.Context, address string) (*bench.Route, er
 // right server.
 func (j *jetStream) nearConsumer(ctx context.Context, js jetstream.JetStream, server string) (jetstream.Consumer, error) {
 	for {
-		c, err := js.OrderedConsumer(ctx, subject,
+		c, err := js.OrderedConsumer(ctx, streamName,
 			jetstream.OrderedConsumerConfig{DeliverPolicy: jetstream.DeliverNewPolicy})
 		if err != nil {
 			return nil, err
@@ -685,7 +685,7 @@ func (j *jetStream) nearConsumer(ctx context.Context, js jetstream.JetStream, se
 		if info.Cluster == nil || info.Cluster.Leader == "" || info.Cluster.Leader == server {
 			return c, nil
 		}
-		if err := js.DeleteConsumer(ctx, subject, info.Name); err != nil {
+		if err := js.DeleteConsumer(ctx, streamName, info.Name); err != nil {
 			return nil, err
 		}
 	}

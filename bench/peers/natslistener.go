@@ -37,18 +37,18 @@ func withNATSClient(client string) []Entry {
 // with explicit acks.
 var natsClientCases = []Case{
 	{
-		Name:        "nats.go, 1 in flight, p50",
-		Spec:        Spec{Kind: publish, Connections: 1, InFlight: 1, Batch: 1, Size: 128},
-		Metric:      median,
-		Entries:     withNATSClient("async"),
-		WarmsItself: true,
+		Name:      "nats.go, 1 in flight, p50",
+		Spec:      Spec{Kind: publish, Connections: 1, InFlight: 1, Batch: 1, Size: 128},
+		Metric:    p50,
+		Entries:   withNATSClient("async"),
+		OwnWarmup: true,
 	},
 	{
-		Name:        "nats.go, 500 in flight",
-		Spec:        Spec{Kind: publish, Connections: 1, InFlight: 500, Batch: 1, Size: 128},
-		Metric:      throughput,
-		Entries:     withNATSClient("async"),
-		WarmsItself: true,
+		Name:      "nats.go, 500 in flight",
+		Spec:      Spec{Kind: publish, Connections: 1, InFlight: 500, Batch: 1, Size: 128},
+		Metric:    throughput,
+		Entries:   withNATSClient("async"),
+		OwnWarmup: true,
 	},
 	{
 		Name:    "nats.go, ordered consumer",
@@ -56,7 +56,7 @@ var natsClientCases = []Case{
 		Fill:    400_000,
 		Metric:  throughput,
 		Entries: withNATSClient("ordered")[:2], // without jetstream-always
-		Then: []Case{
+		FollowUps: []Case{
 			{
 				Name:    "nats.go, consumer with acks",
 				Spec:    Spec{Kind: replay, Size: 128},

@@ -19,7 +19,7 @@ var page = template.Must(template.New("page").Funcs(template.FuncMap{
 	"mega":       func(v float64) float64 { return v / 1e6 },
 	"mib":        func(n int64) float64 { return float64(n) / (1 << 20) },
 	"middle":     func(c Column, row *Row) *Run { return c.medianRun(row) },
-	"say":        func(m Met, row *Row) string { return m.describe(row) },
+	"say":        func(m GoalResult, row *Row) string { return m.describe(row) },
 	"width":      func(v float64, row *Row) float64 { return 100 * v / row.longest() },
 	"isTidewire": func(c Column) bool { return strings.HasPrefix(c.System, "tidewire") },
 }).Parse(pageText))
@@ -34,7 +34,7 @@ func (r *Row) longest() (v float64) {
 
 // html writes a single page without external resources.
 func (r *Report) html(w io.Writer) error {
-	held, all := r.held()
+	held, all := r.goalsMet()
 	return page.Execute(w, struct {
 		*Report
 		Held, All                 int

@@ -36,7 +36,7 @@ func TestCases(t *testing.T) {
 				return slices.ContainsFunc(row.Entries, func(e Entry) bool { return e.System == system })
 			}
 			for i, e := range row.Entries {
-				if len(c.Then) > 0 && (len(c.Variants) > 0 || len(row.Entries) != len(c.Entries) || e.System != c.Entries[i].System) {
+				if len(c.FollowUps) > 0 && (len(c.Variants) > 0 || len(row.Entries) != len(c.Entries) || e.System != c.Entries[i].System) {
 					t.Errorf("%s is not of the same systems as %s", row.Name, c.Name)
 				}
 			}
@@ -49,14 +49,14 @@ func TestCases(t *testing.T) {
 				}
 			}
 			for _, g := range row.Goals {
-				if g.Than != "" && !measures(g.Than) {
-					t.Errorf("%s: a goal names %s, which it does not measure", row.Name, g.Than)
+				if g.VsSystem != "" && !measures(g.VsSystem) {
+					t.Errorf("%s: a goal names %s, which it does not measure", row.Name, g.VsSystem)
 				}
-				if g.Beside != "" && !slices.ContainsFunc(rows, func(other *Case) bool { return other != row && other.Name == c.Name+", "+g.Beside }) {
-					t.Errorf("%s: a goal names the variant %s, which does not exist", row.Name, g.Beside)
+				if g.VsVariant != "" && !slices.ContainsFunc(rows, func(other *Case) bool { return other != row && other.Name == c.Name+", "+g.VsVariant }) {
+					t.Errorf("%s: a goal names the variant %s, which does not exist", row.Name, g.VsVariant)
 				}
-				if better := g.Stretch > g.Reach; g.Stretch != 0 && better == row.Metric.Less {
-					t.Errorf("%s: the stretch %v is no better than %v", row.Name, g.Stretch, g.Reach)
+				if better := g.Stretch > g.Limit; g.Stretch != 0 && better == row.Metric.LessIsBetter {
+					t.Errorf("%s: the stretch %v is no better than %v", row.Name, g.Stretch, g.Limit)
 				}
 			}
 		}
@@ -99,8 +99,8 @@ func TestOrder(t *testing.T) {
 
 // Each row varies the load of the case, and does not change the load of the other rows.
 func TestRows(t *testing.T) {
-	c := Case{Name: "load", Spec: Spec{Size: 1}, Goals: []Goal{{Reach: 1}}, Variants: []Variant{
-		{Name: "a", Vary: func(s *Spec) { s.Size = 2 }, Goals: []Goal{{Reach: 2}}},
+	c := Case{Name: "load", Spec: Spec{Size: 1}, Goals: []Goal{{Limit: 1}}, Variants: []Variant{
+		{Name: "a", Vary: func(s *Spec) { s.Size = 2 }, Goals: []Goal{{Limit: 2}}},
 		{Name: "b", Vary: func(s *Spec) { s.Rate = 3 }},
 	}}
 	rows := c.rows()
@@ -151,7 +151,7 @@ func TestBelowKnown(t *testing.T) {
 		t.Error("81 of 100 is marked")
 	}
 	for us, low := range map[float64]bool{124: false, 126: true} {
-		r := &Row{Less: true, Entries: []Column{{System: "redis-always", Known: 100, Median: us}}}
+		r := &Row{LessIsBetter: true, Entries: []Column{{System: "redis-always", Known: 100, Median: us}}}
 		if r.belowKnown(&r.Entries[0]) != low {
 			t.Errorf("%v us of 100 is low: %v", us, !low)
 		}
@@ -177,7 +177,7 @@ func report() *Report {
 		{System: "jetstream", Client: "async", Fsync: "every 2 minutes", Runs: runs(100, 100)},
 	}}
 	row.computeMedians()
-	for _, g := range []Goal{{Than: "jetstream", Reach: 1.5, Stretch: 2}, {Than: "jetstream", Reach: 2.5}, {Reach: 150}} {
+	for _, g := range []Goal{{VsSystem: "jetstream", Limit: 1.5, Stretch: 2}, {VsSystem: "jetstream", Limit: 2.5}, {Limit: 150}} {
 		row.Goals = append(row.Goals, row.evaluate(g, nil))
 	}
 	h := bench.NewHistogram()
@@ -205,11 +205,11 @@ func TestGoals(t *testing.T) {
 		t.Errorf("%v, %v", ratios, held)
 	}
 
-	row.Less = true // as if the figures were milliseconds
+	row.LessIsBetter = true // as if the figures were milliseconds
 	if best, err := row.best("jetstream"); err != nil || best.Client != "raw" {
 		t.Errorf("the best is %+v, %v", best, err)
 	}
-	if m := row.evaluate(Goal{Than: "jetstream", Reach: 3.1}, nil); !m.Held || math.Abs(m.Ratio-200.0/65) > 1e-9 {
+	if m := row.evaluate(Goal{VsSystem: "jetstream", Limit: 3.1}, nil); !m.Held || math.Abs(m.Ratio-200.0/65) > 1e-9 {
 		t.Errorf("%+v", m)
 	}
 	other := report().Rows[0]
@@ -217,19 +217,19 @@ func TestGoals(t *testing.T) {
 	for i := range other.Entries {
 		other.Entries[i].Median *= 4
 	}
-	row.Less = false
-	if m := row.evaluate(Goal{Beside: "elsewhere", Reach: 0.3}, []*Row{row, other}); m.Ratio != 0.25 || m.Held {
+	row.LessIsBetter = false
+	if m := row.evaluate(Goal{VsVariant: "elsewhere", Limit: 0.3}, []*Row{row, other}); m.Ratio != 0.25 || m.Held {
 		t.Errorf("%+v", m)
 	}
 	// In the loads 300, 100 and 200, the last is twice the second, which is more growth than the goal allows.
-	if m := row.evaluate(Goal{Of: &throughput, Flat: true, Reach: 1.9}, nil); m.Ratio != 2 || m.Held || !m.AtMost {
+	if m := row.evaluate(Goal{OtherMetric: &throughput, NoGrowth: true, Limit: 1.9}, nil); m.Ratio != 2 || m.Held || !m.AtMost {
 		t.Errorf("%+v", m)
 	}
-	if m := row.evaluate(Goal{Of: &throughput, Flat: true, Reach: 2.1}, nil); !m.Held {
+	if m := row.evaluate(Goal{OtherMetric: &throughput, NoGrowth: true, Limit: 2.1}, nil); !m.Held {
 		t.Errorf("%+v", m)
 	}
 	// A goal for another metric uses the median of that metric.
-	if m := row.evaluate(Goal{Of: &median, Reach: 900}, nil); math.Abs(m.Ratio-1000) > 1 || m.Held || !m.AtMost || m.Figure != "p50" || m.Unit != "us" {
+	if m := row.evaluate(Goal{OtherMetric: &p50, Limit: 900}, nil); math.Abs(m.Ratio-1000) > 1 || m.Held || !m.AtMost || m.Figure != "p50" || m.Unit != "us" {
 		t.Errorf("%+v", m)
 	}
 	if _, err := row.best("redis-always"); err == nil {
@@ -483,7 +483,7 @@ func TestDue(t *testing.T) {
 }
 
 func TestP99BesideP50(t *testing.T) {
-	row := &Row{Case: &Case{Metric: median}, Less: true}
+	row := &Row{Case: &Case{Metric: p50}, LessIsBetter: true}
 	for system, us := range map[string]time.Duration{"tidewire": 300, "floor": 200} {
 		run := &Run{Result: &bench.Result{Latency: &bench.Latency{P50: us * time.Microsecond, P99: 3 * us * time.Microsecond}}}
 		row.Entries = append(row.Entries, Column{System: system, Runs: []*Run{run}})

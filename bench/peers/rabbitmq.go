@@ -115,7 +115,7 @@ func (rabbitMQ) Prepare(_ context.Context, address string, _ Spec) error {
 		return err
 	}
 	defer env.Close()
-	return env.DeclareStream(subject, stream.NewStreamOptions())
+	return env.DeclareStream(streamName, stream.NewStreamOptions())
 }
 
 // Publisher returns one of two clients. "sub-entries" packs a batch into one entry of the log. The other one makes each
@@ -129,7 +129,7 @@ func (rabbitMQ) Publisher(_ context.Context, address string, spec Spec) (bench.P
 	if spec.Client == "sub-entries" {
 		options.SetSubEntrySize(spec.Batch)
 	}
-	producer, err := env.NewProducer(subject, options)
+	producer, err := env.NewProducer(streamName, options)
 	if err != nil {
 		return nil, errors.Join(err, env.Close())
 	}
@@ -196,7 +196,7 @@ func consumeRabbit(address string, from stream.OffsetSpecification, each func(va
 	if err != nil {
 		return nil, err
 	}
-	_, err = env.NewConsumer(subject, func(_ stream.ConsumerContext, m *amqp.Message) { each(m.GetData()) },
+	_, err = env.NewConsumer(streamName, func(_ stream.ConsumerContext, m *amqp.Message) { each(m.GetData()) },
 		stream.NewConsumerOptions().SetOffset(from).SetCRCCheck(true))
 	if err != nil {
 		return nil, errors.Join(err, env.Close())

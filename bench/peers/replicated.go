@@ -7,20 +7,20 @@ var threeNodeCases = slices.Concat([]Case{
 	{
 		Name:   "3 replicas, 1 in flight, p50",
 		Spec:   replicated(Spec{Kind: publish, Connections: 1, InFlight: 1, Batch: 1, Size: 128}),
-		Metric: median,
+		Metric: p50,
 		Entries: []Entry{
 			{System: "tidewire"},
 			{System: "floor"},
 			{System: "jetstream", Client: "raw"},
 			{System: "jetstream-always", Client: "raw"},
 		},
-		Goals: []Goal{{Than: "floor", Reach: 1.3}, {Than: "jetstream-always", Reach: 0.65, Stretch: 0.5}},
-		Then: []Case{
+		Goals: []Goal{{VsSystem: "floor", Limit: 1.3}, {VsSystem: "jetstream-always", Limit: 0.65, Stretch: 0.5}},
+		FollowUps: []Case{
 			{
 				Name:     "3 replicas, server CPU per record, 1 in flight",
 				SameRuns: true,
 				Metric:   serverCPU,
-				Goals:    []Goal{{Reach: 600}},
+				Goals:    []Goal{{Limit: 600}},
 			},
 		},
 	},
@@ -33,7 +33,7 @@ var threeNodeCases = slices.Concat([]Case{
 			{System: "jetstream", Client: "raw"},
 			{System: "jetstream-always", Client: "raw"},
 		},
-		Goals: []Goal{{Than: "jetstream", Reach: 0.8, Stretch: 1.2}},
+		Goals: []Goal{{VsSystem: "jetstream", Limit: 0.8, Stretch: 1.2}},
 	},
 	{
 		Name:   "3 replicas, 1024 in flight",
@@ -46,7 +46,7 @@ var threeNodeCases = slices.Concat([]Case{
 			{System: "jetstream-always", Client: "raw"},
 			{System: "jetstream-always", Client: "atomic"},
 		},
-		Goals: []Goal{{Than: "jetstream", Reach: 1}},
+		Goals: []Goal{{VsSystem: "jetstream", Limit: 1}},
 	},
 	{
 		Name:   "3 replicas, batching",
@@ -61,13 +61,13 @@ var threeNodeCases = slices.Concat([]Case{
 			{System: "jetstream-always", Client: "raw"},
 			{System: "jetstream-always", Client: "atomic"},
 		},
-		Goals: []Goal{{Than: "jetstream", Reach: 3, Stretch: 5}},
-		Then: []Case{
+		Goals: []Goal{{VsSystem: "jetstream", Limit: 3, Stretch: 5}},
+		FollowUps: []Case{
 			{
 				Name:     "3 replicas, server CPU per record, batched",
 				SameRuns: true,
 				Metric:   serverCPU,
-				Goals:    []Goal{{Reach: 2, Stretch: 1.2}},
+				Goals:    []Goal{{Limit: 2, Stretch: 1.2}},
 			},
 		},
 	},
@@ -82,20 +82,20 @@ var threeNodeCases = slices.Concat([]Case{
 			{System: "jetstream-always", Client: "fast"},
 			{System: "jetstream-always", Client: "atomic"},
 		},
-		Goals: []Goal{{Than: "jetstream", Reach: 1.5, Stretch: 2.3}},
+		Goals: []Goal{{VsSystem: "jetstream", Limit: 1.5, Stretch: 2.3}},
 	},
 	{
 		Name:    "3 replicas, end to end at 1,000/s, p50",
 		Spec:    replicated(Spec{Kind: roundTrip, Rate: 1000, Size: 128}),
-		Metric:  median,
+		Metric:  p50,
 		Entries: subscribers(""),
-		Goals:   []Goal{{Than: "jetstream-always", Reach: 0.6}},
-		Then: []Case{{
+		Goals:   []Goal{{VsSystem: "jetstream-always", Limit: 0.6}},
+		FollowUps: []Case{{
 			Name:    "3 replicas, end to end at 1,000/s, at the leader, p50",
 			Spec:    replicated(Spec{Kind: roundTrip, Rate: 1000, Size: 128}),
-			Metric:  median,
+			Metric:  p50,
 			Entries: subscribers(atLeader),
-			Goals:   []Goal{{Than: "jetstream-always", Reach: 0.5}},
+			Goals:   []Goal{{VsSystem: "jetstream-always", Limit: 0.5}},
 		}},
 	},
 	{
@@ -105,7 +105,7 @@ var threeNodeCases = slices.Concat([]Case{
 		Metric:  throughput,
 		Entries: replayers,
 		Goals:   replayGoals,
-		Then: []Case{
+		FollowUps: []Case{
 			{
 				Name:    "3 replicas, replay, 3 consumers",
 				Spec:    replayedBy(3),
@@ -128,19 +128,19 @@ var threeNodeCases = slices.Concat([]Case{
 		Loads:   1,
 		Metric:  busiest,
 		Entries: []Entry{{System: "tidewire"}, {System: "jetstream"}},
-		Goals:   []Goal{{Reach: 5}},
-		Then: []Case{
+		Goals:   []Goal{{Limit: 5}},
+		FollowUps: []Case{
 			{
 				Name:     "3 replicas, 1,000 idle streams, resident memory",
 				SameRuns: true,
-				Metric:   largest,
-				Goals:    []Goal{{Reach: 100}},
+				Metric:   largestResident,
+				Goals:    []Goal{{Limit: 100}},
 			},
 			{
 				Name:     "3 replicas, 1,000 idle streams, anonymous memory",
 				SameRuns: true,
 				Metric:   largestAnonymous,
-				Goals:    []Goal{{Reach: 100}},
+				Goals:    []Goal{{Limit: 100}},
 			},
 		},
 	},
@@ -148,7 +148,7 @@ var threeNodeCases = slices.Concat([]Case{
 
 var (
 	replayers   = []Entry{{System: "tidewire"}, {System: "jetstream", Client: "ordered"}}
-	replayGoals = []Goal{{Than: "jetstream", Reach: 6, Stretch: 10}} // as on one node
+	replayGoals = []Goal{{VsSystem: "jetstream", Limit: 6, Stretch: 10}} // as on one node
 )
 
 // subscribers returns the entries of an end-to-end latency case. client selects Tidewire's client.

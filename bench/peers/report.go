@@ -150,7 +150,7 @@ func (r *Report) text(to io.Writer) error {
 	if len(r.Rows) == 0 {
 		return w.Flush()
 	}
-	held, all := r.held()
+	held, all := r.goalsMet()
 	fmt.Fprintf(w,
 		"\nThe goals of %d of %d cases hold; it took %s. The first table shows medians, and in brackets the median of tidewire divided by each. All figures:\n",
 		held, all, r.Took.Round(time.Second))
@@ -199,11 +199,11 @@ func (r *Report) table() [][]string {
 	lines := [][]string{append(names, "goals"), append(fsync, "")}
 	for _, row := range r.Rows {
 		line := []string{row.Name, row.Unit}
-		mine, err := row.mine()
+		mine, err := row.tidewireColumn()
 		for _, s := range measured {
-			c, none := row.best(s.Name())
+			c, notMeasured := row.best(s.Name())
 			switch {
-			case none != nil:
+			case notMeasured != nil:
 				line = append(line, "-")
 			case err != nil || c == mine:
 				line = append(line, c.figures())
@@ -234,14 +234,14 @@ func verdict(held bool) string {
 	return "FALLS SHORT"
 }
 
-// held returns how many rows reach all their goals, and how many rows have goals.
-func (r *Report) held() (held, all int) {
+// goalsMet returns how many rows reach all their goals, and how many rows have goals.
+func (r *Report) goalsMet() (held, all int) {
 	for _, row := range r.Rows {
 		if len(row.Goals) == 0 {
 			continue
 		}
 		all++
-		if !slices.ContainsFunc(row.Goals, func(m Met) bool { return !m.Held }) {
+		if !slices.ContainsFunc(row.Goals, func(m GoalResult) bool { return !m.Held }) {
 			held++
 		}
 	}
@@ -249,26 +249,26 @@ func (r *Report) held() (held, all int) {
 }
 
 // describe returns one line with the goal, the measured value, and whether the goal is met.
-func (m Met) describe(row *Row) string {
+func (m GoalResult) describe(row *Row) string {
 	bound := "at least"
 	if m.AtMost {
 		bound = "at most"
 	}
 	what, unit := m.measured(row)
-	return fmt.Sprintf("%s: %s %s %s, goal %s %s", verdict(m.Held), what, figure(m.Ratio), unit, bound, figure(m.Reach))
+	return fmt.Sprintf("%s: %s %s %s, goal %s %s", verdict(m.Held), what, figure(m.Ratio), unit, bound, figure(m.Limit))
 }
 
 // measured returns what Ratio describes, and its unit.
-func (m Met) measured(row *Row) (what, unit string) {
+func (m GoalResult) measured(row *Row) (what, unit string) {
 	switch {
-	case m.Flat:
+	case m.NoGrowth:
 		return m.Figure + " of the last load is", "x that of the second"
-	case m.Than != "":
-		return "tidewire is", "x " + m.Than
-	case m.Beside != "" && m.Figure != "":
-		return m.Figure + " is", "x " + m.Beside
-	case m.Beside != "":
-		return "tidewire is", "x " + m.Beside
+	case m.VsSystem != "":
+		return "tidewire is", "x " + m.VsSystem
+	case m.VsVariant != "" && m.Figure != "":
+		return m.Figure + " is", "x " + m.VsVariant
+	case m.VsVariant != "":
+		return "tidewire is", "x " + m.VsVariant
 	case m.Figure != "":
 		return m.Figure + " is", m.Unit
 	}
@@ -279,7 +279,7 @@ func (m Met) measured(row *Row) (what, unit string) {
 func (c *Column) medianRun(row *Row) *Run {
 	best := c.Runs[0]
 	off := func(r *Run) float64 {
-		d := row.Case.Metric.Of(r) - c.Median
+		d := row.Case.Metric.Value(r) - c.Median
 		return max(d, -d)
 	}
 	for _, r := range c.Runs {
@@ -334,9 +334,11 @@ func progress(f *os.File) (showStatus, printLine func(string)) {
 	if term.IsTerminal(int(f.Fd())) {
 		erase = "\r\x1b[K"
 	}
-	return func(s string) {
+	showStatus = func(s string) {
 		if erase != "" {
 			fmt.Fprint(f, erase, s)
 		}
-	}, func(s string) { fmt.Fprintln(f, erase+s) }
+	}
+	printLine = func(s string) { fmt.Fprintln(f, erase+s) }
+	return showStatus, printLine
 }

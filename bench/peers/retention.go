@@ -10,7 +10,7 @@ import (
 
 // sustainedLength is the duration of the cases in which retention deletes data. They must be long: with 100 partitions
 // each gets 100 KB a second, so JetStream needs over 40 s to fill and delete its first block of 4 MiB.
-var sustainedLength = length{warming: 20 * time.Second, warmup: 300 * time.Millisecond, measured: 30 * time.Second}
+var sustainedLength = length{serverWarmup: 20 * time.Second, warmup: 300 * time.Millisecond, measured: 30 * time.Second}
 
 const (
 	retainedSeconds = 3         // the measured stream keeps this many seconds of its load

@@ -10,12 +10,14 @@ import (
 	client "github.com/tidewire/tidewire/client/go"
 )
 
-// Steady cases publish records with keys at a fixed rate.
+// Steady cases publish records with keys at a fixed rate, well below the limit of the systems. They measure latency and
+// costs in normal operation, and have a table of their own (steadyTable). A "sustained" one runs long enough for
+// retention to delete data (retention.go).
 var (
 	steadyOneNode = []Case{
 		byPartitions("steady 10,000/s", sustained(steady(publish, 4, 10_000)),
-			Goal{Beside: onePartition, Reach: 3}, Goal{Beside: onePartition, Of: &p99, Reach: 2},
-			Goal{Of: &device, Reach: 3}),
+			Goal{VsVariant: onePartition, Limit: 3}, Goal{VsVariant: onePartition, OtherMetric: &p99, Limit: 2},
+			Goal{OtherMetric: &diskWrites, Limit: 3}),
 		byPartitions("steady 10,000/s from 200 producers", steady(publish, 200, 10_000)),
 		byPartitions("steady 10,000/s to a consumer group", steady(roundTrip, 4, 10_000)),
 		steadyCase("steady 1,000/s on a quiet stream", sustained(quiet()),
@@ -23,12 +25,12 @@ var (
 			Variant{
 				Name:  "beside one at full speed",
 				Vary:  func(s *Spec) { s.Neighbor = true },
-				Goals: []Goal{{Beside: "alone", Reach: 5}},
+				Goals: []Goal{{VsVariant: "alone", Limit: 5}},
 			}),
 	}
 	steadyThreeNodes = []Case{
 		byPartitions("3 replicas, steady 2,000/s",
-			replicated(steady(publish, 4, 2000)), Goal{Beside: onePartition, Reach: 5}),
+			replicated(steady(publish, 4, 2000)), Goal{VsVariant: onePartition, Limit: 5}),
 		byPartitions("3 replicas, steady 10,000/s", sustained(replicated(steady(publish, 4, 10_000)))),
 		byPartitions("3 replicas, steady 2,000/s to a consumer group", replicated(steady(roundTrip, 4, 2000))),
 	}
@@ -61,17 +63,17 @@ func quiet() Spec {
 
 func steadyCase(name string, spec Spec, variants ...Variant) Case {
 	return Case{
-		Name:        name,
-		Spec:        spec,
-		Metric:      median,
-		WarmsItself: true,
-		Variants:    variants,
+		Name:      name,
+		Spec:      spec,
+		Metric:    p50,
+		OwnWarmup: true,
+		Variants:  variants,
 		Entries: []Entry{
 			{System: "tidewire"},
 			{System: "jetstream", Client: "raw"},
 			{System: "jetstream-always", Client: "raw"},
 		},
-		Goals: []Goal{{Than: "jetstream-always", Reach: 1}},
+		Goals: []Goal{{VsSystem: "jetstream-always", Limit: 1}},
 	}
 }
 
@@ -158,8 +160,8 @@ func (r *Report) steadyTable() [][]string {
 			if r.CountsSyncs {
 				syncs = figure(of(syncRate))
 			}
-			line := []string{row.Name, c.System, figure(of(median) / 1e3), figure(of(p99) / 1e3),
-				figure(of(throughput) * 1e3), syncs, dashed(of(device)), figure(of(busy)), dashed(of(neighbors)),
+			line := []string{row.Name, c.System, figure(of(p50) / 1e3), figure(of(p99) / 1e3),
+				figure(of(throughput) * 1e3), syncs, dashed(of(diskWrites)), figure(of(busy)), dashed(of(neighbors)),
 				fmt.Sprint(medianOf(c.Runs, func(r *Run) float64 { return float64(r.Deleted) }))}
 			lines = append(lines, append(line, stopCells(c.Runs, func(r *Run) *Stops { return r.Stops })...))
 		}

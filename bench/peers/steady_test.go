@@ -48,7 +48,7 @@ func TestChooseSystems(t *testing.T) {
 			t.Errorf("%q is accepted", list)
 		}
 	}
-	if row := report().Rows[0]; row.canEvaluate(Goal{Than: "floor"}) || !row.canEvaluate(Goal{Than: "jetstream"}) || !row.canEvaluate(Goal{}) {
+	if row := report().Rows[0]; row.canEvaluate(Goal{VsSystem: "floor"}) || !row.canEvaluate(Goal{VsSystem: "jetstream"}) || !row.canEvaluate(Goal{}) {
 		t.Error("a row must judge exactly the goals whose systems it measures")
 	}
 }

@@ -60,7 +60,7 @@ func summary(w io.Writer, reports []*Report) error {
 	}
 	fmt.Fprintln(w)
 	for _, r := range reports {
-		held, all := r.held()
+		held, all := r.goalsMet()
 		fmt.Fprintf(w, "- %s, up to %d rounds: the goals of %d of %d cases hold.",
 			r.Began.UTC().Format("2006-01-02 15:04 UTC"), r.Rounds, held, all)
 		for _, f := range r.Floors {
@@ -74,7 +74,7 @@ func summary(w io.Writer, reports []*Report) error {
 // medians returns a system's median in each run. A star marks a median that is worse than the known value. If the
 // system has several clients, their names follow.
 func medians(rows []*Row, system string) string {
-	var of []string
+	var perRun []string
 	clients := map[string]bool{}
 	several := false
 	for _, r := range rows {
@@ -89,11 +89,11 @@ func medians(rows []*Row, system string) string {
 		if c.P99 > 0 {
 			s += ", p99 " + figure(c.P99)
 		}
-		of = append(of, s)
+		perRun = append(perRun, s)
 		clients[cmp.Or(c.Client, "plain")] = true
 		several = several || r.clients(system) > 1
 	}
-	text := strings.Join(of, " / ")
+	text := strings.Join(perRun, " / ")
 	if several {
 		text += " (" + strings.Join(slices.Sorted(maps.Keys(clients)), ", ") + ")"
 	}
@@ -116,11 +116,11 @@ func goalResults(rows []*Row) (goals []string) {
 			bound = "≤"
 		}
 		what, unit := g.measured(rows[0])
-		say := fmt.Sprintf("%s %s, goal %s %s %s", what, strings.Join(ratios, " / "), bound, figure(g.Reach), unit)
+		text := fmt.Sprintf("%s %s, goal %s %s %s", what, strings.Join(ratios, " / "), bound, figure(g.Limit), unit)
 		if missed > 0 {
-			say += fmt.Sprintf(", **short in %d of %d**", missed, len(rows))
+			text += fmt.Sprintf(", **short in %d of %d**", missed, len(rows))
 		}
-		goals = append(goals, say)
+		goals = append(goals, text)
 	}
 	return goals
 }

@@ -18,8 +18,8 @@ var syncTracepoints = map[int64]string{
 	unix.XFS_SUPER_MAGIC:  "xfs/xfs_file_fsync",
 }
 
-// syncCounter counts the fsync calls of processes in the kernel, so the count means the same for every server. It holds
-// a perf event for each thread. Threads that start later inherit the event.
+// syncCounter counts the fsync calls of processes. The kernel does the counting, so the count means the same for every
+// server. A syncCounter holds a perf event for each thread. Threads that start later inherit the event.
 type syncCounter []*os.File
 
 // countSyncs starts to count the syncs of the processes on file systems of the same type as that of dir. It needs root.

@@ -19,8 +19,11 @@ import (
 	"github.com/tidewire/tidewire/internal/pacing/backoff"
 )
 
-// subject is the subject of all records, and the name of the stream.
+// subject is the subject of all records, or the first token if they have several.
 const subject = "bench"
+
+// streamName is the name of the measured stream.
+const streamName = subject
 
 func idleStream(i int) string { return fmt.Sprintf("idle-%d", i) }
 
@@ -59,12 +62,14 @@ type System interface {
 	Ready(ctx context.Context, address string) error
 	// Prepare creates the streams. Here and in the methods below, address lists all nodes, separated by commas.
 	Prepare(ctx context.Context, address string, spec Spec) error
+	// Publisher opens one connection that publishes. spec.Client selects the kind of client.
 	Publisher(ctx context.Context, address string, spec Spec) (bench.Publisher, error)
 	// Replay reads spec.Records records, starting at the first.
 	Replay(ctx context.Context, address string, spec Spec) (*bench.Result, error)
 	// Read reads from the first record until ctx ends. It calls each for every record with the size of its value; each
 	// may block.
 	Read(ctx context.Context, address string, spec Spec, each func(bytes int)) error
+	// Route connects a publisher and a reader of new records, to measure the time from publish to delivery.
 	Route(ctx context.Context, address string, spec Spec) (*bench.Route, error)
 }
 
@@ -75,21 +80,21 @@ type helperSystem interface {
 
 // node is one process of a server.
 type node struct {
-	dir     string // for its data
-	address string // for clients
-	peers   string // for other nodes, if the system uses another address for them; empty for a single node
-	helper  string // for the helper of a single node, if the system has one
-	far     bool   // other nodes reach it through a proxy that adds a delay; see via
-	outside string // the address for a mirror, which reaches it with a delay; see delayMirrorTraffic
+	dir           string // for its data
+	address       string // for clients
+	peers         string // for other nodes, if the system uses another address for them; empty for a single node
+	helper        string // for the helper of a single node, if the system has one
+	delayed       bool   // other nodes reach it through a proxy that adds a delay; see via
+	mirrorAddress string // the address for a mirror, which reaches it with a delay; see delayMirrorTraffic
 
-	thread   thread // starts its process
+	thread   thread // the OS thread that starts its process, and passes a fault injector on to it; nil: any
 	isolated bool   // it listens in a network namespace that only the benchmark can reach
 }
 
 var systems = []System{
 	tidewire{},
 	tidewire{base: true},
-	floor{},
+	floor{}, // the baseline: a minimal server, not a real broker
 	natsListener{&jetStream{name: "tidewire-nats", plain: true}},
 	tidewireKafka{},
 	&jetStream{name: "jetstream"},
@@ -148,14 +153,14 @@ func versions(cases []*Case) (all []string, err error) {
 		if err != nil {
 			return nil, err
 		}
-		said, err := exec.Command(path, ask.version).Output()
+		output, err := exec.Command(path, ask.version).Output()
 		if err != nil {
 			return nil, fmt.Errorf("%s %s: %w", path, ask.version, err)
 		}
 		if ask.system == baseName {
-			said = append([]byte(baseName+": "), said...)
+			output = append([]byte(baseName+": "), output...)
 		}
-		all = append(all, strings.Join(strings.Fields(string(said)), " "))
+		all = append(all, strings.Join(strings.Fields(string(output)), " "))
 	}
 	if path, err := tool(rabbitServer); err == nil && measures(cases, rabbitMQ{}.Name()) {
 		all = append(all, rabbitVersion(path))
@@ -171,7 +176,7 @@ func measures(cases []*Case, prefix string) bool {
 }
 
 // leaveOutMissing takes RabbitMQ out of the cases if it is not installed. It then returns a line for the report.
-func leaveOutMissing(cases []*Case) (said []string) {
+func leaveOutMissing(cases []*Case) (notes []string) {
 	name := rabbitMQ{}.Name()
 	if _, err := tool(rabbitServer); err == nil || !measures(cases, name) {
 		return nil
@@ -193,13 +198,13 @@ func splitAddress(address string) (host string, port int, err error) {
 
 // server is a running broker: one node, or a cluster.
 type server struct {
-	system  System
-	dir     string // contains the data of all nodes
-	address string // addresses of all nodes, separated by commas
-	nodes   []node
-	running []process // the nodes
-	helpers []process
-	holds   uint64 // number of records, if it was counted
+	system        System
+	dir           string // contains the data of all nodes
+	address       string // addresses of all nodes, separated by commas
+	nodes         []node
+	running       []process // the nodes
+	helpers       []process
+	storedRecords uint64 // number of records, if it was counted
 }
 
 type process struct {
@@ -244,7 +249,7 @@ func startServer(ctx context.Context, system System, dir string, nodes []node) (
 	var addresses []string
 	for i, n := range nodes {
 		addresses = append(addresses, n.address)
-		if err := s.start(i); err != nil {
+		if err := s.startNode(i); err != nil {
 			s.kill()
 			return nil, err
 		}
@@ -262,10 +267,10 @@ func startServer(ctx context.Context, system System, dir string, nodes []node) (
 
 func (n node) log() string { return filepath.Join(n.dir, "server.log") }
 
-// start starts node i, after its helper.
-func (s *server) start(i int) error {
+// startNode starts node i, after its helper.
+func (s *server) startNode(i int) error {
 	run := func(all *[]process, command func() (*exec.Cmd, error)) error {
-		p, err := start(command, s.nodes[i])
+		p, err := startProcess(command, s.nodes[i])
 		if err == nil {
 			*all = append(*all, p)
 		}
@@ -281,14 +286,15 @@ func (s *server) start(i int) error {
 
 // restart starts node i again, after its process has exited.
 func (s *server) restart(i int) error {
-	p, err := start(func() (*exec.Cmd, error) { return s.system.Command(s.nodes, i) }, s.nodes[i])
+	p, err := startProcess(func() (*exec.Cmd, error) { return s.system.Command(s.nodes, i) }, s.nodes[i])
 	if err == nil {
 		s.running[i] = p
 	}
 	return err
 }
 
-func start(command func() (*exec.Cmd, error), n node) (p process, err error) {
+// startProcess starts the command on the node's thread. Its output goes to the node's log.
+func startProcess(command func() (*exec.Cmd, error), n node) (p process, err error) {
 	p.cmd, err = command()
 	if err != nil {
 		return p, err

@@ -37,11 +37,11 @@ func (t tidewire) Command(nodes []node, i int) (*exec.Cmd, error) {
 	if len(nodes) > 1 {
 		cmd.Env = append(cmd.Env, "TIDEWIRE_CLUSTER_SECRET=known to the nodes of a benchmark alone")
 	}
-	if n := nodes[i]; n.far {
+	if n := nodes[i]; n.delayed {
 		cmd.Args = append(cmd.Args, "--advertise", n.via(n.address))
 	}
-	if n := nodes[i]; n.outside != "" {
-		cmd.Args = append(cmd.Args, "--listen-external", n.outside, "--advertise-external", n.forMirror())
+	if n := nodes[i]; n.mirrorAddress != "" {
+		cmd.Args = append(cmd.Args, "--listen-external", n.mirrorAddress, "--advertise-external", n.forMirror())
 	}
 	if nodes[i].isolated {
 		cmd.Args = append(cmd.Args, "--insecure")
@@ -71,7 +71,7 @@ func (tidewire) Prepare(ctx context.Context, address string, spec Spec) error {
 	defer c.Close()
 	measured, others := spec.limits()
 	first := client.StreamConfig{
-		Name:       subject,
+		Name:       streamName,
 		Subjects:   []string{spec.captured()},
 		Partitions: max(1, spec.Partitions),
 		MaxBytes:   measured,
@@ -98,7 +98,7 @@ func (tidewire) Publisher(ctx context.Context, address string, spec Spec) (bench
 		return newGetter(ctx, address, spec.InFlight)
 	}
 	options := []client.Option{client.WithMaxBatchRecords(spec.Batch)}
-	if spec.Apart > 0 {
+	if spec.NodeRoundTrip > 0 {
 		options = append(options, client.WithDialer(dialNear))
 	}
 	if spec.Compress {
@@ -182,7 +182,7 @@ func (tidewire) leader(ctx context.Context, address string) (string, error) {
 		return "", err
 	}
 	for _, st := range streams {
-		if st.Name == subject && st.Partitions[0].LeaderAddress != "" {
+		if st.Name == streamName && st.Partitions[0].LeaderAddress != "" {
 			return strings.Replace(st.Partitions[0].LeaderAddress, farHost, nearHost, 1), nil
 		}
 	}

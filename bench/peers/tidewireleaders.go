@@ -45,7 +45,7 @@ func askForTopology(ctx context.Context, conn net.Conn) {
 		Role:       wire.RoleClient,
 		FrameLimit: wire.DefaultFrameLimit,
 	}
-	request := wire.Metadata{Select: wire.SelectStream, Name: subject}
+	request := wire.Metadata{Select: wire.SelectStream, Name: streamName}
 	_, err := conn.Write(hello.AppendTo([]byte(wire.Magic), 0))
 	if err != nil {
 		return

@@ -62,15 +62,16 @@ type EventRun struct {
 	BulkRate float64        `json:"batched_records_per_second,omitempty"`
 	Stops    *Stops         `json:"machine_stops,omitempty"`
 
-	Led    int     `json:"victim_led,omitempty"` // partitions that the victim led at the start
-	Relief *Relief `json:"relief,omitempty"`     // nil if the victim still leads within failoverTime of the end of the fault
+	Led int `json:"victim_led,omitempty"` // partitions that the victim led at the start
+	// AfterFailover is nil if the victim still leads within failoverTime of the end of the fault.
+	AfterFailover *AfterFailover `json:"relief,omitempty"`
 }
 
-// failoverTime is how long clients get to find the new leaders, before latency counts for a Relief.
+// failoverTime is how long clients get to find the new leaders, before latency counts as AfterFailover.
 const failoverTime = 2 * time.Second
 
-// Relief describes the part of a fault after failover, when the victim leads no partition.
-type Relief struct {
+// AfterFailover describes the part of a fault after failover, when the victim leads no partition.
+type AfterFailover struct {
 	After    time.Duration  `json:"after_ns"` // from the start of the fault
 	Ack      *bench.Latency `json:"ack"`
 	Delivery *bench.Latency `json:"delivery"`
@@ -82,8 +83,8 @@ type trial struct {
 	system     eventSystem
 	server     *server
 	setBlocked func(bool) error // switches the fault of the rig
-	bulk       job
-	probe      probe
+	bulk       job              // the publisher of the second stream, on which bulk operations work
+	probe      probe            // the light load that measures latency
 	leaders    leadership
 	result     EventRun
 }
@@ -161,7 +162,7 @@ func (t *trial) warmUp(ctx context.Context, e event, fail func(error)) error {
 	}
 	t.probe.began = time.Now()
 	go func() { fail(t.probe.send(ctx, publish)) }()
-	if !e.work {
+	if !e.planned {
 		go func() {
 			fail(t.system.WatchLeaders(ctx, t.server, func(partition int, address string) {
 				t.leaders.note(partition, address == t.server.nodes[victim].address, time.Now())
@@ -176,7 +177,7 @@ func (t *trial) warmUp(ctx context.Context, e event, fail func(error)) error {
 	}
 	return eventually(ctx, func() error {
 		t.result.Led, _ = t.leaders.state(time.Now())
-		if t.result.Led == 0 && !e.work {
+		if t.result.Led == 0 && !e.planned {
 			return errors.New("the victim leads no partition")
 		}
 		return nil
@@ -196,7 +197,7 @@ func (t *trial) measure(ctx context.Context, e event) error {
 		return errors.Join(err, context.Cause(ctx))
 	}
 	r.Took = p.now() - from
-	_, relieved := t.leaders.state(p.began)
+	_, lastLeadershipLost := t.leaders.state(p.began)
 	if e.heal != nil {
 		if err := steps(e.heal, wait(3))(t, ctx); err != nil { // the return of a node can cost time too
 			return err
@@ -212,11 +213,11 @@ func (t *trial) measure(ctx context.Context, e event) error {
 	}
 	r.Ack, r.Delivery = p.latency(span{from, to})
 	r.Repeats = p.repeated()
-	if e.work || relieved == never {
+	if e.planned || lastLeadershipLost == never {
 		return nil
 	}
-	if ack, delivery := p.latency(span{relieved + failoverTime, from + r.Took}); ack != nil {
-		r.Relief = &Relief{After: relieved - from, Ack: ack, Delivery: delivery}
+	if ack, delivery := p.latency(span{lastLeadershipLost + failoverTime, from + r.Took}); ack != nil {
+		r.AfterFailover = &AfterFailover{After: lastLeadershipLost - from, Ack: ack, Delivery: delivery}
 	}
 	return nil
 }

@@ -25,13 +25,13 @@ type usage struct {
 }
 
 // since returns the CPU time that the processes have used since before, and the time of the busiest one.
-func (u usage) since(before usage) (all, most time.Duration) {
+func (u usage) since(before usage) (total, busiest time.Duration) {
 	for i, now := range u.CPU {
 		used := now - before.CPU[i]
-		all += used
-		most = max(most, used)
+		total += used
+		busiest = max(busiest, used)
 	}
-	return all, most
+	return total, busiest
 }
 
 // measureUsage returns the current usage. It first syncs the file system of dir.
@@ -41,12 +41,12 @@ func measureUsage(pids []int, dir string) (u usage, err error) {
 		return u, err
 	}
 	for _, pid := range pids {
-		others := u
+		before := u // the sums without this process
 		if err := u.addMemory(pid); err != nil {
 			return u, err
 		}
-		u.Largest = max(u.Largest, u.Resident-others.Resident)
-		u.LargestAnonymous = max(u.LargestAnonymous, u.Anonymous-others.Anonymous)
+		u.Largest = max(u.Largest, u.Resident-before.Resident)
+		u.LargestAnonymous = max(u.LargestAnonymous, u.Anonymous-before.Anonymous)
 	}
 	u.Device, err = deviceWritten(dir)
 	return u, err

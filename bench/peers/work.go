@@ -44,7 +44,7 @@ func drainQueue(ctx context.Context, address string, spec Spec) (*bench.Result, 
 // replayAcks is the JetStream counterpart of drainQueue, with a durable pull consumer. It uses a callback, which is
 // faster than fetching batches.
 func (j *jetStream) replayAcks(ctx context.Context, js jetstream.JetStream, spec Spec, count func(jetstream.Msg)) error {
-	c, err := js.CreateConsumer(ctx, subject, jetstream.ConsumerConfig{
+	c, err := js.CreateConsumer(ctx, streamName, jetstream.ConsumerConfig{
 		Durable:       "workers",
 		AckPolicy:     jetstream.AckExplicitPolicy,
 		MaxAckPending: -1,
