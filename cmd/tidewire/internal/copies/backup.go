@@ -77,7 +77,7 @@ func toBackupJSON(m *backup.Manifest) backupJSON {
 	return out
 }
 
-// withConsumers returns the words that follow the records of a backup or a restored stream.
+// withConsumers returns a suffix such as ", with 3 consumers", or "" if n is 0.
 func withConsumers(n int) string {
 	if n == 0 {
 		return ""
@@ -121,7 +121,7 @@ func backupProblem(what string, err error) error {
 	return p
 }
 
-// openStore opens the store of an argument.
+// openStore opens the directory or S3 bucket at an address that the user gave. A bad address is a usage error.
 func openStore(c *cobra.Command, address string) (objects.Store, error) {
 	store, err := objects.Open(address)
 	if err != nil {
@@ -130,29 +130,38 @@ func openStore(c *cobra.Command, address string) (objects.Store, error) {
 	return store, nil
 }
 
-// withLock calls f while no other command can change the store.
+// withLock calls f while it holds the repository's lock, so that no other command changes the repository. If the lock
+// is lost, the context of f ends.
 func withLock(ctx context.Context, a *cli.App, store objects.Store, f func(context.Context) error) error {
-	held, release, err := backup.Lock(ctx, store, func(holder string) {
+	lockedCtx, release, err := backup.Lock(ctx, store, func(holder string) {
 		fmt.Fprintf(a.Err, "waiting: another command may be running (%s)\n", holder)
 	})
 	if err != nil {
 		return err
 	}
 	defer release()
-	err = f(held)
-	if cause := context.Cause(held); err != nil && errors.Is(cause, backup.ErrLocked) {
+	err = f(lockedCtx)
+	if cause := context.Cause(lockedCtx); err != nil && errors.Is(cause, backup.ErrLocked) {
 		return cause
 	}
 	return err
 }
 
-// load returns a backup: the newest one if id is empty.
-func load(ctx context.Context, store objects.Store, id string) (*backup.Manifest, error) {
+// loadBackup returns the manifest of a backup: of the newest one if id is empty.
+func loadBackup(ctx context.Context, store objects.Store, id string) (*backup.Manifest, error) {
 	id, err := backup.Find(ctx, store, id)
 	if err != nil {
 		return nil, err
 	}
 	return backup.Load(ctx, store, id)
+}
+
+// backupArg returns the optional argument BACKUP, which follows REPOSITORY. It is empty if the user gave none.
+func backupArg(args []string) string {
+	if len(args) < 2 {
+		return ""
+	}
+	return args[1]
 }
 
 func backupLsCommand(a *cli.App) *cobra.Command {
@@ -256,7 +265,7 @@ func backupShowCommand(a *cli.App) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			m, err := load(c.Context(), store, strings.Join(args[1:], ""))
+			m, err := loadBackup(c.Context(), store, backupArg(args))
 			if err != nil {
 				return backupProblem("the backup cannot be shown", err)
 			}
@@ -270,31 +279,8 @@ func backupShowCommand(a *cli.App) *cobra.Command {
 			rows := [][]string{{"STREAM", "PARTITION", "FIRST OFFSET", "NEXT OFFSET", "RECORDS", "SIZE", "LAST RECORD",
 				"CONSUMERS"}}
 			for i := range m.Streams {
-				st := &m.Streams[i]
-				j := backupStreamJSON{Name: st.Name, Subjects: st.Subjects, Records: st.Records(), Bytes: st.Bytes(),
-					Consumers: st.Consumers(), AllConsumers: st.AllConsumers}
-				for n, p := range st.Partitions {
-					records := uint64(0)
-					bytes := int64(0)
-					last := "-"
-					for _, chunk := range p.Chunks {
-						records += chunk.Records
-						bytes += chunk.Bytes
-						if t := prose.TimeOf(time.UnixMilli(int64(chunk.FirstTime))); j.First == nil || t.Before(*j.First) {
-							j.First = t
-						}
-						t := prose.TimeOf(time.UnixMilli(int64(chunk.LastTime)))
-						last = t.Format(time.RFC3339)
-						if j.Last == nil || t.After(*j.Last) {
-							j.Last = t
-						}
-					}
-					j.Partitions = append(j.Partitions,
-						backupPartitionJSON{Number: n, First: p.Start, Next: p.End, Lost: p.Lost})
-					rows = append(rows, []string{st.Name, fmt.Sprint(n), prose.Count(p.Start), prose.Count(p.End),
-						prose.Count(records), prose.Size(bytes), last,
-						prose.Count(len(p.Consumers))})
-				}
+				j, partitionRows := describeBackupStream(&m.Streams[i])
+				rows = append(rows, partitionRows...)
 				out.Details = append(out.Details, j)
 			}
 			return v.Print(out, func() {
@@ -314,6 +300,40 @@ func backupShowCommand(a *cli.App) *cobra.Command {
 	}
 	v = a.View(c, backupShownJSON{})
 	return c
+}
+
+// describeBackupStream describes a stream for `backup show`: as JSON, and as a table row for each partition.
+func describeBackupStream(st *backup.Stream) (j backupStreamJSON, rows [][]string) {
+	j = backupStreamJSON{
+		Name:         st.Name,
+		Subjects:     st.Subjects,
+		Records:      st.Records(),
+		Bytes:        st.Bytes(),
+		Consumers:    st.Consumers(),
+		AllConsumers: st.AllConsumers,
+	}
+	for n, p := range st.Partitions {
+		var records uint64
+		var bytes int64
+		lastText := "-"
+		for _, chunk := range p.Chunks {
+			records += chunk.Records
+			bytes += chunk.Bytes
+			first := prose.TimeOf(time.UnixMilli(int64(chunk.FirstTime)))
+			if j.First == nil || first.Before(*j.First) {
+				j.First = first
+			}
+			last := prose.TimeOf(time.UnixMilli(int64(chunk.LastTime)))
+			if j.Last == nil || last.After(*j.Last) {
+				j.Last = last
+			}
+			lastText = last.Format(time.RFC3339)
+		}
+		j.Partitions = append(j.Partitions, backupPartitionJSON{Number: n, First: p.Start, Next: p.End, Lost: p.Lost})
+		rows = append(rows, []string{st.Name, fmt.Sprint(n), prose.Count(p.Start), prose.Count(p.End),
+			prose.Count(records), prose.Size(bytes), lastText, prose.Count(len(p.Consumers))})
+	}
+	return j, rows
 }
 
 // verifiedJSON is the result of backup verify.
@@ -346,21 +366,26 @@ parts by stream, partition and offsets.`,
 			if err != nil {
 				return err
 			}
-			m, err := load(ctx, store, strings.Join(args[1:], ""))
+			m, err := loadBackup(ctx, store, backupArg(args))
 			if err != nil {
 				return backupProblem("the backup cannot be checked", err)
 			}
-			of := toBackupJSON(m)
-			var read backup.Progress
-			bar := a.Progress("checking", of.Bytes, func() (int64, string) {
-				return read.Done.Load(), prose.Size(read.Done.Load())
+			summary := toBackupJSON(m)
+			var progress backup.Progress
+			bar := a.Progress("checking", summary.Bytes, func() (int64, string) {
+				return progress.Done.Load(), prose.Size(progress.Done.Load())
 			})
-			faults, err := m.Verify(ctx, store, quick, &read)
+			faults, err := m.Verify(ctx, store, quick, &progress)
 			bar.Stop()
 			if err != nil {
 				return backupProblem("the backup could not be checked to the end", err)
 			}
-			out := verifiedJSON{ID: m.ID, OK: len(faults) == 0, Bytes: of.Bytes, Faults: append([]backup.Fault{}, faults...)}
+			out := verifiedJSON{
+				ID:     m.ID,
+				OK:     len(faults) == 0,
+				Bytes:  summary.Bytes,
+				Faults: append([]backup.Fault{}, faults...), // [] in JSON, not null
+			}
 			noteLosses(m.Streams, noter(a, &out.Notes))
 			err = v.Print(out, func() {
 				for i := range faults {
@@ -372,15 +397,15 @@ parts by stream, partition and offsets.`,
 						how = "only the sizes were checked"
 					}
 					fmt.Fprintf(a.Out, "backup %s is intact: %s in %s, %s; %s\n",
-						m.ID, prose.Plural(of.Records, "record"), prose.Plural(len(m.Streams), "stream"),
-						prose.Size(of.Bytes)+withConsumers(of.Consumers), how)
+						m.ID, prose.Plural(summary.Records, "record"), prose.Plural(len(m.Streams), "stream"),
+						prose.Size(summary.Bytes)+withConsumers(summary.Consumers), how)
 				}
 			})
 			if err == nil && len(faults) > 0 {
 				return &problem.Error{
 					ID: explain.DamagedBackup,
 					What: fmt.Sprintf("%s of backup %s %s missing or changed",
-						prose.Plural(len(faults), "part"), m.ID, areOf(len(faults))),
+						prose.Plural(len(faults), "part"), m.ID, isOrAre(len(faults))),
 				}
 			}
 			return err
@@ -392,7 +417,7 @@ parts by stream, partition and offsets.`,
 	return c
 }
 
-func areOf(n int) string {
+func isOrAre(n int) string {
 	if n == 1 {
 		return "is"
 	}
@@ -448,7 +473,7 @@ func backupRmCommand(a *cli.App) *cobra.Command {
 
 // writeMetrics writes a file for the textfile collector of Prometheus' node exporter.
 func writeMetrics(path string, m *backup.Result, took time.Duration) error {
-	of := toBackupJSON(m.Manifest)
+	summary := toBackupJSON(m.Manifest)
 	text := fmt.Sprintf(`# HELP tidewire_backup_last_success_timestamp_seconds When the last complete backup began.
 # TYPE tidewire_backup_last_success_timestamp_seconds gauge
 tidewire_backup_last_success_timestamp_seconds{cluster=%[1]q} %[2]d
@@ -461,12 +486,12 @@ tidewire_backup_bytes{cluster=%[1]q} %[4]d
 # HELP tidewire_backup_duration_seconds How long the last complete backup took.
 # TYPE tidewire_backup_duration_seconds gauge
 tidewire_backup_duration_seconds{cluster=%[1]q} %[5]g
-`, m.Cluster, m.Began.Unix(), of.Records, of.Bytes, took.Seconds())
-	next := filepath.Join(filepath.Dir(path), "."+filepath.Base(path)+".new")
-	if err := os.WriteFile(next, []byte(text), 0o644); err != nil { //nolint:gosec // another program reads it
+`, m.Cluster, m.Began.Unix(), summary.Records, summary.Bytes, took.Seconds())
+	temporary := filepath.Join(filepath.Dir(path), "."+filepath.Base(path)+".new")
+	if err := os.WriteFile(temporary, []byte(text), 0o644); err != nil { //nolint:gosec // another program reads it
 		return err
 	}
-	return os.Rename(next, path)
+	return os.Rename(temporary, path)
 }
 
 // noteLosses tells the user of the records that the cluster had lost before the streams were backed up.

@@ -74,19 +74,19 @@ func backupRevocations(ctx context.Context, cn *cli.Connection) (out []backup.Re
 // the user, and returns no error.
 func addRevocations(ctx context.Context, cn *cli.Connection, all []backup.Revocation, note func(string, ...any)) error {
 	for _, r := range all {
-		var unable error
+		var unsupported error
 		what := "the streams are restored, but no ACLs, because the certificate of " +
 			prose.Printable(cmp.Or(r.Who, r.Key)) + " cannot be revoked again"
 		err := cn.Access(ctx, what, func(ctx context.Context, s adminv1.AccessServiceClient) error {
 			_, err := s.RevokeCertificate(ctx, &adminv1.RevokeCertificateRequest{KeyId: r.Key, Role: r.Role, Who: r.Who})
 			if errorinfo.Decode(err).Detail == wire.DetailNoCertificates {
-				unable = err
+				unsupported = err
 				return nil
 			}
 			return err
 		})
-		if unable != nil {
-			note("the revoked certificates are valid in this cluster: %s", status.Convert(unable).Message())
+		if unsupported != nil {
+			note("the revoked certificates are valid in this cluster: %s", status.Convert(unsupported).Message())
 			return nil
 		}
 		if err != nil {

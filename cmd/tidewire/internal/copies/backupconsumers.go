@@ -30,7 +30,7 @@ type savedPartition struct {
 	stream    *adminv1.Stream
 	number    uint32
 	consumers []backup.Consumer
-	removals  uint64
+	removals  uint64 // see backup.Partition.Removals
 	withheld  bool   // the node has left out consumers that the user may not see
 	refused   string // the node's reason if it has refused the call
 }
@@ -41,9 +41,9 @@ const savingRounds = 3
 // savesAtOnce is how many calls of SavePartition run concurrently.
 const savesAtOnce = 16
 
-// chosenWithConsumers lists the streams for a backup, as listForBackup does, and saves their consumers in into. It lists
-// the streams again after saving, because an acked job may have published its result to a new stream.
-func chosenWithConsumers(
+// listAndSaveConsumers lists the streams for a backup, as listForBackup does, and adds their consumers to the map
+// [into]. It lists the streams again after saving, because an acked job may have published its result to a new stream.
+func listAndSaveConsumers(
 	ctx context.Context, cn *cli.Connection, named []string, into savedPartitions, note func(string),
 ) (all []*adminv1.Stream, names []string, err error) {
 	for round := 0; ; round++ {
@@ -59,7 +59,8 @@ func chosenWithConsumers(
 				continue
 			}
 			for n := range st.Partitions {
-				if ref := (wire.PartitionRef{Stream: st.Id, Partition: n}); into[ref] == nil {
+				ref := wire.PartitionRef{Stream: st.Id, Partition: n}
+				if into[ref] == nil {
 					into[ref] = &savedPartition{stream: st, number: n}
 					missing = append(missing, into[ref])
 				}

@@ -37,8 +37,8 @@ type backupCreatedJSON struct {
 	Notes      []string `json:"notes,omitempty" doc:"what you should know, such as streams that were left out"`
 }
 
-// backupCreation is the flags of backup create.
-type backupCreation struct {
+// createFlags are the flags of `tidewire backup create`.
+type createFlags struct {
 	streams  []string
 	full     bool
 	keep     int
@@ -48,7 +48,7 @@ type backupCreation struct {
 }
 
 func backupCreateCommand(a *cli.App) *cobra.Command {
-	var f backupCreation
+	var f createFlags
 	var v *cli.View
 	var cn *cli.Connection
 	c := &cobra.Command{
@@ -104,7 +104,7 @@ admin permission, the backup also has the ACLs, the quotas and the revocations.`
 // createBackup makes a backup in the repository at address, and then removes old ones as --keep says. It holds the
 // repository's lock meanwhile.
 func createBackup(
-	cn *cli.Connection, c *cobra.Command, address string, f *backupCreation,
+	cn *cli.Connection, c *cobra.Command, address string, f *createFlags,
 ) (out backupCreatedJSON, err error) {
 	a := cn.App
 	ctx, stop := cli.Interruptible(c.Context())
@@ -122,25 +122,26 @@ func createBackup(
 	err = withLock(ctx, a, store, func(ctx context.Context) error {
 		began := time.Now()
 		consumers := make(savedPartitions)
-		all, names, err := chosenWithConsumers(ctx, cn, f.streams, consumers, note)
+		visible, names, err := listAndSaveConsumers(ctx, cn, f.streams, consumers, note)
 		if err != nil {
 			return err
 		}
-		streams, err := streamsWithMarks(ctx, cn, cl, all, names, note)
+		streams, err := describeStreams(ctx, cn, cl, visible, names, note)
 		if err != nil {
 			return err
 		}
-		if err := addRemovals(ctx, cn, streams); err != nil {
+		if err := fetchRemovalCounts(ctx, cn, streams); err != nil {
 			return err
 		}
-		var numbers []uint64
+		var streamIDs []uint64
 		for i := range streams {
 			consumers.addTo(&streams[i], note)
-			numbers = append(numbers, streams[i].ID)
+			streamIDs = append(streamIDs, streams[i].ID)
 		}
-		// First, because an interrupted backup leaves records too.
-		addCopies(ctx, cn, "backup", store.String(), note, numbers...)
-		rules, err := rules(ctx, cn)
+		// Tell the cluster that the repository has a copy of these streams, so that an erasure can name it. This comes
+		// before the copying, because an interrupted backup also leaves records in the repository.
+		addCopies(ctx, cn, "backup", store.String(), note, streamIDs...)
+		rules, err := backupRules(ctx, cn)
 		if err != nil {
 			return err
 		}
@@ -155,16 +156,16 @@ func createBackup(
 		if err != nil {
 			return err
 		}
-		var done backup.Progress
+		var progress backup.Progress
 		bar := a.Progress("backing up", 0, func() (int64, string) {
-			text := prose.Plural(done.Done.Load(), "record")
-			if total := done.Total.Load(); total > 0 {
+			text := prose.Plural(progress.Done.Load(), "record")
+			if total := progress.Total.Load(); total > 0 {
 				text = fmt.Sprintf("%d %%, %s of %s",
-					100*done.Done.Load()/total, prose.Count(done.Done.Load()), prose.Plural(total, "record"))
+					100*progress.Done.Load()/total, prose.Count(progress.Done.Load()), prose.Plural(total, "record"))
 			}
-			return done.Done.Load(), text
+			return progress.Done.Load(), text
 		})
-		work := backup.Creation{
+		creation := backup.Creation{
 			Source:      cl,
 			Cluster:     cn.Cluster,
 			Version:     cn.App.Version,
@@ -177,11 +178,11 @@ func createBackup(
 			Parallel:    f.parallel,
 			Rate:        int(f.rate),
 			Note:        note,
-			Progress:    &done,
-			Compacted:   compactedIn(cn),
-			Marks:       laterMarks(cn, cl, all, names, streams, note),
+			Progress:    &progress,
+			Compacted:   compactedLister(cn),
+			Marks:       marksRefresher(cn, cl, visible, names, streams, note),
 		}
-		got, err := work.Create(ctx, store)
+		got, err := creation.Create(ctx, store)
 		bar.Stop()
 		if err != nil {
 			return err
@@ -198,7 +199,7 @@ func createBackup(
 		if f.keep == 0 {
 			return nil
 		}
-		ids, err := backupsOf(ctx, store, names)
+		ids, err := backupsWithOnly(ctx, store, names)
 		if err == nil && len(ids) > f.keep {
 			out.Removed = ids[:len(ids)-f.keep]
 			_, err = backup.Remove(ctx, store, out.Removed...)
@@ -215,9 +216,9 @@ func createBackup(
 	return out, err
 }
 
-// backupsOf returns the backups that have only streams with these names, the oldest first. Without names, it returns
+// backupsWithOnly returns the backups that have only streams with these names, the oldest first. Without names, it returns
 // all backups.
-func backupsOf(ctx context.Context, store objects.Store, names []string) ([]string, error) {
+func backupsWithOnly(ctx context.Context, store objects.Store, names []string) ([]string, error) {
 	all, err := backup.IDs(ctx, store)
 	if err != nil || len(names) == 0 {
 		return all, err
@@ -235,9 +236,9 @@ func backupsOf(ctx context.Context, store objects.Store, names []string) ([]stri
 	return ids, nil
 }
 
-// listForBackup returns all streams that the user may see, as a majority confirms them, and the names of those to
-// back up. No names mean all streams of the cluster. If the user may see only some streams, the result is as if the
-// user had named these.
+// listForBackup returns all streams that the user may see, as a majority confirms them, and the names of those to back
+// up. named has the values of --stream. The result names is empty for a backup of the entire cluster. If the user may
+// see only some streams, it is as if the user had named these.
 func listForBackup(
 	ctx context.Context, cn *cli.Connection, named []string, note func(string),
 ) (all []*adminv1.Stream, names []string, err error) {
@@ -271,10 +272,10 @@ func listForBackup(
 	return all, names, nil
 }
 
-// streamsWithMarks describes the named streams for a backup. Each partition gets its mark: the offset up to which
-// everything was acknowledged. A majority confirms each mark, because a node that lags, or a leader that has just
-// been elected, may report too low an offset.
-func streamsWithMarks(
+// describeStreams describes the named streams for a backup, or all of them if names is empty. Each partition gets its
+// mark: the high watermark at this time, up to which the backup copies it. A majority confirms each mark, because a
+// node that lags, or a leader that has just been elected, may report too low an offset.
+func describeStreams(
 	ctx context.Context, cn *cli.Connection, cl *client.Client, all []*adminv1.Stream, names []string, note func(string),
 ) (out []backup.Stream, err error) {
 	out = make([]backup.Stream, len(all))
@@ -282,7 +283,7 @@ func streamsWithMarks(
 	marking.SetLimit(8)
 	for i, st := range all {
 		switch {
-		case len(names) > 0 && !slices.Contains(names, st.Name):
+		case len(names) > 0 && !slices.Contains(names, st.Name): // not chosen
 		case st.Restoring && st.Mirror == nil:
 			note(fmt.Sprintf("stream %s is left out: it is being restored", st.Name))
 		default:
@@ -299,7 +300,7 @@ func streamsWithMarks(
 				if err != nil {
 					return err
 				}
-				out[i].Partitions, err = marks(ctx, cn, cl, st)
+				out[i].Partitions, err = fetchMarks(ctx, cn, cl, st)
 				if errors.Is(err, client.ErrUnknownStream) {
 					note(fmt.Sprintf("stream %s was deleted while the backup ran: it is left out", st.Name))
 					return nil
@@ -309,25 +310,31 @@ func streamsWithMarks(
 		}
 	}
 	err = marking.Wait()
+	// The streams that were left out have no partitions.
 	return slices.DeleteFunc(out, func(st backup.Stream) bool { return st.Partitions == nil }), err
 }
 
-// laterMarks returns the function for backup.Creation.Marks. streams is the result of streamsWithMarks.
-func laterMarks(
+// marksRefresher returns the function for backup.Creation.Marks. streams is the result of describeStreams.
+//
+// A NATS work queue or interest stream (Consumed) removes acked records while the backup runs. The function fetches new
+// marks for all streams if the removal count of such a stream has changed since its last call. Otherwise it returns
+// nil.
+func marksRefresher(
 	cn *cli.Connection, cl *client.Client, all []*adminv1.Stream, names []string, streams []backup.Stream, note func(string),
 ) func(context.Context) (map[uint64][]backup.Partition, error) {
 	consumed := slices.DeleteFunc(slices.Clone(streams), func(st backup.Stream) bool { return !st.Consumed })
 	for i := range consumed {
-		consumed[i].Removals = consumed[i].Partitions[0].Removals // that number is from before the marks
+		// Begin with the count that was saved with the consumers, because it is older than the first marks.
+		consumed[i].Removals = consumed[i].Partitions[0].Removals
 	}
+	sameRemovals := func(a, b backup.Stream) bool { return a.Removals == b.Removals }
 	return func(ctx context.Context) (map[uint64][]backup.Partition, error) {
 		before := slices.Clone(consumed)
-		err := addRemovals(ctx, cn, consumed)
-		if err != nil || slices.EqualFunc(before, consumed,
-			func(a, b backup.Stream) bool { return a.Removals == b.Removals }) {
+		err := fetchRemovalCounts(ctx, cn, consumed)
+		if err != nil || slices.EqualFunc(before, consumed, sameRemovals) {
 			return nil, err
 		}
-		now, err := streamsWithMarks(ctx, cn, cl, all, names, note)
+		now, err := describeStreams(ctx, cn, cl, all, names, note)
 		marks := make(map[uint64][]backup.Partition)
 		for _, st := range now {
 			marks[st.ID] = st.Partitions
@@ -336,8 +343,8 @@ func laterMarks(
 	}
 }
 
-// compactedIn returns the function for backup.Creation.Compacted.
-func compactedIn(cn *cli.Connection) func(context.Context) ([]uint64, error) {
+// compactedLister returns the function for backup.Creation.Compacted, which lists the IDs of the compacted streams.
+func compactedLister(cn *cli.Connection) func(context.Context) ([]uint64, error) {
 	return func(ctx context.Context) (ids []uint64, err error) {
 		all, _, err := listForBackup(ctx, cn, nil, func(string) {})
 		for _, st := range all {
@@ -349,8 +356,9 @@ func compactedIn(cn *cli.Connection) func(context.Context) ([]uint64, error) {
 	}
 }
 
-// marks asks the leaders of a stream where its partitions end. It waits for elections.
-func marks(
+// fetchMarks asks the leaders of a stream where its partitions start and end. It waits for elections. If the stream was
+// deleted or recreated, the error is client.ErrUnknownStream.
+func fetchMarks(
 	ctx context.Context, cn *cli.Connection, cl *client.Client, want *adminv1.Stream,
 ) (marks []backup.Partition, err error) {
 	began := time.Now()
@@ -358,19 +366,21 @@ func marks(
 		asking, cancel := cn.Request(ctx)
 		st, err := cl.Stream(asking, want.Name)
 		cancel()
-		switch leaderless := slices.IndexFunc(st.Partitions, func(p client.Partition) bool { return p.Leader == 0 }); {
-		case errors.Is(err, client.ErrUnknownStream), st.ID > want.Id:
+		leaderless := slices.IndexFunc(st.Partitions, func(p client.Partition) bool { return p.Leader == 0 })
+		recreated := st.ID > want.Id
+		switch {
+		case errors.Is(err, client.ErrUnknownStream), recreated:
 			return nil, client.ErrUnknownStream
 		case leaderless >= 0:
 			err = fmt.Errorf("stream %s, partition %d has no leader: are most of its replicas running?", st.Name, leaderless)
 			if why := cl.Unreachable(); why != nil {
 				err = why
 			}
-		case err != nil:
+		case err != nil: // try again
 		case st.ID != want.Id || len(st.Partitions) < int(want.Partitions):
 			err = fmt.Errorf("the node that answers does not know all partitions of stream %s yet", st.Name)
 		default:
-			// A newer partition has no record from before the backup began.
+			// Leave out partitions that were added since: they have no record from before the backup began.
 			for _, p := range st.Partitions[:want.Partitions] {
 				marks = append(marks, backup.Partition{Start: p.LogStart, End: p.HighWatermark, Skipped: p.Skipped})
 			}
@@ -385,9 +395,9 @@ func marks(
 	}
 }
 
-// addRemovals fetches backup.Stream.Removals for each stream. It asks for several at once, because each call may
-// wait for a replica that does not answer.
-func addRemovals(ctx context.Context, cn *cli.Connection, streams []backup.Stream) error {
+// fetchRemovalCounts sets the field Removals of each stream: a number that changes when NATS clients remove single
+// records. It asks for several at once, because each call may wait for a replica that does not answer.
+func fetchRemovalCounts(ctx context.Context, cn *cli.Connection, streams []backup.Stream) error {
 	for some := range slices.Chunk(streams, 16) {
 		if err := cn.Admin(ctx, "it is not known which streams have removed records",
 			func(ctx context.Context, s adminv1.StreamServiceClient) error {
@@ -410,8 +420,8 @@ func addRemovals(ctx context.Context, cn *cli.Connection, streams []backup.Strea
 	return nil
 }
 
-// rules returns the access rules, or nothing if the user may not see them or the node has none.
-func rules(ctx context.Context, cn *cli.Connection) (out []backup.Rule, err error) {
+// backupRules fetches the cluster's ACLs for a backup. It returns none if the user may not see them.
+func backupRules(ctx context.Context, cn *cli.Connection) (out []backup.Rule, err error) {
 	err = cn.Access(ctx, "the ACLs cannot be read", func(ctx context.Context, s adminv1.AccessServiceClient) error {
 		got, err := s.ListRules(ctx, &adminv1.ListRulesRequest{})
 		if status.Code(err) == codes.PermissionDenied {

@@ -54,7 +54,7 @@ type restoreFlags struct {
 	noConsumers, keepAcks bool
 	parallel              int
 	replicas              int
-	before                time.Time // until, as check has parsed it
+	untilTime             time.Time // the parsed --until; set by check
 }
 
 // backupRestoreCommand returns `tidewire backup restore`.
@@ -89,7 +89,7 @@ Records that were erased from the cluster after the backup are back after a rest
 			if err := f.check(a); err != nil {
 				return cli.Usage(c, err)
 			}
-			out, err := restore(cn, c, args[0], strings.Join(args[1:], ""), &f)
+			out, err := restore(cn, c, args[0], backupArg(args), &f)
 			if err != nil {
 				return backupProblem("the restore is incomplete", err)
 			}
@@ -139,14 +139,14 @@ func (f *restoreFlags) check(a *cli.App) error {
 		return nil
 	}
 	at, err := cli.ParseFrom(f.until, time.Now())
-	if err != nil || at.Word != "" {
+	if err != nil || at.Word != "" { // a word, such as "first", is a position and no time
 		return fmt.Errorf("--until %q is not a time: write 2026-12-24T10:00:00Z, or how long ago (2h)", f.until)
 	}
 	if !at.Local.IsZero() && a.Terminal {
 		fmt.Fprintf(a.Err, "until %s, in this machine's time zone; for UTC, end the time with Z\n",
 			at.Local.Format(time.RFC3339))
 	}
-	f.before = at.Since
+	f.untilTime = at.Since
 	return nil
 }
 
@@ -162,7 +162,7 @@ func restore(cn *cli.Connection, c *cobra.Command, address, id string, f *restor
 	if err != nil {
 		return out, err
 	}
-	m, err := load(ctx, store, id)
+	m, err := loadBackup(ctx, store, id)
 	if err != nil {
 		return out, err
 	}
@@ -181,7 +181,7 @@ func restore(cn *cli.Connection, c *cobra.Command, address, id string, f *restor
 	}
 	noteText := noter(a, &out.Notes)
 	note := func(format string, args ...any) { noteText(fmt.Sprintf(format, args...)) }
-	if f.before.After(m.Began) {
+	if f.untilTime.After(m.Began) {
 		note("backup %s ends at %s, before --until", m.ID, m.Began.Format(time.RFC3339))
 	}
 	cl, err := cn.Connect(ctx)
@@ -200,53 +200,55 @@ func restore(cn *cli.Connection, c *cobra.Command, address, id string, f *restor
 		return out, err
 	}
 	noteLosses(streams, noteText)
-	var done backup.Progress
+	var progress backup.Progress
 	total := int64(0)
 	for i := range streams {
 		total += int64(streams[i].Records())
 	}
 	bar := a.Progress("restoring", total, func() (int64, string) {
-		return done.Done.Load(), prose.Count(done.Done.Load()) + " of " + prose.Plural(total, "record")
+		return progress.Done.Load(), prose.Count(progress.Done.Load()) + " of " + prose.Plural(total, "record")
 	})
-	defer func() { bar.Stop() }()
+	defer bar.Stop()
 	sealed := make(map[string]bool) // the streams to seal at the end
 	for i := range streams {
 		st := &streams[i]
-		into, err := t.create(ctx, m, st, f, plans[i].complete, note)
+		restored, err := t.create(ctx, m, st, f, plans[i].complete, note)
 		if err != nil {
 			return out, err
 		}
-		sealed[into.Name] = into.Sealed
-		addCopies(ctx, cn, "backup", store.String(), noteText, into.Id)
+		sealed[restored.Name] = restored.Sealed
+		// Tell the cluster that the repository has a copy of the stream, so that an erasure can name it.
+		addCopies(ctx, cn, "backup", store.String(), noteText, restored.Id)
 		r := backup.Restoration{
 			Manifest: m,
 			Stream:   st,
 			Target:   t,
-			ID:       into.Id,
-			Name:     into.Name,
-			Until:    f.before,
+			ID:       restored.Id,
+			Name:     restored.Name,
+			Until:    f.untilTime,
 			Parallel: f.parallel,
-			Progress: &done,
+			Progress: &progress,
 		}
 		if f.as != "" {
-			to := renaming(st, f.as)
-			r.Rename = func(s []byte) string { return to.Subject(string(s)) }
-			if m.Cluster == cn.Cluster && into.Id != st.ID {
+			renamed := renaming(st, f.as)
+			r.Rename = func(s []byte) string { return renamed.Subject(string(s)) }
+			// The restored stream is a second copy of the records of its original, if both are in one cluster.
+			if m.Cluster == cn.Cluster && restored.Id != st.ID {
 				addCopies(ctx, cn, "restored stream", f.as, noteText, st.ID)
 			}
 		}
 		records, err := r.Restore(ctx, store)
 		if err == nil {
-			err = t.restoreLosses(ctx, into, st)
+			err = t.restoreLosses(ctx, restored, st)
 		}
 		if err != nil {
-			return out, t.incompleteError(into.Name, err, len(streams) > 1)
+			return out, t.incompleteError(restored.Name, err, len(streams) > 1)
 		}
-		if err := t.restoreConsumers(ctx, into, plans[i], f.parallel, note); err != nil {
+		if err := t.restoreConsumers(ctx, restored, plans[i], f.parallel, note); err != nil {
 			return out, err
 		}
 		out.Streams = append(out.Streams, restoredStreamJSON{
-			Name:      into.Name,
+			Name:      restored.Name,
 			From:      st.Name,
 			Records:   records,
 			Consumers: len(plans[i].names),
@@ -303,7 +305,7 @@ type restoreTarget struct {
 	addresses  []string // of the admin API, tried in turn
 	advertised []string // the addresses that the nodes advertise; used once all of addresses have failed
 	conn       *grpc.ClientConn
-	at         int      // conn leads to addresses[at%len(addresses)]
+	current    int      // conn leads to addresses[current%len(addresses)]
 	replaced   sync.Map // earlier connections that are not closed yet
 }
 
@@ -359,16 +361,18 @@ func withoutInterest(settings string) (_ string, changed bool) {
 	return string(b), true
 }
 
-// create creates the stream for a restore, or checks the one that an interrupted restore has left. The stream is
-// not sealed yet: in the result, Sealed says whether finish must seal it.
-func (t *restoreTarget) create(ctx context.Context, m *backup.Manifest, st *backup.Stream, f *restoreFlags,
-	allConsumers bool,
-	note func(string, ...any)) (*adminv1.Stream, error) {
+// create creates the stream for a restore, or checks the one that an interrupted restore has left. allConsumers says
+// that the restore brings back all consumers of the stream. The stream is not sealed yet: in the result, Sealed says
+// whether finish must seal it.
+func (t *restoreTarget) create(
+	ctx context.Context, m *backup.Manifest, st *backup.Stream, f *restoreFlags, allConsumers bool, note func(string, ...any),
+) (*adminv1.Stream, error) {
 	want := &adminv1.Stream{}
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(st.Settings, want); err != nil {
 		return nil, &problem.Error{ID: explain.DamagedBackup, What: "stream " + st.Name + " was not restored", Err: err}
 	}
 	sealed := want.Sealed
+	// The stream stores from which backup it is filled, so that checkRestorable can refuse to resume with another one.
 	want.RestoreLineage = m.Lineage(st) + " " + m.ID
 	want.Partitions = uint32(len(st.Partitions))
 	want.Restoring = true
@@ -407,7 +411,7 @@ func (t *restoreTarget) create(ctx context.Context, m *backup.Manifest, st *back
 			return nil
 		}
 		made, err := s.CreateStream(ctx, &adminv1.CreateStreamRequest{Stream: want})
-		// There may be fewer nodes than there were.
+		// This cluster may have too few nodes for the replicas of the backup. Without --replicas, let it choose.
 		if status.Code(err) == codes.FailedPrecondition && want.Replicas > 1 && f.replicas == 0 {
 			asked := want.Replicas
 			want.Replicas = 0
@@ -430,38 +434,49 @@ func (t *restoreTarget) create(ctx context.Context, m *backup.Manifest, st *back
 	if err != nil {
 		return nil, err
 	}
-	if !out.Restoring || out.Mirror != nil || int(out.Partitions) != len(st.Partitions) {
-		return nil, &problem.Error{ID: explain.RestoreOver, What: what, Err: errors.New("a stream of that name exists")}
+	if err := checkRestorable(out, m, st, allConsumers, what); err != nil {
+		return nil, err
 	}
-	if lineage, id, known := strings.Cut(out.RestoreLineage, " "); known && lineage != m.Lineage(st) {
-		return nil, &problem.Error{
-			ID:   explain.RestoreOver,
-			What: what,
-			Err: fmt.Errorf("an interrupted restore has filled it from backup %q, "+
-				"whose records differ from those of %s", id, m.ID),
-			Todo: "name that backup to resume, or remove the stream with `tidewire stream rm " + want.Name + " --purge`",
-		}
-	}
-	if _, interest := withoutInterest(out.NatsSettings); interest && !allConsumers {
-		return nil, &problem.Error{
-			ID:   explain.RestoreOver,
-			What: what,
-			Err: errors.New("an interrupted restore has created it with interest retention, " +
-				"so it would lose its records without its consumers"),
-			Todo: "remove it with `tidewire stream rm " + want.Name + " --purge`, and run the same command again",
-		}
-	}
-	t.warnOfExpiry(st, out, note)
+	warnOfExpiry(st, out, note)
 	out.Sealed = sealed
 	return out, nil
 }
 
+// checkRestorable returns an error unless the cluster's stream can take the records of st from backup m. It may be
+// new, or be left from an interrupted restore. what begins the error's message.
+func checkRestorable(stream *adminv1.Stream, m *backup.Manifest, st *backup.Stream, allConsumers bool, what string) error {
+	if !stream.Restoring || stream.Mirror != nil || int(stream.Partitions) != len(st.Partitions) {
+		return &problem.Error{ID: explain.RestoreOver, What: what, Err: errors.New("a stream of that name exists")}
+	}
+	lineage, id, known := strings.Cut(stream.RestoreLineage, " ")
+	if known && lineage != m.Lineage(st) {
+		return &problem.Error{
+			ID:   explain.RestoreOver,
+			What: what,
+			Err: fmt.Errorf("an interrupted restore has filled it from backup %q, "+
+				"whose records differ from those of %s", id, m.ID),
+			Todo: "name that backup to resume, or remove the stream with `tidewire stream rm " + stream.Name + " --purge`",
+		}
+	}
+	if _, interest := withoutInterest(stream.NatsSettings); interest && !allConsumers {
+		return &problem.Error{
+			ID:   explain.RestoreOver,
+			What: what,
+			Err: errors.New("an interrupted restore has created it with interest retention, " +
+				"so it would lose its records without its consumers"),
+			Todo: "remove it with `tidewire stream rm " + stream.Name + " --purge`, and run the same command again",
+		}
+	}
+	return nil
+}
+
+// renaming returns how --as changes the name and the subjects of a stream.
 func renaming(st *backup.Stream, as string) saved.Renaming {
 	return saved.Renaming{From: st.Name, To: as, Subjects: slices.Concat(st.Subjects, st.Former)}
 }
 
 // warnOfExpiry tells the user how many records retention will delete as soon as the stream is restored.
-func (t *restoreTarget) warnOfExpiry(st *backup.Stream, out *adminv1.Stream, note func(string, ...any)) {
+func warnOfExpiry(st *backup.Stream, out *adminv1.Stream, note func(string, ...any)) {
 	age := out.Retention.GetMaxAge().AsDuration()
 	if age == 0 {
 		return
@@ -503,18 +518,18 @@ func (t *restoreTarget) incompleteError(name string, err error, several bool) er
 	if !ok {
 		return err
 	}
-	again := "run the same command again: it continues. Or remove the incomplete stream with `tidewire stream rm " +
+	advice := "run the same command again: it continues. Or remove the incomplete stream with `tidewire stream rm " +
 		prose.QuoteArg(name) + " --purge`"
 	if errors.Is(err, backup.ErrDamaged) || errors.Is(err, backup.ErrOtherRecords) {
-		again = "remove the incomplete stream with `tidewire stream rm " + prose.QuoteArg(name) +
+		advice = "remove the incomplete stream with `tidewire stream rm " + prose.QuoteArg(name) +
 			" --purge`, and restore another backup"
 	}
 	if several {
-		again += ". To complete one of the other streams alone, add --stream NAME"
+		advice += ". To complete one of the other streams alone, add --stream NAME"
 	}
-	q := *p
-	q.Todo = again
-	return &q
+	advised := *p
+	advised.Todo = advice
+	return &advised
 }
 
 const (
@@ -611,11 +626,12 @@ func (t *restoreTarget) connection(ctx context.Context) (_ *grpc.ClientConn, err
 		})
 	}
 	if t.conn == nil {
-		if t.at > 0 && t.at%len(t.addresses) == 0 { // each address has failed
-			t.at = len(t.addresses)
+		// All addresses have failed: continue with those that the nodes advertise.
+		if t.current > 0 && t.current%len(t.addresses) == 0 {
+			t.current = len(t.addresses)
 			t.addresses = cli.Union(t.addresses, t.cn.Answering(ctx, t.advertised))
 		}
-		address := t.addresses[t.at%len(t.addresses)]
+		address := t.addresses[t.current%len(t.addresses)]
 		t.conn, err = t.cn.Proof.DialAdmin(address, copyOptions(address, t.cn.Cluster, max(t.cn.Timeout, restoreTimeout))...)
 	}
 	return t.conn, err
@@ -627,7 +643,7 @@ func (t *restoreTarget) switchNode(conn *grpc.ClientConn) {
 	defer t.mu.Unlock()
 	if t.conn == conn {
 		t.conn = nil
-		t.at++
+		t.current++
 		t.replaced.Store(conn, nil)
 		time.AfterFunc(restoreTimeout, func() { // other partitions may be using it
 			t.replaced.Delete(conn)
@@ -647,7 +663,7 @@ func (t *restoreTarget) close() {
 	}
 }
 
-// Last implements backup.Target.
+// Last implements backup.Target. It returns the run with the record before the offset end, or nil if there is none.
 func (t *restoreTarget) Last(ctx context.Context, stream string, partition int, end uint64) (*wire.Run, error) {
 	ctx, cancel := link.WithStallTimeout(ctx, max(t.cn.Timeout, restoreTimeout), context.DeadlineExceeded)
 	defer cancel()

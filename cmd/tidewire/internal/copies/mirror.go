@@ -105,7 +105,7 @@ The exit code is 0 after Ctrl-C, after a promotion, and with --once when all is 
 		RunE:        func(c *cobra.Command, args []string) error { return v.run(c, args) },
 	}
 	v.mirrorSides = newMirrorSides(a, c)
-	c.Args = v.standby.args
+	c.Args = v.standbyFlags.args
 	f := c.Flags()
 	f.StringVar(&v.save, "save", "", "in a failback, save the records that only the target has in `DIR`")
 	v.yes.FlagFor(c, "context")
@@ -123,7 +123,7 @@ The exit code is 0 after Ctrl-C, after a promotion, and with --once when all is 
 }
 
 func (v *mirroring) run(c *cobra.Command, args []string) error {
-	if err := v.standby.check(c, args, "save", "yes"); err != nil {
+	if err := v.standbyFlags.check(c, args, "save", "yes"); err != nil {
 		return err
 	}
 	switch {
@@ -139,7 +139,7 @@ func (v *mirroring) run(c *cobra.Command, args []string) error {
 	defer stop()
 	defer v.close()
 	v.began = time.Now()
-	if v.standby.chosen() {
+	if v.standbyFlags.chosen() {
 		return v.runStandby(c, ctx)
 	}
 	return v.runStream(c, ctx, args[0])
@@ -212,9 +212,14 @@ func (v *mirroring) follow(ctx context.Context) error {
 // mirrorProblem wraps an error of package mirror for the user. It keeps only the text of err, because the standard
 // wording for a client's error would hide which side has failed.
 func mirrorProblem(what string, err error) error {
-	return &problem.Error{ID: mirrorID(err), What: what, Err: errors.New(err.Error())}
+	return &problem.Error{ID: mirrorID(err), What: what, Err: messageOnly(err)}
 }
 
+// messageOnly returns an error with the text of err, which wraps nothing. If cli.App.Report found a known cause in the
+// chain, it would print only that cause, and drop the words that name the side or the stream that has failed.
+func messageOnly(err error) error { return errors.New(err.Error()) }
+
+// mirrorID returns the error number for an error of package mirror.
 func mirrorID(err error) explain.ID {
 	switch {
 	case errors.Is(err, mirror.ErrAnew), errors.Is(err, mirror.ErrDiverged):

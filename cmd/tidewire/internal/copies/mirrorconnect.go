@@ -31,9 +31,9 @@ import (
 
 // mirrorSides has the flags that name the source and the target of a mirror, and the connections to them.
 type mirrorSides struct {
-	target  *cli.Connection
-	source  *cli.Connection // nil unless the source is a Tidewire cluster
-	standby standbyFlags
+	target       *cli.Connection
+	source       *cli.Connection // nil unless the source is a Tidewire cluster
+	standbyFlags standbyFlags
 
 	from, to, toNATS, oversize           string
 	fromCerts, fromTokenFile, fromCA     string
@@ -61,7 +61,7 @@ func newMirrorSides(a *cli.App, c *cobra.Command) *mirrorSides {
 	f.StringVar(&s.natsCert, "nats-cert", "", "`FILE` with your certificate for a NATS source; default: NATS_CERT")
 	f.StringVar(&s.natsKey, "nats-key", "", "`FILE` with the key of that certificate; default: NATS_KEY")
 	s.kafka.add(f)
-	s.standby.add(c)
+	s.standbyFlags.add(c)
 	c.MarkFlagsMutuallyExclusive("to", "server", "context")
 	for _, name := range []string{"from", "to"} {
 		a.CompleteFlag(c, name, func(c *cobra.Command, _ []string, s string) ([]string, cobra.ShellCompDirective) {

@@ -18,23 +18,25 @@ import (
 
 // promotedJSON is the result of mirror promote.
 type promotedJSON struct {
-	Stream  string   `json:"stream" doc:"name of the stream; empty with --all or --streams"`
-	Source  string   `json:"source" doc:"where the mirror has copied it from"`
-	Missing *uint64  `json:"missing_records,omitempty" doc:"the source has at most so many records after the last one of the target; absent if that is not known"`
-	Unknown string   `json:"unknown,omitempty" doc:"why it is not known how many records are missing"`
-	Saved   string   `json:"oversize,omitempty" doc:"the target also lacks records that no stream can store, and the mirror has saved them here"`
-	Sealed  bool     `json:"sealed,omitempty" doc:"the stream is sealed, as its source is"`
-	Notes   []string `json:"notes,omitempty" doc:"what else differs from the source, such as consumers that were not copied"`
+	Stream     string  `json:"stream" doc:"name of the stream; empty with --all or --streams"`
+	Source     string  `json:"source" doc:"where the mirror has copied it from"`
+	Missing    *uint64 `json:"missing_records,omitempty" doc:"the source has at most so many records after the last one of the target; absent if that is not known"`
+	WhyUnknown string  `json:"unknown,omitempty" doc:"why it is not known how many records are missing"`
+	// OversizeLocation is where the mirror has saved the records that are too large or otherwise unfit for a stream.
+	OversizeLocation string   `json:"oversize,omitempty" doc:"the target also lacks records that no stream can store, and the mirror has saved them here"`
+	Sealed           bool     `json:"sealed,omitempty" doc:"the stream is sealed, as its source is"`
+	Notes            []string `json:"notes,omitempty" doc:"what else differs from the source, such as consumers that were not copied"`
 
 	Streams []standbyStreamJSON `json:"streams,omitzero" doc:"with --all or --streams: the streams that the command has changed, or would change"`
 }
 
-// mirrorPromoteCommand returns `tidewire mirror promote`.
+// mirrorPromoteCommand returns `tidewire mirror promote`. The command has two forms: mirrorSides.promote handles one
+// STREAM, and standbyPromotion handles --all and --streams.
 func mirrorPromoteCommand(a *cli.App) *cobra.Command {
 	var sides *mirrorSides
 	var yes cli.Answer
 	var v *cli.View
-	standby := &standbyPromotion{yes: &yes}
+	clusterPromotion := &standbyPromotion{yes: &yes}
 	c := &cobra.Command{
 		Use:   "promote STREAM",
 		Short: "End a mirror, or fail over to a standby cluster",
@@ -59,49 +61,53 @@ oversize.`,
 			"  tidewire mirror promote --all --to standby --source-lost",
 		RunE: func(c *cobra.Command, args []string) error {
 			defer sides.close()
-			if err := sides.standby.check(c, args, "source-lost", "target-lost", "dry-run", "cancel", "drain"); err != nil {
+			standbyOnly := []string{"source-lost", "target-lost", "dry-run", "cancel", "drain"}
+			if err := sides.standbyFlags.check(c, args, standbyOnly...); err != nil {
 				return err
 			}
-			if sides.standby.chosen() {
-				return standby.run(c)
+			if sides.standbyFlags.chosen() {
+				return clusterPromotion.run(c)
 			}
 			out, err := sides.promote(c, args[0], yes)
 			if err != nil {
 				return err
 			}
-			return v.Print(out, func() {
-				state := "takes publishes"
-				if out.Sealed {
-					state = "is sealed, as its source is"
-				}
-				fmt.Fprintf(a.Out, "stream %s has stopped mirroring %s, and %s\n", out.Stream, out.Source, state)
-				if out.Saved != "" {
-					fmt.Fprintf(a.Out, "missing: the records that no stream can store, which are saved in %s\n",
-						prose.Printable(out.Saved))
-				}
-				switch {
-				case out.Missing == nil:
-					fmt.Fprintf(a.Out, "it is not known how many records are missing: %s\n", out.Unknown)
-				case *out.Missing == 0 && out.Saved != "":
-					fmt.Fprintln(a.Out, "no other record is missing")
-				case *out.Missing == 0:
-					fmt.Fprintln(a.Out, "no record is missing")
-				default:
-					fmt.Fprintf(a.Out, "missing: up to %s that the source has after the last one here\n",
-						prose.Plural(*out.Missing, "record"))
-				}
-			})
+			return v.Print(out, func() { printPromoted(a, &out) })
 		},
 	}
 	sides = newMirrorSides(a, c)
 	yes.Flag(c)
 	sides.target.CompleteStreams(c)
 	v = a.View(c, promotedJSON{})
-	standby.mirrorSides = sides
-	standby.view = v
-	c.Args = sides.standby.args
-	standby.flags(c)
+	clusterPromotion.mirrorSides = sides
+	clusterPromotion.view = v
+	c.Args = sides.standbyFlags.args
+	clusterPromotion.flags(c)
 	return c
+}
+
+// printPromoted prints the result of promoting one stream.
+func printPromoted(a *cli.App, out *promotedJSON) {
+	state := "takes publishes"
+	if out.Sealed {
+		state = "is sealed, as its source is"
+	}
+	fmt.Fprintf(a.Out, "stream %s has stopped mirroring %s, and %s\n", out.Stream, out.Source, state)
+	if out.OversizeLocation != "" {
+		fmt.Fprintf(a.Out, "missing: the records that no stream can store, which are saved in %s\n",
+			prose.Printable(out.OversizeLocation))
+	}
+	switch {
+	case out.Missing == nil:
+		fmt.Fprintf(a.Out, "it is not known how many records are missing: %s\n", out.WhyUnknown)
+	case *out.Missing == 0 && out.OversizeLocation != "":
+		fmt.Fprintln(a.Out, "no other record is missing")
+	case *out.Missing == 0:
+		fmt.Fprintln(a.Out, "no record is missing")
+	default:
+		fmt.Fprintf(a.Out, "missing: up to %s that the source has after the last one here\n",
+			prose.Plural(*out.Missing, "record"))
+	}
 }
 
 // promote ends the mirror of one stream. It copies the last records if the source answers, asks for confirmation,
@@ -126,57 +132,65 @@ func (s *mirrorSides) promote(c *cobra.Command, stream string, yes cli.Answer) (
 	var connectErr error
 	if s.from != "" {
 		_, connectErr = s.openSource(ctx, m)
-		// Continue only if the source is down. After any other error it may have more records, which the user can still get.
+		// Promote without the source only if it is down. After any other error, such as a wrong password, it may have
+		// more records that the user can still copy.
 		if p, ok := errors.AsType[*problem.Error](connectErr); ok && !isDown(p.Err) {
 			return out, connectErr
 		}
 	}
+	var unreachable string // why the source cannot be asked; empty as long as it answers
 	catchUp := func() error {
-		unreached, err := m.CatchUp(ctx)
+		unreachableErr, err := m.CatchUp(ctx)
 		if err != nil {
-			first := "correct that"
-			if errors.Is(err, mirror.ErrDropped) {
-				first = "give the stream more room at the source, delete it at the target and mirror it again"
-			}
-			return &problem.Error{
-				ID:   mirrorID(err),
-				What: failed,
-				Err:  errors.New(err.Error()),
-				Todo: first + ", or leave out --from to promote what the target has",
-			}
+			return catchUpProblem(failed, err)
 		}
-		if why := cmp.Or(connectErr, unreached); why != nil && out.Unknown == "" {
-			out.Unknown = why.Error()
-			note("the last records and committed offsets were not copied: " + out.Unknown)
+		if why := cmp.Or(connectErr, unreachableErr); why != nil {
+			unreachable = why.Error()
+			note("the last records and committed offsets were not copied: " + unreachable)
 		}
 		return nil
 	}
 	if err := catchUp(); err != nil {
 		return out, err
 	}
-	if err := s.target.Confirm(c, stream, fmt.Sprintf("Promote stream %s? It will get no more records from %s.",
-		stream, out.Source), yes); err != nil {
+	question := fmt.Sprintf("Promote stream %s? It will get no more records from %s.", stream, out.Source)
+	if err := s.target.Confirm(c, stream, question, yes); err != nil {
 		return out, err
 	}
-	if yes == "" && out.Unknown == "" { // the source may have new records, after the wait for the user
+	// The source may have got new records while the command waited for the user's answer.
+	prompted := yes == "" // --yes was not given
+	if prompted && unreachable == "" {
 		if err := catchUp(); err != nil {
 			return out, err
 		}
 	}
-	p, err := m.Promote(ctx)
+	promotion, err := m.Promote(ctx)
 	if err != nil {
 		return out, mirrorProblem(failed, err)
 	}
 	out.Stream = m.Name
-	out.Sealed = p.Sealed
-	out.Saved = p.Saved
-	if p.Unknown == nil {
-		out.Missing = &p.Missing
-		out.Unknown = ""
+	out.Sealed = promotion.Sealed
+	out.OversizeLocation = promotion.OversizeLocation
+	if promotion.CountErr == nil {
+		out.Missing = &promotion.Missing
 	} else {
-		out.Unknown = cmp.Or(out.Unknown, p.Unknown.Error())
+		out.WhyUnknown = cmp.Or(unreachable, promotion.CountErr.Error())
 	}
 	return out, nil
+}
+
+// catchUpProblem explains to the user why the last records could not be copied from a source that answers.
+func catchUpProblem(what string, err error) error {
+	remedy := "correct that"
+	if errors.Is(err, mirror.ErrDropped) {
+		remedy = "give the stream more room at the source, delete it at the target and mirror it again"
+	}
+	return &problem.Error{
+		ID:   mirrorID(err),
+		What: what,
+		Err:  messageOnly(err),
+		Todo: remedy + ", or leave out --from to promote what the target has",
+	}
 }
 
 // isDown reports whether a connection has failed because nothing answers, and not because of an address or credentials

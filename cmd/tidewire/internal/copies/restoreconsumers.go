@@ -31,21 +31,21 @@ type consumerPlan struct {
 func (f *restoreFlags) planConsumers(
 	ctx context.Context, store objects.Store, m *backup.Manifest, streams []backup.Stream, note func(string, ...any),
 ) (plans []consumerPlan, err error) {
-	rewinds := !f.before.IsZero() && !f.keepAcks && !f.noConsumers && !m.EndsBefore(f.before)
+	rewinds := !f.untilTime.IsZero() && !f.keepAcks && !f.noConsumers && !m.EndsBefore(f.untilTime)
 	var earlier map[string]*backup.Manifest
 	if rewinds {
-		earlier, err = m.AcksBefore(ctx, store, streams, f.before)
+		earlier, err = m.AcksBefore(ctx, store, streams, f.untilTime)
 		if err != nil {
 			return nil, err
 		}
 	}
 	for i := range streams {
 		st := &streams[i]
-		var acks *backup.Stream
+		var acks *backup.Stream // the stream whose acks the consumers get; nil: this one
 		switch old := earlier[st.Name]; {
 		case !rewinds || len(st.Consumers()) == 0: // keep the acks of this backup
 		case old == nil:
-			acks = new(backup.Stream)
+			acks = new(backup.Stream) // it has no acks
 			note("the consumers of stream %s begin at its first record, "+
 				"because no backup has their acks from before --until; see --keep-acks", st.Name)
 		default:
@@ -53,7 +53,7 @@ func (f *restoreFlags) planConsumers(
 			note("the consumers of stream %s get the acks of backup %s, the last one before --until; see --keep-acks",
 				st.Name, old.ID)
 		}
-		if st.Consumed && !f.before.IsZero() && !m.EndsBefore(f.before) {
+		if st.Consumed && !f.untilTime.IsZero() && !m.EndsBefore(f.untilTime) {
 			note("stream %s removes acked records, so backup %s lacks the jobs that were acked after --until, "+
 				"and they cannot run again; "+
 				"an earlier backup may have them", st.Name, m.ID)

@@ -85,8 +85,8 @@ func (s *mirrorSides) openStandby(
 		return nil, cli.Usage(c, errors.New("a standby follows a Tidewire cluster, "+
 			"so --from is a context or the address of a node; from Kafka or NATS, mirror one STREAM at a time"))
 	}
-	standby := &mirror.Standby{Patterns: s.standby.streams, Access: s.standby.access, Note: note}
-	if s.standby.all {
+	standby := &mirror.Standby{Patterns: s.standbyFlags.streams, Access: s.standbyFlags.access, Note: note}
+	if s.standbyFlags.all {
 		standby.Patterns = []string{"*"}
 	}
 	if target {
@@ -224,7 +224,7 @@ func (v *mirroring) failBack(c *cobra.Command, ctx context.Context, standby *mir
 	switch {
 	case errors.Is(err, mirror.ErrUnsaved):
 		unsaved.What = failed
-		unsaved.Err = errors.New(err.Error())
+		unsaved.Err = messageOnly(err)
 		unsaved.Code = problem.ExitError
 		unsaved.Todo = "run the command again, with a --save DIR that takes the file; " +
 			"until then the stream is read-only, and has all its records"

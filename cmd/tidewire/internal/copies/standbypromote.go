@@ -49,10 +49,11 @@ func (p *standbyPromotion) flags(c *cobra.Command) {
 
 // run checks the flags, and then carries out a planned move, a failover, or the cancellation of a move.
 func (p *standbyPromotion) run(c *cobra.Command) error {
+	hasSource := p.from != ""
 	switch {
-	case p.cancel && (p.from == "" || p.sourceLost || p.dryRun):
+	case p.cancel && (!hasSource || p.sourceLost || p.dryRun):
 		return cli.Usage(c, errors.New("--cancel needs --from, and takes neither --source-lost nor --dry-run"))
-	case (p.from != "") == p.sourceLost:
+	case hasSource == p.sourceLost: // both or neither
 		return cli.Usage(c, errors.New("give either --from for a planned move, which loses nothing, "+
 			"or --source-lost after a disaster"))
 	case p.targetLost && !p.cancel:
@@ -62,7 +63,9 @@ func (p *standbyPromotion) run(c *cobra.Command) error {
 	}
 	ctx, stop := cli.Interruptible(c.Context())
 	defer stop()
-	standby, err := p.openStandby(c, ctx, noter(p.target.App, &p.out.Notes), !p.sourceLost, !p.targetLost)
+	needsSource := !p.sourceLost
+	needsTarget := !p.targetLost
+	standby, err := p.openStandby(c, ctx, noter(p.target.App, &p.out.Notes), needsSource, needsTarget)
 	targetFailed := p.cancel && !p.targetLost && p.source == nil // openStandby connects to the target first
 	if e, ok := errors.AsType[*problem.Error](err); ok && targetFailed && e.ID == explain.NotConnected {
 		e.Todo = "if the standby is lost, and you know that it was not promoted, add --target-lost"
@@ -86,17 +89,17 @@ const notPromoted = "the standby was not promoted"
 // move carries out a planned move: the source becomes read-only, and the standby is promoted once it has caught up.
 func (p *standbyPromotion) move(c *cobra.Command, ctx context.Context, standby *mirror.Standby) error {
 	a := p.target.App
-	plan, before, err := standby.PlanMove(ctx)
+	plan, alreadyPromoted, err := standby.PlanMove(ctx)
 	if err != nil {
 		todo := "correct that; if the source is lost, give --source-lost instead of --from"
 		if errors.Is(err, mirror.ErrTwoWriters) {
-			todo = "fail back now: `tidewire mirror " + p.standby.asGiven() +
+			todo = "fail back now: `tidewire mirror " + p.standbyFlags.asGiven() +
 				" --save DIR` in the other direction stops the source, and saves such records"
 		}
-		return &problem.Error{ID: mirrorID(err), What: notPromoted, Err: errors.New(err.Error()), Todo: todo}
+		return &problem.Error{ID: mirrorID(err), What: notPromoted, Err: messageOnly(err), Todo: todo}
 	}
 	if len(plan) == 0 {
-		return p.nothingToDo(before)
+		return p.nothingToDo(alreadyPromoted)
 	}
 	p.preview(plan)
 	if p.dryRun {
@@ -114,12 +117,12 @@ func (p *standbyPromotion) move(c *cobra.Command, ctx context.Context, standby *
 		todo := "correct that, and run the same command again to continue"
 		if errors.Is(err, mirror.ErrDropped) {
 			todo = "delete that stream at the standby with `tidewire stream rm`, copy it again with `tidewire mirror " +
-				p.standby.asGiven() + " --once`, and run the same command again"
+				p.standbyFlags.asGiven() + " --once`, and run the same command again"
 		}
-		if len(names)+before == 0 {
+		if len(names)+alreadyPromoted == 0 {
 			todo += "; if the source is read-only by now, --cancel calls the move off"
 		}
-		return &problem.Error{ID: mirrorID(err), What: "the move is not complete", Err: errors.New(err.Error()), Todo: todo}
+		return &problem.Error{ID: mirrorID(err), What: "the move is not complete", Err: messageOnly(err), Todo: todo}
 	}
 	p.setState(names, "promoted")
 	p.out.Missing = new(uint64(0))
@@ -127,7 +130,8 @@ func (p *standbyPromotion) move(c *cobra.Command, ctx context.Context, standby *
 		fmt.Fprintf(a.Out, "promoted %s at %s; no record and no ack is missing\n",
 			prose.Plural(len(names), "stream"), standby.TargetAddress)
 		fmt.Fprintf(a.Out, "move your clients there; "+
-			"`tidewire mirror %s` in the other direction makes %s the standby\n", p.standby.asGiven(), standby.SourceAddress)
+			"`tidewire mirror %s` in the other direction makes %s the standby\n",
+			p.standbyFlags.asGiven(), standby.SourceAddress)
 	})
 }
 
@@ -150,21 +154,21 @@ func (p *standbyPromotion) protectedSide(ctx context.Context) *cli.Connection {
 // failOver promotes the standby with the records that it has, because the source is lost.
 func (p *standbyPromotion) failOver(c *cobra.Command, ctx context.Context, standby *mirror.Standby) error {
 	a := p.target.App
-	plan, before, err := standby.PlanFailover(ctx)
+	plan, alreadyPromoted, err := standby.PlanFailover(ctx)
 	if err != nil {
 		return &problem.Error{
 			ID:   mirrorID(err),
 			What: notPromoted,
-			Err:  errors.New(err.Error()),
+			Err:  messageOnly(err),
 			Todo: "check --to; `tidewire stream ls` shows the standby streams",
 		}
 	}
 	if len(plan) == 0 {
-		return p.nothingToDo(before)
+		return p.nothingToDo(alreadyPromoted)
 	}
 	count, state := summary(plan)
 	p.out.Source = plan[0].Source
-	p.out.Unknown = "the source is lost"
+	p.out.WhyUnknown = "the source is lost"
 	p.preview(plan)
 	if p.dryRun {
 		return p.view.Print(p.out, func() {
@@ -180,7 +184,7 @@ func (p *standbyPromotion) failOver(c *cobra.Command, ctx context.Context, stand
 		return &problem.Error{
 			ID:   mirrorID(err),
 			What: "the failover is not complete",
-			Err:  errors.New(err.Error()),
+			Err:  messageOnly(err),
 			Todo: "run the same command again: it continues",
 		}
 	}
@@ -189,14 +193,14 @@ func (p *standbyPromotion) failOver(c *cobra.Command, ctx context.Context, stand
 		fmt.Fprintf(a.Out, "promoted %s at %s, %s\n", prose.Plural(len(names), "stream"), standby.TargetAddress, state)
 		fmt.Fprintf(a.Out, "when the source returns, "+
 			"`tidewire mirror %s --save DIR` in the other direction saves the records that only it has\n",
-			p.standby.asGiven())
+			p.standbyFlags.asGiven())
 	})
 }
 
 // summary returns how many streams a failover promotes, and how complete they are.
 func summary(plan []mirror.Move) (count int, state string) {
 	oldest := plan[0].Complete
-	lacking := []string(nil)
+	var lacking []string
 	for _, m := range plan {
 		if m.Lacking {
 			lacking = append(lacking, m.Name)
@@ -235,7 +239,7 @@ func (p *standbyPromotion) cancelMove(c *cobra.Command, ctx context.Context, sta
 		failure := &problem.Error{
 			ID:   explain.MirrorFailed,
 			What: "the move was not called off",
-			Err:  errors.New(err.Error()),
+			Err:  messageOnly(err),
 		}
 		if errors.Is(err, mirror.ErrTooLate) {
 			failure.Todo = "if the move is not complete, finish it without --cancel; to return, " +

@@ -54,13 +54,13 @@ func describeRule(r *adminv1.Rule) string {
 func (s *Standby) copyAccess(ctx context.Context) {
 	var err error
 	enabled := false
-	s.update(func() { enabled = s.Access && !s.promoted })
+	s.update(func() { enabled = s.Access && !s.somePromoted })
 	if enabled {
 		if err = s.addAccess(ctx); err != nil {
 			err = fmt.Errorf("the ACLs, quotas and revocations are not copied: %w", err)
 		}
 	}
-	s.update(func() { s.denied = err })
+	s.update(func() { s.accessErr = err })
 }
 
 // addAccess copies the access settings that the target lacks. It copies revocations, quotas and deny rules before

@@ -42,7 +42,8 @@ func (m *Mirror) checkKeys(ctx context.Context) error {
 		return m.keys.err
 	}
 	switch keys, err := m.deletedKeys(ctx); {
-	case err != nil: // not wrapped: a loss among the records that are copied already must not end the mirror
+	case err != nil:
+		// Do not wrap err. It may be permanent, as for lost records, but these are copied already, so the mirror continues.
 		m.keys.err = fmt.Errorf("the keys could not be compared: %s", err.Error())
 		m.keys.due = time.Now().Add(keysPause + time.Since(began))
 		return m.keys.err
@@ -77,10 +78,10 @@ func (m *Mirror) deletedKeys(ctx context.Context) (keys []keycopy.Key, err error
 	check := keycopy.New(len(source.Ranges), m.target.Retention.GetMaxAge().AsDuration())
 	for i := range source.Ranges {
 		c := &copier{Mirror: m, number: i, id: m.target.Id}
-		if err := c.send(ctx, nil, 0, 0); err != nil { // an empty call, after which the target's log is up to date
+		if err := c.fetchTargetEnd(ctx); err != nil { // this also brings the target's log up to date
 			return nil, err
 		}
-		if err := c.scan(c.targetReader(ctx), Range{End: c.at}, check.Copied); err != nil {
+		if err := c.scan(c.targetReader(ctx), Range{End: c.targetEnd}, check.Copied); err != nil {
 			return nil, err
 		}
 	}
@@ -89,7 +90,8 @@ func (m *Mirror) deletedKeys(ctx context.Context) (keys []keycopy.Key, err error
 	}
 	readTo := make([]uint64, len(source.Ranges)) // for each partition of the source
 	for range keysPasses {
-		if source, err = m.Source.Describe(ctx); err != nil {
+		source, err = m.Source.Describe(ctx)
+		if err != nil {
 			return nil, atSource(err)
 		}
 		if source.Origin != m.source.Origin || len(source.Ranges) != len(readTo) {

@@ -28,10 +28,10 @@ func (m *Mirror) checkDropped(ctx context.Context) error {
 	if m.target.NatsSettings == "" || len(m.source.Ranges) > 1 {
 		return nil
 	}
-	theirs := (&copier{Mirror: m}).sourceReader(ctx, m.source)
+	readSource := (&copier{Mirror: m}).sourceReader(ctx, m.source)
 	lacks, err := m.possiblyDropped(ctx)
 	if err == nil {
-		lacks, err = offsetsWithRecords(lacks, theirs)
+		lacks, err = offsetsWithRecords(lacks, readSource)
 	}
 	if err != nil || len(lacks) == 0 {
 		return err
@@ -42,8 +42,9 @@ func (m *Mirror) checkDropped(ctx context.Context) error {
 			"and the command cannot tell that")
 		return nil
 	}
-	time.Sleep(expirySlack)
-	if lacks, err = offsetsWithRecords(lacks, theirs); err != nil || len(lacks) == 0 {
+	time.Sleep(expirySlack) // the source may be about to expire them too
+	lacks, err = offsetsWithRecords(lacks, readSource)
+	if err != nil || len(lacks) == 0 {
 		return err
 	}
 	return fmt.Errorf("%w: %s, from sequence %d on. "+
@@ -55,7 +56,7 @@ func (m *Mirror) checkDropped(ctx context.Context) error {
 // tells the user if a KV bucket or object store has more records at the target than at the source.
 func (m *Mirror) possiblyDropped(ctx context.Context) (lacks offsets.Set, err error) {
 	c := &copier{Mirror: m, id: m.target.Id}
-	if err := c.send(ctx, nil, 0, 0); err != nil { // an empty call, after which the target's log is up to date
+	if err := c.fetchTargetEnd(ctx); err != nil { // this also brings the target's log up to date
 		return nil, err
 	}
 	ranges, _, err := m.Target.ranges(ctx, m.target)
@@ -64,7 +65,8 @@ func (m *Mirror) possiblyDropped(ctx context.Context) (lacks offsets.Set, err er
 	}
 	want := m.source.Ranges[0]
 	has := offsets.Set{offsets.Range(ranges[0])}
-	if latest := max(m.target.KeepLatest, m.source.Settings.KeepLatest); latest > 0 || m.source.Rollups {
+	keepLatest := max(m.target.KeepLatest, m.source.Settings.KeepLatest)
+	if keepLatest > 0 || m.source.Rollups {
 		found, err := offsetsWithRecords(has, c.targetReader(ctx))
 		if err != nil {
 			return nil, err
@@ -75,7 +77,7 @@ func (m *Mirror) possiblyDropped(ctx context.Context) (lacks offsets.Set, err er
 				"to be without them, delete the stream at the target and mirror it again",
 				prose.Plural(count-m.source.Messages, "message"))
 		}
-		if latest > 1 { // otherwise the limits drop only the oldest records, or those that the source drops too
+		if keepLatest > 1 { // otherwise the limits drop only the oldest records, or those that the source drops too
 			has = found
 		}
 	}

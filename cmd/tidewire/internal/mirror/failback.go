@@ -130,7 +130,7 @@ func (s *Standby) planTakeover(ctx context.Context, p *Pair) (*Takeover, *Diverg
 	}
 	d, err := diverge(ctx, s.Source, s.Target, p.Source, p.Target, s.note)
 	if err == nil && p.Relation != Unrelated {
-		err = d.compareBelow(ctx, s.holding(p))
+		err = d.compareBelow(ctx, s.comparison(p))
 	}
 	if err != nil {
 		return nil, nil, err
@@ -162,7 +162,7 @@ func (s *Standby) otherRemovals(ctx context.Context, p *Pair) (string, error) {
 	if err != nil || since {
 		return erased, atSource(err)
 	}
-	err = s.holding(p).check(ctx, false)
+	err = s.comparison(p).check(ctx, fullScan)
 	if errors.Is(err, ErrDropped) {
 		return "it has dropped records that the source holds", nil
 	} else if err != nil {
@@ -174,9 +174,9 @@ func (s *Standby) otherRemovals(ctx context.Context, p *Pair) (string, error) {
 	case ever && p.Source.KeepLatest > 0: // a comparison cannot detect that in a compacted stream
 		return erased, nil
 	case ever:
-		err = s.holding(p).reversed().check(ctx, false)
+		err = s.comparison(p).reversed().check(ctx, fullScan)
 	default:
-		err = s.holding(p).checkRevived(ctx)
+		err = s.comparison(p).checkRevived(ctx)
 	}
 	if errors.Is(err, ErrDropped) {
 		return erased, nil
@@ -201,7 +201,7 @@ func (s *Standby) Failback(ctx context.Context, plan []Takeover, store objects.S
 			case frozen(p.Target): // a new etag would disturb another failback
 				_, err = s.Target.settle(ctx, p.Target)
 			default:
-				p.Target, _, err = s.Target.stop(ctx, p.Target, &adminv1.ReadOnly{MovesTo: s.SourceAddress})
+				p.Target, _, err = s.Target.makeReadOnly(ctx, p.Target, &adminv1.ReadOnly{MovesTo: s.SourceAddress})
 			}
 			return atTarget(err)
 		}); err != nil {

@@ -48,42 +48,42 @@ type Divergence struct {
 	Shared   uint64 // how many of them are below the fork; set by compareBelow
 	Doubtful bool   // an erasure or a purge at the source may have removed some of the Shared records
 
-	old    history       // of the target, the old primary
-	theirs history       // of the source
-	common []uint64      // for each partition of the target, the offset of the fork
-	below  []offsets.Set // for each partition of the target, the offsets of the Shared records
+	targetState history // of the old primary
+	sourceState history
+	forks       []uint64      // for each partition of the target, the offset of the fork
+	below       []offsets.Set // for each partition of the target, the offsets of the Shared records
 }
 
 // diverged reports whether the target has used offsets that have other records at the source, or may get them.
 func (d *Divergence) diverged() bool {
-	for i, r := range d.old.Ranges {
-		if d.common[i] < r.End {
+	for i, r := range d.targetState.Ranges {
+		if d.forks[i] < r.End {
 			return true
 		}
 	}
 	return false
 }
 
-// eachOwn calls f for the records of a partition that only the target has.
-func (d *Divergence) eachOwn(ctx context.Context, partition int, f func(offset uint64, r *wire.Record) error) error {
+// eachOnlyAtTarget calls f for the records of a partition that only the target has.
+func (d *Divergence) eachOnlyAtTarget(ctx context.Context, partition int, f func(offset uint64, r *wire.Record) error) error {
 	own := d.below[partition]
-	r := d.old.Ranges[partition]
-	if start := max(d.common[partition], r.Start); start < r.End {
+	r := d.targetState.Ranges[partition]
+	if start := max(d.forks[partition], r.Start); start < r.End {
 		own = offsets.Union(own, offsets.Set{{Start: start, End: r.End}})
 	}
-	return eachRecord(own, d.old.reader(ctx, partition, atTarget), f)
+	return eachRecord(own, d.targetState.reader(ctx, partition, atTarget), f)
 }
 
 // compareBelow adds the records below the fork that a failback must save.
-func (d *Divergence) compareBelow(ctx context.Context, h *holding) error {
-	b, err := newBelowFork(ctx, h, d.old, d.theirs)
+func (d *Divergence) compareBelow(ctx context.Context, h *comparison) error {
+	b, err := newBelowFork(ctx, h, d.targetState, d.sourceState)
 	if err != nil {
 		return err
 	}
-	doubtful := make([]bool, len(d.common))
+	doubtful := make([]bool, len(d.forks))
 	comparing, ctx := errgroup.WithContext(ctx)
 	comparing.SetLimit(partitionsAtOnce)
-	for i, fork := range d.common {
+	for i, fork := range d.forks {
 		comparing.Go(func() (err error) {
 			d.below[i], doubtful[i], err = b.toSave(ctx, i, fork)
 			return err
@@ -111,19 +111,19 @@ func diverge(
 		return nil, atTarget(err)
 	}
 	d := &Divergence{
-		old:    old,
-		theirs: theirs,
-		common: make([]uint64, len(old.Ranges)),
-		below:  make([]offsets.Set, len(old.Ranges)),
+		targetState: old,
+		sourceState: theirs,
+		forks:       make([]uint64, len(old.Ranges)),
+		below:       make([]offsets.Set, len(old.Ranges)),
 	}
-	forked := make([]uint64, len(old.Ranges)) // the end offsets that the promotion has stored
+	promotedAt := make([]uint64, len(old.Ranges)) // the end offsets at the promotion, as the source has stored them
 	counts := make([]uint64, len(old.Ranges))
 	if source.Fork.GetOrigin() == old.Origin {
-		copy(forked, source.Fork.EndOffsets)
+		copy(promotedAt, source.Fork.EndOffsets)
 	}
 	if target.Mirror.GetOrigin() == theirs.Origin { // a mirror has no records of its own
 		for i, r := range old.Ranges {
-			forked[i] = r.End
+			promotedAt[i] = r.End
 		}
 	}
 	comparing, ctx := errgroup.WithContext(ctx)
@@ -133,13 +133,13 @@ func diverge(
 			if i < len(theirs.Ranges) {
 				other := theirs.Ranges[i]
 				both := Range{Start: max(r.Start, other.Start), End: min(r.End, other.End)}
-				storedFork := min(forked[i], r.End, other.End)
-				d.common[i], err = commonEnd(old.reader(ctx, i, atTarget), theirs.reader(ctx, i, atSource), both, storedFork)
+				storedFork := min(promotedAt[i], r.End, other.End)
+				d.forks[i], err = commonEnd(old.reader(ctx, i, atTarget), theirs.reader(ctx, i, atSource), both, storedFork)
 			}
 			if err != nil {
 				return err
 			}
-			return d.eachOwn(ctx, i, func(uint64, *wire.Record) error {
+			return d.eachOnlyAtTarget(ctx, i, func(uint64, *wire.Record) error {
 				counts[i]++
 				return nil
 			})
@@ -155,22 +155,23 @@ func diverge(
 // forkWindow is the most offsets that commonEnd compares at a time.
 const forkWindow = 1 << 18
 
-// commonEnd returns the offset up to which two partitions have the same history. both is the range in which both
-// may have records, and forked is the end offset that the promotion has stored.
+// commonEnd returns the fork: the offset up to which two partitions have the same history. [both] is the range in which
+// both may have records, and storedFork is the end offset that the promotion has stored.
 //
-// It searches backwards from the end for the newest batch that both have, so it reads little more than the records
-// that differ. The stored offset alone is not enough, because it can be too low. It decides if retention or
-// compaction has left nothing to compare. It is too high only if a cluster has lost records since, and then a batch
-// below it differs. In doubt the result is too low, so the failback saves more records than needed.
-func commonEnd(a, b reader, both Range, forked uint64) (uint64, error) {
+// It searches backwards from the end for the newest batch that both have, so it reads little more than the records that
+// differ. storedFork alone is not enough, because it can be too low. It is the result if retention or compaction has
+// left nothing to compare. It is too high only if a cluster has lost records since; then a batch below it differs, and
+// commonEnd ignores it. In doubt the result is too low, so the failback saves more records than needed.
+func commonEnd(a, b reader, both Range, storedFork uint64) (uint64, error) {
 	for end, width := both.End, uint64(1); end > both.Start; width = min(2*width, forkWindow) {
 		start := end - min(width, end-both.Start)
 		ours, err := stampsIn(a, start, end)
 		if err != nil {
 			return 0, err
 		}
-		if len(ours) == 0 { // a recovery skips billions of offsets
-			if start, err = lastUsed(a, both.Start, start); err != nil {
+		if len(ours) == 0 { // this may be a gap of billions of offsets, which a recovery has skipped
+			start, err = lastUsed(a, both.Start, start)
+			if err != nil {
 				return 0, err
 			}
 		}
@@ -181,21 +182,21 @@ func commonEnd(a, b reader, both Range, forked uint64) (uint64, error) {
 		for _, base := range slices.Backward(slices.Sorted(maps.Keys(ours))) {
 			switch other, has := theirs[base]; {
 			case other == ours[base]:
-				return max(base+uint64(other.span), forked), nil
-			case has && base < forked:
-				forked = 0
+				return max(base+uint64(other.span), storedFork), nil
+			case has && base < storedFork:
+				storedFork = 0
 			}
 		}
 		end = start
 	}
-	return forked, nil
+	return storedFork, nil
 }
 
 // stamp identifies a batch. Two clusters never store the same batch at the same offset and in the same millisecond,
 // unless one has copied it from the other.
 type stamp struct {
 	mark
-	stored uint64
+	stored uint64 // in Unix ms
 }
 
 // stampsIn returns the stamps of the batches that reach into [start, end), by their first offset.
@@ -264,7 +265,7 @@ func (m *Mirror) OnlyAtTarget(ctx context.Context) (records uint64, superseded, 
 	d, err := diverge(ctx, from.Cluster, m.Target, source, target, m.note)
 	superseded = relate(from.clusterOrigin(), m.Target.clusterOrigin(), source, target) == Superseded
 	if err == nil && superseded {
-		err = d.compareBelow(ctx, &holding{from: from.Cluster, to: m.Target, source: source, target: target, note: m.note})
+		err = d.compareBelow(ctx, &comparison{from: from.Cluster, to: m.Target, source: source, target: target, note: m.note})
 	}
 	if err != nil {
 		return 0, false, false

@@ -19,9 +19,10 @@ type formerLimits struct {
 	// An age or size limit may have deleted any record that was stored before this time.
 	before time.Time
 
-	// A limit on the number of records may have deleted those stored before counted, except for the newest ones.
-	counted time.Time
-	newest  uint64 // the lowest such limit
+	// A limit on the number of records was in force until countLimitEnd. It may have deleted the records stored before
+	// that time, except for the newest lowestCountLimit ones.
+	countLimitEnd    time.Time
+	lowestCountLimit uint64
 }
 
 // formerLimits finds the earlier limits of a stream in the cluster's timeline of events.
@@ -65,11 +66,11 @@ func (f *formerLimits) add(setting, value string, until time.Time) {
 			f.dropBefore(until)
 			return
 		}
-		if f.counted.IsZero() || most < f.newest {
-			f.newest = most
+		if f.countLimitEnd.IsZero() || most < f.lowestCountLimit {
+			f.lowestCountLimit = most
 		}
-		if until.After(f.counted) {
-			f.counted = until
+		if until.After(f.countLimitEnd) {
+			f.countLimitEnd = until
 		}
 	}
 }
@@ -85,13 +86,14 @@ func (f *formerLimits) dropBefore(t time.Time) {
 // is the end offset of the partition that had the limits.
 func (f *formerLimits) keptFrom(ctx context.Context, p *heldPartition, end uint64) (kept uint64, err error) {
 	if !f.before.IsZero() {
-		if kept, err = p.firstSince(ctx, f.before); err != nil {
+		kept, err = p.firstSince(ctx, f.before)
+		if err != nil {
 			return 0, err
 		}
 	}
-	if f.counted.IsZero() || end <= f.newest {
+	if f.countLimitEnd.IsZero() || end <= f.lowestCountLimit {
 		return kept, nil
 	}
-	later, err := p.firstSince(ctx, f.counted)
-	return max(kept, min(later, end-f.newest)), err
+	later, err := p.firstSince(ctx, f.countLimitEnd)
+	return max(kept, min(later, end-f.lowestCountLimit)), err
 }

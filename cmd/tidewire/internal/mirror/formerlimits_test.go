@@ -33,7 +33,7 @@ func TestFormerLimits(t *testing.T) {
 		"age":       {before: at(1).Add(clockSlack - time.Hour)},
 		"short":     {before: at(2)},
 		"size":      {before: at(3)},
-		"count":     {counted: at(4), newest: 10},
+		"count":     {countLimitEnd: at(4), lowestCountLimit: 10},
 		"unlimited": {},
 		"unchanged": {},
 	} {

@@ -23,26 +23,28 @@ import (
 // limits of a NATS stream, and displace older ones. A mirror copies no offset twice, so only a new copy helps.
 
 const (
-	// holdsEvery is how often a running standby compares where its partitions start.
+	// holdsEvery is how often a running standby checks where its partitions start.
 	holdsEvery = 30 * time.Second
-	// revivedTime is how long a move looks for records that have come back. Scripts move the clients only afterwards.
+	// revivedTime limits how long noteRevived searches. It is short, because scripts move the clients to the promoted
+	// cluster only after the command has ended.
 	revivedTime = 5 * time.Second
 )
 
-// holding compares the records that one stream holds in two clusters. source is in from, and target in to.
-type holding struct {
+// comparison compares the records that one stream holds in two clusters. source is the stream in the cluster [from],
+// and target the one in the cluster [to].
+type comparison struct {
 	from, to       Cluster
 	source, target *adminv1.Stream
 	note           func(key, format string, args ...any)
 }
 
-func (s *Standby) holding(p *Pair) *holding {
-	return &holding{from: s.Source, to: s.Target, source: p.Source, target: p.Target, note: s.note}
+func (s *Standby) comparison(p *Pair) *comparison {
+	return &comparison{from: s.Source, to: s.Target, source: p.Source, target: p.Target, note: s.note}
 }
 
 // reversed returns the comparison in the other direction.
-func (h *holding) reversed() *holding {
-	return &holding{from: h.to, to: h.from, source: h.target, target: h.source, note: h.note}
+func (h *comparison) reversed() *comparison {
+	return &comparison{from: h.to, to: h.from, source: h.target, target: h.source, note: h.note}
 }
 
 // lackError wraps ErrDropped, and names one of the missing records.
@@ -54,60 +56,77 @@ func (e *lackError) Error() string {
 
 func (e *lackError) Unwrap() error { return ErrDropped }
 
-// countsMessages reports whether the limits of a stream drop single messages, and not segments. After it has settled, its
-// log shows just what it holds.
+// countsMessages reports whether the limits of a stream drop single messages, as in NATS, and not entire segments. Such
+// a stream can be compared exactly only while it takes no writes; see checkFrozenHolds.
 func countsMessages(st *adminv1.Stream) bool {
 	return st.NatsSettings != "" && st.Partitions == 1 && st.Tiering == nil
 }
 
-// check returns a lackError if the target lacks a record below its end that the source holds, and that retention
-// and compaction would keep. It reads an entire partition if that is compacted or has had removals. With quick it
-// scans no partition: it skips compacted ones, and notices only records that are missing at the start of the
-// others.
-func (h *holding) check(ctx context.Context, quick bool) error {
-	ours, err := h.to.history(ctx, h.target, h.note) // first: the source must not get ahead with its own removals
+// checkDepth says how thoroughly comparison.check compares.
+type checkDepth int
+
+const (
+	fullScan checkDepth = iota
+	startsOnly
+)
+
+// check returns a lackError if the target lacks a record that it should have: one below its end offset that the source
+// holds, and that retention and compaction would keep.
+//
+// With fullScan, it reads an entire partition if that is compacted or has had removals. With startsOnly, it scans no
+// partition: it skips compacted ones, and notices only records that are missing at the start of the others.
+func (h *comparison) check(ctx context.Context, depth checkDepth) error {
+	// Ask the target first. Otherwise records that both sides delete between the two calls would seem to be missing.
+	targetState, err := h.to.history(ctx, h.target, h.note)
 	if err != nil {
 		return atTarget(err)
 	}
-	theirs, err := h.from.history(ctx, h.source, h.note)
+	sourceState, err := h.from.history(ctx, h.source, h.note)
 	if err != nil {
 		return atSource(err)
 	}
-	var removed, displacing []*savedPartition
-	if !quick {
-		removed, err = h.to.removals(ctx, h.target)
+	var targetRemovals, sourceRemovals []*savedPartition
+	if depth == fullScan {
+		targetRemovals, err = h.to.removals(ctx, h.target)
 		if err != nil {
 			return atTarget(err)
 		}
 	}
-	if !quick && h.source.KeepLatest > 1 {
-		displacing, err = h.from.removals(ctx, h.source)
+	// If the stream keeps several values of a key, one that only the source has removed still counts at the target, and
+	// can displace an older value there.
+	if depth == fullScan && h.source.KeepLatest > 1 {
+		sourceRemovals, err = h.from.removals(ctx, h.source)
 		if err != nil {
 			return atSource(err)
 		}
 	}
-	for i, has := range ours.Ranges[:min(len(ours.Ranges), len(theirs.Ranges))] {
-		want := Range{Start: theirs.Ranges[i].Start, End: min(theirs.Ranges[i].End, has.End)}
-		compacted := h.source.KeepLatest > 0 && has.Start > want.Start
-		tooSlow := quick && compacted
+	for i, targetRange := range targetState.Ranges[:min(len(targetState.Ranges), len(sourceState.Ranges))] {
+		want := Range{Start: sourceState.Ranges[i].Start, End: min(sourceState.Ranges[i].End, targetRange.End)}
+		compacted := h.source.KeepLatest > 0 && targetRange.Start > want.Start
+		tooSlow := depth == startsOnly && compacted
 		if want.Start >= want.End || tooSlow {
 			continue
 		}
-		p := &heldPartition{holding: h, number: i, end: theirs.Ranges[i].End, has: offsets.Set{offsets.Range(has)}}
+		p := &heldPartition{
+			comparison: h,
+			number:     i,
+			end:        sourceState.Ranges[i].End,
+			has:        offsets.Set{offsets.Range(targetRange)},
+		}
 		hasRemovals := func(all []*savedPartition) bool { return i < len(all) && all[i].removals != 0 }
-		if compacted || hasRemovals(removed) || hasRemovals(displacing) {
-			if err := p.scan(ours.reader(ctx, i, atTarget)); err != nil {
+		if compacted || hasRemovals(targetRemovals) || hasRemovals(sourceRemovals) {
+			if err := p.scan(targetState.reader(ctx, i, atTarget)); err != nil {
 				return err
 			}
 		}
-		if err := p.compare(ctx, want, theirs.reader(ctx, i, atSource)); err != nil {
+		if err := p.compare(ctx, want, sourceState.reader(ctx, i, atSource)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// removals asks what each partition has removed.
+// removals fetches the state of each partition, of which the callers need the fields removals, deletions and consumed.
 func (c *Cluster) removals(ctx context.Context, st *adminv1.Stream) ([]*savedPartition, error) {
 	s, err := c.saveConsumers(ctx, route{name: st.Name, source: st.Id, partitions: int(st.Partitions)})
 	if err != nil {
@@ -115,7 +134,7 @@ func (c *Cluster) removals(ctx context.Context, st *adminv1.Stream) ([]*savedPar
 	}
 	for _, p := range s.partitions {
 		if p.err != nil && !errors.Is(p.err, errWithheld) {
-			return nil, errors.Unwrap(p.err) // without its side
+			return nil, errors.Unwrap(p.err) // drop the label "source": c may be the target
 		}
 	}
 	return s.partitions, nil
@@ -125,26 +144,27 @@ func (c *Cluster) removals(ctx context.Context, st *adminv1.Stream) ([]*savedPar
 // has had one.
 func (c *Cluster) hasDeleted(ctx context.Context, st *adminv1.Stream) (ever, since bool, err error) {
 	now, err := c.removals(ctx, st)
-	then := make([]uint64, len(now)) // it may have more partitions now
-	copy(then, st.Fork.GetDeletions())
+	atPromotion := make([]uint64, len(now)) // the stream may have got more partitions since
+	copy(atPromotion, st.Fork.GetDeletions())
 	for i, p := range now {
 		ever = ever || p.deletions != 0
-		since = since || p.deletions != then[i]
+		since = since || p.deletions != atPromotion[i]
 	}
 	return ever, since, err
 }
 
-// heldPartition is one partition of a holding.
+// heldPartition is one partition of a comparison.
 type heldPartition struct {
-	*holding
+	*comparison
 	number int
-	end    uint64      // at the source
-	has    offsets.Set // at the target
+	end    uint64      // the end offset at the source
+	has    offsets.Set // the offsets that the target holds: its entire range, until a scan finds the gaps
 }
 
-// newest has the offsets that compaction keeps, by a hash of their key.
+// newest has the offsets of the newest records of each key, which compaction keeps. The map key is a result of keyOf.
 type newest map[[sha256.Size]byte][]uint64
 
+// keyOf returns a hash of what compaction groups a record by: its key, or its subject if it has none.
 func keyOf(r *wire.Record) [sha256.Size]byte {
 	if r.HasKey() {
 		return sha256.Sum256(r.Key)
@@ -152,6 +172,7 @@ func keyOf(r *wire.Record) [sha256.Size]byte {
 	return sha256.Sum256(r.Subject)
 }
 
+// add adds a record, and forgets the oldest of its key if that has more than [keep] records.
 func (n newest) add(offset uint64, r *wire.Record, keep uint32) {
 	key := keyOf(r)
 	all := append(n[key], offset)
@@ -170,32 +191,33 @@ type fate int
 
 const (
 	lasts   fate = iota // it stays
-	expires             // its TTL of NATS is about over
-	endsKey             // it is a tombstone, or its own TTL is about over: the older records of its key go with it
+	expires             // its Nats-TTL header ends within expirySlack, or has ended
+	endsKey             // it is a tombstone, or its native TTL ends that soon; the older records of its key disappear too
 )
 
+// fateOf returns the fate of a record that was stored at the given time.
 func fateOf(r *wire.Record, stored time.Time) fate {
 	ttl := time.Duration(r.TTL()) * time.Millisecond
-	end := endsKey
+	afterTTL := endsKey
 	for h := range r.Headers {
 		switch value := string(h.Value); string(h.Name) {
 		case wire.DeletedHeader:
 			return endsKey
 		case "Nats-TTL":
-			end = expires
+			afterTTL = expires
 			ttl, _ = time.ParseDuration(value)
 			if ttl == 0 {
-				ttl, _ = time.ParseDuration(value + "s") // 0 for "never"
+				ttl, _ = time.ParseDuration(value + "s") // a plain number means seconds; "never" gives 0
 			}
 		}
 	}
 	if ttl > 0 && time.Until(stored.Add(ttl)) < expirySlack {
-		return end
+		return afterTTL
 	}
 	return lasts
 }
 
-// scan finds out at which offsets the target holds a record.
+// scan reads the partition at the target, and reduces p.has to the offsets with a record that compaction keeps.
 func (p *heldPartition) scan(read reader) (err error) {
 	if p.source.KeepLatest == 0 {
 		p.has, err = offsetsWithRecords(p.has, read)
@@ -229,23 +251,26 @@ func (p *heldPartition) compare(ctx context.Context, want Range, read reader) er
 			return nil
 		})
 	}
-	now, _, err := p.from.ranges(ctx, p.source) // records that came during the scan may have replaced others at the target
+	// The stream is compacted, so a gap matters only if its record is still among the newest of its key. Read up to
+	// the current end, because records that came during the scan may have replaced others at the target.
+	now, _, err := p.from.ranges(ctx, p.source)
 	if err != nil {
 		return atSource(err)
 	}
 	held := make(newest)
 	var expiring offsets.Set
-	if err := eachFate(offsets.Set{{Start: gaps[0].Start, End: now[p.number].End}}, read,
-		func(offset uint64, r *wire.Record, f fate) error {
-			held.add(offset, r, p.source.KeepLatest)
-			switch f {
-			case expires:
-				expiring.Append(offsets.Range{Start: offset, End: offset + 1})
-			case endsKey:
-				delete(held, keyOf(r))
-			}
-			return nil
-		}); err != nil {
+	fromFirstGap := offsets.Set{{Start: gaps[0].Start, End: now[p.number].End}}
+	err = eachFate(fromFirstGap, read, func(offset uint64, r *wire.Record, f fate) error {
+		held.add(offset, r, p.source.KeepLatest)
+		switch f {
+		case expires:
+			expiring.Append(offsets.Range{Start: offset, End: offset + 1})
+		case endsKey:
+			delete(held, keyOf(r))
+		}
+		return nil
+	})
+	if err != nil {
 		return err
 	}
 	for offset := range held.offsets().Without(expiring).All {
@@ -266,7 +291,8 @@ func (p *heldPartition) lackErrorAt(offset uint64) error {
 
 // eachFate calls f for records as eachRecord does, and also passes each record's fate.
 func eachFate(among offsets.Set, read reader, f func(uint64, *wire.Record, fate) error) error {
-	var runs []wire.Run // the runs of the last read, from that of the current record on
+	// Only a run says when its records were stored. So keep the runs of the last read; runs[0] has the current record.
+	var runs []wire.Run
 	remembering := func(from, end uint64) (_ []wire.Run, next uint64, err error) {
 		runs, next, err = read(from, end)
 		return runs, next, err
@@ -279,8 +305,8 @@ func eachFate(among offsets.Set, read reader, f func(uint64, *wire.Record, fate)
 	})
 }
 
-// keptFrom returns the offset below which the retention of the source may delete all records. Each cluster deletes whole
-// segments, and at its own time.
+// keptFrom returns the first offset that the retention of the source is sure to keep. Below it, the two sides may
+// differ without an error, because each deletes whole segments, and at its own time.
 func (p *heldPartition) keptFrom(ctx context.Context) (kept uint64, err error) {
 	limits := p.source.Retention
 	if p.source.Sealed {
@@ -309,7 +335,7 @@ func (p *heldPartition) keptFrom(ctx context.Context) (kept uint64, err error) {
 	return kept, nil
 }
 
-// firstSince returns the offset below which the source has stored all records before a time.
+// firstSince returns the offset of the first record that the source has stored at t or later, or its end offset.
 func (p *heldPartition) firstSince(ctx context.Context, t time.Time) (uint64, error) {
 	got, err := p.from.Client.Fetch(ctx, p.source.Name, uint32(p.number), client.FromTime(t), client.MaxBytes(1))
 	switch {
@@ -331,27 +357,27 @@ func (p *heldPartition) storedBytes(ctx context.Context) (uint64, error) {
 	return state.Bytes + state.ArchivedBytes, nil
 }
 
-// checkHolds runs a quick holding.check for a running standby, at most every holdsEvery. In between it returns the
-// last result.
+// checkHolds runs comparison.check with startsOnly for a running standby, at most every holdsEvery. In between it
+// returns the last result.
 func (s *Standby) checkHolds(ctx context.Context, f *follower, p *Pair) error {
-	if p.Relation != Following || countsMessages(p.Source) || time.Since(f.compared) < holdsEvery {
-		return f.dropped
+	if p.Relation != Following || countsMessages(p.Source) || time.Since(f.holdsChecked) < holdsEvery {
+		return f.holdsErr
 	}
-	err := s.holding(p).check(ctx, true)
+	err := s.comparison(p).check(ctx, startsOnly)
 	if err == nil || errors.Is(err, ErrDropped) {
-		f.compared = time.Now()
-		f.dropped = err
+		f.holdsChecked = time.Now()
+		f.holdsErr = err
 	}
 	return err
 }
 
-// checkLiveHolds runs holding.check for those streams of a move that can be compared while they take writes.
+// checkLiveHolds runs comparison.check for those streams of a move that can be compared while they take writes.
 func (s *Standby) checkLiveHolds(ctx context.Context, pairs []*Pair) error {
 	return forEach(pairs, func(p *Pair) error {
 		if countsMessages(p.Source) {
 			return nil
 		}
-		return s.holding(p).check(ctx, false)
+		return s.comparison(p).check(ctx, fullScan)
 	})
 }
 
@@ -367,27 +393,28 @@ func (s *Standby) checkFrozenHolds(ctx context.Context, p *Pair) error {
 	if _, err := s.Source.settle(ctx, p.Source); err != nil { // again, for what has expired since
 		return atSource(err)
 	}
-	if err := s.holding(p).check(ctx, false); err != nil {
+	if err := s.comparison(p).check(ctx, fullScan); err != nil {
 		return err
 	}
-	return s.holding(p).checkRoom(ctx)
+	return s.comparison(p).checkRoom(ctx)
 }
 
-// noteRevived names the promoted streams that hold records which only their source had deleted.
+// noteRevived tells the user which promoted streams hold records that only their source had deleted. For applications,
+// those records come back with the move.
 func (s *Standby) noteRevived(ctx context.Context, pairs []*Pair) {
 	ctx, cancel := context.WithTimeout(ctx, revivedTime)
 	defer cancel()
 	var unsure []string
 	_ = forEach(pairs, func(p *Pair) error {
-		err := s.holding(p).reversed().check(ctx, false)
-		hidden := false
+		err := s.comparison(p).reversed().check(ctx, fullScan)
+		undetectable := false
 		if err == nil && p.Source.KeepLatest > 0 { // an erased value that had been replaced looks like a compacted one
-			_, hidden, err = s.Source.hasDeleted(ctx, p.Source)
+			_, undetectable, err = s.Source.hasDeleted(ctx, p.Source)
 		}
 		if e, ok := errors.AsType[*lackError](err); ok {
 			s.Note(fmt.Sprintf("stream %s has records again that were purged, "+
 				"erased or deleted only at the source, such as %s", p.Name, e.record))
-		} else if err != nil || hidden {
+		} else if err != nil || undetectable {
 			s.update(func() { unsure = append(unsure, p.Name) })
 		}
 		return nil

@@ -24,7 +24,7 @@ import (
 )
 
 // Mirror copies a source into the target. Set the exported fields, and call Create or Find first. Only Progress may be
-// called beside another method.
+// called concurrently with another method.
 type Mirror struct {
 	Name string // of the stream, on both sides
 	// NATSName is that name for a NATS server and for NATS clients; see importnames.StreamName.
@@ -45,18 +45,20 @@ type Mirror struct {
 	// Note gets each sentence that the user must know of, once. Several goroutines may call it.
 	Note func(string)
 
-	target     *adminv1.Stream
-	source     *Stream           // as last seen
-	checked    string            // the source's session in which the last records were compared; empty after an error
-	refused    string            // an origin that the target has refused to store
-	sent       map[string]string // by consumer: the NATS settings last sent to the target
-	keys       keyComparison
-	introduced bool       // the target's client has learned of the other nodes
-	registered bool       // at the source; see register
-	fresh      bool       // this Mirror has created the target, and has not finished a round
-	targetMu   sync.Mutex // guards target while partitions are copied
+	target *adminv1.Stream // as last seen
+	source *Stream         // as last seen
+	// checkedSession names the session of the source in which the mirror has last compared the newest records of both
+	// sides. It compares them again in another session, and after an error, which clears this field.
+	checkedSession string
+	refusedOrigin  string            // an origin that the target has refused to store
+	sent           map[string]string // by consumer: the NATS settings last sent to the target
+	keys           keyComparison
+	knowsNodes     bool       // the target's client has learned of the other nodes
+	registered     bool       // the source knows of this mirror; see register
+	fresh          bool       // this Mirror has created the target, and has not finished a round
+	targetMu       sync.Mutex // guards target while partitions are copied
 
-	overlaps    int      // rounds in a row in which another stream has had one of its subjects
+	overlaps    int      // rounds in a row in which another stream at the target has had a subject that this one needs
 	restorer    restorer // for the consumers of a Tidewire source
 	restoreMode restoreMode
 	reporter    reporter
@@ -150,17 +152,17 @@ func (m *Mirror) Create(ctx context.Context, source string, replicas int) (creat
 	if err != nil {
 		return false, atSource(err)
 	}
-	_, missing := m.Find(ctx)
+	_, findErr := m.Find(ctx)
 	switch {
-	case missing == nil:
+	case findErr == nil:
 		if err := m.checkOrigin(ctx, st); err != nil {
 			return false, err
 		}
-	case status.Code(missing) != codes.NotFound && status.Code(missing) != codes.PermissionDenied:
+	case status.Code(findErr) != codes.NotFound && status.Code(findErr) != codes.PermissionDenied:
 		// A user with rights to only some subjects is not told that a stream does not exist. CreateStream then decides.
-		return false, missing
+		return false, findErr
 	}
-	if source, ofNATS := m.Source.(*natsSource); ofNATS && m.TargetNATS == nil && !m.SkipConsumers {
+	if source, isNATS := m.Source.(*natsSource); isNATS && m.TargetNATS == nil && !m.SkipConsumers {
 		consumers, err := source.Consumers(ctx)
 		if err != nil {
 			return false, atSource(err)
@@ -169,7 +171,7 @@ func (m *Mirror) Create(ctx context.Context, source string, replicas int) (creat
 			return false, ErrNeedsNATS
 		}
 	}
-	if missing == nil {
+	if findErr == nil { // the mirror exists
 		return false, nil
 	}
 	want := proto.CloneOf(st.Settings)
@@ -197,7 +199,8 @@ func digest(st *Stream) string {
 	text := fmt.Append(nil, s.Retention.GetMaxAge().AsDuration(), s.Retention.GetMaxBytes(),
 		s.Retention.GetMaxRecords(), s.KeepLatest,
 		withoutField(cmp.Or(string(st.JetStream), s.NatsSettings), "subjects"))
-	// A limit implies this policy, and such mirrors keep their stored digest.
+	// Add cleanup.policy=compact,delete only if no limit implies it. So the digests that mirrors with a limit have
+	// stored stay valid.
 	if s.KafkaCompactDelete && proto.Size(s.Retention) == 0 {
 		text = append(text, " compact,delete"...)
 	}
@@ -249,7 +252,7 @@ const (
 // Once makes rounds until one succeeds.
 func (m *Mirror) Once(ctx context.Context) error {
 	defer m.startReports(ctx)()
-	m.restoreMode = everything
+	m.restoreMode = sendAll
 	return withRetry(ctx, func() error {
 		m.keys.due = time.Time{}
 		return m.Round(ctx)
@@ -261,18 +264,18 @@ func (m *Mirror) Round(ctx context.Context) (err error) {
 	defer func() {
 		m.update(func() { m.progress.Err = err })
 		if err != nil {
-			m.checked = ""
+			m.checkedSession = ""
 		}
 	}()
 	if _, err := m.Find(ctx); err != nil {
 		return err
 	}
 	// The native client learns of the other nodes with its first question, and needs them if its node fails.
-	if !m.introduced {
+	if !m.knowsNodes {
 		asking, cancel := context.WithTimeout(ctx, requestTime)
 		_, err := m.Target.Client.Stream(asking, m.Name)
 		cancel()
-		m.introduced = err == nil
+		m.knowsNodes = err == nil
 	}
 	// Fetch the consumers before the end offsets, so that this round copies all records that they have acked. If that
 	// fails, the records are still copied.
@@ -306,11 +309,11 @@ func (m *Mirror) copyRecords(ctx context.Context, st *Stream, began time.Time) e
 		return err
 	}
 	session := m.source.Origin + ", session " + m.source.Session
-	if err := m.copyPartitions(ctx, m.checked != session); err != nil {
-		m.checked = ""
+	if err := m.copyPartitions(ctx, m.checkedSession != session); err != nil {
+		m.checkedSession = ""
 		return err
 	}
-	m.checked = session
+	m.checkedSession = session
 	m.fresh = false
 	m.update(func() { m.progress.AsOf = began })
 	return nil
@@ -375,7 +378,8 @@ func (m *Mirror) adapt(ctx context.Context) error {
 	}
 	m.releaseSubjects(ctx)
 	m.overlaps++
-	// Hide the status code for now, because the other stream may release its subjects too.
+	// The other stream may release its subjects soon. So for a few rounds, drop the status code, which would make the
+	// error permanent.
 	if m.overlaps <= maxPermanentFailures {
 		return errors.New(err.Error())
 	}

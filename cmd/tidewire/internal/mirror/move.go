@@ -17,16 +17,20 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// A planned move takes these steps, each for all streams. Each can be repeated, so the same command continues.
+// A planned move takes these steps, each for all streams. Each step can be repeated, so the same command continues an
+// interrupted move.
+//
+// The steps use a stream's etag as a fence. Every update gives the stream a new etag, even one that changes nothing,
+// and a request that names an older etag fails.
 //
 //  1. The source drains: it takes no records and delivers none, and its consumers ack what they hold.
-//  2. The source refuses acks too, and settles.
-//  3. The standby gets a new etag. That shuts out the consumers which a running mirror has saved before step 2.
-//  4. The source gets a new etag, if it is still read-only, and tells its ends.
+//  2. The source is frozen: it refuses acks too. The move waits until it has settled (see Cluster.settle).
+//  3. The standby gets a new etag. So it refuses the state of consumers that a running mirror has saved before step 2.
+//  4. The source gets a new etag, if it is still read-only, and reports its end offsets.
 //  5. The standby gets the last records and the consumers, and is promoted if it still has the etag of step 3.
 //
-// Cancel reads the etag of the source, gives the standby a new one, and makes the source writable if it still has its etag.
-// However the two commands overlap, one of them fails before both clusters take writes.
+// Cancel reads the etag of the source, gives the standby a new one, and makes the source writable if it still has its
+// etag. However the two commands overlap, one of them fails before both clusters take writes.
 
 // streamsAtOnce is how many streams go through a step concurrently.
 const streamsAtOnce = 8
@@ -63,6 +67,11 @@ func (c *Cluster) update(ctx context.Context, st, to *adminv1.Stream, paths ...s
 	return got.Stream, nil
 }
 
+// renewEtag gives a standby stream a new etag, by an update that changes nothing else.
+func (c *Cluster) renewEtag(ctx context.Context, st *adminv1.Stream) (*adminv1.Stream, error) {
+	return c.update(ctx, st, &adminv1.Stream{Mirror: st.Mirror}, "mirror")
+}
+
 // settle waits until all leaders enforce the stream's read-only state and have committed their earlier writes.
 // It returns the end offsets.
 func (c *Cluster) settle(ctx context.Context, st *adminv1.Stream) (ends []uint64, err error) {
@@ -70,8 +79,8 @@ func (c *Cluster) settle(ctx context.Context, st *adminv1.Stream) (ends []uint64
 	return got.GetEndOffsets(), err
 }
 
-// stop makes a stream read-only, and returns its end offsets once all leaders enforce that.
-func (c *Cluster) stop(
+// makeReadOnly makes a stream read-only, and returns its end offsets once all leaders enforce that.
+func (c *Cluster) makeReadOnly(
 	ctx context.Context, st *adminv1.Stream, how *adminv1.ReadOnly,
 ) (_ *adminv1.Stream, ends []uint64, err error) {
 	st, err = c.update(ctx, st, &adminv1.Stream{ReadOnly: how}, "read_only")
@@ -87,8 +96,10 @@ func frozen(st *adminv1.Stream) bool { return st.ReadOnly != nil && !st.ReadOnly
 // Move makes the source read-only, and promotes the standby when it has everything. It waits at most drain for consumers
 // to ack what they hold. It calls step with a sentence for each step, and returns the names of the promoted streams.
 func (s *Standby) Move(ctx context.Context, drain time.Duration, step func(string)) (promoted []string, err error) {
-	defer s.remind(ctx, step)()
-	for { // clients can create streams until they have moved
+	stopReminders := s.remind(ctx, step)
+	defer stopReminders()
+	// Repeat until no stream is left, because clients can create streams at the source during the move.
+	for {
 		v, err := s.surveyWithRetry(ctx)
 		if err != nil {
 			return promoted, err
@@ -97,7 +108,7 @@ func (s *Standby) Move(ctx context.Context, drain time.Duration, step func(strin
 			s.noteRevived(ctx, slices.DeleteFunc(v.with(Promoted), func(p *Pair) bool { return !frozen(p.Source) }))
 			return promoted, nil
 		}
-		s.finishing = true
+		s.resumingMove = true
 		if len(v.with(Following, Missing, Discarded)) > 0 {
 			if err := s.freeze(ctx, drain, step); err != nil {
 				return promoted, err
@@ -111,7 +122,8 @@ func (s *Standby) Move(ctx context.Context, drain time.Duration, step func(strin
 	}
 }
 
-// remindEvery is how often a move says that it keeps clients waiting. A cluster that is cut off answers nothing for long.
+// remindEvery is how often a move reminds the user that clients are waiting. Otherwise it would be silent for a long
+// time if a cluster is partitioned.
 const remindEvery = 15 * time.Second
 
 // remind calls step every remindEvery while the source refuses writes, until stop.
@@ -120,7 +132,7 @@ func (s *Standby) remind(ctx context.Context, step func(string)) (stop func()) {
 	var reminding sync.WaitGroup
 	reminding.Go(func() {
 		for backoff.Sleep(ctx, remindEvery) && ctx.Err() == nil {
-			if since := s.refusing.Load(); since != nil {
+			if since := s.readOnlySince.Load(); since != nil {
 				step("the move has not ended after " + prose.Span(time.Since(*since)) + ", and the source refuses writes; " +
 					"to call it off, press Ctrl-C and add --cancel, and --target-lost if the standby is down")
 			}
@@ -144,7 +156,7 @@ func (s *Standby) surveyWithRetry(ctx context.Context) (v *survey, err error) {
 // cannot take over.
 func (s *Standby) freeze(ctx context.Context, drain time.Duration, step func(string)) error {
 	step("copying what the standby lacks")
-	if err := s.catchUp(ctx, everything); err != nil {
+	if err := s.catchUp(ctx, sendAll); err != nil {
 		return err
 	}
 	if err := withRetry(ctx, func() error {
@@ -156,9 +168,9 @@ func (s *Standby) freeze(ctx context.Context, drain time.Duration, step func(str
 	}); err != nil {
 		return err
 	}
-	s.refusing.CompareAndSwap(nil, new(time.Now()))
+	s.readOnlySince.CompareAndSwap(nil, new(time.Now()))
 	var stopped []*Pair
-	stop := func(draining bool) error {
+	stopSource := func(draining bool) error {
 		return withRetry(ctx, func() error {
 			v, err := s.surveyForMove(ctx)
 			if err != nil {
@@ -166,7 +178,7 @@ func (s *Standby) freeze(ctx context.Context, drain time.Duration, step func(str
 			}
 			stopped = v.with(Following)
 			return forEach(stopped, func(p *Pair) error {
-				_, _, err := s.Source.stop(ctx, p.Source, &adminv1.ReadOnly{
+				_, _, err := s.Source.makeReadOnly(ctx, p.Source, &adminv1.ReadOnly{
 					MovesTo:  s.TargetAddress,
 					Draining: draining && !frozen(p.Source),
 				})
@@ -175,7 +187,7 @@ func (s *Standby) freeze(ctx context.Context, drain time.Duration, step func(str
 		})
 	}
 	const draining = true
-	if err := stop(draining); err != nil {
+	if err := stopSource(draining); err != nil {
 		return err
 	}
 	step("the source takes no more records; waiting for its consumers to ack what they hold")
@@ -183,11 +195,11 @@ func (s *Standby) freeze(ctx context.Context, drain time.Duration, step func(str
 		s.Note(fmt.Sprintf("after %s, these consumers still hold records, and will get them again at the target: %s",
 			prose.Span(drain), prose.SomeNames(busy)))
 	}
-	if err := stop(!draining); err != nil {
+	if err := stopSource(!draining); err != nil {
 		return err
 	}
 	step("the source is read-only; copying the last records and acks")
-	return s.catchUp(ctx, changes)
+	return s.catchUp(ctx, sendChanged)
 }
 
 // drainPoll is how often a move asks whether the consumers have acked.
@@ -222,12 +234,12 @@ func (c *Cluster) busyConsumers(ctx context.Context, streams []string) (busy []s
 		}
 		got, err := adminv1.NewConsumerServiceClient(c.Admin).GetConsumer(ctx,
 			&adminv1.GetConsumerRequest{Consumer: one.Name, Stream: one.Streams[i]})
-		if slices.ContainsFunc(got.GetConsumer().GetPartitionStates(), func(p *adminv1.ConsumerPartition) bool {
+		holdsRecords := func(p *adminv1.ConsumerPartition) bool {
 			hasReader := one.Kafka || p.Owner != ""
-			reads := hasReader && p.Lag.GetRecords() > 0
-			works := reads || p.InFlight > 0
-			return works && slices.Contains(streams, p.Stream)
-		}) {
+			uncommitted := hasReader && p.Lag.GetRecords() > 0
+			return (uncommitted || p.InFlight > 0) && slices.Contains(streams, p.Stream)
+		}
+		if slices.ContainsFunc(got.GetConsumer().GetPartitionStates(), holdsRecords) {
 			busy = append(busy, one.Name)
 		}
 		return err
@@ -248,7 +260,7 @@ func (s *Standby) handOver(ctx context.Context) (promoted []string, err error) {
 		if len(pairs) == 0 && len(v.with(Following)) > 0 {
 			return errCalledOff
 		}
-		if err := s.finish(ctx, pairs); err != nil {
+		if err := s.fenceAndCopyRest(ctx, pairs); err != nil {
 			return err
 		}
 		names, err := s.promoteAll(ctx, append(pairs, v.with(Orphaned)...))
@@ -258,33 +270,34 @@ func (s *Standby) handOver(ctx context.Context) (promoted []string, err error) {
 	return promoted, err
 }
 
-// finish carries out steps 3 and 4, and copies the rest. It returns nil if the standbys have all records and acks
-// of their sources, and will keep them.
-func (s *Standby) finish(ctx context.Context, pairs []*Pair) error {
+// fenceAndCopyRest carries out steps 3 and 4, and copies the rest. It returns nil if the standbys have all records and
+// acks of their sources, and will keep them.
+func (s *Standby) fenceAndCopyRest(ctx context.Context, pairs []*Pair) error {
 	if len(pairs) == 0 {
 		return nil
 	}
-	ends := make([][]uint64, len(pairs))
+	ends := make([][]uint64, len(pairs)) // the end offsets of each source
 	if err := forEach(pairs, func(p *Pair) (err error) {
-		p.Target, err = s.Target.update(ctx, p.Target, &adminv1.Stream{Mirror: p.Target.Mirror}, "mirror")
+		p.Target, err = s.Target.renewEtag(ctx, p.Target)
 		if err == nil {
 			_, err = s.Target.settle(ctx, p.Target)
 		}
 		if err != nil {
 			return atTarget(err)
 		}
-		p.Source, ends[slices.Index(pairs, p)], err = s.Source.stop(ctx, p.Source, p.Source.ReadOnly)
+		p.Source, ends[slices.Index(pairs, p)], err = s.Source.makeReadOnly(ctx, p.Source, p.Source.ReadOnly)
 		return atSource(err)
 	}); err != nil {
 		return err
 	}
-	if err := s.catchUp(ctx, exactly); err != nil {
+	if err := s.catchUp(ctx, sendAllAndPrune); err != nil {
 		return err
 	}
 	return forEach(pairs, func(p *Pair) error {
-		has, _, err := s.Target.ranges(ctx, p.Target)
-		if err == nil && !slices.EqualFunc(has, ends[slices.Index(pairs, p)],
-			func(r Range, end uint64) bool { return r.End == end }) {
+		sourceEnds := ends[slices.Index(pairs, p)]
+		endsAt := func(r Range, end uint64) bool { return r.End == end }
+		ranges, _, err := s.Target.ranges(ctx, p.Target)
+		if err == nil && !slices.EqualFunc(ranges, sourceEnds, endsAt) {
 			err = errors.New("it does not end where the source does")
 		}
 		if err != nil {
@@ -294,7 +307,7 @@ func (s *Standby) finish(ctx context.Context, pairs []*Pair) error {
 	})
 }
 
-// promoteAll promotes the standbys that still have their etags. One whose source is sealed gets the seal.
+// promoteAll promotes the standbys, unless their etags have changed. It seals those whose source is sealed.
 func (s *Standby) promoteAll(ctx context.Context, pairs []*Pair) (promoted []string, err error) {
 	err = forEach(pairs, func(p *Pair) error {
 		to := new(adminv1.Stream)
@@ -317,11 +330,11 @@ func (s *Standby) promoteAll(ctx context.Context, pairs []*Pair) (promoted []str
 // ErrTooLate means that a move cannot be called off.
 var ErrTooLate = errors.New("the standby takes writes already")
 
-// Cancel makes the read-only streams of the source writable again, unless one of them is promoted at the target. With
-// targetLost, it needs no Target and takes the caller's word for that. It returns their names.
+// Cancel makes the read-only streams of the source writable again, and returns their names. It fails if one of them is
+// promoted at the target. With targetLost, it does not ask the target: the caller guarantees that none is.
 func (s *Standby) Cancel(ctx context.Context, targetLost bool) (names []string, err error) {
 	err = withRetry(ctx, func() error {
-		sources, err := s.Source.list(ctx, s.chooses) // before the target
+		sources, err := s.Source.list(ctx, s.chooses) // first, so that a later step 4 makes these etags stale
 		if err != nil {
 			return atSource(err)
 		}
@@ -332,7 +345,7 @@ func (s *Standby) Cancel(ctx context.Context, targetLost bool) (names []string, 
 			}
 		}
 		if !targetLost {
-			if err := s.keepStandbys(ctx, pairs); err != nil {
+			if err := s.fenceStandbys(ctx, pairs); err != nil {
 				return err
 			}
 		}
@@ -348,9 +361,9 @@ func (s *Standby) Cancel(ctx context.Context, targetLost bool) (names []string, 
 	return names, err
 }
 
-// keepStandbys gives the standbys new etags, so that a move that is under way can promote none of them. It fails if
+// fenceStandbys gives the standbys new etags, so that a move that is under way can promote none of them. It fails if
 // one is promoted already.
-func (s *Standby) keepStandbys(ctx context.Context, pairs []*Pair) error {
+func (s *Standby) fenceStandbys(ctx context.Context, pairs []*Pair) error {
 	targets, err := s.Target.list(ctx, s.chooses)
 	if err != nil {
 		return atTarget(err)
@@ -367,7 +380,7 @@ func (s *Standby) keepStandbys(ctx context.Context, pairs []*Pair) error {
 		}
 	}
 	return forEach(pairs, func(p *Pair) error {
-		_, err := s.Target.update(ctx, p.Target, &adminv1.Stream{Mirror: p.Target.Mirror}, "mirror")
+		_, err := s.Target.renewEtag(ctx, p.Target)
 		return atTarget(err)
 	})
 }

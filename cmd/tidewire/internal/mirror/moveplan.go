@@ -110,6 +110,7 @@ func (s *Standby) checkMoved(ctx context.Context, p *Pair) error {
 	if !frozen(p.Source) {
 		return nil
 	}
+	// The sides are swapped, to count the records that only the source has.
 	d, err := diverge(ctx, s.Target, s.Source, p.Target, p.Source, s.note)
 	if err == nil && d.Records > 0 {
 		err = ErrTwoWriters
@@ -125,10 +126,10 @@ func (s *Standby) noteSplitConsumers(ctx context.Context, pairs []*Pair) {
 	moves := func(stream string) bool { return slices.Contains(namesOf(pairs), stream) }
 	err := s.Source.eachConsumer(ctx, func(c *adminv1.Consumer) error {
 		captures := func(p *Pair) bool { return mayHave(p.Source, c.Queue.GetDeadLetter()) }
-		leavesLetters := c.Queue.GetDeadLetter() != "" && !slices.ContainsFunc(pairs, captures)
+		deadLettersStay := c.Queue.GetDeadLetter() != "" && !slices.ContainsFunc(pairs, captures)
 		staying := slices.DeleteFunc(slices.Clone(c.Streams), moves)
 		someMove := len(staying) < len(c.Streams)
-		someStay := len(staying) > 0 || leavesLetters
+		someStay := len(staying) > 0 || deadLettersStay
 		if someMove && someStay {
 			s.note("split "+c.Name, "consumer %s also needs a stream that does not move, "+
 				"for its records or its dead letters: it will work in neither cluster",

@@ -23,19 +23,19 @@ import (
 // consumer decides which messages stay, and it counts against max_consumers.
 type natsSource struct {
 	*JetStream
-	name   string
-	stride uint64 // how many offsets a lane gets; see get
+	name string
 
-	limit   int64 // of a message, in bytes
-	largest int64 // the message size that get expects; 0: limit
+	laneLength      uint64 // how many offsets each goroutine of get reads
+	maxMessageBytes int64  // the limit of the server or the stream, whichever is lower
+	expectedBytes   int64  // the largest message that get expects; 0: maxMessageBytes
 
-	mayPull   bool      // the stream can have one more consumer
-	pullAgain time.Time // see pullPause
+	mayPull   bool      // Read may create a consumer, because that does not disturb the stream
+	pullAgain time.Time // after a consumer has failed, Read creates no other before this time
 }
 
 // FromNATS returns a stream of JetStream as a source.
 func FromNATS(j *JetStream, stream string) Source {
-	return &natsSource{JetStream: j, name: stream, stride: 1}
+	return &natsSource{JetStream: j, name: stream, laneLength: 1}
 }
 
 func (s *natsSource) Describe(ctx context.Context) (*Stream, error) {
@@ -56,7 +56,7 @@ func (s *natsSource) Describe(ctx context.Context) (*Stream, error) {
 		}
 		return nil, err
 	}
-	var given struct {
+	var settings struct {
 		Subjects     []string
 		Sealed       bool
 		Rollups      bool `json:"allow_rollup_hdrs"`
@@ -65,39 +65,42 @@ func (s *natsSource) Describe(ctx context.Context) (*Stream, error) {
 		MaxPer       int64 `json:"max_msgs_per_subject"`
 		MaxSize      int64 `json:"max_msg_size"`
 	}
-	if err := json.Unmarshal(info.Config, &given); err != nil {
+	if err := json.Unmarshal(info.Config, &settings); err != nil {
 		return nil, err
 	}
-	s.mayPull = given.Retention == "limits" && given.MaxConsumers <= 0
-	// The offsets take the place of first_seq, the target places its replicas itself, and a seal has to wait for the
-	// last record.
+	s.mayPull = settings.Retention == "limits" && settings.MaxConsumers <= 0
+	// Drop the settings that the target must not copy. Its offsets replace first_seq, it places its replicas itself,
+	// and it can be sealed only after the last record.
 	config, err := portableConfig(info.Config, "first_seq", "placement", "num_replicas", "sealed")
 	if err != nil {
 		return nil, err
 	}
+	// Sequences start at 1 and offsets at 0. In an empty stream, first_seq is 0 or above last_seq.
+	start := min(max(info.State.First, 1)-1, info.State.Last)
 	st := &Stream{
 		Origin:  jetStreamOrigin + info.Created.UTC().Format(time.RFC3339Nano),
 		Session: fmt.Sprint(s.conn.Stats().Reconnects, info.Cluster.Leader),
-		Ranges:  []Range{{Start: min(max(info.State.First, 1)-1, info.State.Last), End: info.State.Last}},
+		Ranges:  []Range{{Start: start, End: info.State.Last}},
 		Settings: &adminv1.Stream{
-			Subjects:   given.Subjects,
-			Sealed:     given.Sealed,
-			KeepLatest: uint32(min(max(given.MaxPer, 0), wire.MaxKeepLatest)),
+			Subjects:   settings.Subjects,
+			Sealed:     settings.Sealed,
+			KeepLatest: uint32(min(max(settings.MaxPer, 0), wire.MaxKeepLatest)),
 		},
 		JetStream: config,
-		Rollups:   given.Rollups,
+		Rollups:   settings.Rollups,
 		Messages:  info.State.Messages,
 		LastTime:  info.State.LastTime.UnixMilli(),
 	}
-	s.limit = s.conn.MaxPayload()
-	if given.MaxSize > 0 {
-		s.limit = min(s.limit, given.MaxSize)
+	s.maxMessageBytes = s.conn.MaxPayload()
+	if settings.MaxSize > 0 {
+		s.maxMessageBytes = min(s.maxMessageBytes, settings.MaxSize)
 	}
-	loweredByStream := s.limit == given.MaxSize && s.limit < wire.MaxBatch
-	if s.limit > wire.MaxBatch || loweredByStream { // otherwise the default
-		st.Settings.MaxRecordBytes = uint32(min(s.limit, wire.MaxRecord))
+	// The target needs its own record size limit only if the source's is above the default, or the stream lowers it.
+	loweredByStream := s.maxMessageBytes == settings.MaxSize && s.maxMessageBytes < wire.MaxBatch
+	if s.maxMessageBytes > wire.MaxBatch || loweredByStream {
+		st.Settings.MaxRecordBytes = uint32(min(s.maxMessageBytes, wire.MaxRecord))
 	}
-	st.Consumed = given.Retention == "workqueue" || given.Retention == "interest"
+	st.Consumed = settings.Retention == "workqueue" || settings.Retention == "interest"
 	return st, nil
 }
 
@@ -118,11 +121,11 @@ func (s *natsSource) Read(
 	if err != nil && !errors.Is(err, ErrRefused) {
 		return nil, 0, err
 	}
-	// Check that the source is still the same. The answers do not name their stream, and a server that has lost
-	// messages would seem to have deleted them.
-	switch now, failed := s.Describe(ctx); {
-	case failed != nil:
-		return nil, 0, failed
+	// Check that the source is still the same. Its answers do not say which incarnation of the stream they come from,
+	// and messages that a restarted server has lost would look like deleted ones.
+	switch now, describeErr := s.Describe(ctx); {
+	case describeErr != nil:
+		return nil, 0, describeErr
 	case now.Origin != st.Origin || now.Session != st.Session:
 		return nil, 0, errors.New("the server or the stream has changed meanwhile")
 	}
@@ -150,9 +153,9 @@ func runOf(sequence uint64, stored time.Time, subject string, headers []wire.Hea
 }
 
 const (
-	// mostLanes is how many requests for small messages are in flight. In base64, the messages of all lanes must fit
-	// into the 64 MiB that a server buffers for a client, so they have at most allLanesBytes.
-	mostLanes     = 32
+	// get keeps at most maxLanes requests in flight, and fewer if their messages could exceed allLanesBytes. In base64,
+	// the answers must fit into the 64 MiB that a server buffers for a client.
+	maxLanes      = 32
 	allLanesBytes = 40 << 20
 	// A lane ends early after this many messages or bytes.
 	laneMessages = 128
@@ -164,7 +167,7 @@ type lane struct {
 	runs []wire.Run
 	next uint64 // runs has all messages below this offset. It can be above the end of the lane.
 
-	unfit   error // the message at next
+	unfit   error // set if no stream can store the message at next
 	largest int   // the size of the largest message
 }
 
@@ -175,44 +178,50 @@ type lane struct {
 //
 // There are fewer lanes while messages are large, and after a failure, which large messages may have caused.
 func (s *natsSource) get(ctx context.Context, from, end uint64) (runs []wire.Run, next uint64, err error) {
-	expected := max(cmp.Or(s.largest, s.limit), 1)
-	lanes := uint64(min(max(allLanesBytes/expected, 1), mostLanes))
-	stride := min(s.stride, (end-from+lanes-1)/lanes)
-	all := make([]lane, min(lanes, (end-from+stride-1)/stride))
-	endOf := func(i int) uint64 { return min(from+uint64(i+1)*stride, end) }
+	expected := max(cmp.Or(s.expectedBytes, s.maxMessageBytes), 1)
+	laneCount := uint64(min(max(allLanesBytes/expected, 1), maxLanes))
+	length := min(s.laneLength, divideRoundingUp(end-from, laneCount))
+	lanes := make([]lane, min(laneCount, divideRoundingUp(end-from, length)))
+	startOf := func(i int) uint64 { return from + uint64(i)*length }
+	endOf := func(i int) uint64 { return min(startOf(i+1), end) }
 	reading, readCtx := errgroup.WithContext(ctx)
-	for i := range all {
-		all[i].next = from + uint64(i)*stride
-		reading.Go(func() error { return s.readLane(readCtx, &all[i], endOf(i), end) })
+	for i := range lanes {
+		lanes[i].next = startOf(i)
+		reading.Go(func() error { return s.readLane(readCtx, &lanes[i], endOf(i), end) })
 	}
 	if err := reading.Wait(); err != nil {
-		s.largest = max(s.limit, 2*min(expected, allLanesBytes))
+		// Large messages may have caused the failure, so use fewer lanes next time.
+		s.expectedBytes = max(s.maxMessageBytes, 2*min(expected, allLanesBytes))
 		return nil, 0, err
 	}
-	s.largest = (expected + 1) / 2
-	for _, l := range all {
-		s.largest = max(s.largest, int64(l.largest))
+	// Halve the estimate, but keep it above the messages just seen.
+	s.expectedBytes = (expected + 1) / 2
+	for _, l := range lanes {
+		s.expectedBytes = max(s.expectedBytes, int64(l.largest))
 	}
-	if all[0].unfit != nil && all[0].next == from {
-		return nil, 0, all[0].unfit
+	if lanes[0].unfit != nil && lanes[0].next == from {
+		return nil, 0, lanes[0].unfit
 	}
-	grow := stride == s.stride
-	for i, l := range all {
+	// Join the lanes. They double in length if all were less than half full, and shrink if one has ended early.
+	grow := length == s.laneLength
+	for i, l := range lanes {
 		runs = append(runs, l.runs...)
 		next = max(next, l.next)
 		grow = grow && len(l.runs) < laneMessages/2
-		if l.next < endOf(i) {
-			s.stride = max((l.next-from-uint64(i)*stride)/2, 1)
+		if l.next < endOf(i) { // it has ended early, so the later lanes are of no use
+			s.laneLength = max((l.next-startOf(i))/2, 1)
 			next = l.next
 			grow = false
 			break
 		}
 	}
 	if grow {
-		s.stride *= 2
+		s.laneLength *= 2
 	}
 	return runs, next, nil
 }
+
+func divideRoundingUp(n, divisor uint64) uint64 { return (n + divisor - 1) / divisor }
 
 // readLane reads the messages from l.next to laneEnd. l.next does not go above end.
 func (s *natsSource) readLane(ctx context.Context, l *lane, laneEnd, end uint64) error {
@@ -225,7 +234,8 @@ func (s *natsSource) readLane(ctx context.Context, l *lane, laneEnd, end uint64)
 				Time       time.Time
 			}
 		}
-		err := s.ask(ctx, "STREAM.MSG.GET."+s.name, map[string]any{"seq": l.next + 1, "next_by_subj": ">"}, &got)
+		request := map[string]any{"seq": l.next + 1, "next_by_subj": ">"} // the first message at or after this sequence
+		err := s.ask(ctx, "STREAM.MSG.GET."+s.name, request, &got)
 		if e, ok := errors.AsType[*apiError](err); ok && e.Number == noMessage {
 			l.next = end
 			return nil
@@ -236,7 +246,7 @@ func (s *natsSource) readLane(ctx context.Context, l *lane, laneEnd, end uint64)
 			return err
 		case m.Seq <= l.next:
 			return fmt.Errorf("the server has answered with sequence %d when asked for %d or later", m.Seq, l.next+1)
-		case m.Seq > laneEnd:
+		case m.Seq > laneEnd: // it belongs to a later lane
 			l.next = min(m.Seq-1, end)
 			return nil
 		}
@@ -259,7 +269,7 @@ func (s *natsSource) readLane(ctx context.Context, l *lane, laneEnd, end uint64)
 }
 
 func (s *natsSource) Consumers(ctx context.Context) (all []Consumer, err error) {
-	type place struct {
+	type sequencePair struct {
 		Stream uint64 `json:"stream_seq"`
 	}
 	for offset := 0; ; {
@@ -268,9 +278,9 @@ func (s *natsSource) Consumers(ctx context.Context) (all []Consumer, err error) 
 			Missing   []string
 			Consumers []struct {
 				Config    json.RawMessage
-				Delivered place
-				Floor     place  `json:"ack_floor"`
-				Pending   uint64 `json:"num_ack_pending"`
+				Delivered sequencePair
+				Floor     sequencePair `json:"ack_floor"`
+				Pending   uint64       `json:"num_ack_pending"`
 			}
 		}
 		if err := s.ask(ctx, "CONSUMER.LIST."+s.name, map[string]int{"offset": offset}, &page); err != nil {
@@ -280,32 +290,36 @@ func (s *natsSource) Consumers(ctx context.Context) (all []Consumer, err error) 
 			return nil, fmt.Errorf("consumer %s does not answer", page.Missing[0])
 		}
 		for _, info := range page.Consumers {
-			var given struct {
+			var settings struct {
 				Durable string `json:"durable_name"`
 				Start   uint64 `json:"opt_start_seq"`
 			}
-			if err := json.Unmarshal(info.Config, &given); err != nil {
+			if err := json.Unmarshal(info.Config, &settings); err != nil {
 				return nil, err
 			}
-			if given.Durable == "" {
+			if settings.Durable == "" {
 				continue
 			}
-			// Without pending acks, use the last delivery. The ack floor stays below skipped and abandoned messages.
+			// The copy continues after the ack floor. Without pending acks, it continues after the last delivery
+			// instead, because the floor stays below skipped and abandoned messages.
 			position := info.Delivered.Stream
-			above := uint64(0)
+			ackedAbove := uint64(0)
 			if info.Pending > 0 {
-				// With replicas, the floor is 0 until the first ack.
-				position = min(max(info.Floor.Stream, max(given.Start, 1)-1), position)
-				above = max(info.Delivered.Stream-position, info.Pending) - info.Pending
+				// A replicated consumer reports the floor 0 until its first ack, even if it has started later.
+				startOffset := max(settings.Start, 1) - 1
+				floor := max(info.Floor.Stream, startOffset)
+				position = min(floor, position)
+				deliveredAbove := info.Delivered.Stream - position
+				ackedAbove = max(deliveredAbove, info.Pending) - info.Pending
 			}
 			config, err := portableConfig(info.Config, "num_replicas")
 			if err != nil {
 				return nil, err
 			}
 			all = append(all, Consumer{
-				Name:      importnames.ConsumerName(importnames.StreamName(s.name), given.Durable),
+				Name:      importnames.ConsumerName(importnames.StreamName(s.name), settings.Durable),
 				Positions: map[int]uint64{0: position},
-				Above:     above,
+				Above:     ackedAbove,
 				NATS:      config,
 			})
 		}

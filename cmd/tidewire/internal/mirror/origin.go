@@ -51,7 +51,7 @@ func (m *Mirror) checkOrigin(ctx context.Context, st *Stream) error {
 		return atTarget(err)
 	}
 	if copied.EndOffset > 0 {
-		c := &copier{Mirror: m, id: m.target.Id, at: copied.EndOffset}
+		c := &copier{Mirror: m, id: m.target.Id, targetEnd: copied.EndOffset}
 		return c.findCommonRecord(ctx, st)
 	}
 	if m.SourceAddress != m.target.Mirror.Source || digest(st) != m.target.Mirror.Settings {
@@ -65,14 +65,14 @@ func (m *Mirror) checkOrigin(ctx context.Context, st *Stream) error {
 // storeOrigin stores an accepted origin at the target. At the next start, the evidence for it may be gone.
 func (m *Mirror) storeOrigin(ctx context.Context) error {
 	origin := m.origin()
-	if origin == m.target.Mirror.Origin || origin == m.refused {
+	if origin == m.target.Mirror.Origin || origin == m.refusedOrigin {
 		return nil
 	}
 	err := m.change(ctx, &adminv1.Stream{Mirror: &adminv1.Mirror{Origin: origin}}, "mirror.origin")
 	if status.Code(err) != codes.PermissionDenied {
 		return err
 	}
-	m.refused = origin
+	m.refusedOrigin = origin
 	m.note("refused origin", "the source reports another creation time, which cannot be stored, "+
 		"so the next start compares messages again: %v", err)
 	return nil
@@ -87,7 +87,7 @@ func (c *copier) findCommonRecord(ctx context.Context, st *Stream) error {
 		return atTarget(err)
 	}
 	source := st.Ranges[0]
-	if source.End > 0 && source.End <= c.at { // the source knows the time of its last message even after removing it
+	if source.End > 0 && source.End <= c.targetEnd { // the source knows the time of its last message even after removing it
 		switch ours, err := c.copyAt(ctx, source.End-1); {
 		case err != nil:
 			return err
@@ -98,7 +98,7 @@ func (c *copier) findCommonRecord(ctx context.Context, st *Stream) error {
 		}
 	}
 	start := max(source.Start, ranges[0].Start)
-	end := min(source.End, c.at)
+	end := min(source.End, c.targetEnd)
 	for width := uint64(1); start < end; width *= 2 {
 		from := end - min(width, end-start)
 		found := false

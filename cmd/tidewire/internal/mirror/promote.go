@@ -12,19 +12,20 @@ import (
 
 // Promotion is the result of Promote.
 type Promotion struct {
-	Missing uint64 // offsets that the source has beyond the end of the target; some may have no record
-	Unknown error  // why Missing is not known; nil if it is
-	Sealed  bool
-	Saved   string // where the records are that no stream can store; empty if the target lacks none
+	Missing  uint64 // offsets that the source has beyond the end of the target; some may have no record
+	CountErr error  // why Missing could not be counted; nil if it is valid
+	Sealed   bool   // the target was sealed, as its source is
+	// OversizeLocation is where the mirror has saved the records that no stream can store. It is empty if there are none.
+	OversizeLocation string
 }
 
 var errNoSource = errors.New("no source was given")
 
 // CatchUp copies a last round before a promotion, and tells the user what the target will lack. m.Source may be nil.
 //
-// If the source cannot be asked, unreached says why. err is any other failure: the source may then have records
+// If the source cannot be asked, unreachableErr says why. err is any other failure: the source may then have records
 // that another attempt can copy.
-func (m *Mirror) CatchUp(ctx context.Context) (unreached, err error) {
+func (m *Mirror) CatchUp(ctx context.Context) (unreachableErr, err error) {
 	m.note("removals", RemovalsStay)
 	if m.target.RemovesFinished == "interest" {
 		m.note("interest", "the stream has interest retention: after the promotion, it removes the records "+
@@ -38,10 +39,12 @@ func (m *Mirror) CatchUp(ctx context.Context) (unreached, err error) {
 	if m.Source == nil {
 		return errNoSource, nil
 	}
-	// After these errors, the source may be running, or be the wrong server.
-	if _, err := m.Source.Describe(ctx); isPermanent(err) || errors.Is(err, bearer.ErrLate) || errors.Is(err, errNoStream) {
+	_, err = m.Source.Describe(ctx)
+	// These errors do not show that the source is down: it may be running, or --from may name the wrong server.
+	if isPermanent(err) || errors.Is(err, bearer.ErrLate) || errors.Is(err, errNoStream) {
 		return nil, atSource(err)
-	} else if err != nil {
+	}
+	if err != nil {
 		return atSource(err), nil
 	}
 	if err := m.Once(ctx); err != nil {
@@ -110,7 +113,7 @@ func (m *Mirror) Promote(ctx context.Context) (p Promotion, err error) {
 	if _, err := m.Find(ctx); err != nil {
 		return p, err
 	}
-	p.Saved, err = m.oversizeLocation(ctx)
+	p.OversizeLocation, err = m.oversizeLocation(ctx)
 	if err != nil {
 		return p, err
 	}
@@ -133,16 +136,16 @@ func (m *Mirror) Promote(ctx context.Context) (p Promotion, err error) {
 		return p, err
 	}
 	if m.Source == nil {
-		p.Unknown = errNoSource
+		p.CountErr = errNoSource
 		return p, nil
 	}
 	switch st, err := m.Source.Describe(ctx); {
 	case err != nil:
-		p.Unknown = atSource(err)
+		p.CountErr = atSource(err)
 	case st.Origin != origin:
-		p.Unknown = ErrAnew
+		p.CountErr = ErrAnew
 	case endsErr != nil:
-		p.Unknown = endsErr
+		p.CountErr = endsErr
 	default:
 		p.Missing = countMissing(st, ends) + st.Unstable
 	}

@@ -22,21 +22,25 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// messageBytes is how many bytes of records go to the target at a time, unless one batch is larger.
+// This file copies the records of a round. A copier reads a partition in pages, and sends each page to the target in
+// one or more calls of RestoreRecords. It does not wait for the answers: an inflight.Window limits the calls in flight.
+
+// messageBytes is how many bytes of records go to the target in one call, unless one batch is larger.
 const messageBytes = 1 << 20
 
 const (
-	// parallel is how many partitions of Kafka or NATS are read at a time.
-	parallel = 4
-	// readBytes limits the partitions of a cluster that are read at a time, if each has a record of its largest size.
+	// foreignReadsAtOnce is how many partitions of Kafka or NATS are read at a time.
+	foreignReadsAtOnce = 4
+	// readBytes is the memory for concurrent reads. Each counts with the stream's largest record size, and with at
+	// least link.FirstPage.
 	readBytes = 128 << 20
 )
 
-// pageMemory has the bytes of the pages above link.FirstPage, for all mirrors of the process.
-var pageMemory = semaphore.NewWeighted(4 * link.MaxWindow)
-
-// readMemory has readBytes, for all mirrors of the process.
+// readMemory enforces readBytes for all mirrors of the process together.
 var readMemory = semaphore.NewWeighted(readBytes)
+
+// pageMemory limits the memory for pages that have grown beyond link.FirstPage, for all mirrors of the process.
+var pageMemory = semaphore.NewWeighted(4 * link.MaxWindow)
 
 // windows has an *inflight.Window for each Cluster.Client. So the mirrors that share a connection share its window.
 var windows sync.Map
@@ -44,10 +48,10 @@ var windows sync.Map
 // copyPartitions copies the partitions concurrently. Without check, it makes no call for those that have nothing new.
 func (m *Mirror) copyPartitions(ctx context.Context, check bool) error {
 	copying, ctx := errgroup.WithContext(ctx)
-	if _, is := m.Source.(*tidewireSource); is {
+	if _, isTidewire := m.Source.(*tidewireSource); isTidewire {
 		copying.SetLimit(readBytes / max(int(m.source.Settings.MaxRecordBytes), link.FirstPage))
 	} else {
-		copying.SetLimit(parallel)
+		copying.SetLimit(foreignReadsAtOnce)
 	}
 	for i := range m.source.Ranges {
 		copying.Go(func() error { return m.copyPartition(ctx, i, check) })
@@ -58,12 +62,12 @@ func (m *Mirror) copyPartitions(ctx context.Context, check bool) error {
 // copier copies one partition, in one round.
 type copier struct {
 	*Mirror
-	number int
-	id     uint64 // of the stream at the target
-	want   Range
-	at     uint64 // where the partition ends at the target, after the calls in flight
-	pipe   *inflight.Pipe
-	page   int // bytes to read at once
+	number    int    // of the partition
+	id        uint64 // of the stream at the target
+	want      Range  // the offsets that the source had when the round began
+	targetEnd uint64 // where the partition ends at the target, once the calls in flight have succeeded
+	pipe      *inflight.Pipe
+	pageBytes int // how much to read at once; it adapts to the speed of the source
 }
 
 // copyPartition copies a partition up to where the source ended when the round began. With check, it first makes sure
@@ -72,35 +76,37 @@ func (m *Mirror) copyPartition(ctx context.Context, number int, check bool) erro
 	m.targetMu.Lock()
 	target := m.target
 	m.targetMu.Unlock()
-	c := &copier{Mirror: m, number: number, id: target.Id, want: m.source.Ranges[number], page: link.FirstPage}
-	m.update(func() { c.at = m.partitions[number].at })
+	c := &copier{Mirror: m, number: number, id: target.Id, want: m.source.Ranges[number], pageBytes: link.FirstPage}
+	m.update(func() { c.targetEnd = m.partitions[number].at })
 	if check {
 		if err := c.check(ctx); err != nil {
 			return err
 		}
 	}
-	if c.at > c.want.End {
+	if c.targetEnd > c.want.End {
 		return fmt.Errorf("%w: partition %d ends at offset %d there, and at %d in the mirror",
-			ErrDiverged, number, c.want.End, c.at)
+			ErrDiverged, number, c.want.End, c.targetEnd)
 	}
-	start := uint64(0) // where the partition is to begin; 0: where it does
-	if c.at == 0 {
+	start := uint64(0) // the new start offset for the target; 0 leaves it as it is
+	if c.targetEnd == 0 {
 		start = c.want.Start
 	}
-	firstCopy := c.at == 0 && m.fresh
-	continues := !m.source.Consumed && !firstCopy
-	if continues {
+	firstCopy := c.targetEnd == 0 && m.fresh
+	// A gap before the first record is normal in a first copy, and in a stream that deletes acked records.
+	reportGap := !m.source.Consumed && !firstCopy
+	if reportGap {
 		c.noteGap(c.want.Start)
 	}
-	if c.at == c.want.End {
+	if c.targetEnd == c.want.End {
 		return nil
 	}
-	c.pipe = m.window().Open(ctx, m.restore, c.at)
-	err := c.copyPage(ctx, start, continues)
-	for err == nil && c.at < c.want.End {
-		err = c.copyPage(ctx, 0, false)
+	c.pipe = m.window().Open(ctx, m.restore, c.targetEnd)
+	err := c.copyPage(ctx, start, reportGap)
+	for err == nil && c.targetEnd < c.want.End {
+		err = c.copyPage(ctx, 0, false) // only the first page sets the start, and looks for a gap
 	}
-	return cmp.Or(c.pipe.Close(), err) // err may say that the target has all records before it
+	// An error of the pipe comes first, because err may claim that the target has all earlier records.
+	return cmp.Or(c.pipe.Close(), err)
 }
 
 func (m *Mirror) window() *inflight.Window {
@@ -111,15 +117,16 @@ func (m *Mirror) window() *inflight.Window {
 // copyPage reads the next records, and sends them without waiting for the answers. start is the partition's new
 // start offset, or 0. With checkGap, it tells the user if the source has removed records before these.
 func (c *copier) copyPage(ctx context.Context, start uint64, checkGap bool) error {
-	least := int64(max(int(c.source.Settings.MaxRecordBytes), link.FirstPage))
-	if err := readMemory.Acquire(ctx, min(least, readBytes)); err != nil {
+	reserved := int64(min(max(int(c.source.Settings.MaxRecordBytes), link.FirstPage), readBytes))
+	if err := readMemory.Acquire(ctx, reserved); err != nil {
 		return err
 	}
-	defer readMemory.Release(min(least, readBytes))
-	if page := int64(c.page); page > link.FirstPage && pageMemory.TryAcquire(page) {
+	defer readMemory.Release(reserved)
+	// A larger page is used only if its memory is free at once.
+	if page := int64(c.pageBytes); page > link.FirstPage && pageMemory.TryAcquire(page) {
 		defer pageMemory.Release(page)
 	} else {
-		c.page = min(c.page, link.FirstPage)
+		c.pageBytes = min(c.pageBytes, link.FirstPage)
 	}
 	runs, next, err := c.readPage(ctx)
 	if err == nil && checkGap {
@@ -128,20 +135,20 @@ func (c *copier) copyPage(ctx context.Context, start uint64, checkGap bool) erro
 	if err != nil {
 		return err
 	}
-	if next <= c.at {
-		return fmt.Errorf("partition %d does not get beyond offset %d", c.number, c.at)
+	if next <= c.targetEnd {
+		return fmt.Errorf("partition %d does not get beyond offset %d", c.number, c.targetEnd)
 	}
 	return c.write(ctx, runs, next, start)
 }
 
 // readPage reads the next records, and adapts the page to the time that this took.
 func (c *copier) readPage(ctx context.Context) (runs []wire.Run, next uint64, err error) {
-	from := max(c.at, c.want.Start)
+	from := max(c.targetEnd, c.want.Start)
 	asked := time.Now()
 	if from >= c.want.End {
 		return nil, c.want.End, nil
 	}
-	runs, next, err = c.Source.Read(link.WithPage(ctx, c.page), c.source, c.number, from, c.want.End)
+	runs, next, err = c.Source.Read(link.WithPage(ctx, c.pageBytes), c.source, c.number, from, c.want.End)
 	if unfit, is := errors.AsType[*unfitError](err); is && c.Oversize != nil {
 		return nil, unfit.offset + 1, c.save(ctx, unfit)
 	}
@@ -149,15 +156,15 @@ func (c *copier) readPage(ctx context.Context) (runs []wire.Run, next uint64, er
 	for _, run := range runs {
 		size += len(run.Batches)
 	}
-	c.page = max(1, link.Flight(size, time.Since(asked)))
+	c.pageBytes = max(1, link.Flight(size, time.Since(asked)))
 	return runs, next, atSource(err)
 }
 
 // noteGap tells the user if the source starts after the end of the target.
 func (c *copier) noteGap(start uint64) {
-	if c.at < start {
+	if c.targetEnd < start {
 		c.note(fmt.Sprint("gap ", c.number), "the source has removed offsets %d to %d of partition %d "+
-			"before the mirror could copy them; later gaps of this kind are not reported", c.at, start-1, c.number)
+			"before the mirror could copy them; later gaps of this kind are not reported", c.targetEnd, start-1, c.number)
 	}
 }
 
@@ -167,7 +174,7 @@ func (c *copier) checkGap(ctx context.Context, runs []wire.Run, next uint64) err
 	if len(runs) > 0 {
 		next = runs[0].Base
 	}
-	if c.source.JetStream == nil || next <= max(c.at, c.want.Start) {
+	if c.source.JetStream == nil || next <= max(c.targetEnd, c.want.Start) {
 		return nil
 	}
 	now, err := c.Source.Describe(ctx)
@@ -179,37 +186,37 @@ func (c *copier) checkGap(ctx context.Context, runs []wire.Run, next uint64) err
 
 // check asks the target for its end offset, and compares its last batch with the source's, if both still have it.
 func (c *copier) check(ctx context.Context) error {
-	if err := c.send(ctx, nil, 0, 0); err != nil {
+	if err := c.fetchTargetEnd(ctx); err != nil {
 		return err
 	}
-	if c.at > c.want.End { // another mirror may have copied more meanwhile
+	if c.targetEnd > c.want.End { // another mirror may have copied more meanwhile
 		now, err := c.Source.Describe(ctx)
 		if err != nil {
 			return atSource(err)
 		}
-		if now.Origin == c.source.Origin && c.number < len(now.Ranges) && now.Ranges[c.number].End >= c.at {
-			c.want.End = c.at
+		if now.Origin == c.source.Origin && c.number < len(now.Ranges) && now.Ranges[c.number].End >= c.targetEnd {
+			c.want.End = c.targetEnd
 		}
 	}
-	if c.at <= c.want.Start || c.at > c.want.End {
+	if c.targetEnd <= c.want.Start || c.targetEnd > c.want.End {
 		return nil
 	}
 	if c.source.topic != nil {
 		return c.checkRecords(ctx)
 	}
-	theirs, _, err := c.readCopyable(ctx, c.source, c.at-1, c.at)
+	theirs, _, err := c.readCopyable(ctx, c.source, c.targetEnd-1, c.targetEnd)
 	if err != nil {
 		return atSource(err)
 	}
-	ours, _, err := c.Target.read(ctx, c.Name, c.id, c.number, c.at-1, c.at)
+	ours, _, err := c.Target.read(ctx, c.Name, c.id, c.number, c.targetEnd-1, c.targetEnd)
 	if err != nil {
 		return atTarget(err)
 	}
-	theirMark := markOf(theirs, c.at-1)
-	ourMark := markOf(ours, c.at-1)
+	theirMark := markOf(theirs, c.targetEnd-1)
+	ourMark := markOf(ours, c.targetEnd-1)
 	bothHaveIt := theirMark != (mark{}) && ourMark != (mark{})
 	if bothHaveIt && theirMark != ourMark {
-		return fmt.Errorf("%w: partition %d has another record at offset %d there", ErrDiverged, c.number, c.at-1)
+		return fmt.Errorf("%w: partition %d has another record at offset %d there", ErrDiverged, c.number, c.targetEnd-1)
 	}
 	return nil
 }
@@ -221,9 +228,10 @@ const checkedOffsets = 64
 // checkRecords compares the last records that both sides have. Kafka's compaction changes batches, so their marks would
 // differ.
 func (c *copier) checkRecords(ctx context.Context) error {
-	last := offsets.Set{{Start: max(c.want.Start, c.at-min(c.at, checkedOffsets)), End: c.at}}
+	last := offsets.Set{{Start: max(c.want.Start, c.targetEnd-min(c.targetEnd, checkedOffsets)), End: c.targetEnd}}
 	sumOf := func(r *wire.Record) [sha256.Size]byte {
-		ms := time.Unix(0, r.Time*1e6).UnixMilli() // a target may hold times with this overflow; see millisOf
+		// Overflow as franz-go does (see millisOf), since the target may hold such times.
+		ms := time.Unix(0, r.Time*1e6).UnixMilli()
 		return sha256.Sum256(append(fmt.Appendf(nil, "%d %q", ms, r.Key), r.Value...))
 	}
 	ours := make(map[uint64][sha256.Size]byte)
@@ -282,9 +290,9 @@ func eachBatch(runs []wire.Run, f func(one *wire.Run, b *wire.Batch) error) erro
 // write sends the batches of runs that the target lacks, up to next.
 func (c *copier) write(ctx context.Context, runs []wire.Run, next, start uint64) error {
 	var message []byte
-	var records, latest, reach uint64 // the record count, the last time and the end offset of message
+	var records, lastTime, messageEnd uint64 // the record count, the last time and the end offset of message
 	flush := func(end uint64) error {
-		if c.at+records != end {
+		if c.targetEnd+records != end { // a gap, which may hide a tombstone; see checkKeys
 			c.keys.agree.Store(false)
 		}
 		request := &adminv1.RestoreRecordsRequest{
@@ -295,9 +303,9 @@ func (c *copier) write(ctx context.Context, runs []wire.Run, next, start uint64)
 			StartOffset: start,
 		}
 		count := records
-		last := time.UnixMilli(int64(latest))
+		last := time.UnixMilli(int64(lastTime))
 		err := c.pipe.Send(request, end, func(at uint64) { c.noteStored(at, count, last) })
-		c.at = c.pipe.End()
+		c.targetEnd = c.pipe.End()
 		message = nil
 		records = 0
 		start = 0
@@ -305,19 +313,19 @@ func (c *copier) write(ctx context.Context, runs []wire.Run, next, start uint64)
 	}
 	err := eachBatch(runs, func(one *wire.Run, b *wire.Batch) error {
 		end := one.Base + uint64(b.Span)
-		if end <= c.at || one.Base >= next {
+		if end <= c.targetEnd || one.Base >= next {
 			return nil
 		}
 		if len(message) > 0 && len(message)+len(b.Bytes) > messageBytes {
-			if err := flush(reach); err != nil {
+			if err := flush(messageEnd); err != nil {
 				return err
 			}
 			message = make([]byte, 0, messageBytes)
 		}
 		message = one.AppendTo(message)
 		records += uint64(b.Count)
-		latest = one.Time
-		reach = end
+		lastTime = one.Time
+		messageEnd = end
 		return c.admitAll(ctx, b)
 	})
 	if err != nil {
@@ -346,21 +354,20 @@ func (m *Mirror) restore(ctx context.Context, r *adminv1.RestoreRecordsRequest) 
 	return got, atTarget(err)
 }
 
-// send makes one call, and notes where the partition ends then. No other call for the partition may be in flight.
-func (c *copier) send(ctx context.Context, runs []byte, end, start uint64) error {
+// fetchTargetEnd asks the target where the partition ends, and sets c.targetEnd.
+func (c *copier) fetchTargetEnd(ctx context.Context) error { return c.sendStart(ctx, 0) }
+
+// sendStart makes a call without records, which raises the partition's start offset to start unless that is 0. It sets
+// c.targetEnd from the answer. No other call for the partition may be in flight.
+func (c *copier) sendStart(ctx context.Context, start uint64) error {
 	pipe := c.window().Open(ctx, c.restore, 0)
-	request := &adminv1.RestoreRecordsRequest{
-		Id:          c.id,
-		Partition:   uint32(c.number),
-		Runs:        runs,
-		EndOffset:   end,
-		StartOffset: start,
-	}
-	if err := cmp.Or(pipe.Send(request, end, func(at uint64) { c.noteStored(at, 0, time.Time{}) }),
-		pipe.Close()); err != nil {
+	request := &adminv1.RestoreRecordsRequest{Id: c.id, Partition: uint32(c.number), StartOffset: start}
+	sendErr := pipe.Send(request, 0, func(at uint64) { c.noteStored(at, 0, time.Time{}) })
+	closeErr := pipe.Close()
+	if err := cmp.Or(sendErr, closeErr); err != nil {
 		return err
 	}
-	c.at = pipe.End()
+	c.targetEnd = pipe.End()
 	return nil
 }
 
@@ -369,7 +376,7 @@ func (m *Mirror) trim(ctx context.Context) error {
 	for number, r := range m.source.Ranges {
 		if r.Start > m.partitions[number].trimmed {
 			c := &copier{Mirror: m, number: number, id: m.target.Id}
-			if err := c.send(ctx, nil, 0, r.Start); err != nil {
+			if err := c.sendStart(ctx, r.Start); err != nil {
 				return err
 			}
 			m.update(func() { m.partitions[number].trimmed = r.Start })
@@ -410,7 +417,7 @@ func (m *Mirror) admit(ctx context.Context, subject string) error {
 	return m.change(ctx, &adminv1.Stream{FormerSubjects: []string{filter}}, "former_subjects")
 }
 
-// mayHave reports whether a stream can have the records of a subject or filter.
+// mayHave reports whether a stream's current or former subjects cover a subject or filter.
 func mayHave(st *adminv1.Stream, filter string) bool {
 	covers := func(f string) bool { return wire.Covers(f, filter) }
 	return slices.ContainsFunc(st.Subjects, covers) || slices.ContainsFunc(st.FormerSubjects, covers)

@@ -124,9 +124,9 @@ func CheckPatterns(patterns []string) error {
 type survey struct {
 	began time.Time
 	pairs []*Pair // by name
-	// led has the offsets that the source's leaders report, by stream. It may be empty: see askLeaders.
-	led     map[string]*client.Stream
-	partial bool // the user may not see all streams of the source
+	// fromLeaders has the offsets that the source's leaders report, by stream. It may be empty: see askLeaders.
+	fromLeaders map[string]*client.Stream
+	partial     bool // the user may not see all streams of the source
 }
 
 // with returns the pairs that have one of these relations.
@@ -157,7 +157,7 @@ func (s *Standby) survey(ctx context.Context) (*survey, error) {
 		return atSource(err)
 	})
 	asking.Go(func() error {
-		v.led = s.askLeaders(ctx)
+		v.fromLeaders = s.askLeaders(ctx)
 		return nil
 	})
 	if err := asking.Wait(); err != nil {
@@ -184,18 +184,18 @@ func (s *Standby) survey(ctx context.Context) (*survey, error) {
 // askLeaders fetches the offsets of all streams of the source, with one request to each node. That needs the
 // permission to read all subjects. If it fails, each stream's mirror asks for its own offsets.
 func (s *Standby) askLeaders(ctx context.Context) map[string]*client.Stream {
-	if s.limited.Load() {
+	if s.cannotReadAll.Load() {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, registerTime)
 	defer cancel()
 	all, err := s.Source.Client.StreamsMatching(ctx, ">")
-	s.limited.Store(errors.Is(err, client.ErrDenied))
-	led := make(map[string]*client.Stream)
+	s.cannotReadAll.Store(errors.Is(err, client.ErrDenied))
+	fromLeaders := make(map[string]*client.Stream)
 	for i := range all {
-		led[all[i].Name] = &all[i]
+		fromLeaders[all[i].Name] = &all[i]
 	}
-	return led
+	return fromLeaders
 }
 
 // chooses reports whether a stream's name matches one of the patterns.

@@ -23,7 +23,7 @@ import (
 func (d *Divergence) save(
 	ctx context.Context, store objects.Store, stream string, generation uint64,
 ) (name string, records uint64, err error) {
-	sum := sha256.Sum256(fmt.Append(nil, d.old.Origin, generation))
+	sum := sha256.Sum256(fmt.Append(nil, d.targetState.Origin, generation))
 	name = fmt.Sprintf("%s-%x.jsonl", stream, sum[:4])
 	spool, err := os.CreateTemp("", "tidewire-failback-")
 	if err != nil {
@@ -54,8 +54,8 @@ func (d *Divergence) save(
 func (d *Divergence) write(ctx context.Context, to io.Writer, stream string) (size int64, records uint64, err error) {
 	out := bufio.NewWriter(to)
 	var line []byte
-	for i := range d.old.Ranges {
-		if err := d.eachOwn(ctx, i, func(offset uint64, r *wire.Record) error {
+	for i := range d.targetState.Ranges {
+		if err := d.eachOnlyAtTarget(ctx, i, func(offset uint64, r *wire.Record) error {
 			line = appendLine(line[:0], stream, i, offset, r)
 			size += int64(len(line))
 			records++

@@ -20,12 +20,12 @@ import (
 
 // checkRevived returns a lackError if the target, once it has caught up as a standby, would keep a record that its
 // source has dropped.
-func (h *holding) checkRevived(ctx context.Context) error {
-	old, err := h.to.history(ctx, h.target, h.note)
+func (h *comparison) checkRevived(ctx context.Context) error {
+	oldPrimary, err := h.to.history(ctx, h.target, h.note)
 	if err != nil {
 		return atTarget(err)
 	}
-	theirs, err := h.from.history(ctx, h.source, h.note)
+	newPrimary, err := h.from.history(ctx, h.source, h.note)
 	if err != nil {
 		return atSource(err)
 	}
@@ -33,19 +33,21 @@ func (h *holding) checkRevived(ctx context.Context) error {
 	if err != nil {
 		return atSource(err)
 	}
+	// Swap the sides, to find what the target has and the source lacks. But apply the settings of the source, which the
+	// target gets as a standby.
 	back := h.reversed()
-	back.source = h.source // the target gets these settings
-	for i, ours := range old.Ranges[:min(len(old.Ranges), len(theirs.Ranges), len(removed))] {
-		now := theirs.Ranges[i]
-		p := &heldPartition{holding: back, number: i, end: now.End, has: offsets.Set{offsets.Range(now)}}
+	back.source = h.source
+	for i, oldRange := range oldPrimary.Ranges[:min(len(oldPrimary.Ranges), len(newPrimary.Ranges), len(removed))] {
+		newRange := newPrimary.Ranges[i]
+		p := &heldPartition{comparison: back, number: i, end: newRange.End, has: offsets.Set{offsets.Range(newRange)}}
 		hasGaps := removed[i].removals != 0 || h.source.KeepLatest > 0
-		holdsAll := !hasGaps && now.Start <= ours.Start
-		if ours.Start >= ours.End || holdsAll {
+		holdsAll := !hasGaps && newRange.Start <= oldRange.Start
+		if oldRange.Start >= oldRange.End || holdsAll {
 			continue
 		}
-		readOld := old.reader(ctx, i, atTarget)
-		readNew := theirs.reader(ctx, i, atSource)
-		if err := p.checkRevived(ctx, ours, hasGaps, readOld, readNew); err != nil {
+		readOld := oldPrimary.reader(ctx, i, atTarget)
+		readNew := newPrimary.reader(ctx, i, atSource)
+		if err := p.checkRevived(ctx, oldRange, hasGaps, readOld, readNew); err != nil {
 			return err
 		}
 	}
@@ -62,10 +64,10 @@ func (p *heldPartition) checkRevived(ctx context.Context, ours Range, hasGaps bo
 	if !hasGaps && p.has[0].Start <= max(kept, ours.Start) {
 		return nil
 	}
-	c, err := causesOf(p.source)
-	needsCauses := hasGaps || countsMessages(p.source)
-	if err == nil && needsCauses {
-		err = p.scanCauses(ctx, readNew, c.add)
+	c, err := standbyRulesOf(p.source)
+	needsScan := hasGaps || countsMessages(p.source)
+	if err == nil && needsScan {
+		err = p.scanRecords(ctx, readNew, c.add)
 	}
 	if err != nil {
 		return err
@@ -114,9 +116,9 @@ func (p *heldPartition) consumed(ctx context.Context) (consumed offsets.Set, err
 	return consumed, atSource(err)
 }
 
-// scanCauses calls add for each record of the new primary, and rebuilds p.has. It also reads what clients publish
+// scanRecords calls add for each record of the new primary, and rebuilds p.has. It also reads what clients publish
 // meanwhile, because those records may have displaced older ones.
-func (p *heldPartition) scanCauses(ctx context.Context, read reader, add func(uint64, *wire.Record, fate)) error {
+func (p *heldPartition) scanRecords(ctx context.Context, read reader, add func(uint64, *wire.Record, fate)) error {
 	next := p.has[0]
 	p.has = nil
 	for pass := 0; pass < keysPasses && next.Start < next.End; pass++ {
@@ -136,9 +138,9 @@ func (p *heldPartition) scanCauses(ctx context.Context, read reader, add func(ui
 	return nil
 }
 
-// causes has what makes a standby drop older records of a partition: the stream's rules, and a summary of the newer
-// records.
-type causes struct {
+// dropRules decides which older records of a partition a stream drops in favour of newer ones. It has the rules of the
+// stream, and a summary of the newer records, which add collects.
+type dropRules struct {
 	// The rules.
 	perKey              uint32 // how many records of a key the stream keeps; 0: all
 	rollups, compacted  bool
@@ -152,10 +154,11 @@ type causes struct {
 	records, size uint64
 }
 
-// causesOf returns causes with the rules that a standby of the stream applies, and no records.
-func causesOf(st *adminv1.Stream) (*causes, error) {
+// standbyRulesOf returns dropRules with the rules that a standby of the stream applies, and no records.
+func standbyRulesOf(st *adminv1.Stream) (*dropRules, error) {
 	c, err := rulesOf(st)
-	if err == nil && countsMessages(st) && st.RemovesFinished != "" { // such a standby applies no limits
+	// The standby of a work queue or interest stream applies no limits.
+	if err == nil && countsMessages(st) && st.RemovesFinished != "" {
 		c.perKey = 0
 		c.maxRecords = 0
 		c.maxSize = 0
@@ -163,9 +166,9 @@ func causesOf(st *adminv1.Stream) (*causes, error) {
 	return c, atSource(err)
 }
 
-// rulesOf returns causes with the rules of a stream, and no records.
-func rulesOf(st *adminv1.Stream) (*causes, error) {
-	c := &causes{
+// rulesOf returns dropRules with the rules of a stream, and no records.
+func rulesOf(st *adminv1.Stream) (*dropRules, error) {
+	c := &dropRules{
 		perKey:    st.KeepLatest,
 		compacted: st.KeepLatest > 0,
 		newest:    make(newest),
@@ -191,7 +194,7 @@ func rulesOf(st *adminv1.Stream) (*causes, error) {
 }
 
 // add takes a record of the new primary into account.
-func (c *causes) add(offset uint64, r *wire.Record, f fate) {
+func (c *dropRules) add(offset uint64, r *wire.Record, f fate) {
 	if f == expires { // the standby may not get it
 		return
 	}
@@ -209,7 +212,7 @@ func (c *causes) add(offset uint64, r *wire.Record, f fate) {
 }
 
 // rollupOf returns the record's Nats-Rollup header, or "" if it has none or the stream allows no rollups.
-func (c *causes) rollupOf(r *wire.Record) string {
+func (c *dropRules) rollupOf(r *wire.Record) string {
 	for h := range r.Headers {
 		if c.rollups && string(h.Name) == "Nats-Rollup" {
 			return string(h.Value)
@@ -219,19 +222,19 @@ func (c *causes) rollupOf(r *wire.Record) string {
 }
 
 // displace reports whether the added records drop r: by newer values of its key, a tombstone or a rollup.
-func (c *causes) displace(offset uint64, r *wire.Record) bool {
+func (c *dropRules) displace(offset uint64, r *wire.Record) bool {
 	return c.replaced(offset, r) || offset < max(c.keyEnds[keyOf(r)], c.allEnd)
 }
 
 // replaced reports whether r's key has so many newer records that r exceeds the limit per key.
-func (c *causes) replaced(offset uint64, r *wire.Record) bool {
+func (c *dropRules) replaced(offset uint64, r *wire.Record) bool {
 	newer := c.newest[keyOf(r)]
 	return c.perKey > 0 && len(newer) == int(c.perKey) && offset < newer[0]
 }
 
 // leaveNoRoom reports whether the added records fill the stream's limits so far that an older message of that size
 // is dropped.
-func (c *causes) leaveNoRoom(size uint64) bool {
+func (c *dropRules) leaveNoRoom(size uint64) bool {
 	tooMany := c.maxRecords > 0 && c.records >= c.maxRecords
 	tooLarge := c.maxSize > 0 && c.size+size > c.maxSize
 	return tooMany || tooLarge

@@ -23,7 +23,7 @@ type natsLimits struct {
 // promotion. The target can hold messages that the source has deleted, and they could push out messages that the
 // source still holds. checkRoom then returns ErrDropped. Limits drop the oldest messages first, so it counts only
 // from the source's oldest message on. Both sides must have stopped changing.
-func (h *holding) checkRoom(ctx context.Context) error {
+func (h *comparison) checkRoom(ctx context.Context) error {
 	st := h.source
 	var limits natsLimits
 	if err := json.Unmarshal([]byte(st.NatsSettings), &limits); err != nil {

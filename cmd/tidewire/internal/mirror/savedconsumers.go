@@ -35,7 +35,7 @@ const (
 // route names a stream in both clusters.
 type route struct {
 	name       string
-	source     uint64
+	source     uint64 // the stream's ID at the source
 	partitions int
 	target     *adminv1.Stream // as it was before the consumers were saved
 }
@@ -45,8 +45,8 @@ type savedPartition struct {
 	route
 	number    uint32
 	consumers map[string][]byte
-	removals  uint64
-	deletions uint64
+	removals  uint64 // changes when records are erased, or removed through NATS; 0 if that has never happened
+	deletions uint64 // like removals, but acks, TTLs and limits do not change it
 	consumed  []byte // the records that a work queue or an interest stream has removed
 	err       error  // why the consumers were not saved, or not restored
 }
@@ -132,19 +132,19 @@ type restorer struct {
 
 // sentPartition remembers what the restorer has sent to one partition of the target.
 type sentPartition struct {
-	sums     map[string][sha256.Size]byte
-	refused  map[string]string
-	compared time.Time
-	consumed []byte
+	sums     map[string][sha256.Size]byte // the hash of each consumer's state, by name
+	refused  map[string]string            // why the target has refused a consumer, by name
+	compared time.Time                    // when the target last compared its list of consumers with the source's
+	consumed []byte                       // see savedPartition
 }
 
 // restoreMode says how thorough restorer.restore is.
 type restoreMode int
 
 const (
-	changes    restoreMode = iota // send the consumers that have changed
-	everything                    // also send those that were sent before
-	exactly                       // also make a standby drop the consumers that its source lacks
+	sendChanged     restoreMode = iota // send the consumers that have changed
+	sendAll                            // also send those that were sent before
+	sendAllAndPrune                    // also make a standby drop the consumers that its source lacks
 )
 
 // restore sends the consumers. It sets the err of each partition that lacks some.
@@ -153,18 +153,18 @@ func (r *restorer) restore(ctx context.Context, s *snapshot, mode restoreMode) e
 	r.sent = make(map[wire.PartitionRef]*sentPartition) // after an error, all are sent again
 	sent := make(map[wire.PartitionRef]*sentPartition)
 	var parts []*adminv1.MirroredConsumers
-	var of []*savedPartition
+	var partitionOf []*savedPartition // for each of parts
 	for _, p := range s.partitions {
 		if p.err != nil {
 			continue
 		}
 		last := before[p.ref()]
-		if last == nil || mode != changes || time.Since(last.compared) > compareEvery {
+		if last == nil || mode != sendChanged || time.Since(last.compared) > compareEvery {
 			last = &sentPartition{refused: make(map[string]string)}
 		}
 		for _, part := range p.requests(last, mode) {
 			parts = append(parts, part)
-			of = append(of, p)
+			partitionOf = append(partitionOf, p)
 		}
 		sent[p.ref()] = last
 	}
@@ -181,10 +181,10 @@ func (r *restorer) restore(ctx context.Context, s *snapshot, mode restoreMode) e
 			return err
 		}
 		for i, result := range got.Partitions {
-			r.handleResult(of[i], result, sent[of[i].ref()])
+			r.handleResult(partitionOf[i], result, sent[partitionOf[i].ref()])
 		}
 		parts = parts[n:]
-		of = of[n:]
+		partitionOf = partitionOf[n:]
 	}
 	for _, p := range s.partitions {
 		if p.err != nil {
@@ -202,7 +202,8 @@ func (p *savedPartition) ref() wire.PartitionRef {
 	return wire.PartitionRef{Stream: p.target.Id, Partition: p.number}
 }
 
-// requests returns what the partition has not got yet, in parts that fit into a call. It notes that in last.
+// requests returns the consumers that differ from what was last sent to the partition, in parts that fit into a call.
+// It updates [last] as if they were sent.
 func (p *savedPartition) requests(last *sentPartition, mode restoreMode) (parts []*adminv1.MirroredConsumers) {
 	add := func() *adminv1.MirroredConsumers {
 		part := &adminv1.MirroredConsumers{Id: p.target.Id, Partition: p.number}
@@ -235,7 +236,7 @@ func (p *savedPartition) requests(last *sentPartition, mode restoreMode) (parts 
 		part := add()
 		part.Compare = true
 		part.SourceNames = names
-		part.RemoveOthers = mode == exactly
+		part.RemoveOthers = mode == sendAllAndPrune
 		part.Consumed = p.consumed
 		last.compared = cmp.Or(last.compared, time.Now())
 		last.consumed = p.consumed

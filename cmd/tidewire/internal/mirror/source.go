@@ -13,6 +13,15 @@
 // A Standby has a Mirror for each stream of a cluster. relate decides how two streams with the same name are
 // related, from their origins and forks. move.go and failback.go have the steps that change which cluster takes the
 // writes.
+//
+// The package uses these terms:
+//
+//   - A promotion ends a mirror, so that its stream takes publishes.
+//   - A standby is a mirror in a second Tidewire cluster that also follows the settings of its source.
+//   - A move promotes the standbys while the source runs, and loses nothing. A failover promotes them without the source.
+//   - The fork is the offset in a partition from which the two clusters have different records after a failover.
+//   - A failback makes the old primary a standby of the promoted cluster. So in a failback, the source is the new
+//     primary and the target is the old one.
 package mirror
 
 import (

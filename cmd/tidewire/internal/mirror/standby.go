@@ -21,11 +21,18 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// Standby keeps a standby stream at the target for each chosen stream of a source cluster. Set the exported fields first.
-// Only Progress and Streams may be called beside another method.
+// Standby keeps a standby stream at the target for each chosen stream of a source cluster. Set the exported fields
+// first. Only Progress and Streams may be called concurrently with another method.
 //
-// Three loops run side by side: one surveys both clusters and starts a round for each stream that has none running, one
-// copies the consumers, and one reports. Like a Mirror, it keeps no state that it cannot find again.
+// Run has these loops:
+//
+//   - The main loop takes a survey: it lists the streams of both clusters, and pairs them by name. Then it starts a
+//     round for each stream that has none running. A round copies the records that the source had at the survey.
+//   - One loop copies the consumers, always after the records that they have acked.
+//   - One copies ACLs, quotas and revocations, if Access is set.
+//   - One reports the progress to the target.
+//
+// Like a Mirror, a Standby stores nothing itself, so it can be killed at any time.
 type Standby struct {
 	Source, Target Cluster
 	// SourceAddress and TargetAddress are how people and the errors of clients name the clusters.
@@ -35,45 +42,47 @@ type Standby struct {
 	Access                       bool     // also copy ACLs, quotas and revocations
 	Note                         func(string)
 
-	limited  atomic.Bool // the user may not read all subjects of the source
-	restorer restorer
-	reporter reporter
-	rounds   sync.WaitGroup
-	notes    notes
-	// finishing says that a move copies the streams which an interrupted one has not promoted, also those that the
-	// target lacks.
-	finishing bool
-	refusing  atomic.Pointer[time.Time] // when a move began to make the source read-only
+	cannotReadAll atomic.Bool // the user may not read all subjects of the source
+	restorer      restorer
+	reporter      reporter
+	rounds        sync.WaitGroup
+	notes         notes
+	// resumingMove is set while a move completes an interrupted one. Some streams are promoted already. That does not
+	// end the Standby, which still copies the other streams, also those that the target lacks.
+	resumingMove  bool
+	readOnlySince atomic.Pointer[time.Time] // when a move began to make the source read-only
 
-	mu        sync.Mutex // guards the fields below, and those of each follower
-	followers map[string]*follower
-	orphans   []*Pair
-	surveyed  time.Time // when the last successful survey began
-	surveying time.Time // when the current one began; zero if none runs
-	promoted  bool      // some streams have been promoted
-	failure   error     // of the last survey
-	denied    error     // of the last copy of the access settings
-	consumers int
-	copied    uint64 // records, by followers that have ended
+	mu            sync.Mutex           // guards the fields below, and those of each follower
+	followers     map[string]*follower // by stream name
+	orphans       []*Pair              // standby streams whose source was deleted
+	lastSurvey    time.Time            // when the last successful survey began
+	runningSurvey time.Time            // when the current one began; zero if none runs
+	somePromoted  bool                 // the last survey has found streams that were promoted
+	surveyErr     error                // of the last survey
+	accessErr     error                // of the last copy of ACLs, quotas and revocations
+	consumerCount int                  // in the last copy of the consumers
+	copiedByEnded uint64               // the records that followers have copied before they were dropped
 }
 
-// follower is the state of one stream of the source.
+// follower tracks the copying of one stream of the source.
 type follower struct {
-	mirror *Mirror
-	route  route     // its target is nil until there is a standby stream
-	busy   bool      // a round is running
-	ended  time.Time // of its last round
+	mirror     *Mirror
+	route      route     // route.target is nil until there is a standby stream
+	busy       bool      // a round is running
+	roundEnded time.Time // when the last round ended
+	err        error     // of the last round
+	source     *Stream   // as the last successful round saw it
 
-	records      time.Time // the target has the records that the source had then
-	consumers    time.Time // and the consumers
-	complete     time.Time // the same, unless the source is a mirror itself, and older
-	source       *Stream   // of the last round that has succeeded
-	err          error     // of its last round
-	consumersErr error
+	recordsAsOf   time.Time // the target has all records that the source had at this time
+	consumersAsOf time.Time // the target has the consumers as the source had them at this time
+	consumersErr  error     // of the last copy of the consumers
+	// completeAsOf is the time that reports show. It equals consumersAsOf, but is older if the source is a mirror that
+	// lags behind its own source.
+	completeAsOf time.Time
 
-	// Only its round uses these; see checkHolds.
-	compared time.Time
-	dropped  error
+	// The time and the result of the last checkHolds. Only the running round uses them, without the lock.
+	holdsChecked time.Time
+	holdsErr     error
 }
 
 const (
@@ -86,38 +95,39 @@ const (
 	createsAtOnce = 8
 )
 
-// ErrPromoted ends a Standby whose streams have taken over.
+// ErrPromoted ends a Standby whose streams were promoted at the target.
 var ErrPromoted = errors.New("the streams were promoted at the target")
 
-// creating limits how many streams the process creates at a time.
-var creating = make(chan struct{}, createsAtOnce)
+// createSlots limits how many streams the process creates at a time.
+var createSlots = make(chan struct{}, createsAtOnce)
 
 func (s *Standby) note(key, format string, args ...any) { s.notes.once(s.Note, key, format, args...) }
 
+// update calls change while it holds s.mu.
 func (s *Standby) update(change func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	change()
 }
 
-// Run copies until ctx ends. It calls after when it has surveyed the clusters. Errors: ErrPromoted; one for which
-// trying again is of no use.
-func (s *Standby) Run(ctx context.Context, pause time.Duration, after func()) error {
+// Run copies until ctx ends, and calls afterSurvey after each survey. It also returns ErrPromoted, errReversed, or a
+// permanent error that persists.
+func (s *Standby) Run(ctx context.Context, pause time.Duration, afterSurvey func()) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer s.startReports(ctx)()
 	var loops sync.WaitGroup
 	defer s.rounds.Wait()
 	defer loops.Wait()
 	defer cancel()
-	loops.Go(func() {
-		repeat(ctx, consumerPause, func() {
-			s.copyConsumers(ctx, changes, func(t time.Time) error { return s.awaitRecords(ctx, t, pause) })
-		})
-	})
-	startAccess := sync.OnceFunc(func() { loops.Go(func() { repeat(ctx, accessPause, func() { s.copyAccess(ctx) }) }) })
+	awaitRecords := func(t time.Time) error { return s.awaitRecords(ctx, t, pause) }
+	consumerLoop := func() { repeat(ctx, consumerPause, func() { s.copyConsumers(ctx, sendChanged, awaitRecords) }) }
+	accessLoop := func() { repeat(ctx, accessPause, func() { s.copyAccess(ctx) }) }
+	loops.Go(consumerLoop)
+	startAccess := sync.OnceFunc(func() { loops.Go(accessLoop) }) // called after the first successful survey
 	for failures := 0; ctx.Err() == nil; {
 		began := time.Now()
-		err := s.advance(ctx, false)
+		const retryAtOnce = false
+		err := s.advance(ctx, retryAtOnce)
 		failures++
 		if !isPermanent(err) {
 			failures = 0
@@ -125,7 +135,7 @@ func (s *Standby) Run(ctx context.Context, pause time.Duration, after func()) er
 		if errors.Is(err, ErrPromoted) || errors.Is(err, errReversed) || failures == maxPermanentFailures {
 			return err
 		}
-		after()
+		afterSurvey()
 		if err != nil {
 			backoff.Sleep(ctx, failedPause)
 		} else {
@@ -148,7 +158,7 @@ func repeat(ctx context.Context, pause time.Duration, do func()) {
 // Once copies all that the source has now.
 func (s *Standby) Once(ctx context.Context) error {
 	defer s.startReports(ctx)()
-	return s.catchUp(ctx, everything)
+	return s.catchUp(ctx, sendAll)
 }
 
 // catchUp makes passes until one has copied everything.
@@ -160,7 +170,7 @@ func (s *Standby) catchUp(ctx context.Context, mode restoreMode) error {
 		s.copyAccess(ctx)
 		began := time.Now()
 		s.copyConsumers(ctx, mode, func(time.Time) error { return s.pass(ctx) })
-		return cmp.Or(s.Progress().Err, s.lacksConsumers(began))
+		return cmp.Or(s.Progress().Err, s.checkConsumersCopied(began))
 	})
 }
 
@@ -186,34 +196,38 @@ func needsOperator(err error) bool {
 // pass runs one round for each stream, and waits for all. Progress reports their errors.
 func (s *Standby) pass(ctx context.Context) error {
 	defer s.rounds.Wait()
-	return s.advance(ctx, true)
+	const retryAtOnce = true
+	return s.advance(ctx, retryAtOnce)
 }
 
-// advance surveys the clusters, and starts the rounds that are due. With all, it does not wait after a failed round.
-func (s *Standby) advance(ctx context.Context, all bool) error {
-	s.update(func() { s.surveying = time.Now() })
+// advance surveys the clusters, updates the set of followers, and starts the rounds that are due. A stream whose last
+// round has failed waits for failedPause, unless retryAtOnce is set.
+func (s *Standby) advance(ctx context.Context, retryAtOnce bool) error {
+	s.update(func() { s.runningSurvey = time.Now() })
 	v, err := s.survey(ctx)
 	if err != nil && s.allPromoted(ctx) {
 		return ErrPromoted
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.surveying = time.Time{}
-	s.failure = err
+	s.runningSurvey = time.Time{}
+	s.surveyErr = err
 	if err != nil {
 		return err
 	}
-	s.promoted = len(v.with(Promoted, Reversed)) > 0
+	s.somePromoted = len(v.with(Promoted, Reversed)) > 0
 	switch {
-	case len(v.with(Following)) > 0, s.finishing:
-	case len(v.with(Promoted)) > 0, s.promoted && len(s.followers) > 0: // a failback may have followed at once
+	case len(v.with(Following)) > 0, s.resumingMove:
+		// There are still streams to copy.
+	case len(v.with(Promoted)) > 0, s.somePromoted && len(s.followers) > 0:
+		// In the second case, the streams were promoted and a failback has reversed them, both since the last survey.
 		return ErrPromoted
-	case s.promoted:
+	case s.somePromoted:
 		return errReversed
 	case len(v.pairs) == len(v.with(TargetOnly)) && !slices.Contains(s.Patterns, "*"):
 		s.note("none", "no stream of the source matches --streams yet")
 	}
-	s.surveyed = v.began
+	s.lastSurvey = v.began
 	s.orphans = v.with(Orphaned)
 	if v.partial {
 		s.note("partial", "the source has streams that you may not see, and they are not mirrored")
@@ -221,24 +235,24 @@ func (s *Standby) advance(ctx context.Context, all bool) error {
 	for _, p := range s.orphans {
 		s.note("orphan "+p.Name, "stream %s: %v", p.Name, errOrphaned)
 	}
-	before := s.followers
+	oldFollowers := s.followers
 	s.followers = make(map[string]*follower)
 	for _, p := range v.pairs {
 		if p.Source == nil || p.Relation == Promoted || p.Relation == Reversed {
 			continue
 		}
-		f := s.followerOf(p, before[p.Name], v.began)
+		f := s.followerOf(p, oldFollowers[p.Name], v.began)
 		s.followers[p.Name] = f
-		// A survey from before the end of the last round may lack what that round has changed.
-		due := f.err == nil || all || time.Since(f.ended) > failedPause
-		if !f.busy && due && !f.ended.After(v.began) {
+		due := f.err == nil || retryAtOnce || time.Since(f.roundEnded) > failedPause
+		staleSurvey := f.roundEnded.After(v.began) // it may lack what the last round has changed
+		if !f.busy && due && !staleSurvey {
 			f.busy = true
 			s.rounds.Go(func() { s.round(ctx, f, p, v) })
 		}
 	}
-	for name, f := range before {
+	for name, f := range oldFollowers {
 		if s.followers[name] != f {
-			s.copied += f.mirror.Progress().Copied
+			s.copiedByEnded += f.mirror.Progress().Copied
 		}
 	}
 	return nil
@@ -254,7 +268,7 @@ func (s *Standby) allPromoted(ctx context.Context) bool {
 			}
 		}
 	})
-	if len(followed) == 0 || s.finishing {
+	if len(followed) == 0 || s.resumingMove {
 		return false
 	}
 	now, err := s.Target.list(ctx, s.chooses)
@@ -266,7 +280,9 @@ func (s *Standby) allPromoted(ctx context.Context) bool {
 
 var errOrphaned = errors.New("it is deleted at the source, and stays here until you delete it")
 
-// followerOf returns f, unless one of its streams has been replaced.
+// followerOf returns the follower for a pair of streams. That is the existing follower f, unless f is nil or one of its
+// streams was replaced. A follower is not replaced during a round, nor on the basis of a survey that is older than its
+// last round.
 func (s *Standby) followerOf(p *Pair, f *follower, surveyed time.Time) *follower {
 	if f != nil {
 		sameTarget := true
@@ -274,7 +290,7 @@ func (s *Standby) followerOf(p *Pair, f *follower, surveyed time.Time) *follower
 			sameTarget = p.Relation == Following && f.route.target.Id == p.Target.Id
 		}
 		same := f.route.source == p.Source.Id && sameTarget
-		if same || f.busy || f.ended.After(surveyed) {
+		if same || f.busy || f.roundEnded.After(surveyed) {
 			return f
 		}
 	}
@@ -292,7 +308,7 @@ func (s *Standby) followerOf(p *Pair, f *follower, surveyed time.Time) *follower
 func (s *Standby) round(ctx context.Context, f *follower, p *Pair, v *survey) {
 	m := f.mirror
 	copied := false
-	st, err := m.Source.(*tidewireSource).describe(ctx, p.Source, v.led[p.Name])
+	st, err := m.Source.(*tidewireSource).describe(ctx, p.Source, v.fromLeaders[p.Name])
 	err = cmp.Or(p.obstacle(), atSource(err))
 	if err == nil {
 		m.target = p.Target
@@ -313,10 +329,10 @@ func (s *Standby) round(ctx context.Context, f *follower, p *Pair, v *survey) {
 	}
 	s.update(func() {
 		f.busy = false
-		f.ended = time.Now()
+		f.roundEnded = time.Now()
 		f.err = err
 		if copied {
-			f.records = v.began
+			f.recordsAsOf = v.began
 			f.source = st
 			f.route.target = m.target
 			f.route.partitions = len(st.Ranges)
@@ -324,11 +340,11 @@ func (s *Standby) round(ctx context.Context, f *follower, p *Pair, v *survey) {
 	})
 }
 
-// create creates the standby of a stream. It first deletes the Discarded stream old, if that is not nil, and keeps the
-// settings that it has had for itself.
+// create creates the standby of a stream. If old is not nil, it is a Discarded stream with that name: create deletes it
+// first, and carries over its settings that are local to the cluster.
 func (s *Standby) create(ctx context.Context, m *Mirror, st *Stream, old *adminv1.Stream) error {
-	creating <- struct{}{}
-	defer func() { <-creating }()
+	createSlots <- struct{}{}
+	defer func() { <-createSlots }()
 	want := standbySettings(st.Settings)
 	if old != nil {
 		if _, err := m.streams().DeleteStream(ctx,
@@ -357,11 +373,13 @@ func (s *Standby) create(ctx context.Context, m *Mirror, st *Stream, old *adminv
 	return nil
 }
 
+// mirrorOf returns the field Mirror for a standby stream.
 func (s *Standby) mirrorOf(origin string, generation uint64) *adminv1.Mirror {
 	return &adminv1.Mirror{Source: s.SourceAddress, Origin: origin, Standby: true, Generation: generation}
 }
 
-// copyConsumers saves the consumers of all streams, and restores them after await has returned nil. Progress has its errors.
+// copyConsumers saves the consumers of all streams at the source, and restores them at the target. In between it calls
+// await, which must wait until the target has the records up to the time of saving. Progress reports the errors.
 func (s *Standby) copyConsumers(ctx context.Context, mode restoreMode, await func(saved time.Time) error) {
 	var routes []route
 	var followers []*follower
@@ -379,7 +397,7 @@ func (s *Standby) copyConsumers(ctx context.Context, mode restoreMode, await fun
 	if err == nil {
 		err = await(snapshot.ended)
 		if err == nil {
-			err = s.lacksRecords(snapshot.ended)
+			err = s.checkRecordsCopied(snapshot.ended)
 		}
 	}
 	if err == nil {
@@ -391,56 +409,57 @@ func (s *Standby) copyConsumers(ctx context.Context, mode restoreMode, await fun
 	defer s.mu.Unlock()
 	var errs map[string]error
 	if err == nil {
-		errs, s.consumers = snapshot.outcome()
+		errs, s.consumerCount = snapshot.outcome()
 	}
 	for i, f := range followers {
 		f.consumersErr = cmp.Or(err, errs[f.route.name])
 		if f.consumersErr != nil {
 			continue
 		}
-		hasAllRecords := f.records.After(snapshot.ended) && routes[i].partitions == f.route.partitions
+		hasAllRecords := f.recordsAsOf.After(snapshot.ended) && routes[i].partitions == f.route.partitions
 		if hasAllRecords && !errors.Is(f.err, ErrDropped) {
-			if f.complete.IsZero() {
+			if f.completeAsOf.IsZero() {
 				s.reporter.hurry()
 			}
-			f.consumers = snapshot.began
-			f.complete = f.source.asOf(snapshot.began)
+			f.consumersAsOf = snapshot.began
+			f.completeAsOf = f.source.asOf(snapshot.began)
 		}
 	}
 }
 
-// lacksRecords returns an error while the target may lack a record that the source had at a time. An acked job may have
-// left its result in any stream, so all count, except those that wait for an operator.
-func (s *Standby) lacksRecords(at time.Time) error {
+// checkRecordsCopied returns an error while the target may lack a record that the source had at the given time. It
+// checks all streams, because a worker may have published the result of an acked record to any of them. It skips only
+// those whose error needs an operator.
+func (s *Standby) checkRecordsCopied(at time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.surveyed.Before(at) {
-		return cmp.Or(s.failure, errors.New("the consumers wait for the list of streams"))
+	if s.lastSurvey.Before(at) {
+		return cmp.Or(s.surveyErr, errors.New("the consumers wait for the list of streams"))
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.followers)) {
-		if f := s.followers[name]; f.records.Before(at) && !needsOperator(f.err) {
+		if f := s.followers[name]; f.recordsAsOf.Before(at) && !needsOperator(f.err) {
 			return fmt.Errorf("the consumers wait for the records of stream %s", name)
 		}
 	}
 	return nil
 }
 
-// lacksConsumers returns an error if a stream was left out of the copy of the consumers that began after a time. It may be
-// new, or have had an error until now.
-func (s *Standby) lacksConsumers(since time.Time) error {
+// checkConsumersCopied returns an error if the consumers of a stream have not been copied since the given time. The
+// stream may be new, or its rounds may have failed until now.
+func (s *Standby) checkConsumersCopied(since time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for name, f := range s.followers {
-		if f.consumers.Before(since) {
+		if f.consumersAsOf.Before(since) {
 			return fmt.Errorf("stream %s does not have its consumers yet", name)
 		}
 	}
 	return nil
 }
 
-// awaitRecords waits until lacksRecords returns nil. If that takes long, the reports say why.
+// awaitRecords waits until checkRecordsCopied returns nil. If that takes long, the reports say why.
 func (s *Standby) awaitRecords(ctx context.Context, at time.Time, poll time.Duration) error {
-	for err := s.lacksRecords(at); err != nil && ctx.Err() == nil; err = s.lacksRecords(at) {
+	for err := s.checkRecordsCopied(at); err != nil && ctx.Err() == nil; err = s.checkRecordsCopied(at) {
 		backoff.Sleep(ctx, poll/2)
 		if time.Since(at) > reportEvery {
 			s.update(func() {
@@ -456,10 +475,10 @@ func (s *Standby) awaitRecords(ctx context.Context, at time.Time, poll time.Dura
 // surveyErrorLocked returns the error of the last survey, or an error if the current one hangs. A survey can take
 // long to fail, because its calls try several nodes.
 func (s *Standby) surveyErrorLocked() error {
-	if waits := time.Since(s.surveying); s.failure == nil && !s.surveying.IsZero() && waits > reportEvery {
+	if waits := time.Since(s.runningSurvey); s.surveyErr == nil && !s.runningSurvey.IsZero() && waits > reportEvery {
 		return fmt.Errorf("the source or the target has not answered for %s", prose.Roughly(waits))
 	}
-	return s.failure
+	return s.surveyErr
 }
 
 // Streams returns the progress of each stream of the source.
@@ -469,24 +488,25 @@ func (s *Standby) Streams() map[string]Progress {
 	all := make(map[string]Progress, len(s.followers))
 	for name, f := range s.followers {
 		p := f.mirror.Progress()
-		p.Complete = f.complete
-		p.Err = cmp.Or(s.surveyErrorLocked(), f.err, f.consumersErr, s.denied)
+		p.Complete = f.completeAsOf
+		p.Err = cmp.Or(s.surveyErrorLocked(), f.err, f.consumersErr, s.accessErr)
 		all[name] = p
 	}
 	return all
 }
 
-// Progress sums up all streams. Its times are those of the oldest one, and its error is that of the first one.
+// Progress sums up all streams. Its times are those of the stream that lags most. Its error is the first one that needs
+// an operator, or else the first one.
 func (s *Standby) Progress() (sum Progress) {
 	all := s.Streams()
 	s.update(func() {
 		sum = Progress{
-			Known:     !s.surveyed.IsZero(),
-			Copied:    s.copied,
-			AsOf:      s.surveyed,
-			Complete:  s.surveyed,
-			Consumers: s.consumers,
-			Err:       cmp.Or(s.surveyErrorLocked(), s.denied),
+			Known:     !s.lastSurvey.IsZero(),
+			Copied:    s.copiedByEnded,
+			AsOf:      s.lastSurvey,
+			Complete:  s.lastSurvey,
+			Consumers: s.consumerCount,
+			Err:       cmp.Or(s.surveyErrorLocked(), s.accessErr),
 		}
 	})
 	earlier := func(a, b time.Time) time.Time { return slices.MinFunc([]time.Time{a, b}, time.Time.Compare) }
@@ -507,6 +527,7 @@ func (s *Standby) Progress() (sum Progress) {
 	return sum
 }
 
+// startReports starts the loop that reports each stream's progress to the target.
 func (s *Standby) startReports(ctx context.Context) (stop func()) {
 	s.reporter, stop = startReports(ctx, func(ctx context.Context) {
 		var reports []*adminv1.MirrorReport
@@ -518,7 +539,7 @@ func (s *Standby) startReports(ctx context.Context) (stop func()) {
 				}
 			}
 			for _, p := range s.orphans {
-				reports = append(reports, reportOf(p.Name, p.Target.Id, s.surveyed, errOrphaned))
+				reports = append(reports, reportOf(p.Name, p.Target.Id, s.lastSurvey, errOrphaned))
 			}
 		})
 		s.Target.report(ctx, reports...)

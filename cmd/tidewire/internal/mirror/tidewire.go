@@ -55,10 +55,10 @@ func (s *tidewireSource) Describe(ctx context.Context) (*Stream, error) {
 	return s.describe(ctx, st, nil)
 }
 
-// describe builds the description of a stream whose settings st are known. It takes the offsets from led, an
-// earlier answer of the leaders, and asks them again if led is nil or incomplete.
-func (s *tidewireSource) describe(ctx context.Context, st *adminv1.Stream, led *client.Stream) (*Stream, error) {
-	ranges, epochs, err := s.rangesOf(st, led)
+// describe builds the description of a stream whose settings st are known. It takes the offsets from fromLeaders, an
+// earlier answer of the leaders, and asks them again if fromLeaders is nil or incomplete.
+func (s *tidewireSource) describe(ctx context.Context, st *adminv1.Stream, fromLeaders *client.Stream) (*Stream, error) {
+	ranges, epochs, err := s.rangesOf(st, fromLeaders)
 	if err != nil {
 		ranges, epochs, err = s.ranges(ctx, st)
 	}
@@ -113,19 +113,19 @@ func (m *Mirror) register(ctx context.Context) {
 func (c *Cluster) ranges(ctx context.Context, st *adminv1.Stream) (ranges []Range, epochs []uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTime)
 	defer cancel()
-	led, err := c.Client.Stream(ctx, st.Name)
+	fromLeaders, err := c.Client.Stream(ctx, st.Name)
 	if err != nil {
 		return nil, nil, err
 	}
-	return c.rangesOf(st, &led)
+	return c.rangesOf(st, &fromLeaders)
 }
 
-// rangesOf extracts the offset ranges and epochs from the leaders' answer led. It fails if led is incomplete.
-func (c *Cluster) rangesOf(st *adminv1.Stream, led *client.Stream) (ranges []Range, epochs []uint64, err error) {
-	if led == nil || led.ID != st.Id || len(led.Partitions) < int(st.Partitions) {
+// rangesOf extracts the offset ranges and epochs from the leaders' answer fromLeaders. It fails if fromLeaders is incomplete.
+func (c *Cluster) rangesOf(st *adminv1.Stream, fromLeaders *client.Stream) (ranges []Range, epochs []uint64, err error) {
+	if fromLeaders == nil || fromLeaders.ID != st.Id || len(fromLeaders.Partitions) < int(st.Partitions) {
 		return nil, nil, errors.New("the nodes do not agree on the stream yet")
 	}
-	for _, p := range led.Partitions {
+	for _, p := range fromLeaders.Partitions {
 		if p.Leader == 0 {
 			return nil, nil, cmp.Or(c.Client.Unreachable(), fmt.Errorf("partition %d has no leader", p.Number))
 		}
@@ -142,13 +142,13 @@ func (s *tidewireSource) Read(
 	e, ok := errors.AsType[*client.Error](err)
 	lostEverywhere := ok && e.Code == wire.CodeDataLoss && !e.Retriable
 	if lostEverywhere && e.Value > from {
-		next, err = s.passLoss(ctx, partition, from, e)
+		next, err = s.skipLoss(ctx, partition, from, e)
 	}
 	return runs, min(next, end), err
 }
 
-// passLoss returns the offset after lost records if an operator has dismissed the loss, and otherwise an error.
-func (s *tidewireSource) passLoss(ctx context.Context, partition int, from uint64, lost *client.Error) (uint64, error) {
+// skipLoss returns the offset after lost records if an operator has dismissed the loss, and otherwise an error.
+func (s *tidewireSource) skipLoss(ctx context.Context, partition int, from uint64, lost *client.Error) (uint64, error) {
 	got, err := adminv1.NewPartitionServiceClient(s.Admin).ListLosses(ctx, &adminv1.ListLossesRequest{Stream: s.name})
 	if err != nil {
 		return 0, fmt.Errorf("%w; the mirror cannot see whether that loss is dismissed: %s", lost, textOf(err))
