@@ -1,10 +1,13 @@
-// Copystream copies the records of a stream to another cluster, each exactly once. After a crash it goes on where it was when it is started
-// again. Several copystreams share the work.
+// Copystream copies the records of a stream to another cluster, each exactly once. After a crash, start it again, and
+// it continues. Several copies of it can run at once, and share the work.
 //
-// It commits how far it is each second. So after a crash it publishes the records since then again. Each copy has an ID made of the place of
-// the original, by which the other cluster recognises the copies that it has. client.Message.ID says how long a partition remembers them.
-// Pauses in which nobody publishes there do not count. So copystream may be down for any time, unless other programs publish to the same
-// stream, or it gets more partitions.
+// It commits its offsets every second, so after a crash it publishes the records since the last commit again. The other
+// cluster skips those duplicates, because each record gets an ID made of its original cluster, stream, partition and
+// offset.
+//
+// client.Message.ID says how long a partition remembers IDs. Pauses in which nobody publishes to it do not count. So
+// copystream may be down for any time, unless other applications publish to the target stream, or that gets more
+// partitions.
 package main
 
 import (
@@ -40,7 +43,7 @@ func main() {
 	}
 }
 
-// copyRecords copies until ctx ends. Each second it waits until the copies are stored, and then commits how far it is.
+// copyRecords copies until ctx ends. Every second it waits until the copies are stored, and then commits its offsets.
 func copyRecords(ctx context.Context, from, to *client.Client, filter string) error {
 	records, err := from.Consumer(ctx, "copystream", filter, client.ManualCommit())
 	if err != nil {
@@ -48,11 +51,15 @@ func copyRecords(ctx context.Context, from, to *client.Client, filter string) er
 	}
 	defer records.Close()
 	for {
-		second, cancel := context.WithTimeout(ctx, time.Second)
-		err := records.Each(second, func(r client.Record) error {
+		oneSecond, cancel := context.WithTimeout(ctx, time.Second)
+		err := records.Each(oneSecond, func(r client.Record) error {
 			return to.PublishAsync(ctx, client.Message{
 				ID:      fmt.Sprintf("%x/%d/%d/%d", from.Server().Cluster, r.StreamID(), r.Partition, r.Offset),
-				Subject: r.Subject, Key: r.Key, Value: r.Value, Headers: r.HeaderList(), Time: r.Time(),
+				Subject: r.Subject,
+				Key:     r.Key,
+				Value:   r.Value,
+				Headers: r.HeaderList(),
+				Time:    r.Time(),
 			}, nil)
 		})
 		cancel()
@@ -62,7 +69,8 @@ func copyRecords(ctx context.Context, from, to *client.Client, filter string) er
 		if err := to.Flush(ctx); err != nil {
 			return err
 		}
-		if err := records.CommitAll(ctx); err != nil && !errors.Is(err, client.ErrNotHeld) { // then another copystream copies them again
+		// ErrNotHeld means that another copystream has taken over a partition. It publishes those records again.
+		if err := records.CommitAll(ctx); err != nil && !errors.Is(err, client.ErrNotHeld) {
 			return err
 		}
 	}

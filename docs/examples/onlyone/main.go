@@ -1,10 +1,11 @@
-// Onlyone runs a command on one of several machines: the one that holds a lock in a key-value store. If that machine fails, another one
-// runs the command soon after the lock has expired.
+// Onlyone runs a command on one of several machines: the one that holds a lock in a KV bucket. If that machine fails,
+// another one runs the command soon after the lock has expired.
 //
 //	tidewire kv create locks
 //	onlyone 127.0.0.1:7420 report ./write-report
 //
-// A lock cannot stop a machine that hangs and goes on later. So the command may run twice for a moment, and must be able to bear that.
+// A lock cannot stop a machine that hangs and continues later. So the command may run twice for a moment, and must
+// tolerate that.
 package main
 
 import (
@@ -40,14 +41,15 @@ func main() {
 	}
 }
 
-// withLock waits for the lock and calls work. It renews the lock three times in the time that it is valid. If that fails, the context of work ends.
-func withLock(ctx context.Context, locks *client.KV, name string, valid time.Duration, work func(context.Context) error) error {
+// withLock waits for the lock and calls work. The lock is a key that expires after ttl. withLock renews it three times
+// in that period. If a renewal fails, the context of work ends.
+func withLock(ctx context.Context, locks *client.KV, name string, ttl time.Duration, work func(context.Context) error) error {
 	owner, _ := os.Hostname()
-	revision, err := locks.Create(ctx, name, []byte(owner), client.TTL(valid))
+	revision, err := locks.Create(ctx, name, []byte(owner), client.TTL(ttl))
 	for errors.Is(err, client.ErrKeyChanged) { // another machine has the lock
 		select {
-		case <-time.After(valid / 3):
-			revision, err = locks.Create(ctx, name, []byte(owner), client.TTL(valid))
+		case <-time.After(ttl / 3):
+			revision, err = locks.Create(ctx, name, []byte(owner), client.TTL(ttl))
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -58,14 +60,14 @@ func withLock(ctx context.Context, locks *client.KV, name string, valid time.Dur
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	go func() {
-		for renew := time.Tick(valid / 3); ; {
+		for renew := time.Tick(ttl / 3); ; {
 			select {
 			case <-renew:
 			case <-ctx.Done():
 				return
 			}
-			soon, stop := context.WithTimeout(ctx, valid/3)
-			next, err := locks.Update(soon, name, []byte(owner), revision, client.TTL(valid))
+			renewCtx, stop := context.WithTimeout(ctx, ttl/3)
+			next, err := locks.Update(renewCtx, name, []byte(owner), revision, client.TTL(ttl))
 			stop()
 			if err != nil {
 				cancel(err)

@@ -1,6 +1,8 @@
-// Transfers moves amounts between accounts. It turns each record of the stream transfers, such as "anna ben 30", into two entries of the stream
-// ledger: -30 with the key anna, and 30 with the key ben. Run it as often as you like, and kill it at any time: each entry is stored once.
-// A record that is no transfer becomes a dead letter, so a stream must capture dead.transfers.
+// Transfers moves amounts between accounts. It turns each record of the stream transfers, such as "anna ben 30", into
+// two entries of the stream ledger: -30 with the key anna, and 30 with the key ben.
+//
+// Several copies can run at once, and can be killed at any time: each entry is stored once. A record that is not a
+// transfer becomes a dead letter, so a stream must capture dead.transfers.
 package main
 
 import (

@@ -1,5 +1,7 @@
-// Workqueue sends mails that other programs ask for with `tidewire pub mail.welcome anna@example.org`. Run it as often as you like: the
-// programs share the work. If one crashes, another one gets its mail. Mails that cannot be sent need a stream: `tidewire stream create dead`.
+// Workqueue sends the mails that other applications request, as with `tidewire pub mail.welcome anna@example.org`.
+//
+// Several copies can run at once, and share the work. If one crashes, another one gets its mail. Mails that cannot be
+// sent become dead letters, which need a stream: `tidewire stream create dead`.
 package main
 
 import (
@@ -28,8 +30,8 @@ func main() {
 	}
 }
 
-// work gives each mail to send until ctx ends. A mail that cannot be sent is tried again after 10 seconds, a minute and ten minutes. After
-// that it becomes a dead letter.
+// work calls send for each mail until ctx ends. A mail that cannot be sent is tried again after 10 seconds, a minute
+// and ten minutes. After that it becomes a dead letter.
 func work(ctx context.Context, c *client.Client, send func(kind, to string) error) error {
 	mails, err := c.Queue(ctx, "mailers", "mail.>",
 		client.AckWait(time.Minute),
@@ -49,7 +51,7 @@ func work(ctx context.Context, c *client.Client, send func(kind, to string) erro
 			mail.Reject("not an address") // another attempt would not help
 		} else if err := send(strings.TrimPrefix(mail.Subject, "mail."), to); err != nil {
 			log.Printf("attempt %d for %s: %v", mail.Deliveries, to, err)
-			mail.Nak(0)
+			mail.Nak(0) // the delay 0 means: as Backoff says
 		} else {
 			mail.Ack()
 		}
