@@ -19,7 +19,7 @@ const asBinary = "TIDEWIRE_TEST_AS_BINARY"
 
 func TestMain(m *testing.M) {
 	if os.Getenv(asBinary) != "" {
-		clitest.KnowNoNames()
+		clitest.DisableDNS()
 		main()
 		return
 	}

@@ -1,6 +1,7 @@
 package apply
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -171,14 +172,15 @@ func apply(cn *cli.Connection, c *cobra.Command, v *cli.View, want *applyplan.Fi
 	if err != nil {
 		return err
 	}
-	protected, err := cn.Protected(ctx)
+	protectedContext, err := cn.Protected(ctx)
 	if err != nil {
 		return err
 	}
+	isProtected := protectedContext != ""
 	out := appliedJSON{DryRun: f.dryRun, Changes: []changeJSON{}, Notes: notes}
 	for i := range steps {
 		s := &steps[i]
-		warning, err := checkStep(ctx, cn, s, steps[:i], protected != "")
+		warning, err := checkStep(ctx, cn, s, steps[:i], isProtected)
 		if err != nil {
 			return err
 		}
@@ -194,30 +196,28 @@ func apply(cn *cli.Connection, c *cobra.Command, v *cli.View, want *applyplan.Fi
 		return err
 	}
 	risky := slices.DeleteFunc(slices.Clone(out.Changes), func(c changeJSON) bool { return c.Warning == "" })
-	asks := len(risky) > 0 && !f.dryRun
+	needsConfirmation := len(risky) > 0 && !f.dryRun
 	switch {
 	case v.Is(cli.FormatText) || v.Wide():
 		writeChanges(a.Out, out.Changes)
-	case asks && f.yes == "":
+	case needsConfirmation && f.yes == "": // stdout is for scripts, but the user must see what the question is about
 		writeChanges(a.Err, risky)
 	}
 	for _, note := range notes {
 		fmt.Fprintln(a.Err, "note: "+note)
 	}
-	if asks {
+	if needsConfirmation {
 		kind, name := "cluster", cn.Address()
-		if protected != "" {
-			kind, name = "context", protected
+		if isProtected {
+			kind, name = "context", protectedContext
 		}
 		question := fmt.Sprintf("Make %s, %d of them with a warning (!)?", prose.Plural(len(steps), "change"), len(risky))
 		if err := cn.ConfirmChange(c, kind, name, question, f.yes); err != nil {
 			return err
 		}
 	}
-	for i := 0; i < len(steps) && !f.dryRun; i++ {
-		what := fmt.Sprintf("%d of %s made, but not the one of %s",
-			i, prose.Numbered(len(steps), "change was", "changes were"), steps[i].Thing)
-		if err := makeStep(ctx, cn, what, &steps[i]); err != nil {
+	if !f.dryRun {
+		if err := makeSteps(ctx, cn, steps); err != nil {
 			return err
 		}
 	}
@@ -232,6 +232,18 @@ func apply(cn *cli.Connection, c *cobra.Command, v *cli.View, want *applyplan.Fi
 			fmt.Fprintf(a.Out, "made %s\n", prose.Plural(len(steps), "change"))
 		}
 	})
+}
+
+// makeSteps makes the steps in their order, and stops at the first that fails.
+func makeSteps(ctx context.Context, cn *cli.Connection, steps []applyplan.Step) error {
+	for i := range steps {
+		whatFailed := fmt.Sprintf("%d of %s made, but not the one of %s", // used only if the step fails
+			i, prose.Numbered(len(steps), "change was", "changes were"), steps[i].Thing)
+		if err := makeStep(ctx, cn, whatFailed, &steps[i]); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // writeChanges writes changes as a diff.

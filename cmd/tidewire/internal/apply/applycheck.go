@@ -27,9 +27,11 @@ import (
 func makePlan(
 	ctx context.Context, cn *cli.Connection, want *applyplan.File, prune bool,
 ) (steps []applyplan.Step, notes []string, err error) {
-	now, err := readState(ctx, cn, notApplied, want.Has, func(st *adminv1.Stream, inCatalog bool) bool {
+	// A partition that does not report its consumers is an error only if the plan depends on them.
+	needsConsumersOf := func(st *adminv1.Stream, inCatalog bool) bool {
 		return prune || (!inCatalog && want.Reads(st))
-	})
+	}
+	now, err := readState(ctx, cn, notApplied, want.Has, needsConsumersOf)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -79,14 +81,15 @@ func checkStreamQuota(ctx context.Context, cn *cli.Connection, steps []applyplan
 		if over == nil || !got.Enforced {
 			continue
 		}
-		var now applyplan.State // an administrator also sees the quotas of others
+		// An administrator also sees the quotas of others, so check whether this one applies to the user.
+		var now applyplan.State
 		read := func(ctx context.Context, s adminv1.AccessServiceClient) error { return readRules(ctx, cn, s, &now) }
 		if err := cn.Access(ctx, notApplied, read); err != nil {
 			return err
 		}
 		if len(now.Rules) == 0 || auth.Holds(auth.Holders(now.Rules, q.Who), now.User) {
 			return &problem.Error{
-				ID:   explain.Wire(28),
+				ID:   explain.Wire(uint16(wire.CodeLimit)),
 				What: refusedText(over),
 				Err:  fmt.Errorf("%s would have more than %s, which is its quota", q.Who, prose.Plural(limit, "stream")),
 				Todo: "remove a stream, or let an administrator raise the quota with `tidewire quota set`",
@@ -204,7 +207,7 @@ func checkStream(
 	var b strings.Builder
 	mask := maskOf(s)
 	if impact.Lowers(mask, now.Retention, s.Stream.Retention) {
-		gone, err := streamops.Loses(ctx, cn, now, s.Stream.Retention)
+		gone, err := streamops.EstimateLoss(ctx, cn, now, s.Stream.Retention)
 		switch {
 		case err != nil:
 			return "", err

@@ -88,8 +88,10 @@ func joinConsumer(ctx context.Context, cl *client.Client, s *applyplan.Step) (er
 	if c.FromNext && !streamsChange {
 		start = client.FromNext()
 	}
-	if c.AckWait == 0 && c.MaxDeliveries == 0 && len(c.Backoff) == 0 && c.DeadLetter == "" && c.Expire == 0 {
-		c.AckWait = consumers.DefaultAckWait // a join without any setting keeps those that the queue has
+	allDefaults := c.AckWait == 0 && c.MaxDeliveries == 0 && len(c.Backoff) == 0 && c.DeadLetter == "" && c.Expire == 0
+	if allDefaults {
+		// A join without any setting would keep the queue's old settings, so name one default explicitly.
+		c.AckWait = consumers.DefaultAckWait
 	}
 	var member io.Closer
 	more := client.MoreFilters(c.Filters[1:]...)

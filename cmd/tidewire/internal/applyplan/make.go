@@ -29,15 +29,16 @@ type Step struct {
 	Differences []Difference // empty for Remove, and for a rule
 
 	Stream, OldStream *adminv1.Stream
-	Mask              []string // the fields of Stream or Consumer that Change sets
-	Follows           bool     // an earlier step frees a subject of Stream
-	Consumers         []string // those that have positions in a stream that is removed
+	Mask              []string // for Change: the update mask, with the fields of Stream or Consumer to set
+	Follows           bool     // Stream takes over a subject that an earlier step frees
+	Consumers         []string // for Remove: the consumers that have offsets in OldStream
 
+	// The fields for consumers. Several consumers can have the same name if they read different streams.
 	Consumer    Consumer
 	OldConsumer *adminv1.Consumer   // for Change
-	Reads       string              // for Change: a stream that tells OldConsumer from others with its name; may be empty
-	Removed     []*adminv1.Consumer // for Remove: all that have the name, or one
-	ByID        bool                // for Remove: others with the name stay
+	Reads       string              // for Change: a stream of OldConsumer, to tell it from others with its name; may be empty
+	Removed     []*adminv1.Consumer // for Remove: all consumers with the name, or one if ByID is set
+	ByID        bool                // for Remove: other consumers with the name stay
 
 	Rule  auth.Rule  // with its ID for Remove
 	Quota auth.Quota // without limits for Remove
@@ -53,27 +54,29 @@ type Difference struct {
 // Plan has the steps that make a cluster match a file.
 type Plan struct {
 	Steps []Step   // in the order in which they must be made
-	Extra []Thing  // what the file lacks, and what only prune would remove
+	Extra []Thing  // what the cluster has and the file lacks; --prune would remove it
 	Notes []string // about consumers and rules that stay although the file lacks them
 }
 
-// Make returns the steps that make a cluster match a file. With prune, they also remove what the sections of the file
-// lack. The error is Mistakes, and has all changes that are not possible.
+// Make returns the steps that make a cluster match a file. With prune, they also remove what the cluster has and the
+// file lacks, in those sections that the file has. The error is Mistakes, and has all changes that are not possible.
 //
-// Streams and consumers come before rules, so the user needs only the rights that it has now. A quota is set before the
-// rules give its clients more rights, and is removed last. A quota that only grows comes first, since new streams may
-// need it.
+// The order of the steps matters:
+//
+//   - Streams and consumers come before rules (ACLs), so the user needs only the permissions that it has now.
+//   - A quota is set before the rules give its clients more permissions, and is removed last.
+//   - A quota that only grows comes first, since new streams may need it.
 func Make(want *File, now *State, prune bool) (*Plan, error) {
 	p := &planner{want: want, now: now, prune: prune}
 	streams, captured := p.streams()
-	consumers, oldConsumers := p.consumers(streams, captured)
+	consumers, consumerRemovals := p.consumers(streams, captured)
 	rules := p.rules()
-	raised, quotas, oldQuotas := p.quotas()
+	raisedQuotas, quotas, quotaRemovals := p.quotas()
 	if len(p.mistakes) > 0 {
 		return nil, p.mistakes
 	}
 	return &Plan{
-		Steps: slices.Concat(raised, oldConsumers, streams, consumers, quotas, rules, oldQuotas),
+		Steps: slices.Concat(raisedQuotas, consumerRemovals, streams, consumers, quotas, rules, quotaRemovals),
 		Extra: p.extra,
 		Notes: p.notes,
 	}, nil
@@ -101,9 +104,9 @@ func (p *planner) refuse(t Thing, format string, args ...any) {
 	p.mistakes = append(p.mistakes, t.String()+" "+fmt.Sprintf(format, args...))
 }
 
-// removes decides whether to remove a thing that the file lacks. If only --prune is missing for that, it adds the
+// shouldRemove decides whether to remove a thing that the file lacks. If only --prune is missing for that, it adds the
 // thing to p.extra.
-func (p *planner) removes(t Thing) bool {
+func (p *planner) shouldRemove(t Thing) bool {
 	if !p.want.Has[t.Kind] || p.now.Keep[t] {
 		return false
 	}
@@ -149,7 +152,9 @@ func (p *planner) streams() (steps []Step, captured map[string][]string) {
 		delete(old, s.Name)
 	}
 	for _, st := range p.now.Streams {
-		if t := (Thing{KindStream, st.Name}); old[st.Name] != nil && foreignStream(st) == "" && p.removes(t) {
+		t := Thing{KindStream, st.Name}
+		notInFile := old[st.Name] != nil
+		if notInFile && foreignStream(st) == "" && p.shouldRemove(t) {
 			steps = append(steps, Step{Action: Remove, Thing: t, OldStream: st, Consumers: p.consumersIn(st.Name)})
 		}
 	}
@@ -167,30 +172,32 @@ func (p *planner) consumersIn(stream string) (names []string) {
 
 // changeStream returns the step that gives the stream st the settings of want, and refuses impossible changes.
 func (p *planner) changeStream(st *adminv1.Stream, want Stream) Step {
-	has, s := Stream{st}, Stream{want.message()}
-	s.Partitions = cmp.Or(s.Partitions, has.Partitions)
-	s.Replicas = cmp.Or(s.Replicas, has.Replicas)
-	if slices.Equal(slices.Sorted(slices.Values(s.Filters())), slices.Sorted(slices.Values(has.Subjects))) {
-		s.Subjects = has.Subjects
+	current := Stream{st}
+	next := Stream{want.message()}
+	next.Partitions = cmp.Or(next.Partitions, current.Partitions)
+	next.Replicas = cmp.Or(next.Replicas, current.Replicas)
+	// Another order of the same subjects is no change.
+	if slices.Equal(slices.Sorted(slices.Values(next.Filters())), slices.Sorted(slices.Values(current.Subjects))) {
+		next.Subjects = current.Subjects
 	}
-	step := Step{Action: Change, Thing: Thing{KindStream, s.Name}, Stream: s.Stream, OldStream: st}
-	step.Differences, step.Mask = compare(has.fields(), s.fields())
+	step := Step{Action: Change, Thing: Thing{KindStream, next.Name}, Stream: next.Stream, OldStream: st}
+	step.Differences, step.Mask = compare(current.fields(), next.fields())
 	step.Stream.Etag = st.Etag
-	const anew = "create another stream, and copy the records there"
+	const copyAdvice = "create another stream, and copy the records there"
 	for _, d := range step.Differences {
 		switch {
 		case st.Restoring && d.Key != "replicas":
 			p.refuse(step.Thing, "cannot change %s from %s to %s: %s", d.Key, d.From, d.To, foreignStream(st))
-		case d.Key == "sealed" && has.Sealed:
+		case d.Key == "sealed" && current.Sealed:
 			p.refuse(step.Thing, "is sealed, which cannot be undone: add `sealed: true`")
-		case has.Sealed && d.Key != "replicas" && !strings.HasPrefix(d.Key, "tier_"):
+		case current.Sealed && d.Key != "replicas" && !strings.HasPrefix(d.Key, "tier_"):
 			p.refuse(step.Thing, "cannot change %s from %s to %s: it is sealed", d.Key, d.From, d.To)
-		case d.Key == "partitions" && s.Partitions < has.Partitions:
-			p.refuse(step.Thing, "has %s partitions, and cannot have fewer: %s", d.From, anew)
-		case d.Key == "partitions" && max(has.KeepLatest, s.KeepLatest) > 0:
-			p.refuse(step.Thing, "is compacted, so it cannot get more partitions: %s", anew)
-		case d.Key == "keep_latest" && s.KeepLatest == 0:
-			p.refuse(step.Thing, "cannot change keep_latest from %s to %s: %s", d.From, d.To, anew)
+		case d.Key == "partitions" && next.Partitions < current.Partitions:
+			p.refuse(step.Thing, "has %s partitions, and cannot have fewer: %s", d.From, copyAdvice)
+		case d.Key == "partitions" && max(current.KeepLatest, next.KeepLatest) > 0:
+			p.refuse(step.Thing, "is compacted, so it cannot get more partitions: %s", copyAdvice)
+		case d.Key == "keep_latest" && next.KeepLatest == 0:
+			p.refuse(step.Thing, "cannot change keep_latest from %s to %s: %s", d.From, d.To, copyAdvice)
 		}
 	}
 	return step
@@ -217,6 +224,7 @@ func (p *planner) orderStreams(steps []Step, captured map[string][]string) (orde
 	for i := range steps {
 		steps[i].Follows = holder(&steps[i]) != ""
 	}
+	// Take each step as soon as no other stream holds one of its subjects.
 	for len(steps) > 0 {
 		i := slices.IndexFunc(steps, func(s Step) bool { return holder(&s) == "" })
 		if i < 0 {
@@ -226,6 +234,7 @@ func (p *planner) orderStreams(steps []Step, captured map[string][]string) (orde
 		ordered = append(ordered, steps[i])
 		steps = slices.Delete(steps, i, i+1)
 	}
+	// The remaining steps are blocked for good.
 	for _, s := range steps {
 		other := holder(&s)
 		todo := "give one of them other subjects"
@@ -241,13 +250,14 @@ func (p *planner) orderStreams(steps []Step, captured map[string][]string) (orde
 }
 
 // consumers returns the steps that create or change consumers, and those that remove some. Its arguments are the
-// results of planner.streams.
+// results of planner.streams. A consumer of the file describes an existing one if the two share a claim.
 func (p *planner) consumers(streams []Step, captured map[string][]string) (steps, removals []Step) {
-	removed, restoring := map[string]bool{}, map[string]bool{}
+	removedStreams := map[string]bool{}
 	for _, s := range streams {
-		removed[s.Name] = s.Action == Remove
+		removedStreams[s.Name] = s.Action == Remove
 	}
-	var before, after subjectTree
+	var before, after subjectTree // the subjects of the streams now, and after their steps
+	restoring := map[string]bool{}
 	for _, st := range p.now.Streams {
 		before.add(st.Name, st.Subjects...)
 		restoring[st.Name] = st.Restoring
@@ -255,55 +265,50 @@ func (p *planner) consumers(streams []Step, captured map[string][]string) (steps
 	for name, subjects := range captured {
 		after.add(name, subjects...)
 	}
-	old := map[claim][]*adminv1.Consumer{}
-	lacking := map[*adminv1.Consumer]bool{}
-	exported := p.now.exported()
+	existing := p.existingClaims(&after)
+	unmatched := map[*adminv1.Consumer]bool{} // the existing consumers that no entry of the file has described yet
 	for _, c := range p.now.Consumers {
-		// A consumer that is not in the catalog is deleted with its last stream.
-		lacking[c] = InCatalog(c) || !allRemoved(c.Streams, removed)
-		ceded := exported.streamsOfNamesakes(c)
-		for _, at := range claims(c.Name, after.streams(c.Filters...), c.Filters...) {
-			if !slices.Contains(ceded, at.stream) {
-				old[at] = append(old[at], c)
-			}
-		}
+		// A consumer that is not in the catalog is deleted with its last stream, and needs no step then.
+		unmatched[c] = InCatalog(c) || !allRemoved(c.Streams, removedStreams)
 	}
-	wanted := map[claim]bool{}
+	claimed := map[claim]bool{} // by the entries of the file so far
 	for _, c := range p.want.Consumers {
 		step := Step{Action: Create, Thing: Thing{KindConsumer, c.Name}, Consumer: c}
 		step.Differences, _ = compare(nil, c.fields())
-		reads := after.streams(c.Filters...)
-		twice := false
-		matches := 0
-		for _, at := range claims(c.Name, reads, c.Filters...) {
-			twice = twice || wanted[at]
-			wanted[at] = true
-			for _, has := range old[at] {
-				if lacking[has] {
-					step = p.changeConsumer(has, c)
-					lacking[has] = false
-					step.Reads = at.stream
-					if InCatalog(has) {
-						matches++
-					} else {
-						step.Differences = append(step.Differences, newStreams(has, reads, restoring)...)
-					}
+		readStreams := after.streams(c.Filters...)
+		duplicate := false
+		catalogMatches := 0
+		for _, cl := range claims(c.Name, readStreams, c.Filters...) {
+			duplicate = duplicate || claimed[cl]
+			claimed[cl] = true
+			for _, old := range existing[cl] {
+				if !unmatched[old] {
+					continue
+				}
+				unmatched[old] = false
+				step = p.changeConsumer(old, c)
+				step.Reads = cl.stream
+				if InCatalog(old) {
+					catalogMatches++
+				} else {
+					step.Differences = append(step.Differences, newStreams(old, readStreams, restoring)...)
 				}
 			}
 		}
-		losesStreams := len(reads) == 0 && allRemoved(step.OldConsumer.GetStreams(), removed)
+		losesStreams := len(readStreams) == 0 && allRemoved(step.OldConsumer.GetStreams(), removedStreams)
 		switch {
-		case matches > 1:
+		case catalogMatches > 1:
 			p.refuse(step.Thing, "would read the streams of %d consumers with this name: write them as a list, "+
-				"each with its own filter", matches)
-		case twice:
+				"each with its own filter", catalogMatches)
+		case duplicate:
 			p.refuse(step.Thing, "is in the file twice, with filters that match the same stream: "+
 				"give one of them another name")
 		case c.DeadLetter != "" && before.overlaps(c.DeadLetter) && !after.overlaps(c.DeadLetter):
 			p.refuse(step.Thing, "publishes dead letters as %s, but no stream would capture that any more: "+
 				"keep the stream, or remove dead_letter", c.DeadLetter)
 		case len(step.Differences) == 0 && !losesStreams:
-		case len(reads) == 0:
+			// The consumer matches the file already.
+		case len(readStreams) == 0:
 			p.refuse(step.Thing, "reads %s, but no stream captures that: add a stream, or correct the filter",
 				prose.SomeNames(c.Filters))
 		case c.DeadLetter != "" && !after.overlaps(c.DeadLetter):
@@ -312,7 +317,23 @@ func (p *planner) consumers(streams []Step, captured map[string][]string) (steps
 			steps = append(steps, step)
 		}
 	}
-	return steps, p.removeConsumers(lacking, removed)
+	return steps, p.removeConsumers(unmatched, removedStreams)
+}
+
+// existingClaims indexes the cluster's consumers by the claims that they have once the streams capture these subjects.
+// A consumer does not claim a stream that another consumer with its name reads.
+func (p *planner) existingClaims(subjects *subjectTree) map[claim][]*adminv1.Consumer {
+	byClaim := map[claim][]*adminv1.Consumer{}
+	exported := p.now.exported()
+	for _, c := range p.now.Consumers {
+		taken := exported.streamsOfNamesakes(c)
+		for _, cl := range claims(c.Name, subjects.streams(c.Filters...), c.Filters...) {
+			if !slices.Contains(taken, cl.stream) {
+				byClaim[cl] = append(byClaim[cl], c)
+			}
+		}
+	}
+	return byClaim
 }
 
 // allRemoved reports whether there are streams, and all of them are removed.
@@ -320,39 +341,40 @@ func allRemoved(streams []string, removed map[string]bool) bool {
 	return len(streams) > 0 && !slices.ContainsFunc(streams, func(stream string) bool { return !removed[stream] })
 }
 
-// removeConsumers returns the steps for the consumers that the file lacks. If one with a name stays, so do the others,
-// which may belong to other teams, unless their streams are removed.
-func (p *planner) removeConsumers(lacking map[*adminv1.Consumer]bool, removed map[string]bool) (removals []Step) {
+// removeConsumers returns the steps that remove the consumers that the file lacks. If one consumer with a name stays,
+// so do all others with that name, because they may belong to other teams. The exception is a consumer whose streams
+// are all removed.
+func (p *planner) removeConsumers(notInFile map[*adminv1.Consumer]bool, removed map[string]bool) (removals []Step) {
 	exported := p.now.exported()
-	stays := map[string]bool{}
+	nameStays := map[string]bool{}
 	byName := map[string][]*adminv1.Consumer{}
 	for _, c := range p.want.Consumers {
-		stays[c.Name] = true
+		nameStays[c.Name] = true
 	}
 	for _, c := range p.now.Consumers {
-		if lacking[c] {
+		if notInFile[c] {
 			byName[c.Name] = append(byName[c.Name], c)
-			stays[c.Name] = stays[c.Name] || foreignConsumer(c, exported) != ""
+			nameStays[c.Name] = nameStays[c.Name] || foreignConsumer(c, exported) != ""
 		}
 	}
 	for _, c := range p.now.Consumers {
 		t := Thing{KindConsumer, c.Name}
-		all := byName[c.Name]
+		sameName := byName[c.Name]
 		switch {
-		case !lacking[c]:
+		case !notInFile[c]: // the file describes it
 		case hasNoStream(c):
 			p.notes = append(p.notes, fmt.Sprintf("the file lacks the %s that reads %s; it stays, "+
 				"also with --prune: %s", t, prose.SomeNames(c.Filters), noStream(c)))
-		case foreignConsumer(c, exported) != "":
-		case stays[c.Name] && allRemoved(c.Streams, removed):
-			if p.removes(t) {
+		case foreignConsumer(c, exported) != "": // no file can describe it, so it stays
+		case nameStays[c.Name] && allRemoved(c.Streams, removed):
+			if p.shouldRemove(t) {
 				removals = append(removals, Step{Action: Remove, Thing: t, Removed: []*adminv1.Consumer{c}, ByID: true})
 			}
-		case stays[c.Name]:
+		case nameStays[c.Name]:
 			p.notes = append(p.notes, fmt.Sprintf("the file lacks the %s that reads %s; it stays, also with --prune, "+
 				"because another consumer has the same name", t, prose.SomeNames(c.Filters)))
-		case c == all[0] && p.removes(t):
-			removals = append(removals, Step{Action: Remove, Thing: t, Removed: all})
+		case c == sameName[0] && p.shouldRemove(t): // one step removes all with the name
+			removals = append(removals, Step{Action: Remove, Thing: t, Removed: sameName})
 		}
 	}
 	return removals
@@ -372,8 +394,9 @@ func claims(name string, streams []string, filters ...string) (all []claim) {
 	return all
 }
 
-// newStreams returns a difference if a consumer outside the catalog is not yet in all streams that its filter matches. Each
-// stream has its own copy of the settings, and a client that joins there first would make one with the defaults.
+// newStreams returns a difference if a consumer outside the catalog does not exist yet in all streams that its filter
+// matches. The step must then create it there. Otherwise the first client that joins would create it with the default
+// settings, because each stream has its own copy of them.
 func newStreams(old *adminv1.Consumer, reads []string, restoring map[string]bool) []Difference {
 	var more []string
 	has := slices.Sorted(slices.Values(old.Streams))
@@ -392,17 +415,19 @@ func newStreams(old *adminv1.Consumer, reads []string, restoring map[string]bool
 	}}
 }
 
+// changeConsumer returns the step that gives the consumer old the settings of c, and refuses impossible changes.
 func (p *planner) changeConsumer(old *adminv1.Consumer, c Consumer) Step {
-	has := consumerOf(old)
-	has.FromNext = c.FromNext
+	current := consumerOf(old)
+	current.FromNext = c.FromNext // it applies only to a new consumer, so it is no difference
 	step := Step{Action: Change, Thing: Thing{KindConsumer, c.Name}, Consumer: c, OldConsumer: old}
-	step.Differences, _ = compare(has.fields(), c.fields())
+	step.Differences, _ = compare(current.fields(), c.fields())
 	if InCatalog(old) {
 		step.Mask = []string{"ack_wait", "max_deliveries", "backoff", "dead_letter", "expire"}
 	}
 	for _, d := range step.Differences {
-		addsFilters := d.Key == "filter" && definitions.Subset(has.Filters, c.Filters)
-		endsExpiry := d.Key == "expire" && c.Expire == 0 && !c.Queue // a join without any setting keeps the old one
+		addsFilters := d.Key == "filter" && definitions.Subset(current.Filters, c.Filters)
+		// Outside the catalog, a consumer is changed by joining it, and a join without any setting keeps the old ones.
+		endsExpiry := d.Key == "expire" && c.Expire == 0 && !c.Queue
 		switch {
 		case (addsFilters || endsExpiry) && !InCatalog(old):
 			p.refuse(step.Thing, "cannot change %s from %s to %s: that needs data format 21, "+
@@ -459,11 +484,15 @@ func (p *planner) quotas() (raised, set, removals []Step) {
 		}
 	}
 	for _, q := range p.now.Quotas {
-		if t := (Thing{KindQuota, q.Who}); old[q.Who] != nil && p.removes(t) {
+		t := Thing{KindQuota, q.Who}
+		notInFile := old[q.Who] != nil
+		if notInFile && p.shouldRemove(t) {
 			removals = append(removals, Step{Action: Remove, Thing: t, Quota: auth.Quota{Who: q.Who}})
 		}
 	}
-	if all := slices.Concat(raised, set, removals); len(all) > 0 && len(p.now.Rules) == 0 {
+	all := slices.Concat(raised, set, removals)
+	isAdmin := len(p.now.Rules) > 0 // only an administrator sees the rules
+	if len(all) > 0 && !isAdmin {
 		p.refuse(all[0].Thing, "differs, but quotas need the admin permission on >: remove the section quotas, "+
 			"or let an administrator apply the file")
 	}

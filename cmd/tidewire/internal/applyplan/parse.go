@@ -72,12 +72,13 @@ func documentsOf(b []byte) (documents []*yaml.Node, bad *yamlfile.Mistake) {
 type reader struct {
 	name     string // of the current file
 	file     *File
-	defined  map[Thing]string // where, as name:line
-	hasRule  map[string]bool
+	defined  map[Thing]string // where each thing is defined, as file:line
+	hasRule  map[string]bool  // by RuleText
 	mistakes Mistakes
 }
 
-// source reads one file. It refuses an empty one, also beside others: a failed generator must not cause pruning.
+// source reads one file. It refuses an empty one even if other files are given. Otherwise the empty output of a failed
+// generator would make --prune remove all that this file should have had.
 func (r *reader) source(s Source) {
 	r.name = s.Name
 	documents, bad := documentsOf(s.Text)
@@ -95,14 +96,16 @@ func (r *reader) source(s Source) {
 	}
 	if empty && len(r.mistakes) == before {
 		r.report(&yamlfile.Mistake{
-			What: "it has none of the sections " + strings.Join(sections,
-				", ") + ": `tidewire export` writes a file to begin with",
+			What: "it has none of the sections " + strings.Join(sections, ", ") +
+				": `tidewire export` writes a file to begin with",
 		})
 	}
 }
 
+// report adds a mistake of the current file. The text may quote the file, so report hides tokens in it and shortens it.
 func (r *reader) report(m *yamlfile.Mistake) {
-	r.mistakes = append(r.mistakes, m.Where(r.name)+": "+prose.Printable(fmt.Sprintf("%.400s", creds.HideTokens(m.What))))
+	text := fmt.Sprintf("%.400s", creds.HideTokens(m.What))
+	r.mistakes = append(r.mistakes, m.Where(r.name)+": "+prose.Printable(text))
 }
 
 // mistakeAt reports a mistake at the line of a node.
@@ -110,43 +113,44 @@ func (r *reader) mistakeAt(at *yaml.Node, format string, args ...any) {
 	r.report(&yamlfile.Mistake{Line: at.Line, What: fmt.Sprintf(format, args...)})
 }
 
-// eachPair calls visit for each key of a mapping. normal normalizes a key. what and form are for messages.
+// eachPair calls visit for each key of a mapping, after normalize has changed its spelling. It reports duplicate keys.
+// In messages, [what] names the mapping, and [example] shows a valid line of it.
+//
 // A merge key (<<) adds the keys that the mapping lacks; of several merged mappings, the first wins.
 func (r *reader) eachPair(
-	n *yaml.Node, what, form string, normal func(string) string, visit func(key string, pair yamlfile.Pair),
+	n *yaml.Node, what, example string, normalize func(string) string, visit func(key string, pair yamlfile.Pair),
 ) {
 	all, ok := yamlfile.Pairs(n)
 	if !ok && !yamlfile.IsNull(n) {
-		r.mistakeAt(n, "%s is %s, but must have lines such as %s", what, yamlfile.Describe(n), form)
+		r.mistakeAt(n, "%s is %s, but must have lines such as %s", what, yamlfile.Describe(n), example)
 	}
-	lines := map[string]int{}
+	lines := map[string]int{} // of the keys so far
 	var merged []*yaml.Node
 	for _, pair := range all {
 		key, ok := pair.Name()
-		merges := pair.Merges()
-		if merges {
+		isMerge := pair.Merges()
+		if isMerge {
 			key = "<<"
-			ok = true
-		}
-		key = normal(key)
-		switch first, twice := lines[key]; {
-		case !ok:
+		} else if !ok {
 			r.mistakeAt(pair.Key, "a key is %s: write a word, if necessary in quotes", yamlfile.Describe(pair.Key))
-		case twice:
-			r.mistakeAt(pair.Key, "%s already has %q in line %d: keep one of them", what, key, first)
-		default:
-			lines[key] = pair.Key.Line
-			if list, ok := yamlfile.Items(pair.Value); merges && ok {
-				merged = list
-			} else if merges {
-				merged = []*yaml.Node{pair.Value}
-			} else {
-				visit(key, pair)
-			}
+			continue
+		}
+		key = normalize(key)
+		if firstLine, seen := lines[key]; seen {
+			r.mistakeAt(pair.Key, "%s already has %q in line %d: keep one of them", what, key, firstLine)
+			continue
+		}
+		lines[key] = pair.Key.Line
+		if !isMerge {
+			visit(key, pair)
+		} else if list, ok := yamlfile.Items(pair.Value); ok {
+			merged = list
+		} else {
+			merged = []*yaml.Node{pair.Value}
 		}
 	}
 	for _, m := range merged {
-		r.eachPair(m, "the value of <<", form, normal, func(key string, pair yamlfile.Pair) {
+		r.eachPair(m, "the value of <<", example, normalize, func(key string, pair yamlfile.Pair) {
 			if _, overridden := lines[key]; !overridden {
 				lines[key] = pair.Key.Line
 				visit(key, pair)
@@ -158,8 +162,8 @@ func (r *reader) eachPair(
 // eachKnownKey calls visit for each key of a mapping that is one of keys, and reports the others. A key may be
 // spelt like its flag, with a hyphen.
 func (r *reader) eachKnownKey(n *yaml.Node, what string, keys []string, visit func(key string, value *yaml.Node)) {
-	normal := func(key string) string { return strings.ReplaceAll(strings.ToLower(key), "-", "_") }
-	r.eachPair(n, what, "`"+keys[0]+": …`", normal, func(key string, pair yamlfile.Pair) {
+	normalize := func(key string) string { return strings.ReplaceAll(strings.ToLower(key), "-", "_") }
+	r.eachPair(n, what, "`"+keys[0]+": …`", normalize, func(key string, pair yamlfile.Pair) {
 		switch near := prose.Nearest(key[:min(len(key), 100)], keys); {
 		case slices.Contains(keys, key):
 			visit(key, pair.Value)
@@ -175,6 +179,8 @@ func (r *reader) eachKnownKey(n *yaml.Node, what string, keys []string, visit fu
 	})
 }
 
+// section reads one of the top-level sections. The method for each kind reports wrong settings itself, and returns an
+// error for a mistake of the thing as a whole.
 func (r *reader) section(section string, n *yaml.Node) {
 	kind := Kind(strings.TrimSuffix(section, "s"))
 	r.file.Has[kind] = true
@@ -182,20 +188,26 @@ func (r *reader) section(section string, n *yaml.Node) {
 		r.rules(n)
 		return
 	}
-	add := map[Kind]func(string, *yaml.Node) error{KindStream: r.stream, KindConsumer: r.consumers, KindQuota: r.quota}[kind]
-	r.eachPair(n, section, "`NAME:`, each with its settings below it",
-		strings.TrimSpace, func(name string, pair yamlfile.Pair) {
-			thing := Thing{Kind: kind, Name: name}
-			if first, twice := r.defined[thing]; twice {
-				r.mistakeAt(pair.Key, "%s %s is already defined at %s: define each name in one place", kind, name, first)
-				return
-			}
-			r.defined[thing] = fmt.Sprintf("%s:%d", r.name, pair.Key.Line)
-			before := len(r.mistakes)
-			if err := add(name, pair.Value); err != nil && len(r.mistakes) == before { // a wrong value can cause this error
-				r.mistakeAt(pair.Key, "%s %s: %v", kind, name, err)
-			}
-		})
+	readers := map[Kind]func(name string, n *yaml.Node) error{
+		KindStream:   r.stream,
+		KindConsumer: r.consumers,
+		KindQuota:    r.quota,
+	}
+	const example = "`NAME:`, each with its settings below it"
+	r.eachPair(n, section, example, strings.TrimSpace, func(name string, pair yamlfile.Pair) {
+		thing := Thing{Kind: kind, Name: name}
+		if first, twice := r.defined[thing]; twice {
+			r.mistakeAt(pair.Key, "%s %s is already defined at %s: define each name in one place", kind, name, first)
+			return
+		}
+		r.defined[thing] = fmt.Sprintf("%s:%d", r.name, pair.Key.Line)
+		mistakesBefore := len(r.mistakes)
+		err := readers[kind](name, pair.Value)
+		// If a setting was wrong, err may only be a consequence of that.
+		if err != nil && len(r.mistakes) == mistakesBefore {
+			r.mistakeAt(pair.Key, "%s %s: %v", kind, name, err)
+		}
+	})
 }
 
 // settings reads a mapping into fields.
@@ -233,9 +245,9 @@ func describe(n *yaml.Node) string {
 
 func (r *reader) stream(name string, n *yaml.Node) error {
 	s := Stream{&adminv1.Stream{Name: name}}
-	usual := s.Filters()
+	defaultSubjects := s.Filters()
 	r.settings(n, "stream "+name, s.fields())
-	if slices.Equal(s.Subjects, usual) {
+	if slices.Equal(s.Subjects, defaultSubjects) {
 		s.Subjects = nil
 	}
 	r.file.Streams = append(r.file.Streams, s)
@@ -261,10 +273,11 @@ func (r *reader) consumers(name string, n *yaml.Node) (err error) {
 func (r *reader) consumer(name string, n *yaml.Node) error {
 	c := Consumer{Name: name}
 	r.settings(n, "consumer "+name, c.fields())
+	hasQueueSettings := c.AckWait > 0 || c.MaxDeliveries > 0 || len(c.Backoff) > 0 || c.DeadLetter != ""
 	switch {
 	case len(c.Filters) == 0:
 		return errors.New("it has no filter: say which subjects it reads, such as `filter: orders.>`")
-	case !c.Queue && (c.AckWait > 0 || c.MaxDeliveries > 0 || len(c.Backoff) > 0 || c.DeadLetter != ""):
+	case !c.Queue && hasQueueSettings:
 		return errors.New("only a queue has ack_wait, max_deliveries, backoff and dead_letter: add `kind: queue`, " +
 			"or remove them")
 	case c.DeadLetter != "" && overlap(c.Filters, c.DeadLetter):
@@ -302,14 +315,18 @@ func (r *reader) rules(n *yaml.Node) {
 		rule, err := parseRule(text)
 		if err != nil {
 			r.mistakeAt(item, "%v", err)
-		} else if text = RuleText(rule); !r.hasRule[text] { // a rule says the same if it is there twice
-			r.hasRule[text] = true
+			continue
+		}
+		canonical := RuleText(rule)
+		if !r.hasRule[canonical] { // a repeated rule is no mistake
+			r.hasRule[canonical] = true
 			r.file.Rules = append(r.file.Rules, rule)
 		}
 	}
 }
 
-// parseRule reads the arguments of `tidewire acl`. A word may have the quotes that it needs in a shell.
+// parseRule parses a rule in the form of the arguments of `tidewire acl`, such as "allow shop publish,read orders.>". A
+// word may have the quotes that it needs in a shell.
 func parseRule(text string) (auth.Rule, error) {
 	words := strings.FieldsFunc(text, func(c rune) bool { return c == ' ' })
 	for i := range words {
@@ -335,7 +352,7 @@ func parseRule(text string) (auth.Rule, error) {
 			return r, fmt.Errorf("%.200q has the quotes of a word processor: remove them", w)
 		}
 	}
-	if err := creds.NoToken(text); err != nil { // Check does not recognise one in lower case
+	if err := creds.NoToken(text); err != nil { // Rule.Check would miss a token that was converted to lower case above
 		return r, err
 	}
 	return r.Normal(), r.Check()

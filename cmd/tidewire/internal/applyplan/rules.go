@@ -31,12 +31,12 @@ func (p *planner) rules() (steps []Step) {
 		t := Thing{Kind: KindRule, Name: RuleText(r)}
 		had[t.Name] = true
 		switch {
-		case wanted[t.Name]:
+		case wanted[t.Name]: // next has it already
 		case shutsOut(r, banned, p.now.Rules):
 			next = append(next, r)
 			p.notes = append(p.notes, fmt.Sprintf(
 				"%s stays, because it shuts out the user of an issuer: `tidewire acl rm %d` lifts that", t, r.ID))
-		case p.removes(t):
+		case p.shouldRemove(t):
 			steps = append(steps, Step{Action: Remove, Thing: t, Rule: r})
 		default:
 			next = append(next, r)
@@ -81,7 +81,8 @@ func (s *State) acceptsRules(rules []auth.Rule) bool {
 	return keepsUser && auth.Administered(rules) && (!s.OfIssuer || auth.AdministeredLocally(rules))
 }
 
-// administers reports whether these rules let the user change them. A deny may have another spelling of the user's names.
+// administers reports whether these rules let the user change them. It also checks the other spellings of the user's
+// names, because a deny may use one of them.
 func (s *State) administers(rules []auth.Rule) bool {
 	return auth.Administers(rules, s.User) && auth.Administers(rules, auth.WithSpellings(rules, s.User))
 }
@@ -99,8 +100,9 @@ func bannedNames(rules []auth.Rule) map[string]bool {
 	return banned
 }
 
-// shutsOut reports whether r is part of what shuts out a user or group of an issuer. An operator adds such a rule in an
-// emergency and not to the file, so the next apply must not remove it.
+// shutsOut reports whether r bans a user or group of a token issuer: by denying it everything, or by making it a member
+// of a banned role. Such names have a prefix with a colon. An operator adds this rule in an emergency and not to the
+// file, so the next apply must not remove it.
 func shutsOut(r auth.Rule, banned map[string]bool, rules []auth.Rule) bool {
 	bans := r.DeniesAll() || (r.Effect == auth.Member && banned[r.Role])
 	return bans && slices.ContainsFunc(auth.Holders(rules, r.Who), func(name string) bool {
@@ -122,7 +124,7 @@ func orderRules(steps []Step, old, next []auth.Rule, accepted func([]auth.Rule) 
 	rank := func(s Step) int {
 		i := slices.Index([]auth.Effect{auth.Deny, auth.Member, auth.Allow}, s.Rule.Effect)
 		if s.Action == Remove {
-			return 3 + (i+2)%3
+			return 3 + (i+2)%3 // member: 3, allow: 4, deny: 5
 		}
 		return i
 	}
@@ -130,7 +132,7 @@ func orderRules(steps []Step, old, next []auth.Rule, accepted func([]auth.Rule) 
 	t := &transition{old: old, next: next, both: slices.Concat(old, next), ends: map[string][2]grants{}}
 	rules := old
 	for len(steps) > 0 {
-		best := -1
+		best := -1 // the first step that changes no permission, or else the first that only narrows some
 		for i := range steps {
 			after := steps[i].applyTo(rules)
 			if len(after) > auth.MaxRules || !accepted(after) {

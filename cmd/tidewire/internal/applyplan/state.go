@@ -23,7 +23,9 @@ type State struct {
 
 	User string // the principal of the user; empty if it is not known, or if the node does not use the rules
 
-	OfIssuer bool           // the user has signed in with a JWT, and must leave an administrator who needs no issuer
+	// OfIssuer says that the user has signed in with a JWT. The plan must then keep an administrator that can sign in
+	// without an issuer.
+	OfIssuer bool
 	Keep     map[Thing]bool // what Make must not remove, because the user lacks the permission
 }
 
@@ -116,8 +118,8 @@ func (now *State) exported() *exportedStreams {
 	return all
 }
 
-// InCatalog reports whether the catalog defines a consumer. Otherwise each partition has a copy: before format 21, and
-// for NATS and Kafka clients.
+// InCatalog reports whether the catalog defines a consumer. Otherwise each partition has its own copy of the settings,
+// as for the consumers of NATS and Kafka clients.
 func InCatalog(c *adminv1.Consumer) bool { return c.Id != 0 }
 
 func hasNoStream(c *adminv1.Consumer) bool { return len(c.Streams) == 0 && c.UnknownPartitions == 0 }
@@ -141,7 +143,7 @@ func foreignConsumer(c *adminv1.Consumer, exported *exportedStreams) string {
 		return "no exported stream captures its filter"
 	case c.Kafka:
 		return "it is a Kafka group"
-	case !InCatalog(c) && len(c.Filters) > 1 && exported.mayBeKafka(c): // an older node does not say so
+	case !InCatalog(c) && len(c.Filters) > 1 && exported.mayBeKafka(c):
 		return "its filters repeat the subjects of a stream, as those of a Kafka group do"
 	case len(exported.streamsOfNamesakes(c)) > 0:
 		return fmt.Sprintf("its filters reach a stream of another consumer with its name; "+

@@ -161,7 +161,7 @@ func (cn *Connection) setCluster(cluster string) {
 		return
 	}
 	switch e, err := cn.entry(); {
-	case err != nil || e == nil || !e.Protected || e.Cluster == cn.Cluster:
+	case err != nil || e == nil || !e.Protected || e.Cluster == cn.Cluster: // nothing to do
 	case e.Cluster == "":
 		cn.App.rememberCluster(e, cn.Cluster)
 	default:
@@ -301,13 +301,14 @@ func (cn *Connection) connectOnce(ctx context.Context, opts ...client.Option) (*
 	ctx, giveUp := context.WithCancelCause(ctx)
 	defer giveUp(nil)
 	if addresses := HostPorts(cn.Address()); len(addresses) == 1 {
-		defer time.AfterFunc(silentAfter, func() {
-			if said := cn.Proof.foreignHTTPStatus(addresses[0], silentAfter); said != "" {
-				giveUp(notANode(said))
+		probe := time.AfterFunc(silentAfter, func() {
+			if statusLine := cn.Proof.foreignHTTPStatus(addresses[0], silentAfter); statusLine != "" {
+				giveUp(notANode(statusLine))
 			}
-		}).Stop()
+		})
+		defer probe.Stop()
 	}
-	lost := time.Time{}
+	lostAt := time.Time{}
 	opts = append([]client.Option{
 		client.WithName(cmp.Or(cn.App.agent, "tidewire")),
 		client.WithZone(zone),
@@ -316,11 +317,11 @@ func (cn *Connection) connectOnce(ctx context.Context, opts ...client.Option) (*
 		client.WithStateFunc(func(s client.State, err error) {
 			switch s {
 			case client.Disconnected:
-				lost = time.Now()
+				lostAt = time.Now()
 				why := prose.Unprefixed(errors.New(Reason(err)), Reason(client.ErrDisconnected))
 				fmt.Fprintf(cn.App.Err, "connection lost (%s); trying again\n", why)
 			case client.Reconnected:
-				fmt.Fprintf(cn.App.Err, "connected again after %s\n", prose.Span(time.Since(lost)))
+				fmt.Fprintf(cn.App.Err, "connected again after %s\n", prose.Span(time.Since(lostAt)))
 			}
 		}),
 	}, append(cn.Proof.Options(), opts...)...)
@@ -373,9 +374,10 @@ func (cn *Connection) notConnected(err error) error {
 		p.Todo = adviseProof(cn.Side)
 	case errors.Is(err, client.ErrAuth) && !cn.Proof.HasToken() && (cn.Proof.Certs == nil || cn.Proof.Certs.Leaf() == nil):
 		p.Todo = fmt.Sprintf("run `tidewire login`, or give --%stoken-file FILE or a client certificate", cn.Side)
-	case errors.Is(err, client.ErrUntrusted):
+	case errors.Is(err, client.ErrUntrusted): // err says enough
 	case errors.Is(err, client.ErrNoTLS):
-		if (*Proof)(nil).Health(context.Background(), address, timeout).Err == nil {
+		var plaintext *Proof // nil means no TLS
+		if plaintext.Health(context.Background(), address, timeout).Err == nil {
 			p.Err = errNoTLS
 			p.Todo = "give the address of a node with TLS, or leave out the certificates or token, which come from " +
 				cn.Proof.origin
@@ -384,7 +386,7 @@ func (cn *Connection) notConnected(err error) error {
 			p.Err = notANode(probeFirstLine(address, timeout))
 		}
 	case otherProtocol(err) && !allRefuse(HostPorts(cn.Address()), timeout):
-		// A node that is killed resets its connections too.
+		// allRefuse rules out a node that was just killed, which resets its connections too.
 		p.ID = explain.NotTidewire
 		p.Err = notANode(probeFirstLine(address, timeout)) // replaces err, whose code would mislead
 		if cn.Proof == nil && speaksTLS(address, timeout) {
@@ -397,9 +399,9 @@ func (cn *Connection) notConnected(err error) error {
 				"A command that needs both takes both, with a comma between them"
 		}
 	case errors.Is(err, context.DeadlineExceeded):
-		if said := cn.Proof.foreignHTTPStatus(address, timeout); said != "" {
+		if statusLine := cn.Proof.foreignHTTPStatus(address, timeout); statusLine != "" {
 			p.ID = explain.NotTidewire
-			p.Err = notANode(said)
+			p.Err = notANode(statusLine)
 		}
 	}
 	return p
@@ -431,10 +433,11 @@ func allRefuse(addresses []string, timeout time.Duration) bool {
 // a server never answers the native handshake, because it waits for the end of a request line. A node speaks HTTP
 // too, so its health report tells the two apart.
 func (p *Proof) foreignHTTPStatus(address string, timeout time.Duration) string {
-	said := probeFirstLine(address, timeout)
-	if strings.HasPrefix(said, "HTTP/") && !strings.Contains(said, " 421 ") &&
-		errors.Is(p.Health(context.Background(), address, timeout).Err, errNoHealth) {
-		return said
+	statusLine := probeFirstLine(address, timeout)
+	isHTTP := strings.HasPrefix(statusLine, "HTTP/")
+	misdirected := strings.Contains(statusLine, " 421 ") // a node answers so if it refuses the host name
+	if isHTTP && !misdirected && errors.Is(p.Health(context.Background(), address, timeout).Err, errNoHealth) {
+		return statusLine
 	}
 	return ""
 }
@@ -445,11 +448,11 @@ var errAdminPort = errors.New("that is a node's port for its admin API, metrics 
 // errNotANode is wrapped by the error for an address at which another kind of server answers.
 var errNotANode = errors.New("the server there is not a Tidewire node")
 
-func notANode(said string) error {
-	if said == "" {
+func notANode(firstLine string) error {
+	if firstLine == "" {
 		return errNotANode
 	}
-	return fmt.Errorf("%w: it says %q", errNotANode, said)
+	return fmt.Errorf("%w: it says %q", errNotANode, firstLine)
 }
 
 // probeFirstLine sends an HTTP request to address, and returns the first line that the server sends. It returns ""
@@ -605,8 +608,9 @@ func (cn *Connection) WatchLeaders(unreachable func() error) (stop func()) {
 			case <-time.After(cn.Timeout / 2):
 			}
 			err := unreachable()
-			if is := errors.Is(err, client.ErrAuth); is != refused { // another cause gets its own note
-				refused = is
+			nowRefused := errors.Is(err, client.ErrAuth)
+			if nowRefused != refused { // another cause gets its own note
+				refused = nowRefused
 				failures = 0
 			}
 			if err == nil {

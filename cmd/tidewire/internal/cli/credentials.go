@@ -41,7 +41,7 @@ type ProofSource struct {
 
 	ca, caOrigin string // file with the CA of the nodes
 	login        *Login // nil unless the user has signed in
-	explicit     bool   // from the flags or the environment, so a token or a client certificate goes before login
+	explicit     bool   // from the flags or the environment; then a token or client certificate overrides login
 }
 
 // Given reports whether s has certificates or a token.
@@ -62,8 +62,13 @@ type Proof struct {
 
 // EnvironmentProof returns the credentials that the environment variables name.
 func (a *App) EnvironmentProof() ProofSource {
-	s := ProofSource{Certs: a.Getenv("TIDEWIRE_CERTS"), token: a.Getenv("TIDEWIRE_TOKEN"),
-		ca: a.Getenv("TIDEWIRE_CA"), caOrigin: "TIDEWIRE_CA", explicit: true}
+	s := ProofSource{
+		Certs:    a.Getenv("TIDEWIRE_CERTS"),
+		token:    a.Getenv("TIDEWIRE_TOKEN"),
+		ca:       a.Getenv("TIDEWIRE_CA"),
+		caOrigin: "TIDEWIRE_CA",
+		explicit: true,
+	}
 	s.setOrigin("TIDEWIRE_CERTS", "TIDEWIRE_TOKEN")
 	return s
 }
@@ -98,10 +103,16 @@ func (e *ContextEntry) covers(addresses string) bool {
 	})
 }
 
-// ProofSource returns the first of these that gives certificates or a token: the flags, the context of --context, the
-// environment, and the context in use. The last one counts only for its own addresses, because its certificates belong
-// to that cluster. A login counts as part of its context. The CA comes from the first of them that has one, but not
-// from any after the one that gives the certificates.
+// ProofSource chooses the credentials for the nodes at address. It takes the first of these places that gives
+// certificates or a token:
+//
+//  1. the flags
+//  2. the context of --context
+//  3. the environment
+//  4. the selected context, but only for its own addresses, because its certificates belong to that cluster
+//
+// A login counts as part of its context. The CA comes from the first place that has one, but never from a place after
+// the one that gives the certificates.
 func (cn *Connection) ProofSource(address string) ProofSource {
 	flags := ProofSource{
 		Certs:     cn.Certs,
@@ -158,6 +169,7 @@ func (cn *Connection) Overrides() string {
 	return s.Origin
 }
 
+// overrides reports whether s takes precedence over a login. p is the result of s.openTLS.
 func (s ProofSource) overrides(p *Proof) bool {
 	hasCertificate := p.Certs != nil && p.Certs.Leaf() != nil
 	return s.explicit && (hasCertificate || s.TokenFile != "" || s.token != "")
@@ -183,7 +195,7 @@ func (s ProofSource) Open() (*Proof, error) {
 	}
 	if s.login != nil && !s.overrides(p) {
 		p.origin = "`tidewire login`"
-		p.follow(s.login.token)
+		p.useTokenSource(s.login.token)
 	} else if err := s.readToken(p); err != nil {
 		bad := badProof("the token", s.Origin, err)
 		bad.Todo = "Give one whole token and nothing else: a JWT from your issuer, " +
@@ -266,15 +278,15 @@ func (s ProofSource) readToken(p *Proof) (err error) {
 	}
 	p.first, err = bearer.Parse(text)
 	if regular {
-		p.follow(bearer.File(path))
+		p.useTokenSource(bearer.File(path))
 	} else {
 		p.tokens = bearer.Fixed(p.first)
 	}
 	return err
 }
 
-// follow makes p take its tokens from source.
-func (p *Proof) follow(source bearer.Source) {
+// useTokenSource makes p take its tokens from source.
+func (p *Proof) useTokenSource(source bearer.Source) {
 	p.source = source
 	p.tokens = bearer.New(source, nil)
 }
@@ -285,13 +297,14 @@ func (p *Proof) warnOfFailures(w io.Writer) {
 	if p == nil || p.source == nil {
 		return
 	}
-	var works, waits atomic.Bool // waits: the source fails, but the user need not sign in
+	var succeeded atomic.Bool    // the last call has returned a token
+	var failedForNow atomic.Bool // the last call has failed, but the login has not ended
 	source := p.source
-	p.follow(func(ctx context.Context) (string, error) {
+	p.useTokenSource(func(ctx context.Context) (string, error) {
 		text, err := source(ctx)
 		login, _ := errors.AsType[loginError](err)
-		beginsToFail := works.Swap(err == nil) && err != nil
-		nowNeedsSignIn := waits.Swap(err != nil && !login.ended) && login.ended
+		beginsToFail := succeeded.Swap(err == nil) && err != nil
+		nowNeedsSignIn := failedForNow.Swap(err != nil && !login.ended) && login.ended
 		if (beginsToFail || nowNeedsSignIn) && ctx.Err() == nil {
 			fmt.Fprintln(w, "warning: there is no new token:", err)
 		}
@@ -349,9 +362,9 @@ func (p *Proof) Options() (out []client.Option) {
 
 // TLS returns the configuration for a connection to address. protocol is the name for ALPN.
 func (p *Proof) TLS(address, protocol string) *tls.Config {
-	host, _, _ := net.SplitHostPort(address) // HostPorts joined it
+	host, _, _ := net.SplitHostPort(address) // it cannot fail for a result of HostPorts
 	if p.ca != nil {
-		_ = p.ca.Refresh() // the CAs from before stay in use
+		_ = p.ca.Refresh() // after an error, the CAs that were loaded before stay in use
 	}
 	return p.first.ClientConfig(host, protocol, p.ca, p.Certs)
 }
@@ -385,7 +398,7 @@ func (p *Proof) DialAdmin(address string, more ...grpc.DialOption) (*grpc.Client
 
 // Get returns the text at a path of a node, and the answer, whose body is closed.
 func (p *Proof) Get(ctx context.Context, address, path string) (string, *http.Response, error) {
-	transport := &http.Transport{DisableKeepAlives: true} // and no proxy: a node is asked as a client reaches it
+	transport := &http.Transport{DisableKeepAlives: true} // without a proxy, since native clients use none either
 	transport.DialContext = func(ctx context.Context, _, address string) (net.Conn, error) {
 		conn, err := localname.Dial(ctx, address)
 		if err != nil {
@@ -408,7 +421,7 @@ func (p *Proof) Get(ctx context.Context, address, path string) (string, *http.Re
 	}
 	answer, err := transport.RoundTrip(r)
 	if err == nil && answer.StatusCode == http.StatusMisdirectedRequest && answer.Header.Get("Tidewire-Admin") == "" {
-		// The node does not know the name in address. That check is against browsers, and every node knows localhost.
+		// The node refuses host names that it does not know, to protect it from browsers. Every node accepts localhost.
 		_ = answer.Body.Close()
 		r.Host = "localhost"
 		answer, err = transport.RoundTrip(r)

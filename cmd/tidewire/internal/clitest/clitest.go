@@ -40,7 +40,7 @@ var update = flag.Bool("update", false, "write the golden files anew")
 
 // Main runs the tests without DNS and without the settings of the user, and fails if a goroutine outlives them.
 func Main(m *testing.M) {
-	KnowNoNames()
+	DisableDNS()
 	testenv.Clear()
 	debug.SetGCPercent(400) // as in a real node
 	// gnet's package has a pool of goroutines that lasts as long as the process.

@@ -7,9 +7,9 @@ import (
 	"net"
 )
 
-// KnowNoNames replaces the DNS resolver of this process with one that answers every query with "no such name". Names in
+// DisableDNS replaces the DNS resolver of this process with one that answers every query with "no such name". Names in
 // /etc/hosts still resolve.
-func KnowNoNames() {
+func DisableDNS() {
 	net.DefaultResolver = &net.Resolver{
 		PreferGo: true,
 		Dial: func(context.Context, string, string) (net.Conn, error) {

@@ -31,8 +31,11 @@ If the node is down permanently, its replicas are copied from the other nodes th
 
 NODE is the number or the address of a node, as tidewire cluster status shows them. The host name
 of an address is enough.`,
-		Example: "  tidewire cluster remove 5 --dry-run\n  tidewire cluster remove 5\n  tidewire cluster remove tidewire-4     # a pod in Kubernetes\n  tidewire cluster remove 5 --cancel",
-		Args:    cobra.ExactArgs(1),
+		Example: "  tidewire cluster remove 5 --dry-run\n" +
+			"  tidewire cluster remove 5\n" +
+			"  tidewire cluster remove tidewire-4     # a pod in Kubernetes\n" +
+			"  tidewire cluster remove 5 --cancel",
+		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			id, err := resolveNode(r.cn, c, args[0])
 			switch {
@@ -90,34 +93,34 @@ lost, use tidewire server --replace instead.`,
 	return c
 }
 
-// removalOf describes the removal of node id. If with is not 0, that node takes its replicas.
-func removalOf(id, with uint64) *reshape {
-	again := fmt.Sprintf("tidewire cluster remove %d", id)
-	var answer *adminv1.RemoveNodeResponse
+// removalOf describes the removal of node id. If successor is not 0, that node takes its replicas.
+func removalOf(id, successor uint64) *reshape {
+	command := fmt.Sprintf("tidewire cluster remove %d", id)
+	var answer *adminv1.RemoveNodeResponse // set by ask, for plan
 	change := &reshape{
 		Verb:   "moving",
 		Moves:  &adminv1.ListMovesRequest{From: id},
-		Again:  again,
-		Stop:   again + " --cancel",
+		Again:  command,
+		Stop:   command + " --cancel",
 		Done:   func(now *adminv1.Cluster, _ *moves.WorkJSON) bool { return findMember(now, id) == nil },
 		failed: fmt.Sprintf("node %d was not removed", id),
 		node:   id,
 		ask: func(ctx context.Context, s adminv1.ClusterServiceClient, check bool) (*adminv1.Work, error) {
-			got, err := s.RemoveNode(ctx, &adminv1.RemoveNodeRequest{Node: id, Successor: with, ValidateOnly: check})
+			got, err := s.RemoveNode(ctx, &adminv1.RemoveNodeRequest{Node: id, Successor: successor, ValidateOnly: check})
 			answer = got
 			return got.GetWork(), err
 		},
 		plan: func(now *adminv1.Cluster, w *moves.WorkJSON) string {
 			to := "other nodes"
-			if with != 0 {
-				to = fmt.Sprintf("node %d", with)
+			if successor != 0 {
+				to = fmt.Sprintf("node %d", successor)
 			}
 			if findMember(now, id) == nil {
 				return fmt.Sprintf("node %d is no longer in the cluster", id)
 			}
 			s := fmt.Sprintf("node %d passes %s to %s, and then leaves the cluster", id, w.Copies(), to)
-			if with != 0 && w.Replicas > 0 {
-				s += fmt.Sprintf("\nIf node %d already has a replica of a partition, another node takes this one.", with)
+			if successor != 0 && w.Replicas > 0 {
+				s += fmt.Sprintf("\nIf node %d already has a replica of a partition, another node takes this one.", successor)
 			}
 			switch {
 			case answer.GetRevokesCertificate():
@@ -127,7 +130,7 @@ func removalOf(id, with uint64) *reshape {
 			}
 			return s
 		},
-		question: func(now *adminv1.Cluster) (string, bool) {
+		question: func(now *adminv1.Cluster) (text string, harmless bool) {
 			question := fmt.Sprintf("Remove node %d from the cluster?", id)
 			stay := 0
 			for _, n := range now.Nodes {
@@ -147,8 +150,8 @@ func removalOf(id, with uint64) *reshape {
 			return fmt.Sprintf("node %d has left the cluster; you can delete its data directory", id)
 		},
 	}
-	if with != 0 {
-		change.Again = fmt.Sprintf("tidewire cluster replace %d --with %d", id, with)
+	if successor != 0 {
+		change.Again = fmt.Sprintf("tidewire cluster replace %d --with %d", id, successor)
 	}
 	return change
 }

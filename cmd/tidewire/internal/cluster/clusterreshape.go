@@ -93,7 +93,7 @@ func (r *reshaping) run(c *cobra.Command, change *reshape) error {
 		return err
 	}
 	if r.noWait {
-		return r.v.Print(out, func() { fmt.Fprintln(a.Out, change.GoesOn()) })
+		return r.v.Print(out, func() { fmt.Fprintln(a.Out, change.HowToFollow()) })
 	}
 	now, err := moves.Follow(c.Context(), cn, &change.Change)
 	if err != nil {

@@ -30,18 +30,18 @@ func showForecast(a *cli.App, r *adminv1.GetClusterForecastResponse, assumed []*
 		return n.Forecast.Disk == nil || len(n.Forecast.Stored.GetMean()) == 0
 	})
 	t := forecastText{GetClusterForecastResponse: r, now: now, known: known}
-	gap := ""
+	separator := ""
 	paragraph := func(lines []string) {
 		if len(lines) > 0 {
-			fmt.Fprintln(a.Out, gap+strings.Join(lines, "\n"))
-			gap = "\n"
+			fmt.Fprintln(a.Out, separator+strings.Join(lines, "\n"))
+			separator = "\n"
 		}
 	}
 	table := func(rows [][]string) {
 		if len(rows) > 1 {
-			fmt.Fprint(a.Out, gap)
+			fmt.Fprint(a.Out, separator)
 			a.Headed(rows)
-			gap = "\n"
+			separator = "\n"
 		}
 	}
 	if _, clause := ifTexts(assumed); clause != "" {
@@ -57,7 +57,8 @@ func showForecast(a *cli.App, r *adminv1.GetClusterForecastResponse, assumed []*
 	paragraph(t.plots())
 	table(t.consumers())
 	notes := t.notes()
-	if len(assumed) == 0 && !slices.ContainsFunc(t.known, byPresentRate) { // a few minutes are no reason to move replicas
+	// Advise a rebalance only on the basis of history: the traffic of a few minutes is no reason to move replicas.
+	if len(assumed) == 0 && !slices.ContainsFunc(t.known, byPresentRate) {
 		notes = append(notes, unevenLoadNotes(t.known)...)
 	}
 	paragraph(notes)
@@ -67,7 +68,7 @@ func showForecast(a *cli.App, r *adminv1.GetClusterForecastResponse, assumed []*
 // aWeek is how far a forecast looks ahead, unless it says something else.
 const aWeek = 7 * 24 * time.Hour
 
-// within is how far the forecast of the disks looks ahead.
+// within returns a phrase for how far the forecast of the disks looks ahead, such as "within a week".
 func (t *forecastText) within() string {
 	if t.Horizon.AsDuration() == aWeek {
 		return "within a week"
@@ -75,7 +76,7 @@ func (t *forecastText) within() string {
 	return fmt.Sprintf("within %d days", horizonDays(t.GetClusterForecastResponse))
 }
 
-// when says how far away a time is, to the minute in the next hours. within says what a missing time means.
+// when says how far away a time is, such as "in 2h30m". For nil, it returns "not " and the phrase [within].
 func (t *forecastText) when(at *timestamppb.Timestamp, within string) string {
 	switch d := at.AsTime().Sub(t.now); {
 	case at == nil:
@@ -194,21 +195,24 @@ func (t *forecastText) peak() string {
 		n.Forecast.Node, byteRate(n.Peak.Rate), byteRate(n.Peak.High), byteRate(n.Peak.Proven))
 }
 
+// byPresentRate reports whether a node's forecast only extends the traffic of the last minutes.
 func byPresentRate(n *adminv1.NodeOutlook) bool {
 	return n.Forecast.Stored.GetBasis() == adminv1.ForecastBasis_FORECAST_BASIS_PRESENT_RATE
 }
 
 func byteRate(rate float64) string { return prose.Size(uint64(rate)) + "/s" }
 
+// nodes returns the table with a row for each node. PROVEN is the highest rate that a node has stored without trouble,
+// and ERROR is how far its earlier forecasts were off.
 func (t *forecastText) nodes() [][]string {
 	rows := [][]string{{"NODE", "DISK FULL", "BETWEEN", "FILLED BY", "PEAK", "AT", "PROVEN", "BASIS", "ERROR"}}
 	for _, n := range t.known {
 		d := n.Forecast.Disk
 		s := n.Forecast.Stored
 		node := strconv.FormatUint(n.Forecast.Node, 10)
-		at := "-"
+		peakTime := "-"
 		proven := "-"
-		off := "-"
+		errorText := "-"
 		if n.Added {
 			node += " (new)"
 		} else if n.Peak != nil {
@@ -216,22 +220,24 @@ func (t *forecastText) nodes() [][]string {
 		}
 		peak := slices.Max(s.Mean)
 		if peak > slices.Min(s.Mean) {
-			at = s.StartTime.AsTime().Add(time.Duration(slices.Index(s.Mean,
-				peak)) * 30 * time.Minute).Local().Format("15:04")
+			untilPeak := time.Duration(slices.Index(s.Mean, peak)) * 30 * time.Minute // Mean has a value per half hour
+			peakTime = s.StartTime.AsTime().Add(untilPeak).Local().Format("15:04")
 		}
 		if s.Compared > 0 {
-			off = fmt.Sprintf("%.0f%%", 100*s.Error)
+			errorText = fmt.Sprintf("%.0f%%", 100*s.Error)
 		}
 		basis := basisText(s.Basis)
-		filler := ""
+		filledBy := ""
 		if d.FullTime != nil || d.EarlyTime != nil {
-			filler = d.Stream
+			filledBy = d.Stream
 		}
 		if !s.Sure && !n.Added && !byPresentRate(n) {
 			basis += ", not sure yet"
 		}
-		rows = append(rows, []string{node, t.when(d.FullTime, t.within()), prose.OrDash(t.between(d.EarlyTime,
-			d.LateTime)), prose.OrDash(filler), byteRate(peak), at, proven, basis, off})
+		full := t.when(d.FullTime, t.within())
+		between := prose.OrDash(t.between(d.EarlyTime, d.LateTime))
+		rows = append(rows, []string{node, full, between, prose.OrDash(filledBy), byteRate(peak),
+			peakTime, proven, basis, errorText})
 	}
 	return rows
 }
@@ -267,12 +273,14 @@ func (t *forecastText) consumers() [][]string {
 		in := slices.Compact(slices.Sorted(slices.Values(streams[name])))
 		c := all.Of(name, in...)
 		caughtUp := t.when(c.CaughtUpTime, within)
-		if d := c.CaughtUpTime.AsTime().Sub(t.now); c.CaughtUpTime != nil && d >= time.Second && d < time.Hour {
-			caughtUp = "in " + prose.Roughly(d) // as why says it
+		d := c.CaughtUpTime.AsTime().Sub(t.now)
+		if c.CaughtUpTime != nil && d >= time.Second && d < time.Hour {
+			caughtUp = "in " + prose.Roughly(d) // as precisely as `tidewire why` says it
 		}
-		rows = append(rows, []string{name, prose.SomeNames(in), prose.AtMost(c.LeftAtMost, prose.Count(c.LeftRecords)),
-			prose.Rate(c.Speed),
-			caughtUp, t.when(c.LosesTime, within), prose.OrDash(t.between(c.EarlyTime, c.LateTime))})
+		lag := prose.AtMost(c.LeftAtMost, prose.Count(c.LeftRecords))
+		losesRecords := t.when(c.LosesTime, within)
+		between := prose.OrDash(t.between(c.EarlyTime, c.LateTime))
+		rows = append(rows, []string{name, prose.SomeNames(in), lag, prose.Rate(c.Speed), caughtUp, losesRecords, between})
 	}
 	return rows
 }
@@ -296,6 +304,7 @@ func (t *forecastText) notes() (lines []string) {
 	return lines
 }
 
+// fixes lists the changes that would keep the disks from filling.
 func (t *forecastText) fixes() (lines []string) {
 	for _, fix := range t.Fixes {
 		if lines == nil {
@@ -318,28 +327,28 @@ func joinWithAnd(parts []string) string {
 // unevenLoadNotes names the node that will store much more than the others, and among three or more nodes the one that
 // will store much less.
 func unevenLoadNotes(all []*adminv1.NodeOutlook) (notes []string) {
-	day := make(map[uint64]float64)
+	dailyLoad := make(map[uint64]float64)
 	total := 0.0
 	for _, n := range all {
 		for _, v := range n.Forecast.Stored.GetMean() {
-			day[n.Forecast.Node] += v
+			dailyLoad[n.Forecast.Node] += v
 			total += v
 		}
 	}
-	if len(day) < 2 || total == 0 {
+	if len(dailyLoad) < 2 || total == 0 {
 		return nil
 	}
-	for _, node := range slices.Sorted(maps.Keys(day)) {
-		others := (total - day[node]) / float64(len(day)-1)
-		switch part := day[node] / max(others, 1); {
-		case part > 1.5:
+	for _, node := range slices.Sorted(maps.Keys(dailyLoad)) {
+		others := (total - dailyLoad[node]) / float64(len(dailyLoad)-1)
+		switch ratio := dailyLoad[node] / max(others, 1); {
+		case ratio > 1.5:
 			notes = append(notes, fmt.Sprintf(
 				"Node %d will store %.1f times as much as the other nodes on average. To spread the work: tidewire cluster rebalance",
-				node, part))
-		case part < 1/1.5 && len(day) > 2:
+				node, ratio))
+		case ratio < 1/1.5 && len(dailyLoad) > 2:
 			notes = append(notes, fmt.Sprintf(
 				"Node %d will store only %.0f%% of what the other nodes do on average. To spread the work: tidewire cluster rebalance",
-				node, 100*part))
+				node, 100*ratio))
 		}
 	}
 	return notes

@@ -31,12 +31,12 @@ const topKeys = `  1 2 3, tab     streams, consumers, nodes; also :streams, :con
 
 // topScreen is the screen of top (tea.Model).
 type topScreen struct {
-	// These ask the cluster, on other goroutines.
+	// These ask the cluster, on other goroutines: fetch for the tables, and examine for the report of `tidewire why`.
 	fetch   func(last *clusterView) (*clusterView, error)
 	examine func(last *clusterView, about diagnose.Target) (*diagnose.Report, error)
 
 	interval time.Duration
-	flags    [][2]string // for the commands that explanations suggest
+	flags    [][2]string // names and values of flags to add to the commands that explanations suggest
 	color    bool
 
 	width, height int
@@ -55,7 +55,7 @@ type topScreen struct {
 	pageLine int             // the first of them on the screen
 
 	explained *diagnose.Target // what the page explains; nil: nothing
-	asking    bool             // examine runs
+	asking    bool             // a call of examine is running
 }
 
 // examined is the result of examine.
@@ -231,7 +231,7 @@ func (t *topScreen) open(table string) {
 	t.explained = nil
 }
 
-// explain covers the table with the report of why, which follows the updates.
+// explain covers the table with the report of `tidewire why`. Each update refreshes that report.
 func (t *topScreen) explain(about diagnose.Target) {
 	t.page = func() []string { return []string{about.String() + ": asking the nodes…"} }
 	t.pageLine = 0
@@ -261,7 +261,7 @@ func (t *topScreen) showExamined(e examined) {
 	t.page = func() []string {
 		var text strings.Builder
 		(&cli.App{Out: &text, Width: t.width}).ShowReport(e.report, false)
-		// Also commands must be shown in full.
+		// Wrap long lines, because styled would truncate them, and a suggested command must be complete.
 		return strings.Split(runewidth.Wrap(strings.TrimSpace(text.String()), max(t.width, 1)), "\n")
 	}
 }
@@ -356,6 +356,7 @@ func (t *topScreen) tableLines() []string {
 		return []string{"  there are no " + t.table}
 	}
 	room := t.bodyHeight() - 1
+	// Scroll as little as is needed to show the selected row.
 	t.scrolled = max(min(t.scrolled, at, len(rows)-room), at-room+1, 0)
 	rows = rows[t.scrolled:min(t.scrolled+room, len(rows))]
 	at -= t.scrolled

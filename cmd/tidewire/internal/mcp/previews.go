@@ -40,6 +40,8 @@ var streamLimits = []param{
 	{name: "max_publish_rate", doc: "The bytes a second that clients may publish: 10MiB, or none for no limit."},
 }
 
+// changingTools returns the tools that change the cluster. Each change takes two calls: a preview_ tool says what it
+// would do, and confirm_change makes it. The plan functions below make the previews; see planner.
 func changingTools() []*tool {
 	return []*tool{
 		{
@@ -137,14 +139,16 @@ func quotaLimits() (all []param) {
 
 func planQuota(ctx context.Context, cn *cli.Connection, in arguments) (*preview, error) {
 	who := in.text("who")
-	if err := (&auth.Quota{Who: who, Limits: auth.Amounts{1}}).Check(); err != nil {
+	anyQuota := auth.Quota{Who: who, Limits: auth.Amounts{1}} // only to validate the name
+	if err := anyQuota.Check(); err != nil {
 		return nil, badArguments("%w", err)
 	}
 	var got *adminv1.ListQuotasResponse
 	err := cn.AdminCall(ctx, explain.AccessRequest, unchanged,
 		func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 			// A user who may not list the ACLs does not see the quotas of others, so the preview would wrongly show none.
-			if _, err = adminv1.NewAccessServiceClient(conn).ListRules(ctx, new(adminv1.ListRulesRequest)); err == nil {
+			_, err = adminv1.NewAccessServiceClient(conn).ListRules(ctx, new(adminv1.ListRulesRequest))
+			if err == nil {
 				got, err = adminv1.NewQuotaServiceClient(conn).ListQuotas(ctx, &adminv1.ListQuotasRequest{Who: who})
 			}
 			return err
@@ -157,7 +161,8 @@ func planQuota(ctx context.Context, cn *cli.Connection, in arguments) (*preview,
 		l := auth.Limit(i)
 		after := before
 		if name := l.String(); in.has(name) {
-			if after, err = applyplan.ParseLimit(l, in.text(name)); err != nil {
+			after, err = applyplan.ParseLimit(l, in.text(name))
+			if err != nil {
 				return nil, badArguments("%s: %w", name, err)
 			}
 			p.line.flags = append(p.line.flags, flag(name, applyplan.LimitText(l, after)))
@@ -382,8 +387,8 @@ func planDrain(ctx context.Context, s adminv1.ClusterServiceClient, id uint64, d
 		}
 		p.line.command = "cluster drain"
 		p.line.flags = []string{"--no-wait"}
-		p.Consequences = []string{"It passes " + prose.Plural(got.Work.GetLeaderships(),
-			"leadership") + " to other nodes, and gets no new replicas until undrain."}
+		p.Consequences = []string{"It passes " + prose.Plural(got.Work.GetLeaderships(), "leadership") +
+			" to other nodes, and gets no new replicas until undrain."}
 		if len(got.OnlyHere) > 0 {
 			p.Consequences = append(p.Consequences,
 				"While it is stopped, nobody can use these streams: "+prose.SomeNames(got.OnlyHere)+".")
@@ -397,7 +402,8 @@ func planDrain(ctx context.Context, s adminv1.ClusterServiceClient, id uint64, d
 	got, err := s.GetCluster(ctx, new(adminv1.GetClusterRequest))
 	for _, n := range got.GetCluster().GetNodes() {
 		if n.Id != id {
-			if drain && n.Drained { // so the preview ends if another node is drained meanwhile
+			// confirm compares About, so the preview becomes stale if another node is drained meanwhile.
+			if drain && n.Drained {
 				p.About += fmt.Sprintf(", while node %d is drained", n.Id)
 			}
 			continue

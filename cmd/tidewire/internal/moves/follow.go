@@ -24,12 +24,12 @@ type Change struct {
 }
 
 const (
-	followAgain   = 300 * time.Millisecond // how soon the command asks again
+	pollInterval  = 300 * time.Millisecond // how soon the command asks again
 	followTimeout = time.Minute            // how long it may get no answer
 )
 
-// GoesOn says how to watch a change after the command has ended, and how to stop it.
-func (f *Change) GoesOn() string {
+// HowToFollow says how to watch a change after the command has ended, and how to stop it.
+func (f *Change) HowToFollow() string {
 	s := fmt.Sprintf("the cluster continues by itself; `%s` shows the progress", f.Again)
 	if f.Stop != "" {
 		s += fmt.Sprintf(", and `%s` stops it", f.Stop)
@@ -70,16 +70,16 @@ func Follow(ctx context.Context, cn *cli.Connection, f *Change) (*adminv1.Cluste
 				ID:   explain.NodeRequest,
 				What: "the progress cannot be shown",
 				Err:  err,
-				Todo: f.GoesOn(),
+				Todo: f.HowToFollow(),
 			}
 		default:
 			addresses = cli.Union(addresses, cn.Answering(ctx, advertised))
 			addresses = append(addresses[1:], addresses[0]) // the first node may hang
 		}
-		if !backoff.Sleep(ctx, followAgain) {
+		if !backoff.Sleep(ctx, pollInterval) {
 			bar.Stop()
 			bar = nil
-			fmt.Fprintln(cn.App.Err, f.GoesOn())
+			fmt.Fprintln(cn.App.Err, f.HowToFollow())
 			return nil, problem.Silent(problem.ExitInterrupted)
 		}
 	}

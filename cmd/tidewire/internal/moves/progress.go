@@ -16,7 +16,7 @@ type tracker struct {
 	total int64 // units of work when the change was first seen
 
 	mu          sync.Mutex
-	first, left WorkJSON
+	first, left WorkJSON  // the work that was left at the first update, and at the last one
 	changed     time.Time // when left last changed
 	waits       string    // why there is no progress
 	samples     []sample  // of the last rateTime
@@ -31,10 +31,11 @@ type sample struct {
 // rateTime is the time over which the rate is measured.
 const rateTime = 5 * time.Second
 
-// stillTime is how long there may be no progress before the command says why. Each step takes a moment.
+// stillTime is how long there may be no progress before the command says why. Shorter pauses are normal.
 const stillTime = 1500 * time.Millisecond
 
-// units is the size of the work in one number. A replica and a leadership take some time even if there is nothing to copy.
+// units sums up the work in one number for the progress bar. Each replica, partition and leadership counts as 1 MiB,
+// because it takes some time even if there is nothing to copy.
 func (w *WorkJSON) units() int64 {
 	return int64(w.Bytes) + int64(w.Replicas+w.Partitions+w.Leaderships)<<20
 }
@@ -71,9 +72,9 @@ func (a *tracker) update(cluster *adminv1.Cluster, left WorkJSON, moves []*admin
 // whyNoProgress says what the cluster is doing while nothing is copied and no move gives a reason.
 func whyNoProgress(now *adminv1.Cluster, left *WorkJSON, moves []*adminv1.Move) string {
 	var down, leaving []uint64
-	leads := false
+	hasLeader := false
 	for _, n := range now.GetNodes() {
-		leads = leads || n.Role == "leader"
+		hasLeader = hasLeader || n.Role == "leader"
 		if !n.Reachable {
 			down = append(down, n.Id)
 		}
@@ -83,7 +84,7 @@ func whyNoProgress(now *adminv1.Cluster, left *WorkJSON, moves []*adminv1.Move) 
 	}
 	copying := slices.ContainsFunc(moves, func(m *adminv1.Move) bool { return len(m.To) > 0 })
 	switch {
-	case !leads:
+	case !hasLeader:
 		return "waiting for the nodes to elect a leader of the catalog"
 	case left.Replicas > 0 && len(moves) == 0 && len(down) > 0:
 		return fmt.Sprintf("waiting for a node that can take the next replica; these do not answer: %s", cli.NodeList(down))

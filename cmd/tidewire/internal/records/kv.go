@@ -91,19 +91,19 @@ func kvProblem(cn *cli.Connection, what string, args []string, err error) error 
 	if err == nil {
 		return nil
 	}
-	store := args[0]
+	bucket := args[0]
 	p := &problem.Error{ID: explain.KVRequest, What: what, Err: cn.Blamed(err)}
 	switch {
 	case errors.Is(err, client.ErrUnknownKey):
 		p.ID = explain.UnknownKey
 		p.What = "key " + args[1] + " has no value"
 		p.Err = nil
-		p.Todo = "`tidewire kv ls " + prose.QuoteArg(store) + "` lists the keys"
+		p.Todo = "`tidewire kv ls " + prose.QuoteArg(bucket) + "` lists the keys"
 	case errors.Is(err, client.ErrKeyChanged):
 		p.ID = explain.KeyChanged
 		p.Err = errors.New(prose.Unprefixed(err, client.ErrKeyChanged.Error()))
 	case errors.Is(err, client.ErrUnknownStream):
-		p.Todo = "create the KV bucket with `tidewire kv create " + prose.QuoteArg(store) + "`"
+		p.Todo = "create the KV bucket with `tidewire kv create " + prose.QuoteArg(bucket) + "`"
 	case errors.Is(err, client.ErrUnsupported):
 		p.Todo = "create another KV bucket with `tidewire kv create NAME`"
 	}
@@ -112,7 +112,7 @@ func kvProblem(cn *cli.Connection, what string, args []string, err error) error 
 
 func kvCreateCommand(a *cli.App) *cobra.Command {
 	cfg := client.StreamConfig{}
-	var largest cli.ByteCount
+	var maxRecordBytes cli.ByteCount
 	var v *cli.View
 	var cn *cli.Connection
 	c := &cobra.Command{
@@ -133,26 +133,26 @@ stream rm. If the bucket exists and has the same settings, the command succeeds.
 			if cfg.Partitions < 1 {
 				return cli.Usage(c, fmt.Errorf("--partitions %d is below 1", cfg.Partitions))
 			}
-			if largest > wire.MaxRecord {
-				return cli.Usage(c, fmt.Errorf("--max-record-bytes %d is above 16MiB", largest))
+			if maxRecordBytes > wire.MaxRecord {
+				return cli.Usage(c, fmt.Errorf("--max-record-bytes %d is above 16MiB", maxRecordBytes))
 			}
-			var more streamops.Settings
+			var extraSettings streamops.Settings
 			if c.Flags().Changed("max-record-bytes") {
-				more = streamops.Settings{streamsettings.Of("max_record_bytes"): uint64(largest)}
+				extraSettings = streamops.Settings{streamsettings.Of("max_record_bytes"): uint64(maxRecordBytes)}
 			}
 			cfg.Name = args[0]
 			return cn.Call(c.Context(), func(ctx context.Context, cl *client.Client) error {
-				j, st, existed, err := streamops.Create(ctx, cn, cl, &cfg, more, "KV bucket")
+				j, st, existed, err := streamops.Create(ctx, cn, cl, &cfg, extraSettings, "KV bucket")
 				if err != nil {
 					return err
 				}
 				return v.Print(j, func() {
-					there := ""
+					existedText := ""
 					if existed {
-						there = "already exists: it "
+						existedText = "already exists: it "
 					}
 					fmt.Fprintf(a.Out, "KV bucket %s %skeeps the newest %s of each key\n",
-						st.Name, there, prose.Plural(cfg.KeepLatest, "value"))
+						st.Name, existedText, prose.Plural(cfg.KeepLatest, "value"))
 				})
 			})
 		},
@@ -160,7 +160,8 @@ stream rm. If the bucket exists and has the same settings, the command succeeds.
 	cn = a.Connection(c)
 	c.Flags().IntVar(&cfg.KeepLatest, "history", 1, "keep the newest `N` values of each key, at most 64")
 	c.Flags().IntVar(&cfg.Partitions, "partitions", 1, "number of partitions, for buckets with many changes")
-	c.Flags().Var(&largest, "max-record-bytes", "the largest size of a key with its value, at most 16MiB (default 1MiB)")
+	c.Flags().Var(&maxRecordBytes, "max-record-bytes",
+		"the largest size of a key with its value, at most 16MiB (default 1MiB)")
 	v = a.View(c, streamops.StreamJSON{})
 	return c
 }
@@ -178,15 +179,16 @@ func kvGetCommand(a *cli.App) *cobra.Command {
 			"  tidewire kv get pictures cat --raw > cat.png",
 		Args: cobra.ExactArgs(2),
 		RunE: func(c *cobra.Command, args []string) error {
+			bucket, key := args[0], args[1]
 			return cn.Call(c.Context(), func(ctx context.Context, cl *client.Client) error {
-				e, err := cl.KV(args[0]).Get(ctx, args[1])
+				e, err := cl.KV(bucket).Get(ctx, key)
 				if err != nil {
-					return kvProblem(cn, "key "+args[1]+" cannot be read", args, err)
+					return kvProblem(cn, "key "+key+" cannot be read", args, err)
 				}
 				return v.Print(kvOf(&e), func() {
 					a.ExactIfPiped()
-					_, _ = a.Out.Write(e.Value)
-					if !raw { // as for all output, the command checks errors at its end
+					_, _ = a.Out.Write(e.Value) // a.Out keeps a write error, which is reported when the command ends
+					if !raw {
 						fmt.Fprintln(a.Out)
 					}
 				})
@@ -225,12 +227,13 @@ the exit code is 1, and nothing is stored.`,
   tidewire kv put users 4711 Grace --revision 17`,
 		Args: cobra.ExactArgs(3),
 		RunE: func(c *cobra.Command, args []string) error {
+			bucket, key := args[0], args[1]
 			conditional := c.Flags().Changed("revision")
 			if create && conditional {
 				return cli.Usage(c, errors.New("--create and --revision exclude each other"))
 			}
 			value := []byte(args[2])
-			failed := fmt.Sprintf("key %s was not changed", args[1])
+			failed := fmt.Sprintf("key %s was not changed", key)
 			if args[2] == "-" {
 				var err error
 				value, err = io.ReadAll(io.LimitReader(a.In, wire.MaxRecord+1))
@@ -240,30 +243,30 @@ the exit code is 1, and nothing is stored.`,
 			}
 			if len(value) > wire.MaxRecord {
 				return &problem.Error{
-					ID:   explain.Wire(3),
+					ID:   explain.Wire(uint16(wire.CodeTooLarge)),
 					What: failed,
 					Err:  fmt.Errorf("the value is %w", errTooLong),
-					Todo: splitIt,
+					Todo: splitAdvice,
 				}
 			}
 			cn.Timeout = link.AllowRecord(len(value), cn.Timeout)
 			return cn.Call(c.Context(), func(ctx context.Context, cl *client.Client) (err error) {
-				kv := cl.KV(args[0])
-				out := storedJSON{Key: args[1]}
+				kv := cl.KV(bucket)
+				out := storedJSON{Key: key}
 				var options []client.PutOption
 				if ttl > 0 {
 					options = append(options, client.TTL(time.Duration(ttl)))
 				}
 				switch {
 				case create:
-					out.Revision, err = kv.Create(ctx, args[1], value, options...)
+					out.Revision, err = kv.Create(ctx, key, value, options...)
 				case conditional:
-					out.Revision, err = kv.Update(ctx, args[1], value, revision, options...)
+					out.Revision, err = kv.Update(ctx, key, value, revision, options...)
 				default:
-					out.Revision, err = kv.Put(ctx, args[1], value, options...)
+					out.Revision, err = kv.Put(ctx, key, value, options...)
 				}
 				if errors.Is(err, client.ErrUnknownOutcome) {
-					failed = fmt.Sprintf("key %s may or may not have the new value", args[1])
+					failed = fmt.Sprintf("key %s may or may not have the new value", key)
 				}
 				if err != nil {
 					return kvProblem(cn, failed, args, err)
@@ -292,13 +295,14 @@ values stay in its history for a day.`,
 		Example: "  tidewire kv rm users 4711",
 		Args:    cobra.ExactArgs(2),
 		RunE: func(c *cobra.Command, args []string) error {
+			bucket, key := args[0], args[1]
 			return cn.Call(c.Context(), func(ctx context.Context, cl *client.Client) error {
-				kv := cl.KV(args[0])
-				_, err := kv.Get(ctx, args[1])
+				kv := cl.KV(bucket)
+				_, err := kv.Get(ctx, key)
 				if err == nil {
-					err = kv.Delete(ctx, args[1])
+					err = kv.Delete(ctx, key)
 				}
-				failed := "key " + args[1] + " was not deleted"
+				failed := "key " + key + " was not deleted"
 				if errors.Is(err, client.ErrUnknownOutcome) {
 					failed += cli.Unsure
 				}
@@ -371,13 +375,14 @@ func kvHistoryCommand(a *cli.App) *cobra.Command {
 		Example: "  tidewire kv history users 4711",
 		Args:    cobra.ExactArgs(2),
 		RunE: func(c *cobra.Command, args []string) error {
+			bucket, key := args[0], args[1]
 			return cn.Call(c.Context(), func(ctx context.Context, cl *client.Client) error {
-				all, err := cl.KV(args[0]).History(ctx, args[1])
+				all, err := cl.KV(bucket).History(ctx, key)
 				if err == nil && len(all) == 0 {
 					err = client.ErrUnknownKey
 				}
 				if err != nil {
-					return kvProblem(cn, "key "+args[1]+" cannot be read", args, err)
+					return kvProblem(cn, "key "+key+" cannot be read", args, err)
 				}
 				out := []kvJSON{}
 				rows := [][]string{{"REVISION", "TIME", "VALUE"}}
@@ -397,7 +402,7 @@ func kvHistoryCommand(a *cli.App) *cobra.Command {
 }
 
 func kvWatchCommand(a *cli.App) *cobra.Command {
-	var changes uint64
+	var count uint64
 	var v *cli.View
 	var cn *cli.Connection
 	c := &cobra.Command{
@@ -408,7 +413,7 @@ print only these.`,
 		Example: "  tidewire kv watch users\n  tidewire kv watch users 4711\n  tidewire kv watch users --json | jq .key",
 		Args:    cobra.MinimumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			if c.Flags().Changed("count") && changes == 0 {
+			if c.Flags().Changed("count") && count == 0 {
 				return cli.Usage(c, errors.New("--count 0 would print nothing"))
 			}
 			ctx, stop := cli.Interruptible(c.Context())
@@ -419,10 +424,11 @@ print only these.`,
 			}
 			defer cl.Close()
 			a.ExactIfPiped()
-			lines := json.NewEncoder(a.Out)
-			lines.SetEscapeHTML(false)
-			defer cn.WatchLeaders(cl.Unreachable)()
-			left := changes
+			encoder := json.NewEncoder(a.Out)
+			encoder.SetEscapeHTML(false)
+			stopWatching := cn.WatchLeaders(cl.Unreachable)
+			defer stopWatching()
+			printed := uint64(0)
 			for e, err := range cl.KV(args[0]).Watch(ctx, args[1:]...) {
 				if ctx.Err() != nil {
 					break
@@ -432,19 +438,22 @@ print only these.`,
 				}
 				switch {
 				case v.Is(cli.FormatJSON):
-					err = lines.Encode(kvOf(&e))
+					err = encoder.Encode(kvOf(&e))
 				case v.Wide():
 					_, err = fmt.Fprintf(a.Out, "%s  %d  %s  %s\n",
 						e.Time.UTC().Format(cli.TimeLayout), e.Revision, e.Key, valueText(&e))
 				default:
 					_, err = fmt.Fprintf(a.Out, "%s  %s\n", e.Key, valueText(&e))
 				}
-				left--
-				if err != nil || left == 0 {
-					return nil // run reports a failed write
+				if err != nil {
+					return nil // a.Out keeps the write error, which is reported when the command ends
+				}
+				printed++
+				if printed == count { // without --count, count is 0
+					return nil
 				}
 			}
-			if changes > 0 {
+			if count > 0 { // interrupted before --count was reached
 				return problem.Silent(problem.ExitInterrupted)
 			}
 			return nil
@@ -452,7 +461,7 @@ print only these.`,
 	}
 	cn = a.ReadingConnection(c)
 	cn.CompleteStreams(c)
-	c.Flags().Uint64Var(&changes, "count", 0, "end after `N` lines")
+	c.Flags().Uint64Var(&count, "count", 0, "end after `N` lines")
 	v = a.View(c, kvJSON{}, cli.FormatText, cli.FormatWide, cli.FormatJSON)
 	return c
 }

@@ -71,28 +71,28 @@ const pubExample = `  tidewire pub orders.new '{"id": 7}'
 // pub has the flags and the state of `tidewire pub`.
 type pub struct {
 	*cli.Connection
-	key          string
-	partition    partitionFlag
-	spread       bool
-	headers      []string
-	batchRecords int
-	batchBytes   cli.ByteCount
-	inFlight     cli.ByteCount
-	compress     bool
-	whole        bool
-	fromJSON     bool
-	events       bool
-	view         *cli.View
-	quiet        bool
-	id           string
-	ttl          cli.Age
-	delay        delay
-	offset       uint64 // --expect-offset
-	atOffset     bool   // --expect-offset was given
-	patient      bool   // --timeout was not given, so lines wait as long as a rate limit takes
+	key              string
+	partition        partitionFlag
+	spread           bool
+	headers          []string
+	batchRecords     int
+	batchBytes       cli.ByteCount
+	inFlight         cli.ByteCount
+	compress         bool
+	whole            bool
+	fromJSON         bool
+	events           bool
+	view             *cli.View
+	quiet            bool
+	id               string
+	ttl              cli.Age
+	delay            delay
+	expectedOffset   uint64
+	expectsOffset    bool // --expect-offset was given
+	waitsIfThrottled bool // --timeout was not given, so lines wait as long as a rate limit takes
 
-	subject string
-	noted   bool // note has printed its warning
+	subject string // SUBJECT, or the subject of the line that was refused
+	warned  bool   // warnOfLine has printed its warning
 }
 
 // PubCommand returns `tidewire pub`.
@@ -118,7 +118,7 @@ func PubCommand(a *cli.App) *cobra.Command {
 	f.StringVar(&v.id, "id", "", "`ID` of the record: the partition stores only the first one with it")
 	f.Var(&v.ttl, "ttl", "nobody gets the records after that time, and the node removes them: 90s, 36h, 7d")
 	f.Var(&v.delay, "delay", "work queues deliver the records after that time: 30s, 10m, 2d")
-	f.Uint64Var(&v.offset, "expect-offset", 0, "publish only if the record gets the offset `N` in its partition")
+	f.Uint64Var(&v.expectedOffset, "expect-offset", 0, "publish only if the record gets the offset `N` in its partition")
 	f.BoolVar(&v.whole, "whole", false, "publish standard input as one record, to the byte")
 	f.BoolVar(&v.fromJSON, "from-json", false, "publish the records that sub --json printed; SUBJECT may be left out")
 	f.BoolVar(&v.events, "events", false, "publish JSON Lines of plain events: each line is the value of a record")
@@ -131,36 +131,14 @@ func PubCommand(a *cli.App) *cobra.Command {
 	return c
 }
 
+// run publishes DATA or all of the input as one record, or each input line as a record.
 func (v *pub) run(c *cobra.Command, args []string) error {
 	dashAfterSubject := len(args) == 2 && args[1] == "-"
 	dashAlone := v.fromJSON && len(args) == 1 && args[0] == "-"
 	dash := dashAfterSubject || dashAlone
 	fromInput := len(args) < 2 || dash
-	switch {
-	case len(args) == 0 && !v.fromJSON:
-		return cli.Usage(c, fmt.Errorf("an argument is missing: it is called as %s; without SUBJECT, "+
-			"--from-json publishes what `tidewire sub --json` printed", c.UseLine()))
-	case len(args) == 1 && args[0] == "-" && !v.fromJSON:
-		return cli.Usage(c, errors.New("SUBJECT is missing before -"))
-	case v.events && (v.whole || v.fromJSON || !fromInput):
-		return cli.Usage(c, errors.New("--events excludes DATA, --whole and --from-json: it reads lines, "+
-			"as in --events < FILE"))
-	case v.partition.stream != "":
-		return cli.Usage(c, errors.New("the subject chooses the stream, so give --partition only a number"))
-	case v.spread && (v.key != "" || c.Flags().Changed("partition") || c.Flags().Changed("expect-offset")):
-		return cli.Usage(c, errors.New("--spread excludes --key, --partition and --expect-offset, "+
-			"which apply to one partition"))
-	case v.whole && v.fromJSON:
-		return cli.Usage(c, errors.New("--whole and --from-json exclude each other"))
-	case c.Flags().Changed("expect-offset") && fromInput && !v.whole:
-		return cli.Usage(c, errors.New("--expect-offset is for one record: give DATA, or --whole"))
-	case v.whole && !fromInput:
-		return cli.Usage(c, errors.New("DATA and --whole exclude each other: --whole reads standard input, "+
-			"as in --whole < FILE"))
-	case v.fromJSON && !fromInput:
-		return cli.Usage(c, errors.New("DATA and --from-json exclude each other: --from-json reads standard input"))
-	case fromInput && !dash && v.App.Typed:
-		return cli.Usage(c, errors.New("there is nothing to publish: give DATA, or pipe lines in (- reads the terminal)"))
+	if err := v.checkArgs(c, args, fromInput, dash); err != nil {
+		return cli.Usage(c, err)
 	}
 	if dash {
 		args = args[:len(args)-1]
@@ -170,31 +148,16 @@ func (v *pub) run(c *cobra.Command, args []string) error {
 		if err := wire.ValidSubject(v.subject); err != nil {
 			return cli.Usage(c, err)
 		}
-		if v.fromJSON && v.mayNote(v.subject) {
+		if v.fromJSON && v.shouldHintAtFile(v.subject) {
 			fmt.Fprintf(v.App.Err, "%s is the subject of all records; to publish the file of that name: "+
 				"tidewire pub --from-json < %[1]s\n", prose.QuoteArg(v.subject))
 		}
 	}
-	v.atOffset = c.Flags().Changed("expect-offset")
-	v.patient = !c.Flags().Changed("timeout")
-	m := client.Message{
-		Subject: v.subject,
-		Key:     []byte(v.key),
-		ID:      v.id,
-		TTL:     time.Duration(v.ttl),
-		Delay:   time.Duration(v.delay.Age),
-	}
-	if v.spread {
-		m.Placement = client.Spread()
-	} else if c.Flags().Changed("partition") {
-		m.Placement = client.ToPartition(v.partition.number)
-	}
-	for _, h := range v.headers {
-		name, value, ok := strings.Cut(h, "=")
-		if !ok || name == "" {
-			return cli.Usage(c, fmt.Errorf("--header %q is not NAME=VALUE", h))
-		}
-		m.Headers = append(m.Headers, client.Header{Name: name, Value: []byte(value)})
+	v.expectsOffset = c.Flags().Changed("expect-offset")
+	v.waitsIfThrottled = !c.Flags().Changed("timeout")
+	m, err := v.messageFromFlags(c)
+	if err != nil {
+		return cli.Usage(c, err)
 	}
 	opts, err := v.options(c)
 	if err != nil {
@@ -208,7 +171,7 @@ func (v *pub) run(c *cobra.Command, args []string) error {
 	}
 	defer cl.Close()
 	if fromInput && !v.whole {
-		return v.lines(ctx, cl, m)
+		return v.publishLines(ctx, cl, m)
 	}
 	if v.whole {
 		m.Value, err = v.readInput(ctx, wire.MaxRecord)
@@ -230,17 +193,73 @@ func (v *pub) run(c *cobra.Command, args []string) error {
 		}
 	} else {
 		m.Value = []byte(args[1])
-		v.noteFile(args[1])
+		v.hintAtFile(args[1])
 	}
 	if len(m.Value) > wire.MaxRecord {
 		return &problem.Error{
-			ID:   explain.Wire(3),
+			ID:   explain.Wire(uint16(wire.CodeTooLarge)),
 			What: "the record was not stored",
 			Err:  fmt.Errorf("it is %w", errTooLong),
-			Todo: splitIt,
+			Todo: splitAdvice,
 		}
 	}
-	return v.one(ctx, cl, m)
+	return v.publishOne(ctx, cl, m)
+}
+
+// checkArgs refuses arguments and flags that do not go together. fromInput says that the records come from standard
+// input, and dash that the user has asked for that with the argument "-".
+func (v *pub) checkArgs(c *cobra.Command, args []string, fromInput, dash bool) error {
+	switch {
+	case len(args) == 0 && !v.fromJSON:
+		return fmt.Errorf("an argument is missing: it is called as %s; without SUBJECT, "+
+			"--from-json publishes what `tidewire sub --json` printed", c.UseLine())
+	case len(args) == 1 && args[0] == "-" && !v.fromJSON:
+		return errors.New("SUBJECT is missing before -")
+	case v.events && (v.whole || v.fromJSON || !fromInput):
+		return errors.New("--events excludes DATA, --whole and --from-json: it reads lines, " +
+			"as in --events < FILE")
+	case v.partition.stream != "":
+		return errors.New("the subject chooses the stream, so give --partition only a number")
+	case v.spread && (v.key != "" || c.Flags().Changed("partition") || c.Flags().Changed("expect-offset")):
+		return errors.New("--spread excludes --key, --partition and --expect-offset, " +
+			"which apply to one partition")
+	case v.whole && v.fromJSON:
+		return errors.New("--whole and --from-json exclude each other")
+	case c.Flags().Changed("expect-offset") && fromInput && !v.whole:
+		return errors.New("--expect-offset is for one record: give DATA, or --whole")
+	case v.whole && !fromInput:
+		return errors.New("DATA and --whole exclude each other: --whole reads standard input, " +
+			"as in --whole < FILE")
+	case v.fromJSON && !fromInput:
+		return errors.New("DATA and --from-json exclude each other: --from-json reads standard input")
+	case fromInput && !dash && v.App.Typed:
+		return errors.New("there is nothing to publish: give DATA, or pipe lines in (- reads the terminal)")
+	}
+	return nil
+}
+
+// messageFromFlags returns a message without a value, with the fields that the command line sets for every record.
+func (v *pub) messageFromFlags(c *cobra.Command) (client.Message, error) {
+	m := client.Message{
+		Subject: v.subject,
+		Key:     []byte(v.key),
+		ID:      v.id,
+		TTL:     time.Duration(v.ttl),
+		Delay:   time.Duration(v.delay.Age),
+	}
+	if v.spread {
+		m.Placement = client.Spread()
+	} else if c.Flags().Changed("partition") {
+		m.Placement = client.ToPartition(v.partition.number)
+	}
+	for _, h := range v.headers {
+		name, value, ok := strings.Cut(h, "=")
+		if !ok || name == "" {
+			return m, fmt.Errorf("--header %q is not NAME=VALUE", h)
+		}
+		m.Headers = append(m.Headers, client.Header{Name: name, Value: []byte(value)})
+	}
+	return m, nil
 }
 
 // readInput reads all of the input, up to one byte more than limit. It returns when ctx ends, even if the read
@@ -263,45 +282,46 @@ func (v *pub) readInput(ctx context.Context, limit int) ([]byte, error) {
 	}
 }
 
-// mayNote reports whether an argument is the name of a file, and the user wants notes.
-func (v *pub) mayNote(name string) bool {
+// shouldHintAtFile reports whether an argument is the name of a file, and the user wants notes.
+func (v *pub) shouldHintAtFile(name string) bool {
 	info, err := os.Stat(name)
 	return err == nil && info.Mode().IsRegular() && !v.quiet
 }
 
-// noteFile tells a user who gave a file's name as DATA how to publish that file.
-func (v *pub) noteFile(data string) {
+// hintAtFile tells a user who gave a file's name as DATA how to publish that file.
+func (v *pub) hintAtFile(data string) {
 	name := strings.TrimPrefix(data, "@")
-	if v.mayNote(name) {
+	if v.shouldHintAtFile(name) {
 		fmt.Fprintf(v.App.Err, "the record is the text %q; the file of that name: tidewire pub %s --whole < %s\n",
 			data, prose.QuoteArg(v.subject), prose.QuoteArg(name))
 	}
 }
 
-// note warns, at most once, if the input lines will be stored differently than the user may expect.
-func (v *pub) note(number int, line []byte) {
-	said := ""
+// warnOfLine warns, at most once, if the input lines will be stored differently than the user may expect.
+func (v *pub) warnOfLine(number int, line []byte) {
+	warning := ""
 	switch {
-	case v.quiet || v.noted:
+	case v.quiet || v.warned:
 		return
 	case !utf8.Valid(line) || bytes.IndexByte(line, 0) >= 0:
-		said = "line " + prose.Count(number) +
+		warning = "line " + prose.Count(number) +
 			" is not text in UTF-8. Each line is stored as it is; --whole stores a file as one record"
-	case number > 1:
+	case number > 1: // the other checks look only at the first line
 		return
 	case bytes.IndexByte(bytes.TrimRight(line, "\r"), '\r') >= 0:
-		said = "line 1 contains a CR, but only LF ends a record; if CR ends your lines, convert them with tr '\\r' '\\n'"
+		warning = "line 1 contains a CR, but only LF ends a record; if CR ends your lines, convert them with tr '\\r' '\\n'"
 	case bytes.HasSuffix(line, []byte("\r")):
-		said = "the lines end in CR LF, and each record keeps its CR"
+		warning = "the lines end in CR LF, and each record keeps its CR"
 	case bytes.HasPrefix(line, []byte(`{"stream":`)) && recordjson.Parse(line, &client.Message{}, &client.Message{}) == nil:
-		said = "each line is stored as it is; --from-json publishes the records that `tidewire sub --json` printed"
+		warning = "each line is stored as it is; --from-json publishes the records that `tidewire sub --json` printed"
 	default:
 		return
 	}
-	v.noted = true
-	fmt.Fprintln(v.App.Err, said)
+	v.warned = true
+	fmt.Fprintln(v.App.Err, warning)
 }
 
+// options returns the options of the client for the flags about batching.
 func (v *pub) options(c *cobra.Command) ([]client.Option, error) {
 	inFlight := 4 << 20
 	if c.Flags().Changed("in-flight") {
@@ -342,8 +362,8 @@ type oneAck struct {
 	Duplicate bool    `json:"duplicate,omitempty" doc:"a record with the same id was stored there before, and this one was not stored"`
 }
 
-// one publishes one record.
-func (v *pub) one(ctx context.Context, cl *client.Client, m client.Message) error {
+// publishOne publishes one record.
+func (v *pub) publishOne(ctx context.Context, cl *client.Client, m client.Message) error {
 	ack, took, err := v.publish(ctx, cl, m)
 	if err != nil {
 		return v.publishProblem(ctx, err)
@@ -381,14 +401,20 @@ func (v *pub) publish(
 	ctx, cancel := v.Request(ctx)
 	defer cancel()
 	began := time.Now()
-	if v.atOffset {
-		ack, err = cl.PublishAt(ctx, m, v.offset)
+	if v.expectsOffset {
+		ack, err = cl.PublishAt(ctx, m, v.expectedOffset)
 		if err != nil && ctx.Err() != nil {
 			err = v.unacknowledged(ctx, err)
 		}
 		return ack, time.Since(began), err
 	}
-	if err := cl.PublishAsync(ctx, m, func(a client.Ack, e error) { ack, took, err = a, time.Since(began), e }); err != nil {
+	// The callback sets the results. It has run when Flush succeeds, or else when Close returns.
+	setResults := func(a client.Ack, e error) {
+		ack = a
+		took = time.Since(began)
+		err = e
+	}
+	if err := cl.PublishAsync(ctx, m, setResults); err != nil {
 		return ack, 0, err
 	}
 	_ = cl.Flush(ctx) // the callback gets a more precise error
@@ -417,8 +443,9 @@ func (v *pub) unacknowledged(ctx context.Context, err error) error {
 
 // publishAdvice tells the user what to do about an error of publishing.
 func (v *pub) publishAdvice(err error) string {
-	if v.subject != "" && (errors.Is(err, client.ErrUnknownStream) ||
-		errors.Is(err, client.ErrBadName) && wire.ValidSubject(v.subject) == nil) {
+	badStreamName := errors.Is(err, client.ErrBadName) && wire.ValidSubject(v.subject) == nil // see explainBadName
+	noStream := errors.Is(err, client.ErrUnknownStream) || badStreamName
+	if v.subject != "" && noStream {
 		return fmt.Sprintf("create a stream for it with `tidewire stream create NAME --subject %s`, "+
 			"or see `tidewire stream ls`; a node run with --dev creates them itself", prose.QuoteArg(v.subject))
 	}
@@ -453,7 +480,7 @@ func (v *pub) publishProblem(ctx context.Context, err error) error {
 			Code: problem.ExitInterrupted,
 		}
 		if unknown {
-			p.ID = explain.Wire(47)
+			p.ID = explain.Wire(uint16(wire.CodeUnknownOutcome))
 			p.Todo = ""
 		}
 		return p
@@ -462,16 +489,17 @@ func (v *pub) publishProblem(ctx context.Context, err error) error {
 	return &problem.Error{ID: explain.NotStored, What: what, Err: v.explainBadName(err), Todo: v.publishAdvice(err)}
 }
 
-const splitIt = "split it, or store it elsewhere and publish a reference"
+const splitAdvice = "split it, or store it elsewhere and publish a reference"
 
 // errTooLong says that an input exceeds the highest limit. For all shorter ones, the limit of the stream decides.
 var errTooLong = fmt.Errorf("longer than %s bytes, which no stream takes", prose.Count(wire.MaxRecord))
 
-// lines publishes each line of the input.
-func (v *pub) lines(ctx context.Context, cl *client.Client, m client.Message) error {
+// publishLines publishes each line of the input, with the other fields of m. A tracker counts the acks, and can say
+// after a failure which lines are stored.
+func (v *pub) publishLines(ctx context.Context, cl *client.Client, m client.Message) error {
 	t := newTracker()
 	t.timeout = v.Timeout
-	if v.patient {
+	if v.waitsIfThrottled {
 		t.throttled = cl.Throttled
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -494,32 +522,27 @@ func (v *pub) lines(ctx context.Context, cl *client.Client, m client.Message) er
 	case err = <-read:
 	case <-ctx.Done():
 		err = context.Cause(ctx)
-		switch reading, cut := input.stop(); {
-		case !reading || inputSize(v.App.In) > 0: // a read from a file always returns
+		blockedInRead, midLine := input.stop()
+		switch {
+		case !blockedInRead || inputSize(v.App.In) > 0: // a read from a file always returns
 			<-read // wait until feed has handed over or refused its lines
-		case cut:
+		case midLine:
 			t.refuse(in.Line) // an incomplete line is not published
 		}
 	}
-	gaveUp := false
+	// After Ctrl-C, still flush the lines that were read. If ctx has ended for another reason, a record has failed or
+	// no ack has come for too long, and waiting again changes nothing.
 	interrupted := errors.Is(err, context.Canceled)
-	if interrupted { // Ctrl-C: still flush the lines that were read
+	if interrupted {
 		err = nil
-	} else if ctx.Err() != nil { // an error, or no acks for too long: waiting again changes nothing
-		gaveUp = true
 	}
-	if !gaveUp {
-		flushCtx, stop := v.flushContext(ctx)
-		flushErr := cl.Flush(flushCtx)
-		stop()
-		if cause := context.Cause(ctx); err == nil && flushErr != nil && cause != nil &&
-			!errors.Is(cause, context.Canceled) {
-			err = cause
-		} else if err == nil {
+	if interrupted || ctx.Err() == nil {
+		flushErr := v.flush(ctx, cl)
+		if err == nil {
 			err = flushErr
 		}
 	}
-	_ = cl.Close() // every record has its answer now, or none that will be waited for
+	_ = cl.Close() // this fails the records that still have no ack
 	bar.Stop()
 	err = v.reportOutcome(t, err)
 	if err == nil && interrupted && t.refused() {
@@ -550,12 +573,12 @@ func (v *pub) reportOutcome(t *tracker, err error) error {
 	}
 	fate := t.fate()
 	switch {
-	case errors.Is(err, errLine):
+	case errors.Is(err, errLaterLinesSkipped):
 		return &problem.Error{
 			ID:   explain.LineTooLong,
 			What: "not every line was stored",
 			Err:  err,
-			Todo: splitIt + "; " + fate.Text,
+			Todo: splitAdvice + "; " + fate.Text,
 			Fate: fate,
 		}
 	case errors.Is(err, recordjson.ErrNoRecord), errors.Is(err, recordjson.ErrNoEvent):
@@ -578,8 +601,20 @@ func (v *pub) reportOutcome(t *tracker, err error) error {
 	return p
 }
 
-// errLine is wrapped by the error for a line that is too long for a record.
-var errLine = errors.New("the lines after it were not published")
+// errLaterLinesSkipped is wrapped by the error for a line that is too long for a record.
+var errLaterLinesSkipped = errors.New("the lines after it were not published")
+
+// flush waits for the last acks. If a failed record or a timeout has cancelled ctx meanwhile, it returns that cause.
+func (v *pub) flush(ctx context.Context, cl *client.Client) error {
+	flushCtx, stop := v.flushContext(ctx)
+	err := cl.Flush(flushCtx)
+	stop()
+	cause := context.Cause(ctx)
+	if err != nil && cause != nil && !errors.Is(cause, context.Canceled) {
+		return cause
+	}
+	return err
+}
 
 // flushContext returns the context for waiting for the last acks. Until ctx ends, tracker.watch limits that wait.
 // After that, --timeout does.
@@ -590,38 +625,38 @@ func (v *pub) flushContext(ctx context.Context) (context.Context, context.Cancel
 	return context.WithTimeout(context.WithoutCancel(ctx), v.Timeout)
 }
 
-// feed publishes one input line after the other, without waiting for the acks. given has the fields that the
+// feed publishes one input line after the other, without waiting for the acks. fromFlags has the fields that the
 // command line sets for every record.
 func (v *pub) feed(
-	ctx context.Context, cl *client.Client, given client.Message, in *cli.LineReader, t *tracker,
+	ctx context.Context, cl *client.Client, fromFlags client.Message, in *cli.LineReader, t *tracker,
 	cancel context.CancelCauseFunc,
 ) error {
-	m := given
-	m.Headers = slices.Clone(given.Headers) // recordjson.Parse writes over them
+	m := fromFlags
+	m.Headers = slices.Clone(fromFlags.Headers) // recordjson.Parse writes over them
 	for {
 		line, err := in.Next()
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
 		if v.id != "" {
-			given.ID = v.id + "-" + strconv.Itoa(in.Line)
+			fromFlags.ID = v.id + "-" + strconv.Itoa(in.Line)
 		}
 		switch {
-		case err != nil:
+		case err != nil: // handled below
 		case !v.fromJSON && !v.events:
 			m.Value = line
-			m.ID = given.ID
-			v.note(in.Line, line)
+			m.ID = fromFlags.ID
+			v.warnOfLine(in.Line, line)
 		case len(bytes.TrimSpace(line)) == 0:
 			continue
 		case v.events:
-			err = recordjson.ParseEvent(line, &given, &m)
+			err = recordjson.ParseEvent(line, &fromFlags, &m)
 		default:
-			err = recordjson.Parse(line, &given, &m)
+			err = recordjson.Parse(line, &fromFlags, &m)
 		}
 		if err != nil {
 			t.refuse(in.Line)
-			return v.notRead(ctx, in, err)
+			return v.lineError(ctx, in, err)
 		}
 		if err := cl.PublishAsync(ctx, m, t.handOver(in.Line, len(line), len(m.Value), cancel)); err != nil {
 			t.takeBack(in.Line)
@@ -631,15 +666,15 @@ func (v *pub) feed(
 			v.subject = m.Subject
 			if errors.Is(err, client.ErrTooLarge) && !v.fromJSON {
 				return fmt.Errorf("line %s is too long: %s; %w",
-					prose.Count(in.Line), prose.Unprefixed(err, client.ErrTooLarge.Error()), errLine)
+					prose.Count(in.Line), prose.Unprefixed(err, client.ErrTooLarge.Error()), errLaterLinesSkipped)
 			}
 			return err
 		}
 	}
 }
 
-// notRead explains why the current line of in is not published.
-func (v *pub) notRead(ctx context.Context, in *cli.LineReader, err error) error {
+// lineError explains why the current line of in is not published.
+func (v *pub) lineError(ctx context.Context, in *cli.LineReader, err error) error {
 	at := "line " + prose.Count(in.Line)
 	switch {
 	case errors.Is(err, errStopped):
@@ -651,7 +686,7 @@ func (v *pub) notRead(ctx context.Context, in *cli.LineReader, err error) error 
 	case errors.Is(err, cli.ErrLongLine) && v.fromJSON:
 		return fmt.Errorf("%s %w: %w", at, recordjson.ErrNoRecord, err)
 	case errors.Is(err, cli.ErrLongLine):
-		return fmt.Errorf("%s is %w; %w", at, errTooLong, errLine)
+		return fmt.Errorf("%s is %w; %w", at, errTooLong, errLaterLinesSkipped)
 	}
 	return &problem.Error{ID: explain.InputFailed, What: "reading stopped at " + at, Err: err}
 }

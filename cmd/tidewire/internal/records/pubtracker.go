@@ -22,18 +22,18 @@ type tracker struct {
 	timeout   time.Duration // for an ack
 	throttled func() error  // Client.Throttled, if the timeout pauses during throttling; else nil
 	began     time.Time
-	spare     []*inFlight // a free list that only the publishing goroutine uses
+	freeList  []*inFlight // only the publishing goroutine uses it, without the lock
 
 	mu             sync.Mutex
-	back           []*inFlight // a free list that the acks fill; swapped with spare when that is empty
+	returned       []*inFlight // the acks fill it; swapped with freeList when that is empty
 	latency        *bench.Histogram
-	handed, acked  uint64    // records
-	duplicates     uint64    // acked records that were stored before
-	bytes          uint64    // of acknowledged values
-	read           int64     // bytes of acknowledged lines
-	quorum, voters int       // of the ack with the smallest quorum
-	err            error     // the first failure
-	last           time.Time // of the last ack
+	handed, acked  uint64 // records
+	duplicates     uint64 // acked records that were stored before
+	valueBytes     uint64 // of acknowledged values
+	inputBytes     int64  // bytes of acknowledged lines
+	quorum, voters int    // of the ack with the smallest quorum
+	err            error  // the first failure
+	lastAck        time.Time
 	pausedUntil    time.Time // the timeout pauses until then, because a large record may be in transit
 
 	// Numbers of input lines; 0 means none.
@@ -44,16 +44,16 @@ type tracker struct {
 
 // inFlight is one record that waits for its ack. The tracker reuses it with its callback, to avoid allocations.
 type inFlight struct {
-	began time.Time
-	line  int // of the input, from 1
-	bytes int // of the value
-	read  int // bytes of the line, with its end
-	done  func(client.Ack, error)
+	began      time.Time
+	line       int // of the input, from 1
+	valueBytes int
+	inputBytes int // of the line, with its newline
+	done       func(client.Ack, error)
 }
 
 func newTracker() *tracker {
 	now := time.Now()
-	return &tracker{began: now, last: now, latency: bench.NewHistogram()}
+	return &tracker{began: now, lastAck: now, latency: bench.NewHistogram()}
 }
 
 // handOver registers the next record, and returns its ack callback. line is its line number, length the size of
@@ -61,25 +61,26 @@ func newTracker() *tracker {
 func (t *tracker) handOver(line, length, value int, cancel context.CancelCauseFunc) func(client.Ack, error) {
 	t.mu.Lock()
 	t.handed++
-	if more := link.AllowRecord(value, t.timeout) - t.timeout; more > 0 && time.Until(t.pausedUntil) < more {
-		t.pausedUntil = time.Now().Add(more)
+	extraTime := link.AllowRecord(value, t.timeout) - t.timeout // the extra time that a large record gets
+	if extraTime > 0 && time.Until(t.pausedUntil) < extraTime {
+		t.pausedUntil = time.Now().Add(extraTime)
 	}
-	if len(t.spare) == 0 {
-		t.spare, t.back = t.back, t.spare
+	if len(t.freeList) == 0 {
+		t.freeList, t.returned = t.returned, t.freeList
 	}
 	t.mu.Unlock()
 	var f *inFlight
-	if n := len(t.spare); n > 0 {
-		f = t.spare[n-1]
-		t.spare = t.spare[:n-1]
+	if n := len(t.freeList); n > 0 {
+		f = t.freeList[n-1]
+		t.freeList = t.freeList[:n-1]
 	} else {
 		f = new(inFlight)
 		f.done = func(ack client.Ack, err error) { t.done(f, ack, err, cancel) }
 	}
 	f.began = time.Now()
 	f.line = line
-	f.bytes = value
-	f.read = length + 1
+	f.valueBytes = value
+	f.inputBytes = length + 1
 	return f.done
 }
 
@@ -115,32 +116,33 @@ func (t *tracker) failedLocked(line int) {
 func (t *tracker) fate() *problem.Fate {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	next := t.ackedUpTo + 1
+	firstMissing := t.ackedUpTo + 1
 	if t.failedFrom > 0 {
-		next = min(next, t.failedFrom)
+		firstMissing = min(firstMissing, t.failedFrom)
 	}
-	before := next - 1
+	storedLines := firstMissing - 1
 	stored := "no line is stored"
-	if before > 0 {
-		stored = linesText(1, before) + " stored"
+	if storedLines > 0 {
+		stored = linesText(1, storedLines) + " stored"
 	}
-	if t.ackedUpTo > next { // some lines after the failed one are stored
-		stored += fmt.Sprintf(", and of the lines from %s to %s some", prose.Count(next+1), prose.Count(t.ackedUpTo))
+	if t.ackedUpTo > firstMissing { // some lines after the failed one are stored
+		stored += fmt.Sprintf(", and of the lines from %s to %s some", prose.Count(firstMissing+1), prose.Count(t.ackedUpTo))
 	}
-	if t.unknownFrom > next && t.ackedUpTo < next {
-		stored += "; " + linesText(next, t.unknownFrom-1) + " not"
+	if t.unknownFrom > firstMissing && t.ackedUpTo < firstMissing {
+		stored += "; " + linesText(firstMissing, t.unknownFrom-1) + " not"
 	}
 	if t.unknownFrom > 0 {
 		unknown := linesText(t.unknownFrom, t.unknownUpTo)
-		unknown = strings.TrimSuffix(strings.TrimSuffix(unknown, " is"), " are")
+		unknown = strings.TrimSuffix(strings.TrimSuffix(unknown, " is"), " are") // this sentence has its own verb
 		text := fmt.Sprintf("%s; %s may or may not be: look with `tidewire sub`, then publish each line that is missing",
 			stored, unknown)
-		return &problem.Fate{StoredLines: &before, NextLine: 0, Text: text}
+		return &problem.Fate{StoredLines: &storedLines, NextLine: 0, Text: text}
 	}
-	text := fmt.Sprintf("%s; continue from line %s", stored, prose.Count(next))
-	return &problem.Fate{StoredLines: &before, NextLine: next, Text: text}
+	text := fmt.Sprintf("%s; continue from line %s", stored, prose.Count(firstMissing))
+	return &problem.Fate{StoredLines: &storedLines, NextLine: firstMissing, Text: text}
 }
 
+// linesText begins a sentence about a range of lines: "line 3 is", or "lines 3-7 are".
 func linesText(from, to int) string {
 	if from == to {
 		return fmt.Sprintf("line %s is", prose.Count(from))
@@ -173,13 +175,13 @@ func (t *tracker) done(f *inFlight, ack client.Ack, err error, cancel context.Ca
 	if ack.Duplicate {
 		t.duplicates++
 	}
-	t.bytes += uint64(f.bytes)
-	t.read += int64(f.read)
-	t.last = now
+	t.valueBytes += uint64(f.valueBytes)
+	t.inputBytes += int64(f.inputBytes)
+	t.lastAck = now
 	if t.voters == 0 || ack.Quorum < t.quorum {
 		t.quorum, t.voters = ack.Quorum, ack.Voters
 	}
-	t.back = append(t.back, f)
+	t.returned = append(t.returned, f)
 }
 
 func (t *tracker) failure() error {
@@ -197,7 +199,7 @@ func (t *tracker) progress() (done int64, text string) {
 	if t.throttled != nil && t.throttled() != nil {
 		text += ", throttled"
 	}
-	return t.read, text
+	return t.inputBytes, text
 }
 
 // watch calls cancel if records are in flight and no ack has arrived for t.timeout. The function that it returns
@@ -235,8 +237,8 @@ func (t *tracker) summary() pubSummary {
 	defer t.mu.Unlock()
 	s := pubSummary{
 		Records:    t.acked,
-		Bytes:      t.bytes,
-		Took:       t.last.Sub(t.began),
+		Bytes:      t.valueBytes,
+		Took:       t.lastAck.Sub(t.began),
 		Latency:    t.latency.Latency(),
 		Quorum:     t.quorum,
 		Voters:     t.voters,

@@ -450,7 +450,7 @@ func (v *sub) shortened(r client.Record) client.Record {
 // that the subscription continues.
 func stoppedError(err error, filter string) error {
 	if errors.Is(err, client.ErrUnknownStream) {
-		return &problem.Error{ID: explain.Wire(20), What: "reading stopped",
+		return &problem.Error{ID: explain.Wire(uint16(wire.CodeUnknownStream)), What: "reading stopped",
 			Err: cli.Concerning(fmt.Errorf("the stream that captures %s was deleted", filter), wire.About{Subject: filter})}
 	}
 	return &problem.Error{ID: explain.ReadingStopped, What: "reading stopped", Err: err}

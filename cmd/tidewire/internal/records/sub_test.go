@@ -58,7 +58,7 @@ func TestServed(t *testing.T) {
 		asked++
 		return []client.Stream{stream("orders", uint64(asked-1))}, nil
 	}
-	if got, err := listUntilLed(t.Context(), elected); err != nil || asked != 2 || got[0].Partitions[1].Leader == 0 {
+	if got, err := listWithLeaders(t.Context(), elected); err != nil || asked != 2 || got[0].Partitions[1].Leader == 0 {
 		t.Errorf("asked %d times: %+v, %v", asked, got, err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -66,7 +66,7 @@ func TestServed(t *testing.T) {
 		defer cancel()
 		return []client.Stream{stream("orders", 0)}, ctx.Err()
 	}
-	if got, err := listUntilLed(ctx, never); err != nil || len(got) != 1 {
+	if got, err := listWithLeaders(ctx, never); err != nil || len(got) != 1 {
 		t.Errorf("without a leader: %+v, %v", got, err)
 	}
 }

@@ -29,28 +29,7 @@ func (v *sub) readPresent(
 ) error {
 	asking, cancel := v.Request(ctx)
 	defer cancel()
-	from := func(*client.Stream, uint32) client.Start { return start }
-	streams, err := v.servedStreams(asking, cl, filter)
-	if err == nil && (v.last > 0 || v.from == "last") {
-		from, err = lastOf(asking, cl, filter, int(max(v.last, 1)))
-		if err == nil {
-			streams, err = v.servedStreams(asking, cl, filter) // again, so that the end offsets include those records
-		}
-	}
-	if offset, parseErr := strconv.ParseUint(v.from, 10, 64); err == nil && parseErr == nil {
-		err = checkOffset(streams, filter, offset)
-		if err == nil && len(streams) > 0 {
-			p := &streams[0].Partitions[0]
-			p.LogStart = min(p.LogStart, offset) // so a range that retention has deleted is reported as missing
-		}
-	}
-	if err == nil && v.until.end > 0 {
-		err = checkOnePartition(streams, fmt.Sprintf("cannot read %s until offset %s",
-			filter, prose.Count(v.until.end-1)), "--until a time")
-	}
-	if err == nil {
-		err = v.until.clip(ctx, v.Connection, cl, streams, filter)
-	}
+	streams, from, err := v.planRead(ctx, asking, cl, filter, start)
 	if _, isProblem := errors.AsType[*problem.Error](err); isProblem {
 		return err
 	}
@@ -58,14 +37,18 @@ func (v *sub) readPresent(
 		return &problem.Error{ID: explain.ReadingStopped, What: "cannot read " + filter, Err: err}
 	}
 	if (v.noFollow || v.until.end > 0) && len(streams) == 0 {
-		return &problem.Error{ID: explain.Wire(20), What: "cannot read " + filter,
-			Err: cli.Concerning(fmt.Errorf("no stream captures %s", filter), wire.About{Subject: filter})}
+		return &problem.Error{
+			ID:   explain.Wire(uint16(wire.CodeUnknownStream)),
+			What: "cannot read " + filter,
+			Err:  cli.Concerning(fmt.Errorf("no stream captures %s", filter), wire.About{Subject: filter}),
+		}
 	}
-	replaces := func(*client.Stream) bool { return false } // a command that follows gets the newer records anyway
+	// Compaction during the read matters only if the command ends with the current records; see fetchPartition.
+	isCompacted := func(*client.Stream) bool { return false }
 	if v.noFollow && !v.until.given() {
-		replaces = func(st *client.Stream) bool { return mayKeepLatest(ctx, v.Connection, st) }
+		isCompacted = func(st *client.Stream) bool { return mayBeCompacted(ctx, v.Connection, st) }
 	}
-	records := fetchStreams(ctx, cl, streams, filter, from, replaces, v.needsTombstones())
+	records := fetchStreams(ctx, cl, streams, filter, from, isCompacted, v.needsTombstones())
 	if v.last > 0 {
 		records = newest(records, int(v.last), v.shortened)
 	}
@@ -100,6 +83,47 @@ func (v *sub) readPresent(
 	return v.follow(ctx, cl, filter, client.FromPositions(ends), records, write)
 }
 
+// startFunc says where to begin reading in a partition.
+type startFunc func(st *client.Stream, partition uint32) client.Start
+
+// planRead finds the range that readPresent fetches from each partition. It begins as [from] says, and ends at the
+// partition's HighWatermark in streams, which --until may have lowered. asking is ctx with the timeout of one request.
+func (v *sub) planRead(
+	ctx, asking context.Context, cl *client.Client, filter string, start client.Start,
+) (streams []client.Stream, from startFunc, err error) {
+	from = func(*client.Stream, uint32) client.Start { return start }
+	streams, err = v.servedStreams(asking, cl, filter)
+	if err != nil {
+		return nil, nil, err
+	}
+	if v.last > 0 || v.from == "last" {
+		from, err = startsOfLast(asking, cl, filter, int(max(v.last, 1)))
+		if err != nil {
+			return nil, nil, err
+		}
+		streams, err = v.servedStreams(asking, cl, filter) // again, so that the end offsets include those records
+		if err != nil {
+			return nil, nil, err
+		}
+	}
+	if offset, parseErr := strconv.ParseUint(v.from, 10, 64); parseErr == nil {
+		if err := checkOffset(streams, filter, offset); err != nil {
+			return nil, nil, err
+		}
+		if len(streams) > 0 {
+			p := &streams[0].Partitions[0]
+			p.LogStart = min(p.LogStart, offset) // so a range that retention has deleted is reported as missing
+		}
+	}
+	if v.until.end > 0 {
+		what := fmt.Sprintf("cannot read %s until offset %s", filter, prose.Count(v.until.end-1))
+		if err := checkOnePartition(streams, what, "--until a time"); err != nil {
+			return nil, nil, err
+		}
+	}
+	return streams, from, v.until.clip(ctx, v.Connection, cl, streams, filter)
+}
+
 // needsTombstones reports whether to warn the user if compaction has removed tombstones from the range that is
 // read. That matters only if the read continues an earlier one, which a look at the last records or at a single
 // offset does not.
@@ -108,15 +132,15 @@ func (v *sub) needsTombstones() bool {
 	return v.last == 0 && v.from != "last" && !oneOffset
 }
 
-// mayKeepLatest reports whether a stream is compacted. If no node answers, it assumes so.
-func mayKeepLatest(ctx context.Context, cn *cli.Connection, st *client.Stream) bool {
+// mayBeCompacted reports whether a stream is compacted. If no node answers, it assumes so.
+func mayBeCompacted(ctx context.Context, cn *cli.Connection, st *client.Stream) bool {
 	got := cn.Stream(ctx, &adminv1.GetStreamRequest{Id: st.ID})
 	return got == nil || got.KeepLatest > 0
 }
 
-// listUntilLed calls list until every partition of its streams has a leader, or ctx ends. Leaders can be missing
+// listWithLeaders calls list until every partition of its streams has a leader, or ctx ends. Leaders can be missing
 // because nodes have just restarted.
-func listUntilLed(
+func listWithLeaders(
 	ctx context.Context, list func(context.Context) ([]client.Stream, error),
 ) (streams []client.Stream, err error) {
 	for {
@@ -125,9 +149,7 @@ func listUntilLed(
 			return streams, nil // the previous answer shows which partition has no leader
 		}
 		streams = next
-		if err != nil || !slices.ContainsFunc(streams, func(st client.Stream) bool {
-			return slices.ContainsFunc(st.Partitions, func(p client.Partition) bool { return p.Leader == 0 })
-		}) {
+		if err != nil || !slices.ContainsFunc(streams, lacksLeader) {
 			return streams, err
 		}
 		if !backoff.Sleep(ctx, 100*time.Millisecond) {
@@ -136,10 +158,15 @@ func listUntilLed(
 	}
 }
 
-// lastOf finds where the last n records that filter matches begin in each partition.
-func lastOf(
+// lacksLeader reports whether a partition of the stream has no leader.
+func lacksLeader(st client.Stream) bool {
+	return slices.ContainsFunc(st.Partitions, func(p client.Partition) bool { return p.Leader == 0 })
+}
+
+// startsOfLast finds where the last n records that filter matches begin in each partition.
+func startsOfLast(
 	ctx context.Context, cl *client.Client, filter string, n int,
-) (func(*client.Stream, uint32) client.Start, error) {
+) (startFunc, error) {
 	s, err := cl.Subscribe(ctx, filter, client.FromLastN(n), client.Window(1)) // it finds them before it returns
 	if err != nil {
 		return nil, err
@@ -166,17 +193,18 @@ func lastOf(
 func newest(
 	records iter.Seq2[client.Record, error], n int, shortened func(client.Record) client.Record,
 ) iter.Seq2[client.Record, error] {
-	type taken struct {
+	type timedRecord struct {
 		client.Record
-		at time.Time // not before that of the record before it in its partition: a clock may have been set back
+		// at is the time for sorting. It never decreases within a partition, even if a clock was set back.
+		at time.Time
 	}
 	return func(yield func(client.Record, error) bool) {
-		var kept []taken
+		var kept []timedRecord
 		trim := func() {
-			slices.SortStableFunc(kept, func(a, b taken) int { return a.at.Compare(b.at) })
+			slices.SortStableFunc(kept, func(a, b timedRecord) int { return a.at.Compare(b.at) })
 			kept = slices.Delete(kept, 0, max(0, len(kept)-n))
 		}
-		var last taken
+		var last timedRecord
 		for r, err := range records {
 			if err != nil {
 				if !yield(r, err) {
@@ -184,7 +212,7 @@ func newest(
 				}
 				continue
 			}
-			next := taken{Record: shortened(r).Clone(), at: r.Stored()}
+			next := timedRecord{Record: shortened(r).Clone(), at: r.Stored()}
 			if r.PartitionID() == last.PartitionID() && next.at.Before(last.at) {
 				next.at = last.at
 			}
@@ -203,18 +231,19 @@ func newest(
 	}
 }
 
-// fetchStreams yields the current records of the streams, one partition after the other. from says where to begin
-// in each. replaces reports whether a stream is compacted.
-func fetchStreams(ctx context.Context, cl *client.Client, streams []client.Stream, filter string,
-	from func(*client.Stream, uint32) client.Start,
-	replaces func(*client.Stream) bool, needsTombstones bool) iter.Seq2[client.Record, error] {
+// fetchStreams yields the current records of the streams, one partition after the other. It calls isCompacted at most
+// once for each stream, and only if needed.
+func fetchStreams(
+	ctx context.Context, cl *client.Client, streams []client.Stream, filter string,
+	from startFunc, isCompacted func(*client.Stream) bool, needsTombstones bool,
+) iter.Seq2[client.Record, error] {
 	return func(yield func(client.Record, error) bool) {
 		for i := range streams {
 			st := &streams[i]
-			replaced := sync.OnceValue(func() bool { return replaces(st) })
+			compacted := sync.OnceValue(func() bool { return isCompacted(st) })
 			for j := range st.Partitions {
 				p := &st.Partitions[j]
-				if !fetchPartition(ctx, cl, st, p, filter, from(st, p.Number), replaced, needsTombstones, yield) {
+				if !fetchPartition(ctx, cl, st, p, filter, from(st, p.Number), compacted, needsTombstones, yield) {
 					return
 				}
 			}
@@ -233,9 +262,10 @@ func errNotServed(st *client.Stream, p *client.Partition) error {
 // In a compacted stream, a new record above the end may replace one below it during the read, which would then lack
 // that key. So if records are missing from an answer of such a stream, the end moves to the partition's end at that
 // time. A backup does the same.
-func fetchPartition(ctx context.Context, cl *client.Client, st *client.Stream, p *client.Partition, filter string,
-	at client.Start, replaced func() bool,
-	needsTombstones bool, yield func(client.Record, error) bool) bool {
+func fetchPartition(
+	ctx context.Context, cl *client.Client, st *client.Stream, p *client.Partition, filter string,
+	at client.Start, compacted func() bool, needsTombstones bool, yield func(client.Record, error) bool,
+) bool {
 	if p.Leader == 0 {
 		yield(client.Record{}, errNotServed(st, p))
 		return false
@@ -254,7 +284,7 @@ func fetchPartition(ctx context.Context, cl *client.Client, st *client.Stream, p
 		}
 		next := pages.next
 		hasGaps := next+uint64(len(got.Records)) < got.Next
-		if got.HighWatermark > end && hasGaps && replaced() {
+		if got.HighWatermark > end && hasGaps && compacted() {
 			end = got.HighWatermark
 		}
 		for i := range got.Records {
@@ -279,7 +309,7 @@ func fetchPartition(ctx context.Context, cl *client.Client, st *client.Stream, p
 // servedStreams lists the streams and partitions that filter and --partition select. It waits for their leaders,
 // and fails if one is still missing at the deadline of ctx.
 func (v *sub) servedStreams(ctx context.Context, cl *client.Client, filter string) ([]client.Stream, error) {
-	streams, err := listUntilLed(ctx, func(ctx context.Context) ([]client.Stream, error) {
+	streams, err := listWithLeaders(ctx, func(ctx context.Context) ([]client.Stream, error) {
 		streams, err := cl.StreamsMatching(ctx, filter)
 		if err != nil {
 			return nil, err

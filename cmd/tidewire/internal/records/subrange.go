@@ -56,19 +56,19 @@ func (p *partitionFlag) narrow(streams []client.Stream, filter string) ([]client
 		return streams, nil
 	}
 	refuse := func(code wire.Code, todo, format string, args ...any) ([]client.Stream, error) {
-		return nil, &problem.Error{ID: explain.Wire(uint16(code)), What: "cannot read partition " + p.text,
-			Err: cli.Concerning(fmt.Errorf(format, args...), wire.About{
-				Stream:       p.stream,
-				Subject:      filter,
-				Partition:    p.number,
-				HasPartition: true,
-			}), Todo: todo}
+		about := wire.About{Stream: p.stream, Subject: filter, Partition: p.number, HasPartition: true}
+		return nil, &problem.Error{
+			ID:   explain.Wire(uint16(code)),
+			What: "cannot read partition " + p.text,
+			Err:  cli.Concerning(fmt.Errorf(format, args...), about),
+			Todo: todo,
+		}
 	}
 	var names []string
 	for i := range streams {
 		names = append(names, streams[i].Name)
 	}
-	at := slices.Index(names, p.stream)
+	at := slices.Index(names, p.stream) // -1 also if the flag names no stream
 	switch {
 	case len(streams) == 0:
 		return refuse(wire.CodeUnknownStream, "see `tidewire stream ls`", "no stream captures %s", filter)
@@ -113,37 +113,37 @@ func (b bound) over(now time.Time) bool {
 
 // parseUntil parses --until, and checks it against the start.
 func (v *sub) parseUntil(from cli.Place, now time.Time) (bound, error) {
-	at, err := cli.ParsePlace("--until", "", v.untilText, now)
+	until, err := cli.ParsePlace("--until", "", v.untilText, now)
 	if ahead, ok := strings.CutPrefix(strings.TrimSpace(v.untilText), "+"); ok {
 		var d time.Duration
 		d, err = config.ParseDuration(ahead)
 		if err != nil {
 			return bound{}, fmt.Errorf("--until %w", err)
 		}
-		at = cli.Place{Since: now.Add(d)}
+		until = cli.Place{Since: now.Add(d)}
 	}
-	last, parseErr := strconv.ParseUint(at.Word, 10, 64)
+	untilOffset, parseErr := strconv.ParseUint(until.Word, 10, 64)
 	isOffset := parseErr == nil
-	first, _ := strconv.ParseUint(from.Word, 10, 64)
-	timeBeforeStart := at.Since.Before(from.Since) || (from.Word == "next" && at.Since.Before(now))
+	fromOffset, _ := strconv.ParseUint(from.Word, 10, 64)
+	timeBeforeStart := until.Since.Before(from.Since) || (from.Word == "next" && until.Since.Before(now))
 	switch {
 	case err != nil && !errors.Is(err, cli.ErrNoPlace):
 		return bound{}, err
-	case !isOffset && at.Since.IsZero():
+	case !isOffset && until.Since.IsZero():
 		return bound{}, fmt.Errorf("--until %q is not an offset (4711), a time (2026-01-02 15:04), "+
 			"how long ago (10m) or how long from now (+10m); "+
 			"--no-follow ends with the newest record", v.untilText)
 	case v.last > 0:
 		return bound{}, errors.New("--last counts from the newest record, so it excludes --until: give --from")
-	case isOffset && last < first:
-		return bound{}, fmt.Errorf("--until %d is before --from %d", last, first)
+	case isOffset && untilOffset < fromOffset:
+		return bound{}, fmt.Errorf("--until %d is before --from %d", untilOffset, fromOffset)
 	case !isOffset && timeBeforeStart:
 		return bound{}, fmt.Errorf("--until %s is before --from; a duration such as 10m means ago, "+
 			"and +10m means from now", v.untilText)
 	case isOffset:
-		return bound{end: min(last, math.MaxUint64-1) + 1}, v.clarify("until", at)
+		return bound{end: min(untilOffset, math.MaxUint64-1) + 1}, v.clarify("until", until)
 	}
-	return bound{time: at.Since}, v.clarify("until", at)
+	return bound{time: until.Since}, v.clarify("until", until)
 }
 
 // clip lowers the high watermark of each partition to the bound.
@@ -157,10 +157,10 @@ func (b bound) clip(
 		for j := range streams[i].Partitions {
 			p := &streams[i].Partitions[j]
 			end := b.end
-			if p.LogStart == p.HighWatermark && end == 0 {
+			if p.LogStart == p.HighWatermark && end == 0 { // an empty partition has no offset for a time
 				continue
 			}
-			if end == 0 {
+			if end == 0 { // the bound is a time
 				asking, cancel := cn.Request(ctx)
 				var err error
 				end, err = offsetAfter(asking, cl, streams[i].Name, p.Number, filter, b.time)
@@ -228,7 +228,7 @@ func (b bound) polled(ctx context.Context, p *pager) iter.Seq2[client.Record, er
 		for !b.reached(p.next) {
 			over := b.over(time.Now())
 			how := client.MaxWait(commitGrace)
-			if over {
+			if over { // ask the leader once more, without waiting
 				how = client.Linearizable()
 			}
 			got, more := p.fetch(ctx, yield, how)

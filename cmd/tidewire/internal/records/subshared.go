@@ -50,13 +50,13 @@ func (v *sub) readShared(
 	ctx context.Context, cl *client.Client, filters []string, start client.Start,
 	write func([]byte, *client.Record) []byte,
 ) error {
-	old := v.existingConsumer(ctx, cl, filters)
+	existing := v.existingConsumer(ctx, cl, filters)
 	asking, cancel := v.Request(ctx)
 	defer cancel()
-	named := strings.Join(filters, " and ")
+	filtersText := strings.Join(filters, " and ")
 	err := v.checkSharedOffset(asking, cl, filters)
 	if err == nil {
-		err = checkFilters(old, filters)
+		err = checkFilters(existing, filters)
 	}
 	var joined member
 	if err == nil {
@@ -66,9 +66,9 @@ func (v *sub) readShared(
 		return err
 	}
 	if err != nil {
-		return &problem.Error{ID: explain.ReadingStopped, What: "cannot read " + named, Err: v.Blamed(err)}
+		return &problem.Error{ID: explain.ReadingStopped, What: "cannot read " + filtersText, Err: v.Blamed(err)}
 	}
-	v.notePause(old)
+	v.notePause(existing)
 	for _, filter := range filters {
 		v.noteIfNoStream(asking, cl, filter)
 	}
@@ -78,7 +78,7 @@ func (v *sub) readShared(
 	defer signal.Stop(brokenPipe)
 	out, piped := v.directSink(write)
 	records, out := joined.serve(ctx, out, piped)
-	err = v.read(ctx, named, records, out)
+	err = v.read(ctx, filtersText, records, out)
 	closeErr := joined.Close()
 	if err == nil && closeErr != nil {
 		return &problem.Error{
@@ -115,8 +115,8 @@ func (v *sub) join(ctx context.Context, cl *client.Client, filters []string, sta
 
 // checkSharedOffset checks the offset of --from against the streams of all filters, if --from is an offset.
 func (v *sub) checkSharedOffset(ctx context.Context, cl *client.Client, filters []string) error {
-	offset, notNumber := strconv.ParseUint(v.from, 10, 64)
-	if notNumber != nil {
+	offset, parseErr := strconv.ParseUint(v.from, 10, 64)
+	if parseErr != nil {
 		return nil
 	}
 	all := map[uint64]client.Stream{}

@@ -50,7 +50,7 @@ func compare(
 	}
 	why := fmt.Errorf("a stream of that name exists with another configuration: %s", strings.Join(differs, "; "))
 	return j, &problem.Error{
-		ID:   explain.Wire(21),
+		ID:   explain.Wire(uint16(wire.CodeStreamExists)),
 		What: what + " " + st.Name + " was not created",
 		Err:  cli.Concerning(why, wire.About{Stream: st.Name}),
 		Todo: "choose another name, or see the existing stream with `tidewire stream show " + st.Name + "`",

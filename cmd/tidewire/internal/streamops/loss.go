@@ -11,8 +11,8 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// Loses estimates how much the limits in keep delete from a stream.
-func Loses(
+// EstimateLoss estimates how much the limits in keep delete from a stream.
+func EstimateLoss(
 	ctx context.Context, cn *cli.Connection, st *adminv1.Stream, keep *adminv1.Retention,
 ) (out impact.Loss, err error) {
 	err = cn.Call(ctx, func(ctx context.Context, cl *client.Client) error {

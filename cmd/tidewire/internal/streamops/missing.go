@@ -23,11 +23,11 @@ func NoStream(ctx context.Context, cn *cli.Connection, what, name string, err er
 	if of, ok := errors.AsType[*problem.Error](err); ok {
 		p = of
 	}
-	if !errors.Is(err, client.ErrUnknownStream) && p.ID != explain.Wire(20) {
+	if !errors.Is(err, client.ErrUnknownStream) && p.ID != explain.Wire(uint16(wire.CodeUnknownStream)) {
 		p.Err = cn.Blamed(p.Err)
 		return p
 	}
-	p.ID = explain.Wire(20)
+	p.ID = explain.Wire(uint16(wire.CodeUnknownStream))
 	p.Err = errors.New("there is no stream of that name")
 	p.Todo = "list the streams with `tidewire stream ls`"
 	gone := Deleted(ctx, cn)

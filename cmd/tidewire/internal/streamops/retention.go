@@ -11,8 +11,8 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// KeepsOf describes a stream's retention. latest and keepsWhenFull are KeepLatest and KeepsWhenFull of the admin API.
-func KeepsOf(st *client.Stream, latest uint32, keepsWhenFull bool) string {
+// RetentionText describes a stream's retention. latest and keepsWhenFull are KeepLatest and KeepsWhenFull of the admin API.
+func RetentionText(st *client.Stream, latest uint32, keepsWhenFull bool) string {
 	if latest == 0 && !keepsWhenFull {
 		return keeps(st)
 	}
@@ -51,7 +51,7 @@ func PerSubject(s *adminv1.Stream) int64 {
 }
 
 // OfEachSubject returns the phrase for a limit of count records a subject, or "" if count is 0. Callers append it to
-// the texts of KeepsOf and UntilFinished.
+// the texts of RetentionText and UntilFinished.
 func OfEachSubject(count int64) string {
 	if count == 0 {
 		return ""
@@ -60,7 +60,7 @@ func OfEachSubject(count int64) string {
 }
 
 // UntilFinished returns the phrase for a stream that removes acked records, or "" for any other. policy is
-// RemovesFinished of the admin API. Callers append it to the text of KeepsOf.
+// RemovesFinished of the admin API. Callers append it to the text of RetentionText.
 func UntilFinished(policy string) string {
 	return map[string]string{
 		"workqueue": ", until a consumer has acked it",

@@ -138,7 +138,7 @@ func streamRows(
 		more := described[streams[i].ID]
 		row := []string{st.Name, strings.Join(st.Subjects, " "), strconv.Itoa(len(st.Partitions)),
 			recordsOf(st, &shown[i]), bytesOf(st),
-			streamops.KeepsOf(st, more.GetKeepLatest(),
+			streamops.RetentionText(st, more.GetKeepLatest(),
 				more.GetKeepsWhenFull()) + streamops.UntilFinished(more.GetRemovesFinished()) +
 				streamops.OfEachSubject(streamops.PerSubject(more))}
 		if wide {

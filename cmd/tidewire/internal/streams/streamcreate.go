@@ -90,7 +90,7 @@ the node setting tiering.store names. Clients read them as before, and the limit
 					there := map[bool]string{true: "already exists: it "}[existed]
 					fmt.Fprintf(a.Out, "stream %s %scaptures %s in %s and keeps %s\n",
 						st.Name, there, strings.Join(st.Subjects, " and "),
-						spreadOver(&st), streamops.KeepsOf(&st, j.KeepLatest, j.KeepsWhenFull)+settingsText(&j))
+						spreadOver(&st), streamops.RetentionText(&st, j.KeepLatest, j.KeepsWhenFull)+settingsText(&j))
 				})
 			})
 		},

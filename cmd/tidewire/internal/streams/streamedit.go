@@ -150,7 +150,7 @@ for both turns that off.`,
 				if spread.replicas+spread.partitions > 0 {
 					in = " in " + spreadOver(&st)
 				}
-				keeps := streamops.KeepsOf(&st, now.KeepLatest, now.KeepsWhenFull) +
+				keeps := streamops.RetentionText(&st, now.KeepLatest, now.KeepsWhenFull) +
 					streamops.UntilFinished(now.RemovesFinished) +
 					streamops.OfEachSubject(streamops.PerSubject(now))
 				fmt.Fprintf(a.Out, "stream %s captures %s%s and keeps %s%s\n",
@@ -208,7 +208,7 @@ func nothingToChange(settings settingFlags) error {
 // confirmLoss says what the lower limits in keep delete from st, and asks for confirmation. If they delete nothing at
 // present, confirmLoss asks only on a protected context, because the limits will delete later records too.
 func confirmLoss(cn *cli.Connection, c *cobra.Command, st *adminv1.Stream, keep *adminv1.Retention, yes cli.Answer) error {
-	gone, err := streamops.Loses(c.Context(), cn, st, keep)
+	gone, err := streamops.EstimateLoss(c.Context(), cn, st, keep)
 	if err != nil {
 		return err
 	}

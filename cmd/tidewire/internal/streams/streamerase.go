@@ -24,14 +24,14 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// erasure has the flags of stream purge that select records to erase from a live stream.
-type erasure struct {
+// eraseFlags has the flags of stream purge that select records to erase from a live stream.
+type eraseFlags struct {
 	subject, key, before string
 	partition            uint64
 	dryRun               bool
 }
 
-func (e *erasure) flags(c *cobra.Command) {
+func (e *eraseFlags) flags(c *cobra.Command) {
 	f := c.Flags()
 	f.StringVar(&e.subject, "subject", "", "only erase records whose subject matches `FILTER`")
 	f.StringVar(&e.key, "key", "", "only erase records with this `KEY`")
@@ -41,7 +41,7 @@ func (e *erasure) flags(c *cobra.Command) {
 }
 
 // given reports whether the command is about records, and not about a deleted stream.
-func (e *erasure) given(c *cobra.Command) bool {
+func (e *eraseFlags) given(c *cobra.Command) bool {
 	for _, flag := range []string{"subject", "key", "before", "partition", "dry-run"} {
 		if c.Flags().Changed(flag) {
 			return true
@@ -50,8 +50,8 @@ func (e *erasure) given(c *cobra.Command) bool {
 	return false
 }
 
-// request returns the request for the flags, and the choice in words.
-func (e *erasure) request(
+// request returns the request for the flags, and a description of the selected records for messages.
+func (e *eraseFlags) request(
 	a *cli.App, c *cobra.Command, stream string,
 ) (r *adminv1.EraseRecordsRequest, words string, err error) {
 	r = &adminv1.EraseRecordsRequest{Name: stream, Subject: e.subject, Key: []byte(e.key), RequestId: rand.Text()}
@@ -96,15 +96,19 @@ func shortened(key string) string {
 	return strconv.Quote(key)
 }
 
-func (e *erasure) setBefore(a *cli.App, r *adminv1.EraseRecordsRequest) (text string, err error) {
+// setBefore parses --before into r, and returns a description of it for messages.
+func (e *eraseFlags) setBefore(a *cli.App, r *adminv1.EraseRecordsRequest) (text string, err error) {
 	at, err := cli.ParsePlace("--before", "a place: give next", e.before, time.Now())
 	if err != nil {
 		return "", err
 	}
-	switch offset, number := strconv.ParseUint(at.Word, 10, 64); {
-	case number == nil && at.Year && a.Width > 0:
+	offset, parseErr := strconv.ParseUint(at.Word, 10, 64)
+	isNumber := parseErr == nil
+	atTerminal := a.Width > 0
+	switch {
+	case isNumber && at.Year && atTerminal:
 		return "", fmt.Errorf("--before %s may be an offset or a year: write offset:%[1]s or %[1]s-01-01", at.Word)
-	case number == nil:
+	case isNumber:
 		r.Before = &adminv1.EraseRecordsRequest_Offset{Offset: offset}
 		return "before offset " + at.Word, nil
 	case at.Word == "next":
@@ -118,17 +122,17 @@ func (e *erasure) setBefore(a *cli.App, r *adminv1.EraseRecordsRequest) (text st
 }
 
 // erase counts the selected records of a live stream, asks the user, erases them, and waits until no replica has them.
-func erase(cn *cli.Connection, c *cobra.Command, v *cli.View, e *erasure, stream string, yes cli.Answer) error {
+func erase(cn *cli.Connection, c *cobra.Command, v *cli.View, e *eraseFlags, stream string, yes cli.Answer) error {
 	a := cn.App
 	failed := "no record of stream " + stream + " was erased"
-	r, words, err := e.request(a, c, stream)
+	r, selection, err := e.request(a, c, stream)
 	if err != nil {
 		return cli.Usage(c, err)
 	}
 	out := purged{Name: stream}
 	var found []*adminv1.Erasure
-	call := func(check bool) error {
-		r.ValidateOnly = check
+	call := func(validateOnly bool) error {
+		r.ValidateOnly = validateOnly
 		began := time.Now()
 		for { // retry while a partition has no leader
 			err := cn.Admin(c.Context(), failed, func(ctx context.Context, s adminv1.StreamServiceClient) error {
@@ -145,7 +149,7 @@ func erase(cn *cli.Connection, c *cobra.Command, v *cli.View, e *erasure, stream
 			time.Sleep(erasurePause)
 		}
 	}
-	if err := call(true /* check */); err != nil {
+	if err := call(true /* validateOnly */); err != nil {
 		return streamops.NoStream(c.Context(), cn, failed, stream, err)
 	}
 	for _, p := range found {
@@ -156,21 +160,21 @@ func erase(cn *cli.Connection, c *cobra.Command, v *cli.View, e *erasure, stream
 	}
 	if e.dryRun {
 		return v.Print(out, func() {
-			fmt.Fprintf(a.Out, "this would erase %s of stream %s: %s\n", out.text(), stream, words)
+			fmt.Fprintf(a.Out, "this would erase %s of stream %s: %s\n", out.text(), stream, selection)
 			out.write(a.Out, notReached)
 		})
 	}
 	if out.Records > 0 || out.AtLeast {
-		question := fmt.Sprintf("Erase %s of stream %s (%s)? This cannot be undone.", out.text(), stream, words)
+		question := fmt.Sprintf("Erase %s of stream %s (%s)? This cannot be undone.", out.text(), stream, selection)
 		if err := cn.Confirm(c, stream, question, yes); err != nil {
 			return err
 		}
 	}
 	ctx, stop := cli.Interruptible(c.Context()) // from here on, a Ctrl-C ends only the wait
 	defer stop()
-	// The answer may be lost, and other partitions may have taken it.
+	// If the next call fails, only its answer may be lost, or some partitions may have begun to erase.
 	failed = "the erasure in stream " + stream + " may have begun"
-	if err := call(false /* check */); err != nil {
+	if err := call(false /* validateOnly */); err != nil {
 		if p, ok := errors.AsType[*problem.Error](err); ok && p.ID == explain.Wire(uint16(wire.CodeUnknownOutcome)) {
 			p.Todo = "run the same command again: it erases the matching records that remain"
 		}
@@ -181,7 +185,7 @@ func erase(cn *cli.Connection, c *cobra.Command, v *cli.View, e *erasure, stream
 		return err
 	}
 	return v.Print(out, func() {
-		fmt.Fprintf(a.Out, "erased %s of stream %s from all replicas: %s\n", out.text(), stream, words)
+		fmt.Fprintf(a.Out, "erased %s of stream %s from all replicas: %s\n", out.text(), stream, selection)
 		out.write(a.Out, notReached)
 	})
 }
@@ -198,7 +202,7 @@ const (
 // awaitErasure waits until no replica has the records any more.
 func awaitErasure(ctx context.Context, cn *cli.Connection, stream, id string) error {
 	var mu sync.Mutex
-	var now erasing
+	var now erasureState
 	bar := cn.App.Progress("erasing", 0, func() (int64, string) {
 		mu.Lock()
 		defer mu.Unlock()
@@ -240,18 +244,18 @@ func awaitErasure(ctx context.Context, cn *cli.Connection, stream, id string) er
 	}
 }
 
-// erasing is what is left of an erasure.
-type erasing struct {
-	replicas []*adminv1.ErasingReplica // of all partitions
-	ending   int                       // partitions without such a replica, whose leaders have not noted it yet
+// erasureState says which replicas and partitions have not completed an erasure.
+type erasureState struct {
+	replicas []*adminv1.ErasingReplica // those that still have the records, of all partitions
+	ending   int                       // partitions whose replicas are all done, but whose leader has not ended the erasure yet
 	unknown  int                       // partitions without a leader
 }
 
-func fetchErasure(ctx context.Context, cn *cli.Connection, stream, id string) (now erasing, err error) {
+func fetchErasure(ctx context.Context, cn *cli.Connection, stream, id string) (now erasureState, err error) {
 	err = cn.Admin(ctx, "cannot see whether the records are erased",
 		func(ctx context.Context, s adminv1.StreamServiceClient) error {
 			got, err := s.ListErasures(ctx, &adminv1.ListErasuresRequest{Name: stream})
-			now = erasing{unknown: len(got.GetUnknownPartitions())}
+			now = erasureState{unknown: len(got.GetUnknownPartitions())}
 			for _, e := range got.GetErasures() {
 				if e.Id != id {
 					continue
@@ -266,9 +270,9 @@ func fetchErasure(ctx context.Context, cn *cli.Connection, stream, id string) (n
 	return now, err
 }
 
-func (e *erasing) done() bool { return len(e.replicas)+e.ending+e.unknown == 0 }
+func (e *erasureState) done() bool { return len(e.replicas)+e.ending+e.unknown == 0 }
 
-func (e *erasing) left() (bytes uint64) {
+func (e *erasureState) left() (bytes uint64) {
 	for _, r := range e.replicas {
 		bytes += r.BytesLeft
 	}
@@ -276,14 +280,14 @@ func (e *erasing) left() (bytes uint64) {
 }
 
 // changedSince reports whether the erasure has changed since before.
-func (e *erasing) changedSince(before *erasing) bool {
+func (e *erasureState) changedSince(before *erasureState) bool {
 	return len(e.replicas) != len(before.replicas) || e.left() != before.left() || e.unknown != before.unknown ||
 		e.ending != before.ending
 }
 
 // stuck reports whether the erasure cannot continue by itself: each remaining replica is unreachable or reports a
 // problem, and no partition is about to finish.
-func (e *erasing) stuck() bool {
+func (e *erasureState) stuck() bool {
 	for _, r := range e.replicas {
 		if r.Reachable && r.Reason == "" {
 			return false
@@ -293,12 +297,12 @@ func (e *erasing) stuck() bool {
 }
 
 // reason says which replicas still have the records.
-func (e *erasing) reason() string {
-	said := make(map[string]bool)
+func (e *erasureState) reason() string {
+	seen := make(map[string]bool)
 	var all []string
 	add := func(text string) {
-		if !said[text] {
-			said[text] = true
+		if !seen[text] {
+			seen[text] = true
 			all = append(all, text)
 		}
 	}
@@ -316,7 +320,7 @@ func (e *erasing) reason() string {
 	return strings.Join(all, "; ")
 }
 
-func (e *erasing) progress() string {
+func (e *erasureState) progress() string {
 	nodes := make(map[uint64]bool)
 	for _, r := range e.replicas {
 		nodes[r.Node] = true

@@ -36,7 +36,7 @@ func (p *purged) text() string {
 
 func streamPurgeCommand(a *cli.App) *cobra.Command {
 	var which byNameOrID
-	var records erasure
+	var records eraseFlags
 	var yes cli.Answer
 	var v *cli.View
 	var cn *cli.Connection
@@ -106,7 +106,7 @@ copy.`,
 }
 
 // completePurge completes the names of deleted streams or, after flags that choose records, of the others.
-func completePurge(cn *cli.Connection, c *cobra.Command, records *erasure) {
+func completePurge(cn *cli.Connection, c *cobra.Command, records *eraseFlags) {
 	cn.CompleteStreams(c)
 	living := c.ValidArgsFunction
 	completeDeleted(cn, c)

@@ -91,7 +91,7 @@ func showStream(a *cli.App, st *client.Stream, j *streamops.StreamJSON, wide boo
 		{"name", name},
 		{"captures", strings.Join(st.Subjects, " ")},
 		{"created", st.Created.UTC().Format(time.RFC3339)},
-		{"keeps", streamops.KeepsOf(st, j.KeepLatest,
+		{"keeps", streamops.RetentionText(st, j.KeepLatest,
 			j.KeepsWhenFull) + streamops.UntilFinished(j.Finished) + streamops.OfEachSubject(j.PerSubject)},
 		{"records", recordsOf(st, j)},
 		{"on disk", bytesOf(st)},

@@ -79,7 +79,7 @@ func (s *spread) follow(ctx context.Context, cn *cli.Connection, before *adminv1
 		f.Stop = edit + fmt.Sprint(before.Replicas)
 	}
 	if s.noWait {
-		fmt.Fprintln(cn.App.Err, f.GoesOn())
+		fmt.Fprintln(cn.App.Err, f.HowToFollow())
 		return nil
 	}
 	_, err := moves.Follow(ctx, cn, f)

@@ -18,6 +18,7 @@ import (
 	"github.com/tidewire/tidewire/internal/text/problem"
 	"github.com/tidewire/tidewire/internal/text/prose"
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
+	"github.com/tidewire/tidewire/proto/wire"
 )
 
 // byNameOrID selects a deleted stream. Several deleted streams can have the same name, so a number can be given instead.
@@ -96,7 +97,9 @@ func streamUndeleteCommand(a *cli.App) *cobra.Command {
 // notUndeleted turns err into a problem. If another stream has taken the name or subjects, the problem says what to do.
 func notUndeleted(err error, failed string, st *adminv1.Stream) error {
 	err = cli.AdminProblem(explain.StreamRequest, failed, err)
-	if p, ok := errors.AsType[*problem.Error](err); ok && (p.ID == explain.Wire(21) || p.ID == explain.Wire(22)) {
+	nameTaken := explain.Wire(uint16(wire.CodeStreamExists))
+	subjectTaken := explain.Wire(uint16(wire.CodeSubjectOverlap))
+	if p, ok := errors.AsType[*problem.Error](err); ok && (p.ID == nameTaken || p.ID == subjectTaken) {
 		p.Todo = "another stream has taken its name or subjects (`tidewire stream ls`): delete that stream first with `tidewire stream rm NAME`"
 		if st.PurgeTime != nil {
 			p.Todo += "; the node purges the deleted one at " + st.PurgeTime.AsTime().UTC().Format(time.RFC3339)
@@ -166,7 +169,7 @@ func notDeleted(c *cobra.Command, failed, name string) error {
 
 // noneDeleted adds advice to err if err says that the stream does not exist.
 func noneDeleted(err error) error {
-	if p, ok := errors.AsType[*problem.Error](err); ok && p.ID == explain.Wire(20) {
+	if p, ok := errors.AsType[*problem.Error](err); ok && p.ID == explain.Wire(uint16(wire.CodeUnknownStream)) {
 		p.Err = errors.New("there is no such deleted stream: it may have been purged, which is permanent")
 		p.Todo = "list the deleted streams with `tidewire stream ls --deleted`"
 	}
