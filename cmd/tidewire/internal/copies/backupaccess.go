@@ -95,3 +95,35 @@ func addRevocations(ctx context.Context, cn *cli.Connection, all []backup.Revoca
 	}
 	return nil
 }
+
+// addRules restores the ACLs of a backup.
+func addRules(ctx context.Context, cn *cli.Connection, rules []backup.Rule) error {
+	for _, r := range rules {
+		err := cn.Access(ctx, "the streams are restored, but not all ACLs",
+			func(ctx context.Context, s adminv1.AccessServiceClient) error {
+				_, err := s.AddRule(ctx, &adminv1.AddRuleRequest{
+					Rule: &adminv1.Rule{Effect: r.Effect, Who: r.Who, Rights: r.Rights, Subject: r.Subject, Role: r.Role},
+				})
+				return err
+			})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// backupRules fetches the cluster's ACLs for a backup. It returns none if the user may not see them.
+func backupRules(ctx context.Context, cn *cli.Connection) (out []backup.Rule, err error) {
+	err = cn.Access(ctx, "the ACLs cannot be read", func(ctx context.Context, s adminv1.AccessServiceClient) error {
+		got, err := s.ListRules(ctx, &adminv1.ListRulesRequest{})
+		if status.Code(err) == codes.PermissionDenied {
+			return nil
+		}
+		for _, r := range got.GetRules() {
+			out = append(out, backup.Rule{Effect: r.Effect, Who: r.Who, Rights: r.Rights, Subject: r.Subject, Role: r.Role})
+		}
+		return err
+	})
+	return out, err
+}

@@ -1,18 +1,14 @@
 package records
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"reflect"
-	"slices"
-	"strconv"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
@@ -20,7 +16,6 @@ import (
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/internal/config"
 	"github.com/tidewire/tidewire/internal/network/link"
-	"github.com/tidewire/tidewire/internal/record/recordjson"
 	"github.com/tidewire/tidewire/internal/text/explain"
 	"github.com/tidewire/tidewire/internal/text/problem"
 	"github.com/tidewire/tidewire/internal/text/prose"
@@ -297,30 +292,6 @@ func (v *pub) hintAtFile(data string) {
 	}
 }
 
-// warnOfLine warns, at most once, if the input lines will be stored differently than the user may expect.
-func (v *pub) warnOfLine(number int, line []byte) {
-	warning := ""
-	switch {
-	case v.quiet || v.warned:
-		return
-	case !utf8.Valid(line) || bytes.IndexByte(line, 0) >= 0:
-		warning = "line " + prose.Count(number) +
-			" is not text in UTF-8. Each line is stored as it is; --whole stores a file as one record"
-	case number > 1: // the other checks look only at the first line
-		return
-	case bytes.IndexByte(bytes.TrimRight(line, "\r"), '\r') >= 0:
-		warning = "line 1 contains a CR, but only LF ends a record; if CR ends your lines, convert them with tr '\\r' '\\n'"
-	case bytes.HasSuffix(line, []byte("\r")):
-		warning = "the lines end in CR LF, and each record keeps its CR"
-	case bytes.HasPrefix(line, []byte(`{"stream":`)) && recordjson.Parse(line, &client.Message{}, &client.Message{}) == nil:
-		warning = "each line is stored as it is; --from-json publishes the records that `tidewire sub --json` printed"
-	default:
-		return
-	}
-	v.warned = true
-	fmt.Fprintln(v.App.Err, warning)
-}
-
 // options returns the options of the client for the flags about batching.
 func (v *pub) options(c *cobra.Command) ([]client.Option, error) {
 	inFlight := 4 << 20
@@ -493,219 +464,6 @@ const splitAdvice = "split it, or store it elsewhere and publish a reference"
 
 // errTooLong says that an input exceeds the highest limit. For all shorter ones, the limit of the stream decides.
 var errTooLong = fmt.Errorf("longer than %s bytes, which no stream takes", prose.Count(wire.MaxRecord))
-
-// publishLines publishes each line of the input, with the other fields of m. A tracker counts the acks, and can say
-// after a failure which lines are stored.
-func (v *pub) publishLines(ctx context.Context, cl *client.Client, m client.Message) error {
-	t := newTracker()
-	t.timeout = v.Timeout
-	if v.waitsIfThrottled {
-		t.throttled = cl.Throttled
-	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	stopWatching := t.watch(cancel)
-	defer stopWatching()
-	bar := v.App.Progress("published", inputSize(v.App.In), t.progress)
-
-	// Read on another goroutine, so that a blocked terminal or pipe cannot keep the command from stopping.
-	read := make(chan error, 1)
-	input := &stoppableReader{r: inUTF8(v.App.In)}
-	limit := recordjson.MaxLineBytes
-	if !v.fromJSON {
-		limit = wire.MaxRecord
-	}
-	in := cli.NewLineReader(input, limit)
-	go func() { read <- v.feed(ctx, cl, m, in, t, cancel) }()
-	var err error
-	select {
-	case err = <-read:
-	case <-ctx.Done():
-		err = context.Cause(ctx)
-		blockedInRead, midLine := input.stop()
-		switch {
-		case !blockedInRead || inputSize(v.App.In) > 0: // a read from a file always returns
-			<-read // wait until feed has handed over or refused its lines
-		case midLine:
-			t.refuse(in.Line) // an incomplete line is not published
-		}
-	}
-	// After Ctrl-C, still flush the lines that were read. If ctx has ended for another reason, a record has failed or
-	// no ack has come for too long, and waiting again changes nothing.
-	interrupted := errors.Is(err, context.Canceled)
-	if interrupted {
-		err = nil
-	}
-	if interrupted || ctx.Err() == nil {
-		flushErr := v.flush(ctx, cl)
-		if err == nil {
-			err = flushErr
-		}
-	}
-	_ = cl.Close() // this fails the records that still have no ack
-	bar.Stop()
-	err = v.reportOutcome(t, err)
-	if err == nil && interrupted && t.refused() {
-		fate := t.fate()
-		return &problem.Error{
-			ID:   explain.NotAllStored,
-			What: "interrupted: not every line was stored",
-			Todo: fate.Text,
-			Fate: fate,
-			Code: problem.ExitInterrupted,
-		}
-	}
-	return err
-}
-
-// reportOutcome prints the summary of publishing lines. After a failure, it returns an error that says which lines
-// are stored.
-func (v *pub) reportOutcome(t *tracker, err error) error {
-	if err == nil {
-		err = t.failure()
-	}
-	err = v.Blamed(err)
-	if s := t.summary(); err == nil || s.Records > 0 {
-		v.printSummary(s)
-	}
-	if err == nil {
-		return nil
-	}
-	fate := t.fate()
-	switch {
-	case errors.Is(err, errLaterLinesSkipped):
-		return &problem.Error{
-			ID:   explain.LineTooLong,
-			What: "not every line was stored",
-			Err:  err,
-			Todo: splitAdvice + "; " + fate.Text,
-			Fate: fate,
-		}
-	case errors.Is(err, recordjson.ErrNoRecord), errors.Is(err, recordjson.ErrNoEvent):
-		return &problem.Error{
-			ID:   explain.NoRecord,
-			What: "not every line was stored",
-			Err:  err,
-			Todo: "correct the line; " + fate.Text,
-			Fate: fate,
-		}
-	}
-	p := &problem.Error{ID: explain.NotAllStored, What: "not every line was stored", Err: v.explainBadName(err), Fate: fate}
-	if inner, ok := errors.AsType[*problem.Error](err); ok {
-		p.Err = errors.New(inner.Error())
-	}
-	p.Todo = fate.Text
-	if more := v.publishAdvice(err); more != "" {
-		p.Todo += "\n" + more
-	}
-	return p
-}
-
-// errLaterLinesSkipped is wrapped by the error for a line that is too long for a record.
-var errLaterLinesSkipped = errors.New("the lines after it were not published")
-
-// flush waits for the last acks. If a failed record or a timeout has cancelled ctx meanwhile, it returns that cause.
-func (v *pub) flush(ctx context.Context, cl *client.Client) error {
-	flushCtx, stop := v.flushContext(ctx)
-	err := cl.Flush(flushCtx)
-	stop()
-	cause := context.Cause(ctx)
-	if err != nil && cause != nil && !errors.Is(cause, context.Canceled) {
-		return cause
-	}
-	return err
-}
-
-// flushContext returns the context for waiting for the last acks. Until ctx ends, tracker.watch limits that wait.
-// After that, --timeout does.
-func (v *pub) flushContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	if ctx.Err() == nil {
-		return context.WithCancel(ctx)
-	}
-	return context.WithTimeout(context.WithoutCancel(ctx), v.Timeout)
-}
-
-// feed publishes one input line after the other, without waiting for the acks. fromFlags has the fields that the
-// command line sets for every record.
-func (v *pub) feed(
-	ctx context.Context, cl *client.Client, fromFlags client.Message, in *cli.LineReader, t *tracker,
-	cancel context.CancelCauseFunc,
-) error {
-	m := fromFlags
-	m.Headers = slices.Clone(fromFlags.Headers) // recordjson.Parse writes over them
-	for {
-		line, err := in.Next()
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if v.id != "" {
-			fromFlags.ID = v.id + "-" + strconv.Itoa(in.Line)
-		}
-		switch {
-		case err != nil: // handled below
-		case !v.fromJSON && !v.events:
-			m.Value = line
-			m.ID = fromFlags.ID
-			v.warnOfLine(in.Line, line)
-		case len(bytes.TrimSpace(line)) == 0:
-			continue
-		case v.events:
-			err = recordjson.ParseEvent(line, &fromFlags, &m)
-		default:
-			err = recordjson.Parse(line, &fromFlags, &m)
-		}
-		if err != nil {
-			t.refuse(in.Line)
-			return v.lineError(ctx, in, err)
-		}
-		if err := cl.PublishAsync(ctx, m, t.handOver(in.Line, len(line), len(m.Value), cancel)); err != nil {
-			t.takeBack(in.Line)
-			if cause := context.Cause(ctx); cause != nil {
-				return cause
-			}
-			v.subject = m.Subject
-			if errors.Is(err, client.ErrTooLarge) && !v.fromJSON {
-				return fmt.Errorf("line %s is too long: %s; %w",
-					prose.Count(in.Line), prose.Unprefixed(err, client.ErrTooLarge.Error()), errLaterLinesSkipped)
-			}
-			return err
-		}
-	}
-}
-
-// lineError explains why the current line of in is not published.
-func (v *pub) lineError(ctx context.Context, in *cli.LineReader, err error) error {
-	at := "line " + prose.Count(in.Line)
-	switch {
-	case errors.Is(err, errStopped):
-		return context.Cause(ctx)
-	case recordjson.MayBeEvent(err):
-		return fmt.Errorf("%s %w; if the lines are plain events, give SUBJECT and --events instead of --from-json", at, err)
-	case errors.Is(err, recordjson.ErrNoRecord), errors.Is(err, recordjson.ErrNoEvent):
-		return fmt.Errorf("%s %w", at, err)
-	case errors.Is(err, cli.ErrLongLine) && v.fromJSON:
-		return fmt.Errorf("%s %w: %w", at, recordjson.ErrNoRecord, err)
-	case errors.Is(err, cli.ErrLongLine):
-		return fmt.Errorf("%s is %w; %w", at, errTooLong, errLaterLinesSkipped)
-	}
-	return &problem.Error{ID: explain.InputFailed, What: "reading stopped at " + at, Err: err}
-}
-
-func (v *pub) printSummary(s pubSummary) {
-	if !v.quiet {
-		_ = v.view.Print(s, func() { fmt.Fprintln(v.App.Out, s) })
-	}
-}
-
-// inputSize returns the size of the input if it is a regular file, and otherwise 0.
-func inputSize(r io.Reader) int64 {
-	if f, ok := r.(*os.File); ok {
-		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() {
-			return info.Size()
-		}
-	}
-	return 0
-}
 
 // delay is a flag's duration that may be 0, so that a script can compute it.
 type delay struct{ cli.Age }
