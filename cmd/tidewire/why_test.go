@@ -96,7 +96,7 @@ func TestWhyStuckProgram(t *testing.T) {
 	cn := a.Connection(versionCommand(a))
 	var s *diagnose.Snapshot
 	waitFor(t, "an owner", func() bool {
-		got, _, err := cli.Judged(t.Context(), cn, cli.Examining(&adminv1.ExamineRequest{WithState: true}))
+		got, _, err := cli.Diagnose(t.Context(), cn, cli.Examining(&adminv1.ExamineRequest{WithState: true}))
 		s = diagnose.NewSnapshot(sure(got, err).State)
 		return len(s.Consumers) == 1 && s.Consumers[0].MostIdle.GetOwner() != ""
 	})

@@ -253,10 +253,12 @@ func replaceJSON(path string, value any) (err error) {
 	if err == nil {
 		err = f.Sync()
 	}
-	if err = errors.Join(err, f.Close()); err != nil {
+	err = errors.Join(err, f.Close())
+	if err != nil {
 		return err
 	}
-	if err = os.Rename(f.Name(), path); err != nil {
+	err = os.Rename(f.Name(), path)
+	if err != nil {
 		return err
 	}
 	d, err := os.Open(dir)

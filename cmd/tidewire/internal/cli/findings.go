@@ -35,10 +35,12 @@ func Examining(r *adminv1.ExamineRequest) Question[*adminv1.ExamineResponse] {
 	}
 }
 
-// Judged asks a Question at the addresses that the user gave, and returns the answer and the address that it came
+// Diagnose asks a Question at the addresses that the user gave, and returns the answer and the address that it came
 // from. Unlike other commands it calls the admin API without connecting as a client first, because a node whose
 // disk hangs refuses clients.
-func Judged[Answer any](ctx context.Context, cn *Connection, ask Question[Answer]) (answer Answer, from string, err error) {
+func Diagnose[Answer any](
+	ctx context.Context, cn *Connection, ask Question[Answer],
+) (answer Answer, from string, err error) {
 	if err := cn.CheckFlags(); err != nil {
 		return answer, "", err
 	}
@@ -46,9 +48,9 @@ func Judged[Answer any](ctx context.Context, cn *Connection, ask Question[Answer
 	waiting, cancel := cn.Request(ctx)
 	defer cancel()
 	err = cn.whileTransient(waiting, func() (err error) {
-		answer, from, err = JudgedAt(ctx, cn, HostPorts(cn.Address()), ask)
+		answer, from, err = DiagnoseAt(ctx, cn, HostPorts(cn.Address()), ask)
 		if err != nil {
-			err = cn.notJudged(ctx, err)
+			err = cn.diagnosisProblem(ctx, err)
 		}
 		return err
 	})
@@ -60,8 +62,8 @@ func wrongRequest(err error) bool {
 	return status.Code(err) == codes.NotFound || status.Code(err) == codes.InvalidArgument
 }
 
-// notJudged converts the error of JudgedAt to one for the user.
-func (cn *Connection) notJudged(ctx context.Context, err error) error {
+// diagnosisProblem converts the error of DiagnoseAt to one for the user.
+func (cn *Connection) diagnosisProblem(ctx context.Context, err error) error {
 	failed := AdminProblem(explain.NodeRequest, "the state of the cluster is not known", err)
 	if p, ok := errors.AsType[*problem.Error](failed); ok && wrongRequest(err) {
 		info := errorinfo.Decode(err)
@@ -76,10 +78,11 @@ func (cn *Connection) notJudged(ctx context.Context, err error) error {
 		}
 		return p
 	}
-	cl, unconnected := cn.connectOnce(ctx) // says better what is wrong with a connection
-	if unconnected == nil {
+	// Connect as a client too, because its errors explain a bad connection better than those of gRPC.
+	cl, connectErr := cn.connectOnce(ctx)
+	if connectErr == nil {
 		_ = cl.Close()
-	} else if p, ok := errors.AsType[*problem.Error](unconnected); ok && !errors.Is(p, errAdminPort) {
+	} else if p, ok := errors.AsType[*problem.Error](connectErr); ok && !errors.Is(p, errAdminPort) {
 		if p.ID == explain.NotConnected && p.Todo == "" && unreached(p.Err) {
 			p.Todo = "start the node, or correct the address. If the node is part of a cluster, " +
 				"ask another one with --server"
@@ -95,11 +98,12 @@ func unreached(err error) bool {
 	return id == explain.Refused || id == explain.Unreachable || id == explain.Timeout
 }
 
-// JudgedAt asks at the first address that answers. A node without a majority knows less, so its answer counts only if
-// no other node has one. The error is that of the first address.
-func JudgedAt[Answer any](
+// DiagnoseAt asks at the first address that answers. A node without a majority knows less, so its answer counts only if
+// no other node has one. If none answers, the error is that of the first address, unless a node has said that the
+// request is wrong.
+func DiagnoseAt[Answer any](
 	ctx context.Context, cn *Connection, addresses []string, ask Question[Answer],
-) (best Answer, from string, first error) {
+) (best Answer, from string, firstErr error) {
 	for i, address := range addresses {
 		connectTimeout := cn.Timeout
 		if i+1 < len(addresses) || from != "" {
@@ -107,34 +111,36 @@ func JudgedAt[Answer any](
 		}
 		var answer Answer
 		var found []*adminv1.Finding
-		each, cancel := cn.Request(ctx)
-		late := time.AfterFunc(connectTimeout, cancel)
-		err := cn.AskAdminAt(each, []string{address}, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+		callCtx, cancel := cn.Request(ctx)
+		connectTimer := time.AfterFunc(connectTimeout, cancel)
+		err := cn.AskAdminAt(callCtx, []string{address}, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 			err = cn.sameCluster(ctx, conn)
 			if err == nil {
-				late.Stop()
+				connectTimer.Stop()
 				answer, found, err = ask(ctx, adminv1.NewFindingServiceClient(conn))
 			}
 			return err
 		})
-		if !late.Stop() && status.Code(err) == codes.Canceled {
+		stoppedOrFired := !connectTimer.Stop()
+		if stoppedOrFired && status.Code(err) == codes.Canceled {
 			err = status.FromContextError(context.DeadlineExceeded).Err()
 		}
 		cancel()
+		noQuorum := slices.ContainsFunc(found, func(f *adminv1.Finding) bool { return f.Kind == "no-quorum" })
 		switch {
-		case err == nil && !slices.ContainsFunc(found, func(f *adminv1.Finding) bool { return f.Kind == "no-quorum" }):
+		case err == nil && !noQuorum:
 			return answer, address, nil
 		case err == nil && from == "":
 			best = answer
 			from = address
-		case first == nil || wrongRequest(err):
-			first = err
+		case firstErr == nil || wrongRequest(err):
+			firstErr = err
 		}
 	}
 	if from != "" {
 		return best, from, nil
 	}
-	return best, "", first
+	return best, "", firstErr
 }
 
 // outageTime is how long a command that has failed waits to learn why. A node waits up to three seconds for others that
@@ -145,7 +151,7 @@ const outageTime = 4 * time.Second
 func (cn *Connection) outage() error {
 	ctx, cancel := context.WithTimeout(context.Background(), min(outageTime, 2*cn.Timeout))
 	defer cancel()
-	got, _, _ := JudgedAt(ctx, cn, HostPorts(cn.Address()), Examining(new(adminv1.ExamineRequest)))
+	got, _, _ := DiagnoseAt(ctx, cn, HostPorts(cn.Address()), Examining(new(adminv1.ExamineRequest)))
 	for _, f := range got.GetReport().GetFindings() {
 		if len(f.Streams) > 0 {
 			return &troubleError{check: "partitions", reason: f.What + " " + f.Why}

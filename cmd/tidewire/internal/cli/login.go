@@ -130,7 +130,7 @@ func (l *Login) token(ctx context.Context) (string, error) {
 		s, err = l.refresh(ctx)
 	}
 	switch {
-	case err != nil && l.Exists() && s != nil: // the refresh token is still good
+	case err != nil && l.Exists() && s != nil: // the refresh has failed, but a later one may succeed
 		why := fmt.Errorf("the sign-in for %s cannot be renewed now: %w; try again when the issuer answers", l.For, err)
 		return "", loginError{error: why}
 	case err != nil: // reported below

@@ -64,7 +64,8 @@ func clusterCanStopCommand(a *cli.App) *cobra.Command {
 				return cli.Usage(c, err)
 			}
 			if name == thisHost {
-				if name, err = os.Hostname(); err != nil {
+				name, err = os.Hostname()
+				if err != nil {
 					return err
 				}
 			}
@@ -73,7 +74,8 @@ func clusterCanStopCommand(a *cli.App) *cobra.Command {
 			var id uint64
 			verdict, err := awaitYes(ctx, cn, wait, func() (_ *diagnose.Verdict, err error) {
 				if id == 0 {
-					if id, err = resolveNode(cn, c, name); err != nil {
+					id, err = resolveNode(cn, c, name)
+					if err != nil {
 						return nil, err
 					}
 				}
@@ -120,7 +122,8 @@ func canStopArguments(args []string, waitText string) (node string, wait time.Du
 	case waitForEver:
 		wait = 100 * 365 * 24 * time.Hour
 	default:
-		if wait, err = time.ParseDuration(waitText); err != nil || wait < 0 {
+		wait, err = time.ParseDuration(waitText)
+		if err != nil || wait < 0 {
 			return "", 0, fmt.Errorf("--wait: %q is not a duration such as 90s or 10m", waitText)
 		}
 	}
@@ -128,7 +131,7 @@ func canStopArguments(args []string, waitText string) (node string, wait time.Du
 }
 
 func canStop(ctx context.Context, cn *cli.Connection, node uint64, allowFew bool) (*diagnose.Verdict, error) {
-	got, _, err := cli.Judged(ctx, cn,
+	got, _, err := cli.Diagnose(ctx, cn,
 		func(ctx context.Context, s adminv1.FindingServiceClient) (*adminv1.CanStopResponse, []*adminv1.Finding, error) {
 			got, err := s.CanStop(ctx, &adminv1.CanStopRequest{Node: node, AllowFewReplicas: allowFew})
 			return got, got.GetFindings(), err
@@ -161,8 +164,9 @@ func awaitYes(
 	lastReason := ""
 	for {
 		v, err := ask()
-		reason := ""
-		if p, ok := errors.AsType[*problem.Error](err); ok && slices.Contains(transientErrors, p.ID) && !isUnresolved(cn, err) {
+		reason := "" // why the command waits; empty if it does not
+		p, isProblem := errors.AsType[*problem.Error](err)
+		if isProblem && slices.Contains(transientErrors, p.ID) && !isUnresolved(cn, err) {
 			reason = p.What
 		} else if err == nil && !v.OK && !v.Lasting && len(v.Findings) > 0 {
 			reason = v.Findings[0].Why

@@ -62,7 +62,7 @@ get DATA_LOSS at the skipped offsets until you run tidewire partition dismiss.`,
 			if !text && !dryRun && yes == "" {
 				return cli.Usage(c, errors.New("with JSON or YAML, give --dry-run or --yes"))
 			}
-			out, etags, err := recoverPartitions(c.Context(), cn, args[0], numbers, nil)
+			out, etags, err := recoverPartitions(c.Context(), cn, args[0], numbers, nil /* only preview */)
 			if err != nil {
 				return err
 			}
@@ -77,7 +77,8 @@ get DATA_LOSS at the skipped offsets until you run tidewire partition dismiss.`,
 			if err := cn.Confirm(c, out.Stream, question, yes); err != nil {
 				return err
 			}
-			if out, _, err = recoverPartitions(c.Context(), cn, args[0], numbers, etags); err != nil {
+			out, _, err = recoverPartitions(c.Context(), cn, args[0], numbers, etags)
+			if err != nil {
 				return err
 			}
 			return v.Print(out, func() {

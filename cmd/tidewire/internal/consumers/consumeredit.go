@@ -125,23 +125,25 @@ func (e *consumerEdit) checkFlags(c *cobra.Command) error {
 	return cmp.Or(err, checkFilters(e.App, "filter", e.filters), checkFilters(e.App, "add-filter", e.added))
 }
 
-// find returns the consumer to change, with the settings that are its own.
+// find returns the consumer to change. The admin API merges all consumers with one name, so find picks one of them, by
+// --stream if needed.
 func (e *consumerEdit) find(ctx context.Context, failed, name string) (*adminv1.Consumer, error) {
-	all, err := e.Consumer(ctx, failed, name)
+	merged, err := e.Consumer(ctx, failed, name)
 	if err != nil {
 		return nil, err
 	}
-	each := slices.DeleteFunc(slices.Clone(splitByName(all)), func(c *adminv1.Consumer) bool {
+	candidates := slices.DeleteFunc(slices.Clone(splitByName(merged)), func(c *adminv1.Consumer) bool {
 		if e.stream == "" {
-			return len(c.Streams) == 0 && len(all.Streams) > 0 // as the node chooses
+			// Like the node, ignore a consumer without streams if another one with the name has some.
+			return len(c.Streams) == 0 && len(merged.Streams) > 0
 		}
 		return !slices.Contains(c.Streams, e.stream)
 	})
-	if len(each) == 1 {
-		return each[0], nil
+	if len(candidates) == 1 {
+		return candidates[0], nil
 	}
-	why := fmt.Errorf("%d consumers have this name", len(each))
-	if len(each) == 0 {
+	why := fmt.Errorf("%d consumers have this name", len(candidates))
+	if len(candidates) == 0 {
 		why = fmt.Errorf("it does not read stream %s", e.stream)
 	}
 	return nil, &problem.Error{
@@ -159,6 +161,7 @@ func (e *consumerEdit) settingsAfter(c *cobra.Command, old *adminv1.Consumer) (*
 		return nil, nil, err
 	}
 	next := settingsOf(old)
+	// Clear the given settings first, because Merge appends to lists and skips zero values.
 	for _, path := range paths {
 		next.ProtoReflect().Clear(next.ProtoReflect().Descriptor().Fields().ByName(protoreflect.Name(path)))
 	}

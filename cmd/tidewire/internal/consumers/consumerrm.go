@@ -35,8 +35,10 @@ that joins later creates a new consumer.
 
 Without --stream, it is removed from all streams that have a consumer of this name.
 If several consumers have the name, consumer show lists their ids, and --id removes one.`,
-		Example: "  tidewire consumer rm billing\n  tidewire consumer rm billing --yes\n  tidewire consumer rm billing --stream orders-yesterday",
-		Args:    cobra.ExactArgs(1),
+		Example: "  tidewire consumer rm billing\n" +
+			"  tidewire consumer rm billing --yes\n" +
+			"  tidewire consumer rm billing --stream orders-yesterday",
+		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			failed := "consumer " + args[0] + " was not removed"
 			if c.Flags().Changed("stream") && stream == "" {

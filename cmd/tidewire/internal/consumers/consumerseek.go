@@ -155,14 +155,13 @@ func seeksOf(r *adminv1.SeekConsumerResponse) []seekJSON {
 	out := []seekJSON{}
 	for _, m := range r.Seeks {
 		out = append(out, seekJSON{
-			Stream:     m.Stream,
-			Partition:  m.Partition,
-			From:       m.From,
-			To:         m.To,
-			Repeated:   m.Repeated,
-			Skipped:    m.Skipped,
-			AtMost:     m.AtMost,
-			Unanswered: false,
+			Stream:    m.Stream,
+			Partition: m.Partition,
+			From:      m.From,
+			To:        m.To,
+			Repeated:  m.Repeated,
+			Skipped:   m.Skipped,
+			AtMost:    m.AtMost,
 		})
 	}
 	for _, u := range r.Unanswered {
@@ -179,7 +178,8 @@ func unansweredText(r *adminv1.SeekConsumerResponse) string {
 	if len(names) == 0 {
 		return ""
 	}
-	return "these partitions do not answer or are deleted, and follow the seek when they return: " + prose.SomeNames(names) + "\n"
+	return "these partitions do not answer or are deleted, and follow the seek when they return: " +
+		prose.SomeNames(names) + "\n"
 }
 
 func partitionNames(all []*adminv1.UnansweredPartitions) (names []string) {

@@ -56,7 +56,8 @@ func editContext(a *cli.App, c *cobra.Command, name string, with *cli.ContextEnt
 	case !a.Typed:
 		return cli.Usage(c, errors.New("there is no terminal for an editor: give --server, --description or --protected"))
 	default:
-		if after, err = editInEditor(a, before); err != nil {
+		after, err = editInEditor(a, before)
+		if err != nil {
 			return err
 		}
 	}

@@ -24,8 +24,9 @@ import (
 )
 
 const (
-	// silentNode is longer than the keepalive of copyOptions needs to detect a node that has stopped answering.
-	silentNode = 40 * time.Second
+	// deadNodeTime is an upper bound for how long the keepalive of copyOptions needs to detect a node that has stopped
+	// answering.
+	deadNodeTime = 40 * time.Second
 	// copiesAtOnce is how many partitions are assumed to share the network link, when a timeout is computed.
 	copiesAtOnce = 4
 )

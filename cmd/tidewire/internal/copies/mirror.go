@@ -145,6 +145,7 @@ func (v *mirroring) run(c *cobra.Command, args []string) error {
 	return v.runStream(c, ctx, args[0])
 }
 
+// note prints a note for the user. Several goroutines may call it.
 func (v *mirroring) note(text string) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -209,8 +210,7 @@ func (v *mirroring) follow(ctx context.Context) error {
 	return v.job.Run(ctx, v.interval, v.printProgressIfDue)
 }
 
-// mirrorProblem wraps an error of package mirror for the user. It keeps only the text of err, because the standard
-// wording for a client's error would hide which side has failed.
+// mirrorProblem wraps an error of package mirror for the user.
 func mirrorProblem(what string, err error) error {
 	return &problem.Error{ID: mirrorID(err), What: what, Err: messageOnly(err)}
 }
@@ -240,7 +240,7 @@ func (v *mirroring) state() mirrorJSON {
 		BehindSeconds: v.secondsBehind(p),
 		Consumers:     p.Consumers,
 	}
-	if v.name == "" {
+	if v.name == "" { // a standby
 		j.Streams = new(len(v.streams()))
 	}
 	if !p.Complete.IsZero() {
@@ -289,10 +289,10 @@ func (v *mirroring) report(always bool) {
 	defer v.mu.Unlock()
 	j := v.state()
 	last := &v.last
-	usual := (v.interval + cli.LineInterval).Seconds()
-	late := j.BehindSeconds > usual
+	normalLag := (v.interval + cli.LineInterval).Seconds()
+	late := j.BehindSeconds > normalLag
 	changed := j.Copied != last.Copied || j.Consumers != last.Consumers
-	wasBehind := last.BehindSeconds > usual || last.Behind == nil || *last.Behind > 0
+	wasBehind := last.BehindSeconds > normalLag || last.Behind == nil || *last.Behind > 0
 	busy := changed || j.Problem != "" || late || wasBehind
 	failedOrRecovered := (j.Problem == "") != (last.Problem == "")
 	firstCopyDone := j.Streams != nil && j.Complete != nil && last.Complete == nil
@@ -308,12 +308,12 @@ func (v *mirroring) report(always bool) {
 		_ = json.NewEncoder(out).Encode(j) // the mirror continues even if nobody reads its output
 		return
 	}
-	subject := j.Stream
+	label := j.Stream
 	if j.Streams != nil {
-		subject = prose.Plural(*j.Streams, "stream")
+		label = prose.Plural(*j.Streams, "stream")
 	}
 	text := fmt.Sprintf("%s: copied %s and %s",
-		subject, prose.Plural(j.Copied, "record"), prose.Plural(j.Consumers, "consumer"))
+		label, prose.Plural(j.Copied, "record"), prose.Plural(j.Consumers, "consumer"))
 	lag := prose.Span(time.Duration(j.BehindSeconds * float64(time.Second)))
 	switch {
 	case j.Problem != "":

@@ -85,7 +85,7 @@ func (t *restoreTarget) withRetry(ctx context.Context, ask func(context.Context,
 		asked := time.Now()
 		err = ask(ctx, conn)
 		// On a slow link, the request may have been in transit all that time, so the retry time starts again.
-		if status.Code(err) == codes.Unavailable && time.Since(asked) > silentNode {
+		if status.Code(err) == codes.Unavailable && time.Since(asked) > deadNodeTime {
 			began = time.Now()
 		}
 		if err != nil && ctx.Err() != nil {

@@ -161,7 +161,7 @@ func (v *mirroring) runStandby(c *cobra.Command, ctx context.Context) error {
 func (v *mirroring) failBack(c *cobra.Command, ctx context.Context, standby *mirror.Standby) error {
 	const failed = "the failback is not complete"
 	a := v.target.App
-	plan, left, err := standby.PlanFailback(ctx)
+	plan, leftovers, err := standby.PlanFailback(ctx)
 	if err != nil {
 		return mirrorProblem("there is no standby", err)
 	}
@@ -176,30 +176,33 @@ func (v *mirroring) failBack(c *cobra.Command, ctx context.Context, standby *mir
 		}
 		return nil
 	}
-	var only uint64 // records that only the target has
+	var onlyAtTarget uint64 // records
 	for _, t := range plan {
-		only += t.Records
+		onlyAtTarget += t.Records
 		fmt.Fprintf(a.Err, "%s: %s\n", t.Name, describeTakeover(t))
 		if len(t.Settings) > 0 {
 			fmt.Fprintf(a.Err, "%s: it gets the settings of the source: %s; to keep a value, "+
 				"set it at the source first\n", t.Name, strings.Join(t.Settings, ", "))
 		}
 	}
-	for _, l := range left {
+	for _, l := range leftovers {
 		fmt.Fprintf(a.Err, "%s: the source has no successor of this stream, so it stays as it is, with up to %s\n",
 			l.Name, prose.Plural(l.Records, "record"))
 	}
-	unsaved := &problem.Error{ID: explain.MirrorUnsaved, What: "nothing was changed", Code: problem.ExitUsage,
-		Err:  fmt.Errorf("only %s keeps %s", standby.TargetAddress, prose.Plural(only, "acknowledged record")),
-		Todo: "add --save DIR, and the command saves them there before it changes their streams"}
 	var store objects.Store
 	if v.save != "" {
 		store, err = openStore(c, v.save)
 		if err != nil {
 			return err
 		}
-	} else if only > 0 {
-		return unsaved
+	} else if onlyAtTarget > 0 {
+		return &problem.Error{
+			ID:   explain.MirrorUnsaved,
+			What: "nothing was changed",
+			Code: problem.ExitUsage,
+			Err:  fmt.Errorf("only %s keeps %s", standby.TargetAddress, prose.Plural(onlyAtTarget, "acknowledged record")),
+			Todo: "add --save DIR, and the command saves them there before it changes their streams",
+		}
 	}
 	question := fmt.Sprintf("Make %s at %s a read-only standby of %s?",
 		prose.Plural(len(plan), "stream"), standby.TargetAddress, standby.SourceAddress)
@@ -223,12 +226,14 @@ func (v *mirroring) failBack(c *cobra.Command, ctx context.Context, standby *mir
 	})
 	switch {
 	case errors.Is(err, mirror.ErrUnsaved):
-		unsaved.What = failed
-		unsaved.Err = messageOnly(err)
-		unsaved.Code = problem.ExitError
-		unsaved.Todo = "run the command again, with a --save DIR that takes the file; " +
-			"until then the stream is read-only, and has all its records"
-		return unsaved
+		return &problem.Error{
+			ID:   explain.MirrorUnsaved,
+			What: failed,
+			Code: problem.ExitError,
+			Err:  messageOnly(err),
+			Todo: "run the command again, with a --save DIR that takes the file; " +
+				"until then the stream is read-only, and has all its records",
+		}
 	case err != nil:
 		return mirrorProblem(failed, err)
 	}
@@ -251,19 +256,19 @@ func describeTakeover(t mirror.Takeover) string {
 	case t.Records == 0:
 		return "no record is only at the target; it is deleted and copied again, because " + t.Replaced
 	}
-	var only []string
-	if own := t.Records - min(t.Shared, t.Records); own > 0 {
-		only = append(only, "only the target has "+prose.Plural(own, "record"))
+	var reasons []string
+	if aboveFork := t.Records - min(t.Shared, t.Records); aboveFork > 0 {
+		reasons = append(reasons, "only the target has "+prose.Plural(aboveFork, "record"))
 	}
 	if t.Shared > 0 {
-		only = append(only, "the source has dropped or is about to drop "+prose.Plural(t.Shared,
-			"record")+" that the target keeps")
+		belowFork := prose.Plural(t.Shared, "record")
+		reasons = append(reasons, "the source has dropped or is about to drop "+belowFork+" that the target keeps")
 	}
-	return fmt.Sprintf("%s; after saving them, %s", strings.Join(only, ", and "), next)
+	return fmt.Sprintf("%s; after saving them, %s", strings.Join(reasons, ", and "), next)
 }
 
-// takenProblem explains why a mirror of one stream does not write into an ordinary stream. That may have the only copy
-// of some records, so the advice is never just to delete it.
+// takenProblem returns the error for a mirror whose name is taken at the target, by a stream that is no mirror. That
+// stream may have the only copy of some records, so the advice is never just to delete it.
 func (v *mirroring) takenProblem(ctx context.Context, m *mirror.Mirror, what string, err error) error {
 	records, superseded, known := m.OnlyAtTarget(ctx)
 	p := &problem.Error{ID: explain.MirrorTaken, What: what, Err: err}

@@ -73,7 +73,8 @@ func EventsCommand(a *cli.App) *cobra.Command {
 			if err == nil {
 				request.Until, err = timeFlag(c, "until", until)
 			}
-			if err = errors.Join(err, checkEvents(c, request, limit)); err != nil {
+			err = errors.Join(err, checkEvents(c, request, limit))
+			if err != nil {
 				return cli.Usage(c, err)
 			}
 			out, err := listEvents(c.Context(), cn, request, limit)

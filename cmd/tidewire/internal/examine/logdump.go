@@ -242,7 +242,8 @@ func (d *dump) log(head *dumpLog, name string, l *storage.Log) error {
 			d.held = append(d.held, head.Name+" no records")
 		}
 		d.found = d.found || !d.catalog && b.Start <= storage.Offset(d.from) && storage.Offset(d.from) < b.End
-		if index, err = d.find(l, storage.Offset(d.from)); err != nil {
+		index, err = d.find(l, storage.Offset(d.from))
+		if err != nil {
 			return err
 		}
 		index = max(index, b.First)

@@ -62,7 +62,7 @@ func TopCommand(a *cli.App) *cobra.Command {
 			if interval < fastestTop {
 				return cli.Usage(c, fmt.Errorf("--interval %v is below %v", interval, fastestTop))
 			}
-			s, err := clusterViewOf(cli.Judged(c.Context(), cn, examiningAll))
+			s, err := clusterViewOf(cli.Diagnose(c.Context(), cn, examiningAll))
 			if err != nil {
 				return err
 			}
@@ -82,12 +82,12 @@ func TopCommand(a *cli.App) *cobra.Command {
 			screen.fetch = func(last *clusterView) (*clusterView, error) {
 				asking.Lock()
 				defer asking.Unlock()
-				return clusterViewOf(cli.JudgedAt(c.Context(), cn, topAddresses(cn, last), examiningAll))
+				return clusterViewOf(cli.DiagnoseAt(c.Context(), cn, topAddresses(cn, last), examiningAll))
 			}
 			screen.examine = func(last *clusterView, t diagnose.Target) (*diagnose.Report, error) {
 				asking.Lock()
 				defer asking.Unlock()
-				got, _, err := cli.JudgedAt(c.Context(), cn, topAddresses(cn, last),
+				got, _, err := cli.DiagnoseAt(c.Context(), cn, topAddresses(cn, last),
 					cli.Examining(&adminv1.ExamineRequest{Kind: t.Kind, Target: t.Name}))
 				return diagnose.ReportOf(got.GetReport()), err
 			}

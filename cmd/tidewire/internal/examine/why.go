@@ -57,7 +57,7 @@ func WhyCommand(a *cli.App) *cobra.Command {
 						request.Kind, strings.Join(diagnose.TargetKinds, ", ")))
 				}
 			}
-			got, _, err := cli.Judged(c.Context(), cn, cli.Examining(request))
+			got, _, err := cli.Diagnose(c.Context(), cn, cli.Examining(request))
 			if err != nil {
 				return err
 			}
@@ -85,7 +85,7 @@ func completeTargets(cn *cli.Connection, c *cobra.Command, args []string) (out [
 	// The cluster waits two seconds for a node that hangs.
 	ctx, cancel := context.WithTimeout(c.Context(), 3*cli.CompletePatience)
 	defer cancel()
-	s, err := clusterViewOf(cli.JudgedAt(ctx, cn, cli.HostPorts(cn.Address()), examiningAll))
+	s, err := clusterViewOf(cli.DiagnoseAt(ctx, cn, cli.HostPorts(cn.Address()), examiningAll))
 	if err != nil { // after an error, only the kinds can be suggested
 		return out, cobra.ShellCompDirectiveNoFileComp
 	}

@@ -70,7 +70,8 @@ func checkBatch(b *wire.Batch) (raw []byte, err error) {
 	if err := b.Verify(); err != nil {
 		return nil, err
 	}
-	if raw, err = b.Raw(nil); err != nil {
+	raw, err = b.Raw(nil)
+	if err != nil {
 		return nil, err
 	}
 	return raw, b.Check(raw)

@@ -142,7 +142,8 @@ func (s *Logs) whyEmpty(dir string) error {
 		if o := s.Owner(dir); o == nil || o.fate != "" {
 			return ErrEmpty
 		}
-		if group, err = strconv.ParseUint(filepath.Base(dir), 10, 64); err != nil {
+		group, err = strconv.ParseUint(filepath.Base(dir), 10, 64)
+		if err != nil {
 			return ErrEmpty
 		}
 	}

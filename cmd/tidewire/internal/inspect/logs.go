@@ -41,7 +41,8 @@ func Open(dir string) (*Logs, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err = set.CheckStopped(); err == nil {
+	err = set.CheckStopped()
+	if err == nil {
 		err = set.addWAL()
 	}
 	if err != nil {
@@ -205,7 +206,8 @@ func (s *Logs) open(dir string) (*storage.Log, error) {
 		return nil, err
 	}
 	b := l.Bounds()
-	if b.Last < b.First && len(l.Snapshots()) == 0 && b.First <= 1 {
+	neverWritten := b.Last < b.First && len(l.Snapshots()) == 0 && b.First <= 1
+	if neverWritten {
 		if err := s.whyEmpty(dir); errors.Is(err, errMissing) {
 			_ = l.Close()
 			return nil, err

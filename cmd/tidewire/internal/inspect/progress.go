@@ -31,18 +31,18 @@ type Progress struct {
 	sizes map[string]int64
 	Total int64
 
-	mu     sync.Mutex
-	before int64 // bytes of the logs that are done
-	at     int64 // the value of fs.read when the current log began
-	size   int64 // of the current log
+	mu          sync.Mutex
+	doneBytes   int64 // of the logs that are done
+	readAtStart int64 // the value of fs.read when the current log began
+	currentSize int64 // of the current log
 }
 
 // Progress starts tracking work that reads each byte of s the given number of times.
 func (s *Logs) Progress(times int64) *Progress {
-	r := &Progress{set: s, times: times, at: s.fs.read.Load()}
+	r := &Progress{set: s, times: times, readAtStart: s.fs.read.Load()}
 	r.sizes, r.Total = s.sizes()
 	if len(s.dirs) > 0 {
-		r.size = r.sizes[s.dirs[0]]
+		r.currentSize = r.sizes[s.dirs[0]]
 	}
 	return r
 }
@@ -51,11 +51,11 @@ func (s *Logs) Progress(times int64) *Progress {
 func (r *Progress) Past(dir string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.before += r.sizes[dir]
-	r.at = r.set.fs.read.Load()
-	r.size = 0
+	r.doneBytes += r.sizes[dir]
+	r.readAtStart = r.set.fs.read.Load()
+	r.currentSize = 0
 	if i := slices.Index(r.set.dirs, dir) + 1; i < len(r.set.dirs) {
-		r.size = r.sizes[r.set.dirs[i]]
+		r.currentSize = r.sizes[r.set.dirs[i]]
 	}
 }
 
@@ -63,7 +63,7 @@ func (r *Progress) Past(dir string) {
 func (r *Progress) Done() int64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.before + min((r.set.fs.read.Load()-r.at)/r.times, r.size)
+	return r.doneBytes + min((r.set.fs.read.Load()-r.readAtStart)/r.times, r.currentSize)
 }
 
 // countedFS counts the bytes that are read from its files.

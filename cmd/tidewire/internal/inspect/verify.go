@@ -77,8 +77,9 @@ func (s *Logs) Verify(read *Progress, done func(*Report)) error {
 		} else if err := r.verify(l); err != nil {
 			return &problem.Error{ID: explain.LookingStopped, What: "verifying " + r.Log + " stopped", Err: err}
 		}
-		if dir == "catalog" && s.inventory != nil && r.State == "ok" &&
-			!errors.Is(err, ErrEmpty) && s.inventory.catalogErr != nil {
+		// The catalog's log can be intact, and still fail to load.
+		catalogFailed := dir == "catalog" && s.inventory != nil && s.inventory.catalogErr != nil
+		if catalogFailed && r.State == "ok" && !errors.Is(err, ErrEmpty) {
 			r.State = "damaged"
 			r.Error = s.inventory.catalogErr.Error()
 		}

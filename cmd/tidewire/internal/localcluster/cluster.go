@@ -109,7 +109,8 @@ func addressesFrom(listen, dir string, nodes int) (all []string, err error) {
 		}
 		return all, nil
 	}
-	if dir, err = filepath.Abs(dir); err != nil {
+	dir, err = filepath.Abs(dir)
+	if err != nil {
 		return nil, err
 	}
 	const (

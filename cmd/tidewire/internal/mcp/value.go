@@ -55,7 +55,8 @@ func decode(d *json.Decoder) (value, error) {
 	for d.More() {
 		var name json.Token
 		if token == json.Delim('{') {
-			if name, err = d.Token(); err != nil {
+			name, err = d.Token()
+			if err != nil {
 				return nil, err
 			}
 		}

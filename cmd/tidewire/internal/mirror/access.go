@@ -56,7 +56,8 @@ func (s *Standby) copyAccess(ctx context.Context) {
 	enabled := false
 	s.update(func() { enabled = s.Access && !s.somePromoted })
 	if enabled {
-		if err = s.addAccess(ctx); err != nil {
+		err = s.addAccess(ctx)
+		if err != nil {
 			err = fmt.Errorf("the ACLs, quotas and revocations are not copied: %w", err)
 		}
 	}

@@ -42,37 +42,38 @@ func (m *Mirror) copyConsumer(ctx context.Context, c *Consumer) error {
 		return fmt.Errorf("%w: if it reads this topic, you need the Describe permission on that group at the source",
 			errNotCopied)
 	}
-	has, err := m.Target.consumer(ctx, m.Name, c.Name)
+	existing, err := m.Target.consumer(ctx, m.Name, c.Name)
 	if err != nil {
 		return err
 	}
-	isNew := len(has.Positions) == 0
-	var stale error // set if the consumer exists at the target, but could not be updated
+	isNew := len(existing.Positions) == 0
+	var updateErr error // set if the consumer exists at the target, but could not be updated
 	settingsChanged := c.NATS != nil && m.sent[c.Name] != string(c.NATS)
 	sendsSettings := settingsChanged && m.TargetNATS != nil
-	if !has.covers(c) || sendsSettings {
-		stale = m.createConsumer(ctx, c, &has)
-		stillMoves := !isNew && errors.Is(stale, errNotCopied)
-		if stale != nil && !stillMoves {
-			return stale
+	if !existing.covers(c) || sendsSettings {
+		updateErr = m.createConsumer(ctx, c, &existing)
+		seeksAnyway := !isNew && errors.Is(updateErr, errNotCopied)
+		if updateErr != nil && !seeksAnyway {
+			return updateErr
 		}
-		if has, err = m.Target.consumer(ctx, m.Name, c.Name); err != nil {
+		existing, err = m.Target.consumer(ctx, m.Name, c.Name)
+		if err != nil {
 			return err
 		}
 	}
 	for number, position := range c.Positions {
-		at, exists := has.Positions[number]
-		if !exists && stale != nil {
+		current, exists := existing.Positions[number]
+		if !exists && updateErr != nil {
 			continue
 		}
 		if !exists || number >= len(m.partitions) {
 			return fmt.Errorf("it does not exist in partition %d yet", number)
 		}
-		to := max(m.positionOf(c, number), has.startOf(m.Name, number))
-		if to < at && position < at {
+		wanted := max(m.positionOf(c, number), existing.startOf(m.Name, number))
+		if wanted < current && position < current { // not merely because the copy of the records lags
 			m.note("ahead "+c.Name, noteAhead, c.Name)
 		}
-		if to <= at {
+		if wanted <= current {
 			continue
 		}
 		partition := uint32(number)
@@ -80,13 +81,13 @@ func (m *Mirror) copyConsumer(ctx context.Context, c *Consumer) error {
 			Consumer:  c.Name,
 			Stream:    m.Name,
 			Partition: &partition,
-			To:        &adminv1.SeekConsumerRequest_Offset{Offset: to},
+			To:        &adminv1.SeekConsumerRequest_Offset{Offset: wanted},
 		})
 		if err != nil {
 			return err
 		}
 	}
-	return stale
+	return updateErr
 }
 
 // positionOf returns the offset that the source's consumer c should have in a partition of the target.
@@ -119,13 +120,13 @@ func (c *Consumer) startOf(stream string, number int) uint64 {
 	return 0
 }
 
-// createConsumer creates or updates c at the target, as its Kafka or NATS clients would. has is its current state
-// there. The new consumer never starts beyond its offset at the source, because the mirror may be killed before the
-// seek.
-func (m *Mirror) createConsumer(ctx context.Context, c, has *Consumer) error {
+// createConsumer creates or updates c at the target, as its Kafka or NATS clients would. [existing] is its current
+// state there. The new consumer never starts beyond its offset at the source, because the mirror may be killed before
+// the seek.
+func (m *Mirror) createConsumer(ctx context.Context, c, existing *Consumer) error {
 	switch {
 	case c.Group:
-		return m.createGroup(ctx, c, has)
+		return m.createGroup(ctx, c, existing)
 	case m.TargetNATS == nil:
 		return fmt.Errorf("%w: it needs --to-nats", errNotCopied)
 	}

@@ -57,7 +57,8 @@ const noMessage = 10037
 func (j *JetStream) ask(ctx context.Context, function string, request, answer any) (err error) {
 	var body []byte
 	if request != nil {
-		if body, err = json.Marshal(request); err != nil {
+		body, err = json.Marshal(request)
+		if err != nil {
 			return err
 		}
 	}

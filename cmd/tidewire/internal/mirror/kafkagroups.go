@@ -100,15 +100,15 @@ func consumerOf(g *kmsg.OffsetFetchResponseGroup) (Consumer, error) {
 	return c, codeError(g.ErrorCode, "the offsets of group %.128q", g.Group)
 }
 
-// createGroup creates the consumer group c at the target by committing its offsets in Kafka's protocol. has is the
-// group's current state at the target, and its partitions are skipped. With commits, the group gets offsets only in
-// the partitions in which it has one at the source, and it can also have offsets in other streams.
-func (m *Mirror) createGroup(ctx context.Context, c, has *Consumer) error {
+// createGroup creates the consumer group c at the target by committing its offsets in Kafka's protocol. It skips the
+// partitions of [existing], the group's current state at the target. With commits, the group gets offsets only in the
+// partitions in which it has one at the source, and it can also have offsets in other streams.
+func (m *Mirror) createGroup(ctx context.Context, c, existing *Consumer) error {
 	request := kmsg.NewPtrOffsetCommitRequest()
 	request.Group = c.GroupID
 	request.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: m.Name}}
 	for number := range c.Positions {
-		if _, exists := has.Positions[number]; !exists && number < len(m.partitions) {
+		if _, exists := existing.Positions[number]; !exists && number < len(m.partitions) {
 			one := kmsg.NewOffsetCommitRequestTopicPartition()
 			one.Partition = int32(number)
 			one.Offset = int64(m.positionOf(c, number))

@@ -199,10 +199,14 @@ func copiedConfigs(configs []kmsg.DescribeConfigsResponseResourceConfig) []strin
 	copied := make(kafkatopic.Settings)
 	for _, c := range configs {
 		isLimit := c.Name == kafkatopic.RetentionTime || c.Name == kafkatopic.RetentionBytes
-		if isLimit || c.Value == nil || copied.Set(c.Name, *c.Value) != nil {
+		if isLimit || c.Value == nil {
 			continue
 		}
-		if c.Source != kmsg.ConfigSourceDynamicTopicConfig && !slices.Contains(copied.Enforced(), c.Name) {
+		if err := copied.Set(c.Name, *c.Value); err != nil {
+			continue
+		}
+		isDefault := c.Source != kmsg.ConfigSourceDynamicTopicConfig
+		if isDefault && !slices.Contains(copied.Enforced(), c.Name) {
 			delete(copied, c.Name)
 		}
 	}

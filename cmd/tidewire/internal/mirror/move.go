@@ -108,7 +108,7 @@ func (s *Standby) Move(ctx context.Context, drain time.Duration, step func(strin
 			s.noteRevived(ctx, slices.DeleteFunc(v.with(Promoted), func(p *Pair) bool { return !frozen(p.Source) }))
 			return promoted, nil
 		}
-		s.resumingMove = true
+		s.inMove = true
 		if len(v.with(Following, Missing, Discarded)) > 0 {
 			if err := s.freeze(ctx, drain, step); err != nil {
 				return promoted, err

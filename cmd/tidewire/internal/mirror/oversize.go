@@ -113,7 +113,8 @@ func (m *Mirror) save(ctx context.Context, e *unfitError) error {
 		})
 	}
 	var err error
-	if e.value != nil || e.sequence > 0 {
+	isKafkaTombstone := e.value == nil && e.sequence == 0
+	if !isKafkaTombstone {
 		s.ValueFile = new(fmt.Sprintf("%d-%d.value", e.partition, e.offset))
 		err = objects.PutBytes(ctx, m.Oversize, name+".value", e.value)
 	}

@@ -47,9 +47,9 @@ type Standby struct {
 	reporter      reporter
 	rounds        sync.WaitGroup
 	notes         notes
-	// resumingMove is set while a move completes an interrupted one. Some streams are promoted already. That does not
-	// end the Standby, which still copies the other streams, also those that the target lacks.
-	resumingMove  bool
+	// inMove is set during a planned move. Promoted streams then do not end the Standby: an interrupted move may have
+	// promoted only some, and the others must still be copied, also those that the target lacks.
+	inMove        bool
 	readOnlySince atomic.Pointer[time.Time] // when a move began to make the source read-only
 
 	mu            sync.Mutex           // guards the fields below, and those of each follower
@@ -217,7 +217,7 @@ func (s *Standby) advance(ctx context.Context, retryAtOnce bool) error {
 	}
 	s.somePromoted = len(v.with(Promoted, Reversed)) > 0
 	switch {
-	case len(v.with(Following)) > 0, s.resumingMove:
+	case len(v.with(Following)) > 0, s.inMove:
 		// There are still streams to copy.
 	case len(v.with(Promoted)) > 0, s.somePromoted && len(s.followers) > 0:
 		// In the second case, the streams were promoted and a failback has reversed them, both since the last survey.
@@ -268,7 +268,7 @@ func (s *Standby) allPromoted(ctx context.Context) bool {
 			}
 		}
 	})
-	if len(followed) == 0 || s.resumingMove {
+	if len(followed) == 0 || s.inMove {
 		return false
 	}
 	now, err := s.Target.list(ctx, s.chooses)

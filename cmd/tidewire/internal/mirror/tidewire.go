@@ -55,8 +55,8 @@ func (s *tidewireSource) Describe(ctx context.Context) (*Stream, error) {
 	return s.describe(ctx, st, nil)
 }
 
-// describe builds the description of a stream whose settings st are known. It takes the offsets from fromLeaders, an
-// earlier answer of the leaders, and asks them again if fromLeaders is nil or incomplete.
+// describe builds the description of a stream whose settings st are known. It takes the offsets from an earlier answer
+// of the leaders, and asks them again if that is nil or incomplete.
 func (s *tidewireSource) describe(ctx context.Context, st *adminv1.Stream, fromLeaders *client.Stream) (*Stream, error) {
 	ranges, epochs, err := s.rangesOf(st, fromLeaders)
 	if err != nil {
@@ -120,7 +120,7 @@ func (c *Cluster) ranges(ctx context.Context, st *adminv1.Stream) (ranges []Rang
 	return c.rangesOf(st, &fromLeaders)
 }
 
-// rangesOf extracts the offset ranges and epochs from the leaders' answer fromLeaders. It fails if fromLeaders is incomplete.
+// rangesOf extracts the offset ranges and epochs from the leaders' answer. It fails if that is incomplete.
 func (c *Cluster) rangesOf(st *adminv1.Stream, fromLeaders *client.Stream) (ranges []Range, epochs []uint64, err error) {
 	if fromLeaders == nil || fromLeaders.ID != st.Id || len(fromLeaders.Partitions) < int(st.Partitions) {
 		return nil, nil, errors.New("the nodes do not agree on the stream yet")

@@ -166,47 +166,12 @@ func (v *sub) run(c *cobra.Command, filters []string) error {
 	if err != nil {
 		return cli.Usage(c, err)
 	}
-	if v.view.Wide() && !c.Flags().Changed("format") {
-		v.format = wideFormat
-	}
-	if c.Flags().Changed("exec") && strings.TrimSpace(v.exec) == "" {
-		return cli.Usage(c, errors.New("--exec needs a command: an empty one would ack every record"))
-	}
-	if v.exec != "" && !c.Flags().Changed("format") && !v.view.Wide() {
-		v.format = "%v"
-	}
-	line, err := parseFormat(v.format)
+	write, err := v.chooseFormat(c)
 	if err != nil {
 		return cli.Usage(c, err)
 	}
-	write := line.append
-	if !v.view.Is(cli.FormatText) && c.Flags().Changed("format") {
-		return cli.Usage(c, errors.New("--format and --output exclude each other"))
-	}
-	if v.view.Is(cli.FormatJSON) {
-		write = recordjson.Append
-	}
-	if c.Flags().Changed("count") && v.count == 0 {
-		return cli.Usage(c, errors.New("--count 0 would print nothing"))
-	}
-	if c.Flags().Changed("last") {
-		switch {
-		case c.Flags().Changed("from"):
-			return cli.Usage(c, errors.New("--last and --from exclude each other"))
-		case v.last == 0:
-			return cli.Usage(c, errors.New("--last 0 begins with no record: give --from next"))
-		case v.last > math.MaxInt32:
-			return cli.Usage(c, fmt.Errorf("--last %d is above %d", v.last, math.MaxInt32))
-		}
-	}
-	if err := v.checkShared(c); err != nil {
+	if err := v.checkFlags(c); err != nil {
 		return cli.Usage(c, err)
-	}
-	if v.noFollow && v.from == "next" {
-		return cli.Usage(c, errors.New("--no-follow would print nothing of what is published from now on"))
-	}
-	if v.atLeader && v.onePartition() {
-		return cli.Usage(c, errors.New("--at-leader excludes --partition, and --until with an offset"))
 	}
 	if !v.quiet {
 		for _, filter := range filters {
@@ -231,7 +196,59 @@ func (v *sub) run(c *cobra.Command, filters []string) error {
 	return v.follow(ctx, cl, filter, start, nil, write)
 }
 
-// follow prints the records of before, which may be nil, and then those of a subscription.
+// chooseFormat returns the function that appends a record to the output, as --format, --output and --exec say.
+func (v *sub) chooseFormat(c *cobra.Command) (func([]byte, *client.Record) []byte, error) {
+	if v.view.Wide() && !c.Flags().Changed("format") {
+		v.format = wideFormat
+	}
+	if c.Flags().Changed("exec") && strings.TrimSpace(v.exec) == "" {
+		return nil, errors.New("--exec needs a command: an empty one would ack every record")
+	}
+	if v.exec != "" && !c.Flags().Changed("format") && !v.view.Wide() {
+		v.format = "%v"
+	}
+	line, err := parseFormat(v.format)
+	if err != nil {
+		return nil, err
+	}
+	write := line.append
+	if !v.view.Is(cli.FormatText) && c.Flags().Changed("format") {
+		return nil, errors.New("--format and --output exclude each other")
+	}
+	if v.view.Is(cli.FormatJSON) {
+		write = recordjson.Append
+	}
+	return write, nil
+}
+
+// checkFlags refuses flags that do not go together. Call it after parseRange.
+func (v *sub) checkFlags(c *cobra.Command) error {
+	if c.Flags().Changed("count") && v.count == 0 {
+		return errors.New("--count 0 would print nothing")
+	}
+	if c.Flags().Changed("last") {
+		switch {
+		case c.Flags().Changed("from"):
+			return errors.New("--last and --from exclude each other")
+		case v.last == 0:
+			return errors.New("--last 0 begins with no record: give --from next")
+		case v.last > math.MaxInt32:
+			return fmt.Errorf("--last %d is above %d", v.last, math.MaxInt32)
+		}
+	}
+	if err := v.checkShared(c); err != nil {
+		return err
+	}
+	if v.noFollow && v.from == "next" {
+		return errors.New("--no-follow would print nothing of what is published from now on")
+	}
+	if v.atLeader && v.onePartition() {
+		return errors.New("--at-leader excludes --partition, and --until with an offset")
+	}
+	return nil
+}
+
+// follow prints the records in the sequence [before], which may be nil, and then those of a subscription.
 func (v *sub) follow(
 	ctx context.Context, cl *client.Client, filter string, start client.SubscribeOption,
 	before iter.Seq2[client.Record, error], write func([]byte, *client.Record) []byte,
@@ -310,16 +327,16 @@ func checkOffset(streams []client.Stream, filter string, offset uint64) error {
 	if err != nil || len(streams) == 0 || len(streams[0].Partitions) == 0 {
 		return err
 	}
-	of := &streams[0]
-	p := of.Partitions[0]
+	st := &streams[0]
+	p := st.Partitions[0]
 	if p.Leader == 0 {
-		return errNotServed(of, &p)
+		return errNotServed(st, &p)
 	}
 	if offset > p.HighWatermark {
 		return &problem.Error{
 			ID:   explain.OffsetBeyond,
 			What: fmt.Sprintf("cannot read %s from offset %s", filter, prose.Count(offset)),
-			Err: fmt.Errorf("stream %s, partition %d has %s; the next record gets %s", of.Name, p.Number,
+			Err: fmt.Errorf("stream %s, partition %d has %s; the next record gets %s", st.Name, p.Number,
 				cli.OffsetsText(storage.Offset(p.LogStart), storage.Offset(p.HighWatermark)), prose.Count(p.HighWatermark)),
 			Todo: fmt.Sprintf("give --from %d to %d, or %s", p.LogStart, p.HighWatermark, elsewhere),
 		}
@@ -354,28 +371,28 @@ func (v *sub) read(ctx context.Context, filter string, all iter.Seq2[client.Reco
 	began := time.Now()
 	var records, bytes uint64
 	var failed error
-	damaged := false                          // reading has continued after an error, so the exit code is 1
-	plain := wire.ValidSubject(filter) == nil // the filter has no wildcards
-	var read atomic.Uint64
+	hadErrors := false // reading has continued after an error, so the exit code is 1
+	hasWildcards := wire.ValidSubject(filter) != nil
+	var shownCount atomic.Uint64 // a copy of records for the progress bar
 	showsRecords := v.App.Terminal && v.App.Width > 0
 	if v.count > 0 && !showsRecords && v.exec == "" { // a command's output would break the bar
 		bar := v.App.Progress("read", int64(v.count), func() (int64, string) {
-			n := read.Load()
+			n := shownCount.Load()
 			return int64(n), fmt.Sprintf("%s, %s",
 				prose.Plural(n, "record"), prose.Rate(float64(n)/time.Since(began).Seconds()))
 		})
 		defer bar.Stop()
 	}
-	var passed error // the last item, if that was an error after which reading continues
+	var lastRecoverable error // set while the last item is a recoverable error
 	for r, err := range all {
-		passed = nil
+		lastRecoverable = nil
 		if err != nil {
 			if v.reportIfRecoverable(err) {
-				damaged = true
-				passed = err
+				hadErrors = true
+				lastRecoverable = err
 				continue
 			}
-			if errors.Is(err, client.ErrUnknownStream) && !plain {
+			if errors.Is(err, client.ErrUnknownStream) && hasWildcards {
 				if !v.quiet {
 					fmt.Fprintln(v.App.Err, cli.Reason(err)) // the message says that reading continues
 				}
@@ -388,7 +405,7 @@ func (v *sub) read(ctx context.Context, filter string, all iter.Seq2[client.Reco
 		}
 		r = v.shortened(r)
 		failed = out.put(ctx, &r)
-		if failed == errRedelivered {
+		if failed == errRedelivered { // the job has failed, and does not count
 			failed = nil
 			continue
 		} else if failed != nil {
@@ -396,7 +413,7 @@ func (v *sub) read(ctx context.Context, filter string, all iter.Seq2[client.Reco
 		}
 		bytes += uint64(len(r.Value))
 		records++
-		read.Store(records)
+		shownCount.Store(records)
 		if records == v.count {
 			break
 		}
@@ -408,20 +425,21 @@ func (v *sub) read(ctx context.Context, filter string, all iter.Seq2[client.Reco
 	}
 	if !v.quiet && (ctx.Err() != nil || v.App.Terminal) {
 		took := time.Since(began)
-		of := ""
+		ofCount := ""
 		if records < v.count {
-			of = " of " + prose.Count(v.count)
+			ofCount = " of " + prose.Count(v.count)
 		}
-		fmt.Fprintf(v.App.Err, "%s%s, %s in %s\n", prose.Plural(records, "record"), of, prose.Size(bytes), prose.Span(took))
+		fmt.Fprintf(v.App.Err, "%s%s, %s in %s\n",
+			prose.Plural(records, "record"), ofCount, prose.Size(bytes), prose.Span(took))
 	}
 	bounded := v.noFollow || v.until.given()
 	unfinished := records < v.count || bounded || (cutShort && v.count > 0)
 	switch {
 	case failed != nil:
 		return failed
-	case passed != nil && !bounded && ctx.Err() == nil: // the node has ended the subscription with it
-		return stoppedError(passed, filter)
-	case damaged:
+	case lastRecoverable != nil && !bounded && ctx.Err() == nil: // the node has ended the subscription with it
+		return stoppedError(lastRecoverable, filter)
+	case hadErrors:
 		return problem.Silent(problem.ExitError)
 	case ctx.Err() != nil && unfinished:
 		return problem.Silent(problem.ExitInterrupted)
@@ -450,8 +468,11 @@ func (v *sub) shortened(r client.Record) client.Record {
 // that the subscription continues.
 func stoppedError(err error, filter string) error {
 	if errors.Is(err, client.ErrUnknownStream) {
-		return &problem.Error{ID: explain.Wire(uint16(wire.CodeUnknownStream)), What: "reading stopped",
-			Err: cli.Concerning(fmt.Errorf("the stream that captures %s was deleted", filter), wire.About{Subject: filter})}
+		return &problem.Error{
+			ID:   explain.Wire(uint16(wire.CodeUnknownStream)),
+			What: "reading stopped",
+			Err:  cli.Concerning(fmt.Errorf("the stream that captures %s was deleted", filter), wire.About{Subject: filter}),
+		}
 	}
 	return &problem.Error{ID: explain.ReadingStopped, What: "reading stopped", Err: err}
 }

@@ -14,9 +14,9 @@ import (
 
 const (
 	commitInterval = 100 * time.Millisecond
-	// mostInPipe is after how many records put checks what the reader has taken. That bounds the memory between two
-	// commits.
-	mostInPipe = 1024
+	// put checks what the next process has read from the pipe after every pipeCheckEvery records. That bounds the
+	// memory between two commits.
+	pipeCheckEvery = 1024
 )
 
 // groupMember is sub as a member of a consumer group. If stdout is a pipe, it commits a record only after the next
@@ -72,7 +72,7 @@ func (g *groupMember) put(ctx context.Context, r *client.Record) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.inPipe = append(g.inPipe, writtenRecord{Record: bare.Clone(), end: g.piped.end()})
-	if len(g.inPipe)%mostInPipe == 0 {
+	if len(g.inPipe)%pipeCheckEvery == 0 {
 		return g.noteTakenLocked()
 	}
 	return nil

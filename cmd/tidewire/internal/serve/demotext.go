@@ -53,7 +53,8 @@ func collectText(name, path string) (*demoText, error) {
 	}
 	defer out.Close()
 	if name != "" {
-		if err = checkLineLengths(name); err == nil {
+		err = checkLineLengths(name)
+		if err == nil {
 			err = t.add(out, name)
 		}
 	} else {
@@ -112,7 +113,8 @@ func (c *lineCounter) Write(b []byte) (int, error) {
 func (t *demoText) addAll(out io.Writer) error {
 	names, err := trackedFiles()
 	if err != nil || len(names) == 0 {
-		if names, err = allFiles(); err != nil {
+		names, err = allFiles()
+		if err != nil {
 			return err
 		}
 	}
@@ -212,7 +214,8 @@ func (t *demoText) feed(w io.Writer, repeat bool) error {
 			return err
 		}
 		_, err = io.Copy(w, f)
-		if err = errors.Join(err, f.Close()); err != nil {
+		err = errors.Join(err, f.Close())
+		if err != nil {
 			return err
 		}
 		t.passes++

@@ -58,7 +58,8 @@ func (v *server) runNodes(c *cobra.Command, nodes int, temp, secure bool) error 
 	}
 	var user *cli.Proof // nil without TLS
 	if v.certs != "" {
-		if user, err = (cli.ProofSource{Certs: v.certs, Origin: "the nodes"}).Open(); err != nil {
+		user, err = (cli.ProofSource{Certs: v.certs, Origin: "the nodes"}).Open()
+		if err != nil {
 			return err
 		}
 	}

@@ -37,7 +37,8 @@ func Create(
 	if made == nil {
 		return create(ctx, cn, cl, cfg, more, what) // it compares the existing stream
 	}
-	if st, err = cl.Stream(ctx, cfg.Name); err == nil {
+	st, err = cl.Stream(ctx, cfg.Name)
+	if err == nil {
 		j = ToJSON(&st)
 	} else { // this node lags, and create changes nothing
 		j, st, _, err = create(ctx, cn, cl, cfg, more, what)

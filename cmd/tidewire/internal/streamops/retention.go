@@ -11,20 +11,21 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// RetentionText describes a stream's retention. latest and keepsWhenFull are KeepLatest and KeepsWhenFull of the admin API.
-func RetentionText(st *client.Stream, latest uint32, keepsWhenFull bool) string {
-	if latest == 0 && !keepsWhenFull {
-		return keeps(st)
+// RetentionText describes a stream's retention. keepLatest and keepsWhenFull are the fields of the admin API.
+func RetentionText(st *client.Stream, keepLatest uint32, keepsWhenFull bool) string {
+	if keepLatest == 0 && !keepsWhenFull {
+		return limitsText(st)
 	}
-	text := keeps(&client.Stream{MaxAge: st.MaxAge})
-	atLimit := ", also beyond its limit of %s a partition"
+	// In these streams, only the age limit deletes the oldest records. The other limits get their own phrase.
+	text := limitsText(&client.Stream{MaxAge: st.MaxAge})
+	limitFormat := ", also beyond its limit of %s a partition"
 	switch {
-	case latest == 0:
-		atLimit = " (discard: new refuses NATS publishes at %s)"
+	case keepLatest == 0:
+		limitFormat = " (discard: new refuses NATS publishes at %s)"
 	case st.MaxAge > 0:
-		text += ", and of these only " + impact.NewestOfKey(latest)
+		text += ", and of these only " + impact.NewestOfKey(keepLatest)
 	default:
-		text = impact.NewestOfKey(latest)
+		text = impact.NewestOfKey(keepLatest)
 	}
 	var limits []string
 	if st.MaxBytes > 0 {
@@ -34,7 +35,7 @@ func RetentionText(st *client.Stream, latest uint32, keepsWhenFull bool) string 
 		limits = append(limits, prose.Plural(st.MaxRecords, "record"))
 	}
 	if len(limits) > 0 {
-		text += fmt.Sprintf(atLimit, strings.Join(limits, " or "))
+		text += fmt.Sprintf(limitFormat, strings.Join(limits, " or "))
 	}
 	return text
 }
@@ -68,8 +69,8 @@ func UntilFinished(policy string) string {
 	}[policy]
 }
 
-// keeps is a stream's retention in words.
-func keeps(st *client.Stream) string {
+// limitsText describes a stream's limits by age, size and number of records.
+func limitsText(st *client.Stream) string {
 	var s []string
 	if st.MaxAge > 0 {
 		s = append(s, "the last "+prose.Duration(st.MaxAge))

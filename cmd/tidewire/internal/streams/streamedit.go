@@ -57,7 +57,8 @@ read, or if the order of a key across the change does not matter.
 
 With --tier-after or --tier-bytes, old records move to tiered storage; none
 for both turns that off.`,
-		Example: "  tidewire stream edit orders --max-age 30d\n  tidewire stream edit orders --max-bytes 0 --add-subject 'returns.>'\n" +
+		Example: "  tidewire stream edit orders --max-age 30d\n" +
+			"  tidewire stream edit orders --max-bytes 0 --add-subject 'returns.>'\n" +
 			"  tidewire stream edit orders --replicas 3\n  tidewire stream edit orders --partitions 8",
 		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -94,7 +95,8 @@ for both turns that off.`,
 			if err != nil {
 				return streamops.NoStream(c.Context(), cn, failed, args[0], err)
 			}
-			want.Tiering = proto.CloneOf(now.Tiering) // an update replaces all of it
+			// An update replaces the entire field Tiering. So begin with its current value, and apply the flags again.
+			want.Tiering = proto.CloneOf(now.Tiering)
 			settings.applyTo(want)
 			want.Etag = cmp.Or(a.StreamETag, now.Etag) // so the update fails if the stream has changed since
 			want.Subjects = cli.Union(now.Subjects, subjects)
@@ -102,26 +104,8 @@ for both turns that off.`,
 			if err != nil {
 				return cli.Usage(c, err)
 			}
-			if want.Sealed && !now.Sealed {
-				question := fmt.Sprintf("Seal stream %s? It will never take a record again.", now.Name)
-				if err := cn.Confirm(c, now.Name, question, yes); err != nil {
-					return err
-				}
-			}
-			if impact.Thins(now, want) {
-				question := fmt.Sprintf("Keep only %s of stream %s? This permanently deletes the older ones.",
-					impact.NewestOfKey(want.KeepLatest), now.Name)
-				if now.KeepLatest == 0 {
-					question += " " + impact.Compacts
-				}
-				if err := cn.Confirm(c, now.Name, question, yes); err != nil {
-					return err
-				}
-			}
-			if impact.Lowers(mask, now.Retention, want.Retention) {
-				if err := confirmLoss(cn, c, now, want.Retention, yes); err != nil {
-					return err
-				}
+			if err := confirmEdit(cn, c, now, want, mask, yes); err != nil {
+				return err
 			}
 			before := now
 			change := &adminv1.UpdateStreamRequest{Stream: want, UpdateMask: mask, RemoveSubjects: len(removed) > 0}
@@ -176,17 +160,45 @@ for both turns that off.`,
 	return c
 }
 
+// confirmEdit asks before each change that cannot be undone: a seal, fewer values of each key, and lower limits.
+func confirmEdit(
+	cn *cli.Connection, c *cobra.Command, now, want *adminv1.Stream, mask *fieldmaskpb.FieldMask, yes cli.Answer,
+) error {
+	if want.Sealed && !now.Sealed {
+		question := fmt.Sprintf("Seal stream %s? It will never take a record again.", now.Name)
+		if err := cn.Confirm(c, now.Name, question, yes); err != nil {
+			return err
+		}
+	}
+	if impact.Thins(now, want) {
+		question := fmt.Sprintf("Keep only %s of stream %s? This permanently deletes the older ones.",
+			impact.NewestOfKey(want.KeepLatest), now.Name)
+		if now.KeepLatest == 0 {
+			question += " " + impact.Compacts
+		}
+		if err := cn.Confirm(c, now.Name, question, yes); err != nil {
+			return err
+		}
+	}
+	if impact.Lowers(mask, now.Retention, want.Retention) {
+		if err := confirmLoss(cn, c, now, want.Retention, yes); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // defaultsText describes the defaults of the settings that the user has reset, because settingsText covers only
 // settings that are set.
 func defaultsText(settings settingFlags) string {
 	reset := func(key string) bool { return settings.of(key).given && settings.of(key).value == 0 }
-	held := new(adminv1.Stream)
+	defaults := new(adminv1.Stream)
 	for _, f := range settings {
 		if reset(f.Key) {
-			f.Setting.Set(held, f.Unset)
+			f.Setting.Set(defaults, f.Unset)
 		}
 	}
-	text := settingsText(new(streamops.AdminJSON(held)))
+	text := settingsText(new(streamops.AdminJSON(defaults)))
 	if reset("max_publish_rate") {
 		text += "; it has no rate limit of its own"
 	}
