@@ -118,8 +118,8 @@ func (now *State) exported() *exportedStreams {
 	return all
 }
 
-// InCatalog reports whether the catalog defines a consumer. Otherwise each partition has its own copy of the settings,
-// as for the consumers of NATS and Kafka clients.
+// InCatalog reports whether the catalog defines a consumer. Otherwise each partition has its own copy of the settings.
+// That holds for the consumers of NATS and Kafka clients, and for all consumers in a cluster below format 21.
 func InCatalog(c *adminv1.Consumer) bool { return c.Id != 0 }
 
 func hasNoStream(c *adminv1.Consumer) bool { return len(c.Streams) == 0 && c.UnknownPartitions == 0 }
