@@ -112,8 +112,8 @@ var actions = map[string]auth.Action{
 	"/tidewire.admin.v1.QuotaService/SetQuota":    auth.ChangeAccess,
 	"/tidewire.admin.v1.QuotaService/RemoveQuota": auth.ChangeAccess,
 
-	// Every client that is known may call these. What it may publish and read is decided when its records get to the
-	// node's event loops, as for clients of the native protocol.
+	// Every known client has DescribeNode, and so may call these. What it may publish and read is decided when its
+	// records get to the node's event loops, as for clients of the native protocol.
 	"/tidewire.log.v1.LogService/Produce":       auth.DescribeNode,
 	"/tidewire.log.v1.LogService/ProduceStream": auth.DescribeNode,
 	"/tidewire.log.v1.LogService/Consume":       auth.DescribeNode,
@@ -221,10 +221,10 @@ func defaultSubjects(name string) []string { return []string{name, name + ".>"} 
 
 // audit writes a call that changes something to the audit log.
 func (s *Server) audit(id *auth.Identity, method string, request any, err error) {
-	_, restores := request.(*adminv1.RestoreRecordsRequest)
+	_, isRestore := request.(*adminv1.RestoreRecordsRequest)
 	// After one error, a mirror cancels all its calls.
 	unremarkable := err == nil || errors.Is(err, context.Canceled)
-	routineRestore := restores && unremarkable // the audit log already has the stream's creation
+	routineRestore := isRestore && unremarkable // the audit log already has the stream's creation
 	if isReadOnly(actions[method]) || routineRestore {
 		return
 	}

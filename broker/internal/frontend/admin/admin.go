@@ -136,7 +136,7 @@ func New(p Parts) *Server {
 		grpc.ReadBufferSize(0), // h2flow.Meter already buffers reads
 		grpc.ChainUnaryInterceptor(s.interceptUnary),
 		grpc.ChainStreamInterceptor(s.interceptStream),
-		grpc.StatsHandler(cancelOnClose{h2flow.Sizes{Handler: telemetry.ServerHandler()}}),
+		grpc.StatsHandler(cancelOnClose{h2flow.StatsHandler{Handler: telemetry.ServerHandler()}}),
 		grpc.ForceServerCodecV2(h2flow.NewCodec()),
 		//lint:ignore SA1019 the replacement is global, and cannot tell which call a message belongs to
 		grpc.RPCDecompressor(h2flow.KeepGzip{}),

@@ -51,7 +51,7 @@ func autopilotOf(state *catalog.State, info *ClusterInfo, sees func(*catalog.Str
 	out := &adminv1.GetAutopilotResponse{Mode: string(pilot.Mode), Throttle: pilot.Throttling}
 	// The moves by Raft group. The loop at the end fills in their stream and partition.
 	movesByGroup := make(map[uint64][]*adminv1.AutopilotMove)
-	add := func(to []*adminv1.AutopilotStep, a *catalog.Action, status string) []*adminv1.AutopilotStep {
+	appendStep := func(to []*adminv1.AutopilotStep, a *catalog.Action, status string) []*adminv1.AutopilotStep {
 		step := &adminv1.AutopilotStep{
 			Status: status,
 			Kind:   string(a.Kind),
@@ -72,25 +72,25 @@ func autopilotOf(state *catalog.State, info *ClusterInfo, sees func(*catalog.Str
 		}
 		return append(to, step)
 	}
-	alone := len(state.Nodes) < 2 // on a single node, the autopilot can only throttle
+	singleNode := len(state.Nodes) < 2 // on a single node, the autopilot can only throttle
 	undecided := info.Decision == nil || info.Decision.Mode != pilot.Mode
 	switch {
-	case pilot.Mode == catalog.ModeOff, alone && undecided: // there are no steps to report
+	case pilot.Mode == catalog.ModeOff, singleNode && undecided: // there are no steps to report
 	case undecided:
 		out.UnknownReason = "the node that leads the catalog has not looked at the cluster yet, or does not answer"
 	default:
 		for _, step := range info.Decision.Steps {
-			if alone && step.Stream == 0 {
+			if singleNode && step.Stream == 0 {
 				continue
 			}
-			if step.Status == catalog.StatusDue {
+			if step.Status == catalog.StatusDue { // the API does not tell these two apart
 				step.Status = catalog.StatusDoing
 			}
-			out.Steps = add(out.Steps, &step.Action, string(step.Status))
+			out.Steps = appendStep(out.Steps, &step.Action, string(step.Status))
 		}
 	}
 	for _, a := range slices.Backward(pilot.Actions) {
-		out.Actions = add(out.Actions, &a, diagnose.StepDone)
+		out.Actions = appendStep(out.Actions, &a, diagnose.StepDone)
 	}
 	for _, st := range state.Streams {
 		for i := range st.Partitions {

@@ -19,7 +19,7 @@ import (
 )
 
 // SeekConsumer implements adminv1.ConsumerServiceServer. It moves nothing if the target position does not exist in a
-// partition.
+// partition. consumerSet explains local consumers.
 func (s *Server) SeekConsumer(ctx context.Context, r *adminv1.SeekConsumerRequest) (*adminv1.SeekConsumerResponse, error) {
 	start, err := startOf(r)
 	if err != nil {
@@ -40,20 +40,21 @@ func (s *Server) SeekConsumer(ctx context.Context, r *adminv1.SeekConsumerReques
 			change.Streams = []uint64{st.ID}
 		}
 	}
-	if change.IsLocal() {
+	if change.IsLocal() { // the seek concerns a single partition
 		if err := s.choosePartition(ctx, n, r); err != nil {
 			return nil, err
 		}
 	} else if n.empty() {
 		return nil, s.errNotRead(r)
 	}
+	// Each partition moves a local consumer by itself, so all of them first check the change (Check is a dry run).
 	if local := n.local(); !r.ValidateOnly && !local.empty() {
-		if _, err := s.changeAll(ctx, change, local.states); err != nil {
+		if _, err := s.changeInPartitions(ctx, change, local.states); err != nil {
 			return nil, err
 		}
 	}
 	change.Check = r.ValidateOnly
-	moved, err := s.changeNamed(ctx, n, change)
+	moved, err := s.changeSet(ctx, n, change)
 	if err != nil {
 		return nil, err
 	}
@@ -104,7 +105,7 @@ func (s *Server) choosePartition(ctx context.Context, n *consumerSet, r *adminv1
 		return badField("offset",
 			"the consumer reads %d partitions, and each has offsets of its own: name one with stream and partition",
 			len(n.states))
-	case r.GetOffset() > n.states[0].High: // another node's refusal would come without its code
+	case r.GetOffset() > n.states[0].High: // checked here, because another node's refusal would lose its code
 		return &wire.Error{
 			Code:    wire.CodeOffsetRange,
 			Value:   n.states[0].High,
@@ -150,15 +151,15 @@ func (n *consumerSet) deletedPartitions(state *catalog.State) (all []api.SilentP
 	return all
 }
 
-// changeNamed changes the local consumers in their partitions, and the others in the catalog. It returns sorted states.
-func (s *Server) changeNamed(
+// changeSet changes the local consumers in their partitions, and the others in the catalog. It returns sorted states.
+func (s *Server) changeSet(
 	ctx context.Context, n *consumerSet, change api.ConsumerChange,
 ) (changed []api.ConsumerState, err error) {
 	if n.hasKafkaMembers() && change.PauseUntil == nil {
 		return nil, errGroupInUse(n.name)
 	}
 	if local := n.local(); !local.empty() {
-		changed, err = s.changeAll(ctx, change, local.states)
+		changed, err = s.changeInPartitions(ctx, change, local.states)
 	}
 	for i := 0; i < len(n.defined) && err == nil; i++ {
 		var more []api.ConsumerState
@@ -170,8 +171,8 @@ func (s *Server) changeNamed(
 	return changed, err
 }
 
-// changeAll changes a consumer in the partitions of found, for which the caller is authorized.
-func (s *Server) changeAll(
+// changeInPartitions changes a consumer in the partitions of found, for which the caller is authorized.
+func (s *Server) changeInPartitions(
 	ctx context.Context, change api.ConsumerChange, found []api.ConsumerState,
 ) ([]api.ConsumerState, error) {
 	partitions := len(found)
@@ -186,7 +187,7 @@ func (s *Server) changeAll(
 	changed, err := s.engineFor(ctx).ChangeConsumer(ctx, change)
 	slices.SortFunc(changed, byPartition)
 	switch {
-	case len(changed) >= partitions: // a node that does not answer leads none of them
+	case len(changed) >= partitions: // all have confirmed, so an error is from a node that leads none of them
 		return changed, nil
 	case err == nil:
 		err = &wire.Error{
@@ -252,7 +253,7 @@ func (s *Server) DeleteConsumer(
 		err = s.requireAllAnswer(ctx, n.local())
 	}
 	if err == nil {
-		_, err = s.changeNamed(ctx, n, api.ConsumerChange{Name: r.Consumer, Remove: true})
+		_, err = s.changeSet(ctx, n, api.ConsumerChange{Name: r.Consumer, Remove: true})
 	}
 	if err != nil {
 		return nil, err
@@ -287,7 +288,7 @@ func (s *Server) DeleteStreamConsumer(
 	if err := s.requireAllAnswer(ctx, n.local()); err != nil {
 		return nil, err
 	}
-	if _, err := s.changeNamed(ctx, n, change); err != nil {
+	if _, err := s.changeSet(ctx, n, change); err != nil {
 		return nil, err
 	}
 	return new(adminv1.DeleteStreamConsumerResponse), nil

@@ -27,21 +27,21 @@ const (
 func (n *consumerSet) describe(partitions bool) *adminv1.Consumer {
 	reading := n.withStreams()
 	states := n.states
-	first := reading.config()
+	firstConfig := reading.config()
 	c := &adminv1.Consumer{Name: n.name, Kind: "positions", Lag: new(adminv1.Lag), Partitions: uint32(len(states))}
-	if first.Kind == wire.KindQueue {
+	if firstConfig.Kind == wire.KindQueue {
 		c.Kind = "queue"
 		c.Queue = &adminv1.QueueSettings{
-			AckWait:       durationpb.New(cmp.Or(first.AckWait, consumers.DefaultAckWait)),
-			MaxDeliveries: first.MaxDeliveries,
-			DeadLetter:    first.DeadLetter,
+			AckWait:       durationpb.New(cmp.Or(firstConfig.AckWait, consumers.DefaultAckWait)),
+			MaxDeliveries: firstConfig.MaxDeliveries,
+			DeadLetter:    firstConfig.DeadLetter,
 		}
-		for _, wait := range first.Backoff {
+		for _, wait := range firstConfig.Backoff {
 			c.Queue.Backoff = append(c.Queue.Backoff, durationpb.New(wait))
 		}
 	}
-	if first.Expire > 0 {
-		c.Expire = durationpb.New(first.Expire)
+	if firstConfig.Expire > 0 {
+		c.Expire = durationpb.New(firstConfig.Expire)
 	}
 	for _, p := range n.unansweredPartitions() {
 		c.UnknownPartitions++
@@ -73,7 +73,7 @@ func (n *consumerSet) describe(partitions bool) *adminv1.Consumer {
 		if d := n.definedIn(st.Stream); d != nil { // the partition may have answered before or after a change
 			config = &d.Config
 		}
-		if c.Queue != nil && !sameSettings(first, config) {
+		if c.Queue != nil && !sameSettings(firstConfig, config) {
 			c.SettingsDiffer = true
 		}
 		c.Filters = withFilters(c.Filters, config.Filters) // applications may have used the same name for different streams
@@ -92,7 +92,7 @@ func (n *consumerSet) describe(partitions bool) *adminv1.Consumer {
 		c.Lost += st.Lost
 		c.Full = c.Full || st.Full
 		c.Streams = append(c.Streams, st.Stream.Name)
-		one := &adminv1.ConsumerPartition{
+		partition := &adminv1.ConsumerPartition{
 			Stream:        st.Stream.Name,
 			StreamId:      st.Stream.ID,
 			Partition:     st.Partition,
@@ -114,27 +114,27 @@ func (n *consumerSet) describe(partitions bool) *adminv1.Consumer {
 			Speed:         st.Speed,
 		}
 		if st.Delayed > 0 {
-			one.Delayed = st.Delayed
-			one.NextDue = timestamppb.New(time.UnixMilli(st.NextDue))
+			partition.Delayed = st.Delayed
+			partition.NextDue = timestamppb.New(time.UnixMilli(st.NextDue))
 			c.Delayed += st.Delayed
-			if c.NextDue == nil || one.NextDue.AsTime().Before(c.NextDue.AsTime()) {
-				c.NextDue = one.NextDue
+			if c.NextDue == nil || partition.NextDue.AsTime().Before(c.NextDue.AsTime()) {
+				c.NextDue = partition.NextDue
 			}
-			one.LongestDelay = durationpb.New(time.Duration(st.LongestDelay) * time.Millisecond)
-			c.LongestDelay = durationpb.New(max(c.LongestDelay.AsDuration(), one.LongestDelay.AsDuration()))
+			partition.LongestDelay = durationpb.New(time.Duration(st.LongestDelay) * time.Millisecond)
+			c.LongestDelay = durationpb.New(max(c.LongestDelay.AsDuration(), partition.LongestDelay.AsDuration()))
 		}
 		if st.OldestDelay > 0 {
-			one.OldestDelay = durationpb.New(time.Duration(st.OldestDelay) * time.Millisecond)
+			partition.OldestDelay = durationpb.New(time.Duration(st.OldestDelay) * time.Millisecond)
 		}
 		if st.PausedUntil != 0 {
-			one.PausedUntil = timestamppb.New(time.UnixMilli(st.PausedUntil))
-			c.PausedUntil = one.PausedUntil
+			partition.PausedUntil = timestamppb.New(time.UnixMilli(st.PausedUntil))
+			c.PausedUntil = partition.PausedUntil
 		}
 		if st.SinceLost != nil {
-			one.SinceLost = durationpb.New(*st.SinceLost)
+			partition.SinceLost = durationpb.New(*st.SinceLost)
 		}
 		if r := st.OldestRecord; r != nil && partitions {
-			one.Oldest = &adminv1.UnfinishedRecord{
+			partition.Oldest = &adminv1.UnfinishedRecord{
 				Offset:    r.Offset,
 				Subject:   r.Subject,
 				Key:       r.Key,
@@ -144,17 +144,17 @@ func (n *consumerSet) describe(partitions bool) *adminv1.Consumer {
 			}
 		}
 		if st.Stalled > 0 {
-			one.Stalled = durationpb.New(st.Stalled)
+			partition.Stalled = durationpb.New(st.Stalled)
 		}
 		if lag.Records > 0 {
-			one.Idle = durationpb.New(st.Idle)
-			one.PositionIdle = durationpb.New(st.PositionIdle)
+			partition.Idle = durationpb.New(st.Idle)
+			partition.PositionIdle = durationpb.New(st.PositionIdle)
 			if c.MostIdle == nil || st.Idle > c.MostIdle.Idle.AsDuration() {
-				c.MostIdle = one
+				c.MostIdle = partition
 			}
 		}
 		if partitions {
-			c.PartitionStates = append(c.PartitionStates, one)
+			c.PartitionStates = append(c.PartitionStates, partition)
 		}
 	}
 	isActive := func(one *adminv1.Consumer) bool { return one.PausedUntil == nil && len(one.Streams) > 0 }

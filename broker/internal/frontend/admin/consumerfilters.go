@@ -32,7 +32,7 @@ func (s *Server) CheckConsumerFilters(
 		Check:  true,
 		Except: config.Filters,
 	}
-	moved, err := s.changeNamed(ctx, n, seek)
+	moved, err := s.changeSet(ctx, n, seek)
 	if err != nil {
 		return nil, err
 	}

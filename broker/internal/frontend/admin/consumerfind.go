@@ -31,8 +31,8 @@ const (
 )
 
 // requiredScope returns the part of a consumer's scope for which the caller needs permissions.
-func (why purpose) requiredScope(has scope.Consumer) *scope.Consumer {
-	if why == toView {
+func (use purpose) requiredScope(has scope.Consumer) *scope.Consumer {
+	if use == toView {
 		return new(has.ToLook())
 	}
 	return &has
@@ -40,21 +40,21 @@ func (why purpose) requiredScope(has scope.Consumer) *scope.Consumer {
 
 // find returns the consumers with a name that the caller may use. stream is the one that the request names, if any; see
 // notFound.
-func (s *Server) find(ctx context.Context, name, stream string, why purpose) (*consumerSet, error) {
+func (s *Server) find(ctx context.Context, name, stream string, use purpose) (*consumerSet, error) {
 	if err := wire.ValidConsumerName(name); name == "" {
 		return nil, badField("consumer", "%v", err)
 	} else if err != nil {
 		return nil, badField("consumer", "%v. A Kafka group with this id has the name %s", err, importnames.GroupName(name))
 	}
-	unconfirmed := s.engine.ConfirmCatalog(ctx)
+	staleCatalogErr := s.engine.ConfirmCatalog(ctx)
 	page := s.consumers.Page(ctx, api.ConsumerRange{Name: name})
 	n := &consumerSet{name: name, states: page.States, silent: page.Silent}
 	state := page.Catalog
 	may := s.rightsOf(calls.Caller(ctx))
 	if n.empty() && state.Consumers.Named(name) == nil {
-		return nil, cmp.Or(unconfirmed, s.notFound(ctx, name, stream, n.silent))
+		return nil, cmp.Or(staleCatalogErr, s.notFound(ctx, name, stream, n.silent))
 	}
-	n.defined, n.states = filterPermitted(state, name, n.states, may, why)
+	n.defined, n.states = filterPermitted(state, name, n.states, may, use)
 	if n.empty() { // the error names no subject, because the caller may not know of the stream
 		denied := &auth.DeniedError{
 			Identity: calls.Caller(ctx).String(),
@@ -62,7 +62,7 @@ func (s *Server) find(ctx context.Context, name, stream string, why purpose) (*c
 			Resource: name,
 			Advice:   "it needs the permission read on all that the consumer reads",
 		}
-		if why == toChange {
+		if use == toChange {
 			denied.Action = "change the consumer"
 			denied.Advice = denied.Advice + " and the permission publish on all that it writes"
 		}
@@ -70,11 +70,12 @@ func (s *Server) find(ctx context.Context, name, stream string, why purpose) (*c
 		return nil, denied
 	}
 	slices.SortFunc(n.states, byPartition)
+	// If the catalog may be out of date, an answer must not look complete, and the catalog cannot be changed.
 	looksComplete := len(n.unansweredPartitions()) == 0
-	changesCatalog := why == toChange && len(n.defined) > 0
+	changesCatalog := use == toChange && len(n.defined) > 0
 	needsMajority := looksComplete || changesCatalog
-	if unconfirmed != nil && needsMajority {
-		return nil, unconfirmed
+	if staleCatalogErr != nil && needsMajority {
+		return nil, staleCatalogErr
 	}
 	return n, nil
 }
@@ -86,21 +87,21 @@ func (s *Server) findOne(ctx context.Context, name, stream string) (*consumerSet
 	if err != nil {
 		return nil, err
 	}
-	each := slices.DeleteFunc(n.withStreams().split(), func(one *consumerSet) bool {
+	candidates := slices.DeleteFunc(n.withStreams().split(), func(one *consumerSet) bool {
 		return stream != "" && one.inStream(s.state().Stream(stream)).empty()
 	})
 	streams := prose.SomeNames(n.describe(withoutPartitions).Streams)
 	switch {
-	case len(each) == 0:
+	case len(candidates) == 0:
 		return nil, badField("stream", "the consumer does not read this stream: it reads %s", cmp.Or(streams, "none"))
-	case len(each) > 1 && streams == "":
+	case len(candidates) > 1 && streams == "":
 		return nil, badField("consumer", "%d consumers have this name, and none has a stream: "+
-			"remove all but one with `tidewire consumer rm --id`", len(each))
-	case len(each) > 1:
+			"remove all but one with `tidewire consumer rm --id`", len(candidates))
+	case len(candidates) > 1:
 		return nil, badField("stream",
-			"%d consumers have this name: choose one by a stream that it reads (%s)", len(each), streams)
+			"%d consumers have this name: choose one by a stream that it reads (%s)", len(candidates), streams)
 	}
-	return each[0], s.requireAllAnswer(ctx, each[0].local())
+	return candidates[0], s.requireAllAnswer(ctx, candidates[0].local())
 }
 
 // notFound returns the error for a consumer that no partition has reported. It is retriable if a silent partition may
@@ -122,6 +123,7 @@ func (s *Server) notFound(ctx context.Context, name, stream string, silent []api
 
 // mayHaveLocally reports whether the partitions of a stream may have a consumer that the catalog does not define.
 func mayHaveLocally(state *catalog.State, st *catalog.Stream, name string) bool {
+	// Until the partitions of an unsurveyed or restored stream have reported their consumers, the catalog may lack some.
 	hasCopies := state.Consumers.Unsurveyed[st.ID] || st.Restoring
 	ofNATS := len(st.Partitions) == 1 && strings.Contains(name, ".")
 	ofRedrive := strings.HasSuffix(name, api.RedriveSuffix)
@@ -138,13 +140,13 @@ func (s *Server) rightsOf(id *auth.Identity) scope.Rights {
 
 // filterPermitted returns the catalog's consumers with this name that a client may use. It also returns states without
 // the streams in which the client is refused in any partition.
-func filterPermitted(state *catalog.State, name string, states []api.ConsumerState, may scope.Rights, why purpose) (
+func filterPermitted(state *catalog.State, name string, states []api.ConsumerState, may scope.Rights, use purpose) (
 	defined []*definitions.Consumer, _ []api.ConsumerState) {
 	answers := make(map[string]bool) // by scope, so that a refusal is audited once
 	allowed := func(has scope.Consumer) bool {
-		key := fmt.Sprintf("%q", *why.requiredScope(has))
+		key := fmt.Sprintf("%q", *use.requiredScope(has))
 		if _, asked := answers[key]; !asked {
-			answers[key] = scope.Authorize(may, name, why.requiredScope(has), nil) == nil
+			answers[key] = scope.Authorize(may, name, use.requiredScope(has), nil) == nil
 		}
 		return answers[key]
 	}
@@ -181,11 +183,11 @@ func errSilent(text string, silent []api.SilentPartition, sees func(*catalog.Str
 	if len(missing) == 0 {
 		return nil
 	}
-	const most = 5
+	const maxNamed = 5
 	more := ""
-	if len(missing) > most {
-		more = fmt.Sprintf(" and %d more", len(missing)-most)
-		missing = missing[:most]
+	if len(missing) > maxNamed {
+		more = fmt.Sprintf(" and %d more", len(missing)-maxNamed)
+		missing = missing[:maxNamed]
 	}
 	return &wire.Error{
 		Code:       wire.CodeNotLeader,

@@ -25,7 +25,7 @@ func (s *Server) ListConsumers(
 	if err != nil {
 		return nil, badField("page_token", "did not come from ListConsumers: begin without one")
 	}
-	unconfirmed := s.engine.ConfirmCatalog(ctx)
+	staleCatalogErr := s.engine.ConfirmCatalog(ctx)
 	l := consumerList{request: r, room: min(int(r.PageSize), maxConsumerPage), out: new(adminv1.ListConsumersResponse)}
 	if l.room <= 0 {
 		l.room = defaultConsumerPage
@@ -40,19 +40,20 @@ func (s *Server) ListConsumers(
 		if l.out.NextPageToken != "" || page.Through == "" {
 			break
 		}
-		// The caller may not see some of the names, and a token must not reveal one.
+		// The page is not full, because the caller may not see some of the names. Continue here, because a page token
+		// would reveal a hidden name.
 		ask.After = page.Through
 		ask.Most = maxConsumerPage
 		if len(page.Silent) > 0 {
-			ask.Most = 0 // each round waits for the silent partitions
+			ask.Most = 0 // no limit: each further round would wait for the silent partitions again
 		}
 	}
 	sees := s.streamVisibility(ctx)
 	l.out.InCatalog = true
 	l.out.Unanswered = unanswered(l.silent, func(st *catalog.Stream) bool { return l.wants(st) && sees(st) })
-	if unconfirmed != nil && len(l.out.Unanswered) == 0 {
+	if staleCatalogErr != nil && len(l.out.Unanswered) == 0 {
 		// the list would look complete, but this node may not know all streams
-		return nil, unconfirmed
+		return nil, staleCatalogErr
 	}
 	return l.out, nil
 }

@@ -25,7 +25,7 @@ func (s *Server) updateLocal(ctx context.Context, q *wire.Consume, found []api.C
 			return err
 		}
 		if !slices.ContainsFunc(streams, func(st *catalog.Stream) bool { return scope.Reaches(q.Config.Filters, st) }) {
-			return errOtherStreams
+			return errFiltersMatchOtherStreams
 		}
 	}
 	return s.engineFor(ctx).DeclareConsumer(ctx, streams, q, scope.ToUpdate)
@@ -38,10 +38,10 @@ func (s *Server) pauseLocal(ctx context.Context, found []api.ConsumerState, unti
 	if until != 0 {
 		check := change
 		check.Check = true
-		if _, err := s.changeAll(ctx, check, found); err != nil {
+		if _, err := s.changeInPartitions(ctx, check, found); err != nil {
 			return err
 		}
 	}
-	_, err := s.changeAll(ctx, change, found)
+	_, err := s.changeInPartitions(ctx, change, found)
 	return err
 }

@@ -56,6 +56,6 @@ func (s *Server) setPause(ctx context.Context, n *consumerSet, until int64) erro
 	if len(n.defined) == 0 {
 		return s.pauseLocal(ctx, n.states, until)
 	}
-	_, err := s.changeNamed(ctx, n, api.ConsumerChange{Name: n.name, PauseUntil: &until})
+	_, err := s.changeSet(ctx, n, api.ConsumerChange{Name: n.name, PauseUntil: &until})
 	return err
 }

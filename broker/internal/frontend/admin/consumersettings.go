@@ -25,7 +25,8 @@ func (s *Server) CreateConsumer(
 	if err := wire.ValidConsumerName(r.Consumer); err != nil {
 		return nil, badField("consumer", "%v", err)
 	}
-	kind, known := map[string]wire.ConsumerKind{"positions": wire.KindPositions, "queue": wire.KindQueue}[r.Kind]
+	kinds := map[string]wire.ConsumerKind{"positions": wire.KindPositions, "queue": wire.KindQueue}
+	kind, known := kinds[r.Kind]
 	config, err := configOf(kind, r.Settings)
 	q := &wire.Consume{Consumer: r.Consumer, Config: config, Keep: config.Unset(), Start: wire.Start{From: wire.FromFirst}}
 	switch {
@@ -89,12 +90,12 @@ func (s *Server) updateDefined(ctx context.Context, q *wire.Consume, n *consumer
 	}
 	reads := func(st *catalog.Stream) bool { return n.definedIn(st) != nil }
 	if !slices.ContainsFunc(streams, reads) && slices.ContainsFunc(s.state().Living(), reads) {
-		return errOtherStreams
+		return errFiltersMatchOtherStreams
 	}
 	return s.engineFor(ctx).DeclareConsumer(ctx, streams, q, scope.ToUpdate)
 }
 
-var errOtherStreams = badField("settings.filters",
+var errFiltersMatchOtherStreams = badField("settings.filters",
 	"match none of the streams that the consumer reads: create another consumer")
 
 // keepAll has the bits of all settings. An update clears the bits of the settings that it changes.
@@ -123,9 +124,9 @@ func pathsOf(r *adminv1.UpdateConsumerRequest) (paths []string) {
 
 // consumerUpdate converts an update request to the declaration that the leaders apply.
 func consumerUpdate(r *adminv1.UpdateConsumerRequest, n *consumerSet) (q *wire.Consume, err error) {
-	has := n.config()
+	current := n.config()
 	paths := pathsOf(r)
-	given := new(adminv1.ConsumerSettings)
+	given := new(adminv1.ConsumerSettings) // the settings that the mask names
 	for f, v := range r.Settings.ProtoReflect().Range {
 		if slices.Contains(paths, string(f.Name())) {
 			given.ProtoReflect().Set(f, v)
@@ -142,16 +143,16 @@ func consumerUpdate(r *adminv1.UpdateConsumerRequest, n *consumerSet) (q *wire.C
 	switch {
 	case len(paths) == 0:
 		return nil, badField("settings", "give at least one setting to change")
-	case slices.Contains(paths, "filters"):
-	case hasOtherFilters(n.local().states, has.Filters):
+	case slices.Contains(paths, "filters"): // the request gives the filters
+	case hasOtherFilters(n.local().states, current.Filters):
 		return nil, badField("settings.filters",
 			"the consumer has different filters in its partitions: give the right ones")
 	default:
-		given.Filters = has.Filters
+		given.Filters = current.Filters
 	}
-	q.Config, err = configOf(has.Kind, given)
+	q.Config, err = configOf(current.Kind, given)
 	if !slices.Contains(paths, "filters") {
-		q.Config.Filters = has.Filters // in the order in which its members give them
+		q.Config.Filters = current.Filters // in the order in which its members give them
 	}
 	return q, err
 }
@@ -163,6 +164,7 @@ func hasOtherFilters(found []api.ConsumerState, filters []string) bool {
 // configOf validates settings and converts them to a consumer's configuration. It sorts the filters, as the Go client
 // does.
 func configOf(kind wire.ConsumerKind, s *adminv1.ConsumerSettings) (c wire.ConsumerConfig, err error) {
+	// check sets err for the first condition that fails.
 	check := func(ok bool, field, format string, args ...any) {
 		if !ok && err == nil {
 			err = badField("settings."+field, format, args...)
@@ -186,8 +188,8 @@ func configOf(kind wire.ConsumerKind, s *adminv1.ConsumerSettings) (c wire.Consu
 		c.Backoff = append(c.Backoff, duration("backoff", delay))
 	}
 	for _, field := range []string{"ack_wait", "max_deliveries", "backoff", "dead_letter"} {
-		check(kind == wire.KindQueue || c.Unset()&settingBits[field] != 0, field,
-			"needs a queue, and this is a consumer group")
+		isUnset := c.Unset()&settingBits[field] != 0
+		check(kind == wire.KindQueue || isUnset, field, "needs a queue, and this is a consumer group")
 	}
 	check(len(c.Backoff) <= wire.MaxBackoff, "backoff", "has %d delays, limit %d", len(c.Backoff), wire.MaxBackoff)
 	check(len(c.Filters) > 0 && len(c.Filters) <= wire.MaxStreamSubjects, "filters", "give 1 to %d", wire.MaxStreamSubjects)

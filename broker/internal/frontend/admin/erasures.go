@@ -53,7 +53,7 @@ func (s *Server) EraseRecords(ctx context.Context, r *adminv1.EraseRecordsReques
 		Partition: r.Partition,
 		Subject:   r.Subject,
 		Key:       r.Key,
-		Check:     true,
+		Check:     true, // a dry run, until all partitions have accepted the request
 		Count:     r.ValidateOnly,
 	}
 	e.Before, err = beforeOf(r)
@@ -63,17 +63,17 @@ func (s *Server) EraseRecords(ctx context.Context, r *adminv1.EraseRecordsReques
 	if err != nil {
 		return nil, err
 	}
-	concerned := len(st.Partitions)
+	partitionCount := len(st.Partitions)
 	if e.Partition != nil {
-		concerned = 1
+		partitionCount = 1
 	}
 	if !r.ValidateOnly { // a position that exists in one partition may be wrong in another one
-		if _, err := s.eraseAll(ctx, e, concerned); err != nil {
+		if _, err := s.eraseAll(ctx, e, partitionCount); err != nil {
 			return nil, err
 		}
 		e.Check = false
 	}
-	begun, err := s.eraseAll(ctx, e, concerned)
+	begun, err := s.eraseAll(ctx, e, partitionCount)
 	if err != nil {
 		return nil, err
 	}

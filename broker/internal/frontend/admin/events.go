@@ -30,17 +30,17 @@ func (s *Server) ListEvents(ctx context.Context, r *adminv1.ListEventsRequest) (
 	if size == 0 {
 		size = defaultEvents
 	}
-	last := ""
+	lastToken := ""
 	for _, e := range slices.Backward(s.eventsFor(ctx, v)) {
-		place := pageTokenAfter(&e)
-		afterToken := r.PageToken == "" || place < r.PageToken
+		token := pageTokenAfter(&e)
+		afterToken := r.PageToken == "" || token < r.PageToken
 		if afterToken && wanted(&e) {
 			if len(out.Events) == size {
-				out.NextPageToken = last
+				out.NextPageToken = lastToken
 				break
 			}
 			out.Events = append(out.Events, eventToProto(&e))
-			last = place
+			lastToken = token
 		}
 	}
 	return out, nil
@@ -99,7 +99,7 @@ func (s *Server) eventFilter(v *viewer, r *adminv1.ListEventsRequest) (func(*tim
 // scopeOf returns the timeline scope of the wanted streams that the viewer may see.
 func (s *Server) scopeOf(v *viewer, wanted func(*catalog.Stream) bool) *timeline.Scope {
 	streams := filter(filter(v.catalog.Living(), wanted), v.sees)
-	uses := s.usesIn(v.catalog)
+	uses := s.permissionChecker(v.catalog)
 	scope := &timeline.Scope{UsedBy: func(holder string) bool {
 		return slices.ContainsFunc(streams, func(st *catalog.Stream) bool { return uses(holder, st.ID) })
 	}}
@@ -110,8 +110,9 @@ func (s *Server) scopeOf(v *viewer, wanted func(*catalog.Stream) bool) *timeline
 	return scope
 }
 
-// usesIn returns a function that reports whether a client, or a member of a role, has a permission for a stream.
-func (s *Server) usesIn(state *catalog.State) func(holder string, stream uint64) bool {
+// permissionChecker returns a function that reports whether a client, or a member of a role, has a permission for a
+// stream.
+func (s *Server) permissionChecker(state *catalog.State) func(holder string, stream uint64) bool {
 	known := make(map[string][]func(*catalog.Stream) bool)
 	return func(holder string, stream uint64) bool {
 		if known[holder] == nil {
@@ -131,8 +132,8 @@ func (s *Server) eventsFor(ctx context.Context, v *viewer) (shown []timeline.Eve
 	seesAccess := caller.Could(auth.DescribeAccess, "")
 	seesConfig := caller.Could(auth.DescribeConfig, "")
 	readsAll := v.mayListFilters([]string{">"})
-	seesStream := func(of timeline.Stream) bool {
-		if st := v.catalog.Streams[of.ID]; st != nil {
+	seesStream := func(stream timeline.Stream) bool {
+		if st := v.catalog.Streams[stream.ID]; st != nil {
 			return v.sees(st)
 		}
 		return readsAll // nobody knows the subjects of a purged stream
@@ -197,7 +198,7 @@ func (s *Server) addEvidence(ctx context.Context, v *viewer, l *clusterView, t d
 		Snapshot: l.Snapshot,
 		Steps:    s.observer.Steps(ctx),
 		Events:   s.eventsFor(ctx, v),
-		Uses:     s.usesIn(v.catalog),
+		Uses:     s.permissionChecker(v.catalog),
 	}
 	ev.Explain(r, t)
 }

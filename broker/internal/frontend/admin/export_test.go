@@ -1,3 +1,3 @@
 package admin
 
-const CallRefusals = callRefusals
+const CallRefusals = maxRefusedCalls

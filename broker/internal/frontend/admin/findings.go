@@ -26,20 +26,20 @@ func (s *Server) Examine(ctx context.Context, r *adminv1.ExamineRequest) (*admin
 		return nil, badField("target", "is missing: a kind needs one")
 	}
 	v := s.viewerOf(ctx)
-	l := s.viewCluster(ctx, v, s.allConsumers)
+	view := s.viewCluster(ctx, v, s.allConsumers)
 	var t diagnose.Target
 	if r.Target != "" {
 		var err error
-		t, err = l.Resolve(r.Kind, r.Target)
+		t, err = view.Resolve(r.Kind, r.Target)
 		if err != nil {
 			return nil, unresolvedTarget(err)
 		}
 	}
-	report := l.Why(t)
-	s.addEvidence(ctx, v, l, t, report)
+	report := view.Why(t)
+	s.addEvidence(ctx, v, view, t, report)
 	out := &adminv1.ExamineResponse{Report: report.Proto()}
 	if r.WithState {
-		out.State = l.state
+		out.State = view.state
 		for _, c := range out.State.Consumers {
 			c.PartitionStates = nil
 		}
@@ -73,17 +73,18 @@ func unresolvedTarget(err error) error {
 func (s *Server) CanStop(ctx context.Context, r *adminv1.CanStopRequest) (*adminv1.CanStopResponse, error) {
 	var first *clusterView
 	for {
-		l := s.viewCluster(ctx, s.viewerOf(ctx), nil)
-		n := l.Node(r.Node)
+		view := s.viewCluster(ctx, s.viewerOf(ctx), nil)
+		n := view.Node(r.Node)
 		if n == nil {
 			return nil, badField("node", "there is no node %d", r.Node)
 		}
-		verdict := l.CanStop(n, r.AllowFewReplicas)
+		verdict := view.CanStop(n, r.AllowFewReplicas)
+		// A second round can only help if the first fails just because replicas lack committed records.
 		final := first != nil || !verdict.OK
-		first = cmp.Or(first, l)
+		first = cmp.Or(first, view)
 		if verdict.OK {
-			l.RequireCommitted(first.Snapshot)
-			verdict = l.CanStop(n, r.AllowFewReplicas)
+			view.RequireCommitted(first.Snapshot)
+			verdict = view.CanStop(n, r.AllowFewReplicas)
 		}
 		if verdict.OK || final {
 			return &adminv1.CanStopResponse{

@@ -60,13 +60,13 @@ func (s *Server) interceptUnary(
 		}
 		s.audit(calls.Caller(ctx), method, request, err)
 		if c := h2flow.CallOf(ctx); c != nil && err == nil {
-			err = c.Answers(answer, !isReadOnly(actions[method]))
+			err = c.ChargeAnswer(answer, !isReadOnly(actions[method]))
 		}
 		if err != nil {
 			return err
 		}
 		gated.Served(request)
-		return gated.Sends(ctx, answer)
+		return gated.ChargeAnswer(ctx, answer)
 	})
 	return answer, s.finish(ctx, method, request, began, err)
 }
@@ -77,7 +77,7 @@ func (s *Server) interceptStream(
 ) error {
 	began := time.Now()
 	gated := s.gateCall(ss.Context(), info.FullMethod, nil)
-	gated.Lasts = true
+	gated.Streaming = true
 	err := s.gate.Serve(ss.Context(), gated, func(ctx context.Context) error {
 		err := handler(srv, &meteredStream{ServerStream: ss, ctx: ctx})
 		if why := context.Cause(ctx); why != nil && status.Code(err) == codes.Canceled && ss.Context().Err() == nil {
@@ -101,7 +101,7 @@ func (w *meteredStream) RecvMsg(m any) error {
 }
 
 func (w *meteredStream) SendMsg(m any) error {
-	if err := h2flow.CallOf(w.ctx).Streams(w.ctx, m); err != nil {
+	if err := h2flow.CallOf(w.ctx).ChargeStreamed(w.ctx, m); err != nil {
 		return err
 	}
 	return w.afterEnd(w.ServerStream.SendMsg(m))

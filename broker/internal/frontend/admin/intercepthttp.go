@@ -25,7 +25,7 @@ func (s *Server) Intercept(
 	}
 	began := time.Now()
 	ctx = overHTTP(ctx, c, headers)
-	if _, err := s.gate.Turn(s.gateCall(ctx, method, nil)); err != nil {
+	if _, err := s.gate.AwaitRateLimit(s.gateCall(ctx, method, nil)); err != nil {
 		return nil, s.finish(ctx, method, nil, began, err)
 	}
 	return s.interceptUnary(ctx, request, &grpc.UnaryServerInfo{FullMethod: method}, handler)

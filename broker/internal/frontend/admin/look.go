@@ -38,61 +38,65 @@ func (s *Server) allConsumers(ctx context.Context) ([]api.ConsumerState, []api.S
 // the disks: the consumers, and the size of deleted streams.
 func (s *Server) viewCluster(ctx context.Context, v *viewer, list lister) *clusterView {
 	catalogState := v.catalog
-	await := func() (diskState, bool) { return diskState{}, false }
+	awaitDisk := func() (diskState, bool) { return diskState{}, false }
 	if list != nil {
-		await = s.startDiskRead(ctx, catalogState, list)
+		awaitDisk = s.startDiskRead(ctx, catalogState, list)
 	}
-	l := new(clusterView)
-	l.info = s.observer.Cluster(ctx)
-	l.state = &adminv1.ClusterState{Activity: cmp.Or(l.info.Survey.Activity, new(adminv1.GetActivityResponse))}
-	slices.SortFunc(l.info.Nodes, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })
-	for i := range l.info.Nodes {
-		l.state.Nodes = append(l.state.Nodes, l.info.Nodes[i].proto())
+	view := new(clusterView)
+	view.info = s.observer.Cluster(ctx)
+	view.state = &adminv1.ClusterState{Activity: cmp.Or(view.info.Survey.Activity, new(adminv1.GetActivityResponse))}
+	slices.SortFunc(view.info.Nodes, func(a, b Member) int { return cmp.Compare(a.ID, b.ID) })
+	for i := range view.info.Nodes {
+		view.state.Nodes = append(view.state.Nodes, view.info.Nodes[i].proto())
 	}
-	read, inTime := await()
+	disk, inTime := awaitDisk()
 	for _, st := range slices.SortedFunc(maps.Values(catalogState.Streams), byListOrder) {
 		p := s.toProto(st, withoutPartitions)
-		p.DeletedBytes = read.deletedBytes[st.ID]
+		p.DeletedBytes = disk.deletedBytes[st.ID]
 		p.NatsSettings = ""
-		l.state.Streams = append(l.state.Streams, p)
+		view.state.Streams = append(view.state.Streams, p)
 	}
+
+	// Add the consumers and the nodes' reports, as far as v may see them.
 	var unwatched map[string]bool
 	if list != nil {
-		l.state.Consumers, unwatched = consumersFor(v, &read)
+		view.state.Consumers, unwatched = consumersFor(v, &disk)
 	}
 	if !inTime { // without their states, the catalog's consumers would seem to have no stream
-		l.state.Consumers = nil
+		view.state.Consumers = nil
 	}
-	activity := l.state.Activity
+	activity := view.state.Activity
 	activity.Nodes = v.activity(activity.Nodes)
 
-	l.Snapshot = diagnose.NewSnapshot(l.state)
-	l.Add(&l.info.Survey)
-	for _, n := range l.Nodes {
+	view.Snapshot = diagnose.NewSnapshot(view.state)
+	view.Add(&view.info.Survey)
+	for _, n := range view.Nodes {
 		n.NodeFacts = v.facts(n.NodeFacts)
 	}
 	if list != nil {
-		l.Forecasts = filter(l.info.Survey.Forecasts, v.seesForecast)
+		view.Forecasts = filter(view.info.Survey.Forecasts, v.seesForecast)
 	}
-	l.Unwatched = unwatched
-	l.Withheld = make(map[uint64]bool)
+	view.Unwatched = unwatched
+	view.Withheld = make(map[uint64]bool)
 	for c, listed := range v.listed {
 		if !listed {
-			l.Withheld[c.Stream] = true
+			view.Withheld[c.Stream] = true
 		}
 	}
 	if err := catalogState.Accepts(catalog.NewestFormat); err != nil {
-		l.FormatWaits = err.Error()
+		view.FormatWaits = err.Error()
 	}
-	l.Unanswered = !inTime || len(read.silent) > 0
-	l.Autopilot = autopilotOf(catalogState, &l.info, v.sees)
-	l.Unmirrored = v.unmirrored()
-	l.Hide(v.hides)
+	view.Unanswered = !inTime || len(disk.silent) > 0
+	view.Autopilot = autopilotOf(catalogState, &view.info, v.sees)
+	view.Unmirrored = v.unmirrored()
+
+	// Remove the streams that v may not see.
+	view.Hide(v.hides)
 	activity.Streams = filter(activity.Streams, v.seesActivity)
 	unseen := func(st *adminv1.Stream) bool { return !v.sees(catalogState.Streams[st.Id]) }
-	l.state.Streams = slices.DeleteFunc(l.state.Streams, unseen)
-	l.Deleted = slices.DeleteFunc(l.Deleted, unseen)
-	return l
+	view.state.Streams = slices.DeleteFunc(view.state.Streams, unseen)
+	view.Deleted = slices.DeleteFunc(view.Deleted, unseen)
+	return view
 }
 
 // consumersFor returns the consumers that the viewer may see, with their partitions.
@@ -119,7 +123,7 @@ func consumersFor(v *viewer, read *diskState) (all []*adminv1.Consumer, unwatche
 type diskState struct {
 	consumers    []api.ConsumerState
 	silent       []api.SilentPartition
-	deletedBytes map[uint64]uint64 // by the number of the stream
+	deletedBytes map[uint64]uint64 // by stream ID
 }
 
 const (
@@ -140,7 +144,7 @@ func (s *Server) startDiskRead(
 		return func() (diskState, bool) { return diskState{}, false }
 	}
 	done := make(chan diskState, 1)
-	late := time.After(diskReadTimeout)
+	timeout := time.After(diskReadTimeout)
 	go func() {
 		defer s.reading.Add(-1)
 		read := diskState{deletedBytes: make(map[uint64]uint64)}
@@ -156,7 +160,7 @@ func (s *Server) startDiskRead(
 		select {
 		case read := <-done:
 			return read, true
-		case <-late:
+		case <-timeout:
 			return diskState{}, false
 		}
 	}

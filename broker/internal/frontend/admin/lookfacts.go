@@ -54,9 +54,9 @@ func (v *viewer) facts(n diagnose.NodeFacts) diagnose.NodeFacts {
 		Reached:     filter(n.Reached, v.seesQuota),
 		KafkaGroups: filter(n.KafkaGroups, v.seesKafkaGroup),
 	}
-	for _, is := range n.Issuers {
-		is.Problem = v.storeError(is.Problem)
-		out.Issuers = append(out.Issuers, is)
+	for _, issuer := range n.Issuers {
+		issuer.Problem = v.storeError(issuer.Problem)
+		out.Issuers = append(out.Issuers, issuer)
 	}
 	if v.seesAllClients {
 		out.Load = n.Load
@@ -82,13 +82,13 @@ func (v *viewer) facts(n diagnose.NodeFacts) diagnose.NodeFacts {
 // may name any stream.
 func (v *viewer) storeError(text string) string {
 	if text != "" && !v.seesAllStreams() {
-		return forAllStreams
+		return hiddenErrorText
 	}
 	return text
 }
 
-// forAllStreams replaces an error that may name a hidden stream.
-const forAllStreams = "only a user who may see all streams gets it"
+// hiddenErrorText replaces an error that may name a hidden stream.
+const hiddenErrorText = "only a user who may see all streams gets it"
 
 func (v *viewer) seesAllStreams() bool {
 	return len(filter(v.catalog.Living(), v.sees)) == len(v.catalog.Living())

@@ -130,7 +130,7 @@ func TestFactsOfConsumers(t *testing.T) {
 	} {
 		v := nodeViewer(state)
 		v.seesAllClients, v.mayListFilters = false, func(filters []string) bool { return slices.Equal(filters, c.mayRead) }
-		v.load = func() []api.ConsumerState {
+		v.loadConsumers = func() []api.ConsumerState {
 			if c.filters == nil {
 				return nil
 			}

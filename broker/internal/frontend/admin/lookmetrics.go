@@ -22,8 +22,8 @@ var publicLabels = []string{
 	"node", "operation", "partition", "path", "protocol", "reason", "result", "stage", "state", "status", "version",
 }
 
-// VisibleMetrics returns the series of all that a client may see. It never sees those with the label value "(other)",
-// which add up the streams and consumers of all users.
+// VisibleMetrics filters the series down to those that a client may see. It never sees those with the label value
+// "(other)", which add up the streams and consumers of all users.
 func (s *Server) VisibleMetrics(ctx context.Context, id *auth.Identity, all prometheus.Gatherer) prometheus.Gatherer {
 	return prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
 		families, err := all.Gather()
@@ -46,8 +46,8 @@ type scrape struct {
 
 // newScrape returns a filter that loads the consumers at most once, and only if it needs them.
 func newScrape(v *viewer) *scrape {
-	load := sync.OnceValue(v.load)
-	v.load = func() []api.ConsumerState { return slices.Clone(load()) }
+	load := sync.OnceValue(v.loadConsumers)
+	v.loadConsumers = func() []api.ConsumerState { return slices.Clone(load()) }
 	return &scrape{
 		viewer: v,
 		streamsOf: sync.OnceValue(func() map[string][]*catalog.Stream {

@@ -18,10 +18,10 @@ func labelled(name, value string) *dto.Metric {
 func TestWhoSeesEachLabel(t *testing.T) {
 	state := withPrivateStream(t)
 	owner, guest := nodeViewer(state), nodeViewer(state)
-	owner.load = func() []api.ConsumerState {
+	owner.loadConsumers = func() []api.ConsumerState {
 		return []api.ConsumerState{{Stream: state.Stream("private"), Name: "private"}}
 	}
-	guest.load, guest.seesAllClients, guest.user = owner.load, false, "guest"
+	guest.loadConsumers, guest.seesAllClients, guest.user = owner.loadConsumers, false, "guest"
 	guest.sees = func(*catalog.Stream) bool { return false }
 	ofOwner, ofGuest := newScrape(owner), newScrape(guest)
 

@@ -43,7 +43,7 @@ func (v *viewer) unmirrored() (all []diagnose.Unmirrored) {
 	}
 	if len(all) > 0 && !v.seesAllStreams() {
 		for i := range all {
-			all[i].Problem = forAllStreams // it may name the stream that is in the way
+			all[i].Problem = hiddenErrorText // it may name the stream that is in the way
 		}
 	}
 	return all

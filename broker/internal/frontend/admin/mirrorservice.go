@@ -17,15 +17,15 @@ import (
 const (
 	maxMirrorPartitions = 256     // in one request
 	partitionsAtOnce    = 16      // how many partitions one call works on concurrently
-	savedBytes          = 1 << 20 // a response of this size takes no further partition
-	problemBytes        = 512     // longer problem texts are truncated
+	maxResponseBytes    = 1 << 20 // a response of this size takes no further partition
+	maxProblemBytes     = 512     // longer problem texts are truncated
 )
 
-func checkCount(what string, count, most int) error {
-	if count == 0 || count > most {
+func checkCount(what string, count, limit int) error {
+	if count == 0 || count > limit {
 		return &wire.Error{
 			Code:    wire.CodeMalformed,
-			Message: fmt.Sprintf("the request has %d %s: give 1 to %d", count, what, most),
+			Message: fmt.Sprintf("the request has %d %s: give 1 to %d", count, what, limit),
 		}
 	}
 	return nil
@@ -42,7 +42,7 @@ func (s *Server) SaveConsumers(
 	var size atomic.Int64
 	var all errgroup.Group
 	all.SetLimit(partitionsAtOnce)
-	for i := 0; i < len(r.Partitions) && size.Load() < savedBytes; i++ {
+	for i := 0; i < len(r.Partitions) && size.Load() < maxResponseBytes; i++ {
 		one := new(adminv1.SavedConsumers)
 		out.Partitions = append(out.Partitions, one)
 		all.Go(func() error {
@@ -108,7 +108,7 @@ func (s *Server) ReportMirrors(
 		n := catalog.MirrorNews{
 			Name:    one.Name,
 			Stream:  one.Id,
-			Problem: strings.ToValidUTF8(one.Problem[:min(len(one.Problem), problemBytes)], ""),
+			Problem: strings.ToValidUTF8(one.Problem[:min(len(one.Problem), maxProblemBytes)], ""),
 		}
 		if one.Age != nil {
 			n.Age = new(max(one.Age.AsDuration().Milliseconds(), 0))

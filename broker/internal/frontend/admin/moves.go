@@ -75,14 +75,14 @@ func (s *Server) RemoveNode(ctx context.Context, r *adminv1.RemoveNodeRequest) (
 		return nil, err
 	}
 	before := s.state()
-	ahead, err := s.placer.Remove(ctx, r.Node, r.Successor, r.ValidateOnly)
+	planned, err := s.placer.Remove(ctx, r.Node, r.Successor, r.ValidateOnly)
 	if errors.Is(err, catalog.ErrNodeRemoved) {
 		return alreadyRemoved, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	_, work := s.placer.Moves(ctx, movesOffNode(s.state(), ahead, r.Node), r.Node)
+	_, work := s.placer.Moves(ctx, movesOffNode(s.state(), planned, r.Node), r.Node)
 	out := &adminv1.RemoveNodeResponse{Work: workToProto(work)}
 	if calls.Caller(ctx).Method != "none" { // an open cluster has no certificates
 		out.CertificateKeptReason = before.KeepsCertificate(r.Node)
@@ -105,25 +105,26 @@ func (s *Server) KeepNode(ctx context.Context, r *adminv1.KeepNodeRequest) (*adm
 
 // Rebalance implements adminv1.ClusterServiceServer.
 func (s *Server) Rebalance(ctx context.Context, r *adminv1.RebalanceRequest) (*adminv1.RebalanceResponse, error) {
-	ahead, err := s.placer.Rebalance(ctx, !r.Stop, r.ValidateOnly)
+	start := !r.Stop
+	planned, err := s.placer.Rebalance(ctx, start, r.ValidateOnly)
 	if err != nil {
 		return nil, err
 	}
-	_, work := s.placer.Moves(ctx, ahead, 0)
+	_, work := s.placer.Moves(ctx, planned, 0)
 	return &adminv1.RebalanceResponse{Work: workToProto(work)}, nil
 }
 
 // ListMoves implements adminv1.ClusterServiceServer.
 func (s *Server) ListMoves(ctx context.Context, r *adminv1.ListMovesRequest) (*adminv1.ListMovesResponse, error) {
 	state := s.state()
-	ahead := state.Ahead()
+	planned := state.Ahead()
 	if r.From != 0 {
-		ahead = movesOffNode(state, ahead, r.From)
+		planned = movesOffNode(state, planned, r.From)
 	}
 	if r.Stream != "" {
-		ahead = movesOfStream(state.Stream(r.Stream), ahead)
+		planned = movesOfStream(state.Stream(r.Stream), planned)
 	}
-	moving, left := s.placer.Moves(ctx, ahead, r.From)
+	moving, left := s.placer.Moves(ctx, planned, r.From)
 	if r.Stream != "" {
 		left.Leaderships = 0
 	}
@@ -152,16 +153,16 @@ func (s *Server) ListMoves(ctx context.Context, r *adminv1.ListMovesRequest) (*a
 
 // movesOffNode returns the moves that take a replica away from a node.
 func movesOffNode(state *catalog.State, moves []catalog.Move, node uint64) []catalog.Move {
-	held := make(map[uint64]bool) // groups with a replica on the node
+	onNode := make(map[uint64]bool) // groups with a replica on the node
 	for _, st := range state.Streams {
 		for i := range st.Partitions {
 			if p := &st.Partitions[i]; slices.Contains(p.Nodes, node) {
-				held[p.Group] = true
+				onNode[p.Group] = true
 			}
 		}
 	}
 	return slices.DeleteFunc(slices.Clone(moves), func(m catalog.Move) bool {
-		return !held[m.Group] || slices.Contains(m.Target, node)
+		return !onNode[m.Group] || slices.Contains(m.Target, node)
 	})
 }
 

@@ -21,9 +21,9 @@ import (
 	logv1 "github.com/tidewire/tidewire/proto/log/v1"
 )
 
-// Refusing a call costs time, so the server closes a connection that is refused too often. The limit is callRefusals
+// Refusing a call costs time, so the server closes a connection that is refused too often. The limit is maxRefusedCalls
 // plus an eighth of the admitted calls. Closing the connection also ends its calls in progress.
-const callRefusals = 8
+const maxRefusedCalls = 8
 
 // admit applies the rate limit before a call begins. gRPC calls it on the goroutine that reads the connection. So a
 // call that waits here costs no goroutine, and the node reads nothing else from that client meanwhile.
@@ -33,7 +33,7 @@ func (s *Server) admit(ctx context.Context, info *tap.Info) (_ context.Context, 
 	method := info.FullMethodName
 	var name string
 	wantedCluster := info.Header.Get(logv1.ClusterHeader)
-	adminAddress := from.adminElsewhere()
+	adminAddress := from.separateAdminAddress()
 	switch {
 	case from.refusedTooOften(): // gRPC had read this call before the connection was closed
 		return nil, net.ErrClosed
@@ -49,7 +49,7 @@ func (s *Server) admit(ctx context.Context, info *tap.Info) (_ context.Context, 
 				Metadata: map[string]string{"address": adminAddress},
 			})
 	default:
-		name, err = s.gate.Turn(&calls.Call{
+		name, err = s.gate.AwaitRateLimit(&calls.Call{
 			Conn:          from.conn,
 			Method:        method,
 			Authorization: info.Header.Get("authorization"),
@@ -67,7 +67,7 @@ func (s *Server) admit(ctx context.Context, info *tap.Info) (_ context.Context, 
 	if err != nil {
 		return nil, s.finish(ctx, method, nil, began, err)
 	}
-	c.TakesLarge = func(ctx context.Context, size int) error { return s.checkLargeRequest(ctx, method, size) }
+	c.CheckLarge = func(ctx context.Context, size int) error { return s.checkLargeRequest(ctx, method, size) }
 	return h2flow.WithCall(ctx, c), nil
 }
 
@@ -81,17 +81,17 @@ type caller struct {
 
 func (*caller) AuthType() string { return "none" }
 
-// adminElsewhere returns the address of the admin API if the connection is one of the port for clients, and that port
-// serves only LogService.
-func (c *caller) adminElsewhere() string {
+// separateAdminAddress returns the address of the admin API if the connection is one of the port for clients, and that
+// port serves only LogService.
+func (c *caller) separateAdminAddress() string {
 	if conn, ok := c.conn.Conn.(interface{ AdminElsewhere() string }); ok {
 		return conn.AdminElsewhere()
 	}
 	return ""
 }
 
-// refusedTooOften reports whether the connection has reached the limit described at callRefusals.
-func (c *caller) refusedTooOften() bool { return c.refused >= callRefusals+c.admitted/8 }
+// refusedTooOften reports whether the connection has reached the limit described at maxRefusedCalls.
+func (c *caller) refusedTooOften() bool { return c.refused >= maxRefusedCalls+c.admitted/8 }
 
 // callerOf returns the caller from any context that gRPC gives.
 func callerOf(ctx context.Context) *caller {

@@ -43,10 +43,10 @@ func (s *Server) RedriveConsumer(
 	var redrives []api.Redrive
 	for i := range n.states {
 		c := &n.states[i].Config
-		at := slices.IndexFunc(redrives, func(other api.Redrive) bool { return other.DeadLetter == c.DeadLetter })
+		index := slices.IndexFunc(redrives, func(other api.Redrive) bool { return other.DeadLetter == c.DeadLetter })
 		switch {
 		case c.DeadLetter == "":
-		case at < 0:
+		case index < 0:
 			redrives = append(redrives, api.Redrive{
 				Consumer:   r.Consumer,
 				Filters:    c.Filters,
@@ -56,13 +56,13 @@ func (s *Server) RedriveConsumer(
 				Check:      r.ValidateOnly,
 			})
 		default:
-			redrives[at].Filters = union(redrives[at].Filters, c.Filters)
+			redrives[index].Filters = union(redrives[index].Filters, c.Filters)
 		}
 	}
 	if len(redrives) == 0 {
 		return nil, badField("consumer", "%s has no subject for dead letters", r.Consumer)
 	}
-	var out api.Redriven
+	var total api.Redriven
 	for _, one := range redrives {
 		if err := s.checkPermission(calls.Caller(ctx), auth.Read, "", one.DeadLetter); err != nil {
 			return nil, err
@@ -70,35 +70,35 @@ func (s *Server) RedriveConsumer(
 		if err := s.checkPermission(calls.Caller(ctx), auth.Publish, "", one.Filters...); err != nil {
 			return nil, err
 		}
-		one.Count = min(cmp.Or(int(r.Count), maxRedriven), maxRedriven) - out.Published
+		one.Count = min(cmp.Or(int(r.Count), maxRedriven), maxRedriven) - total.Published
 		if one.Count == 0 {
 			break
 		}
 		redriven, err := s.consumers.Redrive(ctx, one)
-		out.Published += redriven.Published
+		total.Published += redriven.Published
 		for _, l := range redriven.Letters {
-			out.Add(l)
+			total.Add(l)
 		}
-		if err != nil && out.Published == 0 { // otherwise the next call says what is wrong
+		if err != nil && total.Published == 0 { // otherwise the next call says what is wrong
 			return nil, err
 		}
 	}
-	if out.Published > 0 && !r.ValidateOnly {
+	if total.Published > 0 && !r.ValidateOnly {
 		e := timeline.Event{
 			Kind:   timeline.ConsumerRedriven,
 			Name:   r.Consumer,
-			Detail: "(" + prose.Plural(out.Published, "record") + ")",
+			Detail: "(" + prose.Plural(total.Published, "record") + ")",
 		}
 		for _, one := range redrives {
 			e.Filters = union(e.Filters, one.Filters)
 		}
 		s.recordEvent(ctx, e)
 	}
-	slices.SortFunc(out.Letters, func(a, b api.DeadLetters) int {
+	slices.SortFunc(total.Letters, func(a, b api.DeadLetters) int {
 		return cmp.Or(cmp.Compare(b.Count, a.Count), cmp.Compare(a.Reason, b.Reason), cmp.Compare(a.Subject, b.Subject))
 	})
-	answer := &adminv1.RedriveConsumerResponse{Published: uint32(out.Published)}
-	for _, l := range out.Letters {
+	answer := &adminv1.RedriveConsumerResponse{Published: uint32(total.Published)}
+	for _, l := range total.Letters {
 		answer.Letters = append(answer.Letters, &adminv1.DeadLetters{Reason: l.Reason, Subject: l.Subject, Count: l.Count})
 	}
 	return answer, nil

@@ -43,21 +43,21 @@ func (s *Server) RejectRecord(ctx context.Context, r *adminv1.RejectRecordReques
 			"the queue reads %d partitions, and each has offsets of its own: name one with stream and partition",
 			len(found))
 	}
-	at := &found[0]
+	target := &found[0]
 	reject := &api.Reject{Offset: r.Offset, Reason: cmp.Or(r.Reason, "rejected by an operator")}
-	change := api.ConsumerChange{Name: r.Consumer, Reject: reject, Check: r.ValidateOnly, Partition: &at.Partition}
-	changed, err := s.changeAll(ctx, change, found)
+	change := api.ConsumerChange{Name: r.Consumer, Reject: reject, Check: r.ValidateOnly, Partition: &target.Partition}
+	changed, err := s.changeInPartitions(ctx, change, found)
 	if err != nil {
 		return nil, err
 	}
 	record := changed[0].Rejected
 	if record == nil {
 		return nil, badField("offset",
-			"the queue has no unacked record at offset %d of %s/%d", r.Offset, at.Stream.Name, at.Partition)
+			"the queue has no unacked record at offset %d of %s/%d", r.Offset, target.Stream.Name, target.Partition)
 	}
 	return &adminv1.RejectRecordResponse{
-		Stream:     at.Stream.Name,
-		Partition:  at.Partition,
+		Stream:     target.Stream.Name,
+		Partition:  target.Partition,
 		Subject:    record.Subject,
 		Deliveries: record.Deliveries,
 		DeadLetter: changed[0].Config.DeadLetter,

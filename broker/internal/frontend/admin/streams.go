@@ -191,7 +191,7 @@ func (s *Server) CreateStream(ctx context.Context, r *adminv1.CreateStreamReques
 	if in == nil {
 		return nil, badField("stream", "is missing")
 	}
-	keep, err := retentionFromProto(in.GetRetention())
+	retention, err := retentionFromProto(in.GetRetention())
 	if err != nil {
 		return nil, err
 	}
@@ -201,17 +201,17 @@ func (s *Server) CreateStream(ctx context.Context, r *adminv1.CreateStreamReques
 	if in.Sealed {
 		return nil, badField("stream.sealed", "is true: create the stream, fill it, and then seal it with an update")
 	}
-	tiers, err := tieringFromProto(in.Tiering)
+	tiering, err := tieringFromProto(in.Tiering)
 	if err != nil {
 		return nil, err
 	}
 	spec := catalog.StreamSpec{
-		Tiering:    tiers,
+		Tiering:    tiering,
 		Name:       in.Name,
 		Subjects:   in.Subjects,
 		Partitions: in.Partitions,
 		Replicas:   uint8(in.Replicas),
-		Retention:  keep,
+		Retention:  retention,
 		KeepLatest: in.KeepLatest,
 		Restoring:  in.Restoring,
 	}
@@ -290,7 +290,7 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 	if in.GetName() == "" {
 		return nil, badField("stream.name", "is missing: it says which stream to change")
 	}
-	given, err := retentionFromProto(in.Retention)
+	retention, err := retentionFromProto(in.Retention)
 	if err != nil {
 		return nil, err
 	}
@@ -300,38 +300,12 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 	}
 	paths := r.GetUpdateMask().GetPaths()
 	if len(paths) == 0 {
-		if len(in.Subjects) > 0 {
-			paths = append(paths, "subjects")
-		}
-		if in.Retention != nil {
-			paths = append(paths, "retention")
-		}
-		if in.KeepLatest != 0 {
-			paths = append(paths, "keep_latest")
-		}
-		if in.IdWindow != nil {
-			paths = append(paths, "id_window")
-		}
-		if in.MaxRecordBytes != 0 {
-			paths = append(paths, "max_record_bytes")
-		}
-		if in.MaxPublishRate != 0 {
-			paths = append(paths, "max_publish_rate")
-		}
-		if in.Tiering != nil {
-			paths = append(paths, "tiering")
-		}
-		if in.Partitions != 0 {
-			paths = append(paths, "partitions")
-		}
-		if in.Replicas != 0 {
-			paths = append(paths, "replicas")
-		}
+		paths = pathsOfSetFields(in)
 	}
 	if len(paths) == 0 {
 		return nil, badField("update_mask", "names nothing, and stream has nothing set that can be changed")
 	}
-	var onlyFields bool // the other fields of retention stay as they are
+	var mergeRetention bool // the mask names single fields of retention, so its other fields stay as they are
 	var update catalog.StreamUpdate
 	for _, path := range paths {
 		switch path {
@@ -342,9 +316,9 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 			update.Subjects = in.Subjects
 			update.RemoveSubjects = r.GetRemoveSubjects()
 		case "retention":
-			update.Retention = &given
+			update.Retention = &retention
 		case "retention.max_age", "retention.max_bytes", "retention.max_records":
-			onlyFields = true
+			mergeRetention = true
 		case "keep_latest":
 			update.KeepLatest = &in.KeepLatest
 		case "id_window":
@@ -356,7 +330,7 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 		case "tiering":
 			update.Tiering = tiers
 			if tiers == nil {
-				update.Tiering = &catalog.Tiering{} // nothing more moves
+				update.Tiering = &catalog.Tiering{} // no further segments move to object storage
 			}
 		case "partitions":
 			if in.Partitions == 0 {
@@ -405,15 +379,15 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 	if err := checkRole(s.state().Stream(in.Name), paths, &update); err != nil {
 		return nil, err
 	}
-	if onlyFields && update.Retention != nil {
+	if mergeRetention && update.Retention != nil {
 		return nil, badField("update_mask", "names retention and fields of it")
 	}
-	var ahead []catalog.Move
+	var plannedMoves []catalog.Move
 	st, err := s.changeOnce(&updateRequest{r}, func(options []catalog.Option) (*catalog.Stream, error) {
 		if r.ValidateOnly {
-			options = append(options, catalog.Foresee(&ahead))
+			options = append(options, catalog.Foresee(&plannedMoves))
 		}
-		if onlyFields {
+		if mergeRetention {
 			old := s.state().Stream(in.Name)
 			if old == nil {
 				return nil, missingStreamError(s.state(), in.Name, 0)
@@ -422,11 +396,11 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 			for _, path := range paths {
 				switch path {
 				case "retention.max_age":
-					merged.MaxAge = given.MaxAge
+					merged.MaxAge = retention.MaxAge
 				case "retention.max_bytes":
-					merged.MaxBytes = given.MaxBytes
+					merged.MaxBytes = retention.MaxBytes
 				case "retention.max_records":
-					merged.MaxRecords = given.MaxRecords
+					merged.MaxRecords = retention.MaxRecords
 				}
 			}
 			update.Retention = &merged
@@ -440,16 +414,48 @@ func (s *Server) UpdateStream(ctx context.Context, r *adminv1.UpdateStreamReques
 		return nil, err
 	}
 	out := &adminv1.UpdateStreamResponse{Stream: st}
-	if update.Replicas != nil || update.Partitions != nil {
+	if update.Replicas != nil || update.Partitions != nil { // report how much the change has to copy
 		state := s.state()
 		if !r.ValidateOnly {
-			ahead = state.Ahead()
+			plannedMoves = state.Ahead()
 		}
-		_, work := s.placer.Moves(ctx, movesOfStream(state.Stream(in.Name), ahead), 0)
+		_, work := s.placer.Moves(ctx, movesOfStream(state.Stream(in.Name), plannedMoves), 0)
 		work.Leaderships = 0
 		out.Work = workToProto(work)
 	}
 	return out, nil
+}
+
+// pathsOfSetFields returns the update mask of a request that has none: the changeable fields that are set.
+func pathsOfSetFields(in *adminv1.Stream) (paths []string) {
+	if len(in.Subjects) > 0 {
+		paths = append(paths, "subjects")
+	}
+	if in.Retention != nil {
+		paths = append(paths, "retention")
+	}
+	if in.KeepLatest != 0 {
+		paths = append(paths, "keep_latest")
+	}
+	if in.IdWindow != nil {
+		paths = append(paths, "id_window")
+	}
+	if in.MaxRecordBytes != 0 {
+		paths = append(paths, "max_record_bytes")
+	}
+	if in.MaxPublishRate != 0 {
+		paths = append(paths, "max_publish_rate")
+	}
+	if in.Tiering != nil {
+		paths = append(paths, "tiering")
+	}
+	if in.Partitions != 0 {
+		paths = append(paths, "partitions")
+	}
+	if in.Replicas != 0 {
+		paths = append(paths, "replicas")
+	}
+	return paths
 }
 
 // updateRequest gives an UpdateStreamRequest the GetEtag method that changeOnce looks for.
@@ -471,9 +477,9 @@ func (s *Server) DeleteStream(ctx context.Context, r *adminv1.DeleteStreamReques
 	return &adminv1.DeleteStreamResponse{Stream: st}, nil
 }
 
-// resolveDeleted returns the ID of the stream that an undelete or a purge is about. living says that the request may
-// also mean a stream that is not deleted.
-func (s *Server) resolveDeleted(name string, id uint64, living bool) (uint64, error) {
+// resolveDeleted returns the ID of the stream that an undelete or a purge is about. mayBeLiving says that the
+// request may also mean a stream that is not deleted.
+func (s *Server) resolveDeleted(name string, id uint64, mayBeLiving bool) (uint64, error) {
 	state := s.state()
 	if id != 0 {
 		if st := state.Streams[id]; st != nil && name != "" && st.Name != name {
@@ -487,7 +493,7 @@ func (s *Server) resolveDeleted(name string, id uint64, living bool) (uint64, er
 	found := state.DeletedStreams(name)
 	alive := state.Stream(name)
 	switch {
-	case living && alive != nil && len(found) > 0:
+	case mayBeLiving && alive != nil && len(found) > 0:
 		return 0, badField("id",
 			"a living stream (#%d) and deleted ones are called %q: say which by its id", alive.ID, name)
 	case len(found) > 1:

@@ -20,8 +20,8 @@ type viewer struct {
 	seesAllClients bool                        // it may see the clients of all users
 	user           string                      // it may see the refusals and credentials of this principal in any case
 
-	load   func() []api.ConsumerState // asks all nodes for their consumers
-	listed map[api.ConsumerIn]bool    // which consumers listable has shown or hidden; nil: not loaded
+	loadConsumers func() []api.ConsumerState // asks all nodes for their consumers
+	listed        map[api.ConsumerIn]bool    // which consumers listable has shown or hidden; nil: not loaded
 }
 
 // viewerOf returns the viewer for the caller in ctx.
@@ -39,7 +39,7 @@ func (s *Server) viewerFor(ctx context.Context, id *auth.Identity) *viewer {
 		seesAllClients: caller.Could(auth.DescribeClients, ""),
 		user:           id.Principal(),
 	}
-	v.load = func() []api.ConsumerState {
+	v.loadConsumers = func() []api.ConsumerState {
 		read, _ := s.startDiskRead(ctx, v.catalog, s.allConsumers)()
 		return read.consumers
 	}
@@ -87,11 +87,11 @@ func (v *viewer) listable(all []api.ConsumerState) (shown []*consumerSet) {
 	)
 	mark(all, hidden)
 	for name, states := range byName(v.catalog, all, func(string) bool { return true }) {
-		n := &consumerSet{name: name}
-		n.defined, n.states = filterPermitted(v.catalog, name, states, v.mayList, toView)
-		if !n.empty() {
-			mark(n.states, visible)
-			shown = append(shown, n)
+		set := &consumerSet{name: name}
+		set.defined, set.states = filterPermitted(v.catalog, name, states, v.mayList, toView)
+		if !set.empty() {
+			mark(set.states, visible)
+			shown = append(shown, set)
 		}
 	}
 	return shown
@@ -104,7 +104,7 @@ func (v *viewer) seesConsumer(st *catalog.Stream, name string) bool {
 		return false
 	}
 	if v.listed == nil && !v.mayListFilters([]string{">"}) {
-		v.listable(v.load())
+		v.listable(v.loadConsumers()) // fills v.listed
 	}
 	if listed, known := v.listed[api.ConsumerIn{Stream: st.ID, Name: name}]; known {
 		return listed

@@ -23,9 +23,9 @@ func (c *Call) Received(request any) {
 	}
 }
 
-// Sends counts the records of an answer that the client is about to get, and notes the streams that it acknowledges.
-// It waits for the client's read quota.
-func (c *Call) Sends(ctx context.Context, answer any) error {
+// ChargeAnswer counts the records of an answer that the client is about to get, and notes the streams that it
+// acknowledges. It waits for the client's read quota.
+func (c *Call) ChargeAnswer(ctx context.Context, answer any) error {
 	switch a := answer.(type) {
 	case interface{ GetRecords() []*logv1.Record }:
 		return c.chargeRead(ctx, len(a.GetRecords()), bytesOf(a.GetRecords()...))
@@ -53,7 +53,7 @@ func (c *Call) chargeRead(ctx context.Context, records, bytes int) error {
 	if err := c.AwaitReadQuota(ctx); err != nil {
 		return err
 	}
-	if err := c.Outlived(); err != nil { // the call may have waited for the records
+	if err := c.CheckTokenExpiry(); err != nil { // the call may have waited for the records
 		return err
 	}
 	c.meter.Charge(quota.Read, records, bytes)
@@ -64,7 +64,7 @@ func (c *Call) chargeRead(ctx context.Context, records, bytes int) error {
 // AwaitReadQuota waits until the client's quota allows reading. A call that already holds the memory for a large answer
 // does not wait, because others would wait for that memory meanwhile. The client's next call waits instead.
 func (c *Call) AwaitReadQuota(ctx context.Context) error {
-	if c.Transit != nil && !c.Lasts {
+	if c.Transit != nil && !c.Streaming {
 		if large, _ := c.Transit.HasLarge(); large {
 			return nil
 		}
@@ -92,7 +92,7 @@ func (c *Call) Served(request any) {
 			u.Kind = roster.Consume
 		}
 		c.client.Note(u)
-		if r.Queue != "" { // the leader charges: the ack wait begins there, so records must not wait here
+		if r.Queue != "" { // a queue's leader charges the quota: the ack wait begins there, so records must not wait here
 			c.meter = nil
 		}
 	}

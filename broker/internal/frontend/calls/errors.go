@@ -126,7 +126,7 @@ func (g *Gate) internalError(what, method string, details ...zap.Field) error {
 func (g *Gate) Refused(c *Call, reason, message string, about wire.About) {
 	if c.Conn.Protocol != "" {
 		id := c.Conn.identity()
-		id.Name, _ = g.Claimed(c)
+		id.Name, _ = g.ProvenName(c)
 		g.env.Failures.Add(failures.Refusal(c.Conn.Protocol, &id, strings.Join(c.Agent, " "), reason, message, about))
 	}
 }

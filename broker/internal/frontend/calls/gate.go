@@ -33,8 +33,8 @@ const (
 	Deadline = 30 * time.Second
 	// checkInterval is how often the gate checks a running call again; see checkLater.
 	checkInterval = time.Second
-	// tokenTime is how long Authenticate waits for other nodes.
-	tokenTime = 5 * time.Second
+	// authenticateTimeout is how long Authenticate waits for other nodes.
+	authenticateTimeout = 5 * time.Second
 )
 
 // Gate admits the calls of one node. Its methods are safe for concurrent use.
@@ -42,18 +42,18 @@ type Gate struct {
 	Lane               // the rate limits of the known callers without a quota
 	CutOff atomic.Bool // the node reaches no leader
 
-	env    *env.Env
-	guard  *access.Guard
-	log    *zap.Logger
-	lanes  sync.Map // see laneOf
-	ending context.Context
-	end    context.CancelFunc
+	env      *env.Env
+	guard    *access.Guard
+	log      *zap.Logger
+	lanes    sync.Map // a Lane for each quota, and for anonymous callers; see laneOf
+	stopping context.Context
+	end      context.CancelFunc
 }
 
 // NewGate returns the Gate of a node.
 func NewGate(nodeEnv *env.Env, guard *access.Guard) *Gate {
 	g := &Gate{Lane: newLane(), env: nodeEnv, guard: guard, log: nodeEnv.Log.Named("admin")}
-	g.ending, g.end = context.WithCancel(context.Background())
+	g.stopping, g.end = context.WithCancel(context.Background())
 	return g
 }
 
@@ -64,12 +64,12 @@ func (g *Gate) Stop() { g.end() }
 type Call struct {
 	Conn          *Conn
 	Method        string
-	Authorization []string // the headers of that name
-	Agent         []string // the headers User-Agent
-	Lasts         bool     // it is a stream, and has no deadline
+	Authorization []string // the values of the header Authorization
+	Agent         []string // the values of the header User-Agent
+	Streaming     bool     // it is a streaming call, which has no deadline
 	// Authorize returns an error if the caller may not make the call. If it is nil, every known client may.
 	Authorize func(*auth.Identity) error
-	Transit   *memory.Account // has the request and the answer; may be nil
+	Transit   *memory.Account // is charged for the request and the answer; may be nil
 
 	id     *auth.Identity
 	lease  *lease         // nil unless the call is a stream
@@ -91,7 +91,7 @@ func AboutRecords(method string) bool { return strings.HasPrefix(method, logServ
 var logService = "/" + logv1.LogService_ServiceDesc.ServiceName + "/"
 
 var (
-	errEnding = &wire.Error{
+	errStopping = &wire.Error{
 		Code:    wire.CodeShutdown,
 		Bits:    wire.ErrorRetriable,
 		Message: "the node is stopping: watch again elsewhere or later",
@@ -113,14 +113,14 @@ func (g *Gate) Serve(ctx context.Context, c *Call, serve func(context.Context) e
 				zap.ByteString("stack", debug.Stack()))
 		}
 	}()
-	if _, has := ctx.Deadline(); !has && !c.Lasts {
+	if _, has := ctx.Deadline(); !has && !c.Streaming {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, Deadline)
 		defer cancel()
 	}
 	ctx, end := context.WithCancelCause(context.WithValue(ctx, callKey{}, c))
 	defer end(nil)
-	if c.Lasts {
+	if c.Streaming {
 		c.lease = &lease{gate: g}
 	}
 	defer g.checkLater(ctx, c, end).Stop()
@@ -131,10 +131,12 @@ func (g *Gate) Serve(ctx context.Context, c *Call, serve func(context.Context) e
 	if !AboutRecords(c.Method) {
 		ctx = actor.With(ctx, timeline.UserOf(c.id.Name, c.id.Remote))
 	}
-	if c.Lasts {
-		defer context.AfterFunc(g.ending, func() { end(errEnding) })()
+	if c.Streaming {
+		stop := context.AfterFunc(g.stopping, func() { end(errStopping) })
+		defer stop()
 		if c.id.Method == auth.MethodOIDC {
-			defer c.endAtExpiry(end)()
+			stopExpiry := c.endAtExpiry(end)
+			defer stopExpiry()
 		}
 	}
 	c.meter = g.env.Usage.Meter(c.id.Principal())
@@ -145,7 +147,8 @@ func (g *Gate) Serve(ctx context.Context, c *Call, serve func(context.Context) e
 	if err != nil {
 		return err
 	}
-	defer context.AfterFunc(connected, func() { end(roster.Disconnected) })()
+	stop := context.AfterFunc(connected, func() { end(roster.Disconnected) })
+	defer stop()
 	err = connected.Err()
 	if err == nil {
 		err = serve(ctx)
@@ -183,8 +186,8 @@ func (g *Gate) Identify(ctx context.Context, c *Call) (*auth.Identity, error) {
 	return &id, nil
 }
 
-// checkLater ends a call that publishes or reads at a partitioned node, and a lasting call that is not allowed any more.
-// It uses timers, so that an idle call needs no goroutine for it.
+// checkLater ends a call that publishes or reads at a partitioned node, and a streaming call that is not allowed any
+// more. It uses timers, so that an idle call needs no goroutine for it.
 func (g *Gate) checkLater(ctx context.Context, c *Call, end context.CancelCauseFunc) *time.Timer {
 	return time.AfterFunc(checkInterval, func() {
 		var err error
@@ -193,10 +196,10 @@ func (g *Gate) checkLater(ctx context.Context, c *Call, end context.CancelCauseF
 			return
 		case g.CutOff.Load() && AboutRecords(c.Method) && c.Method != logv1.LogService_WatchNode_FullMethodName:
 			err = errCutOff
-		case c.Lasts:
+		case c.Streaming:
 			_, err = g.allow(ctx, c)
 			if err != nil {
-				err = cmp.Or(c.Outlived(), err)
+				err = cmp.Or(c.CheckTokenExpiry(), err)
 			}
 		}
 		if err != nil {
@@ -207,9 +210,9 @@ func (g *Gate) checkLater(ctx context.Context, c *Call, end context.CancelCauseF
 	})
 }
 
-// Claimed returns the name that a call proves, or "". known is false if the node needs a name and the call proves none.
-// It does not wait.
-func (g *Gate) Claimed(c *Call) (name string, known bool) {
+// ProvenName returns the user name that a call's certificate or token proves, or "". known is false if the node needs a
+// name and the call proves none. It does not wait.
+func (g *Gate) ProvenName(c *Call) (name string, known bool) {
 	principal, known := g.principalOf(c)
 	return auth.NameIn(principal), known
 }
@@ -222,14 +225,14 @@ func (g *Gate) principalOf(c *Call) (principal string, known bool) {
 	return principal, principal != ""
 }
 
-// Authenticate refuses a call whose sender the node does not know, so that its request need not be read. With turn, the
-// refusal counts against the rate. Serve still checks the sender's permissions.
-func (g *Gate) Authenticate(ctx context.Context, c Call, turn bool) error {
-	if _, known := g.Claimed(&c); known {
+// Authenticate refuses a call whose sender the node does not know, so that its request need not be read. With
+// rateLimited, the refusal counts against the rate. Serve still checks the sender's permissions.
+func (g *Gate) Authenticate(ctx context.Context, c Call, rateLimited bool) error {
+	if _, known := g.ProvenName(&c); known {
 		return nil
 	}
-	if turn {
-		if _, err := g.Turn(&c); err != nil {
+	if rateLimited {
+		if _, err := g.AwaitRateLimit(&c); err != nil {
 			return err
 		}
 	}
@@ -241,7 +244,7 @@ func (g *Gate) Authenticate(ctx context.Context, c Call, turn bool) error {
 			return authorize(id) // explains and audits the refusal
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, tokenTime)
+	ctx, cancel := context.WithTimeout(ctx, authenticateTimeout)
 	defer cancel()
 	_, err := g.allow(ctx, &c)
 	return err

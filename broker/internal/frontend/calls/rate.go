@@ -44,7 +44,7 @@ const anonymousLane = auth.Everyone
 
 // laneOf returns the rate limits for a caller, and creates them on first use.
 func (g *Gate) laneOf(principal string, known bool) Lane {
-	key := anonymousLane
+	key := anonymousLane // unless a quota applies to the caller, or it is known
 	if tabs := g.env.Usage.Meter(principal).Tabs(); len(tabs) > 0 {
 		key = tabs[0].Who
 	} else if known {
@@ -57,9 +57,9 @@ func (g *Gate) laneOf(principal string, known bool) Lane {
 	return own.(Lane)
 }
 
-// Turn applies the rate limit: it waits until a call may begin, and refuses a call that would wait too long. It returns
+// AwaitRateLimit waits until a call may begin, and refuses a call that would wait too long. It returns
 // the name that the call's credentials prove.
-func (g *Gate) Turn(c *Call) (name string, err error) {
+func (g *Gate) AwaitRateLimit(c *Call) (name string, err error) {
 	principal, known := g.principalOf(c)
 	name = auth.NameIn(principal)
 	lane := g.laneOf(principal, known)
@@ -71,12 +71,12 @@ func (g *Gate) Turn(c *Call) (name string, err error) {
 	} else if strings.HasPrefix(c.Method, "/grpc.health.v1.Health/") {
 		limiter = lane.Checks
 	}
-	if limiter.Allow() { // below the rate there is no deadline, which a pause of the node could use up
+	if limiter.Allow() { // tried first without a deadline, which a pause of the process could use up
 		return name, nil
 	}
-	wait, cancel := context.WithTimeout(g.ending, MaxWait)
+	wait, cancel := context.WithTimeout(g.stopping, MaxWait)
 	defer cancel()
-	if limiter.Wait(wait) == nil || g.ending.Err() != nil { // when the node stops, the handlers say so
+	if limiter.Wait(wait) == nil || g.stopping.Err() != nil { // when the node stops, the handlers say so
 		return name, nil
 	}
 	return name, &wire.Error{

@@ -27,7 +27,7 @@ func (c *Call) endAtExpiry(end context.CancelCauseFunc) (stop func() bool) {
 	defer l.mu.Unlock()
 	l.id = c.id
 	l.expiry = time.AfterFunc(time.Until(c.id.Expires), func() {
-		if err := c.Outlived(); err != nil { // nil after a step of the clock
+		if err := c.CheckTokenExpiry(); err != nil { // nil after a step of the clock
 			end(err)
 		}
 	})
@@ -46,8 +46,8 @@ func (c *Call) credential() []string {
 	return c.Authorization
 }
 
-// Outlived returns an error if the caller's JWT has expired since the call began.
-func (c *Call) Outlived() error {
+// CheckTokenExpiry returns an error if the caller's JWT has expired since the call began.
+func (c *Call) CheckTokenExpiry() error {
 	var id *auth.Identity
 	if l := c.lease; l == nil {
 		id = c.id

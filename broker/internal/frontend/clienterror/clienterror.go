@@ -22,8 +22,9 @@ func ToWire(err error) *wire.Error {
 	if we.Message == "" {
 		we.Message = cmp.Or(e.Err, err).Error()
 	}
-	// The other protocols carry only one code. If it were that of the refusal, an application would publish the record
-	// twice.
+	// A publish can get no answer, and then be refused when the Go client tries it again. The other protocols carry only
+	// one code, which must be that of the unknown outcome. After a refusal, an application would publish the record
+	// again, and so might store it twice.
 	if e.Code != wire.CodeUnknownOutcome && errors.Is(err, client.ErrUnknownOutcome) {
 		return &wire.Error{
 			Code:  wire.CodeUnknownOutcome,

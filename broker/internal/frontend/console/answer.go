@@ -32,8 +32,8 @@ const (
 	smallAnswer = 64 << 10
 	// callTimeout ends a call early enough that package web still sends its answer.
 	callTimeout = 15 * time.Second
-	// answerTime is how long the browser has to take the answer to an upload.
-	answerTime = 5 * time.Second
+	// uploadAnswerTimeout is how long the browser has to take the answer to an upload.
+	uploadAnswerTimeout = 5 * time.Second
 )
 
 // serveCall decodes a call, runs it, and encodes its answer.
@@ -65,8 +65,8 @@ func (c *Console) serveCall(conn net.Conn, w http.ResponseWriter, r *http.Reques
 	if isUpload(r, name) {
 		handle, err = c.receiveUpload(conn, w, r, held, request.(*logv1.ProduceRequest))
 		timeout = calls.Deadline // a large record needs time to replicate
-		// that of package web includes the time of the upload
-		_ = conn.SetWriteDeadline(time.Now().Add(timeout + answerTime))
+		// The write deadline of package web began with the request, and the upload has used up a part of it.
+		_ = conn.SetWriteDeadline(time.Now().Add(timeout + uploadAnswerTimeout))
 	} else {
 		err = decode(w, r.Body, held, request)
 	}

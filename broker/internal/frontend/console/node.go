@@ -48,7 +48,7 @@ func (c *Console) settings() settings {
 
 // transitAccount returns an empty account in the transit budget for the sender of a request.
 func (c *Console) transitAccount(conn net.Conn, authorization []string) *memory.Account {
-	name, _ := c.gate.Claimed(&calls.Call{Conn: &calls.Conn{Conn: conn}, Authorization: authorization})
+	name, _ := c.gate.ProvenName(&calls.Call{Conn: &calls.Conn{Conn: conn}, Authorization: authorization})
 	return c.env.Memory.Transit.Open().For(name)
 }
 

@@ -54,6 +54,8 @@ type StreamCounts struct {
 
 // measured lists the metrics in Pulse.Values. A value is the sum of the series with the label, or of all series. A
 // histogram has two values: NAMESum and NAMECount.
+//
+// The key is the name of the metric. name is its key in Pulse.Values, and label the label value that selects a series.
 var measured = map[string]struct{ name, label string }{
 	"tidewire_publish_records_total":     {"published", ""},
 	"tidewire_publish_bytes_total":       {"publishedBytes", "OK"},
@@ -94,8 +96,11 @@ func (p *Pulse) add(metric string, series *dto.Metric) {
 	value := series.GetCounter().GetValue() + series.GetGauge().GetValue() // one of them is 0
 	count := func(add StreamCounts) {
 		stream := series.Label[0].GetValue()
-		had := p.Streams[stream]
-		p.Streams[stream] = StreamCounts{Published: had.Published + add.Published, Delivered: had.Delivered + add.Delivered}
+		before := p.Streams[stream]
+		p.Streams[stream] = StreamCounts{
+			Published: before.Published + add.Published,
+			Delivered: before.Delivered + add.Delivered,
+		}
 	}
 	m, wanted := measured[metric]
 	isWantedLabel := func(l *dto.LabelPair) bool { return l.GetValue() == m.label }

@@ -19,14 +19,14 @@ const (
 	searchTimeout = time.Second
 	lettersInPage = 50
 	keysInPage    = 100
-	// maxPermitted is how many filters a search reads for a user. Each one takes a fetch in each step.
-	maxPermitted = 32
+	// maxPermittedFilters is how many filters a search reads for a user. Each one takes a fetch in each step.
+	maxPermittedFilters = 32
 	// historyBytes is how much of each value the history of a key has.
 	historyBytes = 256
 )
 
-// found is logapi.Found for the page.
-type found struct {
+// searchResult is logapi.Found for the page.
+type searchResult struct {
 	Hits   []hit             `json:"hits"`
 	Next   map[uint32]uint64 `json:"next"`
 	Losses []logapi.Loss     `json:"losses,omitempty"`
@@ -34,8 +34,8 @@ type found struct {
 	Permitted []string `json:"permitted,omitempty"`
 }
 
-// GetRecords lets calls.Call.Sends treat the hits like the records of any other answer.
-func (f *found) GetRecords() []*logv1.Record {
+// GetRecords lets calls.Call.ChargeAnswer treat the hits like the records of any other answer.
+func (f *searchResult) GetRecords() []*logv1.Record {
 	all := make([]*logv1.Record, len(f.Hits))
 	for i, h := range f.Hits {
 		all[i] = h.Record.Message.(*logv1.Record)
@@ -52,21 +52,21 @@ type hit struct {
 }
 
 // browse searches the records that the user may read.
-func (c *Console) browse(ctx context.Context, q *logapi.Search) (*found, error) {
+func (c *Console) browse(ctx context.Context, q *logapi.Search) (*searchResult, error) {
 	permitted := c.readableFilters(calls.Caller(ctx), q.Stream, q.Filter)
-	q.Parts = permitted[:min(len(permitted), maxPermitted)]
+	q.Parts = permitted[:min(len(permitted), maxPermittedFilters)]
 	return c.search(ctx, q)
 }
 
 // search runs a search with the console's time limit, and converts its result for the page.
-func (c *Console) search(ctx context.Context, q *logapi.Search) (*found, error) {
-	q.Patience = searchTimeout
+func (c *Console) search(ctx context.Context, q *logapi.Search) (*searchResult, error) {
+	q.SearchTime = searchTimeout
 	q.PastLosses = !q.Whole && !q.Newest // after a loss, an older value could pass for the newest of its key
 	got, err := c.log.Search(ctx, q)
 	if err != nil {
 		return nil, err
 	}
-	out := &found{Hits: make([]hit, len(got.Hits)), Next: got.Next, Losses: got.Losses, Permitted: q.Parts}
+	out := &searchResult{Hits: make([]hit, len(got.Hits)), Next: got.Next, Losses: got.Losses, Permitted: q.Parts}
 	for i, h := range got.Hits {
 		out.Hits[i] = hit{
 			Record:     message{h.Record},
@@ -82,7 +82,7 @@ func (c *Console) search(ctx context.Context, q *logapi.Search) (*found, error) 
 type lettersRequest struct {
 	Queue   string            `json:"queue"`
 	Subject string            `json:"subject"` // of its dead letters, which other queues may use too
-	At      map[uint32]uint64 `json:"at"`      // found.Next of the previous page
+	At      map[uint32]uint64 `json:"at"`      // searchResult.Next of the previous page
 }
 
 // originHeaders say where a dead letter comes from, and why.
@@ -97,7 +97,7 @@ var originHeaders = []string{
 
 // listDeadLetters returns a page of a queue's dead letters, including those that were redriven. If a letter is stored
 // in two parts, it lists the first.
-func (c *Console) listDeadLetters(ctx context.Context, r *lettersRequest) (*found, error) {
+func (c *Console) listDeadLetters(ctx context.Context, r *lettersRequest) (*searchResult, error) {
 	return c.search(ctx, &logapi.Search{
 		Filter:   r.Subject,
 		Backward: true,
@@ -118,11 +118,11 @@ type keysRequest struct {
 	Prefix    []byte            `json:"prefix"`
 	Deleted   bool              `json:"deleted"`   // also the deleted keys that the store still knows
 	Partition *uint32           `json:"partition"` // nil: all
-	At        map[uint32]uint64 `json:"at"`        // found.Next of the previous page
+	At        map[uint32]uint64 `json:"at"`        // searchResult.Next of the previous page
 }
 
 // listKeys returns the newest record of each key. A deletion has no value, and the header wire.DeletedHeader.
-func (c *Console) listKeys(ctx context.Context, r *keysRequest) (*found, error) {
+func (c *Console) listKeys(ctx context.Context, r *keysRequest) (*searchResult, error) {
 	return c.search(ctx, &logapi.Search{
 		Stream:    r.Store,
 		Filter:    r.Store,
@@ -139,14 +139,14 @@ func (c *Console) listKeys(ctx context.Context, r *keysRequest) (*found, error) 
 	})
 }
 
-// value is the current value of a key. Its entry has the first logapi.PieceBytes.
-type value struct {
+// keyValueResult is the current value of a key. Its entry has the first logapi.PieceBytes.
+type keyValueResult struct {
 	Entry      *message `json:"entry,omitempty"`
 	ValueBytes int      `json:"valueBytes"`
 }
 
-// GetEntry is for calls.Call.Sends, like found.GetRecords.
-func (v *value) GetEntry() *logv1.Entry {
+// GetEntry is for calls.Call.ChargeAnswer, like searchResult.GetRecords.
+func (v *keyValueResult) GetEntry() *logv1.Entry {
 	if v.Entry == nil {
 		return nil
 	}
@@ -154,15 +154,15 @@ func (v *value) GetEntry() *logv1.Entry {
 }
 
 // keyValue returns the current value of a key, cut to logapi.PieceBytes.
-func (c *Console) keyValue(ctx context.Context, r *logv1.GetValueRequest) (*value, error) {
+func (c *Console) keyValue(ctx context.Context, r *logv1.GetValueRequest) (*keyValueResult, error) {
 	got, err := c.log.GetValue(ctx, r)
 	e := got.GetEntry()
 	if err != nil || e == nil {
-		return new(value), err
+		return new(keyValueResult), err
 	}
 	size := len(e.Value)
 	e.Value = e.Value[:min(size, logapi.PieceBytes)]
-	return &value{Entry: &message{e}, ValueBytes: size}, nil
+	return &keyValueResult{Entry: &message{e}, ValueBytes: size}, nil
 }
 
 // revision is one entry in the history of a key.

@@ -86,14 +86,14 @@ var formFields = map[string]formField{
 }
 
 // countField returns the form field for a number from 1 to most. field points to the number in a stream.
-func countField(path string, most uint64, field func(*adminv1.Stream) *uint32) formField {
+func countField(path string, limit uint64, field func(*adminv1.Stream) *uint32) formField {
 	return formField{
 		path: path,
 		text: func(st *adminv1.Stream) string { return unlessZero(uint64(*field(st)), decimal) },
 		parse: func(st *adminv1.Stream, text string) error {
 			n, err := units.ParseCount(cmp.Or(text, "0"))
-			if err == nil && (n < 1 || n > most) {
-				return fmt.Errorf("give a number from 1 to %s", prose.Count(most))
+			if err == nil && (n < 1 || n > limit) {
+				return fmt.Errorf("give a number from 1 to %s", prose.Count(limit))
 			}
 			*field(st) = uint32(n)
 			return err
@@ -183,20 +183,20 @@ func (c *Console) streamForm(ctx context.Context, r *adminv1.GetStreamRequest) (
 	return out, nil
 }
 
-// parsed has either a request for CreateStream or UpdateStream, or what is wrong with each field of the form.
-type parsed struct {
+// parsedForm has either a request for CreateStream or UpdateStream, or what is wrong with each field of the form.
+type parsedForm struct {
 	Request *message          `json:"request,omitempty"`
 	Fields  map[string]string `json:"fields,omitempty"`
 }
 
 // parseStream turns a form into a request, and looks at no stream. An update changes only the settings that the form
 // has.
-func parseStream(_ context.Context, f *form) (*parsed, error) {
+func parseStream(_ context.Context, f *form) (*parsedForm, error) {
 	st := &adminv1.Stream{Name: f.Name, Etag: f.Etag, Retention: new(adminv1.Retention)}
 	mask := new(fieldmaskpb.FieldMask)
-	wrong := make(map[string]string)
+	problems := make(map[string]string)
 	if err := cmp.Or(creds.NoTokenInStream(f.Name, nil), wire.ValidStreamName(f.Name)); err != nil {
-		wrong["name"] = err.Error()
+		problems["name"] = err.Error()
 	}
 	for _, name := range slices.Sorted(maps.Keys(f.Settings)) {
 		field, known := formFields[name]
@@ -207,22 +207,22 @@ func parseStream(_ context.Context, f *form) (*parsed, error) {
 			}
 		}
 		if err := field.parse(st, strings.TrimSpace(f.Settings[name])); err != nil {
-			wrong[name] = err.Error()
+			problems[name] = err.Error()
 		}
 		mask.Paths = append(mask.Paths, field.path)
 	}
-	if err := f.checkSubjects(st.Subjects); err != nil && wrong["name"] == "" {
-		wrong["subjects"] = err.Error()
+	if err := f.checkSubjects(st.Subjects); err != nil && problems["name"] == "" {
+		problems["subjects"] = err.Error()
 	}
 	switch {
-	case len(wrong) > 0:
-		return &parsed{Fields: wrong}, nil
+	case len(problems) > 0:
+		return &parsedForm{Fields: problems}, nil
 	case f.Etag == "":
-		return &parsed{Request: &message{&adminv1.CreateStreamRequest{Stream: st}}}, nil
+		return &parsedForm{Request: &message{&adminv1.CreateStreamRequest{Stream: st}}}, nil
 	case len(mask.Paths) == 0: // without a mask, the update would remove all limits
 		return nil, &wire.Error{Code: wire.CodeMalformed, Message: "the form changes no setting"}
 	}
-	return &parsed{
+	return &parsedForm{
 		Request: &message{&adminv1.UpdateStreamRequest{Stream: st, UpdateMask: mask, RemoveSubjects: st.Subjects != nil}},
 	}, nil
 }

@@ -23,23 +23,23 @@ import (
 // Call accounts for the memory of one gRPC call, from its first frame to its last. Only memory limits how many calls a
 // connection has: at HTTP/2's own limit, clients would wait without any error.
 type Call struct {
-	// TakesLarge returns an error unless the call may have a request of this size, which is above OrdinaryBytes. Set it
+	// CheckLarge returns an error unless the call may have a request of this size, which is above OrdinaryBytes. Set it
 	// before Receive.
-	TakesLarge func(ctx context.Context, size int) error
+	CheckLarge func(ctx context.Context, size int) error
 
-	state *memory.Account
+	state *memory.Account // for the call itself
 	// requests from their first byte until the handler wants the next one, and answers until they are written
 	transit *memory.Account
 	window  window
 
-	refused  chan struct{} // closed when data have found no room
-	refusal  error         // the error of the refusal; set before refused is closed
-	frames   atomic.Int64  // that have arrived since the last whole request
-	queued   atomic.Int64  // bytes of answers that gRPC has taken
-	sent     atomic.Int64  // of those, the ones that have left
-	watched  atomic.Bool   // see watchLarge
-	reserved bool          // the request that is being received has memory for large messages
-	request  int64         // size of the last request; only the goroutine that receives uses it
+	refused      chan struct{} // closed when there is no memory for a DATA frame
+	refusal      error         // the error of the refusal; set before refused is closed
+	frames       atomic.Int64  // DATA frames that have arrived since the last complete request
+	queued       atomic.Int64  // bytes of answers that gRPC has taken
+	sent         atomic.Int64  // the part of queued that was written to the socket
+	watched      atomic.Bool   // the timer of watchLarge is running
+	reserved     bool          // the request that is being received has memory for large messages
+	requestBytes int64         // size of the last request; only the goroutine that receives uses it
 }
 
 // About how many bytes a call keeps.
@@ -99,23 +99,23 @@ func (c *Call) chargeFrame(bytes int) bool {
 // ErrUndecodable refuses a request that is not a valid message.
 var ErrUndecodable = errors.New("request: cannot be read")
 
-var errLate = status.Errorf(codes.DeadlineExceeded, "the request is incomplete, and has stalled for %s", calls.Deadline)
+var errStalled = status.Errorf(codes.DeadlineExceeded, "the request is incomplete, and has stalled for %s", calls.Deadline)
 
 // minArrival is how many bytes of a request must arrive within calls.Deadline. It is low, because several calls may
 // share a slow link.
 const minArrival = 8 << 10
 
-// Receive reads and decodes the next request. take is gRPC's function for that. At each tick of late, which
-// may be nil, the request must have made progress.
+// Receive reads and decodes the next request. take is gRPC's function that receives a message. late is a ticker, or
+// nil: between two of its ticks, minArrival bytes of the request must arrive.
 func (c *Call) Receive(ctx context.Context, take func(any) error, request proto.Message, late <-chan time.Time) error {
-	c.transit.Add(-c.request)
-	c.request = 0
+	c.transit.Add(-c.requestBytes)
+	c.requestBytes = 0
 	select {
 	case <-c.refused:
 		return c.refusal
 	default:
 	}
-	c.window.want()
+	c.window.noteHandlerWaits()
 	var b Body
 	taken := make(chan error, 1)
 	go func() { taken <- take(&b) }() // ends with the call at the latest
@@ -132,7 +132,7 @@ func (c *Call) Receive(ctx context.Context, take func(any) error, request proto.
 	if err := c.transit.TakeForRequest(size); err != nil {
 		return err
 	}
-	c.request = size
+	c.requestBytes = size
 	if err := proto.Unmarshal(b, request); err != nil { // for example, a name in it is not UTF-8
 		return fmt.Errorf("%w: %v", ErrUndecodable, err)
 	}
@@ -153,12 +153,12 @@ func (c *Call) await(ctx context.Context, taken <-chan error, late <-chan time.T
 				return err
 			}
 			select {
-			case <-late: // the wait was not the client's
+			case <-late: // drop a tick: the node has caused that wait, not the client
 			default:
 			}
 		case <-late:
 			if c.window.position()-before < minArrival {
-				return errLate
+				return errStalled
 			}
 		}
 	}
@@ -203,9 +203,9 @@ func (c *Call) Read(ctx context.Context, handle func() (any, error)) (any, error
 	})
 }
 
-// Answers charges an answer to the budget before it is sent. It can refuse only a large answer of a call that has
+// ChargeAnswer charges an answer to the budget before it is sent. It can refuse only a large answer of a call that has
 // changed nothing.
-func (c *Call) Answers(answer any, changed bool) error {
+func (c *Call) ChargeAnswer(answer any, changed bool) error {
 	size := int64(prefixBytes + proto.Size(answer.(proto.Message)))
 	if size >= memory.LargeBytes {
 		c.watchLarge()
@@ -217,9 +217,9 @@ func (c *Call) Answers(answer any, changed bool) error {
 	return c.transit.Take(size)
 }
 
-// Streams counts an answer of a stream. One that is large or has records waits for room in the client's share: many
-// readers may get the same record at once, or stop receiving.
-func (c *Call) Streams(ctx context.Context, answer any) error {
+// ChargeStreamed charges an answer of a streaming call. An answer that is large or has records waits for room in the
+// client's share, because many readers may get the same record at once, or stop receiving.
+func (c *Call) ChargeStreamed(ctx context.Context, answer any) error {
 	size := int64(prefixBytes + proto.Size(answer.(proto.Message)))
 	if read, _ := answer.(*logv1.ConsumeStreamResponse); size <= smallAnswer && len(read.GetRecords()) == 0 {
 		c.transit.Add(size)
@@ -240,17 +240,17 @@ func (c *Call) Streams(ctx context.Context, answer any) error {
 	return c.transit.AwaitShare(ctx, size)
 }
 
-// Sizes adds the accounting of messages to a stats.Handler.
-type Sizes struct{ stats.Handler }
+// StatsHandler adds the accounting of messages to a stats.Handler.
+type StatsHandler struct{ stats.Handler }
 
 // HandleRPC implements stats.Handler. Only here does gRPC tell the size of a message after compression.
-func (h Sizes) HandleRPC(ctx context.Context, s stats.RPCStats) {
+func (h StatsHandler) HandleRPC(ctx context.Context, s stats.RPCStats) {
 	h.Handler.HandleRPC(ctx, s)
 	switch s := s.(type) {
 	case *stats.InPayload:
 		c := CallOf(ctx)
 		c.transit.Add(-int64(s.WireLength) - frameBytes*c.frames.Swap(0))
-		c.window.took(int64(s.WireLength))
+		c.window.noteTaken(int64(s.WireLength))
 	case *stats.OutPayload:
 		c := CallOf(ctx)
 		c.transit.Add(int64(s.CompressedLength - s.Length))

@@ -3,7 +3,7 @@
 //
 // The server wraps each connection with NewMeter, and calls Meter.Begin in its tap handle. The server must be
 // configured with no read buffer, the stream window GRPCWindow, the codec of NewCodec, the decompressor KeepGzip and
-// the stats handler Sizes.
+// a StatsHandler.
 package h2flow
 
 import "github.com/tidewire/tidewire/proto/wire"
@@ -13,7 +13,7 @@ const (
 	// OrdinaryBytes is the size limit of an ordinary request. It has room for any batch that is not large, or for its
 	// record with the subject and headers.
 	OrdinaryBytes = wire.MaxFilteredBatch + 64<<10
-	// LargestBytes is the size limit of a request that Call.TakesLarge allows: a large batch, also after other batches.
+	// LargestBytes is the size limit of a request that Call.CheckLarge allows: a large batch, also after other batches.
 	LargestBytes = wire.MaxLargeBatch + 2*OrdinaryBytes
 	// MaxReceive is the size limit that gRPC is given. It is higher, so that the node's own refusal comes first.
 	MaxReceive = 64 << 20

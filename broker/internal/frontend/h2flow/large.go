@@ -20,9 +20,9 @@ const requestCopies = 2
 // its memory.
 const largeStallTimeout = 4 * time.Second
 
-// reserve decides about a request above OrdinaryBytes, and waits for its memory.
+// reserve checks that the call may have a request above OrdinaryBytes, and waits for its memory.
 func (c *Call) reserve(ctx context.Context, size int) error {
-	if err := c.TakesLarge(ctx, size); err != nil {
+	if err := c.CheckLarge(ctx, size); err != nil {
 		return err
 	}
 	return c.awaitRequest(ctx, size)
@@ -39,23 +39,23 @@ func (c *Call) awaitRequest(ctx context.Context, size int) error {
 func (c *Call) endRequest() {
 	if c.reserved {
 		c.reserved = false
-		c.transit.EndLarge(c.request)
+		c.transit.EndLarge(c.requestBytes)
 	}
 }
 
 // receiveLarge checks a large request whose length prefix has arrived, waits for its memory, and then lets the client
 // send the rest.
 func (c *Call) receiveLarge(ctx context.Context, r announced) error {
-	if err := c.TakesLarge(ctx, r.size); err != nil {
+	if err := c.CheckLarge(ctx, r.size); err != nil {
 		return err
 	}
-	if r.compressed { // its real size is at its end
+	if r.compressed { // gzip has the uncompressed size only at its end, so assume the worst
 		r.size = LargestBytes
 	}
 	if err := c.awaitRequest(ctx, r.size); err != nil {
 		return err
 	}
-	c.window.allow()
+	c.window.allowAnnounced()
 	return nil
 }
 
@@ -72,11 +72,12 @@ func (c *Call) watchLarge() {
 		c.watched.Store(false)
 		arrivedNow := c.window.position()
 		sentNow := c.sent.Load()
-		behind := arrivedNow < announced || sentNow < queued
-		switch has, blocks := c.transit.HasLarge(); {
-		case blocks && behind && arrivedNow-arrived+sentNow-sent < link.Piece:
+		unfinished := arrivedNow < announced || sentNow < queued
+		advanced := (arrivedNow - arrived) + (sentNow - sent)
+		switch reserved, othersWait := c.transit.HasLarge(); {
+		case othersWait && unfinished && advanced < link.Piece:
 			_ = c.window.meter.Close()
-		case has:
+		case reserved:
 			c.watchLarge()
 		}
 	})
@@ -91,7 +92,8 @@ func (KeepGzip) Type() string { return "gzip" }
 // Do implements grpc.Decompressor.
 func (KeepGzip) Do(r io.Reader) ([]byte, error) { return io.ReadAll(r) }
 
-// gzipMagic begins no message of protobuf: the first byte would be a tag with an invalid type.
+// gzipMagic is how gzip data begin. No protobuf message begins like that: the first byte would be a tag with an invalid
+// type.
 const gzipMagic = "\x1f\x8b"
 
 // unpack returns a request without its compression. The last four bytes of gzip have the size.

@@ -29,9 +29,9 @@ type Meter struct {
 	*calls.Conn
 	state, transit *memory.Account
 
-	in      *bufio.Reader
-	inLeft  int    // bytes of the present frame that gRPC has not read
-	opening uint32 // the stream of the last HEADERS that gRPC has read
+	in                *bufio.Reader
+	inLeft            int    // bytes of the present frame that gRPC has not read
+	lastHeadersStream uint32 // the stream of the last HEADERS that gRPC has read
 
 	inData, inPadding int     // the frame ends with so many bytes of requests, and then padding
 	inWindow          *window // gets these requests
@@ -87,7 +87,8 @@ func parseHeader(h []byte) (length int, kind, flags byte, stream uint32) {
 	return length, h[3], h[4], stream
 }
 
-// Read passes bytes to gRPC, never of more than one frame. So when gRPC begins a call, m.opening is that call's stream.
+// Read passes bytes to gRPC, never of more than one frame. So when gRPC begins a call, m.lastHeadersStream is
+// that call's stream.
 func (m *Meter) Read(b []byte) (int, error) {
 	if m.inLeft == 0 {
 		if err := m.nextFrame(); err != nil {
@@ -95,9 +96,10 @@ func (m *Meter) Read(b []byte) (int, error) {
 		}
 	}
 	n, err := m.in.Read(b[:min(len(b), m.inLeft)])
+	// Show the window those of the bytes that belong to requests: they end where the frame's padding begins.
 	end := m.inLeft - m.inPadding
 	if from, to := max(0, end-m.inData), min(n, end); from < to {
-		m.inWindow.read(b[from:to])
+		m.inWindow.noteArrived(b[from:to])
 	}
 	m.inLeft -= n
 	return n, err
@@ -119,7 +121,7 @@ func (m *Meter) nextFrame() error {
 			m.roundTrip.CompareAndSwap(0, int64(time.Since(*at)))
 		}
 	case frameHeaders:
-		m.opening = stream
+		m.lastHeadersStream = stream
 	case frameReset:
 		m.end(stream)
 	case frameData:
@@ -132,14 +134,15 @@ func (m *Meter) nextFrame() error {
 			data = max(0, length-1-int(h[headerBytes]))
 		}
 		if c := m.call(stream); c != nil && !c.chargeFrame(data) {
-			// gRPC drops data of an unknown stream. It has to see them, or the connection would lose its window.
+			// There is no memory for the data. Change the frame's stream, so that gRPC drops it. gRPC still has to read
+			// the frame, or the connection's flow-control window would shrink for good.
 			binary.BigEndian.PutUint32(h[5:], unusedStream)
 		} else if c != nil {
 			m.inData = data
 			m.inWindow = &c.window
 			if data < length {
 				m.inPadding = length - data - 1
-				m.grant(stream, int64(length-data))
+				m.grant(stream, int64(length-data)) // padding uses up the client's window, but no position counts it
 			}
 		}
 	}
@@ -167,7 +170,7 @@ func (m *Meter) Begin(client string, header metadata.MD) (*Call, error) {
 	c := &Call{state: m.state.For(client).Part(), transit: m.transit.For(client).Part(), refused: make(chan struct{})}
 	c.window = window{
 		meter:     m,
-		stream:    m.opening,
+		stream:    m.lastHeadersStream,
 		room:      c.state,
 		size:      streamWindow,
 		granted:   streamWindow,
@@ -181,8 +184,8 @@ func (m *Meter) Begin(client string, header metadata.MD) (*Call, error) {
 	} else if err := c.state.Take(bytes); err != nil {
 		return nil, err
 	}
-	m.calls[m.opening] = c
-	m.tellIdleLocked()
+	m.calls[m.lastHeadersStream] = c
+	m.reportIdleLocked()
 	return c, nil
 }
 
@@ -202,12 +205,12 @@ func (m *Meter) end(stream uint32) {
 		delete(m.grants, stream)
 		c.state.Close()
 		c.transit.Close()
-		m.tellIdleLocked()
+		m.reportIdleLocked()
 	}
 }
 
-// tellIdleLocked tells the underlying connection whether it has no calls.
-func (m *Meter) tellIdleLocked() {
+// reportIdleLocked tells the underlying connection whether it has no calls.
+func (m *Meter) reportIdleLocked() {
 	if c, ok := m.Conn.Conn.(interface{ SetIdle(bool) }); ok && len(m.calls) <= 1 {
 		c.SetIdle(len(m.calls) == 0)
 	}

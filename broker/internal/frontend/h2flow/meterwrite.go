@@ -15,7 +15,7 @@ type output struct {
 	mu        sync.Mutex // held during a write; taken before meter.mu
 	header    []byte     // the beginning of a header whose rest comes with the next write
 	left      int        // bytes of the present payload that gRPC has not written
-	update    bool       // that payload is a WINDOW_UPDATE for a call
+	isUpdate  bool       // that payload is a WINDOW_UPDATE for a call
 	continues bool       // a CONTINUATION has to follow
 }
 
@@ -51,44 +51,44 @@ func (m *Meter) Write(b []byte) (int, error) {
 		m.settingsSent.Store(new(time.Now()))
 		b = withOwnWindow(b)
 	}
-	gap := -1 // the last position between two frames
+	lastBoundary := -1 // the last position between two frames
 	for at := 0; at < len(b); {
-		if n := min(len(b)-at, o.left); n > 0 {
-			if o.update {
+		if n := min(len(b)-at, o.left); n > 0 { // within a payload
+			if o.isUpdate { // gRPC's own update must not open the client's window
 				b = slices.Concat(b[:at], minUpdate[len(minUpdate)-o.left:][:n], b[at+n:])
 			}
 			at += n
 			o.left -= n
-		} else {
+		} else { // within a header
 			n = min(len(b)-at, headerBytes-len(o.header))
 			o.header = append(o.header, b[at:at+n]...)
 			at += n
 			if len(o.header) == headerBytes {
-				m.frameLeavesLocked()
+				m.beginFrameLocked()
 			}
 		}
 		if o.betweenFrames() {
-			gap = at
+			lastBoundary = at
 		}
 	}
-	if gap >= 0 {
+	if lastBoundary >= 0 { // insert the node's own window updates
 		if updates := m.takeGrants(); updates != nil {
-			b = slices.Concat(b[:gap], updates, b[gap:])
+			b = slices.Concat(b[:lastBoundary], updates, b[lastBoundary:])
 		}
 	}
 	n, err := m.Conn.Write(b)
 	return min(n, size), err
 }
 
-// frameLeavesLocked counts the frame whose header is complete.
-func (m *Meter) frameLeavesLocked() {
+// beginFrameLocked counts the frame whose header is complete.
+func (m *Meter) beginFrameLocked() {
 	o := &m.out
 	length, kind, flags, stream := parseHeader(o.header)
 	o.header = o.header[:0]
 	o.left = length
-	o.update = kind == frameWindowUpdate && stream != 0
+	o.isUpdate = kind == frameWindowUpdate && stream != 0
 	o.continues = (kind == frameHeaders || kind == frameContinuation) && flags&flagEndHeaders == 0
-	endsCall := kind == frameReset || kind == frameHeaders && flags&flagEndStream != 0
+	endsCall := kind == frameReset || (kind == frameHeaders && flags&flagEndStream != 0)
 	if endsCall {
 		m.end(stream)
 	} else if c := m.call(stream); c != nil && kind == frameData {
@@ -132,7 +132,7 @@ func (m *Meter) takeGrants() (frames []byte) {
 		return nil
 	}
 	for _, stream := range slices.Sorted(maps.Keys(m.grants)) {
-		frames = append(frames, 0, 0, 4, frameWindowUpdate, 0)
+		frames = append(frames, 0, 0, 4, frameWindowUpdate, 0) // the length 4, the type, and no flags
 		frames = binary.BigEndian.AppendUint32(frames, stream)
 		frames = binary.BigEndian.AppendUint32(frames, m.grants[stream])
 	}

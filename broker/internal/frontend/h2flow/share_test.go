@@ -14,12 +14,12 @@ func TestUnreadAnswersStayWithinTheShare(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	answer := &logv1.ConsumeStreamResponse{Records: []*logv1.Record{{Value: make([]byte, 1000)}}}
-	for c.Streams(ended, answer) == nil {
+	for c.ChargeStreamed(ended, answer) == nil {
 		if transit.Used() > transit.Largest()+4<<10 { // shares are rounded
 			t.Fatalf("small records hold %d of %d bytes", transit.Used(), transit.Limit())
 		}
 	}
-	if err := c.Streams(ended, &logv1.ProduceStreamResponse{Acks: make([]*logv1.Ack, 1000)}); err != nil {
+	if err := c.ChargeStreamed(ended, &logv1.ProduceStreamResponse{Acks: make([]*logv1.Ack, 1000)}); err != nil {
 		t.Errorf("acks are refused: %v", err)
 	}
 }

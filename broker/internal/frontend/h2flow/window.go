@@ -13,25 +13,32 @@ import (
 // for memory before it grants more. So gRPC gets a window that never limits, and the client gets this one. It starts at
 // streamWindow, and doubles while the round trip limits the call and the node has memory to spare.
 //
-// Positions count the bytes of the call's DATA frames, without padding.
+// Positions count the bytes of the call's DATA frames, without padding. These bytes are a series of gRPC requests, each
+// with a prefix of a compression flag (1 byte) and a length (4 bytes):
+//
+//	| handled requests | waiting requests | prefix, body of the newest request |
+//	                   ^ taken            ^ start          ^ arrived           ^ end
+//
+// A request above OrdinaryBytes gets no window by itself. It is announced on the channel large, and Call first finds
+// memory for it, and then calls allowAnnounced.
 type window struct {
 	meter  *Meter
 	stream uint32
-	room   *memory.Account // has the bytes by which size has grown
+	room   *memory.Account // is charged for the bytes by which size has grown
 
-	mu        sync.Mutex
-	size      int64
-	gauge     link.Gauge
-	granted   int64 // the client may send up to here
-	grantedAt time.Time
-	arrived   int64
-	taken     int64 // the handler has the requests up to here
-	wanted    bool  // the handler waits for the next request
+	mu           sync.Mutex
+	size         int64
+	gauge        link.Gauge // measures whether size limits the call
+	granted      int64      // the client may send up to here
+	grantedAt    time.Time
+	arrived      int64 // the node has read up to here
+	taken        int64 // the handler has the requests up to here
+	handlerWaits bool  // the handler waits for the next request
 
-	start, end   int64 // of the last request whose prefix has arrived
-	prefix       [prefixBytes]byte
-	large        chan announced // gets a request above OrdinaryBytes that the handler waits for; has room for one
-	announcedEnd int64          // the end of the last request that was sent to large
+	start, end   int64             // positions of the newest request whose prefix has arrived
+	prefix       [prefixBytes]byte // collects the bytes of the next prefix
+	large        chan announced    // gets a request above OrdinaryBytes that the handler waits for; has room for one
+	announcedEnd int64             // the end of the last request that was sent to large
 }
 
 // announced is a request whose prefix has arrived.
@@ -40,29 +47,29 @@ type announced struct {
 	compressed bool
 }
 
-// reassureAfter is how long a request may be arriving before the node sends a window update as a sign of life. On a
+// signOfLifeAfter is how long a request may be arriving before the node sends a window update as a sign of life. On a
 // slow link, the client's keepalive ping arrives only after the request.
-const reassureAfter = time.Second
+const signOfLifeAfter = time.Second
 
-// read follows the bytes of the requests as they arrive, and finds the length prefix of each.
-func (w *window) read(b []byte) {
+// noteArrived follows the bytes of the requests as they arrive, and finds the length prefix of each.
+func (w *window) noteArrived(b []byte) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for len(b) > 0 {
-		n := int(min(int64(len(b)), w.end-w.arrived))
-		if n <= 0 {
+		n := int(min(int64(len(b)), w.end-w.arrived)) // bytes of the current request's body, which are skipped
+		if n <= 0 {                                   // the body is complete, so b continues with the next prefix
 			n = copy(w.prefix[w.arrived-w.end:], b)
 		}
 		b = b[n:]
 		w.arrived += int64(n)
-		if w.arrived == w.end+prefixBytes {
+		if w.arrived == w.end+prefixBytes { // the prefix is complete
 			w.start = w.end
 			w.end = w.arrived + int64(binary.BigEndian.Uint32(w.prefix[1:]))
 		}
 	}
 	w.renewLocked()
-	if w.wanted && time.Since(w.grantedAt) >= reassureAfter {
-		w.grantLocked(w.granted + 1)
+	if w.handlerWaits && time.Since(w.grantedAt) >= signOfLifeAfter {
+		w.grantLocked(w.granted + 1) // the smallest possible window update
 	}
 }
 
@@ -73,39 +80,40 @@ func (w *window) position() int64 {
 	return w.arrived
 }
 
-// progress returns position, and the end of the last large request that the handler has waited for.
+// progress returns how many bytes have arrived, and the end of the last large request that the handler has waited for.
 func (w *window) progress() (arrived, announced int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.arrived, w.announcedEnd
 }
 
-// want notes that the handler waits for a request.
-func (w *window) want() {
+// noteHandlerWaits notes that the handler waits for a request.
+func (w *window) noteHandlerWaits() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.wanted = true
+	w.handlerWaits = true
 	w.renewLocked()
 }
 
-// took notes that the handler has a request of so many bytes.
-func (w *window) took(bytes int64) {
+// noteTaken notes that the handler has received a request of this size, and grows the window if it limits the call.
+func (w *window) noteTaken(bytes int64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.taken += bytes
-	w.wanted = false
+	w.handlerWaits = false
 	select {
-	case <-w.large: // the window had room for all of it
+	case <-w.large: // drop an unread announcement: the request has fit into the window
 	default:
 	}
-	if w.gauge.Limits(bytes, w.size, time.Duration(w.meter.roundTrip.Load())) && w.room.TakeSpare(w.size) {
+	roundTrip := time.Duration(w.meter.roundTrip.Load())
+	if w.gauge.Limits(bytes, w.size, roundTrip) && w.room.TakeSpare(w.size) {
 		w.size *= 2
 	}
 	w.renewLocked()
 }
 
-// allow lets the client send the rest of the request that was announced.
-func (w *window) allow() {
+// allowAnnounced lets the client send the rest of the request that was announced.
+func (w *window) allowAnnounced() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.announcedEnd > w.granted {
@@ -115,15 +123,15 @@ func (w *window) allow() {
 
 // renewLocked announces a large request that the handler waits for, or grants the client more bytes if it needs them.
 func (w *window) renewLocked() {
-	next := w.wanted && w.start == w.taken
+	awaited := w.handlerWaits && w.start == w.taken // the handler waits for the newest request
 	size := int(w.end - w.start - prefixBytes)
 	switch {
-	case next && size > OrdinaryBytes && w.announcedEnd < w.end:
+	case awaited && size > OrdinaryBytes && w.announcedEnd < w.end:
 		w.announcedEnd = w.end
 		w.large <- announced{size: size, compressed: w.prefix[0] != 0}
-	case next && w.end > w.granted && size <= OrdinaryBytes:
+	case awaited && w.end > w.granted && size <= OrdinaryBytes:
 		w.grantLocked(w.end + w.size) // a request may be larger than the window
-	case w.taken+w.size-w.granted > w.size/4:
+	case w.taken+w.size-w.granted > w.size/4: // refill the window once a quarter of it is used up
 		w.grantLocked(w.taken + w.size)
 	}
 }

@@ -28,7 +28,7 @@ func (c *taped) Write(b []byte) (int, error) { return c.out.Write(b) }
 func meteredCall(budgets *memory.Memory) (*taped, *Meter, *window) {
 	conn := new(taped)
 	m := NewMeter(conn, budgets)
-	m.opening, m.inLeft = 1, 0
+	m.lastHeadersStream, m.inLeft = 1, 0
 	m.settingsSent.Store(new(time.Now()))
 	c, _ := m.Begin("", nil) // the first calls are free
 	return conn, m, &c.window
@@ -59,9 +59,9 @@ func TestWindowGrowsWithinTheBudget(t *testing.T) {
 			_, m, w := meteredCall(budgets)
 			m.roundTrip.Store(int64(c.roundTrip))
 			for range 2000 {
-				w.read(request)
+				w.noteArrived(request)
 				<-time.After(c.pause)
-				w.took(int64(len(request)))
+				w.noteTaken(int64(len(request)))
 			}
 			if w.size != c.want || w.granted > w.taken+c.want {
 				t.Errorf("%s: the window is %d, and %d bytes are granted; want %d", c.name, w.size, w.granted-w.taken, c.want)

@@ -95,7 +95,7 @@ func parseTime(text string) *timestamppb.Timestamp {
 // appendID appends the event id for the positions.
 func (ps positions) appendID(dst []byte) []byte {
 	dst = append(dst, idVersion...)
-	var earlier int64
+	var lastUnchecked int64
 	for stream, latest := range ps.streams {
 		dst = append(dst, '~')
 		dst = append(dst, stream[0].Stream...)
@@ -111,9 +111,9 @@ func (ps positions) appendID(dst []byte) []byte {
 			dst = strconv.AppendUint(dst, p.Offset, 36)
 			if own := millis(p.ValidTime); own > 0 && own < valid {
 				dst = append(dst, '.')
-				if own != earlier {
+				if own != lastUnchecked {
 					dst = strconv.AppendInt(dst, own, 36)
-					earlier = own
+					lastUnchecked = own
 				}
 			}
 		}
@@ -135,7 +135,7 @@ func parseID(id string) (ps positions, err error) {
 	if len(id) > maxIDBytes {
 		return nil, errBadID
 	}
-	var earlier *timestamppb.Timestamp
+	var lastUnchecked *timestamppb.Timestamp
 	for _, stream := range strings.Split(id, "~")[1:] {
 		fields := strings.Split(stream, ":")
 		// The name may be empty: that of a stream that was deleted at once is not known.
@@ -143,9 +143,9 @@ func parseID(id string) (ps positions, err error) {
 		if len(fields) < 3 || badName {
 			return nil, errBadID
 		}
-		number, _ := strconv.ParseUint(fields[1], 36, 64) // the comparison below finds what is no number
-		outOfOrder := len(ps) > 0 && number <= ps[len(ps)-1].StreamId
-		if number == 0 || outOfOrder {
+		streamID, _ := strconv.ParseUint(fields[1], 36, 64) // the comparison at the end catches invalid numbers
+		outOfOrder := len(ps) > 0 && streamID <= ps[len(ps)-1].StreamId
+		if streamID == 0 || outOfOrder {
 			return nil, errBadID
 		}
 		var valid, created *timestamppb.Timestamp
@@ -159,16 +159,16 @@ func parseID(id string) (ps positions, err error) {
 			text, own, unchecked := strings.Cut(text, ".")
 			p := &logv1.Position{
 				Stream:           fields[0],
-				StreamId:         number,
+				StreamId:         streamID,
 				Partition:        uint32(partition),
 				ValidTime:        valid,
 				StreamCreateTime: created,
 			}
 			if own != "" {
-				earlier = parseTime(own)
+				lastUnchecked = parseTime(own)
 			}
 			if unchecked {
-				p.ValidTime = earlier
+				p.ValidTime = lastUnchecked
 			}
 			p.Offset, err = strconv.ParseUint(text, 36, 64)
 			if err == nil {

@@ -24,9 +24,9 @@ const (
 	longestKeepalive = time.Minute
 	// finalWriteTimeout is how long a client has to read the rest of the response after its call has ended.
 	finalWriteTimeout = time.Second
-	// readyTime is how long a request waits at least for the positions at which it begins. With a longer keepalive it
-	// waits for that.
-	readyTime = 5 * time.Second
+	// minReadyTimeout is how long a request waits at least for the positions at which it begins. With a longer
+	// keepalive it waits for that.
+	minReadyTimeout = 5 * time.Second
 	// idleBuffer is the largest buffer that a reader keeps between two responses.
 	idleBuffer = 2 << 10
 	// slowRetry is how many seconds an EventSource waits after a failure that is likely to come again.
@@ -40,17 +40,19 @@ var errNotReady = &wire.Error{
 	Message:    "a partition that the filter matches does not say where reading begins: try again, or see `tidewire why`",
 }
 
-// eventStream is a response of server-sent events. Each event has the id with which reading continues after it.
+// eventStream is a response of server-sent events. Each event has the id with which reading continues after it
+// (eventid.go). The first event is "ready". Then come the records, a "gap" for records that the client cannot get, and at
+// last perhaps a "failure".
 type eventStream struct {
 	*exchange
-	call   context.Context // ends with the call; nil before the node has accepted the client
-	begun  bool            // the header is sent
-	ready  bool            // the event of that name is sent
-	broken bool            // a write has failed
-	late   *time.Timer     // ends a call that does not get ready
-	at     positions       // where reading continues after the last event
-	saved  map[int64]bool  // the times in the client's id: a position that still has one may be unchecked
-	buffer []byte
+	call       context.Context // ends with the call; nil before the node has accepted the client
+	headerSent bool            // the header is sent
+	ready      bool            // the event "ready" is sent
+	broken     bool            // a write has failed
+	readyTimer *time.Timer     // ends a call that does not get ready
+	position   positions       // where reading continues after the last event
+	savedTimes map[int64]bool  // the times in the client's id: a position that still has one may be unchecked
+	buffer     []byte
 }
 
 // follow sends the records that a filter matches as server-sent events, until the client goes.
@@ -59,15 +61,15 @@ func follow(x *exchange) error {
 	if err != nil {
 		return err
 	}
-	e := &eventStream{exchange: x, at: slices.Clone(first.Positions), saved: make(map[int64]bool)}
-	for _, p := range e.at {
-		e.saved[millis(p.ValidTime)] = true
-		e.saved[millis(x.records.ValidHere(p))] = true
+	e := &eventStream{exchange: x, position: slices.Clone(first.Positions), savedTimes: make(map[int64]bool)}
+	for _, p := range e.position {
+		e.savedTimes[millis(p.ValidTime)] = true
+		e.savedTimes[millis(x.records.LocalValidTime(p))] = true
 	}
 	ctx, cancel := context.WithCancelCause(x.r.Context())
 	defer cancel(nil)
-	e.late = time.AfterFunc(max(first.PositionsInterval.AsDuration(), readyTime), func() { cancel(errNotReady) })
-	defer e.late.Stop()
+	e.readyTimer = time.AfterFunc(max(first.PositionsInterval.AsDuration(), minReadyTimeout), func() { cancel(errNotReady) })
+	defer e.readyTimer.Stop()
 	err = x.runCall(ctx, logv1.LogService_ConsumeStream_FullMethodName, longLived, func(ctx context.Context) error {
 		e.attach(ctx)
 		return x.records.Follow(ctx, records.Reader{First: first, Opened: func(string) error { return nil }, Send: e.send})
@@ -78,7 +80,7 @@ func follow(x *exchange) error {
 	f := x.failureOf(cmp.Or(context.Cause(ctx), err))
 	// An EventSource gives up for good at any status but 200, so it gets a temporary failure as an event.
 	temporary := f.retryAfter > 0 || f.status >= http.StatusInternalServerError
-	if !e.begun && (!temporary || !strings.Contains(x.r.Header.Get("Accept"), "text/event-stream")) {
+	if !e.headerSent && (!temporary || !strings.Contains(x.r.Header.Get("Accept"), "text/event-stream")) {
 		return f
 	}
 	x.gate.Refused(&x.from, f.Reason, f.Message, f.about)
@@ -117,8 +119,8 @@ func (e *eventStream) attach(call context.Context) {
 
 // start sends the header, unless it is sent.
 func (e *eventStream) start() {
-	if !e.begun {
-		e.begun = true
+	if !e.headerSent {
+		e.headerSent = true
 		e.w.Header().Set("X-Accel-Buffering", "no") // otherwise nginx holds events back
 		e.begin(http.StatusOK, "text/event-stream; charset=utf-8")
 	}
@@ -130,8 +132,8 @@ func (e *eventStream) send(r *logv1.ConsumeStreamResponse) error {
 		return err
 	}
 	for _, record := range r.Records {
-		p := e.at.advance(record)
-		if e.saved[millis(p.ValidTime)] { // a record comes only after the check
+		p := e.position.advance(record)
+		if e.savedTimes[millis(p.ValidTime)] { // a record proves that the node has checked the saved position
 			p.ValidTime = nil
 		}
 		p.ValidTime = e.records.ValidTime(p.StreamId, p.ValidTime, record.StoredTime.AsTime())
@@ -155,12 +157,12 @@ func (e *eventStream) send(r *logv1.ConsumeStreamResponse) error {
 			}
 			fields = fmt.Appendf(nil, "event: gap\ndata: %s", jsonLine(gap))
 		case !e.ready:
-			e.late.Stop()
-			e.at = r.Positions
+			e.readyTimer.Stop()
+			e.position = r.Positions
 			e.ready = true
 			fields = []byte("retry: 1000\nevent: ready\ndata: {}\n")
 		default: // an id without data is no event for the page, and keeps the connection alive
-			e.at = r.Positions
+			e.position = r.Positions
 		}
 		if err := e.event(func(b []byte) []byte { return append(b, fields...) }); err != nil {
 			return err
@@ -186,8 +188,8 @@ func (e *eventStream) record(r *logv1.Record) error {
 // event writes the present id, and the lines that fields appends.
 func (e *eventStream) event(fields func([]byte) []byte) error {
 	const name = "id: "
-	e.at.align(e.saved)
-	b := e.at.appendID(append(e.buffer[:0], name...))
+	e.position.align(e.savedTimes)
+	b := e.position.appendID(append(e.buffer[:0], name...))
 	if len(b) > len(name)+maxIDBytes {
 		return errLongID
 	}
@@ -200,7 +202,8 @@ func (e *eventStream) event(fields func([]byte) []byte) error {
 		e.allowTime(len(piece))
 		if e.call.Err() != nil { // checked after allowTime, which may have replaced the deadline that attach has set
 			_ = e.conn.SetWriteDeadline(time.Now().Add(finalWriteTimeout))
-			e.broken = &piece[0] != &b[0] // a further event would continue this one
+			partlyWritten := &piece[0] != &b[0]
+			e.broken = partlyWritten // the client would take a further event for the rest of this one
 			return context.Cause(e.call)
 		}
 		if err := e.noteWrite(e.write(piece)); err != nil {

@@ -31,14 +31,14 @@ type exchange struct {
 	held *memory.Account // the body and the answer
 	sent int             // bytes of the answer
 
-	since   time.Time     // of the last allowTime
-	allowed time.Duration // the time that it allowed
+	allowedSince time.Time     // of the last allowTime
+	allowed      time.Duration // the time that it allowed
 
 	path  []string // the values of the names in the route's path
 	query query
 }
 
-// The values of the argument lasts of runCall.
+// The values of the argument streaming of runCall.
 const (
 	longLived  = true // a stream, without a deadline
 	shortLived = false
@@ -46,12 +46,12 @@ const (
 
 // runCall runs serve as a call of a gRPC method, through the gate's rate limit and authentication. Its error is a
 // *failure.
-func (x *exchange) runCall(ctx context.Context, method string, lasts bool, serve func(context.Context) error) error {
+func (x *exchange) runCall(ctx context.Context, method string, streaming bool, serve func(context.Context) error) error {
 	began := time.Now()
 	c := x.from
 	c.Method = method
-	c.Lasts = lasts
-	_, err := x.gate.Turn(&c)
+	c.Streaming = streaming
+	_, err := x.gate.AwaitRateLimit(&c)
 	if err == nil {
 		err = x.gate.Serve(ctx, &c, serve)
 	}
@@ -80,7 +80,7 @@ func writeCall[R, A any](x *exchange, method string, do func(context.Context, R)
 			return err
 		}
 		c.Served(r)
-		return c.Sends(ctx, answer)
+		return c.ChargeAnswer(ctx, answer)
 	})
 	return answer, err
 }
@@ -102,7 +102,7 @@ func readCall[R, A proto.Message](
 			return err
 		}
 		calls.Of(ctx).Served(r)
-		return calls.Of(ctx).Sends(ctx, sent(answer))
+		return calls.Of(ctx).ChargeAnswer(ctx, sent(answer))
 	})
 	return answer, err
 }
@@ -115,9 +115,9 @@ func (x *exchange) body() httprules.Body {
 // allowTime gives the client time to take so many bytes. Package web counts its own time from the beginning of the
 // request.
 func (x *exchange) allowTime(bytes int) {
-	x.since = time.Now()
+	x.allowedSince = time.Now()
 	x.allowed = link.Allow(bytes, x.env.Config().SlowConsumerTimeout)
-	_ = x.conn.SetWriteDeadline(x.since.Add(x.allowed))
+	_ = x.conn.SetWriteDeadline(x.allowedSince.Add(x.allowed))
 }
 
 // begin sends the header of the answer.
@@ -164,7 +164,9 @@ func (x *exchange) send(b []byte) error {
 func (x *exchange) write(b []byte) error {
 	x.held.Add(int64(len(b)))
 	defer x.held.Add(-int64(len(b)))
-	defer x.held.Hurry(x.since, x.allowed, x.conn.SetWriteDeadline)()
+	// The deadline comes sooner if others wait for the memory.
+	stop := x.held.Hurry(x.allowedSince, x.allowed, x.conn.SetWriteDeadline)
+	defer stop()
 	_, err := x.w.Write(b)
 	return err
 }

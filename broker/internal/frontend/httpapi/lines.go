@@ -33,20 +33,20 @@ const (
 	chunkBytes = 64 << 10
 	// objectBytes is about how many bytes a record or a header needs besides its contents.
 	objectBytes = 192
-	// ackTime is how long a request waits for the next acknowledgement.
-	ackTime = 30 * time.Second
+	// ackTimeout is how long a request waits for the next acknowledgement.
+	ackTimeout = 30 * time.Second
 )
 
 // upload is the state of one request with JSON Lines (records.Publisher).
 type upload struct {
-	given  *logv1.Message // the fields from the query, which apply to all lines
-	events bool           // each line is a value, not a record
-	trace  []*logv1.Header
-	late   *time.Timer // ends the request if no ack arrives within ackTime
+	defaults *logv1.Message // the fields from the query, which apply to all lines
+	events   bool           // each line is a value, not a record
+	trace    []*logv1.Header
+	ackTimer *time.Timer // ends the request if no ack arrives within ackTimeout
 
 	chunks     [][]byte     // the records as encoded requests, which need less memory than decoded ones
 	lines      []line       // of the records
-	handed     atomic.Int64 // so many records have left Recv
+	published  atomic.Int64 // how many records Recv has returned
 	duplicates int
 }
 
@@ -67,24 +67,24 @@ type lineOutcomes struct {
 // nothing stored.
 func publishLines(x *exchange) error {
 	events := x.query.flag("events")
-	given, err := x.messageFromQuery()
+	defaults, err := x.messageFromQuery()
 	if err != nil {
 		return err
 	}
-	if events && given.Subject == "" {
+	if events && defaults.Subject == "" {
 		return malformed("plain events have no subject of their own: give the parameter subject")
 	}
 	ctx, cancel := context.WithCancelCause(x.r.Context())
 	defer cancel(nil)
 	u := &upload{
-		given:  given,
-		events: events,
-		trace:  x.trace(),
-		late:   time.AfterFunc(ackTime, func() { cancel(context.DeadlineExceeded) }),
+		defaults: defaults,
+		events:   events,
+		trace:    x.trace(),
+		ackTimer: time.AfterFunc(ackTimeout, func() { cancel(context.DeadlineExceeded) }),
 	}
-	defer u.late.Stop()
+	defer u.ackTimer.Stop()
 	err = x.runCall(ctx, logv1.LogService_ProduceStream_FullMethodName, longLived, func(ctx context.Context) error {
-		u.late.Stop() // the body has its own deadline
+		u.ackTimer.Stop() // the body has its own deadline
 		from, err := x.body().Lines(maxLinesBytes, errLongBody)
 		if err == nil {
 			err = u.parse(from, x.held)
@@ -92,7 +92,7 @@ func publishLines(x *exchange) error {
 		if err != nil {
 			return err
 		}
-		u.late.Reset(ackTime)
+		u.ackTimer.Reset(ackTimeout)
 		return x.records.PublishBody(ctx, u, x.held.Held())
 	})
 	if err != nil {
@@ -122,7 +122,7 @@ var errTooManyIDs = &wire.Error{
 // parse reads records as `tidewire pub --from-json` or `--events` does. The body has counted their memory.
 func (u *upload) parse(from io.Reader, held *memory.Account) (err error) {
 	in := bufio.NewReader(transform.NewReader(from, unicode.BOMOverride(transform.Nop)))
-	added := objectBytes*(1+len(u.given.Headers)+len(u.trace)) + len(u.given.Id)
+	overhead := objectBytes*(1+len(u.defaults.Headers)+len(u.trace)) + len(u.defaults.Id)
 	var chunk []byte
 	size := 0 // of the records in chunk
 	ids := 0  // records with an id
@@ -146,7 +146,7 @@ func (u *upload) parse(from io.Reader, held *memory.Account) (err error) {
 		if err != nil {
 			return err
 		}
-		if m.Id != "" || u.given.Id != "" {
+		if m.Id != "" || u.defaults.Id != "" {
 			ids++
 			if ids > replica.MaxIDs {
 				return errTooManyIDs
@@ -159,7 +159,7 @@ func (u *upload) parse(from io.Reader, held *memory.Account) (err error) {
 		}
 		held.Add(-decoded)
 		u.lines = append(u.lines, line{number: int32(number)})
-		size += added + len(text)
+		size += overhead + len(text)
 		if size >= chunkBytes {
 			u.chunks = append(u.chunks, bytes.Clone(chunk))
 			chunk = chunk[:0]
@@ -188,7 +188,7 @@ func elementsOf(text []byte) (count int) {
 
 // parseLine parses one line. The record lacks the fields from the query, which Recv adds.
 func (u *upload) parseLine(text []byte, number int) (*logv1.Message, error) {
-	given := u.given
+	given := u.defaults
 	parse := recordjson.Parse
 	if u.events {
 		parse = recordjson.ParseEvent
@@ -224,7 +224,7 @@ func (u *upload) Recv() (*logv1.ProduceStreamRequest, error) {
 		return nil, io.EOF
 	}
 	r := new(logv1.ProduceStreamRequest)
-	given := u.given
+	given := u.defaults
 	if err := proto.Unmarshal(u.chunks[0], r); err != nil {
 		return nil, err
 	}
@@ -238,7 +238,7 @@ func (u *upload) Recv() (*logv1.ProduceStreamRequest, error) {
 		if len(given.Key) > 0 {
 			m.Key = given.Key
 		}
-		i := u.handed.Add(1) - 1
+		i := u.published.Add(1) - 1
 		if given.Id != "" && m.Id == "" {
 			m.Id = given.Id + "-" + strconv.Itoa(int(u.lines[i].number))
 		}
@@ -248,7 +248,7 @@ func (u *upload) Recv() (*logv1.ProduceStreamRequest, error) {
 
 // Send implements records.Publisher.
 func (u *upload) Send(r *logv1.ProduceStreamResponse) error {
-	u.late.Reset(ackTime)
+	u.ackTimer.Reset(ackTimeout)
 	for _, a := range r.Acks {
 		u.lines[a.Message].stored = true
 		if a.Duplicate {
@@ -261,7 +261,7 @@ func (u *upload) Send(r *logv1.ProduceStreamResponse) error {
 // explain adds to a failure which lines are stored, and which may be. The call must have ended.
 func (u *upload) explain(f *failure) *failure {
 	failed, err := strconv.Atoi(f.details["message"])
-	answered := err == nil && !f.is(wire.CodeUnknownOutcome) // a record was refused, and Publish has waited for all others
+	allKnown := err == nil && !f.is(wire.CodeUnknownOutcome) // a record was refused, and Publish has waited for all others
 	if err == nil {
 		f.Line = int(u.lines[failed].number)
 		f.Message = fmt.Sprintf("line %s: %s", prose.Count(f.Line), f.Message)
@@ -275,10 +275,10 @@ func (u *upload) explain(f *failure) *failure {
 			*ranges = append(*ranges, [2]int{number, number})
 		}
 	}
-	for i := range u.handed.Load() {
+	for i := range u.published.Load() {
 		if l := &u.lines[i]; l.stored {
 			add(&f.Lines.Stored, int(l.number))
-		} else if !answered {
+		} else if !allKnown {
 			add(&f.Lines.Unknown, int(l.number))
 		}
 		before = int(u.lines[i].number)

@@ -39,8 +39,8 @@ func TestEventID(t *testing.T) {
 func TestLongEventID(t *testing.T) {
 	e := new(eventStream)
 	for partition := range uint32(2000) {
-		if e.at.advance(&logv1.Record{Stream: "orders", StreamId: 1, Partition: partition, Offset: 2e9}); partition == 999 {
-			if got, err := parseID(string(e.at.appendID(nil))); err != nil || len(got) != 1000 {
+		if e.position.advance(&logv1.Record{Stream: "orders", StreamId: 1, Partition: partition, Offset: 2e9}); partition == 999 {
+			if got, err := parseID(string(e.position.appendID(nil))); err != nil || len(got) != 1000 {
 				t.Errorf("%d positions, %v", len(got), err)
 			}
 		}
@@ -71,7 +71,7 @@ func FuzzLines(f *testing.F) {
 	f.Add([]byte("\xef\xbb\xbf{\"subject\":\"a\",\"value\":\"v\",\"headers\":[{\"name\":\"n\"}]}\r\n\r\n"))
 	f.Add([]byte("\xff\xfe{\x00"))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		u := &upload{given: &logv1.Message{Id: "id"}}
+		u := &upload{defaults: &logv1.Message{Id: "id"}}
 		if u.parse(bytes.NewReader(body), memory.New(math.MaxInt64).Transit.Open()) != nil {
 			return
 		}
@@ -111,7 +111,7 @@ func FuzzRequest(f *testing.F) {
 // If the call ends before all records have an answer, those that LogService has got may be stored.
 func TestLinesWithoutAnswer(t *testing.T) {
 	u := &upload{lines: []line{{number: 1, stored: true}, {number: 3, stored: true}, {number: 4}, {number: 5}, {number: 6, stored: true}, {number: 7}}}
-	u.handed.Store(5)
+	u.published.Store(5)
 	got := u.explain(refusal(http.StatusServiceUnavailable, wire.CodeNotLeader, "")).Lines
 	if want := (&lineOutcomes{Stored: [][2]int{{1, 3}, {6, 6}}, Unknown: [][2]int{{4, 5}}}); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v", got)

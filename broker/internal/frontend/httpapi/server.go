@@ -143,7 +143,7 @@ func (x *exchange) run(r *route, values []string) (err error) {
 		}
 		x.from.Authorization = []string{"Bearer " + x.query.Get("access_token")}
 	}
-	name, _ := x.gate.Claimed(&x.from)
+	name, _ := x.gate.ProvenName(&x.from)
 	x.held.For(name)
 	return r.serve(x)
 }

@@ -81,7 +81,7 @@ type Client struct {
 	state     *memory.Account
 	ready     chan struct{} // closed when Client and err are set
 	err       error
-	lockedOut atomic.Bool // the client fails all calls for a while; a new caller gets a new client
+	lockedOut atomic.Bool // the client fails all calls for a while (link.Shared.LockedOut), so new callers get another
 	callers   int
 	idle      *list.Element // nil while it has callers
 	expiry    *time.Timer
@@ -160,7 +160,8 @@ func (p *Pool) memoryIsShort() bool { return p.State.Free() < p.State.Limit()/2 
 
 // trimLocked ends the oldest idle clients while memory is short. Those that fit into a 64th of the budget stay.
 func (p *Pool) trimLocked() {
-	for e := p.idle.Front(); e != nil && p.memoryIsShort() && int64(p.idle.Len())*memory.ClientBytes > p.State.Limit()/64; {
+	tooManyIdle := func() bool { return int64(p.idle.Len())*memory.ClientBytes > p.State.Limit()/64 }
+	for e := p.idle.Front(); e != nil && p.memoryIsShort() && tooManyIdle(); {
 		c := e.Value.(*Client)
 		e = e.Next()
 		if !c.publishing() {

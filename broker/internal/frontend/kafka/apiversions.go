@@ -22,8 +22,8 @@ func (c *conn) apiVersions(_ *kmsg.ApiVersionsRequest, resp *kmsg.ApiVersionsRes
 // which every client can read. The client then asks again with an older version.
 func (c *conn) olderAPIVersions(correlation int32) answer {
 	return answer{
-		early: true,
-		done:  make(chan struct{}),
+		keepsReset: true,
+		done:       make(chan struct{}),
 		finish: func() ([]byte, bool) {
 			resp := &kmsg.ApiVersionsResponse{ErrorCode: kerr.UnsupportedVersion.Code}
 			c.apiVersions(nil, resp)

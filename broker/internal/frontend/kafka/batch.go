@@ -137,7 +137,7 @@ type converter struct {
 
 // maxParts is how many native batches one batch may become. A partition must recognize all parts of the batches that
 // a producer has in flight.
-const maxParts = wire.MaxInFlightBatches / readAhead
+const maxParts = wire.MaxInFlightBatches / maxPendingProduces
 
 // release drops the output buffer if it has grown large, because no memory budget counts it between uses.
 func (v *converter) release() {

@@ -28,11 +28,11 @@ import (
 )
 
 const (
-	// readAhead is how many Produce requests may wait for their answers. Idempotent producers send as many.
-	readAhead = 5
-	// idleTime is the shortest idle timeout for an authenticated client. Kafka clients send no pings, and expect this
-	// time.
-	idleTime = 10 * time.Minute
+	// maxPendingProduces is how many Produce requests may wait for their answers. Idempotent producers send as many.
+	maxPendingProduces = 5
+	// minIdleTimeout is the shortest idle timeout for an authenticated client. Kafka clients send no pings, and expect
+	// this time.
+	minIdleTimeout = 10 * time.Minute
 	// writePiece is the most bytes in one write to the socket.
 	writePiece = 256 << 10
 )
@@ -41,15 +41,15 @@ const (
 // responses in order. The reader waits while the writer serves a request, so only one of them at a time uses caller and
 // the fields after it.
 type conn struct {
-	server  *Server
-	socket  *port.Detached
-	in      *bufio.Reader
-	ctx     context.Context // ends when the client has gone, or the front end takes no more requests
-	account *memory.Account
-	answers chan answer
-	waiting atomic.Int32 // answers that are not written yet
-	known   atomic.Bool  // the node knows who the client is
-	hangUp  func()       // closes the connection
+	server        *Server
+	socket        *port.Detached
+	in            *bufio.Reader
+	ctx           context.Context // ends when the client has gone, or the front end takes no more requests
+	account       *memory.Account
+	answers       chan answer
+	unwritten     atomic.Int32 // answers that are not written yet
+	authenticated atomic.Bool  // the node knows who the client is
+	hangUp        func()       // closes the connection
 
 	caller           *engine.Caller
 	id               auth.Identity
@@ -57,14 +57,14 @@ type conn struct {
 	client           *roster.Client // nil until the node knows who the client is
 	meter            *quota.Meter
 	leave            func()          // takes the client off the roster and its quotas
-	held             *memory.Account // the memory of the present request
+	requestMemory    *memory.Account // the memory of the present request
 	sasl             saslStep
 	bearer           bool // the mechanism is OAUTHBEARER
 	firstPartition   int  // index of the partition that the next Fetch reads first
 	closeAfterAnswer bool // the connection ends after the present answer
 
-	redirected map[uint64]time.Time // by the group of a partition; see redirect
-	timedOut   map[uint64]timedOut  // by the group of a partition; see overtakes
+	redirected map[uint64]time.Time // by the Raft group of a partition; see redirect
+	timedOut   map[uint64]timedOut  // by the Raft group of a partition; see overtakes
 }
 
 // answer is a pending response in the writer's queue.
@@ -74,8 +74,9 @@ type answer struct {
 	finish func() (frame []byte, keepOpen bool)
 	held   *memory.Account
 	done   chan struct{} // if not nil, it is closed after the answer
-	// it answers ApiVersions. A later close must still reset the connection: franz-go takes an orderly close for fatal
-	early bool
+	// keepsReset is set for the answer to ApiVersions. After any other answer, the connection ends with an orderly close.
+	// Until then it ends with a TCP reset, because franz-go takes such an early close for a fatal error.
+	keepsReset bool
 }
 
 // serve runs one connection until it ends.
@@ -87,7 +88,7 @@ func (srv *Server) serve(socket *port.Detached) {
 		in:      bufio.NewReaderSize(socket, 4<<10),
 		ctx:     ctx,
 		account: srv.Memory.Transit.Open(),
-		answers: make(chan answer, readAhead-1),
+		answers: make(chan answer, maxPendingProduces-1),
 		id:      socket.Identity(),
 		leave:   func() {},
 	}
@@ -123,7 +124,7 @@ func (srv *Server) serve(socket *port.Detached) {
 // read is the reader's loop. It queues an answer for each request, until the client disconnects or a request cannot be
 // answered.
 func (c *conn) read() error {
-	var served chan struct{}
+	var served chan struct{} // closed when the previous request is answered; nil if the reader need not wait for that
 	for {
 		if err := c.awaitRequest(); err != nil {
 			return err
@@ -134,14 +135,14 @@ func (c *conn) read() error {
 		if c.closeAfterAnswer {
 			return nil
 		}
-		c.held = c.account.Part()
+		c.requestMemory = c.account.Part()
 		a, err := c.next()
 		if err != nil {
 			return err
 		}
-		a.held = c.held
+		a.held = c.requestMemory
 		served = a.done
-		c.waiting.Add(1)
+		c.unwritten.Add(1)
 		c.answers <- a
 	}
 }
@@ -149,11 +150,11 @@ func (c *conn) read() error {
 // awaitRequest returns when a request begins to arrive.
 func (c *conn) awaitRequest() error {
 	for {
-		known := c.known.Load()
+		known := c.authenticated.Load()
 		wait := c.server.Config().HandshakeTimeout
 		why := env.ClosedHandshake
 		if known {
-			wait = max(c.server.Config().IdleTimeout, idleTime)
+			wait = max(c.server.Config().IdleTimeout, minIdleTimeout)
 			why = env.ClosedIdle
 		}
 		if err := c.readWithin(wait); err != nil {
@@ -163,7 +164,8 @@ func (c *conn) awaitRequest() error {
 		if !errors.Is(err, os.ErrDeadlineExceeded) || c.ctx.Err() != nil {
 			return err
 		}
-		if c.waiting.Load() == 0 && known == c.known.Load() {
+		// The client is not idle if it waits for an answer, or has authenticated meanwhile.
+		if c.unwritten.Load() == 0 && known == c.authenticated.Load() {
 			c.server.Closures[why].Add(1)
 			return io.EOF
 		}
@@ -181,7 +183,7 @@ func (c *conn) readWithin(wait time.Duration) error {
 func (c *conn) reserveMemory(bytes int) error {
 	const pause = 10 * time.Millisecond
 	for waited := time.Duration(0); ; waited += pause {
-		err := c.held.Take(int64(bytes))
+		err := c.requestMemory.Take(int64(bytes))
 		if err == nil {
 			return nil
 		}
@@ -200,7 +202,7 @@ func (c *conn) write() {
 		err := c.server.Guarded(func() error {
 			frame, keepOpen = a.finish()
 			a.held.Set(int64(len(frame)))
-			if len(frame) > 0 && !a.early {
+			if len(frame) > 0 && !a.keepsReset {
 				c.socket.ResetOnClose(false)
 			}
 			return c.send(frame, a.held)
@@ -210,7 +212,7 @@ func (c *conn) write() {
 		}
 		putBytes(frame)
 		a.held.Close()
-		c.waiting.Add(-1)
+		c.unwritten.Add(-1)
 		if a.done != nil {
 			close(a.done)
 		}
@@ -259,8 +261,8 @@ func encode(correlation int32, resp kmsg.Response) []byte {
 
 // refuse reports a refusal, and returns its numeric code. Many responses have no field for a message, so the node logs
 // the message, once a minute for each client and code.
-func (c *conn) refuse(code *kerr.Error, words string, cause error) int16 {
-	c.report(c.describeRefusal(code, words, cause))
+func (c *conn) refuse(code *kerr.Error, message string, cause error) int16 {
+	c.report(c.describeRefusal(code, message, cause))
 	return code.Code
 }
 

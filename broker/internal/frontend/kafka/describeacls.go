@@ -88,7 +88,7 @@ func (c *conn) findACLs(req *kmsg.DescribeACLsRequest) ([]acl, error) {
 	found := make(map[acl]bool)
 	for a := range aclsOf(state) {
 		if !found[a] && a.matches(req) {
-			if err := c.held.Take(int64(aclCost + 2*(len(a.name)+len(a.principal)))); err != nil {
+			if err := c.requestMemory.Take(int64(aclCost + 2*(len(a.name)+len(a.principal)))); err != nil {
 				return nil, err
 			}
 			found[a] = true

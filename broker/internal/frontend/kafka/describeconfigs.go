@@ -26,7 +26,7 @@ func (c *conn) describeConfigs(req *kmsg.DescribeConfigsRequest, resp *kmsg.Desc
 		result := kmsg.DescribeConfigsResponseResource{ResourceType: r.ResourceType, ResourceName: r.ResourceName}
 		all, err := find.configsOf(r.ResourceType, r.ResourceName)
 		if err == nil {
-			err = c.held.Take(int64(len(all)) * describedCost)
+			err = c.requestMemory.Take(int64(len(all)) * describedCost)
 		}
 		for _, config := range all {
 			if !req.IncludeSynonyms {

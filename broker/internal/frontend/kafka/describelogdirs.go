@@ -24,7 +24,7 @@ func (c *conn) describeLogDirs(req *kmsg.DescribeLogDirsRequest, resp *kmsg.Desc
 	}
 	local := c.server.replicas.Partitions.All()
 	dir := kmsg.DescribeLogDirsResponseDir{Dir: c.logDir(), TotalBytes: total, UsableBytes: free}
-	dir.ErrorCode = c.errorCode(c.held.Take(int64(len(local)) * replicaCost))
+	dir.ErrorCode = c.errorCode(c.requestMemory.Take(int64(len(local)) * replicaCost))
 	if dir.ErrorCode != 0 {
 		resp.Dirs = append(resp.Dirs, dir)
 		return

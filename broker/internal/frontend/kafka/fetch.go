@@ -21,10 +21,10 @@ import (
 )
 
 const (
-	// maxFetch is the most bytes of records in a response.
-	maxFetch = 4 << 20
-	// minFetch is how far that limit shrinks if memory is short.
-	minFetch = 64 << 10
+	// maxFetchBytes is the most bytes of records in a response.
+	maxFetchBytes = 4 << 20
+	// minFetchBytes is how far that limit shrinks if memory is short.
+	minFetchBytes = 64 << 10
 	// maxWait is how long a Fetch waits at most.
 	maxWait = time.Minute
 	// recheckInterval is how often a waiting Fetch checks whether its replicas are partitioned or gone, and whether the
@@ -45,7 +45,7 @@ type fetchRequest struct {
 
 	room, records int  // how many bytes and records the response may still get
 	reserved      bool // reserve has taken the memory for the response
-	found         bool // a source has a record, an error or a preferred node
+	canAnswer     bool // a source has a record, an error or a preferred node
 }
 
 // source is a partition of a Fetch.
@@ -54,7 +54,7 @@ type source struct {
 	response    *kmsg.FetchResponseTopicPartition
 	part        *replica.Partition
 	start, next uint64 // offsets; the batch covers those between them
-	room        int
+	room        int    // how many bytes of records the client accepts from this partition
 	batch       fetchedBatch
 	err         error
 	preferred   uint64 // the node at which the client should read instead; 0: this one
@@ -68,11 +68,11 @@ func (c *conn) fetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	}
 	f := &fetchRequest{
 		conn:     c,
-		room:     min(int(req.MaxBytes), maxFetch),
+		room:     min(int(req.MaxBytes), maxFetchBytes),
 		records:  math.MaxInt,
 		deadline: time.Now().Add(min(time.Duration(req.MaxWaitMillis)*time.Millisecond, maxWait)),
 	}
-	f.zone = c.server.zoneOf(req.Rack)
+	f.zone = c.server.readZoneOf(req.Rack)
 	if f.zone != "" {
 		c.server.lastRackFetch.Store(new(time.Now()))
 	}
@@ -104,7 +104,7 @@ func (c *conn) fetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 	}
 	f.checkOffsets()
 	f.readAll()
-	for !f.found && time.Now().Before(f.deadline) && c.ctx.Err() == nil {
+	for !f.canAnswer && time.Now().Before(f.deadline) && c.ctx.Err() == nil {
 		f.wait(woken)
 		f.readAll()
 	}
@@ -116,7 +116,7 @@ func (c *conn) fetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 // checkOffsets checks the client's permissions and the requested offsets. After OFFSET_OUT_OF_RANGE, a client resets
 // its position. So it gets that error only after the leader has confirmed the bounds of the log.
 func (f *fetchRequest) checkOffsets() {
-	var unsure []*source
+	var outOfRange []*source
 	for i := range f.sources {
 		s := &f.sources[i]
 		if s.err == nil {
@@ -132,15 +132,15 @@ func (f *fetchRequest) checkOffsets() {
 		}
 		f.client.Note(roster.Use{Kind: roster.Fetch, Stream: s.topic})
 		if s.start < s.part.Start() || s.start > s.part.High() {
-			unsure = append(unsure, s)
+			outOfRange = append(outOfRange, s)
 		}
 	}
-	if len(unsure) == 0 {
+	if len(outOfRange) == 0 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(f.ctx, replica.ConfirmTime)
 	defer cancel()
-	for _, s := range unsure {
+	for _, s := range outOfRange {
 		p := s.part
 		s.err = p.Confirm(ctx)
 		switch {
@@ -186,11 +186,11 @@ func (f *fetchRequest) hasUnread() bool {
 func (f *fetchRequest) readAll() {
 	if issuers.Expired(&f.id) != nil {
 		// clients renew their token between requests, and would show an error to the application
-		f.found = true
+		f.canAnswer = true
 		return
 	}
-	allowed := f.meter.Delay(quota.Read) == 0
-	invalid := f.checkIdentity()
+	quotaAllows := f.meter.Delay(quota.Read) == 0
+	identityErr := f.checkIdentity()
 	first := f.firstPartition
 	for i := range f.sources {
 		at := (first + i) % len(f.sources)
@@ -199,23 +199,23 @@ func (f *fetchRequest) readAll() {
 			s.preferred = f.preferredFor(s.part)
 		}
 		if s.err == nil && s.preferred == 0 {
-			err := f.readSource(s, allowed)
-			if invalid == nil && s.batch.count > 0 { // the read may have waited for newer ACLs
-				invalid = f.checkIdentity()
+			err := f.readSource(s, quotaAllows)
+			if identityErr == nil && s.batch.count > 0 { // the read may have waited for newer ACLs
+				identityErr = f.checkIdentity()
 				err = cmp.Or(f.mayRead(s.part), err)
 			}
-			s.err = cmp.Or(invalid, err)
+			s.err = cmp.Or(identityErr, err)
 		}
 		if s.batch.count > 0 && f.firstPartition == first {
 			f.firstPartition = at + 1
 		}
-		f.found = f.found || s.err != nil || s.batch.count > 0 || s.preferred != 0
+		f.canAnswer = f.canAnswer || s.err != nil || s.batch.count > 0 || s.preferred != 0
 	}
 }
 
 // readSource reads from one source, if the quota allows it and the response has room. It returns an error if the client
 // cannot wait for records on this node.
-func (f *fetchRequest) readSource(s *source, allowed bool) error {
+func (f *fetchRequest) readSource(s *source, quotaAllows bool) error {
 	p := s.part
 	high := p.High() // before the rights are checked: later records may have a new subject
 	if p.Gone.Load() {
@@ -227,8 +227,8 @@ func (f *fetchRequest) readSource(s *source, allowed bool) error {
 	if s.next >= high && p.Stale() {
 		return errCutOff
 	}
-	responseFull := f.reserved && (f.room <= 0 || f.records <= 0) && f.found
-	if s.next >= high || !allowed || responseFull {
+	responseFull := f.reserved && (f.room <= 0 || f.records <= 0) && f.canAnswer
+	if s.next >= high || !quotaAllows || responseFull {
 		return nil
 	}
 	if err := f.reserve(); err != nil {
@@ -236,10 +236,10 @@ func (f *fetchRequest) readSource(s *source, allowed bool) error {
 	}
 	err := f.read(s, high)
 	p.YieldIfDamaged(err)
-	if s.batch.count > 0 { // the next Fetch meets the error again
+	if s.batch.count > 0 { // send the records before the error; the next Fetch gets the error
 		return nil
 	}
-	if replica.Unread(err).Why == replica.Deleted {
+	if replica.Unread(err).Why == replica.Deleted { // as in checkOffsets, the leader must confirm that first
 		return cmp.Or(p.Confirm(f.ctx), err)
 	}
 	return err
@@ -252,15 +252,16 @@ func (f *fetchRequest) reserve() error {
 	}
 	f.reserved = true
 	if rates := f.meter.Rates(quota.Read); rates != (wire.Rates{}) {
-		f.room = min(f.room, int(maxFetch*f.meter.Part(0, maxFetch)))
-		f.records = max(int(maxFetch*f.meter.Part(maxFetch, 0)), 1)
+		// Part is the fraction of so many records and bytes that the quota allows at once.
+		f.room = min(f.room, int(maxFetchBytes*f.meter.Part(0, maxFetchBytes)))
+		f.records = max(int(maxFetchBytes*f.meter.Part(maxFetchBytes, 0)), 1)
 	}
-	for ; f.room > minFetch; f.room /= 2 {
-		if f.held.TakeSpare(2 * int64(f.room)) { // for the batches, and for the frame
+	for ; f.room > minFetchBytes; f.room /= 2 {
+		if f.requestMemory.TakeSpare(2 * int64(f.room)) { // for the batches, and for the frame
 			return nil
 		}
 	}
-	return f.reserveMemory(2 * minFetch)
+	return f.reserveMemory(2 * minFetchBytes)
 }
 
 // read adds the records below high to the batch of a source, as many as fit.
@@ -269,17 +270,17 @@ func (f *fetchRequest) read(s *source, high uint64) error {
 	defer reader.Close()
 	room := min(s.room, f.room)
 	full := false
-	defer func() { f.room -= len(s.batch.b) }()
+	defer func() { f.room -= len(s.batch.buf) }()
 	visit := func(r *replica.Record) bool {
-		fits := room
-		if !f.found && s.batch.count == 0 {
-			fits = math.MaxInt
+		limit := room
+		if !f.canAnswer && s.batch.count == 0 { // the first record of a response may have any size
+			limit = math.MaxInt
 		}
 		out := f.converter.Out(s.topic, r.Record)
 		if s.batch.appendTime {
 			out.Time = r.Stored
 		}
-		full = f.records == 0 || !s.batch.add(r.Offset, &out, fits)
+		full = f.records == 0 || !s.batch.add(r.Offset, &out, limit)
 		if full {
 			s.next = r.Offset
 			return false
@@ -288,16 +289,16 @@ func (f *fetchRequest) read(s *source, high uint64) error {
 		f.records--
 		return true
 	}
-	large := 0 // the size of a large record that the last read needed memory for
-	for passed := 0; s.next < high && (passed < maxReadsPerSource || f.needsRecord(s)); passed++ {
-		reader.Allow(large)
-		chunk, err := reader.Next(high, min(max(room-len(s.batch.b), 1), replica.ChunkBytes))
-		large = memory.Needs(err)
-		if large > 0 {
-			if f.found || s.batch.count > 0 { // the record waits for a Fetch in which this partition is first
+	largeBytes := 0 // the size of a large record that the last read needed memory for
+	for reads := 0; s.next < high && (reads < maxReadsPerSource || f.needsRecord(s)); reads++ {
+		reader.Allow(largeBytes)
+		chunk, err := reader.Next(high, min(max(room-len(s.batch.buf), 1), replica.ChunkBytes))
+		largeBytes = memory.Needs(err)
+		if largeBytes > 0 {
+			if f.canAnswer || s.batch.count > 0 { // the record waits for a Fetch in which this partition is first
 				return nil
 			}
-			err := cmp.Or(f.awaitLarge(large), f.mayRead(s.part))
+			err := cmp.Or(f.awaitLarge(largeBytes), f.mayRead(s.part))
 			_, noMemory := errors.AsType[*memory.FullError](err)
 			if noMemory || issuers.Expired(&f.id) != nil { // the client gets no record, and asks again
 				return nil
@@ -322,7 +323,7 @@ func (f *fetchRequest) read(s *source, high uint64) error {
 func (f *fetchRequest) awaitLarge(size int) error {
 	ctx, cancel := context.WithDeadline(f.ctx, f.deadline.Add(largeWait))
 	defer cancel()
-	return f.held.AwaitLarge(ctx, fetchCopies*size)
+	return f.requestMemory.AwaitLarge(ctx, fetchCopies*size)
 }
 
 // maxReadsPerSource limits the reads of one source in readAll. Offsets without records do not fill the response, and

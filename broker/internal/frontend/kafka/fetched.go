@@ -15,15 +15,15 @@ import (
 //
 // Kafka has one log append time for a whole batch. So with appendTime, a record with another time begins another batch.
 type fetchedBatch struct {
-	b          []byte // from the pool
+	buf        []byte // from the pool
 	count      int    // records in all batches
-	version    int16  // of the Fetch. Before fetchBatches, b is a message set
+	version    int16  // of the Fetch. Before fetchBatches, buf is a message set
 	appendTime bool   // the time of each record is its log append time
 
 	// The last batch.
-	position, before  int    // bytes and records before it
-	base, last        uint64 // offsets of its first and last record
-	baseTime, maxTime int64
+	lastBatchAt, recordsBefore int    // bytes and records before it
+	base, last                 uint64 // offsets of its first and last record
+	baseTime, maxTime          int64
 }
 
 // attrLogAppendTime says that all records of a batch have its MaxTime, which is the log append time.
@@ -43,22 +43,23 @@ func (f *fetchedBatch) add(offset uint64, r *kafkarecord.Record, room int) bool 
 		offsetDelta = 0
 		header = batchHeader
 	}
-	size := 1 + varintLen(timeDelta) + varintLen(offsetDelta) + bytesLen(r.Key) + bytesLen(r.Value) +
+	const attributesLen = 1
+	size := attributesLen + varintLen(timeDelta) + varintLen(offsetDelta) + bytesLen(r.Key) + bytesLen(r.Value) +
 		varintLen(int64(len(r.Headers)))
 	for _, h := range r.Headers {
 		size += bytesLen(h.Name) + bytesLen(h.Value)
 	}
-	if offsetDelta > math.MaxInt32 || len(f.b)+header+varintLen(int64(size))+size > room {
+	if offsetDelta > math.MaxInt32 || len(f.buf)+header+varintLen(int64(size))+size > room {
 		return false
 	}
 	if header > 0 && f.count > 0 {
 		f.seal(offset)
 	}
 	f.grow(batchHeader + binary.MaxVarintLen32 + size)
-	b := f.b
+	b := f.buf
 	if header > 0 {
-		f.position = len(b)
-		f.before = f.count
+		f.lastBatchAt = len(b)
+		f.recordsBefore = f.count
 		f.base = offset
 		f.baseTime = r.Time
 		f.maxTime = r.Time
@@ -74,7 +75,7 @@ func (f *fetchedBatch) add(offset uint64, r *kafkarecord.Record, room int) bool 
 	for _, h := range r.Headers {
 		b = appendBytes(appendBytes(b, h.Name), h.Value)
 	}
-	f.b = b
+	f.buf = b
 	f.count++
 	f.last = offset
 	f.maxTime = max(f.maxTime, r.Time)
@@ -83,8 +84,8 @@ func (f *fetchedBatch) add(offset uint64, r *kafkarecord.Record, room int) bool 
 
 // grow makes room for n more bytes.
 func (f *fetchedBatch) grow(n int) {
-	if old := f.b; len(old)+n > cap(old) {
-		f.b = append(getBytes(len(old) + n + min(len(old)+n, maxFetch/2))[:0], old...)
+	if old := f.buf; len(old)+n > cap(old) {
+		f.buf = append(getBytes(len(old) + n + min(len(old)+n, maxFetchBytes/2))[:0], old...)
 		putBytes(old)
 	}
 }
@@ -97,15 +98,15 @@ func (f *fetchedBatch) finish(start, end uint64) []byte {
 	case start == end, messages && f.count == 0:
 		return []byte{} // not null, which some clients cannot read
 	case messages:
-		return f.b
+		return f.buf
 	case f.count == 0:
-		f.b = append(f.b, make([]byte, batchHeader)...)
+		f.buf = append(f.buf, make([]byte, batchHeader)...)
 		f.base = end - 1
 		f.baseTime = noTime
 		f.maxTime = noTime
 	}
 	f.seal(end)
-	return f.b
+	return f.buf
 }
 
 // seal fills in the header of the last batch, which covers the offsets below end. If it cannot reach that far, it
@@ -114,7 +115,7 @@ func (f *fetchedBatch) seal(end uint64) {
 	if end-1-f.base > math.MaxInt32 {
 		end = f.last + 1
 	}
-	b := f.b[f.position:]
+	b := f.buf[f.lastBatchAt:]
 	be := binary.BigEndian
 	if f.appendTime && f.count > 0 {
 		be.PutUint16(b[atAttributes:], attrLogAppendTime)
@@ -129,7 +130,7 @@ func (f *fetchedBatch) seal(end uint64) {
 	for i := atProducer; i < atCount; i++ { // producer, epoch and sequence are -1
 		b[i] = 0xff
 	}
-	be.PutUint32(b[atCount:], uint32(f.count-f.before))
+	be.PutUint32(b[atCount:], uint32(f.count-f.recordsBefore))
 	be.PutUint32(b[atCRC:], crc32.Checksum(b[atAttributes:], castagnoli))
 }
 

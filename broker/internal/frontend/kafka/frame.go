@@ -73,7 +73,7 @@ func (f *frame) fill(b []byte) []byte {
 // records.
 func (f *frame) readPiece(b []byte, large bool) (int, error) {
 	if c := f.conn; large {
-		defer c.held.Hurry(time.Now(), c.server.Config().FrameTimeout, c.socket.SetReadDeadline)()
+		defer c.requestMemory.Hurry(time.Now(), c.server.Config().FrameTimeout, c.socket.SetReadDeadline)()
 	}
 	return io.ReadAtLeast(f.conn.in, b, min(len(b), link.Piece))
 }

@@ -27,8 +27,8 @@ func (c *conn) groupCode(group string, err error, retryCode *kerr.Error) int16 {
 		return c.refuse(groupErr.Code, groupErr.Message, err)
 	}
 	if code, is := errors.AsType[*kerr.Error](err); is {
-		if words, has := misconfigured[code]; has {
-			return c.refuse(code, words, err)
+		if advice, has := misconfigured[code]; has {
+			return c.refuse(code, advice, err)
 		}
 		return code.Code
 	}

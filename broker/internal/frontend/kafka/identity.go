@@ -57,11 +57,11 @@ func (c *conn) checkIdentity() error {
 
 // register adds the client to the node's list of clients, and counts its connection against its quotas.
 func (c *conn) register() error {
-	c.leave()
+	c.leave() // the client may have registered before, with another identity
 	c.caller = c.server.engine.As(c.id)
 	c.meter = c.caller.Meter()
 	c.account.For(c.id.Name)
-	end, err := c.meter.Open(auth.Connections)
+	uncount, err := c.meter.Open(auth.Connections)
 	if err != nil {
 		return err
 	}
@@ -69,8 +69,8 @@ func (c *conn) register() error {
 	c.client = client
 	c.leave = func() {
 		client.Remove()
-		end()
+		uncount()
 	}
-	c.known.Store(true)
+	c.authenticated.Store(true)
 	return nil
 }

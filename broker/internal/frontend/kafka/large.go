@@ -28,15 +28,15 @@ const (
 	largeWait = 5 * time.Second
 )
 
-// errNoRoom says that a batch unpacks to more than produced.room.
+// errNoRoom says that a batch decompresses to more bytes than its memory covers (produced.room).
 var errNoRoom = errors.New("the batch needs more memory")
 
 var errUnpacked = refused(kerr.MessageTooLarge,
 	"This batch has over 32 MiB of records after decompression. Send fewer at once.")
 
-// checkPacked refuses a batch by its size as it is sent, as Kafka does. A lower limit than the default applies to each
-// record.
-func checkPacked(st *catalog.Stream, size int) error {
+// checkWireSize refuses a batch by its size before decompression, as Kafka does. If a stream's limit is below the
+// default, it applies to each record instead.
+func checkWireSize(st *catalog.Stream, size int) error {
 	limit := st.RecordLimit.Bytes()
 	withinRaisedLimit := limit > wire.MaxBatch && size <= batchHeader+limit+recordFraming
 	if size <= maxPacked || withinRaisedLimit {
@@ -47,29 +47,29 @@ func checkPacked(st *catalog.Stream, size int) error {
 			"Send smaller records or batches (batch.size), or raise that config, up to 16 MiB.", size, st.Name, limit)
 }
 
-// admitLarge decides about a batch above maxPacked before it is read, and waits for its memory. It returns how many
+// admitLargeBatch checks a batch above maxPacked before it is read, and waits for its memory. It returns how many
 // bytes of unpacked records that covers.
-func (p *produceRequest) admitLarge(topic string, size int) (room int, err error) {
+func (p *produceRequest) admitLargeBatch(topic string, size int) (unpackLimit int, err error) {
 	st, err := p.stream(topic)
 	if err != nil {
 		return 0, err
 	}
-	if err := checkPacked(st, size); err != nil || size < memory.LargeBytes {
+	if err := checkWireSize(st, size); err != nil || size < memory.LargeBytes {
 		return 0, err
 	}
 	need := batchCopies * size
-	head, _ := p.in.Peek(atAttributes + 2)
+	head, _ := p.in.Peek(atAttributes + 2) // the second byte of the attributes names the compression
 	mayBeCompressed := p.resp.Version < produceBatches || len(head) <= atAttributes+1 ||
 		head[atAttributes+1]&attrCompression != 0
 	if mayBeCompressed {
-		room = maxUnpacked
+		unpackLimit = maxUnpacked
 		need = size + batchCopies*maxUnpacked
 	}
-	return room, p.awaitLarge(need)
+	return unpackLimit, p.awaitLarge(need)
 }
 
 func (p *produceRequest) awaitLarge(bytes int) error {
-	return retriableIfFull(p.held.AwaitLarge(p.ctx, bytes))
+	return retriableIfFull(p.requestMemory.AwaitLarge(p.ctx, bytes))
 }
 
 // retriableIfFull converts a wait for memory that timed out to an error after which the producer sends its batch again.
@@ -103,14 +103,14 @@ func (p *produceRequest) awaitLog(st *catalog.Stream, batch *produced) (*memory.
 // getBytes returns a buffer, which the caller gives back with putBytes. A large buffer does not come from the pool,
 // which would round it up to a power of two and keep it.
 func getBytes(size int) []byte {
-	if size > 2*maxFetch {
+	if size > 2*maxFetchBytes {
 		return make([]byte, size)
 	}
 	return byteslice.Get(size)
 }
 
 func putBytes(b []byte) {
-	if cap(b) <= 2*maxFetch {
+	if cap(b) <= 2*maxFetchBytes {
 		byteslice.Put(b)
 	}
 }

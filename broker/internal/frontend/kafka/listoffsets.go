@@ -24,7 +24,8 @@ func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsR
 	ctx, cancel := context.WithTimeout(c.ctx, replica.ConfirmTime)
 	defer cancel()
 	find := finder{conn: c}
-	var confirmed []*replica.Partition // for each partition of the request
+	// First confirm all partitions, which has a short timeout. Then search in them, which can take longer.
+	var partitions []*replica.Partition // for each partition of the request
 	for _, t := range req.Topics {
 		result := kmsg.ListOffsetsResponseTopic{Topic: t.Topic}
 		for _, asked := range t.Partitions {
@@ -42,33 +43,33 @@ func (c *conn) listOffsets(req *kmsg.ListOffsetsRequest, resp *kmsg.ListOffsetsR
 				err = p.Confirm(ctx)
 			}
 			one.ErrorCode = c.errorCode(inTopic(t.Topic, err))
-			confirmed = append(confirmed, p)
+			partitions = append(partitions, p)
 			result.Partitions = append(result.Partitions, one)
 		}
 		resp.Topics = append(resp.Topics, result)
 	}
-	seeking, stop := context.WithTimeout(c.ctx, env.RequestTimeout) // a retry continues with what is indexed by then
+	searchCtx, stop := context.WithTimeout(c.ctx, env.RequestTimeout) // a retry continues with what is indexed by then
 	defer stop()
 	for i, t := range req.Topics {
 		for j, asked := range t.Partitions {
 			if one := &resp.Topics[i].Partitions[j]; one.ErrorCode == 0 {
-				start := int64(confirmed[j].Start())
-				high := int64(confirmed[j].High())
-				err := c.offsetAt(seeking, confirmed[j], asked.Timestamp, one)
-				confirmed[j].YieldIfDamaged(err)
+				start := int64(partitions[j].Start())
+				high := int64(partitions[j].High())
+				err := c.offsetAt(searchCtx, partitions[j], asked.Timestamp, one)
+				partitions[j].YieldIfDamaged(err)
 				one.ErrorCode = c.errorCode(inTopic(t.Topic, err))
 				if err == nil && req.Version == 0 {
 					one.OldStyleOffsets = offsetList(one.Offset, start, high, int(asked.MaxNumOffsets))
 				}
 			}
 		}
-		confirmed = confirmed[len(t.Partitions):]
+		partitions = partitions[len(t.Partitions):]
 	}
 }
 
 // offsetList is the answer of version 0: offsets in descending order, from each of which a reader misses nothing that
 // it has asked for. found is negative if no record is new enough.
-func offsetList(found, start, high int64, most int) []int64 {
+func offsetList(found, start, high int64, limit int) []int64 {
 	if found < 0 {
 		found = high
 	}
@@ -76,7 +77,7 @@ func offsetList(found, start, high int64, most int) []int64 {
 	if start < found {
 		all = append(all, start)
 	}
-	return all[:min(len(all), max(most, 0))]
+	return all[:min(len(all), max(limit, 0))]
 }
 
 // offsetAt finds an end of a partition, or the first record whose timestamp is ms or later. If there is none, it

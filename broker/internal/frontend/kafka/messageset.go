@@ -112,11 +112,11 @@ func (f *fetchedBatch) addMessage(offset uint64, r *kafkarecord.Record, room int
 	if timed {
 		size += 8
 	}
-	if len(f.b)+size > room {
+	if len(f.buf)+size > room {
 		return false
 	}
 	f.grow(size)
-	b := be.AppendUint32(be.AppendUint64(f.b, offset), uint32(size-atMessageCRC))
+	b := be.AppendUint32(be.AppendUint64(f.buf, offset), uint32(size-atMessageCRC))
 	b = be.AppendUint32(b, 0)
 	switch {
 	case !timed:
@@ -127,9 +127,9 @@ func (f *fetchedBatch) addMessage(offset uint64, r *kafkarecord.Record, room int
 		b = be.AppendUint64(append(b, 1, 0), uint64(r.Time))
 	}
 	b = appendFixedBytes(appendFixedBytes(b, r.Key), r.Value)
-	m := b[len(f.b):]
+	m := b[len(f.buf):]
 	be.PutUint32(m[atMessageCRC:], crc32.ChecksumIEEE(m[atMagic:]))
-	f.b = b
+	f.buf = b
 	f.count++
 	return true
 }

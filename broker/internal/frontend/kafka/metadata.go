@@ -26,26 +26,26 @@ func (c *conn) metadata(req *kmsg.MetadataRequest, resp *kmsg.MetadataResponse) 
 	defer cancel()
 	existing := slices.DeleteFunc(slices.Clone(streams), func(st *catalog.Stream) bool { return st == nil })
 	const confirm = false
-	looked := srv.replicas.LookAt(ctx, existing, confirm)
+	states := srv.replicas.LookAt(ctx, existing, confirm)
 
 	resp.ClusterID = &srv.Identity.ClusterHex
 	resp.ControllerID = int32(srv.Identity.Node) // every node can change streams
 	if req.IncludeClusterAuthorizedOperations {
 		resp.AuthorizedOperations = clusterOperations
 	}
-	up := srv.reachable() // describePartitions adds the leaders: clients may reach them even if this node does not
+	reachable := srv.reachable() // describePartitions adds the leaders: clients may reach them even if this node does not
 	for i, st := range streams {
 		if st == nil {
 			continue
 		}
 		t := &resp.Topics[i]
 		t.TopicID = topicID(st)
-		t.Partitions = c.describePartitions(st, looked, up)
+		t.Partitions = c.describePartitions(st, states, reachable)
 		if req.IncludeTopicAuthorizedOperations {
 			t.AuthorizedOperations = c.operationsOn(st)
 		}
 	}
-	resp.Brokers = c.brokers(up)
+	resp.Brokers = c.brokers(reachable)
 	c.closeAfterAnswer = srv.Clustered && srv.CutOff() // the client then asks another node
 }
 
@@ -137,12 +137,12 @@ func (c *conn) hostAndPort(address string) (string, int32) {
 
 // describePartitions returns the leader and the replicas of each partition of a stream. It adds the leaders to up.
 func (c *conn) describePartitions(
-	st *catalog.Stream, looked map[uint64]replica.State, up map[uint64]bool,
+	st *catalog.Stream, states map[uint64]replica.State, up map[uint64]bool,
 ) (all []kmsg.MetadataResponseTopicPartition) {
-	for i, info := range c.server.replicas.Describe(st, looked).Partitions {
+	for i, info := range c.server.replicas.Describe(st, states).Partitions {
 		p := kmsg.MetadataResponseTopicPartition{Partition: int32(i), Leader: int32(info.Leader), LeaderEpoch: noEpoch}
 		hung := info.Leader == c.server.Identity.Node && c.server.Stalled.Load()
-		guessed := info.Epoch == 0
+		guessed := info.Epoch == 0 // no replica has reported the leader
 		guessedAndDown := guessed && !up[info.Leader]
 		if info.Leader == 0 || hung || guessedAndDown {
 			p.Leader = -1

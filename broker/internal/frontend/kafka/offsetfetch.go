@@ -12,7 +12,7 @@ import (
 // offsetFetch returns the committed offsets of a group. It reports that a partition has no offset only if the leader
 // confirms that, because the client may then skip to the end of the partition.
 func (c *conn) offsetFetch(req *kmsg.OffsetFetchRequest, resp *kmsg.OffsetFetchResponse) {
-	refusal := c.server.engine.Groups.Coordinates()
+	refusal := c.server.engine.Groups.Coordinates() // nil if this node is the group coordinator
 	if req.Topics == nil && req.Version >= 2 {
 		c.fetchAllOffsets(req.Group, refusal, resp)
 		return

@@ -32,8 +32,8 @@ const (
 	// commitTime is how much of a request's time is kept for committing. A batch stops waiting for a congested
 	// partition when less remains.
 	commitTime = minProduceTime / 2
-	// slowBatch is the time to receive a batch above which the request's deadline is extended.
-	slowBatch = 10 * time.Millisecond
+	// slowBatchTime is the time to receive a batch above which the request's deadline is extended.
+	slowBatchTime = 10 * time.Millisecond
 )
 
 // produceRequest is a Produce request in progress. The front end reads it field by field, and hands each batch to the
@@ -43,18 +43,18 @@ const (
 type produceRequest struct {
 	finder
 	frame *frame
-	// ends when the client stops waiting. It outlasts the connection: with acks=0, the client may go at once
+	// ctx ends when the client stops waiting. It outlasts the connection: with acks=0, the client may go at once.
 	ctx     context.Context
 	cancel  context.CancelFunc
 	refusal error // of the whole request
 	resp    kmsg.ProduceResponse
-	stored  []pendingBatch // one for each partition of resp
+	batches []pendingBatch // one for each partition of resp
 }
 
 // pendingBatch is one batch on its way to the log.
 type pendingBatch struct {
 	producer *engine.Producer
-	parts    []*engine.Publication // that the log has taken; see converter.convert
+	parts    []*engine.Publication // the native batches into which it was split, as far as the log has taken them
 	bytes    int                   // of the parts
 	err      error                 // why the log has not taken all parts
 	causes   []recordError         // of err
@@ -93,8 +93,8 @@ func (c *conn) produce(f *frame, correlation int32, version int16) (answer, erro
 		return encode(correlation, &p.resp), true
 	}
 	if f.err != nil { // the batches before the error are on their way, and have to be counted
-		c.waiting.Add(1)
-		c.answers <- answer{finish: finish, held: c.held}
+		c.unwritten.Add(1)
+		c.answers <- answer{finish: finish, held: c.requestMemory}
 	}
 	return answer{finish: finish}, f.err
 }
@@ -109,7 +109,7 @@ func (p *produceRequest) setTimeout(d time.Duration) {
 func (p *produceRequest) receive(into []byte) []byte {
 	began := time.Now()
 	p.frame.fill(into)
-	if time.Since(began) > slowBatch {
+	if time.Since(began) > slowBatchTime {
 		deadline, _ := p.ctx.Deadline()
 		p.cancel()
 		p.setTimeout(deadline.Sub(began))
@@ -135,7 +135,7 @@ func (p *produceRequest) readTopic() {
 		result.LogStartOffset = -1
 		result.ErrorRecords = s.causes
 		t.Partitions = append(t.Partitions, result)
-		p.stored = append(p.stored, s)
+		p.batches = append(p.batches, s)
 		f.err = cmp.Or(f.err, p.reserveMemory(itemCost))
 	}
 	f.skipTags()
@@ -149,17 +149,17 @@ func (p *produceRequest) readBatch(topic string, number int32, size int) (s pend
 	f := p.frame
 	s.err = p.refusal
 	if s.err == nil && p.meter.Await(p.ctx, quota.Store, nil) != nil { // meanwhile the connection is not read
-		s.err = errQuotaLate
+		s.err = errQuotaTimeout
 	}
 	if s.err == nil && f.has(size) {
 		var refund func()
 		refund, s.err = p.prepay(0, size)
 		defer refund()
 	}
-	var room int
-	defer p.held.EndLarge(0)
+	var room int // how many bytes of decompressed records the reserved memory covers
+	defer p.requestMemory.EndLarge(0)
 	if s.err == nil && size > maxPacked && f.has(size) {
-		room, s.err = p.admitLarge(topic, size)
+		room, s.err = p.admitLargeBatch(topic, size)
 	}
 	if s.err == nil && f.has(size) {
 		s.err = p.reserveMemory(size)
@@ -169,7 +169,7 @@ func (p *produceRequest) readBatch(topic string, number int32, size int) (s pend
 		f.skip(size)
 		return pendingBatch{err: cmp.Or(s.err, errUnfinished)}
 	}
-	defer p.held.Add(-int64(size))
+	defer p.requestMemory.Add(-int64(size))
 	packed := p.receive(getBytes(size))
 	defer putBytes(packed)
 	if f.err != nil {
@@ -177,7 +177,7 @@ func (p *produceRequest) readBatch(topic string, number int32, size int) (s pend
 	}
 	s.err = p.store(&s, topic, number, packed, room)
 	if s.err != nil {
-		if _, own := errors.AsType[*refusal](s.err); !own {
+		if _, isKafkaRefusal := errors.AsType[*refusal](s.err); !isKafkaRefusal {
 			p.server.port.Counts().RefusedBatch(p.server.CodeOf(s.err), int64(size))
 		}
 	}
@@ -185,7 +185,7 @@ func (p *produceRequest) readBatch(topic string, number int32, size int) (s pend
 	return s
 }
 
-var errQuotaLate = refused(kerr.RequestTimedOut,
+var errQuotaTimeout = refused(kerr.RequestTimedOut,
 	"The quota of this client has not allowed the batch in time. Nothing was stored.")
 
 // prepay waits for the client's quotas, and charges an estimate. So the batches of other connections cannot pass while
@@ -193,7 +193,7 @@ var errQuotaLate = refused(kerr.RequestTimedOut,
 func (p *produceRequest) prepay(records, bytes int) (refund func(), err error) {
 	meter := p.meter
 	if meter.Pay(p.ctx, quota.Store, records, bytes, nil) != nil {
-		return func() {}, errQuotaLate
+		return func() {}, errQuotaTimeout
 	}
 	return func() { meter.Charge(quota.Store, -records, -bytes) }, nil
 }
@@ -242,6 +242,7 @@ func (p *produceRequest) store(s *pendingBatch, topic string, number int32, pack
 	s.producer.Kafka = true
 	batch.room = room
 	now := p.server.Config().Clock().UnixMilli()
+	// Publish, and try again after each error that waiting can cure.
 	for {
 		err = p.publish(s, st, &batch, now)
 		if err == nil {
@@ -267,8 +268,9 @@ func (p *produceRequest) store(s *pendingBatch, topic string, number int32, pack
 			return p.explain(err, s.producer, st)
 		}
 		// The batches after this one wait too. If they went ahead, they would meet a gap in their sequences.
-		if deadline, _ := p.ctx.Deadline(); time.Until(deadline) < wait+commitTime || !p.server.Pause(wait) ||
-			p.ctx.Err() != nil {
+		deadline, _ := p.ctx.Deadline()
+		tooLate := time.Until(deadline) < wait+commitTime
+		if tooLate || !p.server.Pause(wait) || p.ctx.Err() != nil {
 			p.noteTimeout(group, &batch)
 			return refused(kerr.RequestTimedOut, "%v", err)
 		}
@@ -287,18 +289,18 @@ func (p *produceRequest) publish(s *pendingBatch, st *catalog.Stream, batch *pro
 		return err
 	}
 	defer reservation.Release()
-	v := <-p.server.converters
+	converter := <-p.server.converters
 	defer func() {
-		v.release()
-		p.server.converters <- v
+		converter.release()
+		p.server.converters <- converter
 	}()
-	parts, err := v.convert(batch, st, now, p.staleSubjectFilter(st))
+	parts, err := converter.convert(batch, st, now, p.staleSubjectFilter(st))
 	if err != nil {
 		return err
 	}
 	singlePart := len(parts) == 1 // an error does not say which part it is about
 	parts = parts[len(s.parts):]
-	sent, err := s.producer.Publish(&v.workspace, parts)
+	sent, err := s.producer.Publish(&converter.workspace, parts)
 	if err != nil && singlePart {
 		s.causes = p.recordErrors(err, batch.count)
 	}
@@ -317,7 +319,7 @@ const maxOrigins = 64
 // may read. Applications copy the headers of a fetched record when they forward it to another topic. st can never
 // capture that subject, so the header is dropped.
 func (c *conn) staleSubjectFilter(st *catalog.Stream) func(wire.Header) bool {
-	var origins []*catalog.Stream
+	var otherStreams []*catalog.Stream
 	searches := 0
 	return func(h wire.Header) bool {
 		if string(h.Name) != kafkarecord.SubjectHeader {
@@ -327,7 +329,7 @@ func (c *conn) staleSubjectFilter(st *catalog.Stream) func(wire.Header) bool {
 		if st.Captures(subject) {
 			return false
 		}
-		if slices.ContainsFunc(origins, func(o *catalog.Stream) bool { return o.Captures(subject) }) {
+		if slices.ContainsFunc(otherStreams, func(o *catalog.Stream) bool { return o.Captures(subject) }) {
 			return true
 		}
 		searches++
@@ -338,7 +340,7 @@ func (c *conn) staleSubjectFilter(st *catalog.Stream) func(wire.Header) bool {
 		if other == nil || other.ID == st.ID || !c.caller.Could(auth.Read, "", other.AllSubjects()...) {
 			return false
 		}
-		origins = append(origins, other)
+		otherStreams = append(otherStreams, other)
 		return true
 	}
 }
@@ -362,7 +364,7 @@ func (p *produceRequest) explain(err error, producer *engine.Producer, st *catal
 // await waits for all batches, and writes their outcomes into the response. It returns the last partition that has
 // failed, with its error, or nil.
 func (p *produceRequest) await(meter *quota.Meter) (failed *kmsg.ProduceResponseTopicPartition, cause error) {
-	stored := p.stored
+	stored := p.batches
 	for _, t := range p.resp.Topics {
 		for i := range t.Partitions {
 			s := &stored[0]
@@ -397,7 +399,9 @@ func (p *produceRequest) outcome(s *pendingBatch, meter *quota.Meter) (offset in
 		if err == nil {
 			err = pub.Wait(p.ctx)
 		}
-		interleaved = interleaved || err == nil && int64(pub.Offset) != int64(s.parts[0].Offset)+int64(records)
+		if err == nil && !interleaved {
+			interleaved = int64(pub.Offset) != int64(s.parts[0].Offset)+int64(records)
+		}
 		records += int(pub.Count)
 	}
 	count := p.server.port.Counts()
@@ -407,7 +411,7 @@ func (p *produceRequest) outcome(s *pendingBatch, meter *quota.Meter) (offset in
 		return -1, refused(kerr.RequestTimedOut, "The batch may be stored or not: %v", err)
 	}
 	count.Acknowledged(uint32(records), int64(s.bytes))
-	if interleaved { // other records lie between its parts, and clients count on from the first offset
+	if interleaved { // other records lie between its parts, so the client would compute wrong offsets
 		return -1, nil
 	}
 	return int64(s.parts[0].Offset), nil

@@ -17,7 +17,7 @@ import (
 // in place of records. A follower that cannot serve the client names the leader in the same way: after an error,
 // franz-go would stay with the follower for half an hour.
 //
-// It needs KafkaRackReads, because no live node can call back the readers of a follower that has crashed. librdkafka
+// This is off unless KafkaRackReads is set, because no node can redirect the readers of a crashed follower. librdkafka
 // leaves it only after 5 minutes, or if Metadata names another leader (rd_kafka_toppar_leader_update). A new leader
 // epoch, a missing broker and offline replicas do not count there.
 
@@ -33,15 +33,15 @@ const (
 // AwaitRackReaders gives clients with a rack the time to be sent away from a node that stops. franz-go does not leave a
 // follower that it cannot reach.
 func (srv *Server) AwaitRackReaders(ctx context.Context) {
-	if heard := srv.lastRackFetch.Load(); heard != nil && time.Since(*heard) < maxWait {
+	if lastFetch := srv.lastRackFetch.Load(); lastFetch != nil && time.Since(*lastFetch) < maxWait {
 		ctx, cancel := context.WithTimeout(ctx, 2*recheckInterval)
 		defer cancel()
 		<-ctx.Done()
 	}
 }
 
-// zoneOf returns the rack of a client if it may read there and a node has that zone, and otherwise "".
-func (srv *Server) zoneOf(rack string) string {
+// readZoneOf returns the rack of a client if it may read there and a node has that zone, and otherwise "".
+func (srv *Server) readZoneOf(rack string) string {
 	if !srv.Config().KafkaRackReads {
 		return ""
 	}

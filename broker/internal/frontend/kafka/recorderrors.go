@@ -30,7 +30,7 @@ func (p *produceRequest) recordErrors(err error, count int) (all []recordError) 
 			all = append(all, recordError{RelativeOffset: int32(i), ErrorMessage: &wireErr.Message})
 		}
 	}
-	if len(all) == count || !p.held.TakeSpare(int64(len(all)*(recordErrorCost+len(wireErr.Message)))) {
+	if len(all) == count || !p.requestMemory.TakeSpare(int64(len(all)*(recordErrorCost+len(wireErr.Message)))) {
 		return nil
 	}
 	return all

@@ -95,7 +95,7 @@ func (c *conn) next() (answer, error) {
 	key := kmsg.Key(f.int16())
 	version := f.int16()
 	correlation := f.int32()
-	if name, _ := f.text(); !c.known.Load() && c.waiting.Load() == 0 {
+	if name, _ := f.text(); !c.authenticated.Load() && c.unwritten.Load() == 0 {
 		c.clientID = name
 	}
 	kind, offered := requests[key]
@@ -129,8 +129,8 @@ func (c *conn) next() (answer, error) {
 		return answer{}, err
 	}
 	return answer{
-		done:  make(chan struct{}),
-		early: key == kmsg.ApiVersions,
+		done:       make(chan struct{}),
+		keepsReset: key == kmsg.ApiVersions,
 		finish: func() ([]byte, bool) {
 			resp := req.ResponseKind()
 			kind.serve(c, req, resp)
@@ -177,7 +177,7 @@ func (c *conn) decode(f *frame, req kmsg.Request) error {
 	}
 	if f.err == nil {
 		// the front end and the response have an item for each in the request
-		c.held.Set(int64(2*size + 3*listBytes(reflect.ValueOf(req).Elem())))
+		c.requestMemory.Set(int64(2*size + 3*listBytes(reflect.ValueOf(req).Elem())))
 	}
 	return f.err
 }

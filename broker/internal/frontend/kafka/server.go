@@ -75,7 +75,7 @@ func (srv *Server) Start() {
 // DropWaiting closes the connections that wait for a response. While the disk hangs, it may never come.
 func (srv *Server) DropWaiting() {
 	for key := range srv.connected.Range {
-		if c := key.(*conn); c.waiting.Load() > 0 {
+		if c := key.(*conn); c.unwritten.Load() > 0 {
 			srv.Requests.Go(c.hangUp) // closing a TLS connection can block
 		}
 	}

@@ -6,13 +6,14 @@ const maxInFlight = 5
 // timedOut identifies a batch of an idempotent producer that timed out while it waited for its partition, for example
 // at a rate limit.
 type timedOut struct {
-	producer uint64
-	epoch    uint16
-	sequence uint64
-	later    int // how many later batches overtakes has refused
+	producer     uint64
+	epoch        uint16
+	sequence     uint64
+	refusedAfter int // how many later batches overtakes has refused
 }
 
-// noteTimeout remembers a batch that its client will send again. Only the reading goroutine calls it.
+// noteTimeout remembers a batch that its client will send again. group is the Raft group of its partition. Only the
+// reading goroutine calls it.
 func (c *conn) noteTimeout(group uint64, b *produced) {
 	if b.producer == 0 {
 		return
@@ -35,8 +36,8 @@ func (c *conn) overtakes(group uint64, b *produced) bool {
 		return false
 	}
 	follows := b.epoch == t.epoch && b.sequence != t.sequence
-	t.later++
-	if !follows || t.later >= maxInFlight {
+	t.refusedAfter++
+	if !follows || t.refusedAfter >= maxInFlight {
 		delete(c.timedOut, group)
 		return false
 	}

@@ -16,7 +16,7 @@ import (
 func (s *Service) Loss(
 	ctx context.Context, st *adminv1.Stream, keep *adminv1.Retention, consumers adminv1.ConsumerServiceServer,
 ) (text string, err error) {
-	err = s.records.With(ctx, inside.Workers, auth.Read, func(c *client.Client) error {
+	err = s.records.WithClient(ctx, inside.Workers, auth.Read, func(c *client.Client) error {
 		estimate := impact.Estimate(ctx, c, st, keep)
 		estimate.AddQueues(st.Name, keep, func(r *adminv1.ListConsumersRequest) (*adminv1.ListConsumersResponse, error) {
 			return consumers.ListConsumers(ctx, r)

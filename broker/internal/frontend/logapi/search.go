@@ -67,9 +67,9 @@ type Search struct {
 	// PastLosses continues after lost records, and lists them in Found.Losses. Otherwise they end the search with an
 	// error.
 	PastLosses bool `json:"-"`
-	// Patience is how long the search continues if it finds too few records. Even after that time, it reads once from
+	// SearchTime is how long the search continues if it finds too few records. Even after that time, it reads once from
 	// each partition, unless it has met large records.
-	Patience time.Duration `json:"-"`
+	SearchTime time.Duration `json:"-"`
 }
 
 // Found is the answer to a Search.
@@ -114,7 +114,7 @@ func (s *Service) Search(ctx context.Context, q *Search) (found *Found, err erro
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	err = s.records.With(ctx, inside.Workers, auth.Read, func(c *client.Client) (err error) {
+	err = s.records.WithClient(ctx, inside.Workers, auth.Read, func(c *client.Client) (err error) {
 		found, err = q.run(ctx, c)
 		if err == nil && q.Newest && s.records.Scattered(q.Stream) {
 			found.Hits, err = withoutReplaced(ctx, c.KV(q.Stream), found.Hits)
@@ -147,9 +147,9 @@ func (q *Search) run(ctx context.Context, c *client.Client) (*Found, error) {
 	if err != nil {
 		return nil, err
 	}
-	named := *q
-	q = &named
-	named.Stream = st.Name
+	resolved := *q
+	q = &resolved
+	resolved.Stream = st.Name
 	scans, err := q.plan(c, st.Partitions)
 	if err != nil {
 		return nil, err
@@ -227,8 +227,8 @@ func (q *Search) plan(c *client.Client, partitions []client.Partition) (scans []
 		return nil, calls.BadField("partition",
 			fmt.Sprintf("a search reads at most %d partitions, and not %d: choose one", maxPartitions, len(numbers)))
 	}
-	until := time.Now().Add(q.Patience)
-	heavy := new(atomic.Bool)
+	deadline := time.Now().Add(q.SearchTime)
+	sawLarge := new(atomic.Bool)
 	for _, number := range numbers {
 		if int64(number) >= int64(len(partitions)) {
 			return nil, &wire.Error{
@@ -250,8 +250,8 @@ func (q *Search) plan(c *client.Client, partitions []client.Partition) (scans []
 		sc := &scan{
 			Search:   q,
 			client:   c,
-			until:    until,
-			sawLarge: heavy,
+			deadline: deadline,
+			sawLarge: sawLarge,
 			number:   number,
 			start:    p.LogStart,
 			end:      p.HighWatermark,
@@ -307,17 +307,17 @@ func (q *Search) precedes(a, b Hit) bool {
 	return a.StoredTime.AsTime().Before(b.StoredTime.AsTime())
 }
 
-// scan searches one partition.
+// scan searches one partition, in steps: one fetch in a forward search, and one window of offsets in a backward search.
 type scan struct {
 	*Search
-	client     *client.Client
-	until      time.Time    // the scan begins no step after this time, except the first
-	sawLarge   *atomic.Bool // a scan of the search has made a step with a large record
-	number     uint32
-	start, end uint64 // the offsets that the scan has not passed
-	hits       []Hit  // in the order of the search
-	losses     []Loss
-	large      int // how many large records the scan has read in its current window
+	client       *client.Client
+	deadline     time.Time    // the scan begins no step after this time, except the first
+	sawLarge     *atomic.Bool // a scan of the search has made a step with a large record
+	number       uint32
+	start, end   uint64 // the offsets that the scan has not passed
+	hits         []Hit  // in the order of the search
+	losses       []Loss
+	largeRecords int // how many large records the scan has read in its current window
 }
 
 // Sizes of the steps. The first fetch is small, as most searches have no filter and need few records.
@@ -333,7 +333,7 @@ func (sc *scan) run(ctx context.Context) error {
 	return sc.forward(ctx)
 }
 
-func (sc *scan) pastDeadline() bool { return !time.Now().Before(sc.until) }
+func (sc *scan) pastDeadline() bool { return !time.Now().Before(sc.deadline) }
 
 // skipsFirstStep reports whether the scan leaves even its first step to the next page. Reading a large record in each
 // of many partitions would take too long.
@@ -341,7 +341,7 @@ func (sc *scan) skipsFirstStep() bool { return sc.pastDeadline() && sc.sawLarge.
 
 // endStep notes the end of a step.
 func (sc *scan) endStep() {
-	if sc.large > 0 {
+	if sc.largeRecords > 0 {
 		sc.sawLarge.Store(true)
 	}
 }
@@ -350,7 +350,7 @@ func (sc *scan) endStep() {
 func (sc *scan) forward(ctx context.Context) error {
 	if len(sc.At) == 0 && !sc.Time.IsZero() {
 		got, err := sc.fetch(ctx, client.FromTime(sc.Time), 1)
-		switch end, lost := sc.passLoss(sc.start, err); {
+		switch end, lost := sc.skipLoss(sc.start, err); {
 		case lost:
 			sc.start = end
 		case err != nil:
@@ -361,8 +361,8 @@ func (sc *scan) forward(ctx context.Context) error {
 			sc.start = got.Next
 		}
 	}
-	for size := firstFetchBytes; sc.start < sc.end && len(sc.hits) < sc.Limit &&
-		!sc.skipsFirstStep(); size = wire.MaxBatch {
+	size := firstFetchBytes
+	for sc.start < sc.end && len(sc.hits) < sc.Limit && !sc.skipsFirstStep() {
 		records, next, err := sc.read(ctx, sc.start, sc.end, size)
 		if err != nil {
 			return err
@@ -377,6 +377,7 @@ func (sc *scan) forward(ctx context.Context) error {
 		if sc.pastDeadline() {
 			break
 		}
+		size = wire.MaxBatch
 	}
 	return nil
 }
@@ -391,10 +392,10 @@ windows:
 	for sc.start < sc.end && len(sc.hits) < sc.Limit {
 		begin := sc.end - min(window, sc.end-sc.start)
 		room := sc.Limit - len(sc.hits)
-		var newest []Hit
-		sc.large = 0
+		var newest []Hit // the last hits of this window, as many as the page has room for
+		sc.largeRecords = 0
 		for at := begin; at < sc.end; {
-			if sc.large >= largeInWindow || (sc.large > 0 && sc.pastDeadline()) {
+			if sc.largeRecords >= largeInWindow || (sc.largeRecords > 0 && sc.pastDeadline()) {
 				window = 1
 				continue windows
 			}
@@ -413,7 +414,9 @@ windows:
 		if len(newest) == room {
 			sc.end = newest[0].Offset
 		}
-		if len(newest) == 0 && window == largestWindow { // a recovery skips very many offsets
+		// After a recovery, a log has a huge range of offsets without records. Find its start instead of reading
+		// through it.
+		if len(newest) == 0 && window == largestWindow {
 			sc.end = offsets.GapStart(sc.start, sc.end, largestWindow, func(from, to uint64) bool {
 				records, next, err := sc.read(ctx, from, to, firstFetchBytes)
 				return err == nil && len(records) == 0 && next >= to
@@ -423,7 +426,7 @@ windows:
 		sc.endStep()
 		sc.hits = append(sc.hits, newest...)
 		first = false
-		if sc.large == 0 {
+		if sc.largeRecords == 0 {
 			window = min(4*window, largestWindow)
 		}
 	}
@@ -432,12 +435,12 @@ windows:
 
 // read fetches once, and returns the records in [from, to) that the search wants. next is above from.
 func (sc *scan) read(ctx context.Context, from, to uint64, size int) (records []client.Record, next uint64, err error) {
-	// a replica may be behind
+	// ReadYourWrites keeps a replica that lags from answering before it has the whole range.
 	got, err := sc.fetch(ctx, client.FromOffset(from), size, client.ReadYourWrites(client.Ack{Offset: to - 1}))
 	if e, ok := errors.AsType[*client.Error](err); ok && e.Code == wire.CodeOffsetRange && e.Value > from {
 		return nil, e.Value, nil // retention has deleted the records meanwhile
 	}
-	if end, lost := sc.passLoss(from, err); lost {
+	if end, lost := sc.skipLoss(from, err); lost {
 		return nil, end, nil
 	}
 	if err != nil {
@@ -458,7 +461,7 @@ func (sc *scan) read(ctx context.Context, from, to uint64, size int) (records []
 	for i := range got.Records {
 		r := &got.Records[i]
 		if len(r.Value) > wire.MaxBatch && r.Offset < to {
-			sc.large++
+			sc.largeRecords++
 		}
 		if r.Offset < to && sc.matches(r) {
 			records = append(records, *r)
@@ -467,9 +470,9 @@ func (sc *scan) read(ctx context.Context, from, to uint64, size int) (records []
 	return records, got.Next, nil
 }
 
-// passLoss reports whether a fetch at from has met a loss that the search passes. It notes the loss, and returns its
+// skipLoss reports whether a fetch at from has met a loss that the search passes. It notes the loss, and returns its
 // end.
-func (sc *scan) passLoss(from uint64, err error) (end uint64, lost bool) {
+func (sc *scan) skipLoss(from uint64, err error) (end uint64, lost bool) {
 	e, ok := errors.AsType[*client.Error](err)
 	lost = ok && e.Code == wire.CodeDataLoss && !e.Retriable && e.Value > from
 	if !lost || !sc.PastLosses {

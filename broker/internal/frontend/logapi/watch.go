@@ -22,10 +22,10 @@ import (
 type nodeLayout struct {
 	Cluster    string
 	Node       uint64
-	Draining   bool
+	Draining   bool            // clients should use other nodes: this one is stopping, or partitioned from the others
 	Nodes      []wire.NodeInfo // ordered by id
-	External   []wire.NodeInfo // Nodes for outside clients
-	State      *catalog.State  // never changes; a changed catalog has another one
+	External   []wire.NodeInfo // the same nodes, with their addresses for outside clients
+	State      *catalog.State  // an immutable snapshot of the catalog
 	Partitions []heldReplica
 }
 
@@ -52,8 +52,8 @@ type watch struct {
 	mu      sync.Mutex // guards the fields below
 	callers int
 	stop    context.CancelFunc // ends the goroutine that polls; nil while nobody watches
-	now     *nodeLayout
-	changed chan struct{} // closed when now is replaced
+	layout  *nodeLayout
+	changed chan struct{} // closed when layout is replaced
 }
 
 // join registers a caller, and starts polling for the first one. The caller calls leave when it is done.
@@ -63,8 +63,8 @@ func (w *watch) join() (leave func()) {
 	w.callers++
 	if w.callers == 1 {
 		ctx, stop := context.WithCancel(context.Background())
-		now := w.readLayout()
-		w.now = &now
+		first := w.readLayout()
+		w.layout = &first
 		w.changed = make(chan struct{})
 		w.stop = stop
 		go w.poll(ctx)
@@ -79,7 +79,7 @@ func (w *watch) join() (leave func()) {
 	}
 }
 
-// poll replaces w.now whenever the layout has changed, until ctx ends.
+// poll replaces w.layout whenever it has changed, until ctx ends.
 func (w *watch) poll(ctx context.Context) {
 	tick := time.NewTicker(watchInterval)
 	defer tick.Stop()
@@ -89,10 +89,10 @@ func (w *watch) poll(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		now := w.readLayout()
+		latest := w.readLayout()
 		w.mu.Lock()
-		if ctx.Err() == nil && !now.equal(w.now) {
-			w.now = &now
+		if ctx.Err() == nil && !latest.equal(w.layout) {
+			w.layout = &latest
 			close(w.changed)
 			w.changed = make(chan struct{})
 		}
@@ -127,7 +127,7 @@ func (w *watch) readLayout() nodeLayout {
 func (w *watch) current() (*nodeLayout, <-chan struct{}) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.now, w.changed
+	return w.layout, w.changed
 }
 
 // WatchNode implements logv1.LogServiceServer.
@@ -135,8 +135,9 @@ func (s *Service) WatchNode(_ *logv1.WatchNodeRequest, stream grpc.ServerStreami
 	ctx := stream.Context()
 	defer s.watch.join()()
 	for {
-		now, changed := s.watch.current()
-		if err := stream.Send(responseOf(now, s.nodesFor(ctx, now), s.guard.Sees(calls.Caller(ctx)))); err != nil {
+		layout, changed := s.watch.current()
+		response := responseOf(layout, s.nodesFor(ctx, layout), s.guard.Sees(calls.Caller(ctx)))
+		if err := stream.Send(response); err != nil {
 			return err
 		}
 		select {

@@ -16,7 +16,7 @@ type readable struct {
 	who      auth.Identity
 	answers  access.Answers
 	rules    *access.Rules // when the read began
-	withheld atomic.Uint64 // counts the refusals
+	withheld atomic.Uint64 // how often Allows has returned false
 }
 
 func (s *session) newReadable() *readable {
@@ -73,12 +73,12 @@ func (c *cursor) removals() wire.Removals {
 // sendRemovals sends REMOVALS if its content has changed, and reports whether it did. It must not run while a reader
 // goroutine has the cursor: that goroutine's frame could hold an erased record, which must arrive before REMOVALS.
 func (c *cursor) sendRemovals() bool {
-	now := c.removals()
-	if lastSent := c.bucket.lastSent; lastSent != nil && *lastSent == now {
+	current := c.removals()
+	if lastSent := c.bucket.lastSent; lastSent != nil && *lastSent == current {
 		return false
 	}
-	c.bucket.lastSent = new(now)
-	c.sendWithoutRecords(func(out []byte) []byte { return now.AppendTo(out, c.corr) })
+	c.bucket.lastSent = new(current)
+	c.sendWithoutRecords(func(out []byte) []byte { return current.AppendTo(out, c.corr) })
 	return true
 }
 
@@ -103,8 +103,8 @@ func (c *cursor) sendWithoutRecords(appendFrame func([]byte) []byte) {
 	s := c.session
 	at := len(s.output())
 	s.out = appendFrame(s.out)
-	s.account()
-	c.sink.ready(c, len(s.out)-at)
+	s.updateOutbound()
+	c.sink.frameSent(c, len(s.out)-at)
 }
 
 // checkBuckets sends REMOVALS to the bucket watches that wait for new records. Other watches send it
@@ -118,7 +118,7 @@ func (s *session) checkBuckets() {
 			continue
 		}
 		for _, c := range sub.cursors {
-			if c.state == cursorWaiting && sub.open() {
+			if c.state == cursorWaiting && sub.hasCredit() {
 				c.sendRemovals()
 			}
 		}

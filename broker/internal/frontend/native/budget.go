@@ -5,15 +5,17 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// budgeted is a consumption whose flow control is a prefetch budget instead of its own credit. All partitions that one
-// member reads share the budget, and take turns to use it. budgeted implements sink and prefetch.Partition.
-type budgeted struct{ *consumption }
+// sharedBudget is a consumption whose flow control is a prefetch budget instead of its own credit. All partitions that
+// one member reads share the budget, and take turns to use it. It implements sink and prefetch.Partition.
+type sharedBudget struct{ *consumption }
 
-func (m budgeted) Asked() bool { return m.member.Asked() }
+// Asked implements prefetch.Partition. It reports whether the client has asked for records.
+func (m sharedBudget) Asked() bool { return m.member.Asked() }
 
 // Called is how the budget tells this partition that its turn has come.
-func (m budgeted) Called() {
+func (m sharedBudget) Called() {
 	m.post(func() {
+		// A member of a queue has no cursor, and its queue uses the turn.
 		if m.cursor != nil || !m.member.Called() {
 			m.proceed()
 		}
@@ -22,7 +24,7 @@ func (m budgeted) Called() {
 
 // proceed resumes a cursor that waits for the budget. If there is nothing to send, it passes the turn on.
 // A cursor that is reading or parked uses its turn later.
-func (m budgeted) proceed() {
+func (m sharedBudget) proceed() {
 	switch c := m.cursor; {
 	case c == nil || c.state == cursorWaiting:
 		m.member.Share.Pass()
@@ -32,8 +34,8 @@ func (m budgeted) proceed() {
 	}
 }
 
-// more applies a CREDIT frame.
-func (m budgeted) more(c wire.Credit) {
+// addCredit applies a CREDIT frame.
+func (m sharedBudget) addCredit(c wire.Credit) {
 	share := m.member.Share
 	share.Credit(c.Bytes)
 	switch {
@@ -47,15 +49,15 @@ func (m budgeted) more(c wire.Credit) {
 }
 
 // pause applies a PAUSED frame.
-func (m budgeted) pause(paused bool) {
+func (m sharedBudget) pause(paused bool) {
 	m.member.Share.Pause(paused)
 	if m.cursor != nil {
 		m.proceed()
 	}
 }
 
-// open, room, ready and caughtUp implement sink.
-func (m budgeted) open() bool {
+// hasCredit, room, frameSent and caughtUp implement sink. They replace the methods of consumption.
+func (m sharedBudget) hasCredit() bool {
 	if m.member.Paused.Load() {
 		m.member.Share.Pass()
 		return false
@@ -63,14 +65,14 @@ func (m budgeted) open() bool {
 	return m.member.Share.Fits()
 }
 
-func (m budgeted) room() int { return m.member.Share.Claim(replica.ChunkBytes) }
+func (m sharedBudget) room() int { return m.member.Share.Claim(replica.ChunkBytes) }
 
-func (m budgeted) ready(c *cursor, size int) bool {
+func (m sharedBudget) frameSent(c *cursor, size int) bool {
 	m.member.Share.Spend(size, 0)
-	return m.consumption.ready(c, size)
+	return m.consumption.frameSent(c, size)
 }
 
-func (m budgeted) caughtUp(c *cursor) bool {
+func (m sharedBudget) caughtUp(c *cursor) bool {
 	m.member.Share.Pass()
 	return m.consumption.caughtUp(c)
 }

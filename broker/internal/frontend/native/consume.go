@@ -28,10 +28,10 @@ type consumption struct {
 	leaving        bool          // the client has sent UNSUBSCRIBE
 	credit         int64         // bytes that may still be sent; the last frame may exceed them
 	mapVersion     uint64        // the catalog's MapVersion at the last rebalance
-	parked         bool          // the queue waits until the client has read
+	waitsForClient bool          // a queue delivers nothing to it until the client has read more of its output
 	uncount        func()        // removes it from the client's quotas
 	about          wire.About    // for its errors
-	positionsReader
+	groupReader
 }
 
 // consume serves CONSUME.
@@ -46,23 +46,26 @@ func (s *session) consume(corr uint32, q *wire.Consume) error {
 	if err := s.mayKnow(q.Stream); err != nil {
 		return err
 	}
-	if err := s.grant(q.Credit); err != nil { // before the consumer is made; join grants it
+	// Only try the credit, so that a refusal comes before the consumer is created. join grants it for good.
+	if err := s.grantCredit(q.Credit); err != nil {
 		return err
 	}
-	s.spend(int64(q.Credit))
-	a := consume.Of(p)
+	s.releaseCredit(int64(q.Credit))
+	partition := consume.Of(p)
 	about := aboutConsumer(p, q)
-	ready, err := a.Prepare(q, s.caller.Applicant())
+	ready, err := partition.Prepare(q, s.caller.Applicant())
 	if err != nil {
 		return env.Concerning(err, about)
 	}
 	if ready {
 		return env.Concerning(s.join(corr, p, q), about)
 	}
-	var changed string
-	return s.later(corr, func(ctx context.Context) (err error) {
-		caller := s.offLoop()
-		if changed, err = a.Configure(ctx, q, caller.Applicant()); changed != "" {
+	// The consumer has to be created or changed first, which waits for Raft.
+	var changed string // describes the change of its settings, if any
+	return s.runOffLoop(corr, func(ctx context.Context) (err error) {
+		caller := s.callerOffLoop()
+		changed, err = partition.Configure(ctx, q, caller.Applicant())
+		if changed != "" {
 			changed = joiningChanges(q, changed)
 			caller.Acted(auth.ChangeConsumer, p.Stream().Name, fmt.Sprintf("in partition %d, %s", p.Number, changed), err)
 		}
@@ -75,14 +78,15 @@ func (s *session) consume(corr uint32, q *wire.Consume) error {
 	})
 }
 
-// declareWaiting serves a CONSUME without a stream.
+// declareWaiting serves a CONSUME without a stream. It only defines the consumer, which then waits for a matching stream.
 func (s *session) declareWaiting(corr uint32, q *wire.Consume) error {
 	var stored wire.Stored
 	var changed string
 	about := wire.About{Consumer: q.Consumer}
-	return s.later(corr, func(ctx context.Context) (err error) {
-		caller := s.offLoop()
-		if stored, changed, err = s.server.consumers.Definer.DeclareWaiting(ctx, q, caller.Applicant()); changed != "" {
+	return s.runOffLoop(corr, func(ctx context.Context) (err error) {
+		caller := s.callerOffLoop()
+		stored, changed, err = s.server.consumers.Definer.DeclareWaiting(ctx, q, caller.Applicant())
+		if changed != "" {
 			changed = joiningChanges(q, changed)
 			caller.Acted(auth.ChangeConsumer, q.Consumer, changed, err)
 		}
@@ -121,7 +125,7 @@ func (s *session) knowsConsumers() bool { return s.features&wire.FeatureConsumer
 
 // join makes the client a member of a consumer that exists.
 func (s *session) join(corr uint32, p *replica.Partition, q *wire.Consume) error {
-	if err := s.grant(q.Credit); err != nil {
+	if err := s.grantCredit(q.Credit); err != nil {
 		return err
 	}
 	m := &consumption{
@@ -132,7 +136,7 @@ func (s *session) join(corr uint32, p *replica.Partition, q *wire.Consume) error
 		credit:         int64(q.Credit),
 		sessionTimeout: max(cmp.Or(q.Session, consume.DefaultSession), sweepInterval),
 	}
-	m.rebalance = cmp.Or(q.Rebalance, m.sessionTimeout)
+	m.rebalanceTimeout = cmp.Or(q.Rebalance, m.sessionTimeout)
 	m.member = consume.Member{
 		Client:     m,
 		Name:       q.Member,
@@ -142,22 +146,22 @@ func (s *session) join(corr uint32, p *replica.Partition, q *wire.Consume) error
 		Notices:    s.features&wire.FeatureNotices != 0,
 		Claims:     s.features&wire.FeatureRejoin != 0,
 		Large:      s.knowsLarge(),
-		Meter:      s.reads,
+		Meter:      s.readMeter,
 		Identity:   &s.identity,
 	}
 	if err := s.addCountedConversation(s.meter, corr, m, &m.uncount); err != nil {
-		s.spend(m.credit)
+		s.releaseCredit(m.credit)
 		return err
 	}
 	if q.Shared {
-		m.member.Share = s.budgets.Join(q.Consumer, q.Member, m.credit, budgeted{m})
-		m.spend(int(m.credit))
+		m.member.Share = s.budgets.Join(q.Consumer, q.Member, m.credit, sharedBudget{m})
+		m.spendCredit(int(m.credit))
 	}
 	s.members++
 	s.loop.count.Subscriptions.Add(1)
-	s.loop.shared = true
+	s.loop.inSharedCode = true
 	lost, err := consume.Of(p).Join(&m.member, q, s.caller.MayIndirectly)
-	s.loop.shared = false
+	s.loop.inSharedCode = false
 	if err != nil {
 		s.finish(corr)
 		return err
@@ -187,14 +191,14 @@ func (m *consumption) sendSettings() {
 func (m *consumption) post(do func()) {
 	s := m.session
 	s.loop.post(func() {
-		defer s.contain()
+		defer s.recoverPanic()
 		if s.state < stateClosing && s.conversations[m.corr] == conversation(m) {
 			do()
 		}
 	})
 }
 
-// Evict implements Client.
+// Evict implements consume.Client.
 func (m *consumption) Evict(err error) { m.post(func() { m.fail(err) }) }
 
 // fail ends the conversation with an error.
@@ -203,51 +207,52 @@ func (m *consumption) fail(err error) {
 	m.session.refuseRequest(m.corr, env.Concerning(err, m.about))
 }
 
-// Reconfigured implements Client.
+// Reconfigured implements consume.Client.
 func (m *consumption) Reconfigured() {
 	m.post(m.recheck)
 	m.post(m.sendSettings)
 }
 
-// Warn implements Client.
+// Warn implements consume.Client.
 func (m *consumption) Warn(err *wire.Error) {
 	m.post(func() { m.session.out = err.AppendFor(m.session.output(), m.corr, m.session.features) })
 }
 
-// Deliver implements Client.
+// Deliver implements consume.Client.
 func (m *consumption) Deliver(frame []byte, records uint64) {
 	m.post(func() {
 		s := m.session
 		if s.endIfDenied(m.corr) {
 			return
-		} else if !s.writeLarge(frame) {
+		}
+		if !s.writeLarge(frame) {
 			s.write(frame)
 			memory.ReuseFrame(frame)
 		}
-		m.spend(len(frame))
-		s.account()
+		m.spendCredit(len(frame))
+		s.updateOutbound()
 		s.loop.count.Pushed.Add(1, records, uint64(len(frame)))
 		s.countRead(int(records), len(frame))
 		m.part.Count.Delivered.Add(1, records, uint64(len(frame)))
-		if !m.parked && !s.mayRead() {
+		if !m.waitsForClient && !s.mayRead() {
 			m.park()
 		}
-		m.member.Delivered(len(frame), m.parked)
+		m.member.Delivered(len(frame), m.waitsForClient)
 	})
 }
 
-// park has the queue wait until the client has read what waits for it.
+// park stops a queue's deliveries to this member, and polls until the client has read enough of its output.
 func (m *consumption) park() {
-	m.parked = true
+	m.waitsForClient = true
 	time.AfterFunc(parkRetry, func() {
 		m.post(func() {
-			m.session.account()
+			m.session.updateOutbound()
 			if !m.session.mayRead() {
 				m.park()
 				return
 			}
-			m.parked = false
-			m.member.Delivered(0, m.parked)
+			m.waitsForClient = false
+			m.member.Delivered(0, m.waitsForClient)
 		})
 	})
 }
@@ -259,7 +264,7 @@ func (m *consumption) end() {
 	m.uncount()
 	s.loop.count.Subscriptions.Add(-1)
 	if m.credit > 0 {
-		s.spend(m.credit)
+		s.releaseCredit(m.credit)
 	}
 	m.stop()
 	m.member.Leave(!m.leaving)
@@ -281,9 +286,9 @@ func (s *session) consumed(f wire.Frame) error {
 		})
 		return nil
 	}
-	s.loop.shared = true
+	s.loop.inSharedCode = true
 	err := m.member.Acknowledge(&c)
-	s.loop.shared = false
+	s.loop.inSharedCode = false
 	if err != nil {
 		s.refuse(f.Corr, err)
 	}
@@ -311,7 +316,7 @@ func (s *session) pausedFrame(f wire.Frame) error {
 	if m, ok := s.conversations[f.Corr].(*consumption); ok && err == nil {
 		m.member.Paused.Store(p.Paused)
 		if m.member.Share != nil {
-			budgeted{m}.pause(p.Paused)
+			sharedBudget{m}.pause(p.Paused)
 		}
 	}
 	return err
@@ -328,32 +333,32 @@ func (s *session) lag(corr uint32, q wire.Lag) error {
 		}
 	}
 	var backlog wire.Backlog
-	return s.later(corr, func(context.Context) (err error) {
+	return s.runOffLoop(corr, func(context.Context) (err error) {
 		backlog, err = m.member.Backlog()
 		return err
 	}, func() { s.out = backlog.AppendTo(s.output(), corr) })
 }
 
-// Claimed implements Client.
+// Claimed implements consume.Client.
 func (m *consumption) Claimed(c *wire.Claimed) {
 	m.post(func() { m.session.out = c.AppendTo(m.session.output(), m.corr) })
 }
 
-// Settled implements Client.
+// Settled implements consume.Client.
 func (m *consumption) Settled(count uint64) {
 	m.post(func() { m.session.out = wire.Settled{Count: count}.AppendTo(m.session.output(), m.corr) })
 }
 
-// more takes credit that the client gives.
-func (m *consumption) more(c wire.Credit) error {
+// addCredit serves CREDIT for a member.
+func (m *consumption) addCredit(c wire.Credit) error {
 	if m.member.Share != nil {
-		budgeted{m}.more(c)
+		sharedBudget{m}.addCredit(c)
 		return nil
 	}
 	bytes := c.Bytes
-	owed := uint64(max(-m.credit, 0)) // credit first pays back what was overdrawn
-	if bytes > owed {
-		if err := m.session.grant(bytes - owed); err != nil {
+	overdrawn := uint64(max(-m.credit, 0)) // credit first pays back what was overdrawn
+	if bytes > overdrawn {
+		if err := m.session.grantCredit(bytes - overdrawn); err != nil {
 			return err
 		}
 	}
@@ -370,13 +375,13 @@ func (s *session) checkMembers(now time.Time) {
 		return
 	}
 	s.budgets.Sweep()
-	silent := now.Sub(s.lastHeard)
+	silence := now.Sub(s.lastHeard)
 	catalogState := s.server.Catalog.State()
 	for corr, conv := range s.conversations {
 		m, ok := conv.(*consumption)
 		switch {
 		case !ok:
-		case silent > m.sessionTimeout:
+		case silence > m.sessionTimeout:
 			s.finish(corr)
 			s.refuseRequest(corr, &wire.Error{
 				Code: wire.CodeFenced,
@@ -390,7 +395,7 @@ func (s *session) checkMembers(now time.Time) {
 			m.recheck() // a key-value store may capture the subject of its dead letters now
 		}
 		if ok && m.recalled {
-			if err := m.member.CheckRecall(now, m.rebalance); err != nil {
+			if err := m.member.CheckRecall(now, m.rebalanceTimeout); err != nil {
 				m.fail(err)
 			}
 		}

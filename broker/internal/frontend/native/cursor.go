@@ -18,18 +18,18 @@ type cursorState uint8
 
 const (
 	cursorIdle    cursorState = iota // between two steps
-	cursorWaiting                    // for the high watermark to rise; listed in its watch
-	cursorStarved                    // for credit
-	cursorParked                     // for its client to read, or for memory; listed in session.parked
+	cursorWaiting                    // waits for the high watermark to rise; listed in its watch
+	cursorStarved                    // waits for credit
+	cursorParked                     // waits for its client to read, or for memory; listed in session.parked
 	cursorReading                    // a reader goroutine has it
 	cursorEnded
 )
 
 // sink is what a cursor reads for: a subscription or a fetch. Its methods run on the loop.
 type sink interface {
-	// open reports whether a frame may be sent now. If not, the cursor is starved.
-	open() bool
-	// room is how many bytes may be read now: what open allows, less what is reserved for reads under way.
+	// hasCredit reports whether a frame may be sent now. If not, the cursor is starved.
+	hasCredit() bool
+	// room is how many bytes may be read now: the credit, less what is reserved for reads under way.
 	room() int
 	// starved tells the sink that the cursor waits for credit. The sink feeds the cursor later.
 	starved(c *cursor)
@@ -37,16 +37,16 @@ type sink interface {
 	reserve(bytes int)
 	// release returns the reserved bytes when the read has ended.
 	release(bytes int)
-	// woken follows release. It lets other cursors use the credit that is left.
-	woken()
-	// ready takes a RECORDS frame of size bytes, which is at the end of the session's output. It reports
-	// whether the cursor continues.
-	ready(c *cursor, size int) bool
+	// feedWaiting is called after release. It lets the cursors that wait for credit use what is left.
+	feedWaiting()
+	// frameSent is called after a RECORDS frame of size bytes was added to the session's output. It reports whether the
+	// cursor continues.
+	frameSent(c *cursor, size int) bool
 	// caughtUp is called when nothing is left below the high watermark. It reports whether the cursor waits for more.
 	caughtUp(c *cursor) bool
-	// failed takes an error of reading. passed says that the cursor has moved past the records that failed, and can go
-	// on. It reports whether the cursor continues.
-	failed(c *cursor, err error, passed bool) bool
+	// failed takes an error of reading. skipped says that the cursor has moved past the records that failed, so it could
+	// continue. It reports whether the cursor continues.
+	failed(c *cursor, err error, skipped bool) bool
 }
 
 // cursor is a client's read position in one partition.
@@ -71,7 +71,7 @@ type cursor struct {
 	announced    uint64              // the next offset that the last RECORDS told the client
 	frameEnd     uint64              // what next will be when the frame that is being built is sent
 	yielded      bool                // the loop will call feed
-	large        int                 // bytes of the entry at next, if that needs memory of its own; otherwise 0
+	largeBytes   int                 // bytes of the entry at next, if that needs memory of its own; otherwise 0
 	memory       *memory.Reservation // for that large entry, during the read
 	watchIndex   int                 // in watch.cursors, while the cursor waits there
 
@@ -85,7 +85,7 @@ type cursor struct {
 	batches      uint64 // of the frame that is being built
 	records      uint64
 	readBytes    int    // bytes to read, reserved with the sink
-	held         int64  // counted in session.held
+	readCharge   int64  // bytes that the read adds to session.readCharges
 	frame        []byte // a whole RECORDS frame; empty if all records were filtered out
 	err          error
 }
@@ -103,7 +103,7 @@ func (c *cursor) nextFrame() recordsFrame {
 		frameLimit: s.frameLimit,
 		large:      s.knowsLarge(),
 		pieces:     !c.wholeBatches && s.knowsRates(),
-		meter:      s.reads,
+		meter:      s.readMeter,
 	}
 	if fetched, ok := c.sink.(*fetch); ok {
 		f.check = fetched.check
@@ -181,16 +181,16 @@ func (c *cursor) feed() {
 			return
 		}
 		switch {
-		case !c.sink.open():
+		case !c.sink.hasCredit():
 			c.wait(cursorStarved)
 			return
-		case !s.mayRead(), c.large > 0 && s.readsLarge:
+		case !s.mayRead(), c.largeBytes > 0 && s.readsLarge: // a session reads one large entry at a time
 			c.wait(cursorParked)
 			return
 		case c.bucket != nil && c.sendRemovals():
 			continue
 		case c.bucket != nil && c.located && !c.readable() && c.announced < c.next:
-			c.announce()
+			c.announce() // a KV watcher must learn that it has caught up
 			continue
 		case c.located && !c.readable():
 			if c.sink.caughtUp(c) {
@@ -203,19 +203,21 @@ func (c *cursor) feed() {
 			c.wait(cursorStarved)
 			return
 		}
-		if !c.located || c.large > 0 {
+		if !c.located || c.largeBytes > 0 {
 			c.read(room)
 			return
 		}
 		limit := c.part.High()
 		c.reader.Seek(c.next)
-		c.reader.Allow(0)
+		c.reader.Allow(0) // no large entries on the loop
+		// Recent records are "hot": they are still in memory, so the loop may read them itself.
 		chunk, hot := c.reader.NextHot(limit, min(room, replica.ChunkBytes))
 		frame := c.nextFrame()
-		if !hot || frame.cutNeeded(chunk) {
+		if !hot || frame.needsCutting(chunk) {
 			c.read(room)
 			return
-		} else if s.endIfDenied(c.corr) {
+		}
+		if s.endIfDenied(c.corr) {
 			return
 		}
 		at := len(s.output())
@@ -233,19 +235,19 @@ func (c *cursor) yield() {
 	c.yielded = true
 	c.session.loop.yield(func() {
 		c.yielded = false
-		c.contained((*cursor).feed)
+		c.runRecovering((*cursor).feed)
 	})
 }
 
-// contained calls step. A panic in it ends the cursor's session, and no other.
-func (c *cursor) contained(step func(*cursor)) {
-	defer c.session.contain()
+// runRecovering calls step. A panic in it ends the cursor's session, and no other.
+func (c *cursor) runRecovering(step func(*cursor)) {
+	defer c.session.recoverPanic()
 	step(c)
 }
 
 // wait puts the cursor into a state that another event ends. If the reader holds a segment, a reader goroutine releases
 // the segment first. Otherwise retention could not delete the segment while the cursor waits.
-func (c *cursor) wait(in cursorState) {
+func (c *cursor) wait(state cursorState) {
 	if c.holdsSegment {
 		c.releasing = true
 		c.submit()
@@ -254,8 +256,8 @@ func (c *cursor) wait(in cursorState) {
 	if c.reader != nil {
 		c.reader.Leave() // releases memory only, so the loop may call it
 	}
-	c.state = in
-	switch in {
+	c.state = state
+	switch state {
 	case cursorStarved:
 		c.sink.starved(c)
 	case cursorWaiting:
@@ -268,13 +270,13 @@ func (c *cursor) wait(in cursorState) {
 const (
 	// readAhead is how many unsent bytes of one client stop its cursors. To read more than the client takes is wasted work.
 	readAhead = 2 << 20
-	// firstAhead is the same limit for a client that has taken little yet. Later the limit is half of
+	// initialReadAhead is the same limit for a client that has taken little yet. Later the limit is half of
 	// what the client has taken.
-	firstAhead = 128 << 10
+	initialReadAhead = 128 << 10
 
-	// littleAhead is how many bytes may wait for a client although other clients that do not read have
+	// smallBacklog is how many bytes may wait for a client although other clients that do not read have
 	// filled the node's memory.
-	littleAhead = 64 << 10
+	smallBacklog = 64 << 10
 )
 
 // mayRead reports whether more may be read for the client: little waits for it, the node has memory, and
@@ -282,20 +284,20 @@ const (
 func (s *session) mayRead() bool {
 	unsent := int64(s.backlog())
 	cfg := s.server.Config()
-	all := unsent + s.held
-	most := cfg.OutboundMemory
-	if all <= littleAhead {
-		most += most / 2 // clients that read continue while the node waits for those that do not
+	unsentAndReading := unsent + s.readCharges
+	memoryLimit := cfg.OutboundMemory
+	if unsentAndReading <= smallBacklog {
+		memoryLimit += memoryLimit / 2 // clients that read continue while the node waits for those that do not
 	}
 	return unsent <= s.readAheadLimit() &&
-		all <= min(2*s.readAheadLimit(), cfg.Backlog()) &&
-		s.server.Outbound.Load() <= most &&
-		s.reads.Delay(quota.Read) == 0
+		unsentAndReading <= min(2*s.readAheadLimit(), cfg.Backlog()) &&
+		s.server.Outbound.Load() <= memoryLimit &&
+		s.readMeter.Delay(quota.Read) == 0
 }
 
 // readAheadLimit is how many unsent bytes stop the client's cursors.
 func (s *session) readAheadLimit() int64 {
-	return min(max((s.progress.written-int64(s.unsent()))/2, firstAhead), readAhead)
+	return min(max((s.progress.written-int64(s.unsent()))/2, initialReadAhead), readAhead)
 }
 
 func (c *cursor) watch() *watch { return c.session.loop.watchOf(c.part) }
@@ -313,8 +315,8 @@ func (c *cursor) deliver(size int, err error) {
 	}
 	c.announced = c.next
 	c.count(size)
-	c.session.account()
-	if !c.sink.ready(c, size) {
+	c.session.updateOutbound()
+	if !c.sink.frameSent(c, size) {
 		c.end()
 	}
 }
@@ -342,25 +344,25 @@ func (c *cursor) fail(err error) {
 	// A client that cannot read from other replicas would never get past the damage.
 	_, consumes := c.sink.(consume.Client)
 	if gap.Why == replica.Damaged && !consumes && !c.session.knowsReplicas() {
-		told := *gap.Told
-		told.Bits = 0
+		reported := *gap.Told
+		reported.Bits = 0
 		gap.Why = replica.Lost
-		err = &told
+		err = &reported
 	}
-	passed := c.located && gap.Final() && gap.End > c.next
-	if passed {
+	skipped := c.located && gap.Final() && gap.End > c.next
+	if skipped {
 		c.next = gap.End
 	}
-	if !c.sink.failed(c, err, passed) {
+	if !c.sink.failed(c, err, skipped) {
 		c.end()
 	}
 }
 
 // end releases the reader. If a reader goroutine has the cursor, readDone does it later.
 func (c *cursor) end() {
-	was := c.state
+	previous := c.state
 	c.state = cursorEnded
-	switch was {
+	switch previous {
 	case cursorReading, cursorEnded:
 		return
 	case cursorWaiting:
@@ -371,15 +373,15 @@ func (c *cursor) end() {
 	c.closeReader()
 }
 
-// hold sets how many bytes of outbound memory the session is charged for the cursor's read.
-func (c *cursor) hold(bytes int64) {
-	c.session.held += bytes - c.held
-	c.held = bytes
-	c.session.account()
+// chargeRead sets how many bytes of outbound memory the session is charged for the cursor's read.
+func (c *cursor) chargeRead(bytes int64) {
+	c.session.readCharges += bytes - c.readCharge
+	c.readCharge = bytes
+	c.session.updateOutbound()
 }
 
 func (c *cursor) closeReader() {
-	c.hold(0)
+	c.chargeRead(0)
 	if c.reader != nil && c.holdsSegment {
 		c.session.server.readers.submit(job{close: c.reader})
 	} else if c.reader != nil {
@@ -399,19 +401,19 @@ func (c *cursor) releaseFrame() {
 func (c *cursor) read(room int) {
 	c.readBytes = min(room, replica.ChunkBytes)
 	c.sink.reserve(c.readBytes)
-	if s := c.session; c.large > 0 {
+	if s := c.session; c.largeBytes > 0 {
 		c.state = cursorReading
 		s.readsLarge = true
-		c.memory = s.server.Memory.LargeOut.Reserve(c.large, func() {
-			s.loop.post(func() { c.contained((*cursor).readLarge) })
+		c.memory = s.server.Memory.LargeOut.Reserve(c.largeBytes, func() {
+			s.loop.post(func() { c.runRecovering((*cursor).readLarge) })
 		})
 		return
 	}
-	c.hold(wire.MaxBatch) // a read returns one whole entry, however few bytes it asks for
+	c.chargeRead(wire.MaxBatch) // a read returns one whole entry, however few bytes it asks for
 	c.submit()
 }
 
-// readLarge continues with read when there is memory.
+// readLarge starts the read of a large entry, once its memory is reserved.
 func (c *cursor) readLarge() {
 	if c.state == cursorEnded {
 		c.readDone()
@@ -420,6 +422,7 @@ func (c *cursor) readLarge() {
 	c.submit()
 }
 
+// submit queues the cursor for a reader goroutine. Slow reads from object storage have goroutines of their own.
 func (c *cursor) submit() {
 	c.state = cursorReading
 	if c.readsObjectStore() {
@@ -462,12 +465,12 @@ func (c *cursor) readFrame() error {
 	}
 	limit := c.part.High()
 	c.reader.Seek(c.next)
-	c.reader.Allow(c.large)
+	c.reader.Allow(c.largeBytes)
 	chunk, err := c.reader.Next(limit, c.readBytes)
 	if err == nil {
 		c.frame, err = c.build(c.frame, c.nextFrame(), chunk, limit)
 	}
-	if c.large > 0 {
+	if c.largeBytes > 0 {
 		c.reader.Leave() // it would keep a copy of the entry
 	}
 	c.holdsSegment = c.reader.Holds()
@@ -487,32 +490,33 @@ func (c *cursor) readDone() {
 		c.state = cursorEnded
 		c.closeReader()
 		if c.session.state != stateClosed {
-			c.sink.woken() // other cursors may wait for the bytes that this one had reserved
+			c.sink.feedWaiting() // other cursors may wait for the bytes that this one had reserved
 		}
 		return
 	}
 	c.state = cursorIdle
-	c.hold(0)
+	c.chargeRead(0)
 	switch {
 	case c.releasing:
 		c.releasing = false
 	case c.err != nil:
-		c.large = memory.Needs(c.err)
-		if c.large == 0 {
+		c.largeBytes = memory.Needs(c.err) // above 0 if the read has stopped at a large entry, which the next read reserves
+		if c.largeBytes == 0 {
 			c.fail(c.err)
 		}
 	case !c.located:
 		c.located = true
 		c.next = c.frameEnd
 		c.announced = c.frameEnd
-	case c.session.endIfDenied(c.corr), len(c.frame) > 0 && !c.sink.open(): // the frame is read again when there is credit
+	case c.session.endIfDenied(c.corr):
+	case len(c.frame) > 0 && !c.sink.hasCredit(): // the frame is read again when there is credit
 	case c.bucket != nil && c.bucket.outdated(): // it is read again at once
 	case c.checkTombstones():
 		c.sendFrame()
 	}
 	c.releaseFrame()
 	c.feed()
-	c.sink.woken()
+	c.sink.feedWaiting()
 	c.session.unpark()
 }
 
@@ -520,7 +524,7 @@ func (c *cursor) readDone() {
 func (c *cursor) sendFrame() {
 	s := c.session
 	size := len(c.frame)
-	c.large = 0
+	c.largeBytes = 0
 	if s.writeLarge(c.frame) {
 		c.frame = nil
 	} else if out := s.output(); len(out) == 0 {

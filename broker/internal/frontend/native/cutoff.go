@@ -46,5 +46,5 @@ func (sub *subscription) waitsOnStaleData() bool {
 		}
 		idle = idle && c.state == cursorWaiting
 	}
-	return idle && !sub.fixed && sub.session.server.CutOff()
+	return idle && !sub.namedPartitions && sub.session.server.CutOff()
 }

@@ -14,11 +14,11 @@ import (
 )
 
 const (
-	// slowestFrame is the minimum rate, in bytes a second, of a frame that has been arriving for longer than
+	// minFrameRate is the minimum rate, in bytes a second, of a frame that has been arriving for longer than
 	// FrameTimeout. A link of 4 KiB/s achieves it, also with TLS.
-	slowestFrame = 3 << 10
-	// leastTaken is how many of the waiting bytes a client has to take within SlowConsumerTimeout.
-	leastTaken = 64 << 10
+	minFrameRate = 3 << 10
+	// minReadProgress is how many of the waiting bytes a client has to take within SlowConsumerTimeout.
+	minReadProgress = 64 << 10
 )
 
 // progress is what checkDeadlines remembers about a session.
@@ -33,7 +33,7 @@ type progress struct {
 	link        failures.Link
 
 	reported      int64     // of written, the bytes that the client says it has received
-	writtenBefore int64     // written at the time of unanswered
+	writtenBefore int64     // the value of written at the time unanswered
 	unanswered    time.Time // when the first bytes arrived after the last write
 }
 
@@ -50,7 +50,7 @@ func (p *progress) noteArrival(partial, consumed bool, now time.Time) {
 
 // checkDeadlines closes the connection if the client has exceeded one of its timeouts.
 func (s *session) checkDeadlines(now time.Time) {
-	if s.final > 0 { // the error that ends the connection is written when this round ends
+	if s.closingBytes > 0 { // the error that ends the connection is written when this round ends
 		return
 	}
 	cfg := s.server.Config()
@@ -83,19 +83,20 @@ func (s *session) frameLate(now time.Time, silent, limit time.Duration) bool {
 	if s.progress.frameBegan.IsZero() {
 		return false
 	}
-	memoryNeeded := s.reserved > 0 || s.server.Inbound.Load() > s.server.Config().InboundMemory/2
+	memoryNeeded := s.reserveCharge > 0 || s.server.Inbound.Load() > s.server.Config().InboundMemory/2
 	return tooSlow(int64(s.conn.InboundBuffered()), now.Sub(s.progress.frameBegan), silent, limit, memoryNeeded)
 }
 
-// tooSlow reports whether a frame arrives too slowly, given that got bytes of it have arrived within age.
+// tooSlow reports whether a frame arrives too slowly, given how many bytes of it have arrived, its age, and for how
+// long the client has been silent.
 // If other clients need the frame's memory, the limits are eight times as strict.
-func tooSlow(got int64, age, silent, limit time.Duration, memoryNeeded bool) bool {
-	slowest := float64(slowestFrame)
+func tooSlow(arrived int64, age, silent, limit time.Duration, memoryNeeded bool) bool {
+	slowest := float64(minFrameRate)
 	if memoryNeeded {
 		limit = limit / 8
 		slowest = slowest * 8
 	}
-	return silent > limit || (age > limit && float64(got) < slowest*age.Seconds())
+	return silent > limit || (age > limit && float64(arrived) < slowest*age.Seconds())
 }
 
 // stuck reports whether the client has read too little of its output for longer than limit. Bytes that the kernel
@@ -112,7 +113,7 @@ func (s *session) stuck(now time.Time, limit time.Duration) bool {
 	if memoryNeeded {
 		limit /= 8
 	}
-	if taken := p.written - unsent - sys.Unacknowledged(s.conn.Fd()); taken-p.taken >= leastTaken || p.takenAt.IsZero() {
+	if taken := p.written - unsent - sys.Unacknowledged(s.conn.Fd()); taken-p.taken >= minReadProgress || p.takenAt.IsZero() {
 		p.taken = taken
 		p.takenAt = now
 	}
@@ -122,9 +123,9 @@ func (s *session) stuck(now time.Time, limit time.Duration) bool {
 // tookNothing reports whether the client has taken nothing since the last call.
 func (s *session) tookNothing() bool {
 	taken := s.progress.written - int64(s.unsent())
-	idles := taken == s.progress.takenBefore
+	unchanged := taken == s.progress.takenBefore
 	s.progress.takenBefore = taken
-	return idles
+	return unchanged
 }
 
 // vanished reports whether the client's host has stopped answering at the TCP level. It asks the kernel at intervals.
@@ -154,9 +155,9 @@ func (s *session) drop(why env.CloseReason, message string) {
 
 // hangUp closes the connection, and keeps the start time of the loop's current turn.
 func (s *session) hangUp() {
-	began := s.loop.began
-	_ = s.loop.events.Close(s.socket()) // calls OnClose, which changes began
-	s.loop.began = began
+	began := s.loop.turnBegan
+	_ = s.loop.events.Close(s.socket()) // calls OnClose, which begins a new turn
+	s.loop.turnBegan = began
 }
 
 // countClosure counts the closure, unless the session is ending already.

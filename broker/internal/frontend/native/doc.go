@@ -17,7 +17,7 @@
 //	Raft's FSM          calls Committed and Advanced, which post to the loops (produce.go, watch.go)
 //	reader goroutines   a cursor that has to read the disk or cut a batch, until the read ends (readerpool.go);
 //	                    their number is fixed
-//	request goroutines  requests that wait for Raft or for other nodes (session.later); a session has a
+//	request goroutines  requests that wait for Raft or for other nodes (session.runOffLoop); a session has a
 //	                    bounded number of them
 //
 // Other goroutines hand work to a loop with loop.post, postRead and postAdvanced. However much is posted, the

@@ -15,6 +15,7 @@ type loopListener struct{ server *Server }
 // Listener returns the listener through which the replicas report their changes to this front end.
 func (srv *Server) Listener() replica.Listener { return loopListener{srv} }
 
+// Wakers and the following methods implement replica.Listener, which says when each is called.
 func (e loopListener) Wakers() []replica.Waker {
 	all := make([]replica.Waker, len(e.server.loops))
 	for i, l := range e.server.loops {
@@ -74,7 +75,7 @@ func (e loopListener) Grown(st *catalog.Stream, partitionStates map[uint64]repli
 		// Otherwise the client may continue with the partitions that it knows.
 		if s.state == stateReady && s.publishesTo(st.ID) && s.mayRead() {
 			s.write(frames[s.side][s.topologyVersion()])
-			s.account()
+			s.updateOutbound()
 		}
 	})
 }
@@ -96,8 +97,8 @@ func (e loopListener) Deleted(st *catalog.Stream, purged bool) {
 	}
 	time.AfterFunc(recreateTime, func() {
 		state := srv.Catalog.State()
-		now := state.Streams[st.ID]
-		exists := now != nil && now.Deleted == 0
+		current := state.Streams[st.ID]
+		exists := current != nil && current.Deleted == 0
 		if srv.Ctx.Err() != nil || exists {
 			return
 		}
@@ -118,7 +119,7 @@ func (srv *Server) eachSession(f func(*session)) { srv.eachLoop(func(l *Loop) { 
 // eachSession calls f for the sessions of the loop. A panic in it ends one session.
 func (l *Loop) eachSession(f func(*session)) {
 	for s := range l.sessions {
-		s.contained(f)
+		s.runRecovering(f)
 	}
 }
 
@@ -129,7 +130,7 @@ func (srv *Server) Committed(done []*engine.Batch) {
 		// Consecutive publications of one loop are posted under one lock. Each Owner is read before it is posted,
 		// because it belongs to the loop afterwards.
 		l := done[i].Owner.(*publication).producer.session.loop
-		all := i == 0
+		isFirstRun := i == 0
 		l.mu.Lock()
 		for ; i < len(done); i++ {
 			pub := done[i].Owner.(*publication)
@@ -138,7 +139,7 @@ func (srv *Server) Committed(done []*engine.Batch) {
 			}
 			l.mail.done = append(l.mail.done, pub)
 		}
-		if all && i == len(done) {
+		if isFirstRun && i == len(done) { // all belong to one loop
 			l.wakeLocked()
 			return
 		}

@@ -18,7 +18,7 @@ import (
 func (srv *Server) Describing() chan struct{} { return srv.describing }
 func (srv *Server) EachLoop(f func(*Loop))    { srv.eachLoop(f) }
 func (srv *Server) Lagging(q *wire.Subscribe) []*replica.Partition {
-	all, _ := srv.readable(q)
+	all, _ := srv.candidatePartitions(q)
 	return srv.lagging(q, all)
 }
 func (srv *Server) Loops() []*Loop               { return srv.loops }
@@ -35,12 +35,12 @@ func (c *cursor) Reader() *replica.Reader                            { return c.
 func (c *cursor) State() cursorState                                 { return c.state }
 
 const CursorWaiting = cursorWaiting
-const FirstAhead = firstAhead
+const FirstAhead = initialReadAhead
 
 func (i *inbound) Costly() *bool                    { return &i.costly }
 func (i *inbound) GaveWay() bool                    { return i.yielded }
 func (i *inbound) Need() *int                       { return &i.need }
-func (l *Loop) Began() *time.Time                   { return &l.began }
+func (l *Loop) Began() *time.Time                   { return &l.turnBegan }
 func (l *Loop) Count() *telemetry.Loop              { return l.count }
 func (l *Loop) Events() gnet.EventLoop              { return l.events }
 func (l *Loop) Flush()                              { l.flush() }
@@ -50,7 +50,7 @@ func (l *Loop) Post(f func())                       { l.post(f) }
 func (l *Loop) Probe() *loopProbe                   { return &l.probe }
 func (l *Loop) Sessions() map[*session]struct{}     { return l.sessions }
 func (l *Loop) Unpark()                             { l.unpark() }
-func (l *Loop) Waking() *bool                       { return &l.waking }
+func (l *Loop) Waking() *bool                       { return &l.wakePending }
 func (l *Loop) WatchOf(p *replica.Partition) *watch { return l.watchOf(p) }
 func (l *Loop) Yield(f func())                      { l.yield(f) }
 func (h *loopProbe) Mu() *sync.Mutex                { return &h.mu }
@@ -63,20 +63,20 @@ func (o *outbound) Out() *[]byte { return &o.out }
 
 const PeekBytes = peekBytes
 
-func (p *positionsReader) Cursor() *cursor { return p.cursor }
+func (p *groupReader) Cursor() *cursor { return p.cursor }
 
 type Probe = probe
 type Producer = producer
 
 func (p *producer) Close()                { p.close() }
 func (p *producer) Done(pub *publication) { p.done(pub) }
-func (p *producer) Waiting() *int         { return &p.waiting }
+func (p *producer) Waiting() *int         { return &p.unanswered }
 func (p *progress) FrameBegan() time.Time { return p.frameBegan }
 func (p *progress) Written() *int64       { return &p.written }
 
 const ReadAhead = readAhead
 
-func (r *reading) Held() int64       { return r.held }
+func (r *reading) Held() int64       { return r.readCharges }
 func (r *reading) Parked() []*cursor { return r.parked }
 func (r *reading) Remembered() int   { return r.remembered }
 
@@ -114,8 +114,8 @@ type Subscription = subscription
 func (sub *subscription) Cursors() map[replica.Key]*cursor { return sub.cursors }
 func (sub *subscription) Waiting() []*cursor               { return sub.waiting }
 
-const Turn = turn
-const WaitBytes = waitBytes
+const Turn = turnDuration
+const WaitBytes = maxWaitingBytes
 
 func (w *watch) Cursors() []*cursor { return w.cursors }
 func (p *producer) Publication(pending raft.Pending) *publication {
@@ -137,7 +137,7 @@ func (srv *Server) Subscribed(key replica.Key) bool {
 
 const ManySwitches = manySwitches
 
-func (l *Loop) JoinPoller()    { l.spread.switches = manySwitches; l.joinPoller() }
+func (l *Loop) JoinPoller()    { l.switching.switches = manySwitches; l.joinPoller() }
 func (l *Loop) InPoller() bool { return l.wait.Load() != nil }
 
 // NeverSweep must be called before the first connection.

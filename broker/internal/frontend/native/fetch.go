@@ -19,8 +19,8 @@ type fetch struct {
 	request
 	cursor     *cursor
 	filter     string     // that the client gave; empty: it reads all subjects of the stream
-	check      *readCheck // only without a filter
-	tombstones bool       // wire.Fetch.Tombstones
+	check      *readCheck // checks the permission for each record; nil with a filter, or if the client may read everything
+	tombstones bool       // the fetch fails if compaction has dropped tombstones that the client has not seen
 	maxBytes   int
 	pageLeft   int64     // bytes until the page is full; 0: the answer is one frame
 	pageEnd    time.Time // the page ends after this time; zero before its first frame
@@ -33,9 +33,9 @@ type fetch struct {
 // maxFetchWait is how long a FETCH can wait at most.
 const maxFetchWait = time.Minute
 
-// pageTime is how long the node adds frames to a page. It keeps a quota, object storage or a slow link from delaying
+// maxPageTime is how long the node adds frames to a page. It keeps a quota, object storage or a slow link from delaying
 // the end of the page for long.
-const pageTime = time.Second
+const maxPageTime = time.Second
 
 // fetch serves FETCH.
 func (s *session) fetch(corr uint32, q *wire.Fetch) error {
@@ -57,23 +57,23 @@ func (s *session) fetch(corr uint32, q *wire.Fetch) error {
 	p.Traffic.Read()
 	s.client.Note(roster.Use{Kind: roster.Fetch, Stream: p.Stream().Name})
 	switch {
-	case (q.Latest > 0 || q.Newest) && s.reads.Delay(quota.Read) > 0: // these have no cursor that could wait
+	case (q.Latest > 0 || q.Newest) && s.readMeter.Delay(quota.Read) > 0: // these have no cursor that could wait
 		return s.fetchLater(corr, *q)
 	case q.Latest > 0:
 		return s.fetchLatest(corr, q, p)
 	case q.Newest:
 		return s.fetchNewest(corr, q, p)
 	}
-	lacks := p.Lags(q.Start) ||
+	mayLack := p.Lags(q.Start) ||
 		q.Read == wire.ReadLinearizable ||
 		(q.Read == wire.ReadMinOffset && p.High() <= q.MinOffset)
-	if !lacks || !p.MayLag() {
+	if !mayLack || !p.MayLag() {
 		return s.fetchFrom(corr, q, p)
 	}
 	// This replica may lack the records. It denies that they exist only after the leader has confirmed
 	// how far the log reaches.
 	wanted := *q
-	return s.later(corr, p.Confirm, func() {
+	return s.runOffLoop(corr, p.Confirm, func() {
 		err := s.authorize(auth.Read, "", fetchedSubjects(wanted.Filter, p)...) // the ACLs may have changed
 		if err == nil {
 			err = s.fetchFrom(corr, &wanted, p)
@@ -103,7 +103,7 @@ func (s *session) newReadCheck(allowed *catalog.Stream) *readCheck {
 
 // fetchFrom serves FETCH from this replica, which has the records if any replica has them.
 func (s *session) fetchFrom(corr uint32, q *wire.Fetch, p *replica.Partition) error {
-	if p.Gone.Load() { // it went just now, and session.forget has not seen this fetch
+	if p.Gone.Load() { // the replica has just closed, and session.forget has not seen this fetch
 		return s.server.replicas.GoneError(p)
 	}
 	if backlog := s.outboundBytes(); backlog > s.server.Config().Backlog() {
@@ -116,7 +116,7 @@ func (s *session) fetchFrom(corr uint32, q *wire.Fetch, p *replica.Partition) er
 	if err := c.locate(); err != nil {
 		return err
 	}
-	r, err := s.begin(corr)
+	r, err := s.beginRequest(corr)
 	if err != nil {
 		return err
 	}
@@ -173,29 +173,29 @@ func (f *fetch) end() {
 	}
 }
 
-// open implements sink.
-func (f *fetch) open() bool { return true }
+// hasCredit implements sink.
+func (f *fetch) hasCredit() bool { return true }
 
 // room implements sink.
 func (f *fetch) room() int { return f.maxBytes }
 
-func (f *fetch) starved(*cursor) {} // never called, as open is always true
+func (f *fetch) starved(*cursor) {} // never called, as hasCredit is always true
 
 func (f *fetch) reserve(int) {}
 
 func (f *fetch) release(int) {}
 
-func (f *fetch) woken() {}
+func (f *fetch) feedWaiting() {}
 
-// ready implements sink. A page ends with a frame without records.
-func (f *fetch) ready(c *cursor, size int) bool {
+// frameSent implements sink. A page ends with a frame without records.
+func (f *fetch) frameSent(c *cursor, size int) bool {
 	if f.pageLeft == 0 {
 		f.session.finish(f.corr)
 		return false
 	}
 	now := time.Now()
 	if f.pageEnd.IsZero() {
-		f.pageEnd = now.Add(pageTime)
+		f.pageEnd = now.Add(maxPageTime)
 		f.deadline = now // the page does not wait for further records
 	}
 	f.pageLeft -= int64(size)
@@ -206,16 +206,17 @@ func (f *fetch) ready(c *cursor, size int) bool {
 	return false
 }
 
-// caughtUp implements sink. It waits for records, or answers that there are none. A replica that is stale cannot know that.
+// caughtUp implements sink. It waits for records, or answers that there are none. A stale replica cannot know that,
+// so it fails the fetch.
 func (f *fetch) caughtUp(c *cursor) bool {
 	if c.part.Stale() {
-		const passed = false
-		return f.failed(c, errCutOff, passed)
+		const skipped = false
+		return f.failed(c, errCutOff, skipped)
 	}
 	if wait := time.Until(f.deadline); wait > 0 && f.session.state != stateDraining {
 		if f.timer == nil {
 			f.timer = time.AfterFunc(wait, func() {
-				f.session.loop.post(func() { f.cursor.contained(func(*cursor) { f.timeout() }) })
+				f.session.loop.post(func() { f.cursor.runRecovering(func(*cursor) { f.timeout() }) })
 			})
 		}
 		return true
@@ -238,16 +239,20 @@ func (f *fetch) sendEmpty() {
 	c := f.cursor
 	s.finish(f.corr)
 	out, at := wire.BeginRecords(s.output(), f.corr, &wire.RecordsHeader{
-		Stream: c.part.Stream().ID, Partition: c.part.Number, LogStart: c.part.Start(),
-		HighWatermark: c.part.High(), First: c.next, Next: c.next,
+		Stream:        c.part.Stream().ID,
+		Partition:     c.part.Number,
+		LogStart:      c.part.Start(),
+		HighWatermark: c.part.High(),
+		First:         c.next,
+		Next:          c.next,
 	})
 	s.out = wire.EndRecords(out, at)
 }
 
 // failed implements sink. The client assumes that a reported loss begins at the offset that it has asked for. So if the
 // cursor has skipped filtered records before the loss, the answer only advances the client to the start of the loss.
-func (f *fetch) failed(c *cursor, err error, passed bool) bool {
-	if lost := replica.Unread(err); passed && lost.Why == replica.Lost && lost.Start > c.announced {
+func (f *fetch) failed(c *cursor, err error, skipped bool) bool {
+	if lost := replica.Unread(err); skipped && lost.Why == replica.Lost && lost.Start > c.announced {
 		c.next = lost.Start
 		f.sendEmpty()
 		return false

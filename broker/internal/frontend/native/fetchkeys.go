@@ -12,9 +12,10 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// fetchLatest serves a FETCH for the newest records of a key.
+// fetchLatest serves a FETCH for the newest records of one key in a compacted stream. It answers on the loop if they are
+// cached.
 func (s *session) fetchLatest(corr uint32, q *wire.Fetch, p *replica.Partition) error {
-	if p.Latest() == nil {
+	if p.Latest() == nil { // the stream is not compacted
 		return &wire.Error{Code: wire.CodeUnsupported, About: p.About(""), Message: fmt.Sprintf(
 			"stream %q keeps all records: only a stream that keeps the newest records "+
 				"of each key can find them by key", p.Stream().Name)}
@@ -26,12 +27,12 @@ func (s *session) fetchLatest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 	}
 	count := int(min(q.Latest, wire.MaxKeepLatest))
 	below := q.Below
-	room := s.frameLimit - frameHead
-	behind := func() bool {
+	room := s.frameLimit - frameOverhead
+	mayLack := func() bool {
 		return (readMode == wire.ReadLinearizable && p.MayLag()) ||
 			(readMode == wire.ReadMinOffset && p.High() <= minOffset)
 	}
-	if s.conversations[corr] == nil && !behind() && below == 0 {
+	if s.conversations[corr] == nil && !mayLack() && below == 0 {
 		high := p.High() // read first, so the answer has all records of the key below it
 		if runs, ok := p.CachedHistory([]byte(q.Key), q.Subject, count); ok && latest.Size(runs...) <= room {
 			s.sendLatest(corr, p, high, 0, runs...)
@@ -42,8 +43,8 @@ func (s *session) fetchLatest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 	subject := q.Subject
 	var runs []*wire.Run
 	var high, next uint64
-	return s.later(corr, func(ctx context.Context) (err error) {
-		if behind() && p.MayLag() {
+	return s.runOffLoop(corr, func(ctx context.Context) (err error) {
+		if mayLack() && p.MayLag() {
 			if err := p.Confirm(ctx); err != nil {
 				return err
 			}
@@ -101,10 +102,10 @@ func (s *session) sendLatest(corr uint32, p *replica.Partition, high, next uint6
 	s.sendRuns(corr, p, &h, runs)
 }
 
-// fetchNewest serves a FETCH for the newest record of each key.
+// fetchNewest serves a FETCH for the newest record of each key in a compacted stream.
 func (s *session) fetchNewest(corr uint32, q *wire.Fetch, p *replica.Partition) error {
 	switch {
-	case p.Latest() == nil:
+	case p.Latest() == nil: // the stream is not compacted
 		return &wire.Error{Code: wire.CodeUnsupported, About: p.About(""), Message: fmt.Sprintf(
 			"stream %q keeps all records: only a stream that keeps the newest records "+
 				"of each key can find them", p.Stream().Name)}
@@ -118,9 +119,9 @@ func (s *session) fetchNewest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 		return s.backlogError(backlog)
 	}
 	from := q.Start.Value
-	read := q.Read
+	readMode := q.Read
 	minOffset := q.MinOffset
-	room := s.frameLimit - wire.MaxFilteredBatch - frameHead
+	room := s.frameLimit - wire.MaxFilteredBatch - frameOverhead
 	maxBytes := max(1, min(int(min(q.MaxBytes, math.MaxInt32)), room))
 	listing := latest.Listing{Filter: q.Filter, KeysOnly: q.KeysOnly, MaxBytes: maxBytes}
 	filter := q.Filter
@@ -131,8 +132,9 @@ func (s *session) fetchNewest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 	}
 	var runs []wire.Run
 	var next, high uint64
-	return s.later(corr, func(ctx context.Context) (err error) {
-		if (read == wire.ReadLinearizable || p.High() <= max(minOffset, from)) && p.MayLag() {
+	return s.runOffLoop(corr, func(ctx context.Context) (err error) {
+		needsLeader := readMode == wire.ReadLinearizable || p.High() <= max(minOffset, from)
+		if needsLeader && p.MayLag() {
 			if err := p.Confirm(ctx); err != nil {
 				return err
 			}
@@ -145,7 +147,7 @@ func (s *session) fetchNewest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 		if err != nil {
 			return err
 		}
-		if from > high || (read == wire.ReadMinOffset && high <= minOffset) {
+		if from > high || (readMode == wire.ReadMinOffset && high <= minOffset) {
 			return &wire.Error{
 				Code:    wire.CodeOffsetRange,
 				Value:   high,
@@ -195,7 +197,7 @@ func (s *session) sendRuns(corr uint32, p *replica.Partition, h *wire.RecordsHea
 	}
 	out := s.output()
 	large := latest.Size(runs...) >= memory.LargeBytes
-	if large {
+	if large { // a large frame gets a buffer of its own
 		out = nil
 	}
 	out, at := wire.BeginRecords(out, corr, h)
@@ -218,5 +220,5 @@ func (s *session) sendRuns(corr uint32, p *replica.Partition, h *wire.RecordsHea
 	}
 }
 
-// frameHead is an upper bound for the bytes of a RECORDS frame besides its runs.
-const frameHead = 100
+// frameOverhead is an upper bound for the bytes of a RECORDS frame besides its runs.
+const frameOverhead = 100

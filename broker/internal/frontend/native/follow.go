@@ -19,7 +19,7 @@ func (s *session) announceIncomplete(st *catalog.Stream) {
 	notified := false
 	for sub := range s.subscriptions {
 		switch {
-		case sub.fixed || !env.Overlaps(st, sub.pattern):
+		case sub.namedPartitions || !env.Overlaps(st, sub.pattern):
 		case !s.knowsReplicas():
 			s.finish(sub.corr)
 			s.refuseRequest(sub.corr, errIncomplete(st))
@@ -39,7 +39,7 @@ func (l *Loop) follow(started []*replica.Partition) {
 	}
 	for s := range l.sessions {
 		for _, parts := range streams {
-			s.contained(func(s *session) { s.follow(parts) })
+			s.runRecovering(func(s *session) { s.follow(parts) })
 		}
 	}
 }
@@ -62,7 +62,7 @@ func (s *session) follow(parts []*replica.Partition) {
 				s.refuseRequest(sub.corr, p.NotLeader())
 				break
 			}
-			if _, remembered := sub.resumeAt[key]; (sub.fixed && !remembered) || p.Joining.Load() {
+			if _, remembered := sub.resumeAt[key]; (sub.namedPartitions && !remembered) || p.Joining.Load() {
 				continue
 			}
 			if _, ok := sub.cursors[key]; !ok {
@@ -194,7 +194,7 @@ func (s *session) subscribeAgain(p *replica.Partition) {
 	st := p.Stream()
 	for sub := range s.subscriptions {
 		_, reads := sub.cursors[replica.Key{Stream: st.ID, Number: p.Number}]
-		if !reads && !sub.fixed && env.Overlaps(st, sub.pattern) {
+		if !reads && !sub.namedPartitions && env.Overlaps(st, sub.pattern) {
 			s.finish(sub.corr)
 			s.refuseRequest(sub.corr, p.NotLeader())
 		}

@@ -57,7 +57,7 @@ func (s *session) handOver(h *port.Handoff) {
 // learns that the node has none.
 func (s *session) rejectForeign(b []byte) {
 	const tlsHandshakeRecord = 0x16
-	if b[0] == tlsHandshakeRecord && s.secured == nil {
+	if b[0] == tlsHandshakeRecord && s.tlsConn == nil {
 		const why = "a client wants TLS, and this node has no certificates"
 		s.log.Info(why)
 		s.server.Failures.Add(failures.Refusal("", &s.identity, "", wire.CodeUnsupported.String(), why, wire.About{}))
@@ -76,7 +76,7 @@ func (s *session) acceptPeer(h *wire.Hello) error {
 		return peer.ErrNotPeer
 	}
 	if !srv.Clustered { // otherwise the secret decides
-		if err := s.offLoop().May(auth.Peer, ""); err != nil {
+		if err := s.callerOffLoop().May(auth.Peer, ""); err != nil {
 			return err
 		}
 		return peer.ErrNoPeers

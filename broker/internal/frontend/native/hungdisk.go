@@ -19,7 +19,8 @@ const (
 func (srv *Server) WatchWrites() {
 	for range srv.Every(time.Second) {
 		hangs := srv.replicas.WriteAge() > WriteStall && len(srv.Catalog.State().Nodes) > 1
-		if srv.Stalled.Swap(hangs) == hangs {
+		hungBefore := srv.Stalled.Swap(hangs)
+		if hangs == hungBefore {
 			continue
 		}
 		if !hangs {

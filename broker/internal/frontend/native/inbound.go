@@ -17,20 +17,20 @@ type inbound struct {
 	yielded           bool  // the session waits for its next turn: resume will be called
 	pipelinedRequests int   // requests served since pipelinedBytes was set; MaxRequests limits them
 	pipelinedBytes    int   // unserved bytes that the client has sent without waiting for the answers to those requests
-	partial           int64 // bytes of this session in Env.Inbound
+	inboundCharge     int64 // bytes of this session in Env.Inbound
 	ignored           int64 // bytes that came after the connection was refused
 
-	hadAck   bool  // the node has acked a batch of this session, so it may use the reserve
-	reserved int64 // bytes of this session in Env.InboundReserve
+	hadAck        bool  // the node has acked a batch of this session, so it may use the reserve; see enterReserve
+	reserveCharge int64 // bytes of this session in Env.InboundReserve
 }
 
 const (
 	// peekBytes is how many buffered bytes the session decodes at a time, unless a frame is larger. It is small because
 	// gnet copies data that wraps around the end of its ring buffer, and a turn may serve only one frame of the copy.
 	peekBytes = 64 << 10
-	// waitBytes is how many bytes may wait for the session's next turn. gnet keeps reading while the session waits.
+	// maxWaitingBytes is how many bytes may wait for the session's next turn. gnet keeps reading while the session waits.
 	// So a session with more bytes does not yield, and TCP slows its client down.
-	waitBytes = 1 << 20
+	maxWaitingBytes = 1 << 20
 )
 
 // serveInbound serves the frames that have arrived. It must serve every complete frame or yield, because gnet does not
@@ -41,25 +41,25 @@ func (s *session) serveInbound() {
 		s.discard()
 		return
 	}
-	s.lastHeard = s.loop.began
+	s.lastHeard = s.loop.turnBegan
 	s.costly = false // every turn serves a frame, however late it begins
-	moved := false
+	consumedSome := false
 	for s.state < stateClosing {
 		buffered := s.conn.InboundBuffered()
 		if buffered < s.need {
-			break // spares gnet putting a large frame together at each of its pieces; resume may find nothing
+			break // without a Peek, for which gnet would copy a large frame together each time that a piece arrives
 		}
 		buf, _ := s.conn.Peek(min(buffered, max(s.need, peekBytes)))
-		used, over := s.serve(buf)
+		used, turnOver := s.serve(buf)
 		if s.state == stateClosed {
 			return // gnet has released the bytes
 		}
-		if used > 0 { // gnet takes 0 for everything
+		if used > 0 { // Discard(0) would discard everything
 			_, _ = s.conn.Discard(used)
-			moved = true
+			consumedSome = true
 			s.progress.consumed += int64(used)
 		}
-		if over {
+		if turnOver {
 			s.yield()
 			break
 		}
@@ -71,13 +71,13 @@ func (s *session) serveInbound() {
 		s.discard()
 		return
 	}
-	s.progress.noteArrival(s.conn.InboundBuffered() > 0 && !s.yielded, moved, s.lastHeard)
+	s.progress.noteArrival(s.conn.InboundBuffered() > 0 && !s.yielded, consumedSome, s.lastHeard)
 	s.reassure()
-	s.countPartial()
+	s.chargeInbound()
 }
 
 // serve serves the whole frames in buf, until the turn is over, and returns how many bytes they had.
-func (s *session) serve(buf []byte) (used int, over bool) {
+func (s *session) serve(buf []byte) (used int, turnOver bool) {
 	for s.state < stateClosing {
 		if s.costly && s.loop.turnOver() && used < s.conn.InboundBuffered() && s.mayWait() {
 			return used, true
@@ -105,7 +105,7 @@ func (s *session) serve(buf []byte) (used int, over bool) {
 // stays free for unfinished frames, which cannot be served.
 func (s *session) mayWait() bool {
 	buffered := int64(s.conn.InboundBuffered())
-	return buffered < waitBytes && s.server.Inbound.Load()-s.partial+buffered <= s.server.Config().InboundMemory/2
+	return buffered < maxWaitingBytes && s.server.Inbound.Load()-s.inboundCharge+buffered <= s.server.Config().InboundMemory/2
 }
 
 // yield lets the loop serve its other connections. Afterwards resume serves the rest of what has arrived.
@@ -117,7 +117,7 @@ func (s *session) yield() {
 }
 
 func (s *session) resume() {
-	defer s.contain()
+	defer s.recoverPanic()
 	s.yielded = false
 	if s.state != stateClosed {
 		s.need = 1
@@ -125,13 +125,13 @@ func (s *session) resume() {
 	}
 }
 
-// step takes one unit off b: the magic, or a frame.
+// step serves the first item in b, and returns its size: the magic, a frame, or a piece of a large batch.
 func (s *session) step(b []byte) (n int, err error) {
 	if s.state == stateSniff {
 		return s.sniff(b)
 	}
 	s.need = 1
-	if s.missing > 0 {
+	if s.missingBytes > 0 {
 		return s.receive(b)
 	}
 	if frameSize(b) > wire.HeaderBytes+wire.MaxBatch && s.knowsLarge() {
@@ -156,15 +156,15 @@ func (s *session) step(b []byte) (n int, err error) {
 	return n, s.frame(f)
 }
 
-// countPartial updates the node's count of unserved inbound bytes with this session's. It ends the session if the count
+// chargeInbound updates the node's count of unserved inbound bytes with this session's. It ends the session if the count
 // exceeds the limit and this session holds a large part of it, unless that part fits into the reserve.
-func (s *session) countPartial() {
+func (s *session) chargeInbound() {
 	s.leaveReserve()
-	now := int64(s.conn.InboundBuffered())
-	total := s.server.Inbound.Add(now - s.partial)
-	s.partial = now
+	buffered := int64(s.conn.InboundBuffered())
+	total := s.server.Inbound.Add(buffered - s.inboundCharge)
+	s.inboundCharge = buffered
 	limit := s.server.Config().InboundMemory
-	if total > limit && now > s.server.Config().SmallPart() && s.state < stateClosing {
+	if total > limit && buffered > s.server.Config().SmallPart() && s.state < stateClosing {
 		if s.enterReserve() {
 			return
 		}
@@ -186,27 +186,27 @@ func (s *session) enterReserve() bool {
 	if !s.hadAck {
 		return false
 	}
-	s.reserved = s.partial
-	if s.server.InboundReserve.Add(s.reserved) > s.server.Config().InboundMemory/env.InboundReserveShare {
+	s.reserveCharge = s.inboundCharge
+	if s.server.InboundReserve.Add(s.reserveCharge) > s.server.Config().InboundMemory/env.InboundReserveShare {
 		s.leaveReserve()
 		return false
 	}
-	s.server.Inbound.Add(-s.partial)
-	s.partial = 0
+	s.server.Inbound.Add(-s.inboundCharge)
+	s.inboundCharge = 0
 	return true
 }
 
 func (s *session) leaveReserve() {
-	if s.reserved > 0 {
-		s.server.InboundReserve.Add(-s.reserved)
-		s.reserved = 0
+	if s.reserveCharge > 0 {
+		s.server.InboundReserve.Add(-s.reserveCharge)
+		s.reserveCharge = 0
 	}
 }
 
 // discard drops what arrives after the connection was refused. A client that keeps sending is disconnected.
 func (s *session) discard() {
 	n, _ := s.conn.Discard(-1)
-	s.countPartial()
+	s.chargeInbound()
 	s.ignored += int64(n)
 	if s.ignored > s.discardLimit() {
 		s.drop(env.ClosedUnsent, "connection closed: the client keeps sending after it was refused")
@@ -215,7 +215,9 @@ func (s *session) discard() {
 
 // discardLimit is how many bytes a client may send after it was refused: twice what a producer may have
 // in flight, at least 8 MiB.
-func (s *session) discardLimit() int64 { return max(2*s.inFlightLimit(), 8<<20) + int64(s.missing) }
+func (s *session) discardLimit() int64 {
+	return max(2*s.inFlightLimit(), 8<<20) + int64(s.missingBytes)
+}
 
 // frameSize returns the size of the frame that begins in b, or the size of its length field if b is shorter than that.
 func frameSize(b []byte) int {

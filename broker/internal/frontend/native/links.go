@@ -33,7 +33,7 @@ func (s *session) pong(f wire.Frame) error {
 		return err
 	}
 	p := &s.progress
-	if n := int64(min(received.Data, uint64(p.written))); n-p.reported >= leastTaken {
+	if n := int64(min(received.Data, uint64(p.written))); n-p.reported >= minReadProgress {
 		p.reported = n
 		p.takenAt = time.Time{}
 	}

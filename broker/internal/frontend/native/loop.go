@@ -19,39 +19,42 @@ import (
 
 // Loop is what one event loop owns. Only the loop's goroutine touches its fields and its sessions, except for the
 // mailbox, which mu guards.
+//
+// A round is one call from gnet: the loop serves a socket or its mailbox, and then flushes. A sweep is the check of all
+// sessions once a second. The package comment defines a turn.
 type Loop struct {
-	server    *Server
-	index     int
-	events    gnet.EventLoop // nil until its first connection, written under mu
-	sessions  map[*session]struct{}
-	touched   []*session            // sessions with output to write
-	parked    []*session            // sessions with parked cursors
-	unparked  []*session            // the slice of the last round, for reuse
-	unparking bool                  // unpark is scheduled
-	free      [][]byte              // output buffers, for reuse
-	freeSize  int                   // their capacity in bytes
-	yielded   []func()              // functions that gave way to others, in order
-	resuming  bool                  // resume is scheduled
-	began     time.Time             // when the current turn began: see turnOver
-	filled    []*replica.Partition  // partitions with batches enqueued in this round
-	workspace engine.Workspace      // of its producers
-	sweeping  bool                  // a sweep is scheduled or under way
-	unswept   []*session            // sessions that the sweep has yet to check
-	unsent    map[*session]struct{} // sessions that count in Env.Outbound
-	count     *telemetry.Loop
-	probe     loopProbe
-	shared    bool // the loop runs code that changes data of other loops too: a panic there ends the process
+	server          *Server
+	index           int
+	events          gnet.EventLoop // nil until its first connection, written under mu
+	sessions        map[*session]struct{}
+	toFlush         []*session            // sessions with output to write
+	parked          []*session            // sessions with parked cursors
+	spareParked     []*session            // the slice of the last round, for reuse
+	unparkScheduled bool                  // unpark is scheduled
+	freeBuffers     [][]byte              // output buffers, for reuse
+	freeSize        int                   // their capacity in bytes
+	yielded         []func()              // functions that gave way to others, in order
+	resuming        bool                  // resume is scheduled
+	turnBegan       time.Time             // when the current turn began: see turnOver
+	toPropose       []*replica.Partition  // partitions with batches enqueued in this round
+	workspace       engine.Workspace      // of its producers
+	sweeping        bool                  // a sweep is scheduled or under way
+	unswept         []*session            // sessions that the sweep has yet to check
+	unsent          map[*session]struct{} // sessions that count in Env.Outbound
+	count           *telemetry.Loop
+	probe           loopProbe
+	inSharedCode    bool // the loop runs code that changes data of other loops too: a panic there ends the process
 
-	mu     sync.Mutex // guards mail, spare and waking; never held while anything blocks
-	mail   mailbox
-	waking bool    // gnet has been asked to call Run
-	spare  mailbox // the slices of the last round, for reuse
+	mu          sync.Mutex // guards mail, spare and wakePending; never held while anything blocks
+	mail        mailbox
+	wakePending bool    // gnet has been asked to call Run
+	spare       mailbox // the slices of the last round, for reuse
 
-	wait   atomic.Pointer[socketwait.Wait] // nil: gnet waits for the sockets; any goroutine may use it
-	spread spread
+	wait      atomic.Pointer[socketwait.Wait] // nil: gnet waits for the sockets; any goroutine may use it
+	switching partitionSwitches               // decides how the loop waits; see loopwait.go
 
-	ending sync.RWMutex // held shared while gnet is asked to call Run; guards ended
-	ended  bool         // gnet's loop is about to end and must not be woken
+	endMu sync.RWMutex // held shared while gnet is asked to call Run; guards ended
+	ended bool         // gnet's loop is about to end and must not be woken
 }
 
 func newLoop(srv *Server, index int) *Loop {
@@ -91,13 +94,13 @@ func (l *Loop) post(f func()) {
 	l.wakeLocked()
 }
 
-// turn is how long a loop serves one connection, or its mailbox, before the others get their turn. It is
+// turnDuration is how long a loop serves one connection, or its mailbox, before the others get their turn. It is
 // enough for a thousand small batches.
-const turn = 250 * time.Microsecond
+const turnDuration = 250 * time.Microsecond
 
 // turnOver reports whether the current turn has lasted long enough. The caller then yields with its remaining work.
 // A turn that has just begun is not over, so every turn makes progress.
-func (l *Loop) turnOver() bool { return time.Since(l.began) > turn }
+func (l *Loop) turnOver() bool { return time.Since(l.turnBegan) > turnDuration }
 
 // yield has the loop call f after it has served its other connections. All functions that yielded share one turn.
 func (l *Loop) yield(f func()) { l.yielded = append(l.yielded, f) }
@@ -115,7 +118,7 @@ func (l *Loop) resumeLater() {
 // resume calls the functions that yielded, in order, for one turn. They may yield again.
 func (l *Loop) resume() {
 	l.resuming = false
-	l.began = time.Now()
+	l.turnBegan = time.Now()
 	for len(l.yielded) > 0 && !l.turnOver() {
 		f := l.yielded[0]
 		l.yielded[0] = nil
@@ -134,8 +137,8 @@ func (l *Loop) wakeLocked() {
 		l.mu.Unlock()
 		return
 	}
-	wake := !l.waking
-	l.waking = true
+	wake := !l.wakePending
+	l.wakePending = true
 	events := l.events
 	l.mu.Unlock()
 	if wake {
@@ -147,8 +150,8 @@ func (l *Loop) wakeLocked() {
 // waits. To wake a loop, gnet writes to a file descriptor, which it closes when the loop ends. After that
 // the number may belong to a segment.
 func (l *Loop) wake(events gnet.EventLoop) {
-	l.ending.RLock()
-	defer l.ending.RUnlock()
+	l.endMu.RLock()
+	defer l.endMu.RUnlock()
 	if l.ended {
 		return
 	}
@@ -160,9 +163,9 @@ func (l *Loop) wake(events gnet.EventLoop) {
 
 // end makes sure that no goroutine wakes the loop from now on, and that gnet can stop it.
 func (l *Loop) end() {
-	l.ending.Lock()
+	l.endMu.Lock()
 	l.ended = true
-	l.ending.Unlock()
+	l.endMu.Unlock()
 	l.leavePoller()
 }
 
@@ -184,11 +187,11 @@ func (l *Loop) drainMailbox() {
 	l.mu.Lock()
 	mail := l.mail
 	l.mail, l.spare = l.spare, mailbox{}
-	l.waking = false
+	l.wakePending = false
 	l.mu.Unlock()
-	l.began = time.Now()
+	l.turnBegan = time.Now()
 	for i, p := range mail.done {
-		p.producer.contained(p)
+		p.producer.doneRecovering(p)
 		mail.done[i] = nil
 	}
 	for i, w := range mail.advanced {
@@ -197,7 +200,7 @@ func (l *Loop) drainMailbox() {
 		mail.advanced[i] = nil
 	}
 	for i, c := range mail.reads {
-		c.contained((*cursor).readDone)
+		c.runRecovering((*cursor).readDone)
 		mail.reads[i] = nil
 	}
 	for i, f := range mail.calls {
@@ -210,28 +213,28 @@ func (l *Loop) drainMailbox() {
 	l.mu.Unlock()
 }
 
-// enqueued has the partition's batches go to Raft when this round ends, all in one entry.
-func (l *Loop) enqueued(p *replica.Partition) {
+// noteEnqueued has the partition's batches go to Raft when this round ends, all in one entry.
+func (l *Loop) noteEnqueued(p *replica.Partition) {
 	if w := l.watchOf(p); !w.filled {
 		w.filled = true
-		l.filled = append(l.filled, p)
-		l.noteSpread(p)
+		l.toPropose = append(l.toPropose, p)
+		l.countSwitch(p)
 	}
 }
 
 // flush sends the batches of this round to Raft, and writes the output of each session with one write.
 func (l *Loop) flush() {
-	for i, p := range l.filled {
+	for i, p := range l.toPropose {
 		l.watchOf(p).filled = false
 		engine.Flush(p)
-		l.filled[i] = nil
+		l.toPropose[i] = nil
 	}
-	l.filled = l.filled[:0]
-	for i := 0; i < len(l.touched); i++ { // a write that fails closes a session, which may touch others
-		l.touched[i].contained((*session).flush)
-		l.touched[i] = nil
+	l.toPropose = l.toPropose[:0]
+	for i := 0; i < len(l.toFlush); i++ { // a failed write closes a session, which may add others to the list
+		l.toFlush[i].runRecovering((*session).flush)
+		l.toFlush[i] = nil
 	}
-	l.touched = l.touched[:0]
+	l.toFlush = l.toFlush[:0]
 }
 
 // freeBytes bounds the output buffers that a loop keeps for reuse.
@@ -239,13 +242,13 @@ const freeBytes = 8 << 20
 
 // buffer returns an empty output buffer, from the loop's pool if possible.
 func (l *Loop) buffer() []byte {
-	n := len(l.free)
+	n := len(l.freeBuffers)
 	if n == 0 {
 		return make([]byte, 0, 4<<10)
 	}
-	b := l.free[n-1]
-	l.free[n-1] = nil
-	l.free = l.free[:n-1]
+	b := l.freeBuffers[n-1]
+	l.freeBuffers[n-1] = nil
+	l.freeBuffers = l.freeBuffers[:n-1]
 	l.freeSize -= cap(b)
 	return b
 }
@@ -253,7 +256,7 @@ func (l *Loop) buffer() []byte {
 // release returns an output buffer to the pool, unless the pool is full.
 func (l *Loop) release(b []byte) {
 	if b != nil && l.freeSize+cap(b) <= int(min(freeBytes, l.server.Config().OutboundMemory/8)) {
-		l.free = append(l.free, b[:0])
+		l.freeBuffers = append(l.freeBuffers, b[:0])
 		l.freeSize += cap(b)
 	}
 }
@@ -264,8 +267,8 @@ const parkRetry = 5 * time.Millisecond
 // park has the loop check the session's parked cursors soon.
 func (l *Loop) park(s *session) {
 	l.parked = append(l.parked, s)
-	if !l.unparking {
-		l.unparking = true
+	if !l.unparkScheduled {
+		l.unparkScheduled = true
 		l.unparkLater()
 	}
 }
@@ -275,31 +278,31 @@ func (l *Loop) unparkLater() { time.AfterFunc(parkRetry, func() { l.post(l.unpar
 // unpark feeds the parked cursors of all sessions that may read again.
 func (l *Loop) unpark() {
 	for s := range l.unsent {
-		s.account()
+		s.updateOutbound()
 	}
 	parked := l.parked
-	l.parked, l.unparked = l.unparked, nil
+	l.parked, l.spareParked = l.spareParked, nil
 	if len(l.server.Usage.Tabs()) > 0 { // otherwise the same reader would always take the whole rate of its quota
 		rand.Shuffle(len(parked), func(i, j int) { parked[i], parked[j] = parked[j], parked[i] })
 	}
-	l.began = time.Now() // parked cursors have a turn of their own, however long the loop took until now
+	l.turnBegan = time.Now() // parked cursors have a turn of their own, however long the loop took until now
 	for i, s := range parked {
 		if l.turnOver() {
 			l.parked = slices.Insert(l.parked, 0, parked[i:]...) // they come first in the next round
 			clear(parked[i:])
 			break
 		}
-		s.unparking = false
-		s.contained((*session).unpark)
-		if len(s.parked) > 0 && !s.unparking {
-			s.unparking = true
+		s.unparkScheduled = false
+		s.runRecovering((*session).unpark)
+		if len(s.parked) > 0 && !s.unparkScheduled {
+			s.unparkScheduled = true
 			l.parked = append(l.parked, s)
 		}
 		parked[i] = nil
 	}
-	l.unparked = parked[:0]
-	l.unparking = len(l.parked) > 0
-	if l.unparking {
+	l.spareParked = parked[:0]
+	l.unparkScheduled = len(l.parked) > 0
+	if l.unparkScheduled {
 		l.unparkLater()
 	}
 }
@@ -316,7 +319,7 @@ func (l *Loop) sweepLater() {
 
 // sweep checks the deadlines of all connections, and what their clients may still do.
 func (l *Loop) sweep() {
-	l.resetSpread()
+	l.resetSwitches()
 	for s := range l.sessions {
 		l.unswept = append(l.unswept, s)
 	}
@@ -336,9 +339,9 @@ func (l *Loop) continueSweep() {
 		l.unswept[last] = nil
 		l.unswept = l.unswept[:last]
 		if s.state != stateClosed {
-			s.contained(func(s *session) {
-				s.account() // gnet continues sending by itself and does not tell the session
-				s.countState()
+			s.runRecovering(func(s *session) {
+				s.updateOutbound() // gnet continues sending by itself and does not tell the session
+				s.updateMemory()
 				s.checkDeadlines(now)
 				s.checkAccess(now)
 				s.checkBuckets()

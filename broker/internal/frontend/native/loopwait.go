@@ -12,36 +12,36 @@ import (
 // busy partitions on three nodes, that saves a third of the latency. With one partition, its system calls would add 7%.
 const manySwitches = 100
 
-// spread counts how often the publishes of a loop have switched partitions since the last sweep.
-type spread struct {
+// partitionSwitches counts how often the publishes of a loop have switched partitions since the last sweep.
+type partitionSwitches struct {
 	last     *replica.Partition
 	switches int
 }
 
-// noteSpread counts a publish to p, and moves the loop to Go's poller after manySwitches switches.
-func (l *Loop) noteSpread(p *replica.Partition) {
-	if p == l.spread.last {
+// countSwitch counts a publish to p, and moves the loop to Go's poller after manySwitches switches.
+func (l *Loop) countSwitch(p *replica.Partition) {
+	if p == l.switching.last {
 		return
 	}
-	l.spread = spread{last: p, switches: l.spread.switches + 1}
-	if l.spread.switches == manySwitches {
+	l.switching = partitionSwitches{last: p, switches: l.switching.switches + 1}
+	if l.switching.switches == manySwitches {
 		l.joinPoller()
 	}
 }
 
-// resetSpread runs at each sweep. It moves the loop back to gnet's poller if there were few switches.
-func (l *Loop) resetSpread() {
-	if l.spread.switches < manySwitches {
+// resetSwitches runs at each sweep. It moves the loop back to gnet's poller if there were few switches.
+func (l *Loop) resetSwitches() {
+	if l.switching.switches < manySwitches {
 		l.leavePoller()
 	}
-	l.spread = spread{}
+	l.switching = partitionSwitches{}
 }
 
 // joinPoller gives the loop a socketwait.Wait. If that fails, the loop is only slower, and tries again
 // after the next sweep.
 func (l *Loop) joinPoller() {
-	l.ending.RLock()
-	defer l.ending.RUnlock()
+	l.endMu.RLock()
+	defer l.endMu.RUnlock()
 	if l.ended || l.wait.Load() != nil {
 		return
 	}
@@ -68,7 +68,7 @@ func (l *Loop) awaitWork() {
 		return
 	}
 	l.mu.Lock()
-	waking := l.waking
+	waking := l.wakePending
 	l.mu.Unlock()
 	if !waking && !l.server.taking.Load() {
 		w.Await()
@@ -83,7 +83,7 @@ func (l *Loop) awaitWorkNext() {
 	}
 }
 
-// interrupt ends awaitWork. The caller has set Loop.waking or Server.taking.
+// interrupt ends awaitWork. The caller has set Loop.wakePending or Server.taking.
 func (l *Loop) interrupt() {
 	if w := l.wait.Load(); w != nil {
 		w.Interrupt()

@@ -17,12 +17,12 @@ import (
 // So a batch above the rate waits in the session's queue. If the queue is full, the node refuses batches, and the client
 // sends them again after the queued ones are answered.
 type metering struct {
-	meter        *quota.Meter // nil for the gateway of NATS, which charges its clients itself
-	reads        *quota.Meter // meter, or nil if a gateway charges the reads and counts the subscriptions
-	disconnect   func()       // ends the count of the connection; nil for a gateway
-	chargesReads bool         // see port.Entrant
-	throttled    []throttled  // oldest first
-	sentRates    wire.Rates   // in the last RATES
+	meter             *quota.Meter // nil for the gateway of NATS, which charges its clients itself
+	readMeter         *quota.Meter // meter, or nil if a gateway charges the reads and counts the subscriptions
+	uncountConnection func()       // ends the count of the connection; nil for a gateway
+	chargesReads      bool         // the client is a gateway that charges the reads itself; see port.Entrant
+	throttled         []throttled  // oldest first
+	sentRates         wire.Rates   // in the last RATES
 }
 
 // throttled is a PUBLISH or an ANNOUNCE that waits for the rate of a quota.
@@ -56,9 +56,9 @@ const (
 	ifChanged = false
 )
 
-// sendRates tells the client how fast it may publish, if that has changed or if this is the first time.
-func (s *session) sendRates(first bool) {
-	if r := s.meter.Rates(quota.Store); (first || r != s.sentRates) && s.knowsRates() {
+// sendRates tells the client how fast it may publish, if that has changed or if force is true.
+func (s *session) sendRates(force bool) {
+	if r := s.meter.Rates(quota.Store); (force || r != s.sentRates) && s.knowsRates() {
 		s.sentRates = r
 		s.out = r.AppendTo(s.output(), 0)
 	}
@@ -76,12 +76,12 @@ func (s *session) throttle(p *producer, f wire.Frame, sequence uint64, a amount)
 	var release func()
 	if err == nil {
 		// After a refusal, later batches of the producer would overtake the refused one.
-		p.overrun = p.overrun && p.waiting > 0
-		if !p.overrun {
+		p.queueOverflowed = p.queueOverflowed && p.unanswered > 0
+		if !p.queueOverflowed {
 			release = s.reserveQueueRoom(size)
-			p.overrun = release == nil
+			p.queueOverflowed = release == nil
 		}
-		if p.overrun {
+		if p.queueOverflowed {
 			err = errSlowDown
 		}
 	}
@@ -91,7 +91,7 @@ func (s *session) throttle(p *producer, f wire.Frame, sequence uint64, a amount)
 	}
 	f.Body = bytes.Clone(f.Body)
 	s.inFlight += size
-	p.waiting++
+	p.unanswered++
 	s.throttled = append(s.throttled, throttled{producer: p, frame: f, amount: a, release: release})
 	if len(s.throttled) == 1 {
 		s.serveThrottledAfter(s.meter.Delay(quota.Store))
@@ -106,8 +106,8 @@ func (s *session) reserveQueueRoom(size int64) (release func()) {
 	if !memory.TakeSpare(size) {
 		return nil
 	}
-	end, kept := s.meter.Keep(size, min(s.server.Config().InFlightBytes/2, s.server.Memory.Transit.Limit()/16))
-	if !kept {
+	end, reserved := s.meter.Keep(size, min(s.server.Config().InFlightBytes/2, s.server.Memory.Transit.Limit()/16))
+	if !reserved {
 		memory.Close()
 		return nil
 	}
@@ -118,7 +118,7 @@ func (s *session) reserveQueueRoom(size int64) (release func()) {
 }
 
 func (s *session) serveThrottledAfter(delay time.Duration) {
-	time.AfterFunc(delay, func() { s.loop.post(func() { s.contained((*session).serveThrottled) }) })
+	time.AfterFunc(delay, func() { s.loop.post(func() { s.runRecovering((*session).serveThrottled) }) })
 }
 
 // serveThrottled serves the batches that wait, as far as the rate allows. It drops those of a connection
@@ -145,7 +145,7 @@ func (s *session) serveThrottled() {
 		s.throttled = s.throttled[1:]
 		w.release()
 		s.inFlight -= int64(len(w.frame.Body))
-		p.waiting--
+		p.unanswered--
 		if open {
 			var refusal error
 			if s.state == stateDraining {
@@ -158,7 +158,7 @@ func (s *session) serveThrottled() {
 				b, conditions, _ := parsePublish(w.frame) // publish has parsed it before
 				p.store(&b, conditions, int64(len(w.frame.Body)), nil, refusal)
 			}
-			if p.closing && p.waiting == 0 {
+			if p.closing && p.unanswered == 0 {
 				p.finish()
 			}
 		}
@@ -170,13 +170,13 @@ func (s *session) serveThrottled() {
 func (s *session) countRead(records, bytes int) {
 	s.client.Read(records, bytes)
 	if records > 0 {
-		s.reads.Charge(quota.Read, records, bytes)
+		s.readMeter.Charge(quota.Read, records, bytes)
 	}
 }
 
 // fetchLater serves a FETCH when the client is below its rates again.
 func (s *session) fetchLater(corr uint32, q wire.Fetch) error {
-	return s.later(corr, func(ctx context.Context) error { return s.reads.Await(ctx, quota.Read, nil) }, func() {
+	return s.runOffLoop(corr, func(ctx context.Context) error { return s.readMeter.Await(ctx, quota.Read, nil) }, func() {
 		if err := s.fetch(corr, &q); err != nil {
 			s.refuseRequest(corr, err)
 		}

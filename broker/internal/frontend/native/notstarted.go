@@ -22,7 +22,7 @@ func errNotStarted(st *catalog.Stream) error {
 
 // notStarted returns the streams that match a subscription and have a local replica that is not open.
 func (srv *Server) notStarted(q *wire.Subscribe) (found []*catalog.Stream) {
-	if len(q.Partitions) > 0 { // readable refuses those that are not open
+	if len(q.Partitions) > 0 { // candidatePartitions refuses those that are not open
 		return nil
 	}
 	for _, st := range srv.Catalog.State().Living() {
@@ -48,7 +48,7 @@ func (srv *Server) startStreams(ctx context.Context, streams []*catalog.Stream) 
 // Subscriptions that name their partitions continue.
 func (s *session) endSubscriptionsTo(st *catalog.Stream) {
 	for sub := range s.subscriptions {
-		if !sub.fixed && env.Overlaps(st, sub.pattern) {
+		if !sub.namedPartitions && env.Overlaps(st, sub.pattern) {
 			s.finish(sub.corr)
 			s.refuseRequest(sub.corr, errNotStarted(st))
 		}

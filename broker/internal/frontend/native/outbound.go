@@ -10,12 +10,12 @@ import (
 
 // outbound is a session's state for the bytes that it sends to its client.
 type outbound struct {
-	out       []byte       // not yet given to gnet
-	queue     trickleQueue // output that precedes out; gnet gets it in pieces, because it has a large frame
-	touched   bool         // the session is listed in loop.touched, so flush will be called
-	final     int          // bytes of out up to the end of the error that ends the connection
-	accounted int64        // bytes of this session in Env.Outbound
-	fast      bool         // the client takes what is sent, so the kernel may buffer more for it
+	out               []byte       // not yet given to gnet
+	queue             trickleQueue // output that precedes out, and has a large frame; gnet gets it in pieces
+	flushScheduled    bool         // the session is listed in loop.toFlush, so flush will be called
+	closingBytes      int          // bytes of out up to the end of the error that ends the connection
+	outboundCharge    int64        // bytes of this session in Env.Outbound
+	kernelLimitLifted bool         // the client takes what is sent, so the kernel may buffer more for it
 }
 
 // output is the session's output, to append to.
@@ -23,7 +23,7 @@ func (s *session) output() []byte {
 	if s.out == nil {
 		s.out = s.loop.buffer()
 	}
-	s.touch()
+	s.scheduleFlush()
 	return s.out
 }
 
@@ -34,7 +34,7 @@ func (s *session) writeLarge(frame []byte) bool {
 	if len(frame) < memory.LargeBytes {
 		return false
 	}
-	s.touch()
+	s.scheduleFlush()
 	if s.state < stateClosing {
 		s.progress.written += int64(len(s.out) + len(frame))
 		s.queue.append(s.out)
@@ -44,8 +44,8 @@ func (s *session) writeLarge(frame []byte) bool {
 	return true
 }
 
-// trickle writes as much of the queue as the socket takes. Then the loop comes back for the rest.
-func (s *session) trickle() {
+// writeQueue writes as much of the queue as the socket takes. Then the loop comes back for the rest.
+func (s *session) writeQueue() {
 	for s.queue.len() > 0 && s.conn.OutboundBuffered() == 0 {
 		before := s.queue.len()
 		n, err := s.queue.writePiece(s.conn)
@@ -55,7 +55,7 @@ func (s *session) trickle() {
 		s.progress.written += int64(n - (before - s.queue.len())) // the bytes that TLS has added
 		if s.loop.turnOver() {
 			s.loop.yield(func() {
-				s.contained((*session).touch)
+				s.runRecovering((*session).scheduleFlush)
 				s.loop.flush()
 			})
 			return
@@ -66,21 +66,21 @@ func (s *session) trickle() {
 	}
 }
 
-// touch has the loop flush the session at the end of this round.
-func (s *session) touch() {
-	if !s.touched {
-		s.touched = true
-		s.loop.touched = append(s.loop.touched, s)
+// scheduleFlush has the loop flush the session at the end of this round.
+func (s *session) scheduleFlush() {
+	if !s.flushScheduled {
+		s.flushScheduled = true
+		s.loop.toFlush = append(s.loop.toFlush, s)
 	}
 }
 
 // flushAcks writes the ranges of acks that producers have gathered.
 func (s *session) flushAcks() {
-	for i, p := range s.gathered {
+	for i, p := range s.pendingAcks {
 		p.flushAck()
-		s.gathered[i] = nil
+		s.pendingAcks[i] = nil
 	}
-	s.gathered = s.gathered[:0]
+	s.pendingAcks = s.pendingAcks[:0]
 }
 
 // flush writes the output with one write. gnet keeps what the client does not take.
@@ -90,21 +90,21 @@ func (s *session) flush() {
 	}
 	s.endIfRevoked()
 	s.flushAcks()
-	s.touched = false // flushAcks touches
+	s.flushScheduled = false // after flushAcks, which sets it
 	if s.state >= stateClosing {
 		// Later answers are dropped: after a write to a client that has closed, TCP would discard the
 		// error that the client has yet to read.
-		s.out = s.out[:s.final]
-		s.final = 0
+		s.out = s.out[:s.closingBytes]
+		s.closingBytes = 0
 	}
 	if out := s.out; len(out)+s.queue.len() > 0 {
 		s.out = nil
 		if err := s.send(out); err != nil || s.state == stateClosed {
 			return
 		}
-		s.account()
-		if !s.fast && s.readAheadLimit() == readAhead {
-			s.fast = true
+		s.updateOutbound()
+		if !s.kernelLimitLifted && s.readAheadLimit() == readAhead {
+			s.kernelLimitLifted = true
 			sys.LiftKernelLimit(s.conn.Fd())
 		}
 		if s.exceedsUnsentLimit() {
@@ -125,7 +125,7 @@ func (s *session) send(out []byte) (err error) {
 		n, err = s.conn.Write(out)
 	} else {
 		s.queue.append(out)
-		s.trickle()
+		s.writeQueue()
 	}
 	s.progress.written += int64(n)
 	s.loop.release(out)
@@ -135,8 +135,8 @@ func (s *session) send(out []byte) (err error) {
 // closeAfterOutput has the connection end when the client has what is in the output now.
 func (s *session) closeAfterOutput() {
 	s.state = stateClosing
-	s.final = len(s.out)
-	s.touch()
+	s.closingBytes = len(s.out)
+	s.scheduleFlush()
 }
 
 // shutdownWrite closes the sending side once all output is sent. The client or checkDeadlines closes the connection later.
@@ -146,8 +146,8 @@ func (s *session) shutdownWrite() {
 	if s.state != stateClosing || s.unsent() > 0 {
 		return
 	}
-	if s.secured != nil {
-		s.secured.EndWriting()
+	if s.tlsConn != nil {
+		s.tlsConn.EndWriting()
 		if s.state == stateClosed || s.unsent() > 0 {
 			return
 		}
@@ -168,7 +168,7 @@ const lingerTimeout = 2 * time.Second
 func (s *session) unsent() int { return s.conn.OutboundBuffered() + s.queue.len() }
 
 // outboundBytes is how many bytes of the session count in Env.Outbound. Large frames have their own budget.
-func (s *session) outboundBytes() int64 { return int64(s.backlog()-s.queue.largeLen()) + s.held }
+func (s *session) outboundBytes() int64 { return int64(s.backlog()-s.queue.largeLen()) + s.readCharges }
 
 // backlog is the bytes of answers that the client has not taken.
 func (s *session) backlog() int { return len(s.out) + s.unsent() }
@@ -178,24 +178,24 @@ func (s *session) exceedsUnsentLimit() bool {
 	return int64(s.unsent()-s.queue.largeLen()) > s.server.Config().MostUnsent(s.server.Outbound.Load())
 }
 
-// account brings the node's count of unsent bytes up to date with this session's.
-func (s *session) account() {
+// updateOutbound brings the node's count of unsent bytes up to date with this session's.
+func (s *session) updateOutbound() {
 	if s.state == stateClosed {
 		return
 	}
-	s.charge(s.outboundBytes())
+	s.setOutboundCharge(s.outboundBytes())
 }
 
-// charge sets this session's share of Env.Outbound to now bytes.
-func (s *session) charge(now int64) {
+// setOutboundCharge sets this session's share of Env.Outbound.
+func (s *session) setOutboundCharge(bytes int64) {
 	switch {
-	case now == s.accounted:
+	case bytes == s.outboundCharge:
 		return
-	case now == 0:
+	case bytes == 0:
 		delete(s.loop.unsent, s)
-	case s.accounted == 0:
+	case s.outboundCharge == 0:
 		s.loop.unsent[s] = struct{}{}
 	}
-	s.server.Outbound.Add(now - s.accounted)
-	s.accounted = now
+	s.server.Outbound.Add(bytes - s.outboundCharge)
+	s.outboundCharge = bytes
 }

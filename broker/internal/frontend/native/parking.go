@@ -9,16 +9,16 @@ import (
 // reading is a session's state for the cursors that read for its client.
 // A cursor is parked while it waits for the client to read earlier output, or for memory.
 type reading struct {
-	credit     int64     // granted by the client and not yet used, over all subscriptions
-	held       int64     // bytes that reads under way may take
-	cursors    int       // of all subscriptions and members
-	members    int       // conversations that are members of consumers
-	remembered int       // partitions of deleted streams for which subscriptions remember their offset
-	parked     []*cursor // wait for the client to read, or for memory
-	ended      int       // cursors in parked that have ended meanwhile
-	unparking  bool      // the session is listed in loop.parked
-	readsLarge bool      // a cursor reads a large entry or waits for its memory; only one may do so at a time
-	budgets    prefetch.Budgets
+	credit          int64            // granted by the client and not yet used, over all subscriptions
+	readCharges     int64            // bytes that reads under way may take
+	cursors         int              // of all subscriptions and members
+	members         int              // conversations that are members of consumers
+	remembered      int              // partitions of deleted streams for which subscriptions remember their offset
+	parked          []*cursor        // wait for the client to read, or for memory
+	endedParked     int              // cursors in parked that have ended meanwhile
+	unparkScheduled bool             // the session is listed in loop.parked
+	readsLarge      bool             // a cursor reads a large entry or waits for its memory; only one may do so at a time
+	budgets         prefetch.Budgets // the credit that members of one consumer share
 }
 
 // park has the cursor wait until its client has read something, or the node has memory again.
@@ -28,8 +28,8 @@ func (s *session) park(c *cursor) {
 }
 
 func (s *session) unparkLater() {
-	if !s.unparking {
-		s.unparking = true
+	if !s.unparkScheduled {
+		s.unparkScheduled = true
 		s.loop.park(s)
 	}
 }
@@ -41,7 +41,7 @@ func (s *session) unpark() {
 		return
 	}
 	if s.queue.len() > 0 {
-		s.touch() // flush writes more of it
+		s.scheduleFlush() // flush writes more of it
 	}
 	for range len(s.parked) {
 		if len(s.parked) == 0 || s.state >= stateClosing || s.loop.turnOver() || !s.mayRead() {
@@ -54,7 +54,7 @@ func (s *session) unpark() {
 			s.parked = nil
 		}
 		if c.state != cursorParked {
-			s.ended--
+			s.endedParked--
 			continue
 		}
 		c.state = cursorIdle
@@ -65,9 +65,9 @@ func (s *session) unpark() {
 // noteParkedEnded counts a parked cursor that has ended, and removes such cursors from the list once they are many.
 // Otherwise a client that reads nothing could grow the list by ending subscriptions again and again.
 func (s *session) noteParkedEnded() {
-	s.ended++
-	if s.ended >= max(64, len(s.parked)/2) {
+	s.endedParked++
+	if s.endedParked >= max(64, len(s.parked)/2) {
 		s.parked = slices.DeleteFunc(s.parked, func(c *cursor) bool { return c.state != cursorParked })
-		s.ended = 0
+		s.endedParked = 0
 	}
 }

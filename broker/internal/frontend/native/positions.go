@@ -9,19 +9,19 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// positionsReader is the state with which a member of a consumer group reads the partition that it owns.
+// groupReader is the state with which a member of a consumer group reads the partition that it owns.
 // Only its session's loop uses it.
-type positionsReader struct {
-	cursor   *cursor // nil while it does not own the partition
-	granted  uint64  // the offset at which it got the partition
-	reserved int64   // bytes that a read under way may return
-	starving bool    // the cursor waits for credit
+type groupReader struct {
+	cursor       *cursor // nil while it does not own the partition
+	grantedAt    uint64  // the offset at which it got the partition
+	reserved     int64   // bytes that a read under way may return
+	awaitsCredit bool    // the cursor waits for credit
 
-	recalled  bool          // the node has asked the member to return the partition
-	rebalance time.Duration // how long another member waits for a recalled partition
+	recalled         bool          // the node has asked the member to return the partition
+	rebalanceTimeout time.Duration // how long another member waits for a recalled partition
 }
 
-// Grant implements Client.
+// Grant implements consume.Client.
 func (m *consumption) Grant(at uint64) { m.post(func() { m.begin(at) }) }
 
 // begin tells the client that the partition belongs to it, and begins to read.
@@ -29,14 +29,14 @@ func (m *consumption) begin(at uint64) {
 	s := m.session
 	s.out = wire.Ownership{Change: wire.OwnershipGranted, Offset: at}.AppendTo(s.output(), m.corr)
 	m.recalled = false
-	m.starving = false
+	m.awaitsCredit = false
 	if start := m.part.Start(); at < start {
 		m.skipDeleted(consumers.Range{Start: at, End: start})
 		at = start
 	}
 	m.member.Skipped.Store(at)
 	m.member.Sent.Store(at)
-	m.granted = at
+	m.grantedAt = at
 	if !m.member.Recalled() {
 		m.readFrom(at)
 	}
@@ -54,7 +54,7 @@ func (m *consumption) readFrom(at uint64) {
 		start:   wire.Start{From: wire.FromOffset, Value: at},
 	}
 	if m.member.Share != nil {
-		c.sink = budgeted{m}
+		c.sink = sharedBudget{m}
 	}
 	c.located = true
 	c.next = at
@@ -65,7 +65,7 @@ func (m *consumption) readFrom(at uint64) {
 	c.feed()
 }
 
-// Recall implements Client.
+// Recall implements consume.Client.
 func (m *consumption) Recall() {
 	m.post(func() {
 		m.stop()
@@ -105,7 +105,7 @@ func (s *session) ownership(f wire.Frame) error {
 		s.costly = true
 		if c := m.cursor; c != nil {
 			m.stop()
-			m.readFrom(min(max(o.Offset, m.granted), c.next))
+			m.readFrom(min(max(o.Offset, m.grantedAt), c.next))
 		}
 		return nil
 	}
@@ -123,14 +123,14 @@ func (s *session) ownership(f wire.Frame) error {
 	return nil
 }
 
-// open implements sink.
-func (m *consumption) open() bool { return m.credit > 0 }
+// hasCredit implements sink.
+func (m *consumption) hasCredit() bool { return m.credit > 0 }
 
 // room implements sink.
 func (m *consumption) room() int { return int(max(m.credit-m.reserved, 0)) }
 
 // starved implements sink.
-func (m *consumption) starved(*cursor) { m.starving = true }
+func (m *consumption) starved(*cursor) { m.awaitsCredit = true }
 
 // reserve implements sink.
 func (m *consumption) reserve(bytes int) { m.reserved += int64(bytes) }
@@ -138,28 +138,28 @@ func (m *consumption) reserve(bytes int) { m.reserved += int64(bytes) }
 // release implements sink.
 func (m *consumption) release(bytes int) { m.reserved -= int64(bytes) }
 
-// woken implements sink.
-func (m *consumption) woken() { m.feed() }
+// feedWaiting implements sink.
+func (m *consumption) feedWaiting() { m.feed() }
 
 // feed has the cursor continue after it got credit.
 func (m *consumption) feed() {
-	if c := m.cursor; c != nil && m.starving && c.state == cursorStarved && m.room() > 0 {
-		m.starving = false
+	if c := m.cursor; c != nil && m.awaitsCredit && c.state == cursorStarved && m.room() > 0 {
+		m.awaitsCredit = false
 		c.state = cursorIdle
 		c.feed()
 	}
 }
 
-// ready implements sink.
-func (m *consumption) ready(c *cursor, size int) bool {
-	m.spend(size)
+// frameSent implements sink.
+func (m *consumption) frameSent(c *cursor, size int) bool {
+	m.spendCredit(size)
 	m.member.Sent.Store(max(m.member.Sent.Load(), c.next))
 	return true
 }
 
-// spend counts a frame that was sent.
-func (m *consumption) spend(size int) {
-	m.session.spend(min(int64(size), max(m.credit, 0)))
+// spendCredit subtracts a frame that was sent from the member's credit.
+func (m *consumption) spendCredit(size int) {
+	m.session.releaseCredit(min(int64(size), max(m.credit, 0)))
 	m.credit -= int64(size)
 }
 
@@ -170,7 +170,7 @@ func (m *consumption) caughtUp(c *cursor) bool {
 }
 
 // failed implements sink. The client is told of records that cannot be read, and the cursor continues after them.
-func (m *consumption) failed(c *cursor, err error, passed bool) bool {
+func (m *consumption) failed(c *cursor, err error, skipped bool) bool {
 	s := m.session
 	we := *s.server.WireError(env.Concerning(err, m.about))
 	gap := replica.Unread(err)
@@ -178,7 +178,7 @@ func (m *consumption) failed(c *cursor, err error, passed bool) bool {
 		m.part.YieldIfDamaged(err)
 		we = wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: we.Message}
 	}
-	if !passed {
+	if !skipped {
 		m.fail(&we)
 		return false
 	}

@@ -22,16 +22,16 @@ func (srv *Server) CheckLoops() error {
 	for _, l := range srv.loops {
 		asked = append(asked, l.probe.ask(l))
 	}
-	for i, b := range asked {
+	for i, pr := range asked {
 		select {
-		case <-b.answered:
+		case <-pr.answered:
 			continue
 		default:
 		}
 		select {
-		case <-b.answered:
+		case <-pr.answered:
 		case <-timeout.C:
-			return fmt.Errorf("event loop %d has not answered for %s", i, time.Since(b.sent).Round(time.Millisecond))
+			return fmt.Errorf("event loop %d has not answered for %s", i, time.Since(pr.sent).Round(time.Millisecond))
 		}
 	}
 	return nil
@@ -57,20 +57,20 @@ func (h *loopProbe) ask(l *Loop) *probe {
 	if h.pending != nil {
 		return h.pending
 	}
-	b := &probe{sent: time.Now(), answered: make(chan struct{})}
+	pr := &probe{sent: time.Now(), answered: make(chan struct{})}
 	l.mu.Lock()
-	bound := l.events != nil
+	hasEvents := l.events != nil
 	l.mu.Unlock()
-	if !bound {
-		close(b.answered)
-		return b
+	if !hasEvents {
+		close(pr.answered)
+		return pr
 	}
-	h.pending = b
+	h.pending = pr
 	l.post(func() {
 		h.mu.Lock()
 		h.pending = nil
 		h.mu.Unlock()
-		close(b.answered)
+		close(pr.answered)
 	})
-	return b
+	return pr
 }

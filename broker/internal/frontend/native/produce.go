@@ -21,14 +21,14 @@ type producer struct {
 	corr    uint32
 	*engine.Producer
 
-	closing    bool    // CLOSE came: OK follows the last answer
-	waiting    int     // batches not yet answered
-	overrun    bool    // a batch had no room to wait for the rate of a quota
-	upload     *upload // nil: no batch is announced
-	ack        wire.Ack
-	ackPending bool // ack holds a range that is not written yet
+	closing         bool    // CLOSE came: OK follows the last answer
+	unanswered      int     // batches not yet answered
+	queueOverflowed bool    // a throttled batch had no room to wait, so later ones are refused too; see session.throttle
+	upload          *upload // nil: no batch is announced
+	ack             wire.Ack
+	ackPending      bool // ack holds a range that is not written yet
 
-	distance time.Duration // in the last DISTANCE
+	distance time.Duration // the value in the last DISTANCE frame
 }
 
 // publication is one batch on its way to the log. It belongs to Raft from Enqueue until Raft calls
@@ -41,9 +41,9 @@ type publication struct {
 	span     *telemetry.Span     // nil: not traced
 }
 
-// contained calls done. A panic in it ends the producer's session, and no other.
-func (p *producer) contained(pub *publication) {
-	defer p.session.contain()
+// doneRecovering calls done. A panic in it ends the producer's session, and no other.
+func (p *producer) doneRecovering(pub *publication) {
+	defer p.session.recoverPanic()
 	p.done(pub)
 }
 
@@ -55,7 +55,7 @@ func (p *producer) done(pub *publication) {
 	if pub.memory == nil {
 		s.inFlight -= pub.bytes
 	}
-	p.waiting--
+	p.unanswered--
 	p.count(pub)
 	if pub.Err != nil {
 		s.refund(amount{records: int(pub.Count), bytes: int(pub.bytes)})
@@ -70,7 +70,7 @@ func (p *producer) done(pub *publication) {
 	}
 	*pub = publication{}
 	s.server.publications.Put(pub)
-	if p.closing && p.waiting == 0 {
+	if p.closing && p.unanswered == 0 {
 		p.finish()
 	}
 }
@@ -91,8 +91,9 @@ func (p *producer) count(pub *publication) {
 func (p *producer) addAck(pub *publication) {
 	p.session.hadAck = true
 	a := &p.ack
-	if p.ackPending && a.Sequence+a.Count == pub.Sequence && a.Offset+a.Count == uint64(pub.Offset) &&
-		a.Epoch == uint64(pub.Term) && a.Quorum == pub.Quorum && a.Voters == pub.Voters {
+	continuesRange := a.Sequence+a.Count == pub.Sequence && a.Offset+a.Count == uint64(pub.Offset)
+	sameQuorum := a.Epoch == uint64(pub.Term) && a.Quorum == pub.Quorum && a.Voters == pub.Voters
+	if p.ackPending && continuesRange && sameQuorum {
 		a.Count += uint64(pub.Count)
 		return
 	}
@@ -106,8 +107,8 @@ func (p *producer) addAck(pub *publication) {
 		Epoch:    uint64(pub.Term),
 	}
 	p.ackPending = true
-	p.session.gathered = append(p.session.gathered, p)
-	p.session.touch()
+	p.session.pendingAcks = append(p.session.pendingAcks, p)
+	p.session.scheduleFlush()
 }
 
 // flushAck writes the gathered ACK, if there is one.
@@ -148,8 +149,8 @@ func (p *producer) refuse(sequence uint64, err error) {
 func (p *producer) end() {
 	p.dropUpload()
 	p.session.loop.count.Producers.Add(-1)
-	if p.session.last == p {
-		p.session.last = nil
+	if p.session.lastProducer == p {
+		p.session.lastProducer = nil
 	}
 }
 
@@ -160,11 +161,12 @@ func (p *producer) close() {
 		p.dropUpload()
 		p.refuseBatch(u.Sequence, int64(u.BodyBytes), p.checkOpen())
 	}
-	if p.waiting == 0 {
+	if p.unanswered == 0 {
 		p.finish()
 	}
 }
 
+// finish ends the conversation after CLOSE, and sends its OK.
 func (p *producer) finish() {
 	s := p.session
 	if s.conversations[p.corr] != conversation(p) {
@@ -178,7 +180,7 @@ func (p *producer) finish() {
 // producerOf returns the producer that a frame is for. If there is none, it tells the client. The connection continues: a
 // client may send batches before it has read that its OPEN was refused.
 func (s *session) producerOf(f wire.Frame) *producer {
-	if s.last == nil || s.lastCorr != f.Corr {
+	if s.lastProducer == nil || s.lastCorr != f.Corr {
 		p, ok := s.conversations[f.Corr].(*producer)
 		if !ok {
 			s.refuseMisplaced(f.Corr, &wire.Error{
@@ -188,10 +190,10 @@ func (s *session) producerOf(f wire.Frame) *producer {
 			})
 			return nil
 		}
-		s.last = p
+		s.lastProducer = p
 		s.lastCorr = f.Corr
 	}
-	return s.last
+	return s.lastProducer
 }
 
 // publish serves PUBLISH. An error that it returns ends the connection. An error that concerns only this batch is
@@ -211,8 +213,9 @@ func (s *session) publish(f wire.Frame) error {
 	}
 	s.client.Published(int(b.Count), len(f.Body))
 	s.sendRates(ifChanged)
-	if size := int64(len(f.Body)); uploaded { // its ANNOUNCE has paid
+	if size := int64(len(f.Body)); uploaded {
 		u := p.takeUpload()
+		// Its ANNOUNCE was charged as one record of the announced size, so charge only the difference.
 		s.meter.Charge(quota.Store, int(b.Count)-1, len(f.Body)-int(u.BodyBytes))
 		p.store(&b, conditions, size, u, p.checkOpen())
 		p.RefundLarge() // unless the log has taken it
@@ -263,16 +266,16 @@ func (p *producer) store(b *wire.Batch, conditions *wire.Conditions, size int64,
 	if u == nil {
 		s.inFlight += pub.bytes
 	}
-	p.waiting++
-	s.loop.shared = true
+	p.unanswered++
+	s.loop.inSharedCode = true
 	err := p.Append(&pub.Batch, b.Bytes)
-	s.loop.shared = false
+	s.loop.inSharedCode = false
 	if err != nil {
 		pub.Err = err
 		p.done(pub)
 		return
 	}
-	s.loop.enqueued(p.Partition())
+	s.loop.noteEnqueued(p.Partition())
 }
 
 // parsePublish decodes a PUBLISH. A batch of version 0 has no conditions.
@@ -302,12 +305,12 @@ func (p *producer) checkInFlight(size int64) error {
 	switch err := p.checkOpen(); {
 	case err != nil:
 		return err
-	case p.waiting >= wire.MaxInFlightBatches:
+	case p.unanswered >= wire.MaxInFlightBatches:
 		return &wire.Error{
 			Code:  wire.CodeInFlight,
 			Bits:  wire.ErrorRetriable,
 			Value: wire.MaxInFlightBatches,
-			Message: fmt.Sprintf("%d batches of this producer in flight, limit %d: wait for an ACK", p.waiting,
+			Message: fmt.Sprintf("%d batches of this producer in flight, limit %d: wait for an ACK", p.unanswered,
 				wire.MaxInFlightBatches),
 		}
 	case s.inFlight+size > s.inFlightLimit():
@@ -340,18 +343,18 @@ func (s *session) open(corr uint32, o *wire.Open) error {
 	opened.StreamIDs = s.forNATS
 	p := &producer{session: s, corr: corr, Producer: opened}
 	if !o.Idempotent || o.Producer != 0 {
-		return s.opened(p)
+		return s.confirmOpen(p)
 	}
-	return s.later(corr, p.Mint, func() {
-		if err := s.opened(p); err != nil {
+	return s.runOffLoop(corr, p.Mint, func() {
+		if err := s.confirmOpen(p); err != nil {
 			s.refuseRequest(corr, err)
 		}
 	})
 }
 
-// opened answers OPEN.
-func (s *session) opened(p *producer) error {
-	if part := p.Partition(); part.Gone.Load() { // since a moment ago, and session.forget has not seen this producer
+// confirmOpen answers OPEN.
+func (s *session) confirmOpen(p *producer) error {
+	if part := p.Partition(); part.Gone.Load() { // it has just closed, and session.forget has not seen this producer
 		return s.server.replicas.GoneError(part)
 	}
 	if err := s.addConversation(p.corr, p); err != nil {

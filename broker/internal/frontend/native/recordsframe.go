@@ -18,7 +18,7 @@ type recordsFrame struct {
 	part       *replica.Partition
 	corr       uint32
 	filter     string                    // of the subjects that the client may see; empty: all
-	allows     func(subject []byte) bool // as in wire.Selector
+	allows     func(subject []byte) bool // if not nil, it decides about each subject; see wire.Selector
 	check      *readCheck
 	next       uint64 // first offset not yet sent or filtered out
 	announced  uint64 // the next offset that the last RECORDS told the client
@@ -33,16 +33,16 @@ type recordsFrame struct {
 	batches, records uint64 // in the frame
 }
 
-// selects reports whether the client gets only some subjects.
-func (f *recordsFrame) selects() bool { return f.filter != "" || f.allows != nil }
+// filters reports whether the client gets only some subjects.
+func (f *recordsFrame) filters() bool { return f.filter != "" || f.allows != nil }
 
-// cutNeeded reports whether a batch of the chunk has to be opened to find the records that the client may see. That is
+// needsCutting reports whether a batch of the chunk has to be opened to find the records that the client may see. That is
 // work for a reader goroutine.
-func (f *recordsFrame) cutNeeded(chunk replica.Chunk) bool {
+func (f *recordsFrame) needsCutting(chunk replica.Chunk) bool {
 	if maxRecords, _ := f.piece(chunk); maxRecords > 0 {
 		return true
 	}
-	if !f.selects() && f.check == nil {
+	if !f.filters() && f.check == nil {
 		return false
 	}
 	for run := range chunk.Runs {
@@ -68,15 +68,15 @@ func (f *recordsFrame) build(dst []byte, chunk replica.Chunk, high uint64) ([]by
 			}
 		}
 	}
-	piece, last := f.piece(chunk)
+	piece, batchEnd := f.piece(chunk)
 	if piece > 0 {
-		f.end = min(f.end, last)
+		f.end = min(f.end, batchEnd)
 	}
 	out, end, err := f.assemble(dst, chunk, high, piece)
 	// If the frame is large for the client's read rate, shorten it. It would block all clients of that quota for long.
 	if err == nil && piece == 0 && end == f.end && end > f.next {
-		if part := f.meter.Part(int(f.records), len(out)-len(dst)); part < 1 {
-			end = min(end, f.batchEnd(chunk, f.next+uint64(part*float64(end-f.next))))
+		if fraction := f.meter.Part(int(f.records), len(out)-len(dst)); fraction < 1 {
+			end = min(end, f.batchEnd(chunk, f.next+uint64(fraction*float64(end-f.next))))
 		}
 	}
 	if err == nil && end < f.end {
@@ -116,8 +116,8 @@ func (f *recordsFrame) piece(chunk replica.Chunk) (maxRecords int, end uint64) {
 		if b.Compressed() {
 			bytes = 0 // pieces are not compressed, so they would cost more
 		}
-		if part := f.meter.Part(int(b.Count), bytes); part < 1 && b.Count > 1 {
-			return max(1, int(part*float64(b.Count))), end
+		if fraction := f.meter.Part(int(b.Count), bytes); fraction < 1 && b.Count > 1 {
+			return max(1, int(fraction*float64(b.Count))), end
 		}
 		break
 	}
@@ -135,7 +135,8 @@ func (f *recordsFrame) batchEnd(chunk replica.Chunk, offset uint64) (last uint64
 	return cmp.Or(last, f.end)
 }
 
-// assemble appends the frame up to f.end. end is where it had to stop, or f.end.
+// assemble appends the frame with the records up to f.end. If they do not fit, it appends nothing, and the result end
+// says how far they would. If piece is above 0, the frame has at most that many records of a batch.
 func (f *recordsFrame) assemble(
 	dst []byte, chunk replica.Chunk, high uint64, piece int,
 ) (out []byte, end uint64, err error) {
@@ -145,24 +146,28 @@ func (f *recordsFrame) assemble(
 		beginRecords = wire.BeginMoreRecords
 	}
 	dst, at := beginRecords(dst, f.corr, &wire.RecordsHeader{
-		Stream: f.part.Stream().ID, Partition: f.part.Number, LogStart: f.part.Start(),
-		HighWatermark: high, First: f.next, Next: f.end,
+		Stream:        f.part.Stream().ID,
+		Partition:     f.part.Number,
+		LogStart:      f.part.Start(),
+		HighWatermark: high,
+		First:         f.next,
+		Next:          f.end,
 	})
-	empty := len(dst)
+	headerEnd := len(dst)
 	wanted := wire.Selector{
 		Filter: f.filter,
 		Allows: f.allows,
 		From:   f.next,
 		To:     f.end,
 		Piece:  piece,
-		Limit:  begin + 4 + f.frameLimit,
+		Limit:  begin + 4 + f.frameLimit, // the limit does not count the 4 bytes of the length field
 	}
 	for run := range chunk.Runs {
 		if run.Base >= f.end {
 			break
 		}
 		// All of it is wanted, so no batch has to be looked at.
-		if !f.selects() && piece == 0 && run.Base >= f.next && run.End <= f.end {
+		if !f.filters() && piece == 0 && run.Base >= f.next && run.End <= f.end {
 			dst = run.AppendTo(dst)
 			wanted.Batches += run.BatchCount
 			wanted.Records += run.End - run.Base
@@ -173,12 +178,12 @@ func (f *recordsFrame) assemble(
 			return dst[:begin], end, err
 		}
 	}
-	if at, large := wire.FirstLarge(dst[empty:]); large && !f.large {
+	if at, large := wire.FirstLarge(dst[headerEnd:]); large && !f.large {
 		return dst[:begin], f.end, wire.TooOld(f.part.About(""), at)
 	}
 	f.batches = wanted.Batches
 	f.records = wanted.Records
-	if len(dst) == empty && f.end-f.announced < announceEvery {
+	if len(dst) == headerEnd && f.end-f.announced < announceEvery {
 		return dst[:begin], f.end, nil
 	}
 	return wire.EndRecords(dst, at), f.end, nil

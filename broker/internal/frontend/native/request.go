@@ -37,7 +37,7 @@ func (s *session) request(f wire.Frame) error {
 	}
 	s.costly = true
 	s.pipelinedRequests++
-	if (s.pipelinedRequests-1)/s.clients() >= s.server.Config().MaxRequests {
+	if (s.pipelinedRequests-1)/s.limitFactor() >= s.server.Config().MaxRequests {
 		s.refuseRequest(f.Corr, errTooManyRequests)
 		return nil
 	}
@@ -56,7 +56,7 @@ func (s *session) request(f wire.Frame) error {
 	case s.server.Clustered && f.Op != wire.OpSub && env.CatalogMayLag(we.Code):
 		// This node's catalog may be out of date. Bring it up to date, and serve the request once more.
 		f.Body = bytes.Clone(f.Body)
-		err = s.later(f.Corr, s.server.Catalog.Confirm, func() {
+		err = s.runOffLoop(f.Corr, s.server.Catalog.Confirm, func() {
 			if err := s.handle(f); err != nil {
 				s.refuseRequest(f.Corr, err)
 			}
@@ -126,9 +126,9 @@ func (s *session) refuseRequest(corr uint32, err error) {
 	s.out = we.AppendFor(s.output(), corr, s.features)
 }
 
-// begin registers a request, unless too many are pending.
-func (s *session) begin(corr uint32) (*request, error) {
-	if s.requests/s.clients() >= s.server.Config().MaxRequests {
+// beginRequest registers a request, unless too many are pending.
+func (s *session) beginRequest(corr uint32) (*request, error) {
+	if s.requests/s.limitFactor() >= s.server.Config().MaxRequests {
 		return nil, &wire.Error{
 			Code:       wire.CodeOverloaded,
 			Bits:       wire.ErrorRetriable,
@@ -146,19 +146,19 @@ func (s *session) begin(corr uint32) (*request, error) {
 	return r, nil
 }
 
-// later calls work on another goroutine, as work may block. After that it calls answer on the loop,
+// runOffLoop calls work on another goroutine, as work may block. After that it calls answer on the loop,
 // unless work failed or the client has gone.
-func (s *session) later(corr uint32, work func(context.Context) error, answer func()) error {
-	r, err := s.begin(corr)
+func (s *session) runOffLoop(corr uint32, work func(context.Context) error, answer func()) error {
+	r, err := s.beginRequest(corr)
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(s.server.Ctx, env.RequestTimeout)
 	r.cancel = cancel
-	taken := s.server.Requests.Go(func() {
+	started := s.server.Requests.Go(func() {
 		err := s.server.Guarded(func() error { return work(ctx) })
 		s.loop.post(func() {
-			defer s.contain()
+			defer s.recoverPanic()
 			if s.state == stateClosed || s.conversations[corr] != conversation(r) {
 				return
 			}
@@ -170,7 +170,7 @@ func (s *session) later(corr uint32, work func(context.Context) error, answer fu
 			answer()
 		})
 	})
-	if !taken {
+	if !started {
 		s.finish(corr)
 		return env.ErrDraining
 	}
@@ -187,7 +187,7 @@ func (s *session) mayKnow(stream uint64) error { return s.caller.MayKnow(stream)
 // createStream serves STREAM_CREATE.
 func (s *session) createStream(corr uint32, c *wire.CreateStream) error {
 	var st *catalog.Stream
-	return s.later(corr, func(ctx context.Context) (err error) {
+	return s.runOffLoop(corr, func(ctx context.Context) (err error) {
 		spec := catalog.StreamSpec{
 			Name:       c.Name,
 			Subjects:   c.Subjects,
@@ -197,23 +197,23 @@ func (s *session) createStream(corr uint32, c *wire.CreateStream) error {
 			KeepLatest: c.KeepLatest,
 		}
 		const dryRun = false
-		st, err = s.offLoop().CreateStream(ctx, spec, dryRun)
+		st, err = s.callerOffLoop().CreateStream(ctx, spec, dryRun)
 		return s.server.Undecided(st != nil, err)
 	}, func() { s.topology(corr, s.server.Catalog.State(), []*catalog.Stream{st}) })
 }
 
-// offLoop returns a new Caller with the client's identity, for use on another goroutine than the loop.
-func (s *session) offLoop() *engine.Caller { return s.server.engine.As(s.identity) }
+// callerOffLoop returns a new Caller with the client's identity, for use on another goroutine than the loop.
+func (s *session) callerOffLoop() *engine.Caller { return s.server.engine.As(s.identity) }
 
 // deleteStream serves STREAM_DELETE.
 func (s *session) deleteStream(corr uint32, d *wire.DeleteStream) error {
-	return s.later(corr, func(ctx context.Context) (err error) {
+	return s.runOffLoop(corr, func(ctx context.Context) (err error) {
 		var deleted *catalog.Stream
 		if d.Purge {
-			deleted, err = s.offLoop().DeleteAndPurge(ctx, d.Name)
+			deleted, err = s.callerOffLoop().DeleteAndPurge(ctx, d.Name)
 		} else {
 			const dryRun = false
-			_, err = s.offLoop().DeleteStream(ctx, d.Name, dryRun)
+			_, err = s.callerOffLoop().DeleteStream(ctx, d.Name, dryRun)
 		}
 		return s.server.Undecided(deleted != nil, err)
 	}, func() { s.out = wire.AppendEmpty(s.output(), wire.OpOK, corr) })

@@ -19,12 +19,12 @@ func (s *session) checkAccess(now time.Time) {
 	if rules == nil || (s.state != stateReady && s.state != stateDraining) {
 		return
 	}
-	if err := s.server.guard.Valid(&s.proved, now); err != nil {
+	if err := s.server.guard.Valid(&s.renewedIdentity, now); err != nil {
 		s.fatal(s.authFailure(err))
 		return
 	}
-	if s.checked != rules && s.server.guard.ByRules() {
-		s.checked = rules
+	if s.conversationRules != rules && s.server.guard.ByRules() {
+		s.conversationRules = rules
 		s.recheckAll(slices.Collect(maps.Keys(s.conversations)))
 	}
 }
@@ -33,12 +33,12 @@ func (s *session) checkAccess(now time.Time) {
 // JWT has expired. It runs before the session reads or writes, so that no data passes while the next sweep is due.
 func (s *session) endIfRevoked() {
 	rules := s.server.guard.Rules()
-	stillValid := rules == s.validBy && issuers.Expired(&s.proved) == nil
+	stillValid := rules == s.identityRules && issuers.Expired(&s.renewedIdentity) == nil
 	if stillValid || (s.state != stateReady && s.state != stateDraining) {
 		return
 	}
-	s.validBy = rules
-	if err := s.server.guard.Valid(&s.proved, time.Now()); err != nil {
+	s.identityRules = rules
+	if err := s.server.guard.Valid(&s.renewedIdentity, time.Now()); err != nil {
 		s.flushAcks()
 		s.out = s.out[:0] // it may have records from after the revocation
 		s.fatal(s.authFailure(err))
@@ -48,7 +48,7 @@ func (s *session) endIfRevoked() {
 // endIfDenied ends a conversation if the ACLs have changed and its client may not read any more. It reports whether it
 // did. Callers use it before they send records, because the next sweep would be too late.
 func (s *session) endIfDenied(corr uint32) bool {
-	rulesChanged := s.checked != s.server.guard.Rules() && s.server.guard.ByRules() && s.conversations[corr] != nil
+	rulesChanged := s.conversationRules != s.server.guard.Rules() && s.server.guard.ByRules() && s.conversations[corr] != nil
 	if rulesChanged {
 		s.recheckAll([]uint32{corr})
 	}
@@ -63,7 +63,7 @@ func (s *session) recheckAll(corrs []uint32) {
 			return
 		}
 		if i > 0 && s.loop.turnOver() {
-			s.loop.yield(func() { s.contained(func(s *session) { s.recheckAll(corrs[i:]) }) })
+			s.loop.yield(func() { s.runRecovering(func(s *session) { s.recheckAll(corrs[i:]) }) })
 			return
 		}
 		switch conv := s.conversations[corr].(type) { // nil: it has ended

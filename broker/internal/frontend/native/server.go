@@ -111,8 +111,8 @@ func (s *handler) OnTraffic(c gnet.Conn) gnet.Action {
 	sess := c.Context().(*session)
 	l := sess.loop
 	l.serve(func() {
-		l.began = time.Now()
-		sess.contained((*session).received)
+		l.turnBegan = time.Now()
+		sess.runRecovering((*session).received)
 		l.flush()
 	})
 	l.awaitWorkNext()
@@ -124,8 +124,8 @@ func (s *handler) OnClose(c gnet.Conn, err error) gnet.Action {
 	s.server.Connections.Add(-1)
 	if sess, ok := c.Context().(*session); ok {
 		sess.loop.serve(func() {
-			sess.loop.began = time.Now()
-			sess.contained(func(s *session) { s.closed(err) })
+			sess.loop.turnBegan = time.Now()
+			sess.runRecovering(func(s *session) { s.closed(err) })
 		})
 	}
 	return gnet.None
@@ -305,7 +305,7 @@ func (l *Loop) busySessions() (count int) {
 	now := time.Now()
 	for s := range l.sessions {
 		hasWork := s.inFlight > 0 || s.requests > 0 || s.yielded || len(s.out) > 0 || s.unsent() > 0
-		if hasWork || (!s.whileStopping && now.Sub(s.lastHeard) < quietTime) {
+		if hasWork || (!s.connectedWhileStopping && now.Sub(s.lastHeard) < quietTime) {
 			count++
 		}
 	}

@@ -23,11 +23,12 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// state is the state of a connection; docs/protocol.md has the table up to stateDraining. A session only moves forward.
+// state is the state of a connection. docs/protocol.md specifies the states up to stateDraining. A session only moves to
+// later states.
 type state uint8
 
 const (
-	stateSniff    state = iota // its first bytes decide what it is
+	stateSniff    state = iota // the first bytes, which tell the protocol, have not arrived
 	stateHello                 // the magic was there; HELLO must come
 	stateReady                 // WELCOME was sent
 	stateDraining              // GOAWAY was sent: no new requests
@@ -45,41 +46,41 @@ type conversation interface {
 
 // session is one client connection. Only its loop touches it.
 type session struct {
-	server        *Server
-	loop          *Loop
-	conn          gnet.Conn
-	secured       *looptls.Conn // the same as conn; nil without TLS
-	log           *zap.Logger
-	state         state
-	since         time.Time // when the client connected
-	lastHeard     time.Time // when the client last sent something
-	whileStopping bool      // the client connected when the node was already stopping, so the node does not wait for it
+	server                 *Server
+	loop                   *Loop
+	conn                   gnet.Conn
+	tlsConn                *looptls.Conn // the same as conn; nil without TLS
+	log                    *zap.Logger
+	state                  state
+	since                  time.Time // when the client connected
+	lastHeard              time.Time // when the client last sent something
+	connectedWhileStopping bool      // so the node's shutdown does not wait for it
 
-	identity   auth.Identity  // does not change after WELCOME
-	proved     auth.Identity  // the same, with the expiry of the newest JWT
-	gateway    bool           // the client is a gateway in a node
-	side       env.Side       // never changes; a gateway is inside
-	forNATS    bool           // it is the gateway for clients of NATS
-	proving    bool           // the node checks the client's token, off the loop
-	caller     *engine.Caller // the engine as this client; nil before WELCOME
-	client     *roster.Client // nil before WELCOME, and for a gateway, which counts for its own clients
-	checked    *access.Rules  // the ACLs by which open conversations were last checked
-	validBy    *access.Rules  // the ACLs by which the identity was last checked
-	frameLimit int            // the largest Length that the client takes
-	features   wire.Features  // those that both sides have
-	advertised advertisedLimits
-	wire       bool // counted as a connection of the wire protocol
-	welcomed   bool // counted as a session
+	identity          auth.Identity  // does not change after WELCOME
+	renewedIdentity   auth.Identity  // identity, but with the expiry of the client's newest JWT
+	gateway           bool           // the client is a gateway in a node
+	side              env.Side       // whether the client gets the nodes' inside or outside addresses; a gateway is inside
+	forNATS           bool           // it is the gateway for clients of NATS
+	authenticating    bool           // another goroutine is checking the client's token
+	caller            *engine.Caller // makes requests to the engine with this client's permissions; nil before WELCOME
+	client            *roster.Client // in the list of clients; nil before WELCOME, and for a gateway
+	conversationRules *access.Rules  // the ACLs by which open conversations were last checked
+	identityRules     *access.Rules  // the ACLs by which the identity was last checked
+	frameLimit        int            // the largest frame Length that the client accepts
+	features          wire.Features  // those that both sides have
+	advertised        advertisedLimits
+	countedAsNative   bool // it is counted in the gauge of native connections
+	countedAsSession  bool // it is counted in the gauge of sessions
 
-	conversations map[uint32]conversation
-	requests      int             // conversations that are requests
-	memory        *memory.Account // the conversations
-	describing    bool            // a long TOPOLOGY is being made for this client
+	conversations    map[uint32]conversation
+	requests         int             // conversations that are requests
+	memory           *memory.Account // is charged for the conversations
+	buildingTopology bool            // a long TOPOLOGY is being made for this client
 
-	last     *producer // the producer of the last PUBLISH, found without the map
-	lastCorr uint32
-	gathered []*producer // have an ACK to write
-	inFlight int64       // bytes of batches that are not answered
+	lastProducer *producer // the producer of the last PUBLISH, found without the map
+	lastCorr     uint32
+	pendingAcks  []*producer // the producers that have an ACK to write
+	inFlight     int64       // bytes of batches that are not answered
 
 	inbound
 	uploads
@@ -92,13 +93,13 @@ type session struct {
 func newSession(l *Loop, c gnet.Conn) *session {
 	now := time.Now()
 	s := &session{
-		server:        l.server,
-		loop:          l,
-		conn:          c,
-		whileStopping: l.server.Draining.Load(),
-		since:         now,
-		lastHeard:     now,
-		frameLimit:    wire.DefaultFrameLimit,
+		server:                 l.server,
+		loop:                   l,
+		conn:                   c,
+		connectedWhileStopping: l.server.Draining.Load(),
+		since:                  now,
+		lastHeard:              now,
+		frameLimit:             wire.DefaultFrameLimit,
 	}
 	s.need = 1
 	s.memory = l.server.Memory.State.Open()
@@ -119,7 +120,7 @@ func (s *session) sniff(b []byte) (int, error) {
 		return 0, wire.ErrShort
 	case sniff.Wire:
 		s.state = stateHello
-		s.wire = true
+		s.countedAsNative = true
 		s.loop.count.Wire.Add(1)
 		return len(wire.Magic), nil
 	case sniff.HTTP1:
@@ -154,7 +155,7 @@ func (s *session) hello(f wire.Frame) error {
 	srv := s.server
 	s.features = h.Features & wire.FeatureAbout // for an error that answers HELLO
 	switch {
-	case s.proving:
+	case s.authenticating:
 		return &wire.Error{Code: wire.CodeState, Message: "HELLO came twice: wait for WELCOME"}
 	case f.Corr != 0:
 		return &wire.Error{Code: wire.CodeState, Message: "HELLO must have Corr 0, which is the connection itself"}
@@ -180,17 +181,17 @@ func (s *session) hello(f wire.Frame) error {
 func (s *session) welcome(h *wire.Hello) (err error) {
 	srv := s.server
 	s.caller = srv.engine.As(s.identity)
-	s.checked = srv.guard.Rules()
+	s.conversationRules = srv.guard.Rules()
 	s.forNATS = s.gateway && strings.HasPrefix(h.Client, NATSClientName+" ")
 	if !s.forNATS {
 		s.meter = s.caller.Meter()
 	}
 	if !s.chargesReads {
-		s.reads = s.meter
+		s.readMeter = s.meter
 	}
 	s.memory.For(s.identity.Name)
 	if !s.gateway {
-		s.disconnect, err = s.meter.Open(auth.Connections)
+		s.uncountConnection, err = s.meter.Open(auth.Connections)
 		if err != nil {
 			return err
 		}
@@ -207,7 +208,7 @@ func (s *session) welcome(h *wire.Hello) (err error) {
 		BatchLimit:      wire.MaxBatch,
 		InFlightBatches: wire.MaxInFlightBatches,
 		InFlightBytes:   uint64(srv.Config().InFlightBytes),
-		CreditLimit:     uint64(min(srv.Config().Credit, 1<<52) * int64(s.clients())),
+		CreditLimit:     uint64(min(srv.Config().Credit, 1<<52) * int64(s.limitFactor())),
 		Idle:            srv.Config().IdleTimeout,
 		Server:          "tidewire/" + srv.Built,
 	}
@@ -215,10 +216,10 @@ func (s *session) welcome(h *wire.Hello) (err error) {
 	s.out = w.AppendTo(s.output(), 0)
 	s.sendRates(always)
 	s.state = stateReady
-	s.welcomed = true
+	s.countedAsSession = true
 	if !s.gateway {
 		s.client = srv.Clients.Add(roster.Native, s.identity, h.Client, func() {
-			s.loop.post(func() { s.contained(func(s *session) { s.fatal(roster.Disconnected) }) })
+			s.loop.post(func() { s.runRecovering(func(s *session) { s.fatal(roster.Disconnected) }) })
 		})
 	}
 	s.loop.count.Sessions.Add(1)
@@ -234,8 +235,9 @@ func (s *session) welcome(h *wire.Hello) (err error) {
 	return nil
 }
 
-// clients returns the factor for the connection's limits of requests, cursors and credit: a gateway serves many clients.
-func (s *session) clients() int {
+// limitFactor returns the factor for the connection's limits of requests, cursors and credit: a gateway serves many
+// clients.
+func (s *session) limitFactor() int {
 	if s.gateway {
 		return GatewayReaders
 	}
@@ -256,8 +258,8 @@ func (s *session) frame(f wire.Frame) error {
 		})
 		return nil
 	}
-	if !s.knowsConsumers() &&
-		(f.Op == wire.OpConsume || f.Op == wire.OpLag || f.Op == wire.OpConsumed || f.Op == wire.OpOwner) {
+	consumerOp := f.Op == wire.OpConsume || f.Op == wire.OpLag || f.Op == wire.OpConsumed || f.Op == wire.OpOwner
+	if consumerOp && !s.knowsConsumers() {
 		s.refuseMisplaced(f.Corr, errNoConsumers)
 		return nil
 	}
@@ -286,7 +288,7 @@ func (s *session) frame(f wire.Frame) error {
 	case wire.OpPong:
 		return s.pong(f)
 	case wire.OpClose, wire.OpUnsub:
-		return s.endConversation(f)
+		return s.closeFrame(f)
 	case wire.OpMetadata, wire.OpCreate, wire.OpDelete, wire.OpOpen, wire.OpFetch, wire.OpSub, wire.OpConsume, wire.OpLag:
 		return s.request(f)
 	case wire.OpConsumed:
@@ -338,6 +340,7 @@ func (s *session) fatal(err error) {
 	if s.state >= stateClosing {
 		return
 	}
+	// A client that has sent nothing may speak Kafka, and could not read an error frame.
 	if s.state == stateSniff && s.conn.InboundBuffered() == 0 && s.server.port.MayBeKafka(nil) {
 		s.closeAfterOutput()
 		return
@@ -381,11 +384,11 @@ func (s *session) closed(err error) {
 	delete(s.loop.sessions, s)
 	s.uncount()
 	s.client.Remove()
-	if s.disconnect != nil {
-		s.disconnect()
+	if s.uncountConnection != nil {
+		s.uncountConnection()
 	}
-	s.charge(0)
-	s.server.Inbound.Add(-s.partial)
+	s.setOutboundCharge(0)
+	s.server.Inbound.Add(-s.inboundCharge)
 	s.leaveReserve()
 	s.endConversations()
 	if err != nil {
@@ -397,10 +400,10 @@ func (s *session) closed(err error) {
 // endConversations ends what the client had open. That may be tens of thousands of conversations, so other connections
 // have their turns in between. A node that is stopping waits for all of it, so then it is done in one turn.
 func (s *session) endConversations() {
-	defer s.contain()
+	defer s.recoverPanic()
 	defer func() {
 		if r := recover(); r != nil {
-			s.loop.yield(s.endConversations) // it continues with the rest
+			s.loop.yield(s.endConversations) // after a panic in one conversation, a later turn ends the others
 			panic(r)
 		}
 	}()
@@ -412,7 +415,7 @@ func (s *session) endConversations() {
 		delete(s.conversations, corr)
 		c.end()
 	}
-	s.countState()
+	s.updateMemory()
 }
 
 // addConversation registers c under corr, unless corr is in use or too many conversations are open.
@@ -440,7 +443,7 @@ func (s *session) addConversation(corr uint32, c conversation) error {
 		}
 	}
 	s.conversations[corr] = c
-	s.countState()
+	s.updateMemory()
 	return nil
 }
 
@@ -463,12 +466,12 @@ func (s *session) finish(corr uint32) {
 	if c, ok := s.conversations[corr]; ok {
 		delete(s.conversations, corr)
 		c.end()
-		s.countState()
+		s.updateMemory()
 	}
 }
 
-// endConversation serves CLOSE and UNSUBSCRIBE.
-func (s *session) endConversation(f wire.Frame) error {
+// closeFrame serves CLOSE and UNSUBSCRIBE.
+func (s *session) closeFrame(f wire.Frame) error {
 	s.costly = true // a subscription may have many cursors
 	if err := wire.DecodeEmpty(f); err != nil {
 		return err
@@ -515,49 +518,52 @@ func (s *session) endConversation(f wire.Frame) error {
 
 // uncount takes the session out of the gauges.
 func (s *session) uncount() {
-	if s.wire {
+	if s.countedAsNative {
 		s.loop.count.Wire.Add(-1)
 	}
-	if s.welcomed {
+	if s.countedAsSession {
 		s.loop.count.Sessions.Add(-1)
 	}
 }
 
-// contained calls do. A panic in it ends this session, and no other.
-func (s *session) contained(do func(*session)) {
-	defer s.contain()
+// runRecovering calls do. A panic in it ends this session, and no other.
+func (s *session) runRecovering(do func(*session)) {
+	defer s.recoverPanic()
 	do(s)
 }
 
-// contain recovers from a panic in serving this connection, so that the process and its other connections continue. It
-// does not recover from a panic in a part that the loops share: see loop.shared.
-func (s *session) contain() {
+// recoverPanic recovers from a panic in serving this connection, so that the process and its other connections
+// continue. It does not recover from a panic in a part that the loops share: see loop.inSharedCode.
+func (s *session) recoverPanic() {
 	r := recover()
-	if r != nil && s.loop.shared {
+	if r == nil {
+		return
+	}
+	if s.loop.inSharedCode {
 		panic(r) // the others would continue with half-changed data
 	}
-	if r != nil && s.state == stateClosed {
-		s.loop.count.Panics.Add(1)
+	s.loop.count.Panics.Add(1)
+	if s.state == stateClosed {
 		s.log.Error("panic while serving a connection that has closed", zap.Any("panic", r),
 			zap.ByteString("stack", debug.Stack()))
-	} else if r != nil {
-		s.loop.count.Panics.Add(1)
+	} else {
 		s.log.Error("panic while serving a connection: the connection is closed", zap.Any("panic", r),
 			zap.ByteString("stack", debug.Stack()))
 		s.fatal(&wire.Error{Code: wire.CodeInternal, Message: "the node failed on this connection; its log says more"})
 	}
 }
 
-// countState brings the node's count of the memory of conversations up to date with this session's.
-func (s *session) countState() {
-	now := int64(len(s.conversations)*env.ConversationCost +
+// updateMemory charges the session's account for what the client has open now.
+func (s *session) updateMemory() {
+	bytes := int64(len(s.conversations)*env.ConversationCost +
 		s.cursors*env.CursorCost +
 		s.remembered*env.RememberedCost +
 		s.requests*env.RequestCost)
-	s.memory.Set(now)
+	s.memory.Set(bytes)
 }
 
-// advertisedLimits is what WELCOME told a client about its limits. A reload does not lower them.
+// advertisedLimits is what WELCOME told a client about its limits. The client relies on them, so a reload of the
+// configuration can raise them for this session, but not lower them.
 type advertisedLimits struct {
 	inFlight, credit int64 // bytes
 	idle             time.Duration

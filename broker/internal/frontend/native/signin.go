@@ -18,7 +18,7 @@ func (s *session) authenticate(h wire.Hello) error {
 			return s.authFailure(err)
 		}
 		s.identity = id
-		s.proved = id
+		s.renewedIdentity = id
 		return s.welcome(&h)
 	}
 	id := s.identity
@@ -34,7 +34,7 @@ func (s *session) renew(f wire.Frame) error {
 	if err := a.Decode(f.Body); err != nil {
 		return err
 	}
-	if s.proving || s.identity.Method != auth.MethodOIDC || a.Mechanism != wire.MechanismJWT ||
+	if s.authenticating || s.identity.Method != auth.MethodOIDC || a.Mechanism != wire.MechanismJWT ||
 		s.checkCorrFree(f.Corr) != nil {
 		return &wire.Error{
 			Code:    wire.CodeState,
@@ -49,7 +49,7 @@ func (s *session) renew(f wire.Frame) error {
 			case id.Principal() != s.identity.Principal():
 				return issuers.ErrIdentityChanged
 			default:
-				s.proved = id
+				s.renewedIdentity = id
 				s.out = wire.AppendEmpty(s.output(), wire.OpOK, f.Corr)
 			}
 			return nil
@@ -61,13 +61,13 @@ func (s *session) renew(f wire.Frame) error {
 func (s *session) prove(proof access.Proof, then func(auth.Identity, error) error) error {
 	id := s.identity
 	srv := s.server
-	s.proving = srv.Requests.Go(func() {
+	s.authenticating = srv.Requests.Go(func() {
 		ctx, cancel := context.WithTimeout(srv.Ctx, srv.Config().HandshakeTimeout/2)
 		defer cancel()
 		refused := srv.Guarded(func() error { return srv.guard.Prove(ctx, &id, proof) })
 		s.loop.post(func() {
-			defer s.contain()
-			s.proving = false
+			defer s.recoverPanic()
+			s.authenticating = false
 			if s.state >= stateClosing {
 				return
 			}
@@ -76,7 +76,7 @@ func (s *session) prove(proof access.Proof, then func(auth.Identity, error) erro
 			}
 		})
 	})
-	if !s.proving {
+	if !s.authenticating {
 		return env.ErrDraining
 	}
 	return nil

@@ -48,7 +48,7 @@ func (w *streamWatch) sendStreams(streams []*catalog.Stream) {
 	s.server.Requests.Go(func() {
 		frames := s.topologyWith(state, streams, nil).AppendFrames(nil, w.corr)
 		s.loop.post(func() {
-			defer s.contain()
+			defer s.recoverPanic()
 			if s.state < stateClosing && s.conversations[w.corr] == conversation(w) {
 				s.write(frames)
 			}

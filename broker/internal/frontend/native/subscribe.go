@@ -18,22 +18,23 @@ import (
 // subscription is the conversation that a SUBSCRIBE frame opens. It has a cursor in each partition of each stream that
 // matches its filter. Only its session's loop touches it.
 type subscription struct {
-	session  *session
-	corr     uint32
-	pattern  string
-	fixed    bool      // it reads only the partitions that it named
-	bucket   bool      // wire.Subscribe.Bucket
-	began    time.Time // by wire.Subscribe.Age and the clock of this node; zero: unknown
-	credit   int64     // bytes that may still be pushed; the last frame may exceed them
-	reserved int64     // bytes that reads under way may return
-	uncount  func()    // removes it from the client's quotas
-	cursors  map[replica.Key]*cursor
-	waiting  []*cursor // cursors that wait for credit, in the order in which they will be fed
-	// where to continue in partitions that do not exist now: their streams may be undeleted.
+	session         *session
+	corr            uint32
+	pattern         string
+	namedPartitions bool      // it reads only the partitions that it named
+	bucket          bool      // it watches a KV bucket: see wire.Subscribe.Bucket
+	began           time.Time // when the client first subscribed, from wire.Subscribe.Age; zero: unknown
+	credit          int64     // bytes that may still be pushed; the last frame may exceed them
+	reserved        int64     // bytes that reads under way may return
+	uncount         func()    // removes it from the client's quotas
+	cursors         map[replica.Key]*cursor
+	waiting         []*cursor // cursors that wait for credit, in the order in which they will be fed
+	// resumeAt says where to continue in partitions that do not exist now, because their streams may be undeleted.
 	resumeAt map[replica.Key]wire.Start
 }
 
-// subscribe serves SUBSCRIBE.
+// subscribe serves SUBSCRIBE. In a cluster, that can take three steps: wait for the latest catalog, wait for lagging
+// replicas (subscribeConfirmed), and open the cursors (subscribeHere).
 func (s *session) subscribe(corr uint32, q *wire.Subscribe) error {
 	if err := wire.ValidFilter(q.Filter); err != nil {
 		return err
@@ -63,7 +64,7 @@ func (s *session) subscribe(corr uint32, q *wire.Subscribe) error {
 		if err := s.server.Catalog.Confirm(ctx); !s.server.CutOff() {
 			return err
 		}
-		return nil // the node serves the records that it has, and then ends the subscription
+		return nil // a partitioned node serves the records that it has, and then ends the subscription
 	})
 }
 
@@ -84,20 +85,21 @@ func (srv *Server) needsLatestCatalog(q *wire.Subscribe) bool {
 // that lags could wrongly deny that the start offset exists. confirmed has the replicas that have caught up already:
 // more replicas can start during the wait, so the function may run several times.
 func (s *session) subscribeConfirmed(corr uint32, q *wire.Subscribe, confirmed map[*replica.Partition]bool) error {
-	closed := s.server.notStarted(q) // before readable, which then has any replica that starts in between
-	all, err := s.server.readable(q)
+	// In this order, a replica that starts between the two calls is in at least one of the results.
+	notStarted := s.server.notStarted(q)
+	all, err := s.server.candidatePartitions(q)
 	if err != nil {
 		return err
 	}
 	lagging := slices.DeleteFunc(s.server.lagging(q, all), func(p *replica.Partition) bool { return confirmed[p] })
-	if len(closed)+len(lagging) == 0 {
+	if len(notStarted)+len(lagging) == 0 {
 		return s.subscribeHere(corr, q, all)
 	}
 	for _, p := range lagging {
-		confirmed[p] = true // or the subscription ends
+		confirmed[p] = true // if Confirm fails, the subscription ends anyway
 	}
 	return s.subscribeAfter(corr, q, confirmed, func(ctx context.Context) error {
-		if err := s.server.startStreams(ctx, closed); err != nil {
+		if err := s.server.startStreams(ctx, notStarted); err != nil {
 			return err
 		}
 		return s.server.replicas.Confirm(ctx, lagging)
@@ -107,7 +109,7 @@ func (s *session) subscribeConfirmed(corr uint32, q *wire.Subscribe, confirmed m
 // subscribeAfter calls wait off the loop, and then subscribeConfirmed.
 func (s *session) subscribeAfter(corr uint32, q *wire.Subscribe, confirmed map[*replica.Partition]bool,
 	wait func(context.Context) error) error {
-	err := s.later(corr, wait, func() {
+	err := s.runOffLoop(corr, wait, func() {
 		err := s.authorize(auth.Read, "", q.Filter) // the ACLs may have changed
 		if err == nil {
 			err = s.subscribeConfirmed(corr, q, confirmed)
@@ -149,26 +151,26 @@ func (srv *Server) lagging(q *wire.Subscribe, all map[replica.Key]*replica.Parti
 
 // subscribeHere serves SUBSCRIBE after this node's replicas know every position where it begins.
 func (s *session) subscribeHere(corr uint32, q *wire.Subscribe, all map[replica.Key]*replica.Partition) error {
-	if err := s.grant(q.Credit); err != nil {
+	if err := s.grantCredit(q.Credit); err != nil {
 		return err
 	}
 	incomplete := s.server.incompleteStreams(q)
 	if len(incomplete) > 0 && !s.knowsReplicas() {
-		s.spend(int64(q.Credit))
+		s.releaseCredit(int64(q.Credit))
 		return errIncomplete(incomplete[0])
 	}
 	sub := &subscription{
-		session: s,
-		corr:    corr,
-		pattern: q.Filter,
-		fixed:   len(q.Partitions) > 0,
-		credit:  int64(q.Credit),
-		cursors: make(map[replica.Key]*cursor),
+		session:         s,
+		corr:            corr,
+		pattern:         q.Filter,
+		namedPartitions: len(q.Partitions) > 0,
+		credit:          int64(q.Credit),
+		cursors:         make(map[replica.Key]*cursor),
 	}
 	sub.bucket = q.Bucket
 	sub.began = s.timeAgo(q.Age)
-	if err := s.addCountedConversation(s.reads, corr, sub, &sub.uncount); err != nil {
-		s.spend(sub.credit)
+	if err := s.addCountedConversation(s.readMeter, corr, sub, &sub.uncount); err != nil {
+		s.releaseCredit(sub.credit)
 		return err
 	}
 	s.loop.count.Subscriptions.Add(1)
@@ -177,29 +179,30 @@ func (s *session) subscribeHere(corr uint32, q *wire.Subscribe, all map[replica.
 		start  wire.Start
 		filter string
 	}
-	resume := make(map[replica.Key]place) // for the partitions that the filter matches
-	type state struct{ now, upcoming *catalog.Stream }
+	starts := make(map[replica.Key]place) // for the partitions that the filter matches
+	type streamVersions struct{ current, upcoming *catalog.Stream }
 	type match struct {
-		meets  bool
-		filter string
+		overlaps bool
+		filter   string
 	}
-	// One comparison for all partitions: a stream may have thousands of them, and hundreds of subjects.
-	seen := make(map[state]match)
+	// Compare the filter with each stream once, not for each partition: a stream may have thousands of them, and
+	// hundreds of subjects.
+	comparisons := make(map[streamVersions]match)
 	for key, p := range all {
-		st := state{now: p.Stream(), upcoming: p.Upcoming.Load()}
-		of, known := seen[st]
+		st := streamVersions{current: p.Stream(), upcoming: p.Upcoming.Load()}
+		comparison, known := comparisons[st]
 		if !known {
-			of.meets = env.Overlaps(st.now, q.Filter)
-			if of.meets {
-				of.filter = filterFor(q.Filter, st.now, st.upcoming)
+			comparison.overlaps = env.Overlaps(st.current, q.Filter)
+			if comparison.overlaps {
+				comparison.filter = filterFor(q.Filter, st.current, st.upcoming)
 			}
-			seen[st] = of
+			comparisons[st] = comparison
 		}
-		if of.meets {
-			resume[key] = place{start: q.Start, filter: of.filter}
+		if comparison.overlaps {
+			starts[key] = place{start: q.Start, filter: comparison.filter}
 		}
 	}
-	if err := s.checkCursorLimit(q.Filter, len(resume)); err != nil {
+	if err := s.checkCursorLimit(q.Filter, len(starts)); err != nil {
 		s.finish(corr)
 		return err
 	}
@@ -208,25 +211,25 @@ func (s *session) subscribeHere(corr uint32, q *wire.Subscribe, all map[replica.
 	for _, p := range q.Positions {
 		key := replica.Key{Stream: p.Stream, Number: p.Partition}
 		start := wire.Start{From: wire.FromOffset, Value: p.Offset}
-		if at, met := resume[key]; met {
-			resume[key] = place{start: start, filter: at.filter}
+		if at, matches := starts[key]; matches {
+			starts[key] = place{start: start, filter: at.filter}
 			given[key] = struct{}{}
 		} else { // perhaps the stream is deleted now
 			sub.remember(key, start)
 		}
 	}
-	if q.Start.From == wire.FromOffset && len(resume) > 1 && len(given) < len(resume) {
+	if q.Start.From == wire.FromOffset && len(starts) > 1 && len(given) < len(starts) {
 		s.finish(corr)
 		return &wire.Error{
 			Code:    wire.CodeUnsupported,
 			Subject: q.Filter,
 			Message: fmt.Sprintf(
 				"filter %q matches %d partitions, and an offset is valid in only one: give an offset for each",
-				q.Filter, len(resume)),
+				q.Filter, len(starts)),
 		}
 	}
 	s.out = wire.AppendEmpty(s.output(), wire.OpOK, corr)
-	for key, at := range resume {
+	for key, at := range starts {
 		sub.attach(key, all[key], at.filter, at.start)
 		if s.conversations[corr] != conversation(sub) {
 			return nil // the position does not exist, and the client has been told
@@ -238,10 +241,10 @@ func (s *session) subscribeHere(corr uint32, q *wire.Subscribe, all map[replica.
 	return nil
 }
 
-// readable returns the partitions that a subscription may read here: those that it names, or all.
+// candidatePartitions returns the partitions that a subscription may read here: those that it names, or all.
 //
 // Errors: those of Replicas.Find, if a named partition is not here.
-func (srv *Server) readable(q *wire.Subscribe) (map[replica.Key]*replica.Partition, error) {
+func (srv *Server) candidatePartitions(q *wire.Subscribe) (map[replica.Key]*replica.Partition, error) {
 	if len(q.Partitions) == 0 {
 		return srv.replicas.Partitions.Arrived(), nil
 	}
@@ -279,7 +282,7 @@ func errIncomplete(st *catalog.Stream) error {
 // checkCursorLimit returns an error if the connection would read more partitions than it may.
 func (s *session) checkCursorLimit(filter string, more int) error {
 	limit := s.server.Config().MaxCursors
-	if more <= limit && (s.cursors+more-1)/s.clients() < limit {
+	if more <= limit && (s.cursors+more-1)/s.limitFactor() < limit {
 		return nil
 	}
 	return &wire.Error{Code: wire.CodeLimit, Value: uint64(limit), Subject: filter, Message: fmt.Sprintf(
@@ -290,11 +293,11 @@ func (s *session) checkCursorLimit(filter string, more int) error {
 // filterFor returns the filter that a cursor needs in the partitions of a stream; "" if pattern matches all its
 // records. upcoming is what the stream is about to become, or nil. If a stream has several replicas, records with new
 // subjects can arrive before this node learns of the subjects from the catalog.
-func filterFor(pattern string, now, upcoming *catalog.Stream) string {
+func filterFor(pattern string, current, upcoming *catalog.Stream) string {
 	switch {
 	case pattern == ">":
 		return ""
-	case now.Replicas > 1, !env.Covers(now, pattern), upcoming != nil && !env.Covers(upcoming, pattern):
+	case current.Replicas > 1, !env.Covers(current, pattern), upcoming != nil && !env.Covers(upcoming, pattern):
 		return pattern
 	}
 	return ""
@@ -303,7 +306,7 @@ func filterFor(pattern string, now, upcoming *catalog.Stream) string {
 // attach begins reading a partition.
 func (sub *subscription) attach(key replica.Key, p *replica.Partition, filter string, start wire.Start) {
 	if _, ok := sub.cursors[key]; ok || sub.session.conversations[sub.corr] != conversation(sub) {
-		return // the subscription may have ended at the partition before
+		return // it reads the partition already, or an error in an earlier partition has ended it
 	}
 	if sub.bucket && p.Stream().Name != sub.pattern {
 		return // another stream, which captured the subject before the bucket did
@@ -340,7 +343,7 @@ func (sub *subscription) dropEndedCursors() {
 // end implements conversation.
 func (sub *subscription) end() {
 	if sub.credit > 0 {
-		sub.session.spend(sub.credit)
+		sub.session.releaseCredit(sub.credit)
 	}
 	sub.session.loop.count.Subscriptions.Add(-1)
 	sub.uncount()
@@ -358,8 +361,8 @@ func (sub *subscription) end() {
 // starved implements sink.
 func (sub *subscription) starved(c *cursor) { sub.waiting = append(sub.waiting, c) }
 
-// open implements sink.
-func (sub *subscription) open() bool { return sub.credit > 0 }
+// hasCredit implements sink.
+func (sub *subscription) hasCredit() bool { return sub.credit > 0 }
 
 // room implements sink.
 func (sub *subscription) room() int { return int(max(sub.credit-sub.reserved, 0)) }
@@ -370,17 +373,17 @@ func (sub *subscription) reserve(bytes int) { sub.reserved += int64(bytes) }
 // release implements sink.
 func (sub *subscription) release(bytes int) { sub.reserved -= int64(bytes) }
 
-// woken implements sink.
-func (sub *subscription) woken() {
+// feedWaiting implements sink.
+func (sub *subscription) feedWaiting() {
 	if sub.credit > 0 {
 		sub.feed()
 	}
 }
 
-// ready implements sink.
-func (sub *subscription) ready(_ *cursor, size int) bool {
+// frameSent implements sink.
+func (sub *subscription) frameSent(_ *cursor, size int) bool {
 	used := min(int64(size), max(sub.credit, 0))
-	sub.session.spend(used)
+	sub.session.releaseCredit(used)
 	sub.credit -= int64(size)
 	return true
 }
@@ -390,10 +393,10 @@ func (sub *subscription) caughtUp(*cursor) bool { return true }
 
 // failed implements sink. The client is told of the error. The subscription continues after the records that cannot be
 // read, unless the client asked for records that never existed.
-func (sub *subscription) failed(_ *cursor, err error, passed bool) bool {
+func (sub *subscription) failed(_ *cursor, err error, skipped bool) bool {
 	s := sub.session
 	we := *s.server.WireError(err)
-	if !passed {
+	if !skipped {
 		s.finish(sub.corr)
 		s.refuseRequest(sub.corr, &we)
 		return false
@@ -402,8 +405,8 @@ func (sub *subscription) failed(_ *cursor, err error, passed bool) bool {
 	return true
 }
 
-// grant counts credit that the client gives.
-func (s *session) grant(bytes uint64) error {
+// grantCredit adds credit that the client gives to the connection's total. It returns an error if that exceeds the limit.
+func (s *session) grantCredit(bytes uint64) error {
 	if limit := s.creditLimit(); bytes > uint64(limit) || s.credit+int64(bytes) > limit {
 		return &wire.Error{
 			Code:    wire.CodeCredit,
@@ -416,8 +419,9 @@ func (s *session) grant(bytes uint64) error {
 	return nil
 }
 
-// spend takes back credit that was used, or that a subscription had left when it ended.
-func (s *session) spend(bytes int64) {
+// releaseCredit subtracts credit from the connection's total: credit that was used, or that a subscription had left
+// when it ended.
+func (s *session) releaseCredit(bytes int64) {
 	s.credit -= bytes
 	s.loop.count.Credit.Add(-bytes)
 }
@@ -434,16 +438,16 @@ func (s *session) creditFrame(f wire.Frame) error {
 		return nil
 	}
 	if m, ok := s.conversations[f.Corr].(*consumption); ok {
-		return m.more(cr)
+		return m.addCredit(cr)
 	}
 	sub, ok := s.conversations[f.Corr].(*subscription)
 	if !ok {
 		return nil // it ended while the credit was on its way
 	}
 	// Credit first pays back what was overdrawn. That part does not count as outstanding.
-	owed := uint64(max(-sub.credit, 0))
-	if cr.Bytes > owed {
-		if err := s.grant(cr.Bytes - owed); err != nil {
+	overdrawn := uint64(max(-sub.credit, 0))
+	if cr.Bytes > overdrawn {
+		if err := s.grantCredit(cr.Bytes - overdrawn); err != nil {
 			return err
 		}
 	}
@@ -459,7 +463,7 @@ func (sub *subscription) feed() {
 	for sub.credit > 0 && len(sub.waiting) > 0 {
 		c := sub.waiting[0]
 		if c.state == cursorStarved && sub.room() == 0 {
-			return // reads under way may take all of it; when they end, woken calls feed
+			return // reads under way may take all of it; when they end, feedWaiting calls feed
 		}
 		sub.waiting = sub.waiting[1:]
 		if c.state == cursorStarved {

@@ -9,11 +9,11 @@ import (
 
 // received serves what has arrived on the socket. With TLS, it decrypts the bytes first.
 func (s *session) received() {
-	if s.secured == nil {
+	if s.tlsConn == nil {
 		s.serveInbound()
 		return
 	}
-	err := s.secured.Receive()
+	err := s.tlsConn.Receive()
 	if s.state == stateClosed { // the answer of TLS could not be written
 		return
 	}
@@ -29,8 +29,8 @@ func (s *session) received() {
 
 // socket returns gnet's own connection, without the TLS layer.
 func (s *session) socket() gnet.Conn {
-	if s.secured != nil {
-		return s.secured.Conn
+	if s.tlsConn != nil {
+		return s.tlsConn.Conn
 	}
 	return s.conn
 }
@@ -39,11 +39,11 @@ func (s *session) socket() gnet.Conn {
 func (s *session) secure(e *enrollment) {
 	c := looptls.New(s.conn, &e.Entrant, s.loop.buffer, s.loop.release)
 	s.conn = c
-	s.secured = c
+	s.tlsConn = c
 	s.identity = e.Identity
 	s.loop.yield(func() { // more may have arrived with the handshake, and gnet does not know of it
 		if s.state != stateClosed {
-			s.contained((*session).received)
+			s.runRecovering((*session).received)
 		}
 	})
 }

@@ -28,8 +28,8 @@ func (c *cursor) checkTombstones() bool {
 		}
 		notice = c.missedTombstones()
 		if notice != nil {
-			const passed = false
-			return sink.failed(c, notice, passed)
+			const skipped = false
+			return sink.failed(c, notice, skipped)
 		}
 	case *subscription:
 		if s.features&wire.FeatureBuckets != 0 { // without it, the client does not say whether it began at the first record
@@ -37,7 +37,7 @@ func (c *cursor) checkTombstones() bool {
 		}
 	case *consumption:
 		notice = sink.member.MissedTombstones(c.next)
-	case budgeted:
+	case sharedBudget:
 		notice = sink.member.MissedTombstones(c.next)
 	}
 	if notice != nil {

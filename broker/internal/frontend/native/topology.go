@@ -67,11 +67,11 @@ func (s *session) metadata(corr uint32, m *wire.Metadata) error {
 			Message: fmt.Sprintf("no stream captures subject %q: create one, or run the node in dev mode", m.Name),
 		}
 	}
-	return s.later(corr, func(ctx context.Context) (err error) {
+	return s.runOffLoop(corr, func(ctx context.Context) (err error) {
 		if st != nil {
 			return srv.replicas.StartStream(ctx, st)
 		}
-		st, err = s.offLoop().StreamFor(ctx, m.Name)
+		st, err = s.callerOffLoop().StreamFor(ctx, m.Name)
 		return err
 	}, func() {
 		state := srv.Catalog.State()
@@ -162,14 +162,14 @@ func (s *session) topologyOf(corr uint32, state *catalog.State, confirm bool, ma
 	case !long && !s.server.Clustered:
 		s.topology(corr, state, env.Matching(state, match))
 		return nil
-	case long && s.describing && !s.gateway:
+	case long && s.buildingTopology && !s.gateway:
 		return errDescribing
 	}
-	s.describing = s.describing || long
+	s.buildingTopology = s.buildingTopology || long
 	var frames []byte
-	err := s.later(corr, func(ctx context.Context) error {
+	err := s.runOffLoop(corr, func(ctx context.Context) error {
 		if long {
-			defer s.loop.post(func() { s.describing = false })
+			defer s.loop.post(func() { s.buildingTopology = false })
 		}
 		state, streams, unconfirmed := s.server.replicas.FindStreams(ctx, state, confirm && s.server.Clustered, match)
 		partitionStates := s.server.replicas.LookAt(ctx, streams, confirm)
@@ -189,7 +189,7 @@ func (s *session) topologyOf(corr uint32, state *catalog.State, confirm bool, ma
 		return nil
 	}, func() { s.write(frames) })
 	if err != nil && long {
-		s.describing = false
+		s.buildingTopology = false
 	}
 	return err
 }

@@ -14,19 +14,19 @@ import (
 // arrives, because gnet reads whatever a client sends. So the client sends ANNOUNCE, and waits for CONTINUE before it
 // sends the PUBLISH. The batches arrive one at a time, each directly in the buffer that becomes its Raft entry.
 type uploads struct {
-	announced []*upload  // oldest first; only the first can have memory
-	arriving  wire.Frame // its Body has the bytes so far; nil if the node drops them
-	missing   int        // bytes of that body that have yet to arrive
+	announced    []*upload  // oldest first; only the first can have memory
+	arriving     wire.Frame // its Body has the bytes so far; nil if the node drops them
+	missingBytes int        // bytes of that body that have yet to arrive
 }
 
 // upload is one announced batch.
 type upload struct {
 	wire.Announce
-	producer *producer
-	memory   *memory.Reservation // until the batch has its answer
-	buffer   *engine.LargeBuffer // nil before CONTINUE
-	since    time.Time           // when the client could have begun to send
-	consumed int64               // progress.consumed at that time
+	producer   *producer
+	memory     *memory.Reservation // until the batch has its answer
+	buffer     *engine.LargeBuffer // nil before CONTINUE
+	readySince time.Time           // when the client could have begun to send
+	consumed   int64               // progress.consumed at that time
 }
 
 func (s *session) knowsLarge() bool { return s.features&wire.FeatureLarge != 0 }
@@ -38,7 +38,7 @@ func (s *session) announce(f wire.Frame) error {
 		return err
 	}
 	if p := s.producerOf(f); p != nil && !s.throttle(p, f, a.Sequence, amountOf(a)) {
-		p.queueUpload(a, p.checkInFlight(0))
+		p.queueUpload(a, p.checkInFlight(0)) // a large batch does not count in session.inFlight
 	}
 	return nil
 }
@@ -57,7 +57,7 @@ func (p *producer) queueUpload(a wire.Announce, refusal error) {
 		p.refuseBatch(a.Sequence, int64(a.BodyBytes), err)
 		return
 	}
-	p.waiting++
+	p.unanswered++
 	p.upload = &upload{Announce: a, producer: p}
 	p.session.announced = append(p.session.announced, p.upload)
 	p.session.reserveUpload()
@@ -76,7 +76,7 @@ func (s *session) reserveUpload() {
 	u.memory = s.server.Memory.LargeIn.Reserve(int(u.BodyBytes), func() {
 		go func() { // clearing the buffer takes milliseconds
 			buffer := engine.NewLargeBuffer(int(u.BodyBytes))
-			s.loop.post(func() { s.contained(func(*session) { u.allow(buffer) }) })
+			s.loop.post(func() { s.runRecovering(func(*session) { u.allow(buffer) }) })
 		}()
 	})
 }
@@ -98,7 +98,7 @@ func (u *upload) allow(buffer *engine.LargeBuffer) {
 		return
 	}
 	u.buffer = buffer
-	u.since = time.Now()
+	u.readySince = time.Now()
 	u.consumed = s.progress.consumed
 	s.out = wire.AppendEmpty(s.output(), wire.OpContinue, p.corr)
 }
@@ -111,7 +111,7 @@ func (p *producer) takeUpload() *upload {
 		s.arriving.Body = nil
 	}
 	p.upload = nil
-	p.waiting--
+	p.unanswered--
 	s.announced = slices.DeleteFunc(s.announced, func(other *upload) bool { return other == u })
 	s.reserveUpload()
 	return u
@@ -142,21 +142,21 @@ func (s *session) beginUpload(b []byte) (n int, err error) {
 		f.Body = p.upload.buffer.Bytes()[:0]
 	}
 	s.arriving = f
-	s.missing = body
+	s.missingBytes = body
 	return wire.HeaderBytes, nil
 }
 
 // receive takes the next bytes of the frame that beginUpload has begun, and serves the frame when it is complete.
 func (s *session) receive(b []byte) (n int, err error) {
-	n = min(len(b), s.missing)
+	n = min(len(b), s.missingBytes)
 	if n == 0 {
 		return 0, wire.ErrShort
 	}
 	if s.arriving.Body != nil {
 		s.arriving.Body = append(s.arriving.Body, b[:n]...)
 	}
-	s.missing -= n
-	if s.missing > 0 {
+	s.missingBytes -= n
+	if s.missingBytes > 0 {
 		return n, nil
 	}
 	return n, s.frame(s.arriving)
@@ -168,12 +168,12 @@ func (s *session) uploadLate(now time.Time, limit time.Duration) bool {
 		return false
 	}
 	u := s.announced[0]
-	if s.missing == 0 && s.unsent() > 0 { // CONTINUE may not have arrived
-		u.since = now
+	if s.missingBytes == 0 && s.unsent() > 0 { // CONTINUE may not have arrived
+		u.readySince = now
 		u.consumed = s.progress.consumed
 	}
-	got := min(s.progress.consumed-u.consumed, int64(u.BodyBytes)+s.inFlightLimit())
-	age := now.Sub(u.since)
+	arrived := min(s.progress.consumed-u.consumed, int64(u.BodyBytes)+s.inFlightLimit())
+	age := now.Sub(u.readySince)
 	silent := min(now.Sub(s.lastHeard), age)
-	return tooSlow(got, age, silent, limit, s.server.Memory.LargeIn.Crowded())
+	return tooSlow(arrived, age, silent, limit, s.server.Memory.LargeIn.Crowded())
 }

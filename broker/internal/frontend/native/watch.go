@@ -14,7 +14,7 @@ type watch struct {
 	spare   []*cursor    // for the next round
 	waiting atomic.Int32 // len(cursors), for other goroutines
 	posted  atomic.Bool  // the watch is in the loop's mailbox
-	filled  bool         // the partition is listed in loop.filled; only the loop uses it
+	filled  bool         // the partition is listed in loop.toPropose; only the loop uses it
 }
 
 // watchOf returns the loop's watch for a partition.
@@ -61,7 +61,7 @@ func (w *watch) feed() {
 	for i, c := range cursors {
 		if c.state == cursorWaiting { // a cursor before this one may have ended it
 			c.state = cursorIdle
-			c.contained((*cursor).feed)
+			c.runRecovering((*cursor).feed)
 		}
 		cursors[i] = nil
 	}

@@ -12,13 +12,14 @@ type workerPool[Job any] struct {
 	wg      sync.WaitGroup
 }
 
-// startWorkers starts n goroutines. Each calls begin once, and then run for its jobs.
-func startWorkers[Job any](n int, begin func(), run func(Job)) *workerPool[Job] {
+// startWorkers starts n goroutines, which call run for each job. Each first calls setup once, for example to lower its
+// priority.
+func startWorkers[Job any](n int, setup func(), run func(Job)) *workerPool[Job] {
 	p := &workerPool[Job]{}
 	p.wakeup.L = &p.mu
 	for range n {
 		p.wg.Go(func() {
-			begin()
+			setup()
 			for {
 				j, ok := p.next()
 				if !ok {

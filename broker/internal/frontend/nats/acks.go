@@ -62,16 +62,16 @@ func (c *conn) passAck(k *consumer, a *jsapi.Ack, reply string, size int) bool {
 
 // applyAck applies an ack to the consumer's ledger, and then calls answer.
 func (k *consumer) applyAck(a *jsapi.Ack, answer func()) {
-	held := k.stream.held
+	held := k.stream.rules
 	if held.Rules().Consumed() && k.ledger.GaveUp(a.Offset) && held.Cover(a.Offset) != nil {
 		// The ack would remove an old record, which could not be indexed. Without an answer, the client repeats the ack.
 		return
 	}
 	now := time.Now()
-	k.used = now
+	k.lastUsed = now
 	switch {
 	case a.Verb == "-NAK":
-		k.ledger.Refuse(a, now)
+		k.ledger.Nak(a, now)
 	case a.Verb == "+WPI":
 		k.ledger.Extend(a, now)
 	case a.Verb == "+TERM" && k.ledger.Leaving(a.Offset): // its advisory is on the way

@@ -20,42 +20,43 @@ const apiPrefix = "$JS.API."
 // nextPrefix begins the subjects of requests for records.
 const nextPrefix = apiPrefix + "CONSUMER.MSG.NEXT."
 
-// call is one request to the API.
+// call is one request to the JetStream API. Most are answered with JSON. If function.answer is empty, the client expects
+// records instead, and would take JSON for one. Such a call reports errors with a status header.
 type call struct {
 	*conn
-	function *function
-	args     []string
-	body     []byte
-	reply    string
-	after    func() // is called after the answer; nil: nothing is
+	function    *function
+	args        []string
+	body        []byte
+	reply       string
+	afterAnswer func() // is called after the answer; nil: nothing is
 }
 
 // jetstream serves what clients send to JetStream: requests, acks, and answers to flow control. Subscribers see them too.
 func (c *conn) jetstream(o *protocol.Operation) {
 	switch {
 	case bytes.HasPrefix(o.Subject, []byte(apiPrefix)):
-		c.passToSubscribers(o)
+		c.showToSubscribers(o)
 		c.api(o)
 	case bytes.HasPrefix(o.Subject, []byte(ackPrefix)):
-		c.passToSubscribers(o)
+		c.showToSubscribers(o)
 		c.serveAtLeader(o, c.ack)
 	case bytes.HasPrefix(o.Subject, []byte(flowPrefix)):
-		c.passToSubscribers(o)
+		c.showToSubscribers(o)
 		c.serveAtLeader(o, c.flow)
 	default:
 		c.noResponders(o)
 	}
 }
 
-// passToSubscribers gives a message for JetStream to plain subscribers on the client's own node. With ACLs it removes the
+// showToSubscribers gives a message for JetStream to plain subscribers on the client's own node. With ACLs it removes the
 // reply subject, because anyone who knows the name of an inbox can use it.
-func (c *conn) passToSubscribers(o *protocol.Operation) {
+func (c *conn) showToSubscribers(o *protocol.Operation) {
 	switch {
-	case c.inside:
-	case c.open && c.mayNameReply(o.Reply) == nil:
-		c.pass(o, o.Reply)
+	case c.isLink:
+	case c.unrestricted && c.mayUseReply(o.Reply) == nil:
+		c.deliverToSubscribers(o, o.Reply)
 	default:
-		c.pass(o, nil)
+		c.deliverToSubscribers(o, nil)
 	}
 }
 
@@ -73,8 +74,8 @@ func streamOf(subject []byte) string {
 
 // serveAtLeader calls serve for an ack or an answer to flow control, or passes it on to the leader of its stream.
 func (c *conn) serveAtLeader(o *protocol.Operation, serve func(*protocol.Operation) error) {
-	passed, err := c.forwardToLeader(protocol.StreamOf(o.Subject, 2), o)
-	if !passed && err == nil {
+	forwarded, err := c.forwardToLeader(protocol.StreamOf(o.Subject, 2), o)
+	if !forwarded && err == nil {
 		err = serve(o)
 	}
 	if err != nil {
@@ -102,16 +103,16 @@ func (c *conn) api(o *protocol.Operation) {
 	case len(args) < f.args || (f.args == 0 && len(args) > 0):
 		q.respond(nil, jsapi.Refuse(400, 10003, "%s needs %d names, and has %d", f.name, f.args, len(args)))
 		return
-	case f.args > 0 && len(args) > f.args:
+	case f.args > 0 && len(args) > f.args: // the last argument takes the rest of the subject, such as a filter
 		args = append(args[:f.args-1:f.args-1], strings.Join(args[f.args-1:], "."))
 	}
 	if f.args > 0 && !f.anywhere {
 		stream, _, _ := strings.Cut(args[0], ".")
-		switch passed, err := c.forwardToLeader(stream, o); {
-		case passed:
+		switch forwarded, err := c.forwardToLeader(stream, o); {
+		case forwarded:
 			return
 		case err != nil && bytes.HasPrefix(o.Subject, []byte(nextPrefix)):
-			q.later(0, q.askAgain)
+			q.runInBackground(0, q.askAgain)
 			return
 		case err != nil && f.answer == "": // the client would take JSON for a record
 			c.noResponders(o)
@@ -128,7 +129,7 @@ func (c *conn) api(o *protocol.Operation) {
 		return
 	}
 	q.body = bytes.Clone(o.Data)
-	q.later(len(q.body), q.run)
+	q.runInBackground(len(q.body), q.run)
 }
 
 // refuse tells the client that the node lacks what a request needs, also if it waits for no answer.
@@ -149,8 +150,8 @@ func (q *call) run() {
 	if q.function.answer != "" || err != nil {
 		q.respond(result, err)
 	}
-	if q.after != nil {
-		q.after()
+	if q.afterAnswer != nil {
+		q.afterAnswer()
 	}
 }
 
@@ -206,9 +207,9 @@ func (q *call) accountInfo() (any, error) {
 // client sends after it.
 const maxCalls = 64
 
-// later runs f in another goroutine, or refuses the request if there is no memory for it. bytes is the size of the JSON
-// that f decodes.
-func (q *call) later(bytes int, f func()) {
+// runInBackground runs f in another goroutine, or refuses the request if there is no memory for it. bytes is the size
+// of the JSON that f decodes.
+func (q *call) runInBackground(bytes int, f func()) {
 	size := int64(callBytes + jsonFactor*bytes)
 	if err := q.transit.Take(size); err != nil {
 		if q.function.answer == "" { // the client would take JSON for a record
@@ -219,7 +220,7 @@ func (q *call) later(bytes int, f func()) {
 		return
 	}
 	q.calls <- struct{}{}
-	q.server.done.Go(func() {
+	q.server.goroutines.Go(func() {
 		defer func() {
 			q.transit.Add(-size)
 			<-q.calls
@@ -234,7 +235,7 @@ const requestTimeout = 15 * time.Second
 // skipsAnswer reports whether the node leaves out the answer with this error, because it is stopping.
 // The end of the connection tells the client to try another node.
 func (c *conn) skipsAnswer(e *jsapi.Error) bool {
-	return e.Code == 503 && !c.inside && c.server.ctx.Err() != nil
+	return e.Code == 503 && !c.isLink && c.server.ctx.Err() != nil
 }
 
 // apiErrorOf converts an error to a JetStream error. number is the err_code for errors that have none of their own.

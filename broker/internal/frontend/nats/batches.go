@@ -55,7 +55,7 @@ var (
 
 // batchCollector has the open batches of one connection. Its methods are safe for concurrent use.
 type batchCollector struct {
-	// memory counts the messages.
+	// memory is charged for the bytes of the messages.
 	memory *memory.Account
 	// dropped is called for each batch that ends without a commit.
 	dropped func(*atomicBatch)
@@ -69,7 +69,7 @@ type batchKey struct {
 	id     string
 }
 
-// atomicBatch has the messages of one batch, with bytes of their own.
+// atomicBatch has copies of the messages of one batch.
 type atomicBatch struct {
 	id       string
 	messages []client.Message
@@ -78,10 +78,10 @@ type atomicBatch struct {
 
 	charged, chargedBytes int // messages and bytes charged to the client's quotas before the commit
 
-	bytes       int
-	subjects    map[string]bool
-	ids         map[string]bool
-	refusal     error // why the commit will fail
+	bytes       int             // of all its messages
+	subjects    map[string]bool // of its messages
+	ids         map[string]bool // the Nats-Msg-Id of each message that has one
+	refusal     error           // why the commit will fail
 	lastMessage time.Time
 }
 
@@ -93,7 +93,8 @@ func inBatch(headers []client.Header) bool {
 
 // add copies a message into its batch. It returns the batch if the message commits it, and nil if more are to come.
 // refusal is the error with which the stream would refuse the message on its own. Publishers seldom wait for an answer
-// before the commit, so the commit gets that error.
+// before the commit, so the commit gets that error. chargedBytes is what the client's quotas were charged for the
+// message, which is refunded if the batch is dropped.
 //
 // After an error, the batch is forgotten. Errors: *jsapi.Error; *memory.FullError; refusal.
 func (c *batchCollector) add(stream uint64, m client.Message, chargedBytes int, e jsapi.Expectations, refusal error,
@@ -112,11 +113,11 @@ func (c *batchCollector) add(stream uint64, m client.Message, chargedBytes int, 
 	defer c.mu.Unlock()
 	k := batchKey{stream: stream, id: id}
 	b := c.open[k]
-	delete(c.open, k)
+	delete(c.open, k) // it is put back below, unless this message commits it or fails
 	if b == nil {
 		b = &atomicBatch{id: id, subjects: make(map[string]bool), ids: make(map[string]bool)}
 	}
-	count := sequence
+	count := sequence // how many messages the batch has with this one
 	if commit == "eob" && count > 0 {
 		count--
 	}
@@ -129,7 +130,7 @@ func (c *batchCollector) add(stream uint64, m client.Message, chargedBytes int, 
 		err = errBatchIncomplete
 	case len(c.open) >= maxOpenBatches:
 		err = jsapi.Refuse(429, 10210, "atomic publish too many inflight")
-	case commit == "eob":
+	case commit == "eob": // this message is not stored, so the one before it becomes the commit
 		last := &b.messages[len(b.messages)-1]
 		last.Headers = append(last.Headers, client.Header{Name: batchCommitHeader, Value: []byte("1")})
 	default:
@@ -138,13 +139,14 @@ func (c *batchCollector) add(stream uint64, m client.Message, chargedBytes int, 
 	if err == nil && commits {
 		err = b.refusal
 	}
-	switch {
-	case err != nil:
+	if err != nil {
 		c.drop(b)
 		return nil, err
-	case commits:
+	}
+	if commits {
 		return b, nil
-	case c.open == nil:
+	}
+	if c.open == nil {
 		c.open = make(map[batchKey]*atomicBatch)
 	}
 	c.open[k] = b
@@ -160,7 +162,7 @@ func (c *batchCollector) drop(b *atomicBatch) {
 }
 
 // add appends a copy of a message. If the commit will fail, it only counts the message.
-func (b *atomicBatch) add(budgets *memory.Account, m client.Message, e jsapi.Expectations, refusal error) error {
+func (b *atomicBatch) add(account *memory.Account, m client.Message, e jsapi.Expectations, refusal error) error {
 	size := len(m.Subject) + len(m.Value)
 	for _, h := range m.Headers {
 		size += len(h.Name) + len(h.Value)
@@ -178,7 +180,7 @@ func (b *atomicBatch) add(budgets *memory.Account, m client.Message, e jsapi.Exp
 		size = 0
 	}
 	held := int64(batchMessageBytes + 2*size + batchHeaderBytes*len(m.Headers)) // the native client makes another copy
-	if err := budgets.Take(held); err != nil {
+	if err := account.Take(held); err != nil {
 		return err
 	}
 	b.held += held
@@ -189,7 +191,9 @@ func (b *atomicBatch) add(budgets *memory.Account, m client.Message, e jsapi.Exp
 	}
 	b.messages = append(b.messages, m)
 	b.subjects[m.Subject] = true
-	b.ids[m.ID] = m.ID != ""
+	if m.ID != "" {
+		b.ids[m.ID] = true
+	}
 	if e.Last != nil || e.SubjectLast != nil {
 		b.expected = append(b.expected, e)
 	}
@@ -215,7 +219,7 @@ func (b *atomicBatch) check(m *client.Message, e jsapi.Expectations) error {
 	return nil
 }
 
-// dropIdle drops the batches that have got no message after the given time.
+// dropIdle drops the batches whose last message came at the given time or earlier.
 func (c *batchCollector) dropIdle(before time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -37,9 +37,9 @@ func (s *subscription) count(m *message) {
 	if !jsapi.IsRecord(m.answer, m.reply, m.head, m.data) {
 		return
 	}
-	size := len(m.name()) + len(m.head) + len(m.data)
+	size := len(m.visibleSubject()) + len(m.head) + len(m.data)
 	if !m.charged {
-		s.conn.paced.Queued(size)
+		s.conn.pacer.Queued(size)
 	}
 	if client == nil {
 		return

@@ -15,8 +15,8 @@ import (
 // But the partition also counts hidden messages, which have expired or were removed. If the condition fails only because
 // of a hidden message, publishIfNewest tries again with the offset of that message.
 func (p *publication) publishIfNewest(s *stream, want uint64) {
-	const needed = true
-	visible, end, err := s.messages().LastOf(p.Subject, needed)
+	const findLast = true
+	visible, end, err := s.messages().LastOf(p.Subject, findLast)
 	if err == nil && visible < want && want <= end {
 		err = jsapi.WrongLast(visible)
 	}
@@ -47,8 +47,8 @@ const checkTimeout = 4 * time.Second
 // publishChecked compares the expectations with the log, and publishes under the condition that the log has not grown
 // since. If it has, it compares again. It returns after the answer.
 func (p *publication) publishChecked(s *stream, expected []jsapi.Expectations) {
-	s.checking.Lock() // otherwise conditional messages would keep failing each other's conditions
-	defer s.checking.Unlock()
+	s.conditionMu.Lock() // otherwise conditional messages would keep failing each other's conditions
+	defer s.conditionMu.Unlock()
 	mayRead := func(subject string) bool { return p.conn.may(auth.Read, "", subject) == nil }
 	for began := time.Now(); time.Since(began) < checkTimeout; {
 		end, refusal := s.messages().Check(expected[0], mayRead)

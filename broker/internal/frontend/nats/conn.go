@@ -26,52 +26,58 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// conn is the connection of one client, or a route to another node. One goroutine reads and serves it, another one writes.
+// conn is a connection of one of three kinds:
+//
+//   - from a NATS client;
+//   - a link, over which another node forwards the JetStream requests of one of its clients (link.go);
+//   - a route, over which two nodes exchange subscriptions and plain messages (route.go).
+//
+// One goroutine reads and serves it, another one writes.
 type conn struct {
-	server   *Server
-	id       uint64
-	socket   net.Conn
-	log      *zap.Logger
-	identity auth.Identity
-	since    time.Time
-	inside   bool           // it is a link: another node passes on the requests of one of its clients
-	route    *route         // nil: it is a client's
-	client   *roster.Client // nil before CONNECT, and for other nodes
-	open     bool           // the client may do everything
+	server       *Server
+	id           uint64
+	socket       net.Conn
+	log          *zap.Logger
+	identity     auth.Identity
+	since        time.Time
+	isLink       bool           // it is the receiving end of a link
+	route        *route         // nil unless it is a route
+	client       *roster.Client // nil before CONNECT, and for other nodes
+	unrestricted bool           // no ACLs apply to the client
 
-	state   *memory.Account // subscriptions and links
-	transit *memory.Account // messages to streams, and requests
-	spare   *memory.Account // larger buffers, and capturing
+	state   *memory.Account // memory for subscriptions and links
+	transit *memory.Account // memory for requests, and for messages on their way to streams
+	spare   *memory.Account // memory that it can do without: larger buffers, and targets
 
 	// Only the reading goroutine uses these.
-	usualBuffer int               // size of the buffer between large messages
-	crowded     map[*backlog]bool // the streams whose last message found no room
-	options     protocol.Options
-	unserved    int64 // bytes that the node counts for this connection
-	capturing   capturing
-	ahead       bool // much waits for a subscriber of the last messages
+	usualBuffer  int               // size of the buffer between large messages
+	outOfMemory  map[*backlog]bool // the streams for whose last message there was no memory
+	options      protocol.Options
+	bufferCharge int64 // bytes of the read buffer that are charged to the node's inbound memory
+	targets      targetCache
+	mustPause    bool // a subscriber of the last messages has a large backlog, so reading pauses briefly
 	subscribing
 
 	publishing
 	metering
-	news clientInfo
+	announced clientInfo
 
 	authMu  sync.Mutex // guards identity and the fields below
 	rights  rights
 	rules   *access.Rules // the ACLs by which rights were last checked
 	expired bool          // the credential has expired or was revoked
 
-	calls   chan struct{} // holds one item for each request to JetStream that runs
-	waiting atomic.Int64  // messages to streams without an answer
-	stored  chan struct{} // gets an item when waiting falls to 0
+	calls       chan struct{} // a semaphore, with one item for each running JetStream request
+	unanswered  atomic.Int64  // messages to streams that are not answered yet
+	allAnswered chan struct{} // gets an item when unanswered falls to 0
 
-	connected atomic.Bool  // the client has sent CONNECT, and may continue
-	headers   atomic.Bool  // it can read messages with headers
-	heard     atomic.Int64 // when it last sent something, by ageAt
-	partial   atomic.Int64 // since when an operation has been arriving, by ageAt; 0: none is
-	pinged    atomic.Bool  // the client owes a PONG
+	connected    atomic.Bool  // the client has sent CONNECT, and may continue
+	headers      atomic.Bool  // it can read messages with headers
+	heardAt      atomic.Int64 // when it last sent something, as a result of ageAt
+	partialSince atomic.Int64 // when an incomplete operation began to arrive, as a result of ageAt; 0: there is none
+	pinged       atomic.Bool  // the client owes a PONG
 
-	enrolled    atomic.Bool // client is set
+	enrolled    atomic.Bool // the field client is set
 	usedStreams atomic.Bool // the client has sent something to a stream or to JetStream
 
 	mu   sync.Mutex // guards subs
@@ -81,9 +87,9 @@ type conn struct {
 	links
 }
 
-// settleTimeout is how long a PING waits until what the client has sent before has taken effect. Clients wait at least five
-// seconds for a PONG.
-const settleTimeout = 3 * time.Second
+// pingWaitTimeout is how long a PING waits until what the client has sent before has taken effect. Clients wait at
+// least five seconds for a PONG.
+const pingWaitTimeout = 3 * time.Second
 
 // The read buffer of a connection grows from smallBuffer to largeBuffer, and beyond only for an operation that needs it.
 const (
@@ -93,14 +99,14 @@ const (
 
 func newConn(s *Server, socket net.Conn, id auth.Identity) *conn {
 	c := &conn{
-		server:   s,
-		id:       s.ids.Add(1),
-		socket:   socket,
-		identity: id,
-		since:    time.Now(),
-		subs:     make(map[string]*subscription),
-		calls:    make(chan struct{}, maxCalls),
-		stored:   make(chan struct{}, 1),
+		server:      s,
+		id:          s.ids.Add(1),
+		socket:      socket,
+		identity:    id,
+		since:       time.Now(),
+		subs:        make(map[string]*subscription),
+		calls:       make(chan struct{}, maxCalls),
+		allAnswered: make(chan struct{}, 1),
 	}
 	c.log = s.log.WithLazy(zap.Stringer("client", &c.identity))
 	c.state = s.Memory.State.Open()
@@ -120,19 +126,21 @@ func newConn(s *Server, socket net.Conn, id auth.Identity) *conn {
 func (c *conn) read() {
 	defer c.end()
 	buf := make([]byte, smallBuffer)
-	have := 0
-	need := 1
-	filled := false
+	have := 0 // bytes in buf
+	need := 1 // bytes that buf must have before the next operation can be parsed
+	bufferWasFull := false
 	for {
-		if filled && c.usualBuffer < largeBuffer && (c.route != nil || c.spare.TakeSpare(int64(c.usualBuffer))) {
+		// A busy connection gets a larger buffer: a route always, a client if there is memory to spare.
+		mayGrow := bufferWasFull && c.usualBuffer < largeBuffer
+		if mayGrow && (c.route != nil || c.spare.TakeSpare(int64(c.usualBuffer))) {
 			c.usualBuffer *= 2
 		}
 		if size := max(need, c.usualBuffer); size > len(buf) {
-			if !c.countUnserved(int64(size)) {
+			if !c.chargeBuffer(int64(size)) {
 				c.log.Info("connection closed: too many bytes of incomplete messages wait in this node")
 				return
 			}
-			buf = append(make([]byte, 0, size), buf[:have]...)[:size]
+			buf = newBuffer(size, buf[:have])
 		}
 		n, err := c.socket.Read(buf[have:])
 		if err != nil {
@@ -140,9 +148,9 @@ func (c *conn) read() {
 			return
 		}
 		now := time.Now()
-		c.heard.Store(c.ageAt(now))
+		c.heardAt.Store(c.ageAt(now))
 		have += n
-		filled = have == len(buf)
+		bufferWasFull = have == len(buf)
 		if have < need {
 			continue
 		}
@@ -159,50 +167,56 @@ func (c *conn) read() {
 			c.fatal(err)
 			return
 		}
-		if c.ahead {
-			c.ahead = false
+		if c.mustPause {
+			c.mustPause = false
 			time.Sleep(senderPause)
 		}
 		have = copy(buf, buf[used:have])
 		if len(buf) > c.usualBuffer && need <= c.usualBuffer { // after a large message
-			buf = append(make([]byte, 0, c.usualBuffer), buf[:have]...)[:c.usualBuffer]
-			c.countUnserved(0)
+			buf = newBuffer(c.usualBuffer, buf[:have])
+			c.chargeBuffer(0)
 		}
 		switch {
 		case have == 0:
-			c.partial.Store(0)
-		case used > 0 || c.partial.Load() == 0:
-			c.partial.Store(c.ageAt(now))
+			c.partialSince.Store(0)
+		case used > 0 || c.partialSince.Load() == 0:
+			c.partialSince.Store(c.ageAt(now))
 		}
 	}
 }
 
-// countUnserved tells the node how large the buffer of this connection is. One of the usual size does not count.
-func (c *conn) countUnserved(size int64) bool {
+// newBuffer returns a buffer of the given size that begins with a copy of data.
+func newBuffer(size int, data []byte) []byte {
+	return append(make([]byte, 0, size), data...)[:size]
+}
+
+// chargeBuffer charges a read buffer of this size to the node's inbound memory, in place of the earlier charge. A buffer
+// of the usual size is free. It returns false if the buffer grows and the node is over its limit.
+func (c *conn) chargeBuffer(size int64) bool {
 	if size <= int64(c.usualBuffer) {
 		size = 0
 	}
-	more := size - c.unserved
-	c.unserved = size
+	more := size - c.bufferCharge
+	c.bufferCharge = size
 	if more == 0 {
 		return true
 	}
 	return c.server.Inbound.Add(more) <= c.server.Config().InboundMemory || more < 0
 }
 
-// serve serves the operations in b, and returns how many bytes they have. need is how many bytes there
-// must be before the next call.
+// serve serves the complete operations in b, and returns how many bytes they have. It sets *need to the number of bytes
+// that the next operation needs at least. errLarge means that the next operation is for serveLarge.
 func (c *conn) serve(b []byte, need *int) (used int, err error) {
-	next := protocol.Parse
+	parse := protocol.Parse
 	if c.route != nil {
-		next = protocol.ParseFrame
+		parse = protocol.ParseFrame
 	}
 	for o := new(protocol.Operation); used < len(b); {
 		if c.route == nil && (b[used] == '\r' || b[used] == '\n') { // empty lines do not pile up in the buffer
 			used++
 			continue
 		}
-		n, err := next(b[used:], o)
+		n, err := parse(b[used:], o)
 		if err == protocol.ErrPayload || (n > memory.LargeBytes && err == protocol.ErrShort) {
 			return used, errLarge
 		}
@@ -214,7 +228,7 @@ func (c *conn) serve(b []byte, need *int) (used int, err error) {
 			return used, nil
 		}
 		if err == nil {
-			err = c.do(o)
+			err = c.serveOperation(o)
 		}
 		if err != nil {
 			return used, err
@@ -225,8 +239,8 @@ func (c *conn) serve(b []byte, need *int) (used int, err error) {
 	return used, nil
 }
 
-// do serves one operation. An error ends the connection.
-func (c *conn) do(o *protocol.Operation) error {
+// serveOperation serves one operation. An error ends the connection.
+func (c *conn) serveOperation(o *protocol.Operation) error {
 	isMessage := o.Verb == protocol.VerbPub || o.Verb == protocol.VerbPassed
 	if isMessage && c.server.awaitRules() != nil {
 		c.server.sendAllAway() // otherwise subscribers would miss messages without a sign
@@ -243,7 +257,8 @@ func (c *conn) do(o *protocol.Operation) error {
 		c.connected.Store(true) // an open node does not have to know who the client is
 		c.enroll()
 	}
-	if issuers.Expired(&c.identity) != nil { // for each operation, because a quota can hold those of one read for minutes
+	// This is checked for each operation, because a quota can delay the operations of one read for minutes.
+	if issuers.Expired(&c.identity) != nil {
 		c.recheck()
 		return errEnded
 	}
@@ -255,8 +270,8 @@ func (c *conn) do(o *protocol.Operation) error {
 	case protocol.VerbPing: // clients use it to wait until the server has served all before it
 		c.flushLinks()
 		c.awaitRoutes()
-		c.awaitStored(settleTimeout)
-		if c.server.ctx.Err() == nil { // a node that stops may have dropped some of it
+		c.awaitStored(pingWaitTimeout)
+		if c.server.ctx.Err() == nil { // a node that is stopping may have dropped some of that
 			c.pong()
 		}
 		return nil
@@ -298,7 +313,7 @@ func (c *conn) sayViolation(what, subject string, err error) {
 // publish serves PUB and HPUB.
 func (c *conn) publish(o *protocol.Operation) {
 	dest, dryRun := protocol.TraceOf(o.Head)
-	if dest != "" && !c.inside { // the node of the client reports it
+	if dest != "" && !c.isLink { // on a link, the client's own node has sent the trace
 		c.trace(o, dest)
 	}
 	if dryRun {
@@ -314,16 +329,17 @@ func (c *conn) publish(o *protocol.Operation) {
 		c.reportViolation("Publish", string(o.Subject), err)
 		return
 	}
-	t := c.target(o.Subject)
+	t := c.target(o.Subject)                        // nil: no stream stores the subject
 	if t == nil && c.charge(quota.Pass, o) != nil { // the node stops, or the token has expired
 		return
 	}
-	if t == nil || (t.passesFirst(o) && !c.inside) {
-		if err := c.mayNameReply(o.Reply); err != nil {
+	if t == nil || (t.deliversBeforeStoring(o) && !c.isLink) {
+		if err := c.mayUseReply(o.Reply); err != nil {
 			c.reportViolation("Publish", string(o.Subject), fmt.Errorf("its reply subject is no inbox: %w", err))
 			return
 		}
-		if !c.pass(o, o.Reply) && t == nil {
+		delivered := c.deliverToSubscribers(o, o.Reply)
+		if !delivered && t == nil {
 			if len(o.Reply) > 0 && !protocol.Inbox(o.Subject) {
 				c.countRefusal(diagnose.ReasonNoResponders,
 					fmt.Sprintf("no stream captures %s, and nobody subscribes to it", o.Subject),
@@ -338,20 +354,20 @@ func (c *conn) publish(o *protocol.Operation) {
 	}
 }
 
-// pass gives a message of the client to the subscribers. It returns whether anybody got it.
-func (c *conn) pass(o *protocol.Operation, reply []byte) bool {
+// deliverToSubscribers gives a message of the client to the subscribers. It returns whether anybody got it.
+func (c *conn) deliverToSubscribers(o *protocol.Operation, reply []byte) bool {
 	m := message{subject: o.Subject, reply: reply, head: o.Head, data: o.Data, hold: c.upload.Hold()}
 	if !c.options.Echo {
-		m.without = c
+		m.except = c
 	}
-	heard := c.server.router.deliver(&m)
-	c.ahead = c.ahead || m.ahead
-	return heard
+	delivered := c.server.router.deliver(&m)
+	c.mustPause = c.mustPause || m.senderShouldPause
+	return delivered
 }
 
 // mayPublish returns an error if the client may not publish to the subject.
 func (c *conn) mayPublish(subject []byte) error {
-	if c.open || protocol.Private(subject) {
+	if c.unrestricted || protocol.PrivateInbox(subject) {
 		return nil
 	}
 	return c.may(auth.Publish, "", string(subject))
@@ -359,7 +375,7 @@ func (c *conn) mayPublish(subject []byte) error {
 
 // may returns an error if the client may not do something.
 func (c *conn) may(action auth.Action, resource string, subjects ...string) error {
-	if c.open {
+	if c.unrestricted {
 		return nil
 	}
 	c.authMu.Lock()
@@ -370,9 +386,9 @@ func (c *conn) may(action auth.Action, resource string, subjects ...string) erro
 // end releases everything after the connection has ended.
 func (c *conn) end() {
 	c.client.Remove()
-	c.from.Left.Store(true)
-	if c.disconnect != nil {
-		c.disconnect()
+	c.sharedPublisher.Left.Store(true)
+	if c.uncountConnection != nil {
+		c.uncountConnection()
 	}
 	if c.server.stopping() { // a client that has gone needs no answers
 		c.awaitStored(lastWritesTimeout)
@@ -389,9 +405,9 @@ func (c *conn) end() {
 		c.server.drop(s)
 		c.release(s)
 	}
-	c.countUnserved(0)
+	c.chargeBuffer(0)
 	c.eachLink((*link).finish)
-	for range cap(c.calls) { // requests that still run may use the publisher
+	for range cap(c.calls) { // wait for the running requests, which may use the native client
 		c.calls <- struct{}{}
 	}
 	c.awaitStored(lastAnswersTimeout)
@@ -406,7 +422,7 @@ func (c *conn) fatal(err error) {
 	if !ok {
 		text = protocol.Error(err.Error())
 	}
-	if c.connected.Load() { // connect counts the others, with their causes
+	if c.connected.Load() { // connect counts the refusals before that, with their causes
 		c.countRefusal(diagnose.ReasonOther, string(text), wire.About{})
 	}
 	c.log.Info("connection closed", zap.String("reason", string(text)))
@@ -418,7 +434,7 @@ func (c *conn) fatal(err error) {
 // recheck checks the client's credential and permissions again. It ends the connection or the subscriptions that have
 // lost them.
 func (c *conn) recheck() {
-	if c.open || !c.connected.Load() {
+	if c.unrestricted || !c.connected.Load() {
 		return
 	}
 	c.authMu.Lock()
@@ -448,25 +464,25 @@ func (c *conn) recheck() {
 	}
 }
 
-// hangUpSoon ends the connection after the last line.
+// hangUpSoon makes the reading goroutine end the connection. What is in the outbox is still sent.
 func (c *conn) hangUpSoon() { _ = c.socket.SetReadDeadline(time.Now()) }
 
 // ageAt returns the age of the connection in nanoseconds, at least 1. A step of the wall clock does not change it.
 func (c *conn) ageAt(t time.Time) int64 { return max(int64(t.Sub(c.since)), 1) }
 
-func (c *conn) lastHeard() time.Time { return c.since.Add(time.Duration(c.heard.Load())) }
+func (c *conn) lastHeard() time.Time { return c.since.Add(time.Duration(c.heardAt.Load())) }
 
 // checkDeadlines pings a silent client, and closes the connection if the client has exceeded a timeout.
 // The server calls it at intervals.
 func (c *conn) checkDeadlines(now time.Time, limits *env.Config) {
 	since := func(age int64) time.Duration { return time.Duration(c.ageAt(now) - age) }
-	partial := c.partial.Load()
-	silent := since(c.heard.Load())
+	partial := c.partialSince.Load()
+	silent := since(c.heardAt.Load())
 	frameStalls := partial != 0 && since(partial) > limits.FrameTimeout && silent > limits.FrameTimeout/4
 	// A client gets less time if others wait for the memory of its large message.
 	frameBlocks := partial != 0 && since(partial) > limits.FrameTimeout/8 && c.upload.Hold().Blocks()
 	stall := limits.SlowConsumerTimeout / 8
-	if c.inside { // the other node may wait for memory, and it disconnects its own clients sooner
+	if c.isLink { // the other node may wait for memory, and it disconnects its own clients sooner
 		stall = limits.SlowConsumerTimeout / 2
 	}
 	if c.out.Lags(now) {
@@ -477,15 +493,16 @@ func (c *conn) checkDeadlines(now time.Time, limits *env.Config) {
 		c.checkRoute(now)
 	case !c.connected.Load() && now.Sub(c.since) > limits.HandshakeTimeout:
 		c.drop(env.ClosedHandshake, "the client did not say who it is")
-	case c.out.Stuck(now, 2*limits.SlowConsumerTimeout): // the kernel wakes a writer only when the client has taken 128 KiB
+	case c.out.Stuck(now, 2*limits.SlowConsumerTimeout):
+		// The timeout is doubled, because the kernel wakes a writer only when the client has taken 128 KiB.
 		c.drop(env.ClosedConsumer, "the client does not read what it gets")
 	case c.out.Blocks(now, stall, limits.SlowConsumerTimeout):
 		c.drop(env.ClosedConsumer, "the client does not read its large messages, and others wait for their memory")
-	case c.upload.Queued():
+	case c.upload.Queued(): // the node makes the client wait for memory, so the timeouts below do not apply
 	case frameStalls, frameBlocks:
 		c.drop(env.ClosedFrame, "a message is incomplete")
-	case silent > limits.IdleTimeout && now.Sub(c.out.Crept()) > limits.IdleTimeout:
-		// On a slow link, the PING waits behind messages.
+	case silent > limits.IdleTimeout && now.Sub(c.out.LastSlowWrite()) > limits.IdleTimeout:
+		// A client that still reads slowly is spared, because its PING may be queued after many messages.
 		c.say("-ERR 'Stale Connection'\r\n")
 		c.drop(env.ClosedIdle, "the client was silent for too long")
 	case silent > limits.IdleTimeout/2 && c.pinged.CompareAndSwap(false, true):
@@ -508,7 +525,7 @@ func (c *conn) drop(cause env.CloseReason, why string) {
 	c.hangUp()
 }
 
-// identify finds out who the client is, by its token. Without a token, its certificate must have said so.
+// identify finds out who the client is, by its token. Without a token, its TLS certificate must have identified it.
 func (c *conn) identify(token string) error {
 	guard := c.server.guard
 	if token == "" {

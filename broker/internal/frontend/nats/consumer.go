@@ -23,17 +23,20 @@ import (
 
 // consumer is a running JetStream consumer, which delivers the records of a stream. One goroutine does all its work;
 // other goroutines give it work through its mailbox.
+//
+// In each round (serve), the ledger chooses the next offsets, the consumer reads those records from the log, and pull.go
+// or push.go sends them. progress.go then stores the ledger's changes in the partition.
 type consumer struct {
 	stream   *stream
 	name     string
 	log      *zap.Logger
-	settings atomic.Pointer[jsapi.Kept] // the current settings, for other goroutines
-	id       atomic.Uint64              // in the partition; 0: it is only in memory
-	use      atomic.Pointer[external.Use]
-	removed  atomic.Bool   // somebody has removed it, or it has expired
-	stopped  chan struct{} // closed when it has ended
-	state    *memory.Account
-	transit  *memory.Account // for the records in ahead and for reader
+	settings atomic.Pointer[jsapi.StoredConsumer] // the current settings, for other goroutines
+	id       atomic.Uint64                        // its ID in the partition; 0: it is not stored, and exists only in memory
+	use      atomic.Pointer[external.Use]         // its status for operators
+	removed  atomic.Bool                          // somebody has removed it, or it has expired
+	stopped  chan struct{}                        // closed when it has ended
+	state    *memory.Account                      // for its settings, ledger and pull requests
+	transit  *memory.Account                      // for reader and the prefetched records
 	mailbox  *mailbox
 
 	// Only the goroutine uses these fields.
@@ -41,63 +44,63 @@ type consumer struct {
 	ledger        *ledger.Ledger
 	pace          ledger.Pace
 	reader        streamrules.Reader  // stops at large records
-	turn          large.Turn          // for the next large record
-	ahead         []*messages.Message // was read and not delivered yet; ascending
-	through       uint64              // where the reader is: it has passed all records below this offset, and no others
-	erasures      uint64              // Log.Erasures when ahead was read
+	largeTurn     large.Turn          // its place in the queue for the memory of large records
+	prefetched    []*messages.Message // records that were read and not delivered yet; ascending
+	readerAt      uint64              // the offset at which reader continues
+	erasures      uint64              // Log.Erasures when prefetched was read
 	lost          subjectindex.Loss   // the last records that the reader found lost
-	retry         time.Time           // it delivers nothing before; zero: it does not wait
-	covering      bool                // it delivers nothing until another goroutine has indexed its backlog
-	waiting       []*pull
+	notBefore     time.Time           // it delivers nothing before this time; zero: it does not wait
+	indexing      bool                // it delivers nothing until another goroutine has indexed its backlog
+	pulls         []*pull             // the open pull requests, in the order of their turns
 	push          push
-	used          time.Time // when somebody last used it
+	lastUsed      time.Time // when somebody last used it
 	ackLimitNoted time.Time // when noteAckLimit last reported
 	progress      progress
-	advisories    []advisory
+	advisories    []advisory // those that wait to be stored
 	ended         bool
 
-	owned      bool  // the memory accounts are charged to a client: see ownAccounts
-	baseBytes  int64 // of the consumer with its settings
-	aheadBytes int64 // of ahead when it was read
+	owned           bool  // the memory accounts are charged to a client: see ownAccounts
+	baseBytes       int64 // memory of the consumer with its settings
+	prefetchedBytes int64 // memory of prefetched when it was read
 }
 
-func newConsumer(s *stream, known *jsapi.Kept) *consumer {
-	c := known.Config
+func newConsumer(s *stream, stored *jsapi.StoredConsumer) *consumer {
+	c := stored.Config
 	name := s.log.Stream().Name
 	k := &consumer{
-		stream:  s,
-		name:    c.Name,
-		ledger:  ledger.New(s.mu, c),
-		used:    time.Now(),
-		stopped: make(chan struct{}),
-		log:     s.server.log.With(zap.String("stream", name), zap.String("consumer", c.Name)),
+		stream:   s,
+		name:     c.Name,
+		ledger:   ledger.New(s.mu, c),
+		lastUsed: time.Now(),
+		stopped:  make(chan struct{}),
+		log:      s.server.log.With(zap.String("stream", name), zap.String("consumer", c.Name)),
 	}
-	k.state = s.server.Memory.State.Open().For(unowned)
+	k.state = s.server.Memory.State.Open().For(unknownOwner)
 	k.transit = s.server.Memory.Transit.Open()
 	k.mailbox = newMailbox()
-	if known.Maker != nil {
-		k.ownAccounts(known.Maker.Name)
+	if stored.Maker != nil {
+		k.ownAccounts(stored.Maker.Name)
 	}
 	k.ledger.Exhausted = func(offset uint64, deliveries int) {
 		k.giveUp(jsapi.Exhausted(s.name, c.Name, offset, deliveries), "max_deliver is reached", "", func() {
 			k.ledger.GiveUp(offset)
 		})
 	}
-	k.turn = large.Turn{Pool: s.server.largeOut, Wake: k.wake}
-	k.configure(known)
+	k.largeTurn = large.Turn{Pool: s.server.largeOut, Wake: k.wake}
+	k.configure(stored)
 	return k
 }
 
 // configure has the consumer work with other settings.
-func (k *consumer) configure(known *jsapi.Kept) {
-	k.config = known.Config
-	k.baseBytes = consumerBytes + configSize(known.Config)
-	k.ahead = nil
-	k.retry = time.Time{}
-	k.settings.Store(known)
+func (k *consumer) configure(stored *jsapi.StoredConsumer) {
+	k.config = stored.Config
+	k.baseBytes = consumerBytes + configSize(stored.Config)
+	k.prefetched = nil
+	k.notBefore = time.Time{}
+	k.settings.Store(stored)
 	k.ledger.Configure(k.config)
-	k.pace.Forgive()
-	k.push.rights = k.stream.server.creatorRights(known.Maker)
+	k.pace.ResetRate()
+	k.push.rights = k.stream.server.creatorRights(stored.Maker)
 }
 
 // signal puts an item into c, unless c is full.
@@ -115,9 +118,11 @@ func (k *consumer) wake() { k.mailbox.signal() }
 func (k *consumer) run() {
 	defer close(k.stopped)
 	defer k.stop()
-	defer k.stream.log.part.Followers.Add(k.wake)()
+	unfollow := k.stream.log.part.Followers.Add(k.wake)
+	defer unfollow()
 	k.noteUse()
-	defer k.stream.kept().watch(k.name, &k.use)()
+	unwatch := k.stream.storedConsumers().watch(k.name, &k.use)
+	defer unwatch()
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	for !k.ended {
@@ -126,8 +131,8 @@ func (k *consumer) run() {
 			return
 		}
 		next := k.serve()
-		k.turn.Rest()
-		k.count()
+		k.largeTurn.ReleaseUnused()
+		k.updateMemory()
 		k.noteUse()
 		timer.Reset(max(time.Until(next), 0))
 		select {
@@ -144,15 +149,15 @@ func (k *consumer) stop() {
 	k.ended = true
 	k.mailbox.end()
 	if !k.removed.Load() {
-		k.storeNow() // this succeeds if the node stops, and fails if it has lost the leadership
+		k.storeNow() // this can succeed when the node is stopping, but not when it has lost the leadership
 	}
-	for _, p := range k.waiting {
-		k.release(p)
+	for _, p := range k.pulls {
+		k.endPull(p)
 	}
-	k.waiting = nil
+	k.pulls = nil
 	k.state.Close()
 	k.transit.Close()
-	k.turn.Close()
+	k.largeTurn.Close()
 	if k.reader != nil {
 		k.reader.Close()
 	}
@@ -175,15 +180,15 @@ func (k *consumer) deleted() bool {
 	s := k.stream
 	return k.removed.Load() ||
 		s.server.Catalog.State().Stream(s.log.Stream().Name) == nil ||
-		(k.id.Load() != 0 && s.log.Leads() && s.kept().state(k.name) == nil)
+		(k.id.Load() != 0 && s.log.Leads() && s.storedConsumers().state(k.name) == nil)
 }
 
-// release ends a pull request because the consumer has ended.
-func (k *consumer) release(p *pull) {
+// endPull ends a pull request because the consumer has ended.
+func (k *consumer) endPull(p *pull) {
 	switch {
 	case k.deleted():
 		p.end("409 Consumer Deleted")
-	case k.stream.server.stopping() && !p.conn.inside: // the client of another node stays connected, and has to ask again
+	case k.stream.server.stopping() && !p.conn.isLink: // the client of another node stays connected, and has to ask again
 		p.endUnfinished("409 Server Shutdown")
 	default:
 		p.end(leaderChanged)
@@ -203,37 +208,40 @@ func (k *consumer) errEnded() error {
 func (k *consumer) serve() (next time.Time) {
 	now := time.Now()
 	s := k.stream
-	mustEnd := s.held.Stale() || !s.log.Leads() || s.followed.Load() ||
+	// Interest and work queue retention need to know of all consumers, so one that is only in memory ends there.
+	mustEnd := s.rules.Stale() || !s.log.Leads() || s.wasFollower.Load() ||
 		(k.id.Load() == 0 && s.config().Retention != "limits")
 	if mustEnd {
 		k.ended = true
 		return now
 	}
 	if k.expired(now) {
-		k.used = now
-		k.stream.server.done.Go(func() {
-			k.stream.creating.Lock()
-			defer k.stream.creating.Unlock()
+		k.lastUsed = now
+		k.stream.server.goroutines.Go(func() {
+			k.stream.settingsMu.Lock()
+			defer k.stream.settingsMu.Unlock()
 			if err := k.remove(); err != nil {
 				k.log.Warn("a consumer that nobody uses could not be removed", zap.Error(err))
 			}
 		})
 	}
-	if !k.retry.After(now) {
-		k.retry = time.Time{}
-		if from := k.needs(k.config); k.cover(from) {
-			k.backOff(k.stream.held.LookFrom(from, nil))
+	if !k.notBefore.After(now) {
+		k.notBefore = time.Time{}
+		from := k.indexNeededFrom(k.config)
+		if k.cover(from) {
+			err := k.stream.rules.LookFrom(from, nil) // brings the index up to date with the log
+			k.backOff(err)
 			now = time.Now()
 		}
 	}
 	if pause := k.config.Pause(now); pause.Paused {
-		k.retry = pause.Until
+		k.notBefore = pause.Until
 	} else if k.id.Load() != 0 && k.stream.log.Stream().ReadOnly != nil {
-		// The other cluster would deliver these records again.
-		k.retry = now.Add(time.Second)
+		// The stream is read-only while its consumers move to another cluster, which would deliver these records again.
+		k.notBefore = now.Add(time.Second)
 	}
-	k.ledger.Follow()
-	k.ledger.TakeBack(now)
+	k.ledger.DropDeleted()
+	k.ledger.ExpireAckWaits(now)
 	if k.config.DeliverTo != "" {
 		k.pushAll(now)
 	} else {
@@ -243,39 +251,40 @@ func (k *consumer) serve() (next time.Time) {
 	return k.nextTime(now)
 }
 
-// backOff has the consumer deliver nothing for a while if its stream cannot be read. It still takes acks and ends requests.
+// backOff pauses deliveries for a second after an error in reading the stream. It does nothing if err is nil. The
+// consumer still takes acks and ends requests.
 func (k *consumer) backOff(err error) {
 	if err != nil {
 		k.log.Warn("a consumer cannot read its stream, and tries again", zap.Error(err))
-		k.retry = time.Now().Add(time.Second)
+		k.notBefore = time.Now().Add(time.Second)
 	}
 }
 
 // hasListener reports whether a client waits for records.
 func (k *consumer) hasListener() bool {
-	return len(k.waiting) > 0 || (k.config.DeliverTo != "" && k.listens())
+	return len(k.pulls) > 0 || (k.config.DeliverTo != "" && k.listens())
 }
 
 // expired reports whether the consumer has been unused for its inactive threshold. A pull consumer counts as used until
 // the last ack is due, because its client may still be working.
 func (k *consumer) expired(now time.Time) bool {
-	if k.config.Inactive == 0 || now.Sub(k.used) < k.config.Inactive {
+	if k.config.Inactive == 0 || now.Sub(k.lastUsed) < k.config.Inactive {
 		return false
 	}
 	k.dropGonePulls()
 	if k.hasListener() || k.config.Pause(now).Paused {
-		k.used = now
-	} else if held := k.ledger.HeldUntil(); k.config.DeliverTo == "" && held.After(k.used) {
-		k.used = held
+		k.lastUsed = now
+	} else if lastDue := k.ledger.LastDue(); k.config.DeliverTo == "" && lastDue.After(k.lastUsed) {
+		k.lastUsed = lastDue
 	}
-	return now.Sub(k.used) >= k.config.Inactive
+	return now.Sub(k.lastUsed) >= k.config.Inactive
 }
 
 // noteUse publishes the consumer's state for operators.
 func (k *consumer) noteUse() {
 	now := time.Now()
-	use := &external.Use{Used: k.used, Failure: k.ledger.OldestFailure(), Halted: k.push.halted}
-	if now.Sub(k.used) > time.Second && k.hasListener() {
+	use := &external.Use{Used: k.lastUsed, Failure: k.ledger.OldestFailure(), Halted: k.push.haltReason}
+	if now.Sub(k.lastUsed) > time.Second && k.hasListener() {
 		use.Used = now
 	}
 	use.Held, use.Due = k.ledger.Unacked()
@@ -293,21 +302,22 @@ func (k *consumer) nextTime(now time.Time) time.Time {
 			}
 		}
 	}
-	sooner(k.ledger.Due(), k.retry, k.push.beat, k.progress.due)
-	for _, p := range k.waiting {
-		sooner(p.expires, p.beat)
+	sooner(k.ledger.Due(), k.notBefore, k.push.nextHeartbeat, k.progress.due)
+	for _, p := range k.pulls {
+		sooner(p.expires, p.nextHeartbeat)
 	}
 	if k.config.Inactive > 0 {
-		sooner(k.used.Add(k.config.Inactive).Add(time.Millisecond))
+		sooner(k.lastUsed.Add(k.config.Inactive).Add(time.Millisecond))
 	}
 	return next
 }
 
-// next returns the next record to deliver, and its message without the recipients. It returns none if there is none, if
-// too many are not acknowledged, or if the consumer has to wait.
+// next returns the next record to deliver, and its message without the recipients. r is nil if there is no record, if too
+// many are not acknowledged, or if the consumer has to wait. The caller then calls deliver or giveBack.
 func (k *consumer) next(now time.Time) (r *messages.Message, m message) {
-	for k.retry.IsZero() && !k.covering && len(k.advisories) < maxAdvisories {
-		o, ok := k.ledger.Next(func() bool { return k.state.Take(ledger.DeliveryBytes) == nil }) // an ack makes room
+	for k.notBefore.IsZero() && !k.indexing && len(k.advisories) < maxAdvisories {
+		reserveMemory := func() bool { return k.state.Take(ledger.DeliveryBytes) == nil }
+		o, ok := k.ledger.Next(reserveMemory)
 		if !ok {
 			break
 		}
@@ -318,33 +328,33 @@ func (k *consumer) next(now time.Time) (r *messages.Message, m message) {
 			r, err = k.read(o.Offset)
 		}
 		switch lost := errors.Is(err, streamrules.ErrLost); {
-		case err == large.ErrWaits:
+		case err == large.ErrWaits: // the record is large, and the consumer is woken when there is memory for it
 			k.ledger.GiveBack(o.Offset)
 			return nil, m
 		case err != nil && !lost:
 			k.ledger.GiveBack(o.Offset)
 			k.backOff(err)
-		case r == nil:
-			k.ledger.Pass(o.Offset, lost)
-			k.cover(o.Offset) // a backlog that was counted by its offsets may have more gaps
+		case r == nil: // the record is deleted or lost
+			k.ledger.Skip(o.Offset, lost)
+			k.cover(o.Offset) // without the index, the ledger assumes that each offset has a record
 		default:
-			m = k.offer(r, o)
+			m = k.messageFor(r, o)
 			at := k.pace.Earliest(k.config, r.Offset, k.storedAt(r), m.size())
 			if !at.After(now) {
 				return r, m
 			}
 			k.giveBack(r)
-			k.retry = at
+			k.notBefore = at
 		}
 	}
 	return nil, m
 }
 
-// giveBack undoes next.
+// giveBack undoes next for a record that was not delivered, so that next returns it again.
 func (k *consumer) giveBack(r *messages.Message) {
 	r.Hold.Release()
 	if k.ledger.GiveBack(r.Offset) && r.Hold == nil {
-		k.ahead = slices.Insert(k.ahead, 0, r)
+		k.prefetched = slices.Insert(k.prefetched, 0, r)
 	}
 }
 
@@ -356,7 +366,7 @@ func (k *consumer) readOne(offset uint64) (r *messages.Message, err error) {
 	if !visible {
 		return nil, nil
 	}
-	return messages.Poll(k.stream.log, &k.turn, offset)
+	return messages.Poll(k.stream.log, &k.largeTurn, offset)
 }
 
 // read returns the record at an offset, which is above those that it returned before, and reads further ones ahead. It
@@ -364,67 +374,70 @@ func (k *consumer) readOne(offset uint64) (r *messages.Message, err error) {
 func (k *consumer) read(offset uint64) (*messages.Message, error) {
 	if now := k.stream.log.Erasures(); now != k.erasures { // what was read ahead may be erased
 		k.erasures = now
-		k.ahead = nil
+		k.prefetched = nil
 	}
 	if offset >= k.lost.Start && offset < k.lost.End {
 		return nil, streamrules.ErrLost
 	}
-	passed := 0
-	for passed < len(k.ahead) && k.ahead[passed].Offset < offset {
-		passed++
+	skipped := 0
+	for skipped < len(k.prefetched) && k.prefetched[skipped].Offset < offset {
+		skipped++
 	}
-	k.ahead = k.ahead[passed:]
-	if len(k.ahead) == 0 || k.ahead[0].Offset > offset {
-		if err := k.fill(offset); memory.Needs(err) > 0 {
+	k.prefetched = k.prefetched[skipped:]
+	if len(k.prefetched) == 0 || k.prefetched[0].Offset > offset {
+		err := k.prefetch(offset)
+		if memory.Needs(err) > 0 { // the reader has stopped at a large record
 			return k.readOne(offset)
-		} else if err != nil {
+		}
+		if err != nil {
 			return nil, err
 		}
 	}
-	if len(k.ahead) == 0 || k.ahead[0].Offset != offset {
+	if len(k.prefetched) == 0 || k.prefetched[0].Offset != offset {
 		return nil, nil
 	}
-	r := k.ahead[0]
-	k.ahead = k.ahead[1:]
-	if r.TTL > 0 && k.storedAt(r).UnixMilli()+r.TTL <= k.stream.log.part.ExpiryTime() { // the log says what is left of it
+	r := k.prefetched[0]
+	k.prefetched = k.prefetched[1:]
+	expired := r.TTL > 0 && k.storedAt(r).UnixMilli()+r.TTL <= k.stream.log.part.ExpiryTime()
+	if expired { // the prefetched copy is out of date, so ask the log again
 		return k.readOne(offset)
 	}
 	return r, nil
 }
 
-// storedAt returns when the age of a record begins.
+// storedAt returns the time from which a record's TTL and the pace of a replay count.
 func (k *consumer) storedAt(r *messages.Message) time.Time {
 	if r.TTL == 0 && k.config.Replay != "original" { // nothing depends on it, so the clock is not read
 		return r.Time
 	}
-	return time.UnixMilli(k.stream.held.StoredAt(r.Offset, r.Time.UnixMilli()))
+	return time.UnixMilli(k.stream.rules.StoredAt(r.Offset, r.Time.UnixMilli()))
 }
 
-// farAhead is how many records the reader skips by reading on. For a longer distance, it seeks.
-const farAhead = 1 << 10
+// maxSkipByReading is how many records the reader skips by reading on. For a longer distance, it seeks.
+const maxSkipByReading = 1 << 10
 
-// fill reads records from an offset on.
-func (k *consumer) fill(offset uint64) error {
+// prefetch replaces k.prefetched with the matching records from an offset on, as far as one read of the log goes.
+func (k *consumer) prefetch(offset uint64) error {
 	if k.reader == nil {
 		k.reader = k.stream.log.Reader(offset)
-		k.through = offset
-		k.reader.Allow(0)
-	} else if offset < k.through || offset > k.through+farAhead {
+		k.readerAt = offset
+		k.reader.Allow(0) // no large records
+	} else if offset < k.readerAt || offset > k.readerAt+maxSkipByReading {
 		k.reader.Seek(offset)
-		k.through = offset
+		k.readerAt = offset
 	}
-	k.ahead = nil
-	k.aheadBytes = 0
-	for k.through <= offset {
-		before := k.through
+	k.prefetched = nil
+	k.prefetchedBytes = 0
+	for k.readerAt <= offset {
+		before := k.readerAt
 		next, err := k.reader.Next(func(r *streamrules.Record) {
 			if r.Offset >= offset && k.ledger.Matches(string(r.Subject)) {
-				k.ahead = append(k.ahead, messages.CopyOf(r))
-				k.aheadBytes += recordBytes + int64(protocol.SizeOf(r.Record))
+				k.prefetched = append(k.prefetched, messages.CopyOf(r))
+				k.prefetchedBytes += recordBytes + int64(protocol.SizeOf(r.Record))
 			}
 		})
 		if errors.Is(err, streamrules.ErrLost) && next > before {
-			k.through = next
+			k.readerAt = next
 			k.lost = subjectindex.Loss{Start: before, End: next}
 			if offset < next {
 				return err
@@ -433,16 +446,16 @@ func (k *consumer) fill(offset uint64) error {
 		}
 		if memory.Needs(err) > 0 && next < offset { // the consumer does not want that large record
 			k.reader.Seek(offset)
-			k.through = offset
+			k.readerAt = offset
 			continue
 		}
 		if err != nil {
 			k.reader.Close()
 			k.reader = nil
-			k.ahead = nil
+			k.prefetched = nil
 			return err
 		}
-		k.through = next
+		k.readerAt = next
 		if next == before {
 			break
 		}
@@ -450,9 +463,9 @@ func (k *consumer) fill(offset uint64) error {
 	return nil
 }
 
-// offer returns the message with which a record would be delivered now.
-func (k *consumer) offer(r *messages.Message, o ledger.Offer) message {
-	m := message{shown: r.Subject, head: r.Head, data: r.Data, hold: r.Hold}
+// messageFor returns the message with which a record would be delivered now.
+func (k *consumer) messageFor(r *messages.Message, o ledger.Offer) message {
+	m := message{recordSubject: r.Subject, head: r.Head, data: r.Data, hold: r.Hold}
 	if k.config.HeadersOnly {
 		m.head = protocol.WithHeader(r.Head, "Nats-Msg-Size", strconv.Itoa(len(r.Data)))
 		m.data = nil

@@ -36,14 +36,14 @@ func (k *consumer) describe() (*jsapi.ConsumerInfo, error) {
 	var info *jsapi.ConsumerInfo
 	nodes := k.stream.server.replicasOf(k.stream.log.Stream())
 	ok := k.mailbox.ask(func() {
-		err = k.stream.held.LookFrom(k.needs(k.config), nil)
+		err = k.stream.rules.LookFrom(k.indexNeededFrom(k.config), nil)
 		k.dropGonePulls()
 		info = jsapi.NewConsumerInfo(k.stream.name, k.settings.Load(), *nodes, time.Now())
 		k.ledger.Describe(info)
 		k.checkHalted()
-		info.Waiting = len(k.waiting)
+		info.Waiting = len(k.pulls)
 		info.PushBound = k.config.DeliverTo != "" && k.listens()
-		info.Halted = k.push.halted
+		info.Halted = k.push.haltReason
 	})
 	if !ok {
 		return nil, k.errEnded()
@@ -80,26 +80,27 @@ func (s *stream) consumer(name string) (*consumer, error) {
 	if k := s.running(name); k != nil {
 		return k, nil
 	}
-	if from := s.needs(name); from != streamrules.End { // before the lock, which other consumers need
-		if err := s.held.Cover(from); err != nil {
+	if from := s.indexNeededFrom(name); from != streamrules.End { // this can take long, so it is done without the lock
+		if err := s.rules.Cover(from); err != nil {
 			return nil, err
 		}
 	}
-	s.making.Lock()
-	defer s.making.Unlock()
+	s.lifecycleMu.Lock()
+	defer s.lifecycleMu.Unlock()
 	if k := s.running(name); k != nil {
 		return k, nil
 	}
 	if s.log.Stream().FromBackup() {
 		return nil, jsapi.ErrRestoring
 	}
-	cs := s.kept()
+	cs := s.storedConsumers()
 	state := cs.state(name)
 	known := cs.settings(name, state)
-	if err := s.log.Stream().RefusesConsumers(); err != nil && state != nil { // those in memory only read
+	// Only stored consumers are refused. Those in memory change nothing in the partition.
+	if err := s.log.Stream().RefusesConsumers(); err != nil && state != nil {
 		return nil, err
 	}
-	if state != nil && known == nil { // an earlier leader may have told the catalog a moment ago
+	if state != nil && known == nil { // the settings may be in a catalog change that this node has not seen yet
 		if s.awaitSettings(s.server.ctx) != nil {
 			return nil, jsapi.ErrMoved
 		}
@@ -108,13 +109,13 @@ func (s *stream) consumer(name string) (*consumer, error) {
 	if known == nil {
 		return nil, jsapi.ErrNoConsumer
 	}
-	const keep = false // the settings are stored already
-	return s.start(nil, known, state, keep, nil)
+	const mustStore = false // the settings are stored already
+	return s.start(nil, known, state, mustStore, nil)
 }
 
-// resume starts those stored consumers of a stream from which no client pulls. After a restart or an election, no
-// request would start them.
-func (s *Server) resume(st *catalog.Stream) {
+// resumeConsumers starts the stored consumers of a stream that push, expire or are paused. After a restart or an
+// election, no request would start them.
+func (s *Server) resumeConsumers(st *catalog.Stream) {
 	if _, here := s.replicas.LeaderOf(st.ID); !here {
 		return
 	}
@@ -141,16 +142,16 @@ func (s *Server) ConsumerChanged(stream uint64, name string) {
 	if opened == nil {
 		return
 	}
-	opened.making.Lock() // one that is just starting may have the state from before
+	opened.lifecycleMu.Lock() // one that is just starting may have the state from before
 	all := opened.allRunning()
-	opened.making.Unlock()
+	opened.lifecycleMu.Unlock()
 	for _, k := range all {
 		if k.id.Load() != 0 && (name == "" || importnames.ConsumerName(opened.log.Stream().Name, k.name) == name) {
 			k.mailbox.do(func() { k.ended = true })
 			<-k.stopped
 		}
 	}
-	_ = opened.held.ConsumersChange(streamrules.End) // after an error, the stream's periodic upkeep tries again
+	_ = opened.rules.ConsumersChange(streamrules.End) // after an error, the stream's periodic upkeep tries again
 }
 
 // notifyPurge tells the running consumers of a purge that the index already reflects.
@@ -160,45 +161,50 @@ func (s *stream) notifyPurge(filter string) {
 	}
 }
 
-// start runs a consumer, which continues from state. If state is nil, the consumer is new, and begins at position unless
-// that is nil too. With keep, start first stores the settings in the cluster. creator is nil if the consumer exists.
-func (s *stream) start(creator *conn, known *jsapi.Kept, state *external.Kept, keep bool,
+// start runs a consumer with the given settings.
+//
+//   - creator is the client that creates the consumer, or nil if the consumer exists already.
+//   - state is the progress that the partition has stored, or nil for a new consumer.
+//   - If mustStore is true, start first stores the settings in the partition.
+//   - position, if not nil, is the offset at which a new consumer begins, whatever its deliver policy says.
+func (s *stream) start(creator *conn, known *jsapi.StoredConsumer, state *external.Kept, mustStore bool,
 	position *uint64) (_ *consumer, err error) {
 	k := newConsumer(s, known)
-	timed := uint64(0)
-	var from uint64
-	if state == nil {
+	isNew := state == nil
+	startOffset := uint64(0) // of a new consumer's start time
+	var from uint64          // the consumer needs the index from this offset on
+	if isNew {
 		from, err = s.messages().CoverStart(k.config, position)
 	} else {
-		from = s.held.Needs(ledger.Needs(state), k.config.AllFilters())
+		from = s.rules.Needs(ledger.Needs(state), k.config.AllFilters())
 	}
-	if err == nil && state == nil {
-		timed, err = s.messages().StartOffset(k.config)
+	if err == nil && isNew {
+		startOffset, err = s.messages().StartOffset(k.config)
 	}
-	if err == nil && creator != nil { // its other consumers keep room to deliver
+	if err == nil && creator != nil { // TakeShare leaves room for the deliveries of the creator's other consumers
 		k.ownAccounts(creator.identity.Name)
 		err = k.state.TakeShare(k.baseBytes)
 	} else if err == nil {
 		err = k.state.Take(k.baseBytes)
 	}
 	if err == nil {
-		err = s.messages().LookAtStart(k.config, state == nil, from, func(x *subjectindex.Index) {
-			k.pace.Replayed = x.Next
-			if state == nil {
-				k.ledger.BeginLocked(x, timed, x.Kept())
+		err = s.messages().LookAtStart(k.config, isNew, from, func(x *subjectindex.Index) {
+			k.pace.ReplayEnd = x.Next
+			if isNew {
+				k.ledger.BeginLocked(x, startOffset, x.Kept())
 			} else {
 				k.id.Store(state.ID)
 				k.ledger.RestoreLocked(x, state)
 			}
 		})
 	}
-	if err == nil && state == nil && position != nil {
+	if err == nil && isNew && position != nil {
 		k.ledger.Reset(*position)
 	}
-	if err == nil && keep {
-		err = k.keep(known)
+	if err == nil && mustStore {
+		err = k.saveSettings(known)
 	}
-	k.push.awaitsCreateAnswer = state == nil
+	k.push.awaitsCreateAnswer = isNew
 	if err != nil {
 		k.ledger.Close()
 		k.state.Close()
@@ -212,20 +218,26 @@ func (s *stream) start(creator *conn, known *jsapi.Kept, state *external.Kept, k
 		s.server.pushing[k] = struct{}{}
 		s.server.mu.Unlock()
 	}
-	s.server.done.Go(k.run)
+	s.server.goroutines.Go(k.run)
 	return k, nil
 }
 
-// keep stores the consumer in the cluster with these settings. Once the consumer's goroutine runs, only it may call keep.
-func (k *consumer) keep(known *jsapi.Kept) error {
-	id, err := k.stream.kept().storeSettings(known, k.id.Load(), k.ledger.From())
-	if err == nil && k.id.Swap(id) == 0 {
-		k.ledger.BeginSaving()
-		k.storeNow() // if this fails, it tries again
+// saveSettings stores the consumer in the cluster with these settings. Once the consumer's goroutine runs, only it may
+// call this.
+func (k *consumer) saveSettings(known *jsapi.StoredConsumer) error {
+	id, err := k.stream.storedConsumers().storeSettings(known, k.id.Load(), k.ledger.From())
+	if err != nil {
+		return err
 	}
-	return err
+	previousID := k.id.Swap(id)
+	if previousID == 0 { // until now, it was only in memory
+		k.ledger.BeginSaving()
+		k.storeNow() // if this fails, the consumer tries again later
+	}
+	return nil
 }
 
+// createConsumer serves CONSUMER.CREATE and CONSUMER.DURABLE.CREATE, which also update an existing consumer.
 func (q *call) createConsumer() (any, error) {
 	var r jsapi.ConsumerRequest
 	if err := q.decode(&r); err != nil {
@@ -237,7 +249,8 @@ func (q *call) createConsumer() (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	c, err := r.Parse(rest, q.function.args > 1, jsapi.ConfigOf(st))
+	durable := q.function.args > 1 // only the subject of CONSUMER.DURABLE.CREATE must name the consumer
+	c, err := r.Parse(rest, durable, jsapi.ConfigOf(st))
 	if err == nil {
 		err = scope.Authorize(q.may, c.Name, nil, c.Scope(st))
 	}
@@ -247,7 +260,7 @@ func (q *call) createConsumer() (any, error) {
 	if r.Position != nil && st.Mirror == nil {
 		return nil, jsapi.Refuse(400, 10003, "stream %s is no mirror: leave out tidewire_position", name)
 	}
-	if other := q.server.Catalog.State().StreamOf(c.DeliverTo); other != nil && protocol.Stored([]byte(c.DeliverTo)) {
+	if other := q.server.Catalog.State().StreamOf(c.DeliverTo); other != nil && protocol.MayBeStored([]byte(c.DeliverTo)) {
 		return nil, jsapi.Refuse(400, 10081,
 			"stream %s captures the deliver subject, and Tidewire does not store what a consumer delivers: choose another subject",
 			other.Name)
@@ -256,59 +269,60 @@ func (q *call) createConsumer() (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	maker := q.server.guard.AsCreator(q.who())
-	if err := s.prepare(c, r.Position); err != nil {
+	creator := q.server.guard.AsCreator(q.currentIdentity())
+	if err := s.coverForRequest(c, r.Position); err != nil {
 		return nil, err
 	}
-	s.creating.Lock()
-	defer s.creating.Unlock()
+	s.settingsMu.Lock()
+	defer s.settingsMu.Unlock()
 	k, err := s.consumer(c.Name)
 	if err == nil {
-		err = q.update(k, &r, k.settings.Load().MadeBy(maker, c))
+		err = q.update(k, &r, k.settings.Load().WithSettings(creator, c))
 	} else if err == jsapi.ErrNoConsumer {
-		if err = r.Allows(nil, c); err == nil {
-			k, err = q.make(s, jsapi.Kept{Created: time.Now().UTC()}.MadeBy(maker, c), r.Position)
+		if err = r.CheckAction(nil, c); err == nil {
+			k, err = q.createNew(s, jsapi.StoredConsumer{Created: time.Now().UTC()}.WithSettings(creator, c), r.Position)
 		}
 	}
 	if err != nil {
 		return nil, err
 	}
-	q.after = func() { k.mailbox.do(func() { k.push.awaitsCreateAnswer = false }) }
+	q.afterAnswer = func() { k.mailbox.do(func() { k.push.awaitsCreateAnswer = false }) }
 	return k.describe()
 }
 
 // maxConsumers is how many consumers a stream has at most.
 const maxConsumers = 10_000
 
-// make makes a consumer. If the partition has a queue with its name, such as one that was half made, it takes that over
-// if the client may use it.
-func (q *call) make(s *stream, known *jsapi.Kept, position *uint64) (*consumer, error) {
-	s.making.Lock()
-	defer s.making.Unlock()
-	has := len(s.names())
-	most := s.config().MaxConsumers
-	if has >= maxConsumers || (most > 0 && has >= most) {
+// createNew creates a consumer. The partition may already have a queue with its name, for example after a creation that
+// was interrupted. The consumer then takes that queue over, if the client may use it.
+func (q *call) createNew(s *stream, known *jsapi.StoredConsumer, position *uint64) (*consumer, error) {
+	s.lifecycleMu.Lock()
+	defer s.lifecycleMu.Unlock()
+	count := len(s.names())
+	limit := s.config().MaxConsumers
+	if count >= maxConsumers || (limit > 0 && count >= limit) {
 		return nil, jsapi.Refuse(400, 10026, "maximum consumers limit reached")
 	}
-	keep, err := s.kept().mustStore(known.Config, s.config())
+	mustStore, err := s.storedConsumers().mustStore(known.Config, s.config())
 	if err == nil {
-		err = s.held.ConsumersChange(streamrules.End)
+		err = s.rules.ConsumersChange(streamrules.End)
 	}
 	if err != nil {
 		return nil, err
 	}
 	name := known.Config.Name
-	if keep { // before the claim, as native clients do it
-		made, err := q.reserveConsumer(importnames.ConsumerName(s.log.Stream().Name, name))
+	if mustStore { // reserve the quota before locking the name, in the same order as for native clients
+		release, err := q.reserveConsumer(importnames.ConsumerName(s.log.Stream().Name, name))
 		if err != nil {
 			return nil, err
 		}
-		defer made()
+		defer release()
 	}
-	defer s.kept().claim(name)()
-	state := s.kept().state(name)
-	if !keep || state == nil {
-		return q.startCounted(s, known, keep, position)
+	unlock := s.storedConsumers().claim(name)
+	defer unlock()
+	state := s.storedConsumers().state(name)
+	if !mustStore || state == nil {
+		return q.startCounted(s, known, mustStore, position)
 	}
 	if err := scope.Authorize(q.may, name, state.Scope, nil); err != nil {
 		return nil, err
@@ -316,7 +330,7 @@ func (q *call) make(s *stream, known *jsapi.Kept, position *uint64) (*consumer, 
 	if state.Kind != wire.KindQueue {
 		return nil, errNameInUse
 	}
-	k, err := s.start(q.conn, known, state, keep, position)
+	k, err := s.start(q.conn, known, state, mustStore, position)
 	q.asCaller().Acted(auth.ChangeConsumer, s.log.Stream().Name,
 		fmt.Sprintf("consumer %q takes over the queue of its name, with the filters %q", name,
 			known.Config.AllFilters()), err)
@@ -326,20 +340,24 @@ func (q *call) make(s *stream, known *jsapi.Kept, position *uint64) (*consumer, 
 var errNameInUse = jsapi.Refuse(400, 10013, "consumer name already in use")
 
 // update gives a consumer the settings of a request.
-func (q *call) update(k *consumer, r *jsapi.ConsumerRequest, next *jsapi.Kept) error {
-	has := k.settings.Load()
+func (q *call) update(k *consumer, r *jsapi.ConsumerRequest, next *jsapi.StoredConsumer) error {
+	current := k.settings.Load()
 	c := next.Config
 	if err := q.mayConsume(k); err != nil {
 		return err
 	}
-	if err := r.Allows(has.Config, c); err != nil || jsapi.SameJSON(has, next) {
+	if err := r.CheckAction(current.Config, c); err != nil {
 		return err
 	}
-	if to := has.Config.DeliverTo; to != c.DeliverTo && q.server.router.listens(&message{subject: []byte(to)}) {
+	if jsapi.SameJSON(current, next) {
+		return nil
+	}
+	// The deliver subject cannot change while a client subscribes to it.
+	if to := current.Config.DeliverTo; to != c.DeliverTo && q.server.router.hasSubscriber(&message{subject: []byte(to)}) {
 		return errNameInUse
 	}
-	return q.auditChange(k, fmt.Sprintf("consumer %q gets other settings, with the filters %q", k.name, c.AllFilters()),
-		k.reconfigure(next))
+	what := fmt.Sprintf("consumer %q gets other settings, with the filters %q", k.name, c.AllFilters())
+	return q.auditChange(k, what, k.reconfigure(next))
 }
 
 // auditChange writes the change of a stored consumer to the audit log, and returns its error.
@@ -350,10 +368,10 @@ func (q *call) auditChange(k *consumer, what string, err error) error {
 	return err
 }
 
-// change has the consumer's goroutine call f. It first lets the stream settle its retention, so that records which the
-// stream has dropped do not come back after the change.
+// change has the consumer's goroutine call f. An interest stream first removes the records that no consumer needs, so
+// that the change does not bring them back.
 func (k *consumer) change(f func() error) error {
-	err := k.stream.held.ConsumersChange(streamrules.End)
+	err := k.stream.rules.ConsumersChange(streamrules.End)
 	if err == nil {
 		ran := k.mailbox.ask(func() {
 			err = external.ErrMoved
@@ -371,37 +389,39 @@ func (k *consumer) change(f func() error) error {
 	return err
 }
 
-// reconfigure changes the settings of a consumer. The caller holds creating.
-func (k *consumer) reconfigure(next *jsapi.Kept) error {
-	keep, err := k.stream.kept().mustStore(next.Config, k.stream.config())
+// reconfigure changes the settings of a consumer. The caller holds stream.settingsMu.
+func (k *consumer) reconfigure(next *jsapi.StoredConsumer) error {
+	mustStore, err := k.stream.storedConsumers().mustStore(next.Config, k.stream.config())
 	if err != nil {
 		return err
 	}
 	return k.change(func() error {
 		if !slices.Equal(k.config.AllFilters(), next.Config.AllFilters()) {
-			if err := k.stream.held.Cover(k.needs(next.Config)); err != nil { // the stream may have changed since prepare
+			// The stream may have changed since coverForRequest.
+			if err := k.stream.rules.Cover(k.indexNeededFrom(next.Config)); err != nil {
 				return err
 			}
 		}
-		defer k.stream.kept().claim(k.name)()
+		unlock := k.stream.storedConsumers().claim(k.name)
+		defer unlock()
 		// It was only in memory, and another front end has its name.
-		if keep && k.id.Load() == 0 && k.stream.kept().state(k.name) != nil {
+		if mustStore && k.id.Load() == 0 && k.stream.storedConsumers().state(k.name) != nil {
 			return errNameInUse
 		}
 		err := k.state.Take(configSize(next.Config) - configSize(k.config))
-		if err == nil && (keep || k.id.Load() != 0) {
-			err = k.keep(next)
+		if err == nil && (mustStore || k.id.Load() != 0) {
+			err = k.saveSettings(next)
 		}
 		if err == nil {
 			k.configure(next)
-			k.waiting = slices.DeleteFunc(k.waiting, k.endIfDenied)
+			k.pulls = slices.DeleteFunc(k.pulls, k.endIfDenied)
 		}
 		return err
 	})
 }
 
-// named returns the consumer that a request names. It does not authorize its use.
-func (q *call) named() (*consumer, error) {
+// requestedConsumer returns the consumer that a request names. It does not authorize its use.
+func (q *call) requestedConsumer() (*consumer, error) {
 	st, err := q.describableStream()
 	if err != nil {
 		return nil, err
@@ -414,15 +434,15 @@ func (q *call) named() (*consumer, error) {
 }
 
 // withLockedConsumer wraps a handler that changes a consumer. The wrapper finds the consumer that the request names, and
-// checks the client's permission. It holds stream.creating meanwhile, so that the consumer's settings cannot change.
+// checks the client's permission. It holds stream.settingsMu meanwhile, so that the consumer's settings cannot change.
 func withLockedConsumer(serve func(*call, *consumer) (any, error)) func(*call) (any, error) {
 	return func(q *call) (any, error) {
-		k, err := q.named()
+		k, err := q.requestedConsumer()
 		if err != nil {
 			return nil, err
 		}
-		k.stream.creating.Lock()
-		defer k.stream.creating.Unlock()
+		k.stream.settingsMu.Lock()
+		defer k.stream.settingsMu.Unlock()
 		if err := q.mayConsume(k); err != nil {
 			return nil, err
 		}
@@ -431,7 +451,7 @@ func withLockedConsumer(serve func(*call, *consumer) (any, error)) func(*call) (
 }
 
 func (q *call) consumerInfo() (any, error) {
-	k, err := q.named()
+	k, err := q.requestedConsumer()
 	if err == nil {
 		err = q.mayLookAt(k)
 	}
@@ -446,12 +466,12 @@ func (q *call) pauseConsumer(k *consumer) (any, error) {
 	if err := q.decode(&r); err != nil {
 		return nil, err
 	}
-	err := q.auditChange(k, fmt.Sprintf("pause consumer %q until %s", k.name, r.Until.UTC().Format(time.RFC3339)),
-		k.pause(r.Until))
+	what := fmt.Sprintf("pause consumer %q until %s", k.name, r.Until.UTC().Format(time.RFC3339))
+	err := q.auditChange(k, what, k.pause(r.Until))
 	return k.settings.Load().Config.Pause(time.Now()), err
 }
 
-// pause pauses the consumer until a time. The zero time resumes it. The caller holds creating.
+// pause pauses the consumer until a time. The zero time resumes it. The caller holds stream.settingsMu.
 func (k *consumer) pause(until time.Time) error {
 	next := *k.settings.Load()
 	next.Config = next.Config.PausedUntil(until)
@@ -477,8 +497,8 @@ func (s *Server) PauseConsumer(stream, name string, until time.Time) error {
 	if err != nil {
 		return err
 	}
-	opened.creating.Lock()
-	defer opened.creating.Unlock()
+	opened.settingsMu.Lock()
+	defer opened.settingsMu.Unlock()
 	return k.pause(until)
 }
 
@@ -490,8 +510,8 @@ func (q *call) resetConsumer(k *consumer) (any, error) {
 		return nil, err
 	}
 	c := k.settings.Load().Config
-	timed, err := k.stream.messages().StartOffset(c)
-	if err = cmp.Or(err, c.MayReset(r.Seq, timed)); err != nil {
+	startOffset, err := k.stream.messages().StartOffset(c)
+	if err = cmp.Or(err, c.MayReset(r.Seq, startOffset)); err != nil {
 		return nil, err
 	}
 	if err := k.coverReset(r.Seq); err != nil {
@@ -510,33 +530,34 @@ func (q *call) resetConsumer(k *consumer) (any, error) {
 
 // reset has the consumer forget its deliveries, and continue at an offset.
 func (k *consumer) reset(offset uint64) error {
-	if err := k.stream.held.Cover(offset); err != nil { // the floor may have moved since coverReset
+	if err := k.stream.rules.Cover(offset); err != nil { // the floor may have moved since coverReset
 		return err
 	}
-	if !k.storeNow() || len(k.advisories) > 0 { // the acks and the dead letters from before count
+	if !k.storeNow() || len(k.advisories) > 0 { // earlier acks and advisories must be stored first
 		return external.ErrMoved
 	}
 	if id := k.id.Load(); id != 0 {
-		id, err := k.stream.kept().restart(k.name, id, k.ledger.NotDeleted(offset))
+		id, err := k.stream.storedConsumers().restart(k.name, id, k.ledger.NotDeleted(offset))
 		if err != nil {
 			return err
 		}
 		k.id.Store(id)
 	}
 	k.ledger.Reset(offset)
-	k.ahead = nil
+	k.prefetched = nil
 	return nil
 }
 
 func (q *call) deleteConsumer(k *consumer) (any, error) {
-	return jsapi.Success{Success: true}, q.auditChange(k, fmt.Sprintf("remove consumer %q", k.name), k.remove())
+	err := k.remove()
+	return jsapi.Success{Success: true}, q.auditChange(k, fmt.Sprintf("remove consumer %q", k.name), err)
 }
 
-// remove ends a consumer for good. The caller holds creating.
+// remove ends a consumer for good. The caller holds stream.settingsMu.
 func (k *consumer) remove() error {
 	s := k.stream
-	s.making.Lock()
-	defer s.making.Unlock()
+	s.lifecycleMu.Lock()
+	defer s.lifecycleMu.Unlock()
 	if k.removed.Load() {
 		return nil
 	}
@@ -544,26 +565,27 @@ func (k *consumer) remove() error {
 		return k.errEnded()
 	}
 	if k.id.Load() != 0 {
-		k.mailbox.ask(func() { k.storeNow() }) // a work queue drops what was acknowledged
-		if err := s.kept().remove(k.name); err != nil {
+		k.mailbox.ask(func() { k.storeNow() }) // so that a work queue removes the acknowledged records
+		if err := s.storedConsumers().remove(k.name); err != nil {
 			return err
 		}
 	}
 	k.removed.Store(true)
 	k.mailbox.do(func() { k.ended = true })
 	<-k.stopped // a request after this one finds no consumer
-	return s.held.ConsumersChange(streamrules.End)
+	return s.rules.ConsumersChange(streamrules.End)
 }
 
-// names returns the consumers of a stream, in order.
+// names returns the sorted names of the stream's consumers, stored or running.
 func (s *stream) names() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Compact(slices.Sorted(slices.Values(slices.AppendSeq(s.kept().names(), maps.Keys(s.consumers)))))
+	storedAndRunning := slices.AppendSeq(s.storedConsumers().names(), maps.Keys(s.consumers))
+	return slices.Compact(slices.Sorted(slices.Values(storedAndRunning)))
 }
 
-// countConsumers returns how many consumers the cluster remembers of a stream. If its leader does not
-// answer, it counts those in the catalog.
+// countConsumers returns how many stored consumers a stream has. If its leader does not answer, it counts those in the
+// catalog.
 func (s *Server) countConsumers(ctx context.Context, st *catalog.Stream) int {
 	if p, err := s.replicas.FindLed(st.ID, 0); err == nil { // account info asks for every stream, so this must be cheap
 		return len(consume.Of(p).Notes())
@@ -571,33 +593,33 @@ func (s *Server) countConsumers(ctx context.Context, st *catalog.Stream) int {
 	if n, err := consume.CountNATS(ctx, s.replicas, st); err == nil {
 		return n
 	}
-	return len(jsapi.KeptConsumers(st))
+	return len(jsapi.ConsumersInCatalog(st))
 }
 
-// consumers returns the names of the consumers that a request asks for.
-func (q *call) consumers(limit int) (s *stream, names []string, place jsapi.Page, err error) {
+// consumerPage returns the page of consumer names that a list request asks for.
+func (q *call) consumerPage(limit int) (s *stream, names []string, page jsapi.Page, err error) {
 	var r jsapi.ListRequest
 	if err := q.decode(&r); err != nil {
-		return nil, nil, place, err
+		return nil, nil, page, err
 	}
 	st, err := q.describableStream()
 	if err != nil {
-		return nil, nil, place, err
+		return nil, nil, page, err
 	}
 	if s, err = q.server.openStream(st); err != nil {
-		return nil, nil, place, err
+		return nil, nil, page, err
 	}
-	names, place = jsapi.Paged(s.names(), r.Offset, limit)
-	return s, names, place, nil
+	names, page = jsapi.Paged(s.names(), r.Offset, limit)
+	return s, names, page, nil
 }
 
 func (q *call) nameConsumers() (any, error) {
-	_, names, place, err := q.consumers(namesPage)
-	return jsapi.ConsumerNames{Page: place, Consumers: names}, err
+	_, names, page, err := q.consumerPage(namesPage)
+	return jsapi.ConsumerNames{Page: page, Consumers: names}, err
 }
 
 func (q *call) listConsumers() (any, error) {
-	s, names, place, err := q.consumers(infosPage)
+	s, names, page, err := q.consumerPage(infosPage)
 	if err != nil {
 		return nil, err
 	}
@@ -615,5 +637,5 @@ func (q *call) listConsumers() (any, error) {
 			infos = append(infos, info)
 		}
 	}
-	return jsapi.ConsumerList{Page: place, Consumers: infos}, nil
+	return jsapi.ConsumerList{Page: page, Consumers: infos}, nil
 }

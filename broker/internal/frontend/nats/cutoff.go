@@ -34,12 +34,12 @@ func (s *Server) LinkLost(address string) {
 // endLinksTo ends the links to a node, also those that are being dialled, so that requests go to the next leader.
 func (s *Server) endLinksTo(address string) {
 	for _, c := range s.all() {
-		c.linking.Lock()
-		l := c.to[address]
-		if c.dialing == address && c.abort != nil {
-			c.abort()
+		c.linksMu.Lock()
+		l := c.linksByAddress[address]
+		if c.dialing == address && c.abortDial != nil {
+			c.abortDial()
 		}
-		c.linking.Unlock()
+		c.linksMu.Unlock()
 		if l != nil {
 			_ = l.socket.Close()
 		}
@@ -64,7 +64,7 @@ func (c *conn) needsStreams() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, s := range c.subs {
-		if protocol.Private(s.filter) {
+		if protocol.PrivateInbox(s.filter) {
 			continue
 		}
 		for _, st := range streams {

@@ -15,28 +15,28 @@ type message struct {
 	subject, reply []byte
 	head, data     []byte
 	hold           *large.Hold // nil: it is not large
-	shown          []byte      // for a record that a consumer delivers: its own subject, which clients see
+	recordSubject  []byte      // for a record that a consumer delivers: its own subject, which clients see
 	answer         bool        // JetStream answers the client, on this node or over a link
 	charged        bool        // it has come over a link, so the other node has charged the client's quotas
 
 	// These fields limit who gets the message.
-	only    *conn  // only this connection gets it
-	without *conn  // this connection does not get it
-	group   string // only a member of this queue group gets it
-	routed  bool   // it comes from another node, so only local clients get it; without group, only plain subscribers
-	passed  bool   // another node has sent it for a member of group that has left
-	from    *tail  // it is a new record of a stream, which only subscriptions older than the record get
-	offset  uint64 // of that record
+	only       *conn  // only this connection gets it
+	except     *conn  // this connection does not get it
+	group      string // only a member of this queue group gets it
+	routed     bool   // it comes from another node, so only local clients get it; without group, only plain subscribers
+	reassigned bool   // another node has sent it for a member of group that has left
+	from       *tail  // it is a new record of a stream, which only subscriptions older than the record get
+	offset     uint64 // of that record
 
 	// deliver sets these.
-	taker *conn // the last connection that has got it
-	ahead bool  // a subscriber has a large backlog, so the sender should pause
+	lastRecipient     *conn // the last connection that has got it
+	senderShouldPause bool  // a subscriber has a large backlog, so the sender should pause
 }
 
-// name is the subject that clients see.
-func (m *message) name() []byte {
-	if m.shown != nil {
-		return m.shown
+// visibleSubject is the subject that clients see.
+func (m *message) visibleSubject() []byte {
+	if m.recordSubject != nil {
+		return m.recordSubject
 	}
 	return m.subject
 }
@@ -46,18 +46,21 @@ func (s *subscription) wants(m *message) bool {
 	switch {
 	case m.only != nil:
 		return s.conn == m.only
-	case s.conn == m.without || s.conn.inside: // the mesh brings all but answers to the clients of other nodes
+	case s.conn == m.except || s.conn.isLink: // a link carries only answers; other messages take the routes
 		return false
-	case m.routed && s.conn.route != nil, (m.routed || m.group != "") && s.queue != m.group:
+	case m.routed && s.conn.route != nil: // a routed message is only for local clients
+		return false
+	case (m.routed || m.group != "") && s.queue != m.group:
 		return false
 	}
 	return m.from == nil || s.tails.wants(m.from, m.offset)
 }
 
-// passNew gives a new record of a stream to its subscribers. It reports whether one of them has a large backlog.
-func (r *router) passNew(from *tail, rec *streamrules.Record, hold *large.Hold) (ahead bool) {
+// deliverNewRecord gives a new record of a stream to its subscribers. It reports whether one of them has a large backlog.
+func (r *router) deliverNewRecord(from *tail, rec *streamrules.Record, hold *large.Hold) (ahead bool) {
 	m := message{subject: rec.Subject, from: from, offset: rec.Offset}
-	if rec.Own && r.listens(&m) && !protocol.Passed(rec.Record) {
+	// Only the node that received the record delivers it, and only if subscribers did not get it before it was stored.
+	if rec.Own && r.hasSubscriber(&m) && !protocol.AlreadyDelivered(rec.Record) {
 		m.head = protocol.RecordHead(rec.Record)
 		m.data = rec.Value
 		if hold != nil { // the reader reuses its bytes
@@ -66,20 +69,21 @@ func (r *router) passNew(from *tail, rec *streamrules.Record, hold *large.Hold) 
 		}
 		r.deliver(&m)
 	}
-	return m.ahead
+	return m.senderShouldPause
 }
 
 // recipients is a pool of slices for the result of router.find.
 var recipients = sync.Pool{New: func() any { return new([]*subscription) }}
 
+// recycle returns a slice to the pool recipients.
 func recycle(room *[]*subscription, found []*subscription) {
 	clear(found)
 	*room = found[:0]
 	recipients.Put(room)
 }
 
-// listens reports whether anybody would get the message.
-func (r *router) listens(m *message) bool {
+// hasSubscriber reports whether anybody would get the message.
+func (r *router) hasSubscriber(m *message) bool {
 	room := recipients.Get().(*[]*subscription)
 	found := r.find(m, (*room)[:0])
 	defer recycle(room, found)
@@ -93,8 +97,8 @@ func (r *router) deliver(m *message) bool {
 	found := r.find(m, (*room)[:0])
 	defer recycle(room, found)
 	delivered := false
-	grouped := 0
-	routes := make([]*conn, 0, 8) // have got the message for their plain subscribers
+	grouped := 0                  // found[:grouped] collects the members of queue groups
+	routes := make([]*conn, 0, 8) // those that have got the message, once for all plain subscribers of their node
 	for _, s := range found {
 		switch {
 		case s.queue != "":
@@ -137,13 +141,13 @@ func (s *subscription) deliver(m *message) bool {
 		return false
 	}
 	if !s.mayGet(m) {
-		if m.shown != nil {
+		if m.recordSubject != nil {
 			s.reportWithheld()
 		}
 		return false
 	}
 	if c.route != nil {
-		m.taker = c
+		m.lastRecipient = c
 		return c.forward(m, s.queue)
 	}
 	got := s.got.Add(1)
@@ -154,17 +158,17 @@ func (s *subscription) deliver(m *message) bool {
 	if limit > 0 && got == limit {
 		defer c.unsubscribe(s)
 	}
-	m.taker = c
+	m.lastRecipient = c
 	s.count(m)
 	return c.message(s.sid, m)
 }
 
-// audience returns c if only this client may get its answers on a reply subject, and nil if all subscribers get them.
-// Clients choose reply subjects freely. So with ACLs, an answer outside the inboxes goes only to the client, which could
-// otherwise make the node publish to a subject that is denied to it.
-func (c *conn) audience(reply []byte) *conn {
-	restricted := !c.open && !protocol.Private(reply)
-	if restricted || (c.inside && c.server.router.listens(&message{subject: reply, only: c})) {
+// onlyRecipient returns c if only this client may get its answers on a reply subject, and nil if all subscribers get
+// them. Clients choose reply subjects freely. So with ACLs, an answer outside the inboxes goes only to the client,
+// which could otherwise make the node publish to a subject that is denied to it.
+func (c *conn) onlyRecipient(reply []byte) *conn {
+	restricted := !c.unrestricted && !protocol.PrivateInbox(reply)
+	if restricted || (c.isLink && c.server.router.hasSubscriber(&message{subject: reply, only: c})) {
 		return c
 	}
 	return nil
@@ -180,8 +184,8 @@ func (c *conn) sendHeld(reply string, head, data []byte, hold *large.Hold) {
 		return
 	}
 	m := message{subject: []byte(reply), head: head, data: data, hold: hold, answer: true, only: c}
-	if c.open {
-		m.only = c.audience(m.subject)
+	if c.unrestricted {
+		m.only = c.onlyRecipient(m.subject)
 	}
 	c.server.router.deliver(&m)
 }

@@ -24,7 +24,7 @@ func (s *Server) deliverEvent(e *jsapi.Event) {
 
 // captures reports whether a stream stores the event.
 func (s *Server) captures(e *jsapi.Event) bool {
-	return protocol.Stored([]byte(e.Subject)) && s.Catalog.State().StreamOf(e.Subject) != nil &&
+	return protocol.MayBeStored([]byte(e.Subject)) && s.Catalog.State().StreamOf(e.Subject) != nil &&
 		wire.ValidSubject(e.Subject) == nil
 }
 
@@ -51,7 +51,7 @@ func (k *consumer) storeAdvisory() {
 	a := k.advisories[0]
 	// The ID is the same for each attempt, so the stream stores the advisory once.
 	id := wire.IDOf(fmt.Sprint(a.Subject, " ", k.settings.Load().Created.UnixNano(), " ", k.id.Load(), " ", a.StreamSeq))
-	s.done.Go(func() {
+	s.goroutines.Go(func() {
 		for tries := 0; ; tries++ {
 			err := s.publishEvent(a.Event, id)
 			if err == nil {

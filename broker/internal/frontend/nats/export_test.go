@@ -40,9 +40,9 @@ func (s *Server) LookAtAll(now time.Time) {
 func (s *Server) LinkedAfterPublish(stream uint64) int {
 	c := newConn(s, nil, auth.Identity{})
 	defer c.spare.Close()
-	c.capturing.linked = map[uint64]bool{stream: true}
+	c.targets.forwarded = map[uint64]bool{stream: true}
 	c.target([]byte("a"))
-	return len(c.capturing.linked)
+	return len(c.targets.forwarded)
 }
 
 // QueueMessage has one message wait for a new connection, which nothing writes.

@@ -105,7 +105,7 @@ func (q *call) getSeveral(st *catalog.Stream, r *jsapi.DirectRequest) error {
 	if err != nil {
 		return err
 	}
-	return s.messages().Several(q.server.ctx, r, messages.Getter{
+	return s.messages().GetSeveral(q.server.ctx, r, messages.Getter{
 		Stream:  s.name,
 		MayRead: func(filter string) error { return q.mayUse(auth.Read, "", st, filter) },
 		Send: func(head, data []byte, h *large.Hold) {

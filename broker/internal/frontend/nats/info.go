@@ -17,13 +17,13 @@ import (
 // pong answers a PING. Like a NATS server, it sends an INFO after the first PONG. With TLS, nats.go 1.56 waits for that
 // INFO, because it does not trust the one from before the handshake.
 func (c *conn) pong() {
-	if !c.news.firstPong() || c.options.Protocol == 0 {
+	if !c.announced.firstPong() || c.options.Protocol == 0 {
 		c.say("PONG\r\n")
 		return
 	}
 	const leaving = false
-	c.say("PONG\r\n" + c.info(c.news.addresses, leaving))
-	c.news.wanted.Store(true)
+	c.say("PONG\r\n" + c.info(c.announced.addresses, leaving))
+	c.announced.wanted.Store(true)
 }
 
 // addresses returns the client addresses of the nodes to which there is a route, and of this node unless it is leaving.
@@ -52,7 +52,7 @@ func (s *Server) Monitor(ctx context.Context, id auth.Identity, page *url.URL) (
 	}
 	m.Connect = func() net.Conn {
 		clientEnd, serverEnd := net.Pipe()
-		go s.serveInside(serverEnd, id) // Stop waits for it
+		go s.serveLink(serverEnd, id) // Stop waits for it
 		return clientEnd
 	}
 	m.Led = func(name string) bool {

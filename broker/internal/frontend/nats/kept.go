@@ -19,8 +19,9 @@ import (
 
 // The consumers of NATS clients are stored in the partition of their stream.
 //
-// The Note of such a consumer is its NATS name, a space, and jsapi.Kept as JSON. Stored data may also have consumers whose
-// JSON is a note of the stream in the catalog. That JSON moves to the partition when the settings change.
+// The Note of such a consumer is its NATS name, a space, and jsapi.StoredConsumer as JSON. Stored data may also have
+// consumers whose JSON is a note of the stream in the catalog. That JSON moves to the partition when the settings
+// change.
 
 // storedConsumers are the stored consumers of one stream. Its methods take the names that NATS clients
 // use, and are safe for concurrent use.
@@ -35,14 +36,15 @@ func (s *Server) storedIn(log partitionLog) storedConsumers {
 	return storedConsumers{server: s, log: log, partition: consume.Of(log.part)}
 }
 
-func (s *stream) kept() storedConsumers { return s.server.storedIn(s.log) }
+func (s *stream) storedConsumers() storedConsumers { return s.server.storedIn(s.log) }
 
 // storedName returns the name of a consumer in the partition.
 func (cs storedConsumers) storedName(name string) string {
 	return importnames.ConsumerName(cs.log.Stream().Name, name)
 }
 
-// claim keeps other front ends from making, changing or removing the consumer with this name, until release.
+// claim locks a consumer's name. Other front ends cannot create, change or remove that consumer until the caller calls
+// release.
 func (cs storedConsumers) claim(name string) (release func()) {
 	return cs.partition.Claim(cs.storedName(name))
 }
@@ -57,12 +59,12 @@ func (cs storedConsumers) state(name string) *external.Kept {
 }
 
 // settings returns the settings of a consumer with this state. It returns nil if no NATS client has made the consumer.
-func (cs storedConsumers) settings(name string, state *external.Kept) *jsapi.Kept {
+func (cs storedConsumers) settings(name string, state *external.Kept) *jsapi.StoredConsumer {
 	if state == nil {
 		return nil
 	}
 	_, note, _ := strings.Cut(state.Note, " ")
-	return jsapi.DecodeKept(cmp.Or(note, streamnotes.NATSConsumers.Of(name).In(cs.log.Stream().Notes)))
+	return jsapi.DecodeStoredConsumer(cmp.Or(note, streamnotes.NATSConsumers.Of(name).In(cs.log.Stream().Notes)))
 }
 
 // all returns the JSON of each consumer.
@@ -101,11 +103,11 @@ func (cs storedConsumers) checkWorkQueue(c *jsapi.ConsumerConfig) error {
 	all := cs.all()
 	var others []*jsapi.ConsumerConfig
 	for name, note := range all {
-		if other := jsapi.DecodeKept(note); other != nil && name != c.Name {
+		if other := jsapi.DecodeStoredConsumer(note); other != nil && name != c.Name {
 			others = append(others, other.Config)
 		}
 	}
-	return c.FitsWorkQueue(others, all[c.Name] == "")
+	return c.CheckWorkQueue(others, all[c.Name] == "")
 }
 
 // mustStore reports whether a consumer with these settings is stored in the cluster, rather than only in memory. It
@@ -116,15 +118,15 @@ func (cs storedConsumers) mustStore(c *jsapi.ConsumerConfig, stream *jsapi.Strea
 			return false, err
 		}
 	}
-	limits := stream.Retention == "limits"
-	if limits && c.Durable == "" && c.Memory {
+	limitsRetention := stream.Retention == "limits"
+	if limitsRetention && c.Durable == "" && c.Memory {
 		return false, nil
 	}
 	refusal := cs.log.Stream().RefusesConsumers()
 	if refusal != nil && c.Durable != "" {
 		return false, refusal
 	}
-	if refusal != nil && limits { // the consumer lasts as long as its leader
+	if refusal != nil && limitsRetention { // the consumer lasts as long as its leader
 		return false, nil
 	}
 	return refusal == nil, refusal
@@ -132,13 +134,13 @@ func (cs storedConsumers) mustStore(c *jsapi.ConsumerConfig, stream *jsapi.Strea
 
 // storeSettings stores the settings of a consumer, and returns its ID. If id is 0 and the partition has no such
 // consumer, it begins at from.
-func (cs storedConsumers) storeSettings(k *jsapi.Kept, id, from uint64) (uint64, error) {
+func (cs storedConsumers) storeSettings(k *jsapi.StoredConsumer, id, from uint64) (uint64, error) {
 	note, err := json.Marshal(k)
 	if err != nil {
 		return 0, err
 	}
 	name := k.Config.Name
-	config := k.Config.Native()
+	config := k.Config.QueueConfig()
 	id, err = cs.partition.Keep(cs.storedName(name), id, from, &config, name+" "+string(note))
 	if err == nil {
 		_ = cs.dropNote(name) // if it stays, the partition's note hides it

@@ -184,7 +184,7 @@ func TestNATSConsumerWithSettingsInCatalog(t *testing.T) {
 	part := consume.Of(ReplicaOn(t, n, st))
 	w.make("billing", `"durable_name":"billing",`+forDay)
 	_, settings, _ := strings.Cut(part.Notes()["orders.billing"], " ")
-	config := jsapi.DecodeKept(settings).Config.Native()
+	config := jsapi.DecodeStoredConsumer(settings).Config.QueueConfig()
 	config.Expire = 0
 	w.Ask("$JS.API.CONSUMER.DELETE.orders.billing", "", new(NatsInfo))
 	if err := part.Command(func(c *consumers.Commands) { c.Configure("orders.billing", 1, &config) }); err != nil {

@@ -28,11 +28,11 @@ func (c *conn) serveLarge(begun []byte) error {
 	if !errors.Is(err, protocol.ErrShort) {
 		return cmp.Or[error](err, protocol.ErrParser)
 	}
-	keep := c.route != nil || !c.refusesUnread(o)
+	keep := c.route != nil || !c.refuseBeforeReading(o)
 	if !keep && c.options.Verbose {
 		c.say("+OK\r\n")
 	}
-	c.partial.Store(0)
+	c.partialSince.Store(0)
 	defer c.upload.End()
 	if keep {
 		await := func() (*large.Hold, error) {
@@ -43,14 +43,14 @@ func (c *conn) serveLarge(begun []byte) error {
 			return errEnded
 		}
 	}
-	c.partial.Store(c.ageAt(time.Now()))
+	c.partialSince.Store(c.ageAt(time.Now()))
 	all, err := large.Receive(c.socket, begun, size, keep, func(piece bool) {
-		c.heard.Store(c.ageAt(time.Now()))
+		c.heardAt.Store(c.ageAt(time.Now()))
 		if piece {
-			c.partial.Store(c.heard.Load())
+			c.partialSince.Store(c.heardAt.Load())
 		}
 	})
-	c.partial.Store(0)
+	c.partialSince.Store(0)
 	if err != nil {
 		c.countEnd(err)
 		return errEnded
@@ -60,7 +60,7 @@ func (c *conn) serveLarge(begun []byte) error {
 	}
 	_, err = c.parseLarge(all, o)
 	if err == nil {
-		err = c.do(o)
+		err = c.serveOperation(o)
 	}
 	c.flushLinks() // a link has a copy
 	return err
@@ -72,7 +72,7 @@ func (c *conn) parseLarge(b []byte, o *protocol.Operation) (n int, err error) {
 	switch {
 	case c.route != nil:
 		return protocol.ParseFrame(b, o)
-	case c.inside:
+	case c.isLink:
 		return protocol.ParseUpTo(b, o, protocol.MaxLargePayload)
 	case !c.connected.Load() && c.server.secure():
 		return 0, errAuthorization
@@ -85,9 +85,9 @@ func (c *conn) parseLarge(b []byte, o *protocol.Operation) (n int, err error) {
 	return n, err
 }
 
-// refusesUnread refuses a large message by its control line alone, if neither a stream nor a subscriber would get it.
-// It reports whether it did. The caller then discards the payload without keeping it in memory.
-func (c *conn) refusesUnread(o *protocol.Operation) bool {
+// refuseBeforeReading refuses a large message by its control line alone, if neither a stream nor a subscriber would get
+// it. It reports whether it did. The caller then discards the payload without keeping it in memory.
+func (c *conn) refuseBeforeReading(o *protocol.Operation) bool {
 	if protocol.ForJetStream(o.Subject) || !c.connected.Load() {
 		return false
 	}
@@ -96,13 +96,13 @@ func (c *conn) refusesUnread(o *protocol.Operation) bool {
 		return true
 	}
 	t := c.target(o.Subject)
-	if t == nil || c.server.router.listens(&message{subject: o.Subject}) {
+	if t == nil || c.server.router.hasSubscriber(&message{subject: o.Subject}) {
 		return false
 	}
 	err := t.config.CheckSize(o.Awaited)
 	if err != nil {
 		c.meter.Charge(quota.Store, 1, 0) // refuse refunds it
-		p := &publication{Subject: string(o.Subject), conn: c, target: t, reply: string(o.Reply), passed: true}
+		p := &publication{Subject: string(o.Subject), conn: c, target: t, reply: string(o.Reply), skipSubscribers: true}
 		p.refuse(err)
 	}
 	return err != nil
@@ -113,13 +113,13 @@ func (c *conn) awaitMemory(o *protocol.Operation, size int) (*large.Hold, error)
 	s := c.server
 	switch {
 	case c.route != nil: // the other node ends a route that stands still
-		ctx, cancel := context.WithTimeout(s.ctx, routeSilence/2)
+		ctx, cancel := context.WithTimeout(s.ctx, routeSilenceTimeout/2)
 		defer cancel()
 		if h, err := s.largeOut.AwaitForPeer(ctx, size); err == nil {
 			return h, nil
 		}
 		return s.largeOut.Force(size), nil
-	case c.inside:
+	case c.isLink:
 		return s.largeIn.AwaitForPeer(s.ctx, 2*size)
 	}
 	flow := quota.Pass

@@ -18,11 +18,11 @@ import (
 
 // links has the links of a client's connection: one to each other node that leads a stream which the client uses.
 type links struct {
-	linking    sync.Mutex       // guards to, dialing and abort
-	dialing    string           // the address to which the last link was begun
-	abort      func()           // ends that attempt
-	to         map[string]*link // by the address of the node
-	leaderless time.Time        // when the client last waited for a leader in vain; only the reading goroutine uses it
+	linksMu        sync.Mutex // guards the next three fields
+	dialing        string     // the address to which the last link was begun
+	abortDial      func()     // ends that attempt
+	linksByAddress map[string]*link
+	gaveUpOnLeader time.Time // when the client last waited for a leader in vain; only the reading goroutine uses it
 }
 
 const (
@@ -37,10 +37,10 @@ const (
 // operation. During an election it waits.
 //
 // Errors: *jsapi.Error if no leader can be reached; *memory.FullError.
-func (c *conn) forwardToLeader(stream string, o *protocol.Operation) (passed bool, err error) {
+func (c *conn) forwardToLeader(stream string, o *protocol.Operation) (forwarded bool, err error) {
 	for began := time.Now(); ; time.Sleep(leaderTimeout / 200) {
 		st := c.server.named(stream)
-		if st == nil || jsapi.Served(st) != nil {
+		if st == nil || jsapi.CheckServed(st) != nil {
 			return false, nil
 		}
 		address, here := c.server.replicas.LeaderOf(st.ID)
@@ -62,11 +62,11 @@ func (c *conn) forwardToLeader(stream string, o *protocol.Operation) (passed boo
 			}
 		}
 		// After one operation has waited in vain, those that follow it fail at once instead of each waiting again.
-		if began.Sub(c.leaderless) < leaderTimeout || c.server.ctx.Err() != nil {
+		if began.Sub(c.gaveUpOnLeader) < leaderTimeout || c.server.ctx.Err() != nil {
 			break
 		}
 		if time.Since(began) > leaderTimeout {
-			c.leaderless = time.Now()
+			c.gaveUpOnLeader = time.Now()
 			c.log.Info("no node that leads a stream can be reached", zap.String("stream", stream), zap.Error(err))
 			break
 		}
@@ -76,9 +76,9 @@ func (c *conn) forwardToLeader(stream string, o *protocol.Operation) (passed boo
 
 // link returns the connection to a node, and makes it if there is none. Only the reading goroutine calls it.
 func (c *conn) link(address string) (*link, error) {
-	c.linking.Lock()
-	l := c.to[address]
-	c.linking.Unlock()
+	c.linksMu.Lock()
+	l := c.linksByAddress[address]
+	c.linksMu.Unlock()
 	if l != nil {
 		return l, nil
 	}
@@ -87,29 +87,29 @@ func (c *conn) link(address string) (*link, error) {
 	}
 	ctx, cancel := c.server.requestContext()
 	defer cancel()
-	c.linking.Lock()
+	c.linksMu.Lock()
 	c.dialing = address
-	c.abort = cancel
-	c.linking.Unlock()
+	c.abortDial = cancel
+	c.linksMu.Unlock()
 	socket, err := c.server.dialLink(ctx, address, c.identity)
 	if err != nil {
 		c.state.Add(-linkBytes)
 		return nil, err
 	}
 	l = newLink(socket, c.options.NoResponders, c.options.Hops+1, requestTimeout)
-	c.linking.Lock()
-	if c.to == nil {
-		c.to = make(map[string]*link)
+	c.linksMu.Lock()
+	if c.linksByAddress == nil {
+		c.linksByAddress = make(map[string]*link)
 	}
-	c.to[address] = l
-	c.linking.Unlock()
-	c.server.done.Go(func() {
+	c.linksByAddress[address] = l
+	c.linksMu.Unlock()
+	c.server.goroutines.Go(func() {
 		err := c.relay(l)
 		c.log.Debug("a connection to the leader of a stream has ended", zap.String("address", address), zap.Error(err))
 		_ = socket.Close()
-		c.linking.Lock()
-		delete(c.to, address)
-		c.linking.Unlock()
+		c.linksMu.Lock()
+		delete(c.linksByAddress, address)
+		c.linksMu.Unlock()
 		for s, reply := range l.pulls() { // otherwise the client would only notice when heartbeats are missing
 			s.deliver(&message{subject: []byte(reply), head: protocol.Status(leaderChanged), only: c})
 		}
@@ -122,11 +122,11 @@ func (c *conn) link(address string) (*link, error) {
 func (c *conn) eachLink(f func(*link)) {
 	var room [4]*link
 	all := room[:0]
-	c.linking.Lock()
-	for _, l := range c.to {
+	c.linksMu.Lock()
+	for _, l := range c.linksByAddress {
 		all = append(all, l)
 	}
-	c.linking.Unlock()
+	c.linksMu.Unlock()
 	for _, l := range all {
 		f(l)
 	}
@@ -162,7 +162,7 @@ func (c *conn) relay(l *link) error {
 		switch string(word) {
 		case "PING":
 			l.pong()
-			c.server.done.Go(l.flush) // the other node may wait until this goroutine reads on
+			c.server.goroutines.Go(l.flush) // the other node may wait until this goroutine reads on
 		case "-ERR":
 			if protocol.KeepsConnection(string(line)) {
 				c.say(string(line))

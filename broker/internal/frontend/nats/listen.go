@@ -98,7 +98,7 @@ func (s *Server) closeListeners() {
 // shakeHands makes the TLS handshake, and returns the identity in the client's certificate.
 func (s *Server) shakeHands(c sys.Conn) (net.Conn, auth.Identity, error) {
 	_ = c.SetDeadline(time.Now().Add(s.Config().HandshakeTimeout))
-	secure, err := s.port.ShakeHands(c)
+	secure, err := s.port.HandshakeTLS(c)
 	if err != nil {
 		return nil, auth.Identity{}, err
 	}

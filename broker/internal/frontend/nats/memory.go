@@ -14,7 +14,7 @@ import (
 const (
 	subscriptionBytes = 512
 	levelBytes        = 384 // of the router, for each token of a filter
-	capturedBytes     = 768 // a target
+	targetBytes       = 768 // a target
 	publicationBytes  = 512
 	headerBytes       = 48
 	callBytes         = 4 << 10
@@ -46,8 +46,9 @@ func (c *conn) ownAccounts() {
 	c.spare.For(c.identity.Name)
 }
 
-// unowned is the owner of the memory of consumers without a known client. They share one client's part of the budget.
-const unowned = "NATS consumers"
+// unknownOwner is the owner of the memory of consumers without a known client. They share one client's part of the
+// budget.
+const unknownOwner = "NATS consumers"
 
 // ownAccounts has the memory of the consumer count in the share of a client, unless it has an owner. The cluster does
 // not store who created a pull consumer. So after a restart, its owner is the first client that pulls.
@@ -80,7 +81,7 @@ func (s *Server) forgetBacklogs() {
 // stream's messages at once, until there is room again. Only the reading goroutine calls it.
 func (c *conn) takeTransit(t *target, bytes int64) error {
 	err := c.tryTransit(t, bytes)
-	if err != nil && !c.crowded[t.backlog] {
+	if err != nil && !c.outOfMemory[t.backlog] {
 		began := time.Now()
 		from := time.Now()
 		for err != nil && time.Since(from) < leaderTimeout && c.server.ctx.Err() == nil {
@@ -94,16 +95,17 @@ func (c *conn) takeTransit(t *target, bytes int64) error {
 	}
 	switch {
 	case err == nil:
-		delete(c.crowded, t.backlog)
-	case c.crowded == nil:
-		c.crowded = map[*backlog]bool{t.backlog: true}
+		delete(c.outOfMemory, t.backlog)
+	case c.outOfMemory == nil:
+		c.outOfMemory = map[*backlog]bool{t.backlog: true}
 	default:
-		c.crowded[t.backlog] = true
+		c.outOfMemory[t.backlog] = true
 	}
 	return err
 }
 
-// throttles reports whether the backlog of a stream needs longer than waited because of its current rate limit.
+// throttles reports whether the stream's rate limit explains a wait of this length: at that rate, its backlog takes even
+// longer to store.
 func (s *Server) throttles(t *target, waited time.Duration) bool {
 	limit := s.rateLimit(t)
 	return limit > 0 && waited.Seconds() < float64(t.backlog.bytes.Load())/float64(limit)
@@ -124,9 +126,9 @@ func (c *conn) tryTransit(t *target, bytes int64) error {
 	to := t.backlog
 	budget := &c.server.Memory.Transit
 	held := to.bytes.Load()
-	most := budget.Free() - bytes
-	if held > 0 && held+bytes > most {
-		modest := c.transit.Held() <= budget.Limit()/64 && held+bytes <= 2*most
+	free := budget.Free() - bytes
+	if held > 0 && held+bytes > free {
+		modest := c.transit.Held() <= budget.Limit()/64 && held+bytes <= 2*free
 		if !modest || c.server.rateLimit(t) == 0 {
 			return budget.Full()
 		}
@@ -155,17 +157,17 @@ func (c *conn) postTo(k *consumer, bytes int, f func()) bool {
 	return taken
 }
 
-// count brings the consumer's accounts up to date. It drops the records that it has read ahead if there
+// updateMemory brings the consumer's accounts up to date. It drops the records that it has read ahead if there
 // is no room for them.
-func (k *consumer) count() {
-	size := k.baseBytes + k.ledger.Size() + k.progress.answerBytes + int64(advisoryBytes*len(k.advisories))
-	for _, p := range k.waiting {
+func (k *consumer) updateMemory() {
+	size := k.baseBytes + k.ledger.Size() + k.progress.callbackBytes + int64(advisoryBytes*len(k.advisories))
+	for _, p := range k.pulls {
 		size += p.size()
 	}
 	k.state.Set(size)
 
-	if len(k.ahead) == 0 || !k.transit.TakeSpare(readerBytes+k.aheadBytes-k.transit.Held()) {
-		k.ahead = nil
+	if len(k.prefetched) == 0 || !k.transit.TakeSpare(readerBytes+k.prefetchedBytes-k.transit.Held()) {
+		k.prefetched = nil
 		k.transit.Set(0)
 	}
 	if k.reader != nil {

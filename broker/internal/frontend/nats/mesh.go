@@ -37,8 +37,8 @@ type mesh struct {
 }
 
 const (
-	// redial is how often a node tries to get a route that is missing.
-	redial = 250 * time.Millisecond
+	// redialInterval is how often a node tries to get a route that is missing.
+	redialInterval = 250 * time.Millisecond
 	// accepted is the byte with which a node accepts a route.
 	accepted = '+'
 )
@@ -57,7 +57,7 @@ func (s *Server) keepRoutes() {
 	s.mesh.mu.Lock()
 	s.mesh.self = s.Identity.Node
 	s.mesh.mu.Unlock()
-	s.done.Go(s.mesh.dialMissing)
+	s.goroutines.Go(s.mesh.dialMissing)
 }
 
 // serveRoute serves a route that another node has dialled, until it ends. If both nodes dial, the route
@@ -79,7 +79,7 @@ func (s *Server) serveRoute(socket net.Conn, from uint64) {
 
 // dialMissing dials the nodes to which there is no route.
 func (m *mesh) dialMissing() {
-	tick := time.NewTicker(redial)
+	tick := time.NewTicker(redialInterval)
 	defer tick.Stop()
 	for {
 		others := m.server.otherNodes()
@@ -87,7 +87,7 @@ func (m *mesh) dialMissing() {
 		for _, node := range others {
 			if _, busy := m.dialing[node]; !busy && m.routes[node] == nil {
 				m.dialing[node] = struct{}{}
-				m.server.done.Go(func() { m.dial(node) })
+				m.server.goroutines.Go(func() { m.dial(node) })
 			}
 		}
 		for node := range m.dialing {
@@ -128,8 +128,8 @@ func (m *mesh) dial(node uint64) {
 	m.serve(socket, node)
 }
 
-// serve serves a route until it ends. It replaces an earlier route to the node, which may have started
-// again without a word.
+// serve serves a route until it ends. It replaces an earlier route to the node, which may have restarted
+// without closing it.
 func (m *mesh) serve(socket net.Conn, node uint64) {
 	c := newRoute(m.server, socket, node)
 	m.mu.Lock()
@@ -160,18 +160,18 @@ func (m *mesh) serve(socket net.Conn, node uint64) {
 // announcement returns the frame that tells the node at the other end of a route about the subscription.
 func (s *subscription) announcement(sid []byte, on *route) *protocol.Operation {
 	o := &protocol.Operation{Verb: protocol.VerbSub, Subject: []byte(s.filter), Queue: []byte(s.queue), SID: sid}
-	if !s.conn.open { // a consumer on the other node has to know whether the client gets its record
+	if !s.conn.unrestricted { // a consumer on the other node has to know whether the client gets its record
 		o.Head = on.sent.encode(s.conn.identity)
 	}
 	return o
 }
 
-// withheld tells a subscriber that another node has not sent it a record.
-func (m *mesh) withheld(sid []byte) {
+// reportWithheld tells a subscriber that another node has not sent it a record.
+func (m *mesh) reportWithheld(sid []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for s, has := range m.subs {
-		if string(has) == string(sid) {
+	for s, other := range m.subs {
+		if string(other) == string(sid) {
 			s.reportWithheld()
 		}
 	}
@@ -209,7 +209,7 @@ func (m *mesh) all() []*conn {
 	return slices.Collect(maps.Values(m.routes))
 }
 
-// awaitRoutes waits until the other nodes know the subscriptions of this one, but not longer than settleTimeout.
+// awaitRoutes waits until the other nodes know the subscriptions of this one, but not longer than pingWaitTimeout.
 func (m *mesh) awaitRoutes() {
 	routes := m.all()
 	if len(routes) == 0 {
@@ -219,7 +219,7 @@ func (m *mesh) awaitRoutes() {
 	for i, c := range routes {
 		pongs[i] = c.ping()
 	}
-	timeout := time.After(settleTimeout)
+	timeout := time.After(pingWaitTimeout)
 	for i, c := range routes {
 		select {
 		case <-pongs[i]:

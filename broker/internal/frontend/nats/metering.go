@@ -16,22 +16,22 @@ import (
 // come over a link. The node that makes those answers charges them, so that its consumers deliver no faster than the
 // client gets their records.
 type metering struct {
-	meter      *quota.Meter    // nil before CONNECT, and for a link
-	counts     *monitor.Client // nil for other nodes
-	paced      quota.Pacer
-	disconnect func() // ends the count of the connection; nil before CONNECT
+	meter             *quota.Meter    // nil before CONNECT, and for a link
+	counts            *monitor.Client // nil for other nodes
+	pacer             quota.Pacer     // slows the writing to the client's read quota
+	uncountConnection func()          // ends the count of the connection; nil before CONNECT
 }
 
 // countConnection counts the connection in the client's quotas, or returns an error if they have no room for it.
 // Clients recognize the first words of that error, and try again later.
 func (c *conn) countConnection() (err error) {
 	m := c.server.Usage.Meter(c.identity.Principal())
-	c.disconnect, err = m.Open(auth.Connections)
+	c.uncountConnection, err = m.Open(auth.Connections)
 	if err != nil {
 		return protocol.Error("maximum connections exceeded: " + c.server.WireError(err).Message)
 	}
 	c.meter = m
-	c.paced.Meter.Store(m)
+	c.pacer.Meter.Store(m)
 	return nil
 }
 
@@ -53,7 +53,7 @@ func chargedBytes(o *protocol.Operation) int { return len(o.Subject) + len(o.Hea
 // refund undoes the charge for messages that their stream does not store. If they were delivered to subscribers, they
 // still count for the publish rates. On a link, it tells the node of the client.
 func (c *conn) refund(messages, bytes int, delivered bool) {
-	if c.inside && len(c.paced.Meter.Load().Tabs()) > 0 {
+	if c.isLink && len(c.pacer.Meter.Load().Tabs()) > 0 {
 		c.say(fmt.Sprintf("REFUND %d %d %t\r\n", messages, bytes, delivered))
 	}
 	if delivered {
@@ -64,17 +64,18 @@ func (c *conn) refund(messages, bytes int, delivered bool) {
 
 // hasRoom reports whether a consumer may deliver to the client; if not, wake gets an item later. The ack wait begins at
 // the delivery, so records must not queue up for a throttled client: such a client has room only if its outbox is empty.
-func (c *conn) hasRoom(wake chan<- struct{}) bool { return c.out.HasRoom(wake, c.paced.Full()) }
+func (c *conn) hasRoom(wake chan<- struct{}) bool { return c.out.HasRoom(wake, c.pacer.Full()) }
 
 // markAlive is called while the node makes the client wait. It flushes the links, and resets the idle timer, so that the
 // node does not mistake its own pause for the client's silence.
 func (c *conn) markAlive() {
 	c.flushLinks()
-	c.heard.Store(c.ageAt(time.Now()))
+	c.heardAt.Store(c.ageAt(time.Now()))
 }
 
-// reserveConsumer reserves room for a consumer in the client's quotas. The caller calls made after creating the consumer.
-func (c *conn) reserveConsumer(name string) (made func(), err error) {
+// reserveConsumer reserves room for a consumer in the client's quotas. The caller calls release after creating the
+// consumer.
+func (c *conn) reserveConsumer(name string) (release func(), err error) {
 	ctx, cancel := c.server.requestContext()
 	defer cancel()
 	return c.asCaller().Reserve(ctx, auth.Consumers, name)
@@ -82,20 +83,20 @@ func (c *conn) reserveConsumer(name string) (made func(), err error) {
 
 // startCounted starts a new consumer. One that is only in memory ends soon after its client leaves, so it counts as a
 // subscription in the client's quotas.
-func (q *call) startCounted(s *stream, known *jsapi.Kept, keep bool, position *uint64) (*consumer, error) {
-	if keep {
-		return s.start(q.conn, known, nil, keep, position)
+func (q *call) startCounted(s *stream, known *jsapi.StoredConsumer, mustStore bool, position *uint64) (*consumer, error) {
+	if mustStore {
+		return s.start(q.conn, known, nil, mustStore, position)
 	}
 	uncount, err := q.server.Usage.Meter(q.identity.Principal()).Open(auth.Subscriptions)
 	if err != nil {
 		return nil, err
 	}
-	k, err := s.start(q.conn, known, nil, keep, position)
+	k, err := s.start(q.conn, known, nil, mustStore, position)
 	if err != nil {
 		uncount()
 		return nil, err
 	}
-	q.server.done.Go(func() {
+	q.server.goroutines.Go(func() {
 		<-k.stopped
 		uncount()
 	})

@@ -22,19 +22,21 @@ func (c *conn) message(sid string, m *message) bool {
 	}
 	c.counts.Got(len(head) + len(m.data))
 	if m.hold != nil && len(head)+len(m.data) > largeBuffer {
-		line := func(b []byte) []byte { return protocol.AppendMessageLine(b, sid, m.name(), m.reply, head, m.data) }
+		line := func(b []byte) []byte {
+			return protocol.AppendMessageLine(b, sid, m.visibleSubject(), m.reply, head, m.data)
+		}
 		return c.out.AddLarge(m.hold, line, head, m.data, []byte("\r\n"))
 	}
-	return c.out.Add(&m.ahead, func(b []byte) []byte {
-		return protocol.AppendMessage(b, sid, m.name(), m.reply, head, m.data)
+	return c.out.Add(&m.senderShouldPause, func(b []byte) []byte {
+		return protocol.AppendMessage(b, sid, m.visibleSubject(), m.reply, head, m.data)
 	})
 }
 
 // write writes to the client until the connection ends.
 func (c *conn) write() {
 	defer outbox.Close(c.socket)
-	c.paced.Ctx = c.server.ctx
-	c.out.Write(c.socket, c.paced.Next, c.spare)
+	c.pacer.Ctx = c.server.ctx
+	c.out.Write(c.socket, c.pacer.Next, c.spare)
 }
 
 // countUnsent adds more, which may be negative, to the node's unsent bytes. It returns the current limit for one client.

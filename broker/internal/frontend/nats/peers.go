@@ -71,7 +71,7 @@ func (s *Server) acceptRoute(c net.Conn, claim *peer.Claim) {
 // acceptLink serves a client of another node.
 func (s *Server) acceptLink(c net.Conn, claim *peer.Claim) {
 	if s.started.Load() && claim.Client != nil {
-		s.serveInside(c, *claim.Client)
+		s.serveLink(c, *claim.Client)
 	}
 }
 

@@ -16,11 +16,11 @@ const storeInterval = 200 * time.Millisecond
 
 // progress is the state of storing a consumer's ledger in its partition. At most one store is under way at a time.
 type progress struct {
-	due         time.Time   // when the next store begins; zero: nothing waits, or a store is under way
-	failed      bool        // the last store has failed
-	answers     []func()    // to be called after the next store
-	answerBytes int64       // the memory of answers
-	storing     chan func() // delivers the function that finishes the running store; nil: none is running
+	due           time.Time   // when the next store begins; zero: nothing waits, or a store is under way
+	failed        bool        // the last store has failed
+	callbacks     []func()    // to be called after the next store
+	callbackBytes int64       // the memory of callbacks
+	storing       chan func() // delivers the function that finishes the running store; nil: none is running
 }
 
 // whenStored calls f once all earlier changes of the ledger are stored. If nothing has changed, a majority still has to
@@ -31,26 +31,27 @@ func (k *consumer) whenStored(bytes int64, f func()) bool {
 		f()
 		return true
 	}
-	if len(p.answers) > 0 && k.state.Take(bytes) != nil {
+	if len(p.callbacks) > 0 && k.state.Take(bytes) != nil {
 		return false
 	}
-	p.answers = append(p.answers, f)
-	p.answerBytes += bytes
+	p.callbacks = append(p.callbacks, f)
+	p.callbackBytes += bytes
 	return true
 }
 
 // flush begins to store the ledger's changes if they are urgent or due. Otherwise it schedules the store.
 func (k *consumer) flush(now time.Time) {
 	p := &k.progress
-	if len(p.storing) > 0 {
+	if len(p.storing) > 0 { // the running store has ended
 		k.awaitStore()
 	}
-	some, urgent := k.ledger.Unsaved(k.stream.config().Retention != "limits")
-	urgent = urgent || len(p.answers) > 0
+	acksRemoveRecords := k.stream.config().Retention != "limits"
+	changed, urgent := k.ledger.Unsaved(acksRemoveRecords)
+	urgent = urgent || len(p.callbacks) > 0
 	isDue := !p.due.IsZero() && !p.due.After(now)
 	switch {
-	case p.storing != nil || (!some && !urgent):
-	case (urgent && !p.failed) || isDue:
+	case p.storing != nil || (!changed && !urgent): // a store is running, or there is nothing to store
+	case (urgent && !p.failed) || isDue: // after a failure, even urgent changes wait for the interval
 		k.store()
 	case p.due.IsZero():
 		p.due = now.Add(storeInterval)
@@ -61,12 +62,12 @@ func (k *consumer) flush(now time.Time) {
 func (k *consumer) store() {
 	u := k.ledger.Take()
 	id := k.id.Load()
-	answers := k.progress.answers
+	answers := k.progress.callbacks
 	end := make(chan func(), 1)
 	k.progress = progress{storing: end}
-	k.stream.server.done.Go(func() {
-		cs := k.stream.kept()
-		err := k.stream.held.Acknowledged(cs.storedName(k.name), u.Acked, func() error {
+	k.stream.server.goroutines.Go(func() {
+		cs := k.stream.storedConsumers()
+		err := k.stream.rules.Acknowledged(cs.storedName(k.name), u.Acked, func() error {
 			return cs.storeProgress(k.name, id, u)
 		})
 		if err == nil {
@@ -104,9 +105,9 @@ func (k *consumer) awaitStore() {
 // storeNow stores the ledger's changes, and waits for the result. It returns false if the store has failed.
 func (k *consumer) storeNow() bool {
 	k.awaitStore()
-	const eager = false
-	some, _ := k.ledger.Unsaved(eager)
-	if (some || len(k.progress.answers) > 0) && k.stream.log.Leads() {
+	const acksAreUrgent = false
+	changed, _ := k.ledger.Unsaved(acksAreUrgent)
+	if (changed || len(k.progress.callbacks) > 0) && k.stream.log.Leads() {
 		k.store()
 		k.awaitStore()
 	}

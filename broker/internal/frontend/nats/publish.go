@@ -28,128 +28,142 @@ import (
 
 // publishing is a connection's state for the messages that its client publishes, mostly for those to streams.
 type publishing struct {
-	publisherMu  sync.Mutex     // guards nativeClient
-	nativeClient *inside.Client // nil while the connection does not need it
-	queues       queues
-	batches      batchCollector
-	upload       large.Upload
-	from         shared.Publisher
-	storing      context.Context // the server's context, with from as its publisher
+	publisherMu     sync.Mutex     // guards nativeClient
+	nativeClient    *inside.Client // nil while the connection does not need it
+	queues          queues         // messages that wait for a rate-limited stream
+	batches         batchCollector // atomic batches that wait for their commit
+	upload          large.Upload   // the large message that is arriving, if any
+	sharedPublisher shared.Publisher
+	publishCtx      context.Context // the server's context, with sharedPublisher attached
 }
 
 func (p *publishing) init(s *Server) {
-	p.from.HasRoom = s.Memory.Transit.HasRoomToWait
-	p.from.Patience = leaderTimeout
-	p.storing = shared.WithPublisher(s.ctx, &p.from)
+	p.sharedPublisher.HasRoom = s.Memory.Transit.HasRoomToWait
+	p.sharedPublisher.Patience = leaderTimeout
+	p.publishCtx = shared.WithPublisher(s.ctx, &p.sharedPublisher)
 }
 
 // lastAnswersTimeout is how long a connection that has ended keeps its native client for messages that are not stored yet.
 const lastAnswersTimeout = 5 * time.Second
 
-// capturing remembers which streams store the subjects to which a client publishes.
-type capturing struct {
-	catalog *catalog.State
-	known   map[string]*target // nil: no stream stores the subject
-	bytes   int64              // of known
-	linked  map[uint64]bool    // by id: streams whose messages all go over a link, because one of them had to
+// targetCache remembers which streams store the subjects to which a client publishes. It is valid for one version of the
+// catalog.
+type targetCache struct {
+	catalog   *catalog.State
+	known     map[string]*target // by subject; nil: no stream stores the subject
+	bytes     int64              // memory of known
+	forwarded map[uint64]bool    // by ID: streams whose messages all go over a link; see forwardIfRemote
 }
 
 // target is a stream to which a client publishes.
 type target struct {
-	stream  *catalog.Stream
-	config  *jsapi.StreamConfig
-	backlog *backlog
-	refuse  error  // why nobody can publish to it from here; nil: it is served
-	ack     []byte // the beginning of each answer
+	stream   *catalog.Stream
+	config   *jsapi.StreamConfig
+	backlog  *backlog
+	refusal  error  // why NATS clients cannot publish to it; nil: they can
+	ackStart []byte // the beginning of each answer
 }
 
-// passesFirst reports whether subscribers get a message before it is stored. They do if its reply subject
-// is for them, and not for the stream.
-func (t *target) passesFirst(o *protocol.Operation) bool { return t.config.NoAck && len(o.Reply) > 0 }
+// deliversBeforeStoring reports whether subscribers get a message before it is stored. A stream with no_ack sends no
+// answers, so a message with a reply subject is a request to the subscribers.
+func (t *target) deliversBeforeStoring(o *protocol.Operation) bool {
+	return t.config.NoAck && len(o.Reply) > 0
+}
 
-// maxCaptured is how many subjects a connection remembers.
-const maxCaptured = 1024
+// maxCachedTargets is how many subjects a connection remembers.
+const maxCachedTargets = 1024
 
 // target returns the stream that stores a subject, or nil.
 func (c *conn) target(subject []byte) *target {
-	if !protocol.Stored(subject) {
+	if !protocol.MayBeStored(subject) {
 		return nil
 	}
-	if now := c.server.Catalog.State(); c.capturing.catalog != now || len(c.capturing.known) >= maxCaptured {
-		c.capturing.catalog = now
-		maps.DeleteFunc(c.capturing.linked, func(id uint64, _ bool) bool { return now.Streams[id] == nil })
+	if now := c.server.Catalog.State(); c.targets.catalog != now || len(c.targets.known) >= maxCachedTargets {
+		c.targets.catalog = now
+		maps.DeleteFunc(c.targets.forwarded, func(id uint64, _ bool) bool { return now.Streams[id] == nil })
 		c.forgetTargets()
 	}
-	t, known := c.capturing.known[string(subject)]
+	t, known := c.targets.known[string(subject)]
 	if known {
 		return t
 	}
-	if st := c.capturing.catalog.StreamOf(string(subject)); st != nil {
-		t = &target{stream: st, config: jsapi.ConfigOf(st), refuse: jsapi.Takes(st), ack: jsapi.AckStart(jsapi.NameOf(st))}
+	if st := c.targets.catalog.StreamOf(string(subject)); st != nil {
+		t = &target{
+			stream:   st,
+			config:   jsapi.ConfigOf(st),
+			refusal:  jsapi.CheckPublishable(st),
+			ackStart: jsapi.AckStart(jsapi.NameOf(st)),
+		}
 		t.backlog = c.server.backlogOf(st.ID)
 		c.client.Note(roster.Use{Kind: roster.Publish, Stream: st.Name})
 	} else {
 		c.noteSubject(roster.Publish, string(subject))
 	}
-	size := int64(capturedBytes + len(subject))
+	size := int64(targetBytes + len(subject))
 	if !c.spare.TakeSpare(size) { // the connection remembers at least the last subject
 		c.forgetTargets()
 		c.spare.Add(size)
 	}
-	c.capturing.bytes += size
-	c.capturing.known[string(subject)] = t
+	c.targets.bytes += size
+	c.targets.known[string(subject)] = t
 	return t
 }
 
 func (c *conn) forgetTargets() {
-	c.spare.Add(-c.capturing.bytes)
-	c.capturing.known = make(map[string]*target)
-	c.capturing.bytes = 0
+	c.spare.Add(-c.targets.bytes)
+	c.targets.known = make(map[string]*target)
+	c.targets.bytes = 0
 }
 
-// publication is a message on its way to a stream.
+// publication is a message on its way to a stream. conn.store creates it and checks the message, publish chooses how to
+// enforce its Nats-Expected-* headers, the native client inside the node stores it, and answer or refuse tells the
+// client.
+//
+// Plain subscribers get a stored message from the log (tails.go), and a refused one from notStored.
 type publication struct {
 	client.Message
-	conn      *conn
-	target    *target
-	reply     string
-	head      []byte // as the client has sent it
-	passed    bool   // plain subscribers have got it, or shall not get it unless it is stored
-	delivered bool   // it counts for the publish rates even if it is not stored
-	charged   int    // bytes
-	publisher *inside.Client
-	stream    *stream      // nil: the node does not look at the stream for this message
-	batch     *atomicBatch // the message commits it, and stands for all its messages; nil: it is alone
-	admitted  []func()     // for each message, releases its place in the limits of the stream
-	size      int64        // the bytes that it counts in conn.transit and in the backlog
-	repeated  bool         // it was published again, because the native client knew only a deleted stream of that name
-	kept      bool         // Message has bytes of its own
-	hold      *large.Hold  // of a large message, whose bytes stay valid; it covers the copy in the native client
+	conn            *conn
+	target          *target
+	reply           string
+	head            []byte // the headers as the client has sent them
+	skipSubscribers bool   // notStored must not deliver it: subscribers have it already, or it is part of a batch
+	delivered       bool   // subscribers have got it, so it counts for the publish rates even if it is not stored
+	chargedBytes    int    // to the client's quotas
+	publisher       *inside.Client
+	stream          *stream      // nil unless the checks need the stream's log
+	batch           *atomicBatch // the batch that the message commits and stands for; nil: it is a single message
+	admitted        []func()     // for each message, releases the room that admit has reserved within the stream's limits
+	size            int64        // the bytes that it counts in conn.transit and in the backlog
+	retried         bool         // it was published again, because the native client knew only a deleted stream of that name
+	ownsBytes       bool         // the bytes of Message stay valid after store returns
+	hold            *large.Hold  // of a large message, whose bytes stay valid; it covers the copy in the native client
 }
 
 // store publishes a message to a stream, and answers when it is on disk on a majority of the replicas. It keeps the
 // order of the client's messages.
 func (c *conn) store(t *target, o *protocol.Operation) {
-	if c.unheard { // the client gets its own message, and the leader may be another node
+	// The client may subscribe to its own message, so the stream's leader must know of the client's subscriptions first.
+	if c.routesLagForStreams {
 		c.awaitRoutes()
 	}
 	p := &publication{
-		Subject:  string(o.Subject),
-		Value:    o.Data,
-		Compress: t.config.Compression == "s2",
-		conn:     c,
-		target:   t,
-		reply:    string(o.Reply),
-		head:     o.Head,
-		charged:  chargedBytes(o),
-		hold:     c.upload.Hold(),
+		Subject:      string(o.Subject),
+		Value:        o.Data,
+		Compress:     t.config.Compression == "s2",
+		conn:         c,
+		target:       t,
+		reply:        string(o.Reply),
+		head:         o.Head,
+		chargedBytes: chargedBytes(o),
+		hold:         c.upload.Hold(),
 	}
-	p.kept = p.hold != nil
+	p.ownsBytes = p.hold != nil
 	e, err := p.read(o)
-	err = cmp.Or(err, c.charge(quota.Store, o), c.paced.Meter.Load().MayStore()) // refuse refunds the charge
-	if t.passesFirst(o) {
+	chargeErr := c.charge(quota.Store, o) // even after an error, because p.refuse refunds the charge
+	err = cmp.Or(err, chargeErr, c.pacer.Meter.Load().MayStore())
+	if t.deliversBeforeStoring(o) {
 		p.reply = ""
-		p.passed = true
+		p.skipSubscribers = true
 		p.Headers = append(p.Headers, client.Header{Name: importnames.PassedHeader})
 		p.delivered = true
 	}
@@ -163,29 +177,30 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 		batched = false
 		err = jsapi.Refuse(400, 10174, "atomic publish is disabled")
 	}
-	p.passed = p.passed || batched
-	if err != nil && !batched {
+	p.skipSubscribers = p.skipSubscribers || batched
+	if err != nil && !batched { // in a batch, the commit gets the error
 		p.refuse(err)
 		return
 	}
-	needsLeader := e.LooksBack() || t.config.RefusesNew() || batched
-	if needsLeader || c.capturing.linked[t.stream.ID] {
-		switch passed, err := c.storeElsewhere(t, o); {
-		case passed:
+	// Only the leader can compare expectations with the log, refuse messages at the stream's limits, or collect a batch.
+	needsLeader := e.NeedsLog() || t.config.RefusesNew() || batched
+	if needsLeader || c.targets.forwarded[t.stream.ID] {
+		switch forwarded, err := c.forwardIfRemote(t, o); {
+		case forwarded:
 			return
 		case err != nil:
 			p.refuse(err)
 			return
 		}
 	}
-	if !batched { // the native client has a copy of the message
+	if !batched {
 		p.size = int64(publicationBytes + len(o.Reply) + headerBytes*len(p.Headers))
-		if p.hold == nil {
+		if p.hold == nil { // twice, because the native client makes a copy
 			p.size += int64(2 * (len(o.Subject) + len(o.Head) + len(o.Data)))
 		}
 		err = c.takeTransit(t, p.size)
 	} else {
-		p.batch, err = c.batches.add(t.stream.ID, p.Message, p.charged, e, err, time.Now())
+		p.batch, err = c.batches.add(t.stream.ID, p.Message, p.chargedBytes, e, err, time.Now())
 		if p.batch != nil {
 			p.size = p.batch.held
 			p.ID = ""
@@ -225,22 +240,24 @@ func (p *publication) publish(e jsapi.Expectations, needsLeader bool) {
 			p.admitted = append(p.admitted, release)
 		}
 	}
+	// A compacted partition can itself check an expectation about the message's own subject. Other expectations about
+	// earlier messages are compared with the log, once the client's earlier messages are in it.
 	onlyOwnSubject := e.SubjectLast != nil && e.Subject == p.Subject && e.Last == nil && e.LastID == nil
-	byKey := p.batch == nil && t.stream.KeepLatest > 0 && onlyOwnSubject
-	checked := !byKey && slices.ContainsFunc(expected, jsapi.Expectations.LooksBack)
-	if checked {
+	partitionChecks := p.batch == nil && t.stream.KeepLatest > 0 && onlyOwnSubject
+	needsLogCheck := !partitionChecks && slices.ContainsFunc(expected, jsapi.Expectations.NeedsLog)
+	if needsLogCheck {
 		c.awaitStored(checkTimeout)
 	}
-	c.waiting.Add(1)
+	c.unanswered.Add(1)
 	if err == nil {
 		p.publisher, err = c.publisher()
 	}
 	switch {
 	case err != nil:
 		p.answer(client.Ack{}, err)
-	case byKey:
+	case partitionChecks:
 		p.publishIfNewest(p.stream, *e.SubjectLast)
-	case checked:
+	case needsLogCheck:
 		p.publishChecked(p.stream, expected)
 	case len(expected) > 0 && expected[0].Last != nil:
 		p.publishIf(client.AtOffset(*expected[0].Last), p.answer)
@@ -249,31 +266,31 @@ func (p *publication) publish(e jsapi.Expectations, needsLeader bool) {
 	}
 }
 
-// storeElsewhere forwards a message if another node leads its stream. Later messages to the stream take the same way, so
+// forwardIfRemote forwards a message if another node leads its stream. Later messages to the stream take the same way, so
 // that they stay in order.
-func (c *conn) storeElsewhere(t *target, o *protocol.Operation) (passed bool, err error) {
+func (c *conn) forwardIfRemote(t *target, o *protocol.Operation) (forwarded bool, err error) {
 	if _, here := c.server.replicas.LeaderOf(t.stream.ID); !here {
 		c.awaitStored(leaderTimeout)
 	}
-	passed, err = c.forwardToLeader(t.config.Name, o)
-	if passed {
-		if c.capturing.linked == nil {
-			c.capturing.linked = make(map[uint64]bool)
+	forwarded, err = c.forwardToLeader(t.config.Name, o)
+	if forwarded {
+		if c.targets.forwarded == nil {
+			c.targets.forwarded = make(map[uint64]bool)
 		}
-		c.capturing.linked[t.stream.ID] = true
+		c.targets.forwarded[t.stream.ID] = true
 	}
-	return passed, err
+	return forwarded, err
 }
 
 // awaitStored waits until the client's messages to streams are answered, but not longer than timeout.
 // Only the reading goroutine calls it.
 func (c *conn) awaitStored(timeout time.Duration) {
-	if c.waiting.Load() == 0 {
+	if c.unanswered.Load() == 0 {
 		return
 	}
-	for expired := time.After(timeout); c.waiting.Load() > 0; {
+	for expired := time.After(timeout); c.unanswered.Load() > 0; {
 		select {
-		case <-c.stored:
+		case <-c.allAnswered:
 		case <-c.server.alive.Done():
 			return
 		case <-expired:
@@ -285,12 +302,12 @@ func (c *conn) awaitStored(timeout time.Duration) {
 // read checks the message, and reads the headers that ask for something.
 func (p *publication) read(o *protocol.Operation) (e jsapi.Expectations, err error) {
 	t := p.target
-	if t.refuse != nil {
-		return e, t.refuse
+	if t.refusal != nil {
+		return e, t.refusal
 	}
 	e, err = t.config.ReadMessage(o, &p.Message, p.mayRollUp)
 	if err == nil && e.Subject != p.Subject { // a failed expectation would reveal the last sequence of that other subject
-		err = p.conn.may(auth.Read, "", jsapi.Narrowed(t.stream, e.Subject)...)
+		err = p.conn.may(auth.Read, "", jsapi.SubjectsToAuthorize(t.stream, e.Subject)...)
 	}
 	return e, err
 }
@@ -308,12 +325,12 @@ func (p *publication) mayRollUp(which string) error {
 	return nil
 }
 
-// keep copies the bytes of the message, so that it can be published again after store has returned.
-func (p *publication) keep() {
-	if p.kept {
+// copyBytes copies the bytes of the message, so that it can be published again after store has returned.
+func (p *publication) copyBytes() {
+	if p.ownsBytes {
 		return
 	}
-	p.kept = true
+	p.ownsBytes = true
 	p.Value = bytes.Clone(p.Value)
 	p.head = bytes.Clone(p.head)
 	for i := range p.Headers {
@@ -324,22 +341,23 @@ func (p *publication) keep() {
 // publishIf publishes the message and calls done once. The zero condition always holds.
 func (p *publication) publishIf(condition client.Condition, done func(client.Ack, error)) {
 	answered := done
-	if p.ID != "" && p.conn.server.router.listens(&message{subject: []byte(p.Subject)}) { // they get a duplicate too
-		p.keep()
+	// If the message turns out to be a duplicate, subscribers still get it, so its bytes must last until the answer.
+	if p.ID != "" && p.conn.server.router.hasSubscriber(&message{subject: []byte(p.Subject)}) {
+		p.copyBytes()
 	}
 	if p.batch != nil || condition != (client.Condition{}) {
-		p.keep()
+		p.copyBytes()
 		answered = func(ack client.Ack, err error) {
-			if !errors.Is(err, client.ErrUnknownStream) || p.repeated || !p.streamLives() {
+			if !errors.Is(err, client.ErrUnknownStream) || p.retried || !p.streamStillExists() {
 				done(ack, err)
 				return
 			}
-			p.repeated = true // the native client knew the predecessor of the stream
+			p.retried = true // the native client has cached a deleted stream with the same name
 			p.publishIf(condition, done)
 		}
 	}
 	if !p.conn.enqueue(queued{publication: p, condition: condition, answered: answered, refused: done}) {
-		if err := p.handOver(p.conn.storing, condition, answered); err != nil {
+		if err := p.handOver(p.conn.publishCtx, condition, answered); err != nil {
 			done(client.Ack{}, err)
 		}
 	}
@@ -356,8 +374,8 @@ func (p *publication) handOver(ctx context.Context, condition client.Condition, 
 	return p.publisher.PublishIf(ctx, p.Message, condition, answered)
 }
 
-// streamLives reports whether the stream for which the message was meant still has its name.
-func (p *publication) streamLives() bool {
+// streamStillExists reports whether the stream for which the message was meant still has its name.
+func (p *publication) streamStillExists() bool {
 	st := p.conn.server.Catalog.State().Stream(p.target.stream.Name)
 	return st != nil && st.ID == p.target.stream.ID
 }
@@ -373,17 +391,17 @@ func (p *publication) answer(ack client.Ack, err error) {
 	if p.batch != nil {
 		ack, err = p.batch.outcome(ack, err)
 	}
-	if has, failed := jsapi.FailedCondition(err); failed {
-		err = jsapi.WrongLast(has)
+	if lastSequence, failed := jsapi.FailedCondition(err); failed {
+		err = jsapi.WrongLast(lastSequence)
 	}
 	if ack.Duplicate && err == nil {
-		p.notStored(p.kept)
+		p.notStored(p.ownsBytes) // publishIf has copied the bytes if there are subscribers
 	}
 	switch {
 	case err != nil:
 		p.refuse(err)
 	case p.reply != "":
-		b := append(make([]byte, 0, len(p.target.ack)+40), p.target.ack...)
+		b := append(make([]byte, 0, len(p.target.ackStart)+40), p.target.ackStart...)
 		b = strconv.AppendUint(b, messages.Sequence(ack.Offset), 10)
 		if ack.Duplicate {
 			b = append(b, `,"duplicate":true`...)
@@ -392,15 +410,15 @@ func (p *publication) answer(ack client.Ack, err error) {
 		}
 		p.conn.send(p.reply, nil, append(b, '}'))
 	}
-	if p.conn.waiting.Add(-1) == 0 {
-		signal(p.conn.stored)
+	if p.conn.unanswered.Add(-1) == 0 {
+		signal(p.conn.allAnswered)
 	}
 }
 
-// notStored refunds a message that the stream does not store. With pass, plain subscribers get it, and its bytes must
-// still be valid.
-func (p *publication) notStored(pass bool) {
-	if pass && !p.passed {
+// notStored refunds a message that the stream does not store. If toSubscribers is true, plain subscribers get it, and
+// its bytes must still be valid.
+func (p *publication) notStored(toSubscribers bool) {
+	if toSubscribers && !p.skipSubscribers {
 		p.delivered = p.conn.server.router.deliver(&message{
 			subject: []byte(p.Subject),
 			head:    p.head,
@@ -408,16 +426,17 @@ func (p *publication) notStored(pass bool) {
 			hold:    p.hold,
 		})
 	}
-	p.conn.refund(1, p.charged, p.delivered)
+	p.conn.refund(1, p.chargedBytes, p.delivered)
 	if p.batch != nil {
 		p.conn.batches.dropped(p.batch)
 	}
 }
 
-// refuse tells the client that the message is not stored. A client that waits for no answer learns nothing, as with
-// NATS, unless NATS would have stored the message.
+// refuse tells the client that the message is not stored. Without a reply subject, the client learns nothing, as with
+// nats-server. But if nats-server would have stored the message, the client gets an -ERR line.
 func (p *publication) refuse(err error) {
-	e := p.conn.server.apiErrorOf(err, 10077)
+	const storeFailed = 10077 // the err_code of nats-server
+	e := p.conn.server.apiErrorOf(err, storeFailed)
 	if p.conn.skipsAnswer(e) {
 		return
 	}
@@ -425,10 +444,10 @@ func (p *publication) refuse(err error) {
 		wire.About{Stream: p.target.stream.Name, Subject: p.Subject}, err)
 	_, isAPIError := errors.AsType[*jsapi.Error](err)
 	if !errors.Is(err, client.ErrUnknownOutcome) {
-		p.notStored(isAPIError) // such an error comes while store runs, or after keep
+		p.notStored(isAPIError) // an API error comes while the bytes are valid: within store, or after copyBytes
 	}
 	if p.reply == "" {
-		if !isAPIError || err == p.target.refuse || jsapi.RefusesHeader(e) {
+		if !isAPIError || err == p.target.refusal || jsapi.RefusesHeader(e) {
 			p.conn.sayViolation("Publish", p.Subject, e)
 		}
 		return
@@ -436,7 +455,8 @@ func (p *publication) refuse(err error) {
 	p.conn.send(p.reply, nil, jsapi.NotStored(p.target.config.Name, e))
 }
 
-// publisher returns the native client that publishes for this connection. The caller counts in waiting or in calls.
+// publisher returns the native client that publishes for this connection. The caller must be counted in c.unanswered or
+// c.calls, which keeps releaseIdlePublisher from taking the client away.
 func (c *conn) publisher() (*inside.Client, error) {
 	c.publisherMu.Lock()
 	defer c.publisherMu.Unlock()
@@ -459,7 +479,7 @@ func (c *conn) releaseIdlePublisher() {
 		return
 	}
 	defer c.publisherMu.Unlock()
-	if c.waiting.Load() == 0 && len(c.calls) == 0 {
+	if c.unanswered.Load() == 0 && len(c.calls) == 0 {
 		c.releasePublisherLocked()
 	}
 }

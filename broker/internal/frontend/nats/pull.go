@@ -17,16 +17,16 @@ import (
 
 // pull is a pull request (CONSUMER.MSG.NEXT) that waits for records of a consumer.
 type pull struct {
-	conn      *conn
-	reply     []byte
-	only      *conn // the only connection that gets the records; nil: all subscribers of reply do
-	left      int   // records that may still be sent
-	bytes     int   // bytes that may still be sent; 0: no limit
-	got       int
-	noWait    bool      // ends when there are no more records
-	expires   time.Time // zero: never
-	heartbeat time.Duration
-	beat      time.Time // when it gets the next heartbeat
+	conn          *conn
+	reply         []byte
+	only          *conn     // the only connection that gets the records; nil: all subscribers of reply do
+	recordsLeft   int       // records that may still be sent
+	bytesLeft     int       // bytes that may still be sent; 0: no limit
+	sent          int       // records that were sent
+	noWait        bool      // ends when there are no more records
+	expires       time.Time // zero: never
+	heartbeat     time.Duration
+	nextHeartbeat time.Time // when it gets the next heartbeat
 }
 
 // next serves a request for records. They come as messages of their own, and a status ends them.
@@ -50,12 +50,12 @@ func (c *conn) pull(stream, name string, body []byte, reply string) {
 		return
 	}
 	p := &pull{
-		conn:   c,
-		reply:  []byte(reply),
-		only:   c.audience([]byte(reply)),
-		left:   r.Batch,
-		bytes:  r.MaxBytes,
-		noWait: r.NoWait,
+		conn:        c,
+		reply:       []byte(reply),
+		only:        c.onlyRecipient([]byte(reply)),
+		recordsLeft: r.Batch,
+		bytesLeft:   r.MaxBytes,
+		noWait:      r.NoWait,
 	}
 	now := time.Now()
 	if r.Expires > 0 {
@@ -63,7 +63,7 @@ func (c *conn) pull(stream, name string, body []byte, reply string) {
 	}
 	if r.Heartbeat > 0 {
 		p.heartbeat = max(r.Heartbeat, time.Millisecond)
-		p.beat = now.Add(p.heartbeat)
+		p.nextHeartbeat = now.Add(p.heartbeat)
 	}
 	c.server.withConsumer(stream, name, c.transit, len(stream)+len(name)+2*len(reply), func(k *consumer, err error) {
 		if err == nil {
@@ -84,34 +84,34 @@ func (c *conn) pull(stream, name string, body []byte, reply string) {
 		} else if err != nil { // as if nobody listened
 			c.send(reply, protocol.Status("503", "Nats-Subject: "+nextPrefix+stream+"."+name), nil)
 		} else if !c.postTo(k, len(reply), func() { k.addPull(p, &r) }) {
-			k.release(p)
+			k.endPull(p)
 		}
 	})
 }
 
-// addPull takes a client that waits for records.
+// addPull queues a pull request, or refuses it.
 func (k *consumer) addPull(p *pull, r *jsapi.PullRequest) {
-	k.used = time.Now()
+	k.lastUsed = time.Now()
 	k.ownAccounts(p.conn.identity.Name)
 	switch refusal := k.config.Refuses(r); {
 	case refusal != "":
 		k.refuse(p, refusal)
-	case len(k.waiting) >= k.config.MaxWaiting && !k.dropGonePulls():
+	case len(k.pulls) >= k.config.MaxWaiting && !k.dropGonePulls():
 		k.refuse(p, "409 Exceeded MaxWaiting")
-	case len(k.waiting) > 0 && k.state.Take(p.size()) != nil: // one client can always wait
+	case len(k.pulls) > 0 && k.state.Take(p.size()) != nil: // one client can always wait
 		k.refuse(p, "409 Exceeded MaxWaiting: the node has no memory for more requests")
 	default:
-		k.waiting = append(k.waiting, p)
+		k.pulls = append(k.pulls, p)
 	}
 }
 
-// dropGonePulls drops the clients that do not listen any more. It returns false if all do.
+// dropGonePulls drops the pull requests whose reply subject has no subscriber. It reports whether it dropped any.
 func (k *consumer) dropGonePulls() bool {
-	had := len(k.waiting)
-	k.waiting = slices.DeleteFunc(k.waiting, func(p *pull) bool {
-		return !k.stream.server.router.listens(&message{subject: p.reply, only: p.only})
+	had := len(k.pulls)
+	k.pulls = slices.DeleteFunc(k.pulls, func(p *pull) bool {
+		return !k.stream.server.router.hasSubscriber(&message{subject: p.reply, only: p.only})
 	})
-	return len(k.waiting) < had
+	return len(k.pulls) < had
 }
 
 // end tells the client that it gets no more records, and why.
@@ -124,76 +124,77 @@ func (p *pull) sendStatus(head []byte) bool {
 
 // endUnfinished ends the request with a status, and tells the client how many messages and bytes it has not got.
 func (p *pull) endUnfinished(why string) {
-	p.end(why, "Nats-Pending-Messages: "+strconv.Itoa(p.left), "Nats-Pending-Bytes: "+strconv.Itoa(p.bytes))
+	p.end(why, "Nats-Pending-Messages: "+strconv.Itoa(p.recordsLeft), "Nats-Pending-Bytes: "+strconv.Itoa(p.bytesLeft))
 }
 
-// pullAll delivers records to the clients that wait for some. They take turns.
+// pullAll delivers records to the open pull requests, in turns: the first gets one record, and moves to the end of the
+// queue. It stops when there is no record, or when no client has room in its outbox.
 func (k *consumer) pullAll(now time.Time) {
 	drained := false // the consumer has no more records now
-	for busy := 0; busy < len(k.waiting); {
-		p := k.waiting[0]
+	for withoutRoom := 0; withoutRoom < len(k.pulls); {
+		p := k.pulls[0]
 		if !p.expires.IsZero() && !p.expires.After(now) {
-			k.waiting = k.waiting[1:]
+			k.pulls = k.pulls[1:]
 			p.endUnfinished("408 Request Timeout")
 			continue
 		}
 		if !p.conn.hasRoom(k.mailbox.wake) {
-			k.waiting = append(k.waiting[1:], p)
-			busy++
+			k.pulls = append(k.pulls[1:], p)
+			withoutRoom++
 			continue
 		}
 		r, m := k.next(now)
 		if r == nil {
-			drained = !k.covering && !k.turn.Waits()
+			drained = !k.indexing && !k.largeTurn.Waits()
 			break
 		}
 		m.subject = p.reply
 		m.only = p.only
 		size := m.size()
-		if p.bytes > 0 && size > p.bytes {
+		if p.bytesLeft > 0 && size > p.bytesLeft {
 			k.giveBack(r)
-			k.waiting = k.waiting[1:]
+			k.pulls = k.pulls[1:]
 			p.endUnfinished("409 Message Size Exceeds MaxBytes")
 			continue
 		}
 		if !k.deliver(&m, r, now) {
-			k.waiting = k.waiting[1:]
+			k.pulls = k.pulls[1:]
 			continue
 		}
-		busy = 0
-		p.left--
-		p.got++
-		if p.bytes > 0 {
-			p.bytes -= size
-			if p.bytes <= 0 {
-				p.left = 0
+		withoutRoom = 0
+		p.recordsLeft--
+		p.sent++
+		if p.bytesLeft > 0 {
+			p.bytesLeft -= size
+			if p.bytesLeft <= 0 {
+				p.recordsLeft = 0
 			}
 		}
-		k.waiting = k.waiting[1:]
-		if p.left > 0 {
+		k.pulls = k.pulls[1:]
+		if p.recordsLeft > 0 {
 			if p.heartbeat > 0 {
-				p.beat = now.Add(p.heartbeat)
+				p.nextHeartbeat = now.Add(p.heartbeat)
 			}
-			k.waiting = append(k.waiting, p)
-		} else if p.bytes > 0 {
+			k.pulls = append(k.pulls, p)
+		} else if p.bytesLeft > 0 {
 			p.endUnfinished("409 Batch Completed")
 		}
 	}
-	k.waiting = slices.DeleteFunc(k.waiting, func(p *pull) bool { return k.serveIdlePull(p, now, drained) })
+	k.pulls = slices.DeleteFunc(k.pulls, func(p *pull) bool { return k.serveIdlePull(p, now, drained) })
 }
 
-// serveIdlePull looks after a client for which there is no record now. It returns true if the client does
-// not wait any longer.
+// serveIdlePull times out a pull request for which there is no record now, or sends its heartbeat. It returns true if
+// the request has ended. drained says that the consumer has no more records, rather than having to wait for some.
 func (k *consumer) serveIdlePull(p *pull, now time.Time, drained bool) (over bool) {
 	switch {
 	case !p.expires.IsZero() && !p.expires.After(now):
 		p.endUnfinished("408 Request Timeout")
 		return true
-	case p.noWait && drained && (p.expires.IsZero() || p.got > 0):
+	case p.noWait && drained && (p.expires.IsZero() || p.sent > 0):
 		p.end("404 No Messages")
 		return true
-	case p.heartbeat > 0 && !p.beat.After(now):
-		p.beat = now.Add(p.heartbeat)
+	case p.heartbeat > 0 && !p.nextHeartbeat.After(now):
+		p.nextHeartbeat = now.Add(p.heartbeat)
 		return !p.sendStatus(k.heartbeat())
 	}
 	return false
@@ -208,8 +209,7 @@ func (k *consumer) heartbeat(lines ...string) []byte {
 	}, lines...)...)
 }
 
-// deliver sends the message of a record. If nobody listens, the record is as if it had not been taken,
-// and deliver returns false.
+// deliver sends the message of a record. If nobody listens, it gives the record back and returns false.
 func (k *consumer) deliver(m *message, r *messages.Message, now time.Time) bool {
 	if !k.stream.server.router.deliver(m) {
 		k.giveBack(r)
@@ -219,11 +219,11 @@ func (k *consumer) deliver(m *message, r *messages.Message, now time.Time) bool 
 	if why, again := k.ledger.Redelivery(r.Offset); again {
 		k.countFailure(diagnose.Redelivered, why, "")
 	}
-	k.ledger.Hand(r.Offset, now) // if the message is lost on its way, it comes again
+	k.ledger.NoteDelivered(r.Offset, now) // if the message is lost on its way, it is redelivered
 	k.pace.Sent(k.config, k.storedAt(r), m.size(), now)
-	k.used = now
+	k.lastUsed = now
 	return true
 }
 
 // size is what a message counts against max_bytes. Clients count the same, and ask for more when they have got it all.
-func (m *message) size() int { return len(m.shown) + len(m.reply) + len(m.head) + len(m.data) }
+func (m *message) size() int { return len(m.recordSubject) + len(m.reply) + len(m.head) + len(m.data) }

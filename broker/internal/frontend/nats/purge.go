@@ -37,7 +37,7 @@ func (q *call) mayUse(action auth.Action, resource string, st *catalog.Stream, f
 	if err := wire.ValidFilter(filter); err != nil {
 		return err
 	}
-	return q.may(action, resource, jsapi.Narrowed(st, filter)...)
+	return q.may(action, resource, jsapi.SubjectsToAuthorize(st, filter)...)
 }
 
 // deleteMessage serves STREAM.MSG.DELETE.

@@ -17,14 +17,14 @@ import (
 
 // push is the state of a consumer that sends its records to a subject without being asked.
 type push struct {
-	to                 *conn     // the connection that got the last record
-	beat               time.Time // when the next heartbeat is due, or the next check of the permissions
+	lastRecipient      *conn     // the connection that got the last record
+	nextHeartbeat      time.Time // when the next heartbeat is due, or the next check of the permissions
 	unread             int       // bytes that were sent and that the client has not confirmed by flow control
 	flowReply          string    // the reply subject of the unanswered flow control request; empty: there is none
 	flowBytes          int       // the value of unread when that request was sent
 	awaitsCreateAnswer bool      // the creator has no answer yet, and may want to prepare its subscription first
 	rights             rights    // of the client that created the consumer; nil: it needs none
-	halted             string    // why those permissions do not suffice; empty: they do
+	haltReason         string    // why those permissions do not suffice; empty: they do
 }
 
 // flowWindow is how many bytes a client with flow control gets before it has to say that it has read some.
@@ -36,7 +36,7 @@ const flowPrefix = "$JS.FC."
 // listens reports whether a client is there for the records of a push consumer. Many clients make the
 // consumer first, and subscribe then.
 func (k *consumer) listens() bool {
-	return k.stream.server.router.listens(k.pushMessage(nil))
+	return k.stream.server.router.hasSubscriber(k.pushMessage(nil))
 }
 
 // pushMessage returns a message with a status for the clients of a push consumer.
@@ -44,39 +44,39 @@ func (k *consumer) pushMessage(head []byte) *message {
 	return &message{subject: []byte(k.config.DeliverTo), group: k.config.DeliverGroup, head: head}
 }
 
-// creatorRights returns the rights of the maker of a push consumer.
-func (s *Server) creatorRights(maker *auth.Identity) rights {
-	if maker == nil {
+// creatorRights returns the rights of the creator of a push consumer.
+func (s *Server) creatorRights(creator *auth.Identity) rights {
+	if creator == nil {
 		return nil
 	}
-	return s.creatorRightsOf(*maker)
+	return s.creatorRightsOf(*creator)
 }
 
-// checkHalted reports whether the consumer's creator lacks a permission, and updates push.halted.
+// checkHalted reports whether the consumer's creator lacks a permission, and updates push.haltReason.
 func (k *consumer) checkHalted() bool {
-	was := k.push.halted
-	k.push.halted = ""
+	was := k.push.haltReason
+	k.push.haltReason = ""
 	if k.push.rights != nil {
 		if err := scope.Authorize(k.push.rights, k.name, nil, k.config.Scope(k.stream.log.Stream())); err != nil {
-			k.push.halted = err.Error()
+			k.push.haltReason = err.Error()
 			if was == "" {
 				k.log.Warn("a push consumer delivers nothing, because the client that created it has lost a permission",
 					zap.Error(err))
 			}
 		}
 	}
-	return k.push.halted != ""
+	return k.push.haltReason != ""
 }
 
 // pushAll delivers the available records, or a heartbeat. A halted consumer sends no heartbeats, so its clients notice.
 func (k *consumer) pushAll(now time.Time) {
 	if k.push.awaitsCreateAnswer || k.checkHalted() {
-		k.push.beat = now.Add(time.Second)
+		k.push.nextHeartbeat = now.Add(time.Second)
 		return
 	}
 	for k.listens() {
 		k.askForFlow()
-		outboxFull := k.push.to != nil && !k.push.to.hasRoom(k.mailbox.wake)
+		outboxFull := k.push.lastRecipient != nil && !k.push.lastRecipient.hasRoom(k.mailbox.wake)
 		if outboxFull || (k.config.FlowControl && k.push.unread > flowWindow) {
 			break
 		}
@@ -89,24 +89,24 @@ func (k *consumer) pushAll(now time.Time) {
 		if !k.deliver(&m, r, now) {
 			break
 		}
-		k.push.to = m.taker
-		k.push.beat = time.Time{}
+		k.push.lastRecipient = m.lastRecipient
+		k.push.nextHeartbeat = time.Time{}
 		k.push.unread += m.size()
 	}
 	if k.config.Heartbeat == 0 {
-		k.push.beat = time.Time{}
+		k.push.nextHeartbeat = time.Time{}
 		return
 	}
-	if !k.push.beat.IsZero() && !k.push.beat.After(now) {
+	if !k.push.nextHeartbeat.IsZero() && !k.push.nextHeartbeat.After(now) {
 		var stalled []string
 		if k.push.flowReply != "" {
 			stalled = append(stalled, "Nats-Consumer-Stalled: "+k.push.flowReply)
 		}
 		k.stream.server.router.deliver(k.pushMessage(k.heartbeat(stalled...)))
-		k.push.beat = time.Time{}
+		k.push.nextHeartbeat = time.Time{}
 	}
-	if k.push.beat.IsZero() {
-		k.push.beat = now.Add(k.config.Heartbeat)
+	if k.push.nextHeartbeat.IsZero() {
+		k.push.nextHeartbeat = now.Add(k.config.Heartbeat)
 	}
 }
 

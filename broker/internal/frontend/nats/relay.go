@@ -32,9 +32,9 @@ type link struct {
 
 // mirroredSub is a subscription of the client that the other node has too, because answers come on it.
 type mirroredSub struct {
-	of     *subscription
-	name   string // its sid on the link
-	pulled string // the reply subject of the last request for records; empty: there was none
+	original  *subscription
+	sid       string // on the link
+	pullReply string // the reply subject of the last request for records; empty: there was none
 }
 
 // newLink returns a link for requests that have gone over the given number of hops. The link ends if writing one MiB
@@ -58,13 +58,13 @@ func (l *link) mirror(s *subscription, filter, queue, pulled string) {
 	m := l.mirrors[s]
 	if m == nil {
 		l.sids++
-		m = &mirroredSub{of: s, name: strconv.FormatUint(l.sids, 36)}
+		m = &mirroredSub{original: s, sid: strconv.FormatUint(l.sids, 36)}
 		l.mirrors[s] = m
-		l.bySID[m.name] = m
-		l.unsent = fmt.Appendf(l.unsent, "SUB %s %s %s\r\n", filter, queue, m.name)
+		l.bySID[m.sid] = m
+		l.unsent = fmt.Appendf(l.unsent, "SUB %s %s %s\r\n", filter, queue, m.sid)
 	}
 	if pulled != "" {
-		m.pulled = pulled
+		m.pullReply = pulled
 	}
 }
 
@@ -93,8 +93,8 @@ func (l *link) forget(s *subscription) {
 	defer l.mu.Unlock()
 	if m := l.mirrors[s]; m != nil {
 		delete(l.mirrors, s)
-		delete(l.bySID, m.name)
-		l.unsent = fmt.Appendf(l.unsent, "UNSUB %s\r\n", m.name)
+		delete(l.bySID, m.sid)
+		l.unsent = fmt.Appendf(l.unsent, "UNSUB %s\r\n", m.sid)
 	}
 }
 
@@ -103,7 +103,7 @@ func (l *link) find(sid []byte) (s *subscription, found bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if m := l.bySID[string(sid)]; m != nil {
-		return m.of, true
+		return m.original, true
 	}
 	return s, false
 }
@@ -114,8 +114,8 @@ func (l *link) pulls() map[*subscription]string {
 	defer l.mu.Unlock()
 	all := make(map[*subscription]string)
 	for s, m := range l.mirrors {
-		if m.pulled != "" {
-			all[s] = m.pulled
+		if m.pullReply != "" {
+			all[s] = m.pullReply
 		}
 	}
 	return all

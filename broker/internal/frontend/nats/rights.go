@@ -15,16 +15,16 @@ import (
 
 var errReply = errors.New("a reply subject cannot ask anything of JetStream")
 
-// mayNameReply returns an error if this client may not use the reply subject in a message to subscribers. A service
+// mayUseReply returns an error if this client may not use the reply subject in a message to subscribers. A service
 // answers with its own permissions. So the subject must be an inbox that no stream captures, or a subject to which the
 // client may publish itself.
-func (c *conn) mayNameReply(reply []byte) error {
+func (c *conn) mayUseReply(reply []byte) error {
 	switch {
 	case protocol.ForJetStream(reply):
 		return errReply
-	case c.open || len(reply) == 0:
+	case c.unrestricted || len(reply) == 0:
 		return nil
-	case protocol.Inbox(reply) && (!protocol.Stored(reply) || c.server.Catalog.State().StreamOf(string(reply)) == nil):
+	case protocol.Inbox(reply) && (!protocol.MayBeStored(reply) || c.server.Catalog.State().StreamOf(string(reply)) == nil):
 		return nil
 	}
 	return c.may(auth.Publish, "", string(reply))
@@ -32,7 +32,7 @@ func (c *conn) mayNameReply(reply []byte) error {
 
 // mayConsume returns an error if the client may not take the records of a consumer, or change it.
 func (c *conn) mayConsume(k *consumer) error {
-	if c.open {
+	if c.unrestricted {
 		return nil
 	}
 	return scope.Authorize(c.may, k.name, k.settings.Load().Config.Scope(k.stream.log.Stream()), nil)
@@ -52,7 +52,7 @@ func (k *consumer) endIfDenied(p *pull) bool {
 // records. It does not require the permission to publish to a push consumer's deliver subject: with that, the
 // subscribers could forge records for each other.
 func (c *conn) mayLookAt(k *consumer) error {
-	if c.open {
+	if c.unrestricted {
 		return nil
 	}
 	return scope.Authorize(c.may, k.name, new(k.settings.Load().Config.Scope(k.stream.log.Stream()).ToLook()), nil)
@@ -62,21 +62,22 @@ func (c *conn) mayLookAt(k *consumer) error {
 // message while it waits for recheck to end it. The clients of another node are checked there.
 func (s *subscription) revoked() bool {
 	c := s.conn
-	if c.open || c.inside || c.route != nil {
+	if c.unrestricted || c.isLink || c.route != nil {
 		return false
 	}
-	if now := c.server.guard.Version() + 1; s.validBy.Load() != now || issuers.Expired(&c.identity) != nil {
+	version := c.server.guard.Version() + 1 // plus 1, so that 0 in validBy means "never checked"
+	if s.validBy.Load() != version || issuers.Expired(&c.identity) != nil {
 		if _, err := c.server.checkCredential(&c.identity); err != nil || c.maySubscribe(s.filter) != nil {
 			return true
 		}
-		s.validBy.Store(now)
+		s.validBy.Store(version)
 	}
 	return false
 }
 
 // maySubscribe returns an error if the client may not use a filter. For inboxes, mayGet decides about each message.
 func (c *conn) maySubscribe(filter string) error {
-	if protocol.Private(filter) || protocol.ShortInbox(filter) {
+	if protocol.PrivateInbox(filter) || protocol.ShortInbox(filter) {
 		return nil
 	}
 	return c.may(auth.Read, "", filter)
@@ -90,10 +91,10 @@ func (s *subscription) mayGet(m *message) bool {
 	c := s.conn
 	subjects := []string(nil)
 	switch {
-	case c.open && s.rights == nil:
+	case c.unrestricted && s.rights == nil:
 		return true
-	case m.shown != nil:
-		subjects = []string{string(m.shown)}
+	case m.recordSubject != nil:
+		subjects = []string{string(m.recordSubject)}
 	case protocol.ForJetStream(m.subject):
 		if st := c.server.named(streamOf(m.subject)); st != nil {
 			subjects = st.AllSubjects()
@@ -127,10 +128,10 @@ func (s *subscription) reportWithheld() {
 }
 
 // asCaller returns an engine.Caller that acts with this client's identity.
-func (c *conn) asCaller() *engine.Caller { return c.server.engine.As(c.who()) }
+func (c *conn) asCaller() *engine.Caller { return c.server.engine.As(c.currentIdentity()) }
 
-// who returns the identity of the client.
-func (c *conn) who() auth.Identity {
+// currentIdentity returns the identity of the client.
+func (c *conn) currentIdentity() auth.Identity {
 	c.authMu.Lock()
 	defer c.authMu.Unlock()
 	return c.identity

@@ -18,23 +18,24 @@ type route struct {
 	ended    chan struct{} // closed when the route has ended
 	accounts routeAccounts // only the reading goroutine uses it
 
-	peer      peerAddresses
-	sent, got identityTable // mesh.mu guards sent; only the reading goroutine uses got
-	pings     sentPings
+	peer     peerAddresses
+	sent     identityTable // guarded by mesh.mu
+	received identityTable // only the reading goroutine uses it
+	pings    sentPings
 }
 
 const (
 	// routeUnsent is how many bytes may wait for another node, even if the limit for clients is lower. Above it, the route
 	// ends and is dialled again.
 	routeUnsent = 16 << 20
-	// routeSilence is how long another node may be silent. It sends a ping each second.
-	routeSilence = 10 * time.Second
+	// routeSilenceTimeout is how long another node may be silent. It sends a ping each second.
+	routeSilenceTimeout = 10 * time.Second
 )
 
 func newRoute(s *Server, socket net.Conn, node uint64) *conn {
 	c := newConn(s, socket, auth.Identity{})
 	c.route = &route{ended: make(chan struct{}), accounts: make(routeAccounts)}
-	c.open = true
+	c.unrestricted = true
 	c.log = s.log.With(zap.Uint64("node", node))
 	c.connected.Store(true)
 	return c
@@ -54,8 +55,8 @@ func (c *conn) serveFrame(o *protocol.Operation) {
 	case protocol.VerbPong:
 		c.route.pings.pong()
 	case protocol.VerbPub, protocol.VerbPassed:
-		if len(o.SID) > 0 {
-			c.server.mesh.withheld(o.SID)
+		if len(o.SID) > 0 { // no message, but the notice that this subscription may not get a record
+			c.server.mesh.reportWithheld(o.SID)
 			return
 		}
 		m := message{
@@ -68,16 +69,16 @@ func (c *conn) serveFrame(o *protocol.Operation) {
 			hold:    c.upload.Hold(),
 		}
 		if len(o.Shown) > 0 {
-			m.shown = o.Shown
+			m.recordSubject = o.Shown
 		}
 		delivered := c.server.router.deliver(&m)
 		if !delivered && m.group != "" && o.Verb == protocol.VerbPub {
 			// The last local member of the queue group has just left. Another node may still have one.
 			m.routed = false
-			m.passed = true
+			m.reassigned = true
 			c.server.router.deliver(&m)
 		}
-		c.ahead = c.ahead || m.ahead
+		c.mustPause = c.mustPause || m.senderShouldPause
 	}
 }
 
@@ -89,19 +90,19 @@ func (c *conn) forward(m *message, queue string) bool {
 	o := protocol.Operation{
 		Verb:    protocol.VerbPub,
 		Subject: m.subject,
-		Shown:   m.shown,
+		Shown:   m.recordSubject,
 		Reply:   m.reply,
 		Queue:   []byte(queue),
 		Head:    m.head,
 		Data:    m.data,
 	}
-	if m.passed {
+	if m.reassigned {
 		o.Verb = protocol.VerbPassed
 	}
 	if m.hold != nil && len(m.head)+len(m.data) > largeBuffer {
 		return c.out.AddLarge(m.hold, func(b []byte) []byte { return protocol.AppendFrameStart(b, &o) }, m.head, m.data)
 	}
-	return c.out.Add(&m.ahead, func(b []byte) []byte { return protocol.AppendFrame(b, &o) })
+	return c.out.Add(&m.senderShouldPause, func(b []byte) []byte { return protocol.AppendFrame(b, &o) })
 }
 
 func (c *conn) sendFrame(o *protocol.Operation) {
@@ -115,8 +116,8 @@ func (c *conn) ping() <-chan struct{} {
 
 // checkRoute ends the route if the other node is silent or does not read. Otherwise it pings. It is called each second.
 func (c *conn) checkRoute(now time.Time) {
-	silent := now.Sub(c.lastHeard()) > routeSilence && !c.upload.Queued()
-	if silent || c.out.Stuck(now, routeSilence) {
+	silent := now.Sub(c.lastHeard()) > routeSilenceTimeout && !c.upload.Queued()
+	if silent || c.out.Stuck(now, routeSilenceTimeout) {
 		c.drop(env.ClosedIdle, "the other node does not answer")
 		return
 	}

@@ -66,9 +66,9 @@ type Server struct {
 	alive            context.Context // ends with Disconnect
 	endAlive         context.CancelFunc
 
-	tasks    env.Tasks      // the goroutines of the listeners and their clients, and of LinkLost
-	queueing sync.WaitGroup // those of conn.serveQueue, which end with publishers
-	done     sync.WaitGroup // all others, and the connections
+	tasks      env.Tasks      // the goroutines of the listeners and their clients, and of LinkLost
+	queueing   sync.WaitGroup // those of conn.serveQueue, which end with publishers
+	goroutines sync.WaitGroup // all other goroutines, and the connections
 
 	mu      sync.Mutex // guards the fields below
 	conns   map[*conn]struct{}
@@ -112,8 +112,8 @@ func (s *Server) start() {
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.consumersStopped, s.endConsumerWait = context.WithCancel(context.Background())
 	s.alive, s.endAlive = context.WithCancel(context.Background())
-	s.done.Go(s.checkConnections)
-	s.done.Go(s.maintainStreams)
+	s.goroutines.Go(s.checkConnections)
+	s.goroutines.Go(s.maintainStreams)
 	if s.listener != nil && s.Clustered {
 		s.keepRoutes()
 	}
@@ -125,10 +125,10 @@ func (s *Server) serveClient(socket sys.Conn) {
 	const leaving = false
 	c := newConn(s, socket, access.Anonymous(socket.RemoteAddr()))
 	s.Failures.WatchLink(socket, c.identity)
-	c.news.side = s.SideOf(socket.LocalAddr())
-	c.news.addresses = s.addresses(leaving)[c.news.side]
-	c.news.payload = s.maxPayload()
-	info := c.info(c.news.addresses, leaving)
+	c.announced.side = s.SideOf(socket.LocalAddr())
+	c.announced.addresses = s.addresses(leaving)[c.announced.side]
+	c.announced.payload = s.maxPayload()
+	info := c.info(c.announced.addresses, leaving)
 	if s.secure() { // the TLS handshake comes after the first line of the server
 		_, err := io.WriteString(socket, info)
 		if err == nil {
@@ -142,19 +142,19 @@ func (s *Server) serveClient(socket sys.Conn) {
 		c.out.Begin([]byte(info), 0)
 	}
 	c.rights = s.rightsOf(c.identity)
-	c.open = c.rights == nil
+	c.unrestricted = c.rights == nil
 	s.run(c)
 }
 
-// serveInside serves a client of another node over a link. That node has already authenticated the client.
-func (s *Server) serveInside(socket net.Conn, id auth.Identity) {
+// serveLink serves a client of another node over a link. That node has already authenticated the client.
+func (s *Server) serveLink(socket net.Conn, id auth.Identity) {
 	c := newConn(s, socket, id)
-	c.inside = true
+	c.isLink = true
 	c.rights = s.rightsOf(id)
 	c.state = s.Memory.State.OpenForPeer()
-	c.open = c.rights == nil
+	c.unrestricted = c.rights == nil
 	c.ownAccounts()
-	c.paced.Meter.Store(s.Usage.Meter(id.Principal()))
+	c.pacer.Meter.Store(s.Usage.Meter(id.Principal()))
 	c.connected.Store(true)
 	s.run(c)
 }
@@ -166,9 +166,9 @@ func (s *Server) run(c *conn) {
 		c.hangUp()
 		return
 	}
-	defer s.done.Done()
+	defer s.goroutines.Done()
 	defer s.forget(c)
-	if !c.inside && c.route == nil {
+	if !c.isLink && c.route == nil {
 		c.counts = s.counts.Add(c.id, c.usage)
 		defer s.counts.Remove(c.counts)
 	}
@@ -202,7 +202,7 @@ func (c *conn) connect(given []byte) error {
 	}
 	o.Token = ""
 	o.Password = ""
-	if !c.inside {
+	if !c.isLink {
 		o.Hops = 0
 	}
 	c.options = o
@@ -245,7 +245,7 @@ func (s *Server) followStreams() {
 	s.mu.Unlock()
 	for _, one := range streams {
 		if !one.log.Leads() {
-			one.followed.Store(true)
+			one.wasFollower.Store(true)
 		}
 		for _, k := range one.allRunning() {
 			k.wake() // it ends if the stream is gone, or another node leads it
@@ -265,11 +265,11 @@ func (s *Server) maintainStreams() {
 			return
 		}
 		s.mu.Lock()
-		maps.DeleteFunc(s.streams, func(_ uint64, one *stream) bool { return one.held.Stale() })
+		maps.DeleteFunc(s.streams, func(_ uint64, one *stream) bool { return one.rules.Stale() })
 		s.mu.Unlock()
 		s.forgetBacklogs()
 		for _, st := range s.Catalog.State().Living() {
-			s.resume(st)
+			s.resumeConsumers(st)
 		}
 	}
 }
@@ -290,13 +290,13 @@ func (s *Server) Disconnect() {
 	s.endAlive()
 }
 
-// add counts a connection, unless the server is closed. The caller calls forget and done.Done.
+// add counts a connection, unless the server is closed. The caller calls forget and goroutines.Done.
 func (s *Server) add(c *conn) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.ended {
 		s.conns[c] = struct{}{}
-		s.done.Add(1)
+		s.goroutines.Add(1)
 	}
 	return !s.ended
 }
@@ -325,8 +325,8 @@ func (s *Server) checkConnections() {
 			lists := s.addresses(leaving)
 			payload := s.maxPayload()
 			for _, c := range s.all() {
-				if c.news.update(lists, payload) {
-					c.say(c.info(c.news.addresses, leaving))
+				if c.announced.update(lists, payload) {
+					c.say(c.info(c.announced.addresses, leaving))
 				}
 				c.batches.dropIdle(now.Add(-batchTimeout))
 				c.checkDeadlines(now, limits)
@@ -358,8 +358,8 @@ func (s *Server) Stop(ctx context.Context) {
 	const leaving = true
 	others := s.addresses(leaving)
 	for _, c := range s.all() {
-		if c.news.wanted.Swap(false) {
-			c.say(c.info(others[c.news.side], leaving))
+		if c.announced.wanted.Swap(false) {
+			c.say(c.info(others[c.announced.side], leaving))
 		}
 		_ = c.socket.SetReadDeadline(time.Now()) // the reading goroutine ends the connection
 	}
@@ -378,7 +378,7 @@ func (s *Server) Stop(ctx context.Context) {
 		}
 	}
 	s.endConsumerWait()
-	s.done.Wait()
+	s.goroutines.Wait()
 }
 
 // lastWritesTimeout is how long a client may take to read its last answers.

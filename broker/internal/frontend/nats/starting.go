@@ -12,37 +12,37 @@ import (
 // (streamrules.Stream.Needs). To "cover" an offset is to extend the index back to it, by reading the log. For a consumer
 // that lags, that can take long. So the functions here do it without a lock or a goroutine that other consumers need.
 
-// needs returns from which offset on a stored consumer needs the index.
-func (s *stream) needs(name string) uint64 {
-	cs := s.kept()
+// indexNeededFrom returns the offset from which a stored consumer needs the index, or streamrules.End if it needs none.
+func (s *stream) indexNeededFrom(name string) uint64 {
+	cs := s.storedConsumers()
 	state := cs.state(name)
 	if known := cs.settings(name, state); known != nil {
-		return s.held.Needs(ledger.Needs(state), known.Config.AllFilters())
+		return s.rules.Needs(ledger.Needs(state), known.Config.AllFilters())
 	}
 	return streamrules.End
 }
 
-// needs returns from which offset on the consumer needs the index with these settings.
-func (k *consumer) needs(c *jsapi.ConsumerConfig) uint64 {
-	return k.stream.held.Needs(k.ledger.Oldest(), c.AllFilters())
+// indexNeededFrom returns from which offset on the consumer needs the index with these settings.
+func (k *consumer) indexNeededFrom(c *jsapi.ConsumerConfig) uint64 {
+	return k.stream.rules.Needs(k.ledger.Oldest(), c.AllFilters())
 }
 
 // cover extends the index to an offset, and reports whether that is done. A long read continues in the background, while
 // the consumer still takes acks, sends heartbeats and ends requests. Only the consumer's goroutine calls it.
 func (k *consumer) cover(from uint64) bool {
-	held := k.stream.held
+	rules := k.stream.rules
 	switch {
-	case k.covering:
-	case held.Near(from):
-		err := held.Cover(from)
+	case k.indexing: // a background read is already under way
+	case rules.Near(from): // the read is short
+		err := rules.Cover(from)
 		k.backOff(err)
 		return err == nil
 	default:
-		k.covering = true
-		k.stream.server.done.Go(func() {
-			err := held.Cover(from)
+		k.indexing = true
+		k.stream.server.goroutines.Go(func() {
+			err := rules.Cover(from)
 			k.mailbox.do(func() {
-				k.covering = false
+				k.indexing = false
 				k.backOff(err)
 			})
 		})
@@ -53,8 +53,8 @@ func (k *consumer) cover(from uint64) bool {
 // coverFor extends the index to what the consumer needs with these settings. Only the caller waits for that.
 func (k *consumer) coverFor(c *jsapi.ConsumerConfig) error {
 	from := uint64(streamrules.End) // if the consumer has ended
-	k.mailbox.ask(func() { from = k.needs(c) })
-	return k.stream.held.Cover(from)
+	k.mailbox.ask(func() { from = k.indexNeededFrom(c) })
+	return k.stream.rules.Cover(from)
 }
 
 // coverReset extends the index to the sequence of a reset; 0: to the ack floor.
@@ -62,11 +62,11 @@ func (k *consumer) coverReset(to uint64) error {
 	if to == 0 && !k.mailbox.ask(func() { to = messages.Sequence(k.ledger.Floor()) }) {
 		return k.errEnded()
 	}
-	return k.stream.held.Cover(to - 1)
+	return k.stream.rules.Cover(to - 1)
 }
 
-// prepare extends the index as far as a request that creates or updates this consumer will need.
-func (s *stream) prepare(c *jsapi.ConsumerConfig, position *uint64) error {
+// coverForRequest extends the index as far as a request that creates or updates this consumer will need.
+func (s *stream) coverForRequest(c *jsapi.ConsumerConfig, position *uint64) error {
 	k, err := s.consumer(c.Name)
 	if err == nil {
 		return k.coverFor(c)
@@ -78,7 +78,7 @@ func (s *stream) prepare(c *jsapi.ConsumerConfig, position *uint64) error {
 	if err != nil {
 		return err
 	}
-	return s.held.ConsumersChange(from)
+	return s.rules.ConsumersChange(from)
 }
 
 // withConsumer calls f with the named consumer, and starts the consumer if necessary. If the start takes long, another
@@ -98,7 +98,9 @@ func (s *Server) withConsumer(stream, name string, account *memory.Account, byte
 	switch {
 	case !queued && k != nil:
 		f(k, nil)
-	case !queued && opened.held.Near(opened.needs(name)), account.Take(size) != nil:
+	case !queued && opened.rules.Near(opened.indexNeededFrom(name)): // the start is quick
+		f(opened.consumer(name))
+	case account.Take(size) != nil: // there is no memory to queue f
 		f(opened.consumer(name))
 	default:
 		opened.whenStarted(name, func(k *consumer, err error) {
@@ -116,7 +118,7 @@ func (s *stream) whenStarted(name string, f func(*consumer, error)) {
 	if len(s.starting[name]) > 1 {
 		return
 	}
-	s.server.done.Go(func() {
+	s.server.goroutines.Go(func() {
 		k, err := s.consumer(name)
 		s.mu.Lock()
 		defer s.mu.Unlock()

@@ -24,26 +24,26 @@ type stream struct {
 	server *Server
 	name   string // for NATS clients
 	log    partitionLog
-	held   *streamrules.Stream // the subject index, and the rules that decide which records the stream has
-	// followed is set once this node is seen to be a follower. Then the consumers end, and the node makes a new stream
+	rules  *streamrules.Stream // the subject index, and the rules that decide which records the stream has
+	// wasFollower is set once this node is seen to be a follower. Then the consumers end, and the node makes a new stream
 	// value when it leads again.
-	followed atomic.Bool
+	wasFollower atomic.Bool
 
 	settings atomic.Pointer[target] // the cache of config
 
-	mu        *sync.Mutex                         // is held.Mu; guards the fields below
-	index     *subjectindex.Index                 // is held.Index
+	mu        *sync.Mutex                         // is rules.Mu; guards the fields below
+	index     *subjectindex.Index                 // is rules.Index
 	consumers map[string]*consumer                // those that run
 	starting  map[string][]func(*consumer, error) // the calls that wait for a consumer's start
 
-	creating sync.Mutex // held while a request makes or changes a consumer; taken before making
-	making   sync.Mutex // held while a consumer begins to run
+	settingsMu  sync.Mutex // held while a request creates, changes or removes a consumer; taken before lifecycleMu
+	lifecycleMu sync.Mutex // held while a consumer starts or is removed
 
-	checking sync.Mutex // held while a message is compared with the log and stored
+	conditionMu sync.Mutex // held while a message is compared with the log and stored
 }
 
 func (s *stream) messages() messages.Stream {
-	return messages.Stream{Log: s.log, Held: s.held, Large: s.server.largeOut}
+	return messages.Stream{Log: s.log, Rules: s.rules, Large: s.server.largeOut}
 }
 
 // config returns the stream's NATS settings. It parses them only after they have changed.
@@ -68,15 +68,15 @@ const startTimeout = 5 * time.Second
 // openStream returns the server's state for a stream, and creates it if there is none or it is out of date.
 // This node must have a replica of the stream.
 func (s *Server) openStream(st *catalog.Stream) (*stream, error) {
-	if err := jsapi.Served(st); err != nil {
+	if err := jsapi.CheckServed(st); err != nil {
 		return nil, err
 	}
 	s.mu.Lock()
 	known := s.streams[st.ID]
 	s.mu.Unlock()
 	// The call of Rules keeps the index from being closed as unused.
-	if known != nil && !known.held.Stale() && known.log.Rules() == known.held &&
-		!(known.followed.Load() && known.log.Leads()) {
+	hasCurrentIndex := known != nil && !known.rules.Stale() && known.log.Rules() == known.rules
+	if hasCurrentIndex && !(known.wasFollower.Load() && known.log.Leads()) {
 		return known, nil
 	}
 	log, err := s.logOf(st.ID, 0)
@@ -93,19 +93,19 @@ func (s *Server) openStream(st *catalog.Stream) (*stream, error) {
 	if other := s.streams[st.ID]; other != nil && other != known {
 		return other, nil
 	}
-	now := &stream{
+	opened := &stream{
 		server:    s,
 		name:      jsapi.NameOf(st),
 		log:       log,
-		held:      log.Rules(),
+		rules:     log.Rules(),
 		consumers: make(map[string]*consumer),
 		starting:  make(map[string][]func(*consumer, error)),
 	}
-	now.mu = &now.held.Mu
-	now.index = now.held.Index
-	now.followed.Store(!log.Leads())
-	s.streams[st.ID] = now
-	return now, nil
+	opened.mu = &opened.rules.Mu
+	opened.index = opened.rules.Index
+	opened.wasFollower.Store(!log.Leads())
+	s.streams[st.ID] = opened
+	return opened, nil
 }
 
 // requestContext returns a context for what a request asks of the cluster.
@@ -121,7 +121,7 @@ func (s *stream) admit(m *client.Message) (release func(), err error) {
 		headers += natssize.Header(len(h.Name), len(h.Value))
 		rollsUp = rollsUp || h.Name == streamrules.RollupHeader
 	}
-	release, err = s.held.Admit(m.Subject, natssize.Message(len(m.Subject), headers, len(m.Value)), rollsUp)
+	release, err = s.rules.Admit(m.Subject, natssize.Message(len(m.Subject), headers, len(m.Value)), rollsUp)
 	if errors.Is(err, streamrules.ErrMessages) || errors.Is(err, streamrules.ErrBytes) {
 		err = env.Concerning(jsapi.Refuse(503, 10077, "%v", err), wire.About{Detail: wire.DetailStreamFull})
 	} else if errors.Is(err, streamrules.ErrPerSubject) {

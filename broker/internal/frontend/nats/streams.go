@@ -61,7 +61,7 @@ func (q *call) createStream() (any, error) {
 		}
 	}
 	if !made {
-		if err := c.Finds(st); err != nil {
+		if err := c.CheckSame(st); err != nil {
 			return nil, err
 		}
 	}
@@ -84,7 +84,7 @@ func (q *call) updateStream() (any, error) {
 	if st == nil {
 		return nil, jsapi.ErrNoStream
 	}
-	if err := jsapi.Served(st); err != nil {
+	if err := jsapi.CheckServed(st); err != nil {
 		return nil, err
 	}
 	if err := q.may(auth.UpdateStream, st.Name, slices.Concat(st.AllSubjects(), c.Subjects)...); err != nil {
@@ -96,7 +96,7 @@ func (q *call) updateStream() (any, error) {
 		var s *stream
 		s, err = q.server.openStream(st)
 		if err == nil {
-			err = s.held.StoreReplaced()
+			err = s.rules.StoreReplaced()
 		}
 	}
 	if err != nil {
@@ -113,7 +113,7 @@ func (q *call) updateStream() (any, error) {
 	q.server.engine.Spread(ctx)
 	if s, err := q.server.openStream(st); err == nil && c.Retention != policy {
 		// The stream may have interest retention from now on. After an error, its periodic upkeep tries again.
-		_ = s.held.ConsumersChange(0)
+		_ = s.rules.ConsumersChange(0)
 	}
 	return q.server.describe(st, jsapi.InfoRequest{})
 }
@@ -157,7 +157,7 @@ func (q *call) streamInfo() (any, error) {
 		return nil, err
 	}
 	if r.Filter != "" { // the answer lists subjects, which reveal as much as keys do
-		if err := q.may(auth.Read, "", jsapi.Narrowed(st, r.Filter)...); err != nil {
+		if err := q.may(auth.Read, "", jsapi.SubjectsToAuthorize(st, r.Filter)...); err != nil {
 			return nil, err
 		}
 	}
@@ -170,9 +170,9 @@ func (q *call) streamInfo() (any, error) {
 
 // listableStreams returns the streams that a client may know of and can use. With a subject, only those that may have it.
 func (q *call) listableStreams(subject string) (all []*catalog.Stream) {
-	sees := q.server.guard.Sees(new(q.who()))
+	sees := q.server.guard.Sees(new(q.currentIdentity()))
 	for _, st := range q.server.Catalog.State().Living() {
-		if jsapi.Served(st) != nil {
+		if jsapi.CheckServed(st) != nil {
 			continue
 		}
 		overlaps := func(s string) bool { return wire.Overlap(s, subject) }

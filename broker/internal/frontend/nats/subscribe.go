@@ -15,10 +15,10 @@ import (
 
 // subscribing is a connection's state about its recent SUB operations.
 type subscribing struct {
-	full      bool // a subscription was refused at a limit, and that is logged
-	closing   bool // a subscription has ended the connection
-	unsettled bool // other nodes may not know the current subscriptions yet
-	unheard   bool // other nodes may not know a subscription yet that can get records of streams
+	refusalLogged       bool // a subscription was refused at a limit, and that is logged
+	closing             bool // a subscription has ended the connection
+	routesLag           bool // other nodes may not know the current subscriptions yet
+	routesLagForStreams bool // other nodes may not know a subscription yet that can get records of streams
 }
 
 // maxSubscriptions is how many subscriptions a client may have.
@@ -30,7 +30,7 @@ var errSubscriptions = fmt.Errorf("a connection has at most %d subscriptions", m
 func (c *conn) subscribe(o *protocol.Operation) bool {
 	s := &subscription{conn: c, sid: string(o.SID), filter: string(o.Subject), queue: string(o.Queue)}
 	if c.route != nil {
-		if id, named := c.route.got.decode(o.Head); named {
+		if id, named := c.route.received.decode(o.Head); named {
 			s.rights = c.server.rightsOf(id)
 			s.owner = id.Name
 		}
@@ -48,7 +48,8 @@ func (c *conn) subscribe(o *protocol.Operation) bool {
 	default:
 		err = c.maySubscribe(s.filter)
 	}
-	if later := env.Retriable(err); later != nil { // clients repeat a subscription only when they reconnect
+	// After a temporary error, close the connection, because clients repeat a subscription only when they reconnect.
+	if later := env.Retriable(err); later != nil {
 		if !c.closing {
 			c.closing = true
 			time.Sleep(later.RetryAfter) // some reconnect without a pause
@@ -69,15 +70,15 @@ func (c *conn) subscribe(o *protocol.Operation) bool {
 	c.subs[s.sid] = s
 	c.mu.Unlock()
 	c.noteSubject(roster.Subscribe, s.filter)
-	if !c.inside && !protocol.Private(s.filter) {
+	if !c.isLink && !protocol.PrivateInbox(s.filter) {
 		c.server.tails.add(&s.tails, s.filter, c.state)
-		c.unheard = true
+		c.routesLagForStreams = true
 	}
-	// first: a push consumer of another node sends as soon as it learns of the subscription.
+	// Add it before announcing it: a push consumer of another node sends as soon as it learns of the subscription.
 	c.server.router.tree.Add(s.filter, s)
-	if !c.inside && c.route == nil {
+	if !c.isLink && c.route == nil {
 		c.server.mesh.announce(s)
-		c.unsettled = true
+		c.routesLag = true
 	}
 	c.server.subscribed(s)
 	c.mu.Lock()
@@ -119,13 +120,13 @@ func (c *conn) release(s *subscription) {
 // refuseAtLimit refuses a subscription because of a limit. It logs the first one, because nats.go drops the reason.
 func (c *conn) refuseAtLimit(err error) {
 	switch {
-	case c.full:
+	case c.refusalLogged:
 	case c.route != nil:
 		c.log.Warn("subscribers of another node miss messages: give all nodes the same memory.limit", zap.Error(err))
 	default:
 		c.log.Info("a subscription is refused", zap.Error(err))
 	}
-	c.full = true
+	c.refusalLogged = true
 	if c.route == nil {
 		c.say(protocol.NoRoom(err.Error()))
 	}
@@ -133,11 +134,11 @@ func (c *conn) refuseAtLimit(err error) {
 
 // awaitRoutes waits until the other nodes know the subscriptions of the client.
 func (c *conn) awaitRoutes() {
-	if c.unsettled {
+	if c.routesLag {
 		c.server.mesh.awaitRoutes()
 	}
-	c.unsettled = false
-	c.unheard = false
+	c.routesLag = false
+	c.routesLagForStreams = false
 }
 
 var errFilter = errors.New("the subject has an empty token, or > before its end")
@@ -151,7 +152,7 @@ func (c *conn) unsub(sid string, limit int64) {
 		return
 	}
 	s.max.Store(limit)
-	c.unsettled = c.unsettled || !c.inside
+	c.routesLag = c.routesLag || !c.isLink
 	if limit == 0 || s.got.Load() >= limit {
 		c.unsubscribe(s)
 	}

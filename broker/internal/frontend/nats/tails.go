@@ -24,21 +24,21 @@ import (
 
 // tailSet has the tails of one node. Its methods are safe for concurrent use.
 type tailSet struct {
-	server *Server
-	mu     sync.Mutex                 // guards the fields below
-	subs   map[*tailFollower]struct{} // those that may match the subjects of streams
-	open   map[partitionKey]*tail
-	known  map[partitionKey]knownReplica // those of this node; empty without subs
-	ended  bool
+	server   *Server
+	mu       sync.Mutex                 // guards the fields below
+	subs     map[*tailFollower]struct{} // those that may match the subjects of streams
+	open     map[partitionKey]*tail
+	replicas map[partitionKey]knownReplica // those of this node; empty without subs
+	ended    bool
 }
 
 // newTailSet returns a set without subscriptions.
 func newTailSet(s *Server) *tailSet {
 	return &tailSet{
-		server: s,
-		subs:   make(map[*tailFollower]struct{}),
-		open:   make(map[partitionKey]*tail),
-		known:  make(map[partitionKey]knownReplica),
+		server:   s,
+		subs:     make(map[*tailFollower]struct{}),
+		open:     make(map[partitionKey]*tail),
+		replicas: make(map[partitionKey]knownReplica),
 	}
 }
 
@@ -46,14 +46,14 @@ func newTailSet(s *Server) *tailSet {
 type tailFollower struct {
 	filter string
 	state  *memory.Account
-	begins atomic.Pointer[[]tailStart] // replaced as a whole
+	starts atomic.Pointer[[]tailStart] // replaced as a whole
 }
 
 const followBytes = 64 // for each partition whose new records a subscription gets
 
 // wants reports whether the subscription is older than a record of a tail.
 func (s *tailFollower) wants(from *tail, offset uint64) bool {
-	if all := s.begins.Load(); all != nil {
+	if all := s.starts.Load(); all != nil {
 		for _, b := range *all {
 			if b.tail == from {
 				return offset >= b.offset
@@ -98,9 +98,9 @@ func (t *tailSet) add(s *tailFollower, filter string, state *memory.Account) {
 	defer t.mu.Unlock()
 	t.refreshLocked()
 	t.subs[s] = struct{}{}
-	for key, r := range t.known {
-		const older = false
-		t.followLocked(key, r.log, s, older)
+	for key, r := range t.replicas {
+		const predatesReplica = false
+		t.followLocked(key, r.log, s, predatesReplica)
 	}
 }
 
@@ -114,7 +114,7 @@ func (t *tailSet) remove(s *tailFollower) {
 	s.state.Add(-followBytes * int64(s.follows()))
 	delete(t.subs, s)
 	if len(t.subs) == 0 {
-		clear(t.known)
+		clear(t.replicas)
 	}
 	for key, one := range t.open {
 		delete(one.members, s)
@@ -134,14 +134,14 @@ func (t *tailSet) changed() {
 	}
 }
 
-// refreshLocked brings known up to date, and has the subscriptions follow the partitions that are new or
+// refreshLocked brings t.replicas up to date, and has the subscriptions follow the partitions that are new or
 // have other subjects.
 func (t *tailSet) refreshLocked() {
-	for key, r := range t.known {
+	for key, r := range t.replicas {
 		if !r.log.Gone() {
 			continue
 		}
-		delete(t.known, key)
+		delete(t.replicas, key)
 		if one := t.open[key]; one != nil {
 			close(one.stop)
 			delete(t.open, key)
@@ -150,7 +150,7 @@ func (t *tailSet) refreshLocked() {
 	for _, st := range t.server.Catalog.State().Living() {
 		for i := range st.Partitions {
 			key := partitionKey{stream: st.ID, number: uint32(i)}
-			r, known := t.known[key]
+			r, known := t.replicas[key]
 			if !known {
 				var err error
 				r.log, err = t.server.logOf(key.stream, key.number)
@@ -159,7 +159,7 @@ func (t *tailSet) refreshLocked() {
 				}
 			}
 			if revision := r.log.Stream().Revision; !known || revision != r.revision {
-				t.known[key] = knownReplica{log: r.log, revision: revision}
+				t.replicas[key] = knownReplica{log: r.log, revision: revision}
 				for s := range t.subs {
 					t.followLocked(key, r.log, s, !known)
 				}
@@ -168,14 +168,14 @@ func (t *tailSet) refreshLocked() {
 	}
 }
 
-// followLocked has a subscription get the new records of a partition, if they can match. older says that the
-// subscription is older than the replica.
-func (t *tailSet) followLocked(key partitionKey, log partitionLog, s *tailFollower, older bool) {
+// followLocked has a subscription get the new records of a partition, if they can match. predatesReplica says that
+// the subscription was made before this node had the replica.
+func (t *tailSet) followLocked(key partitionKey, log partitionLog, s *tailFollower, predatesReplica bool) {
 	if t.ended || !slices.ContainsFunc(log.Stream().Subjects, func(f string) bool { return wire.Overlap(f, s.filter) }) {
 		return
 	}
 	start, from, _ := log.Bounds()
-	if older && log.Leads() { // it may have taken records already
+	if predatesReplica && log.Leads() { // it may have taken records already
 		from = start
 	}
 	one := t.open[key]
@@ -195,20 +195,20 @@ func (t *tailSet) followLocked(key partitionKey, log partitionLog, s *tailFollow
 	}
 	one.members[s] = struct{}{}
 	all := []tailStart{{tail: one, offset: from}}
-	if old := s.begins.Load(); old != nil {
+	if old := s.starts.Load(); old != nil {
 		all = append(all, *old...)
 	}
 	all = slices.DeleteFunc(all, func(b tailStart) bool { return b.log.Gone() })
 	s.state.Add(followBytes * int64(len(all)-s.follows()))
-	s.begins.Store(&all)
+	s.starts.Store(&all)
 	if first {
-		t.server.done.Go(func() { one.run(t.server) })
+		t.server.goroutines.Go(func() { one.run(t.server) })
 	}
 }
 
 // follows returns from how many partitions the subscription gets new records.
 func (s *tailFollower) follows() int {
-	if all := s.begins.Load(); all != nil {
+	if all := s.starts.Load(); all != nil {
 		return len(*all)
 	}
 	return 0
@@ -238,11 +238,13 @@ func (t *tail) run(s *Server) {
 	defer t.log.part.Followers.Add(turn.Wake)()
 	for {
 		_, end, _ := t.log.Bounds()
-		ahead := false
+		mustPause := false
 		next := uint64(0)
 		hold, err := turn.Read(func(hold *large.Hold) (err error) {
 			t.reader.Allow(hold.Entry())
-			next, err = t.reader.Next(func(r *streamrules.Record) { ahead = s.router.passNew(t, r, hold) || ahead })
+			next, err = t.reader.Next(func(r *streamrules.Record) {
+				mustPause = s.router.deliverNewRecord(t, r, hold) || mustPause
+			})
 			return err
 		})
 		if hold != nil {
@@ -250,7 +252,7 @@ func (t *tail) run(s *Server) {
 			hold.Resize(hold.Entry())
 			hold.Release()
 		}
-		if ahead {
+		if mustPause {
 			time.Sleep(senderPause)
 		}
 		var retry <-chan time.Time
@@ -272,7 +274,7 @@ func (t *tail) run(s *Server) {
 			}
 			continue
 		}
-		turn.Rest()
+		turn.ReleaseUnused()
 		t.reader.Leave() // an erasure waits for every reader of the file
 		select {
 		case <-t.wake:

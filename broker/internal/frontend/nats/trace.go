@@ -65,7 +65,7 @@ func (c *conn) stepsOf(o *protocol.Operation) []protocol.TraceEvent {
 		}
 		steps = append(steps, step)
 	} else if !c.options.Echo {
-		m.without = c
+		m.except = c
 	}
 	groups := make(map[string]bool)
 	found := c.server.router.find(&m, nil)
@@ -79,7 +79,7 @@ func (c *conn) stepsOf(o *protocol.Operation) []protocol.TraceEvent {
 			const kindRoute = 1
 			step.Kind = kindRoute
 		}
-		if c.open { // with ACLs, a publisher does not learn what others read
+		if c.unrestricted { // with ACLs, a publisher does not learn what others read
 			step.Filter = s.filter
 			step.Queue = s.queue
 		}

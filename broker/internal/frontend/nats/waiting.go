@@ -38,7 +38,7 @@ func (c *conn) enqueue(m queued) bool {
 	if q.byStream == nil {
 		q.byStream = make(map[string][]queued)
 	}
-	m.keep()
+	m.copyBytes()
 	q.byStream[name] = append(waiting, m)
 	if !served {
 		m.publisher.Retain() // the messages may outlast the connection
@@ -52,7 +52,7 @@ func (c *conn) enqueue(m queued) bool {
 
 // serveQueue passes on the messages for a stream until none is left.
 func (c *conn) serveQueue(stream string) {
-	ctx := context.WithoutCancel(c.storing) // a node that stops still stores what it has read, for a moment
+	ctx := context.WithoutCancel(c.publishCtx) // a node that stops still stores what it has read, for a moment
 	for {
 		m, found := c.queues.next(stream)
 		if !found {

@@ -26,7 +26,7 @@ type acceptor struct {
 	listener   sys.Listener
 	spare      *os.File // holds the spare descriptor; nil if another file has taken it
 	done       sync.WaitGroup
-	limiter    *rate.Limiter // of the nanoseconds that accepting takes
+	limiter    *rate.Limiter // its tokens are nanoseconds of processor time
 	lastLogged time.Time     // when the log last said that connections are refused
 	notLogged  int           // connections refused since then
 
@@ -54,7 +54,7 @@ func (a *acceptor) run() {
 		case errors.Is(err, net.ErrClosed):
 			return
 		case errors.Is(err, syscall.EMFILE), errors.Is(err, syscall.ENFILE):
-			a.shed(err)
+			a.refuseWithSpare(err)
 		default: // for example, the kernel is short of memory: the connection waits in its queue
 			a.warn("a connection cannot be accepted", err)
 			a.port.Pause(AcceptPause)
@@ -103,7 +103,8 @@ const peerConnections = 64
 // admit gives the connection to a loop, or refuses it.
 func (a *acceptor) admit(c sys.Conn) {
 	pt := a.port
-	if !pt.Admit(0) && !(pt.peers.MayBePeer(c.RemoteAddr()) && pt.Admit(peerConnections)) {
+	admitted := pt.Admit(0) || (pt.peers.MayBePeer(c.RemoteAddr()) && pt.Admit(peerConnections))
+	if !admitted {
 		a.refuse(c, uint64(pt.Config().MaxConnections), "",
 			"too many connections: close some, or raise limits.max-connections")
 		return
@@ -125,14 +126,15 @@ func (a *acceptor) admit(c sys.Conn) {
 
 const outOfFiles = "this node is out of file descriptors: raise its limit of open files"
 
-// shed accepts and refuses one connection although no descriptor is free, by closing the spare file for a moment.
+// refuseWithSpare accepts and refuses one connection although no descriptor is free, by closing the spare file for a
+// moment.
 //
 // The connection would otherwise wait in the kernel's queue without learning the reason.
-func (a *acceptor) shed(cause error) {
+func (a *acceptor) refuseWithSpare(cause error) {
 	a.warn("out of file descriptors, connections are refused: raise the process's limit of open files", cause)
 	if a.spare == nil {
 		a.port.CountUnserved(nil, cause)
-		// a refused connection or another file has the spare descriptor; new connections wait in the kernel's queue.
+		// A refused connection or another file has the spare descriptor; new connections wait in the kernel's queue.
 		a.port.Pause(AcceptPause)
 		a.closeRefused()
 		a.openSpare()

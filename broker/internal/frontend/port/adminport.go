@@ -99,7 +99,7 @@ func (a *AdminPort) sniff(c sys.Conn) {
 	var err error
 	if pt.Certs != nil {
 		var s *TLSStream
-		s, err = pt.ShakeHands(c)
+		s, err = pt.HandshakeTLS(c)
 		if err == nil {
 			conn = s
 			id = s.Identity

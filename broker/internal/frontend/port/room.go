@@ -10,16 +10,16 @@ import (
 // this connection may exceed limits.max-connections; with a reserve, the memory is not checked. Near either limit, Admit
 // closes idle HTTP and gRPC connections to make room. The caller subtracts the connection from Connections when it ends.
 func (pt *Port) Admit(reserve int) bool {
-	have := pt.Connections.Add(1)
+	count := pt.Connections.Add(1)
 	limit := int64(pt.Config().MaxConnections)
 	free := pt.Memory.Free()
-	useMuchMemory := pt.ConnectionMemory() > pt.Memory.Total()/8
-	nearLimit := have > limit-limit/8
-	if nearLimit || (useMuchMemory && free < pt.Memory.Total()/6) {
+	connectionsUseMuch := pt.ConnectionMemory() > pt.Memory.Total()/8
+	nearLimit := count > limit-limit/8
+	if nearLimit || (connectionsUseMuch && free < pt.Memory.Total()/6) {
 		pt.idle.closeOldest()
 	}
-	overLimit := have-int64(reserve) > limit
-	outOfMemory := useMuchMemory && free < 0 && reserve == 0
+	overLimit := count-int64(reserve) > limit
+	outOfMemory := connectionsUseMuch && free < 0 && reserve == 0
 	if overLimit || outOfMemory {
 		pt.Connections.Add(-1)
 		return false
@@ -48,14 +48,14 @@ type idleConn struct {
 }
 
 // SetIdle says whether the connection is between two requests.
-func (d *Detached) SetIdle(is bool) {
+func (d *Detached) SetIdle(idle bool) {
 	d.all.mu.Lock()
 	defer d.all.mu.Unlock()
 	if d.idle != nil {
 		d.all.oldest.Remove(d.idle)
 		d.idle = nil
 	}
-	if is && !d.closed.Load() {
+	if idle && !d.closed.Load() {
 		d.idle = d.all.oldest.PushBack(idleConn{conn: d, since: time.Now()})
 	}
 }

@@ -32,7 +32,7 @@ import (
 
 // A node with certificates serves only TLS. Each new connection gets a goroutine, which makes the handshake and reads the
 // first bytes, within HandshakeTimeout. Then the connection goes to an event loop, to the HTTP, gRPC or Kafka server, or to
-// package peer. ALPN tells only clients from other nodes; the first bytes decide the rest, as on a node without TLS.
+// package peer. ALPN only tells nodes from clients. The first bytes tell a client's protocol, as on a node without TLS.
 
 // TLSResult is how a TLS handshake ended.
 type TLSResult uint8
@@ -73,7 +73,8 @@ func (h *Handshakes) begin(c sys.Conn) {
 		h.abort(c)
 		return
 	}
-	if h.open.Len() >= max(min(maxHandshakes, h.port.Config().MaxConnections/4), 16) {
+	limit := max(min(maxHandshakes, h.port.Config().MaxConnections/4), 16)
+	if h.open.Len() >= limit {
 		oldest := h.open.Front()
 		h.abort(oldest.Value.(sys.Conn))
 		h.open.Remove(oldest)
@@ -111,7 +112,7 @@ func (h *Handshakes) abort(c sys.Conn) {
 func (h *Handshakes) serve(c sys.Conn, untrack func()) {
 	pt := h.port
 	_ = c.SetDeadline(time.Now().Add(pt.Config().HandshakeTimeout))
-	s, err := pt.ShakeHands(c)
+	s, err := pt.HandshakeTLS(c)
 	var protocol sniff.Protocol
 	var first []byte
 	if err == nil {
@@ -124,13 +125,13 @@ func (h *Handshakes) serve(c sys.Conn, untrack func()) {
 	}
 	untrack()
 	if err == nil && protocol == sniff.Wire {
-		s.enroll(first)
+		s.giveToLoop(first)
 		return
 	}
 	pt.Counts().Accepted.Add(1)
 	defer pt.Connections.Add(-1) // those that continue are counted again
 	switch {
-	case errors.Is(err, os.ErrDeadlineExceeded) && s != nil:
+	case errors.Is(err, os.ErrDeadlineExceeded) && s != nil: // the handshake has succeeded, but nothing followed
 		pt.Closures[env.ClosedHandshake].Add(1)
 		_ = c.SetDeadline(time.Now().Add(time.Second))
 		if pt.MayBeKafka(first) {
@@ -167,23 +168,23 @@ type TLSStream struct {
 	Identity auth.Identity
 }
 
-// ShakeHands makes the TLS handshake. The caller has set a deadline. After an error, the caller closes c.
-func (pt *Port) ShakeHands(c sys.Conn) (*TLSStream, error) {
+// HandshakeTLS makes the TLS handshake. The caller has set a deadline. After an error, the caller closes c.
+func (pt *Port) HandshakeTLS(c sys.Conn) (*TLSStream, error) {
 	s := &TLSStream{port: pt, socket: c, records: &TLSRecords{Conn: c}, Identity: access.Anonymous(c.RemoteAddr())}
 	s.Conn = tls.Server(s.records, pt.TLS)
 	err := s.Handshake()
 	result := tlsOK
-	plain, _ := errors.AsType[tls.RecordHeaderError](err)
-	_, certificate := errors.AsType[*tls.CertificateVerificationError](err)
+	headerErr, _ := errors.AsType[tls.RecordHeaderError](err)
+	_, badCertificate := errors.AsType[*tls.CertificateVerificationError](err)
 	switch {
 	case err == nil:
-		if shown := s.ConnectionState().PeerCertificates; len(shown) > 0 {
-			access.Certified(&s.Identity, shown[0])
-			pt.guard.NoteCertificate(&s.Identity, shown[0])
+		if certificates := s.ConnectionState().PeerCertificates; len(certificates) > 0 {
+			access.Certified(&s.Identity, certificates[0])
+			pt.guard.NoteCertificate(&s.Identity, certificates[0])
 		}
-	case certificate, errors.Is(err, creds.ErrHolder):
+	case badCertificate, errors.Is(err, creds.ErrHolder):
 		result = tlsCertificate
-	case plain.Conn != nil:
+	case headerErr.Conn != nil: // the first bytes are no TLS record
 		result = tlsPlain
 	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, net.ErrClosed):
 		result = tlsSilent
@@ -201,7 +202,7 @@ func (pt *Port) ShakeHands(c sys.Conn) (*TLSStream, error) {
 		pt.countHandshake(&s.Identity, result, err)
 		switch result {
 		case tlsPlain:
-			refusePlain(c, plain.RecordHeader[:])
+			refusePlain(c, headerErr.RecordHeader[:])
 		case tlsCertificate, tlsFailed:
 			if result == tlsCertificate {
 				_ = pt.guard.Unknown(&s.Identity, err)
@@ -213,6 +214,7 @@ func (pt *Port) ShakeHands(c sys.Conn) (*TLSStream, error) {
 	return s, nil
 }
 
+// rejectedByClient matches the errors of a handshake in which the client has rejected the node's certificate.
 // OpenSSL sends its alert without encryption, which crypto/tls reports as a bad record MAC.
 var rejectedByClient = regexp.MustCompile(`^remote error: .*certificate|bad record MAC`)
 
@@ -228,7 +230,7 @@ func (pt *Port) countHandshake(id *auth.Identity, result TLSResult, err error) {
 		about.Detail = wire.DetailDistrusted
 	} else if result == tlsPlain {
 		message = "the client does not use TLS"
-	} else if _, gone := errors.AsType[syscall.Errno](err); gone || result == tlsSilent {
+	} else if _, disconnected := errors.AsType[syscall.Errno](err); disconnected || result == tlsSilent {
 		return
 	}
 	pt.Failures.Add(failures.Refusal("", id, "", diagnose.ReasonTLS, message, about))
@@ -256,8 +258,8 @@ func (s *TLSStream) refuse(err *wire.Error) {
 	sys.Linger(s.socket)
 }
 
-// enroll gives the connection to a loop. first are bytes that have been read from it.
-func (s *TLSStream) enroll(first []byte) {
+// giveToLoop gives the connection to a loop. first are bytes that have been read from it.
+func (s *TLSStream) giveToLoop(first []byte) {
 	s.records.onLoop = true
 	entrant := Entrant{TLS: s.Conn, Below: s.records, First: first, Identity: s.Identity}
 	if err := s.port.Native.Take(s.socket, entrant); err != nil {
@@ -291,7 +293,7 @@ func refusePlain(c sys.Conn, header []byte) {
 			Message: onlyTLS + ": connect with a certificate or a token",
 		}
 		answer = refusal.AppendTo(nil, 0)
-	case strings.HasPrefix(string(header), "PRI"):
+	case strings.HasPrefix(string(header), "PRI"): // the preface of HTTP/2
 		answer = goawayHTTP2(onlyTLS + ": connect with a certificate or a token")
 	case protocol != sniff.Foreign && protocol != sniff.Kafka: // Kafka's protocol has no such answer
 		answer = badRequest(onlyTLS + ": use https, with a certificate or a token")

@@ -23,7 +23,7 @@ type progress struct {
 
 	// The delivery number and the offset of the record with which the latest redelivery began. Both are 0 if no record
 	// was redelivered.
-	repeatDelivery, repeatOffset uint64
+	redeliveryNumber, redeliveryOffset uint64
 }
 
 // committer commits the offsets that the client of a consumer group sends. Offsets that arrive during a commit go
@@ -36,19 +36,19 @@ type committer struct {
 	mu         sync.Mutex // guards the fields below
 	deliveries uint64     // how many records the call has read
 	seen       map[partitionKey]progress
-	names      map[string]uint64                // by name: the stream that was read last under it
+	streamIDs  map[string]uint64                // by name: the ID of the stream that was read last under it
 	pending    map[partitionKey]*logv1.Position // the offsets for the next commit
 	running    bool                             // the goroutine of run is active
 }
 
 func newCommitter(c *client.Consumer, f *feed, spawn func(func())) *committer {
 	return &committer{
-		consumer: c,
-		feed:     f,
-		spawn:    spawn,
-		seen:     make(map[partitionKey]progress),
-		names:    make(map[string]uint64),
-		pending:  make(map[partitionKey]*logv1.Position),
+		consumer:  c,
+		feed:      f,
+		spawn:     spawn,
+		seen:      make(map[partitionKey]progress),
+		streamIDs: make(map[string]uint64),
+		pending:   make(map[partitionKey]*logv1.Position),
 	}
 }
 
@@ -60,9 +60,9 @@ func (c *committer) noteDelivery(r client.Record) (delivery uint64) {
 	c.deliveries++
 	at := partitionKey{stream: r.StreamID(), partition: r.Partition}
 	seen, known := c.seen[at]
-	if known && r.Offset <= seen.last.Offset {
-		seen.repeatDelivery = c.deliveries
-		seen.repeatOffset = r.Offset
+	if known && r.Offset <= seen.last.Offset { // the partition is being redelivered from here
+		seen.redeliveryNumber = c.deliveries
+		seen.redeliveryOffset = r.Offset
 		if p := c.pending[at]; p != nil && p.Offset > r.Offset {
 			delete(c.pending, at)
 			c.refuse(p)
@@ -71,7 +71,7 @@ func (c *committer) noteDelivery(r client.Record) (delivery uint64) {
 	r.Key, r.Value = nil, nil
 	seen.last = r.Clone() // without the memory that the record shares with others
 	c.seen[at] = seen
-	c.names[r.Stream] = at.stream
+	c.streamIDs[r.Stream] = at.stream
 	return c.deliveries
 }
 
@@ -96,7 +96,7 @@ func (c *committer) commit(ctx context.Context, positions []*logv1.Position) err
 	for _, p := range positions {
 		at := partitionKey{stream: p.StreamId, partition: p.Partition}
 		if at.stream == 0 {
-			at.stream = c.names[p.Stream]
+			at.stream = c.streamIDs[p.Stream]
 		}
 		seen, known := c.seen[at]
 		if !known {
@@ -116,7 +116,8 @@ func (c *committer) commit(ctx context.Context, positions []*logv1.Position) err
 			Offset:    p.Offset,
 			Delivery:  p.Delivery,
 		}
-		if p.Delivery != 0 && p.Delivery < seen.repeatDelivery && p.Offset > seen.repeatOffset {
+		beforeRedelivery := p.Delivery != 0 && p.Delivery < seen.redeliveryNumber
+		if beforeRedelivery && p.Offset > seen.redeliveryOffset {
 			c.refuse(p)
 		} else if old := c.pending[at]; old == nil || old.Offset < p.Offset {
 			c.pending[at] = p
@@ -139,18 +140,18 @@ func (c *committer) run(ctx context.Context) {
 			return
 		}
 		var records []client.Record
-		var stored []*logv1.Position
+		var committed []*logv1.Position
 		for at, p := range c.pending {
 			r := c.seen[at].last
 			r.Offset = p.Offset - 1
 			records = append(records, r)
-			stored = append(stored, p)
+			committed = append(committed, p)
 		}
 		clear(c.pending)
 		c.mu.Unlock()
 		err := c.consumer.CommitRecords(ctx, records)
 		if err == nil {
-			c.feed.add(&logv1.ConsumeStreamResponse{Committed: stored})
+			c.feed.add(&logv1.ConsumeStreamResponse{Committed: committed})
 		} else if p := problemOf(err); p != nil {
 			c.feed.add(&logv1.ConsumeStreamResponse{Problem: p})
 		} else if ctx.Err() == nil {

@@ -25,8 +25,8 @@ const (
 	responseBytes = 1 << 20
 )
 
-// startOf converts the start position of a request. It returns usual if the request has none.
-func startOf(s *logv1.Start, usual client.Start) (client.Start, error) {
+// startOf converts the start position of a request. It returns fallback if the request has none.
+func startOf(s *logv1.Start, fallback client.Start) (client.Start, error) {
 	switch from := s.GetFrom().(type) {
 	case *logv1.Start_First:
 		return client.FromFirst(), nil
@@ -38,11 +38,11 @@ func startOf(s *logv1.Start, usual client.Start) (client.Start, error) {
 		return client.FromLastN(int(from.Last)), nil
 	case *logv1.Start_Time:
 		if err := from.Time.CheckValid(); err != nil {
-			return usual, calls.BadField("start.time", err.Error())
+			return fallback, calls.BadField("start.time", err.Error())
 		}
 		return client.FromTime(from.Time.AsTime()), nil
 	}
-	return usual, nil
+	return fallback, nil
 }
 
 // RecordOf converts a record. Its key and value are those of r, not copies.
@@ -65,7 +65,7 @@ func RecordOf(r *client.Record) *logv1.Record {
 	return out
 }
 
-// Consume reads records of one partition. The caller passes what it sends of them to Call.Sends.
+// Consume reads records of one partition. The caller passes what it sends of them to Call.ChargeAnswer.
 func (s *Service) Consume(ctx context.Context, r *logv1.ConsumeRequest) (out *logv1.ConsumeResponse, err error) {
 	if err := wire.ValidStreamName(r.Stream); err != nil {
 		return nil, calls.InField("stream", err)
@@ -89,7 +89,7 @@ func (s *Service) Consume(ctx context.Context, r *logv1.ConsumeRequest) (out *lo
 	case r.MinHighWatermark > 0:
 		options = append(options, client.ReadYourWrites(client.Ack{Offset: r.MinHighWatermark - 1}))
 	}
-	err = s.With(ctx, inside.Requests, auth.Read, func(c *client.Client) (err error) {
+	err = s.WithClient(ctx, inside.Requests, auth.Read, func(c *client.Client) (err error) {
 		ticket := s.shares.ticket(auth.Read, 0)
 		defer func() { ticket.leave(err == nil) }()
 		if err := ticket.enter(r.Stream, r.Partition); err != nil {
@@ -111,8 +111,8 @@ func fetch(
 	if err == nil {
 		id = got.StreamID
 	} else if id != 0 && mayBeOtherStream(err) {
-		now, _ := c.Stream(ctx, r.Stream)
-		id = cmp.Or(now.ID, id)
+		current, _ := c.Stream(ctx, r.Stream)
+		id = cmp.Or(current.ID, id)
 	}
 	if r.StreamId != 0 && id != r.StreamId {
 		return nil, &wire.Error{
@@ -136,14 +136,15 @@ func fetch(
 	meter := calls.Of(ctx).Meter()
 	for i := range got.Records {
 		rec := RecordOf(&got.Records[i])
-		size += proto.Size(rec) + 4
+		size += proto.Size(rec) + 4 // with its tag and length
 		if i > 0 && (size > responseBytes || meter.Part(i+1, size) < 1) {
 			out.NextOffset = rec.Offset
 			break
 		}
 		out.Records = append(out.Records, rec)
 	}
-	if len(meter.Tabs()) > 0 { // the answer may wait for its quota, and must not keep the whole fetch meanwhile
+	// With a quota, the answer may have to wait. A copy does not keep the memory of the whole fetch meanwhile.
+	if len(meter.Tabs()) > 0 {
 		out = proto.CloneOf(out)
 	}
 	return out, nil

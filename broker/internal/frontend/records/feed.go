@@ -25,20 +25,20 @@ const (
 // feed is the queue between the goroutine that reads records and the handler that sends them to the client. Records
 // that arrive while the handler sends become the next response.
 type feed struct {
-	wake  chan struct{} // tells the handler that there is something to send
-	room  chan struct{} // tells the reader that it may continue
-	ahead *prefetch
-	meter *quota.Meter
-	valid map[uint64]*timestamppb.Timestamp // the valid_time of the reported positions, by stream; only the reader uses it
+	wake       chan struct{} // tells the handler that there is something to send
+	room       chan struct{} // tells the reader that it may continue
+	prefetch   *prefetch
+	meter      *quota.Meter
+	validTimes map[uint64]*timestamppb.Timestamp // by stream: the valid_time of positions; only the reader uses it
 
 	checks checks
 
 	mu             sync.Mutex // guards the fields below
 	out            []*logv1.ConsumeStreamResponse
-	reported       *logv1.ConsumeStreamResponse // the last one with positions
-	bytes, records int
-	counted        int  // bytes that are charged to ahead.unsent
-	limited        bool // the client gives credit
+	reported       *logv1.ConsumeStreamResponse // the last response with positions
+	bytes, records int                          // of the records in out
+	chargedBytes   int                          // bytes that are charged to prefetch.unsent
+	usesCredit     bool                         // the client gives credit
 	credit         uint64
 	ended          bool
 	err            error // why the reading has ended
@@ -46,19 +46,20 @@ type feed struct {
 
 func newFeed(credit uint64, ahead *prefetch) *feed {
 	return &feed{
-		ahead:   ahead,
-		wake:    make(chan struct{}, 1),
-		room:    make(chan struct{}, 1),
-		limited: credit > 0,
-		credit:  credit,
-		valid:   make(map[uint64]*timestamppb.Timestamp),
+		prefetch:   ahead,
+		wake:       make(chan struct{}, 1),
+		room:       make(chan struct{}, 1),
+		usesCredit: credit > 0,
+		credit:     credit,
+		validTimes: make(map[uint64]*timestamppb.Timestamp),
 	}
 }
 
 // mustWait reports whether a record of this size lacks room in the feed, quota or credit. The caller holds f.mu.
 func (f *feed) mustWait(size int) bool {
+	// Part is below 1 if the client's quota does not allow that much at once.
 	full := f.bytes > 0 && (f.bytes+size > feedBytes || f.meter.Part(f.records+1, f.bytes+size) < 1)
-	noCredit := f.limited && f.credit == 0
+	noCredit := f.usesCredit && f.credit == 0
 	return full || noCredit
 }
 
@@ -68,7 +69,7 @@ func (f *feed) put(ctx context.Context, rec *logv1.Record) error {
 	f.mu.Lock()
 	for f.mustWait(size) {
 		f.mu.Unlock()
-		if err := f.ahead.awaitClient(ctx, f.room); err != nil {
+		if err := f.prefetch.awaitClient(ctx, f.room); err != nil {
 			return err
 		}
 		f.mu.Lock()
@@ -84,10 +85,10 @@ func (f *feed) put(ctx context.Context, rec *logv1.Record) error {
 	f.out[last].Records = append(f.out[last].Records, rec)
 	f.records++
 	f.bytes += size
-	if f.bytes > f.counted { // charge in steps, so that few records cause a charge
-		more := f.bytes + min(f.bytes, 16<<10) - f.counted
-		f.ahead.unsent.Add(int64(more))
-		f.counted += more
+	if f.bytes > f.chargedBytes { // charge ahead, so that most records need no call to the budget
+		more := f.bytes + min(f.bytes, 16<<10) - f.chargedBytes
+		f.prefetch.unsent.Add(int64(more))
+		f.chargedBytes += more
 	}
 	f.mu.Unlock()
 	signal(f.wake)
@@ -99,7 +100,7 @@ func (f *feed) put(ctx context.Context, rec *logv1.Record) error {
 func (f *feed) await(ctx context.Context, empty bool) bool {
 	for {
 		f.mu.Lock()
-		ready := (!f.limited || f.credit > 0) && (!empty || f.bytes == 0)
+		ready := (!f.usesCredit || f.credit > 0) && (!empty || f.bytes == 0)
 		f.mu.Unlock()
 		if ready {
 			return true
@@ -142,9 +143,9 @@ func (f *feed) report(r *logv1.ConsumeStreamResponse) {
 	signal(f.wake)
 }
 
-// limit turns on flow control with an initial credit, in records. Call it before the reading begins.
-func (f *feed) limit(credit uint64) {
-	f.limited = true
+// enableCredit turns on flow control with an initial credit, in records. Call it before the reading begins.
+func (f *feed) enableCredit(credit uint64) {
+	f.usesCredit = true
 	f.credit = credit
 }
 
@@ -167,15 +168,15 @@ func (f *feed) end(err error) {
 	signal(f.wake)
 }
 
-// flush sends what has gathered. done means that the call ends with err.
+// flush sends all queued responses. done means that the call ends with err.
 func (f *feed) flush(send func(*logv1.ConsumeStreamResponse) error) (done bool, err error) {
 	f.mu.Lock()
 	out := f.out
-	defer f.ahead.unsent.Add(-int64(f.counted))
+	defer f.prefetch.unsent.Add(-int64(f.chargedBytes))
 	f.out = nil
 	f.bytes = 0
 	f.records = 0
-	f.counted = 0
+	f.chargedBytes = 0
 	done = f.ended
 	err = f.err
 	f.mu.Unlock()

@@ -36,10 +36,11 @@ type source interface {
 	request(ctx context.Context, r *logv1.ConsumeStreamRequest, f *feed) error
 	// closed is called when the client has closed its direction. It reports whether the call ends then.
 	closed(ctx context.Context) (done bool, err error)
-	// changed says how the call has changed the consumer or queue that it joins.
+	// changed describes, for the client, how joining has changed the settings of the consumer group or queue. It is
+	// empty if they are unchanged.
 	changed() string
-	// leave ends the reading. lost says that the client has gone.
-	leave(lost bool)
+	// leave ends the reading. clientLost is true if the client has disconnected.
+	leave(clientLost bool)
 }
 
 // orderedSource is the source that reads records in order, from a subscription or a consumer group.
@@ -85,7 +86,7 @@ func (s *Service) Follow(call context.Context, r Reader) error {
 		}
 		defer uncount()
 	}
-	return s.With(call, use, auth.Read, func(c *client.Client) error {
+	return s.WithClient(call, use, auth.Read, func(c *client.Client) error {
 		state := account(call, &s.env.Memory.State)
 		transit := account(call, &s.env.Memory.Transit)
 		defer state.Close()
@@ -101,14 +102,15 @@ func (s *Service) Follow(call context.Context, r Reader) error {
 		defer cancel()
 		f := newFeed(r.First.Credit, ahead)
 		ahead.streams = newStreamTracker(s.state, r.First.Filter, f)
-		from, err := s.open(link.WithMemory(link.WithRoom(ctx, ahead.mayGrowWindow), ahead), c, r.First, f, transit,
-			reading.Go)
+		accounted := link.WithMemory(link.WithRoom(ctx, ahead.mayGrowWindow), ahead)
+		from, err := s.open(accounted, c, r.First, f, transit, reading.Go)
 		if err != nil {
 			return err
 		}
 		defer func() {
 			cancel()
-			from.leave(call.Err() != nil)
+			clientLost := call.Err() != nil
+			from.leave(clientLost)
 		}()
 		calls.Of(ctx).Served(r.First)
 		f.meter = calls.Of(ctx).Meter()
@@ -124,7 +126,7 @@ func (s *Service) Follow(call context.Context, r Reader) error {
 func (s *Service) serve(ctx context.Context, r Reader, from source, f *feed) error {
 	may := s.engine.As(*calls.Caller(ctx)).MayUnaudited
 	filters := append([]string{r.First.Filter}, r.First.MoreFilters...)
-	checked := func(out *logv1.ConsumeStreamResponse) error {
+	sendIfAllowed := func(out *logv1.ConsumeStreamResponse) error {
 		if len(out.Records) > 0 { // they may have waited for credit or a quota since before a change of the ACLs
 			if err := may(auth.Read, "", filters...); err != nil {
 				return err
@@ -132,9 +134,9 @@ func (s *Service) serve(ctx context.Context, r Reader, from source, f *feed) err
 		}
 		return r.Send(out)
 	}
-	counted := func(out *logv1.ConsumeStreamResponse) error { return send(ctx, checked, out) }
+	chargeAndSend := func(out *logv1.ConsumeStreamResponse) error { return send(ctx, sendIfAllowed, out) }
 	for {
-		if done, err := f.flush(counted); done {
+		if done, err := f.flush(chargeAndSend); done {
 			return err
 		}
 		select {
@@ -246,13 +248,13 @@ func (s *Service) subscribe(ctx context.Context, c *client.Client, filter string
 	out.resume = func(unsent client.Position) (*orderedSource, error) {
 		paused, stopWatching := context.WithCancel(ctx)
 		defer stopWatching()
-		go f.ahead.streams.watch(paused)
+		go f.prefetch.streams.watch(paused)
 		const untilEmpty = true
 		if !f.await(ctx, untilEmpty) {
 			return nil, context.Cause(ctx)
 		}
-		defer f.ahead.streams.refresh()
-		positions := f.checks.apply(f.ahead.streams.rewound(sub.Positions(), unsent), f)
+		defer f.prefetch.streams.refresh()
+		positions := f.checks.applyResults(f.prefetch.streams.resumePositions(sub.Positions(), unsent), f)
 		return s.subscribe(ctx, c, filter, interval, f, client.FromPositions(positions))
 	}
 	return out, nil
@@ -265,10 +267,12 @@ func openError(err error) error {
 	return wireError(err)
 }
 
+// read fills the feed until the reading ends. After errYield, it closes the subscription and opens it again.
 func (s *orderedSource) read(ctx context.Context, f *feed) {
 	for {
 		unsent, err := s.forward(ctx, f)
-		if s.resume != nil || err == errSlow { // the handler may be stuck in Send
+		// Free the memory here, because the handler that would do so may be stuck in Send.
+		if s.resume != nil || err == errSlowReader {
 			const clientLost = false
 			s.leave(clientLost)
 			for range s.from.All(ctx) { // drops what is prefetched
@@ -293,12 +297,12 @@ func (s *orderedSource) forward(ctx context.Context, f *feed) (unsent client.Pos
 	for rec, err := range s.all(watched) {
 		last = err
 		if err != nil {
-			if at, ok := f.checks.beyondEnd(err); ok {
+			if at, ok := f.checks.beyondEnd(err); ok { // its check will move the position back
 				f.checks.await(ctx, at)
 				return unsent, errYield
 			}
 			if p := problemOf(err); p != nil {
-				f.ahead.streams.noteReported(err)
+				f.prefetch.streams.noteReported(err)
 				f.add(&logv1.ConsumeStreamResponse{Problem: p})
 			}
 			continue
@@ -307,9 +311,11 @@ func (s *orderedSource) forward(ctx context.Context, f *feed) (unsent client.Pos
 		if s.committer != nil {
 			out.Delivery = s.committer.noteDelivery(rec)
 		}
-		last = errYield
-		if f.checks.await(ctx, partitionKey{stream: rec.StreamID(), partition: rec.Partition}) {
+		confirmed := f.checks.await(ctx, partitionKey{stream: rec.StreamID(), partition: rec.Partition})
+		if confirmed {
 			last = f.put(ctx, out)
+		} else {
+			last = errYield
 		}
 		if last != nil {
 			return client.Position{

@@ -36,7 +36,7 @@ func (s *Service) withKey(
 	if len(r.GetKey()) == 0 {
 		return calls.BadField("key", "is empty")
 	}
-	err := s.With(ctx, inside.Requests, action, func(c *client.Client) error {
+	err := s.WithClient(ctx, inside.Requests, action, func(c *client.Client) error {
 		ticket := s.shares.recordTicket(action, r)
 		answered := false
 		defer func() { ticket.leave(answered) }()

@@ -24,15 +24,15 @@ var errReportDue = errors.New("it is time to send the positions")
 func (s *Service) withPositionReports(
 	sub *client.Subscription, interval time.Duration, f *feed,
 ) func(context.Context) iter.Seq2[client.Record, error] {
-	next := make(map[partitionKey]uint64) // the offsets that f.valid covers
-	untilDue := func(ctx context.Context, yield func(client.Record, error) bool) (due bool) {
+	next := make(map[partitionKey]uint64) // for each partition, the offset up to which f.validTimes holds
+	readUntilReportDue := func(ctx context.Context, yield func(client.Record, error) bool) (due bool) {
 		ctx, cancel := context.WithTimeoutCause(ctx, interval, errReportDue)
 		defer cancel()
 		for rec, err := range sub.All(ctx) {
 			if err == nil {
 				id := rec.StreamID()
 				next[partitionKey{stream: id, partition: rec.Partition}] = rec.Offset + 1
-				f.valid[id] = s.ValidTime(id, f.valid[id], rec.Stored())
+				f.validTimes[id] = s.ValidTime(id, f.validTimes[id], rec.Stored())
 			}
 			due = errors.Is(err, errReportDue)
 			if due || !yield(rec, err) {
@@ -43,25 +43,25 @@ func (s *Service) withPositionReports(
 	}
 	return func(ctx context.Context) iter.Seq2[client.Record, error] {
 		return func(yield func(client.Record, error) bool) {
-			for due := true; due; due = untilDue(ctx, yield) {
+			for due := true; due; due = readUntilReportDue(ctx, yield) {
 				out := new(logv1.ConsumeStreamResponse)
 				for _, p := range sub.Positions() {
 					at := partitionKey{stream: p.StreamID, partition: p.Partition}
-					if k := f.checks.of(at); k != nil {
+					if k := f.checks.of(at); k != nil { // an unconfirmed position is reported as the client has saved it
 						out.Positions = append(out.Positions, proto.CloneOf(k.saved))
 						continue
 					}
 					// The subscription has passed records that do not match, and their times are unknown.
-					if next[at] != p.Offset || f.valid[p.StreamID] == nil {
+					if next[at] != p.Offset || f.validTimes[p.StreamID] == nil {
 						next[at] = p.Offset
-						f.valid[p.StreamID] = s.ValidTime(p.StreamID, f.valid[p.StreamID], time.Now())
+						f.validTimes[p.StreamID] = s.ValidTime(p.StreamID, f.validTimes[p.StreamID], time.Now())
 					}
 					out.Positions = append(out.Positions, &logv1.Position{
 						Stream:           p.Stream,
 						StreamId:         p.StreamID,
 						Partition:        p.Partition,
 						Offset:           p.Offset,
-						ValidTime:        f.valid[p.StreamID],
+						ValidTime:        f.validTimes[p.StreamID],
 						StreamCreateTime: s.CreateTime(p.StreamID),
 					})
 				}

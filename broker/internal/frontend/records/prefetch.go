@@ -14,36 +14,42 @@ import (
 )
 
 // prefetch accounts for the memory of one reader's records that have arrived from the nodes, but are not sent to the
-// client yet. It implements link.Memory. An idle reader holds none.
+// remote client yet. An idle reader holds none. It implements link.Memory: the Go client inside the node calls Take for
+// each frame that arrives, and Release when the frame is used up.
 //
-// If a client's share of the budget is used up, its subscriptions pause, and take turns. A member of a consumer
-// group or queue cannot pause. It has a larger share, and beyond that its call ends.
+// What happens when the remote client's share of the budget is used up depends on the kind of reader:
+//
+//   - A subscription pauses, and waits in Await with the client's other subscriptions. While some wait, one that holds
+//     memory drops its records after timeSlice (errYield), and reads them again later.
+//   - A member of a consumer group or queue cannot pause. It has a larger share, and beyond that its call ends.
 type prefetch struct {
-	service        *Service
-	ctx            context.Context
-	queue          *waitQueue
-	member         bool
-	frames, unsent *memory.Account
-	streams        *streamTracker
+	service  *Service
+	ctx      context.Context
+	queue    *waitQueue
+	isMember bool            // the reader is a member of a consumer group or queue, not a subscription
+	frames   *memory.Account // for the frames from the nodes
+	unsent   *memory.Account // for the records in the feed
+	streams  *streamTracker
 
-	mu      sync.Mutex  // guards the fields below
-	held    int64       // bytes of the frames that have arrived
-	large   int64       // the part of held that is in large frames
-	grown   int64       // the largest window
-	prepaid *time.Timer // not nil while Await has reserved memory for the next frame; the timer ends the reservation
-	since   time.Time   // when held last rose above 0
+	mu            sync.Mutex  // guards the fields below
+	held          int64       // bytes of the frames that have arrived
+	large         int64       // the part of held that is in large frames
+	largestWindow int64       // the largest flow-control window that mayGrowWindow has allowed
+	reservation   *time.Timer // not nil while Await has reserved memory for the next frame; the timer ends the reservation
+	heldSince     time.Time   // when held last rose above 0
 }
 
 const (
 	// unqueuedBytes is how much a subscription may hold without waiting its turn.
 	unqueuedBytes = 8 << 10
-	// memberBytes caps what a member is charged, apart from its large frames. Each node can send a frame beyond the
-	// window, and an older node one for each partition, so without the cap a member might never fit.
-	memberBytes = 2 * window
+	// maxMemberCharge caps the bytes for which a member is charged, apart from its large frames. Each node can send a
+	// frame beyond the window, and an older node one for each partition, so without the cap a member might never fit.
+	maxMemberCharge = 2 * window
 	// timeSlice is how long a subscription keeps its records while others wait. It reads them again later.
 	timeSlice = time.Second
 )
 
+// errYield makes a subscription close, which frees its prefetched records, and then open again at the same position.
 var errYield = errors.New("the subscription drops what it has read ahead")
 
 var errNoRoom = &wire.Error{
@@ -53,7 +59,7 @@ var errNoRoom = &wire.Error{
 	Message:    "this node has no memory left for the records of this client's readers: try again, or raise memory.limit",
 }
 
-var errSlow = &wire.Error{
+var errSlowReader = &wire.Error{
 	Code:       wire.CodeOverloaded,
 	Bits:       wire.ErrorRetriable,
 	RetryAfter: time.Second,
@@ -65,7 +71,7 @@ var errSlow = &wire.Error{
 type waitQueue struct {
 	turn    chan struct{} // a semaphore, held by the first in the queue while it waits for memory
 	waiting atomic.Int64
-	readers int // guarded by lines.mu
+	readers int // guarded by waitQueues.mu
 }
 
 // waitQueues has the queue of each client that has readers.
@@ -78,33 +84,33 @@ type waitQueues struct {
 func (all *waitQueues) addReaders(name string, readers int) *waitQueue {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	l := all.byName[name]
-	if l == nil {
-		l = &waitQueue{turn: make(chan struct{}, 1)}
-		all.byName[name] = l
+	queue := all.byName[name]
+	if queue == nil {
+		queue = &waitQueue{turn: make(chan struct{}, 1)}
+		all.byName[name] = queue
 	}
-	l.readers += readers
-	if l.readers == 0 {
+	queue.readers += readers
+	if queue.readers == 0 {
 		delete(all.byName, name)
 	}
-	return l
+	return queue
 }
 
 func (s *Service) newPrefetch(ctx context.Context, r *logv1.ConsumeStreamRequest) *prefetch {
 	return &prefetch{
-		service: s,
-		ctx:     ctx,
-		queue:   s.lines.addReaders(calls.Caller(ctx).Name, 1),
-		member:  r.Consumer != "" || r.Queue != "",
-		frames:  account(ctx, &s.env.Memory.Prefetch),
-		unsent:  account(ctx, &s.env.Memory.Prefetch),
+		service:  s,
+		ctx:      ctx,
+		queue:    s.waitQueues.addReaders(calls.Caller(ctx).Name, 1),
+		isMember: r.Consumer != "" || r.Queue != "",
+		frames:   account(ctx, &s.env.Memory.Prefetch),
+		unsent:   account(ctx, &s.env.Memory.Prefetch),
 	}
 }
 
 func (p *prefetch) close() {
 	p.frames.Close()
 	p.unsent.Close()
-	p.service.lines.addReaders(calls.Caller(p.ctx).Name, -1)
+	p.service.waitQueues.addReaders(calls.Caller(p.ctx).Name, -1)
 }
 
 // mayGrowWindow reports whether the window for a distant node may grow to size, which it may while the budget has
@@ -116,53 +122,56 @@ func (p *prefetch) mayGrowWindow(size int64) bool {
 	if b.Free()+p.frames.Held()-size < b.Largest() {
 		return false
 	}
-	p.grown = max(p.grown, size)
+	p.largestWindow = max(p.largestWindow, size)
 	return true
 }
 
-// Take implements link.Memory.
+// Take implements link.Memory. It charges a frame that has arrived, or returns an error if there is no room for it.
 func (p *prefetch) Take(bytes int64) (err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	large := p.large + largePart(bytes)
-	switch more := p.charged(p.held+bytes, large) - p.frames.Held(); {
-	case p.prepaid != nil:
-		p.prepaid.Stop()
-		p.streams.refresh() // from now on, the nodes send their notices again
+	more := p.charged(p.held+bytes, large) - p.frames.Held()
+	holdsLittle := p.held+bytes <= unqueuedBytes
+	switch {
+	case p.reservation != nil: // a paused subscription continues, with the memory that Await has reserved
+		p.reservation.Stop()
+		p.streams.refresh() // report the deletions during the pause; from now on, the nodes report them again
 		p.frames.Add(more)
-	case p.member:
-		if more == 0 || p.held+bytes <= unqueuedBytes || p.frames.HasRoom() {
+	case p.isMember:
+		if more == 0 || holdsLittle || p.frames.HasRoom() {
 			p.frames.Add(more)
 		} else {
 			err = errNoRoom
 		}
-	case p.held+bytes > unqueuedBytes && p.queue.waiting.Load() > 0:
+	case !holdsLittle && p.queue.waiting.Load() > 0: // it must not overtake the subscriptions that wait
 		err = errNoRoom
 	default:
 		err = p.frames.TakeShare(more)
 	}
 	if err == nil {
 		if p.held == 0 {
-			p.since = time.Now()
+			p.heldSince = time.Now()
 		}
 		p.held += bytes
 		p.large = large
-		p.prepaid = nil
+		p.reservation = nil
 	}
 	return err
 }
 
-// charged returns how many of the held bytes count against the budget; see memberBytes.
+// charged returns how many of the held bytes count against the budget; see maxMemberCharge.
 func (p *prefetch) charged(held, large int64) int64 {
-	if p.member {
-		return large + min(held-large, max(memberBytes, p.grown))
+	if p.isMember {
+		return large + min(held-large, max(maxMemberCharge, p.largestWindow))
 	}
 	return held
 }
 
-// largePart returns the size of a frame if it is a large one, and otherwise 0.
+// largePart returns the size of a frame if it is a large one, and otherwise 0. The size includes room for the frame's
+// largest batch after decompression.
 func largePart(frame int64) int64 {
-	if frame < memory.LargeBytes+wire.MaxBatch { // with its largest batch after decompression
+	if frame < memory.LargeBytes+wire.MaxBatch {
 		return 0
 	}
 	return frame
@@ -177,8 +186,9 @@ func (p *prefetch) Release(bytes int64) {
 	p.frames.Set(p.charged(p.held, p.large))
 }
 
-// Await implements link.Memory. The first in line gives up if slow readers have had time to end, and there is still no
-// room.
+// Await implements link.Memory. It waits for the turn of a paused subscription, and then reserves memory for its next
+// frame. It gives up after three slow-consumer timeouts at the head of the queue: by then, slow readers have released
+// their memory.
 func (p *prefetch) Await(bytes int64) error {
 	p.queue.waiting.Add(1)
 	defer p.queue.waiting.Add(-1)
@@ -190,39 +200,44 @@ func (p *prefetch) Await(bytes int64) error {
 	}
 	ctx, cancel := context.WithTimeout(p.ctx, 3*p.service.env.Config().SlowConsumerTimeout)
 	defer cancel()
-	if err := p.frames.AwaitShare(ctx, max(bytes, window)); err != nil { // more records may have come meanwhile
+	// Reserve a whole window, because more records may have been stored meanwhile.
+	if err := p.frames.AwaitShare(ctx, max(bytes, window)); err != nil {
 		return err
 	}
 	p.streams.refresh()
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	// The reservation expires, because no frame comes if the records were deleted meanwhile.
 	var expiry *time.Timer
-	expiry = time.AfterFunc(p.service.env.Config().SlowConsumerTimeout, func() { // the records may be gone
+	expiry = time.AfterFunc(p.service.env.Config().SlowConsumerTimeout, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if p.prepaid == expiry {
-			p.prepaid = nil
+		if p.reservation == expiry {
+			p.reservation = nil
 			p.frames.Set(p.held)
 			p.streams.refresh()
 		}
 	})
-	p.prepaid = expiry
+	p.reservation = expiry
 	return nil
 }
 
-// awaitClient waits until the client has taken records. Errors: errYield, errSlow, and that of ctx.
+// awaitClient waits until the remote client has taken records from the feed, which taken signals.
+//
+// Errors: errYield if a subscription has to free its memory; errSlowReader if a member has to; the cause of ctx.
 func (p *prefetch) awaitClient(ctx context.Context, taken <-chan struct{}) error {
 	began := time.Now()
 	for {
 		p.mu.Lock()
-		blocksOthers := p.queue.waiting.Load() > 0 && p.held > unqueuedBytes && time.Since(p.since) >= timeSlice
+		blocksOthers := p.queue.waiting.Load() > 0 && p.held > unqueuedBytes && time.Since(p.heldSince) >= timeSlice
 		p.mu.Unlock()
-		// the records may expire or be erased meanwhile
+		// A stalled subscription yields even if it blocks nobody, because its records may expire or be erased meanwhile.
 		stalled := time.Since(began) >= p.service.env.Config().SlowConsumerTimeout
-		if (blocksOthers || stalled) && !p.member {
+		if (blocksOthers || stalled) && !p.isMember {
 			return errYield
-		} else if blocksOthers && stalled {
-			return errSlow
+		}
+		if blocksOthers && stalled {
+			return errSlowReader
 		}
 		select {
 		case <-taken:

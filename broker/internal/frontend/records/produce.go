@@ -87,7 +87,7 @@ func (s *Service) Produce(ctx context.Context, r *logv1.ProduceRequest) (out *lo
 	defer func() { ticket.leave(err == nil) }()
 	ctx, leave := s.publishingOne(ctx, ticket.enter)
 	defer leave()
-	err = s.With(ctx, inside.Requests, auth.Publish, func(c *client.Client) error {
+	err = s.WithClient(ctx, inside.Requests, auth.Publish, func(c *client.Client) error {
 		ack, err := c.Publish(ctx, m)
 		if err != nil {
 			return env.Concerning(publishError(err), wire.About{Subject: m.Subject})
@@ -108,8 +108,8 @@ func (s *Service) RecordLimit(
 	if size > int64(limit.Bytes()) && s.engine.ConfirmCatalog(ctx) == nil {
 		limit = s.knownLimit(subject)
 	}
-	ordinary := limit <= wire.MaxBatch || size >= 0 && size <= wire.MaxBatch
-	if ordinary {
+	needsNoLargeMemory := limit <= wire.MaxBatch || (size >= 0 && size <= wire.MaxBatch)
+	if needsNoLargeMemory {
 		return limit
 	}
 	if id, err := caller(); err != nil || s.engine.As(*id).MayUnaudited(auth.Publish, "", subject) != nil {
@@ -182,13 +182,13 @@ type produceCall struct {
 	subject      string // of the last record
 	likelyDenied bool   // the last record will probably be denied
 
-	mu         sync.Mutex // guards the fields below
-	acks       []*logv1.Ack
-	unanswered int
-	bytes      int
-	ended      bool   // no more records come
-	err        error  // how the call ends; no more records are taken
-	failed     uint64 // number of the record that err is about
+	mu           sync.Mutex // guards the fields below
+	acks         []*logv1.Ack
+	unanswered   int
+	bytes        int
+	ended        bool   // no more records come
+	err          error  // how the call ends; no more records are taken
+	failedNumber uint64 // number of the record that err is about
 }
 
 // signal wakes the receiver of c without blocking.
@@ -214,16 +214,16 @@ func (s *Service) Publish(ctx context.Context, stream Publisher) error {
 // PublishBody publishes like Publish, but records that have all arrived already. held is how many bytes of the transit
 // budget they hold.
 func (s *Service) PublishBody(ctx context.Context, body Publisher, held int64) (err error) {
-	ticket := s.shares.ticket(auth.Publish, held/2*3) // with the copies that are in flight
+	ticket := s.shares.ticket(auth.Publish, held/2*3) // half as much again, for the copies that are in flight
 	defer func() { ticket.leave(err == nil) }()
 	return s.publish(ctx, body, ticket.enter)
 }
 
-// publish runs a call with many records. enter is link.Publisher.Enter, and may be nil.
+// publish runs a call with many records. enter is as in publishingOne, and may be nil.
 func (s *Service) publish(ctx context.Context, stream Publisher, enter func(string, uint32) error) error {
 	ctx, leave := s.publishingMany(ctx, enter)
 	defer leave()
-	return s.With(ctx, inside.Requests, auth.Publish, func(c *client.Client) error {
+	return s.WithClient(ctx, inside.Requests, auth.Publish, func(c *client.Client) error {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		p := &produceCall{
@@ -304,7 +304,10 @@ func (p *produceCall) publish(ctx context.Context, c *client.Client, number uint
 	if err != nil {
 		p.noteResult(number, size, nil, err)
 	}
-	return !large || p.awaitAnswers(ctx)
+	if large {
+		return p.awaitAnswers(ctx)
+	}
+	return true
 }
 
 // awaitAnswers waits until all records have their answers. It returns false if ctx ends first.
@@ -333,7 +336,7 @@ func (p *produceCall) reserve(ctx context.Context, size int) bool {
 		case p.ended:
 			p.mu.Unlock()
 			return false
-		case p.likelyDenied && p.unanswered > 0:
+		case p.likelyDenied && p.unanswered > 0: // wait for all acks first
 		case p.unanswered+len(p.acks) < maxUnanswered && p.takeLocked(size):
 			p.unanswered++
 			p.bytes += size
@@ -386,9 +389,9 @@ func (p *produceCall) failLocked(number uint64, err error) {
 	unknown := errors.Is(err, client.ErrUnknownOutcome)
 	wasUnknown := errors.Is(p.err, &wire.Error{Code: wire.CodeUnknownOutcome})
 	firstUnknown := unknown && !wasUnknown
-	earlier := unknown == wasUnknown && number < p.failed
+	earlier := unknown == wasUnknown && number < p.failedNumber
 	if p.err == nil || firstUnknown || earlier {
-		p.failed = number
+		p.failedNumber = number
 		e := publishError(err)
 		e.Details = map[string]string{"message": strconv.FormatUint(number, 10)}
 		p.err = e

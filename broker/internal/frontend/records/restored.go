@@ -15,19 +15,20 @@ import (
 // new records reuse those offsets. With the time, client.Client.FirstUnread finds the records that the reader would
 // otherwise skip.
 
-// ValidTime returns the valid_time of a reader in a stream, after it has passed the records stored up to a time. before
-// is the previous value, and nil at first.
+// ValidTime returns the next valid_time of a reader in a stream. before is the previous one, and nil at first. passed is
+// the storage time up to which the reader has read the stream's records.
 func (s *Service) ValidTime(stream uint64, before *timestamppb.Timestamp, passed time.Time) *timestamppb.Timestamp {
 	ms := passed.UnixMilli()
 	var created int64
 	if st := s.state().Streams[stream]; st != nil {
 		created = st.Created
 	}
-	switch was := before.AsTime().UnixMilli(); {
+	switch beforeMs := before.AsTime().UnixMilli(); {
 	case before == nil:
 		ms = max(ms, created, time.Now().UnixMilli())
-	case ms <= was, created > was:
-		// if the stream was restored meanwhile, a later time would hide that in its other partitions
+	case ms <= beforeMs: // the time never moves back
+		return before
+	case created > beforeMs: // the stream was restored meanwhile, and a later time would hide that in its other partitions
 		return before
 	}
 	return timestamppb.New(time.UnixMilli(ms))
@@ -41,10 +42,10 @@ func (s *Service) CreateTime(stream uint64) *timestamppb.Timestamp {
 	return nil
 }
 
-// ValidHere returns the valid_time that a saved position has in this cluster. The reader may have stayed with the
+// LocalValidTime returns the valid_time that a saved position has in this cluster. The reader may have stayed with the
 // original stream while this copy took records of its own. It has read none of those, so the result is at most the time
 // when the copy diverged.
-func (s *Service) ValidHere(p *logv1.Position) *timestamppb.Timestamp {
+func (s *Service) LocalValidTime(p *logv1.Position) *timestamppb.Timestamp {
 	st := s.state().Stream(p.Stream)
 	created := p.StreamCreateTime.AsTime().UnixMilli()
 	if st == nil || p.StreamCreateTime == nil || created == st.Created {

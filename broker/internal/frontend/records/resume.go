@@ -17,26 +17,30 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
+// This file lets a reader continue at positions that it has saved. Meanwhile a stream may have been restored from an
+// older copy, and have reused offsets below a saved position for new records (restored.go). So the node checks each
+// position in the background, and moves it back if the reader would skip such records.
+
 // How long the check of one partition may delay the other partitions.
 const (
-	checkWait     = time.Second      // at the start, when it may be down
-	lateCheckWait = 10 * time.Second // after it has answered the subscription
+	checkWait     = time.Second      // at the start, when the partition may be down
+	lateCheckWait = 10 * time.Second // later, when the partition has answered the subscription
 )
 
-// checks holds the saved positions of a reader that are not confirmed yet. A check calls FirstUnread, to learn whether
-// a restore has put unread records below the position (restored.go). Until then, the position does not move, and the
-// reader gets no records of its partition. If a check moves a position back, the reader subscribes again.
+// checks holds the saved positions of a reader that are not confirmed yet. Until a position is confirmed, it does not
+// advance, and the reader gets no records of its partition. If a check moves a position back, the subscription is opened
+// again.
 type checks struct {
-	mu        sync.Mutex
-	open      map[partitionKey]*check
-	interrupt context.CancelCauseFunc // ends the current subscription; nil before the first
+	mu          sync.Mutex
+	unconfirmed map[partitionKey]*check
+	interrupt   context.CancelCauseFunc // ends the current subscription; nil before the first
 }
 
 // check is the pending check of one saved position.
 type check struct {
-	saved *logv1.Position
-	first uint64 // below saved.Offset once the check has found unread records; guarded by checks.mu
-	done  chan struct{}
+	saved       *logv1.Position
+	firstUnread uint64 // below saved.Offset once the check has found unread records; guarded by checks.mu
+	done        chan struct{}
 }
 
 // resume returns where a reader continues, and starts the checks of its positions.
@@ -47,49 +51,45 @@ func (s *Service) resume(
 	state := s.state()
 	for _, p := range saved {
 		p = proto.CloneOf(p)
-		st := state.Streams[p.StreamId]
-		named := state.Stream(p.Stream)
+
+		// Find the stream's ID in this cluster. The position may come from a mirror's cluster, which has other IDs.
+		byID := state.Streams[p.StreamId]
+		byName := state.Stream(p.Stream)
 		switch {
-		case p.StreamId == 0:
+		case p.StreamId == 0: // the position has only a name
 			found, err := c.Stream(ctx, p.Stream)
 			if err != nil {
 				return nil, calls.InField("positions", wireError(err))
 			}
 			p.StreamId = found.ID
-		case p.ValidTime == nil, p.Stream == "", st != nil && st.Name == p.Stream:
-		case named != nil && (st != nil || p.StreamId >= state.NextStream): // a mirror's cluster has other stream ids
-			p.StreamId = named.ID
-		case st != nil:
+		case p.ValidTime == nil, p.Stream == "": // nothing but the ID identifies the stream
+		case byID != nil && byID.Name == p.Stream: // the ID is right
+		case byName != nil && (byID != nil || p.StreamId >= state.NextStream): // the ID is from another cluster
+			p.StreamId = byName.ID
+		case byID != nil: // here the ID belongs to another stream, and no stream has the name
 			continue
 		}
 		out = append(out, client.Position{Stream: p.Stream, StreamID: p.StreamId, Partition: p.Partition, Offset: p.Offset})
+
+		// Check the position against a restore.
 		switch st := state.Streams[p.StreamId]; {
-		case p.ValidTime == nil, p.Offset == 0:
+		case p.ValidTime == nil, p.Offset == 0: // it cannot be checked, or it skips nothing
 		case st == nil, st.Deleted != 0, int(p.Partition) >= len(st.Partitions), !env.Overlaps(st, filter):
 			// This node may lag, or the stream may return. The subscription then checks the position.
 			out[len(out)-1].StreamCreated = p.StreamCreateTime.AsTime().UnixMilli()
-		case st.FromBackup() && st.Created >= s.ValidHere(p).AsTime().UnixMilli():
+		case st.FromBackup() && st.Created >= s.LocalValidTime(p).AsTime().UnixMilli():
 			return nil, &wire.Error{
 				Code:       wire.CodeOverloaded,
 				Bits:       wire.ErrorRetriable,
 				RetryAfter: time.Second,
 				Message:    "stream " + st.Name + " is being restored from a backup: try again",
 			}
-		case st.Mirror == nil: // a mirror has only the records of its source
+		case st.Mirror == nil: // a mirror needs no check, because it has only the records of its source
 			p.Stream = st.Name
-			p.ValidTime = s.ValidHere(p)
+			p.ValidTime = s.LocalValidTime(p)
 			p.StreamCreateTime = s.CreateTime(st.ID)
 			if k := f.checks.add(p); k != nil {
-				spawn(func() {
-					first, err := c.FirstUnread(ctx, filter, p.Stream, p.Partition, p.Offset, p.ValidTime.AsTime())
-					switch {
-					case ctx.Err() != nil:
-					case err != nil:
-						f.end(wireError(err))
-					default:
-						f.checks.end(k, first)
-					}
-				})
+				spawn(func() { k.run(ctx, c, filter, f) })
 			}
 		}
 	}
@@ -98,20 +98,35 @@ func (s *Service) resume(
 	for _, p := range out {
 		f.checks.await(waiting, partitionKey{stream: p.StreamID, partition: p.Partition})
 	}
-	return f.checks.apply(out, f), nil
+	return f.checks.applyResults(out, f), nil
 }
 
-// withSuccessors adds offset 0 for each saved position whose stream is purged, if another stream has its name and no
-// position. That stream may be a mirror, so the start of the request must not skip its records.
+// run asks the cluster for the first record that the reader has not read, and stores the result in f.checks. An error
+// ends the feed.
+func (k *check) run(ctx context.Context, c *client.Client, filter string, f *feed) {
+	p := k.saved
+	first, err := c.FirstUnread(ctx, filter, p.Stream, p.Partition, p.Offset, p.ValidTime.AsTime())
+	switch {
+	case ctx.Err() != nil: // the call has ended
+	case err != nil:
+		f.end(wireError(err))
+	default:
+		f.checks.finish(k, first)
+	}
+}
+
+// withSuccessors handles saved positions whose stream is gone from the catalog, while a new stream has its name. Unless
+// the new stream has a position of its own, it gets offset 0. Otherwise it would begin where the request's start field
+// says, and that could skip its records, although it may be a mirror.
 func withSuccessors(state *catalog.State, saved []*logv1.Position, positions []client.Position) []client.Position {
-	has := make(map[uint64]bool)
+	hasPosition := make(map[uint64]bool)
 	for _, p := range positions {
-		has[p.StreamID] = true
+		hasPosition[p.StreamID] = true
 	}
 	for _, p := range saved {
 		st := state.Stream(p.Stream)
-		if p.ValidTime != nil && state.Streams[p.StreamId] == nil && st != nil && !has[st.ID] &&
-			int(p.Partition) < len(st.Partitions) {
+		replaced := p.ValidTime != nil && state.Streams[p.StreamId] == nil && st != nil
+		if replaced && !hasPosition[st.ID] && int(p.Partition) < len(st.Partitions) {
 			positions = append(positions, client.Position{Stream: st.Name, StreamID: st.ID, Partition: p.Partition})
 		}
 	}
@@ -123,22 +138,22 @@ func (c *checks) add(p *logv1.Position) *check {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	at := partitionKey{stream: p.StreamId, partition: p.Partition}
-	if c.open == nil {
-		c.open = make(map[partitionKey]*check)
-	} else if c.open[at] != nil {
+	if c.unconfirmed == nil {
+		c.unconfirmed = make(map[partitionKey]*check)
+	} else if c.unconfirmed[at] != nil {
 		return nil
 	}
-	c.open[at] = &check{saved: p, first: p.Offset, done: make(chan struct{})}
-	return c.open[at]
+	c.unconfirmed[at] = &check{saved: p, firstUnread: p.Offset, done: make(chan struct{})}
+	return c.unconfirmed[at]
 }
 
-// end records the result of a check: first is the first offset that the reader has not read.
-func (c *checks) end(k *check, first uint64) {
+// finish records the result of a check. The parameter first is the lowest offset that the reader has not read.
+func (c *checks) finish(k *check, first uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	k.first = first
+	k.firstUnread = first
 	if first == k.saved.Offset {
-		delete(c.open, partitionKey{stream: k.saved.StreamId, partition: k.saved.Partition})
+		delete(c.unconfirmed, partitionKey{stream: k.saved.StreamId, partition: k.saved.Partition})
 	} else if c.interrupt != nil {
 		c.interrupt(errYield)
 	}
@@ -149,7 +164,7 @@ func (c *checks) end(k *check, first uint64) {
 func (c *checks) of(at partitionKey) *check {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.open[at]
+	return c.unconfirmed[at]
 }
 
 // await waits for the check of a partition, and reports whether its position is confirmed.
@@ -171,7 +186,7 @@ func (c *checks) beyondEnd(err error) (at partitionKey, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if e, ok := errors.AsType[*client.Error](err); ok && e.Code == wire.CodeOffsetRange && e.HasPartition {
-		for at, k := range c.open {
+		for at, k := range c.unconfirmed {
 			if e.Value < k.saved.Offset && e.Stream == k.saved.Stream && e.Partition == at.partition {
 				return at, true
 			}
@@ -185,34 +200,40 @@ func (c *checks) watch(ctx context.Context) (context.Context, context.CancelCaus
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	ctx, c.interrupt = context.WithCancelCause(ctx)
-	for _, k := range c.open {
-		if k.first < k.saved.Offset {
+	for _, k := range c.unconfirmed {
+		if k.firstUnread < k.saved.Offset {
 			c.interrupt(errYield)
 		}
 	}
 	return ctx, c.interrupt
 }
 
-// apply moves positions back as the checks have found, and adds a problem to f for each.
-func (c *checks) apply(positions []client.Position, f *feed) []client.Position {
+// applyResults moves positions back as the checks have found, and tells the client of each move, as a Problem in the
+// feed.
+func (c *checks) applyResults(positions []client.Position, f *feed) []client.Position {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for i, p := range positions {
-		if k := c.open[partitionKey{stream: p.StreamID, partition: p.Partition}]; k != nil {
-			positions[i] = client.Position{Stream: p.Stream, StreamID: p.StreamID, Partition: p.Partition, Offset: k.first}
+		if k := c.unconfirmed[partitionKey{stream: p.StreamID, partition: p.Partition}]; k != nil {
+			positions[i] = client.Position{
+				Stream:    p.Stream,
+				StreamID:  p.StreamID,
+				Partition: p.Partition,
+				Offset:    k.firstUnread,
+			}
 		}
 	}
-	for at, k := range c.open {
-		if k.first < k.saved.Offset {
-			delete(c.open, at)
+	for at, k := range c.unconfirmed {
+		if k.firstUnread < k.saved.Offset {
+			delete(c.unconfirmed, at)
 			about := wire.About{Stream: k.saved.Stream, Partition: at.partition, HasPartition: true}
 			f.add(&logv1.ConsumeStreamResponse{Problem: problemOf(&wire.Error{
 				Code:  wire.CodeOffsetRange,
 				About: about,
-				Value: k.first,
+				Value: k.firstUnread,
 				Message: fmt.Sprintf(
 					"stream %s was restored from a copy that ends before offset %d of partition %d: reading continues with the new records, at offset %d",
-					k.saved.Stream, k.saved.Offset, at.partition, k.first),
+					k.saved.Stream, k.saved.Offset, at.partition, k.firstUnread),
 			})})
 		}
 	}

@@ -34,7 +34,7 @@ type Service struct {
 	engine     *engine.Engine
 	state      func() *catalog.State
 	pool       *inside.Pool
-	lines      waitQueues
+	waitQueues waitQueues
 	shares     shares
 	publishing atomic.Int64  // calls that store one record
 	draining   chan struct{} // closed when the node stops
@@ -44,14 +44,14 @@ type Service struct {
 // New makes a Service, which owns the pool. The catalog must be open.
 func New(nodeEnv *env.Env, guard *access.Guard, eng *engine.Engine, pool *inside.Pool) *Service {
 	return &Service{
-		env:      nodeEnv,
-		guard:    guard,
-		engine:   eng,
-		state:    nodeEnv.Catalog.State,
-		pool:     pool,
-		lines:    waitQueues{byName: make(map[string]*waitQueue)},
-		draining: make(chan struct{}),
-		shares:   shares{memory: nodeEnv.Memory, held: make(map[shareKey]*share)},
+		env:        nodeEnv,
+		guard:      guard,
+		engine:     eng,
+		state:      nodeEnv.Catalog.State,
+		pool:       pool,
+		waitQueues: waitQueues{byName: make(map[string]*waitQueue)},
+		draining:   make(chan struct{}),
+		shares:     shares{memory: nodeEnv.Memory, held: make(map[shareKey]*share)},
 	}
 }
 
@@ -64,8 +64,8 @@ func (s *Service) Close() {
 	s.pool.Close()
 }
 
-// With calls f with a client that acts for the caller. action is for the audit log.
-func (s *Service) With(ctx context.Context, use inside.Use, action auth.Action, f func(*client.Client) error) error {
+// WithClient calls f with a Go client inside the node, which has the identity of the caller. action is for the audit log.
+func (s *Service) WithClient(ctx context.Context, use inside.Use, action auth.Action, f func(*client.Client) error) error {
 	select {
 	case <-s.draining:
 		return inside.ErrStopping
@@ -83,7 +83,8 @@ func (s *Service) With(ctx context.Context, use inside.Use, action auth.Action, 
 	}
 	defer c.Release()
 	err = wireError(f(c.Client))
-	if hasCode(err, wire.CodeDenied) && !c.Host.IsValid() { // the node that refused knows no address
+	// The node that has refused does not know the caller's address, so this node writes the audit entry.
+	if hasCode(err, wire.CodeDenied) && !c.Host.IsValid() {
 		s.guard.Audit.Refused(id, action, "", err)
 	}
 	return err
@@ -96,7 +97,7 @@ func account(ctx context.Context, b *memory.Budget) *memory.Account {
 
 // send charges a response of a streaming call to the client's quota, and sends it.
 func send[Answer any](ctx context.Context, to func(Answer) error, answer Answer) error {
-	if err := calls.Of(ctx).Sends(ctx, answer); err != nil {
+	if err := calls.Of(ctx).ChargeAnswer(ctx, answer); err != nil {
 		return err
 	}
 	return to(answer)

@@ -12,8 +12,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// answerTime is how long a partition may be silent and still count as busy rather than down.
-const answerTime = 400 * time.Millisecond
+// maxSilence is how long a partition may be silent and still count as busy rather than down.
+const maxSilence = 400 * time.Millisecond
 
 // shares limits how much of the node's memory the calls that wait for one partition may hold. Otherwise one partition
 // that does not answer could use up a whole budget: its leader may be gone without the node knowing yet.
@@ -34,19 +34,19 @@ type shareKey struct {
 
 // share is how many bytes of the budgets the calls for one partition hold.
 type share struct {
-	state, transit int64
-	delayed        int64 // the transit of the calls that have waited for the next answer
-	silentSince    time.Time
-	answer         chan struct{} // closed at the next answer; nil if no call has waited for it
+	state, transit int64         // in the budgets State and Transit
+	delayed        int64         // the transit bytes of the calls that have had to wait since the partition's last answer
+	silentSince    time.Time     // when the partition last answered, or when the share was created
+	nextAnswer     chan struct{} // closed at the next answer; nil if no call has waited for it
 }
 
 // ticket is the part that one call has in the share of a partition.
 type ticket struct {
-	shares  *shares
-	action  auth.Action
-	transit int64
-	in      shareKey // zero before enter
-	left    bool
+	shares    *shares
+	action    auth.Action
+	transit   int64
+	partition shareKey // zero before enter
+	ended     bool
 }
 
 // ticket returns the ticket of a call that holds this many bytes of the transit budget. The caller calls leave when the
@@ -58,13 +58,13 @@ func (s *shares) ticket(action auth.Action, transit int64) *ticket {
 // recordTicket returns the ticket of a call with one record, which the node holds both encoded and decoded.
 func (s *shares) recordTicket(action auth.Action, request proto.Message) *ticket {
 	size := int64(proto.Size(request))
-	if size >= memory.LargeBytes { // it is not in transit
+	if size >= memory.LargeBytes { // a large record is charged to another budget
 		size = 0
 	}
 	return s.ticket(action, 2*size)
 }
 
-// enter counts the call for a partition. A call beyond the share first waits, for at most answerTime, until the
+// enter counts the call for a partition. A call beyond the share first waits, for at most maxSilence, until the
 // partition answers another one. A call counts only for its first partition.
 func (t *ticket) enter(stream string, number uint32) error {
 	p := shareKey{stream: stream, number: number, action: t.action}
@@ -103,7 +103,7 @@ func (t *ticket) take(p shareKey, answered bool) (answer <-chan struct{}, timeou
 	s := t.shares
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if t.left || t.in != (shareKey{}) {
+	if t.ended || t.partition != (shareKey{}) {
 		return nil, 0
 	}
 	held := s.held[p]
@@ -114,19 +114,22 @@ func (t *ticket) take(p shareKey, answered bool) (answer <-chan struct{}, timeou
 	fits := s.memory.State.PartitionMayTake(held.state, memory.CallBytes) &&
 		s.memory.Transit.PartitionMayTake(held.transit, t.transit)
 	if fits || answered {
-		t.in = p
+		t.partition = p
 		held.state += memory.CallBytes
 		held.transit += t.transit
 		return nil, 0
 	}
-	if held.answer == nil {
-		held.answer = make(chan struct{})
+	if held.nextAnswer == nil {
+		held.nextAnswer = make(chan struct{})
 	}
-	if !s.memory.Transit.LeavesRoom(min(held.transit+held.delayed, s.memory.Transit.Used())) { // the tickets are estimates
-		return held.answer, 0
+	// Calls that wait hold memory too, so this one is refused at once if they hold too much. The tickets are estimates,
+	// which cannot exceed what the budget really has in use.
+	holding := min(held.transit+held.delayed, s.memory.Transit.Used())
+	if !s.memory.Transit.LeavesRoom(holding) {
+		return held.nextAnswer, 0
 	}
 	held.delayed += t.transit
-	return held.answer, answerTime - time.Since(held.silentSince)
+	return held.nextAnswer, maxSilence - time.Since(held.silentSince)
 }
 
 // leave gives the call's part of the share back. answered is false if the call was cancelled or timed out.
@@ -134,22 +137,22 @@ func (t *ticket) leave(answered bool) {
 	s := t.shares
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	t.left = true
-	held := s.held[t.in]
+	t.ended = true
+	held := s.held[t.partition]
 	if held == nil {
 		return
 	}
 	if answered {
-		if held.answer != nil {
-			close(held.answer)
+		if held.nextAnswer != nil {
+			close(held.nextAnswer)
 		}
-		held.answer = nil
+		held.nextAnswer = nil
 		held.delayed = 0
 		held.silentSince = time.Now()
 	}
 	held.state -= memory.CallBytes
 	held.transit -= t.transit
 	if held.state == 0 {
-		delete(s.held, t.in)
+		delete(s.held, t.partition)
 	}
 }

@@ -16,74 +16,77 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// streamTracker tells a subscriber when a stream that its filter matches is deleted. The nodes send such notices
-// themselves, but those do not reach a subscription that is paused or closed to free memory. So the tracker compares
-// the streams that it knew with the current catalog.
+// streamTracker tells a subscriber, the remote client of a ConsumeStream, when a stream that its filter matches is
+// deleted. The nodes send such notices themselves, but those do not reach a subscription that is paused or closed to
+// free memory. So the tracker compares the streams that it knew with the current catalog.
 type streamTracker struct {
 	state  func() *catalog.State
 	filter string
 	feed   *feed
 
 	mu          sync.Mutex                  // guards the fields below
-	living      map[uint64]*catalog.Stream  // the matching streams at the last refresh
-	next        uint64                      // streams from this id on are newer than that refresh
+	known       map[uint64]*catalog.Stream  // the matching streams at the last refresh
+	firstNewID  uint64                      // streams with this ID or a higher one were created after that refresh
 	lastCatalog weak.Pointer[catalog.State] // an idle reader must not keep an old catalog alive
 }
 
 func newStreamTracker(state func() *catalog.State, filter string, f *feed) *streamTracker {
 	s := &streamTracker{
-		state:  state,
-		filter: filter,
-		feed:   f,
-		living: make(map[uint64]*catalog.Stream),
-		next:   math.MaxUint64,
+		state:      state,
+		filter:     filter,
+		feed:       f,
+		known:      make(map[uint64]*catalog.Stream),
+		firstNewID: math.MaxUint64, // the first refresh reports nothing
 	}
 	s.refresh()
 	return s
 }
 
-// refresh tells the client about the streams that were deleted since the last refresh.
+// refresh tells the subscriber about the streams that were deleted since the last refresh.
 func (s *streamTracker) refresh() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now := s.state()
-	if now == s.lastCatalog.Value() {
+	current := s.state()
+	if current == s.lastCatalog.Value() {
 		return
 	}
-	for id, st := range s.living {
-		if wasDeleted(now, st) {
+	for id, st := range s.known {
+		if wasDeleted(current, st) {
 			s.feed.addDeletedNotice(st.Name)
-			delete(s.living, id)
+			delete(s.known, id)
 		}
 	}
-	for id, st := range now.Streams {
+	for id, st := range current.Streams {
+		if !env.Overlaps(st, s.filter) {
+			continue
+		}
 		switch {
-		case !env.Overlaps(st, s.filter):
 		case st.Deleted == 0:
-			s.living[id] = st
-		case id >= s.next:
+			s.known[id] = st
+		case id >= s.firstNewID: // it was both created and deleted since the last refresh
 			s.feed.addDeletedNotice(st.Name)
 		}
 	}
-	s.next = now.NextStream
-	s.lastCatalog = weak.Make(now)
+	s.firstNewID = current.NextStream
+	s.lastCatalog = weak.Make(current)
 }
 
-// wasDeleted reports whether a stream is gone from the catalog now. That includes a restored stream that has got the
-// same ID.
-func wasDeleted(now *catalog.State, before *catalog.Stream) bool {
-	st := now.Streams[before.ID]
+// wasDeleted reports whether a stream of an earlier catalog is gone from the current one. It is also gone if a restored
+// stream has taken its ID.
+func wasDeleted(current *catalog.State, before *catalog.Stream) bool {
+	st := current.Streams[before.ID]
 	return st == nil || st.Deleted != 0 || st.Created != before.Created
 }
 
-// noteReported notes a deletion that the client has learned from a node, so that refresh does not repeat it.
+// noteReported takes an error of the subscription that is passed on to the subscriber. If it is a node's notice of a
+// deletion, the tracker forgets that stream, so that refresh does not repeat the notice.
 func (s *streamTracker) noteReported(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if e, ok := errors.AsType[*client.Error](err); ok && e.Code == wire.CodeUnknownStream {
-		now := s.state()
-		maps.DeleteFunc(s.living, func(_ uint64, st *catalog.Stream) bool { // a new stream may have the name by now
-			return wasDeleted(now, st) && st.Name == e.Stream
+		current := s.state()
+		maps.DeleteFunc(s.known, func(_ uint64, st *catalog.Stream) bool { // a new stream may have the name by now
+			return wasDeleted(current, st) && st.Name == e.Stream
 		})
 	}
 }
@@ -99,10 +102,13 @@ func (s *streamTracker) watch(ctx context.Context) {
 	}
 }
 
-// rewound returns the positions at which a subscription continues, moved back to the record unsent, which the client
-// did not get. A partition without a position is newer than the subscription. It gets offset 0, so that the client
-// learns if retention has deleted records there.
-func (s *streamTracker) rewound(positions []client.Position, unsent client.Position) []client.Position {
+// resumePositions returns where to reopen a subscription that was closed to free memory. positions is how far it had
+// read. unsent is the position of the first record that it had read but the subscriber did not get: that partition moves
+// back to it.
+//
+// A partition without a position is newer than the subscription. It gets offset 0, so that the subscriber learns if
+// retention has deleted records there.
+func (s *streamTracker) resumePositions(positions []client.Position, unsent client.Position) []client.Position {
 	all := make(map[partitionKey]client.Position)
 	now := s.state()
 	for _, st := range now.Living() {
@@ -121,7 +127,8 @@ func (s *streamTracker) rewound(positions []client.Position, unsent client.Posit
 			p.Offset = unsent.Offset
 		}
 		if st := now.Streams[p.StreamID]; st != nil && st.Created == p.StreamCreated {
-			// only a restored stream needs the check
+			// With these fields, the new subscription would check whether a restore has replaced the records before the
+			// position. The stream has the same creation time, so it was not restored.
 			p.Seen = 0
 			p.SeenTime = 0
 			p.StreamCreated = 0

@@ -17,7 +17,7 @@ func TestDeletionAtTheEndOfAPause(t *testing.T) {
 	cfg := env.Config{MemoryLimit: 64 << 20, SlowConsumerTimeout: time.Hour}
 	s := New(env.New(t.Context(), sys.OS{}, cfg.WithDefaults(), ""), nil, nil, nil)
 	s.state = func() *catalog.State { return state } // so that the catalog changes at an exact moment
-	p := &prefetch{service: s, ctx: t.Context(), queue: s.lines.addReaders("", 1), frames: s.env.Memory.Prefetch.Open()}
+	p := &prefetch{service: s, ctx: t.Context(), queue: s.waitQueues.addReaders("", 1), frames: s.env.Memory.Prefetch.Open()}
 	f := newFeed(0, p)
 	p.streams = newStreamTracker(s.state, "*", f)
 	if err := p.Await(1); err != nil {

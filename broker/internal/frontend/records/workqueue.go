@@ -22,16 +22,16 @@ import (
 // record from the queue only if there is credit, so that no record waits here while another program could process it.
 type worker struct {
 	queue   *client.Queue
-	transit *memory.Account // the memory of the deliveries in open
+	transit *memory.Account // the memory of the unanswered deliveries
 	leaving bool            // the caller has closed its direction; only the handler uses it
 
-	mu   sync.Mutex                 // guards the fields below
-	last uint64                     // number of the last delivery
-	open map[uint64]client.Delivery // the unanswered deliveries, by number
+	mu           sync.Mutex                 // guards the fields below
+	lastDelivery uint64                     // number of the last delivery
+	unanswered   map[uint64]client.Delivery // the unanswered deliveries, by number
 }
 
-// prefetchCredit is the credit from which on the queue sends records before the caller has credit for them, which is
-// faster.
+// prefetchCredit is the lowest initial credit with which the queue prefetches records. That is faster than asking for
+// each record once the caller has credit for it.
 const prefetchCredit = 100
 
 // openQueue joins the queue that the first request names.
@@ -49,7 +49,7 @@ func openQueue(
 		return nil, err
 	}
 	credit := max(r.Credit, 1)
-	f.limit(credit)
+	f.enableCredit(credit)
 	options := []client.QueueOption{
 		start,
 		client.MoreFilters(r.MoreFilters...),
@@ -67,7 +67,7 @@ func openQueue(
 		}
 		return nil, err
 	}
-	return &worker{queue: q, transit: transit, open: make(map[uint64]client.Delivery)}, nil
+	return &worker{queue: q, transit: transit, unanswered: make(map[uint64]client.Delivery)}, nil
 }
 
 // settingOptions returns an option for each field that is set. The queue keeps its other settings.
@@ -92,13 +92,13 @@ func settingOptions(s *logv1.QueueSettings) (options []client.QueueOption) {
 }
 
 func (w *worker) read(ctx context.Context, f *feed) {
-	var last error
+	var lastErr error
 	const untilEmpty = false
 	if !f.await(ctx, untilEmpty) {
 		return
 	}
 	for d, err := range w.queue.All(ctx) {
-		last = err
+		lastErr = err
 		if err != nil {
 			if p := problemOf(err); p != nil {
 				f.add(&logv1.ConsumeStreamResponse{Problem: p})
@@ -108,25 +108,25 @@ func (w *worker) read(ctx context.Context, f *feed) {
 		rec := RecordOf(&d.Record)
 		d.Value = nil
 		d.Record = d.Clone() // without the memory that the record shares with others
-		last = w.transit.Take(sizeOfDelivery(&d))
-		if last != nil {
+		lastErr = w.transit.Take(sizeOfDelivery(&d))
+		if lastErr != nil {
 			break
 		}
 		w.mu.Lock()
-		w.last++
-		w.open[w.last] = d
-		rec.Delivery = w.last
+		w.lastDelivery++
+		w.unanswered[w.lastDelivery] = d
+		rec.Delivery = w.lastDelivery
 		rec.Deliveries = uint32(d.Deliveries)
 		w.mu.Unlock()
-		last = f.put(ctx, rec)
-		if last != nil || !f.await(ctx, untilEmpty) {
+		lastErr = f.put(ctx, rec)
+		if lastErr != nil || !f.await(ctx, untilEmpty) {
 			break
 		}
 	}
-	f.end(wireError(last))
+	f.end(wireError(lastErr))
 }
 
-// sizeOfDelivery returns about how many bytes a delivery in worker.open has.
+// sizeOfDelivery returns about how many bytes an unanswered delivery has.
 func sizeOfDelivery(d *client.Delivery) int64 {
 	size := recordBytes + len(d.Key)
 	for name, value := range d.Headers() {
@@ -155,12 +155,12 @@ func (w *worker) request(_ context.Context, r *logv1.ConsumeStreamRequest, f *fe
 func (w *worker) answer(a *logv1.Answer, f *feed) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	d, waits := w.open[a.Delivery]
+	d, isOpen := w.unanswered[a.Delivery]
 	switch {
-	case a.Delivery == 0 || a.Delivery > w.last:
+	case a.Delivery == 0 || a.Delivery > w.lastDelivery:
 		return calls.BadField("answers.delivery",
 			fmt.Sprintf("this call has not delivered a record with the number %d", a.Delivery))
-	case !waits:
+	case !isOpen:
 		return nil
 	}
 	switch o := a.Outcome.(type) {
@@ -180,7 +180,7 @@ func (w *worker) answer(a *logv1.Answer, f *feed) error {
 		return calls.BadField("answers.outcome",
 			"an answer says what has become of the record: done, retry, reject or extend")
 	}
-	delete(w.open, a.Delivery)
+	delete(w.unanswered, a.Delivery)
 	w.transit.Add(-sizeOfDelivery(&d))
 	f.addCredit(1)
 	return nil
@@ -189,13 +189,13 @@ func (w *worker) answer(a *logv1.Answer, f *feed) error {
 func (w *worker) changed() string { return w.queue.Changed() }
 
 // leave fails the oldest unanswered delivery if the caller has gone without closing its direction: that record may
-// have killed it. The later ones go back as untried.
-func (w *worker) leave(lost bool) {
+// have crashed it. The later ones go back as untried.
+func (w *worker) leave(clientLost bool) {
 	defer w.queue.Close()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if lost && len(w.open) > 0 && !w.leaving {
-		w.open[slices.Min(slices.Collect(maps.Keys(w.open)))].Nak(time.Millisecond)
+	if clientLost && len(w.unanswered) > 0 && !w.leaving {
+		w.unanswered[slices.Min(slices.Collect(maps.Keys(w.unanswered)))].Nak(time.Millisecond)
 	}
 }
 

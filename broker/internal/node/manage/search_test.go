@@ -112,7 +112,7 @@ func TestSearch(t *testing.T) {
 		}
 		for _, patience := range []time.Duration{0, time.Hour} {
 			q := c.Search
-			q.Stream, q.Limit, q.Patience = "orders", 5, patience
+			q.Stream, q.Limit, q.SearchTime = "orders", 5, patience
 			var got [3][]uint64
 			var times []time.Time
 			for more := true; more; more = len(q.At) > 0 {
@@ -182,7 +182,7 @@ func TestSearchFindsKeyThatChanges(t *testing.T) {
 	}
 	put("first")
 	put("second")
-	found, err := search(t, n, logapi.Search{Stream: "users", Filter: "users", Newest: true, Limit: 10, Patience: time.Hour, Wants: func(r *client.Record) bool {
+	found, err := search(t, n, logapi.Search{Stream: "users", Filter: "users", Newest: true, Limit: 10, SearchTime: time.Hour, Wants: func(r *client.Record) bool {
 		if string(r.Key) == "first" {
 			put("second")
 		}

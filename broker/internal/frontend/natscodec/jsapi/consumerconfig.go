@@ -85,19 +85,19 @@ var consumerFields = func() map[string]bool {
 	})
 }()
 
-// decodeConsumerConfig reads what a client asks for.
+// decodeConsumerConfig parses the settings that a client has sent. It refuses unsupported ones, unless they are unset.
 func decodeConsumerConfig(data json.RawMessage) (*ConsumerConfig, error) {
 	var given map[string]json.RawMessage
 	if err := json.Unmarshal(data, &given); err != nil {
 		return nil, Refuse(400, 10025, "invalid JSON: %v", err)
 	}
 	for _, field := range slices.Sorted(maps.Keys(given)) {
-		why, lacks := unsupportedConsumerSettings[field]
+		why, unsupported := unsupportedConsumerSettings[field]
 		switch {
 		case consumerFields[field]:
 		case isUnset(given[field]), field == "priority_policy" && string(given[field]) == `"none"`:
 			delete(given, field)
-		case lacks:
+		case unsupported:
 			return nil, Refuse(400, 10012, "%s", why)
 		default:
 			return nil, Refuse(400, 10012, "Tidewire does not know the setting %s of consumers: leave it out", field)
@@ -132,8 +132,8 @@ func (c *ConsumerConfig) checkForStream(stream *StreamConfig) error {
 	return nil
 }
 
-// FitsWorkQueue returns an error if a work queue with these other consumers cannot have this one.
-func (c *ConsumerConfig) FitsWorkQueue(others []*ConsumerConfig, isNew bool) error {
+// CheckWorkQueue returns an error if a work queue with these other consumers cannot have this one.
+func (c *ConsumerConfig) CheckWorkQueue(others []*ConsumerConfig, isNew bool) error {
 	switch {
 	case isNew && c.Ack != "explicit":
 		return Refuse(400, 10098, "workqueue stream requires explicit ack")
@@ -153,9 +153,9 @@ func (c *ConsumerConfig) FitsWorkQueue(others []*ConsumerConfig, isNew bool) err
 	return nil
 }
 
-// complete fills in defaults. As with nats-server, a number below its range stands for the default. With pedantic, it
+// fillDefaults sets the defaults. As with nats-server, a number below its range stands for the default. With pedantic, it
 // returns an error instead of changing what the client has set, or of applying the stream's limits.
-func (c *ConsumerConfig) complete(limits ConsumerLimits, pedantic bool) error {
+func (c *ConsumerConfig) fillDefaults(limits ConsumerLimits, pedantic bool) error {
 	given := *c
 	c.MaxDeliver = max(c.MaxDeliver, -1)
 	c.MaxAckPending = cmp.Or(max(c.MaxAckPending, -1), limits.MaxAckPending)
@@ -238,7 +238,7 @@ func (c *ConsumerConfig) check() error {
 		return Refuse(400, 10135, "consumer metadata exceeds maximum size of %dKB", maxConsumerMetadata>>10)
 	case c.Replicas < 0:
 		return Refuse(400, 10133, "replicas count cannot be negative")
-	case c.percent() < 0:
+	case c.samplePercent() < 0:
 		return Refuse(400, 10095, "failed to parse consumer sampling configuration: %q is no percentage", c.Sample)
 	case c.DeliverTo == "" && c.Rate > 0:
 		return Refuse(400, 10086, "consumer in pull mode can not have rate limit set")
@@ -270,7 +270,7 @@ func (c *ConsumerConfig) check() error {
 		if err := wire.ValidFilter(f); err != nil {
 			return err
 		}
-		for _, other := range c.Filters[:min(i, len(c.Filters))] {
+		for _, other := range c.Filters[:min(i, len(c.Filters))] { // the filters before f
 			if wire.Covers(f, other) || wire.Covers(other, f) {
 				return Refuse(400, 10138, "consumer subject filters cannot overlap")
 			}
@@ -289,11 +289,11 @@ func (c *ConsumerConfig) AllFilters() []string {
 
 // Scope returns what a consumer of the stream reads and writes with these settings.
 func (c *ConsumerConfig) Scope(st *catalog.Stream) *scope.Consumer {
-	return &scope.Consumer{Reads: Narrowed(st, c.AllFilters()...), DeliverTo: c.DeliverTo}
+	return &scope.Consumer{Reads: SubjectsToAuthorize(st, c.AllFilters()...), DeliverTo: c.DeliverTo}
 }
 
-// percent returns how many acks in a hundred are sampled; below 0 if Sample is not valid.
-func (c *ConsumerConfig) percent() int {
+// samplePercent returns how many acks in a hundred are sampled; below 0 if Sample is not valid.
+func (c *ConsumerConfig) samplePercent() int {
 	if c.Sample == "" {
 		return 0
 	}
@@ -304,34 +304,35 @@ func (c *ConsumerConfig) percent() int {
 	return n
 }
 
-// Samples decides whether an ack becomes a metric.
-func (c *ConsumerConfig) Samples() bool { return c.Sample != "" && rand.IntN(100) < c.percent() }
+// Samples decides at random, by sample_freq, whether the node publishes a metric event for an ack.
+func (c *ConsumerConfig) Samples() bool { return c.Sample != "" && rand.IntN(100) < c.samplePercent() }
 
-// Kept is the stored form of a consumer's settings: the JSON in the consumer's note.
-type Kept struct {
+// StoredConsumer is the stored form of a consumer's settings: the JSON in the consumer's note.
+type StoredConsumer struct {
 	Config  *ConsumerConfig `json:"config"`
 	Created time.Time       `json:"created"`
-	Maker   *auth.Identity  `json:"maker,omitempty"` // of a push consumer; old data lack it
+	Maker   *auth.Identity  `json:"maker,omitempty"` // the creator of a push consumer; old data lack it
 }
 
-// MadeBy returns the consumer with the settings of a client. A push consumer has that client's rights from then on.
-func (k Kept) MadeBy(id auth.Identity, c *ConsumerConfig) *Kept {
-	id.Expires = time.Time{} // the client renews its certificate, and the ACLs for its name stay
-	same := k.Maker != nil &&
+// WithSettings returns a copy of k with the settings c, which the client id has sent. That client becomes the creator of
+// a push consumer, which uses its permissions from then on.
+func (k StoredConsumer) WithSettings(id auth.Identity, c *ConsumerConfig) *StoredConsumer {
+	id.Expires = time.Time{} // the consumer outlasts the client's current certificate
+	sameCreator := k.Maker != nil &&
 		k.Maker.Principal() == id.Principal() &&
 		k.Maker.Method == id.Method &&
 		k.Maker.Token == id.Token &&
 		k.Maker.Key == id.Key
 	k.Config = c
-	if c.DeliverTo != "" && !same {
+	if c.DeliverTo != "" && !sameCreator {
 		k.Maker = &id
 	}
 	return &k
 }
 
-// KeptConsumers returns the names of the consumers whose settings are notes of a stream, in order. The partition has
+// ConsumersInCatalog returns the names of the consumers whose settings are notes of a stream, in order. The partition has
 // the settings of all others.
-func KeptConsumers(st *catalog.Stream) (names []string) {
+func ConsumersInCatalog(st *catalog.Stream) (names []string) {
 	for name := range streamnotes.NATSConsumers.All(st.Notes) {
 		names = append(names, name)
 	}
@@ -371,8 +372,8 @@ func (c *ConsumerConfig) checkUpdate(next *ConsumerConfig) error {
 	return nil
 }
 
-// Wait returns the ack wait of a record that has been delivered the given number of times.
-func (c *ConsumerConfig) Wait(deliveries int) time.Duration {
+// AckWaitFor returns the ack wait of a record that has been delivered the given number of times.
+func (c *ConsumerConfig) AckWaitFor(deliveries int) time.Duration {
 	if len(c.Backoff) > 0 {
 		return c.Backoff[min(deliveries, len(c.Backoff))-1]
 	}
@@ -386,8 +387,8 @@ func SameJSON(a, b any) bool {
 	return string(one) == string(other)
 }
 
-// Native returns the settings of the Tidewire queue that stores this consumer.
-func (c *ConsumerConfig) Native() wire.ConsumerConfig {
+// QueueConfig returns the settings of the Tidewire queue that stores this consumer.
+func (c *ConsumerConfig) QueueConfig() wire.ConsumerConfig {
 	filters := c.AllFilters()
 	if len(filters) == 0 {
 		filters = []string{">"}

@@ -2,8 +2,8 @@ package jsapi
 
 import "time"
 
-// Place is a consumer's position as JetStream reports it: a consumer sequence and a stream sequence.
-type Place struct {
+// SequencePair is a consumer's position as JetStream reports it: a consumer sequence and a stream sequence.
+type SequencePair struct {
 	Consumer uint64    `json:"consumer_seq"`
 	Stream   uint64    `json:"stream_seq"`
 	Active   time.Time `json:"last_active,omitzero"`
@@ -15,8 +15,8 @@ type ConsumerInfo struct {
 	Name        string          `json:"name"`
 	Created     time.Time       `json:"created"`
 	Config      *ConsumerConfig `json:"config"`
-	Delivered   Place           `json:"delivered"`
-	Floor       Place           `json:"ack_floor"`
+	Delivered   SequencePair    `json:"delivered"`
+	Floor       SequencePair    `json:"ack_floor"`
 	AckPending  int             `json:"num_ack_pending"`
 	Redelivered int             `json:"num_redelivered"`
 	Waiting     int             `json:"num_waiting"`
@@ -31,7 +31,7 @@ type ConsumerInfo struct {
 
 // NewConsumerInfo returns the part of a consumer's info that follows from its settings. nodes are the stream's nodes.
 // All of them store the consumer, but the info lists no more replicas than the client has asked for, as clients expect.
-func NewConsumerInfo(stream string, k *Kept, nodes Cluster, now time.Time) *ConsumerInfo {
+func NewConsumerInfo(stream string, k *StoredConsumer, nodes Cluster, now time.Time) *ConsumerInfo {
 	c := k.Config
 	pause := k.Config.Pause(now)
 	if c.Replicas > 0 {

@@ -46,13 +46,15 @@ func (r *ConsumerRequest) Parse(subject string, durable bool, stream *StreamConf
 		return nil, Refuse(400, 10137, "consumer with multiple subject filters cannot use subject based API")
 	case filtered && c.Filter != filter:
 		return nil, Refuse(400, 10131, "Consumer create request did not match filtered subject from create subject")
+	}
+	switch {
 	case name != "":
 		c.Name = name
 	case c.Name == "":
 		const length = 8
 		c.Name = rand.Text()[:length]
 	}
-	if err := c.complete(stream.Limits, r.Pedantic); err != nil {
+	if err := c.fillDefaults(stream.Limits, r.Pedantic); err != nil {
 		return nil, err
 	}
 	if err := c.check(); err != nil {
@@ -61,20 +63,22 @@ func (r *ConsumerRequest) Parse(subject string, durable bool, stream *StreamConf
 	return c, c.checkForStream(stream)
 }
 
-// Allows returns an error if the request may not change a consumer's settings from has to next. has is nil if the consumer
-// does not exist. Allows also copies the pause from has to next, because only CONSUMER.PAUSE changes it.
-func (r *ConsumerRequest) Allows(has, next *ConsumerConfig) error {
-	if has == nil {
+// CheckAction returns an error if the request's action ("create", "update", or none) does not allow replacing the current
+// settings with the next ones. current is nil if the consumer does not exist.
+//
+// It also copies current.PauseUntil to next, because only CONSUMER.PAUSE changes the pause.
+func (r *ConsumerRequest) CheckAction(current, next *ConsumerConfig) error {
+	if current == nil {
 		if r.Action == "update" {
 			return Refuse(400, 10149, "consumer does not exist")
 		}
 		return nil
 	}
-	next.PauseUntil = has.PauseUntil
-	if r.Action == "create" && !SameJSON(has, next) {
+	next.PauseUntil = current.PauseUntil
+	if r.Action == "create" && !SameJSON(current, next) {
 		return Refuse(400, 10148, "consumer already exists")
 	}
-	return has.checkUpdate(next)
+	return current.checkUpdate(next)
 }
 
 // Pause is a request to pause a consumer or to resume it, and the answer.
@@ -107,14 +111,14 @@ type Reset struct {
 	Seq uint64 `json:"reset_seq"`
 }
 
-// MayReset returns an error if the consumer may not continue at a sequence. 0 stands for its ack floor. timed is the
-// offset of its start time.
-func (c *ConsumerConfig) MayReset(seq, timed uint64) error {
+// MayReset returns an error if the consumer may not continue at a sequence. 0 stands for its ack floor. startOffset
+// is the offset of the first record at or after the consumer's start time.
+func (c *ConsumerConfig) MayReset(seq, startOffset uint64) error {
 	switch {
 	case seq == 0 || c.Deliver == "all":
 	case c.Deliver == "by_start_sequence" && seq < c.StartSeq:
 		return Refuse(400, 10204, "invalid reset: below start seq")
-	case c.Deliver == "by_start_time" && seq <= timed:
+	case c.Deliver == "by_start_time" && seq <= startOffset: // a record's sequence is its offset plus 1
 		return Refuse(400, 10204, "invalid reset: below start time")
 	case c.Deliver != "by_start_sequence" && c.Deliver != "by_start_time":
 		return Refuse(400, 10204, "invalid reset: not allowed")

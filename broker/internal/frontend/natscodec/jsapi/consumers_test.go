@@ -72,7 +72,7 @@ func FuzzConsumerConfig(f *testing.F) {
 		}
 		again, err := r.Parse("c", false, stream)
 		if err == nil {
-			err = r.Allows(c, again)
+			err = r.CheckAction(c, again)
 		}
 		if err != nil {
 			t.Fatalf("%s: %v", r.Config, err)

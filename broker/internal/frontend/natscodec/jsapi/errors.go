@@ -36,16 +36,17 @@ func (e *Error) Routine() bool {
 	return e.Code == 404 || slices.Contains(routine, e.Number)
 }
 
-// Refuse returns a JetStream error with an HTTP status code and the err_code that nats-server uses for it.
+// Refuse returns a JetStream error. code is an HTTP status code, and number the err_code that nats-server uses for the
+// same error; server/errors.json in its source lists them.
 func Refuse(code, number int, format string, args ...any) *Error {
 	return &Error{Code: code, Number: number, Description: fmt.Sprintf(format, args...)}
 }
 
-// WrongLast returns the error for a failed expectation about the last sequence. has is the actual one.
-func WrongLast(has uint64) error { return Refuse(400, 10071, "wrong last sequence: %d", has) }
+// WrongLast returns the error for a failed expectation about the last sequence. actual is the stream's.
+func WrongLast(actual uint64) error { return Refuse(400, 10071, "wrong last sequence: %d", actual) }
 
 // FailedCondition returns the sequence that the partition has found, if err says that a condition did not hold.
-func FailedCondition(err error) (has uint64, failed bool) {
+func FailedCondition(err error) (actual uint64, failed bool) {
 	e, ok := errors.AsType[*client.Error](err)
 	if ok && (errors.Is(e, client.ErrUnexpectedOffset) || errors.Is(e, client.ErrNewerRecord)) {
 		return e.Value, true
@@ -64,8 +65,8 @@ var ErrMoved = Refuse(503, 10008, "the consumer is moving: try again")
 var ErrCutOff = Refuse(503, 10008, "this node reaches no leader: connect to another node, or try again")
 
 // ErrorOf converts any error to a JetStream error. number is the err_code for errors that have none of their own.
-// native converts an error of the node to the error that a native client would get.
-func ErrorOf(err error, number int, native func(error) *wire.Error) *Error {
+// toWire converts an error of the node to the error that a native client would get.
+func ErrorOf(err error, number int, toWire func(error) *wire.Error) *Error {
 	if own, ok := errors.AsType[*Error](err); ok {
 		return own
 	}
@@ -82,7 +83,7 @@ func ErrorOf(err error, number int, native func(error) *wire.Error) *Error {
 			Message: "this node cannot forward the request to a leader: try again, or connect to another node",
 		}
 	default:
-		we = native(err)
+		we = toWire(err)
 	}
 	known := map[wire.Code]Error{
 		wire.CodeUnknownStream: {Code: 404, Number: 10059, Description: "stream not found"},
@@ -116,7 +117,7 @@ func ErrorOf(err error, number int, native func(error) *wire.Error) *Error {
 			code = 503
 		}
 	}
-	if number == storeFailed && !neverStored(we) { // a retry may succeed, for example if the disk was almost full
+	if number == storeFailed && !isPermanent(we) { // a retry may succeed, for example if the disk was almost full
 		code = 503
 	}
 	return &Error{
@@ -126,8 +127,8 @@ func ErrorOf(err error, number int, native func(error) *wire.Error) *Error {
 	}
 }
 
-// neverStored reports whether a retry of a refused message gets the same error.
-func neverStored(we *wire.Error) bool {
+// isPermanent reports whether a retry of a refused message gets the same error.
+func isPermanent(we *wire.Error) bool {
 	switch we.Code {
 	case wire.CodeAuth, wire.CodeDenied, wire.CodeTooLarge, wire.CodeMalformed, wire.CodeBadName, wire.CodeDataLoss:
 		return !we.Retriable()

@@ -25,8 +25,8 @@ func ParseExpectations(subject string, headers []client.Header) (e Expectations,
 		if !ok {
 			return nil
 		}
-		n, bad := strconv.ParseUint(value, 10, 64)
-		if bad != nil {
+		n, parseErr := strconv.ParseUint(value, 10, 64)
+		if parseErr != nil {
 			err = Refuse(400, 10003, "%s is %q, and not a number", name, value)
 		}
 		return &n
@@ -36,19 +36,19 @@ func ParseExpectations(subject string, headers []client.Header) (e Expectations,
 	if id, _ := protocol.HeaderOf(headers, protocol.ExpectedLastID); id != "" {
 		e.LastID = &id
 	}
-	other, _ := protocol.HeaderOf(headers, protocol.ExpectedSubjectOfLast)
-	e.Subject = cmp.Or(other, subject)
-	if other != "" && e.SubjectLast == nil {
+	expectedSubject, _ := protocol.HeaderOf(headers, protocol.ExpectedSubjectOfLast)
+	e.Subject = cmp.Or(expectedSubject, subject)
+	if expectedSubject != "" && e.SubjectLast == nil {
 		return e, Refuse(400, 10193, "missing sequence for expected last sequence per subject")
 	}
-	if other != "" && !protocol.ValidFilter(other) {
-		return e, Refuse(400, 10003, "%s is %q, and not a subject", protocol.ExpectedSubjectOfLast, other)
+	if expectedSubject != "" && !protocol.ValidFilter(expectedSubject) {
+		return e, Refuse(400, 10003, "%s is %q, and not a subject", protocol.ExpectedSubjectOfLast, expectedSubject)
 	}
 	return e, err
 }
 
-// LooksBack reports whether the node has to look at the records before the message. Only the leader has all of them.
-func (e Expectations) LooksBack() bool { return e.SubjectLast != nil || e.LastID != nil }
+// NeedsLog reports whether the node has to look at the records before the message. Only the leader has all of them.
+func (e Expectations) NeedsLog() bool { return e.SubjectLast != nil || e.LastID != nil }
 
 // FastSuffix ends the reply subjects of the messages of a fast batch.
 const FastSuffix = ".$FI"

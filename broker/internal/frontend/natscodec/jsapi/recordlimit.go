@@ -31,28 +31,27 @@ func (c *StreamConfig) readLimit(st *catalog.Stream, noted wire.RecordLimit) {
 	}
 }
 
-// chooseLimit sets c.limit for a stream that gets these settings. has is the stream's current settings,
-// or nil if it is new.
-func (c *StreamConfig) chooseLimit(has *StreamConfig, maxPayload int) {
-	if has != nil {
-		c.limit = has.limit
+// chooseLimit sets c.limit for a stream that gets these settings. current is nil if the stream is new.
+func (c *StreamConfig) chooseLimit(current *StreamConfig, maxPayload int) {
+	if current != nil {
+		c.limit = current.limit
 	}
 	switch {
-	case c.MaxSize > 0 && has != nil && c.MaxSize == has.MaxSize:
-	// Unchanged. Each update repeats max_msg_size, also if the stream lacks that limit.
+	case c.MaxSize > 0 && current != nil && c.MaxSize == current.MaxSize:
+	// The limit stays. Each update repeats max_msg_size, even if the stream's limit is another one.
 	case c.MaxSize > 0:
 		c.MaxSize = min(c.MaxSize, wire.MaxRecord)
 		c.limit = wire.RecordLimit(c.MaxSize)
-	case has == nil || !has.noClientLimit: // a new stream, or the client removes its max_msg_size
+	case current == nil || !current.noClientLimit: // a new stream, or the client removes its max_msg_size
 		c.limit = limitFor(maxPayload)
-	case has.MaxSize > 0: // the operator's limit stays
+	case current.MaxSize > 0: // the operator's limit stays
 		c.setByOperator = true
-	default:
+	default: // nobody has chosen a limit, so it only grows with max_payload
 		c.limit = max(c.limit, limitFor(maxPayload))
 	}
 }
 
-// limitFor returns the limit that admits each message of up to maxPayload bytes.
+// limitFor returns the limit that admits each message of up to maxPayload bytes. 0 stands for the default limit.
 func limitFor(maxPayload int) wire.RecordLimit {
 	if maxPayload <= protocol.MaxPayload {
 		return 0
@@ -61,9 +60,9 @@ func limitFor(maxPayload int) wire.RecordLimit {
 }
 
 // sameSize reports whether a client asks for the max_msg_size that a stream has.
-func (c *StreamConfig) sameSize(has *StreamConfig) bool {
-	sameLimit := min(c.MaxSize, wire.MaxRecord) == min(has.MaxSize, wire.MaxRecord)
-	neitherAsks := c.MaxSize < 0 && has.noClientLimit
+func (c *StreamConfig) sameSize(current *StreamConfig) bool {
+	sameLimit := min(c.MaxSize, wire.MaxRecord) == min(current.MaxSize, wire.MaxRecord)
+	neitherAsks := c.MaxSize < 0 && current.noClientLimit
 	return sameLimit || neitherAsks
 }
 

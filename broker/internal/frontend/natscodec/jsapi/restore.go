@@ -35,7 +35,7 @@ func RestoredNotes(settings string) (catalog.Notes, error) {
 // may be newer than the consumer.
 func (c *ConsumerConfig) CheckRestored() error {
 	const pedantic = false
-	if err := c.complete(new(StreamConfig).Limits, pedantic); err != nil {
+	if err := c.fillDefaults(new(StreamConfig).Limits, pedantic); err != nil {
 		return err
 	}
 	return c.check()
@@ -46,7 +46,7 @@ func (c *ConsumerConfig) CheckRestored() error {
 // returns the creator, or nil. It implements engine.AdoptNATS.
 func AdoptConsumer(st *catalog.Stream, c *saved.Consumer, by *auth.Identity) (*auth.Identity, error) {
 	name, note, _ := strings.Cut(c.Note, " ")
-	k := DecodeKept(note)
+	k := DecodeStoredConsumer(note)
 	if k == nil || name == "" || k.Config.Name != name {
 		return nil, errors.New("its NATS settings cannot be read")
 	}
@@ -54,18 +54,18 @@ func AdoptConsumer(st *catalog.Stream, c *saved.Consumer, by *auth.Identity) (*a
 		return nil, err
 	}
 	if by != nil {
-		k = Kept{Created: k.Created}.MadeBy(*by, k.Config)
+		k = StoredConsumer{Created: k.Created}.WithSettings(*by, k.Config)
 	}
 	b, err := json.Marshal(k)
 	c.Name = importnames.ConsumerName(st.Name, name)
-	c.Config = k.Config.Native()
+	c.Config = k.Config.QueueConfig()
 	c.Note = name + " " + string(b)
 	return k.Maker, err
 }
 
-// DecodeKept parses the JSON of a stored consumer. It returns nil if that is not valid.
-func DecodeKept(note string) *Kept {
-	k := new(Kept)
+// DecodeStoredConsumer parses the JSON of a stored consumer. It returns nil if that is not valid.
+func DecodeStoredConsumer(note string) *StoredConsumer {
+	k := new(StoredConsumer)
 	if json.Unmarshal([]byte(note), k) != nil || k.Config == nil {
 		return nil
 	}

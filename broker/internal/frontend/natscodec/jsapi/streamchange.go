@@ -38,19 +38,19 @@ func (c *StreamConfig) Spec(state *catalog.State, maxPayload int) (catalog.Strea
 		RecordLimit: c.limit,
 		Notes:       notes,
 	}
-	return spec, cmp.Or(err, c.Possible(nil))
+	return spec, cmp.Or(err, c.checkFeasible(nil))
 }
 
-// Finds returns an error unless the existing stream st has the settings that a client asks to create it with.
-func (c *StreamConfig) Finds(st *catalog.Stream) error {
-	if err := Served(st); err != nil {
+// CheckSame returns an error unless the existing stream st has the settings that a client asks to create it with.
+func (c *StreamConfig) CheckSame(st *catalog.Stream) error {
+	if err := CheckServed(st); err != nil {
 		return err
 	}
-	has := ConfigOf(st)
+	current := ConfigOf(st)
 	if c.Replicas == 0 {
-		c.Replicas = has.Replicas
+		c.Replicas = current.Replicas
 	}
-	if !c.Same(has) {
+	if !c.Same(current) {
 		return Refuse(400, 10058, "stream name already in use with a different configuration")
 	}
 	return nil
@@ -59,7 +59,7 @@ func (c *StreamConfig) Finds(st *catalog.Stream) error {
 // Update returns the change that gives a stream these settings.
 func (c *StreamConfig) Update(state *catalog.State, st *catalog.Stream,
 	maxPayload int) (change catalog.StreamUpdate, err error) {
-	if err := cmp.Or(ConfigOf(st).Changes(c), c.Possible(st)); err != nil {
+	if err := cmp.Or(ConfigOf(st).checkUpdate(c), c.checkFeasible(st)); err != nil {
 		return change, err
 	}
 	change.Seal = c.Sealed && !st.Sealed
@@ -69,8 +69,8 @@ func (c *StreamConfig) Update(state *catalog.State, st *catalog.Stream,
 			return !slices.Contains(c.Subjects, f)
 		})
 	}
-	if keep := c.NativeRetention(); keep != st.Retention {
-		change.Retention = &keep
+	if retention := c.NativeRetention(); retention != st.Retention {
+		change.Retention = &retention
 	}
 	if c.Replicas != 0 && c.Replicas != int(st.Replicas) {
 		if c.Replicas > max(len(state.Nodes), 1) {
@@ -86,11 +86,11 @@ func (c *StreamConfig) Update(state *catalog.State, st *catalog.Stream,
 	if err != nil {
 		return change, err
 	}
-	switch per := c.keepLatest(st); {
-	case per == st.KeepLatest:
-	case per > 0:
-		change.KeepLatest = &per
-	default:
+	switch keepLatest := c.keepLatest(st); {
+	case keepLatest == st.KeepLatest:
+	case keepLatest > 0:
+		change.KeepLatest = &keepLatest
+	default: // compaction cannot enforce the new limit per subject, so the stream stops being compacted
 		change.Uncompact = true
 		change.Notes = streamnotes.KafkaPolicy.Set(change.Notes, "")
 	}

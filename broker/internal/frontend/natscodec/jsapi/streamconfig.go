@@ -75,8 +75,8 @@ var unsupportedStreamSettings = map[string]string{
 	"placement":           "Tidewire chooses the nodes of a stream itself: leave out placement",
 }
 
-// ParseStreamConfig reads what a client asks for, and fills in what it left out. It refuses settings that
-// would have no effect.
+// ParseStreamConfig parses the settings that a client has sent, and fills in defaults. It refuses settings that
+// Tidewire does not support.
 func ParseStreamConfig(data []byte) (*StreamConfig, error) {
 	var given map[string]json.RawMessage
 	c := &StreamConfig{}
@@ -90,11 +90,11 @@ func ParseStreamConfig(data []byte) (*StreamConfig, error) {
 	}
 	known := namesOf(reflect.TypeFor[StreamConfig]())
 	for _, name := range slices.Sorted(maps.Keys(given)) {
-		why, lacks := unsupportedStreamSettings[name]
+		why, unsupported := unsupportedStreamSettings[name]
 		switch {
 		case name != "metadata" && isUnset(given[name]), name == "persist_mode" && string(given[name]) == `"default"`:
 			delete(given, name) // so that a value such as -1 does not have to fit the type of the field
-		case lacks:
+		case unsupported:
 			return nil, Refuse(400, 10052, "%s", why)
 		case !known[name] && name != "pedantic":
 			return nil, Refuse(400, 10052, "Tidewire does not know the setting %s of streams: leave it out", name)
@@ -199,22 +199,22 @@ func (c *StreamConfig) Complete() error {
 		if err := wire.ValidFilter(s); err != nil {
 			return err
 		}
-		if own := protocol.Reserved(s); own != "" {
-			return Refuse(400, 10052, "a stream cannot capture %s, as clients need %s for their requests", s, own)
+		if reserved := protocol.Reserved(s); reserved != "" {
+			return Refuse(400, 10052, "a stream cannot capture %s, as clients need %s for their requests", s, reserved)
 		}
 	}
 	return nil
 }
 
-// Positive converts a NATS limit, for which -1 means none, to a Tidewire limit, for which 0 does.
-func Positive(n int64) uint64 { return uint64(max(n, 0)) }
+// NativeLimit converts a NATS limit, for which -1 means none, to a Tidewire limit, for which 0 does.
+func NativeLimit(n int64) uint64 { return uint64(max(n, 0)) }
 
 // NativeRetention returns the limits of the stream as Tidewire's retention settings.
 func (c *StreamConfig) NativeRetention() wire.Retention {
 	return wire.Retention{
 		MaxAge:     c.MaxAge.Round(time.Millisecond),
-		MaxBytes:   Positive(c.MaxBytes),
-		MaxRecords: Positive(c.MaxMsgs),
+		MaxBytes:   NativeLimit(c.MaxBytes),
+		MaxRecords: NativeLimit(c.MaxMsgs),
 	}
 }
 
@@ -225,7 +225,7 @@ func (c *StreamConfig) keepLatest(st *catalog.Stream) uint32 {
 	if c.MaxPer > wire.MaxKeepLatest || (st != nil && st.KeepLatest == 0) {
 		return 0
 	}
-	return uint32(Positive(c.MaxPer))
+	return uint32(NativeLimit(c.MaxPer))
 }
 
 // notedConfig is the JSON of streamnotes.NATS.
@@ -256,12 +256,12 @@ func (c *StreamConfig) Notes() (catalog.Notes, error) {
 func ConfigOf(st *catalog.Stream) *StreamConfig {
 	noted := new(notedConfig)
 	if note := SavedSettings(st); note != "" {
-		_ = json.Unmarshal([]byte(note), noted) // made by notes
+		_ = json.Unmarshal([]byte(note), noted) // notedConfig.notes has encoded it
 	}
 	c := &noted.StreamConfig
 	c.anyStorage = !noted.StorageGiven
 	c.readLimit(st, noted.Limit)
-	limit := func(n uint64) int64 {
+	natsLimit := func(n uint64) int64 {
 		if n == 0 {
 			return -1
 		}
@@ -271,8 +271,8 @@ func ConfigOf(st *catalog.Stream) *StreamConfig {
 	c.Subjects = st.Subjects
 	c.Replicas = int(st.Replicas)
 	c.Sealed = st.Sealed
-	c.MaxMsgs = limit(st.Retention.MaxRecords)
-	c.MaxBytes = limit(st.Retention.MaxBytes)
+	c.MaxMsgs = natsLimit(st.Retention.MaxRecords)
+	c.MaxBytes = natsLimit(st.Retention.MaxBytes)
 	if st.KeepLatest > 0 {
 		c.MaxPer = int64(st.KeepLatest)
 	}
@@ -285,15 +285,15 @@ func ConfigOf(st *catalog.Stream) *StreamConfig {
 }
 
 // Same reports whether a client asks for the settings that a stream has.
-func (c *StreamConfig) Same(has *StreamConfig) bool {
+func (c *StreamConfig) Same(current *StreamConfig) bool {
 	asked := *c
-	if has.anyStorage {
-		asked.Storage = has.Storage
+	if current.anyStorage {
+		asked.Storage = current.Storage
 	}
-	if c.sameSize(has) {
-		asked.MaxSize = has.MaxSize
+	if c.sameSize(current) {
+		asked.MaxSize = current.MaxSize
 	}
-	return SameJSON(&asked, has)
+	return SameJSON(&asked, current)
 }
 
 // NameOf returns the name by which NATS clients know a stream.
@@ -307,8 +307,8 @@ func StreamNamed(state *catalog.State, name string) *catalog.Stream {
 	return nil
 }
 
-// Served returns an error if NATS clients cannot use the stream.
-func Served(st *catalog.Stream) error {
+// CheckServed returns an error if NATS clients cannot use the stream.
+func CheckServed(st *catalog.Stream) error {
 	switch {
 	case len(st.Partitions) != 1:
 		return Refuse(400, 10052, "stream %s has %d partitions, and NATS clients can use those with 1",
@@ -319,26 +319,26 @@ func Served(st *catalog.Stream) error {
 	return nil
 }
 
-// Takes returns an error if NATS clients cannot publish to the stream.
-func Takes(st *catalog.Stream) error {
+// CheckPublishable returns an error if NATS clients cannot publish to the stream.
+func CheckPublishable(st *catalog.Stream) error {
 	if st.Sealed {
 		return ErrSealed
 	}
-	return Served(st)
+	return CheckServed(st)
 }
 
-// RefusesNew reports whether the stream keeps what it has when it is full.
+// RefusesNew reports whether the stream refuses new messages when it is full, instead of deleting old ones.
 func (c *StreamConfig) RefusesNew() bool {
 	return c.Discard == "new" && (c.MaxMsgs >= 0 || c.MaxBytes >= 0 || c.DiscardPer)
 }
 
-// Narrowed returns the subjects for which a client that gives these filters needs a permission. That is the filters
-// themselves, or the stream's subjects if there is no filter or one filter covers them all.
-func Narrowed(st *catalog.Stream, filters ...string) []string {
-	all := func(f string) bool {
+// SubjectsToAuthorize returns the subjects for which a client that gives these filters needs a permission. That is the
+// filters themselves, or the stream's subjects if there is no filter or one filter covers them all.
+func SubjectsToAuthorize(st *catalog.Stream, filters ...string) []string {
+	coversStream := func(f string) bool {
 		return !slices.ContainsFunc(st.AllSubjects(), func(s string) bool { return !wire.Covers(f, s) })
 	}
-	if len(filters) == 0 || slices.ContainsFunc(filters, all) {
+	if len(filters) == 0 || slices.ContainsFunc(filters, coversStream) {
 		return st.AllSubjects()
 	}
 	return filters

@@ -38,8 +38,8 @@ func (c *StreamConfig) check() error {
 	)
 }
 
-// Changes returns an error if a stream with these settings cannot get the next ones.
-func (c *StreamConfig) Changes(next *StreamConfig) error {
+// checkUpdate returns an error if a stream with these settings cannot be updated to the next ones.
+func (c *StreamConfig) checkUpdate(next *StreamConfig) error {
 	const update = "stream configuration update can not "
 	changesWorkQueue := (c.Retention == streamrules.WorkQueue) != (next.Retention == streamrules.WorkQueue)
 	return firstBroken(
@@ -53,18 +53,18 @@ func (c *StreamConfig) Changes(next *StreamConfig) error {
 	)
 }
 
-// Possible returns an error if the settings need something that the stream cannot do. st is nil for a new stream.
-func (c *StreamConfig) Possible(st *catalog.Stream) error {
+// checkFeasible returns an error if the settings need something that the stream cannot do. st is nil for a new stream.
+func (c *StreamConfig) checkFeasible(st *catalog.Stream) error {
 	tiered := st != nil && st.Tiering != nil
-	trims := c.MaxPer > 0 && c.keepLatest(st) == 0
-	removes := c.AllowTTL || c.Retention != "limits"
+	removesPerSubject := c.MaxPer > 0 && c.keepLatest(st) == 0
+	removesOnAckOrTTL := c.AllowTTL || c.Retention != "limits"
 	switch {
 	case c.Sealed && st == nil:
 		return Refuse(500, 10052, "stream configuration for create can not be sealed")
-	case trims && tiered:
+	case removesPerSubject && tiered:
 		return Refuse(400, 10052,
 			"a stream with tiered storage removes no single messages, so it has no max_msgs_per_subject")
-	case removes && tiered:
+	case removesOnAckOrTTL && tiered:
 		return Refuse(400, 10052,
 			"a stream with tiered storage removes no single messages, so it has neither allow_msg_ttl nor retention by %s or %s",
 			streamrules.WorkQueue, streamrules.Interest)

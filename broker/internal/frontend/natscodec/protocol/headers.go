@@ -23,8 +23,9 @@ func HeaderOf(all []client.Header, name string) (value string, ok bool) {
 	return "", false
 }
 
-// Passed reports whether plain subscribers have got a record before it was stored, which importnames.PassedHeader marks.
-func Passed(r *wire.Record) bool {
+// AlreadyDelivered reports whether plain subscribers have got a record before it was stored, which
+// importnames.PassedHeader marks.
+func AlreadyDelivered(r *wire.Record) bool {
 	for h := range r.Headers {
 		if string(h.Name) == importnames.PassedHeader {
 			return true
@@ -59,8 +60,8 @@ func RecordHead(r *wire.Record) (head []byte) {
 		for h := range r.Headers {
 			add(h.Name, h.Value)
 		}
-		if Deletes(r) {
-			add([]byte("KV-Operation"), []byte("DEL")) // how clients of key-value stores know a deletion
+		if IsTombstone(r) {
+			add([]byte("KV-Operation"), []byte("DEL")) // how NATS KV clients recognize a tombstone
 		}
 	}
 	if head != nil {
@@ -69,8 +70,8 @@ func RecordHead(r *wire.Record) (head []byte) {
 	return head
 }
 
-// Deletes reports whether a record is a tombstone, such as one that replaces an expired value.
-func Deletes(r *wire.Record) bool {
+// IsTombstone reports whether a record is a tombstone, such as one that replaces an expired value.
+func IsTombstone(r *wire.Record) bool {
 	if len(r.Value) > 0 {
 		return false
 	}

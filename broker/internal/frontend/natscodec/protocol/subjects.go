@@ -12,7 +12,7 @@ import (
 // publish to them, and streams capture them.
 const EventPrefix = "$JS.EVENT."
 
-// OwnSubjects are never stored, except for advisories.
+// OwnSubjects are the subjects that NATS itself uses. No stream stores them, except for advisories.
 var OwnSubjects = []string{"$JS.>", "$SYS.>", "_INBOX.>", "_R_.>"}
 
 // Reserved returns the entry of OwnSubjects that overlaps the filter, so that no stream may capture it; "" if none does.
@@ -28,8 +28,8 @@ func Reserved(filter string) string {
 	return ""
 }
 
-// Stored reports whether a stream may store a message with this subject.
-func Stored(subject []byte) bool {
+// MayBeStored reports whether a stream may store a message with this subject.
+func MayBeStored(subject []byte) bool {
 	if len(subject) == 0 {
 		return false
 	}
@@ -75,19 +75,19 @@ func Literal[S ~string | ~[]byte](subject S) bool {
 
 // ValidFilter reports whether a client may subscribe to the filter.
 func ValidFilter(filter string) bool {
-	last := false
+	afterFullWildcard := false
 	for token := range strings.SplitSeq(filter, ".") {
-		if token == "" || last {
+		if token == "" || afterFullWildcard {
 			return false
 		}
-		last = token == ">"
+		afterFullWildcard = token == ">"
 	}
 	return true
 }
 
-// Private reports whether a filter or subject is that of an inbox, on which one client gets its answers.
+// PrivateInbox reports whether a filter or subject is that of an inbox, on which one client gets its answers.
 // Clients need no permission for these.
-func Private[S ~string | ~[]byte](filter S) bool { return scope.PrivateInbox(filter) }
+func PrivateInbox[S ~string | ~[]byte](filter S) bool { return scope.PrivateInbox(filter) }
 
 // ShortInbox reports whether a filter has the form in which nats.go awaits the acks of asynchronous publishes, such as
 // "_INBOX.bv3SeK.*". Such a name can be guessed, or be one that a person has chosen.

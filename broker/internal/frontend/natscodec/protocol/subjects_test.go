@@ -17,7 +17,7 @@ func TestSubjects(t *testing.T) {
 		"_INBOX.abcdefghijklmnopqrstuv": true, "_INBOX.abcdefghijklmnopqrstuv.*": true, "_INBOX.>": false, "_INBOX.*.abcdefghijklmnopqrstuv": false,
 		"_INBOX.a.abcdefghijklmnopqrstuv": false, "orders.abcdefghijklmnopqrstuv": false, "_INBOX.": false,
 	} {
-		if Private(filter) != want {
+		if PrivateInbox(filter) != want {
 			t.Errorf("private(%q) is not %v", filter, want)
 		}
 	}

@@ -16,12 +16,12 @@ type Tree[T comparable] struct {
 
 // level is a node of the tree. The tokens on the path from the root to it are a prefix of one or more filters.
 type level[T comparable] struct {
-	next  map[string]*level[T] // by token; "*" is one of them
-	exact []T                  // subscriptions whose filter is exactly this prefix
-	rest  []T                  // subscriptions whose filter is this prefix followed by ">"
+	next     map[string]*level[T] // by token; "*" is one of them
+	exact    []T                  // subscriptions whose filter is exactly this prefix
+	wildcard []T                  // subscriptions whose filter is this prefix followed by ">"
 }
 
-func (l *level[T]) empty() bool { return len(l.next) == 0 && len(l.exact) == 0 && len(l.rest) == 0 }
+func (l *level[T]) empty() bool { return len(l.next) == 0 && len(l.exact) == 0 && len(l.wildcard) == 0 }
 
 // Add adds a subscription with a valid filter.
 func (t *Tree[T]) Add(filter string, s T) {
@@ -30,7 +30,7 @@ func (t *Tree[T]) Add(filter string, s T) {
 	l := &t.root
 	for token := range strings.SplitSeq(filter, ".") {
 		if token == ">" {
-			l.rest = append(l.rest, s)
+			l.wildcard = append(l.wildcard, s)
 			return
 		}
 		if l.next == nil {
@@ -54,10 +54,10 @@ func (t *Tree[T]) Remove(filter string, s T) {
 }
 
 func (l *level[T]) remove(s T, filter string) {
-	is := func(other T) bool { return other == s }
+	isRemoved := func(other T) bool { return other == s }
 	token, rest, more := strings.Cut(filter, ".")
 	if token == ">" {
-		l.rest = slices.DeleteFunc(l.rest, is)
+		l.wildcard = slices.DeleteFunc(l.wildcard, isRemoved)
 		return
 	}
 	child := l.next[token]
@@ -67,7 +67,7 @@ func (l *level[T]) remove(s T, filter string) {
 	if more {
 		child.remove(s, rest)
 	} else {
-		child.exact = slices.DeleteFunc(child.exact, is)
+		child.exact = slices.DeleteFunc(child.exact, isRemoved)
 	}
 	if child.empty() {
 		delete(l.next, token)
@@ -83,7 +83,7 @@ func (t *Tree[T]) Match(subject []byte, found []T) []T {
 
 // match appends to found the subscriptions at and below l that match the remaining tokens of a subject.
 func (l *level[T]) match(subject []byte, found []T) []T {
-	found = append(found, l.rest...)
+	found = append(found, l.wildcard...)
 	token, rest, more := bytes.Cut(subject, []byte("."))
 	for _, child := range [2]*level[T]{l.next[string(token)], l.next["*"]} {
 		switch {

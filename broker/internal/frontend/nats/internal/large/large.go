@@ -24,9 +24,9 @@ const readCopies = 2
 
 // Pool hands out the memory of one line. It is safe for concurrent use.
 type Pool struct {
-	line    *memory.Line
-	peers   *memory.Line
-	looking sync.Mutex // held while Look has a large record
+	line   *memory.Line
+	peers  *memory.Line
+	lookMu sync.Mutex // held while Look has a large record
 }
 
 // NewPool returns the pool of a line.
@@ -50,7 +50,7 @@ func (p *Pool) AwaitForPeer(ctx context.Context, bytes int) (*Hold, error) {
 		return nil, err
 	}
 	h := p.Force(bytes)
-	h.turn = turn
+	h.peerReservation = turn
 	return h, nil
 }
 
@@ -84,8 +84,8 @@ func (p *Pool) Look(read func(entry int) error) error {
 }
 
 func (p *Pool) lookAlone(entry int, read func(int) error) error {
-	p.looking.Lock()
-	defer p.looking.Unlock()
+	p.lookMu.Lock()
+	defer p.lookMu.Unlock()
 	defer p.line.Hold(entry).Release()
 	return read(entry)
 }
@@ -99,11 +99,11 @@ func (p *Pool) hold(r *memory.Reservation) *Hold {
 // Hold is the memory of one message. Nobody changes the bytes of the message while it has users. A nil Hold stands for
 // an ordinary message, and its methods do nothing.
 type Hold struct {
-	pool   *Pool
-	memory *memory.Reservation
-	turn   *memory.Reservation // in Pool.peers
-	entry  int
-	users  atomic.Int32
+	pool            *Pool
+	memory          *memory.Reservation
+	peerReservation *memory.Reservation // in Pool.peers
+	entry           int
+	users           atomic.Int32
 }
 
 // Entry returns the size of the entry that a read may load.
@@ -126,7 +126,7 @@ func (h *Hold) Share() *Hold {
 func (h *Hold) Release() {
 	if h != nil && h.users.Add(-1) == 0 {
 		h.memory.Release()
-		h.turn.Release()
+		h.peerReservation.Release()
 	}
 }
 
@@ -158,31 +158,31 @@ type Turn struct {
 	Pool *Pool
 	Wake func() // is called when the memory is there; it must not block
 
-	place   *Hold        // the reservation, granted or not; nil: none
-	granted *atomic.Bool // place has its memory
-	asked   bool         // a read has needed memory since the last call of Rest
+	reservation *Hold        // granted or not; nil: none
+	granted     *atomic.Bool // the reservation has its memory
+	needed      bool         // a read has needed memory since the last call of ReleaseUnused
 }
 
 // Read is Pool.Read, but returns ErrWaits instead of waiting. The caller tries again after Wake.
 func (t *Turn) Read(read func(*Hold) error) (*Hold, error) {
 	err := read(nil)
 	for need := memory.Needs(err); need > 0; need = memory.Needs(err) {
-		t.asked = true
-		if t.place.Entry() < need {
+		t.needed = true
+		if t.reservation.Entry() < need {
 			t.Close()
 			granted := new(atomic.Bool)
-			t.place = t.Pool.hold(t.Pool.line.Reserve(readCopies*need, func() {
+			t.reservation = t.Pool.hold(t.Pool.line.Reserve(readCopies*need, func() {
 				granted.Store(true)
 				t.Wake()
 			}))
-			t.place.entry = need
+			t.reservation.entry = need
 			t.granted = granted
 		}
 		if !t.granted.Load() {
 			return nil, ErrWaits
 		}
-		h := t.place
-		t.place = nil
+		h := t.reservation
+		t.reservation = nil
 		err = read(h)
 		if memory.Needs(err) == 0 {
 			return h.releaseOnError(err)
@@ -192,20 +192,20 @@ func (t *Turn) Read(read func(*Hold) error) (*Hold, error) {
 	return nil, err
 }
 
-// Waits reports whether a read since the last call of Rest still needs memory.
-func (t *Turn) Waits() bool { return t.asked && t.place != nil }
+// Waits reports whether a read since the last call of ReleaseUnused still needs memory.
+func (t *Turn) Waits() bool { return t.needed && t.reservation != nil }
 
-// Rest gives back memory that no read has wanted since the last call. Call it before the goroutine sleeps. A place in
-// the line stays, so a client that asks again and again for a short time gets its turn.
-func (t *Turn) Rest() {
-	if t.place != nil && !t.asked && t.granted.Load() {
+// ReleaseUnused gives back memory that no read has wanted since the last call. Call it before the goroutine sleeps. A
+// place in the line stays, so a client that asks again and again for a short time gets its turn.
+func (t *Turn) ReleaseUnused() {
+	if t.reservation != nil && !t.needed && t.granted.Load() {
 		t.Close()
 	}
-	t.asked = false
+	t.needed = false
 }
 
 // Close leaves the line.
 func (t *Turn) Close() {
-	t.place.Release()
-	t.place = nil
+	t.reservation.Release()
+	t.reservation = nil
 }

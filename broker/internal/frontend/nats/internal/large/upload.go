@@ -32,18 +32,18 @@ func (u *Upload) Hold() *Hold { return u.hold.Load() }
 // End releases the Hold.
 func (u *Upload) End() { u.hold.Swap(nil).Release() }
 
-// Receive reads the rest of an operation of size bytes, of which begun has already arrived. With keep, it returns the
-// complete operation in a new buffer; otherwise it discards the bytes. After each read it calls heard, whose argument
-// says whether the read has completed another piece.
-func Receive(from io.Reader, begun []byte, size int, keep bool, heard func(piece bool)) ([]byte, error) {
+// Receive reads the rest of an operation of size bytes, whose first bytes have already arrived. With keep, it returns the
+// complete operation in a new buffer; otherwise it discards the bytes. After each read it calls progressed, whose
+// argument says whether the read has completed another piece.
+func Receive(from io.Reader, first []byte, size int, keep bool, progressed func(completedPiece bool)) ([]byte, error) {
 	var all, ignored []byte
 	if keep {
 		all = make([]byte, size)
-		copy(all, begun)
+		copy(all, first)
 	} else {
 		ignored = make([]byte, 4<<10)
 	}
-	for have := len(begun); have < size; {
+	for have := len(first); have < size; {
 		into := ignored[:min(len(ignored), size-have)]
 		if keep {
 			into = all[have:]
@@ -52,7 +52,7 @@ func Receive(from io.Reader, begun []byte, size int, keep bool, heard func(piece
 		if err != nil && have+n < size {
 			return nil, err
 		}
-		heard((have+n)/piece > have/piece)
+		progressed((have+n)/piece > have/piece)
 		have += n
 	}
 	return all, nil

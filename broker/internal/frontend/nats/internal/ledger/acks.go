@@ -14,11 +14,11 @@ func (l *Ledger) Acknowledge(a *jsapi.Ack, now time.Time) (took time.Duration, p
 		return 0, false
 	}
 	l.floor.Active = now
-	d := l.adopt(a, now)
+	d := l.pendingFor(a, now)
 	if d == nil {
 		l.acknowledgeLate(a.Offset)
 	} else {
-		took = now.Sub(d.due.Add(-l.config.Wait(d.count)))
+		took = now.Sub(d.due.Add(-l.config.AckWaitFor(d.deliveries)))
 	}
 	if l.config.Ack == "all" {
 		l.acknowledgeBelow(a.Offset)
@@ -39,7 +39,8 @@ func (l *Ledger) acknowledgeLate(offset uint64) {
 	l.clearExhausted(offset)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if offset >= l.index.From && l.wantsLocked(offset) && l.openFromLocked(offset) > offset {
+	inStream := offset >= l.index.From && l.wantsLocked(offset)
+	if inStream && l.firstOpenLocked(offset) > offset { // the record is finished
 		l.noteAcked(offset)
 	}
 }
@@ -53,7 +54,7 @@ func (l *Ledger) acknowledgeBelow(offset uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c := &l.cursor
-	for offset < l.resumed && len(c.Only) > 0 && c.Only[0] < offset {
+	for offset < l.inheritedEnd && len(c.Only) > 0 && c.Only[0] < offset {
 		l.noteFinished(c.Only[0])
 		l.noteAcked(c.Only[0])
 		c.Only = c.Only[1:]
@@ -61,34 +62,37 @@ func (l *Ledger) acknowledgeBelow(offset uint64) {
 	}
 }
 
-// adopt returns the pending record that an ack names, or nil. An earlier leader may have delivered the record without
-// storing that fact. Then adopt makes the record pending, with the delivery count and sequence from the ack's subject.
-func (l *Ledger) adopt(a *jsapi.Ack, now time.Time) *delivery {
+// pendingFor returns the pending record that an ack names, or nil. An earlier leader may have delivered the record
+// without storing that fact. Then pendingFor makes the record pending, with the delivery count and sequence from the
+// ack's subject.
+func (l *Ledger) pendingFor(a *jsapi.Ack, now time.Time) *delivery {
 	d := l.find(a.Offset)
-	if a.Offset >= l.resumed || l.config.Ack == "none" {
+	if a.Offset >= l.inheritedEnd || l.config.Ack == "none" {
 		return d
 	}
 	if d == nil {
-		if !l.takeEarlier(a.Offset) {
+		if !l.takeFromCursor(a.Offset) {
 			return nil
 		}
 		d = l.add(a.Offset, max(a.Number, 1))
-		l.Delivered.Consumer = max(l.Delivered.Consumer, d.number)
+		l.Delivered.Consumer = max(l.Delivered.Consumer, d.firstSequence)
 		l.Delivered.Stream = max(l.Delivered.Stream, a.Offset+1)
 	}
-	if count := max(a.Deliveries, 1); count > d.count {
-		d.count = count
+	if count := max(a.Deliveries, 1); count > d.deliveries {
+		d.deliveries = count
 		l.Delivered.Consumer = max(l.Delivered.Consumer, a.Number)
-		l.extend(d, now.Add(l.config.Wait(count)))
+		l.setDue(d, now.Add(l.config.AckWaitFor(count)))
 	}
 	return d
 }
 
-// takeEarlier removes a record from those that the cursor has yet to deliver. It returns false if it is not among them.
-func (l *Ledger) takeEarlier(offset uint64) bool {
+// takeFromCursor removes a record from those that the cursor has yet to deliver. It returns false if it is not among
+// them.
+func (l *Ledger) takeFromCursor(offset uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c := &l.cursor
+	// Move the cursor past the record. The records on the way go to c.Only, so they are still delivered.
 	for l.wantsLocked(offset) && c.Next <= offset {
 		at, _ := l.index.Peek(c)
 		l.unreportedLoss.Add(l.index.LostIn(c.Next, at))
@@ -103,16 +107,16 @@ func (l *Ledger) takeEarlier(offset uint64) bool {
 	return found
 }
 
-// Refuse applies a NAK: the record is redelivered, at once or after the NAK's delay.
-func (l *Ledger) Refuse(a *jsapi.Ack, now time.Time) {
-	d := l.adopt(a, now)
-	if d == nil || d.leaving {
+// Nak applies a NAK: the record is redelivered, at once or after the NAK's delay.
+func (l *Ledger) Nak(a *jsapi.Ack, now time.Time) {
+	d := l.pendingFor(a, now)
+	if d == nil || d.awaitsAdvisory {
 		return
 	}
 	l.fail(d, "NAK")
 	if a.Delay > 0 {
 		l.unqueue(d)
-		l.extend(d, now.Add(a.Delay))
+		l.setDue(d, now.Add(a.Delay))
 		l.urgent = true
 	} else if !d.queued {
 		d.queued = true
@@ -122,26 +126,27 @@ func (l *Ledger) Refuse(a *jsapi.Ack, now time.Time) {
 
 // Extend gives a client that still works on a record another ack wait.
 func (l *Ledger) Extend(a *jsapi.Ack, now time.Time) {
-	if d := l.adopt(a, now); d != nil {
-		l.extend(d, now.Add(l.config.Wait(d.count)))
+	if d := l.pendingFor(a, now); d != nil {
+		l.setDue(d, now.Add(l.config.AckWaitFor(d.deliveries)))
 	}
 }
 
 // Terminate stops the deliveries of a record. It returns false if the consumer has already finished with the record.
 // Otherwise the caller stores the advisory, and then calls Acknowledge.
 func (l *Ledger) Terminate(a *jsapi.Ack, now time.Time) bool {
-	d := l.adopt(a, now)
+	d := l.pendingFor(a, now)
 	if d != nil {
 		l.unqueue(d)
-		d.leaving = true
+		d.awaitsAdvisory = true
+		return true
 	}
-	return d != nil || (l.config.MaxDeliver != 1 && l.clearExhausted(a.Offset))
+	return l.config.MaxDeliver != 1 && l.clearExhausted(a.Offset)
 }
 
 // Leaving reports whether a record waits until its advisory is stored.
 func (l *Ledger) Leaving(offset uint64) bool {
 	d := l.find(offset)
-	return d != nil && d.leaving
+	return d != nil && d.awaitsAdvisory
 }
 
 // clearExhausted forgets that a record has used up max_deliver. It returns false if it has not.

@@ -13,27 +13,31 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Ledger has the state of one consumer. Only one goroutine at a time may use it. Its methods take the lock of the
-// index, except for those whose names end in Locked.
+// Ledger has the delivery state of one consumer; the package comment defines pending, exhausted, finished and open. New
+// records come from a cursor in the stream's subject index. A position has two numbers, as in JetStream: the consumer
+// sequence counts deliveries, and the stream sequence is a record's offset plus 1.
+//
+// Only one goroutine at a time may use a Ledger. Its methods take the lock of the index, except for those whose names end
+// in Locked.
 type Ledger struct {
 	// Exhausted is called for a record that has used up max_deliver. The record stays pending until GiveUp.
 	Exhausted func(offset uint64, deliveries int)
 
-	Delivered jsapi.Place // the number of deliveries, and the sequence of the newest record among them
-	floor     jsapi.Place // the ack floor; it moves as in nats-server, so it can be lower than necessary
+	Delivered jsapi.SequencePair // the number of deliveries, and the sequence of the newest record among them
+	floor     jsapi.SequencePair // the ack floor; it moves as in nats-server, so it can be lower than necessary
 
-	mu     sync.Locker // guards index and cursor
-	index  *subjectindex.Index
-	cursor subjectindex.Cursor
-	hidden uint64 // how many offsets of the index had no record at the last sweep
-	config *jsapi.ConsumerConfig
+	mu            sync.Locker // guards index and cursor
+	index         *subjectindex.Index
+	cursor        subjectindex.Cursor
+	hiddenAtSweep uint64 // Index.Hidden at the last sweepLocked; it changes when the stream removes records
+	config        *jsapi.ConsumerConfig
 
 	pending        []*delivery       // delivered and not acknowledged; ascending
 	redeliver      []*delivery       // the pending records that are due for redelivery, in order
 	due            time.Time         // no pending record is due before this time
 	exhausted      []uint64          // the newest stored records that have used up max_deliver; ascending
 	olderExhausted offsets.Range     // covers the exhausted records that do not fit into that list
-	resumed        uint64            // an earlier leader may have delivered the records below this offset
+	inheritedEnd   uint64            // an earlier leader may have delivered the records below this offset
 	unreportedLoss subjectindex.Loss // lost records of which no client has been told yet
 
 	unsaved
@@ -41,21 +45,21 @@ type Ledger struct {
 
 // delivery is a record that a client has got and has not acknowledged.
 type delivery struct {
-	offset  uint64
-	number  uint64 // the consumer sequence of its first delivery
-	count   int    // how often it was delivered
-	due     time.Time
-	failed  int    // how many deliveries have failed
-	why     string // why the last delivery has failed
-	queued  bool   // it is listed in Ledger.redeliver
-	leaving bool   // it is finished as soon as its advisory is stored
-	saved   bool
+	offset         uint64
+	firstSequence  uint64 // the consumer sequence of its first delivery
+	deliveries     int    // how often it was delivered
+	due            time.Time
+	failures       int    // how many deliveries have failed
+	failureReason  string // why the last delivery has failed
+	queued         bool   // it is listed in Ledger.redeliver
+	awaitsAdvisory bool   // it is exhausted or terminated, and is finished as soon as its advisory is stored
+	saved          bool   // an Update has its current state
 }
 
 // DeliveryBytes is about how much memory a pending record needs.
 const DeliveryBytes = 128
 
-// maxExhausted is how many records that have used up max_deliver count as redelivered.
+// maxExhausted is how many exhausted records the ledger lists one by one. Only those count in num_redelivered.
 const maxExhausted = 1000
 
 // New returns the ledger of a consumer. mu guards the index. The caller continues with BeginLocked or
@@ -64,9 +68,9 @@ func New(mu sync.Locker, c *jsapi.ConsumerConfig) *Ledger {
 	return &Ledger{mu: mu, config: c, cursor: subjectindex.Cursor{Want: subjectindex.NewSelection(c.AllFilters()...)}}
 }
 
-// BeginLocked sets the first records of a new consumer. timed is the offset of its start time, and latest how many
-// records of each subject the stream keeps.
-func (l *Ledger) BeginLocked(x *subjectindex.Index, timed uint64, latest int) {
+// BeginLocked places the cursor of a new consumer, according to its deliver policy. startOffset is the offset of its
+// start time. perSubject is how many records of each subject the stream keeps.
+func (l *Ledger) BeginLocked(x *subjectindex.Index, startOffset uint64, perSubject int) {
 	c := &l.cursor
 	oldest := x.Floor()
 	if lost := x.LostIn(0, oldest); lost.Count > 0 { // the client has to learn of them
@@ -84,9 +88,9 @@ func (l *Ledger) BeginLocked(x *subjectindex.Index, timed uint64, latest int) {
 	case "by_start_sequence":
 		c.Next = l.config.StartSeq - 1
 	case "by_start_time":
-		c.Next = timed
+		c.Next = startOffset
 	case "last_per_subject":
-		if latest != 1 {
+		if perSubject != 1 { // otherwise every record of the stream is the last of its subject
 			x.Each(c.Want, func(s *subjectindex.Subject) { c.Only = append(c.Only, s.Last) })
 			slices.Sort(c.Only)
 			c.Next = lastOfAll
@@ -97,13 +101,13 @@ func (l *Ledger) BeginLocked(x *subjectindex.Index, timed uint64, latest int) {
 	}
 	l.index = x
 	c.Next = max(c.Next, oldest)
-	l.from = l.openFromLocked(0)
-	l.Delivered.Stream = l.from
-	l.floor.Stream = l.from
+	l.finishedBelow = l.firstOpenLocked(0)
+	l.Delivered.Stream = l.finishedBelow
+	l.floor.Stream = l.finishedBelow
 	x.Open(c)
 }
 
-// Close ends the counting in the index.
+// Close removes the ledger's cursor from the index.
 func (l *Ledger) Close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -114,14 +118,16 @@ func (l *Ledger) Close() {
 
 // Configure changes the settings. A new ack wait also applies to the records that are already pending.
 func (l *Ledger) Configure(next *jsapi.ConsumerConfig) {
-	has := l.config
+	previous := l.config
 	l.config = next
 	for _, d := range l.pending {
-		if longer := next.Wait(d.count) - has.Wait(d.count); longer != 0 && d.failed < d.count {
-			l.extend(d, d.due.Add(longer))
+		longer := next.AckWaitFor(d.deliveries) - previous.AckWaitFor(d.deliveries)
+		awaitsAck := d.failures < d.deliveries
+		if longer != 0 && awaitsAck {
+			l.setDue(d, d.due.Add(longer))
 		}
 	}
-	if slices.Equal(has.AllFilters(), next.AllFilters()) {
+	if slices.Equal(previous.AllFilters(), next.AllFilters()) {
 		return
 	}
 	l.mu.Lock()
@@ -138,16 +144,16 @@ func (l *Ledger) Reset(offset uint64) {
 	defer l.mu.Unlock()
 	l.cursor = subjectindex.Cursor{Want: l.cursor.Want, Next: max(offset, l.index.Deleted)}
 	l.index.Open(&l.cursor)
-	l.Delivered = jsapi.Place{Stream: offset}
-	l.floor = jsapi.Place{Stream: offset}
+	l.Delivered = jsapi.SequencePair{Stream: offset}
+	l.floor = jsapi.SequencePair{Stream: offset}
 	l.pending = nil
 	l.redeliver = nil
 	l.exhausted = nil
 	l.due = time.Time{}
-	l.resumed = 0
+	l.inheritedEnd = 0
 	l.unreportedLoss = subjectindex.Loss{}
 	l.olderExhausted = offsets.Range{}
-	l.unsaved = unsaved{saves: l.saves, from: l.cursor.Next, changed: true}
+	l.unsaved = unsaved{isStored: l.isStored, finishedBelow: l.cursor.Next, changed: true}
 }
 
 // NotDeleted returns the offset, or the start of the stream if that is later.
@@ -180,7 +186,7 @@ func (l *Ledger) find(offset uint64) *delivery {
 	return nil
 }
 
-// Full reports whether clients have to acknowledge something before they get new records.
+// Full reports whether max_ack_pending is reached, so that clients get no new records until they acknowledge some.
 func (l *Ledger) Full() bool {
 	return l.config.MaxAckPending > 0 && len(l.pending) >= l.config.MaxAckPending
 }
@@ -197,32 +203,32 @@ type Offer struct {
 	Left       uint64 // records after it that were never delivered
 }
 
-// Next returns the next record to deliver: a redelivery if one is due, otherwise a new record. If other
-// records are pending, a new one needs room, which reports whether there is memory for it. The caller
-// then calls Hand, GiveBack or Pass.
-func (l *Ledger) Next(room func() bool) (o Offer, ok bool) {
+// Next returns the next record to deliver: a redelivery if one is due, otherwise a new record. Before a new record, it
+// calls reserveMemory, and returns none if that fails. The call is left out if nothing is pending, so that the consumer
+// always advances. After Next, the caller calls NoteDelivered, GiveBack or Skip.
+func (l *Ledger) Next(reserveMemory func() bool) (o Offer, ok bool) {
 	for len(l.redeliver) > 0 && l.isExhausted(l.redeliver[0]) {
 		l.exhaust(l.redeliver[0])
 	}
-	if len(l.redeliver) == 0 && (l.Full() || (len(l.pending) > 0 && !room())) {
+	if len(l.redeliver) == 0 && (l.Full() || (len(l.pending) > 0 && !reserveMemory())) {
 		return o, false
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.redeliver) > 0 {
-		return Offer{Offset: l.redeliver[0].offset, Deliveries: l.redeliver[0].count + 1, Left: l.cursor.Left}, true
+		return Offer{Offset: l.redeliver[0].offset, Deliveries: l.redeliver[0].deliveries + 1, Left: l.cursor.Left}, true
 	}
 	from := l.cursor.Next
 	o.Offset, o.Left, ok = l.index.Take(&l.cursor)
 	l.unreportedLoss.Add(l.index.LostIn(from, l.cursor.Next))
 	if !ok {
-		l.notePassedLocked()
+		l.noteSkippedLocked()
 	}
 	o.Deliveries = 1
 	return o, ok
 }
 
-// GiveBack undoes Next. It returns true if the record comes from the cursor once more.
+// GiveBack undoes Next. It returns false for a redelivery, which stays queued anyway, and for a deleted record.
 func (l *Ledger) GiveBack(offset uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -235,8 +241,9 @@ func (l *Ledger) GiveBack(offset uint64) bool {
 	return true
 }
 
-// Pass finishes the record of Next, which cannot be read. If it is lost on all replicas, the next message tells the client.
-func (l *Ledger) Pass(offset uint64, lost bool) {
+// Skip finishes the record of Next, which cannot be read. If it is lost on all replicas, the next message tells the
+// client.
+func (l *Ledger) Skip(offset uint64, lost bool) {
 	if lost {
 		l.unreportedLoss.Add(subjectindex.Loss{Start: offset, End: offset + 1, Count: 1})
 	}
@@ -252,12 +259,17 @@ func (l *Ledger) Redelivery(offset uint64) (why string, is bool) {
 	if len(l.redeliver) == 0 || l.redeliver[0].offset != offset {
 		return "", false
 	}
-	return l.redeliver[0].why, true
+	return l.redeliver[0].failureReason, true
 }
 
-// Hand notes that the record from Next was delivered, and that its message reported the loss which Missed returned.
-func (l *Ledger) Hand(offset uint64, now time.Time) {
-	l.Delivered = jsapi.Place{Consumer: l.Delivered.Consumer + 1, Stream: max(l.Delivered.Stream, offset+1), Active: now}
+// NoteDelivered notes that the record from Next was delivered, and that its message reported the loss which Missed
+// returned.
+func (l *Ledger) NoteDelivered(offset uint64, now time.Time) {
+	l.Delivered = jsapi.SequencePair{
+		Consumer: l.Delivered.Consumer + 1,
+		Stream:   max(l.Delivered.Stream, offset+1),
+		Active:   now,
+	}
 	if l.unreportedLoss.Start < l.unreportedLoss.End {
 		l.update.Told = l.unreportedLoss.End
 		l.unreportedLoss = subjectindex.Loss{}
@@ -274,19 +286,19 @@ func (l *Ledger) Hand(offset uint64, now time.Time) {
 		d = l.add(offset, l.Delivered.Consumer)
 	}
 	l.unqueue(d)
-	d.count++
-	l.extend(d, now.Add(l.config.Wait(d.count)))
+	d.deliveries++
+	l.setDue(d, now.Add(l.config.AckWaitFor(d.deliveries)))
 }
 
 func (l *Ledger) add(offset, number uint64) *delivery {
-	d := &delivery{offset: offset, number: number}
+	d := &delivery{offset: offset, firstSequence: number}
 	at, _ := l.search(offset)
 	l.pending = slices.Insert(l.pending, at, d)
 	return d
 }
 
-// extend sets the time at which the record's ack is due.
-func (l *Ledger) extend(d *delivery, until time.Time) {
+// setDue sets the time at which the record's ack is due.
+func (l *Ledger) setDue(d *delivery, until time.Time) {
 	d.due = until
 	if l.due.IsZero() || until.Before(l.due) {
 		l.due = until
@@ -312,7 +324,7 @@ func without(all []*delivery, at int) []*delivery {
 	return all[1:]
 }
 
-// drop removes a pending record, and returns the position that it had.
+// drop removes a pending record, and returns the index that it had in l.pending.
 func (l *Ledger) drop(d *delivery) (at int) {
 	l.unqueue(d)
 	at, _ = l.search(d.offset)
@@ -323,24 +335,25 @@ func (l *Ledger) drop(d *delivery) (at int) {
 
 // finish removes a pending record, and moves the ack floor.
 func (l *Ledger) finish(d *delivery) {
-	switch at := l.drop(d); {
-	case at == 0 && l.config.Ack == "all":
-		l.floor.Consumer = d.number
+	wasOldest := l.drop(d) == 0
+	switch {
+	case wasOldest && l.config.Ack == "all":
+		l.floor.Consumer = d.firstSequence
 		l.floor.Stream = d.offset + 1
 	case len(l.pending) == 0:
 		l.floor.Consumer = l.Delivered.Consumer
 		l.floor.Stream = l.Delivered.Stream
-	case at == 0 && d.number <= l.floor.Consumer+1:
-		l.floor.Consumer = max(l.floor.Consumer, l.pending[0].number-1)
+	case wasOldest && d.firstSequence <= l.floor.Consumer+1: // the floor rises to just below the next pending record
+		l.floor.Consumer = max(l.floor.Consumer, l.pending[0].firstSequence-1)
 		l.floor.Stream = l.pending[0].offset
 	}
 }
 
-// Due returns when TakeBack has something to do; zero: never.
+// Due returns when ExpireAckWaits has something to do; zero: never.
 func (l *Ledger) Due() time.Time { return l.due }
 
-// HeldUntil returns when the last pending record is due.
-func (l *Ledger) HeldUntil() (last time.Time) {
+// LastDue returns when the last pending record is due.
+func (l *Ledger) LastDue() (last time.Time) {
 	for _, d := range l.pending {
 		if d.due.After(last) {
 			last = d.due
@@ -349,15 +362,15 @@ func (l *Ledger) HeldUntil() (last time.Time) {
 	return last
 }
 
-// TakeBack finds the records that were not acknowledged in time.
-func (l *Ledger) TakeBack(now time.Time) {
+// ExpireAckWaits queues the records that were not acknowledged in time for redelivery, unless they are exhausted.
+func (l *Ledger) ExpireAckWaits(now time.Time) {
 	if l.due.IsZero() || l.due.After(now) {
 		return
 	}
 	l.due = time.Time{}
 	for _, d := range slices.Clone(l.pending) {
 		switch {
-		case d.queued || d.leaving:
+		case d.queued || d.awaitsAdvisory:
 		case d.due.After(now):
 			if l.due.IsZero() || d.due.Before(l.due) {
 				l.due = d.due
@@ -374,37 +387,38 @@ func (l *Ledger) TakeBack(now time.Time) {
 
 // fail notes why the last delivery has failed, unless that is known.
 func (l *Ledger) fail(d *delivery, why string) {
-	if d.failed < d.count {
-		d.failed = d.count
-		d.why = why
+	if d.failures < d.deliveries {
+		d.failures = d.deliveries
+		d.failureReason = why
 	}
 }
 
 func (l *Ledger) isExhausted(d *delivery) bool {
-	return l.config.MaxDeliver > 0 && d.count >= l.config.MaxDeliver
+	return l.config.MaxDeliver > 0 && d.deliveries >= l.config.MaxDeliver
 }
 
+// exhaust stops the deliveries of a record that has used up max_deliver, and reports it to the consumer.
 func (l *Ledger) exhaust(d *delivery) {
 	l.unqueue(d)
-	d.leaving = true
-	l.Exhausted(d.offset, d.count)
+	d.awaitsAdvisory = true
+	l.Exhausted(d.offset, d.deliveries)
 }
 
 // GiveUp finishes a record for which Exhausted was called.
 func (l *Ledger) GiveUp(offset uint64) {
 	d := l.find(offset)
-	if d == nil || !d.leaving {
+	if d == nil || !d.awaitsAdvisory {
 		return
 	}
 	l.drop(d)
 	if at, found := slices.BinarySearch(l.exhausted, offset); !found {
 		l.exhausted = slices.Insert(l.exhausted, at, offset)
-		l.retire(len(l.exhausted) - maxExhausted)
+		l.trimExhausted(len(l.exhausted) - maxExhausted)
 	}
 }
 
-// retire moves the oldest count records from exhausted to olderExhausted.
-func (l *Ledger) retire(count int) {
+// trimExhausted moves the oldest count records from exhausted to olderExhausted.
+func (l *Ledger) trimExhausted(count int) {
 	if count <= 0 {
 		return
 	}
@@ -415,14 +429,14 @@ func (l *Ledger) retire(count int) {
 	l.exhausted = l.exhausted[count:]
 }
 
-// cheapSweep is the number of pending records up to which each call of Follow looks for deleted ones.
-const cheapSweep = 4096
+// maxPendingToSweep is the number of pending records up to which each call of DropDeleted looks for deleted ones.
+const maxPendingToSweep = 4096
 
-// Follow brings the ledger up to date with what the stream has deleted.
-func (l *Ledger) Follow() {
+// DropDeleted brings the ledger up to date with what the stream has deleted.
+func (l *Ledger) DropDeleted() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.pending) <= cheapSweep || l.Full() {
+	if len(l.pending) <= maxPendingToSweep || l.Full() {
 		l.sweepLocked()
 	}
 	l.followRetentionLocked()
@@ -431,10 +445,10 @@ func (l *Ledger) Follow() {
 // sweepLocked stops waiting for the acks of records that the stream has removed.
 func (l *Ledger) sweepLocked() {
 	x := l.index
-	if l.hidden == x.Hidden() {
+	if l.hiddenAtSweep == x.Hidden() {
 		return
 	}
-	l.hidden = x.Hidden()
+	l.hiddenAtSweep = x.Hidden()
 	var gone []*delivery
 	for _, d := range l.pending {
 		if x.Gone(d.offset) {
@@ -461,7 +475,8 @@ func (l *Ledger) Purged(filter string) {
 		if !slices.ContainsFunc(filters, func(f string) bool { return wire.Overlap(f, filter) }) {
 			return
 		}
-		if !slices.ContainsFunc(filters, func(f string) bool { return !wire.Covers(filter, f) }) {
+		wantsUnpurged := slices.ContainsFunc(filters, func(f string) bool { return !wire.Covers(filter, f) })
+		if !wantsUnpurged {
 			to, _ = x.Find(to, subjectindex.NewSelection(filter))
 		}
 	}
@@ -473,14 +488,14 @@ func (l *Ledger) Purged(filter string) {
 	if len(l.pending) == 0 {
 		l.floor.Consumer = l.Delivered.Consumer
 		l.floor.Stream = l.Delivered.Stream
-		l.retire(len(l.exhausted))
+		l.trimExhausted(len(l.exhausted))
 	} else if l.floor.Stream < to {
-		l.floor.Consumer = max(l.floor.Consumer, l.pending[0].number-1)
+		l.floor.Consumer = max(l.floor.Consumer, l.pending[0].firstSequence-1)
 		l.floor.Stream = to
 	}
 }
 
-// Missed returns the lost records of which no client knows.
+// Missed returns the lost records that no delivered message has reported to a client yet.
 func (l *Ledger) Missed() (lost subjectindex.Loss, some bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -498,13 +513,13 @@ func (l *Ledger) Describe(info *jsapi.ConsumerInfo) {
 	info.Pending = l.cursor.Left
 	info.Delivered.Active = info.Delivered.Active.UTC()
 	info.Floor.Active = info.Floor.Active.UTC()
-	info.Floor.Stream = min(l.floor.Stream, max(l.from, l.openFromLocked(0)))
+	info.Floor.Stream = min(l.floor.Stream, max(l.finishedBelow, l.firstOpenLocked(0)))
 	info.AckPending = len(l.pending)
 	if l.config.MaxDeliver != 1 {
 		info.Redelivered = len(l.exhausted)
 	}
 	for _, d := range l.pending {
-		if d.count > 1 {
+		if d.deliveries > 1 {
 			info.Redelivered++
 		}
 	}
@@ -515,24 +530,24 @@ func (l *Ledger) Describe(info *jsapi.ConsumerInfo) {
 func (l *Ledger) Floor() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.pending) > 0 && l.pending[0].number <= l.floor.Consumer+1 {
-		return min(l.floor.Stream, l.openFromLocked(0))
+	if len(l.pending) > 0 && l.pending[0].firstSequence <= l.floor.Consumer+1 {
+		return min(l.floor.Stream, l.firstOpenLocked(0))
 	}
-	return min(l.Delivered.Stream, l.openFromLocked(0))
+	return min(l.Delivered.Stream, l.firstOpenLocked(0))
 }
 
 // Oldest returns the lowest offset that the consumer may still deliver.
 func (l *Ledger) Oldest() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return max(l.openFromLocked(0), l.index.Deleted)
+	return max(l.firstOpenLocked(0), l.index.Deleted)
 }
 
 // OldestFailure describes the oldest pending record. It has no Deliveries if none has failed.
 func (l *Ledger) OldestFailure() (f consumers.Failure) {
 	if len(l.pending) > 0 {
 		d := l.pending[0]
-		f = consumers.Failure{Offset: d.offset, Count: 1, Deliveries: uint32(d.failed), Reason: d.why}
+		f = consumers.Failure{Offset: d.offset, Count: 1, Deliveries: uint32(d.failures), Reason: d.failureReason}
 	}
 	return f
 }

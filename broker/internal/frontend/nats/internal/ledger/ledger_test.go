@@ -34,7 +34,7 @@ func worldWith(t *testing.T, c jsapi.ConsumerConfig, x *subjectindex.Index, subj
 	w := &world{t: t, x: x, config: &c, now: time.UnixMilli(1e12)}
 	w.publish(subjects...)
 	w.open().BeginLocked(w.x, 0, 0)
-	w.apply(func(out *consumers.Commands) { out.ConfigureNoted("c", w.From(), new(c.Native()), "note") })
+	w.apply(func(out *consumers.Commands) { out.ConfigureNoted("c", w.From(), new(c.QueueConfig()), "note") })
 	w.BeginSaving()
 	return w
 }
@@ -90,13 +90,13 @@ func (w *world) restart() {
 
 // deliver returns the ack of the next record, or nil.
 func (w *world) deliver() *jsapi.Ack {
-	w.Follow()
-	w.TakeBack(w.now)
+	w.DropDeleted()
+	w.ExpireAckWaits(w.now)
 	o, ok := w.Next(func() bool { return true })
 	if !ok {
 		return nil
 	}
-	w.Hand(o.Offset, w.now)
+	w.NoteDelivered(o.Offset, w.now)
 	return &jsapi.Ack{Offset: o.Offset, Deliveries: o.Deliveries, Number: w.Delivered.Consumer}
 }
 
@@ -136,7 +136,7 @@ func TestRestartsChangeNothing(t *testing.T) {
 				a.Delay = time.Duration(1+r.IntN(20)) * time.Second
 				both(func(w *world) {
 					if refused {
-						w.Refuse(&a, w.now)
+						w.Nak(&a, w.now)
 					} else {
 						w.Acknowledge(&a, w.now)
 					}
@@ -184,7 +184,7 @@ func TestAcksOfUnsavedDeliveries(t *testing.T) {
 	_, second, third := w.deliver(), w.deliver(), w.deliver()
 	w.restart()
 	third.Delay = time.Minute
-	w.Refuse(third, w.now)
+	w.Nak(third, w.now)
 	w.Acknowledge(second, w.now)
 	if got, want := w.info(), "delivered 3/3, floor 0/0, left 1, pending 1, redelivered 0"; got != want {
 		t.Errorf("got %s, want %s", got, want)
@@ -204,7 +204,7 @@ func TestWhatCountsAsAcknowledged(t *testing.T) {
 	late, _ := w.deliver(), w.deliver()
 	w.publish("a")
 	w.now = w.now.Add(time.Second)
-	w.TakeBack(w.now)
+	w.ExpireAckWaits(w.now)
 	for _, a := range []*jsapi.Ack{late, {Offset: 1}, {Offset: 3}} {
 		w.Acknowledge(a, w.now)
 	}
@@ -215,7 +215,7 @@ func TestWhatCountsAsAcknowledged(t *testing.T) {
 
 func TestPace(t *testing.T) {
 	now, stored := time.Unix(1000, 0), time.Unix(5, 0)
-	p, c := Pace{Replayed: 2}, &jsapi.ConsumerConfig{Replay: "original"}
+	p, c := Pace{ReplayEnd: 2}, &jsapi.ConsumerConfig{Replay: "original"}
 	p.Sent(c, stored, 1, now)
 	if old, later := p.Earliest(c, 1, stored.Add(time.Minute), 1), p.Earliest(c, 2, stored.Add(time.Minute), 1); !old.Equal(now.Add(time.Minute)) || !later.IsZero() {
 		t.Errorf("an old record comes at %v, and a new one at %v", old, later)
@@ -233,9 +233,9 @@ func TestMarkHasAllGivenUp(t *testing.T) {
 	w := newWorld(t, jsapi.ConsumerConfig{Ack: "explicit", AckWait: time.Second, MaxDeliver: 1}, slices.Repeat([]string{"a"}, count+1)...)
 	for range count {
 		o, _ := w.Next(func() bool { return true })
-		w.Hand(o.Offset, w.now)
+		w.NoteDelivered(o.Offset, w.now)
 	}
-	w.TakeBack(w.now.Add(time.Minute))
+	w.ExpireAckWaits(w.now.Add(time.Minute))
 	w.save()
 	w.restart()
 	if m, _ := external.DecodeMark(w.save().Mark); !slices.Equal(m.GivenUp(), offsets.Set{{End: count}}) || len(m.Spent) != maxExhausted {

@@ -13,23 +13,23 @@ import (
 // Update has the changes of a ledger that the cluster has not stored yet.
 type Update struct {
 	external.Progress
-	Finished []uint64 // records that Done has for the first time, without those that the filters leave out
+	Finished []uint64 // records that are in Progress.Done for the first time, without those that the filters leave out
 	Acked    []uint64 // records that a client has acknowledged or terminated
 }
 
 // unsaved is what a ledger needs to make the next Update.
 type unsaved struct {
-	saves   bool // the consumer's state is stored in the cluster, not only in memory
-	update  Update
-	from    uint64 // all records below it are finished or lost
-	through uint64 // earlier updates have all finished records below this offset, except for update.Finished
-	changed bool   // there is something to store
-	urgent  bool   // a NAK with a delay is not stored yet
+	isStored      bool // the consumer's state is stored in the cluster, not only in memory
+	update        Update
+	finishedBelow uint64 // all records below it are finished or lost
+	savedThrough  uint64 // earlier updates have all finished records below this offset, except for update.Finished
+	changed       bool   // there is something to store
+	urgent        bool   // a NAK with a delay is not stored yet
 }
 
 func (l *Ledger) noteFinished(offset uint64) {
 	l.changed = true
-	if l.saves {
+	if l.isStored {
 		l.update.Finished = append(l.update.Finished, offset)
 	}
 }
@@ -37,7 +37,7 @@ func (l *Ledger) noteFinished(offset uint64) {
 func (l *Ledger) noteAcked(offset uint64) {
 	l.clearExhausted(offset)
 	l.changed = true
-	if l.saves {
+	if l.isStored {
 		l.update.Acked = append(l.update.Acked, offset)
 	}
 }
@@ -47,23 +47,23 @@ func (l *Ledger) noteAcked(offset uint64) {
 func (l *Ledger) BeginSaving() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.saves = true
+	l.isStored = true
 	l.changed = l.Delivered.Consumer > 0 || len(l.cursor.Only) > 0
 }
 
 // Unsaved reports whether there are changes for Take, and whether they should be stored at once. A NAK with a delay is
-// always urgent. Acks are urgent if eager is set.
-func (l *Ledger) Unsaved(eager bool) (some, urgent bool) {
-	some = l.saves && l.changed
-	urgent = l.saves && (l.urgent || (eager && len(l.update.Acked) > 0))
+// always urgent. Acks are urgent only if the caller says so.
+func (l *Ledger) Unsaved(acksAreUrgent bool) (some, urgent bool) {
+	some = l.isStored && l.changed
+	urgent = l.isStored && (l.urgent || (acksAreUrgent && len(l.update.Acked) > 0))
 	return some, urgent
 }
 
 // Saves reports whether the consumer's state is stored in the cluster, not only in memory.
-func (l *Ledger) Saves() bool { return l.saves }
+func (l *Ledger) Saves() bool { return l.isStored }
 
 // From returns the offset below which all records are finished.
-func (l *Ledger) From() uint64 { return l.from }
+func (l *Ledger) From() uint64 { return l.finishedBelow }
 
 // takeMissedLocked moves the losses that the cursor has noticed to the next update, and to the next message.
 func (l *Ledger) takeMissedLocked() {
@@ -79,31 +79,39 @@ func (l *Ledger) takeMissedLocked() {
 // filters have left out would count as lost after a restart.
 func (l *Ledger) followRetentionLocked() {
 	l.takeMissedLocked()
-	if x := l.index; x.Deleted > l.from {
-		l.from = x.Deleted
+	if x := l.index; x.Deleted > l.finishedBelow {
+		l.finishedBelow = x.Deleted
 		l.changed = true
 		if l.cursor.Left == 0 && len(l.pending) == 0 {
-			l.from = max(l.from, x.Next)
+			l.finishedBelow = max(l.finishedBelow, x.Next)
 		}
 	}
 }
 
-// passedBytes is how much of the log a filter leaves out before the position is stored, for each consumer of the stream.
-const passedBytes = 1 << 20
+// skippedBytesPerSave is how many bytes of the log a filtered consumer skips before it stores its position. It is
+// multiplied by the number of the stream's consumers, so that together they do not store more often.
+const skippedBytesPerSave = 1 << 20
 
-// notePassedLocked has the position stored if the cursor has passed many records. The next leader reads from there.
-func (l *Ledger) notePassedLocked() {
+// noteSkippedLocked marks the ledger as changed if the filters have skipped many records since the last update. Storing
+// the position spares the next leader from reading them again.
+func (l *Ledger) noteSkippedLocked() {
 	x := l.index
 	next := l.cursor.Next
-	passed := x.Skipped.Records(max(l.from, l.through), next)
-	if x.Seen > 0 && passed*(x.Bytes/x.Seen) > passedBytes*uint64(len(x.Cursors)) {
-		l.changed = l.changed || l.unreportedLoss.Start >= l.unreportedLoss.End // the next leader has to find a loss again
+	skipped := x.Skipped.Records(max(l.finishedBelow, l.savedThrough), next)
+	if x.Seen == 0 {
+		return
+	}
+	averageSize := x.Bytes / x.Seen
+	// With an unreported loss, the stored position stays, so that the next leader finds the loss again.
+	hasLoss := l.unreportedLoss.Start < l.unreportedLoss.End
+	if skipped*averageSize > skippedBytesPerSave*uint64(len(x.Cursors)) && !hasLoss {
+		l.changed = true
 	}
 }
 
-// openFromLocked returns the first record from an offset on that is pending or that the cursor has put aside. If there
-// is none, it returns where the cursor is.
-func (l *Ledger) openFromLocked(offset uint64) uint64 {
+// firstOpenLocked returns the first record from an offset on that is pending or listed in cursor.Only. If there is
+// none, it returns cursor.Next.
+func (l *Ledger) firstOpenLocked(offset uint64) uint64 {
 	open := l.cursor.Next
 	if at, _ := l.search(offset); at < len(l.pending) {
 		open = min(open, l.pending[at].offset)
@@ -114,9 +122,10 @@ func (l *Ledger) openFromLocked(offset uint64) uint64 {
 	return open
 }
 
-// gapLocked returns the range from after the last open record below an offset to the next open one.
-func (l *Ledger) gapLocked(offset uint64) consumers.Range {
-	gap := consumers.Range{End: l.openFromLocked(offset)}
+// finishedRangeLocked returns the finished offsets around an offset: all between the nearest open records below and
+// above.
+func (l *Ledger) finishedRangeLocked(offset uint64) consumers.Range {
+	gap := consumers.Range{End: l.firstOpenLocked(offset)}
 	if at, _ := l.search(offset); at > 0 {
 		gap.Start = l.pending[at-1].offset + 1
 	}
@@ -132,11 +141,12 @@ func (l *Ledger) Take() *Update {
 	defer l.mu.Unlock()
 	l.followRetentionLocked()
 	u := l.update
-	l.from = max(l.from, l.openFromLocked(0))
-	u.Done = []consumers.Range{{End: l.from}}
-	at := l.from
-	cover := func(offset uint64) {
-		gap := l.gapLocked(offset)
+	l.finishedBelow = max(l.finishedBelow, l.firstOpenLocked(0))
+	// Done gets the range from the start, and each range between open records that has grown since the last update.
+	u.Done = []consumers.Range{{End: l.finishedBelow}}
+	at := l.finishedBelow // offsets below it need no further range
+	addRangeAround := func(offset uint64) {
+		gap := l.finishedRangeLocked(offset)
 		at = gap.End + 1
 		if !gap.Empty() {
 			u.Done = append(u.Done, gap)
@@ -144,30 +154,31 @@ func (l *Ledger) Take() *Update {
 	}
 	slices.Sort(u.Finished)
 	for _, offset := range u.Finished {
-		if offset >= at && offset < l.through {
-			cover(offset)
+		if offset >= at && offset < l.savedThrough {
+			addRangeAround(offset)
 		}
 	}
-	for at = max(at, l.through); at < l.cursor.Next; {
-		cover(at)
+	for at = max(at, l.savedThrough); at < l.cursor.Next; {
+		addRangeAround(at)
 	}
+	// The partition stores each pending record as a Failure, even if no delivery has failed.
 	for _, d := range l.pending {
 		if !d.saved {
 			d.saved = true
-			due := d.due.Add(time.Millisecond - 1).UnixMilli() // never too early
+			due := d.due.Add(time.Millisecond - 1).UnixMilli() // rounded up, so that it is never too early
 			u.Failures = append(u.Failures, consumers.Failure{
 				Offset:     d.offset,
 				Count:      1,
-				Deliveries: uint32(d.count),
+				Deliveries: uint32(d.deliveries),
 				Due:        max(due, 0),
-				Reason:     d.why,
-				Number:     d.number,
+				Reason:     d.failureReason,
+				Number:     d.firstSequence,
 			})
 		}
 	}
-	positions := [5]uint64{l.Delivered.Consumer, l.Delivered.Stream, l.floor.Consumer, l.floor.Stream, l.from}
+	positions := [5]uint64{l.Delivered.Consumer, l.Delivered.Stream, l.floor.Consumer, l.floor.Stream, l.finishedBelow}
 	u.Mark = external.Mark{Positions: positions, Older: l.olderExhausted, Spent: l.exhausted}.Encode()
-	l.unsaved = unsaved{saves: l.saves, from: l.from, through: l.cursor.Next}
+	l.unsaved = unsaved{isStored: l.isStored, finishedBelow: l.finishedBelow, savedThrough: l.cursor.Next}
 	return &u
 }
 
@@ -177,7 +188,7 @@ func (l *Ledger) Return(u *Update) {
 	l.update.Acked = append(u.Acked, l.update.Acked...)
 	l.update.Lost.Add(u.Lost)
 	l.update.Told = max(l.update.Told, u.Told)
-	l.through = 0
+	l.savedThrough = 0
 	l.changed = true
 	for _, d := range l.pending {
 		d.saved = false
@@ -186,7 +197,7 @@ func (l *Ledger) Return(u *Update) {
 
 // Needs returns from which offset on RestoreLocked needs the index.
 func Needs(k *external.Kept) uint64 {
-	if k.Mark == "" && k.Note == "" { // it counts the earlier deliveries
+	if k.Mark == "" && k.Note == "" { // no counts are stored, so RestoreLocked counts the earlier records
 		return 0
 	}
 	return k.From
@@ -196,28 +207,32 @@ func Needs(k *external.Kept) uint64 {
 func (l *Ledger) RestoreLocked(x *subjectindex.Index, k *external.Kept) {
 	c := &l.cursor
 	l.index = x
-	l.resumed = x.Next
-	l.from = k.From
-	l.through = k.To
-	l.saves = true
+	l.inheritedEnd = x.Next
+	l.finishedBelow = k.From
+	l.savedThrough = k.To
+	l.isStored = true
+
+	// Restore the pending records.
 	open := slices.Clone(k.Open)
 	to := k.To
 	for _, f := range k.Failures {
-		if f.Number == 0 || f.Offset >= x.Next { // of a native worker
+		if f.Number == 0 || f.Offset >= x.Next { // a native worker has failed on it, or the log does not have it
 			continue
 		}
 		open = slices.AppendSeq(open, x.Skipped.Used(to, f.Offset+1).All)
 		to = max(to, f.Offset+1)
 		d := l.add(f.Offset, f.Number)
-		d.count = max(int(f.Deliveries), 1)
-		d.why = f.Reason
-		if d.why != "" {
-			d.failed = d.count
+		d.deliveries = max(int(f.Deliveries), 1)
+		d.failureReason = f.Reason
+		if d.failureReason != "" {
+			d.failures = d.deliveries
 		}
-		l.extend(d, time.UnixMilli(f.Due))
+		l.setDue(d, time.UnixMilli(f.Due))
 		d.saved = true
 		l.changed = false
 	}
+
+	// Place the cursor. It first delivers the open records that are not pending. Note what was lost meanwhile.
 	open = slices.DeleteFunc(open, func(offset uint64) bool { return l.find(offset) != nil })
 	l.unreportedLoss = subjectindex.Loss{Start: k.Untold.Start, End: k.Untold.End}
 	c.Next = max(to, x.First)
@@ -237,27 +252,28 @@ func (l *Ledger) RestoreLocked(x *subjectindex.Index, k *external.Kept) {
 	}
 	x.Open(c)
 
+	// Restore the sequences.
 	m, marked := external.DecodeMark(k.Mark)
-	at := m.Positions
+	positions := m.Positions // in the order that the package comment gives
 	switch {
 	case marked:
-		l.Delivered = jsapi.Place{Consumer: at[0], Stream: at[1]}
-		l.floor = jsapi.Place{Consumer: at[2], Stream: at[3]}
+		l.Delivered = jsapi.SequencePair{Consumer: positions[0], Stream: positions[1]}
+		l.floor = jsapi.SequencePair{Consumer: positions[2], Stream: positions[3]}
 		l.olderExhausted = m.Older
 		l.exhausted = m.Spent
 	case k.Note == "": // its settings are in the catalog, and it has no counts
-		l.Delivered = jsapi.Place{Consumer: x.Count(0, c.Want) - c.Left, Stream: to}
+		l.Delivered = jsapi.SequencePair{Consumer: x.Count(0, c.Want) - c.Left, Stream: to}
 		l.floor.Consumer = l.Delivered.Consumer
 	}
-	if k.From > at[4] { // the consumer has not finished these records itself
-		if !marked || k.From > x.Floor() { // an operator has, and not retention
+	if k.From > positions[4] { // the consumer has not finished these records itself
+		if !marked || k.From > x.Floor() { // an operator has moved it; retention has not
 			l.Delivered.Stream = max(l.Delivered.Stream, k.From)
 		}
 		l.floor = l.Delivered
 		if len(l.pending) > 0 {
-			l.floor = jsapi.Place{Consumer: l.pending[0].number - 1, Stream: l.pending[0].offset}
+			l.floor = jsapi.SequencePair{Consumer: l.pending[0].firstSequence - 1, Stream: l.pending[0].offset}
 		}
 	}
-	l.hidden = x.Hidden() + 1 // so that it sweeps
+	l.hiddenAtSweep = x.Hidden() + 1 // any other value than x.Hidden() forces the sweep
 	l.sweepLocked()
 }

@@ -24,15 +24,17 @@ func (s Stream) Find(ctx context.Context, r *jsapi.GetRequest) (found *Message, 
 		if err != nil || !exists {
 			return nil, err
 		}
-		found, exists, err = s.copyAt(ctx, offset, func(at *streamrules.Record) bool {
-			return r.Last != string(at.Subject) || !s.Held.Deleting.Load() || !protocol.Deletes(at.Record) // as in LastOf
+		// As in LastOf, a subject has no last message if that is a tombstone.
+		found, exists, err = s.copyAt(ctx, offset, func(record *streamrules.Record) bool {
+			isTombstone := r.Last == string(record.Subject) && s.Rules.Deleting.Load() && protocol.IsTombstone(record.Record)
+			return !isTombstone
 		})
 		if err != nil || exists {
 			return found, err
 		}
-		s.Held.Mu.Lock()
-		s.Held.Index.Hide(offset) // it has expired, or was erased
-		s.Held.Mu.Unlock()
+		s.Rules.Mu.Lock()
+		s.Rules.Index.Hide(offset) // it has expired, or was erased
+		s.Rules.Mu.Unlock()
 	}
 }
 
@@ -56,7 +58,7 @@ func (s Stream) locate(r *jsapi.GetRequest) (offset uint64, exists bool, err err
 			offset, exists = x.Find(from, nil)
 		default:
 			offset = from
-			exists = x.At(from) != 0
+			exists = x.At(from) != 0 // the subject ID 0 stands for no record
 			to = r.Seq
 		}
 		switch {
@@ -67,23 +69,23 @@ func (s Stream) locate(r *jsapi.GetRequest) (offset uint64, exists bool, err err
 		}
 	}
 	if r.Last != "" {
-		err = s.Held.LookLast([]string{r.Last}, search)
+		err = s.Rules.LookLast([]string{r.Last}, search)
 	} else {
-		err = s.Held.LookFrom(from, search)
+		err = s.Rules.LookFrom(from, search)
 	}
 	return offset, exists, cmp.Or(err, jsapi.AmongLost(lost))
 }
 
 // LastOf returns the sequence of the last visible message that matches a subject or filter, and the end of the log.
 // last is 0 if there is no such message, or if it is a tombstone. It is an error if a later message may be lost.
-// If needed is false, LastOf finds only the end.
-func (s Stream) LastOf(subject string, needed bool) (last, end uint64, err error) {
-	if !needed {
-		err = s.Held.LookFrom(streamrules.End, func(x *subjectindex.Index) { end = x.Next })
+// If findLast is false, LastOf finds only the end.
+func (s Stream) LastOf(subject string, findLast bool) (last, end uint64, err error) {
+	if !findLast {
+		err = s.Rules.LookFrom(streamrules.End, func(x *subjectindex.Index) { end = x.Next })
 		return 0, end, err
 	}
 	var lost subjectindex.Loss
-	err = s.Held.LookLast([]string{subject}, func(x *subjectindex.Index) {
+	err = s.Rules.LookLast([]string{subject}, func(x *subjectindex.Index) {
 		end = x.Next
 		if offset, found := x.Newest(subjectindex.NewSelection(subject)); found {
 			last = Sequence(offset)
@@ -93,9 +95,9 @@ func (s Stream) LastOf(subject string, needed bool) (last, end uint64, err error
 	if err == nil {
 		err = jsapi.AmongLost(lost)
 	}
-	if err == nil && last > 0 && s.Held.Deleting.Load() {
+	if err == nil && last > 0 && s.Rules.Deleting.Load() {
 		_, err = s.lookAt(last-1, func(r *streamrules.Record) {
-			if protocol.Deletes(r.Record) {
+			if protocol.IsTombstone(r.Record) {
 				last = 0
 			}
 		})
@@ -138,7 +140,7 @@ func (s Stream) CoverStart(c *jsapi.ConsumerConfig, position *uint64) (from uint
 		from = streamrules.End
 	case "last":
 		from = streamrules.End
-		err = s.Held.LookLast(c.AllFilters(), nil)
+		err = s.Rules.LookLast(c.AllFilters(), nil)
 	case "by_start_sequence":
 		from = c.StartSeq - 1
 	case "by_start_time":
@@ -151,16 +153,16 @@ func (s Stream) CoverStart(c *jsapi.ConsumerConfig, position *uint64) (from uint
 		from = min(from, *position)
 	}
 	if c.Deliver != "last_per_subject" {
-		from = s.Held.Needs(from, c.AllFilters())
+		from = s.Rules.Needs(from, c.AllFilters())
 	}
-	return from, s.Held.Cover(from)
+	return from, s.Rules.Cover(from)
 }
 
 // LookAtStart calls f with the index in which a consumer starts. The last record that CoverStart has found for a new
 // one may be gone by now.
 func (s Stream) LookAtStart(c *jsapi.ConsumerConfig, isNew bool, from uint64, f func(*subjectindex.Index)) error {
 	if isNew && c.Deliver == "last" {
-		return s.Held.LookLast(c.AllFilters(), f)
+		return s.Rules.LookLast(c.AllFilters(), f)
 	}
-	return s.Held.LookFrom(from, f)
+	return s.Rules.LookFrom(from, f)
 }

@@ -16,7 +16,7 @@ import (
 // Stream is a stream as NATS clients see it. Its methods are safe for concurrent use, and may read the disk.
 type Stream struct {
 	Log   Log
-	Held  *streamrules.Stream // the stream's subject index, which says which records are visible
+	Rules *streamrules.Stream // the stream's subject index, which says which records are visible
 	Large *large.Pool
 }
 

@@ -19,10 +19,10 @@ type Eraser interface {
 }
 
 // Purge serves STREAM.PURGE: it deletes the messages that the request selects, and returns how many there were.
-func (s Stream) Purge(by Eraser, r *jsapi.PurgeRequest) (purged uint64, err error) {
+func (s Stream) Purge(eraser Eraser, r *jsapi.PurgeRequest) (purged uint64, err error) {
 	var below uint64
 	var matching []uint64
-	err = s.Held.Look(func(x *subjectindex.Index) {
+	err = s.Rules.Look(func(x *subjectindex.Index) {
 		below = x.Next
 		if r.Seq > 0 {
 			below = min(below, r.Seq-1)
@@ -44,20 +44,20 @@ func (s Stream) Purge(by Eraser, r *jsapi.PurgeRequest) (purged uint64, err erro
 	// The purge also runs if purged is 0, because the disks may have records that NATS clients do not see.
 	switch {
 	case err != nil:
-	case r.Filter != "" && s.Held.Stores():
-		err = s.Held.Remove(offsets.Of(matching...), func(all offsets.Set) error {
+	case r.Filter != "" && s.Rules.Stores():
+		err = s.Rules.Remove(offsets.Of(matching...), func(all offsets.Set) error {
 			const erase = true
 			id := s.Log.Stream().ID
 			details := fmt.Sprintf("subject %q, %d records below offset %d", r.Filter, purged, below)
-			return by.Remove(id, r.Filter, details, all, erase)
+			return eraser.Remove(id, r.Filter, details, all, erase)
 		})
 	default:
-		err = by.Erase(s.Log.Stream().ID, r.Filter, below)
+		err = eraser.Erase(s.Log.Stream().ID, r.Filter, below)
 	}
 	if err != nil {
 		return 0, err
 	}
-	return purged, s.Held.Look(func(x *subjectindex.Index) {
+	return purged, s.Rules.Look(func(x *subjectindex.Index) {
 		for _, at := range matching {
 			x.Hide(at)
 		}
@@ -65,9 +65,9 @@ func (s Stream) Purge(by Eraser, r *jsapi.PurgeRequest) (purged uint64, err erro
 }
 
 // Delete deletes one message.
-func (s Stream) Delete(by Eraser, r *jsapi.DeleteRequest) error {
+func (s Stream) Delete(eraser Eraser, r *jsapi.DeleteRequest) error {
 	var missing error
-	err := s.Held.Look(func(x *subjectindex.Index) {
+	err := s.Rules.Look(func(x *subjectindex.Index) {
 		if r.Seq == 0 || r.Seq > x.Next {
 			missing = jsapi.Refuse(500, 10057, "no message found: the stream has had the sequences up to %d", x.Next)
 		} else if x.At(r.Seq-1) == 0 {
@@ -77,11 +77,11 @@ func (s Stream) Delete(by Eraser, r *jsapi.DeleteRequest) error {
 	if err = cmp.Or(err, missing); err != nil {
 		return err
 	}
-	if !s.Held.Removable() {
+	if !s.Rules.Removable() {
 		return jsapi.Refuse(500, 10057,
 			"Tidewire's own clients keep the newest values of keys in this stream, and an older one could come back: purge the subject instead")
 	}
-	return s.Held.Delete(r.Seq-1, func(all offsets.Set) error {
-		return by.Remove(s.Log.Stream().ID, "", fmt.Sprintf("offset %d", r.Seq-1), all, !r.NoErase)
+	return s.Rules.Delete(r.Seq-1, func(all offsets.Set) error {
+		return eraser.Remove(s.Log.Stream().ID, "", fmt.Sprintf("offset %d", r.Seq-1), all, !r.NoErase)
 	})
 }

@@ -37,12 +37,12 @@ type answer struct {
 }
 
 func (a *answer) full() bool {
-	most := maxBytes
+	limit := maxBytes
 	if a.request.MaxBytes > 0 {
-		most = min(most, a.request.MaxBytes)
+		limit = min(limit, a.request.MaxBytes)
 	}
 	batchFull := a.request.Batch > 0 && a.sent >= a.request.Batch
-	return batchFull || a.bytes >= most
+	return batchFull || a.bytes >= limit
 }
 
 func (a *answer) send(m *Message) error {
@@ -63,17 +63,17 @@ func (a *answer) progress() []string {
 		"Nats-Last-Sequence: " + strconv.FormatUint(a.last, 10)}
 }
 
-// end sends the final status: "204 EOB" with the extra header lines, or the status none if no message was sent.
-func (a *answer) end(none string, lines ...string) {
+// end sends the final status: "204 EOB" with the extra header lines, or emptyStatus if no message was sent.
+func (a *answer) end(emptyStatus string, lines ...string) {
 	if a.sent == 0 {
-		a.Send(protocol.Status(none), nil, nil)
+		a.Send(protocol.Status(emptyStatus), nil, nil)
 	} else {
 		a.Send(protocol.Status("204 EOB", append(a.progress(), lines...)...), nil, nil)
 	}
 }
 
-// Several answers a direct get of several messages. After an error, the caller has to end the answer.
-func (s Stream) Several(ctx context.Context, r *jsapi.DirectRequest, to Getter) (err error) {
+// GetSeveral answers a direct get of several messages. After an error, the caller has to end the answer.
+func (s Stream) GetSeveral(ctx context.Context, r *jsapi.DirectRequest, to Getter) (err error) {
 	a := &answer{Getter: to, request: r}
 	from := max(r.Seq, 1) - 1
 	if len(r.LastOf) > maxSubjects {
@@ -107,7 +107,7 @@ func (s Stream) sendNext(ctx context.Context, a *answer, from uint64) error {
 	if next.Next != ">" {
 		want = subjectindex.NewSelection(next.Next)
 	}
-	if err := s.Held.LookFrom(from, func(x *subjectindex.Index) { a.pending = x.Count(from, want) }); err != nil {
+	if err := s.Rules.LookFrom(from, func(x *subjectindex.Index) { a.pending = x.Count(from, want) }); err != nil {
 		return err
 	}
 	for !a.full() {
@@ -173,17 +173,17 @@ func (s Stream) lastOfEach(r *jsapi.DirectRequest) (all []uint64, end uint64, er
 	last := make(map[string]uint64)
 	want := subjectindex.NewSelection(r.LastOf...)
 	var lost subjectindex.Loss
-	err = s.Held.Look(func(x *subjectindex.Index) {
+	err = s.Rules.Look(func(x *subjectindex.Index) {
 		end = cmp.Or(end, x.Next)
-		later := false // a subject has a message at or after end, so its last one before end has to be searched
+		hasLater := false // a subject has a message at or after end, so its last one before end has to be searched
 		x.Each(want, func(one *subjectindex.Subject) {
 			if one.Last >= end {
-				later = true
+				hasLater = true
 			} else if len(last) <= maxSubjects {
 				last[one.Name] = one.Last
 			}
 		})
-		for at := uint64(0); later && len(last) <= maxSubjects; at++ {
+		for at := uint64(0); hasLater && len(last) <= maxSubjects; at++ {
 			var found bool
 			at, found = x.Find(at, want)
 			if !found || at >= end {

@@ -13,7 +13,7 @@ const maxDeleted = 40_000
 // the messages of each matching subject. A request without options gets an estimate if the stream offers one.
 func (s Stream) State(r *jsapi.InfoRequest) (out jsapi.StreamState, err error) {
 	filter := r.Filter
-	estimate, err := s.Held.Estimate()
+	estimate, err := s.Rules.Estimate()
 	if err != nil {
 		return out, err
 	}
@@ -27,7 +27,7 @@ func (s Stream) State(r *jsapi.InfoRequest) (out jsapi.StreamState, err error) {
 		out.Messages = estimate.Records
 		out.Bytes = estimate.Bytes
 	} else {
-		err := s.Held.Look(func(x *subjectindex.Index) {
+		err := s.Rules.Look(func(x *subjectindex.Index) {
 			out.Messages = x.Seen
 			out.Bytes = x.Bytes
 			first = x.Oldest()
@@ -60,7 +60,7 @@ func (s Stream) State(r *jsapi.InfoRequest) (out jsapi.StreamState, err error) {
 		return out, nil
 	}
 	out.FirstSeq = Sequence(first)
-	if last := s.Held.LastTime(); last != 0 {
+	if last := s.Rules.LastTime(); last != 0 {
 		out.LastTime = TimeOf(last)
 	}
 	if out.Messages == 0 {

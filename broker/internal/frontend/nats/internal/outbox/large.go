@@ -37,7 +37,7 @@ func (b *Box) AddLarge(hold *large.Hold, put func([]byte) []byte, parts ...[]byt
 func (b *Box) Blocks(now time.Time, stall, lag time.Duration) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	writeStalls := !b.began.IsZero() && now.Sub(b.began) > stall
+	writeStalls := !b.writeBegan.IsZero() && now.Sub(b.writeBegan) > stall
 	queueLags := len(b.large) > 1 && now.Sub(b.large[1].since) > lag
 	slow := writeStalls || queueLags
 	return slow && slices.ContainsFunc(b.large, func(s largeMessage) bool { return s.hold.Blocks() })
@@ -60,7 +60,7 @@ func (b *Box) sendLarge(socket io.Writer) bool {
 	s := b.large[0]
 	b.mu.Unlock()
 	for _, part := range s.parts {
-		for piece := range slices.Chunk(part, writePart) {
+		for piece := range slices.Chunk(part, maxWriteBytes) {
 			if !b.send(socket, piece) {
 				return false
 			}

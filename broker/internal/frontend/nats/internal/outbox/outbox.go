@@ -12,8 +12,8 @@ import (
 
 // Box holds the output that waits for a client. Any goroutine may add to it; one goroutine calls Write.
 type Box struct {
-	unsent   func(more int64) (limit int64) // see Init
-	overflow func()
+	reportUnsent func(more int64) (limit int64) // see Init
+	overflow     func()
 
 	mu            sync.Mutex                   // guards the fields below
 	drained       *sync.Cond                   // signals that little output waits, or that the box has ended
@@ -21,15 +21,15 @@ type Box struct {
 	bytes         []byte                       // to be written next
 	minLimit      int64                        // the least limit of unsent bytes, whatever the node's limit is
 	writing       int                          // bytes that are being written
-	counted       int64                        // bytes that the node counts for this connection
-	began         time.Time                    // when the current write began; zero: nothing is being written
+	reported      int64                        // the backlog as it was last reported to the node
+	writeBegan    time.Time                    // when the current write began; zero: nothing is being written
 	lastSlowWrite time.Time                    // when the last slow write ended
 	throttled     bool                         // a quota has delayed a write since the box was last empty
 	ended         bool                         // nothing can be added any more
 	roomWaiters   map[chan<- struct{}]struct{} // the callers of HasRoom that wait to be woken
 
 	large      []largeMessage // in order, with those that are being written
-	largeBytes int            // of large, not paced yet
+	largeBytes int            // bytes of large that the read quota has not been charged for yet
 }
 
 const (
@@ -37,12 +37,12 @@ const (
 	smallBuffers = 8 << 10
 	// largestBuffer is up to which size a buffer is used again.
 	largestBuffer = 128 << 10
-	// writePart is the most bytes of one write. Small writes let the node notice whether a client reads.
-	writePart = 64 << 10
-	// countStep is how far the count of the node may be wrong for one connection.
-	countStep = 16 << 10
-	// littleUnsent is the backlog up to which the node reads more records for a client.
-	littleUnsent = 512 << 10
+	// maxWriteBytes is the most bytes of one write. Small writes let the node notice whether a client reads.
+	maxWriteBytes = 64 << 10
+	// reportStep is how much the backlog must change before the box reports it to the node.
+	reportStep = 16 << 10
+	// lowWatermark is the backlog up to which the node reads more records for a client.
+	lowWatermark = 512 << 10
 	// slowWrite is the duration after which a write counts as slow. Senders do not pause for such a client.
 	slowWrite = time.Second
 )
@@ -50,7 +50,7 @@ const (
 // Init prepares an empty box. The box calls unsent to report a change of its unsent bytes to the node, which returns the
 // current limit for them. If the box exceeds that limit, it ends, and calls overflow in a new goroutine.
 func (b *Box) Init(unsent func(more int64) (limit int64), overflow func()) {
-	b.unsent = unsent
+	b.reportUnsent = unsent
 	b.overflow = overflow
 	b.ready = sync.NewCond(&b.mu)
 	b.drained = sync.NewCond(&b.mu)
@@ -63,39 +63,44 @@ func (b *Box) Begin(first []byte, minLimit int64) {
 	b.minLimit = minLimit
 }
 
-// Add calls put, which appends to the waiting output. If the sender should pause, Add sets *ahead; ahead may be nil.
-// It returns false if the connection has ended.
+// Add calls put, which appends to the waiting output. If the sender should pause, Add sets *senderShouldPause, unless
+// that is nil. It returns false if the connection has ended.
 //
 // A client that leaves too much unread is disconnected without an error message, because clients stop reconnecting after
 // an error that they do not know.
-func (b *Box) Add(ahead *bool, put func([]byte) []byte) bool {
+func (b *Box) Add(senderShouldPause *bool, put func([]byte) []byte) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.addLocked(ahead, put)
+	return b.addLocked(senderShouldPause, put)
 }
 
-func (b *Box) addLocked(ahead *bool, put func([]byte) []byte) bool {
+func (b *Box) addLocked(senderShouldPause *bool, put func([]byte) []byte) bool {
 	if b.ended {
 		return false
 	}
 	before := len(b.bytes)
 	b.bytes = put(b.bytes)
 	pending := int64(len(b.bytes) + b.writing)
-	more := pending - b.counted
-	if more < countStep && more > -countStep {
+	more := pending - b.reported
+	if more < reportStep && more > -reportStep {
 		more = 0
 	}
-	b.counted += more
-	limit := max(b.unsent(more), b.minLimit)
+	b.reported += more
+	limit := max(b.reportUnsent(more), b.minLimit)
 	// One message may exceed the limit, unless memory is short.
-	if pending > limit && (limit < protocol.MaxPayload || int64(before+b.writing) > limit) {
+	memoryIsShort := limit < protocol.MaxPayload
+	wasOverLimit := int64(before+b.writing) > limit
+	if pending > limit && (memoryIsShort || wasOverLimit) {
 		b.bytes = nil
 		b.ended = true
 		go b.overflow()
 		return false
 	}
-	if ahead != nil && pending > limit/4 && !b.throttled && (b.began.IsZero() || time.Since(b.began) < slowWrite) {
-		*ahead = true
+	if senderShouldPause != nil && pending > limit/4 && !b.throttled {
+		clientReads := b.writeBegan.IsZero() || time.Since(b.writeBegan) < slowWrite
+		if clientReads {
+			*senderShouldPause = true
+		}
 	}
 	if before == 0 {
 		b.ready.Signal()
@@ -116,7 +121,7 @@ func (b *Box) unsentLocked() int { return len(b.bytes) + b.writing + b.largeByte
 func (b *Box) AwaitRoom() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	for !b.ended && b.unsentLocked() > littleUnsent {
+	for !b.ended && b.unsentLocked() > lowWatermark {
 		b.drained.Wait()
 	}
 }
@@ -127,7 +132,8 @@ func (b *Box) AwaitRoom() {
 // Such a pause is not the client's fault, and senders do not pause for it: that would slow others to this client's rate.
 type Pace func(limit, all int, waiting func()) int
 
-// Write writes to the client until the connection ends. room counts the buffers that it keeps while nothing waits.
+// Write writes to the client until the connection ends. It swaps two buffers: while it writes one, senders append to the
+// other. room is charged for the buffers that it keeps while nothing waits.
 func (b *Box) Write(socket io.Writer, pace Pace, room *memory.Account) {
 	defer b.finish()
 	waiting := func() {
@@ -137,7 +143,7 @@ func (b *Box) Write(socket io.Writer, pace Pace, room *memory.Account) {
 	}
 	write := func(buf []byte, all *int) bool {
 		for len(buf) > 0 {
-			part := buf[:pace(min(len(buf), writePart), *all, waiting)]
+			part := buf[:pace(min(len(buf), maxWriteBytes), *all, waiting)]
 			if !b.send(socket, part) {
 				return false
 			}
@@ -175,6 +181,7 @@ func (b *Box) Write(socket io.Writer, pace Pace, room *memory.Account) {
 		largeCount := len(b.large)
 		b.mu.Unlock()
 		spare = buf
+		// Write buf, with each large message at its position.
 		from := 0
 		for range largeCount {
 			at, unpaid := b.firstLarge()
@@ -182,7 +189,7 @@ func (b *Box) Write(socket io.Writer, pace Pace, room *memory.Account) {
 				return
 			}
 			for unpaid > 0 {
-				paid := pace(min(unpaid, writePart), all, waiting)
+				paid := pace(min(unpaid, maxWriteBytes), all, waiting)
 				unpaid -= paid
 				all = b.written(&b.largeBytes, paid)
 			}
@@ -198,15 +205,15 @@ func (b *Box) Write(socket io.Writer, pace Pace, room *memory.Account) {
 // send writes a part. It returns false if the connection has ended.
 func (b *Box) send(socket io.Writer, part []byte) bool {
 	b.mu.Lock()
-	b.began = time.Now()
+	b.writeBegan = time.Now()
 	b.mu.Unlock()
 	_, err := socket.Write(part)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if time.Since(b.began) > slowWrite {
+	if time.Since(b.writeBegan) > slowWrite {
 		b.lastSlowWrite = time.Now()
 	}
-	b.began = time.Time{}
+	b.writeBegan = time.Time{}
 	if err != nil {
 		b.bytes = nil
 		b.writing = 0
@@ -222,12 +229,12 @@ func (b *Box) written(left *int, n int) int {
 	pending := b.unsentLocked()
 	copied := int64(len(b.bytes) + b.writing)
 	b.throttled = b.throttled && pending > 0
-	if more := copied - b.counted; more < -countStep || (copied == 0 && more < 0) {
-		b.counted = copied
-		b.unsent(more)
+	if more := copied - b.reported; more < -reportStep || (copied == 0 && more < 0) {
+		b.reported = copied
+		b.reportUnsent(more)
 	}
 	var roomWaiters map[chan<- struct{}]struct{}
-	if pending <= littleUnsent {
+	if pending <= lowWatermark {
 		b.drained.Broadcast()
 		roomWaiters, b.roomWaiters = b.roomWaiters, nil
 	}
@@ -236,12 +243,12 @@ func (b *Box) written(left *int, n int) int {
 	return pending
 }
 
-// HasRoom reports whether the client has read most of what was sent; with all, whether it has read everything. If not,
-// wake gets an item when that may have changed, or when the connection ends.
-func (b *Box) HasRoom(wake chan<- struct{}, all bool) bool {
+// HasRoom reports whether the client has read most of what was sent; with onlyIfEmpty, whether it has read everything.
+// If not, wake gets an item when that may have changed, or when the connection ends.
+func (b *Box) HasRoom(wake chan<- struct{}, onlyIfEmpty bool) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if pending := b.unsentLocked(); b.ended || pending == 0 || (pending <= littleUnsent && !all) {
+	if pending := b.unsentLocked(); b.ended || pending == 0 || (pending <= lowWatermark && !onlyIfEmpty) {
 		return true
 	}
 	if b.roomWaiters == nil {
@@ -255,18 +262,21 @@ func (b *Box) HasRoom(wake chan<- struct{}, all bool) bool {
 func (b *Box) Lags(now time.Time) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return !b.throttled && !b.began.IsZero() && (now.Sub(b.began) > slowWrite || len(b.bytes)+b.writing > 4*littleUnsent)
+	if b.throttled || b.writeBegan.IsZero() {
+		return false
+	}
+	return now.Sub(b.writeBegan) > slowWrite || len(b.bytes)+b.writing > 4*lowWatermark
 }
 
 // Stuck reports whether the current write has taken longer than limit.
 func (b *Box) Stuck(now time.Time, limit time.Duration) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return !b.began.IsZero() && now.Sub(b.began) > limit
+	return !b.writeBegan.IsZero() && now.Sub(b.writeBegan) > limit
 }
 
-// Crept returns when the last slow write ended. The client was still reading at that time, although slowly.
-func (b *Box) Crept() time.Time {
+// LastSlowWrite returns when the last slow write ended. The client was still reading at that time, although slowly.
+func (b *Box) LastSlowWrite() time.Time {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.lastSlowWrite
@@ -288,14 +298,14 @@ func (b *Box) Stop() {
 func (b *Box) finish() {
 	b.mu.Lock()
 	b.ended = true
-	counted := b.counted
+	counted := b.reported
 	largeCount := len(b.large)
-	b.counted = 0
+	b.reported = 0
 	b.largeBytes = 0
 	b.drained.Broadcast()
 	b.mu.Unlock()
 	b.dropLarge(largeCount)
-	b.unsent(-counted)
+	b.reportUnsent(-counted)
 }
 
 func wakeAll(roomWaiters map[chan<- struct{}]struct{}) {
