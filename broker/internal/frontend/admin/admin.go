@@ -110,7 +110,7 @@ type Server struct {
 	grpc     *grpc.Server
 	health   *health.Server
 	draining atomic.Bool
-	reading  atomic.Int32 // goroutines that read the disk for a snapshot of the cluster (look.go)
+	reading  atomic.Int32 // goroutines that read the disk for a snapshot of the cluster (clusterview.go)
 }
 
 // New makes a server, which Serve starts.

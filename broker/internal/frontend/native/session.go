@@ -5,7 +5,6 @@ import (
 	"net"
 	"net/netip"
 	"runtime/debug"
-	"strings"
 	"time"
 
 	"github.com/panjf2000/gnet/v2"
@@ -18,7 +17,6 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/base/roster"
 	"github.com/tidewire/tidewire/broker/internal/engine"
 	"github.com/tidewire/tidewire/broker/internal/frontend/native/internal/looptls"
-	"github.com/tidewire/tidewire/broker/internal/peer/sniff"
 	"github.com/tidewire/tidewire/internal/auth"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -36,13 +34,6 @@ const (
 	stateShut                  // the output is sent and the node's direction has ended: the client has to close
 	stateClosed
 )
-
-// conversation is what the client has opened under a Corr, the correlation ID in a frame's header: for example a
-// *producer, a *subscription, a *fetch or a *request.
-type conversation interface {
-	// end releases what the conversation holds. It runs on the loop. The session forgets the Corr itself.
-	end()
-}
 
 // session is one client connection. Only its loop touches it.
 type session struct {
@@ -111,128 +102,6 @@ func newSession(l *Loop, c gnet.Conn) *session {
 	l.sessions[s] = struct{}{}
 	l.sweepLater()
 	return s
-}
-
-// sniff finds out which protocol the client speaks. Connections that speak another one than Tidewire's leave the loop.
-func (s *session) sniff(b []byte) (int, error) {
-	switch sniff.Of(b) {
-	case sniff.Undecided:
-		return 0, wire.ErrShort
-	case sniff.Wire:
-		s.state = stateHello
-		s.countedAsNative = true
-		s.loop.count.Wire.Add(1)
-		return len(wire.Magic), nil
-	case sniff.HTTP1:
-		s.handOver(s.server.port.HTTP1)
-	case sniff.HTTP2:
-		s.handOver(s.server.port.HTTP2)
-	case sniff.Kafka:
-		if s.server.port.ServesKafka(s.identity.Remote) {
-			s.handOver(s.server.port.Kafka)
-			break
-		}
-		s.loop.count.Foreign.Add(1)
-		s.closeAfterOutput()
-	default:
-		s.rejectForeign(b)
-	}
-	return len(b), nil
-}
-
-// hello serves HELLO, the only frame before WELCOME.
-func (s *session) hello(f wire.Frame) error {
-	if f.Op != wire.OpHello {
-		return &wire.Error{
-			Code:    wire.CodeState,
-			Message: fmt.Sprintf("%s came before HELLO: HELLO must be the first frame", f.Op),
-		}
-	}
-	var h wire.Hello
-	if err := h.Decode(f.Body); err != nil {
-		return err
-	}
-	srv := s.server
-	s.features = h.Features & wire.FeatureAbout // for an error that answers HELLO
-	switch {
-	case s.authenticating:
-		return &wire.Error{Code: wire.CodeState, Message: "HELLO came twice: wait for WELCOME"}
-	case f.Corr != 0:
-		return &wire.Error{Code: wire.CodeState, Message: "HELLO must have Corr 0, which is the connection itself"}
-	case h.MinVersion > wire.Version:
-		return &wire.Error{
-			Code:  wire.CodeUnsupported,
-			Value: wire.Version,
-			Message: fmt.Sprintf("the client speaks protocol versions %d to %d, this node speaks %d", h.MinVersion,
-				h.MaxVersion, wire.Version),
-		}
-	case h.Cluster != [16]byte{} && h.Cluster != srv.Identity.Cluster:
-		return &wire.Error{
-			Code:    wire.CodeWrongCluster,
-			Message: fmt.Sprintf("this is cluster %x, not %x", srv.Identity.Cluster, h.Cluster),
-		}
-	case h.Role == wire.RolePeer:
-		return s.acceptPeer(&h)
-	}
-	return s.authenticate(h)
-}
-
-// welcome answers HELLO.
-func (s *session) welcome(h *wire.Hello) (err error) {
-	srv := s.server
-	s.caller = srv.engine.As(s.identity)
-	s.conversationRules = srv.guard.Rules()
-	s.forNATS = s.gateway && strings.HasPrefix(h.Client, NATSClientName+" ")
-	if !s.forNATS {
-		s.meter = s.caller.Meter()
-	}
-	if !s.chargesReads {
-		s.readMeter = s.meter
-	}
-	s.memory.For(s.identity.Name)
-	if !s.gateway {
-		s.uncountConnection, err = s.meter.Open(auth.Connections)
-		if err != nil {
-			return err
-		}
-	}
-	s.frameLimit = int(h.FrameLimit)
-	s.features = h.Features & servedFeatures
-	s.conversations = make(map[uint32]conversation)
-	w := wire.Welcome{
-		Version:         wire.Version,
-		Features:        s.features,
-		Cluster:         srv.Identity.Cluster,
-		Node:            srv.Identity.Node,
-		FrameLimit:      wire.DefaultFrameLimit,
-		BatchLimit:      wire.MaxBatch,
-		InFlightBatches: wire.MaxInFlightBatches,
-		InFlightBytes:   uint64(srv.Config().InFlightBytes),
-		CreditLimit:     uint64(min(srv.Config().Credit, 1<<52) * int64(s.limitFactor())),
-		Idle:            srv.Config().IdleTimeout,
-		Server:          "tidewire/" + srv.Built,
-	}
-	s.advertised = advertisedLimits{inFlight: int64(w.InFlightBytes), credit: int64(w.CreditLimit), idle: w.Idle}
-	s.out = w.AppendTo(s.output(), 0)
-	s.sendRates(always)
-	s.state = stateReady
-	s.countedAsSession = true
-	if !s.gateway {
-		s.client = srv.Clients.Add(roster.Native, s.identity, h.Client, func() {
-			s.loop.post(func() { s.runRecovering(func(s *session) { s.fatal(roster.Disconnected) }) })
-		})
-	}
-	s.loop.count.Sessions.Add(1)
-	s.log.Debug("client connected", zap.String("software", h.Client))
-	switch {
-	case srv.Draining.Load():
-		s.goaway()
-	case srv.Stalled.Load():
-		s.sendAway(stallDrain, stallReason)
-	case len(srv.peers.Monitor.Unfit()) > 0:
-		s.sendHealth()
-	}
-	return nil
 }
 
 // limitFactor returns the factor for the connection's limits of requests, cursors and credit: a gateway serves many
@@ -395,125 +264,6 @@ func (s *session) closed(err error) {
 		s.server.Failures.ClientEnded(&s.identity, s.since, err)
 		s.log.Debug("client disconnected", zap.Error(err))
 	}
-}
-
-// endConversations ends what the client had open. That may be tens of thousands of conversations, so other connections
-// have their turns in between. A node that is stopping waits for all of it, so then it is done in one turn.
-func (s *session) endConversations() {
-	defer s.recoverPanic()
-	defer func() {
-		if r := recover(); r != nil {
-			s.loop.yield(s.endConversations) // after a panic in one conversation, a later turn ends the others
-			panic(r)
-		}
-	}()
-	for corr, c := range s.conversations {
-		if s.loop.turnOver() && !s.server.Draining.Load() {
-			s.loop.yield(s.endConversations)
-			return
-		}
-		delete(s.conversations, corr)
-		c.end()
-	}
-	s.updateMemory()
-}
-
-// addConversation registers c under corr, unless corr is in use or too many conversations are open.
-func (s *session) addConversation(corr uint32, c conversation) error {
-	if err := s.checkCorrFree(corr); err != nil {
-		return err
-	}
-	if len(s.conversations) >= s.server.Config().MaxConversations {
-		return &wire.Error{
-			Code:  wire.CodeLimit,
-			Bits:  wire.ErrorEndsCorr,
-			Value: uint64(s.server.Config().MaxConversations),
-			Message: fmt.Sprintf("this connection has %d conversations open, limit %d: end some", len(s.conversations),
-				s.server.Config().MaxConversations),
-		}
-	}
-	if state := &s.server.Memory.State; len(s.conversations) >= env.FreeConversations && !s.memory.HasRoom() {
-		s.server.CountExhausted(state.Full())
-		return &wire.Error{
-			Code:       wire.CodeOverloaded,
-			Bits:       wire.ErrorRetriable | wire.ErrorEndsCorr,
-			RetryAfter: time.Second,
-			Value:      uint64(state.Limit()),
-			Message:    "this node has as many conversations open as its memory allows: end some, or try again later",
-		}
-	}
-	s.conversations[corr] = c
-	s.updateMemory()
-	return nil
-}
-
-// checkCorrFree returns an error if no conversation can begin under corr.
-func (s *session) checkCorrFree(corr uint32) error {
-	if corr == 0 {
-		return &wire.Error{Code: wire.CodeState, Message: "a request needs a Corr of its own, 1 or above"}
-	}
-	if _, taken := s.conversations[corr]; taken {
-		return &wire.Error{
-			Code:    wire.CodeState,
-			Message: fmt.Sprintf("Corr %d is in use: its conversation has not ended", corr),
-		}
-	}
-	return nil
-}
-
-// finish ends the conversation under corr, if there is one.
-func (s *session) finish(corr uint32) {
-	if c, ok := s.conversations[corr]; ok {
-		delete(s.conversations, corr)
-		c.end()
-		s.updateMemory()
-	}
-}
-
-// closeFrame serves CLOSE and UNSUBSCRIBE.
-func (s *session) closeFrame(f wire.Frame) error {
-	s.costly = true // a subscription may have many cursors
-	if err := wire.DecodeEmpty(f); err != nil {
-		return err
-	}
-	switch c := s.conversations[f.Corr].(type) {
-	case *producer:
-		if f.Op == wire.OpClose {
-			c.close()
-			return nil
-		}
-	case *subscription:
-		if f.Op == wire.OpUnsub {
-			s.finish(f.Corr)
-			s.out = wire.AppendEmpty(s.output(), wire.OpOK, f.Corr)
-			return nil
-		}
-	case *consumption:
-		if f.Op == wire.OpUnsub {
-			c.leaving = true
-			s.finish(f.Corr)
-			s.out = wire.AppendEmpty(s.output(), wire.OpOK, f.Corr)
-			return nil
-		}
-	case *streamWatch:
-		if f.Op == wire.OpUnsub {
-			s.finish(f.Corr)
-			s.out = wire.AppendEmpty(s.output(), wire.OpOK, f.Corr)
-			return nil
-		}
-	case *request:
-		if f.Op == wire.OpUnsub && c.subscribe != nil { // the first OK answers SUBSCRIBE, the second UNSUBSCRIBE
-			s.finish(f.Corr)
-			s.out = wire.AppendEmpty(wire.AppendEmpty(s.output(), wire.OpOK, f.Corr), wire.OpOK, f.Corr)
-			return nil
-		}
-	}
-	s.refuseMisplaced(f.Corr, &wire.Error{
-		Code:    wire.CodeState,
-		Bits:    wire.ErrorEndsCorr,
-		Message: fmt.Sprintf("%s on Corr %d: no such conversation is open there", f.Op, f.Corr),
-	})
-	return nil
 }
 
 // uncount takes the session out of the gauges.

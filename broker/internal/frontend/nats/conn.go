@@ -3,7 +3,6 @@ package nats
 import (
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"net"
 	"slices"
@@ -16,12 +15,10 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/access"
 	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/base/memory"
-	"github.com/tidewire/tidewire/broker/internal/base/quota"
 	"github.com/tidewire/tidewire/broker/internal/base/roster"
 	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/outbox"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 	"github.com/tidewire/tidewire/internal/auth"
-	"github.com/tidewire/tidewire/internal/auth/issuers"
 	"github.com/tidewire/tidewire/internal/diagnose"
 	"github.com/tidewire/tidewire/proto/wire"
 )
@@ -86,10 +83,6 @@ type conn struct {
 	out outbox.Box
 	links
 }
-
-// pingWaitTimeout is how long a PING waits until what the client has sent before has taken effect. Clients wait at
-// least five seconds for a PONG.
-const pingWaitTimeout = 3 * time.Second
 
 // The read buffer of a connection grows from smallBuffer to largeBuffer, and beyond only for an operation that needs it.
 const (
@@ -239,132 +232,6 @@ func (c *conn) serve(b []byte, need *int) (used int, err error) {
 	return used, nil
 }
 
-// serveOperation serves one operation. An error ends the connection.
-func (c *conn) serveOperation(o *protocol.Operation) error {
-	isMessage := o.Verb == protocol.VerbPub || o.Verb == protocol.VerbPassed
-	if isMessage && c.server.awaitRules() != nil {
-		c.server.sendAllAway() // otherwise subscribers would miss messages without a sign
-		return errEnded
-	}
-	if c.route != nil {
-		c.serveFrame(o)
-		return nil
-	}
-	if !c.connected.Load() && o.Verb != protocol.VerbConnect {
-		if c.server.secure() {
-			return errAuthorization
-		}
-		c.connected.Store(true) // an open node does not have to know who the client is
-		c.enroll()
-	}
-	// This is checked for each operation, because a quota can delay the operations of one read for minutes.
-	if issuers.Expired(&c.identity) != nil {
-		c.recheck()
-		return errEnded
-	}
-	switch o.Verb {
-	case protocol.VerbConnect:
-		if err := c.connect(o.Options); err != nil {
-			return err
-		}
-	case protocol.VerbPing: // clients use it to wait until the server has served all before it
-		c.flushLinks()
-		c.awaitRoutes()
-		c.awaitStored(pingWaitTimeout)
-		if c.server.ctx.Err() == nil { // a node that is stopping may have dropped some of that
-			c.pong()
-		}
-		return nil
-	case protocol.VerbPong:
-		c.pinged.Store(false)
-		return nil
-	case protocol.VerbSub:
-		if !c.subscribe(o) {
-			return nil
-		}
-	case protocol.VerbUnsub:
-		c.unsub(string(o.SID), o.Max)
-	case protocol.VerbPub:
-		if c.options.Verbose {
-			c.say("+OK\r\n")
-		}
-		c.counts.Sent(len(o.Head) + len(o.Data))
-		c.publish(o)
-		return nil
-	}
-	if c.options.Verbose {
-		c.say("+OK\r\n")
-	}
-	return nil
-}
-
-// reportViolation tells the client that it may not use a subject.
-func (c *conn) reportViolation(what, subject string, err error) {
-	c.countRefusalOf(what, wire.About{Subject: subject}, err)
-	c.sayViolation(what, subject, err)
-}
-
-func (c *conn) sayViolation(what, subject string, err error) {
-	if c.route == nil {
-		c.say(protocol.Violation(what+` to "`+subject+`"`, err.Error()))
-	}
-}
-
-// publish serves PUB and HPUB.
-func (c *conn) publish(o *protocol.Operation) {
-	dest, dryRun := protocol.TraceOf(o.Head)
-	if dest != "" && !c.isLink { // on a link, the client's own node has sent the trace
-		c.trace(o, dest)
-	}
-	if dryRun {
-		return
-	}
-	if protocol.ForJetStream(o.Subject) {
-		c.usedStreams.Store(true)
-		c.jetstream(o)
-		return
-	}
-	c.client.Published(1, len(o.Subject)+len(o.Head)+len(o.Data))
-	if err := c.mayPublish(o.Subject); err != nil {
-		c.reportViolation("Publish", string(o.Subject), err)
-		return
-	}
-	t := c.target(o.Subject)                        // nil: no stream stores the subject
-	if t == nil && c.charge(quota.Pass, o) != nil { // the node stops, or the token has expired
-		return
-	}
-	if t == nil || (t.deliversBeforeStoring(o) && !c.isLink) {
-		if err := c.mayUseReply(o.Reply); err != nil {
-			c.reportViolation("Publish", string(o.Subject), fmt.Errorf("its reply subject is no inbox: %w", err))
-			return
-		}
-		delivered := c.deliverToSubscribers(o, o.Reply)
-		if !delivered && t == nil {
-			if len(o.Reply) > 0 && !protocol.Inbox(o.Subject) {
-				c.countRefusal(diagnose.ReasonNoResponders,
-					fmt.Sprintf("no stream captures %s, and nobody subscribes to it", o.Subject),
-					wire.About{Subject: string(o.Subject)})
-			}
-			c.noResponders(o)
-		}
-	}
-	if t != nil {
-		c.usedStreams.Store(true)
-		c.store(t, o)
-	}
-}
-
-// deliverToSubscribers gives a message of the client to the subscribers. It returns whether anybody got it.
-func (c *conn) deliverToSubscribers(o *protocol.Operation, reply []byte) bool {
-	m := message{subject: o.Subject, reply: reply, head: o.Head, data: o.Data, hold: c.upload.Hold()}
-	if !c.options.Echo {
-		m.except = c
-	}
-	delivered := c.server.router.deliver(&m)
-	c.mustPause = c.mustPause || m.senderShouldPause
-	return delivered
-}
-
 // mayPublish returns an error if the client may not publish to the subject.
 func (c *conn) mayPublish(subject []byte) error {
 	if c.unrestricted || protocol.PrivateInbox(subject) {
@@ -466,64 +333,6 @@ func (c *conn) recheck() {
 
 // hangUpSoon makes the reading goroutine end the connection. What is in the outbox is still sent.
 func (c *conn) hangUpSoon() { _ = c.socket.SetReadDeadline(time.Now()) }
-
-// ageAt returns the age of the connection in nanoseconds, at least 1. A step of the wall clock does not change it.
-func (c *conn) ageAt(t time.Time) int64 { return max(int64(t.Sub(c.since)), 1) }
-
-func (c *conn) lastHeard() time.Time { return c.since.Add(time.Duration(c.heardAt.Load())) }
-
-// checkDeadlines pings a silent client, and closes the connection if the client has exceeded a timeout.
-// The server calls it at intervals.
-func (c *conn) checkDeadlines(now time.Time, limits *env.Config) {
-	since := func(age int64) time.Duration { return time.Duration(c.ageAt(now) - age) }
-	partial := c.partialSince.Load()
-	silent := since(c.heardAt.Load())
-	frameStalls := partial != 0 && since(partial) > limits.FrameTimeout && silent > limits.FrameTimeout/4
-	// A client gets less time if others wait for the memory of its large message.
-	frameBlocks := partial != 0 && since(partial) > limits.FrameTimeout/8 && c.upload.Hold().Blocks()
-	stall := limits.SlowConsumerTimeout / 8
-	if c.isLink { // the other node may wait for memory, and it disconnects its own clients sooner
-		stall = limits.SlowConsumerTimeout / 2
-	}
-	if c.out.Lags(now) {
-		c.countSlowReader(diagnose.ReaderLags, "")
-	}
-	switch {
-	case c.route != nil:
-		c.checkRoute(now)
-	case !c.connected.Load() && now.Sub(c.since) > limits.HandshakeTimeout:
-		c.drop(env.ClosedHandshake, "the client did not say who it is")
-	case c.out.Stuck(now, 2*limits.SlowConsumerTimeout):
-		// The timeout is doubled, because the kernel wakes a writer only when the client has taken 128 KiB.
-		c.drop(env.ClosedConsumer, "the client does not read what it gets")
-	case c.out.Blocks(now, stall, limits.SlowConsumerTimeout):
-		c.drop(env.ClosedConsumer, "the client does not read its large messages, and others wait for their memory")
-	case c.upload.Queued(): // the node makes the client wait for memory, so the timeouts below do not apply
-	case frameStalls, frameBlocks:
-		c.drop(env.ClosedFrame, "a message is incomplete")
-	case silent > limits.IdleTimeout && now.Sub(c.out.LastSlowWrite()) > limits.IdleTimeout:
-		// A client that still reads slowly is spared, because its PING may be queued after many messages.
-		c.say("-ERR 'Stale Connection'\r\n")
-		c.drop(env.ClosedIdle, "the client was silent for too long")
-	case silent > limits.IdleTimeout/2 && c.pinged.CompareAndSwap(false, true):
-		c.say("PING\r\n")
-	}
-}
-
-// drop closes the connection at once, after what can be sent without waiting.
-func (c *conn) drop(cause env.CloseReason, why string) {
-	if c.route != nil {
-		c.log.Warn("the route to another node ends, and messages for its clients are lost until the next one: " + why)
-	} else {
-		c.server.Closures[cause].Add(1)
-		if cause == env.ClosedConsumer {
-			c.counts.TooSlow()
-			c.countSlowReader(diagnose.Refused, "connection closed: "+why)
-		}
-		c.log.Info("connection closed: " + why)
-	}
-	c.hangUp()
-}
 
 // identify finds out who the client is, by its token. Without a token, its TLS certificate must have identified it.
 func (c *conn) identify(token string) error {

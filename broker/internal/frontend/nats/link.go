@@ -1,204 +1,147 @@
 package nats
 
 import (
-	"bufio"
-	"bytes"
-	"errors"
 	"fmt"
+	"net"
+	"slices"
+	"strconv"
 	"sync"
 	"time"
 
-	"go.uber.org/zap"
-
-	"github.com/tidewire/tidewire/broker/internal/base/memory"
-	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/large"
-	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/jsapi"
+	"github.com/tidewire/tidewire/broker/internal/frontend/nats/internal/outbox"
 	"github.com/tidewire/tidewire/broker/internal/frontend/natscodec/protocol"
 )
 
-// links has the links of a client's connection: one to each other node that leads a stream which the client uses.
-type links struct {
-	linksMu        sync.Mutex // guards the next three fields
-	dialing        string     // the address to which the last link was begun
-	abortDial      func()     // ends that attempt
-	linksByAddress map[string]*link
-	gaveUpOnLeader time.Time // when the client last waited for a leader in vain; only the reading goroutine uses it
-}
-
-const (
-	// maxHops is over how many links a request may go. A node without a replica asks one that has a replica, and that node
-	// knows the leader.
-	maxHops = 2
-	// leaderTimeout is how long a request waits for a leader. Clients give up after five seconds.
-	leaderTimeout = 4 * time.Second
-)
-
-// forwardToLeader passes an operation on if another node leads its stream. It returns false if this node has to serve the
-// operation. During an election it waits.
+// link passes one client's requests about streams on to the node that leads them, and the answers back. To that node, the
+// link is another connection of the same client. So the client's permissions apply there, and a client that reads slowly
+// slows down only its own consumers.
 //
-// Errors: *jsapi.Error if no leader can be reached; *memory.FullError.
-func (c *conn) forwardToLeader(stream string, o *protocol.Operation) (forwarded bool, err error) {
-	for began := time.Now(); ; time.Sleep(leaderTimeout / 200) {
-		st := c.server.named(stream)
-		if st == nil || jsapi.CheckServed(st) != nil {
-			return false, nil
-		}
-		address, here := c.server.replicas.LeaderOf(st.ID)
-		if here {
-			return false, nil
-		}
-		if c.server.cutOff.Load() {
-			return false, jsapi.ErrCutOff
-		}
-		if address != "" && c.options.Hops < maxHops {
-			var l *link
-			l, err = c.link(address)
-			if err == nil {
-				c.queueOnLink(l, o)
-				return true, nil
-			}
-			if _, full := errors.AsType[*memory.FullError](err); full {
-				return false, err
-			}
-		}
-		// After one operation has waited in vain, those that follow it fail at once instead of each waiting again.
-		if began.Sub(c.gaveUpOnLeader) < leaderTimeout || c.server.ctx.Err() != nil {
-			break
-		}
-		if time.Since(began) > leaderTimeout {
-			c.gaveUpOnLeader = time.Now()
-			c.log.Info("no node that leads a stream can be reached", zap.String("stream", stream), zap.Error(err))
-			break
-		}
-	}
-	return false, jsapi.Refuse(503, 10008, "no node that leads stream %s can be reached right now: try again", stream)
+// This type is the sending side. It is safe for concurrent use.
+type link struct {
+	socket net.Conn
+
+	writeTimeout time.Duration
+	writing      sync.Mutex // held during a write; taken before mu
+
+	mu      sync.Mutex // guards the fields below
+	unsent  []byte
+	mirrors map[*subscription]*mirroredSub
+	bySID   map[string]*mirroredSub
+	sids    uint64 // the last sid that was assigned
 }
 
-// link returns the connection to a node, and makes it if there is none. Only the reading goroutine calls it.
-func (c *conn) link(address string) (*link, error) {
-	c.linksMu.Lock()
-	l := c.linksByAddress[address]
-	c.linksMu.Unlock()
-	if l != nil {
-		return l, nil
-	}
-	if err := c.state.Take(linkBytes); err != nil {
-		return nil, err
-	}
-	ctx, cancel := c.server.requestContext()
-	defer cancel()
-	c.linksMu.Lock()
-	c.dialing = address
-	c.abortDial = cancel
-	c.linksMu.Unlock()
-	socket, err := c.server.dialLink(ctx, address, c.identity)
-	if err != nil {
-		c.state.Add(-linkBytes)
-		return nil, err
-	}
-	l = newLink(socket, c.options.NoResponders, c.options.Hops+1, requestTimeout)
-	c.linksMu.Lock()
-	if c.linksByAddress == nil {
-		c.linksByAddress = make(map[string]*link)
-	}
-	c.linksByAddress[address] = l
-	c.linksMu.Unlock()
-	c.server.goroutines.Go(func() {
-		err := c.relay(l)
-		c.log.Debug("a connection to the leader of a stream has ended", zap.String("address", address), zap.Error(err))
-		_ = socket.Close()
-		c.linksMu.Lock()
-		delete(c.linksByAddress, address)
-		c.linksMu.Unlock()
-		for s, reply := range l.pulls() { // otherwise the client would only notice when heartbeats are missing
-			s.deliver(&message{subject: []byte(reply), head: protocol.Status(leaderChanged), only: c})
-		}
-		c.state.Add(-linkBytes)
-	})
-	return l, nil
+// mirroredSub is a subscription of the client that the other node has too, because answers come on it.
+type mirroredSub struct {
+	original  *subscription
+	sid       string // on the link
+	pullReply string // the reply subject of the last request for records; empty: there was none
 }
 
-// eachLink calls f for each link. f may block.
-func (c *conn) eachLink(f func(*link)) {
-	var room [4]*link
-	all := room[:0]
-	c.linksMu.Lock()
-	for _, l := range c.linksByAddress {
-		all = append(all, l)
-	}
-	c.linksMu.Unlock()
-	for _, l := range all {
-		f(l)
+// newLink returns a link for requests that have gone over the given number of hops. The link ends if writing one MiB
+// takes longer than writeTimeout.
+func newLink(socket net.Conn, noResponders bool, hops int, writeTimeout time.Duration) *link {
+	return &link{
+		socket:       socket,
+		writeTimeout: writeTimeout,
+		mirrors:      make(map[*subscription]*mirroredSub),
+		bySID:        make(map[string]*mirroredSub),
+		unsent: fmt.Appendf(nil,
+			"CONNECT {\"verbose\":false,\"headers\":true,\"no_responders\":%t,\"tidewire_hops\":%d}\r\n", noResponders, hops),
 	}
 }
 
-// flushLinks sends what waits for other nodes.
-func (c *conn) flushLinks() { c.eachLink((*link).flush) }
-
-// queueOnLink adds an operation to what the next flush sends. It first mirrors on the link the client's subscriptions to
-// the reply subject, so that the answer comes back.
-func (c *conn) queueOnLink(l *link, o *protocol.Operation) {
-	if len(o.Reply) > 0 {
-		pulled := ""
-		if bytes.HasPrefix(o.Subject, []byte(nextPrefix)) {
-			pulled = string(o.Reply)
-		}
-		for _, s := range c.server.router.find(&message{subject: o.Reply, only: c}, nil) {
-			l.mirror(s, s.filter, s.queue, pulled)
-		}
+// mirror has the next flush subscribe for s, unless the link has done so. pulled is the reply subject of a request for
+// records, or empty.
+func (l *link) mirror(s *subscription, filter, queue, pulled string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	m := l.mirrors[s]
+	if m == nil {
+		l.sids++
+		m = &mirroredSub{original: s, sid: strconv.FormatUint(l.sids, 36)}
+		l.mirrors[s] = m
+		l.bySID[m.sid] = m
+		l.unsent = fmt.Appendf(l.unsent, "SUB %s %s %s\r\n", filter, queue, m.sid)
 	}
-	l.publish(o)
+	if pulled != "" {
+		m.pullReply = pulled
+	}
 }
 
-// relay gives the client what comes from the other node, until the link ends.
-func (c *conn) relay(l *link) error {
-	in := bufio.NewReaderSize(l.socket, 4*protocol.MaxLine)
-	for {
-		line, err := in.ReadSlice('\n')
-		if err != nil {
-			return err
+// publish adds a copy of a message to what the next flush sends.
+func (l *link) publish(o *protocol.Operation) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	size := len(o.Head) + len(o.Data)
+	l.unsent = fmt.Appendf(l.unsent, "HPUB %s %s %d %d\r\n", o.Subject, o.Reply, len(o.Head), size)
+	l.unsent = slices.Grow(l.unsent, size+len("\r\n"))
+	l.unsent = append(l.unsent, o.Head...)
+	l.unsent = append(l.unsent, o.Data...)
+	l.unsent = append(l.unsent, "\r\n"...)
+}
+
+// pong has the next flush answer a PING.
+func (l *link) pong() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.unsent = append(l.unsent, "PONG\r\n"...)
+}
+
+// forget has the next flush end the mirror of a subscription, if there is one.
+func (l *link) forget(s *subscription) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if m := l.mirrors[s]; m != nil {
+		delete(l.mirrors, s)
+		delete(l.bySID, m.sid)
+		l.unsent = fmt.Appendf(l.unsent, "UNSUB %s\r\n", m.sid)
+	}
+}
+
+// find returns the subscription that has a sid on the link.
+func (l *link) find(sid []byte) (s *subscription, found bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if m := l.bySID[string(sid)]; m != nil {
+		return m.original, true
+	}
+	return s, false
+}
+
+// pulls returns the reply subject of the last request for records, for each subscription that has had one.
+func (l *link) pulls() map[*subscription]string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	all := make(map[*subscription]string)
+	for s, m := range l.mirrors {
+		if m.pullReply != "" {
+			all[s] = m.pullReply
 		}
-		word, rest := protocol.CutWord(bytes.TrimSuffix(line, []byte("\r\n")))
-		switch string(word) {
-		case "PING":
-			l.pong()
-			c.server.goroutines.Go(l.flush) // the other node may wait until this goroutine reads on
-		case "-ERR":
-			if protocol.KeepsConnection(string(line)) {
-				c.say(string(line))
-			}
-		case "REFUND":
-			var messages, size int
-			var delivered bool
-			if _, err := fmt.Sscan(string(rest), &messages, &size, &delivered); err == nil {
-				c.refund(messages, size, delivered)
-			}
-		case "MSG", "HMSG":
-			c.out.AwaitRoom()
-			var hold *large.Hold
-			o, err := protocol.ReadMessage(in, bytes.Clone(rest), len(word) == len("HMSG"), func(size int) (err error) {
-				if size > memory.LargeBytes {
-					hold, err = c.server.largeOut.AwaitForPeer(c.server.ctx, size)
-				}
-				return err
-			})
-			if err != nil {
-				hold.Release()
-				return err
-			}
-			if to, found := l.find(o.SID); found {
-				to.deliver(&message{
-					subject: o.Subject,
-					reply:   o.Reply,
-					head:    o.Head,
-					data:    o.Data,
-					hold:    hold,
-					answer:  true,
-					charged: true,
-					only:    c,
-				})
-			}
-			hold.Release()
+	}
+	return all
+}
+
+// flush sends what waits. If that fails, the link ends.
+func (l *link) flush() {
+	l.writing.Lock()
+	defer l.writing.Unlock()
+	l.mu.Lock()
+	b := l.unsent
+	l.unsent = nil
+	l.mu.Unlock()
+	for part := range slices.Chunk(b, 1<<20) {
+		_ = l.socket.SetWriteDeadline(time.Now().Add(l.writeTimeout))
+		if _, err := l.socket.Write(part); err != nil {
+			_ = l.socket.Close()
+			return
 		}
+	}
+}
+
+// finish ends the link after the other node has read everything: a client may send its last acks, and go at once.
+func (l *link) finish() {
+	_ = l.socket.SetReadDeadline(time.Now().Add(outbox.Lingering))
+	if half, ok := l.socket.(interface{ CloseWrite() error }); !ok || half.CloseWrite() != nil {
+		_ = l.socket.Close()
 	}
 }

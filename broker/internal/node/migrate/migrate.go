@@ -18,7 +18,7 @@
 //   - replica doubts a log that an unfinished move has left (doubtOldMove);
 //   - engine finds the keys that Kafka clients have written to any partition of a KV bucket (FindStrayKeys);
 //   - groups adds the records of Kafka groups that have only offsets (reconcile);
-//   - nats moves a consumer whose settings are a note of its stream, at its next update (kept.go);
+//   - nats moves a consumer whose settings are a note of its stream, at its next update (storedconsumers.go);
 //   - jsapi and kafkatopic read the notes that lack later fields, such as a record limit;
 //   - manage removes the forecasts of single consumers (forecasthistory.go);
 //   - raft reads votes in their first file format (internal/ballots).

@@ -14,7 +14,7 @@ func labelled(name, value string) *dto.Metric {
 	return &dto.Metric{Label: []*dto.LabelPair{{Name: &name, Value: &value}}}
 }
 
-// A new label fails this test until lookmetrics.go says who may see it.
+// A new label fails this test until viewermetrics.go says who may see it.
 func TestWhoSeesEachLabel(t *testing.T) {
 	state := withPrivateStream(t)
 	owner, guest := nodeViewer(state), nodeViewer(state)

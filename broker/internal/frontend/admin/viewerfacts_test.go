@@ -86,7 +86,7 @@ func withPrivateStream(t *testing.T) *catalog.State {
 	return c.State()
 }
 
-// A new field fails this test until lookfacts.go says who may see it.
+// A new field fails this test until viewerfacts.go says who may see it.
 func TestOperatorSeesAllFacts(t *testing.T) {
 	v := nodeViewer(withPrivateStream(t))
 	v.mayReadFilters = v.mayListFilters
