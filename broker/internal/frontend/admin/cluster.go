@@ -42,19 +42,19 @@ type Member struct {
 	Address             string
 	Zone                string // empty: none
 	External            string // the address for outside clients; empty: none
-	Slow                bool   // the autopilot lets other nodes lead
+	Slow                bool   // the autopilot considers it slow, and lets other nodes lead
 	Probation           health.Probation
 	Role                string // in the catalog
 	Drained, Removing   bool
 	Successor           uint64 // takes the replicas of a node that leaves; 0: any node
-	GivenUp             bool   // by a recovery; no new node has replaced it yet
+	GivenUp             bool   // a recovery has declared it lost, and no new node has replaced it yet
 	Reachable           bool
-	Heard               time.Time // zero: never
+	Heard               time.Time // when this node last heard from it; zero: never
 	Version             string    // empty: not known
-	NewestFormat        int       // that its build reads; 0: not known
-	Partitions, Leads   int
-	Lag                 uint64 // records that its replicas lack, without those that are moving
-	DiskTotal, DiskFree uint64 // bytes; 0: not known
+	NewestFormat        int       // the newest data format that its build reads; 0: not known
+	Partitions, Leads   int       // how many replicas it has, and how many of them lead
+	Lag                 uint64    // records that its replicas lack, without those that are moving
+	DiskTotal, DiskFree uint64    // bytes; 0: not known
 }
 
 // GetCluster implements adminv1.ClusterServiceServer.
@@ -63,15 +63,15 @@ func (s *Server) GetCluster(ctx context.Context, r *adminv1.GetClusterRequest) (
 	if r.WithFindings {
 		list = s.allConsumers
 	}
-	look := s.viewCluster(ctx, s.viewerOf(ctx), list)
+	view := s.viewCluster(ctx, s.viewerOf(ctx), list)
 	out := &adminv1.Cluster{
-		Id:          look.info.ID,
-		Quorum:      quorum(look.info.Nodes),
-		Rebalancing: look.info.Rebalancing,
-		Nodes:       look.state.Nodes,
+		Id:          view.info.ID,
+		Quorum:      quorum(view.info.Nodes),
+		Rebalancing: view.info.Rebalancing,
+		Nodes:       view.state.Nodes,
 	}
 	out.DataFormat = dataFormat(s.state().Rollback())
-	found := look.Why(diagnose.Target{}).Findings
+	found := view.Why(diagnose.Target{}).Findings
 	out.Problems, out.ProblemDetails = found.Problems()
 	if r.WithFindings {
 		out.Findings = found.Serious().Proto()
@@ -145,7 +145,7 @@ func quorum(nodes []Member) uint32 {
 func (s *Server) TransferLeadership(
 	ctx context.Context, r *adminv1.TransferLeadershipRequest,
 ) (*adminv1.TransferLeadershipResponse, error) {
-	ask := api.TransferRequest{Partitions: r.Partitions, From: r.From, To: r.To}
+	transfer := api.TransferRequest{Partitions: r.Partitions, From: r.From, To: r.To}
 	state := s.state()
 	for field, id := range map[string]uint64{"from": r.From, "to": r.To} {
 		if id != 0 && len(state.Nodes) > 0 && state.Nodes[id] == nil {
@@ -154,8 +154,8 @@ func (s *Server) TransferLeadership(
 	}
 	switch {
 	case r.Stream != "":
-		ask.Stream = state.Stream(r.Stream)
-		if ask.Stream == nil {
+		transfer.Stream = state.Stream(r.Stream)
+		if transfer.Stream == nil {
 			return nil, missingStreamError(state, r.Stream, 0)
 		}
 	case len(r.Partitions) > 0:
@@ -166,17 +166,17 @@ func (s *Server) TransferLeadership(
 	if r.From != 0 && r.From == r.To {
 		return nil, badField("to", "node %d is the one in from", r.To)
 	}
-	if ask.Stream != nil {
-		if err := checkTransfer(&ask); err != nil {
+	if transfer.Stream != nil {
+		if err := checkTransfer(&transfer); err != nil {
 			return nil, err
 		}
 	}
 	began := time.Now()
-	moved, err := s.placer.Transfer(ctx, ask)
+	moved, err := s.placer.Transfer(ctx, transfer)
 	if err != nil {
 		return nil, err
 	}
-	s.recordEvent(ctx, transferEvent(&ask, began))
+	s.recordEvent(ctx, transferEvent(&transfer, began))
 	return &adminv1.TransferLeadershipResponse{Moved: uint32(moved)}, nil
 }
 
@@ -232,23 +232,23 @@ func (s *Server) addReplicas(ctx context.Context, st *catalog.Stream, to []*admi
 
 // GetActivity implements adminv1.ClusterServiceServer. It leaves out the streams that the caller may not see.
 func (s *Server) GetActivity(ctx context.Context, _ *adminv1.GetActivityRequest) (*adminv1.GetActivityResponse, error) {
-	look := s.viewCluster(ctx, s.viewerOf(ctx), nil)
-	return look.state.Activity, nil
+	view := s.viewCluster(ctx, s.viewerOf(ctx), nil)
+	return view.state.Activity, nil
 }
 
 // transferEvent returns the timeline event for a completed transfer of leadership.
-func transferEvent(ask *api.TransferRequest, began time.Time) timeline.Event {
-	e := timeline.Event{Kind: timeline.LeadershipMoved, Time: began, Node: cmp.Or(ask.From, ask.To)}
-	var ways []string
-	if ask.From != 0 {
-		ways = append(ways, fmt.Sprint("from node ", ask.From))
+func transferEvent(transfer *api.TransferRequest, began time.Time) timeline.Event {
+	e := timeline.Event{Kind: timeline.LeadershipMoved, Time: began, Node: cmp.Or(transfer.From, transfer.To)}
+	var parts []string
+	if transfer.From != 0 {
+		parts = append(parts, fmt.Sprint("from node ", transfer.From))
 	}
-	if ask.To != 0 {
-		ways = append(ways, fmt.Sprint("to node ", ask.To))
+	if transfer.To != 0 {
+		parts = append(parts, fmt.Sprint("to node ", transfer.To))
 	}
-	e.Detail = strings.Join(ways, " ")
-	if ask.Stream != nil {
-		e.Streams = []timeline.Stream{{ID: ask.Stream.ID, Name: ask.Stream.Name}}
+	e.Detail = strings.Join(parts, " ")
+	if transfer.Stream != nil {
+		e.Streams = []timeline.Stream{{ID: transfer.Stream.ID, Name: transfer.Stream.Name}}
 	}
 	return e
 }

@@ -35,8 +35,8 @@ func (s *Server) finish(ctx context.Context, method string, request any, began t
 	}
 	// The gate records refusals of clients, but not an operator's typing errors.
 	if err != nil && (calls.AboutRecords(method) || status.Code(err) == codes.Unauthenticated) {
-		if told := errorinfo.Decode(err); told.Reason != "" {
-			s.gate.Refused(s.gateCall(ctx, method, nil), told.Reason, told.Message, told.About)
+		if info := errorinfo.Decode(err); info.Reason != "" {
+			s.gate.Refused(s.gateCall(ctx, method, nil), info.Reason, info.Message, info.About)
 		}
 	}
 	s.gate.Observe(method, callerOf(ctx).conn, began, status.Code(err))
@@ -52,6 +52,7 @@ func (s *Server) interceptUnary(
 	gated := s.gateCall(ctx, method, request)
 	err = s.gate.Serve(ctx, gated, func(ctx context.Context) (err error) {
 		gated.Received(request)
+		// gated charges the client's quotas. The h2flow.Call charges the node's memory, and is nil for the console.
 		if c := h2flow.CallOf(ctx); c != nil && readsRecords(request) {
 			gated.Transit = c.Transit()
 			answer, err = c.Read(ctx, func() (any, error) { return handler(ctx, request) })
@@ -80,6 +81,7 @@ func (s *Server) interceptStream(
 	gated.Streaming = true
 	err := s.gate.Serve(ss.Context(), gated, func(ctx context.Context) error {
 		err := handler(srv, &meteredStream{ServerStream: ss, ctx: ctx})
+		// If the gate has ended the call, the client gets the gate's reason instead of CANCELED.
 		if why := context.Cause(ctx); why != nil && status.Code(err) == codes.Canceled && ss.Context().Err() == nil {
 			return why
 		}

@@ -62,6 +62,7 @@ func (s *Server) RecoverPartition(
 	if err != nil {
 		return nil, err
 	}
+	// Report the range that the catalog has recorded as lost.
 	if l := recovered.LossOf(out.NextOffset-1, out.NextOffset); l != nil && out.NextOffset > out.EndOffset {
 		out.EndOffset, out.NextOffset = l.Start, l.End
 	}

@@ -87,7 +87,7 @@ func updateRole(state *catalog.State, in *adminv1.Stream, path string, update *c
 	case path == "mirror":
 		update.Standby = mirrorOf(in.Mirror)
 		update.Notes = streamnotes.Origin.Set(update.Notes, "")
-	case st == nil:
+	case st == nil: // from here on, path is "protocol_settings"
 		return missingStreamError(state, in.Name, 0)
 	case !st.Standby() || in.Etag == "":
 		return badField("update_mask", "protocol_settings is only for a standby stream, and needs its etag")

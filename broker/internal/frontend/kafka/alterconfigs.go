@@ -24,9 +24,9 @@ func (c *conn) alterConfigs(req *kmsg.AlterConfigsRequest, resp *kmsg.AlterConfi
 			changes[given.Name] = given.Value
 		}
 		err := find.alter(r.ResourceType, r.ResourceName, alteration{
-			changes:     changes,
-			check:       req.ValidateOnly,
-			replacesAll: true,
+			changes:      changes,
+			validateOnly: req.ValidateOnly,
+			replacesAll:  true,
 		})
 		result := kmsg.AlterConfigsResponseResource{ResourceType: r.ResourceType, ResourceName: r.ResourceName}
 		result.ErrorCode, result.ErrorMessage = c.changeFailure(notApplied, inTopic(result.ResourceName, err))
@@ -54,7 +54,7 @@ func (c *conn) incrementalAlterConfigs(
 			}
 		}
 		if err == nil {
-			err = find.alter(r.ResourceType, r.ResourceName, alteration{changes: changes, check: req.ValidateOnly})
+			err = find.alter(r.ResourceType, r.ResourceName, alteration{changes: changes, validateOnly: req.ValidateOnly})
 		}
 		result := kmsg.IncrementalAlterConfigsResponseResource{ResourceType: r.ResourceType, ResourceName: r.ResourceName}
 		result.ErrorCode, result.ErrorMessage = c.changeFailure(notApplied, inTopic(result.ResourceName, err))
@@ -64,9 +64,9 @@ func (c *conn) incrementalAlterConfigs(
 
 // alteration is a change to the settings of a topic.
 type alteration struct {
-	changes     map[string]*string // nil resets a setting
-	check       bool               // only validate the change
-	replacesAll bool               // the request lists all settings, so a value that equals the current one is no change
+	changes      map[string]*string // nil resets a setting
+	validateOnly bool
+	replacesAll  bool // the request lists all settings, so a value that equals the current one is no change
 }
 
 // alter changes the settings of a topic. It retries after a concurrent change.
@@ -113,7 +113,7 @@ func (f *finder) tryAlter(topic string, a alteration) error {
 		update.KeepLatest = new(s.keepLatest())
 	}
 	// With the ETag, a node that lags cannot bring back a limit that somebody has just raised.
-	err = f.update(st, update, a.check, catalog.WithETag(st.ETag()))
+	err = f.update(st, update, a.validateOnly, catalog.WithETag(st.ETag()))
 	if err != nil && update.KeepLatest != nil && codes[f.server.CodeOf(err)] == kerr.PolicyViolation &&
 		!errors.Is(err, catalog.ErrChanged) {
 		return refused(kerr.InvalidConfig, "%s cannot be %s: %s", cleanupPolicy, s.policy(),

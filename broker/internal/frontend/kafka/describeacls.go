@@ -106,19 +106,19 @@ func (c *conn) findACLs(req *kmsg.DescribeACLsRequest) ([]acl, error) {
 func aclsOf(state *catalog.State) iter.Seq[acl] {
 	rules := state.CurrentAccess().Rules
 	names := make(map[string]bool)
-	general := make(map[uint64][]acl) // the ACLs of each rule by its ID, without a principal
+	byRule := make(map[uint64][]acl) // the ACLs of each rule by its ID, without a principal
 	for _, r := range rules {
 		names[r.Who] = true
-		general[r.ID] = aclsOfRule(state, &r)
+		byRule[r.ID] = aclsOfRule(state, &r)
 	}
 	return func(yield func(acl) bool) {
 		for who := range names {
 			principal := "User:" + creds.HideTokens(who)
 			for _, r := range auth.Concerning(rules, who) {
-				if r.Who == auth.Everyone && who != auth.Everyone {
+				if r.Who == auth.Everyone && who != auth.Everyone { // such a rule is listed once, not for each user
 					continue
 				}
-				for _, a := range general[r.ID] {
+				for _, a := range byRule[r.ID] {
 					a.principal = principal
 					if !yield(a) {
 						return
@@ -162,7 +162,7 @@ func topicsFor(state *catalog.State, filter string) (all []resource) {
 	add := func(pattern kmsg.ACLResourcePatternType, name string) {
 		all = append(all, resource{kind: kmsg.ACLResourceTypeTopic, pattern: pattern, name: creds.HideTokens(name)})
 	}
-	switch prefix, below := strings.CutSuffix(filter, ">"); {
+	switch prefix, isPrefix := strings.CutSuffix(filter, ">"); {
 	case filter == ">":
 		add(kmsg.ACLResourcePatternTypeLiteral, anyName)
 	case strings.Contains(filter, "*"):
@@ -171,7 +171,7 @@ func topicsFor(state *catalog.State, filter string) (all []resource) {
 				add(kmsg.ACLResourcePatternTypeLiteral, st.Name)
 			}
 		}
-	case below:
+	case isPrefix:
 		add(kmsg.ACLResourcePatternTypePrefixed, prefix)
 	default:
 		add(kmsg.ACLResourcePatternTypeLiteral, filter)
@@ -183,20 +183,20 @@ func topicsFor(state *catalog.State, filter string) (all []resource) {
 func (a *acl) matches(req *kmsg.DescribeACLsRequest) bool {
 	is := func(asked *string, value string) bool { return asked == nil || *asked == value }
 	pattern := req.ResourcePatternType
-	named := is(req.ResourceName, a.name)
+	nameMatches := is(req.ResourceName, a.name)
 	if req.Version == 0 {
 		pattern = kmsg.ACLResourcePatternTypeLiteral
 	}
 	switch {
 	case pattern != kmsg.ACLResourcePatternTypeMatch:
-		named = named && (pattern == kmsg.ACLResourcePatternTypeAny || pattern == a.pattern)
+		nameMatches = nameMatches && (pattern == kmsg.ACLResourcePatternTypeAny || pattern == a.pattern)
 	case a.pattern == kmsg.ACLResourcePatternTypePrefixed:
-		named = named || strings.HasPrefix(*req.ResourceName, a.name)
+		nameMatches = nameMatches || strings.HasPrefix(*req.ResourceName, a.name)
 	default:
-		named = named || a.name == anyName
+		nameMatches = nameMatches || a.name == anyName
 	}
 	kind := req.ResourceType == kmsg.ACLResourceTypeAny || req.ResourceType == a.kind
 	operation := req.Operation == kmsg.ACLOperationAny || req.Operation == a.operation
 	permission := req.PermissionType == kmsg.ACLPermissionTypeAny || req.PermissionType == a.permission
-	return kind && named && operation && permission && is(req.Principal, a.principal) && is(req.Host, anyName)
+	return kind && nameMatches && operation && permission && is(req.Principal, a.principal) && is(req.Host, anyName)
 }

@@ -73,8 +73,8 @@ var reasons = map[*kerr.Error]wire.Code{
 
 // describeRefusal returns the record of a refusal for the node's findings. cause says which stream or consumer it
 // concerns, and may be nil.
-func (c *conn) describeRefusal(code *kerr.Error, words string, cause error) diagnose.Failure {
-	f := failures.Refusal(roster.Kafka, &c.id, c.clientID, diagnose.ReasonOther, words, env.AboutOf(cause))
+func (c *conn) describeRefusal(code *kerr.Error, message string, cause error) diagnose.Failure {
+	f := failures.Refusal(roster.Kafka, &c.id, c.clientID, diagnose.ReasonOther, message, env.AboutOf(cause))
 	if reason, has := reasons[code]; has {
 		f.Reason = reason.String()
 	}
@@ -90,7 +90,7 @@ const maxMessage = 4 << 10
 
 // failure converts an error about a topic or a partition to a Kafka code and message; 0 and nil for no error. It also
 // reports the refusal, unless it is a routine one.
-func (c *conn) failure(err error) (code int16, words *string) {
+func (c *conn) failure(err error) (code int16, message *string) {
 	if err == nil {
 		return 0, nil
 	}

@@ -30,8 +30,8 @@ func (c *conn) listReassignments(
 	for _, st := range state.Living() {
 		result := kmsg.ListPartitionReassignmentsResponseTopic{Topic: st.Name}
 		for i := range st.Partitions {
-			at := &st.Partitions[i]
-			settled := at.Target == nil && len(at.Nodes) == int(st.Replicas)
+			partition := &st.Partitions[i]
+			settled := partition.Target == nil && len(partition.Nodes) == int(st.Replicas)
 			notAsked := req.Topics != nil && !slices.Contains(asked[st.Name], int32(i))
 			if settled || notAsked || !sees(st) {
 				continue
@@ -42,10 +42,10 @@ func (c *conn) listReassignments(
 					targets[m.Group] = m.Target
 				}
 			}
-			has := completeReplicas(at)
-			wants := brokerIDs(targets[at.Group])
-			adding := missingFrom(has, wants)
-			removing := missingFrom(wants, has)
+			current := completeReplicas(partition)
+			wants := brokerIDs(targets[partition.Group])
+			adding := missingFrom(current, wants)
+			removing := missingFrom(wants, current)
 			if len(wants) > 0 && len(adding)+len(removing) > 0 {
 				result.Partitions = append(result.Partitions, kmsg.ListPartitionReassignmentsResponseTopicPartition{
 					Partition:        int32(i),
@@ -67,15 +67,15 @@ func (c *conn) alterReassignments(
 ) {
 	find := finder{conn: c}
 	for _, t := range req.Topics {
-		code, words := c.changeFailure(notApplied, inTopic(t.Topic, find.reassign(&t)))
+		code, message := c.changeFailure(notApplied, inTopic(t.Topic, find.reassign(&t)))
 		result := kmsg.AlterPartitionAssignmentsResponseTopic{Topic: t.Topic}
 		for _, p := range t.Partitions {
 			result.Partitions = append(result.Partitions, kmsg.AlterPartitionAssignmentsResponseTopicPartition{
 				Partition:    p.Partition,
 				ErrorCode:    code,
-				ErrorMessage: words,
+				ErrorMessage: message,
 			})
-			words = nil // once is enough, and a request may have many partitions
+			message = nil // once is enough, and a request may have many partitions
 		}
 		resp.Topics = append(resp.Topics, result)
 	}
@@ -112,7 +112,7 @@ func factorIn(
 			return 0, refused(kerr.UnknownTopicOrPartition, "Topic %s has no partition %d.", st.Name, p.Partition)
 		}
 		named[p.Partition] = true
-		has := completeReplicas(&st.Partitions[p.Partition])
+		current := completeReplicas(&st.Partitions[p.Partition])
 		wants := p.Replicas
 		switch {
 		case wants == nil:
@@ -125,9 +125,9 @@ func factorIn(
 		case len(wants) != len(t.Partitions[0].Replicas):
 			return invalid("Partitions %d and %d would have different numbers of replicas.", t.Partitions[0].Partition,
 				p.Partition)
-		case len(missingFrom(has, wants)) > 0 && len(missingFrom(wants, has)) > 0, // it replaces a broker
-			len(has) == len(wants) && !slices.Equal(has, wants): // it reorders them
-			return invalid("Partition %d would move from %v to %v.", p.Partition, has, wants)
+		case len(missingFrom(current, wants)) > 0 && len(missingFrom(wants, current)) > 0, // it replaces a broker
+			len(current) == len(wants) && !slices.Equal(current, wants): // it reorders them
+			return invalid("Partition %d would move from %v to %v.", p.Partition, current, wants)
 		}
 	}
 	if len(named) < len(st.Partitions) {
@@ -148,7 +148,7 @@ func brokerIDs(nodes []uint64) (ids []int32) {
 	return ids
 }
 
-// missingFrom returns the IDs in wanted that are not in has.
-func missingFrom(has, wanted []int32) []int32 {
-	return slices.DeleteFunc(slices.Clone(wanted), func(id int32) bool { return slices.Contains(has, id) })
+// missingFrom returns those of the wanted IDs that the list lacks.
+func missingFrom(list, wanted []int32) []int32 {
+	return slices.DeleteFunc(slices.Clone(wanted), func(id int32) bool { return slices.Contains(list, id) })
 }

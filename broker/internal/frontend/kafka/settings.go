@@ -45,6 +45,7 @@ func settingsIn(st *catalog.Stream) settings {
 		policyImplied: implied,
 		others:        streamnotes.Kafka(st.Notes),
 	}
+	// The notes have the retention limits that do not apply now, such as those of a topic that is only compacted.
 	for _, name := range []string{kafkatopic.RetentionTime, kafkatopic.RetentionBytes} {
 		if value, has := s.others[name]; has {
 			_ = s.set(name, &value) // an invalid value is no limit
@@ -79,6 +80,7 @@ func (s *settings) set(name string, value *string) (err error) {
 		limit, err = parseLimit(name, value, math.MaxInt64-1)
 		s.limits.MaxBytes = limit
 	}
+	// A limit above 0 is in s.limits. Any other value is kept as text in s.others.
 	delete(s.others, name)
 	if err != nil || value == nil || limit > 0 {
 		return err
@@ -126,8 +128,8 @@ func (s *settings) keepLatest() uint32 {
 	return 0
 }
 
-// parseLimit returns a limit of retention, or 0 for none. A number above most is as good as none.
-func parseLimit(name string, value *string, most int64) (uint64, error) {
+// parseLimit returns a limit of retention, or 0 for none. A number above the given limit counts as none.
+func parseLimit(name string, value *string, limit int64) (uint64, error) {
 	if value == nil {
 		return 0, nil
 	}
@@ -135,7 +137,7 @@ func parseLimit(name string, value *string, most int64) (uint64, error) {
 	switch {
 	case err != nil || n == 0 || n < unlimited:
 		return 0, refused(kerr.InvalidConfig, "%s is %q. Use a whole number above 0, or -1 for no limit.", name, *value)
-	case n == unlimited || n > most:
+	case n == unlimited || n > limit:
 		return 0, nil
 	}
 	return uint64(n), nil
@@ -175,23 +177,23 @@ func (s *settings) configs() kafkatopic.Settings {
 	return all
 }
 
-// notes returns the changes that bring a stream's notes, has, in line with the settings, or nil if none are needed.
-func (s *settings) notes(has catalog.Notes) catalog.Notes {
+// notes returns the changes that bring a stream's current notes in line with the settings, or nil if none are needed.
+func (s *settings) notes(current catalog.Notes) catalog.Notes {
 	stored := s.others
 	if s.compactOnly { // as in Kafka, the limits apply once the policy has "delete"
 		stored = s.configs()
 	}
-	changes := streamnotes.KafkaChanges(stored, has)
+	changes := streamnotes.KafkaChanges(stored, current)
 	policy := ""
 	// In Kafka, removing a limit keeps the policy. So the policy is stored unless it follows from the limits.
 	compactsWithoutLimits := s.compacts && s.limits == wire.Retention{}
 	if !s.compactOnly && (!s.policyImplied || compactsWithoutLimits) {
 		policy = s.policy()
 	}
-	if streamnotes.KafkaPolicy.In(has) != policy {
+	if streamnotes.KafkaPolicy.In(current) != policy {
 		streamnotes.KafkaPolicy.Set(changes, policy)
 	}
-	if was := streamnotes.KafkaAtOnce.In(has); s.zeroRetention && !was {
+	if was := streamnotes.KafkaAtOnce.In(current); s.zeroRetention && !was {
 		streamnotes.KafkaAtOnce.Set(changes)
 	} else if was && !s.zeroRetention {
 		streamnotes.KafkaAtOnce.Clear(changes)

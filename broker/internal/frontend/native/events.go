@@ -107,7 +107,7 @@ func (e loopListener) Deleted(st *catalog.Stream, purged bool) {
 				return
 			}
 			if (purged && s.gateway) || s.publishesTo(st.ID) {
-				s.topology(0, state, []*catalog.Stream{st})
+				s.sendTopology(0, state, []*catalog.Stream{st})
 			}
 		})
 	})

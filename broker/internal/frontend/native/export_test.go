@@ -15,7 +15,7 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-func (srv *Server) Describing() chan struct{} { return srv.describing }
+func (srv *Server) Describing() chan struct{} { return srv.largeTopologySlot }
 func (srv *Server) EachLoop(f func(*Loop))    { srv.eachLoop(f) }
 func (srv *Server) Lagging(q *wire.Subscribe) []*replica.Partition {
 	all, _ := srv.candidatePartitions(q)

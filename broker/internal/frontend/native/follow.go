@@ -25,7 +25,7 @@ func (s *session) announceIncomplete(st *catalog.Stream) {
 			s.refuseRequest(sub.corr, errIncomplete(st))
 		case !notified:
 			notified = true
-			s.topology(0, s.server.Catalog.State(), []*catalog.Stream{st})
+			s.sendTopology(0, s.server.Catalog.State(), []*catalog.Stream{st})
 		}
 	}
 }
@@ -219,7 +219,7 @@ func (s *session) endMovedSubscriptions(gone map[*replica.Partition]bool) {
 		state := s.server.Catalog.State()
 		if st := state.Streams[moved.Stream().ID]; st != nil && s.knowsReplicas() && !notified[st.ID] {
 			notified[st.ID] = true
-			s.topology(0, state, []*catalog.Stream{st})
+			s.sendTopology(0, state, []*catalog.Stream{st})
 		}
 		s.finish(sub.corr)
 		s.refuseRequest(sub.corr, s.server.replicas.GoneError(moved))

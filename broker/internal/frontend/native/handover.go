@@ -35,7 +35,7 @@ func (srv *Server) detach(c gnet.Conn, first []byte, openConns *atomic.Int64) (n
 	if a := c.RemoteAddr(); a != nil {
 		remote = a
 	}
-	// The count of connections loses gnet's connection when the caller closes it.
+	// NewDetached counts the new connection. gnet's connection is subtracted when the caller closes it.
 	return srv.port.NewDetached(nc, bytes.Clone(first), remote, access.Anonymous(remote), openConns), nil
 }
 

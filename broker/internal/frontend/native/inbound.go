@@ -72,7 +72,7 @@ func (s *session) serveInbound() {
 		return
 	}
 	s.progress.noteArrival(s.conn.InboundBuffered() > 0 && !s.yielded, consumedSome, s.lastHeard)
-	s.reassure()
+	s.sendSignOfLife()
 	s.chargeInbound()
 }
 

@@ -6,21 +6,21 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// reassureAfter is how long a client may keep sending before the node sends something back.
-const reassureAfter = 500 * time.Millisecond
+// signOfLifeAfter is how long a client may keep sending before the node sends something back.
+const signOfLifeAfter = 500 * time.Millisecond
 
 func (s *session) knowsLinks() bool { return s.features&wire.FeatureLinks != 0 }
 
-// reassure sends an unsolicited PONG to a client that keeps sending but has received nothing for reassureAfter.
+// sendSignOfLife sends an unsolicited PONG to a client that keeps sending but has received nothing for signOfLifeAfter.
 // On a slow link, the client's PING can wait behind batches for minutes, and the client would think the node is dead.
-func (s *session) reassure() {
+func (s *session) sendSignOfLife() {
 	p := &s.progress
 	switch {
 	case !s.knowsLinks():
-	case p.written != p.writtenBefore:
+	case p.written != p.writtenBefore: // the node has sent something, so the time starts again
 		p.writtenBefore = p.written
 		p.unanswered = s.lastHeard
-	case s.lastHeard.Sub(p.unanswered) >= reassureAfter && s.backlog() == 0:
+	case s.lastHeard.Sub(p.unanswered) >= signOfLifeAfter && s.backlog() == 0:
 		s.out = wire.Ping{}.AppendTo(s.output(), wire.OpPong, 0)
 	}
 }
@@ -35,7 +35,7 @@ func (s *session) pong(f wire.Frame) error {
 	p := &s.progress
 	if n := int64(min(received.Data, uint64(p.written))); n-p.reported >= minReadProgress {
 		p.reported = n
-		p.takenAt = time.Time{}
+		p.takenAt = time.Time{} // restarts the timeout in stuck
 	}
 	return nil
 }
@@ -46,8 +46,8 @@ func (p *producer) sendDistance() {
 	if !s.knowsLinks() {
 		return
 	}
-	if now := p.Distance(); (now - p.distance).Abs() > p.distance/4 {
-		p.distance = now
-		s.out = wire.Distance{Microseconds: uint32(now.Microseconds())}.AppendTo(s.output(), p.corr)
+	if current := p.Distance(); (current - p.distance).Abs() > p.distance/4 {
+		p.distance = current
+		s.out = wire.Distance{Microseconds: uint32(current.Microseconds())}.AppendTo(s.output(), p.corr)
 	}
 }

@@ -215,8 +215,8 @@ func (l *Loop) drainMailbox() {
 
 // noteEnqueued has the partition's batches go to Raft when this round ends, all in one entry.
 func (l *Loop) noteEnqueued(p *replica.Partition) {
-	if w := l.watchOf(p); !w.filled {
-		w.filled = true
+	if w := l.watchOf(p); !w.hasBatches {
+		w.hasBatches = true
 		l.toPropose = append(l.toPropose, p)
 		l.countSwitch(p)
 	}
@@ -225,7 +225,7 @@ func (l *Loop) noteEnqueued(p *replica.Partition) {
 // flush sends the batches of this round to Raft, and writes the output of each session with one write.
 func (l *Loop) flush() {
 	for i, p := range l.toPropose {
-		l.watchOf(p).filled = false
+		l.watchOf(p).hasBatches = false
 		engine.Flush(p)
 		l.toPropose[i] = nil
 	}

@@ -199,7 +199,7 @@ func (s *session) createStream(corr uint32, c *wire.CreateStream) error {
 		const dryRun = false
 		st, err = s.callerOffLoop().CreateStream(ctx, spec, dryRun)
 		return s.server.Undecided(st != nil, err)
-	}, func() { s.topology(corr, s.server.Catalog.State(), []*catalog.Stream{st}) })
+	}, func() { s.sendTopology(corr, s.server.Catalog.State(), []*catalog.Stream{st}) })
 }
 
 // callerOffLoop returns a new Caller with the client's identity, for use on another goroutine than the loop.

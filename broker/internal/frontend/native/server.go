@@ -34,26 +34,26 @@ type Server struct {
 	engine    *engine.Engine
 	port      *port.Port
 
-	enrolling sync.Mutex  // held while a connection is given to a loop
-	taking    atomic.Bool // set for the same time, so that no loop waits in awaitWork
-	loopsEnd  bool        // the loops take no more connections; guarded by enrolling
-	gnet      Loops
-	booted    bool
-	loops     []*Loop
-	loopMu    sync.Mutex // guards binding loops to gnet's
-	readers   *readers
-	// for cursors that wait for the object store, so that those that read the disk do not wait behind them.
-	storeReaders  *readers
-	describing    chan struct{} // holds one item while a long TOPOLOGY is made
-	streamWatches atomic.Int64  // how many streamWatch there are
-	publications  sync.Pool
+	takeMu     sync.Mutex  // held while a connection is given to a loop
+	taking     atomic.Bool // set while takeMu is held for that, so that no loop waits in awaitWork
+	loopsEnded bool        // the loops take no more connections; guarded by takeMu
+	gnet       Loops
+	started    bool
+	loops      []*Loop
+	loopMu     sync.Mutex // guards binding loops to gnet's
+	readers    *readers
+	// storeReaders serve the cursors that read from object storage, so that reads from the disk do not wait for them.
+	storeReaders      *readers
+	largeTopologySlot chan struct{} // holds one item while a long TOPOLOGY is made
+	streamWatches     atomic.Int64  // how many streamWatch there are
+	publications      sync.Pool
 }
 
 // New returns the Server of a node. It starts nothing.
 func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *replica.Replicas, cs *consume.Consumers,
 	en *engine.Engine, pt *port.Port) *Server {
 	srv := &Server{Env: nodeEnv, disk: dk, guard: gd, peers: ps, replicas: rs, consumers: cs, engine: en, port: pt}
-	srv.describing = make(chan struct{}, 1)
+	srv.largeTopologySlot = make(chan struct{}, 1)
 	srv.publications.New = func() any { return new(publication) }
 	for i := range port.Cores {
 		srv.loops = append(srv.loops, newLoop(srv, i))
@@ -142,9 +142,9 @@ func (srv *Server) Take(c net.Conn, from port.Entrant) error {
 	e := &enrollment{Entrant: from}
 	sys.WithoutZone(c.LocalAddr())
 	sys.WithoutZone(c.RemoteAddr())
-	srv.enrolling.Lock() // gnet's choice of a loop is not safe for concurrent use
-	defer srv.enrolling.Unlock()
-	if srv.loopsEnd { // gnet would wait forever for a loop that has ended
+	srv.takeMu.Lock() // gnet's choice of a loop is not safe for concurrent use
+	defer srv.takeMu.Unlock()
+	if srv.loopsEnded { // gnet would wait forever for a loop that has ended
 		srv.Connections.Add(-1)
 		return errors.Join(net.ErrClosed, c.Close())
 	}
@@ -184,7 +184,7 @@ func (srv *Server) StartLoops() (err error) {
 	srv.storeReaders = srv.newReaders(storeReaderCount)
 	if host, ok := srv.Host.(loopHost); ok {
 		srv.gnet = host.Loops(&handler{server: srv}, len(srv.loops))
-		srv.booted = true
+		srv.started = true
 		return srv.gnet.Start()
 	}
 	srv.gnet, err = gnet.NewClient(&handler{server: srv},
@@ -195,7 +195,7 @@ func (srv *Server) StartLoops() (err error) {
 	if err == nil {
 		err = srv.gnet.Start()
 	}
-	srv.booted = err == nil
+	srv.started = err == nil
 	return err
 }
 
@@ -207,10 +207,10 @@ func (l engineLog) Infof(format string, args ...any) { l.Debugf(format, args...)
 // StopLoops ends the loops and their connections. The gateways are refused from then on. Only the first
 // call does something.
 func (srv *Server) StopLoops() error {
-	srv.enrolling.Lock()
-	runs := srv.booted && !srv.loopsEnd
-	srv.loopsEnd = true
-	srv.enrolling.Unlock()
+	srv.takeMu.Lock()
+	runs := srv.started && !srv.loopsEnded
+	srv.loopsEnded = true
+	srv.takeMu.Unlock()
 	if !runs {
 		return nil
 	}

@@ -34,8 +34,8 @@ func (s *session) renew(f wire.Frame) error {
 	if err := a.Decode(f.Body); err != nil {
 		return err
 	}
-	if s.authenticating || s.identity.Method != auth.MethodOIDC || a.Mechanism != wire.MechanismJWT ||
-		s.checkCorrFree(f.Corr) != nil {
+	replacesJWT := s.identity.Method == auth.MethodOIDC && a.Mechanism == wire.MechanismJWT
+	if s.authenticating || !replacesJWT || s.checkCorrFree(f.Corr) != nil {
 		return &wire.Error{
 			Code:    wire.CodeState,
 			Message: "AUTH replaces a JWT by another one: send one at a time, with a free Corr",
@@ -56,9 +56,9 @@ func (s *session) renew(f wire.Frame) error {
 		})
 }
 
-// prove checks the client's credentials on another goroutine, and passes the result to then, on the loop.
-// If then returns an error, the connection ends.
-func (s *session) prove(proof access.Proof, then func(auth.Identity, error) error) error {
+// prove checks the client's credentials on another goroutine, and passes the result to done, on the loop.
+// If done returns an error, the connection ends.
+func (s *session) prove(proof access.Proof, done func(auth.Identity, error) error) error {
 	id := s.identity
 	srv := s.server
 	s.authenticating = srv.Requests.Go(func() {
@@ -71,7 +71,7 @@ func (s *session) prove(proof access.Proof, then func(auth.Identity, error) erro
 			if s.state >= stateClosing {
 				return
 			}
-			if err := then(id, refused); err != nil {
+			if err := done(id, refused); err != nil {
 				s.fatal(err)
 			}
 		})

@@ -236,7 +236,7 @@ func (s *session) subscribeHere(corr uint32, q *wire.Subscribe, all map[replica.
 		}
 	}
 	if len(incomplete) > 0 {
-		s.topology(0, s.server.Catalog.State(), incomplete)
+		s.sendTopology(0, s.server.Catalog.State(), incomplete)
 	}
 	return nil
 }

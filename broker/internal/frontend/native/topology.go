@@ -33,7 +33,7 @@ func (s *session) metadata(corr uint32, m *wire.Metadata) error {
 		if err := s.authorize(auth.Describe, ""); err != nil {
 			return err
 		}
-		return s.topologyOf(corr, state, unconfirmed, srv.guard.Sees(&s.identity))
+		return s.sendMatching(corr, state, unconfirmed, srv.guard.Sees(&s.identity))
 	case wire.SelectFilter:
 		if err := wire.ValidFilter(m.Name); err != nil {
 			return err
@@ -41,13 +41,13 @@ func (s *session) metadata(corr uint32, m *wire.Metadata) error {
 		if err := s.authorize(auth.Read, "", m.Name); err != nil {
 			return err
 		}
-		return s.topologyOf(corr, state, confirmed, func(st *catalog.Stream) bool { return env.Overlaps(st, m.Name) })
+		return s.sendMatching(corr, state, confirmed, func(st *catalog.Stream) bool { return env.Overlaps(st, m.Name) })
 	case wire.SelectStream:
 		st, err := s.caller.Stream(state, m.Name)
 		if err != nil {
 			return err
 		}
-		return s.topologyOf(corr, state, confirmed, func(other *catalog.Stream) bool { return other == st })
+		return s.sendMatching(corr, state, confirmed, func(other *catalog.Stream) bool { return other == st })
 	}
 	if err := wire.ValidSubject(m.Name); err != nil {
 		return err
@@ -55,9 +55,9 @@ func (s *session) metadata(corr uint32, m *wire.Metadata) error {
 	if err := s.authorize(auth.Publish, "", m.Name); err != nil {
 		return err
 	}
-	st := state.StreamOf(m.Name)
+	st := state.StreamOf(m.Name) // the remaining case: the stream that captures a subject, for a publisher
 	if st != nil && srv.replicas.Serves(st) {
-		s.topology(corr, state, []*catalog.Stream{st})
+		s.sendTopology(corr, state, []*catalog.Stream{st})
 		return nil
 	}
 	if st == nil && (!m.Create || !srv.Config().Dev) {
@@ -75,15 +75,16 @@ func (s *session) metadata(corr uint32, m *wire.Metadata) error {
 		return err
 	}, func() {
 		state := srv.Catalog.State()
-		if now := state.Streams[st.ID]; now != nil && now.Deleted == 0 { // clients date its replicas by the version of state
-			st = now
+		// Describe the stream as it is in state, because the frame carries the version of state.
+		if current := state.Streams[st.ID]; current != nil && current.Deleted == 0 {
+			st = current
 		}
-		s.topology(corr, state, []*catalog.Stream{st})
+		s.sendTopology(corr, state, []*catalog.Stream{st})
 	})
 }
 
-// topology answers with what the node knows of the streams, in as many frames as that takes.
-func (s *session) topology(corr uint32, state *catalog.State, streams []*catalog.Stream) {
+// sendTopology answers with what the node knows of the streams, in as many frames as that takes.
+func (s *session) sendTopology(corr uint32, state *catalog.State, streams []*catalog.Stream) {
 	s.out = s.topologyWith(state, streams, nil).AppendFrames(s.output(), corr)
 }
 
@@ -146,56 +147,56 @@ func (srv *Server) topologyWith(side env.Side, version uint8, features wire.Feat
 // maxDescribedOnLoop is how many streams, subjects and partitions the loop describes by itself, in less than a turn.
 const maxDescribedOnLoop = 512
 
-// topologyOf answers with the streams that match. If there are many, or other nodes have to be asked, another goroutine
-// does the work.
+// sendMatching answers with the streams that match. If there are many, or other nodes have to be asked, another
+// goroutine does the work.
 //
 // With confirm, the answer is at least as new as the request, unless it is marked as out of date. So a reader can begin
 // at the end offsets in it, and an empty answer means that no stream matched when the request arrived.
-func (s *session) topologyOf(corr uint32, state *catalog.State, confirm bool, match func(*catalog.Stream) bool) error {
+func (s *session) sendMatching(corr uint32, state *catalog.State, confirm bool, match func(*catalog.Stream) bool) error {
 	size := len(state.Living())
 	for i := 0; i < len(state.Living()) && size <= maxDescribedOnLoop; i++ {
 		st := state.Living()[i]
 		size += len(st.Partitions) + len(st.Subjects)
 	}
-	long := size > maxDescribedOnLoop
+	large := size > maxDescribedOnLoop
 	switch {
-	case !long && !s.server.Clustered:
-		s.topology(corr, state, env.Matching(state, match))
+	case !large && !s.server.Clustered:
+		s.sendTopology(corr, state, env.Matching(state, match))
 		return nil
-	case long && s.buildingTopology && !s.gateway:
-		return errDescribing
+	case large && s.buildingTopology && !s.gateway:
+		return errTopologyBusy
 	}
-	s.buildingTopology = s.buildingTopology || long
+	s.buildingTopology = s.buildingTopology || large
 	var frames []byte
 	err := s.runOffLoop(corr, func(ctx context.Context) error {
-		if long {
+		if large {
 			defer s.loop.post(func() { s.buildingTopology = false })
 		}
 		state, streams, unconfirmed := s.server.replicas.FindStreams(ctx, state, confirm && s.server.Clustered, match)
 		partitionStates := s.server.replicas.LookAt(ctx, streams, confirm)
-		if long {
+		if large {
 			select { // one at a time, as an answer may take megabytes
-			case s.server.describing <- struct{}{}:
+			case s.server.largeTopologySlot <- struct{}{}:
 			case <-ctx.Done():
 				return ctx.Err()
 			}
-			defer func() { <-s.server.describing }()
+			defer func() { <-s.server.largeTopologySlot }()
 		}
 		t := s.topologyWith(state, streams, partitionStates)
-		if unconfirmed {
+		if unconfirmed { // mark the answer as out of date; the first node is this one
 			t.Nodes[0].Bits |= wire.NodeDraining
 		}
 		frames = t.AppendFrames(nil, corr)
 		return nil
 	}, func() { s.write(frames) })
-	if err != nil && long {
+	if err != nil && large {
 		s.buildingTopology = false
 	}
 	return err
 }
 
-// errDescribing refuses a request for many streams while the same connection waits for the answer to another one.
-var errDescribing = &wire.Error{
+// errTopologyBusy refuses a request for many streams while the same connection waits for the answer to another one.
+var errTopologyBusy = &wire.Error{
 	Code:       wire.CodeOverloaded,
 	Bits:       wire.ErrorRetriable,
 	RetryAfter: 10 * time.Millisecond,

@@ -9,12 +9,12 @@ import (
 // watch is one loop's state for one partition: the cursors that wait for the high watermark to rise, and whether batches
 // wait to be flushed to Raft. It implements replica.Waker.
 type watch struct {
-	loop    *Loop
-	cursors []*cursor    // only the loop uses cursors and spare
-	spare   []*cursor    // for the next round
-	waiting atomic.Int32 // len(cursors), for other goroutines
-	posted  atomic.Bool  // the watch is in the loop's mailbox
-	filled  bool         // the partition is listed in loop.toPropose; only the loop uses it
+	loop       *Loop
+	cursors    []*cursor    // only the loop uses cursors and spare
+	spare      []*cursor    // for the next round
+	waiting    atomic.Int32 // len(cursors), for other goroutines
+	posted     atomic.Bool  // the watch is in the loop's mailbox
+	hasBatches bool         // the partition is listed in loop.toPropose; only the loop uses it
 }
 
 // watchOf returns the loop's watch for a partition.

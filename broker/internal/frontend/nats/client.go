@@ -46,14 +46,14 @@ func (s *subscription) count(m *message) {
 	}
 	client.Read(1, size)
 	// The reply subject of a consumer's message is $JS.ACK.stream.consumer...
-	names, consumed := bytes.CutPrefix(m.reply, []byte(ackPrefix))
-	noted := s.noted.Load()
-	if !consumed || (noted != nil && bytes.HasPrefix(names, *noted)) {
+	names, fromConsumer := bytes.CutPrefix(m.reply, []byte(ackPrefix))
+	noted := s.noted.Load() // "stream.consumer." of the consumer that was last noted in the roster
+	if !fromConsumer || (noted != nil && bytes.HasPrefix(names, *noted)) {
 		return
 	}
-	if f := strings.SplitN(string(names), ".", 3); len(f) == 3 && f[0] != "" {
-		s.noted.Store(new([]byte(f[0] + "." + f[1] + ".")))
-		about := aboutConsumer(f[0], f[1])
+	if tokens := strings.SplitN(string(names), ".", 3); len(tokens) == 3 && tokens[0] != "" {
+		s.noted.Store(new([]byte(tokens[0] + "." + tokens[1] + ".")))
+		about := aboutConsumer(tokens[0], tokens[1])
 		client.Note(roster.Use{Kind: roster.Consume, Stream: about.Stream, Consumer: about.Consumer})
 	}
 }

@@ -57,7 +57,7 @@ type conn struct {
 
 	publishing
 	metering
-	announced clientInfo
+	lastInfo clientInfo
 
 	authMu  sync.Mutex // guards identity and the fields below
 	rights  rights

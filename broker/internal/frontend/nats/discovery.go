@@ -99,28 +99,28 @@ func (p *peerAddresses) notePing(ping *protocol.Operation) {
 	}
 }
 
-// clientInfo is what the last INFO has told a client about the cluster. Once wanted is set, only the goroutine that calls
-// update uses addresses and payload.
+// clientInfo is what the last INFO has told a client about the cluster. Once acceptsUpdates is set, only the goroutine
+// that calls update uses addresses and payload.
 type clientInfo struct {
-	side      env.Side
-	wanted    atomic.Bool // the client has finished connecting, and understands a later INFO
-	addresses []string    // of its last INFO
-	payload   int         // max_payload of its last INFO
+	side           env.Side
+	acceptsUpdates atomic.Bool // the client has finished connecting, and understands a later INFO
+	addresses      []string    // of its last INFO
+	payload        int         // max_payload of its last INFO
 
-	ponged bool
+	sentPong bool
 }
 
 // firstPong notes a PONG to the client, and reports whether it is the first. Only the goroutine that
 // reads the connection calls it.
 func (n *clientInfo) firstPong() bool {
-	first := !n.ponged
-	n.ponged = true
+	first := !n.sentPong
+	n.sentPong = true
 	return first
 }
 
 // update notes the current state, and reports whether the client needs another INFO for it.
 func (n *clientInfo) update(lists addressLists, payload int) bool {
-	if !n.wanted.Load() {
+	if !n.acceptsUpdates.Load() {
 		return false
 	}
 	if slices.Equal(n.addresses, lists[n.side]) && n.payload == payload {

@@ -31,9 +31,9 @@ func (c *conn) countRefusal(reason, text string, about wire.About) {
 // countRefusalOf counts err as a refusal, unless it is a routine JetStream error. what and about describe the request.
 func (c *conn) countRefusalOf(what string, about wire.About, err error) {
 	reason := diagnose.ReasonOther
-	asked := wire.About{Consumer: about.Consumer} // takes precedence: err names the consumer without its stream
-	if own, is := errors.AsType[*jsapi.Error](err); is {
-		if own.Routine() {
+	consumerAsNamed := wire.About{Consumer: about.Consumer} // takes precedence: err names the consumer without its stream
+	if apiErr, is := errors.AsType[*jsapi.Error](err); is {
+		if apiErr.Routine() {
 			return
 		}
 	} else if e, is := errors.AsType[*client.Error](err); is {
@@ -42,7 +42,7 @@ func (c *conn) countRefusalOf(what string, about wire.About, err error) {
 	} else if we := env.ToWire(err); we != nil {
 		reason = we.Code.String()
 	}
-	c.countRefusal(reason, fmt.Sprintf("%s: %v", what, err), asked.Or(env.AboutOf(err)).Or(about))
+	c.countRefusal(reason, fmt.Sprintf("%s: %v", what, err), consumerAsNamed.Or(env.AboutOf(err)).Or(about))
 }
 
 // aboutConsumer converts the NATS names of a stream and a consumer to their names in Tidewire.
@@ -101,8 +101,8 @@ func (k *consumer) countFailure(kind, text string, detail wire.Detail) {
 	})
 }
 
-// giveUp announces that a record gets no more deliveries, and calls then. An advisory that a stream
-// stores is its dead letter.
+// giveUp announces that a record gets no more deliveries, and calls then. If a stream stores the advisory e, that is
+// the record's dead letter.
 func (k *consumer) giveUp(e *jsapi.Event, why string, detail wire.Detail, then func()) {
 	if k.stream.server.captures(e) {
 		k.countFailure(diagnose.DeadLettered, why, detail)

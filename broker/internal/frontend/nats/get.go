@@ -63,7 +63,7 @@ func (q *call) getMessage() (any, error) {
 	b, err := found.LargeAnswer(q.function.answer)
 	if err == nil {
 		q.sendHeld(q.reply, nil, b, found.Hold)
-		q.reply = "" // it has its answer
+		q.reply = "" // keeps the caller from sending a second answer
 	}
 	return nil, err
 }
@@ -76,9 +76,11 @@ func (q *call) getDirect() (any, error) {
 	st, err := q.describableStream()
 	var found *messages.Message
 	switch {
-	case err == jsapi.ErrNoStream, err == nil && jsapi.SavedSettings(st) != "" && !jsapi.ConfigOf(st).AllowDirect:
+	case err == jsapi.ErrNoStream:
 		status = "503" // as if nobody listened
-	case err != nil, status != "":
+	case err == nil && jsapi.SavedSettings(st) != "" && !jsapi.ConfigOf(st).AllowDirect:
+		status = "503" // a NATS client has created the stream without allow_direct
+	case err != nil, status != "": // the request is refused or invalid
 	case r.Several():
 		err = q.getSeveral(st, r)
 	default:

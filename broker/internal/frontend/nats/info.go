@@ -17,13 +17,13 @@ import (
 // pong answers a PING. Like a NATS server, it sends an INFO after the first PONG. With TLS, nats.go 1.56 waits for that
 // INFO, because it does not trust the one from before the handshake.
 func (c *conn) pong() {
-	if !c.announced.firstPong() || c.options.Protocol == 0 {
+	if !c.lastInfo.firstPong() || c.options.Protocol == 0 {
 		c.say("PONG\r\n")
 		return
 	}
 	const leaving = false
-	c.say("PONG\r\n" + c.info(c.announced.addresses, leaving))
-	c.announced.wanted.Store(true)
+	c.say("PONG\r\n" + c.info(c.lastInfo.addresses, leaving))
+	c.lastInfo.acceptsUpdates.Store(true)
 }
 
 // addresses returns the client addresses of the nodes to which there is a route, and of this node unless it is leaving.

@@ -125,10 +125,10 @@ func (s *Server) serveClient(socket sys.Conn) {
 	const leaving = false
 	c := newConn(s, socket, access.Anonymous(socket.RemoteAddr()))
 	s.Failures.WatchLink(socket, c.identity)
-	c.announced.side = s.SideOf(socket.LocalAddr())
-	c.announced.addresses = s.addresses(leaving)[c.announced.side]
-	c.announced.payload = s.maxPayload()
-	info := c.info(c.announced.addresses, leaving)
+	c.lastInfo.side = s.SideOf(socket.LocalAddr())
+	c.lastInfo.addresses = s.addresses(leaving)[c.lastInfo.side]
+	c.lastInfo.payload = s.maxPayload()
+	info := c.info(c.lastInfo.addresses, leaving)
 	if s.secure() { // the TLS handshake comes after the first line of the server
 		_, err := io.WriteString(socket, info)
 		if err == nil {
@@ -325,8 +325,8 @@ func (s *Server) checkConnections() {
 			lists := s.addresses(leaving)
 			payload := s.maxPayload()
 			for _, c := range s.all() {
-				if c.announced.update(lists, payload) {
-					c.say(c.info(c.announced.addresses, leaving))
+				if c.lastInfo.update(lists, payload) {
+					c.say(c.info(c.lastInfo.addresses, leaving))
 				}
 				c.batches.dropIdle(now.Add(-batchTimeout))
 				c.checkDeadlines(now, limits)
@@ -358,8 +358,8 @@ func (s *Server) Stop(ctx context.Context) {
 	const leaving = true
 	others := s.addresses(leaving)
 	for _, c := range s.all() {
-		if c.announced.wanted.Swap(false) {
-			c.say(c.info(others[c.announced.side], leaving))
+		if c.lastInfo.acceptsUpdates.Swap(false) {
+			c.say(c.info(others[c.lastInfo.side], leaving))
 		}
 		_ = c.socket.SetReadDeadline(time.Now()) // the reading goroutine ends the connection
 	}

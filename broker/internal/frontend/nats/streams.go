@@ -42,7 +42,7 @@ func (q *call) createStream() (any, error) {
 	defer cancel()
 	state := q.server.Catalog.State()
 	st := state.Stream(name)
-	made := false
+	created := false
 	if st == nil {
 		spec, err := c.Spec(state, q.server.maxPayload())
 		if err != nil {
@@ -55,22 +55,23 @@ func (q *call) createStream() (any, error) {
 		} else if err != nil {
 			return nil, err
 		}
-		made = err == nil
+		created = err == nil
 		if st == nil {
 			return nil, err
 		}
 	}
-	if !made {
+	if !created {
 		if err := c.CheckSame(st); err != nil {
 			return nil, err
 		}
 	}
 	q.server.followStreams()
-	if made { // this node may have no replica of it
-		q.server.engine.Spread(ctx) // a node that does not know the stream would not store its messages
+	if created { // this node may have no replica of it
+		// Tell the other nodes first: one that does not know the stream would not store its messages.
+		q.server.engine.Spread(ctx)
 		return jsapi.Created{StreamInfo: q.server.infoOf(st, jsapi.StreamState{}), DidCreate: true}, nil
 	}
-	info, err := q.overview(ctx, st)
+	info, err := q.describeAnywhere(ctx, st)
 	return jsapi.Created{StreamInfo: info}, err
 }
 
@@ -90,7 +91,7 @@ func (q *call) updateStream() (any, error) {
 	if err := q.may(auth.UpdateStream, st.Name, slices.Concat(st.AllSubjects(), c.Subjects)...); err != nil {
 		return nil, err
 	}
-	policy := jsapi.ConfigOf(st).Retention
+	retentionBefore := jsapi.ConfigOf(st).Retention
 	change, err := c.Update(q.server.Catalog.State(), st, q.server.maxPayload())
 	if err == nil && change.Uncompact {
 		var s *stream
@@ -111,7 +112,7 @@ func (q *call) updateStream() (any, error) {
 	}
 	q.server.followStreams()
 	q.server.engine.Spread(ctx)
-	if s, err := q.server.openStream(st); err == nil && c.Retention != policy {
+	if s, err := q.server.openStream(st); err == nil && c.Retention != retentionBefore {
 		// The stream may have interest retention from now on. After an error, its periodic upkeep tries again.
 		_ = s.rules.ConsumersChange(0)
 	}
@@ -201,8 +202,8 @@ func (q *call) nameStreams() (any, error) {
 		names = append(names, jsapi.NameOf(st))
 	}
 	slices.Sort(names)
-	part, place := jsapi.Paged(names, r.Offset, namesPage)
-	return jsapi.StreamNames{Page: place, Streams: part}, nil
+	part, page := jsapi.Paged(names, r.Offset, namesPage)
+	return jsapi.StreamNames{Page: page, Streams: part}, nil
 }
 
 // listStreams serves STREAM.LIST.
@@ -211,28 +212,28 @@ func (q *call) listStreams() (any, error) {
 	if err := q.decode(&r); err != nil {
 		return nil, err
 	}
-	part, place := jsapi.Paged(q.listableStreams(r.Subject), r.Offset, infosPage)
+	part, page := jsapi.Paged(q.listableStreams(r.Subject), r.Offset, infosPage)
 	infos := []*jsapi.StreamInfo{}
 	missing := []string(nil)
 	ctx, cancel := context.WithTimeout(q.server.ctx, confirmTimeout)
 	defer cancel()
 	for _, st := range part {
-		info, err := q.overview(ctx, st)
+		info, err := q.describeAnywhere(ctx, st)
 		if err != nil { // it was just deleted, or no node leads it
 			missing = append(missing, jsapi.NameOf(st))
 			continue
 		}
 		infos = append(infos, info)
 	}
-	return jsapi.StreamList{Page: place, Streams: infos, Missing: missing}, nil
+	return jsapi.StreamList{Page: page, Streams: infos, Missing: missing}, nil
 }
 
 // confirmTimeout is how long a list waits until the replicas of this node are up to date. After that it
 // shows what they have.
 const confirmTimeout = time.Second
 
-// overview describes a stream that another node may lead.
-func (q *call) overview(ctx context.Context, st *catalog.Stream) (*jsapi.StreamInfo, error) {
+// describeAnywhere describes a stream, whichever node leads it and whether or not this node has a replica.
+func (q *call) describeAnywhere(ctx context.Context, st *catalog.Stream) (*jsapi.StreamInfo, error) {
 	s, err := q.server.openStream(st)
 	if err != nil {
 		return q.describeRemote(st)
@@ -251,11 +252,11 @@ func (q *call) describeRemote(st *catalog.Stream) (*jsapi.StreamInfo, error) {
 	}
 	ctx, cancel := q.server.requestContext()
 	defer cancel()
-	has, err := c.Stream(ctx, st.Name)
+	remote, err := c.Stream(ctx, st.Name)
 	if err != nil {
 		return nil, err
 	}
-	p := has.Partitions[0]
+	p := remote.Partitions[0]
 	state := jsapi.StreamState{
 		Messages:  st.Partitions[0].Span(p.LogStart, p.HighWatermark),
 		Bytes:     p.Bytes,
