@@ -110,13 +110,14 @@ func (a *Audit) Refused(id *auth.Identity, action auth.Action, resource string, 
 		resource = denied.Resource // the subject that is the reason
 	}
 	if len(a.entries) < auditQueue/2 && a.refusals.Allow() {
+		e := AuditEntry{Action: string(action), Resource: resource, Outcome: auditRefused, Error: err.Error()}
 		select {
-		case a.entries <- entryOf(id,
-			AuditEntry{Action: string(action), Resource: resource, Outcome: auditRefused, Error: err.Error()}):
+		case a.entries <- entryOf(id, e):
 			return
 		default:
 		}
 	}
+	// There are too many refusals for a line each, so only count this one.
 	a.Dropped.Add(1)
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -248,10 +249,16 @@ func (a *Audit) write(entries []AuditEntry) {
 	}
 	for i := range entries {
 		e := &entries[i]
-		fields := []zap.Field{zap.String("who", e.Who), zap.String("method", e.Method), zap.String("token", e.Token),
+		fields := []zap.Field{
+			zap.String("who", e.Who),
+			zap.String("method", e.Method),
+			zap.String("token", e.Token),
 			zap.String("from", e.From),
-			zap.String("action", e.Action), zap.String("resource", e.Resource), zap.String("request",
-				e.Request), zap.String("error", e.Error)}
+			zap.String("action", e.Action),
+			zap.String("resource", e.Resource),
+			zap.String("request", e.Request),
+			zap.String("error", e.Error),
+		}
 		if e.Via != "" {
 			fields = append(fields, zap.String("via", e.Via))
 		}

@@ -30,7 +30,7 @@ type Guard struct {
 	newer        newerRules
 	watched      watchedConns
 	used         usedCredentials
-	shut         atomic.Pointer[shutNames]
+	shutOut      atomic.Pointer[shutNames]
 	Audit        *Audit
 	Issuers      issuers.Set
 }
@@ -76,8 +76,8 @@ func (gd *Guard) AccessChanged() {
 			"the ACLs in the catalog cannot be used, so this node refuses everything: is it older than the other nodes?", zap.Error(err))
 		a.policy, _ = auth.NewPolicy(now.Version, nil)
 	}
-	if old := gd.access.Load(); old == nil ||
-		!slices.EqualFunc(old.Rules, now.Rules, func(a, b auth.Rule) bool { return a.ID == b.ID }) {
+	sameID := func(a, b auth.Rule) bool { return a.ID == b.ID }
+	if old := gd.access.Load(); old == nil || !slices.EqualFunc(old.Rules, now.Rules, sameID) {
 		who := auth.Administrators(now.Rules)
 		for i := range who {
 			who[i] = creds.HideTokens(who[i]) // a stored ACL may have a token as a name
@@ -147,7 +147,7 @@ func (gd *Guard) Decide(
 	switch {
 	case action != auth.Peer && gd.joining():
 		return errJoining
-	case standard && gd.Certs == nil && action != auth.Peer:
+	case standard && gd.Certs == nil && action != auth.Peer: // an open node
 		return nil
 	case standard && gd.Certs != nil:
 		rules := gd.Rules()
@@ -192,10 +192,10 @@ func (a *Answers) decide(id *auth.Identity, action auth.Action, resource string,
 		named = true
 	case auth.CreateStream:
 		need = auth.RightCreate
-		named = !strings.HasPrefix(resource, "#")
+		named = !strings.HasPrefix(resource, "#") // "#12" names a stream by its ID
 	case auth.UpdateStream, auth.DeleteStream:
 		need = auth.RightCreate
-	case auth.TransferLeadership, auth.EraseRecords:
+	case auth.TransferLeadership, auth.EraseRecords: // these need the admin permission on the subjects
 	case auth.ChangeConsumer:
 		return nil // the admin API then asks for permission to read its subjects
 	case auth.DescribeNode:

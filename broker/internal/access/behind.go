@@ -15,7 +15,7 @@ import (
 // ahead of their records, in raft.Mux and on the routes of NATS. A node that has heard of newer Rules delivers no
 // record until it has them. A node that was frozen has heard nothing yet, so it first asks the catalog's leader.
 
-// catchUpTime is how long a record waits for newer Rules. After a wait that timed out, records fail without waiting for
+// catchUpTime is how long a record waits for newer Rules. After a wait has timed out, further records fail at once, for
 // the same time.
 const catchUpTime = 2 * time.Second
 
@@ -103,7 +103,7 @@ func (gd *Guard) CatchUp() error {
 		return errBehind
 	}
 	switch err := gd.confirm(); {
-	case !gd.lacks(version):
+	case !gd.lacks(version): // it has caught up
 	case err == nil: // the catalog has lost that version, in a recovery
 		gd.newer.version.CompareAndSwap(version, 0)
 	default:

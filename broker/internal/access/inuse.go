@@ -128,7 +128,7 @@ func (u *usedCredentials) pruneAndList(cat *catalog.Catalog) (all []diagnose.Cre
 	u.mu.Unlock()
 	a := cat.State().CurrentAccess() // not older than seen
 	tokens := make(map[string]bool, len(a.Tokens))
-	newest := int64(0)
+	newest := int64(0) // when the newest token was created
 	for i := range a.Tokens {
 		tokens[a.Tokens[i].ID] = true
 		newest = max(newest, a.Tokens[i].Created)
@@ -136,13 +136,15 @@ func (u *usedCredentials) pruneAndList(cat *catalog.Catalog) (all []diagnose.Cre
 	for id, one := range seen {
 		one.Ago = time.Since(one.last)
 		one.Pruned = id.token != "" && !tokens[id.token]
+		// The creation of a token removes the expired ones from the catalog. Any other missing token was revoked.
+		revoked := one.Pruned && newest < one.Ends.UnixMilli()
+		expiredAndIdle := one.Pruned && one.Ago > diagnose.FailureWindow
 		switch {
-		// A new token removes the expired ones from the catalog. Any other missing token is revoked.
-		case !one.InUse(), one.Pruned && (newest < one.Ends.UnixMilli() || one.Ago > diagnose.FailureWindow):
+		case !one.InUse(), revoked, expiredAndIdle:
 			u.mu.Lock()
 			delete(u.all, id)
 			u.mu.Unlock()
-		case id.token != "", a.Revocation(id.key) == nil:
+		case id.token != "", a.Revocation(id.key) == nil: // a token, or a certificate that is not revoked
 			all = append(all, one.Credential)
 		}
 	}

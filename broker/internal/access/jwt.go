@@ -48,7 +48,7 @@ type shutNames struct {
 // checkShutOut returns an error if an ACL denies everything to the holder of a JWT. Such an ACL takes the place of a
 // revocation, which could not stop the issuer from making the next token.
 func (gd *Guard) checkShutOut(a *catalog.Access, id *auth.Identity) error {
-	shut := gd.shut.Load()
+	shut := gd.shutOut.Load()
 	if shut == nil || shut.of != a {
 		shut = &shutNames{of: a}
 		for i := range a.Rules {
@@ -58,7 +58,7 @@ func (gd *Guard) checkShutOut(a *catalog.Access, id *auth.Identity) error {
 				shut.rules = append(shut.rules, slices.Repeat([]uint64{r.ID}, len(holders))...)
 			}
 		}
-		gd.shut.Store(shut)
+		gd.shutOut.Store(shut)
 	}
 	if !auth.Holds(shut.names, id.Principal()) { // the usual case, in one pass over the groups
 		return nil

@@ -12,10 +12,20 @@ import (
 // placeholder matches the variables of shells and template engines, such as ${SECRET} or {{ secret }}. Forms that could
 // occur by chance inside a random password count only if they are the entire text.
 var placeholder = regexp.MustCompile(strings.Join([]string{
-	`\$\{[A-Za-z_][\w.-]+(:[^}]*)?\}`, `\$\([A-Za-z_]\w+\)`, `\{\{[\w .|-]+\}\}`,
-	`^[$#%]\{.*\}$`, `^\$\(.*\)$`, `^\{\{.*\}\}$`, `^\(\(.*\)\)$`, `^<%.*%>$`,
-	`^\$+([A-Z_][A-Z0-9_]*|[A-Za-z]\w*_\w+|[A-Za-z]+|(?i:env):\w+)$`, `^[\w.-]+\$[A-Z]{2,}(_[A-Z]{3,})+$`,
-	`^(%\w+%|@+\w+@+|__\w+__|\{\w+\}|<[\w .:/#-]+>)$`,
+	// Anywhere in the text:
+	`\$\{[A-Za-z_][\w.-]+(:[^}]*)?\}`, // ${NAME}, ${NAME:-default}
+	`\$\([A-Za-z_]\w+\)`,              // $(NAME)
+	`\{\{[\w .|-]+\}\}`,               // {{ .name }}
+
+	// Only as the entire text:
+	`^[$#%]\{.*\}$`, // ${...}, #{...}, %{...}
+	`^\$\(.*\)$`,    // $(...)
+	`^\{\{.*\}\}$`,  // {{...}}
+	`^\(\(.*\)\)$`,  // ((...))
+	`^<%.*%>$`,      // <%...%>
+	`^\$+([A-Z_][A-Z0-9_]*|[A-Za-z]\w*_\w+|[A-Za-z]+|(?i:env):\w+)$`, // $NAME, $env:NAME
+	`^[\w.-]+\$[A-Z]{2,}(_[A-Z]{3,})+$`,                              // prefix$SOME_NAME
+	`^(%\w+%|@+\w+@+|__\w+__|\{\w+\}|<[\w .:/#-]+>)$`,                // %NAME%, @NAME@, __NAME__, {name}, <name>
 }, "|"))
 
 // Placeholders returns an error for each secret of a configuration that is an unexpanded placeholder. Everybody who has

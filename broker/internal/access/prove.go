@@ -58,7 +58,8 @@ func (gd *Guard) TryProve(id *auth.Identity, p Proof) (done bool, err error) {
 			Message: fmt.Sprintf("this node does not know the authentication mechanism %q", p.Mechanism),
 		}
 	}
-	return err != ErrToken || !gd.Clustered, err // another node may have made the token a moment ago
+	tokenMayBeNew := err == ErrToken && gd.Clustered // another node may have made it a moment ago
+	return !tokenMayBeNew, err
 }
 
 // HelloLimit is the size of the largest HELLO that a client may send.

@@ -92,6 +92,7 @@ func (gd *Guard) Identify(id *auth.Identity, credentials string) error {
 		return err
 	}
 	t := gd.findToken(credentials)
+	// Note the use even of an expired token, so that `tidewire why` can report it.
 	if t != nil && !t.Node {
 		gd.noteToken(id, t)
 	} else if old := gd.used.findExpired(credentials); old != nil {
