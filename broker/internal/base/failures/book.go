@@ -18,14 +18,14 @@ import (
 const (
 	// steps is how many time steps of counts an entry has.
 	steps = int64(diagnose.FailureWindow / diagnose.FailureStep)
-	// givenUpLife is how long a node remembers dropped and dead-lettered records, and failed nodes.
-	givenUpLife = 24 * time.Hour
+	// longRetention is how long a node remembers dropped and dead-lettered records, and failed nodes.
+	longRetention = 24 * time.Hour
 
-	mostCauses = 256         // causes of each kind; a further one replaces the least recent one
-	mostOfUser = 32          // refusals of a user that keep a client's name; further ones are counted without it
-	mostApart  = 16          // refusals of a user that are counted separately by subject; see keyLocked
-	mostText   = 512         // bytes of a client's text that are shown
-	logPause   = time.Minute // between two log lines for one cause
+	maxCauses         = 256         // causes of each kind; a further one replaces the least recent one
+	maxUserEntries    = 32          // entries for a user's refusals; further ones lose the client's name
+	maxSubjectEntries = 16          // entries for a user's refusals that keep the subject; see keyLocked
+	maxTextBytes      = 512         // bytes of a client's text that are shown
+	logInterval       = time.Minute // between two log lines for one cause
 )
 
 // Book counts the recent failures of one node, by cause. The zero value is ready. Its methods are safe for concurrent
@@ -34,22 +34,22 @@ type Book struct {
 	// StreamOf returns the name of the stream that captures a subject or has done so, or "". It takes no lock.
 	StreamOf func(subject string) string
 
-	mu      sync.Mutex // its holder takes no other lock
-	entries map[diagnose.Cause]*entry
-	kinds   map[string]*list.List // of *entry, the most recent first
-	ofUser  map[share]int         // the number of entries for refusals
+	mu          sync.Mutex // its holder takes no other lock
+	entries     map[diagnose.Cause]*entry
+	kinds       map[string]*list.List // of *entry, the most recent first
+	userEntries map[quotaKey]int      // the number of entries for refusals
 	totals
 }
 
-// share is a key under which the entries for a user's refusals are limited. Those with names in their About (named) are
-// limited separately from the others.
-type share struct {
+// quotaKey is a key of Book.userEntries, which limits how many entries the refusals of one user can take. Refusals that
+// name a stream, subject or consumer (named) have their own limit, apart from the others.
+type quotaKey struct {
 	user  string
 	named bool
 }
 
-func shareOf(c *diagnose.Cause) share {
-	return share{user: c.User, named: c.About != wire.About{Detail: c.About.Detail}}
+func quotaKeyOf(c *diagnose.Cause) quotaKey {
+	return quotaKey{user: c.User, named: c.About != wire.About{Detail: c.About.Detail}}
 }
 
 // entry has the counts of one cause.
@@ -71,10 +71,10 @@ func (b *Book) Add(f diagnose.Failure) (log bool) {
 		return false
 	}
 	count := max(f.Total, 1)
-	f.Client = cut(f.Client, 2*mostText)
-	f.Topic = cut(f.Topic, 2*mostText)
-	f.Words = cut(f.Words, 2*mostText)
-	f.About = withNames(f.About, func(name string) string { return cut(name, mostText) })
+	f.Client = cut(f.Client, 2*maxTextBytes)
+	f.Topic = cut(f.Topic, 2*maxTextBytes)
+	f.Words = cut(f.Words, 2*maxTextBytes)
+	f.About = withNames(f.About, func(name string) string { return cut(name, maxTextBytes) })
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := time.Now()
@@ -83,6 +83,7 @@ func (b *Book) Add(f diagnose.Failure) (log bool) {
 	if e == nil {
 		return false
 	}
+	// Clear the ring's steps since the last occurrence, which still hold older counts.
 	for step := max(stepOf(e.last), stepOf(now)-steps) + 1; step <= stepOf(now); step++ {
 		e.counts[step%steps] = 0
 	}
@@ -95,12 +96,12 @@ func (b *Book) Add(f diagnose.Failure) (log bool) {
 	if f.Words != "" && f.Words != e.Words {
 		e.Words = strings.Clone(f.Words)
 		e.Filters = f.Filters
-		e.Member = strings.Clone(cut(f.Member, 2*mostText))
+		e.Member = strings.Clone(cut(f.Member, 2*maxTextBytes))
 	}
 	if f.Words != "" {
 		e.About.Detail = f.About.Detail
 	}
-	log = now.Sub(e.logged) >= logPause
+	log = now.Sub(e.logged) >= logInterval
 	if log {
 		e.logged = now
 	}
@@ -114,10 +115,13 @@ func (b *Book) keyLocked(c diagnose.Cause) diagnose.Cause {
 		c.About = wire.About{}
 		return c
 	}
-	fits := func(most int) bool { return b.entries[c] != nil || b.ofUser[share{user: c.User, named: true}] < most }
+	// fits reports whether c, as it is at the call, has an entry already or may get one.
+	fits := func(limit int) bool {
+		return b.entries[c] != nil || b.userEntries[quotaKey{user: c.User, named: true}] < limit
+	}
 	c.About.Partition = 0
 	c.About.HasPartition = false
-	if fits(mostApart) {
+	if fits(maxSubjectEntries) {
 		return c
 	}
 	c.SomeSubjects = c.About.Subject != ""
@@ -125,7 +129,7 @@ func (b *Book) keyLocked(c diagnose.Cause) diagnose.Cause {
 		c.About.Stream = b.StreamOf(c.About.Subject)
 	}
 	c.About.Subject = ""
-	if !fits(mostOfUser) {
+	if !fits(maxUserEntries) {
 		c.About = wire.About{Detail: c.About.Detail}
 		c.SomeSubjects = false
 	}
@@ -138,11 +142,11 @@ func (b *Book) entryLocked(c diagnose.Cause, now time.Time) *entry {
 	if b.entries == nil {
 		b.entries = make(map[diagnose.Cause]*entry)
 		b.kinds = make(map[string]*list.List)
-		b.ofUser = make(map[share]int)
+		b.userEntries = make(map[quotaKey]int)
 	}
 	c = b.keyLocked(c)
 	e := b.entries[c]
-	if e == nil && c.Kind == diagnose.Refused && b.ofUser[shareOf(&c)] >= mostOfUser {
+	if e == nil && c.Kind == diagnose.Refused && b.userEntries[quotaKeyOf(&c)] >= maxUserEntries {
 		c.Client = ""
 		c.Topic = ""
 		e = b.entries[c]
@@ -156,7 +160,7 @@ func (b *Book) entryLocked(c diagnose.Cause, now time.Time) *entry {
 		return e
 	}
 	e = &entry{last: now}
-	if order.Len() == mostCauses {
+	if order.Len() == maxCauses {
 		oldest := order.Back().Value.(*entry)
 		if c.Kind != diagnose.Refused && now.Sub(oldest.last) < time.Minute {
 			return nil // otherwise many failing queues would displace each other
@@ -172,7 +176,7 @@ func (b *Book) entryLocked(c diagnose.Cause, now time.Time) *entry {
 	e.place = order.PushFront(e)
 	b.entries[c] = e
 	if c.Kind == diagnose.Refused {
-		b.ofUser[shareOf(&c)]++
+		b.userEntries[quotaKeyOf(&c)]++
 	}
 	return e
 }
@@ -181,10 +185,10 @@ func (b *Book) removeLocked(e *entry) {
 	delete(b.entries, e.key)
 	b.kinds[e.Kind].Remove(e.place)
 	if e.Kind == diagnose.Refused {
-		of := shareOf(&e.key)
-		b.ofUser[of]--
-		if b.ofUser[of] == 0 {
-			delete(b.ofUser, of)
+		of := quotaKeyOf(&e.key)
+		b.userEntries[of]--
+		if b.userEntries[of] == 0 {
+			delete(b.userEntries, of)
 		}
 	}
 }
@@ -243,7 +247,7 @@ func (b *Book) snapshot() (all []diagnose.Failure) {
 			}
 		}
 		longLived := f.Kind == diagnose.Dropped || f.Kind == diagnose.DeadLettered || f.Kind == diagnose.PeerFailed
-		stillRemembered := longLived && f.Ago < givenUpLife
+		stillRemembered := longLived && f.Ago < longRetention
 		if f.Counts != nil || stillRemembered {
 			all = append(all, f)
 		} else {
@@ -261,8 +265,10 @@ func withNames(a wire.About, change func(string) string) wire.About {
 	return a
 }
 
-func cut(text string, most int) string { return text[:min(len(text), most)] }
+func cut(text string, limit int) string { return text[:min(len(text), limit)] }
 
 // Shown returns the start of a client's text as UTF-8, with tokens hidden. Add keeps more than this, so that a token at
 // the end is complete and can be recognized.
-func Shown(text string) string { return strings.ToValidUTF8(cut(creds.HideTokens(text), mostText), "") }
+func Shown(text string) string {
+	return strings.ToValidUTF8(cut(creds.HideTokens(text), maxTextBytes), "")
+}

@@ -93,11 +93,11 @@ func TestOneUserDisplacesNoOther(t *testing.T) {
 	}
 	total := uint64(0)
 	for _, f := range b.Recent() {
-		if total += f.Total; len(f.Client) > mostText || len(f.Words) > mostText || !utf8.ValidString(f.Client+f.Words) {
+		if total += f.Total; len(f.Client) > maxTextBytes || len(f.Words) > maxTextBytes || !utf8.ValidString(f.Client+f.Words) {
 			t.Errorf("%+v is kept", f)
 		}
 	}
-	if kept := len(b.Recent()); kept != mostOfUser+2 || logged != mostOfUser+1 || total != 1001 {
+	if kept := len(b.Recent()); kept != maxUserEntries+2 || logged != maxUserEntries+1 || total != 1001 {
 		t.Errorf("%d causes with %d refusals are kept, and %d logged", kept, total, logged)
 	}
 }
@@ -113,7 +113,7 @@ func TestCausesAndLabelsAreBounded(t *testing.T) {
 		t.Errorf("%d series, and %d failures of other consumers", len(totals), other)
 	}
 	first := func(f diagnose.Failure) bool { return f.Consumer == "0" }
-	if kept := len(b.Recent()); kept != mostCauses+1 || !slices.ContainsFunc(b.Recent(), first) {
+	if kept := len(b.Recent()); kept != maxCauses+1 || !slices.ContainsFunc(b.Recent(), first) {
 		t.Errorf("%d causes are kept", kept)
 	}
 }
@@ -148,12 +148,12 @@ func TestRefusalsKeepWhatTheyConcern(t *testing.T) {
 			t.Errorf("%+v: SomeSubjects is %t", f.About, f.SomeSubjects)
 		}
 	}
-	if len(totals) != mostOfUser+1 || totals["app s0"] != 1 || totals["app s99"] != 0 ||
-		totals["app pay"] != 1000 || totals["app orders"] != 1001-mostApart {
+	if len(totals) != maxUserEntries+1 || totals["app s0"] != 1 || totals["app s99"] != 0 ||
+		totals["app pay"] != 1000 || totals["app orders"] != 1001-maxSubjectEntries {
 		t.Errorf("got %v", totals)
 	}
-	if b.Forget(func(*diagnose.Cause) bool { return true }); len(b.entries)+len(b.ofUser) > 0 {
-		t.Errorf("%v and %v stay", b.entries, b.ofUser)
+	if b.Forget(func(*diagnose.Cause) bool { return true }); len(b.entries)+len(b.userEntries) > 0 {
+		t.Errorf("%v and %v stay", b.entries, b.userEntries)
 	}
 }
 

@@ -140,10 +140,10 @@ func (a *Account) change(bytes int64, n need) error {
 }
 
 // changeLocked adds bytes to the account, if the rules in the comment of Account allow that. Negative bytes always
-// succeed.
+// succeed. The cases that call takeUpTo differ only in how full the budget may get.
 func (a *Account) changeLocked(bytes int64, n need) (err error) {
 	if n == needed && a.owner != "" && a.held+bytes > a.budget.Limit()/64 {
-		n = shared
+		n = shared // a large account of a known client is limited by its owner's share, not by Largest
 	}
 	switch b := a.budget; {
 	case a.closed, bytes == 0:

@@ -146,12 +146,12 @@ func (a *Account) coverLocked(bytes int64) int64 {
 // that memory, it drops the result, waits, and calls read again.
 func ReadLarge[Result any](ctx context.Context, a *Account, copies int,
 	read func() (_ Result, size int, _ error)) (Result, error) {
-	noWait, stop := context.WithCancel(ctx)
+	expired, stop := context.WithCancel(ctx) // with it, AwaitLarge succeeds only if it need not wait
 	stop()
-	busy, _ := a.HasLarge() // if its request holds a reservation, the account would wait for itself
+	hasReservation, _ := a.HasLarge() // if its request holds a reservation, the account would wait for itself
 	for {
 		result, size, err := read()
-		if err != nil || size < LargeBytes || busy || a.AwaitLarge(noWait, copies*size) == nil {
+		if err != nil || size < LargeBytes || hasReservation || a.AwaitLarge(expired, copies*size) == nil {
 			return result, err
 		}
 		// The next result may have a few more records.

@@ -37,12 +37,12 @@ type Client struct {
 	_         [64]byte // other goroutines may count what the client reads, so the counters do not share a cache line
 	read      counter
 
-	mu       sync.Mutex // guards the fields below; never held for long
-	samples  [samples]sample
-	active   time.Time // of the last sample that found new records; since, if none has
-	uses     []Use
-	moreUses bool
-	credited uint64 // the published bytes that Roster.Publishers has got
+	mu              sync.Mutex // guards the fields below; never held for long
+	samples         [samples]sample
+	active          time.Time // of the last sample that found new records; since, if none has
+	uses            []Use     // what the client has published to or read from; see Note
+	usesTruncated   bool      // a use did not fit into uses
+	attributedBytes uint64    // the published bytes that were already added to Roster.Publishers
 }
 
 type counter struct{ records, bytes atomic.Uint64 }
@@ -87,9 +87,9 @@ const (
 
 // These limit the memory of a client.
 const (
-	mostUses     = 32
-	mostUseBytes = 512 // of the texts of one use
-	mostName     = 256 // bytes
+	maxUses      = 32
+	maxUseBytes  = 512 // of the texts of one use
+	maxNameBytes = 256
 )
 
 // Note remembers a use that the node has allowed. It copies the texts. It takes a lock, so a front end calls it for a
@@ -102,8 +102,8 @@ func (c *Client) Note(u Use) {
 	defer c.mu.Unlock()
 	switch {
 	case slices.Contains(c.uses, u):
-	case len(c.uses) == mostUses || len(u.Stream)+len(u.Subject)+len(u.Consumer) > mostUseBytes:
-		c.moreUses = true
+	case len(c.uses) == maxUses || len(u.Stream)+len(u.Subject)+len(u.Consumer) > maxUseBytes:
+		c.usesTruncated = true
 	default:
 		c.uses = append(c.uses, Use{
 			Kind:     strings.Clone(u.Kind),
@@ -120,9 +120,9 @@ func (c *Client) Remove() bool {
 		return false
 	}
 	c.mu.Lock()
-	c.creditLocked(time.Now())
-	const ends = true
-	c.seeLocked(time.Now(), ends)
+	c.updatePublishersLocked(time.Now())
+	const closing = true
+	c.updateVisitorLocked(time.Now(), closing)
 	c.mu.Unlock()
 	r := c.roster
 	r.mu.Lock()
@@ -145,9 +145,9 @@ func (c *Client) Remove() bool {
 // seconds, as for streams.
 const (
 	samples = 3
-	// shortestRate is the least time over which a rate is taken, so that the first records of a new client do not count
+	// minRateWindow is the least time over which a rate is taken, so that the first records of a new client do not count
 	// as a high rate.
-	shortestRate = 5 * time.Second
+	minRateWindow = 5 * time.Second
 )
 
 // sample has the counters of a client at one time.
@@ -175,9 +175,9 @@ func (c *Client) sample(now time.Time) {
 	if changed {
 		c.active = now
 	}
-	c.creditLocked(now)
-	const ends = false
-	c.seeLocked(now, ends)
+	c.updatePublishersLocked(now)
+	const closing = false
+	c.updateVisitorLocked(now, closing)
 	copy(c.samples[:], c.samples[1:])
 	c.samples[samples-1] = s
 }
@@ -211,7 +211,7 @@ func (c *Client) describe(node uint64, now time.Time, withUses bool) Info {
 	defer c.mu.Unlock()
 	s, changed := c.measureLocked(now)
 	oldest := &c.samples[0]
-	seconds := max(now.Sub(oldest.at), shortestRate).Seconds()
+	seconds := max(now.Sub(oldest.at), minRateWindow).Seconds()
 	traffic := func(is, was amount) Traffic {
 		return Traffic{
 			Records:    is.records,
@@ -235,7 +235,7 @@ func (c *Client) describe(node uint64, now time.Time, withUses bool) Info {
 	}
 	if withUses {
 		info.Uses = slices.Clone(c.uses)
-		info.MoreUses = c.moreUses
+		info.MoreUses = c.usesTruncated
 	}
 	return info
 }

@@ -17,34 +17,37 @@ const (
 // Publishers remembers the busiest publishers of each stream, also after their connections have ended. The zero value
 // is ready, and the methods are safe for concurrent use.
 type Publishers struct {
-	mu sync.Mutex                      // taken after Client.mu
-	of map[string][]diagnose.Publisher // by the name of the stream
+	mu       sync.Mutex // taken after Client.mu
+	byStream map[string][]diagnose.Publisher
 }
 
-// creditLocked adds what the client has published since the last call to the roster's Publishers. A connection has only
-// one counter, so each stream to which it publishes gets all the bytes.
-func (c *Client) creditLocked(now time.Time) {
+// updatePublishersLocked adds what the client has published since the last call to the roster's Publishers. A
+// connection has only one counter, so each stream to which it publishes (see Client.uses) gets all the bytes.
+//
+// A publisher's rate is a moving average that decays exponentially (see diagnose.Publisher.RateAt). So new bytes add
+// bytes/PublisherWindow to it, however long ago the last call was.
+func (c *Client) updatePublishersLocked(now time.Time) {
 	total := c.published.bytes.Load()
-	if total == c.credited {
+	if total == c.attributedBytes {
 		return
 	}
-	targets := 0
+	publishUses := 0
 	for _, u := range c.uses {
 		if u.Kind == Publish {
-			targets++
+			publishUses++
 		}
 	}
 	p := diagnose.Publisher{
 		First:  now,
 		Last:   now,
-		Shared: targets > 1 || c.moreUses,
-		Sender: c.visitor(),
-		Rate:   float64(total-c.credited) / diagnose.PublisherWindow.Seconds(),
+		Shared: publishUses > 1 || c.usesTruncated,
+		Sender: c.timelineKey(),
+		Rate:   float64(total-c.attributedBytes) / diagnose.PublisherWindow.Seconds(),
 	}
 	for _, u := range c.uses {
 		if u.Kind == Publish && u.Stream != "" {
 			p.Stream = u.Stream
-			c.credited = total // only once a stream is known: some front ends report the stream after the bytes
+			c.attributedBytes = total // only once a stream is known: some front ends report the stream after the bytes
 			c.roster.Publishers.add(&p)
 		}
 	}
@@ -54,8 +57,8 @@ func (c *Client) creditLocked(now time.Time) {
 func (ps *Publishers) add(p *diagnose.Publisher) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	all := ps.of[p.Stream]
-	least := 0
+	all := ps.byStream[p.Stream]
+	leastBusy := 0
 	for i := range all {
 		old := &all[i]
 		if old.Sender == p.Sender {
@@ -64,32 +67,35 @@ func (ps *Publishers) add(p *diagnose.Publisher) {
 			old.Shared = p.Shared
 			return
 		}
-		if old.RateAt(p.Last) < all[least].RateAt(p.Last) {
-			least = i
+		if old.RateAt(p.Last) < all[leastBusy].RateAt(p.Last) {
+			leastBusy = i
 		}
 	}
-	switch {
-	case len(all) == maxPublishers:
-		all[least] = *p
-	case ps.of == nil:
-		ps.of = map[string][]diagnose.Publisher{p.Stream: {*p}}
-	case all != nil || len(ps.of) < maxStreams:
-		ps.of[p.Stream] = append(all, *p)
+	if len(all) == maxPublishers {
+		all[leastBusy] = *p
+		return
 	}
+	if all == nil && len(ps.byStream) >= maxStreams {
+		return // no room for another stream, until MakeRoom is called
+	}
+	if ps.byStream == nil {
+		ps.byStream = make(map[string][]diagnose.Publisher)
+	}
+	ps.byStream[p.Stream] = append(all, *p)
 }
 
 // Of returns the publishers of a stream.
 func (ps *Publishers) Of(stream string) []diagnose.Publisher {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	return slices.Clone(ps.of[stream])
+	return slices.Clone(ps.byStream[stream])
 }
 
 // MakeRoom forgets the streams that are not needed, if there is no room for another one.
 func (ps *Publishers) MakeRoom(needed map[string]bool) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
-	if len(ps.of) == maxStreams {
-		maps.DeleteFunc(ps.of, func(stream string, _ []diagnose.Publisher) bool { return !needed[stream] })
+	if len(ps.byStream) == maxStreams {
+		maps.DeleteFunc(ps.byStream, func(stream string, _ []diagnose.Publisher) bool { return !needed[stream] })
 	}
 }

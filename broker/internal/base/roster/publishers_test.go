@@ -41,11 +41,11 @@ func TestPublishersAreBounded(t *testing.T) {
 		publishOnce(&r, strconv.Itoa(i), "orders", 1)
 		publishOnce(&r, "shop", strconv.Itoa(i), 1)
 	}
-	if len(r.Publishers.of) != maxStreams {
-		t.Errorf("%d streams", len(r.Publishers.of))
+	if len(r.Publishers.byStream) != maxStreams {
+		t.Errorf("%d streams", len(r.Publishers.byStream))
 	}
 	r.Publishers.MakeRoom(map[string]bool{"orders": true})
-	if got := r.Publishers.Of("orders"); len(got) != maxPublishers || got[0].User != "shop" || len(r.Publishers.of) != 1 {
+	if got := r.Publishers.Of("orders"); len(got) != maxPublishers || got[0].User != "shop" || len(r.Publishers.byStream) != 1 {
 		t.Errorf("%#v", got)
 	}
 }

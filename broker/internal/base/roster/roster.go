@@ -55,7 +55,7 @@ func (r *Roster) Add(protocol string, id auth.Identity, name string, disconnect 
 		since:      now,
 		active:     now,
 		disconnect: disconnect,
-		name:       shortened(name, mostName),
+		name:       shortened(name, maxNameBytes),
 	}
 	for i := range c.samples {
 		c.samples[i].at = now

@@ -79,12 +79,12 @@ func TestIDs(t *testing.T) {
 
 func TestMemoryIsBounded(t *testing.T) {
 	c := add(new(Roster), NATS, "x"+strings.Repeat("ü", 1000))
-	c.Note(Use{Kind: Subscribe, Subject: strings.Repeat("x", mostUseBytes+1)})
+	c.Note(Use{Kind: Subscribe, Subject: strings.Repeat("x", maxUseBytes+1)})
 	for i := range 1000 {
 		c.Note(Use{Kind: Publish, Subject: fmt.Sprint(i / 2)})
 	}
 	got := c.describe(1, time.Now(), true)
-	if len(got.Name) > mostName || !utf8.ValidString(got.Name) || len(got.Uses) != mostUses || got.Uses[1].Subject != "1" || !got.MoreUses {
+	if len(got.Name) > maxNameBytes || !utf8.ValidString(got.Name) || len(got.Uses) != maxUses || got.Uses[1].Subject != "1" || !got.MoreUses {
 		t.Errorf("%+v", got)
 	}
 }

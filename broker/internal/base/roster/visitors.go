@@ -9,13 +9,13 @@ import (
 )
 
 const (
-	// A client counts as arrived when it has stayed for leastStay, and as gone when it has been away for leastAbsence.
+	// A client counts as arrived when it has stayed for minStay, and as gone when it has been away for minAbsence.
 	// So neither a single command nor a reconnect is an event.
-	leastStay    = 10 * time.Second
-	leastAbsence = 15 * time.Second
+	minStay    = 10 * time.Second
+	minAbsence = 15 * time.Second
 
-	mostVisitors = 4096
-	mostNews     = 20 // how many visits one sample reports; the others wait for the next
+	maxVisitors = 4096
+	maxNews     = 20 // how many visits one sample reports; the others wait for the next
 )
 
 // Visitors detects which clients arrive and leave, for the timeline. All connections with the same name, user and host
@@ -42,52 +42,52 @@ type Visit struct {
 	Uses   []Use
 }
 
-// seeLocked records that the connection exists now. ends says that it is being closed.
-func (c *Client) seeLocked(now time.Time, ends bool) {
+// updateVisitorLocked records that the connection exists now. closing says that it is being closed.
+func (c *Client) updateVisitorLocked(now time.Time, closing bool) {
 	if len(c.uses) == 0 {
 		return
 	}
 	vs := &c.roster.Visitors
 	vs.mu.Lock()
 	defer vs.mu.Unlock()
-	v := vs.all[c.visitor()]
+	v := vs.all[c.timelineKey()]
 	if v == nil {
-		full := len(vs.all) >= mostVisitors
-		halfFull := len(vs.all) >= mostVisitors/2
-		if full || (ends && halfFull) { // short connections leave room for lasting ones
+		full := len(vs.all) >= maxVisitors
+		halfFull := len(vs.all) >= maxVisitors/2
+		if full || (closing && halfFull) { // short connections leave room for lasting ones
 			return
 		}
 		if vs.all == nil {
 			vs.all = make(map[timeline.Client]*visitor)
 		}
 		v = &visitor{first: c.since}
-		if now.Sub(c.since) > leastStay { // it was idle, or there was no room
-			v.first = now.Add(-shortestRate / 2)
+		if now.Sub(c.since) > minStay { // it was idle, or there was no room
+			v.first = now.Add(-minRateWindow / 2)
 		}
-		vs.all[c.visitor()] = v
+		vs.all[c.timelineKey()] = v
 	}
 	v.last = now
 	for _, u := range c.uses {
-		if len(v.uses) < mostUses && !slices.Contains(v.uses, u) {
+		if len(v.uses) < maxUses && !slices.Contains(v.uses, u) {
 			v.uses = append(v.uses, u)
 		}
 	}
 }
 
-// review adds the arrivals and departures to vs.news. The caller has called seeLocked for all connections.
+// review adds the arrivals and departures to vs.news. The caller has called updateVisitorLocked for all connections.
 func (vs *Visitors) review(now time.Time) {
 	vs.mu.Lock()
 	defer vs.mu.Unlock()
 	for client, v := range vs.all {
-		left := now.Sub(v.last) >= leastAbsence
-		room := len(vs.news) < mostNews
+		left := now.Sub(v.last) >= minAbsence
+		room := len(vs.news) < maxNews
 		switch {
 		case left && !v.announced:
 			delete(vs.all, client)
 		case left && room:
 			vs.news = append(vs.news, Visit{Client: client, Left: true, Time: v.last, Uses: v.uses})
 			delete(vs.all, client)
-		case !v.announced && v.last.Sub(v.first) >= leastStay && room:
+		case !v.announced && v.last.Sub(v.first) >= minStay && room:
 			v.announced = true
 			vs.news = append(vs.news, Visit{Client: client, Time: v.first, Uses: slices.Clone(v.uses)})
 		}
@@ -103,6 +103,7 @@ func (vs *Visitors) News() (news []Visit) {
 	return news
 }
 
-func (c *Client) visitor() timeline.Client {
+// timelineKey returns what identifies the client across its connections.
+func (c *Client) timelineKey() timeline.Client {
 	return timeline.Client{Door: c.protocol, Name: c.name, User: c.identity.Name, Host: c.identity.Remote.Addr().String()}
 }
