@@ -16,7 +16,7 @@ import (
 // stores the result in the log of the partition, and then calls Client.Settled. An error means that the member does not
 // hold these records; the member can continue.
 func (m *Member) Acknowledge(c *wire.Consumed) error {
-	a := m.of
+	a := m.partition
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if m.gone { // the error that ends the member is on its way
@@ -27,9 +27,9 @@ func (m *Member) Acknowledge(c *wire.Consumed) error {
 	held := false
 	switch g := m.group; {
 	case c.Stream != a.part.Stream().ID || c.Partition != a.part.Number: // the frame is for another partition
-	case c.Outcome == wire.OutcomeNoted:
+	case c.Outcome == wire.OutcomeNoted: // the member confirms a warning of lost records
 		held = true
-		g.notedLocked(m, c.Offset+c.Count)
+		g.confirmWarningLocked(m, c.Offset+c.Count)
 	case g.queue != nil:
 		held = g.queue.Settle(&m.worker, consumers.Range{Start: c.Offset, End: c.Offset + c.Count}, c, nowMs(), &a.commands)
 		g.pumpLocked()
@@ -53,8 +53,12 @@ func (m *Member) Acknowledge(c *wire.Consumed) error {
 // flushLocked starts flush if there is work and flush is not running. While one entry is being replicated, new commands
 // collect for the next one.
 func (a *Partition) flushLocked() {
-	if !a.flushing && len(a.commands.Entries())+len(a.settling)+len(a.waiting)+len(a.after)+len(a.rosters) > 0 {
-		a.flushing = a.consumers.Requests.Go(a.flush)
+	if a.flushing {
+		return
+	}
+	pending := len(a.commands.Entries()) + len(a.settling) + len(a.waiting) + len(a.afterFlush) + len(a.rosters)
+	if pending > 0 {
+		a.flushing = a.node.Requests.Go(a.flush)
 	}
 }
 
@@ -64,7 +68,8 @@ type settlement struct {
 	count  uint64
 }
 
-// flush stores the commands in the log of the partition, and tells the members when a majority has them.
+// flush stores the commands in the log of the partition, and tells the members when a majority has them. Each round
+// takes all that has collected during the previous one. It returns when a round finds nothing.
 func (a *Partition) flush() {
 	var answers []settlement
 	for {
@@ -72,7 +77,7 @@ func (a *Partition) flush() {
 		a.addRostersLocked()
 		entries := a.commands.Entries()
 		waiting := a.waiting
-		after := a.after
+		after := a.afterFlush
 		// Only the leader tracks that a job has begun or was extended, so such frames need no replication.
 		needsMajority := a.committing || len(entries)+len(waiting)+len(after) > 0
 		answers = answers[:0]
@@ -84,9 +89,9 @@ func (a *Partition) flush() {
 		a.commands = consumers.Commands{}
 		a.settling = nil
 		a.waiting = nil
-		a.after = nil
-		a.flushing = len(entries)+len(answers)+len(waiting)+len(after) > 0
-		done := !a.flushing
+		a.afterFlush = nil
+		done := len(entries)+len(answers)+len(waiting)+len(after) == 0
+		a.flushing = !done
 		a.mu.Unlock()
 		if done {
 			return
@@ -119,7 +124,7 @@ func (a *Partition) flush() {
 func (a *Partition) replicate(entries [][]byte) error {
 	if !a.changedBy(entries) {
 		term := a.part.Raft.Group().Term() // a leader of a later term must not apply these commands over newer ones
-		if a.part.Confirm(a.consumers.Ctx) != nil || a.part.Raft.Group().Term() != term {
+		if a.part.Confirm(a.node.Ctx) != nil || a.part.Raft.Group().Term() != term {
 			return a.part.NotLeader()
 		}
 		if !a.changedBy(entries) { // Confirm may have applied the entries of another leader
@@ -145,7 +150,7 @@ func (a *Partition) changedBy(entries [][]byte) bool {
 // that those commands took effect.
 func (a *Partition) failMembers(err error) {
 	if !errors.Is(err, raft.ErrNotLeader) && !errors.Is(err, raft.ErrUnknownOutcome) && !errors.Is(err, raft.ErrClosed) {
-		a.consumers.Log.Error("what consumers have done could not be stored",
+		a.node.Log.Error("what consumers have done could not be stored",
 			zap.String("stream", a.part.Stream().Name), zap.Uint32("partition", a.part.Number), zap.Error(err))
 	}
 	a.mu.Lock()

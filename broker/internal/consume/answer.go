@@ -12,7 +12,9 @@ import (
 	"github.com/tidewire/tidewire/broker/internal/replica"
 )
 
-// consumersRequest asks a node about the consumers in the partitions that it leads, or changes one there.
+// consumersRequest asks a node about the consumers in the partitions that it leads, or changes one there. By default
+// the answer describes the consumers. At most one of Change, Redriven, Groups and First is set, and asks for something
+// else. ask.go has the side of the sender.
 type consumersRequest struct {
 	Name   string              `json:"name,omitempty"` // empty: all
 	Change *api.ConsumerChange `json:"change,omitempty"`
@@ -21,31 +23,34 @@ type consumersRequest struct {
 	Range   api.ConsumerRange `json:"range,omitzero"`
 	through string            // the last name on the page; see lastOfPage
 
-	Stamp Stamp `json:"stamp,omitzero"`
+	Stamp Stamp `json:"stamp,omitzero"` // the version of the catalog that the answering node must have
 	// Routine accepts less exact counts. Every node sends such requests periodically, so they must be cheap.
 	Routine bool `json:"routine,omitempty"`
 
-	// Redriven names a queue that has no dead letters left. The answer has no states.
+	// Redriven names a queue that has no dead letters left, so that the node forgets its count of them. The answer has
+	// no states.
 	Redriven *api.Redrive `json:"redriven,omitempty"`
 
-	// Watched leaves out most idle Kafka groups, and InUse names those with members; see kafkaidle.go.
+	// Watched marks the request of a background check, whose answer leaves out most idle Kafka groups. InUse names the
+	// Kafka groups that have members, and so are not idle. See kafkaidle.go.
 	Watched bool     `json:"watched,omitempty"`
 	InUse   []string `json:"in_use,omitempty"`
 
-	// Groups asks only for what Consumers.Groups returns.
+	// Groups asks only for the names and settings of consumer groups and queues, without their lag.
 	Groups bool `json:"groups,omitempty"`
 
 	// First is the ID of a stream. The node answers only with the consumers of its partition 0, if it leads that.
 	First uint64 `json:"first,omitempty"`
-	// Count, with First, asks only for State.NATSCount.
+	// Count, with First, asks only for the number of NATS consumers.
 	Count bool `json:"count,omitempty"`
 }
 
 // routineBytes is how many bytes of records a node may read to count the lag for a routine request.
 const routineBytes = 1 << 20
 
-// consumersAndLeads answers a consumersRequest from another node. Unless r has First or Change, it appends one more
-// State, which lists the partitions that the answer covers.
+// consumersAndLeads answers a consumersRequest from another node. Unless r has First or Change, it appends a trailer: a
+// State that describes no consumer, and lists the partitions that the answer covers. From it, the sender can tell a
+// partition without consumers from one that has not answered.
 func (cs *Consumers) consumersAndLeads(ctx context.Context, r consumersRequest) ([]State, error) {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime/2)
 	defer cancel()
@@ -63,7 +68,8 @@ func (cs *Consumers) consumersAndLeads(ctx context.Context, r consumersRequest) 
 			leading = append(leading, p)
 		case a.AwaitCatalog(ctx, r.Name) != nil:
 			behind[replica.Key{Stream: p.Stream().ID, Number: p.Number}] = true
-		case r.Name == "" || !a.Inherits() || a.inCatalog(r.Name): // otherwise it would miss a change
+		case r.Name == "" || !a.Inherits() || a.inCatalog(r.Name):
+			// A new partition that still copies Kafka groups from partition 0 is left out: it would miss a change.
 			leading = append(leading, p)
 		}
 	}
@@ -78,11 +84,11 @@ func (cs *Consumers) consumersAndLeads(ctx context.Context, r consumersRequest) 
 			leads = append(leads, p.Group)
 		}
 	}
-	last := State{Leads: leads, Through: r.through}
+	trailer := State{Leads: leads, Through: r.through}
 	if !r.Groups {
-		last.Coordinated = cs.Readers(r.Name)
+		trailer.Coordinated = cs.Readers(r.Name)
 	}
-	return append(states, last), err
+	return append(states, trailer), err
 }
 
 // consumersHere returns the states of the consumers that r asks for, in the partitions that this node leads. If r has a
@@ -105,16 +111,16 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 	if r.Groups {
 		return cs.groupsHere(r.Name), nil
 	}
-	cs.idle.use(time.Now(), r.InUse...)
+	cs.idleKafkaGroups.use(time.Now(), r.InUse...)
 	// Each budget is how many bytes of records this request may still read for one purpose.
-	budget := int64(countBytes)
-	forOldest := int64(oldestBytes)
-	forSamples := int64(sampleBytes)
-	everyone := r.Name == "" && r.Range.After == "" && r.through == ""
+	lagBudget := int64(countBytes)
+	oldestBudget := int64(oldestBytes)
+	sampleBudget := int64(sampleBytes)
+	coversAll := r.Name == "" && r.Range.After == "" && r.through == ""
 	if r.Change != nil {
-		budget = previewBytes
+		lagBudget = previewBytes
 	} else if r.Routine {
-		budget = routineBytes
+		lagBudget = routineBytes
 	}
 	for _, p := range cs.replicas.Partitions.All() {
 		leads := !p.Gone.Load() && p.Raft.IsLeader()
@@ -123,7 +129,7 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 			continue
 		}
 		if r.Change != nil {
-			changed, err := Of(p).change(r.Change, &budget)
+			changed, err := Of(p).change(r.Change, &lagBudget)
 			if err != nil {
 				return all, fmt.Errorf("stream %q partition %d: %w", p.Stream().Name, p.Number, err)
 			}
@@ -135,16 +141,18 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 		case r.Name != "":
 			states = Of(p).States(r.Name)
 		case r.Watched:
-			states, idle = Of(p).splitStates(1, nil)
+			const maxIdleGroups = 1
+			states, idle = Of(p).splitStates(maxIdleGroups, nil)
 		default:
-			states, idle = Of(p).splitStates(math.MaxInt, func(name string) bool { return r.Range.HasName(name, r.through) })
+			onPage := func(name string) bool { return r.Range.HasName(name, r.through) }
+			states, idle = Of(p).splitStates(math.MaxInt, onPage)
 		}
-		Of(p).countLeft(idle, false, new(int64), new(int64)) // without reading the log
-		Of(p).countLeft(states, everyone, &budget, &forOldest)
+		Of(p).countLag(idle, false, new(int64), new(int64)) // with empty budgets, it does not read the log
+		Of(p).countLag(states, coversAll, &lagBudget, &oldestBudget)
 		Of(p).pace.addProgress(states, time.Now())
-		Of(p).inspectBacklogs(states, &forOldest)
+		Of(p).inspectBacklogs(states, &oldestBudget)
 		if r.Watched {
-			Of(p).sampleMatch(states, &forSamples)
+			Of(p).sampleMatch(states, &sampleBudget)
 		}
 		all = append(append(all, states...), idle...)
 	}

@@ -18,9 +18,9 @@ import (
 // answers collects the replies of all nodes to a consumersRequest.
 type answers struct {
 	states   []State
-	readers  []Reader
+	readers  []Reader        // the members of Kafka groups
 	answered map[uint64]bool // the Raft groups whose leaders have answered; not valid for a change
-	through  string          // see api.ConsumerPage
+	through  string          // the last name that all answers cover; "": they cover all names
 }
 
 // described returns the states, with the members of Kafka groups added. If both a deposed leader and the new one have
@@ -34,7 +34,7 @@ func (a *answers) described() (all []api.ConsumerState) {
 	index := make(map[place]int, len(a.states))
 	for i := range a.states {
 		s := a.states[i].ConsumerState
-		s.Readers = a.states[i].Unwatched
+		s.Readers = a.states[i].Unwatched // an idle Kafka group has no member that addReaders could find
 		at := place{Key: replica.Key{Stream: a.states[i].StreamID, Number: s.Partition}, name: s.Name}
 		if j, twice := index[at]; !twice {
 			index[at] = len(all)
@@ -64,11 +64,12 @@ func (cs *Consumers) askEveryone(ctx context.Context, request consumersRequest,
 			continue
 		}
 		if last := len(r.Reply) - 1; last >= 0 && r.Reply[last].Leads != nil {
-			got.readers = append(got.readers, r.Reply[last].Coordinated...)
-			if through := r.Reply[last].Through; through != "" {
+			trailer := &r.Reply[last] // it describes no consumer; see consumersAndLeads
+			got.readers = append(got.readers, trailer.Coordinated...)
+			if through := trailer.Through; through != "" {
 				got.through = min(cmp.Or(got.through, through), through)
 			}
-			for _, group := range r.Reply[last].Leads {
+			for _, group := range trailer.Leads {
 				answered[group] = true
 			}
 		}

@@ -48,7 +48,8 @@ func (cs *Consumers) countBacklogs() {
 			continue // deleted: a new stream can have its name, and a duplicate series fails the scrape
 		}
 		states := Of(p).watchedStates()
-		Of(p).countLeft(states, true, &budget, &budget)
+		const coversAll = true
+		Of(p).countLag(states, coversAll, &budget, &budget)
 		for i := range states {
 			s := &states[i]
 			k := key{p.Stream().Name, s.Name}

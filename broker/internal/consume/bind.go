@@ -17,16 +17,20 @@ import (
 // The catalog defines consumers, and each partition stores their progress with a copy of the definition. To bind a
 // consumer is to bring that copy up to date. The leader does it in three phases: stepLocked plans a step for a name,
 // resolve computes its offsets, and addLocked turns it into commands.
+//
+// A partition can also have a copy that the catalog does not know, such as one from a backup. The catalog must then
+// import it first (package define). A move is a change of offsets that the catalog stores, such as a seek. A floor is
+// the first unprocessed offset.
 
 // need is the action that makes a partition agree with the catalog about one name.
 type need int
 
 const (
-	nothing      need = iota
-	newerCatalog      // the partition has stored a change that this node's catalog lacks
-	importing         // the catalog does not know the partition's copy
-	removing          // the partition must remove its copy
-	binding           // the partition must store the catalog's definition
+	needNothing      need = iota
+	needNewerCatalog      // the partition has stored a change that this node's catalog lacks
+	needImport            // the catalog does not know the partition's copy
+	needRemoval           // the partition must remove its copy
+	needBinding           // the partition must store the catalog's definition
 )
 
 // step is the plan that brings the consumer with one name up to date in a partition.
@@ -35,20 +39,20 @@ type step struct {
 	name string
 
 	// The fields below are for binding.
-	to    *definitions.Consumer // the definition to store
-	reads bool                  // the consumer reads this stream; otherwise its progress is dormant
-	owns  bool                  // the stored progress is its own, not that of a Kafka group or of another consumer
-	fresh bool                  // it starts without the stored progress, if there is any
-	after uint64                // the partition has applied the consumer's moves up to this revision
+	definition      *definitions.Consumer // the definition to store
+	reads           bool                  // the consumer reads this stream; otherwise its progress is dormant
+	owns            bool                  // the stored progress is its own, not that of a Kafka group or of another consumer
+	fresh           bool                  // it starts without the stored progress, if there is any
+	appliedRevision uint64                // the partition has applied the consumer's moves up to this revision
 
 	// The filters and the progress that the partition has stored.
 	filters    []string
 	floor, end uint64
 
 	// resolve sets these.
-	at      uint64 // the new floor, with fresh or seeks
-	seeks   bool
-	repeats bool // processed records after at are redelivered
+	newFloor uint64 // the floor after the step; valid with fresh or seeks
+	seeks    bool   // a move changes the floor
+	repeats  bool   // processed records after newFloor are redelivered
 }
 
 // stepLocked plans the step for a name, by comparing the partition with the catalog in follower.seen. Progress belongs
@@ -56,67 +60,72 @@ type step struct {
 // fit.
 func (a *Partition) stepLocked(name string) step {
 	table := a.follower.seen.table
-	c := a.state.Progress(name)
+	stored := a.state.Progress(name)
 	if table == nil {
 		return step{}
 	}
 	st := a.follower.seen.stream
-	s := step{need: binding, name: name, to: table.Reading(name, st.ForConsumers()), fresh: c == nil}
-	s.reads = s.to != nil
+	s := step{need: needBinding, name: name, definition: table.Reading(name, st.ForConsumers()), fresh: stored == nil}
+	s.reads = s.definition != nil
 	switch {
-	case c == nil && s.reads:
+	case stored == nil && s.reads: // the consumer is new in this partition
 		return s
-	case c == nil, ofNATS(st, c):
+	case stored == nil, ofNATS(st, stored): // the catalog has no say here
 		return step{}
-	case c.Revision > table.Last:
-		return step{need: newerCatalog}
+	case stored.Revision > table.Last:
+		return step{need: needNewerCatalog}
 	}
 
-	id := c.Definition
-	local := a.localLocked(c)
-	unbound := id == 0 || table.Unbinds(st.ID, id, c.Revision)
+	// Find the consumer of the catalog to which the stored progress belongs: its owner. Progress without a valid ID
+	// has an owner only after an import.
+	id := stored.Definition
+	local := a.localLocked(stored)
+	unbound := id == 0 || table.Unbinds(st.ID, id, stored.Revision)
 	if unbound && !local {
 		id = table.Imported[st.ID][name]
 	}
 	owner := table.Owner(name, id)
-	s.to = cmp.Or(s.to, owner)
-	s.after = c.Revision
-	s.filters = c.Config.Filters
-	s.floor = c.Floor
-	s.end = c.End()
-	s.owns = s.to == owner
-	mayStayUnread := c.Dormant || local
+	s.definition = cmp.Or(s.definition, owner) // if no consumer of this name reads the stream, the progress stays with its owner
+	s.appliedRevision = stored.Revision
+	s.filters = stored.Config.Filters
+	s.floor = stored.Floor
+	s.end = stored.End()
+	s.owns = s.definition == owner
+
+	mayStayUnread := stored.Dormant || local
 	switch deleted := table.Deleted(name, id); {
 	case deleted && !s.reads:
-		s.need = removing
-	case deleted:
+		s.need = needRemoval
+	case deleted: // the owner is deleted, and a new consumer has its name
 		s.fresh = true
 	case !s.reads && mayStayUnread:
-		s.need = nothing
-	case s.to == nil && !scope.Reaches(s.filters, st): // a restore has brought it to a stream that it cannot read
-		s.need = removing
-	case s.to == nil:
-		s.need = importing
-	case c.Binding == s.binding():
-		s.need = nothing
-	case local:
-		if a.displacesKafkaLocked(s.to, c) {
-			s.need = importing
+		s.need = needNothing
+	case s.definition == nil && !scope.Reaches(s.filters, st): // a restore has brought it to a stream that it cannot read
+		s.need = needRemoval
+	case s.definition == nil: // the catalog has no consumer for this progress
+		s.need = needImport
+	case stored.Binding == s.binding(): // the copy is up to date
+		s.need = needNothing
+	case local: // the catalog's consumer takes over from the local one, unless that would harm a Kafka group
+		if a.displacesKafkaLocked(s.definition, stored) {
+			s.need = needImport
 		}
-	case c.Definition == 0 && a.copyPrevailsLocked(&s, c):
-		s.need = importing
-	case !s.owns:
-		dropped := owner != nil && a.dropped(owner, s.after)
-		s.fresh = dropped || !s.to.Continues(&c.Config, st.ForConsumers())
+	case stored.Definition == 0 && a.copyPrevailsLocked(&s, stored): // the copy has never been bound
+		s.need = needImport
+	case !s.owns: // the consumer takes over the progress of another one, if that fits
+		dropped := owner != nil && a.hasDropMove(owner, s.appliedRevision)
+		s.fresh = dropped || !s.definition.Continues(&stored.Config, st.ForConsumers())
 	}
 	return s
 }
 
-// copyPrevailsLocked reports whether the catalog must import the copy c, although it has the consumer s.to for its name.
+// copyPrevailsLocked reports whether the catalog must import the copy c, although it already has a consumer with that
+// name. It must if its consumer is outdated after the promotion of a standby stream, or has the weaker claim to the
+// stream.
 func (a *Partition) copyPrevailsLocked(s *step, c *consumers.Consumer) bool {
 	seen := a.follower.seen
-	stale := !s.owns && seen.table.Stale(s.to, &c.Config, seen.stream.ID)
-	return stale || s.to.Yields(&c.Config, seen.stream.ForConsumers(), s.owns)
+	stale := !s.owns && seen.table.Stale(s.definition, &c.Config, seen.stream.ID)
+	return stale || s.definition.Yields(&c.Config, seen.stream.ForConsumers(), s.owns)
 }
 
 // displacesKafkaLocked reports whether an import has brought a consumer here whose settings would not suit the Kafka
@@ -129,11 +138,11 @@ func (a *Partition) displacesKafkaLocked(to *definitions.Consumer, c *consumers.
 }
 
 func (s *step) binding() consumers.Binding {
-	return consumers.Binding{Definition: s.to.ID, Revision: s.to.Revision, Dormant: !s.reads}
+	return consumers.Binding{Definition: s.definition.ID, Revision: s.definition.Revision, Dormant: !s.reads}
 }
 
-// dropped reports whether a consumer has a move later than this revision that discards its progress in this partition.
-func (a *Partition) dropped(c *definitions.Consumer, after uint64) bool {
+// hasDropMove reports whether c has a move with a revision above after that discards its progress in this partition.
+func (a *Partition) hasDropMove(c *definitions.Consumer, after uint64) bool {
 	return slices.ContainsFunc(c.Moves, func(m definitions.Move) bool {
 		_, here := m.In(a.part.Stream().ID, a.part.Number)
 		return here && m.Kind == definitions.Drop && m.Revision > after
@@ -173,11 +182,15 @@ func (a *Partition) applySteps(steps []*step, elected time.Time) (err error) {
 		err = cmp.Or(err, failed)
 		return failed != nil
 	})
-	err = cmp.Or(a.Command(func(*consumers.Commands) {
-		for i := 0; i < len(steps) && a.earlier.since.Equal(elected); i++ { // another leader may have applied them
-			a.addLocked(steps[i])
+	addSteps := func(*consumers.Commands) {
+		if !a.election.since.Equal(elected) { // another leader may have applied them
+			return
 		}
-	}), err)
+		for _, s := range steps {
+			a.addLocked(s)
+		}
+	}
+	err = cmp.Or(a.Command(addSteps), err)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, s := range steps {
@@ -188,19 +201,19 @@ func (a *Partition) applySteps(steps []*step, elected time.Time) (err error) {
 
 // resolve applies the consumer's new moves to a step, in order, and so computes its offset. It may read the log.
 func (a *Partition) resolve(s *step) error {
-	if s.need != binding {
+	if s.need != needBinding {
 		return nil
 	}
 	start := a.part.Start()
 	placed := !s.fresh // the consumer has an offset in this partition
-	s.at = s.floor
+	s.newFloor = s.floor
 	if s.fresh {
-		s.at = start
-		s.after = 0
+		s.newFloor = start
+		s.appliedRevision = 0
 	}
-	for _, m := range s.to.Moves {
+	for _, m := range s.definition.Moves {
 		target, here := m.In(a.part.Stream().ID, a.part.Number)
-		if !here || m.Revision <= s.after {
+		if !here || m.Revision <= s.appliedRevision {
 			continue
 		}
 		ownsProgress := s.owns || s.fresh
@@ -210,25 +223,25 @@ func (a *Partition) resolve(s *step) error {
 		case err != nil:
 			return err
 		case m.Kind == definitions.Drop && ownsProgress:
-			s.at = start
+			s.newFloor = start
 			s.fresh = true
 			placed = false
 		case m.Kind == definitions.Begin && !placed:
-			s.at = to
+			s.newFloor = to
 			placed = true
 		case m.Kind == definitions.Seek:
-			s.repeats = s.repeats || !keepsFinished(s.to.Config.Kind, max(s.at, start), to)
-			s.at = to
+			s.repeats = s.repeats || !keepsAcked(s.definition.Config.Kind, max(s.newFloor, start), to)
+			s.newFloor = to
 			s.seeks = true
 			placed = true
-		case m.Kind == definitions.Widen && continues && a.passedLate(s, &m, to):
-			s.at = min(s.at, to)
+		case m.Kind == definitions.Widen && continues && a.skippedBeforeWiden(s, &m, to):
+			s.newFloor = min(s.newFloor, to)
 			s.seeks = true
 			s.repeats = true
 		}
 	}
 	if s.fresh && !s.reads {
-		s.need = removing
+		s.need = needRemoval
 	}
 	return nil
 }
@@ -241,7 +254,7 @@ func (a *Partition) offsetOf(target wire.Start) (uint64, error) {
 		return min(target.Value, a.part.High()), nil // a recovery may have cut the log
 	case wire.FromLast:
 		next, err := a.part.Resolve(wire.Start{From: wire.FromTime, Value: target.Value})
-		return max(next, a.part.Start()+1) - 1, err
+		return max(next, a.part.Start()+1) - 1, err // the record before next, but not below the log start
 	}
 	return a.part.Resolve(target)
 }
@@ -250,10 +263,12 @@ func (a *Partition) offsetOf(target wire.Start) (uint64, error) {
 // the change within half of that time has skipped no record that was published after the change returned.
 const WidenTime = 2 * time.Second
 
-// passedLate reports whether the leader applies a Widen late, and has already skipped a record, at or after from, that
-// only the new filters match. That happens if it was partitioned from the catalog, but not from its members.
-func (a *Partition) passedLate(s *step, m *definitions.Move, from uint64) bool {
-	if a.consumers.Config().Clock().Sub(time.UnixMilli(int64(m.Start.Value))) < WidenTime/2 {
+// skippedBeforeWiden reports whether the leader applies a Widen move late, and has meanwhile skipped a record, at or
+// after the offset from, that only the new filters match. That happens if it was partitioned from the catalog, but not
+// from its members.
+func (a *Partition) skippedBeforeWiden(s *step, m *definitions.Move, from uint64) bool {
+	moveAge := a.node.Config().Clock().Sub(time.UnixMilli(int64(m.Start.Value)))
+	if moveAge < WidenTime/2 {
 		return false
 	}
 	passed := []consumers.Range{{Start: max(from, a.part.Start()), End: s.end}}
@@ -265,32 +280,32 @@ func (a *Partition) passedLate(s *step, m *definitions.Move, from uint64) bool {
 	if passed[0].Empty() {
 		return false
 	}
-	before, inexact := a.countMatching(s.filters, nil, passed, new(int64(countBytes)))
-	now, _ := a.countMatching(slices.Concat(s.filters, s.to.Config.Filters), nil, passed, new(int64(countBytes)))
-	return inexact || now > before
+	matchOld, inexact := a.countMatching(s.filters, nil, passed, new(int64(countBytes)))
+	matchNew, _ := a.countMatching(slices.Concat(s.filters, s.definition.Config.Filters), nil, passed, new(int64(countBytes)))
+	return inexact || matchNew > matchOld
 }
 
 // addLocked adds the commands of a step.
 func (a *Partition) addLocked(s *step) {
 	c := a.state.Progress(s.name)
-	if s.need == removing || s.fresh || s.seeks {
+	if s.need == needRemoval || s.fresh || s.seeks {
 		delete(a.fences, s.name) // a Kafka commit that is under way must not undo the change
 	}
 	switch {
 	case c == nil && !s.fresh: // it was removed meanwhile, so the next step decides
-	case s.need == removing && c != nil:
+	case s.need == needRemoval && c != nil:
 		a.commands.Remove(c.ID)
-	case s.need == binding:
+	case s.need == needBinding:
 		if s.seeks && !s.fresh {
-			a.seekLocked(c, a.part.Start(), s.at, !s.repeats)
+			a.seekLocked(c, a.part.Start(), s.newFloor, !s.repeats)
 		}
 		b := consumers.Bind{
 			Binding:     s.binding(),
 			Name:        s.name,
-			Config:      s.to.Config,
-			PausedUntil: s.to.PausedUntil,
+			Config:      s.definition.Config,
+			PausedUntil: s.definition.PausedUntil,
 			Fresh:       s.fresh && c != nil,
-			Offset:      s.at,
+			Offset:      s.newFloor,
 		}
 		if b.Dormant {
 			b.Config = c.Config // these filters tell which records it has passed
@@ -305,7 +320,7 @@ func (a *Partition) Changed(name string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.tellMembersLocked(name)
-	a.followsLocked(name)
+	a.syncNameLocked(name)
 }
 
 func (a *Partition) tellMembersLocked(name string) {

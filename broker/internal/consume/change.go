@@ -24,7 +24,8 @@ import (
 // permissions; see engine.Caller.ChangeConsumer.
 func (cs *Consumers) ChangeConsumer(ctx context.Context, change api.ConsumerChange) ([]api.ConsumerState, error) {
 	got, err := cs.askEveryone(ctx, consumersRequest{Name: change.Name, Change: &change}, nil)
-	if change.Check && change.PauseUntil != nil && slices.ContainsFunc(got.states, func(s State) bool { return s.Kafka }) {
+	dryRunOfPause := change.Check && change.PauseUntil != nil
+	if dryRunOfPause && slices.ContainsFunc(got.states, func(s State) bool { return s.Kafka }) {
 		return nil, external.CannotPause(change.Name)
 	}
 	if errors.Is(err, raft.ErrNoPeer) && env.ToWire(err) == nil { // a refusal by another node says more
@@ -94,15 +95,16 @@ func movesAll(c *api.ConsumerChange) bool {
 // change moves, pauses or removes a consumer, or rejects one of its records. With c.Check it only computes the effect.
 // It returns the consumer's state with that effect, or none if the partition has no consumer that the change concerns.
 func (a *Partition) change(c *api.ConsumerChange, budget *int64) ([]State, error) {
-	if err := cmp.Or(checkUsedHere(a.part.Stream(), c), a.AwaitCatalog(a.consumers.Ctx, c.Name)); err != nil {
+	if err := cmp.Or(checkUsedHere(a.part.Stream(), c), a.AwaitCatalog(a.node.Ctx, c.Name)); err != nil {
 		return nil, err
 	}
-	refused := func() bool { return !c.Check && !c.IsLocal() && a.inCatalog(c.Name) }
-	if refused() {
+	// The catalog can import a local consumer at any time. From then on, only the catalog may change it.
+	belongsToCatalog := func() bool { return !c.Check && !c.IsLocal() && a.inCatalog(c.Name) }
+	if belongsToCatalog() {
 		return nil, errImported(c.Name)
 	}
-	changed, err := a.changeClaimed(c, budget)
-	if err == nil && refused() { // the import may have missed the change
+	changed, err := a.lockAndChange(c, budget)
+	if err == nil && belongsToCatalog() { // the import may have missed the change
 		return nil, errImported(c.Name)
 	}
 	// This runs without the lock on the name, because the NATS front end may wait for that lock.
@@ -110,19 +112,20 @@ func (a *Partition) change(c *api.ConsumerChange, budget *int64) ([]State, error
 		if c.PauseUntil != nil {
 			return changed, a.pauseNATS(c.Name, *c.PauseUntil)
 		}
-		a.consumers.idle.use(time.Now(), c.Name)
-		a.consumers.OnConsumerChange(changed[0].StreamID, c.Name)
+		a.node.idleKafkaGroups.use(time.Now(), c.Name)
+		a.node.OnConsumerChange(changed[0].StreamID, c.Name)
 	}
 	return changed, err
 }
 
-// changeClaimed does the work of change while it holds the lock on the consumer's name.
-func (a *Partition) changeClaimed(c *api.ConsumerChange, budget *int64) (found []State, err error) {
+// lockAndChange takes the lock on the consumer's name, and does the work of change.
+func (a *Partition) lockAndChange(c *api.ConsumerChange, budget *int64) (found []State, err error) {
 	defer a.Claim(c.Name)()
 	found = a.States(c.Name)
 	if len(found) == 0 {
 		return nil, nil
 	}
+	// Leave out a consumer whose subjects are not among those for which the client was authorized.
 	if c.Authorized != nil && !slices.ContainsFunc(c.Authorized, found[0].Scope().Equal) {
 		return nil, nil
 	}
@@ -154,8 +157,8 @@ func (a *Partition) edit(name string, add func(now *consumers.Consumer, out *con
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.currentGroupLocked(name)
-	a.followsLocked(name)
+	a.currentGroupLocked(name) // ends the members if the consumer was moved or removed
+	a.syncNameLocked(name)
 	return nil
 }
 

@@ -13,11 +13,11 @@ import (
 // accepts or refuses each claim, in the order of offsets. The pump compares the claims with the log, so a worker can
 // claim only records that the queue wants, and the queue learns their keys.
 type claims struct {
-	wire.Claims // Jobs has the claims that are not decided yet
-	all         []wire.Claim
-	checked     uint64 // all claims below this offset are decided
+	wire.Claims              // its Jobs has the claims that are not decided yet
+	all         []wire.Claim // as the worker has sent them
+	checked     uint64       // all claims below this offset are decided
 	refused     []wire.OffsetRange
-	decided     bool // the answer waits until the acks are stored
+	decided     bool // all claims are decided; the answer waits until the acks are stored
 }
 
 // decideBelow marks all claims below offset as decided.
@@ -55,7 +55,9 @@ func (c *claims) accepted() []wire.Claim {
 	})
 }
 
-// nextClaimLocked returns a worker with open claims, and where to read for them. It returns nil if there is none.
+// nextClaimLocked returns a worker with open claims, and the offset from which the pump must read to check them. It
+// returns nil if there is none. On the way, it decides the claims that need no read, and schedules the answer for each
+// worker whose claims are all decided.
 func (g *group) nextClaimLocked() (_ *Member, from uint64) {
 	part := g.partition.part
 	for _, m := range g.roster.claiming {
@@ -106,7 +108,7 @@ func (g *group) claimDeletedLocked(start uint64) {
 	left := g.queue.Left(deleted)
 	kept := offsets.Set{}
 	for _, c := range all {
-		keeps := c.Deliveries == 0
+		keeps := c.Deliveries == 0 // the worker has processed these records already
 		if c.Running() {
 			g.queue.Skip(c.Offset, out)
 			g.queue.NoteSkipped(out)
@@ -169,7 +171,7 @@ func (p *pump) checkClaims(g *group, end uint64) {
 // answerClaimsLocked tells the worker which of its claims were refused, and resumes delivery.
 func (g *group) answerClaimsLocked(m *Member) {
 	g.roster.claiming = slices.DeleteFunc(g.roster.claiming, func(other *Member) bool { return other == m })
-	m.Client.Claimed(&wire.Claimed{Ticket: m.listing.ticket, Generation: g.consumer.ID, Refused: m.claims.refused})
+	m.Client.Claimed(&wire.Claimed{Ticket: m.rosterEntry.ticket, Generation: g.consumer.ID, Refused: m.claims.refused})
 	m.claims = claims{}
 	g.pumpLocked()
 }

@@ -35,24 +35,26 @@ type Consumers struct {
 	RulesOf func(*replica.Partition) *streamrules.Stream
 
 	Definer Definer
-	Strays  chan struct{} // gets an item when Partition.Strays may return something
+	Strays  chan struct{} // signals that a partition may have consumers to import into the catalog
 
-	catalogChanged chan struct{}
-	lastChanges    atomic.Pointer[tableChanges]
-	uses           lastUses
-	owners         owners                    // of consumer groups
-	pumps          chan struct{}             // a semaphore that limits how many queues read at once
-	idleSince      atomic.Pointer[time.Time] // see watchProgress
-	idle           idleGroups
-	redriving      sync.Map // the partitions in which a redrive runs
-	Backlogs       atomic.Pointer[[]telemetry.Backlog]
-	PartitionLags  atomic.Pointer[[]telemetry.PartitionLag]
+	catalogChanged  chan struct{}                // wakes FollowCatalog
+	lastChanges     atomic.Pointer[tableChanges] // the cache of changedNames
+	lastUses        lastUses
+	owners          owners                    // of consumer groups
+	pumpSlots       chan struct{}             // a semaphore that limits how many queues read at once
+	stalledSince    atomic.Pointer[time.Time] // see WatchProgress
+	idleKafkaGroups idleGroups
+	redriving       sync.Map // the partitions in which a redrive runs
+
+	// The lag metrics, as WatchBacklogs has last counted them.
+	Backlogs      atomic.Pointer[[]telemetry.Backlog]
+	PartitionLags atomic.Pointer[[]telemetry.PartitionLag]
 }
 
 // New returns the Consumers of a node. It starts nothing.
 func New(nodeEnv *env.Env, ps *peer.Peers, rs *replica.Replicas) *Consumers {
 	cs := &Consumers{Env: nodeEnv, peers: ps, replicas: rs}
-	cs.pumps = make(chan struct{}, pumpsAtOnce)
+	cs.pumpSlots = make(chan struct{}, pumpsAtOnce)
 	cs.Strays = make(chan struct{}, 1)
 	cs.catalogChanged = make(chan struct{}, 1)
 	peer.Handle(cs.peers, peer.AskConsumers, cs.consumersAndLeads)

@@ -20,8 +20,8 @@ const countBytes = 64 << 20
 // budget, so that one long count does not hide the ages of all other consumers.
 const oldestBytes = 16 << 20
 
-// fewLeft is the lag up to which the node reads the records to learn their size. For more, it estimates the size.
-const fewLeft = 1 << 10
+// smallLag is the lag up to which the node reads the records to learn their size. For more, it estimates the size.
+const smallLag = 1 << 10
 
 // counts caches the last counted lag of each consumer of a partition, so that the next count reads only what has
 // changed since.
@@ -37,57 +37,59 @@ type counted struct {
 	filters []string
 }
 
-// countLeft sets the lag of each consumer: Left, Bytes and Oldest. If budget is used up, Left is an upper limit.
-// forOldest is the budget of the search for the oldest record. everyone says that all has every consumer of the
-// partition, so that the cached counts of others can be dropped.
-func (a *Partition) countLeft(all []State, everyone bool, budget, forOldest *int64) {
+// countLag sets the lag of each consumer: Left (records), Bytes and Oldest. Where each offset has a record that the
+// consumer wants, the lag is a difference of offsets. Otherwise countLag reads the log, up to budget bytes. If those
+// are used up, Left is an upper limit, and AtMost says so. oldestBudget limits the search for the oldest record in the
+// same way. coversAll says that all has every consumer of the partition, so that the cached counts of others can be
+// dropped.
+func (a *Partition) countLag(all []State, coversAll bool, budget, oldestBudget *int64) {
 	p := a.part
 	a.counts.mu.Lock()
 	defer a.counts.mu.Unlock()
 	known := a.counts.known
-	if everyone || known == nil {
+	if coversAll || known == nil {
 		a.counts.known = make(map[uint64]counted) // without those that were removed
 	}
-	settled := p.GapsBelow() // below this offset, a record may be missing
+	gapsBelow := p.GapsBelow() // below this offset, a record may be missing
 	for i := range all {
 		s := &all[i]
-		c := scanner{part: p, filters: s.Config.Filters, budget: forOldest}
+		scan := scanner{part: p, filters: s.Config.Filters, budget: oldestBudget}
 		delay := int64(0)
-		if s.delays && len(all) <= mostAged {
-			delay = s.countDelayed(&c, nowMs(), a.consumers.skew())
+		if s.delays && len(all) <= maxConsumersWithAge {
+			delay = s.countDelayed(&scan, nowMs(), a.node.skew())
 		}
-		c.budget = budget
-		wantsAll := wantsEachOffset(p, c.filters)
+		scan.budget = budget
+		wantsAll := wantsEachOffset(p, scan.filters)
 		s.Counted = true
 		s.AtMost = false
 		s.Left = 0
-		before := s.unacked()
-		few := before <= fewLeft && *budget > countBytes/2
-		readAll := few || p.Hides()
+		unackedOffsets := s.unacked()
+		small := unackedOffsets <= smallLag && *budget > countBytes/2
+		readAll := small || p.Hides() // hidden records, such as erased ones, must not count
 		for _, r := range s.left {
 			length := p.Span(r.Start, r.End)
 			switch {
-			case wantsAll && r.Start >= settled && !readAll:
+			case wantsAll && r.Start >= gapsBelow && !readAll: // each offset counts
 				s.Left += length
-			case r.End == s.High && r.Start >= settled && !readAll:
-				now := recount(&c, known[s.ID], r)
-				a.counts.known[s.ID] = now
-				s.Left += now.records + p.Span(now.End, r.End)
-				s.AtMost = s.AtMost || now.End < r.End
+			case r.End == s.High && r.Start >= gapsBelow && !readAll: // the tail of the log, whose count is cached
+				fresh := recount(&scan, known[s.ID], r)
+				a.counts.known[s.ID] = fresh
+				s.Left += fresh.records + p.Span(fresh.End, r.End)
+				s.AtMost = s.AtMost || fresh.End < r.End
 			default:
-				n, until := c.count(r)
+				n, until := scan.count(r)
 				s.Left += n + p.Span(until, r.End)
 				s.AtMost = s.AtMost || until < r.End
 			}
 		}
-		if few {
-			s.Bytes = c.bytes
-		} else if before > 0 {
-			s.Bytes = uint64(float64(s.Bytes) * float64(s.Left) / float64(before))
+		if small {
+			s.Bytes = scan.bytes
+		} else if unackedOffsets > 0 {
+			s.Bytes = uint64(float64(s.Bytes) * float64(s.Left) / float64(unackedOffsets))
 		}
-		if s.Left > 0 && len(all) <= mostAged {
-			c.budget = forOldest
-			s.Oldest = c.oldest(s.left)
+		if s.Left > 0 && len(all) <= maxConsumersWithAge {
+			scan.budget = oldestBudget
+			s.Oldest = scan.oldest(s.left)
 			if s.Oldest != 0 { // its age counts from when it was due
 				s.Oldest += delay
 				s.OldestDelay = delay
@@ -98,15 +100,15 @@ func (a *Partition) countLeft(all []State, everyone bool, budget, forOldest *int
 
 // Backlog returns the lag of the member's consumer. It may read records, so it must not be called on an event loop.
 func (m *Member) Backlog() (wire.Backlog, error) {
-	a := m.of
+	a := m.partition
 	name := m.group.consumer.Name
 	found := a.States(name)
 	if len(found) == 0 {
 		return wire.Backlog{}, errMoved(name)
 	}
 	partitions := int64(len(a.part.Stream().Partitions)) // a client asks all of them at once
-	const everyone = false
-	a.countLeft(found, everyone, new(countBytes/partitions), new(oldestBytes/partitions))
+	const coversAll = false
+	a.countLag(found, coversAll, new(countBytes/partitions), new(oldestBytes/partitions))
 	s := &found[0]
 	backlog := wire.Backlog{
 		Committed:     s.Floor,
@@ -133,9 +135,9 @@ func (a *Partition) countMatching(filters, except []string, ranges []consumers.R
 	}
 	c := scanner{part: p, filters: filters, except: except, budget: budget}
 	wantsAll := wantsEachOffset(p, filters) && !scope.Reaches(except, p.Stream()) && !p.Hides()
-	settled := p.GapsBelow()
+	gapsBelow := p.GapsBelow()
 	for _, r := range ranges {
-		if wantsAll && r.Start >= settled {
+		if wantsAll && r.Start >= gapsBelow {
 			records += p.Span(r.Start, r.End)
 			continue
 		}
@@ -146,30 +148,31 @@ func (a *Partition) countMatching(filters, except []string, ranges []consumers.R
 	return records, atMost
 }
 
-// recount returns the number of matching records in r. It starts from the earlier count now, if that saves work. If the
-// budget is used up, the result ends before r does.
-func recount(c *scanner, now counted, r consumers.Range) counted {
-	passed := r.Start - min(r.Start, now.Start)
-	overlaps := now.Start <= r.Start && r.Start <= now.End
-	savesWork := overlaps && passed <= now.End-r.Start
-	if !savesWork || !slices.Equal(now.filters, c.filters) {
-		now = counted{Start: r.Start, End: r.Start}
+// recount returns the number of matching records in r. If it saves work, it updates the cached count: it subtracts the
+// records that the consumer has passed since, and adds the new ones. If the budget is used up, the result ends before r
+// does.
+func recount(c *scanner, cached counted, r consumers.Range) counted {
+	passed := r.Start - min(r.Start, cached.Start)
+	overlaps := cached.Start <= r.Start && r.Start <= cached.End
+	savesWork := overlaps && passed <= cached.End-r.Start
+	if !savesWork || !slices.Equal(cached.filters, c.filters) {
+		cached = counted{Start: r.Start, End: r.Start}
 	}
-	if now.Start < r.Start {
-		n, until := c.count(consumers.Range{Start: now.Start, End: r.Start})
+	if cached.Start < r.Start {
+		n, until := c.count(consumers.Range{Start: cached.Start, End: r.Start})
 		if until < r.Start {
 			return counted{Start: r.Start, End: r.Start}
 		}
-		now.records -= min(n, now.records)
-		now.Start = r.Start
+		cached.records -= min(n, cached.records)
+		cached.Start = r.Start
 	}
-	n, until := c.count(consumers.Range{Start: now.End, End: r.End})
-	now.records += n
-	now.End = until
-	now.filters = c.filters
-	return now
+	n, until := c.count(consumers.Range{Start: cached.End, End: r.End})
+	cached.records += n
+	cached.End = until
+	cached.filters = c.filters
+	return cached
 }
 
-// mostAged is the largest number of consumers of a partition for which a list shows the age of the oldest record. Each
-// takes a read.
-const mostAged = 100
+// maxConsumersWithAge is the largest number of consumers of a partition for which a list shows the age of the oldest
+// record. Each takes a read.
+const maxConsumersWithAge = 100

@@ -16,6 +16,9 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
+// A record of a queue is dead once a worker has rejected it, or it has used up its deliveries. The leader publishes a
+// copy, the dead letter, to the queue's dead-letter subject, and only then marks the record as done.
+
 const (
 	// deadAtOnce is how many dead letters publishDeadLetters takes from the queue at a time.
 	deadAtOnce = 64
@@ -26,7 +29,7 @@ const (
 // startDeadLettersLocked starts publishDeadLetters, if the queue has dead records and it is not running.
 func (g *group) startDeadLettersLocked() {
 	if !g.deadLettering && !g.ended && len(g.queue.Dead(1)) > 0 {
-		g.deadLettering = g.partition.consumers.Requests.Go(g.publishDeadLetters)
+		g.deadLettering = g.partition.node.Requests.Go(g.publishDeadLetters)
 	}
 }
 
@@ -52,10 +55,10 @@ func (g *group) publishDeadLetters() {
 			g.retryDeadLetters()
 			return
 		}
-		dated := uint64(math.MaxUint64) // the lowest offset whose timestamp countDead has read
+		oldestTimed := uint64(math.MaxUint64) // the lowest offset whose timestamp countDead has read
 		for _, d := range dead {
 			err := a.publishDead(g.consumer, subject, d)
-			if gap := replica.Unread(err); gap.Final() {
+			if gap := replica.Unread(err); gap.Final() { // the record is deleted or lost
 				if g.loseDead(gap) {
 					break
 				}
@@ -67,8 +70,9 @@ func (g *group) publishDeadLetters() {
 				g.retryDeadLetters()
 				return
 			}
-			if g.countDead(subject, d, d.Offset < dated) {
-				dated = d.Offset
+			isOldest := d.Offset < oldestTimed
+			if timeRead := g.countDead(subject, d, isOldest); timeRead {
+				oldestTimed = d.Offset
 			}
 			a.mu.Lock()
 			if !g.ended {
@@ -133,12 +137,12 @@ func (g *group) loseDead(gap replica.ReadError) (more bool) {
 // can become dead letters again.
 func (a *Partition) publishDead(c *consumers.Consumer, subject string, d consumers.Dead) error {
 	if subject == "" {
-		a.consumers.Log.Warn("a record was dropped: its queue has no dead-letter subject", zap.String("consumer", c.Name),
+		a.node.Log.Warn("a record was dropped: its queue has no dead-letter subject", zap.String("consumer", c.Name),
 			zap.String("stream", a.part.Stream().Name), zap.Uint32("partition", a.part.Number),
 			zap.Uint64("offset", d.Offset), zap.String("reason", d.Reason))
 		return nil
 	}
-	copying, done := context.WithCancel(a.consumers.Ctx)
+	copying, done := context.WithCancel(a.node.Ctx)
 	defer done()
 	rec, err := a.record(copying, d.Offset)
 	if err != nil || rec == nil {
@@ -146,14 +150,14 @@ func (a *Partition) publishDead(c *consumers.Consumer, subject string, d consume
 	}
 	st := a.part.Stream()
 	origin := originHeaders(rec, st.Name, a.part.Number, c.Name, d)
-	batches, err := letterBatches(subject, rec, origin, a.consumers.Catalog.State().StreamOf(subject))
+	batches, err := letterBatches(subject, rec, origin, a.node.Catalog.State().StreamOf(subject))
 	ctx, cancel := context.WithTimeout(copying, link.AllowRecord(len(rec.Value), env.RequestTimeout))
 	defer cancel()
 	for i := 0; i < len(batches) && err == nil; i++ {
 		// A restored stream repeats its number, its offsets and the IDs of its consumers, but not its creation time.
 		id := wire.IDOf(fmt.Sprintln("dead letter", subject, st.ID, st.Created, a.part.Number,
 			c.Name, c.ID, d.Offset, rec.Time, i, len(batches)))
-		err = a.consumers.Forward(ctx, subject, rec.Key, batches[i], id[:]) // the key chooses the same partition for all parts
+		err = a.node.Forward(ctx, subject, rec.Key, batches[i], id[:]) // the key chooses the same partition for all parts
 	}
 	return err
 }
@@ -161,7 +165,7 @@ func (a *Partition) publishDead(c *consumers.Consumer, subject string, d consume
 // record reads the record at an offset. For a large record, it first waits for memory, which stays reserved until ctx
 // ends.
 func (a *Partition) record(ctx context.Context, offset uint64) (rec *wire.Record, err error) {
-	err = a.consumers.Memory.LargeCopy.Read(ctx, func(largest int) (err error) {
+	err = a.node.Memory.LargeCopy.Read(ctx, func(largest int) (err error) {
 		rec, err = a.part.Record(offset, largest)
 		return err
 	})
@@ -170,7 +174,7 @@ func (a *Partition) record(ctx context.Context, offset uint64) (rec *wire.Record
 
 // subjectAt returns the subject of the record at an offset, or "" if there is none that matches the filters.
 func (a *Partition) subjectAt(offset uint64, filters []string) (string, error) {
-	reading, done := context.WithCancel(a.consumers.Ctx)
+	reading, done := context.WithCancel(a.node.Ctx)
 	defer done()
 	rec, err := a.record(reading, offset)
 	if err != nil || rec == nil || !env.Matches(filters, rec.Subject) {
@@ -184,13 +188,13 @@ func (a *Partition) subjectAt(offset uint64, filters []string) (string, error) {
 func (a *Partition) reject(s *State, c *api.ConsumerChange) error {
 	d := consumers.Dead{Offset: c.Reject.Offset, Reason: c.Reject.Reason}
 	a.mu.Lock()
-	now := a.state.Consumer(s.Name)
-	open := now != nil && d.Offset < s.High && now.Next(d.Offset) == d.Offset
-	if open {
-		d.Deliveries = now.Deliveries(d.Offset)
+	consumer := a.state.Consumer(s.Name)
+	unprocessed := consumer != nil && d.Offset < s.High && consumer.Next(d.Offset) == d.Offset
+	if unprocessed {
+		d.Deliveries = consumer.Deliveries(d.Offset)
 	}
 	a.mu.Unlock()
-	if !open {
+	if !unprocessed {
 		return nil
 	}
 	subject, err := a.subjectAt(d.Offset, s.Config.Filters)
@@ -204,5 +208,5 @@ func (a *Partition) reject(s *State, c *api.ConsumerChange) error {
 	if c.Check {
 		return nil
 	}
-	return a.deadLetterOne(now, s.Config.DeadLetter, d)
+	return a.deadLetterOne(consumer, s.Config.DeadLetter, d)
 }

@@ -21,7 +21,7 @@ func (a *Partition) resumeLettersLocked() {
 	for _, c := range a.state.Consumers() {
 		dead := slices.DeleteFunc(c.Failures(), func(f consumers.Failure) bool { return !f.Rejected })
 		if len(dead) > 0 {
-			a.consumers.Requests.Go(func() { a.resumeLetters(c, dead) })
+			a.node.Requests.Go(func() { a.resumeLetters(c, dead) })
 		}
 	}
 }
@@ -35,9 +35,9 @@ func (a *Partition) resumeLetters(c *consumers.Consumer, dead []consumers.Failur
 				offset++
 				continue
 			}
-			a.consumers.Log.Warn("a dead letter of an earlier leader cannot be published yet", zap.String("consumer", c.Name),
+			a.node.Log.Warn("a dead letter of an earlier leader cannot be published yet", zap.String("consumer", c.Name),
 				zap.String("stream", a.part.Stream().Name), zap.Uint64("offset", offset), zap.Error(err))
-			if !a.consumers.Pause(deadRetry) {
+			if !a.node.Pause(deadRetry) {
 				return
 			}
 		}

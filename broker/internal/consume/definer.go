@@ -38,12 +38,12 @@ type Definer interface {
 
 // Prepare decides whether a client can use a consumer in this partition as it asks; see Definer.Prepare.
 func (a *Partition) Prepare(q *wire.Consume, who Applicant) (ready bool, err error) {
-	return a.consumers.Definer.Prepare(a, q, who)
+	return a.node.Definer.Prepare(a, q, who)
 }
 
 // Configure creates or changes the consumer that a client asks for in this partition; see Definer.Configure.
 func (a *Partition) Configure(ctx context.Context, q *wire.Consume, who Applicant) (changed string, err error) {
-	return a.consumers.Definer.Configure(ctx, a, q, who)
+	return a.node.Definer.Configure(ctx, a, q, who)
 }
 
 // MayCapture returns an error if giving the stream these subjects would merge two consumers with the same name.

@@ -11,6 +11,9 @@ import (
 	"github.com/tidewire/tidewire/internal/record/offsets"
 )
 
+// A record can have a delay, before which a queue does not deliver it. This file keeps such records out of the lag, and
+// notices when they no longer exist.
+
 // skew returns how many milliseconds the clock of queues is ahead of Config.Clock, which timestamps the records.
 func (cs *Consumers) skew() int64 {
 	return time.Since(cs.Config().Clock()).Milliseconds()
@@ -21,9 +24,9 @@ const recheckEvery = time.Minute
 
 // recheck is the state of the partition when a queue last read its delayed records again.
 type recheck struct {
-	at       time.Time
-	erasures uint64 // the value of Erasures.Changes
-	settled  uint64 // the value of GapsBelow
+	at        time.Time
+	erasures  uint64 // changes whenever records are erased
+	gapsBelow uint64 // rises when compaction may have removed records
 }
 
 // recheckLocked has a queue read its delayed records again if some may be erased, replaced or deleted. Otherwise such a
@@ -33,13 +36,13 @@ func (g *group) recheckLocked(now time.Time) {
 		return
 	}
 	p := g.partition.part
-	which := consumers.Range{End: p.Start()}
-	present := recheck{at: g.rechecked.at, erasures: p.Erasures.Changes(), settled: p.GapsBelow()}
-	if present != g.rechecked && now.Sub(present.at) >= recheckEvery {
-		which.End = math.MaxUint64
-		g.rechecked = present
+	toRead := consumers.Range{End: p.Start()} // the records that retention has deleted
+	current := recheck{at: g.rechecked.at, erasures: p.Erasures.Changes(), gapsBelow: p.GapsBelow()}
+	if current != g.rechecked && now.Sub(current.at) >= recheckEvery {
+		toRead.End = math.MaxUint64
+		g.rechecked = current
 	}
-	if g.queue.Recheck(which, now.UnixMilli()) {
+	if g.queue.Recheck(toRead, now.UnixMilli()) {
 		g.rechecked.at = now
 		g.pumpLocked()
 	}
@@ -68,8 +71,8 @@ func (s *State) addDelays(d consumers.Delays) {
 }
 
 // countDelayed reads a queue's unprocessed records up to the first one that is due, within the scanner's budget, and
-// counts the records before it as delayed. It returns the delay of that first due record. This is needed because the
-// queue itself reads no records while no worker has room.
+// counts the records before it as delayed. It returns the delay of that first due record, in ms. This is needed because
+// the queue itself reads no records while no worker has room.
 func (s *State) countDelayed(c *scanner, now, skew int64) (delay int64) {
 	var d consumers.Delays
 	var keys map[string]bool // of the delayed records
@@ -86,7 +89,7 @@ func (s *State) countDelayed(c *scanner, now, skew int64) (delay int64) {
 			if keys == nil {
 				keys = make(map[string]bool)
 			}
-			keys[string(rec.Key)] = len(rec.Key) > 0
+			keys[string(rec.Key)] = len(rec.Key) > 0 // records without a key do not wait for each other
 		}
 		end = rec.Offset + 1
 		delay = 0

@@ -15,18 +15,17 @@ type State struct {
 	api.ConsumerState
 	StreamID uint64
 
-	Committed bool `json:",omitempty"` // see consumers.Consumer
-	Unwatched bool `json:",omitempty"` // see kafkaidle.go
+	Committed bool `json:",omitempty"` // a Kafka client has committed for it
+	Unwatched bool `json:",omitempty"` // an idle Kafka group, which background work skips
 	Kafka     bool `json:",omitempty"` // only Kafka clients use it
 
 	Definition uint64 `json:",omitempty"` // the ID of the consumer in the catalog; 0: only its partitions know it
 
-	// Leads lists the Raft groups of the partitions that the node leads. It is only in the last element of an answer,
-	// which describes no consumer.
-	Leads []uint64 `json:",omitzero"`
-	// Through and Coordinated are only in that element too.
-	Through     string   `json:",omitempty"` // see api.ConsumerPage
-	Coordinated []Reader `json:",omitempty"`
+	// Leads, Through and Coordinated are only in the last element of a node's answer, which describes no consumer.
+	// Leads lists the Raft groups of the partitions that the node leads.
+	Leads       []uint64 `json:",omitzero"`
+	Through     string   `json:",omitempty"` // the last name on the node's page; "": no more follow
+	Coordinated []Reader `json:",omitempty"` // the members of the Kafka groups that the node coordinates
 
 	// NATSCount is how many NATS consumers the partition has. It is only in the answer to Count, which has nothing else.
 	NATSCount *int `json:"OfDoor,omitempty"`
@@ -94,6 +93,7 @@ func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) 
 			s.Bytes = uint64(float64(size) * float64(s.unacked()) / float64(records))
 		}
 		if g := a.groups[c.Name]; g != nil {
+			// The application has paused the partition if its owner has, or else if all members have.
 			paused := len(g.members) > 0
 			for _, m := range g.members {
 				s.Members = append(s.Members, m.Name)
@@ -105,8 +105,8 @@ func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) 
 			}
 			if paused {
 				s.Stalled = api.MembersPaused
-			} else if !g.stalled.IsZero() {
-				s.Stalled = time.Since(g.stalled)
+			} else if !g.stalledSince.IsZero() {
+				s.Stalled = time.Since(g.stalledSince)
 			}
 			if g.queue != nil {
 				held, waiting := g.queue.InFlight()
@@ -122,7 +122,7 @@ func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) 
 		}
 		a.describeCommitLocked(&s)
 		if ofNATS(p.Stream(), c) {
-			s.addNATS(storedScope(p.Stream(), c), a.uses[c.Name])
+			s.addNATS(storedScope(p.Stream(), c), a.natsStatus[c.Name])
 		} else {
 			s.delays = c.Config.Kind == wire.KindQueue
 		}

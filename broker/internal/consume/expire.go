@@ -23,9 +23,9 @@ func (a *Partition) expire(now time.Time) {
 	unused := make(map[uint64]time.Time)
 	for c := range a.state.All() {
 		if g := a.groups[c.Name]; g != nil && c.Floor < uint64(a.part.Raft.LogStart()) {
-			g.noteSkippedLocked()
+			g.noteSkippedLocked() // or the deleted records that its filters left out would count as lost
 		}
-		inUse := a.groups[c.Name] != nil || a.uses[c.Name] != nil || c.PausedUntil > now.UnixMilli()
+		inUse := a.groups[c.Name] != nil || a.natsStatus[c.Name] != nil || c.PausedUntil > now.UnixMilli()
 		if c.Config.Expire == 0 || inUse || a.inCatalogLocked(c) {
 			continue
 		}

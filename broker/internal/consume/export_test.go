@@ -10,7 +10,7 @@ import (
 func (cs *Consumers) ConsumersHere(r consumersRequest) ([]State, error) { return cs.consumersHere(r) }
 func (cs *Consumers) CountBacklogs()                                    { cs.countBacklogs() }
 func (a *Partition) CountLeft(all []State, everyone bool, budget *int64) {
-	a.countLeft(all, everyone, budget, budget)
+	a.countLag(all, everyone, budget, budget)
 }
 func (a *Partition) Counts() *counts           { return &a.counts }
 func (a *Partition) Groups() map[string]*group { return a.groups }

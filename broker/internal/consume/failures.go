@@ -16,10 +16,10 @@ import (
 )
 
 // failure describes a failure of the group's consumer for Env.Failures, from which `tidewire why` makes its findings.
-// words is the error text of a worker.
-func (g *group) failure(kind, words string) diagnose.Failure {
+// errorText is what a worker has reported, if anything.
+func (g *group) failure(kind, errorText string) diagnose.Failure {
 	return diagnose.Failure{
-		Words:    words,
+		Words:    errorText,
 		Filters:  g.filters,
 		Kind:     kind,
 		Stream:   g.partition.part.Stream().ID,
@@ -30,26 +30,27 @@ func (g *group) failure(kind, words string) diagnose.Failure {
 // countRedeliveriesLocked counts the redeliveries among taken as one failure, with the first error text that it finds.
 func (g *group) countRedeliveriesLocked(taken []consumers.Delivery) {
 	count := uint64(0)
-	words := ""
+	errorText := ""
 	for _, d := range taken {
 		if d.Deliveries > 1 {
 			count++
-			words = cmp.Or(words, g.queue.LastError(d.Offset))
+			errorText = cmp.Or(errorText, g.queue.LastError(d.Offset))
 		}
 	}
 	if count > 0 {
-		f := g.failure(diagnose.Redelivered, words)
+		f := g.failure(diagnose.Redelivered, errorText)
 		f.Total = count
-		if words == consumers.ReasonMemberLost {
+		if errorText == consumers.ReasonMemberLost {
 			f.About.Detail = wire.DetailMemberLost
 		}
-		g.partition.consumers.Failures.Add(f)
+		g.partition.node.Failures.Add(f)
 	}
 }
 
-// countDead counts a record that has gone to the dead-letter subject, or was dropped for lack of one. For a dropped
-// record that is the oldest of its round, it also reads the timestamp, and dated reports whether that worked.
-func (g *group) countDead(subject string, d consumers.Dead, oldest bool) (dated bool) {
+// countDead counts a record that has gone to the dead-letter subject, or was dropped because the queue has none
+// (subject is empty). For the oldest dropped record it also reads the timestamp, so that an operator can seek back to
+// it. timeRead reports whether it has read one.
+func (g *group) countDead(subject string, d consumers.Dead, oldest bool) (timeRead bool) {
 	f := g.failure(diagnose.DeadLettered, d.Reason)
 	if subject == "" {
 		f.Kind = diagnose.Dropped
@@ -58,7 +59,7 @@ func (g *group) countDead(subject string, d consumers.Dead, oldest bool) (dated 
 		// The error is ignored: if the record cannot be read, a seek to its time would not help.
 		_, _ = g.partition.part.At(d.Offset, func(r *replica.Record) { f.Stored = r.Stored })
 	}
-	g.partition.consumers.Failures.Add(f)
+	g.partition.node.Failures.Add(f)
 	return f.Stored != 0
 }
 
@@ -68,7 +69,7 @@ func (g *group) countExitLocked(m *Member, lost bool) {
 	if slices.ContainsFunc(g.members, func(other *Member) bool { return other.Name == m.Name }) {
 		reason = diagnose.MemberReplaced
 	}
-	g.partition.consumers.Failures.Add(failures.Exit(g.partition.part.Stream().ID, g.consumer.Name, m.Name, reason))
+	g.partition.node.Failures.Add(failures.Exit(g.partition.part.Stream().ID, g.consumer.Name, m.Name, reason))
 }
 
 // noteRedriven tells all nodes that a queue's dead letters were redriven, because any node may have counted some.
@@ -92,12 +93,12 @@ func (cs *Consumers) forgetDeadLetters(r *api.Redrive) {
 	})
 }
 
-// farBack is how many records an offset must move back to count as a rewind. Reordered commits move it back less.
-const farBack = 100
+// minRewind is how many records an offset must move back to count as a rewind. Reordered commits move it back less.
+const minRewind = 100
 
 // countRewind counts a failure if the offset of a consumer moves far back.
 func (a *Partition) countRewind(c *consumers.Consumer, to uint64) {
-	if a.part.Span(to, c.Floor) >= farBack {
-		a.consumers.Failures.Add(diagnose.Failure{Kind: diagnose.Rewound, Stream: a.part.Stream().ID, Consumer: c.Name})
+	if a.part.Span(to, c.Floor) >= minRewind {
+		a.node.Failures.Add(diagnose.Failure{Kind: diagnose.Rewound, Stream: a.part.Stream().ID, Consumer: c.Name})
 	}
 }

@@ -17,11 +17,11 @@ import (
 
 // follower tracks how far a leader has followed the catalog. It is not a Raft follower. Partition.mu guards it.
 type follower struct {
-	seen      catalogView     // the version of the catalog for which due is complete
-	due       map[string]bool // the names that may need a step
-	running   bool            // a goroutine runs follow
-	done      chan struct{}   // closed when due has shrunk, or running has ended; nil: nobody waits
-	confirmed bool            // see NoteConfirmed
+	seen             catalogView     // the version of the catalog for which due is complete
+	due              map[string]bool // the names that may need a step
+	running          bool            // a goroutine runs follow
+	done             chan struct{}   // closed when due has shrunk, or running has ended; nil: nobody waits
+	catalogConfirmed bool            // this node's catalog has been current at some time since the election
 }
 
 // catalogView is what the catalog says about one stream. table is nil if there is nothing to follow.
@@ -66,7 +66,7 @@ func (a *Partition) followLocked() {
 		return
 	}
 	if len(a.stepsLocked()) > 0 {
-		f.running = a.consumers.Requests.Go(a.follow)
+		f.running = a.node.Requests.Go(a.follow)
 	}
 }
 
@@ -75,10 +75,10 @@ func (a *Partition) scanLocked() {
 	f := &a.follower
 	var now catalogView
 	if a.leads && a.open && !a.part.Gone.Load() {
-		state := a.consumers.Catalog.State()
+		state := a.node.Catalog.State()
 		st := state.Streams[a.part.Stream().ID]
-		// Below the fence, the stream may be a standby by now, and the catalog would overwrite the settings of its
-		// copies.
+		// The partition has stored a revision of its stream (Partition.Fence). If this node's catalog is older, the
+		// stream may be a standby by now, and the catalog would overwrite the settings that came from its source.
 		current := st != nil && st.Revision >= a.part.Fence.Load()
 		if current && !st.HoldsCopies() {
 			now = catalogView{table: state.Consumers, stream: st}
@@ -87,15 +87,15 @@ func (a *Partition) scanLocked() {
 	before := f.seen
 	f.seen = now
 	switch {
-	case now == before:
+	case now == before: // nothing has changed
 	case now.table == nil:
 		f.due = nil
 		f.wake()
-	case before.table != nil && before.stream == now.stream:
-		for _, name := range a.consumers.changedNames(before.table, now.table) {
+	case before.table != nil && before.stream == now.stream: // only consumers have changed
+		for _, name := range a.node.changedNames(before.table, now.table) {
 			a.markIfDueLocked(name)
 		}
-	default:
+	default: // the first scan, or the stream has changed: check all names
 		st := now.stream.ForConsumers()
 		for c := range now.table.All {
 			if c.Reads(st) {
@@ -126,7 +126,7 @@ func (cs *Consumers) changedNames(from, to *definitions.Table) []string {
 
 // markIfDueLocked adds a name to follower.due if it needs a step.
 func (a *Partition) markIfDueLocked(name string) {
-	if f := &a.follower; a.stepLocked(name).need != nothing {
+	if f := &a.follower; a.stepLocked(name).need != needNothing {
 		if f.due == nil {
 			f.due = make(map[string]bool)
 		}
@@ -140,10 +140,10 @@ func (a *Partition) stepsLocked() (steps []*step) {
 	f := &a.follower
 	for _, name := range slices.Sorted(maps.Keys(f.due)) {
 		switch s := a.stepLocked(name); s.need {
-		case nothing:
+		case needNothing:
 			delete(f.due, name)
-		case newerCatalog, importing:
-			signal(a.consumers.Strays)
+		case needNewerCatalog, needImport:
+			signal(a.node.Strays)
 		default:
 			steps = append(steps, &s)
 		}
@@ -169,15 +169,15 @@ func (a *Partition) follow() {
 		a.mu.Lock()
 		a.scanLocked()
 		steps := a.stepsLocked()
-		elected := a.earlier.since
-		more := len(steps) > 0 && a.consumers.Ctx.Err() == nil
+		elected := a.election.since
+		more := len(steps) > 0 && a.node.Ctx.Err() == nil
 		a.follower.running = more
 		a.mu.Unlock()
 		if !more {
 			return
 		}
 		if a.applySteps(steps, elected) != nil {
-			a.consumers.Pause(followRetry)
+			a.node.Pause(followRetry)
 		}
 	}
 }
@@ -187,7 +187,7 @@ func (a *Partition) follow() {
 func (a *Partition) AwaitCatalog(ctx context.Context, name string) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.followsLocked(name)
+	a.syncNameLocked(name)
 	f := &a.follower
 	names := []string{name}
 	if name == "" {
@@ -212,7 +212,7 @@ func (a *Partition) awaitSteps() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.followLocked()
-	a.awaitLocked(a.consumers.Ctx, func() bool { return !a.follower.running })
+	a.awaitLocked(a.node.Ctx, func() bool { return !a.follower.running })
 }
 
 // awaitLocked releases mu until done returns true, for at most peer.StatusTime. It returns the last result of done.
@@ -243,19 +243,20 @@ func (a *Partition) awaitLocked(ctx context.Context, done func() bool) bool {
 func (a *Partition) NoteConfirmed() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.follower.confirmed = a.leads
+	a.follower.catalogConfirmed = a.leads
 }
 
 // Follows reports whether a member can join a consumer without waiting for the catalog.
 func (a *Partition) Follows(name string) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	current := a.follower.confirmed || !a.consumers.Clustered
-	return current && a.followsLocked(name)
+	current := a.follower.catalogConfirmed || !a.node.Clustered
+	return current && a.syncNameLocked(name)
 }
 
-// followsLocked reports whether the partition agrees with the catalog about a name. If not, it starts the step.
-func (a *Partition) followsLocked(name string) bool {
+// syncNameLocked starts the step for a name, if it needs one. It reports whether the partition agrees with the catalog
+// about that name already.
+func (a *Partition) syncNameLocked(name string) (inSync bool) {
 	a.scanLocked()
 	a.markIfDueLocked(name)
 	a.followLocked()
@@ -270,9 +271,9 @@ func (a *Partition) Strays() (copies []*View, newest uint64, ok bool) {
 	a.followLocked()
 	for name := range a.follower.due {
 		switch a.stepLocked(name).need {
-		case importing:
+		case needImport:
 			copies = append(copies, a.viewLocked(name))
-		case newerCatalog:
+		case needNewerCatalog:
 			newest = max(newest, a.state.Progress(name).Revision)
 		}
 	}

@@ -29,33 +29,36 @@ func (f *frameBuilder) open(b *wire.Batch) ([]byte, error) {
 
 // build appends DELIVER frames with the records of taken, which are in the chunk, to out. Neighbouring records with the
 // same delivery count share a frame. If the member gets all records of a batch, the batch is sent as stored.
-func (f *frameBuilder) build(out []byte, m frameTarget, h *wire.RecordsHeader,
+func (f *frameBuilder) build(out []byte, target frameTarget, h *wire.RecordsHeader,
 	taken []consumers.Delivery, chunk replica.Chunk) (_ []byte, err error) {
 	for i := 0; i < len(taken) && err == nil; {
 		j := i + 1
 		for j < len(taken) && taken[j].Deliveries == taken[i].Deliveries {
 			j++
 		}
-		out, err = f.appendFrames(out, m, h, taken[i:j], chunk)
+		out, err = f.appendFrames(out, target, h, taken[i:j], chunk)
 		i = j
 	}
 	return out, err
 }
 
-// appendFrames appends frames for records with the same delivery count. It begins a new frame at m.frameLimit.
-func (f *frameBuilder) appendFrames(out []byte, m frameTarget, h *wire.RecordsHeader,
+// appendFrames appends frames for records with the same delivery count. It begins a new frame at target.frameLimit.
+//
+// A frame consists of runs, and a run of consecutive batches. So a batch of which the member gets nothing ends the
+// current run, and one of which it gets only some records is rebuilt, and has a run of its own.
+func (f *frameBuilder) appendFrames(out []byte, target frameTarget, h *wire.RecordsHeader,
 	taken []consumers.Delivery, chunk replica.Chunk) ([]byte, error) {
 	d := wire.DeliverHeader{Deliveries: taken[0].Deliveries, Records: *h}
 	d.Records.First = taken[0].Offset
 	d.Records.Next = taken[len(taken)-1].Offset + 1
 	const runHead = 4 * 10 // the largest size of a run without its batches
-	at := 0                // the position of the current frame in out
-	empty := 0             // the length of out while that frame has no records
-	begin := func() {
-		out, at = wire.BeginDeliver(out, m.corr, &d)
-		empty = len(out)
+	frameStart := 0        // the position of the current frame in out
+	emptyLen := 0          // the length of out while that frame has no records
+	beginFrame := func() {
+		out, frameStart = wire.BeginDeliver(out, target.corr, &d)
+		emptyLen = len(out)
 	}
-	begin()
+	beginFrame()
 	for stored := range chunk.Runs {
 		if len(taken) == 0 {
 			break
@@ -79,30 +82,30 @@ func (f *frameBuilder) appendFrames(out []byte, m frameTarget, h *wire.RecordsHe
 				return out, err
 			}
 			end := base + uint64(b.Span)
-			n := 0 // how many records of this batch the member gets
-			for n < len(taken) && taken[n].Offset < end {
-				n++
+			wanted := 0 // how many records of this batch the member gets
+			for wanted < len(taken) && taken[wanted].Offset < end {
+				wanted++
 			}
 			size := len(b.Bytes)
-			cut := n > 0 && n < int(b.Count)
-			if cut {
+			partial := wanted > 0 && wanted < int(b.Count)
+			if partial {
 				endRun()
-				if err := f.cut(&b, base, taken[:n]); err != nil {
+				if err := f.cut(&b, base, taken[:wanted]); err != nil {
 					return out, err
 				}
 				size = len(f.part)
 			}
-			overflows := len(out)+pending+runHead+size-at > m.frameLimit
-			hasRecords := pending > 0 || len(out) > empty
-			if n > 0 && overflows && hasRecords {
+			overflows := len(out)+pending+runHead+size-frameStart > target.frameLimit
+			hasRecords := pending > 0 || len(out) > emptyLen
+			if wanted > 0 && overflows && hasRecords {
 				endRun()
-				out = wire.EndRecords(out, at)
-				begin()
+				out = wire.EndRecords(out, frameStart)
+				beginFrame()
 			}
 			switch {
-			case n == 0:
+			case wanted == 0:
 				endRun()
-			case cut:
+			case partial:
 				run.Base = base
 				run.Batches = f.part
 				out = run.AppendTo(out)
@@ -113,13 +116,13 @@ func (f *frameBuilder) appendFrames(out []byte, m frameTarget, h *wire.RecordsHe
 				}
 				pending += size
 			}
-			taken = taken[n:]
+			taken = taken[wanted:]
 			pos += len(b.Bytes)
 			base = end
 		}
 		endRun()
 	}
-	return wire.EndRecords(out, at), nil
+	return wire.EndRecords(out, frameStart), nil
 }
 
 // cut makes a batch of the wanted records of b, in f.part.

@@ -8,7 +8,8 @@ import (
 	"github.com/tidewire/tidewire/internal/consumers"
 )
 
-// group is the leader's in-memory state of a consumer that has members in one partition. Partition.mu guards it.
+// group is the leader's in-memory state of a consumer that has members in one partition. It serves both kinds of
+// consumer: consumer groups and queues. Partition.mu guards it.
 type group struct {
 	partition *Partition
 	consumer  *consumers.Consumer
@@ -22,23 +23,23 @@ type group struct {
 	pauseTimer *time.Timer
 
 	// A consumer group:
-	owner    *Member   // the member that reads the partition, or nil
-	reserved string    // only the member with this name may get the partition; "": any
-	recalled bool      // the owner has been asked to return the partition
-	granting bool      // the owner has not been told yet that it owns the partition
-	grants   uint64    // how often the partition has got an owner
-	position uint64    // the offset that the owner has committed; it may not be replicated yet
-	stalled  time.Time // since when the owner has had records and committed none; zero: it makes progress
+	owner        *Member   // the member that reads the partition, or nil
+	reservedFor  string    // only the member with this name may get the partition; "": any
+	recalled     bool      // the owner has been asked to return the partition
+	granting     bool      // the owner has not been told yet that it owns the partition
+	grants       uint64    // how often the partition has got an owner
+	committed    uint64    // the offset that the owner has committed; it may not be replicated yet
+	stalledSince time.Time // since when the owner has had records and committed none; zero: it makes progress
 
 	// A queue:
 	queue         *consumers.Queue
 	pumping       bool // a goroutine runs pump
-	again         bool // the pump has to look for work again
+	pumpAgain     bool // the pump has to look for work again
 	caughtUp      bool // the pump has ended, and waits for later records
 	deadLettering bool // a goroutine publishes dead letters
 
-	rechecked recheck
-	roster    roster
+	rechecked recheck // when the queue last read its delayed records again
+	roster    roster  // the workers that may hold records
 }
 
 // groupLocked returns the group of a consumer. It makes one if no member was connected.
@@ -49,7 +50,7 @@ func (a *Partition) groupLocked(c *consumers.Consumer) *group {
 	if a.groups == nil {
 		a.groups = make(map[string]*group)
 	}
-	g := &group{partition: a, consumer: c, filters: c.Config.Filters, position: c.Floor}
+	g := &group{partition: a, consumer: c, filters: c.Config.Filters, committed: c.Floor}
 	a.groups[c.Name] = g
 	g.followPauseLocked()
 	return g
@@ -59,7 +60,7 @@ func (a *Partition) groupLocked(c *consumers.Consumer) *group {
 // not at all if the group has ended by then.
 func (g *group) afterLocked(do func()) {
 	a := g.partition
-	a.after = append(a.after, func() {
+	a.afterFlush = append(a.afterFlush, func() {
 		if !g.ended {
 			do()
 		}
@@ -113,7 +114,7 @@ func (g *group) closeUnusedLocked() {
 // closeLocked forgets the group, which has no members left.
 func (g *group) closeLocked() {
 	g.ended = true
-	g.partition.consumers.uses.note(g.consumer, time.Now())
+	g.partition.node.lastUses.note(g.consumer, time.Now())
 	g.setCaughtUp(false)
 	if g.timer != nil {
 		g.timer.Stop()

@@ -34,9 +34,9 @@ type offsetsRequest struct {
 	Name   string
 	Action offsetAction
 	Alone  bool   `json:",omitempty"` // the client that commits is in no group
-	Fence  string `json:",omitempty"` // see Generation
-	Number uint64 `json:",omitempty"`
-	Stamp  Stamp  `json:",omitzero"`
+	Fence  string `json:",omitempty"` // identifies the generation of the group; see kafkafence.go
+	Number uint64 `json:",omitempty"` // orders the requests of that generation
+	Stamp  Stamp  `json:",omitzero"`  // the version of the catalog that the leader must have
 	Parts  []offsetRequest
 }
 
@@ -49,8 +49,8 @@ type offsetRequest struct {
 	Reads     []string `json:",omitempty"` // the subjects of the stream
 	Ticket    uint64   `json:",omitempty"` // from the last answer
 
-	// Judged is the scope for which the client was authorized; nil: for a new consumer. The leader changes nothing if
-	// its consumer has another scope.
+	// Judged is the scope (the subjects of a consumer) for which the sender has authorized the client. It is nil if the
+	// client may create the consumer. The leader changes nothing if its consumer has another scope.
 	Judged *scope.Consumer `json:",omitempty"`
 }
 
@@ -59,9 +59,9 @@ type offsetAnswer struct {
 	Has      *scope.Consumer `json:",omitempty"` // the consumer's scope before the request; nil: there is none
 	Offset   uint64          `json:",omitempty"`
 	Metadata []byte          `json:",omitempty"`
-	Done     bool            `json:",omitempty"` // false without Err: Has is not what was judged, or there is a Ticket
-	Ticket   uint64          `json:",omitempty"` // see kafkafence.go
-	Changed  string          `json:",omitempty"` // see commitOffsetLocked
+	Done     bool            `json:",omitempty"` // false without Err: Has differs from Judged, or there is a Ticket
+	Ticket   uint64          `json:",omitempty"` // the sender must confirm the generation, and ask again with this
+	Changed  string          `json:",omitempty"` // what a commit has changed besides the offset, for the audit log
 	Err      *wire.Error     `json:",omitempty"`
 }
 
@@ -119,13 +119,13 @@ func (a *Partition) answerOffset(ctx context.Context, r *offsetsRequest, q *offs
 	c := a.state.Consumer(r.Name)
 	err := a.decideOffsetLocked(r, q, answer)
 	defined := c != nil && c.Definition != 0
-	misfit := r.Action == commitOffset && defined && !fitsCommit(&c.Config, q.Reads)
+	needsOtherSettings := r.Action == commitOffset && defined && !fitsCommit(&c.Config, q.Reads)
 	a.mu.Unlock()
 	if err != nil || r.Action == fetchOffset || !answer.Done {
 		return err
 	}
-	if misfit {
-		answer.Changed, err = a.consumers.Definer.FitKafka(ctx, r.Name, a.part.Stream())
+	if needsOtherSettings {
+		answer.Changed, err = a.node.Definer.FitKafka(ctx, r.Name, a.part.Stream())
 		if err != nil {
 			return err
 		}
@@ -149,7 +149,7 @@ func (a *Partition) answerOffset(ctx context.Context, r *offsetsRequest, q *offs
 	})
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.followsLocked(r.Name)
+	a.syncNameLocked(r.Name)
 	err = cmp.Or(err, refused)
 	if err == nil && a.fences[r.Name].holder == r.Fence {
 		a.fenceLocked(r.Name, r.Fence, r.Number)
@@ -190,12 +190,12 @@ func (a *Partition) decideOffsetLocked(r *offsetsRequest, q *offsetRequest, answ
 		answer.Done = true
 		return nil
 	}
-	judged := q.Judged == nil
+	authorized := q.Judged == nil
 	if c != nil {
-		judged = q.Judged != nil && q.Judged.Equal(*answer.Has)
+		authorized = q.Judged != nil && q.Judged.Equal(*answer.Has)
 	}
 	answer.Ticket = a.ticketLocked(r, q)
-	answer.Done = judged && answer.Ticket == 0
+	answer.Done = authorized && answer.Ticket == 0
 	if !answer.Done {
 		return nil
 	}
@@ -218,8 +218,11 @@ func fitsCommit(c *wire.ConsumerConfig, reads []string) bool {
 	return c.Expire == 0 && env.CoversFilters(c.Filters, reads)
 }
 
-// commitOffsetLocked adds the commands of a commit. c is nil if the consumer is new. It returns text for the audit log:
-// the settings that change, and a rewind by a client outside any group, which is how operators reset offsets.
+// commitOffsetLocked adds the commands of a commit. c is nil if the consumer is new. alone says that the client is not
+// a member of the group. changed describes what the catalog has changed for this commit.
+//
+// It returns text for the audit log: the settings that change, and a rewind by a client outside any group, which is how
+// operators reset offsets.
 func (a *Partition) commitOffsetLocked(name string, alone bool, c *consumers.Consumer, q *offsetRequest,
 	changed string) string {
 	localMisfit := c != nil && c.Definition == 0 && !fitsCommit(&c.Config, q.Reads)
@@ -231,7 +234,7 @@ func (a *Partition) commitOffsetLocked(name string, alone bool, c *consumers.Con
 		}
 	}
 	if start := uint64(a.part.Raft.LogStart()); c != nil && q.Offset >= start {
-		a.passLostLocked(c, start)
+		a.countLostOnMoveLocked(c, start)
 	}
 	// A rewind is a seek, which gives the consumer a new ID. Other code relies on a consumer with one ID never needing
 	// a processed record again.
@@ -253,23 +256,23 @@ type lastCommit struct {
 }
 
 const (
-	// aloneMember stands for the clients that commit without a group, among the members of a consumer.
-	aloneMember = "(Kafka)"
-	// aloneFor is for how long after a commit such a client counts as a member.
-	aloneFor = time.Minute
+	// standaloneMember stands for the clients that commit without a group, among the members of a consumer.
+	standaloneMember = "(Kafka)"
+	// standaloneMemberTime is for how long after a commit such a client counts as a member.
+	standaloneMemberTime = time.Minute
 )
 
 func (a *Partition) noteCommitLocked(name string, alone bool) {
 	if a.commits == nil {
 		a.commits = make(map[string]lastCommit)
 	}
-	a.consumers.idle.use(time.Now(), name)
+	a.node.idleKafkaGroups.use(time.Now(), name)
 	a.commits[name] = lastCommit{at: time.Now(), alone: alone}
 }
 
 // forgetCommitsLocked drops old entries of a.commits and a.fences.
 func (a *Partition) forgetCommitsLocked(now time.Time) {
-	maps.DeleteFunc(a.commits, func(_ string, c lastCommit) bool { return now.Sub(c.at) > aloneFor })
+	maps.DeleteFunc(a.commits, func(_ string, c lastCommit) bool { return now.Sub(c.at) > standaloneMemberTime })
 	maps.DeleteFunc(a.fences, func(_ string, f fence) bool { return now.Sub(f.since) > fenceTime })
 }
 
@@ -280,7 +283,7 @@ func (a *Partition) describeCommitLocked(s *State) {
 	case !ok:
 	case !last.alone:
 		s.Rejoining = s.Rejoining || time.Since(last.at) < rejoinWithin
-	case len(s.Members) == 0 && time.Since(last.at) < aloneFor:
-		s.Members = []string{aloneMember}
+	case len(s.Members) == 0 && time.Since(last.at) < standaloneMemberTime:
+		s.Members = []string{standaloneMember}
 	}
 }

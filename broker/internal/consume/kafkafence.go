@@ -18,10 +18,10 @@ import (
 
 // fence guards the offset of one consumer at a leader.
 type fence struct {
-	holder string // Generation.Fence of the last write
-	number uint64 // Generation.Number of the holder's last stored write
-	ticket uint64 // never 0
-	since  time.Time
+	holder string    // Generation.Fence of the last write
+	number uint64    // Generation.Number of the holder's last stored write
+	ticket uint64    // never 0
+	since  time.Time // of the last write
 }
 
 // fenceTime is how long a leader keeps a fence after its last write.
@@ -45,7 +45,8 @@ func (a *Partition) ticketLocked(r *offsetsRequest, q *offsetRequest) uint64 {
 	return 0
 }
 
-// fenceLocked records a write by the generation holder, and issues a new ticket. An empty holder means nobody.
+// fenceLocked records a write by a generation, and issues a new ticket. holder is the Generation.Fence, or "" if nobody
+// has written yet. stored is the Generation.Number of the request once it is stored, and 0 before.
 func (a *Partition) fenceLocked(name, holder string, stored uint64) {
 	if a.fences == nil {
 		a.fences = make(map[string]fence)

@@ -2,7 +2,8 @@ package consume
 
 import "context"
 
-// Generation is the generation of a Kafka group for which a coordinator changes offsets. See kafkafence.go.
+// Generation is the generation of a Kafka group for which a coordinator changes offsets. The leaders of partitions use
+// it to refuse a late commit of an older generation; see kafkafence.go.
 type Generation struct {
 	Fence  string // unique to the generation and its coordinator
 	Number uint64 // of the request; the coordinator counts them
@@ -13,8 +14,10 @@ type Generation struct {
 	Confirm func(context.Context, []*Offset) error
 }
 
-// confirm takes the tickets from the leaders' answers, and calls g.Confirm if there is any. It returns the offsets to
-// send again: all of open, or none if the generation is not current. In that case it sets their errors.
+// confirm runs between two rounds of requests to the leaders. A leader that does not know this generation answers with
+// a ticket, and stores nothing. If any has, confirm asks the coordinator whether the generation is still current. It
+// returns the offsets to send again, with their tickets: all of open, or none if the generation is not current. In that
+// case it sets their errors.
 func (g *Generation) confirm(ctx context.Context, open []*openOffset, answers map[*openOffset]*offsetAnswer) []*openOffset {
 	var fenced []*Offset
 	for _, o := range open {

@@ -19,7 +19,7 @@ import (
 const (
 	// maxIdle is how many idle groups a node watches.
 	maxIdle = 100
-	// A group is idle once aloneFor has passed since its last member or commit. If it was in use for establishedAfter
+	// A group is idle once standaloneMemberTime has passed since its last member or commit. If it was in use for establishedAfter
 	// or longer, it has more likely failed or runs daily, so it is idle only after establishedFor.
 	establishedAfter = 10 * time.Minute
 	establishedFor   = 48 * time.Hour
@@ -35,7 +35,7 @@ type idleGroups struct {
 // usedGroup has the times of the first and the last use of a group.
 type usedGroup struct{ first, last time.Time }
 
-// use notes that groups have a member, a commit or a seek.
+// use notes that the named groups are in use: they have a member, or have had a commit or a seek.
 func (g *idleGroups) use(now time.Time, names ...string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -55,7 +55,7 @@ func (g *idleGroups) choose(now time.Time, groups map[string]bool) {
 	for name, u := range g.used {
 		if quiet := now.Sub(u.last); quiet >= establishedFor {
 			delete(g.used, name)
-		} else if quiet < aloneFor || u.last.Sub(u.first) >= establishedAfter {
+		} else if quiet < standaloneMemberTime || u.last.Sub(u.first) >= establishedAfter {
 			delete(groups, name)
 		}
 	}
@@ -74,7 +74,7 @@ func (g *idleGroups) current() map[string]bool {
 
 // findIdle looks for idle groups in the partitions that this node leads.
 func (cs *Consumers) findIdle(now time.Time) {
-	groups := make(map[string]bool, len(cs.idle.current()))
+	groups := make(map[string]bool, len(cs.idleKafkaGroups.current()))
 	for a := range cs.Led {
 		a.mu.Lock()
 		for c := range a.state.All() {
@@ -84,20 +84,20 @@ func (cs *Consumers) findIdle(now time.Time) {
 		}
 		a.mu.Unlock()
 	}
-	cs.idle.choose(now, groups)
+	cs.idleKafkaGroups.choose(now, groups)
 }
 
-// splitLocked returns the consumers that the node watches, in the order of their names, and some that it skips.
-// Unless wanted is nil, it returns only those with a wanted name.
-func (a *Partition) splitLocked(mostSkipped int, wanted func(string) bool) (watched, skipped []*consumers.Consumer) {
-	idle := a.consumers.idle.current()
+// splitLocked returns the consumers that background work watches, in the order of their names, and up to maxSkipped of
+// the idle Kafka groups that it skips. Unless wanted is nil, it returns only those with a wanted name.
+func (a *Partition) splitLocked(maxSkipped int, wanted func(string) bool) (watched, skipped []*consumers.Consumer) {
+	idle := a.node.idleKafkaGroups.current()
 	for c := range a.state.All() {
 		if wanted != nil && !wanted(c.Name) {
 			continue
 		}
 		if !idle[c.Name] || !a.ofKafkaLocked(c) {
 			watched = append(watched, c)
-		} else if len(skipped) < mostSkipped {
+		} else if len(skipped) < maxSkipped {
 			skipped = append(skipped, c)
 		}
 	}
@@ -112,10 +112,10 @@ func (a *Partition) watchedStates() []State {
 }
 
 // splitStates describes the consumers that splitLocked returns, and marks the skipped ones as Unwatched.
-func (a *Partition) splitStates(mostSkipped int, wanted func(string) bool) (watched, skipped []State) {
+func (a *Partition) splitStates(maxSkipped int, wanted func(string) bool) (watched, skipped []State) {
 	n := 0
 	all := a.statesOf(func() []*consumers.Consumer {
-		watched, skipped := a.splitLocked(mostSkipped, wanted)
+		watched, skipped := a.splitLocked(maxSkipped, wanted)
 		n = len(watched)
 		return append(watched, skipped...)
 	})

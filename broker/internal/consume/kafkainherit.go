@@ -18,9 +18,9 @@ import (
 // would miss what was published there meanwhile. So the first leader of the partition creates all groups that partition
 // 0 has, and they begin with the first record.
 type inheritance struct {
-	open       bool // the partition's log can be written
-	inheriting bool // the partition may lack consumers of the stream, so no member may create one
-	asking     bool // a goroutine runs inherit
+	open           bool // the partition's log can be written
+	inheriting     bool // the partition may lack consumers of the stream, so no member may create one
+	inheritRunning bool // a goroutine runs inherit
 }
 
 // Opened is called when the partition's log can be written.
@@ -37,11 +37,11 @@ func (a *Partition) Opened() {
 // never had a local consumer.
 func (a *Partition) inheritLocked() {
 	st := a.part.Stream()
-	mayBeAdded := a.part.Number > 0 && st.MapVersion > 1
+	mayBeAdded := a.part.Number > 0 && st.MapVersion > 1 // the stream has changed since its creation
 	mayLackGroups := mayBeAdded && !a.state.UsedLocally()
 	a.inheriting = a.leads && mayLackGroups && !st.Standby()
-	if a.inheriting && a.open && !a.asking {
-		a.asking = a.consumers.Requests.Go(a.inherit)
+	if a.inheriting && a.open && !a.inheritRunning {
+		a.inheritRunning = a.node.Requests.Go(a.inherit)
 	}
 }
 
@@ -55,26 +55,26 @@ func (a *Partition) Inherits() bool {
 // The wait before partition 0 is asked again doubles each time.
 const (
 	firstInheritPause = 20 * time.Millisecond
-	lastInheritPause  = time.Second
+	maxInheritPause   = time.Second
 )
 
 // inherit takes over the consumers as soon as the leader of partition 0 answers.
 func (a *Partition) inherit() {
-	pauses := backoff.Pauses{First: firstInheritPause, Limit: lastInheritPause}
+	pauses := backoff.Pauses{First: firstInheritPause, Limit: maxInheritPause}
 	for {
 		err := a.inheritNow()
 		a.mu.Lock()
 		if err == nil || !a.inheriting || a.part.Gone.Load() { // another node may lead now
 			a.inheriting = false
-			a.asking = false
+			a.inheritRunning = false
 			a.mu.Unlock()
 			return
 		}
 		a.mu.Unlock()
-		a.consumers.Log.Debug("the consumers of a stream are not known in a new partition yet",
+		a.node.Log.Debug("the consumers of a stream are not known in a new partition yet",
 			zap.String("stream", a.part.Stream().Name),
 			zap.Uint32("partition", a.part.Number), zap.Error(err))
-		if !a.consumers.Pause(pauses.Next()) {
+		if !a.node.Pause(pauses.Next()) {
 			return
 		}
 	}
@@ -82,11 +82,11 @@ func (a *Partition) inherit() {
 
 // inheritNow asks the leader of partition 0 for its Kafka groups, and creates those that this partition lacks.
 func (a *Partition) inheritNow() error {
-	ctx, cancel := context.WithTimeout(a.consumers.Ctx, peer.StatusTime)
+	ctx, cancel := context.WithTimeout(a.node.Ctx, peer.StatusTime)
 	defer cancel()
 	var found []State
 	st := a.part.Stream()
-	err := a.consumers.replicas.AtLeader(ctx, st, 0, peer.AskConsumers, consumersRequest{First: st.ID}, &found)
+	err := a.node.replicas.AtLeader(ctx, st, 0, peer.AskConsumers, consumersRequest{First: st.ID}, &found)
 	found = slices.DeleteFunc(found, func(s State) bool { return !s.Kafka || s.Definition != 0 || a.has(s.Name) })
 	if err != nil || len(found) == 0 {
 		return err

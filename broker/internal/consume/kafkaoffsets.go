@@ -19,7 +19,7 @@ import (
 // removes their offsets for them, by asking the leaders (kafkacommit.go). A Kafka offset is the floor of a consumer
 // group that reads the whole stream.
 
-// Offset is the position of a consumer in one partition.
+// Offset is the committed offset of a consumer in one partition, and the result of a request for it.
 type Offset struct {
 	Stream    *catalog.Stream
 	Partition uint32
@@ -62,7 +62,7 @@ func (cs *Consumers) CommitOffsets(ctx context.Context, name string, g Generatio
 	who Applicant, reserve func(context.Context) error) {
 	decided := make(map[uint64]error) // by stream
 	reserved := false
-	var full error
+	var reserveErr error
 	mayCreate := func(ctx context.Context, st *catalog.Stream) error {
 		err, known := decided[st.ID]
 		if !known {
@@ -74,9 +74,9 @@ func (cs *Consumers) CommitOffsets(ctx context.Context, name string, g Generatio
 		}
 		if !reserved {
 			reserved = true
-			full = reserve(ctx)
+			reserveErr = reserve(ctx)
 		}
-		return full
+		return reserveErr
 	}
 	cs.atLeaders(ctx, offsetsRequest{Name: name, Action: commitOffset}, g, offsets, who, mayCreate)
 }
@@ -102,15 +102,15 @@ func (cs *Consumers) mayCommitNew(ctx context.Context, name string, st *catalog.
 // openOffset is an Offset that has no final answer yet.
 type openOffset struct {
 	*Offset
-	judged *scope.Consumer // see offsetRequest
-	ticket uint64
+	authorizedFor *scope.Consumer // the scope that the client may use; nil: it may create the consumer
+	ticket        uint64          // from the leader's last answer; see kafkafence.go
 }
 
 // atLeaders sends r to the leaders of the offsets, and retries during an election. It first authorizes the client for a
 // consumer that reads the whole stream. If a leader has another consumer or none, it authorizes the client for that,
-// and asks again. mayMake decides whether a new consumer may be created.
+// and asks again. mayCreate decides whether a new consumer may be created.
 func (cs *Consumers) atLeaders(ctx context.Context, r offsetsRequest, g Generation, offsets []*Offset,
-	who Applicant, mayMake func(context.Context, *catalog.Stream) error) {
+	who Applicant, mayCreate func(context.Context, *catalog.Stream) error) {
 	ctx, cancel := context.WithTimeout(ctx, replica.ConfirmTime)
 	defer cancel()
 	r.Fence = g.Fence
@@ -119,26 +119,26 @@ func (cs *Consumers) atLeaders(ctx context.Context, r offsetsRequest, g Generati
 	if state := cs.Catalog.State(); state.Consumers.Named(r.Name) != nil {
 		r.Stamp = StampOf(state)
 	}
-	err := wire.ValidConsumerName(r.Name)
+	nameErr := wire.ValidConsumerName(r.Name)
 	var open []*openOffset
 	for _, o := range offsets {
-		whole := &scope.Consumer{Reads: o.Stream.AllSubjects()}
-		o.Err = scope.Authorize(who.May, r.Name, nil, whole)
+		wholeStream := &scope.Consumer{Reads: o.Stream.AllSubjects()}
+		o.Err = scope.Authorize(who.May, r.Name, nil, wholeStream)
 		if o.Err != nil {
 			continue
 		}
-		o.Err = err
+		o.Err = nameErr
 		if len(o.Metadata) > maxMetadataBytes {
 			o.Err = &wire.Error{Code: wire.CodeTooLarge, Value: maxMetadataBytes, Message: fmt.Sprintf(
 				"The metadata of this commit has %d bytes, limit %d.", len(o.Metadata), maxMetadataBytes)}
 		}
 		if o.Err == nil {
-			open = append(open, &openOffset{Offset: o, judged: whole})
+			open = append(open, &openOffset{Offset: o, authorizedFor: wholeStream})
 		}
 	}
 	round := func() (again bool) {
 		answers := cs.askLeaders(ctx, r, open)
-		open = slices.DeleteFunc(open, func(o *openOffset) bool { return o.resolve(ctx, &r, answers[o], who, mayMake) })
+		open = slices.DeleteFunc(open, func(o *openOffset) bool { return o.resolve(ctx, &r, answers[o], who, mayCreate) })
 		open = g.confirm(ctx, open, answers)
 		return len(open) > 0
 	}
@@ -151,12 +151,12 @@ func (cs *Consumers) atLeaders(ctx context.Context, r offsetsRequest, g Generati
 
 // resolve applies the answer of a leader to o, and reports whether it is final. Otherwise o.Err is retriable.
 func (o *openOffset) resolve(ctx context.Context, r *offsetsRequest, a *offsetAnswer,
-	who Applicant, mayMake func(context.Context, *catalog.Stream) error) (final bool) {
+	who Applicant, mayCreate func(context.Context, *catalog.Stream) error) (final bool) {
 	o.Found = a.Has != nil
 	if o.Found {
 		has := *a.Has
 		if r.Action == fetchOffset {
-			has = has.ToLook()
+			has = has.ToLook() // a fetch needs fewer permissions than a change
 		}
 		o.Err = scope.Authorize(who.May, r.Name, &has, nil)
 		if o.Err != nil {
@@ -176,12 +176,12 @@ func (o *openOffset) resolve(ctx context.Context, r *offsetsRequest, a *offsetAn
 		}
 		return true
 	case !o.Found:
-		o.Err = mayMake(ctx, o.Stream)
+		o.Err = mayCreate(ctx, o.Stream)
 		if o.Err != nil {
 			return true
 		}
 	}
-	o.judged = a.Has
+	o.authorizedFor = a.Has
 	o.Err = errFilterChanged(r.Name)
 	return false
 }
@@ -201,7 +201,7 @@ func (cs *Consumers) askLeaders(ctx context.Context, r offsetsRequest, open []*o
 				q.Offset = o.Next
 				q.Metadata = []byte(o.Metadata)
 				q.Reads = o.Stream.AllSubjects()
-				q.Judged = o.judged
+				q.Judged = o.authorizedFor
 			}
 			request.Parts = append(request.Parts, q)
 		}

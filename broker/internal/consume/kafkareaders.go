@@ -25,7 +25,7 @@ func addReaders(states []api.ConsumerState, readers []Reader) {
 		for _, r := range byConsumer[s.Name] {
 			partitions, subscribes := r.Streams[s.Stream.Name]
 			if subscribes && s.Config.Kind == wire.KindPositions {
-				s.Members = slices.DeleteFunc(s.Members, func(m string) bool { return m == aloneMember })
+				s.Members = slices.DeleteFunc(s.Members, func(m string) bool { return m == standaloneMember })
 				s.Members = append(s.Members, r.Name)
 				s.Readers = true
 				if s.Owner == "" && slices.Contains(partitions, int32(s.Partition)) {

@@ -10,14 +10,14 @@ import (
 )
 
 const (
-	// lookAfter is how old a consumer's oldest unprocessed record must be before the node inspects it. A record that
+	// inspectAfter is how old a consumer's oldest unprocessed record must be before the node inspects it. A record that
 	// has failed is inspected at once.
-	lookAfter = 10 * time.Second
-	// lookRecords and lookBytes limit how much of a backlog the node reads to inspect its keys.
-	lookRecords = 1000
-	lookBytes   = 256 << 10
-	// fewestRecords is the smallest sample from which the node computes State.Crowding.
-	fewestRecords = 10
+	inspectAfter = 10 * time.Second
+	// inspectRecords and inspectBytes limit how much of a backlog the node reads to inspect its keys.
+	inspectRecords = 1000
+	inspectBytes   = 256 << 10
+	// minCrowdingSample is the smallest sample from which the node computes State.Crowding.
+	minCrowdingSample = 10
 )
 
 // inspectBacklogs reads the start of the backlog of each consumer that does not keep up. It sets OldestRecord, and
@@ -27,16 +27,16 @@ const (
 func (a *Partition) inspectBacklogs(all []State, budget *int64) {
 	for i := range all {
 		s := &all[i]
-		late := s.Oldest != 0 && time.Since(time.UnixMilli(s.Oldest)) >= lookAfter
+		late := s.Oldest != 0 && time.Since(time.UnixMilli(s.Oldest)) >= inspectAfter
 		keepsUp := !late && s.failure == nil
 		if s.Left == 0 || keepsUp {
 			continue
 		}
-		granted := min(*budget, lookBytes)
-		left := granted
-		together := make(map[any]int) // records by key or by partition
+		granted := min(*budget, inspectBytes)
+		remaining := granted
+		recordsPerLane := make(map[any]int) // a lane is a key in a queue, and a partition in a consumer group
 		seen := 0
-		c := scanner{part: a.part, filters: s.Config.Filters, budget: &left}
+		c := scanner{part: a.part, filters: s.Config.Filters, budget: &remaining}
 		c.each(s.left, func(subject string, rec *replica.Record) bool {
 			key := rec.Key
 			seen++
@@ -44,16 +44,16 @@ func (a *Partition) inspectBacklogs(all []State, budget *int64) {
 				s.OldestRecord = &api.UnfinishedRecord{Offset: rec.Offset, Subject: subject, Key: bytes.Clone(key)}
 			}
 			if s.Config.Kind != wire.KindQueue {
-				together[wire.PartitionOf(subject, key, 2*uint32(len(a.part.Stream().Partitions)))]++
+				recordsPerLane[wire.PartitionOf(subject, key, 2*uint32(len(a.part.Stream().Partitions)))]++
 			} else if len(key) > 0 {
-				together[string(key)]++
+				recordsPerLane[string(key)]++
 			}
-			return late && seen < lookRecords
+			return late && seen < inspectRecords
 		})
-		*budget -= granted - left
-		if seen >= fewestRecords {
+		*budget -= granted - remaining
+		if seen >= minCrowdingSample {
 			most := 1
-			for _, n := range together {
+			for _, n := range recordsPerLane {
 				most = max(most, n)
 			}
 			s.Crowding = float64(most) / float64(seen)

@@ -20,7 +20,7 @@ func (a *Partition) noteLostLocked(c *consumers.Consumer, r consumers.Range, cou
 	if count == 0 {
 		return
 	}
-	a.consumers.Log.Warn("retention has deleted records that a consumer had not processed",
+	a.node.Log.Warn("retention has deleted records that a consumer had not processed",
 		zap.String("consumer", c.Name), zap.String("stream", a.part.Stream().Name),
 		zap.Uint32("partition", a.part.Number),
 		zap.Uint64("first", r.Start), zap.Uint64("last", r.End-1), zap.Uint64("records", count))
@@ -37,9 +37,9 @@ func (a *Partition) sumLost(ranges []consumers.Range) (all consumers.Range, coun
 	return all, count
 }
 
-// passLostLocked counts the unprocessed records below the log start as lost, when a seek or a commit moves the
+// countLostOnMoveLocked counts the unprocessed records below the log start as lost, when a seek or a commit moves the
 // consumer. No member has to be warned then.
-func (a *Partition) passLostLocked(c *consumers.Consumer, start uint64) {
+func (a *Partition) countLostOnMoveLocked(c *consumers.Consumer, start uint64) {
 	if lost, count := a.sumLost(c.Left(0, start)); count > 0 {
 		a.noteLostLocked(c, lost, count)
 		a.commands.Told(c.ID, lost.End)
@@ -49,11 +49,11 @@ func (a *Partition) passLostLocked(c *consumers.Consumer, start uint64) {
 // Lose skips the deleted records of r for the member that owns the partition. It returns the warning to send to the
 // client, or nil.
 func (m *Member) Lose(r consumers.Range) *wire.Error {
-	a := m.of
+	a := m.partition
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	g := m.group
-	lost, count := a.sumLost(g.consumer.Left(max(r.Start, g.position), r.End))
+	lost, count := a.sumLost(g.consumer.Left(max(r.Start, g.committed), r.End))
 	if m.gone || lost.Empty() {
 		return nil
 	}
@@ -63,7 +63,7 @@ func (m *Member) Lose(r consumers.Range) *wire.Error {
 	if count == 0 {
 		return nil
 	}
-	return g.noticeLocked(m, lost)
+	return g.lossWarningLocked(m, lost)
 }
 
 // loseDeletedLocked makes a queue skip the records below the start of the log. The queue must have a member.
@@ -79,25 +79,25 @@ func (g *group) loseLocked(deleted consumers.Range, left []consumers.Range) {
 	g.queue.Pass(deleted, &a.commands)
 	if count > 0 {
 		a.noteLostLocked(g.consumer, lost, count)
-		m := g.listenerLocked()
-		m.Client.Warn(g.noticeLocked(m, lost))
+		m := g.memberToWarnLocked()
+		m.Client.Warn(g.lossWarningLocked(m, lost))
 	}
 }
 
-// retellLocked warns a member of lost records that no application has confirmed, unless the member that was warned is
+// repeatWarningsLocked warns a member of lost records that no application has confirmed, unless the member that was warned is
 // still connected.
-func (g *group) retellLocked() {
-	g.retellTombstonesLocked()
+func (g *group) repeatWarningsLocked() {
+	g.repeatTombstoneWarningLocked()
 	if !g.consumer.Untold.Empty() && len(g.members) > 0 && !slices.Contains(g.members, g.warned) {
-		m := g.listenerLocked()
-		m.Client.Warn(g.noticeLocked(m, g.consumer.Untold))
+		m := g.memberToWarnLocked()
+		m.Client.Warn(g.lossWarningLocked(m, g.consumer.Untold))
 		g.partition.flushLocked()
 	}
 }
 
-// listenerLocked returns the member to warn of records that cannot be read: if possible, the one that gets the next
+// memberToWarnLocked returns the member to warn of records that cannot be read: if possible, the one that gets the next
 // record.
-func (g *group) listenerLocked() *Member {
+func (g *group) memberToWarnLocked() *Member {
 	if g.queue == nil {
 		return g.owner
 	}
@@ -107,12 +107,12 @@ func (g *group) listenerLocked() *Member {
 	return g.members[0]
 }
 
-// noticeLocked returns the error that warns a member of lost records. The caller sends it.
-func (g *group) noticeLocked(m *Member, lost consumers.Range) *wire.Error {
+// lossWarningLocked returns the error that warns a member of lost records. The caller sends it.
+func (g *group) lossWarningLocked(m *Member, lost consumers.Range) *wire.Error {
 	a := g.partition
 	g.warned = m
-	if !m.Notices {
-		g.notedLocked(m, lost.End)
+	if !m.Notices { // this client cannot confirm the warning
+		g.confirmWarningLocked(m, lost.End)
 	}
 	message := fmt.Sprintf(
 		"stream %q partition %d: retention has deleted offsets %d to %d before consumer %q had processed them",
@@ -129,8 +129,8 @@ func (g *group) noticeLocked(m *Member, lost consumers.Range) *wire.Error {
 	}
 }
 
-// notedLocked handles a member's confirmation that its application knows of the lost records below an offset.
-func (g *group) notedLocked(m *Member, below uint64) {
+// confirmWarningLocked handles a member's confirmation that its application knows of the lost records below an offset.
+func (g *group) confirmWarningLocked(m *Member, below uint64) {
 	g.partition.tombstones[g.consumer.ID].confirm(m, below)
 	if g.warned == m {
 		g.partition.commands.Told(g.consumer.ID, below)
@@ -147,7 +147,7 @@ func (g *group) noteSkippedLocked() {
 	}
 	if m := g.owner; m != nil && !g.granting {
 		skipped := m.Skipped.Load() // read it before Sent, which the member's event loop raises first
-		finished := g.finishedLocked()
+		finished := g.processedBelowLocked()
 		if m.Sent.Load() <= finished && skipped > finished {
 			out.Done(g.consumer.ID, consumers.Range{End: skipped})
 		}

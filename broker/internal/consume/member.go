@@ -52,9 +52,9 @@ type Member struct {
 	Filters    []string // that it has declared
 	Corr       uint32   // the correlation ID of its DELIVER frames
 	FrameLimit int
-	Notices    bool // the client has wire.FeatureNotices
-	Claims     bool // the client has wire.FeatureRejoin
-	Large      bool // the client has wire.FeatureLarge
+	Notices    bool // wire.FeatureNotices: the client confirms warnings of lost records
+	Claims     bool // wire.FeatureRejoin: the client can claim its jobs after an election
+	Large      bool // wire.FeatureLarge: the client can read large records
 	Meter      *quota.Meter
 	Share      *prefetch.Share // nil: the member has credit for this partition alone
 
@@ -64,37 +64,38 @@ type Member struct {
 
 	Paused atomic.Bool // its application has paused the partition
 
-	of *Partition // its mu guards the fields below
+	partition *Partition // its mu guards the fields below
 
-	group    *group
-	gone     bool   // the group has ended the member
-	received uint64 // how many CONSUMED frames it has sent
-	had      uint64 // in a consumer group: before it joined again, it may have got the records below this offset
-	settling bool   // it is in Partition.settling
-	worker   consumers.Worker
-	inFlight int                 // how many records the worker may hold
-	waits    bool                // its Share waits for a turn
-	budget   int64               // without a Share: a worker's remaining credit, in bytes
-	posted   int                 // bytes of the frames that are on their way to the client
-	parked   bool                // its client has to read first
-	memory   *memory.Reservation // for a large frame among those that are posted
-	tooOld   error               // it cannot read a large record; it ends with this once it holds no records
-	polled   func()              // see Poll; nil: none
+	group        *group
+	gone         bool   // the group has ended the member
+	received     uint64 // how many CONSUMED frames it has sent
+	mayHaveBelow uint64 // in a consumer group: before it joined again, it may have got the records below this offset
+	settling     bool   // it is in Partition.settling
+	worker       consumers.Worker
+	maxInFlight  int                 // how many records the worker may hold
+	awaitsTurn   bool                // its Share waits for a turn (turns.go)
+	credit       int64               // without a Share: a worker's remaining credit, in bytes
+	unsentBytes  int                 // bytes of the frames that are on their way to the client
+	parked       bool                // the connection is backed up: no deliveries until the client has read more
+	memory       *memory.Reservation // for a large frame among the unsent ones
+	tooOld       error               // it cannot read a large record; it ends with this once it holds no records
+	onPollDone   func()              // see Poll; nil: none
 
-	recall      recall // at the last CheckRecall
-	recallSince time.Time
+	recall      recall    // the request to return the partition, as of the last CheckRecall
+	recallSince time.Time // when CheckRecall first saw that request
 
-	listing listing
-	claims  claims
+	rosterEntry listing // see roster.go
+	claims      claims  // the jobs that it holds from an earlier leader
 }
 
-// Join makes m a member of a consumer that exists. lost says that the client must forget how far it had read before. It
-// authorizes the client again, because the consumer may have changed since Prepare.
-func (a *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (lost bool, err error) {
+// Join makes m a member of a consumer that exists. It authorizes the client again, because the consumer may have
+// changed since Prepare. A member with the same name is evicted. positionLost says that the client must forget how far
+// it had read before.
+func (a *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (positionLost bool, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	m.of = a
-	m.budget = int64(q.Credit)
+	m.partition = a
+	m.credit = int64(q.Credit)
 	c := a.state.Consumer(q.Consumer)
 	switch {
 	case !a.leads || a.part.Gone.Load():
@@ -104,7 +105,7 @@ func (a *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (lost boo
 	case c == nil || c.Config.Kind != q.Config.Kind: // it was removed a moment ago
 		err = &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable, Message: fmt.Sprintf(
 			"consumer %q was removed: consume again to make a new one", q.Consumer)}
-	case c.Definition != q.ID || !a.followsLocked(c.Name): // the member keeps its place, so this is not FENCED
+	case c.Definition != q.ID || !a.syncNameLocked(c.Name): // the member keeps its place, so this is not FENCED
 		err = a.part.NotLeader()
 	case !definitions.Subset(m.Filters, c.Config.Filters),
 		c.Definition == 0 && !slices.Equal(c.Config.Filters, m.Filters):
@@ -130,12 +131,12 @@ func (a *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (lost boo
 		g.members[i].evictLocked(replaced, asLost)
 	}
 	if c.Config.Kind != wire.KindQueue {
-		return g.joinPositionsLocked(m), nil
+		return g.joinConsumerGroupLocked(m), nil
 	}
-	m.inFlight = int(min(q.MaxInFlight, 1<<30))
-	m.waits = m.Share != nil && m.Share.Waits()
-	m.worker.Max = m.inFlight
-	m.pauseLocked()
+	m.maxInFlight = int(min(q.MaxInFlight, 1<<30))
+	m.awaitsTurn = m.Share != nil && m.Share.Waits()
+	m.worker.Max = m.maxInFlight
+	m.updatePausedLocked()
 	m.claims = claims{Claims: q.Claims, all: q.Claims.Jobs}
 	g.joinQueueLocked(m)
 	return false, nil
@@ -144,8 +145,8 @@ func (a *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (lost boo
 // AdoptSettings returns the settings of the member's queue; ok is false if it has none. The caller must send them to
 // its client, because the queue counts on the client to follow them (see wire.FeatureSettings).
 func (m *Member) AdoptSettings() (s wire.Settings, ok bool) {
-	m.of.mu.Lock()
-	defer m.of.mu.Unlock()
+	m.partition.mu.Lock()
+	defer m.partition.mu.Unlock()
 	if m.gone || m.group.queue == nil {
 		return s, false
 	}
@@ -156,32 +157,32 @@ func (m *Member) AdoptSettings() (s wire.Settings, ok bool) {
 
 // Stored returns the member's consumer as the partition stores it.
 func (m *Member) Stored() *wire.Stored {
-	m.of.mu.Lock()
-	defer m.of.mu.Unlock()
+	m.partition.mu.Lock()
+	defer m.partition.mu.Unlock()
 	c := m.group.consumer
 	return &wire.Stored{
 		Config:    c.Config,
 		Committed: c.Floor,
 		ID:        c.Definition,
 		Revision:  c.Revision,
-		Time:      uint64(m.of.consumers.Config().Clock().UnixMilli()),
+		Time:      uint64(m.partition.node.Config().Clock().UnixMilli()),
 	}
 }
 
 // Poll calls done, with Partition.mu held, when the queue has delivered all that it can. It replaces an earlier Poll.
 func (m *Member) Poll(done func()) {
-	m.of.mu.Lock()
-	defer m.of.mu.Unlock()
+	m.partition.mu.Lock()
+	defer m.partition.mu.Unlock()
 	if !m.gone && m.group.queue != nil {
-		m.polled = done
+		m.onPollDone = done
 		m.group.pumpLocked()
 	}
 }
 
 // Leave ends the member. lost: its connection has ended, or it was silent for too long.
 func (m *Member) Leave(lost bool) {
-	m.of.mu.Lock()
-	defer m.of.mu.Unlock()
+	m.partition.mu.Lock()
+	defer m.partition.mu.Unlock()
 	m.memory.Release()
 	if !m.gone {
 		m.gone = true
@@ -191,17 +192,17 @@ func (m *Member) Leave(lost bool) {
 
 // AddCredit applies a CREDIT frame of the client.
 func (m *Member) AddCredit(c wire.Credit) {
-	m.of.mu.Lock()
-	defer m.of.mu.Unlock()
-	m.budget += int64(min(c.Bytes, 1<<62))
+	m.partition.mu.Lock()
+	defer m.partition.mu.Unlock()
+	m.credit += int64(min(c.Bytes, 1<<62))
 	g := m.group
 	if m.gone || g.queue == nil {
 		return
 	}
-	m.pauseLocked()
+	m.updatePausedLocked()
 	if c.MaxInFlight > 0 {
-		m.inFlight = int(min(c.MaxInFlight, 1<<30))
-		m.worker.Max = m.inFlight
+		m.maxInFlight = int(min(c.MaxInFlight, 1<<30))
+		m.worker.Max = m.maxInFlight
 		m.worker.Ready()
 		g.pumpLocked()
 	}
@@ -211,28 +212,28 @@ func (m *Member) AddCredit(c wire.Credit) {
 	}
 }
 
-// Delivered says that this many bytes from Client.Deliver have reached the client's connection. With parked, the queue
-// gives the member nothing until a call without it.
+// Delivered says that this many bytes from Client.Deliver have reached the client's connection. parked says that the
+// connection is backed up. The queue then gives the member nothing, until a call in which parked is false.
 func (m *Member) Delivered(bytes int, parked bool) {
-	m.of.mu.Lock()
-	defer m.of.mu.Unlock()
-	m.posted -= bytes
-	if m.posted == 0 {
+	m.partition.mu.Lock()
+	defer m.partition.mu.Unlock()
+	m.unsentBytes -= bytes
+	if m.unsentBytes == 0 {
 		m.memory.Release()
 	}
 	m.parked = parked
 	if !m.gone {
-		m.pauseLocked()
+		m.updatePausedLocked()
 	}
 }
 
 // Returned says that the client has returned the partition.
 func (m *Member) Returned() {
-	m.of.mu.Lock()
-	defer m.of.mu.Unlock()
+	m.partition.mu.Lock()
+	defer m.partition.mu.Unlock()
 	if g := m.group; !m.gone && g.owner == m {
 		g.owner = nil
-		m.had = 0
+		m.mayHaveBelow = 0
 		g.balanceLocked()
 	}
 }
@@ -263,7 +264,7 @@ func (g *group) leaveLocked(m *Member, lost bool) {
 	case g.queue != nil:
 		g.pumpLocked()
 		if g.warned == m || g.partition.tombstones[g.consumer.ID].awaits(m) {
-			g.afterLocked(g.retellLocked)
+			g.afterLocked(g.repeatWarningsLocked)
 		}
 	default:
 		g.balanceLocked()

@@ -29,13 +29,16 @@ type MirrorRequest struct {
 	Stream    uint64
 	Partition uint32
 	Revision  *uint64  `json:",omitempty"` // that the stream must have
-	Consumers [][]byte `json:",omitempty"` // the client has passed MayRestore for each
+	Consumers [][]byte `json:",omitempty"` // in the encoding of package saved; MayRestore has allowed each
 
-	Compare  bool        `json:",omitempty"` // Names are all that the source has
+	Compare  bool        `json:",omitempty"` // Names lists all consumers of the source: report the others
 	Names    []string    `json:",omitempty"`
-	Consumed offsets.Set `json:",omitempty"` // only with Compare; see SavedPage
-	// Remove has consumers from MirrorOutcome.Others that the client may remove. The leader keeps those whose scope has
-	// changed since.
+	Consumed offsets.Set `json:",omitempty"` // with Compare: the records that the source has removed after acks
+	// The leader does not know the client's permissions. So it first only reports the consumers that it would remove or
+	// replace, and the sender lists those that the client may change in its next request.
+	//
+	// Remove has consumers from MirrorOutcome.Others that the client may remove. The leader keeps those whose scope
+	// (their subjects) has changed since.
 	Remove []OtherConsumer `json:",omitempty"`
 	// Replace has consumers from MirrorOutcome.InTheWay that the client may change.
 	Replace []OtherConsumer `json:",omitempty"`
@@ -174,90 +177,91 @@ func (m *mirroring) edit(name string, add func(*consumers.Consumer, *consumers.C
 
 // store creates, replaces or merges one consumer from its saved form.
 func (m *mirroring) store(data []byte) error {
-	c, err := decodeBelow(data, m.part.High())
+	copied, err := decodeBelow(data, m.part.High())
 	if err != nil {
 		return err
 	}
-	if err := fitsRestored(nil, c, m.part.Skipped()); err != nil {
-		m.refuse(c.Name, m.node.WireError(err).Message)
+	if err := fitsRestored(nil, copied, m.part.Skipped()); err != nil {
+		m.refuse(copied.Name, m.node.WireError(err).Message)
 		return nil
 	}
 	a := Of(m.part)
 	standby := m.part.Stream().Standby()
-	// The mirror's segments end at other offsets than the source's, so its log may start later. That is no loss.
+	// If the stream removes acked records, the mirror's log may start later than the source's, because its segments end
+	// at other offsets. That is no loss.
 	if standby && streamrules.RulesOf(m.part.Stream()).Follows() {
-		c.Floor = max(c.Floor, m.part.Start())
+		copied.Floor = max(copied.Floor, m.part.Start())
 	}
 	// This is deferred first, so it runs after the lock on the name is released: the NATS front end may wait for that
 	// lock.
-	if c.Note != "" && !standby {
-		defer m.node.OnConsumerChange(m.Stream, c.Name)
+	if copied.Note != "" && !standby {
+		defer m.node.OnConsumerChange(m.Stream, copied.Name)
 	}
-	defer a.Claim(c.Name)()
-	switch has, uses := a.savedConsumer(c.Name); {
-	case has != nil && !m.mayReplace(*uses, c):
+	defer a.Claim(copied.Name)()
+	switch existing, existingScope := a.savedConsumer(copied.Name); {
+	case existing != nil && !m.mayReplace(*existingScope, copied):
 		return nil
-	case !a.has(c.Name):
+	case !a.has(copied.Name):
 		var outdated error
 		err = cmp.Or(a.Command(func(out *consumers.Commands) {
 			outdated = m.checkCurrent()
 			if outdated == nil {
-				c.Create(out)
+				copied.Create(out)
 			}
 		}), outdated)
-	case c.Same(*has):
+	case copied.Same(*existing):
 		return nil
 	case !standby:
-		return m.merge(c, has)
-	case c.Extends(has):
-		return m.edit(c.Name, c.Follow)
+		return m.merge(copied, existing)
+	case copied.Extends(existing): // the copy only has more progress
+		return m.edit(copied.Name, copied.Follow)
 	default:
-		err = m.edit(c.Name, func(now *consumers.Consumer, out *consumers.Commands) {
+		err = m.edit(copied.Name, func(now *consumers.Consumer, out *consumers.Commands) {
 			out.Remove(now.ID)
-			c.Create(out)
+			copied.Create(out)
 		})
 	}
 	if err != nil {
 		return err
 	}
-	return a.edit(c.Name, c.Follow) // also after a promotion, because the consumer has only its floor so far
+	return a.edit(copied.Name, copied.Follow) // also after a promotion, because the consumer has only its floor so far
 }
 
-// mayReplace reports whether the client is authorized to change the existing consumer with the name of c, whose scope
-// is uses. If not, it adds that consumer to InTheWay, so that the client can be checked for it.
-func (m *mirroring) mayReplace(uses scope.Consumer, c *saved.Consumer) bool {
-	authorized := func(o OtherConsumer) bool { return o.Name == c.Name && o.Scope.Equal(uses) }
-	if uses.Equal(*savedScope(m.part.Stream(), c)) || slices.ContainsFunc(m.Replace, authorized) {
+// mayReplace reports whether the client is authorized to change the existing consumer with the name of c. If not, it
+// adds that consumer to InTheWay, so that the sender can check the client's permissions for it.
+func (m *mirroring) mayReplace(existingScope scope.Consumer, c *saved.Consumer) bool {
+	authorized := func(o OtherConsumer) bool { return o.Name == c.Name && o.Scope.Equal(existingScope) }
+	if existingScope.Equal(*savedScope(m.part.Stream(), c)) || slices.ContainsFunc(m.Replace, authorized) {
 		return true
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.out.InTheWay = append(m.out.InTheWay, OtherConsumer{Name: c.Name, Scope: uses})
+	m.out.InTheWay = append(m.out.InTheWay, OtherConsumer{Name: c.Name, Scope: existingScope})
 	return false
 }
 
-// merge adds the progress of c to a consumer that clients may use.
-func (m *mirroring) merge(c, has *saved.Consumer) error {
+// merge adds the progress of a copied consumer to an existing one that clients may use. It never moves that one back.
+func (m *mirroring) merge(copied, existing *saved.Consumer) error {
 	a := Of(m.part)
 	switch {
-	case has.Config.Kind != c.Config.Kind || (has.Note == "") != (c.Note == ""):
-		m.refuse(c.Name, "another kind of consumer has its name here")
+	case existing.Config.Kind != copied.Config.Kind || (existing.Note == "") != (copied.Note == ""):
+		m.refuse(copied.Name, "another kind of consumer has its name here")
 		return nil
-	case has.Floor > c.Floor:
-		c.Mark = "" // the counters of a NATS consumer must not go back
+	case existing.Floor > copied.Floor:
+		copied.Mark = "" // the counters of a NATS consumer must not go back
 		m.mu.Lock()
-		m.out.Ahead = append(m.out.Ahead, c.Name)
+		m.out.Ahead = append(m.out.Ahead, copied.Name)
 		m.mu.Unlock()
-	case has.Floor < c.Floor:
-		if err := a.passBelow(c.Name, c.Floor); err != nil {
+	case existing.Floor < copied.Floor:
+		if err := a.passBelow(copied.Name, copied.Floor); err != nil {
 			return err
 		}
 	}
-	return m.edit(c.Name, func(now *consumers.Consumer, out *consumers.Commands) {
-		if c.Note != has.Note {
-			out.ConfigureNoted(c.Name, c.Floor, &c.Config, c.Note)
+	return m.edit(copied.Name, func(now *consumers.Consumer, out *consumers.Commands) {
+		if copied.Note != existing.Note {
+			out.ConfigureNoted(copied.Name, copied.Floor, &copied.Config, copied.Note)
 		}
-		c.Follow(now, out)
+		copied.Follow(now, out)
 	})
 }
 

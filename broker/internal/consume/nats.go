@@ -60,7 +60,8 @@ func (a *Partition) Kept(name string) (k external.Kept, ok bool) {
 	}, true
 }
 
-// Notes returns the Note of each NATS consumer, by the consumer's name. It is empty if the catalog has the settings.
+// Notes returns the note (the encoded settings) of each NATS consumer, by the consumer's name. A note is empty if the
+// catalog has the settings.
 func (a *Partition) Notes() map[string]string {
 	st := a.part.Stream()
 	a.mu.Lock()
@@ -87,22 +88,22 @@ func CountNATS(ctx context.Context, replicas *replica.Replicas, st *catalog.Stre
 	return *found[0].NATSCount, nil
 }
 
-// Keep creates a consumer that begins at an offset, and returns its ID. If there is one with this name, only its
-// settings change. If id is not 0, there must be one with that ID. The caller has claimed the name. Error:
-// external.ErrMoved.
+// Keep creates a NATS consumer that begins at the offset from, and returns its ID. If there is one with this name, only
+// its settings change. note is the settings as the NATS front end has encoded them. If id is not 0, there must be a
+// consumer with that ID. The caller holds the lock on the name. Error: external.ErrMoved.
 func (a *Partition) Keep(name string, id, from uint64, config *wire.ConsumerConfig, note string) (uint64, error) {
 	defer a.Changed(name)
 	keep := func(out *consumers.Commands) { out.ConfigureNoted(name, from, config, note) }
 	if id != 0 {
 		return id, a.commandFor(name, id, func(_ *consumers.Consumer, out *consumers.Commands) { keep(out) })
 	}
-	if err := a.consumers.peers.CheckRoom(a.part.Stream(), a.part.Number); err != nil {
+	if err := a.node.peers.CheckRoom(a.part.Stream(), a.part.Number); err != nil {
 		return 0, err
 	}
 	if err := a.Command(keep); err != nil {
 		return 0, err
 	}
-	if err := a.consumers.Definer.Leave(a.consumers.Ctx, name, a.part.Stream()); err != nil {
+	if err := a.node.Definer.Leave(a.node.Ctx, name, a.part.Stream()); err != nil {
 		return 0, err
 	}
 	return a.idOf(name)
@@ -169,38 +170,39 @@ const natsGracePeriod = time.Minute
 func (a *Partition) Watch(name string, use *atomic.Pointer[external.Use]) (stop func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.uses == nil {
-		a.uses = make(map[string]*atomic.Pointer[external.Use])
+	if a.natsStatus == nil {
+		a.natsStatus = make(map[string]*atomic.Pointer[external.Use])
 	}
-	a.uses[name] = use
+	a.natsStatus[name] = use
 	return func() {
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		if a.uses[name] == use {
-			delete(a.uses, name)
+		if a.natsStatus[name] == use {
+			delete(a.natsStatus, name)
 		}
 	}
 }
 
-// addNATS corrects the description of a NATS consumer. use is nil if the NATS front end does not run it.
-func (s *State) addNATS(uses *scope.Consumer, use *atomic.Pointer[external.Use]) {
-	s.Config.Filters = uses.Reads
-	s.DeliverTo = uses.DeliverTo
-	onlyHeld := s.failure != nil && s.failure.Reason == ""
-	if onlyHeld || use != nil {
+// addNATS corrects the description of a NATS consumer, from its subjects and its live status. status is nil if the NATS
+// front end does not run it.
+func (s *State) addNATS(subjects *scope.Consumer, status *atomic.Pointer[external.Use]) {
+	s.Config.Filters = subjects.Reads
+	s.DeliverTo = subjects.DeliverTo
+	onlyHeld := s.failure != nil && s.failure.Reason == "" // the record was delivered, and has not failed
+	if onlyHeld || status != nil {
 		s.failure = nil
 	}
-	if use == nil {
+	if status == nil {
 		return
 	}
-	u := use.Load()
+	u := status.Load()
 	s.InFlight = uint64(u.Held)
 	s.Waiting = uint64(u.Due)
-	silence := DefaultSession
+	maxSilence := DefaultSession
 	if u.Held > 0 || !diagnose.Temporary(s.Config.Expire) { // clients are silent while they work
-		silence += max(consumers.DefaultAckWait, s.Config.AckWait)
+		maxSilence += max(consumers.DefaultAckWait, s.Config.AckWait)
 	}
-	if time.Since(u.Used) < silence {
+	if time.Since(u.Used) < maxSilence {
 		s.Members = append(s.Members, natsMember)
 	}
 	if u.Failure.Deliveries > 0 && u.Failure.Offset >= s.Floor {

@@ -10,7 +10,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Needs returns the records that each consumer has not processed, so that the stream's rules can keep them.
+// Needs returns the records that each consumer has not processed. A stream that removes a record once all consumers
+// have acked it uses this to keep the others (package streamrules).
 func (a *Partition) Needs() (all []streamrules.Consumer) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -27,11 +28,12 @@ func (a *Partition) Needs() (all []streamrules.Consumer) {
 	a.followLocked()
 	// Until the partition has stored the start or the new filters of a consumer, that consumer may need any record.
 	for name := range a.follower.due {
-		if s := a.stepLocked(name); s.need == binding && s.reads {
+		if s := a.stepLocked(name); s.need == needBinding && s.reads {
 			one := streamrules.Consumer{
-				ID:      math.MaxUint64 - s.to.Revision,
+				// It has no ID in the partition yet, so take one that no other has.
+				ID:      math.MaxUint64 - s.definition.Revision,
 				Name:    name,
-				Filters: s.to.Config.Filters,
+				Filters: s.definition.Config.Filters,
 			}
 			one.Left.Append(offsets.Range{End: math.MaxUint64})
 			all = append(all, one)

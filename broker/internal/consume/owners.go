@@ -45,7 +45,7 @@ func (o *owners) of(g *group) *Member {
 	}
 	slices.Sort(names)
 	a := g.partition
-	state := a.consumers.Catalog.State()
+	state := a.node.Catalog.State()
 	basis := ownersBasis{
 		streams: state.MapVersion,
 		members: strings.Join(names, "\x00"),

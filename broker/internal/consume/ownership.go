@@ -6,24 +6,24 @@ import (
 	"github.com/tidewire/tidewire/internal/consumers"
 )
 
-// joinPositionsLocked adds a member to a consumer group. It returns whether the client must forget how far it had read.
+// joinConsumerGroupLocked adds a member to a consumer group. It returns whether the client must forget how far it had read.
 //
 // A member that joins again may continue after the last record that its application got, but only if no other member
 // has owned the partition since. Another owner may have processed older records again, and then the later records must
 // be delivered again too, to keep their order.
-func (g *group) joinPositionsLocked(m *Member) (lost bool) {
+func (g *group) joinConsumerGroupLocked(m *Member) (positionLost bool) {
 	g.awaitHolderLocked()
 	g.balanceLocked()
 	a := g.partition
-	if !m.Notices {
+	if !m.Notices { // this client does not understand the result
 		return false
 	}
-	held := g.consumer.Holder() == m.Name
-	if held && g.paused && g.owner == nil { // it may have a batch to commit; the recall follows at once
+	wasOwner := g.consumer.Holder() == m.Name
+	if wasOwner && g.paused && g.owner == nil { // it may have a batch to commit; the recall follows at once
 		g.grantLocked(m)
 	}
-	if held && g.owner == m {
-		m.had = uint64(a.part.Raft.HighWatermark())
+	if wasOwner && g.owner == m {
+		m.mayHaveBelow = uint64(a.part.Raft.HighWatermark())
 		return false
 	}
 	return true
@@ -35,26 +35,26 @@ func (g *group) grantLocked(m *Member) {
 	g.owner = m
 	g.recalled = false
 	g.granting = true
-	g.stalled = time.Time{}
+	g.stalledSince = time.Time{}
 	g.grants++
 	grant := g.grants
 	g.partition.commands.Grant(g.consumer.ID, m.Name)
 	g.afterLocked(func() {
-		if g.grants != grant || g.owner != m {
+		if g.grants != grant || g.owner != m { // the partition has been taken away meanwhile
 			return
 		}
-		at := g.finishedLocked()
-		g.position = at
+		at := g.processedBelowLocked()
+		g.committed = at
 		g.granting = false
 		g.warned = nil
-		g.retellLocked()
+		g.repeatWarningsLocked()
 		m.Client.Grant(at)
 		g.balanceLocked()
 	})
 }
 
-// finishedLocked returns the offset below which the consumer needs no record.
-func (g *group) finishedLocked() uint64 { return max(g.position, g.consumer.Floor) }
+// processedBelowLocked returns the offset below which the consumer needs no record.
+func (g *group) processedBelowLocked() uint64 { return max(g.committed, g.consumer.Floor) }
 
 // balanceLocked gives the partition to the member that should own it. If another member owns it, balanceLocked recalls
 // it from that member first.
@@ -76,7 +76,7 @@ func (g *group) balanceLocked() {
 
 // Balance checks whether the partition should move to another member, and starts the move.
 func (m *Member) Balance() {
-	a := m.of
+	a := m.partition
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if !m.gone && m.group.queue == nil {
@@ -87,12 +87,12 @@ func (m *Member) Balance() {
 // commitLocked commits the offset to for the member. It returns false if the member does not own the partition, or if
 // the offset is below the committed one or beyond what the member has got.
 func (g *group) commitLocked(m *Member, to uint64) bool {
-	if g.owner != m || to < g.position || to > max(m.Sent.Load(), m.had) {
+	if g.owner != m || to < g.committed || to > max(m.Sent.Load(), m.mayHaveBelow) {
 		return false
 	}
-	if to > g.position {
-		g.position = to
-		g.stalled = time.Time{}
+	if to > g.committed {
+		g.committed = to
+		g.stalledSince = time.Time{}
 		g.partition.commands.Done(g.consumer.ID, consumers.Range{Start: 0, End: to})
 	}
 	return true

@@ -25,21 +25,21 @@ type paceSample struct {
 
 // consumerSample is the progress of one consumer at the time of a sample.
 type consumerSample struct {
-	finished uint64    // how many records it has processed
-	moved    time.Time // the latest sample in which it had processed more records, or all
-	floor    uint64    // its first unprocessed offset
-	advanced time.Time // the latest sample in which floor had changed, or it had processed all records
-	lost     uint64    // how many records it has lost
-	lostAt   time.Time // the latest sample in which it had lost more; zero: there was none
+	processed    uint64    // how many records it has processed
+	processedAt  time.Time // the last sample in which processed had risen, or no record was left
+	floor        uint64    // its first unprocessed offset
+	floorMovedAt time.Time // the last sample in which floor had changed, or no record was left
+	lost         uint64    // how many records it has lost
+	lostAt       time.Time // the latest sample in which it had lost more; zero: there was none
 }
 
 // next returns the sample that follows s. known is false if the consumer has no earlier sample.
 func (s consumerSample) next(c *State, known bool, now time.Time) consumerSample {
 	paused := c.PausedUntil != 0 || c.Stalled == api.MembersPaused
 	resetIdle := !known || c.unacked() == 0 || paused
-	if resetIdle || c.Processed != s.finished {
-		s.finished = c.Processed
-		s.moved = now
+	if resetIdle || c.Processed != s.processed {
+		s.processed = c.Processed
+		s.processedAt = now
 	}
 	floor := c.Floor
 	if c.Delayed > 0 && len(c.left) > 0 { // a record that is not due holds the floor, and is not stuck
@@ -47,7 +47,7 @@ func (s consumerSample) next(c *State, known bool, now time.Time) consumerSample
 	}
 	if resetIdle || floor != s.floor {
 		s.floor = floor
-		s.advanced = now
+		s.floorMovedAt = now
 	}
 	if known && c.Lost > s.lost {
 		s.lostAt = now
@@ -101,7 +101,7 @@ func (p *pace) addProgress(all []State, now time.Time) {
 		c := &all[i]
 		for _, s := range p.samples {
 			if old, known := s.consumers[c.ID]; known {
-				c.Speed = float64(c.Processed-min(c.Processed, old.finished)) / traffic.RateSeconds(s.at, now)
+				c.Speed = float64(c.Processed-min(c.Processed, old.processed)) / traffic.RateSeconds(s.at, now)
 				break
 			}
 		}
@@ -113,8 +113,8 @@ func (p *pace) addProgress(all []State, now time.Time) {
 		if c.Left == 0 {
 			continue
 		}
-		c.Idle = now.Sub(present.moved)
-		c.PositionIdle = now.Sub(present.advanced)
+		c.Idle = now.Sub(present.processedAt)
+		c.PositionIdle = now.Sub(present.floorMovedAt)
 		if c.Oldest != 0 { // before that record arrived, the consumer may have had nothing to do
 			age := max(now.Sub(time.UnixMilli(c.Oldest)), 0)
 			c.Idle = min(c.Idle, age)

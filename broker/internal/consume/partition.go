@@ -17,51 +17,51 @@ import (
 //
 // Event loops and other goroutines call it. While it holds mu, it never blocks, and calls nothing that may need mu.
 type Partition struct {
-	consumers *Consumers
-	part      *replica.Partition
+	node *Consumers // the node-wide state
+	part *replica.Partition
 
 	// A request claims (locks) a name to create, change, move or remove its consumer here. The state reflects a command
 	// only after Raft has applied it. So without the lock, two requests could both be authorized against the state from
 	// before either.
 	NameLocks
 
-	caughtUp atomic.Int32 // queues that wait for later records
+	caughtUp atomic.Int32 // how many queues wait for later records
 	waking   atomic.Bool  // a goroutine is about to wake them
 
-	counts counts
-	pace   pace
+	counts counts // the cached lag of each consumer
+	pace   pace   // how fast each consumer processes records
 
-	mu       sync.Mutex
-	state    consumers.State
-	leads    bool
-	groups   map[string]*group    // by the name of the consumer
-	commands consumers.Commands   // for the next log entry
-	settling []*Member            // the members whose CONSUMED frames those commands cover
-	waiting  []chan<- error       // get the result of replicating the commands
-	after    []func()             // are called after that, with mu held
-	flushing bool                 // a goroutine runs flush
-	unused   map[uint64]time.Time // since when consumers that expire have no members, by their ID
-	earlier  earlierHolders
-	tallies  map[uint64]tally                         // by the ID of the consumer
-	uses     map[string]*atomic.Pointer[external.Use] // of NATS consumers, by name
-	commits  map[string]lastCommit                    // by the name of the consumer
-	fences   map[string]fence                         // by the name of the consumer
+	mu         sync.Mutex
+	state      consumers.State
+	leads      bool
+	groups     map[string]*group                        // by the name of the consumer
+	commands   consumers.Commands                       // for the next log entry
+	settling   []*Member                                // the members whose CONSUMED frames those commands cover
+	waiting    []chan<- error                           // get the result of replicating the commands
+	afterFlush []func()                                 // are called after that, with mu held
+	flushing   bool                                     // a goroutine runs flush
+	unused     map[uint64]time.Time                     // since when consumers that expire have no members, by their ID
+	election   earlierHolders                           // when this node became leader, and the members of that time
+	lossCounts map[uint64]lossCount                     // records lost to retention, by the ID of the consumer
+	natsStatus map[string]*atomic.Pointer[external.Use] // of NATS consumers, by name
+	commits    map[string]lastCommit                    // by the name of the consumer
+	fences     map[string]fence                         // by the name of the consumer
 
-	tombstones     map[uint64]*tombstones // by the ID of the consumer
-	beginnersNoted time.Time              // see noteBeginnersLocked
+	tombstones       map[uint64]*tombstones // by the ID of the consumer
+	unstartedNotedAt time.Time              // see noteUnstartedLocked
 
 	takeover time.Time // when workers last had to join again through no fault of their own
 	rosters  []*group  // their rosters have changed since the last entry
 
 	committing bool // a member in settling has committed or acked
 
-	follower follower
+	follower follower // how far the partition has applied the catalog
 	inheritance
 }
 
 // Attach returns the consumers of a partition that is being opened.
 func (cs *Consumers) Attach(p *replica.Partition) replica.Attachment {
-	return &Partition{consumers: cs, part: p}
+	return &Partition{node: cs, part: p}
 }
 
 // Of returns the consumers of a partition.
@@ -72,7 +72,7 @@ func (a *Partition) Apply(data []byte) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	defer a.noteFenceLocked(a.state.Fence())
-	a.noteBeginnersLocked()
+	a.noteUnstartedLocked()
 	err := a.state.ApplyPlacing(data, a.notePlacedLocked)
 	for name := range a.follower.due { // apply new filters before any later record is delivered
 		a.currentGroupLocked(name)
@@ -102,7 +102,7 @@ func (a *Partition) Restore(data []byte) error {
 	return a.state.Restore(data)
 }
 
-// noteFenceLocked copies the fence of the state to the replica, if it differs from before.
+// noteFenceLocked copies the stream revision that Fence has stored to the replica, if it differs from before.
 func (a *Partition) noteFenceLocked(before uint64) {
 	if now := a.state.Fence(); now != before {
 		a.part.Fence.Store(now)
@@ -131,9 +131,9 @@ func (a *Partition) Lead(leads bool) {
 	defer a.mu.Unlock()
 	a.leads = leads
 	a.fences = nil
-	a.follower.confirmed = false
+	a.follower.catalogConfirmed = false
 	if leads {
-		a.earlier = holdersOf(&a.state)
+		a.election = holdersOf(&a.state)
 		a.takeover = time.Now()
 	} else {
 		a.resetLocked(&raft.NotLeaderError{Group: a.part.Group})
@@ -154,7 +154,7 @@ func (a *Partition) resetLocked(err error) {
 	a.commands = consumers.Commands{}
 	a.settling = nil
 	a.waiting = nil
-	a.after = nil
+	a.afterFlush = nil
 	a.rosters = nil
 }
 
@@ -181,7 +181,7 @@ func (a *Partition) Command(add func(*consumers.Commands)) error {
 // Advanced wakes the queues that wait for later records. The goroutine of the state machine calls it after each commit.
 func (a *Partition) Advanced() {
 	if a.caughtUp.Load() > 0 && a.waking.CompareAndSwap(false, true) {
-		a.consumers.Requests.Go(func() {
+		a.node.Requests.Go(func() {
 			a.waking.Store(false)
 			a.mu.Lock()
 			defer a.mu.Unlock()

@@ -53,7 +53,7 @@ func (a *Partition) pauseNATS(name string, until int64) error {
 	if until != 0 {
 		end = time.UnixMilli(until)
 	}
-	return a.consumers.PauseNATS(st.Name, notedSettings(note).Name, end)
+	return a.node.PauseNATS(st.Name, notedSettings(note).Name, end)
 }
 
 // pauseCheck is how often a paused group checks whether its pause has ended. One timer would not do, because the end is
@@ -84,7 +84,7 @@ func (g *group) followPauseLocked() {
 		g.balanceLocked()
 	case g.queue != nil:
 		for _, m := range g.members {
-			m.pauseLocked()
+			m.updatePausedLocked()
 		}
 	}
 }

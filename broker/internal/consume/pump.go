@@ -27,17 +27,17 @@ func (cs *Consumers) pump(g *group) {
 	p := pumps.Get().(*pump)
 	defer pumps.Put(p)
 	for more := true; more; {
-		cs.pumps <- struct{}{}
+		cs.pumpSlots <- struct{}{}
 		more = p.run(g)
-		<-cs.pumps
+		<-cs.pumpSlots
 		p.memory.Release()
-		if more && p.large > 0 {
+		if more && p.largeEntryBytes > 0 {
 			var err error
-			p.memory, err = cs.Memory.LargeOut.Await(cs.Ctx, p.large)
+			p.memory, err = cs.Memory.LargeOut.Await(cs.Ctx, p.largeEntryBytes)
 			more = err == nil // otherwise the node stops
 		}
 	}
-	p.large = 0
+	p.largeEntryBytes = 0
 	p.memory = nil
 }
 
@@ -47,23 +47,25 @@ var pumps = sync.Pool{New: func() any { return new(pump) }}
 type pump struct {
 	part    *replica.Partition
 	reader  *replica.Reader
-	filters []string // of the consumer
-	high    uint64   // the high watermark when filters was read; later records may need newer filters
-	taken   []consumers.Delivery
+	filters []string             // of the consumer
+	high    uint64               // the high watermark when filters was read; later records may need newer filters
+	taken   []consumers.Delivery // the records that the last take has assigned to a worker
 	recordFinder
 
-	large  int                 // the size of a large entry at which the last read has stopped, or 0
-	memory *memory.Reservation // for that entry
+	largeEntryBytes int                 // the size of a large entry at which the last read has stopped, or 0
+	memory          *memory.Reservation // for that entry
 
 	claimant *Member // the read is for its claims; nil: it is for deliveries
 }
 
-// run delivers records for up to pumpRounds rounds. It returns false when the goroutine has to end.
+// run delivers records for up to pumpRounds rounds. Each round reads one chunk of the log, and either delivers its
+// records or checks a worker's claims against them. run stops early at an entry that is too large to read without
+// reserved memory. It returns false when the goroutine has to end.
 func (p *pump) run(g *group) (more bool) {
 	a := g.partition
 	p.part = a.part
 	p.reader = a.part.Reader(0)
-	p.skew = a.consumers.skew()
+	p.skew = a.node.skew()
 	defer func() {
 		p.reader.Close()
 		p.part = nil
@@ -78,10 +80,10 @@ func (p *pump) run(g *group) (more bool) {
 			return false
 		}
 		p.reader.Seek(from)
-		p.reader.Allow(p.large)
+		p.reader.Allow(p.largeEntryBytes)
 		chunk, err := p.reader.Next(p.high, replica.ChunkBytes)
-		p.large = memory.Needs(err)
-		if p.large > 0 {
+		p.largeEntryBytes = memory.Needs(err)
+		if p.largeEntryBytes > 0 { // Consumers.pump waits for the memory, and calls run again
 			a.mu.Lock()
 			defer a.mu.Unlock()
 			g.passTurnsLocked()
@@ -121,7 +123,7 @@ func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
 	a := g.partition
 	g.checkFiltersLocked()
 	for !g.ended {
-		g.again = false
+		g.pumpAgain = false
 		p.claimant, from = g.nextClaimLocked()
 		if p.claimant != nil {
 			p.filters = g.filters
@@ -160,7 +162,7 @@ func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
 		// caughtUp, or a wake-up could be lost.
 		g.setCaughtUp(ok)
 		arrived := ok && from < a.part.High()
-		if arrived || g.again {
+		if arrived || g.pumpAgain {
 			g.setCaughtUp(false)
 			continue
 		}
@@ -170,10 +172,11 @@ func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
 		break
 	}
 	g.passTurnsLocked()
+	// A poll is done unless records for its member still wait for a turn or for the roster.
 	for _, m := range g.members {
-		if m.polled != nil && !m.waits && len(m.listing.withheld) == 0 {
-			m.polled()
-			m.polled = nil
+		if m.onPollDone != nil && !m.awaitsTurn && len(m.rosterEntry.withheld) == 0 {
+			m.onPollDone()
+			m.onPollDone = nil
 		}
 	}
 	g.pumping = false
@@ -204,18 +207,18 @@ func (p *pump) deliver(g *group, from, end uint64, chunk replica.Chunk) {
 		switch {
 		case m.gone:
 		case err != nil:
-			a.consumers.Log.Error("records of a queue cannot be sent",
+			a.node.Log.Error("records of a queue cannot be sent",
 				zap.String("stream", a.part.Stream().Name), zap.Error(err))
 			const lost = true
 			m.evictLocked(err, lost)
 		default:
 			if len(frame) >= memory.LargeBytes {
 				m.memory.Release()
-				m.memory = a.consumers.Memory.LargeOut.Hold(len(frame))
+				m.memory = a.node.Memory.LargeOut.Hold(len(frame))
 			}
-			m.budget -= int64(len(frame))
-			m.posted += len(frame)
-			m.pauseLocked()
+			m.credit -= int64(len(frame))
+			m.unsentBytes += len(frame)
+			m.updatePausedLocked()
 			if m.Share != nil {
 				m.Share.Spend(len(frame), len(p.taken))
 				m.followDemandLocked()
@@ -265,7 +268,7 @@ func (p *pump) take(g *group, r consumers.Range) *Member {
 		})
 		return found
 	}
-	g.queue.Exist(r, exists, &g.partition.commands)
+	g.queue.Exist(r, exists, &g.partition.commands) // the queue drops the records of r that the log no longer has
 	now := nowMs()
 	for i := 0; p.delays && i < len(p.records); i++ { // one may have stopped waiting for its key since offer
 		r := &p.records[i]
@@ -279,14 +282,14 @@ func (p *pump) take(g *group, r consumers.Range) *Member {
 	m := g.memberOf(w)
 	if p.tooOld != nil && !m.Large && len(p.records) > 0 { // the record waits for another worker
 		m.tooOld = p.tooOld
-		m.pauseLocked()
+		m.updatePausedLocked()
 		g.passTurnsLocked()
 		return nil
 	}
-	w.AtOnce = 0
+	w.AtOnce = 0 // no limit
 	// Limit a frame that is large for the client's quota, because it would block all clients of that quota for long.
-	if part := m.Meter.Part(len(p.records), p.bytes); part < 1 {
-		w.AtOnce = max(1, int(part*float64(len(p.records))))
+	if fraction := m.Meter.Part(len(p.records), p.bytes); fraction < 1 {
+		w.AtOnce = max(1, int(fraction*float64(len(p.records))))
 	}
 	w, p.taken = g.queue.Take(r, now, p.taken[:0])
 	if w == nil {

@@ -26,7 +26,7 @@ func (g *group) joinQueueLocked(m *Member) {
 		g.afterLocked(func() {
 			g.loadRosterLocked()
 			g.pumping = false
-			g.retellLocked()
+			g.repeatWarningsLocked()
 			g.pumpLocked()
 		})
 	}
@@ -39,12 +39,12 @@ func (g *group) joinQueueLocked(m *Member) {
 // pumpLocked starts the pump, the goroutine that delivers the queue's records, or tells the running one to look for
 // work again. An idle queue has no goroutine.
 func (g *group) pumpLocked() {
-	g.again = true
+	g.pumpAgain = true
 	if g.pumping || g.ended {
 		return
 	}
 	g.setCaughtUp(false)
-	g.pumping = g.partition.consumers.Requests.Go(func() { g.partition.consumers.pump(g) })
+	g.pumping = g.partition.node.Requests.Go(func() { g.partition.node.pump(g) })
 }
 
 // wakeAfter starts the pump after this time.
@@ -69,25 +69,25 @@ func (g *group) memberOf(w *consumers.Worker) *Member {
 	panic("broker: a queue gave records to a worker that has left")
 }
 
-// pauseLocked updates whether the queue may deliver to the member. It may not while the queue is paused, or while the
+// updatePausedLocked updates whether the queue may deliver to the member. It may not while the queue is paused, or while the
 // member has no credit or does not read its connection. Only the connection's event loop can tell whether the member
 // reads and is below its rate limits, so the queue also waits if it is far ahead of that loop.
-func (m *Member) pauseLocked() {
-	unsent := m.posted
-	spent := m.budget <= 0
-	throttled := m.posted > 0 && m.worker.AtOnce > 0
-	if m.parked || throttled {
+func (m *Member) updatePausedLocked() {
+	unsent := m.unsentBytes
+	noCredit := m.credit <= 0
+	throttled := m.unsentBytes > 0 && m.worker.AtOnce > 0
+	if m.parked || throttled { // treat it like a member that has a full buffer
 		unsent = prefetch.MostUnsent
 	}
 	if m.Share != nil {
 		m.Share.SetUnsent(unsent)
-		spent = m.waits
+		noCredit = m.awaitsTurn
 	}
-	noRoom := spent || unsent >= prefetch.MostUnsent
+	noRoom := noCredit || unsent >= prefetch.MostUnsent
 	paused := m.group.paused || m.tooOld != nil || noRoom
-	if was := m.worker.Paused; was != paused {
+	if wasPaused := m.worker.Paused; wasPaused != paused {
 		m.worker.Paused = paused
-		if was {
+		if wasPaused {
 			m.group.pumpLocked()
 		}
 	}
@@ -116,7 +116,7 @@ func (g *group) handleReadError(err error, claimant *Member) (more bool) {
 		return false
 	default:
 		a.part.YieldIfDamaged(err)
-		a.consumers.Log.Error("a queue cannot read its records and tries again",
+		a.node.Log.Error("a queue cannot read its records and tries again",
 			zap.String("consumer", g.consumer.Name), zap.String("stream", a.part.Stream().Name),
 			zap.Uint32("partition", a.part.Number), zap.Error(err))
 		g.pumping = false
@@ -134,8 +134,8 @@ func (g *group) skipGapLocked(gap replica.ReadError) {
 		g.loseDeletedLocked()
 		return
 	}
-	g.listenerLocked().Client.Warn(gap.Told)
-	a.consumers.Log.Error("a queue skips corrupt records",
+	g.memberToWarnLocked().Client.Warn(gap.Told)
+	a.node.Log.Error("a queue skips corrupt records",
 		zap.String("consumer", g.consumer.Name), zap.String("stream", a.part.Stream().Name),
 		zap.Uint32("partition", a.part.Number), zap.Error(&gap))
 	g.queue.Pass(consumers.Range{Start: gap.Start, End: gap.End}, &a.commands)

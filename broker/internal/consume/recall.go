@@ -7,9 +7,10 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// recall describes a request to the owner to return its partition. When it changes, CheckRecall restarts its timeout.
+// recall describes a request to the member that owns a partition of a consumer group to return it, as in a rebalance.
+// When the description changes, CheckRecall restarts its timeout.
 type recall struct {
-	grant uint64 // see group.grants
+	grant uint64 // the value of group.grants, which tells one ownership from the next
 	by    waiter
 }
 
@@ -24,16 +25,16 @@ const (
 
 // Recalled reports whether the member has to return its partition.
 func (m *Member) Recalled() bool {
-	m.of.mu.Lock()
-	defer m.of.mu.Unlock()
+	m.partition.mu.Lock()
+	defer m.partition.mu.Unlock()
 	return m.group.owner == m && m.group.recalled
 }
 
 // CheckRecall returns an error if another member has waited for the partition for longer than limit. The client calls
 // it regularly between Recall and Returned, and ends the member with the error.
 func (m *Member) CheckRecall(now time.Time, limit time.Duration) error {
-	m.of.mu.Lock()
-	defer m.of.mu.Unlock()
+	m.partition.mu.Lock()
+	defer m.partition.mu.Unlock()
 	g := m.group
 	if m.gone || g.owner != m {
 		return nil
@@ -85,11 +86,11 @@ func (g *group) reserveLocked(name string, d time.Duration) {
 	if g.timer != nil {
 		g.timer.Stop()
 	}
-	g.reserved = name
+	g.reservedFor = name
 	g.timer = time.AfterFunc(d, func() {
 		g.partition.mu.Lock()
 		defer g.partition.mu.Unlock()
-		g.reserved = ""
+		g.reservedFor = ""
 		g.balanceLocked()
 	})
 }

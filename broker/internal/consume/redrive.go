@@ -23,19 +23,19 @@ import (
 // A letter is published with an ID made of its partition and offset. If the node is killed before it has marked the
 // letter, deduplication keeps the next redrive from publishing it twice.
 const (
-	// redriveNotes is how many letters are published before they are marked in the tracking queue.
-	redriveNotes = 64
+	// lettersPerMark is how many letters are published before they are marked in the tracking queue.
+	lettersPerMark = 64
 	// redriveBytes is about how many bytes of records are read at a time.
 	redriveBytes = 1 << 20
-	// redriveLarge is how many bytes of large records a node publishes for one call, so that the call ends in time.
-	redriveLarge = wire.MaxRecord
+	// maxRedriveLargeBytes is how many bytes of large records a node publishes for one call, so that the call ends in time.
+	maxRedriveLargeBytes = wire.MaxRecord
 )
 
 // redriveAnswer is the result of a redrive at one node.
 type redriveAnswer struct {
 	api.Redriven
 	Partitions []uint32 // those of the dead-letter stream that the node leads
-	More       bool     `json:",omitempty"` // the count or redriveLarge was too small for its dead letters
+	More       bool     `json:",omitempty"` // a limit has stopped the node before its last dead letter
 	Error      string   `json:",omitempty"` // why it has stopped
 	Code       wire.Code
 	Bits       wire.ErrorBits
@@ -94,22 +94,22 @@ func (cs *Consumers) Redrive(ctx context.Context, r api.Redrive) (out api.Redriv
 
 // redriveHere publishes dead letters of the partitions that this node leads.
 func (cs *Consumers) redriveHere(ctx context.Context, r api.Redrive) (out redriveAnswer, _ error) {
-	left := r
+	remaining := r
 	for _, p := range cs.replicas.Partitions.All() {
 		if st := p.Stream(); p.Gone.Load() || !st.Captures(r.DeadLetter) || !p.Leads() {
 			continue
 		}
 		out.Partitions = append(out.Partitions, p.Number)
-		left.Count = r.Count - out.Published
-		if err := cs.redrive(ctx, Of(p), &left, &out); err != nil {
+		remaining.Count = r.Count - out.Published
+		if err := cs.redrive(ctx, Of(p), &remaining, &out); err != nil {
 			out.Error = err.Error()
 			out.Code = wire.CodeInternal
-			if we := env.ToWire(err); we != nil {
-				out.Code = we.Code
-				out.Bits = we.Bits
-				out.About = we.About
-				if we == err {
-					out.Error = we.Message
+			if wireErr := env.ToWire(err); wireErr != nil {
+				out.Code = wireErr.Code
+				out.Bits = wireErr.Bits
+				out.About = wireErr.About
+				if wireErr == err {
+					out.Error = wireErr.Message
 				}
 			}
 			if replica.Unread(err).Why == 0 { // the errors of a read name the partition already
@@ -121,7 +121,8 @@ func (cs *Consumers) redriveHere(ctx context.Context, r api.Redrive) (out redriv
 	return out, nil
 }
 
-// redrive publishes dead letters of this partition, and adds what it did to out.
+// redrive publishes up to r.Count dead letters of this partition, and adds what it did to out. With r.Check, a dry run,
+// it only counts them. Before it returns, it marks how far it has come in the tracking queue.
 func (cs *Consumers) redrive(ctx context.Context, a *Partition, r *api.Redrive, out *redriveAnswer) error {
 	if _, busy := cs.redriving.LoadOrStore(a, true); busy {
 		return &wire.Error{
@@ -132,12 +133,12 @@ func (cs *Consumers) redrive(ctx context.Context, a *Partition, r *api.Redrive, 
 		}
 	}
 	defer cs.redriving.Delete(a)
-	notes := redriveNote{Partition: a, name: noteName(a, r), check: r.Check, from: a.Replica().Start()}
-	if err := notes.begin(r); err != nil {
+	tracker := redriveTracker{Partition: a, name: trackerName(a, r), dryRun: r.Check, from: a.Replica().Start()}
+	if err := tracker.begin(r); err != nil {
 		return err
 	}
 	published := 0
-	reader := a.Replica().Reader(notes.from)
+	reader := a.Replica().Reader(tracker.from)
 	defer reader.Close()
 	high := a.Replica().High()
 	var held *memory.Reservation // for a large letter, until it is published
@@ -151,7 +152,7 @@ func (cs *Consumers) redrive(ctx context.Context, a *Partition, r *api.Redrive, 
 		}
 		chunk, err := reader.Next(high, redriveBytes)
 		reserved = memory.Needs(err)
-		if reserved > 0 {
+		if reserved > 0 { // the next entry is large: reserve memory, and read it again
 			held.Release()
 			held, err = cs.Memory.LargeCopy.Await(ctx, reserved)
 			if err == nil {
@@ -159,9 +160,9 @@ func (cs *Consumers) redrive(ctx context.Context, a *Partition, r *api.Redrive, 
 			}
 		}
 		switch gap := replica.Unread(err); {
-		case gap.Why == replica.Lost && !r.Check && !notes.published(gap.End-1):
+		case gap.Why == replica.Lost && !r.Check && !tracker.published(gap.End-1):
 			// One redrive reports the loss, and the next one continues after it.
-			if failed := notes.markUpTo(gap.End); failed != nil {
+			if failed := tracker.markUpTo(gap.End); failed != nil {
 				return failed
 			}
 			return fmt.Errorf("dead letters may be lost; repeat the redrive for the others: %w", err)
@@ -169,37 +170,37 @@ func (cs *Consumers) redrive(ctx context.Context, a *Partition, r *api.Redrive, 
 			reader.Seek(gap.End)
 			continue
 		case err != nil:
-			return errors.Join(err, notes.markUpTo(from))
+			return errors.Join(err, tracker.markUpTo(from))
 		}
 		if reader.Position() == from {
 			break
 		}
-		found, err := notes.letters(chunk, r)
+		found, err := tracker.letters(chunk, r)
 		if err != nil {
 			return err
 		}
 		for _, l := range found {
 			switch {
 			case !l.wanted:
-				err = notes.markUpTo(l.offset)
-				notes.from = l.offset + 1 // leave it unmarked, for another redrive
+				err = tracker.markUpTo(l.offset)
+				tracker.from = l.offset + 1 // leave it unmarked, for another redrive
 			case r.Check:
 				out.Add(api.DeadLetters{Reason: l.reason, Subject: l.subject, Count: 1})
-			case published == r.Count || out.large >= redriveLarge:
+			case published == r.Count || out.large >= maxRedriveLargeBytes:
 				out.More = true
-				return notes.markUpTo(l.offset)
+				return tracker.markUpTo(l.offset)
 			default:
 				if err := cs.publishAgain(ctx, a, &l); err != nil {
 					err = fmt.Errorf("the dead letter at offset %d, which had the subject %q: %w", l.offset, l.subject, err)
-					return errors.Join(err, notes.markUpTo(l.offset))
+					return errors.Join(err, tracker.markUpTo(l.offset))
 				}
 				published++
 				out.Published++
 				if len(l.batch) > wire.MaxBatch {
 					out.large += len(l.batch)
 				}
-				if published%redriveNotes == 0 {
-					err = notes.markUpTo(l.offset + 1)
+				if published%lettersPerMark == 0 {
+					err = tracker.markUpTo(l.offset + 1)
 				}
 			}
 			if err != nil {
@@ -207,7 +208,7 @@ func (cs *Consumers) redrive(ctx context.Context, a *Partition, r *api.Redrive, 
 			}
 		}
 	}
-	return notes.markUpTo(high)
+	return tracker.markUpTo(high)
 }
 
 // publishAgain publishes a letter, unless that was done before.

@@ -12,18 +12,18 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// redriveNote tracks which dead letters of a partition a redrive has published again. It stores that as the progress of
+// redriveTracker tracks which dead letters of a partition a redrive has published again. It stores that as the progress of
 // a queue on the dead-letter subject: a redriven letter counts as acked.
-type redriveNote struct {
+type redriveTracker struct {
 	*Partition
-	name  string // of the tracking queue
-	check bool   // a dry run: store nothing
-	from  uint64 // the records from this offset on are not marked yet
+	name   string // of the tracking queue
+	dryRun bool   // a dry run: store nothing
+	from   uint64 // the records from this offset on are not marked yet
 }
 
-// noteName returns the name of the tracking queue of r. It includes a hash of the dead-letter subject if a consumer
+// trackerName returns the name of the tracking queue of r. It includes a hash of the dead-letter subject if a consumer
 // with another filter has the plain name, or if the queue with the hash exists already.
-func noteName(a *Partition, r *api.Redrive) string {
+func trackerName(a *Partition, r *api.Redrive) string {
 	ours := func(c *View) bool {
 		return c != nil && slices.Equal(c.Config.Filters, []string{r.DeadLetter})
 	}
@@ -38,14 +38,14 @@ func noteName(a *Partition, r *api.Redrive) string {
 }
 
 // begin creates the tracking queue, unless it exists. It refuses if another consumer or a worker uses the name.
-func (n *redriveNote) begin(r *api.Redrive) error {
+func (n *redriveTracker) begin(r *api.Redrive) error {
 	defer n.Claim(n.name)()
 	c := n.View(n.name)
 	used := c != nil && c.Live
 	missing := c == nil || c.Dormant
 	isQueue := c == nil || c.Config.Kind == wire.KindQueue
 	ours := c == nil || slices.Equal(c.Config.Filters, []string{r.DeadLetter})
-	n.from = n.nextUnfinished(n.name, n.from)
+	n.from = n.nextUnprocessed(n.name, n.from)
 	switch {
 	case !ours: // that consumer has skipped the letters, and the caller may lack the permission to move it
 		return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
@@ -58,7 +58,7 @@ func (n *redriveNote) begin(r *api.Redrive) error {
 	case !isQueue:
 		return &wire.Error{Code: wire.CodeConsumerExists,
 			Message: n.name + " is a consumer group, but the redrive needs a queue of this name: remove the group"}
-	case missing && !n.check:
+	case missing && !n.dryRun:
 		return n.Command(func(out *consumers.Commands) {
 			out.Configure(n.name, n.from, &wire.ConsumerConfig{Kind: wire.KindQueue, Filters: []string{r.DeadLetter}})
 		})
@@ -67,7 +67,7 @@ func (n *redriveNote) begin(r *api.Redrive) error {
 }
 
 // letters returns the dead letters of a chunk that are not redriven yet.
-func (n *redriveNote) letters(chunk replica.Chunk, r *api.Redrive) (all []letter, err error) {
+func (n *redriveTracker) letters(chunk replica.Chunk, r *api.Redrive) (all []letter, err error) {
 	var failed error
 	err = chunk.Records(func(rec *replica.Record) {
 		offset := rec.Offset
@@ -84,15 +84,15 @@ func (n *redriveNote) letters(chunk replica.Chunk, r *api.Redrive) (all []letter
 	return all, errors.Join(err, failed)
 }
 
-func (n *redriveNote) published(offset uint64) bool {
-	return n.nextUnfinished(n.name, offset) != offset
+func (n *redriveTracker) published(offset uint64) bool {
+	return n.nextUnprocessed(n.name, offset) != offset
 }
 
 // markUpTo marks all records below the offset as redriven.
-func (n *redriveNote) markUpTo(to uint64) error {
+func (n *redriveTracker) markUpTo(to uint64) error {
 	r := consumers.Range{Start: n.from, End: to}
 	n.from = max(n.from, to)
-	if n.check || r.Start >= r.End {
+	if n.dryRun || r.Start >= r.End {
 		return nil
 	}
 	return n.edit(n.name, func(c *consumers.Consumer, out *consumers.Commands) {

@@ -30,8 +30,8 @@ func errImported(name string) error {
 	return ErrUndecided("consumer %q is moving into the catalog: repeat the call", name)
 }
 
-// checkUsedHere refuses to move or pause a consumer whose clients use another cluster, because the next copy from that
-// cluster would undo the change.
+// checkUsedHere refuses to move or pause a consumer of a standby or read-only stream. Its clients use another cluster,
+// and the next copy from that cluster would undo the change.
 func checkUsedHere(st *catalog.Stream, c *api.ConsumerChange) error {
 	if c.Remove || st.FromBackup() {
 		return nil

@@ -40,7 +40,7 @@ func holdersOf(state *consumers.State) earlierHolders {
 
 // awaitHolderLocked reserves the partition for its earlier holder, if the first member has just joined a new leader.
 func (g *group) awaitHolderLocked() {
-	earlier := &g.partition.earlier
+	earlier := &g.partition.election
 	name := earlier.names[g.consumer.ID]
 	delete(earlier.names, g.consumer.ID)
 	if name == "" || time.Since(earlier.since) > rejoinWithin {
@@ -51,10 +51,10 @@ func (g *group) awaitHolderLocked() {
 
 // nextOwnerLocked returns the member that should have the partition; nil if it is reserved for one that has not joined.
 func (g *group) nextOwnerLocked() *Member {
-	if g.reserved == "" {
-		return g.partition.consumers.owners.of(g)
+	if g.reservedFor == "" {
+		return g.partition.node.owners.of(g)
 	}
-	if i := slices.IndexFunc(g.members, func(m *Member) bool { return m.Name == g.reserved }); i >= 0 {
+	if i := slices.IndexFunc(g.members, func(m *Member) bool { return m.Name == g.reservedFor }); i >= 0 {
 		return g.members[i]
 	}
 	return nil

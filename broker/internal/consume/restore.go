@@ -42,6 +42,7 @@ func (cs *Consumers) MayRestore(ctx context.Context, st *catalog.Stream, c *save
 	if !who.ByRules || who.ReadsAll {
 		return nil
 	}
+	// The restored consumer may join one of another stream with its name, so the client must be allowed to use that.
 	others, err := cs.Definer.Holders(ctx, st, &wire.Consume{Consumer: c.Name, Config: c.Config}, who)
 	for i := 0; i < len(others) && err == nil; i++ {
 		err = scope.Authorize(who.May, c.Name, ScopeOf(&others[i]), nil)
@@ -128,9 +129,9 @@ func restore(a *Partition, data []byte) error {
 		return err
 	}
 	defer a.Claim(c.Name)()
-	has, _ := a.savedConsumer(c.Name)
-	err = fitsRestored(has, c, a.Replica().Skipped())
-	if err == nil && has == nil {
+	existing, _ := a.savedConsumer(c.Name)
+	err = fitsRestored(existing, c, a.Replica().Skipped())
+	if err == nil && existing == nil {
 		err = a.Command(c.Create)
 	}
 	if err != nil {
@@ -139,23 +140,25 @@ func restore(a *Partition, data []byte) error {
 	return a.edit(c.Name, c.Advance)
 }
 
-// mostUnacked is how many unacked offsets a restored consumer may have below its last ack or delivery. The node lists
+// maxRestoredUnacked is how many unacked offsets a restored consumer may have below its last ack or delivery. The node lists
 // them in memory (external.Stored), and a restored partition can have any number of offsets without a record.
-const mostUnacked = 1 << 26
+const maxRestoredUnacked = 1 << 26
 
-// fitsRestored returns an error if the progress of c cannot be added to has, which is nil for a new consumer.
-func fitsRestored(has, c *saved.Consumer, skipped offsets.Skipped) error {
-	sum := *c
-	if has != nil {
-		if has.Config.Kind != c.Config.Kind || Differences(&has.Config, &c.Config) != "" || has.Floor < c.Floor {
+// fitsRestored returns an error if the progress of a restored consumer cannot be added to the existing one, which may
+// be nil. skipped has the offsets that the partition has never used.
+func fitsRestored(existing, restored *saved.Consumer, skipped offsets.Skipped) error {
+	merged := *restored
+	if existing != nil {
+		sameSettings := existing.Config.Kind == restored.Config.Kind && Differences(&existing.Config, &restored.Config) == ""
+		if !sameSettings || existing.Floor < restored.Floor {
 			return &wire.Error{Code: wire.CodeConsumerExists, Message: fmt.Sprintf(
-				"consumer %q exists, and differs from the backup", c.Name)}
+				"consumer %q exists, and differs from the backup", restored.Name)}
 		}
-		sum.Done = append(has.Done, c.Done...)
+		merged.Done = append(existing.Done, restored.Done...)
 	}
-	if unacked := sum.Unacked(skipped...); unacked > mostUnacked {
-		return &wire.Error{Code: wire.CodeLimit, Value: mostUnacked, Message: fmt.Sprintf(
-			"consumer %q has %d unacked offsets between its acks, limit %d", c.Name, unacked, mostUnacked)}
+	if unacked := merged.Unacked(skipped...); unacked > maxRestoredUnacked {
+		return &wire.Error{Code: wire.CodeLimit, Value: maxRestoredUnacked, Message: fmt.Sprintf(
+			"consumer %q has %d unacked offsets between its acks, limit %d", restored.Name, unacked, maxRestoredUnacked)}
 	}
 	return nil
 }

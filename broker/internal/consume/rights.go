@@ -32,7 +32,7 @@ func storedScope(st *catalog.Stream, c *consumers.Consumer) *scope.Consumer {
 
 // Authorize returns an error if the client of a member may not use the consumer any more.
 func (m *Member) Authorize(may scope.Rights) error {
-	a := m.of
+	a := m.partition
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	name := m.group.consumer.Name
@@ -41,11 +41,11 @@ func (m *Member) Authorize(may scope.Rights) error {
 }
 
 // MayRead reports whether the client of a member may read these filters.
-func (m *Member) MayRead(filters []string) bool { return m.of.consumers.MayRead(m.Identity, filters) }
+func (m *Member) MayRead(filters []string) bool { return m.partition.node.MayRead(m.Identity, filters) }
 
 // Reads returns the filters of the records that the member gets. They include the filters that it asked for.
 func (m *Member) Reads() []string {
-	m.of.mu.Lock()
-	defer m.of.mu.Unlock()
+	m.partition.mu.Lock()
+	defer m.partition.mu.Unlock()
 	return m.group.filters
 }

@@ -15,7 +15,7 @@ const (
 	// returnTime is how long after the first worker the others may return. A client needs up to 4 s to give up a
 	// silent node.
 	returnTime = 5 * time.Second
-	// returnWithin is how long after a takeover workers are expected at all.
+	// returnWithin is how long after an election, or after its workers were ended, a queue expects them back at all.
 	returnWithin = time.Minute
 )
 
@@ -61,7 +61,7 @@ func (g *group) loadRosterLocked() {
 func (g *group) giveUpAbsent() {
 	g.partition.mu.Lock()
 	defer g.partition.mu.Unlock()
-	if g.ended || g.partition.consumers.Draining.Load() {
+	if g.ended || g.partition.node.Draining.Load() {
 		return
 	}
 	for ticket := range g.roster.absent {
@@ -86,13 +86,13 @@ func (g *group) admitLocked(m *Member) {
 	}
 	if ticket := m.claims.Ticket; r.absent[ticket] {
 		delete(r.absent, ticket)
-		m.listing = listing{ticket: ticket, stored: true}
+		m.rosterEntry = listing{ticket: ticket, stored: true}
 		if len(m.claims.Jobs) > 0 {
 			r.claiming = append(r.claiming, m)
 			return
 		}
 	} else if !ofNATS(a.part.Stream(), g.consumer) {
-		m.listing.ticket = rand.Uint64() | 1
+		m.rosterEntry.ticket = rand.Uint64() | 1 // never 0
 	}
 	m.claims.refuseRest()
 	g.answerClaimsLocked(m)
@@ -101,12 +101,12 @@ func (g *group) admitLocked(m *Member) {
 // withholdLocked adds a worker to the roster when it gets its first records. It returns true if it keeps the frames. It
 // delivers them once the roster is replicated, so that the next leader would wait for this worker.
 func (g *group) withholdLocked(m *Member, frames []byte, records uint64) bool {
-	l := &m.listing
+	l := &m.rosterEntry
 	if l.stored || l.ticket == 0 {
 		return false
 	}
 	l.withheld = append(l.withheld, withheldFrames{frames: frames, records: records})
-	if len(l.withheld) > 1 {
+	if len(l.withheld) > 1 { // the first frames have started the write of the roster
 		return true
 	}
 	g.roster.listed[l.ticket] = true
@@ -128,12 +128,12 @@ func (g *group) leaveQueueLocked(m *Member, lost bool) {
 	a := g.partition
 	r := &g.roster
 	r.claiming = slices.DeleteFunc(r.claiming, func(other *Member) bool { return other == m })
-	returns := lost && m.listing.stored && a.consumers.Draining.Load()
+	returns := lost && m.rosterEntry.stored && a.node.Draining.Load()
 	if returns {
-		r.absent[m.listing.ticket] = true
+		r.absent[m.rosterEntry.ticket] = true
 		a.takeover = time.Now()
 	} else {
-		g.unlistLocked(m.listing.ticket)
+		g.unlistLocked(m.rosterEntry.ticket)
 	}
 	g.queue.Leave(&m.worker, lost && !returns, nowMs(), &a.commands)
 }
@@ -158,7 +158,7 @@ func (g *group) storeRosterLocked() {
 func (a *Partition) addRostersLocked() {
 	for _, g := range a.rosters {
 		g.roster.changed = false
-		if g.consumer.Counters() == "" {
+		if g.consumer.Counters() == "" { // a NATS consumer stores its counters in place of a roster
 			a.commands.Roster(g.consumer.ID, slices.Sorted(maps.Keys(g.roster.listed)))
 		}
 	}

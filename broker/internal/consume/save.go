@@ -31,9 +31,9 @@ type saveRequest struct {
 type SavedPage struct {
 	Consumers []SavedConsumer
 	More      bool        // another page follows
-	Removals  uint64      // see erase.State.Revision
-	Deletions uint64      `json:",omitempty"`
-	Consumed  offsets.Set `json:",omitempty"` // see erase.State.Consumed; read before the consumers
+	Removals  uint64      // rises with each erasure or removal; see erase.State.Revision
+	Deletions uint64      `json:",omitempty"` // the second result of erase.State.Revision
+	Consumed  offsets.Set `json:",omitempty"` // the records that were removed after acks; read before the consumers
 }
 
 // SavedConsumer is a consumer in the encoding of package saved.
@@ -73,9 +73,9 @@ func (cs *Consumers) saveHere(ctx context.Context, r saveRequest) (page SavedPag
 		if page.More {
 			break
 		}
-		if c, uses := a.savedConsumer(name); c != nil {
+		if c, subjects := a.savedConsumer(name); c != nil {
 			data := c.Encode()
-			page.Consumers = append(page.Consumers, SavedConsumer{Name: name, Scope: *uses, Data: data})
+			page.Consumers = append(page.Consumers, SavedConsumer{Name: name, Scope: *subjects, Data: data})
 			size += len(data)
 		}
 	}

@@ -60,10 +60,10 @@ func (c *scanner) oldest(ranges []consumers.Range) (ms int64) {
 }
 
 // read calls visit for each run of batches with records of r, with the time at which the broker received it, and the
-// number of matching records. It reads chunk bytes at a time. It ends when visit returns false or the budget is used
-// up, and returns the offset at which it stopped.
-func (c *scanner) read(r consumers.Range, chunk int, visit func(received int64, n uint64) bool) (until uint64) {
-	return c.visitRuns(r, chunk, func(run replica.Run, within consumers.Range) bool {
+// number of matching records. It reads about chunkBytes at a time; 1 means a single entry. It ends when visit returns
+// false or the budget is used up, and returns the offset at which it stopped.
+func (c *scanner) read(r consumers.Range, chunkBytes int, visit func(received int64, n uint64) bool) (until uint64) {
+	return c.visitRuns(r, chunkBytes, func(run replica.Run, within consumers.Range) bool {
 		n, err := c.countInRun(run, within)
 		return err == nil && visit(c.part.StoredAt(run.Base, int64(run.Time)), n)
 	})
@@ -71,7 +71,7 @@ func (c *scanner) read(r consumers.Range, chunk int, visit func(received int64, 
 
 // visitRuns calls visit for each run of batches with records of r, and ends as read does. A run may have records
 // outside the range within, which visit must ignore.
-func (c *scanner) visitRuns(r consumers.Range, chunk int,
+func (c *scanner) visitRuns(r consumers.Range, chunkBytes int,
 	visit func(run replica.Run, within consumers.Range) bool) (until uint64) {
 	if r.Start >= r.End {
 		return r.End
@@ -85,7 +85,7 @@ func (c *scanner) visitRuns(r consumers.Range, chunk int,
 	for *c.budget > 0 && reader.Position() < r.End {
 		from := reader.Position()
 		scanned := reader.Scanned()
-		got, err := reader.Next(r.End, int(min(int64(chunk), *c.budget)))
+		got, err := reader.Next(r.End, int(min(int64(chunkBytes), *c.budget)))
 		if err != nil {
 			c.closed = errors.Is(err, storage.ErrClosed)
 			break

@@ -9,9 +9,9 @@ import (
 // previewBytes is how many bytes of records a node reads to count what a seek repeats and skips.
 const previewBytes = 512 << 20
 
-// keepsFinished reports whether a seek only skips records, so that acked records stay acked. That holds for a forward
+// keepsAcked reports whether a seek only skips records, so that acked records stay acked. That holds for a forward
 // seek of a queue. After any other seek, all records from the new offset on are redelivered.
-func keepsFinished(kind wire.ConsumerKind, from, to uint64) bool {
+func keepsAcked(kind wire.ConsumerKind, from, to uint64) bool {
 	return kind == wire.KindQueue && to > from
 }
 
@@ -23,11 +23,11 @@ func (a *Partition) seek(s *State, c *api.ConsumerChange, budget *int64) (err er
 		return err
 	}
 	var skipped, repeated []consumers.Range
-	// measure sets skipped and repeated, and returns the result of keepsFinished.
+	// measure sets skipped and repeated, and returns the result of keepsAcked.
 	measure := func(current *consumers.Consumer) (keeps bool) {
 		s.Floor = current.Floor
 		skipped = current.Left(s.Start, s.To)
-		keeps = keepsFinished(current.Config.Kind, max(current.Floor, s.Start), s.To)
+		keeps = keepsAcked(current.Config.Kind, max(current.Floor, s.Start), s.To)
 		if !keeps {
 			repeated = current.Finished(s.To)
 		}
@@ -43,26 +43,26 @@ func (a *Partition) seek(s *State, c *api.ConsumerChange, budget *int64) (err er
 		err := a.edit(s.Name, func(current *consumers.Consumer, out *consumers.Commands) {
 			a.seekLocked(current, s.Start, s.To, measure(current))
 			if current.Since != 0 && c.Partition == nil { // for the partitions that lack the consumer
-				out.Since(s.Name, a.consumers.TimeOf(c.Start))
+				out.Since(s.Name, a.node.TimeOf(c.Start))
 			}
 		})
 		if err != nil {
 			return err
 		}
 	}
-	var moreSkipped, moreRepeated bool
+	var skippedInexact, repeatedInexact bool
 	s.Moved = &api.Moved{Excepted: c.Except != nil}
-	s.Moved.Skipped, moreSkipped = a.countMatching(s.Config.Filters, c.Except, skipped, budget)
-	s.Moved.Repeated, moreRepeated = a.countMatching(s.Config.Filters, c.Except, repeated, budget)
-	s.Moved.AtMost = moreSkipped || moreRepeated
+	s.Moved.Skipped, skippedInexact = a.countMatching(s.Config.Filters, c.Except, skipped, budget)
+	s.Moved.Repeated, repeatedInexact = a.countMatching(s.Config.Filters, c.Except, repeated, budget)
+	s.Moved.AtMost = skippedInexact || repeatedInexact
 	return nil
 }
 
-// seekLocked adds the commands that move a consumer to the offset to. start is the log start, and keeps the result of
-// keepsFinished.
-func (a *Partition) seekLocked(c *consumers.Consumer, start, to uint64, keeps bool) {
-	a.passLostLocked(c, start)
-	if !keeps {
+// seekLocked adds the commands that move a consumer to the offset to. Without keepAcks, all records from there on are
+// redelivered. With it, the seek only marks the records before that offset as processed; see keepsAcked.
+func (a *Partition) seekLocked(c *consumers.Consumer, logStart, to uint64, keepAcks bool) {
+	a.countLostOnMoveLocked(c, logStart)
+	if !keepAcks {
 		a.commands.Seek(c.ID, to)
 		a.countRewind(c, to)
 		return
@@ -78,8 +78,8 @@ func (a *Partition) seekLocked(c *consumers.Consumer, start, to uint64, keeps bo
 	}
 }
 
-// TimeOf converts a start position to a time in Unix ms, for partitions that resolve it later. 1 stands for the first
-// record.
+// TimeOf converts a start position to a time in Unix ms, for partitions that resolve it later. The time 1 is before
+// every record, so it stands for the first one.
 func (cs *Consumers) TimeOf(start wire.Start) int64 {
 	next := cs.Config().Clock().UnixMilli() + 1
 	switch start.From {

@@ -58,26 +58,27 @@ func Differences(from, to *wire.ConsumerConfig) string {
 	return strings.Join(all, ", ")
 }
 
-// CheckDeadLetters returns an error if the request q cannot change the settings of a queue from has to next, because of
-// the dead-letter subject. has is nil for a new queue. byRules says that clients may have different permissions.
-func CheckDeadLetters(state *catalog.State, q *wire.Consume, byRules bool,
-	has, next *wire.ConsumerConfig) error {
-	dead := q.Config.DeadLetter
+// CheckDeadLetters returns an error if the dead-letter subject keeps the request q from changing the settings of a
+// queue. current is nil for a new queue, and next is the settings after the change. hasACLs says that clients may have
+// different permissions.
+func CheckDeadLetters(state *catalog.State, q *wire.Consume, hasACLs bool,
+	current, next *wire.ConsumerConfig) error {
+	requested := q.Config.DeadLetter
 	switch {
-	case next.DeadLetter != dead && byRules && !env.CoversFilters(has.Filters, next.Filters):
+	case next.DeadLetter != requested && hasACLs && !env.CoversFilters(current.Filters, next.Filters):
 		// The client that chose the dead-letter subject may be able to read it, and needed the permission to read only
 		// the old filters. With wider filters, it could read other records as dead letters.
 		return ErrExists(q.Consumer, "queue %q has a subject for dead letters that was chosen for a narrower filter: "+
 			"give the settings of the queue, or choose another name", q.Consumer)
-	case has != nil && has.DeadLetter == next.DeadLetter:
+	case current != nil && current.DeadLetter == next.DeadLetter:
 	// The subject is unchanged. If its stream was deleted, the queue keeps its dead letters until there is one again.
-	case dead != "" && q.Join == wire.JoinDeclare && state.StreamOf(dead) == nil:
+	case requested != "" && q.Join == wire.JoinDeclare && state.StreamOf(requested) == nil:
 		return &wire.Error{
 			Code:     wire.CodeNoDeadLetters,
-			Subject:  dead,
+			Subject:  requested,
 			Consumer: q.Consumer,
 			Message: fmt.Sprintf(
-				"no stream captures the subject %q of the dead letters of queue %q: create one first", dead, q.Consumer),
+				"no stream captures the subject %q of the dead letters of queue %q: create one first", requested, q.Consumer),
 		}
 	}
 	return checkLetterLoop(next) // a new filter may match the subject that the queue keeps

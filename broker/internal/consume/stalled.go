@@ -12,7 +12,7 @@ func (cs *Consumers) WatchProgress(now time.Time) {
 	for _, p := range cs.replicas.Partitions.All() {
 		first = earlier(first, Of(p).watchProgress(now))
 	}
-	cs.idleSince.Store(&first)
+	cs.stalledSince.Store(&first)
 }
 
 // watchProgress updates group.stalled, and returns the earliest such time in the partition. It returns zero if all
@@ -24,19 +24,19 @@ func (a *Partition) watchProgress(now time.Time) (first time.Time) {
 		g.recheckLocked(now)
 		reading := g.owner != nil && !g.granting && !g.owner.Paused.Load()
 		switch {
-		case !reading || g.owner.Sent.Load() <= g.finishedLocked():
-			g.stalled = time.Time{}
-		case g.stalled.IsZero():
-			g.stalled = now
+		case !reading || g.owner.Sent.Load() <= g.processedBelowLocked():
+			g.stalledSince = time.Time{}
+		case g.stalledSince.IsZero():
+			g.stalledSince = now
 		}
-		first = earlier(first, g.stalled)
+		first = earlier(first, g.stalledSince)
 	}
 	return first
 }
 
 // StalledFor returns for how long the longest-stalled owner of a partition has committed nothing, or 0.
 func (cs *Consumers) StalledFor() time.Duration {
-	if since := cs.idleSince.Load(); since != nil && !since.IsZero() {
+	if since := cs.stalledSince.Load(); since != nil && !since.IsZero() {
 		return max(0, time.Since(*since))
 	}
 	return 0

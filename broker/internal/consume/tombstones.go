@@ -14,7 +14,7 @@ import (
 // members gets OFFSET_RANGE, as it does after retention. None of this is replicated, so a new leader warns a consumer
 // again if it is still below the dropped tombstones.
 
-// tombstones is what this replica knows of the dropped tombstones of one consumer. Partition.mu guards it.
+// tombstones is what this replica knows of the dropped tombstones that concern one consumer. Partition.mu guards it.
 type tombstones struct {
 	replica.TombstoneCheck
 	unconfirmed *wire.Error // the warning that no member has confirmed yet, or nil
@@ -40,16 +40,16 @@ func (a *Partition) tombstonesLocked(c *consumers.Consumer) *tombstones {
 	return a.tombstones[c.ID]
 }
 
-// noteBeginnersLocked records, at a follower, which consumers have processed no record yet. If it becomes the leader,
+// noteUnstartedLocked records, at a follower, which consumers have processed no record yet. If it becomes the leader,
 // it then knows that earlier drops of tombstones do not concern them. It visits the consumers once after each drop.
-func (a *Partition) noteBeginnersLocked() {
-	if a.leads || a.part.Latest() == nil || a.part.Latest().DroppedSince(a.beginnersNoted) == 0 {
+func (a *Partition) noteUnstartedLocked() {
+	if a.leads || a.part.Latest() == nil || a.part.Latest().DroppedSince(a.unstartedNotedAt) == 0 {
 		return
 	}
-	a.beginnersNoted = a.consumers.Config().Clock()
+	a.unstartedNotedAt = a.node.Config().Clock()
 	for c := range a.state.All() {
 		if c.End() <= a.part.Start() {
-			a.tombstonesLocked(c).Missed(a.part, c.End())
+			a.tombstonesLocked(c).Missed(a.part, c.End()) // for a reader at the log start, this only notes the time
 		}
 	}
 }
@@ -62,14 +62,14 @@ func (a *Partition) notePlacedLocked(c, before *consumers.Consumer) {
 	if a.part.Latest() == nil || mayReplay {
 		return
 	}
-	check := replica.TombstoneCheck{Since: a.consumers.Config().Clock()}
+	check := replica.TombstoneCheck{Since: a.node.Config().Clock()}
 	if before != nil {
-		was := cmp.Or(a.tombstones[before.ID], new(tombstones))
-		if was.unconfirmed != nil { // the next member gets the error again
+		previous := cmp.Or(a.tombstones[before.ID], new(tombstones))
+		if previous.unconfirmed != nil { // the next member gets the error again
 			return
 		}
-		if before.End() > a.part.Start() && a.part.Latest().DroppedSince(was.Since) > before.End() {
-			check = was.TombstoneCheck
+		if before.End() > a.part.Start() && a.part.Latest().DroppedSince(previous.Since) > before.End() {
+			check = previous.TombstoneCheck
 		}
 	}
 	a.tombstonesLocked(c).TombstoneCheck = check
@@ -78,7 +78,7 @@ func (a *Partition) notePlacedLocked(c, before *consumers.Consumer) {
 // MissedTombstones returns a warning if compaction has dropped tombstones that a read from this offset would have
 // returned, and otherwise nil. The caller sends it to the member before the records. It does not block.
 func (m *Member) MissedTombstones(from uint64) *wire.Error {
-	a := m.of
+	a := m.partition
 	if a.part.Latest() == nil {
 		return nil
 	}
@@ -103,7 +103,7 @@ func (g *group) checkTombstones(from uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if !g.ended && g.missedTombstonesLocked(from) != nil {
-		g.retellTombstonesLocked()
+		g.repeatTombstoneWarningLocked()
 	}
 }
 
@@ -145,12 +145,12 @@ func (t *tombstones) confirm(m *Member, value uint64) {
 // awaits reports whether a member has yet to confirm an error. t may be nil.
 func (t *tombstones) awaits(m *Member) bool { return t != nil && t.warned == m }
 
-// retellTombstonesLocked sends the unconfirmed warning to a member, unless the one that has got it is still connected.
-func (g *group) retellTombstonesLocked() {
+// repeatTombstoneWarningLocked sends the unconfirmed warning to a member, unless the one that has got it is still connected.
+func (g *group) repeatTombstoneWarningLocked() {
 	t := g.partition.tombstones[g.consumer.ID]
 	unconfirmed := t != nil && t.unconfirmed != nil
 	if unconfirmed && len(g.members) > 0 && !slices.Contains(g.members, t.warned) {
-		m := g.listenerLocked()
+		m := g.memberToWarnLocked()
 		m.Client.Warn(t.warningFor(m))
 	}
 }

@@ -5,29 +5,29 @@ import "github.com/tidewire/tidewire/internal/consumers"
 // A worker with a Share has one prefetch budget for all its partitions. So a queue needs a turn, which reserves room in
 // that budget, for each frame that it sends to the worker. See package prefetch.
 
-// Called tells the queue that the worker has got the turn for which it waited. It returns false if the member has left,
-// or is not a worker.
+// Called tells the queue that the worker has got the turn for which it waited. It returns false if the member has
+// left, or is not a worker.
 func (m *Member) Called() bool {
-	m.of.mu.Lock()
-	defer m.of.mu.Unlock()
+	m.partition.mu.Lock()
+	defer m.partition.mu.Unlock()
 	if m.gone || m.group.queue == nil {
 		return false
 	}
-	m.waits = false
+	m.awaitsTurn = false
 	if m.group.roster.listed == nil { // the queue has not begun, and may lack a majority
 		m.Share.Pass()
 	}
-	m.pauseLocked()
+	m.updatePausedLocked()
 	m.group.pumpLocked()
 	return true
 }
 
-// Asked notes that the worker is ready for records, and reports whether it holds some.
+// Asked notes that the worker's application is ready for records, and reports whether the worker holds some.
 func (m *Member) Asked() (holds bool) {
-	m.of.mu.Lock()
-	defer m.of.mu.Unlock()
+	m.partition.mu.Lock()
+	defer m.partition.mu.Unlock()
 	m.worker.Ready()
-	if !m.gone && !m.waits {
+	if !m.gone && !m.awaitsTurn {
 		m.group.pumpLocked()
 	}
 	return m.worker.Held() > 0
@@ -37,7 +37,7 @@ func (m *Member) Asked() (holds bool) {
 // allows one more, so that the partition begins to wait for a turn when it has a record.
 func (m *Member) followDemandLocked() {
 	if m.Share != nil {
-		m.worker.Max = min(m.inFlight, m.worker.Held()+max(1, m.Share.Budget.Demand()))
+		m.worker.Max = min(m.maxInFlight, m.worker.Held()+max(1, m.Share.Budget.Demand()))
 	}
 }
 
@@ -53,15 +53,15 @@ func (g *group) nextWorkerLocked(now int64, bytes int) *consumers.Worker {
 			m.followDemandLocked()
 			return w
 		}
-		m.waits = true
-		m.pauseLocked()
+		m.awaitsTurn = true
+		m.updatePausedLocked()
 	}
 }
 
 // passTurnsLocked gives the turns that the queue has not used to other partitions.
 func (g *group) passTurnsLocked() {
 	for _, m := range g.members {
-		if m.Share != nil && !m.waits {
+		if m.Share != nil && !m.awaitsTurn {
 			m.Share.Pass()
 		}
 	}

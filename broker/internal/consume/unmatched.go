@@ -32,7 +32,7 @@ func (a *Partition) sampleMatch(all []State, budget *int64) {
 			f.Words = subject
 			f.Filters = st.AllSubjects()
 		}
-		a.consumers.Failures.Add(f)
+		a.node.Failures.Add(f)
 		return false
 	})
 }

@@ -44,18 +44,18 @@ func (cs *Consumers) Idle() map[uint64]time.Duration {
 		for c := range a.state.All() {
 			if a.groups[c.Name] != nil && c.Config.Expire != 0 {
 				idle[c.Definition] = 0
-			} else if c.ID <= a.earlier.lastID { // it may have had a member at the previous leader
-				cs.uses.note(c, a.earlier.since)
+			} else if c.ID <= a.election.lastID { // it may have had a member at the previous leader
+				cs.lastUses.note(c, a.election.since)
 			}
 		}
 		a.mu.Unlock()
 	}
 	table := cs.Catalog.State().Consumers
-	cs.uses.mu.Lock()
-	defer cs.uses.mu.Unlock()
-	for key, at := range cs.uses.at {
+	cs.lastUses.mu.Lock()
+	defer cs.lastUses.mu.Unlock()
+	for key, at := range cs.lastUses.at {
 		if table.Deleted(key.name, key.id) {
-			delete(cs.uses.at, key)
+			delete(cs.lastUses.at, key)
 		} else if _, inUse := idle[key.id]; !inUse {
 			idle[key.id] = max(time.Since(at), 1) // not 0, which means in use
 		}

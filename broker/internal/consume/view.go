@@ -12,14 +12,15 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// View is a snapshot of one consumer in one partition. A Definer decides by it.
+// View is a snapshot of one consumer in one partition. Package define collects the views of all partitions to decide
+// how to create or change a consumer.
 type View struct {
 	consumers.Binding
 	Name        string
 	Config      wire.ConsumerConfig
 	Scope       scope.Consumer
 	PausedUntil int64 `json:",omitempty"` // 0 unless it is paused now
-	Since       int64 `json:",omitempty"`
+	Since       int64 `json:",omitempty"` // Unix ms; partitions that lack the consumer begin at this time. 0: not set
 	OfNATS      bool  `json:"OfDoor,omitempty"`
 	Kafka       bool  `json:",omitempty"` // only Kafka clients use it
 	Rejoining   bool  `json:",omitempty"` // members of the previous leader may still join
@@ -68,11 +69,11 @@ func (a *Partition) viewLocked(name string) *View {
 
 // rejoiningLocked reports whether the consumer had another leader so recently that its members may still join.
 func (a *Partition) rejoiningLocked(c *consumers.Consumer) bool {
-	return c.ID <= a.earlier.lastID && time.Since(a.earlier.since) < rejoinWithin
+	return c.ID <= a.election.lastID && time.Since(a.election.since) < rejoinWithin
 }
 
-// nextUnfinished returns the first offset at or after from that a consumer has not processed.
-func (a *Partition) nextUnfinished(name string, from uint64) uint64 {
+// nextUnprocessed returns the first offset at or after from that a consumer has not processed.
+func (a *Partition) nextUnprocessed(name string, from uint64) uint64 {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if c := a.state.Consumer(name); c != nil {

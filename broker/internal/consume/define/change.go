@@ -41,8 +41,8 @@ func (d *Definer) Change(ctx context.Context, r *api.ConsumerChange,
 			await:   question{Moved: r.PauseUntil == nil},
 		}
 		switch {
-		case err != nil:
-		case r.Remove && r.Streams == nil:
+		case err != nil: // the client may not change it
+		case r.Remove && r.Streams == nil: // from all streams
 			c.Put = nil
 			c.Delete = []uint64{old.ID}
 		case r.Remove:
@@ -54,7 +54,7 @@ func (d *Definer) Change(ctx context.Context, r *api.ConsumerChange,
 		default:
 			moved, err = d.seek(ctx, state, *r, next, streams)
 		}
-		if err != nil || r.Check {
+		if err != nil || r.Check { // a dry run proposes nothing
 			return nil, err
 		}
 		return c, nil
@@ -87,9 +87,9 @@ func (d *Definer) mayPause(ctx context.Context, r *api.ConsumerChange, streams [
 // seek records a seek in next, the new revision of the consumer. It returns a preview from the partitions that answer.
 func (d *Definer) seek(ctx context.Context, state *catalog.State, r api.ConsumerChange, next *definitions.Consumer,
 	streams []*catalog.Stream) ([]api.ConsumerState, error) {
-	all := streams
+	withDeleted := streams // a deleted stream can be undeleted, so it gets the seek too
 	if r.Streams == nil {
-		all = append(api.DeletedOf(state, next), streams...)
+		withDeleted = append(api.DeletedOf(state, next), streams...)
 	}
 	r.Streams = nil
 	r.Authorized = []scope.Consumer{*consume.ScopeOf(&next.Config)}
@@ -99,17 +99,18 @@ func (d *Definer) seek(ctx context.Context, state *catalog.State, r api.Consumer
 			return nil, st.RefusesConsumers()
 		}
 	}
-	start := d.pinned(r.Start)
+	start := d.fixedStart(r.Start)
 	s := d.survey(ctx, streams, question{Name: r.Name, Start: &r.Start})
 	previews := make(map[replica.Key]api.ConsumerState)
 	for _, p := range d.consumers.Preview(ctx, s.servers, r) {
 		key := replica.Key{Stream: p.Stream.ID, Number: p.Partition}
+		// The move gets the offset that the preview shows, unless the survey has found a later one.
 		if s.reports[key] == nil || p.To >= s.reports[key].Offset {
 			s.reports[key] = &report{Offset: p.To}
 			previews[key] = p
 		}
 	}
-	return slices.Collect(maps.Values(previews)), s.addMove(next, definitions.Seek, all, start)
+	return slices.Collect(maps.Values(previews)), s.addMove(next, definitions.Seek, withDeleted, start)
 }
 
 // leave returns the change that removes streams from a consumer. With its last stream, it deletes the consumer.

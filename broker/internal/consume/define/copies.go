@@ -14,7 +14,12 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// This file turns the copies of consumers that partitions have stored into definitions for the catalog; see import.go.
+// This file turns the copies of consumers that partitions have stored into definitions for the catalog. Such an import
+// follows a migration of old data, a restore from a backup, or the promotion of a standby stream; see import.go.
+//
+// Copies with one name can differ. For example, the streams orders and logs each have a consumer "app", with the
+// filters orders.> and logs.>. They become two consumers named "app". The catalog allows that as long as at most one
+// consumer of a name reads each stream.
 
 // streamCopies are the copies with one name in the partitions of a stream.
 type streamCopies struct {
@@ -22,53 +27,64 @@ type streamCopies struct {
 	views  []*consume.View
 }
 
-// fromCopies returns the consumers that the copies of a name become. Streams whose copies have the same kind and filters
-// share a consumer. Other streams get their own, because they may belong to other applications. unheard are the
-// streams whose copies are still unknown. The result includes earlier consumers that lose a stream.
-func fromCopies(state *catalog.State, name string, all []streamCopies,
-	unheard []*catalog.Stream) (made []*definitions.Consumer) {
+// fromCopies returns the consumers that the copies of a name become. Streams whose copies have the same kind and
+// filters share a consumer. Other streams get their own, because they may belong to other applications. unreported has
+// the streams that have not reported their copies yet. The result includes earlier consumers that lose a stream.
+func fromCopies(state *catalog.State, name string, copies []streamCopies,
+	unreported []*catalog.Stream) (imported []*definitions.Consumer) {
 	owners := make(map[uint64]*definitions.Consumer) // by stream
 	views := make(map[*definitions.Consumer][]*consume.View)
-	for _, one := range all {
-		config := commonFilters(one.views)
-		i := slices.IndexFunc(made, func(c *definitions.Consumer) bool { return definitions.SameRecords(&c.Config, &config) })
+	for _, inStream := range copies {
+		config := unitedFilters(inStream.views)
+		sameRecords := func(c *definitions.Consumer) bool { return definitions.SameRecords(&c.Config, &config) }
+		i := slices.IndexFunc(imported, sameRecords)
 		if i < 0 {
-			i = len(made)
-			made = append(made, &definitions.Consumer{Name: name, Config: config, Restored: true})
+			i = len(imported)
+			imported = append(imported, &definitions.Consumer{Name: name, Config: config, Restored: true})
 		}
-		c := made[i]
-		owners[one.stream.ID] = c
-		views[c] = append(views[c], one.views...)
+		c := imported[i]
+		owners[inStream.stream.ID] = c
+		views[c] = append(views[c], inStream.views...)
+
+		// The consumer counts as restored from a backup only if no copy comes from a migration, or has been used.
 		used := func(v *consume.View) bool { return v.Live || v.Definition != 0 }
-		c.Restored = c.Restored && !state.Consumers.Unsurveyed[one.stream.ID] && !slices.ContainsFunc(one.views, used)
-		if since := earliestSince(one.views); since != 0 && len(one.views) < len(one.stream.Partitions) {
-			addMove(c, definitions.Begin, []*catalog.Stream{one.stream}, wire.Start{From: wire.FromTime, Value: uint64(since)})
+		migrated := state.Consumers.Unsurveyed[inStream.stream.ID]
+		if migrated || slices.ContainsFunc(inStream.views, used) {
+			c.Restored = false
+		}
+
+		// Partitions without a copy begin at the time at which the others began.
+		somePartitionsLackIt := len(inStream.views) < len(inStream.stream.Partitions)
+		if since := earliestSince(inStream.views); since != 0 && somePartitionsLackIt {
+			start := wire.Start{From: wire.FromTime, Value: uint64(since)}
+			addMove(c, definitions.Begin, []*catalog.Stream{inStream.stream}, start)
 		}
 	}
-	for _, c := range made {
-		takeSettings(c, views[c])
-		for _, st := range unheard {
+	for _, c := range imported {
+		mergeSettings(c, views[c])
+		for _, st := range unreported {
 			if c.Reads(st.ForConsumers()) {
 				c.Awaits = append(c.Awaits, st.ID)
 			}
 		}
 	}
-	if old := staleFor(state, made[0], all); old != nil && len(made) == 1 {
+	if old := consumerToUpdate(state, imported[0], copies); old != nil && len(imported) == 1 {
 		next := old.Next()
-		next.Config = made[0].Config
-		next.PausedUntil = made[0].PausedUntil
-		next.Moves = append(next.Moves, made[0].Moves...)
+		next.Config = imported[0].Config
+		next.PausedUntil = imported[0].PausedUntil
+		next.Moves = append(next.Moves, imported[0].Moves...)
 		return []*definitions.Consumer{next}
 	}
-	if len(made) > 1 || state.Consumers.Named(name) != nil {
-		return divide(state, made, owners)
+	if len(imported) > 1 || state.Consumers.Named(name) != nil {
+		return assignStreams(state, imported, owners)
 	}
-	return made
+	return imported
 }
 
-// staleFor returns the consumer of the catalog that the import only has to update with the settings of c, because all
-// copies come from promoted streams that it reads. It returns nil if there is none.
-func staleFor(state *catalog.State, c *definitions.Consumer, all []streamCopies) *definitions.Consumer {
+// consumerToUpdate returns the consumer of the catalog that the import only has to update with the settings of c. That
+// is the case if all copies come from promoted standby streams that this consumer reads. It returns nil if there is
+// none.
+func consumerToUpdate(state *catalog.State, c *definitions.Consumer, all []streamCopies) *definitions.Consumer {
 	old := state.Consumers.Reading(c.Name, all[0].stream.ForConsumers())
 	if old == nil || !definitions.SameRecords(&old.Config, &c.Config) {
 		return nil
@@ -81,11 +97,13 @@ func staleFor(state *catalog.State, c *definitions.Consumer, all []streamCopies)
 	return old
 }
 
-// divide assigns each stream to exactly one of the consumers with a name. The others cede it: they list it in Without.
-// owners has the streams with new copies. divide returns the new consumers, and the earlier ones that lose a stream.
-func divide(state *catalog.State, made []*definitions.Consumer,
+// assignStreams gives each stream to exactly one of the consumers with a name. The others cede it: they list it in
+// Without. made has the new consumers, and owners maps the streams with new copies to them. The result has the new
+// consumers, and the earlier ones that lose a stream.
+func assignStreams(state *catalog.State, made []*definitions.Consumer,
 	owners map[uint64]*definitions.Consumer) []*definitions.Consumer {
 	streams := slices.SortedFunc(maps.Values(state.Streams), func(a, b *catalog.Stream) int { return cmp.Compare(a.ID, b.ID) })
+	// An earlier consumer keeps its streams, except those with new copies.
 	for _, old := range state.Consumers.Named(made[0].Name) {
 		next := old.Next()
 		loses := false
@@ -100,8 +118,9 @@ func divide(state *catalog.State, made []*definitions.Consumer,
 		}
 	}
 	narrowStale(made, streams, owners)
+	// Each remaining stream goes to the first consumer that reads it.
 	for _, c := range made {
-		for _, st := range streams { // a deleted stream can return
+		for _, st := range streams { // also deleted ones, because they can be undeleted
 			if !c.Reads(st.ForConsumers()) {
 				continue
 			}
@@ -116,6 +135,7 @@ func divide(state *catalog.State, made []*definitions.Consumer,
 	return made
 }
 
+// reachedAnother is the text for Consumer.Differed if the import has taken a stream or a filter from a consumer.
 const reachedAnother = "its filters reached a stream of another consumer with its name"
 
 // narrowStale limits the filters of stale copies to the streams that they own, so that they collide with no future
@@ -170,25 +190,25 @@ func dropCeded(state *catalog.State, c *definitions.Consumer) {
 		return
 	}
 	kept := slices.DeleteFunc(slices.Clone(c.Config.Filters), func(f string) bool {
-		own := false
-		ceded := false
+		matchesOwn := false
+		matchesCeded := false
 		for id, st := range state.Streams {
 			if env.Overlaps(st, f) {
-				left := slices.Contains(c.Without, id)
-				own = own || !left
-				ceded = ceded || left
+				isCeded := slices.Contains(c.Without, id)
+				matchesOwn = matchesOwn || !isCeded
+				matchesCeded = matchesCeded || isCeded
 			}
 		}
-		return ceded && !own
+		return matchesCeded && !matchesOwn
 	})
 	if len(kept) > 0 {
 		c.Config.Filters = kept
 	}
 }
 
-// commonFilters returns the kind and the union of the filters of a stream's copies. If some copies have members, only
+// unitedFilters returns the kind and the union of the filters of a stream's copies. If some copies have members, only
 // those count.
-func commonFilters(views []*consume.View) wire.ConsumerConfig {
+func unitedFilters(views []*consume.View) wire.ConsumerConfig {
 	if live := slices.DeleteFunc(slices.Clone(views), func(v *consume.View) bool { return !v.Live }); len(live) > 0 {
 		views = live
 	}
@@ -203,7 +223,7 @@ func commonFilters(views []*consume.View) wire.ConsumerConfig {
 	return config
 }
 
-// earliestSince returns the lowest Since that is set in the copies, or 0.
+// earliestSince returns the earliest start time that a copy has, in Unix ms, or 0 if none has one.
 func earliestSince(views []*consume.View) (since int64) {
 	for _, v := range views {
 		if v.Since != 0 {
@@ -213,9 +233,9 @@ func earliestSince(views []*consume.View) (since int64) {
 	return since
 }
 
-// takeSettings gives c the settings of its copies under which it drops the fewest records. If the copies differ, it
+// mergeSettings gives c the settings of its copies under which it drops the fewest records. If the copies differ, it
 // says so in c.Differed.
-func takeSettings(c *definitions.Consumer, views []*consume.View) {
+func mergeSettings(c *definitions.Consumer, views []*consume.View) {
 	to := &c.Config
 	first := true
 	for _, v := range views {
@@ -236,7 +256,9 @@ func takeSettings(c *definitions.Consumer, views []*consume.View) {
 		}
 		to.MaxDeliveries = looser(to.MaxDeliveries, from.MaxDeliveries)
 		to.Expire = looser(to.Expire, from.Expire)
-		if env.CoversFilters(filtersFor(from.DeadLetter, views, from.Filters, to.Filters), to.Filters) {
+		// Take a dead-letter subject only if the copies that have it cover all filters of c.
+		covered := filtersWithDeadLetter(from.DeadLetter, views, from.Filters, to.Filters)
+		if env.CoversFilters(covered, to.Filters) {
 			to.DeadLetter = cmp.Or(to.DeadLetter, from.DeadLetter)
 		}
 	}
@@ -248,7 +270,7 @@ func takeSettings(c *definitions.Consumer, views []*consume.View) {
 	for _, v := range views {
 		from := v.Config
 		if definitions.SameFilters(from.Filters, to.Filters) {
-			from.Filters = to.Filters
+			from.Filters = to.Filters // another order is no difference
 		}
 		if changes := consume.Differences(&from, to); changes != "" || from.Kind != to.Kind {
 			c.Differed = "its partitions had different settings, and some have changed " + cmp.Or(changes, "the kind")
@@ -256,9 +278,9 @@ func takeSettings(c *definitions.Consumer, views []*consume.View) {
 	}
 }
 
-// filtersFor extends own with the filters of the copies that have this dead-letter subject, until they cover wanted.
+// filtersWithDeadLetter extends own with the filters of the copies that have this dead-letter subject, until they cover wanted.
 // The readers of that subject may lack the permission for records of any other filter.
-func filtersFor(deadLetter string, views []*consume.View, own, wanted []string) []string {
+func filtersWithDeadLetter(deadLetter string, views []*consume.View, own, wanted []string) []string {
 	for i := 0; i < len(views) && !env.CoversFilters(own, wanted); i++ {
 		if c := &views[i].Config; c.DeadLetter == deadLetter && !definitions.Subset(c.Filters, own) {
 			own = slices.Concat(own, c.Filters)

@@ -32,26 +32,28 @@ func (d *Definer) declare(ctx context.Context, q *wire.Consume, who consume.Appl
 	if err := d.awaitImport(ctx, q, who); err != nil {
 		return "", err
 	}
-	var made func() // ends the reservation of quota for a new consumer
+	var endReservation func() // of quota; nil unless the consumer is new
 	asUser := actor.With(ctx, timeline.UserOf(who.ID.Name, who.ID.Remote))
 	err = d.apply(asUser, func(state *catalog.State) (*change, error) {
 		x := declaration{Definer: d, state: state, q: new(*q), who: who}
 		c, err := x.plan(ctx)
-		if c != nil && x.next.ID == 0 && made == nil {
-			made, err = who.ReserveConsumer(ctx, q.Consumer)
+		creates := c != nil && x.next.ID == 0
+		if creates && endReservation == nil {
+			endReservation, err = who.ReserveConsumer(ctx, q.Consumer)
 		}
 		if c != nil && err == nil {
 			changed = x.changes
 		}
 		return c, err
 	})
-	if made != nil {
-		made()
+	if endReservation != nil {
+		endReservation()
 	}
 	return changed, err
 }
 
-// declaration plans one attempt to create or change a consumer.
+// declaration plans one attempt to create or change a consumer. The request q comes from a member that joins, or from
+// an operator who creates or updates the consumer; who.Intent says which.
 type declaration struct {
 	*Definer
 	state *catalog.State
@@ -76,12 +78,12 @@ func (x *declaration) plan(ctx context.Context) (*change, error) {
 	if err := x.keepFilters(ctx); err != nil {
 		return nil, err
 	}
-	var has *wire.ConsumerConfig
+	var current *wire.ConsumerConfig
 	if len(x.old) > 0 {
-		has = &x.old[0].Config
-		x.changes = consume.Differences(has, &x.next.Config)
+		current = &x.old[0].Config
+		x.changes = consume.Differences(current, &x.next.Config)
 	}
-	sameStreams := len(x.old) == 1 && slices.Equal(has.Filters, x.next.Config.Filters) &&
+	sameStreams := len(x.old) == 1 && slices.Equal(current.Filters, x.next.Config.Filters) &&
 		len(x.old[0].Without) == len(x.next.Without)
 	switch {
 	case x.changes != "" && x.who.Intent == scope.ToCreate:
@@ -102,17 +104,17 @@ func (x *declaration) plan(ctx context.Context) (*change, error) {
 		}
 	}
 	if !sameStreams || x.who.Intent == scope.ToUpdate {
-		if err := x.fitPartitions(ctx, c); err != nil {
+		if err := x.checkWithLeaders(ctx, c); err != nil {
 			return nil, err
 		}
 	}
 	if x.isWaiting() { // the application may create the stream of the dead letters later too
 		x.q.Join = wire.JoinAdded
 	}
-	if err := consume.CheckDeadLetters(x.Catalog.State(), x.q, x.who.ByRules, has, &x.next.Config); err != nil {
+	if err := consume.CheckDeadLetters(x.Catalog.State(), x.q, x.who.ByRules, current, &x.next.Config); err != nil {
 		return nil, err
 	}
-	if has == nil && x.who.Intent == scope.ToJoin { // the member waits for each partition that it joins
+	if current == nil && x.who.Intent == scope.ToJoin { // the member waits for each partition that it joins
 		c.streams = nil
 	}
 	return c, nil
@@ -130,7 +132,8 @@ func (x *declaration) confirmRestored() *change {
 	return &change{Edit: x.state.Consumers.Edit(old.Name, x.next)}
 }
 
-// findExisting sets x.old. Consumers with one name are separate as long as they read different streams.
+// findExisting sets x.old. Several consumers can have one name, as long as they read different streams. The request
+// means those that read one of its streams, or whose filters it includes. One with exactly its filters comes first.
 func (x *declaration) findExisting() error {
 	q := x.q
 	table := x.state.Consumers
@@ -147,11 +150,11 @@ func (x *declaration) findExisting() error {
 	}
 	reached := streamsOf(x.state, &definitions.Consumer{Config: q.Config})
 	var collision error
-	var provisional []*definitions.Consumer // these collide with none, and come last
+	var provisional []*definitions.Consumer // these have never had a stream, so they collide with none, and come last
 	for _, c := range table.Named(q.Consumer) {
-		shared := slices.IndexFunc(reached, func(st *catalog.Stream) bool { return c.Reads(st.ForConsumers()) })
+		sharedStream := slices.IndexFunc(reached, func(st *catalog.Stream) bool { return c.Reads(st.ForConsumers()) })
 		included := c.Config.Kind == q.Config.Kind && definitions.Subset(c.Config.Filters, q.Config.Filters)
-		if shared < 0 && !included {
+		if sharedStream < 0 && !included {
 			continue
 		}
 		if err := authorize(x.who, c); err != nil {
@@ -162,11 +165,11 @@ func (x *declaration) findExisting() error {
 			continue
 		}
 		if !definitions.Overlap(c.Config.Filters, q.Config.Filters) {
-			collision = definitions.ErrCollision(c.Name, reached[shared].Name)
+			collision = definitions.ErrCollision(c.Name, reached[sharedStream].Name)
 		}
 		x.old = append(x.old, c)
 		if definitions.SameFilters(c.Config.Filters, q.Config.Filters) {
-			x.old[0], x.old[len(x.old)-1] = c, x.old[0]
+			x.old[0], x.old[len(x.old)-1] = c, x.old[0] // move it to the front
 		}
 	}
 	if len(x.old) > 1 && collision != nil {
@@ -186,7 +189,7 @@ func (x *declaration) merge() error {
 		case q.Join != wire.JoinDeclare && !definitions.SameFilters(c.Config.Filters, q.Config.Filters):
 			return errOtherFilters(q, c.Config.Filters)
 		case q.Join != wire.JoinDeclare:
-			*q = *keepingAll(q)
+			*q = *keepingAll(q) // a member that does not declare the consumer changes no setting
 		}
 	}
 	addedWhileRunning := q.Join == wire.JoinAdded && q.ID != 0
@@ -195,15 +198,15 @@ func (x *declaration) merge() error {
 	}
 	x.next = &definitions.Consumer{Name: q.Consumer, Config: q.Config, Revives: q.ID, Provisional: x.isWaiting()}
 	if len(x.old) > 0 {
-		has := &x.old[0].Config
+		current := &x.old[0].Config
 		x.next = x.old[0].Next()
-		if q.Config.Filters != nil {
+		if q.Config.Filters != nil { // it reads all streams that the given filters match
 			x.next.Without = nil
 		}
-		if q.Config.Filters == nil || definitions.SameFilters(q.Config.Filters, has.Filters) {
-			q.Config.Filters = has.Filters
+		if q.Config.Filters == nil || definitions.SameFilters(q.Config.Filters, current.Filters) {
+			q.Config.Filters = current.Filters
 		}
-		x.next.Config = mergedSettings(q, has, x.who.Intent)
+		x.next.Config = mergedSettings(q, current, x.who.Intent)
 		x.next.Differed = ""
 		x.next.Provisional = x.next.Provisional && x.isWaiting()
 		for _, c := range x.old[1:] {
@@ -219,9 +222,9 @@ func (x *declaration) merge() error {
 	return scope.Authorize(x.who.May, q.Consumer, nil, consume.ScopeOf(&q.Config))
 }
 
-// fitPartitions asks the partition leaders whether the change conflicts with their members or local consumers. It then
+// checkWithLeaders asks the partition leaders whether the change conflicts with their members or local consumers. It then
 // adds the moves for the streams that the consumer gains, leaves, or reads with wider filters.
-func (x *declaration) fitPartitions(ctx context.Context, c *change) error {
+func (x *declaration) checkWithLeaders(ctx context.Context, c *change) error {
 	var added, left, widened []*catalog.Stream
 	for _, st := range c.streams {
 		stream := st.ForConsumers()
@@ -236,7 +239,7 @@ func (x *declaration) fitPartitions(ctx context.Context, c *change) error {
 		}
 	}
 	ask := question{Name: c.Name, Details: true, Filters: x.next.Config.Filters}
-	start := x.pinned(x.q.Start)
+	start := x.fixedStart(x.q.Start)
 	if start.From != wire.FromFirst && len(added) > 0 {
 		ask.Start = &x.q.Start
 	}
@@ -245,7 +248,7 @@ func (x *declaration) fitPartitions(ctx context.Context, c *change) error {
 		return definitions.ErrConflict
 	}
 	for _, st := range added {
-		if err := x.mayEnter(s, st); err != nil {
+		if err := x.mayTakeOverName(s, st); err != nil {
 			return err
 		}
 	}
@@ -253,7 +256,7 @@ func (x *declaration) fitPartitions(ctx context.Context, c *change) error {
 		return err
 	}
 	addMove(x.next, definitions.Drop, left, wire.Start{})
-	if err := s.addMove(x.next, definitions.Widen, widened, x.pinned(wire.Start{From: wire.FromNext})); err != nil {
+	if err := s.addMove(x.next, definitions.Widen, widened, x.fixedStart(wire.Start{From: wire.FromNext})); err != nil {
 		return err
 	}
 	c.widens = len(widened) > 0
@@ -267,14 +270,14 @@ func (x *declaration) fitPartitions(ctx context.Context, c *change) error {
 // While there are members, a join may have a superset or a subset of the consumer's filters, but not different ones.
 func (x *declaration) checkMembers(s *survey) error {
 	filters := x.next.Config.Filters
-	hasOthers := slices.ContainsFunc(x.old, func(c *definitions.Consumer) bool {
+	filtersDiverge := slices.ContainsFunc(x.old, func(c *definitions.Consumer) bool {
 		return !definitions.Subset(c.Config.Filters, x.q.Config.Filters) &&
 			!definitions.Subset(x.q.Config.Filters, c.Config.Filters)
 	})
 	for _, name := range slices.Sorted(maps.Keys(s.members)) {
 		switch m := s.members[name]; {
 		case name == x.q.Member: // the client replaces it
-		case !definitions.Subset(m.Filters, filters), hasOthers && x.who.Intent == scope.ToJoin:
+		case !definitions.Subset(m.Filters, filters), filtersDiverge && x.who.Intent == scope.ToJoin:
 			return errInUse(x.q, name, m.Filters)
 		case m.Denied:
 			return consume.ErrExists(x.q.Consumer, "client %s uses consumer %q, and may not read all of %q: "+
@@ -289,16 +292,16 @@ func (x *declaration) checkMembers(s *survey) error {
 	return nil
 }
 
-// mayEnter returns an error unless the consumer may take over whatever has its name in a stream that it begins to read,
+// mayTakeOverName returns an error unless the consumer may take over whatever has its name in a stream that it begins to read,
 // such as the offsets of a Kafka group.
-func (x *declaration) mayEnter(s *survey, st *catalog.Stream) error {
+func (x *declaration) mayTakeOverName(s *survey, st *catalog.Stream) error {
 	name := x.q.Consumer
 	if x.who.Intent == scope.ToUpdate && x.state.Consumers.Reading(name, st.ForConsumers()) != nil {
 		return definitions.ErrCollision(name, st.Name)
 	}
-	mayHideGroup := x.state.KafkaGroups[name] != nil && !st.HoldsCopies() && !s.complete(st)
+	groupMayBeUnseen := x.state.KafkaGroups[name] != nil && !st.HoldsCopies() && !s.complete(st)
 	fitsGroup := x.next.Config.Kind == wire.KindPositions && env.CoversAll(st, x.next.Config.Filters)
-	if mayHideGroup && !fitsGroup {
+	if groupMayBeUnseen && !fitsGroup {
 		return consume.ErrUndecided("consumer %q may be a Kafka group in a partition of stream %q that does not answer: "+
 			"`tidewire why` shows an administrator which", name, st.Name)
 	}
@@ -312,7 +315,7 @@ func (x *declaration) mayEnter(s *survey, st *catalog.Stream) error {
 			return err
 		}
 		switch changes := consume.Differences(&v.Config, &x.next.Config); {
-		case v.Dormant:
+		case v.Dormant: // no client uses that progress
 		case x.who.Intent == scope.ToUpdate:
 			return definitions.ErrCollision(name, st.Name)
 		case v.Config.Kind != x.next.Config.Kind:

@@ -20,17 +20,17 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog/definitions"
 )
 
-// Definer implements consume.Definer.
+// Definer creates, changes and deletes consumers in the catalog. It implements consume.Definer.
 type Definer struct {
 	*env.Env
 	peers     *peer.Peers
 	consumers *consume.Consumers
 
-	names     consume.NameLocks // a member of an older client declares its consumer in all partitions at once
-	importing sync.Mutex
+	names     consume.NameLocks  // one change of a name at a time: an older client declares it in all partitions at once
+	importing sync.Mutex         // held during importCopies
 	sweeping  sync.Mutex         // guards used
-	used      map[uint64]lastUse // by the ID of a consumer that can expire
-	waiting   waiting
+	lastUses  map[uint64]lastUse // by the ID of a consumer that can expire
+	waiting   waiting            // the members whose filters match no stream yet
 }
 
 // New returns the Definer of a node. It starts nothing.

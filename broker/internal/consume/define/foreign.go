@@ -20,7 +20,8 @@ func consumerReading(state *catalog.State, name string, st *catalog.Stream) *def
 	return state.Consumers.Reading(name, st.ForConsumers())
 }
 
-// Holders returns the settings of the consumers that hold the name of q in a stream. It implements consume.Definer.
+// Holders returns the settings of the consumers that hold the name of q in a stream: those that a new consumer with
+// that name would join or take over there. It implements consume.Definer.
 func (d *Definer) Holders(ctx context.Context, st *catalog.Stream, q *wire.Consume,
 	who consume.Applicant) (all []wire.ConsumerConfig, err error) {
 	if !who.NameIsFree {
@@ -32,7 +33,8 @@ func (d *Definer) Holders(ctx context.Context, st *catalog.Stream, q *wire.Consu
 	if c := consumerReading(state, q.Consumer, st); c != nil {
 		return append(all, c.Config), nil
 	}
-	if !st.HoldsCopies() || state.KafkaGroups[q.Consumer] == nil {
+	restoresKafkaName := st.HoldsCopies() && state.KafkaGroups[q.Consumer] != nil
+	if !restoresKafkaName {
 		return nil, nil
 	}
 	// The restored consumer will take over the offsets of a Kafka group in all streams that it reads.
@@ -48,13 +50,14 @@ func (d *Definer) Holders(ctx context.Context, st *catalog.Stream, q *wire.Consu
 func (d *Definer) MayCapture(ctx context.Context, st *catalog.Stream, added []string) error {
 	state := d.Catalog.State()
 	arriving := make(map[string]bool) // the consumers that would begin to read the stream
-	mayHideGroup := false
+	kafkaHasName := false
 	for c := range state.Consumers.All {
+		// A consumer that has never had a stream leaves this one to another consumer with its name.
 		yieldsToNamesake := c.Provisional && consumerReading(state, c.Name, st) != nil
 		wouldRead := c.Reads(definitions.Stream{ID: st.ID, Subjects: added})
 		if wouldRead && !c.Reads(st.ForConsumers()) && !yieldsToNamesake {
 			arriving[c.Name] = true
-			mayHideGroup = mayHideGroup || state.KafkaGroups[c.Name] != nil
+			kafkaHasName = kafkaHasName || state.KafkaGroups[c.Name] != nil
 		}
 	}
 	if len(arriving) == 0 {
@@ -64,8 +67,8 @@ func (d *Definer) MayCapture(ctx context.Context, st *catalog.Stream, added []st
 	if i := slices.IndexFunc(found, func(c api.ConsumerState) bool { return arriving[c.Name] }); i >= 0 {
 		return definitions.ErrCapture(found[i].Name, st.Name)
 	}
-	mayHideConsumer := mayHideGroup || state.Consumers.Unsurveyed[st.ID]
-	if !complete && mayHideConsumer {
+	mayHaveUnseen := kafkaHasName || state.Consumers.Unsurveyed[st.ID]
+	if !complete && mayHaveUnseen {
 		return errMayMerge(st)
 	}
 	return nil

@@ -29,28 +29,29 @@ func (d *Definer) importStrays() {
 	ctx, cancel := context.WithTimeout(d.Ctx, env.RequestTimeout)
 	defer cancel()
 	copies := 0
-	newest := uint64(0)
+	newestRevision := uint64(0)
 	for a := range d.consumers.Led {
 		some, revision, _ := a.Strays()
 		copies += len(some)
-		newest = max(newest, revision)
+		newestRevision = max(newestRevision, revision)
 	}
-	if copies == 0 && newest == 0 {
+	if copies == 0 && newestRevision == 0 {
 		return
 	}
 	switch {
 	case d.Catalog.Confirm(ctx) != nil:
 	// Without a majority, this node cannot tell what the catalog lacks.
-	case newest > d.Catalog.State().Consumers.Last:
+	case newestRevision > d.Catalog.State().Consumers.Last:
 		d.Log.Warn("the catalog lacks changes of consumers that a partition has stored, so it may be an older copy")
-		d.warn(d.Catalog.ChangeConsumers(ctx, &definitions.Change{Skip: newest}))
+		d.warn(d.Catalog.ChangeConsumers(ctx, &definitions.Change{Skip: newestRevision}))
 	case copies > 0:
 		d.warn(d.importCopies(ctx))
 	}
 	d.Pause(strayRetry)
 }
 
-// unsurveyed returns the streams that have not reported their copies since the migration.
+// unsurveyed returns the streams that have not reported their copies since the migration: the upgrade from a release in
+// which only the partitions stored consumers.
 func unsurveyed(state *catalog.State) []*catalog.Stream {
 	if len(state.Consumers.Unsurveyed) == 0 {
 		return nil
@@ -61,7 +62,7 @@ func unsurveyed(state *catalog.State) []*catalog.Stream {
 }
 
 // awaitImport returns a retriable error while a stream that has been down since the migration may have the consumer of
-// q.
+// q. Otherwise the request could create a second consumer with that name.
 func (d *Definer) awaitImport(ctx context.Context, q *wire.Consume, who consume.Applicant) error {
 	if len(unsurveyed(d.Catalog.State())) == 0 {
 		return nil
@@ -76,7 +77,9 @@ func (d *Definer) awaitImport(ctx context.Context, q *wire.Consume, who consume.
 		return nil
 	}
 	for _, st := range unsurveyed(state) {
-		if limited := who.ByRules && !who.ReadsAll; limited || slices.Contains(reached, st) {
+		// A client that may not read everything could take over another team's consumer of any stream.
+		restricted := who.ByRules && !who.ReadsAll
+		if restricted || slices.Contains(reached, st) {
 			return errMayExist(q.Consumer, reached[0])
 		}
 	}
@@ -106,7 +109,7 @@ func (d *Definer) importCopies(ctx context.Context) error {
 			copies[name] = append(copies[name], streamCopies{st, views})
 		}
 	}
-	unheard := filterStreams(slices.Collect(maps.Values(state.Streams)), func(st *catalog.Stream) bool {
+	unreported := filterStreams(slices.Collect(maps.Values(state.Streams)), func(st *catalog.Stream) bool {
 		return len(s.in(st)) == 0
 	})
 	names := slices.Sorted(maps.Keys(copies))
@@ -115,7 +118,7 @@ func (d *Definer) importCopies(ctx context.Context) error {
 		imports++
 		c := definitions.Change{Import: imports}
 		for ; len(names) > 0 && len(c.Edits) < editsAtOnce; names = names[1:] {
-			imported := fromCopies(state, names[0], copies[names[0]], unheard)
+			imported := fromCopies(state, names[0], copies[names[0]], unreported)
 			c.Edits = append(c.Edits, state.Consumers.Edit(names[0], imported...))
 		}
 		if len(names) == 0 {

@@ -34,7 +34,7 @@ func (d *Definer) Prepare(a *consume.Partition, q *wire.Consume, who consume.App
 		return false, err
 	case c == nil && err == nil: // Configure has to create or change the consumer
 		return false, d.peers.CheckRoom(p.Stream(), p.Number)
-	case c == nil, q.Revision > table.Last, resumes(c, q), !a.Follows(c.Name): // Configure has to decide
+	case c == nil, q.Revision > table.Last, returnsAfterExpiry(c, q), !a.Follows(c.Name): // Configure has to decide
 		return false, nil
 	default:
 		q.ID = c.ID
@@ -86,7 +86,7 @@ func (d *Definer) Configure(ctx context.Context, a *consume.Partition,
 	if err == nil {
 		err = a.AwaitCatalog(ctx, q.Consumer)
 	}
-	if err == nil && resumes(c, q) {
+	if err == nil && returnsAfterExpiry(c, q) {
 		err = resume(a, q)
 	}
 	if err == nil {
@@ -121,12 +121,16 @@ func (d *Definer) admitConfirmed(ctx context.Context, a *consume.Partition, q *w
 			"`tidewire why` shows an administrator the cause", q.Consumer)
 }
 
-// admit returns the consumer that q can join without changing it. nil without an error means that q has to declare it.
+// admit returns the consumer that q can join without changing it. nil without an error means that q has to declare it:
+// to create the consumer, or to change its settings.
+//
+// A running member is one that has joined before, for example at an earlier leader. It never changes the settings, and
+// may have fewer filters than the consumer has by now.
 func admit(table *definitions.Table, st *catalog.Stream, q *wire.Consume,
 	who consume.Applicant) (*definitions.Consumer, error) {
 	reading := table.Reading(q.Consumer, st.ForConsumers())
-	own := table.Owner(q.Consumer, q.ID)
-	c := cmp.Or(own, reading)
+	byID := table.Owner(q.Consumer, q.ID)
+	c := cmp.Or(byID, reading)
 	running := q.Join == wire.JoinAgain || q.ID != 0
 	returnsWithoutID := running && q.ID == 0
 	cannotExpire := q.Config.Expire == 0
@@ -147,7 +151,7 @@ func admit(table *definitions.Table, st *catalog.Stream, q *wire.Consume,
 		return nil, errOtherKind(c.Name, c.Config.Kind)
 	case q.Join != wire.JoinDeclare && !fits:
 		return nil, errOtherFilters(q, c.Config.Filters)
-	case reading == nil:
+	case reading == nil: // its consumer has left this stream
 		return nil, errRemoved(c.Name)
 	case reading != c:
 		return nil, definitions.ErrCollision(c.Name, st.Name)
@@ -169,8 +173,9 @@ func wasRemoved(table *definitions.Table, q *wire.Consume) bool {
 	return table.Deleted(q.Consumer, q.ID) && !table.Expired(q.Consumer, q.ID, q.Config.Expire)
 }
 
-// resumes reports whether q comes from a member of the expired consumer that c replaces.
-func resumes(c *definitions.Consumer, q *wire.Consume) bool {
+// returnsAfterExpiry reports whether q comes from a member whose consumer has expired, and was created again as c. Such
+// a member still knows its committed offset.
+func returnsAfterExpiry(c *definitions.Consumer, q *wire.Consume) bool {
 	replaces := q.ID != 0 && q.ID == c.Revives
 	unchanged := c.Revision == c.ID
 	return q.Committed > 0 && replaces && unchanged
@@ -178,7 +183,8 @@ func resumes(c *definitions.Consumer, q *wire.Consume) bool {
 
 // resume moves the consumer past the records that such a member knows to be committed.
 func resume(a *consume.Partition, q *wire.Consume) error {
-	// unread is below q.Committed only after a restore.
+	// The member cannot have read a record that was stored after q.Time. unread is below q.Committed only if the stream
+	// was restored from a backup, and other records have got these offsets.
 	unread, err := a.Replica().Resolve(wire.Start{From: wire.FromTime, Value: q.Time + 1})
 	if err != nil {
 		return err

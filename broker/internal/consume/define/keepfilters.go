@@ -22,7 +22,7 @@ func (x *declaration) keepFilters(ctx context.Context) error {
 	if x.who.Intent != scope.ToJoin || len(x.old) == 0 {
 		return nil
 	}
-	own := x.q.Config.Filters
+	memberFilters := x.q.Config.Filters
 	all := x.filtersAfterJoin()
 	if len(all) > wire.MaxStreamSubjects {
 		return errTooManyFilters(x.q.Consumer, len(all))
@@ -32,12 +32,14 @@ func (x *declaration) keepFilters(ctx context.Context) error {
 
 	reads := streamsOf(x.state, &definitions.Consumer{Config: x.q.Config})
 	// In a mixed stream, the consumer reads more subjects than the member does.
-	mixed := filterStreams(reads, func(st *catalog.Stream) bool { return definitions.Widens(own, all, st.ForConsumers()) })
+	mixed := filterStreams(reads, func(st *catalog.Stream) bool {
+		return definitions.Widens(memberFilters, all, st.ForConsumers())
+	})
 	if len(mixed) == 0 {
 		return nil
 	}
-	onlyFewer := len(x.old) == 1 && definitions.Subset(own, x.old[0].Config.Filters)
-	if onlyFewer && x.hasLocalMember(x.old[0]) { // spares an older client a survey for each partition
+	onlyFewer := len(x.old) == 1 && definitions.Subset(memberFilters, x.old[0].Config.Filters)
+	if onlyFewer && x.hasLocalMember(x.old[0]) { // a shortcut for the next check, which needs a survey
 		return nil
 	}
 	streams := streamsOf(x.state, x.old...)
@@ -49,24 +51,26 @@ func (x *declaration) keepFilters(ctx context.Context) error {
 		return err
 	}
 	hasNamesakes := len(x.state.Consumers.Named(x.q.Consumer)) > 1
-	var lacking, waiting []string
-	for _, f := range definitions.Uncovered(all, own) {
-		skips := func(st *catalog.Stream) bool { return definitions.Widens(own, []string{f}, st.ForConsumers()) }
+	var skipped, elsewhere []string
+	for _, f := range definitions.Uncovered(all, memberFilters) {
+		skips := func(st *catalog.Stream) bool {
+			return definitions.Widens(memberFilters, []string{f}, st.ForConsumers())
+		}
 		if slices.ContainsFunc(mixed, skips) {
-			lacking = append(lacking, f)
+			skipped = append(skipped, f)
 		} else {
-			waiting = append(waiting, f)
+			elsewhere = append(elsewhere, f)
 		}
 	}
-	return errLeavesOut(x.q, lacking, waiting, mixed[0].Name, hasNamesakes)
+	return errLeavesOut(x.q, skipped, elsewhere, mixed[0].Name, hasNamesakes)
 }
 
 // filtersAfterJoin returns the filters of the member and of the consumers that it joins. A new filter replaces those
 // that it covers, which skips nothing.
 func (x *declaration) filtersAfterJoin() []string {
 	own := x.q.Config.Filters
-	if has := x.old[0].Config.Filters; len(x.old) == 1 && definitions.Subset(own, has) {
-		return has
+	if current := x.old[0].Config.Filters; len(x.old) == 1 && definitions.Subset(own, current) {
+		return current
 	}
 	var kept []string
 	for _, c := range x.old {

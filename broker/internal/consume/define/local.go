@@ -25,11 +25,11 @@ func natsConsumer(a *consume.Partition, name string) *consume.View {
 // prepareNATS decides whether a native client can join the NATS consumer v. If ready is false without an error,
 // configureNATS has to decide.
 func prepareNATS(a *consume.Partition, v *consume.View, q *wire.Consume, who consume.Applicant) (ready bool, err error) {
-	misfit, err := admitNATS(a, v, q, who)
-	if misfit != nil && q.Join != wire.JoinDeclare { // only a confirmed leader may end a running member
+	settingsErr, err := admitNATS(a, v, q, who)
+	if settingsErr != nil && q.Join != wire.JoinDeclare { // only a confirmed leader may end a running member
 		return false, nil
 	}
-	err = cmp.Or(err, misfit)
+	err = cmp.Or(err, settingsErr)
 	return err == nil, err
 }
 
@@ -42,14 +42,14 @@ func configureNATS(ctx context.Context, a *consume.Partition, q *wire.Consume, w
 	if v == nil {
 		return errChanged(q.Consumer)
 	}
-	misfit, err := admitNATS(a, v, q, who)
-	return cmp.Or(err, misfit)
+	settingsErr, err := admitNATS(a, v, q, who)
+	return cmp.Or(err, settingsErr)
 }
 
-// admitNATS decides whether q can join the NATS consumer v as it is. misfit is the refusal if q asks for other
+// admitNATS decides whether q can join the NATS consumer v as it is. settingsErr is the refusal if q asks for other
 // settings. err is any other refusal, such as a missing permission.
-func admitNATS(a *consume.Partition, v *consume.View, q *wire.Consume, who consume.Applicant) (misfit, err error) {
-	q.ID = 0
+func admitNATS(a *consume.Partition, v *consume.View, q *wire.Consume, who consume.Applicant) (settingsErr, err error) {
+	q.ID = 0 // a local consumer has no ID in the catalog
 	if q.Join != wire.JoinDeclare {
 		q = keepingAll(q)
 	}

@@ -28,21 +28,21 @@ func errOtherFilters(q *wire.Consume, has []string) error {
 		q.Consumer, has, q.Config.Filters)
 }
 
-// errLeavesOut refuses a member that lacks filters whose records are in a stream that it reads. The suggested command
-// keeps the filters in waiting, whose records are in other streams. withStream says that the name alone does not
-// identify the consumer.
-func errLeavesOut(q *wire.Consume, lacking, waiting []string, stream string, withStream bool) error {
+// errLeavesOut refuses a member that lacks some filters of its consumer. skipped has those whose records are in a
+// stream that it reads. elsewhere has those whose records are in other streams, which the suggested command keeps.
+// withStream says that the name alone does not identify the consumer.
+func errLeavesOut(q *wire.Consume, skipped, elsewhere []string, stream string, withStream bool) error {
 	command := "tidewire consumer edit " + prose.QuoteArg(q.Consumer)
 	if withStream {
 		command += " --stream " + prose.QuoteArg(stream)
 	}
-	for _, f := range slices.Concat(q.Config.Filters, waiting) {
+	for _, f := range slices.Concat(q.Config.Filters, elsewhere) {
 		command += " --filter " + prose.QuoteArg(f)
 	}
 	return consume.ErrExists(q.Consumer,
 		"consumer %q also reads %q in stream %q, and a member with only %q would skip those records: "+
 			"pass all its filters, choose another name, or change them with `%s`",
-		q.Consumer, lacking, stream, q.Config.Filters, command)
+		q.Consumer, skipped, stream, q.Config.Filters, command)
 }
 
 // errTooManyFilters refuses a member whose filters do not fit beside those that the consumer keeps.

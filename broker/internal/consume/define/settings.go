@@ -14,7 +14,7 @@ func keptSettings(q *wire.Consume, intent scope.Intent) wire.SettingBits {
 	return q.Keep
 }
 
-// keepingAll returns a copy of q that keeps all settings of its consumer.
+// keepingAll returns a copy of q without any setting, so that a join with it keeps all settings of its consumer.
 func keepingAll(q *wire.Consume) *wire.Consume {
 	q = new(*q)
 	q.Config = wire.ConsumerConfig{Kind: q.Config.Kind, Filters: q.Config.Filters}
@@ -22,23 +22,23 @@ func keepingAll(q *wire.Consume) *wire.Consume {
 }
 
 // mergedSettings returns the settings that an existing consumer has after a CONSUME.
-func mergedSettings(q *wire.Consume, has *wire.ConsumerConfig, intent scope.Intent) wire.ConsumerConfig {
+func mergedSettings(q *wire.Consume, current *wire.ConsumerConfig, intent scope.Intent) wire.ConsumerConfig {
 	c := q.Config
 	keep := keptSettings(q, intent)
 	if keep&wire.SettingAckWait != 0 {
-		c.AckWait = has.AckWait
+		c.AckWait = current.AckWait
 	}
 	if keep&wire.SettingMaxDeliveries != 0 {
-		c.MaxDeliveries = has.MaxDeliveries
+		c.MaxDeliveries = current.MaxDeliveries
 	}
 	if keep&wire.SettingBackoff != 0 {
-		c.Backoff = has.Backoff
+		c.Backoff = current.Backoff
 	}
 	if keep&wire.SettingDeadLetter != 0 {
-		c.DeadLetter = has.DeadLetter
+		c.DeadLetter = current.DeadLetter
 	}
 	if keep&wire.SettingExpire != 0 {
-		c.Expire = has.Expire
+		c.Expire = current.Expire
 	}
 	return c
 }

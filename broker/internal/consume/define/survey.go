@@ -29,8 +29,8 @@ type question struct {
 	Details bool        `json:",omitempty"` // describe the consumer and its members
 	Filters []string    `json:",omitempty"` // with Details: may the members read these?
 	Moved   bool        `json:",omitempty"` // an operator has moved or removed the consumer
-	Idle    bool        `json:",omitempty"` // see consume.Consumers.Idle
-	Strays  bool        `json:",omitempty"` // list the copies to import, and do not wait
+	Idle    bool        `json:",omitempty"` // report how long each consumer that can expire has had no member
+	Strays  bool        `json:",omitempty"` // list the copies to import, and do not wait for the catalog
 }
 
 // answer is the reply of one node.
@@ -44,10 +44,10 @@ type answer struct {
 type report struct {
 	replica.Key
 	Offset    uint64      `json:",omitempty"` // of Start
-	High      uint64      `json:",omitempty"` // with Details
+	High      uint64      `json:",omitempty"` // with Details: the high watermark
 	Err       *wire.Error `json:",omitempty"` // why there is no Offset
-	Kafka     bool        `json:",omitempty"` // see consume.View
-	Rejoining bool        `json:",omitempty"`
+	Kafka     bool        `json:",omitempty"` // only Kafka clients use the consumer
+	Rejoining bool        `json:",omitempty"` // members of the previous leader may still join
 	// Foreign is the local or dormant consumer with this name, if there is one.
 	Foreign *consume.View   `json:",omitempty"`
 	Strays  []*consume.View `json:",omitempty"`
@@ -127,8 +127,8 @@ type survey struct {
 	servers []raft.ServerID // that have reported a partition
 }
 
-// survey asks the leaders of some streams. It waits for an election, for up to peer.StatusTime in all. It leaves out
-// streams that are being restored.
+// survey asks the leaders of some streams. It repeats the question while a partition may be in an election, for up to
+// peer.StatusTime in all. It leaves out streams that are being restored.
 func (d *Definer) survey(ctx context.Context, streams []*catalog.Stream, q question) *survey {
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
@@ -162,7 +162,7 @@ func (d *Definer) survey(ctx context.Context, streams []*catalog.Stream, q quest
 				break
 			}
 		}
-		streams = filterStreams(streams, func(st *catalog.Stream) bool { return s.mayAnswer(st, down) })
+		streams = filterStreams(streams, func(st *catalog.Stream) bool { return s.mayStillAnswer(st, down) })
 		if len(streams) == 0 || !d.Pause(pauses.Next()) {
 			break
 		}
@@ -210,9 +210,9 @@ func (s *survey) complete(streams ...*catalog.Stream) bool {
 	return !slices.ContainsFunc(streams, func(st *catalog.Stream) bool { return len(s.in(st)) < len(st.Partitions) })
 }
 
-// mayAnswer reports whether a partition of the stream has not answered, and can elect a leader without the nodes in
+// mayStillAnswer reports whether a partition of the stream has not answered, and can elect a leader without the nodes in
 // down.
-func (s *survey) mayAnswer(st *catalog.Stream, down []uint64) bool {
+func (s *survey) mayStillAnswer(st *catalog.Stream, down []uint64) bool {
 	for i, p := range st.Partitions {
 		up := slices.DeleteFunc(slices.Clone(p.Nodes), func(id uint64) bool { return slices.Contains(down, id) })
 		if s.of(st, i) == nil && 2*len(up) > len(p.Nodes) {
@@ -253,9 +253,9 @@ func addMove(c *definitions.Consumer, kind definitions.MoveKind, streams []*cata
 	_ = new(survey).addMove(c, kind, streams, start) // only a report can have an error
 }
 
-// pinned converts a start that is relative to now, such as FromNext, to a fixed time, so that it means the same to a
+// fixedStart converts a start that is relative to now, such as FromNext, to a fixed time, so that it means the same to a
 // partition that resolves it later.
-func (d *Definer) pinned(start wire.Start) wire.Start {
+func (d *Definer) fixedStart(start wire.Start) wire.Start {
 	if start.From == wire.FromFirst || start.From == wire.FromOffset {
 		return start
 	}

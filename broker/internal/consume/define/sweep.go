@@ -21,7 +21,8 @@ type lastUse struct {
 	revision uint64
 }
 
-// Run imports copies, and sweeps while this node leads the catalog, until the node stops.
+// Run does the background work of the Definer, until the node stops. It imports the consumers that only partitions know
+// (import.go), and calls Sweep periodically.
 func (d *Definer) Run() {
 	next := time.Now()
 	for {
@@ -44,7 +45,7 @@ func (d *Definer) Sweep(now time.Time) {
 	defer d.sweeping.Unlock()
 	state := d.Catalog.State()
 	if !d.Catalog.Leads() {
-		d.used = nil
+		d.lastUses = nil
 		return
 	}
 	ctx, cancel := context.WithTimeout(d.Ctx, env.RequestTimeout)
@@ -53,28 +54,29 @@ func (d *Definer) Sweep(now time.Time) {
 		d.warn(d.importCopies(ctx))
 	}
 	var expiring []*definitions.Consumer
-	open := make(map[uint64]bool) // the streams with moves or imports
+	hasPending := make(map[uint64]bool) // the streams with moves or imports that they may not have applied
 	for c := range state.Consumers.All {
 		if c.Config.Expire != 0 {
 			expiring = append(expiring, c)
 		}
 		for _, m := range c.Moves {
 			for id := range m.Offsets {
-				open[id] = true
+				hasPending[id] = true
 			}
 		}
 	}
 	streams := filterStreams(state.Living(), func(st *catalog.Stream) bool {
-		open[st.ID] = open[st.ID] || state.Consumers.Imported[st.ID] != nil
-		return open[st.ID] || len(expiring) > 0
+		hasPending[st.ID] = hasPending[st.ID] || state.Consumers.Imported[st.ID] != nil
+		return hasPending[st.ID] || len(expiring) > 0
 	})
 	s := d.survey(ctx, streams, question{Idle: len(expiring) > 0})
-	silent := filterStreams(streams, func(st *catalog.Stream) bool { return !s.complete(st) })
-	d.expire(ctx, state, d.expired(expiring, s, silent, now))
+	unanswered := filterStreams(streams, func(st *catalog.Stream) bool { return !s.complete(st) })
+	d.expire(ctx, state, d.expired(expiring, s, unanswered, now))
 
+	// A stream whose leaders have all answered has applied all changes so far. The catalog can forget its moves.
 	followed := make(map[uint64]uint64)
 	for _, st := range streams {
-		if open[st.ID] && s.complete(st) {
+		if hasPending[st.ID] && s.complete(st) {
 			followed[st.ID] = state.Consumers.Last
 		}
 	}
@@ -84,23 +86,23 @@ func (d *Definer) Sweep(now time.Time) {
 }
 
 // expired returns the consumers that had no member for their Config.Expire, and updates d.used. A change, a pause and a
-// stream that did not answer (silent) each count as a use. asked is the time before the survey.
+// stream that did not answer each count as a use. asked is the time before the survey.
 func (d *Definer) expired(expiring []*definitions.Consumer, s *survey,
-	silent []*catalog.Stream, asked time.Time) (all []*definitions.Consumer) {
+	unanswered []*catalog.Stream, asked time.Time) (all []*definitions.Consumer) {
 	used := make(map[uint64]lastUse, len(expiring))
 	answered := time.Now()
 	for _, c := range expiring {
-		last := d.used[c.ID]
-		idle, had := s.idle[c.ID]
-		unknown := slices.ContainsFunc(silent, func(st *catalog.Stream) bool { return c.Reads(st.ForConsumers()) })
-		inUse := had && idle == 0
+		last := d.lastUses[c.ID]
+		idle, hadMember := s.idle[c.ID]
+		unknown := slices.ContainsFunc(unanswered, func(st *catalog.Stream) bool { return c.Reads(st.ForConsumers()) })
+		inUse := hadMember && idle == 0
 		paused := c.PausedUntil > last.at.UnixMilli()
 		changed := last.revision != c.Revision
 		if inUse || paused || unknown || changed {
 			used[c.ID] = lastUse{at: answered, revision: c.Revision}
 			continue
 		}
-		if had && answered.Add(-idle).After(last.at) {
+		if hadMember && answered.Add(-idle).After(last.at) {
 			last.at = answered.Add(-idle)
 		}
 		used[c.ID] = last
@@ -108,7 +110,7 @@ func (d *Definer) expired(expiring []*definitions.Consumer, s *survey,
 			all = append(all, c)
 		}
 	}
-	d.used = used
+	d.lastUses = used
 	return all
 }
 

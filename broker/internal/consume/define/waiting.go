@@ -88,25 +88,28 @@ func (d *Definer) DeclareWaiting(ctx context.Context, q *wire.Consume,
 	}
 	d.waiting.note(c)
 	stored := wire.Stored{Config: c.Config, ID: c.ID, Revision: c.Revision}
-	starts := q.ID == 0
-	return stored, changed, d.takePrecedence(ctx, c, starts)
+	justStarted := q.ID == 0
+	return stored, changed, d.takePrecedence(ctx, c, justStarted)
 }
 
-// takePrecedence gives a provisional consumer the latest revision among the consumers with its name, so that a new
-// stream goes to the one that is in use. starts says that the member has just started. A running member takes
-// precedence only once for each new consumer with the name, or two members would alternate for ever.
-func (d *Definer) takePrecedence(ctx context.Context, of *definitions.Consumer, starts bool) error {
+// takePrecedence makes c the consumer that gets the next matching stream, among the provisional consumers with its
+// name. A provisional consumer is one that has never had a stream. A new stream goes to the one with the latest
+// revision, so takePrecedence stores c again, unchanged.
+//
+// justStarted says that the member has just started. A running member takes precedence only once for each new consumer
+// with the name, or two members would alternate for ever.
+func (d *Definer) takePrecedence(ctx context.Context, c *definitions.Consumer, justStarted bool) error {
 	return d.apply(ctx, func(state *catalog.State) (*change, error) {
-		c := state.Consumers.Owner(of.Name, of.ID)
+		current := state.Consumers.Owner(c.Name, c.ID)
 		ahead := func(other *definitions.Consumer) bool {
-			changedSince := starts && other.Revision > c.Revision
-			newer := other.ID > c.Revision || changedSince
+			changedSince := justStarted && other.Revision > current.Revision
+			newer := other.ID > current.Revision || changedSince
 			return other.Provisional && newer
 		}
-		if c == nil || !c.Provisional || !slices.ContainsFunc(state.Consumers.Named(c.Name), ahead) {
+		if current == nil || !current.Provisional || !slices.ContainsFunc(state.Consumers.Named(current.Name), ahead) {
 			return nil, nil
 		}
-		return &change{Edit: state.Consumers.Edit(c.Name, c.Next())}, nil
+		return &change{Edit: state.Consumers.Edit(current.Name, current.Next())}, nil
 	})
 }
 
