@@ -32,10 +32,10 @@ type gate struct {
 	restores bool    // the records may also have subjects that the stream has captured before
 
 	// A cache: the last subject that passed, with the stream and the ACLs as they were then.
-	subject []byte
-	stream  *catalog.Stream
-	rules   *access.Rules
-	keys    bool // the client may also change the keys of that stream
+	subject       []byte
+	stream        *catalog.Stream
+	rules         *access.Rules
+	mayChangeKeys bool // the client may also change the keys of that stream
 }
 
 // Workspace has the buffers that the admission of a batch needs. Producers that run on the same goroutine share one.
@@ -44,7 +44,7 @@ type Workspace struct {
 	raw         []byte              // the records of a compressed batch
 	subjects    map[string]struct{} // the allowed subjects of a mixed batch
 	ids         []byte              // the result of scopeIDs
-	named       []byte              // scratch of scopeIDs
+	hashInput   []byte              // scratch of scopeIDs
 	keys        raft.Keys           // the result of keysOf
 	headers     []wire.Header       // scratch of checkDelays
 }
@@ -82,7 +82,8 @@ func (g *gate) check(w *Workspace, st *catalog.Stream, b *wire.Batch) (raw []byt
 			return nil, err
 		}
 	}
-	if b.Headers() && bytes.Contains(raw, []byte(streamrules.RollupHeader)) && indexOfFirst(b.Iterate(raw), removesAll) >= 0 {
+	mayHaveRollup := b.Headers() && bytes.Contains(raw, []byte(streamrules.RollupHeader)) // cheaper than decoding
+	if mayHaveRollup && indexOfFirst(b.Iterate(raw), removesAll) >= 0 {
 		if g.caller == nil {
 			return nil, &wire.Error{Code: wire.CodeDenied,
 				Message: "the node copies no record with the header " + streamrules.RollupHeader}
@@ -91,12 +92,12 @@ func (g *gate) check(w *Workspace, st *catalog.Stream, b *wire.Batch) (raw []byt
 			return nil, &RecordError{Index: indexOfFirst(b.Iterate(raw), removesAll), Err: err}
 		}
 	}
-	guardsKeys := g.caller != nil && st.KeepLatest > 0 && !g.keys
+	guardsKeys := g.caller != nil && st.KeepLatest > 0 && !g.mayChangeKeys
 	if guardsKeys && indexOfFirst(b.Iterate(raw), (*wire.Record).HasKey) >= 0 {
 		if err := g.caller.mayChangeKeys(st); err != nil {
 			return nil, &RecordError{Index: indexOfFirst(b.Iterate(raw), (*wire.Record).HasKey), Err: err}
 		}
-		g.keys = true
+		g.mayChangeKeys = true
 	}
 	return raw, nil
 }
@@ -205,7 +206,7 @@ func (g *gate) allow(st *catalog.Stream, subject []byte) error {
 		g.subject = g.subject[:0]
 		g.stream = st
 		g.rules = rules
-		g.keys = false
+		g.mayChangeKeys = false
 	} else if len(subject) > 0 && string(g.subject) == string(subject) {
 		return nil
 	}
@@ -213,7 +214,8 @@ func (g *gate) allow(st *catalog.Stream, subject []byte) error {
 	if err := wire.ValidSubject(name); err != nil {
 		return err
 	}
-	if !st.Captures(name) && !(g.restores && st.MayHave(name)) {
+	belongs := st.Captures(name) || g.restores && st.MayHave(name) // MayHave includes former subjects
+	if !belongs {
 		e := &wire.Error{
 			Code:    wire.CodeSubjectMismatch,
 			Subject: strings.Clone(string(name)),
@@ -251,12 +253,12 @@ func (g *gate) allowAll(w *Workspace, st *catalog.Stream, it wire.Iterator) erro
 	}
 	filters := len(st.Subjects)
 	matches := 0
-	remember := mixedSubjects
+	cacheSize := mixedSubjects
 	if g.caller != nil {
-		filters += len(g.caller.known.Filters)
+		filters += len(g.caller.aclCache.Filters)
 	}
-	if filters*math.MaxUint16 > MostMatches {
-		remember = MostMatches / filters // enough for all subjects, so each is counted once
+	if filters*math.MaxUint16 > MostMatches { // a batch with the most records could exceed the limit
+		cacheSize = MostMatches / filters // enough for all subjects, so each is counted once
 	}
 	defer func() {
 		if len(w.subjects) > mixedSubjects {
@@ -278,7 +280,7 @@ func (g *gate) allowAll(w *Workspace, st *catalog.Stream, it wire.Iterator) erro
 		if err := g.allow(st, rec.Subject); err != nil {
 			return &RecordError{Index: int(rec.OffsetDelta), Err: err}
 		}
-		if len(w.subjects) < remember {
+		if len(w.subjects) < cacheSize {
 			w.subjects[string(rec.Subject)] = struct{}{}
 		}
 	}

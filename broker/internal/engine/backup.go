@@ -23,8 +23,8 @@ type SavedPartition struct {
 	Consumed  []byte
 }
 
-// mostPageBytes limits a page again after the ids of Kafka groups, which can be long, were added to it.
-const mostPageBytes = 2 << 20
+// maxPageBytes limits a page again after the ids of Kafka groups, which can be long, were added to it.
+const maxPageBytes = 2 << 20
 
 // SavePartition returns a page of the consumers of a partition whose names sort after the given one, as far as the
 // client may see them.
@@ -35,7 +35,7 @@ func (c *Caller) SavePartition(ctx context.Context, stream uint64, partition uin
 		return out, err
 	}
 	size := 0
-	for len(out.Consumers) == 0 {
+	for len(out.Consumers) == 0 { // skip the pages of which the client may see nothing
 		page, err := c.engine.consumers.Save(ctx, st, partition, after)
 		if err != nil {
 			return out, err
@@ -56,7 +56,7 @@ func (c *Caller) SavePartition(ctx context.Context, stream uint64, partition uin
 				return out, err
 			}
 			size += len(data)
-			if size > mostPageBytes && len(out.Consumers) > 0 {
+			if size > maxPageBytes && len(out.Consumers) > 0 {
 				return out, nil
 			}
 			out.Consumers = append(out.Consumers, data)
@@ -96,39 +96,40 @@ func (c *Caller) RestoreConsumer(ctx context.Context, stream uint64, partition u
 		return out, err
 	}
 	const keepsCreator = true
-	one, halted, made, err := c.admitSaved(ctx, st, data, keepsCreator)
+	consumer, halted, endReservation, err := c.admitSaved(ctx, st, data, keepsCreator)
 	if err != nil {
 		return out, err
 	}
-	defer made()
-	if err := en.consumers.Restore(ctx, st, partition, one); err != nil {
+	defer endReservation()
+	if err := en.consumers.Restore(ctx, st, partition, consumer); err != nil {
 		return out, err
 	}
-	out = RestoredConsumer{Halted: halted, StartsOver: startsOver(en.Catalog.State(), st, one)}
-	return out, c.Groups().Restore(ctx, st, one)
+	out = RestoredConsumer{Halted: halted, StartsOver: startsOver(en.Catalog.State(), st, consumer)}
+	return out, c.Groups().Restore(ctx, st, consumer)
 }
 
-// admitSaved decodes a consumer, and decides whether the client may bring it into a stream. Without an error, the
-// caller must call made, as for Reserve. For halted and keepsCreator, see adopt.
+// admitSaved decodes a saved consumer, decides whether the client may bring it into a stream, and reserves room for it
+// in the client's quotas. Without an error, the caller must call endReservation once it has created the consumer.
+// halted and keepsCreator concern NATS push consumers; see adopt.
 func (c *Caller) admitSaved(ctx context.Context, st *catalog.Stream, data []byte,
-	keepsCreator bool) (one *saved.Consumer, halted string, made func(), err error) {
+	keepsCreator bool) (consumer *saved.Consumer, halted string, endReservation func(), err error) {
 	en := c.engine
-	one, err = saved.Decode(data)
-	if err == nil && one.Note != "" {
-		halted, err = c.adopt(st, one, keepsCreator)
+	consumer, err = saved.Decode(data)
+	if err == nil && consumer.Note != "" { // a NATS consumer
+		halted, err = c.adopt(st, consumer, keepsCreator)
 	}
 	if err != nil {
-		return one, "", nil, &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf(
+		return consumer, "", nil, &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf(
 			"the consumer is not valid: %v", err)}
 	}
-	if err := en.consumers.MayRestore(ctx, st, one, c.Applicant()); err != nil {
-		return one, "", nil, err
+	if err := en.consumers.MayRestore(ctx, st, consumer, c.Applicant()); err != nil {
+		return consumer, "", nil, err
 	}
-	made, err = c.Reserve(ctx, auth.Consumers, one.Name)
+	endReservation, err = c.Reserve(ctx, auth.Consumers, consumer.Name)
 	if err != nil {
-		return one, "", nil, err
+		return consumer, "", nil, err
 	}
-	return one, halted, made, nil
+	return consumer, halted, endReservation, nil
 }
 
 // AdoptNATS checks the note of a NATS consumer from a backup, and derives its name and settings from the note. If by is
@@ -139,14 +140,14 @@ type AdoptNATS func(st *catalog.Stream, c *saved.Consumer, by *auth.Identity) (c
 
 // adopt checks a saved NATS consumer, and decides who its creator is. A push consumer delivers with the permissions of
 // its creator, and anybody can write a backup. So only an administrator can keep the creator, and only with
-// keepsCreator. Any other client becomes the creator itself. halted says why the creator's credential is not valid, if
-// so.
-func (c *Caller) adopt(st *catalog.Stream, one *saved.Consumer, keepsCreator bool) (halted string, err error) {
-	by := new(c.engine.guard.AsCreator(c.id))
+// keepsCreator. Any other client becomes the creator itself. If the creator's credential is not valid, the consumer
+// will not deliver, and halted says why.
+func (c *Caller) adopt(st *catalog.Stream, consumer *saved.Consumer, keepsCreator bool) (halted string, err error) {
+	newCreator := new(c.engine.guard.AsCreator(c.id))
 	if keepsCreator && c.Could(auth.ChangeAccess, "") {
-		by = nil
+		newCreator = nil
 	}
-	creator, err := c.engine.adoptNATS(st, one, by)
+	creator, err := c.engine.adoptNATS(st, consumer, newCreator)
 	if creator != nil {
 		if invalid := c.engine.guard.Valid(creator, time.Now()); invalid != nil {
 			halted = c.engine.WireError(invalid).Message

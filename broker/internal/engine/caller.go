@@ -17,8 +17,8 @@ import (
 type Caller struct {
 	engine    *Engine
 	id        auth.Identity
-	known     access.Answers // cached decisions of the ACLs about the client
-	unaudited bool
+	aclCache  access.Answers // cached decisions of the ACLs about the client
+	unaudited bool           // see Unaudited
 }
 
 // As returns a Caller for the client with this identity.
@@ -30,7 +30,7 @@ func (c *Caller) Unaudited() *Caller { return &Caller{engine: c.engine, id: c.id
 
 // May returns an error if the client may not do something; see access.Guard.Authorize.
 func (c *Caller) May(action auth.Action, resource string, subjects ...string) error {
-	return c.engine.guard.Authorize(&c.known, &c.id, action, resource, subjects...)
+	return c.engine.guard.Authorize(&c.aclCache, &c.id, action, resource, subjects...)
 }
 
 // Could reports whether May would allow something. It writes nothing to the audit log.
@@ -41,7 +41,7 @@ func (c *Caller) Could(action auth.Action, resource string, subjects ...string) 
 // MayUnaudited decides like May, but writes no refusal to the audit log. It is for filtering a list: the client has not
 // tried to use the items that are left out.
 func (c *Caller) MayUnaudited(action auth.Action, resource string, subjects ...string) error {
-	return c.engine.guard.Decide(&c.known, &c.id, action, resource, subjects)
+	return c.engine.guard.Decide(&c.aclCache, &c.id, action, resource, subjects)
 }
 
 // Acted writes an action with its outcome to the audit log. details must contain no part of a record. Acted may wait
@@ -55,7 +55,8 @@ func (c *Caller) Acted(action auth.Action, resource, details string, err error) 
 // user is the name of the client in the timeline.
 func (c *Caller) user() string { return timeline.UserOf(c.id.Name, c.id.Remote) }
 
-// ReadsAll reports whether the client may read every subject. It writes nothing to the audit log.
+// ReadsAll reports whether the client may read every subject. With a custom authorizer nobody can tell, and the result
+// is false. It writes nothing to the audit log.
 func (c *Caller) ReadsAll() bool {
 	_, standard := c.engine.Config().Authorizer.(auth.AllowClients)
 	return standard && c.Could(auth.Read, "", access.Everything...)

@@ -37,21 +37,21 @@ const (
 	heldBackTime = 50 * time.Millisecond
 )
 
-// compact applies an update that turns on compaction for the stream old, in the steps above. With check, it stops after
-// step 1 and a check of the nodes' memory, and changes nothing.
+// compact applies an update that turns on compaction for the stream old, in the steps above. With dryRun, it
+// stops after step 1 and a check of the nodes' memory, and changes nothing.
 func (en *Engine) compact(ctx context.Context, old *catalog.Stream, update catalog.StreamUpdate,
-	check bool, options []catalog.Option) (*catalog.Stream, error) {
+	dryRun bool, options []catalog.Option) (*catalog.Stream, error) {
 	update.Compact = true
 	update.Notes = streamnotes.KeyCheck.Clear(maps.Clone(update.Notes))
 	if len(old.Partitions) > 1 { // the stream may have grown, and until now clients could choose any partition for a key
 		streamnotes.Scattered.Set(update.Notes)
 	}
-	const dryRun = true
-	st, err := en.Catalog.UpdateStream(ctx, old.Name, update, withCheck(dryRun, options)...)
+	const validateOnly = true
+	st, err := en.Catalog.UpdateStream(ctx, old.Name, update, withDryRun(validateOnly, options)...)
 	if err != nil {
 		return nil, err
 	}
-	keys, err := en.surveyKeys(ctx, old)
+	keys, err := en.surveyKeys(ctx, old) // step 1
 	if err != nil {
 		return nil, err
 	}
@@ -59,23 +59,23 @@ func (en *Engine) compact(ctx context.Context, old *catalog.Stream, update catal
 	if err := en.prepareReplicas(ctx, old, plan); err != nil {
 		return nil, err
 	}
-	if check {
+	if dryRun {
 		return st, nil
 	}
 
 	checking, cancel := context.WithTimeout(ctx, keyCheckTime)
 	defer cancel()
-	setNote := catalog.StreamUpdate{Notes: streamnotes.KeyCheck.Set(nil)}
-	noted, err := en.Catalog.UpdateStream(checking, old.Name, setNote, catalog.WithETag(old.ETag()))
+	setNote := catalog.StreamUpdate{Notes: streamnotes.KeyCheck.Set(nil)} // step 2
+	withNote, err := en.Catalog.UpdateStream(checking, old.Name, setNote, catalog.WithETag(old.ETag()))
 	if err != nil {
 		return nil, err
 	}
-	err = en.prepareReplicas(checking, noted, plan)
+	err = en.prepareReplicas(checking, withNote, plan) // step 3
 	if err == nil {
-		_, err = en.surveyKeys(checking, noted)
+		_, err = en.surveyKeys(checking, withNote) // step 4
 	}
-	if err == nil {
-		st, err = en.Catalog.UpdateStream(ctx, old.Name, update, append(options, catalog.WithETag(noted.ETag()))...)
+	if err == nil { // step 5
+		st, err = en.Catalog.UpdateStream(ctx, old.Name, update, append(options, catalog.WithETag(withNote.ETag()))...)
 	}
 	if err != nil {
 		en.endKeyCheck(old.Name)
@@ -181,7 +181,7 @@ type keyRule uint8
 
 const (
 	keyOptional keyRule = iota
-	keyAwaited          // it is held back
+	keyHeldBack         // it is held back
 	keyRequired         // it is refused
 )
 
@@ -190,7 +190,7 @@ func (p *Producer) keyRuleIn(st *catalog.Stream) keyRule {
 	case st.KeepLatest > 0 && p.Kafka:
 		return keyRequired
 	case streamnotes.KeyCheck.In(st.Notes):
-		return keyAwaited
+		return keyHeldBack
 	}
 	return keyOptional
 }
@@ -203,7 +203,7 @@ func (p *Producer) admitKeyless(st *catalog.Stream, b *wire.Batch, raw []byte) e
 	switch {
 	case rule == keyOptional || indexOfFirst(b.Iterate(raw), func(r *wire.Record) bool { return !r.HasKey() }) < 0:
 		return nil
-	case rule == keyAwaited:
+	case rule == keyHeldBack:
 		return p.holdBack()
 	}
 	return &wire.Error{Code: wire.CodeBadBatch, Message: fmt.Sprintf(

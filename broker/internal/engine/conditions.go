@@ -12,15 +12,18 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// farBehind is how many records the key index of a partition may lag before a conditional publish makes it catch up.
+// A publish can have a condition on its key, such as "only if the key has no value", or IDs for deduplication. Raft
+// checks both when it appends the batch. This file prepares what it needs for that.
+
+// maxKeyIndexLag is how many records the key index of a partition may lag before a conditional publish makes it catch up.
 // raft.Partition remembers the keys of a few more recent records than that.
-const farBehind = 1 << 13
+const maxKeyIndexLag = 1 << 13
 
-// learnTime is how long a client waits before it retries a conditional publish whose key the node has to look up.
-const learnTime = 5 * time.Millisecond
+// keyLookupRetry is how long a client waits before it retries a conditional publish whose key the node has to look up.
+const keyLookupRetry = 5 * time.Millisecond
 
-// damageTime is how long the client waits before it retries if records of the key may be corrupt.
-const damageTime = 100 * time.Millisecond
+// corruptKeyRetry is how long the client waits before it retries if records of the key may be corrupt.
+const corruptKeyRetry = 100 * time.Millisecond
 
 // keysOf returns what Raft needs to check conditional publishes: the hashes of the batch's keys, and for a conditional
 // batch, the stored state of its key. It returns nil if the partition does not track keys. raw has the records of b.
@@ -44,21 +47,22 @@ func (p *Producer) keysOf(w *Workspace, b *wire.Batch, raw []byte, c *wire.Condi
 		if !conditional {
 			continue
 		}
-		stored, upTo, damage, known := p.part.Latest().Find(key, subject)
+		stored, indexedBelow, damage, indexed := p.part.Latest().Find(key, subject)
 		w.keys.Stored = stored
-		w.keys.Known = upTo
-		if !known {
+		w.keys.Known = indexedBelow
+		if !indexed {
 			p.engine.replicas.LearnKeys(p.part)
-			return nil, &raft.UndecidedError{RetryAfter: learnTime}
+			return nil, &raft.UndecidedError{RetryAfter: keyLookupRetry}
 		}
+		// The stored state is uncertain if a newer record of the key may be among lost or corrupt records.
 		w.keys.Lost = p.part.LostSince(stored.End)
 		if w.keys.Lost == nil && damage != nil {
 			w.keys.Lost = p.part.CheckKey(key, string(subject), damage)
-			if w.keys.Lost == nil {
-				return nil, &raft.UndecidedError{RetryAfter: damageTime}
+			if w.keys.Lost == nil { // a repair may still bring them back
+				return nil, &raft.UndecidedError{RetryAfter: corruptKeyRetry}
 			}
 		}
-		if p.part.Raft.HighWatermark() > w.keys.Known+farBehind {
+		if p.part.Raft.HighWatermark() > w.keys.Known+maxKeyIndexLag {
 			p.engine.replicas.LearnKeys(p.part)
 		}
 	}
@@ -70,7 +74,7 @@ func hashOfKey(key, subject []byte) uint64 {
 	if len(key) > 0 {
 		return maphash.Bytes(replica.KeySeed, key)
 	}
-	return ^maphash.Bytes(replica.KeySeed, subject)
+	return ^maphash.Bytes(replica.KeySeed, subject) // inverted, so that it differs from a key with the same bytes
 }
 
 // scopeIDs returns the IDs under which the partition deduplicates the records of a batch: each client's ID, hashed with
@@ -93,9 +97,9 @@ func (w *Workspace) scopeIDs(b *wire.Batch, raw, ids []byte, wholeStream bool) [
 			subject = nil
 		}
 		id := wire.ID(ids)
-		if id != (wire.ID{}) {
-			w.named = append(append(w.named[:0], id[:]...), subject...)
-			sum := sha256.Sum256(w.named)
+		if id != (wire.ID{}) { // zero: the record has no ID
+			w.hashInput = append(append(w.hashInput[:0], id[:]...), subject...)
+			sum := sha256.Sum256(w.hashInput)
 			id = wire.ID(sum[:])
 		}
 		w.ids = append(w.ids, id[:]...)

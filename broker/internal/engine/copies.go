@@ -22,16 +22,16 @@ import (
 // Backups and mirrors are made by clients, so those clients register their copies. Each is stored as a note of the
 // stream, with a Copy as JSON.
 type Copy struct {
-	Kind    string `json:"kind"`
-	Place   string `json:"place"`
-	By      string `json:"by,omitempty"`
+	Kind    string `json:"kind"`              // one of registeredKinds, "mirror source" or "dead letters"
+	Place   string `json:"place"`             // where the copy is, such as a path, an address or a subject
+	By      string `json:"by,omitempty"`      // the client that has registered it, or the queue of the dead letters
 	Created int64  `json:"created,omitempty"` // Unix ms
-	Stream  string `json:"-"`
+	Stream  string `json:"-"`                 // the stream that stores the dead letters
 }
 
 const (
-	mostCopies   = 64 // of one stream; concurrent calls can exceed it, but not catalog.MaxNotes
-	longestPlace = 1 << 10
+	maxCopies     = 64 // of one stream; concurrent calls can exceed it, but not catalog.MaxNotes
+	maxPlaceBytes = 1 << 10
 )
 
 var registeredKinds = []string{"backup", "mirror", "restored stream"}
@@ -61,18 +61,18 @@ func (c *Caller) AddCopy(ctx context.Context, stream uint64, kind, place string)
 	if one.By == "" && c.id.Remote.IsValid() {
 		one.By = c.id.Remote.Addr().String()
 	}
-	validPlace := place != "" && len(place) <= longestPlace && !strings.ContainsFunc(place, unicode.IsControl)
+	validPlace := place != "" && len(place) <= maxPlaceBytes && !strings.ContainsFunc(place, unicode.IsControl)
 	switch {
 	case !slices.Contains(registeredKinds, kind) || !validPlace:
 		return &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf(
 			"a copy needs one of the kinds %q, and a place of up to %d bytes without control characters",
-			registeredKinds, longestPlace)}
+			registeredKinds, maxPlaceBytes)}
 	case one.note().In(st.Notes) != "":
 		return nil
-	case len(registeredCopies(st)) >= mostCopies:
-		return &wire.Error{Code: wire.CodeLimit, Value: mostCopies, Message: fmt.Sprintf(
+	case len(registeredCopies(st)) >= maxCopies:
+		return &wire.Error{Code: wire.CodeLimit, Value: maxCopies, Message: fmt.Sprintf(
 			"stream %q has %d registered copies: remove old ones with `tidewire stream copies %[1]s --forget`",
-			st.Name, mostCopies)}
+			st.Name, maxCopies)}
 	}
 	note, err := json.Marshal(one)
 	if err == nil {
@@ -81,8 +81,8 @@ func (c *Caller) AddCopy(ctx context.Context, stream uint64, kind, place string)
 	return err
 }
 
-// noteFormerSource registers the source of a standby as a copy, in the notes of its promotion. That source still has
-// the records, and becomes the next standby.
+// noteFormerSource registers the source of a standby stream as a copy when the standby is promoted, by adding a note to
+// notes. That source still has the records, and becomes the next standby.
 func (en *Engine) noteFormerSource(st *catalog.Stream, notes catalog.Notes) {
 	if st.Standby() && len(st.Notes)+len(notes) < catalog.MaxNotes {
 		one := Copy{Kind: "mirror", Place: st.Mirror.Source, Created: en.Config().Clock().UnixMilli()}

@@ -31,15 +31,15 @@ type Engine struct {
 
 	Groups *groups.Groups
 
-	roomMu  sync.Mutex // guards pending
-	pending int        // replicas of streams that are being created or undeleted
+	roomMu          sync.Mutex // guards pendingReplicas
+	pendingReplicas int        // replicas of streams that are being created or undeleted
 
-	writables sync.Map // a cache, by the name of a quota; see writableBy
-	rates     quota.Streams
+	writables sync.Map      // a cache, by the name of a quota; see writableBy
+	rates     quota.Streams // this node's shares of the rate limits of streams
 
-	keyCount keyCount
-	surveys  keySurveys
-	restores restoreOrder
+	keyBudgetRefresh keyBudgetRefresh
+	surveys          keySurveys // of streams that are about to become compacted
+	restores         restoreOrder
 }
 
 // New returns the Engine of a node. It starts nothing.

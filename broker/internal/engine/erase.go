@@ -46,7 +46,7 @@ func (c *Caller) mayErase(st *catalog.Stream, filter string) error {
 
 // Remove hides records of a partition that this node leads from all readers. The client needs the same permission as
 // for Erase, so the records must match the filter, or be dropped from the stream already. details is for the audit log.
-// With erase, the records are also deleted from the disks without delay.
+// If erase is true, the records are also deleted from the disks without delay.
 func (c *Caller) Remove(ctx context.Context, p *replica.Partition, filter, details string,
 	records offsets.Set, erase bool) error {
 	st := c.engine.LatestOf(p)

@@ -44,10 +44,10 @@ func (en *Engine) Forward(ctx context.Context, subject string, key, batch, id []
 	return en.replicas.OnceAtLeader(ctx, st, r.Partition, peer.AskPublish, r, nil)
 }
 
-// holdCopy counts a large forwarded batch against the leader's memory budget, so that producers wait. The batch itself
+// chargeLargeBatch counts a large forwarded batch against the leader's memory budget, so that producers wait. The batch itself
 // does not wait: it has waited at its sender, and otherwise two nodes could wait for each other. The result is nil for
 // small records.
-func (en *Engine) holdCopy(records []byte) *memory.Reservation {
+func (en *Engine) chargeLargeBatch(records []byte) *memory.Reservation {
 	if len(records) <= memory.LargeBytes {
 		return nil
 	}
@@ -63,11 +63,11 @@ func (en *Engine) forwardHere(ctx context.Context, r forwardRequest) error {
 	if err := closedError(en.LatestOf(p)); err != nil {
 		return err
 	}
-	defer en.holdCopy(r.Batch).Release()
+	defer en.chargeLargeBatch(r.Batch).Release()
 	for {
 		err := en.publishOwn(ctx, p, gate{}, r.Batch, r.ID, nil)
-		undecided, waits := errors.AsType[*raft.UndecidedError](err) // a record with this id is being replicated
-		if !waits || ctx.Err() != nil || !en.Pause(undecided.RetryAfter) {
+		undecided, isUndecided := errors.AsType[*raft.UndecidedError](err) // a record with this id is being replicated
+		if !isUndecided || ctx.Err() != nil || !en.Pause(undecided.RetryAfter) {
 			return err
 		}
 	}
@@ -77,23 +77,25 @@ func (en *Engine) forwardHere(ctx context.Context, r forwardRequest) error {
 // nothing if a record with the same key or subject may exist at or after the offset end.
 func (en *Engine) PublishUnlessNewer(ctx context.Context, p *replica.Partition, batch []byte,
 	end uint64) (stored bool, err error) {
+	// Without a key index, any later record counts as newer, so the log must still end there. With one, first assume
+	// that the key has no value. A conflict then tells where its newest record is.
 	c := wire.Conditions{AtOffset: true, Offset: end}
 	if p.Latest() != nil {
 		c = wire.Conditions{Key: wire.KeyFree}
 	}
 	for ctx.Err() == nil {
 		err := en.publishOwn(ctx, p, gate{restores: true}, batch, nil, new(c)) // it has the subject of a stored record
-		key, keyConflict := errors.AsType[*raft.KeyError](err)
+		conflict, keyConflict := errors.AsType[*raft.KeyError](err)
 		_, offsetConflict := errors.AsType[*raft.OffsetError](err)
-		undecided, waits := errors.AsType[*raft.UndecidedError](err)
+		undecided, isUndecided := errors.AsType[*raft.UndecidedError](err)
 		switch {
-		case waits:
+		case isUndecided:
 			if p.Latest() != nil {
 				en.replicas.LearnKeys(p)
 			}
 			en.Pause(undecided.RetryAfter)
-		case keyConflict && c.Key == wire.KeyFree && uint64(key.Newest.End) <= end: // replace the older record
-			c = wire.Conditions{Key: wire.KeyAt, Offset: uint64(key.Newest.End - 1)}
+		case keyConflict && c.Key == wire.KeyFree && uint64(conflict.Newest.End) <= end: // replace the older record
+			c = wire.Conditions{Key: wire.KeyAt, Offset: uint64(conflict.Newest.End - 1)}
 		case keyConflict || offsetConflict:
 			return false, nil
 		default:

@@ -31,8 +31,9 @@ type keyStatesRequest struct {
 	Digests   [][]byte `json:"digests"`
 }
 
-// keyStates returns the states of each key in all partitions that have it, by the key's index in digests. It asks other
-// partitions only if keys may be scattered over them. erased matches the records of p that are to be erased.
+// keyStates returns the states of each key in all partitions that have it, by the key's index in digests. A digest is
+// the hash by which compaction knows a key. keyStates asks other partitions only if one key may have records in several
+// of them (scattered.go). erased matches the records of p that are to be erased.
 func (en *Engine) keyStates(ctx context.Context, p *replica.Partition, digests [][]byte,
 	erased *erase.Matcher) (map[int][]keyState, error) {
 	st := p.Stream()
@@ -47,7 +48,7 @@ func (en *Engine) keyStates(ctx context.Context, p *replica.Partition, digests [
 			err = en.replicas.AtLeader(ctx, st, number, peer.AskKeyStates, r, &found)
 		}
 		if err != nil {
-			return nil, mayUncover(err)
+			return nil, errMayUncover(err)
 		}
 		for key, s := range found {
 			all[key] = append(all[key], s)
@@ -75,35 +76,36 @@ func keyStatesIn(ctx context.Context, p *replica.Partition, digests [][]byte,
 	if err != nil {
 		return nil, err
 	}
-	keyAt := make(map[uint64]int)
+	keyAt := make(map[uint64]int) // the index in digests, by offset
 	states := make(map[int]keyState)
-	for key := range offsets {
-		for _, at := range offsets[key] {
-			keyAt[at] = key
+	for keyIndex := range offsets {
+		for _, at := range offsets[keyIndex] {
+			keyAt[at] = keyIndex
 		}
 	}
-	err = readAt(ctx, p, keyAt, func(rec *replica.Record, key int) {
+	err = readAt(ctx, p, keyAt, func(rec *replica.Record, keyIndex int) {
 		if len(rec.Key) == 0 { // a record without a key is not a KV entry
 			return
 		}
-		s := states[key]
+		s := states[keyIndex]
 		s.Partition = p.Number
 		s.Newest = versionOf(p, rec)
-		s.End = offsets[key][0] + 1
+		s.End = offsets[keyIndex][0] + 1 // the offsets are newest first
 		if !erased.Match(storage.Offset(rec.Offset), rec.Record) {
 			s.HasValue = !latest.Deletes(rec.Record)
 			s.Value = rec.Offset
 		}
-		states[key] = s
+		states[keyIndex] = s
 	})
 	return states, err
 }
 
-// versionOf returns the version by which records of one key are ordered across partitions. A tombstone that only marks
-// a key as replaced gets the time 0.
+// versionOf returns the version by which records of one key are ordered across partitions. A tombstone from
+// DeleteUncovered only hides a replaced value in its own partition. It gets the time 0, so that it never counts as
+// newer than a record elsewhere.
 func versionOf(p *replica.Partition, rec *replica.Record) keyorder.Version {
-	native := wire.PartitionOf("", rec.Key, uint32(len(p.Stream().Partitions)))
-	v := keyorder.Version{Stored: rec.Stored, Rank: keyorder.Rank(p.Number, native), Offset: rec.Offset}
+	nativePartition := wire.PartitionOf("", rec.Key, uint32(len(p.Stream().Partitions)))
+	v := keyorder.Version{Stored: rec.Stored, Rank: keyorder.Rank(p.Number, nativePartition), Offset: rec.Offset}
 	for h := range rec.Headers {
 		if string(h.Name) == wire.DeletedHeader && string(h.Value) == keyorder.Replaced && len(rec.Value) == 0 {
 			v.Stored = 0

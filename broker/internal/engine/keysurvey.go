@@ -26,13 +26,13 @@ const (
 	surveyStep = 100 * time.Millisecond
 	// surveyParallel is how many partitions are read at a time.
 	surveyParallel = 8
-	// surveyMemory is how long a leader remembers how far it has read. A large stream takes several requests.
-	surveyMemory = time.Hour
+	// surveyRetention is how long a leader remembers how far it has read. A large stream takes several requests.
+	surveyRetention = time.Hour
 )
 
-// surveyed is the progress of the survey of one partition: the answer to peer.AskKeySurvey, whose request is a
+// surveyProgress is the progress of the survey of one partition: the answer to peer.AskKeySurvey, whose request is a
 // replica.Key.
-type surveyed struct {
+type surveyProgress struct {
 	Keys    uint64  `json:"keys"`              // about how many it has found
 	Unread  uint64  `json:"unread"`            // how many offsets are left
 	Keyless *uint64 `json:"keyless,omitempty"` // the offset of a record without a key
@@ -54,7 +54,7 @@ func (en *Engine) surveyKeys(ctx context.Context, st *catalog.Stream) ([]uint64,
 	for i := range keys {
 		g.Go(func() error {
 			for {
-				var got surveyed
+				var got surveyProgress
 				key := replica.Key{Stream: st.ID, Number: uint32(i)}
 				err := en.replicas.AtLeader(ctx, st, uint32(i), peer.AskKeySurvey, key, &got)
 				switch {
@@ -84,23 +84,23 @@ func (en *Engine) surveyKeys(ctx context.Context, st *catalog.Stream) ([]uint64,
 }
 
 // answerKeySurvey continues the survey of a partition that this node leads, for one surveyStep.
-func (en *Engine) answerKeySurvey(ctx context.Context, key replica.Key) (surveyed, error) {
+func (en *Engine) answerKeySurvey(ctx context.Context, key replica.Key) (surveyProgress, error) {
 	p, err := en.replicas.FindLed(key.Stream, key.Number)
 	if err != nil {
-		return surveyed{}, err
+		return surveyProgress{}, err
 	}
 	if err := drain(ctx, p); err != nil {
-		return surveyed{}, err
+		return surveyProgress{}, err
 	}
 	if p.Erasures.Expire.Load() {
-		return surveyed{Expires: true}, nil
+		return surveyProgress{Expires: true}, nil
 	}
 	return en.surveys.of(p.Group).step(p, surveyStep)
 }
 
 // drain waits until all batches are committed that a leader has admitted under earlier settings of its stream.
 func drain(ctx context.Context, p *replica.Partition) error {
-	p.Appending.Lock()
+	p.Appending.Lock() // waits for the producers that are appending
 	tail := uint64(p.Raft.Tail())
 	p.Appending.Unlock()
 	for {
@@ -125,10 +125,10 @@ func (all *keySurveys) of(group uint64) *keySurvey {
 	return s
 }
 
-// forgetUnused drops the surveys that were not used for surveyMemory. It is called once in each keyCheckTime.
+// forgetUnused drops the surveys that were not used for surveyRetention. It is called once in each keyCheckTime.
 func (all *keySurveys) forgetUnused() {
 	for group, s := range all.byGroup.Range {
-		if s.(*keySurvey).idle.Add(int64(keyCheckTime)) > int64(surveyMemory) {
+		if s.(*keySurvey).idle.Add(int64(keyCheckTime)) > int64(surveyRetention) {
 			all.byGroup.Delete(group)
 		}
 	}
@@ -145,22 +145,22 @@ type keySurvey struct {
 	bits   uint
 }
 
-// sampledKeys is the largest size of a sample. The error of the count is about 5%.
-const sampledKeys = 512
+// maxSampleSize is the largest size of a sample. The error of the count is about 5%.
+const maxSampleSize = 512
 
 func (s *keySurvey) add(key []byte) {
 	sampled := func(hash uint64) bool { return hash&(1<<s.bits-1) == 0 }
 	if hash := maphash.Bytes(replica.KeySeed, key); sampled(hash) {
 		s.sample[hash] = struct{}{}
 	}
-	if len(s.sample) > sampledKeys {
+	if len(s.sample) > maxSampleSize {
 		s.bits++
 		maps.DeleteFunc(s.sample, func(hash uint64, _ struct{}) bool { return !sampled(hash) })
 	}
 }
 
 // step continues reading, up to the high watermark or until the time limit has passed.
-func (s *keySurvey) step(p *replica.Partition, limit time.Duration) (got surveyed, err error) {
+func (s *keySurvey) step(p *replica.Partition, limit time.Duration) (got surveyProgress, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	high := p.High()
@@ -174,8 +174,8 @@ func (s *keySurvey) step(p *replica.Partition, limit time.Duration) (got surveye
 	}
 	reader := p.Reader(max(s.next, start))
 	defer reader.Close()
-	late := false
-	for reader.Position() < high && !late {
+	outOfTime := false
+	for reader.Position() < high && !outOfTime {
 		chunk, err := reader.Next(high, replica.ChunkBytes)
 		if gap := replica.Unread(err); gap.Final() {
 			reader.Seek(gap.End)
@@ -194,7 +194,7 @@ func (s *keySurvey) step(p *replica.Partition, limit time.Duration) (got surveye
 			return got, err
 		}
 		s.next = reader.Position()
-		late = time.Since(began) >= limit
+		outOfTime = time.Since(began) >= limit
 	}
-	return surveyed{Keys: uint64(len(s.sample)) << s.bits, Unread: high - min(high, reader.Position())}, nil
+	return surveyProgress{Keys: uint64(len(s.sample)) << s.bits, Unread: high - min(high, reader.Position())}, nil
 }

@@ -25,8 +25,8 @@ func (c *Caller) MirrorConsumers(ctx context.Context, r *adminv1.MirroredConsume
 	if err != nil {
 		return nil, err
 	}
-	ask := &consume.MirrorRequest{Stream: st.ID, Partition: r.Partition, Compare: r.Compare, Names: r.SourceNames}
-	if err := ask.Consumed.UnmarshalText(r.Consumed); err != nil {
+	request := &consume.MirrorRequest{Stream: st.ID, Partition: r.Partition, Compare: r.Compare, Names: r.SourceNames}
+	if err := request.Consumed.UnmarshalText(r.Consumed); err != nil {
 		return nil, &wire.Error{Code: wire.CodeMalformed, Message: fmt.Sprintf("consumed is not valid: %v", err)}
 	}
 	if r.Etag != "" {
@@ -36,13 +36,14 @@ func (c *Caller) MirrorConsumers(ctx context.Context, r *adminv1.MirroredConsume
 		if r.Etag != st.ETag() {
 			return nil, consume.ErrMirrorChanged(st)
 		}
-		ask.Revision = &st.Revision
+		request.Revision = &st.Revision
 	}
 	out := &adminv1.MirroredResult{Refused: make(map[string]string), Halted: make(map[string]string)}
-	var taken []*saved.Consumer
+	var admitted []*saved.Consumer
 	for _, data := range r.Consumers {
 		// In a mirror that is no standby, a push consumer delivers now, so it needs credentials of this cluster.
-		one, halted, made, err := c.admitSaved(ctx, st, data, st.Standby())
+		keepsCreator := st.Standby()
+		one, halted, endReservation, err := c.admitSaved(ctx, st, data, keepsCreator)
 		if err != nil {
 			wireErr := en.WireError(err)
 			if one == nil || wireErr.Retriable() {
@@ -51,39 +52,40 @@ func (c *Caller) MirrorConsumers(ctx context.Context, r *adminv1.MirroredConsume
 			out.Refused[one.Name] = wireErr.Message
 			continue
 		}
-		made()
+		endReservation()
 		if halted != "" {
 			out.Halted[one.Name] = halted
 		}
-		ask.Consumers = append(ask.Consumers, one.Encode())
-		taken = append(taken, one)
+		request.Consumers = append(request.Consumers, one.Encode())
+		admitted = append(admitted, one)
 	}
-	got, err := en.consumers.Mirror(ctx, st, ask)
+	got, err := en.consumers.Mirror(ctx, st, request)
 	if err == nil && len(got.InTheWay) > 0 {
-		got, err = c.replaceMirrored(ctx, st, ask, got.InTheWay)
+		got, err = c.replaceMirrored(ctx, st, request, got.InTheWay)
 	}
 	if err != nil {
 		return nil, err
 	}
-	for _, one := range taken {
+	for _, one := range admitted {
 		if why := got.Refused[one.Name]; why != "" {
 			out.Refused[one.Name] = why
-		} else if err := c.mirrorRest(ctx, st, one); err != nil {
+		} else if err := c.mirrorCatalogState(ctx, st, one); err != nil {
 			return nil, err
 		}
 	}
 	out.Ahead = got.Ahead
-	out.Others, err = c.dropOthers(ctx, st, ask, got.Others, r.RemoveOthers)
+	out.Others, err = c.removeExtraConsumers(ctx, st, request, got.Others, r.RemoveOthers)
 	return out, err
 }
 
-// replaceMirrored repeats a request, and lets the leader replace those consumers that the client may use.
-func (c *Caller) replaceMirrored(ctx context.Context, st *catalog.Stream, ask *consume.MirrorRequest,
+// replaceMirrored repeats a request that the leader has not completed, because consumers with other subjects have the
+// names of some copies. It lets the leader replace those of them that the client may use.
+func (c *Caller) replaceMirrored(ctx context.Context, st *catalog.Stream, request *consume.MirrorRequest,
 	inTheWay []consume.OtherConsumer) (consume.MirrorOutcome, error) {
-	ask.Replace = slices.DeleteFunc(inTheWay, func(o consume.OtherConsumer) bool {
+	request.Replace = slices.DeleteFunc(inTheWay, func(o consume.OtherConsumer) bool {
 		return scope.Authorize(c.MayUnaudited, o.Name, &o.Scope, nil) != nil
 	})
-	got, err := c.engine.consumers.Mirror(ctx, st, ask)
+	got, err := c.engine.consumers.Mirror(ctx, st, request)
 	for _, o := range got.InTheWay {
 		if got.Refused == nil {
 			got.Refused = make(map[string]string)
@@ -93,8 +95,8 @@ func (c *Caller) replaceMirrored(ctx context.Context, st *catalog.Stream, ask *c
 	return got, err
 }
 
-// mirrorRest copies what the catalog has of a consumer: the owner of a Kafka group, and the pause of a consumer in use.
-func (c *Caller) mirrorRest(ctx context.Context, st *catalog.Stream, one *saved.Consumer) error {
+// mirrorCatalogState copies what the catalog has of a consumer: the owner of a Kafka group, and the pause of a consumer in use.
+func (c *Caller) mirrorCatalogState(ctx context.Context, st *catalog.Stream, one *saved.Consumer) error {
 	en := c.engine
 	defined := en.Catalog.State().Consumers.Reading(one.Name, st.ForConsumers())
 	ofKafkaOrNATS := one.Committed || one.Note != ""
@@ -110,36 +112,38 @@ func (c *Caller) mirrorRest(ctx context.Context, st *catalog.Stream, one *saved.
 	return err
 }
 
-// dropOthers removes consumers that the source lacks from a standby stream: all, or only those that have expired there.
-// It returns the names of the rest, as far as the client may see them.
-func (c *Caller) dropOthers(ctx context.Context, st *catalog.Stream, asked *consume.MirrorRequest,
-	others []consume.OtherConsumer, all bool) (left []string, err error) {
+// removeExtraConsumers removes consumers that the source lacks from a standby stream. Without removeAll, it removes
+// only those that have an expiry, because they have probably expired at the source. It returns the names of the rest,
+// as far as the client may see them.
+func (c *Caller) removeExtraConsumers(ctx context.Context, st *catalog.Stream, asked *consume.MirrorRequest,
+	others []consume.OtherConsumer, removeAll bool) (remaining []string, err error) {
 	drop := &consume.MirrorRequest{Stream: asked.Stream, Partition: asked.Partition, Revision: asked.Revision}
 	// Compare again, so that the stream drops the records that it has kept only for these consumers.
 	drop.Compare = true
 	drop.Names = asked.Names
 	drop.Consumed = asked.Consumed
 	for _, o := range others {
-		unwanted := all || o.Expires
+		unwanted := removeAll || o.Expires
 		switch {
 		case st.Standby() && unwanted && scope.Authorize(c.MayUnaudited, o.Name, &o.Scope, nil) == nil:
 			drop.Remove = append(drop.Remove, o)
 		case scope.Authorize(c.MayUnaudited, o.Name, new(o.Scope.ToLook()), nil) == nil:
-			left = append(left, o.Name)
+			remaining = append(remaining, o.Name)
 		}
 	}
 	if len(drop.Remove) == 0 {
-		return left, nil
+		return remaining, nil
 	}
 	_, err = c.engine.consumers.Mirror(ctx, st, drop)
 	for _, o := range slices.DeleteFunc(drop.Remove, func(o consume.OtherConsumer) bool { return o.Expires }) {
 		details := fmt.Sprintf("removes consumer %q from partition %d, as at the source", o.Name, asked.Partition)
 		c.Acted(auth.ChangeConsumer, st.Name, details, err)
 	}
-	return left, err
+	return remaining, err
 }
 
-// ReportMirrors stores the reports about those streams that the client may mirror. It fails only if there is none.
+// ReportMirrors stores the progress reports of a mirror client, for the streams that it may mirror. It leaves out the
+// other reports, and fails for lack of permission only if none is left.
 func (c *Caller) ReportMirrors(ctx context.Context, news []catalog.MirrorNews) error {
 	var denied error
 	state := c.engine.Catalog.State()

@@ -23,19 +23,19 @@ type Producer struct {
 	// StreamIDs says that an id of a record counts for the whole stream, as in NATS. Otherwise it counts for its
 	// subject.
 	StreamIDs bool
-	Kafka     bool // see raft.Pending
+	Kafka     bool // the client is a Kafka producer; see raft.Pending
 
 	engine *Engine
 	part   *replica.Partition
 	gate   gate
 	client string // whose share of the memory for publishes the batches use
 
-	scattered  bool // Scatter has succeeded
+	scattered  bool // Scatter has marked the stream; see ErrNotScattered
 	rate       rateState
-	admittedIn *catalog.Stream // as it was at the last Admit
+	admittedIn *catalog.Stream // the stream as it was at the last Admit
 
-	window   time.Duration // the duplicate_window of windowOf
-	windowOf *catalog.Stream
+	window   time.Duration   // the deduplication window that NATS clients have set
+	windowOf *catalog.Stream // the version of the stream from which window was read
 }
 
 // Batch is a batch on its way to the log. It belongs to Raft from Append until the hook Committed gets it.
@@ -234,7 +234,7 @@ func (p *Producer) Append(batch *Batch, encoded []byte) error {
 		p.chargeRate(-len(encoded))
 		return err
 	}
-	if len(encoded) > wire.MaxBatch {
+	if len(encoded) > wire.MaxBatch { // the large batch has used what PayLarge charged
 		p.rate.prepaid = 0
 	}
 	return nil
@@ -243,7 +243,7 @@ func (p *Producer) Append(batch *Batch, encoded []byte) error {
 // appendLocked queues a batch for a caller that holds Partition.Appending. The caller has read st under that lock, so
 // drain misses no batch.
 func (p *Producer) appendLocked(batch *Batch, encoded []byte, st *catalog.Stream) error {
-	if p.part.Fence.Load() > st.Revision {
+	if p.part.Fence.Load() > st.Revision { // this node's catalog is behind; see settle.go
 		return p.part.NotLeader()
 	}
 	batch.Refusal = st.RefusesRecords()

@@ -29,9 +29,9 @@ func newPublication() *Publication { return &Publication{done: make(chan error, 
 func (p *Producer) Publish(w *Workspace, batches [][]byte) ([]*Publication, error) {
 	w.mayTakeLong = true
 	all := make([]*Publication, len(batches))
-	before := p.part.Stream()
+	streamAtAdmit := p.part.Stream()
 	unsent := 0
-	waits := false
+	mustCheckRate := false
 	for i, encoded := range batches {
 		pub := newPublication()
 		b, err := wire.ParsePublish(encoded)
@@ -47,16 +47,16 @@ func (p *Producer) Publish(w *Workspace, batches [][]byte) ([]*Publication, erro
 		pub.Owner = pub
 		all[i] = pub
 		unsent += len(encoded)
-		waits = waits || p.rate.waits
+		mustCheckRate = mustCheckRate || p.rate.enforced
 	}
-	p.rate.waits = waits
+	p.rate.enforced = mustCheckRate // payRate charges all batches at once
 	if p.Kafka && !p.scattered && replica.MayScatter(p.part.Stream()) {
 		return nil, ErrNotScattered
 	}
-	if err := p.payRate(before, unsent); err != nil {
+	if err := p.payRate(streamAtAdmit, unsent); err != nil {
 		return nil, err
 	}
-	p.admittedIn = before // of the first batch
+	p.admittedIn = streamAtAdmit // of the first batch
 	defer Flush(p.part)
 	// Several batches need the exclusive lock, to stay together.
 	lock := p.part.Appending.RLocker()
@@ -113,7 +113,8 @@ func (pub *Publication) Wait(ctx context.Context) error {
 	}
 }
 
-// AnswerOwn passes the results of completed batches to the Publications among them. It returns the other batches.
+// AnswerOwn passes the results of completed batches to the Publications among them. It returns the other batches, which
+// belong to event loops. If there is no Publication, it allocates nothing.
 func AnswerOwn(done []*raft.Pending) []*raft.Pending {
 	first := 0
 	for first < len(done) {

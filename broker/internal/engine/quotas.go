@@ -14,10 +14,14 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog"
 )
 
+// A quota limits what a set of clients uses in the whole cluster. Each node counts its own clients in a quota.Tab. This
+// file adds the counts of all nodes up, and divides the limits among them. reserve.go enforces the limits on the number
+// of streams and consumers.
+
 // usageRequest asks a node what the clients of quotas use.
 type usageRequest struct {
-	Who   string `json:"who,omitempty"`   // of the one quota; empty: all
-	Names bool   `json:"names,omitempty"` // the answer has the consumers, and what is being created
+	Who   string `json:"who,omitempty"`   // the name of one quota; empty: all
+	Names bool   `json:"names,omitempty"` // the answer includes Consumers and Making
 
 	Seen quota.Seen `json:"seen,omitempty"` // the groups of users who have a quota
 }
@@ -25,8 +29,8 @@ type usageRequest struct {
 // usageReport is what a node knows of one quota.
 type usageReport struct {
 	quota.Report
-	Streams   map[uint64]ledPartitions `json:"streams,omitempty"` // by id, if the quota limits stored bytes
-	Making    *quota.Making            `json:"making,omitempty"`
+	Streams   map[uint64]ledPartitions `json:"streams,omitempty"`   // by id, if the quota limits stored bytes
+	Making    *quota.Making            `json:"making,omitempty"`    // the stream or consumer that is being created
 	Consumers map[uint64][]string      `json:"consumers,omitempty"` // their names, by the Raft groups of the node's replicas
 	Leads     []uint64                 `json:"leads,omitempty"`     // with Consumers: the Raft groups that the node leads
 }
@@ -169,17 +173,17 @@ func (en *Engine) ShareQuotas() {
 	last := make(map[uint64]aged)    // the latest reports, by node
 	sizes := make(map[uint64]uint64) // the latest bytes, by stream
 	round := 0
-	var shared time.Time
-	limited := false
+	var lastShared time.Time
+	segmentsLimited := false
 	demand := make(demands)
 	for range en.Every(shareEvery) {
 		state := en.Catalog.State()
-		limited = en.limitSegments(state, limited)
+		segmentsLimited = en.limitSegments(state, segmentsLimited)
 		largeCluster := len(state.Nodes) > int(shareEvery/sharePerNode)
-		if largeCluster && time.Since(shared) < time.Duration(len(state.Nodes))*sharePerNode {
+		if largeCluster && time.Since(lastShared) < time.Duration(len(state.Nodes))*sharePerNode {
 			continue
 		}
-		shared = time.Now()
+		lastShared = time.Now()
 		if en.hasRates(state) {
 			en.shareRates(demand)
 		}
@@ -216,13 +220,13 @@ const leastSegment = 1 << 20
 
 // limitSegments makes the segments of a quota's partitions so small that one segment of each adds up to an eighth of
 // its limit of stored bytes. That is needed because retention and compaction free only sealed segments, and a full
-// quota lets nobody write enough to seal the next one. It reports whether it has set limits; before is its previous
+// quota lets nobody write enough to seal the next one. It reports whether it has set limits; hadLimits is its previous
 // result.
-func (en *Engine) limitSegments(state *catalog.State, before bool) bool {
+func (en *Engine) limitSegments(state *catalog.State, hadLimits bool) bool {
 	limits := make(map[uint64]uint64) // by stream
 	for _, t := range en.Usage.Tabs() {
-		most := t.Terms().Limits[auth.StoredBytes]
-		if most == 0 {
+		maxStored := t.Terms().Limits[auth.StoredBytes]
+		if maxStored == 0 {
 			continue
 		}
 		streams := en.writableBy(t)
@@ -232,12 +236,13 @@ func (en *Engine) limitSegments(state *catalog.State, before bool) bool {
 				partitions += len(st.Partitions)
 			}
 		}
-		limit := max(most/8/uint64(max(partitions, 1))/leastSegment, 1) * leastSegment
+		perPartition := maxStored / 8 / uint64(max(partitions, 1))
+		limit := max(perPartition/leastSegment, 1) * leastSegment // rounded down, but not to 0
 		for id := range streams {
 			limits[id] = min(limit, cmp.Or(limits[id], limit))
 		}
 	}
-	if before || len(limits) > 0 {
+	if hadLimits || len(limits) > 0 {
 		for _, p := range en.replicas.Partitions.All() {
 			p.Raft.Log().LimitSegments(int64(limits[p.Stream().ID]))
 		}
@@ -282,7 +287,8 @@ func (en *Engine) Uses(ctx context.Context) map[string]Use {
 		for _, of := range reports {
 			r := of[t.Who]
 			for l, n := range r.Used {
-				if auth.Limit(l) < auth.Connections { // rates add up
+				isRate := auth.Limit(l) < auth.Connections
+				if isRate { // rates add up; of all other amounts, the highest counts
 					n += u.Used[l]
 				}
 				u.Used[l] = max(u.Used[l], n)

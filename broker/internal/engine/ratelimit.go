@@ -17,9 +17,9 @@ import (
 
 // rateState is what a Producer remembers about the rate limit of its stream between Admit and Append.
 type rateState struct {
-	limit   uint64 // at the last Admit; 0: that batch does not count
-	waits   bool   // that batch has to wait for the limit
-	prepaid int    // bytes that PayLarge has charged for a batch that has yet to arrive
+	limit    uint64 // bytes a second, at the last Admit; 0: that batch does not count
+	enforced bool   // that batch is refused above the limit; otherwise it is only counted
+	prepaid  int    // bytes that PayLarge has charged for a batch that has yet to arrive
 }
 
 // admitRate checks a client's batch against the rate limit of its stream. The batches of all protocols pass here, and
@@ -31,7 +31,7 @@ type rateState struct {
 func (p *Producer) admitRate(st *catalog.Stream, b *wire.Batch, raw []byte) error {
 	r := &p.rate
 	r.limit = p.engine.Catalog.State().RateLimit(st)
-	r.waits = false
+	r.enforced = false
 	prepaid := b.Large() && r.prepaid > 0
 	if p.gate.caller == nil || prepaid {
 		r.limit = 0
@@ -39,16 +39,17 @@ func (p *Producer) admitRate(st *catalog.Stream, b *wire.Batch, raw []byte) erro
 	if r.limit == 0 {
 		return nil
 	}
-	if st.KeepLatest > 0 && indexOfFirst(b.Iterate(raw), func(r *wire.Record) bool { return !latest.Deletes(r) }) < 0 {
-		return nil // tombstones free space
+	hasValue := func(r *wire.Record) bool { return !latest.Deletes(r) }
+	if st.KeepLatest > 0 && indexOfFirst(b.Iterate(raw), hasValue) < 0 {
+		return nil // a batch of only tombstones never waits, because they free space
 	}
-	r.waits = true
+	r.enforced = true
 	return p.throttle(st, r.limit, 0)
 }
 
 // payRate charges the batches that Admit has accepted. It refuses them if others have used up the rate since.
 func (p *Producer) payRate(st *catalog.Stream, bytes int) error {
-	if p.rate.waits {
+	if p.rate.enforced {
 		return p.throttle(st, p.rate.limit, bytes)
 	}
 	p.chargeRate(bytes)

@@ -17,11 +17,14 @@ import (
 func (c *Caller) Meter() *quota.Meter { return c.engine.Usage.Meter(c.id.Principal()) }
 
 // Reserve returns an error unless the client's quotas have room for a stream or a consumer with this name. The caller
-// calls made once it has created that, or has failed to. Until then, other clients of the quota wait at this node, and
-// other nodes count the name. So no race takes a quota past its limit.
-func (c *Caller) Reserve(ctx context.Context, l auth.Limit, name string) (made func(), err error) {
+// calls release once it has created that, or has failed to. Until then, other clients of the quota wait at this node,
+// and other nodes count the name. So no race takes a quota past its limit.
+//
+// A quota.Tab is this node's account of one quota. Its Turn is a lock, and its Making shows the reserved name to other
+// nodes.
+func (c *Caller) Reserve(ctx context.Context, l auth.Limit, name string) (release func(), err error) {
 	var held []*quota.Tab
-	made = func() {
+	release = func() {
 		for _, t := range held {
 			t.Making.Store(nil)
 			<-t.Turn
@@ -39,11 +42,11 @@ func (c *Caller) Reserve(ctx context.Context, l auth.Limit, name string) (made f
 			err = ctx.Err()
 		}
 		if err != nil {
-			made()
+			release()
 			return nil, err
 		}
 	}
-	return made, nil
+	return release, nil
 }
 
 // reserve reserves room in one quota. The caller holds t.Turn. If nodes race for the last room, each backs off for a
@@ -59,13 +62,14 @@ func (en *Engine) reserve(ctx context.Context, t *quota.Tab, wanted quota.Making
 			return err
 		}
 		names := en.countedNames(t, wanted.Limit, reports)
-		most := t.Terms().Limits[wanted.Limit]
-		if most == 0 || slices.Contains(names, wanted.Name) {
+		limit := t.Terms().Limits[wanted.Limit]
+		if limit == 0 || slices.Contains(names, wanted.Name) {
 			return nil
 		}
-		if uint64(len(names)) >= most {
+		if uint64(len(names)) >= limit {
 			return t.Refuse(wanted.Limit, uint64(len(names)))
 		}
+		// Add the names that nodes are creating right now, including ours.
 		wait := rand.N(pauses.Next())
 		for _, report := range reports {
 			m := report[t.Who].Making
@@ -76,7 +80,7 @@ func (en *Engine) reserve(ctx context.Context, t *quota.Tab, wanted quota.Making
 				}
 			}
 		}
-		if uint64(len(names)) <= most {
+		if uint64(len(names)) <= limit {
 			return nil
 		}
 		t.Making.Store(nil)
@@ -88,10 +92,10 @@ func (en *Engine) reserve(ctx context.Context, t *quota.Tab, wanted quota.Making
 
 // withStreamQuota calls add if the client's quotas have room for a stream with this name.
 func (c *Caller) withStreamQuota(ctx context.Context, name string, add func() (*catalog.Stream, error)) (*catalog.Stream, error) {
-	made, err := c.Reserve(ctx, auth.Streams, name)
+	release, err := c.Reserve(ctx, auth.Streams, name)
 	if err != nil {
 		return nil, err
 	}
-	defer made()
+	defer release()
 	return add()
 }

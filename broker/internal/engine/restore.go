@@ -68,7 +68,8 @@ func (c *Caller) Restore(ctx context.Context, r api.Restore) (uint64, error) {
 		meter.Charge(quota.Store, int(b.Count), len(b.Bytes))
 		raw, err := g.check(w, st, b)
 		if err == nil && mayScatter && !strays {
-			strays = indexOfFirst(b.Iterate(raw), func(rec *wire.Record) bool { return replica.Stray(st, r.Partition, rec) }) >= 0
+			isStray := func(rec *wire.Record) bool { return replica.Stray(st, r.Partition, rec) }
+			strays = indexOfFirst(b.Iterate(raw), isStray) >= 0
 		}
 		return err
 	}); err != nil {
@@ -135,17 +136,18 @@ func (en *Engine) restoreHere(ctx context.Context, r *api.Restore) (uint64, erro
 	if err := en.writable(p); err != nil {
 		return 0, err
 	}
-	if high := p.High(); high < r.After {
+	if high := p.High(); high < r.After { // earlier records are still missing
 		return high, nil
 	}
-	defer en.holdCopy(r.Runs).Release()
+	defer en.chargeLargeBatch(r.Runs).Release()
 	empty := len(r.Runs) == 0 && r.End == 0 && r.Start == 0
-	if st.Mirror != nil && empty {
+	if st.Mirror != nil && empty { // a request without records only asks where the copy ends
 		if err := en.jobs.StoreDropped(st); err != nil {
 			return 0, err
 		}
 		en.replicas.AwaitFollowers(ctx, []*replica.Partition{p}) // they serve readers too
 	}
+	// The partition must know that it has records with a TTL before it stores the first one.
 	if err := eachBatch(r.Runs, func(b *wire.Batch) error {
 		if p.Erasures.Expire.Load() {
 			return nil
@@ -162,7 +164,7 @@ func (en *Engine) restoreHere(ctx context.Context, r *api.Restore) (uint64, erro
 		return 0, err
 	}
 	var runs []wire.Run
-	latest := uint64(max(p.Raft.LastTime(), 0))
+	lastTime := uint64(max(p.Raft.LastTime(), 0))
 	for rest := r.Runs; len(rest) > 0; {
 		var run wire.Run
 		run, rest, err = wire.NextRun(rest)
@@ -173,8 +175,8 @@ func (en *Engine) restoreHere(ctx context.Context, r *api.Restore) (uint64, erro
 			return 0, err
 		}
 		if st.Mirror != nil { // the clock of its source may have gone back, and the times of a partition must not
-			latest = max(latest, run.Time)
-			run.Time = latest
+			lastTime = max(lastTime, run.Time)
+			run.Time = lastTime
 		}
 		runs = append(runs, run)
 	}
@@ -230,8 +232,9 @@ func eachBatch(runs []byte, f func(*wire.Batch) error) (err error) {
 	return nil
 }
 
-// notesAfterCopy returns the notes for an update that ends a restore or a mirror: the given ones, and streamnotes.Gaps
-// and streamnotes.Promoted where they apply and the stream has room for them.
+// notesAfterCopy returns the notes for an update that ends a restore or a mirror. To the given ones it adds two, as far
+// as they apply and the stream has room: that its offsets may have gaps (streamnotes.Gaps), and when the mirror was
+// promoted (streamnotes.Promoted).
 func notesAfterCopy(st *catalog.Stream, given catalog.Notes) catalog.Notes {
 	notes := make(catalog.Notes)
 	room := catalog.MaxNotes - len(st.Notes) - len(given)

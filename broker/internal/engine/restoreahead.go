@@ -23,17 +23,17 @@ const aheadWait = 10 * time.Second
 //
 // The order only saves attempts. The leader's check of api.Restore.After is what prevents a gap.
 type restoreOrder struct {
-	mu    sync.Mutex // guards lines and their fields
-	lines map[replica.Key]*restoreLine
+	mu     sync.Mutex // guards queues and their fields
+	queues map[replica.Key]*restoreQueue
 }
 
-// restoreLine tracks the restore requests of one partition, while there are any.
-type restoreLine struct {
-	calls   int           // how many requests wait or run
-	running int           // how many are at the leader
-	known   bool          // the leader has reported where the partition ends
-	end     uint64        // the highest end that it has reported
-	changed chan struct{} // closed and replaced when a call returns from the leader
+// restoreQueue tracks the restore requests of one partition, while there are any.
+type restoreQueue struct {
+	calls    int           // how many requests wait or run
+	running  int           // how many are at the leader
+	endKnown bool          // the leader has reported where the partition ends
+	end      uint64        // the highest end that it has reported
+	changed  chan struct{} // closed and replaced when a call returns from the leader
 }
 
 // run waits until the partition seems to have the offsets below after, and then calls restore, which returns the
@@ -52,7 +52,8 @@ func (o *restoreOrder) run(ctx context.Context, key replica.Key, after uint64,
 	}
 	l := o.enterLocked(key)
 	defer o.leaveLocked(key, l)
-	mayAdvance := func() bool { return l.known || l.running > 0 }
+	// If the end is unknown and no request is under way, waiting tells nothing: this request has to ask the leader.
+	mayAdvance := func() bool { return l.endKnown || l.running > 0 }
 	for {
 		for l.end < after && mayAdvance() {
 			changed := l.changed
@@ -75,12 +76,12 @@ func (o *restoreOrder) run(ctx context.Context, key replica.Key, after uint64,
 		close(l.changed)
 		l.changed = make(chan struct{})
 		switch {
-		case after > 0 && errors.Is(err, raft.ErrRefused): // the leader is too old
+		case after > 0 && errors.Is(err, raft.ErrRefused): // the leader runs a release without AskRestoreAhead
 			return 0, nil
 		case err != nil:
 			return end, err
 		}
-		l.known = true
+		l.endKnown = true
 		l.end = max(l.end, end)
 		if end >= after || before >= after { // in the second case, l.end was wrong, and waiting would not help
 			return end, nil
@@ -88,22 +89,22 @@ func (o *restoreOrder) run(ctx context.Context, key replica.Key, after uint64,
 	}
 }
 
-// enterLocked counts a request, and returns the line of its partition.
-func (o *restoreOrder) enterLocked(key replica.Key) *restoreLine {
-	if o.lines == nil {
-		o.lines = make(map[replica.Key]*restoreLine)
+// enterLocked counts a request, and returns the queue of its partition.
+func (o *restoreOrder) enterLocked(key replica.Key) *restoreQueue {
+	if o.queues == nil {
+		o.queues = make(map[replica.Key]*restoreQueue)
 	}
-	if o.lines[key] == nil {
-		o.lines[key] = &restoreLine{changed: make(chan struct{})}
+	if o.queues[key] == nil {
+		o.queues[key] = &restoreQueue{changed: make(chan struct{})}
 	}
-	o.lines[key].calls++
-	return o.lines[key]
+	o.queues[key].calls++
+	return o.queues[key]
 }
 
-func (o *restoreOrder) leaveLocked(key replica.Key, l *restoreLine) {
+func (o *restoreOrder) leaveLocked(key replica.Key, l *restoreQueue) {
 	l.calls--
 	if l.calls == 0 {
-		delete(o.lines, key)
+		delete(o.queues, key)
 	}
 }
 

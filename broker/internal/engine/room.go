@@ -16,8 +16,8 @@ import (
 // the stream, every start of a node needs that memory. roomFor assumes that replicas are spread evenly, and that all
 // nodes have the memory limit of this one.
 //
-// The new replicas count as existing until the caller calls known: by then the catalog has them, or never will.
-func (en *Engine) roomFor(ctx context.Context, spec catalog.StreamSpec) (known func(), err error) {
+// The new replicas count as existing until the caller calls release: by then the catalog has them, or never will.
+func (en *Engine) roomFor(ctx context.Context, spec catalog.StreamSpec) (release func(), err error) {
 	replicas := cmp.Or(spec.Replicas, catalog.DefaultReplicas)
 	return en.roomForReplicas(ctx, spec.Name, replicas, en.replicasOf(max(int(spec.Partitions), 1), replicas))
 }
@@ -29,10 +29,10 @@ func (en *Engine) replicasOf(partitions int, replicas uint8) int {
 
 // checkDiskSpace refuses new replicas if this node has no room for its share, and the other nodes cannot store a
 // majority of each partition either.
-func (en *Engine) checkDiskSpace(ctx context.Context, stream string, replicas uint8, more int) error {
+func (en *Engine) checkDiskSpace(ctx context.Context, stream string, replicas uint8, added int) error {
 	state := en.Catalog.State()
 	mine := en.disk.State()
-	share := more / max(len(state.Nodes), 1)
+	share := added / max(len(state.Nodes), 1)
 	fits := func(d disk.DiskState) bool { return !d.Full && d.RoomForLogs(share, en.Config().SegmentBytes) }
 	if fits(mine) {
 		return nil
@@ -60,9 +60,10 @@ func (en *Engine) checkDiskSpace(ctx context.Context, stream string, replicas ui
 		share, stream)}
 }
 
-// roomForReplicas checks and reserves room for more replicas of a stream; see roomFor.
-func (en *Engine) roomForReplicas(ctx context.Context, stream string, replicas uint8, more int) (known func(), err error) {
-	if err := en.checkDiskSpace(ctx, stream, replicas, more); err != nil {
+// roomForReplicas checks and reserves room for added partition replicas in the whole cluster, as roomFor does. replicas
+// is the stream's replication factor.
+func (en *Engine) roomForReplicas(ctx context.Context, stream string, replicas uint8, added int) (release func(), err error) {
+	if err := en.checkDiskSpace(ctx, stream, replicas, added); err != nil {
 		return nil, err
 	}
 	limit := env.MaxPartitions(en.Config())
@@ -70,25 +71,25 @@ func (en *Engine) roomForReplicas(ctx context.Context, stream string, replicas u
 	defer en.roomMu.Unlock()
 	state := en.Catalog.State()
 	nodes := max(len(state.Nodes), 1)
-	have := en.pending
+	existing := en.pendingReplicas
 	for _, st := range state.Living() {
-		have += en.replicasOf(len(st.Partitions), st.Replicas)
+		existing += en.replicasOf(len(st.Partitions), st.Replicas)
 	}
-	if each := (have + more + nodes - 1) / nodes; each > limit {
+	if perNode := (existing + added + nodes - 1) / nodes; perNode > limit {
 		return nil, &wire.Error{Code: wire.CodeLimit, Value: uint64(limit), Stream: stream, Message: fmt.Sprintf(
 			"with %d more for stream %q, a node would hold %d partitions, and it has memory for %d: raise memory.limit, or delete streams",
-			(more+nodes-1)/nodes, stream, each, limit)}
+			(added+nodes-1)/nodes, stream, perNode, limit)}
 	}
-	en.pending += more
+	en.pendingReplicas += added
 	return func() {
 		en.roomMu.Lock()
 		defer en.roomMu.Unlock()
-		en.pending -= more
+		en.pendingReplicas -= added
 	}, nil
 }
 
 // roomToGrow checks and reserves room for the partitions and replicas that an update adds to a stream; see roomFor.
-func (en *Engine) roomToGrow(ctx context.Context, name string, update *catalog.StreamUpdate) (known func(), err error) {
+func (en *Engine) roomToGrow(ctx context.Context, name string, update *catalog.StreamUpdate) (release func(), err error) {
 	st := en.Catalog.State().Stream(name)
 	if st == nil {
 		return func() {}, nil
@@ -101,11 +102,11 @@ func (en *Engine) roomToGrow(ctx context.Context, name string, update *catalog.S
 	if update.Replicas != nil {
 		replicas = *update.Replicas
 	}
-	more := en.replicasOf(partitions, replicas) - en.replicasOf(len(st.Partitions), st.Replicas)
-	if more <= 0 {
+	added := en.replicasOf(partitions, replicas) - en.replicasOf(len(st.Partitions), st.Replicas)
+	if added <= 0 {
 		return func() {}, nil
 	}
-	return en.roomForReplicas(ctx, name, replicas, more)
+	return en.roomForReplicas(ctx, name, replicas, added)
 }
 
 // The first node of Config.Nodes starts the cluster alone, and the others join a moment later. Until they have, a new

@@ -27,10 +27,10 @@ type settleRequest struct {
 	Look bool `json:",omitempty"` // do not settle; only report where the partition ends
 }
 
-// settled is the answer to a settleRequest.
-type settled struct {
+// settleAnswer is the answer to a settleRequest.
+type settleAnswer struct {
 	End       uint64 // the high watermark
-	Deletions uint64 // see erase.State.Revision
+	Deletions uint64 // changes when records are deleted; see erase.State.Deletions
 }
 
 // settleAtOnce is how many partitions of a stream settle at a time.
@@ -49,15 +49,15 @@ func (c *Caller) Settle(ctx context.Context, stream uint64) ([]uint64, error) {
 }
 
 // settle sends a settleRequest to all partitions, even if some fail. The results of those are 0.
-func (en *Engine) settle(ctx context.Context, st *catalog.Stream, look bool) (ends, deletions []uint64, err error) {
+func (en *Engine) settle(ctx context.Context, st *catalog.Stream, onlyLook bool) (ends, deletions []uint64, err error) {
 	ends = make([]uint64, len(st.Partitions))
 	deletions = make([]uint64, len(st.Partitions))
 	var all errgroup.Group
 	all.SetLimit(settleAtOnce)
 	for i := range ends {
 		all.Go(func() error {
-			var got settled
-			r := settleRequest{Key: replica.Key{Stream: st.ID, Number: uint32(i)}, Look: look}
+			var got settleAnswer
+			r := settleRequest{Key: replica.Key{Stream: st.ID, Number: uint32(i)}, Look: onlyLook}
 			err := en.replicas.AtLeader(ctx, st, uint32(i), peer.AskSettle, r, &got)
 			ends[i] = got.End
 			deletions[i] = got.Deletions
@@ -68,23 +68,24 @@ func (en *Engine) settle(ctx context.Context, st *catalog.Stream, look bool) (en
 }
 
 // answerSettle serves a settleRequest at the leader of the partition.
-func (en *Engine) answerSettle(ctx context.Context, r settleRequest) (settled, error) {
+func (en *Engine) answerSettle(ctx context.Context, r settleRequest) (settleAnswer, error) {
 	p, err := en.replicas.FindLed(r.Stream, r.Number)
 	if err != nil {
-		return settled{}, err
+		return settleAnswer{}, err
 	}
 	if !r.Look && en.fence(ctx, p) != nil {
-		return settled{}, p.NotLeader()
+		return settleAnswer{}, p.NotLeader()
 	}
 	if st := p.Stream(); !r.Look && st.RefusesConsumers() != nil && streamrules.RulesOf(st).Stores() {
-		// Moving a stream compares its logs in both clusters, so this one must show only what the stream holds.
+		// The stream's rules have dropped records that the log still shows. Moving a stream to another cluster compares
+		// the logs in both, so store their removal now.
 		if err := en.jobs.StoreDropped(st); err != nil {
-			return settled{}, err
+			return settleAnswer{}, err
 		}
 		en.replicas.AwaitFollowers(ctx, []*replica.Partition{p}) // they serve readers too
 	}
 	_, deletions := p.Erasures.Revision()
-	return settled{End: p.High(), Deletions: deletions}, nil
+	return settleAnswer{End: p.High(), Deletions: deletions}, nil
 }
 
 // fence catches up with the catalog, stores the fence, and waits for the batches in flight.

@@ -18,17 +18,17 @@ func (en *Engine) PartitionsOf(streams []*catalog.Stream) map[uint64][]api.Parti
 	defer cancel()
 	replicas := en.replicas
 	const confirm = false
-	looked := replicas.LookAt(ctx, streams, confirm)
+	states := replicas.LookAt(ctx, streams, confirm)
 	all := make(map[uint64][]api.Partition)
 	for _, st := range streams {
-		for i, info := range replicas.Describe(st, looked).Partitions {
+		for i, info := range replicas.Describe(st, states).Partitions {
 			if info.Epoch == 0 { // no replica has answered: the leader is only the node that a client should ask
 				info.Leader = 0
 			}
 			group := st.Partitions[i].Group
-			state, asked := looked[group]
+			state, asked := states[group]
 			p := replicas.Partitions.Group(group)
-			if !asked && p != nil && info.Epoch != 0 {
+			if !asked && p != nil && info.Epoch != 0 { // no other node was asked, so the local replica tells
 				state.Gapless = p.Gapless()
 			}
 			all[st.ID] = append(all[st.ID], api.Partition{PartitionInfo: info, Gapless: state.Gapless})
@@ -45,11 +45,11 @@ func (en *Engine) ArchivedBytes(st *catalog.Stream) []uint64 {
 		return en.replicas.ListedBytes(ctx, st)
 	}
 	const confirm = false
-	looked := en.replicas.LookAt(ctx, []*catalog.Stream{st}, confirm)
+	states := en.replicas.LookAt(ctx, []*catalog.Stream{st}, confirm)
 	all := en.replicas.Partitions.All()
 	sizes := make([]uint64, len(st.Partitions))
 	for i := range st.Partitions {
-		sizes[i] = looked[st.Partitions[i].Group].Moved
+		sizes[i] = states[st.Partitions[i].Group].Moved // the bytes that have moved to object storage
 		if p := all[replica.Key{Stream: st.ID, Number: uint32(i)}]; p != nil {
 			sizes[i] = uint64(p.Tier.State().Bytes())
 		}

@@ -21,29 +21,29 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// Each method that changes a stream returns when this node serves the change. With check, it is a dry run: it only
+// Each method that changes a stream returns when this node serves the change. With dryRun, it only
 // finds out whether it could make the change.
 
-// change authorizes a change of a stream, calls do to make it, and audits it. concerns returns the name of the stream,
+// change authorizes a change of a stream, calls do to make it, and audits it. target returns the name of the stream,
 // and the subjects for which the client needs the permission.
-func (c *Caller) change(ctx context.Context, action auth.Action, details string, check bool,
-	concerns func(*catalog.State) (string, []string),
+func (c *Caller) change(ctx context.Context, action auth.Action, details string, dryRun bool,
+	target func(*catalog.State) (string, []string),
 	do func(context.Context) (*catalog.Stream, error)) (st *catalog.Stream, err error) {
 	ctx = actor.With(ctx, c.user())
 	cat := c.engine.Catalog
-	name, subjects := concerns(cat.State())
+	name, subjects := target(cat.State())
 	if err := c.May(action, name, subjects...); err != nil {
 		return nil, err
 	}
-	if check {
+	if dryRun {
 		return do(ctx)
 	}
 	// Authorize again with the current catalog. A node that lags may not know the stream, or not all its subjects, and
 	// the leader of the catalog would change it nevertheless.
 	err = cat.Confirm(ctx)
 	if err == nil {
-		if now, has := concerns(cat.State()); now != name || !slices.Equal(has, subjects) {
-			if err := c.May(action, now, has...); err != nil {
+		if currentName, currentSubjects := target(cat.State()); currentName != name || !slices.Equal(currentSubjects, subjects) {
+			if err := c.May(action, currentName, currentSubjects...); err != nil {
 				return nil, err
 			}
 		}
@@ -53,9 +53,9 @@ func (c *Caller) change(ctx context.Context, action auth.Action, details string,
 	return st, err
 }
 
-// withCheck adds catalog.CheckOnly to the options for a dry run.
-func withCheck(check bool, options []catalog.Option) []catalog.Option {
-	if check {
+// withDryRun adds catalog.CheckOnly to the options for a dry run.
+func withDryRun(dryRun bool, options []catalog.Option) []catalog.Option {
+	if dryRun {
 		return append(options, catalog.CheckOnly())
 	}
 	return options
@@ -63,7 +63,7 @@ func withCheck(check bool, options []catalog.Option) []catalog.Option {
 
 // CreateStream creates a stream, and returns when its partitions accept publishes. Even with an error, it returns the
 // stream if the catalog has it.
-func (c *Caller) CreateStream(ctx context.Context, spec catalog.StreamSpec, check bool,
+func (c *Caller) CreateStream(ctx context.Context, spec catalog.StreamSpec, dryRun bool,
 	options ...catalog.Option) (*catalog.Stream, error) {
 	details := fmt.Sprintf("subjects %q, partitions %d, replicas %d, retention %+v, keep latest %d",
 		spec.Subjects, spec.Partitions, spec.Replicas, spec.Retention, spec.KeepLatest)
@@ -79,11 +79,11 @@ func (c *Caller) CreateStream(ctx context.Context, spec catalog.StreamSpec, chec
 	for _, setting := range streamnotes.DescribeKafka(spec.Notes) {
 		details += ", " + setting
 	}
-	return c.create(ctx, spec, details, check, options)
+	return c.create(ctx, spec, details, dryRun, options)
 }
 
 // create authorizes the creation of a stream, counts it for the client's quotas, and audits it.
-func (c *Caller) create(ctx context.Context, spec catalog.StreamSpec, details string, check bool,
+func (c *Caller) create(ctx context.Context, spec catalog.StreamSpec, details string, dryRun bool,
 	options []catalog.Option) (*catalog.Stream, error) {
 	if err := creds.NoTokenInStream(spec.Name, spec.Subjects); err != nil {
 		return nil, &wire.NameError{Kind: "stream name", Name: creds.HideTokens(spec.Name), Reason: err.Error()}
@@ -94,30 +94,30 @@ func (c *Caller) create(ctx context.Context, spec catalog.StreamSpec, details st
 	}
 	ctx = actor.With(ctx, c.user())
 	st, err := c.withStreamQuota(ctx, spec.Name, func() (*catalog.Stream, error) {
-		return c.engine.create(ctx, spec, check, options)
+		return c.engine.create(ctx, spec, dryRun, options)
 	})
-	if !check {
+	if !dryRun {
 		c.Acted(auth.CreateStream, spec.Name, details, err)
 	}
 	return st, err
 }
 
 // create adds a stream to the catalog if the nodes have room for it, and starts its partitions.
-func (en *Engine) create(ctx context.Context, spec catalog.StreamSpec, check bool,
+func (en *Engine) create(ctx context.Context, spec catalog.StreamSpec, dryRun bool,
 	options []catalog.Option) (*catalog.Stream, error) {
 	if err := cmp.Or(en.replicas.MayTier(spec.Name, spec.Tiering), en.CheckGathered(spec.Replicas)); err != nil {
 		return nil, err
 	}
-	known, err := en.roomFor(ctx, spec)
+	releaseRoom, err := en.roomFor(ctx, spec)
 	if err != nil {
 		return nil, err
 	}
-	st, err := en.Catalog.CreateStream(ctx, spec, withCheck(check, options)...)
-	known()
+	st, err := en.Catalog.CreateStream(ctx, spec, withDryRun(dryRun, options)...)
+	releaseRoom()
 	if err != nil {
 		return nil, err
 	}
-	if check {
+	if dryRun {
 		return st, nil
 	}
 	defer en.replicas.Partitions.Starting(st.ID)()
@@ -135,8 +135,8 @@ func (c *Caller) StreamFor(ctx context.Context, subject string) (st *catalog.Str
 	en := c.engine
 	if en.Catalog.State().StreamOf(subject) == nil {
 		name, _, _ := strings.Cut(subject, ".")
-		const check = false
-		st, err = c.create(ctx, catalog.StreamSpec{Name: name}, "for a publish to "+subject, check, nil)
+		const dryRun = false
+		st, err = c.create(ctx, catalog.StreamSpec{Name: name}, "for a publish to "+subject, dryRun, nil)
 		if !errors.Is(err, catalog.ErrStreamExists) && !errors.Is(err, catalog.ErrOverlap) {
 			return st, err
 		}
@@ -150,14 +150,14 @@ func (c *Caller) StreamFor(ctx context.Context, subject string) (st *catalog.Str
 }
 
 // UpdateStream changes a stream. It also waits for the other nodes that answer.
-func (c *Caller) UpdateStream(ctx context.Context, name string, update catalog.StreamUpdate, check bool,
+func (c *Caller) UpdateStream(ctx context.Context, name string, update catalog.StreamUpdate, dryRun bool,
 	options ...catalog.Option) (*catalog.Stream, error) {
-	return c.change(ctx, auth.UpdateStream, detailsOf(&update), check,
+	return c.change(ctx, auth.UpdateStream, detailsOf(&update), dryRun,
 		func(state *catalog.State) (string, []string) {
 			return name, slices.Concat(access.SubjectsOf(state, name), update.Subjects, update.Former)
 		},
 		func(ctx context.Context) (*catalog.Stream, error) {
-			return c.engine.update(ctx, name, update, check, options)
+			return c.engine.update(ctx, name, update, dryRun, options)
 		})
 }
 
@@ -205,24 +205,24 @@ func detailsOf(u *catalog.StreamUpdate) string {
 // Note stores notes with a stream: what a front end has to remember, such as the settings of its consumers. The front
 // end has checked the client's permissions.
 func (en *Engine) Note(ctx context.Context, name string, notes catalog.Notes) (*catalog.Stream, error) {
-	const check = false
-	return en.update(ctx, name, catalog.StreamUpdate{Notes: notes}, check, nil)
+	const dryRun = false
+	return en.update(ctx, name, catalog.StreamUpdate{Notes: notes}, dryRun, nil)
 }
 
 // update checks an update of a stream, stores it in the catalog, and waits until the nodes serve it.
-func (en *Engine) update(ctx context.Context, name string, update catalog.StreamUpdate, check bool,
+func (en *Engine) update(ctx context.Context, name string, update catalog.StreamUpdate, dryRun bool,
 	options []catalog.Option) (*catalog.Stream, error) {
 	if err := en.replicas.MayTier(name, update.Tiering); err != nil {
 		return nil, err
 	}
-	had := 0 // the number of partitions before the update
+	oldPartitions := 0 // the number of partitions before the update
 	old := en.Catalog.State().Stream(name)
 	if old != nil {
-		had = len(old.Partitions)
+		oldPartitions = len(old.Partitions)
 		if err := en.consumers.MayCapture(ctx, old, update.Subjects); err != nil {
 			return nil, err
 		}
-		if err := en.jobs.BeforeUpdate(ctx, old, &update, check); err != nil {
+		if err := en.jobs.BeforeUpdate(ctx, old, &update, dryRun); err != nil {
 			return nil, err
 		}
 		if update.Restored && old.Restoring {
@@ -236,18 +236,18 @@ func (en *Engine) update(ctx context.Context, name string, update catalog.Stream
 			}
 		}
 	}
-	known, err := en.roomToGrow(ctx, name, &update)
+	releaseRoom, err := en.roomToGrow(ctx, name, &update)
 	if err != nil {
 		return nil, err
 	}
 	var st *catalog.Stream
 	if old != nil && old.KeepLatest == 0 && update.KeepLatest != nil {
-		st, err = en.compact(ctx, old, update, check, options)
+		st, err = en.compact(ctx, old, update, dryRun, options)
 	} else {
-		st, err = en.Catalog.UpdateStream(ctx, name, update, withCheck(check, options)...)
+		st, err = en.Catalog.UpdateStream(ctx, name, update, withDryRun(dryRun, options)...)
 	}
-	known()
-	if err != nil || check {
+	releaseRoom()
+	if err != nil || dryRun {
 		return st, err
 	}
 	if update.Partitions != nil {
@@ -263,7 +263,7 @@ func (en *Engine) update(ctx context.Context, name string, update catalog.Stream
 		en.jobs.EndCompaction(ctx, st, en.othersWith(st))
 	}
 	if update.Partitions != nil {
-		en.replicas.AwaitLeaders(ctx, st, had)
+		en.replicas.AwaitLeaders(ctx, st, oldPartitions)
 	}
 	return st, nil
 }
@@ -305,18 +305,18 @@ func (en *Engine) awaitUpdate(ctx context.Context, servers []raft.ServerID, stre
 }
 
 // DeleteStream deletes a stream. It can be undeleted until its grace time is over.
-func (c *Caller) DeleteStream(ctx context.Context, name string, check bool,
+func (c *Caller) DeleteStream(ctx context.Context, name string, dryRun bool,
 	options ...catalog.Option) (*catalog.Stream, error) {
-	return c.change(ctx, auth.DeleteStream, "purge false", check, named(name),
+	return c.change(ctx, auth.DeleteStream, "purge false", dryRun, named(name),
 		func(ctx context.Context) (*catalog.Stream, error) {
-			return c.engine.Catalog.DeleteStream(ctx, name, withCheck(check, options)...)
+			return c.engine.Catalog.DeleteStream(ctx, name, withDryRun(dryRun, options)...)
 		})
 }
 
 // DeleteAndPurge deletes a stream permanently. Even with an error, it returns the stream if that is deleted.
 func (c *Caller) DeleteAndPurge(ctx context.Context, name string) (*catalog.Stream, error) {
-	const check = false
-	return c.change(ctx, auth.DeleteStream, "purge true", check, named(name),
+	const dryRun = false
+	return c.change(ctx, auth.DeleteStream, "purge true", dryRun, named(name),
 		func(ctx context.Context) (*catalog.Stream, error) {
 			st, err := c.engine.Catalog.DeleteStream(ctx, name)
 			if err != nil {
@@ -328,47 +328,47 @@ func (c *Caller) DeleteAndPurge(ctx context.Context, name string) (*catalog.Stre
 }
 
 // PurgeStream removes the data of a deleted stream.
-func (c *Caller) PurgeStream(ctx context.Context, id uint64, check bool,
+func (c *Caller) PurgeStream(ctx context.Context, id uint64, dryRun bool,
 	options ...catalog.Option) (*catalog.Stream, error) {
-	return c.change(ctx, auth.DeleteStream, "purge true", check, numbered(id),
+	return c.change(ctx, auth.DeleteStream, "purge true", dryRun, numbered(id),
 		func(ctx context.Context) (*catalog.Stream, error) {
-			return c.engine.Catalog.PurgeStream(ctx, id, withCheck(check, options)...)
+			return c.engine.Catalog.PurgeStream(ctx, id, withDryRun(dryRun, options)...)
 		})
 }
 
 // UndeleteStream makes a deleted stream live again, if the node has room for it.
-func (c *Caller) UndeleteStream(ctx context.Context, id uint64, check bool,
+func (c *Caller) UndeleteStream(ctx context.Context, id uint64, dryRun bool,
 	options ...catalog.Option) (*catalog.Stream, error) {
 	en := c.engine
-	return c.change(ctx, auth.CreateStream, "undelete", check, numbered(id), func(ctx context.Context) (*catalog.Stream, error) {
-		known := func() {}
+	return c.change(ctx, auth.CreateStream, "undelete", dryRun, numbered(id), func(ctx context.Context) (*catalog.Stream, error) {
+		releaseRoom := func() {}
 		name := ""
 		if st := en.Catalog.State().Streams[id]; st != nil {
 			var err error
 			name = st.Name
 			spec := catalog.StreamSpec{Name: st.Name, Partitions: uint32(len(st.Partitions)), Replicas: st.Replicas}
-			known, err = en.roomFor(ctx, spec)
+			releaseRoom, err = en.roomFor(ctx, spec)
 			if err != nil {
 				return nil, err
 			}
 		}
 		st, err := c.withStreamQuota(ctx, name, func() (*catalog.Stream, error) {
-			return en.Catalog.UndeleteStream(ctx, id, withCheck(check, options)...)
+			return en.Catalog.UndeleteStream(ctx, id, withDryRun(dryRun, options)...)
 		})
-		known()
-		if err != nil || check {
+		releaseRoom()
+		if err != nil || dryRun {
 			return st, err
 		}
 		return st, en.replicas.Revive(en.Ctx, st)
 	})
 }
 
-// named returns the argument concerns of Caller.change for the live stream with this name.
+// named returns the target of Caller.change for the live stream with this name.
 func named(name string) func(*catalog.State) (string, []string) {
 	return func(state *catalog.State) (string, []string) { return name, access.SubjectsOf(state, name) }
 }
 
-// numbered returns the argument concerns of Caller.change for the stream with this id. If there is no such stream, the
+// numbered returns the target of Caller.change for the stream with this id. If there is no such stream, the
 // client needs the permission for everything.
 func numbered(id uint64) func(*catalog.State) (string, []string) {
 	return func(state *catalog.State) (string, []string) {

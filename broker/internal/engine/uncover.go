@@ -23,10 +23,12 @@ const (
 	tombstonesAtOnce = 256  // in flight in one partition
 )
 
-// DeleteUncovered keeps an old value of a key from becoming visible again (uncovered) through a purge or an erasure
-// below an offset of a partition that this node leads. If that removes the newest record of a key, the key must have no
-// value afterwards. So each older value that would stay, in another partition or with another subject, gets a tombstone
-// first.
+// DeleteUncovered runs before a purge or an erasure of the records below an offset, in a partition that this node
+// leads. It keeps old values of keys from becoming visible again (uncovered).
+//
+// For example, a key has the value 1 in partition 0, and the newer value 2 in partition 1. A purge of partition 1 must
+// leave the key without a value, and not bring 1 back. So each older value that would stay, in another partition or
+// with another subject, gets a tombstone first.
 //
 // The tombstones only follow values that are replaced already. After an error, the next call continues the work.
 func (en *Engine) DeleteUncovered(ctx context.Context, p *replica.Partition, e *api.Erase, below uint64) error {
@@ -61,15 +63,15 @@ func (en *Engine) DeleteUncovered(ctx context.Context, p *replica.Partition, e *
 			}
 			request := tombstonesRequest{Stream: st.ID, Partition: number, Values: values[number]}
 			if err := en.replicas.AtLeader(ctx, st, number, peer.AskTombstones, request, nil); err != nil {
-				return mayUncover(err)
+				return errMayUncover(err)
 			}
 		}
 	}
 	return nil
 }
 
-// mayUncover returns the retriable error for an erasure that cannot rule out that old values return.
-func mayUncover(cause error) error {
+// errMayUncover returns the retriable error for an erasure that cannot rule out that old values return.
+func errMayUncover(cause error) error {
 	return &wire.Error{Code: wire.CodeOverloaded, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: fmt.Sprintf(
 		"older values of keys could return, and cannot be deleted now: %v; try again, or purge all partitions by time", cause)}
 }
@@ -81,7 +83,7 @@ func uncovered(states []keyState) []keyState {
 		return nil
 	}
 	current := slices.MaxFunc(states, func(a, b keyState) int { return a.Newest.Compare(b.Newest) })
-	if current.HasValue && current.Value == current.Newest.Offset {
+	if current.HasValue && current.Value == current.Newest.Offset { // the newest record of the key stays
 		return nil
 	}
 	return slices.DeleteFunc(states, func(s keyState) bool { return !s.HasValue })
@@ -99,7 +101,7 @@ func endangeredKeys(p *replica.Partition, e *api.Erase, below uint64) (keys [][]
 		return [][]byte{latest.Digest(e.Key)}, nil
 	}
 	if splitsHistory {
-		keys, err = p.Latest().Digests(below, 2)
+		keys, err = p.Latest().Digests(below, 2) // the keys with a history
 	}
 	if err != nil || !p.Scattered() {
 		return keys, err
@@ -110,7 +112,7 @@ func endangeredKeys(p *replica.Partition, e *api.Erase, below uint64) (keys [][]
 	}
 	elsewhere, err := p.ValuesElsewhere(func() [][]byte { return all })
 	if err != nil {
-		return nil, mayUncover(err)
+		return nil, errMayUncover(err)
 	}
 	keys = append(keys, elsewhere...)
 	slices.SortFunc(keys, slices.Compare)

@@ -20,7 +20,7 @@ func (gs *Groups) Facts() (all []diagnose.KafkaGroup) {
 		for name := range t.Names() {
 			for _, key := range t.Keys(name) {
 				g := diagnose.KafkaGroup{Name: name}
-				if m, began, deadline := t.Awaited(key); m != nil {
+				if m, began, deadline := t.Awaited(key); m != nil { // a rebalance waits for this member
 					g.Awaited = failures.Shown(nameMember(m))
 					g.Waited = now.Sub(began)
 					g.Left = max(deadline.Sub(now), 0)

@@ -31,17 +31,17 @@ type Groups struct {
 	peers     *peer.Peers
 	consumers *consume.Consumers
 
-	mu      sync.Mutex // guards the fields below; its holder never waits
-	all     *coordinator.Coordinator
-	tenure  *tenure // nil while this node is not the coordinator
-	ticking bool    // a goroutine runs tick
-	storing bool    // a goroutine runs store
+	mu          sync.Mutex // guards the fields below; its holder never waits
+	coordinator *coordinator.Coordinator
+	tenure      *tenure // nil while this node is not the coordinator
+	ticking     bool    // a goroutine runs tick
+	storing     bool    // a goroutine runs store
 }
 
 // New returns the Groups of a node. It starts nothing.
 func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, cs *consume.Consumers) *Groups {
 	gs := &Groups{Env: nodeEnv, disk: dk, guard: gd, peers: ps, consumers: cs}
-	gs.all = gs.newCoordinator()
+	gs.coordinator = gs.newCoordinator()
 	peer.Handle(ps, peer.AskGroupNews, gs.answerNews)
 	return gs
 }
@@ -50,18 +50,18 @@ func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, cs *
 type tenure struct {
 	*coordinator.Coordinator
 	term    storage.Term    // of the catalog
-	leading <-chan struct{} // the catalog returns another one after this node has lost the lead
+	leading <-chan struct{} // identifies this leadership: the catalog has a new channel for each
 	began   time.Time
 	fence   string // the Generation.Fence for commits of clients that are not members
 	commits uint64 // counts commits, for Generation.Number
 	used    bool   // the catalog stores the records. A cluster in which no client uses a group stores none
 
-	records map[string]*groupRecord // by name
-	next    *groupWrite             // collects changes; nil: there are none
-	writing *groupWrite             // the write in progress, or nil
-	sweep   time.Time               // when the next sweep is due
+	records   map[string]*groupRecord // by name
+	nextWrite *groupWrite             // collects changes; nil: there are none
+	writing   *groupWrite             // the write in progress, or nil
+	nextSweep time.Time               // when the next sweep is due
 
-	room *groupRoom // after load, only store uses it
+	room *groupRoom // the space of the records in the catalog; after load, only store uses it
 }
 
 // Error is an error of Kafka's group protocol, with an explanation for the operator.
@@ -121,14 +121,14 @@ func (gs *Groups) coordinate(do func(t *tenure, now time.Time) error) error {
 		return kerr.NotCoordinator
 	}
 	if gs.tenure == nil {
-		gs.tenure = &tenure{Coordinator: gs.all, term: term, leading: leading, began: now, fence: rand.Text()}
+		gs.tenure = &tenure{Coordinator: gs.coordinator, term: term, leading: leading, began: now, fence: rand.Text()}
 		gs.load(gs.tenure)
 	}
 	err := do(gs.tenure, now)
-	if !gs.ticking && !gs.all.Idle() {
+	if !gs.ticking && !gs.coordinator.Idle() {
 		gs.ticking = gs.Requests.Go(gs.tick)
 	}
-	if !gs.storing && gs.tenure.next != nil {
+	if !gs.storing && gs.tenure.nextWrite != nil {
 		gs.storing = gs.Requests.Go(gs.store)
 	}
 	return err
@@ -136,10 +136,10 @@ func (gs *Groups) coordinate(do func(t *tenure, now time.Time) error) error {
 
 // resignLocked ends the tenure.
 func (gs *Groups) resignLocked() {
-	if w := gs.tenure.next; w != nil {
+	if w := gs.tenure.nextWrite; w != nil {
 		w.finish(kerr.NotCoordinator)
 	}
-	gs.all.Reset()
+	gs.coordinator.Reset()
 	gs.tenure = nil
 }
 
@@ -156,7 +156,7 @@ func (gs *Groups) tick() {
 			return nil
 		})
 		gs.mu.Lock()
-		idle := gs.all.Idle()
+		idle := gs.coordinator.Idle()
 		gs.ticking = !idle
 		gs.mu.Unlock()
 		if idle {

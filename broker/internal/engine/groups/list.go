@@ -45,7 +45,8 @@ func (c *Client) Describe(id string) (about coordinator.Description, err error) 
 	return about, err
 }
 
-// describe merges the descriptions of all groups with this name that the client may see.
+// describe merges the descriptions of all groups with this name that the client may see. Teams that read different
+// topics can use the same name, and the coordinator keeps them as separate groups, each with its own key.
 func (c *Client) describe(t *tenure, name string) coordinator.Description {
 	sum := coordinator.Description{State: coordinator.Empty}
 	for _, key := range t.Keys(name) {

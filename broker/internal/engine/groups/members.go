@@ -16,7 +16,8 @@ import (
 )
 
 // In the requests of this file, Group is the group id that the client has sent. Each method replaces it by the
-// coordinator's key of the group.
+// coordinator's key of the group. The two differ because teams that read different topics can use the same id: the
+// coordinator keeps them as separate groups under one name.
 
 // As in Kafka, the group with the empty id can have offsets, but no members.
 var errNoGroupID = refusal(kerr.InvalidGroupID, "A member needs a group. Set group.id.")
@@ -55,7 +56,8 @@ func (c *Client) Join(ctx context.Context, r coordinator.JoinRequest) (coordinat
 	})
 }
 
-// groupFor returns the key of the group that a client joins. If it belongs to several, it merges them.
+// groupFor returns the key of the group that a client joins. If its topics or its identity connect it to several groups
+// with the name, groupFor merges them.
 func (c *Client) groupFor(t *tenure, now time.Time, name string, member coordinator.Ref,
 	topics []string) (string, error) {
 	keys := t.Related(name, c.id.Name, topics)

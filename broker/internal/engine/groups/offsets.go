@@ -90,6 +90,10 @@ func (gs *Groups) confirmCoordinator(ctx context.Context) error {
 
 // CommitOffsets stores the offsets of a Kafka group. If it returns nil, each offset is stored or has an Err. A new
 // consumer counts for the client's quotas.
+//
+// This node, the coordinator, checks that the client may commit. The leaders of the partitions store the offsets. A
+// leader that does not know the group's generation yet has the coordinator confirm it first, so that a late commit
+// cannot overwrite a newer one (consume/kafkafence.go).
 func (c *Client) CommitOffsets(ctx context.Context, r coordinator.Ref, offsets []*consume.Offset) error {
 	gs := c.groups
 	name := importnames.GroupName(r.Group)
@@ -98,53 +102,58 @@ func (c *Client) CommitOffsets(ctx context.Context, r coordinator.Ref, offsets [
 	if err := c.mayUseOffsets(ctx, name, topics, joins); err != nil {
 		return err
 	}
-	g := consume.Generation{Alone: r.Generation < 0}
+	gen := consume.Generation{Alone: r.Generation < 0}
 	who := c.Applicant()
-	if err := gs.coordinateDurably(ctx, name, func(t *tenure, now time.Time) (err error) {
+	admit := func(t *tenure, now time.Time) (err error) {
 		t.commits++
-		g.Number = t.commits
-		wide := t.records[name] != nil && t.records[name].Wide
-		who.NameIsFree = t.sweptAll() && !wide
-		g.Fence, err = c.mayCommit(t, now, r, topics)
+		gen.Number = t.commits
+		// Once all streams have reported their consumers, the record says whether one of another stream may hold the name.
+		mayBeHeld := t.records[name] != nil && t.records[name].Wide
+		who.NameIsFree = t.sweptAll() && !mayBeHeld
+		gen.Fence, err = c.mayCommit(t, now, r, topics)
 		if err == nil && len(topics) > 0 {
 			gs.noteUse(t, name)
 		}
 		return err
-	}); err != nil {
+	}
+	if err := gs.coordinateDurably(ctx, name, admit); err != nil {
 		return err
 	}
-	g.Confirm = func(ctx context.Context, fenced []*consume.Offset) error {
+
+	gen.Confirm = func(ctx context.Context, fenced []*consume.Offset) error {
 		if err := gs.confirmCoordinator(ctx); err != nil {
 			return err
 		}
 		return gs.coordinateDurably(ctx, name, func(t *tenure, now time.Time) error {
-			if fence, err := c.mayCommit(t, now, r, topics); fence != g.Fence {
+			if fence, err := c.mayCommit(t, now, r, topics); fence != gen.Fence { // the generation has changed
 				return cmp.Or(err, error(kerr.CoordinatorLoadInProgress))
 			}
 			c.noteStreams(t, now, r, fenced)
 			return nil
 		})
 	}
-	var made func()
-	gs.consumers.CommitOffsets(ctx, name, g, offsets, who, func(ctx context.Context) (err error) {
-		made, err = who.Reserve(ctx, auth.Consumers, name)
+	var endReservation func() // nil unless the commit creates the consumer
+	reserveQuota := func(ctx context.Context) (err error) {
+		endReservation, err = who.Reserve(ctx, auth.Consumers, name)
 		return err
-	})
-	if made != nil {
-		made()
 	}
-	var ofGroup error
+	gs.consumers.CommitOffsets(ctx, name, gen, offsets, who, reserveQuota)
+	if endReservation != nil {
+		endReservation()
+	}
+
+	var groupErr error
 	for _, o := range offsets {
 		// An error of Confirm concerns the whole commit. franz-go retries only if the first partition has it.
 		if _, is := errors.AsType[*kerr.Error](o.Err); is {
-			ofGroup = o.Err
+			groupErr = o.Err
 		}
 		if o.Changed != "" {
 			details := fmt.Sprintf("in partition %d, a commit changes consumer %q: %s", o.Partition, name, o.Changed)
 			c.Acted(auth.ChangeConsumer, o.Stream.Name, details, o.Err)
 		}
 	}
-	return ofGroup
+	return groupErr
 }
 
 // mayCommit checks that the client may commit now, and returns the Generation.Fence for the commit. A client that is
@@ -167,17 +176,19 @@ func (c *Client) mayCommit(t *tenure, now time.Time, r coordinator.Ref, topics [
 	return t.Fence(r.Group), nil
 }
 
-// noteStreams adds the streams of a commit to the record of its group.
+// noteStreams adds the streams of a commit to the record of its group, each with its owner: the identity whose
+// permissions protect the offsets there. It pins the record, so that no sweep removes these streams before the commit
+// has arrived.
 func (c *Client) noteStreams(t *tenure, now time.Time, r coordinator.Ref, offsets []*consume.Offset) {
 	name := importnames.GroupName(r.Group)
 	record := cmp.Or(t.records[name], new(groupRecord))
 	subscribed := slices.Sorted(t.Topics(t.KeyOf(name, r.Member)))
 	// The group keeps its owner. If it has none, this client becomes the owner.
 	owner := append(record.ownersOf(c.groups.Catalog.State(), subscribed), c.id.Name)[0]
-	claims := c.mayOwn(record)
+	mayClaimUnowned := c.mayOwn(record)
 	for _, o := range offsets {
 		_, known := record.Streams[o.Stream.ID]
-		mayOwn := !known || claims
+		mayOwn := !known || mayClaimUnowned
 		if mayOwn && slices.Contains(subscribed, o.Stream.Name) {
 			t.noteStream(name, o.Stream.ID, owner)
 		} else { // no join has checked that the owner may read this topic
@@ -232,8 +243,8 @@ func (c *Client) DeleteOffsets(ctx context.Context, id string, offsets []*consum
 	return c.removeOffsets(ctx, name, unused, kerr.GroupSubscribedToTopic)
 }
 
-// removeOffsets removes offsets. They get the error inUse if a member subscribes to any of their topics. The audit log
-// gets a line for each stream.
+// removeOffsets removes offsets, and writes a line to the audit log for each stream. If a member subscribes to any of
+// their topics, it removes nothing, and returns inUse.
 func (c *Client) removeOffsets(ctx context.Context, name string, offsets []*consume.Offset, inUse error) error {
 	topics := c.readableTopics(offsets)
 	if err := c.May(auth.ChangeConsumer, ""); err != nil {

@@ -110,9 +110,12 @@ func (c *Client) groupTaken(name, reason string) error {
 	return refusal(kerr.GroupAuthorizationFailed, "The group %s %s. Choose another group.id.", name, reason)
 }
 
-// mayUseOffsets returns an error if another identity's group has offsets in one of the topics, and also in a topic that
-// the client may not read. With joins, it also refuses a client whose topics that identity may not read, because the
-// client would lock it out of its group.
+// mayUseOffsets protects the offsets of other identities under a group's name. It returns an error if another identity
+// has offsets in one of the topics, and also in a topic that the client may not read. joins says that the client wants
+// to become a member. It is then also refused if that identity may not read its topics, because the client would lock
+// that identity out of its group.
+//
+// A first refusal is not audited: mayUseOffsets updates the record from the partitions, and checks again.
 func (c *Client) mayUseOffsets(ctx context.Context, name string, topics []string, joins bool) error {
 	gs := c.groups
 	locksOut := false
@@ -120,7 +123,7 @@ func (c *Client) mayUseOffsets(ctx context.Context, name string, topics []string
 		return gs.coordinate(func(t *tenure, _ time.Time) error {
 			r := t.records[name]
 			state := gs.Catalog.State()
-			theirs := r.readWith(state, topics, c.id.Name)
+			theirs := r.topicsOfOwners(state, topics, c.id.Name)
 			locksOut = joins && gs.guard.ByRules() && slices.ContainsFunc(r.ownersOf(state, topics), func(owner string) bool {
 				id := auth.Identity{Name: owner, WithGroups: r.Principals[owner]}
 				return owner != c.id.Name && gs.cannotRead(id, topics...) && !gs.cannotRead(id, theirs...)
@@ -166,7 +169,7 @@ func (c *Client) MayShare(name string, st *catalog.Stream) error {
 	if err != nil {
 		return err
 	}
-	topics := r.readWith(state, []string{st.Name}, c.id.Name)
+	topics := r.topicsOfOwners(state, []string{st.Name}, c.id.Name)
 	for _, g := range r.Groups {
 		var subscribed []string
 		for _, m := range g.Members {
@@ -213,9 +216,9 @@ func (r *groupRecord) ownersOf(state *catalog.State, topics []string) (owners []
 	return owners
 }
 
-// readWith returns all topics in which the owners of the offsets in the given topics have offsets. It leaves out the
-// owner except. r may be nil.
-func (r *groupRecord) readWith(state *catalog.State, topics []string, except string) (found []string) {
+// topicsOfOwners finds the owners of the offsets in the given topics, and returns all topics in which they have
+// offsets. It leaves out the identity named except. r may be nil.
+func (r *groupRecord) topicsOfOwners(state *catalog.State, topics []string, except string) (found []string) {
 	if owners := r.ownersOf(state, topics); len(owners) > 0 {
 		for id, owner := range r.Streams {
 			st := state.Streams[id]

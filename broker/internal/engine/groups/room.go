@@ -24,7 +24,8 @@ type roomShare struct {
 	owner   string
 }
 
-// share returns the share of the first member's owner, or without members, that of one owner of offsets.
+// share returns the share to which the record counts. With members, that is the share of the first member's identity.
+// Without, it is that of one owner of its offsets: the last by name, so that the choice is stable.
 func (r *groupRecord) share() (s roomShare) {
 	if len(r.Groups) > 0 && len(r.Groups[0].Members) > 0 {
 		return roomShare{members: true, owner: r.Groups[0].Members[0].Owner.Name}
@@ -61,12 +62,12 @@ func newGroupRoom() *groupRoom {
 // reserve counts a record if it fits, and reports whether it does.
 func (room *groupRoom) reserve(name string, r *groupRecord, data []byte) bool {
 	s := storedRecord{roomShare: r.share(), bytes: len(name) + len(data)}
-	most := maxPoolBytes / 2
+	shareLimit := maxPoolBytes / 2
 	if s.members && s.owner == "" { // the cluster has no identities
-		most = maxPoolBytes
+		shareLimit = maxPoolBytes
 	}
 	poolFull := room.pools[s.members]+s.bytes > maxPoolBytes
-	shareFull := room.shares[s.roomShare]+s.bytes > most
+	shareFull := room.shares[s.roomShare]+s.bytes > shareLimit
 	if s.bytes > maxRecordBytes || poolFull || shareFull {
 		return false
 	}
@@ -88,9 +89,9 @@ func (room *groupRoom) release(name string) {
 	delete(room.missing, name)
 }
 
-// encode returns the bytes to store in the catalog for a name, or nil to store nothing, and counts them. cut says that
-// some of r does not fit. r may be nil.
-func (room *groupRoom) encode(name string, r *groupRecord) (data []byte, cut bool) {
+// encode returns the bytes to store in the catalog for a name, or nil to store nothing, and counts them. truncated says
+// that some of r does not fit. r may be nil.
+func (room *groupRoom) encode(name string, r *groupRecord) (data []byte, truncated bool) {
 	room.release(name)
 	if r == nil {
 		return nil, false
@@ -112,20 +113,20 @@ func (room *groupRoom) encode(name string, r *groupRecord) (data []byte, cut boo
 // is missing, it also deletes the record unsweptName, so that the next coordinator does not take the records for
 // complete.
 func (room *groupRoom) changes(records map[string]*groupRecord,
-	stored map[string][]byte) (changed map[string][]byte, cut []string) {
+	stored map[string][]byte) (changed map[string][]byte, truncated []string) {
 	changed = make(map[string][]byte)
 	for name, r := range records {
 		data, partial := room.encode(name, r)
 		changed[name] = data
 		if partial {
-			cut = append(cut, name)
+			truncated = append(truncated, name)
 		}
 	}
 	if len(room.missing) > 0 {
 		changed[unsweptName], _ = room.encode(unsweptName, nil)
 	}
 	maps.DeleteFunc(changed, func(name string, data []byte) bool { return bytes.Equal(data, stored[name]) })
-	return changed, cut
+	return changed, truncated
 }
 
 func (r *groupRecord) encode() []byte {

@@ -71,10 +71,10 @@ func (w *groupWrite) finish(err error) {
 // markChanged adds the record of a name to the next write, and returns it for the caller to change. It creates the
 // record if there is none.
 func (t *tenure) markChanged(name string) *groupRecord {
-	if t.next == nil {
-		t.next = &groupWrite{names: make(map[string]bool), done: make(chan struct{})}
+	if t.nextWrite == nil {
+		t.nextWrite = &groupWrite{names: make(map[string]bool), done: make(chan struct{})}
 	}
-	t.next.names[name] = true
+	t.nextWrite.names[name] = true
 	if t.records[name] == nil {
 		t.records[name] = &groupRecord{Streams: make(map[uint64]string)}
 	}
@@ -109,7 +109,7 @@ func (gs *Groups) coordinateDurably(ctx context.Context, name string, do func(t 
 	var awaited *groupWrite
 	err := gs.coordinate(func(t *tenure, now time.Time) error {
 		err := do(t, now)
-		for _, w := range []*groupWrite{t.writing, t.next} {
+		for _, w := range []*groupWrite{t.writing, t.nextWrite} {
 			if w != nil && w.names[name] {
 				awaited = w
 			}
@@ -131,9 +131,9 @@ func (gs *Groups) coordinateDurably(ctx context.Context, name string, do func(t 
 func (gs *Groups) store() {
 	gs.mu.Lock()
 	defer gs.mu.Unlock()
-	for t := gs.tenure; t != nil && t.next != nil; t = gs.tenure {
-		t.writing = t.next
-		t.next = nil
+	for t := gs.tenure; t != nil && t.nextWrite != nil; t = gs.tenure {
+		t.writing = t.nextWrite
+		t.nextWrite = nil
 		records := t.copyRecords(t.writing.names, gs.Config().Clock())
 		var err error
 		if t.used || gs.Config().KafkaGroupExpiry > 0 {

@@ -18,6 +18,10 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog"
 )
 
+// The catalog has a record for each Kafka group, which lists the streams with its offsets (store.go). The offsets are in
+// the partitions, and can appear or vanish without the coordinator. In a sweep, the coordinator asks all partitions for
+// their consumers, corrects the records, and deletes the groups that have expired.
+
 const (
 	// sweepEvery is how often the coordinator compares its records with the partitions, unless groups expire sooner.
 	sweepEvery = 10 * time.Minute
@@ -42,12 +46,12 @@ func (gs *Groups) Sweep() {
 	for range gs.Every(time.Second) {
 		due := false
 		_ = gs.coordinate(func(t *tenure, now time.Time) error {
-			if latest := now.Add(gs.sweepTime()); latest.Before(t.sweep) { // the setting has changed
-				t.sweep = latest
+			if latest := now.Add(gs.sweepTime()); latest.Before(t.nextSweep) { // the setting has changed
+				t.nextSweep = latest
 			}
-			due = !now.Before(t.sweep)
+			due = !now.Before(t.nextSweep)
 			if due {
-				t.sweep = now.Add(gs.sweepTime())
+				t.nextSweep = now.Add(gs.sweepTime())
 			}
 			return nil
 		})
@@ -100,13 +104,13 @@ func (t *tenure) sweptAll() bool {
 	return t.records[unsweptName] != nil && len(t.records[unsweptName].Streams) == 0
 }
 
-// noteSweep records a sweep that all streams have answered, except the silent ones.
+// noteSweep records a sweep. silent has the streams that have not answered it.
 func (t *tenure) noteSweep(now time.Time, silent map[uint64]bool) {
 	unswept := make(map[uint64]string)
 	for id := range silent {
 		if !t.swept(id) {
 			unswept[id] = ""
-			t.sweep = now.Add(sweepAgain)
+			t.nextSweep = now.Add(sweepAgain)
 		}
 	}
 	t.markChanged(unsweptName).Streams = unswept
@@ -117,7 +121,7 @@ type storedName struct {
 	streams map[uint64]*catalog.Stream // with a consumer of that name
 	kafka   []uint64                   // those of them with offsets of Kafka clients
 	used    bool                       // by a native member, a mirror or a restore
-	wide    bool                       // see groupRecord.Wide
+	wide    bool                       // a consumer that is not in the catalog has filters that reach other streams
 }
 
 // byName summarizes the states of consumers by their names.
@@ -142,16 +146,16 @@ func byName(found []consume.State) map[string]storedName {
 	return names
 }
 
-// reconcile makes the record of a name, or all for "", agree with the partitions. Offsets also come from old data
-// and backups, and operators remove them. It returns the streams of the groups that may expire: only Kafka clients use
-// them, and all their partitions have answered.
+// reconcile makes the record of a name, or all for "", agree with the partitions. They can differ, because offsets also
+// come from old data and backups, and operators remove them. It returns the streams of the groups that may expire, by
+// name: only Kafka clients use these groups, and all their partitions have answered.
 func (gs *Groups) reconcile(ctx context.Context, name string) (unused map[string]map[uint64]*catalog.Stream) {
 	began := time.Now()
 	found, silent := gs.consumers.Groups(ctx, name)
 	names := byName(found)
-	unknown := make(map[uint64]bool)
+	unanswered := make(map[uint64]bool)
 	for _, p := range silent {
-		unknown[p.Stream.ID] = true
+		unanswered[p.Stream.ID] = true
 	}
 	unused = make(map[string]map[uint64]*catalog.Stream)
 	_ = gs.coordinate(func(t *tenure, now time.Time) error {
@@ -159,7 +163,7 @@ func (gs *Groups) reconcile(ctx context.Context, name string) (unused map[string
 			return nil
 		}
 		if name == "" {
-			t.noteSweep(now, unknown)
+			t.noteSweep(now, unanswered)
 		}
 		for name, n := range names {
 			for _, id := range n.kafka {
@@ -173,7 +177,7 @@ func (gs *Groups) reconcile(ctx context.Context, name string) (unused map[string
 			n := names[name]
 			complete := true
 			for id := range r.Streams {
-				if unknown[id] {
+				if unanswered[id] {
 					complete = false
 				} else if n.streams[id] == nil && r.pinned.Before(began) {
 					delete(t.markChanged(name).Streams, id)
