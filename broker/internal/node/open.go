@@ -73,10 +73,11 @@ func (n *Node) open(ctx context.Context, migrated bool) (err error) {
 	if err := n.Peers.NeedSecret(); err != nil {
 		return err
 	}
-	// Each start of a lone node raises the term, and adds an entry of that term to the log. A crash between the two
-	// looks like an older catalog, but no id is in use before the first partition.
-	older := n.Disk.CatalogOld.Load() || n.Disk.CatalogLog.Bounds().LastTerm < storage.Term(stable.Term()) &&
-		n.Disk.Data.Exists("partitions")
+	// Each start of a lone node raises the term, and adds an entry of that term to the catalog's log. So a log without
+	// the last term may be an old copy. A crash between the two steps looks the same. That does not matter before the
+	// first partition, because no ID is in use then.
+	lacksLastTerm := n.Disk.CatalogLog.Bounds().LastTerm < storage.Term(stable.Term())
+	catalogMayBeOld := n.Disk.CatalogOld.Load() || lacksLastTerm && n.Disk.Data.Exists("partitions")
 	n.Recorder.Load()
 	cfg := catalog.CatalogConfig{
 		Node:           n.Identity.Node,
@@ -109,6 +110,8 @@ func (n *Node) open(ctx context.Context, migrated bool) (err error) {
 	close(n.CatalogOpen)
 	n.Guard.AccessChanged()
 	alone := len(n.Catalog.State().Nodes) <= 1 && n.Catalog.Group().OnlyVoter() // a node that joins may know no others yet
+	// Data of an old release is migrated to the oldest format that this build runs on, the "floor". In a cluster that
+	// takes the other nodes, and the node then starts a second time.
 	switch {
 	case alone:
 		err = migrate.ToFloor(ctx, n.Peers)
@@ -126,7 +129,7 @@ func (n *Node) open(ctx context.Context, migrated bool) (err error) {
 	if !alone {
 		return nil // the other nodes have the catalog too, and notice an old copy
 	}
-	if err := n.skipNumbers(ctx, older); err != nil {
+	if err := n.skipNumbers(ctx, catalogMayBeOld); err != nil {
 		return err
 	}
 	n.Peers.TryUpgrade(ctx) // a new cluster begins its format before any node can join

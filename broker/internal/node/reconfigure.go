@@ -64,6 +64,8 @@ func (n *Node) Reconfigure(cfg env.Config) (changed, restart []string, err error
 	current := reflect.ValueOf(&next).Elem()
 	given := reflect.ValueOf(&cfg).Elem()
 	wanted := reflect.ValueOf(complete)
+	// The three values refer to next, to cfg, and to cfg with its defaults. First put the running values back into cfg
+	// for all fields that need a restart, and list those that differ.
 	for i := range current.NumField() {
 		name := current.Type().Field(i).Name
 		switch current.Field(i).Kind() {
@@ -79,6 +81,8 @@ func (n *Node) Reconfigure(cfg env.Config) (changed, restart []string, err error
 		// the old value stays, and so do the defaults that follow from it, such as shares of the memory
 		given.Field(i).Set(current.Field(i))
 	}
+
+	// Then compute the defaults again, and copy the reloadable fields to next.
 	chosen := cfg
 	cfg = cfg.WithDefaults()
 	for i := range current.NumField() {

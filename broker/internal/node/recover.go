@@ -205,7 +205,8 @@ func runsAt(ctx context.Context, address, clusterHex string) bool {
 	defer c.Close()
 	theirs, err := peer.DialHandshake(c, "", peer.Claim{Purpose: peer.ForJoin})
 	_, refused := errors.AsType[*wire.Error](err)
-	return theirs.Cluster == clusterHex || (refused && theirs.Nonce == nil)
+	refusedBeforeClaim := refused && theirs.Nonce == nil // a node with certificates does that
+	return theirs.Cluster == clusterHex || refusedBeforeClaim
 }
 
 // recoverLogs makes the node the only member of the catalog and of each partition that it holds.
@@ -220,7 +221,7 @@ func recoverLogs(d *disk.Dir, id env.Identity, me *catalog.Node, plan *Recovery)
 		return err
 	}
 	defer func() { err = errors.Join(err, votes.Close()) }()
-	change := func(dir string, group uint64, votes func(uint64) (*raft.Stable, error),
+	withLog := func(dir string, group uint64, votes func(uint64) (*raft.Stable, error),
 		f func(*storage.Log, *raft.Stable) error) error {
 		stable, err := votes(group)
 		if err != nil {
@@ -246,7 +247,7 @@ func recoverLogs(d *disk.Dir, id env.Identity, me *catalog.Node, plan *Recovery)
 		if p.Held {
 			held = append(held, p.group)
 			all.Go(func() error {
-				return change(disk.PartitionDir(p.group), p.group, votes.Group,
+				return withLog(disk.PartitionDir(p.group), p.group, votes.Group,
 					func(log *storage.Log, stable *raft.Stable) error {
 						return raft.Recover(log, stable, id.Server(), nil)
 					})
@@ -272,7 +273,7 @@ func recoverLogs(d *disk.Dir, id env.Identity, me *catalog.Node, plan *Recovery)
 			held = append(held, group)
 		}
 	}
-	return change("catalog", catalog.CatalogGroup, catalogVotes.Group, func(log *storage.Log, stable *raft.Stable) error {
+	return withLog("catalog", catalog.CatalogGroup, catalogVotes.Group, func(log *storage.Log, stable *raft.Stable) error {
 		return catalog.Recover(log, stable, me, held)
 	})
 }

@@ -12,12 +12,12 @@ import (
 )
 
 // skipNumbers keeps the catalog from giving out IDs that are in use. A catalog that was restored from a copy, or has
-// lost its end, could give a new stream the log of another one, or a new producer the ID of another one. older says
-// that the catalog ends before the node's last start. An ID on disk that the catalog has not given out shows the same.
+// lost its end, could give a new stream the log of another one, or a new producer the ID of another one. The catalog
+// counts as old if the caller says so, or if the disk has an ID that the catalog has not given out.
 //
 // It also logs a warning for each partition on disk that the catalog does not know. The node never deletes these,
 // because the catalog may be what is wrong.
-func (n *Node) skipNumbers(ctx context.Context, older bool) error {
+func (n *Node) skipNumbers(ctx context.Context, catalogMayBeOld bool) error {
 	names, err := n.Disk.Data.Fs.List("partitions")
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -31,30 +31,30 @@ func (n *Node) skipNumbers(ctx context.Context, older bool) error {
 			}
 		}
 	}
-	group := uint64(catalog.CatalogGroup)
+	highestGroup := uint64(catalog.CatalogGroup)
 	for _, name := range names {
 		g, err := strconv.ParseUint(name, 10, 63)
 		if err == nil {
-			group = max(group, g)
+			highestGroup = max(highestGroup, g)
 		}
 		if err != nil || !known[g] {
 			n.Log.Warn("the catalog does not know a partition on disk; the node leaves it alone",
 				zap.String("directory", "partitions/"+name))
 		}
 	}
-	producer := uint64(0)
+	highestProducer := uint64(0)
 	for _, p := range n.Replicas.Partitions.All() {
-		producer = max(producer, p.Raft.HighestProducer())
+		highestProducer = max(highestProducer, p.Raft.HighestProducer())
 	}
-	if older { // ids may be in use that only deleted partitions knew
-		producer = max(producer, state.NextProducer)
+	if catalogMayBeOld { // ids may be in use that only deleted partitions knew
+		highestProducer = max(highestProducer, state.NextProducer)
 	}
-	if group < state.NextGroup && producer < state.NextProducer {
+	if highestGroup < state.NextGroup && highestProducer < state.NextProducer {
 		return nil
 	}
 	n.Log.Warn(
 		"the catalog may be older than the data, for example because it was restored from a copy. Streams that were created since are not known. The node skips numbers that may be in use",
-		zap.Uint64("next_group", state.NextGroup), zap.Uint64("highest_group", group),
-		zap.Uint64("next_producer", state.NextProducer), zap.Uint64("highest_producer", producer))
-	return n.Catalog.Skip(ctx, group, producer)
+		zap.Uint64("next_group", state.NextGroup), zap.Uint64("highest_group", highestGroup),
+		zap.Uint64("next_producer", state.NextProducer), zap.Uint64("highest_producer", highestProducer))
+	return n.Catalog.Skip(ctx, highestGroup, highestProducer)
 }

@@ -59,7 +59,7 @@ func (mg *Manager) activity(now time.Time) *placement.NodeActivity {
 			node.LargestBytes = sizes[name]
 		}
 	}
-	if r := mg.reported.Load(); r != nil && disk.Total > 0 {
+	if r := mg.lastReport.Load(); r != nil && disk.Total > 0 {
 		if f := r.Warning.Filling; f != nil {
 			node.FullAfter = durationpb.New(max(f.FullTime.AsTime().Sub(now), time.Second))
 			node.FillingStream = f.Stream
@@ -105,7 +105,9 @@ func addReplicas(to *adminv1.StreamActivity, st *catalog.Stream, replicas map[ui
 		p := &st.Partitions[i]
 		furthest := furthestOf(replicas[p.Group])
 		to.Records += p.Span(furthest.Start, furthest.High)
-		to.RecordsAtMost = to.RecordsAtMost || furthest.High > furthest.Start && !furthest.Gapless
+		if furthest.High > furthest.Start && !furthest.Gapless { // some offsets may have no record
+			to.RecordsAtMost = true
+		}
 		to.Bytes += furthest.Bytes
 		to.Nodes = append(to.Nodes, p.Nodes...)
 	}
@@ -126,7 +128,7 @@ func furthestOf(on placement.GroupReplicas) (furthest replica.State) {
 // addTraffic sets the rates and the readers of a stream.
 func addTraffic(to *adminv1.StreamActivity, st *catalog.Stream, statuses map[uint64]placement.NodeStatus) {
 	var entries, waited float64
-	var published, read time.Duration
+	var sincePublished, sinceRead time.Duration
 	for i := range st.Partitions {
 		subscriptions := uint32(0)
 		for _, s := range statuses {
@@ -139,13 +141,13 @@ func addTraffic(to *adminv1.StreamActivity, st *catalog.Stream, statuses map[uin
 			entries += r.Entries
 			waited += r.Waited
 			subscriptions += r.Subscriptions
-			published = outlook.Lower(published, r.SincePublished)
-			read = outlook.Lower(read, r.SinceRead)
+			sincePublished = outlook.Lower(sincePublished, r.SincePublished)
+			sinceRead = outlook.Lower(sinceRead, r.SinceRead)
 		}
 		to.Subscriptions = max(to.Subscriptions, subscriptions)
 	}
-	to.SincePublished = durationOrNil(published)
-	to.SinceRead = durationOrNil(read)
+	to.SincePublished = durationOrNil(sincePublished)
+	to.SinceRead = durationOrNil(sinceRead)
 	if entries > 0 {
 		to.Ack = durationpb.New(time.Duration(waited / entries * float64(time.Second)))
 	}

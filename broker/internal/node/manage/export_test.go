@@ -17,7 +17,7 @@ func After(now time.Time, d time.Duration) *timestamppb.Timestamp { return times
 
 const (
 	ForecastDir    = forecastDir
-	ForecastSeries = forecastSeries
+	ForecastSeries = maxHistoryStreams
 	StoredSeries   = storedSeries
 )
 
@@ -29,9 +29,9 @@ var (
 func (f *forecaster) Look(now time.Time)      { f.sample(now) }
 func (f *forecaster) Update(now time.Time)    { f.update(now) }
 func (f *forecaster) Stored() *forecast.Store { return f.stored }
-func (f *forecaster) Failed() bool            { return f.failed }
+func (f *forecaster) Failed() bool            { return f.storeFailed }
 
-func (mg *Manager) JudgeNow() { mg.judge() }
+func (mg *Manager) JudgeNow() { mg.examine() }
 
 func (mg *Manager) NoteHistory() { mg.noteHistory() }
 

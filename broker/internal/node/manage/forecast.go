@@ -20,9 +20,10 @@ import (
 const (
 	// sampleInterval is how often the node reads its counters.
 	sampleInterval = 5 * time.Second
-	// A node with many replicas waits between two forecasts: replicaPause for each, and at most longestPause.
-	replicaPause = 5 * time.Millisecond
-	longestPause = 15 * time.Second
+	// A forecast takes longer with more replicas. So between two forecasts, the node waits replicaPause for each of its
+	// replicas, but at most maxForecastPause.
+	replicaPause     = 5 * time.Millisecond
+	maxForecastPause = 15 * time.Second
 	// rateDrift is the fraction by which the traffic must change to cause a new forecast before the minute is over.
 	rateDrift = .1
 	// presentWarnHorizon is how far into the future the present rate is projected for warnings.
@@ -34,23 +35,28 @@ const (
 
 // forecaster predicts when this node's disk is full. It has two methods: a forecast that it learns from the history of
 // its write rates, and a projection of the present rate. Only one goroutine uses it.
+//
+// Its meter measures the rates (forecastmeter.go), and its history stores them (forecasthistory.go), as means over a
+// step of five minutes and over a slot of half an hour. forecastrates.go learns from them, and forecastreport.go
+// describes the logs that they fill.
 type forecaster struct {
 	manager *Manager
 	meter
 	history
-	model   *learnedModel // nil before the first forecast
-	inputs  forecastInputs
-	watched watchedAt
-	failed  bool // the last attempt to store the rates has failed
+	model       *learnedModel // nil before the first forecast
+	inputs      forecastInputs
+	watched     watchedAt // see watchTraffic
+	storeFailed bool      // the last attempt to store the rates has failed
 }
 
 // forecastInputs records what the last forecast was based on, so that the forecaster notices when it is outdated.
 type forecastInputs struct {
-	time          time.Time
-	catalog       *catalog.State
-	rates         map[uint64]float64 // of meter.paces
-	full, hasRate bool
-	fills         bool // the present rate fills the disk within presentWarnHorizon
+	time      time.Time
+	catalog   *catalog.State
+	rates     map[uint64]float64 // the present rates, by the ID of the stream
+	diskFull  bool               // the disk was full
+	hasRate   bool               // the meter had counted long enough for a present rate
+	fillsDisk bool               // the present rate fills the disk within presentWarnHorizon
 }
 
 // openForecasts loads the rates that the node has stored. If that fails, it starts without them: no error here stops a
@@ -74,8 +80,8 @@ func (mg *Manager) RunForecasts() {
 	tick := time.NewTicker(sampleInterval)
 	defer tick.Stop()
 	for {
-		if r := mg.reported.Load(); r == nil || !r.Time.After(time.Now()) {
-			// never replaces a later forecast; the clock is monotonic
+		// Never replace a forecast that was made for a later time.
+		if r := mg.lastReport.Load(); r == nil || !r.Time.After(time.Now()) {
 			f.sample(time.Now())
 		}
 		select {
@@ -96,10 +102,10 @@ func (f *forecaster) sample(now time.Time) {
 	}
 	if step != nil {
 		err := f.store(step, mg.Catalog.State(), now)
-		if err != nil && !f.failed {
+		if err != nil && !f.storeFailed {
 			mg.Log.Warn("the rates from which the node forecasts cannot be kept", zap.Error(err))
 		}
-		f.failed = err != nil
+		f.storeFailed = err != nil
 	}
 	f.watchTraffic(now)
 	if minuteOver || f.model == nil || f.outdated(now) {
@@ -109,10 +115,13 @@ func (f *forecaster) sample(now time.Time) {
 
 // outdated reports whether the inputs of the last forecast have changed, or whether a warning may depend on it.
 func (f *forecaster) outdated(now time.Time) bool {
-	if f.inputs.full != (f.manager.freeBytes() < 0) || f.inputs.hasRate != f.hasRate() {
+	diskFull := f.manager.freeBytes() < 0
+	if f.inputs.diskFull != diskFull || f.inputs.hasRate != f.hasRate() {
 		return true
 	}
-	if now.Sub(f.inputs.time) < min(time.Duration(len(f.written))*replicaPause, longestPause) {
+	replicas := len(f.written)
+	pause := min(time.Duration(replicas)*replicaPause, maxForecastPause)
+	if now.Sub(f.inputs.time) < pause {
 		return false
 	}
 	var all, changed float64
@@ -120,7 +129,9 @@ func (f *forecaster) outdated(now time.Time) bool {
 		all += f.inputs.rates[id]
 		changed += math.Abs(p.Rate() - f.inputs.rates[id])
 	}
-	return f.inputs.full || f.inputs.fills || changed > rateDrift*all || f.inputs.catalog != f.manager.Catalog.State()
+	mayWarn := f.inputs.diskFull || f.inputs.fillsDisk
+	trafficChanged := changed > rateDrift*all
+	return mayWarn || trafficChanged || f.inputs.catalog != f.manager.Catalog.State()
 }
 
 // update makes a new forecast of the disk. The admin API, the console, the metrics and the findings all use this one.
@@ -136,13 +147,16 @@ func (f *forecaster) update(now time.Time) {
 	recent := f.recentRates(streams, now)
 	out := &adminv1.Forecast{Node: mg.Identity.Node, Time: timestamppb.New(now), Stored: f.pastRates(now)}
 	report := f.report(streams, now)
-	f.inputs.full = report.Free < 0
+	f.inputs.diskFull = report.Free < 0
+	// Proven is the highest rate at which the node has kept up. The last five minutes count too, or before the node has
+	// run for so long, the present rate.
 	if window != nil && !window.troubled {
 		report.Proven = max(report.Proven, window.rate())
 	} else if window == nil && recent != nil && !mg.troubled() {
 		report.Proven = max(report.Proven, recent[len(recent)-1])
 	}
 
+	// Choose between the learned forecast and the present rate.
 	chosen := outcome{Report: report}
 	learned := f.model.all
 	if learned != nil {
@@ -154,10 +168,11 @@ func (f *forecaster) update(now time.Time) {
 	}
 	alarm := chosen.disk.GetAlarmTime() // long-range warnings rest on the learned forecast alone
 	if recent != nil {
-		if present := f.present(report, recent, streams); learned == nil || prefersPresent(present, chosen) {
+		present := f.present(report, recent, streams)
+		if learned == nil || prefersPresent(present, chosen) {
 			chosen = present
 			out.Stored.Basis = presentBasis
-			f.inputs.fills = present.fullWithin(presentWarnHorizon)
+			f.inputs.fillsDisk = present.fullWithin(presentWarnHorizon)
 		}
 	}
 	out.Disk = chosen.disk
@@ -174,7 +189,7 @@ func (f *forecaster) update(now time.Time) {
 	}
 	chosen.Warning = f.warning(chosen, streams)
 	if mg.Ctx.Err() == nil { // otherwise some forecasts are missing
-		mg.reported.Store(chosen.Report)
+		mg.lastReport.Store(chosen.Report)
 		mg.lastForecast.Store(out)
 	}
 }
@@ -182,12 +197,13 @@ func (f *forecaster) update(now time.Time) {
 // warning returns the part of an outcome that the findings use. A burst stays in the present rate for minutes, but
 // causes a warning only while it lasts.
 func (f *forecaster) warning(o outcome, streams []*localStream) (w outlook.Warning) {
-	if f.inputs.full || o.disk.GetFullTime() != nil || o.disk.GetAlarmTime() != nil {
+	if f.inputs.diskFull || o.disk.GetFullTime() != nil || o.disk.GetAlarmTime() != nil {
 		w.Limits = o.SizeLimits(o.disk.GetStream())
 	}
-	if !f.inputs.fills || f.inputs.full {
+	if !f.inputs.fillsDisk || f.inputs.diskFull {
 		return w
 	}
+	// Simulate again without the streams whose burst has ended.
 	lasting := outcome{Report: new(*o.Report)}
 	within := presentWarnHorizon
 	lasting.Streams = slices.Clone(o.Streams)
@@ -196,7 +212,7 @@ func (f *forecaster) warning(o outcome, streams []*localStream) (w outlook.Warni
 			lasting.Streams[i].Share = forecast.Share{}
 		}
 	}
-	if o.disk.Warns {
+	if o.disk.Warns { // the learned forecast covers the longer range
 		within = diagnose.FullSoon
 	}
 	lasting.disk = lasting.Disk()
@@ -220,24 +236,25 @@ func (f *forecaster) pastRates(now time.Time) *adminv1.RateForecast {
 	return out
 }
 
-// describe copies the chosen forecast, in, to a message, with its accuracy in the past. learned may be nil.
-func describe(to *adminv1.RateForecast, in, learned *forecast.Forecast, now time.Time) {
+// describe copies the chosen forecast to a message, and adds how accurate its method has been in the past. learned may
+// be nil.
+func describe(to *adminv1.RateForecast, chosen, learned *forecast.Forecast, now time.Time) {
 	to.StartTime = timestamppb.New(now.Truncate(forecast.Slot))
-	to.Mean = in.Mean[:]
-	to.Low = in.Low[:]
-	to.High = in.High[:]
-	to.Sure = in.Sure
+	to.Mean = chosen.Mean[:]
+	to.Low = chosen.Low[:]
+	to.High = chosen.High[:]
+	to.Sure = chosen.Sure
 	if learned == nil {
 		return
 	}
-	r := learned.Record
-	if in != learned {
-		r.Error = r.Present
+	accuracy := learned.Record
+	if chosen != learned { // the present rate was chosen, so report the error of that method
+		accuracy.Error = accuracy.Present
 	}
-	to.Compared = uint32(r.Forecasts)
-	if r.Level > 0 {
-		to.Error = r.Error / r.Level
-		to.YesterdayError = r.Yesterday / r.Level
+	to.Compared = uint32(accuracy.Forecasts)
+	if accuracy.Level > 0 { // the errors are relative to the level of the traffic
+		to.Error = accuracy.Error / accuracy.Level
+		to.YesterdayError = accuracy.Yesterday / accuracy.Level
 	}
 }
 

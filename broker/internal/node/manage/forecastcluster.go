@@ -33,7 +33,7 @@ func (mg *Manager) answerOutlook(context.Context, peer.Nothing) (a outlookAnswer
 		a.Lags = l.lags
 	}
 	if f := mg.lastForecast.Load(); f != nil {
-		a.Report = mg.reported.Load()
+		a.Report = mg.lastReport.Load()
 		a.Forecast, err = proto.Marshal(f)
 	}
 	return a, err
@@ -54,7 +54,7 @@ func (mg *Manager) Outlook(ctx context.Context) *outlook.Cluster {
 	}
 	slices.SortFunc(c.Nodes, func(a, b outlook.Node) int { return cmp.Compare(a.ID, b.ID) })
 	down := slices.DeleteFunc(slices.Clone(c.Nodes), func(n outlook.Node) bool { return !n.Down })
-	if 2*len(down) >= len(c.Nodes) {
+	if 2*len(down) >= len(c.Nodes) { // this node reaches no majority, so the fault may be its own
 		for _, n := range down {
 			n.Forecast.Stored.Reason = fmt.Sprintf("the node is down, or node %d, which was asked, is partitioned",
 				mg.Identity.Node)
@@ -78,7 +78,7 @@ func (mg *Manager) Outlook(ctx context.Context) *outlook.Cluster {
 		}
 	}
 	c.Now = time.Now()
-	c.Place = func(lost []uint64, added int) map[uint64][]uint64 { return placeAhead(state, c, lost, added) }
+	c.Place = func(lost []uint64, added int) map[uint64][]uint64 { return predictPlacement(state, c, lost, added) }
 	return c
 }
 
@@ -100,9 +100,10 @@ func outlookNode(id uint64, a outlookAnswer, err error) outlook.Node {
 	return n
 }
 
-// placeAhead implements outlook.Cluster.Place. It asks the planner of the catalog, with a copy of the state in which
-// the lost nodes are being removed and the added ones have joined.
-func placeAhead(state *catalog.State, c *outlook.Cluster, lost []uint64, added int) map[uint64][]uint64 {
+// predictPlacement returns the new nodes of each Raft group whose replicas would move if the nodes in lost were gone,
+// and added new ones had joined. It asks the planner of the catalog, with a changed copy of the state. It implements
+// outlook.Cluster.Place.
+func predictPlacement(state *catalog.State, c *outlook.Cluster, lost []uint64, added int) map[uint64][]uint64 {
 	if len(lost) == 0 && added == 0 && state.Settled() {
 		return nil
 	}

@@ -16,15 +16,17 @@ import (
 const (
 	forecastDir = "forecast"
 
-	// forecastSeries is the most streams that have a history. Each has two series, of up to 13 KB in memory and about
+	// maxHistoryStreams is the most streams that have a history. Each has two series, of up to 13 KB in memory and about
 	// as much on disk.
-	forecastSeries = 512
+	maxHistoryStreams = 512
 
 	storedSeries   = "disk"     // all that the node stores
 	troubledSeries = "troubled" // the same, but only in the steps in which the node did not keep up
 )
 
-// history holds the past write rates of this node, from which it learns its forecasts. They are stored on disk.
+// history holds the past write rates of this node, from which it learns its forecasts. They are stored on disk. Each
+// store has one series for each stream, with a value for each step (five minutes) of the last day, and for each slot
+// (half an hour) of a longer time.
 type history struct {
 	stored   *forecast.Store // bytes a second that each stream stores here
 	replicas *forecast.Store // how many replicas of each stream have stored them
@@ -34,7 +36,7 @@ type history struct {
 // streamSeries returns the name of a stream's series.
 func streamSeries(id uint64) string { return "stream/" + strconv.FormatUint(id, 10) }
 
-// streamOf returns the number of the stream to which a series belongs; 0 if it belongs to none.
+// streamOf returns the ID of the stream to which a series belongs; 0 if it belongs to none.
 func streamOf(series string) uint64 {
 	id, _ := strconv.ParseUint(strings.TrimPrefix(series, "stream/"), 10, 64)
 	return id
@@ -43,21 +45,22 @@ func streamOf(series string) uint64 {
 // open reads the stores. They can be used in spite of an error.
 func (h *history) open(root *os.Root, now time.Time) (all error) {
 	all = root.RemoveAll(forecastDir + "/consumers") // stored data may have this directory, and nothing reads it
-	for name, s := range map[string]**forecast.Store{"streams": &h.stored, "replicas": &h.replicas, "outages": &h.outages} {
+	stores := map[string]**forecast.Store{"streams": &h.stored, "replicas": &h.replicas, "outages": &h.outages}
+	for name, s := range stores {
 		var err error
-		*s, err = forecast.Open(root, forecastDir+"/"+name, forecastSeries, now)
+		*s, err = forecast.Open(root, forecastDir+"/"+name, maxHistoryStreams, now)
 		all = errors.Join(all, err)
 	}
 	return all
 }
 
 // store saves the rates of the step that has just ended, and forgets the streams that were purged.
-func (h *history) store(t *tally, state *catalog.State, now time.Time) error {
+func (h *history) store(t *writeTotals, state *catalog.State, now time.Time) error {
 	stored := map[string]float64{storedSeries: 0}
 	replicas := make(map[string]float64)
 	for id, c := range t.streams {
-		stored[streamSeries(id)] = c.amount / t.seconds
-		stored[storedSeries] += c.amount / t.seconds
+		stored[streamSeries(id)] = c.bytes / t.seconds
+		stored[storedSeries] += c.bytes / t.seconds
 	}
 	if t.troubled {
 		stored[troubledSeries] = stored[storedSeries]
@@ -110,16 +113,18 @@ func (h *history) rescaledRates(
 		if st == nil || st.Deleted != 0 {
 			continue
 		}
+		// In the sum of the node, replace the recorded rates of the stream with the rescaled ones.
 		recorded := ratesOf(h.stored, name, step, now)
 		addRates(all, recorded, -1)
 		s := byID[st.ID]
 		if s == nil {
 			continue
 		}
-		rescaled := rescale(recorded, ratesOf(h.replicas, name, step, now), s.arrived)
+		rescaled := rescale(recorded, ratesOf(h.replicas, name, step, now), s.completeReplicas)
 		if s.moved {
-			rescaled = backfill(rescaled, min(len(all), int(now.Sub(time.UnixMilli(st.Created))/step)),
-				int(24*time.Hour/step))
+			sinceCreation := int(now.Sub(time.UnixMilli(st.Created)) / step)
+			perDay := int(24 * time.Hour / step)
+			rescaled = backfill(rescaled, min(len(all), sinceCreation), perDay)
 		}
 		addRates(all, rescaled, 1)
 		streams[st.ID] = rescaled
@@ -145,12 +150,12 @@ func addRates(sum, rates []float64, sign float64) {
 // rate. Where a count is unknown, the next later one applies.
 func rescale(rates, counts []float64, replicas float64) []float64 {
 	out := slices.Clone(rates)
-	then := max(replicas, 1)
+	replicasThen := max(replicas, 1)
 	for back := 1; back <= len(out); back++ {
 		if back <= len(counts) && counts[len(counts)-back] > 0 {
-			then = counts[len(counts)-back]
+			replicasThen = counts[len(counts)-back]
 		}
-		out[len(out)-back] *= replicas / then
+		out[len(out)-back] *= replicas / replicasThen
 	}
 	return out
 }
@@ -195,7 +200,9 @@ func (h *history) highest(step time.Duration, now time.Time) (ever, untroubled f
 		if v > ever { // not for NaN
 			ever = v
 		}
-		if at := i - len(all) + len(troubled); v > untroubled && (at < 0 || math.IsNaN(troubled[at])) {
+		at := i - len(all) + len(troubled) // the same step in troubled; both series end now
+		keptUp := at < 0 || math.IsNaN(troubled[at])
+		if keptUp && v > untroubled {
 			untroubled = v
 		}
 	}

@@ -16,7 +16,7 @@ import (
 var midnight = time.Date(2030, 1, 2, 0, 0, 0, 0, time.UTC)
 
 // historyOf returns a history of one tally for each half hour after midnight, and when it ends.
-func historyOf(t *testing.T, state *catalog.State, tallies ...*tally) (*history, time.Time) {
+func historyOf(t *testing.T, state *catalog.State, tallies ...*writeTotals) (*history, time.Time) {
 	t.Helper()
 	root, err := os.OpenRoot(t.TempDir())
 	if err != nil {
@@ -53,17 +53,17 @@ func TestHistoryAfterMoves(t *testing.T) {
 		"a stream wakes up":   {[]float64{0, 0, 1}, 1, false, 0, []float64{100, 100, 110}},
 	} {
 		state := &catalog.State{Streams: map[uint64]*catalog.Stream{1: {ID: 1}, 2: {ID: 2, Created: midnight.Add(x.created).UnixMilli()}}}
-		var tallies []*tally
+		var tallies []*writeTotals
 		for _, n := range x.then {
-			one := &tally{seconds: 1, streams: map[uint64]count{1: {100, 1, 1}}}
+			one := &writeTotals{seconds: 1, streams: map[uint64]streamWrites{1: {100, 1, 1}}}
 			if tallies = append(tallies, one); n > 0 {
-				one.streams[2] = count{10 * n, 1, n}
+				one.streams[2] = streamWrites{10 * n, 1, n}
 			}
 		}
 		h, now := historyOf(t, state, tallies...)
-		here := []*localStream{{Stream: state.Streams[1], arrived: 1}}
+		here := []*localStream{{Stream: state.Streams[1], completeReplicas: 1}}
 		if x.now > 0 {
-			here = append(here, &localStream{Stream: state.Streams[2], arrived: x.now, moved: x.moved})
+			here = append(here, &localStream{Stream: state.Streams[2], completeReplicas: x.now, moved: x.moved})
 		}
 		if got, _ := h.rescaledRates(forecast.Slot, state, here, now); !slices.Equal(got, x.want) {
 			t.Errorf("%s: %v, want %v", name, got, x.want)
@@ -73,8 +73,8 @@ func TestHistoryAfterMoves(t *testing.T) {
 
 // A rate at which the node did not keep up proves nothing.
 func TestProvenRate(t *testing.T) {
-	at := func(rate float64, troubled bool) *tally {
-		return &tally{seconds: 1, troubled: troubled, streams: map[uint64]count{1: {rate, 1, 1}}}
+	at := func(rate float64, troubled bool) *writeTotals {
+		return &writeTotals{seconds: 1, troubled: troubled, streams: map[uint64]streamWrites{1: {rate, 1, 1}}}
 	}
 	h, now := historyOf(t, new(catalog.State), at(10, false), at(90, true), at(30, false), at(20, false))
 	if ever, proven := h.highest(forecast.Slot, now); ever != 90 || proven != 30 {

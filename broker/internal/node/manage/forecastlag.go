@@ -13,8 +13,8 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// lagWatch forecasts the lag of the consumers for which this node is responsible. Its input is the snapshots that Judge
-// takes.
+// lagWatch forecasts the lag of the consumers for which this node is responsible. Its input is the snapshots that
+// Judge takes.
 type lagWatch struct {
 	mu     sync.Mutex // guards watch
 	watch  outlook.Watch
@@ -37,7 +37,7 @@ func (mg *Manager) forecastLags(s *diagnose.Snapshot) {
 		w.latest.Store(nil)
 		return
 	}
-	next := &lagForecast{lags: w.watch.Observe(s, mg.reported.Load())}
+	next := &lagForecast{lags: w.watch.Observe(s, mg.lastReport.Load())}
 	if last := w.latest.Load(); last != nil && last.lags == next.lags {
 		return
 	}

@@ -27,48 +27,50 @@ const (
 // the five-minute window, and by sample for the present rates.
 type meter struct {
 	began, lastSample time.Time
-	written           map[*replica.Partition]int64 // Partition.Written at the last sample, of the replicas that had arrived
+	written           map[*replica.Partition]int64 // of the complete replicas: Partition.Written at the last sample
 
-	step, minute           *tally // under way
+	step, minute           *writeTotals // the current ones
 	stepBegan, minuteBegan time.Time
-	minutes                []*tally // the last ones in which something was counted, at most windowMinutes
+	minutes                []*writeTotals // the last ones in which something was counted, at most windowMinutes
 
-	counted time.Duration
-	paces   map[uint64]outlook.Pace // bytes a second of one replica, by the number of the stream
-	room    float64                 // the free bytes and those of the logs, at the last sample
-	// bytes a second by which room shrinks: indexes, the WAL, and the files of other processes
-	drain outlook.Pace
+	counted time.Duration           // the total time that has counted
+	paces   map[uint64]outlook.Pace // the present bytes a second of one replica, by the ID of the stream
+	// logSpace is the space that the logs have or can get: their bytes and the free ones, at the last sample.
+	logSpace float64
+	// otherUse is the bytes a second by which logSpace shrinks, through indexes, the WAL, and the files of other
+	// processes.
+	otherUse outlook.Pace
 }
 
-// tally is what a meter has counted in some time.
-type tally struct {
+// writeTotals is what a meter has counted in one period: a sample, a minute or a step.
+type writeTotals struct {
 	seconds  float64
-	troubled bool             // a finding says that the node does not keep up
-	streams  map[uint64]count // bytes, by the number of the stream
+	troubled bool                    // a finding says that the node does not keep up
+	streams  map[uint64]streamWrites // by the ID of the stream
 }
 
-// count is an amount, and for how long it was counted.
-type count struct {
-	amount, seconds float64
-	replicaSeconds  float64 // seconds, times the number of replicas
+// streamWrites is how many bytes the replicas of one stream have written, and for how long they were counted.
+type streamWrites struct {
+	bytes, seconds float64
+	replicaSeconds float64 // seconds, times the number of replicas
 }
 
-func (c count) plus(d count) count {
-	return count{
-		amount:         c.amount + d.amount,
+func (c streamWrites) plus(d streamWrites) streamWrites {
+	return streamWrites{
+		bytes:          c.bytes + d.bytes,
 		seconds:        c.seconds + d.seconds,
 		replicaSeconds: c.replicaSeconds + d.replicaSeconds,
 	}
 }
 
 // replicas is the mean number of replicas that were counted.
-func (c count) replicas() float64 { return c.replicaSeconds / c.seconds }
+func (c streamWrites) replicas() float64 { return c.replicaSeconds / c.seconds }
 
-func newTally() *tally {
-	return &tally{streams: make(map[uint64]count)}
+func newTally() *writeTotals {
+	return &writeTotals{streams: make(map[uint64]streamWrites)}
 }
 
-func (t *tally) add(other *tally) {
+func (t *writeTotals) add(other *writeTotals) {
 	t.seconds += other.seconds
 	t.troubled = t.troubled || other.troubled
 	for id, c := range other.streams {
@@ -88,13 +90,13 @@ func newMeter(now time.Time) meter {
 	}
 }
 
-// count reads the counters. It returns the tally of a forecast.Step if one has ended, and whether a minute has.
+// count reads the counters. It returns the totals of a forecast.Step if one has ended, and whether a minute has.
 //
 // It leaves out the time in which the counters do not show what clients publish: while the disk is full, while the
 // replicas catch up after the start, and if the machine was suspended.
-func (m *meter) count(mg *Manager, now time.Time) (step *tally, minuteOver bool) {
+func (m *meter) count(mg *Manager, now time.Time) (step *writeTotals, minuteOver bool) {
 	took := now.Sub(m.lastSample)
-	room := m.room
+	room := m.logSpace
 	catchesUp := now.Sub(m.began) < longestCatchUp && mg.placer.CheckReplicas() != nil
 	t := m.read(mg, took.Seconds())
 	plausibleTime := took > 0 && took <= 2*forecast.Step
@@ -102,19 +104,20 @@ func (m *meter) count(mg *Manager, now time.Time) (step *tally, minuteOver bool)
 		m.step.add(t)
 		m.minute.add(t)
 		m.addPaces(t)
-		m.drain.Add((room-m.room)/t.seconds, t.seconds)
+		m.otherUse.Add((room-m.logSpace)/t.seconds, t.seconds)
 		m.counted += took
 	}
 	m.lastSample = now
-	minuteOver = now.Sub(m.minuteBegan) >= time.Minute-sampleInterval/2
+	minuteOver = now.Sub(m.minuteBegan) >= time.Minute-sampleInterval/2 // samples do not come exactly on time
 	if minuteOver {
 		if m.minute.seconds > 0 {
-			m.minutes = append(m.minutes[max(len(m.minutes)+1-windowMinutes, 0):], m.minute)
+			tooOld := max(len(m.minutes)+1-windowMinutes, 0)
+			m.minutes = append(m.minutes[tooOld:], m.minute)
 		}
 		m.minute = newTally()
 		m.minuteBegan = now
 	}
-	if !now.Truncate(forecast.Step).Equal(m.stepBegan.Truncate(forecast.Step)) {
+	if !now.Truncate(forecast.Step).Equal(m.stepBegan.Truncate(forecast.Step)) { // a new step has begun
 		if m.step.seconds >= shortestSample.Seconds() {
 			step = m.step
 		}
@@ -125,26 +128,26 @@ func (m *meter) count(mg *Manager, now time.Time) (step *tally, minuteOver bool)
 }
 
 // addPaces adds a sample to the present rates, and forgets the streams that have left the node.
-func (m *meter) addPaces(t *tally) {
+func (m *meter) addPaces(t *writeTotals) {
 	maps.DeleteFunc(m.paces, func(id uint64, _ outlook.Pace) bool { return t.streams[id].seconds == 0 })
 	for id, c := range t.streams {
 		p := m.paces[id]
-		p.Add(c.amount/c.replicaSeconds, c.seconds)
+		p.Add(c.bytes/c.replicaSeconds, c.seconds)
 		m.paces[id] = p
 	}
 }
 
 // read returns what was written since the last sample. A replica counts from the sample after its arrival, because what
 // it has copied is not client traffic.
-func (m *meter) read(mg *Manager, seconds float64) *tally {
+func (m *meter) read(mg *Manager, seconds float64) *writeTotals {
 	t := newTally()
 	t.seconds = seconds
 	t.troubled = mg.troubled()
 	written := make(map[*replica.Partition]int64)
-	m.room = mg.freeBytes()
+	m.logSpace = mg.freeBytes()
 	for _, p := range mg.replicas.Partitions.All() {
 		if !p.Gone.Load() {
-			m.room += float64(p.Raft.Log().Bounds().Bytes)
+			m.logSpace += float64(p.Raft.Log().Bounds().Bytes)
 		}
 		if p.Gone.Load() || p.Joining.Load() {
 			continue
@@ -153,8 +156,8 @@ func (m *meter) read(mg *Manager, seconds float64) *tally {
 		written[p] = p.Written.Load()
 		if before, known := m.written[p]; known {
 			c := t.streams[id]
-			t.streams[id] = count{
-				amount:         c.amount + float64(written[p]-before),
+			t.streams[id] = streamWrites{
+				bytes:          c.bytes + float64(written[p]-before),
 				seconds:        seconds,
 				replicaSeconds: c.replicaSeconds + seconds,
 			}
@@ -164,8 +167,8 @@ func (m *meter) read(mg *Manager, seconds float64) *tally {
 	return t
 }
 
-// window returns the tally of the last five minutes. It is nil until the node has counted so many.
-func (m *meter) window() *tally {
+// window returns the totals of the last five minutes. It is nil until the node has counted so many.
+func (m *meter) window() *writeTotals {
 	if len(m.minutes) < windowMinutes {
 		return nil
 	}
@@ -177,16 +180,16 @@ func (m *meter) window() *tally {
 }
 
 // rate is the bytes a second of all streams.
-func (t *tally) rate() (rate float64) {
+func (t *writeTotals) rate() (rate float64) {
 	for _, c := range t.streams {
-		rate += c.amount / t.seconds
+		rate += c.bytes / t.seconds
 	}
 	return rate
 }
 
 // troubled reports whether the last examination has found that this node does not keep up with what it has to store.
 func (mg *Manager) troubled() bool {
-	j := mg.lastVerdict.Load()
+	j := mg.lastExamination.Load()
 	if j == nil {
 		return false
 	}

@@ -21,7 +21,7 @@ type localStream struct {
 	recent   []float64 // its rates for forecast.Present; nil until the node has a present rate
 
 	// The number and total size of the replicas that are complete, which leaves out those that are still joining.
-	arrived, bytes, records float64
+	completeReplicas, bytes, records float64
 }
 
 // localStreams describes the streams with replicas on this node, ordered by ID.
@@ -47,7 +47,7 @@ func (f *forecaster) localStreams(now time.Time) []*localStream {
 			Limits:  limitsOf(p, f.manager.Config().SegmentBytes),
 		}
 		if b := p.Raft.Log().Bounds(); !r.Joining {
-			s.arrived++
+			s.completeReplicas++
 			s.bytes += r.Bytes()
 			s.records += float64(p.Span(uint64(b.Start), uint64(b.End)))
 		}
@@ -56,7 +56,8 @@ func (f *forecaster) localStreams(now time.Time) []*localStream {
 	for _, s := range found {
 		for i := range s.replicas {
 			if r := &s.replicas[i]; !r.Joining {
-				r.Part = (r.Bytes() + 1) / (s.bytes + s.arrived) // a partition that holds more also gets more
+				// A partition that holds more also gets more. Each counts one extra byte, so empty ones share evenly.
+				r.Part = (r.Bytes() + 1) / (s.bytes + s.completeReplicas)
 			}
 		}
 	}
@@ -86,28 +87,30 @@ func limitsOf(p *replica.Partition, segment int64) outlook.Limits {
 	return l
 }
 
-// agesOf returns the bytes of a log by their age. It merges segments whose ages differ by less than 1%.
+// agesOf returns the bytes of a log by their age, oldest first. To keep the list short, it merges segments whose ages
+// differ by less than 1%, and less than half an hour.
 func agesOf(p *replica.Partition, now time.Time) (all []forecast.Aged) {
-	rest := float64(p.Raft.Log().Bounds().Bytes)
-	first := time.Duration(0)
+	unsealed := float64(p.Raft.Log().Bounds().Bytes)
+	groupAge := time.Duration(0)
 	for _, seg := range p.Raft.Log().Sealed() {
 		if seg.Newest == math.MinInt64 { // it has no record
 			continue
 		}
 		age := max(now.Sub(time.UnixMilli(seg.Newest)), 0)
 		last := len(all) - 1
-		rest -= float64(seg.Bytes)
-		if last >= 0 && age >= first-min(first/100, forecast.Slot) {
+		unsealed -= float64(seg.Bytes)
+		if last >= 0 && age >= groupAge-min(groupAge/100, forecast.Slot) {
 			all[last] = forecast.Aged{Age: min(age, all[last].Age), Bytes: all[last].Bytes + float64(seg.Bytes)}
 		} else {
 			all = append(all, forecast.Aged{Age: age, Bytes: float64(seg.Bytes)})
-			first = age
+			groupAge = age
 		}
 	}
-	return append(all, forecast.Aged{Bytes: max(rest, 0)})
+	return append(all, forecast.Aged{Bytes: max(unsealed, 0)})
 }
 
-// freeBytes is how many bytes the node can take. It is below 0 while the node refuses publishes.
+// freeBytes is how many more bytes the node can store before it refuses publishes. While it refuses them, the result is
+// negative: it is minus the bytes that must be freed before publishes resume.
 func (mg *Manager) freeBytes() float64 {
 	disk := mg.disk.State()
 	if disk.Full && disk.Free < disk.Resume {
@@ -116,7 +119,7 @@ func (mg *Manager) freeBytes() float64 {
 	return float64(max(disk.Free-disk.Floor-mg.disk.WAL.Stats().Buffered, 0) + mg.disk.Pool.Bytes())
 }
 
-// report describes what the node stores now. divide later adds what it expects to be written.
+// report describes what the node stores now. setShares later adds what it expects to be written.
 func (f *forecaster) report(streams []*localStream, now time.Time) *outlook.Report {
 	_, proven := f.highest(forecast.Step, now)
 	r := &outlook.Report{Time: now, Free: f.manager.freeBytes(), Proven: max(proven, f.model.proven)}
@@ -134,9 +137,9 @@ func (f *forecaster) report(streams []*localStream, now time.Time) *outlook.Repo
 	return r
 }
 
-// divide sets the forecast of a report, and the shares of its streams. rate returns what a stream stores, and its
-// forecast or nil.
-func divide(
+// setShares sets the forecast of the node's write rate in a report, and the share of each stream in it. rate returns
+// the write rate of a stream, and its own forecast or nil.
+func setShares(
 	r *outlook.Report, in *forecast.Forecast, streams []*localStream, rate func(*localStream) (float64, *forecast.Forecast),
 ) {
 	rates := make([]float64, len(streams))

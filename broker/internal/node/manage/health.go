@@ -65,12 +65,14 @@ func (mg *Manager) checkDraining() error {
 // CheckCatalog returns an error if the catalog has no leader that this node reaches, or if the node still waits for the
 // cluster's other nodes.
 func (mg *Manager) CheckCatalog() error {
-	if mg.Catalog.Group().Leader() == "" && !mg.elected.Load() || mg.CutOff() && !mg.Stalled.Load() {
-		// a hung disk has its own check
+	awaitsFirstLeader := mg.Catalog.Group().Leader() == "" && !mg.elected.Load()
+	partitioned := mg.CutOff() && !mg.Stalled.Load() // a hung disk has its own check
+	if awaitsFirstLeader || partitioned {
 		return errors.New(
 			"the catalog has no leader: streams can neither be made nor deleted; is a majority of the nodes running?")
 	}
-	if we, waits := errors.AsType[*wire.Error](mg.engine.CheckGathered(0)); waits {
+	const defaultReplicas = 0
+	if we, waits := errors.AsType[*wire.Error](mg.engine.CheckGathered(defaultReplicas)); waits {
 		return errors.New(we.Message)
 	}
 	return nil

@@ -10,17 +10,18 @@ import (
 	"github.com/tidewire/tidewire/internal/diagnose"
 )
 
-// verdict is the result of the node's last examination of the cluster.
-type verdict struct {
-	findings map[telemetry.Finding]int
-	atRisk   int // partitions that this node leads
-	seen     diagnose.Seen
+// examination is the result of examining the cluster once.
+type examination struct {
+	findings map[telemetry.Finding]int // the number of serious findings, by their labels in the metrics
+	atRisk   int                       // how many partitions that this node leads are at risk
+	seen     diagnose.Seen             // for the next examination: which findings were there already
 }
 
 // examinationsPerLimit is the least number of examinations within the shortest time that the autopilot waits.
 const examinationsPerLimit = 5
 
-// Judge examines the cluster until the node stops: for the metrics, for the autopilot, and to learn which findings last.
+// Judge examines the cluster periodically, as `tidewire why` does, until the node stops. The results feed the
+// metrics and the autopilot, and tell which findings last.
 func (mg *Manager) Judge() {
 	began := time.Now()
 	for {
@@ -31,13 +32,13 @@ func (mg *Manager) Judge() {
 			return
 		}
 		began = time.Now()
-		mg.judge()
+		mg.examine()
 	}
 }
 
-// judge examines the cluster once. It passes the snapshot to the autopilot and the forecasts, and counts the serious
+// examine examines the cluster once. It passes the snapshot to the autopilot and the forecasts, and counts the serious
 // findings for the metrics.
-func (mg *Manager) judge() {
+func (mg *Manager) examine() {
 	began := time.Now()
 	s := mg.Admin.Snapshot(mg.Ctx, mg.consumers.Watched)
 	if mg.Ctx.Err() != nil { // a node that stops gets no answers
@@ -48,10 +49,12 @@ func (mg *Manager) judge() {
 	mg.noteTraffic(s)
 	mg.forecastLags(s)
 	found, seen := s.Watch()
-	j := &verdict{findings: make(map[telemetry.Finding]int), atRisk: s.AtRisk(), seen: seen}
+	j := &examination{findings: make(map[telemetry.Finding]int), atRisk: s.AtRisk(), seen: seen}
 	named := make(map[string]bool)
 	for _, f := range found.Serious() {
-		if kind, _, _ := strings.Cut(f.About, " "); kind == diagnose.KindStream || kind == diagnose.KindConsumer {
+		// Only so many streams and consumers get a series of their own.
+		kind, _, _ := strings.Cut(f.About, " ")
+		if kind == diagnose.KindStream || kind == diagnose.KindConsumer {
 			if named[f.About] || len(named) < mg.Config().MetricStreams {
 				named[f.About] = true
 			} else {
@@ -60,7 +63,7 @@ func (mg *Manager) judge() {
 		}
 		j.findings[telemetry.Finding{Level: f.Level, Kind: f.Kind, About: f.About}]++
 	}
-	mg.lastVerdict.Store(j)
+	mg.lastExamination.Store(j)
 }
 
 // observations extracts from a snapshot what the autopilot needs. began is when the node started to take the snapshot.

@@ -49,18 +49,18 @@ type Manager struct {
 	nats      *nats.Server
 	recorder  *recorder.Recorder
 
-	gate         *calls.Gate
-	web          *web.Server
-	Admin        *admin.Server
-	LogAPI       *logapi.Service
-	pulses       pulses
-	traffic      trafficWatch
-	series       steps.History
-	lags         lagWatch
-	serving      sync.WaitGroup // the goroutines of web and admin
-	lastForecast atomic.Pointer[adminv1.Forecast]
-	reported     atomic.Pointer[outlook.Report] // from which lastForecast is made
-	lastVerdict  atomic.Pointer[verdict]        // nil before the first examination
+	gate            *calls.Gate
+	web             *web.Server
+	Admin           *admin.Server
+	LogAPI          *logapi.Service
+	pulses          pulses
+	traffic         trafficWatch
+	series          steps.History // the recent metrics of the cluster, to find sudden changes
+	lags            lagWatch
+	serving         sync.WaitGroup // the goroutines of web and admin
+	lastForecast    atomic.Pointer[adminv1.Forecast]
+	lastReport      atomic.Pointer[outlook.Report] // from which lastForecast is made
+	lastExamination atomic.Pointer[examination]    // nil before the first examination
 
 	elected atomic.Bool // after the start, all partitions have had the time to elect a leader
 }

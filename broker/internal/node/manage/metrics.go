@@ -214,7 +214,7 @@ func (mg *Manager) Measure() telemetry.State {
 		}
 	}
 	mg.measureForecast(&s)
-	if j := mg.lastVerdict.Load(); j != nil {
+	if j := mg.lastExamination.Load(); j != nil {
 		s.Findings = j.findings
 		s.AtRisk = j.atRisk
 	}

@@ -55,7 +55,9 @@ func (mg *Manager) status(request placement.StatusRequest) placement.NodeStatus 
 	for _, p := range mg.replicas.Partitions.All() {
 		r := p.State()
 		for _, m := range p.Raft.Group().Members() {
-			r.Votes = r.Votes || m.Server == mg.Self && m.Voter
+			if m.Server == mg.Self && m.Voter {
+				r.Votes = true
+			}
 			if !m.Voter && p.Raft.IsLeader() {
 				r.Learners = append(r.Learners, mg.NodeOf(m.Server))
 			}

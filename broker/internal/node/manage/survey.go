@@ -31,7 +31,7 @@ func (mg *Manager) survey(
 	}
 	s.Joined, s.Listed = mg.engine.Gathered()
 	s.Forecasts = lagForecasts(statuses)
-	if j := mg.lastVerdict.Load(); j != nil {
+	if j := mg.lastExamination.Load(); j != nil {
 		s.Seen = j.seen
 	}
 	ports := mg.probePorts(ctx, members)
@@ -49,7 +49,9 @@ func (mg *Manager) survey(
 			facts.Revoked = state.CurrentAccess().Revocation(n.Key) != nil
 		}
 		for _, a := range s.Activity.Nodes {
-			facts.DiskHangs = facts.DiskHangs || a.Node == m.ID && a.WriteAge.AsDuration() > native.WriteStall
+			if a.Node == m.ID && a.WriteAge.AsDuration() > native.WriteStall {
+				facts.DiskHangs = true
+			}
 		}
 		s.Nodes[m.ID] = facts
 	}
@@ -142,8 +144,8 @@ func (mg *Manager) groupOf(state *catalog.State, p *catalog.Partition, replicas 
 	}
 	elected := false
 	for _, r := range replicas {
-		elected = elected || r.Term > 1 // a group begins in term 1
-		g.New = g.New && r.Term <= 2 && r.End == 0
+		elected = elected || r.Term > 1            // a group begins in term 1
+		g.New = g.New && r.Term <= 2 && r.End == 0 // it has had at most one leader, and no record
 		if r.Earlier != nil {
 			g.Earlier = max(g.Earlier, *r.Earlier)
 		}

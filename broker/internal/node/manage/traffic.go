@@ -20,9 +20,9 @@ const maxUnusual = 64
 // trafficWatch compares each stream's traffic with its history.
 type trafficWatch struct {
 	mu          sync.Mutex
-	latest      map[uint64]diagnose.Traffic // by the number of the stream
-	suspects    []string                    // the streams that any node finds unusual
-	interrupted map[string]float64          // the next step of history.outages
+	latest      map[uint64]diagnose.Traffic // by the ID of the stream
+	suspects    []string                    // the streams that any node finds unusual; the status lists their publishers
+	interrupted map[string]float64          // 1 for the series of each stream that took no publishes in the current step
 }
 
 // noteTraffic takes from a snapshot of the cluster what this node cannot know alone: which streams have unusual traffic
@@ -119,41 +119,43 @@ func (f *forecaster) keepOutages(now time.Time) {
 	}
 }
 
-// trafficOf compares one stream's latest rate with its history. It returns false if the node does not know that rate.
+// trafficOf compares one stream's latest rate with its history. The rates of the result are for one replica. It returns
+// false if the node does not know the latest rate.
 func (h *history) trafficOf(s *localStream, now time.Time) (diagnose.Traffic, bool) {
 	name := streamSeries(s.ID)
 	rates := func(step time.Duration) []float64 {
-		y := ratesOf(h.stored, name, step, now)
+		stored := ratesOf(h.stored, name, step, now)
 		outages := ratesOf(h.outages, name, step, now)
-		for back := 1; back <= min(len(y), len(outages)); back++ {
+		// The rate during an outage says nothing about the clients, so it counts as unknown.
+		for back := 1; back <= min(len(stored), len(outages)); back++ {
 			if outages[len(outages)-back] > 0 {
-				y[len(y)-back] = math.NaN()
+				stored[len(stored)-back] = math.NaN()
 			}
 		}
 		if s.moved {
-			return rescale(y, ratesOf(h.replicas, name, step, now), s.arrived)
+			return rescale(stored, ratesOf(h.replicas, name, step, now), s.completeReplicas)
 		}
-		return y
+		return stored
 	}
 	series := unusual.Series{Slots: rates(forecast.Slot), Steps: rates(forecast.Step), Now: now}
 	r, known := series.Detect()
-	if !known || s.arrived == 0 {
+	if !known || s.completeReplicas == 0 {
 		return diagnose.Traffic{}, false
 	}
-	if r.Flood && s.moved && int(s.arrived) < len(s.Partitions) {
+	if r.Flood && s.moved && int(s.completeReplicas) < len(s.Partitions) {
 		// The node may have got a partition that was always busier than its others. The range needs a week to adapt.
 		counts := h.replicas.History(name, now)
 		counts = counts[max(len(counts)-7*forecast.Horizon, 0):]
-		if slices.ContainsFunc(counts, func(n float64) bool { return math.Abs(n-s.arrived) > .5 }) {
+		if slices.ContainsFunc(counts, func(n float64) bool { return math.Abs(n-s.completeReplicas) > .5 }) {
 			r = unusual.Result{Rate: r.Rate}
 		}
 	}
 	return diagnose.Traffic{
-		Rate:    r.Rate / s.arrived,
+		Rate:    r.Rate / s.completeReplicas,
 		Learned: r.Learned,
-		Low:     r.Low / s.arrived,
-		High:    r.High / s.arrived,
-		Quiet:   r.Quiet / s.arrived,
+		Low:     r.Low / s.completeReplicas,
+		High:    r.High / s.completeReplicas,
+		Quiet:   r.Quiet / s.completeReplicas,
 		Silent:  r.Silent,
 		Flood:   r.Flood,
 		Long:    r.Long,
