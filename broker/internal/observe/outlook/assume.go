@@ -79,7 +79,8 @@ func (c *Cluster) assume(all []*adminv1.Assumption, hidden func(string) bool) (*
 		}
 	}
 	for id := range a.disk {
-		if c.node(id) == nil && (id <= c.LastNode || id > c.LastNode+uint64(a.added)) {
+		isAdded := id > c.LastNode && id <= c.LastNode+uint64(a.added)
+		if c.node(id) == nil && !isAdded {
 			return nil, assumptionErrorf("there is no node %d", id)
 		}
 	}
@@ -96,7 +97,8 @@ func fieldsSet(m protoreflect.ProtoMessage) (n int) {
 }
 
 func checkFactor(f float64) error {
-	if !(f >= 1/maxFactor && f <= maxFactor) { // also for NaN
+	inRange := f >= 1/maxFactor && f <= maxFactor // false for NaN
+	if !inRange {
 		return assumptionErrorf("a factor must be between a millionth and a million, not %v", f)
 	}
 	return nil

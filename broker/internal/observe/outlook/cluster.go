@@ -65,13 +65,13 @@ func (c *Cluster) Answer(ctx context.Context, assumptions []*adminv1.Assumption,
 	if len(assumptions) > maxAssumptions {
 		return nil, assumptionErrorf("there may be at most %d", maxAssumptions)
 	}
-	a, err := c.assume(assumptions, hidden)
+	scenario, err := c.assume(assumptions, hidden)
 	if err != nil {
 		return nil, err
 	}
-	w := c.world(a, c.Place(a.lost, a.added))
+	w := c.world(scenario, c.Place(scenario.lost, scenario.added))
 	out := &adminv1.GetClusterForecastResponse{Time: timestamppb.New(c.Now), Horizon: durationpb.New(w.horizon)}
-	var first consumer
+	var firstLoss consumer
 	listed := make(map[[2]string]bool) // two nodes have a consumer while one takes over from the other
 	for _, d := range w.disks {
 		if ctx.Err() != nil {
@@ -81,22 +81,22 @@ func (c *Cluster) Answer(ctx context.Context, assumptions []*adminv1.Assumption,
 		if disk := one.Forecast.Disk; disk != nil && hidden(disk.Stream) {
 			disk.Stream = ""
 		}
-		for _, con := range d.Lags.consumers(a) {
-			name := [2]string{con.Stream, con.Consumer}
-			if listed[name] || !shown(con.ConsumerForecast) {
+		for _, cons := range d.Lags.consumers(scenario) {
+			name := [2]string{cons.Stream, cons.Consumer}
+			if listed[name] || !shown(cons.ConsumerForecast) {
 				continue
 			}
 			listed[name] = true
-			one.Forecast.Consumers = append(one.Forecast.Consumers, con.ConsumerForecast)
-			if catchup.LosesBefore(con.ConsumerForecast, first.ConsumerForecast) {
-				first = con
+			one.Forecast.Consumers = append(one.Forecast.Consumers, cons.ConsumerForecast)
+			if catchup.LosesBefore(cons.ConsumerForecast, firstLoss.ConsumerForecast) {
+				firstLoss = cons
 			}
 		}
 		out.Nodes = append(out.Nodes, one)
 	}
-	if first.ConsumerForecast != nil {
-		out.FirstLoss = first.ConsumerForecast
-		out.NeededSpeed = first.neededSpeed()
+	if firstLoss.ConsumerForecast != nil {
+		out.FirstLoss = firstLoss.ConsumerForecast
+		out.NeededSpeed = firstLoss.neededSpeed()
 	}
 	out.MajorityLoss = w.majorityLoss(hidden)
 	out.Fixes, out.SizeFix = w.fixes(ctx, assumptions, hidden)
@@ -125,6 +125,7 @@ func (d *disk) forecast(assumes bool) *adminv1.NodeOutlook {
 		f.Disk.AlarmTime = own.GetAlarmTime()
 		f.Disk.Warns = own.GetWarns()
 	}
+	// The node's write rate in each half hour is the sum of the shares of its logs.
 	var mean, low, high [forecast.Horizon]float64
 	for _, l := range d.space.Logs {
 		for h := range mean {
@@ -139,7 +140,7 @@ func (d *disk) forecast(assumes bool) *adminv1.NodeOutlook {
 	f.Stored.Mean = mean[:]
 	f.Stored.Low = low[:]
 	f.Stored.High = high[:]
-	h := slices.Index(mean[:], slices.Max(mean[:]))
+	h := slices.Index(mean[:], slices.Max(mean[:])) // the half hour of the peak
 	proven := cmp.Or(d.Report, new(Report)).Proven
 	out.Peak = &adminv1.Peak{
 		Time:   timestampAfter(start, time.Duration(h)*forecast.Slot),

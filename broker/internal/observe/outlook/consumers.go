@@ -39,9 +39,9 @@ type Lags struct {
 // Arrivals is how many records a second a stream gets.
 type Arrivals struct {
 	Rate    float64            // now
-	Recent  []float32          `json:",omitempty"` // the known steps of the last day
-	Learned *forecast.Forecast `json:",omitempty"` // in another unit
-	Scale   float64            `json:",omitempty"` // converts Learned to records
+	Recent  []float32          `json:",omitempty"` // the known rates of the last day, one for each five minutes
+	Learned *forecast.Forecast `json:",omitempty"` // of the bytes that one node writes for the stream
+	Scale   float64            `json:",omitempty"` // converts Learned to records of the whole stream
 	Warns   bool               `json:",omitempty"` // Learned is good enough for warnings
 	Past    []float64          `json:",omitempty"` // the last half hours, in any unit
 }
@@ -68,15 +68,16 @@ type Member []Backlog
 // Backlog is a consumer in one partition. Its amounts include the records that the filters leave out.
 type Backlog struct {
 	Stream      string
-	Share       float64 // of the stream's records
-	Left, Speed float64
+	Share       float64       // the partition's fraction of the records that arrive in the stream
+	Left        float64       // unprocessed records
+	Speed       float64       // records processed a second
 	Oldest      time.Duration `json:",omitempty"` // the time since the oldest record that is left was due
 	Delay       time.Duration `json:",omitempty"` // of that record; retention counts it too
 	Done        float64       `json:",omitempty"` // records after it that are not in Left; retention counts them too
 	RecordBytes float64
 	Limits      Limits // only those that delete unprocessed records
 
-	late bool // only while it is measured
+	late bool // the consumer is far behind here; set only while it is measured
 }
 
 // Forecasts returns one forecast for each consumer and stream.
@@ -249,13 +250,14 @@ func (b *Backlog) reader(in *forecast.Forecast, scale float64, past []float64, a
 	return r
 }
 
-// spread distributes an amount that has arrived over the duration since among half-hour slots, and returns their rates.
-// The rates have the shape of past, or are even if past is too short.
+// spread estimates when the records of a backlog arrived. It distributes their amount over the half hours of the last
+// duration since, and returns the rate in each, oldest first. The rates have the shape of past, or are even if past is
+// too short.
 func spread(amount float64, since time.Duration, past []float64) []float64 {
 	slots := float64(since) / float64(forecast.Slot)
 	n := int(min(since, forecast.Keep)/forecast.Slot) + 1
 	sum := func(rates []float64) float64 {
-		total := rates[0] * (slots - float64(n-1))
+		total := rates[0] * (slots - float64(n-1)) // the first slot counts only in part
 		for _, v := range rates[1:] {
 			total += v
 		}
@@ -291,7 +293,8 @@ func (c *consumer) neededSpeed() float64 {
 
 // missingSpeed returns how much faster a member has to be for a stream. The partitions share the added speed by their lag.
 func (w worker) missingSpeed(stream string) (more float64, enough bool) {
-	const steps = 2800 // up to a billion records a second
+	// The search is over speeds that grow by 1% a step, up to a billion records a second.
+	const steps = 2800
 	added := func(i int) float64 { return (math.Pow(1.01, float64(i)) - 1) / 1000 }
 	lag := 1e-9
 	for i, r := range w.readers {

@@ -73,6 +73,7 @@ func (w *world) fixes(
 		keep := func(i int) *adminv1.Assumption {
 			return &adminv1.Assumption{Keep: &adminv1.KeepAssumption{Stream: stream, MaxAge: durationpb.New(roundAges[i])}}
 		}
+		// Find the longest retention that fits: the one before the first that does not.
 		if n := sort.Search(len(roundAges), func(i int) bool { return !fits(keep(i)) }); n > 0 {
 			all = append(all, &adminv1.Fix{Assumptions: []*adminv1.Assumption{keep(n - 1)}})
 			break

@@ -24,8 +24,8 @@ const JustStarted = "the node has just started"
 type Report struct {
 	Time    time.Time          // when the node made it
 	Free    float64            // bytes that the node can take; below 0 if its disk is full
-	In      *forecast.Forecast // bytes a second that it will store; nil if it does not know yet
-	Proven  float64            // the highest rate that it has stored without trouble
+	In      *forecast.Forecast // of its write rate, in bytes a second; nil if it does not know yet
+	Proven  float64            // the highest write rate at which it has kept up
 	Streams []Stream
 
 	Warning Warning `json:"-"`
@@ -40,7 +40,7 @@ type Warning struct {
 // Stream is what a node has of one stream.
 type Stream struct {
 	Name     string
-	Share    forecast.Share // of Report.In
+	Share    forecast.Share // its share of the node's write rate, Report.In
 	Replicas []Replica
 	Usual    Usual `json:"-"`
 }
@@ -49,27 +49,28 @@ type Stream struct {
 type Usual struct {
 	Learned *forecast.Forecast // may be nil
 	Warns   bool               // Learned is good enough for warnings
-	History []float64          // from which it has learned
-	Recent  []float64          // the steps of the last day
-	PerByte float64            // records in a byte; 0 if the replicas are empty
+	History []float64          // the rates from which Learned was learned, one for each half hour
+	Recent  []float64          // the rates of the last day, one for each five minutes
+	PerByte float64            // records per byte; 0 if the replicas are empty
 }
 
 // Replica is the log of one partition on one node.
 type Replica struct {
 	Group   uint64
 	Joining bool            `json:",omitempty"` // it is still being copied, and has no Part
-	Part    float64         `json:",omitempty"` // of the Share of its stream
-	Held    []forecast.Aged `json:",omitempty"`
+	Part    float64         `json:",omitempty"` // its fraction of what the node writes for its stream
+	Held    []forecast.Aged `json:",omitempty"` // its bytes, by their age
 	Limits  Limits
 }
 
 // Limits say how large the log of a replica gets. 0 is no limit.
 type Limits struct {
 	MaxAge     time.Duration `json:",omitempty"` // of retention
-	MaxBytes   float64       `json:",omitempty"` // of retention, by size or by number
-	CountBytes float64       `json:",omitempty"` // of retention by number alone
+	MaxBytes   float64       `json:",omitempty"` // of retention: the lower of its size limit and CountBytes
+	CountBytes float64       `json:",omitempty"` // retention's limit on the number of records, converted to bytes
 	MoveAge    time.Duration `json:",omitempty"` // older records move to the object store
-	// records beyond that move to the object store, or compaction removes as much as arrives.
+	// MoveBytes is the size beyond which records move to the object store. For a compacted stream it is the present
+	// size, because compaction removes about as much as arrives.
 	MoveBytes float64 `json:",omitempty"`
 	Segment   float64 // bytes of the largest segment
 }

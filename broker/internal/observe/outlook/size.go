@@ -22,6 +22,7 @@ const (
 // fittingSize returns the size limit for each log of a stream with which the disk does not fill within s.Within. It is at
 // most 0 if no limit is enough, and infinite if the disk has no such log.
 func fittingSize(s *forecast.Space, stream string) float64 {
+	// growth is how many bytes the logs add at most: what a disk without free space would lack.
 	growth := func(logs ...forecast.Log) float64 { return (&forecast.Space{Logs: logs, Within: s.Within}).Lacks() }
 	var others []forecast.Log
 	var peaks []float64 // the largest size that each log of the stream would reach
@@ -32,10 +33,10 @@ func fittingSize(s *forecast.Space, stream string) float64 {
 			others = append(others, l)
 			continue
 		}
-		has := (&Replica{Held: l.Held}).Bytes()
-		room += has
+		bytes := (&Replica{Held: l.Held}).Bytes()
+		room += bytes
 		segment = l.Segment
-		peaks = append(peaks, has+growth(l))
+		peaks = append(peaks, bytes+growth(l))
 	}
 	if len(peaks) == 0 {
 		return math.Inf(1)

@@ -12,14 +12,17 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
+// This file measures the consumers that are far behind: how fast records arrive in their streams, and how fast each of
+// their members processes them. consumers.go forecasts from that when they catch up or lose records.
+
 const (
-	lateAfter    = time.Minute     // the lag from which a consumer has a forecast
-	maxLags      = 128             // consumers that one node forecasts
-	maxLagParts  = 4096            // the node adds no further consumer once it forecasts this many partitions
-	blockedAfter = 5 * time.Minute // a record that fails for so long, without a limit of deliveries, is expected to stay
-	shareTime    = 2 * time.Minute // time constant of the rates of single partitions
-	minInterval  = 5 * time.Second // between two measurements
-	maxInterval  = time.Minute     // after a longer gap, the measurement begins again
+	lateAfter             = time.Minute     // a partition with this lag is late, and its consumer gets a forecast
+	maxForecastConsumers  = 128             // consumers that one node forecasts
+	maxForecastPartitions = 4096            // the node adds no further consumer once it forecasts this many partitions
+	blockedAfter          = 5 * time.Minute // a record that fails for so long, without a limit of deliveries, is expected to stay
+	rateSmoothing         = 2 * time.Minute // time constant of the moving average of a partition's rate
+	minInterval           = 5 * time.Second // between two measurements
+	maxInterval           = time.Minute     // after a longer gap, the measurement begins again
 )
 
 // Watch measures consumers from successive snapshots of the whole cluster. The zero value is ready for
@@ -43,20 +46,21 @@ type meterKey struct {
 
 // counter is how far the records of a partition have arrived, or were processed.
 type counter struct {
-	offset      uint64
-	leader      uint64
-	latest, avg float64 // records a second since the last measurement, and their moving average
-	member      string
+	offset       uint64
+	leader       uint64
+	rate         float64 // records a second since the last measurement
+	smoothedRate float64 // the moving average of rate
+	member       string  // for a consumer: who processes the partition; see memberOf
 }
 
 // measurement turns one snapshot into Lags.
 type measurement struct {
 	*diagnose.Snapshot
-	last, next meters
-	seconds    float64 // since last
+	last, next meters  // from the previous measurement, and for the following one
+	seconds    float64 // since the previous measurement
 	report     *Report
 	lags       *Lags
-	shares     map[string][]float64 // of each partition in the records of its stream
+	shares     map[string][]float64 // by stream: the fraction of its records that each partition gets
 }
 
 // Observe returns the lags that the node of the snapshot forecasts. report is that node's latest one, or nil.
@@ -71,7 +75,7 @@ func (w *Watch) Observe(s *diagnose.Snapshot, report *Report) *Lags {
 	}
 	if w.lags != nil {
 		switch apart := s.Now.Sub(w.lags.Time); {
-		case apart < 0 || apart > maxInterval:
+		case apart < 0 || apart > maxInterval: // begin again, without the last counters
 		case apart < minInterval:
 			return w.lags
 		default:
@@ -85,8 +89,9 @@ func (w *Watch) Observe(s *diagnose.Snapshot, report *Report) *Lags {
 	slices.SortStableFunc(behind, func(a, b *adminv1.Consumer) int { return cmp.Compare(b.Lag.Records, a.Lag.Records) })
 	partitions := 0
 	for _, c := range behind {
-		here := func(p *adminv1.ConsumerPartition) bool { return m.isLate(p) && m.forecastsHere(p.Stream) }
-		if len(m.lags.Consumers) < maxLags && partitions < maxLagParts && slices.ContainsFunc(c.PartitionStates, here) {
+		lateHere := func(p *adminv1.ConsumerPartition) bool { return m.isLate(p) && m.forecastsHere(p.Stream) }
+		hasRoom := len(m.lags.Consumers) < maxForecastConsumers && partitions < maxForecastPartitions
+		if hasRoom && slices.ContainsFunc(c.PartitionStates, lateHere) {
 			m.lags.Consumers = append(m.lags.Consumers, m.lagOf(c))
 			partitions += len(c.PartitionStates)
 		}
@@ -96,9 +101,9 @@ func (w *Watch) Observe(s *diagnose.Snapshot, report *Report) *Lags {
 	return w.lags
 }
 
-// forecastsHere reports whether this node forecasts the consumers of a stream. The first able node with a replica does,
-// because it knows the stream's history. If there is none, the first able node of the cluster does. Elections do not
-// change the choice.
+// forecastsHere reports whether this node (m.Asked) forecasts the consumers of a stream. Among the nodes that make such
+// forecasts, the first with a replica of the stream does, because it knows the stream's history. If there is none, the
+// first of the cluster does. Elections do not change the choice.
 func (m *measurement) forecastsHere(stream string) bool {
 	st := m.Named[stream]
 	if st == nil {
@@ -123,7 +128,8 @@ func (m *measurement) age(p *adminv1.ConsumerPartition) time.Duration {
 	return max(m.Now.Sub(p.Lag.Oldest.AsTime()), 0)
 }
 
-// isLate reports whether a partition is far behind: by its age, or because retention is even shorter.
+// isLate reports whether a consumer is far behind in a partition: its oldest record has waited for lateAfter, or
+// retention is already deleting its unprocessed records.
 func (m *measurement) isLate(p *adminv1.ConsumerPartition) bool {
 	return m.age(p) >= lateAfter || (isLosing(p) && p.Lag.GetRecords() > 0)
 }
@@ -137,24 +143,25 @@ func isLosing(p *adminv1.ConsumerPartition) bool {
 	return p.Lost > 0 && p.Position < (p.StartOffset+p.HighWatermark)/2
 }
 
-// count updates the counter of a partition that has reached an offset. The rate normally comes from the difference of the
-// offsets, which is exact even if commits are rare or the leader changes. count uses the rate that the leader has reported
-// instead for the first measurement, and while the offset also moves over lost records (losing). A new leader has not
-// measured a rate yet, so then the last rate stays.
+// count updates the counter of a partition that has reached an offset. The rate normally comes from the difference of
+// the offsets, which is exact even if commits are rare or the leader changes.
+//
+// In two cases count takes the rate that the leader has reported instead: for the first measurement, and while the
+// offset also moves over lost records (losing). A new leader has not measured a rate yet, so then the last rate stays.
 func (m *measurement) count(k meterKey, g *diagnose.Group, offset uint64, reported float64, losing bool) counter {
 	c, known := m.last.counters[k]
 	switch {
 	case !known:
-		c.latest = reported
-		c.avg = reported
+		c.rate = reported
+		c.smoothedRate = reported
 	case !losing:
-		c.latest = float64(g.Skipped.Records(c.offset, offset)) / m.seconds
+		c.rate = float64(g.Skipped.Records(c.offset, offset)) / m.seconds
 	case c.leader == g.Leader:
-		c.latest = reported
+		c.rate = reported
 	}
 	c.offset = offset
 	c.leader = g.Leader
-	c.avg += (c.latest - c.avg) * (1 - math.Exp(-m.seconds/shareTime.Seconds()))
+	c.smoothedRate += (c.rate - c.smoothedRate) * (1 - math.Exp(-m.seconds/rateSmoothing.Seconds()))
 	return c
 }
 
@@ -166,12 +173,12 @@ func (m *measurement) pace(k meterKey, latest float64) float64 {
 	return p.Rate()
 }
 
-// measureStream adds the arrivals of a stream, unless they are there.
+// measureStream adds the rate at which records arrive in a stream to m.lags, unless it is there already.
 func (m *measurement) measureStream(st *diagnose.Stream) {
 	if m.lags.Streams[st.Name] != nil {
 		return
 	}
-	var latest, bytes, bytesHere float64
+	var rate, bytes, bytesHere float64
 	shares := make([]float64, len(st.Groups))
 	for i := range st.Groups {
 		g := &st.Groups[i]
@@ -180,8 +187,8 @@ func (m *measurement) measureStream(st *diagnose.Stream) {
 			const losing = false
 			c := m.count(k, g, g.High, g.Records, losing)
 			m.next.counters[k] = c
-			latest += c.latest
-			shares[i] = c.avg
+			rate += c.rate
+			shares[i] = c.smoothedRate
 		}
 		bytes += float64(g.Bytes)
 		if slices.ContainsFunc(g.Replicas, func(r diagnose.Replica) bool { return r.Node == m.Asked && !r.Joining }) {
@@ -190,22 +197,24 @@ func (m *measurement) measureStream(st *diagnose.Stream) {
 	}
 	m.shares[st.Name] = normalized(shares)
 
-	s := &Arrivals{Rate: m.pace(meterKey{stream: st.Name}, latest)}
-	if i := slices.IndexFunc(m.report.Streams, func(s Stream) bool { return s.Name == st.Name }); i >= 0 && bytesHere > 0 {
-		u := &m.report.Streams[i].Usual
-		s.Scale = u.PerByte * bytes / bytesHere // a partition that holds more also gets more
-		if u.Learned != nil && s.Scale > 0 {
-			s.Learned = u.Learned
-			s.Warns = u.Warns
-			s.Past = knownEnd(u.History, m.oldestOf(st))
+	arrivals := &Arrivals{Rate: m.pace(meterKey{stream: st.Name}, rate)}
+	// The node's history has the bytes that its own replicas wrote. Scale converts them to records of the whole stream.
+	i := slices.IndexFunc(m.report.Streams, func(s Stream) bool { return s.Name == st.Name })
+	if i >= 0 && bytesHere > 0 {
+		usual := &m.report.Streams[i].Usual
+		arrivals.Scale = usual.PerByte * bytes / bytesHere // a partition that holds more also gets more
+		if usual.Learned != nil && arrivals.Scale > 0 {
+			arrivals.Learned = usual.Learned
+			arrivals.Warns = usual.Warns
+			arrivals.Past = historyTail(usual.History, m.oldestOf(st))
 		}
-		for _, v := range u.Recent {
+		for _, v := range usual.Recent {
 			if !math.IsNaN(v) {
-				s.Recent = append(s.Recent, float32(v*s.Scale))
+				arrivals.Recent = append(arrivals.Recent, float32(v*arrivals.Scale))
 			}
 		}
 	}
-	m.lags.Streams[st.Name] = s
+	m.lags.Streams[st.Name] = arrivals
 }
 
 // oldestOf returns the longest lag among the consumers of a stream.
@@ -216,10 +225,12 @@ func (m *measurement) oldestOf(st *diagnose.Stream) (oldest time.Duration) {
 	return oldest
 }
 
-// knownEnd returns the half hours of a history that cover some time until now, or those after its last gap.
-func knownEnd(history []float64, d time.Duration) []float64 {
+// historyTail returns the last values of a history, enough to cover the duration d. Each value is for half an hour. The
+// result begins after the last gap (NaN), so it may be shorter.
+func historyTail(history []float64, d time.Duration) []float64 {
+	earliest := max(len(history)-1-int(d/forecast.Slot), 0)
 	first := len(history)
-	for first > max(len(history)-1-int(d/forecast.Slot), 0) && !math.IsNaN(history[first-1]) {
+	for first > earliest && !math.IsNaN(history[first-1]) {
 		first--
 	}
 	return history[first:]
@@ -238,12 +249,12 @@ func normalized(weights []float64) []float64 {
 	return weights
 }
 
-// lagOf measures a consumer.
+// lagOf measures a consumer. It groups the partitions by member, because those of one member share its speed.
 func (m *measurement) lagOf(c *adminv1.Consumer) Lag {
 	lag := Lag{Consumer: c.Name}
-	in := make(map[string]LagIn)
+	byStream := make(map[string]LagIn)
 	members := make(map[string]Member)
-	latest := make(map[string]float64)
+	memberRates := make(map[string]float64)
 	lateIn := make(map[string]bool)
 	for _, p := range c.PartitionStates {
 		st := m.Named[p.Stream]
@@ -252,34 +263,37 @@ func (m *measurement) lagOf(c *adminv1.Consumer) Lag {
 		}
 		m.measureStream(st)
 		k := meterKey{consumer: c.Name, stream: p.Stream, partition: int(p.Partition)}
-		done := m.count(k, &st.Groups[p.Partition], p.Position+p.FinishedAbove, p.Speed, isLosing(p))
-		if done.member == "" || !p.Rejoining {
-			done.member = memberOf(c, p)
+		processed := m.count(k, &st.Groups[p.Partition], p.Position+p.FinishedAbove, p.Speed, isLosing(p))
+		// While the members join a new leader, the partition counts for its previous one.
+		if processed.member == "" || !p.Rejoining {
+			processed.member = memberOf(c, p)
 		}
 		b := m.backlogOf(st, p)
-		b.Speed = done.avg
-		if blocked(c, p) { // the progress of the later records does not help the oldest
+		b.Speed = processed.smoothedRate
+		// The progress of the later records does not help a record that keeps failing. So that record is simulated as
+		// a member of its own, which does not move.
+		if blocked(c, p) {
 			held := b
 			held.Speed = 0
 			held.Left = b.Left + b.Done
 			held.Done = 0
 			lag.Members = append(lag.Members, Member{held})
 		}
-		m.next.counters[k] = done
-		members[done.member] = append(members[done.member], b)
-		latest[done.member] += done.latest
+		m.next.counters[k] = processed
+		members[processed.member] = append(members[processed.member], b)
+		memberRates[processed.member] += processed.rate
 		lateIn[p.Stream] = lateIn[p.Stream] || b.late
-		in[p.Stream] = LagIn{
+		byStream[p.Stream] = LagIn{
 			Stream: p.Stream,
-			Left:   in[p.Stream].Left + p.Lag.GetRecords(),
-			Oldest: max(in[p.Stream].Oldest, b.Oldest),
-			AtMost: in[p.Stream].AtMost || p.Lag.GetAtMost(),
+			Left:   byStream[p.Stream].Left + p.Lag.GetRecords(),
+			Oldest: max(byStream[p.Stream].Oldest, b.Oldest),
+			AtMost: byStream[p.Stream].AtMost || p.Lag.GetAtMost(),
 		}
 	}
 	speeds := make(map[string]float64) // by stream
 	for _, name := range slices.Sorted(maps.Keys(members)) {
 		member := members[name]
-		behind := m.divide(member, m.pace(meterKey{consumer: c.Name, member: name}, latest[name]))
+		behind := m.distributeSpeed(member, m.pace(meterKey{consumer: c.Name, member: name}, memberRates[name]))
 		for _, b := range member {
 			speeds[b.Stream] += b.Speed
 		}
@@ -287,8 +301,8 @@ func (m *measurement) lagOf(c *adminv1.Consumer) Lag {
 			lag.Members = append(lag.Members, behind)
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(in)) {
-		if one := in[name]; lateIn[name] && m.forecastsHere(name) {
+	for _, name := range slices.Sorted(maps.Keys(byStream)) {
+		if one := byStream[name]; lateIn[name] && m.forecastsHere(name) {
 			one.Speed = speeds[name]
 			lag.Streams = append(lag.Streams, one)
 		}
@@ -348,38 +362,40 @@ func (m *measurement) backlogOf(st *diagnose.Stream, p *adminv1.ConsumerPartitio
 	return b
 }
 
-// divide replaces the recent speeds of a member's partitions with their parts of its current speed. The partitions that
-// keep up get what arrives, and the late ones share the rest as they did recently. It returns the partitions to
-// simulate: none if all keep up, and only the late ones if the member ignores them although it has nothing else to do.
-func (m *measurement) divide(member Member, speed float64) Member {
+// distributeSpeed sets the speed of each partition of a member, from the member's current speed. The partitions that
+// keep up get what arrives in them. The late ones share the rest, in the proportion of their recent speeds.
+//
+// It returns the partitions to simulate: none if all keep up, only the late ones if the member makes no progress in
+// them, and otherwise all.
+func (m *measurement) distributeSpeed(member Member, speed float64) Member {
 	keepsUp := func(b Backlog) bool { return !b.late }
 	arriving := func(b Backlog) float64 { return b.Share * m.lags.Streams[b.Stream].Rate }
-	var needed, worked float64
+	var keepUpSpeed, lateSpeed float64
 	var weights []float64
 	for _, b := range member {
 		if keepsUp(b) {
-			needed += arriving(b)
+			keepUpSpeed += arriving(b)
 		} else {
-			worked += b.Speed
+			lateSpeed += b.Speed
 			weights = append(weights, b.Speed)
 		}
 	}
-	rest := max(speed-needed, 0)
+	rest := max(speed-keepUpSpeed, 0)
 	anyLate := len(weights) > 0
-	ignored := worked < speed/100 && rest < speed/10
+	lateAreStuck := lateSpeed < speed/100 && rest < speed/10
 	weights = normalized(weights)
-	if ignored {
+	if lateAreStuck {
 		rest = 0
 	}
 	for i, b := range member {
 		if keepsUp(b) {
-			member[i].Speed = arriving(b) * min(speed/max(needed, 1e-9), 1)
+			member[i].Speed = arriving(b) * min(speed/max(keepUpSpeed, 1e-9), 1)
 		} else {
 			member[i].Speed = rest * weights[0]
 			weights = weights[1:]
 		}
 	}
-	if ignored || !anyLate {
+	if lateAreStuck || !anyLate {
 		return slices.DeleteFunc(slices.Clone(member), keepsUp)
 	}
 	return member

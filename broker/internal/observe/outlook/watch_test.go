@@ -241,7 +241,7 @@ func TestBasisOfConsumers(t *testing.T) {
 // The most work of one node: a consumer that never catches up, with one partition in each of many streams.
 func BenchmarkLags(b *testing.B) {
 	var parts []part
-	for i := range maxLagParts {
+	for i := range maxForecastPartitions {
 		parts = append(parts, part{fmt.Sprint("stream", i), "a", time.Hour, 5})
 	}
 	s := snapshot(0, parts...)

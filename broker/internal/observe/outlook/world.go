@@ -25,7 +25,7 @@ type disk struct {
 	lost, added bool
 	time        time.Time       // from which its times count
 	space       *forecast.Space // nil if the node is lost or unknown
-	full        forecast.Full   // forecast sets it if there is a space; 0 for a node that stores nothing now
+	full        forecast.Full   // when it is full; set by forecast. 0 for a node that takes no records now
 }
 
 // world builds the simulated cluster. An added node gets a disk like the smallest known one.
@@ -84,7 +84,8 @@ func (c *Cluster) world(a *scenario, moved map[uint64][]uint64) *world {
 
 func (w *world) add(n Node) *disk {
 	d := &disk{Node: n, lost: slices.Contains(w.assumed.lost, n.ID), time: w.Now}
-	if !d.lost && !n.Down && (n.Report == nil || n.Report.Free >= 0) {
+	full := n.Report != nil && n.Report.Free < 0
+	if !d.lost && !n.Down && !full { // otherwise the times stay 0: it fails at once
 		d.full = forecast.Full{Likely: forecast.Never, Early: forecast.Never, Latest: forecast.Never}
 	}
 	w.disks = append(w.disks, d)
@@ -134,33 +135,33 @@ func (w *world) nodesOf(p *Partition) []uint64 {
 	return p.Nodes
 }
 
-// stop is when a partition loses its majority in one course, counted from Now, and the nodes that it lacks then.
-type stop struct {
+// outage is when a partition loses its majority, counted from Now, and the nodes that it lacks then.
+type outage struct {
 	after time.Duration
 	nodes []uint64
 }
 
-// stopOf returns when a partition loses its majority because disks are full or nodes are lost. course chooses the likely,
-// the early or the late time of each disk.
-func (w *world) stopOf(p *Partition, course func(*forecast.Full) time.Duration) stop {
-	fails := func(id uint64) time.Duration {
+// outageOf returns when a partition loses its majority because disks are full or nodes are lost. fullAfter chooses the
+// likely, the early or the late time at which each disk is full.
+func (w *world) outageOf(p *Partition, fullAfter func(*forecast.Full) time.Duration) outage {
+	failsAfter := func(id uint64) time.Duration {
 		d := w.diskOf[id]
 		if d == nil {
 			return 0
 		}
-		if full := course(&d.full); full != forecast.Never {
+		if full := fullAfter(&d.full); full != forecast.Never {
 			return max(d.time.Add(full).Sub(w.Now), 0)
 		}
 		return forecast.Never
 	}
 	nodes := slices.SortedFunc(slices.Values(w.nodesOf(p)), func(a, b uint64) int {
-		return cmp.Or(cmp.Compare(fails(a), fails(b)), cmp.Compare(a, b))
+		return cmp.Or(cmp.Compare(failsAfter(a), failsAfter(b)), cmp.Compare(a, b))
 	})
 	if len(nodes) == 0 {
-		return stop{after: forecast.Never}
+		return outage{after: forecast.Never}
 	}
-	nodes = nodes[:(len(nodes)+1)/2]
-	return stop{after: fails(nodes[len(nodes)-1]), nodes: nodes}
+	nodes = nodes[:(len(nodes)+1)/2] // when these have failed, the rest is no majority
+	return outage{after: failsAfter(nodes[len(nodes)-1]), nodes: nodes}
 }
 
 // majorityLoss returns the first partition that loses its majority, or nil. Of several at the same time,
@@ -170,8 +171,8 @@ func (w *world) majorityLoss(hidden func(string) bool) (out *adminv1.MajorityLos
 	first := [2]time.Duration{forecast.Never, forecast.Never}
 	for i := range w.Partitions {
 		p := &w.Partitions[i]
-		likely := w.stopOf(p, func(f *forecast.Full) time.Duration { return f.Likely })
-		early := w.stopOf(p, func(f *forecast.Full) time.Duration { return f.Early })
+		likely := w.outageOf(p, func(f *forecast.Full) time.Duration { return f.Likely })
+		early := w.outageOf(p, func(f *forecast.Full) time.Duration { return f.Early })
 		times := [2]time.Duration{likely.after}
 		nodes := likely.nodes
 		if likely.after == forecast.Never {
@@ -179,11 +180,12 @@ func (w *world) majorityLoss(hidden func(string) bool) (out *adminv1.MajorityLos
 			nodes = early.nodes
 		}
 		switch order := slices.Compare(times[:], first[:]); {
-		case order > 0, early.after == forecast.Never, order == 0 && hidden(p.Stream):
-		case order == 0 && out.Stream != "":
+		case order > 0, early.after == forecast.Never: // it fails later than another one, or never
+		case order == 0 && hidden(p.Stream): // the caller must not learn of it
+		case order == 0 && out.Stream != "": // at the same time as the one that is named
 			out.Others++
 		default:
-			late := w.stopOf(p, func(f *forecast.Full) time.Duration { return f.Latest })
+			late := w.outageOf(p, func(f *forecast.Full) time.Duration { return f.Latest })
 			first = times
 			out = &adminv1.MajorityLoss{
 				Time:      timestampAfter(w.Now, likely.after),

@@ -25,9 +25,9 @@ func (ev *Evidence) contributes(e *timeline.Event, step *Step) bool {
 	switch step.Metric {
 	case publishRate, recordSize, ackLatency:
 		return ev.publishesTo(e, step.Object.Name)
-	case speed:
+	case speed: // of a consumer: it depends on its members, and on the clients that publish its records
 		onlyPublishes := e.Publishes && !e.Reads
-		return (e.Reads && ev.membersFollow(step)) || onlyPublishes
+		return (e.Reads && ev.membersChangedToo(step)) || onlyPublishes
 	case subscriptions, members:
 		return e.Reads
 	}
@@ -44,11 +44,11 @@ func (ev *Evidence) publishesTo(e *timeline.Event, stream string) bool {
 	return slices.ContainsFunc(publishers, func(p diagnose.Publisher) bool { return p.Sender == e.Client })
 }
 
-// membersFollow reports whether the number of a consumer's members has changed at about the same time as its speed.
+// membersChangedToo reports whether the number of a consumer's members has changed at about the same time as its speed.
 // If not, a reader that came or left was not one of its members.
-func (ev *Evidence) membersFollow(speed *Step) bool {
+func (ev *Evidence) membersChangedToo(speedStep *Step) bool {
 	return slices.ContainsFunc(ev.Steps, func(s Step) bool {
-		return s.Object == speed.Object && s.Metric == members && s.At.Sub(speed.At).Abs() <= causeWindow
+		return s.Object == speedStep.Object && s.Metric == members && s.At.Sub(speedStep.At).Abs() <= causeWindow
 	})
 }
 

@@ -87,20 +87,25 @@ func bestSplit(logs []float64) (best int) {
 		total += v
 	}
 	sum := 0.0
-	most := -1.0
+	bestScore := -1.0
 	for k := 1; k < len(logs); k++ {
 		sum += logs[k-1]
 		before, after := float64(k), float64(len(logs)-k)
 		difference := sum/before - (total-sum)/after
-		if explained := difference * difference * before * after; explained > most {
+		score := difference * difference * before * after // proportional to the variance between the two parts
+		if score > bestScore {
 			best = k
-			most = explained
+			bestScore = score
 		}
 	}
 	return best
 }
 
-// shiftAt tests whether the points from k on have another level than those just before.
+// shiftAt tests whether the points from k on have another level than those just before. That takes four things:
+//   - large: the medians of the two levels differ enough.
+//   - apart: their points hardly overlap.
+//   - sudden: a good part of the change happens near k, so it is no slow ramp.
+//   - holds: the latest point is still closer to the new level.
 func shiftAt(all []point, k int, s sensitivity) (shift, bool) {
 	if k < minPointsBefore || len(all)-k < minPointsAfter {
 		return shift{}, false
@@ -118,9 +123,9 @@ func shiftAt(all []point, k int, s sensitivity) (shift, bool) {
 	// In logarithms, a level that is far above the other one may vary widely.
 	distance := func(a, b float64) float64 { return math.Log((b + s.minDifference) / (a + s.minDifference)) }
 	apart := distance(quantile(low, 1-outliers), quantile(high, outliers)) >= margin*distance(lower, higher)
-	near := func(points []point) float64 { return quantile(sortedValues(points), .5) }
-	nearby := distance(near(all[k-minPointsBefore:k]), near(all[k:min(k+minPointsBefore, len(all))]))
-	sudden := nearby/distance(found.from, found.to) >= margin
+	median := func(points []point) float64 { return quantile(sortedValues(points), .5) }
+	changeNearK := distance(median(all[k-minPointsBefore:k]), median(all[k:min(k+minPointsBefore, len(all))]))
+	sudden := changeNearK/distance(found.from, found.to) >= margin
 	latest := all[len(all)-1].value
 	holds := math.Abs(distance(latest, found.to)) < math.Abs(distance(latest, found.from))
 	return found, large && apart && sudden && holds
@@ -139,15 +144,16 @@ func quantile(sorted []float64, q float64) float64 {
 	return sorted[int(math.Round(q*float64(len(sorted)-1)))]
 }
 
-// onset estimates when a step began. Each value is a mean over the window before its point. latest is the first point that
-// shows the step for certain.
+// onset estimates when a step began. Each value is a mean over the window before its point, so a point can be part of
+// the way between the levels. latest is the time of the first point that shows the step for certain.
 func onset(all []point, s shift, window time.Duration) (at, latest time.Time) {
 	k := s.first
-	done := func(i int) float64 { return min(max((all[i].value-s.from)/(s.to-s.from), 0), 1) }
-	for k > 1 && s.first-k < 2 && done(k-1) > margin {
+	// progress is how far a point is from the old level (0) to the new one (1).
+	progress := func(i int) float64 { return min(max((all[i].value-s.from)/(s.to-s.from), 0), 1) }
+	for k > 1 && s.first-k < 2 && progress(k-1) > margin { // the step may have begun up to two points earlier
 		k--
 	}
-	if share := done(k); share < 1-outliers && window > 0 { // the window of this point has both levels
+	if share := progress(k); share < 1-outliers && window > 0 { // the window of this point has both levels
 		return all[k].at.Add(-time.Duration(share * float64(window))), all[k].at
 	}
 	between := all[k-1].at.Add(all[k].at.Sub(all[k-1].at) / 2)

@@ -21,6 +21,10 @@ const (
 	KindRecentChange = "recent-change"
 )
 
+// A step is a lasting change of a metric, such as a publish rate that halves. This file matches steps with the timeline
+// events shortly before them, and writes notes for `tidewire why`, such as "Publishes to stream orders fell from X to Y
+// at 12:00:10, 5s after ...".
+
 const (
 	// An event can explain a step that begins within causeWindow after it.
 	causeWindow = time.Minute
@@ -48,13 +52,13 @@ type Evidence struct {
 type explained struct {
 	Step
 	*metric
-	rank   int // of its metric
+	rank   int // the position of its metric in the table metrics
 	events []*timeline.Event
 }
 
 // Explain adds notes to the report about a target: its steps with the events before them, and its other recent changes.
 func (ev *Evidence) Explain(r *diagnose.Report, t diagnose.Target) {
-	objects, scope := ev.partsOf(t)
+	objects, scope := ev.objectsAndScope(t)
 	var all []explained
 	for _, step := range ev.Steps {
 		rank := slices.IndexFunc(metrics[step.Object.Kind], func(m metric) bool { return m.name == step.Metric })
@@ -64,7 +68,9 @@ func (ev *Evidence) Explain(r *diagnose.Report, t diagnose.Target) {
 		}
 		x := explained{Step: step, metric: &metrics[step.Object.Kind][rank], rank: rank}
 		x.events = ev.eventsBefore(&x, scopeOf())
-		if len(x.events) > 0 || t.Kind != "" || max(x.From, x.To) >= unexplainedRatio*min(x.From, x.To) {
+		wholeCluster := t.Kind == ""
+		large := max(x.From, x.To) >= unexplainedRatio*min(x.From, x.To)
+		if len(x.events) > 0 || !wholeCluster || large {
 			all = append(all, x)
 		}
 	}
@@ -72,7 +78,8 @@ func (ev *Evidence) Explain(r *diagnose.Report, t diagnose.Target) {
 
 	var notes diagnose.Findings
 	named := make(map[*timeline.Event]bool) // the events that a finding mentions
-	repairs := ev.repairs()
+	reverts := ev.reverts()
+	// Each note is about the most important remaining step, and takes along the steps with the same cause.
 	for len(all) > 0 && len(notes) < maxFindings {
 		lead := all[0]
 		others := []explained{}
@@ -86,12 +93,13 @@ func (ev *Evidence) Explain(r *diagnose.Report, t diagnose.Target) {
 			}
 			return lead.sharesCause(&x)
 		})
-		notes = append(notes, lead.finding(others, ev.publishers(&lead), repairs))
+		notes = append(notes, lead.finding(others, ev.publishers(&lead), reverts))
 		for _, e := range lead.events {
 			named[e] = true
 		}
 	}
-	if f, has := ev.recentChanges(t, scope, named, repairs, r.OK && t.Kind == ""); has {
+	brief := r.OK && t.Kind == "" // about a whole cluster that is healthy
+	if f, has := ev.recentChanges(t, scope, named, reverts, brief); has {
 		notes = append(notes, f)
 	}
 	r.Findings = slices.Insert(r.Findings, len(r.Findings.Serious()), notes...)
@@ -99,9 +107,10 @@ func (ev *Evidence) Explain(r *diagnose.Report, t diagnose.Target) {
 		"changes: steps in rates, latencies and readers, and the timeline, in the last 20 minutes")
 }
 
-// partsOf returns the objects whose steps matter for a target, each with a function for its scope, and the scope of the
-// target. That is nil for the whole cluster.
-func (ev *Evidence) partsOf(t diagnose.Target) (objects map[Object]func() *timeline.Scope, scope *timeline.Scope) {
+// objectsAndScope returns the streams, consumers and nodes whose steps matter for a target, and the scope of the
+// target. A scope selects the events that concern something; it is nil for the whole cluster. Each object comes with a
+// function that computes its own scope.
+func (ev *Evidence) objectsAndScope(t diagnose.Target) (objects map[Object]func() *timeline.Scope, scope *timeline.Scope) {
 	s := ev.Snapshot
 	objects = make(map[Object]func() *timeline.Scope)
 	var streams []*diagnose.Stream
@@ -164,7 +173,10 @@ func (ev *Evidence) eventsBefore(x *explained, scope *timeline.Scope) (found []*
 	for i := range ev.Events {
 		e := &ev.Events[i]
 		inTime := x.At.Sub(e.Time) <= causeWindow && !e.Time.After(x.Latest)
-		if inTime && x.mayFollow(e) && scope.Has(e) && (!cameOrLeft(e) || ev.contributes(e, &x.Step)) {
+		if !inTime || !x.mayFollow(e) || !scope.Has(e) {
+			continue
+		}
+		if !cameOrLeft(e) || ev.contributes(e, &x.Step) {
 			found = append(found, e)
 		}
 	}
@@ -248,7 +260,7 @@ func (x *explained) text() string {
 	return fmt.Sprintf("%s %s from %s to %s", fmt.Sprintf(x.subject, x.Object), verb, x.format(x.From), x.format(x.To))
 }
 
-func clock(t time.Time) string { return t.UTC().Format("15:04:05 MST") }
+func timeOfDay(t time.Time) string { return t.UTC().Format("15:04:05 MST") }
 
 // publishers names the clients behind a step in the publishes that no event explains: those that have fallen silent, or
 // else the busiest one.
@@ -276,10 +288,10 @@ func (ev *Evidence) publishers(x *explained) (sentences []string) {
 
 // finding returns the note about a step. others are the steps with the same cause, and why has the first sentences of
 // the explanation.
-func (x *explained) finding(others []explained, why []string, repairs map[*timeline.Event]bool) diagnose.Finding {
+func (x *explained) finding(others []explained, why []string, reverts map[*timeline.Event]bool) diagnose.Finding {
 	f := diagnose.Note(KindSuddenChange, x.Object.String())
 	if len(x.events) == 0 {
-		f.What = fmt.Sprintf("%s at %s.", x.text(), clock(x.At))
+		f.What = fmt.Sprintf("%s at %s.", x.text(), timeOfDay(x.At))
 		why = append(why, "The timeline has no event before it that you may see.")
 	} else {
 		at := x.At
@@ -289,7 +301,7 @@ func (x *explained) finding(others []explained, why []string, repairs map[*timel
 		} else if first.After(at) {
 			at = first
 		}
-		f.What = fmt.Sprintf("%s at %s, %s after %s.", x.text(), clock(at), gap, x.events[0].Text())
+		f.What = fmt.Sprintf("%s at %s, %s after %s.", x.text(), timeOfDay(at), gap, x.events[0].Text())
 	}
 	for _, other := range others[:min(len(others), maxNamed)] {
 		why = append(why, other.text()+".")
@@ -299,9 +311,9 @@ func (x *explained) finding(others []explained, why []string, repairs map[*timel
 	}
 	for i, e := range x.events {
 		if i > 0 {
-			why = append(why, fmt.Sprintf("At %s, %s.", clock(e.Time), e.Text()))
+			why = append(why, fmt.Sprintf("At %s, %s.", timeOfDay(e.Time), e.Text()))
 		}
-		if x.worse() || !repairs[e] {
+		if x.worse() || !reverts[e] {
 			addUndo(&f, e)
 		}
 	}
@@ -329,7 +341,7 @@ func addUndo(f *diagnose.Finding, e *timeline.Event) {
 
 // recentChanges returns a note about the changes that no step names. The autopilot has its own findings. A brief note
 // offers no undo.
-func (ev *Evidence) recentChanges(t diagnose.Target, scope *timeline.Scope, named, repairs map[*timeline.Event]bool,
+func (ev *Evidence) recentChanges(t diagnose.Target, scope *timeline.Scope, named, reverts map[*timeline.Event]bool,
 	brief bool) (diagnose.Finding, bool) {
 	var found []*timeline.Event
 	for i := range slices.Backward(ev.Events) {
@@ -343,13 +355,13 @@ func (ev *Evidence) recentChanges(t diagnose.Target, scope *timeline.Scope, name
 		return diagnose.Finding{}, false
 	}
 	f := diagnose.Note(KindRecentChange, t.String())
-	f.What = fmt.Sprintf("At %s, %s.", clock(found[0].Time), found[0].Text())
+	f.What = fmt.Sprintf("At %s, %s.", timeOfDay(found[0].Time), found[0].Text())
 	var why []string
 	for i, e := range found[:min(len(found), maxNamed)] {
 		if i > 0 {
-			why = append(why, fmt.Sprintf("At %s, %s.", clock(e.Time), e.Text()))
+			why = append(why, fmt.Sprintf("At %s, %s.", timeOfDay(e.Time), e.Text()))
 		}
-		if !brief && !repairs[e] {
+		if !brief && !reverts[e] {
 			addUndo(&f, e)
 		}
 	}
@@ -363,8 +375,9 @@ func (ev *Evidence) isRecent(e *timeline.Event) bool {
 	return ev.Snapshot.Now.Sub(e.Time).Abs() <= Recent
 }
 
-// repairs returns the changes that only revert the recent change before them. Reverting a repair is not a repair.
-func (ev *Evidence) repairs() map[*timeline.Event]bool {
+// reverts returns the events that only revert the recent change before them. A finding does not suggest to undo those.
+// An event that reverts such an event is not among them.
+func (ev *Evidence) reverts() map[*timeline.Event]bool {
 	found := make(map[*timeline.Event]bool)
 	last := make(map[string]*timeline.Event)
 	for i := range ev.Events {

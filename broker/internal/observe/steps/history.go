@@ -194,7 +194,7 @@ var unknown = math.NaN()
 func (h *History) Add(s *diagnose.Snapshot) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if n := len(h.times); n == 0 || s.Now.Before(h.times[n-1]) { // the clock was set back
+	if n := len(h.times); n == 0 || s.Now.Before(h.times[n-1]) { // the first point, or the clock was set back
 		h.times = nil
 		h.objects = make(map[Object]*series)
 	} else if s.Now.Sub(h.times[n-1]) < diagnose.WatchEvery*3/4 {
@@ -214,7 +214,7 @@ func (h *History) Add(s *diagnose.Snapshot) {
 			h.setLocked(nodeObject(n), s.Now, orUnknown(a.Sync.AsDuration().Seconds()), float64(a.Connections))
 		}
 	}
-	var idle []Object // may make room
+	var idle []Object // if the history is full, an active object takes the place of one of these
 	if len(h.objects) >= maxObjects {
 		idle = slices.DeleteFunc(slices.Collect(maps.Keys(h.objects)), func(o Object) bool {
 			return s.Now.Sub(h.objects[o].active) < Recent
@@ -222,7 +222,7 @@ func (h *History) Add(s *diagnose.Snapshot) {
 	}
 	set := func(o Object, values ...float64) {
 		full := h.objects[o] == nil && len(h.objects) >= maxObjects
-		if full && values[0] > 0 && len(idle) > 0 {
+		if full && values[0] > 0 && len(idle) > 0 { // the first value is its rate
 			delete(h.objects, idle[0])
 			idle = idle[1:]
 			full = false
@@ -232,11 +232,13 @@ func (h *History) Add(s *diagnose.Snapshot) {
 		}
 	}
 	for _, st := range s.Streams {
-		if a := st.Activity; !slices.ContainsFunc(st.Groups, func(g diagnose.Group) bool { return g.Leader == 0 }) {
-			set(streamObject(st), a.PublishedRecords, orUnknown(a.Ack.AsDuration().Seconds()),
-				a.PublishedBytes/orUnknown(a.PublishedRecords),
-				float64(a.Subscriptions))
+		if slices.ContainsFunc(st.Groups, func(g diagnose.Group) bool { return g.Leader == 0 }) {
+			continue // the rates of a partition without a leader are unknown
 		}
+		a := st.Activity
+		ackSeconds := orUnknown(a.Ack.AsDuration().Seconds())
+		meanBytes := a.PublishedBytes / orUnknown(a.PublishedRecords)
+		set(streamObject(st), a.PublishedRecords, ackSeconds, meanBytes, float64(a.Subscriptions))
 	}
 	for _, c := range s.Consumers {
 		if c.UnknownPartitions == 0 && !s.Unanswered {
@@ -313,7 +315,8 @@ func (m *metric) stepIn(all []point, now time.Time) (Step, bool) {
 	}
 	if cmp.Compare(s.to, s.from) != m.worseIf {
 		earlier, had := lastShift(all[:s.first], m.sensitivity)
-		if had && max(earlier.from, s.to) < m.ratio*min(earlier.from, s.to)+m.minDifference {
+		backAtEarlierLevel := max(earlier.from, s.to) < m.ratio*min(earlier.from, s.to)+m.minDifference
+		if had && backAtEarlierLevel {
 			return Step{}, false
 		}
 	}

@@ -22,13 +22,14 @@ const (
 
 	shift        = 2       // slots by which traffic may be early or late, as after a change to summer time
 	staleSteps   = 2       // how many of the latest steps may be unknown, as after a restart
-	minDays      = 5       // that a range needs
-	quietPart    = 0.05    // of the median rate; not 0, because a log also stores elections and committed offsets
+	minDays      = 5       // the least number of earlier days from which a range is computed
+	quietPart    = 0.05    // of the median rate: up to that is silence, because a log also stores elections and commits
 	minFloodRate = 1 << 10 // bytes a second
 	minBusyRate  = 0.5     // bytes a second; an election stores less
 )
 
-// rule has the parameters that TestTune chooses.
+// rule has the parameters of the detection; TestTune chooses their values. Durations are in steps of five minutes. A
+// silence is a time without traffic where the stream usually has some. A flood is a time with far more than usual.
 type rule struct {
 	silentSteps int     // the shortest silence
 	pauses      float64 // a silence is longer than the stream's short pauses by this factor
@@ -78,7 +79,7 @@ func (s *Series) Detect() (r Result, known bool) {
 	r.Silent = silence > 0
 	r.Flood = flood > 0
 	r.Long = long
-	if first := max(silence, flood); first > 0 {
+	if first := max(silence, flood); first > 0 { // report the range from before it began
 		r.Since = s.Now.Truncate(forecast.Step).Add(-time.Duration(first) * forecast.Step)
 		if low, high, ok := s.usualRange(s.slot(latest), s.slot(first)); ok {
 			r.Low, r.High = low, high
@@ -90,7 +91,7 @@ func (s *Series) Detect() (r Result, known bool) {
 // levels are the rates that do not depend on the hour.
 type levels struct {
 	quiet float64 // the highest that counts as silence
-	burst float64 // usual at any hour
+	burst float64 // the 90th percentile: a rate that is usual at any hour
 	peak  float64 // of the busiest half hour
 }
 
@@ -106,8 +107,9 @@ func (s *Series) levels() levels {
 
 // slot returns the slot of a step. It is len(s.Slots) for the half hour that is not over.
 func (s *Series) slot(step int) int {
-	begun := int(s.Now.Unix() / int64(forecast.Step/time.Second) % int64(stepsInSlot))
-	return len(s.Slots) - (step-begun+stepsInSlot-1)/stepsInSlot
+	inCurrentSlot := int(s.Now.Unix() / int64(forecast.Step/time.Second) % int64(stepsInSlot)) // steps that have ended
+	slotsBack := (step - inCurrentSlot + stepsInSlot - 1) / stepsInSlot                        // rounded up
+	return len(s.Slots) - slotsBack
 }
 
 // rate returns the rate in a step. Before the last day, that is the mean of its slot.
@@ -154,8 +156,8 @@ func (s *Series) usualRange(slot, end int) (low, high float64, ok bool) {
 	if len(lows) < minDays || len(weekLows) == 0 {
 		return 0, 0, false
 	}
-	low = quantile(weekLows, .49)
-	var working []float64 // without days off, such as weekends
+	low = quantile(weekLows, .49) // the median; of two in the middle, the lower
+	var working []float64         // without days off, such as weekends
 	for i := range lows {
 		if highs[i] >= low/10 {
 			working = append(working, lows[i])
@@ -191,6 +193,7 @@ func (s *Series) silence(by rule, quiet float64) (first int) {
 	}
 	// The means of half hours hide pauses of less than an hour.
 	pause = longestPause(s.Steps[:max(len(s.Steps)-first, 0)], quiet, 2*stepsInSlot)
+	// Otherwise the silence counts once it has enough steps in which the stream is usually busy.
 	missing := max(by.silentSteps, int(by.pauses*float64(pause))+1)
 	for step := first; step > 0; step-- {
 		if low, _, _ := s.usualRange(s.slot(step), began); low >= minBusyRate && s.rate(step) < low/10 {
@@ -240,7 +243,8 @@ func (s *Series) flood(by rule, l levels) (first int, long bool) {
 			extreme++
 		}
 	}
-	// After an outage, clients send their backlog. They may need a step to reconnect.
+	// After an outage, clients send their backlog, which is no flood. So allow for the steps that this takes at the
+	// flood's rate. They may need one step to reconnect.
 	backlog := int(float64(max(s.gap(first+1), s.gap(first+2))) / (by.factor - 1))
 	if known < by.floodSteps+backlog && extreme < by.fastSteps+backlog {
 		return 0, false
