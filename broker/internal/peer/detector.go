@@ -140,7 +140,7 @@ func (d *detector) suspectsSoon(ctx context.Context, server raft.ServerID) bool 
 
 // replaceLeader has the groups that a server led elect another leader. It returns false if this node could not stand
 // for election in one of them.
-func (d *detector) replaceLeader(server raft.ServerID) (all bool) {
+func (d *detector) replaceLeader(server raft.ServerID) (stoodInAll bool) {
 	var led []*raft.Group
 	for _, g := range d.peers.Groups.Groups() {
 		if g.Leader() == server {
@@ -150,39 +150,40 @@ func (d *detector) replaceLeader(server raft.ServerID) (all bool) {
 	if len(led) == 0 {
 		return true
 	}
-	all = true
+	stoodInAll = true
 	agree := d.askWhoAgrees(server)
 	d.peers.Log.Warn("a node that led is gone",
 		zap.String("node", string(server)), zap.Int("groups", len(led)), zap.Int("nodes_that_agree", len(agree)))
-	var turns [][]*raft.Group // the groups by this node's rank among their candidates
+	var groupsByRank [][]*raft.Group // the groups by this node's rank among their candidates
 	for _, g := range led {
-		turn, stands := d.campaignRank(g, server, agree)
+		rank, stands := d.campaignRank(g, server, agree)
 		if !stands {
-			all = false
+			stoodInAll = false
 			continue
 		}
-		for len(turns) <= turn {
-			turns = append(turns, nil)
+		for len(groupsByRank) <= rank {
+			groupsByRank = append(groupsByRank, nil)
 		}
-		turns[turn] = append(turns[turn], g)
+		groupsByRank[rank] = append(groupsByRank[rank], g)
 	}
-	d.campaign(server, turns)
-	return all
+	d.campaign(server, groupsByRank)
+	return stoodInAll
 }
 
-// campaign makes this node's replicas stand for election, one rank of groups every campaignEvery. A replica that is in
-// an election for another candidate waits for the next rank. campaign ends when the lost server is back, as it may lead
-// again.
-func (d *detector) campaign(server raft.ServerID, turns [][]*raft.Group) {
+// campaign makes this node's replicas stand for election. The voters of a group stand one after the other, so that they
+// do not split the vote. groupsByRank[i] has the groups in which i others come before this node, and each rank begins
+// campaignEvery after the one before. A replica that is in an election for another candidate waits for the next rank.
+// campaign ends when the lost server is back, as it may lead again.
+func (d *detector) campaign(server raft.ServerID, groupsByRank [][]*raft.Group) {
 	var electing []*raft.Group
-	for i := 0; i < len(turns) || len(electing) > 0; i++ {
+	for i := 0; i < len(groupsByRank) || len(electing) > 0; i++ {
 		if i > 0 && (!backoff.Sleep(d.ctx, campaignEvery) || !d.suspects(server)) {
 			return
 		}
 		groups := electing
 		electing = nil
-		if i < len(turns) {
-			groups = append(groups, turns[i]...)
+		if i < len(groupsByRank) {
+			groups = append(groups, groupsByRank[i]...)
 		}
 		for _, g := range groups {
 			switch stepAtTurn(g.Leader(), server, g.Electing()) {
@@ -219,27 +220,27 @@ func stepAtTurn(leader, gone raft.ServerID, electing bool) step {
 
 // campaignRank returns how many other voters of the group stand for election before this node does. agree has the
 // servers that have lost the leader. stands is false if they are no majority of the voters.
-func (d *detector) campaignRank(g *raft.Group, leader raft.ServerID, agree []raft.ServerID) (turn int, stands bool) {
-	var voters, left []raft.ServerID
+func (d *detector) campaignRank(g *raft.Group, leader raft.ServerID, agree []raft.ServerID) (rank int, stands bool) {
+	var voters, candidates []raft.ServerID
 	for _, m := range g.Members() {
 		if m.Voter {
 			voters = append(voters, m.Server)
 			if m.Server != leader && slices.Contains(agree, m.Server) {
-				left = append(left, m.Server)
+				candidates = append(candidates, m.Server)
 			}
 		}
 	}
-	if !slices.Contains(left, d.peers.Self) || len(left) < len(voters)/2+1 {
+	if !slices.Contains(candidates, d.peers.Self) || len(candidates) < len(voters)/2+1 {
 		return 0, false
 	}
-	slices.Sort(left)
-	first := int(g.ID() % uint64(len(left))) // so that the remaining nodes share what the lost node led
-	left = slices.Concat(left[first:], left[:first])
-	unfit := d.peers.Monitor.Unfit()
-	slices.SortStableFunc(left, func(a, b raft.ServerID) int {
+	slices.Sort(candidates)
+	first := int(g.ID() % uint64(len(candidates))) // so that the remaining nodes share what the lost node led
+	candidates = slices.Concat(candidates[first:], candidates[:first])
+	unfit := d.peers.Monitor.Unfit() // healthy nodes come first
+	slices.SortStableFunc(candidates, func(a, b raft.ServerID) int {
 		return cmp.Compare(unfit[env.NumberIn(a)], unfit[env.NumberIn(b)])
 	})
-	return slices.Index(left, d.peers.Self), true
+	return slices.Index(candidates, d.peers.Self), true
 }
 
 // askWhoAgrees returns the servers that have also lost the given server, including this one.

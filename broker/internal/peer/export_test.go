@@ -16,7 +16,7 @@ func (ps *Peers) Gossip() *gossip                                        { retur
 func (ps *Peers) Reported(m catalog.Node)                                { ps.learnAddress(m) }
 
 func (ps *Peers) Expelled(by *Claim, key string, refusal error) bool {
-	return ps.expelled(by, key, refusal)
+	return ps.noteExpulsion(by, key, refusal)
 }
 
 func (ps *Peers) CheckClaim(theirs Claim) error { return ps.checkClaim(&theirs, nil) }

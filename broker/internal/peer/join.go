@@ -182,7 +182,7 @@ func (ps *Peers) admitJoiner(c net.Conn) {
 		_, _ = c.Write(we.AppendTo(nil, 0))
 		ps.guard.Audit.Refused(who, actionJoin, "", err)
 		for id, m := range ps.Catalog.State().Nodes {
-			if m.Address == request.Address {
+			if m.Address == request.Address { // a member has probably lost its disk; `tidewire why` reports that
 				ps.Failures.Add(diagnose.Failure{Kind: diagnose.JoinsAsNew, Peer: id})
 			}
 		}
@@ -298,18 +298,18 @@ func (ps *Peers) AwaitCatalog(ctx context.Context) error {
 	ps.Requests.Go(func() { met <- ps.meet(ps.Config().Others()) })
 	me := ps.Member()
 	lastWarning := time.Now()
-	wait := time.Second
+	timeout := time.Second
 	for {
-		try, cancel := context.WithTimeout(ctx, wait)
-		err := ps.Catalog.Announce(try, me)
+		attempt, cancel := context.WithTimeout(ctx, timeout)
+		err := ps.Catalog.Announce(attempt, me)
 		if err == nil {
-			err = ps.Catalog.Confirm(try)
+			err = ps.Catalog.Confirm(attempt)
 		}
-		if try.Err() != nil && ps.Catalog.Group().Leader() != "" { // with slow disks, a commit takes longer
-			wait = min(2*wait, env.RequestTimeout)
+		if attempt.Err() != nil && ps.Catalog.Group().Leader() != "" { // with slow disks, a commit takes longer
+			timeout = min(2*timeout, env.RequestTimeout)
 		}
 		cancel()
-		if isOldCopy(err) {
+		if isOldCopy(err) { // this node runs on an old copy of its data directory
 			return ps.bar(err)
 		}
 		if err := ps.barredError(); err != nil {
@@ -338,7 +338,7 @@ func (ps *Peers) AwaitCatalog(ctx context.Context) error {
 	}
 	ps.guard.RulesKnown()
 	ps.Follow()
-	if ps.disk.Data.Minted {
+	if ps.disk.Data.Minted { // the data directory is new
 		ps.awaitVoters(ctx)
 	}
 	select { // a lone node gets here without any other node, so check that --join names no other cluster

@@ -19,8 +19,8 @@ const exitReportTimeout = 50 * time.Millisecond
 // exitReport tells other nodes why a node exits. Every user may see it, so it names no stream and no path.
 type exitReport struct {
 	Node  uint64 `json:"node"`
-	ID    string `json:"id"`
-	Words string `json:"words"`
+	ID    string `json:"id"`    // the ID of the error, as in package explain
+	Words string `json:"words"` // its short description
 }
 
 // TellFailure tells the other nodes why this one exits, so that their findings can name the cause.
@@ -43,6 +43,7 @@ func (ps *Peers) TellFailure(err error) {
 	go func() { // the caller may hold any lock
 		defer cancel()
 		for range AskAll[Nothing](ctx, ps, ps.LinkedServers(), askLastWords, report) {
+			// Only wait for the answers.
 		}
 	}()
 	<-ctx.Done()

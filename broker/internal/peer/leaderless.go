@@ -34,14 +34,15 @@ func (ps *Peers) WatchElections() {
 			if g.Leader() != "" {
 				continue
 			}
-			turn, stands := d.campaignRank(g, "", up)
+			rank, stands := d.campaignRank(g, "", up)
 			first, seen := since[g]
 			if !seen || !stands {
 				stillSince[g] = now
 				continue
 			}
 			stillSince[g] = first
-			if now.Sub(first) < leaderlessTimeout+time.Duration(turn)*campaignEvery || g.Electing() {
+			wait := leaderlessTimeout + time.Duration(rank)*campaignEvery
+			if now.Sub(first) < wait || g.Electing() {
 				continue
 			}
 			stillSince[g] = now

@@ -18,14 +18,16 @@ const declareEvery = time.Second
 func (ps *Peers) declareLost(ctx context.Context, request joinRequest) {
 	for ctx.Err() == nil && ps.Catalog.Group().Leader() == "" {
 		node := request.Replace
+		findByAddress := request.Lost && request.Address != ""
 		for id, m := range ps.Catalog.State().Nodes {
-			if node == 0 && request.Lost && request.Address != "" && m.Address == request.Address {
+			if node == 0 && findByAddress && m.Address == request.Address {
 				node = id
 			}
 		}
 		round, cancel := context.WithTimeout(ctx, declareEvery)
 		if node != 0 && node != ps.Identity.Node {
 			for range AskAll[Nothing](round, ps, ps.ConnectedServers(), askDiskLost, node) {
+				// The answers do not matter, because the message is repeated.
 			}
 		}
 		<-round.Done()

@@ -19,8 +19,9 @@ import (
 )
 
 // Monitor finds nodes that are too slow or hang. It measures this node's disk and links, and exchanges the results with
-// the other nodes in heartbeats ("beats"). Package health judges each node from them, and Monitor acts on the verdicts.
-// It never waits for a disk or for another node.
+// the other nodes in heartbeats ("beats"). Package health judges each node from them, and Monitor acts on the verdicts:
+// an unhealthy node gives up its leaderships, and may be put on probation, a time in which it should not lead. Monitor
+// never waits for a disk or for another node.
 type Monitor struct {
 	peers *Peers
 	// OnChange is called after Unfit has changed. It must not block.
@@ -148,8 +149,8 @@ func (m *Monitor) run(ctx context.Context) {
 	}
 }
 
-// aloneFactor is how much less often a node without other nodes takes samples. Only diagnoses need them then.
-const aloneFactor = 5
+// loneNodeSlowdown is how much less often a node without other nodes takes samples. Only diagnoses need them then.
+const loneNodeSlowdown = 5
 
 // takeSample adds this node's measurements to s, sends the resulting beat to the other nodes, and returns when the next
 // sample is due.
@@ -180,7 +181,7 @@ func (m *Monitor) takeSample(s health.Sample) (next time.Duration) {
 	next = health.MinBeat + rand.N(health.MaxBeat-health.MinBeat)
 	switch {
 	case len(links) == 0:
-		return aloneFactor * next
+		return loneNodeSlowdown * next
 	case hurry:
 		return health.HurriedBeat
 	}
@@ -235,7 +236,7 @@ func (m *Monitor) judge(step time.Duration) {
 	})
 	unfit := make(map[uint64]health.Fitness)
 	for id, n := range nodes {
-		if off {
+		if off { // end any probation
 			m.storeProbation(n, health.Probation{})
 			continue
 		}

@@ -29,7 +29,7 @@ import (
 
 // memory is what one node remembers of another.
 type memory struct {
-	Stamps []disk.Stamp           `json:"stamps"`
+	Stamps []disk.Stamp           `json:"stamps"`           // the newest counts that it has seen of that node; see stamps.go
 	Synced map[uint64]raft.Synced `json:"synced,omitempty"` // by group; covers the time after the last stamp
 }
 
@@ -37,36 +37,37 @@ type memory struct {
 // them.
 const copyCheckTimeout = time.Second
 
-// copyCheck is the state of the check whether this node runs on an old copy of its data directory.
+// copyCheck is the state of the check whether this node runs on an old copy of its data directory. If it does, the node
+// is "barred": it must never take part in the cluster again.
 type copyCheck struct {
-	heard chan raft.ServerID // gets the servers that have no objection, or do not run
-	over  chan struct{}      // closed when all are heard, or after copyCheckTimeout
+	noObjection chan raft.ServerID // gets the servers that have no objection, or do not run
+	done        chan struct{}      // closed when no server is left to object, or after copyCheckTimeout
 
-	once    sync.Once
-	barred  chan struct{} // closed when verdict is set
-	verdict error
-	marked  chan struct{} // closed when the directory has its mark, or that has failed
+	once   sync.Once
+	barred chan struct{} // closed when err is set
+	err    error         // why the node is barred
+	marked chan struct{} // closed when the directory is marked as refused, or that has failed
 }
 
 func newCopyCheck() *copyCheck {
 	return &copyCheck{
-		heard:  make(chan raft.ServerID),
-		over:   make(chan struct{}),
-		barred: make(chan struct{}),
-		marked: make(chan struct{}),
+		noObjection: make(chan raft.ServerID),
+		done:        make(chan struct{}),
+		barred:      make(chan struct{}),
+		marked:      make(chan struct{}),
 	}
 }
 
 // runCopyCheck ends the check when no node of the catalog has objected, or after copyCheckTimeout.
 func (ps *Peers) runCopyCheck() {
-	defer close(ps.hearing.over)
+	defer close(ps.copyCheck.done)
 	unheard := make(map[raft.ServerID]bool)
-	for _, server := range ps.Everyone(ps.Catalog.State())[1:] {
+	for _, server := range ps.Everyone(ps.Catalog.State())[1:] { // without this node
 		unheard[server] = true
 	}
 	for limit := time.After(copyCheckTimeout); len(unheard) > 0; {
 		select {
-		case server := <-ps.hearing.heard:
+		case server := <-ps.copyCheck.noObjection:
 			delete(unheard, server)
 		case <-limit:
 			return
@@ -79,8 +80,8 @@ func (ps *Peers) runCopyCheck() {
 // noteNoObjection notes that a server does not take this node for an old copy.
 func (h *copyCheck) noteNoObjection(ctx context.Context, server raft.ServerID) {
 	select {
-	case h.heard <- server:
-	case <-h.over:
+	case h.noObjection <- server:
+	case <-h.done:
 	case <-ctx.Done():
 	}
 }
@@ -88,13 +89,13 @@ func (h *copyCheck) noteNoObjection(ctx context.Context, server raft.ServerID) {
 // await returns nil when this node may exchange Raft requests.
 func (h *copyCheck) await(ctx context.Context) error {
 	select {
-	case <-h.over:
+	case <-h.done:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
 	select {
 	case <-h.barred:
-		return h.verdict
+		return h.err
 	default:
 		return nil
 	}
@@ -122,8 +123,8 @@ func (ps *Peers) compareMemories(ctx context.Context, c net.Conn, theirs *Claim,
 			return err
 		}
 	}
-	ps.hearing.noteNoObjection(ctx, theirs.server())
-	if err := ps.hearing.await(ctx); err != nil {
+	ps.copyCheck.noteNoObjection(ctx, theirs.server())
+	if err := ps.copyCheck.await(ctx); err != nil {
 		return err
 	}
 	var now disk.Stamp
@@ -177,10 +178,10 @@ func isOldCopy(refusal error) bool {
 // bar takes this node out of the cluster for good: it ends its Raft connections, and marks the data directory.
 // AwaitCatalog or EndIfBarred then ends the node. bar returns the error for that.
 func (ps *Peers) bar(why error) error {
-	h := ps.hearing
+	h := ps.copyCheck
 	h.once.Do(func() {
 		defer close(h.marked)
-		h.verdict = env.RefusedByCluster(why)
+		h.err = env.RefusedByCluster(why)
 		close(h.barred)
 		ps.closeAccepted()
 		for _, l := range ps.Mux.Links() {
@@ -191,15 +192,15 @@ func (ps *Peers) bar(why error) error {
 				zap.Error(err))
 		}
 	})
-	return h.verdict
+	return h.err
 }
 
 // barredError returns the error of bar, after the directory is marked. It returns nil if the node is not barred.
 func (ps *Peers) barredError() error {
 	select {
-	case <-ps.hearing.barred:
-		<-ps.hearing.marked
-		return ps.hearing.verdict
+	case <-ps.copyCheck.barred:
+		<-ps.copyCheck.marked
+		return ps.copyCheck.err
 	default:
 		return nil
 	}
@@ -208,8 +209,8 @@ func (ps *Peers) barredError() error {
 // EndIfBarred ends a node that is barred after AwaitCatalog. It runs until the node stops.
 func (ps *Peers) EndIfBarred() {
 	select {
-	case <-ps.hearing.marked:
-		ps.Fatal(ps.hearing.verdict)
+	case <-ps.copyCheck.marked:
+		ps.Fatal(ps.copyCheck.err)
 	case <-ps.Ctx.Done():
 	}
 }

@@ -18,10 +18,11 @@ import (
 // oldestVersion is the oldest release with whose nodes this node works.
 const oldestVersion = "0.3.0"
 
-// refuseOldNode returns an error if a node that calls is older than oldestVersion. software is from its HELLO.
+// refuseOldNode returns an error if a node that connects is older than oldestVersion. software is from its HELLO.
 //
-// One of the two nodes must end. If the cluster has reached catalog.FloorFormat, that is the other one. Otherwise
-// AwaitCatalog ends this one, and its earlier build can still use the data directory.
+// The two nodes cannot work together, so one must end. If the cluster already uses a data format that the old node
+// cannot read (catalog.FloorFormat), that is the old node. Otherwise AwaitCatalog ends this one, and its earlier build
+// can still use the data directory.
 func (ps *Peers) refuseOldNode(software string, theirs *Claim) error {
 	version := strings.TrimPrefix(software, "tidewire/")
 	if semver.Compare("v"+version, "v"+oldestVersion) >= 0 {

@@ -39,10 +39,10 @@ type Peers struct {
 	run  string    // names this start of the process
 	Boot uint64    // the number of this start, see CountStart
 
-	starts  *disk.Starts
-	stamps  stamps
-	hearing *copyCheck
-	full    fullDisks
+	starts    *disk.Starts // this node's durable count; see stamps.go
+	stamps    stamps       // the counts of the other nodes
+	copyCheck *copyCheck   // whether this node runs on an old copy of its data
+	full      fullDisks
 
 	dialErrors sync.Map // the result of the last dial, by raft.ServerID
 
@@ -118,7 +118,7 @@ func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard) *Peers {
 		expellers: make(map[raft.ServerID]string),
 	}
 	ps.stamps = stamps{newRun: make(chan struct{}, 1), of: make(map[raft.ServerID]disk.Stamp)}
-	ps.hearing = newCopyCheck()
+	ps.copyCheck = newCopyCheck()
 	Handle(ps, askStamp, ps.stamps.answer)
 	ps.detector = newDetector(ps)
 	ps.Monitor = newMonitor(ps)
@@ -194,7 +194,7 @@ func (ps *Peers) dial(ctx context.Context, to raft.ServerID) (net.Conn, error) {
 	c, theirs, err := ps.Reach(ctx, address, forRaft)
 	ps.dialErrors.Store(to, err)
 	if errors.Is(err, syscall.ECONNREFUSED) {
-		ps.hearing.noteNoObjection(ctx, to)
+		ps.copyCheck.noteNoObjection(ctx, to)
 	}
 	if err != nil {
 		return nil, err
@@ -223,7 +223,7 @@ func (ps *Peers) ReachAs(ctx context.Context, address string, mine Claim) (net.C
 	if err == nil {
 		err = ps.checkClaim(&theirs, c.RemoteAddr())
 	} else {
-		ps.handleRefusal(address, err, ps.expelled(&theirs, key, err))
+		ps.handleRefusal(address, err, ps.noteExpulsion(&theirs, key, err))
 	}
 	if err == nil && mine.Purpose == forRaft {
 		const dialled = true
@@ -342,7 +342,7 @@ func (ps *Peers) handleRefusal(address string, err error, expelled bool) {
 	if first {
 		ps.Log.Error("another node refuses this one", zap.String("address", address), zap.Error(err))
 	}
-	switch ps := ps; {
+	switch {
 	case !ps.CaughtUp.Load(): // AwaitCatalog ends the start
 	case ps.isRemoved(err), expelled && deniedFor(err) == env.DeniedRemoved:
 		ps.Requests.Go(func() { ps.Fatal(ErrRemoved) })

@@ -13,7 +13,8 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// hasLeft reports whether a server is a node that was removed from the cluster.
+// hasLeft reports whether a server is a node that was removed from the cluster. The ID of a server is
+// "NODE.INCARNATION".
 func hasLeft(state *catalog.State, server raft.ServerID) bool {
 	name, _, _ := strings.Cut(string(server), ".")
 	id, err := strconv.ParseUint(name, 10, 64)
@@ -33,13 +34,13 @@ func (ps *Peers) isRemoved(refusal error) bool {
 	return errors.Is(refusal, &wire.Error{Code: wire.CodeDenied}) && env.Final(refusal)
 }
 
-// expelled notes a refusal by another node, and reports whether a majority of the nodes say that this one is removed or
-// revoked. key is the key that this node had when it dialled.
+// noteExpulsion notes a refusal by another node, and reports whether a majority of the nodes say that this one is
+// removed or revoked. key is the ID of the certificate key that this node had when it dialled.
 //
 // Such a node gets no more changes of the catalog, so it must exit: otherwise it would serve clients by outdated ACLs
 // and revocations. Requiring a majority keeps one mistaken node from ending it. A certificate of an unknown CA fails
 // with another error, and a new key voids the refusals of the old one.
-func (ps *Peers) expelled(by *Claim, key string, refusal error) bool {
+func (ps *Peers) noteExpulsion(by *Claim, key string, refusal error) (expelled bool) {
 	why := deniedFor(refusal)
 	removedOrRevoked := why == env.DeniedRemoved || why == env.DeniedRevoked
 	if !removedOrRevoked || by.Cluster != ps.Identity.ClusterHex {

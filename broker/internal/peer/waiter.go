@@ -129,7 +129,7 @@ func (w *waiter) serve(socket sys.Conn) (taken bool) {
 		w.answerProbe(c)
 		sys.Linger(socket)
 		return false
-	case sniff.Wire:
+	case sniff.Wire: // the native protocol, which nodes use too
 	default:
 		return false
 	}
