@@ -17,6 +17,9 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
+// The autopilot acts on the cluster's health without an operator, for example by moving replicas off a full disk.
+// Package catalog decides (catalog.Decide). This file carries out the steps, at the leader of the catalog.
+
 // observed is this node's latest view of the cluster's health, on which the autopilot decides.
 type observed struct {
 	*catalog.Observations

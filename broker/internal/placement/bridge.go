@@ -45,29 +45,30 @@ func (pl *Placer) KeepBridged() {
 		links := pl.peers.Links()
 		found := make(bridges)
 		nextDue := make(map[raft.ServerID]time.Time)
-		reached := sync.OnceValue(pl.askLinks)
+		reach := sync.OnceValue(pl.askLinks)
 		for _, l := range links {
 			if l.Up {
 				continue
 			}
-			from, known := due[l.To]
+			useFrom, known := due[l.To]
 			// A link that was refused, or has never worked, gets time to connect.
 			mayBeStarting := !known && (l.Refused || l.Heard.IsZero())
 			switch {
-			case len(reached().serversReaching(l.To)) == 0, mayBeStarting:
+			case len(reach().serversReaching(l.To)) == 0, mayBeStarting: // no bridge, or not yet
 				nextDue[l.To] = time.Now().Add(peer.LinkTime)
-			case known && time.Now().After(from):
-				nextDue[l.To] = from
-				found[l.To] = reached().serversReaching(l.To)
+			case known && time.Now().After(useFrom):
+				nextDue[l.To] = useFrom
+				found[l.To] = reach().serversReaching(l.To)
 			default: // a link that has just broken may be back at the next check
-				nextDue[l.To] = from
+				nextDue[l.To] = useFrom
 			}
 		}
 		due = nextDue
 		pl.bridges.Store(&found)
+		// An unfit node hands its leaderships over, and must know whom the possible successors reach; see fitnessIn.
 		var others reachability
 		if !pl.fitToLead(pl.Catalog.State(), pl.Identity.Node) {
-			others = reached()
+			others = reach()
 		}
 		if before := pl.othersReach.Swap(&others); !maps.EqualFunc(*before, others, slices.Equal) {
 			pl.Wake()
@@ -99,9 +100,9 @@ func (pl *Placer) bridgeFor(g *raft.Group) raft.ServerID {
 		return ""
 	}
 	members := g.Members()
-	for _, lost := range members {
+	for _, unreached := range members {
 		for _, m := range members {
-			if m.Voter && slices.Contains((*found)[lost.Server], m.Server) && pl.wouldKeep(m.Server, g) {
+			if m.Voter && slices.Contains((*found)[unreached.Server], m.Server) && pl.wouldKeep(m.Server, g) {
 				return m.Server
 			}
 		}
@@ -109,8 +110,8 @@ func (pl *Placer) bridgeFor(g *raft.Group) raft.ServerID {
 	return ""
 }
 
-// needsBridge is the fitness of a node that does not reach all members of a group. A bridge keeps the leadership unless
-// its own fitness is worse.
+// needsBridge is the fitness of a node that does not reach all members of a group. A higher fitness value is worse. A
+// bridge keeps the leadership unless its own fitness is worse than this.
 const needsBridge = health.Losing
 
 // fitnessIn returns how well another server would lead a group with these members.
@@ -118,11 +119,11 @@ func (pl *Placer) fitnessIn(state *catalog.State, server raft.ServerID, members 
 	f := pl.peers.Monitor.Fitness(state, pl.NodeOf(server))
 	others := *pl.othersReach.Load()
 	reached, known := others[server]
-	lost := func(m raft.Member) bool {
+	unreached := func(m raft.Member) bool {
 		_, answers := others[m.Server]
 		return answers && m.Server != server && !slices.Contains(reached, m.Server)
 	}
-	if known && slices.ContainsFunc(members, lost) {
+	if known && slices.ContainsFunc(members, unreached) {
 		return max(f, needsBridge)
 	}
 	return f

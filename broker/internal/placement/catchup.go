@@ -62,26 +62,26 @@ func (pl *Placer) compareReplicas(before map[uint64]uint64) (high map[uint64]uin
 			if !slices.Contains(p.Nodes, own) || slices.Contains(p.Joining, own) {
 				continue // the replica is new, and the others are enough
 			}
-			on := replicas[p.Group]
-			leader, led := on[pl.NodeOf(on.Leader())]
+			byNode := replicas[p.Group]
+			leader, led := byNode[pl.NodeOf(byNode.Leader())]
 			if led {
 				high[p.Group] = leader.High
 			}
-			up := slices.DeleteFunc(slices.Clone(p.Nodes), func(id uint64) bool {
+			cannotVote := func(id uint64) bool {
 				_, answers := statuses[id]
-				r, open := on[id]
-				if !answers {
-					return true
-				}
-				return open && !r.Votes
-			})
+				r, open := byNode[id]
+				return !answers || open && !r.Votes
+			}
+			up := slices.DeleteFunc(slices.Clone(p.Nodes), cannotVote)
 			cannotElect := !led && len(up) <= len(p.Nodes)/2
 			if cannotElect && len(statuses) > len(state.Nodes)/2 {
 				// A node that has just started may not have reached the others yet, so most of the cluster must answer.
 				continue
 			}
-			seen, known := before[p.Group]
-			if mine, ok := on[own]; !ok || !mine.Votes || !led || !known || mine.End < seen {
+			target, known := before[p.Group]
+			mine, open := byNode[own]
+			caughtUp := open && mine.Votes && led && known && mine.End >= target
+			if !caughtUp {
 				behind++
 			}
 		}

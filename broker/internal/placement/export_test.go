@@ -9,5 +9,5 @@ func (pl *Placer) CompareReplicas(before map[uint64]uint64) map[uint64]uint64 {
 	return pl.compareReplicas(before)
 }
 
-var InPlace = inPlace
+var InPlace = rebalanceDone
 var KeepsLeading = whyMustLead

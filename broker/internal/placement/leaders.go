@@ -99,7 +99,7 @@ func (pl *Placer) reconcileLeader(state *catalog.State, p *replica.Partition, at
 		l.Lost.Store(false)
 		return p.Raft.IsLeader() && pl.yieldLeadership(state, p.Raft.Group(), at.Wanted()[0], l)
 	}
-	if at.Target != nil {
+	if at.Target != nil { // wait until the replicas have moved
 		return false
 	}
 	isPreferred := at.Nodes[0] == pl.Identity.Node
@@ -120,12 +120,14 @@ func (pl *Placer) reconcileLeader(state *catalog.State, p *replica.Partition, at
 	if pl.Draining.Load() {
 		return false // this node has just handed over what it led
 	}
-	if pl.bridgeFor(p.Raft.Group()) != "" {
+	if pl.bridgeFor(p.Raft.Group()) != "" { // this node does not reach all members; see bridge.go
 		return true
 	}
-	if now.Before(l.Next) || pl.disk.Space.Full.Load() || pl.Stalled.Load() ||
-		len(p.Damage.Kept(p.Raft.LocalStart())) > 0 ||
-		!l.Changes.CompareAndSwap(false, true) {
+	if now.Before(l.Next) || pl.disk.Space.Full.Load() || pl.Stalled.Load() {
+		return true
+	}
+	corrupt := len(p.Damage.Kept(p.Raft.LocalStart())) > 0
+	if corrupt || !l.Changes.CompareAndSwap(false, true) {
 		return true
 	}
 	l.Next = now.Add(claimAfter)
@@ -142,8 +144,8 @@ func (pl *Placer) reconcileLeader(state *catalog.State, p *replica.Partition, at
 // claimLeadership asks the leader of a partition to hand the leadership over to this node, if this replica has caught
 // up.
 func (pl *Placer) claimLeadership(p *replica.Partition) {
-	pl.leading <- struct{}{}
-	defer func() { <-pl.leading }()
+	pl.leaderSlots <- struct{}{}
+	defer func() { <-pl.leaderSlots }()
 	ctx, cancel := context.WithTimeout(pl.Ctx, replica.TransferTime)
 	defer cancel()
 	err := p.Raft.Group().Confirm(ctx) // succeeds if there is a leader and this replica has caught up
@@ -164,29 +166,29 @@ func (pl *Placer) yieldLeadership(
 	switch mine := pl.peers.Monitor.Fitness(state, pl.Identity.Node); {
 	case mine == health.Hanging: // the others elect then, and a transfer would depose the winner
 		return false
-	case to == "":
+	case to == "": // another voter may be able to take over later
 		_, voters := g.Quorum()
 		return voters > 1
-	case theirs >= mine:
+	case theirs >= mine: // a higher value is less fit
 		return false
 	}
 	if time.Now().Before(l.Next) || !l.Changes.CompareAndSwap(false, true) {
 		return true
 	}
 	l.Next = time.Now().Add(claimAfter)
-	taken := pl.Requests.Go(func() {
+	started := pl.Requests.Go(func() {
 		defer l.Changes.Store(false)
-		pl.leading <- struct{}{}
+		pl.leaderSlots <- struct{}{}
 		began := time.Now()
 		err := pl.TransferGroup(pl.Ctx, g, to)
-		<-pl.leading
+		<-pl.leaderSlots
 		if err != nil && pl.Ctx.Err() == nil {
 			pl.Log.Info("this node should lead nothing, and could not hand over a leadership yet",
 				zap.Uint64("group", g.ID()), zap.Error(err))
 			pl.Pause(time.Since(began)) // publishes have waited that long
 		}
 	})
-	if !taken {
+	if !started {
 		l.Changes.Store(false)
 	}
 	return true

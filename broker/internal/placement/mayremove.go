@@ -18,7 +18,7 @@ import (
 // mayRemove returns an error if a node cannot be removed at present: its replicas could not be copied, or the data of a
 // partition would be lost. successor is the node that shall take its replicas, or 0. If the node is down, partitions
 // with two replicas need the recoveries that mayRemove returns, which lose nothing.
-func (pl *Placer) mayRemove(ctx context.Context, node, successor uint64) (first []*api.RecoveryPlan, err error) {
+func (pl *Placer) mayRemove(ctx context.Context, node, successor uint64) (recoveries []*api.RecoveryPlan, err error) {
 	state := pl.Catalog.State()
 	statuses := pl.Statuses(ctx, state)
 	up := running(statuses)
@@ -37,15 +37,16 @@ func (pl *Placer) mayRemove(ctx context.Context, node, successor uint64) (first 
 			}
 			if len(at.Nodes) == 2 && !up[node] {
 				plan, err := pl.planRecovery(ctx, state, at, statuses)
-				if err == nil && plan.Recovery.Cause == "" && plan.Damaged == 0 {
-					first = append(first, plan)
+				lossless := err == nil && plan.Recovery.Cause == "" && plan.Damaged == 0
+				if lossless {
+					recoveries = append(recoveries, plan)
 					continue
 				}
 			}
 			blocked.check(state, st, i, up)
 		}
 	}
-	return first, blocked.err()
+	return recoveries, blocked.err()
 }
 
 // MayShrink returns an error if the number of replicas of a stream cannot be changed at present.
@@ -90,7 +91,7 @@ func (s *immovable) check(state *catalog.State, st *catalog.Stream, number int, 
 		}
 	}
 	switch {
-	case len(down) == 0 || len(voters)-len(down) > len(voters)/2:
+	case len(down) == 0 || len(voters)-len(down) > len(voters)/2: // a majority answers
 	case len(voters) == 1:
 		s.lost = append(s.lost, st.Name)
 		s.lostOn = append(s.lostOn, down...)

@@ -55,7 +55,7 @@ func (pl *Placer) leave(stream uint64) {
 		pl.removing.Add(-1)
 	}()
 	pl.replicas.CloseMoved(st, moved)
-	pl.Failures.Unquote(st.ID) // later erasures may not reach this node
+	pl.Failures.Unquote(st.ID) // error texts may quote records, and later erasures may not reach this node
 	for _, i := range moved {
 		group := st.Partitions[i].Group
 		log := pl.Log.With(zap.String("stream", st.Name), zap.Int("partition", i), zap.Uint64("group", group))

@@ -11,7 +11,7 @@ import (
 	"github.com/tidewire/tidewire/internal/diagnose"
 )
 
-// Drain makes a node give up all leaderships, or with on false ends that. With check it changes nothing.
+// Drain makes a node give up all leaderships, or lets it lead again if on is false. With check it changes nothing.
 func (pl *Placer) Drain(ctx context.Context, node uint64, on, check bool) error {
 	_, err := pl.Catalog.DrainNode(ctx, node, on, onlyCheck(check)...)
 	return err
@@ -32,15 +32,15 @@ func onlyCheck(check bool) []catalog.Option {
 }
 
 // Remove begins the removal of a node, and returns the moves that follow. With check it changes nothing.
-func (pl *Placer) Remove(ctx context.Context, node, successor uint64, check bool) (ahead []catalog.Move, err error) {
+func (pl *Placer) Remove(ctx context.Context, node, successor uint64, check bool) (planned []catalog.Move, err error) {
 	recoveries, err := pl.mayRemove(ctx, node, successor)
 	if err != nil {
 		return nil, err
 	}
 	if check || len(recoveries) > 0 {
-		_, err = pl.Catalog.RemoveNode(ctx, node, successor, catalog.Foresee(&ahead))
+		_, err = pl.Catalog.RemoveNode(ctx, node, successor, catalog.Foresee(&planned)) // a dry run
 		if check || err != nil {
-			return ahead, err
+			return planned, err
 		}
 	}
 	for _, plan := range recoveries { // before the removal begins to move replicas
@@ -53,12 +53,12 @@ func (pl *Placer) Remove(ctx context.Context, node, successor uint64, check bool
 }
 
 // Rebalance begins or ends a rebalance, and returns the moves that follow. With check it changes nothing.
-func (pl *Placer) Rebalance(ctx context.Context, on, check bool) (ahead []catalog.Move, err error) {
+func (pl *Placer) Rebalance(ctx context.Context, on, check bool) (planned []catalog.Move, err error) {
 	// A node that is alone does not plan, so it would never end the rebalance.
 	on = on && len(pl.Catalog.State().Nodes) > 1
 	if check {
-		err = pl.Catalog.Rebalance(ctx, on, catalog.Foresee(&ahead))
-		return ahead, err
+		err = pl.Catalog.Rebalance(ctx, on, catalog.Foresee(&planned))
+		return planned, err
 	}
 	err = pl.Catalog.Rebalance(ctx, on)
 	return pl.Catalog.State().Ahead(), err
@@ -67,54 +67,54 @@ func (pl *Placer) Rebalance(ctx context.Context, on, check bool) (ahead []catalo
 // Moves returns the partitions whose replicas are moving, and those whose leader is drained and cannot pass the
 // leadership on. They are ordered by stream and partition.
 //
-// The work that is left consists of the moves in ahead, and of the leaderships of node from. If from is 0, those are
-// the leaderships of all drained and leaving nodes.
-func (pl *Placer) Moves(ctx context.Context, ahead []catalog.Move, from uint64) (now []api.Move, left api.Work) {
+// It also sums up the work that is left: the planned moves, and the leaderships that fromNode has to hand over. If
+// fromNode is 0, those are the leaderships of all drained and leaving nodes.
+func (pl *Placer) Moves(ctx context.Context, planned []catalog.Move, fromNode uint64) (current []api.Move, left api.Work) {
 	state := pl.Catalog.State()
 	replicas := ReplicasOf(pl.Statuses(ctx, state))
-	left.Partitions = len(ahead)
-	targets := make(map[uint64][]uint64, len(ahead))
-	for _, m := range ahead {
+	left.Partitions = len(planned)
+	targets := make(map[uint64][]uint64, len(planned))
+	for _, m := range planned {
 		targets[m.Group] = m.Target
 	}
 	for _, st := range state.Streams {
 		for i := range st.Partitions {
 			p := &st.Partitions[i]
-			on := replicas[p.Group]
-			if st.Deleted == 0 && len(p.Nodes) > 1 && pl.shouldHandOver(state, pl.NodeOf(on.Leader()), from) {
+			byNode := replicas[p.Group]
+			if st.Deleted == 0 && len(p.Nodes) > 1 && pl.shouldHandOver(state, pl.NodeOf(byNode.Leader()), fromNode) {
 				left.Leaderships++
 			}
 			for _, node := range targets[p.Group] {
-				if on.copied(p, node) {
+				if byNode.copied(p, node) {
 					continue
 				}
-				size, copied := on.progress(p, node)
+				size, copied := byNode.progress(p, node)
 				left.Replicas++
 				left.Bytes += size - copied
 			}
 			if p.Target != nil {
-				now = append(now, pl.describeMove(state, st, i, on))
-			} else if leader, reason := whyMustLead(state, st, i, on); reason != "" && (from == 0 || from == leader) {
-				now = append(now, api.Move{Stream: st, Partition: i, From: []uint64{leader}, WaitsFor: reason})
+				current = append(current, pl.describeMove(state, st, i, byNode))
+			} else if leader, reason := whyMustLead(state, st, i, byNode); reason != "" && (fromNode == 0 || fromNode == leader) {
+				current = append(current, api.Move{Stream: st, Partition: i, From: []uint64{leader}, WaitsFor: reason})
 			}
 		}
 	}
-	if _, voters := pl.Catalog.Group().Quorum(); voters > 1 &&
-		pl.shouldHandOver(state, pl.NodeOf(pl.Catalog.Group().Leader()), from) {
+	_, catalogVoters := pl.Catalog.Group().Quorum()
+	if catalogVoters > 1 && pl.shouldHandOver(state, pl.NodeOf(pl.Catalog.Group().Leader()), fromNode) {
 		left.Leaderships++
 	}
-	slices.SortFunc(now, func(a, b api.Move) int {
+	slices.SortFunc(current, func(a, b api.Move) int {
 		return cmp.Or(cmp.Compare(a.Stream.Name, b.Stream.Name), cmp.Compare(a.Stream.ID, b.Stream.ID),
 			cmp.Compare(a.Partition, b.Partition))
 	})
-	return now, left
+	return current, left
 }
 
-// shouldHandOver reports whether a leader should pass its leadership on. That is node from, or, if from is 0, any node
+// shouldHandOver reports whether a leader should pass its leadership on. That is fromNode, or, if that is 0, any node
 // that is drained or being removed.
-func (pl *Placer) shouldHandOver(state *catalog.State, leader, from uint64) bool {
-	if from != 0 {
-		return leader == from
+func (pl *Placer) shouldHandOver(state *catalog.State, leader, fromNode uint64) bool {
+	if fromNode != 0 {
+		return leader == fromNode
 	}
 	m := state.Nodes[leader]
 	return m != nil && (m.Drained || m.Removing)
@@ -123,7 +123,7 @@ func (pl *Placer) shouldHandOver(state *catalog.State, leader, from uint64) bool
 // whyMustLead says why the leader of a partition cannot pass the leadership on although it is drained. The reason is
 // empty if it can, or need not, as the only replica of a partition.
 func whyMustLead(
-	state *catalog.State, st *catalog.Stream, number int, on GroupReplicas,
+	state *catalog.State, st *catalog.Stream, number int, byNode GroupReplicas,
 ) (leader uint64, reason string) {
 	p := &st.Partitions[number]
 	if st.Deleted != 0 || len(p.Nodes) < 2 {
@@ -133,14 +133,14 @@ func whyMustLead(
 	for _, id := range p.Nodes {
 		switch n := state.Nodes[id]; {
 		case n == nil:
-		case n.Server() == on.Leader():
+		case n.Server() == byNode.Leader():
 			if !n.Drained {
 				return 0, ""
 			}
 			leader = id
 		case n.Drained:
 			drained = append(drained, id)
-		case on[id].Votes:
+		case byNode[id].Votes: // this replica can take over
 			return 0, ""
 		default:
 			absent = append(absent, id)
@@ -171,24 +171,24 @@ func MustLead(state *catalog.State, replicas map[uint64]GroupReplicas) map[uint6
 }
 
 // describeMove describes the move of a partition, with its progress.
-func (pl *Placer) describeMove(state *catalog.State, st *catalog.Stream, number int, on GroupReplicas) api.Move {
+func (pl *Placer) describeMove(state *catalog.State, st *catalog.Stream, number int, byNode GroupReplicas) api.Move {
 	p := &st.Partitions[number]
 	m := api.Move{Stream: st, Partition: number, From: onlyIn(p.Nodes, p.Target)}
 	for _, node := range p.Target {
-		if on.copied(p, node) {
+		if byNode.copied(p, node) {
 			continue
 		}
-		size, copied := on.progress(p, node)
+		size, copied := byNode.progress(p, node)
 		m.To = append(m.To, node)
 		m.Bytes += size
 		m.Copied += copied
-		m.Rate += on[node].Rate
-		if _, answers := on[node]; !answers && m.WaitsFor == "" && state.Nodes[node] != nil {
+		m.Rate += byNode[node].Rate
+		if _, answers := byNode[node]; !answers && m.WaitsFor == "" && state.Nodes[node] != nil {
 			m.WaitsFor = fmt.Sprintf("node %d at %s has not opened its replica yet: is it running?", node,
 				state.Nodes[node].Address)
 		}
 	}
-	if on.Leader() == "" {
+	if byNode.Leader() == "" {
 		m.WaitsFor = "the partition has no leader: if that lasts, start the nodes that do not answer"
 	}
 	return m

@@ -29,8 +29,8 @@ type Placer struct {
 	othersReach    atomic.Pointer[reachability]
 	membersChanged chan struct{} // wakes KeepMembers
 	planChanged    chan struct{} // wakes KeepPlan
-	changes        chan struct{} // a semaphore for partitions whose members are being changed
-	leading        chan struct{} // a semaphore for leaderships that are being claimed or given up
+	memberSlots    chan struct{} // a semaphore for partitions whose members are being changed
+	leaderSlots    chan struct{} // a semaphore for leaderships that are being claimed or given up
 	catalogLead    replica.Leadership
 
 	observed atomic.Pointer[observed]     // never nil
@@ -48,8 +48,8 @@ func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard, ps *peer.Peers, rs *
 	pl.removed.Store(new(time.Time))
 	pl.membersChanged = make(chan struct{}, 1)
 	pl.planChanged = make(chan struct{}, 1)
-	pl.changes = make(chan struct{}, membersParallel)
-	pl.leading = make(chan struct{}, claimParallel)
+	pl.memberSlots = make(chan struct{}, membersParallel)
+	pl.leaderSlots = make(chan struct{}, claimParallel)
 
 	peer.Handle(pl.peers, peer.AskTransfer, func(ctx context.Context, r transferRequest) (peer.Nothing, error) {
 		g := pl.replicas.Group(r.Group)

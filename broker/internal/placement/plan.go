@@ -53,7 +53,7 @@ func (pl *Placer) KeepPlan() {
 func (pl *Placer) plan(balancedSince *time.Time) error {
 	ctx, cancel := context.WithTimeout(pl.Ctx, env.RequestTimeout)
 	defer cancel()
-	if err := pl.runAutopilot(ctx); err != nil || !pl.Clustered { // a lone node can only throttle
+	if err := pl.runAutopilot(ctx); err != nil || !pl.Clustered { // a lone node has no replicas to move
 		return err
 	}
 	state := pl.Catalog.State()
@@ -77,7 +77,7 @@ func (pl *Placer) plan(balancedSince *time.Time) error {
 	if balancedSince.IsZero() {
 		*balancedSince = time.Now()
 	}
-	if time.Since(*balancedSince) < preferredLeaderTimeout && !inPlace(state, pl.Statuses(ctx, state)) {
+	if time.Since(*balancedSince) < preferredLeaderTimeout && !rebalanceDone(state, pl.Statuses(ctx, state)) {
 		return nil // KeepPlan looks again
 	}
 	*balancedSince = time.Time{}
@@ -96,9 +96,9 @@ func (pl *Placer) NodesDown() (down []uint64) {
 	return down
 }
 
-// inPlace reports whether all replicas vote, and the preferred leaders lead. Nodes that do not answer or may not lead
+// rebalanceDone reports whether all replicas vote, and the preferred leaders lead. Nodes that do not answer or may not lead
 // do not count.
-func inPlace(state *catalog.State, statuses map[uint64]NodeStatus) bool {
+func rebalanceDone(state *catalog.State, statuses map[uint64]NodeStatus) bool {
 	if len(state.Nodes) < 2 {
 		return true
 	}
@@ -106,17 +106,17 @@ func inPlace(state *catalog.State, statuses map[uint64]NodeStatus) bool {
 	for _, st := range state.Living() {
 		for i := range st.Partitions {
 			p := &st.Partitions[i]
-			on := replicas[p.Group]
+			byNode := replicas[p.Group]
 			for _, id := range p.Nodes {
-				if _, answers := statuses[id]; answers && !on[id].Votes {
+				if _, answers := statuses[id]; answers && !byNode[id].Votes {
 					return false
 				}
 			}
-			first := state.Nodes[p.Nodes[0]]
-			if first == nil || !state.MayLead(first.ID) || first.Probation.Active() {
+			preferred := state.Nodes[p.Nodes[0]]
+			if preferred == nil || !state.MayLead(preferred.ID) || preferred.Probation.Active() {
 				continue
 			}
-			if _, answers := statuses[first.ID]; answers && on.Leader() != first.Server() {
+			if _, answers := statuses[preferred.ID]; answers && byNode.Leader() != preferred.Server() {
 				return false
 			}
 		}

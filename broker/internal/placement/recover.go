@@ -130,10 +130,14 @@ func chooseSurvivor(at *catalog.Partition, all []replica.Candidate, absent []uin
 			"no node with a complete replica answers (%s). Start one; if its disk is lost, start it with an empty directory and --replace",
 			nodeList(absent))
 	}
-	votes := map[bool]int{true: 1} // a voter ranks above a learner
+	voterRank := map[bool]int{true: 1, false: 0}
 	best := slices.MaxFunc(all, func(a, b replica.Candidate) int {
-		return cmp.Or(cmp.Compare(a.Term, b.Term), cmp.Compare(a.Index, b.Index), cmp.Compare(b.Damaged, a.Damaged),
-			cmp.Compare(votes[a.Votes()], votes[b.Votes()]))
+		return cmp.Or(
+			cmp.Compare(a.Term, b.Term),
+			cmp.Compare(a.Index, b.Index),
+			cmp.Compare(b.Damaged, a.Damaged),                       // less corruption is better
+			cmp.Compare(voterRank[a.Votes()], voterRank[b.Votes()]), // a voter is better than a learner
+		)
 	})
 	if at.Recovery == nil && canElect(&best, all) {
 		return nil, notRecoverable("enough replicas answer to elect a leader, so the partition needs no recovery")
@@ -148,7 +152,7 @@ func canElect(best *replica.Candidate, all []replica.Candidate) bool {
 	missing := func(server raft.ServerID) bool {
 		return !slices.ContainsFunc(all, func(c replica.Candidate) bool { return c.Server == server })
 	}
-	waits := func(c *replica.Candidate) bool {
+	abstains := func(c *replica.Candidate) bool {
 		if c.Undecided {
 			return true
 		}
@@ -159,11 +163,11 @@ func canElect(best *replica.Candidate, all []replica.Candidate) bool {
 		return slices.ContainsFunc(slices.Concat(c.Unheard, best.Voters), missing) || slices.ContainsFunc(all, isEmpty)
 	}
 	if best.Doubt && len(best.Voters) == 0 { // its Raft instance is stopped while it fetches entries
-		return !waits(best)
+		return !abstains(best)
 	}
 	able := 0
 	for _, c := range all {
-		if slices.Contains(best.Voters, c.Server) && !waits(&c) {
+		if slices.Contains(best.Voters, c.Server) && !abstains(&c) {
 			able++
 		}
 	}

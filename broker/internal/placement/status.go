@@ -30,7 +30,7 @@ type NodeStatus struct {
 	Tiering string `json:"tiering,omitempty"` // why old records do not move to the object store; empty: they do
 	Unread  string `json:"unread,omitempty"`  // why readers wait for the object store; empty: none does
 
-	// These are the fields of diagnose.NodeFacts.
+	// These are copied to the fields of diagnose.NodeFacts, which describes them.
 	Reaches      []uint64               `json:"reaches,omitempty"`
 	Hears        []uint64               `json:"hears,omitempty"`
 	Starting     bool                   `json:"starting,omitempty"`
@@ -106,28 +106,28 @@ type GroupReplicas map[uint64]replica.State
 
 // ReplicasOf returns the replicas in statuses, by group.
 func ReplicasOf(statuses map[uint64]NodeStatus) map[uint64]GroupReplicas {
-	by := make(map[uint64]GroupReplicas)
+	byGroup := make(map[uint64]GroupReplicas)
 	for node, s := range statuses {
 		for _, r := range s.Replicas {
-			if by[r.Group] == nil {
-				by[r.Group] = make(GroupReplicas)
+			if byGroup[r.Group] == nil {
+				byGroup[r.Group] = make(GroupReplicas)
 			}
-			by[r.Group][node] = r
+			byGroup[r.Group][node] = r
 		}
 	}
 	// A replica that moves back to a node finds itself as a voter in the old part of the log. Until it has caught up,
 	// only the leader knows that it is a learner.
-	for _, on := range by {
-		for _, leader := range on {
+	for _, byNode := range byGroup {
+		for _, leader := range byNode {
 			for _, node := range leader.Learners {
-				if r, answers := on[node]; answers && r.Term <= leader.Term {
+				if r, answers := byNode[node]; answers && r.Term <= leader.Term {
 					r.Votes = false
-					on[node] = r
+					byNode[node] = r
 				}
 			}
 		}
 	}
-	return by
+	return byGroup
 }
 
 // Leader returns the leader of the newest term that a replica knows; "" if none knows one.

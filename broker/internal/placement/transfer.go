@@ -64,16 +64,16 @@ func (pl *Placer) Transfer(ctx context.Context, r api.TransferRequest) (moved in
 				Message:    what + " has no leader right now: is a majority of its replicas running?",
 			})
 			return
-		case r.From != 0 && pl.NodeOf(leader) != r.From, to == leader, len(nodes) < 2:
+		case r.From != 0 && pl.NodeOf(leader) != r.From: // the request is about another leader
 			return
-		case to != "" && !slices.Contains(nodes, r.To):
-			if r.From == 0 {
-				errs = append(errs, fmt.Errorf("%s has no replica on node %d", what, r.To))
-				return
-			}
+		case to == leader, len(nodes) < 2: // nothing to move
+			return
+		case to != "" && !slices.Contains(nodes, r.To) && r.From == 0:
+			errs = append(errs, fmt.Errorf("%s has no replica on node %d", what, r.To))
+			return
 		}
 		target := to
-		if !slices.Contains(nodes, r.To) {
+		if !slices.Contains(nodes, r.To) { // the leader chooses its successor
 			target = ""
 		}
 		request := transferRequest{Group: group, To: target}

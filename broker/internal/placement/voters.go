@@ -120,22 +120,22 @@ func (pl *Placer) changeMembers(p *replica.Partition) {
 	if !p.Changing.CompareAndSwap(false, true) {
 		return
 	}
-	taken := false
+	started := false
 	select {
-	case pl.changes <- struct{}{}:
-		taken = pl.Requests.Go(func() {
+	case pl.memberSlots <- struct{}{}:
+		started = pl.Requests.Go(func() {
 			defer func() {
-				<-pl.changes
+				<-pl.memberSlots
 				p.Changing.Store(false)
 			}()
 			pl.runMemberChanges(p)
 		})
-		if !taken {
-			<-pl.changes
+		if !started {
+			<-pl.memberSlots
 		}
 	default:
 	}
-	if !taken {
+	if !started {
 		p.Changing.Store(false)
 	}
 }
@@ -183,7 +183,7 @@ func (pl *Placer) changeOnce(p *replica.Partition) (done bool, err error) {
 	}
 	settled, err := group.Reconcile(ctx, wanted, nil)
 	if err != nil || !settled {
-		return err == nil && pl.waitsForNode(group, wanted), err
+		return err == nil && pl.waitsForNode(group, wanted), err // free the slot while a node is down
 	}
 	if at.Target == nil {
 		pl.Log.Info("a new replica has caught up and votes",
