@@ -7,8 +7,9 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// StoredAt returns the time, in Unix ms, from which the age of a record counts. stamp is the time stored with the
-// record. It reads this node's clock; raft.Partition.StoredAt has the rule.
+// StoredAt returns the time, in Unix ms, from which the age of a record counts. That is normally stamp, the time stored
+// with the record. It is earlier if the leader's clock was ahead; raft.Partition.StoredAt has the rule. It reads this
+// node's clock.
 func (p *Partition) StoredAt(offset uint64, stamp int64) int64 {
 	return p.StoredBy(offset, stamp, p.replicas.Config().Clock().UnixMilli())
 }
@@ -31,15 +32,16 @@ func (p *Partition) Resolve(start wire.Start) (uint64, error) {
 		return at, err
 	}
 	now := p.replicas.Config().Clock()
-	ms := uint64(max(now.UnixMilli(), 0))
-	aged := p.AgedBelow(now.Sub(time.UnixMilli(int64(start.Value))))
-	if start.Value > ms || aged <= at {
+	nowMs := uint64(max(now.UnixMilli(), 0))
+	agedBelow := p.AgedBelow(now.Sub(time.UnixMilli(int64(start.Value))))
+	if start.Value > nowMs || agedBelow <= at { // no record from at on is known to be older than the start time
 		return at, nil
 	}
-	if future, err := p.findTime(ms + 1); err != nil || future > at {
+	// Skip the records that are too old only if the one at the offset at has a timestamp in the future.
+	if firstFuture, err := p.findTime(nowMs + 1); err != nil || firstFuture > at {
 		return at, err
 	}
-	return aged, nil
+	return agedBelow, nil
 }
 
 // AppendTime returns the log append time of the committed record at an offset, in Unix milliseconds, or 0 if the local

@@ -25,8 +25,8 @@ const (
 	measureEvery = time.Second
 )
 
-// Arrive measures the copy rate of a new replica, and opens it to readers once it has arrived. It returns true if the
-// caller must call it again soon.
+// Arrive measures the copy rate of a new replica, and opens it to readers once it has arrived. at is the catalog's
+// entry for the partition. It returns true if the caller must call it again soon.
 func (rs *Replicas) Arrive(p *Partition, at *catalog.Partition) (again bool) {
 	if !p.Joining.Load() {
 		return false
@@ -36,7 +36,7 @@ func (rs *Replicas) Arrive(p *Partition, at *catalog.Partition) (again bool) {
 	if since := now.Sub(a.measured); since >= measureEvery {
 		bytes := p.Raft.Log().Bounds().Bytes
 		if !a.measured.IsZero() {
-			p.arriving.Store(uint64(float64(max(bytes-a.bytes, 0)) / since.Seconds()))
+			p.copyRate.Store(uint64(float64(max(bytes-a.bytes, 0)) / since.Seconds()))
 		}
 		a.measured = now
 		a.bytes = bytes
@@ -51,7 +51,7 @@ func (rs *Replicas) Arrive(p *Partition, at *catalog.Partition) (again bool) {
 	if now.Sub(a.since) < arrivalDelay {
 		return true
 	}
-	p.arriving.Store(0)
+	p.copyRate.Store(0)
 	p.Joining.Store(false)
 	rs.Hooks.Listener.Arrived(p)
 	return false

@@ -16,8 +16,8 @@ import (
 // because on a slow link the commit index in an append is as old as the append.
 
 const (
-	behindAfter = ConfirmTime // a linearizable read would fail anyway
-	lagEvery    = 2 * time.Second
+	behindAfter      = ConfirmTime // a linearizable read would fail anyway
+	lagCheckInterval = 2 * time.Second
 	// readRecently is how long a follower measures its lag after its last reader.
 	readRecently = time.Minute
 )
@@ -30,7 +30,7 @@ var errBehind = &wire.Error{
 }
 
 // behind reports whether this replica is a follower that lags by more than behindAfter.
-func (p *Partition) behind() bool { return p.High() < p.overdue.Load() && !p.Raft.IsLeader() }
+func (p *Partition) behind() bool { return p.High() < p.dueWatermark.Load() && !p.Raft.IsLeader() }
 
 // follows reports whether this replica knows that another one leads.
 func (p *Partition) follows() bool {
@@ -45,14 +45,14 @@ func (p *Partition) Stale() bool { return p.CutOff() || p.behind() }
 func (rs *Replicas) WatchLag() {
 	var measuring sync.WaitGroup
 	defer measuring.Wait()
-	for range rs.Every(lagEvery) {
+	for range rs.Every(lagCheckInterval) {
 		byLeader := make(map[raft.ServerID][]*Partition)
 		for _, p := range rs.Partitions.All() {
 			if !p.behind() && !p.Traffic.ReadWithin(readRecently) {
 				continue
 			}
-			if g := p.Raft.Group(); !p.follows() || g.FollowerRests() {
-				p.overdue.Store(0)
+			if g := p.Raft.Group(); !p.follows() || g.FollowerRests() { // a follower of an idle group lacks nothing
+				p.dueWatermark.Store(0)
 			} else {
 				byLeader[g.Leader()] = append(byLeader[g.Leader()], p)
 			}
@@ -78,19 +78,19 @@ func (rs *Replicas) measureLag(leader raft.ServerID, parts []*Partition) {
 	for _, s := range states {
 		high[s.Group] = s.High
 	}
-	<-ctx.Done()
+	<-ctx.Done() // the followers have until then to reach the watermarks
 	if rs.Ctx.Err() != nil {
 		return
 	}
-	stranded := false
+	anyBehind := false
 	for _, p := range parts {
 		if timedOut && p.Raft.Group().Leader() == leader { // records take at least as long as the answer
 			high[p.Group] = math.MaxUint64
 		}
-		p.overdue.Store(high[p.Group])
-		stranded = stranded || p.behind()
+		p.dueWatermark.Store(high[p.Group])
+		anyBehind = anyBehind || p.behind()
 	}
-	if stranded {
+	if anyBehind {
 		rs.Hooks.Listener.Stranded()
 	}
 }

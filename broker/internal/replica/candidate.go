@@ -10,15 +10,16 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// Candidate is a replica from which a partition could be recovered.
+// Candidate describes a replica from which a partition could be recovered after it has lost its majority. The node that
+// plans the recovery collects one from each replica, and chooses the survivor.
 type Candidate struct {
 	Server raft.ServerID `json:"server"`
 	// Closed says that the replica has a log but has not opened it, so the fields below are unknown.
 	Closed    bool            `json:"closed,omitempty"`
-	Led       bool            `json:"led,omitempty"`   // the replica leads, or follows a leader
-	Doubt     bool            `json:"doubt,omitempty"` // the replica may have lost entries; see raft.Group.Doubt
-	Undecided bool            `json:"undecided,omitempty"`
-	Unheard   []raft.ServerID `json:"unheard,omitempty"`
+	Led       bool            `json:"led,omitempty"`       // the replica leads, or follows a leader
+	Doubt     bool            `json:"doubt,omitempty"`     // the replica may have lost entries; see raft.Group.Doubt
+	Undecided bool            `json:"undecided,omitempty"` // it cannot tell what its corrupt entries were
+	Unheard   []raft.ServerID `json:"unheard,omitempty"`   // these must answer before it can help to elect a leader
 	Voters    []raft.ServerID `json:"voters,omitempty"`
 	Learners  []raft.ServerID `json:"learners,omitempty"`
 	Damaged   int             `json:"damaged,omitempty"`  // known corrupt ranges
@@ -42,8 +43,8 @@ func (c *Candidate) Complete(at *catalog.Partition) bool {
 		})
 	}
 	twoStableReplicas := len(at.Nodes) == 2 && at.Target == nil && at.Recovery == nil
-	return twoStableReplicas && len(c.Voters) == 2 && c.Votes() && !c.Doubt &&
-		!slices.ContainsFunc(c.Learners, onThirdNode)
+	oneOfTwoVoters := len(c.Voters) == 2 && c.Votes()
+	return twoStableReplicas && oneOfTwoVoters && !c.Doubt && !slices.ContainsFunc(c.Learners, onThirdNode)
 }
 
 // Votes reports whether the replica is a voter, as far as it knows.

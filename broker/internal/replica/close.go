@@ -73,9 +73,11 @@ func (rs *Replicas) stopStream(st *catalog.Stream, remove bool) {
 	if !remove || !rs.HasData(st) {
 		return
 	}
+
+	// The stream is purged: remove its logs and its objects, and then tell the catalog.
 	var failed atomic.Bool
 	rs.parallel(len(st.Partitions), func(i int) {
-		if at := &st.Partitions[i]; !rs.Holds(at) && !rs.Leaves(at) {
+		if at := &st.Partitions[i]; !rs.Holds(at) && !rs.Leaves(at) { // this node has no data of it
 			return
 		}
 		group := st.Partitions[i].Group

@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// Commits remembers when the last commits of a partition happened. These times are in nanoseconds, so they are more
-// precise than the timestamps of the records.
+// Commits remembers when the last commits of a partition happened, so that a reader can ask which records were
+// committed before some moment. These times are in nanoseconds, so they are more precise than the timestamps of the
+// records.
 type Commits struct {
 	started atomic.Bool // Partition.Raft is set; Raft applies old entries before that
 

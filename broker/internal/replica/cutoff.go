@@ -100,9 +100,10 @@ func (rs *Replicas) WatchContact() {
 			l := lost[g]
 			leader := g.Leader()
 			allLed = allLed && leader != ""
-			// A leader keeps its majority while no link changes. Listing the members of each group would be most of an
-			// idle node's garbage.
-			if steady := sameLinks && leader == rs.Self && l.contact == contactLeader; !steady {
+			// A leader keeps its majority while no link changes, so skip the check then. It lists the members of the
+			// group, which would be most of the allocations of an idle node.
+			steady := sameLinks && leader == rs.Self && l.contact == contactLeader
+			if !steady {
 				if c := contactOf(rs.Self, leader, g.Members, up); c != l.contact {
 					l = lostContact{contact: c, since: now}
 				}
@@ -112,11 +113,11 @@ func (rs *Replicas) WatchContact() {
 			}
 			if l.cutOff(now) {
 				if p := rs.Partitions.Group(g.ID()); p != nil {
-					p.Erasures.away.Add(1)
+					p.Erasures.away.Add(1) // it may miss deletions; see returned.go
 				}
 			}
 			cutOff := l.cutOff(now) || g.RefusesRecords() || rs.Stalled.Load()
-			if !endWaits && cutOff {
+			if !endWaits && cutOff { // at once if the replica was not cut off before, and then periodically
 				endWaits = !g.CutOff() || now.Sub(lastStranded) >= endWaitsEvery
 			}
 			g.SetCutOff(cutOff)

@@ -29,10 +29,10 @@ type Damage struct {
 type RepairState string
 
 const (
-	repairRuns  RepairState = ""        // no attempt has ended since the last damage was found, or one follows soon
-	RepairWaits RepairState = "waiting" // no replica with a good copy has answered
-	RepairLost  RepairState = "lost"    // no other replica has a good copy
-	RepairNever RepairState = "never"   // the stream is compacted, and it is unknown which records the range held
+	repairPending RepairState = ""        // no attempt has ended since the last damage was found, or one follows soon
+	RepairWaits   RepairState = "waiting" // no replica with a good copy has answered
+	RepairLost    RepairState = "lost"    // no other replica has a good copy
+	RepairNever   RepairState = "never"   // the stream is compacted, and it is unknown which records the range held
 )
 
 // damagedEntries are entries to be repaired.
@@ -57,7 +57,7 @@ func (d *Damage) add(c *storage.CorruptError) (found bool) {
 		return false
 	}
 	d.entries = append(d.entries, damagedEntries{CorruptError: c})
-	d.state = repairRuns
+	d.state = repairPending
 	d.wait = 0
 	d.nextAttempt = time.Time{}
 	d.foundMore = true
@@ -180,7 +180,8 @@ func (d *Damage) stateOf(r DamagedRange) RepairState {
 	return RepairNever
 }
 
-// Kept returns the damaged ranges at or after start. With the log start, these are the ones that retention has kept.
+// Kept returns the damaged ranges at or after start. With the log start, these are the ones that retention has
+// kept.
 func (d *Damage) Kept(start storage.Offset) (out []DamagedRange) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -19,9 +19,9 @@ import (
 // asks the leader for those deletions instead. They are committed, so it may apply them early to the records that it
 // has. A follower that lags or was away does the same, so that its readers get no erased records.
 
-// catchUpTime is how long a full follower may need to reach an erasure although it has room for the remaining records.
-// After a refusal, raft waits for up to twice partitionCommit, and backs off for up to 10 s more.
-const catchUpTime = 2*partitionCommit + 10*time.Second
+// fullFollowerCatchUpTime is how long a full follower may need to reach an erasure although it has room for the
+// remaining records. After a refusal, raft waits for up to twice partitionCommit, and backs off for up to 10 s more.
+const fullFollowerCatchUpTime = 2*partitionCommit + 10*time.Second
 
 // deletions is what the leader of a partition has deleted, or is erasing.
 type deletions struct {
@@ -55,17 +55,15 @@ func (p *Partition) FollowDeletions(ctx context.Context) {
 	}
 }
 
-// RemindFollowers repeats AwaitFollowers in the background, if a follower answers but lags. It may have been away.
+// RemindFollowers makes a follower that answers but lags ask for this leader's deletions. It may have been away when
+// AwaitFollowers told it of them. It works in the background.
 func (p *Partition) RemindFollowers() {
 	p.inBackground(func(ctx context.Context) {
 		g := p.Raft.Group()
 		applied := g.Applied()
-		if backoff.Sleep(ctx, lateAfter) {
-			if slices.ContainsFunc(g.Members(), func(m raft.Member) bool {
-				return m.Matched < applied && time.Since(m.Contact) < ConfirmTime
-			}) {
-				p.replicas.AwaitFollowers(ctx, []*Partition{p})
-			}
+		answersButLags := func(m raft.Member) bool { return m.Matched < applied && time.Since(m.Contact) < ConfirmTime }
+		if backoff.Sleep(ctx, followerLateAfter) && slices.ContainsFunc(g.Members(), answersButLags) {
+			p.replicas.AwaitFollowers(ctx, []*Partition{p})
 		}
 	})
 }
@@ -79,18 +77,18 @@ func (p *Partition) inBackground(follow func(context.Context)) {
 			ctx, cancel := context.WithTimeout(rs.Ctx, ConfirmTime)
 			defer cancel()
 			follow(ctx)
-			<-ctx.Done()
+			<-ctx.Done() // no other may start until then
 		})
 	}
 }
 
-// lateAfter is how long a follower waits for entries before it asks for deletions. AwaitFollowers waits longer.
-const lateAfter = peer.StatusTime / 4
+// followerLateAfter is how long a follower waits for entries before it asks for deletions. AwaitFollowers waits longer.
+const followerLateAfter = peer.StatusTime / 4
 
-// expectDeletions waits for up to lateAfter until this replica has applied everything that was acked before the call,
+// expectDeletions waits for up to followerLateAfter until this replica has applied everything that was acked before the call,
 // and reports whether it has. If not, it asks the leader for the deletions.
 func (p *Partition) expectDeletions(ctx context.Context) bool {
-	soon, cancel := context.WithTimeout(ctx, lateAfter)
+	soon, cancel := context.WithTimeout(ctx, followerLateAfter)
 	defer cancel()
 	if p.confirmed(soon) {
 		return true

@@ -53,8 +53,8 @@ func (r *replicated) LogStart(data []byte) storage.Offset {
 // Skip implements raft.Skipper.
 func (r *replicated) Skip() { r.Attached.Skip() }
 
-// Snapshot implements raft.Attachment. What is in the object store and the erasures have a line each, if there are any,
-// before the consumers.
+// Snapshot implements raft.Attachment. The snapshot has up to three parts, in this order: a line for the objects in the
+// object store, a line for the erasures, and the consumers. A line is left out if it has nothing to say.
 func (r *replicated) Snapshot() []byte {
 	all := r.Attached.Snapshot()
 	for _, line := range [][]byte{r.Erasures.snapshot(), r.Tier.Snapshot()} {
@@ -82,48 +82,51 @@ func (r *replicated) Restore(data []byte) error {
 
 // Erasures is what this node knows of the erasures of one partition. To "sweep" is to rewrite the segments without the
 // erased records.
+//
+// A sweep counts only until the next "refill": an event that may bring erased records back to this replica. That is a
+// copy of the log from another replica, a repair, or a change of the early erasures.
 type Erasures struct {
 	replicas *Replicas
-	run      uint64 // differs each time the partition is opened
+	openID   uint64 // differs each time the partition is opened
 
-	Expire  atomic.Bool   // the partition may have records that expire
-	asking  atomic.Bool   // a goroutine is committing Expire; see ExpectExpiry
-	end     atomic.Uint64 // all erased or removed records that may still be on a disk are below this offset
-	changes atomic.Uint64
+	Expire       atomic.Bool   // the partition may have records that expire
+	notingExpiry atomic.Bool   // a goroutine is committing Expire; see ExpectExpiry
+	end          atomic.Uint64 // all erased or removed records that may still be on a disk are below this offset
+	changes      atomic.Uint64 // see Changes
 
 	unfinished atomic.Bool   // hidden is not empty; end may still be 0
 	following  atomic.Bool   // a goroutine of inBackground is running
 	asked      atomic.Uint64 // the sequence number of the last request for the leader's deletions
 	away       atomic.Uint64 // rises while the replica may miss deletions (returned.go)
 
-	mu       sync.Mutex
-	missed   <-chan struct{} // closed when the running askMissedDeletions ends; nil if none runs
-	state    erase.State
-	hidden   []erase.Erasure                 // what readers must not get: state.Hidden, early and earlyRemoved
-	early    []erase.Erasure                 // committed, but not applied here (deletions.go)
-	earlyAt  time.Time                       // when the leader last changed early
-	watchers map[*func(offsets.Set)]struct{} // see Partition.FollowRemovals
-	clean    map[string]bool                 // erasures whose records are gone here, by Instance
-	keyless  map[string]bool                 // erasures whose records without a key are gone here (sparekeys.go)
-	// Raft.Restored plus refills when clean was reset; records that came later need a new sweep
-	filled uint64
-	why    string       // why the other erasures are not clean; empty if unknown
-	sweep  *erase.Sweep // the running sweep, or nil
+	mu           sync.Mutex
+	missed       <-chan struct{} // closed when the running askMissedDeletions ends; nil if none runs
+	state        erase.State
+	hidden       []erase.Erasure                 // what readers must not get: state.Hidden, early and earlyRemoved
+	early        []erase.Erasure                 // committed, but not applied here (deletions.go)
+	earlyAt      time.Time                       // when the leader last changed early
+	watchers     map[*func(offsets.Set)]struct{} // the callbacks of Partition.FollowRemovals
+	swept        map[string]bool                 // erasures whose records are gone here, by Instance
+	keylessSwept map[string]bool                 // erasures whose records without a key are gone here (sparekeys.go)
+	// sweptAtRefill is the number of refills for which swept and keylessSwept hold: Raft.Restored plus refills.
+	sweptAtRefill uint64
+	waitReason    string       // why the other erasures are not swept yet; empty if unknown
+	sweep         *erase.Sweep // the running sweep, or nil
 
 	earlyRemoved offsets.Set // removals that are committed, but not applied here; guarded by mu
 	answered     uint64      // the sequence number of the request that early and earlyRemoved come from
 
-	waiting time.Time // since when removed records wait for an erasure; only CollectRemoved uses it
+	removedSince time.Time // since when removed records wait for an erasure; only CollectRemoved uses it
 
 	// Only SweepErasures uses these fields.
-	sweeping []erase.Erasure
-	highs    map[raft.ServerID]uint64 // see AskHighs
-	began    time.Time
+	sweeping   []erase.Erasure          // the erasures that the running sweep covers
+	highs      map[raft.ServerID]uint64 // the high watermarks of the other replicas; see AskHighs
+	sweepBegan time.Time
 
-	expiring sync.Mutex // held by ExpireRecords; guards the fields below
-	expiry   *erase.Expiry
-	keeper   *latest.Keeper // the keeper for which expiry was made
-	expired  time.Time      // when expiry ran last
+	expiring   sync.Mutex // held by ExpireRecords; guards the fields below
+	expiry     *erase.Expiry
+	keeper     *latest.Keeper // the keeper for which expiry was made
+	lastExpiry time.Time      // when expiry ran last
 
 	repairing atomic.Int32  // repairs that may bring erased records from another replica
 	refills   atomic.Uint64 // rises when a repair ends or early changes, so that the replica sweeps again
@@ -182,7 +185,9 @@ func (e *Erasures) apply(data []byte) error {
 		}
 	}
 	// A further removal that is not urgent wakes nobody, because the goroutines also poll.
-	if _, soon := e.state.Removed(); len(change.Removed) == 0 || soon || !wasUnfinished {
+	_, urgent := e.state.Removed()
+	furtherRemoval := len(change.Removed) > 0 && wasUnfinished
+	if urgent || !furtherRemoval {
 		e.replicas.ErasuresChanged()
 	}
 	return err
@@ -217,53 +222,53 @@ func (rs *Replicas) ErasuresChanged() {
 	env.Signal(rs.EndSoon)
 }
 
-// unswept returns the erasures whose records may still be here, and the present value of Partition.Restored plus
-// refills.
-func (p *Partition) unswept() (left []erase.Erasure, filled uint64) {
+// unswept returns the erasures whose records may still be here, and the number of refills so far. If that number has
+// changed, it first forgets all earlier sweeps.
+func (p *Partition) unswept() (left []erase.Erasure, refills uint64) {
 	e := &p.Erasures
-	filled = p.Raft.Restored() + e.refills.Load()
+	refills = p.Raft.Restored() + e.refills.Load()
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.clean == nil || e.filled != filled {
-		e.clean = make(map[string]bool)
-		e.filled = filled
+	if e.swept == nil || e.sweptAtRefill != refills {
+		e.swept = make(map[string]bool)
+		e.sweptAtRefill = refills
 		e.sweep = nil
-		e.keyless = nil
+		e.keylessSwept = nil
 	}
 	for _, one := range slices.Concat(e.state.Erasures(), e.early) {
-		if !e.clean[one.Instance()] {
+		if !e.swept[one.Instance()] {
 			left = append(left, one)
 		}
 	}
-	return left, filled
+	return left, refills
 }
 
 // Wait stores why the sweep cannot continue, for ErasureProgress.Why.
 func (e *Erasures) Wait(why string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.why = why
+	e.waitReason = why
 }
 
-// markSwept notes that the records of the given erasures are gone here. filled is what unswept returned before the
+// markSwept notes that the records of the given erasures are gone here. refills is what unswept returned before the
 // sweep. If records have arrived since, the sweep does not count.
-func (e *Erasures) markSwept(gone []erase.Erasure, filled uint64) {
+func (e *Erasures) markSwept(gone []erase.Erasure, refills uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.filled != filled {
+	if e.sweptAtRefill != refills {
 		return
 	}
-	known := make(map[string]bool)
+	swept := make(map[string]bool)
 	keyless := make(map[string]bool)
 	for _, one := range slices.Concat(e.state.Erasures(), e.early) { // not those that have ended
 		i := slices.IndexFunc(gone, func(g erase.Erasure) bool { return g.Instance() == one.Instance() })
 		sweptFully := i >= 0 && !gone[i].Keyless
-		known[one.Instance()] = e.clean[one.Instance()] || sweptFully
-		keyless[one.Instance()] = e.keyless[one.Instance()] || i >= 0
+		swept[one.Instance()] = e.swept[one.Instance()] || sweptFully
+		keyless[one.Instance()] = e.keylessSwept[one.Instance()] || i >= 0
 	}
-	e.clean = known
-	e.keyless = keyless
-	e.why = ""
+	e.swept = swept
+	e.keylessSwept = keyless
+	e.waitReason = ""
 	e.sweep = nil
 }
 
@@ -295,19 +300,19 @@ func (rs *Replicas) ErasuresHere(p *Partition) ErasureProgress {
 	importing := p.Raft.Importing() || e.repairing.Load() > 0
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	filled := p.Raft.Restored() + e.refills.Load()
-	r := ErasureProgress{Run: e.run + filled, Why: e.why}
-	if r.Why == "" && len(e.early) > 0 && time.Since(e.earlyAt) > catchUpTime && p.Raft.Group().RefusesRecords() {
+	refills := p.Raft.Restored() + e.refills.Load()
+	r := ErasureProgress{Run: e.openID + refills, Why: e.waitReason}
+	if r.Why == "" && len(e.early) > 0 && time.Since(e.earlyAt) > fullFollowerCatchUpTime && p.Raft.Group().RefusesRecords() {
 		r.Why = "its disk is full: it erases the records that it has, and confirms that when it has caught up"
 	}
 	if e.sweep != nil {
 		r.Left = e.sweep.Left()
 	}
 	for _, one := range e.state.Erasures() {
-		if e.clean[one.Instance()] && e.filled == filled && !importing {
+		if e.swept[one.Instance()] && e.sweptAtRefill == refills && !importing {
 			r.Clean = append(r.Clean, one.ID)
 			r.Instances = append(r.Instances, one.Instance())
-		} else if e.keyless[one.Instance()] && !e.clean[one.Instance()] && e.sweep == nil {
+		} else if e.keylessSwept[one.Instance()] && !e.swept[one.Instance()] && e.sweep == nil {
 			r.Waiting = append(r.Waiting, one.ID)
 		}
 	}

@@ -7,8 +7,8 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Followers is a set of callbacks that run when the high watermark of a partition has risen. They belong to readers
-// that follow the end of the log, and have nothing to do with Raft's followers.
+// Followers is a set of callbacks that run when the high watermark of a partition has risen. They belong to
+// readers that wait at the end of the log.
 type Followers struct {
 	Led   atomic.Uint64 // the last term in which this node led the partition
 	Count atomic.Int32  // the number of callbacks

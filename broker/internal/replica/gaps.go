@@ -7,7 +7,8 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog"
 )
 
-// GapsBelow returns the offset below which records may have been removed from the middle of the local log.
+// GapsBelow returns the offset below which records may have been removed from the middle of the local log, by
+// compaction or an erasure. It is 0 if there is no such part.
 func (p *Partition) GapsBelow() uint64 {
 	if b := p.Raft.Log().Bounds(); b.Settled > b.Start {
 		return uint64(b.Settled)

@@ -13,6 +13,9 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
+// When records are corrupt here, a reader must learn whether another replica has a good copy. If one has, the client
+// reads there. If none has, the records are lost.
+
 // goodCopyTime bounds the question to the other replicas. The client waits for it.
 const goodCopyTime = 2 * time.Second
 

@@ -23,7 +23,7 @@ type view struct {
 	erased     *erase.Matcher  // nil: no erasure is unfinished
 }
 
-// viewFrom returns the present view of the records from an offset on. Call learnMissed first.
+// viewFrom returns the present view of the records from an offset on. Call awaitMissedChanges first.
 func (p *Partition) viewFrom(offset uint64) view {
 	v := view{part: p.Raft, now: p.ExpiryTime(), tombstones: p.Latest() != nil}
 	if offset < p.Erasures.end.Load() {
@@ -43,7 +43,7 @@ func (p *Partition) ExpiryTime() int64 {
 
 // showsAll reports whether readers get the records from an offset on as they are stored.
 func (p *Partition) showsAll(from uint64) bool {
-	return !p.hasMissed() && !p.Erasures.Expire.Load() && from >= p.Erasures.end.Load()
+	return !p.hasMissedChanges() && !p.Erasures.Expire.Load() && from >= p.Erasures.end.Load()
 }
 
 // Hides reports whether readers may get fewer records than the disk has.
@@ -64,6 +64,7 @@ func (v *view) entries(
 		return stored, to, nil
 	}
 	const runHead = 4 * 10 // the largest size of a run without its batches
+	// fits subtracts the batches from maxBytes, and reports whether they fit. The first ones always do.
 	fits := func(batches []byte) bool {
 		maxBytes -= runHead + len(batches)
 		return maxBytes >= 0 || len(out) == 0
@@ -142,12 +143,13 @@ func (v *view) batch(b *wire.Batch, base uint64, stored int64) ([]byte, error) {
 	if b.Compressed() {
 		buffers.raw = raw[:0]
 	}
-	buffers.left, err = wire.AppendDeleting(buffers.left[:0], b, raw, func(r *wire.Record) bool {
+	keep := func(r *wire.Record) bool {
 		if v.erased != nil && v.erased.Match(storage.Offset(base+uint64(r.OffsetDelta)), r) {
 			return false
 		}
 		return v.now == 0 || v.tombstones || !r.Expired(stored, v.now)
-	}, stored, v.now)
+	}
+	buffers.left, err = wire.AppendDeleting(buffers.left[:0], b, raw, keep, stored, v.now)
 	if slices.Equal(buffers.left, b.Bytes) {
 		return b.Bytes, err
 	}

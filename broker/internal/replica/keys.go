@@ -37,18 +37,18 @@ func (p *Partition) CheckKey(key []byte, subject string, damage *storage.Corrupt
 
 // readKeysInBackground runs read in a goroutine and logs its error. A partition has at most one such goroutine.
 func (rs *Replicas) readKeysInBackground(p *Partition, read func() error) {
-	if !p.learning.CompareAndSwap(false, true) {
+	if !p.readingKeys.CompareAndSwap(false, true) {
 		return
 	}
-	taken := rs.Requests.Go(func() {
-		defer p.learning.Store(false)
+	started := rs.Requests.Go(func() {
+		defer p.readingKeys.Store(false)
 		if err := rs.Guarded(read); err != nil && !errors.Is(err, storage.ErrClosed) {
 			rs.Log.Warn("the keys of a partition cannot be read",
 				zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number), zap.Error(err))
 		}
 	})
-	if !taken {
-		p.learning.Store(false)
+	if !started {
+		p.readingKeys.Store(false)
 	}
 }
 
@@ -60,7 +60,7 @@ var KeySeed = maphash.MakeSeed()
 
 // History returns one page of the records of a key, and the position of the next page; see latest.Keeper.Read.
 func (p *Partition) History(key []byte, subject string, page latest.Page) (runs []*wire.Run, next uint64, err error) {
-	if _, err := p.learnMissed(); err != nil {
+	if _, err := p.awaitMissedChanges(); err != nil {
 		return nil, 0, err
 	}
 	v := p.viewFrom(0)
@@ -81,19 +81,23 @@ func (p *Partition) History(key []byte, subject string, page latest.Page) (runs 
 // CachedHistory returns records of a key from the cache, or false if the caller must use History. An event loop may
 // call it.
 func (p *Partition) CachedHistory(key []byte, subject string, count int) (runs []*wire.Run, ok bool) {
-	if p.hasMissed() || p.Erasures.Unfinished() {
+	if p.hasMissedChanges() || p.Erasures.Unfinished() {
 		return nil, false
 	}
 	runs, ok = p.Latest().GetCached(key, subject, count)
-	return runs, ok && !(p.Erasures.Expire.Load() && p.Scattered()) && !slices.ContainsFunc(runs, p.pastMaxAge)
+	if !ok {
+		return runs, false
+	}
+	mayHaveExpired := p.Erasures.Expire.Load() && p.Scattered() // only History turns such values into tombstones
+	return runs, !mayHaveExpired && !slices.ContainsFunc(runs, p.pastMaxAge)
 }
 
 // Newest lists the newest records of the keys from an offset on; see latest.Keeper.List.
 func (p *Partition) Newest(from uint64, what latest.Listing) (runs []wire.Run, next, high uint64, err error) {
-	if _, err := p.learnMissed(); err != nil {
+	if _, err := p.awaitMissedChanges(); err != nil {
 		return nil, from, p.High(), err
 	}
-	limit, err := p.beforeLoss(max(from, p.Start()), math.MaxUint64)
+	limit, err := p.limitBeforeLoss(max(from, p.Start()), math.MaxUint64)
 	if err != nil {
 		return nil, from, p.High(), err
 	}

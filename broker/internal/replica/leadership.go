@@ -69,31 +69,31 @@ func (rs *Replicas) LeaderOf(stream uint64) (address string, here bool) {
 	if !rs.Clustered {
 		return "", true
 	}
-	var ask []raft.ServerID
+	var candidates []raft.ServerID // best first
 	if p, err := rs.Find(stream, 0); err == nil {
 		if p.Leads() {
 			return "", true
 		}
 		leader, _ := p.Raft.Leader()
-		ask = append(ask, leader) // if it is down, the request waits for the next leader
+		candidates = append(candidates, leader) // if it is down, the request waits for the next leader
 	} else if elsewhere, ok := errors.AsType[*raft.NotLeaderError](err); ok && elsewhere.Leader != "" {
-		ask = append(ask, elsewhere.Leader)
+		candidates = append(candidates, elsewhere.Leader)
 		state := rs.Catalog.State()
 		if st := state.Streams[stream]; st != nil {
 			for _, id := range st.Partitions[0].Nodes {
 				if m := state.Nodes[id]; m != nil && id != rs.Identity.Node {
-					ask = append(ask, m.Server())
+					candidates = append(candidates, m.Server())
 				}
 			}
 		}
 	} else if p := rs.Partitions.All()[Key{stream, 0}]; ok && p != nil && p.Joining.Load() {
 		// The leader has not added it yet.
-		ask = append(ask, rs.reachable(p.placed()))
+		candidates = append(candidates, rs.reachable(p.placed()))
 	}
 	if a := rs.avoided.Load(); a != nil && time.Now().Before(a.until) {
-		ask = slices.DeleteFunc(ask, func(s raft.ServerID) bool { return rs.AddressOf(s) == a.address })
+		candidates = slices.DeleteFunc(candidates, func(s raft.ServerID) bool { return rs.AddressOf(s) == a.address })
 	}
-	if up := rs.peers.FirstUp(ask); up != rs.Self { // otherwise it is elected, and does not serve yet
+	if up := rs.peers.FirstUp(candidates); up != rs.Self { // otherwise this node is elected, and does not serve yet
 		return rs.AddressOf(up), false
 	}
 	return "", false

@@ -36,7 +36,8 @@ func (p *Partition) Missed(start, end uint64) uint64 {
 	return 1
 }
 
-// placed returns the partition as the catalog has it, or had it if the stream is deleted.
+// placed returns the catalog's entry for the partition. If the stream is deleted, it returns the entry from when the
+// replica was opened.
 func (p *Partition) placed() *catalog.Partition {
 	return cmp.Or(p.PlaceIn(p.replicas.Catalog.State()), &p.opened)
 }
@@ -44,10 +45,10 @@ func (p *Partition) placed() *catalog.Partition {
 // OffsetsOfNewest returns how many offsets the newest count records span, including skipped offsets between them.
 func (p *Partition) OffsetsOfNewest(count uint64) uint64 { return p.Skipped().Width(p.High(), count) }
 
-// pastGap returns the offset after the skipped range at the reader's position, if the reader may jump over that range.
+// afterSkippedRange returns the offset after the skipped range at the reader's position, if the reader may jump over that range.
 // Otherwise it returns the position. The log has one empty entry for every 2^32 skipped offsets, and small reads would
 // pass these one at a time.
-func (r *Reader) pastGap() uint64 {
+func (r *Reader) afterSkippedRange() uint64 {
 	p := r.part
 	at := r.next
 	for _, l := range p.placed().Losses {
@@ -56,20 +57,20 @@ func (r *Reader) pastGap() uint64 {
 		}
 		// A mirror notes a gap before it stores it. If it is promoted in between, new records get those offsets.
 		stored := l.End <= p.High() && l.End-l.Start > math.MaxUint32
-		if stored && (l.Dismissed || r.survey) {
+		if stored && (l.Dismissed || r.countsOnly) {
 			at = l.End
 		}
 	}
 	return at
 }
 
-// beforeLoss shortens a read of [from, limit) so that it ends before the next skipped range, and returns the new limit.
+// limitBeforeLoss shortens a read of [from, limit) so that it ends before the next skipped range, and returns the new limit.
 // If from is inside such a range, it returns a *ReadError. After an operator has dismissed the loss, the range is an
 // ordinary gap.
-func (p *Partition) beforeLoss(from, limit uint64) (uint64, error) {
+func (p *Partition) limitBeforeLoss(from, limit uint64) (uint64, error) {
 	for _, l := range p.placed().Losses {
 		switch {
-		case !l.Skipped() || l.End <= from || limit <= max(from, l.Start) || l.Dismissed:
+		case !l.Skipped() || l.End <= from || limit <= max(from, l.Start) || l.Dismissed: // it does not concern this read
 		case from < l.Start:
 			return l.Start, nil
 		case from >= p.Start():

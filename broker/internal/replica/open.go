@@ -164,7 +164,7 @@ func (rs *Replicas) startPartition(
 	p.meta.Store(st)
 	p.Attached = rs.Hooks.Attach(p)
 	p.Erasures.replicas = rs
-	p.Erasures.run = uint64(time.Now().UnixNano())
+	p.Erasures.openID = uint64(time.Now().UnixNano())
 	p.Tier = tier.NewPartition(rs.Tiering.cache, rs.tierPrefix(st.ID, group))
 	p.Wakers = rs.Hooks.Listener.Wakers()
 	// Package raft adds the number of the group.
@@ -188,67 +188,16 @@ func (rs *Replicas) startPartition(
 		rs.FoundDamage(p, found)
 	}
 	p.Count = rs.Metrics.Stream(st.Name)
-	cfg := raft.PartitionConfig{
-		ID:          group,
-		Server:      rs.Self,
-		Log:         data,
-		Stable:      stable,
-		Logger:      log,
-		Fatal:       rs.Fatal,
-		Committed:   rs.Hooks.Committed,
-		Lost:        p.knownLost,
-		Advanced:    p.Advanced,
-		ReadersWait: p.readersWait,
-		Budget:      rs.disk.Budget,
-		Bulk:        &rs.Bulk,
-		Clock:       rs.Config().Clock,
-		Observer:    p.Traffic.Begin(time.Now(), rs.Metrics.Partition(p.Count)),
-		Attachment:  (*replicated)(p),
-		Older:       p.Tier,
-		Damaged:     func(c *storage.CorruptError) { rs.FoundDamage(p, c) },
-		Leadership: func(leads bool, term storage.Term) {
-			if leads {
-				p.Erasures.away.Store(0)
-			}
-			p.Attached.Lead(leads)
-			p.Followers.lead(leads, term)
-			rs.leadershipChanged(p, leads)
-			if leads && term == firstElection {
-				rs.disk.LeadsNewPartition()
-			}
-		},
-	}
-	if st.KeepLatest > 0 {
-		cfg.Grace = latest.DefaultGrace
-	}
+
+	cfg := rs.raftConfig(p, st, data, stable, log)
 	isNew := data.Bounds().Last == 0
 	switch {
 	case rs.Clustered:
 		if isNew && !rs.CaughtUp.Load() {
 			return nil, errors.Join(errNotCaughtUp, data.Close())
 		}
-		cfg.Peers = rs.peers.Mux.Transport(meta.Generation)
-		cfg.Full = rs.disk.Space.Full.Load
-		cfg.Learners = rs.MoveRate
-		if !isNew {
-			p.Erasures.away.Add(1)
-		}
-		cfg.Room = rs.disk.Space.Borrow
-		cfg.HeartbeatTimeout = partitionHeartbeat
-		cfg.CommitTimeout = partitionCommit
-		if len(meta.Nodes) > 1 { // the only replica of a partition starts empty if its disk was lost
-			cfg.Voters = meta.Servers
-			// This replica is new, or takes the place of one that was lost.
-			cfg.Join = meta.Moved || !slices.Contains(meta.Servers, rs.Self)
-		}
-		p.Joining.Store(slices.Contains(meta.Joining, rs.Identity.Node))
-		cfg.Joining = p.Joining.Load
-		cfg.Holders = p.holders
-		cfg.GoodCopy = p.goodCopyForPeer
-		if isNew && !p.Joining.Load() {
-			p.Lead.Preferred = meta.Nodes[0] // the first leader is elected; nobody has to ask for the leadership
-		}
-	case len(meta.Nodes) > 1:
+		rs.configureReplication(&cfg, p, meta, isNew)
+	case len(meta.Nodes) > 1: // the partition has other replicas, but this node cannot reach any peer
 		return nil, errors.Join(peer.ErrNoSecret, data.Close())
 	}
 	p.Raft, err = raft.StartPartition(cfg)
@@ -267,9 +216,14 @@ func (rs *Replicas) startPartition(
 	rs.Partitions.groups.Store(group, p)
 	rs.failedStarts.Delete(group)
 	p.Attached.Opened()
-	if doubt, _ := p.Raft.Group().Doubt(); doubt || !p.alone(rs.Self) || p.Joining.Load() {
+
+	mayLackEntries, _ := p.Raft.Group().Doubt()
+	electsItself := !mayLackEntries && p.alone(rs.Self) && !p.Joining.Load()
+	if !electsItself {
 		if isNew && !cfg.Join && rs.peers.FirstUp(meta.Servers) == rs.Self && meta.Servers[0] != rs.Self {
-			_ = p.Raft.Group().Campaign() // the replica that should lead is down; if this fails, Raft's timers decide
+			// The replica that should lead the new partition is down, and this one is next in line. If the campaign
+			// fails, Raft's timers decide.
+			_ = p.Raft.Group().Campaign()
 		}
 		return p, nil
 	}
@@ -283,6 +237,72 @@ func (rs *Replicas) startPartition(
 	}
 	rs.Metrics.Release(p.Count)
 	return nil, errors.Join(err, rs.closePartition(p))
+}
+
+// raftConfig returns the settings of a partition's Raft group, except for those that only a cluster needs.
+func (rs *Replicas) raftConfig(
+	p *Partition, st *catalog.Stream, data *storage.Log, stable *raft.Stable, log *zap.Logger,
+) raft.PartitionConfig {
+	cfg := raft.PartitionConfig{
+		ID:          p.Group,
+		Server:      rs.Self,
+		Log:         data,
+		Stable:      stable,
+		Logger:      log,
+		Fatal:       rs.Fatal,
+		Committed:   rs.Hooks.Committed,
+		Lost:        p.knownLost,
+		Advanced:    p.Advanced,
+		ReadersWait: p.readersWait,
+		Budget:      rs.disk.Budget,
+		Bulk:        &rs.Bulk,
+		Clock:       rs.Config().Clock,
+		Observer:    p.Traffic.Begin(time.Now(), rs.Metrics.Partition(p.Count)),
+		Attachment:  (*replicated)(p),
+		Older:       p.Tier,
+		Damaged:     func(c *storage.CorruptError) { rs.FoundDamage(p, c) },
+		Leadership: func(leads bool, term storage.Term) {
+			if leads {
+				p.Erasures.away.Store(0) // a leader has missed no deletions
+			}
+			p.Attached.Lead(leads)
+			p.Followers.lead(leads, term)
+			rs.leadershipChanged(p, leads)
+			if leads && term == firstElection {
+				rs.disk.LeadsNewPartition()
+			}
+		},
+	}
+	if st.KeepLatest > 0 { // the stream is compacted
+		cfg.Grace = latest.DefaultGrace
+	}
+	return cfg
+}
+
+// configureReplication adds the settings for a cluster to cfg, and notes in p whether the replica is still being copied
+// (joining). isNew says that its log is empty.
+func (rs *Replicas) configureReplication(cfg *raft.PartitionConfig, p *Partition, meta *catalog.Partition, isNew bool) {
+	cfg.Peers = rs.peers.Mux.Transport(meta.Generation)
+	cfg.Full = rs.disk.Space.Full.Load
+	cfg.Learners = rs.MoveRate
+	if !isNew {
+		p.Erasures.away.Add(1) // the replica may have missed deletions while it was closed
+	}
+	cfg.Room = rs.disk.Space.Borrow
+	cfg.HeartbeatTimeout = partitionHeartbeat
+	cfg.CommitTimeout = partitionCommit
+	if len(meta.Nodes) > 1 { // the only replica of a partition starts empty if its disk was lost
+		cfg.Voters = meta.Servers
+		// This replica is new, or takes the place of one that was lost.
+		cfg.Join = meta.Moved || !slices.Contains(meta.Servers, rs.Self)
+	}
+	p.Joining.Store(slices.Contains(meta.Joining, rs.Identity.Node))
+	cfg.Joining = p.Joining.Load
+	cfg.Holders = p.holders
+	cfg.GoodCopy = p.goodCopyForPeer
+	if isNew && !p.Joining.Load() {
+		p.Lead.Preferred = meta.Nodes[0] // the first leader is elected; nobody has to ask for the leadership
+	}
 }
 
 // openLog opens the log of a partition, or creates it.

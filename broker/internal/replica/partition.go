@@ -20,44 +20,45 @@ import (
 type Partition struct {
 	replicas *Replicas
 	Number   uint32
-	Group    uint64
+	Group    uint64 // the ID of its Raft group
 	Raft     *raft.Partition
 	meta     atomic.Pointer[catalog.Stream] // the stream's definition; see Stream
 	// opened is the catalog's entry when the replica was opened; a recovery opens it again.
 	opened catalog.Partition
-	// Upcoming is what meta is about to become, or has become. It is nil if the stream never changed.
-	Upcoming atomic.Pointer[catalog.Stream]
-	Wakers   []Waker     // from Listener.Wakers
-	noted    disk.Commit // the commit position that was last written to the disk; see commitNote
-	verified verification
-	Gone     atomic.Bool // this node has stopped serving the partition
-	Moved    atomic.Bool // it is gone because its replicas are on other nodes
-	Count    *telemetry.Stream
-	Damage   Damage
-	Written  atomic.Int64 // bytes appended to the log since the partition was opened
-	Traffic  traffic.Meter
-	overdue  atomic.Uint64 // the leader's high watermark of behindAfter ago (behind.go)
+	// Upcoming is the newest definition that is announced to subscriptions. It can be ahead of meta during an update
+	// (update.go). It is nil if the stream never changed.
+	Upcoming     atomic.Pointer[catalog.Stream]
+	Wakers       []Waker           // from Listener.Wakers
+	noted        disk.Commit       // the commit position that was last written to the disk; see commitNote
+	verified     verification      // see verify.go
+	Gone         atomic.Bool       // this node has stopped serving the partition
+	Moved        atomic.Bool       // it is gone because its replicas are on other nodes
+	Count        *telemetry.Stream // the metrics of its stream
+	Damage       Damage            // its corrupt ranges
+	Written      atomic.Int64      // bytes appended to the log since the partition was opened
+	Traffic      traffic.Meter
+	dueWatermark atomic.Uint64 // a follower below this offset is behind; see behind.go
 
 	// Producers hold Appending for reading, from their last check of the stream until Raft has their batch. They hold
 	// it for writing to keep several batches together.
 	Appending sync.RWMutex
-	Fence     atomic.Uint64 // consumers.State.Fence, until the node has confirmed that its catalog is current
-	Commits   Commits
+	Fence     atomic.Uint64 // the stream revision that an earlier leader has stored; see Fenced
+	Commits   Commits       // the times of the last commits
 	Followers Followers
 	Attached  Attachment // its consumers
 	Erasures  Erasures
 	Tier      *tier.Partition // its records in the object store
-	Times     Timestamps
+	Times     Timestamps      // the index of its records' timestamps
 
-	latest   atomic.Pointer[latest.Keeper]
-	lostKeys atomic.Pointer[ReadError] // what CheckKey last found lost
-	learning atomic.Bool               // a goroutine runs latest.Advance for conditions on keys
+	latest      atomic.Pointer[latest.Keeper]
+	lostKeys    atomic.Pointer[ReadError] // what CheckKey last found lost
+	readingKeys atomic.Bool               // a goroutine runs latest.Advance for conditions on keys
 
 	Lead     Leadership
 	Changing atomic.Bool   // a goroutine changes the members of the group
 	yielding atomic.Bool   // a goroutine hands over the leadership, because of damage
 	Joining  atomic.Bool   // the replica is new: clients read from others until it has arrived
-	arriving atomic.Uint64 // bytes a second that a new replica gets
+	copyRate atomic.Uint64 // bytes a second that a new replica gets
 	arrival  arrival       // only KeepMembers uses it
 }
 
@@ -78,8 +79,8 @@ func (p *Partition) TaskFailed(task string, err error) {
 	p.replicas.TaskFailed(task, p.Stream(), fmt.Errorf("partition %d: %w", p.Number, err))
 }
 
-// Tombstone returns a stand-in that a producer keeps for a partition that is gone. It is enough to refuse batches, and
-// does not keep the log in memory.
+// Tombstone returns a stand-in that a producer keeps for a partition that is gone. It is enough to refuse batches,
+// and does not keep the log in memory.
 func (p *Partition) Tombstone() *Partition {
 	r := &Partition{Number: p.Number, Group: p.Group}
 	r.meta.Store(p.Stream())
@@ -146,8 +147,9 @@ func (p *Partition) Bytes() int64 { return p.Raft.Log().Bounds().Bytes + p.Tier.
 // Replicated reports whether other nodes have replicas of the partition too.
 func (p *Partition) Replicated() bool { return !p.Raft.Group().OnlyVoter() }
 
-// MayLag reports whether a read that must see every ack has to Confirm first. During a move, even the only voter
-// serves reads before it leads again after a crash, and has not applied its last records then.
+// MayLag reports whether a read that must see every ack has to Confirm first. Only a leader without other voters need
+// not. Being the only voter is not enough: after a crash during a move, such a replica serves reads before it leads
+// again, and has not applied its last records then.
 func (p *Partition) MayLag() bool { return p.Replicated() || !p.Leads() }
 
 // Lags reports whether this replica may lack the position where a reader wants to begin, although the partition has it.

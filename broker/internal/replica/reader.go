@@ -16,12 +16,12 @@ const ChunkBytes = 256 << 10
 // erased and expired ones (see view). If records cannot be read, it returns a ReadError and keeps its position. It is
 // not safe for concurrent use.
 type Reader struct {
-	part    *Partition
-	log     storage.Reader
-	next    uint64 // see Position
-	scanned int64  // see Scanned
-	survey  bool   // the reader only counts records; see Partition.Survey
-	hidden  bool   // it also returns erased and expired records
+	part       *Partition
+	log        storage.Reader
+	next       uint64 // see Position
+	scanned    int64  // see Scanned
+	countsOnly bool   // the reader only counts records; see Partition.Survey
+	withHidden bool   // it also returns erased and expired records
 }
 
 // Reader returns a reader that begins at an offset. The caller closes it.
@@ -32,7 +32,7 @@ func (p *Partition) Reader(from uint64) *Reader {
 // Survey returns a reader for counting records. It waits neither for the object store nor for a repair, and it passes
 // over damage. With hidden it also returns the erased and expired records that are still on the disk.
 func (p *Partition) Survey(from uint64, hidden bool) *Reader {
-	return &Reader{part: p, log: *p.Raft.Log().Reader(storage.Offset(from)), next: from, survey: true, hidden: hidden}
+	return &Reader{part: p, log: *p.Raft.Log().Reader(storage.Offset(from)), next: from, countsOnly: true, withHidden: hidden}
 }
 
 // High returns the high watermark, as far as this replica knows.
@@ -68,8 +68,8 @@ func (r *Reader) Close() { r.log.Close() }
 // An event loop may call it.
 func (r *Reader) NextHot(limit uint64, maxBytes int) (c Chunk, ok bool) {
 	from := r.next
-	limit, lost := r.part.beforeLoss(from, limit)
-	if lost != nil || r.pastGap() > from || !r.part.showsAll(from) {
+	limit, lost := r.part.limitBeforeLoss(from, limit)
+	if lost != nil || r.afterSkippedRange() > from || !r.part.showsAll(from) {
 		return c, false
 	}
 	if r.log.Holds() && uint64(r.log.Position()) != from {
@@ -84,11 +84,11 @@ func (r *Reader) NextHot(limit uint64, maxBytes int) (c Chunk, ok bool) {
 	return Chunk{entries: entries, from: from, to: limit}, true
 }
 
-// advance moves to the end of a read. It does not stop inside skipped offsets, because a mirror that gets them in
-// pieces takes them for removed records.
+// advance moves to the end of a read. It does not stop inside the offsets that a recovery has skipped. A mirror that
+// got that range in pieces would mistake it for removed records.
 func (r *Reader) advance(next, limit uint64) {
-	r.next = next
-	r.next = max(next, min(r.pastGap(), limit))
+	r.next = next // afterSkippedRange reads it
+	r.next = max(next, min(r.afterSkippedRange(), limit))
 }
 
 // Next returns about maxBytes of the records from Position up to limit, and moves past them. Offsets may have no
@@ -97,7 +97,7 @@ func (r *Reader) advance(next, limit uint64) {
 //
 // Errors: *ReadError; others if the partition is closed or the disk fails.
 func (r *Reader) Next(limit uint64, maxBytes int) (Chunk, error) {
-	past := min(r.pastGap(), limit)
+	past := min(r.afterSkippedRange(), limit)
 	if past <= r.next {
 		return r.nextChunk(limit, maxBytes)
 	}
@@ -112,19 +112,19 @@ func (r *Reader) Next(limit uint64, maxBytes int) (Chunk, error) {
 func (r *Reader) nextChunk(limit uint64, maxBytes int) (Chunk, error) {
 	from := r.next
 	v := view{}
-	if !r.survey {
+	if !r.countsOnly {
 		var lost error
-		limit, lost = r.part.beforeLoss(from, limit)
+		limit, lost = r.part.limitBeforeLoss(from, limit)
 		if lost != nil {
 			return Chunk{}, lost
 		}
 	}
-	if !r.hidden {
-		learned, err := r.part.learnMissed()
+	if !r.withHidden {
+		waited, err := r.part.awaitMissedChanges()
 		if err != nil {
 			return Chunk{}, err
 		}
-		if learned && from < r.part.Start() && !r.part.Tiered() { // the log has them for a while
+		if waited && from < r.part.Start() && !r.part.Tiered() { // deleted, although the log has them for a while
 			return Chunk{}, r.part.ReadError(from, storage.ErrOutOfRange)
 		}
 		v = r.part.viewFrom(from) // before the read, because an erasure may end during it
@@ -142,7 +142,7 @@ func (r *Reader) nextChunk(limit uint64, maxBytes int) (Chunk, error) {
 		return Chunk{}, err
 	}
 	r.advance(max(from, next), limit)
-	if r.part.Latest() != nil && !r.survey {
+	if r.part.Latest() != nil && !r.countsOnly {
 		r.part.Latest().NoteRead(from, r.next)
 	}
 	return Chunk{entries: entries, from: from, to: limit}, nil
@@ -155,7 +155,7 @@ func (r *Reader) read(limit storage.Offset, maxBytes int) ([]storage.Entry, erro
 	entries, err := r.log.Next(limit, maxBytes)
 	switch {
 	case err == nil:
-	case r.survey:
+	case r.countsOnly:
 		if damage := p.NoteDamage(err); damage != nil && damage.End > r.log.Position() {
 			r.log.Seek(damage.End)
 			return nil, nil
@@ -222,10 +222,10 @@ func (p *Partition) chunkAt(offset uint64, largest int, use func(Chunk) error) e
 	if offset >= p.High() {
 		return nil
 	}
-	if _, lost := p.beforeLoss(offset, offset+1); lost != nil {
+	if _, lost := p.limitBeforeLoss(offset, offset+1); lost != nil {
 		return lost
 	}
-	if _, err := p.learnMissed(); err != nil {
+	if _, err := p.awaitMissedChanges(); err != nil {
 		return err
 	}
 	if offset >= uint64(p.Raft.LocalStart()) { // faster than a Reader, which reads ahead
@@ -271,7 +271,7 @@ type Run struct {
 // ones may end after its limit.
 func (c Chunk) Runs(yield func(Run) bool) {
 	for i := range c.entries {
-		// A restored entry for free offsets has none.
+		// An entry that only fills a gap in restored offsets has no batches.
 		if run := runOf(&c.entries[i]); len(run.Batches) > 0 && !yield(run) {
 			return
 		}

@@ -35,7 +35,7 @@ func (e *ReadError) Error() string { return e.Told.Message }
 
 func (e *ReadError) Unwrap() error { return e.Told }
 
-// Unread returns the ReadError in err. If there is none, the result has no Reason.
+// Unread returns the ReadError in err. If there is none, it returns the zero value, whose Why is 0.
 func Unread(err error) ReadError {
 	if e, ok := errors.AsType[*ReadError](err); ok {
 		return *e
@@ -83,14 +83,15 @@ func (p *Partition) ReadError(at uint64, err error) error {
 		if at < end {
 			start = max(start, at)
 		}
-		if good := p.lostUpTo(damage, start, end); good > start || !p.hasCopies() {
-			p.noteLoss(start, good) // before retention can remove the evidence
+		lostEnd := p.lostUpTo(damage, start, end)
+		if lostEnd > start || !p.hasCopies() {
+			p.noteLoss(start, lostEnd) // before retention can remove the evidence
 			return &ReadError{
 				Why:   Lost,
 				Start: start,
-				End:   good,
-				Told: wireError(wire.CodeDataLoss, good,
-					"offsets %d to %d are corrupt on disk and no good copy exists", start, good-1),
+				End:   lostEnd,
+				Told: wireError(wire.CodeDataLoss, lostEnd,
+					"offsets %d to %d are corrupt on disk and no good copy exists", start, lostEnd-1),
 			}
 		}
 		we := wireError(wire.CodeDataLoss, end,

@@ -15,7 +15,9 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// This file has a node's part in the recovery of a partition. catalog/recoverpartition.go describes the steps.
+// A partition that has lost its majority for good can be recovered: one replica, the survivor, continues as the only
+// voter, in a new generation of the Raft group. This file has a node's part in that. catalog/recoverpartition.go
+// describes the steps.
 
 // Addressed returns the group that serves a Raft request of another node, or nil.
 //
@@ -43,9 +45,10 @@ func (rs *Replicas) isSurvivor(at *catalog.Partition) bool {
 
 // lostWithDisk reports whether the only replica of a partition was on the disk that this node has replaced.
 func (rs *Replicas) lostWithDisk(at *catalog.Partition) bool {
-	isNew := !at.Moved && slices.Contains(at.Servers, rs.Self)
-	if !rs.Clustered || rs.Identity.Incarnation == 1 || len(at.Nodes) > 1 || !rs.Holds(at) || isNew ||
-		rs.disk.Data.Exists(disk.PartitionDir(at.Group)) {
+	diskReplaced := rs.Clustered && rs.Identity.Incarnation != 1
+	onlyReplicaHere := len(at.Nodes) <= 1 && rs.Holds(at)
+	createdOnNewDisk := !at.Moved && slices.Contains(at.Servers, rs.Self)
+	if !diskReplaced || !onlyReplicaHere || createdOnNewDisk || rs.disk.Data.Exists(disk.PartitionDir(at.Group)) {
 		return false
 	}
 	votes, err := rs.disk.Stable.Group(at.Group)
@@ -77,8 +80,11 @@ func (rs *Replicas) ToRecover(st *catalog.Stream) (numbers []int) {
 		p := all[Key{st.ID, uint32(i)}]
 		switch {
 		case !rs.Holds(at):
-		case p == nil && rs.awaitsRecovery(at),
-			p != nil && (rs.isSurvivor(at) || p.opened.Generation != at.Generation || p.outlivesPartner(at)):
+		case p == nil:
+			if rs.awaitsRecovery(at) {
+				numbers = append(numbers, i)
+			}
+		case rs.isSurvivor(at), p.opened.Generation != at.Generation, p.outlivesPartner(at):
 			numbers = append(numbers, i)
 		}
 	}
@@ -133,11 +139,11 @@ func (rs *Replicas) recoverPartition(ctx context.Context, st *catalog.Stream, nu
 	at := &st.Partitions[number]
 	r := catalog.Recovery{Node: rs.Identity.Node, Server: rs.Self}
 	switch p := rs.Partitions.Group(at.Group); {
-	case rs.isSurvivor(at):
-	case p == nil:
+	case rs.isSurvivor(at): // the recovery has begun already
+	case p == nil: // the only replica was on the replaced disk
 		r.Cause = catalog.LostWithDisk
 		err = rs.Catalog.BeginRecovery(ctx, at, r)
-	case p.opened.Generation == at.Generation:
+	case p.opened.Generation == at.Generation: // the other of two replicas is gone
 		err = rs.Catalog.BeginRecovery(ctx, at, r)
 	}
 	if err != nil {

@@ -19,7 +19,8 @@ func (p *Partition) Remove(records offsets.Set, soon bool) error {
 	return p.commitRemoval(erase.Remove(records, soon))
 }
 
-// Drop does what Remove does, for records that a rule of the stream removes. See erase.Drop for consumed.
+// Drop does what Remove does, for records that a rule of the stream removes, such as a limit per subject. consumed says
+// that they are removed because consumers have acked them; see erase.Drop.
 func (p *Partition) Drop(records offsets.Set, consumed bool) error {
 	return p.commitRemoval(erase.Drop(records, consumed))
 }
@@ -123,16 +124,17 @@ func (p *Partition) CollectRemoved(now time.Time) error {
 	if len(removed) == 0 {
 		return nil
 	}
-	if e.waiting.IsZero() {
-		e.waiting = now
+	if e.removedSince.IsZero() {
+		e.removedSince = now
 	}
-	due := soon || len(removed) > maxWaitingRanges || now.Sub(e.waiting).Abs() > collectAfter
-	busy := len(begun) >= erase.MaxErasures/2 || slices.ContainsFunc(begun, func(one erase.Erasure) bool {
+	due := soon || len(removed) > maxWaitingRanges || now.Sub(e.removedSince).Abs() > collectAfter
+	recentCollection := func(one erase.Erasure) bool {
 		return len(one.Offsets) > 0 && now.Sub(time.UnixMilli(one.Began)).Abs() < collectRetry
-	})
+	}
+	busy := len(begun) >= erase.MaxErasures/2 || slices.ContainsFunc(begun, recentCollection)
 	if !due || busy {
 		return nil
 	}
-	e.waiting = time.Time{}
+	e.removedSince = time.Time{}
 	return p.Raft.Control(erase.Collect("removed-"+rand.Text(), now.UnixMilli()))
 }

@@ -29,17 +29,17 @@ func (p *Partition) ExpectExpiry() error {
 	if p.Tiered() {
 		return errNoExpiry(p.Stream())
 	}
-	if e.asking.CompareAndSwap(false, true) {
+	if e.notingExpiry.CompareAndSwap(false, true) {
 		started := e.replicas.Requests.Go(func() {
-			defer e.asking.Store(false)
-			if err := p.Raft.Control(erase.Expire()); err != nil && !errors.Is(err, raft.ErrNotLeader) &&
-				!errors.Is(err, raft.ErrClosed) {
+			defer e.notingExpiry.Store(false)
+			err := p.Raft.Control(erase.Expire())
+			if err != nil && !errors.Is(err, raft.ErrNotLeader) && !errors.Is(err, raft.ErrClosed) {
 				e.replicas.Log.Warn("a partition cannot note that its records expire",
 					zap.String("stream", p.Stream().Name), zap.Error(err))
 			}
 		})
 		if !started {
-			e.asking.Store(false)
+			e.notingExpiry.Store(false)
 		}
 	}
 	return cmp.Or(p.CheckLeads(), error(ErrExpiryNotNoted))
@@ -72,17 +72,17 @@ func (rs *Replicas) ExpireRecords(p *Partition, now time.Time) {
 	e.expiring.Lock()
 	defer e.expiring.Unlock()
 	room := rs.disk.Space.RoomToRewrite(min(p.Raft.Log().Bounds().Bytes, rs.Config().SegmentBytes))
-	if now.Sub(e.expired).Abs() < expiryInterval || !rs.disk.MayDelete() || !room {
+	if now.Sub(e.lastExpiry).Abs() < expiryInterval || !rs.disk.MayDelete() || !room {
 		return
 	}
-	e.expired = now
+	e.lastExpiry = now
 	if keeper := p.Latest(); e.expiry == nil || e.keeper != keeper {
 		e.expiry = erase.NewExpiry(p.Raft, keeper, rs.Yield)
 		e.keeper = keeper
 	}
 	err := rs.expireBefore(p, now)
-	if err != nil && rs.Ctx.Err() == nil && !errors.Is(err, storage.ErrClosed) && !errors.Is(err, raft.ErrNotLeader) &&
-		!errors.Is(err, raft.ErrClosed) {
+	expected := errors.Is(err, storage.ErrClosed) || errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrClosed)
+	if err != nil && !expected && rs.Ctx.Err() == nil {
 		p.TaskFailed("expiry", err)
 	}
 }

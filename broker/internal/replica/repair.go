@@ -93,7 +93,7 @@ func (rs *Replicas) repair(p *Partition, due time.Time) (progress bool) {
 	}
 	log := rs.Log.With(zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number))
 	pause := rs.Pace(RepairRate)
-	state := repairRuns
+	state := repairPending
 	for _, c := range entries {
 		if !p.Damage.has(c) { // it was repaired together with other damage in its segment
 			continue
@@ -129,10 +129,10 @@ func (rs *Replicas) repair(p *Partition, due time.Time) (progress bool) {
 				zap.String("offsets", fmt.Sprintf("[%d, %d)", r.Start, r.End)))
 		}
 		switch {
-		case len(done.Left) == 0:
+		case len(done.Left) == 0: // the segment has no damage left
 		case !done.Lost:
 			state = RepairWaits
-		case state == repairRuns:
+		case state == repairPending:
 			state = RepairLost
 		}
 	}
@@ -160,6 +160,7 @@ func (p *Partition) repair(
 		if err != nil || !done.Settled || len(done.Filled) > 0 {
 			return done, err
 		}
+		// Other replicas have settled these entries, and have only their records. So settle them here too.
 		const waitForFollowers = false
 		if _, err := p.Raft.SettleBelow(c.End+1, waitForFollowers); err != nil {
 			return done, err
@@ -206,17 +207,21 @@ func (p *Partition) repairRecords(
 			return done, err
 		}
 	}
+	// The hints of a compacted segment say which records it had, so exactly these can be fetched.
 	err = latest.ErrNoHints
 	if p.Latest() != nil && s.Compacted {
 		_, _, err = p.Latest().Repair(c.Start, p.Erasures.removalLimit())
 	}
 	fill := func() error { return p.Raft.RepairRecords(ctx, s, pause) }
-	switch start := max(c.Start, p.Raft.LocalStart()); {
-	case err == nil:
-	case start < c.End && p.goodCopyFrom(uint64(start), uint64(c.End)) == uint64(c.End) &&
-		p.readableFrom(start, c.End) == c.End:
+	start := max(c.Start, p.Raft.LocalStart())
+	noReplicaCanRead := func() bool {
+		return p.goodCopyFrom(uint64(start), uint64(c.End)) == uint64(c.End) && p.readableFrom(start, c.End) == c.End
+	}
+	switch {
+	case err == nil: // repaired from the hints
+	case start < c.End && noReplicaCanRead():
 		return raft.Repaired{Left: []*storage.CorruptError{c}, Lost: true}, nil
-	case p.Latest() == nil:
+	case p.Latest() == nil: // not compacted: take all records that another replica has
 		err = fill()
 	case errors.Is(err, latest.ErrNoHints):
 		err = p.Latest().Refill(s, fill)

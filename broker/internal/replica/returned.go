@@ -8,19 +8,20 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// returned reports whether this replica is back after a restart or a network partition, and still has to ask for the
-// deletions that it has missed. It is false while the replica is cut off: then it serves the records that it has.
+// returned reports whether this replica is back after a restart or a network partition, and still has to ask the leader
+// for the deletions that it has missed. Until then, it could serve records that were erased meanwhile. The result is
+// false while the replica is cut off: then it serves the records that it has.
 func (p *Partition) returned() bool {
 	return p.Erasures.away.Load() > 0 && !p.CutOff() && p.Raft.Group().Leader() != p.replicas.Self
 }
 
-// hasMissed reports whether a reader has to wait in learnMissed.
-func (p *Partition) hasMissed() bool { return p.returned() || p.replicas.guard.Behind() }
+// hasMissedChanges reports whether a reader has to wait in awaitMissedChanges.
+func (p *Partition) hasMissedChanges() bool { return p.returned() || p.replicas.guard.Behind() }
 
-// learnMissed makes a reader wait until the node knows of the changes that could hide records from it: newer ACLs, and
+// awaitMissedChanges makes a reader wait until the node knows of the changes that could hide records from it: newer ACLs, and
 // the leader's deletions if this replica has returned. It reports whether it has waited for deletions. Like
 // AwaitFollowers, it stops waiting for deletions after peer.StatusTime.
-func (p *Partition) learnMissed() (deletions bool, err error) {
+func (p *Partition) awaitMissedChanges() (deletions bool, err error) {
 	if err := p.replicas.guard.CatchUp(); err != nil || !p.returned() {
 		return false, err
 	}

@@ -17,7 +17,8 @@ import (
 // one to which it hashes. The note streamnotes.Scattered marks such a bucket.
 func Scattered(st *catalog.Stream) bool { return streamnotes.Scattered.In(st.Notes) }
 
-// MayScatter reports whether a stream is a KV bucket with several partitions that is not marked as scattered yet.
+// MayScatter reports whether a stream is a KV bucket with several partitions that is not marked as scattered yet. A
+// bucket is a compacted stream that has its own name as a subject.
 func MayScatter(st *catalog.Stream) bool {
 	return st.KeepLatest > 0 && len(st.Partitions) > 1 && !Scattered(st) && st.MayHave(st.Name)
 }
@@ -99,9 +100,9 @@ const valuesAtOnce = 4096
 // firstCopyTime is how long a new mirror may take to copy the first stray key of its source.
 const firstCopyTime = 24 * time.Hour
 
-// awaitsValues reports whether a restore or a mirror fills a bucket whose keys may be scattered. Its partitions advance
+// mayGetOlderValues reports whether a restore or a mirror fills a bucket whose keys may be scattered. Its partitions advance
 // independently, so a tombstone can arrive long before the older value that it hides.
-func awaitsValues(st *catalog.Stream, now time.Time) bool {
+func mayGetOlderValues(st *catalog.Stream, now time.Time) bool {
 	undecided := MayScatter(st) && (st.FromBackup() || now.Sub(time.UnixMilli(st.Created)) < firstCopyTime)
 	return st.Restoring && (Scattered(st) || undecided)
 }
@@ -111,7 +112,7 @@ func awaitsValues(st *catalog.Stream, now time.Time) bool {
 func (p *Partition) ValuesElsewhere(digests func() [][]byte) (found [][]byte, err error) {
 	rs := p.replicas
 	st := p.Stream()
-	if awaitsValues(st, rs.Config().Clock()) {
+	if mayGetOlderValues(st, rs.Config().Clock()) {
 		return digests(), nil
 	}
 	if !Scattered(st) {

@@ -75,7 +75,8 @@ func (ps *Set) Lock(ctx context.Context, stream uint64) (unlock func(), err erro
 	}
 }
 
-// Work does what Lock does, for a caller that opens or closes partitions. Replicas.Close waits for such callers.
+// Work does what Lock does, for a caller that opens or closes partitions. Replicas.Close waits for such
+// callers.
 func (ps *Set) Work(ctx context.Context, stream uint64) (done func(), err error) {
 	ps.working.RLock()
 	unlock, err := ps.Lock(ctx, stream)
@@ -244,7 +245,7 @@ func (rs *Replicas) Group(id uint64) *raft.Group {
 // started.
 func (rs *Replicas) EachPartition(f func(stream string, number int, p *Partition)) {
 	rs.Partitions.mu.Lock()
-	fresh := maps.Clone(rs.Partitions.firstStart)
+	starting := maps.Clone(rs.Partitions.firstStart)
 	rs.Partitions.mu.Unlock()
 	all := rs.Partitions.All() // read after firstStart: streams that are missing there have started, and are in all
 	for _, st := range rs.Catalog.State().Living() {
@@ -253,7 +254,7 @@ func (rs *Replicas) EachPartition(f func(stream string, number int, p *Partition
 			if !rs.readableHere(&st.Partitions[i], p) { // a new replica serves nobody yet
 				continue
 			}
-			if p != nil || fresh[st.ID] == 0 {
+			if p != nil || starting[st.ID] == 0 {
 				f(st.Name, i, p)
 			}
 		}

@@ -39,7 +39,7 @@ func (rs *Replicas) checkObject(ctx context.Context, r checkObjectRequest) error
 	ctx, cancel := context.WithTimeout(ctx, checkObjectTimeout)
 	defer cancel()
 	err := tier.See(ctx, rs.Tiering.Store, rs.tierPrefix(r.Stream, r.Group)+r.Chunk.Object(), r.Chunk.Bytes)
-	// Without the name, which changes with each attempt: the node logs each new text.
+	// The error leaves out the object's name. That changes with each attempt, and the node logs each new text.
 	if errors.Is(err, objects.ErrNotFound) {
 		return fmt.Errorf("%s lacks the object with the records from offset %d on", rs.Tiering.Store, r.Chunk.First)
 	}
@@ -74,7 +74,7 @@ func errUnseen(node uint64, why string) error {
 func (rs *Replicas) CheckMounted(ctx context.Context) error {
 	store := rs.Tiering.Store
 	missing := ""
-	if strings.Contains(store.String(), "://") {
+	if strings.Contains(store.String(), "://") { // not a directory
 		return nil
 	}
 	for _, p := range rs.Partitions.All() {
@@ -108,7 +108,7 @@ func (rs *Replicas) SeenByReplicas(ctx context.Context, p *Partition, c tier.Chu
 	}
 	for _, m := range p.Raft.Group().Members() {
 		switch r, asked := answers[m.Server]; {
-		case r.Reply != "":
+		case r.Reply != "": // the reason why it lacks the object
 			return errUnseen(rs.NodeOf(m.Server), r.Reply)
 		case m.Voter:
 			voters++
@@ -131,7 +131,7 @@ func (r *replicated) Release(ctx context.Context, from, to storage.Offset, leade
 	p := (*Partition)(r)
 	rs := r.replicas
 	chunks := p.Tier.State().Chunks
-	if leader != "" && rs.Clustered {
+	if leader != "" && rs.Clustered { // this replica may not know of the newest chunks
 		asking, cancel := context.WithTimeout(ctx, peer.StatusTime)
 		defer cancel()
 		var known []tier.Chunk

@@ -58,7 +58,7 @@ func (p *Partition) spareKeys(erasures []erase.Erasure) []erase.Erasure {
 		erasures[i].Keyless = p.waitsForReplicas(e) && !p.allHave(uint64(e.Below))
 	}
 	return slices.DeleteFunc(erasures, func(e erase.Erasure) bool {
-		return e.Keyless && p.Erasures.keyless[e.Instance()]
+		return e.Keyless && p.Erasures.keylessSwept[e.Instance()]
 	})
 }
 
@@ -84,10 +84,13 @@ func (p *Partition) guardKeys(erasures []erase.Erasure) func() error {
 	}
 }
 
-// allHave reports whether all replicas are known to have the records below an offset that this one would erase.
+// allHave reports whether all replicas are known to have the records below an offset, as far as this one would erase
+// them.
 func (p *Partition) allHave(below uint64) bool {
 	if high := p.High(); high < below {
-		if p.Stream().KeepLatest > 1 { // the missing records would find room in the history, and replace nothing
+		// This replica lacks some itself. If keys have a history, erasing now would make room in it. The missing
+		// records would then not push out the values that they replace on other replicas.
+		if p.Stream().KeepLatest > 1 {
 			return false
 		}
 		below = high // a full follower has to erase before it can catch up

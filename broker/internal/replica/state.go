@@ -19,7 +19,7 @@ import (
 type replicasRequest struct {
 	Groups  []uint64 `json:"groups"`
 	Confirm bool     `json:"confirm,omitempty"` // the replicas first apply all that was acknowledged before
-	Deleted bool     `json:"deleted,omitempty"` // with Confirm: that may include deletions, which must not wait
+	Deleted bool     `json:"deleted,omitempty"` // with Confirm: a replica that lags asks the leader for its deletions
 }
 
 // State is the state of one replica of a partition, as nodes report it to each other.
@@ -42,7 +42,8 @@ type State struct {
 	Earlier *uint64 `json:"earlier,omitempty"` // Traffic.EarlierHigh; only in NodeStatus
 	// Learners are the nodes that do not vote yet, as the leader knows them. Only in the NodeStatus of a leader.
 	Learners []uint64 `json:"learners,omitempty"`
-	// Doubt and Unheard are the result of raft.Group.Doubt. Only in NodeStatus.
+	// Doubt says that the replica may have lost entries. Unheard must answer before it can help to elect a leader; see
+	// raft.Group.Doubt. Only in NodeStatus.
 	Doubt     bool            `json:"doubt,omitempty"`
 	Unheard   []raft.ServerID `json:"unheard,omitempty"`
 	Undecided bool            `json:"undecided,omitempty"` // see raft.Group.Undecided
@@ -97,7 +98,7 @@ func (p *Partition) State() State {
 		High:    uint64(p.Raft.HighWatermark()),
 		End:     uint64(b.End),
 		Bytes:   uint64(b.Bytes),
-		Rate:    p.arriving.Load(),
+		Rate:    p.copyRate.Load(),
 		Moved:   uint64(p.Tier.State().Bytes()),
 		Gapless: p.Gapless(),
 		Time:    uint64(max(p.Raft.LastTime(), 0)), // after High, so that it covers all records below that

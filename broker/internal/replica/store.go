@@ -67,8 +67,8 @@ func (t *Tiering) WhyUnread(now time.Time) string {
 // operator, but only the first failure of a series.
 func (rs *Replicas) noteFailedRead(why string) {
 	now := time.Now()
-	if last := rs.Tiering.unread.Swap(&failedRead{why: why, at: now}); last == nil ||
-		now.Sub(last.at) >= failedReadLasts {
+	last := rs.Tiering.unread.Swap(&failedRead{why: why, at: now})
+	if last == nil || now.Sub(last.at) >= failedReadLasts {
 		rs.Log.Warn("readers of old records wait, because the node cannot read from object storage",
 			zap.String("error", why))
 	}

@@ -18,15 +18,15 @@ const slowFollowerTimeout = 10 * time.Second
 // to do, or if the caller has to try again later.
 func (rs *Replicas) SweepPartition(p *Partition) (done func()) {
 	e := &p.Erasures
-	left, filled := p.unswept()
+	left, refills := p.unswept()
 	left = p.spareKeys(left)
 	if len(left) == 0 {
-		e.markSwept(nil, filled) // drops a sweep that has to wait
+		e.markSwept(nil, refills) // drops a sweep that has to wait
 		return nil
 	}
 	if e.sweep == nil || !slices.EqualFunc(left, e.sweeping, sameErasure) {
 		e.sweeping = left
-		e.began = time.Now()
+		e.sweepBegan = time.Now()
 		next := erase.NewSweep(erase.Config{
 			Partition: p.Raft,
 			Latest:    p.Latest(),
@@ -42,7 +42,9 @@ func (rs *Replicas) SweepPartition(p *Partition) (done func()) {
 		e.sweep = next
 		e.mu.Unlock()
 	}
-	settled, err := p.Raft.SettleBelow(e.sweep.Below(), time.Since(e.began) < slowFollowerTimeout)
+	// Only settled segments, whose entries Raft no longer needs, can be rewritten.
+	waitForFollowers := time.Since(e.sweepBegan) < slowFollowerTimeout
+	settled, err := p.Raft.SettleBelow(e.sweep.Below(), waitForFollowers)
 	if err == nil && settled {
 		err = e.sweep.Run()
 	}
@@ -57,9 +59,9 @@ func (rs *Replicas) SweepPartition(p *Partition) (done func()) {
 		p.TaskFailed("erasure", err)
 		e.Wait(err.Error())
 		return nil
-	case !settled || p.Raft.Log().Leaving() > 0:
+	case !settled || p.Raft.Log().Leaving() > 0: // try again later; a reader may still hold a replaced file
 		e.Wait("")
 		return nil
 	}
-	return func() { e.markSwept(left, filled) }
+	return func() { e.markSwept(left, refills) }
 }

@@ -31,7 +31,11 @@ const indexInterval = 5 * time.Second
 
 // loadTimestamps reads the saved index. It must run before the log grows.
 func (p *Partition) loadTimestamps(log *storage.Log) error {
-	if b := log.LogHints(); b != nil && !p.Times.index.Load(b, uint64(p.opened.Generation), uint64(log.Bounds().End)) {
+	saved := log.LogHints()
+	if saved == nil {
+		return nil
+	}
+	if valid := p.Times.index.Load(saved, uint64(p.opened.Generation), uint64(log.Bounds().End)); !valid {
 		return log.SaveLogHints(nil)
 	}
 	return nil
@@ -99,13 +103,13 @@ type Stamped struct {
 // ctx.
 func (p *Partition) FindTimestamp(ctx context.Context, ms int64) (found *Stamped, _ error) {
 	for from, high := p.Start(), p.High(); from < high && found == nil; {
-		limit, err := p.beforeLoss(from, high) // the index takes skipped offsets for an ordinary gap
+		limit, err := p.limitBeforeLoss(from, high) // the index takes skipped offsets for an ordinary gap
 		if err != nil {
 			return nil, err
 		}
 		if c := p.Tier.State().Find(storage.Offset(from)); c != nil {
 			limit = min(limit, uint64(c.End))
-			if c.Newest != 0 && c.Newest < ms {
+			if c.Newest != 0 && c.Newest < ms { // all records of this object are older
 				from = limit
 				continue
 			}

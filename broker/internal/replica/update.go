@@ -8,11 +8,11 @@ import (
 )
 
 // StreamChanged applies a change of a stream to this node's replicas: it updates, starts or stops them in the
-// background. gone says that the stream is purged. The catalog's state machine calls it, so it must not block.
+// background. purged says that the stream is purged. The catalog's state machine calls it, so it must not block.
 //
 // It ignores the changes that the state machine replays when the node starts. A node that is closing stops all replicas
 // anyway, and purges what is left after its next start.
-func (rs *Replicas) StreamChanged(st *catalog.Stream, gone bool) {
+func (rs *Replicas) StreamChanged(st *catalog.Stream, purged bool) {
 	select {
 	case <-rs.CatalogOpen:
 	default:
@@ -39,7 +39,7 @@ func (rs *Replicas) StreamChanged(st *catalog.Stream, gone bool) {
 			p.Gone.Store(true) // at once, so that no batch is taken after the answer to STREAM_DELETE
 		}
 	}
-	rs.Requests.Go(func() { rs.stopStream(st, gone) })
+	rs.Requests.Go(func() { rs.stopStream(st, purged) })
 }
 
 // update makes the partition serve the definition st, unless it already serves a later one. It returns the previous

@@ -88,7 +88,10 @@ func (rs *Replicas) checkEnd(p *Partition, data *storage.Log, votes *raft.Stable
 	noted, _ := rs.note.lastRun.Load(p.Group)
 	c, _ := noted.(disk.Commit)
 	switch last := data.Bounds().Last; {
-	case last >= c.Index, c.Generation != uint64(p.opened.Generation), len(p.opened.Nodes) == 1, !votes.Voted():
+	case last >= c.Index: // nothing is missing
+	case c.Generation != uint64(p.opened.Generation): // the note is from before a recovery
+	case len(p.opened.Nodes) == 1: // no other replica has the entries
+	case !votes.Voted(): // the replica is new
 	case data.FileCount() == 1:
 		// The directory was empty: a crash has interrupted its removal, or Raft reports a lost log.
 	case data.FileCount() < c.Files:

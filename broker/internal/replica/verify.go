@@ -21,7 +21,8 @@ import (
 // the new one has just read everything. Otherwise a replica that stays must verify its log: it reads and repairs all of
 // it, before the others leave.
 
-// verification has the verifyRequest.Move of the last verification that has begun, and of the last that has ended.
+// verification tracks the checks of one replica. It has the IDs (verifyRequest.Move) of the last one that has begun,
+// and of the last one that has ended.
 type verification struct{ begun, ended atomic.Uint64 }
 
 // verificationValidity is how long the verification for the preview of a recovery also counts for the recovery itself.
@@ -39,7 +40,8 @@ type verifyRequest struct {
 // MayShrink reports whether the leader may remove the replicas that a move gives up. The caller asks again later.
 func (rs *Replicas) MayShrink(ctx context.Context, at *catalog.Partition, staying []raft.ServerID) bool {
 	isNew := func(node uint64) bool { return slices.Contains(at.Joining, node) }
-	if at.Target == nil || len(at.Target) >= len(at.Nodes)-len(at.Joining) || slices.ContainsFunc(at.Target, isNew) {
+	shrinks := at.Target != nil && len(at.Target) < len(at.Nodes)-len(at.Joining)
+	if !shrinks || slices.ContainsFunc(at.Target, isNew) {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
@@ -106,7 +108,7 @@ func (p *Partition) verify(r verifyRequest) {
 		}
 	}
 	for again := r.Recovery; again; {
-		again = rs.repair(p, time.Now().Add(2*maxRepairWait))
+		again = rs.repair(p, time.Now().Add(2*maxRepairWait)) // a time so late that no backoff delays the attempt
 	}
 	p.verified.ended.Store(r.Move)
 	if r.Recovery {

@@ -134,8 +134,13 @@ func (m *Matcher) Match(o storage.Offset, r *wire.Record) bool {
 		if e.Keyless && r.HasKey() {
 			continue
 		}
-		if e.reaches(o, o+1) && (len(e.Subject) == 0 || m.matchesSubject(i, r.Subject)) &&
-			(e.Key == "" || e.matchesKey(r)) {
+		if !e.reaches(o, o+1) {
+			continue
+		}
+		if len(e.Subject) > 0 && !m.matchesSubject(i, r.Subject) {
+			continue
+		}
+		if e.Key == "" || e.matchesKey(r) {
 			return true
 		}
 	}

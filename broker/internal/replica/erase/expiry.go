@@ -17,8 +17,8 @@ type Expiry struct {
 	latest *latest.Keeper // nil if the stream keeps all records of each key
 	pause  func(bytes int64) error
 
-	filled uint64                   // Partition.Restored when seen was reset; a restored log needs a new scan
-	seen   map[uint64]segmentExpiry // by the ID of the segment
+	restored uint64                   // Partition.Restored when seen was reset; a restored log needs a new scan
+	seen     map[uint64]segmentExpiry // by the ID of the segment
 }
 
 // segmentExpiry is what a scan has found out about a segment.
@@ -38,9 +38,9 @@ const never = math.MaxInt64
 // Run removes the records that have expired by now, in Unix ms, from the settled segments. In a compacted stream it
 // only marks them as tombstones of their keys, which the next compaction passes remove.
 func (x *Expiry) Run(now int64) (err error) {
-	if filled := x.part.Restored(); x.seen == nil || filled != x.filled {
+	if restored := x.part.Restored(); x.seen == nil || restored != x.restored {
 		x.seen = make(map[uint64]segmentExpiry)
-		x.filled = filled
+		x.restored = restored
 	}
 	if x.latest != nil {
 		if err := x.latest.Advance(); err != nil {
@@ -70,10 +70,10 @@ func (x *Expiry) Run(now int64) (err error) {
 
 // expire removes the expired records of a segment.
 func (x *Expiry) expire(s storage.SettledSegment, now int64) (segmentExpiry, error) {
-	gone, known, err := x.scan(s.ID, now)
-	if err == nil && len(gone) > 0 && x.latest == nil {
+	expired, known, err := x.scan(s.ID, now)
+	if err == nil && len(expired) > 0 && x.latest == nil {
 		known.changed = true // the next call scans the new segment
-		err = x.rewrite([]storage.SettledSegment{s}, gone)
+		err = x.rewrite([]storage.SettledSegment{s}, expired)
 	}
 	// A repair will write another segment, or retention has removed it.
 	if errors.Is(err, storage.ErrCorrupt) || errors.Is(err, storage.ErrNotFound) {
@@ -82,12 +82,12 @@ func (x *Expiry) expire(s storage.SettledSegment, now int64) (segmentExpiry, err
 	return known, err
 }
 
-// rewrite writes segments again without the records at the sorted offsets gone.
-func (x *Expiry) rewrite(segments []storage.SettledSegment, gone []storage.Offset) error {
+// rewrite writes segments again without the records at the sorted offsets in expired.
+func (x *Expiry) rewrite(segments []storage.SettledSegment, expired []storage.Offset) error {
 	_, err := x.part.Rewrite(segments, raft.Thinning{
 		All: true,
 		Keep: func(o storage.Offset, _ *wire.Record) bool {
-			_, found := slices.BinarySearch(gone, o)
+			_, found := slices.BinarySearch(expired, o)
 			return !found
 		},
 	}, x.pause)
@@ -95,7 +95,7 @@ func (x *Expiry) rewrite(segments []storage.SettledSegment, gone []storage.Offse
 }
 
 // scan returns the offsets of a segment's records that have expired, and when the next of the others expires.
-func (x *Expiry) scan(segment uint64, now int64) (gone []storage.Offset, known segmentExpiry, err error) {
+func (x *Expiry) scan(segment uint64, now int64) (expired []storage.Offset, known segmentExpiry, err error) {
 	var read int64
 	known.next = never
 	err = x.part.Log().Look(segment, func(e storage.Entry) error {
@@ -107,7 +107,7 @@ func (x *Expiry) scan(segment uint64, now int64) (gone []storage.Offset, known s
 			case stored+ttl > now:
 				known.next = min(known.next, stored+ttl)
 			default:
-				gone = append(gone, o)
+				expired = append(expired, o)
 				if x.latest != nil {
 					x.latest.Expire(r, o)
 				}
@@ -120,5 +120,5 @@ func (x *Expiry) scan(segment uint64, now int64) (gone []storage.Offset, known s
 		}
 		return err
 	})
-	return gone, known, err
+	return expired, known, err
 }

@@ -19,20 +19,21 @@ const MaxErasures = 256
 // ErrFormat means that a newer program has written a command or a snapshot.
 var ErrFormat = errors.New("erase: unknown format")
 
-// command is one control entry. Exactly one field is set.
+// command is one control entry. Exactly one of Begin, End, Expire, Remove and Collect is set; the functions with these
+// names explain them. The other fields are options.
 type command struct {
 	Begin *Erasure `json:"begin,omitempty"`
-	Count bool     `json:"count,omitempty"` // only with Begin
+	Count bool     `json:"count,omitempty"` // with Begin: the erasure changes State.Removals
 	End   string   `json:"end,omitempty"`
 	// Expire notes that the partition has records that expire.
 	Expire bool `json:"expire,omitempty"`
 
 	Remove  offsets.Set `json:"remove,omitempty"`
-	Soon    bool        `json:"soon,omitempty"` // only with Remove
+	Soon    bool        `json:"soon,omitempty"` // with Remove: erase the records from the disks without delay
 	Collect *Erasure    `json:"collect,omitempty"`
 
-	Dropped  bool `json:"dropped,omitempty"`  // only with Remove
-	Consumed bool `json:"consumed,omitempty"` // only with Dropped
+	Dropped  bool `json:"dropped,omitempty"`  // with Remove: the stream's rules remove them, not a client
+	Consumed bool `json:"consumed,omitempty"` // with Dropped: State.Consumed lists them
 }
 
 // Begin returns the command that begins an erasure and changes Removals. If there is an erasure with this ID, it
@@ -162,8 +163,11 @@ func (s *State) Apply(data []byte) error {
 // command begins the erasure of all records below that offset.
 func (s *State) LogStart(data []byte) storage.Offset {
 	var c struct{ Begin *Erasure }
-	if !Written(data) || json.Unmarshal(data, &c) != nil || c.Begin == nil || !c.Begin.matchesAll() ||
-		s.indexOf(c.Begin.ID) >= 0 {
+	if !Written(data) || json.Unmarshal(data, &c) != nil || c.Begin == nil {
+		return 0
+	}
+	alreadyBegun := s.indexOf(c.Begin.ID) >= 0
+	if alreadyBegun || !c.Begin.matchesAll() {
 		return 0
 	}
 	return c.Begin.Below
@@ -210,7 +214,7 @@ func (s *State) Change(data []byte) (Change, error) {
 			s.deletions = chain(s.deletions, data)
 		}
 	case c.Collect != nil && s.indexOf(c.Collect.ID) < 0 && len(s.removed) > 0:
-		s.erasures = s.Hidden()
+		s.erasures = s.Hidden() // which appends an erasure of the removed records
 		last := &s.erasures[len(s.erasures)-1]
 		last.ID = c.Collect.ID
 		last.Began = c.Collect.Began

@@ -12,7 +12,7 @@ import (
 // drops remembers which tombstones compaction has dropped, so that readers which needed them can be told.
 type drops struct {
 	estimating sync.Mutex    // held during estimateDrops
-	estimated  atomic.Uint64 // raft.Partition.Restored plus 1 at the last estimate
+	estimated  atomic.Uint64 // tells which copy of the log was estimated: raft.Partition.Restored plus 1; 0: none
 
 	mu  sync.Mutex
 	all []drop // none covers another one; see drop.covers
@@ -69,7 +69,8 @@ func (k *Keeper) estimateDrops() {
 	k.drops.estimated.Store(generation)
 }
 
-// lastOldGap returns the end of the last gap in which a tombstone can have outlived the grace time, or 0.
+// lastOldGap returns the end of the last gap in the offsets of compacted segments that is older than the grace time, or
+// 0. Only such a gap can be a dropped tombstone.
 func (k *Keeper) lastOldGap() storage.Offset {
 	log := k.part.Log()
 	segments := slices.DeleteFunc(log.Settled(), func(s storage.SettledSegment) bool { return !s.Compacted })
@@ -77,21 +78,21 @@ func (k *Keeper) lastOldGap() storage.Offset {
 	if len(segments) == 0 {
 		return 0
 	}
-	young, err := log.FindTime(graceBegins)
+	youngFrom, err := log.FindTime(graceBegins)
 	if err != nil {
-		young = segments[len(segments)-1].End
+		youngFrom = segments[len(segments)-1].End
 	}
-	young = max(young, k.part.AgedBelow(k.cfg.Grace))
+	youngFrom = max(youngFrom, k.part.AgedBelow(k.cfg.Grace))
 	// A restored stream has records from before its creation.
 	hasOld := func(s storage.SettledSegment) bool { return s.LastRecord > 0 && s.LastRecord < graceBegins }
 	if k.cfg.Created >= graceBegins && !slices.ContainsFunc(segments, hasOld) {
 		return 0
 	}
 	for _, s := range slices.Backward(segments) {
-		if s.Base >= young {
+		if s.Base >= youngFrom {
 			continue
 		}
-		if end := k.lastGap(s, min(s.End, young)); end > 0 {
+		if end := k.lastGap(s, min(s.End, youngFrom)); end > 0 {
 			return end
 		}
 	}

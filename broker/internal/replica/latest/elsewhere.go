@@ -8,8 +8,9 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// heldTombstones has the keys whose tombstones stay after their grace time. If the keys of a KV bucket are scattered,
-// such a tombstone hides an older value in another partition, which would come back without it.
+// heldTombstones has the keys whose tombstones stay after their grace time. The keys of a KV bucket are scattered if
+// one key can have records in several partitions, as after the bucket got more partitions. A tombstone here may then
+// hide an older value in another partition, which would come back without it.
 type heldTombstones struct {
 	keys   map[digest]bool
 	passes int // passes since the other partitions were last asked
@@ -18,8 +19,8 @@ type heldTombstones struct {
 // heldPasses is after how many passes the Keeper asks the other partitions about held tombstones again.
 const heldPasses = 100
 
-// Valued answers Config.Elsewhere for another partition. It splits the digests into those whose keys have a value here,
-// and the others. A key counts as having a value if that may be in corrupt records.
+// Valued answers another partition that wants to drop tombstones (Config.Elsewhere). It splits the digests into those
+// whose keys have a value here, and the others. A key counts as having a value if that may be in corrupt records.
 func (k *Keeper) Valued(digests [][]byte) (with, without [][]byte, err error) {
 	dir, err := k.advance()
 	if err != nil {
@@ -42,10 +43,10 @@ func digestFrom(b []byte) (d digest) {
 	return d
 }
 
-// holdTombstones finds the tombstones below over that must stay because of other partitions, and counts them as live
+// holdTombstones finds the tombstones below graceEnd that must stay because of other partitions, and counts them as live
 // records. It asks the other partitions only if the pass would rewrite a segment with such tombstones. If it does not
 // ask, or gets no answer, all tombstones stay.
-func (k *Keeper) holdTombstones(dir *directory, parts []part, over storage.Offset) {
+func (k *Keeper) holdTombstones(dir *directory, parts []part, graceEnd storage.Offset) {
 	if k.cfg.Elsewhere == nil {
 		return
 	}
@@ -54,15 +55,15 @@ func (k *Keeper) holdTombstones(dir *directory, parts []part, over storage.Offse
 		k.held = heldTombstones{}
 	}
 	trial := slices.Clone(parts)
-	k.held.countAsLive(dir, trial, over)
+	k.held.countAsLive(dir, trial, graceEnd)
 	choose(trial)
 	if k.dropsTombstones(trial) {
-		if found, err := k.cfg.Elsewhere(func() [][]byte { return dir.tombstones(over) }); err == nil {
+		if found, err := k.cfg.Elsewhere(func() [][]byte { return dir.tombstones(graceEnd) }); err == nil {
 			k.held = heldTombstones{keys: make(map[digest]bool, len(found))}
 			for _, d := range found {
 				k.held.keys[digestFrom(d)] = true
 			}
-			k.held.countAsLive(dir, parts, over)
+			k.held.countAsLive(dir, parts, graceEnd)
 			return
 		}
 	}
@@ -89,15 +90,16 @@ func (k *Keeper) dropsTombstones(parts []part) bool {
 	return false
 }
 
-// strippable reports whether a tombstone can replace an expired record; see raft.Thinning.Strip.
+// strippable reports whether a tombstone can replace an expired record in place. It needs a key, and fits only if the
+// value has more than 3 bytes; see raft.Thinning.Strip.
 func strippable(r *wire.Record) bool { return len(r.Key) > 0 && len(r.Value) > 3 }
 
 // countAsLive moves the held tombstones from the expired to the live records of their segments. If such a tombstone is
 // still an expired value on the disk, it chooses the segment for a rewrite.
-func (h *heldTombstones) countAsLive(dir *directory, parts []part, over storage.Offset) {
+func (h *heldTombstones) countAsLive(dir *directory, parts []part, graceEnd storage.Offset) {
 	for key := range h.keys {
 		all := dir.get(key)
-		if len(all) == 0 || !all[0].deletion() || all[0].offset() >= over {
+		if len(all) == 0 || !all[0].deletion() || all[0].offset() >= graceEnd {
 			continue
 		}
 		i := sort.Search(len(parts), func(i int) bool { return parts[i].End > all[0].offset() })

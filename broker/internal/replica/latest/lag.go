@@ -25,7 +25,7 @@ func (l lagWindow) holds(key digest, o storage.Offset) bool { return o >= max(l.
 
 // pastLag returns how many of the first segments are past the compaction lag.
 func pastLag(parts []part) int {
-	if i := slices.IndexFunc(parts, func(p part) bool { return p.young }); i >= 0 {
+	if i := slices.IndexFunc(parts, func(p part) bool { return p.withinLag }); i >= 0 {
 		return i
 	}
 	return len(parts)

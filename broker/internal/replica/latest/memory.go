@@ -12,10 +12,11 @@ import (
 // KeyBytes returns how much memory is charged for a key of which keep records are kept. It is the worst case: a full
 // history, just after the hash tables have grown. Updates of a known key are never refused, so they must need no more.
 func KeyBytes(keep int) int64 {
-	const newest, older = 64, 112
+	const newest, older = 64, 112 // bytes of an entry in directory.newest and in directory.older
 	if keep <= 1 {
 		return newest
 	}
+	// The slice of the keep-1 older records has 8 bytes for each, and its capacity is a power of two.
 	return newest + older + 8<<bits.Len(uint(keep-2))
 }
 
@@ -74,43 +75,44 @@ const unreadRecords = 1 << 13
 // directory may have. The last admitted batch may exceed that. Tombstones and records of known keys need no room. Admit
 // does not block, and decodes the records only near the limit.
 func (k *Keeper) Admit(b *wire.Batch, raw []byte, room func() int64) Admission {
-	now := k.current.Load()
+	view := k.current.Load()
 	tail := k.part.Tail()
-	left := room()
-	if now == nil || now.restored != k.part.Restored() { // publishers do not wait for a large bucket to open
-		return Admission{Wait: left <= 0, Advance: true}
+	keysLeft := room()
+	if view == nil || view.restored != k.part.Restored() { // publishers do not wait for a large bucket to open
+		return Admission{Wait: keysLeft <= 0, Advance: true}
 	}
-	unread := int64(tail - min(tail, now.at))
+	unread := int64(tail - min(tail, view.at))
 	admitted := Admission{Advance: unread > unreadRecords}
 	a := &k.allowance
-	var fresh []uint32
-	if unread+int64(b.Count) > left {
+	var newKeys []uint32
+	mayExceedLimit := unread+int64(b.Count) > keysLeft // if every unread record and every new one had a new key
+	if mayExceedLimit {
 		var ok bool
-		fresh, ok = now.dir.tryFindNewKeys(b.Iterate(raw))
-		if len(fresh) == 0 {
+		newKeys, ok = view.dir.tryFindNewKeys(b.Iterate(raw))
+		if len(newKeys) == 0 {
 			return Admission{Wait: !ok}
 		}
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if len(fresh) == 0 {
-		a.term = 0
+	if len(newKeys) == 0 {
+		a.term = 0 // far from the limit, so no barrier is needed
 		return admitted
 	}
 	term := k.part.Group().Term()
-	spent := a.taken > 0 && a.taken >= left
-	if a.term != term || spent {
+	allowanceSpent := a.taken > 0 && a.taken >= keysLeft
+	if a.term != term || allowanceSpent {
 		a.term = term
 		a.barrier = tail
 		a.taken = 0
 	}
 	switch {
-	case now.at < a.barrier:
+	case view.at < a.barrier:
 		return Admission{Wait: true, Advance: true}
-	case left <= 0:
-		return Admission{Refused: fresh}
+	case keysLeft <= 0:
+		return Admission{Refused: newKeys}
 	}
-	a.taken += int64(len(fresh))
+	a.taken += int64(len(newKeys))
 	return Admission{Advance: true}
 }
 

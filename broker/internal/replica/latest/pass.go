@@ -28,7 +28,9 @@ type Result struct {
 	Bytes    int64  // by which the log is smaller
 }
 
-// part is a settled segment, and what the directory says of its records.
+// part is a settled segment, with the numbers of its records that stay and that may be removed. A segment is settled
+// once Raft no longer needs its entries, so that compaction may rewrite it. The numbers come from the directory, the
+// in-memory index of the newest records of each key.
 type part struct {
 	storage.SettledSegment
 	total uint64 // records in it
@@ -38,11 +40,11 @@ type part struct {
 	expired uint64
 	// stuck has the keys of removable records that stay, because their compressed batches would get larger without
 	// them.
-	stuck   []digest
-	damaged bool // it is corrupt, so it cannot be rewritten
-	young   bool // it has a record within the compaction lag
-	erases  bool // it has a record that the current erasure removes
-	chosen  bool // this pass rewrites it
+	stuck     []digest
+	damaged   bool // it is corrupt, so it cannot be rewritten
+	withinLag bool // it has a record within the compaction lag
+	erases    bool // it has a record that the current erasure removes
+	chosen    bool // this pass rewrites it
 }
 
 // dead returns the number of records that newer ones have replaced. live is never above total, except for a moment
@@ -95,15 +97,15 @@ func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
 	}
 	defer k.releaseMemory()
 	dir.trim(k.part.LogStart())
-	parts, over, err := k.surveySegments(dir)
+	parts, graceEnd, err := k.surveySegments(dir)
 	if err != nil {
 		return done, err
 	}
-	if k.part.KeepsTombstones() || k.scans.hold(over, time.Now()) {
+	if k.part.KeepsTombstones() || k.scans.hold(graceEnd, time.Now()) {
 		keepTombstones(parts)
 	}
 	if erase == nil {
-		k.holdTombstones(dir, parts[:pastLag(parts)], over)
+		k.holdTombstones(dir, parts[:pastLag(parts)], graceEnd)
 	}
 	choose(parts[:pastLag(parts)])
 	if err := erase.choose(parts); err != nil {
@@ -127,7 +129,7 @@ func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
 			continue
 		}
 		before := parts[from:to]
-		after, err := k.rewrite(dir, before, over, lag, keysBefore(parts[:from]), erase, nil)
+		after, err := k.rewrite(dir, before, graceEnd, lag, keysBefore(parts[:from]), erase, nil)
 		if err != nil && erase != nil {
 			return done, err
 		}
@@ -163,9 +165,9 @@ func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
 	return done, nil
 }
 
-// surveySegments returns the settled segments, with the number of records that stay in each. The grace time is over for
-// tombstones below the offset over: their segments have no record within the grace time.
-func (k *Keeper) surveySegments(dir *directory) (parts []part, over storage.Offset, err error) {
+// surveySegments returns the settled segments, with the number of records that stay in each. Tombstones below the
+// offset graceEnd may be dropped: their segments have no record within the grace time.
+func (k *Keeper) surveySegments(dir *directory) (parts []part, graceEnd storage.Offset, err error) {
 	grace := max(k.cfg.Grace, k.cfg.LongerGrace())
 	keeps := k.cfg.KeepsReplaced()
 	for _, s := range k.part.Log().Settled() {
@@ -179,17 +181,17 @@ func (k *Keeper) surveySegments(dir *directory) (parts []part, over storage.Offs
 		young := n.records > 0 && (keeps || k.cfg.Young(s.End-1, s.LastRecord))
 		parts = append(parts, part{
 			SettledSegment: s,
-			young:          young,
+			withinLag:      young,
 			total:          n.records,
 			stuck:          n.stuck,
 			damaged:        k.damaged[s.ID],
 		})
-		followsOver := len(parts) == 1 || over == s.Base
-		if followsOver && !young && !k.cfg.ClockDoubt() && k.part.Outlived(s.End-1, s.LastRecord, grace) {
-			over = s.End
+		allEarlierExpired := len(parts) == 1 || graceEnd == s.Base
+		if allEarlierExpired && !young && !k.cfg.ClockDoubt() && k.part.Outlived(s.End-1, s.LastRecord, grace) {
+			graceEnd = s.End
 		}
 	}
-	at := func(p place) *part {
+	partAt := func(p place) *part {
 		i := sort.Search(len(parts), func(i int) bool { return parts[i].End > p.offset() })
 		if i == len(parts) || parts[i].Base > p.offset() {
 			return nil
@@ -197,8 +199,8 @@ func (k *Keeper) surveySegments(dir *directory) (parts []part, over storage.Offs
 		return &parts[i]
 	}
 	dir.each(func(newest place, older []place) {
-		in := at(newest)
-		if in != nil && newest.deletion() && newest.offset() < over {
+		in := partAt(newest)
+		if in != nil && newest.deletion() && newest.offset() < graceEnd {
 			in.expired++
 			return
 		}
@@ -206,12 +208,12 @@ func (k *Keeper) surveySegments(dir *directory) (parts []part, over storage.Offs
 			in.live++
 		}
 		for _, p := range older {
-			if in := at(p); in != nil {
+			if in := partAt(p); in != nil {
 				in.live++
 			}
 		}
 	})
-	return parts, over, nil
+	return parts, graceEnd, nil
 }
 
 // contentOf returns how many records a segment has, and which of them are stuck.
@@ -225,12 +227,13 @@ func (k *Keeper) contentOf(s storage.SettledSegment) (content, error) {
 	if ok {
 		return n, nil
 	}
-	if _, n, err := k.makeHints(s); err == nil { // another replica has sent it
+	if _, n, err := k.makeHints(s); err == nil { // a compacted segment without hints has come from another replica
 		k.mu.Lock()
 		k.contents[s.ID] = n
 		k.mu.Unlock()
 		return n, nil
 	}
+	// Count the records with a throwaway Keeper, whose readLog skips corrupt ones.
 	counter := &Keeper{part: k.part, dir: newDirectory(1), at: s.Base}
 	if err := counter.readLog(s.End, &n.records); err != nil {
 		return n, err
@@ -298,27 +301,31 @@ func keysBefore(parts []part) map[digest]bool {
 	return keys
 }
 
-// rewrite compacts the segments old into one, updates the directory, and returns the new segment.
-//
-// It drops the tombstones below over, except for the keys in before, which have older records in earlier segments. If
-// before is nil, it drops none. lag says which replaced records stay. erase is nil unless this is an erasure. lost is
-// nil unless this is a repair, and then fetches the records of corrupt ranges.
+// rewrite compacts the old segments into one, updates the directory, and returns the new segment. A pass, an erasure
+// and a repair all use it:
+//   - graceEnd: tombstones below this offset are dropped.
+//   - lag says which replaced records stay, because they are too young.
+//   - olderKeys has the keys that may have older records in earlier segments. Their tombstones stay, or these records
+//     would come back. nil stands for all keys.
+//   - erase is nil unless this is an erasure.
+//   - lost is nil unless this is a repair. It fetches the records of corrupt ranges from another replica.
 func (k *Keeper) rewrite(
-	dir *directory, old []part, over storage.Offset, lag lagWindow, before map[digest]bool, erase *Erasing, lost *lostRecords,
+	dir *directory, old []part, graceEnd storage.Offset, lag lagWindow,
+	olderKeys map[digest]bool, erase *Erasing, lost *lostRecords,
 ) (part, error) {
 	type keyedOffset struct {
 		key digest
 		at  storage.Offset
 	}
 	var (
-		segments []storage.SettledSegment
-		noted    hints         // of the new segment
-		gone     []keyedOffset // tombstones that are dropped
-		refused  []keyedOffset // replaced records of the last batches; they stay if their batch turns out to be stuck
-		erased   []keyedOffset
-		stripped []keyedOffset // expired values that become tombstones
-		fetched  []keyedOffset // tombstones from another replica, which may have stripped them
-		after    part
+		segments          []storage.SettledSegment
+		newHints          hints         // of the new segment
+		droppedTombstones []keyedOffset // tombstones that are dropped
+		replaced          []keyedOffset // replaced records of the last batches; they stay if their batch turns out to be stuck
+		erased            []keyedOffset
+		stripped          []keyedOffset // expired values that become tombstones
+		fetched           []keyedOffset // tombstones from another replica, which may have stripped them
+		after             part
 	)
 	for _, p := range old {
 		segments = append(segments, p.SettledSegment)
@@ -330,16 +337,18 @@ func (k *Keeper) rewrite(
 		}
 	}
 	began := k.cfg.Clock()
-	drops := false
+	dropsTombstones := false
 	// An erasure leaves tombstones to the next Pass. So does a repair, which may wait for other replicas.
-	mayDrop := erase == nil && lost == nil && !k.scans.hold(over, time.Now())
+	mayDrop := erase == nil && lost == nil && !k.scans.hold(graceEnd, time.Now())
 	if mayDrop && slices.ContainsFunc(old, func(p part) bool { return p.expired > 0 }) {
 		var end func()
-		end, drops = k.part.BeginTombstoneDrop()
-		if drops {
+		end, dropsTombstones = k.part.BeginTombstoneDrop()
+		if dropsTombstones {
 			defer end()
 		}
 	}
+
+	// The partition calls keep for each record, in the order of offsets, and then strip for a record that stays.
 	strip := func(o storage.Offset) bool { return len(stripped) > 0 && stripped[len(stripped)-1].at == o }
 	keep := func(o storage.Offset, r *wire.Record) bool {
 		key := digestOf(KeyOf(r))
@@ -347,28 +356,30 @@ func (k *Keeper) rewrite(
 			erased = append(erased, keyedOffset{key, o})
 			return false
 		}
-		if lost.fetching() && !lost.take(o, key) {
+		if lost.fetching() && !lost.take(o, key) { // the other replica has a record that this one did not have
 			return false
 		}
-		switch dir.verdictOn(key, o, over) {
+		switch dir.verdictOn(key, o, graceEnd) {
 		case dropRecord:
 			if lag.holds(key, o) {
-				break
+				break // it stays
 			}
-			if len(refused) == 2*math.MaxUint16 { // a batch has at most half as many
-				refused = refused[:copy(refused, refused[math.MaxUint16:])]
+			if len(replaced) == 2*math.MaxUint16 { // a batch has at most MaxUint16 records, so forget the older half
+				replaced = replaced[:copy(replaced, replaced[math.MaxUint16:])]
 			}
-			refused = append(refused, keyedOffset{key, o})
-			if drops && before != nil && dir.deleted(key, over) { // a reader may get this record until the rewrite ends
-				before[key] = true
+			replaced = append(replaced, keyedOffset{key, o})
+			// A reader may get this record until the rewrite ends, so the tombstone of its key stays until the next one.
+			if dropsTombstones && olderKeys != nil && dir.deleted(key, graceEnd) {
+				olderKeys[key] = true
 			}
 			return false
 		case dropTombstone:
-			if drops && before != nil && !before[key] && !k.held.keys[key] {
-				gone = append(gone, keyedOffset{key, o})
+			if dropsTombstones && olderKeys != nil && !olderKeys[key] && !k.held.keys[key] {
+				droppedTombstones = append(droppedTombstones, keyedOffset{key, o})
 				k.drops.note(drop{at: began, end: o + 1}) // before a reader can pass the gap
 				return false
 			}
+			// The tombstone stays. If it is an expired value that must stay for long, it loses its payload.
 			after.expired++
 			if k.held.keys[key] && strippable(r) {
 				stripped = append(stripped, keyedOffset{key, o})
@@ -379,62 +390,67 @@ func (k *Keeper) rewrite(
 		if lost.fetching() && Deletes(r) {
 			fetched = append(fetched, keyedOffset{key, o})
 		}
-		noted.add(key, placeOf(o, Deletes(r) || strip(o)))
+		newHints.add(key, placeOf(o, Deletes(r) || strip(o)))
 		return true
 	}
 	// markStuck notes that the records from an offset on stay after all, because their batch would get larger.
 	markStuck := func(from storage.Offset) {
-		for i := len(refused) - 1; i >= 0 && refused[i].at >= from; i-- {
-			after.stuck = append(after.stuck, refused[i].key)
-			if before != nil {
-				before[refused[i].key] = true
+		for i := len(replaced) - 1; i >= 0 && replaced[i].at >= from; i-- {
+			after.stuck = append(after.stuck, replaced[i].key)
+			if olderKeys != nil {
+				olderKeys[replaced[i].key] = true
 			}
 		}
-		for n := len(gone); n > 0 && gone[n-1].at >= from; n-- {
-			after.stuck = append(after.stuck, gone[n-1].key)
-			gone = gone[:n-1]
+		for n := len(droppedTombstones); n > 0 && droppedTombstones[n-1].at >= from; n-- {
+			after.stuck = append(after.stuck, droppedTombstones[n-1].key)
+			droppedTombstones = droppedTombstones[:n-1]
 		}
 	}
 	how := raft.Thinning{Keep: keep, Strip: strip, Stuck: markStuck, All: erase != nil || lost != nil}
 	if lost != nil {
-		again := false
+		mustRestart := false
+		// mayBeMissing reports whether the repair can do without a record that the other replica lacks.
 		mayBeMissing := func(key digest, p place) bool {
-			switch s := dir.verdictOn(key, p.offset(), over); {
+			switch s := dir.verdictOn(key, p.offset(), graceEnd); {
 			case s == dropRecord, p.offset() < k.part.LogStart():
 				return true
-			case s == keepRecord:
+			case s == keepRecord: // the other replica may have erased it, and then its key's older records must go too
 				if p.offset() > max(lag.from, lag.erased[key]) {
 					lag.erased[key] = p.offset()
-					again = true
+					mustRestart = true
 				}
 				return lost.mayBeErased(p.offset()) && !p.deletion()
 			}
-			return before != nil && !before[key]
+			return olderKeys != nil && !olderKeys[key] // a tombstone that could be dropped
 		}
 		how.Damaged = func(damage *storage.CorruptError, add func(storage.Entry) error) error {
-			if err := lost.fetch(damage, add, mayBeMissing); err != nil || !again {
+			if err := lost.fetch(damage, add, mayBeMissing); err != nil || !mustRestart {
 				return err
 			}
 			return errErasedElsewhere
 		}
 	}
-	allKeys := true // hints that lack the keys of lost records would bring their older values back
+	hintsComplete := true // hints that lack the keys of lost records would bring their older values back
 	if erase != nil && erase.Lost != nil {
+		// The erasure replaces records of which no replica has a good copy with an entry that only marks them as lost.
 		how.Damaged = func(damage *storage.CorruptError, add func(storage.Entry) error) error {
 			if !erase.Lost(damage) {
 				return damage
 			}
-			allKeys = allKeys && k.copyHints(&noted, segments, damage)
+			hintsComplete = hintsComplete && k.copyHints(&newHints, segments, damage)
 			after.damaged = true
-			before = nil
+			olderKeys = nil
 			return add(storage.Entry{Base: damage.Start, Records: uint32(min(damage.End-damage.Start, math.MaxUint32))})
 		}
 	}
+
 	left, err := k.part.Rewrite(segments, how, k.cfg.Pause)
 	if err != nil {
 		return part{}, err
 	}
-	for _, d := range gone {
+
+	// The new segment is in place. Update the directory, the cache and the hints.
+	for _, d := range droppedTombstones {
 		dir.forget(d.key, d.at)
 	}
 	for _, d := range slices.Concat(stripped, fetched) {
@@ -464,10 +480,10 @@ func (k *Keeper) rewrite(
 	if after.damaged {
 		k.damaged[after.ID] = true
 	}
-	if !allKeys {
+	if !hintsComplete {
 		return after, nil
 	}
-	err = k.part.Log().SaveHints(after.ID, noted.encode(content{records: left, stuck: after.stuck}))
+	err = k.part.Log().SaveHints(after.ID, newHints.encode(content{records: left, stuck: after.stuck}))
 	if err != nil && !errors.Is(err, storage.ErrNotFound) && !errors.Is(err, storage.ErrTooLarge) {
 		return after, fmt.Errorf("latest: saving the hints of a segment: %w", err)
 	}

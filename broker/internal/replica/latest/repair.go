@@ -22,8 +22,9 @@ var ErrNoHints = errors.New("latest: the segment has no hints")
 // records. The repair may have kept older records of these keys already.
 var errErasedElsewhere = errors.New("latest: the other replica has erased a record within the compaction lag")
 
-// Repair repairs the segment that holds the record at an offset, if a Pass has written it. It returns the offsets of
-// the segment. The other replica may have removed any record below erased, because it was erased or has expired.
+// Repair repairs the segment that holds the record at the offset at, if a Pass has written it. It returns the offsets
+// of the segment. The other replica may lack any record below the offset erased, because that was erased or has
+// expired.
 //
 // Errors: storage.ErrNotFound for any other segment; ErrNoHints; an error that wraps the *storage.CorruptError if the
 // other replica lacks a record too; those of Config.Fetch.
@@ -34,7 +35,7 @@ func (k *Keeper) Repair(at, erased storage.Offset) (from, to storage.Offset, err
 	if err != nil {
 		return 0, 0, err
 	}
-	parts, over, err := k.surveySegments(dir)
+	parts, graceEnd, err := k.surveySegments(dir)
 	if err != nil {
 		return 0, 0, err
 	}
@@ -47,8 +48,8 @@ func (k *Keeper) Repair(at, erased storage.Offset) (from, to storage.Offset, err
 		}
 		lag, err := k.findLagWindow(parts, nil)
 		for again := err == nil; again; again = errors.Is(err, errErasedElsewhere) {
-			lost := &lostRecords{keeper: k, segment: p.SettledSegment, erased: erased}
-			_, err = k.rewrite(dir, parts[i:i+1], over, lag, keysBefore(parts[:i]), nil, lost)
+			lost := &lostRecords{keeper: k, segment: p.SettledSegment, erasedBelow: erased}
+			_, err = k.rewrite(dir, parts[i:i+1], graceEnd, lag, keysBefore(parts[:i]), nil, lost)
 		}
 		if errors.Is(err, storage.ErrNotFound) {
 			// Not ErrNotFound: the next attempt may succeed.
@@ -57,6 +58,7 @@ func (k *Keeper) Repair(at, erased storage.Offset) (from, to storage.Offset, err
 			return 0, 0, err
 		}
 		delete(k.damaged, p.ID)
+		// If the directory has skipped corrupt records of this segment, it must be built again.
 		if unread := dir.unreadFrom(p.Base); len(unread) > 0 && unread[0].Start < p.End {
 			k.reset()
 		}
@@ -75,7 +77,7 @@ func (k *Keeper) Refill(s storage.SettledSegment, fill func() error) (err error)
 		// Find the last record before the corruption. If there is none, no old value can come back.
 		at := s.Base
 		stamp := s.LastRecord
-		before := func(e storage.Entry) error {
+		noteEntry := func(e storage.Entry) error {
 			at = e.Base
 			stamp = e.Time
 			return nil
@@ -86,7 +88,7 @@ func (k *Keeper) Refill(s storage.SettledSegment, fill func() error) (err error)
 				stamp = earlier.LastRecord
 			}
 		}
-		_ = k.part.Log().Look(s.ID, before) // it ends at the damage
+		_ = k.part.Log().Look(s.ID, noteEntry) // it ends at the damage
 		err = ErrNoHints
 		if !k.part.Outlived(at, stamp, k.cfg.Grace) {
 			err = fill()
@@ -119,10 +121,10 @@ func (k *Keeper) makeHints(s storage.SettledSegment) (b []byte, n content, err e
 
 // lostRecords fetches the records of a segment's corrupt ranges from another replica, during a repair.
 type lostRecords struct {
-	keeper  *Keeper
-	segment storage.SettledSegment
-	erased  storage.Offset  // the other replica may have erased any record below this offset
-	nowhere []storage.Entry // the ranges of which no replica has a good copy
+	keeper         *Keeper
+	segment        storage.SettledSegment
+	erasedBelow    storage.Offset  // the other replica may have erased any record below this offset
+	lostEverywhere []storage.Entry // the ranges of which no replica has a good copy
 	// wanted has the records that the hints list, and that are not back yet. It is nil outside corrupt ranges.
 	wanted map[storage.Offset]lostRecord
 }
@@ -138,7 +140,7 @@ func (l *lostRecords) fetching() bool { return l != nil && l.wanted != nil }
 // mayBeErased reports whether the other replica may lack a record because it has removed it.
 func (l *lostRecords) mayBeErased(o storage.Offset) bool {
 	has := func(e storage.Entry) bool { return e.Base <= o && o < e.Base+storage.Offset(e.Records) }
-	return o < l.erased && !slices.ContainsFunc(l.nowhere, has)
+	return o < l.erasedBelow && !slices.ContainsFunc(l.lostEverywhere, has)
 }
 
 // take reports whether the record was in the damaged range, and notes that it is back.
@@ -178,7 +180,7 @@ func (l *lostRecords) fetch(
 	}
 	for _, e := range entries {
 		if e.Lost() {
-			l.nowhere = append(l.nowhere, e)
+			l.lostEverywhere = append(l.lostEverywhere, e)
 			continue
 		}
 		if err := add(e); err != nil {

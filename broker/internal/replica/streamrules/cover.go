@@ -12,7 +12,7 @@ import (
 )
 
 // The index of a Stream may cover only the newer part of the log. This file extends it backwards when a caller needs
-// older records.
+// older records. To do that, it reads the log into a second Stream, called a build, and then takes over its index.
 
 // End is the offset that a caller passes if it needs no older records than the index already has.
 const End = math.MaxUint64
@@ -37,7 +37,7 @@ func (s *Stream) rangeToRead(from uint64) (r offsets.Range, bytes float64, ok bo
 	return r, share * float64(size), from < s.from.Load()
 }
 
-// Near reports whether Cover has little or nothing to read.
+// Near reports whether extending the index back to an offset (Cover) takes little or no reading.
 func (s *Stream) Near(from uint64) bool {
 	_, bytes, ok := s.rangeToRead(from)
 	return !ok || bytes <= smallLog
@@ -71,8 +71,8 @@ func (s *Stream) coverConcurrently(from uint64) error {
 		case isFull(err):
 			s.closeBuildsIf(func(other *Stream) bool { return other == b })
 			return err
-		case err != nil && (!b.closed.Load() || s.closed.Load()): // otherwise another caller has closed the build
-			return err
+		case err != nil && (!b.closed.Load() || s.closed.Load()):
+			return err // but if only the build is closed, another caller has closed it, so try again
 		}
 		s.closeBuilds(s.from.Load())
 	}
@@ -88,8 +88,8 @@ func isFull(err error) bool {
 // it has to, and is not charged for the index that it replaces. It leaves no build behind, since that would take memory
 // from running consumers.
 func (s *Stream) coverAlone(from uint64) error {
-	s.alone.Lock()
-	defer s.alone.Unlock()
+	s.buildStart.Lock()
+	defer s.buildStart.Unlock()
 	r, _, ok := s.rangeToRead(from)
 	if !ok {
 		return nil
@@ -107,7 +107,7 @@ func (s *Stream) coverAlone(from uint64) error {
 	defer s.closeBuilds(0)
 	err := s.finishBuild(b)
 	if now, _ := s.log.Now(); isFull(err) {
-		s.refused = refusal{err: err, from: r.Start, at: now, pause: min(refusalFactor*now.Sub(began), longestRefusal)}
+		s.refused = refusal{err: err, from: r.Start, at: now, pause: min(refusalFactor*now.Sub(began), maxRefusal)}
 	}
 	return err
 }
@@ -122,8 +122,8 @@ type refusal struct {
 }
 
 const (
-	refusalFactor  = 20 // a refusal lasts this many times as long as its build took
-	longestRefusal = time.Minute
+	refusalFactor = 20 // a refusal lasts this many times as long as its build took
+	maxRefusal    = time.Minute
 )
 
 // applies reports whether a build of the range r is still refused.
@@ -134,10 +134,11 @@ func (f *refusal) applies(r offsets.Range, now time.Time) bool {
 // LookLast does what Look does, for a caller that needs only the newest record that matches a filter. It extends the
 // index backwards in growing steps until it finds one. f may be nil.
 func (s *Stream) LookLast(filters []string, f func(*subjectindex.Index)) error {
-	for from, back := uint64(End), uint64(1); ; back = min(back, End/16) * 16 {
+	from := uint64(End)
+	for back := uint64(1); ; back = min(back, End/16) * 16 { // 1, 16, 256, ... records before the end
 		enough := false
 		err := s.LookFrom(from, func(x *subjectindex.Index) {
-			enough = x.From == 0
+			enough = x.From == 0 // the index covers the whole log
 			if !enough {
 				_, enough = x.Newest(subjectindex.NewSelection(filters...))
 			}
@@ -155,8 +156,8 @@ func (s *Stream) LookLast(filters []string, f func(*subjectindex.Index)) error {
 // buildFor returns a build that reads a range. It reuses one that reads at most twice as much. A new one reads a
 // quarter more than needed, so that any number of consumers with rising lags together read the log only a few times.
 func (s *Stream) buildFor(r offsets.Range) (*Stream, error) {
-	s.alone.Lock()
-	defer s.alone.Unlock()
+	s.buildStart.Lock()
+	defer s.buildStart.Unlock()
 	if now, _ := s.log.Now(); s.refused.applies(r, now) {
 		return nil, s.refused.err
 	}
@@ -229,8 +230,8 @@ func (s *Stream) finishBuild(b *Stream) error {
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
 	s.Index.Replace(b.Index)
-	b.counted = max(b.counted, s.counted)
-	b.due = b.due || s.due
+	b.limitDroppedBelow = max(b.limitDroppedBelow, s.limitDroppedBelow)
+	b.hasUnstoredDrops = b.hasUnstoredDrops || s.hasUnstoredDrops
 	b.lastTime = max(b.lastTime, s.lastTime)
 	s.scan, b.scan = b.scan, s.scan // closing the build releases the old reader
 	b.memory.Close()

@@ -35,20 +35,21 @@ func (s *Stream) Estimate() (*Estimate, error) {
 		return nil, err
 	}
 	r := m.rules
-	unread := m.end - m.young
-	local := !s.log.InStore(m.young)
+	unread := m.end - m.firstUnexpired
+	local := !s.log.InStore(m.firstUnexpired)
 	average := float64(m.bytes) / float64(max(m.end-m.start, 1))
 	quick := local && unread <= quickRecords && float64(unread)*average <= quickBytes
 	switch {
 	case quick, !s.isDense(r, m.start):
 		return nil, nil
 	case local && s.mayFit():
-		s.wanted.Store(true)
+		s.fullIndexWanted.Store(true)
 	}
 	s.Mu.Lock()
 	count := min(unread, m.end-min(s.Index.Deleted, m.end))
 	s.Mu.Unlock()
-	// The limits must not change first: sizes vary, so a client that starts at an estimated offset could skip records.
+	// Compute first before the limits lower the count. Record sizes vary, so a client that starts at an offset
+	// estimated from the limits could skip records.
 	first := m.end - count
 	if limit := r.limits.MaxRecords; limit > 0 && !r.KeepsWhenFull() {
 		count = min(count, limit)
@@ -66,19 +67,22 @@ const tooLargePause = 10 * time.Minute
 // mayFit reports whether the index has not exceeded the memory within the last tooLargePause.
 func (s *Stream) mayFit() bool {
 	now, _ := s.log.Now()
-	failed := s.tooLarge.Load()
+	failed := s.tooLargeAt.Load()
 	return failed == 0 || now.Sub(time.UnixMilli(failed)).Abs() >= tooLargePause
 }
 
 // isDense reports whether the stream holds a record at each offset after its oldest one. start is the start of the log.
 func (s *Stream) isDense(r *Rules, start uint64) bool {
-	return r.perSubject() == 0 && !r.Rollups && !r.TTL && r.Policy != Interest && !s.log.HasGaps() &&
-		!slices.ContainsFunc(r.stream.Partitions[0].Losses, func(l catalog.Loss) bool { return l.End > start })
+	rulesLeaveGaps := r.perSubject() != 0 || r.Rollups || r.TTL || r.Policy == Interest
+	if rulesLeaveGaps || s.log.HasGaps() {
+		return false
+	}
+	return !slices.ContainsFunc(r.stream.Partitions[0].Losses, func(l catalog.Loss) bool { return l.End > start })
 }
 
-// Needs returns the offset from which a consumer at from needs the index. That is End if indexing its backlog would
-// take long, and the offsets alone tell which records it gets. The stream can change, so the consumer asks before each
-// round.
+// Needs returns the offset from which a consumer at the offset from needs the index. Normally that is from. It is End,
+// for no index, if indexing the backlog would take long, and the consumer gets every record of it anyway. The stream
+// can change, so the consumer asks before each round.
 func (s *Stream) Needs(from uint64, filters []string) uint64 {
 	if from >= s.from.Load() || s.Near(from) {
 		return from
@@ -89,10 +93,10 @@ func (s *Stream) Needs(from uint64, filters []string) uint64 {
 	if !mayDrop && !r.KeepsWhenFull() {
 		mayDrop = r.exceeds(end-start, End) // only the index knows the sizes, so any limit on bytes counts as exceeded
 	}
-	selects := len(filters) > 0 && slices.ContainsFunc(r.stream.AllSubjects(), func(subject string) bool {
+	filtersSome := len(filters) > 0 && slices.ContainsFunc(r.stream.AllSubjects(), func(subject string) bool {
 		return !slices.ContainsFunc(filters, func(f string) bool { return wire.Covers(f, subject) })
 	})
-	if mayDrop || selects || !s.isDense(r, start) {
+	if mayDrop || filtersSome || !s.isDense(r, start) {
 		return from
 	}
 	return End

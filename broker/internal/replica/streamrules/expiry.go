@@ -50,11 +50,12 @@ type expiry struct {
 
 // deadline is when one record expires.
 type deadline struct {
-	ms         int64 // what expiresAt returned last
-	offset     uint64
-	stamp, ttl int64
+	ms     int64 // when it expires, in Unix ms, as expiresAt last computed it
+	offset uint64
+	stamp  int64 // the record's stored time, Unix ms
+	ttl    int64 // ms
 
-	tombstone bool
+	tombstone bool // the record deletes a key
 }
 
 // deadlines is a heap, with the earliest first. It may have deadlines of records that are gone.
@@ -86,28 +87,28 @@ func (s *Stream) trackExpiry(r *Rules, rec *Record, subject *subjectindex.Subjec
 	if h.marker {
 		subject.Marker = rec.Offset + 1
 	}
-	if h.size == 0 {
+	if h.size == 0 { // it has no headers, and so no time to live
 		return
 	}
-	var ms int64
+	var ttlMs int64
 	if r.stream.KeepLatest == 0 { // otherwise readers get a deletion in its place
-		ms = rec.TTL()
+		ttlMs = rec.TTL()
 	}
 	if ttl, ok := ParseTTL(string(h.ttl)); ok && r.TTL && ttl > 0 && ttl != Never {
 		if r.perSubject() != 1 { // otherwise a marker could outlast the newer record that replaces it
 			ttl = max(ttl, r.Markers.Truncate(time.Second))
 		}
-		if ms == 0 || ttl.Milliseconds() < ms {
-			ms = ttl.Milliseconds()
+		if ttlMs == 0 || ttl.Milliseconds() < ttlMs {
+			ttlMs = ttl.Milliseconds()
 		}
 	}
-	if ms == 0 {
+	if ttlMs == 0 {
 		return
 	}
-	d := deadline{offset: rec.Offset, stamp: rec.Stored, ttl: ms, tombstone: h.tombstone}
+	d := deadline{offset: rec.Offset, stamp: rec.Stored, ttl: ttlMs, tombstone: h.tombstone}
 	d.ms = s.expiresAt(d)
 	heap.Push(&e.deadlines, d)
-	if uint64(len(e.deadlines)) > 2*s.Index.Seen+1024 {
+	if uint64(len(e.deadlines)) > 2*s.Index.Seen+1024 { // most deadlines are of records that are gone
 		e.deadlines = slices.DeleteFunc(e.deadlines, func(d deadline) bool { return s.Index.At(d.offset) == 0 })
 		heap.Init(&e.deadlines)
 	}
@@ -136,7 +137,7 @@ func (s *Stream) setClock(now int64) {
 // expire drops the records whose time to live is over at a time in Unix ms.
 func (s *Stream) expire(r *Rules, now int64) {
 	for d := &s.expiry.deadlines; len(*d) > 0 && (*d)[0].ms <= now; {
-		if ms := s.expiresAt((*d)[0]); ms > now {
+		if ms := s.expiresAt((*d)[0]); ms > now { // its deadline has moved
 			(*d)[0].ms = ms
 			heap.Fix(d, 0)
 		} else if due := heap.Pop(d).(deadline); s.Index.At(due.offset) != 0 {
@@ -148,18 +149,18 @@ func (s *Stream) expire(r *Rules, now int64) {
 	}
 }
 
-// expireBelow drops the records below young, which are past the stream's maximum age, and notes which subjects need a
-// delete marker. It does nothing if the stream has no markers.
-func (s *Stream) expireBelow(r *Rules, young uint64) {
+// expireBelow drops the records below an offset, which are past the stream's maximum age, and notes which subjects need
+// a delete marker. It does nothing if the stream has no markers.
+func (s *Stream) expireBelow(r *Rules, firstUnexpired uint64) {
 	if r.Markers == 0 {
 		return
 	}
 	x := s.Index
-	x.NoteDeleted(0, young)
-	for at := range x.In(0, young) {
+	x.NoteDeleted(0, firstUnexpired)
+	for at := range x.In(0, firstUnexpired) {
 		s.needMarker(r, at)
 		x.Hide(at)
-		s.due = true
+		s.hasUnstoredDrops = true
 	}
 }
 

@@ -66,9 +66,9 @@ type Store interface {
 	Consume(records offsets.Set) error
 	// MoveStart deletes the records below an offset. Consumers that have not acked them are told.
 	MoveStart(to uint64) error
-	// Free deletes the segments that lie entirely below oldest. The records from lost on were removed on purpose, so
-	// they do not count as lost for consumers.
-	Free(lost, oldest uint64) error
+	// Free deletes the segments that lie entirely below the offset oldestKept. The records from removedFrom on were
+	// removed on purpose, so they do not count as lost for consumers.
+	Free(removedFrom, oldestKept uint64) error
 	// Consumers returns all consumers of the partition.
 	Consumers() []Consumer
 }

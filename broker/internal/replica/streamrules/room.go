@@ -33,14 +33,15 @@ func (s *Stream) Admit(subject string, size uint32, rollsUp bool) (release func(
 	defer pending.mu.Unlock()
 	start, end, _ := s.log.Bounds()
 	maxHeld := s.log.Skipped().Records(start, end) // the stream holds no more records than the log
-	if r.DiscardPer || r.limits.MaxBytes > 0 || r.exceeds(maxHeld+pending.messages+1, 0) {
+	mayBeFull := r.DiscardPer || r.limits.MaxBytes > 0 || r.exceeds(maxHeld+pending.messages+1, 0)
+	if mayBeFull { // only the index can tell
 		var full error
 		err := s.Look(func(x *subjectindex.Index) { full = pending.checkRoom(r, x, subject, uint64(size), rollsUp) })
 		if err != nil {
 			return nil, err
 		}
 		// A message that an interest stream drops at once needs no room.
-		if full != nil && (!s.enforcesInterest(r) || (&interest{present: s.log.Consumers()}).matches(subject)) {
+		if full != nil && !s.dropsAtOnce(r, subject) {
 			return nil, full
 		}
 	}
@@ -60,6 +61,15 @@ func (s *Stream) Admit(subject string, size uint32, rollsUp bool) (release func(
 			delete(pending.subjects, subject)
 		}
 	}, nil
+}
+
+// dropsAtOnce reports whether the stream keeps only records that a consumer wants, and none wants this subject.
+func (s *Stream) dropsAtOnce(r *Rules, subject string) bool {
+	if !s.enforcesInterest(r) {
+		return false
+	}
+	current := interest{present: s.log.Consumers()}
+	return !current.matches(subject)
 }
 
 // checkRoom returns an error if the stream has no room for a message. A message that replaces another one needs none,

@@ -65,7 +65,8 @@ func Window(asked, maxAge time.Duration) time.Duration {
 	return window
 }
 
-// Stores reports whether the leader stores in the log which records the rules drop.
+// Stores reports whether the leader stores in the log which records the rules drop. Otherwise the drops exist only in
+// the index, and readers of other protocols still see those records.
 func (r *Rules) Stores() bool {
 	return r.configured && r.stream.Tiering == nil && len(r.stream.Partitions) == 1 && !r.stream.FromBackup()
 }
@@ -76,9 +77,12 @@ func (r *Rules) Consumed() bool { return r.Policy == WorkQueue || r.Policy == In
 // Follows reports whether the stream is a standby that removes only what its source has consumed or dropped.
 func (r *Rules) Follows() bool { return r.Consumed() && r.stream.Standby() }
 
-// RemovesReplaced reports whether compaction must leave the replaced records to Tend. A standby gets a record before
-// the ack that has made room for it, so compaction would drop an older one that the source holds. That stays so after a
-// promotion, because a replica may apply those acks later.
+// RemovesReplaced reports whether the replaced records of a compacted stream must be removed by Tend, and not by
+// compaction.
+//
+// That concerns the standby of a work queue or interest stream that keeps several records for each subject. It gets a
+// new record before the ack that has made room for it. Compaction would then drop an older record that the source still
+// holds. That stays so after a promotion, because a replica may apply those acks later.
 func (r *Rules) RemovesReplaced() bool {
 	return r.consumesHistory() && (r.stream.Standby() || r.stream.Fork != nil)
 }
@@ -149,11 +153,13 @@ func (r *Rules) exceeds(records, bytes uint64) bool {
 
 // Raises reports whether an update may give the stream room for records that its rules have dropped.
 func Raises(st *catalog.Stream, u *catalog.StreamUpdate) bool {
-	above := func(next, was uint64) bool { return was > 0 && (next == 0 || next > was) }
-	if to, was := u.Retention, st.Retention; to != nil &&
-		(above(to.MaxRecords, was.MaxRecords) || above(to.MaxBytes, was.MaxBytes) ||
-			above(uint64(to.MaxAge), uint64(was.MaxAge))) {
-		return true
+	above := func(next, was uint64) bool { return was > 0 && (next == 0 || next > was) } // 0 means no limit
+	if next := u.Retention; next != nil {
+		was := st.Retention
+		longer := above(uint64(next.MaxAge), uint64(was.MaxAge))
+		if longer || above(next.MaxRecords, was.MaxRecords) || above(next.MaxBytes, was.MaxBytes) {
+			return true
+		}
 	}
 	if note := streamnotes.NATS.In(u.Notes); note != "" {
 		var was, next Rules
@@ -161,7 +167,7 @@ func Raises(st *catalog.Stream, u *catalog.StreamUpdate) bool {
 		_ = json.Unmarshal([]byte(streamnotes.NATS.In(st.Notes)), &was)
 		_ = json.Unmarshal([]byte(note), &next)
 		more := above(uint64(max(next.MaxPer, 0)), uint64(max(was.MaxPer, 0)))
-		was.MaxPer = next.MaxPer
+		was.MaxPer = next.MaxPer // a change of any other rule counts
 		if more || was != next {
 			return true
 		}

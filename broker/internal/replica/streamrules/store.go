@@ -37,11 +37,11 @@ func (s *Stream) Removable() bool {
 	if r.stream.KeepLatest == 0 {
 		return true
 	}
-	return r.Stores() && !s.keyed
+	return r.Stores() && !s.replacesByKey
 }
 
 func (s *Stream) storesLocked(r *Rules) bool {
-	return r.Stores() && !s.keyed && s.log.Removes()
+	return r.Stores() && !s.replacesByKey && s.log.Removes()
 }
 
 // collectDrops returns the drops that may be stored now. It includes records past the maximum age only if withAged is
@@ -53,13 +53,13 @@ func (s *Stream) collectDrops(from uint64, withAged bool) (d dropped, err error)
 		if !s.storesLocked(r) {
 			return
 		}
-		d.below = s.counted
+		d.below = s.limitDroppedBelow
 		if withAged && trusted {
 			d.below = x.Deleted
 		}
 		if trusted || !r.TTL {
 			d.records = x.Unstored()
-			s.due = false
+			s.hasUnstoredDrops = false
 		}
 	})
 	return d, err
@@ -79,7 +79,7 @@ func (s *Stream) saveDrops(d dropped, remove func(offsets.Set) error) (err error
 	if err != nil {
 		s.Mu.Lock()
 		defer s.Mu.Unlock()
-		s.due = true
+		s.hasUnstoredDrops = true
 	}
 	return err
 }
@@ -180,7 +180,7 @@ const TendEvery = time.Second
 const tendPause = 100 * time.Millisecond
 
 // Due reports whether Tend may have something to do.
-func (s *Stream) Due() bool { return s.wanted.Load() || s.needsTending() }
+func (s *Stream) Due() bool { return s.fullIndexWanted.Load() || s.needsTending() }
 
 func (s *Stream) needsTending() bool {
 	if !s.log.Leads() {
@@ -192,16 +192,16 @@ func (s *Stream) needsTending() bool {
 	if r.Tended() {
 		return true
 	}
-	return s.due && r.Stores()
+	return s.hasUnstoredDrops && r.Stores()
 }
 
 // Tend does the background work of a stream: it publishes delete markers, stores what the rules have dropped, and frees
 // disk space. It continues while the next record expires within TendEvery. Only one goroutine at a time may call it.
 func (s *Stream) Tend(ctx context.Context, publish Publish) error {
 	// After another error, the next Estimate asks again.
-	if s.wanted.Swap(false) && s.mayFit() && isFull(s.coverConcurrently(0)) {
+	if s.fullIndexWanted.Swap(false) && s.mayFit() && isFull(s.coverConcurrently(0)) {
 		now, _ := s.log.Now()
-		s.tooLarge.Store(now.UnixMilli())
+		s.tooLargeAt.Store(now.UnixMilli())
 	}
 	for needed := s.needsTending(); needed && s.log.Leads(); {
 		r := s.Rules()
@@ -234,28 +234,30 @@ func (s *Stream) tendOnce(ctx context.Context, publish Publish, r *Rules) error 
 		return err
 	}
 	_, trusted := s.log.Now()
-	var due, unmarked bool
-	var lost, oldest uint64
+	var hasDrops, unmarked bool
+	var removedFrom, oldestKept uint64
 	err := s.Look(func(x *subjectindex.Index) {
-		due = s.due
+		hasDrops = s.hasUnstoredDrops
 		unmarked = len(s.expiry.unmarked) > 0
-		lost = s.counted
-		oldest = s.counted
+		// The segments below oldestKept can be deleted. The records below removedFrom count as lost for consumers that
+		// have not acked them. What a maximum age has dropped counts only if the clock is trusted.
+		removedFrom = s.limitDroppedBelow
+		oldestKept = s.limitDroppedBelow
 		if trusted {
-			lost = x.Deleted
-			oldest = x.Deleted
+			removedFrom = x.Deleted
+			oldestKept = x.Deleted
 		}
-		if r.Consumed() && lost == x.Deleted && (trusted || !r.TTL) {
-			oldest = x.OldestOrLost()
+		if r.Consumed() && removedFrom == x.Deleted && (trusted || !r.TTL) {
+			oldestKept = x.OldestOrLost()
 		}
 	})
 	if err != nil || unmarked { // a new leader has to find the records that need markers
 		return err
 	}
-	if due || r.consumesHistory() { // see RemovesReplaced
+	if hasDrops || r.consumesHistory() { // see RemovesReplaced
 		if err := s.removeWithDrops(nil, s.removeByRule); err != nil {
 			return err
 		}
 	}
-	return s.log.Free(lost, oldest)
+	return s.log.Free(removedFrom, oldestKept)
 }

@@ -16,7 +16,9 @@ import (
 // RollupHeader makes a record replace older ones: with the value "sub" those of its subject, and with "all" all.
 const RollupHeader = "Nats-Rollup"
 
-// Stream knows which records a stream holds. It is safe for concurrent use.
+// Stream knows which records a stream with one partition holds under the rules of NATS, such as a limit for each
+// subject. It reads the log into an index, and drops from the index what the rules remove. It is safe for concurrent
+// use.
 type Stream struct {
 	log       Store
 	term      uint64 // Store.Term when it was opened
@@ -25,24 +27,25 @@ type Stream struct {
 	budget    *memory.Budget
 	rules     atomic.Pointer[Rules]
 
-	// doubted is a minute before the last untrusted time by which records may have expired, in Unix ms. If the clock
-	// goes back below it, the index lacks records that must stay.
-	doubted atomic.Int64
+	// minValidTime is in Unix ms, or 0. If records have expired by a clock that is not trusted, it is a minute before
+	// the time of that clock. If the clock then goes back below it, the index lacks records that must stay, and the
+	// Stream is stale.
+	minValidTime atomic.Int64
 
 	// Deleting is set if the stream is compacted, and has tombstones, or records that become tombstones when they
 	// expire.
 	Deleting atomic.Bool
 
-	from     atomic.Uint64 // Index.From; it only falls
-	wanted   atomic.Bool   // Estimate asks Tend to index the entire stream
-	tooLarge atomic.Int64  // when Tend last failed to do that for lack of memory, in Unix ms
+	from            atomic.Uint64 // Index.From; it only falls
+	fullIndexWanted atomic.Bool   // Estimate asks Tend to index the entire stream
+	tooLargeAt      atomic.Int64  // when Tend last failed to do that for lack of memory, in Unix ms
 
 	idle     atomic.Int32 // calls of Streams.Sweep since the last use
 	building atomic.Int32 // running calls of finishBuild
 
-	alone    sync.Mutex // held to start a build, and throughout coverAlone; guards refused; taken before reading
-	refused  refusal
-	replaces *memory.Account // if set, this build counts only what it needs beyond that account
+	buildStart sync.Mutex // held to start a build, and throughout coverAlone; guards refused; taken before reading
+	refused    refusal
+	replaces   *memory.Account // if set, this build counts only what it needs beyond that account
 
 	// reading is held while the index is brought up to date. It is taken after that of a build, and before Mu.
 	reading sync.Mutex
@@ -63,12 +66,12 @@ type scan struct {
 	removed  *removed
 
 	// Stream.Mu guards these fields.
-	lastTime int64  // of the newest record that the index has got, Unix ms
-	counted  uint64 // the limits by size and number have dropped all records below this offset
-	keyed    bool   // records replace each other by their keys, which the index does not know
-	due      bool   // Tend has to store what was dropped
-	expiry   expiry
-	interest interest
+	lastTime          int64  // of the newest record that the index has got, Unix ms
+	limitDroppedBelow uint64 // the limits by size and number have dropped all records below this offset
+	replacesByKey     bool   // the stream is compacted by keys, which the index does not know
+	hasUnstoredDrops  bool   // Tend has to store what was dropped
+	expiry            expiry
+	interest          interest
 }
 
 // removed collects the offsets that were removed from the log, until the index hides them.
@@ -116,8 +119,8 @@ func (s *Stream) close() {
 // Stale reports whether the caller must get a new Stream from Streams.Of. That is so if the replica is gone or was
 // elected again, a wrong clock was set back, compaction was turned on or off, or the Stream was closed as unused.
 func (s *Stream) Stale() bool {
-	if s.doubted.Load() != 0 {
-		if now, _ := s.log.Now(); now.UnixMilli() < s.doubted.Load() {
+	if s.minValidTime.Load() != 0 {
+		if now, _ := s.log.Now(); now.UnixMilli() < s.minValidTime.Load() {
 			s.closed.Store(true)
 		}
 	}
@@ -150,32 +153,32 @@ func (s *Stream) StoredAt(offset uint64, stamp int64) int64 {
 
 // logState is a snapshot of the log's bounds, the rules and the time. The index is updated to one such snapshot.
 type logState struct {
-	rules *Rules
-	now   int64  // Unix ms
-	start uint64 // the log's first record
-	young uint64 // the first record that is not too old
-	end   uint64 // after the last record
-	bytes int64  // of the log
+	rules          *Rules
+	now            int64  // Unix ms
+	start          uint64 // the log's first record
+	firstUnexpired uint64 // the first record that is within the maximum age
+	end            uint64 // after the last record
+	bytes          int64  // of the log
 }
 
 // currentState returns the current logState.
 func (s *Stream) currentState() (m logState, err error) {
 	r := s.Rules()
 	now, trusted := s.log.Now()
-	if s.closed.Load() || now.UnixMilli() < s.doubted.Load() {
+	if s.closed.Load() || now.UnixMilli() < s.minValidTime.Load() {
 		return m, ErrClosed
 	}
 	if !trusted && r.Stores() && (r.TTL || r.limits.MaxAge > 0) {
-		s.doubted.Store(now.Add(-time.Minute).UnixMilli())
+		s.minValidTime.Store(now.Add(-time.Minute).UnixMilli())
 	}
 	m.start, m.end, m.bytes = s.log.Bounds()
 	if r.limits.MaxAge > 0 {
-		m.young, err = s.log.OffsetAt(now.Add(-r.limits.MaxAge).UnixMilli())
-		m.young = max(m.young, s.log.AgedBelow(r.limits.MaxAge))
+		m.firstUnexpired, err = s.log.OffsetAt(now.Add(-r.limits.MaxAge).UnixMilli())
+		m.firstUnexpired = max(m.firstUnexpired, s.log.AgedBelow(r.limits.MaxAge))
 	}
 	m.rules = r
 	m.now = now.UnixMilli()
-	m.young = max(m.start, min(m.young, m.end))
+	m.firstUnexpired = max(m.start, min(m.firstUnexpired, m.end))
 	return m, err
 }
 
@@ -212,7 +215,7 @@ func (s *Stream) update(m logState, f func(*subjectindex.Index)) (err error) {
 	}
 	r := m.rules
 	x := s.Index
-	s.prepareRead(r, m.start, m.young, m.end)
+	s.prepareRead(r, m.start, m.firstUnexpired, m.end)
 	s.forgetDismissed(r)
 	s.setClock(m.now)
 	defer s.reader.Leave() // an erasure waits for every reader of the file
@@ -224,8 +227,8 @@ func (s *Stream) update(m logState, f func(*subjectindex.Index)) (err error) {
 	defer s.Mu.Unlock()
 	if err == nil {
 		s.expire(r, m.now)
-		s.expireBelow(r, m.young)
-		x.NoteDeleted(m.start, m.young)
+		s.expireBelow(r, m.firstUnexpired)
+		x.NoteDeleted(m.start, m.firstUnexpired)
 	}
 	s.applyLimits(r)
 	s.applyLimitsToHistory(r)
@@ -247,7 +250,7 @@ func (s *Stream) memoryBytes() int64 {
 }
 
 // prepareRead applies removals, the new log start and changed rules to the index, before it reads new records.
-func (s *Stream) prepareRead(r *Rules, start, young, end uint64) {
+func (s *Stream) prepareRead(r *Rules, start, firstUnexpired, end uint64) {
 	if s.reader == nil {
 		s.reader = s.log.Reader(start)
 		s.erasures = s.log.Erasures()
@@ -265,13 +268,13 @@ func (s *Stream) prepareRead(r *Rules, start, young, end uint64) {
 	if x.Skipped != nil {
 		x.Missed = s.log.Missed
 	}
-	x.NoteDropped(r.configured && !s.keyed)
+	x.NoteDropped(r.configured && !s.replacesByKey)
 	for _, gone := range removed {
 		x.Stored(gone)
 	}
 	first := start
 	if r.Markers == 0 { // nobody needs the subjects of records that are too old
-		first = young
+		first = firstUnexpired
 	}
 	x.NoteDeleted(start, first)
 	x.Stored(offsets.Range{End: start})
@@ -284,7 +287,7 @@ func (s *Stream) prepareRead(r *Rules, start, young, end uint64) {
 	x.Pass(x.From)
 	if s.compacted == (r.stream.KeepLatest > 0) { // otherwise the Stream is stale, and may not have looked for keys
 		if x.Keep(r.perSubject()) && r.Trims() {
-			s.due = true
+			s.hasUnstoredDrops = true
 		}
 	}
 	if x.Next < end {
@@ -315,12 +318,12 @@ func (s *Stream) read(r *Rules, end uint64) error {
 	step := func() error {
 		s.Mu.Lock()
 		defer s.Mu.Unlock()
-		// The records of one read come on top.
+		// Reserve memory for the index as it is. The records of this read are charged in the next step.
 		if err := s.memory.Take(s.memoryBytes() + subjectindex.SubjectBytes - s.memory.Held()); err != nil {
 			return err
 		}
 		next, err := s.reader.Next(func(rec *Record) {
-			// A consumer for later ones may be newer than what learnInterest knows.
+			// Leave out the records from end on: a consumer that wants them may be newer than what learnInterest knows.
 			if rec.Offset >= x.Next && rec.Offset < end {
 				s.add(r, rec)
 			}
@@ -347,14 +350,16 @@ func (s *Stream) read(r *Rules, end uint64) error {
 // add adds a record, and drops what the rules drop then.
 func (s *Stream) add(r *Rules, rec *Record) {
 	x := s.Index
-	s.expire(r, min(s.log.StoredAt(rec.Offset, rec.Stored, s.expiry.now), s.expiry.now))
+	// First drop what had expired when this record arrived, so that the limits decide as they did then.
+	arrival := s.log.StoredAt(rec.Offset, rec.Stored, s.expiry.now)
+	s.expire(r, min(arrival, s.expiry.now))
 	s.lastTime = rec.Stored
 	h := headersOf(rec)
-	if r.stream.KeepLatest > 0 && rec.HasKey() && !s.keyed {
-		s.keyed = true
+	if r.stream.KeepLatest > 0 && rec.HasKey() && !s.replacesByKey {
+		s.replacesByKey = true
 		x.NoteDropped(false)
 	}
-	if s.keyed && !r.configured { // all keys may have one subject, and no NATS client has asked for a limit by subject
+	if s.replacesByKey && !r.configured { // all keys may have one subject, and no NATS client has asked for a limit by subject
 		x.KeepAll()
 	}
 	if r.stream.KeepLatest > 0 && h.size > 0 {
@@ -365,14 +370,14 @@ func (s *Stream) add(r *Rules, rec *Record) {
 	}
 	if s.enforcesInterest(r) && !s.interest.matches(string(rec.Subject)) {
 		x.Skip(rec.Offset)
-		s.due = true
+		s.hasUnstoredDrops = true
 	} else {
 		had := x.Seen
 		size := natssize.Message(len(rec.Subject), h.size, len(rec.Key)+len(rec.Value))
 		subject := x.Add(rec.Offset, rec.Subject, size)
 		s.trackExpiry(r, rec, subject, &h)
 		if r.Trims() && x.Seen == had { // the record has displaced an older one of its subject
-			s.due = true
+			s.hasUnstoredDrops = true
 		}
 		s.applyLimits(r)
 	}
@@ -424,16 +429,16 @@ func headersOf(rec *Record) (all headers) {
 // drop drops a record from the index, and notes that Tend has to store that. No other part of the node would remove it.
 func (s *Stream) drop(offset uint64) {
 	s.Index.Drop(offset)
-	s.due = true
+	s.hasUnstoredDrops = true
 }
 
 // applyLimits drops the oldest records of a stream that is beyond its limits by size and number.
 func (s *Stream) applyLimits(r *Rules) {
 	for x := s.Index; !r.KeepsWhenFull() && r.exceeds(x.Seen, x.Bytes); {
-		s.counted = x.Oldest() + 1
-		s.due = s.due || r.Consumed()
-		x.NoteDeleted(0, s.counted)
-		x.Hide(s.counted - 1)
+		s.limitDroppedBelow = x.Oldest() + 1
+		s.hasUnstoredDrops = s.hasUnstoredDrops || r.Consumed()
+		x.NoteDeleted(0, s.limitDroppedBelow)
+		x.Hide(s.limitDroppedBelow - 1)
 	}
 }
 

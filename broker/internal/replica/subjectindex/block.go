@@ -7,12 +7,12 @@ import (
 
 // block has the subject IDs of blockSize consecutive offsets. A block without records can span a multiple of that.
 type block struct {
-	first uint64   // its first offset
-	seen  int      // its visible records
-	bytes uint64   // their total size
-	all   uint32   // if each is nil, the subject ID of all records; 0: there is no record
-	each  []uint32 // the subject ID at each position; nil while all are the same
-	sizes []uint32 // the size at each position; it may end early. nil: each record has the average size
+	first      uint64   // its first offset
+	visible    int      // its visible records
+	bytes      uint64   // their total size
+	commonID   uint32   // if subjectIDs is nil, the subject ID of all records; 0: there is no record
+	subjectIDs []uint32 // the subject ID at each position; nil while all are the same
+	sizes      []uint32 // the size at each position; it may end early. nil: each record has the average size
 
 	unstored *[blockSize / 64]uint64 // a bit for each record of Unstored; nil: there is none
 }
@@ -24,7 +24,7 @@ const sizedBlocks = 256
 
 // memory returns about how many bytes the block takes.
 func (b *block) memory() int64 {
-	size := int64(unsafe.Sizeof(*b)) + 4*int64(cap(b.each)+cap(b.sizes))
+	size := int64(unsafe.Sizeof(*b)) + 4*int64(cap(b.subjectIDs)+cap(b.sizes))
 	if b.unstored != nil {
 		size += blockSize / 8
 	}
@@ -33,17 +33,17 @@ func (b *block) memory() int64 {
 
 // expand switches the block from one subject ID for all to an ID for each of its first count positions.
 func (b *block) expand(count int) {
-	b.each = make([]uint32, count, blockSize)
-	for i := range b.each {
-		b.each[i] = b.all
+	b.subjectIDs = make([]uint32, count, blockSize)
+	for i := range b.subjectIDs {
+		b.subjectIDs[i] = b.commonID
 	}
-	b.all = 0
+	b.commonID = 0
 }
 
 // size returns the size of the record at position i.
 func (b *block) size(i int) uint64 {
 	if b.sizes == nil {
-		return b.bytes / uint64(b.seen)
+		return b.bytes / uint64(b.visible)
 	}
 	return uint64(b.sizes[i])
 }
@@ -80,9 +80,9 @@ func (x *Index) resize(b *block, f func()) {
 func (x *Index) shrinkBlock(number int) {
 	b := &x.blocks[number]
 	x.resize(b, func() {
-		if b.seen == 0 {
-			b.all = 0
-			b.each = nil
+		if b.visible == 0 {
+			b.commonID = 0
+			b.subjectIDs = nil
 			b.sizes = nil
 		} else if x.perSubject == 0 && number < len(x.blocks)-sizedBlocks {
 			b.sizes = nil
@@ -95,8 +95,9 @@ func (x *Index) shrinkBlock(number int) {
 func (x *Index) appendOffsets(id uint32, count uint64) (*block, int) {
 	at := int((x.Next - x.First) % blockSize)
 	if at == 0 {
-		x.blocks = append(x.blocks, block{first: x.Next, all: id})
+		x.blocks = append(x.blocks, block{first: x.Next, commonID: id})
 		x.blockBytes += new(block).memory()
+		// Shrink the block that is now complete, and the one that is no longer among the sizedBlocks newest.
 		for _, older := range []int{len(x.blocks) - 2, len(x.blocks) - sizedBlocks - 1} {
 			if older >= 0 {
 				x.shrinkBlock(older)
@@ -104,16 +105,16 @@ func (x *Index) appendOffsets(id uint32, count uint64) (*block, int) {
 		}
 	}
 	b := &x.blocks[len(x.blocks)-1]
-	if b.each == nil && id != b.all {
+	if b.subjectIDs == nil && id != b.commonID {
 		x.resize(b, func() { b.expand(at) })
 	}
-	if at == 0 && id == 0 && count > blockSize {
+	if at == 0 && id == 0 && count > blockSize { // one empty block spans a long gap
 		x.Next += count - count%blockSize
 		return b, at
 	}
 	count = min(count, uint64(blockSize-at))
-	for i := uint64(0); b.each != nil && i < count; i++ {
-		b.each = append(b.each, id)
+	for i := uint64(0); b.subjectIDs != nil && i < count; i++ {
+		b.subjectIDs = append(b.subjectIDs, id)
 	}
 	x.Next += count
 	return b, at

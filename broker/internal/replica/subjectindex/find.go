@@ -40,7 +40,7 @@ func (x *Index) Hidden() uint64 { return x.Next - x.Seen - x.Unread(0) }
 func (x *Index) Find(from uint64, want *Selection) (offset uint64, found bool) {
 	for at := max(from, x.First, x.low); at < x.Next; at++ {
 		b, _ := x.locate(at)
-		if b.seen == 0 || (b.each == nil && !want.Wants(x, b.all)) { // the block has no wanted record
+		if b.visible == 0 || (b.subjectIDs == nil && !want.Wants(x, b.commonID)) { // the block has no wanted record
 			at = x.blockEnd(at) - 1
 			continue
 		}
@@ -58,15 +58,15 @@ func (x *Index) Count(from uint64, want *Selection) (n uint64) {
 		b := &x.blocks[x.blockOf(at)]
 		end := x.blockEnd(at)
 		switch entireBlock := at == b.first; {
-		case b.seen == 0:
-		case b.each == nil:
-			if want.Wants(x, b.all) {
+		case b.visible == 0:
+		case b.subjectIDs == nil:
+			if want.Wants(x, b.commonID) {
 				n += end - at
 			}
 		case entireBlock && want == nil:
-			n += uint64(b.seen)
+			n += uint64(b.visible)
 		default:
-			for _, id := range b.each[at-b.first:] {
+			for _, id := range b.subjectIDs[at-b.first:] {
 				if id != 0 && want.Wants(x, id) {
 					n++
 				}
@@ -130,7 +130,7 @@ func (x *Index) Offsets(filter string, below uint64) (all []uint64) {
 // previousOf returns the last record of a subject below an offset. There must be one.
 func (x *Index) previousOf(offset uint64, id uint32) uint64 {
 	for offset--; x.At(offset) != id; offset-- {
-		if b, _ := x.locate(offset); b.each == nil {
+		if b, _ := x.locate(offset); b.subjectIDs == nil {
 			offset = b.first
 		}
 	}
@@ -150,7 +150,7 @@ func (x *Index) Gaps(yield func(uint64) bool) {
 func (x *Index) In(from, to uint64) iter.Seq[uint64] {
 	return func(yield func(uint64) bool) {
 		for at := max(from, x.First, x.low); at < min(to, x.Next); at++ {
-			if b, _ := x.locate(at); b.seen == 0 {
+			if b, _ := x.locate(at); b.visible == 0 {
 				at = x.blockEnd(at) - 1
 			} else if x.At(at) != 0 && !yield(at) {
 				return

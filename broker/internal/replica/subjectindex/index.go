@@ -9,6 +9,11 @@ import (
 // Index knows the subject of every record that a stream holds. It needs SubjectBytes for a subject, and about 4 bytes
 // for a record, or none if thousands in a row have the same subject. It also has the sizes of the newest million
 // records. The caller must guard it with a lock.
+//
+// A record is visible until it is hidden, which takes it out of the index. There are two special cases of that:
+//   - A dropped record is hidden here, but the log still has it. It is "unstored" until the caller has written the
+//     drop to the log; see Unstored.
+//   - A deleted record is below the offset Deleted, because retention has removed it.
 type Index struct {
 	From       uint64 // the index knows nothing of the records below this offset
 	First      uint64 // offset of the first record of blocks[0]
@@ -18,7 +23,7 @@ type Index struct {
 	Names      []Subject // by subject ID; the ID 0 stands for no record
 	ByName     map[string]uint32
 	free       []uint32 // IDs of subjects that have no records any more
-	Seen       uint64   // records that clients can see
+	Seen       uint64   // the number of visible records
 	Bytes      uint64   // their size
 	perSubject int      // how many records of each subject they can see; 0: all
 	keepsAll   bool     // the limit for each subject has ended; see KeepAll
@@ -76,7 +81,7 @@ func (x *Index) Add(offset uint64, name []byte, size uint32) *Subject {
 	had := cap(b.sizes)
 	b.sizes = append(append(b.sizes, make([]uint32, at-len(b.sizes))...), size)
 	x.blockBytes += 4 * int64(cap(b.sizes)-had)
-	b.seen++
+	b.visible++
 	b.bytes += uint64(size)
 	x.Seen++
 	x.Bytes += uint64(size)
@@ -131,10 +136,10 @@ func (x *Index) At(offset uint64) uint32 {
 		return 0
 	}
 	b, i := x.locate(offset)
-	if b.each == nil {
-		return b.all
+	if b.subjectIDs == nil {
+		return b.commonID
 	}
-	return b.each[i]
+	return b.subjectIDs[i]
 }
 
 // Hide removes the record at an offset from the index, so that clients do not see it any more.
@@ -144,16 +149,16 @@ func (x *Index) Hide(offset uint64) {
 		return
 	}
 	b, i := x.locate(offset)
-	if b.each == nil {
+	if b.subjectIDs == nil {
 		x.resize(b, func() { b.expand(int(min(x.Next-offset+uint64(i), blockSize))) })
 	}
 	size := b.size(i)
-	b.each[i] = 0
-	b.seen--
+	b.subjectIDs[i] = 0
+	b.visible--
 	b.bytes -= size
 	x.Seen--
 	x.Bytes -= size
-	if number := x.blockOf(offset); b.seen == 0 && number < len(x.blocks)-1 {
+	if number := x.blockOf(offset); b.visible == 0 && number < len(x.blocks)-1 {
 		x.shrinkBlock(number)
 	}
 	s := &x.Names[id]
@@ -235,8 +240,10 @@ func (x *Index) Replaced(name string) (records, bytes uint64) {
 // unstored drops.
 func (x *Index) Trim(to uint64) {
 	x.HideRange(0, to)
-	for len(x.blocks) > 0 && x.blocks[0].seen == 0 && x.blocks[0].unstored == nil &&
-		(len(x.blocks) > 1 || to > x.Next) {
+	for len(x.blocks) > 0 && x.blocks[0].visible == 0 && x.blocks[0].unstored == nil {
+		if len(x.blocks) == 1 && to <= x.Next {
+			break // the last block stays, unless Pass begins anew beyond it
+		}
 		x.blockBytes -= x.blocks[0].memory()
 		x.First = x.blockEnd(x.First)
 		x.blocks[0] = block{}
