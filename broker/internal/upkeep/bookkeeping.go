@@ -17,14 +17,17 @@ func (jb *Jobs) BoundBookkeeping() {
 			if jb.Ctx.Err() != nil {
 				return
 			}
-			if err != nil && p.NoteDamage(err) == nil && !errors.Is(err, storage.ErrClosed) &&
-				!errors.Is(err, storage.ErrNotFound) {
+			corrupt := p.NoteDamage(err) != nil // then a repair follows
+			segmentGone := errors.Is(err, storage.ErrClosed) || errors.Is(err, storage.ErrNotFound)
+			if err != nil && !corrupt && !segmentGone {
 				p.TaskFailed("commit_cleanup", err)
 			}
 		}
 	}
 }
 
+// boundBookkeeping counts the bookkeeping of one replica. If there is too much, it settles the old segments, which
+// tells Raft to give up their entries, and rewrites them with only their records.
 func (jb *Jobs) boundBookkeeping(p *replica.Partition) error {
 	read, err := p.Raft.Log().CountBookkeeping(jb.Config().SegmentBytes)
 	if err == nil && read > 0 {

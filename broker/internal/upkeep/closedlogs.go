@@ -9,9 +9,9 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// closedLogs clears erased records from logs that are not open, which storage.Pool.Erase does not reach. Any log can
-// have a segment in a recycled file, and the part of the file after the segment's end can still hold records of another
-// stream. Only SweepErasures uses it.
+// closedLogs clears erased records from logs that are not open, such as those of deleted streams. The node recycles the
+// files of segments between logs. So the part of a file after the end of its segment can still hold records of another
+// stream. storage.Pool.Erase clears that part only in open logs. Only SweepErasures uses closedLogs.
 type closedLogs struct {
 	clean map[uint64]int64 // the deleted streams whose logs are cleared, by ID, with the time of their deletion
 }

@@ -26,7 +26,7 @@ func (jb *Jobs) KeepLatest() {
 				}
 				continue
 			}
-			if now := jb.disk.Trusted.Load(); now != nil && jb.Ctx.Err() == nil {
+			if now := jb.disk.Trusted.Load(); now != nil && jb.Ctx.Err() == nil { // nil while the node distrusts its clock
 				jb.replicas.ExpireRecords(p, *now)
 			}
 			if p.Latest() != nil && jb.Ctx.Err() == nil {
@@ -36,7 +36,8 @@ func (jb *Jobs) KeepLatest() {
 	}
 }
 
-// PassOver runs one compaction pass over a partition, if the node may delete records and has room to rewrite segments.
+// PassOver runs one compaction pass over a partition, if the node may delete records and has room to rewrite
+// segments.
 func (jb *Jobs) PassOver(p *replica.Partition) {
 	if !jb.disk.MayDelete() || !jb.disk.Space.RoomToRewrite(minSealBytes) { // the pass checks the room for each segment
 		return
@@ -65,7 +66,7 @@ const minSealBytes = 1 << 20
 func (jb *Jobs) sealBeyondLimits(p *replica.Partition) error {
 	limit := p.Stream().Retention
 	b := p.Raft.Log().Bounds()
-	for _, s := range p.Raft.Log().Settled() {
+	for _, s := range p.Raft.Log().Settled() { // leave only the bytes that compaction skips
 		b.Bytes -= s.Bytes
 	}
 	beyond := limit.MaxBytes > 0 && uint64(b.Bytes) > limit.MaxBytes

@@ -18,12 +18,15 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
+// This file begins and lists erasures at the leaders of partitions. sweep.go then removes the records from the disks of
+// all replicas, and ends each erasure.
+
 // eraseRequest asks a node to begin, check or list erasures in the partitions of a stream that it leads.
 type eraseRequest struct {
 	Stream uint64     `json:"stream"`
 	Begin  *api.Erase `json:"begin,omitempty"` // nil: list the erasures that are not finished
 	Sum    bool       `json:"sum,omitempty"`   // only return eraseAnswer.Removals
-	// Prepare makes a check also call Jobs.DeleteUncovered; see Jobs.prepare.
+	// Prepare makes a dry run also write the tombstones that keep old values of keys hidden; see Jobs.prepare.
 	Prepare bool `json:"prepare,omitempty"`
 }
 
@@ -112,10 +115,10 @@ func (jb *Jobs) listHere(ctx context.Context, parts []*replica.Partition) (confi
 // records may therefore replace it.
 const unwatchedPrefix = "unwatched-"
 
-// eraseIn begins an erasure in a partition that this node leads. With r.Count it only counts the records, for the given
-// time.
+// eraseIn begins an erasure in a partition that this node leads. With r.Check, a dry run, it only finds where the
+// erasure would end. With r.Count it only counts the records, for at most countTimeout.
 func (jb *Jobs) eraseIn(
-	ctx context.Context, p *replica.Partition, r *api.Erase, count time.Duration,
+	ctx context.Context, p *replica.Partition, r *api.Erase, countTimeout time.Duration,
 ) (out api.Erasure, err error) {
 	out = api.Erasure{ID: r.ID, Partition: p.Number, Below: p.High()}
 	if st := jb.Catalog.State().Streams[p.Stream().ID]; st != nil && (st.Tiering != nil || p.Tiered()) {
@@ -130,10 +133,10 @@ func (jb *Jobs) eraseIn(
 		}
 	}
 	if r.Count {
-		return out, countErased(p, ctx, r, count, &out)
+		return out, countErased(p, ctx, r, countTimeout, &out)
 	}
 	e := erase.New(r.ID, r.Subject, r.Key, storage.Offset(out.Below))
-	if hasBegun(p, r, &e, &out) || r.Check {
+	if findBegun(p, r, &e, &out) || r.Check {
 		return out, nil
 	}
 	allRecords := r.Subject == "" && len(r.Key) == 0
@@ -142,6 +145,7 @@ func (jb *Jobs) eraseIn(
 			return out, err
 		}
 	}
+	// A partition has room for only so many erasures. A full purge can replace an earlier erasure that it covers.
 	replaced := -1
 	unfinished := p.Erasures.All()
 	if len(unfinished) >= erase.MaxErasures {
@@ -168,16 +172,16 @@ func (jb *Jobs) eraseIn(
 	if err := p.Raft.ControlToFree(erase.Begin(&e)); err != nil {
 		return out, err
 	}
-	hasBegun(p, r, &e, &out)
+	findBegun(p, r, &e, &out)      // updates out
 	if out.Other || replaced < 0 { // another request with this ID may have been faster
 		return out, nil
 	}
 	return out, p.Raft.ControlToFree(erase.End(unfinished[replaced].ID))
 }
 
-// hasBegun reports whether the partition has an unfinished erasure with the ID of e. If so, it sets out.Below to that
+// findBegun reports whether the partition has an unfinished erasure with the ID of e. If so, it sets out.Below to that
 // erasure's end, and out.Other if that erasure is about other records.
-func hasBegun(p *replica.Partition, r *api.Erase, e *erase.Erasure, out *api.Erasure) bool {
+func findBegun(p *replica.Partition, r *api.Erase, e *erase.Erasure, out *api.Erasure) bool {
 	for _, first := range p.Erasures.All() {
 		if first.ID == e.ID {
 			otherEnd := r.Before != nil && r.Before.From == wire.FromOffset && first.Below != e.Below
@@ -226,8 +230,9 @@ func countErased(
 		out.Records = p.Span(start, below)
 		out.Complete = true
 		out.AtMost = !p.Gapless()
-		out.Bytes = uint64(float64(p.Raft.Log().Bounds().Bytes) * float64(out.Records) / float64(max(p.Span(start,
-			high), 1)))
+		logBytes := p.Raft.Log().Bounds().Bytes
+		logRecords := max(p.Span(start, high), 1)
+		out.Bytes = uint64(float64(logBytes) * float64(out.Records) / float64(logRecords))
 	}
 	return nil
 }
@@ -300,8 +305,11 @@ func (jb *Jobs) erase(ctx context.Context, e api.Erase) ([]api.Erasure, error) {
 // sparesOlder reports whether an erasure can remove a record of a key and leave an older record of that key.
 func sparesOlder(e *api.Erase) bool { return e.Partition != nil || e.Subject != "" }
 
-// prepare keeps older values hidden while an erasure has begun in only some partitions. The erasure continues if this
-// fails: its result is right without it, and it may have to free a full disk.
+// prepare runs before an erasure of all partitions of a KV bucket in which one key may have records in several. The
+// erasure begins at different times in each, so an older value could show for a moment. prepare writes tombstones for
+// such values first.
+//
+// The erasure continues if this fails: its final result is right without it, and it may have to free a full disk.
 func (jb *Jobs) prepare(ctx context.Context, e api.Erase) {
 	if st := jb.Catalog.State().Streams[e.Stream]; st != nil && replica.Scattered(st) {
 		ctx, cancel := context.WithTimeout(ctx, countTime)

@@ -33,7 +33,7 @@ func (jb *Jobs) eraseOnce(ctx context.Context, e api.Erase) (begun []api.Erasure
 	if err != nil {
 		return nil, err
 	}
-	if ends != nil {
+	if ends != nil { // this is a retry
 		for number, end := range ends {
 			begun = append(begun, api.Erasure{ID: e.ID, Partition: number, Below: end, Complete: e.Count})
 		}

@@ -20,7 +20,8 @@ import (
 func endsExpiry(st *catalog.Stream, u *catalog.StreamUpdate) bool {
 	oldAge := st.Retention.MaxAge
 	longer := u.Retention != nil && (u.Retention.MaxAge == 0 || u.Retention.MaxAge > oldAge)
-	return replica.Scattered(st) && oldAge > 0 && !st.Sealed && !st.FromBackup() && (longer || u.Seal)
+	hidesExpired := replica.Scattered(st) && oldAge > 0 && !st.Sealed && !st.FromBackup()
+	return hidesExpired && (longer || u.Seal)
 }
 
 // purgeExpired deletes the records that are past the maximum age, in all partitions up to the same time.

@@ -59,6 +59,10 @@ func New(nodeEnv *env.Env, dk *disk.Disk, ps *peer.Peers, rs *replica.Replicas, 
 }
 
 // Run runs retention and purges deleted streams until the node stops.
+//
+// Both delete data because of its age, so a clock that jumps ahead would destroy records. Each pass therefore first
+// decides whether the clock is trusted: it must agree with the other nodes, and must not have jumped within
+// Config.ClockSettle. Other jobs read that decision from Disk.Trusted.
 func (jb *Jobs) Run() {
 	tick := time.NewTicker(jb.Config().KeepInterval)
 	defer tick.Stop()
@@ -76,12 +80,13 @@ func (jb *Jobs) Run() {
 		jb.replicas.RemovePurged()
 		jb.consumers.ExpireConsumers(time.Now())
 		jb.consumers.WatchProgress(time.Now())
+
 		before := clock.Last
 		now := clock.Look()
 		settle := jb.Config().ClockSettle
 		grace := jb.Config().DeleteGrace
 		graceTime.Count(jb.Catalog.State().Streams, clock.Last-before, grace)
-		linked := !jb.Clustered || jb.CaughtUp.Load() // before that, no other node may have answered with its clock
+		clocksCompared := !jb.Clustered || jb.CaughtUp.Load() // before that, no other node may have answered with its clock
 		agree := jb.ClocksAgree()
 		trusted := agree && clock.Trusted(settle)
 		jb.disk.ClockDoubt.Store(!trusted)
@@ -89,13 +94,17 @@ func (jb *Jobs) Run() {
 		if trusted {
 			jb.disk.Trusted.Store(&now)
 		}
-		jb.Retain(now, trusted && linked)
+		jb.Retain(now, trusted && clocksCompared)
+
+		// A purge cannot be undone. So the clock must also have been steady for the whole grace time, or else the node
+		// must have counted that time itself.
 		steady := agree && clock.Trusted(max(settle, grace))
 		if steady {
 			clock.EndDoubt()
 		}
 		jb.purgeDeleted(func(st *catalog.Stream) bool {
-			return now.UnixMilli()-st.Deleted >= grace.Milliseconds() && (steady || graceTime.Over(st, grace))
+			overByClock := now.UnixMilli()-st.Deleted >= grace.Milliseconds()
+			return overByClock && (steady || graceTime.Over(st, grace))
 		})
 		if !jb.waitForNextPass(tick) {
 			return
@@ -128,8 +137,8 @@ func (jb *Jobs) waitForNextPass(tick *time.Ticker) bool {
 // (the hot tail).
 const coolAfter = 10 * time.Second
 
-// Cool releases the file descriptors and hot tails of idle logs, until the node stops. If the node is idle and owns its
-// process, it also returns free memory to the operating system.
+// Cool releases the file descriptors and hot tails of idle logs, until the node stops. If the node is idle and
+// owns its process, it also returns free memory to the operating system.
 func (jb *Jobs) Cool() {
 	var idle sys.IdleMemory
 	for range jb.Every(coolAfter) {
@@ -191,8 +200,8 @@ func (jb *Jobs) ClocksAgree() bool {
 		if r.Err == nil {
 			others = append(others, time.UnixMilli(r.Reply))
 		}
-		if apart := jb.Config().Clock().Sub(time.UnixMilli(r.Reply)).Abs(); r.Err == nil &&
-			apart > diagnose.MostClockSpread {
+		apart := jb.Config().Clock().Sub(time.UnixMilli(r.Reply)).Abs()
+		if r.Err == nil && apart > diagnose.MostClockSpread {
 			jb.Log.Warn("clocks differ: nothing is deleted for its age until they agree",
 				zap.String("node", string(r.From)), zap.Duration("apart", apart.Round(time.Second)))
 			agree = false

@@ -96,7 +96,7 @@ func (r *reader) Next(visit func(*streamrules.Record)) (next uint64, err error) 
 			Record: rec.Record,
 			Offset: rec.Offset,
 			Stored: rec.Stored,
-			Own:    rec.Epoch == p.Followers.Led.Load(),
+			Own:    rec.Epoch == p.Followers.Led.Load(), // this node stored it in its last term as the leader
 		}
 		visit(out)
 	})
@@ -134,8 +134,8 @@ func (l Log) Consume(records offsets.Set) error {
 
 func (l Log) MoveStart(to uint64) error { return l.jobs.MoveStart(l.p, to) }
 
-func (l Log) Free(lost, oldest uint64) error {
-	return l.jobs.Free(l.p, lost, oldest)
+func (l Log) Free(removedFrom, oldestKept uint64) error {
+	return l.jobs.Free(l.p, removedFrom, oldestKept)
 }
 
 func (l Log) Consumers() []streamrules.Consumer { return consume.Of(l.p).Needs() }

@@ -39,7 +39,7 @@ func (jb *Jobs) retainIn(p *replica.Partition, now time.Time) {
 		return
 	}
 	switch keep := retentionOf(st, now); {
-	case keep == raft.Retention{}:
+	case keep == raft.Retention{}: // no limits
 	case p.Raft.IsLeader():
 		jb.retainLocal(p, keep)
 	default: // a follower seals its old segment as the leader does, because it too frees only whole segments
@@ -61,7 +61,9 @@ func retentionOf(st *catalog.Stream, now time.Time) raft.Retention {
 	if !rules.KeepsWhenFull() && !rules.Tended() {
 		keep = sizeLimits(r)
 	}
-	if !now.IsZero() && r.MaxAge > 0 && (rules.Markers == 0 || !rules.Tended()) { // otherwise the markers come first
+	// A stream that publishes a marker for each expired subject must see the record first, so it deletes by age itself.
+	publishesMarkers := rules.Markers != 0 && rules.Tended()
+	if !now.IsZero() && r.MaxAge > 0 && !publishesMarkers {
 		keep.Since = now.Add(-r.MaxAge)
 		keep.Age = r.MaxAge
 	}
@@ -74,15 +76,15 @@ func sizeLimits(r wire.Retention) raft.Retention {
 
 // retainLocal applies retention to the local log of a partition that this node leads.
 func (jb *Jobs) retainLocal(p *replica.Partition, keep raft.Retention) {
-	keep.Records = p.OffsetsOfNewest(keep.Records)
+	keep.Records = p.OffsetsOfNewest(keep.Records) // Raft counts offsets, and a recovery may have skipped some
 	_, err := p.Raft.Retain(keep, lossCounter(p))
 	jb.retentionFailed(p, err)
 }
 
 // retentionFailed logs an error of retention, unless it is nil or the partition has another leader.
 func (jb *Jobs) retentionFailed(p *replica.Partition, err error) {
-	if err != nil && jb.Ctx.Err() == nil && !errors.Is(err, raft.ErrClosed) && !errors.Is(err, storage.ErrClosed) &&
-		!errors.Is(err, raft.ErrNotLeader) {
+	expected := errors.Is(err, raft.ErrClosed) || errors.Is(err, storage.ErrClosed) || errors.Is(err, raft.ErrNotLeader)
+	if err != nil && !expected && jb.Ctx.Err() == nil {
 		p.TaskFailed("retention", err)
 	}
 }
@@ -113,6 +115,7 @@ func (jb *Jobs) retainTiered(p *replica.Partition, st *catalog.Stream) {
 	for _, c := range state.Chunks {
 		bytesLeft -= c.Bytes
 		records := p.Span(uint64(c.End), p.High())
+		// A chunk is deleted for size or count only if the records after it reach the limit without it.
 		tooOld := !keep.Since.IsZero() && p.Raft.StoredAt(c.End-1, c.Time, now.UnixMilli()) < keep.Since.UnixMilli()
 		tooLarge := keep.Bytes > 0 && bytesLeft >= keep.Bytes
 		tooMany := keep.Records > 0 && records >= keep.Records

@@ -21,7 +21,8 @@ import (
 )
 
 // Package streamrules decides which records to drop from a stream that a NATS client has configured. The functions here
-// run it in the background, and delete what it has dropped.
+// run it in the background, and delete what it has dropped. A drop first exists only in the leader's memory. To "tend" a
+// stream is to store its drops in the log, so that all replicas know them.
 
 // Now returns the current time, and whether the clock is trusted enough to delete records by it.
 func (jb *Jobs) Now() (now time.Time, trusted bool) {
@@ -51,16 +52,17 @@ func (jb *Jobs) MoveStart(p *replica.Partition, to uint64) error {
 	return p.Raft.DeleteBelow(storage.Offset(to))
 }
 
-// Free deletes the segments that lie entirely below oldest. The records from lost on were removed on purpose, so they
-// do not count as lost for consumers.
-func (jb *Jobs) Free(p *replica.Partition, lost, oldest uint64) error {
+// Free deletes the segments that lie entirely below the offset oldestKept. The records from removedFrom on were removed
+// on purpose, so they do not count as lost for consumers.
+func (jb *Jobs) Free(p *replica.Partition, removedFrom, oldestKept uint64) error {
 	log := p.Raft.Log()
-	to := min(uint64(log.RetentionPoint(0, max(uint64(log.Bounds().End)-oldest, 1), 0)), oldest)
+	keptRecords := max(uint64(log.Bounds().End)-oldestKept, 1)
+	to := min(uint64(log.RetentionPoint(0, keptRecords, 0)), oldestKept) // no limit by size or age
 	if to <= p.Start() {
 		return nil
 	}
-	if to > lost {
-		if err := consume.Of(p).PassRemoved(lost, to); err != nil {
+	if to > removedFrom {
+		if err := consume.Of(p).PassRemoved(removedFrom, to); err != nil {
 			return err
 		}
 	}
@@ -120,8 +122,8 @@ func (jb *Jobs) tendWithRetry(p *replica.Partition, s *streamrules.Stream, publi
 				zap.String("stream", p.Stream().Name), zap.Error(err))
 		}
 		// Without an index the disk would fill, so the limits apply to whole segments, as in other streams.
-		if _, full := errors.AsType[*memory.FullError](err); full && !s.Rules().KeepsWhenFull() &&
-			!s.Rules().Consumed() {
+		_, noMemoryForIndex := errors.AsType[*memory.FullError](err)
+		if noMemoryForIndex && !s.Rules().KeepsWhenFull() && !s.Rules().Consumed() {
 			if st := jb.Catalog.State().Streams[p.Stream().ID]; st != nil && jb.disk.MayDelete() {
 				jb.retainLocal(p, sizeLimits(st.Retention))
 			}
@@ -185,8 +187,8 @@ func (jb *Jobs) BeforeUpdate(ctx context.Context, st *catalog.Stream, u *catalog
 	if check || !rules.Stores() {
 		return nil
 	}
-	if err := jb.replicas.AtLeader(ctx, st, 0, peer.AskStoreDropped, st.ID, nil); err != nil &&
-		streamrules.Raises(st, u) {
+	err := jb.replicas.AtLeader(ctx, st, 0, peer.AskStoreDropped, st.ID, nil)
+	if err != nil && streamrules.Raises(st, u) { // with higher limits, the dropped records would return
 		return &wire.Error{
 			Code:       wire.CodeOverloaded,
 			Bits:       wire.ErrorRetriable,

@@ -56,7 +56,7 @@ func (jb *Jobs) SweepErasures() {
 		}
 		var swept []func()
 		for _, p := range parts {
-			jb.Failures.Unquote(p.Stream().ID)
+			jb.Failures.Unquote(p.Stream().ID) // stored error texts may quote the erased records
 			if done := jb.replicas.SweepPartition(p); done != nil {
 				swept = append(swept, done)
 			}
@@ -113,7 +113,7 @@ func (jb *Jobs) endFinishedErasures(p *replica.Partition) error {
 		return nil
 	}
 	first := jb.erasuresOfAll(jb.Ctx, p)
-	clean := cleanIn(first)
+	clean := sweptEverywhere(first)
 	if len(clean) == 0 {
 		return jb.checkStalled(p, first)
 	}
@@ -127,7 +127,7 @@ func (jb *Jobs) endFinishedErasures(p *replica.Partition) error {
 	if !maps.EqualFunc(first, second, same) {
 		return nil
 	}
-	for _, id := range cleanIn(second) {
+	for _, id := range sweptEverywhere(second) {
 		if !slices.Contains(clean, id) {
 			continue
 		}
@@ -154,15 +154,15 @@ func (jb *Jobs) checkStalled(p *replica.Partition, replicas map[raft.ServerID]*r
 	return nil
 }
 
-// cleanIn returns the erasures whose records are gone in all replicas.
-func cleanIn(replicas map[raft.ServerID]*replica.ErasureProgress) (ids []string) {
-	begun := false
+// sweptEverywhere returns the erasures whose records are gone in all replicas.
+func sweptEverywhere(replicas map[raft.ServerID]*replica.ErasureProgress) (ids []string) {
+	seenFirst := false
 	for _, r := range replicas {
 		switch {
 		case r == nil:
 			return nil
-		case !begun:
-			begun = true
+		case !seenFirst:
+			seenFirst = true
 			ids = slices.Clone(r.Clean)
 		default:
 			ids = slices.DeleteFunc(ids, func(id string) bool { return !slices.Contains(r.Clean, id) })

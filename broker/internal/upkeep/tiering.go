@@ -34,8 +34,8 @@ func (jb *Jobs) KeepTiers() {
 			}
 			jb.retainTiered(p, st)
 			err := jb.tierPartition(p, st, storeUp)
-			if err == nil || jb.Ctx.Err() != nil || errors.Is(err, raft.ErrNotLeader) ||
-				errors.Is(err, raft.ErrClosed) || errors.Is(err, storage.ErrClosed) {
+			stopped := errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrClosed) || errors.Is(err, storage.ErrClosed)
+			if err == nil || stopped || jb.Ctx.Err() != nil {
 				continue
 			}
 			jb.replicas.Tiering.Failures.Add(1)
@@ -97,12 +97,12 @@ func (jb *Jobs) tierPartition(p *replica.Partition, st *catalog.Stream, storeUp 
 		return errors.New(
 			"it has records with a time to live, which have to stay on the nodes: turn tiered storage off for this stream, or copy its other records to a new one")
 	}
-	old := raft.Retention{Bytes: int64(min(st.Tiering.Bytes, 1<<62))}
+	localLimits := raft.Retention{Bytes: int64(min(st.Tiering.Bytes, 1<<62))}
 	if st.Tiering.After > 0 {
-		old.Since = jb.Config().Clock().Add(-st.Tiering.Age())
-		old.Age = st.Tiering.Age()
+		localLimits.Since = jb.Config().Clock().Add(-st.Tiering.Age())
+		localLimits.Age = st.Tiering.Age()
 	}
-	to, err := p.Raft.Exceeds(old)
+	to, err := p.Raft.Exceeds(localLimits) // the records below this offset are to move
 	if err != nil {
 		return err
 	}
