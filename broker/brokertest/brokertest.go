@@ -282,7 +282,7 @@ func (c *Cluster) startLocked(ctx context.Context, i int) error {
 
 // completeLocked reports whether each node knows all the others.
 func (c *Cluster) completeLocked() bool {
-	return !slices.ContainsFunc(c.nodes, func(n *node.Node) bool { return !n.Knows(len(c.nodes)) })
+	return !slices.ContainsFunc(c.nodes, func(n *node.Node) bool { return !n.KnowsAllNodes(len(c.nodes)) })
 }
 
 // killLocked disconnects a node, and ends it in the background. c.ending gets an error if the node had failed, or

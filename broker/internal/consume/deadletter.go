@@ -58,7 +58,7 @@ func (g *group) publishDeadLetters() {
 		oldestTimed := uint64(math.MaxUint64) // the lowest offset whose timestamp countDead has read
 		for _, d := range dead {
 			err := a.publishDead(g.consumer, subject, d)
-			if gap := replica.Unread(err); gap.Final() { // the record is deleted or lost
+			if gap := replica.AsReadError(err); gap.Final() { // the record is deleted or lost
 				if g.loseDead(gap) {
 					break
 				}
@@ -198,7 +198,7 @@ func (a *Partition) reject(s *State, c *api.ConsumerChange) error {
 		return nil
 	}
 	subject, err := a.subjectAt(d.Offset, s.Config.Filters)
-	if replica.Unread(err).Why == replica.Deleted {
+	if replica.AsReadError(err).Why == replica.Deleted {
 		return nil
 	}
 	if subject == "" {

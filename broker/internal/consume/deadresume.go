@@ -31,7 +31,7 @@ func (a *Partition) resumeLetters(c *consumers.Consumer, dead []consumers.Failur
 	for _, f := range dead {
 		for offset := f.Offset; offset < f.Offset+f.Count; {
 			err := a.resumeLetter(c, consumers.Dead{Offset: offset, Deliveries: f.Deliveries, Reason: f.Reason})
-			if err == nil || replica.Unread(err).Final() { // the next worker is told of a loss
+			if err == nil || replica.AsReadError(err).Final() { // the next worker is told of a loss
 				offset++
 				continue
 			}

@@ -223,7 +223,7 @@ func secondHalf(p *replica.Partition, offset uint64, first *wire.Record) (value 
 	for high := p.High(); value == nil && reader.Position() < high; {
 		from := reader.Position()
 		chunk, err := reader.Next(high, redriveBytes)
-		if gap := replica.Unread(err); gap.Final() && gap.End > from { // redrive reports a loss when it comes to it
+		if gap := replica.AsReadError(err); gap.Final() && gap.End > from { // redrive reports a loss when it comes to it
 			reader.Seek(gap.End)
 			continue
 		}

@@ -104,7 +104,7 @@ func (g *group) handleReadError(err error, claimant *Member) (more bool) {
 		g.pumping = false
 		return false
 	}
-	switch gap := replica.Unread(err); {
+	switch gap := replica.AsReadError(err); {
 	case gap.Why == replica.Deleted || gap.Why == replica.Lost:
 		g.skipGapLocked(gap)
 		if claimant != nil {
@@ -134,7 +134,7 @@ func (g *group) skipGapLocked(gap replica.ReadError) {
 		g.loseDeletedLocked()
 		return
 	}
-	g.memberToWarnLocked().Client.Warn(gap.Told)
+	g.memberToWarnLocked().Client.Warn(gap.ForClient)
 	a.node.Log.Error("a queue skips corrupt records",
 		zap.String("consumer", g.consumer.Name), zap.String("stream", a.part.Stream().Name),
 		zap.Uint32("partition", a.part.Number), zap.Error(&gap))

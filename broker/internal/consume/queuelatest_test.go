@@ -61,7 +61,7 @@ func TestQueueOfNewestRecords(t *testing.T) {
 	}
 	for _, n := range nodes {
 		Eventually(t, "old records go", func() bool {
-			n.Jobs.PassOver(at(n))
+			n.Jobs.CompactOnce(at(n))
 			return at(n).Raft.HighWatermark() == 2000 && at(n).Raft.Log().Bounds().Bytes < 300<<10
 		})
 	}

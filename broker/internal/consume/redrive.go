@@ -112,7 +112,7 @@ func (cs *Consumers) redriveHere(ctx context.Context, r api.Redrive) (out redriv
 					out.Error = wireErr.Message
 				}
 			}
-			if replica.Unread(err).Why == 0 { // the errors of a read name the partition already
+			if replica.AsReadError(err).Why == 0 { // the errors of a read name the partition already
 				out.Error = fmt.Sprintf("%v: %s", p, out.Error)
 			}
 			return out, nil
@@ -159,7 +159,7 @@ func (cs *Consumers) redrive(ctx context.Context, a *Partition, r *api.Redrive, 
 				continue
 			}
 		}
-		switch gap := replica.Unread(err); {
+		switch gap := replica.AsReadError(err); {
 		case gap.Why == replica.Lost && !r.Check && !tracker.published(gap.End-1):
 			// One redrive reports the loss, and the next one continues after it.
 			if failed := tracker.markUpTo(gap.End); failed != nil {

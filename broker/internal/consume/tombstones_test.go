@@ -74,7 +74,7 @@ func (b *agingBucket) dropTombstone() {
 	for _, n := range b.nodes {
 		p := ReplicaOn(b.t, n, b.st)
 		Eventually(b.t, "the tombstone is dropped", func() bool {
-			n.Jobs.PassOver(p)
+			n.Jobs.CompactOnce(p)
 			return p.DropsTombstones()
 		})
 	}

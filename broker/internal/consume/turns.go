@@ -5,9 +5,9 @@ import "github.com/tidewire/tidewire/internal/consumers"
 // A worker with a Share has one prefetch budget for all its partitions. So a queue needs a turn, which reserves room in
 // that budget, for each frame that it sends to the worker. See package prefetch.
 
-// Called tells the queue that the worker has got the turn for which it waited. It returns false if the member has
+// TurnGranted tells the queue that the worker has got the turn for which it waited. It returns false if the member has
 // left, or is not a worker.
-func (m *Member) Called() bool {
+func (m *Member) TurnGranted() bool {
 	m.partition.mu.Lock()
 	defer m.partition.mu.Unlock()
 	if m.gone || m.group.queue == nil {
@@ -22,8 +22,8 @@ func (m *Member) Called() bool {
 	return true
 }
 
-// Asked notes that the worker's application is ready for records, and reports whether the worker holds some.
-func (m *Member) Asked() (holds bool) {
+// RecordsRequested notes that the worker's application is ready for records, and reports whether the worker holds some.
+func (m *Member) RecordsRequested() (holds bool) {
 	m.partition.mu.Lock()
 	defer m.partition.mu.Unlock()
 	m.worker.Ready()

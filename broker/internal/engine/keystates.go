@@ -124,7 +124,7 @@ func readAt[T any](ctx context.Context, p *replica.Partition, wanted map[uint64]
 		reader.Seek(max(at, reader.Position()))
 		for reader.Position() == at && at < high && ctx.Err() == nil {
 			chunk, err := reader.Next(high, 1)
-			if gap := replica.Unread(err); gap.Final() {
+			if gap := replica.AsReadError(err); gap.Final() {
 				reader.Seek(max(at+1, gap.End))
 				break
 			}

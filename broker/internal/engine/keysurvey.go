@@ -177,7 +177,7 @@ func (s *keySurvey) step(p *replica.Partition, limit time.Duration) (got surveyP
 	outOfTime := false
 	for reader.Position() < high && !outOfTime {
 		chunk, err := reader.Next(high, replica.ChunkBytes)
-		if gap := replica.Unread(err); gap.Final() {
+		if gap := replica.AsReadError(err); gap.Final() {
 			reader.Seek(gap.End)
 		} else if err != nil {
 			return got, err

@@ -112,7 +112,7 @@ func (p *Producer) Opened() wire.Opened {
 func (p *Producer) Partition() *replica.Partition { return p.part }
 
 // Release drops the reference to a partition that is gone. The producer refuses all batches from then on.
-func (p *Producer) Release() { p.part = p.part.Tombstone() }
+func (p *Producer) Release() { p.part = p.part.Placeholder() }
 
 // Expect returns an error if Admit would refuse any record of this size. Call it before a large record is in memory.
 func (p *Producer) Expect(size wire.Size) error {

@@ -314,7 +314,7 @@ func (m *team) overwrite(spec catalog.StreamSpec) {
 			for _, n := range m.nodes {
 				for _, p := range n.Replicas.Partitions.All() {
 					if err != nil && p.Latest() != nil {
-						n.Jobs.PassOver(p) // sooner than the node would
+						n.Jobs.CompactOnce(p) // sooner than the node would
 					}
 				}
 			}

@@ -101,7 +101,7 @@ func startOnce(
 	}
 	n.background.Go(n.Jobs.Run)
 	n.background.Go(n.Disk.WatchDisk)
-	n.background.Go(n.Jobs.Cool)
+	n.background.Go(n.Jobs.ReleaseIdle)
 	if n.followsMemory {
 		n.background.Go(func() { n.followMemory(cgroups, available) })
 	}
@@ -116,7 +116,7 @@ func startOnce(
 	n.background.Go(n.Manager.KeepHistory)
 	n.background.Go(n.Recorder.Watch)
 	n.background.Go(n.Jobs.MarkAges)
-	n.background.Go(n.Jobs.KeepLatest)
+	n.background.Go(n.Jobs.Compact)
 	n.background.Go(n.Engine.EndKeyChecks)
 	n.background.Go(n.Jobs.BoundBookkeeping)
 	n.background.Go(n.Jobs.SweepErasures)
@@ -183,7 +183,7 @@ func startOnce(
 	if cfg.KafkaEnabled {
 		n.background.Go(n.Engine.Groups.Sweep)
 	}
-	n.background.Go(n.Manager.Judge)
+	n.background.Go(n.Manager.RunExaminations)
 	n.Started.Store(true)
 	n.Log.Info("ready", zap.Stringer("address", n.Bound), zap.String("data", n.Disk.Data.Dir),
 		zap.String("cluster", n.Identity.ClusterHex),

@@ -29,14 +29,14 @@ func (pl *Placer) TransferGroup(ctx context.Context, g *raft.Group, to raft.Serv
 	defer cancel()
 	p := pl.replicas.Partitions.Group(g.ID())
 	if p != nil {
-		p.Lead.Given.Store(true)
+		p.Lead.HandingOver.Store(true)
 	}
 	if to == "" && len(pl.peers.Monitor.Unfit()) > 0 { // Raft might choose an unhealthy node
 		to, _ = pl.bestSuccessor(pl.Catalog.State(), g, 0)
 	}
 	err := g.Transfer(ctx, to)
 	if err != nil && p != nil {
-		p.Lead.Given.Store(false)
+		p.Lead.HandingOver.Store(false)
 	}
 	return err
 }
@@ -126,7 +126,7 @@ func (pl *Placer) reconcileLeader(state *catalog.State, p *replica.Partition, at
 	if now.Before(l.Next) || pl.disk.Space.Full.Load() || pl.Stalled.Load() {
 		return true
 	}
-	corrupt := len(p.Damage.Kept(p.Raft.LocalStart())) > 0
+	corrupt := len(p.Damage.RangesFrom(p.Raft.LocalStart())) > 0
 	if corrupt || !l.Changes.CompareAndSwap(false, true) {
 		return true
 	}

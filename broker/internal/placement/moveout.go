@@ -29,7 +29,7 @@ func (pl *Placer) removeLeaving(state *catalog.State) {
 // A node deletes data only because the catalog lists its replica as leaving, and it first confirms that its catalog is
 // current.
 func (pl *Placer) leave(stream uint64) {
-	unlock, err := pl.replicas.Partitions.Work(pl.Ctx, stream)
+	unlock, err := pl.replicas.Partitions.LockForChange(pl.Ctx, stream)
 	if err != nil {
 		return
 	}

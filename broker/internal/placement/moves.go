@@ -17,8 +17,8 @@ func (pl *Placer) Drain(ctx context.Context, node uint64, on, check bool) error 
 	return err
 }
 
-// Keep cancels the removal of a node. With check it changes nothing.
-func (pl *Placer) Keep(ctx context.Context, node uint64, check bool) error {
+// CancelRemoval cancels the removal of a node. With check it changes nothing.
+func (pl *Placer) CancelRemoval(ctx context.Context, node uint64, check bool) error {
 	_, err := pl.Catalog.KeepNode(ctx, node, onlyCheck(check)...)
 	return err
 }

@@ -303,7 +303,7 @@ func TestLeadershipComesBack(t *testing.T) {
 	}
 	Eventually(t, "the other node leads", leadsIt(other))
 	lead := &preferred.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}].Lead
-	Eventually(t, "the preferred node has noticed", func() bool { return !lead.Given.Load() })
+	Eventually(t, "the preferred node has noticed", func() bool { return !lead.HandingOver.Load() })
 	if lead.Lost.Load() {
 		t.Error("the preferred node wants a leadership back that an operator has transferred")
 	}

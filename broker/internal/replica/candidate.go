@@ -63,7 +63,7 @@ func (p *Partition) candidate() Candidate {
 		End:      uint64(b.End),
 		Time:     p.Raft.LastTime(),
 		Verified: p.verified.ended.Load(),
-		Damaged:  len(p.Damage.Kept(p.Raft.LocalStart())),
+		Damaged:  len(p.Damage.RangesFrom(p.Raft.LocalStart())),
 	}
 	c.Doubt, c.Unheard = g.Doubt()
 	c.Undecided = g.Undecided()

@@ -29,7 +29,7 @@ func (rs *Replicas) closePartition(p *Partition) error {
 
 // stopStream closes the stream's partitions on this node. With remove it also deletes their data.
 func (rs *Replicas) stopStream(st *catalog.Stream, remove bool) {
-	unlock, err := rs.Partitions.Work(rs.Ctx, st.ID)
+	unlock, err := rs.Partitions.LockForChange(rs.Ctx, st.ID)
 	if err != nil {
 		return // a node that is closing stops everything anyway
 	}

@@ -180,9 +180,9 @@ func (d *Damage) stateOf(r DamagedRange) RepairState {
 	return RepairNever
 }
 
-// Kept returns the damaged ranges at or after start. With the log start, these are the ones that retention has
+// RangesFrom returns the damaged ranges at or after start. With the log start, these are the ones that retention has
 // kept.
-func (d *Damage) Kept(start storage.Offset) (out []DamagedRange) {
+func (d *Damage) RangesFrom(start storage.Offset) (out []DamagedRange) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, r := range d.ranges {
@@ -195,7 +195,7 @@ func (d *Damage) Kept(start storage.Offset) (out []DamagedRange) {
 
 // Touches reports whether records of [from, to) are known to be corrupt.
 func (d *Damage) Touches(from, to storage.Offset) bool {
-	return slices.ContainsFunc(d.Kept(from), func(r DamagedRange) bool { return r.start < to })
+	return slices.ContainsFunc(d.RangesFrom(from), func(r DamagedRange) bool { return r.start < to })
 }
 
 // FoundDamage notes damage in the log of a partition, and has it repaired if other nodes have replicas. It does not
@@ -226,7 +226,7 @@ func (rs *Replicas) Damaged() (found []DamagedRecords, more int) {
 		if p == nil {
 			return
 		}
-		for _, r := range p.Damage.Kept(p.Raft.LocalStart()) {
+		for _, r := range p.Damage.RangesFrom(p.Raft.LocalStart()) {
 			state := p.repairState(r)
 			known := p.placed().LossOf(uint64(r.start), uint64(r.end))
 			if known != nil && !known.Partly {

@@ -13,7 +13,7 @@ func TestDamage(t *testing.T) {
 	add := func(start, end storage.Offset, want ...DamagedRange) {
 		t.Helper()
 		d.add(&storage.CorruptError{Start: start, End: end})
-		if got := d.Kept(0); !slices.Equal(got, want) {
+		if got := d.RangesFrom(0); !slices.Equal(got, want) {
 			t.Fatalf("after [%d, %d): %v, want %v", start, end, got, want)
 		}
 	}
@@ -27,10 +27,10 @@ func TestDamage(t *testing.T) {
 	add(12, 35, DamagedRange{0, 5}, DamagedRange{10, 40})
 	add(3, 12, DamagedRange{0, 40})
 	add(50, 60, DamagedRange{0, 40}, DamagedRange{50, 60})
-	if got := d.Kept(39); !slices.Equal(got, []DamagedRange{{39, 40}, {50, 60}}) {
+	if got := d.RangesFrom(39); !slices.Equal(got, []DamagedRange{{39, 40}, {50, 60}}) {
 		t.Errorf("from 39: %v", got)
 	}
-	if got := d.Kept(60); len(got) != 0 {
+	if got := d.RangesFrom(60); len(got) != 0 {
 		t.Errorf("from 60: %v", got)
 	}
 }

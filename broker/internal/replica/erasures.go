@@ -243,8 +243,8 @@ func (p *Partition) unswept() (left []erase.Erasure, refills uint64) {
 	return left, refills
 }
 
-// Wait stores why the sweep cannot continue, for ErasureProgress.Why.
-func (e *Erasures) Wait(why string) {
+// SetWaitReason stores why the sweep cannot continue, for ErasureProgress.Why.
+func (e *Erasures) SetWaitReason(why string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.waitReason = why

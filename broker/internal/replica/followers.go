@@ -7,18 +7,18 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Followers is a set of callbacks that run when the high watermark of a partition has risen. They belong to
+// CommitWatchers is a set of callbacks that run when the high watermark of a partition has risen. They belong to
 // readers that wait at the end of the log.
-type Followers struct {
-	Led   atomic.Uint64 // the last term in which this node led the partition
-	Count atomic.Int32  // the number of callbacks
-	mu    sync.Mutex
-	next  uint64
-	wakes map[uint64]func()
+type CommitWatchers struct {
+	LedTerm atomic.Uint64 // the last term in which this node led the partition
+	Count   atomic.Int32  // the number of callbacks
+	mu      sync.Mutex
+	next    uint64
+	wakes   map[uint64]func()
 }
 
 // Add registers wake, until the caller calls stop.
-func (f *Followers) Add(wake func()) (stop func()) {
+func (f *CommitWatchers) Add(wake func()) (stop func()) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.wakes == nil {
@@ -37,14 +37,14 @@ func (f *Followers) Add(wake func()) (stop func()) {
 }
 
 // lead is called when this node begins to lead the partition, before it takes records, and when it stops.
-func (f *Followers) lead(leads bool, term storage.Term) {
+func (f *CommitWatchers) lead(leads bool, term storage.Term) {
 	if leads {
-		f.Led.Store(uint64(term))
+		f.LedTerm.Store(uint64(term))
 	}
 }
 
 // wake runs all callbacks. The goroutine of the state machine calls it after each commit.
-func (f *Followers) wake() {
+func (f *CommitWatchers) wake() {
 	if f.Count.Load() == 0 {
 		return
 	}

@@ -76,7 +76,7 @@ func (p *Partition) goodCopyForPeer(from, to storage.Offset) storage.Offset {
 // (Damaged). It is for readers that only the leader serves. It does not wait.
 func (p *Partition) YieldIfDamaged(err error) {
 	rs := p.replicas
-	if Unread(err).Why != Damaged || !p.Raft.IsLeader() || !p.yielding.CompareAndSwap(false, true) {
+	if AsReadError(err).Why != Damaged || !p.Raft.IsLeader() || !p.yielding.CompareAndSwap(false, true) {
 		return
 	}
 	log := rs.Log.With(zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number))

@@ -28,7 +28,7 @@ func TestPartOfDamageIsLost(t *testing.T) {
 		r := p.Reader(want.Start)
 		_, err := r.Next(p.High(), 1)
 		r.Close()
-		if got := replica.Unread(err); got.Why != want.Why || got.Start != want.Start || got.End != want.End {
+		if got := replica.AsReadError(err); got.Why != want.Why || got.Start != want.Start || got.End != want.End {
 			t.Errorf("at offset %d: %v", want.Start, err)
 		}
 	}

@@ -27,7 +27,7 @@ func (p *Partition) CheckKey(key []byte, subject string, damage *storage.Corrupt
 	p.replicas.readKeysInBackground(p, func() error {
 		_, _, err := p.History(key, subject, latest.Page{Count: 1, MaxBytes: 1})
 		p.YieldIfDamaged(err)
-		if gap := Unread(err); gap.Why == Lost {
+		if gap := AsReadError(err); gap.Why == Lost {
 			p.lostKeys.Store(&gap)
 		}
 		return err
@@ -118,7 +118,7 @@ func (p *Partition) keysError(at uint64, err error) error {
 	damage, ok := errors.AsType[*storage.CorruptError](err)
 	for {
 		readErr := p.ReadError(at, err)
-		gap := Unread(readErr)
+		gap := AsReadError(readErr)
 		if !ok || gap.Why != Lost || gap.End >= uint64(damage.End) {
 			return readErr
 		}

@@ -75,7 +75,7 @@ func TestKeysWaitForGoodCopy(t *testing.T) {
 			t.Errorf("%s: %v", q.Key, &e)
 		}
 	}
-	if runs, _, _, err := p.Newest(0, latest.Listing{Filter: ">", MaxBytes: 1}); replica.Unread(err).Why != replica.Damaged {
+	if runs, _, _, err := p.Newest(0, latest.Listing{Filter: ">", MaxBytes: 1}); replica.AsReadError(err).Why != replica.Damaged {
 		t.Errorf("the first page of a listing has %d records: %v", len(runs), err)
 	}
 	if got := c.Latest(st.ID, "bob", 1); len(got) != 1 || got[0] != "later" {

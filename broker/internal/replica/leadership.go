@@ -22,9 +22,9 @@ const firstElection = 2
 // over, for example because it was cut off. If an operator has transferred the leadership, that stays until a
 // rebalance. During a rebalance, the node asks without a wait.
 type Leadership struct {
-	Given   atomic.Bool // this node hands the leadership over
-	Lost    atomic.Bool // the leadership was lost, and not handed over
-	Changes atomic.Bool // a goroutine asks for the leadership, or hands it over
+	HandingOver atomic.Bool // this node hands the leadership over
+	Lost        atomic.Bool // the leadership was lost, and not handed over
+	Changes     atomic.Bool // a goroutine asks for the leadership, or hands it over
 
 	// Only KeepMembers uses these.
 	Preferred uint64    // the node that the catalog preferred at the last check; 0 before the first check
@@ -35,7 +35,7 @@ type Leadership struct {
 // leadershipChanged is called when this node begins to lead a partition, and when it stops. It must not block.
 func (rs *Replicas) leadershipChanged(p *Partition, leading bool) {
 	rs.Metrics.Leadership(leading)
-	if !leading && !p.Lead.Given.Swap(false) {
+	if !leading && !p.Lead.HandingOver.Swap(false) {
 		p.Lead.Lost.Store(true)
 	}
 	rs.Hooks.OnLead()

@@ -100,10 +100,10 @@ func (p *Partition) skippedError(from uint64, l catalog.Loss) error {
 			l.End-1)
 	}
 	return &ReadError{
-		Why:   Lost,
-		Start: from,
-		End:   l.End,
-		Told:  &wire.Error{Code: wire.CodeDataLoss, Value: l.End, About: p.About(""), Message: message},
+		Why:       Lost,
+		Start:     from,
+		End:       l.End,
+		ForClient: &wire.Error{Code: wire.CodeDataLoss, Value: l.End, About: p.About(""), Message: message},
 	}
 }
 
@@ -137,7 +137,7 @@ const noteLossesEvery = 2 * time.Second
 func (rs *Replicas) NoteLosses() {
 	for range rs.Every(noteLossesEvery) {
 		for _, p := range rs.Partitions.All() {
-			for _, r := range p.Damage.Kept(p.Raft.LocalStart()) {
+			for _, r := range p.Damage.RangesFrom(p.Raft.LocalStart()) {
 				if p.repairState(r) == RepairLost && !p.noteLoss(uint64(r.start), uint64(r.end)) {
 					break
 				}

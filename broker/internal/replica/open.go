@@ -39,7 +39,7 @@ const (
 // logs a failure of this node's disk if the other replicas are a majority: they serve the stream, and StartMissing
 // tries again.
 func (rs *Replicas) StartStream(ctx context.Context, st *catalog.Stream) error {
-	unlock, err := rs.Partitions.Work(ctx, st.ID)
+	unlock, err := rs.Partitions.LockForChange(ctx, st.ID)
 	if err != nil {
 		return err
 	}
@@ -266,7 +266,7 @@ func (rs *Replicas) raftConfig(
 				p.Erasures.away.Store(0) // a leader has missed no deletions
 			}
 			p.Attached.Lead(leads)
-			p.Followers.lead(leads, term)
+			p.CommitWatchers.lead(leads, term)
 			rs.leadershipChanged(p, leads)
 			if leads && term == firstElection {
 				rs.disk.LeadsNewPartition()
@@ -444,7 +444,7 @@ func (rs *Replicas) addKeeper(p *Partition, st *catalog.Stream) error {
 			rs.FoundDamage(p, c)
 			return p.hasCopies() && p.Damage.repairable() && c.End > p.Raft.LocalStart()
 		},
-		Lost: func(c *storage.CorruptError) bool { return Unread(p.keysError(p.Start(), c)).Why == Lost },
+		Lost: func(c *storage.CorruptError) bool { return AsReadError(p.keysError(p.Start(), c)).Why == Lost },
 	})
 	p.latest.CompareAndSwap(nil, keeper)
 	return err

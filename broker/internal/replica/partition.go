@@ -41,14 +41,14 @@ type Partition struct {
 
 	// Producers hold Appending for reading, from their last check of the stream until Raft has their batch. They hold
 	// it for writing to keep several batches together.
-	Appending sync.RWMutex
-	Fence     atomic.Uint64 // the stream revision that an earlier leader has stored; see Fenced
-	Commits   Commits       // the times of the last commits
-	Followers Followers
-	Attached  Attachment // its consumers
-	Erasures  Erasures
-	Tier      *tier.Partition // its records in the object store
-	Times     Timestamps      // the index of its records' timestamps
+	Appending      sync.RWMutex
+	Fence          atomic.Uint64 // the stream revision that an earlier leader has stored; see Fenced
+	Commits        Commits       // the times of the last commits
+	CommitWatchers CommitWatchers
+	Attached       Attachment // its consumers
+	Erasures       Erasures
+	Tier           *tier.Partition // its records in the object store
+	Times          Timestamps      // the index of its records' timestamps
 
 	latest      atomic.Pointer[latest.Keeper]
 	lostKeys    atomic.Pointer[ReadError] // what CheckKey last found lost
@@ -79,9 +79,9 @@ func (p *Partition) TaskFailed(task string, err error) {
 	p.replicas.TaskFailed(task, p.Stream(), fmt.Errorf("partition %d: %w", p.Number, err))
 }
 
-// Tombstone returns a stand-in that a producer keeps for a partition that is gone. It is enough to refuse batches,
+// Placeholder returns a stand-in that a producer keeps for a partition that is gone. It is enough to refuse batches,
 // and does not keep the log in memory.
-func (p *Partition) Tombstone() *Partition {
+func (p *Partition) Placeholder() *Partition {
 	r := &Partition{Number: p.Number, Group: p.Group}
 	r.meta.Store(p.Stream())
 	r.Gone.Store(true)
@@ -96,7 +96,7 @@ func (p *Partition) Advanced() {
 		p.Commits.note(p.replicas.Config().Clock(), p.High())
 	}
 	p.Attached.Advanced()
-	p.Followers.wake()
+	p.CommitWatchers.wake()
 	for _, w := range p.Wakers {
 		w.Advanced()
 	}
@@ -105,7 +105,7 @@ func (p *Partition) Advanced() {
 // readersWait reports whether a reader waits here for the next commit. Consumers do not count, because the leader
 // serves them.
 func (p *Partition) readersWait() bool {
-	return p.Followers.Count.Load() > 0 || slices.ContainsFunc(p.Wakers, Waker.Waits)
+	return p.CommitWatchers.Count.Load() > 0 || slices.ContainsFunc(p.Wakers, Waker.Waits)
 }
 
 // alone reports whether this server is the only member of the partition's group. Then it leads at once.

@@ -31,7 +31,7 @@ func TestReader(t *testing.T) {
 
 	DeleteBelow(t, n, st.ID, 2)
 	_, err := p.Record(1, 0)
-	if gap := replica.Unread(err); gap.Why != replica.Deleted || gap.End != 2 {
+	if gap := replica.AsReadError(err); gap.Why != replica.Deleted || gap.End != 2 {
 		t.Errorf("offset 1: %v", err)
 	}
 	if rec, err := p.Record(2, 0); err != nil || string(rec.Value) != "2" {

@@ -24,19 +24,19 @@ const (
 	Deleted                   // by retention or a purge
 )
 
-// ReadError says which records cannot be read, and why. It unwraps to Told.
+// ReadError says which records cannot be read, and why. It unwraps to ForClient.
 type ReadError struct {
 	Why        Reason
 	Start, End uint64      // the offsets; with InStore the range is empty
-	Told       *wire.Error // what clients get
+	ForClient  *wire.Error // what clients get
 }
 
-func (e *ReadError) Error() string { return e.Told.Message }
+func (e *ReadError) Error() string { return e.ForClient.Message }
 
-func (e *ReadError) Unwrap() error { return e.Told }
+func (e *ReadError) Unwrap() error { return e.ForClient }
 
-// Unread returns the ReadError in err. If there is none, it returns the zero value, whose Why is 0.
-func Unread(err error) ReadError {
+// AsReadError returns the ReadError in err. If there is none, it returns the zero value, whose Why is 0.
+func AsReadError(err error) ReadError {
 	if e, ok := errors.AsType[*ReadError](err); ok {
 		return *e
 	}
@@ -72,10 +72,10 @@ func (p *Partition) ReadError(at uint64, err error) error {
 	switch {
 	case inObject:
 		return &ReadError{
-			Why:   InStore,
-			Start: at,
-			End:   at,
-			Told:  wireError(wire.CodeDataLoss, uint64(object.Chunk.End), "%v", object),
+			Why:       InStore,
+			Start:     at,
+			End:       at,
+			ForClient: wireError(wire.CodeDataLoss, uint64(object.Chunk.End), "%v", object),
 		}
 	case damage != nil:
 		start := uint64(damage.Start)
@@ -90,14 +90,14 @@ func (p *Partition) ReadError(at uint64, err error) error {
 				Why:   Lost,
 				Start: start,
 				End:   lostEnd,
-				Told: wireError(wire.CodeDataLoss, lostEnd,
+				ForClient: wireError(wire.CodeDataLoss, lostEnd,
 					"offsets %d to %d are corrupt on disk and no good copy exists", start, lostEnd-1),
 			}
 		}
 		we := wireError(wire.CodeDataLoss, end,
 			"offsets %d to %d are corrupt on this node: read them from another replica", start, end-1)
 		we.Bits = wire.ErrorRetriable
-		return &ReadError{Why: Damaged, Start: start, End: end, Told: we}
+		return &ReadError{Why: Damaged, Start: start, End: end, ForClient: we}
 	case errors.Is(err, tier.ErrNoStore), errors.Is(err, tier.ErrRead), errors.Is(err, objects.ErrRefused),
 		errors.Is(err, objects.ErrUnavailable), errors.Is(err, objects.ErrNotFound), errors.Is(err, context.Canceled):
 		we := wireError(wire.CodeOverloaded, 0, "%v", err)
@@ -106,7 +106,7 @@ func (p *Partition) ReadError(at uint64, err error) error {
 		if !errors.Is(err, context.Canceled) {
 			rs.noteFailedRead(we.Message)
 		}
-		return &ReadError{Why: InStore, Start: at, End: at, Told: we}
+		return &ReadError{Why: InStore, Start: at, End: at, ForClient: we}
 	case errors.Is(err, storage.ErrOutOfRange):
 		return p.DeletedError(at)
 	case errors.Is(err, storage.ErrClosed):
@@ -141,7 +141,7 @@ func (p *Partition) DeletedError(at uint64) error {
 		Why:   Deleted,
 		Start: at,
 		End:   max(at, start),
-		Told: &wire.Error{
+		ForClient: &wire.Error{
 			Code:    wire.CodeOffsetRange,
 			Value:   start,
 			About:   p.About(""),

@@ -93,7 +93,7 @@ func (rs *Replicas) ToRecover(st *catalog.Stream) (numbers []int) {
 
 // Recover does this node's part in the recoveries of a stream's partitions, and opens them again. It logs errors.
 func (rs *Replicas) Recover(ctx context.Context, stream uint64) {
-	unlock, err := rs.Partitions.Work(ctx, stream)
+	unlock, err := rs.Partitions.LockForChange(ctx, stream)
 	if err != nil {
 		return
 	}

@@ -141,7 +141,7 @@ func (rs *Replicas) repair(p *Partition, due time.Time) (progress bool) {
 	}
 	if p.Damage.noteAttempt(time.Now(), state) && state == RepairLost {
 		log.Error("no other node has a good copy of corrupt records: they are lost",
-			zap.Stringers("offsets", p.Damage.Kept(p.Raft.LocalStart())))
+			zap.Stringers("offsets", p.Damage.RangesFrom(p.Raft.LocalStart())))
 	}
 	return progress
 }

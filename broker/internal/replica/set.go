@@ -75,9 +75,9 @@ func (ps *Set) Lock(ctx context.Context, stream uint64) (unlock func(), err erro
 	}
 }
 
-// Work does what Lock does, for a caller that opens or closes partitions. Replicas.Close waits for such
+// LockForChange does what Lock does, for a caller that opens or closes partitions. Replicas.Close waits for such
 // callers.
-func (ps *Set) Work(ctx context.Context, stream uint64) (done func(), err error) {
+func (ps *Set) LockForChange(ctx context.Context, stream uint64) (done func(), err error) {
 	ps.working.RLock()
 	unlock, err := ps.Lock(ctx, stream)
 	if err != nil {

@@ -57,10 +57,10 @@ func (rs *Replicas) SweepPartition(p *Partition) (done func()) {
 	case err != nil:
 		p.NoteDamage(err)
 		p.TaskFailed("erasure", err)
-		e.Wait(err.Error())
+		e.SetWaitReason(err.Error())
 		return nil
 	case !settled || p.Raft.Log().Leaving() > 0: // try again later; a reader may still hold a replaced file
-		e.Wait("")
+		e.SetWaitReason("")
 		return nil
 	}
 	return func() { e.markSwept(left, refills) }

@@ -119,7 +119,7 @@ func (p *Partition) FindTimestamp(ctx context.Context, ms int64) (found *Stamped
 				found, err = p.firstSince(s, ms)
 				return found != nil, err
 			})
-		if gap := Unread(err); gap.End > from && (gap.Why == Deleted || p.dismissed(gap)) {
+		if gap := AsReadError(err); gap.End > from && (gap.Why == Deleted || p.dismissed(gap)) {
 			limit = gap.End
 		} else if err != nil {
 			return nil, err

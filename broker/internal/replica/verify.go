@@ -86,7 +86,7 @@ func (rs *Replicas) answerVerified(_ context.Context, r verifyRequest) (bool, er
 	}
 	repairable := func(d DamagedRange) bool { return p.repairState(d) != RepairLost }
 	return p.verified.ended.Load() == r.Move &&
-		!slices.ContainsFunc(p.Damage.Kept(p.Raft.LocalStart()), repairable), nil
+		!slices.ContainsFunc(p.Damage.RangesFrom(p.Raft.LocalStart()), repairable), nil
 }
 
 // verify reads the whole log from the disk. For a recovery it does so at full speed, and repairs what it can.

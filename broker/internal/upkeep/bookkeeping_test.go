@@ -54,7 +54,7 @@ func TestBookkeepingIsBoundedAndDeletesNoRecord(t *testing.T) {
 				p := ReplicaOn(t, n, st)
 				Eventually(t, "the log shrinks", func() bool {
 					if p.Latest() != nil {
-						n.Jobs.PassOver(p)
+						n.Jobs.CompactOnce(p)
 					}
 					b := p.Raft.Log().Bounds()
 					return p.Confirm(t.Context()) == nil && b.End == 3 && b.Bytes < 200<<10 && b.Segments <= 10

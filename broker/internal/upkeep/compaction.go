@@ -14,9 +14,9 @@ import (
 // passInterval is how often the node runs a compaction pass over its partitions.
 const passInterval = 5 * time.Second
 
-// KeepLatest compacts the streams that keep only the newest records of each key, and removes expired records from all
+// Compact compacts the streams that keep only the newest records of each key, and removes expired records from all
 // streams, until the node stops.
-func (jb *Jobs) KeepLatest() {
+func (jb *Jobs) Compact() {
 	jb.LowerPriority()
 	for range jb.Every(passInterval) {
 		for _, p := range jb.replicas.Partitions.All() {
@@ -30,15 +30,15 @@ func (jb *Jobs) KeepLatest() {
 				jb.replicas.ExpireRecords(p, *now)
 			}
 			if p.Latest() != nil && jb.Ctx.Err() == nil {
-				jb.PassOver(p)
+				jb.CompactOnce(p)
 			}
 		}
 	}
 }
 
-// PassOver runs one compaction pass over a partition, if the node may delete records and has room to rewrite
+// CompactOnce runs one compaction pass over a partition, if the node may delete records and has room to rewrite
 // segments.
-func (jb *Jobs) PassOver(p *replica.Partition) {
+func (jb *Jobs) CompactOnce(p *replica.Partition) {
 	if !jb.disk.MayDelete() || !jb.disk.Space.RoomToRewrite(minSealBytes) { // the pass checks the room for each segment
 		return
 	}

@@ -21,7 +21,7 @@ func TestKeepLatest(t *testing.T) {
 	p.Put(st, 0, 2000, 7)
 	part := n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]
 	Eventually(t, "old records go", func() bool {
-		n.Jobs.PassOver(part)
+		n.Jobs.CompactOnce(part)
 		return part.Raft.Log().Bounds().Bytes < 300<<10
 	})
 	for _, count := range []int{1, 2, 9} {
@@ -92,7 +92,7 @@ func TestKeepLatestInCluster(t *testing.T) {
 	ConnectLatest(t, first).Put(st, 0, 1000, 5)
 	for _, n := range nodes {
 		Eventually(t, "old records go", func() bool {
-			n.Jobs.PassOver(at(n))
+			n.Jobs.CompactOnce(at(n))
 			return at(n).Raft.HighWatermark() == 1000 && at(n).Raft.Log().Bounds().Bytes < 300<<10
 		})
 	}
@@ -186,7 +186,7 @@ func TestFetchNewest(t *testing.T) {
 		if len(got) != 50 || got[499] != "" {
 			t.Errorf("%d keys, and a value of %d bytes", len(got), len(got[499]))
 		}
-		n.Jobs.PassOver(n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}])
+		n.Jobs.CompactOnce(n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}])
 	}
 	// key-49 has its newest record near the end of the list. It gets a newer one before the list is there.
 	got := list("users", false, func(page int) {

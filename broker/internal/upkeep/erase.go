@@ -209,7 +209,7 @@ func countErased(
 	defer reader.Close()
 	for began := time.Now(); reader.Position() < below && time.Since(began) < timeout && ctx.Err() == nil; {
 		chunk, err := reader.Next(below, replica.ChunkBytes)
-		if gap := replica.Unread(err); gap.Why == replica.Deleted { // retention was faster
+		if gap := replica.AsReadError(err); gap.Why == replica.Deleted { // retention was faster
 			reader.Seek(max(gap.Start+1, gap.End))
 			continue
 		}

@@ -173,7 +173,7 @@ func TestCompactionFreesAFullDisk(t *testing.T) {
 	}
 	p := ReplicaOn(t, n, st)
 	Eventually(t, "only the newest record is left", func() bool {
-		n.Jobs.PassOver(p)
+		n.Jobs.CompactOnce(p)
 		return p.Bytes() < 40_000
 	})
 }

@@ -137,9 +137,9 @@ func (jb *Jobs) waitForNextPass(tick *time.Ticker) bool {
 // (the hot tail).
 const coolAfter = 10 * time.Second
 
-// Cool releases the file descriptors and hot tails of idle logs, until the node stops. If the node is idle and
+// ReleaseIdle releases the file descriptors and hot tails of idle logs, until the node stops. If the node is idle and
 // owns its process, it also returns free memory to the operating system.
-func (jb *Jobs) Cool() {
+func (jb *Jobs) ReleaseIdle() {
 	var idle sys.IdleMemory
 	for range jb.Every(coolAfter) {
 		for _, p := range jb.replicas.Partitions.All() {

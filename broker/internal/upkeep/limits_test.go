@@ -27,7 +27,7 @@ func TestLimitsKeepNewestValues(t *testing.T) {
 			part := n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]
 			n.Jobs.Retain(time.Time{}, false)
 			Eventually(t, "the replaced records go", func() bool {
-				n.Jobs.PassOver(part)
+				n.Jobs.CompactOnce(part)
 				return part.Raft.Log().Bounds().Bytes < 140<<10
 			})
 			if got := p.Latest(st.ID, "quiet", 1); len(got) != 1 || got[0] != "keep me" {
@@ -90,7 +90,7 @@ func TestFullBucketRefuses(t *testing.T) {
 	for range 30 {
 		s.put("busy", 20_000, 0)
 	}
-	s.node.Jobs.PassOver(s.node.Replicas.Partitions.All()[replica.Key{Stream: s.node.Catalog.State().Stream("s").ID, Number: 0}])
+	s.node.Jobs.CompactOnce(s.node.Replicas.Partitions.All()[replica.Key{Stream: s.node.Catalog.State().Stream("s").ID, Number: 0}])
 	s.put("second", 20_000, 0)
 	s.put("third", 20_000, 10077)
 	s.put("second", 20_000, 0)

@@ -49,7 +49,7 @@ func (l Log) AtWithin(offset uint64, largest int, visit func(*streamrules.Record
 	found, err = l.p.AtWithin(offset, largest, func(r *replica.Record) {
 		visit(&streamrules.Record{Record: r.Record, Offset: r.Offset, Stored: r.Stored})
 	})
-	if replica.Unread(err).Why == replica.Deleted {
+	if replica.AsReadError(err).Why == replica.Deleted {
 		return false, nil
 	}
 	return found, l.readError(err)
@@ -59,7 +59,7 @@ func (l Log) AtWithin(offset uint64, largest int, visit func(*streamrules.Record
 // transfers the leadership, because only the leader serves NATS clients.
 func (l Log) readError(err error) error {
 	l.p.YieldIfDamaged(err)
-	if replica.Unread(err).Why == replica.Lost {
+	if replica.AsReadError(err).Why == replica.Lost {
 		return fmt.Errorf("%w: %w", streamrules.ErrLost, err)
 	}
 	return err
@@ -81,7 +81,7 @@ func (r *reader) Next(visit func(*streamrules.Record)) (next uint64, err error) 
 	p := r.log.p
 	from := r.Position()
 	chunk, err := r.Reader.Next(p.High(), replica.ChunkBytes)
-	if gap := replica.Unread(err); gap.Final() && gap.End > from {
+	if gap := replica.AsReadError(err); gap.Final() && gap.End > from {
 		r.Seek(gap.End)
 		if gap.Why == replica.Deleted { // the caller sees that from the bounds of the log
 			err = nil
@@ -96,7 +96,7 @@ func (r *reader) Next(visit func(*streamrules.Record)) (next uint64, err error) 
 			Record: rec.Record,
 			Offset: rec.Offset,
 			Stored: rec.Stored,
-			Own:    rec.Epoch == p.Followers.Led.Load(), // this node stored it in its last term as the leader
+			Own:    rec.Epoch == p.CommitWatchers.LedTerm.Load(), // this node stored it in its last term as the leader
 		}
 		visit(out)
 	})
@@ -106,7 +106,7 @@ func (r *reader) Next(visit func(*streamrules.Record)) (next uint64, err error) 
 	return r.Position(), err
 }
 
-func (l Log) Term() uint64 { return l.p.Followers.Led.Load() }
+func (l Log) Term() uint64 { return l.p.CommitWatchers.LedTerm.Load() }
 
 func (l Log) Now() (now time.Time, trusted bool) { return l.jobs.Now() }
 

@@ -74,7 +74,7 @@ func (jb *Jobs) SweepErasures() {
 					fmt.Errorf("clearing recycled files and the write-ahead log: %w", err))
 			}
 			for _, p := range parts {
-				p.Erasures.Wait(err.Error())
+				p.Erasures.SetWaitReason(err.Error())
 			}
 			return
 		}

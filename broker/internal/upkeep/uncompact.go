@@ -50,7 +50,7 @@ func (jb *Jobs) needsReopen(p *replica.Partition) bool {
 // reopenUncompacted closes a partition and opens it again, without its directory of keys.
 func (jb *Jobs) reopenUncompacted(p *replica.Partition) error {
 	st := p.Stream()
-	unlock, err := jb.replicas.Partitions.Work(jb.Ctx, st.ID)
+	unlock, err := jb.replicas.Partitions.LockForChange(jb.Ctx, st.ID)
 	if err != nil {
 		return err
 	}

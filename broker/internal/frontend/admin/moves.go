@@ -95,7 +95,7 @@ func (s *Server) RemoveNode(ctx context.Context, r *adminv1.RemoveNodeRequest) (
 func (s *Server) KeepNode(ctx context.Context, r *adminv1.KeepNodeRequest) (*adminv1.KeepNodeResponse, error) {
 	err := s.checkNode("node", r.Node)
 	if err == nil {
-		err = s.placer.Keep(ctx, r.Node, r.ValidateOnly)
+		err = s.placer.CancelRemoval(ctx, r.Node, r.ValidateOnly)
 	}
 	if err != nil {
 		return nil, err

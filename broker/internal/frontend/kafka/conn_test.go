@@ -159,7 +159,7 @@ func TestWhoAClientIs(t *testing.T) {
 	req.MaxWaitMillis = 600_000
 	reader.send(req)
 	p := nodetest.ReplicaOn(t, n, n.Catalog.State().Stream("orders"))
-	nodetest.Eventually(t, "the fetch waits", func() bool { return p.Followers.Count.Load() == 1 })
+	nodetest.Eventually(t, "the fetch waits", func() bool { return p.CommitWatchers.Count.Load() == 1 })
 	if _, err := n.Catalog.RevokeToken(t.Context(), m.Token.ID); err != nil {
 		t.Fatal(err)
 	}

@@ -24,7 +24,7 @@ func TestEmptyKeyIsCompactedLikeAnyKey(t *testing.T) {
 		t.Helper()
 		nodetest.Eventually(t, "the replaced records are removed", func() bool {
 			_, _ = p.Raft.SettleBelow(p.Raft.HighWatermark(), true)
-			n.Jobs.PassOver(p)
+			n.Jobs.CompactOnce(p)
 			return slices.Equal(c.offsets("counts"), want)
 		})
 	}

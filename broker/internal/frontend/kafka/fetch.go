@@ -96,7 +96,7 @@ func (c *conn) fetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
 			s.part, s.err = f.partition(t.Topic, asked.Partition)
 			if s.err == nil {
 				s.batch = fetchedBatch{version: req.Version, appendTime: usesLogAppendTime(s.part.Stream())}
-				defer s.part.Followers.Add(wake)()
+				defer s.part.CommitWatchers.Add(wake)()
 			}
 			f.sources = append(f.sources, s)
 		}
@@ -239,7 +239,7 @@ func (f *fetchRequest) readSource(s *source, quotaAllows bool) error {
 	if s.batch.count > 0 { // send the records before the error; the next Fetch gets the error
 		return nil
 	}
-	if replica.Unread(err).Why == replica.Deleted { // as in checkOffsets, the leader must confirm that first
+	if replica.AsReadError(err).Why == replica.Deleted { // as in checkOffsets, the leader must confirm that first
 		return cmp.Or(p.Confirm(f.ctx), err)
 	}
 	return err

@@ -61,11 +61,11 @@ func TestFetchWaits(t *testing.T) {
 	c.create("a", 1)
 	p := nodetest.ReplicaOn(t, n, n.Catalog.State().Stream("a"))
 	waiting := func(offset int64) (*rawClient, kmsg.Request) {
-		nodetest.Eventually(t, "no fetch waits", func() bool { return p.Followers.Count.Load() == 0 })
+		nodetest.Eventually(t, "no fetch waits", func() bool { return p.CommitWatchers.Count.Load() == 0 })
 		reader, req := dialRaw(t, n), fetchRequest("a", offset)
 		req.MaxWaitMillis = 600_000
 		reader.send(req)
-		nodetest.Eventually(t, "the fetch waits", func() bool { return p.Followers.Count.Load() == 1 })
+		nodetest.Eventually(t, "the fetch waits", func() bool { return p.CommitWatchers.Count.Load() == 1 })
 		return reader, req
 	}
 	reader, req := waiting(0)

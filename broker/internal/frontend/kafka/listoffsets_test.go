@@ -98,7 +98,7 @@ func TestSeekByTimestampAfterCompaction(t *testing.T) {
 	awaitIndex(t, n, st, len(times))
 	nodetest.Eventually(t, "the replaced records are removed", func() bool {
 		_, _ = p.Raft.SettleBelow(p.Raft.HighWatermark(), true)
-		n.Jobs.PassOver(p)
+		n.Jobs.CompactOnce(p)
 		return slices.Equal(c.offsets("orders"), []int64{597, 598, 599})
 	})
 	copy(times, slices.Repeat(timeline{-1}, 597))

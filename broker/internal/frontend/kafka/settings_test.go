@@ -158,7 +158,7 @@ func TestCompactionLagOfATopic(t *testing.T) {
 	p := n.Replicas.Partitions.All()[replica.Key{Stream: n.Catalog.State().Stream("a").ID}]
 	nodetest.Eventually(t, "a segment can be compacted", func() bool {
 		c.produce("a", batchOf(kmsg.Record{Key: []byte("k"), Value: make([]byte, 40<<10)}))
-		n.Jobs.PassOver(p)
+		n.Jobs.CompactOnce(p)
 		return len(p.Raft.Log().Settled()) > 0
 	})
 	if first := c.fetch("a", 0)[0].Offset; first != 0 {
@@ -166,7 +166,7 @@ func TestCompactionLagOfATopic(t *testing.T) {
 	}
 	c.replaceConfigs("a", "min.compaction.lag.ms=1")
 	nodetest.Eventually(t, "replaced records go", func() bool {
-		n.Jobs.PassOver(p)
+		n.Jobs.CompactOnce(p)
 		return c.fetch("a", 0)[0].Offset > 0
 	})
 }

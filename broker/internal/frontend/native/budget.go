@@ -10,13 +10,13 @@ import (
 type sharedBudget struct{ *consumption }
 
 // Asked implements prefetch.Partition. It reports whether the client has asked for records.
-func (m sharedBudget) Asked() bool { return m.member.Asked() }
+func (m sharedBudget) Asked() bool { return m.member.RecordsRequested() }
 
 // Called is how the budget tells this partition that its turn has come.
 func (m sharedBudget) Called() {
 	m.post(func() {
 		// A member of a queue has no cursor, and its queue uses the turn.
-		if m.cursor != nil || !m.member.Called() {
+		if m.cursor != nil || !m.member.TurnGranted() {
 			m.proceed()
 		}
 	})

@@ -23,7 +23,7 @@ func TestConsumerMovesToGoodCopy(t *testing.T) {
 		l.Post(func() {
 			for s := range l.Sessions() {
 				if m, ok := s.Conversations()[corr].(*native.Consumption); ok {
-					m.Failed(m.Cursor(), &replica.ReadError{Why: replica.Damaged, End: 1, Told: &wire.Error{Code: wire.CodeDataLoss, Message: "damaged"}}, false)
+					m.Failed(m.Cursor(), &replica.ReadError{Why: replica.Damaged, End: 1, ForClient: &wire.Error{Code: wire.CodeDataLoss, Message: "damaged"}}, false)
 				}
 			}
 		})

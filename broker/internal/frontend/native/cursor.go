@@ -340,11 +340,11 @@ func (c *cursor) fail(err error) {
 		c.end() // the stream was deleted: forget tells the sessions
 		return
 	}
-	gap := replica.Unread(err)
+	gap := replica.AsReadError(err)
 	// A client that cannot read from other replicas would never get past the damage.
 	_, consumes := c.sink.(consume.Client)
 	if gap.Why == replica.Damaged && !consumes && !c.session.knowsReplicas() {
-		reported := *gap.Told
+		reported := *gap.ForClient
 		reported.Bits = 0
 		gap.Why = replica.Lost
 		err = &reported

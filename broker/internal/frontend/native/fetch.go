@@ -252,7 +252,7 @@ func (f *fetch) sendEmpty() {
 // failed implements sink. The client assumes that a reported loss begins at the offset that it has asked for. So if the
 // cursor has skipped filtered records before the loss, the answer only advances the client to the start of the loss.
 func (f *fetch) failed(c *cursor, err error, skipped bool) bool {
-	if lost := replica.Unread(err); skipped && lost.Why == replica.Lost && lost.Start > c.announced {
+	if lost := replica.AsReadError(err); skipped && lost.Why == replica.Lost && lost.Start > c.announced {
 		c.next = lost.Start
 		f.sendEmpty()
 		return false

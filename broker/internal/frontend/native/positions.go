@@ -173,7 +173,7 @@ func (m *consumption) caughtUp(c *cursor) bool {
 func (m *consumption) failed(c *cursor, err error, skipped bool) bool {
 	s := m.session
 	we := *s.server.WireError(env.Concerning(err, m.about))
-	gap := replica.Unread(err)
+	gap := replica.AsReadError(err)
 	if gap.Why == replica.Damaged { // the next leader continues with these records
 		m.part.YieldIfDamaged(err)
 		we = wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: we.Message}

@@ -118,7 +118,7 @@ func (k *consumer) wake() { k.mailbox.signal() }
 func (k *consumer) run() {
 	defer close(k.stopped)
 	defer k.stop()
-	unfollow := k.stream.log.part.Followers.Add(k.wake)
+	unfollow := k.stream.log.part.CommitWatchers.Add(k.wake)
 	defer unfollow()
 	k.noteUse()
 	unwatch := k.stream.storedConsumers().watch(k.name, &k.use)

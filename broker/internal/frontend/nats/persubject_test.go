@@ -115,7 +115,7 @@ func compact(t *testing.T, n *node.Node, st *catalog.Stream) {
 	if _, err := p.Raft.SettleBelow(p.Raft.HighWatermark(), true); err != nil {
 		t.Fatal(err)
 	}
-	n.Jobs.PassOver(p)
+	n.Jobs.CompactOnce(p)
 }
 
 func TestNATSCompactionEndsOnANodeThatWasDown(t *testing.T) {

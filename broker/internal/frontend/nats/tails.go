@@ -235,7 +235,7 @@ func (t *tail) run(s *Server) {
 		}
 	}}
 	defer turn.Close()
-	defer t.log.part.Followers.Add(turn.Wake)()
+	defer t.log.part.CommitWatchers.Add(turn.Wake)()
 	for {
 		_, end, _ := t.log.Bounds()
 		mustPause := false

@@ -47,7 +47,7 @@ func (mg *Manager) activity(now time.Time) *placement.NodeActivity {
 		r := p.Traffic.Measure(now, p.Written.Load())
 		name := p.Stream().Name
 		size := p.Raft.Log().Bounds().Bytes
-		r.Subscriptions += uint32(p.Followers.Count.Load())
+		r.Subscriptions += uint32(p.CommitWatchers.Count.Load())
 		if r != (traffic.Rates{}) {
 			out.Replicas[p.Group] = r
 		}

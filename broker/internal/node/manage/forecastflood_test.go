@@ -76,7 +76,7 @@ func (h *smallDisks) start(t *testing.T, count int) (nodes []*node.Node) {
 		nodes, last = append(nodes, n), n
 	}
 	for _, n := range nodes {
-		Eventually(t, "the first forecast", func() bool { return (count == 1 || n.Knows(count)) && n.Manager.Forecast() != nil })
+		Eventually(t, "the first forecast", func() bool { return (count == 1 || n.KnowsAllNodes(count)) && n.Manager.Forecast() != nil })
 	}
 	return nodes
 }

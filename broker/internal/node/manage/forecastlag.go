@@ -14,7 +14,7 @@ import (
 )
 
 // lagWatch forecasts the lag of the consumers for which this node is responsible. Its input is the snapshots that
-// Judge takes.
+// RunExaminations takes.
 type lagWatch struct {
 	mu     sync.Mutex // guards watch
 	watch  outlook.Watch

@@ -20,9 +20,9 @@ type examination struct {
 // examinationsPerLimit is the least number of examinations within the shortest time that the autopilot waits.
 const examinationsPerLimit = 5
 
-// Judge examines the cluster periodically, as `tidewire why` does, until the node stops. The results feed the
+// RunExaminations examines the cluster periodically, as `tidewire why` does, until the node stops. The results feed the
 // metrics and the autopilot, and tell which findings last.
-func (mg *Manager) Judge() {
+func (mg *Manager) RunExaminations() {
 	began := time.Now()
 	for {
 		cfg := mg.Config()

@@ -29,7 +29,7 @@ func StartCluster(t *testing.T, count int, change ...func(*env.Config)) []*node.
 		nodes = append(nodes, StartNode(t, t.TempDir(), append(change, InCluster(nodes[0]))...))
 	}
 	for _, n := range nodes {
-		Eventually(t, "all nodes know each other, and the catalog has its voters", func() bool { return n.Knows(count) })
+		Eventually(t, "all nodes know each other, and the catalog has its voters", func() bool { return n.KnowsAllNodes(count) })
 	}
 	return nodes
 }

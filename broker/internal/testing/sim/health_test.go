@@ -18,7 +18,7 @@ func (w *world) settled() error {
 		if err := m.started(); err != nil {
 			return err
 		}
-		if !m.node().Knows(len(w.machines)) {
+		if !m.node().KnowsAllNodes(len(w.machines)) {
 			return fmt.Errorf("node %d does not see %d healthy nodes: %+v, down %v",
 				m.id, len(w.machines), m.node().Catalog.Group().Members(), m.node().Placer.NodesDown())
 		}

@@ -57,7 +57,7 @@ func withLaggingFollower(t *testing.T, large int, prepare func(w *world, leader 
 				w.net.Heal()
 				w.narrowTo(follower, 8<<10)
 				w.await("return", 15*time.Second, func() error {
-					if !p.Serves() || p.CutOff() || follower.node().CutOff() || !leader.node().Knows(3) {
+					if !p.Serves() || p.CutOff() || follower.node().CutOff() || !leader.node().KnowsAllNodes(3) {
 						return errors.New("the follower is not back")
 					}
 					return nil
