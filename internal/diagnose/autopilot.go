@@ -69,8 +69,8 @@ func (s *Snapshot) examineAutopilot(found *Findings, n *Node) {
 		if ago := max(s.Now.Sub(actions[i].Time.AsTime()), 0); ago < actedLately {
 			found.add(levelNote, "autopilot-"+StepDone, n.About(), "The autopilot acted on node %d %s ago.",
 				n.Id, prose.Roughly(ago)).
-				because("It noted: %s %s", actions[i].Reason,
-					actions[i].Change).do("See all that the autopilot has done:", "autopilot")
+				because("It noted: %s %s", actions[i].Reason, actions[i].Change).
+				do("See all that the autopilot has done:", "autopilot")
 		}
 	}
 }

@@ -15,12 +15,14 @@ func (s *Snapshot) arrivalRate(c *adminv1.Consumer) (rate float64) {
 	return rate
 }
 
-// hotShare returns the part of a stream's records that a partition gets, if that is far more than its share; otherwise 0.
+// hotShare returns the fraction of a stream's records that a partition gets, if the partition is hot: it gets three
+// times its even share, or 70%. Otherwise it returns 0.
 func (st *Stream) hotShare(partition uint32) float64 {
 	if st == nil || int(partition) >= len(st.Groups) || len(st.Groups) == 1 || st.Activity.PublishedRecords == 0 {
 		return 0
 	}
-	if share := st.Groups[partition].Records / st.Activity.PublishedRecords; share >= min(0.7, 3/float64(len(st.Groups))) {
+	share := st.Groups[partition].Records / st.Activity.PublishedRecords
+	if share >= min(0.7, 3/float64(len(st.Groups))) {
 		return share
 	}
 	return 0
@@ -33,9 +35,10 @@ func (s *Snapshot) explainBehind(found *Findings, c *adminv1.Consumer) *Finding 
 		c.Name, prose.Roughly(s.Lag(c))).
 		because("It has %s. It processes %s, and its streams get %s.",
 			s.describeLag(c), prose.Rate(c.Speed), prose.Rate(s.arrivalRate(c)))
-	if ahead := s.Forecasts.Of(c.Name, c.Streams...); ahead.GetCaughtUpTime() != nil {
-		f.because("By the forecast it catches up in %s.", prose.Roughly(max(ahead.CaughtUpTime.AsTime().Sub(s.Now), 0)))
-	} else if ahead != nil {
+	if forecast := s.Forecasts.Of(c.Name, c.Streams...); forecast.GetCaughtUpTime() != nil {
+		f.because("By the forecast it catches up in %s.",
+			prose.Roughly(max(forecast.CaughtUpTime.AsTime().Sub(s.Now), 0)))
+	} else if forecast != nil {
 		f.because("By the forecast it does not catch up within a week.")
 	}
 	var worst *adminv1.ConsumerPartition
@@ -44,9 +47,9 @@ func (s *Snapshot) explainBehind(found *Findings, c *adminv1.Consumer) *Finding 
 			worst = p
 		}
 	}
-	shares := c.Queue == nil && len(c.Members) >= int(c.Partitions) // more members would get nothing
+	enoughMembers := c.Queue == nil && len(c.Members) >= int(c.Partitions) // more members would get nothing
 	switch st := s.Named[worst.GetStream()]; {
-	case worst.GetCrowding() > mostCrowding && (c.Queue != nil || shares):
+	case worst.GetCrowding() > mostCrowding && (c.Queue != nil || enoughMembers):
 		f.because("%.0f%% of the records that wait in %s/%d have one key, or one subject and no key. They stay in order, so neither more members nor more partitions help.",
 			100*worst.Crowding, worst.Stream, worst.Partition).
 			do("Make its application faster, or have the publishers use more keys. " + spreading)
@@ -58,10 +61,10 @@ func (s *Snapshot) explainBehind(found *Findings, c *adminv1.Consumer) *Finding 
 		float64(lagOf(c, worst.Owner)) > mostCrowding*float64(c.Lag.Records):
 		f.because("Member %s has %s of them, and the others keep up.", worst.Owner, prose.Count(lagOf(c, worst.Owner))).
 			do("Look at that member and its machine. See its partitions:", "consumer", "show", operand(c.Name))
-	case shares && st != nil && worst.Crowding > 0:
+	case enoughMembers && st != nil && worst.Crowding > 0:
 		f.do("Make its application faster. Only one member reads each partition, so more members need more partitions. New records would spread over them:",
 			"stream", "edit", operand(st.Name), "--partitions", 2*st.Partitions)
-	case shares:
+	case enoughMembers:
 		f.do("Make its application faster. See where it lags:", "consumer", "show", operand(c.Name))
 	default:
 		f.do("Make its application faster, or run more instances of it. See where it lags:",

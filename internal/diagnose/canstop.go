@@ -25,19 +25,19 @@ func (s *Snapshot) CanStop(n *Node, allowFew bool) *Verdict {
 	var few []*Stream    // streams that need n because they have too few replicas
 	var groups []*Group  // the groups of needed, and perhaps the catalog
 	for _, st := range slices.Concat(s.Streams, s.Hidden) {
-		var of []*Group
+		var needing []*Group // the partitions of st that need n
 		for i := range st.Groups {
 			if s.needs(&st.Groups[i], n) {
-				of = append(of, &st.Groups[i])
+				needing = append(needing, &st.Groups[i])
 			}
 		}
 		switch {
-		case len(of) == 0:
+		case len(needing) == 0:
 		case st.Replicas < enoughReplicas:
 			few = append(few, st)
 		default:
 			needed = append(needed, st)
-			groups = append(groups, of...)
+			groups = append(groups, needing...)
 		}
 	}
 	catalog := s.catalog()
@@ -65,10 +65,10 @@ func (s *Snapshot) CanStop(n *Node, allowFew bool) *Verdict {
 // CatchUpTime is the lag that CanStop accepts of a replica. Publishers wait that long for it after the stop.
 const CatchUpTime = time.Second
 
-// RequireCommitted counts a replica as lagging unless it has all records that were committed in the snapshot of.
-func (s *Snapshot) RequireCommitted(of *Snapshot) {
+// RequireCommitted counts a replica as lagging unless it has all records that were committed in an earlier snapshot.
+func (s *Snapshot) RequireCommitted(earlier *Snapshot) {
 	high := make(map[uint64]uint64)
-	for _, st := range slices.Concat(of.Streams, of.Hidden) {
+	for _, st := range slices.Concat(earlier.Streams, earlier.Hidden) {
 		for _, g := range st.Groups {
 			high[g.ID] = g.High
 		}
@@ -99,7 +99,7 @@ func (s *Snapshot) needs(g *Group, n *Node) bool {
 	case troubleHangs:
 		return false
 	case troubleFull:
-		return s.canHaveLeader(g, 0) && !s.canHaveLeader(g, n.Id)
+		return s.canHaveLeader(g, noNode) && !s.canHaveLeader(g, n.Id)
 	}
 	return true
 }
@@ -137,11 +137,11 @@ func (s *Snapshot) explainFew(found *Findings, n *Node, few []*Stream, fewNodes,
 		f = found.add(level, "few-replicas", n.About(),
 			"Streams cannot be created, changed or deleted while node %d is stopped.", n.Id)
 	}
+	canGrow := func(name string) bool { return len(s.stopped(s.Named[name])) == 0 } // a stopped stream cannot
 	if len(s.Nodes) < enoughReplicas {
-		f.because("The cluster has only %s.",
-			prose.Plural(len(s.Nodes), "node")).do("To stop any one node without harm, run three.")
-	} else if i := slices.IndexFunc(f.Streams, func(name string) bool { return len(s.stopped(s.Named[name])) == 0 }); i >= 0 {
-		// Others cannot grow.
+		f.because("The cluster has only %s.", prose.Plural(len(s.Nodes), "node")).
+			do("To stop any one node without harm, run three.")
+	} else if i := slices.IndexFunc(f.Streams, canGrow); i >= 0 {
 		f.do("Give each of them more replicas:", "stream", "edit", operand(f.Streams[i]), "--replicas", enoughReplicas)
 	} else if len(f.Streams) > 0 {
 		f.do("They are already unavailable. See why:", "why")

@@ -7,6 +7,9 @@ import (
 // A group commits if a majority of its voters can store records and one of them reaches the others. All findings about
 // outages, and CanStop, follow from commitsWithout.
 
+// noNode stands for no node in the parameters that name a node to leave out.
+const noNode = 0
+
 // trouble is why a replica does not count for a majority.
 type trouble uint8
 
@@ -17,7 +20,7 @@ const (
 	troubleHangs            // its disk hangs
 	troubleFull             // its disk is full
 	troubleBlank            // it is new, and there is no leader from which it could copy
-	troubleDoubt            // it may lack entries that it has acknowledged, and no node that answers can end its doubt
+	troubleDoubt            // it may lack entries that it has acknowledged, and no node that answers can tell it
 	troubleCopies           // it is new, or not open yet
 	troubleLags             // it lacks records that were committed some seconds ago
 	troubleStarting         // its node has not caught up since its start
@@ -108,12 +111,12 @@ func linked(a, b *Node) bool {
 	return (a.Reaches == nil || slices.Contains(a.Reaches, b.Id)) && (b.Reaches == nil || slices.Contains(b.Reaches, a.Id))
 }
 
-// voters returns the replicas of which a majority is needed. A new replica is one when it votes.
+// voters returns the replicas of which a majority is needed. A joining replica counts only once it votes.
 func (g *Group) voters() []Replica {
 	return slices.DeleteFunc(slices.Clone(g.Replicas), func(r Replica) bool { return r.Joining && !r.Votes })
 }
 
-// commitsWithout reports whether g could commit if the given node stopped; node 0 means that none stops. counts says
+// commitsWithout reports whether g could commit if the given node stopped; with noNode, none stops. counts says
 // which troubles still let a replica count for the majority.
 func (s *Snapshot) commitsWithout(g *Group, node uint64, counts func(trouble) bool) bool {
 	var good []*Node
@@ -121,7 +124,8 @@ func (s *Snapshot) commitsWithout(g *Group, node uint64, counts func(trouble) bo
 	for i := range g.Replicas {
 		r := &g.Replicas[i]
 		t := s.troubleOf(g, r)
-		mayVote := node != 0 && (t == troubleDown || t == troubleUnseen) // nobody can ask it
+		// Nobody can ask an unreachable new replica whether it votes already. Before a node stops, assume that it does.
+		mayVote := node != noNode && (t == troubleDown || t == troubleUnseen)
 		if r.Joining && !r.Votes && !mayVote {
 			continue
 		}
@@ -142,12 +146,12 @@ func (s *Snapshot) commitsWithout(g *Group, node uint64, counts func(trouble) bo
 }
 
 // commits reports whether a group can commit now, if it has a leader.
-func (s *Snapshot) commits(g *Group) bool { return s.commitsWithout(g, 0, trouble.mayCount) }
+func (s *Snapshot) commits(g *Group) bool { return s.commitsWithout(g, noNode, trouble.mayCount) }
 
-// canHaveLeader reports whether g can have a leader if the node without stops; 0 means that none stops. A group with a
-// leader serves readers and consumers, even if it has no room for records.
-func (s *Snapshot) canHaveLeader(g *Group, without uint64) bool {
-	return s.commitsWithout(g, without, func(t trouble) bool {
+// canHaveLeader reports whether g could have a leader if the given node stopped; with noNode, none stops. A group with
+// a leader serves readers and consumers, even if it has no room for records.
+func (s *Snapshot) canHaveLeader(g *Group, node uint64) bool {
+	return s.commitsWithout(g, node, func(t trouble) bool {
 		return t != troubleDown && t != troubleHangs && t != troubleBlank && t != troubleDoubt
 	})
 }
@@ -156,7 +160,7 @@ func (s *Snapshot) canHaveLeader(g *Group, without uint64) bool {
 func (s *Snapshot) stopped(st *Stream) (numbers []uint32) {
 	for i := range st.Groups {
 		g := &st.Groups[i]
-		opening := g.Leader == 0 && s.commitsWithout(g, 0, func(t trouble) bool {
+		opening := g.Leader == 0 && s.commitsWithout(g, noNode, func(t trouble) bool {
 			return t.mayCount() || t == troubleCopies
 		})
 		if !opening && !s.commits(g) {
@@ -171,7 +175,7 @@ func (s *Snapshot) electing(st *Stream) (numbers []uint32) {
 	stopped := s.stopped(st)
 	for i := range st.Groups {
 		g := &st.Groups[i]
-		// It may lead.
+		// A replica that does not answer the asked node may be the leader.
 		unseen := slices.ContainsFunc(g.Replicas, func(r Replica) bool { return s.troubleOf(g, &r) == troubleUnseen })
 		_, isStopped := slices.BinarySearch(stopped, uint32(i))
 		if g.Leader == 0 && !isStopped && !unseen {

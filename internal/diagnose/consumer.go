@@ -12,7 +12,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// ShortStall is how long a program may work on a record before consumer show mentions it.
+// ShortStall is how long an application may work on a record before consumer show mentions it.
 const ShortStall = 30 * time.Second
 
 const (
@@ -20,11 +20,13 @@ const (
 	manyFailures = 5
 	failingFor   = 10 * time.Second
 
-	longPause      = 30 * time.Minute // a pause with more time left may be forgotten
-	abandonedAfter = time.Hour        // a consumer without members may be left over when its lag is so old
+	longPause      = 30 * time.Minute // an operator may have forgotten a pause that is longer
+	abandonedAfter = time.Hour        // a consumer without members may be abandoned if its lag is this old
 
-	keepingUp    = 0.9 // of the rate at which records arrive
-	mostCrowding = 0.8 // if a larger part of the records stays together, spreading them gains little
+	// A consumer keeps up if it processes at least this fraction of the rate at which records arrive.
+	keepingUp = 0.9
+	// If more than this fraction of a lag belongs to one key or one member, more members or partitions gain little.
+	mostCrowding = 0.8
 )
 
 var consumerChecks = []string{"consumers: a client uses them, they process records, keep up, and lose nothing to retention"}
@@ -67,11 +69,11 @@ func (s *Snapshot) describeLag(c *adminv1.Consumer) string {
 	if c.Lag.GetRecords() == 0 {
 		return "no lag"
 	}
-	said := prose.AtMost(c.Lag.AtMost, prose.Plural(c.Lag.Records, "record"))
+	text := prose.AtMost(c.Lag.AtMost, prose.Plural(c.Lag.Records, "record"))
 	if c.Lag.Oldest != nil {
-		said += ", the oldest " + prose.Roughly(s.Lag(c)) + " old"
+		text += ", the oldest " + prose.Roughly(s.Lag(c)) + " old"
 	}
-	return "a lag of " + said
+	return "a lag of " + text
 }
 
 // examineConsumers adds what is wrong with consumers. The idle Kafka groups among them get one finding together.
@@ -93,7 +95,7 @@ func (s *Snapshot) examineConsumers(found *Findings, all []*adminv1.Consumer) {
 	}
 }
 
-// Temporary reports whether a consumer that expires after this time without members is meant to end with its client.
+// Temporary reports whether a consumer with this expiry is meant to end with its client.
 func Temporary(expire time.Duration) bool { return expire > 0 && expire <= abandonedAfter }
 
 // examineConsumer adds what is wrong with a consumer.
@@ -101,18 +103,18 @@ func (s *Snapshot) examineConsumer(found *Findings, c *adminv1.Consumer) {
 	examineImported(found, c)
 	here := s.servedHere(c)
 	if here == nil {
-		s.examineGivenUp(found, c)
-		if len(c.Members) > 0 { // a client reads a mirror
+		s.examineDiscarded(found, c)
+		if len(c.Members) > 0 { // a client reads this standby
 			s.examineLost(found, c)
 		}
 		return
 	}
 	c = here
 	var own Findings
-	crashes := s.failuresOf(c).exitsWithin(c.MostIdle.GetIdle().AsDuration())
-	// It waits to expire, and nobody waits for its records.
-	if Temporary(c.Expire.AsDuration()) && len(c.Members) == 0 && !crashes {
-		s.examineGivenUp(found, c)
+	membersKeepExiting := s.failuresOf(c).exitsWithin(c.MostIdle.GetIdle().AsDuration())
+	awaitsExpiry := Temporary(c.Expire.AsDuration()) && len(c.Members) == 0 && !membersKeepExiting
+	if awaitsExpiry { // nobody waits for its records
+		s.examineDiscarded(found, c)
 		return
 	}
 	if p := pausedIn(c); p != nil {
@@ -123,10 +125,10 @@ func (s *Snapshot) examineConsumer(found *Findings, c *adminv1.Consumer) {
 			s.explainObstacles(&own[0], c)
 		}
 	}
-	s.examineGivenUp(&own, c)
-	if !own.has("consumer-paused") &&
-		!own.Serious().has("consumer-stuck", "consumer-full", "consumer-rebalancing",
-			"consumer-dropping", "consumer-dead-letters") {
+	s.examineDiscarded(&own, c)
+	retriesExplained := own.has("consumer-paused") || own.Serious().has(
+		"consumer-stuck", "consumer-full", "consumer-rebalancing", "consumer-dropping", "consumer-dead-letters")
+	if !retriesExplained {
 		s.examineRetries(&own, c)
 	}
 	*found = append(*found, own...)
@@ -134,7 +136,7 @@ func (s *Snapshot) examineConsumer(found *Findings, c *adminv1.Consumer) {
 	s.examineLost(found, c)
 }
 
-// examineImported adds a consumer whose definition the cluster had to choose.
+// examineImported adds a finding for a consumer whose definition the cluster had to choose.
 func examineImported(found *Findings, c *adminv1.Consumer) {
 	if c.ImportNote == "" {
 		return
@@ -154,10 +156,12 @@ func (s *Snapshot) waitsForCluster(c *adminv1.Consumer) bool {
 }
 
 // holdsUp reports whether a stream cannot be read, or cannot store the commits and acks of a consumer with members.
-func (s *Snapshot) holdsUp(st *Stream, members bool) bool {
-	return slices.ContainsFunc(st.Groups, func(g Group) bool { return g.Leader == 0 || !s.canHaveLeader(&g, 0) }) ||
-		members && len(s.stopped(st)) > 0 ||
-		slices.ContainsFunc(s.nodesOf(st), func(n *Node) bool { return n.Unread != "" && st.Tiering != nil })
+func (s *Snapshot) holdsUp(st *Stream, hasMembers bool) bool {
+	leaderless := func(g Group) bool { return g.Leader == 0 || !s.canHaveLeader(&g, noNode) }
+	cannotReadTier := func(n *Node) bool { return n.Unread != "" && st.Tiering != nil }
+	return slices.ContainsFunc(st.Groups, leaderless) ||
+		(hasMembers && len(s.stopped(st)) > 0) ||
+		slices.ContainsFunc(s.nodesOf(st), cannotReadTier)
 }
 
 // stallTimeout returns how long a consumer may work on a record before it counts as stalled.
@@ -180,7 +184,7 @@ func pausedIn(c *adminv1.Consumer) *adminv1.ConsumerPartition {
 	return nil
 }
 
-// explainPaused adds a consumer that is paused in p.
+// explainPaused adds a finding for a consumer that is paused in p.
 func (s *Snapshot) explainPaused(found *Findings, c *adminv1.Consumer, p *adminv1.ConsumerPartition) {
 	level := levelNote
 	end := p.PausedUntil.AsTime()
@@ -196,7 +200,8 @@ func (s *Snapshot) explainPaused(found *Findings, c *adminv1.Consumer, p *adminv
 		resume = append(resume, "--stream", p.Stream)
 	}
 	found.add(level, "consumer-paused", AboutConsumer(c), "Consumer %s is paused%s.", c.Name, until).
-		because("It has %s.", s.describeLag(c)).do("Resume it, if the reason for the pause is over.", resume...)
+		because("It has %s.", s.describeLag(c)).
+		do("Resume it, if the reason for the pause is over.", resume...)
 }
 
 // examineProgress classifies a consumer that has lag: absent, full, stuck, paused or only behind. It adds at most one
@@ -205,20 +210,28 @@ func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 	idle := c.MostIdle.GetIdle().AsDuration()
 	timeout := stallTimeout(c)
 	failures := s.failuresOf(c)
-	restarts := failures.exitsWithin(idle) || failures.redelivered.continues()
+	restarts := failures.exitsWithin(idle) || failures.redelivered.isOngoing()
 	absent := len(c.Members) == 0 && !restarts
 	justCreated := failures.exits.Total == 0 && idle < time.Second // its first member may be joining
-	switch blocked, stuck := blockedIn(c, timeout), s.stuckIn(c); {
+	blocked := blockedIn(c, timeout)
+	stuck := s.stuckIn(c)
+	pausedByMembers := func(p *adminv1.ConsumerPartition) bool { return p.MembersPaused && s.storedFor(p) >= s.Lag(c) }
+	// A consumer that only commits seldom is as idle as it is behind, so only the lag beyond its idle time counts.
+	excessLag := s.Lag(c) - idle
+	switch {
 	case c.MostIdle.GetHalted() != "":
 		found.add(LevelProblem, "consumer-stuck", AboutConsumer(c),
 			"Consumer %s is stuck: the client that created it has lost a permission.", c.Name).
-			because("The node says: %s.", c.MostIdle.Halted).because("It has %s.", s.describeLag(c)).
+			because("The node says: %s.", c.MostIdle.Halted).
+			because("It has %s.", s.describeLag(c)).
 			do("Restore the permission, or create the consumer again from a NATS client that has it. The consumer keeps its acks.")
 	case !restarts && failures.leavesByItself() && failures.exitsWithin(s.Lag(c)) && !failures.mayDeploy():
-		// It commits a little as it leaves.
-		explainRebalances(found, &failures.exits).because("It has %s. %s", s.describeLag(c), pollTimeout).
+		// A Kafka member that polls too seldom leaves its group. It commits a little each time, so it does not look stuck.
+		explainRebalances(found, &failures.exits).
+			because("It has %s. %s", s.describeLag(c), pollTimeout).
 			do("If so, raise max.poll.interval.ms, or take smaller batches.")
 	case absent && (justCreated || slices.ContainsFunc(c.PartitionStates, (*adminv1.ConsumerPartition).GetRejoining)):
+		// A member is about to join, so there is nothing to report.
 	case absent:
 		s.explainAbsent(found, c, failures)
 	case c.Full:
@@ -240,28 +253,26 @@ func (s *Snapshot) examineProgress(found *Findings, c *adminv1.Consumer) {
 		s.explainBlocked(found, c, blocked)
 	case len(stuck) > 0, restarts && c.Queue == nil:
 		s.explainStuck(found, c, stuck)
-	case slices.ContainsFunc(c.PartitionStates,
-		func(p *adminv1.ConsumerPartition) bool { return p.MembersPaused && s.storedFor(p) >= s.Lag(c) }):
+	case slices.ContainsFunc(c.PartitionStates, pausedByMembers):
 		level := levelNote
 		if s.Lag(c) >= longPause {
 			level = levelWarning
 		}
 		found.add(level, "consumer-paused", AboutConsumer(c), "Consumer %s is paused by its application.", c.Name).
-			because("It has %s.",
-				s.describeLag(c)).do("If that is not intended, look in its log why it does not call Resume.")
+			because("It has %s.", s.describeLag(c)).
+			do("If that is not intended, look in its log why it does not call Resume.")
 	case idle >= timeout:
-		s.explainBehind(found,
-			c).because("It has committed nothing in %s/%d for %s, while that member works on another partition.",
-			c.MostIdle.Stream, c.MostIdle.Partition, prose.Roughly(idle))
+		s.explainBehind(found, c).
+			because("It has committed nothing in %s/%d for %s, while that member works on another partition.",
+				c.MostIdle.Stream, c.MostIdle.Partition, prose.Roughly(idle))
 	case s.Lag(c) >= 2*timeout:
 		s.explainBehind(found, c)
-	case s.Lag(c)-idle >= timeout, s.Lag(c)-idle >= timeout/3 && c.Speed < keepingUp*s.arrivalRate(c):
-		// A consumer that only commits seldom is as idle as it is behind.
+	case excessLag >= timeout, excessLag >= timeout/3 && c.Speed < keepingUp*s.arrivalRate(c):
 		s.explainBehind(found, c).after(burstGrace)
 	}
 }
 
-// explainAbsent adds a consumer with a backlog and no members.
+// explainAbsent adds a finding for a consumer with a backlog and no members.
 func (s *Snapshot) explainAbsent(found *Findings, c *adminv1.Consumer, failures *consumerFailures) {
 	f := found.add(LevelProblem, "consumer-absent", AboutConsumer(c),
 		"Consumer %s is stuck: no client reads its records.", c.Name).
@@ -293,8 +304,8 @@ func (s *Snapshot) explainAbsent(found *Findings, c *adminv1.Consumer, failures 
 	}
 }
 
-// adviseSkip adds a remedy that gives up records, unless there is an outage. A program may then fail only because the
-// cluster does.
+// adviseSkip adds a remedy that skips or rejects records. If the cluster, the network or a quota may be why the
+// application fails, it advises against that instead.
 func (s *Snapshot) adviseSkip(f *Finding, c *adminv1.Consumer, text string, args ...any) {
 	switch {
 	case slices.ContainsFunc(s.Nodes, func(n *Node) bool { return s.verdict(n.Id).Lossy }):
@@ -311,7 +322,7 @@ func (s *Snapshot) adviseSkip(f *Finding, c *adminv1.Consumer, text string, args
 // blockedIn returns the partitions in which the oldest record of a queue stays unacked, even if later records are
 // acked. The partitions with the most failures come first.
 func blockedIn(c *adminv1.Consumer, timeout time.Duration) (all []*adminv1.ConsumerPartition) {
-	round := prefetchWait(c)
+	prefetchTime := prefetchWait(c)
 	for _, p := range c.PartitionStates {
 		failures := p.Oldest.GetFailures()
 		held := p.PositionIdle.AsDuration()
@@ -320,7 +331,7 @@ func blockedIn(c *adminv1.Consumer, timeout time.Duration) (all []*adminv1.Consu
 		}
 		failsOften := failures >= manyFailures && held >= failingFor
 		failsLong := failures > 0 && held >= timeout
-		workerHangs := p.InFlight > 0 && held >= 2*timeout+round
+		workerHangs := p.InFlight > 0 && held >= 2*timeout+prefetchTime
 		if failsOften || failsLong || workerHangs {
 			all = append(all, p)
 		}
@@ -331,7 +342,7 @@ func blockedIn(c *adminv1.Consumer, timeout time.Duration) (all []*adminv1.Consu
 	return all
 }
 
-// explainBlocked adds a queue with a record that is not finished.
+// explainBlocked adds a finding for a queue with a record that is not finished.
 func (s *Snapshot) explainBlocked(found *Findings, c *adminv1.Consumer, blocked []*adminv1.ConsumerPartition) {
 	p := blocked[0]
 	level := LevelProblem
@@ -343,8 +354,8 @@ func (s *Snapshot) explainBlocked(found *Findings, c *adminv1.Consumer, blocked 
 	s.explainRecord(f, c, blocked)
 	f.because("The queue has %s.", s.describeLag(c))
 	if len(blocked) > 1 {
-		f.because("It is also stuck in %s.", prose.Plural(len(blocked)-1, "other partition")).do("See all partitions:",
-			"consumer", "show", operand(c.Name))
+		f.because("It is also stuck in %s.", prose.Plural(len(blocked)-1, "other partition")).
+			do("See all partitions:", "consumer", "show", operand(c.Name))
 	}
 }
 
@@ -358,19 +369,22 @@ func (s *Snapshot) explainRecord(f *Finding, c *adminv1.Consumer, blocked []*adm
 	}
 	switch {
 	case r.Rejected:
-		f.because("The queue has stopped redelivering it, but cannot store its dead letter.").do("See what becomes of dead letters:", "why", "subject", operand(c.Queue.DeadLetter))
+		f.because("The queue has stopped redelivering it, but cannot store its dead letter.").
+			do("See what becomes of dead letters:", "why", "subject", operand(c.Queue.DeadLetter))
 		return
 	case r.Failures == 0:
-		f.because("A worker has had it for %s.",
-			prose.Roughly(p.PositionIdle.AsDuration())).do("If the worker hangs, restart it.")
+		f.because("A worker has had it for %s.", prose.Roughly(p.PositionIdle.AsDuration())).
+			do("If the worker hangs, restart it.")
 		if len(blocked) > 1 { // it may only have prefetched this record
 			return
 		}
 	case c.Queue.MaxDeliveries == 0:
-		f.because("The queue redelivers a failing record without limit.").do("Fix the worker. The queue then continues by itself.")
+		f.because("The queue redelivers a failing record without limit.").
+			do("Fix the worker. The queue then continues by itself.")
 	default:
 		f.because("The queue stops redelivering it after %s.", prose.Numbered(c.Queue.MaxDeliveries,
-			"delivery", "deliveries")).do("Fix the worker. The queue then continues by itself.")
+			"delivery", "deliveries")).
+			do("Fix the worker. The queue then continues by itself.")
 	}
 	s.adviseRead(f, c, p, r.Offset)
 	text := "To dead-letter the record:"
@@ -386,23 +400,23 @@ const mostKey = 100
 
 // DescribeRecord names an unfinished record and its failures, in a sentence without its full stop.
 func DescribeRecord(r *adminv1.UnfinishedRecord) string {
-	said := fmt.Sprintf("The record at offset %d", r.Offset)
+	text := fmt.Sprintf("The record at offset %d", r.Offset)
 	switch {
 	case len(r.Key) > mostKey:
-		said += fmt.Sprintf(" with a key that begins with %q", r.Key[:mostKey])
+		text += fmt.Sprintf(" with a key that begins with %q", r.Key[:mostKey])
 	case len(r.Key) > 0:
-		said += fmt.Sprintf(" with the key %q", r.Key)
+		text += fmt.Sprintf(" with the key %q", r.Key)
 	case r.Subject != "":
-		said += " with the subject " + r.Subject
+		text += " with the subject " + r.Subject
 	}
 	if r.Failures == 0 {
-		return said + " is not acked"
+		return text + " is not acked"
 	}
-	said += " has failed " + prose.Plural(r.Failures, "time")
+	text += " has failed " + prose.Plural(r.Failures, "time")
 	if r.LastError != "" {
-		said += fmt.Sprintf(", last with %q", r.LastError)
+		text += fmt.Sprintf(", last with %q", r.LastError)
 	}
-	return said
+	return text
 }
 
 // examineMembers explains why a client may get no records from a healthy consumer. It runs only if the user asks about
@@ -429,15 +443,18 @@ func (s *Snapshot) examineMembers(found *Findings, c *adminv1.Consumer) {
 		found.add(levelNote, "consumer-spare", AboutConsumer(c),
 			"Consumer %s has %s for %s, so some members get nothing.",
 			c.Name, prose.Plural(len(c.Members), "member"), prose.Plural(c.Partitions, "partition")).
-			because("Only one member reads each partition. Another takes over if it fails.").do("See which members read:", "consumer", "show", operand(c.Name))
+			because("Only one member reads each partition. Another takes over if it fails.").
+			do("See which members read:", "consumer", "show", operand(c.Name))
 	}
 	if c.Delayed > 0 {
 		found.add(levelNote, "consumer-delayed", AboutConsumer(c), "Queue %s has %s.", c.Name, s.describeDelays(c, "")).
-			because("Its workers get a record when its delay is over. Later records with the same key wait for it.").do("See its partitions:", "consumer", "show", operand(c.Name))
+			because("Its workers get a record when its delay is over. Later records with the same key wait for it.").
+			do("See its partitions:", "consumer", "show", operand(c.Name))
 	} else if c.Lag.GetRecords() == 0 && c.Lost == 0 {
 		found.add(levelNote, "consumer-caught-up", AboutConsumer(c),
 			"Consumer %s has processed all records that match %s.", c.Name, prose.SomeNames(c.Filters)).
-			because("Its clients get only new records.").do("See its offsets:", "consumer", "show", operand(c.Name)).
+			because("Its clients get only new records.").
+			do("See its offsets:", "consumer", "show", operand(c.Name)).
 			do("To get old records again:", "consumer", "seek", operand(c.Name), "WHERE")
 	}
 }

@@ -13,11 +13,11 @@ import (
 )
 
 const (
-	// A consumer counts as failing if its failures exceed this fraction of the records that it processes. A few are
-	// normal in a busy queue.
+	// A consumer counts as failing if its redeliveries, or its dropped and dead-lettered records, exceed these fractions
+	// of the records that it processes. A few are normal in a busy queue.
 	manyRedelivered = 0.1
-	manyGivenUp     = 0.01
-	// fewDeadLetters get only a note, however slow the queue is.
+	manyDiscarded   = 0.01
+	// A single incident with fewer than fewDeadLetters dead letters gets only a note, however slow the queue is.
 	fewDeadLetters = 10
 	// churnSteps replaces repeatedSteps for members that leave cleanly. It is higher, because each deployment has such
 	// exits.
@@ -29,15 +29,16 @@ const Terminated = "TERM"
 
 // consumerFailures are the failures of one consumer.
 type consumerFailures struct {
-	redelivered, deadLettered, dropped tally
+	redelivered, deadLettered, dropped failureSum
 	droppedSince                       map[uint64]int64 // the earliest Failure.Stored, by stream
 
-	ackLimit, rewound tally
+	ackLimit, rewound failureSum
 
-	exits      tally // of members, for any reason
-	rebalances tally // without the last member that leaves in order, as that of a periodic job does
-	lost       tally
-	replaced   tally
+	// These count the members that have left.
+	exits      failureSum // for any reason
+	rebalances failureSum // like exits, but without a last member that leaves cleanly, as that of a periodic job does
+	lost       failureSum // with the reason MemberLost
+	replaced   failureSum // with the reason MemberReplaced
 }
 
 // failuresByConsumer returns the failures of the consumers, by name.
@@ -89,9 +90,9 @@ func (c *consumerFailures) add(f *Failure, node uint64) {
 	}
 }
 
-// exitsWithin reports whether members have left repeatedly within the period last, and keep leaving.
-func (c *consumerFailures) exitsWithin(last time.Duration) bool {
-	return c.exits.continues() && time.Duration(c.exits.steps()[repeatedSteps-1])*FailureStep <= last
+// exitsWithin reports whether members have left repeatedly in the last d, and keep leaving.
+func (c *consumerFailures) exitsWithin(d time.Duration) bool {
+	return c.exits.isOngoing() && time.Duration(c.exits.steps()[repeatedSteps-1])*FailureStep <= d
 }
 
 const pollTimeout = "A running Kafka client leaves if it does not poll within max.poll.interval.ms."
@@ -113,32 +114,34 @@ func (s *Snapshot) failuresOf(c *adminv1.Consumer) *consumerFailures {
 	return new(consumerFailures)
 }
 
-// exceeds reports whether the failures are more than a part of what the consumer processes, in the last minute or in
-// the window.
-func (t *tally) exceeds(part float64, c *adminv1.Consumer) bool {
+// exceeds reports whether the failures are more than a fraction of the records that the consumer processes, either
+// in the last minute or in the last FailureWindow.
+func (t *failureSum) exceeds(fraction float64, c *adminv1.Consumer) bool {
 	return slices.ContainsFunc([]time.Duration{time.Minute, FailureWindow}, func(last time.Duration) bool {
-		return float64(t.within(last)) > part*c.Speed*last.Seconds()
+		return float64(t.countInLast(last)) > fraction*c.Speed*last.Seconds()
 	})
 }
 
-func (f *Finding) lastError(t *tally) *Finding {
+// lastError adds the text of the last error to the explanation, if there is one.
+func (f *Finding) lastError(t *failureSum) *Finding {
 	if t.Words != "" {
 		f.because("The last error: %q.", t.Words)
 	}
 	return f
 }
 
-// examineGivenUp reports the records that a queue has dropped or dead-lettered.
-func (s *Snapshot) examineGivenUp(found *Findings, c *adminv1.Consumer) {
+// examineDiscarded reports the records that a queue has dropped or dead-lettered.
+func (s *Snapshot) examineDiscarded(found *Findings, c *adminv1.Consumer) {
 	failures := s.failuresOf(c)
 	if t := &failures.dropped; t.Total > 0 {
 		f := found.add(levelNote, "consumer-dropping", AboutConsumer(c), "Queue %s has dropped %s, last %s ago.", c.Name,
 			prose.Plural(t.Total, "record"), prose.Roughly(t.Ago)).
-			because("Its workers have rejected them or failed on each delivery, and the queue keeps no dead letters.").lastError(t).
+			because("Its workers have rejected them or failed on each delivery, and the queue keeps no dead letters.").
+			lastError(t).
 			do("Fix the worker. To keep such records, give the queue a dead-letter subject, or store a NATS consumer's advisories in a stream.")
-		if t.continues() && t.exceeds(manyGivenUp, c) {
+		if t.isOngoing() && t.exceeds(manyDiscarded, c) {
 			f.Level = LevelProblem
-		} else if t.Ago < FailureWindow && (t.About.Detail != wire.DetailTerminated || t.exceeds(manyGivenUp, c)) {
+		} else if t.Ago < FailureWindow && (t.About.Detail != wire.DetailTerminated || t.exceeds(manyDiscarded, c)) {
 			f.Level = levelWarning
 		}
 		incomplete := slices.ContainsFunc(s.Nodes, func(n *Node) bool { return len(n.crashes()) > 0 || !n.Reachable })
@@ -153,8 +156,10 @@ func (s *Snapshot) examineGivenUp(found *Findings, c *adminv1.Consumer) {
 		f := found.add(levelNote, "consumer-dead-letters",
 			AboutConsumer(c), "Queue %s has dead-lettered %s, last %s ago.", c.Name,
 			prose.Plural(t.Total, "record"), prose.Roughly(t.Ago)).
-			because("Its workers have rejected them or failed on each delivery.").lastError(t).do("Fix the worker.")
-		if (t.continues() || t.within(FailureWindow) >= fewDeadLetters) && t.exceeds(manyGivenUp, c) {
+			because("Its workers have rejected them or failed on each delivery.").
+			lastError(t).
+			do("Fix the worker.")
+		if (t.isOngoing() || t.countInLast(FailureWindow) >= fewDeadLetters) && t.exceeds(manyDiscarded, c) {
 			f.Level = levelWarning
 		}
 		if c.Queue.GetDeadLetter() != "" { // a NATS consumer has advisories instead
@@ -163,13 +168,14 @@ func (s *Snapshot) examineGivenUp(found *Findings, c *adminv1.Consumer) {
 	}
 }
 
-// adviseRewind adds a seek command that redelivers the records of a stream from the Unix time ms on, and skips none of
-// the backlog. incomplete says that earlier records may have been dropped too.
-func (s *Snapshot) adviseRewind(f *Finding, c *adminv1.Consumer, st *Stream, ms int64, incomplete bool) {
-	if ms == 0 {
+// adviseRewind adds a seek command that redelivers the dropped records of a stream, and skips none of the backlog.
+// oldestDropped is when the oldest of them was stored, in Unix ms; 0 if that is not known. incomplete says that earlier
+// records may have been dropped too.
+func (s *Snapshot) adviseRewind(f *Finding, c *adminv1.Consumer, st *Stream, oldestDropped int64, incomplete bool) {
+	if oldestDropped == 0 {
 		return
 	}
-	age := s.Now.Sub(time.UnixMilli(ms))
+	age := s.Now.Sub(time.UnixMilli(oldestDropped))
 	safe := c.UnknownPartitions == 0
 	for _, p := range c.PartitionStates {
 		if p.Stream == st.Name {
@@ -192,31 +198,32 @@ func (s *Snapshot) adviseRewind(f *Finding, c *adminv1.Consumer, st *Stream, ms 
 // examineRetries finds a consumer that makes progress, but only with many redeliveries or rebalances.
 func (s *Snapshot) examineRetries(found *Findings, c *adminv1.Consumer) {
 	failures := s.failuresOf(c)
-	if t := &failures.redelivered; t.continues() && t.exceeds(manyRedelivered, c) {
+	if t := &failures.redelivered; t.isOngoing() && t.exceeds(manyRedelivered, c) {
 		found.add(levelWarning, "consumer-failing", AboutConsumer(c), "Queue %s has had %s %s.", c.Name,
-			prose.Numbered(t.within(FailureWindow), "redelivery", "redeliveries"), t.period()).
+			prose.Numbered(t.countInLast(FailureWindow), "redelivery", "redeliveries"), t.describePeriod()).
 			because("Its workers fail, exit, or take longer than the ack wait of %s. They ack %s.",
 				prose.Duration(cmp.Or(c.Queue.GetAckWait().AsDuration(), consumers.DefaultAckWait)),
-				prose.Rate(c.Speed)).lastError(t).
+				prose.Rate(c.Speed)).
+			lastError(t).
 			do("Fix the worker, or give it a longer ack wait. See the settings and the oldest records:",
 				"consumer", "show", operand(c.Name))
 	}
-	if t := &failures.rewound; t.continues() {
+	if t := &failures.rewound; t.isOngoing() {
 		found.add(levelWarning, "consumer-rewinding", AboutConsumer(c),
-			"The offsets of consumer %s have moved back repeatedly %s.", c.Name, t.period()).
+			"The offsets of consumer %s have moved back repeatedly %s.", c.Name, t.describePeriod()).
 			because("It gets these records again. Its client seeks at each start, "+
 				"or two clients commit under this name without joining the group.").
 			do("Remove that seek, or give each application its own group id. See its offsets:",
 				"consumer", "show", operand(c.Name))
 	}
-	if failures.lost.continues() || failures.rebalances.repeats(churnSteps) {
+	if failures.lost.isOngoing() || failures.rebalances.repeats(churnSteps) {
 		explainRebalances(found, &failures.rebalances).do("See its members:", "consumer", "show", operand(c.Name))
 	}
 }
 
-func explainRebalances(found *Findings, t *tally) *Finding {
+func explainRebalances(found *Findings, t *failureSum) *Finding {
 	f := found.add(levelWarning, "consumer-rebalancing", KindConsumer+" "+t.Consumer,
-		"Consumer group %s keeps rebalancing: members have left it repeatedly %s.", t.Consumer, t.period())
+		"Consumer group %s keeps rebalancing: members have left it repeatedly %s.", t.Consumer, t.describePeriod())
 	f.because("%s Each time, partitions pause and uncommitted records are processed again.", f.lastExit(t))
 	if t.Reason == MemberLost && t.Session > 0 {
 		f.do("If its members keep running, raise session.timeout.ms, and keep heartbeat.interval.ms below a third of it.")
@@ -226,8 +233,9 @@ func explainRebalances(found *Findings, t *tally) *Finding {
 
 const sharedID = "Unless it has restarted, several members share that name or group.instance.id, and fence each other: give each its own."
 
-// lastExit returns a sentence for the finding that says how the last member has left a group.
-func (f *Finding) lastExit(t *tally) string {
+// lastExit returns a sentence that says how the last member has left a group. If another member has replaced it,
+// lastExit also sets f.sharedID.
+func (f *Finding) lastExit(t *failureSum) string {
 	if t.Reason == MemberReplaced {
 		f.sharedID = true
 		return "Member " + t.Words + " was replaced " + prose.Roughly(t.Ago) + " ago. " + sharedID
@@ -247,23 +255,29 @@ func (f *Finding) lastExit(t *tally) string {
 // allFail reports whether a queue acks nothing, and redelivers far more than the oldest records of its partitions. A
 // worker that crashes on one record also loses the others that it holds, so that does not count.
 func (f *consumerFailures) allFail(c *adminv1.Consumer, blocked []*adminv1.ConsumerPartition) bool {
-	oldest := uint64(0)
+	failuresOfOldest := uint64(0)
 	for _, p := range blocked {
-		oldest += uint64(max(p.Oldest.Failures, 1))
+		failuresOfOldest += uint64(max(p.Oldest.Failures, 1))
 		if p.Oldest.Rejected {
 			return false
 		}
 	}
-	return c.Speed == 0 && len(c.Members) > 0 && f.redelivered.About.Detail != wire.DetailMemberLost &&
-		f.redelivered.within(c.MostIdle.GetIdle().AsDuration()) > 3*oldest
+	acksNothing := c.Speed == 0 && len(c.Members) > 0
+	workerCrashed := f.redelivered.About.Detail == wire.DetailMemberLost
+	idle := c.MostIdle.GetIdle().AsDuration()
+	return acksNothing && !workerCrashed && f.redelivered.countInLast(idle) > 3*failuresOfOldest
 }
 
-func (s *Snapshot) explainAllFail(found *Findings, c *adminv1.Consumer, redelivered *tally, p *adminv1.ConsumerPartition) {
+// explainAllFail adds the finding for a queue for which allFail holds. p is its most blocked partition.
+func (s *Snapshot) explainAllFail(
+	found *Findings, c *adminv1.Consumer, redelivered *failureSum, p *adminv1.ConsumerPartition,
+) {
 	found.add(LevelProblem, "consumer-stuck", AboutConsumer(c),
 		"Queue %s is stuck: its workers get many records, and ack none.", c.Name).
 		because("It has %s, and %s %s. So all records fail, unless one fails each batch; the oldest is at offset %d of %s/%d.",
 			s.describeLag(c),
-			prose.Numbered(redelivered.within(FailureWindow), "redelivery", "redeliveries"), redelivered.period(),
+			prose.Numbered(redelivered.countInLast(FailureWindow), "redelivery", "redeliveries"),
+			redelivered.describePeriod(),
 			p.Oldest.Offset, p.Stream, p.Partition).
 		lastError(redelivered).
 		do("Look in their logs for a dependency that is down, a bad release, or a missing ack. The queue then continues by itself:",

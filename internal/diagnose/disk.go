@@ -12,11 +12,14 @@ import (
 )
 
 const (
-	// FullSoon is the time within which the present rates count more than a learned forecast.
-	FullSoon   = time.Hour
-	fullLater  = 3 * 24 * time.Hour
-	fullShare  = 60  // a warning waits until the current rates have lasted for 1/fullShare of the time until the disk is full
-	busyMemory = 0.9 // part of the memory for publishes
+	// If the current rates fill a disk within FullSoon, they overrule the learned forecast.
+	FullSoon = time.Hour
+	// forecastHorizon is how far ahead the forecast of a full disk is reported.
+	forecastHorizon = 3 * 24 * time.Hour
+	// A warning waits until the current rates have lasted for the time until the disk is full, divided by graceDivisor.
+	graceDivisor = 60
+	// A node is overloaded if it uses this fraction of its memory for publishes.
+	busyMemory = 0.9
 )
 
 // examineSpace finds a disk that is full, or will be.
@@ -24,7 +27,7 @@ func (s *Snapshot) examineSpace(found *Findings, n *Node) {
 	a := n.Activity
 	free := prose.Size(n.Disk.GetFreeBytes())
 	forecast := a.DiskForecast
-	stream := ""
+	stream := "" // the stream to blame, if any
 	var f *Finding
 	switch {
 	case a.DiskFull:
@@ -55,11 +58,12 @@ func (s *Snapshot) examineSpace(found *Findings, n *Node) {
 			n.Id, prose.Roughly(a.FullAfter.AsDuration())).
 			because("The node stores %s/s, and %s are free. It will then refuse publishes.",
 				prose.Size(uint64(a.StoredBytes)), free).
-			after(max(burstGrace, a.FullAfter.AsDuration()/fullShare))
+			after(max(burstGrace, a.FullAfter.AsDuration()/graceDivisor))
 		stream = a.FillingStream
 		f.fullAfter = a.FullAfter.AsDuration()
-		f.mergeable(n, stream, "The disks of %s are filling. The first is full in "+prose.Roughly(f.fullAfter)+" if the current rate continues.")
-	case forecast.GetAlarmTime() != nil && forecast.AlarmTime.AsTime().Sub(s.Now) < fullLater:
+		f.mergeable(n, stream,
+			"The disks of %s are filling. The first is full in "+prose.Roughly(f.fullAfter)+" if the current rate continues.")
+	case forecast.GetAlarmTime() != nil && forecast.AlarmTime.AsTime().Sub(s.Now) < forecastHorizon:
 		at := forecast.FullTime
 		will := "will probably be"
 		if at == nil {
@@ -69,7 +73,8 @@ func (s *Snapshot) examineSpace(found *Findings, n *Node) {
 		when := prose.When(prose.TimeOf(at.AsTime()), s.Now)
 		f = found.add(levelWarning, "disk-filling", n.About(), "The disk of node %d %s full %s.", n.Id, will, when).
 			mergeable(n, forecast.Stream, "The disks of %s are filling. The first "+will+" full "+when+".").
-			because("%s are free. The node will then refuse publishes.", free).do("See the forecast:", "forecast")
+			because("%s are free. The node will then refuse publishes.", free).
+			do("See the forecast:", "forecast")
 		stream = forecast.Stream
 		f.fullAfter = forecast.AlarmTime.AsTime().Sub(s.Now)
 	default:
@@ -93,7 +98,7 @@ func (s *Snapshot) examineSpace(found *Findings, n *Node) {
 // sizeLimit returns the size limit with which a stream fits the disk of n. If another node needs a lower limit, it
 // returns that one. It returns nil if n has reported no limit for the stream.
 func (s *Snapshot) sizeLimit(n *Node, st *Stream) (least *adminv1.SizeLimit) {
-	of := func(n *Node) *adminv1.SizeLimit {
+	limitOn := func(n *Node) *adminv1.SizeLimit {
 		for _, l := range n.Activity.GetSizeLimits() {
 			if l.Stream == st.Name {
 				return l
@@ -101,9 +106,9 @@ func (s *Snapshot) sizeLimit(n *Node, st *Stream) (least *adminv1.SizeLimit) {
 		}
 		return nil
 	}
-	least = of(n)
+	least = limitOn(n)
 	for _, other := range s.Nodes {
-		if l := of(other); l.GetBytes() > 0 && l.Bytes < least.GetBytes() {
+		if l := limitOn(other); l.GetBytes() > 0 && l.Bytes < least.GetBytes() {
 			least = l
 		}
 	}
@@ -115,11 +120,11 @@ func (s *Snapshot) adviseLimit(f *Finding, n *Node, st *Stream) {
 	limit := s.sizeLimit(n, st)
 	tiered := st.Tiering.GetAfter().AsDuration() > 0 || st.Tiering.GetLocalBytes() > 0
 	flag := "--max-bytes"
-	has := st.Retention.GetMaxBytes()
+	current := st.Retention.GetMaxBytes()
 	text := "Keep only as much of each partition as fits%s, which deletes the oldest records:"
 	if tiered {
 		flag = "--tier-bytes"
-		has = st.Tiering.LocalBytes
+		current = st.Tiering.LocalBytes
 		text = "Keep only as much of each partition on disk as fits%s. The rest moves to object storage:"
 	}
 	switch {
@@ -131,13 +136,14 @@ func (s *Snapshot) adviseLimit(f *Finding, n *Node, st *Stream) {
 		f.do("See which retention fits:", "forecast")
 	case limit.Bytes == 0:
 		f.because("No size limit for it is enough: the other streams need room, and each partition needs two segments of %s (storage.segment-bytes).",
-			prose.Size(n.Activity.SegmentBytes)).do("See which other changes are enough:", "forecast")
+			prose.Size(n.Activity.SegmentBytes)).
+			do("See which other changes are enough:", "forecast")
 		f.common.cause += " without a limit" // the limit of the other nodes does not help this one
-	case has > 0 && has <= limit.Bytes:
+	case current > 0 && current <= limit.Bytes:
 		f.because("Its size limit fits the disk.")
 	default:
 		lasts := ""
-		if d := limit.Lasts.AsDuration(); d < fullLater {
+		if d := limit.Lasts.AsDuration(); d < forecastHorizon {
 			lasts = " for " + prose.Duration(d) + " while the other streams grow"
 		}
 		f.do(fmt.Sprintf(text, lasts), "stream", "edit", operand(st.Name), flag, units.BytesText(int64(limit.Bytes)))
@@ -159,8 +165,6 @@ func (s *Snapshot) examineSpeed(found *Findings, n *Node) {
 	a := n.Activity
 	v := s.verdict(n.Id)
 	sync := a.Sync.AsDuration()
-	others := v.OthersSync
-	slower := v.SlowerDisk
 	var f *Finding
 	switch {
 	case n.DiskHangs:
@@ -170,10 +174,10 @@ func (s *Snapshot) examineSpeed(found *Findings, n *Node) {
 		s.explainWeakened(f.because("The node stores nothing until the write returns."), n)
 		f.do(lookAtDisk + " The node continues by itself when the disk does.")
 		return
-	case slower:
+	case v.SlowerDisk:
 		f = found.add(levelWarning, "disk-slow", n.About(),
 			"The disk of node %d is slow: a sync takes %s, and %s on the other nodes.",
-			n.Id, prose.Span(sync), prose.Span(others))
+			n.Id, prose.Span(sync), prose.Span(v.OthersSync))
 	case v.SlowDisk:
 		f = found.add(levelWarning, "disk-slow", n.About(), "The disk of node %d is slow: a sync takes %s.",
 			n.Id, prose.Span(sync)).
@@ -181,13 +185,14 @@ func (s *Snapshot) examineSpeed(found *Findings, n *Node) {
 	}
 	switch {
 	case f != nil:
-		f.after(burstGrace).because(
-			"Acknowledgements wait for syncs. The disk may be failing or throttled, or busy with this node or another process.").
+		f.after(burstGrace).
+			because("Acknowledgements wait for syncs. The disk may be failing or throttled, or busy with this node or another process.").
 			do(lookAtDisk)
-		if lost := slices.IndexFunc(s.Nodes, func(other *Node) bool { return !other.Reachable }); slower && lost >= 0 {
+		down := slices.IndexFunc(s.Nodes, func(other *Node) bool { return !other.Reachable })
+		if v.SlowerDisk && down >= 0 {
 			f.do(fmt.Sprintf("Start node %d again. Until then, its partitions have to wait for this disk.",
-				s.Nodes[lost].Id))
-		} else if slower && n.mayLead() && s.othersCanLead(n) {
+				s.Nodes[down].Id))
+		} else if v.SlowerDisk && n.mayLead() && s.othersCanLead(n) {
 			f.do("Let the other nodes lead meanwhile:", "cluster", "drain", n.Id)
 		}
 	case a.PublishMemory >= busyMemory && !s.outage():
@@ -195,8 +200,8 @@ func (s *Snapshot) examineSpeed(found *Findings, n *Node) {
 			n.Id).after(burstGrace).
 			mergeable(n, "", "Publishes arrive faster than %s can store them.").
 			because("They fill %.0f%% of the memory for publishes, so publishers have to wait.", 100*a.PublishMemory).
-			do("See which streams get most:", "top", "streams").do("See which clients publish most:",
-			"client", "ls", "--node", n.Id, "--sort", "publish-bytes")
+			do("See which streams get most:", "top", "streams").
+			do("See which clients publish most:", "client", "ls", "--node", n.Id, "--sort", "publish-bytes")
 	}
 }
 
@@ -210,8 +215,8 @@ func (s *Snapshot) examineDeleting(found *Findings, n *Node) {
 		found.add(levelWarning, "catalog-older", n.About(),
 			"Node %d deletes nothing, neither by retention nor by purging.", n.Id).
 			because("Its catalog of streams is older than its data, for example after a restore.").
-			do("Check what the streams keep:",
-				"stream", "ls").do("Then remove the file catalog.older from the node's data directory.")
+			do("Check what the streams keep:", "stream", "ls").
+			do("Then remove the file catalog.older from the node's data directory.")
 	}
 	if _, _, differ := s.clocks(); n.Activity.ClockDistrusted && !differ {
 		found.add(levelWarning, "clock-distrusted", n.About(),

@@ -11,6 +11,9 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
+// Each node counts the failures of the last FailureWindow by their Cause, in steps of FailureStep. The examination sums
+// these counters over the nodes (failureSum), and reports the failures that keep occurring.
+
 // The kinds of failures that nodes count. They are label values of tidewire_failures_total.
 const (
 	Refused      = "refused"       // a request or a connection of a client
@@ -59,8 +62,8 @@ const (
 
 	// repeatedSteps is the number of steps in which a failure must occur to count as more than one incident.
 	repeatedSteps = 3
-	// leastPause is how long a failure must not occur before it counts as over.
-	leastPause = 30 * time.Second
+	// minQuietTime is how long a failure must not occur before it counts as over.
+	minQuietTime = 30 * time.Second
 )
 
 // Cause is the key by which nodes count failures: failures with equal causes share one counter.
@@ -90,7 +93,7 @@ type Failure struct {
 
 	// These describe the last occurrence.
 	Host    netip.Addr `json:"host,omitzero"`
-	Words   string     `json:"words,omitempty"`   // only for printing
+	Words   string     `json:"words,omitempty"`   // text to print, by kind: an error, a member's name, a budget's purpose
 	Member  string     `json:"member,omitempty"`  // that has left its group
 	Filters []string   `json:"filters,omitempty"` // Words may quote a record with such a subject
 
@@ -103,14 +106,14 @@ type Failure struct {
 	Ago    time.Duration `json:"ago"`              // since the last occurrence
 }
 
-// tally is the sum of failures over several nodes. Its descriptive fields are those of the newest failure. The zero
-// value has no failures.
-type tally struct {
+// failureSum is the sum of failures over several nodes. Its descriptive fields are those of the newest failure. The
+// zero value has no failures.
+type failureSum struct {
 	Failure
 	nodes []uint64
 }
 
-func (t *tally) add(f *Failure, node uint64) {
+func (t *failureSum) add(f *Failure, node uint64) {
 	if t.Total == 0 || f.Ago < t.Ago {
 		t.Cause = f.Cause
 		t.Host = f.Host
@@ -130,16 +133,16 @@ func (t *tally) add(f *Failure, node uint64) {
 	}
 }
 
-// within counts the failures in the most recent period of the length last.
-func (t *tally) within(last time.Duration) (sum uint64) {
-	for _, count := range t.Counts[:min(len(t.Counts), int(last/FailureStep))] {
+// countInLast returns the number of failures in the last d.
+func (t *failureSum) countInLast(d time.Duration) (sum uint64) {
+	for _, count := range t.Counts[:min(len(t.Counts), int(d/FailureStep))] {
 		sum += count
 	}
 	return sum
 }
 
-// steps returns the steps with failures, the newest first.
-func (t *tally) steps() (all []int) {
+// steps returns the indexes of the steps that have failures, the newest first.
+func (t *failureSum) steps() (all []int) {
 	for i, count := range t.Counts {
 		if count > 0 {
 			all = append(all, i)
@@ -148,48 +151,50 @@ func (t *tally) steps() (all []int) {
 	return all
 }
 
-// repeats reports whether the failure has occurred in at least that many steps, and continues. A failure counts as over
+// repeats reports whether the failure has occurred in at least n steps, and is not over. A failure counts as over
 // when it has not occurred for twice its recent interval. So a client that fails every few minutes is reported all the
 // time, and a fix shows soon.
-func (t *tally) repeats(least int) bool {
+func (t *failureSum) repeats(n int) bool {
 	steps := t.steps()
-	if len(steps) < least {
+	if len(steps) < n {
 		return false
 	}
-	interval := time.Duration(steps[least-1]-steps[0]) * FailureStep / time.Duration(least-1)
-	return t.Ago < max(leastPause, 2*interval)
+	interval := time.Duration(steps[n-1]-steps[0]) * FailureStep / time.Duration(n-1)
+	return t.Ago < max(minQuietTime, 2*interval)
 }
 
-// continues reports whether the failure is more than one incident, and is not over.
-func (t *tally) continues() bool { return t.repeats(repeatedSteps) }
+// isOngoing reports whether the failure is more than one incident, and is not over.
+func (t *failureSum) isOngoing() bool { return t.repeats(repeatedSteps) }
 
-// period says when the failures of the window occurred.
-func (t *tally) period() string {
+// describePeriod returns a phrase that says when the failures occurred, such as "in the last 2m, last 5s ago".
+func (t *failureSum) describePeriod() string {
 	return fmt.Sprintf("in the last %s, last %s ago",
 		prose.Roughly(time.Duration(len(t.Counts))*FailureStep), prose.Roughly(t.Ago))
 }
 
-func (t *tally) where() string { return prose.Nodes(t.nodes) }
+// nodeNames returns a phrase that names the nodes with these failures.
+func (t *failureSum) nodeNames() string { return prose.Nodes(t.nodes) }
 
-// byCause is the grouping for tallies that keeps all causes apart.
+// byCause is the grouping for sumFailures that keeps all causes apart.
 func byCause(c Cause) Cause { return c }
 
-// tallies sums the failures of a kind for which group returns the same cause. The newest come first.
-func tallies(nodes []*Node, kind string, group func(Cause) Cause) (all []*tally) {
-	by := make(map[Cause]*tally)
+// sumFailures sums the failures of one kind over the nodes. group says which failures go into the same sum: those for
+// whose causes it returns the same value. The sum with the most recent failure comes first.
+func sumFailures(nodes []*Node, kind string, group func(Cause) Cause) (all []*failureSum) {
+	by := make(map[Cause]*failureSum)
 	for _, n := range nodes {
 		for i := range n.Failures {
 			if f := &n.Failures[i]; f.Kind == kind {
 				key := group(f.Cause)
 				if by[key] == nil {
-					by[key] = new(tally)
+					by[key] = new(failureSum)
 					all = append(all, by[key])
 				}
 				by[key].add(f, n.Id)
 			}
 		}
 	}
-	slices.SortStableFunc(all, func(a, b *tally) int { return cmp.Compare(a.Ago, b.Ago) })
+	slices.SortStableFunc(all, func(a, b *failureSum) int { return cmp.Compare(a.Ago, b.Ago) })
 	return all
 }
 

@@ -37,7 +37,7 @@ type Finding struct {
 	sharedID    bool          // the finding says that members fence each other
 	early       bool          // during the grace period, the finding is a note instead of being left out
 	unsettles   bool          // cluster status --wait waits until the finding ends
-	fullAfter   time.Duration // until a disk that fills is full
+	fullAfter   time.Duration // for a filling disk: the time until it is full
 	common      common        // see Findings.merged
 }
 
@@ -73,7 +73,7 @@ func (f *Finding) do(text string, args ...any) *Finding {
 	return f
 }
 
-// unsettling marks a finding for whose end cluster status --wait waits.
+// unsettling marks a finding that means that the cluster has not settled: `cluster status --wait` waits until it ends.
 func (f *Finding) unsettling() *Finding {
 	f.unsettles = true
 	return f
@@ -91,16 +91,16 @@ func (f *Finding) Text() string {
 	return strings.Join(slices.DeleteFunc(parts, func(s string) bool { return s == "" }), " ")
 }
 
-// sorted returns the findings, the most serious first. Within a level, the findings whose About equals first lead, and
+// sorted returns the findings, the most serious first. Within a level, the findings about the target come first, and
 // findings of one kind stay together.
-func (all Findings) sorted(first string) Findings {
+func (all Findings) sorted(target string) Findings {
 	place := make(map[string]int) // of the first finding of each kind
 	for i, f := range slices.Backward(all) {
 		place[f.Kind] = i
 	}
 	rank := func(f *Finding) []int {
 		other := 1
-		if f.About == first {
+		if f.About == target {
 			other = 0
 		}
 		return []int{slices.Index(levels, f.Level), other, place[f.Kind]}
@@ -115,8 +115,8 @@ func (all Findings) Serious() Findings {
 	return slices.DeleteFunc(slices.Clone(all), func(f Finding) bool { return f.Level == levelNote })
 }
 
-// WithFewNotes returns the findings in their order, with at most so many notes. It prefers the first note of each kind.
-func (all Findings) WithFewNotes(most int) Findings {
+// WithFewNotes returns the findings in their order, with at most maxNotes notes. It prefers the first note of each kind.
+func (all Findings) WithFewNotes(maxNotes int) Findings {
 	var firsts, others []int
 	seen := make(map[string]bool)
 	for i, f := range all {
@@ -130,7 +130,7 @@ func (all Findings) WithFewNotes(most int) Findings {
 		}
 	}
 	notes := slices.Concat(firsts, others)
-	kept := notes[:min(len(notes), most)]
+	kept := notes[:min(len(notes), maxNotes)]
 	var few Findings
 	for i, f := range all {
 		if f.Level != levelNote || slices.Contains(kept, i) {
@@ -140,7 +140,7 @@ func (all Findings) WithFewNotes(most int) Findings {
 	return few
 }
 
-// Unsettling returns the findings about nodes and replicas for whose end cluster status --wait waits.
+// Unsettling returns the findings about nodes and replicas that keep `cluster status --wait` waiting.
 func (all Findings) Unsettling() Findings {
 	return slices.DeleteFunc(all.Serious().byNode(), func(f Finding) bool { return !f.unsettles })
 }

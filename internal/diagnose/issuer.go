@@ -66,7 +66,7 @@ func (s *Snapshot) examineIssuers(found *Findings, about Target) {
 			level = LevelProblem
 			effect = "All its tokens are refused by " + nodesOfIssuer(keyless) + ", for lack of any key."
 		case slices.ContainsFunc(s.refusals(func(Cause) bool { return true }),
-			func(t *tally) bool { return t.About.Detail == wire.DetailIssuerDown && t.continues() }):
+			func(t *failureSum) bool { return t.About.Detail == wire.DetailIssuerDown && t.isOngoing() }):
 			level = LevelProblem
 			effect = "Clients are refused, because their tokens have a key that the nodes do not know."
 		case first.Failing >= issuerGrace && about.Kind == "":
@@ -105,7 +105,8 @@ func (s *Snapshot) examineIssuers(found *Findings, about Target) {
 		}
 		f := found.add(levelWarning, "issuer-clock-differs", "cluster", "The clock of %s is %s %s that of the issuer %s.",
 			nodesOfIssuer(all), prose.Roughly(first.Skew.Abs()), side, first.Prefix).
-			because("%s", effect).do("Synchronise the clocks of the nodes and of the issuer, for example with NTP.")
+			because("%s", effect).
+			do("Synchronise the clocks of the nodes and of the issuer, for example with NTP.")
 		f.variant = first.Prefix
 	}
 }
@@ -124,7 +125,7 @@ var tokenAdvice = map[wire.Detail]string{
 
 // adviceOnJWT returns what to do about a refusal, if the cluster has issuers or the client has sent a JWT. Otherwise it
 // returns "".
-func (s *Snapshot) adviceOnJWT(t *tally) string {
+func (s *Snapshot) adviceOnJWT(t *failureSum) string {
 	if t.About.Detail == wire.DetailTokenExpired && len(s.issuersWith(func(Issuer) bool { return true })) == 0 {
 		return ""
 	}

@@ -17,15 +17,16 @@ type KafkaGroup struct {
 	Hosts        []string `json:"hosts,omitempty"`        // of the members
 	Applications []string `json:"applications,omitempty"` // see ApplicationsOf
 
-	Awaited string        `json:"awaited,omitempty"` // a member for which a rebalance waits
-	Waited  time.Duration `json:"waited,omitempty"`
-	Left    time.Duration `json:"left,omitempty"` // until the rebalance timeout
+	// These describe a rebalance that is under way.
+	Awaited string        `json:"awaited,omitempty"` // a member for which it waits
+	Waited  time.Duration `json:"waited,omitempty"`  // for how long it has waited
+	Left    time.Duration `json:"left,omitempty"`    // the time until the rebalance timeout
 
-	// Silent: the member that has sent nothing for longest, if that is at least LongSilence.
-	Silent    string        `json:"silent,omitempty"`
-	SilentID  string        `json:"silent_id,omitempty"`
+	// These describe the member that has sent nothing for longest, if that is at least LongSilence.
+	Silent    string        `json:"silent,omitempty"`    // its name, for messages
+	SilentID  string        `json:"silent_id,omitempty"` // the name under which it owns partitions
 	SilentFor time.Duration `json:"silent_for,omitempty"`
-	Session   time.Duration `json:"session,omitempty"` // its timeout
+	Session   time.Duration `json:"session,omitempty"` // its session timeout
 }
 
 // LongSilence is far longer than the usual heartbeat interval of a member.
@@ -34,7 +35,7 @@ const LongSilence = 20 * time.Second
 // firstCommit is how long a group may read before it commits. Kafka Connect commits once a minute.
 const firstCommit = time.Minute + WatchEvery/2
 
-// kafkaGroups returns the groups, ordered by name.
+// kafkaGroups returns the groups, ordered by name. Only one node, the coordinator, reports any.
 func (s *Snapshot) kafkaGroups() []KafkaGroup {
 	for _, n := range s.Nodes {
 		if len(n.KafkaGroups) > 0 {
@@ -64,7 +65,8 @@ func (g *KafkaGroup) silentOwns(p *adminv1.ConsumerPartition) bool {
 
 func (g *KafkaGroup) waitsLong() bool { return g.Waited >= ShortStall-WatchEvery }
 
-// examineCoordinated adds a consumer that is stuck because the coordinator waits for a member, and reports whether it has.
+// examineCoordinated adds a finding if a Kafka group is stuck because the coordinator waits for a member. It reports
+// whether it has added one.
 func (s *Snapshot) examineCoordinated(found *Findings, c *adminv1.Consumer) bool {
 	if c.MostIdle.GetIdle().AsDuration() < ShortStall || len(c.Members) == 0 {
 		return false
@@ -112,10 +114,11 @@ func (s *Snapshot) examineKafkaGroups(found *Findings, match func(KafkaGroup) bo
 			asked[KindConsumer+" "+g.Name] = true
 		}
 	}
-	*found = append(*found, slices.DeleteFunc(s.ofKafkaGroups(), func(f Finding) bool { return !asked[f.About] })...)
+	*found = append(*found, slices.DeleteFunc(s.kafkaGroupFindings(), func(f Finding) bool { return !asked[f.About] })...)
 }
 
-func (s *Snapshot) ofKafkaGroups() Findings {
+// kafkaGroupFindings returns the findings about all Kafka groups that only the coordinator's reports reveal.
+func (s *Snapshot) kafkaGroupFindings() Findings {
 	found := s.uncommitted()
 	s.examineMixedGroups(&found)
 	return found
@@ -128,22 +131,23 @@ func (s *Snapshot) uncommitted() (found Findings) {
 	}
 	known := s.consumersByName()
 	reported := make(map[string]bool)
-	busy := make(map[uint64]bool)
+	busy := make(map[uint64]bool) // the streams that get records and can be consumed, by ID
 	for _, name := range slices.Sorted(maps.Keys(s.failuresByConsumer())) {
 		f := s.failuresByConsumer()[name]
 		uncommittedKafka := known[name] == nil && f.exits.Protocol == "kafka"
-		if uncommittedKafka && (f.lost.continues() || f.exits.repeats(churnSteps)) {
+		if uncommittedKafka && (f.lost.isOngoing() || f.exits.repeats(churnSteps)) {
 			reported[name] = true
 			explainRebalances(&found, &f.exits).because("The group has never committed an offset.")
 		}
 	}
 	for _, st := range s.Streams {
-		busy[st.Id] = st.Activity.PublishedRecords > 0 && !s.holdsUp(st, true)
+		busy[st.Id] = st.Activity.PublishedRecords > 0 && !s.holdsUp(st, true /* hasMembers */)
 	}
 	for _, g := range s.kafkaGroups() {
+		hasCommitted := g.matches(known[g.Name])
+		getsRecords := slices.ContainsFunc(g.Streams, func(id uint64) bool { return busy[id] })
 		switch {
-		case reported[g.Name], g.matches(known[g.Name]), !slices.ContainsFunc(g.Streams,
-			func(id uint64) bool { return busy[id] }):
+		case reported[g.Name], hasCommitted, !getsRecords:
 		case g.waitsLong():
 			g.explainWait(&found)
 		default:

@@ -15,8 +15,8 @@ const (
 	linkGrace  = 5 * time.Second  // a node that has started connects to all others sooner
 )
 
-// Seen says since when a node has seen each finding in all its examinations, by kind and subject. Nobody changes it
-// after Watch has returned it.
+// Seen maps each finding with a grace period (Finding.key) to the time since which every examination has found it.
+// Nobody changes it after Watch has returned it.
 type Seen map[[2]string]time.Time
 
 func (f *Finding) key() [2]string { return [2]string{f.Kind, f.About + f.variant} }
@@ -47,8 +47,10 @@ func (s *Snapshot) Watch() (Findings, Seen) {
 // specific target, and such findings become notes instead.
 func (s *Snapshot) lasting(all Findings, asked bool) (kept Findings) {
 	for _, f := range all {
-		switch since, known := s.Seen[f.key()]; {
-		case f.gracePeriod == 0 || known && s.Now.Sub(since) >= f.gracePeriod:
+		since, known := s.Seen[f.key()]
+		hasLasted := known && s.Now.Sub(since) >= f.gracePeriod
+		switch {
+		case f.gracePeriod == 0 || hasLasted:
 			kept = append(kept, f)
 		case f.early:
 			f.Level = levelNote

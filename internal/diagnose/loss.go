@@ -13,10 +13,10 @@ import (
 const (
 	// nearLimit is the fraction of a retention limit at which a consumer's oldest unprocessed record is in danger.
 	nearLimit = 0.75
-	// burstAge is how old that record must be, if a program reads and the limit is one of size or number. A burst can
-	// fill a small stream at once.
+	// burstAge is how old that record must be before a limit of size or number endangers a consumer with members. A
+	// burst can fill a small stream at once.
 	burstAge = 10 * time.Second
-	// freshLoss is for how long a loss is a problem after a program has learned of it. Then it is a note.
+	// freshLoss is for how long a loss is a problem after a client has learned of it. Then it is a note.
 	freshLoss = 30 * time.Second
 )
 
@@ -29,47 +29,48 @@ const (
 	numberLimit limit = "--max-records"
 )
 
-// adviseKeeping adds a command that raises the stream's retention. It at least doubles the limit doubled, and raises
-// each limit until the backlog takes at most half of it.
-func (s *Snapshot) adviseKeeping(f *Finding, text string, st *Stream, c *adminv1.Consumer, doubled limit) {
-	parts := map[limit]float64{doubled: 1}
+// adviseKeeping adds a command that raises the stream's retention limits, each until the consumer's backlog takes at
+// most half of it. The limit toDouble is at least doubled.
+func (s *Snapshot) adviseKeeping(f *Finding, text string, st *Stream, c *adminv1.Consumer, toDouble limit) {
+	// fractions says how much of each limit the backlog takes.
+	fractions := map[limit]float64{toDouble: 1}
 	for _, p := range partitionsIn(c, st) {
 		if p.Lag.GetRecords()+p.Delayed > 0 {
-			s.eachLimit(st, p, func(l limit, part float64) { parts[l] = max(parts[l], part) })
+			s.eachLimit(st, p, func(l limit, fraction float64) { fractions[l] = max(fractions[l], fraction) })
 		}
 	}
 	r := st.Retention
 	args := []any{"stream", "edit", operand(st.Name)}
 	if age := r.GetMaxAge().AsDuration(); age > 0 {
-		parts[ageLimit] = max(parts[ageLimit], float64(longestDelay(c, st))/float64(age))
+		fractions[ageLimit] = max(fractions[ageLimit], float64(longestDelay(c, st))/float64(age))
 	}
-	if times := math.Ceil(2 * parts[ageLimit]); times > 1 {
+	if times := math.Ceil(2 * fractions[ageLimit]); times > 1 {
 		args = append(args, ageLimit, prose.Duration(time.Duration(times)*r.MaxAge.AsDuration()))
 	}
-	if times := math.Ceil(2 * parts[sizeLimit]); times > 1 {
+	if times := math.Ceil(2 * fractions[sizeLimit]); times > 1 {
 		args = append(args, sizeLimit, units.BytesText(int64(times)*int64(r.MaxBytes)))
 	}
-	if times := math.Ceil(2 * parts[numberLimit]); times > 1 {
+	if times := math.Ceil(2 * fractions[numberLimit]); times > 1 {
 		args = append(args, numberLimit, uint64(times)*r.MaxRecords)
 	}
 	f.do(text, args...)
 }
 
-// nearest returns the limit that the oldest unfinished record of a partition comes nearest to, and how near: 1 is at
-// the limit.
-func (s *Snapshot) nearest(st *Stream, p *adminv1.ConsumerPartition) (l limit, part float64) {
+// nearestLimit returns the retention limit that is closest to deleting the consumer's oldest unprocessed record in p,
+// and the fraction of that limit which the record has reached.
+func (s *Snapshot) nearestLimit(st *Stream, p *adminv1.ConsumerPartition) (l limit, fraction float64) {
 	s.eachLimit(st, p, func(other limit, near float64) {
-		if near > part || l == "" {
+		if near > fraction || l == "" {
 			l = other
-			part = near
+			fraction = near
 		}
 	})
-	return l, part
+	return l, fraction
 }
 
-// eachLimit calls visit for each retention limit that can delete the consumer's oldest unprocessed record in p. part is
+// eachLimit calls visit for each retention limit that can delete the consumer's oldest unprocessed record in p. It passes
 // the fraction of the limit that the record has reached.
-func (s *Snapshot) eachLimit(st *Stream, p *adminv1.ConsumerPartition, visit func(l limit, part float64)) {
+func (s *Snapshot) eachLimit(st *Stream, p *adminv1.ConsumerPartition, visit func(l limit, fraction float64)) {
 	consider := func(l limit, used, most float64) {
 		if most > 0 {
 			visit(l, used/most)
@@ -83,12 +84,14 @@ func (s *Snapshot) eachLimit(st *Stream, p *adminv1.ConsumerPartition, visit fun
 	if int(p.Partition) < len(st.Groups) {
 		g = st.Groups[p.Partition]
 	}
-	// Records that push it out.
-	after := float64(g.Skipped.Records(max(p.Position, p.StartOffset, p.Oldest.GetOffset()), p.HighWatermark))
-	consider(numberLimit, after, float64(st.Retention.GetMaxRecords()))
+	// The limits of size and number delete the oldest unprocessed record when the backlog, which begins with it, exceeds
+	// them. The backlog's size is estimated from the mean size of a record.
+	oldest := max(p.Position, p.StartOffset, p.Oldest.GetOffset())
+	backlog := float64(g.Skipped.Records(oldest, p.HighWatermark))
+	consider(numberLimit, backlog, float64(st.Retention.GetMaxRecords()))
 	if int(p.Partition) < len(st.Groups) {
-		consider(sizeLimit, after*float64(g.Bytes)/float64(max(g.Skipped.Records(p.StartOffset, p.HighWatermark), 1)),
-			float64(st.Retention.GetMaxBytes()))
+		stored := float64(max(g.Skipped.Records(p.StartOffset, p.HighWatermark), 1))
+		consider(sizeLimit, backlog*float64(g.Bytes)/stored, float64(st.Retention.GetMaxBytes()))
 	}
 }
 
@@ -108,23 +111,25 @@ func partitionsIn(c *adminv1.Consumer, st *Stream) []*adminv1.ConsumerPartition 
 	return all[start:end]
 }
 
-// nearestOf returns the retention limit that a consumer is nearest to in any partition of a stream, how near it is, and
-// that partition. at is nil if the consumer has no backlog in the stream.
-func (s *Snapshot) nearestOf(st *Stream, c *adminv1.Consumer) (l limit, part float64, at *adminv1.ConsumerPartition) {
+// nearestLimitIn does what nearestLimit does, over all partitions of a stream. at is the partition in which the
+// consumer is nearest to a limit, or nil if it has no backlog in the stream.
+func (s *Snapshot) nearestLimitIn(
+	st *Stream, c *adminv1.Consumer,
+) (l limit, fraction float64, at *adminv1.ConsumerPartition) {
 	for _, p := range partitionsIn(c, st) {
-		other, near := s.nearest(st, p)
-		if p.Lag.GetRecords()+p.Delayed > 0 && (at == nil || near > part) {
+		other, near := s.nearestLimit(st, p)
+		if p.Lag.GetRecords()+p.Delayed > 0 && (at == nil || near > fraction) {
 			l = other
-			part = near
+			fraction = near
 			at = p
 		} else if l == "" {
 			l = other
 		}
 	}
-	return l, part, at
+	return l, fraction, at
 }
 
-// examineLosing finds a consumer whose unfinished records retention will delete.
+// examineLosing warns if retention will delete records that a consumer has not processed.
 func (s *Snapshot) examineLosing(found *Findings, c *adminv1.Consumer) {
 	if since, lost := sinceLost(c); lost && since < freshLoss {
 		return // examineLost says more
@@ -137,29 +142,30 @@ func (s *Snapshot) examineLosing(found *Findings, c *adminv1.Consumer) {
 			s.adviseKeeping(f, "Keep records for longer:", st, c, ageLimit)
 			continue
 		}
-		l, part, p := s.nearestOf(st, c)
+		l, fraction, p := s.nearestLimitIn(st, c)
 		if p == nil || l == "" {
 			continue
 		}
 		beyondBurst := l == ageLimit || (len(c.Members) == 0 && !p.Rejoining) || s.Lag(c) >= burstAge || p.Delayed > 0
-		near := part >= nearLimit && beyondBurst
-		ahead := s.Forecasts.Of(c.Name, st.Name)
+		near := fraction >= nearLimit && beyondBurst
+		forecast := s.Forecasts.Of(c.Name, st.Name)
 		when := "soon"
-		switch expected := ahead.GetLosesTime(); {
-		case !near && (expected == nil || !ahead.Warns):
+		switch expected := forecast.GetLosesTime(); {
+		case !near && (expected == nil || !forecast.Warns):
 			continue
-		case near && part >= 1:
+		case near && fraction >= 1:
 			when = "at any moment"
 		case expected != nil:
 			when = "in " + prose.Roughly(max(expected.AsTime().Sub(s.Now), 0))
-		case ahead != nil:
+		case forecast != nil:
 			when = "if it falls further behind"
 		}
 		f := found.add(levelWarning, "consumer-losing", AboutConsumer(c),
 			"Consumer %s may lose records of stream %s %s.", c.Name, st.Name, when).
 			because("The stream %s, whether consumers have processed the records or not.", st.keeps())
 		if near {
-			f.because("In partition %d, the oldest unprocessed record has reached %.0f%% of that.", p.Partition, 100*part)
+			f.because("In partition %d, the oldest unprocessed record has reached %.0f%% of that.",
+				p.Partition, 100*fraction)
 		}
 		s.adviseKeeping(f, "Keep more until the consumer has caught up:", st, c, l)
 	}
@@ -184,7 +190,7 @@ func sinceLost(c *adminv1.Consumer) (since time.Duration, known bool) {
 	return since, known
 }
 
-// examineLost reports the records that were deleted before a consumer had finished them.
+// examineLost reports the records that were deleted before a consumer had processed them.
 func (s *Snapshot) examineLost(found *Findings, c *adminv1.Consumer) {
 	var most *adminv1.ConsumerPartition
 	atLeast := uint64(0)
@@ -227,7 +233,7 @@ func (s *Snapshot) examineLost(found *Findings, c *adminv1.Consumer) {
 	}
 	if limited {
 		f.because("Stream %s %s.", st.Name, st.keeps())
-		if l, _, _ := s.nearestOf(st, c); l != "" {
+		if l, _, _ := s.nearestLimitIn(st, c); l != "" {
 			s.adviseKeeping(f,
 				"If it was retention, keep enough for the consumer's longest outage or lag, for example:", st, c, l)
 		}

@@ -13,7 +13,10 @@ import (
 	adminv1 "github.com/tidewire/tidewire/proto/admin/v1"
 )
 
-// mirrorLag is how far a mirror may be behind its source. One that reports a problem may be half as far.
+// A mirror is a stream that the process `tidewire mirror` copies from another cluster, its source. The process reports
+// regularly up to which time the copy is complete. The findings here come from these reports.
+
+// mirrorLag is how far a mirror may be behind its source. For a mirror that reports a problem, the limit is half of it.
 const mirrorLag = time.Minute
 
 // The kinds of findings about a mirror that does not protect its stream.
@@ -26,7 +29,8 @@ const (
 // mirrorTroubles has these kinds, the most serious first.
 var mirrorTroubles = []string{mirrorStopped, mirrorBehind, mirrorCopying}
 
-// mirrorTrouble returns the kind of finding that a mirror has at a time of its cluster's clock, or "". m may be nil.
+// mirrorTrouble returns the kind of finding that a mirror gets, or "" if it is healthy or nil. now must come from the
+// clock of the mirror's cluster.
 func mirrorTrouble(m *adminv1.Mirror, now time.Time) string {
 	switch {
 	case m.GetReportTime() == nil && !m.GetStandby(): // its process may be too old to report
@@ -36,7 +40,8 @@ func mirrorTrouble(m *adminv1.Mirror, now time.Time) string {
 	case m.CompleteTime == nil:
 		return mirrorCopying
 	}
-	if lag := m.ReportTime.AsTime().Sub(m.CompleteTime.AsTime()); lag > mirrorLag || lag > mirrorLag/2 && m.Problem != "" {
+	lag := m.ReportTime.AsTime().Sub(m.CompleteTime.AsTime())
+	if lag > mirrorLag || (lag > mirrorLag/2 && m.Problem != "") {
 		return mirrorBehind
 	}
 	return ""
@@ -48,7 +53,7 @@ type Unmirrored struct {
 	Heard         time.Time
 }
 
-// Mirrors sums up what some streams are to other clusters.
+// Mirrors summarizes which of some streams are mirrors of other clusters, and which are moving to other clusters.
 type Mirrors struct {
 	Streams  int        `json:"streams" doc:"number of streams that are mirrors"`
 	Standby  int        `json:"standby" doc:"number of those that are standby streams"`
@@ -60,7 +65,7 @@ type Mirrors struct {
 	all []*adminv1.Mirror
 }
 
-// SumMirrors returns nil if none of the streams is a mirror or read-only.
+// SumMirrors returns the summary of the streams, or nil if none of the streams is a mirror or read-only.
 func SumMirrors(streams ...*adminv1.Stream) *Mirrors {
 	sum := new(Mirrors)
 	unknown := false
@@ -98,7 +103,8 @@ func SumMirrors(streams ...*adminv1.Stream) *Mirrors {
 
 func distinct(all []string) []string { return slices.Compact(slices.Sorted(slices.Values(all))) }
 
-// Trouble returns the kind of the most serious finding about the mirrors at a time of their cluster's clock, or "".
+// Trouble returns the kind of the most serious finding about the mirrors, or "". now must come from the clock of their
+// cluster.
 func (m *Mirrors) Trouble(now time.Time) string {
 	for _, kind := range mirrorTroubles {
 		if m != nil && slices.ContainsFunc(m.all, func(one *adminv1.Mirror) bool { return mirrorTrouble(one, now) == kind }) {
@@ -112,17 +118,17 @@ func (m *Mirrors) Trouble(now time.Time) string {
 func (m *Mirrors) Describe(now time.Time) string {
 	var parts []string
 	if m != nil && m.Streams > 0 {
-		said := "mirror of "
+		text := "mirror of "
 		if m.Standby > 0 {
-			said = "standby of "
+			text = "standby of "
 		}
-		said += prose.SomeNames(m.Sources)
+		text += prose.SomeNames(m.Sources)
 		if m.Complete != nil {
-			said += ", complete up to " + timeOfDay(*m.Complete, now)
+			text += ", complete up to " + timeOfDay(*m.Complete, now)
 		} else if m.Trouble(now) != "" {
-			said += ", not complete yet"
+			text += ", not complete yet"
 		}
-		parts = append(parts, said)
+		parts = append(parts, text)
 	}
 	if m != nil && m.ReadOnly > 0 {
 		parts = append(parts, "read-only, moving to "+prose.SomeNames(m.MovesTo))
@@ -143,7 +149,8 @@ func sumOf(streams []*Stream) *Mirrors {
 	return SumMirrors(all...)
 }
 
-// describeMirrors ends the line about the state of something that depends on these streams.
+// describeMirrors returns a phrase about the mirrors among the streams, to append to Report.State. It is "" if there are
+// none.
 func (s *Snapshot) describeMirrors(streams ...*Stream) string {
 	if sum := sumOf(streams); sum != nil {
 		return "; " + sum.Describe(s.Now)
@@ -156,17 +163,17 @@ func (st *Stream) servedElsewhere() bool { return st.Mirror != nil || st.ReadOnl
 
 // examineMirrors adds one finding for all streams in the same state, because they usually have the same process.
 func (s *Snapshot) examineMirrors(found *Findings, streams []*Stream) {
-	where := func(is func(*Stream) bool) []*Stream {
+	streamsWhere := func(is func(*Stream) bool) []*Stream {
 		return slices.DeleteFunc(slices.Clone(streams), func(st *Stream) bool { return !is(st) })
 	}
 	for _, kind := range mirrorTroubles {
-		// Without a quorum, the node learns of no report.
 		hasTrouble := func(st *Stream) bool { return mirrorTrouble(st.Mirror, s.Now) == kind }
-		if some := where(hasTrouble); len(some) > 0 && !found.has("no-quorum") {
+		// Without a quorum, the node learns of no report, so a working mirror would look stopped.
+		if some := streamsWhere(hasTrouble); len(some) > 0 && !found.has("no-quorum") {
 			s.explainMirrors(found, kind, some)
 		}
 	}
-	if some := where(func(st *Stream) bool { return st.ReadOnly != nil }); len(some) > 0 {
+	if some := streamsWhere(func(st *Stream) bool { return st.ReadOnly != nil }); len(some) > 0 {
 		found.aboutStreams(levelNote, "stream-read-only", some, "A move to %[2]s has made %[1]s read-only.",
 			prose.SomeNames(sumOf(some).MovesTo)).
 			because("Publishers get an error, and consumers get no records. Clients have to use that cluster.").
@@ -193,6 +200,7 @@ func (all *Findings) aboutStreams(level, kind string, streams []*Stream, format 
 	return f
 }
 
+// explainMirrors adds one finding of a kind in mirrorTroubles, for all streams that have that trouble.
 func (s *Snapshot) explainMirrors(found *Findings, kind string, streams []*Stream) {
 	sum := sumOf(streams)
 	var heard time.Time
@@ -283,7 +291,8 @@ func (s *Snapshot) servedHere(c *adminv1.Consumer) *adminv1.Consumer {
 	})
 	for _, p := range c.PartitionStates {
 		c.Lag.Records += p.Lag.GetRecords()
-		if oldest := p.Lag.GetOldest(); oldest != nil && (c.Lag.Oldest == nil || oldest.AsTime().Before(c.Lag.Oldest.AsTime())) {
+		oldest := p.Lag.GetOldest()
+		if oldest != nil && (c.Lag.Oldest == nil || oldest.AsTime().Before(c.Lag.Oldest.AsTime())) {
 			c.Lag.Oldest = oldest
 		}
 		if p.Idle != nil && (c.MostIdle == nil || p.Idle.AsDuration() > c.MostIdle.Idle.AsDuration()) {

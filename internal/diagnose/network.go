@@ -37,10 +37,12 @@ func (s *Snapshot) examineDelays(found *Findings, n *Node) {
 		f = found.add(levelWarning, "network-slow", n.About(), "The network of node %d is slow.", n.Id).
 			because("A round trip to another node takes %s, and %s between the others. Each ack of its partitions waits for one.",
 				prose.Span(best.Least),
-				prose.Span(others)).do("Check the route to its machine, and whether its link is full.")
+				prose.Span(others)).
+			do("Check the route to its machine, and whether its link is full.")
 	default:
 		return
 	}
+	// A drain helps only if the other nodes are far better off.
 	alone := best.Mean >= health.FarWorse*others || v.StarvedAlone
 	f.after(burstGrace)
 	if others > 0 && alone && n.mayLead() {
@@ -48,16 +50,18 @@ func (s *Snapshot) examineDelays(found *Findings, n *Node) {
 	}
 }
 
-// examineStalls finds a node that does not answer, although its connections keep opening. It reports whether it has.
+// examineStalls finds a node that does not answer, although its connections keep opening. It reports whether it has
+// added a finding.
 func (s *Snapshot) examineStalls(found *Findings, n *Node) bool {
-	all := tallies(s.Nodes, LinkLost, byCause)
-	i := slices.IndexFunc(all, func(t *tally) bool { return t.Peer == n.Id && t.continues() && t.Ago < leastPause })
+	all := sumFailures(s.Nodes, LinkLost, byCause)
+	i := slices.IndexFunc(all,
+		func(t *failureSum) bool { return t.Peer == n.Id && t.isOngoing() && t.Ago < minQuietTime })
 	if i < 0 || n.Port != PortAccepts || n.Revoked {
 		return false
 	}
 	found.add(LevelProblem, "node-cut-off", n.About(), "The connections to node %d at %s open and then stall: %s %s.",
 		n.Id, n.Address,
-		prose.Plural(all[i].within(FailureWindow), "time"), all[i].period()).unsettling().
+		prose.Plural(all[i].countInLast(FailureWindow), "time"), all[i].describePeriod()).unsettling().
 		because("Its network probably drops large packets or many packets, unless its process keeps pausing. It may still lead partitions.").
 		do("Check the MTU of its network, for example with ping -M do -s 1472, and look for packet loss.").
 		do("Meanwhile stop the node, so that the others lead. See whether they can:", "cluster", "can-stop", n.Id)
@@ -97,9 +101,10 @@ func (s *Snapshot) examineReach(found *Findings, n *Node) {
 // 0. The signs are that these partitions get no records, at least 80% of the others do, and some client host is
 // connected to all busy leaders but not to n.
 func (s *Snapshot) avoided(st *Stream, n *Node) (led int) {
-	var busy []*Node
+	var busy []*Node // the leader of each other partition that gets records
 	for _, g := range st.Groups {
-		switch leader := s.Node(g.Leader); {
+		leader := s.Node(g.Leader)
+		switch {
 		case leader == nil, leader == n && g.Records > 0:
 			return 0
 		case leader == n:
@@ -108,7 +113,9 @@ func (s *Snapshot) avoided(st *Stream, n *Node) (led int) {
 			busy = append(busy, leader)
 		}
 	}
-	if len(busy) < 2 || 5*len(busy) < 4*(len(st.Groups)-led) || len(n.Hosts) == MostHosts {
+	mostOthersBusy := len(busy) >= 2 && 5*len(busy) >= 4*(len(st.Groups)-led)
+	hostsIncomplete := len(n.Hosts) == MostHosts
+	if !mostOthersBusy || hostsIncomplete {
 		return 0
 	}
 	for _, host := range busy[0].Hosts {

@@ -23,17 +23,17 @@ func (n *Node) describe() string {
 	if !n.Reachable {
 		return n.Address + " does not answer"
 	}
-	said := fmt.Sprintf("%s leads %s of its %s", n.Address, prose.Count(n.Leads), prose.Plural(n.Partitions, "partition"))
+	text := fmt.Sprintf("%s leads %s of its %s", n.Address, prose.Count(n.Leads), prose.Plural(n.Partitions, "partition"))
 	if a := n.Activity; a != nil {
-		said += fmt.Sprintf(", stores %s/s", prose.Size(uint64(a.StoredBytes)))
+		text += fmt.Sprintf(", stores %s/s", prose.Size(uint64(a.StoredBytes)))
 		if a.Sync != nil {
-			said += ", syncs in " + prose.Span(a.Sync.AsDuration())
+			text += ", syncs in " + prose.Span(a.Sync.AsDuration())
 		}
 	}
 	if n.Disk != nil {
-		said += fmt.Sprintf(", and has %s free", prose.Size(n.Disk.FreeBytes))
+		text += fmt.Sprintf(", and has %s free", prose.Size(n.Disk.FreeBytes))
 	}
-	return said
+	return text
 }
 
 // examineNode adds what is wrong with a node.
@@ -53,7 +53,8 @@ func (s *Snapshot) examineNode(found *Findings, n *Node) {
 		found.add(levelNote, "node-unmeasured", n.About(),
 			"Node %d did not say what it does, so its disk and its readers were not checked.", n.Id).
 			mergeable(n, "", "The disks and the readers of %s were not checked.").
-			because("It has answered only some of the questions.").do("Run the command again.")
+			because("It has answered only some of the questions.").
+			do("Run the command again.")
 		return
 	}
 	s.examineSickness(found, n)
@@ -69,7 +70,7 @@ func (s *Snapshot) examineNode(found *Findings, n *Node) {
 	s.examineDeleting(found, n)
 }
 
-// examineSilence says why a node does not answer.
+// examineSilence adds the finding for a node that does not answer, with the most likely cause.
 func (s *Snapshot) examineSilence(found *Findings, n *Node) {
 	if s.isolated() {
 		return // examineCatalog says it once
@@ -99,23 +100,27 @@ func (s *Snapshot) examineSilence(found *Findings, n *Node) {
 		return
 	}
 	f := found.add(LevelProblem, "node-down", n.About(), "Node %d at %s %s.", n.Id, n.Address, heard).unsettling()
-	switch failed, empty := s.lastExitError(n), s.ofPeer(JoinsAsNew, n); {
-	case empty.Total > 0 && n.HeardTime != nil && empty.Ago < s.Now.Sub(n.HeardTime.AsTime()):
+	failed := s.lastExitError(n)
+	emptyJoins := s.peerFailures(JoinsAsNew, n)
+	wasHeard := n.HeardTime != nil
+	silentFor := s.Now.Sub(n.HeardTime.AsTime())
+	switch {
+	case emptyJoins.Total > 0 && wasHeard && emptyJoins.Ago < silentFor:
 		f.because("A node with an empty data directory has asked to join from its address, last %s ago.",
-			prose.Roughly(empty.Ago)).
+			prose.Roughly(emptyJoins.Ago)).
 			do("Stop that process, check that its data volume is mounted and that --data is right, and start it again.")
-	case failed != nil && n.HeardTime != nil && failed.Ago < s.Now.Sub(n.HeardTime.AsTime())+FailureStep:
-		// It has not run since.
+	case failed != nil && wasHeard && failed.Ago < silentFor+FailureStep: // it has not run since that exit
 		f.because("It does not run: it has exited with %s, %s.", failed.Reason, failed.Words).
 			do("Fix that, and start it again. Its log has the details:", "explain", failed.Reason)
 	case n.DialError != "" && !n.Revoked:
-		f.because("Node %d cannot connect to it: %s.",
-			s.Asked, n.DialError).do("Correct its DNS name, certificate or cluster secret.")
+		f.because("Node %d cannot connect to it: %s.", s.Asked, n.DialError).
+			do("Correct its DNS name, certificate or cluster secret.")
 	case n.Revoked:
 		f.because("Its certificate is revoked, so the other nodes refuse it.").
 			do("Give it a certificate with a new key, from `tidewire cert node`, and start it.")
 	case n.Port == PortRefuses:
-		f.because("It does not run: its machine refuses connections to its port.").do("Start it again. If it has exited by itself, its log says why.")
+		f.because("It does not run: its machine refuses connections to its port.").
+			do("Start it again. If it has exited by itself, its log says why.")
 	case n.Port == PortAccepts:
 		f.because("Its process hangs: the port accepts connections, and nothing follows. A node whose certificate or secret is refused looks the same.").
 			do("Look at its log, and restart it.")
@@ -124,8 +129,8 @@ func (s *Snapshot) examineSilence(found *Findings, n *Node) {
 			do("Repair the network to its machine, or start the machine and the node.").
 			do("If it answers you, only the network between the nodes is cut:", "why", "--server", n.Address)
 	}
-	if lost := s.ofPeer(LinkLost, n); lost.continues() {
-		f.because("It keeps coming back and failing again: its connections have broken repeatedly %s.", lost.period())
+	if lost := s.peerFailures(LinkLost, n); lost.isOngoing() {
+		f.because("It keeps coming back and failing again: its connections have broken repeatedly %s.", lost.describePeriod())
 	}
 	s.explainWeakened(f, n)
 	switch {
@@ -143,31 +148,35 @@ func (s *Snapshot) examineSilence(found *Findings, n *Node) {
 
 // explainWeakened names the streams that continue without the replicas on n, and those of which n has the only copy.
 func (s *Snapshot) explainWeakened(f *Finding, n *Node) {
-	var names, only []string
+	var weakened, onlyCopy []string
 	for _, st := range s.Streams {
-		if slices.Contains(st.Activity.Nodes, n.Id) && len(s.stopped(st)) == 0 {
-			names = append(names, st.Name)
-		} else if slices.Contains(st.Activity.Nodes, n.Id) && st.Replicas == 1 {
-			only = append(only, st.Name)
+		if !slices.Contains(st.Activity.Nodes, n.Id) {
+			continue
+		}
+		if len(s.stopped(st)) == 0 {
+			weakened = append(weakened, st.Name)
+		} else if st.Replicas == 1 {
+			onlyCopy = append(onlyCopy, st.Name)
 		}
 	}
-	if len(only) > 0 {
+	if len(onlyCopy) > 0 {
 		f.because("Its disk has the only copy of partitions of %s, so replacing it loses their records.",
-			prose.SomeNames(only))
+			prose.SomeNames(onlyCopy))
 	}
-	if len(names) > 0 {
-		f.because("These streams continue with fewer replicas: %s.", prose.SomeNames(names))
+	if len(weakened) > 0 {
+		f.because("These streams continue with fewer replicas: %s.", prose.SomeNames(weakened))
 	}
 }
 
-// examineLinks finds a node that answers, and has no connection to another one that does. A pair is reported at the
-// node that is partitioned from more others, or else at its higher number.
+// examineLinks finds a node that answers, but has no connection to another node that answers. Of each such pair, it
+// blames the node that is partitioned from more nodes, or in a tie the one with the higher ID.
 func (s *Snapshot) examineLinks(found *Findings, n *Node) {
 	var names []string
 	gracePeriod := linkGrace
 	cut := s.cutFrom(n)
 	for _, other := range cut {
-		if cmp.Or(cmp.Compare(len(cut), len(s.cutFrom(other))), cmp.Compare(n.Id, other.Id)) > 0 {
+		blamed := cmp.Or(cmp.Compare(len(cut), len(s.cutFrom(other))), cmp.Compare(n.Id, other.Id)) > 0
+		if blamed {
 			names = append(names, other.About())
 			if !n.Starting && !other.Starting && !n.Stopping && !other.Stopping {
 				gracePeriod = 0
@@ -230,7 +239,8 @@ func (s *Snapshot) examineLag(found *Findings, n *Node) {
 		return
 	}
 	f.mergeable(n, "", "The replicas on %s lag behind their leaders.").
-		unsettling().because("It catches up by itself, unless its disk or its network is slower than the publishers.").
+		unsettling().
+		because("It catches up by itself, unless its disk or its network is slower than the publishers.").
 		do("Stop no other node until it has caught up:", "cluster", "status", "--wait", "1h")
 }
 
@@ -317,16 +327,18 @@ func (s *Snapshot) examineLeads(found *Findings, n *Node) {
 	if slices.ContainsFunc(s.Nodes, s.isPartitioned) { // the nodes with all links lead more on purpose
 		return
 	}
-	leads, leaders := 0, 0
+	leads := 0   // partitions
+	leaders := 0 // nodes that may lead
 	for _, other := range s.Nodes {
 		if other.Reachable && other.mayLead() && !other.Removing {
 			leads += int(other.Leads)
 			leaders++
 		}
 	}
-	if leaders > 1 && int(n.Leads) > leads*3/(2*leaders)+2 {
+	if leaders > 1 && int(n.Leads) > leads*3/(2*leaders)+2 { // clearly more than 1.5 times an even share
 		found.add(levelNote, "node-leads-much", n.About(), "Node %d leads %s of %s.",
 			n.Id, prose.Count(n.Leads), prose.Plural(leads, "partition")).
-			because("A leader takes all publishes of its partitions, and serves their consumers.").do("Spread the work:", "cluster", "rebalance")
+			because("A leader takes all publishes of its partitions, and serves their consumers.").
+			do("Spread the work:", "cluster", "rebalance")
 	}
 }

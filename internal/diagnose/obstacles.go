@@ -46,7 +46,7 @@ func (s *Snapshot) explainObstacles(f *Finding, c *adminv1.Consumer) {
 		if f.Kind == "consumer-behind" {
 			f.Do = nil
 		}
-		if f.Do == nil || !failures.redelivered.continues() {
+		if f.Do == nil || !failures.redelivered.isOngoing() {
 			f.do("Check that its workers ack each record. If they do, raise max_ack_pending.")
 		}
 	}
@@ -64,7 +64,7 @@ func (s *Snapshot) explainObstacles(f *Finding, c *adminv1.Consumer) {
 		s.adviseSkip(f, c,
 			"To undo a mistaken rewind, seek each partition to its previous offset. A higher offset skips unprocessed records.")
 	}
-	if redeliveries := &failures.redelivered; redeliveries.continues() && redeliveries.exceeds(manyRedelivered, c) {
+	if redeliveries := &failures.redelivered; redeliveries.isOngoing() && redeliveries.exceeds(manyRedelivered, c) {
 		f.Do = nil
 		f.because("Redeliveries take part of its workers' time.").do("Remove the cause of the redeliveries first.")
 	}
@@ -117,13 +117,13 @@ func (s *Snapshot) membersCutOff(c *adminv1.Consumer, st *Stream, n *Node) bool 
 }
 
 // refusalOf returns a refusal that names a consumer, and continues or came when the consumer stopped; otherwise nil.
-func (s *Snapshot) refusalOf(c *adminv1.Consumer) *tally {
+func (s *Snapshot) refusalOf(c *adminv1.Consumer) *failureSum {
 	idle := c.MostIdle.GetIdle().AsDuration()
 	names := func(cause Cause) bool { return cause.About.Consumer == c.Name }
 	for _, t := range s.refusals(names) {
-		stopped := len(c.Members) == 0 && t.Ago < idle+leastPause
+		stopped := len(c.Members) == 0 && t.Ago < idle+minQuietTime
 		blocks := names(t.Cause) && t.Code != "FENCED_INSTANCE_ID" && t.Reason != wire.CodeOverloaded.String()
-		if blocks && (stopped || t.continues()) {
+		if blocks && (stopped || t.isOngoing()) {
 			return t
 		}
 	}
@@ -131,7 +131,7 @@ func (s *Snapshot) refusalOf(c *adminv1.Consumer) *tally {
 }
 
 // citesRefusal reports whether the finding already names the refusal t as its cause.
-func (f *Finding) citesRefusal(t *tally) bool {
+func (f *Finding) citesRefusal(t *failureSum) bool {
 	r := f.refusal
 	return r != nil && r.Reason == t.Reason && r.User == t.User && r.About.Consumer == t.About.Consumer
 }

@@ -27,7 +27,7 @@ func (s *Snapshot) examineCatalog(found *Findings) {
 	case !s.commits(catalog):
 		found.add(LevelProblem, "no-quorum", "cluster", "Streams cannot be created, changed or deleted.").unsettling().
 			because("That needs %d of the %d nodes that vote, but %s.",
-				len(catalog.Replicas)/2+1, len(catalog.Replicas), s.causes(0, catalog)).
+				len(catalog.Replicas)/2+1, len(catalog.Replicas), s.causes(noNode, catalog)).
 			do("Start or fix these nodes. If their disks are permanently lost, `tidewire cluster recover` lets the cluster continue from one node.")
 	}
 	givenUp := slices.ContainsFunc(s.Nodes, func(n *Node) bool { return n.GivenUp })
@@ -35,35 +35,39 @@ func (s *Snapshot) examineCatalog(found *Findings) {
 	if len(catalog.Replicas) < wantVoters && !givenUp {
 		found.add(levelWarning, "few-voters", "cluster", "Only %d of the %d nodes that will vote on streams do so yet.",
 			len(catalog.Replicas), wantVoters).unsettling().
-			because("The others catch up by themselves.").do("Stop no node until they have:",
-			"cluster", "status", "--wait", "5m")
+			because("The others catch up by themselves.").
+			do("Stop no node until they have:", "cluster", "status", "--wait", "5m")
 	}
 	switch {
 	case s.Joined < s.Listed:
 		found.add(levelWarning, "nodes-missing", "cluster", "Only %d of the %d nodes of cluster.nodes have joined.",
 			s.Joined, s.Listed).unsettling().
-			because("New streams wait until they can have their replicas.").do("Start the other nodes, or look at their logs.")
+			because("New streams wait until they can have their replicas.").
+			do("Start the other nodes, or look at their logs.")
 	case len(s.Nodes) == 2:
-		found.add(levelWarning,
-			"two-nodes", "cluster", "The cluster has two nodes, and needs both to take publishes.").unsettling().
+		found.add(levelWarning, "two-nodes", "cluster",
+			"The cluster has two nodes, and needs both to take publishes.").unsettling().
 			do("Add a third, so that any one may fail.")
 	}
 }
 
 // causes returns a phrase that says why the groups lack a majority, such as "node 2 is down and node 3 lags". It names
-// each node once, and leaves out the node except.
+// each node once, with its worst trouble. except is a node that is about to stop and is left out, or noNode.
 func (s *Snapshot) causes(except uint64, groups ...*Group) string {
 	worst := make(map[uint64]trouble)
 	cut := false
 	for _, g := range groups {
 		// If the group would be stopped even with the replicas that lag, they lag because it is.
-		lagIsCause := except != 0 || s.commitsWithout(g, 0, func(t trouble) bool {
+		lagIsCause := except != noNode || s.commitsWithout(g, noNode, func(t trouble) bool {
 			return t.mayCount() || t == troubleLags
 		})
 		for _, r := range g.voters() {
-			switch t := s.troubleOf(g, &r); {
-			case r.Node == except, t == troubleNone, except == 0 && t.mayCount(), t == troubleLags && !lagIsCause:
-			case worst[r.Node] == troubleNone || t < worst[r.Node]:
+			t := s.troubleOf(g, &r)
+			switch {
+			case r.Node == except, t == troubleNone:
+			case except == noNode && t.mayCount(): // only CanStop blames such a replica
+			case t == troubleLags && !lagIsCause:
+			case worst[r.Node] == troubleNone || t < worst[r.Node]: // a lower value is worse
 				worst[r.Node] = t
 			}
 		}
@@ -102,13 +106,14 @@ func (st *Stream) groups(numbers []uint32) (all []*Group) {
 
 // adviseRepair adds the remedies for groups that cannot commit.
 func (s *Snapshot) adviseRepair(f *Finding, streams []*Stream, groups []*Group) *Finding {
-	lost := func(g *Group) bool {
+	// Starting nodes cannot help a group in which half of the voters have lost their data.
+	canResume := func(g *Group) bool {
 		blank := slices.DeleteFunc(g.voters(), func(r Replica) bool {
 			return s.troubleOf(g, &r) != troubleBlank && !r.Undecided
 		})
-		return 2*len(blank) >= len(g.voters())
+		return 2*len(blank) < len(g.voters())
 	}
-	if slices.ContainsFunc(groups, func(g *Group) bool { return !lost(g) }) {
+	if slices.ContainsFunc(groups, canResume) {
 		f.do("Start or fix these nodes; their own findings say how. Publishing then resumes by itself.")
 	}
 	s.explainDoubts(f, groups)
@@ -135,9 +140,10 @@ func (s *Snapshot) examineOutages(found *Findings, streams []*Stream) {
 	if s.isolated() {
 		return
 	}
-	var stopped, few, electing []string
-	var groups []*Group
-	added := true
+	var stopped, electing []string // names of streams
+	var few []string               // phrases about the stopped streams with fewer than three replicas
+	var groups []*Group            // the stopped partitions
+	allJustAdded := true           // all partitions without a leader are new ones of working streams
 	for _, st := range streams {
 		if numbers := s.stopped(st); len(numbers) > 0 {
 			stopped = append(stopped, st.Name)
@@ -148,13 +154,13 @@ func (s *Snapshot) examineOutages(found *Findings, streams []*Stream) {
 		}
 		if len(s.electing(st)) > 0 && s.Now.Sub(st.CreateTime.AsTime()).Abs() >= firstElection {
 			electing = append(electing, st.Name)
-			added = added && s.onlyAddedElect(st)
+			allJustAdded = allJustAdded && s.onlyAddedElect(st)
 		}
 	}
 	if len(stopped) > 0 {
 		f := found.add(LevelProblem, "streams-stopped", "cluster", "Some partitions take no publishes. Streams: %s.",
 			prose.SomeNames(stopped)).unsettling().
-			because("A record needs a majority of its replicas, but %s.", s.causes(0, groups...))
+			because("A record needs a majority of its replicas, but %s.", s.causes(noNode, groups...))
 		s.adviseRepair(f, streams, groups).Streams = stopped
 		if len(few) > 0 && len(s.Nodes) >= 3 && s.commits(s.catalog()) {
 			f.because("With fewer than three replicas, a partition stops if one fails: %s.", prose.SomeNames(few)).
@@ -166,7 +172,7 @@ func (s *Snapshot) examineOutages(found *Findings, streams []*Stream) {
 			"Some partitions have no leader yet, so publishes and consumers wait. Streams: %s.",
 			prose.SomeNames(electing)).unsettling()
 		s.adviseElection(f).Streams = electing
-		if added {
+		if allJustAdded {
 			f.after(firstElection)
 		}
 	}
@@ -174,12 +180,14 @@ func (s *Snapshot) examineOutages(found *Findings, streams []*Stream) {
 
 // onlyAddedElect reports whether the partitions without a leader seem to have just been added to a working stream.
 func (s *Snapshot) onlyAddedElect(st *Stream) bool {
+	isOld := func(g *Group) bool { return !g.New }
+	disturbed := func(n *Node) bool {
+		justRestarted := len(n.Restarts) > 0 && n.Restarts[0].Ago < minQuietTime
+		return !n.Reachable || n.Stopping || n.lostPeerAround(0) || justRestarted
+	}
 	return st.Groups[0].Leader != 0 &&
-		!slices.ContainsFunc(st.groups(s.electing(st)), func(g *Group) bool { return !g.New }) &&
-		!slices.ContainsFunc(s.nodesOf(st), func(n *Node) bool {
-			return !n.Reachable || n.Stopping || n.lostPeerAround(0) || len(n.Restarts) > 0 &&
-				n.Restarts[0].Ago < leastPause
-		})
+		!slices.ContainsFunc(st.groups(s.electing(st)), isOld) &&
+		!slices.ContainsFunc(s.nodesOf(st), disturbed)
 }
 
 // examinePartitions reports the partitions of one stream that cannot commit or have no leader. It runs if the user asks
@@ -188,13 +196,13 @@ func (s *Snapshot) examinePartitions(found *Findings, st *Stream) {
 	if stopped := s.stopped(st); len(stopped) > 0 && !s.isolated() {
 		f := found.add(LevelProblem, "stream-stopped", st.About(), "Stream %s takes no publishes in %s.",
 			st.Name, partitionNames(stopped))
-		if causes := s.causes(0, st.groups(stopped)...); st.Replicas == 1 {
+		if causes := s.causes(noNode, st.groups(stopped)...); st.Replicas == 1 {
 			f.because("Each partition has only one replica, and %s.", causes)
 		} else {
 			f.because("A record needs %d of the %d replicas, but %s.", st.Replicas/2+1, st.Replicas, causes)
 		}
-		s.adviseRepair(f, []*Stream{st}, st.groups(stopped)).do("See where the replicas are:",
-			"stream", "show", operand(st.Name))
+		s.adviseRepair(f, []*Stream{st}, st.groups(stopped)).
+			do("See where the replicas are:", "stream", "show", operand(st.Name))
 	}
 	if electing := s.electing(st); len(electing) > 0 {
 		f := found.add(LevelProblem, "stream-electing", st.About(),

@@ -73,8 +73,8 @@ func (s *Snapshot) examineRateLimit(found *Findings, st *Stream) {
 	f.early = true
 	setByOperator := auto == 0 || (own != 0 && own <= auto)
 	if setByOperator {
-		f.because("An operator has set it to %s/s.", prose.Size(own)).do("Raise the limit, or remove it:",
-			"stream", "edit", operand(st.Name), "--max-publish-rate", 0)
+		f.because("An operator has set it to %s/s.", prose.Size(own)).
+			do("Raise the limit, or remove it:", "stream", "edit", operand(st.Name), "--max-publish-rate", 0)
 	} else {
 		f.because("The autopilot has set it to %s/s, because the stream would fill a disk.", prose.Size(auto)).
 			do("Stop the flood, or make room. To lift the autopilot's limits at once:", "autopilot", "--throttle=false")

@@ -6,7 +6,8 @@ import (
 	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
-// Loss is the offsets [Start, End) of a partition whose records are lost, until an operator dismisses that.
+// Loss is a range of offsets [Start, End) of a partition whose records are lost. It is reported until an operator
+// dismisses it.
 type Loss struct {
 	Start, End uint64
 	Cause      string // a catalog.LossCause
@@ -25,7 +26,7 @@ var recoveryCauses = map[string]string{
 // recovery.
 const mostNamed = 5
 
-// examineLosses adds the known losses of a stream. They do not unsettle the cluster, because waiting does not help.
+// examineLosses reports the known losses of a stream. They do not unsettle the cluster, because waiting does not help.
 func (s *Snapshot) examineLosses(found *Findings, st *Stream) {
 	count := 0
 	for number := range st.Groups {
@@ -63,7 +64,8 @@ func describeLoss(found *Findings, st *Stream, number int, l Loss) *Finding {
 		which = "some records"
 	}
 	return found.add(LevelProblem, "records-lost", st.About(), "Stream %s, partition %d, has lost %s at offsets %d to %d.",
-		st.Name, number, which, l.Start, l.End-1).because("%s", cause)
+		st.Name, number, which, l.Start, l.End-1).
+		because("%s", cause)
 }
 
 func (f *Finding) adviseDismissal(stream string, partition int) {
@@ -84,14 +86,16 @@ func (s *Snapshot) knowsLoss(d Damage) bool {
 		slices.ContainsFunc(groups[d.Partition].Losses, func(l Loss) bool { return l.Start <= d.Start && d.End <= l.End })
 }
 
-// examineRecovered adds the partitions of a stream that lack replicas because of a recovery.
+// examineRecovered reports the partitions of a stream that lack replicas because of a recovery.
 func examineRecovered(found *Findings, st *Stream) {
 	var numbers []uint32
 	for i := range st.Groups {
 		if node := st.Groups[i].Survivor; node != 0 {
 			found.add(levelWarning, "stream-recovering", st.About(),
 				"Stream %s, partition %d, waits until node %d has recovered it.", st.Name, i, node).
-				unsettling().because("That takes seconds if the node runs.").do("Start it if it is down. See its state:", "why", "node", node).
+				unsettling().
+				because("That takes seconds if the node runs.").
+				do("Start it if it is down. See its state:", "why", "node", node).
 				do("If that node is lost too:", "partition", "recover", operand(st.Name), i)
 		} else if st.Groups[i].Recovering {
 			numbers = append(numbers, uint32(i))
@@ -100,8 +104,8 @@ func examineRecovered(found *Findings, st *Stream) {
 	if len(numbers) > 0 {
 		found.add(levelWarning, "stream-recovering", st.About(),
 			"Stream %s has only one copy of %s, because of a recovery.", st.Name, partitionNames(numbers)).
-			unsettling().because("It gets its replicas back by itself when %s can take one.",
-			prose.Plural(st.Replicas, "node")).
+			unsettling().
+			because("It gets its replicas back by itself when %s can take one.", prose.Plural(st.Replicas, "node")).
 			do("Replace the nodes that are lost. See which ones:", "cluster", "status").
 			do("Or lower the number of replicas:", "stream", "edit", operand(st.Name), "--replicas", "N")
 	}
@@ -188,7 +192,8 @@ func (s *Snapshot) recoverable(g *Group) bool {
 	return 2*(missing+down) >= len(voters) && down < len(voters) && s.commits(s.catalog())
 }
 
-// examineCatalogDoubt adds a catalog without a leader whose replicas wait for a node. It reports whether there is one.
+// examineCatalogDoubt adds a finding if the catalog has no leader because a replica in doubt waits for another node
+// (see waitsFor). It reports whether it has added one.
 func (s *Snapshot) examineCatalogDoubt(found *Findings) bool {
 	if slices.ContainsFunc(s.Nodes, func(n *Node) bool { return n.Role == "leader" && n.Reachable }) {
 		return false

@@ -27,17 +27,17 @@ const (
 	mostRefused = 32
 )
 
-// refusals sums the refusals of all nodes by client and reason, the newest first. A refusal for which match is true is
-// never summed with one for which it is false.
-func (s *Snapshot) refusals(match func(Cause) bool) []*tally {
-	return tallies(s.Nodes, Refused, func(c Cause) Cause {
+// refusals sums the refusals of all nodes by client and reason, the newest first. The causes that match are summed
+// separately from those that do not.
+func (s *Snapshot) refusals(match func(Cause) bool) []*failureSum {
+	return sumFailures(s.Nodes, Refused, func(c Cause) Cause {
 		if !match(c) {
-			c.Kind = ""
+			c.Kind = "" // only to get a different key
 		}
 		if c.User != "" { // each copy of an application may have its own name
 			c.Client = ""
 		}
-		if c.About.Detail != wire.DetailStreamFull { // which is a finding about each stream
+		if c.About.Detail != wire.DetailStreamFull { // only a full stream gets a finding for each stream
 			c.About.Stream = ""
 		}
 		c.About = wire.About{Stream: c.About.Stream, Detail: c.About.Detail}
@@ -62,7 +62,7 @@ func (s *Snapshot) concerns(c Cause, target Target) bool {
 		}
 		st := s.Named[c.About.Stream]
 		wholeStream := st != nil && !c.SomeSubjects
-		return c.Topic == target.Name || wholeStream && overlap(st.Subjects, target.Name)
+		return c.Topic == target.Name || (wholeStream && overlap(st.Subjects, target.Name))
 	case KindConsumer:
 		return c.About.Consumer == target.Name
 	}
@@ -77,24 +77,28 @@ func (c Cause) inStream(st *adminv1.Stream) bool {
 	return c.About.Subject != "" && overlap(st.Subjects, c.About.Subject)
 }
 
-// examineRefusals reports the clients that the nodes refuse. The other findings must be in found, as they may be the cause.
+// examineRefusals reports the clients that the nodes refuse. It must run last, because it leaves out the refusals
+// whose cause is already in found.
 func (s *Snapshot) examineRefusals(found *Findings, about Target) {
 	var all Findings
 	for _, t := range s.refusals(func(c Cause) bool { return s.concerns(c, about) }) {
-		concerns := s.concerns(t.Cause, about) ||
-			t.Reason == wire.CodeOverloaded.String() && slices.ContainsFunc(t.nodes, func(id uint64) bool {
-				return s.Node(id).About() == about.String()
-			})
-		// Many Kafka responses have no room for the reason.
+		isTarget := func(id uint64) bool { return s.Node(id).About() == about.String() }
+		targetOverloaded := t.Reason == wire.CodeOverloaded.String() && slices.ContainsFunc(t.nodes, isTarget)
+		concerns := s.concerns(t.Cause, about) || targetOverloaded
+		// Many Kafka responses have no room for the reason, so the client cannot show it.
 		unexplained := t.Protocol == "kafka" && (t.Topic != "" || t.Reason != wire.CodeUnknownStream.String())
+		neededStream := func(st *adminv1.Stream) bool { return s.needsDeleted(t, st) }
+		if s.explains(*found, t) || (found.has("stream-deleted") && slices.ContainsFunc(s.Deleted, neededStream)) {
+			continue
+		}
+		if concerns && t.isOngoing() && s.explainFull(&all, t) {
+			continue
+		}
+		mayJustHaveLost := t.mayLose() && t.Ago < 2*time.Minute
 		switch {
-		case s.explains(*found, t):
-		case found.has("stream-deleted") &&
-			slices.ContainsFunc(s.Deleted, func(st *adminv1.Stream) bool { return s.needsDeleted(t, st) }):
-		case concerns && t.continues() && s.explainFull(&all, t):
-		case concerns && (t.continues() || t.mayLose() && t.Ago < 2*time.Minute):
+		case concerns && (t.isOngoing() || mayJustHaveLost):
 			s.explainRefusal(&all, levelWarning, t)
-		case t.continues(), concerns && (unexplained || t.within(FailureWindow) >= manyRefusals):
+		case t.isOngoing(), concerns && (unexplained || t.countInLast(FailureWindow) >= manyRefusals):
 			s.explainRefusal(&all, levelNote, t)
 		}
 	}
@@ -108,7 +112,7 @@ func (s *Snapshot) examineRefusals(found *Findings, about Target) {
 }
 
 // explains reports whether another finding has the cause of a refusal.
-func (s *Snapshot) explains(found Findings, t *tally) bool {
+func (s *Snapshot) explains(found Findings, t *failureSum) bool {
 	if slices.ContainsFunc(found, func(f Finding) bool { return f.citesRefusal(t) && f.gracePeriod == 0 }) {
 		return true
 	}
@@ -120,13 +124,7 @@ func (s *Snapshot) explains(found Findings, t *tally) bool {
 	}
 	switch t.Reason {
 	case wire.CodeOverloaded.String():
-		return found.has("disk-full", "disk-hangs", "memory-exhausted", "no-quorum", "streams-stopped", "stream-stopped") ||
-			s.lasting(found,
-				false /* asked */).has("node-overloaded", "disk-slow", "cpu-slow", "network-slow", "node-cut-off") ||
-			t.Code == "KAFKA_STORAGE_ERROR" && slices.ContainsFunc(t.nodes, func(id uint64) bool {
-				return s.Node(id).Unread != ""
-			}) ||
-			t.Protocol == "" && found.has("connections-high")
+		return s.explainsOverload(found, t)
 	case ReasonOther:
 		return t.Code == "FENCED_INSTANCE_ID" && slices.ContainsFunc(found, func(f Finding) bool { return f.sharedID })
 	case wire.CodeAuth.String():
@@ -136,27 +134,44 @@ func (s *Snapshot) explains(found Findings, t *tally) bool {
 	return false
 }
 
-// OffsetOutOfRange is a Kafka error. Its words concern only a stream that the client may read.
+// explainsOverload reports whether another finding has the cause of a refusal with the code OVERLOADED.
+func (s *Snapshot) explainsOverload(found Findings, t *failureSum) bool {
+	if found.has("disk-full", "disk-hangs", "memory-exhausted", "no-quorum", "streams-stopped", "stream-stopped") {
+		return true
+	}
+	lasting := s.lasting(found, false /* asked */)
+	if lasting.has("node-overloaded", "disk-slow", "cpu-slow", "network-slow", "node-cut-off") {
+		return true
+	}
+	cannotReadTier := func(id uint64) bool { return s.Node(id).Unread != "" }
+	if t.Code == "KAFKA_STORAGE_ERROR" && slices.ContainsFunc(t.nodes, cannotReadTier) {
+		return true
+	}
+	return t.Protocol == "" && found.has("connections-high")
+}
+
+// OffsetOutOfRange is a Kafka error code. The Failure.Words of such a refusal concern only a stream that the client
+// may read.
 const OffsetOutOfRange = "OFFSET_OUT_OF_RANGE"
 
 // mayLose reports whether one such refusal can make a client miss records, and no other finding says so.
-func (t *tally) mayLose() bool {
+func (t *failureSum) mayLose() bool {
 	dropped := t.Reason == ReasonSlowReader && t.Protocol == "nats"
 	resets := t.Code == OffsetOutOfRange && t.About.Detail == wire.DetailBeyondEnd
 	return dropped || resets
 }
 
 // needsDeleted reports whether a client keeps being refused because a stream is deleted.
-func (s *Snapshot) needsDeleted(t *tally, st *adminv1.Stream) bool {
+func (s *Snapshot) needsDeleted(t *failureSum, st *adminv1.Stream) bool {
 	noSuchStream := t.Reason == wire.CodeUnknownStream.String() || t.Reason == ReasonNoResponders
-	if !noSuchStream || s.Named[st.Name] != nil || !t.continues() {
+	if !noSuchStream || s.Named[st.Name] != nil || !t.isOngoing() {
 		return false
 	}
 	return t.inStream(st)
 }
 
-// who names the client of a refusal.
-func (t *tally) who() string {
+// who returns a phrase that names the client of a refusal, such as `nats client "web" at 10.0.0.7 (user ann)`.
+func (t *failureSum) who() string {
 	who := strings.TrimSpace(t.Protocol + " client")
 	if t.Client != "" {
 		who += fmt.Sprintf(" %q", t.Client)
@@ -171,12 +186,13 @@ func (t *tally) who() string {
 }
 
 // explainRefusal adds a finding for a refused client, with a remedy for the reason of the refusal.
-func (s *Snapshot) explainRefusal(found *Findings, level string, t *tally) {
+func (s *Snapshot) explainRefusal(found *Findings, level string, t *failureSum) {
 	who := t.who()
 	if t.Topic != "" {
 		found.add(level, "topic-missing", "cluster", "The %s asked %s for the missing topic %s, last %s ago.",
-			who, t.where(), t.Topic, prose.Roughly(t.Ago)).
-			because("%s", t.Words).do("To create it:", "stream", "create", operand(t.Topic), "--subject", t.Topic)
+			who, t.nodeNames(), t.Topic, prose.Roughly(t.Ago)).
+			because("%s", t.Words).
+			do("To create it:", "stream", "create", operand(t.Topic), "--subject", t.Topic)
 		return
 	}
 	code := t.Reason
@@ -186,8 +202,9 @@ func (s *Snapshot) explainRefusal(found *Findings, level string, t *tally) {
 	if code == ReasonOther {
 		code = "an error"
 	}
-	f := found.add(level, "client-refused", "cluster", "The %s was refused with %s by %s: %s %s.", who, code, t.where(),
-		prose.Plural(t.within(FailureWindow), "time"), t.period()).because("%s", t.Words)
+	f := found.add(level, "client-refused", "cluster", "The %s was refused with %s by %s: %s %s.",
+		who, code, t.nodeNames(), prose.Plural(t.countInLast(FailureWindow), "time"), t.describePeriod()).
+		because("%s", t.Words)
 	if advice := s.adviceOnJWT(t); advice != "" {
 		f.do(advice)
 		return
@@ -212,8 +229,8 @@ func (s *Snapshot) explainRefusal(found *Findings, level string, t *tally) {
 		if t.About.Detail == wire.DetailOutOfFiles {
 			f.do("Raise LimitNOFILE= in its systemd unit, or ulimit -n. prlimit changes the limit of the running process.")
 		}
-		f.do("If that continues, see which clients take the connections or send most:",
-			"client", "ls").do("See the usual causes:", "explain", t.Reason)
+		f.do("If that continues, see which clients take the connections or send most:", "client", "ls").
+			do("See the usual causes:", "explain", t.Reason)
 	case wire.CodeDenied.String():
 		f.do("If the client should do that, add or restore its ACL. The audit log has recent changes. See the ACLs:",
 			"acl", "ls")

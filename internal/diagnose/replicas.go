@@ -11,7 +11,7 @@ import (
 const (
 	// mostAdvised is the largest number of streams for which a finding suggests a command.
 	mostAdvised = 5
-	// copyGrace is how long new replicas may get no records.
+	// copyGrace is how long new replicas may get no records before the move counts as stuck.
 	copyGrace = 10 * time.Minute
 )
 
@@ -22,12 +22,13 @@ func (s *Snapshot) examineReplication(found *Findings, streams []*Stream) {
 	if len(staying) < enoughReplicas || s.outage() { // a stream that has stopped cannot be copied
 		return
 	}
-	var older, newer []string
+	// Node IDs count up from 1. So if the third node has the ID 3, the cluster was too small before that node joined.
+	third := staying[enoughReplicas-1]
+	var older, newer []string // the streams from before and after that
 	for _, st := range streams {
 		switch {
 		case st.Replicas != 1:
-		case staying[enoughReplicas-1].Id == enoughReplicas &&
-			st.CreateTime.AsTime().Before(staying[enoughReplicas-1].Joined):
+		case third.Id == enoughReplicas && st.CreateTime.AsTime().Before(third.Joined):
 			older = append(older, st.Name)
 		default:
 			newer = append(newer, st.Name)
@@ -43,7 +44,8 @@ func (s *Snapshot) examineReplication(found *Findings, streams []*Stream) {
 		because("Such a stream stops with its node, and is lost with that node's disk.")
 	f.Streams = names
 	if len(older) > 0 {
-		f.because("Adding nodes does not add replicas to existing streams.").Level = levelWarning
+		f.because("Adding nodes does not add replicas to existing streams.")
+		f.Level = levelWarning
 	}
 	for _, name := range names[:min(len(names), mostAdvised)] {
 		f.do("Replicate "+name+" while it is in use:", "stream", "edit", operand(name), "--replicas", enoughReplicas)
@@ -67,15 +69,16 @@ func examineMoves(found *Findings, streams []*Stream) {
 	if len(names) > 0 {
 		found.add(levelNote, "replicas-moving", "cluster", "Some partitions get new replicas. Streams: %s.",
 			prose.SomeNames(names)).
-			because("Copying their records takes a share of the disks and the network.").do("See how much is left:",
-			"cluster", "status")
+			because("Copying their records takes a share of the disks and the network.").
+			do("See how much is left:", "cluster", "status")
 	}
 }
 
-// examineCopying finds moves that make no progress.
+// examineCopying finds moves that make no progress. It adds a finding whenever replicas are joining, with a grace period
+// that restarts each time one of them gets records. So the finding shows only after copyGrace without progress.
 func (s *Snapshot) examineCopying(found *Findings) {
 	var nodes []uint64
-	progress := uint64(0)
+	progress := uint64(0) // a fingerprint of the joining replicas and their end offsets
 	for _, st := range slices.Concat(s.Streams, s.Hidden) {
 		for i := range st.Groups {
 			for _, r := range st.Groups[i].Replicas {
@@ -88,9 +91,11 @@ func (s *Snapshot) examineCopying(found *Findings) {
 	}
 	slices.Sort(nodes)
 	if len(nodes) > 0 {
-		found.add(levelWarning, "moves-stuck", "cluster", "The new replicas on %s have copied nothing for %s or more.",
+		f := found.add(levelWarning, "moves-stuck", "cluster",
+			"The new replicas on %s have copied nothing for %s or more.",
 			prose.Nodes(slices.Compact(nodes)), prose.Duration(copyGrace)).after(copyGrace).
-			because("Their node may be down, full, or partitioned from the leaders.").do("See the nodes and the moves:",
-			"cluster", "status").variant = fmt.Sprint(progress)
+			because("Their node may be down, full, or partitioned from the leaders.").
+			do("See the nodes and the moves:", "cluster", "status")
+		f.variant = fmt.Sprint(progress)
 	}
 }

@@ -16,19 +16,19 @@ const (
 // a warning only if no other scraper of a node gets them all.
 func (s *Snapshot) examineScrapers(found *Findings) {
 	unwatched := func(id uint64) bool {
-		return !slices.ContainsFunc(tallies([]*Node{s.Node(id)}, FullScrape, byCause), (*tally).continues)
+		return !slices.ContainsFunc(sumFailures([]*Node{s.Node(id)}, FullScrape, byCause), (*failureSum).isOngoing)
 	}
-	for _, t := range tallies(s.Nodes, PartialScrape, byCause) {
-		if !t.continues() && t.Ago >= leastPause {
+	for _, t := range sumFailures(s.Nodes, PartialScrape, byCause) {
+		if !t.isOngoing() && t.Ago >= minQuietTime {
 			continue
 		}
 		f := found.add(levelNote, "metrics-partial", "cluster", "The scraper %s gets only a part of the metrics of %s.",
-			t.User, t.where()).
+			t.User, t.nodeNames()).
 			because("It gets none of the streams, consumers and quotas that it may not see, so its alerts about them never fire.").
 			because("It last asked from %s, %s ago.", t.Host, prose.Roughly(t.Ago)).
 			do("If it is to watch the whole cluster, give it all metrics:",
 				"acl", "allow", operand(t.User), "read", "$SYS.METRICS")
-		if t.continues() && slices.ContainsFunc(t.nodes, unwatched) {
+		if t.isOngoing() && slices.ContainsFunc(t.nodes, unwatched) {
 			f.Level = levelWarning
 		}
 	}

@@ -2,7 +2,6 @@ package diagnose
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/tidewire/tidewire/internal/catalog"
@@ -52,26 +51,27 @@ func (s *Snapshot) clocks() (first, last *Node, differ bool) {
 	return first, last, first != nil && last.Clock.Sub(first.Clock) > MostClockSpread
 }
 
-// examineStore reports a failure of object storage. why returns a node's error, or "" if it has none. All nodes with an
-// error share one finding.
-func (s *Snapshot) examineStore(found *Findings, level, format string, why func(*Node) string) {
+// examineStore reports a failure of object storage. errorOf returns a node's error, or "" if it has none. All nodes
+// with an error share one finding.
+func (s *Snapshot) examineStore(found *Findings, level, format string, errorOf func(*Node) string) {
 	var ids []uint64
 	reason := ""
 	for _, n := range s.Nodes {
-		if why(n) != "" {
+		if errorOf(n) != "" {
 			ids = append(ids, n.Id)
-			reason = why(n)
+			reason = errorOf(n)
 		}
 	}
 	if len(ids) > 0 {
-		found.add(level, "store-fails", "cluster", format, prose.Nodes(ids)).unsettling().because("The last error: %s.",
-			reason).
+		found.add(level, "store-fails", "cluster", format, prose.Nodes(ids)).unsettling().
+			because("The last error: %s.", reason).
 			do("Check that the object storage is running or mounted, and check its address (tiering.store) and credentials. " +
 				"The nodes try again by themselves.")
 	}
 }
 
-// examineDamage says what is damaged, and what becomes of it. Records that are lost are mostly damaged on several nodes.
+// examineDamage reports the corrupt ranges of records, and the state of their repair. A range that is corrupt on
+// several nodes, as lost records mostly are, gets one finding.
 func (s *Snapshot) examineDamage(found *Findings) {
 	nodes := make(map[Damage][]uint64)
 	var all []Damage
@@ -89,7 +89,8 @@ func (s *Snapshot) examineDamage(found *Findings) {
 			d.Start, d.End-1, d.Stream, d.Partition, prose.Nodes(nodes[d])).unsettling()
 		switch d.Repair {
 		case RepairLost:
-			f.because("No node has a good copy, so these records are lost.").Level = LevelProblem
+			f.because("No node has a good copy, so these records are lost.")
+			f.Level = LevelProblem
 			if s.knowsLoss(d) {
 				f.adviseDismissal(d.Stream, d.Partition)
 			}
@@ -104,7 +105,10 @@ func (s *Snapshot) examineDamage(found *Findings) {
 		}
 		f.do("Check the disk.")
 	}
-	for _, n := range slices.DeleteFunc(slices.Clone(s.Nodes), func(n *Node) bool { return n.MoreDamaged == 0 }) {
+	for _, n := range s.Nodes {
+		if n.MoreDamaged == 0 {
+			continue
+		}
 		found.add(levelWarning, "records-damaged", n.About(), "Node %d has %s.", n.Id,
 			prose.Numbered(n.MoreDamaged, "more corrupt range", "more corrupt ranges")).unsettling().
 			do("Check the disk.")

@@ -30,7 +30,7 @@ const (
 	lookAtNetwork = "Look for retransmissions and drops on its machine with ss -ti and ip -s link, and for a full link."
 )
 
-// illnesses has the words for each cause: while it lasts, after it, and what to do.
+// illnesses has the phrases for each cause: for a node that is sick, for one on probation, and the remedy.
 var illnesses = map[health.Cause]struct{ is, was, remedy string }{
 	health.Silent: {"it does not answer", "it did not answer for a while",
 		"Look for a frozen process, swapping, power cuts and network outages, in its log and in dmesg."},
@@ -54,11 +54,12 @@ func (s *Snapshot) examineSickness(found *Findings, n *Node) (f *Finding) {
 			share = fmt.Sprintf(" for at least %.0f%% of the time", 100*v.Share)
 		}
 		f = found.add(levelWarning, "node-sick", n.About(), "Node %d is sick: %s%s.", n.Id, words.is, share).
-			because("Most other nodes do not have that trouble.").do(words.remedy)
+			because("Most other nodes do not have that trouble.").
+			do(words.remedy)
 	case p.GetStrikes() > 1: // the probation for one hang ends within seconds
 		words := illnesses[health.Cause(p.Cause)]
-		f = found.add(levelWarning, "node-sick", n.About(), "Node %d is on probation: %s.",
-			n.Id, words.was).do(words.remedy)
+		f = found.add(levelWarning, "node-sick", n.About(), "Node %d is on probation: %s.", n.Id, words.was).
+			do(words.remedy)
 		if !n.Drained {
 			f.do("If you have fixed the cause, end the probation now:", "cluster", "undrain", n.Id)
 		}

@@ -34,12 +34,12 @@ type Snapshot struct {
 	Joined, Listed int    // how many nodes have joined so far, and how many cluster.nodes lists
 	FormatWaits    string // what keeps the newest data format from beginning; "" if nothing does
 	Unanswered     bool   // some partitions did not answer, so consumers may be missing
-	Seen           Seen
+	Seen           Seen   // since when the asked node has seen each finding
 
 	hasOutage  *bool                        // the result of outage; nil: not known yet
 	byConsumer map[string]*consumerFailures // the result of failuresByConsumer; nil: not known yet
 
-	Unwatched map[string]bool // the names of idle Kafka groups, if there are many
+	Unwatched map[string]bool // the idle Kafka groups that get no findings of their own, because there are many
 	Withheld  map[uint64]bool // the streams with consumers that the user may not see
 
 	Unmirrored []Unmirrored // ordered by name
@@ -55,20 +55,20 @@ type Node struct {
 // NodeFacts is what an examination needs to know about a node, besides what the admin API shows.
 type NodeFacts struct {
 	Port      Port   // how the port of a node that does not answer reacts
-	DialError string // why it cannot connect, if the network is not the cause
+	DialError string // why the asked node cannot connect to it, if the network is not the cause
 	GivenUp   bool   // a recovery has abandoned the node, and no new node has replaced it yet
 	Revoked   bool   // the last certificate that the node reported to the cluster is revoked
 
 	Joined time.Time // when it joined the cluster
 
-	ForecastsLags bool // it can forecast whole consumers
+	ForecastsLags bool // it can forecast the lag of consumers
 
 	Reaches      []uint64 // the nodes to which it has a connection, and itself; nil: not known
-	Hears        []uint64 // those of which it has heard just now
+	Hears        []uint64 // the nodes from which it has heard just now
 	Starting     bool     // it has not caught up since its start
 	Stopping     bool
 	DiskHangs    bool
-	DiskFloor    uint64    // bytes that it keeps free
+	DiskFloor    uint64    // the bytes that it keeps free (storage.min-free)
 	Clock        time.Time // zero: not known
 	Certificates []Certificate
 	Reached      []Reached // the quotas that clients have reached
@@ -80,8 +80,8 @@ type NodeFacts struct {
 	KafkaGroups  []KafkaGroup // only the coordinator has them
 	Damaged      []Damage
 	MoreDamaged  int    // ranges that Damaged leaves out
-	Unmoved      string // why old records do not move to the object store
-	Unread       string // why readers wait for the object store
+	Unmoved      string // the error that keeps it from moving old records to object storage, or ""
+	Unread       string // the error that keeps it from reading from object storage, or ""
 	MustLead     []MustLead
 
 	Load     ConnectionLoad
@@ -137,7 +137,7 @@ const (
 	RepairRuns  Repair = iota
 	RepairWaits        // no replica with a good copy has answered
 	RepairLost         // no replica has a good copy
-	RepairNever        // the stream keeps only the newest records of each key, and nobody knows which were there
+	RepairNever        // the stream is compacted, and the node cannot tell which records the segment had
 )
 
 // MustLead is a partition that a drained node cannot pass on.
@@ -281,7 +281,7 @@ func (s *Snapshot) nodesOf(st *Stream) []*Node {
 	return slices.DeleteFunc(slices.Clone(s.Nodes), func(n *Node) bool { return !slices.Contains(st.Activity.Nodes, n.Id) })
 }
 
-// Lag is the age of the oldest record that a consumer has not finished.
+// Lag returns the age of the oldest record that a consumer has not processed.
 func (s *Snapshot) Lag(c *adminv1.Consumer) time.Duration {
 	if c.Lag.GetOldest() == nil {
 		return 0

@@ -121,8 +121,8 @@ func (s *Snapshot) explainSlow(found *Findings, st *Stream, asked bool) {
 	f := found.add(levelWarning, "stream-slow", st.About(), "Publishes to stream %s wait %s for their acknowledgement.",
 		st.Name, prose.Span(st.Activity.Ack.AsDuration())).after(burstGrace)
 	if cause != nil {
-		f.because("A sync takes %s on node %d.",
-			prose.Span(cause.Activity.Sync.AsDuration()), cause.Id).do("Look at that node:", "why", "node", cause.Id)
+		f.because("A sync takes %s on node %d.", prose.Span(cause.Activity.Sync.AsDuration()), cause.Id).
+			do("Look at that node:", "why", "node", cause.Id)
 		return
 	}
 	if slowest != nil {
@@ -189,8 +189,8 @@ func examineArrivals(found *Findings, st *Stream) {
 		f = found.add(levelNote, "stream-quiet", st.About(),
 			"Nothing was published to stream %s since the nodes that have led it were started.", st.Name)
 	}
-	f.because("It captures %s.", prose.SomeNames(st.Subjects)).do("If a client publishes, see where its records go:",
-		"why", "subject", "SUBJECT")
+	f.because("It captures %s.", prose.SomeNames(st.Subjects)).
+		do("If a client publishes, see where its records go:", "why", "subject", "SUBJECT")
 }
 
 // examineRetention says why a stream does not get smaller. Only a question about the stream or about its node leads here.
@@ -204,12 +204,13 @@ func (s *Snapshot) examineRetention(found *Findings, st *Stream) {
 	case len(st.limits()) == 0 && st.RemovesFinished != "":
 		found.add(levelNote, "stream-unlimited", st.About(), "Stream %s %s, and uses %s.",
 			st.Name, st.keeps(), prose.Size(a.Bytes)).
-			because("It has no limit, so it grows while a consumer lags.").do("See the lag:", "consumer", "ls")
+			because("It has no limit, so it grows while a consumer lags.").
+			do("See the lag:", "consumer", "ls")
 	case len(st.limits()) == 0:
 		found.add(levelNote, "stream-unlimited", st.About(), "Stream %s keeps all records for ever, and uses %s.",
 			st.Name, prose.Size(a.Bytes)).
-			because("Reading or acknowledging a record does not delete it.").do(seeRetention,
-			"stream", "show", operand(st.Name)).
+			because("Reading or acknowledging a record does not delete it.").
+			do(seeRetention, "stream", "show", operand(st.Name)).
 			do("To free space, set a limit, which deletes older records:",
 				"stream", "edit", operand(st.Name), "--max-age", "DURATION")
 	case st.KeepsWhenFull:
@@ -248,8 +249,8 @@ func (s *Snapshot) examineDeleted(found *Findings, st *adminv1.Stream) *Finding 
 	for _, t := range s.refusals(func(c Cause) bool { return c.inStream(st) }) {
 		if s.needsDeleted(t, st) {
 			f.Level = LevelProblem
-			return f.because("The %s still needs it, and was refused %s ago.",
-				t.who(), prose.Roughly(t.Ago)).do("Or stop its clients.")
+			return f.because("The %s still needs it, and was refused %s ago.", t.who(), prose.Roughly(t.Ago)).
+				do("Or stop its clients.")
 		}
 	}
 	return f.do("Free the space now, which cannot be undone:", "stream", "purge", "--id", st.Id)

@@ -11,8 +11,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// explainStuck adds a finding for a consumer that processes nothing in the partitions stuck, of which the most idle
-// comes first. It names the most likely cause, and offers commands to read and skip a record if one is suspect.
+// explainStuck adds a finding for a consumer that processes nothing in some partitions. stuck lists them, the most idle
+// one first. It names the most likely cause, and offers commands to read and skip a record if one is suspect.
 func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer, stuck []*adminv1.ConsumerPartition) {
 	p := c.MostIdle
 	if len(stuck) > 0 { // otherwise its members keep exiting
@@ -20,17 +20,18 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer, stuck []*a
 	}
 	f := found.add(LevelProblem, "consumer-stuck", AboutConsumer(c),
 		"Consumer %s is stuck: it has processed nothing in %s/%d for %s.", c.Name, p.Stream, p.Partition,
-		prose.Roughly(p.Idle.AsDuration())).because("It has %s.", s.describeLag(c))
+		prose.Roughly(p.Idle.AsDuration())).
+		because("It has %s.", s.describeLag(c))
 	if st := s.Named[p.Stream]; st != nil && int(p.Partition) < len(st.Groups) {
 		if n := s.Node(st.Groups[p.Partition].Leader); n != nil && s.membersCutOff(c, st, n) {
-			f.because("Its members do not seem to reach node %d, which leads that partition.",
-				n.Id).do("Look at that node:", "why", "node", n.Id)
+			f.because("Its members do not seem to reach node %d, which leads that partition.", n.Id).
+				do("Look at that node:", "why", "node", n.Id)
 			return
 		}
 	}
 	offset := max(p.Position, p.StartOffset, p.Oldest.GetOffset())
 	switch failures := s.failuresOf(c); {
-	case failures.replaced.continues():
+	case failures.replaced.isOngoing():
 		f.because("Its members keep being replaced. %s", f.lastExit(&failures.replaced)).
 			do("Compare the ids of its members, and look in their logs for crashes:", "consumer", "show", operand(c.Name))
 		return
@@ -79,7 +80,7 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer, stuck []*a
 	f.do("Look at the application log, and fix or restart it. See all partitions and their members:",
 		"consumer", "show", operand(c.Name))
 	exits := s.failuresOf(c).exitsWithin(p.Idle.AsDuration())
-	if c.Queue != nil || len(stuck) > 1 && !exits { // no record is suspect
+	if c.Queue != nil || (len(stuck) > 1 && !exits) { // no record is suspect
 		return
 	}
 	s.adviseRead(f, c, p, offset)
@@ -118,16 +119,16 @@ func (s *Snapshot) adviseRead(f *Finding, c *adminv1.Consumer, p *adminv1.Consum
 // explainUnread explains a group that works, except in partitions that no member owns.
 func explainUnread(f *Finding, c *adminv1.Consumer) {
 	var unread []string
-	since := " It is still at offset 0 there, as in added partitions."
+	atStart := " It is still at offset 0 there, as in added partitions."
 	for _, p := range c.PartitionStates {
 		if p.Owner == "" && p.Idle.AsDuration() >= ShortStall {
 			unread = append(unread, fmt.Sprintf("%s/%d", p.Stream, p.Partition))
 			if p.Position > 0 {
-				since = ""
+				atStart = ""
 			}
 		}
 	}
-	f.because("It commits in other partitions, but no member seems to read %s.%s", prose.SomeNames(unread), since).
+	f.because("It commits in other partitions, but no member seems to read %s.%s", prose.SomeNames(unread), atStart).
 		do("Check that all its clients work, and still subscribe to that stream. If partitions were added, restart them, "+
 			"and extend any fixed list of partitions that they assign. See all partitions:",
 			"consumer", "show", operand(c.Name))
@@ -142,23 +143,27 @@ func (s *Snapshot) stuckIn(c *adminv1.Consumer) (stuck []*adminv1.ConsumerPartit
 	if c.MostIdle == nil {
 		return nil
 	}
-	all := []*adminv1.ConsumerPartition{c.MostIdle} // a list of consumers has no other
+	all := []*adminv1.ConsumerPartition{c.MostIdle} // in a listing of consumers, PartitionStates may lack it
 	for _, p := range c.PartitionStates {
 		if p.Stream != c.MostIdle.Stream || p.Partition != c.MostIdle.Partition {
 			all = append(all, p)
 		}
 	}
-	round := prefetchWait(c)
-	busy := make(map[string]bool) // by owner; a queue has none
+	prefetchTime := prefetchWait(c)
+	// busy has the members that work off a backlog in some partition. All workers of a queue count as the member "".
+	busy := make(map[string]bool)
 	for _, p := range all {
 		works := p.Idle.AsDuration() < stallTimeout(c) && !p.MembersPaused && (p.Owner != "" || c.Queue != nil)
-		busy[p.Owner] = busy[p.Owner] || works && (s.storedFor(p) >= stallTimeout(c) || s.catchesUp(p))
+		if works && (s.storedFor(p) >= stallTimeout(c) || s.catchesUp(p)) {
+			busy[p.Owner] = true
+		}
 	}
 	for _, p := range all {
 		idle := p.Idle.AsDuration()
+		// Even a busy member should have come to this partition by now.
 		passedOver := idle >= FailureWindow && idle.Seconds()*c.Speed > largestTurn*float64(c.Partitions)
 		if c.Queue != nil {
-			passedOver = idle >= stallTimeout(c)+round
+			passedOver = idle >= stallTimeout(c)+prefetchTime
 		}
 		if idle >= stallTimeout(c) && (!busy[p.Owner] || passedOver) {
 			stuck = append(stuck, p)
@@ -173,15 +178,15 @@ func (s *Snapshot) stuckIn(c *adminv1.Consumer) (stuck []*adminv1.ConsumerPartit
 // prefetchWait returns how long a record may wait at a worker: twice the time that the workers need for all records
 // that they have prefetched.
 func prefetchWait(c *adminv1.Consumer) time.Duration {
-	var records, each float64
+	var records, secondsEach float64
 	for _, p := range c.PartitionStates {
 		records += float64(max(p.InFlight, min(p.Lag.GetRecords(), 1)))
 		acksRecords := p.Speed > 0 || (p.Idle != nil && p.Idle.AsDuration() < stallTimeout(c))
 		if acksRecords {
-			each = min(1/c.Speed, stallTimeout(c).Seconds())
+			secondsEach = min(1/c.Speed, stallTimeout(c).Seconds())
 		}
 	}
-	return time.Duration(min(2*(records-1)*each, FailureWindow.Seconds())) * time.Second
+	return time.Duration(min(2*(records-1)*secondsEach, FailureWindow.Seconds())) * time.Second
 }
 
 // catchesUp reports whether a consumer has just processed far more records in a partition than have arrived.

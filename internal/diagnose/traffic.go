@@ -16,6 +16,9 @@ const (
 	changeWithin    = 10 * time.Minute // how exactly the nodes know when traffic has changed
 )
 
+// Each node learns the usual traffic of its streams for each hour. This file combines their reports, and finds a stream
+// that gets almost nothing when it usually gets records (a silence), or far more than usual (a flood).
+
 // Traffic compares what a node's replicas of a stream have stored in the last five minutes with the node's history.
 // Rates are bytes a second for one replica, on average.
 type Traffic struct {
@@ -65,8 +68,10 @@ func (s *Snapshot) Interrupted(st *Stream) bool {
 // all replicas are quiet. It is flooded if most replicas of one partition say so, and the total is above the usual
 // range. Long needs such a majority too.
 func (s *Snapshot) trafficOf(st *Stream) (sum Traffic) {
-	var learned, rate, busiest float64
-	var silent, flood []time.Time
+	var learned float64           // how many replicas have a history
+	var rate float64              // the sum of their rates
+	var busiest float64           // the highest rate of any replica
+	var silent, flood []time.Time // since when the replicas that say so have seen a silence or a flood
 	for _, g := range st.Groups {
 		var voters, floods, long int
 		for _, r := range g.Replicas {
@@ -100,7 +105,7 @@ func (s *Snapshot) trafficOf(st *Stream) (sum Traffic) {
 		sum.Long = sum.Long || 2*long > voters
 	}
 	partitions := float64(len(st.Groups))
-	scale := partitions / max(learned, 1)
+	scale := partitions / max(learned, 1) // turns a sum over the replicas into the value for the stream
 	sum.Rate = rate * scale
 	sum.Low = sum.Low * scale
 	sum.High = sum.High * scale
@@ -116,19 +121,20 @@ func (s *Snapshot) trafficOf(st *Stream) (sum Traffic) {
 	return sum
 }
 
-// examineTraffic finds a stream that has gone silent, or gets a flood. Only a long flood is a warning: that may have at
-// most one false alarm in a month (docs/benchmarks.md).
+// examineTraffic finds a stream that has gone silent, or gets a flood. Only a long flood is a warning, because a
+// warning may be a false alarm at most once a month (docs/benchmarks.md).
 func (s *Snapshot) examineTraffic(found *Findings, st *Stream) {
 	t := s.trafficOf(st)
-	if !t.Silent && !t.Flood || st.Sealed || s.Interrupted(st) {
+	unusual := t.Silent || t.Flood
+	if !unusual || st.Sealed || s.Interrupted(st) {
 		return
 	}
 	since := fmt.Sprintf("for %s, since %s", s.elapsed(t.Since), t.Since.UTC().Format("Jan 2 15:04 MST"))
 	rates := fmt.Sprintf("It stores %s. Its usual range at this hour is %s to %s.",
 		perSecond(t.Rate), perSecond(t.Low), perSecond(t.High))
 	if t.Silent {
-		f := found.add(levelNote, "stream-silent", st.About(), "Stream %s has been silent %s.",
-			st.Name, since).because("%s", rates)
+		f := found.add(levelNote, "stream-silent", st.About(), "Stream %s has been silent %s.", st.Name, since).
+			because("%s", rates)
 		if t.Low <= t.Quiet {
 			f.because("The silence includes times at which it usually gets records.")
 		}
@@ -138,7 +144,8 @@ func (s *Snapshot) examineTraffic(found *Findings, st *Stream) {
 		return
 	}
 	f := found.add(levelNote, "stream-flood", st.About(), "Stream %s has had far more traffic than usual %s.",
-		st.Name, since).because("%s", rates)
+		st.Name, since).
+		because("%s", rates)
 	if t.Long {
 		f.Level = levelWarning
 	}
@@ -166,7 +173,7 @@ func (s *Snapshot) PublishersOf(st *Stream) (all []Publisher) {
 			}
 			sum := &all[i]
 			if p.Last.After(sum.Last) {
-				*sum, p = p, *sum
+				*sum, p = p, *sum // keep the later report, and add the earlier one to it
 			}
 			if p.First.Before(sum.First) {
 				sum.First = p.First
@@ -178,7 +185,8 @@ func (s *Snapshot) PublishersOf(st *Stream) (all []Publisher) {
 	return all
 }
 
-// busiestAt returns the few publishers that matter most at a time.
+// busiestAt returns the publishers with the highest rates at a time, at most namedPublishers. The list ends early if
+// the next publisher sends less than a tenth of the one before.
 func busiestAt(all []Publisher, at time.Time) []Publisher {
 	all = slices.DeleteFunc(all, func(p Publisher) bool { return at.Sub(p.Last) > time.Hour })
 	slices.SortStableFunc(all, func(a, b Publisher) int { return cmp.Compare(b.RateAt(at), a.RateAt(at)) })

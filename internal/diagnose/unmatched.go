@@ -13,10 +13,10 @@ const unmatchedSteps = 5
 
 // examineUnmatched finds streams whose consumers wanted nearly all records until recently, and want none now.
 func (s *Snapshot) examineUnmatched(found *Findings, streams []*Stream) {
-	matched := tallies(s.Nodes, Matched, byCause)
-	for _, t := range tallies(s.Nodes, Unmatched, byCause) {
+	matched := sumFailures(s.Nodes, Matched, byCause)
+	for _, t := range sumFailures(s.Nodes, Unmatched, byCause) {
 		i := slices.IndexFunc(streams, func(st *Stream) bool { return st.Id == t.Stream })
-		j := slices.IndexFunc(matched, func(m *tally) bool { return m.Stream == t.Stream })
+		j := slices.IndexFunc(matched, func(m *failureSum) bool { return m.Stream == t.Stream })
 		if i < 0 || j < 0 || !t.repeats(unmatchedSteps) {
 			continue
 		}
@@ -24,7 +24,7 @@ func (s *Snapshot) examineUnmatched(found *Findings, streams []*Stream) {
 		m := matched[j]
 		// Report only a clear change: no record has matched since the misses began, and until then at least ten records
 		// matched for each one that did not.
-		earlier := t.Total - t.within(m.Ago+2*FailureStep)
+		earlier := t.Total - t.countInLast(m.Ago+2*FailureStep)
 		if m.Ago < time.Duration(t.steps()[unmatchedSteps-1])*FailureStep || m.Total < 4+10*earlier {
 			continue
 		}

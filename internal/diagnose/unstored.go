@@ -17,29 +17,33 @@ const (
 	manyConflicts = 300
 )
 
-// examineUnstored finds streams that keep leaving out many records because of their message ids or conditions.
+// examineUnstored finds streams that keep not storing many publishes, because these are duplicates or their conditions
+// do not hold.
 func (s *Snapshot) examineUnstored(found *Findings, streams []*Stream) {
 	for _, t := range s.unstored() {
 		i := slices.IndexFunc(streams, func(st *Stream) bool { return st.Id == t.Stream })
-		if i < 0 || !t.continues() {
+		if i < 0 || !t.isOngoing() {
 			continue
 		}
 		st := streams[i]
-		count := float64(t.within(time.Minute))
+		count := float64(t.countInLast(time.Minute))
 		rate := st.Activity.PublishedRecords
-		switch stored := rate * time.Minute.Seconds(); {
-		case count < max(fewUnstored, manyUnstored*stored):
-		case t.Kind == Deduplicated:
+		stored := rate * time.Minute.Seconds()
+		if count < max(fewUnstored, manyUnstored*stored) {
+			continue
+		}
+		if t.Kind == Deduplicated {
 			found.add(levelWarning, "stream-duplicates", st.About(), "Stream %s has discarded %s as duplicates %s.",
 				st.Name,
-				prose.Plural(t.within(FailureWindow), "record"), t.period()).
+				prose.Plural(t.countInLast(FailureWindow), "record"), t.describePeriod()).
 				because("They had the message id of an earlier record, so they were acked but not stored. It stores %s.%s",
 					prose.Rate(rate), s.namePublishers(st)).
 				do("Unless these are retries, give each record its own id (Nats-Msg-Id). See the clients:",
 					"client", "ls", "--stream", st.Name)
-		default:
+		} else {
 			f := found.add(levelNote, "stream-conflicts", st.About(), "Stream %s has refused %s %s.", st.Name,
-				prose.Numbered(t.within(FailureWindow), "conditional publish", "conditional publishes"), t.period()).
+				prose.Numbered(t.countInLast(FailureWindow), "conditional publish", "conditional publishes"),
+				t.describePeriod()).
 				because("Their expected offset, sequence or revision was not the latest. It stores %s.%s",
 					prose.Rate(rate), s.namePublishers(st)).
 				do("Look for writers that compete for one key, or that retry without reading again:",
@@ -55,7 +59,7 @@ func (s *Snapshot) examineUnstored(found *Findings, streams []*Stream) {
 func (s *Snapshot) namePublishers(st *Stream) string {
 	var names []string
 	for _, p := range s.PublishersOf(st) {
-		if s.Now.Sub(p.Last) < leastPause {
+		if s.Now.Sub(p.Last) < minQuietTime {
 			names = append(names, p.Sender.String())
 		}
 	}
@@ -69,7 +73,7 @@ func (s *Snapshot) namePublishers(st *Stream) string {
 func (s *Snapshot) Unstored() (names []string) {
 	for _, t := range s.unstored() {
 		i := slices.IndexFunc(s.Streams, func(st *Stream) bool { return st.Id == t.Stream })
-		if i >= 0 && t.within(time.Minute) >= fewUnstored {
+		if i >= 0 && t.countInLast(time.Minute) >= fewUnstored {
 			names = append(names, s.Streams[i].Name)
 		}
 	}
@@ -77,12 +81,13 @@ func (s *Snapshot) Unstored() (names []string) {
 }
 
 // unstored returns the publishes that were not stored because they were duplicates, or their condition did not hold.
-func (s *Snapshot) unstored() []*tally {
-	return append(tallies(s.Nodes, Deduplicated, byCause), tallies(s.Nodes, Conflict, byCause)...)
+func (s *Snapshot) unstored() []*failureSum {
+	return append(sumFailures(s.Nodes, Deduplicated, byCause), sumFailures(s.Nodes, Conflict, byCause)...)
 }
 
-// explainFull adds a NATS stream that refuses publishes at its limit, and reports whether the refusal is about that.
-func (s *Snapshot) explainFull(found *Findings, t *tally) bool {
+// explainFull reports whether a refusal comes from a NATS stream that is at its limit. If so, it adds a finding, once
+// for each stream.
+func (s *Snapshot) explainFull(found *Findings, t *failureSum) bool {
 	st := s.Named[t.About.Stream]
 	if t.About.Detail != wire.DetailStreamFull || st == nil {
 		return false
@@ -91,7 +96,7 @@ func (s *Snapshot) explainFull(found *Findings, t *tally) bool {
 		found.add(LevelProblem, "stream-full", st.About(),
 			"Stream %s is full, and refuses the publishes of NATS clients.", st.Name).
 			because("It %s, and has discard: new. The %s was refused %s %s.", st.keeps(), t.who(),
-				prose.Plural(t.within(FailureWindow), "time"), t.period()).
+				prose.Plural(t.countInLast(FailureWindow), "time"), t.describePeriod()).
 			do("Raise its max_msgs or max_bytes with a NATS client. With work-queue or interest retention, " +
 				"acks of its consumers also make room.").
 			do("Or set discard: old, which deletes the oldest records, including unacked ones.")

@@ -34,10 +34,11 @@ func (s *Snapshot) examine(t Target) *Report {
 		s.whySubject(r, t.Name)
 	case KindConsumer:
 		if i := slices.IndexFunc(s.Consumers, func(c *adminv1.Consumer) bool { return c.Name == t.Name }); i >= 0 {
-			r.State = s.describeConsumer(s.Consumers[i]) + s.describeMirrors(s.StreamsOf(s.Consumers[i])...)
-			s.examineConsumer(found, s.Consumers[i])
-			s.examineMembers(found, s.Consumers[i])
-			s.examineStreams(found, s.StreamsOf(s.Consumers[i]))
+			c := s.Consumers[i]
+			r.State = s.describeConsumer(c) + s.describeMirrors(s.StreamsOf(c)...)
+			s.examineConsumer(found, c)
+			s.examineMembers(found, c)
+			s.examineStreams(found, s.StreamsOf(c))
 		} else if slices.Contains(s.Targets(), t) {
 			r.State = "a Kafka group with members; no committed offset is known"
 		}
@@ -82,7 +83,7 @@ func (s *Snapshot) whyCluster(r *Report) {
 	s.examineMirrors(&r.Findings, s.Streams)
 	s.examineUnmirrored(&r.Findings)
 	s.examineConsumers(&r.Findings, s.Consumers)
-	r.Findings = append(r.Findings, s.ofKafkaGroups()...)
+	r.Findings = append(r.Findings, s.kafkaGroupFindings()...)
 	s.examineChurn(&r.Findings)
 	s.examineResets(&r.Findings)
 	s.examineSlowReaders(&r.Findings)
@@ -121,7 +122,8 @@ func (s *Snapshot) whyStream(r *Report, name string) {
 	for _, st := range s.Deleted {
 		if st.Name == name {
 			r.State = "it is deleted"
-			if f := s.examineDeleted(&r.Findings, st); s.Named[name] == nil {
+			f := s.examineDeleted(&r.Findings, st)
+			if s.Named[name] == nil {
 				f.Level = LevelProblem // the user expects the stream
 			}
 		}
@@ -165,7 +167,7 @@ func (s *Snapshot) whySubject(r *Report, filter string) {
 	r.State += s.describeMirrors(streams...)
 }
 
-// explainUncaptured adds a subject or filter that no stream captures.
+// explainUncaptured adds a finding for a subject or filter that no stream captures.
 func (s *Snapshot) explainUncaptured(found *Findings, filter string) {
 	f := found.add(LevelProblem, "subject-uncaptured", "subject "+filter, "No stream%s captures %s.",
 		youMaySee(len(s.Hidden) > 0), filter).
@@ -214,7 +216,7 @@ func (s *Snapshot) examineStreams(found *Findings, streams []*Stream) {
 	s.examineMirrors(found, streams)
 }
 
-// youMaySee follows a count that may be incomplete.
+// youMaySee returns the words to put after a count that leaves out what the user may not see.
 func youMaySee(withheld bool) string {
 	if withheld {
 		return " that you may see"

@@ -58,10 +58,10 @@ func (dk *Disk) storeRestarts(r Restarts) {
 	}
 }
 
-// Recent returns the restarts within diagnose.RestartMemory, the newest first.
+// Recent returns the restarts within diagnose.RestartWindow, the newest first.
 func (r *Restarts) Recent() (all []diagnose.Restart) {
 	for _, one := range r.Last {
-		if ago := time.Since(one.At); ago >= 0 && ago < diagnose.RestartMemory {
+		if ago := time.Since(one.At); ago >= 0 && ago < diagnose.RestartWindow {
 			all = append(all, diagnose.Restart{Ago: ago, Crashed: one.Crashed})
 		}
 	}

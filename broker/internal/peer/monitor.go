@@ -115,7 +115,7 @@ func (m *Monitor) receiveBeat(from raft.ServerID, encoded []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.beats[from] = b
-	if len(b.Links) > 0 || b.DiskHangs > 0 {
+	if len(b.Links) > 0 || b.DiskHungFor > 0 {
 		env.Signal(m.news)
 	}
 }

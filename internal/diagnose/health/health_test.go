@@ -83,10 +83,10 @@ func TestObserverLearnsADisk(t *testing.T) {
 	for sync, want := range map[time.Duration]time.Duration{ms: time.Second, 300 * ms: 3 * time.Second} {
 		var o Observer
 		var b Beat
-		for stall := 100 * ms; b.DiskHangs == 0 && stall < time.Minute; stall += 100 * ms {
+		for stall := 100 * ms; b.DiskHungFor == 0 && stall < time.Minute; stall += 100 * ms {
 			b, _ = o.Observe(Sample{Slept: 100 * ms, Stall: stall, Stalled: StallLoss(stall), Sync: sync})
 		}
-		if b.DiskHangs != want || b.Stalled >= sickShare {
+		if b.DiskHungFor != want || b.Stalled >= sickShare {
 			t.Errorf("with syncs of %v: %+v", sync, b)
 		}
 	}
@@ -97,7 +97,7 @@ func TestObserverDiscountsItsOwnPause(t *testing.T) {
 	var o Observer
 	o.Observe(Sample{Slept: MaxBeat, Links: linked(MaxBeat)})
 	b, _ := o.Observe(Sample{Slept: MaxBeat, Late: pause, Stall: pause, Stalled: StallLoss(pause), Links: linked(pause)})
-	if len(b.Links) > 0 || b.DiskHangs > 0 || b.Stalled > 0 || b.Paused != 0.09 {
+	if len(b.Links) > 0 || b.DiskHungFor > 0 || b.Stalled > 0 || b.Paused != 0.09 {
 		t.Errorf("after one pause: %+v", b)
 	}
 	if mean, p := o.Lateness(); mean != 0 || p != (Pauses{1, pause}) {
@@ -166,7 +166,7 @@ func TestLateReportIsNoRelapse(t *testing.T) {
 func TestObserverRemembersAnIdleDisk(t *testing.T) {
 	var o Observer
 	o.Observe(Sample{Slept: MaxBeat, Sync: 155 * ms})
-	if b, _ := o.Observe(Sample{Slept: MaxBeat}); b.Usual != 150*ms {
+	if b, _ := o.Observe(Sample{Slept: MaxBeat}); b.RecentSync != 150*ms {
 		t.Errorf("%+v", b)
 	}
 }
@@ -193,10 +193,10 @@ func TestObserverTellsAnOutageFromARestart(t *testing.T) {
 		}
 		observe(up("b"), up("c"), time.Second)
 		observe(LinkSample{}, c.third, c.down)
-		if b := observe(up(c.returning), up("c"), time.Second); b.Links[2].Broke != c.want {
+		if b := observe(up(c.returning), up("c"), time.Second); b.Links[2].Reconnected != c.want {
 			t.Errorf("%s: %+v", name, b)
 		}
-		if b := observe(up(c.returning), up("c"), brokeFor); !b.IsZero() {
+		if b := observe(up(c.returning), up("c"), reconnectedFor); !b.IsZero() {
 			t.Errorf("later after the %s: %+v", name, b)
 		}
 	}

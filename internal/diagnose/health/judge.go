@@ -19,10 +19,10 @@ const (
 
 // Verdict is what Judge says about a node. A node is sick only if a majority of the cluster is far better off.
 type Verdict struct {
-	Works bool    // it reports, its disk does not hang, and most nodes that report do not lose far less time
-	Broke bool    // its links were down a moment ago, while it ran
-	Hangs Cause   // Silent, DiskHung or empty
-	Loses Cause   // Pausing, DiskStalls, Dropouts or empty
+	Works bool    // it reports, its disk does not hang, and it does not lose far more time than most that report
+	Broke bool    // its links have just come back after an outage, during which it kept running
+	Hangs Cause   // why it hangs at present: Silent, DiskHung or empty
+	Loses Cause   // why it keeps losing time: Pausing, DiskStalls, Dropouts or empty
 	Share float64 // the fraction of time that the node loses
 
 	// These make a node slow, but not sick. They can hold for all nodes at once.
@@ -34,8 +34,8 @@ type Verdict struct {
 	Lossy        bool // its mean round trip is far above its shortest
 	Far          bool // its round trips are far longer than those between the other nodes
 
-	OthersSync time.Duration // the median of the other nodes, or the shorter of two; 0: not known
-	Trip       RoundTrip     // its fastest
+	OthersSync time.Duration // the median sync time of the other nodes, or the shorter of two; 0: not known
+	Trip       RoundTrip     // the node's round trip with the shortest mean
 	OthersTrip time.Duration // the fastest mean between the other nodes; 0: not known
 }
 
@@ -64,8 +64,9 @@ const (
 	farTrip    = 100 * time.Millisecond
 )
 
-// Judge returns the verdict on one node of a cluster with that many nodes. reports lacks the nodes that do not answer.
-func Judge(node uint64, nodes int, reports map[uint64]Report) (v Verdict) {
+// Judge returns the verdict on one node, by comparing its report with those of the others. reports lacks the nodes
+// that do not answer, and clusterSize includes them.
+func Judge(node uint64, clusterSize int, reports map[uint64]Report) (v Verdict) {
 	own, answers := reports[node]
 	count := func(agrees func(other Report) bool) (count int) {
 		for id, other := range reports {
@@ -75,20 +76,25 @@ func Judge(node uint64, nodes int, reports map[uint64]Report) (v Verdict) {
 		}
 		return count
 	}
-	majority := func(agrees func(other Report) bool) bool { return count(agrees) > nodes/2 }
+	majority := func(agrees func(other Report) bool) bool { return count(agrees) > clusterSize/2 }
+
+	// These say whether another node, with the report r, is far better off than this one.
 	pausesLess := func(r Report) bool { return losesMore(own.Paused, r.Paused) }
 	stallsLess := func(r Report) bool {
-		return losesMore(own.Stalled, r.Stalled) && own.Longest >= max(2*r.Longest, FarWorse*r.Usual)
+		return losesMore(own.Stalled, r.Stalled) && own.LongestStall >= max(2*r.LongestStall, FarWorse*r.RecentSync)
 	}
-	v.Works = answers && own.DiskHangs == 0 && 2*max(count(pausesLess), count(stallsLess)) < len(reports)
+	hangsLess := func(r Report) bool {
+		return r.DiskHungFor == 0 && own.DiskHungFor >= FarWorse*max(r.LongestStall, r.RecentSync)
+	}
+	betterOff := max(count(pausesLess), count(stallsLess))
+	v.Works = answers && own.DiskHungFor == 0 && 2*betterOff < len(reports)
 
 	switch {
 	case majority(func(r Report) bool { return r.Links[node].Silent }):
 		v.Hangs = Silent
-	case own.DiskHangs > 0 &&
-		majority(func(r Report) bool { return r.DiskHangs == 0 && own.DiskHangs >= FarWorse*max(r.Longest, r.Usual) }):
+	case own.DiskHungFor > 0 && majority(hangsLess):
 		v.Hangs = DiskHung
-	case majority(func(r Report) bool { return r.Links[node].Silent || r.Links[node].Broke }):
+	case majority(func(r Report) bool { return r.Links[node].Silent || r.Links[node].Reconnected }):
 		v.Broke = true
 	}
 

@@ -10,7 +10,7 @@ const (
 	// A node sends a beat after MinBeat to MaxBeat. With a fixed time, it could miss pauses of the same period.
 	MinBeat = 150 * time.Millisecond
 	MaxBeat = 250 * time.Millisecond
-	// HurriedBeat replaces them while a silence or a stall may soon be unusual.
+	// HurriedBeat is the interval while a silence or a stall is about to become unusual, so that it is reported early.
 	HurriedBeat = 50 * time.Millisecond
 
 	// Shorter pauses, stalls and silences are normal on a busy machine, and do not count as lost time.
@@ -27,8 +27,8 @@ const (
 	// A silence is unusual after silentAfter, and a stall after hungAfter, or later on a slow link or disk.
 	silentAfter = 600 * time.Millisecond
 	hungAfter   = time.Second
-	// brokeFor is how long a node reports Link.Broke. The other nodes may connect later.
-	brokeFor = 2 * time.Second
+	// reconnectedFor is how long a node reports Link.Reconnected. The other nodes may connect later.
+	reconnectedFor = 2 * time.Second
 	// unusual is the factor by which a delay must exceed the usual delay of a link or a disk to count.
 	unusual = 10
 )
@@ -36,8 +36,9 @@ const (
 // Sample is what a node measures before each beat. It has three kinds of lost time: in a pause the process does not
 // run, in a stall the disk completes no sync, and in a silence another node sends nothing.
 type Sample struct {
-	Slept, Late time.Duration // since the last sample: the time of the timer, and by how much it was late
-	Excused     bool          // the node starts or stops, which is much work for its process and its disk
+	Slept   time.Duration // the interval of the timer that has triggered this sample
+	Late    time.Duration // how much later than that the timer has fired
+	Excused bool          // the node starts or stops, which is much work for its process and its disk
 
 	Stall   time.Duration // for how long writes have been waiting, without any sync being completed
 	Stalled time.Duration // the sum of StallLoss for all stalls so far, including this one
@@ -59,6 +60,7 @@ func (s Sample) reachesMajority() bool {
 // StallLoss returns how much of a stall counts as lost time.
 func StallLoss(stall time.Duration) time.Duration { return loss(stall, MinStall) }
 
+// loss returns how much of a stall or a silence counts as lost time: nothing below least, and at most MaxLoss.
 func loss(gap, least time.Duration) time.Duration {
 	if gap < least {
 		return 0
@@ -73,18 +75,20 @@ func DiskHangs(wait, usualSync time.Duration) bool { return wait >= max(hungAfte
 type LinkSample struct {
 	Up        bool
 	Beats     bool          // the node has sent a beat since the link came up
-	Run       string        // names the start of the node that has sent it
+	Run       string        // identifies the other node's process; it changes with each restart
 	Silence   time.Duration // since its last bytes
 	RoundTrip time.Duration // the mean
 }
 
 // Observer turns the samples of one node into beats. The zero value is ready for use.
 type Observer struct {
-	paused, stalled float64
-	stall, longest  time.Duration
-	sync            time.Duration // Beat.Usual; it stays while the disk is idle
-	stalledBefore   time.Duration // Sample.Stalled
-	links           map[uint64]linkState
+	paused        float64       // Beat.Paused, before rounding
+	stalled       float64       // Beat.Stalled, before rounding
+	stall         time.Duration // the current stall, without the observer's own pauses
+	longest       time.Duration // Beat.LongestStall, before rounding
+	sync          time.Duration // Beat.RecentSync; it stays while the disk is idle
+	stalledBefore time.Duration // Sample.Stalled of the previous sample
+	links         map[uint64]linkState
 
 	age  time.Duration // the time of all samples
 	late []lateSample  // of the last minute
@@ -95,9 +99,9 @@ type linkState struct {
 	silence time.Duration // without the observer's own pauses
 	usual   float64       // the mean of the time by which a beat is overdue, in nanoseconds
 
-	run   string        // LinkSample.Run, when the link was last up
-	down  time.Duration // for how long it has been down since then
-	broke time.Duration // for how much longer Broke is true
+	run             string        // LinkSample.Run, when the link was last up
+	down            time.Duration // for how long it has been down since then
+	reconnectedLeft time.Duration // for how much longer Reconnected is true
 }
 
 type lateSample struct{ at, slept, late time.Duration }
@@ -129,15 +133,15 @@ func (o *Observer) Observe(s Sample) (b Beat, hurry bool) {
 		o.stall = 0
 	}
 	b = Beat{
-		Paused:  rounded(o.paused),
-		Stalled: rounded(o.stalled),
-		Longest: o.longest.Truncate(MinStall),
-		Usual:   o.sync.Truncate(slowerSync),
+		Paused:       rounded(o.paused),
+		Stalled:      rounded(o.stalled),
+		LongestStall: o.longest.Truncate(MinStall),
+		RecentSync:   o.sync.Truncate(slowerSync),
 	}
 	if DiskHangs(o.stall, s.Sync) {
-		b.DiskHangs = o.stall
+		b.DiskHungFor = o.stall
 	}
-	hurry = b.DiskHangs == 0 && DiskHangs(o.stall+MaxBeat, s.Sync)
+	hurry = b.DiskHungFor == 0 && DiskHangs(o.stall+MaxBeat, s.Sync)
 
 	links := make(map[uint64]linkState, len(s.Links))
 	connected := s.reachesMajority()
@@ -147,8 +151,9 @@ func (o *Observer) Observe(s Sample) (b Beat, hurry bool) {
 			l.down = 0
 		}
 		links[node] = l
-		hurry = hurry || l.silence >= minSilence && !l.Silent
-		reported := Link{Silent: l.Silent, Broke: l.Broke, Lost: rounded(l.Lost)}
+		maySoonBeSilent := l.silence >= minSilence && !l.Silent
+		hurry = hurry || maySoonBeSilent
+		reported := Link{Silent: l.Silent, Reconnected: l.Reconnected, Lost: rounded(l.Lost)}
 		if reported != (Link{}) {
 			if b.Links == nil {
 				b.Links = make(map[uint64]Link)
@@ -165,11 +170,11 @@ func (l linkState) after(s LinkSample, slept, pause time.Duration) linkState {
 	if !s.Up || !s.Beats { // a node that stops or crashes closes its links before it is silent
 		return linkState{Silent: l.Silent && !s.Up, run: l.run, down: l.down + slept}
 	}
-	l.broke -= slept
+	l.reconnectedLeft -= slept
 	if s.Run == l.run && l.down >= silentAfter {
-		l.broke = brokeFor
+		l.reconnectedLeft = reconnectedFor
 	}
-	l.Broke = l.broke > 0
+	l.Reconnected = l.reconnectedLeft > 0
 	l.run = s.Run
 	l.down = 0
 
@@ -180,7 +185,8 @@ func (l linkState) after(s LinkSample, slept, pause time.Duration) linkState {
 	l.Lost = addLoss(l.Lost, max(loss(l.silence, least)-loss(before, least)-pause, 0), slept)
 
 	limit := silentAfter + 2*s.RoundTrip + time.Duration(unusual*l.usual)
-	l.Silent = l.silence >= limit || l.Silent && l.silence > before
+	stillSilent := l.Silent && l.silence > before
+	l.Silent = l.silence >= limit || stillSilent
 	overdue := min(max(l.silence-MaxBeat, 0), limit)
 	l.usual += (float64(overdue) - l.usual) * weight(slept, usualWindow)
 	return l
@@ -196,7 +202,8 @@ func faded(d, step time.Duration) time.Duration {
 	return time.Duration(float64(d) * (1 - weight(step, shareWindow)))
 }
 
-// addLoss updates the moving average share with a step in which the time lost was lost.
+// addLoss updates a moving average of the share of lost time. step is the time since the last update, and lost is the
+// part of it that was lost.
 func addLoss(share float64, lost, step time.Duration) float64 {
 	return share + (lost.Seconds()/step.Seconds()-share)*weight(step, shareWindow)
 }

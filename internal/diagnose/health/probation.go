@@ -66,7 +66,7 @@ func (h *History) Note(step time.Duration, v Verdict, stored Probation) {
 		h.lastCause = cmp.Or(v.Sick(), Silent)
 	case v.Works:
 		h.healthy += step
-		h.ill = h.ill && h.healthy < brokeFor // the reports about one outage do not all end together
+		h.ill = h.ill && h.healthy < reconnectedFor // the reports about one outage do not all end together
 		if h.healthy >= firstTerm {
 			h.relapsed = false
 			h.lastCause = ""
