@@ -55,7 +55,8 @@ func Decide(s *State, o *Observations, now time.Time) []Step {
 			d.down = append(d.down, id)
 		}
 	}
-	if d.giveUp() || d.mode == ModeOff {
+	cancelled := d.giveUp()
+	if cancelled || d.mode == ModeOff {
 		return d.steps
 	}
 	for _, part := range d.parts {
@@ -72,8 +73,8 @@ func Decide(s *State, o *Observations, now time.Time) []Step {
 	d.showMoves()
 	d.replaceDown()
 	d.relieveSlow()
-	// The rules below wait even for a rebalance that is stuck. It would undo their moves, and these would keep it from
-	// ending.
+	// The rules below wait for a rebalance even if it is stuck. The rebalance would undo their moves, and their moves
+	// would keep it from ending.
 	if d.Rebalance && d.waitsFor == "" {
 		d.waitsFor = rebalanceEnds
 	}
@@ -82,13 +83,14 @@ func Decide(s *State, o *Observations, now time.Time) []Step {
 	return d.steps
 }
 
-// decider applies the rules of the autopilot, and collects their steps. planner.down lists all nodes that cannot take a
-// replica now.
+// decider applies the rules of the autopilot, and collects their steps. Each rule has a file decide*.go. The embedded
+// planner has the catalog's State, the observations (seen), the partitions (parts), the nodes that cannot take a
+// replica now (down), and the number of moves that may still begin (room).
 type decider struct {
 	*planner
 	now      time.Time
 	mode     Mode
-	waitsFor string // what keeps the autopilot from beginning anything; empty: nothing
+	waitsFor string // completes "The autopilot waits until ..."; empty if it may begin moves
 	steps    []Step
 
 	gaining, losing map[uint64]bool // the nodes to which, and from which, a replica is moving
@@ -106,7 +108,7 @@ func (d *decider) noteMove(part *planned) {
 
 const rebalanceEnds = "the rebalance has ended"
 
-// obstacle returns what the autopilot has to wait for, or "".
+// obstacle returns the value for waitsFor.
 func (d *decider) obstacle() string {
 	if d.seen.Mixed {
 		return "all nodes run the same version"
@@ -200,9 +202,9 @@ func (d *decider) showMoves() {
 	}
 }
 
-// giveUp cancels the moves to one node that has been down for long, or has no room for the rest of them. It reports
-// whether there is such a node. It also cancels the moves of operators, and does so in every mode, because these moves
-// would never end. The next plan or decision looks for another target.
+// giveUp adds a step that cancels the moves to one node which has been down for long, or has no room for the rest of
+// them. It reports whether there is such a node. It also cancels the moves of operators, and does so in every mode,
+// because these moves would never end. The next plan or decision looks for another target.
 func (d *decider) giveUp() bool {
 	for _, id := range d.nodes {
 		a := Action{Kind: KindGiveUp, Node: id}
@@ -231,7 +233,8 @@ func (d *decider) giveUp() bool {
 // downFor returns a sentence about how long a node has been down. A new leader of the catalog does not know that for a
 // node that is already marked as lost.
 func (d *decider) downFor(node uint64) string {
-	switch lasted := prose.Roughly(d.seen.lasted(node, Down)); {
+	lasted := prose.Roughly(d.seen.lasted(node, Down))
+	switch {
 	case d.seen.Nodes[node].Hangs:
 		return fmt.Sprintf("The disk of node %d hangs, so the node has counted as down for %s.", node, lasted)
 	case d.Mark(node).Lost && !d.longDown(node):

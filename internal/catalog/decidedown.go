@@ -32,7 +32,8 @@ func (d *decider) replaceDown() {
 		}
 	}
 	for _, id := range down {
-		switch reason := d.downFor(id); {
+		reason := d.downFor(id)
+		switch {
 		case d.Nodes[id].Removing: // Plan moves its replicas
 		case len(down) > 1:
 			d.report(StatusCannot, KindNodeDown, id, reason,
@@ -57,7 +58,8 @@ func (d *decider) replaceDown() {
 // hasReplicas reports whether a node has a replica that the cluster still counts.
 func (d *decider) hasReplicas(id uint64) bool { return d.losing[id] || d.loads[id].replicas > 0 }
 
-// evacuate finds a place for each replica of a node, the largest first, and begins as many moves as may run.
+// evacuate finds a place for each replica of a node that is down, the largest first, and begins as many moves as may
+// run. It then adds one step for these moves, and one for each kind of replica that cannot move.
 func (d *decider) evacuate(id uint64, reason string) {
 	parts := slices.DeleteFunc(slices.Clone(d.parts), func(part *planned) bool {
 		return !slices.Contains(part.Nodes, id)
@@ -66,13 +68,13 @@ func (d *decider) evacuate(id uint64, reason string) {
 	a := Action{Kind: KindNodeDown, Node: id, Reason: reason}
 	var targets []uint64
 	var (
-		moving   int     // replicas that move, or have a target
-		stopped  int     // replicas whose partitions have no majority without the node
-		changing int     // replicas that a change of an operator concerns
-		homeless int     // replicas that no other node can take
-		bytes    float64 // the size of the moving replicas
-		lacking  float64 // the size of the homeless replicas
-		begun    bool    // a replica is already leaving the node
+		moving        int     // replicas that move, or have a target
+		stopped       int     // replicas whose partitions have no majority without the node
+		changing      int     // replicas that a change of an operator concerns
+		unplaced      int     // replicas that no other node can take
+		bytes         float64 // the size of the moving replicas
+		unplacedBytes float64 // the size of the unplaced replicas
+		begun         bool    // a replica is already leaving the node
 	)
 	for _, part := range parts {
 		switch {
@@ -89,8 +91,8 @@ func (d *decider) evacuate(id uint64, reason string) {
 		case slices.Contains(part.want, id):
 			to := d.replacementFor(part, id)
 			if to == 0 {
-				homeless++
-				lacking += part.size
+				unplaced++
+				unplacedBytes += part.size
 				continue
 			}
 			mayBegin := part.moves || d.room > 0
@@ -118,7 +120,7 @@ func (d *decider) evacuate(id uint64, reason string) {
 		d.begin(a, change+". Its vote in the catalog goes to another node")
 	case movesVote:
 		d.begin(a, "give its vote in the catalog to another node")
-	case change == "":
+	case len(targets) == 0:
 	case len(a.Shifts) > 0 || d.waitsFor != "":
 		d.begin(a, change)
 	case begun:
@@ -132,7 +134,7 @@ func (d *decider) evacuate(id uint64, reason string) {
 			"The autopilot cannot move %s, because too few other replicas are left to agree on that. Start the node again.",
 			prose.Plural(stopped, "replica"))
 	}
-	if changing > 0 && d.waitsFor != "" && change == "" {
+	if changing > 0 && d.waitsFor != "" && len(targets) == 0 {
 		d.begin(a, "") // only reports what the autopilot waits for
 	} else if changing > 0 && d.waitsFor == "" {
 		d.report(StatusCannot, KindNodeDown, id, reason,
@@ -140,19 +142,19 @@ func (d *decider) evacuate(id uint64, reason string) {
 				"Take that change back, start the node again, or add one.",
 			prose.Plural(changing, "replica"))
 	}
-	if homeless > 0 {
+	if unplaced > 0 {
 		d.report(StatusCannot, KindNodeDown, id, reason,
 			"The autopilot cannot move %s (%s), because no other node can take more. Start the node again, or add one.",
-			prose.Plural(homeless, "replica"), prose.Size(int64(lacking)))
+			prose.Plural(unplaced, "replica"), prose.Size(int64(unplacedBytes)))
 	}
 }
 
-// replacementFor returns the best node for the replica that a partition has on the node down, or 0 if there is none. A
-// slow node comes last.
+// replacementFor returns the best node for the replica that a partition has on a node that is down, or 0 if there is
+// none. A slow node comes last.
 func (d *decider) replacementFor(part *planned, down uint64) (best uint64) {
 	rest := without(part.want, down)
 	for _, id := range d.nodes {
-		if !d.canTake(id, part) || d.disks[id].pressure(part.size) > 1 {
+		if !d.canTake(id, part) || d.disks[id].pressure(part.size) > 1 { // above 1, the disk would be too full
 			continue
 		}
 		switch {

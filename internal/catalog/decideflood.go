@@ -32,23 +32,24 @@ func (d *decider) limitFloods() {
 	for _, id := range slices.Sorted(maps.Keys(d.CurrentAutopilot().Throttles)) {
 		d.reviewLimit(id)
 	}
-	named := make(map[uint64]bool) // the streams that already have a step, by id
+	hasStep := make(map[uint64]bool) // the streams that already have a step, by id
 	for _, id := range d.fillingNodes() {
 		n := d.seen.Nodes[id]
 		st := d.Streams[n.Filling]
-		if st == nil || named[st.ID] || st.Deleted != 0 || st.Restoring {
+		if st == nil || hasStep[st.ID] || st.Deleted != 0 || st.Restoring {
 			continue
 		}
 		if d.Throttle(st.ID).Rate != 0 || d.boundedBySize(st) {
 			continue
 		}
-		// The forecast may lag, or be due to other streams and files. So the stream's present rate must be enough to
-		// use half of the free space in that time.
+		// The forecast may lag, or be due to other streams and files. So the stream's present rate alone must use at
+		// least half of the free space until the disk is expected to be full.
 		rate, _ := d.rateAt(st, id)
-		if 2*rate*max(n.FullAfter, floodWithin).Seconds() < float64(n.Capacity-n.Used) {
+		seconds := max(n.FullAfter, floodWithin).Seconds()
+		if 2*rate*seconds < float64(n.Capacity-n.Used) {
 			continue
 		}
-		named[st.ID] = true
+		hasStep[st.ID] = true
 		d.addFirstLimit(st, id, fmt.Sprintf(
 			"One stream writes %s/s to the disk of node %d, which will be full in about %s.",
 			prose.Size(int64(rate)), id, prose.Roughly(n.FullAfter)))
@@ -124,16 +125,16 @@ func (d *decider) boundedBySize(st *Stream) bool {
 		return false
 	}
 	// Retention deletes whole segments, and the active one is allocated in advance.
-	most := float64(st.Retention.MaxBytes) + 2*float64(d.seen.SegmentBytes)
+	maxBytes := float64(st.Retention.MaxBytes) + 2*float64(d.seen.SegmentBytes)
 	growth := make(map[uint64]float64)
 	for i := range st.Partitions {
 		p := &st.Partitions[i]
 		for _, id := range p.Nodes {
 			size := float64(d.seen.Nodes[id].Replicas[p.Group])
-			if size > most { // retention has not run yet, or may not delete
+			if size > maxBytes { // retention has not run yet, or may not delete
 				return false
 			}
-			growth[id] += most - size
+			growth[id] += maxBytes - size
 		}
 	}
 	for id, bytes := range growth {
@@ -156,7 +157,8 @@ func (d *decider) adjustLimit(st *Stream, node uint64, free float64, age time.Du
 		Reason:   "One stream would fill a disk without a rate limit.",
 	}
 	due := age >= d.seen.LiftAfter/reviewsPerLift || free < float64(current.Free)/2
-	if due && node != 0 && age > 0 && d.seen.Time.Sub(d.seen.Throttled[st.ID]) <= throttledFor {
+	atLimit := d.seen.Time.Sub(d.seen.Throttled[st.ID]) <= throttledFor
+	if due && atLimit && node != 0 && age > 0 {
 		// Published bytes that have not made the disk fuller were freed by retention or compaction. A move or a larger
 		// disk frees space only once, so the estimate is at most twice the current limit.
 		freed := float64(current.Rate) + (free-float64(current.Free))/age.Seconds()
@@ -200,8 +202,9 @@ func (d *decider) freeFor(st *Stream) (node uint64, free float64) {
 	return node, free
 }
 
-// rateAt returns how many bytes a second of a stream a node stores, and which share of the stream that is. The share is
-// at least that of its partitions, because those of a throttled stream take turns.
+// rateAt returns the rate at which a node stores the records of a stream, in bytes a second, and its share of the
+// stream's total rate. The share is at least the fraction of the partitions that the node holds, because the partitions
+// of a throttled stream take turns, so some may be idle at the moment.
 func (d *decider) rateAt(st *Stream, node uint64) (rate, share float64) {
 	var all, held float64
 	for i := range st.Partitions {

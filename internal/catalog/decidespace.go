@@ -12,10 +12,9 @@ import (
 const (
 	// moveAgainAfter is how long a partition stays where the autopilot has put it, unless a node is down.
 	moveAgainAfter = 24 * time.Hour
-	// leastShare is the part of a disk that its replicas must use together. Otherwise other files fill it, and moves do
-	// not help.
+	// Moves help only if the replicas on a disk use at least the fraction leastShare of it. Otherwise other files fill it.
 	leastShare = 0.01
-	// tinyShare is the part of the mean size of a disk's replicas up to which a replica is not worth a move.
+	// A replica is not worth a move if its size is at most the fraction tinyShare of the mean on its disk.
 	tinyShare = 0.01
 )
 
@@ -45,7 +44,7 @@ func (d *decider) relieveDisks() {
 		if part, to := d.bestRelief(id, readyOnly); part != nil {
 			a := Action{Kind: KindDiskFills, Node: id, Reason: reason, Shifts: []Shift{d.replace(part, id, to)}}
 			d.begin(a, "move a replica "+d.describeCopy(part.size, []uint64{to}))
-		} else if d.waitsFor != "" { // which partitions can move is known only afterwards
+		} else if d.waitsFor != "" { // only report the wait: which partitions can move is known only after it
 			d.begin(Action{Kind: KindDiskFills, Node: id, Reason: reason}, "")
 		} else if part, _ = d.bestRelief(id, evenIfWaiting); part != nil {
 			d.reportWait(KindDiskFills, id, reason, part,
@@ -92,38 +91,39 @@ func (d *decider) bestRelief(from uint64, readyOnly bool) (part *planned, to uin
 		return nil, 0
 	}
 	source := d.disks[from]
-	lowest := source.pressure(0)
+	lowest := source.pressure(0) // the best result so far: the pressure of the fuller disk after the move
 	targets := d.targets(func(id uint64) bool {
 		busy := readyOnly && d.gaining[id]
 		return d.disks[id].pressure(0) < lowest && !busy
 	})
 	all := slices.Concat(targets...)
-	tooLarge := math.Inf(1) // no disk takes a replica of this size
+	tooLarge := math.Inf(1) // the smallest size for which no target was found, to skip larger replicas
 	tiny := tinyShare * source.replicas / float64(len(d.held[from]))
-	for _, next := range d.held[from] {
-		left := source.pressure(-next.size)
-		if left >= lowest || next.size <= tiny || next.size >= tooLarge || !slices.Contains(next.want, from) {
+	for _, candidate := range d.held[from] {
+		sourceAfter := source.pressure(-candidate.size)
+		noGain := sourceAfter >= lowest || candidate.size <= tiny
+		if noGain || candidate.size >= tooLarge || !slices.Contains(candidate.want, from) {
 			continue
 		}
-		mustWait := readyOnly && !d.cooledDown(next)
-		if mustWait || !d.safeToMove(next) {
+		mustWait := readyOnly && !d.cooledDown(candidate)
+		if mustWait || !d.safeToMove(candidate) {
 			continue
 		}
-		if !slices.ContainsFunc(all, func(to *space) bool { return source.mayGive(next.size, to) }) {
-			tooLarge = next.size
+		if !slices.ContainsFunc(all, func(to *space) bool { return source.mayGive(candidate.size, to) }) {
+			tooLarge = candidate.size
 			continue
 		}
 		for _, zone := range targets {
-			if d.zones.gain(next.want, from, d.zones[zone[0].node]) < 0 {
+			if d.zones.gain(candidate.want, from, d.zones[zone[0].node]) < 0 { // the partition would be spread worse over the zones
 				continue
 			}
 			for _, target := range zone {
-				gets := target.pressure(next.size)
-				fuller := max(left, gets)
-				winsTie := fuller == lowest && part == next && gets < d.disks[to].pressure(next.size)
+				targetAfter := target.pressure(candidate.size)
+				fuller := max(sourceAfter, targetAfter)
+				winsTie := fuller == lowest && part == candidate && targetAfter < d.disks[to].pressure(candidate.size)
 				better := fuller < lowest || winsTie
-				if better && source.mayGive(next.size, target) && d.canTake(target.node, next) {
-					part = next
+				if better && source.mayGive(candidate.size, target) && d.canTake(target.node, candidate) {
+					part = candidate
 					to = target.node
 					lowest = fuller
 				}
@@ -133,7 +133,7 @@ func (d *decider) bestRelief(from uint64, readyOnly bool) (part *planned, to uin
 	return part, to
 }
 
-// targets returns the disks of the nodes that are well, take new replicas and pass a test, by zone.
+// targets returns the disks of the nodes that are healthy, take new replicas and pass a test, grouped by zone.
 func (d *decider) targets(may func(id uint64) bool) [][]*space {
 	return d.byZone(func(id uint64) bool { return d.isHealthy(id) && d.mayLead(id) && may(id) })
 }

@@ -6,7 +6,8 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog/definitions"
 )
 
-// FloorFormat is the oldest data format in which a node serves clients. A node with older data first migrates them.
+// This file handles data formats below FloorFormat, which is the oldest one in which a node serves clients. A node with
+// older data first migrates them, and then raises the catalog's format with BeginFloor.
 
 // These are the formats below FloorFormat that a node still writes, or that change what a stored command does.
 const (
@@ -33,12 +34,14 @@ func (c *Catalog) BeginFloor(ctx context.Context) error {
 	if c.State().EarlierFormat == formatBelowFloor {
 		return nil
 	}
-	// A lease of no ids changes nothing but EarlierFormat.
+	// Record that the data may have features of every format below the floor. Any command with that format does so, and
+	// a lease of no ids has no other effect.
 	_, err := c.propose(ctx, command{Op: opLease, Format: formatBelowFloor})
 	return err
 }
 
-// noteFormat records the format of a command in a state that is not published yet.
+// noteFormat records the format of a command in a state that is not published yet. Format becomes the highest format
+// seen. Once that has reached FloorFormat, EarlierFormat is the highest one seen below it.
 func (s *State) noteFormat(format int) {
 	lower, higher := min(s.Format, format), max(s.Format, format)
 	s.Format = higher

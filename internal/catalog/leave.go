@@ -14,6 +14,11 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
+// This file has an operator's commands that take work away from a node: drain, remove and rebalance. Each has a method
+// of Catalog, which proposes it, and a function that applies it to the State. The commands only record the intent, and
+// Plan finds the moves. A removal has two steps: RemoveNode marks the node, and ForgetNode deletes it from the catalog
+// when its replicas have moved.
+
 // DrainNode makes a node lead nothing, for example before maintenance. The node keeps its replicas, and gets no new
 // ones. With on false, the node leads and gets replicas again.
 //
@@ -33,7 +38,7 @@ func (c *Catalog) DrainNode(ctx context.Context, id uint64, on bool, options ...
 }
 
 // RemoveNode begins to remove a node: its replicas move to other nodes, and then it leaves the cluster. If successor is
-// not 0, that node takes the replicas of which it has none yet.
+// not 0, that node takes the replicas, except those of partitions that it already holds.
 //
 // Errors: those of DrainNode, with ErrUnsafe if the other nodes could not take the replicas; *StreamError with
 // ErrUnsafe, which names the stream that stands in the way.
@@ -71,7 +76,7 @@ func (c *Catalog) Rebalance(ctx context.Context, on bool, options ...Option) err
 	return err
 }
 
-// member returns a node that an operator wants to change.
+// member returns the node with an ID, or an error that tells the operator why there is none.
 func (s *State) member(id uint64) (*Node, error) {
 	n := s.Nodes[id]
 	switch {
@@ -157,15 +162,15 @@ func (s *State) mayDrain(id uint64, voters []raft.Member) error {
 			}
 		}
 	}
-	var vote []uint64
+	var votingNodes []uint64
 	for _, m := range voters {
 		for _, n := range s.Nodes {
 			if m.Voter && n.Server() == m.Server {
-				vote = append(vote, n.ID)
+				votingNodes = append(votingNodes, n.ID)
 			}
 		}
 	}
-	if drained := drainedOthers(vote); len(drained) > 0 {
+	if drained := drainedOthers(votingNodes); len(drained) > 0 {
 		return &NodeError{
 			Detail: fmt.Sprintf(
 				"nobody could lead the catalog of streams while node %d is drained, "+
@@ -246,7 +251,7 @@ func (s *State) mayLeave(n *Node) error {
 			}
 		}
 		for i := range st.Partitions {
-			places := openNodes
+			places := openNodes // a drained node counts too, if it already has a replica of the partition
 			for _, id := range st.Partitions[i].Wanted() {
 				if m := s.Nodes[id]; m.stays() && !m.acceptsReplicas() {
 					places++

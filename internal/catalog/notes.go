@@ -27,15 +27,15 @@ func (n *NoteName) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// KafkaPolicyNote names the note with Kafka's cleanup.policy. The stream's settings alone cannot distinguish
-// "compact,delete" without limits from "compact", or an explicit "delete" from the default.
+// KafkaPolicyNote is the argument of NoteNamed for the note with Kafka's cleanup.policy. The stream's settings alone
+// cannot distinguish "compact,delete" without limits from "compact", or an explicit "delete" from the default.
 const KafkaPolicyNote = "kafka.cleanup.policy"
 
 const (
 	// MaxNotes is how many notes a stream has at most.
 	MaxNotes = 1024
-	// MaxNote is how long a note may be, with its name, in bytes.
-	MaxNote = 8 << 10
+	// MaxNoteBytes is how long a note may be, with its name, in bytes.
+	MaxNoteBytes = 8 << 10
 )
 
 func (n Notes) validate(stream string) error {
@@ -49,11 +49,11 @@ func (n Notes) validate(stream string) error {
 	}
 	for note, text := range n {
 		name := note.name
-		if len(name)+len(text) > MaxNote {
+		if len(name)+len(text) > MaxNoteBytes {
 			return &StreamError{
 				Stream: stream,
-				Limit:  MaxNote,
-				Detail: fmt.Sprintf("the note %.32q has %d bytes, limit %d", name, len(name)+len(text), MaxNote),
+				Limit:  MaxNoteBytes,
+				Detail: fmt.Sprintf("the note %.32q has %d bytes, limit %d", name, len(name)+len(text), MaxNoteBytes),
 				reason: ErrLimit,
 			}
 		}

@@ -34,7 +34,7 @@ func TestNotes(t *testing.T) {
 	if _, r := step(m.current, &cmd); !errors.Is(r.err, ErrLimit) {
 		t.Errorf("too many notes: %v", r.err)
 	}
-	for _, bad := range []Notes{{NoteNamed("x"): strings.Repeat("a", MaxNote)}} {
+	for _, bad := range []Notes{{NoteNamed("x"): strings.Repeat("a", MaxNoteBytes)}} {
 		if err := (&StreamUpdate{Notes: bad}).validate("a"); !errors.Is(err, ErrLimit) {
 			t.Errorf("a note that is too long: %v", err)
 		}

@@ -53,7 +53,7 @@ type Observed struct {
 	// Used and Capacity are bytes of the disk. Capacity leaves out what the node keeps free; 0: not known.
 	Used, Capacity int64
 	Full           bool             // the node refuses publishes
-	FullAfter      time.Duration    // the forecast until Full; 0: not soon, or not known
+	FullAfter      time.Duration    // the forecast time until the disk is full; 0: not soon, or not known
 	Filling        uint64           // the id of the stream that grows most until then, at the present rates; 0: not known
 	Replicas       map[uint64]int64 // bytes, by group
 }
@@ -69,8 +69,8 @@ func (o *Observations) fresh(now time.Time) bool {
 	return o != nil && now.Sub(o.Time).Abs() <= staleAfter
 }
 
-// Continue links o to the previous observations, before: it sets since when each node has had its health. If before is
-// nil or stale, all durations start again at o.Time.
+// Continue carries over what the previous observations knew, above all since when each node has had its health. If
+// they are nil or stale, all durations start again at o.Time.
 func (o *Observations) Continue(before *Observations) {
 	if !before.fresh(o.Time) {
 		before = &Observations{began: o.Time}
@@ -102,7 +102,7 @@ func (o *Observations) unthrottled(stream uint64) time.Duration {
 	return min(o.Time.Sub(o.Throttled[stream]), o.Time.Sub(o.began))
 }
 
-// lasted returns for how long a node has been seen with a health; below 0 if it has another one.
+// lasted returns for how long a node has had the health h. The result is negative if it has another one.
 func (o *Observations) lasted(node uint64, h Health) time.Duration {
 	if n := o.Nodes[node]; n.Health == h {
 		return o.Time.Sub(n.Since)

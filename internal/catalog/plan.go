@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Plan returns what has to be done next so that the replicas are where they shall be. The catalog's leader calls it
+// Plan returns the next steps that bring the replicas to the nodes where they belong. The catalog's leader calls it
 // periodically, and carries out the result: it passes moves to MoveReplicas, calls ForgetNode for each node in forget,
 // and ends the rebalance if balanced is true.
 //
@@ -55,7 +55,7 @@ func (s *State) PlanWith(
 	return moves, forget, balanced && len(moves) == 0
 }
 
-// Settled reports whether all replicas are where they shall be, so that Plan has nothing to do until the catalog
+// Settled reports whether all replicas are where they belong, so that Plan has nothing to do until the catalog
 // changes.
 func (s *State) Settled() bool {
 	removing := func(n *Node) bool { return n.Removing }
@@ -76,22 +76,23 @@ func (s *State) Settled() bool {
 	return true
 }
 
-// planner looks for moves. It works on its own copy of where replicas shall be.
+// planner looks for moves. It tries them on its own copy of the desired placement (planned.want), and never changes the
+// State.
 type planner struct {
 	*State
-	room  int      // how many more partitions may begin to move
-	down  []uint64 // nodes that do not answer
-	nodes []uint64 // all nodes, by id
-	parts []*planned
-	held  map[uint64][]*planned // by node; does not follow changes of want
-	loads map[uint64]nodeLoad   // of parts
+	room  int                   // how many more partitions may begin to move
+	down  []uint64              // nodes that do not answer
+	nodes []uint64              // all nodes, by id
+	parts []*planned            // all partitions of the streams that are not deleted
+	held  map[uint64][]*planned // the partitions that each node was meant to hold when the planner was made
+	loads map[uint64]nodeLoad   // the replicas and leaders of each node, including the planned moves
 
 	zones zones
 	seen  *Observations     // nil until measure
 	disks map[uint64]*space // of all nodes
 }
 
-// planned is a partition of a living stream.
+// planned is a partition with the planner's view of it.
 type planned struct {
 	*Partition
 	stream *Stream
@@ -150,8 +151,8 @@ func (p *planner) canTake(id uint64, part *planned) bool {
 		!p.longDown(id)
 }
 
-// longDown reports whether a node has been down for so long that moves give it up. It may answer again, but the
-// observations do not have that yet.
+// longDown reports whether the observations show a node as down for at least DownAfter, after which moves to it are
+// cancelled. The node may answer again by now.
 func (p *planner) longDown(id uint64) bool {
 	return p.seen != nil && p.seen.lasted(id, Down) >= p.seen.DownAfter
 }
@@ -172,7 +173,8 @@ func (p *planner) repair(part *planned) {
 // moment. Replicas that can stay do so.
 func (p *planner) target(part *planned) []uint64 {
 	count := int(part.stream.Replicas)
-	var keep, successors []uint64
+	var keep []uint64       // the result so far
+	var successors []uint64 // the nodes that an operator has named to take over from nodes that leave
 	for _, id := range part.want {
 		n := p.Nodes[id]
 		switch {
@@ -194,7 +196,7 @@ func (p *planner) target(part *planned) []uint64 {
 			return nil
 		}
 	}
-	for len(keep) < count {
+	for len(keep) < count { // fill the remaining places with the best nodes
 		best := uint64(0)
 		for _, id := range p.nodes {
 			if slices.Contains(keep, id) {
@@ -220,8 +222,8 @@ func (p *planner) canStay(id uint64, part *planned) bool {
 	return p.Nodes[id].stays() && !slices.Contains(p.down, id) && slices.Contains(part.nodesBeforeMove(), id)
 }
 
-// better reports whether node a should get a replica rather than b, if the partition's other replicas are on the nodes
-// others. A node that still has the data wins. Then come fewer other replicas in its zone, an emptier disk, fewer
+// better reports whether node a should get a replica rather than b. others has the nodes with the partition's other
+// replicas. A node that still has the data wins. Then come fewer other replicas in its zone, an emptier disk, fewer
 // replicas, fewer leaderships and the lower id.
 func (p *planner) better(a, b uint64, part *planned, others []uint64) bool {
 	has := func(id uint64) bool { return slices.Contains(part.Nodes, id) && !slices.Contains(part.Joining, id) }
@@ -238,8 +240,8 @@ func (p *planner) better(a, b uint64, part *planned, others []uint64) bool {
 	) < 0
 }
 
-// keepBest returns count of the nodes. It drops the nodes that do not answer first, then drained ones, then those that
-// share a zone, then those with the most replicas.
+// keepBest reduces a list of nodes to the length count. It drops the nodes that do not answer first, then drained ones,
+// then those that share a zone, then those with the most replicas.
 func (p *planner) keepBest(nodes []uint64, count int) []uint64 {
 	rank := func(id uint64) int {
 		switch {
@@ -257,8 +259,8 @@ func (p *planner) keepBest(nodes []uint64, count int) []uint64 {
 	return p.zones.spread(sorted, count, func(a, b uint64) bool { return rank(a) == rank(b) })
 }
 
-// move plans to have a partition on these nodes. The preferred leader stays the same, unless another of the nodes
-// should lead clearly fewer partitions.
+// move plans to have a partition on these nodes. Of those that may lead, the one that leads the fewest partitions
+// becomes the preferred leader.
 func (p *planner) move(part *planned, nodes []uint64) {
 	if !part.moves {
 		part.moves = true

@@ -7,8 +7,9 @@ import (
 	"strings"
 )
 
-// A node with CatalogConfig.MaxFormat announces that format as the newest that it reads. So all nodes, of any version,
-// hold newer formats back as they do for an old node, also while that node is down.
+// An operator can keep the way back to an earlier release open by limiting the data format. A node with
+// CatalogConfig.MaxFormat announces that format as the newest that it reads. All nodes, of any version, then treat it
+// as an old node, and begin no newer format, even while it is down.
 
 // Release is an earlier build of Tidewire.
 type Release struct {

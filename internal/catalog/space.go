@@ -20,7 +20,8 @@ type space struct {
 }
 
 // measure sets the size of each partition and the space of each node. It counts a replica where the catalog wants it,
-// whatever the node has of it so far. So observations stay right if moves have begun or ended since.
+// with its full size, however much the node has copied so far. So the result is right even if moves have
+// begun or ended since the observations were made.
 func (p *planner) measure(o *Observations) {
 	p.seen = o
 	parts := make(map[uint64]*planned, len(p.parts)) // by group
@@ -59,7 +60,7 @@ func (p *planner) measure(o *Observations) {
 	}
 }
 
-// shiftSpace counts that the replicas of a partition shall be on other nodes.
+// shiftSpace updates the disks for a planned move of a partition to these nodes.
 func (p *planner) shiftSpace(part *planned, nodes []uint64) {
 	for _, id := range without(nodes, part.want...) {
 		p.disks[id].add(part.size)
@@ -79,8 +80,8 @@ func (d *space) add(bytes float64) {
 	d.replicas += bytes
 }
 
-// pressure returns how full the disk is, relative to its limit, once all moves have ended and it has got more bytes.
-// Above 1 it is too full.
+// pressure returns how full the disk will be, relative to its limit, when all moves have ended. more is added to the
+// used bytes, and may be negative. Above 1, the disk is too full.
 func (d *space) pressure(more float64) float64 {
 	if d.capacity == 0 {
 		return 0
@@ -95,9 +96,8 @@ func (d *space) level(more float64) int { return int(8 * d.pressure(more)) }
 // hasRoom reports whether the disk can take the copy of a replica without becoming full.
 func (d *space) hasRoom(size float64) bool { return d.capacity == 0 || d.peak+size < d.capacity }
 
-// mayGive reports whether a replica of that size may move from this disk to another one, although it could stay.
-// Afterwards the other disk must not be too full, or at least be no fuller than this one. So no replica has to move
-// back.
+// mayGive reports whether the autopilot may move a replica of that size from this disk to another one. Afterwards the
+// other disk must not be too full, or at least be no fuller than this one. So no replica has to move back.
 func (d *space) mayGive(size float64, to *space) bool {
 	return to.hasRoom(size) && to.pressure(size) <= max(1, d.pressure(-size))
 }

@@ -5,6 +5,9 @@ import (
 	"slices"
 )
 
+// This file plans a rebalance, in three stages: it spreads each partition over the zones, then evens out the replicas
+// of the nodes, and then their leaderships.
+
 // spreadZones plans moves out of the zones in which a partition has several replicas. It reports whether none is left
 // to plan.
 func (p *planner) spreadZones() (done bool) {
@@ -36,7 +39,7 @@ func (p *planner) spreadReplicas() (even bool) {
 			return true
 		}
 		if part == nil || p.room <= 0 {
-			return false // go on when other moves have ended
+			return false // continue when other moves have ended
 		}
 		p.move(part, append(without(part.want, from), to))
 	}
@@ -48,26 +51,28 @@ func (p *planner) nextReplica() (from, to uint64, part *planned) {
 	byLoad := slices.SortedStableFunc(slices.Values(p.nodes), func(a, b uint64) int {
 		return cmp.Compare(p.loads[a].replicas, p.loads[b].replicas)
 	})
-	for _, high := range slices.Backward(byLoad) {
-		if !p.Nodes[high].stays() {
+	for _, fuller := range slices.Backward(byLoad) {
+		if !p.Nodes[fuller].stays() {
 			continue // repair takes care of its replicas
 		}
-		for _, low := range byLoad {
-			if p.loads[high].replicas-p.loads[low].replicas < 2 {
+		for _, emptier := range byLoad {
+			if p.loads[fuller].replicas-p.loads[emptier].replicas < 2 {
 				break
 			}
-			if !p.mayLead(low) {
+			if !p.mayLead(emptier) {
 				continue
 			}
-			for _, next := range p.held[high] {
-				if slices.Contains(next.Wanted(), low) || !p.disks[high].mayRebalance(next.size, p.disks[low]) {
+			for _, next := range p.held[fuller] {
+				if slices.Contains(next.Wanted(), emptier) ||
+					!p.disks[fuller].mayRebalance(next.size, p.disks[emptier]) {
 					continue
 				}
-				if p.zones.gain(next.want, high, p.zones[low]) < 0 {
+				if p.zones.gain(next.want, fuller, p.zones[emptier]) < 0 {
 					continue
 				}
-				from, to = high, low
-				if p.isSettled(next) && p.canTake(low, next) {
+				from = fuller
+				to = emptier
+				if p.isSettled(next) && p.canTake(emptier, next) {
 					return from, to, next
 				}
 			}
@@ -101,7 +106,7 @@ func (p *planner) spreadLeaders() (even bool) {
 	return false
 }
 
-// leaderStep makes node to the preferred leader of a partition.
+// leaderStep gives a partition another preferred leader.
 type leaderStep struct {
 	part *planned
 	to   uint64
@@ -115,24 +120,24 @@ func (p *planner) leaderPath() []leaderStep {
 		return cmp.Compare(p.loads[b].leaders, p.loads[a].leaders)
 	})
 	for _, from := range byLeaders {
-		came := map[uint64]leaderStep{from: {}} // how the search has reached each node
+		reachedBy := map[uint64]leaderStep{from: {}} // how the search has reached each node
 		for queue := []uint64{from}; len(queue) > 0; queue = queue[1:] {
 			for _, part := range p.held[queue[0]] {
 				if part.want[0] != queue[0] || !p.isSettled(part) {
 					continue
 				}
 				for _, id := range part.want[1:] {
-					if _, seen := came[id]; seen || !p.mayLead(id) {
+					if _, seen := reachedBy[id]; seen || !p.mayLead(id) {
 						continue
 					}
-					came[id] = leaderStep{part: part, to: id}
+					reachedBy[id] = leaderStep{part: part, to: id}
 					if p.loads[from].leaders-p.loads[id].leaders < 2 {
 						queue = append(queue, id)
 						continue
 					}
 					var path []leaderStep
-					for at := id; at != from; at = came[at].part.want[0] {
-						path = append(path, came[at])
+					for at := id; at != from; at = reachedBy[at].part.want[0] {
+						path = append(path, reachedBy[at])
 					}
 					return path
 				}

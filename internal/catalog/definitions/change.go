@@ -37,7 +37,8 @@ type Change struct {
 	Import   uint64   `json:"import,omitempty"`
 	Surveyed []uint64 `json:"surveyed,omitempty"` // the streams that have reported their copies for this import
 
-	// Followed has, by stream, the number of a change that all its partitions have stored.
+	// Followed maps a stream ID to the number of the last change that all partitions of the stream have stored. The
+	// table drops the moves up to that change.
 	Followed map[uint64]uint64 `json:"followed,omitempty"`
 
 	// Skip is the number of a change that a partition has stored. If it is above Last, the catalog has lost changes.
@@ -47,7 +48,7 @@ type Change struct {
 // Edit changes the consumers of one name.
 type Edit struct {
 	Name   string      `json:"name"`
-	Seen   []uint64    `json:"seen,omitempty"` // the revisions that they must have
+	Seen   []uint64    `json:"seen,omitempty"` // their expected revisions; any others mean ErrConflict
 	Put    []*Consumer `json:"put,omitempty"`  // each ID or Revision that is 0 becomes the number of the change
 	Delete []uint64    `json:"delete,omitempty"`
 }
@@ -109,7 +110,8 @@ func (t *Table) edit(base *Table, e Edit, expires bool, living iter.Seq[Stream])
 		c.Name = e.Name
 		c.Moves = slices.Clone(c.Moves)
 		if old := t.Owner(e.Name, c.ID); old != nil && Subset(old.Config.Filters, c.Config.Filters) {
-			c.Added = without(c.Config.Filters, without(old.Config.Filters, old.Added))
+			original := without(old.Config.Filters, old.Added)
+			c.Added = without(c.Config.Filters, original)
 		} else {
 			c.Added = nil
 		}
@@ -119,6 +121,7 @@ func (t *Table) edit(base *Table, e Edit, expires bool, living iter.Seq[Stream])
 		c.Provisional = c.Provisional && !c.readsAny(living)
 		named = append(named, &c)
 	}
+	// Keep the existing consumers that e neither deletes nor replaces.
 	removed := false
 	for _, old := range t.Named(e.Name) {
 		switch {
@@ -206,10 +209,11 @@ func ErrCapture(name, stream string) error {
 
 // CheckRoom returns an error if the table takes no further consumer.
 func (t *Table) CheckRoom() error {
-	return (&Table{count: t.count + 1, bytes: t.bytes + 1}).checkGrowth(t)
+	larger := &Table{count: t.count + 1, bytes: t.bytes + 1}
+	return larger.checkGrowth(t)
 }
 
-// checkGrowth returns an error if t exceeds a limit, and has grown since before.
+// checkGrowth returns an error if t exceeds a limit, and is larger than the table before the change.
 func (t *Table) checkGrowth(before *Table) error {
 	const advice = "remove some with `tidewire consumer rm`, or give them an expiry"
 	switch {

@@ -4,6 +4,9 @@
 // One counter numbers all changes. A consumer's ID is the number of the change that created it, and its Revision that
 // of its last change. A partition stores both with the consumer's progress. So its leader can always tell what it has
 // missed, and whether its own copy of the catalog is behind.
+//
+// A consumer's progress is its committed offset or its acks in one partition. A copy is a consumer that a partition
+// stores without a definition here; see History.
 package definitions
 
 import (
@@ -53,24 +56,26 @@ func (c *Consumer) Reads(st Stream) bool {
 // Owns reports whether progress that was stored for an ID belongs to the consumer.
 func (c *Consumer) Owns(id uint64) bool { return id == c.ID || slices.Contains(c.Merged, id) }
 
-// Continues reports whether the consumer can take over the progress in st of another consumer, or of a backup, with the
-// settings from. It cannot if its filters are wider, because that progress may have passed records which it wants. A
-// filter in Added does not count, because such a filter may miss earlier records anyway.
-func (c *Consumer) Continues(from *wire.ConsumerConfig, st Stream) bool {
+// Continues reports whether c can take over the progress that another consumer, or one in a backup, has made in st.
+// previous are the settings of that consumer. c cannot if its filters are wider, because that progress may have passed
+// records which c wants. A filter in Added does not count, because such a filter may miss earlier records anyway.
+func (c *Consumer) Continues(previous *wire.ConsumerConfig, st Stream) bool {
 	wanted := c.Config.Filters
-	if Subset(from.Filters, wanted) {
+	if Subset(previous.Filters, wanted) {
 		wanted = without(wanted, c.Added)
 	}
-	return from.Kind == c.Config.Kind && !Widens(from.Filters, wanted, st)
+	return previous.Kind == c.Config.Kind && !Widens(previous.Filters, wanted, st)
 }
 
-// Yields reports whether c gives up the stream st to a copy with the settings to, which then becomes a consumer of its
-// own. It does if the copy reads other records, and c has no better claim: c still awaits the stream's copies, or comes
-// from a backup and did not know the stream. known says that the stream existed when c was imported. So the result does
-// not depend on the order in which streams return or are restored.
-func (c *Consumer) Yields(to *wire.ConsumerConfig, st Stream, known bool) bool {
-	weakClaim := slices.Contains(c.Awaits, st.ID) || (c.Restored && !known)
-	return !SameRecords(to, &c.Config) && weakClaim
+// Yields reports whether c must stop reading st, because st has a copy with the same name that becomes a consumer of
+// its own. copied are the settings of that copy, and streamKnown says that st existed when c was imported.
+//
+// c yields if the copy reads other records, and c has only a weak claim on st: it still awaits the stream's copies, or
+// it comes from a backup and did not know the stream. So the result does not depend on the order in which streams
+// return or are restored.
+func (c *Consumer) Yields(copied *wire.ConsumerConfig, st Stream, streamKnown bool) bool {
+	weakClaim := slices.Contains(c.Awaits, st.ID) || (c.Restored && !streamKnown)
+	return !SameRecords(copied, &c.Config) && weakClaim
 }
 
 func without(all, some []string) []string {
@@ -116,7 +121,7 @@ func SameRecords(a, b *wire.ConsumerConfig) bool {
 	return a.Kind == b.Kind && SameFilters(a.Filters, b.Filters)
 }
 
-// Widens reports whether the filters next may match records of a stream that the old ones do not.
+// Widens reports whether a change of filters, from old to next, may match additional records of a stream.
 func Widens(old, next []string, st Stream) bool {
 	uncovered := func(f string) bool {
 		return !slices.ContainsFunc(old, func(g string) bool { return wire.Covers(g, f) })

@@ -10,43 +10,65 @@ import (
 	"time"
 )
 
-// Table has all consumers. At most one consumer of a name reads a stream. A published Table never changes, and the zero
-// value is empty.
+// Table has all consumers of a cluster. Names are not unique: several consumers may have the same name, as long as
+// they read different streams. A published Table never changes, and the zero value is empty.
 type Table struct {
 	History
 
-	// A change copies only the shards that it touches, and ChangedSince looks only into those.
-	shards       [256]*shard
-	count, bytes int
+	// The consumers are spread over shards by the hash of their names. A change copies only the shards that it touches,
+	// and ChangedSince looks only into those.
+	shards [256]*shard
+	count  int // of the consumers
+	bytes  int // their estimated size in a snapshot; see sizeOf
 }
 
 // shard has consumers by name, each list in the order of their IDs.
 type shard map[string][]*Consumer
 
-// History is what a Table knows besides its consumers.
+// History is the part of a Table that records past changes. Partitions and members use it to learn what has become of
+// a consumer that they knew earlier.
 type History struct {
-	Last    uint64   `json:"last"`              // the number of the last change
-	Skipped []uint64 `json:"skipped,omitempty"` // after each of these numbers, the catalog may have lost changes
+	// Last is the number of the last change.
+	Last uint64 `json:"last"`
+	// Skipped has the value of Last at each recovery of the catalog from an older copy. Such a catalog may have lost
+	// changes, so Last then jumps by skipMargin. The numbers in between count as lost.
+	Skipped []uint64 `json:"skipped,omitempty"`
 
-	Removals []Removal `json:"removals,omitempty"` // the last ones, at most one for each name
+	// Removals are the most recent removals by clients, at most one for each name.
+	Removals []Removal `json:"removals,omitempty"`
 
-	// In the data of old releases, and in backups, each partition has its own copy of a consumer.
-	Imports    uint64          `json:"imports,omitempty"`    // how many changes have imported copies
-	Unsurveyed map[uint64]bool `json:"unsurveyed,omitempty"` // streams that may have copies, and have not reported them
-	// Imported says which consumer the copies have become, by stream and name, until all partitions have stored that.
+	// The fields below concern copies. A copy is a consumer's settings as one partition stores them, without a
+	// definition in the catalog. Data of old releases, backups and mirrors have copies. An import turns the copies
+	// that the partitions report into definitions.
+
+	// Imports counts the changes that have imported copies.
+	Imports uint64 `json:"imports,omitempty"`
+	// Unsurveyed has the IDs of the streams that may have copies, and have not reported them yet.
+	Unsurveyed map[uint64]bool `json:"unsurveyed,omitempty"`
+	// Imported maps a stream ID and a name to the ID of the consumer that these copies have become. An entry stays until
+	// all partitions of the stream have stored that.
 	Imported map[uint64]map[string]uint64 `json:"imported,omitempty"`
-	// Released has, by stream, the number of the last change before it became a standby; see Table.Release.
+	// Released maps a stream ID to the value of Last when the stream became a standby, which is a read-only mirror of
+	// another cluster's stream. See Table.Release.
 	Released map[uint64]uint64 `json:"released,omitempty"`
 }
 
-// Removal says that a client has removed a consumer. That also ends the members of the expired consumers before it.
+// Removal records that a client has removed a consumer. Members create an expired consumer again, but must not do so
+// with a removed one. A Removal covers all earlier consumers of the name except those in Spared, so also the ones that
+// had expired before.
 type Removal struct {
 	Name   string   `json:"name"`
-	Number uint64   `json:"number"`           // of the change
-	Spared []uint64 `json:"spared,omitempty"` // the other consumers that had the name then
+	Number uint64   `json:"number"`           // the number of the change that removed the consumer
+	Spared []uint64 `json:"spared,omitempty"` // the IDs of the consumers that kept the name
 }
 
-// skipMargin is more changes than a catalog can have lost.
+// covers reports whether the consumer with this name and ID counts as removed by r.
+func (r Removal) covers(name string, id uint64) bool {
+	return r.Name == name && id < r.Number && !slices.Contains(r.Spared, id)
+}
+
+// skipMargin is how far Last jumps after a recovery. No catalog can have lost that many changes, so the number of a
+// lost change is never used again.
 const skipMargin = 1 << 32
 
 // Lost reports whether the change with this number was lost, because the catalog was recovered from an older copy.
@@ -59,17 +81,18 @@ func (t *Table) Deleted(name string, id uint64) bool {
 	return id != 0 && id <= t.Last && !t.Lost(id) && t.Owner(name, id) == nil
 }
 
-// Expired reports whether a deleted consumer with this expiry has expired. Otherwise a client has removed it.
+// Expired tells why a deleted consumer is gone: true if it has expired, and false if a client has removed it. expiry
+// is the setting that the consumer had; 0 means that it could not expire.
 func (t *Table) Expired(name string, id uint64, expiry time.Duration) bool {
-	return expiry != 0 && !slices.ContainsFunc(t.Removals, func(r Removal) bool {
-		return r.Name == name && id < r.Number && !slices.Contains(r.Spared, id)
-	})
+	removed := slices.ContainsFunc(t.Removals, func(r Removal) bool { return r.covers(name, id) })
+	return expiry != 0 && !removed
 }
 
 // Named returns the consumers with a name. The caller must not change the slice.
 func (t *Table) Named(name string) []*Consumer { return t.shards[shardOf(name)].content()[name] }
 
-// Owner returns the consumer that owns the progress of an ID, or nil.
+// Owner returns the consumer that has this ID, or into which the consumer with this ID was merged. It returns nil if
+// there is none.
 func (t *Table) Owner(name string, id uint64) *Consumer {
 	return t.find(name, func(c *Consumer) bool { return c.Owns(id) })
 }
@@ -132,7 +155,8 @@ func (s *shard) content() shard {
 	return *s
 }
 
-// put replaces the consumers of a name in a table that is not published. It shares shards with base.
+// put replaces the consumers of a name in t, an unpublished copy of base. It first copies the name's shard, if t still
+// shares that with base.
 func (t *Table) put(base *Table, name string, named []*Consumer) {
 	i := shardOf(name)
 	if t.shards[i] == base.shards[i] {
@@ -148,19 +172,24 @@ func (t *Table) put(base *Table, name string, named []*Consumer) {
 	}
 }
 
-// sizeOf estimates the bytes in a snapshot. The results of commands depend on it, so it must never change.
+// sizeOf estimates the size of consumers in a snapshot. It decides whether a change exceeds MaxBytes, and all nodes
+// must agree on that, so the formula must never change.
 func sizeOf(named []*Consumer) (bytes int) {
-	const fixed, number, move = 200, 12, 100
+	const (
+		consumerBytes = 200
+		numberBytes   = 12
+		moveBytes     = 100
+	)
 	for _, c := range named {
-		bytes += fixed + len(c.Name) + quotedSize(c.Config.DeadLetter) + quotedSize(c.Differed)
-		bytes += number * (len(c.Config.Backoff) + len(c.Without) + len(c.Merged) + len(c.Awaits))
+		bytes += consumerBytes + len(c.Name) + quotedSize(c.Config.DeadLetter) + quotedSize(c.Differed)
+		bytes += numberBytes * (len(c.Config.Backoff) + len(c.Without) + len(c.Merged) + len(c.Awaits))
 		for _, f := range slices.Concat(c.Config.Filters, c.Added) {
 			bytes += quotedSize(f)
 		}
 		for _, m := range c.Moves {
-			bytes += move
+			bytes += moveBytes
 			for _, offsets := range m.Offsets {
-				bytes += number * (1 + len(offsets))
+				bytes += numberBytes * (1 + len(offsets))
 			}
 		}
 	}
