@@ -181,7 +181,7 @@ func TestIncremental(t *testing.T) {
 			l.start += 5
 		}
 		got := must[*Result](t)(create(t, store, l))
-		if fresh := got.NewRecords; fresh != 6 && (n != mostSmall && n != 0 || fresh > 6*mostSmall+6) {
+		if fresh := got.NewRecords; fresh != 6 && (n != mergeAtChunks && n != 0 || fresh > 6*mergeAtChunks+6) {
 			t.Errorf("backup %d has read %d records", n, fresh)
 		}
 		ids, want, starts = append(ids, got.ID), append(want, l.batches()), append(starts, l.start)

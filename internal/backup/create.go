@@ -26,14 +26,18 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
+// This file creates a backup. Each partition has a job, which first picks the chunks of earlier backups that are still
+// valid (reuse), and then reads the remaining records up to the partition's mark (read). The mark is the end offset
+// that the partition had when the backup began. The package comment has the layout of the result.
+
 // ChunkBytes is the approximate size limit of a chunk, which is one object with records of a partition.
 const ChunkBytes = 32 << 20
 
 const (
-	// If a partition ends with mostSmall or more chunks below smallChunk bytes, the next backup does not reuse them,
-	// and so merges them.
-	mostSmall  = 16
-	smallChunk = 4 << 20
+	// If a partition ends with mergeAtChunks or more chunks below smallChunk bytes, the next backup does not reuse them.
+	// It reads their records again, which merges them into larger chunks.
+	mergeAtChunks = 16
+	smallChunk    = 4 << 20
 	// compactedReuseAge limits the age of a backup whose chunks are reused for a compacted stream. The cluster keeps a
 	// tombstone for a day. If a backup missed it, the older chunk would bring the key back.
 	compactedReuseAge = 12 * time.Hour
@@ -61,10 +65,11 @@ type Creation struct {
 	Quotas           []Quota
 	Revocations      []Revocation
 
-	// Marks returns the current offsets of the partitions, by the ID of their stream. It returns nil if no Consumed
-	// stream has removed a record since the last marks. If Marks is nil, readConsumed raises no marks.
+	// Marks returns the current offsets of the partitions, by the ID of their stream. The backup needs them for streams
+	// that remove acked records (Stream.Consumed); see readConsumed. It returns nil if no such stream has removed a
+	// record since the last marks. If Marks is nil, the marks never change for these streams.
 	Marks func(context.Context) (map[uint64][]Partition, error)
-	// Compacted returns the IDs of the streams that are compacted now. nil: none becomes so during the backup.
+	// Compacted returns the IDs of the streams that are compacted now. nil: no stream becomes compacted meanwhile.
 	Compacted func(context.Context) ([]uint64, error)
 
 	Full     bool // use no records of earlier backups
@@ -177,7 +182,9 @@ func (b *creator) readAll(ctx context.Context, jobs []*job) error {
 		}
 		purged := make(map[*Stream]bool)
 		for _, j := range jobs {
-			purged[j.stream] = purged[j.stream] || j.overtaken
+			if j.overtaken {
+				purged[j.stream] = true
+			}
 			j.overtaken = false
 			j.toEnd = true
 		}
@@ -204,11 +211,11 @@ type creator struct {
 	*Creation
 	store   objects.Store
 	started time.Time
-	limit   *rate.Limiter
-	before  map[uint64]*earlier // by stream
+	limit   *rate.Limiter       // enforces Rate
+	before  map[uint64]*earlier // by the ID of the stream
 	gone    sync.Map            // ids of streams that were deleted meanwhile
-	records atomic.Uint64
-	bytes   atomic.Int64
+	records atomic.Uint64       // Result.NewRecords
+	bytes   atomic.Int64        // Result.NewBytes
 }
 
 // earlier is a stream in the last backup that has it.
@@ -267,18 +274,19 @@ type job struct {
 	*creator
 	jobProgress
 	stream *Stream
-	number int
-	part   *Partition
-	prefix string
-	from   uint64 // the first offset to read
+	number int        // of the partition
+	part   *Partition // the partition's entry in the new manifest; its End is the mark
+	prefix string     // of the names of its chunks
+	from   uint64     // the first offset to read
 
 	overtaken bool // a compacted partition has lost its oldest records before the job could read them
-	toEnd     bool // the mark moves to the end of the partition
+	toEnd     bool // the next read first raises the mark to the current end of the partition
 }
 
+// where names the partition in messages.
 func (j *job) where() string { return fmt.Sprintf("stream %s, partition %d", j.stream.Name, j.number) }
 
-// reuse finds the objects of earlier backups that the new one can use.
+// reuse puts the chunks of earlier backups that are still valid into j.part, and sets j.from to the offset after them.
 func (j *job) reuse(ctx context.Context) error {
 	p := j.part
 	j.from = p.Start
@@ -298,16 +306,16 @@ func (j *job) reuse(ctx context.Context) error {
 	if removalsBefore != j.stream.Removals {
 		return nil
 	}
-	var was Partition
+	var previous Partition
 	if before != nil && j.number < len(before.stream.Partitions) {
-		was = before.stream.Partitions[j.number]
+		previous = before.stream.Partitions[j.number]
 	}
 	restoredSince := before != nil && before.stream.Created != j.stream.Created
-	if was.Removals != p.Removals || restoredSince {
+	if previous.Removals != p.Removals || restoredSince {
 		return nil
 	}
-	p.Lost = slices.Clone(was.Lost)
-	chunks := slices.DeleteFunc(slices.Clone(was.Chunks), func(c Chunk) bool { return c.End <= p.Start })
+	p.Lost = slices.Clone(previous.Lost)
+	chunks := slices.DeleteFunc(slices.Clone(previous.Chunks), func(c Chunk) bool { return c.End <= p.Start })
 	sizes, err := sizesOf(ctx, j.store, j.prefix)
 	if err != nil {
 		return err
@@ -318,7 +326,7 @@ func (j *job) reuse(ctx context.Context) error {
 		chunks = chunks[:n]
 	} else if j.stream.KeepLatest == 0 && j.stream.Removals == 0 && p.Removals == 0 {
 		// Only without removals: a chunk that no manifest lists does not say how many came before it.
-		chunks, err = j.appendLeftovers(ctx, chunks, sizes, was.End)
+		chunks, err = j.appendLeftovers(ctx, chunks, sizes, previous.End)
 		if err != nil {
 			return err
 		}
@@ -329,15 +337,20 @@ func (j *job) reuse(ctx context.Context) error {
 		p.Lost = nil
 		return err
 	}
-	small := len(chunks)
-	for small > 0 && chunks[small-1].Bytes < smallChunk {
-		small--
-	}
-	if len(chunks)-small >= mostSmall {
-		chunks = chunks[:small]
-	}
-	j.useChunks(chunks)
+	j.useChunks(withoutSmallTail(chunks))
 	return j.reviewLosses(ctx)
+}
+
+// withoutSmallTail drops the small chunks at the end, if there are enough of them to merge.
+func withoutSmallTail(chunks []Chunk) []Chunk {
+	firstSmall := len(chunks)
+	for firstSmall > 0 && chunks[firstSmall-1].Bytes < smallChunk {
+		firstSmall--
+	}
+	if len(chunks)-firstSmall >= mergeAtChunks {
+		return chunks[:firstSmall]
+	}
+	return chunks
 }
 
 // useChunks takes chunks of earlier backups, and has the job read what follows them.
@@ -349,9 +362,9 @@ func (j *job) useChunks(chunks []Chunk) {
 	}
 }
 
-// appendLeftovers appends the chunks that an interrupted backup has stored, as far as they continue chunks without
-// a gap. It ignores those that end at or below covered, where the last backup ends: that backup may have left them
-// out because their records were erased.
+// appendLeftovers appends the chunks that an interrupted backup has stored, as long as each begins where the previous
+// one ends. sizes has all objects of the partition, and covered is the end offset in the last backup. It ignores the
+// chunks that end at or below that: the last backup may have left them out because their records were erased.
 func (j *job) appendLeftovers(ctx context.Context, chunks []Chunk, sizes map[string]int64, covered uint64) ([]Chunk, error) {
 	end := j.part.Start
 	if n := len(chunks); n > 0 {
@@ -431,8 +444,11 @@ func (j *job) matchesCluster(ctx context.Context, chunks []Chunk) (bool, error) 
 		var differ bool
 		if len(got.Runs) > 0 && got.Runs[0].Base < last.End {
 			differ = got.Runs[0].Epoch != last.LastEpoch || got.Runs[0].Time != last.LastTime
-		} else if differ, err = j.hasNewer(ctx, last); err != nil { // the record was replaced or erased, or has expired
-			return false, ignoreGone(err)
+		} else { // the record was replaced or erased, or has expired
+			differ, err = j.hasNewer(ctx, last)
+			if err != nil {
+				return false, ignoreGone(err)
+			}
 		}
 		if differ {
 			j.Note(fmt.Sprintf("%s: the records differ from those of the last backup: it is read in full", j.where()))
@@ -480,7 +496,8 @@ func (j *job) hasNewer(ctx context.Context, c *Chunk) (bool, error) {
 	return false, nil
 }
 
-// fetch reads from an offset on. It returns nil if the stream was deleted.
+// fetch reads records from an offset on. It waits for a replica that lags, and for the rate limit. It returns nil if
+// the stream was deleted.
 func (j *job) fetch(ctx context.Context, from uint64) (*client.Runs, error) {
 	if _, gone := j.gone.Load(j.stream.ID); gone {
 		return nil, nil
@@ -499,13 +516,14 @@ func (j *job) fetch(ctx context.Context, from uint64) (*client.Runs, error) {
 	}
 	recreated := err == nil && got.Stream != j.stream.ID
 	if errors.Is(err, client.ErrUnknownStream) || recreated {
-		if _, before := j.gone.Swap(j.stream.ID, true); !before {
+		_, alreadyNoted := j.gone.Swap(j.stream.ID, true)
+		if !alreadyNoted {
 			j.Note(fmt.Sprintf("stream %s was deleted while the backup ran: it is left out", j.stream.Name))
 		}
 		return nil, nil
 	}
 	if err != nil {
-		// The client may have added why it has waited.
+		// Prefer the timeout's own message, unless the client's error already includes it.
 		if cause := context.Cause(reading); cause != nil && !errors.Is(err, cause) {
 			err = cause
 		}
@@ -530,7 +548,7 @@ func sizeOf(runs []wire.Run) (bytes int) {
 // backup would then lack the key. So if records are missing from an answer, the mark moves to the partition's end
 // at that time.
 //
-// For such a stream, read passes the records to check. Otherwise check is nil.
+// check is nil, except for a KV bucket: see readChecked.
 func (j *job) read(ctx context.Context, check *keycopy.Check) error {
 	p := j.part
 	at := j.from
@@ -540,10 +558,10 @@ func (j *job) read(ctx context.Context, check *keycopy.Check) error {
 	for at < p.End || skipped {
 		asked := time.Now()
 		got, err := j.fetch(link.WithPage(ctx, page), at)
-		if e, ok := errors.AsType[*client.Error](err); ok && e.Value > at {
+		if e, ok := errors.AsType[*client.Error](err); ok && e.Value > at { // the records continue at e.Value
 			missing := Range{First: at, End: min(e.Value, p.End)}
 			switch e.Code {
-			case wire.CodeOffsetRange:
+			case wire.CodeOffsetRange: // retention or a purge has deleted them
 				skipped = j.stream.KeepLatest > 0
 				if skipped {
 					p.Start = e.Value
@@ -554,7 +572,7 @@ func (j *job) read(ctx context.Context, check *keycopy.Check) error {
 				}
 				at = e.Value
 				continue
-			case wire.CodeDataLoss:
+			case wire.CodeDataLoss: // the cluster has no good copy
 				if at < p.End {
 					j.addLoss(missing)
 					if err := o.leaveOut(ctx, missing); err != nil {
@@ -568,7 +586,7 @@ func (j *job) read(ctx context.Context, check *keycopy.Check) error {
 		if err != nil || got == nil {
 			return err
 		}
-		page = max(1, link.Flight(sizeOf(got.Runs), time.Since(asked))) // with the wait for Rate
+		page = max(1, link.Flight(sizeOf(got.Runs), time.Since(asked))) // the time includes the wait for Rate
 		if j.stream.KeepLatest > 0 && got.HighWatermark > p.End && (skipped || !gapless(got, at)) {
 			p.End = got.HighWatermark
 		}
@@ -614,11 +632,12 @@ func gapless(got *client.Runs, from uint64) bool {
 type output struct {
 	*job
 	buffer bytes.Buffer
-	w      *archive.Writer
-	last   uint64 // where the next chunk begins
+	w      *archive.Writer // writes to buffer; nil until the chunk has a record
+	last   uint64          // where the next chunk begins
 }
 
-// add adds the batches of a run that have offsets in [from, End).
+// add adds those batches of a run that have offsets from the offset from up to the mark. It stores the chunk when
+// that is full.
 func (o *output) add(ctx context.Context, run *wire.Run, from uint64) error {
 	wanted := *run
 	offset := run.Base

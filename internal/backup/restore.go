@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"math"
 	"time"
 
 	"github.com/tidewire/tidewire/internal/backup/archive"
@@ -16,8 +17,12 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// messageBytes is about how many bytes of records go to the cluster at a time.
-const messageBytes = 1 << 20
+// This file restores the records of a stream from a backup. It reads the chunks of each partition in order, and sends
+// their runs to the cluster. A run is a sequence of batches with consecutive offsets (wire.Run). An interrupted restore
+// resumes at the end of each partition, after it has checked that the last record there is that of the backup.
+
+// requestBytes is about how many bytes of records go to the cluster at a time.
+const requestBytes = 1 << 20
 
 // Target is the cluster that gets the records. It waits for as long as the cluster may need, and repeats calls whose
 // outcome is unknown.
@@ -25,19 +30,20 @@ type Target interface {
 	// Restore adds runs to a partition, as the call RestoreRecords of the admin API does, and returns where the
 	// partition ends then.
 	Restore(ctx context.Context, stream uint64, partition int, runs []byte, end, start uint64) (uint64, error)
-	// Last returns the run with the last record below an offset of the partition, or nil if that record is gone.
+	// Last returns the run with the partition's last record below the offset end, or nil if that record is gone.
 	Last(ctx context.Context, stream string, partition int, end uint64) (*wire.Run, error)
 }
 
-// caller is a Target that takes any request of RestoreRecords, so several calls for a partition can be in flight.
-type caller interface {
+// pipelinedTarget is a Target that takes any request of RestoreRecords, so several calls for a partition can be in
+// flight.
+type pipelinedTarget interface {
 	RestoreRecords(context.Context, *adminv1.RestoreRecordsRequest) (*adminv1.RestoreRecordsResponse, error)
 }
 
-// call sends a request to the target. If that does not implement caller, its answers allow no window, so the pipe
-// sends no request ahead.
+// call sends a request to the target. A target that is no pipelinedTarget gets one request at a time: the response that
+// call makes for it does not allow the pipe to send ahead.
 func (r *Restoration) call(ctx context.Context, q *adminv1.RestoreRecordsRequest) (*adminv1.RestoreRecordsResponse, error) {
-	if c, is := r.Target.(caller); is {
+	if c, is := r.Target.(pipelinedTarget); is {
 		return c.RestoreRecords(ctx, q)
 	}
 	end, err := r.Target.Restore(ctx, q.Id, int(q.Partition), q.Runs, q.EndOffset, q.StartOffset)
@@ -76,8 +82,8 @@ func (m *Manifest) Lineage(st *Stream) string {
 	return sumOf(sum[:])
 }
 
-// Restore copies the records of one stream. If the stream has some of them, it continues there. The result
-// includes those.
+// Restore copies the records of one stream, and returns their number. If the new stream already has some of them,
+// Restore continues after these, and counts them too.
 func (r *Restoration) Restore(ctx context.Context, store objects.Store) (records uint64, err error) {
 	if r.Parallel == 0 {
 		r.Parallel = 4
@@ -85,88 +91,99 @@ func (r *Restoration) Restore(ctx context.Context, store objects.Store) (records
 	if r.Progress == nil {
 		r.Progress = new(Progress)
 	}
-	jobs := make([]*restoring, len(r.Stream.Partitions))
+	jobs := make([]*partitionRestore, len(r.Stream.Partitions))
 	window := &inflight.Window{Calls: r.Parallel}
 	for n := range jobs {
-		jobs[n] = &restoring{Restoration: r, store: store, window: window, number: n, part: &r.Stream.Partitions[n],
-			prefix: partitionPrefix(r.Manifest.Cluster, r.Stream.ID, n)}
+		jobs[n] = &partitionRestore{
+			Restoration: r,
+			store:       store,
+			window:      window,
+			number:      n,
+			saved:       &r.Stream.Partitions[n],
+			prefix:      partitionPrefix(r.Manifest.Cluster, r.Stream.ID, n),
+		}
 	}
-	err = each(ctx, r.Parallel, jobs, (*restoring).run)
+	err = each(ctx, r.Parallel, jobs, (*partitionRestore).run)
 	for _, j := range jobs {
 		records += j.records
 	}
 	return records, err
 }
 
-// restoring is the restoration of one partition.
-type restoring struct {
+// partitionRestore is the restoration of one partition.
+type partitionRestore struct {
 	*Restoration
-	store   objects.Store
-	window  *inflight.Window
-	pipe    *inflight.Pipe
-	number  int
-	part    *Partition
-	prefix  string
-	at      uint64 // where the partition ends after the calls in flight
-	checked bool   // the records that were there before are those of the backup
-	message []byte
-	reach   uint64 // the offset after the last batch that add has taken
-	records uint64
+	store  objects.Store
+	window *inflight.Window // limits the calls in flight of all partitions
+	pipe   *inflight.Pipe   // sends this partition's requests
+	number int              // of the partition
+	saved  *Partition       // the partition in the manifest
+	prefix string           // of the names of its chunks
+
+	targetEnd     uint64 // the end offset that the target's partition has after the calls in flight
+	resumeChecked bool   // the records that the target had before are known to be those of the backup
+	request       []byte // the encoded runs for the next request
+	requestEnd    uint64 // the offset after the last batch for that request
+	records       uint64 // restored so far, including those that the target had before
 }
 
 // run restores the partition. It asks the target for its end offset, sends the records from there on, and finally
 // sets the start and end offsets.
-func (r *restoring) run(ctx context.Context) (err error) {
-	r.at, err = r.send(ctx, nil, 0, 0)
+func (r *partitionRestore) run(ctx context.Context) (err error) {
+	r.targetEnd, err = r.setBounds(ctx, 0, 0) // changes nothing, and only returns the end
 	if err != nil {
 		return err
 	}
-	r.checked = r.at == 0
-	r.pipe = r.window.Open(ctx, r.call, r.at)
-	end, err := r.chunks(ctx)
+	r.resumeChecked = r.targetEnd == 0
+	r.pipe = r.window.Open(ctx, r.call, r.targetEnd)
+	end, err := r.sendChunks(ctx)
 	if err := cmp.Or(r.pipe.Close(), err); err != nil {
 		return err
 	}
-	r.at = r.pipe.End()
-	if end < r.at {
+	r.targetEnd = r.pipe.End()
+	if end < r.targetEnd {
 		return fmt.Errorf("%w: partition %d of stream %s ends at offset %d, and in the backup at %d",
-			ErrOtherRecords, r.number, r.Name, r.at, end)
+			ErrOtherRecords, r.number, r.Name, r.targetEnd, end)
 	}
-	r.at, err = r.send(ctx, nil, end, min(r.part.Start, end))
+	r.targetEnd, err = r.setBounds(ctx, min(r.saved.Start, end), end)
 	return err
 }
 
-// chunks sends the records from r.at on, and returns where the partition is to end.
-func (r *restoring) chunks(ctx context.Context) (end uint64, err error) {
-	until := uint64(1<<63 - 1)
+// sendChunks sends the records from r.targetEnd on, and returns where the partition is to end.
+func (r *partitionRestore) sendChunks(ctx context.Context) (end uint64, err error) {
+	until := uint64(math.MaxInt64) // Unix ms
 	if !r.Until.IsZero() {
 		until = uint64(max(r.Until.UnixMilli(), 0))
 	}
-	for i := range r.part.Chunks {
-		c := &r.part.Chunks[i]
-		atTarget := c.End < r.at || (c.End == r.at && r.checked) // unless the last record still has to be compared
-		if atTarget {
+	for i := range r.saved.Chunks {
+		c := &r.saved.Chunks[i]
+		// The chunk with the target's last record has to be read once, for checkResume.
+		alreadyRestored := c.End < r.targetEnd || (c.End == r.targetEnd && r.resumeChecked)
+		if alreadyRestored {
 			r.count(c.Records)
 			continue
 		}
-		if full, err := r.chunk(ctx, c, until); err != nil || !full {
-			return r.at, err
+		if complete, err := r.sendChunk(ctx, c, until); err != nil || !complete {
+			return r.targetEnd, err
 		}
 	}
-	return r.part.End, nil
+	return r.saved.End, nil
 }
 
-func (r *restoring) count(records uint64) {
+func (r *partitionRestore) count(records uint64) {
 	r.records += records
 	r.Progress.Done.Add(int64(records))
 }
 
-func (r *restoring) send(ctx context.Context, runs []byte, end, start uint64) (uint64, error) {
-	return r.Target.Restore(ctx, r.ID, r.number, runs, end, start)
+// setBounds sends a request without records, which raises the start and end offsets of the target's partition. It
+// returns the end offset.
+func (r *partitionRestore) setBounds(ctx context.Context, start, end uint64) (uint64, error) {
+	return r.Target.Restore(ctx, r.ID, r.number, nil, end, start)
 }
 
-// chunk copies a chunk from r.at on. It returns false if it has reached the time until.
-func (r *restoring) chunk(ctx context.Context, c *Chunk, until uint64) (full bool, err error) {
+// sendChunk reads a chunk, verifies it, and sends its records from r.targetEnd on. It stops at the first run whose
+// time is not before until, in Unix ms; complete is then false.
+func (r *partitionRestore) sendChunk(ctx context.Context, c *Chunk, until uint64) (complete bool, err error) {
 	p := part{stream: r.Stream.Name, partition: r.number, prefix: r.prefix, chunk: c}
 	b, err := objects.ReadAll(ctx, r.store, c.name(r.prefix), c.Bytes)
 	if errors.Is(err, objects.ErrNotFound) {
@@ -182,7 +199,7 @@ func (r *restoring) chunk(ctx context.Context, c *Chunk, until uint64) (full boo
 	if err != nil {
 		return false, p.fault(err.Error())
 	}
-	for run, err := range a.Runs(0) { // those that the partition has are only counted
+	for run, err := range a.Runs(0) { // add only counts the runs that the target has
 		if err != nil {
 			return false, p.fault(err.Error())
 		}
@@ -196,89 +213,105 @@ func (r *restoring) chunk(ctx context.Context, c *Chunk, until uint64) (full boo
 	return true, r.flush()
 }
 
-// add appends the batches of a run that the partition lacks to the next request. It flushes whenever a request is
-// full, so a large run is split.
-func (r *restoring) add(ctx context.Context, run *wire.Run) error {
-	offset := run.Base
-	part := *run
-	part.Batches = nil
+// add appends the batches of a run that the target lacks to the next request. It flushes whenever a request is full,
+// so a large run is split.
+func (r *partitionRestore) add(ctx context.Context, run *wire.Run) error {
+	piece := *run // collects the batches of run that go into the next request
+	piece.Batches = nil
+	end := run.Base
 	for rest := run.Batches; len(rest) > 0; {
 		b, err := wire.ParseBatch(rest)
 		if err != nil {
 			return err
 		}
-		offset += uint64(b.Span)
-		if offset >= r.at && !r.checked {
-			if err := r.check(ctx, run); err != nil {
+		base := end
+		end += uint64(b.Span)
+		if end >= r.targetEnd && !r.resumeChecked {
+			if err := r.checkResume(ctx, run); err != nil {
 				return err
 			}
 		}
-		if offset > r.at {
-			if size := len(r.message) + len(part.Batches) + len(b.Bytes); size > messageBytes && size > len(b.Bytes) {
-				if len(part.Batches) > 0 {
-					r.message = part.AppendTo(r.message)
-				}
-				if err := r.flush(); err != nil {
-					return err
-				}
-				part.Batches = nil
-			}
-			if len(part.Batches) == 0 {
-				part.Base = offset - uint64(b.Span)
-			}
-			r.reach = offset
-			if r.Rename == nil {
-				part.Batches = append(part.Batches, b.Bytes...)
-			} else {
-				part.Batches, err = wire.AppendRenamed(part.Batches, &b, r.Rename)
-				if err != nil {
-					return fmt.Errorf("the record at offset %d cannot get the new subject: %w", offset-uint64(b.Span), err)
-				}
+		if end > r.targetEnd {
+			if err := r.addBatch(&piece, &b, base); err != nil {
+				return err
 			}
 		}
 		r.count(uint64(b.Count))
 		rest = rest[len(b.Bytes):]
 	}
-	if len(part.Batches) > 0 {
-		r.message = part.AppendTo(r.message)
+	r.addPiece(&piece)
+	return nil
+}
+
+// addBatch appends b, whose first offset is base, to piece. If b does not fit into the request, it first sends the
+// request with the batches that piece has so far.
+func (r *partitionRestore) addBatch(piece *wire.Run, b *wire.Batch, base uint64) (err error) {
+	collected := len(r.request) + len(piece.Batches)
+	if collected > 0 && collected+len(b.Bytes) > requestBytes {
+		r.addPiece(piece)
+		if err := r.flush(); err != nil {
+			return err
+		}
+		piece.Batches = nil
+	}
+	if len(piece.Batches) == 0 {
+		piece.Base = base
+	}
+	r.requestEnd = base + uint64(b.Span)
+	if r.Rename == nil {
+		piece.Batches = append(piece.Batches, b.Bytes...)
+		return nil
+	}
+	piece.Batches, err = wire.AppendRenamed(piece.Batches, b, r.Rename)
+	if err != nil {
+		return fmt.Errorf("the record at offset %d cannot get the new subject: %w", base, err)
 	}
 	return nil
+}
+
+// addPiece appends piece to the next request, unless it is empty.
+func (r *partitionRestore) addPiece(piece *wire.Run) {
+	if len(piece.Batches) > 0 {
+		r.request = piece.AppendTo(r.request)
+	}
 }
 
 // flush sends the runs that are collected.
-func (r *restoring) flush() error {
-	if len(r.message) == 0 {
+func (r *partitionRestore) flush() error {
+	if len(r.request) == 0 {
 		return nil
 	}
-	size := int64(len(r.message))
-	err := r.pipe.Send(&adminv1.RestoreRecordsRequest{Id: r.ID, Partition: uint32(r.number), Runs: r.message}, r.reach,
-		func(uint64) { r.Progress.Bytes.Add(size) })
-	r.at = r.pipe.End()
-	r.message = make([]byte, 0, size)
+	size := int64(len(r.request))
+	q := &adminv1.RestoreRecordsRequest{Id: r.ID, Partition: uint32(r.number), Runs: r.request}
+	err := r.pipe.Send(q, r.requestEnd, func(uint64) { r.Progress.Bytes.Add(size) })
+	r.targetEnd = r.pipe.End()
+	r.request = make([]byte, 0, size)
 	return err
 }
 
-// check compares the last record that the partition had before with the backup. run is the first one that ends at r.at
-// or later.
-func (r *restoring) check(ctx context.Context, run *wire.Run) error {
-	r.checked = true
-	last, err := r.Target.Last(ctx, r.Name, r.number, r.at)
+// checkResume returns ErrOtherRecords if the last record that the target had before differs from that of the backup.
+// run is the first run of the backup that ends at r.targetEnd or later.
+func (r *partitionRestore) checkResume(ctx context.Context, run *wire.Run) error {
+	r.resumeChecked = true
+	last, err := r.Target.Last(ctx, r.Name, r.number, r.targetEnd)
 	if err != nil || last == nil {
 		return err
 	}
-	there, base := batchAt(last, r.at-1)
-	here, want := batchAt(run, r.at-1)
-	if there == nil || here == nil { // the record is gone in one of them
+	inTarget, targetBase := batchAt(last, r.targetEnd-1)
+	inBackup, backupBase := batchAt(run, r.targetEnd-1)
+	if inTarget == nil || inBackup == nil { // the record is gone in one of them
 		return nil
 	}
-	sameBatch := there.Sequence == here.Sequence && there.BaseTime == here.BaseTime && there.Span == here.Span
-	if base != want || last.Time != run.Time || !sameBatch {
-		return fmt.Errorf("%w: partition %d of stream %s differs at offset %d", ErrOtherRecords, r.number, r.Name, r.at-1)
+	sameBatch := inTarget.Sequence == inBackup.Sequence &&
+		inTarget.BaseTime == inBackup.BaseTime && inTarget.Span == inBackup.Span
+	if targetBase != backupBase || last.Time != run.Time || !sameBatch {
+		return fmt.Errorf("%w: partition %d of stream %s differs at offset %d",
+			ErrOtherRecords, r.number, r.Name, r.targetEnd-1)
 	}
 	return nil
 }
 
-// batchAt returns the batch of a run that has an offset, and where it begins. It returns nil if there is none.
+// batchAt returns the batch of a run that contains the offset at, and its first offset. It returns nil if there is none.
 func batchAt(run *wire.Run, at uint64) (b *wire.Batch, base uint64) {
 	base = run.Base
 	for rest := run.Batches; len(rest) > 0 && base <= at; {

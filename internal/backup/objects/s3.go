@@ -29,23 +29,27 @@ import (
 const (
 	// retryTime is how long a call is retried while the store is too busy or does not answer.
 	retryTime = 30 * time.Second
-	// firstPause is the longest pause before the second attempt. It doubles with each attempt, up to lastPause.
-	firstPause, lastPause = 200 * time.Millisecond, 5 * time.Second
-	// silence is how long a connection may transfer no bytes before it fails.
-	silence = 30 * time.Second
-	// largest is the size of the largest object that S3 takes in one request. One request is atomic, and can be conditional.
-	largest = 5 << 30
-	// writeMark is the metadata by which PutNew recognizes its own object.
+	// The pause between two attempts is random around a value that doubles from firstPause up to maxPause.
+	firstPause = 200 * time.Millisecond
+	maxPause   = 5 * time.Second
+	// stallTimeout is how long a connection may transfer no bytes before it fails.
+	stallTimeout = 30 * time.Second
+	// maxObjectBytes is the largest object that S3 takes in one request. This store does not use multipart uploads,
+	// because one request is atomic, and can be conditional.
+	maxObjectBytes = 5 << 30
+	// writeMark is the metadata key under which PutNew stores a random value. After a lost response, the value tells
+	// whether the existing object is the one that this call has written.
 	writeMark = "Tidewire-Write"
 )
 
-// s3 is a store in a bucket.
+// s3 is a Store in a bucket of S3, or of a compatible service. Its methods retry while the service is unavailable
+// (call), and return errors that tell the operator what to change (explain, in s3errors.go).
 type s3 struct {
 	client    minio.Core
 	bucket    string
 	prefix    string // empty, or ends with "/"
 	endpoint  string // host and port
-	url       string
+	url       string // for messages
 	region    string // as given; may be empty
 	retryTime time.Duration
 
@@ -59,8 +63,9 @@ func Release(store Store) {
 	}
 }
 
-// openS3 opens the store at address. With role=instance, credentials come from the service at the URL roleService.
-// If that is empty, the environment decides between the services of AWS.
+// openS3 opens the store at an address of the form s3://BUCKET/PREFIX?OPTIONS; see Open. With the option role=instance,
+// it fetches credentials from the URL roleService. If that is empty, the environment decides between the credential
+// services of AWS.
 func openS3(address, roleService string) (Store, error) {
 	u, err := url.Parse(address)
 	if err != nil {
@@ -87,7 +92,7 @@ func openS3(address, roleService string) (Store, error) {
 		s.prefix += "/"
 	}
 	secure := true
-	role := ""
+	useRole := false
 	for key, values := range query {
 		v := values[len(values)-1]
 		switch key {
@@ -106,8 +111,8 @@ func openS3(address, roleService string) (Store, error) {
 		case "region":
 			s.region = v
 		case "role":
-			role = v
-			if role != "instance" {
+			useRole = true
+			if v != "instance" {
 				return nil, fmt.Errorf("role=%s is unknown: role=instance takes the credentials of this machine or pod", v)
 			}
 		default:
@@ -127,11 +132,11 @@ func openS3(address, roleService string) (Store, error) {
 	}
 	transport := newTransport()
 	providers := []credentials.Provider{&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}}
-	if role != "" {
+	if useRole {
 		providers = []credentials.Provider{roleProvider(roleService, transport)}
 	}
 	client, err := minio.NewCore(s.endpoint, &minio.Options{
-		Creds:      credentials.New(&chain{providers: providers, role: role != ""}),
+		Creds:      credentials.New(&chain{providers: providers, role: useRole}),
 		Secure:     secure,
 		Region:     region,
 		Transport:  transport,
@@ -183,25 +188,25 @@ func newTransport() *http.Transport {
 			return &watchedConn{c}, nil
 		},
 		TLSHandshakeTimeout: 10 * time.Second,
-		IdleConnTimeout:     silence / 2,
+		IdleConnTimeout:     stallTimeout / 2,
 		MaxIdleConnsPerHost: 16,
 		DisableCompression:  true, // an object is read as it was written
 		TLSClientConfig:     &tls.Config{MinVersion: tls.VersionTLS12},
 	}
 }
 
-// watchedConn is a connection that fails after a time in which no byte moves in either direction.
+// watchedConn is a connection that fails if no byte moves in either direction for stallTimeout.
 type watchedConn struct{ net.Conn }
 
 func (c *watchedConn) Read(b []byte) (int, error) {
-	c.SetReadDeadline(time.Now().Add(silence))
+	c.SetReadDeadline(time.Now().Add(stallTimeout))
 	return c.Conn.Read(b)
 }
 
 func (c *watchedConn) Write(b []byte) (int, error) {
-	c.SetDeadline(time.Now().Add(silence)) // a Read waits meanwhile, for the answer
+	c.SetDeadline(time.Now().Add(stallTimeout)) // also extends the Read that already waits for the response
 	n, err := c.Conn.Write(b)
-	c.SetReadDeadline(time.Now().Add(silence))
+	c.SetReadDeadline(time.Now().Add(stallTimeout))
 	return n, err
 }
 
@@ -211,20 +216,21 @@ func (s *s3) String() string { return s.url }
 // error message.
 func (s *s3) call(ctx context.Context, verb, name string, attempt func() error) error {
 	begin := time.Now()
-	pauses := backoff.Pauses{First: firstPause, Limit: lastPause}
+	pauses := backoff.Pauses{First: firstPause, Limit: maxPause}
 	for {
 		err := attempt()
 		if err == nil {
 			return nil
 		}
-		e := s.explain(ctx, verb, name, err)
+		explained := s.explain(ctx, verb, name, err)
 		pause := pauses.Next()
 		wait := time.Duration(mathrand.Int64N(int64(pause))) + pause/4
-		if !errors.Is(e, ErrUnavailable) || ctx.Err() != nil || time.Since(begin)+wait > s.retryTime {
-			return e
+		outOfTime := ctx.Err() != nil || time.Since(begin)+wait > s.retryTime
+		if !errors.Is(explained, ErrUnavailable) || outOfTime {
+			return explained
 		}
 		if !backoff.Sleep(ctx, wait) {
-			return e
+			return explained
 		}
 	}
 }
@@ -237,12 +243,13 @@ func (s *s3) PutNew(ctx context.Context, name string, body io.ReaderAt, size int
 	return s.put(ctx, name, body, size, true)
 }
 
+// put stores an object. With onlyNew, it fails with ErrExists if the name is taken.
 func (s *s3) put(ctx context.Context, name string, body io.ReaderAt, size int64, onlyNew bool) error {
 	if err := checkName(name); err != nil {
 		return err
 	}
-	if size > largest {
-		return fmt.Errorf("an object of %d bytes is too large for S3, which takes %d", size, int64(largest))
+	if size > maxObjectBytes {
+		return fmt.Errorf("an object of %d bytes is too large for S3, which takes %d", size, int64(maxObjectBytes))
 	}
 	// The service checks the MD5 of what it received before it stores it. All services know this checksum. The
 	// signature covers the MD5, so a SHA-256 of the content would add nothing.
@@ -257,7 +264,8 @@ func (s *s3) put(ctx context.Context, name string, body io.ReaderAt, size int64,
 	return s.call(ctx, "store", name, func() error {
 		attempts++
 		_, err := s.client.Client.PutObject(ctx, s.bucket, s.prefix+name, io.NewSectionReader(body, 0, size), size, options)
-		if attempts > 1 && onlyNew && err != nil && minio.ToErrorResponse(err).StatusCode == http.StatusPreconditionFailed {
+		exists := err != nil && minio.ToErrorResponse(err).StatusCode == http.StatusPreconditionFailed
+		if onlyNew && exists && attempts > 1 {
 			// An attempt whose answer was lost may have stored the object.
 			info, statErr := s.client.StatObject(ctx, s.bucket, s.prefix+name, minio.StatObjectOptions{})
 			if statErr == nil && info.UserMetadata[writeMark] == mark {
@@ -276,7 +284,7 @@ func (s *s3) Get(ctx context.Context, name string, offset, length int64) (io.Rea
 		return io.NopCloser(strings.NewReader("")), nil
 	}
 	r := &s3Reader{s: s, ctx: ctx, name: name, at: offset, end: -1}
-	if length > 0 && offset+length > offset {
+	if length > 0 && offset+length > offset { // a sum that overflows means the end of the object too
 		r.end = offset + length
 	}
 	if err := s.call(ctx, "read", name, r.open); err != nil {
@@ -287,12 +295,13 @@ func (s *s3) Get(ctx context.Context, name string, offset, length int64) (io.Rea
 
 // s3Reader reads a part of an object. When the connection fails, it continues with another one.
 type s3Reader struct {
-	s       *s3
-	ctx     context.Context
-	name    string
-	at, end int64 // end is negative for the end of the object
-	etag    string
-	body    io.ReadCloser
+	s    *s3
+	ctx  context.Context
+	name string
+	at   int64         // the position of the next byte
+	end  int64         // the position after the last byte to read; negative: the end of the object
+	etag string        // from the first response; later requests require it, so that all bytes are of one version
+	body io.ReadCloser // of the current response; nil after Close
 }
 
 // open requests the bytes from r.at on.
@@ -341,11 +350,16 @@ func (r *s3Reader) Read(b []byte) (int, error) {
 		return n, err
 	}
 	r.body.Close()
-	broken := err
+	return r.resume(b, err)
+}
+
+// resume continues a Read on a new connection, after the previous one has failed with cause.
+func (r *s3Reader) resume(b []byte, cause error) (n int, err error) {
+	firstAttempt := true
 	err = r.s.call(r.ctx, "read", r.name, func() error {
-		if err := broken; err != nil {
-			broken = nil
-			return err // so that there is a pause first
+		if firstAttempt { // the failed Read counts as the first attempt, so call pauses before the next
+			firstAttempt = false
+			return cause
 		}
 		if err := r.open(); err != nil {
 			return err
@@ -421,7 +435,7 @@ func (s *s3) Delete(ctx context.Context, name string) error {
 	return err
 }
 
-// explain describes an error of S3 or of the connection to it.
+// explain converts an error of S3, or of the connection to it, into an *Error for the operator.
 func (s *s3) explain(ctx context.Context, verb, name string, err error) error {
 	do := fmt.Sprintf("%s %s in %s", verb, name, s.url)
 	if name == "" {
@@ -438,14 +452,15 @@ func (s *s3) reason(ctx context.Context, err error) (why string, kind error) {
 	}
 	if errors.Is(err, errNoCredentials) {
 		var detail string
-		if role, ok := errors.AsType[roleError](err); ok {
-			detail = ": " + role.Error()
+		roleErr, fromRole := errors.AsType[roleError](err)
+		if fromRole {
+			detail = ": " + roleErr.Error()
 		}
 		if roleMayRecover(err) {
 			return "the service for the credentials of this machine or pod fails: try again, " +
 				"or remove role=instance if there is no such service" + detail, ErrUnavailable
 		}
-		if detail != "" {
+		if fromRole {
 			return "this machine or pod has no credentials: give it a role (role=instance asks for it)" + detail, ErrRefused
 		}
 		return "there are no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, " +
