@@ -23,7 +23,7 @@ type Identity struct {
 	// Expires is when the certificate or the JWT expires, if that is the method. Then the node ends the connection.
 	Expires time.Time
 	Remote  netip.AddrPort
-	// Key is the id of the key in the certificate that the client has shown (creds.KeyID), also beside a token.
+	// Key is the id of the key in the client's certificate (creds.KeyID). It is also set if a token gives the identity.
 	// Revocations name it.
 	Key string `json:",omitempty"`
 	// WithGroups is the principal, if a JWT has groups. It is one string, so that identities stay comparable.
@@ -118,19 +118,19 @@ func (e *DeniedError) Error() string {
 	case strings.HasPrefix(e.Resource, "/"): // a page over HTTP
 		what = "see"
 	}
-	said := fmt.Sprintf("%s may not %s", e.Identity, what)
+	text := fmt.Sprintf("%s may not %s", e.Identity, what)
 	switch {
 	case e.Resource != "" && (e.Action == TransferLeadership || e.Action == ChangeNodes):
-		said += fmt.Sprintf(" of the stream %q", e.Resource)
+		text += fmt.Sprintf(" of the stream %q", e.Resource)
 	case e.Resource != "":
-		said += fmt.Sprintf(" %q", e.Resource)
+		text += fmt.Sprintf(" %q", e.Resource)
 	case e.Action == Describe:
-		said += "s" // the list
+		text += "s" // "see the streams": the client has asked for the list
 	}
 	if e.Advice != "" {
-		said += ": " + e.Advice
+		text += ": " + e.Advice
 	}
-	return said
+	return text
 }
 func (e *DeniedError) Unwrap() error { return ErrDenied }
 

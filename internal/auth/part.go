@@ -15,9 +15,10 @@ import (
 // mostParts limits how many parts a policy caches. Each takes some 20 KB, and 50 µs to make.
 const mostParts = 256
 
-// part is the subset of a policy's rules that allow or deny something to one client. Casbin takes 1 to 2 µs for each
-// rule in every decision, and a node decides on its event loops, so Casbin gets only these rules. It gets no roles,
-// because it follows a chain of only 10: Concerning resolves them.
+// part is the subset of a policy's rules that allow or deny something to one client, with the enforcer of the library
+// Casbin that decides by them. Casbin takes 1 to 2 µs for each rule in every decision, and a node decides on its event
+// loops, so Casbin gets only these rules. It gets no roles, because it follows a chain of at most 10 roles. The
+// function Concerning resolves them beforehand.
 type part struct {
 	rules    []Rule
 	enforcer *casbin.Enforcer
@@ -74,7 +75,7 @@ func newPart(rules []Rule) (*part, error) {
 		return nil, err
 	}
 	p.enforcer.AddFunction("meets", func(args ...any) (any, error) {
-		var a [5]string
+		var a [5]string // in the order of the matcher in partModel
 		for i := range a {
 			a[i], _ = args[i].(string)
 		}
@@ -92,9 +93,9 @@ func newPart(rules []Rule) (*part, error) {
 	return p, err
 }
 
-// includes reports whether a rule that names the right named concerns the right asked. This is the same for rules that
-// allow and that deny.
-func includes(named, asked Right) bool { return named == asked || named == RightAdmin }
+// includes reports whether the right in a rule includes the requested one. RightAdmin includes all rights, in an allow
+// as in a deny.
+func includes(inRule, requested Right) bool { return inRule == requested || inRule == RightAdmin }
 
 // meets reports whether a rule applies to a request. An allow must cover the whole requested filter, and a deny only
 // has to overlap with it. A plain subject is a filter without wildcards.
@@ -105,6 +106,7 @@ func meets(right Right, subject string, ruleRight Right, ruleSubject string, eff
 	return includes(ruleRight, right) && wire.Overlap(ruleSubject, subject)
 }
 
+// decide asks Casbin whether the rules give a right to a subject or filter.
 func (p *part) decide(right Right, subject string) (d Decision) {
 	if p.enforcer == nil {
 		return d
@@ -118,7 +120,8 @@ func (p *part) decide(right Right, subject string) (d Decision) {
 	return d
 }
 
-// filters returns the filters of the rules that have this effect on a right, and that overlap with the filter within.
+// filters returns the filters of the rules that have this effect on a right. It leaves out those that share no subject
+// with within, which is a filter too.
 func (p *part) filters(effect Effect, right Right, within string) (found []string) {
 	for i := range p.rules {
 		r := &p.rules[i]

@@ -39,18 +39,19 @@ func (p *Policy) Decide(who string, right Right, subject string) Decision {
 // Explain decides as Decide does, but subject may end with .**, as in a rule. If a rule denies a part of the subject,
 // the decision names that rule. For read on MetricsSubject, it answers as ReadsMetrics does.
 func (p *Policy) Explain(who string, right Right, subject string) Decision {
-	all := Decision{Allowed: true}
+	// All filters must be allowed. The result is the first refusal that names a rule, or else the last refusal.
+	result := Decision{Allowed: true}
 	for _, filter := range filtersOf(subject) {
 		d := p.Decide(who, right, filter)
-		namesFirstDeny := !d.Allowed && all.Rule == nil
-		if all.Allowed || namesFirstDeny {
-			all = d
+		namesFirstDeny := !d.Allowed && result.Rule == nil
+		if result.Allowed || namesFirstDeny {
+			result = d
 		}
 	}
-	if all.Allowed && right == RightRead && subject == MetricsSubject && !p.ReadsMetrics(who) {
+	if result.Allowed && right == RightRead && subject == MetricsSubject && !p.ReadsMetrics(who) {
 		return Decision{}
 	}
-	return all
+	return result
 }
 
 // Sees reports whether the named client has any right to a subject that the filter matches. A right that a rule denies

@@ -8,6 +8,9 @@ import (
 	"strings"
 )
 
+// A JWT can list many groups, which makes its principal long. Before a principal is stored, Shorten replaces the
+// groups that no ACL or quota mentions by short digests.
+
 // digestsMark begins the last part of a principal from Shorten. The rest of that part is base64, with 4 bytes for each
 // omitted group: the CRC-32 of its case-folded name. No name has a *, so a build that does not know the part takes it
 // for a group without rules.
@@ -32,13 +35,13 @@ func Shorten(principal string, rules []Rule, quotas []Quota) string {
 
 func digestOf(name string) uint32 { return crc32.ChecksumIEEE([]byte(fold(name))) }
 
-// digestedNames returns the names in the rules of which a principal from Shorten has a digest.
+// digestedNames returns those names in the rules whose digests are in a principal that Shorten has returned.
 func digestedNames(rules []Rule, principal string) (names []string) {
 	_, text, shortened := strings.Cut(principal, nameSeparator+digestsMark)
 	if !shortened {
 		return nil
 	}
-	digests, _ := base64.RawStdEncoding.DecodeString(text) // of a corrupt part, the start counts
+	digests, _ := base64.RawStdEncoding.DecodeString(text) // if the text is corrupt, use the digests before the error
 	has := make(map[uint32]bool)
 	for ; len(digests) >= 4; digests = digests[4:] {
 		has[binary.BigEndian.Uint32(digests)] = true

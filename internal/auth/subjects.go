@@ -28,8 +28,8 @@ func (r *Rule) Filters() []string {
 	return filtersOf(r.Subject)
 }
 
-// SubjectFor returns the subject for a rule that covers filter, which is one of all. If all has both a and a.>, it
-// returns a.** for either.
+// SubjectFor returns the subject to write in a rule for one filter of a list. That is the filter itself, unless the list
+// has both a and a.>: then it is a.** for either.
 func SubjectFor(filter string, all []string) string {
 	if top := strings.TrimSuffix(filter, ".>"); slices.Contains(all, top) && slices.Contains(all, top+".>") {
 		return top + andBelow
@@ -43,7 +43,10 @@ func covered(filter string, others []string) bool {
 		return true
 	}
 	// Longer filters can cover it together, as a.* and a.*.> cover a.>.
-	begin, open := strings.CutSuffix(filter, ">")
+	prefix, openEnded := strings.CutSuffix(filter, ">")
 	longer := func(other string) bool { return strings.Count(other, ".") > strings.Count(filter, ".") }
-	return open && slices.ContainsFunc(others, longer) && covered(begin+"*", others) && covered(begin+"*.>", others)
+	if !openEnded || !slices.ContainsFunc(others, longer) {
+		return false
+	}
+	return covered(prefix+"*", others) && covered(prefix+"*.>", others)
 }

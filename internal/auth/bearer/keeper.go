@@ -17,9 +17,9 @@ const (
 	// longestPoll is the wait before a source is asked again that has returned the same token.
 	// oauth2.ReuseTokenSource has a new token only in the last ten seconds of the old one.
 	longestPoll = 2 * time.Second
-	// The wait after a failure or a refusal doubles from firstRetry to lastRetry.
+	// The wait after a failure or a refusal doubles from firstRetry to maxRetry.
 	firstRetry = 100 * time.Millisecond
-	lastRetry  = 30 * time.Second
+	maxRetry   = 30 * time.Second
 	// unknownLifetime is assumed if neither the token nor the clock tells the lifetime.
 	unknownLifetime = time.Minute
 )
@@ -31,26 +31,26 @@ const (
 // the keeper asks again after half of that. Otherwise, and while the source returns the same token, it asks every two
 // seconds: such a source has a cache or reads a file, so asking is cheap.
 type Keeper struct {
-	source Source // nil: the token is fixed
-	failed func(error)
+	source Source      // nil: the token is fixed
+	failed func(error) // see New
 	ctx    context.Context
 	cancel context.CancelFunc
-	calls  chan struct{} // has an element for each running call of the source
-	asks   sync.WaitGroup
+	calls  chan struct{}  // has an element for each running call of the source
+	asks   sync.WaitGroup // the goroutines that run ask
 
 	mu       sync.Mutex
 	token    Token
-	lifetime time.Duration
+	lifetime time.Duration // of the token; unknownLifetime if that is not known
 	expires  time.Time     // of the token, by this clock; zero if that is not known
 	refused  bool          // a node has refused the token
 	refusals int           // how many tokens in a row were refused before this one
 	err      error         // of the last call
-	failures int           // calls in a row
+	failures int           // how many calls in a row have failed
 	asked    time.Time     // when the last call ended
 	seen     time.Time     // when the source last returned a token
 	due      time.Time     // when to ask again
 	caches   bool          // the source has returned the same token twice
-	asking   bool          // ask runs
+	asking   bool          // ask is running
 	changed  chan struct{} // closed and replaced when a call ends or due moves
 }
 
@@ -109,11 +109,11 @@ func (k *Keeper) Get(ctx context.Context) (Token, error) {
 	return k.token, nil
 }
 
-// Next waits until the keeper has another token than old. It fails only if ctx ends. The keeper must have a source.
+// Next waits until the keeper has a token other than old. It fails only if ctx ends. The keeper must have a source.
 func (k *Keeper) Next(ctx context.Context, old Token) (Token, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.askIfDueLocked() // a caller whose node refuses the newer token never waits here
+	k.askIfDueLocked() // also if a newer token is there already: a node may have refused that one too
 	for k.token.Text == old.Text {
 		var due <-chan time.Time
 		k.askIfDueLocked()
@@ -180,7 +180,7 @@ func (k *Keeper) ask() {
 	t, err := k.call()
 	k.mu.Lock()
 	now := time.Now()
-	begins := err != nil && k.err == nil && k.token.Text != ""
+	beginsToFail := err != nil && k.err == nil && k.token.Text != ""
 	k.asking = false
 	k.asked = now
 	k.err = err
@@ -198,18 +198,19 @@ func (k *Keeper) ask() {
 	}
 	k.signalLocked()
 	k.mu.Unlock()
-	if begins && k.failed != nil && k.ctx.Err() == nil {
+	if beginsToFail && k.failed != nil && k.ctx.Err() == nil {
 		k.failed(err)
 	}
 }
 
-// takeLocked makes t the current token.
+// takeLocked makes t the current token. It estimates when the token expires by this clock, and schedules the next call.
 func (k *Keeper) takeLocked(t Token, now time.Time) {
-	k.refusals++
-	if !k.refused {
+	if k.refused {
+		k.refusals++
+	} else {
 		k.refusals = 0
 	}
-	before := k.seen
+	previousSeen := k.seen
 	k.token = t
 	k.refused = false
 	k.seen = now
@@ -230,11 +231,13 @@ func (k *Keeper) takeLocked(t Token, now time.Time) {
 	// The token is new if the source had another one a moment ago, or if the clock agrees with that. The first token may
 	// have any age, which a wrong clock can hide.
 	recent := k.lifetime / 5
-	isNew := !before.IsZero() && (now.Sub(before) <= recent || now.Sub(t.issued).Abs() <= recent)
+	isNew := !previousSeen.IsZero() && (now.Sub(previousSeen) <= recent || now.Sub(t.issued).Abs() <= recent)
 	if isNew {
 		k.due = now.Add(k.lifetime / 2)
 		k.expires = now.Add(k.lifetime)
-		if early := left * 3 / 4; k.caches && early > 0 && early < k.lifetime/2 { // the source may have handed it on late
+		// A source with a cache may have held the token for a while. Ask earlier if the clock suggests that.
+		early := left * 3 / 4
+		if k.caches && early > 0 && early < k.lifetime/2 {
 			k.due = now.Add(max(early, k.pollLocked()))
 		}
 		return
@@ -289,7 +292,7 @@ func retryPause(n int) time.Duration {
 	if n == 0 {
 		return 0
 	}
-	return backoff.Doubled(firstRetry, lastRetry, n-1)
+	return backoff.Doubled(firstRetry, maxRetry, n-1)
 }
 
 // reached reports whether t has come by the monotonic clock or by the wall clock. The first stops while a laptop sleeps.

@@ -23,6 +23,6 @@ func (k *Keeper) Late(ctx context.Context, t Token, detail wire.Detail) (late bo
 	if t.IsJWT() {
 		return true, nil
 	}
-	next, err := k.Get(ctx) // an operator has revoked the token, or must replace it
+	next, err := k.Get(ctx) // any other token changes only if an operator replaces it
 	return err != nil || next.Text != t.Text, nil
 }

@@ -22,8 +22,8 @@ func (c *Config) identify(claims map[string]any) (auth.Identity, error) {
 			c.NameClaim)
 	}
 	// At some issuers a user can enter any address.
-	verified, said := claims["email_verified"]
-	if selects(c.NameClaim, "email") && said && !isTrue(verified) {
+	verified, hasClaim := claims["email_verified"]
+	if selects(c.NameClaim, "email") && hasClaim && !isTrue(verified) {
 		return auth.Identity{}, errors.New("the issuer has not verified its email address")
 	}
 	groups, err := c.groups(claims)

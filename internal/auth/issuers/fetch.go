@@ -25,14 +25,14 @@ const (
 	maxDocument = 512 << 10 // bytes of a discovery document, a key set or a file
 )
 
-// Known is what a node has learned from an issuer. It never changes.
+// Known is what a node has learned from an issuer. A refresh replaces the value, and never changes it.
 type Known struct {
-	Source    string            `json:"source"` // the settings that led to it
+	Source    string            `json:"source"` // the settings url and keys, with a space between them
 	Keys      []jose.JSONWebKey `json:"keys"`
 	Since     time.Time         `json:"since"` // when a node first read these keys
 	Endpoints Endpoints         `json:"endpoints"`
 	CA        string            `json:"ca"` // the certificates in Config.CA
-	// URLs are the values of iss that count if the settings have no url, the newest first.
+	// URLs are the accepted values of the claim iss, the newest first. Only a followed issuer has them; see follow.go.
 	URLs []FollowedURL `json:"urls,omitempty"`
 }
 
@@ -47,13 +47,14 @@ type Endpoints struct {
 type fetcher struct {
 	Config
 	transport *http.Transport
-	ca        string
+	ca        string        // the certificates in Config.CA, in PEM format
 	skew      time.Duration // how far this node's clock is ahead of the issuer's; 0 if that is not known
 
 	noteSkipped func([]skippedKey) // gets the unusable keys of each key set
 }
 
-// newFetcher reads the files in the settings. The URL of the result is never empty.
+// newFetcher prepares a refresh: it reads the CA file, and for a followed issuer takes the URL from the token file. So
+// the URL of the result is never empty.
 func (is *issuer) newFetcher(dial DialFunc) (_ *fetcher, err error) {
 	f := &fetcher{
 		Config:      is.Config,
@@ -74,7 +75,7 @@ func (is *issuer) newFetcher(dial DialFunc) (_ *fetcher, err error) {
 		return nil, err
 	}
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
-		if block.Type == "CERTIFICATE" { // the file may also have a private key, and SignIn is public
+		if block.Type == "CERTIFICATE" { // the file may also have a private key, and Set.SignIn publishes f.ca
 			f.ca += string(pem.EncodeToMemory(block))
 		}
 	}
@@ -86,12 +87,15 @@ func (is *issuer) newFetcher(dial DialFunc) (_ *fetcher, err error) {
 	return f, nil
 }
 
-// RoundTrip also sees each redirect, and the URLs of a discovery document.
+// RoundTrip implements http.RoundTripper. It refuses an insecure URL, which may also come from a redirect or a discovery
+// document. It adds the node's token, except after a redirect. From the response it measures the clock skew, and it
+// limits the size of the body.
 func (f *fetcher) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err := checkURL(r.URL.String()); err != nil {
 		return nil, fmt.Errorf("the URL %w", err)
 	}
-	if redirected := r.Response != nil; f.TokenFile != "" && !redirected {
+	redirected := r.Response != nil
+	if f.TokenFile != "" && !redirected {
 		token, err := readText(f.TokenFile)
 		if err != nil {
 			return nil, err
@@ -108,39 +112,43 @@ func (f *fetcher) RoundTrip(r *http.Request) (*http.Response, error) {
 		_ = answer.Body.Close()
 		return nil, fmt.Errorf("the answer is %d %s", code, http.StatusText(code))
 	}
-	if cached := answer.Header.Get("Age") != ""; !cached {
+	cached := answer.Header.Get("Age") != "" // then its Date is old
+	if !cached {
 		if theirs, err := http.ParseTime(answer.Header.Get("Date")); err == nil {
-			f.skew = sent.Add(time.Since(sent) / 2).Sub(theirs)
+			ours := sent.Add(time.Since(sent) / 2)
+			f.skew = ours.Sub(theirs)
 		}
 	}
 	answer.Body = http.MaxBytesReader(nil, answer.Body, maxDocument)
 	return answer, nil
 }
 
-// fetch returns what the issuer says now. If a part fails, it returns that part of last, and an error.
+// fetch reads the issuer's discovery document, if it is needed, and its keys. If one of them fails, the result keeps
+// the values that last has for it, and fetch also returns the error.
 func (f *fetcher) fetch(ctx context.Context, last Known) (Known, error) {
-	now := last
+	result := last
+	result.CA = f.ca
 	source := f.Keys
-	now.CA = f.ca
-	var undiscovered error
+	var discoveryErr error
 	if f.discovers() {
-		var found string
-		if found, undiscovered = f.discover(ctx, &now.Endpoints); source == "" {
-			source = found
+		var discovered string
+		discovered, discoveryErr = f.discover(ctx, &result.Endpoints)
+		if source == "" {
+			source = discovered
 		}
 	}
 	if source == "" {
-		return now, undiscovered
+		return result, discoveryErr
 	}
 	keys, err := f.keys(ctx, source)
 	if err != nil {
-		return now, err
+		return result, err
 	}
-	now.Keys = keys
-	return now, undiscovered
+	result.Keys = keys
+	return result, discoveryErr
 }
 
-// source returns the Source of what f reads.
+// source returns the value for Known.Source.
 func (f *fetcher) source() string { return f.URL + " " + f.Keys }
 
 func (f *fetcher) client() *http.Client { return &http.Client{Transport: f, Timeout: FetchTime} }
@@ -162,7 +170,7 @@ func (f *fetcher) discover(ctx context.Context, into *Endpoints) (string, error)
 		return "", err
 	}
 	for _, endpoint := range []*string{&found.Authorization, &found.Token, &found.Device} {
-		if checkURL(*endpoint) != nil { // a browser goes there
+		if checkURL(*endpoint) != nil { // users sign in there, so it must be secure
 			*endpoint = ""
 		}
 	}

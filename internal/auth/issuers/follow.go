@@ -72,15 +72,15 @@ func (is *issuer) acceptedURLs(last []FollowedURL, current ...string) (all []Fol
 // awaitURL lets the followed issuers refresh, because one of them may have changed to this URL.
 func (s *Set) awaitURL(ctx context.Context, url string) {
 	for _, is := range s.all {
-		if !is.follows() || is.lacks(url) {
+		if !is.follows() || is.recentlyMissing(url) {
 			continue
 		}
-		answered := is.ask().await(ctx)
+		answered := is.requestRefresh().await(ctx)
 		if s.issuerByURL(url) != nil {
 			return
 		}
 		if answered {
-			is.noteLacking(url)
+			is.noteMissing(url)
 		}
 	}
 }

@@ -19,13 +19,14 @@ import (
 const (
 	// refreshEvery bounds how long a key stays valid after the issuer has withdrawn it.
 	refreshEvery = time.Minute
-	// A node asks an issuer at most once in askEvery, after a burst, whatever its clients send.
+	// A node sends an issuer at most one request for each askEvery, and bursts of askBurst, whatever its clients send.
 	askEvery = 5 * time.Second
 	askBurst = 3
-	// A node does not ask for the same unknown key again within lackingFor. So a client with an old token leaves most
-	// requests for a rotation. The node remembers mostLacking such keys.
-	lackingFor  = 4 * askEvery
-	mostLacking = 64
+	// If a refresh has not brought the key that a token names, the node does not ask for that key again within
+	// missingFor. Otherwise a client with an old token could use up the requests that a key rotation needs. The node
+	// remembers up to maxMissing such keys.
+	missingFor = 4 * askEvery
+	maxMissing = 64
 	// maxProblem is how many bytes of an error the node keeps. The issuer chooses part of its text.
 	maxProblem = 500
 )
@@ -34,20 +35,20 @@ const (
 type issuer struct {
 	Config
 	log    *zap.Logger
-	known  atomic.Pointer[Known]
-	wanted chan struct{} // has an item if a token has needed a key that is not known
-	stored *Known        // what the Store has; belongs to run
+	known  atomic.Pointer[Known] // the keys in use
+	wanted chan struct{}         // wakes run, because a token needs a key that the node does not have
+	stored *Known                // what the Store has; after the start, only run uses it
 
-	mu      sync.Mutex // guards the fields below
-	next    *round     // begins later
-	problem string     // of the last refresh
-	failed  time.Time  // when refreshes began to fail
-	skew    time.Duration
-	lacking map[string]time.Time // when the issuer last had no key with this id, or had not this URL
-	skipped []skippedKey         // of the last key set
+	mu      sync.Mutex           // guards the fields below
+	next    *round               // the next refresh, which has not begun yet
+	problem string               // the error of the last refresh; empty if it has succeeded
+	failed  time.Time            // when refreshes began to fail
+	skew    time.Duration        // how far this node's clock is ahead of the issuer's
+	missing map[string]time.Time // key ids and URLs that tokens have named, and when a refresh last did not bring them
+	skipped []skippedKey         // the unusable keys of the last key set
 }
 
-// round is one refresh.
+// round is one refresh of the keys, for which several clients can wait.
 type round struct {
 	done chan struct{}
 	err  error // set before done is closed
@@ -101,24 +102,17 @@ func newIssuer(c Config, store Store, log *zap.Logger) (*issuer, error) {
 
 // run refreshes the keys until ctx ends.
 func (is *issuer) run(ctx context.Context, store Store, dial DialFunc, others Others) {
-	for asks := rate.NewLimiter(rate.Every(askEvery), askBurst); asks.Wait(ctx) == nil; {
-		is.mu.Lock()
-		this := is.next
-		is.next = &round{done: make(chan struct{})}
-		select {
-		case <-is.wanted:
-		default:
-		}
-		is.mu.Unlock()
-
-		this.err = is.refresh(ctx, dial)
-		if this.err != nil && !is.KeysAreFile() {
+	limiter := rate.NewLimiter(rate.Every(askEvery), askBurst)
+	for limiter.Wait(ctx) == nil {
+		current := is.beginRound()
+		current.err = is.refresh(ctx, dial)
+		if current.err != nil && !is.KeysAreFile() {
 			is.adopt(others(ctx, is.Prefix))
 		}
-		unstored := is.save(store) // before a client learns that its key is known
-		close(this.done)
+		saveFailed := is.save(store) // before a client learns that its key is known
+		close(current.done)
 		pause := refreshEvery
-		if this.err != nil || unstored {
+		if current.err != nil || saveFailed {
 			pause = askEvery
 		}
 		select {
@@ -129,8 +123,21 @@ func (is *issuer) run(ctx context.Context, store Store, dial DialFunc, others Ot
 	}
 }
 
-// ask returns a round that begins after this call.
-func (is *issuer) ask() *round {
+// beginRound returns the round for which clients wait so far. It serves all their requests, so it clears wanted.
+func (is *issuer) beginRound() *round {
+	is.mu.Lock()
+	defer is.mu.Unlock()
+	current := is.next
+	is.next = &round{done: make(chan struct{})}
+	select {
+	case <-is.wanted:
+	default:
+	}
+	return current
+}
+
+// requestRefresh wakes run, and returns a round that begins after this call.
+func (is *issuer) requestRefresh() *round {
 	is.mu.Lock()
 	defer is.mu.Unlock()
 	select {
@@ -140,21 +147,22 @@ func (is *issuer) ask() *round {
 	return is.next
 }
 
-// lacks reports whether the issuer has just answered without a key of this id.
-func (is *issuer) lacks(id string) bool {
+// recentlyMissing reports whether a refresh within missingFor has not brought this key id or URL.
+func (is *issuer) recentlyMissing(id string) bool {
 	is.mu.Lock()
 	defer is.mu.Unlock()
-	return time.Since(is.lacking[id]) < lackingFor
+	return time.Since(is.missing[id]) < missingFor
 }
 
-func (is *issuer) noteLacking(id string) {
+// noteMissing records that a refresh has not brought this key id or URL. If the map is full, it starts a new one.
+func (is *issuer) noteMissing(id string) {
 	is.mu.Lock()
 	defer is.mu.Unlock()
-	if is.lacking == nil || len(is.lacking) >= mostLacking {
-		is.lacking = make(map[string]time.Time)
+	if is.missing == nil || len(is.missing) >= maxMissing {
+		is.missing = make(map[string]time.Time)
 	}
-	if id != "" { // otherwise the next key may be any
-		is.lacking[id] = time.Now()
+	if id != "" { // a token without a key id may match any later key
+		is.missing[id] = time.Now()
 	}
 }
 
@@ -185,29 +193,30 @@ func (is *issuer) whySkipped(id string) string {
 	return ""
 }
 
+// refresh fetches the issuer's keys once, and puts them into use. After an error, the previous keys stay in use.
 func (is *issuer) refresh(ctx context.Context, dial DialFunc) error {
 	f, err := is.newFetcher(dial)
 	if err != nil {
-		is.note(err, 0)
+		is.noteRefresh(err, 0)
 		return err
 	}
 	last := is.known.Load()
-	now, err := f.fetch(ctx, *last)
+	fetched, err := f.fetch(ctx, *last)
 	announced := ""
 	if is.follows() && err == nil {
 		announced = f.announcedURL(ctx)
 	}
-	now.Source = f.source()
-	now.URLs = is.acceptedURLs(last.URLs, announced, f.URL)
-	if !same(last.Keys, now.Keys) {
-		now.Since = time.Now().UTC()
+	fetched.Source = f.source()
+	fetched.URLs = is.acceptedURLs(last.URLs, announced, f.URL)
+	if !equalJSON(last.Keys, fetched.Keys) {
+		fetched.Since = time.Now().UTC()
 	}
-	if !same(last, &now) {
-		is.known.Store(&now)
-		is.log.Info("the keys of an issuer are in use", zap.String("url", is.url()), zap.Int("keys", len(now.Keys)))
+	if !equalJSON(last, &fetched) {
+		is.known.Store(&fetched)
+		is.log.Info("the keys of an issuer are in use", zap.String("url", is.url()), zap.Int("keys", len(fetched.Keys)))
 	}
 	if ctx.Err() == nil {
-		is.note(err, f.skew)
+		is.noteRefresh(err, f.skew)
 	}
 	return err
 }
@@ -217,7 +226,7 @@ func (is *issuer) refresh(ctx context.Context, dial DialFunc) error {
 func (is *issuer) adopt(others []*Known) {
 	for _, theirs := range others {
 		mine := *is.known.Load()
-		if theirs.Source == mine.Source && theirs.Since.After(mine.Since) && !same(theirs.Keys, mine.Keys) {
+		if theirs.Source == mine.Source && theirs.Since.After(mine.Since) && !equalJSON(theirs.Keys, mine.Keys) {
 			mine.Keys = theirs.Keys
 			mine.Since = theirs.Since
 			mine.Endpoints = theirs.Endpoints
@@ -227,7 +236,7 @@ func (is *issuer) adopt(others []*Known) {
 	}
 }
 
-func same(a, b any) bool {
+func equalJSON(a, b any) bool {
 	first, _ := json.Marshal(a) // parseKeys returns only keys that encode
 	second, _ := json.Marshal(b)
 	return bytes.Equal(first, second)
@@ -235,20 +244,20 @@ func same(a, b any) bool {
 
 // save stores keys that have changed. It reports whether that has failed.
 func (is *issuer) save(store Store) (failed bool) {
-	now := is.known.Load()
-	if len(now.Keys) == 0 || same(now, is.stored) {
+	known := is.known.Load()
+	if len(known.Keys) == 0 || equalJSON(known, is.stored) {
 		return false
 	}
-	if err := store.WriteKeys(is.Prefix, now); err != nil {
+	if err := store.WriteKeys(is.Prefix, known); err != nil {
 		is.log.Warn("the keys of an issuer cannot be stored, so the next start may need the issuer", zap.Error(err))
 		return true
 	}
-	is.stored = now
+	is.stored = known
 	return false
 }
 
-// note records the outcome of a refresh, and logs a change.
-func (is *issuer) note(err error, skew time.Duration) {
+// noteRefresh records the outcome of a refresh. It logs when refreshes begin to fail, and when they work again.
+func (is *issuer) noteRefresh(err error, skew time.Duration) {
 	is.mu.Lock()
 	defer is.mu.Unlock()
 	wasFailing := is.problem != ""

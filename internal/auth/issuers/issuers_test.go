@@ -426,12 +426,12 @@ func TestTLSAndTokenFile(t *testing.T) {
 		c := good
 		change(&c)
 		set := start(t, c, new(memory), dial)
-		<-set.all[0].ask().done
+		<-set.all[0].requestRefresh().done
 		if got := set.Status()[0]; !strings.Contains(got.Problem, problem) || strings.Contains(got.Problem, "eyJ") || got.Keys > 0 {
 			t.Errorf("the status is %+v, want %q", got, problem)
 		}
 	}
-	<-set.all[0].ask().done
+	<-set.all[0].requestRefresh().done
 	if got := set.Status()[0].Skew; got.Round(time.Minute) != -time.Hour {
 		t.Errorf("the skew is %v", got)
 	}

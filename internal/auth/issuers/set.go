@@ -90,8 +90,8 @@ func (s *Set) Owns(name string) bool {
 	return found && s.Known(prefix) != nil
 }
 
-// Doubt returns a warning if name looks like an issuer's user or group, but no token can have it. Otherwise it returns
-// "". A typo in an ACL that is meant to deny access must not go unnoticed.
+// Doubt checks a name in an ACL. It returns a warning if the name looks like an issuer's user or group, but no token
+// can have it, and otherwise "". A typo in an ACL that is meant to deny access must not go unnoticed.
 func (s *Set) Doubt(name string) string {
 	prefix, claim, found := strings.Cut(name, ":")
 	isURI := strings.HasPrefix(claim, "//")
@@ -101,6 +101,7 @@ func (s *Set) Doubt(name string) string {
 	if !s.Owns(name) {
 		return fmt.Sprintf("no issuer has the prefix %q, so this ACL concerns no token of an issuer", prefix)
 	}
+	// A token can give the name if decoding it and encoding it again yields the same.
 	group, isGroup := strings.CutPrefix(claim, "group:")
 	plain, err := url.PathUnescape(group)
 	id, _ := auth.FromIssuer(prefix, plain, []string{plain})

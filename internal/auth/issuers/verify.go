@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// Patience is how long Await waits for a key.
-	Patience = 2 * time.Second
+	// KeyTimeout is how long Await waits for a key.
+	KeyTimeout = 2 * time.Second
 	// leeway is how far the issuer's clock may be ahead. An expiry has none.
 	leeway = time.Minute
 )
@@ -33,7 +33,7 @@ var ErrIdentityChanged = &wire.Error{
 	Message: "the new token has another name or other groups: connect again with it",
 }
 
-// missingKey says that the token may be valid by a key that the node does not have yet.
+// missingKey is the error for a token whose key the node does not have yet, so the token may still be valid.
 type missingKey struct {
 	*issuer
 	id string // of the key; may be empty
@@ -60,7 +60,7 @@ func (m missingKey) refusal() error {
 		"the token is signed with a key that the issuer %s does not have, or has withdrawn: get a new token", m.Prefix)
 }
 
-// unknownIssuer is the claim iss of a token that belongs to no issuer of this node.
+// unknownIssuer is the error for a token that belongs to no issuer of this node. Its value is the claim iss.
 type unknownIssuer string
 
 func (u unknownIssuer) Error() string { return u.Unwrap().Error() }
@@ -86,13 +86,13 @@ func (s *Set) Verify(token string) (auth.Identity, error) {
 }
 
 // Await verifies a token as Verify does. If the node lacks the key, or the token may have the new URL of a followed
-// issuer, it asks the issuer and tries again. It waits for at most Patience.
+// issuer, it asks the issuer and tries again. It waits for at most KeyTimeout.
 func (s *Set) Await(ctx context.Context, token string) (auth.Identity, error) {
 	id, err := s.Verify(token)
 	if err == nil {
 		return id, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, Patience)
+	ctx, cancel := context.WithTimeout(ctx, KeyTimeout)
 	defer cancel()
 	if url, is := errors.AsType[unknownIssuer](err); is {
 		s.awaitURL(ctx, string(url))
@@ -102,13 +102,13 @@ func (s *Set) Await(ctx context.Context, token string) (auth.Identity, error) {
 	if !is {
 		return id, err
 	}
-	if missing.lacks(missing.id) {
+	if missing.recentlyMissing(missing.id) {
 		return id, missing.refusal()
 	}
-	answered := missing.ask().await(ctx)
+	refreshed := missing.requestRefresh().await(ctx)
 	id, err = s.Verify(token)
-	if _, still := errors.AsType[missingKey](err); still && answered {
-		missing.noteLacking(missing.id)
+	if _, still := errors.AsType[missingKey](err); still && refreshed {
+		missing.noteMissing(missing.id)
 		return id, missing.refusal()
 	}
 	return id, err
