@@ -17,6 +17,9 @@ import (
 	"github.com/tidewire/tidewire/internal/text/yamlfile"
 )
 
+// This file reads and writes the setting auth.issuers, the list of OIDC issuers. It is the only setting whose value is
+// a list of mappings, so it has its own table of keys (issuerKeys) and its own parser.
+
 const (
 	issuersKey     = "auth.issuers"
 	issuersExample = "[{prefix: corp, url: https://login.example.org, audience: tidewire}]"
@@ -24,13 +27,13 @@ const (
 
 // issuerKey describes one key of an item of auth.issuers.
 type issuerKey struct {
-	name      string
-	doc       string
-	byDefault string // empty: the key is required
-	path      bool   // the value may name a file
-	words     bool   // spaces and commas separate the items of a single value
+	name       string
+	doc        string
+	byDefault  string // describes the default; empty if the key is required
+	path       bool   // the value may name a file
+	splitWords bool   // the list may be written as one string, with spaces or commas between the items
 
-	field func(*broker.Issuer) any // *string or *[]string
+	field func(*broker.Issuer) any // returns a pointer to the key's field: a *string or a *[]string
 }
 
 // issuerKeys lists every key of an issuer. TestIssuerKeys fails if it lacks a field of broker.Issuer.
@@ -97,11 +100,11 @@ var issuerKeys = []issuerKey{
 		doc:       "Public OAuth client for tidewire login and the console. Without it, people cannot sign in through this issuer.",
 	},
 	{
-		name:      "scopes",
-		byDefault: "openid, profile, email, offline_access",
-		words:     true,
-		field:     func(i *broker.Issuer) any { return &i.Scopes },
-		doc:       "Scopes that people ask for when they sign in.",
+		name:       "scopes",
+		byDefault:  "openid, profile, email, offline_access",
+		splitWords: true,
+		field:      func(i *broker.Issuer) any { return &i.Scopes },
+		doc:        "Scopes that people ask for when they sign in.",
 	},
 	{
 		name:      "resource",
@@ -111,7 +114,7 @@ var issuerKeys = []issuerKey{
 	},
 }
 
-// defaultText returns the default after label, or says that k is required.
+// defaultText returns label followed by the key's default, or "required" if it has none.
 func (k *issuerKey) defaultText(label string) string {
 	if k.byDefault == "" {
 		return "required"
@@ -119,8 +122,8 @@ func (k *issuerKey) defaultText(label string) string {
 	return label + k.byDefault
 }
 
-// parseIssuers reads auth.issuers from a text in YAML or JSON, such as that of a variable. All problems are at the
-// origin of v.
+// parseIssuers reads auth.issuers from a text in YAML or JSON, such as that of a variable. The problems name the origin
+// of v as their place, without a line.
 func parseIssuers(v value) ([]broker.Issuer, Problems) {
 	r := &reader{name: v.Origin, inline: true}
 	var documents []*yaml.Node
@@ -139,101 +142,106 @@ func parseIssuers(v value) ([]broker.Issuer, Problems) {
 	return nil, r.problems
 }
 
-// issuers reads the list. After a mistake it continues, so the result is complete only if r has no new problem.
+// issuers reads the list of issuers, and validates them. After a mistake it adds a problem to r and continues, so the
+// result is complete only if r has no new problem.
 func (r *reader) issuers(n *yaml.Node) (all []broker.Issuer) {
 	list, ok := yamlfile.Items(n)
 	if !ok {
 		todo := "write it like " + issuersExample
-		if _, one := yamlfile.Pairs(n); one {
+		if _, isMapping := yamlfile.Pairs(n); isMapping {
 			todo = "put a - before the first key of the issuer, or [ ] around its { }"
 		}
 		r.problems.add(idType, r.at(n), "%s is %s, but must be a list of issuers: %s",
 			issuersKey, yamlfile.Describe(n), todo)
 		return nil
 	}
-	read := make([]issuerPlaces, len(list))
+	allPlaces := make([]issuerPlaces, len(list))
 	for i, item := range list {
 		var issuer broker.Issuer
-		issuer, read[i] = r.issuer(fmt.Sprintf("%s: issuer %d", issuersKey, i+1), item)
+		issuer, allPlaces[i] = r.issuer(fmt.Sprintf("%s: issuer %d", issuersKey, i+1), item)
 		all = append(all, issuer)
 	}
 	for _, e := range issuers.Validate(all) {
-		if places := read[e.Index]; places.item != "" && !places.wrong[e.Key] {
+		places := allPlaces[e.Index]
+		alreadyReported := places.item == "" || places.reported[e.Key]
+		if !alreadyReported {
 			r.problems.add(idConflict, cmp.Or(places.keys[e.Key], places.item), "%s: %.500v", issuersKey, e)
 		}
 	}
 	return all
 }
 
-// issuerPlaces says where an issuer is written.
+// issuerPlaces says where an issuer and its keys are written, for the messages about them.
 type issuerPlaces struct {
-	item  string // empty if it is no mapping
-	keys  map[string]string
-	wrong map[string]bool // keys that have a problem already, and need no second one
+	item     string            // the place of the issuer; empty if the item is not a mapping
+	keys     map[string]string // the place of each key
+	reported map[string]bool   // the keys that have a problem already, and need no second one
 }
 
-// issuer reads one item of the list. Messages call it what.
-func (r *reader) issuer(what string, n *yaml.Node) (issuer broker.Issuer, places issuerPlaces) {
+// issuer reads one item of the list. label begins the messages about it, such as "auth.issuers: issuer 2".
+func (r *reader) issuer(label string, n *yaml.Node) (issuer broker.Issuer, places issuerPlaces) {
 	pairs, ok := yamlfile.Pairs(n)
 	if !ok {
 		r.problems.add(idType, r.at(n), "%s is %s, but must have keys, as in %s",
-			what, yamlfile.Describe(n), issuersExample)
+			label, yamlfile.Describe(n), issuersExample)
 		return issuer, places
 	}
-	places = issuerPlaces{item: r.at(n), keys: map[string]string{}, wrong: map[string]bool{}}
+	places = issuerPlaces{item: r.at(n), keys: map[string]string{}, reported: map[string]bool{}}
 	for _, pair := range pairs {
 		where := r.at(pair.Key)
 		name, ok := pair.Name()
-		at := slices.Index(issuerKeyNames(), name)
+		index := slices.Index(issuerKeyNames(), name)
 		switch {
 		case !ok:
-			r.problems.add(idType, where, "%s: a key is %s: keys are plain words", what, yamlfile.Describe(pair.Key))
-		case at < 0:
+			r.problems.add(idType, where, "%s: a key is %s: keys are plain words", label, yamlfile.Describe(pair.Key))
+		case index < 0:
 			todo := "an issuer has " + strings.Join(issuerKeyNames(), ", ")
-			if near := prose.Nearest(strings.ToLower(name[:min(len(name), maxKey)]), issuerKeyNames()); near != "" {
+			typed := strings.ToLower(name[:min(len(name), maxKey)])
+			if near := prose.Nearest(typed, issuerKeyNames()); near != "" {
 				todo = "did you mean " + near + "?"
-				places.wrong[near] = true
+				places.reported[near] = true
 			}
-			r.problems.add(idUnknown, where, "%s: %.*q is not a key: %s", what, maxKey, name, todo)
+			r.problems.add(idUnknown, where, "%s: %.*q is not a key: %s", label, maxKey, name, todo)
 		case places.keys[name] != "":
 			r.problems.add(idTwice, where,
 				"%s: %s is already set at %s: keep one of them, or begin the next issuer with a -",
-				what, name, places.keys[name])
+				label, name, places.keys[name])
 		default:
 			before := len(r.problems)
-			r.issuerValue(what+": "+name, &issuerKeys[at], &issuer, pair.Value)
+			r.issuerValue(label+": "+name, &issuerKeys[index], &issuer, pair.Value)
 			places.keys[name] = where
-			places.wrong[name] = len(r.problems) > before
+			places.reported[name] = len(r.problems) > before
 		}
 	}
 	return issuer, places
 }
 
 // issuerValue reads the value of k into issuer.
-func (r *reader) issuerValue(what string, k *issuerKey, issuer *broker.Issuer, n *yaml.Node) {
+func (r *reader) issuerValue(label string, k *issuerKey, issuer *broker.Issuer, n *yaml.Node) {
 	switch field := k.field(issuer).(type) {
 	case *string:
-		*field, _ = r.issuerText(what, k, n)
+		*field, _ = r.issuerText(label, k, n)
 	case *[]string:
 		list, ok := yamlfile.Items(n)
-		if !ok {
-			switch text, _ := r.issuerText(what, k, n); {
-			case k.words:
+		if !ok { // a single value stands for the list
+			text, _ := r.issuerText(label, k, n)
+			switch {
+			case k.splitWords:
 				*field = strings.Fields(strings.ReplaceAll(text, ",", " "))
 			case strings.Contains(text, ","):
-				r.problems.add(idType, r.at(n), `%s has a comma: write [a, b] for two values, or ["a,b"] for one`, what)
+				r.problems.add(idType, r.at(n), `%s has a comma: write [a, b] for two values, or ["a,b"] for one`, label)
 			case text != "":
 				*field = []string{text}
 			}
 			return
 		}
 		if len(list) == 0 {
-			r.problems.add(idType, r.at(n), "%s is an empty list: give at least one value", what)
+			r.problems.add(idType, r.at(n), "%s is an empty list: give at least one value", label)
 		}
 		for _, item := range list {
-			text, ok := r.issuerText(what+": an item", k, item)
+			text, ok := r.issuerText(label+": an item", k, item)
 			if ok && text == "" {
-				r.problems.add(idType, r.at(item), "%s: an item is empty: remove it", what)
+				r.problems.add(idType, r.at(item), "%s: an item is empty: remove it", label)
 			}
 			*field = append(*field, text)
 		}
@@ -241,23 +249,23 @@ func (r *reader) issuerValue(what string, k *issuerKey, issuer *broker.Issuer, n
 }
 
 // issuerText reads a single value by the rules of other settings. It returns false after it has reported a problem.
-func (r *reader) issuerText(what string, k *issuerKey, n *yaml.Node) (string, bool) {
+func (r *reader) issuerText(label string, k *issuerKey, n *yaml.Node) (string, bool) {
 	text, ok := scalar(n, k.path)
 	if !ok {
-		r.problems.add(idType, r.at(n), "%s is %s, but must be a single value", what, yamlfile.Describe(n))
+		r.problems.add(idType, r.at(n), "%s is %s, but must be a single value", label, yamlfile.Describe(n))
 		return "", false
 	}
-	if creds.HideTokens(text) != text { // config show would print it
-		r.problems.add(idType, r.at(n), "%s is a token: put it into a file, and name that in token-file", what)
+	if creds.HideTokens(text) != text { // the value contains a token, which config show would print
+		r.problems.add(idType, r.at(n), "%s is a token: put it into a file, and name that in token-file", label)
 		return "", false
 	}
-	read := ParseText
+	parse := ParseText
 	if k.path {
-		read = ParsePath
+		parse = ParsePath
 	}
-	text, err := read(text)
+	text, err := parse(text)
 	if err != nil {
-		r.problems.add(idType, r.at(n), "%s: %.500s", what, err)
+		r.problems.add(idType, r.at(n), "%s: %.500s", label, err)
 		return "", false
 	}
 	return text, true
@@ -283,7 +291,9 @@ func issuersText(all []broker.Issuer) string {
 			e := json.NewEncoder(&b)
 			e.SetEscapeHTML(false)
 			_ = e.Encode(k.field(&all[i])) // strings cannot fail
-			if text := strings.TrimSpace(b.String()); text != `""` && text != "null" && text != "[]" {
+			text := strings.TrimSpace(b.String())
+			unset := text == `""` || text == "null" || text == "[]"
+			if !unset {
 				pairs = append(pairs, fmt.Sprintf("%q: %s", k.name, text))
 			}
 		}
@@ -299,7 +309,9 @@ func issuerSchema() map[string]any {
 	for _, k := range issuerKeys {
 		p := map[string]any{"description": k.doc, "type": "string"}
 		if _, list := k.field(new(broker.Issuer)).(*[]string); list {
-			p["type"], p["items"], p["minItems"] = []string{"string", "array"}, map[string]any{"type": "string"}, 1
+			p["type"] = []string{"string", "array"}
+			p["items"] = map[string]any{"type": "string"}
+			p["minItems"] = 1
 		}
 		if k.byDefault == "" {
 			required = append(required, k.name)

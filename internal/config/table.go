@@ -37,8 +37,9 @@ type Config struct {
 type Setting struct {
 	Key  string // section.name, in lower case
 	Kind Kind
-	Min  int64 // Count, Bytes; Duration in nanoseconds
-	Max  int64
+	// Min and Max bound a Count, Bytes or a Duration, the latter in nanoseconds. In the table, Max 0 means no bound.
+	Min int64
+	Max int64
 	// OneOf lists the values that a Text may have. Empty: any value.
 	OneOf []string
 	// Path marks a Text that names a file or directory on this machine.
@@ -47,6 +48,7 @@ type Setting struct {
 	// zero value.
 	None bool
 	// Doc describes the setting, without a final period. The first sentence is also the help of the flag.
+	// A word in backquotes names the flag's value there, as in package flag.
 	Doc string
 	// Default describes a default that depends on the machine. Empty: the default is that of the zero Config.
 	Default string
@@ -57,7 +59,7 @@ type Setting struct {
 	// Secret values are never shown.
 	Secret bool
 
-	field func(*Config) any // pointer to the value
+	field func(*Config) any // returns a pointer to the field of Config that holds the value
 }
 
 // table lists every setting. TestTable fails if it lacks a field of broker.Config.
@@ -278,7 +280,7 @@ var table = finish([]Setting{
 		Kind:  List,
 		None:  true,
 		field: func(c *Config) any { return &c.Issuers },
-		Doc:   "`LIST` of OIDC issuers whose tokens the node accepts, in YAML or JSON. They need certificates. " + sameEverywhere,
+		Doc:   "`LIST` of OIDC issuers whose tokens the node accepts, in YAML or JSON. They need certificates. " + docSameOnAllNodes,
 	},
 
 	{
@@ -309,7 +311,7 @@ var table = finish([]Setting{
 		Min:   1000 * ms,
 		Max:   365 * day,
 		field: func(c *Config) any { return &c.AutopilotDownAfter },
-		Doc:   "how long a node must be down before its replicas move. " + sameEverywhere,
+		Doc:   "how long a node must be down before its replicas move. " + docSameOnAllNodes,
 	},
 	{
 		Key:   "autopilot.slow-after",
@@ -317,7 +319,7 @@ var table = finish([]Setting{
 		Min:   1000 * ms,
 		Max:   30 * day,
 		field: func(c *Config) any { return &c.AutopilotSlowAfter },
-		Doc:   "how long a disk must be slow before its leaderships move. They come back when it has been healthy for six times as long. " + sameEverywhere,
+		Doc:   "how long a disk must be slow before its leaderships move. They come back when it has been healthy for six times as long. " + docSameOnAllNodes,
 	},
 	{
 		Key:   "autopilot.lift-after",
@@ -325,13 +327,13 @@ var table = finish([]Setting{
 		Min:   1000 * ms,
 		Max:   30 * day,
 		field: func(c *Config) any { return &c.AutopilotLiftAfter },
-		Doc:   "how long a rate limit must be idle before it is lifted. That holds for the limits of the autopilot, which adjusts them three times as often. " + sameEverywhere,
+		Doc:   "how long a rate limit must be idle before it is lifted. That holds for the limits of the autopilot, which adjusts them three times as often. " + docSameOnAllNodes,
 	},
 	{
 		Key:   "autopilot.fill",
 		Kind:  Ratio,
 		field: func(c *Config) any { return &c.AutopilotFill },
-		Doc:   "part of a disk above which it is too full. Such a disk gets no new replicas, and the autopilot moves some away. " + sameEverywhere,
+		Doc:   "part of a disk above which it is too full. Such a disk gets no new replicas, and the autopilot moves some away. " + docSameOnAllNodes,
 	},
 
 	{
@@ -398,7 +400,7 @@ var table = finish([]Setting{
 		Min:   wire.MaxBatch,
 		Max:   1 << 40,
 		field: func(c *Config) any { return &c.InFlightBytes },
-		Doc:   "unacknowledged bytes that one connection may publish. " + keepsHigher,
+		Doc:   "unacknowledged bytes that one connection may publish. " + docKeptOnReload,
 	},
 	{
 		Key:   "limits.credit-bytes",
@@ -406,7 +408,7 @@ var table = finish([]Setting{
 		Min:   wire.MaxBatch,
 		Max:   1 << 40,
 		field: func(c *Config) any { return &c.Credit },
-		Doc:   "outstanding bytes of all subscriptions of one connection. " + keepsHigher,
+		Doc:   "outstanding bytes of all subscriptions of one connection. " + docKeptOnReload,
 	},
 
 	{
@@ -428,7 +430,7 @@ var table = finish([]Setting{
 		Min:     2 * wire.MaxBatch,
 		Max:     1 << 44,
 		field:   func(c *Config) any { return &c.PublishMemory },
-		Doc:     "bytes of batches queued or in flight on the node. Above this, the node refuses publishes with OVERLOADED. " + defaultAtMost,
+		Doc:     "bytes of batches queued or in flight on the node. Above this, the node refuses publishes with OVERLOADED. " + docDefaultLimit,
 	},
 	{
 		Key:     "memory.hot-bytes",
@@ -438,7 +440,7 @@ var table = finish([]Setting{
 		Min:     1,
 		Max:     1 << 44,
 		field:   func(c *Config) any { return &c.HotMemory },
-		Doc:     "bytes of recent entries kept in memory for readers. " + defaultAtMost,
+		Doc:     "bytes of recent entries kept in memory for readers. " + docDefaultLimit,
 	},
 	{
 		Key:     "memory.outbound-bytes",
@@ -449,7 +451,7 @@ var table = finish([]Setting{
 		Max:     1 << 44,
 		field:   func(c *Config) any { return &c.OutboundMemory },
 		Doc: "bytes that wait for clients to read them. Above this, the node reads more only for clients that have little waiting, " +
-			"and closes slow clients sooner. " + defaultAtMost,
+			"and closes slow clients sooner. " + docDefaultLimit,
 	},
 	{
 		Key:     "memory.inbound-bytes",
@@ -460,7 +462,7 @@ var table = finish([]Setting{
 		Max:     1 << 44,
 		field:   func(c *Config) any { return &c.InboundMemory },
 		Doc: "bytes of frames that have arrived only in part. Above this, the node closes a connection that waits with a large one. " +
-			"Native connections that have had an ack share a quarter more. " + defaultAtMost,
+			"Native connections that have had an ack share a quarter more. " + docDefaultLimit,
 	},
 
 	{
@@ -477,7 +479,7 @@ var table = finish([]Setting{
 		Min:   100 * ms,
 		Max:   365 * day,
 		field: func(c *Config) any { return &c.IdleTimeout },
-		Doc:   "how long a client may be silent. " + keepsHigher,
+		Doc:   "how long a client may be silent. " + docKeptOnReload,
 	},
 	{
 		Key:   "timeouts.frame",
@@ -644,9 +646,9 @@ var table = finish([]Setting{
 
 // Sentences that several settings share.
 const (
-	keepsHigher    = "If a reload lowers this, open connections keep the old value"
-	sameEverywhere = "Give all nodes the same value"
-	defaultAtMost  = "The default is at most 256MiB"
+	docKeptOnReload   = "If a reload lowers this, open connections keep the old value"
+	docSameOnAllNodes = "Give all nodes the same value"
+	docDefaultLimit   = "The default is at most 256MiB"
 )
 
 const (
@@ -665,7 +667,7 @@ var notSettings = map[string]string{
 	"Fatal":       "tells the process that the node failed",
 }
 
-// finish fills in the fields that follow from broker.Config.
+// finish sets Reloadable from what package broker says about each field, and sets a missing Max.
 func finish(settings []Setting) []Setting {
 	for i := range settings {
 		s := &settings[i]
@@ -685,10 +687,10 @@ func finish(settings []Setting) []Setting {
 // brokerField returns the name of the field of broker.Config that s sets, or "".
 func (s *Setting) brokerField() string {
 	var c Config
-	at := reflect.ValueOf(s.field(&c)).Pointer()
+	address := reflect.ValueOf(s.field(&c)).Pointer()
 	v := reflect.ValueOf(&c.Config).Elem()
 	for i := range v.NumField() {
-		if v.Field(i).Addr().Pointer() == at {
+		if v.Field(i).Addr().Pointer() == address {
 			return v.Type().Field(i).Name
 		}
 	}
@@ -698,6 +700,7 @@ func (s *Setting) brokerField() string {
 // Table returns every setting.
 func Table() []Setting { return append([]Setting(nil), table...) }
 
+// find returns the setting with a key, or nil.
 func find(key string) *Setting {
 	for i := range table {
 		if table[i].Key == key {
@@ -740,7 +743,7 @@ func (s *Setting) DefaultText() string {
 	return s.text(&c)
 }
 
-// text returns the value of s in c, in the form that set reads.
+// text returns the value of s in c, in the form that Setting.set parses.
 func (s *Setting) text(c *Config) string {
 	switch p := s.field(c).(type) {
 	case *string:

@@ -29,8 +29,8 @@ func (s *Setting) set(c *Config, v value) Problems {
 	bad := func(id explain.ID, format string, args ...any) Problems {
 		return Problems{{ID: id, Where: v.Origin, What: s.Key + ": " + fmt.Sprintf(format, args...)}}
 	}
-	// unread reports a value that cannot be parsed. todo says what to give instead, unless err has better advice.
-	unread := func(err error, todo string) Problems {
+	// unparsable reports a value that cannot be parsed. todo says what to give instead, unless err has better advice.
+	unparsable := func(err error, todo string) Problems {
 		e, _ := errors.AsType[*ValueError](err) // units.go returns no other errors
 		if e.Todo != "" {
 			todo = e.Todo
@@ -44,13 +44,13 @@ func (s *Setting) set(c *Config, v value) Problems {
 	var n int64
 	switch s.Kind {
 	case Text:
-		read := ParseText
+		parse := ParseText
 		if s.Path {
-			read = ParsePath
+			parse = ParsePath
 		}
-		text, err := read(v.Text)
+		text, err := parse(v.Text)
 		if err != nil {
-			return unread(err, "")
+			return unparsable(err, "")
 		}
 		if len(s.OneOf) > 0 {
 			i := slices.IndexFunc(s.OneOf, func(word string) bool { return strings.EqualFold(word, text) })
@@ -78,7 +78,7 @@ func (s *Setting) set(c *Config, v value) Problems {
 	case Ratio:
 		r, err := ParseNumber(v.Text)
 		if err != nil {
-			return unread(err, "give a number above 0, at most 1")
+			return unparsable(err, "give a number above 0, at most 1")
 		}
 		if !(r > 0 && r <= 1) { // in broker.Config, 0 means the default
 			return bad(idRange, "%s is not above 0 and at most 1", shown)
@@ -88,19 +88,19 @@ func (s *Setting) set(c *Config, v value) Problems {
 	case Count:
 		u, err := ParseCount(v.Text)
 		if err != nil {
-			return unread(err, "give a number from "+s.Range())
+			return unparsable(err, "give a number from "+s.Range())
 		}
 		n = int64(min(u, math.MaxInt64))
 	case Bytes:
 		u, err := ParseBytes(v.Text)
 		if err != nil {
-			return unread(err, "")
+			return unparsable(err, "")
 		}
 		n = int64(min(u, math.MaxInt64))
 	case Duration:
 		d, err := ParseDuration(v.Text)
 		if err != nil {
-			return unread(err, "")
+			return unparsable(err, "")
 		}
 		n = int64(d)
 	}
@@ -114,7 +114,8 @@ func (s *Setting) set(c *Config, v value) Problems {
 	return nil
 }
 
-// put sets a Count, Bytes or Duration to n. It empties a Text or List, whatever n is.
+// put sets a Count, Bytes or Duration to n. For the word none, n is -1: a Duration then becomes 0, and a Text or a List
+// becomes empty.
 func (s *Setting) put(c *Config, n int64) {
 	switch p := s.field(c).(type) {
 	case *string:
@@ -133,16 +134,16 @@ func (s *Setting) put(c *Config, n int64) {
 // nearest returns the setting whose key is spelled most like key, or "" if none is similar.
 func nearest(key string) string {
 	best := ""
-	at := 1 + len(key)/3
+	bestDistance := 1 + len(key)/3 // the largest distance that still counts as similar
 	for i := range table {
 		k := table[i].Key
 		d := prose.Distance(key, k)
 		if _, name, ok := strings.Cut(k, "."); ok {
 			d = min(d, 1+prose.Distance(key[strings.LastIndexByte(key, '.')+1:], name)) // right name, wrong section
 		}
-		if d < at || d == at && best == "" {
+		if d < bestDistance || (d == bestDistance && best == "") {
 			best = k
-			at = d
+			bestDistance = d
 		}
 	}
 	return best
