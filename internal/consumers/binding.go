@@ -47,9 +47,11 @@ func (s *State) bind(d *decoder, placed func(c, before *Consumer)) {
 	}
 	c := s.byName[b.Name]
 	switch {
-	case d.err != nil, b.Definition == 0, c != nil && c.Note != "":
+	case d.err != nil, b.Definition == 0:
 		return
-	case c == nil:
+	case c == nil: // created below
+	case c.Note != "": // a NATS consumer
+		return
 	case b.Fresh:
 		s.drop(c)
 	case c.Config.Kind != b.Config.Kind: // only the floor means the same for both

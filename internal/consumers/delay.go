@@ -4,8 +4,9 @@ package consumers
 // remember them for records that wait for an earlier one of their key. So the caller calls Delay each time that it has
 // read such a record, before it calls Take.
 
-// Delay keeps an offered record from the workers until due, which is delay after it was stored. It does nothing if the
-// record is done, was delivered, or waits for an earlier one of its key. more means the same as for Offer.
+// Delay keeps an offered record from the workers until the time due. delay is the record's whole delay in ms, which is
+// kept only for Delayed. Delay does nothing if the record is done, was delivered, or waits for an earlier one of its
+// key. more means the same as for Offer.
 func (q *Queue) Delay(offset uint64, due, delay, now int64) (more bool) {
 	if due <= now {
 		return q.wanted > 0
@@ -15,7 +16,7 @@ func (q *Queue) Delay(offset uint64, due, delay, now int64) (more bool) {
 		q.live[i].due = due
 		q.live[i].delay = delay
 		q.wakeAt(due)
-		q.wanted++
+		q.wanted++ // Offer has counted the record as deliverable
 	}
 	return q.wanted > 0 && !q.refused
 }

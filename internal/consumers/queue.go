@@ -38,23 +38,32 @@ const (
 // Methods with a *Commands append to it the changes of the state. The caller replicates that.
 type Queue struct {
 	consumer *Consumer
-	next     uint64            // the first offset that was not offered
-	tail     uint64            // the offsets [tail, next) are unwanted
-	refused  bool              // Offer had no room for the record at next
+
+	// The position in the log.
+	next    uint64 // the first offset that was not offered
+	tail    uint64 // the offsets [tail, next) are unwanted, and not marked as done yet
+	refused bool   // Offer had no room for the record at next
+	wanted  int    // how many more records the workers have room for
+
+	// The records that can be delivered, or are being processed.
 	live     []record          // the offered records that are not done, only the first of each key; ascending
 	spare    []record          // the whole slice that live is a part of, for reuse
-	look     int               // no record before live[look] can be delivered now
-	wanted   int               // how many more records the workers have room for
-	keys     map[uint64]ranges // for each key of live: the later records, which wait for it
-	runs     int               // the number of ranges in keys
-	blocked  int               // the number of records in keys
-	gaps     []Range           // unwanted records before those that wait; not in the state yet
+	scanFrom int               // no record before live[scanFrom] can be delivered now
 	dead     map[uint64]string // why records became dead letters, by their offset
-	failures []Failure         // not in the state yet
 	wake     int64             // the next timeout or due time; 0: there is none
-	workers  []*Worker
-	turn     int // the index of the worker that is asked first
-	held     int // records that workers have
+
+	// The records that wait for an earlier record of their key.
+	keys    map[uint64]ranges // for each key of live: the later records, which wait for it
+	runs    int               // the number of ranges in keys
+	blocked int               // the number of records in keys
+
+	// The changes of the state that are not in a Commands yet.
+	gaps     []Range // unwanted records before those that wait, to be marked as done
+	failures []Failure
+
+	workers []*Worker
+	turn    int // the index of the worker that is asked first
+	held    int // how many records the workers have
 
 	removed   removedJobs
 	lastError lastError
@@ -68,11 +77,11 @@ type Worker struct {
 	// ReportsAll says that it sends wire.OutcomeBegun for first deliveries too.
 	ReportsAll bool
 
-	held int
-	rest int64 // it rests until this time; see restWaits
+	held       int   // how many records it has
+	restsUntil int64 // see restWaits
 
-	onDemand bool
-	demand   int // with onDemand: how many more records it gets
+	onDemand bool // it gets only the records that it has asked for; see Ask
+	demand   int  // with onDemand: how many more records it gets
 }
 
 // Ask adds n to the number of records that the worker has asked for. 0 cancels all that it has asked for. Until the
@@ -94,14 +103,14 @@ func (w *Worker) takes() bool {
 }
 
 // Ready ends the rest of the worker, because it can take records again. Its answers do that too.
-func (w *Worker) Ready() { w.rest = 0 }
+func (w *Worker) Ready() { w.restsUntil = 0 }
 
 // Held returns how many records the worker has.
 func (w *Worker) Held() int { return w.held }
 
-// room returns how many more records the worker can get. With all, a resting worker gets records too.
-func (w *Worker) room(now int64, all bool) int {
-	rests := w.rest > now && !all
+// room returns how many more records the worker can get. A resting worker gets none, unless evenIfResting is set.
+func (w *Worker) room(now int64, evenIfResting bool) int {
+	rests := w.restsUntil > now && !evenIfResting
 	if w.Paused || rests {
 		return 0
 	}
@@ -174,9 +183,9 @@ func (q *Queue) Next(now int64) (offset uint64, ok bool) {
 	if q.wanted == 0 {
 		return 0, false
 	}
-	for ; q.look < len(q.live); q.look++ {
-		if q.ready(&q.live[q.look], now) {
-			return q.live[q.look].offset, true
+	for ; q.scanFrom < len(q.live); q.scanFrom++ {
+		if q.ready(&q.live[q.scanFrom], now) {
+			return q.live[q.scanFrom].offset, true
 		}
 	}
 	q.next = q.consumer.Next(q.next)
@@ -195,22 +204,22 @@ func (q *Queue) ready(r *record, now int64) bool {
 
 // room returns how many more records all workers can get.
 func (q *Queue) room(now int64) (n int) {
-	all := q.allRest(now)
+	allRest := q.allRest(now)
 	for _, w := range q.workers {
-		n += w.room(now, all)
+		n += w.room(now, allRest)
 	}
 	return n
 }
 
 // allRest reports whether all workers that would take a record are resting.
 func (q *Queue) allRest(now int64) bool {
-	return !slices.ContainsFunc(q.workers, func(w *Worker) bool { return w.takes() && w.rest <= now })
+	return !slices.ContainsFunc(q.workers, func(w *Worker) bool { return w.takes() && w.restsUntil <= now })
 }
 
 // restWorker makes w rest, so that the other workers get records first.
 func (q *Queue) restWorker(w *Worker, now int64) {
-	w.rest = now + restWaits*q.ackWait()
-	q.wakeAt(w.rest)
+	w.restsUntil = now + restWaits*q.ackWait()
+	q.wakeAt(w.restsUntil)
 }
 
 // Offer tells the queue of the next record that it wants, with the hash of its key; 0: none. Offsets must ascend. A
@@ -227,7 +236,7 @@ func (q *Queue) Offer(offset, key uint64, now int64) (more bool) {
 	from := q.tail
 	q.next = offset + 1
 	q.tail = offset + 1
-	if later, taken := q.keys[key]; taken {
+	if later, taken := q.keys[key]; taken { // the record has to wait for an earlier one of its key
 		q.runs -= len(later)
 		later.add(Range{offset, offset + 1})
 		q.runs += len(later)
@@ -269,12 +278,12 @@ func (q *Queue) admit(r record) *record {
 	if grows {
 		q.spare = q.live
 	}
-	q.look = min(q.look, i)
+	q.scanFrom = min(q.scanFrom, i)
 	return &q.live[i]
 }
 
-// Left returns the records of r that are not finished and that no worker has, in no order. Of those that were not
-// offered yet, the queue may not want all.
+// Left returns the records of r that are not done and that no worker has, in no order. The result may include records
+// that do not match the filters, because the queue has not seen those that were not offered yet.
 func (q *Queue) Left(r Range) []Range {
 	left := q.consumer.Left(max(r.Start, q.next), r.End)
 	for i, _ := q.find(r.Start); i < len(q.live) && q.live[i].offset < r.End; i++ {
@@ -310,7 +319,7 @@ func (q *Queue) CountHeld(below uint64) (n uint64) {
 	return n
 }
 
-// Drop finishes a record that was offered, also if a worker has it.
+// Drop marks a record as done, which must have been offered, also if a worker has it.
 func (q *Queue) Drop(offset uint64, out *Commands) {
 	q.unblock(Range{offset, offset + 1}, out)
 	if i, found := q.find(offset); found {
@@ -364,15 +373,15 @@ type Delivery struct {
 // Take gives records of r to one worker, and appends them to into. It returns no worker if none has room or there is no
 // record for it. The workers take turns, and each gets an equal part.
 func (q *Queue) Take(r Range, now int64, into []Delivery) (*Worker, []Delivery) {
-	w, ready, turn := q.pick(now)
+	w, withRoom, turn := q.pick(now)
 	if w == nil {
 		return nil, into
 	}
 	i, _ := q.find(r.Start)
 	end, _ := q.find(r.End)
-	i = max(i, q.look)
+	i = max(i, q.scanFrom)
 	const evenIfResting = true
-	equalPart := (end - i + ready - 1) / ready
+	equalPart := (end - i + withRoom - 1) / withRoom
 	n := min(w.room(now, evenIfResting), equalPart, cmp.Or(w.AtOnce, w.Max))
 	until := now + q.ackWait()
 	before := len(into)
@@ -408,19 +417,19 @@ func (q *Queue) Turn(now int64) *Worker {
 
 // pick returns the worker whose turn it is, how many workers have room, and the value of q.turn once this worker has
 // got records.
-func (q *Queue) pick(now int64) (found *Worker, ready, turn int) {
-	all := q.allRest(now)
+func (q *Queue) pick(now int64) (found *Worker, withRoom, turn int) {
+	allRest := q.allRest(now)
 	for i := range q.workers {
 		at := (q.turn + i) % len(q.workers)
-		if w := q.workers[at]; w.room(now, all) > 0 {
-			ready++
-			if ready == 1 {
+		if w := q.workers[at]; w.room(now, allRest) > 0 {
+			withRoom++
+			if withRoom == 1 {
 				found = w
 				turn = at + 1
 			}
 		}
 	}
-	return found, ready, turn
+	return found, withRoom, turn
 }
 
 func (q *Queue) ackWait() int64 {

@@ -7,9 +7,9 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// removedJobs are jobs that workers still run, but for which the queue has no record: compaction, a TTL or an erasure
-// has removed the record before this leader could read it. Until such a job ends, the records of its key wait. Any
-// result ends it, even a failure, because it cannot be redelivered.
+// removedJobs are deliveries from an earlier leader that workers still process, but whose records are gone: compaction,
+// a TTL or an erasure has removed them before this leader could read them. Until such a job ends, the records of its
+// key wait. Any result ends it, even a failure, because it cannot be redelivered.
 type removedJobs struct {
 	jobs []record       // by ascending offset
 	keys map[uint64]int // how many of them have each key
@@ -71,7 +71,7 @@ func (q *Queue) endRemoved(i, j int, ends func(*record) bool) {
 			kept++
 		} else if job.key != 0 {
 			all.keys[job.key]--
-			q.look = 0
+			q.scanFrom = 0
 		}
 	}
 	all.jobs = slices.Delete(all.jobs, kept, j)

@@ -5,6 +5,9 @@ import (
 	"strings"
 )
 
+// The roster of a queue lists the workers that may hold records, each by its ticket, a number that a leader has given
+// it. A new leader waits for these workers to claim their records before it redelivers any.
+
 // rosterEnd is the last byte of a Mark that holds a roster (see the package comment). The Mark of a front end is a
 // sequence of uvarints or JSON, so it never ends like this. Builds that know no rosters ignore them.
 const rosterEnd = "\xff"

@@ -8,10 +8,12 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
+// This file handles the end of a delivery in a Queue: acks, failures, timeouts and dead letters.
+
 // finish removes live[i:j] and marks those records as done, together with the unwanted records around them. The next
 // records of their keys take their place.
 func (q *Queue) finish(i, j int, out *Commands) {
-	var followers []record
+	var successors []record // the next record of each key
 	done := Range{q.live[i].from, q.live[i].from}
 	for k := i; k < j; k++ {
 		r := &q.live[k]
@@ -25,17 +27,17 @@ func (q *Queue) finish(i, j int, out *Commands) {
 		}
 		done.End = r.offset + 1
 		if offset, ok := q.nextOfKey(r.key); ok {
-			followers = append(followers, record{offset: offset, from: offset, key: r.key})
+			successors = append(successors, record{offset: offset, from: offset, key: r.key})
 		}
 	}
 	q.remove(i, j)
-	for _, r := range followers {
+	for _, r := range successors {
 		q.admit(r)
 	}
-	if len(q.live) == 0 {
+	if len(q.live) == 0 { // all offered records are done
 		done = Range{0, q.tail}
 	}
-	if done.End == q.tail {
+	if done.End == q.tail { // include the unwanted records after the last wanted one
 		done.End = q.next
 		q.tail = q.next
 	}
@@ -91,14 +93,14 @@ func (q *Queue) remove(i, j int) {
 		q.live = slices.Delete(q.live, i, j)
 	}
 	switch {
-	case q.look >= j:
-		q.look -= n
-	case q.look > i:
-		q.look = i
+	case q.scanFrom >= j:
+		q.scanFrom -= n
+	case q.scanFrom > i:
+		q.scanFrom = i
 	}
 	if len(q.live) == 0 {
 		q.live = q.spare[:0]
-		q.look = 0
+		q.scanFrom = 0
 	}
 }
 
@@ -116,7 +118,7 @@ func (q *Queue) requeue(i int, due, now int64) {
 	r := &q.live[i]
 	q.unassign(r)
 	r.due = due
-	q.look = min(q.look, i)
+	q.scanFrom = min(q.scanFrom, i)
 	if due > now {
 		q.wakeAt(due)
 	}
@@ -138,8 +140,8 @@ func (q *Queue) fail(i int, due, now int64, reason string) {
 	}
 }
 
-// lastError is what a worker last said about the oldest record that fails. It may quote the record, and an erasure does
-// not reach the state. So only the leader has it, in memory.
+// lastError is the last error that a worker has reported for the oldest failing record. The text may quote the record,
+// and an erasure could not remove it from the replicated state. So only the leader has it, in memory.
 type lastError struct {
 	offset uint64
 	reason string
@@ -182,7 +184,7 @@ func (q *Queue) deadLetter(i int, reason string) {
 // noteFailure adds the failure of a record to q.failures. It extends the last failure if that is the same for the
 // previous offset.
 func (q *Queue) noteFailure(r *record, rejected bool, reason string) {
-	if r.from < r.offset { // so the floor names the record that fails
+	if r.from < r.offset { // mark the unwanted records before it as done, so that the floor stops at this record
 		q.gaps = append(q.gaps, Range{r.from, r.offset})
 		r.from = r.offset
 	}
@@ -232,10 +234,10 @@ func (q *Queue) Expire(now int64, out *Commands) {
 		return
 	}
 	q.wake = 0
-	q.look = 0
+	q.scanFrom = 0
 	for _, w := range q.workers {
-		if w.rest > now {
-			q.wakeAt(w.rest)
+		if w.restsUntil > now {
+			q.wakeAt(w.restsUntil)
 		}
 	}
 	q.expireRemoved(now)
@@ -294,14 +296,15 @@ func (q *Queue) Settle(w *Worker, r Range, c *wire.Consumed, now int64, out *Com
 		w.Ready()
 	}
 	i, _ := q.find(r.Start)
-	got := 0
-	foreign := false
+	got := 0         // the records of r that w has
+	foreign := false // r has open records that w does not have
 	for i < len(q.live) && q.live[i].offset < r.End {
 		if q.live[i].worker != w {
 			foreign = true
 			i++
 			continue
 		}
+		// live[i:j] are consecutive records that w has.
 		j := i + 1
 		for j < len(q.live) && q.live[j].offset < r.End && q.live[j].worker == w {
 			j++
@@ -331,7 +334,8 @@ func (q *Queue) Settle(w *Worker, r Range, c *wire.Consumed, now int64, out *Com
 				if c.Outcome == wire.OutcomeReject {
 					q.deadLetter(i, c.Reason)
 				} else {
-					q.fail(i, now+cmp.Or(c.Delay, q.backoff(q.live[i].deliveries)).Milliseconds(), now, c.Reason)
+					delay := cmp.Or(c.Delay, q.backoff(q.live[i].deliveries))
+					q.fail(i, now+delay.Milliseconds(), now, c.Reason)
 				}
 			}
 		}
@@ -341,10 +345,12 @@ func (q *Queue) Settle(w *Worker, r Range, c *wire.Consumed, now int64, out *Com
 	if got > 0 && failed {
 		q.noteFailures(out)
 	}
-	return got+q.settleRemoved(w, r, c, now) > 0 && !foreign
+	got += q.settleRemoved(w, r, c, now)
+	return got > 0 && !foreign
 }
 
-// backoff is the delay after so many deliveries have failed.
+// backoff returns the delay before the next delivery of a record that has had this many. The last value of the setting
+// Backoff repeats.
 func (q *Queue) backoff(deliveries uint32) time.Duration {
 	waits := q.consumer.Config.Backoff
 	if len(waits) == 0 {

@@ -48,7 +48,7 @@ const (
 type State struct {
 	last   uint64 // the last ID that was given out
 	bound  uint64 // how many IDs were given to consumers with a Binding
-	fence  uint64
+	fence  uint64 // see Fence
 	byID   map[uint64]*Consumer
 	byName map[string]*Consumer
 }
@@ -62,8 +62,8 @@ type Consumer struct {
 	Name   string
 	Config wire.ConsumerConfig
 	Floor  uint64 // the consumer has processed all records below this offset
-	Lost   uint64 // how many unfinished records retention has deleted
-	Untold Range  // covers the lost records of which no member has been warned yet
+	Lost   uint64 // how many unprocessed records retention has deleted
+	Untold Range  // covers the lost records that no member has been told about yet
 
 	// The NATS front end, which delivers records by itself, keeps these. The state does not look into them.
 	Note string // the NATS front end's settings
@@ -123,8 +123,9 @@ func (s *State) Used() bool { return s.last%idGap > 0 }
 // idGap is larger than the number of IDs that the entries between two snapshots can assign.
 const idGap = 1 << 32
 
-// Skip is called instead of Apply for an entry that is lost. That entry may have assigned IDs, so later consumers get
-// IDs that no stored command has. They miss their stored acks, but never get those of another consumer.
+// Skip is called instead of Apply for an entry that is lost. That entry may have assigned IDs, so this replica could
+// number later consumers differently from the stored commands. Skip jumps to IDs that no stored command has. These
+// consumers then miss their stored acks, but never get those of another consumer.
 func (s *State) Skip() { s.last += idGap }
 
 // Left returns the ranges of [from, to) that are not done.
@@ -185,7 +186,8 @@ func (c *Consumer) OldestFailure(from uint64) (f Failure, ok bool) {
 // Failures returns the failures, ascending.
 func (c *Consumer) Failures() []Failure { return slices.Clone(c.failed) }
 
-// Holder returns the member that last got the partition of a consumer group; "" if it is not known.
+// Holder returns the member that last got the partition of a consumer group; "" if it is not known. The group stores
+// it as the Reason of one failure that covers all later offsets.
 func (c *Consumer) Holder() string {
 	if f := c.failure(math.MaxUint64 - 1); f != nil {
 		return f.Reason
@@ -193,8 +195,8 @@ func (c *Consumer) Holder() string {
 	return ""
 }
 
-// unsettled reports whether the state has done ranges or failures below to, which raising the floor to there would
-// remove.
+// unsettled reports whether the state has done ranges or failures below an offset. Raising the floor to that offset
+// would remove them, and so make the state smaller.
 func (c *Consumer) unsettled(to uint64) bool {
 	hasRange := len(c.done) > 0 && c.done[0].Start <= to
 	hasFailure := len(c.failed) > 0 && c.failed[0].Offset < to
