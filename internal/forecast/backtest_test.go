@@ -246,7 +246,7 @@ func TestRealDisks(t *testing.T) {
 					l.Held = append(l.Held, Aged{l.MaxAge - time.Duration(k)*Slot, v * Slot.Seconds()})
 				}
 				s := Space{Free: (size - used[n-1]) * Slot.Seconds(), Logs: []Log{l}}
-				e.on = s.course(alarm).full() <= Horizon*Slot
+				e.on = s.scenario(alarm).full() <= Horizon*Slot
 				a[i] = append(a[i], e)
 				e.on = predictLinear(used[:n], 12) >= size
 				b[i] = append(b[i], e)

@@ -1,6 +1,6 @@
-// Package forecast foretells the rates of a node for the next day, and what follows from them: when a disk is full, and
-// whether a consumer catches up. Present needs one rate, and Learn a day of the node's own history. It has never heard
-// of streams or partitions: the caller names its series.
+// Package forecast predicts the rates of a node for the next day, and what follows from them: when a disk is full, and
+// whether a consumer catches up. Present makes a forecast from the current rate, and Learn from at least a day of
+// history. The package knows no streams or partitions: the caller names its series.
 //
 // A Store keeps the rates of eight weeks in a directory, one file for each day (UTC), named 2026-12-24.rates. Integers
 // are little-endian:

@@ -6,12 +6,19 @@ import (
 	"time"
 )
 
+// This file makes a forecast from a history. Several models (models.go) each predict the next day, and the forecast is
+// their weighted mean. The learner replays the forecasts that it would have made in the past, and compares them with
+// what happened. These errors give the weights of the models, and the range around the forecast.
+//
+// Throughout, y is the history with one value for each slot, n is an index of y, and h counts the slots ahead of n.
+
 const (
 	// Slot is the time for which a forecast has one value.
 	Slot = 30 * time.Minute
 	// Horizon is how many slots a forecast has: a day.
 	Horizon = 48
 
+	// day and week are numbers of slots.
 	day  = 48
 	week = 7 * day
 
@@ -41,15 +48,15 @@ type Forecast struct {
 // Record is the track record of earlier forecasts of the same series. Errors are means over two weeks, in the unit of
 // the series.
 type Record struct {
-	Forecasts int     // how many were compared with what came; 0: there is no record yet
+	Forecasts int     // how many were compared with the actual values; 0: there is no record yet
 	Error     float64 // of the forecasts
 	Yesterday float64 // of "the same as yesterday at this time"
-	Level     float64 // what the values were
-	Present   float64 // the error of "the latest half hour goes on"
+	Level     float64 // the mean of the actual values
+	Present   float64 // the error of "the same as in the latest half hour"
 }
 
-// Worse reports whether "the same as yesterday" was better. Such a forecast is not worth a warning. Less than 2% of the
-// level does not count: a rate that repeats exactly leaves nothing to improve.
+// Worse reports whether the forecasts were worse than "the same as yesterday". Such a forecast is not worth a warning.
+// A difference below 2% of the level does not count: a rate that repeats exactly leaves nothing to improve.
 func (r *Record) Worse() bool {
 	return r.Forecasts >= enough && r.worseThan(r.Yesterday)
 }
@@ -77,13 +84,13 @@ type learner struct {
 	sums    []float64 // of all values before the index
 	usual   []float64 // the usual value of each slot, from earlier days
 	smooth  *smoothers
-	smooths int // values that smooth has seen
+	smooths int // the index of the next value that smooth learns from
 	line    *ridge
-	lines   int // values that line has seen
+	lines   int // the index of the next value that line learns from
 
 	scale   float64            // the mean difference between a value and yesterday's
 	errs    [models][3]float64 // the recent error of each model in each span, relative to scale
-	pending []past
+	pending []past             // the replayed forecasts whose day is not over yet
 
 	resid  [Horizon][]float64 // errors of past forecasts
 	sum    [Horizon][]float64 // errors of the sum of all slots until then, relative to spread
@@ -92,7 +99,8 @@ type learner struct {
 	record []Record
 }
 
-// span says how far ahead a slot is: up to 2, 8 and 24 hours. Each has its own weights.
+// span classifies a slot by how far ahead it is: 0 for up to 2 hours, 1 for up to 8, and 2 for the rest of the day. The
+// models have separate weights for each span.
 func span(h int) int {
 	switch {
 	case h < 4:
@@ -125,7 +133,7 @@ func Learn(y []float64) *Forecast {
 }
 
 // learn replays the forecasts of the history y, oldest first, and calls visit with each. The forecasts begin at the
-// slots whose distance from end is a multiple of every.
+// slots whose distance from end is a multiple of replayEvery.
 func learn(y []float64, end int, visit func(*learner, int, *past)) {
 	if len(y) < day {
 		return
@@ -146,6 +154,7 @@ func learn(y []float64, end int, visit func(*learner, int, *past)) {
 	for i := range l.usual {
 		l.usual[i] = usual(y, i)
 	}
+	// start is the first such slot with a day of history before it.
 	start := day + ((end-day)%every+every)%every
 	for n := start; n <= len(y); n += every {
 		if n < week+every {
@@ -197,20 +206,11 @@ func (l *learner) newScale(n int) {
 func (l *learner) compare(n int) {
 	for len(l.pending) > 0 && l.pending[0].n+Horizon <= n {
 		p := &l.pending[0]
-		came := l.y[p.n : p.n+Horizon]
-		early := p.n < week && n >= week // made without some of the models, whose weights begin anew after a week
-		for m := range p.parts {
-			if early {
-				break
-			}
-			var e, c [3]float64
-			for h, v := range came {
-				e[span(h)] += math.Abs(v - p.parts[m][h])
-				c[span(h)]++
-			}
-			for s := range e {
-				l.errs[m][s] = .9*l.errs[m][s] + .1*e[s]/c[s]/l.scale
-			}
+		actual := l.y[p.n : p.n+Horizon]
+		// A forecast from the first week was made without some of the models, and their weights start again after it.
+		outdated := p.n < week && n >= week
+		if !outdated {
+			l.updateModelErrors(p, actual)
 		}
 		if p.n >= week {
 			l.full++
@@ -222,10 +222,17 @@ func (l *learner) compare(n int) {
 				l.record = newest(l.record, enough-1)
 			}
 		}
-		var off, err, yesterday, present, level, far float64
-		for h, v := range came {
+		var (
+			errSum    float64 // the signed errors of all slots so far
+			err       float64 // the mean absolute error
+			yesterday float64 // the same for "the same as yesterday"
+			present   float64 // the same for "the same as in the latest half hour"
+			far       float64 // the same for the slots more than 8 hours ahead
+			level     float64 // the mean of the actual values
+		)
+		for h, v := range actual {
 			e := v - p.mix[h]
-			off += e
+			errSum += e
 			err += math.Abs(e) / Horizon
 			yesterday += math.Abs(v-l.y[p.n+h-day]) / Horizon
 			present += math.Abs(v-p.parts[last][h]) / Horizon
@@ -234,9 +241,9 @@ func (l *learner) compare(n int) {
 				far += math.Abs(e) / (Horizon - 16)
 			}
 			l.resid[h] = newest(append(l.resid[h], e), remembered)
-			l.sum[h] = newest(append(l.sum[h], off/p.spread), remembered+40)
+			l.sum[h] = newest(append(l.sum[h], errSum/p.spread), remembered+40)
 		}
-		if !early {
+		if !outdated {
 			l.spread = .8*l.spread + .2*max(far, l.scale/1000)
 		}
 		l.record = newest(append(l.record, Record{
@@ -246,6 +253,20 @@ func (l *learner) compare(n int) {
 			Present:   present,
 		}), judged)
 		l.pending = l.pending[1:]
+	}
+}
+
+// updateModelErrors adds the errors that each model has made in p to its moving averages.
+func (l *learner) updateModelErrors(p *past, actual []float64) {
+	for m := range p.parts {
+		var sum, count [3]float64 // by span
+		for h, v := range actual {
+			sum[span(h)] += math.Abs(v - p.parts[m][h])
+			count[span(h)]++
+		}
+		for s := range sum {
+			l.errs[m][s] = .9*l.errs[m][s] + .1*sum[s]/count[s]/l.scale
+		}
 	}
 }
 
@@ -261,10 +282,11 @@ func (l *learner) predict(n int) *past {
 		p.parts[last][h] = y[n-1]
 		p.parts[median24h][h] = mid
 	}
-	use := holtWinters // without a week of history, only the first three, and yesterday for the same day last week
+	// Without a week of history, only the models before holtWinters are used, and yesterday stands in for last week.
+	modelsInUse := holtWinters
 	copy(p.parts[lastWeek][:], y[n-day:])
 	if n >= week {
-		use = models
+		modelsInUse = models
 		copy(p.parts[lastWeek][:], y[n-week:])
 		for ; l.smooths < n; l.smooths++ {
 			l.smooth.add(l.smooths, y[l.smooths])
@@ -276,7 +298,7 @@ func (l *learner) predict(n int) *past {
 	// Mix the models. The weight of a model falls with the fourth power of its recent error.
 	for h := range Horizon {
 		total := 0.0
-		for m := range use {
+		for m := range modelsInUse {
 			e := l.errs[m][span(h)] + .01
 			w := 1 / (e * e * e * e)
 			total += w
@@ -372,8 +394,7 @@ func (f *Forecast) At(h int) float64 {
 	return f.Later[h%week]
 }
 
-// Over returns by how much the sum of the slots until h, and h itself, will exceed the sum of the forecasts, with
-// probability 1-q.
+// Over returns the quantile q of the amount by which the actual sum of slots 0 to h will exceed the forecast sum.
 func (f *Forecast) Over(h int, q float64) float64 {
 	at := f.Excess[min(h, Horizon-1)]
 	v := quantile(at[:], q)

@@ -25,13 +25,15 @@ func Present(rates []float64) *Forecast {
 	usual := mean(known)
 	f := new(Forecast)
 	for h := range Horizon {
-		doubt := math.Pow(leastDoubt+firstDoubt/math.Sqrt(float64(len(known))), min(.6+float64(h)/doubtSlots, 1))
+		fullWidening := minWidening + extraWidening/math.Sqrt(float64(len(known)))
+		widening := math.Pow(fullWidening, min(.6+float64(h)/wideningSlots, 1))
 		// low and high bound the mean rate from now until slot h.
-		low := min(rate, usual) / doubt
-		high := max(rate, usual) * doubt
+		low := min(rate, usual) / widening
+		high := max(rate, usual) * widening
 		f.Mean[h] = rate
-		f.Low[h] = min(low, quantile(known, .05)/doubt)
-		f.High[h] = max(high, quantile(known, .95)*doubt)
+		f.Low[h] = min(low, quantile(known, .05)/widening)
+		f.High[h] = max(high, quantile(known, .95)*widening)
+		// The quantile fast has the rate high, and the quantile slow the rate low. Those between are interpolated.
 		for i := range f.Excess[h] {
 			q := min(max(float64(i)/10, slow), fast)
 			f.Excess[h][i] = float64(h+1) * (max(q-likely, 0)*(high-rate) + max(likely-q, 0)*(low-rate)) / (fast - likely)
@@ -42,7 +44,7 @@ func Present(rates []float64) *Forecast {
 
 // Present widens its ranges by a factor. The values are tuned to the series of TestRealPresent.
 const (
-	leastDoubt = 1.1 // the factor with many rates
-	firstDoubt = 3   // how much larger the factor is if only one rate is known
-	doubtSlots = 30  // sets how fast it rises in the first hours
+	minWidening   = 1.1 // the factor with many rates
+	extraWidening = 3   // how much larger the factor is if only one rate is known
+	wideningSlots = 30  // sets how fast it rises in the first hours
 )

@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// Reader is a consumer that has something left to read. Amounts may be records or bytes.
+// Reader describes a consumer's lag in one partition, for a simulation. Amounts may be records or bytes.
 type Reader struct {
-	Left      float64   // its lag
-	Speed     float64   // how much it processes in a second
-	In        *Forecast // how much arrives for it in a second
-	Scale     float64   // converts the unit of In and Past to that of Left and Speed; 0 means 1
-	Past      []float64 // what came in each half hour until now, as a mean rate
-	MaxLeft   float64   // retention deletes what is further behind; 0: never
-	MaxAge    time.Duration
+	Left      float64       // its lag
+	Speed     float64       // how much it processes in a second
+	In        *Forecast     // how much arrives for it in a second
+	Scale     float64       // converts the unit of In and Past to that of Left and Speed; 0 means 1
+	Past      []float64     // the mean arrival rate in each past half hour
+	MaxLeft   float64       // the stream's size limit: retention deletes the part of the lag above it; 0: none
+	MaxAge    time.Duration // the stream's age limit; 0: none
 	OldestAge time.Duration // of the first record that is left
 }
 
@@ -33,7 +33,7 @@ func (r *Reader) Outcome(q float64) Outcome {
 // Simulate says when a worker has caught up in all its partitions, and when each begins to lose records. Any of these
 // may be Never. The speed that a partition does not need goes to the others, in proportion to their lag.
 //
-// The traffic is higher than simulated with the probability 1-q, so 0.5 is the expected course.
+// q is the quantile of the traffic to simulate: 0.5 is the expected traffic, and higher values are more pessimistic.
 func Simulate(partitions []Reader, q float64) (caughtUp time.Duration, loses []time.Duration) {
 	all := make([]reading, len(partitions))
 	loses = slices.Repeat([]time.Duration{Never}, len(partitions))
@@ -44,7 +44,9 @@ func Simulate(partitions []Reader, q float64) (caughtUp time.Duration, loses []t
 		if t >= 2*Slot {
 			step = Slot
 		}
-		var before, lag, spare float64
+		var before float64 // the total lag before this step
+		var lag float64    // the total lag after it, if each partition had only its own speed
+		var spare float64  // what the partitions that catch up could have processed in addition
 		for i := range all {
 			r := &all[i]
 			if t%Slot == 0 {
@@ -55,15 +57,16 @@ func Simulate(partitions []Reader, q float64) (caughtUp time.Duration, loses []t
 			lag += max(left, 0)
 			spare += max(-left, 0)
 		}
-		if spare >= lag {
+		if spare >= lag { // the worker catches up within this step; interpolate when
 			return t + time.Duration(before/max(before+spare-lag, 1e-9)*float64(step)), loses
 		}
 		for i := range all {
 			r := &all[i]
-			was := r.retentionUsed(t)
+			usedBefore := r.retentionUsed(t)
 			r.advance(t, step, max(r.leftAfter(step), 0)*(1-spare/lag))
-			if is := r.retentionUsed(t + step); is >= 1 && loses[i] == Never {
-				loses[i] = t + time.Duration(max(1-was, 0)/max(is-was, 1e-9)*float64(step))
+			usedAfter := r.retentionUsed(t + step)
+			if usedAfter >= 1 && loses[i] == Never {
+				loses[i] = t + time.Duration(max(1-usedBefore, 0)/max(usedAfter-usedBefore, 1e-9)*float64(step))
 			}
 		}
 	}
@@ -73,9 +76,10 @@ func Simulate(partitions []Reader, q float64) (caughtUp time.Duration, loses []t
 // reading is a reader in a simulation.
 type reading struct {
 	*Reader
-	scale, left float64
-	rates       []float64 // of all half hours in which a record may have arrived
-	oldest      float64   // when the first record that is left arrived, as an index into rates
+	scale  float64   // Reader.Scale, or its default
+	left   float64   // the lag at the current time of the simulation
+	rates  []float64 // of all half hours in which a record may have arrived
+	oldest float64   // when the first record that is left arrived, as an index into rates
 }
 
 func startReading(r *Reader) reading {
@@ -99,7 +103,8 @@ func (r *reading) advance(t, step time.Duration, left float64) {
 	if left == 0 {
 		r.oldest = r.index(t + step)
 	} else {
-		r.oldest = positionAfter(r.rates, r.oldest, r.Speed*step.Seconds()+(r.leftAfter(step)-left), r.scale*Slot.Seconds())
+		processed := r.Speed*step.Seconds() + (r.leftAfter(step) - left) // with the speed that other partitions spare
+		r.oldest = positionAfter(r.rates, r.oldest, processed, r.scale*Slot.Seconds())
 	}
 	r.left = left
 }
@@ -116,15 +121,12 @@ func (r *reading) retentionUsed(t time.Duration) (part float64) {
 	return part
 }
 
-// positionAfter returns the position of a reader that was at the position at, and has then processed amount. Positions
-// are fractional indexes into rates. Slot i holds the amount rates[i]*unit.
+// positionAfter advances the position of a reader by the amount that it has processed. Positions are fractional
+// indexes into rates. Slot i holds the amount rates[i]*unit.
 func positionAfter(rates []float64, at, amount, unit float64) float64 {
 	for amount > 0 && at < float64(len(rates)) {
-		i := int(max(at, 0))
-		if at < 0 { // older than what is known: as if its rate was that of the first half hour
-			i = 0
-		}
-		until := float64(int(at) + 1)
+		i := int(max(at, 0))          // before the known rates, assume that of the first half hour
+		until := float64(int(at) + 1) // the end of the slot
 		if at < 0 {
 			until = min(0, at+1)
 		}

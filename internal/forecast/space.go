@@ -7,6 +7,9 @@ import (
 	"time"
 )
 
+// This file simulates how a disk fills: logs grow at their forecast rates, and retention deletes their oldest bytes.
+// Time advances in slots of half an hour (Slot), numbered from now.
+
 // Ahead is how many slots a simulation looks ahead by default: a week. After the first day it assumes that the rates of
 // the last week repeat.
 const Ahead = week
@@ -14,8 +17,8 @@ const Ahead = week
 // Never is the time of an event that does not happen within the time that a simulation looks ahead.
 const Never = time.Duration(math.MaxInt64)
 
-// A course is one scenario of future traffic. These are the courses that a simulation follows, each as a quantile: the
-// fraction of all courses that store less.
+// A simulation follows several scenarios of future traffic. Each is named by its quantile: the probability that the
+// real traffic is lower.
 const (
 	slow   = .1
 	likely = .5
@@ -47,13 +50,13 @@ type Aged struct {
 	Bytes float64
 }
 
-// Share is a part of a rate.
+// Share is the fraction of a rate that one log gets.
 type Share struct {
-	Usual float64
+	Usual float64   // the fraction in all slots that Day does not cover
 	Day   []float64 `json:",omitempty"` // replaces Usual in each slot of the first day; may be nil
 }
 
-// At returns the part in slot h.
+// At returns the fraction in slot h.
 func (s Share) At(h int) float64 {
 	if h < len(s.Day) {
 		return s.Day[h]
@@ -70,20 +73,20 @@ func (s Share) Times(factor float64) Share {
 	return out
 }
 
-// Divide splits the rate of in into shares, in proportion to weights. own has one entry for each weight: its own
-// forecast, or nil. With such a forecast, the share varies over the first day.
+// Divide splits a forecast rate into one share for each weight, in proportion to the weights. own[i] is a separate
+// forecast for part i, or nil. If there is any, the shares follow these forecasts over the first day.
 func Divide(in *Forecast, weights []float64, own []*Forecast) []Share {
 	sum := 0.0
-	courses := false
+	anyOwn := false
 	for i, w := range weights {
 		sum += w
-		courses = courses || own[i] != nil
+		anyOwn = anyOwn || own[i] != nil
 	}
 	shares := make([]Share, len(weights))
 	for i, w := range weights {
 		shares[i].Usual = w / cmp.Or(sum, 1)
 	}
-	for h := 0; courses && h < Horizon; h++ {
+	for h := 0; anyOwn && h < Horizon; h++ {
 		part := func(i int) float64 {
 			if own[i] == nil {
 				return shares[i].Usual
@@ -107,14 +110,19 @@ func Divide(in *Forecast, weights []float64, own []*Forecast) []Share {
 type Full struct {
 	Likely        time.Duration
 	Early, Latest time.Duration // it happens between them with a probability of 80%
-	Alarm         time.Duration // the time that warnings use: 70% of the courses are later
-	Stream        string        // grows most until then, or within a day; empty if none grows
+	Alarm         time.Duration // the time that warnings use: 70% of the scenarios are later
+	Stream        string        // the Log.Name that grows most until Likely, or else within a day; empty if none grows
 }
 
 // Full simulates the disk.
 func (s *Space) Full() Full {
-	c := s.course(likely)
-	f := Full{Likely: c.full(), Early: s.course(fast).full(), Alarm: s.course(alarm).full(), Latest: s.course(slow).full()}
+	c := s.scenario(likely)
+	f := Full{
+		Likely: c.full(),
+		Early:  s.scenario(fast).full(),
+		Alarm:  s.scenario(alarm).full(),
+		Latest: s.scenario(slow).full(),
+	}
 	f.Early = min(f.Early, f.Likely)
 	f.Latest = max(f.Latest, f.Likely)
 	f.Stream = c.grownMost(Horizon * Slot)
@@ -124,37 +132,40 @@ func (s *Space) Full() Full {
 	return f
 }
 
-// Lacks returns by how many bytes Free is too small in the expected course. It is 0 if the disk is never full.
+// Lacks returns how many more free bytes the disk needs in the expected scenario. It is 0 if the disk is never full.
 func (s *Space) Lacks() (bytes float64) {
-	c := s.course(likely)
+	c := s.scenario(likely)
 	for t := c.next(0); t <= c.within; t = c.next(t) {
 		bytes = max(bytes, c.grown(t)-s.Free)
 	}
 	return bytes
 }
 
-// course is one way in which a Space may fill.
-type course struct {
+// scenario is one way in which a Space may fill.
+type scenario struct {
 	free   float64
 	within time.Duration
-	logs   []growing
+	logs   []logGrowth
 }
 
-// growing is a Log in one course. Its slices are prefix sums of bytes: element i is the sum before slot i, or before
+// logGrowth is a Log in one scenario. Its slices are prefix sums of bytes: element i is the sum before slot i, or before
 // Held[i].
-type growing struct {
+type logGrowth struct {
 	*Log
 	all  []float64 // of In
 	day  []float64 // of the log's own share, while Share.Day lasts
 	held []float64 // of Held
 }
 
-func (s *Space) course(q float64) *course {
-	c := &course{free: s.Free, within: cmp.Or(s.Within, Ahead*Slot)}
+// scenario returns the scenario in which the traffic is at the quantile q.
+func (s *Space) scenario(q float64) *scenario {
+	c := &scenario{free: s.Free, within: cmp.Or(s.Within, Ahead*Slot)}
 	sums := make(map[*Forecast][]float64)
 	for i := range s.Logs {
 		l := &s.Logs[i]
-		if l.Share.Usual == 0 && l.Share.Day == nil && l.MaxAge == 0 && l.MaxBytes == 0 {
+		grows := l.Share.Usual != 0 || l.Share.Day != nil
+		shrinks := l.MaxAge != 0 || l.MaxBytes != 0
+		if !grows && !shrinks {
 			continue
 		}
 		if sums[l.In] == nil {
@@ -163,7 +174,7 @@ func (s *Space) course(q float64) *course {
 			})
 		}
 		all := sums[l.In]
-		c.logs = append(c.logs, growing{
+		c.logs = append(c.logs, logGrowth{
 			Log: l,
 			all: all,
 			day: sumsOf(min(len(l.Share.Day), len(all)-1), func(h int) float64 {
@@ -186,42 +197,47 @@ func sumsOf(n int, value func(int) float64) []float64 {
 	return sums
 }
 
-// came returns the bytes that arrive from now until t.
-func (g *growing) came(t time.Duration) float64 {
+// arrivedBy returns the bytes that arrive from now until t.
+func (g *logGrowth) arrivedBy(t time.Duration) float64 {
 	if t <= 0 {
 		return 0
 	}
 	h := int(t / Slot)
-	own := min(h, len(g.day)-1)
-	return g.day[own] + (g.all[h]-g.all[own])*g.Share.Usual + (g.all[h+1]-g.all[h])*g.Share.At(h)*float64(t%Slot)/float64(Slot)
+	daySlots := min(h, len(g.day)-1) // the complete slots that Share.Day covers
+	inDay := g.day[daySlots]
+	afterDay := (g.all[h] - g.all[daySlots]) * g.Share.Usual
+	inLastSlot := (g.all[h+1] - g.all[h]) * g.Share.At(h) * float64(t%Slot) / float64(Slot)
+	return inDay + afterDay + inLastSlot
 }
 
 // grown returns by how many bytes the log has grown at t.
-func (g *growing) grown(t time.Duration) float64 {
+func (g *logGrowth) grown(t time.Duration) float64 {
 	had := g.held[len(g.Held)]
-	came := g.came(t)
-	gone := 0.0
+	arrived := g.arrivedBy(t)
+	deleted := 0.0
 	if g.MaxAge > 0 {
-		gone = g.held[sort.Search(len(g.Held), func(i int) bool { return g.Held[i].Age+t <= g.MaxAge })]
+		firstKept := sort.Search(len(g.Held), func(i int) bool { return g.Held[i].Age+t <= g.MaxAge })
+		deleted = g.held[firstKept]
 		if old := t - g.MaxAge; old > 0 { // a segment ends when it is full, or when its first byte is too old
-			gone += max(g.came(old)-g.Segment, g.came(old-g.MaxAge))
+			deleted += max(g.arrivedBy(old)-g.Segment, g.arrivedBy(old-g.MaxAge))
 		}
 	}
 	if g.MaxBytes > 0 {
-		return min(came-gone, g.MaxBytes+g.Segment-had)
+		return min(arrived-deleted, g.MaxBytes+g.Segment-had)
 	}
-	return came - gone
+	return arrived - deleted
 }
 
-func (c *course) grown(t time.Duration) (bytes float64) {
+func (c *scenario) grown(t time.Duration) (bytes float64) {
 	for i := range c.logs {
 		bytes += c.logs[i].grown(t)
 	}
 	return bytes
 }
 
-// next returns the time after t at which the simulation looks at the disk: each minute at first, then about Ahead times.
-func (c *course) next(t time.Duration) time.Duration {
+// next returns the time after t at which the simulation checks the disk. It checks each minute in the first slot, and
+// about Ahead times after that.
+func (c *scenario) next(t time.Duration) time.Duration {
 	if t < Slot {
 		return t + time.Minute
 	}
@@ -229,7 +245,7 @@ func (c *course) next(t time.Duration) time.Duration {
 }
 
 // full returns the first second at which the logs have used up the free bytes.
-func (c *course) full() time.Duration {
+func (c *scenario) full() time.Duration {
 	for from, to := time.Duration(0), c.next(0); to <= c.within; from, to = to, c.next(to) {
 		if c.grown(to) > c.free {
 			at := func(i int) time.Duration { return from + time.Duration(i+1)*time.Second }
@@ -240,7 +256,7 @@ func (c *course) full() time.Duration {
 }
 
 // grownMost returns the name whose logs have grown most at t.
-func (c *course) grownMost(t time.Duration) (name string) {
+func (c *scenario) grownMost(t time.Duration) (name string) {
 	grown := make(map[string]float64)
 	most := 0.0
 	for i := range c.logs {
