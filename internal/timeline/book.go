@@ -15,13 +15,13 @@ const MostOfKind = 200
 // farAhead is how far in the future the time of an event must be to count as wrong.
 const farAhead = time.Hour
 
-// Book has the events that a node knows, its own and those of other nodes. The zero value is ready. Its methods are safe
-// for concurrent use, and never wait for long.
+// Book is a node's bounded store of events. It has the events that the node knows, its own and those of other nodes.
+// The zero value is ready. Its methods are safe for concurrent use, and never wait for long.
 //
 // Adding is idempotent and its order does not matter, so nodes that pass on all they have end up with the same events.
 type Book struct {
 	mu     sync.Mutex
-	run    string           // random, so that no other book gives the same ids and cursors
+	run    string           // a random name of this book, so that no other book gives the same ids and cursors
 	count  uint64           // of the events that were added
 	byKind map[Kind][]entry // the oldest first
 }
@@ -31,7 +31,8 @@ type entry struct {
 	number uint64 // Book.count after it was added
 }
 
-// Cursor says how much of a book a reader has got. The zero value is the beginning of any book.
+// Cursor is a reader's position in a book. The zero value is the beginning of any book. So is a cursor from another
+// book, such as that of the same node before a restart.
 type Cursor struct {
 	Run   string `json:"run,omitempty"`
 	Count uint64 `json:"count,omitempty"`
@@ -44,8 +45,8 @@ func (b *Book) initLocked() {
 	}
 }
 
-// Add adds events, unless the book has them or does not know their kind. It gives an event without an ID a new one, and
-// one without a time the present.
+// Add adds events, except those that the book already has, and those of an unknown kind. An event without an ID gets a
+// new one, and an event without a time gets the current time.
 func (b *Book) Add(events ...Event) {
 	now := time.Now()
 	b.mu.Lock()
@@ -80,6 +81,8 @@ func (b *Book) AddUnlessRepeated(e Event) {
 	}
 }
 
+// addLocked inserts an event in the order of time, unless the book has it. If its kind then has too many events, it
+// drops one, which may be the new event.
 func (b *Book) addLocked(e Event, now time.Time) {
 	all := b.byKind[e.Kind]
 	at, has := slices.BinarySearchFunc(all, e, func(old entry, e Event) int { return byTime(old.Event, e) })
@@ -87,20 +90,21 @@ func (b *Book) addLocked(e Event, now time.Time) {
 		return
 	}
 	all = slices.Insert(all, at, entry{Event: e, number: b.count + 1})
+	kept := true
 	if len(all) > MostOfKind {
+		// Drop the oldest event, unless the newest is far in the future. Events from a wrong clock would otherwise push
+		// out all that are added later.
 		drop := 0
-		// Or the events of a wrong clock would push out all later ones.
 		if last := len(all) - 1; all[last].Time.Sub(now) > farAhead {
 			drop = last
 		}
 		all = slices.Delete(all, drop, drop+1)
-		if drop == at {
-			b.byKind[e.Kind] = all
-			return
-		}
+		kept = drop != at
 	}
 	b.byKind[e.Kind] = all
-	b.count++
+	if kept {
+		b.count++
+	}
 }
 
 // Since returns the events that were added after a cursor, the oldest first, and the cursor after them.
@@ -128,7 +132,8 @@ func (b *Book) Since(c Cursor) (events []Event, next Cursor) {
 // sameWithin is how far apart the reports of several nodes about one event can be.
 const sameWithin = 30 * time.Second
 
-// Read returns the events for people, the oldest first. It joins the reports of several nodes about one event.
+// Read returns the events for display, the oldest first. If several nodes have reported the same event, such as a lost
+// connection, it merges their reports into one.
 func (b *Book) Read() (out []Event) {
 	type subject struct {
 		kind   Kind
@@ -136,11 +141,11 @@ func (b *Book) Read() (out []Event) {
 		client Client
 	}
 	all, _ := b.Since(Cursor{})
-	first := make(map[subject]int) // in out
+	first := make(map[subject]int) // the index in out of the report into which later ones are merged
 	for _, e := range all {
 		key := subject{e.Kind, e.Node, e.Client}
 		i, has := first[key]
-		if len(e.SeenBy) > 0 && has && e.Time.Sub(out[i].Time) <= sameWithin && !slices.Contains(out[i].SeenBy, e.SeenBy[0]) {
+		if has && out[i].seenAgainIn(&e) {
 			out[i].join(&e)
 			continue
 		}
@@ -148,6 +153,12 @@ func (b *Book) Read() (out []Event) {
 		out = append(out, e)
 	}
 	return out
+}
+
+// seenAgainIn reports whether a later report about the same subject is another node's view of e.
+func (e *Event) seenAgainIn(later *Event) bool {
+	fromOtherNode := len(later.SeenBy) > 0 && !slices.Contains(e.SeenBy, later.SeenBy[0])
+	return fromOtherNode && later.Time.Sub(e.Time) <= sameWithin
 }
 
 // join adds the report of another node.

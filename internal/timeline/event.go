@@ -20,7 +20,7 @@ type Event struct {
 	ID   string    `json:"id"`   // unique together with Time
 	Time time.Time `json:"time"` // by the clock of the node that saw it; for a change of the catalog, of its leader
 	Kind Kind      `json:"kind"`
-	// User: the user who made the change; empty if the cluster made it, or if the user is unknown.
+	// User is the user who made the change. It is empty if the cluster made it, or if the user is unknown.
 	User string `json:"user,omitempty"`
 
 	Name    string   `json:"name,omitempty"`    // of the stream, consumer, ACL, token, or holder of a quota
@@ -31,13 +31,13 @@ type Event struct {
 	Filters []string `json:"filters,omitempty"` // the subjects that a consumer reads, or that an ACL is about
 	Holder  string   `json:"holder,omitempty"`  // the client or role whose permissions or limits have changed
 
-	Grants bool `json:"grants,omitempty"` // it adds an ACL that is no deny
+	Grants bool `json:"grants,omitempty"` // the event adds an ACL other than a deny
 
 	// Publishes and Reads say what Client does.
 	Publishes bool `json:"publishes,omitempty"`
 	Reads     bool `json:"reads,omitempty"`
 
-	Detail  string   `json:"detail,omitempty"` // follows the object of the sentence
+	Detail  string   `json:"detail,omitempty"` // more words for Text, which puts them before the changes
 	Changes []Change `json:"changes,omitempty"`
 	Undo    []string `json:"undo,omitempty"` // arguments of the command that undoes it; none that could delete records
 }
@@ -58,7 +58,7 @@ type Change struct {
 
 // Client identifies a client across its connections.
 type Client struct {
-	Door string `json:"door"`
+	Door string `json:"door"`           // the protocol
 	Name string `json:"name,omitempty"` // what the client says about itself
 	User string `json:"user,omitempty"`
 	Host string `json:"host"`
@@ -72,7 +72,7 @@ func (c Client) String() string {
 	return who
 }
 
-// UserOf returns Event.User for a client, whose name is empty if it is anonymous.
+// UserOf returns Event.User for a client: its name, or its address if it is anonymous.
 func UserOf(name string, from netip.AddrPort) string {
 	if name != "" || !from.IsValid() {
 		return name
@@ -100,10 +100,11 @@ func (e Event) bounded() Event {
 	e.Changes = slices.Clone(e.Changes[:min(len(e.Changes), mostChanges)])
 	for i := range e.Changes {
 		c := &e.Changes[i]
-		c.Before, c.After = sanitize(c.Before), sanitize(c.After)
+		c.Before = sanitize(c.Before)
+		c.After = sanitize(c.After)
 	}
 	if len(strings.Join(e.Filters, " ")) > mostFilters {
-		e.Filters = []string{">"} // fewer users see it, and none more
+		e.Filters = []string{">"} // the filters decide who sees the event; this one can only narrow that
 	}
 	if undo := strings.Join(e.Undo, " "); len(undo) > mostFilters || creds.HideTokens(undo) != undo {
 		e.Undo = nil
@@ -120,7 +121,7 @@ func sanitize(s string) string {
 	return strings.ToValidUTF8(s, "?")
 }
 
-// Differences returns the fields whose values differ, sorted.
+// Differences compares two sets of settings, and returns the changes, sorted by field.
 func Differences(before, after map[string]string) (all []Change) {
 	for field, is := range after {
 		if before[field] != is {

@@ -17,12 +17,13 @@ type File struct {
 	Events []Event
 }
 
-// Run is what a node compares at its next start.
+// Run describes a run of a node's process. At its next start, the node compares it to find what has changed.
 type Run struct {
 	Version  string            `json:"version,omitempty"`
 	Settings map[string]string `json:"settings,omitempty"` // without secret ones
 }
 
+// line is one line of the file. Only one field is set.
 type line struct {
 	Run   *Run   `json:"run,omitempty"`
 	Event *Event `json:"event,omitempty"`

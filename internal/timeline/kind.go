@@ -10,7 +10,7 @@ import (
 	"github.com/tidewire/tidewire/internal/text/prose"
 )
 
-// Kind says what has happened. The names are released.
+// Kind says what has happened. Users rely on these names, so they must not change.
 type Kind string
 
 // The kinds of events. docs/reference/events.md describes each.
@@ -179,9 +179,10 @@ func (e *Event) Object() string {
 
 // Text returns the event as a clause, without a capital and a full stop. It has no control characters.
 func (e *Event) Text() string {
-	t, text := kinds[e.Kind], e.Object()
+	t := kinds[e.Kind]
+	text := e.Object()
 	switch {
-	case t.verb == "":
+	case t.verb == "": // the text is a complete clause
 	case e.User != "":
 		text = e.User + " " + t.verb + " " + text
 	default:
@@ -212,7 +213,7 @@ func (e *Event) Text() string {
 	return prose.Printable(text)
 }
 
-// usage introduces the streams of a client.
+// usage returns the words that Text puts before the streams of a client.
 func (e *Event) usage() string {
 	switch {
 	case e.Publishes && e.Reads:

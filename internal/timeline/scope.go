@@ -6,9 +6,9 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// Scope is a part of a cluster: some streams, one of their consumers or all, and some nodes.
+// Scope selects the events about a part of a cluster: some streams, one of their consumers or all, and some nodes.
 type Scope struct {
-	Streams  []Stream // an ID of 0 stands for all that have had the name
+	Streams  []Stream // an ID of 0 stands for all streams that have had the name
 	Subjects []string // of the streams
 	Consumer string   // empty: all consumers of the streams
 	Nodes    []uint64
@@ -35,6 +35,7 @@ func (s *Scope) Has(e *Event) bool {
 		matchByNode := len(s.Streams) == 0 || (e.Kind.IsChange() && len(e.Streams) == 0)
 		return s.hasStreamOf(e) || (matchByNode && s.hasNodeOf(e))
 	}
+	// The other events are about nodes. One that names neither a stream nor a node concerns all nodes.
 	if len(e.Streams) > 0 {
 		return s.hasStreamOf(e)
 	}
