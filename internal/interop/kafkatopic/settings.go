@@ -23,7 +23,8 @@ const (
 // Settings are the values that clients have asked for, by the name of the config.
 type Settings map[string]string
 
-// Parse returns the settings in a result of List. With an error, it returns the valid ones.
+// Parse reads settings of the form NAME=VALUE, as List returns them. If some are invalid, it returns the first error
+// together with the valid ones.
 func Parse(list []string) (s Settings, err error) {
 	s = make(Settings)
 	for _, item := range list {
@@ -48,14 +49,15 @@ func (s Settings) Set(name, value string) error {
 	c := find(name)
 	value = strings.TrimSpace(value)
 	switch {
-	case c == nil && strings.HasPrefix(name, "segment."): // accepted for compatibility, though Kafka does not have it
+	case c == nil && strings.HasPrefix(name, "segment."): // docs/reference/kafka.md accepts all of segment.*
 		return nil
 	case c == nil:
 		return fmt.Errorf("the setting %.100s does not exist in Tidewire: remove it", name)
 	case !c.lenient && !c.valid(value):
 		return fmt.Errorf("%s is %.40q: use %s", name, value, c.expected())
 	}
-	s[name] = strings.TrimSpace(strings.ToValidUTF8(value[:min(len(value), maxValue)], "?"))
+	truncated := value[:min(len(value), maxValue)]
+	s[name] = strings.TrimSpace(strings.ToValidUTF8(truncated, "?"))
 	if s[name] == "" {
 		delete(s, name)
 	}
@@ -70,8 +72,11 @@ func (s Settings) TombstoneTime() time.Duration {
 	return max(s.duration(DeleteRetention), MinTombstoneTime)
 }
 
+// duration returns a setting that is given in milliseconds. A missing, invalid or negative value is 0.
 func (s Settings) duration(name string) time.Duration {
-	return time.Duration(min(max(number(s[name]), 0), math.MaxInt64/int64(time.Millisecond))) * time.Millisecond
+	const maxMillis = math.MaxInt64 / int64(time.Millisecond)
+	millis := min(max(number(s[name]), 0), maxMillis)
+	return time.Duration(millis) * time.Millisecond
 }
 
 // Enforced returns the names of the settings that make nodes treat the stream differently.

@@ -3,11 +3,14 @@ package natssize
 
 import "github.com/tidewire/tidewire/proto/wire"
 
-// Message returns the size of a message from the lengths of its parts. headers is the sum of Header.
+// Message returns the size of a message from the lengths of its parts. headers is the total size of its header
+// lines, each as the function Header returns it.
 func Message(subject, headers, value int) uint32 {
 	const (
-		fixed       = 30                          // for each message
-		headerBlock = 4 + len("NATS/1.0\r\n\r\n") // for a message with headers
+		// fixed is the overhead of each message: its length (4), sequence (8), time (8), subject length (2) and hash (8).
+		fixed = 30
+		// headerBlock is added for a message with headers: their length, their first line, and the empty last one.
+		headerBlock = 4 + len("NATS/1.0\r\n\r\n")
 	)
 	if headers > 0 {
 		headers += headerBlock

@@ -10,8 +10,8 @@ const MCPAgent = "tidewire-mcp"
 
 // Access is what the admin package borrows from a client to reach the gRPC API.
 type Access struct {
-	// Address returns the address of a node that the client is connected to. With other, it tries to use another node
-	// than before.
+	// Address returns the address of a node that the client is connected to. If other is true, it prefers a different
+	// node from the one before.
 	Address func(ctx context.Context, other bool) (string, error)
 	// Dial opens a connection for HTTP/2, with the dialer and the TLS settings of the client.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
@@ -30,8 +30,8 @@ var AccessOf func(client any) Access
 // AdminElsewhere is the reason of the gRPC error by which a node names the address of its admin API.
 const AdminElsewhere = "ADMIN_ELSEWHERE"
 
-// AdminAddress returns where to dial if the node at address has named another one for its admin API. It returns "" if
-// named is not an address.
+// AdminAddress returns where to dial for the admin API. address is that of the node, and named is what the node has
+// given in its AdminElsewhere error. The result is "" if named is not a valid address.
 func AdminAddress(address, named string) string {
 	host, port, err := net.SplitHostPort(named)
 	if err != nil {

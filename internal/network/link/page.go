@@ -5,7 +5,10 @@ import (
 	"time"
 )
 
-// FirstPage is how many bytes a copy of records asks for before it knows the speed of the link.
+// A backup, a restore or a mirror copies records in pages. It sizes each page by the speed of the previous one, so that
+// a long link stays full, and a failure on a narrow link wastes little.
+
+// FirstPage is how many bytes a copy asks for before it knows the speed of the link.
 const FirstPage = 1 << 20
 
 const (
@@ -16,9 +19,10 @@ const (
 	mostGrowth = 16
 )
 
-// Flight returns how many bytes a copy should have in flight, after a transfer of so many bytes took so long.
+// Flight returns how many bytes a copy should have in flight, from the size and the duration of its last transfer.
 func Flight(bytes int, took time.Duration) int {
-	return int(min(float64(bytes)*flightTime.Seconds()/max(took, flightTime/mostGrowth).Seconds(), MaxWindow))
+	took = max(took, flightTime/mostGrowth)
+	return int(min(float64(bytes)*flightTime.Seconds()/took.Seconds(), MaxWindow))
 }
 
 type pageKey struct{}

@@ -5,18 +5,21 @@ import (
 	"time"
 )
 
+// On a narrow link, a fixed timeout would fail every large transfer. So the timeouts here grow with the size of a
+// transfer, or restart whenever it makes progress.
+
 // Piece is how many bytes a transfer must move within each timeout. At 4 KiB/s, they take 16 seconds.
 const Piece = 64 << 10
 
-// Allow returns how long a transfer of so many bytes may take, if each Piece gets the timeout.
+// Allow returns how long a transfer of this size may take: one timeout for each Piece.
 func Allow(bytes int, timeout time.Duration) time.Duration {
 	return timeout * time.Duration(max(1, (bytes+Piece-1)/Piece))
 }
 
-// AllowRecord returns how long a record of so many bytes may take, if one of up to 1 MiB gets the timeout.
+// AllowRecord returns how long a record of this size may take: one timeout for each MiB.
 func AllowRecord(bytes int, timeout time.Duration) time.Duration {
 	const ordinary = 1 << 20
-	return max(timeout, timeout*time.Duration((bytes+ordinary-1)/ordinary)) // also if the product overflows
+	return max(timeout, timeout*time.Duration((bytes+ordinary-1)/ordinary)) // max guards against 0 and an overflow
 }
 
 type progressKey struct{}

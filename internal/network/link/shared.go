@@ -6,8 +6,11 @@ import (
 	"time"
 )
 
-// HoldTime is how long a shared client keeps a record for a stalled partition in any case. After that, it drops the
-// record if its Publisher has left or has no room.
+// A shared client is a Go client inside a node that publishes for many NATS, gRPC or HTTP callers. If a partition
+// stalls, the client holds their records in the node's memory. The types here let the node limit that.
+
+// HoldTime is the least time for which a shared client keeps a record for a stalled partition. After that, it drops
+// the record if its Publisher has left, or if the node has no memory to spare.
 const HoldTime = 30 * time.Second
 
 // Shared marks a Go client that runs inside a node and publishes for many independent callers. Its callbacks connect
@@ -40,7 +43,7 @@ type Publisher struct {
 	Enter func(stream string, partition uint32) error
 	// HasRoom reports whether the node can spare memory for the records of stalled partitions. It must not block.
 	HasRoom func() bool
-	// Patience is for how long a stall only delays a record that has no room. After that, the record is refused.
+	// Patience is how long a record for a stalled partition waits for memory. After that, the record is refused.
 	Patience time.Duration
 	// End ends a call whose accepted records still have no room after Patience. It must not block, and may be nil.
 	End func(cause error)

@@ -1,4 +1,5 @@
-// Package link has the rules for long and narrow network links that the client and the node share.
+// Package link has what the Go client shares with the node and the commands, without making it public: the rules for
+// network links with a long round trip or little bandwidth, and the options that they pass to the client in a context.
 package link
 
 import (
@@ -21,8 +22,9 @@ type Gauge struct {
 // Begin says that the transfer begins now. Without it, the first window is not measured.
 func (g *Gauge) Begin() { *g = Gauge{since: time.Now()} }
 
-// Limits counts bytes that the receiver has processed, and reports whether the window should double. That is the case
-// if a whole window took less than three round trips. So a slow receiver or a narrow link keeps its window.
+// Limits counts bytes that the receiver has processed. It reports whether the window limits the transfer, and so should
+// double. That is the case if a whole window took less than three round trips. So a slow receiver or a narrow link
+// keeps its window.
 func (g *Gauge) Limits(bytes, window int64, roundTrip time.Duration) bool {
 	if roundTrip < Far || window >= MaxWindow {
 		return false

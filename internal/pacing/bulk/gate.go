@@ -5,7 +5,7 @@
 //
 //   - A window limits the bytes of the steps in flight. It halves when a small write is late beside bulk work, and grows
 //     when one is in time.
-//   - While a small write is overdue, no step begins. That may take 30% of the time.
+//   - While a small write is overdue, no step begins. Such holds may take up to 30% of the time.
 //
 // The time of a small write includes its waits for a processor, so the rules also work if that is what bulk work uses up.
 package bulk
@@ -20,7 +20,7 @@ const (
 	// minWindow is one full entry. Smaller writes cost more throughput than they save latency.
 	minWindow = 1 << 20
 	maxWindow = 64 << 20
-	// growth makes the window settle where about one small write in twelve is late.
+	// The window grows by 1/growth for each small write that is in time. So it settles where about one in twelve is late.
 	growth = 16
 
 	// A small write is late after lateFactor times the usual time, plus lateMargin.
@@ -45,13 +45,13 @@ type Gate struct {
 	mu  sync.Mutex // guards all fields; its holder takes no other lock
 	off bool
 
-	queue    []*step
-	inFlight int
-	window   int       // see limitLocked
-	lastStep time.Time // when the last one ended
-	moved    time.Time // when a step last left a queue that was not stuck
-	timer    *time.Timer
-	waited   time.Duration
+	queue    []*step       // the steps that wait
+	inFlight int           // the bytes of the running steps
+	window   int           // see limitLocked
+	lastStep time.Time     // when the last step ended
+	moved    time.Time     // when a step last left a queue that was not stuck
+	timer    *time.Timer   // calls admitLocked when a wait ends
+	waited   time.Duration // see Waited
 
 	small     []time.Time   // when each running small write began, oldest first
 	lastSmall time.Time     // when the last one ended
@@ -83,7 +83,8 @@ func (g *Gate) Waited() time.Duration {
 	return g.waited
 }
 
-// Step waits until a step may begin that is as much work as a write of that many bytes. The caller must call end once.
+// Step waits until a step of bulk work may begin. bytes is the size of a write that would be as much work. The caller
+// must call end once, when the step is complete.
 func (g *Gate) Step(bytes int) (end func()) { return g.step(bytes, false /* urgent */) }
 
 // UrgentStep is Step without the wait. Other steps wait in its place.
@@ -134,8 +135,8 @@ func (g *Gate) EndSmall(began time.Time) {
 	i := slices.Index(g.small, began)
 	g.small = slices.Delete(g.small, i, i+1)
 	g.lastSmall = time.Now()
-	// Between two steps, bulk work still uses the processors and the network.
 	took := g.lastSmall.Sub(began)
+	// Between two steps, bulk work still uses the processors and the network.
 	besideBulk := g.inFlight > 0 || began.Sub(g.lastStep) < quietAfter
 	switch {
 	case g.usual == 0:
@@ -164,6 +165,7 @@ func (g *Gate) admitLocked() {
 		return
 	}
 	now := time.Now()
+	// The credit for holds grows with holdPercent of all time, and shrinks while the queue is held.
 	passed := min(now.Sub(g.counted), time.Hour)
 	g.credit += passed * holdPercent / 100
 	if g.holding {
