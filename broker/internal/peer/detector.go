@@ -14,10 +14,10 @@ import (
 	"github.com/tidewire/tidewire/raft"
 )
 
-// detector is the failure detector. If the link to a node is lost, or the node hangs (Monitor), it makes that node's
+// Detector is the failure detector. If the link to a node is lost, or the node hangs (Monitor), it makes that node's
 // groups elect new leaders long before Raft's timers would. One node alone may be wrong, as only its own link may be
 // broken. So a replica stands for election only after a majority of its group's voters have lost the leader.
-type detector struct {
+type Detector struct {
 	peers  *Peers
 	ctx    context.Context
 	end    context.CancelFunc
@@ -40,13 +40,13 @@ const (
 	campaignEvery = 150 * time.Millisecond
 )
 
-func newDetector(ps *Peers) *detector {
-	d := &detector{peers: ps, down: make(map[raft.ServerID]time.Time), gone: make(map[raft.ServerID]bool)}
+func newDetector(ps *Peers) *Detector {
+	d := &Detector{peers: ps, down: make(map[raft.ServerID]time.Time), gone: make(map[raft.ServerID]bool)}
 	d.ctx, d.end = context.WithCancel(context.Background())
 	return d
 }
 
-func (d *detector) stop() {
+func (d *Detector) stop() {
 	d.mu.Lock()
 	d.end() // under the lock, so that linkChanged starts nothing after this
 	d.mu.Unlock()
@@ -54,7 +54,7 @@ func (d *detector) stop() {
 }
 
 // linkChanged notes that a link is up or down, and starts a check of a server that is lost. It does not block.
-func (d *detector) linkChanged(l raft.Link) {
+func (d *Detector) linkChanged(l raft.Link) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if l.Up {
@@ -85,7 +85,7 @@ func (d *detector) linkChanged(l raft.Link) {
 
 // announceReturn tells the groups that a server has a link again. If the server was restarted, it has forgotten what is
 // committed.
-func (d *detector) announceReturn(server raft.ServerID) {
+func (d *Detector) announceReturn(server raft.ServerID) {
 	select {
 	case <-d.peers.CatalogOpen:
 	case <-d.ctx.Done():
@@ -98,7 +98,7 @@ func (d *detector) announceReturn(server raft.ServerID) {
 
 // reportFailure starts a check of a server that hangs, or that answers no node according to gossip. It does not block.
 // The detector may have checked the server before, but at a time when no majority had lost it.
-func (d *detector) reportFailure(server raft.ServerID) {
+func (d *Detector) reportFailure(server raft.ServerID) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.ctx.Err() == nil {
@@ -108,7 +108,7 @@ func (d *detector) reportFailure(server raft.ServerID) {
 
 // check replaces a server as a leader if it is gone. If too few nodes agree, it asks again. It cannot leave that to the
 // node that notices the loss last, because the replicas there may have forgotten who led by then.
-func (d *detector) check(server raft.ServerID) {
+func (d *Detector) check(server raft.ServerID) {
 	for range agreeRounds {
 		if !d.suspects(server) || d.replaceLeader(server) || !backoff.Sleep(d.ctx, campaignEvery) {
 			return
@@ -117,7 +117,7 @@ func (d *detector) check(server raft.ServerID) {
 }
 
 // suspects reports whether this node considers another one gone.
-func (d *detector) suspects(server raft.ServerID) bool {
+func (d *Detector) suspects(server raft.ServerID) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	since, down := d.down[server]
@@ -129,7 +129,7 @@ func (d *detector) suspects(server raft.ServerID) bool {
 
 // suspectsSoon reports whether this node considers a server gone, for another node that asks. That node may have
 // noticed the loss a moment earlier, so suspectsSoon waits a little before it says no.
-func (d *detector) suspectsSoon(ctx context.Context, server raft.ServerID) bool {
+func (d *Detector) suspectsSoon(ctx context.Context, server raft.ServerID) bool {
 	for until := time.Now().Add(agreeTime * 2 / 3); !d.suspects(server); {
 		if time.Now().After(until) || ctx.Err() != nil || !backoff.Sleep(d.ctx, 5*time.Millisecond) {
 			return false
@@ -140,7 +140,7 @@ func (d *detector) suspectsSoon(ctx context.Context, server raft.ServerID) bool 
 
 // replaceLeader has the groups that a server led elect another leader. It returns false if this node could not stand
 // for election in one of them.
-func (d *detector) replaceLeader(server raft.ServerID) (stoodInAll bool) {
+func (d *Detector) replaceLeader(server raft.ServerID) (stoodInAll bool) {
 	var led []*raft.Group
 	for _, g := range d.peers.Groups.Groups() {
 		if g.Leader() == server {
@@ -166,15 +166,15 @@ func (d *detector) replaceLeader(server raft.ServerID) (stoodInAll bool) {
 		}
 		groupsByRank[rank] = append(groupsByRank[rank], g)
 	}
-	d.campaign(server, groupsByRank)
+	d.Campaign(server, groupsByRank)
 	return stoodInAll
 }
 
-// campaign makes this node's replicas stand for election. The voters of a group stand one after the other, so that they
+// Campaign makes this node's replicas stand for election. The voters of a group stand one after the other, so that they
 // do not split the vote. groupsByRank[i] has the groups in which i others come before this node, and each rank begins
 // campaignEvery after the one before. A replica that is in an election for another candidate waits for the next rank.
-// campaign ends when the lost server is back, as it may lead again.
-func (d *detector) campaign(server raft.ServerID, groupsByRank [][]*raft.Group) {
+// Campaign ends when the lost server is back, as it may lead again.
+func (d *Detector) Campaign(server raft.ServerID, groupsByRank [][]*raft.Group) {
 	var electing []*raft.Group
 	for i := 0; i < len(groupsByRank) || len(electing) > 0; i++ {
 		if i > 0 && (!backoff.Sleep(d.ctx, campaignEvery) || !d.suspects(server)) {
@@ -220,7 +220,7 @@ func stepAtTurn(leader, gone raft.ServerID, electing bool) step {
 
 // campaignRank returns how many other voters of the group stand for election before this node does. agree has the
 // servers that have lost the leader. stands is false if they are no majority of the voters.
-func (d *detector) campaignRank(g *raft.Group, leader raft.ServerID, agree []raft.ServerID) (rank int, stands bool) {
+func (d *Detector) campaignRank(g *raft.Group, leader raft.ServerID, agree []raft.ServerID) (rank int, stands bool) {
 	var voters, candidates []raft.ServerID
 	for _, m := range g.Members() {
 		if m.Voter {
@@ -244,7 +244,7 @@ func (d *detector) campaignRank(g *raft.Group, leader raft.ServerID, agree []raf
 }
 
 // askWhoAgrees returns the servers that have also lost the given server, including this one.
-func (d *detector) askWhoAgrees(server raft.ServerID) []raft.ServerID {
+func (d *Detector) askWhoAgrees(server raft.ServerID) []raft.ServerID {
 	ctx, cancel := context.WithTimeout(d.ctx, agreeTime)
 	defer cancel()
 	agree := []raft.ServerID{d.peers.Self}
@@ -260,7 +260,7 @@ func (d *detector) askWhoAgrees(server raft.ServerID) []raft.ServerID {
 }
 
 // answerSuspects answers askSuspects with one byte: 1 if this node has lost the server too, and otherwise 0.
-func (d *detector) answerSuspects(ctx context.Context, server []byte) ([]byte, error) {
+func (d *Detector) answerSuspects(ctx context.Context, server []byte) ([]byte, error) {
 	if d.suspectsSoon(ctx, raft.ServerID(server)) {
 		return []byte{1}, nil
 	}

@@ -16,26 +16,17 @@ import (
 	"golang.org/x/net/dns/dnsmessage"
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
-	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/internal/testing/deaf"
 )
-
-// gossips reports whether the node takes part in gossip.
-func gossips(n *node.Node) bool {
-	g := n.Peers.Gossip()
-	g.Mu().Lock()
-	defer g.Mu().Unlock()
-	return g.Serf() != nil
-}
 
 // TestGossipStarts checks that gossip starts with the first other node. A node whose UDP port is in use runs without gossip until the
 // port is free.
 func TestGossipStarts(t *testing.T) {
 	t.Parallel()
 	first := StartNode(t, t.TempDir(), InCluster(nil))
-	if gossips(first) {
+	if first.Peers.Gossips() {
 		t.Error("a lone node takes part in gossip")
 	}
 	taken, err := net.ListenPacket("udp", NewAlike(t, 1, nil).Addresses[0]) // the TCP port must be free
@@ -48,8 +39,8 @@ func TestGossipStarts(t *testing.T) {
 		c.Address, c.Logger = taken.LocalAddr().String(), zap.New(core)
 	})
 	third := StartNode(t, t.TempDir(), InCluster(first))
-	Eventually(t, "the first and the third gossip", func() bool { return gossips(first) && gossips(third) })
-	if gossips(second) {
+	Eventually(t, "the first and the third gossip", func() bool { return first.Peers.Gossips() && third.Peers.Gossips() })
+	if second.Peers.Gossips() {
 		t.Error("a node takes part in gossip on a port that another program uses")
 	}
 	logged := func(words string) int { return log.FilterMessageSnippet(words).Len() }
@@ -75,12 +66,12 @@ func TestReported(t *testing.T) {
 	}
 	is(other.Address)
 	later := deaf.Address(t)
-	p.Reported(catalog.Node{ID: 2, Incarnation: 1, Boot: other.Boot + 2, Run: "later", Address: later})
+	p.LearnAddress(catalog.Node{ID: 2, Incarnation: 1, Boot: other.Boot + 2, Run: "later", Address: later})
 	is(later)
-	p.Reported(catalog.Node{ID: 2, Incarnation: 1, Boot: other.Boot + 1, Run: "late", Address: deaf.Address(t)})
+	p.LearnAddress(catalog.Node{ID: 2, Incarnation: 1, Boot: other.Boot + 1, Run: "late", Address: deaf.Address(t)})
 	is(later)
 	stranger := catalog.Node{ID: 9, Incarnation: 1, Boot: 1, Run: "strange", Address: deaf.Address(t)}
-	p.Reported(stranger)
+	p.LearnAddress(stranger)
 	if at := p.AddressOfServer(stranger.Server()); at != "" {
 		t.Errorf("a node that the catalog does not know is at %s", at)
 	}
@@ -115,7 +106,7 @@ func TestGossipWaitsForName(t *testing.T) {
 	})
 	second := StartNode(t, t.TempDir(), InCluster(first))
 	Eventually(t, "gossip fails, because the name is unknown", known.Load)
-	Eventually(t, "both nodes gossip", func() bool { return gossips(first) && gossips(second) })
+	Eventually(t, "both nodes gossip", func() bool { return first.Peers.Gossips() && second.Peers.Gossips() })
 }
 
 // answerName answers one DNS question as over TCP, where a message begins with its length (RFC 1035, 4.2.2). A known name has the address ip.

@@ -20,7 +20,7 @@ const (
 // a start of all nodes, or after an election that no replica won. Raft's own timers would take up to six seconds. It
 // returns when the node stops.
 func (ps *Peers) WatchElections() {
-	d := ps.detector
+	d := ps.Detector
 	since := make(map[*raft.Group]time.Time) // when a group was first seen without a leader
 	for range ps.Every(WatchEvery) {
 		if ps.AllLed.Load() { // a second pass over all groups would be a twentieth of an idle node's work

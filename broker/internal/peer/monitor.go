@@ -59,7 +59,7 @@ func newMonitor(ps *Peers) *Monitor {
 
 // Start starts the monitor. It runs until Peers.Stop, so that a node that is stopping is not taken for silent.
 func (m *Monitor) Start() {
-	d := m.peers.detector
+	d := m.peers.Detector
 	d.checks.Go(func() { m.run(d.ctx) })
 }
 
@@ -275,7 +275,7 @@ func (m *Monitor) depose(n *catalog.Node, f health.Fitness) {
 		h.deposed = time.Time{}
 	case time.Since(h.deposed) >= deposeEvery && m.peers.IsUp(n.Server()): // the detector knows of lost links
 		h.deposed = time.Now()
-		m.peers.detector.reportFailure(n.Server())
+		m.peers.Detector.reportFailure(n.Server())
 	}
 }
 

@@ -50,7 +50,7 @@ type Peers struct {
 	Open     atomic.Int64 // connections from other nodes
 	serving  sync.WaitGroup
 	AllLed   atomic.Bool // each group had a leader at the last pass of replica.Replicas.WatchContact
-	detector *detector
+	Detector *Detector
 	Monitor  *Monitor
 	gossip   *gossip
 
@@ -120,10 +120,10 @@ func New(nodeEnv *env.Env, dk *disk.Disk, gd *access.Guard) *Peers {
 	ps.stamps = stamps{newRun: make(chan struct{}, 1), of: make(map[raft.ServerID]disk.Stamp)}
 	ps.copyCheck = newCopyCheck()
 	Handle(ps, askStamp, ps.stamps.answer)
-	ps.detector = newDetector(ps)
+	ps.Detector = newDetector(ps)
 	ps.Monitor = newMonitor(ps)
 	ps.gossip = &gossip{peers: ps}
-	ps.answerers[askSuspects] = ps.detector.answerSuspects
+	ps.answerers[askSuspects] = ps.Detector.answerSuspects
 	Handle(ps, AskReached, func(context.Context, Nothing) ([]raft.ServerID, error) { return ps.recentlyHeard(), nil })
 	Handle(ps, askLastWords, ps.receiveExitReport)
 	Handle(ps, askIssuerKeys, ps.answerIssuerKeys)
@@ -221,9 +221,9 @@ func (ps *Peers) ReachAs(ctx context.Context, address string, mine Claim) (net.C
 	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
 	theirs, err := DialHandshake(c, ps.Secret, mine)
 	if err == nil {
-		err = ps.checkClaim(&theirs, c.RemoteAddr())
+		err = ps.CheckClaim(&theirs, c.RemoteAddr())
 	} else {
-		ps.handleRefusal(address, err, ps.noteExpulsion(&theirs, key, err))
+		ps.handleRefusal(address, err, ps.NoteExpulsion(&theirs, key, err))
 	}
 	if err == nil && mine.Purpose == forRaft {
 		const dialled = true
@@ -241,7 +241,7 @@ func (ps *Peers) ReachAs(ctx context.Context, address string, mine Claim) (net.C
 
 // linkChanged passes each change of a link on to the parts that depend on it. It does not block.
 func (ps *Peers) linkChanged(l raft.Link) {
-	ps.detector.linkChanged(l)
+	ps.Detector.linkChanged(l)
 	ps.gossip.linkChanged(l)
 	broke := !l.Up && !l.Refused && !l.Heard.IsZero() // the other changes are failed attempts to connect
 	if broke && !ps.Monitor.isStopping(l.To) {
@@ -273,9 +273,9 @@ func (ps *Peers) locateLocked(server raft.ServerID, at location) (changed bool) 
 	return true
 }
 
-// checkClaim returns an error if the node at the other end of a connection does not belong to this cluster as it
+// CheckClaim returns an error if the node at the other end of a connection does not belong to this cluster as it
 // claims. Otherwise it notes the node's address. The handshake has proved the claim.
-func (ps *Peers) checkClaim(theirs *Claim, at net.Addr) error {
+func (ps *Peers) CheckClaim(theirs *Claim, at net.Addr) error {
 	switch {
 	case theirs.Cluster != ps.Identity.ClusterHex:
 		return &wire.Error{
@@ -412,7 +412,7 @@ func (ps *Peers) serve(c net.Conn, software string, credentials []byte) {
 				Message: "a write to this node's disk hangs: it serves no NATS clients",
 			}
 		}
-		if err := ps.checkClaim(theirs, c.RemoteAddr()); err != nil {
+		if err := ps.CheckClaim(theirs, c.RemoteAddr()); err != nil {
 			return err
 		}
 		return ps.refuseOldNode(software, theirs)
@@ -617,12 +617,12 @@ func (ps *Peers) Disconnect() {
 // Stop ends all connections with other nodes.
 func (ps *Peers) Stop() {
 	if !ps.Clustered {
-		ps.detector.stop()
+		ps.Detector.stop()
 		return
 	}
 	ps.closeAccepted()
 	ps.gossip.stop()
-	ps.detector.stop()
+	ps.Detector.stop()
 	ps.Mux.Close()
 	ps.serving.Wait()
 }

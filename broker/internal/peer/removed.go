@@ -34,13 +34,13 @@ func (ps *Peers) isRemoved(refusal error) bool {
 	return errors.Is(refusal, &wire.Error{Code: wire.CodeDenied}) && env.Final(refusal)
 }
 
-// noteExpulsion notes a refusal by another node, and reports whether a majority of the nodes say that this one is
+// NoteExpulsion notes a refusal by another node, and reports whether a majority of the nodes say that this one is
 // removed or revoked. key is the ID of the certificate key that this node had when it dialled.
 //
 // Such a node gets no more changes of the catalog, so it must exit: otherwise it would serve clients by outdated ACLs
 // and revocations. Requiring a majority keeps one mistaken node from ending it. A certificate of an unknown CA fails
 // with another error, and a new key voids the refusals of the old one.
-func (ps *Peers) noteExpulsion(by *Claim, key string, refusal error) (expelled bool) {
+func (ps *Peers) NoteExpulsion(by *Claim, key string, refusal error) (expelled bool) {
 	why := deniedFor(refusal)
 	removedOrRevoked := why == env.DeniedRemoved || why == env.DeniedRevoked
 	if !removedOrRevoked || by.Cluster != ps.Identity.ClusterHex {

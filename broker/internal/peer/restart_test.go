@@ -27,7 +27,7 @@ func TestClusterRefusesOldCopy(t *testing.T) {
 			StopNode(t, StartNode(t, n.Disk.Data.Dir, InCluster(first)))
 		},
 		"while it ran": func(t *testing.T, n, _ *node.Node) {
-			if err := n.Peers.CountAgain(); err != nil {
+			if err := n.Peers.AnnounceCount(); err != nil {
 				t.Fatal(err)
 			}
 			StopNode(t, n)
@@ -78,7 +78,7 @@ func TestClusterKeepsLeaderThatIsBack(t *testing.T) {
 	leader := nodes[0]
 	Eventually(t, "the first node leads", leader.Catalog.Group().IsLeader)
 	term := leader.Catalog.Group().Term()
-	nodes[1].Peers.Detector().Campaign(leader.Self, [][]*raft.Group{nil, {nodes[1].Catalog.Group()}})
+	nodes[1].Peers.Detector.Campaign(leader.Self, [][]*raft.Group{nil, {nodes[1].Catalog.Group()}})
 	if _, err := Operator(nodes[0]).CreateStream(t.Context(), catalog.StreamSpec{Name: "orders"}, false); err != nil {
 		t.Fatal(err)
 	}
@@ -103,11 +103,11 @@ func TestStartAfterRecoveryRefusesOldNodes(t *testing.T) {
 	}
 	survivor = StartNode(t, survivor.Disk.Data.Dir, InCluster(nil))
 	survivor.CaughtUp.Store(false)
-	if err := survivor.Peers.CheckClaim(claim); !errors.Is(err, catalog.ErrNodeReplaced) {
+	if err := survivor.Peers.CheckClaim(&claim, nil); !errors.Is(err, catalog.ErrNodeReplaced) {
 		t.Errorf("a node of the old cluster: got %v, want ErrNodeReplaced", err)
 	}
 	claim.Incarnation += survivor.Catalog.State().LeastIncarnation
-	if err := survivor.Peers.CheckClaim(claim); err != nil {
+	if err := survivor.Peers.CheckClaim(&claim, nil); err != nil {
 		t.Errorf("a node that has joined since the recovery: %v", err)
 	}
 

@@ -28,7 +28,7 @@ func identityOf(c net.Conn) *auth.Identity {
 }
 
 // refuseRevoked returns an error, and audits it, if a node that connects has a revoked certificate. It lets a node pass
-// that has left the cluster, because checkClaim then tells that node that it was removed.
+// that has left the cluster, because CheckClaim then tells that node that it was removed.
 func (ps *Peers) refuseRevoked(who *auth.Identity, theirs *Claim) error {
 	err := ps.guard.Revoked(who)
 	if err == nil || hasLeft(ps.Catalog.State(), theirs.server()) {

@@ -117,7 +117,7 @@ func TestRevokedNodeIsCutOff(t *testing.T) {
 		{"a node that does not know the CA", second, key, env.CertsError(errors.New("unknown authority"))},
 		{"a refusal of an earlier key", second, "earlier", &wire.Error{Code: wire.CodeDenied, Value: env.DeniedRevoked}},
 	} {
-		if third.Peers.Expelled(new(harmless.by.Peers.Claim("")), harmless.key, harmless.err) {
+		if third.Peers.NoteExpulsion(new(harmless.by.Peers.Claim("")), harmless.key, harmless.err) {
 			t.Errorf("%s ends a healthy node", harmless.what)
 		}
 	}

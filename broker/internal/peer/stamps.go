@@ -156,15 +156,15 @@ func (ps *Peers) KeepAnnouncing() {
 		if len(ps.Catalog.State().Nodes) < 2 {
 			continue
 		}
-		if err := ps.announceCount(); err != nil && ps.Ctx.Err() == nil {
+		if err := ps.AnnounceCount(); err != nil && ps.Ctx.Err() == nil {
 			ps.Log.Info(
 				"this node's count of starts could not be raised: the cluster may not notice if a copy of the data that is made now is restored later", zap.Error(err))
 		}
 	}
 }
 
-// announceCount raises this node's count, and stores it in the catalog.
-func (ps *Peers) announceCount() error {
+// AnnounceCount raises this node's count, and stores it in the catalog.
+func (ps *Peers) AnnounceCount() error {
 	if err := ps.starts.Raise(); err != nil {
 		return err
 	}
