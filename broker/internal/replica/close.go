@@ -44,7 +44,7 @@ func (rs *Replicas) stopStream(st *catalog.Stream, remove bool) {
 	// If the stream was undeleted meanwhile, the partitions that are not marked as gone are new, and stay open.
 	undeleted := current != nil && current.Deleted == 0
 	var stopped []*Partition
-	rs.Partitions.change(func(next map[Key]*Partition) {
+	rs.Partitions.Change(func(next map[Key]*Partition) {
 		for i := range st.Partitions {
 			key := Key{st.ID, uint32(i)}
 			if p := next[key]; p != nil && (!undeleted || p.Gone.Load()) {
@@ -102,11 +102,11 @@ func (rs *Replicas) stopStream(st *catalog.Stream, remove bool) {
 	}
 }
 
-// parallel calls work with 0 to count-1 and waits for all calls. At most streamParallel run at a time, within the
+// parallel calls work with 0 to count-1 and waits for all calls. At most StreamParallel run at a time, within the
 // node's slots.
 func (rs *Replicas) parallel(count int, work func(i int)) {
 	var g errgroup.Group
-	g.SetLimit(streamParallel)
+	g.SetLimit(StreamParallel)
 	for i := range count {
 		g.Go(func() error { // the context never ends, because a partition that has left the set must be closed
 			return rs.Partitions.withSlot(context.Background(), func() error { work(i); return nil })
@@ -152,7 +152,7 @@ func (rs *Replicas) RemovePurged() {
 // CloseMoved closes the replicas of the given partitions, which have moved to other nodes, and redirects their clients.
 func (rs *Replicas) CloseMoved(st *catalog.Stream, numbers []int) {
 	var stopped []*Partition
-	rs.Partitions.change(func(next map[Key]*Partition) {
+	rs.Partitions.Change(func(next map[Key]*Partition) {
 		for _, i := range numbers {
 			key := Key{st.ID, uint32(i)}
 			if p := next[key]; p != nil {

@@ -64,7 +64,7 @@ func (p *Partition) lostUpTo(damage *storage.CorruptError, start, end uint64) ui
 	if ctx.Err() != nil {
 		return start
 	}
-	return uint64(p.readableFrom(storage.Offset(start), to)) // the repair may have ended meanwhile
+	return uint64(p.ReadableFrom(storage.Offset(start), to)) // the repair may have ended meanwhile
 }
 
 // goodCopyForPeer adapts goodCopyFrom to raft.GroupConfig.GoodCopy.
@@ -108,11 +108,11 @@ func (rs *Replicas) answerReadable(_ context.Context, r readableRequest) (storag
 	if p == nil { // it may be starting, with a good copy
 		return 0, &raft.NotLeaderError{Group: r.Group}
 	}
-	return p.readableFrom(r.Offset, r.End), nil
+	return p.ReadableFrom(r.Offset, r.End), nil
 }
 
-// readableFrom returns the first offset of [from, end) at which this replica can read, or end.
-func (p *Partition) readableFrom(from, end storage.Offset) storage.Offset {
+// ReadableFrom returns the first offset of [from, end) at which this replica can read, or end.
+func (p *Partition) ReadableFrom(from, end storage.Offset) storage.Offset {
 	reader := p.Raft.Reader(from)
 	defer reader.Close()
 	for from < end {

@@ -27,9 +27,9 @@ import (
 const (
 	// StartParallel is how many partitions the node starts, stops or removes at a time. Each waits for a few fsyncs.
 	StartParallel = 16
-	// streamParallel is how many of those may belong to one stream. So a large stream leaves room for others, which
+	// StreamParallel is how many of those may belong to one stream. So a large stream leaves room for others, which
 	// wait for a few of its partitions and not for all.
-	streamParallel = StartParallel / 2
+	StreamParallel = StartParallel / 2
 	// StopParallel is how many partitions are closed at a time when the node stops. Each takes a thread while it waits
 	// for the disk, and memory for its state.
 	StopParallel = 64
@@ -53,7 +53,7 @@ func (rs *Replicas) StartStream(ctx context.Context, st *catalog.Stream) error {
 	if now == nil || now.Deleted != 0 {
 		return catalog.UnknownStream(st.Name, "was deleted meanwhile")
 	}
-	err = rs.startPartitions(ctx, streamParallel, now)
+	err = rs.startPartitions(ctx, StreamParallel, now)
 	if err != nil && env.ToWire(err) == nil && now.Replicas > 2 {
 		rs.TaskFailed("replica_start", st, err)
 		return nil
@@ -127,7 +127,7 @@ func (rs *Replicas) startPartitions(ctx context.Context, parallel int, streams .
 		return err
 	}
 	// After an error too: what has started is kept.
-	rs.Partitions.change(func(next map[Key]*Partition) { maps.Copy(next, started) })
+	rs.Partitions.Change(func(next map[Key]*Partition) { maps.Copy(next, started) })
 	rs.ErasuresChanged()
 	parts := slices.Collect(maps.Values(started))
 	for _, p := range parts { // an update may have come before the set had the partition
@@ -253,7 +253,7 @@ func (rs *Replicas) raftConfig(
 		Committed:   rs.Hooks.Committed,
 		Lost:        p.knownLost,
 		Advanced:    p.Advanced,
-		ReadersWait: p.readersWait,
+		ReadersWait: p.ReadersWait,
 		Budget:      rs.disk.Budget,
 		Bulk:        &rs.Bulk,
 		Clock:       rs.Config().Clock,

@@ -42,9 +42,7 @@ func TestClusterUndeletesWhileClosing(t *testing.T) {
 	}
 	Eventually(t, "it lives there", func() bool { return other.Catalog.State().Stream("s") != nil })
 	Eventually(t, "the node waits to close the stream, and to start it", func() bool {
-		other.Replicas.Partitions.Mu().Lock()
-		defer other.Replicas.Partitions.Mu().Unlock()
-		return other.Replicas.Partitions.Locks()[st.ID].Users() >= 3 // with this test
+		return other.Replicas.Partitions.LockUsers(st.ID) >= 3 // with this test
 	})
 	unlock()
 	Eventually(t, "it is served again", func() bool {
@@ -148,9 +146,7 @@ func TestLargeStreamDelaysNoOther(t *testing.T) {
 	Eventually(t, "every partition of the large stream is removed", func() bool {
 		return !slices.ContainsFunc(many.Partitions, func(part catalog.Partition) bool { return n.Disk.Data.Exists(disk.PartitionDir(part.Group)) })
 	})
-	n.Replicas.Partitions.Mu().Lock()
-	defer n.Replicas.Partitions.Mu().Unlock()
-	if locks := len(n.Replicas.Partitions.Locks()); locks > 1 { // the last one may be released in a moment
+	if locks := n.Replicas.Partitions.LockCount(); locks > 1 { // the last one may be released in a moment
 		t.Errorf("%d locks of streams are left", locks)
 	}
 }

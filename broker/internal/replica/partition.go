@@ -102,9 +102,9 @@ func (p *Partition) Advanced() {
 	}
 }
 
-// readersWait reports whether a reader waits here for the next commit. Consumers do not count, because the leader
+// ReadersWait reports whether a reader waits here for the next commit. Consumers do not count, because the leader
 // serves them.
-func (p *Partition) readersWait() bool {
+func (p *Partition) ReadersWait() bool {
 	return p.CommitWatchers.Count.Load() > 0 || slices.ContainsFunc(p.Wakers, Waker.Waits)
 }
 

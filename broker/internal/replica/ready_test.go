@@ -2,6 +2,7 @@ package replica_test
 
 import (
 	"context"
+	"maps"
 	"testing"
 
 	"github.com/tidewire/tidewire/broker/internal/replica"
@@ -17,21 +18,18 @@ func TestNotReady(t *testing.T) {
 	st := p.StreamOf("orders")
 	key := replica.Key{Stream: st.ID, Number: 0}
 	was := n.Replicas.Partitions.All()
-	without := map[replica.Key]*replica.Partition{}
 	unlock, err := n.Replicas.Partitions.Lock(t.Context(), st.ID) // otherwise the keeper would start it again
 	if err != nil {
 		t.Fatal(err)
 	}
-	n.Replicas.Partitions.Set().Store(&without)
+	n.Replicas.Partitions.Change(func(next map[replica.Key]*replica.Partition) { clear(next) })
 	n.Requests.Go(n.Replicas.StartMissing)
 	Eventually(t, "the keeper tries to start the partition", func() bool {
-		n.Replicas.Partitions.Mu().Lock()
-		defer n.Replicas.Partitions.Mu().Unlock()
-		return n.Replicas.Partitions.Locks()[st.ID].Users() > 1
+		return n.Replicas.Partitions.LockUsers(st.ID) > 1
 	})
 	AwaitHTTP(t, n, "/readyz", 503, "[-] partitions: 1 of 1 take no publishes: orders/0")
 	Expect(t, n, Figures{"tidewire_partitions_not_serving": 1, "tidewire_ready": 0})
-	n.Replicas.Partitions.Set().Store(&was)
+	n.Replicas.Partitions.Change(func(next map[replica.Key]*replica.Partition) { maps.Copy(next, was) })
 	unlock()
 	if was[key] == nil {
 		t.Fatal("the partition was not there")

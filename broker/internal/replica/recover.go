@@ -112,7 +112,7 @@ func (rs *Replicas) Recover(ctx context.Context, stream uint64) {
 	}
 	st = rs.confirmedStream(ctx, stream)
 	if st != nil && len(numbers) > 0 {
-		if err := rs.startPartitions(ctx, streamParallel, st); err != nil {
+		if err := rs.startPartitions(ctx, StreamParallel, st); err != nil {
 			rs.TaskFailed("replica_start", st, err)
 		}
 	}

@@ -56,8 +56,8 @@ func (p *Partition) NoteExpiry() error {
 }
 
 const (
-	// expiryInterval is how often a replica removes expired records.
-	expiryInterval = 5 * time.Minute
+	// ExpiryInterval is how often a replica removes expired records.
+	ExpiryInterval = 5 * time.Minute
 	// expiryDelay is how old the records of the active segment may get before it is sealed, so that expired ones can be
 	// removed.
 	expiryDelay = time.Hour
@@ -72,7 +72,7 @@ func (rs *Replicas) ExpireRecords(p *Partition, now time.Time) {
 	e.expiring.Lock()
 	defer e.expiring.Unlock()
 	room := rs.disk.Space.RoomToRewrite(min(p.Raft.Log().Bounds().Bytes, rs.Config().SegmentBytes))
-	if now.Sub(e.lastExpiry).Abs() < expiryInterval || !rs.disk.MayDelete() || !room {
+	if now.Sub(e.lastExpiry).Abs() < ExpiryInterval || !rs.disk.MayDelete() || !room {
 		return
 	}
 	e.lastExpiry = now

@@ -215,7 +215,7 @@ func (p *Partition) repairRecords(
 	fill := func() error { return p.Raft.RepairRecords(ctx, s, pause) }
 	start := max(c.Start, p.Raft.LocalStart())
 	noReplicaCanRead := func() bool {
-		return p.goodCopyFrom(uint64(start), uint64(c.End)) == uint64(c.End) && p.readableFrom(start, c.End) == c.End
+		return p.goodCopyFrom(uint64(start), uint64(c.End)) == uint64(c.End) && p.ReadableFrom(start, c.End) == c.End
 	}
 	switch {
 	case err == nil: // repaired from the hints

@@ -75,10 +75,7 @@ func TestClusterRepairsDamage(t *testing.T) {
 
 	// A reader finds damage too. It gets the records from another node, and soon from this one.
 	Harm(t, nodes[2], parts[2], value(15))
-	readable := func() bool {
-		ok, _ := nodes[2].Replicas.AnswerReadable(t.Context(), replica.ReadableRequest{Group: parts[2].Group, Offset: 15, End: 16})
-		return ok
-	}
+	readable := func() bool { return parts[2].ReadableFrom(15, 16) == 15 }
 	if readable() {
 		t.Fatal("the record is not damaged")
 	}

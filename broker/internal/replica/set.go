@@ -111,8 +111,25 @@ func (ps *Set) Busy(stream uint64) bool {
 	return ps.locks[stream] != nil
 }
 
-// change replaces the set with a copy that edit has changed.
-func (ps *Set) change(edit func(map[Key]*Partition)) {
+// LockUsers returns how many goroutines hold the lock of the stream or wait for it.
+func (ps *Set) LockUsers(stream uint64) int {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	if l := ps.locks[stream]; l != nil {
+		return l.users
+	}
+	return 0
+}
+
+// LockCount returns how many streams have a lock that a goroutine holds or waits for.
+func (ps *Set) LockCount() int {
+	ps.mu.Lock()
+	defer ps.mu.Unlock()
+	return len(ps.locks)
+}
+
+// Change replaces the set with a copy that edit has changed.
+func (ps *Set) Change(edit func(map[Key]*Partition)) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	next := maps.Clone(ps.All())

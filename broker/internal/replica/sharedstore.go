@@ -159,7 +159,7 @@ func (r *replicated) Release(ctx context.Context, from, to storage.Offset, leade
 
 // WhyUnseen returns why a replica of this node keeps records that have moved to the store; nil if none does.
 func (t *Tiering) WhyUnseen(now time.Time) error {
-	if last := t.unseen.Load(); last != nil && now.Sub(last.at) < failedReadLasts {
+	if last := t.unseen.Load(); last != nil && now.Sub(last.at) < FailedReadLasts {
 		return errors.New(last.why)
 	}
 	return nil

@@ -36,12 +36,12 @@ type failedRead struct {
 }
 
 const (
-	// failedReadLasts is how long a failed read counts as a problem. A client that still waits causes the next one
+	// FailedReadLasts is how long a failed read counts as a problem. A client that still waits causes the next one
 	// sooner.
-	failedReadLasts = 30 * time.Second
-	// slowRead is how long a read may wait before it counts as a problem. The read fails much later, and until then its
+	FailedReadLasts = 30 * time.Second
+	// SlowRead is how long a read may wait before it counts as a problem. The read fails much later, and until then its
 	// reader would seem to be stuck.
-	slowRead = 5 * time.Second
+	SlowRead = 5 * time.Second
 )
 
 // WhyUnmoved returns why old records stay on the disks; "" if nothing is wrong.
@@ -54,13 +54,21 @@ func (t *Tiering) WhyUnmoved() string {
 
 // WhyUnread returns why readers wait for the store; "" if none does.
 func (t *Tiering) WhyUnread(now time.Time) string {
-	if last := t.unread.Load(); last != nil && now.Sub(last.at) < failedReadLasts {
+	if last := t.unread.Load(); last != nil && now.Sub(last.at) < FailedReadLasts {
 		return last.why
 	}
-	if t.cache != nil && t.cache.Waited(now) >= slowRead {
-		return fmt.Sprintf("a read has had no answer for %s", slowRead)
+	if t.cache != nil && t.cache.Waited(now) >= SlowRead {
+		return fmt.Sprintf("a read has had no answer for %s", SlowRead)
 	}
 	return ""
+}
+
+// LastFailedRead returns when a read for a client last failed; the zero time if none has.
+func (t *Tiering) LastFailedRead() time.Time {
+	if last := t.unread.Load(); last != nil {
+		return last.at
+	}
+	return time.Time{}
 }
 
 // noteFailedRead remembers why a read from the object store failed. Clients retry silently, so the node logs it for the
@@ -68,7 +76,7 @@ func (t *Tiering) WhyUnread(now time.Time) string {
 func (rs *Replicas) noteFailedRead(why string) {
 	now := time.Now()
 	last := rs.Tiering.unread.Swap(&failedRead{why: why, at: now})
-	if last == nil || now.Sub(last.at) >= failedReadLasts {
+	if last == nil || now.Sub(last.at) >= FailedReadLasts {
 		rs.Log.Warn("readers of old records wait, because the node cannot read from object storage",
 			zap.String("error", why))
 	}

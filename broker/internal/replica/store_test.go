@@ -41,9 +41,9 @@ func TestTieringStoreFails(t *testing.T) {
 	if e := c.RecvError(wire.CodeOverloaded); e.Bits&wire.ErrorRetriable == 0 || !strings.Contains(e.Message, "denies access") {
 		t.Fatalf("%+v", e)
 	}
-	if last := n.Replicas.Tiering.Unread().Load(); last == nil || !strings.Contains(n.Replicas.Tiering.WhyUnread(last.At()), "denies access") ||
-		n.Replicas.Tiering.WhyUnread(last.At().Add(replica.FailedReadLasts)) != "" {
-		t.Fatalf("the node remembers this of the failed read: %+v", last)
+	if last := n.Replicas.Tiering.LastFailedRead(); last.IsZero() || !strings.Contains(n.Replicas.Tiering.WhyUnread(last), "denies access") ||
+		n.Replicas.Tiering.WhyUnread(last.Add(replica.FailedReadLasts)) != "" {
+		t.Fatalf("the node remembers a failed read at %v, because %q", last, n.Replicas.Tiering.WhyUnread(last))
 	}
 	c.Send((&wire.Fetch{Stream: st.ID, Start: wire.Start{From: wire.FromOffset, Value: uint64(start)}, MaxBytes: 1 << 20}).AppendTo(nil, c.Next()))
 	if _, got := Records(t, c.Recv(wire.OpRecords)); len(got) == 0 {
@@ -88,7 +88,7 @@ func TestTieringStoreHangs(t *testing.T) {
 	if early, late := tiering.WhyUnread(before), tiering.WhyUnread(time.Now().Add(replica.SlowRead)); early != "" || !strings.Contains(late, "no answer") {
 		t.Errorf("at first the node says %q, and later %q", early, late)
 	}
-	if e := c.RecvError(wire.CodeOverloaded); e.Bits&wire.ErrorRetriable == 0 || tiering.Unread().Load() == nil {
-		t.Errorf("the reader gets %+v, and the node remembers %+v", e, tiering.Unread().Load())
+	if e := c.RecvError(wire.CodeOverloaded); e.Bits&wire.ErrorRetriable == 0 || tiering.LastFailedRead().IsZero() {
+		t.Errorf("the reader gets %+v, and the node remembers a failed read at %v", e, tiering.LastFailedRead())
 	}
 }
