@@ -116,7 +116,7 @@ func TestDrainAndRebalanceByAdmin(t *testing.T) {
 	}
 	Eventually(t, "the rebalance ends", func() bool { return !nodes[1].Catalog.State().Rebalance })
 	state := nodes[1].Catalog.State()
-	if !placement.InPlace(state, nodes[1].Placer.Statuses(t.Context(), state)) {
+	if !placement.RebalanceDone(state, nodes[1].Placer.Statuses(t.Context(), state)) {
 		t.Error("the rebalance has ended, but not all replicas vote, or not all preferred leaders lead")
 	}
 }
@@ -132,7 +132,7 @@ func TestRebalanceAfterATransfer(t *testing.T) {
 	}
 	inPlace := func() bool {
 		state := nodes[1].Catalog.State()
-		return state.Stream("s") != nil && placement.InPlace(state, nodes[1].Placer.Statuses(t.Context(), state))
+		return state.Stream("s") != nil && placement.RebalanceDone(state, nodes[1].Placer.Statuses(t.Context(), state))
 	}
 	Eventually(t, "node 1 leads all partitions", func() bool {
 		moved, err := nodes[1].Placer.Transfer(t.Context(), api.TransferRequest{Stream: st, To: 1})

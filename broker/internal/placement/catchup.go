@@ -36,7 +36,7 @@ func (pl *Placer) AwaitReplicas() {
 	began := time.Now()
 	high := make(map[uint64]uint64) // the leader's high watermark at the previous comparison, by group
 	for {
-		high = pl.compareReplicas(high)
+		high = pl.CompareReplicas(high)
 		if pl.behind.Load() == 0 {
 			return
 		}
@@ -46,11 +46,11 @@ func (pl *Placer) AwaitReplicas() {
 	}
 }
 
-// compareReplicas counts this node's replicas that are behind, and stores the count. A replica is behind if it lacks
+// CompareReplicas counts this node's replicas that are behind, and stores the count. A replica is behind if it lacks
 // records below before, its leader's high watermark at the previous comparison. It also counts if no leader answers,
-// unless so many replicas are down or lost that there can be no leader. compareReplicas returns the current high
+// unless so many replicas are down or lost that there can be no leader. CompareReplicas returns the current high
 // watermarks.
-func (pl *Placer) compareReplicas(before map[uint64]uint64) (high map[uint64]uint64) {
+func (pl *Placer) CompareReplicas(before map[uint64]uint64) (high map[uint64]uint64) {
 	state := pl.Catalog.State()
 	own := pl.Identity.Node
 	statuses := pl.Statuses(pl.Ctx, state)

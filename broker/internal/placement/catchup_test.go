@@ -29,9 +29,9 @@ func TestReadyReplicas(t *testing.T) {
 		return err
 	}
 	group := st.Partitions[0].Group
-	Eventually(t, "the node has ended its own comparisons", func() bool { return n.Placer.Behind().Load() == 0 })
+	Eventually(t, "the node has ended its own comparisons", func() bool { return n.Placer.CheckReplicas() == nil })
 	Eventually(t, "the replica votes, and the node knows its leader", func() bool {
-		return len(n.Placer.CompareReplicas(map[uint64]uint64{group: 0})) == 1 && n.Placer.Behind().Load() == 0 && answer("/readyz") == nil
+		return len(n.Placer.CompareReplicas(map[uint64]uint64{group: 0})) == 1 && n.Placer.CheckReplicas() == nil && answer("/readyz") == nil
 	})
 	if err := answer("/readyz?replicas"); err != nil {
 		t.Errorf("nothing is missing: %v", err)

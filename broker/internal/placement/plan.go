@@ -77,7 +77,7 @@ func (pl *Placer) plan(balancedSince *time.Time) error {
 	if balancedSince.IsZero() {
 		*balancedSince = time.Now()
 	}
-	if time.Since(*balancedSince) < preferredLeaderTimeout && !rebalanceDone(state, pl.Statuses(ctx, state)) {
+	if time.Since(*balancedSince) < preferredLeaderTimeout && !RebalanceDone(state, pl.Statuses(ctx, state)) {
 		return nil // KeepPlan looks again
 	}
 	*balancedSince = time.Time{}
@@ -96,9 +96,9 @@ func (pl *Placer) NodesDown() (down []uint64) {
 	return down
 }
 
-// rebalanceDone reports whether all replicas vote, and the preferred leaders lead. Nodes that do not answer or may not lead
+// RebalanceDone reports whether all replicas vote, and the preferred leaders lead. Nodes that do not answer or may not lead
 // do not count.
-func rebalanceDone(state *catalog.State, statuses map[uint64]NodeStatus) bool {
+func RebalanceDone(state *catalog.State, statuses map[uint64]NodeStatus) bool {
 	if len(state.Nodes) < 2 {
 		return true
 	}
