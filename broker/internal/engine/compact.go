@@ -172,7 +172,7 @@ func (en *Engine) EndKeyChecks() {
 			}
 		}
 		before = now
-		en.surveys.forgetUnused()
+		en.Surveys.forgetUnused()
 	}
 }
 

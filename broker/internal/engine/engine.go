@@ -29,7 +29,8 @@ type Engine struct {
 	placer    *placement.Placer
 	adoptNATS AdoptNATS
 
-	Groups *groups.Groups
+	Groups  *groups.Groups
+	Surveys KeySurveys // of streams that are about to become compacted
 
 	roomMu          sync.Mutex // guards pendingReplicas
 	pendingReplicas int        // replicas of streams that are being created or undeleted
@@ -38,7 +39,6 @@ type Engine struct {
 	rates     quota.Streams // this node's shares of the rate limits of streams
 
 	keyBudgetRefresh keyBudgetRefresh
-	surveys          keySurveys // of streams that are about to become compacted
 	restores         restoreOrder
 }
 

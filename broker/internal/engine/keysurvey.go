@@ -30,9 +30,9 @@ const (
 	surveyRetention = time.Hour
 )
 
-// surveyProgress is the progress of the survey of one partition: the answer to peer.AskKeySurvey, whose request is a
+// SurveyProgress is the progress of the survey of one partition: the answer to peer.AskKeySurvey, whose request is a
 // replica.Key.
-type surveyProgress struct {
+type SurveyProgress struct {
 	Keys    uint64  `json:"keys"`              // about how many it has found
 	Unread  uint64  `json:"unread"`            // how many offsets are left
 	Keyless *uint64 `json:"keyless,omitempty"` // the offset of a record without a key
@@ -54,7 +54,7 @@ func (en *Engine) surveyKeys(ctx context.Context, st *catalog.Stream) ([]uint64,
 	for i := range keys {
 		g.Go(func() error {
 			for {
-				var got surveyProgress
+				var got SurveyProgress
 				key := replica.Key{Stream: st.ID, Number: uint32(i)}
 				err := en.replicas.AtLeader(ctx, st, uint32(i), peer.AskKeySurvey, key, &got)
 				switch {
@@ -84,18 +84,18 @@ func (en *Engine) surveyKeys(ctx context.Context, st *catalog.Stream) ([]uint64,
 }
 
 // answerKeySurvey continues the survey of a partition that this node leads, for one surveyStep.
-func (en *Engine) answerKeySurvey(ctx context.Context, key replica.Key) (surveyProgress, error) {
+func (en *Engine) answerKeySurvey(ctx context.Context, key replica.Key) (SurveyProgress, error) {
 	p, err := en.replicas.FindLed(key.Stream, key.Number)
 	if err != nil {
-		return surveyProgress{}, err
+		return SurveyProgress{}, err
 	}
 	if err := drain(ctx, p); err != nil {
-		return surveyProgress{}, err
+		return SurveyProgress{}, err
 	}
 	if p.Erasures.Expire.Load() {
-		return surveyProgress{Expires: true}, nil
+		return SurveyProgress{Expires: true}, nil
 	}
-	return en.surveys.of(p.Group).step(p, surveyStep)
+	return en.Surveys.Of(p.Group).Step(p, surveyStep)
 }
 
 // drain waits until all batches are committed that a leader has admitted under earlier settings of its stream.
@@ -112,30 +112,30 @@ func drain(ctx context.Context, p *replica.Partition) error {
 	}
 }
 
-// keySurveys has the surveys of this node, by the Raft group of their partition.
-type keySurveys struct {
+// KeySurveys has the surveys of this node, by the Raft group of their partition.
+type KeySurveys struct {
 	byGroup sync.Map
 }
 
-// of returns the survey of a partition, which it creates if necessary, and marks it as used.
-func (all *keySurveys) of(group uint64) *keySurvey {
-	found, _ := all.byGroup.LoadOrStore(group, &keySurvey{sample: make(map[uint64]struct{})})
-	s := found.(*keySurvey)
+// Of returns the survey of a partition, which it creates if necessary, and marks it as used.
+func (all *KeySurveys) Of(group uint64) *KeySurvey {
+	found, _ := all.byGroup.LoadOrStore(group, &KeySurvey{sample: make(map[uint64]struct{})})
+	s := found.(*KeySurvey)
 	s.idle.Store(0)
 	return s
 }
 
 // forgetUnused drops the surveys that were not used for surveyRetention. It is called once in each keyCheckTime.
-func (all *keySurveys) forgetUnused() {
+func (all *KeySurveys) forgetUnused() {
 	for group, s := range all.byGroup.Range {
-		if s.(*keySurvey).idle.Add(int64(keyCheckTime)) > int64(surveyRetention) {
+		if s.(*KeySurvey).idle.Add(int64(keyCheckTime)) > int64(surveyRetention) {
 			all.byGroup.Delete(group)
 		}
 	}
 }
 
-// keySurvey is how far the records of a partition are read. All records in [start, next) have keys.
-type keySurvey struct {
+// KeySurvey is how far the records of a partition are read. All records in [start, next) have keys.
+type KeySurvey struct {
 	idle atomic.Int64 // nanoseconds since its last use
 
 	mu          sync.Mutex
@@ -148,7 +148,7 @@ type keySurvey struct {
 // maxSampleSize is the largest size of a sample. The error of the count is about 5%.
 const maxSampleSize = 512
 
-func (s *keySurvey) add(key []byte) {
+func (s *KeySurvey) add(key []byte) {
 	sampled := func(hash uint64) bool { return hash&(1<<s.bits-1) == 0 }
 	if hash := maphash.Bytes(replica.KeySeed, key); sampled(hash) {
 		s.sample[hash] = struct{}{}
@@ -159,8 +159,9 @@ func (s *keySurvey) add(key []byte) {
 	}
 }
 
-// step continues reading, up to the high watermark or until the time limit has passed.
-func (s *keySurvey) step(p *replica.Partition, limit time.Duration) (got surveyProgress, err error) {
+// Step continues reading, up to the high watermark or until the time limit has passed. With a limit of 0 it reads
+// one chunk.
+func (s *KeySurvey) Step(p *replica.Partition, limit time.Duration) (got SurveyProgress, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	high := p.High()
@@ -196,5 +197,5 @@ func (s *keySurvey) step(p *replica.Partition, limit time.Duration) (got surveyP
 		s.next = reader.Position()
 		outOfTime = time.Since(began) >= limit
 	}
-	return surveyProgress{Keys: uint64(len(s.sample)) << s.bits, Unread: high - min(high, reader.Position())}, nil
+	return SurveyProgress{Keys: uint64(len(s.sample)) << s.bits, Unread: high - min(high, reader.Position())}, nil
 }
