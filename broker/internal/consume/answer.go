@@ -113,7 +113,7 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 	}
 	cs.idleKafkaGroups.use(time.Now(), r.InUse...)
 	// Each budget is how many bytes of records this request may still read for one purpose.
-	lagBudget := int64(countBytes)
+	lagBudget := int64(CountBytes)
 	oldestBudget := int64(oldestBytes)
 	sampleBudget := int64(sampleBytes)
 	coversAll := r.Name == "" && r.Range.After == "" && r.through == ""
@@ -147,8 +147,8 @@ func (cs *Consumers) consumersHere(r consumersRequest) (all []State, err error) 
 			onPage := func(name string) bool { return r.Range.HasName(name, r.through) }
 			states, idle = Of(p).splitStates(math.MaxInt, onPage)
 		}
-		Of(p).countLag(idle, false, new(int64), new(int64)) // with empty budgets, it does not read the log
-		Of(p).countLag(states, coversAll, &lagBudget, &oldestBudget)
+		Of(p).CountLag(idle, false, new(int64), new(int64)) // with empty budgets, it does not read the log
+		Of(p).CountLag(states, coversAll, &lagBudget, &oldestBudget)
 		Of(p).pace.addProgress(states, time.Now())
 		Of(p).inspectBacklogs(states, &oldestBudget)
 		if r.Watched {

@@ -22,7 +22,7 @@ func (cs *Consumers) WatchBacklogs() {
 	defer tick.Stop()
 	for {
 		cs.findIdle(time.Now())
-		cs.countBacklogs()
+		cs.CountBacklogs()
 		select {
 		case <-tick.C:
 		case <-cs.Ctx.Done():
@@ -31,9 +31,9 @@ func (cs *Consumers) WatchBacklogs() {
 	}
 }
 
-// countBacklogs counts the lag of consumers in the partitions that this node leads. The Config.MetricStreams consumers
+// CountBacklogs counts the lag of consumers in the partitions that this node leads. The Config.MetricStreams consumers
 // with the most lag get a series each, and the others share one.
-func (cs *Consumers) countBacklogs() {
+func (cs *Consumers) CountBacklogs() {
 	budget := int64(backlogBytes)
 	type key struct{ stream, consumer string }
 	found := make(map[key]*telemetry.Backlog)
@@ -49,7 +49,7 @@ func (cs *Consumers) countBacklogs() {
 		}
 		states := Of(p).watchedStates()
 		const coversAll = true
-		Of(p).countLag(states, coversAll, &budget, &budget)
+		Of(p).CountLag(states, coversAll, &budget, &budget)
 		for i := range states {
 			s := &states[i]
 			k := key{p.Stream().Name, s.Name}

@@ -280,8 +280,8 @@ func (a *Partition) skippedBeforeWiden(s *step, m *definitions.Move, from uint64
 	if passed[0].Empty() {
 		return false
 	}
-	matchOld, inexact := a.countMatching(s.filters, nil, passed, new(int64(countBytes)))
-	matchNew, _ := a.countMatching(slices.Concat(s.filters, s.definition.Config.Filters), nil, passed, new(int64(countBytes)))
+	matchOld, inexact := a.countMatching(s.filters, nil, passed, new(int64(CountBytes)))
+	matchNew, _ := a.countMatching(slices.Concat(s.filters, s.definition.Config.Filters), nil, passed, new(int64(CountBytes)))
 	return inexact || matchNew > matchOld
 }
 

@@ -13,8 +13,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// countBytes is how many bytes of records a node may read to count the lags for one list of consumers.
-const countBytes = 64 << 20
+// CountBytes is how many bytes of records a node may read to count the lags for one list of consumers.
+const CountBytes = 64 << 20
 
 // oldestBytes is how many bytes it may read in addition, to find their oldest unprocessed records. It is a separate
 // budget, so that one long count does not hide the ages of all other consumers.
@@ -37,12 +37,12 @@ type counted struct {
 	filters []string
 }
 
-// countLag sets the lag of each consumer: Left (records), Bytes and Oldest. Where each offset has a record that the
-// consumer wants, the lag is a difference of offsets. Otherwise countLag reads the log, up to budget bytes. If those
+// CountLag sets the lag of each consumer: Left (records), Bytes and Oldest. Where each offset has a record that the
+// consumer wants, the lag is a difference of offsets. Otherwise CountLag reads the log, up to budget bytes. If those
 // are used up, Left is an upper limit, and AtMost says so. oldestBudget limits the search for the oldest record in the
 // same way. coversAll says that all has every consumer of the partition, so that the cached counts of others can be
 // dropped.
-func (a *Partition) countLag(all []State, coversAll bool, budget, oldestBudget *int64) {
+func (a *Partition) CountLag(all []State, coversAll bool, budget, oldestBudget *int64) {
 	p := a.part
 	a.counts.mu.Lock()
 	defer a.counts.mu.Unlock()
@@ -64,7 +64,7 @@ func (a *Partition) countLag(all []State, coversAll bool, budget, oldestBudget *
 		s.AtMost = false
 		s.Left = 0
 		unackedOffsets := s.unacked()
-		small := unackedOffsets <= smallLag && *budget > countBytes/2
+		small := unackedOffsets <= smallLag && *budget > CountBytes/2
 		readAll := small || p.Hides() // hidden records, such as erased ones, must not count
 		for _, r := range s.left {
 			length := p.Span(r.Start, r.End)
@@ -108,7 +108,7 @@ func (m *Member) Backlog() (wire.Backlog, error) {
 	}
 	partitions := int64(len(a.part.Stream().Partitions)) // a client asks all of them at once
 	const coversAll = false
-	a.countLag(found, coversAll, new(countBytes/partitions), new(oldestBytes/partitions))
+	a.CountLag(found, coversAll, new(CountBytes/partitions), new(oldestBytes/partitions))
 	s := &found[0]
 	backlog := wire.Backlog{
 		Committed:     s.Floor,

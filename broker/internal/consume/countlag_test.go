@@ -49,9 +49,9 @@ func TestCountLeft(t *testing.T) {
 	}
 	check := func(name string, finished ...uint64) {
 		t.Helper()
-		states, err := n.Consumers.ConsumersHere(consume.ConsumersRequest{Name: name})
-		if err != nil || len(states) != 1 {
-			t.Fatal(states, err)
+		states, silent := n.Consumers.Consumers(t.Context(), name)
+		if len(silent) != 0 || len(states) != 1 {
+			t.Fatal(states, silent)
 		}
 		want := uint64(0)
 		for o := range uint64(part.Raft.HighWatermark()) {
@@ -65,7 +65,8 @@ func TestCountLeft(t *testing.T) {
 		}
 		half := int64(consume.CountBytes / 2) // then it counts without reading all
 		again := consume.Of(part).States(name)
-		if consume.Of(part).CountLeft(again, false, &half); again[0].Left != want || again[0].AtMost {
+		consume.Of(part).CountLag(again, false, &half, &half)
+		if again[0].Left != want || again[0].AtMost {
 			t.Errorf("%s has finished %v: %d records left (at most: %t), want %d", name, finished, again[0].Left, again[0].AtMost, want)
 		}
 		if s := states[0]; s.Left != want || s.AtMost || !s.Counted || (s.Oldest == 0) != (want == 0) {
@@ -96,7 +97,8 @@ func TestCountLeft(t *testing.T) {
 	check("workers", 0, 6, 9, 21)
 
 	// With little to read at a time, the first answers are upper limits.
-	*consume.Of(part).Counts().Known() = nil
+	const coversAll = true // so it drops the cached count of each consumer that is not in the list
+	consume.Of(part).CountLag(nil, coversAll, new(int64), new(int64))
 	real, before := uint64(0), uint64(1<<62)
 	for o := range uint64(part.Raft.HighWatermark()) {
 		if o >= 150 && wanted(o) {
@@ -106,7 +108,7 @@ func TestCountLeft(t *testing.T) {
 	for calls := 0; ; calls++ {
 		budget := int64(1)
 		states := consume.Of(part).States("reader")
-		consume.Of(part).CountLeft(states, false, &budget) // so little that it does not read for the size
+		consume.Of(part).CountLag(states, false, &budget, &budget) // so little that it does not read for the size
 		s := states[0]
 		if s.Left < real || s.Left > before || !s.AtMost && s.Left != real || calls > 200 {
 			t.Fatalf("call %d: %d left (at most: %t), %d are", calls, s.Left, s.AtMost, real)
@@ -142,9 +144,9 @@ func TestCountLeftWithoutExpired(t *testing.T) {
 	}
 	defer q.Close()
 	for _, want := range []uint64{3, 2} {
-		states, err := n.Consumers.ConsumersHere(consume.ConsumersRequest{Name: "workers"})
-		if err != nil || states[0].Left != want || states[0].AtMost || states[0].Bytes == 0 || states[0].Bytes > 300 {
-			t.Errorf("%+v, %v; want %d records", states, err, want)
+		states, silent := n.Consumers.Consumers(t.Context(), "workers")
+		if len(silent) != 0 || states[0].Left != want || states[0].AtMost || states[0].Bytes == 0 || states[0].Bytes > 300 {
+			t.Errorf("%+v, %v; want %d records", states, silent, want)
 		}
 		ahead.Add(int64(time.Hour))
 	}

@@ -57,7 +57,7 @@ func (g *group) publishDeadLetters() {
 		}
 		oldestTimed := uint64(math.MaxUint64) // the lowest offset whose timestamp countDead has read
 		for _, d := range dead {
-			err := a.publishDead(g.consumer, subject, d)
+			err := a.PublishDead(g.consumer, subject, d)
 			if gap := replica.AsReadError(err); gap.Final() { // the record is deleted or lost
 				if g.loseDead(gap) {
 					break
@@ -97,7 +97,7 @@ func (g *group) retryDeadLetters() {
 
 // deadLetterOne publishes the dead letter of one record and marks the record as done, even if the queue has no worker.
 func (a *Partition) deadLetterOne(c *consumers.Consumer, subject string, d consumers.Dead) error {
-	if err := a.publishDead(c, subject, d); err != nil {
+	if err := a.PublishDead(c, subject, d); err != nil {
 		return err
 	}
 	markDone := func(out *consumers.Commands) { out.Done(c.ID, consumers.Range{Start: d.Offset, End: d.Offset + 1}) }
@@ -130,12 +130,12 @@ func (g *group) loseDead(gap replica.ReadError) (more bool) {
 	return true
 }
 
-// publishDead publishes a copy of a record, and returns when it is stored. Without a subject it only logs the loss. If
+// PublishDead publishes a copy of a record, and returns when it is stored. Without a subject it only logs the loss. If
 // the stream has not kept the record, there is nothing to copy. Error: *replica.ReadError if the record cannot be read.
 //
 // Each part of the letter has an ID, so a repetition stores nothing. A seek gives the consumer a new ID, and its records
 // can become dead letters again.
-func (a *Partition) publishDead(c *consumers.Consumer, subject string, d consumers.Dead) error {
+func (a *Partition) PublishDead(c *consumers.Consumer, subject string, d consumers.Dead) error {
 	if subject == "" {
 		a.node.Log.Warn("a record was dropped: its queue has no dead-letter subject", zap.String("consumer", c.Name),
 			zap.String("stream", a.part.Stream().Name), zap.Uint32("partition", a.part.Number),

@@ -68,14 +68,13 @@ func TestDeadLetterIsStoredOnce(t *testing.T) {
 			Publish(t, n, jobs, Values("jobs", 2, "%d")...)
 			PutConsumer(t, n, jobs.ID, "workers", wire.ConsumerConfig{Kind: wire.KindQueue, Filters: []string{"jobs"}, DeadLetter: "dead"})
 			a := consume.Of(ReplicaOn(t, n, jobs))
-			var workers *consumers.Consumer
+			workers := &consumers.Consumer{ID: stateOf(n, jobs.ID, "workers").ID, Name: "workers"}
 			if err := a.Command(func(out *consumers.Commands) {
-				workers = a.State().Consumer("workers")
 				out.Failed(workers.ID, &consumers.Failure{Count: 2, Deliveries: 1, Rejected: true})
 			}); err != nil {
 				t.Fatal(err)
 			}
-			if err := consume.PublishDead(a, workers, "dead", consumers.Dead{Deliveries: 1}); err != nil {
+			if err := a.PublishDead(workers, "dead", consumers.Dead{Deliveries: 1}); err != nil {
 				t.Fatal(err)
 			}
 			if how == "restart" {
@@ -152,7 +151,8 @@ func TestRedrive(t *testing.T) {
 	a := consume.Of(LeaderOf(t, nodes, dead).Replicas.Partitions.All()[replica.Key{Stream: dead.ID, Number: 0}])
 	forget := func() {
 		t.Helper()
-		if err := a.Command(func(c *consumers.Commands) { c.Remove(a.State().Consumer("workers" + api.RedriveSuffix).ID) }); err != nil {
+		id := a.States("workers" + api.RedriveSuffix)[0].ID
+		if err := a.Command(func(c *consumers.Commands) { c.Remove(id) }); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"github.com/tidewire/tidewire/broker/internal/base/api"
-	"github.com/tidewire/tidewire/broker/internal/consume"
 	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
 	"github.com/tidewire/tidewire/internal/catalog"
@@ -55,9 +54,9 @@ func TestDeadLetterOfLargeRecord(t *testing.T) {
 					t.Fatalf("the origin is %q, %v", origin, err)
 				}
 				if !bytes.Equal(rec.Key, m.Key) {
-					t.Errorf("part %s has the key %q, so an erasure of the record's key leaves it", h[consume.PartHeader], rec.Key)
+					t.Errorf("part %s has the key %q, so an erasure of the record's key leaves it", h["Tidewire-Part"], rec.Key)
 				}
-				if string(h[consume.PartHeader]) == consume.SecondPart {
+				if string(h["Tidewire-Part"]) == "2/2" {
 					break
 				}
 			}
@@ -74,6 +73,18 @@ func TestDeadLetterOfLargeRecord(t *testing.T) {
 			}
 		})
 	}
+}
+
+// originOf returns the stream, partition, offset and consumer that the headers of a dead letter name.
+func originOf(letter *wire.Record) string {
+	var origin []string
+	for h := range letter.Headers {
+		switch string(h.Name) {
+		case "Tidewire-Stream", "Tidewire-Partition", "Tidewire-Offset", "Tidewire-Consumer":
+			origin = append(origin, string(h.Value))
+		}
+	}
+	return strings.Join(origin, "/")
 }
 
 // In a stream that keeps the newest record of each key, the parts of a dead letter have different keys. An erasure of the record's key finds all.
@@ -116,7 +127,7 @@ func TestErasureFindsAllPartsOfDeadLetter(t *testing.T) {
 					t.Fatal(err)
 				}
 				if rec != nil {
-					left = append(left, consume.LetterPlace(slices.Collect(rec.Headers)))
+					left = append(left, originOf(rec))
 				}
 			}
 			if want := []string{"jobs/0/1/workers", "jobs/0/1/workers"}; !slices.Equal(left, want) {

@@ -82,7 +82,7 @@ func TestDelayIsOver(t *testing.T) {
 	j.join(client.DeadLetter("dead"))
 	d := j.next("due")
 	states, budget := consume.Of(ReplicaOn(t, n, st)).States("workers"), int64(consume.CountBytes)
-	consume.Of(ReplicaOn(t, n, st)).CountLeft(states, true, &budget)
+	consume.Of(ReplicaOn(t, n, st)).CountLag(states, true, &budget, &budget)
 	if s := states[0]; s.Left != 1 || s.Oldest != d.Stored().Add(time.Hour).UnixMilli() || s.OldestDelay != time.Hour.Milliseconds() {
 		t.Errorf("the queue is %+v", s)
 	}

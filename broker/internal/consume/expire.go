@@ -6,13 +6,12 @@ import "time"
 // Config.Expire. An election restarts that time.
 func (cs *Consumers) ExpireConsumers(now time.Time) {
 	for _, p := range cs.replicas.Partitions.All() {
-		Of(p).expire(now)
+		Of(p).Expire(now)
 	}
 }
 
-// expire removes the expired local consumers of this partition, and records in a.unused since when the others are
-// unused.
-func (a *Partition) expire(now time.Time) {
+// Expire removes the expired local consumers of this partition, and records since when the others are unused.
+func (a *Partition) Expire(now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.forgetCommitsLocked(now)

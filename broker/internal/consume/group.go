@@ -56,6 +56,13 @@ func (a *Partition) groupLocked(c *consumers.Consumer) *group {
 	return g
 }
 
+// ActiveConsumers returns how many consumers have members here, or dead letters that are being published.
+func (a *Partition) ActiveConsumers() int {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return len(a.groups)
+}
+
 // afterLocked schedules do for when all commands so far are applied to the state. do runs with Partition.mu held, and
 // not at all if the group has ended by then.
 func (g *group) afterLocked(do func()) {

@@ -10,7 +10,6 @@ import (
 
 	"github.com/tidewire/tidewire/broker/internal/base/api"
 	"github.com/tidewire/tidewire/broker/internal/base/memory"
-	"github.com/tidewire/tidewire/broker/internal/consume"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	client "github.com/tidewire/tidewire/client/go"
@@ -33,7 +32,7 @@ func TestLargeRecordIsDeadLetteredAndRedriven(t *testing.T) {
 	for name, c := range map[string]struct {
 		header int // bytes
 		parts  []string
-	}{"whole": {1, []string{""}}, "no room for more headers": {wire.MaxBatch - 100, []string{consume.FirstPacked, consume.SecondPart}}} {
+	}{"whole": {1, []string{""}}, "no room for more headers": {wire.MaxBatch - 100, []string{"1/2 batch", "2/2"}}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			nodes := StartCluster(t, 2)
@@ -74,7 +73,7 @@ func TestLargeRecordIsDeadLetteredAndRedriven(t *testing.T) {
 				}
 				parts = append(parts, "")
 				for h := range rec.Headers {
-					if string(h.Name) == consume.PartHeader {
+					if string(h.Name) == "Tidewire-Part" {
 						parts[offset] = string(h.Value)
 					}
 				}

@@ -227,6 +227,13 @@ func (m *Member) Delivered(bytes int, parked bool) {
 	}
 }
 
+// Parked reports whether the member's connection is backed up, as of the last call of Delivered.
+func (m *Member) Parked() bool {
+	m.partition.mu.Lock()
+	defer m.partition.mu.Unlock()
+	return m.parked
+}
+
 // Returned says that the client has returned the partition.
 func (m *Member) Returned() {
 	m.partition.mu.Lock()

@@ -9,14 +9,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidewire/tidewire/broker/internal/base/env"
 	"github.com/tidewire/tidewire/broker/internal/consume"
+	"github.com/tidewire/tidewire/broker/internal/consume/prefetch"
 	"github.com/tidewire/tidewire/broker/internal/frontend/native"
 	"github.com/tidewire/tidewire/broker/internal/node"
 	"github.com/tidewire/tidewire/broker/internal/replica"
 	. "github.com/tidewire/tidewire/broker/internal/testing/nodetest"
 	"github.com/tidewire/tidewire/internal/catalog"
 	"github.com/tidewire/tidewire/proto/wire"
-	"github.com/tidewire/tidewire/storage"
 )
 
 func queueOf(filters ...string) wire.ConsumerConfig {
@@ -198,7 +199,7 @@ func TestQueueSharesRecords(t *testing.T) {
 
 	n = StartNode(t, dir)
 	p := n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]
-	if c := consume.Of(p).State().Consumer("workers"); c == nil || c.Floor != 4 || c.End() != 4 {
+	if c, ok := consume.Of(p).Stored("workers"); !ok || c.From != 4 || c.To != 4 {
 		t.Fatalf("after a restart: %+v", c)
 	}
 }
@@ -289,30 +290,27 @@ func TestConsumersExpire(t *testing.T) {
 // A consumer passes over records that are damaged everywhere.
 func TestConsumersMeetDamage(t *testing.T) {
 	t.Parallel()
-	n := StartNode(t, t.TempDir())
+	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.HotMemory = 1 })
 	p := ConnectConsumer(t, n)
 	st := p.StreamOf("jobs")
-	p.Fill(st, 0, Values("jobs", 10, "%d"))
+	p.Fill(st, 0, Values("jobs", 4, "corrupt job %d"))
+	p.Fill(st, 0, Values("jobs", 6, "good job %d"))
+	part := n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]
+	if err := part.Raft.Log().Roll(); err != nil {
+		t.Fatal(err)
+	}
+	Harm(t, n, part, "corrupt job 0")
 	q := wire.Consume{Stream: st.ID, Consumer: "workers", Member: "a", Config: queueOf("jobs"), MaxInFlight: 10}
 	corr := p.Next()
 	p.Send(q.AppendTo(nil, corr))
 	p.Want(wire.OpOK)
-	part := n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]
-	a := consume.Of(part)
-	a.Mu().Lock()
-	g := a.Groups()["workers"]
-	a.Mu().Unlock()
-	if !g.Unreadable(part.ReadError(0, &storage.CorruptError{Start: 0, End: 4})) {
-		t.Fatal("the queue does not go on")
-	}
+	p.Send(wire.Credit{Bytes: 1 << 20}.AppendTo(nil, corr))
 	if e := p.Refused(wire.CodeDataLoss); e.Value != 4 || e.Bits != 0 {
 		t.Errorf("%+v", e)
 	}
-	p.Send(wire.Credit{Bytes: 1 << 20}.AppendTo(nil, corr))
 	if got, _ := p.Delivered(corr, 6); got[0].Offset != 4 {
 		t.Fatalf("got %v", got)
 	}
-
 }
 
 // What 10,000 consumers with a connected member each take in memory.
@@ -362,11 +360,7 @@ func TestDeadLettersOfTheLastProgram(t *testing.T) {
 		t.Errorf("the last dead letter is %v", got[19])
 	}
 	a := consume.Of(n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}])
-	Eventually(t, "the queue is closed", func() bool {
-		a.Mu().Lock()
-		defer a.Mu().Unlock()
-		return len(a.Groups()) == 0
-	})
+	Eventually(t, "the queue is closed", func() bool { return a.ActiveConsumers() == 0 })
 }
 
 // While the loop of a member is busy, its queue makes few frames for it, however much credit it has.
@@ -382,10 +376,7 @@ func TestQueueWaitsForTheLoop(t *testing.T) {
 	p.Send((&wire.Consume{Stream: st.ID, Consumer: "lazy", Member: "a", Config: queueOf("jobs"), MaxInFlight: 10_000}).AppendTo(nil, corr))
 	p.Want(wire.OpOK)
 	a := consume.Of(n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}])
-	a.Mu().Lock()
-	g := a.Groups()["lazy"]
-	m := g.Members()[0]
-	a.Mu().Unlock()
+	m := a.View("lazy").Members[0]
 	busy, goOn := make(chan struct{}), make(chan struct{})
 	release := sync.OnceFunc(func() { close(goOn) })
 	defer release()
@@ -395,12 +386,8 @@ func TestQueueWaitsForTheLoop(t *testing.T) {
 	})
 	<-busy
 	m.AddCredit(wire.Credit{Bytes: 60 << 20})
-	Eventually(t, "the queue gives out no more", func() bool {
-		a.Mu().Lock()
-		defer a.Mu().Unlock()
-		return !g.Pumping()
-	})
-	if held := a.States("lazy")[0].InFlight; held == 0 || held*size > consume.MostPosted+2*replica.ChunkBytes {
+	Eventually(t, "the queue gives out no more", func() bool { return !m.Pumping() })
+	if held := a.States("lazy")[0].InFlight; held == 0 || held*size > prefetch.MostUnsent+2*replica.ChunkBytes {
 		t.Errorf("%d records of %d bytes wait for the loop", held, size)
 	}
 	release()
@@ -429,11 +416,8 @@ func TestSlowMembers(t *testing.T) {
 	slow.Want(wire.OpOK)
 	part := n.Replicas.Partitions.All()[replica.Key{Stream: st.ID, Number: 0}]
 	Eventually(t, "the node waits for the member", func() bool {
-		a := consume.Of(part)
-		a.Mu().Lock()
-		defer a.Mu().Unlock()
-		g := a.Groups()["lazy"]
-		return g != nil && len(g.Members()) == 1 && g.Members()[0].Parked()
+		v := consume.Of(part).View("lazy")
+		return v != nil && len(v.Members) == 1 && v.Members[0].Parked()
 	})
 	if held := consume.Of(part).States("lazy")[0].InFlight; held >= count {
 		t.Errorf("%d records wait for a member that does not read", held)

@@ -47,6 +47,13 @@ func (g *group) pumpLocked() {
 	g.pumping = g.partition.node.Requests.Go(func() { g.partition.node.pump(g) })
 }
 
+// Pumping reports whether the pump of the member's queue is running, or is about to start.
+func (m *Member) Pumping() bool {
+	m.partition.mu.Lock()
+	defer m.partition.mu.Unlock()
+	return m.group.pumping
+}
+
 // wakeAfter starts the pump after this time.
 func (g *group) wakeAfter(wait time.Duration) {
 	if g.timer != nil {

@@ -95,12 +95,7 @@ func TestQueueOfNewestRecords(t *testing.T) {
 	left := slices.DeleteFunc(slices.Clone(nodes), func(n *node.Node) bool { return n == first })
 	StopNode(t, first)
 	next := LeaderOf(t, left, st)
-	work(func() bool {
-		a := consume.Of(at(next))
-		a.Mu().Lock()
-		defer a.Mu().Unlock()
-		return a.State().Consumer("workers").Floor < 2000
-	})
+	work(func() bool { return consume.Of(at(next)).States("workers")[0].Floor < 2000 })
 	for i := range keys {
 		if got, want := newest[fmt.Sprintf("key-%d", i)], 1960+i; got != want {
 			t.Errorf("key-%d: the queue ended with %d, want %d", i, got, want)

@@ -213,7 +213,7 @@ func (s *shop) expireIn(partition uint32) {
 	Eventually(s.t, "the consumer has expired", func() bool {
 		now = now.Add(time.Hour)
 		_, a := s.leader("orders", partition)
-		consume.Expire(a, now)
+		a.Expire(now)
 		for _, n := range s.nodes { // in the catalog, it expires as a whole
 			n.Definer.Sweep(now)
 		}
