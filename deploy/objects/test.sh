@@ -19,4 +19,4 @@ done
 cd ../..
 export OBJECTS_TEST_URL="s3://tidewire/test?endpoint=http://127.0.0.1:$port"
 go test -count 1 -run '^(TestStore|TestPutNew|TestList|TestNames|TestWrongSecret)$' ./internal/backup/objects
-go test -count 1 -tags faults -run '^TestTiering$' ./broker/internal/upkeep
+go test -count 1 -tags faults -run '^TestTiering$' ./broker/internal/testing/integration/upkeep
