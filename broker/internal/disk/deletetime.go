@@ -41,8 +41,8 @@ type DeleteTime struct {
 
 // ClockNote is what a node remembers about its clock over restarts.
 type ClockNote struct {
-	seen    time.Time // the wall clock at a check, at most noteEvery before the last one
-	doubted bool
+	Seen    time.Time // the wall clock at a check, at most noteEvery before the last one
+	Doubted bool      // the clock was in doubt then
 }
 
 const (
@@ -64,11 +64,11 @@ func (d *DeleteTime) Start(last ClockNote, grace time.Duration) {
 	d.lastWall = d.wall().Round(0)
 	d.Last = d.monotonic()
 	d.noted = last
-	ahead := d.lastWall.Sub(last.seen)
+	ahead := d.lastWall.Sub(last.Seen)
 	switch {
-	case last.doubted:
+	case last.Doubted:
 		d.beginDoubt("the clock was in doubt when the node stopped, or the note about it is lost")
-	case !last.seen.IsZero() && ahead > min(maxAbsence, max(grace/2, maxDrift)):
+	case !last.Seen.IsZero() && ahead > min(maxAbsence, max(grace/2, maxDrift)):
 		d.beginDoubt(fmt.Sprintf("the clock is %s ahead of when the node last ran", ahead.Round(time.Second)))
 	}
 	d.saveNote()
@@ -109,13 +109,13 @@ func (d *DeleteTime) beginDoubt(why string) {
 
 // saveNote stores what the next start must know, if that has changed or is old. If it fails, a later check tries again.
 func (d *DeleteTime) saveNote() {
-	changed := d.noted.doubted != d.doubted
-	if !changed && d.lastWall.Sub(d.noted.seen).Abs() < noteEvery {
+	changed := d.noted.Doubted != d.doubted
+	if !changed && d.lastWall.Sub(d.noted.Seen).Abs() < noteEvery {
 		return
 	}
-	now := ClockNote{seen: d.lastWall, doubted: d.doubted}
+	now := ClockNote{Seen: d.lastWall, Doubted: d.doubted}
 	// The first note must be durable, because a start doubts nothing after the empty note of a new node.
-	durable := changed || d.noted.seen.IsZero()
+	durable := changed || d.noted.Seen.IsZero()
 	err := d.Note(now, durable)
 	if err == nil {
 		d.noted = now
@@ -139,7 +139,7 @@ const (
 func (d *Dir) ReadClock() (ClockNote, error) {
 	f, err := d.Fs.Open(clockFile)
 	if err != nil {
-		return ClockNote{doubted: true}, err
+		return ClockNote{Doubted: true}, err
 	}
 	defer f.Close()
 	b := make([]byte, clockBytes)
@@ -150,9 +150,9 @@ func (d *Dir) ReadClock() (ClockNote, error) {
 		err = fmt.Errorf("%q is neither %q nor %q", belief, clockBelief, clockDoubt)
 	}
 	if err != nil {
-		return ClockNote{doubted: true}, fmt.Errorf("%s: %w", clockFile, err)
+		return ClockNote{Doubted: true}, fmt.Errorf("%s: %w", clockFile, err)
 	}
-	return ClockNote{seen: seen, doubted: belief == clockDoubt}, nil
+	return ClockNote{Seen: seen, Doubted: belief == clockDoubt}, nil
 }
 
 // WriteClock stores a note. Without durable, a power cut may leave an older note, which only makes the next start more
@@ -174,10 +174,10 @@ func (d *Dir) WriteClock(now ClockNote, durable bool) (err error) {
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	belief := clockBelief
-	if now.doubted {
+	if now.Doubted {
 		belief = clockDoubt
 	}
-	if _, err := f.WriteAt([]byte(now.seen.UTC().Format(clockLayout)+" "+belief), 0); err != nil || !durable {
+	if _, err := f.WriteAt([]byte(now.Seen.UTC().Format(clockLayout)+" "+belief), 0); err != nil || !durable {
 		return err
 	}
 	return f.Sync()

@@ -124,7 +124,7 @@ func TestClockJumpsAcrossRestarts(t *testing.T) {
 
 	now.Add(-365 * 24 * time.Hour.Milliseconds()) // an operator has corrected the clock
 	n = start()
-	if noted, err := n.Disk.Data.ReadClock(); !noted.Doubted() || err != nil {
+	if noted, err := n.Disk.Data.ReadClock(); !noted.Doubted || err != nil {
 		t.Errorf("the doubt has ended before the clock was steady: %+v, %v", noted, err)
 	}
 }
@@ -144,7 +144,7 @@ func TestClockSettles(t *testing.T) {
 	now.Add(time.Hour.Milliseconds())
 	doubted := func() bool {
 		noted, err := n.Disk.Data.ReadClock()
-		return noted.Doubted() && err == nil
+		return noted.Doubted && err == nil
 	}
 	Eventually(t, "the clock is in doubt", doubted)
 	Eventually(t, "it is believed again", func() bool { return !doubted() })
@@ -166,12 +166,12 @@ func TestClockJumpsBeforeAKill(t *testing.T) {
 	noted := func(n *node.Node) (c disk.ClockNote) {
 		Eventually(t, "the clock is noted", func() (ok bool) {
 			c, _ = n.Disk.Data.ReadClock()
-			return !c.Seen().IsZero()
+			return !c.Seen.IsZero()
 		})
 		return c
 	}
 	n := start()
-	if c := noted(n); c.Doubted() {
+	if c := noted(n); c.Doubted {
 		t.Fatal("the clock of a new node is in doubt")
 	}
 	p := Connect(t, n)
@@ -182,7 +182,7 @@ func TestClockJumpsBeforeAKill(t *testing.T) {
 	StopNode(t, n) // the node stops without looking at the clock
 
 	n = start()
-	Eventually(t, "the clock is in doubt", func() bool { return noted(n).Doubted() })
+	Eventually(t, "the clock is in doubt", func() bool { return noted(n).Doubted })
 	p = Connect(t, n)
 	if h, got := p.Fetch(wire.Fetch{Stream: st.ID, MaxBytes: 1 << 20, Start: wire.Start{From: wire.FromFirst}}); h.LogStart != 0 || len(got) != 5 {
 		t.Errorf("log start %d, %d records, want 0 and 5", h.LogStart, len(got))

@@ -69,11 +69,11 @@ func TestClockNotes(t *testing.T) {
 	if err := d.Fs.Remove(clockFile); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := d.ReadClock(); !got.doubted || err == nil {
+	if got, err := d.ReadClock(); !got.Doubted || err == nil {
 		t.Errorf("a node that has lost its note: %+v, %v", got, err)
 	}
 	for _, want := range []ClockNote{{time.UnixMilli(1e12).UTC(), true}, {time.UnixMilli(2e12).UTC(), false}} {
-		if err := d.WriteClock(want, want.doubted); err != nil {
+		if err := d.WriteClock(want, want.Doubted); err != nil {
 			t.Fatal(err)
 		}
 		if got, err := d.ReadClock(); got != want || err != nil {
@@ -84,7 +84,7 @@ func TestClockNotes(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(d.Dir, clockFile), []byte(damaged), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got, err := d.ReadClock(); !got.doubted || err == nil {
+		if got, err := d.ReadClock(); !got.Doubted || err == nil {
 			t.Errorf("%q is read as %+v, %v", damaged, got, err)
 		}
 	}

@@ -24,10 +24,10 @@ func (dk *Disk) MayDelete() bool {
 	if !dk.CatalogOld.Load() {
 		return true
 	}
-	if dk.Data.Exists(olderMark) {
+	if dk.Data.Exists(OlderMark) {
 		return false
 	}
-	dk.Log.Info("an operator has confirmed the streams: retention and purges resume", zap.String("removed", olderMark))
+	dk.Log.Info("an operator has confirmed the streams: retention and purges resume", zap.String("removed", OlderMark))
 	dk.CatalogOld.Store(false)
 	return true
 }

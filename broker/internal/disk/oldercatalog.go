@@ -21,8 +21,8 @@ import (
 // checked the streams.
 const (
 	seenMark = "catalog.seen" // the catalog's last applied index, as 20 digits that are overwritten in place
-	// catalog.seen is renamed to this if the catalog ends before that index; an operator removes it.
-	olderMark = "catalog.older"
+	// OlderMark is the name that catalog.seen gets if the catalog ends before that index. An operator removes the file.
+	OlderMark = "catalog.older"
 )
 
 // catalogNoteEvery is how often the node stores the catalog's index.
@@ -57,7 +57,7 @@ func (dk *Disk) compareCatalog(inDoubt bool) error {
 				return err
 			}
 		}
-		if err := dk.Data.Fs.Rename(seenMark, olderMark); err != nil {
+		if err := dk.Data.Fs.Rename(seenMark, OlderMark); err != nil {
 			return err
 		}
 		if err := dk.Data.Fs.SyncDir("."); err != nil {
@@ -65,10 +65,10 @@ func (dk *Disk) compareCatalog(inDoubt bool) error {
 		}
 		dk.catalogSeen = 0
 	}
-	if dk.Data.Exists(olderMark) {
+	if dk.Data.Exists(OlderMark) {
 		dk.Log.Warn(
 			"the catalog is older than the data, for example because it was restored from a copy. The streams are as they were then. Until an operator has checked them, retention and purges delete nothing. "+
-				"Look at what the streams keep, and at the deleted ones (tidewire stream ls --deleted); then remove the file", zap.String("file", dk.Data.Path(olderMark)))
+				"Look at what the streams keep, and at the deleted ones (tidewire stream ls --deleted); then remove the file", zap.String("file", dk.Data.Path(OlderMark)))
 		dk.CatalogOld.Store(true)
 	}
 	return nil
@@ -106,12 +106,12 @@ func (dk *Disk) NoteOlderCatalog() string {
 	if !dk.CatalogOld.Load() {
 		return ""
 	}
-	return "older than the data: no retention and no purges until " + olderMark + " is removed from its directory"
+	return "older than the data: no retention and no purges until " + OlderMark + " is removed from its directory"
 }
 
 // MarkCatalogOlder notes that the catalog is about to lose its end, with the consent of an operator.
 func (d *Dir) MarkCatalogOlder() error {
-	return errors.Join(d.Replace(olderMark, nil), d.Replace(seenMark, fmt.Appendf(nil, "%020d\n", 0)))
+	return errors.Join(d.Replace(OlderMark, nil), d.Replace(seenMark, fmt.Appendf(nil, "%020d\n", 0)))
 }
 
 // readSeen reads seenMark; 0 if nothing was noted.

@@ -13,8 +13,10 @@ import (
 )
 
 const (
-	reserveFile  = "reserve"
-	reserveBytes = 8 << 20
+	// ReserveFile is the name of the reserve in the data directory.
+	ReserveFile = "reserve"
+	// ReserveBytes is the size of the reserve, without the part for the write-ahead log. A small disk has less.
+	ReserveBytes = 8 << 20
 
 	// A write gets minDraw bytes of the reserve, and twice as many after each further failure, up to maxDraw.
 	minDraw = 4 << 10
@@ -67,11 +69,11 @@ func (r *reserve) retryDirChangeAfter(err error, change func() error) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	before, _ := r.fs.Size(reserveFile) // without the file, there is nothing to draw
+	before, _ := r.fs.Size(ReserveFile) // without the file, there is nothing to draw
 	for lacksSpace(err) && r.drawLocked(directoryDraw) {
 		err = change()
 	}
-	if f, openErr := r.fs.Open(reserveFile); openErr == nil {
+	if f, openErr := r.fs.Open(ReserveFile); openErr == nil {
 		allocate(f, before, maxDraw)
 		allocate(f, before, minDraw)
 		_ = f.Close() // nothing was written
@@ -97,7 +99,7 @@ func lacksSpace(err error) bool {
 
 // drawLocked frees bytes of the reserve, and reports whether there were any. If the file cannot shrink, it frees all.
 func (r *reserve) drawLocked(bytes int64) bool {
-	f, err := r.fs.Open(reserveFile)
+	f, err := r.fs.Open(ReserveFile)
 	if err != nil {
 		return false
 	}
@@ -105,16 +107,16 @@ func (r *reserve) drawLocked(bytes int64) bool {
 	size, err := f.Size()
 	shrunk := err == nil && size > 0 && f.Truncate(max(size-bytes, 0)) == nil
 	_ = f.Close() // nothing was written
-	return shrunk || r.fs.Remove(reserveFile) == nil
+	return shrunk || r.fs.Remove(ReserveFile) == nil
 }
 
 // grow extends the file to size. It allocates blocks or writes zeros, as a file with holes takes no space.
 func (r *reserve) grow(size int64) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	f, err := r.fs.Open(reserveFile)
+	f, err := r.fs.Open(ReserveFile)
 	if errors.Is(err, fs.ErrNotExist) {
-		f, err = r.fs.Create(reserveFile)
+		f, err = r.fs.Create(ReserveFile)
 	}
 	if err != nil {
 		return err
@@ -143,9 +145,9 @@ func allocate(f storage.File, size, piece int64) {
 func (dk *Disk) keepReserve() error {
 	d := dk.State()
 	r := dk.Data.reserve
-	size := min(reserveBytes, d.Floor/2) // a small disk has a small reserve
+	size := min(ReserveBytes, d.Floor/2) // a small disk has a small reserve
 	wal := dk.WAL.Stats()
-	have, err := r.fs.Size(reserveFile)
+	have, err := r.fs.Size(ReserveFile)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

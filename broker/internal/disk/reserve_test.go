@@ -29,7 +29,7 @@ func TestWhatDrawsOnTheReserve(t *testing.T) {
 		"a note":        {func(d *Dir) error { return d.WritePeers(nil) }, crashfs.OpWrite, syscall.ENOSPC, 2, 0, true},
 	} {
 		files := crashfs.New()
-		files.WriteFile(reserveFile, make([]byte, whole))
+		files.WriteFile(ReserveFile, make([]byte, whole))
 		files.Fault = func(op crashfs.Op, _ string) error {
 			if op != tc.op || tc.times == 0 {
 				return nil
@@ -39,7 +39,7 @@ func TestWhatDrawsOnTheReserve(t *testing.T) {
 		}
 		r := &reserve{fs: files}
 		err := tc.do(&Dir{Fs: reserveFS{files, r}, reserve: r})
-		if drawn := whole - len(files.ReadFile(reserveFile)); drawn != tc.drawn || (err != nil) != tc.fails || tc.fails && !errors.Is(err, tc.fault) {
+		if drawn := whole - len(files.ReadFile(ReserveFile)); drawn != tc.drawn || (err != nil) != tc.fails || tc.fails && !errors.Is(err, tc.fault) {
 			t.Errorf("%s: drew %d bytes, want %d; %v", name, drawn, tc.drawn, err)
 		}
 	}

@@ -14,7 +14,7 @@ import (
 // on a full disk the node renames one of these instead of creating a file.
 const (
 	spareDir   = "reserve.files"
-	spareFiles = reserveBytes / minDraw // as many as the reserve can fill
+	spareFiles = ReserveBytes / minDraw // as many as the reserve can fill
 )
 
 // create creates a file. On a full disk it uses a spare file, or else space from the reserve.

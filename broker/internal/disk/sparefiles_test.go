@@ -13,7 +13,7 @@ func (likeXFS) IsXFS() bool { return true }
 
 func TestSpareFiles(t *testing.T) {
 	files := crashfs.New()
-	files.WriteFile(reserveFile, make([]byte, directoryDraw))
+	files.WriteFile(ReserveFile, make([]byte, directoryDraw))
 	r := &reserve{fs: likeXFS{files}}
 	d := &Dir{Fs: reserveFS{files, r}, reserve: r}
 	check := func(err error, want int) {
@@ -30,7 +30,7 @@ func TestSpareFiles(t *testing.T) {
 		return nil
 	}
 	check(d.Replace("file", []byte("x")), spareFiles-1)
-	if left := len(files.ReadFile(reserveFile)); left != directoryDraw {
+	if left := len(files.ReadFile(ReserveFile)); left != directoryDraw {
 		t.Errorf("the reserve has only %d bytes", left)
 	}
 	if _, err := d.Fs.Create("file"); err == nil || string(files.ReadFile("file")) != "x" {
