@@ -38,14 +38,14 @@ type AuditEntry struct {
 
 // The values of AuditEntry.Outcome.
 const (
-	auditOK      = "ok"
-	auditRefused = "refused"
-	auditFailed  = "failed"
+	AuditOK      = "ok"
+	AuditRefused = "refused"
+	AuditFailed  = "failed"
 )
 
 const (
-	// auditQueue is how many entries may wait to be written.
-	auditQueue = 4096
+	// AuditQueue is how many entries may wait to be written.
+	AuditQueue = 4096
 	// Refusals get refusalRate lines a second, after a burst. A client that is refused a million times must neither
 	// fill the disk nor push administrative acts out of the queue. The other refusals are counted, and the counts get a
 	// line each floodEvery.
@@ -79,7 +79,7 @@ func (gd *Guard) OpenAudit() error {
 	a := &Audit{
 		path:     gd.Config().AuditLog,
 		log:      gd.Log.Named("audit"),
-		entries:  make(chan AuditEntry, auditQueue),
+		entries:  make(chan AuditEntry, AuditQueue),
 		refusals: rate.NewLimiter(refusalRate, refusalBurst),
 		quit:     make(chan struct{}),
 	}
@@ -109,8 +109,8 @@ func (a *Audit) Refused(id *auth.Identity, action auth.Action, resource string, 
 	if denied, ok := errors.AsType[*auth.DeniedError](err); ok {
 		resource = denied.Resource // the subject that is the reason
 	}
-	if len(a.entries) < auditQueue/2 && a.refusals.Allow() {
-		e := AuditEntry{Action: string(action), Resource: resource, Outcome: auditRefused, Error: err.Error()}
+	if len(a.entries) < AuditQueue/2 && a.refusals.Allow() {
+		e := AuditEntry{Action: string(action), Resource: resource, Outcome: AuditRefused, Error: err.Error()}
 		select {
 		case a.entries <- entryOf(id, e):
 			return
@@ -127,10 +127,10 @@ func (a *Audit) Refused(id *auth.Identity, action auth.Action, resource string, 
 		Token:   id.Token,
 		From:    id.Remote.Addr().String(),
 		Action:  string(action),
-		Outcome: auditRefused,
+		Outcome: AuditRefused,
 	}
 	if a.floods[flood] == 0 && len(a.floods) >= maxFloods {
-		flood = AuditEntry{Who: "others", Outcome: auditRefused}
+		flood = AuditEntry{Who: "others", Outcome: AuditRefused}
 	}
 	if a.floods == nil {
 		a.floods = make(map[AuditEntry]int)
@@ -144,9 +144,9 @@ func (a *Audit) Acted(id *auth.Identity, action, resource, request string, err e
 	if a == nil {
 		return
 	}
-	e := AuditEntry{Action: action, Resource: resource, Request: request, Outcome: auditOK}
+	e := AuditEntry{Action: action, Resource: resource, Request: request, Outcome: AuditOK}
 	if err != nil {
-		e.Outcome = auditFailed
+		e.Outcome = AuditFailed
 		e.Error = err.Error()
 	}
 	select {

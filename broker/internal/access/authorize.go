@@ -152,7 +152,7 @@ func (gd *Guard) Decide(
 	case standard && gd.Certs != nil:
 		rules := gd.Rules()
 		if rules == nil {
-			return errNoRules
+			return ErrNoRules
 		}
 		known.resetIfStale(rules, id.Principal())
 		return known.decide(id, action, resource, subjects)
@@ -271,9 +271,9 @@ var (
 		Message: "this node does not have the catalog of its cluster yet: " +
 			"try again, or use another node. If this lasts, start the nodes that are down",
 	}
-	// errNoRules refuses requests in a node of a cluster until its catalog is up to date. Any client gets it, so it
+	// ErrNoRules refuses requests in a node of a cluster until its catalog is up to date. Any client gets it, so it
 	// names no nodes and no cause.
-	errNoRules = &wire.Error{
+	ErrNoRules = &wire.Error{
 		Code:       wire.CodeOverloaded,
 		Bits:       wire.ErrorRetriable,
 		RetryAfter: time.Second,

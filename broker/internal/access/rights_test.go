@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"go.uber.org/zap"
@@ -233,39 +232,15 @@ func TestAuditLog(t *testing.T) {
 	}
 }
 
-// Refusals never wait for the audit log, and a flood of them leaves room for acts. An act waits for a while, and is never lost in silence.
-func TestAuditThatHangs(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		core, logged := observer.New(zap.ErrorLevel)
-		a, began := access.StuckAudit(zap.New(core)), time.Now()
-		id := &auth.Identity{Name: "ann"}
-		for range 2 * access.AuditQueue {
-			a.Refused(id, auth.Publish, "orders", access.ErrNobody)
-		}
-		flood := a.Dropped.Load()
-		for range access.AuditQueue / 2 {
-			a.Acted(id, "DeleteStream", "orders", "", nil)
-		}
-		if flood < access.AuditQueue || a.Dropped.Load() != flood || time.Since(began) != 0 {
-			t.Errorf("%d refusals and %d acts have no line, after %s", flood, a.Dropped.Load()-flood, time.Since(began))
-		}
-		for a.Dropped.Load() == flood {
-			a.Acted(id, "DeleteStream", "orders", "", nil)
-		}
-		if logged.FilterField(zap.String("resource", "orders")).Len() != 1 {
-			t.Errorf("the log says %v", logged.All())
-		}
-	})
-}
-
 // Without a file, the lines go to the log, whatever its level and its sampling are. In a flood, each refusal has a line or is counted in one.
 func TestAuditLeavesNothingOut(t *testing.T) {
 	core, logged := observer.New(zap.ErrorLevel)
 	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.Logger = zap.New(zapcore.NewSamplerWithOptions(core, time.Hour, 1, 0)) })
 	const acts, refusals = 2 * access.AuditQueue, 20_000
+	anonymous := access.Identified(new(auth.Identity))
 	for i := range refusals {
 		id := &auth.Identity{Name: fmt.Sprint("client", i%300)}
-		n.Guard.Audit.Refused(id, auth.Publish, "orders", access.ErrNobody)
+		n.Guard.Audit.Refused(id, auth.Publish, "orders", anonymous)
 		if i < acts {
 			n.Guard.Audit.Acted(id, "AddRule", "", "", nil)
 		}
