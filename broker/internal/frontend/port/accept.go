@@ -30,7 +30,7 @@ type acceptor struct {
 	lastLogged time.Time     // when the log last said that connections are refused
 	notLogged  int           // connections refused since then
 
-	refused     [maxRefused]sys.Conn // a ring of refused connections that stay open to read the reason; only run uses it
+	refused     [MaxRefused]sys.Conn // a ring of refused connections that stay open to read the reason; only run uses it
 	nextRefused int                  // where in refused the next connection goes
 	lingering   sync.WaitGroup       // the goroutines that read from refused
 }
@@ -157,9 +157,9 @@ func (a *acceptor) openSpare() {
 	}
 }
 
-// maxRefused is how many refused connections stay open for a moment. One more closes the oldest. They use
+// MaxRefused is how many refused connections stay open for a moment. One more closes the oldest. They use
 // descriptors of the reserve.
-const maxRefused = 16
+const MaxRefused = 16
 
 // refuse sends OVERLOADED and closes the connection. It never waits, because the frame fits into an empty socket buffer.
 //
@@ -190,7 +190,7 @@ func (a *acceptor) refuse(c sys.Conn, value uint64, detail wire.Detail, why stri
 		return true
 	}
 	sent := sendRefusal(nil)
-	ringSize := min(maxRefused, max(sys.FileReserve(sys.OpenFileLimit())/4, 1))
+	ringSize := min(MaxRefused, max(sys.FileReserve(sys.OpenFileLimit())/4, 1))
 	i := a.nextRefused % ringSize
 	a.nextRefused = i + 1
 	if oldest := a.refused[i]; oldest != nil {

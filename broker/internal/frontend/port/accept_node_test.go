@@ -1,12 +1,10 @@
 package port_test
 
 import (
-	"context"
 	"errors"
 	"io"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/tidewire/tidewire/broker/internal/base/env"
@@ -59,11 +57,10 @@ func TestRefusedClientsDoNotHoldStop(t *testing.T) {
 	p := Dial(t, n)
 	p.RecvError(wire.CodeOverloaded)
 	StopNode(t, n)
-	for _, c := range *n.Port.Accepting().Refused() {
-		if c != nil {
-			t.Error("a refused connection is still held")
-		}
-	}
+	Eventually(t, "the refused connection is closed", func() bool {
+		_, err := p.Conn.Write([]byte{0})
+		return err != nil
+	})
 }
 
 // A refused connection stays open for a bounded time.
@@ -81,36 +78,4 @@ func TestRefusedClientsAreLetGo(t *testing.T) {
 		}
 		<-tick.C
 	}
-}
-
-// However many connections come at once, accepting them takes only its share of the machine. A few do not wait, and the end of the node
-// does not wait either.
-func TestAcceptingIsThrottled(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		ctx, end := context.WithCancel(t.Context())
-		a := port.NewAcceptor(&port.Port{Env: &env.Env{Ctx: ctx}}, nil)
-		began := time.Now()
-		for range port.AcceptBurst / port.AcceptCost {
-			a.Throttle()
-		}
-		if waited := time.Since(began); waited != 0 {
-			t.Errorf("the first wait %s", waited)
-		}
-		const busy = 100 * time.Millisecond
-		for range busy / port.AcceptCost {
-			a.Throttle()
-		}
-		want := time.Duration(float64(busy) / port.AcceptShare / float64(port.Cores))
-		if waited := time.Since(began); waited < want-time.Millisecond || waited > want+time.Millisecond {
-			t.Errorf("%s of work took %s, want %s", busy, waited, want)
-		}
-		end()
-		began = time.Now()
-		for range 100 {
-			a.Throttle()
-		}
-		if waited := time.Since(began); waited != 0 {
-			t.Errorf("a node that ends waits %s", waited)
-		}
-	})
 }

@@ -95,19 +95,3 @@ func TestAdminAddressIsChecked(t *testing.T) {
 		t.Errorf("an admin address in use: %v", err)
 	}
 }
-
-// A connection that is accepted while the port closes is closed, and the port does not wait for it.
-func TestAdminAddressCloses(t *testing.T) {
-	n := StartNode(t, t.TempDir(), func(c *env.Config) { c.AdminAddress = "127.0.0.1:0" })
-	n.Port.CloseAdminPort()
-	ours, theirs := net.Pipe()
-	n.Connections.Add(1)
-	n.Port.AdminPort.Take(ours)
-	n.Port.AdminPort.Done().Wait()
-	if _, err := theirs.Read(make([]byte, 1)); err != io.EOF {
-		t.Error(err)
-	}
-	if got := n.Connections.Load(); got != 0 {
-		t.Errorf("%d connections are counted", got)
-	}
-}

@@ -37,12 +37,13 @@ import (
 // TLSResult is how a TLS handshake ended.
 type TLSResult uint8
 
+// The values of TLSResult, and their number.
 const (
-	tlsOK          TLSResult = iota
-	tlsPlain                 // the client does not use TLS
-	tlsCertificate           // the client's certificate is not valid here
-	tlsSilent                // the client sent nothing for too long, or too many others came meanwhile
-	tlsFailed                // anything else, such as a client that does not accept the node's certificate
+	TLSOK          TLSResult = iota
+	TLSPlain                 // the client does not use TLS
+	TLSCertificate           // the client's certificate is not valid here
+	TLSSilent                // the client sent nothing for too long, or too many others came meanwhile
+	TLSFailed                // anything else, such as a client that does not accept the node's certificate
 	TLSResults
 )
 
@@ -173,7 +174,7 @@ func (pt *Port) HandshakeTLS(c sys.Conn) (*TLSStream, error) {
 	s := &TLSStream{port: pt, socket: c, records: &TLSRecords{Conn: c}, Identity: access.Anonymous(c.RemoteAddr())}
 	s.Conn = tls.Server(s.records, pt.TLS)
 	err := s.Handshake()
-	result := tlsOK
+	result := TLSOK
 	headerErr, _ := errors.AsType[tls.RecordHeaderError](err)
 	_, badCertificate := errors.AsType[*tls.CertificateVerificationError](err)
 	switch {
@@ -183,17 +184,17 @@ func (pt *Port) HandshakeTLS(c sys.Conn) (*TLSStream, error) {
 			pt.guard.NoteCertificate(&s.Identity, certificates[0])
 		}
 	case badCertificate, errors.Is(err, creds.ErrHolder):
-		result = tlsCertificate
+		result = TLSCertificate
 	case headerErr.Conn != nil: // the first bytes are no TLS record
-		result = tlsPlain
+		result = TLSPlain
 	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, net.ErrClosed):
-		result = tlsSilent
+		result = TLSSilent
 		pt.Closures[env.ClosedHandshake].Add(1)
 	case errors.Is(err, io.EOF): // a probe that only connects
-		result = tlsFailed
+		result = TLSFailed
 		return nil, err
 	default:
-		result = tlsFailed
+		result = TLSFailed
 	}
 	pt.Handshakes.Results[result].Add(1)
 	if err != nil {
@@ -201,10 +202,10 @@ func (pt *Port) HandshakeTLS(c sys.Conn) (*TLSStream, error) {
 			zap.Stringer("result", result), zap.Error(err))
 		pt.countHandshake(&s.Identity, result, err)
 		switch result {
-		case tlsPlain:
+		case TLSPlain:
 			refusePlain(c, headerErr.RecordHeader[:])
-		case tlsCertificate, tlsFailed:
-			if result == tlsCertificate {
+		case TLSCertificate, TLSFailed:
+			if result == TLSCertificate {
 				_ = pt.guard.Unknown(&s.Identity, err)
 			}
 			sys.Linger(c) // so that the client reads the alert, which says why
@@ -228,9 +229,9 @@ func (pt *Port) countHandshake(id *auth.Identity, result TLSResult, err error) {
 	} else if rejectedByClient.MatchString(message) {
 		message = "the client seems to reject the certificate of the node (" + message + ")"
 		about.Detail = wire.DetailDistrusted
-	} else if result == tlsPlain {
+	} else if result == TLSPlain {
 		message = "the client does not use TLS"
-	} else if _, disconnected := errors.AsType[syscall.Errno](err); disconnected || result == tlsSilent {
+	} else if _, disconnected := errors.AsType[syscall.Errno](err); disconnected || result == TLSSilent {
 		return
 	}
 	pt.Failures.Add(failures.Refusal("", id, "", diagnose.ReasonTLS, message, about))
@@ -279,7 +280,8 @@ func (s *TLSStream) handOver(h *Handoff, first []byte) {
 	}
 }
 
-const onlyTLS = "this node serves only TLS"
+// OnlyTLS begins the answer to a client that does not use TLS.
+const OnlyTLS = "this node serves only TLS"
 
 // refusePlain answers a client that does not use TLS, in its own protocol. header is how the client began.
 func refusePlain(c sys.Conn, header []byte) {
@@ -290,13 +292,13 @@ func refusePlain(c sys.Conn, header []byte) {
 		refusal := &wire.Error{
 			Code:    wire.CodeAuth,
 			Bits:    wire.ErrorEndsConnection,
-			Message: onlyTLS + ": connect with a certificate or a token",
+			Message: OnlyTLS + ": connect with a certificate or a token",
 		}
 		answer = refusal.AppendTo(nil, 0)
 	case strings.HasPrefix(string(header), "PRI"): // the preface of HTTP/2
-		answer = goawayHTTP2(onlyTLS + ": connect with a certificate or a token")
+		answer = goawayHTTP2(OnlyTLS + ": connect with a certificate or a token")
 	case protocol != sniff.Foreign && protocol != sniff.Kafka: // Kafka's protocol has no such answer
-		answer = badRequest(onlyTLS + ": use https, with a certificate or a token")
+		answer = badRequest(OnlyTLS + ": use https, with a certificate or a token")
 	default:
 		return
 	}
