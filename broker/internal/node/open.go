@@ -16,6 +16,9 @@ import (
 
 var errReplaceWithoutJoin = env.RefusedByCluster(errors.New("--replace needs --join with the address of a node of the cluster"))
 
+// openCatalog is a variable so that tests can hold the callbacks of the catalog.
+var openCatalog = catalog.OpenCatalog
+
 // open opens the data directory, the catalog and the partitions. migrated says that the previous attempt to start has
 // migrated them.
 func (n *Node) open(ctx context.Context, migrated bool) (err error) {
@@ -103,7 +106,7 @@ func (n *Node) open(ctx context.Context, migrated bool) (err error) {
 		cfg.TooFull = n.Placer.TooFull
 		cfg.Join = n.Identity.Joined()
 	}
-	n.Catalog, err = catalog.OpenCatalog(ctx, cfg)
+	n.Catalog, err = openCatalog(ctx, cfg)
 	if err != nil {
 		return err
 	}

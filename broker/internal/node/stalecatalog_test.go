@@ -1,11 +1,10 @@
-package env_test
+package node_test
 
 import (
 	"context"
 	"errors"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -23,13 +22,7 @@ func holdCatalog(t *testing.T, n *node.Node) (release func()) {
 	if n.Catalog.Leads() {
 		t.Fatal("the node leads the catalog")
 	}
-	n.Requests.Mu().Lock()
-	var once atomic.Bool
-	release = func() {
-		if once.CompareAndSwap(false, true) {
-			n.Requests.Mu().Unlock()
-		}
-	}
+	release = n.HoldCatalog()
 	t.Cleanup(release)
 	return release
 }

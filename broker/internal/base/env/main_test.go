@@ -1,9 +1,0 @@
-package env_test
-
-import (
-	"testing"
-
-	"github.com/tidewire/tidewire/broker/internal/testing/nodetest"
-)
-
-func TestMain(m *testing.M) { nodetest.Main(m) }
