@@ -53,7 +53,7 @@ func (s *State) Accepts(format int) error {
 }
 
 func (n *Node) tooOld(format int) error {
-	detail := fmt.Sprintf("its version of Tidewire is too old for data format %d: upgrade that node", format)
+	detail := fmt.Sprintf("the version that it last ran is too old for data format %d: upgrade that node", format)
 	if n.Address != "" {
 		detail += " (" + n.Address + ")"
 	}

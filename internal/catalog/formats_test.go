@@ -22,7 +22,7 @@ func TestUpgradeNeedsAllNodes(t *testing.T) {
 		return all[1].Announce(t.Context(), node)
 	}
 	for why, run := range map[string]string{
-		"node 2.1: its version of Tidewire is too old": NewRun(0),
+		"node 2.1: the version that it last ran is too old": NewRun(0),
 		"cluster.max-format of node 2":                 NewRun(FloorFormat),
 	} {
 		if err := announce(run, FloorFormat); err != nil {

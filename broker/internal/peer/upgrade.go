@@ -46,18 +46,14 @@ func (ps *Peers) KeepUpgrading() {
 // Upgrade begins the newest data format, and returns the format before. With check, it changes nothing.
 //
 // All nodes must answer: the catalog knows only the version with which each last ran, and one that is down may have
-// been rolled back since.
+// been upgraded or rolled back since.
 func (ps *Peers) Upgrade(ctx context.Context, check bool) (before int, err error) {
 	if err := ps.Catalog.Confirm(ctx); err != nil {
 		return 0, err
 	}
-	state := ps.Catalog.State()
-	before = state.Format
+	before = ps.Catalog.State().Format
 	if before == catalog.NewestFormat {
 		return before, nil
-	}
-	if err := state.Accepts(catalog.NewestFormat); err != nil {
-		return before, err
 	}
 	if silent := ps.syncCatalogs(ctx); len(silent) > 0 {
 		return before, &wire.Error{
@@ -66,6 +62,13 @@ func (ps *Peers) Upgrade(ctx context.Context, check bool) (before int, err error
 			Message: fmt.Sprintf("node %d does not answer, so its version is not known: "+
 				"start it with this version, or remove it with `tidewire cluster remove %[1]d`", slices.Min(silent)),
 		}
+	}
+	// A node announces its version before it answers as ready, so the catalog has all versions after this.
+	if err := ps.Catalog.Confirm(ctx); err != nil {
+		return before, err
+	}
+	if err := ps.Catalog.State().Accepts(catalog.NewestFormat); err != nil {
+		return before, err
 	}
 	if check {
 		return before, nil

@@ -116,7 +116,7 @@ func TestMigrationNeedsAMajority(t *testing.T) {
 	second.start()
 	w.await("start", patience, first.started)
 	w.await("start", patience, second.started)
-	w.staysAtFloor("its version of Tidewire is too old")
+	w.staysAtFloor("node 3 does not answer")
 	check()
 
 	last.start()
