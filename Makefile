@@ -43,8 +43,8 @@ tools: ## install the programs that test-system needs; needs root
 
 # lint runs go vet, so the tests do without it: theirs would analyse all dependencies again.
 # Most tests wait for disks or elections, so more packages run at once than there are cores, and the slowest begin first.
-SLOW := ./cmd/tidewire ./raft/... ./storage ./broker/internal/frontend/native ./broker/internal/replica
-SLOW += ./broker/internal/frontend/nats ./broker/internal/frontend/records ./broker/internal/upkeep ./broker/internal/consume ./broker/internal/node/manage ./internal/catalog ./broker/internal/engine
+SLOW := ./cmd/tidewire ./test/compat ./raft/... ./storage ./internal/catalog
+SLOW += $(addprefix ./broker/internal/,frontend/native frontend/httpapi node/manage frontend/nats frontend/kafka testing/integration/...)
 
 unit: build ## run the Go tests without a build tag, which include the short end-to-end tests [TAGS=curl: also the HTTP guide]
 	$(GOTEST) -vet=off -tags "$(TAGS)" -p 4 -timeout 20m ./test $(SLOW) ./...
@@ -86,9 +86,10 @@ series: ## check the forecasts and the detector of unusual traffic against real 
 race: race-packages race-nodes ## run the tests under the race detector, some end-to-end tests too; needs a C compiler
 
 # The packages that pass records between goroutines, the slowest first. Their tests include real clusters with consumers, moves and failover.
-CONCURRENT := ./raft/... $(addprefix ./broker/internal/,frontend/native consume engine frontend/kafka node upkeep peer frontend/httpapi frontend/port replica placement)
-CONCURRENT += ./broker/internal/frontend/records ./internal/catalog ./client/go ./storage ./broker/internal/frontend/nats/...
-CONCURRENT += ./broker/internal/replica/streamrules ./broker/internal/base/memory
+CONCURRENT := ./raft/... $(addprefix ./broker/internal/,frontend/native frontend/kafka node frontend/httpapi frontend/records frontend/nats/...)
+CONCURRENT += $(addprefix ./broker/internal/testing/integration/,consume engine upkeep peer port replica)
+CONCURRENT += ./internal/catalog ./client/go ./storage
+CONCURRENT += $(addprefix ./broker/internal/,consume engine peer frontend/port replica placement replica/streamrules base/memory)
 
 race-core: ## run the tests of the concurrent packages under the race detector; needs a C compiler
 	$(GOTEST) -vet=off -race -p 4 -timeout 20m $(CONCURRENT)

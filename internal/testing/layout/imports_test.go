@@ -85,6 +85,18 @@ func TestRowsOfANode(t *testing.T) {
 	}
 }
 
+// Go compiles each package between a tested package and nodetest again, for that one test. Below the front ends, that
+// is most of a node.
+func TestLowerRowsStartNoNodes(t *testing.T) {
+	_, frontEnds := rowOf("./broker/internal/frontend")
+	for _, p := range list(t, "./broker/internal/...") {
+		_, row := rowOf(p.ImportPath)
+		if row < frontEnds && slices.Contains(p.XTestImports, "./broker/internal/testing/nodetest") {
+			t.Errorf("a test of %s starts nodes: move it to broker/internal/testing/integration", p.ImportPath)
+		}
+	}
+}
+
 // The engine and replica.Reader decide for the front ends, so these must not reach a log by themselves.
 func TestFrontEndsReachNoLog(t *testing.T) {
 	for _, p := range list(t, "./broker/internal/frontend/...") {

@@ -18,19 +18,20 @@ const module = "github.com/tidewire/tidewire"
 
 // listed is a package as go list prints it. Paths within the module are relative to its root.
 type listed struct {
-	ImportPath string
-	Name       string
-	GoFiles    []string
-	Imports    []string
-	Standard   bool
-	Module     *struct{ Path string }
+	ImportPath   string
+	Name         string
+	GoFiles      []string
+	Imports      []string
+	XTestImports []string
+	Standard     bool
+	Module       *struct{ Path string }
 }
 
 // list runs go list on the module with args, which are flags and patterns.
 func list(t *testing.T, args ...string) []listed {
 	t.Helper()
 	// Without a list of fields, go list also finds out which packages are stale, and for that it reads all their files.
-	const fields = "ImportPath,Name,GoFiles,Imports,Standard,Module"
+	const fields = "ImportPath,Name,GoFiles,Imports,XTestImports,Standard,Module"
 	cmd := exec.Command("go", append([]string{"list", "-json=" + fields, "-tags", "faults,python,long,nightly,sim"}, args...)...)
 	cmd.Dir = "../../.."
 	var stderr bytes.Buffer

@@ -1,3 +1,5 @@
+//go:build sim || faults
+
 package placement_test
 
 import (

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -30,9 +31,11 @@ func findTests(packages, tests string) (jobs []job, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("RUN: %w", err)
 	}
-	files, _ := filepath.Glob(partsDir + "*/*_test.go") // the patterns are valid
-	nested, _ := filepath.Glob(partsDir + "*/*/*_test.go")
-	for _, file := range append(files, nested...) {
+	files, err := testFiles()
+	if err != nil {
+		return nil, err
+	}
+	for _, file := range files {
 		text, err := os.ReadFile(file)
 		if err != nil {
 			return nil, err
@@ -52,6 +55,17 @@ func findTests(packages, tests string) (jobs []job, err error) {
 		return nil, fmt.Errorf("no test with the build tag sim matches PKG=%q and RUN=%q", packages, tests)
 	}
 	return jobs, nil
+}
+
+// testFiles returns the paths of all test files below partsDir.
+func testFiles() (files []string, err error) {
+	err = filepath.WalkDir(partsDir, func(path string, _ fs.DirEntry, err error) error {
+		if strings.HasSuffix(path, "_test.go") {
+			files = append(files, path)
+		}
+		return err
+	})
+	return files, err
 }
 
 // build writes the test binaries of the jobs into dir. productEdits change files of the module.
