@@ -254,6 +254,21 @@ func TestServerRefusedDirectory(t *testing.T) {
 	spawn(t, "", "server", "--data", free, "--listen", "0.0.0.0:0").ends(problem.ExitUsage, "can be reached by others", "--insecure")
 }
 
+func TestServerAdvisesToConvertUTF16(t *testing.T) {
+	for _, name := range []string{"ca.crt", "node.crt", "node.key", "cluster.secret"} {
+		authority := filepath.Join(t.TempDir(), "certs")
+		c := newCLI(t, nil)
+		c.ok("cert", "init", "--certs", authority)
+		c.ok("cert", "node", "a", "--certs", authority)
+		certs := filepath.Join(authority, "nodes", "a")
+		if err := os.WriteFile(filepath.Join(certs, name), []byte("\xFF\xFE-\x00"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		spawn(t, "", "server", "--data", t.TempDir(), "--listen", "127.0.0.1:0", "--certs", certs).
+			ends(problem.ExitConfig, name+": the file is in UTF-16", "do:  convert the file")
+	}
+}
+
 // A write that fails ends the node with its own exit code; what was acknowledged stays.
 func TestServerFailedWrite(t *testing.T) {
 	dir := t.TempDir()

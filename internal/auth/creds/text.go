@@ -7,7 +7,8 @@ import (
 	"os"
 )
 
-var errUTF16 = errors.New("the file is in UTF-16: save it in UTF-8")
+// ErrUTF16 refuses a file that begins with the byte-order mark of UTF-16.
+var ErrUTF16 = errors.New("the file is in UTF-16: save it in UTF-8")
 
 // ReadFile returns the Text of the file at path. Its error is an *fs.PathError.
 func ReadFile(path string) ([]byte, error) {
@@ -26,7 +27,7 @@ func ReadFile(path string) ([]byte, error) {
 // UTF-8. It converts nothing, and refuses UTF-16, whose bytes would be a different secret.
 func Text(b []byte) ([]byte, error) {
 	if bytes.HasPrefix(b, []byte("\xFF\xFE")) || bytes.HasPrefix(b, []byte("\xFE\xFF")) {
-		return nil, errUTF16
+		return nil, ErrUTF16
 	}
 	return bytes.TrimPrefix(b, []byte("\ufeff")), nil
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/tidewire/tidewire/broker"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/cli"
 	"github.com/tidewire/tidewire/cmd/tidewire/internal/localcluster"
+	"github.com/tidewire/tidewire/internal/auth/creds"
 	"github.com/tidewire/tidewire/internal/config"
 	"github.com/tidewire/tidewire/internal/config/cgroup"
 	"github.com/tidewire/tidewire/internal/text/explain"
@@ -311,6 +312,8 @@ func (v *server) notStarted(err error) error {
 			p.What = "the node did not start: " + e.Addr.String() + " is in use"
 			p.Todo = "stop that process, or change the setting that has this port"
 		}
+	case errors.Is(err, creds.ErrUTF16):
+		p.Todo = "convert the file with `iconv -f UTF-16 -t UTF-8`, and keep its name and permissions"
 	case wrong && field.Insecure:
 		p.Todo = "listen on 127.0.0.1, or allow it with --insecure"
 	case p.Code == problem.ExitDataDir && p.ID != explain.ClusterRefused:
