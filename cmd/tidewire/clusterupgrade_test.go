@@ -5,6 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
+
 	"github.com/tidewire/tidewire/broker"
 	"github.com/tidewire/tidewire/internal/text/problem"
 )
@@ -31,6 +34,29 @@ func TestClusterUpgrade(t *testing.T) {
 		status := c.ok("cluster", "status")
 		if !strings.Contains(status, "22 in use") || strings.Contains(status, "rollback") || strings.Contains(status, "upgrade") {
 			t.Errorf("the status is\n%s", status)
+		}
+	}
+}
+
+func TestLateMaxFormatWarns(t *testing.T) {
+	t.Parallel()
+	for name, secret := range map[string]string{"standalone": "", "cluster": "the secret of this cluster"} {
+		dir := t.TempDir()
+		for i, start := range []struct{ maxFormat, warnings int }{{21, 0}, {0, 0}, {22, 0}, {21, 1}} {
+			core, logs := observer.New(zap.WarnLevel)
+			n := sure(broker.Start(t.Context(), broker.Config{
+				Address:   "127.0.0.1:0",
+				DataDir:   dir,
+				Secret:    secret,
+				MaxFormat: start.maxFormat,
+				Logger:    zap.New(core),
+			}))
+			if err := n.Stop(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			if got := logs.FilterMessageSnippet("a rollback is not possible").Len(); got != start.warnings {
+				t.Errorf("%s, start %d: %d warnings, want %d", name, i+1, got, start.warnings)
+			}
 		}
 	}
 }

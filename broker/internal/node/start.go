@@ -155,6 +155,7 @@ func startOnce(
 		n.background.Go(n.Peers.EndIfBarred)
 		n.background.Go(n.Placer.AwaitReplicas)
 	}
+	n.Peers.WarnOfLateMaxFormat()
 	n.Peers.TryUpgrade(ctx)
 	n.background.Go(n.Peers.KeepUpgrading)
 	n.background.Go(n.Placer.KeepPlan)

@@ -15,6 +15,16 @@ import (
 // upgradePause is how often the catalog's leader checks whether the cluster can begin the newest data format.
 const upgradePause = time.Second
 
+// WarnOfLateMaxFormat logs a warning if the cluster has passed this node's MaxFormat. The catalog must be up to date.
+func (ps *Peers) WarnOfLateMaxFormat() {
+	limit := ps.Config().MaxFormat
+	used := ps.Catalog.State().Format
+	if limit != 0 && limit < used {
+		ps.Log.Warn("a rollback is not possible: the cluster already uses a newer data format than cluster.max-format",
+			zap.Int("format", used), zap.Int("max_format", limit))
+	}
+}
+
 // TryUpgrade begins the newest data format if all nodes are ready for it, and reports whether the cluster uses it.
 func (ps *Peers) TryUpgrade(ctx context.Context) bool {
 	state := ps.Catalog.State()
