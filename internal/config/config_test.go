@@ -319,6 +319,7 @@ func TestFiles(t *testing.T) {
 		"no colon":      {write(t, "dev: true\ndata\n\nlisten: here\n"), `:2:1: could not find expected ':': "data"`},
 		"open quote":    {write(t, "data: 'd\ndev: true\n"), `:1:7: found unexpected end of stream: "data: 'd"`},
 		"open bracket":  {write(t, "dev: true\r\ndata: [d\r\n"), `:2:7: did not find expected ',' or ']': "data: [d"`},
+		"open list":     {write(t, "a:\n  b:\n    c: [d\n  e:\n"), "that each [ and { before it is closed"},
 		"invisible":     {write(t, "dev: true\ndata: 'a\u0085b'\n"), ":2: there is the invisible character U+0085"},
 		"tab in secret": {write(t, "cluster.secret: a\tb\n"), ":1:1: cluster.secret: its value has a control character"},
 		"bare tag":      {write(t, "data: ! d\n"), "a tag"},

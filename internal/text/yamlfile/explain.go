@@ -59,7 +59,8 @@ func explain(b []byte, err error) *Mistake {
 	case continues && strings.Contains(previous, "\u00a0"):
 		return &Mistake{Line: m.Line - 1, Column: 1, What: noBreakSpace}
 	case continues:
-		m.What = "YAML reads this line as part of the value before it: check its indent, and that a space follows the colon of the key before it"
+		m.What = "YAML reads this line as part of the value before it: check its indent, " +
+			"that a space follows the colon of the key before it, and that each [ and { before it is closed"
 	case secretKey.MatchString(previous + line): // the value may be on the line after its key
 		m.What = `YAML cannot read this: write name: "value" on one line (the line is not shown, because it may hold a secret)`
 	case address != nil:
