@@ -491,8 +491,8 @@ func TestRetention(t *testing.T) {
 	fill := func(from, to uint64) {
 		for i := from; i < to; i++ {
 			must(t, p.publish(&Pending{Producer: 1, Sequence: i, Count: 1}, batch(1, i, 10_000)).Err)
+			p.group.background.Wait() // otherwise several segments can share one snapshot, and are trimmed together
 		}
-		p.group.background.Wait()
 	}
 	fill(0, 100)
 	start, err := p.Retain(Retention{Bytes: 400 << 10}, nil)
