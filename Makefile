@@ -43,11 +43,11 @@ tools: ## install the programs that test-system needs; needs root
 
 # lint runs go vet, so the tests do without it: theirs would analyse all dependencies again.
 # Most tests wait for disks or elections, so more packages run at once than there are cores, and the slowest begin first.
-SLOW := ./cmd/tidewire ./test/compat ./raft/... ./storage ./internal/catalog
+SLOW := ./cmd/tidewire ./raft/... ./storage ./internal/catalog
 SLOW += $(addprefix ./broker/internal/,frontend/native frontend/httpapi node/manage frontend/nats frontend/kafka testing/integration/...)
 
 unit: build ## run the Go tests without a build tag, which include the short end-to-end tests [TAGS=curl: also the HTTP guide]
-	$(GOTEST) -vet=off -tags "$(TAGS)" -p 4 -timeout 20m ./test $(SLOW) ./...
+	$(GOTEST) -vet=off -tags "$(TAGS)" -p 4 -timeout 20m ./test ./test/compat $(SLOW) ./...
 	$(SLOWEST)
 	cd bench/peers && $(GO) test -vet=off ./...
 
