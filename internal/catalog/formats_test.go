@@ -23,7 +23,7 @@ func TestUpgradeNeedsAllNodes(t *testing.T) {
 	}
 	for why, run := range map[string]string{
 		"node 2.1: the version that it last ran is too old": NewRun(0),
-		"cluster.max-format of node 2":                 NewRun(FloorFormat),
+		"cluster.max-format of node 2":                      NewRun(FloorFormat),
 	} {
 		if err := announce(run, FloorFormat); err != nil {
 			t.Fatal(err)

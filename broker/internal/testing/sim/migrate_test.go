@@ -116,7 +116,7 @@ func TestMigrationNeedsAMajority(t *testing.T) {
 	second.start()
 	w.await("start", patience, first.started)
 	w.await("start", patience, second.started)
-	w.staysAtFloor("node 3 does not answer")
+	w.staysAtFloor(fmt.Sprintf("node %d does not answer", last.identity().Node))
 	check()
 
 	last.start()
