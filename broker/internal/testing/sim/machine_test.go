@@ -42,6 +42,8 @@ type machine struct {
 	repairs   int  // counts the calls of repair
 	staysDown bool // start does nothing
 	replace   bool // start with --replace
+	// catalogTorn is set when the node finds that the last write to its catalog is torn.
+	catalogTorn bool
 	// mayExit accepts an error with which the node exits. The node then restarts, as under a service manager.
 	mayExit func(error) bool
 }
@@ -255,6 +257,9 @@ func (m *machine) logger(p *process) *zap.Logger {
 		if m.run == p && strings.HasPrefix(e.Message, "panic ") {
 			m.w.fail("panic", "node %d: %s", m.id, e.Message)
 			return true
+		}
+		if e.LoggerName == "catalog" && e.Message == "a torn tail was cut" {
+			m.catalogTorn = true
 		}
 		return m.run == p && e.Level >= from
 	}})

@@ -248,9 +248,15 @@ func TestCrashInMigration(t *testing.T) {
 		p.reached = crashed()
 		victim.repair()
 		victim.start()
-		p.await("start", patience, victim.started)
-		p.await("start", patience, other.started)
-		p.checkFormat(catalog.FloorFormat)
+		p.until("the node has started, or has found a torn write", func() bool { return victim.catalogTorn || victim.node() != nil })
+		if victim.catalogTorn { // it may have acknowledged that write, so it waits for the third node, as at any start
+			p.heal()
+			p.await("start", patience, p.complete)
+			p.checkFormat(catalog.NewestFormat)
+		} else {
+			p.await("start", patience, other.started)
+			p.checkFormat(catalog.FloorFormat)
+		}
 		check()
 	})
 }
