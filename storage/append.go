@@ -86,11 +86,12 @@ func (l *Log) appendTo(s *segment, entries []Entry, commit Index) (int, error) {
 	n := 0
 	size := int64(0)
 	for ; n < min(len(entries), room); n++ {
-		f := frameSize(len(entries[n].Payload))
-		if n > 0 && at.position+size+f > s.meta.capacity {
+		frameLen := frameSize(len(entries[n].Payload))
+		// makeRoom has made sure that the first entry fits.
+		if n > 0 && at.position+size+frameLen > s.meta.capacity {
 			break
 		}
-		size += f
+		size += frameLen
 	}
 	entries = entries[:n]
 	end := l.encode(s, entries, at, commit)
@@ -145,6 +146,8 @@ func (l *Log) encode(s *segment, entries []Entry, at mark, commit Index) mark {
 	}
 	l.headers = l.headers[:0]
 	l.vector = l.vector[:0]
+	// Everything before this write is synced. Each frame records that position, which lets recovery tell damage from a
+	// torn tail (scanActive).
 	synced := uint32(at.position)
 	// from is the start of the header bytes that are not in the vector yet. A frame's padding is written together with
 	// the next header.
@@ -285,6 +288,8 @@ func (l *Log) roll(size int64) (*segment, error) {
 		before:  at.term,
 		maxTime: math.MinInt64,
 	}
+	// A segment is larger than its predecessor only if that one ended more than half full. So a quiet log keeps small
+	// segments.
 	if n := len(l.manifest.segments); n > 0 {
 		last := &l.manifest.segments[n-1]
 		used := last.end.position
@@ -297,7 +302,8 @@ func (l *Log) roll(size int64) (*segment, error) {
 	} else {
 		next.capacity = l.firstCapacity()
 	}
-	next.capacity = max(next.capacity, roundUp(headerBytes+size, indexBlock))
+	next.capacity = max(next.capacity, roundUp(headerBytes+size, indexBlock)) // a large entry must fit in any case
+	// Create the file before the manifest lists it. A crash in between leaves only an orphan without frames.
 	s, err := l.createSegment(next)
 	if err != nil {
 		return nil, l.fail("create segment", err)

@@ -43,6 +43,7 @@ func (l *Log) RecordBytes() int64 {
 func (l *Log) recordBytesLocked(segments ...*segment) (bytes int64) {
 	for _, s := range segments {
 		if end := l.endLocked(s); end.offset > s.meta.base {
+			// Only a segment that has records counts. Any other is bookkeeping as a whole, including its header.
 			bytes += end.position - l.bookkeepingLocked(s)
 		}
 	}
@@ -63,8 +64,10 @@ func (s *segment) sealedBookkeeping() (bytes int64, known bool) {
 	case m.compacted:
 		return 0, true
 	case m.end.offset == m.base:
+		// The segment has no records, so all of its frames are bookkeeping.
 		return m.end.position - headerBytes, true
 	case m.end.position == s.tally.end:
+		// The tally is valid only for the end at which it was counted. A truncation moves the end.
 		return s.tally.bookkeeping, true
 	}
 	return 0, false
@@ -93,6 +96,7 @@ func (l *Log) CountBookkeeping(maxBytes int64) (read int64, err error) {
 
 	for _, p := range unknown {
 		t := p.segment.storedTally()
+		// Scan the segment only if its index file has no tally for the current end.
 		if t.end != p.end.position {
 			if read >= maxBytes {
 				break
@@ -101,7 +105,8 @@ func (l *Log) CountBookkeeping(maxBytes int64) (read int64, err error) {
 			t, err = p.segment.scanTally(p.end)
 		}
 		l.mu.Lock()
-		p.segment.tally = t // also after an error: a segment that cannot be read counts as records
+		// Store the tally even after an error. All bytes that were not counted then count toward the size limit.
+		p.segment.tally = t
 		l.mu.Unlock()
 		if err != nil {
 			break

@@ -13,8 +13,8 @@ import (
 //
 // Logs can write during Erase. They get no recycled files, and the files that they drop are deleted.
 func (p *Pool) Erase() error {
-	p.working.Lock() // waits until the pool's goroutine has finished its current file
-	defer p.working.Unlock()
+	p.deleting.Lock() // waits until the pool's goroutine has finished its current file
+	defer p.deleting.Unlock()
 	p.moving.Lock()
 	p.mu.Lock()
 	p.erasing = true

@@ -81,6 +81,7 @@ func (l *Log) entryAt(offset Offset, largest int, read func(Entry) error) error 
 			windowPool.Put(window)
 		}
 	}()
+	// The scan starts at or before the record. Frames and gaps that end before the record are skipped.
 	for err == nil {
 		var f frame
 		var b []byte
@@ -111,6 +112,7 @@ func (l *Log) findOffset(offset Offset) (Index, error) {
 	}
 	p := l.placeOfLocked(offset)
 	if p.item != nil {
+		// The index of the active segment knows the entry, so no file is read.
 		l.mu.RUnlock()
 		return p.from.index + 1, nil
 	}
@@ -173,6 +175,8 @@ func (l *Log) findTime(ms int64) (Offset, error) {
 		return 0, ErrClosed
 	}
 	start, end := l.start, l.tail.offset
+	// Collect the sealed segments that may have a match, and search them without the lock. The active segment's result
+	// counts only if none of them has one.
 	var places []place
 	for _, s := range l.segments {
 		if s.meta.sealed && s.meta.maxTime >= ms && s.meta.end.offset > start {
@@ -215,7 +219,7 @@ func (l *Log) findTimeIn(p *place, ms int64, start Offset) (Offset, bool, error)
 	s := p.segment
 	if err := s.hold(); err != nil {
 		if isMissing(err) {
-			return 0, false, nil
+			return 0, false, nil // a missing file is damage, which FindTime ignores
 		}
 		return 0, false, err
 	}

@@ -23,16 +23,16 @@ func (l *Log) Header(i Index) (Entry, error) {
 	return l.entry(i, withPayload)
 }
 
-func (l *Log) entry(i Index, payload bool) (Entry, error) {
+func (l *Log) entry(i Index, withPayload bool) (Entry, error) {
 	for {
-		e, err := l.tryEntry(i, payload)
+		e, err := l.tryEntry(i, withPayload)
 		if !errors.Is(err, errGone) {
 			return e, err
 		}
 	}
 }
 
-func (l *Log) tryEntry(i Index, payload bool) (Entry, error) {
+func (l *Log) tryEntry(i Index, withPayload bool) (Entry, error) {
 	l.mu.RLock()
 	if err := l.checkEntryLocked(i); err != nil {
 		l.mu.RUnlock()
@@ -41,13 +41,14 @@ func (l *Log) tryEntry(i Index, payload bool) (Entry, error) {
 	if e := l.hot.entry(i); e != nil {
 		found := *e
 		l.mu.RUnlock()
-		if !payload {
+		if !withPayload {
 			found.Payload = nil
 		}
 		return found, nil
 	}
 	p := l.placeLocked(l.segmentOf(i), i)
-	if p.item != nil && !payload {
+	if p.item != nil && !withPayload {
+		// The index of the active segment has the whole header, so no file is read.
 		e := Entry{
 			Index:   i,
 			Term:    p.item.term,
@@ -63,7 +64,7 @@ func (l *Log) tryEntry(i Index, payload bool) (Entry, error) {
 	l.reading.Add(1)
 	l.mu.RUnlock()
 	defer l.reading.Done()
-	if payload {
+	if withPayload {
 		return l.readEntry(p, i)
 	}
 	return l.readHeader(p, key)
@@ -116,6 +117,7 @@ func (p *place) scan(before func(sparseItem) bool) (scanner, error) {
 		return p.segment.locate(p.end, before)
 	}
 	scan := p.segment.scanner(p.end)
+	// The index has no checksums, so the CRC of the previous frame is known only at the start of the segment.
 	crcKnown := p.from.position == headerBytes
 	scan.moveTo(p.from, crcKnown)
 	return scan, nil
@@ -146,6 +148,7 @@ func (l *Log) readEntry(p place, i Index) (Entry, error) {
 		case g != nil && g.to.index >= i:
 			return Entry{}, l.corrupt(s, g)
 		case g != nil || f.index < i:
+			// The scan began before entry i, and has not reached it yet.
 			continue
 		}
 		if cap(scan.window) > 2*len(b) {
@@ -224,6 +227,7 @@ func (l *Log) releaseLater(s *segment) {
 	if old := l.idle.Swap(s); old != nil {
 		old.release()
 	}
+	// Log.drop may have checked l.idle before the swap above. Then nobody else would release the dropped segment.
 	if s.isDropped() && l.idle.CompareAndSwap(s, nil) {
 		s.release()
 	}

@@ -11,11 +11,12 @@ const (
 	defaultPoolBytes = 1 << 30
 	maxPoolFiles     = 4096
 
-	// zeroWrite is the size of one write of zeros. It is small because the page cache keeps data in pieces as large as
-	// the writes that made them, and a later small write must walk all blocks of its piece.
+	// zeroWrite is the size of one write of zeros. It is small because the page cache allocates folios as large as the
+	// writes that fill them, and a later small write must walk all blocks of its folio.
 	//
-	// Measured time of a write and its fdatasync, relative to pieces of 1 MiB, in two runs:
+	// Measured time of a later write and its fdatasync, relative to zeros that were written 1 MiB at a time:
 	//
+	//	                 run 1 run 2
 	//	write of 304 B   0.63  0.90
 	//	write of 12 KB   1.01  0.87
 	//	write of 1 MiB   1.12  1.00
@@ -45,8 +46,8 @@ type Pool struct {
 	dir string
 	max int64 // limit for bytes
 
-	working sync.Mutex   // held while files are deleted; taken before all other locks
-	moving  sync.RWMutex // read-locked while a file is renamed into or out of the pool; taken before mu
+	deleting sync.Mutex   // held while files are deleted; taken before all other locks
+	moving   sync.RWMutex // read-locked while a file is renamed into or out of the pool; taken before mu
 
 	mu       sync.Mutex // guards the fields below
 	next     uint64     // number of the next file name
@@ -106,7 +107,7 @@ func newPool(fsys FS, dir string, maxBytes int64) (*Pool, error) {
 			return nil, fmt.Errorf("storage: pool: %w", err)
 		}
 		p.next = max(p.next, number+1)
-		p.keep(poolFile{name: name, size: size})
+		p.admitLocked(poolFile{name: name, size: size})
 	}
 	signal(p.wake)
 	return p, nil
@@ -134,8 +135,9 @@ func (p *Pool) Close() error {
 	return nil
 }
 
-// keep adds a recycled file to the pool, or marks it for deletion if the pool is full or being erased.
-func (p *Pool) keep(f poolFile) {
+// admitLocked adds a file to those that logs may take. It marks the file for deletion instead if the file is empty, or
+// if the pool is full or being erased.
+func (p *Pool) admitLocked(f poolFile) {
 	full := p.bytes+f.size > p.max || len(p.recycled) >= maxPoolFiles
 	if p.erasing || full || f.size == 0 {
 		p.excess = append(p.excess, f)
@@ -177,7 +179,7 @@ func (p *Pool) put(name string) error {
 		return err
 	}
 	p.mu.Lock()
-	p.keep(f)
+	p.admitLocked(f)
 	p.mu.Unlock()
 	signal(p.wake)
 	return nil
@@ -203,8 +205,8 @@ func (p *Pool) take(size int64, name string) (bool, error) {
 	return true, p.fs.Rename(f.name, name)
 }
 
-// largestRecycledLocked returns the position in p.recycled of the largest recycled file of at most size bytes, or -1 if there
-// is none.
+// largestRecycledLocked returns the position in p.recycled of the largest file of at most size bytes, or -1 if there is
+// none.
 func (p *Pool) largestRecycledLocked(size int64) int {
 	best := -1
 	for i, u := range p.recycled {
@@ -248,8 +250,8 @@ func (p *Pool) run() {
 
 // deleteOne deletes a file that exceeds the limit, and reports whether there was one.
 func (p *Pool) deleteOne() bool {
-	p.working.Lock()
-	defer p.working.Unlock()
+	p.deleting.Lock()
+	defer p.deleting.Unlock()
 	p.mu.Lock()
 	if p.closed || len(p.excess) == 0 {
 		p.mu.Unlock()

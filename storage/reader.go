@@ -81,8 +81,8 @@ const maxIdleWindow = LargeEntry
 // maxIdleEntries is how many entries a Reader keeps room for after Leave.
 const maxIdleEntries = 16
 
-// windowPool holds buffers of readers that have left. Otherwise each would be new, and garbage would pile up faster
-// than it is collected.
+// windowPool holds the buffers of readers that have called Leave. Without the pool, each reader would allocate a new
+// buffer, and garbage would pile up faster than it is collected.
 var windowPool = sync.Pool{New: func() any { return new([]byte) }}
 
 // Reader returns a reader that starts at from. That record need not exist yet.
@@ -269,6 +269,7 @@ func (r *Reader) next(limit Offset, maxBytes int) ([]Entry, error) {
 
 // goTo puts the scanner at or before the position, in the segment that p names.
 func (r *Reader) goTo(p place, generation uint64) error {
+	// The scanner is still usable if the log has not been truncated or replaced since it was positioned.
 	if r.segment == p.segment && r.generation == generation {
 		// The active segment may have grown or been sealed.
 		r.scan.end = p.end.position
@@ -313,7 +314,7 @@ func (r *Reader) readCold(limit Offset, maxBytes int) ([]Entry, error) {
 			}
 			if r.scan.compacted { // compaction has removed all records up to the end of the segment
 				r.position = min(r.scan.known.offset, limit)
-				return nil, errGone
+				return nil, errGone // makes Next try again from the new position
 			}
 			panic(fmt.Sprintf("storage: %s ends at offset %d, but the scan did not find offset %d",
 				r.segment.name(), r.scan.known.offset, r.position))
@@ -335,6 +336,7 @@ func (r *Reader) readCold(limit Offset, maxBytes int) ([]Entry, error) {
 		size += len(payload)
 		full := len(r.entries) > 0 && size > maxBytes
 		if f.base >= limit || full {
+			// Step back, so that the next call begins with this frame.
 			r.scan.moveTo(before, chained)
 			if len(r.entries) == 0 {
 				r.position = limit // compaction has removed all records below limit

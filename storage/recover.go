@@ -199,11 +199,15 @@ func (l *Log) recoverActive() error {
 	l.report.ScannedBytes = size
 	l.tail = found.end
 	l.index = found.index
+	// The frames may name a commit index beyond this log's end, for example after a torn tail was cut off.
 	l.commit = min(max(l.commit, found.commit), l.tail.index)
 	for i := range found.gaps {
 		l.report.Damaged = append(l.report.Damaged, l.corrupt(s, &found.gaps[i]))
 	}
 	cut := found.used - found.end.position
+	// Three signs show that the last write may be lost: bytes after the last frame, a file length that the log never
+	// leaves (see patch.size), and a gap in the unsynced part. Config.Torn runs before repairFile erases the signs, so
+	// that a crash in between cannot hide the loss.
 	if cut > 0 || size%indexBlock != 0 || found.torn {
 		l.report.CutBytes = cut
 		l.report.CutNonZero = true
@@ -306,6 +310,8 @@ func scanActive(s *segment, size int64, cfg *Config) (activeScan, error) {
 		f, _, g, err := scan.next()
 		atEnd := errors.Is(err, io.EOF)
 		if atEnd && cfg.KeepCorrupt {
+			// The scanner reports only gaps that a known end or a good frame follows. Look for a corrupt last frame
+			// too.
 			g, err = s.corruptTail(&scan, result.proven)
 		}
 		if err != nil && !errors.Is(err, io.EOF) {
@@ -316,6 +322,7 @@ func scanActive(s *segment, size int64, cfg *Config) (activeScan, error) {
 		}
 		if g != nil {
 			gaps = append(gaps, undecidedGap{gap: *g, items: result.index.n, commit: result.commit, corruptTail: atEnd})
+			// The entries in a gap keep their places in the index, so that later entries keep their indexes.
 			for range g.to.index - g.from.index {
 				result.index.add(item{base: g.from.offset, damaged: true})
 			}
@@ -335,6 +342,7 @@ func scanActive(s *segment, size int64, cfg *Config) (activeScan, error) {
 	}
 	result.end = scan.at
 	lastFrame := scan.at.position
+	// proven is final now. Decide the gaps in order; the first torn one ends the log, unless KeepTorn is set.
 	for _, g := range gaps {
 		if g.from.position >= result.proven && !g.corruptTail {
 			onDisk, err := s.reachedDisk(&scan, result.proven, g.from.position, g.to.position)
@@ -373,6 +381,7 @@ func lastNonZero(scan *scanner, pos, end int64) (int64, error) {
 		if len(b) == 0 {
 			break // the end of the file
 		}
+		// Search the chunk from its end, and skip zeros a whole piece at a time.
 		for n := len(b); n > 0; {
 			piece := b[max(0, n-len(zeros)):n]
 			if bytes.Equal(piece, zeros[:len(piece)]) {

@@ -176,6 +176,7 @@ func (r *repair) fill(g *gap) error {
 		if err := r.add(e); err != nil {
 			return err
 		}
+		// Begin a new range, unless e directly follows an entry that this call has filled.
 		if n := len(r.done.Filled); n == filled || r.done.Filled[n-1].EndIndex != e.Index {
 			r.done.Filled = append(r.done.Filled, Range{FirstIndex: e.Index, Start: e.Base})
 		}
@@ -218,6 +219,7 @@ func (r *repair) leaveDamaged(to mark) error {
 	if at.index == to.index && at.offset == to.offset {
 		return nil
 	}
+	// Copy the damaged bytes only once for each gap, even if several parts of the gap stay damaged.
 	if !r.copied {
 		r.copied = true
 		if err := r.copyDamaged(r.gap.from.position + at.position - r.began); err != nil {
@@ -237,7 +239,7 @@ func (r *repair) leaveDamaged(to mark) error {
 func (r *repair) copyDamaged(from int64) error {
 	scan := r.old.scanner(r.meta.end)
 	if scan.file == nil {
-		return nil
+		return nil // the old file is missing
 	}
 	for to := r.gap.to.position; from < to; {
 		b, err := scan.bytes(from, min(scanChunk, to-from))

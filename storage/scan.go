@@ -65,6 +65,7 @@ func (s *scanner) bytes(pos, n int64) ([]byte, error) {
 
 // fill makes the window begin at pos and hold at least n bytes, if the file has that many.
 func (s *scanner) fill(pos, n int64) error {
+	// Keep the part of the old window that overlaps the new one, so that it is not read twice.
 	keep := s.window[:0]
 	if off := pos - s.start; off >= 0 && off < int64(len(s.window)) {
 		keep = s.window[off:]
@@ -72,7 +73,7 @@ func (s *scanner) fill(pos, n int64) error {
 	size := min(max(n, int64(s.chunk)), s.end-pos)
 	buf := s.window[:0]
 	tooSmall := int64(cap(buf)) < size
-	oversized := cap(buf) > LargeEntry && size <= LargeEntry
+	oversized := cap(buf) > LargeEntry && size <= LargeEntry // do not keep the memory of one large entry for ever
 	if tooSmall || oversized {
 		buf = make([]byte, 0, size)
 	}
@@ -126,7 +127,7 @@ func (s *scanner) buffered() bool {
 		return false
 	}
 	f, reason := decodeFrame(s.window[s.at.position-s.start:], s.seed)
-	return reason != "" || s.at.position+f.size() <= have
+	return reason != "" || s.at.position+f.size() <= have // the window is enough to reject a bad header, but a good one needs its whole frame
 }
 
 // frameAt returns the frame at pos. It checks the checksum, but not whether the
@@ -214,6 +215,7 @@ func (s *scanner) next() (f frame, payload []byte, g *gap, err error) {
 		}
 	}
 	if s.inUse {
+		// The search for the next good frame would move the window under the caller.
 		return frame{}, nil, nil, errNotGood
 	}
 	g, err = s.resynchronise(reason)
@@ -226,10 +228,12 @@ func (s *scanner) next() (f frame, payload []byte, g *gap, err error) {
 func (s *scanner) checkKnown() *gap {
 	from := s.at
 	left := s.known.position - s.at.position
-	short := left > 0 && left < frameBytes
+	// The scan disagrees with the known state in one of two ways: too few bytes are left before it for a frame, or the
+	// scan has arrived there with other numbers.
+	noRoom := left > 0 && left < frameBytes
 	matches := from.index == s.known.index && from.offset == s.known.offset
-	wrong := left == 0 && !matches
-	if !short && !wrong {
+	wrongState := left == 0 && !matches
+	if !noRoom && !wrongState {
 		return nil
 	}
 	s.moveTo(s.known, knownCRC)
@@ -246,6 +250,8 @@ func (s *scanner) resynchronise(reason string) (*gap, error) {
 		stop = s.known.position
 	}
 	s.chunk = max(s.chunk, scanChunk)
+	// A payload may contain bytes that look like a header. So each candidate must fit between the states around the
+	// gap, and then pass its checksum, which is the most expensive test.
 	for pos := from.position; ; {
 		var err error
 		pos, err = s.candidate(pos+frameAlign, stop)
@@ -280,6 +286,7 @@ func (s *scanner) resynchronise(reason string) (*gap, error) {
 		return &gap{from: from, to: s.at, reason: reason}, nil
 	}
 	if toKnown {
+		// No good frame precedes the known position, so the gap extends to it.
 		s.moveTo(s.known, knownCRC)
 		return &gap{from: from, to: s.known, reason: reason}, nil
 	}

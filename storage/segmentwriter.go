@@ -49,9 +49,9 @@ func (l *Log) newSegmentWriter(meta segmentMeta, wait func(int64) error) (*segme
 	return w, nil
 }
 
-// create creates the file. It first commits in the manifest that the file's number is taken. Otherwise, after a crash,
-// Open would find a segment with frames under an unassigned number, and conclude that the manifest is outdated
-// (checkOrphans).
+// create creates the file. It first commits in the manifest that the file's number is taken. Without that commit, Open
+// could find a segment with frames under an unassigned number after a crash, and would conclude that the manifest is
+// outdated (checkOrphans).
 func (w *segmentWriter) create(meta segmentMeta) error {
 	l := w.log
 	if err := l.beginWrite(); err != nil {
@@ -175,6 +175,8 @@ func (w *segmentWriter) pause(bytes int64) error {
 
 // finish ends a compacted segment at end and makes the file and its name durable.
 func (w *segmentWriter) finish(end mark) error {
+	// An empty last frame carries the index, term and offset of the end, even if compaction has removed the records
+	// there.
 	if err := w.add(Entry{Index: end.index, Term: end.term, Base: end.offset}); err != nil {
 		return err
 	}

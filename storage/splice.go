@@ -37,11 +37,13 @@ func (l *Log) Remains(i Index) Remains {
 	defer s.release()
 	scan := s.scanner(end)
 	seed := binary.LittleEndian.AppendUint32(nil, s.seed)
+	// The frame that begins the damaged range is the only one whose position is certain. Keep its header as a fallback.
 	var header Remains
 	b, err := scan.bytes(damage.Position, frameBytes)
 	if err == nil && i == damage.FirstIndex && !allZero(b) {
 		header = slices.Concat(seed, b)
 	}
+	// Follow the lengths in the headers from the start of the damage to entry i.
 	for pos := damage.Position; ; {
 		b, err := scan.bytes(pos, frameBytes)
 		f, bad := decodeFrame(b, s.seed)

@@ -77,8 +77,10 @@ func (l *Log) endBefore(from Index) (keep int, end mark, err error) {
 	if err != nil {
 		return 0, mark{}, err
 	}
+	// The index leads to a point at or before the entry. Scan on to the exact end of entry from-1.
 	for scan.at.index < from-1 {
 		_, _, g, err := scan.next()
+		// Damage covers entry from-1, which becomes the last entry. The cut needs its term and its end offset.
 		if err == nil && g != nil && g.to.index >= from-1 {
 			if snap := l.newestSnapshot(); snap.Index == from-1 { // the snapshot has the term that the damage hides
 				return keep, mark{
@@ -110,6 +112,7 @@ func (l *Log) cut(keep int, end mark) error {
 		index = l.index.clone()
 		index.cut(int(end.index + 1 - index.first))
 	}
+	// Commit the manifest first. The state in memory follows only once the cut is durable.
 	err := l.commitManifest(func(m *manifest) {
 		m.segments = m.segments[:keep]
 		m.commit = min(m.commit, end.index)

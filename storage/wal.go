@@ -149,7 +149,7 @@ func (w *WAL) writeLocked(b *walBatch) error {
 	if !w.running() {
 		return errNoRoom
 	}
-	size := writeBytes(b.records, w.receipts.newest)
+	size := encodedWriteSize(b.records, w.receipts.newest)
 	if !w.active.fits(size) {
 		w.active.refused = max(w.active.refused, size)
 		w.active.filledIn = cmp.Or(w.active.filledIn, time.Since(w.active.began), 1)

@@ -45,6 +45,7 @@ type overlay struct {
 // readAt reads from file, with the bytes of the overlay in place of the file's own.
 func (o overlay) readAt(file io.ReaderAt, b []byte, pos int64) (n int, err error) {
 	end := pos + int64(len(b))
+	// Read the file only if the range is not entirely within the overlay. The file may end before the overlay does.
 	if pos < o.from || end > o.end {
 		n, err = file.ReadAt(b, pos)
 		outside := end <= o.from || pos >= o.end
@@ -84,8 +85,9 @@ func (b *writeBuffer) set(frames overlay) {
 	b.frames = frames
 }
 
-// usesWAL reports whether the next write, of size bytes, belongs in the WAL. A small write between large ones does not:
-// the next large one would have to flush it with another sync.
+// usesWAL reports whether the next write, of size bytes, belongs in the WAL, and updates the moving average of write
+// sizes. A small write between large ones goes directly to the segment. In the buffer, it would cost the next large
+// write an extra flush and sync.
 func (l *Log) usesWAL(size int64) bool {
 	l.usualWrite += (size - l.usualWrite) / 4
 	return l.cfg.WAL.running() && max(size, l.usualWrite) < smallWrite
@@ -100,6 +102,7 @@ func (l *Log) writeAhead(s *segment, pos int64, last mark) error {
 		l.nextStep()
 	}
 	defer b.changing.Unlock()
+	// After a failed flush, flushLocked returns that error again, so no record is accepted.
 	if b.failed != nil || b.frames.end-b.frames.from >= maxBuffered {
 		if err := s.flushLocked(); err != nil {
 			return err
@@ -141,6 +144,7 @@ func (s *segment) flushLocked() error {
 	b.failed = b.log.cfg.Syncs.sync(s.file) // also after an error, so that the file may give up its descriptor
 	b.log.nextStep()
 	if b.failed == nil && errors.Is(err, syscall.ENOSPC) {
+		// The frames are still in the buffer and in the WAL, so b.failed stays nil and a later flush can succeed.
 		return fmt.Errorf("%w: %w", errDiskFull, err)
 	}
 	b.failed = cmp.Or(err, b.failed)

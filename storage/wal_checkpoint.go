@@ -95,15 +95,15 @@ func (w *WAL) forget(partition uint64) error {
 	return w.syncNote()
 }
 
-// checkpointWhile makes checkpoints as long as needs returns true for a file, but at most one for each file.
-func (w *WAL) checkpointWhile(needs func(*walFile) bool, erase bool) error {
+// checkpointWhile makes checkpoints as long as needsCheckpoint returns true for a file, but at most one for each file.
+func (w *WAL) checkpointWhile(needsCheckpoint func(*walFile) bool, erase bool) error {
 	if !w.running() {
 		return nil
 	}
 	w.checkpointing.Lock()
 	defer w.checkpointing.Unlock()
 	const endLap = true
-	for n := 0; n < 2 && w.running() && w.anyFile(needs); n++ {
+	for n := 0; n < 2 && w.running() && w.anyFile(needsCheckpoint); n++ {
 		if err := w.checkpoint(endLap, erase); err != nil {
 			return err
 		}
@@ -125,6 +125,7 @@ func (w *WAL) checkpoint(endLap, erase bool) error {
 	free := w.free
 	w.writing.Unlock()
 	if free {
+		// No lap waits for a flush. Only update the note.
 		_ = w.writeNote() // the next checkpoint reports a lasting error
 		return nil
 	}
@@ -160,6 +161,7 @@ func (w *WAL) flush(segments []*segment) error {
 func (w *WAL) prepare(f *walFile, erase bool) error {
 	size := f.nextSize()
 	nextLap := f.lap + 2 // the other file has the lap between
+	// The records are durable in the segments. Beginning the next lap makes a replay ignore their copies here.
 	if err := f.begin(nextLap); err != nil {
 		return err
 	}
@@ -172,6 +174,7 @@ func (w *WAL) prepare(f *walFile, erase bool) error {
 		}
 		f.used = walBlock
 	}
+	// A file that cannot grow still works at its present size.
 	if err := w.grow(f, size); !errors.Is(err, errNoRoom) {
 		return err
 	}

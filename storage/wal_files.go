@@ -40,6 +40,7 @@ type walFile struct {
 	segments []*segment    // with records in this lap
 }
 
+// fits reports whether a write of size bytes leaves the last block of the file unused, as the format requires.
 func (f *walFile) fits(size int64) bool { return f.end+size < f.size }
 
 // nextSize returns the size for the next lap. Growing delays other syncs, so a file gets only what its load needs.
@@ -47,6 +48,8 @@ func (f *walFile) nextSize() int64 {
 	if f.filledIn == 0 {
 		return f.size
 	}
+	// Grow by the factor that would have made the last lap take lapPerLog for each log. More room than all logs can
+	// buffer is not needed, but the largest refused write must fit twice.
 	logs := int64(len(f.segments))
 	factor := min(float64(logs)*float64(lapPerLog)/float64(f.filledIn), walGrowth)
 	wanted := min(int64(factor*float64(f.size)), logs*maxBuffered)
@@ -79,7 +82,8 @@ func (f *walFile) begin(lap uint64) error {
 
 // blank durably fills [pos, end) with unused sectors. It returns errNoRoom if the disk is full.
 func (f *walFile) blank(pos, end int64) error {
-	// The page cache keeps pieces as large as the writes that made them, and a later write pays for its whole piece.
+	// Write one block at a time. The page cache allocates folios as large as the writes that fill them, and a later
+	// small write must walk all blocks of its folio.
 	block := make([]byte, walBlock)
 	for pos < end {
 		sealSectors(block, f.seed, 0, pos)
@@ -246,8 +250,9 @@ func (w *WAL) closeFiles() {
 	}
 }
 
-// removeWAL removes what exists of a WAL whose records are in the segments. The note first says so, because a program
-// that does not know the WAL may change the logs as soon as the mark is gone.
+// removeWAL removes what exists of a WAL whose records are in the segments. It first stores ID 0 in the note, so that
+// no replay uses the files again. That must precede mark(0): once the mark is gone, a binary that does not know the WAL
+// may change the logs, and a later replay would overwrite those changes.
 func removeWAL(fsys FS, mark func(uint32) error) error {
 	note, err := fsys.Open(WALNote)
 	if err == nil {
@@ -271,7 +276,8 @@ func removeWAL(fsys FS, mark func(uint32) error) error {
 			return err
 		}
 	}
-	if err := fsys.SyncDir(walDir); err != nil && !isMissing(err) { // an erasure would not find files that come back
+	// Without this sync a crash could restore the files, and an erasure would not find the records in them.
+	if err := fsys.SyncDir(walDir); err != nil && !isMissing(err) {
 		return err
 	}
 	_ = fsys.Remove(walDir) // an empty directory does no harm

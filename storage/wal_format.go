@@ -10,8 +10,7 @@ import (
 // The files of a WAL, below the root of the FS:
 //
 //	wal/0, wal/1     take turns. Each turn is a lap, and lap n is in file n%2
-//	checkpoint.seen  Envelope | ID u32 | Lap u64 | Blocks u32, which reveals an old copy of the WAL. Lap has at least that
-//	                 many blocks, and the next lap has begun. ID is 0 while the WAL is being removed
+//	checkpoint.seen  Envelope | ID u32 | Lap u64 | Blocks u32. ID is 0 while the WAL is being removed
 //
 // Every sector of a file has a checksum, even an unused one. So a sector that a crash has left out of a write is valid
 // and of an earlier lap, and any other bad sector is corrupt:
@@ -33,6 +32,9 @@ import (
 //
 //	Item: Partition u64 | Segment u64 | Seed u32 | Flushed u32 | Position u32 | Length u32
 //
+// checkpoint.seen reveals files that were restored from an old copy. It says that lap Lap had at least Blocks blocks,
+// and that lap Lap+1 had begun in the other file. Files that hold less than that are out of date.
+//
 // An item says that the next Length bytes of Frames belong at Position in a segment, whose file was synced up to
 // Flushed. The items are stored twice, so that a corrupt write still tells which logs it covers. The padding has zeros,
 // and then receipts for earlier writes (wal_receipt.go).
@@ -49,7 +51,7 @@ const (
 	blockSectors  = walBlock / sectorBytes
 	walItemBytes  = 32
 	walNoteBytes  = envelopeBytes + 4 + 8 + 4
-	firstLap      = 2
+	firstLap      = 2         // the first lap of wal/0; it cannot be 0, which marks an unused sector
 	maxWALBytes   = 128 << 20 // of one file; blocks have 16-bit numbers
 )
 
@@ -61,8 +63,8 @@ func PartitionDir(partition uint64) string { return fmt.Sprintf("partitions/%d",
 // walRecord is one write to a segment.
 type walRecord struct {
 	partition, segment uint64
-	seed               uint32
-	flushed, position  int64
+	seed               uint32 // the segment's checksum seed, not the WAL's
+	flushed, position  int64  // the segment's file was synced up to flushed; frames belong at position
 	frames             []byte
 	last               mark // the state after the frames; a replay knows it only from a receipt
 
@@ -111,6 +113,8 @@ func (t sectorTag) content() (from, to int) {
 	return t.first * blockSectors * sectorContent, (t.first + t.blocks) * blockSectors * sectorContent
 }
 
+// walSeed returns the checksum seed of the WAL file that holds a lap. Sectors of another WAL, or of the other file,
+// fail their checksums with this seed.
 func walSeed(id uint32, lap uint64) uint32 { return id + uint32(lap%2) }
 
 // sealSectors fills in the headers of the sectors in b, which is one write at pos.
@@ -125,26 +129,28 @@ func sealSectors(b []byte, seed uint32, lap uint64, pos int64) {
 	}
 }
 
-// itemsBytes returns the size of one copy of the items, with their count.
-func itemsBytes(records []walRecord) int { return 4 + walItemBytes*len(records) }
+// itemsSize returns the size of one copy of the items, with their 4-byte count.
+func itemsSize(records []walRecord) int { return 4 + walItemBytes*len(records) }
 
-// contentBytes returns the size of the contents of a write, without the padding.
-func contentBytes(records []walRecord) int {
-	content := 2 * itemsBytes(records)
+// contentSize returns the size of the contents of a write, without the padding.
+func contentSize(records []walRecord) int {
+	content := 2 * itemsSize(records)
 	for i := range records {
 		content += len(records[i].frames)
 	}
 	return content
 }
 
-// writeBytes returns the size of a write with these records, and at least that much padding.
-func writeBytes(records []walRecord, padding int) int64 {
-	return roundUp(int64(contentBytes(records)+padding), blockSectors*sectorContent) / sectorContent * sectorBytes
+// encodedWriteSize returns the size on disk of a write with these records and at least that much padding. It rounds the
+// contents up to whole blocks, and adds the sector headers.
+func encodedWriteSize(records []walRecord, padding int) int64 {
+	return roundUp(int64(contentSize(records)+padding), blockSectors*sectorContent) / sectorContent * sectorBytes
 }
 
 // putContent copies p to a position in the contents of the sectors b, and returns the position after it.
 func putContent(b []byte, at int, p []byte) int {
 	for len(p) > 0 {
+		// Find the sector that holds the content position at, and skip its header.
 		sector := b[at/sectorContent*sectorBytes:][sectorHead:sectorBytes]
 		n := copy(sector[at%sectorContent:], p)
 		at += n
@@ -153,16 +159,16 @@ func putContent(b []byte, at int, p []byte) int {
 	return at
 }
 
-// encodeWrite puts records into the sectors of b, which has writeBytes.
+// encodeWrite puts records into the sectors of b, whose length is encodedWriteSize.
 func encodeWrite(b []byte, records []walRecord) {
 	clear(b)
 	item := make([]byte, 0, walItemBytes)
-	end := len(b)/sectorBytes*sectorContent - 4
+	end := len(b)/sectorBytes*sectorContent - 4 // the position of the second count, a u32
 	count := binary.LittleEndian.AppendUint32(item, uint32(len(records)))
 	putContent(b, end, count)
 	front := putContent(b, 0, count)
 	back := end - walItemBytes*len(records)
-	frames := itemsBytes(records)
+	frames := itemsSize(records)
 	for i := range records {
 		item = records[i].appendItem(item[:0])
 		front = putContent(b, front, item)
@@ -237,8 +243,13 @@ func (im *walImage) writes() (writes []sectorTag) {
 	return writes
 }
 
-// records returns the records of the lap, in order. complete is false if corruption may hide others.
-func (im *walImage) records() (all []walRecord, complete bool) {
+// recoverRecords returns the records of the lap, in order. complete is false if corruption may hide other records.
+//
+// It walks the file from block 1, one write at a time. There are two sources for each write: its own good sectors, and
+// a receipt in a later write. complete stays true while one of them accounts for every block that is passed.
+//
+// recoverRecords changes the image: it zeroes the sectors of earlier laps, so that a torn record has no stale frames.
+func (im *walImage) recoverRecords() (all []walRecord, complete bool) {
 	for i, t := range im.tags {
 		if im.earlier(t) {
 			clear(im.content[i*sectorContent:][:sectorContent])
@@ -247,33 +258,43 @@ func (im *walImage) records() (all []walRecord, complete bool) {
 	writes := im.writes()
 	complete = true
 	for block := 1; ; {
+		// A receipt proves that the write at this block was synced. It is ignored if the write extends past the file.
 		receipt, confirmed := im.receipts[writeID{lap: im.lap, first: block}]
 		confirmed = confirmed && (block+receipt.blocks)*blockSectors <= len(im.tags)
 		var records []walRecord
-		known := false
+		accountedFor := false // this step has found every record of the write that may have been acknowledged
 		switch {
 		case len(writes) > 0 && writes[0].first <= block:
+			// A write with a good sector begins here. It is torn if it is the last write and still has a sector of an
+			// earlier lap: a crash interrupted it before its sync.
 			w := writes[0]
 			from, to := w.content()
-			torn := len(writes) == 1 && to <= len(im.content) && slices.ContainsFunc(im.tagsOf(from, to), im.earlier)
-			records, known = im.decodeWrite(w, torn)
-			known = known || torn
+			torn := len(writes) == 1 && to <= len(im.content) &&
+				slices.ContainsFunc(im.tagsOf(from, to), im.earlier)
+			records, accountedFor = im.decodeWrite(w, torn)
+			// A torn write was never acknowledged, so nothing is lost if its items cannot be read.
+			accountedFor = accountedFor || torn
 			writes = writes[1:]
 			block = w.first + w.blocks
 		case confirmed:
+			// No sector of this write is good, but its receipt has the length and the items.
 			block += receipt.blocks
 		case len(writes) == 0 && im.blockHas(block, sectorTag.isValid):
+			// No write follows, and this block has a valid sector of an earlier lap. The lap ends here.
 			return all, complete
 		case block*blockSectors >= len(im.tags):
+			// The last block always stays unused, so the previous case ends a healthy file. This file is truncated or
+			// corrupt at its end, and may have had more writes.
 			return all, false
 		default:
+			// Nothing explains this block. It may have held an acknowledged write, so accountedFor stays false.
 			block++
 		}
 		if confirmed {
-			records, known = receipt.confirm(records)
+			records, accountedFor = receipt.confirm(records)
 		}
 		all = append(all, records...)
-		complete = complete && known
+		complete = complete && accountedFor
 	}
 }
 
@@ -284,11 +305,13 @@ func (im *walImage) decodeWrite(w sectorTag, torn bool) (records []walRecord, ok
 		return nil, false
 	}
 	le := binary.LittleEndian
-	room := uint32((to - from - 8) / 2 / walItemBytes)
+	// The write has two counts of 4 bytes and two copies of the items, which limits the number of items.
+	maxItems := uint32((to - from - 8) / 2 / walItemBytes)
 	var items []byte
-	if n := le.Uint32(im.content[from:]); n <= room && im.intact(from, from+4+int(n)*walItemBytes) {
+	// Use the first copy of the items if its sectors are good, or else the copy at the end of the write.
+	if n := le.Uint32(im.content[from:]); n <= maxItems && im.intact(from, from+4+int(n)*walItemBytes) {
 		items = im.content[from+4:][:n*walItemBytes]
-	} else if n := le.Uint32(im.content[to-4:]); n <= room && im.intact(to-4-int(n)*walItemBytes, to) {
+	} else if n := le.Uint32(im.content[to-4:]); n <= maxItems && im.intact(to-4-int(n)*walItemBytes, to) {
 		items = im.content[to-4-int(n)*walItemBytes : to-4]
 	} else {
 		return nil, false
@@ -308,7 +331,7 @@ func (im *walImage) decodeWrite(w sectorTag, torn bool) (records []walRecord, ok
 	return records, true
 }
 
-// walNote is the content of WALNote.
+// walNote is the content of the file checkpoint.seen (WALNote), which the code calls "the note".
 type walNote struct {
 	ID     uint32
 	Lap    uint64

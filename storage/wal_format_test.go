@@ -25,7 +25,7 @@ func walFileWith(size int64, fill func([]byte)) []byte {
 
 // A later build must replay the WAL that a crash of this one leaves.
 func TestWALFormat(t *testing.T) {
-	b := walFileWith(writeBytes(sampleRecords, 0), func(b []byte) { encodeWrite(b, sampleRecords) })
+	b := walFileWith(encodedWriteSize(sampleRecords, 0), func(b []byte) { encodeWrite(b, sampleRecords) })
 	const start = "0200000000000000" + "0100" + "0200" + "02000000" +
 		"0700000000000000" + "0200000000000000" + "ddccbbaa" + "40000000" + "80000000" + "06000000"
 	if got := fmt.Sprintf("%x", b[walBlock+4:][:len(start)/2]); got != start {
@@ -34,7 +34,7 @@ func TestWALFormat(t *testing.T) {
 	if got := crc32.ChecksumIEEE(append(walNote{5, 3, 1}.encode(), b...)); got != 0x32133036 {
 		t.Errorf("the files have the checksum %#x", got)
 	}
-	if got, complete := decodeSectors(b, 5).records(); !complete || !reflect.DeepEqual(got, sampleRecords) {
+	if got, complete := decodeSectors(b, 5).recoverRecords(); !complete || !reflect.DeepEqual(got, sampleRecords) {
 		t.Errorf("decoded %+v, complete: %v", got, complete)
 	}
 }
@@ -60,7 +60,7 @@ func TestWALNextSize(t *testing.T) {
 }
 
 func FuzzWAL(f *testing.F) {
-	sample := make([]byte, writeBytes(sampleRecords, 0))
+	sample := make([]byte, encodedWriteSize(sampleRecords, 0))
 	encodeWrite(sample, sampleRecords)
 	f.Add(sample, uint16(0), uint16(0))
 	f.Add(sample, uint16(walBlock), uint16(600))
@@ -68,12 +68,12 @@ func FuzzWAL(f *testing.F) {
 		decodeWALNote(sectors)
 		b := walFileWith(roundUp(int64(len(sectors)+1), walBlock), func(b []byte) { copy(b, sectors) })
 		b[int(flip)%len(b)] ^= 1
-		records, _ := decodeSectors(b[:len(b)-int(cut)%len(b)], 5).records()
+		records, _ := decodeSectors(b[:len(b)-int(cut)%len(b)], 5).recoverRecords()
 		for i := range records {
 			records[i].corrupt = false
 		}
-		b = walFileWith(writeBytes(records, 0), func(b []byte) { encodeWrite(b, records) })
-		if again, complete := decodeSectors(b, 5).records(); !complete || !reflect.DeepEqual(again, records) {
+		b = walFileWith(encodedWriteSize(records, 0), func(b []byte) { encodeWrite(b, records) })
+		if again, complete := decodeSectors(b, 5).recoverRecords(); !complete || !reflect.DeepEqual(again, records) {
 			t.Errorf("%+v becomes %+v", records, again)
 		}
 	})
@@ -88,7 +88,7 @@ func sampleReceipts() (h recentReceipts) {
 }
 
 func walFileWithReceipts(h recentReceipts) *walImage {
-	return decodeSectors(walFileWith(writeBytes(sampleRecords, h.newest), func(b []byte) {
+	return decodeSectors(walFileWith(encodedWriteSize(sampleRecords, h.newest), func(b []byte) {
 		encodeWrite(b, sampleRecords)
 		h.fill(b, sampleRecords)
 	}), 5)
@@ -99,10 +99,10 @@ func TestWALReceiptFormat(t *testing.T) {
 		"1100000000000000" + "1200000000000000" + "1300000000000000" + "14000000" + "0200000000000000" + "0300" + "0100" + "01000000"
 	im := walFileWithReceipts(sampleReceipts())
 	_, end := im.writes()[0].content()
-	if got := fmt.Sprintf("%x", im.content[end-itemsBytes(sampleRecords)-len(want)/2:][:len(want)/2]); got != want {
+	if got := fmt.Sprintf("%x", im.content[end-itemsSize(sampleRecords)-len(want)/2:][:len(want)/2]); got != want {
 		t.Errorf("the padding ends with %s", got)
 	}
-	if got, complete := im.records(); !complete || !reflect.DeepEqual(got, sampleRecords) {
+	if got, complete := im.recoverRecords(); !complete || !reflect.DeepEqual(got, sampleRecords) {
 		t.Errorf("a reader that ignores receipts decodes %+v, complete: %v", got, complete)
 	}
 }
@@ -112,7 +112,7 @@ func FuzzWALReceipts(f *testing.F) {
 	f.Fuzz(func(t *testing.T, padding []byte) {
 		im := walFileWithReceipts(recentReceipts{padding, len(padding)})
 		shareReceipts(im)
-		records, _ := im.records()
+		records, _ := im.recoverRecords()
 		for _, r := range records {
 			if len(r.frames) > len(im.content) || r.confirmed() && r.last.position != r.end() {
 				t.Errorf("%d bytes at %d end with %+v", len(r.frames), r.position, r.last)

@@ -29,9 +29,9 @@ type recentReceipts struct {
 }
 
 // add adds the receipt of a write that is synced.
-func (h *recentReceipts) add(write sectorTag, records []walRecord) {
+func (rr *recentReceipts) add(write sectorTag, records []walRecord) {
 	le := binary.LittleEndian
-	b := h.bytes
+	b := rr.bytes
 	if len(b) > 2*walBlock {
 		b = append(b[:0], b[len(b)-walBlock:]...) // no padding has room for more
 	}
@@ -46,15 +46,15 @@ func (h *recentReceipts) add(write sectorTag, records []walRecord) {
 	b = le.AppendUint64(b, write.lap)
 	b = le.AppendUint16(b, uint16(write.first))
 	b = le.AppendUint16(b, uint16(write.blocks))
-	h.bytes = le.AppendUint32(b, uint32(len(records)))
-	h.newest = len(records)*receiptLineBytes + receiptFootBytes
+	rr.bytes = le.AppendUint32(b, uint32(len(records)))
+	rr.newest = len(records)*receiptLineBytes + receiptFootBytes
 }
 
 // fill puts receipts into the padding of b, which encodeWrite has made of records.
-func (h *recentReceipts) fill(b []byte, records []walRecord) {
+func (rr *recentReceipts) fill(b []byte, records []walRecord) {
 	size := len(b) / sectorBytes * sectorContent
-	n := min(size-contentBytes(records), len(h.bytes))
-	putContent(b, size-itemsBytes(records)-n, h.bytes[len(h.bytes)-n:])
+	n := min(size-contentSize(records), len(rr.bytes))
+	putContent(b, size-itemsSize(records)-n, rr.bytes[len(rr.bytes)-n:])
 }
 
 // writeID names a write by its lap and its first block.
@@ -81,9 +81,10 @@ func shareReceipts(images ...*walImage) {
 			if !ok {
 				continue
 			}
+			// The padding lies between the frames and the second copy of the items. Read its receipts from the end.
 			from, to := w.content()
-			from += contentBytes(records) - itemsBytes(records)
-			to -= itemsBytes(records)
+			from += contentSize(records) - itemsSize(records)
+			to -= itemsSize(records)
 			for to-from >= receiptFootBytes {
 				foot := im.content[to-receiptFootBytes : to]
 				blocks := int(le.Uint16(foot[10:]))
@@ -103,10 +104,10 @@ func shareReceipts(images ...*walImage) {
 
 // confirm returns the records of the write that the receipt describes. Their frames come from found, the records that
 // decodeWrite could read. A record that is not in found gets frames of zeros, and is marked as corrupt.
-func (c receipt) confirm(found []walRecord) (records []walRecord, ok bool) {
+func (rc receipt) confirm(found []walRecord) (records []walRecord, ok bool) {
 	le := binary.LittleEndian
-	room := c.blocks * blockSectors * sectorContent
-	for line := range slices.Chunk(c.lines, receiptLineBytes) {
+	room := rc.blocks * blockSectors * sectorContent
+	for line := range slices.Chunk(rc.lines, receiptLineBytes) {
 		r, length, ok := decodeItem(line, room)
 		if !ok {
 			return found, false

@@ -71,7 +71,7 @@ func ReplayWAL(fsys FS, id uint32, mark func(uint32) error) (Replayed, error) {
 // replay is what a WAL changes in the segments.
 type replay struct {
 	fs       FS
-	strict   bool // WALNote exists; otherwise an operator has accepted that records are lost
+	strict   bool // a missing or outdated file is an error; false once an operator has deleted WALNote
 	complete bool // every log that has lost a record is known
 
 	mu      sync.Mutex
@@ -142,11 +142,13 @@ func planReplay(fsys FS, id uint32) (*replay, error) {
 	note, ok := decodeWALNote(b)
 	switch {
 	case !ok:
+		// The note is missing or unreadable, so assume only what holds for every WAL that has started.
 		note = walNote{ID: id, Lap: firstLap, Blocks: 1}
 	case id != 0 && note.ID != 0 && note.ID != id:
 		return nil, lostFile(WALNote, errors.New("it and the node's identity file are from different runs"), WALNote)
 	}
 	if note.ID == 0 {
+		// No WAL was in use, or its records were in the segments and it was being removed.
 		return r, nil
 	}
 	logs, err := r.readRecords(note)
@@ -155,6 +157,7 @@ func planReplay(fsys FS, id uint32) (*replay, error) {
 	}
 	r.found.Corrupt = !r.complete
 	if !r.complete {
+		// The WAL does not tell which logs have lost records. So every log gets a patch that marks its tail as torn.
 		names, err := fsys.List("partitions")
 		if err != nil && !isMissing(err) {
 			return nil, err
@@ -168,7 +171,8 @@ func planReplay(fsys FS, id uint32) (*replay, error) {
 	return r, inParallel(slices.Sorted(maps.Keys(logs)), replayParallel, func(partition uint64) error {
 		err := r.planLog(PartitionDir(partition), logs[partition])
 		if _, lost := errors.AsType[*WALError](err); lost && len(logs[partition]) == 0 {
-			return nil // Open reports it
+			// The WAL has no records for this log, so the log's fault need not stop the replay. Open reports it.
+			return nil
 		}
 		return err
 	})
@@ -178,6 +182,7 @@ func planReplay(fsys FS, id uint32) (*replay, error) {
 func (r *replay) readRecords(note walNote) (map[uint64][]walRecord, error) {
 	var images []*walImage
 	nextLap := walNote{ID: note.ID, Lap: note.Lap + 1, Blocks: 1}
+	// The note's lap is in one file, and the next lap has at least its first block in the other.
 	for _, least := range []walNote{note, nextLap} {
 		name := walName(least.Lap)
 		b, err := r.readFile(name)
@@ -192,12 +197,12 @@ func (r *replay) readRecords(note walNote) (map[uint64][]walRecord, error) {
 		images = append(images, im)
 	}
 	if images[0].lap > images[1].lap {
-		slices.Reverse(images)
+		slices.Reverse(images) // the older lap first, so that each log's records are in order
 	}
 	shareReceipts(images...)
 	logs := make(map[uint64][]walRecord)
 	for _, im := range images {
-		records, complete := im.records()
+		records, complete := im.recoverRecords()
 		r.complete = r.complete && complete
 		for _, record := range records {
 			logs[record.partition] = append(logs[record.partition], record)
@@ -230,10 +235,14 @@ func (im *walImage) checkReaches(note walNote) error {
 	case !slices.ContainsFunc(im.tags, sectorTag.isValid):
 		return errors.New("it is empty, or from another run of the node")
 	case im.current(im.tags[len(im.tags)-1]):
+		// The last block of a file is never part of a lap, so a whole file cannot end with a current sector.
 		return errors.New("it is truncated")
-	case !im.blockHas(0, sectorTag.isValid): // it may have begun a later lap
+	case !im.blockHas(0, sectorTag.isValid): // no verdict: the file may have begun a later lap
+		// Block 0 begins each lap, and it is corrupt.
 	case im.lap != note.Lap || last < 0:
+		// The file has begun a later lap, or the note names no block. There is nothing to compare.
 	case im.blockHas(last, im.earlier) && !im.blockHas(last, im.current):
+		// The note says that the lap reached this block, but only an earlier lap has written it.
 		return errOldCopy
 	}
 	return nil
@@ -256,8 +265,9 @@ func (r *replay) planLog(dir string, records []walRecord) error {
 	if err != nil {
 		return lostFile(join(dir, manifestName), err, "")
 	}
-	old := len(records) > 0 && records[len(records)-1].segment >= m.nextFile
-	if old && r.strict {
+	// The WAL names a segment that the manifest has not allocated yet, so the manifest is an old copy.
+	oldManifest := len(records) > 0 && records[len(records)-1].segment >= m.nextFile
+	if oldManifest && r.strict {
 		return lostFile(join(dir, manifestName), errOldCopy, WALNote)
 	}
 	if len(m.segments) == 0 || m.segments[len(m.segments)-1].sealed {
@@ -266,12 +276,15 @@ func (r *replay) planLog(dir string, records []walRecord) error {
 	meta := m.segments[len(m.segments)-1]
 	id := identity{cluster: m.cluster, partition: m.partition, id: meta.id, salt: meta.salt}
 	s := &segment{dir: dir, id: id, seed: id.seed(), meta: meta}
+	// flushed becomes the highest position up to which the file is known to be synced. Records below it need no replay.
 	flushed := meta.end.position
 	records = slices.DeleteFunc(records, func(w walRecord) bool { return w.segment != meta.id || w.seed != s.seed })
 	var changed *manifest
 	for _, w := range records {
 		flushed = max(flushed, w.flushed)
-		// Even if the manifest has this end: an earlier replay may have died before it synced the directory.
+		// A corrupt record with a receipt was synced. The manifest must end after it, or Open would cut it off as a
+		// torn tail. Write the manifest even if it has this end already: an earlier replay may have died before it
+		// synced the directory.
 		if w.corrupt && w.confirmed() && w.end() >= meta.end.position {
 			m.segments[len(m.segments)-1].end = w.last
 			m.clean = false
@@ -279,7 +292,7 @@ func (r *replay) planLog(dir string, records []walRecord) error {
 		}
 	}
 	records = slices.DeleteFunc(records, func(w walRecord) bool { return w.position < flushed })
-	doubt := old || !r.complete
+	doubt := oldManifest || !r.complete
 	if len(records) == 0 && !doubt && changed == nil {
 		return nil
 	}
@@ -307,8 +320,8 @@ func (r *replay) planLog(dir string, records []walRecord) error {
 }
 
 // patchWith returns the patch that puts records into the file, which is synced up to from. The file may have some of
-// them already, and later frames too. A corrupt record goes in as it is, unless the file has a good copy: the rules for
-// corrupt frames then apply.
+// them already, and later frames too. If a record is corrupt and the file has no good copy, the corrupt bytes are
+// written, and Open treats them like any corrupt frames. doubt says that the log may have lost other records.
 func (s *segment) patchWith(records []walRecord, from int64, doubt bool) (patch, error) {
 	end := from
 	for _, w := range records {
@@ -323,14 +336,20 @@ func (s *segment) patchWith(records []walRecord, from int64, doubt bool) (patch,
 		return patch{}, err
 	}
 	_, bad := decodeFrame(b[end-from:], s.seed)
-	oldBytes := s.meta.reused && allZero(b[:s.zeroedTo(from)-from]) && bad != "" // the flush has not begun
+	// In a recycled file, only the bytes up to zeroedTo(from) were cleared. If these are still zero and no frame
+	// follows the records, the flush has not begun, and the remaining bytes belong to the file's previous owner.
+	oldBytes := s.meta.reused && allZero(b[:s.zeroedTo(from)-from]) && bad != ""
 	if oldBytes {
 		clear(b)
 	}
-	lost := false // Open might not see that frames are missing at the end
+	// lost is true if the last records are bad, have no receipt, and include a frame header that cannot be read. Open
+	// could not tell from the file that frames are missing at the end.
+	lost := false
 	for _, w := range records {
 		place := b[w.position-from : w.end()-from]
 		fileIsGood, _ := s.checkFrames(place)
+		// A torn record was never acknowledged, so it is left out. Any other corrupt record may have been, and is
+		// written unless it would overwrite good frames.
 		onlyCopy := !w.torn && !fileIsGood
 		if !w.corrupt || onlyCopy {
 			copy(place, w.frames)
@@ -346,7 +365,7 @@ func (s *segment) patchWith(records []walRecord, from int64, doubt bool) (patch,
 	}
 	torn := doubt || lost || size%indexBlock != 0
 	if torn && p.size%indexBlock == 0 {
-		p.size++
+		p.size++ // an odd length tells Open that the tail is torn; see patch.size
 	}
 	return p, nil
 }
