@@ -33,6 +33,7 @@ func (g *Group) replayAtStart() (boot *snapshotBlob, hole bool, err error) {
 		hole = found.hole
 	}
 	g.single.Store(single)
+	// Clear the doubt if the log reaches far enough again, or if no other server could supply the missing entries.
 	if single || !g.mayLackEntries() {
 		if err := g.cfg.Stable.ClearMissing(); err != nil {
 			return nil, false, err
@@ -66,6 +67,7 @@ func (g *Group) damaged(err error) {
 		return
 	}
 	g.cfg.Damaged(damage)
+	// Handle one corrupt entry at a time. raft reads the entry again with each retry, and each read ends up here.
 	if !g.reportedDamage.CompareAndSwap(0, uint64(damage.FirstIndex)) {
 		return
 	}
@@ -131,7 +133,7 @@ func (g *Group) readMembers() (found foundMembers, err error) {
 			e, err = log.Entry(next)
 			if err == nil {
 				configuration = e.Payload
-				found.hidden = false
+				found.hidden = false // a readable configuration overrides any that an earlier hole may hide
 			}
 		}
 		switch {
@@ -143,6 +145,7 @@ func (g *Group) readMembers() (found foundMembers, err error) {
 			found.hidden = true
 		}
 		if err != nil && next == 1 {
+			// Entry 1 is corrupt. If this server wrote that entry itself, it still knows the configuration.
 			configuration = g.logs.first
 		}
 	}

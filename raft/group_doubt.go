@@ -23,8 +23,8 @@ import (
 // replica cannot know where that write ended, so the index in Stable.Missing is then rpc.UnknownIndex.
 //
 // No timer ends the doubt. Either a leader confirms that the replica has everything, or all other replicas tell where
-// their logs end. No disk has more than the longest of these logs, so that one may lead. After a torn write, the
-// answer of the former leader can be enough (group_formerleader.go).
+// their logs end. No disk has more than the longest of these logs, so the replica may vote for that log. After a torn
+// write, the answer of the former leader can be enough (group_formerleader.go).
 
 // endOf returns the term and index of the last entry of a log.
 func endOf(log *storage.Log) rpc.Position {
@@ -98,9 +98,11 @@ func (g *Group) resolveDoubt(r *run) {
 	if g.cfg.Stable.Missing() == (rpc.Position{}) || r.resolvingDoubt.Swap(true) {
 		return
 	}
+	// Two goroutines work on the doubt. The first waits for a leader's confirmation. The second surveys the other
+	// replicas while there is no leader, because the doubt itself may prevent an election.
 	g.goBackground(func() {
-		// A read index is not enough: the leader may still commit a later entry by an answer that this replica has
-		// forgotten.
+		// A read index is not enough. The leader may still commit a later entry by counting an ack that this replica
+		// sent before it lost the entry.
 		if g.confirm(r.trans.ctx, &rpc.ConfirmRequest{}, never, never) == nil {
 			g.endDoubt(r)
 		}
@@ -141,6 +143,7 @@ func (g *Group) compareEnds(r *run) {
 	if !complete || !s.mayEndDoubt() {
 		return
 	}
+	// Find the longest log. Among equal logs, prefer one whose owner is a voter and so can be elected.
 	best := g.cfg.Server
 	end := endOf(g.cfg.Log)
 	canLead := true
@@ -166,6 +169,7 @@ func (g *Group) compareEnds(r *run) {
 	isVoter := hasVote(g.Members(), g.cfg.Server) || hasVote(a.Members, g.cfg.Server)
 	from := g.committed() + 1
 	if !canLead && isVoter {
+		// The longest log belongs to a server without a vote, so no candidate could satisfy this replica.
 		g.repairOffline(r, func(s *survey) error { return s.copyLog(best, end.Term, from, end.Index) })
 	}
 }

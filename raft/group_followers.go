@@ -69,6 +69,7 @@ func (s *followers) get(run context.Context, id hraft.ServerID, term uint64) (*f
 		return nil, nil
 	}
 	if term > s.term {
+		// This is the first call of a new leadership. What the followers had in an earlier term no longer counts.
 		s.endLocked()
 		s.term = term
 		s.byServer = make(map[hraft.ServerID]*follower)
@@ -93,8 +94,8 @@ func (s *followers) forget(id hraft.ServerID) {
 	s.witness.forget(ServerID(id))
 }
 
-// leadershipLost ends the calls of a leadership. Otherwise, calls to a server that is down would keep their entries in memory
-// until it comes back.
+// leadershipLost cancels the calls of a leadership. Without that, a call to a server that is down would keep its
+// entries in memory until the server returns.
 func (s *followers) leadershipLost(term uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -153,6 +154,7 @@ func (s *followers) noteAnswer(
 		f.appendFailed = err != nil
 		f.connectionBroke = rpc.ConnectionBroke(err)
 		if err != nil || !resp.Success {
+			// The appends after a failed one cannot succeed, because the follower lacks their predecessor.
 			f.closePipelineLocked()
 		}
 	}

@@ -49,6 +49,8 @@ func (g *Group) install(
 		return nil, err
 	}
 	m, hasRecords := g.cfg.Machine.(recordMachine)
+	// The install discards this replica's records, so the state machine must agree first. Do not ask it about a request
+	// that the checks below reject or that changes nothing.
 	if hasRecords && req.Term >= uint64(g.Term()) && !g.holdsEntry(blob.index, blob.term) {
 		if err := m.release(blob.mark.end, ServerID(req.ID)); err != nil {
 			return nil, fmt.Errorf("raft: group %d keeps its log: %w", g.cfg.ID, err) // the leader will try again
@@ -71,6 +73,7 @@ func (g *Group) install(
 		Term:            current,
 	}
 	if req.Term < current {
+		// The sender is a former leader. The term in the answer makes it step down.
 		return resp, nil
 	}
 	if g.holdsEntry(storage.Index(req.LastLogIndex), storage.Term(req.LastLogTerm)) {
@@ -78,6 +81,7 @@ func (g *Group) install(
 		return resp, nil
 	}
 	g.halt(r)
+	// raft may have stored a higher term or more entries before it stopped, so repeat both checks.
 	resp.Term = g.cfg.Stable.Term()
 	if req.Term < resp.Term || g.holdsEntry(storage.Index(req.LastLogIndex), storage.Term(req.LastLogTerm)) {
 		resp.Success = req.Term >= resp.Term

@@ -139,6 +139,7 @@ func (s *logStore) GetLog(index uint64, out *hraft.Log) error {
 	i := storage.Index(index)
 	e, err := s.header(i)
 	if err == nil && hraft.LogType(e.Type) == hraft.LogConfiguration && e.Payload == nil {
+		// raft needs the payload of a configuration. If the payload is lost, fall back to the header.
 		e, err = s.log.Entry(i)
 		if errors.Is(err, storage.ErrCorrupt) && s.maySkip(i) {
 			e, err = s.header(i)
@@ -178,9 +179,9 @@ func (s *logStore) entry(i storage.Index) (storage.Entry, error) {
 	return s.header(i)
 }
 
-// header returns an entry without its payload. It returns commands without payload for a lost range. The first
-// of them gets all the lost offsets, and the others none. So the offsets after the damage stay the same.
-// If entry 1 is damaged, its contents are known from first.
+// header returns an entry without its payload. For a corrupt range that may be skipped, it invents commands without
+// payload. The first of them gets all offsets of the range, and the others none, so the offsets after the range stay
+// the same. If entry 1 is corrupt, header rebuilds it from s.first.
 func (s *logStore) header(i storage.Index) (storage.Entry, error) {
 	h, err := s.log.Header(i)
 	damage, ok := errors.AsType[*storage.CorruptError](err)
@@ -202,6 +203,7 @@ func (s *logStore) header(i storage.Index) (storage.Entry, error) {
 	}
 	lost := describeHole(s.log, damage)
 	h = storage.Entry{Index: i, Term: lost.minTerm, Type: uint8(hraft.LogCommand), Base: damage.End}
+	// Entry 1 is a configuration, so the first entry that can own offsets is entry 2.
 	if i == max(damage.FirstIndex, 2) {
 		h.Base = damage.Start
 		h.Records = uint32(damage.End - damage.Start)
@@ -231,6 +233,7 @@ func (s *logStore) StoreLogs(logs []*hraft.Log) error {
 	if err := s.failed(); err != nil {
 		return err
 	}
+	// Work on a copy of the chain. s.chain advances only once the entries are durable.
 	c := s.chain
 	end := s.log.Bounds().End
 	s.scratch = s.scratch[:0]
@@ -271,7 +274,8 @@ func (s *logStore) StoreLogs(logs []*hraft.Log) error {
 	if err := s.yield.write(s.log, s.scratch, bytes, s.commit()); err != nil {
 		return s.failWith(fmt.Errorf("raft: appending index %d: %w", logs[0].Index, err))
 	}
-	// A change of members must never look like a torn write: the replica would not know which servers to ask for it.
+	// A change of members must never look like a torn write, because the replica would not know which servers to ask
+	// for the lost entry. The checkpoint records in the manifest that the entry was synced.
 	changesMembers := func(l *hraft.Log) bool { return l.Type == hraft.LogConfiguration && l.Index > 1 }
 	if slices.ContainsFunc(logs, changesMembers) {
 		if err := s.log.Checkpoint(); err != nil {

@@ -97,6 +97,7 @@ func (t *transport) openPipeline(f *follower) {
 	s := &t.followers
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	// Without an accepted entry, the leader does not know where the follower's log continues.
 	if f.pipeline != nil || s.byServer[f.id] != f || f.matched == 0 {
 		return
 	}
@@ -115,7 +116,9 @@ func (t *transport) openPipeline(f *follower) {
 func (f *follower) closePipelineLocked() {
 	if f.pipeline != nil {
 		f.pipeline.cancel()
-		f.credit.spent -= int64(f.pipeline.bytes) // the same entries must not wait for the throttle twice
+		// raft will send the unanswered entries again. Refund their bytes, so that they do not wait for the throttle
+		// twice.
+		f.credit.spent -= int64(f.pipeline.bytes)
 		f.lastSize = f.pipeline.size
 		f.pipeline = nil
 	}
@@ -217,6 +220,8 @@ func (t *transport) fillLocked(f *follower) {
 	if !p.hasRoom() || p.ctx.Err() != nil || g.Failed() != nil {
 		return
 	}
+	// Entries that the leader is still writing go out early only if they are next for this follower. A learner never
+	// gets them early: it does not count for the commit.
 	writingNext := len(s.writing) > 0 && s.writing[0].Term == s.term && s.writing[0].Index == uint64(p.end.Index)+1
 	early := writingNext && !g.isLearner(ServerID(f.id))
 	if !early && p.end.Index >= g.cfg.Log.Bounds().Last {
@@ -281,7 +286,7 @@ func (t *transport) loadAndSend(
 	return await
 }
 
-// sendLoaded sends an append that has its entries. It returns once req is certain to arrive before the next append.
+// sendLoaded sends an append whose entries are loaded. It returns once req is certain to arrive before the next append.
 func (t *transport) sendLoaded(f *follower, p *pipeline, req *hraft.AppendEntriesRequest) (rpc.AwaitAnswer, error) {
 	if t.mayHaveSeed(f, req) { // outlines keep no order, so they go one at a time
 		var resp hraft.AppendEntriesResponse
@@ -291,8 +296,11 @@ func (t *transport) sendLoaded(f *follower, p *pipeline, req *hraft.AppendEntrie
 	return p.lane.Send(p.ctx, req)
 }
 
-// answerFromPipeline reports whether f has accepted an append of its pipeline that begins as req does. It then changes
-// req to end as that append does, because raft continues after the last entry of req. Otherwise it closes the pipeline.
+// answerFromPipeline answers raft's request req with the answer to an append that the pipeline has already sent, and
+// reports whether that worked. The append must begin where req begins, and f must have accepted it. req is then changed
+// to end where the append ends, because raft continues after the last entry of req.
+//
+// In any other case answerFromPipeline closes the pipeline, and the caller sends req itself.
 func (t *transport) answerFromPipeline(
 	f *follower, req *hraft.AppendEntriesRequest, resp *hraft.AppendEntriesResponse,
 ) bool {

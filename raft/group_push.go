@@ -58,6 +58,7 @@ func (t *transport) pushLocked(noReadersMode rpc.SendMode) {
 	}
 	commit := uint64(t.group.commitIndex())
 	for _, f := range s.byServer {
+		// A follower may commit only entries that it is known to share with the leader.
 		covered := min(commit, f.matched)
 		answerDue := f.appending && !f.pipeline.isFar() // a push follows that answer
 		if answerDue || f.pushing || covered <= max(f.knownCommit, f.sentCommit) {
@@ -77,6 +78,7 @@ func (t *transport) pushLocked(noReadersMode rpc.SendMode) {
 		if t.sendOneWay(f.id, &req, mode) {
 			f.sentCommit = covered
 		} else {
+			// The push could not be sent without blocking, so a goroutine sends it.
 			t.pushWithAnswerLocked(f)
 		}
 	}
@@ -135,10 +137,11 @@ func (t *transport) awaitPush(ctx context.Context, f *follower, req *hraft.Appen
 	f.pushing = false
 	switch {
 	case err != nil:
+		// The next answered heartbeat repeats the push.
 	case resp.Success:
 		f.knownCommit = max(f.knownCommit, req.LeaderCommitIndex)
 		f.lastAnswer = time.Now()
-		t.pushLocked(rpc.SendGathered)
+		t.pushLocked(rpc.SendGathered) // the commit index may have advanced during the call
 	default:
 		f.matched = 0 // the follower has lost that entry; raft will notice it with its next append
 	}

@@ -34,12 +34,14 @@ func (g *Group) readIndex(ctx context.Context) (storage.Index, error) {
 	}
 	commit := storage.Index(r.raft.CommitIndex())
 	term := uint64(barrier.Term)
+	// Check the leadership after reading the commit index, so that the index belongs to the term of the barrier.
 	if !leads || r.raft.State() != hraft.Leader || r.raft.CurrentTerm() != term {
 		return 0, g.notLeader()
 	}
 	if err := r.awaitMajority(ctx, term); err != nil {
 		return 0, err
 	}
+	// Everything up to the barrier is applied already.
 	if commit > barrier.Index {
 		if err := g.waitApplied(ctx, commit, never); err != nil {
 			return 0, err
@@ -54,6 +56,7 @@ func (r *run) awaitMajority(ctx context.Context, term uint64) error {
 	g := t.group
 	read := t.followers.reads.Add(1)
 	for {
+		// Take the channel before counting, so that a probe that ends during the count still wakes the select.
 		probeEnded := t.followers.nextProbeEnd()
 		leadership := t.ctx
 		voters, confirmed := 0, 0
@@ -105,6 +108,7 @@ func (r *run) confirmedOrProbe(f *follower, read uint64) bool {
 	s := &t.followers
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	// Send no probe if the read is confirmed, if a probe is outstanding, or if the leader has forgotten this follower.
 	if f.confirmed >= read || f.probing || s.byServer[f.id] != f {
 		return f.confirmed >= read
 	}
@@ -112,10 +116,11 @@ func (r *run) confirmedOrProbe(f *follower, read uint64) bool {
 	f.heartbeats = 0 // a group that is being read does not rest
 	req := t.appendAfter(f, s.term, min(uint64(t.group.commitIndex()), f.matched))
 	ctx := s.ctx
-	covered := s.reads.Load()
+	covered := s.reads.Load() // the reads that began before this probe is sent
 	s.calls.Go(func() {
 		ok := r.probe(ctx, f, &req)
 		if !ok {
+			// f.probing stays set during the pause, so that waiting reads do not retry in a tight loop.
 			backoff.Sleep(ctx, leaderRetry)
 		}
 		s.mu.Lock()
@@ -140,7 +145,7 @@ func (r *run) probe(ctx context.Context, f *follower, req *hraft.AppendEntriesRe
 	}
 	if resp.Term > req.Term {
 		r.trans.followers.mu.Lock()
-		f.acceptedAt = time.Time{}
+		f.acceptedAt = time.Time{} // the follower must really get the next heartbeat
 		r.trans.followers.mu.Unlock()
 		r.raft.VerifyLeader() // raft sends its own heartbeats now, and steps down when they are refused
 	}

@@ -57,8 +57,8 @@ func (g *Group) prepareToGrow(ctx context.Context) error {
 	applied := g.Applied()
 	g.takeSnapshot(r)
 	if infos := g.cfg.Log.Snapshots(); len(infos) == 0 || infos[len(infos)-1].Index < applied {
-		// A damaged entry that this server has skipped may be above the snapshot. The restart would wait for a good
-		// copy (see replayAtStart).
+		// The only server of a group skips corrupt entries, and one of them may lie above the snapshot. As a member of
+		// a larger group, the server would wait for ever for a good copy of that entry (see replayAtStart).
 		return fmt.Errorf("raft: group %d needs a newer snapshot before servers can be added", g.cfg.ID)
 	}
 	g.growing.Store(true)
@@ -71,15 +71,15 @@ func (g *Group) prepareToGrow(ctx context.Context) error {
 	}
 }
 
-// nextChange returns the next change for Reconcile, or nil if there is none at the moment. now is the current
+// nextChange returns the next change for Reconcile, or nil if there is none at the moment. members is the current
 // configuration. In this order, it adds new servers as learners, removes unwanted learners, promotes learners, and
 // demotes or removes unwanted voters.
 func (g *Group) nextChange(
-	now []Member, voters, learners []ServerID,
+	members []Member, voters, learners []ServerID,
 ) (change func(context.Context) error, settled bool) {
 	wantsVote := func(id ServerID) bool { return slices.Contains(voters, id) }
 	for _, id := range slices.Concat(voters, learners) {
-		if !slices.ContainsFunc(now, func(m Member) bool { return m.Server == id }) {
+		if !slices.ContainsFunc(members, func(m Member) bool { return m.Server == id }) {
 			return func(ctx context.Context) error {
 				// The server may have been a member before, and have removed its log since.
 				if r := g.current(); r != nil {
@@ -102,7 +102,7 @@ func (g *Group) nextChange(
 		toRemove   []Member // the learners that should be removed
 	)
 	last := g.cfg.Log.Bounds().Last
-	for _, m := range now {
+	for _, m := range members {
 		switch {
 		case m.Voter:
 			voterCount++
@@ -133,6 +133,7 @@ func (g *Group) nextChange(
 		return g.changeMember(ready[0].Server, (*hraft.Raft).AddVoter), false
 	}
 	if toPromote > 0 {
+		// Keep all voters until their replacements have a vote, so that the group never has fewer than it needs.
 		return nil, false
 	}
 	for _, m := range surplus {
@@ -143,6 +144,7 @@ func (g *Group) nextChange(
 		switch {
 		case left < majority(voterCount-1): // without this voter, no majority would answer
 		case m.Server == g.cfg.Server:
+			// The leader does not remove itself. Its successor does that in a later call.
 			return func(ctx context.Context) error { return g.Transfer(ctx, "") }, false
 		case slices.Contains(learners, m.Server):
 			return g.changeMember(m.Server, demoteVoter), false

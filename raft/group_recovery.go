@@ -31,6 +31,7 @@ func (g *Group) Repairing() bool { return g.offline.Load() }
 func (g *Group) repairOffline(r *run, change func(*survey) error) {
 	g.goBackground(func() {
 		g.restartMu.Lock()
+		// Another restart has already replaced this run, or the group has ended.
 		if g.current() != r || g.Failed() != nil {
 			g.restartMu.Unlock()
 			return
@@ -64,6 +65,7 @@ func (g *Group) closeHoles() {
 		for closed && !done {
 			closed = false
 			g.changeOffline(func(s *survey) (err error) {
+				// Look for the first hole again only if the known one is closed or has changed.
 				if damage == nil || g.holeShrank(damage) {
 					damage, err = g.firstHole()
 					done = damage == nil && err == nil
@@ -77,6 +79,7 @@ func (g *Group) closeHoles() {
 					damage = nil
 				}
 				closed = closed && err == nil
+				// If every server has answered and the hole is still open, waiting for servers will not help.
 				g.doubts.undecided.Store(!closed && len(s.failed) == 0)
 				return err
 			})
@@ -125,6 +128,7 @@ func (g *Group) firstHole() (*storage.CorruptError, error) {
 		if !ok {
 			return nil, err
 		}
+		// Skip a hole whose entries are all known to be lost, and scan on after it.
 		for from = max(from, damage.FirstIndex); from < damage.EndIndex; from++ {
 			if !g.logs.lost.has(from) {
 				return damage, nil
@@ -182,14 +186,18 @@ func (s *survey) closeHole(damage *storage.CorruptError) (changed bool, err erro
 	askEveryone := func(ServerID, *rpc.SurveyResponse) bool { return false }
 	switch {
 	case f.copyMayExist:
+		// A good copy or a snapshot may become available, so the next attempt asks again.
 		return false, nil
-	case f.confirmedLost: // another replica has decided
+	case f.confirmedLost: // another replica has already declared the entries lost
 	case !s.askAll(rpc.SurveyRequest{From: from, To: from + 1}, askEveryone):
+		// A replica that has not answered may have the only good copy.
 		return false, nil
 	case s.neverAcknowledged(from):
+		// Way 4. No client has an ack for these entries, so they can be removed.
 		log.Info("the replica truncates its log before corrupt entries that were never acknowledged")
 		return true, g.truncate(from)
 	}
+	// Way 5.
 	log.Error("no replica has a good copy of corrupt entries: they are skipped, and keep their offsets")
 	g.logs.lost.add(damage.FirstIndex, damage.EndIndex)
 	return true, nil
@@ -219,14 +227,18 @@ func (s *survey) supersedes(server ServerID, from storage.Index, offset storage.
 		a := s.ask(server, rpc.SurveyRequest{From: from, To: end.Index + 1})
 		switch {
 		case a == nil || a.End.Below(end):
+			// The server does not answer, or its log is older than this one.
 			return false
 		case from > a.End.Index:
+			// The server's log is newer but shorter. The remaining entries here conflict with it, and need no copy.
 			return true
 		case from >= a.First && lacksFirst(a):
+			// The server's copy of this entry is corrupt or lost too.
 			return false
 		case from < a.First && !hasVote(a.Members, server) && !a.Leads: // a learner never sends its snapshot
 			return false
 		case from < a.First:
+			// The server has replaced these entries by a snapshot. Check that it can still read their records.
 			to := min(a.Settled, s.group.cfg.Log.Bounds().End)
 			if _, err := s.group.recordsOf(s.ctx, server, max(offset, a.Start), to, func(storage.Entry) {}); err != nil {
 				return false
@@ -252,6 +264,8 @@ func (s *survey) takeSnapshot(server ServerID, damage *storage.CorruptError) (ta
 	}
 	h := describeHole(g.cfg.Log, damage)
 	agreed := h.sameUpTo(g.committed(), a)
+	// Up to agreed, this log is known to match the server's. A snapshot beyond that point is usable only if this log
+	// holds the snapshot's last entry, because that proves all earlier entries equal (Log Matching).
 	if agreed < blob.index && !g.holdsEntry(blob.index, blob.term) {
 		if err := s.copyLog(server, a.End.Term, max(agreed, g.committed())+1, blob.index); err != nil {
 			return false, err
@@ -299,6 +313,8 @@ func (s *survey) neverAcknowledged(i storage.Index) bool {
 	// The only replica of a partition cuts a torn write off (storage.Config.KeepTorn), so its holes were synced.
 	_, partition := g.cfg.Machine.(recordMachine)
 	onlyReplica := partition && len(s.servers) == 0
+	// synced is true if some replica has the entry outside a torn write. mayHave counts the voters that may once have
+	// stored the entry: this server, and those that have lost their disk, are in doubt, or have a corrupt copy.
 	synced := !g.lastWriteTorn() || onlyReplica
 	voters := 0
 	mayHave := 0

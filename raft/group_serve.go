@@ -58,6 +58,7 @@ func (g *Group) Deliver(request any) (any, error) {
 	}
 	run := g.current()
 	if run == nil || run.resolvingDoubt.Load() {
+		// A replica that is repairing its log or is in doubt surveys the senders too.
 		g.doubts.noteSender(request)
 	}
 	if run == nil {
@@ -93,6 +94,8 @@ func (g *Group) Deliver(request any) (any, error) {
 			deliver = run.deliverHeartbeat
 		}
 	case *hraft.RequestVoteRequest:
+		// Check the candidate's log before raft sees the request. raft compares it only with the entries that are left
+		// here, and does not know that a replica in doubt may have acknowledged more.
 		vote := *r
 		end := rpc.Position{Term: storage.Term(r.LastLogTerm), Index: storage.Index(r.LastLogIndex)}
 		if err := g.checkCandidateLog(end); err != nil {
@@ -111,7 +114,9 @@ func (g *Group) Deliver(request any) (any, error) {
 		request = &vote
 		deliver = run.deliverPreVote
 	case *hraft.TimeoutNowRequest:
-		if err := g.mayCampaign(); err != nil && g.cfg.Stable.Term() == 0 { // it would get a term without a leader
+		// A replica that may not campaign and has no term yet must not start an election. The election would give it a
+		// term that no leader has.
+		if err := g.mayCampaign(); err != nil && g.cfg.Stable.Term() == 0 {
 			return nil, err
 		}
 	default:
@@ -123,7 +128,8 @@ func (g *Group) Deliver(request any) (any, error) {
 	}
 	if r, ok := response.(*hraft.AppendEntriesResponse); ok && r.Success {
 		run.electionEnded()
-		// raft reads this flag only after a failure. After a success it tells the leader that no reader waits.
+		// raft reads NoRetryBackoff only after a failure. So a successful answer reuses the flag to tell the leader
+		// that no reader waits here (follower.noReaders).
 		r.NoRetryBackoff = !g.hasReaders()
 	}
 	return response, err
@@ -160,6 +166,7 @@ func (g *Group) capped(r *hraft.AppendEntriesRequest) *hraft.AppendEntriesReques
 	}
 	c := *r
 	c.LeaderCommitIndex = min(r.LeaderCommitIndex, last)
+	// Applied entries are committed, so they match the leader's. Move the start of the request past them.
 	for len(c.Entries) > 0 && c.Entries[0].Index <= applied {
 		c.PrevLogEntry = c.Entries[0].Index
 		c.PrevLogTerm = c.Entries[0].Term

@@ -73,7 +73,8 @@ func StartGroup(cfg GroupConfig) (*Group, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !empty && !cfg.noPeers() { // it may have granted a lease on its tombstones before the restart
+	// Before the restart, this replica may have granted a lease on its tombstones. Assume that it has just done so.
+	if !empty && !cfg.noPeers() {
 		g.tombstones.renewed.Store(new(g.began))
 	}
 	isNew := empty && !cfg.Join
@@ -133,12 +134,14 @@ func (g *Group) checkState() (empty bool, err error) {
 			return false, &LogLostError{Group: g.cfg.ID, Last: b.Last, Expected: newest.Index}
 		}
 	} else if b.First > 1 {
+		// Entries were deleted from the start of the log, and no snapshot stands for them.
 		return false, &LogLostError{Group: g.cfg.ID, Last: b.Last, Expected: b.First - 1}
 	}
 	switch {
 	case !exists:
 		return false, &StableError{Group: g.cfg.ID, Reason: "they are missing, but the log has entries"}
 	case storage.Term(vote.Term) < lastTerm:
+		// raft stores a term before any entry of that term, so the ballot is an old copy.
 		reason := fmt.Sprintf("the term is %d, but the log has entries of term %d", vote.Term, lastTerm)
 		return false, &StableError{Group: g.cfg.ID, Reason: reason}
 	}

@@ -48,6 +48,8 @@ func (g *Group) serveSurvey(req *rpc.SurveyRequest) (*rpc.SurveyResponse, error)
 		return nil, err
 	}
 	a.EntriesResponse = *entries
+	// There is no good copy of the first requested entry. Send its corrupt bytes, which the asker may splice with other
+	// copies, and placeholders for the entries that are known to be lost.
 	if len(a.Entries) == 0 && req.From >= b.First {
 		a.Remains = g.cfg.Log.Remains(req.From)
 		for i := req.From; i < a.Next && g.logs.lost.has(i); i++ {
@@ -56,12 +58,14 @@ func (g *Group) serveSurvey(req *rpc.SurveyRequest) (*rpc.SurveyResponse, error)
 				return nil, err
 			}
 			a.Entries = rpc.AppendEntry(a.Entries, e)
-			if !isLost(e) { // the first entry, from the configuration
+			// Entry 1 can be rebuilt from the configuration. The answer then covers only that entry.
+			if !isLost(e) {
 				a.Next = i + 1
 			}
 		}
 	}
-	if g.cfg.Log.Bounds().Seals != b.Seals { // a truncation seals a segment
+	// A truncation during the reads could mix two versions of the log. Every truncation seals a segment.
+	if g.cfg.Log.Bounds().Seals != b.Seals {
 		return nil, fmt.Errorf("raft: the log of group %d has changed during the answer", g.cfg.ID)
 	}
 	return a, nil
@@ -161,10 +165,12 @@ func (s *survey) limitWait(server ServerID) (context.Context, context.CancelFunc
 func (s *survey) askAll(req rpc.SurveyRequest, enough func(ServerID, *rpc.SurveyResponse) bool) (complete bool) {
 	g := s.group
 	asked := 0
+	// An answer may bring a newer configuration with more servers. Repeat until no new server turns up.
 	for {
 		for ; asked < len(s.servers); asked++ {
 			if a := s.ask(s.servers[asked], req); a != nil && enough(s.servers[asked], a) {
-				s.servers[0], s.servers[asked] = s.servers[asked], s.servers[0] // it probably has the next entries too
+				// Ask this server first next time, because it probably has the next entries too.
+				s.servers[0], s.servers[asked] = s.servers[asked], s.servers[0]
 				return false
 			}
 		}
@@ -173,6 +179,7 @@ func (s *survey) askAll(req rpc.SurveyRequest, enough func(ServerID, *rpc.Survey
 		holders, err := g.cfg.Holders(ctx, members)
 		cancel()
 		if err != nil {
+			// Ask the members instead. The survey then does not count as complete, because err is set.
 			holders, _ = allMembers(ctx, members)
 		}
 		if !s.include(holders...) {

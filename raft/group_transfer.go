@@ -41,6 +41,7 @@ func (g *Group) Transfer(ctx context.Context, to ServerID) error {
 	if err != nil {
 		return err
 	}
+	// Run one transfer at a time.
 	for !g.transferring.CompareAndSwap(false, true) {
 		if !backoff.Sleep(ctx, leaderRetry) {
 			return ctx.Err()
@@ -88,9 +89,11 @@ func (g *Group) successor(ctx context.Context, to ServerID) (ServerID, error) {
 			better := best.Server == "" || m.Matched > best.Matched
 			switch {
 			case !m.Voter || m.Server == g.cfg.Server || !wanted:
+				// The server is not a candidate for the transfer.
 			case g.isResponsive(m) && better:
 				best = m
 			case m.Contact.IsZero():
+				// The voter has not answered this leader yet, but may do so in a moment.
 				unheard = true
 			}
 		}
@@ -98,6 +101,7 @@ func (g *Group) successor(ctx context.Context, to ServerID) (ServerID, error) {
 		case best.Server != "":
 			return best.Server, nil
 		case !unheard || g.ledFor() > g.cfg.HeartbeatTimeout:
+			// Waiting will not help: each voter has either fallen silent or had a whole timeout for its first answer.
 			return "", rpc.NewPeerError(g.cfg.ID, to, ErrNoPeer)
 		}
 		if !backoff.Sleep(ctx, leaderRetry) {

@@ -70,9 +70,9 @@ func (t *transport) deliver(request any) (any, error) {
 	return t.handOver(request)
 }
 
-// handOver gives one request to raft's main goroutine and waits for the answer. While that goroutine
-// waits for the disk, candidates continue to ask for votes. handOver gives up these requests after
-// ElectionTimeout, because their senders have stopped waiting. Otherwise they would accumulate.
+// handOver gives one request to raft's main goroutine and waits for the answer. While that goroutine waits for the
+// disk, candidates continue to ask for votes, and their requests would accumulate. So handOver drops a vote request
+// after the election timeout, when its sender has stopped waiting.
 func (t *transport) handOver(request any) (any, error) {
 	switch request.(type) {
 	case *hraft.RequestVoteRequest, *hraft.RequestPreVoteRequest:
@@ -152,6 +152,7 @@ func (t *transport) AppendEntries(
 		return t.group.notLeader()
 	}
 	if len(req.Entries) == 0 && t.group.stalled() {
+		// A resting follower's timers do not run. End the rest, so that the follower notices the silence.
 		t.endRest(f)
 		return rpc.NewPeerError(t.group.cfg.ID, ServerID(id), ErrDiskStalled)
 	}
@@ -182,7 +183,8 @@ func (t *transport) sendEntries(
 		return err
 	}
 	for {
-		// raft first sends its newest entries, to find out where the follower's log ends. A Seed lacks those.
+		// raft first sends its newest entries, to find out where the follower's log ends. A Seed lacks those entries,
+		// so an outline is sent only if the append continues the follower's log.
 		continues := t.followers.appendBegan(f, req)
 		if continues && t.mayHaveSeed(f, req) {
 			err = t.sendOutline(ctx, f, req, resp)
@@ -240,8 +242,8 @@ func (t *transport) RequestVote(
 func (t *transport) RequestPreVote(
 	id hraft.ServerID, _ hraft.ServerAddress, req *hraft.RequestPreVoteRequest, resp *hraft.RequestPreVoteResponse,
 ) error {
-	// The request is sent even if the answer must not count, so that a replica in doubt learns of this one
-	// (doubts.noteSender).
+	// A replica that may not campaign discards the answer. It still sends the request, so that another replica in doubt
+	// learns of this one (doubts.noteSender).
 	err := t.callInElection(id, req, resp)
 	return cmp.Or(t.group.mayCampaign(), err)
 }

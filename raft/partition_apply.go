@@ -20,6 +20,7 @@ func (m partitionMachine) Apply(e storage.Entry) any {
 	p := m.Partition
 	if e.Payload == nil {
 		// The entry is damaged and there is no other copy. Its offsets stay. Its producers will get a sequence gap.
+		// An entry without records may have been a control entry, so the attachment must learn that it is missing.
 		if a, ok := p.cfg.Attachment.(Skipper); ok && e.Records == 0 {
 			a.Skip()
 		}
@@ -50,6 +51,7 @@ func (m partitionMachine) Apply(e storage.Entry) any {
 			p.applyRestored(e, h)
 		}
 	case e.Records == 0:
+		// StoreLogs has made this data entry void (see the package comment). Its proposer submits it again.
 		p.markVoid(h)
 	default:
 		p.applyData(e, h)
@@ -70,6 +72,7 @@ type sequenceRun struct {
 // batches.
 func (p *Partition) applyData(e storage.Entry, h entryfmt.Header) {
 	p.mu.Lock()
+	// o is nil unless this node proposed the entry and still has its batches to answer.
 	o := p.takeLocked(h.Term, h.Number)
 	if o != nil {
 		p.recordLatencyLocked(time.Since(o.sealed))
@@ -86,18 +89,19 @@ func (p *Partition) applyData(e storage.Entry, h entryfmt.Header) {
 			times = p.timesOf(o, e)
 		}
 	}
+	// Walk the batches without the lock: give each pending batch its offset, and collect the producers' sequences.
 	p.sequences = p.sequences[:0]
 	p.sums = p.sums[:0]
 	offset := e.Base
 	rest := e.Payload[entryfmt.HeaderBytes : entryfmt.HeaderBytes+int(h.Region)]
-	summed := true // all batches could be parsed, so their checksums are known
+	sumsKnown := true // all batches could be parsed, so their checksums are known
 	for i := range int(h.Batches) {
 		d := entryfmt.DescriptorAt(e.Payload, h, i)
 		size, sum, ok := firstBatch(rest)
 		if ok {
 			rest = rest[size:]
 		}
-		summed = summed && ok
+		sumsKnown = sumsKnown && ok
 		if o != nil {
 			pend := o.pendings[i]
 			pend.Offset = offset
@@ -121,13 +125,15 @@ func (p *Partition) applyData(e storage.Entry, h entryfmt.Header) {
 	for _, r := range p.sequences {
 		runSums := sums[:r.batches]
 		sums = sums[r.batches:]
-		if !summed {
+		if !sumsKnown {
+			// The checksums of this entry are unreliable, so record the sequences without them.
 			runSums = nil
 		}
 		p.state.table.record(r.producer, r.epoch, r.seqRange, p.state.elapsed, runSums...)
 		if o == nil {
 			continue
 		}
+		// The producer table now covers these sequences, so they no longer count as in flight.
 		if f := p.flights[r.producer]; f != nil {
 			f.remove(o)
 			if len(f.ranges) == 0 {
@@ -184,8 +190,8 @@ func (p *Partition) setEndLocked(e storage.Entry) {
 // record.
 func (p *Partition) raiseHighWatermark(to storage.Offset) {
 	for {
-		now := p.highWatermark.Load()
-		if uint64(to) <= now || p.highWatermark.CompareAndSwap(now, uint64(to)) {
+		current := p.highWatermark.Load()
+		if uint64(to) <= current || p.highWatermark.CompareAndSwap(current, uint64(to)) {
 			return
 		}
 	}

@@ -24,7 +24,7 @@ type outgoing struct {
 	pendings  []*Pending
 	waiters   []duplicate // batches that get their answer together with the entry, and are not in it
 	ids       []entryfmt.ID
-	window    int64 // for how long the partition shall keep ids, in ms; 0: no batch says so
+	window    int64 // how long the partition keeps ids, in ms; 0 if no batch of the entry sets it
 	records   uint64
 	end       storage.Offset // after its last record, if the entries before it are stored
 	charged   int64          // bytes taken from the budget
@@ -76,6 +76,7 @@ func (p *Partition) isIdleLocked() bool { return p.queueEmptyLocked() && len(p.i
 // nextLocked removes the oldest entry from the queue and returns it.
 func (p *Partition) nextLocked() *outgoing {
 	o := p.open
+	// The full entries are older than the open one.
 	if len(p.full) > 0 {
 		o = p.full[0]
 		p.full[0] = nil
@@ -132,7 +133,8 @@ func (p *Partition) sealLocked(o *outgoing) {
 	o.buf = p.size.fit(o.buf)
 }
 
-// submitLocked gives a sealed entry to raft. It does not block, because Group.submit does not.
+// submitLocked gives a sealed entry to raft, and reports whether raft took it. If not, the partition steps down. It
+// does not block, because Group.submit does not.
 func (p *Partition) submitLocked(o *outgoing) bool {
 	o.refused = false
 	o.written = false
@@ -187,12 +189,12 @@ func (p *Partition) markVoid(h entryfmt.Header) {
 	}
 }
 
-// retryRefusedLocked does nothing until every entry in flight is known not to be in the log. Then it
-// proposes them again in their order. Their bytes stay the same, because each entry still names the one
-// that it follows. If this node no longer leads in their term, it answers them with an error instead.
+// retryRefusedLocked does nothing until every entry in flight is known not to be in the log. Then it proposes them
+// again in their order. Their bytes stay the same, because each entry still names the one that it follows. If this node
+// no longer leads in their term, it answers them with an error instead.
 //
-// Until then nothing is submitted. If entries N and N+1 are in flight and raft refused N, then it also refuses N+1, or
-// N+1 becomes void. So the wait ends with the future of N+1.
+// The wait always ends. If entries N and N+1 are in flight and raft refused N, then raft also refuses N+1, or N+1
+// becomes void. Nothing new is submitted meanwhile (submitQueuedLocked).
 func (p *Partition) retryRefusedLocked() {
 	for _, o := range p.inFlight {
 		if !o.refused {
@@ -250,10 +252,12 @@ func (o *outgoing) resolved(_ hraft.Future, err error) {
 		p.failLocked(o, err)
 		p.retryRefusedLocked()
 	case errors.Is(err, hraft.ErrLeadershipTransferInProgress):
+		// raft has not appended the entry. The transfer may fail and leave this node the leader, so try again soon.
 		o.refused = true
 		p.delayRetryLocked()
 		p.retryRefusedLocked()
 	default:
+		// raft has not appended the entry, and takes no more. Step down; retryRefusedLocked then fails the batches.
 		o.refused = true
 		p.stepDownLocked(p.proposer.notLeader())
 		p.retryRefusedLocked()

@@ -139,12 +139,14 @@ func (p *Partition) enqueueLocked(pend *Pending, b []byte) error {
 	}
 	conditions := pend.If
 	keys := pend.Keys
-	// They may refer to bytes that the caller uses again.
+	// Take the conditions and the keys out of pend, because they may refer to bytes that the caller reuses.
 	pend.If = nil
 	pend.Keys = nil
+	// Check the sequence first. A batch that was sent before gets its first answer, even if it would be refused now.
 	if pend.Producer != 0 {
 		_, pend.sum, _ = firstBatch(b)
 		found, err := p.lookupLocked(pend, conditions)
+		// The gap may come from an earlier batch that was refused too, so the refusal is the more useful error.
 		if pend.Refusal != nil && errors.Is(err, ErrSequenceGap) {
 			return pend.Refusal
 		}
@@ -165,6 +167,7 @@ func (p *Partition) enqueueLocked(pend *Pending, b []byte) error {
 			return err
 		}
 	}
+	// The refusal comes after both checks for duplicates, because a duplicate stores nothing.
 	if pend.Refusal != nil {
 		return pend.Refusal
 	}
@@ -185,6 +188,7 @@ func (p *Partition) enqueueLocked(pend *Pending, b []byte) error {
 	overhead := batchOverhead + int64(len(ids)/wire.IDBytes)*idOverhead
 	taken, err := p.reserveLocked(pend.Client, chargedBytes(len(b))+overhead)
 	if err != nil {
+		// The batch is not accepted. Release its ids, and the producer's flight if that was created only for it.
 		p.releaseLocked(ids)
 		if f != nil && len(f.ranges) == 0 {
 			p.forgetFlightLocked(pend.Producer, f)
@@ -225,21 +229,26 @@ func (p *Partition) lookupLocked(pend *Pending, conditions *wire.Conditions) (fo
 	table := p.state.table
 	known := table.producers[pend.Producer]
 	f := p.flights[pend.Producer]
+	// Find the producer's epoch and the sequence that it must send next.
 	var epoch uint16
 	var next uint64
 	switch {
 	case f != nil:
+		// Batches in flight are newer than the committed ones in the table.
 		epoch = f.epoch
 		next = f.next
 	case known != nil:
 		epoch = known.epoch
 		next = known.next
 	case pend.Producer <= table.expired && pend.Kafka:
+		// The table may have forgotten this producer. Kafka's clients expect to continue at any sequence.
 		epoch = pend.Epoch
 		next = pend.Sequence
 	case pend.Producer <= table.expired:
+		// The table may have forgotten this producer, so it cannot tell a new batch from a duplicate.
 		return false, &ProducerError{Producer: pend.Producer, Epoch: pend.Epoch, reason: ErrProducerExpired}
 	default:
+		// The producer is new, and starts at sequence 0.
 		epoch = pend.Epoch
 	}
 	if pend.Epoch < epoch {
@@ -251,6 +260,7 @@ func (p *Partition) lookupLocked(pend *Pending, conditions *wire.Conditions) (fo
 		}
 	}
 	if pend.Epoch > epoch {
+		// A new epoch starts at sequence 0.
 		epoch = pend.Epoch
 		next = 0
 	}
@@ -272,6 +282,7 @@ func (p *Partition) lookupLocked(pend *Pending, conditions *wire.Conditions) (fo
 	case pend.Sequence == next:
 		return false, nil
 	case pend.Sequence+count > next:
+		// The batch is partly old and partly new, so it is neither a retry nor the next batch.
 		return false, sequenceError(ErrBadSequence)
 	}
 	// The batch was sent before. Its first copy is either in flight or committed.
@@ -281,6 +292,7 @@ func (p *Partition) lookupLocked(pend *Pending, conditions *wire.Conditions) (fo
 				if !pend.Kafka && !r.holds(pend.Sequence, sum) {
 					return false, sequenceError(errOtherRecords)
 				}
+				// The first copy is in flight, so the retry waits for the same entry. Only its Pending needs memory.
 				if !p.cfg.Budget.take(batchOverhead) {
 					return false, p.overloadedLocked()
 				}
@@ -304,6 +316,7 @@ func (p *Partition) lookupLocked(pend *Pending, conditions *wire.Conditions) (fo
 			return true, nil
 		}
 	}
+	// The sequence is old, but the partition does not know the offset of its first copy.
 	return false, sequenceError(ErrBadSequence)
 }
 
@@ -364,6 +377,7 @@ func (p *Partition) gatherLocked(pend *Pending, b []byte, buffer *LargeBuffer, i
 	}
 	o.pendings = append(o.pendings, pend)
 	if len(b) > MaxEntryBytes {
+		// A large batch has an entry of its own, and does not count for the queue.
 		o.buf = buffer.entryOf(b)
 		return o
 	}

@@ -52,6 +52,7 @@ func (p *Partition) Exceeds(policy Retention) (storage.Offset, error) {
 			return p.LocalStart(), err
 		}
 	}
+	// Bookkeeping does not count toward the limit. Counting it may read segments, so do that only if it can matter.
 	if policy.Bytes > 0 && p.cfg.Log.Bounds().Bytes > policy.Bytes {
 		p.CountBookkeeping()
 	}
@@ -71,7 +72,8 @@ func (p *Partition) DeleteBelow(to storage.Offset) error {
 	if !p.IsLeader() {
 		return p.group.notLeader()
 	}
-	// Only a control entry says where the older records are. Without a snapshot, they would be lost with that entry.
+	// Only a control entry says where the records in tiered storage are, and the trim may delete that entry. Take a
+	// snapshot first, so that a restart still finds those records.
 	if r := p.group.current(); r != nil && p.cfg.Older != nil {
 		if _, moved := p.cfg.Older.First(); moved {
 			p.group.takeSnapshot(r)
@@ -95,7 +97,8 @@ func (p *Partition) FollowLogStart(to storage.Offset, leader ServerID) error {
 	if err := p.release(to, leader); err != nil {
 		return err
 	}
-	p.group.restartMu.Lock() // keeps Close from waiting for the background before the trim has begun
+	// The lock keeps Close from waiting for the background goroutines before setLogStart has started the trim.
+	p.group.restartMu.Lock()
 	defer p.group.restartMu.Unlock()
 	if p.group.current() == nil {
 		return ErrClosed
@@ -104,8 +107,9 @@ func (p *Partition) FollowLogStart(to storage.Offset, leader ServerID) error {
 	return nil
 }
 
-// rollBefore seals the active segment if it began before ms. Otherwise, age limits would never affect a partition that
-// is too quiet to fill a segment. It also takes a snapshot, because Trim keeps a segment until a snapshot covers it.
+// rollBefore seals the active segment if it began before ms. Without that, an age limit would never affect a partition
+// that is too quiet to fill a segment. It also takes a snapshot, because Trim keeps a segment until a snapshot covers
+// it.
 func (p *Partition) rollBefore(ms int64) error {
 	since, ok := p.cfg.Log.ActiveSince()
 	if !ok || since >= ms {
@@ -154,21 +158,21 @@ func (p *Partition) applyLogStart(to storage.Offset) {
 // the FSM goroutine.
 func (p *Partition) setLogStart(to storage.Offset) {
 	for {
-		now := p.logStart.Load()
-		if uint64(to) <= now {
+		current := p.logStart.Load()
+		if uint64(to) <= current {
 			if to <= p.cfg.Log.Bounds().Start {
 				return
 			}
 			break // the log start was published before, but the node stopped before it trimmed the log
 		}
-		if p.logStart.CompareAndSwap(now, uint64(to)) {
+		if p.logStart.CompareAndSwap(current, uint64(to)) {
 			break
 		}
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.trimming {
-		return
+		return // the running trim reads the new log start in its next round
 	}
 	p.trimming = true
 	p.background.Go(p.trim)
@@ -178,13 +182,15 @@ func (p *Partition) setLogStart(to storage.Offset) {
 func (p *Partition) trim() {
 	for {
 		p.mu.Lock()
-		to := min(p.LocalStart(), p.state.end) // the replay may still cut the log after the applied entries
+		// Trim no further than the applied records, because the replay at the start may still cut the log after them.
+		to := min(p.LocalStart(), p.state.end)
 		if to <= p.cfg.Log.Bounds().Start || p.proposer.Failed() != nil {
 			p.trimming = false
 			p.mu.Unlock()
 			return
 		}
 		p.mu.Unlock()
+		// The records must be released before they are deleted. If that fails, wait and try again.
 		if p.release(to, "") != nil {
 			if !backoff.Sleep(p.group.ctx, releaseRetry) {
 				return // the next start trims the log

@@ -49,6 +49,7 @@ func (p *Partition) SettleBelow(to storage.Offset, waitForFollowers bool) (bool,
 	if err != nil {
 		return false, p.checkWrite("sealing a segment", err)
 	}
+	// The log still has entries with such records. Entries can be settled only up to a snapshot, so take one.
 	if log.Bounds().First <= last {
 		r := p.group.current()
 		if r == nil || p.group.Failed() != nil {

@@ -41,6 +41,7 @@ func (l *lane) connFor(m rpc.Message) (conn *session, after <-chan struct{}) {
 	}
 	after = l.last.end()
 	if after != nil && conn == l.conns.small {
+		// Unanswered bulk frames are ahead. On its own connection, the small append could overtake them.
 		return l.conns.bulk, nil
 	}
 	return conn, after
@@ -152,6 +153,7 @@ func (s *server) serveAppends(ctx context.Context, first job) {
 	for jobs := []job{first}; len(jobs) > 0; {
 		req, n := joinAppends(jobs)
 		answer, err := s.serveGroup(ctx, group, req, nil)
+		// The joined appends all get the one answer.
 		for _, j := range jobs[:n] {
 			s.answer(ctx, j.frame, answer, err, rpc.SendNow)
 			<-s.slots
