@@ -42,6 +42,8 @@ func (l *Log) Import(after Index, start Offset) (*Import, error) {
 	_, end, err := l.endBefore(after + 1)
 	switch {
 	case errors.Is(err, ErrCorrupt), err == nil && end.offset < start:
+		// The log's own entries cannot be kept: their end is unreadable, or a gap would follow it up to the peer's
+		// start.
 		im.replaceAll = true
 		im.from = start
 	case err != nil:
@@ -117,7 +119,7 @@ func (im *Import) Discard() {
 // crashes in between, only they are missing.
 func (im *Import) Commit(s Snapshot) error {
 	l := im.log
-	im.at.offset = max(im.at.offset, im.from)
+	im.at.offset = max(im.at.offset, im.from) // no record was added if the peer has removed all of them
 	coversRecords := s.Index > im.after && s.Index >= im.at.index && s.Offset >= im.at.offset
 	if !coversRecords || len(s.Data) > MaxSnapshotBytes {
 		return fmt.Errorf("%w: import up to entry %d and offset %d, but the records reach %d and %d",
@@ -138,6 +140,7 @@ func (im *Import) Commit(s Snapshot) error {
 		return err
 	}
 	defer l.writeMu.Unlock()
+	// The log accepts appends until the lock is taken, so it may have grown again since the truncation.
 	if !im.replaceAll && l.tail.index != im.after {
 		return fmt.Errorf("%w: the log ends at entry %d, not at %d", ErrSequence, l.tail.index, im.after)
 	}
@@ -152,7 +155,8 @@ func (im *Import) commit(s *Snapshot) error {
 	}
 	active := l.activeLocked()
 	keep := len(l.segments)
-	if active != nil { // it is empty, or not needed
+	// Drop the active segment. Commit has rolled the log, so that segment is empty, unless the whole log is replaced.
+	if active != nil {
 		keep--
 	}
 	if im.replaceAll {

@@ -19,6 +19,7 @@ func (s *segment) reachedDisk(scan *scanner, proven, from, to int64) (bool, erro
 	if s.meta.reused && to > s.zeroedTo(proven) {
 		return false, nil
 	}
+	// A write can also stop within a sector, which leaves zeros at the end of the frame.
 	last, err := scan.bytes(to-shortWriteBytes, shortWriteBytes)
 	if err != nil || len(last) < shortWriteBytes || allZero(last) {
 		return false, err

@@ -38,7 +38,7 @@ func (l *Log) trimPlan(to Offset) (head mark, snapshots, segments int) {
 	head = m.head
 	for i := range m.snapshots {
 		if s := &m.snapshots[i]; s.Offset <= to {
-			snapshots = i
+			snapshots = i // the snapshots before this one are removed
 			if s.Index > head.index {
 				head = mark{index: s.Index, term: s.Term, offset: s.Offset}
 			}

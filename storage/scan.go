@@ -127,7 +127,8 @@ func (s *scanner) buffered() bool {
 		return false
 	}
 	f, reason := decodeFrame(s.window[s.at.position-s.start:], s.seed)
-	return reason != "" || s.at.position+f.size() <= have // the window is enough to reject a bad header, but a good one needs its whole frame
+	// The header is enough to reject a bad frame, but a good header needs its whole frame in the window.
+	return reason != "" || s.at.position+f.size() <= have
 }
 
 // frameAt returns the frame at pos. It checks the checksum, but not whether the

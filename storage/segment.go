@@ -164,6 +164,7 @@ func (s *segment) isLargeWrite(bytes int64) bool { return bytes >= s.minGrowthBy
 func (s *segment) zeroedTo(end int64) int64 {
 	end = roundUp(end, indexBlock)
 	if s.meta.reused {
+		// A recycled file has old bytes further on. One more block of zeros separates them from the frames.
 		end = min(end+indexBlock, max(end, s.meta.capacity))
 	}
 	return end
@@ -187,6 +188,7 @@ func (s *segment) locate(end mark, before func(sparseItem) bool) (scanner, error
 	// An index written before the segment was truncated has items beyond the segment's end.
 	inside := func(it sparseItem) bool { return it.position < end.position && before(it) }
 	it, ok, err := index.find(inside)
+	// The index file is corrupt, so rebuild it and search again.
 	if errors.Is(err, errBadIndex) {
 		index, err = s.loadIndex(end, index)
 		if err == nil {
@@ -208,13 +210,14 @@ func (s *segment) loadIndex(end mark, bad *sparseIndex) (*sparseIndex, error) {
 	s.mu.Lock()
 	index := s.index
 	s.mu.Unlock()
+	// Use the loaded index. If bad is set, another goroutine has already replaced the bad one.
 	if index != nil && index != bad {
 		return index, nil
 	}
 	if bad == nil {
 		index = s.mapIndex()
 	} else {
-		index = nil
+		index = nil // the file is known to be bad, so do not map it again
 	}
 	if index == nil {
 		b, _, err := s.rebuildIndex(end)

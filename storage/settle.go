@@ -18,21 +18,21 @@ func (l *Log) Settle(i Index) error {
 	}
 	defer l.writeMu.Unlock()
 	head := l.manifest.head
-	older := 0
+	olderSnapshots := 0 // how many snapshots precede the new head
 	for n := range l.manifest.snapshots {
 		if s := &l.manifest.snapshots[n]; s.Index <= i && s.Index > head.index {
 			head = mark{index: s.Index, term: s.Term, offset: s.Offset}
-			older = n
+			olderSnapshots = n
 		}
 	}
 	if head == l.manifest.head {
 		return nil
 	}
-	removed := l.manifest.snapshots[:older]
+	removed := l.manifest.snapshots[:olderSnapshots]
 	return l.timed(func() error {
 		err := l.commitManifest(func(m *manifest) {
 			m.head = head
-			m.snapshots = m.snapshots[older:]
+			m.snapshots = m.snapshots[olderSnapshots:]
 		})
 		if err != nil {
 			return err

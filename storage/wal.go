@@ -133,6 +133,7 @@ func (w *WAL) append(s *segment, r walRecord) error {
 	if len(w.active.segments) > 1 {
 		runtime.Gosched() // logs that are ready to run join this batch
 	}
+	// Close the batch. Appends that arrived while the previous write held the lock are in it.
 	w.mu.Lock()
 	w.next = nil
 	w.mu.Unlock()
@@ -151,6 +152,8 @@ func (w *WAL) writeLocked(b *walBatch) error {
 	}
 	size := encodedWriteSize(b.records, w.receipts.newest)
 	if !w.active.fits(size) {
+		// Record how large a write failed to fit and how fast the file filled. nextSize grows the file by these
+		// figures.
 		w.active.refused = max(w.active.refused, size)
 		w.active.filledIn = cmp.Or(w.active.filledIn, time.Since(w.active.began), 1)
 		w.switchLocked()
@@ -162,7 +165,7 @@ func (w *WAL) writeLocked(b *walBatch) error {
 		return errNoRoom
 	}
 	sectors := slices.Grow(w.scratch[:0], int(size))[:size]
-	if size <= walStep {
+	if size <= walStep { // a larger buffer is not kept
 		w.scratch = sectors
 	}
 	encodeWrite(sectors, b.records)
@@ -174,10 +177,12 @@ func (w *WAL) writeLocked(b *walBatch) error {
 	w.receipts.add(write, b.records)
 	w.syncs.Add(1)
 	if len(f.segments) == 0 {
+		// The first records of a lap start the timer that ends it.
 		f.began = time.Now()
 		signal(w.wake)
 	}
 	for _, s := range b.segments {
+		// List each segment once in a lap, for the checkpoint that flushes it.
 		if s.buffer.lap != f.lap {
 			s.buffer.lap = f.lap
 			f.segments = append(f.segments, s)

@@ -306,12 +306,12 @@ func (im *walImage) decodeWrite(w sectorTag, torn bool) (records []walRecord, ok
 	}
 	le := binary.LittleEndian
 	// The write has two counts of 4 bytes and two copies of the items, which limits the number of items.
-	maxItems := uint32((to - from - 8) / 2 / walItemBytes)
+	itemLimit := uint32((to - from - 8) / 2 / walItemBytes)
 	var items []byte
 	// Use the first copy of the items if its sectors are good, or else the copy at the end of the write.
-	if n := le.Uint32(im.content[from:]); n <= maxItems && im.intact(from, from+4+int(n)*walItemBytes) {
+	if n := le.Uint32(im.content[from:]); n <= itemLimit && im.intact(from, from+4+int(n)*walItemBytes) {
 		items = im.content[from+4:][:n*walItemBytes]
-	} else if n := le.Uint32(im.content[to-4:]); n <= maxItems && im.intact(to-4-int(n)*walItemBytes, to) {
+	} else if n := le.Uint32(im.content[to-4:]); n <= itemLimit && im.intact(to-4-int(n)*walItemBytes, to) {
 		items = im.content[to-4-int(n)*walItemBytes : to-4]
 	} else {
 		return nil, false
