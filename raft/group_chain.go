@@ -27,7 +27,7 @@ func (c chain) next(term storage.Term) uint64 {
 	if c.term == term {
 		return c.number
 	}
-	return 0
+	return 0 // each term starts its chain at 0
 }
 
 // accepts reports whether an entry with this header, stored in this term, is valid.
@@ -129,11 +129,12 @@ func rebuildChain(
 		if err != nil {
 			return chain{}, 0, err
 		}
-		if hraft.LogType(h.Type) == hraft.LogNoop { // the first entry of its term
+		// A no-op is the first entry of its term, so all entries before it have lower terms.
+		if hraft.LogType(h.Type) == hraft.LogNoop {
 			highestTerm = h.Term - 1
 		}
 		if hraft.LogType(h.Type) != hraft.LogCommand || h.Records == 0 {
-			continue
+			continue // only an entry with records can have advanced the chain
 		}
 		e, err := log.Entry(i)
 		if errors.Is(err, storage.ErrCorrupt) {
@@ -151,6 +152,7 @@ func rebuildChain(
 		}
 		return c, 0, nil
 	}
+	// The snapshot was taken after a lost entry, and does not know the chain either.
 	if known.number == unknownNumber {
 		return chain{}, highestTerm, nil
 	}

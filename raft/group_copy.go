@@ -15,7 +15,7 @@ import (
 //
 //   - Only a learner has the entries, and a learner never leads.
 //   - The entries are lost, or follow lost ones in the same term. A follower cannot compute their offsets
-// (group_chain.go).
+//     (group_chain.go).
 //
 // A copy has the effect of appends whose answers never arrive, so it commits nothing.
 
@@ -30,6 +30,7 @@ func (s *survey) copyLog(server ServerID, term storage.Term, from, to storage.In
 		// With the same last term, all answers are about the log of one leader.
 		sameLog := a != nil && a.End.Term == term
 		if sameLog && from < a.First && !a.Leads {
+			// The server no longer has entry from, because a snapshot has replaced it.
 			return s.skipToSnapshot(server, a.First-1, same)
 		}
 		// An older log must not replace this one, unless the requested entries are committed.
@@ -44,7 +45,9 @@ func (s *survey) copyLog(server ServerID, term storage.Term, from, to storage.In
 			if err != nil && !errors.Is(err, storage.ErrCorrupt) {
 				return err
 			}
-			if err == nil { // after a corrupt entry, the next readable one decides
+			// A corrupt entry has no term to compare. If a later entry matches, all earlier ones match too (Log
+			// Matching).
+			if err == nil {
 				if own.Term != entries[0].Term {
 					break
 				}
@@ -81,9 +84,12 @@ func (s *survey) skipToSnapshot(server ServerID, last, same storage.Index) error
 		return err
 	}
 	end := endOf(g.cfg.Log)
+	// This log already has the snapshot's last entry, so it needs no hole.
 	if g.holdsEntry(blob.index, blob.term) {
 		return g.saveSnapshot(blob)
 	}
+	// Entries of the snapshot's own term come from the same leader, so they and all before them match the server's. Any
+	// other entries after same are unverified, and are removed.
 	leadsToSnapshot := end.Term == blob.term && end.Index < blob.index
 	if end.Index > same && !leadsToSnapshot {
 		if err := g.truncate(same + 1); err != nil {
@@ -115,13 +121,15 @@ func (g *Group) appendCopies(entries []storage.Entry, committed storage.Index) e
 	if err := g.cfg.Log.Append(entries, min(committed, last.Index)); err != nil {
 		return err
 	}
-	return g.cfg.Log.Checkpoint() // see logStore.StoreLogs
+	// The copies may include a change of members, which must never look like a torn write (see logStore.StoreLogs).
+	return g.cfg.Log.Checkpoint()
 }
 
 // needsCopy reports whether an append has entries whose offsets this replica cannot compute, so that it must copy them.
 func (g *Group) needsCopy(req *hraft.AppendEntriesRequest) bool {
 	chainLost := g.logs.chainLost.Load()
 	return slices.ContainsFunc(req.Entries, func(l *hraft.Log) bool {
+		// The leader sends a lost entry as a command without data.
 		offsetsUnknown := len(l.Data) == 0 || l.Term <= chainLost
 		return l.Type == hraft.LogCommand && offsetsUnknown && !g.matches(l.Index, l.Term)
 	})
@@ -142,6 +150,7 @@ func (g *Group) copyAppend(r *run, req *hraft.AppendEntriesRequest) (any, error)
 	fits := func() bool { return req.Term >= uint64(g.Term()) && g.matches(req.PrevLogEntry, req.PrevLogTerm) }
 	switch {
 	case !fits():
+		// Refuse as raft would, so that the leader steps down or goes back to an earlier entry.
 		return &hraft.AppendEntriesResponse{
 			Term:           r.raft.CurrentTerm(),
 			LastLog:        r.raft.LastIndex(),

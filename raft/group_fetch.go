@@ -42,7 +42,8 @@ func (f *fetcher) fill(damage *storage.CorruptError, add func(storage.Entry) err
 			}
 		}
 	}
-	return f.ctx.Err() // otherwise the entries that were not fetched would count as damaged everywhere
+	// Report a cancelled fetch. The caller would otherwise conclude that no replica has the missing entries.
+	return f.ctx.Err()
 }
 
 // get asks the other replicas for the entries [from, end) of a hole. It returns good copies from entry from on, if
@@ -63,6 +64,7 @@ func (f *fetcher) get(h *hole, from, end storage.Index) (entries []storage.Entry
 		switch {
 		case len(list) == 0: // that replica has no readable copy
 			if from < a.First {
+				// That replica has deleted or settled the entry, so its answer does not prove that the entry is lost.
 				ambiguous = true
 				settled = settled || a.Settled > a.Start
 			}
@@ -70,11 +72,15 @@ func (f *fetcher) get(h *hole, from, end storage.Index) (entries []storage.Entry
 				next = min(next, a.Next)
 			}
 		case isLost(list[0]):
+			// That replica has declared the entries lost. Its verdict holds here only if both logs have the same
+			// entries.
 			next = min(next, list[len(list)-1].Index+1)
 			knownLost = knownLost || next <= agreed+1
 		case from <= agreed:
+			// The logs are the same up to agreed, so the copies up to there are certainly the right entries.
 			entries = slices.DeleteFunc(list, func(e storage.Entry) bool { return e.Index > agreed })
 		case f.group.cfg.Log.Remains(from).Resembles(list[0]):
+			// The logs are not known to agree, but this one copy matches the corrupt bytes here.
 			entries = list[:1]
 		default: // it may be another entry; that matters only if it has a payload, unlike a no-op or a barrier
 			if h.mayHold(list[0]) && len(list[0].Payload) > 0 {
@@ -96,6 +102,7 @@ func (f *fetcher) get(h *hole, from, end storage.Index) (entries []storage.Entry
 	}
 	f.confirmedLost = f.confirmedLost || knownLost
 	if !knownLost {
+		// The entry counts as lost only if every replica has answered, and none may have it.
 		f.copyMayExist = f.copyMayExist || !complete || ambiguous
 		f.settled = f.settled || settled
 	}

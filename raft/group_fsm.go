@@ -124,6 +124,7 @@ func (f *fsm) read(l *hraft.Log) (storage.Entry, error) {
 func (f *fsm) applyCommand(e storage.Entry) any {
 	out := f.machine.Apply(e)
 	if isLost(e) {
+		// The lost entry's number is unknown, so no later entry of its term can be checked against the chain.
 		f.mark.chain = chain{term: e.Term, number: unknownNumber}
 		f.afterLostEntry()
 	}

@@ -31,9 +31,9 @@ func (t *transport) sendHeartbeat(
 	return err
 }
 
-// deliverHeartbeat gives a heartbeat to raft. If raft is busy with a slow write of the same leader's entries, it answers
-// in raft's place, so that the leader keeps its lease. The answer changes no state, and is true: raft raises its term
-// before it grants a vote.
+// deliverHeartbeat gives a heartbeat to raft. If raft is busy with a slow write of the same leader's entries,
+// deliverHeartbeat answers in raft's place, so that the leader keeps its lease. That answer changes no state. It is
+// also true: raft raises its term before it grants a vote, so with an unchanged term it has voted for no later leader.
 func (r *run) deliverHeartbeat(request any) (any, error) {
 	t := r.trans
 	g := t.group
@@ -53,5 +53,6 @@ func (r *run) deliverHeartbeat(request any) (any, error) {
 			return &hraft.AppendEntriesResponse{Term: req.Term, LastLog: r.raft.LastIndex(), Success: true}, nil
 		}
 	}
+	// The disk hangs, so stop answering for raft. The leader must not count this replica as healthy.
 	return t.handOver(req)
 }

@@ -15,7 +15,7 @@ import (
 type hole struct {
 	*storage.CorruptError
 	minTerm, maxTerm storage.Term   // the bounds for the terms of its entries
-	lastTerm         storage.Term   // the term of its last entry; lowest if that is unknown
+	lastTerm         storage.Term   // the term of its last entry; minTerm if that is unknown
 	known            []rpc.Position // positions that the log certainly has, at or after the hole's last entry
 }
 
@@ -42,15 +42,17 @@ func describeHole(log *storage.Log, damage *storage.CorruptError) hole {
 	if oneWithRecords && readableBefore(log, damage.FirstIndex).Index+1 == damage.FirstIndex {
 		h.maxTerm = h.minTerm
 	}
+	// With only one possible term, the position of the hole's last entry is certain too.
 	if h.minTerm == h.maxTerm {
 		h.known = append(h.known, rpc.Position{Term: h.minTerm, Index: damage.EndIndex - 1})
 	}
 	return h
 }
 
-// sameUpTo returns the index up to which this log is certainly the same as the log that answer a describes. Committed
-// entries are the same (Raft §5.4.3). And if two logs have entries of one term, both are, up to these entries, a prefix
-// of the log of that term's leader (§5.3).
+// sameUpTo returns the index up to which this log is certainly the same as the log that answer a describes. Two rules
+// prove that. Entries that both replicas know to be committed are the same (Raft §5.4.3). And if both logs have an
+// entry of the same term, each matches the log of that term's leader up to its entry (§5.3), so they match each other
+// up to the lower of the two indexes.
 func (h *hole) sameUpTo(committed storage.Index, a *rpc.SurveyResponse) storage.Index {
 	upTo := min(committed, a.Committed)
 	theirs := []rpc.Position{a.After, a.End}

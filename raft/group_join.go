@@ -61,7 +61,9 @@ func (g *Group) checkFirstLeader(sender []byte, term uint64) error {
 	defer cancel()
 	var current hraft.AppendEntriesResponse
 	err := g.call(ctx, ServerID(sender), &rpc.ReadIndexRequest{}, new(rpc.ConfirmResponse), nil)
-	if err == nil { // raft answers an append of term 0 with its own term
+	// The read index proves that the sender leads, but not in which term. raft answers an append of term 0 with its
+	// term.
+	if err == nil {
 		probe := &hraft.AppendEntriesRequest{ProtocolVersion: hraft.ProtocolVersionMax}
 		err = g.call(ctx, ServerID(sender), probe, &current, nil)
 	}

@@ -66,6 +66,7 @@ func (g *Group) followLeadership(r *run) {
 	for {
 		select {
 		case leader := <-r.notify:
+			// Every notification ends the previous leadership, and makes a barrier in flight outdated.
 			gain++
 			stopLeading()
 			if leader {
@@ -83,9 +84,11 @@ func (g *Group) followLeadership(r *run) {
 				retry = time.After(barrierRetry)
 			case res.err != nil || g.Failed() != nil: // this gain of leadership does not take effect
 			case g.termAt(res.index) == term:
+				// The barrier is applied, and its entry proves that term is the term of this leadership.
 				led = true
 				g.gaining.Lock()
-				g.cfg.Leadership(true, term) // before setLeading, because a caller that waits for Leading may publish at once
+				// Call Leadership before setLeading, because a caller that waits for Leading may publish at once.
+				g.cfg.Leadership(true, term)
 				g.setLeading(true, rpc.Position{Term: term, Index: storage.Index(res.index)})
 				g.gaining.Unlock()
 			}

@@ -29,6 +29,7 @@ func (t *transport) load(req *hraft.AppendEntriesRequest) error {
 		if err == nil && fits {
 			continue
 		}
+		// Only an unreadable first entry is an error. A later one ends the request, and comes first in the next.
 		if i == 0 {
 			return err
 		}

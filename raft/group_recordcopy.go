@@ -40,12 +40,15 @@ func (c *recordCopy) each(ctx context.Context, add func(entries []byte) error, r
 		a, err := c.ask(ctx)
 		switch {
 		case time.Since(leased) > maxCopyPause:
+			// The server's lease may have expired since the last answer, and the server may then have dropped
+			// tombstones.
 			return errCopyPaused
 		case err != nil && retry(err) && backoff.Sleep(ctx, fetchPause):
 			continue
 		case err != nil:
 			return err
 		case a.Next <= c.at:
+			// An answer without progress would repeat for ever.
 			return rpc.Malformed("message", "records up to offset %d after a request from %d", a.Next, c.at)
 		}
 		if err := add(a.Entries); err != nil {

@@ -55,7 +55,8 @@ func (g *Group) readRecords(r *rpc.RecordsRequest, bytes int) (*rpc.RecordsRespo
 		return nil, err
 	}
 	a := &rpc.RecordsResponse{Next: r.To}
-	for len(entries) > 0 && err == nil { // the next request reports an error
+	// An error ends the answer after the records that were read. The next request meets the error again and reports it.
+	for len(entries) > 0 && err == nil {
 		for _, e := range entries {
 			a.Entries = rpc.AppendEntry(a.Entries, e)
 		}
@@ -102,6 +103,7 @@ func (g *Group) InstallRecords(
 		return nil, ErrClosed
 	}
 	for !g.importing.TryLock() {
+		// Only a request that came over a connection waits for the running fetch.
 		if rpc.SenderOf(ctx) == "" || !backoff.Sleep(ctx, fetchPause) {
 			return nil, fmt.Errorf("%w: group %d is fetching records already", ErrRefused, g.cfg.ID)
 		}
@@ -112,7 +114,9 @@ func (g *Group) InstallRecords(
 	if req.Term < uint64(g.Term()) || g.holdsEntry(index, term) {
 		return g.Install(req.InstallSnapshotRequest, body) // which changes nothing
 	}
-	after := max(g.Applied(), g.cfg.Log.Bounds().First-1) // a snapshot may cover barriers, which are not applied here
+	// Keep the entries that are certainly committed. The log's start counts too, because a snapshot may cover barriers,
+	// which never count as applied.
+	after := max(g.Applied(), g.cfg.Log.Bounds().First-1)
 	// If the leader may have dropped tombstones that this replica lacks, fetch everything again.
 	if g.lastTime() < req.Since {
 		after = 0
@@ -158,6 +162,7 @@ func (g *Group) fetch(
 			return g.notLeader()
 		}
 		if g.cfg.Full() {
+			// The disk is nearly full, so each answer needs a reservation. A failed fetch returns all of them.
 			if !g.cfg.Room(bytes) {
 				g.refusedAsFull.Store(true)
 				return ErrFull
@@ -170,6 +175,7 @@ func (g *Group) fetch(
 		return rpc.EachEntry(entries, im.Add)
 	}
 	shouldRetry := func(err error) bool {
+		// A broken connection does not count as a refusal, so it is retried for as long as the term lasts.
 		if !rpc.ConnectionBroke(err) || !g.cfg.Peers.Transient(err) {
 			refusals++
 		}
@@ -196,7 +202,8 @@ func (g *Group) snapshotRequests(req *hraft.InstallSnapshotRequest) func() any {
 	return func() any {
 		var since int64
 		m, ok := g.cfg.Machine.(recordMachine)
-		if grace := time.Duration(g.grace.Load()); ok && grace > 0 { // otherwise no deletions of keys have been removed
+		// Without a grace period no tombstone has been dropped, and since stays 0.
+		if grace := time.Duration(g.grace.Load()); ok && grace > 0 {
 			since = m.knownSince(grace)
 		}
 		return &rpc.InstallRecordsRequest{InstallSnapshotRequest: req, LogStart: b.Start, Since: since}

@@ -18,6 +18,7 @@ var errEnough = errors.New("raft: the answer is full")
 // readEntries returns the entries that a survey asks for, up to last.
 func (g *Group) readEntries(r *rpc.SurveyRequest, last storage.Index) (*rpc.EntriesResponse, error) {
 	a := &rpc.EntriesResponse{Next: r.From}
+	// The first requested entries are deleted or settled. Next tells the asker where to continue.
 	if first := g.cfg.Log.Bounds().First; r.From < first {
 		a.Next = min(first, r.To)
 		return a, nil
@@ -33,6 +34,7 @@ func (g *Group) readEntries(r *rpc.SurveyRequest, last storage.Index) (*rpc.Entr
 	if damage, ok := errors.AsType[*storage.CorruptError](err); ok {
 		g.cfg.Damaged(damage)
 		if len(a.Entries) == 0 {
+			// The answer begins with damage, so Next points past it. Otherwise the answer ends before the damage.
 			a.Next = min(damage.EndIndex, r.To)
 		}
 		return a, nil
@@ -85,9 +87,11 @@ func (g *Group) Repair(
 			return Repaired{Repaired: noRewrite}, nil
 		}
 	}
+	// Fetch only applied entries, which are committed.
 	f := &fetcher{survey: g.newSurvey(ctx), limit: g.Applied() + 1}
 	if g.Repairing() && damage.EndIndex > newestSnapshot(g.cfg.Log)+1 {
-		// closeHoles may be waiting at an earlier hole. Only it decides that these entries are lost.
+		// The hole keeps raft from starting, so its entries may be fetched although they are not applied. But only
+		// closeHoles may declare them lost, and it may still be waiting at an earlier hole.
 		f.limit = rpc.UnknownIndex
 		f.copyMayExist = true
 	}
@@ -159,6 +163,7 @@ func (g *Group) Records(ctx context.Context, from, to storage.Offset) (entries [
 				return entries, nil
 			}
 		}
+		// Ask all replicas again only if this round made progress.
 		if from == before {
 			return nil, err
 		}
@@ -173,16 +178,16 @@ func (g *Group) recordsOf(
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(g.ctx, cancel)()
-	var progress time.Time // of the last answer; only a server that has sent some is retried
+	var lastAnswer time.Time // when the last answer came; a server that has never answered is not retried
 	c := g.copyRecords(server, from, to)
 	addAll := func(entries []byte) error {
-		progress = time.Now()
+		lastAnswer = time.Now()
 		return rpc.EachEntry(entries, func(e storage.Entry) error {
 			add(e)
 			return nil
 		})
 	}
-	retry := func(err error) bool { return rpc.ConnectionBroke(err) && time.Since(progress) < surveyTime }
+	retry := func(err error) bool { return rpc.ConnectionBroke(err) && time.Since(lastAnswer) < surveyTime }
 	err := c.each(ctx, addAll, retry)
 	return c.at, err
 }
@@ -195,6 +200,8 @@ func (g *Group) recordsOf(
 func (p *Partition) RepairRecords(
 	ctx context.Context, segment storage.SettledSegment, pause func(bytes int64) error,
 ) error {
+	// While a damaged range is filled, keep only the fetched records that lie in the rest of that range. The fetched
+	// entries may reach beyond it, and may overlap each other.
 	var damage *storage.CorruptError // what is left of the range that is being filled
 	_, err := p.Rewrite([]storage.SettledSegment{segment}, Thinning{
 		All: true,

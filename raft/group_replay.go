@@ -56,6 +56,7 @@ func (g *Group) replay() (*snapshotBlob, *storage.CorruptError, error) {
 		return nil, damage, nil
 	}
 	g.fsm.applied.advance(uint64(state.index))
+	// Entries were applied on top of the snapshot, so raft needs the newer state.
 	if state.index > from {
 		state.mark = g.fsm.mark
 		state.state, err = g.cfg.Machine.Snapshot()

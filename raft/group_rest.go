@@ -42,7 +42,7 @@ const (
 type leaderRest struct {
 	rpc.RestCall
 	sendHeartbeat func()      // ends the rest by sending the follower a heartbeat
-	release       func() bool // cancels the call of sendHeartbeat at the end of the leadership; false if that has already begun
+	release       func() bool // cancels the heartbeat that the end of the leadership sends; false if too late
 }
 
 // answerWhileResting answers an empty append in the place of f if f rests, and reports whether it did. It begins and
@@ -60,7 +60,7 @@ func (t *transport) answerWhileResting(
 		return false
 	}
 	if rpc.IsHeartbeat(req) {
-		// A heartbeat waits for the connection's next beat. The wait fails if the follower or the leadership ends the
+		// A heartbeat waits for the group's next beat. The wait fails if the follower or the leadership ends the
 		// rest.
 		if !rest.AwaitBeat(ctx) {
 			t.endRest(f)
@@ -69,8 +69,8 @@ func (t *transport) answerWhileResting(
 		t.followers.noteAnswer(f, nil, nil, nil) // a nil request means an answered heartbeat
 		if r := t.group.current(); r != nil {
 			// VerifyLeader makes raft send the next heartbeat now, and that heartbeat waits for the next beat too. So
-			// the resting groups of a connection wake up together. raft's own timer would wake a thread for each group
-			// at a different time.
+			// many resting groups wake up at the same moment (mux/rest.go). raft's own timer would wake a thread for
+			// each group at a different time.
 			r.raft.VerifyLeader()
 		}
 	}

@@ -39,6 +39,7 @@ func (g *Group) start() error {
 		return fmt.Errorf("raft: replaying the log of group %d: %w", g.cfg.ID, err)
 	}
 	if hole {
+		// closeHoles calls start again once the log is repaired.
 		g.offline.Store(true)
 		g.goBackground(g.closeHoles)
 		return nil

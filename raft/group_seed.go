@@ -89,13 +89,16 @@ func (t *transport) sendOutline(
 		err := t.call(ctx, f.id, outline, &a, nil)
 		switch {
 		case errors.Is(err, ErrRefused):
+			// The follower has no Seed, so it gets no more outlines.
 			a.Resume = SeedEnd
 		case err != nil:
 			return err
 		case a.Resume == 0:
+			// The follower has rebuilt the append and given it to raft.
 			*resp = a.Appended
 			return nil
 		}
+		// The Seed lacks these batches. Note where outlines are useful again, and send the whole append.
 		t.followers.mu.Lock()
 		f.resumeOutlines = a.Resume
 		t.followers.mu.Unlock()
@@ -115,6 +118,7 @@ func (g *Group) outline(req *hraft.AppendEntriesRequest, first storage.Offset) *
 			continue
 		}
 		h, err := entryfmt.ParseHeader(l.Data)
+		// The entry has no batches, so it stays in the outline as it is.
 		if err != nil || h.Region == 0 {
 			continue
 		}
@@ -185,6 +189,7 @@ func (s *seeding) complete(
 		req, err = o.Fill(batches)
 	}
 	if err != nil {
+		// Resume after this append at the earliest, because the leader now sends it in full.
 		return nil, max(s.seed.Skip(o.From, err), o.To), nil
 	}
 	return req, 0, nil

@@ -114,45 +114,46 @@ type snapshotSink struct {
 	done  bool
 }
 
-func (k *snapshotSink) ID() string { return strconv.FormatUint(uint64(k.blob.index), 10) }
+func (s *snapshotSink) ID() string { return strconv.FormatUint(uint64(s.blob.index), 10) }
 
-func (k *snapshotSink) Write(b []byte) (int, error) {
-	k.body = append(k.body, b...)
+func (s *snapshotSink) Write(b []byte) (int, error) {
+	s.body = append(s.body, b...)
 	return len(b), nil
 }
 
 // Cancel discards the snapshot. Nothing was written yet.
-func (k *snapshotSink) Cancel() error {
-	k.done = true
+func (s *snapshotSink) Cancel() error {
+	s.done = true
 	return nil
 }
 
 // Close saves the snapshot. When it returns nil, the snapshot is durable. Like any failed write, a failed one here ends
 // the group.
-func (k *snapshotSink) Close() error {
-	if k.done {
+func (s *snapshotSink) Close() error {
+	if s.done {
 		return nil
 	}
-	k.done = true
+	s.done = true
 	var err error
-	k.blob.mark, k.blob.state, err = splitBody(k.body)
+	s.blob.mark, s.blob.state, err = splitBody(s.body)
 	if err != nil {
 		return err
 	}
-	sameIndex := func(i storage.SnapshotInfo) bool { return i.Index == k.blob.index }
-	if slices.ContainsFunc(k.store.log.Snapshots(), sameIndex) {
+	sameIndex := func(i storage.SnapshotInfo) bool { return i.Index == s.blob.index }
+	if slices.ContainsFunc(s.store.log.Snapshots(), sameIndex) {
 		return nil // nothing was applied since the last snapshot
 	}
-	err = k.store.log.SaveSnapshot(storage.Snapshot{
-		Index:  k.blob.index,
-		Term:   k.blob.term,
-		Offset: k.blob.mark.end,
-		Data:   k.blob.encode(),
+	err = s.store.log.SaveSnapshot(storage.Snapshot{
+		Index:  s.blob.index,
+		Term:   s.blob.term,
+		Offset: s.blob.mark.end,
+		Data:   s.blob.encode(),
 	})
 	if err != nil {
-		err = fmt.Errorf("raft: saving the snapshot at index %d: %w", k.blob.index, err)
-		if !errors.Is(err, storage.ErrTooLarge) { // nothing was written in that case; the log only stays longer
-			k.store.fail(err)
+		err = fmt.Errorf("raft: saving the snapshot at index %d: %w", s.blob.index, err)
+		// A snapshot that is too large was not written at all. The group can continue; its log only stays longer.
+		if !errors.Is(err, storage.ErrTooLarge) {
+			s.store.fail(err)
 		}
 	}
 	return err

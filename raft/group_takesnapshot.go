@@ -39,7 +39,7 @@ func (g *Group) snapshotSoon() {
 // takeSnapshots takes snapshots until nobody has asked for another one.
 func (g *Group) takeSnapshots() {
 	for {
-		g.snapshotState.Store(snapshotRunning)
+		g.snapshotState.Store(snapshotRunning) // this snapshot also serves all requests made so far
 		if r := g.current(); r != nil && g.Failed() == nil {
 			g.takeSnapshot(r)
 		}

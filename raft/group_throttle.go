@@ -59,6 +59,7 @@ func (t *Throttle) take(bytes int64, now time.Time) (wait time.Duration) {
 	if t.rate <= 0 {
 		return 0
 	}
+	// A request of any size passes while the budget is not negative. Later requests wait until the debt is paid.
 	if t.budget < 0 {
 		debtSeconds := float64(-t.budget) / float64(t.rate)
 		return min(throttlePause, time.Duration(debtSeconds*float64(time.Second))+time.Millisecond)
@@ -107,6 +108,7 @@ func (t *transport) throttle(ctx context.Context, f *follower, bytes int) error 
 	defer mu.Unlock()
 	written := g.logs.written.Load()
 	if c.waiting == 0 && time.Since(c.sent) > creditFor {
+		// A new catch-up begins, so what was published before it gives no credit.
 		c.spent = written
 	}
 	free := min(written-c.spent, int64(bytes))
@@ -118,7 +120,7 @@ func (t *transport) throttle(ctx context.Context, f *follower, bytes int) error 
 	c.sent = time.Now()
 	c.waiting--
 	if err != nil {
-		c.spent -= free
+		c.spent -= free // nothing is sent, so the credit is not used
 	}
 	return err
 }

@@ -88,6 +88,7 @@ func (t *transport) deliverVote(request any) (any, error) {
 		g.votes.term.Store(rival.Term)
 		g.votes.expectLeaderUntil.Store(int64(time.Since(g.began) + winnerWithin))
 	case ok && g.electionOpen(rival.Term) && g.outranks(rival):
+		// This replica has refused a weaker candidate, and the term may end without a winner.
 		g.goBackground(func() { t.startNextElection(rival.Term) })
 	}
 	return response, err
@@ -106,11 +107,11 @@ func (r *run) deliverPreVote(request any) (any, error) {
 	return r.trans.deliver(request)
 }
 
-// asVoter returns the header with which raft gets the request of a candidate whose log has that end.
+// asVoter returns the header under which raft gets the vote request of a candidate whose log ends at end.
 //
-// raft refuses a candidate that is no voter in this replica's configuration. But a longer log may have the entry that
-// has made it one, and it may be the only server that can lead (Raft thesis, §4.1). raft checks the ID, and votes for
-// Addr.
+// raft refuses a candidate that is not a voter in this replica's configuration. But a longer log may have the entry
+// that made the candidate a voter, and the candidate may be the only server that can lead (Raft thesis, §4.1). So
+// asVoter puts the ID of a known voter into the header. raft checks the ID, but grants the vote to Addr.
 func (g *Group) asVoter(candidate hraft.RPCHeader, end rpc.Position) hraft.RPCHeader {
 	members := g.Members()
 	voter := slices.IndexFunc(members, func(m Member) bool { return m.Voter })
@@ -155,12 +156,13 @@ func (g *Group) outranks(rival *hraft.RequestVoteRequest) bool {
 	return theirs.Below(mine)
 }
 
-// startNextElection starts a new election if the election of term still has no winner after campaignDelay. That happens if
-// the candidate has a shorter log than this replica, or if both have voted for themselves. The group would otherwise
+// startNextElection starts a new election if the election of term still has no winner after campaignDelay. That happens
+// if the candidate has a shorter log than this replica, or if both have voted for themselves. The group would otherwise
 // wait for a timer. Only the replica that outranks the other calls it, so the two do not collide again.
 //
-// raft ignores Campaign while it is a candidate. A request for a vote in a later term makes it a follower first. This
-// one names no candidate and no log: raft does not grant it, and keeps its term if it knows a leader by now.
+// raft ignores Campaign while it is a candidate. So startNextElection first gives raft a made-up vote request of a
+// later term, which makes raft a follower. The request names no candidate and no log: raft does not grant it, and keeps
+// its term if it knows a leader by now.
 func (t *transport) startNextElection(term uint64) {
 	g := t.group
 	for due := true; due; {

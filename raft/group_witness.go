@@ -69,7 +69,9 @@ func (g *Group) Forgot(s Synced) bool {
 	if doubt, _ := g.Doubt(); r == nil || doubt || g.cfg.Joining() {
 		return false
 	}
-	last := g.cfg.Log.Bounds().Last // before the term, which rises before a leader truncates the log
+	// Read the log before the term. The term rises before a new leader truncates the log, so a log that is shorter for
+	// that reason is seen with the higher term.
+	last := g.cfg.Log.Bounds().Last
 	shorter := last > 0 && last < storage.Index(s.Index)
 	return shorter && g.cfg.Stable.Term() <= s.Term && g.current() == r
 }

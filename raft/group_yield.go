@@ -39,42 +39,42 @@ type writePriority struct {
 }
 
 // noteAppend measures the replica's lag by an append from the leader, and decides whether the replica must hurry.
-func (y *writePriority) noteAppend(r *hraft.AppendEntriesRequest) {
+func (p *writePriority) noteAppend(r *hraft.AppendEntriesRequest) {
 	if len(r.Entries) == 0 {
 		return
 	}
 	last, _ := rpc.LastOf(r)
 	if r.LeaderCommitIndex <= last+nearEntries {
-		y.caughtUp()
+		p.caughtUp()
 		return
 	}
-	// At the minimum speed, the lag reaches 0 at the index caughtUpAt. The first such estimate becomes the goal. If a later
-	// one is higher, the replica is catching up too slowly.
+	// At the minimum speed, the lag reaches 0 at the index caughtUpAt. The first such estimate becomes the goal. If a
+	// later one is higher, the replica is catching up too slowly.
 	lag := r.LeaderCommitIndex - last
 	caughtUpAt := last + entriesPerGain*lag
-	y.goal.CompareAndSwap(0, caughtUpAt)
-	y.urgent.Store(caughtUpAt > y.goal.Load())
+	p.goal.CompareAndSwap(0, caughtUpAt)
+	p.urgent.Store(caughtUpAt > p.goal.Load())
 }
 
-func (y *writePriority) caughtUp() {
-	y.goal.Store(0)
-	y.urgent.Store(false)
+func (p *writePriority) caughtUp() {
+	p.goal.Store(0)
+	p.urgent.Store(false)
 }
 
 // write appends entries with that many bytes of payload to the log.
-func (y *writePriority) write(log *storage.Log, entries []storage.Entry, bytes int, commit storage.Index) error {
-	y.averageBytes += (bytes - y.averageBytes) / averagedWrites
+func (p *writePriority) write(log *storage.Log, entries []storage.Entry, bytes int, commit storage.Index) error {
+	p.averageBytes += (bytes - p.averageBytes) / averagedWrites
 	hasRecords := func(e storage.Entry) bool { return e.Records > 0 }
 	switch {
-	case bytes >= bulkWrite && y.urgent.Load():
-		endStep := y.gate.UrgentStep(bytes)
+	case bytes >= bulkWrite && p.urgent.Load():
+		endStep := p.gate.UrgentStep(bytes)
 		defer endStep()
 	case bytes >= bulkWrite:
-		endStep := y.gate.Step(bytes)
+		endStep := p.gate.Step(bytes)
 		defer endStep()
-	case max(bytes, y.averageBytes) < smallWrite && slices.ContainsFunc(entries, hasRecords):
-		small := y.gate.BeginSmall()
-		defer y.gate.EndSmall(small)
+	case max(bytes, p.averageBytes) < smallWrite && slices.ContainsFunc(entries, hasRecords):
+		small := p.gate.BeginSmall()
+		defer p.gate.EndSmall(small)
 	}
 	return log.Append(entries, commit)
 }

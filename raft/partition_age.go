@@ -66,7 +66,8 @@ func (p *Partition) StoredAt(offset storage.Offset, stamp, now int64) int64 {
 			return min(stamp, now-age)
 		}
 	}
-	return min(stamp, now+AgeInterval.Milliseconds()) // when the next mark is due
+	// No mark covers the record yet. If it needs one, the next mark is due within AgeInterval.
+	return min(stamp, now+AgeInterval.Milliseconds())
 }
 
 // AgedBelow returns the offset below which StoredAt finds all records older than age, whatever their stamps are.
@@ -141,6 +142,8 @@ func (p *Partition) dueMark(now time.Time) *proposedMark {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	last := p.state.ages.last()
+	// A mark is needed for two reasons: new records have stamps that are too late, or marked records still exist and
+	// their stopwatch must be saved.
 	unmarked := p.state.end > max(last.End, start) && ahead()
 	hasMarked := last.End > start
 	needsMarks := unmarked || hasMarked
@@ -156,8 +159,9 @@ func (p *Partition) dueMark(now time.Time) *proposedMark {
 		m.End = p.state.end
 		return m
 	}
-	// All records are marked, so a new mark only saves the stopwatch's reading. That is due after a pause (see markShare).
-	// The uptime limits the pause too. Otherwise the stopwatch of a node that restarts every day would stand still.
+	// All records are marked, so a new mark only saves the stopwatch's reading. That is due after a pause (see
+	// markShare). The uptime limits the pause too, because a node that restarts more often than the pause would never
+	// save a reading, and its stopwatch would stand still.
 	uptime := max(w.read.Sub(w.began), time.Minute)
 	pause := min((m.At-last.At)/markShare, uptime.Milliseconds())
 	if m.At-w.reading <= pause {
@@ -170,7 +174,9 @@ func (p *Partition) dueMark(now time.Time) *proposedMark {
 func (p *Partition) applyAgeMark(m entryfmt.AgeMark) {
 	read := time.Now()
 	if own := p.aging.proposed.Load(); own != nil && own.AgeMark == m && m.At >= p.state.ages.reading {
-		read = own.read // otherwise the stopwatch would lose the duration of each commit
+		// This node proposed the mark, so count from the moment of its reading. Counting from now would lose the
+		// duration of each commit.
+		read = own.read
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -59,6 +59,7 @@ func (a *ageMarks) addMark(end storage.Offset) {
 	kept := make([]entryfmt.AgeMark, 0, len(a.marks)+1)
 	add := func(m entryfmt.AgeMark) {
 		m.At, _ = coarsen(m.At, a.reading)
+		// Of two marks with the same reading, the later one covers the records of both.
 		if len(kept) > 0 && kept[len(kept)-1].At == m.At {
 			kept = kept[:len(kept)-1]
 		}

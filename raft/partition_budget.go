@@ -70,7 +70,8 @@ const (
 	partitionHeldPerFree = 99
 )
 
-// takeFor reserves n bytes for a client. It refuses a client that already has a share and would exceed clientHeldPerFree.
+// takeFor reserves n bytes for a client. It refuses a client that already has a share and would exceed
+// clientHeldPerFree.
 func (b *Budget) takeFor(client string, n int64) (s share, ok bool) {
 	if b == nil || client == "" || b.Used()+n <= b.Limit()/2 {
 		return s, b.take(n)

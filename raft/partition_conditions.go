@@ -50,6 +50,7 @@ func windowMillis(window time.Duration) int64 { return max(window.Milliseconds()
 // ErrUndecided: they may yet be lost.
 func (p *Partition) conditionsLocked(c *wire.Conditions) error {
 	if c.AtOffset && storage.Offset(c.Offset) != p.tail {
+		// The expected offset lies among records in flight. If they are lost, the log may end there after all.
 		if at := storage.Offset(c.Offset); at >= p.state.end && at < p.tail {
 			return &UndecidedError{RetryAfter: p.retryAfterLocked()}
 		}
@@ -58,8 +59,10 @@ func (p *Partition) conditionsLocked(c *wire.Conditions) error {
 	for i := 0; i < len(c.IDs); i += wire.IDBytes {
 		id := wire.ID(c.IDs[i:])
 		if id == (wire.ID{}) {
-			continue
+			continue // the record has no id
 		}
+		// The id is claimed either by an earlier record of this batch, which is the client's error, or by a batch in
+		// flight, which may still be lost.
 		if _, taken := p.claimed[id]; taken {
 			p.releaseLocked(c.IDs[:i])
 			for before := 0; before < i; before += wire.IDBytes {

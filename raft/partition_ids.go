@@ -91,6 +91,7 @@ func (w *idWindow) grow() {
 
 func (w *idWindow) dropOldest() {
 	id := w.at(w.first).id
+	// If the same id was stored again later, the map points to the newer slot and must keep it.
 	if w.slots[id] == uint32(w.first&uint64(len(w.ring)-1)) {
 		delete(w.slots, id)
 	}
@@ -187,7 +188,9 @@ func (w *idWindow) decode(d *varints, timed bool, now int64) error {
 // applyIDsLocked adds the ids of an entry to the window.
 func (p *Partition) applyIDsLocked(e storage.Entry, h entryfmt.Header) {
 	if h.Kind == entryfmt.KindWindow {
-		if p.state.ids.keep == 0 { // without keep, the times depend on when the replica last read a snapshot
+		// Without keep, snapshots omit the times, so replicas may have different ones. Derive them from the replicated
+		// clock, so that all replicas agree from here on.
+		if p.state.ids.keep == 0 {
 			p.state.ids.estimateTimes(p.state.time)
 		}
 		p.state.ids.keep = entryfmt.Window(e.Payload)

@@ -65,7 +65,9 @@ func (r *recentKeys) begin(from storage.Offset) {
 
 // add notes the keys of a batch that was accepted.
 func (r *recentKeys) add(keys *Keys, offset storage.Offset, count uint32) {
-	if keys == nil || len(keys.Records) != int(count) { // its publisher did not know yet that the keys are needed
+	// The publisher did not know yet that the keys are needed. The maps now have a gap, so tracking starts again after
+	// this batch.
+	if keys == nil || len(keys.Records) != int(count) {
 		r.begin(offset + storage.Offset(count))
 		return
 	}
@@ -136,6 +138,8 @@ func (p *Partition) keyConditionLocked(pend *Pending, c *wire.Conditions, keys *
 		p.tracksKeys.Store(true)
 	}
 	p.keys.asked = true
+	// Neither the caller's directory nor recentKeys knows the records in [keys.Known, p.keys.from). Any of them may
+	// have this key.
 	if keys.Known < p.keys.from {
 		return false, &UndecidedError{RetryAfter: max(directoryWait, p.retryAfterLocked())}
 	}
@@ -157,6 +161,8 @@ func (p *Partition) keyConditionLocked(pend *Pending, c *wire.Conditions, keys *
 		return false, nil
 	}
 	refusal := &KeyError{Newest: newest}
+	// The record in the way is committed, so the refusal is final. A record in flight may still be lost, so a refusal
+	// because of it waits for its entry.
 	if newest.End <= p.state.end {
 		return false, refusal
 	}

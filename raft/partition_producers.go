@@ -88,7 +88,7 @@ type producerTable struct {
 	producers      map[uint64]*producer
 	oldest         *producer
 	newest         *producer
-	oldestWithSums *producer // the producer that has been idle longest among those with checksums
+	oldestWithSums *producer // this producer and all newer ones have checksums, and no older one has
 	countWithSums  int       // number of producers with checksums
 	ranges         int       // number of ranges of all producers
 	// expired is the highest id that was ever forgotten. An unknown producer with an id up to this one may have been
@@ -110,6 +110,7 @@ func (t *producerTable) record(id uint64, epoch uint16, r seqRange, ms int64, su
 	case epoch < p.epoch, epoch == p.epoch && r.sequence < p.next:
 		return // no leader proposes this; ignoring it keeps the ranges in order
 	case epoch > p.epoch:
+		// A new epoch starts its sequences again, so the old ranges cannot identify duplicates.
 		t.ranges -= len(p.kept())
 		p.epoch = epoch
 		p.ranges = nil
@@ -145,6 +146,8 @@ func (t *producerTable) append(p *producer, r seqRange) {
 	}
 	p.dropped++
 	t.ranges--
+	// Move the kept ranges to the front only once in maxRanges appends, so that an append takes constant time on
+	// average.
 	if p.dropped == maxRanges {
 		p.ranges = p.ranges[:copy(p.ranges, p.kept())]
 		p.dropped = 0
@@ -185,10 +188,10 @@ func (t *producerTable) link(p *producer) {
 		t.oldestWithSums = p
 	}
 	if t.countWithSums > t.limits.withSums {
-		last := t.oldestWithSums
-		last.sums = nil
-		last.hasSums = false
-		t.oldestWithSums = last.newer
+		idlest := t.oldestWithSums
+		idlest.sums = nil
+		idlest.hasSums = false
+		t.oldestWithSums = idlest.newer
 		t.countWithSums--
 	}
 }

@@ -43,7 +43,7 @@ func (p *Partition) recordLatencyLocked(d time.Duration) {
 
 // startWaitLocked decides whether the next entry waits. The batches of o are about to be acknowledged.
 func (p *Partition) startWaitLocked(o *outgoing) {
-	c := &p.wait
+	w := &p.wait
 	batches := len(o.pendings)
 	wait := p.latency
 	if p.open != nil {
@@ -57,16 +57,16 @@ func (p *Partition) startWaitLocked(o *outgoing) {
 	if busy || useless {
 		return
 	}
-	if c.toSkip > 0 {
-		c.toSkip--
+	if w.toSkip > 0 {
+		w.toSkip--
 		return
 	}
-	c.expected = batches
-	c.until = time.Now().Add(wait)
-	if c.timer == nil {
-		c.timer = time.AfterFunc(wait, p.endWait)
+	w.expected = batches
+	w.until = time.Now().Add(wait)
+	if w.timer == nil {
+		w.timer = time.AfterFunc(wait, p.endWait)
 	} else {
-		c.timer.Reset(wait)
+		w.timer.Reset(wait)
 	}
 }
 
@@ -74,30 +74,31 @@ func (p *Partition) startWaitLocked(o *outgoing) {
 func (p *Partition) endWait() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	c := &p.wait
+	w := &p.wait
 	// The timer may have fired too late: its wait has ended, and another one may have begun.
-	if c.expected == 0 || time.Now().Before(c.until) {
+	if w.expected == 0 || time.Now().Before(w.until) {
 		return
 	}
-	c.expected = 0
-	c.skipped = min(2*c.skipped+1, maxSkipped)
-	c.toSkip = c.skipped
+	// The expected batches did not come, so the guess was wrong.
+	w.expected = 0
+	w.skipped = min(2*w.skipped+1, maxSkipped)
+	w.toSkip = w.skipped
 	p.submitQueuedLocked()
 }
 
 // mustWaitLocked reports whether the entry that is being filled must wait
 // for more batches. It ends the wait if all expected batches are there.
 func (p *Partition) mustWaitLocked() bool {
-	c := &p.wait
-	if c.expected == 0 {
+	w := &p.wait
+	if w.expected == 0 {
 		return false
 	}
-	incomplete := p.open == nil || len(p.open.pendings) < c.expected
+	incomplete := p.open == nil || len(p.open.pendings) < w.expected
 	if !p.closed && len(p.full) == 0 && incomplete {
 		return true
 	}
-	c.expected = 0
-	c.skipped = 0
-	c.timer.Stop()
+	w.expected = 0
+	w.skipped = 0
+	w.timer.Stop()
 	return false
 }

@@ -42,7 +42,7 @@ func (p *Partition) takeTurnLocked() bool {
 		return true
 	case t.held.Load() || t.waitOver:
 		return true
-	case t.waiting:
+	case t.waiting: // awaitTurn submits the queue later
 		return false
 	case p.size.bytes < turnBytes:
 		return true

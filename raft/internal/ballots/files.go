@@ -101,6 +101,7 @@ func (s *Files) open() error {
 		switch {
 		case err == nil && info.Size() > 0:
 			s.files[i], held[i], oldFormat[i], bad[i] = openCopy(path, s.openFile)
+			// A corrupt or unreadable file is rebuilt from the other copy. Any other error stops the start.
 			if bad[i] != nil && !errors.Is(bad[i], ErrStable) && !errors.Is(bad[i], syscall.EIO) {
 				return bad[i]
 			}
@@ -111,6 +112,7 @@ func (s *Files) open() error {
 		}
 	}
 	isNew := bad[0] == fs.ErrNotExist && bad[1] == fs.ErrNotExist
+	// Neither copy is usable. Report the damage rather than a missing file.
 	if !isNew && bad[0] != nil && bad[1] != nil {
 		if bad[0] == fs.ErrNotExist {
 			return bad[1]
@@ -154,16 +156,16 @@ func (s *Files) open() error {
 // catchUp makes all ballots durable in file i. Those that it holds may be only in the page cache, if the last process
 // was killed before its sync.
 func (s *Files) catchUp(i int, held map[uint64][]byte) error {
-	lacks := make(map[uint64][]byte)
+	missing := make(map[uint64][]byte)
 	for group, record := range s.ballots {
 		if !bytes.Equal(record, held[group]) {
-			lacks[group] = record
+			missing[group] = record
 		}
 	}
-	if len(lacks) == 0 {
+	if len(missing) == 0 {
 		return callBolt(s.paths[i], func() error { return syncPath(s.paths[i]) })
 	}
-	return s.writeTo(i, lacks)
+	return s.writeTo(i, missing)
 }
 
 // openCopy opens a file and reads all of it, so that it finds damage to any page with ballots.
@@ -258,6 +260,7 @@ func (s *Files) Load(group uint64) []byte {
 func (s *Files) Store(group uint64, record []byte) error {
 	s.mu.Lock()
 	w := s.next
+	// Another caller has begun the next write, and is waiting for its turn. Join that write.
 	if w != nil {
 		w.ballots[group] = record
 		s.mu.Unlock()
@@ -268,6 +271,7 @@ func (s *Files) Store(group uint64, record []byte) error {
 	s.next = w
 	s.mu.Unlock()
 
+	// The write collects the ballots of other groups for as long as the previous write holds the lock.
 	s.writing.Lock()
 	defer s.writing.Unlock()
 	s.mu.Lock()

@@ -82,7 +82,7 @@ func readBallot(b []byte) (group uint64, _ Ballot, err error) {
 	if b[0] == 0 || b[0] > ballotVersion {
 		return 0, Ballot{}, &rpc.VersionError{What: "vote", Version: b[0], Reads: ballotVersion}
 	}
-	candidate := body[34:]
+	candidate := body[34:] // after the version, four u64 fields and the candidate's length at b[33]
 	missing := rpc.Position{}
 	if b[0] > 1 {
 		if len(candidate) < missingBytes {
@@ -144,6 +144,8 @@ func merge(one, two Ballot) Ballot {
 	if one.revision > two.revision {
 		older, newer = two, one
 	}
+	// The newer copy is the successor of the older one if nothing went backwards, and if it has not changed a vote that
+	// was already given in the same term.
 	advances := newer.revision > older.revision && newer.Term >= older.Term && newer.VoteTerm >= older.VoteTerm
 	votesAgree := newer.VoteTerm > older.VoteTerm || newer.Candidate == older.Candidate || older.Candidate == ""
 	follows := advances && votesAgree

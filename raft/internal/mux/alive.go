@@ -97,8 +97,8 @@ func (c *muxConn) keepAlive(ctx context.Context) {
 	}
 }
 
-// noteCongestion counts the slow progress of this end's own packets as a sign of life. The other node's TCP stops
-// sending while the acks that it waits for stand in the same queue.
+// noteCongestion counts the slow progress of this end's own packets as a sign of life. On a congested link, this end's
+// TCP acks queue behind those packets. The other node's TCP then stops sending, although that node is alive.
 func (c *muxConn) noteCongestion() {
 	if !c.isData.Load() && c.peer.clock.since(c.lastArrival.Load()) < AliveFor {
 		return
@@ -186,6 +186,8 @@ func (c *muxConn) handlePing(op wire.Op, p wire.Ping, corr uint32) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if corr != 0 {
+			// The other end measures with a PING at every second tick. The PONGs show that this end is alive, so it
+			// needs no PINGs of its own until the next one is due.
 			c.pongDue = time.Now().Add(2*PingAfter + GatherTime)
 		}
 		c.sendPingLocked(wire.OpPong, p, corr)

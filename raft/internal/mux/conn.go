@@ -231,6 +231,7 @@ func (c *muxConn) send(m rpc.Message, corr uint32, mode rpc.SendMode) error {
 		r := wire.Raft{Group: m.Group, Kind: m.Kind, Payload: m.Head}
 		// The payload is not copied. head becomes the whole frame without the payload.
 		m.Head = r.AppendTo(make([]byte, 0, wire.HeaderBytes+binary.MaxVarintLen64+1+len(m.Head)+rpc.SumBytes), corr)
+		// Correct the frame's length, which counts all bytes after its own 4, to include the body and the checksum.
 		binary.LittleEndian.PutUint32(m.Head, uint32(len(m.Head)+m.Size+rpc.SumBytes-4))
 		// The checksum uses the rest of the memory of head.
 		m.Body = append(m.Body, binary.LittleEndian.AppendUint32(m.Head[len(m.Head):], sum))
@@ -245,8 +246,10 @@ func (c *muxConn) send(m rpc.Message, corr uint32, mode rpc.SendMode) error {
 	case mode == rpc.SendGathered:
 		c.writeSoonLocked()
 	case c.busy():
+		// More frames are about to follow, so let the writer goroutine send them all with one write.
 		c.wakeWriterLocked()
 	default:
+		// Write from this goroutine if the mode allows it. The writer goroutine gets whatever is left in the queue.
 		c.writing = true
 		mayBlock := mode == rpc.SendNow && m.Size <= BulkBytes
 		willNotBlock := mode == rpc.SendWithoutBlocking && len(c.small)+m.Size <= roomBytes && c.hasRoom()

@@ -65,6 +65,8 @@ func (l *link) run() {
 			err = l.serve(s)
 			l.set(nil, notRefused)
 			s.end()
+			// Only a connection that has lasted resets the backoff. A peer that hangs up at once is not dialled in a
+			// tight loop.
 			if time.Since(began) > RedialLimit {
 				pauses.Reset()
 			}

@@ -92,8 +92,9 @@ func (s *server) run(ctx context.Context) error {
 		}
 		request, body, err := s.request(f)
 		if err != nil && !errors.Is(err, rpc.ErrRefused) {
-			return err
+			return err // an unknown kind of request gets an error as its answer, and the connection stays open
 		}
+		// These requests never block, so the reading goroutine handles them itself, in the order of their arrival.
 		switch r := request.(type) {
 		case *rpc.RestRequest:
 			s.rest(ctx, f, r)
@@ -114,9 +115,11 @@ func (s *server) run(ctx context.Context) error {
 			return net.ErrClosed
 		}
 		j := job{frame: f, request: request, body: body, refused: err}
+		// Appends of one group must keep their order, so this one waits if a goroutine is serving its group.
 		if entriesOf(j) != nil && s.queues.add(j) {
 			continue
 		}
+		// Give the job to an idle goroutine, or start a new one.
 		select {
 		case s.jobs <- j:
 		default:

@@ -162,10 +162,10 @@ func (s *session) begin(m rpc.Message, mode rpc.SendMode) (call, error) {
 	}
 	s.callsMu.Lock()
 	if s.calls != nil {
-		s.corr = max(s.corr+1, NoAnswer+1)
+		s.corr = max(s.corr+1, NoAnswer+1) // skips NoAnswer when the counter wraps around
 		c.corr = s.corr
 		s.calls[c.corr] = c
-	} else {
+	} else { // the connection has ended; c.corr stays NoAnswer
 		s.release(c)
 	}
 	s.callsMu.Unlock()
