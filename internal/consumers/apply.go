@@ -92,6 +92,8 @@ func (s *State) ApplyPlacing(data []byte, placed func(c, before *Consumer)) erro
 			c := s.byID[d.number()]
 			offset := d.number()
 			if d.err == nil && c != nil {
+				// A seek gives the consumer a new ID, so that acks from before the seek find no consumer and do
+				// nothing.
 				s.drop(c)
 				s.add(&Consumer{
 					Name:        c.Name,
@@ -111,6 +113,7 @@ func (s *State) ApplyPlacing(data []byte, placed func(c, before *Consumer)) erro
 			start := d.number()
 			length := d.number()
 			count := d.number()
+			// Ignore an empty range, and numbers that would overflow.
 			possible := c != nil && start+length > start && c.Lost+count > c.Lost
 			if d.err == nil && possible {
 				c.Lost += count
@@ -198,6 +201,7 @@ func (c *Consumer) finish(r Range) {
 	if r.Start > c.Floor {
 		c.done.add(r)
 	} else {
+		// The floor rises to the end of r, and then past each done range that it reaches.
 		c.Floor = r.End
 		for len(c.done) > 0 && c.done[0].Start <= c.Floor {
 			c.Floor = max(c.Floor, c.done[0].End)
@@ -221,6 +225,7 @@ func (c *Consumer) forget(r Range) {
 		}
 		return 1
 	})
+	// failed[i:j] overlap r. They are replaced by their parts before and after r.
 	var left []Failure
 	j := i
 	for ; j < len(c.failed) && c.failed[j].Offset < r.End; j++ {
@@ -242,7 +247,8 @@ func (c *Consumer) forget(r Range) {
 	}
 }
 
-// fail records f for those of its records that are not done.
+// fail records f for those of its records that are not done, in place of their earlier failures. The done ranges split
+// f into parts, one for each gap between them.
 func (c *Consumer) fail(f Failure) {
 	c.forget(Range{f.Offset, f.end()})
 	end := f.end()

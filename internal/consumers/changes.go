@@ -52,6 +52,7 @@ func (s *State) hasResult(d *decoder) bool {
 		if c == nil || f.end() <= c.Floor {
 			return false
 		}
+		// The state keeps no failure below the floor, so compare only the part above it.
 		from := max(f.Offset, c.Floor)
 		f.Count = f.end() - from
 		f.Offset = from

@@ -43,9 +43,10 @@ type Queue struct {
 	next    uint64 // the first offset that was not offered
 	tail    uint64 // the offsets [tail, next) are unwanted, and not marked as done yet
 	refused bool   // Offer had no room for the record at next
-	wanted  int    // how many more records the workers have room for
+	wanted  int    // how many more records the workers have room for; Next sets it, and Offer counts down
 
-	// The records that can be delivered, or are being processed.
+	// The records that can be delivered, or are being processed. An offered record that is not done is either in live,
+	// or waits in keys for the one record of its key that is in live. Records without a key never wait.
 	live     []record          // the offered records that are not done, only the first of each key; ascending
 	spare    []record          // the whole slice that live is a part of, for reuse
 	scanFrom int               // no record before live[scanFrom] can be delivered now
@@ -167,7 +168,7 @@ func (q *Queue) Leave(w *Worker, lost bool, now int64, out *Commands) {
 		if r := &q.live[i]; r.worker == w && lost {
 			q.failUnanswered(i, now, ReasonMemberLost)
 		} else if r.worker == w {
-			r.deliveries--
+			r.deliveries-- // a returned delivery does not count toward MaxDeliveries
 			q.requeue(i, now, now)
 		}
 	}
@@ -183,6 +184,7 @@ func (q *Queue) Next(now int64) (offset uint64, ok bool) {
 	if q.wanted == 0 {
 		return 0, false
 	}
+	// Records that were offered before come first. The queue keeps no payloads, so the caller reads them again.
 	for ; q.scanFrom < len(q.live); q.scanFrom++ {
 		if q.ready(&q.live[q.scanFrom], now) {
 			return q.live[q.scanFrom].offset, true
@@ -226,11 +228,12 @@ func (q *Queue) restWorker(w *Worker, now int64) {
 // record that was offered before is ignored. more is false if the workers have no room for records after this one.
 func (q *Queue) Offer(offset, key uint64, now int64) (more bool) {
 	if offset < q.next || q.consumer.Next(offset) != offset {
+		// The record was offered before, or the replicated state has it as done.
 		return true
 	}
 	q.refused = q.Full()
 	if q.refused {
-		q.next = offset
+		q.next = offset // the next read starts at this record; refused keeps Skip from passing it
 		return false
 	}
 	from := q.tail
@@ -242,13 +245,15 @@ func (q *Queue) Offer(offset, key uint64, now int64) (more bool) {
 		q.runs += len(later)
 		q.keys[key] = later
 		q.blocked++
+		// q.keys holds only offsets, so it cannot remember the unwanted records before this one as record.from does.
+		// They are marked as done separately.
 		if from < offset {
 			q.gaps = append(q.gaps, Range{from, offset})
 		}
 		return q.wanted > 0
 	}
 	if key != 0 {
-		q.keys[key] = nil
+		q.keys[key] = nil // the key has a record in live, and none that waits
 	}
 	r := q.admit(record{offset: offset, from: from, key: key})
 	if q.ready(r, now) {
@@ -272,10 +277,12 @@ func (q *Queue) admit(r record) *record {
 	i := len(q.live)
 	grows := len(q.live) == cap(q.live)
 	if i > 0 && r.offset < q.live[i-1].offset {
+		// The record has waited for its key, so it belongs among records that were offered later.
 		i, _ = q.find(r.offset)
 	}
 	q.live = slices.Insert(q.live, i, r)
 	if grows {
+		// Insert has allocated a new array, which remove reuses from its start once live is empty.
 		q.spare = q.live
 	}
 	q.scanFrom = min(q.scanFrom, i)
@@ -347,9 +354,12 @@ func (q *Queue) Skip(to uint64, out *Commands) {
 	refused := q.refused
 	q.refused = false
 	if to <= q.next || refused {
+		// After a refusal, q.next is a wanted record for which there was no room. Passing it would mark it as done.
 		return
 	}
 	q.next = to
+	// Storing each skip would cost a log entry for each read. So the queue stores one only after many records, or if
+	// that makes the state smaller. While live has records, finish stores the skip later.
 	worthNoting := to > q.consumer.End()+skipEvery || q.consumer.unsettled(to)
 	if len(q.live) == 0 && worthNoting {
 		q.NoteSkipped(out)
@@ -380,7 +390,7 @@ func (q *Queue) Take(r Range, now int64, into []Delivery) (*Worker, []Delivery) 
 	i, _ := q.find(r.Start)
 	end, _ := q.find(r.End)
 	i = max(i, q.scanFrom)
-	const evenIfResting = true
+	const evenIfResting = true // pick has decided already whether a resting worker may get records
 	equalPart := (end - i + withRoom - 1) / withRoom
 	n := min(w.room(now, evenIfResting), equalPart, cmp.Or(w.AtOnce, w.Max))
 	until := now + q.ackWait()

@@ -17,22 +17,23 @@ type removedJobs struct {
 
 // ClaimRemoved accepts a worker's claims of running jobs whose records the queue does not have.
 func (q *Queue) ClaimRemoved(w *Worker, claims []wire.Claim, now int64) {
-	all := &q.removed
+	removed := &q.removed
 	for _, c := range claims {
-		if _, open := q.find(c.Offset); open || !c.Running() {
+		if _, found := q.find(c.Offset); found || !c.Running() {
+			// A record that the queue has is handled by Claim, and a claim that is not running holds back no key.
 			continue
 		}
 		due := now + c.Wait.Milliseconds()
-		all.jobs = append(all.jobs, record{offset: c.Offset, key: c.Key, worker: w, due: due})
+		removed.jobs = append(removed.jobs, record{offset: c.Offset, key: c.Key, worker: w, due: due})
 		q.wakeAt(due)
-		if all.keys == nil {
-			all.keys = make(map[uint64]int)
+		if removed.keys == nil {
+			removed.keys = make(map[uint64]int)
 		}
 		if c.Key != 0 {
-			all.keys[c.Key]++
+			removed.keys[c.Key]++
 		}
 	}
-	slices.SortFunc(all.jobs, func(a, b record) int { return cmp.Compare(a.offset, b.offset) })
+	slices.SortFunc(removed.jobs, func(a, b record) int { return cmp.Compare(a.offset, b.offset) })
 }
 
 // settleRemoved applies a worker's answer c to its removed jobs in r, and returns how many it has there.
@@ -63,19 +64,19 @@ func (q *Queue) expireRemoved(now int64) {
 
 // endRemoved ends each job of q.removed.jobs[i:j] for which ends returns true.
 func (q *Queue) endRemoved(i, j int, ends func(*record) bool) {
-	all := &q.removed
+	removed := &q.removed
 	kept := i
 	for k := i; k < j; k++ {
-		if job := &all.jobs[k]; !ends(job) {
-			all.jobs[kept] = *job
+		if job := &removed.jobs[k]; !ends(job) {
+			removed.jobs[kept] = *job
 			kept++
 		} else if job.key != 0 {
-			all.keys[job.key]--
-			q.scanFrom = 0
+			removed.keys[job.key]--
+			q.scanFrom = 0 // a record that waited for this job may be deliverable now
 		}
 	}
-	all.jobs = slices.Delete(all.jobs, kept, j)
-	if len(all.jobs) == 0 {
-		*all = removedJobs{}
+	removed.jobs = slices.Delete(removed.jobs, kept, j)
+	if len(removed.jobs) == 0 {
+		*removed = removedJobs{}
 	}
 }

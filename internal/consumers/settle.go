@@ -14,6 +14,7 @@ import (
 // records of their keys take their place.
 func (q *Queue) finish(i, j int, out *Commands) {
 	var successors []record // the next record of each key
+	// done collects adjacent records, so that one command covers them all.
 	done := Range{q.live[i].from, q.live[i].from}
 	for k := i; k < j; k++ {
 		r := &q.live[k]
@@ -22,6 +23,7 @@ func (q *Queue) finish(i, j int, out *Commands) {
 			delete(q.dead, r.offset)
 		}
 		if r.from != done.End {
+			// An offset between the two records may still be open, so it must not be covered: begin a new range.
 			out.Done(q.consumer.ID, done)
 			done.Start = r.from
 		}
@@ -35,6 +37,7 @@ func (q *Queue) finish(i, j int, out *Commands) {
 		q.admit(r)
 	}
 	if len(q.live) == 0 { // all offered records are done
+		// One range from 0 lets the floor rise at once, whatever the state still lacks below q.tail.
 		done = Range{0, q.tail}
 	}
 	if done.End == q.tail { // include the unwanted records after the last wanted one
@@ -92,6 +95,7 @@ func (q *Queue) remove(i, j int) {
 	} else {
 		q.live = slices.Delete(q.live, i, j)
 	}
+	// Adjust scanFrom, which is an index into live, to the removal.
 	switch {
 	case q.scanFrom >= j:
 		q.scanFrom -= n
@@ -134,6 +138,7 @@ func (q *Queue) fail(i int, due, now int64, reason string) {
 	q.requeue(i, due, now)
 	const rejected = false
 	q.noteFailure(&q.live[i], rejected, "") // only a dead letter needs the reason
+	// Keep the error of the oldest failing record, which is the one that holds back the floor.
 	_, lastStillOpen := q.find(q.lastError.offset)
 	if !lastStillOpen || q.live[i].offset <= q.lastError.offset || q.lastError.reason == "" {
 		q.lastError = lastError{offset: q.live[i].offset, reason: reason}
@@ -190,6 +195,7 @@ func (q *Queue) noteFailure(r *record, rejected bool, reason string) {
 	}
 	f := Failure{Offset: r.offset, Count: 1, Deliveries: r.deliveries, Due: r.due, Rejected: rejected, Reason: reason}
 	if n := len(q.failures); n > 0 {
+		// Shift a copy of the last failure to the offset after its end, so that == compares all other fields.
 		last := q.failures[n-1]
 		last.Offset = last.end()
 		last.Count = 1
@@ -233,6 +239,8 @@ func (q *Queue) Expire(now int64, out *Commands) {
 	if q.wake == 0 || q.wake > now {
 		return
 	}
+	// Only the earliest wake time is stored, so the loops below compute the next one from all that is still pending.
+	// Any record may have become due, so the scan starts over too.
 	q.wake = 0
 	q.scanFrom = 0
 	for _, w := range q.workers {
@@ -291,7 +299,7 @@ func (q *Queue) Buried(offset uint64, out *Commands) {
 // or if some are with another worker or wait for one. The outcome counts for those that it has.
 func (q *Queue) Settle(w *Worker, r Range, c *wire.Consumed, now int64, out *Commands) (held bool) {
 	if c.Outcome == wire.OutcomeReturn {
-		q.restWorker(w, now)
+		q.restWorker(w, now) // a worker that returns records should not get them straight back
 	} else {
 		w.Ready()
 	}
@@ -326,10 +334,10 @@ func (q *Queue) Settle(w *Worker, r Range, c *wire.Consumed, now int64, out *Com
 			}
 		case wire.OutcomeReturn:
 			for ; i < j; i++ {
-				q.live[i].deliveries--
+				q.live[i].deliveries-- // a returned delivery does not count toward MaxDeliveries
 				q.requeue(i, now, now)
 			}
-		default:
+		default: // the delivery has failed
 			for ; i < j; i++ {
 				if c.Outcome == wire.OutcomeReject {
 					q.deadLetter(i, c.Reason)

@@ -77,8 +77,8 @@ type Consumer struct {
 
 	Binding
 
-	done   ranges    // above Floor
-	failed []Failure // ascending, not done
+	done   ranges    // the processed records above Floor; no range touches Floor
+	failed []Failure // ascending, without overlap; all at or above Floor, and none in done
 }
 
 // Failure says that Count records from Offset were delivered and not finished.
@@ -117,7 +117,7 @@ func (s *State) All() iter.Seq[*Consumer] {
 	}
 }
 
-// Used reports whether there ever was a consumer.
+// Used reports whether there ever was a consumer. The remainder leaves out the IDs that Skip has jumped over.
 func (s *State) Used() bool { return s.last%idGap > 0 }
 
 // idGap is larger than the number of IDs that the entries between two snapshots can assign.
