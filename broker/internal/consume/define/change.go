@@ -26,6 +26,7 @@ func (d *Definer) Change(ctx context.Context, r *api.ConsumerChange,
 	err = d.apply(asUser, func(state *catalog.State) (*change, error) {
 		old := state.Consumers.Owner(r.Name, r.ID)
 		if old == nil && r.Remove {
+			// The consumer is gone already, so a repeated removal succeeds.
 			return nil, nil
 		} else if old == nil {
 			return nil, errChanged(r.Name)

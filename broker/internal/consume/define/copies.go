@@ -162,6 +162,7 @@ func narrowStale(all []*definitions.Consumer, streams []*catalog.Stream, owners 
 			narrowed[c] = intersect(c.Config.Filters, own)
 		}
 	}
+	// The filters change only now, so that the loop above compares the original ones, in whatever order.
 	for c, filters := range narrowed {
 		if len(filters) > 0 && len(filters) <= wire.MaxStreamSubjects {
 			c.Config.Filters = filters
@@ -278,8 +279,8 @@ func mergeSettings(c *definitions.Consumer, views []*consume.View) {
 	}
 }
 
-// filtersWithDeadLetter extends own with the filters of the copies that have this dead-letter subject, until they cover wanted.
-// The readers of that subject may lack the permission for records of any other filter.
+// filtersWithDeadLetter extends own with the filters of the copies that have this dead-letter subject, until they cover
+// wanted. The readers of that subject may lack the permission for records of any other filter.
 func filtersWithDeadLetter(deadLetter string, views []*consume.View, own, wanted []string) []string {
 	for i := 0; i < len(views) && !env.CoversFilters(own, wanted); i++ {
 		if c := &views[i].Config; c.DeadLetter == deadLetter && !definitions.Subset(c.Filters, own) {

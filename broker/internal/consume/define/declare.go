@@ -34,6 +34,7 @@ func (d *Definer) declare(ctx context.Context, q *wire.Consume, who consume.Appl
 	}
 	var endReservation func() // of quota; nil unless the consumer is new
 	asUser := actor.With(ctx, timeline.UserOf(who.ID.Name, who.ID.Remote))
+	// apply may call the function several times, after conflicts. The quota is reserved only once.
 	err = d.apply(asUser, func(state *catalog.State) (*change, error) {
 		x := declaration{Definer: d, state: state, q: new(*q), who: who}
 		c, err := x.plan(ctx)
@@ -89,6 +90,7 @@ func (x *declaration) plan(ctx context.Context) (*change, error) {
 	case x.changes != "" && x.who.Intent == scope.ToCreate:
 		return nil, errWouldChange(x.q.Consumer, x.changes)
 	case sameStreams && x.changes == "" && x.who.Intent != scope.ToUpdate:
+		// The consumer is as the client wants it already.
 		return x.confirmRestored(), nil
 	}
 	c := &change{
@@ -173,6 +175,7 @@ func (x *declaration) findExisting() error {
 		}
 	}
 	if len(x.old) > 1 && collision != nil {
+		// Merging would join consumers that only share a name and a stream, and whose filters are unrelated.
 		return collision
 	}
 	x.old = append(x.old, provisional...)
@@ -209,6 +212,8 @@ func (x *declaration) merge() error {
 		x.next.Config = mergedSettings(q, current, x.who.Intent)
 		x.next.Differed = ""
 		x.next.Provisional = x.next.Provisional && x.isWaiting()
+		// The consumer inherits the IDs and the pending moves of the merged ones, so that the partitions find their
+		// progress and still apply those moves.
 		for _, c := range x.old[1:] {
 			x.next.Merged = append(append(x.next.Merged, c.ID), c.Merged...)
 			x.next.Moves = append(x.next.Moves, c.Moves...)
@@ -222,8 +227,8 @@ func (x *declaration) merge() error {
 	return scope.Authorize(x.who.May, q.Consumer, nil, consume.ScopeOf(&q.Config))
 }
 
-// checkWithLeaders asks the partition leaders whether the change conflicts with their members or local consumers. It then
-// adds the moves for the streams that the consumer gains, leaves, or reads with wider filters.
+// checkWithLeaders asks the partition leaders whether the change conflicts with their members or local consumers. It
+// then adds the moves for the streams that the consumer gains, leaves, or reads with wider filters.
 func (x *declaration) checkWithLeaders(ctx context.Context, c *change) error {
 	var added, left, widened []*catalog.Stream
 	for _, st := range c.streams {
@@ -244,7 +249,8 @@ func (x *declaration) checkWithLeaders(ctx context.Context, c *change) error {
 		ask.Start = &x.q.Start
 	}
 	s := x.survey(ctx, c.streams, ask)
-	if !slices.Equal(c.Seen, x.Catalog.State().Consumers.Edit(c.Name).Seen) { // the answers are about another consumer
+	if !slices.Equal(c.Seen, x.Catalog.State().Consumers.Edit(c.Name).Seen) {
+		// The consumers with this name have changed during the survey, so the answers may be about another one.
 		return definitions.ErrConflict
 	}
 	for _, st := range added {
@@ -292,13 +298,15 @@ func (x *declaration) checkMembers(s *survey) error {
 	return nil
 }
 
-// mayTakeOverName returns an error unless the consumer may take over whatever has its name in a stream that it begins to read,
-// such as the offsets of a Kafka group.
+// mayTakeOverName returns an error unless the consumer may take over whatever has its name in a stream that it begins
+// to read, such as the offsets of a Kafka group.
 func (x *declaration) mayTakeOverName(s *survey, st *catalog.Stream) error {
 	name := x.q.Consumer
 	if x.who.Intent == scope.ToUpdate && x.state.Consumers.Reading(name, st.ForConsumers()) != nil {
 		return definitions.ErrCollision(name, st.Name)
 	}
+	// A silent partition may have offsets of a Kafka group with this name. Taking those over unseen is harmless only if
+	// the consumer's settings suit the group.
 	groupMayBeUnseen := x.state.KafkaGroups[name] != nil && !st.HoldsCopies() && !s.complete(st)
 	fitsGroup := x.next.Config.Kind == wire.KindPositions && env.CoversAll(st, x.next.Config.Filters)
 	if groupMayBeUnseen && !fitsGroup {

@@ -30,8 +30,8 @@ func (d *Definer) importStrays() {
 	defer cancel()
 	copies := 0
 	newestRevision := uint64(0)
-	for a := range d.consumers.Led {
-		some, revision, _ := a.Strays()
+	for p := range d.consumers.Led {
+		some, revision, _ := p.Strays()
 		copies += len(some)
 		newestRevision = max(newestRevision, revision)
 	}
@@ -40,7 +40,7 @@ func (d *Definer) importStrays() {
 	}
 	switch {
 	case d.Catalog.Confirm(ctx) != nil:
-	// Without a majority, this node cannot tell what the catalog lacks.
+		// Without a majority, this node cannot tell what the catalog lacks.
 	case newestRevision > d.Catalog.State().Consumers.Last:
 		d.Log.Warn("the catalog lacks changes of consumers that a partition has stored, so it may be an older copy")
 		d.warn(d.Catalog.ChangeConsumers(ctx, &definitions.Change{Skip: newestRevision}))
@@ -122,6 +122,7 @@ func (d *Definer) importCopies(ctx context.Context) error {
 			c.Edits = append(c.Edits, state.Consumers.Edit(names[0], imported...))
 		}
 		if len(names) == 0 {
+			// Only the last command marks the streams as surveyed, when the catalog has all their consumers.
 			c.Surveyed = surveyed
 			surveyed = nil
 		}

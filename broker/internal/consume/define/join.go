@@ -20,21 +20,23 @@ const rejoinTimeout = time.Second
 
 // Prepare decides without blocking whether a member can join its consumer as it is. It refuses only what no newer
 // catalog would allow. It implements consume.Definer.
-func (d *Definer) Prepare(a *consume.Partition, q *wire.Consume, who consume.Applicant) (ready bool, err error) {
-	if v := natsConsumer(a, q.Consumer); v != nil {
-		return prepareNATS(a, v, q, who)
+func (d *Definer) Prepare(p *consume.Partition, q *wire.Consume, who consume.Applicant) (ready bool, err error) {
+	if v := natsConsumer(p, q.Consumer); v != nil {
+		return prepareNATS(p, v, q, who)
 	}
-	p := a.Replica()
-	if err := checkPartition(p, q, who); err != nil {
+	part := p.Replica()
+	if err := checkPartition(part, q, who); err != nil {
 		return false, err
 	}
 	table := d.Catalog.State().Consumers
-	switch c, err := admit(table, p.Stream(), q, who); {
+	switch c, err := admit(table, part.Stream(), q, who); {
 	case errors.Is(err, auth.ErrDenied): // if Configure tried again, the refusal would be audited twice
 		return false, err
 	case c == nil && err == nil: // Configure has to create or change the consumer
-		return false, d.peers.CheckRoom(p.Stream(), p.Number)
-	case c == nil, q.Revision > table.Last, returnsAfterExpiry(c, q), !a.Follows(c.Name): // Configure has to decide
+		return false, d.peers.CheckRoom(part.Stream(), part.Number)
+	case c == nil, q.Revision > table.Last, returnsAfterExpiry(c, q), !p.Follows(c.Name):
+		// Configure has to decide, because it can wait: a newer catalog may lift the refusal, the client knows a newer
+		// revision than this node, its offset has to be resumed, or the partition is behind the catalog.
 		return false, nil
 	default:
 		q.ID = c.ID
@@ -61,22 +63,23 @@ func checkPartition(p *replica.Partition, q *wire.Consume, who consume.Applicant
 
 // Configure creates or changes the consumer that a member asks for, if necessary, and waits until the partition has it.
 // It implements consume.Definer.
-func (d *Definer) Configure(ctx context.Context, a *consume.Partition,
+func (d *Definer) Configure(ctx context.Context, p *consume.Partition,
 	q *wire.Consume, who consume.Applicant) (changed string, err error) {
-	if natsConsumer(a, q.Consumer) != nil {
-		return "", configureNATS(ctx, a, q, who)
+	if natsConsumer(p, q.Consumer) != nil {
+		return "", configureNATS(ctx, p, q, who)
 	}
-	p := a.Replica()
-	if err := checkPartition(p, q, who); err != nil {
+	part := p.Replica()
+	if err := checkPartition(part, q, who); err != nil {
 		return "", err
 	}
-	c, err := d.admitConfirmed(ctx, a, q, who)
+	c, err := d.admitConfirmed(ctx, p, q, who)
 	if c == nil && err == nil {
 		release := d.names.Claim(q.Consumer)
-		c, err = admit(d.Catalog.State().Consumers, p.Stream(), q, who) // another request may have declared it meanwhile
+		// Another request may have declared the consumer meanwhile.
+		c, err = admit(d.Catalog.State().Consumers, part.Stream(), q, who)
 		if c == nil && err == nil {
 			changed, err = d.declare(ctx, q, who)
-			c = d.Catalog.State().Consumers.Reading(q.Consumer, p.Stream().ForConsumers())
+			c = d.Catalog.State().Consumers.Reading(q.Consumer, part.Stream().ForConsumers())
 		}
 		release()
 	}
@@ -84,10 +87,10 @@ func (d *Definer) Configure(ctx context.Context, a *consume.Partition,
 		err = errChanged(q.Consumer)
 	}
 	if err == nil {
-		err = a.AwaitCatalog(ctx, q.Consumer)
+		err = p.AwaitCatalog(ctx, q.Consumer)
 	}
 	if err == nil && returnsAfterExpiry(c, q) {
-		err = resume(a, q)
+		err = resume(p, q)
 	}
 	if err == nil {
 		q.ID = c.ID
@@ -97,20 +100,22 @@ func (d *Definer) Configure(ctx context.Context, a *consume.Partition,
 
 // admitConfirmed catches up with the catalog's leader, and then calls admit. If the catalog has no majority, it still
 // admits a member that the node's own copy admits.
-func (d *Definer) admitConfirmed(ctx context.Context, a *consume.Partition, q *wire.Consume,
+func (d *Definer) admitConfirmed(ctx context.Context, p *consume.Partition, q *wire.Consume,
 	who consume.Applicant) (*definitions.Consumer, error) {
+	// The first, short wait is enough for a member that the node's own copy admits. A refusal is final only with a
+	// confirmed catalog, so the second round waits longer for that.
 	for _, timeout := range []time.Duration{rejoinTimeout, replica.ConfirmTime} {
 		confirming, cancel := context.WithTimeout(ctx, timeout)
 		confirmed := d.Catalog.Confirm(confirming) == nil
 		cancel()
 		if confirmed {
-			a.NoteConfirmed()
+			p.NoteConfirmed()
 		}
-		if err := a.AwaitCatalog(ctx, q.Consumer); err != nil { // its copy may have to be imported
+		if err := p.AwaitCatalog(ctx, q.Consumer); err != nil { // its copy may have to be imported
 			return nil, err
 		}
 		table := d.Catalog.State().Consumers
-		c, err := admit(table, a.Replica().Stream(), q, who)
+		c, err := admit(table, p.Replica().Stream(), q, who)
 		admitted := c != nil && q.Revision <= table.Last
 		if admitted || confirmed {
 			return c, err
@@ -136,6 +141,8 @@ func admit(table *definitions.Table, st *catalog.Stream, q *wire.Consume,
 	cannotExpire := q.Config.Expire == 0
 	switch {
 	case wasRemoved(table, q), c == nil && returnsWithoutID && cannotExpire:
+		// A running member must not create a consumer again that a client has removed. If it has no ID, a missing
+		// consumer that cannot expire must have been removed.
 		return nil, errRemoved(q.Consumer)
 	case c == nil:
 		return nil, nil
@@ -182,12 +189,12 @@ func returnsAfterExpiry(c *definitions.Consumer, q *wire.Consume) bool {
 }
 
 // resume moves the consumer past the records that such a member knows to be committed.
-func resume(a *consume.Partition, q *wire.Consume) error {
+func resume(p *consume.Partition, q *wire.Consume) error {
 	// The member cannot have read a record that was stored after q.Time. unread is below q.Committed only if the stream
 	// was restored from a backup, and other records have got these offsets.
-	unread, err := a.Replica().Resolve(wire.Start{From: wire.FromTime, Value: q.Time + 1})
+	unread, err := p.Replica().Resolve(wire.Start{From: wire.FromTime, Value: q.Time + 1})
 	if err != nil {
 		return err
 	}
-	return a.Resume(q.Consumer, min(q.Committed, unread))
+	return p.Resume(q.Consumer, min(q.Committed, unread))
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// All filters of a consumer share one offset in a partition, so removing a filter skips its unprocessed records. Only an
-// update may do that. A join adds filters, and the consumer keeps those that the member leaves out.
+// All filters of a consumer share one offset in a partition, so removing a filter skips its unprocessed records. Only
+// an update may do that. A join adds filters, and the consumer keeps those that the member leaves out.
 
 // keepFilters adds the consumer's filters that a joining member leaves out to x.next.
 //
@@ -50,6 +50,8 @@ func (x *declaration) keepFilters(ctx context.Context) error {
 	if err := x.checkMembers(s); err != nil {
 		return err
 	}
+	// The member is refused. Sort the filters that it leaves out for the error: those whose records it would skip, and
+	// those of other streams.
 	hasNamesakes := len(x.state.Consumers.Named(x.q.Consumer)) > 1
 	var skipped, elsewhere []string
 	for _, f := range definitions.Uncovered(all, memberFilters) {
@@ -102,8 +104,8 @@ func (x *declaration) stillWithout() (ids []uint64) {
 
 // hasLocalMember reports whether the consumer has a member in a partition that this node leads.
 func (d *Definer) hasLocalMember(c *definitions.Consumer) bool {
-	for a := range d.consumers.Led {
-		if v := a.View(c.Name); v != nil && v.Live && c.Owns(v.Definition) {
+	for p := range d.consumers.Led {
+		if v := p.View(c.Name); v != nil && v.Live && c.Owns(v.Definition) {
 			return true
 		}
 	}

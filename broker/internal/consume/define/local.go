@@ -15,8 +15,8 @@ import (
 // redrive. This file decides what a native client or an operator may do to its settings.
 
 // natsConsumer returns the NATS consumer that a partition has under a name, or nil.
-func natsConsumer(a *consume.Partition, name string) *consume.View {
-	if v := a.View(name); v != nil && v.OfNATS {
+func natsConsumer(p *consume.Partition, name string) *consume.View {
+	if v := p.View(name); v != nil && v.OfNATS {
 		return v
 	}
 	return nil
@@ -24,8 +24,8 @@ func natsConsumer(a *consume.Partition, name string) *consume.View {
 
 // prepareNATS decides whether a native client can join the NATS consumer v. If ready is false without an error,
 // configureNATS has to decide.
-func prepareNATS(a *consume.Partition, v *consume.View, q *wire.Consume, who consume.Applicant) (ready bool, err error) {
-	settingsErr, err := admitNATS(a, v, q, who)
+func prepareNATS(p *consume.Partition, v *consume.View, q *wire.Consume, who consume.Applicant) (ready bool, err error) {
+	settingsErr, err := admitNATS(p, v, q, who)
 	if settingsErr != nil && q.Join != wire.JoinDeclare { // only a confirmed leader may end a running member
 		return false, nil
 	}
@@ -34,29 +34,29 @@ func prepareNATS(a *consume.Partition, v *consume.View, q *wire.Consume, who con
 }
 
 // configureNATS repeats the check of prepareNATS after a majority has confirmed this leader. It changes nothing.
-func configureNATS(ctx context.Context, a *consume.Partition, q *wire.Consume, who consume.Applicant) error {
-	if a.Replica().Confirm(ctx) != nil {
-		return a.Replica().NotLeader()
+func configureNATS(ctx context.Context, p *consume.Partition, q *wire.Consume, who consume.Applicant) error {
+	if p.Replica().Confirm(ctx) != nil {
+		return p.Replica().NotLeader()
 	}
-	v := natsConsumer(a, q.Consumer)
+	v := natsConsumer(p, q.Consumer)
 	if v == nil {
 		return errChanged(q.Consumer)
 	}
-	settingsErr, err := admitNATS(a, v, q, who)
+	settingsErr, err := admitNATS(p, v, q, who)
 	return cmp.Or(err, settingsErr)
 }
 
 // admitNATS decides whether q can join the NATS consumer v as it is. settingsErr is the refusal if q asks for other
 // settings. err is any other refusal, such as a missing permission.
-func admitNATS(a *consume.Partition, v *consume.View, q *wire.Consume, who consume.Applicant) (settingsErr, err error) {
+func admitNATS(p *consume.Partition, v *consume.View, q *wire.Consume, who consume.Applicant) (settingsErr, err error) {
 	q.ID = 0 // a local consumer has no ID in the catalog
 	if q.Join != wire.JoinDeclare {
 		q = keepingAll(q)
 	}
-	if err := a.Replica().CheckLeads(); err != nil {
+	if err := p.Replica().CheckLeads(); err != nil {
 		return nil, err
 	}
-	if err := mayUseLocal(a.Replica().Stream(), v, q, who); err != nil {
+	if err := mayUseLocal(p.Replica().Stream(), v, q, who); err != nil {
 		return nil, err
 	}
 	return checkNATS(v, q, who), nil

@@ -67,10 +67,10 @@ func (d *Definer) answer(ctx context.Context, q question) (out answer, err error
 		return out, err
 	}
 	out.Members = make(map[string]member)
-	for a := range d.consumers.Led {
-		r := report{Stream: a.Replica().Stream().ID, Number: a.Replica().Number}
+	for p := range d.consumers.Led {
+		r := report{Stream: p.Replica().Stream().ID, Number: p.Replica().Number}
 		_, asked := slices.BinarySearch(q.Streams, r.Stream)
-		if asked && d.fill(ctx, a, &q, &r, out.Members) {
+		if asked && d.fill(ctx, p, &q, &r, out.Members) {
 			out.Partitions = append(out.Partitions, r)
 		}
 	}
@@ -85,26 +85,26 @@ func (d *Definer) answer(ctx context.Context, q question) (out answer, err error
 }
 
 // fill completes the report of a partition, and returns false if the partition cannot answer.
-func (d *Definer) fill(ctx context.Context, a *consume.Partition, q *question, r *report,
+func (d *Definer) fill(ctx context.Context, p *consume.Partition, q *question, r *report,
 	members map[string]member) (ok bool) {
 	if q.Strays {
-		r.Strays, _, ok = a.Strays()
+		r.Strays, _, ok = p.Strays()
 		return ok
 	}
-	if a.AwaitCatalog(ctx, q.Name) != nil {
+	if p.AwaitCatalog(ctx, q.Name) != nil {
 		return false
 	}
 	if q.Start != nil {
 		var err error
-		r.Offset, err = a.Replica().Resolve(*q.Start)
+		r.Offset, err = p.Replica().Resolve(*q.Start)
 		if err != nil {
 			r.Err = d.WireError(err)
 		}
 	}
 	if q.Details {
-		r.High = a.Replica().High()
+		r.High = p.Replica().High()
 	}
-	if v := a.View(q.Name); q.Details && v != nil {
+	if v := p.View(q.Name); q.Details && v != nil {
 		r.Kafka = v.Kafka
 		r.Rejoining = v.Rejoining
 		if v.Definition == 0 || v.Dormant {
@@ -116,7 +116,7 @@ func (d *Definer) fill(ctx context.Context, a *consume.Partition, q *question, r
 			}
 		}
 	}
-	return a.Replica().Leads()
+	return p.Replica().Leads()
 }
 
 // survey has the answers of all nodes.
@@ -156,7 +156,9 @@ func (d *Definer) survey(ctx context.Context, streams []*catalog.Stream, q quest
 				down = append(down, got.Node)
 				continue
 			}
-			needsAll := q.Moved || q.Idle || q.Start != nil // a deposed leader may answer first, with an old offset
+			// Moved and Idle concern each node, not only the leaders. For a Start, a deposed leader may answer first
+			// with an old offset. Any other question is done once each partition has answered.
+			needsAll := q.Moved || q.Idle || q.Start != nil
 			s.add(got.From, &got.Reply)
 			if !needsAll && s.complete(streams...) {
 				break
@@ -210,8 +212,8 @@ func (s *survey) complete(streams ...*catalog.Stream) bool {
 	return !slices.ContainsFunc(streams, func(st *catalog.Stream) bool { return len(s.in(st)) < len(st.Partitions) })
 }
 
-// mayStillAnswer reports whether a partition of the stream has not answered, and can elect a leader without the nodes in
-// down.
+// mayStillAnswer reports whether a partition of the stream has not answered, and can elect a leader without the nodes
+// in down.
 func (s *survey) mayStillAnswer(st *catalog.Stream, down []uint64) bool {
 	for i, p := range st.Partitions {
 		up := slices.DeleteFunc(slices.Clone(p.Nodes), func(id uint64) bool { return slices.Contains(down, id) })
@@ -231,8 +233,9 @@ func (s *survey) addMove(c *definitions.Consumer, kind definitions.MoveKind, str
 		for i := 0; i < len(st.Partitions) && !st.HoldsCopies(); i++ {
 			offset := int64(definitions.Unresolved)
 			switch r := s.of(st, i); {
-			case r == nil:
+			case r == nil: // the partition has not answered, and resolves start by itself
 			case kind == definitions.Widen:
+				// The new filters apply to the records that are published from now on.
 				offset = int64(r.High)
 			case r.Err != nil:
 				return r.Err
@@ -253,8 +256,8 @@ func addMove(c *definitions.Consumer, kind definitions.MoveKind, streams []*cata
 	_ = new(survey).addMove(c, kind, streams, start) // only a report can have an error
 }
 
-// fixedStart converts a start that is relative to now, such as FromNext, to a fixed time, so that it means the same to a
-// partition that resolves it later.
+// fixedStart converts a start that is relative to now, such as FromNext, to a fixed time, so that it means the same to
+// a partition that resolves it later.
 func (d *Definer) fixedStart(start wire.Start) wire.Start {
 	if start.From == wire.FromFirst || start.From == wire.FromOffset {
 		return start

@@ -45,7 +45,7 @@ func (d *Definer) Sweep(now time.Time) {
 	defer d.sweeping.Unlock()
 	state := d.Catalog.State()
 	if !d.Catalog.Leads() {
-		d.lastUses = nil
+		d.lastUses = nil // the next leadership starts the times again, so nothing expires early
 		return
 	}
 	ctx, cancel := context.WithTimeout(d.Ctx, env.RequestTimeout)
@@ -85,11 +85,12 @@ func (d *Definer) Sweep(now time.Time) {
 	}
 }
 
-// expired returns the consumers that had no member for their Config.Expire, and updates d.used. A change, a pause and a
-// stream that did not answer each count as a use. asked is the time before the survey.
+// expired returns the consumers that had no member for their Config.Expire, and updates d.lastUses. A change, a pause
+// and a stream that did not answer each count as a use. asked is the time before the survey.
 func (d *Definer) expired(expiring []*definitions.Consumer, s *survey,
 	unanswered []*catalog.Stream, asked time.Time) (all []*definitions.Consumer) {
 	used := make(map[uint64]lastUse, len(expiring))
+	// Uses are dated after the survey, and the expiry is measured before it. A slow survey thus expires nothing early.
 	answered := time.Now()
 	for _, c := range expiring {
 		last := d.lastUses[c.ID]
