@@ -21,6 +21,9 @@ const (
 )
 
 // Budget is what the node may send to one member. It is safe for concurrent use.
+//
+// used, reserved and unsent are the sums of the same fields of the shares. Every method that can make room unlocks
+// through grantTurnsAndUnlock, so no share waits while there is room.
 type Budget struct {
 	mu       sync.Mutex // also guards the shares; taken after the lock of a partition's consumers
 	size     int64      // in bytes, like the next four fields
@@ -110,6 +113,7 @@ func (b *Budget) Ask(records uint32) {
 	if n == 0 || n == wire.NoDemandLimit || !b.limitsRecords() {
 		b.demand = n
 	} else {
+		// The sum stays below NoDemandLimit, which would turn the limit off.
 		b.demand = min(b.demand+n, wire.NoDemandLimit-1)
 	}
 }

@@ -56,6 +56,7 @@ func (s *Share) Claim(bytes int) (room int) {
 	if s.state != called {
 		return 0
 	}
+	// The room may have shrunk since the turn was granted. The share's own reservation does not count against it.
 	free := s.limit() - b.used - (b.reserved - s.reserved)
 	if free <= 0 || b.demand == 0 {
 		s.waitFirst()
@@ -63,6 +64,7 @@ func (s *Share) Claim(bytes int) (room int) {
 	}
 	s.state = claimed
 	if !s.late() {
+		// A late turn reserves nothing again, or the slow partition would block the others once more.
 		s.reserve(max(s.reserved, int64(bytes)))
 	}
 	return int(min(free, MostUnsent))
@@ -100,6 +102,7 @@ func (s *Share) Spend(bytes, jobs int) {
 	}
 	s.endTurn()
 	s.use(int64(bytes))
+	// The estimate rises at once with a large frame, and falls by an eighth with each smaller one.
 	b.frame = max(int64(bytes), b.frame-b.frame/8, minTurnBytes)
 	if b.limitsRecords() {
 		b.demand = max(0, b.demand-jobs)
@@ -127,6 +130,7 @@ func (s *Share) Credit(bytes uint64) {
 func (s *Share) Pause(paused bool) {
 	s.Budget.mu.Lock()
 	defer s.Budget.grantTurnsAndUnlock()
+	// Take the bytes out under the old setting and put them back under the new one, which corrects Budget.used.
 	used := s.used
 	s.use(-used)
 	s.paused = paused
