@@ -16,32 +16,33 @@ import (
 // stores the result in the log of the partition, and then calls Client.Settled. An error means that the member does not
 // hold these records; the member can continue.
 func (m *Member) Acknowledge(c *wire.Consumed) error {
-	a := m.partition
-	a.mu.Lock()
-	defer a.mu.Unlock()
+	p := m.partition
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	if m.gone { // the error that ends the member is on its way
 		return nil
 	}
 	m.received++
-	a.committing = a.committing || c.Outcome == wire.OutcomeDone
+	p.committing = p.committing || c.Outcome == wire.OutcomeDone
 	held := false
 	switch g := m.group; {
-	case c.Stream != a.part.Stream().ID || c.Partition != a.part.Number: // the frame is for another partition
+	case c.Stream != p.part.Stream().ID || c.Partition != p.part.Number: // the frame is for another partition
 	case c.Outcome == wire.OutcomeNoted: // the member confirms a warning of lost records
 		held = true
 		g.confirmWarningLocked(m, c.Offset+c.Count)
 	case g.queue != nil:
-		held = g.queue.Settle(&m.worker, consumers.Range{Start: c.Offset, End: c.Offset + c.Count}, c, nowMs(), &a.commands)
+		held = g.queue.Settle(&m.worker, consumers.Range{Start: c.Offset, End: c.Offset + c.Count}, c, nowMs(), &p.commands)
 		g.pumpLocked()
 		g.startDeadLettersLocked()
 	default:
 		held = c.Outcome == wire.OutcomeDone && g.commitLocked(m, c.Offset+c.Count)
 	}
+	// Even a refused frame is counted in the next Settled, so that the client's count of frames matches received.
 	if !m.settling {
 		m.settling = true
-		a.settling = append(a.settling, m)
+		p.settling = append(p.settling, m)
 	}
-	a.flushLocked()
+	p.flushLocked()
 	if held {
 		return nil
 	}
@@ -52,13 +53,13 @@ func (m *Member) Acknowledge(c *wire.Consumed) error {
 
 // flushLocked starts flush if there is work and flush is not running. While one entry is being replicated, new commands
 // collect for the next one.
-func (a *Partition) flushLocked() {
-	if a.flushing {
+func (p *Partition) flushLocked() {
+	if p.flushing {
 		return
 	}
-	pending := len(a.commands.Entries()) + len(a.settling) + len(a.waiting) + len(a.afterFlush) + len(a.rosters)
+	pending := len(p.commands.Entries()) + len(p.settling) + len(p.waiting) + len(p.afterFlush) + len(p.rosters)
 	if pending > 0 {
-		a.flushing = a.node.Requests.Go(a.flush)
+		p.flushing = p.node.Requests.Go(p.flush)
 	}
 }
 
@@ -70,69 +71,71 @@ type settlement struct {
 
 // flush stores the commands in the log of the partition, and tells the members when a majority has them. Each round
 // takes all that has collected during the previous one. It returns when a round finds nothing.
-func (a *Partition) flush() {
+func (p *Partition) flush() {
 	var answers []settlement
 	for {
-		a.mu.Lock()
-		a.addRostersLocked()
-		entries := a.commands.Entries()
-		waiting := a.waiting
-		after := a.afterFlush
+		p.mu.Lock()
+		p.addRostersLocked()
+		entries := p.commands.Entries()
+		waiting := p.waiting
+		after := p.afterFlush
 		// Only the leader tracks that a job has begun or was extended, so such frames need no replication.
-		needsMajority := a.committing || len(entries)+len(waiting)+len(after) > 0
+		needsMajority := p.committing || len(entries)+len(waiting)+len(after) > 0
 		answers = answers[:0]
-		a.committing = false
-		for _, m := range a.settling {
+		p.committing = false
+		for _, m := range p.settling {
 			m.settling = false
 			answers = append(answers, settlement{member: m, count: m.received})
 		}
-		a.commands = consumers.Commands{}
-		a.settling = nil
-		a.waiting = nil
-		a.afterFlush = nil
+		p.commands = consumers.Commands{}
+		p.settling = nil
+		p.waiting = nil
+		p.afterFlush = nil
 		done := len(entries)+len(answers)+len(waiting)+len(after) == 0
-		a.flushing = !done
-		a.mu.Unlock()
+		p.flushing = !done
+		p.mu.Unlock()
 		if done {
 			return
 		}
 		var err error
 		if needsMajority {
-			err = a.replicate(entries)
+			err = p.replicate(entries)
 		}
 		for _, w := range waiting {
 			w <- err
 		}
 		if err != nil {
-			a.failMembers(err)
+			// The members end without a Settled, and the callbacks are dropped: both would claim that the commands are
+			// stored.
+			p.failMembers(err)
 			continue
 		}
 		for _, s := range answers {
 			s.member.Client.Settled(s.count)
 		}
-		a.mu.Lock()
+		p.mu.Lock()
 		for _, do := range after {
 			do()
 		}
-		a.mu.Unlock()
+		p.mu.Unlock()
 	}
 }
 
 // replicate appends the entries to the log, and returns when a majority has them. If they change nothing, it appends
 // nothing, and a majority confirms instead that the state is current. Only flush calls it, so no other entry is in
 // flight.
-func (a *Partition) replicate(entries [][]byte) error {
-	if !a.changedBy(entries) {
-		term := a.part.Raft.Group().Term() // a leader of a later term must not apply these commands over newer ones
-		if a.part.Confirm(a.node.Ctx) != nil || a.part.Raft.Group().Term() != term {
-			return a.part.NotLeader()
+func (p *Partition) replicate(entries [][]byte) error {
+	if !p.changedBy(entries) {
+		term := p.part.Raft.Group().Term() // a leader of a later term must not apply these commands over newer ones
+		if p.part.Confirm(p.node.Ctx) != nil || p.part.Raft.Group().Term() != term {
+			return p.part.NotLeader()
 		}
-		if !a.changedBy(entries) { // Confirm may have applied the entries of another leader
-			return a.part.CheckLeads()
+		if !p.changedBy(entries) { // Confirm may have applied the entries of another leader
+			return p.part.CheckLeads()
 		}
 	}
 	for _, entry := range entries {
-		if err := a.part.Raft.Control(entry); err != nil {
+		if err := p.part.Raft.Control(entry); err != nil {
 			return err
 		}
 	}
@@ -140,20 +143,20 @@ func (a *Partition) replicate(entries [][]byte) error {
 }
 
 // changedBy reports whether any of the entries would change the replicated state of the consumers.
-func (a *Partition) changedBy(entries [][]byte) bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return slices.ContainsFunc(entries, a.state.Changes)
+func (p *Partition) changedBy(entries [][]byte) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.ContainsFunc(entries, p.state.Changes)
 }
 
 // failMembers ends all members after their commands were not replicated, because the groups in memory already assume
 // that those commands took effect.
-func (a *Partition) failMembers(err error) {
+func (p *Partition) failMembers(err error) {
 	if !errors.Is(err, raft.ErrNotLeader) && !errors.Is(err, raft.ErrUnknownOutcome) && !errors.Is(err, raft.ErrClosed) {
-		a.node.Log.Error("what consumers have done could not be stored",
-			zap.String("stream", a.part.Stream().Name), zap.Uint32("partition", a.part.Number), zap.Error(err))
+		p.node.Log.Error("what consumers have done could not be stored",
+			zap.String("stream", p.part.Stream().Name), zap.Uint32("partition", p.part.Number), zap.Error(err))
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.resetLocked(err)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.resetLocked(err)
 }

@@ -62,15 +62,16 @@ func (cs *Consumers) consumersAndLeads(ctx context.Context, r consumersRequest) 
 	}
 	var leading []*replica.Partition
 	behind := make(map[replica.Key]bool) // partitions that lag behind the catalog count as not answering
-	for a := range cs.Led {
-		switch p := a.part; {
+	for p := range cs.Led {
+		switch part := p.part; {
 		case r.Routine:
-			leading = append(leading, p)
-		case a.AwaitCatalog(ctx, r.Name) != nil:
-			behind[replica.Key{Stream: p.Stream().ID, Number: p.Number}] = true
-		case r.Name == "" || !a.Inherits() || a.inCatalog(r.Name):
+			// A routine request must be cheap, so it does not wait for the catalog.
+			leading = append(leading, part)
+		case p.AwaitCatalog(ctx, r.Name) != nil:
+			behind[replica.Key{Stream: part.Stream().ID, Number: part.Number}] = true
+		case r.Name == "" || !p.Inherits() || p.inCatalog(r.Name):
 			// A new partition that still copies Kafka groups from partition 0 is left out: it would miss a change.
-			leading = append(leading, p)
+			leading = append(leading, part)
 		}
 	}
 	r.through = cs.lastOfPage(r.Range)
@@ -79,9 +80,11 @@ func (cs *Consumers) consumersAndLeads(ctx context.Context, r consumersRequest) 
 		return behind[replica.Key{Stream: s.StreamID, Number: s.Partition}]
 	})
 	leads := make([]uint64, 0, len(leading))
-	for _, p := range leading {
-		if p.Raft.IsLeader() { // otherwise states may lack its consumers
-			leads = append(leads, p.Group)
+	for _, part := range leading {
+		if part.Raft.IsLeader() {
+			// The node still leads. If it had lost the leadership meanwhile, states could lack the partition's
+			// consumers.
+			leads = append(leads, part.Group)
 		}
 	}
 	trailer := State{Leads: leads, Through: r.through}

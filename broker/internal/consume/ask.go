@@ -48,8 +48,8 @@ func (a *answers) described() (all []api.ConsumerState) {
 }
 
 // askEveryone asks all nodes, each for the partitions that it leads. The error names the nodes that did not answer; the
-// answers of the others are valid. enough may be nil. If it returns true after an answer, the call does not wait for the
-// other nodes.
+// answers of the others are valid. enough may be nil. If it returns true after an answer, the call does not wait for
+// the other nodes.
 func (cs *Consumers) askEveryone(ctx context.Context, request consumersRequest,
 	enough func(answered map[uint64]bool) bool) (got answers, err error) {
 	answered := make(map[uint64]bool)
@@ -67,6 +67,7 @@ func (cs *Consumers) askEveryone(ctx context.Context, request consumersRequest,
 			trailer := &r.Reply[last] // it describes no consumer; see consumersAndLeads
 			got.readers = append(got.readers, trailer.Coordinated...)
 			if through := trailer.Through; through != "" {
+				// Each node ends its page at another name. Only the names up to the earliest end are complete.
 				got.through = min(cmp.Or(got.through, through), through)
 			}
 			for _, group := range trailer.Leads {

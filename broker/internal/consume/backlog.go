@@ -102,8 +102,8 @@ func largestLags(all []telemetry.PartitionLag, n int) []telemetry.PartitionLag {
 }
 
 // everUsed reports whether the partition has, or had, a consumer.
-func (a *Partition) everUsed() bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.state.Used()
+func (p *Partition) everUsed() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.state.Used()
 }

@@ -58,13 +58,13 @@ type step struct {
 // stepLocked plans the step for a name, by comparing the partition with the catalog in follower.seen. Progress belongs
 // to its name: a consumer continues whatever progress it finds under that name, unless that was deleted or does not
 // fit.
-func (a *Partition) stepLocked(name string) step {
-	table := a.follower.seen.table
-	stored := a.state.Progress(name)
+func (p *Partition) stepLocked(name string) step {
+	table := p.follower.seen.table
+	stored := p.state.Progress(name)
 	if table == nil {
 		return step{}
 	}
-	st := a.follower.seen.stream
+	st := p.follower.seen.stream
 	s := step{need: needBinding, name: name, definition: table.Reading(name, st.ForConsumers()), fresh: stored == nil}
 	s.reads = s.definition != nil
 	switch {
@@ -73,32 +73,37 @@ func (a *Partition) stepLocked(name string) step {
 	case stored == nil, ofNATS(st, stored): // the catalog has no say here
 		return step{}
 	case stored.Revision > table.Last:
+		// Acting on this node's older catalog would undo that change.
 		return step{need: needNewerCatalog}
 	}
 
 	// Find the consumer of the catalog to which the stored progress belongs: its owner. Progress without a valid ID
 	// has an owner only after an import.
 	id := stored.Definition
-	local := a.localLocked(stored)
+	local := p.localLocked(stored)
 	unbound := id == 0 || table.Unbinds(st.ID, id, stored.Revision)
 	if unbound && !local {
 		id = table.Imported[st.ID][name]
 	}
 	owner := table.Owner(name, id)
-	s.definition = cmp.Or(s.definition, owner) // if no consumer of this name reads the stream, the progress stays with its owner
+	// If no consumer of this name reads the stream, the progress stays with its owner.
+	s.definition = cmp.Or(s.definition, owner)
 	s.appliedRevision = stored.Revision
 	s.filters = stored.Config.Filters
 	s.floor = stored.Floor
 	s.end = stored.End()
 	s.owns = s.definition == owner
 
+	// The first case that applies decides. Unless it changes s.need, the step binds the progress to s.definition.
 	mayStayUnread := stored.Dormant || local
 	switch deleted := table.Deleted(name, id); {
 	case deleted && !s.reads:
+		// The owner is deleted, and no consumer takes its place here.
 		s.need = needRemoval
 	case deleted: // the owner is deleted, and a new consumer has its name
 		s.fresh = true
 	case !s.reads && mayStayUnread:
+		// Dormant progress is kept for its owner, and a local consumer needs no definition.
 		s.need = needNothing
 	case s.definition == nil && !scope.Reaches(s.filters, st): // a restore has brought it to a stream that it cannot read
 		s.need = needRemoval
@@ -107,13 +112,13 @@ func (a *Partition) stepLocked(name string) step {
 	case stored.Binding == s.binding(): // the copy is up to date
 		s.need = needNothing
 	case local: // the catalog's consumer takes over from the local one, unless that would harm a Kafka group
-		if a.displacesKafkaLocked(s.definition, stored) {
+		if p.displacesKafkaLocked(s.definition, stored) {
 			s.need = needImport
 		}
-	case stored.Definition == 0 && a.copyPrevailsLocked(&s, stored): // the copy has never been bound
+	case stored.Definition == 0 && p.copyPrevailsLocked(&s, stored): // the copy has never been bound
 		s.need = needImport
 	case !s.owns: // the consumer takes over the progress of another one, if that fits
-		dropped := owner != nil && a.hasDropMove(owner, s.appliedRevision)
+		dropped := owner != nil && p.hasDropMove(owner, s.appliedRevision)
 		s.fresh = dropped || !s.definition.Continues(&stored.Config, st.ForConsumers())
 	}
 	return s
@@ -122,19 +127,19 @@ func (a *Partition) stepLocked(name string) step {
 // copyPrevailsLocked reports whether the catalog must import the copy c, although it already has a consumer with that
 // name. It must if its consumer is outdated after the promotion of a standby stream, or has the weaker claim to the
 // stream.
-func (a *Partition) copyPrevailsLocked(s *step, c *consumers.Consumer) bool {
-	seen := a.follower.seen
+func (p *Partition) copyPrevailsLocked(s *step, c *consumers.Consumer) bool {
+	seen := p.follower.seen
 	stale := !s.owns && seen.table.Stale(s.definition, &c.Config, seen.stream.ID)
 	return stale || s.definition.Yields(&c.Config, seen.stream.ForConsumers(), s.owns)
 }
 
 // displacesKafkaLocked reports whether an import has brought a consumer here whose settings would not suit the Kafka
 // group with its name. Only a client may change a group in that way, so the group becomes a consumer of its own.
-func (a *Partition) displacesKafkaLocked(to *definitions.Consumer, c *consumers.Consumer) bool {
-	st := a.follower.seen.stream.ForConsumers()
-	imported := a.follower.seen.table.Imported[st.ID][c.Name] == to.ID || to.Yields(&c.Config, st, false)
+func (p *Partition) displacesKafkaLocked(to *definitions.Consumer, c *consumers.Consumer) bool {
+	st := p.follower.seen.stream.ForConsumers()
+	imported := p.follower.seen.table.Imported[st.ID][c.Name] == to.ID || to.Yields(&c.Config, st, false)
 	serves := to.Config.Kind == c.Config.Kind && !definitions.Widens(to.Config.Filters, c.Config.Filters, st)
-	return a.ofKafkaLocked(c) && imported && !serves
+	return p.ofKafkaLocked(c) && imported && !serves
 }
 
 func (s *step) binding() consumers.Binding {
@@ -142,69 +147,71 @@ func (s *step) binding() consumers.Binding {
 }
 
 // hasDropMove reports whether c has a move with a revision above after that discards its progress in this partition.
-func (a *Partition) hasDropMove(c *definitions.Consumer, after uint64) bool {
+func (p *Partition) hasDropMove(c *definitions.Consumer, after uint64) bool {
 	return slices.ContainsFunc(c.Moves, func(m definitions.Move) bool {
-		_, here := m.In(a.part.Stream().ID, a.part.Number)
+		_, here := m.In(p.part.Stream().ID, p.part.Number)
 		return here && m.Kind == definitions.Drop && m.Revision > after
 	})
 }
 
 // localLocked reports whether a consumer stays out of the catalog: a NATS consumer, a Kafka group, or the tracking
 // queue of a redrive. The last two move into the catalog when a native member joins them.
-func (a *Partition) localLocked(c *consumers.Consumer) bool {
-	redrive := c.Config.Kind == wire.KindQueue && strings.HasSuffix(c.Name, api.RedriveSuffix) && a.groups[c.Name] == nil
-	foreign := a.ofKafkaLocked(c) || ofNATS(a.part.Stream(), c)
+func (p *Partition) localLocked(c *consumers.Consumer) bool {
+	redrive := c.Config.Kind == wire.KindQueue && strings.HasSuffix(c.Name, api.RedriveSuffix) && p.groups[c.Name] == nil
+	foreign := p.ofKafkaLocked(c) || ofNATS(p.part.Stream(), c)
 	staysOut := redrive || foreign
 	return c.Definition == 0 && staysOut
 }
 
 // inCatalog reports whether only the catalog may change the consumer that the partition has under a name.
-func (a *Partition) inCatalog(name string) bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	c := a.state.Consumer(name)
-	return c != nil && a.inCatalogLocked(c)
+func (p *Partition) inCatalog(name string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	c := p.state.Consumer(name)
+	return c != nil && p.inCatalogLocked(c)
 }
 
-func (a *Partition) inCatalogLocked(c *consumers.Consumer) bool {
-	defined := c.Definition != 0 || !a.localLocked(c)
-	return defined && !a.part.Stream().Standby()
+func (p *Partition) inCatalogLocked(c *consumers.Consumer) bool {
+	defined := c.Definition != 0 || !p.localLocked(c)
+	return defined && !p.part.Stream().Standby()
 }
 
 // applySteps resolves and replicates the steps, and notifies the members of their consumers. elected is the start of
 // the leadership under which the steps were planned.
-func (a *Partition) applySteps(steps []*step, elected time.Time) (err error) {
+func (p *Partition) applySteps(steps []*step, elected time.Time) (err error) {
+	// A step that fails is left out, so that it does not hold up the others. Its name stays due, and follow retries it.
 	steps = slices.DeleteFunc(steps, func(s *step) bool {
-		failed := a.resolve(s)
-		if failed != nil && a.part.Leads() {
-			a.part.TaskFailed("consumer_start", fmt.Errorf("consumer %s: %w", s.name, failed))
+		failed := p.resolve(s)
+		if failed != nil && p.part.Leads() {
+			p.part.TaskFailed("consumer_start", fmt.Errorf("consumer %s: %w", s.name, failed))
 		}
 		err = cmp.Or(err, failed)
 		return failed != nil
 	})
 	addSteps := func(*consumers.Commands) {
-		if !a.election.since.Equal(elected) { // another leader may have applied them
+		if !p.election.since.Equal(elected) {
+			// Another leader may have applied the steps since they were planned. A repeated seek would undo later acks.
 			return
 		}
 		for _, s := range steps {
-			a.addLocked(s)
+			p.addLocked(s)
 		}
 	}
-	err = cmp.Or(a.Command(addSteps), err)
-	a.mu.Lock()
-	defer a.mu.Unlock()
+	err = cmp.Or(p.Command(addSteps), err)
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	for _, s := range steps {
-		a.tellMembersLocked(s.name)
+		p.tellMembersLocked(s.name)
 	}
 	return err
 }
 
 // resolve applies the consumer's new moves to a step, in order, and so computes its offset. It may read the log.
-func (a *Partition) resolve(s *step) error {
+func (p *Partition) resolve(s *step) error {
 	if s.need != needBinding {
 		return nil
 	}
-	start := a.part.Start()
+	start := p.part.Start()
 	placed := !s.fresh // the consumer has an offset in this partition
 	s.newFloor = s.floor
 	if s.fresh {
@@ -212,35 +219,42 @@ func (a *Partition) resolve(s *step) error {
 		s.appliedRevision = 0
 	}
 	for _, m := range s.definition.Moves {
-		target, here := m.In(a.part.Stream().ID, a.part.Number)
+		target, here := m.In(p.part.Stream().ID, p.part.Number)
 		if !here || m.Revision <= s.appliedRevision {
+			// The move concerns other partitions, or the stored progress includes it already.
 			continue
 		}
 		ownsProgress := s.owns || s.fresh
-		continues := !s.fresh && !s.seeks
-		to, err := a.offsetOf(target)
+		continues := !s.fresh && !s.seeks // the consumer goes on from its stored progress, untouched by the moves so far
+		to, err := p.offsetOf(target)
 		switch {
 		case err != nil:
 			return err
 		case m.Kind == definitions.Drop && ownsProgress:
+			// The progress is discarded, so a later Begin may place the consumer again.
 			s.newFloor = start
 			s.fresh = true
 			placed = false
 		case m.Kind == definitions.Begin && !placed:
+			// Begin only gives a start to a consumer that has none. It never moves one that has progress.
 			s.newFloor = to
 			placed = true
 		case m.Kind == definitions.Seek:
+			// A seek always moves. The acks above its target survive only if every seek of this step keeps them.
 			s.repeats = s.repeats || !keepsAcked(s.definition.Config.Kind, max(s.newFloor, start), to)
 			s.newFloor = to
 			s.seeks = true
 			placed = true
-		case m.Kind == definitions.Widen && continues && a.skippedBeforeWiden(s, &m, to):
+		case m.Kind == definitions.Widen && continues && p.skippedBeforeWiden(s, &m, to):
+			// The old filters have skipped records that the consumer wants. It goes back for them, and so gets the
+			// processed records in between again.
 			s.newFloor = min(s.newFloor, to)
 			s.seeks = true
 			s.repeats = true
 		}
 	}
 	if s.fresh && !s.reads {
+		// There is no progress to keep, and the consumer does not read the stream: a dormant copy would hold nothing.
 		s.need = needRemoval
 	}
 	return nil
@@ -248,15 +262,15 @@ func (a *Partition) resolve(s *step) error {
 
 // offsetOf returns the offset for the target of a move. It keeps an offset that retention has deleted since, so that
 // the loss is reported.
-func (a *Partition) offsetOf(target wire.Start) (uint64, error) {
+func (p *Partition) offsetOf(target wire.Start) (uint64, error) {
 	switch target.From {
 	case wire.FromOffset:
-		return min(target.Value, a.part.High()), nil // a recovery may have cut the log
+		return min(target.Value, p.part.High()), nil // a recovery may have cut the log
 	case wire.FromLast:
-		next, err := a.part.Resolve(wire.Start{From: wire.FromTime, Value: target.Value})
-		return max(next, a.part.Start()+1) - 1, err // the record before next, but not below the log start
+		next, err := p.part.Resolve(wire.Start{From: wire.FromTime, Value: target.Value})
+		return max(next, p.part.Start()+1) - 1, err // the record before next, but not below the log start
 	}
-	return a.part.Resolve(target)
+	return p.part.Resolve(target)
 }
 
 // WidenTime is how long a change that adds filters waits for a leader that does not confirm it. A leader that applies
@@ -266,38 +280,39 @@ const WidenTime = 2 * time.Second
 // skippedBeforeWiden reports whether the leader applies a Widen move late, and has meanwhile skipped a record, at or
 // after the offset from, that only the new filters match. That happens if it was partitioned from the catalog, but not
 // from its members.
-func (a *Partition) skippedBeforeWiden(s *step, m *definitions.Move, from uint64) bool {
-	moveAge := a.node.Config().Clock().Sub(time.UnixMilli(int64(m.Start.Value)))
+func (p *Partition) skippedBeforeWiden(s *step, m *definitions.Move, from uint64) bool {
+	moveAge := p.node.Config().Clock().Sub(time.UnixMilli(int64(m.Start.Value)))
 	if moveAge < WidenTime/2 {
+		// The change has not returned to its client yet, so no record that it promises was skipped; see WidenTime.
 		return false
 	}
-	passed := []consumers.Range{{Start: max(from, a.part.Start()), End: s.end}}
-	a.mu.Lock()
-	if a.groups[s.name] != nil { // its members are ahead of what is stored
-		passed[0].End = a.part.High()
+	passed := []consumers.Range{{Start: max(from, p.part.Start()), End: s.end}}
+	p.mu.Lock()
+	if p.groups[s.name] != nil { // its members are ahead of what is stored
+		passed[0].End = p.part.High()
 	}
-	a.mu.Unlock()
+	p.mu.Unlock()
 	if passed[0].Empty() {
 		return false
 	}
-	matchOld, inexact := a.countMatching(s.filters, nil, passed, new(int64(CountBytes)))
-	matchNew, _ := a.countMatching(slices.Concat(s.filters, s.definition.Config.Filters), nil, passed, new(int64(CountBytes)))
-	return inexact || matchNew > matchOld
+	matchOld, inexact := p.countMatching(s.filters, nil, passed, new(int64(CountBytes)))
+	matchNew, _ := p.countMatching(slices.Concat(s.filters, s.definition.Config.Filters), nil, passed, new(int64(CountBytes)))
+	return inexact || matchNew > matchOld // if in doubt, redeliver
 }
 
 // addLocked adds the commands of a step.
-func (a *Partition) addLocked(s *step) {
-	c := a.state.Progress(s.name)
+func (p *Partition) addLocked(s *step) {
+	c := p.state.Progress(s.name)
 	if s.need == needRemoval || s.fresh || s.seeks {
-		delete(a.fences, s.name) // a Kafka commit that is under way must not undo the change
+		delete(p.fences, s.name) // a Kafka commit that is under way must not undo the change
 	}
 	switch {
 	case c == nil && !s.fresh: // it was removed meanwhile, so the next step decides
 	case s.need == needRemoval && c != nil:
-		a.commands.Remove(c.ID)
+		p.commands.Remove(c.ID)
 	case s.need == needBinding:
 		if s.seeks && !s.fresh {
-			a.seekLocked(c, a.part.Start(), s.newFloor, !s.repeats)
+			p.seekLocked(c, p.part.Start(), s.newFloor, !s.repeats)
 		}
 		b := consumers.Bind{
 			Binding:     s.binding(),
@@ -310,21 +325,21 @@ func (a *Partition) addLocked(s *step) {
 		if b.Dormant {
 			b.Config = c.Config // these filters tell which records it has passed
 		}
-		a.commands.Bind(&b)
+		p.commands.Bind(&b)
 	}
 }
 
 // Changed tells the members of a consumer that it has changed. It must be called after each change that does not come
 // from the catalog.
-func (a *Partition) Changed(name string) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.tellMembersLocked(name)
-	a.syncNameLocked(name)
+func (p *Partition) Changed(name string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.tellMembersLocked(name)
+	p.syncNameLocked(name)
 }
 
-func (a *Partition) tellMembersLocked(name string) {
-	if g := a.currentGroupLocked(name); g != nil {
+func (p *Partition) tellMembersLocked(name string) {
+	if g := p.currentGroupLocked(name); g != nil {
 		for _, m := range g.members {
 			m.Client.Reconfigured()
 		}
@@ -334,32 +349,33 @@ func (a *Partition) tellMembersLocked(name string) {
 
 // currentGroupLocked returns the group of a consumer, or nil. It first ends the group if its consumer was moved or
 // removed, or has filters that its members cannot continue with.
-func (a *Partition) currentGroupLocked(name string) *group {
-	switch g := a.groups[name]; {
+func (p *Partition) currentGroupLocked(name string) *group {
+	switch g := p.groups[name]; {
 	case g == nil:
-	case g.consumer == a.state.Consumer(name):
+	case g.consumer == p.state.Consumer(name):
+		// The state still has the same consumer. A seek or a removal would have replaced or dropped it.
 		g.checkFiltersLocked()
-	case a.removedLocked(g.consumer):
+	case p.removedLocked(g.consumer):
 		g.endLocked(&wire.Error{Code: wire.CodeFenced, Message: fmt.Sprintf("consumer %q was removed", name)})
 	default:
 		g.endLocked(errMoved(name))
 	}
-	return a.groups[name]
+	return p.groups[name]
 }
 
 // removedLocked reports whether a client has removed a consumer, so that its members must not create it again.
-func (a *Partition) removedLocked(was *consumers.Consumer) bool {
-	if table := a.follower.seen.table; table != nil && table.Deleted(was.Name, was.Definition) {
+func (p *Partition) removedLocked(was *consumers.Consumer) bool {
+	if table := p.follower.seen.table; table != nil && table.Deleted(was.Name, was.Definition) {
 		return !table.Expired(was.Name, was.Definition, was.Config.Expire)
 	}
-	return a.state.Progress(was.Name) == nil
+	return p.state.Progress(was.Name) == nil
 }
 
 // Resume moves a consumer that was created again after its expiry to an offset, unless it has already started in this
 // partition.
-func (a *Partition) Resume(name string, at uint64) error {
-	return a.edit(name, func(c *consumers.Consumer, out *consumers.Commands) {
-		if a.groups[name] == nil && c.Holder() == "" && c.End() <= a.part.Start() {
+func (p *Partition) Resume(name string, at uint64) error {
+	return p.edit(name, func(c *consumers.Consumer, out *consumers.Commands) {
+		if p.groups[name] == nil && c.Holder() == "" && c.End() <= p.part.Start() {
 			out.Done(c.ID, consumers.Range{End: at})
 		}
 	})

@@ -94,34 +94,35 @@ func movesAll(c *api.ConsumerChange) bool {
 
 // change moves, pauses or removes a consumer, or rejects one of its records. With c.Check it only computes the effect.
 // It returns the consumer's state with that effect, or none if the partition has no consumer that the change concerns.
-func (a *Partition) change(c *api.ConsumerChange, budget *int64) ([]State, error) {
-	if err := cmp.Or(checkUsedHere(a.part.Stream(), c), a.AwaitCatalog(a.node.Ctx, c.Name)); err != nil {
+func (p *Partition) change(c *api.ConsumerChange, budget *int64) ([]State, error) {
+	if err := cmp.Or(checkUsedHere(p.part.Stream(), c), p.AwaitCatalog(p.node.Ctx, c.Name)); err != nil {
 		return nil, err
 	}
 	// The catalog can import a local consumer at any time. From then on, only the catalog may change it.
-	belongsToCatalog := func() bool { return !c.Check && !c.IsLocal() && a.inCatalog(c.Name) }
+	belongsToCatalog := func() bool { return !c.Check && !c.IsLocal() && p.inCatalog(c.Name) }
 	if belongsToCatalog() {
 		return nil, errImported(c.Name)
 	}
-	changed, err := a.lockAndChange(c, budget)
-	if err == nil && belongsToCatalog() { // the import may have missed the change
+	changed, err := p.lockAndChange(c, budget)
+	if err == nil && belongsToCatalog() {
+		// The catalog has imported the consumer meanwhile, and may have copied it without this change.
 		return nil, errImported(c.Name)
 	}
 	// This runs without the lock on the name, because the NATS front end may wait for that lock.
 	if err == nil && !c.Check && len(changed) > 0 {
 		if c.PauseUntil != nil {
-			return changed, a.pauseNATS(c.Name, *c.PauseUntil)
+			return changed, p.pauseNATS(c.Name, *c.PauseUntil)
 		}
-		a.node.idleKafkaGroups.use(time.Now(), c.Name)
-		a.node.OnConsumerChange(changed[0].StreamID, c.Name)
+		p.node.idleKafkaGroups.use(time.Now(), c.Name)
+		p.node.OnConsumerChange(changed[0].StreamID, c.Name)
 	}
 	return changed, err
 }
 
 // lockAndChange takes the lock on the consumer's name, and does the work of change.
-func (a *Partition) lockAndChange(c *api.ConsumerChange, budget *int64) (found []State, err error) {
-	defer a.Claim(c.Name)()
-	found = a.States(c.Name)
+func (p *Partition) lockAndChange(c *api.ConsumerChange, budget *int64) (found []State, err error) {
+	defer p.Claim(c.Name)()
+	found = p.States(c.Name)
 	if len(found) == 0 {
 		return nil, nil
 	}
@@ -131,34 +132,34 @@ func (a *Partition) lockAndChange(c *api.ConsumerChange, budget *int64) (found [
 	}
 	switch s := &found[0]; {
 	case c.Reject != nil:
-		err = a.reject(s, c)
+		err = p.reject(s, c)
 	case c.PauseUntil != nil && c.Check: // nothing to compute
 	case c.PauseUntil != nil:
-		err = a.pause(s.Name, *c.PauseUntil)
+		err = p.pause(s.Name, *c.PauseUntil)
 	case c.Remove && !c.Check:
-		err = a.edit(s.Name, func(now *consumers.Consumer, out *consumers.Commands) { out.Remove(now.ID) })
+		err = p.edit(s.Name, func(now *consumers.Consumer, out *consumers.Commands) { out.Remove(now.ID) })
 	case !c.Remove:
-		err = a.seek(s, c, budget)
+		err = p.seek(s, c, budget)
 	}
 	return found, err
 }
 
-// edit calls add, with a.mu held, to add commands for a consumer, and replicates them. It skips add if another request
+// edit calls add, with p.mu held, to add commands for a consumer, and replicates them. It skips add if another request
 // has removed the consumer. If the commands move or remove the consumer, edit ends its members.
-func (a *Partition) edit(name string, add func(now *consumers.Consumer, out *consumers.Commands)) error {
-	err := a.Command(func(out *consumers.Commands) {
-		if now := a.state.Consumer(name); now != nil {
-			delete(a.fences, name) // a Kafka commit that is under way must not undo the change
+func (p *Partition) edit(name string, add func(now *consumers.Consumer, out *consumers.Commands)) error {
+	err := p.Command(func(out *consumers.Commands) {
+		if now := p.state.Consumer(name); now != nil {
+			delete(p.fences, name) // a Kafka commit that is under way must not undo the change
 			add(now, out)
 		}
 	})
 	if err != nil {
 		return err
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.currentGroupLocked(name) // ends the members if the consumer was moved or removed
-	a.syncNameLocked(name)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.currentGroupLocked(name) // ends the members if the consumer was moved or removed
+	p.syncNameLocked(name)
 	return nil
 }
 

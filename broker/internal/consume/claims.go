@@ -62,24 +62,29 @@ func (g *group) nextClaimLocked() (_ *Member, from uint64) {
 	part := g.partition.part
 	for _, m := range g.roster.claiming {
 		c := &m.claims
-		c.decideBelow(g.consumer.Floor)
+		c.decideBelow(g.consumer.Floor) // records below the floor are done, so their claims succeed
 		if start := part.Start(); len(c.Jobs) > 0 && min(c.next(), g.queue.Unoffered()) < start {
+			// The check would have to read records that retention has deleted.
 			if len(g.roster.absent) > 0 { // workers that have not returned may hold some of the deleted records too
 				continue
 			}
 			g.claimDeletedLocked(start)
 		}
 		if len(c.Jobs) > 0 {
+			// The queue must be offered all records in order, so the read starts before the claim if some are not
+			// offered yet.
 			from = min(c.next(), g.queue.Unoffered())
 			noRoom := from < c.next() && g.queue.Full()
 			if c.next() < part.High() && !noRoom {
 				return m, from
 			}
+			// The claim is beyond the high watermark, or the queue is too full to reach it. No read can confirm it.
 			c.refuseRest()
 		}
 		if !c.decided {
 			c.decided = true
 			g.queue.ClaimRemoved(&m.worker, c.accepted(), nowMs())
+			// The claims may include acks, so the worker gets its answer only after those are replicated.
 			g.afterLocked(func() { g.answerClaimsLocked(m) })
 		}
 	}
@@ -101,6 +106,7 @@ func (g *group) claimDeletedLocked(start uint64) {
 		}
 		m.claims.decideBelow(start)
 	}
+	// Offer needs ascending offsets.
 	slices.SortStableFunc(all, func(a, b claim) int { return cmp.Compare(a.Offset, b.Offset) })
 	out := &g.partition.commands
 	now := nowMs()
@@ -110,6 +116,8 @@ func (g *group) claimDeletedLocked(start uint64) {
 	for _, c := range all {
 		keeps := c.Deliveries == 0 // the worker has processed these records already
 		if c.Running() {
+			// The log cannot supply the record, so the claim stands in for it. NoteSkipped marks the deleted offsets
+			// before it as done; left, which was computed above, still has them for the count of lost records.
 			g.queue.Skip(c.Offset, out)
 			g.queue.NoteSkipped(out)
 			g.queue.Offer(c.Offset, c.Key, now)
@@ -135,20 +143,21 @@ func without(all []consumers.Range, kept offsets.Set) (rest []consumers.Range) {
 	return rest
 }
 
-// checkClaims decides the claims of the worker p.claimant for p.records, which the pump has read below end.
-func (p *pump) checkClaims(g *group, end uint64) {
-	a := g.partition
-	m := p.claimant
+// checkClaims decides the claims of the worker pm.claimant for pm.records, which the pump has read below end.
+func (pm *pump) checkClaims(g *group, end uint64) {
+	p := g.partition
+	m := pm.claimant
 	now := nowMs()
-	a.mu.Lock()
-	defer a.mu.Unlock()
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	if g.ended || m.gone {
 		return
 	}
 	c := &m.claims
-	for _, r := range p.records {
-		c.decideBelow(r.offset)
+	for _, r := range pm.records {
+		c.decideBelow(r.offset) // claims of records that the read did not find are not refused; see Queue.ClaimRemoved
 		if len(c.Jobs) == 0 {
+			// No claim is left. The remaining records were not offered, so the Skip below must stop before them.
 			end = r.offset
 			break
 		}
@@ -158,14 +167,16 @@ func (p *pump) checkClaims(g *group, end uint64) {
 			break
 		}
 		if r.offset < c.next() {
+			// The record lies before the next claim, and only had to be offered.
 			continue
 		}
-		if r.stored > c.Time || !g.queue.Claim(&m.worker, r.offset, r.key, &c.Jobs[0], now, &a.commands) {
+		// A record that was stored after the time in the claim cannot be the one that the worker got at this offset.
+		if r.stored > c.Time || !g.queue.Claim(&m.worker, r.offset, r.key, &c.Jobs[0], now, &p.commands) {
 			c.refuse()
 		}
 	}
 	c.decideBelow(end)
-	g.queue.Skip(end, &a.commands)
+	g.queue.Skip(end, &p.commands)
 }
 
 // answerClaimsLocked tells the worker which of its claims were refused, and resumes delivery.

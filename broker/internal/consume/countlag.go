@@ -42,49 +42,51 @@ type counted struct {
 // are used up, Left is an upper limit, and AtMost says so. oldestBudget limits the search for the oldest record in the
 // same way. coversAll says that all has every consumer of the partition, so that the cached counts of others can be
 // dropped.
-func (a *Partition) CountLag(all []State, coversAll bool, budget, oldestBudget *int64) {
-	p := a.part
-	a.counts.mu.Lock()
-	defer a.counts.mu.Unlock()
-	known := a.counts.known
+func (p *Partition) CountLag(all []State, coversAll bool, budget, oldestBudget *int64) {
+	part := p.part
+	p.counts.mu.Lock()
+	defer p.counts.mu.Unlock()
+	known := p.counts.known
 	if coversAll || known == nil {
-		a.counts.known = make(map[uint64]counted) // without those that were removed
+		p.counts.known = make(map[uint64]counted) // without those that were removed
 	}
-	gapsBelow := p.GapsBelow() // below this offset, a record may be missing
+	gapsBelow := part.GapsBelow() // below this offset, a record may be missing
 	for i := range all {
 		s := &all[i]
-		scan := scanner{part: p, filters: s.Config.Filters, budget: oldestBudget}
+		scan := scanner{part: part, filters: s.Config.Filters, budget: oldestBudget}
 		delay := int64(0)
 		if s.delays && len(all) <= maxConsumersWithAge {
-			delay = s.countDelayed(&scan, nowMs(), a.node.skew())
+			delay = s.countDelayed(&scan, nowMs(), p.node.skew())
 		}
 		scan.budget = budget
-		wantsAll := wantsEachOffset(p, scan.filters)
+		wantsAll := wantsEachOffset(part, scan.filters)
 		s.Counted = true
 		s.AtMost = false
 		s.Left = 0
 		unackedOffsets := s.unacked()
+		// Exact sizes of small lags may use only half of CountBytes, which leaves the rest for counts that need a read.
 		small := unackedOffsets <= smallLag && *budget > CountBytes/2
-		readAll := small || p.Hides() // hidden records, such as erased ones, must not count
+		readAll := small || part.Hides() // hidden records, such as erased ones, must not count
 		for _, r := range s.left {
-			length := p.Span(r.Start, r.End)
+			length := part.Span(r.Start, r.End)
 			switch {
 			case wantsAll && r.Start >= gapsBelow && !readAll: // each offset counts
 				s.Left += length
 			case r.End == s.High && r.Start >= gapsBelow && !readAll: // the tail of the log, whose count is cached
 				fresh := recount(&scan, known[s.ID], r)
-				a.counts.known[s.ID] = fresh
-				s.Left += fresh.records + p.Span(fresh.End, r.End)
+				p.counts.known[s.ID] = fresh
+				s.Left += fresh.records + part.Span(fresh.End, r.End)
 				s.AtMost = s.AtMost || fresh.End < r.End
-			default:
+			default: // only a read can tell; each offset that the budget does not cover counts as a record
 				n, until := scan.count(r)
-				s.Left += n + p.Span(until, r.End)
+				s.Left += n + part.Span(until, r.End)
 				s.AtMost = s.AtMost || until < r.End
 			}
 		}
 		if small {
 			s.Bytes = scan.bytes
 		} else if unackedOffsets > 0 {
+			// Estimate: scale the size of all unprocessed offsets by the share of them that counts.
 			s.Bytes = uint64(float64(s.Bytes) * float64(s.Left) / float64(unackedOffsets))
 		}
 		if s.Left > 0 && len(all) <= maxConsumersWithAge {
@@ -100,15 +102,15 @@ func (a *Partition) CountLag(all []State, coversAll bool, budget, oldestBudget *
 
 // Backlog returns the lag of the member's consumer. It may read records, so it must not be called on an event loop.
 func (m *Member) Backlog() (wire.Backlog, error) {
-	a := m.partition
+	p := m.partition
 	name := m.group.consumer.Name
-	found := a.States(name)
+	found := p.States(name)
 	if len(found) == 0 {
 		return wire.Backlog{}, errMoved(name)
 	}
-	partitions := int64(len(a.part.Stream().Partitions)) // a client asks all of them at once
+	partitions := int64(len(p.part.Stream().Partitions)) // a client asks all of them at once
 	const coversAll = false
-	a.CountLag(found, coversAll, new(CountBytes/partitions), new(oldestBytes/partitions))
+	p.CountLag(found, coversAll, new(CountBytes/partitions), new(oldestBytes/partitions))
 	s := &found[0]
 	backlog := wire.Backlog{
 		Committed:     s.Floor,
@@ -117,7 +119,7 @@ func (m *Member) Backlog() (wire.Backlog, error) {
 		Oldest:        uint64(max(s.Oldest, 0)),
 		AtMost:        s.AtMost,
 	}
-	return backlog, a.part.CheckLeads()
+	return backlog, p.part.CheckLeads()
 }
 
 // wantsEachOffset reports whether a consumer with these filters gets a record for each offset at which one was stored.
@@ -127,22 +129,23 @@ func wantsEachOffset(p *replica.Partition, filters []string) bool {
 
 // countMatching returns how many records of the ranges match filters, but not except. If the budget is used up, or if it
 // would have to read from object storage, the number is an upper limit.
-func (a *Partition) countMatching(filters, except []string, ranges []consumers.Range,
+func (p *Partition) countMatching(filters, except []string, ranges []consumers.Range,
 	budget *int64) (records uint64, atMost bool) {
-	p := a.part
-	if except != nil && !definitions.Widens(except, filters, p.Stream().ForConsumers()) {
+	part := p.part
+	if except != nil && !definitions.Widens(except, filters, part.Stream().ForConsumers()) {
+		// except covers all that filters matches in this stream, so no read is needed.
 		return 0, false
 	}
-	c := scanner{part: p, filters: filters, except: except, budget: budget}
-	wantsAll := wantsEachOffset(p, filters) && !scope.Reaches(except, p.Stream()) && !p.Hides()
-	gapsBelow := p.GapsBelow()
+	scan := scanner{part: part, filters: filters, except: except, budget: budget}
+	wantsAll := wantsEachOffset(part, filters) && !scope.Reaches(except, part.Stream()) && !part.Hides()
+	gapsBelow := part.GapsBelow()
 	for _, r := range ranges {
 		if wantsAll && r.Start >= gapsBelow {
-			records += p.Span(r.Start, r.End)
+			records += part.Span(r.Start, r.End)
 			continue
 		}
-		n, until := c.count(r)
-		records += n + p.Span(until, r.End)
+		n, until := scan.count(r)
+		records += n + part.Span(until, r.End)
 		atMost = atMost || until < r.End
 	}
 	return records, atMost
@@ -151,25 +154,27 @@ func (a *Partition) countMatching(filters, except []string, ranges []consumers.R
 // recount returns the number of matching records in r. If it saves work, it updates the cached count: it subtracts the
 // records that the consumer has passed since, and adds the new ones. If the budget is used up, the result ends before r
 // does.
-func recount(c *scanner, cached counted, r consumers.Range) counted {
+func recount(scan *scanner, cached counted, r consumers.Range) counted {
 	passed := r.Start - min(r.Start, cached.Start)
 	overlaps := cached.Start <= r.Start && r.Start <= cached.End
+	// An update reads the passed records, and a new count reads the rest of the cached range. Take the shorter read.
 	savesWork := overlaps && passed <= cached.End-r.Start
-	if !savesWork || !slices.Equal(cached.filters, c.filters) {
+	if !savesWork || !slices.Equal(cached.filters, scan.filters) {
 		cached = counted{Start: r.Start, End: r.Start}
 	}
 	if cached.Start < r.Start {
-		n, until := c.count(consumers.Range{Start: cached.Start, End: r.Start})
+		n, until := scan.count(consumers.Range{Start: cached.Start, End: r.Start})
 		if until < r.Start {
+			// The subtraction is incomplete, so the cached count is useless. The empty result counts nothing.
 			return counted{Start: r.Start, End: r.Start}
 		}
 		cached.records -= min(n, cached.records)
 		cached.Start = r.Start
 	}
-	n, until := c.count(consumers.Range{Start: cached.End, End: r.End})
+	n, until := scan.count(consumers.Range{Start: cached.End, End: r.End})
 	cached.records += n
 	cached.End = until
-	cached.filters = c.filters
+	cached.filters = scan.filters
 	return cached
 }
 

@@ -10,84 +10,96 @@ import (
 
 // Nobody can tell afterwards which deleted records matched the filters of a consumer. So the leader counts them before
 // retention deletes them.
+//
+// A loss is reported as two bounds. The upper bound, State.Lost, counts offsets whether they match or not: those that
+// the consumer has skipped (Consumer.Lost), plus the deleted ones that are still ahead of it. The lower bound,
+// State.LostAtLeast, has only the matching records that this node has counted. The counts are in memory, so they lack
+// what was deleted under another leader or before a restart. If every offset matches, the two bounds are equal.
 
 // lossCount is what this node has counted of the records that one consumer has lost to retention.
 type lossCount struct {
-	wanted     uint64 // how many deleted records matched its filters
+	matched    uint64 // how many deleted records matched its filters, in total: the lower bound
 	countedTo  uint64 // the node has counted the deletions below this offset
 	floor      uint64 // the consumer's first unprocessed offset at the last count
-	sinceFloor uint64 // how many records below countedTo it has lost since it reached floor
-	inexact    bool   // sinceFloor is not exact
+	sinceFloor uint64 // the part of matched that was counted while the consumer stood at floor
+	inexact    bool   // sinceFloor may be too low: some deletions above floor were not counted
 }
 
 // CountLost counts the unprocessed records of each consumer in [from, to), which retention is about to delete. It reads
 // up to backlogBytes of them to apply the consumers' filters. If that is not enough, the count is too low.
-func (a *Partition) CountLost(from, to storage.Offset) {
-	a.awaitSteps()
-	p := a.part
+func (p *Partition) CountLost(from, to storage.Offset) {
+	p.awaitSteps() // a consumer that the catalog has just created must exist here, or its loss is not counted
+	part := p.part
 	budget := int64(backlogBytes)
-	a.mu.Lock()
-	before := a.lossCounts // never changed, only replaced
-	a.mu.Unlock()
+	p.mu.Lock()
+	before := p.lossCounts // never changed, only replaced
+	p.mu.Unlock()
 	counts := make(map[uint64]lossCount)
-	for _, s := range a.States("") {
-		t, known := before[s.ID]
-		if !known || t.floor != s.Floor {
-			t.floor = s.Floor
-			t.sinceFloor = 0
-			t.inexact = false
+	for _, s := range p.States("") {
+		loss, known := before[s.ID]
+		if !known || loss.floor != s.Floor {
+			// The consumer has moved, so it may have passed the losses in sinceFloor. That count starts again.
+			loss.floor = s.Floor
+			loss.sinceFloor = 0
+			loss.inexact = false
 		}
-		t.inexact = t.inexact || max(t.countedTo, s.Floor) < uint64(from) // another node has deleted some
-		c := scanner{part: p, filters: s.Config.Filters, budget: &budget}
+		// A gap between the last count and from means that records were deleted without a count on this node.
+		loss.inexact = loss.inexact || max(loss.countedTo, s.Floor) < uint64(from)
+		scan := scanner{part: part, filters: s.Config.Filters, budget: &budget}
 		for _, r := range s.left {
-			r.Start = max(r.Start, uint64(from), t.countedTo)
+			// Starting at countedTo keeps a repeated call for the same offsets from counting them twice.
+			r.Start = max(r.Start, uint64(from), loss.countedTo)
 			r.End = min(r.End, uint64(to))
 			if r.Start >= r.End {
 				continue
 			}
-			lost := p.Span(r.Start, r.End)
+			lost := part.Span(r.Start, r.End)
 			until := r.End
-			if !a.losesEachOffset(c.filters) {
-				lost, until = c.count(r)
+			if !p.losesEachOffset(scan.filters) {
+				lost, until = scan.count(r)
 			}
-			p.Count.Lost.Add(lost)
-			t.wanted += lost
-			t.sinceFloor += lost
-			t.inexact = t.inexact || until < r.End
+			part.Count.Lost.Add(lost)
+			loss.matched += lost
+			loss.sinceFloor += lost
+			loss.inexact = loss.inexact || until < r.End // the budget ran out, or a read failed
 		}
-		t.countedTo = max(t.countedTo, uint64(to))
-		counts[s.ID] = t
+		loss.countedTo = max(loss.countedTo, uint64(to))
+		counts[s.ID] = loss
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.lossCounts = counts
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.lossCounts = counts
 }
 
 // losesEachOffset reports whether a consumer with these filters surely loses a record for each offset that retention
 // deletes. That holds if it reads the whole stream, and neither compaction nor removals have left gaps.
-func (a *Partition) losesEachOffset(filters []string) bool {
-	st := a.part.Stream()
-	return env.CoversAll(st, filters) && st.KeepLatest == 0 && !a.part.HasRemovals()
+func (p *Partition) losesEachOffset(filters []string) bool {
+	st := p.part.Stream()
+	return env.CoversAll(st, filters) && st.KeepLatest == 0 && !p.part.HasRemovals()
 }
 
 // describeLossLocked sets how many records a consumer has lost, and whether an application has yet to learn of that.
 // The replicated state counts a loss only when the consumer reaches it, so this adds the deleted records that are still
 // ahead of the consumer.
-func (a *Partition) describeLossLocked(s *State, c *consumers.Consumer) {
-	_, ahead := a.sumLost(c.Left(0, s.Start)) // deleted offsets that the consumer has not reached yet
-	t, counted := a.lossCounts[c.ID]
-	current := t.floor == c.Floor && t.countedTo >= s.Start
-	if counted && current && !t.inexact {
-		ahead = min(ahead, t.sinceFloor)
+func (p *Partition) describeLossLocked(s *State, c *consumers.Consumer) {
+	_, ahead := p.sumLost(c.Left(0, s.Start)) // deleted offsets that the consumer has not reached yet
+	loss, counted := p.lossCounts[c.ID]
+	current := loss.floor == c.Floor && loss.countedTo >= s.Start
+	if counted && current && !loss.inexact {
+		// This node has counted every deletion ahead of the consumer, so it can leave out what did not match.
+		ahead = min(ahead, loss.sinceFloor)
 	}
-	if g := a.groups[c.Name]; g != nil && g.queue != nil { // a running job needs no record
+	if g := p.groups[c.Name]; g != nil && g.queue != nil {
+		// A worker that holds a deleted record has its own copy and can still ack it, so that record is not lost.
 		ahead -= min(ahead, g.queue.CountHeld(s.Start))
 	}
 	s.Lost = c.Lost + ahead
-	s.LostAtLeast = min(t.wanted, s.Lost)
-	if a.losesEachOffset(c.Config.Filters) {
+	// The count was taken before the deletion, and includes records that workers have acked since. So it is capped.
+	s.LostAtLeast = min(loss.matched, s.Lost)
+	if p.losesEachOffset(c.Config.Filters) {
 		s.LostAtLeast = s.Lost
 	}
+	// Untold covers the losses that the consumer has skipped, and whose warning no member has confirmed.
 	if ahead > 0 || !c.Untold.Empty() {
 		s.SinceLost = new(time.Duration) // 0: the loss is happening now, or no application knows of it yet
 	}

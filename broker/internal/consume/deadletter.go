@@ -36,37 +36,39 @@ func (g *group) startDeadLettersLocked() {
 // publishDeadLetters publishes a dead letter for each dead record of the queue, and marks the record as done. It
 // returns when none is left. After an error, it schedules a retry.
 func (g *group) publishDeadLetters() {
-	a := g.partition
+	p := g.partition
 	for {
-		a.mu.Lock()
-		g.checkFiltersLocked() // the subject for dead letters may come from a client with other permissions
+		p.mu.Lock()
+		// A client with other permissions may have changed the filters and the dead-letter subject together. The check
+		// ends the group then, so that records read under the old filters do not go to the new subject.
+		g.checkFiltersLocked()
 		dead := g.queue.Dead(deadAtOnce)
 		subject := g.consumer.Config.DeadLetter
 		if len(dead) == 0 || g.ended {
 			g.deadLettering = false
 			g.closeUnusedLocked()
-			a.mu.Unlock()
+			p.mu.Unlock()
 			return
 		}
-		a.mu.Unlock()
+		p.mu.Unlock()
 		// Wait until all commands so far are replicated: the next leader must know that these records are dead.
 		// Otherwise it would redeliver one that has a dead letter.
-		if a.Command(func(*consumers.Commands) {}) != nil {
+		if p.Command(func(*consumers.Commands) {}) != nil {
 			g.retryDeadLetters()
 			return
 		}
 		oldestTimed := uint64(math.MaxUint64) // the lowest offset whose timestamp countDead has read
 		for _, d := range dead {
-			err := a.PublishDead(g.consumer, subject, d)
+			err := p.PublishDead(g.consumer, subject, d)
 			if gap := replica.AsReadError(err); gap.Final() { // the record is deleted or lost
 				if g.loseDead(gap) {
-					break
+					break // the skip may have covered other entries of dead, so fetch the list again
 				}
 				return
 			}
 			if err != nil {
-				a.part.YieldIfDamaged(err)
-				a.part.TaskFailed("dead_letter", fmt.Errorf("queue %s, offset %d: %w", g.consumer.Name, d.Offset, err))
+				p.part.YieldIfDamaged(err)
+				p.part.TaskFailed("dead_letter", fmt.Errorf("queue %s, offset %d: %w", g.consumer.Name, d.Offset, err))
 				g.retryDeadLetters()
 				return
 			}
@@ -74,17 +76,19 @@ func (g *group) publishDeadLetters() {
 			if timeRead := g.countDead(subject, d, isOldest); timeRead {
 				oldestTimed = d.Offset
 			}
-			a.mu.Lock()
+			p.mu.Lock()
 			if !g.ended {
-				g.queue.Buried(d.Offset, &a.commands)
-				a.flushLocked()
+				g.queue.Buried(d.Offset, &p.commands)
+				p.flushLocked()
 				g.pumpLocked() // the next record of its key can be delivered
 			}
-			a.mu.Unlock()
+			p.mu.Unlock()
 		}
 	}
 }
 
+// retryDeadLetters starts publishDeadLetters again after deadRetry. deadLettering stays set until then, which keeps the
+// group open and prevents an earlier start.
 func (g *group) retryDeadLetters() {
 	time.AfterFunc(deadRetry, func() {
 		g.partition.mu.Lock()
@@ -96,18 +100,19 @@ func (g *group) retryDeadLetters() {
 }
 
 // deadLetterOne publishes the dead letter of one record and marks the record as done, even if the queue has no worker.
-func (a *Partition) deadLetterOne(c *consumers.Consumer, subject string, d consumers.Dead) error {
-	if err := a.PublishDead(c, subject, d); err != nil {
+func (p *Partition) deadLetterOne(c *consumers.Consumer, subject string, d consumers.Dead) error {
+	if err := p.PublishDead(c, subject, d); err != nil {
 		return err
 	}
 	markDone := func(out *consumers.Commands) { out.Done(c.ID, consumers.Range{Start: d.Offset, End: d.Offset + 1}) }
-	if err := a.Command(markDone); err != nil {
+	if err := p.Command(markDone); err != nil {
 		return err
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if g := a.groups[c.Name]; g != nil && g.consumer == c && g.queue != nil {
-		g.queue.Drop(d.Offset, &a.commands)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if g := p.groups[c.Name]; g != nil && g.consumer == c && g.queue != nil {
+		// The running queue has its own list of open records, and would still deliver this one.
+		g.queue.Drop(d.Offset, &p.commands)
 		g.pumpLocked()
 	}
 	return nil
@@ -116,16 +121,16 @@ func (a *Partition) deadLetterOne(c *consumers.Consumer, subject string, d consu
 // loseDead handles a record that was deleted or lost before it became a dead letter. It returns false if no member can
 // be told of that.
 func (g *group) loseDead(gap replica.ReadError) (more bool) {
-	a := g.partition
-	a.mu.Lock()
-	defer a.mu.Unlock()
+	p := g.partition
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	if len(g.members) == 0 { // the next member is warned instead
 		g.deadLettering = false
 		g.closeUnusedLocked()
 		return false
 	}
 	g.skipGapLocked(gap)
-	a.flushLocked()
+	p.flushLocked()
 	g.pumpLocked()
 	return true
 }
@@ -135,48 +140,48 @@ func (g *group) loseDead(gap replica.ReadError) (more bool) {
 //
 // Each part of the letter has an ID, so a repetition stores nothing. A seek gives the consumer a new ID, and its records
 // can become dead letters again.
-func (a *Partition) PublishDead(c *consumers.Consumer, subject string, d consumers.Dead) error {
+func (p *Partition) PublishDead(c *consumers.Consumer, subject string, d consumers.Dead) error {
 	if subject == "" {
-		a.node.Log.Warn("a record was dropped: its queue has no dead-letter subject", zap.String("consumer", c.Name),
-			zap.String("stream", a.part.Stream().Name), zap.Uint32("partition", a.part.Number),
+		p.node.Log.Warn("a record was dropped: its queue has no dead-letter subject", zap.String("consumer", c.Name),
+			zap.String("stream", p.part.Stream().Name), zap.Uint32("partition", p.part.Number),
 			zap.Uint64("offset", d.Offset), zap.String("reason", d.Reason))
 		return nil
 	}
-	copying, done := context.WithCancel(a.node.Ctx)
+	copying, done := context.WithCancel(p.node.Ctx)
 	defer done()
-	rec, err := a.record(copying, d.Offset)
+	rec, err := p.record(copying, d.Offset)
 	if err != nil || rec == nil {
 		return err
 	}
-	st := a.part.Stream()
-	origin := originHeaders(rec, st.Name, a.part.Number, c.Name, d)
-	batches, err := letterBatches(subject, rec, origin, a.node.Catalog.State().StreamOf(subject))
+	st := p.part.Stream()
+	origin := originHeaders(rec, st.Name, p.part.Number, c.Name, d)
+	batches, err := letterBatches(subject, rec, origin, p.node.Catalog.State().StreamOf(subject))
 	ctx, cancel := context.WithTimeout(copying, link.AllowRecord(len(rec.Value), env.RequestTimeout))
 	defer cancel()
 	for i := 0; i < len(batches) && err == nil; i++ {
 		// A restored stream repeats its number, its offsets and the IDs of its consumers, but not its creation time.
-		id := wire.IDOf(fmt.Sprintln("dead letter", subject, st.ID, st.Created, a.part.Number,
+		id := wire.IDOf(fmt.Sprintln("dead letter", subject, st.ID, st.Created, p.part.Number,
 			c.Name, c.ID, d.Offset, rec.Time, i, len(batches)))
-		err = a.node.Forward(ctx, subject, rec.Key, batches[i], id[:]) // the key chooses the same partition for all parts
+		err = p.node.Forward(ctx, subject, rec.Key, batches[i], id[:]) // the key chooses the same partition for all parts
 	}
 	return err
 }
 
 // record reads the record at an offset. For a large record, it first waits for memory, which stays reserved until ctx
 // ends.
-func (a *Partition) record(ctx context.Context, offset uint64) (rec *wire.Record, err error) {
-	err = a.node.Memory.LargeCopy.Read(ctx, func(largest int) (err error) {
-		rec, err = a.part.Record(offset, largest)
+func (p *Partition) record(ctx context.Context, offset uint64) (rec *wire.Record, err error) {
+	err = p.node.Memory.LargeCopy.Read(ctx, func(largest int) (err error) {
+		rec, err = p.part.Record(offset, largest)
 		return err
 	})
 	return rec, err
 }
 
 // subjectAt returns the subject of the record at an offset, or "" if there is none that matches the filters.
-func (a *Partition) subjectAt(offset uint64, filters []string) (string, error) {
-	reading, done := context.WithCancel(a.node.Ctx)
+func (p *Partition) subjectAt(offset uint64, filters []string) (string, error) {
+	reading, done := context.WithCancel(p.node.Ctx)
 	defer done()
-	rec, err := a.record(reading, offset)
+	rec, err := p.record(reading, offset)
 	if err != nil || rec == nil || !env.Matches(filters, rec.Subject) {
 		return "", err
 	}
@@ -185,19 +190,19 @@ func (a *Partition) subjectAt(offset uint64, filters []string) (string, error) {
 
 // reject dead-letters an unprocessed record of a queue for an operator. If there is no such record, s.Rejected stays
 // nil.
-func (a *Partition) reject(s *State, c *api.ConsumerChange) error {
+func (p *Partition) reject(s *State, c *api.ConsumerChange) error {
 	d := consumers.Dead{Offset: c.Reject.Offset, Reason: c.Reject.Reason}
-	a.mu.Lock()
-	consumer := a.state.Consumer(s.Name)
+	p.mu.Lock()
+	consumer := p.state.Consumer(s.Name)
 	unprocessed := consumer != nil && d.Offset < s.High && consumer.Next(d.Offset) == d.Offset
 	if unprocessed {
 		d.Deliveries = consumer.Deliveries(d.Offset)
 	}
-	a.mu.Unlock()
+	p.mu.Unlock()
 	if !unprocessed {
 		return nil
 	}
-	subject, err := a.subjectAt(d.Offset, s.Config.Filters)
+	subject, err := p.subjectAt(d.Offset, s.Config.Filters)
 	if replica.AsReadError(err).Why == replica.Deleted {
 		return nil
 	}
@@ -208,5 +213,5 @@ func (a *Partition) reject(s *State, c *api.ConsumerChange) error {
 	if c.Check {
 		return nil
 	}
-	return a.deadLetterOne(consumer, s.Config.DeadLetter, d)
+	return p.deadLetterOne(consumer, s.Config.DeadLetter, d)
 }

@@ -14,30 +14,31 @@ import (
 // for a while, so the new leader does this at once, and does not wait for a worker.
 
 // resumeLettersLocked begins to publish the dead letters that an earlier leader has left.
-func (a *Partition) resumeLettersLocked() {
-	if !a.leads || !a.open {
+func (p *Partition) resumeLettersLocked() {
+	if !p.leads || !p.open {
 		return
 	}
-	for _, c := range a.state.Consumers() {
+	for _, c := range p.state.Consumers() {
 		dead := slices.DeleteFunc(c.Failures(), func(f consumers.Failure) bool { return !f.Rejected })
 		if len(dead) > 0 {
-			a.node.Requests.Go(func() { a.resumeLetters(c, dead) })
+			p.node.Requests.Go(func() { p.resumeLetters(c, dead) })
 		}
 	}
 }
 
 // resumeLetters publishes a dead letter for each offset in dead. It retries each until the node stops.
-func (a *Partition) resumeLetters(c *consumers.Consumer, dead []consumers.Failure) {
+func (p *Partition) resumeLetters(c *consumers.Consumer, dead []consumers.Failure) {
 	for _, f := range dead {
 		for offset := f.Offset; offset < f.Offset+f.Count; {
-			err := a.resumeLetter(c, consumers.Dead{Offset: offset, Deliveries: f.Deliveries, Reason: f.Reason})
-			if err == nil || replica.AsReadError(err).Final() { // the next worker is told of a loss
+			err := p.resumeLetter(c, consumers.Dead{Offset: offset, Deliveries: f.Deliveries, Reason: f.Reason})
+			if err == nil || replica.AsReadError(err).Final() {
+				// A record that is deleted or lost stays open, so that the queue warns the next worker of the loss.
 				offset++
 				continue
 			}
-			a.node.Log.Warn("a dead letter of an earlier leader cannot be published yet", zap.String("consumer", c.Name),
-				zap.String("stream", a.part.Stream().Name), zap.Uint64("offset", offset), zap.Error(err))
-			if !a.node.Pause(deadRetry) {
+			p.node.Log.Warn("a dead letter of an earlier leader cannot be published yet", zap.String("consumer", c.Name),
+				zap.String("stream", p.part.Stream().Name), zap.Uint64("offset", offset), zap.Error(err))
+			if !p.node.Pause(deadRetry) {
 				return
 			}
 		}
@@ -46,16 +47,16 @@ func (a *Partition) resumeLetters(c *consumers.Consumer, dead []consumers.Failur
 
 // resumeLetter publishes one dead letter. It does nothing if this node does not lead, or if the queue is done with the
 // record.
-func (a *Partition) resumeLetter(c *consumers.Consumer, d consumers.Dead) error {
-	a.mu.Lock()
-	stillNeeded := a.leads && a.state.Consumer(c.Name) == c && c.Next(d.Offset) == d.Offset
+func (p *Partition) resumeLetter(c *consumers.Consumer, d consumers.Dead) error {
+	p.mu.Lock()
+	stillNeeded := p.leads && p.state.Consumer(c.Name) == c && c.Next(d.Offset) == d.Offset
 	config := c.Config
-	a.mu.Unlock()
-	if !stillNeeded || a.part.Gone.Load() {
+	p.mu.Unlock()
+	if !stillNeeded || p.part.Gone.Load() {
 		return nil
 	}
-	if subject, err := a.subjectAt(d.Offset, config.Filters); subject == "" {
+	if subject, err := p.subjectAt(d.Offset, config.Filters); subject == "" {
 		return err
 	}
-	return a.deadLetterOne(c, config.DeadLetter, d)
+	return p.deadLetterOne(c, config.DeadLetter, d)
 }

@@ -13,10 +13,10 @@ import (
 type Definer interface {
 	// Prepare decides whether a client can use a consumer as it asks. Unless ready is true, Configure has to run before
 	// Partition.Join. Whichever runs last sets q.ID to the consumer that the client may join.
-	Prepare(a *Partition, q *wire.Consume, who Applicant) (ready bool, err error)
+	Prepare(p *Partition, q *wire.Consume, who Applicant) (ready bool, err error)
 	// Configure creates or changes the consumer, if needed. If it has tried to change one that exists, changed
 	// describes the change in words. It blocks, so it must not be called on an event loop.
-	Configure(ctx context.Context, a *Partition, q *wire.Consume, who Applicant) (changed string, err error)
+	Configure(ctx context.Context, p *Partition, q *wire.Consume, who Applicant) (changed string, err error)
 	// Declare creates or updates a consumer without joining it. It is idempotent. An update names its consumer by q.ID,
 	// and keeps the filters if q has none. Without an ID, it means the local consumer that the streams have.
 	Declare(ctx context.Context, streams []*catalog.Stream, q *wire.Consume, who Applicant) error
@@ -37,13 +37,13 @@ type Definer interface {
 }
 
 // Prepare decides whether a client can use a consumer in this partition as it asks; see Definer.Prepare.
-func (a *Partition) Prepare(q *wire.Consume, who Applicant) (ready bool, err error) {
-	return a.node.Definer.Prepare(a, q, who)
+func (p *Partition) Prepare(q *wire.Consume, who Applicant) (ready bool, err error) {
+	return p.node.Definer.Prepare(p, q, who)
 }
 
 // Configure creates or changes the consumer that a client asks for in this partition; see Definer.Configure.
-func (a *Partition) Configure(ctx context.Context, q *wire.Consume, who Applicant) (changed string, err error) {
-	return a.node.Definer.Configure(ctx, a, q, who)
+func (p *Partition) Configure(ctx context.Context, q *wire.Consume, who Applicant) (changed string, err error) {
+	return p.node.Definer.Configure(ctx, p, q, who)
 }
 
 // MayCapture returns an error if giving the stream these subjects would merge two consumers with the same name.

@@ -39,6 +39,7 @@ func (g *group) recheckLocked(now time.Time) {
 	toRead := consumers.Range{End: p.Start()} // the records that retention has deleted
 	current := recheck{at: g.rechecked.at, erasures: p.Erasures.Changes(), gapsBelow: p.GapsBelow()}
 	if current != g.rechecked && now.Sub(current.at) >= recheckEvery {
+		// Erasures and compaction can remove records anywhere, so all delayed records are read, but not too often.
 		toRead.End = math.MaxUint64
 		g.rechecked = current
 	}
@@ -73,13 +74,13 @@ func (s *State) addDelays(d consumers.Delays) {
 // countDelayed reads a queue's unprocessed records up to the first one that is due, within the scanner's budget, and
 // counts the records before it as delayed. It returns the delay of that first due record, in ms. This is needed because
 // the queue itself reads no records while no worker has room.
-func (s *State) countDelayed(c *scanner, now, skew int64) (delay int64) {
+func (s *State) countDelayed(scan *scanner, now, skew int64) (delay int64) {
 	var d consumers.Delays
 	var keys map[string]bool // of the delayed records
 	end := uint64(0)
-	c.each(s.left, func(_ string, rec *replica.Record) bool {
+	scan.each(s.left, func(_ string, rec *replica.Record) bool {
 		delay = rec.Delay()
-		switch due := c.part.StoredAt(rec.Offset, rec.Stored) + delay + skew; {
+		switch due := scan.part.StoredAt(rec.Offset, rec.Stored) + delay + skew; {
 		case keys[string(rec.Key)]: // it waits for an earlier delayed record with its key
 			d.Records++
 		case delay == 0 || due <= now:
@@ -92,7 +93,7 @@ func (s *State) countDelayed(c *scanner, now, skew int64) (delay int64) {
 			keys[string(rec.Key)] = len(rec.Key) > 0 // records without a key do not wait for each other
 		}
 		end = rec.Offset + 1
-		delay = 0
+		delay = 0 // if the scan ends here, it has found no due record
 		return true
 	})
 	d.Ranges = []consumers.Range{{End: end}}

@@ -46,53 +46,53 @@ type State struct {
 func (s *State) unacked() uint64 { return s.Unfinished() - min(s.skippedAbove, s.Unfinished()) }
 
 // States describes the consumer with this name, or all consumers for "".
-func (a *Partition) States(name string) []State {
-	return a.statesOf(func() []*consumers.Consumer { return a.namedLocked(name) })
+func (p *Partition) States(name string) []State {
+	return p.statesOf(func() []*consumers.Consumer { return p.namedLocked(name) })
 }
 
-// statesOf describes the consumers that choose returns. It calls choose with a.mu held.
-func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) {
-	p := a.part
-	start := uint64(p.Raft.LogStart())
-	high := uint64(p.Raft.HighWatermark())
-	bounds := p.Raft.Log().Bounds()
-	size := p.Bytes()
-	a.mu.Lock()
-	defer a.mu.Unlock()
+// statesOf describes the consumers that choose returns. It calls choose with p.mu held.
+func (p *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) {
+	part := p.part
+	start := uint64(part.Raft.LogStart())
+	high := uint64(part.Raft.HighWatermark())
+	bounds := part.Raft.Log().Bounds()
+	size := part.Bytes()
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	chosen := choose()
 	all = slices.Grow(all, len(chosen))
 	for _, c := range chosen {
 		s := State{
-			StreamID:    p.Stream().ID,
+			StreamID:    part.Stream().ID,
 			ID:          c.ID,
 			Committed:   c.Committed,
 			left:        c.Left(start, high),
 			Name:        c.Name,
 			Config:      c.Config,
-			Partition:   p.Number,
+			Partition:   part.Number,
 			Floor:       c.Floor,
 			Start:       start,
 			High:        high,
-			PausedUntil: pausedUntil(p.Stream(), c),
+			PausedUntil: pausedUntil(part.Stream(), c),
 		}
-		s.skippedAbove = p.SkippedIn(max(c.Floor, start), high)
+		s.skippedAbove = part.SkippedIn(max(c.Floor, start), high)
 		for _, r := range c.Finished(c.Floor) {
-			s.Above += p.Span(r.Start, r.End)
+			s.Above += part.Span(r.Start, r.End)
 		}
-		passed := c.Floor - p.SkippedIn(0, c.Floor) + s.Above
+		passed := c.Floor - part.SkippedIn(0, c.Floor) + s.Above
 		s.Processed = passed - min(passed, c.Lost)
-		s.Kafka = a.ofKafkaLocked(c)
+		s.Kafka = p.ofKafkaLocked(c)
 		s.Definition = c.Definition
-		a.describeLossLocked(&s, c)
+		p.describeLossLocked(&s, c)
 		if f, ok := c.OldestFailure(start); ok {
 			s.failure = &f
 		}
-		s.Rejoining = a.rejoiningLocked(c)
+		s.Rejoining = p.rejoiningLocked(c)
 		// Estimate the lag in bytes from the average size of a record.
-		if records := p.Span(min(start, uint64(bounds.Start)), uint64(bounds.End)); records > 0 {
+		if records := part.Span(min(start, uint64(bounds.Start)), uint64(bounds.End)); records > 0 {
 			s.Bytes = uint64(float64(size) * float64(s.unacked()) / float64(records))
 		}
-		if g := a.groups[c.Name]; g != nil {
+		if g := p.groups[c.Name]; g != nil {
 			// The application has paused the partition if its owner has, or else if all members have.
 			paused := len(g.members) > 0
 			for _, m := range g.members {
@@ -114,15 +114,16 @@ func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) 
 				s.Waiting = uint64(waiting)
 				s.Full = g.queue.Full()
 				s.addDelays(g.queue.Delayed(nowMs()))
-				s.Waiting -= s.Delayed
+				s.Waiting -= s.Delayed // the queue counts delayed records as waiting, and they are reported separately
 				if f := s.failure; f != nil && !f.Rejected {
+					// The replicated failure of a retry has no text. Only the queue in memory has the worker's error.
 					f.Reason = g.queue.LastError(f.Offset)
 				}
 			}
 		}
-		a.describeCommitLocked(&s)
-		if ofNATS(p.Stream(), c) {
-			s.addNATS(storedScope(p.Stream(), c), a.natsStatus[c.Name])
+		p.describeCommitLocked(&s)
+		if ofNATS(part.Stream(), c) {
+			s.addNATS(storedScope(part.Stream(), c), p.natsStatus[c.Name])
 		} else {
 			s.delays = c.Config.Kind == wire.KindQueue
 		}
@@ -132,11 +133,11 @@ func (a *Partition) statesOf(choose func() []*consumers.Consumer) (all []State) 
 }
 
 // namedLocked returns the consumer with this name, or all for "".
-func (a *Partition) namedLocked(name string) []*consumers.Consumer {
+func (p *Partition) namedLocked(name string) []*consumers.Consumer {
 	if name == "" {
-		return a.state.Consumers()
+		return p.state.Consumers()
 	}
-	if c := a.state.Consumer(name); c != nil {
+	if c := p.state.Consumer(name); c != nil {
 		return []*consumers.Consumer{c}
 	}
 	return nil

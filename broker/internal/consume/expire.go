@@ -11,24 +11,26 @@ func (cs *Consumers) ExpireConsumers(now time.Time) {
 }
 
 // Expire removes the expired local consumers of this partition, and records since when the others are unused.
-func (a *Partition) Expire(now time.Time) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.forgetCommitsLocked(now)
-	if !a.leads || a.part.Stream().RefusesConsumers() != nil {
-		a.unused = nil
+func (p *Partition) Expire(now time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.forgetCommitsLocked(now)
+	if !p.leads || p.part.Stream().RefusesConsumers() != nil {
+		p.unused = nil
 		return
 	}
+	// The map is built again each time, so a consumer that is in use drops out and its time starts over.
 	unused := make(map[uint64]time.Time)
-	for c := range a.state.All() {
-		if g := a.groups[c.Name]; g != nil && c.Floor < uint64(a.part.Raft.LogStart()) {
-			g.noteSkippedLocked() // or the deleted records that its filters left out would count as lost
+	for c := range p.state.All() {
+		if g := p.groups[c.Name]; g != nil && c.Floor < uint64(p.part.Raft.LogStart()) {
+			// Store how far the filters have skipped. Without that, those records would count as lost once deleted.
+			g.noteSkippedLocked()
 		}
-		inUse := a.groups[c.Name] != nil || a.natsStatus[c.Name] != nil || c.PausedUntil > now.UnixMilli()
-		if c.Config.Expire == 0 || inUse || a.inCatalogLocked(c) {
+		inUse := p.groups[c.Name] != nil || p.natsStatus[c.Name] != nil || c.PausedUntil > now.UnixMilli()
+		if c.Config.Expire == 0 || inUse || p.inCatalogLocked(c) {
 			continue
 		}
-		since, known := a.unused[c.ID]
+		since, known := p.unused[c.ID]
 		if !known {
 			since = now
 			if c.Note != "" { // a NATS consumer gets extra time
@@ -37,9 +39,9 @@ func (a *Partition) Expire(now time.Time) {
 		}
 		unused[c.ID] = since
 		if now.Sub(since) >= c.Config.Expire {
-			a.commands.Remove(c.ID)
+			p.commands.Remove(c.ID)
 		}
 	}
-	a.unused = unused
-	a.flushLocked()
+	p.unused = unused
+	p.flushLocked()
 }

@@ -97,8 +97,8 @@ func (cs *Consumers) forgetDeadLetters(r *api.Redrive) {
 const minRewind = 100
 
 // countRewind counts a failure if the offset of a consumer moves far back.
-func (a *Partition) countRewind(c *consumers.Consumer, to uint64) {
-	if a.part.Span(to, c.Floor) >= minRewind {
-		a.node.Failures.Add(diagnose.Failure{Kind: diagnose.Rewound, Stream: a.part.Stream().ID, Consumer: c.Name})
+func (p *Partition) countRewind(c *consumers.Consumer, to uint64) {
+	if p.part.Span(to, c.Floor) >= minRewind {
+		p.node.Failures.Add(diagnose.Failure{Kind: diagnose.Rewound, Stream: p.part.Stream().ID, Consumer: c.Name})
 	}
 }

@@ -49,37 +49,37 @@ func (cs *Consumers) FollowCatalog() {
 		case <-cs.Ctx.Done():
 			return
 		}
-		for _, p := range cs.replicas.Partitions.All() {
-			a := Of(p)
-			a.mu.Lock()
-			a.followLocked()
-			a.mu.Unlock()
+		for _, part := range cs.replicas.Partitions.All() {
+			p := Of(part)
+			p.mu.Lock()
+			p.followLocked()
+			p.mu.Unlock()
 		}
 	}
 }
 
 // followLocked checks what has changed in the catalog, and starts follow if there are steps to take.
-func (a *Partition) followLocked() {
-	f := &a.follower
-	a.scanLocked()
+func (p *Partition) followLocked() {
+	f := &p.follower
+	p.scanLocked()
 	if f.running || len(f.due) == 0 {
 		return
 	}
-	if len(a.stepsLocked()) > 0 {
-		f.running = a.node.Requests.Go(a.follow)
+	if len(p.stepsLocked()) > 0 {
+		f.running = p.node.Requests.Go(p.follow)
 	}
 }
 
 // scanLocked brings follower.due up to date.
-func (a *Partition) scanLocked() {
-	f := &a.follower
+func (p *Partition) scanLocked() {
+	f := &p.follower
 	var now catalogView
-	if a.leads && a.open && !a.part.Gone.Load() {
-		state := a.node.Catalog.State()
-		st := state.Streams[a.part.Stream().ID]
+	if p.leads && p.open && !p.part.Gone.Load() {
+		state := p.node.Catalog.State()
+		st := state.Streams[p.part.Stream().ID]
 		// The partition has stored a revision of its stream (Partition.Fence). If this node's catalog is older, the
 		// stream may be a standby by now, and the catalog would overwrite the settings that came from its source.
-		current := st != nil && st.Revision >= a.part.Fence.Load()
+		current := st != nil && st.Revision >= p.part.Fence.Load()
 		if current && !st.HoldsCopies() {
 			now = catalogView{table: state.Consumers, stream: st}
 		}
@@ -88,22 +88,23 @@ func (a *Partition) scanLocked() {
 	f.seen = now
 	switch {
 	case now == before: // nothing has changed
-	case now.table == nil:
+	case now.table == nil: // this node does not follow the catalog for the partition at present
 		f.due = nil
 		f.wake()
 	case before.table != nil && before.stream == now.stream: // only consumers have changed
-		for _, name := range a.node.changedNames(before.table, now.table) {
-			a.markIfDueLocked(name)
+		for _, name := range p.node.changedNames(before.table, now.table) {
+			p.markIfDueLocked(name)
 		}
 	default: // the first scan, or the stream has changed: check all names
 		st := now.stream.ForConsumers()
 		for c := range now.table.All {
 			if c.Reads(st) {
-				a.markIfDueLocked(c.Name)
+				p.markIfDueLocked(c.Name)
 			}
 		}
-		for name := range a.state.Names() {
-			a.markIfDueLocked(name)
+		// A consumer that was removed, or no longer reads the stream, is found only by its stored progress.
+		for name := range p.state.Names() {
+			p.markIfDueLocked(name)
 		}
 	}
 }
@@ -125,8 +126,8 @@ func (cs *Consumers) changedNames(from, to *definitions.Table) []string {
 }
 
 // markIfDueLocked adds a name to follower.due if it needs a step.
-func (a *Partition) markIfDueLocked(name string) {
-	if f := &a.follower; a.stepLocked(name).need != needNothing {
+func (p *Partition) markIfDueLocked(name string) {
+	if f := &p.follower; p.stepLocked(name).need != needNothing {
 		if f.due == nil {
 			f.due = make(map[string]bool)
 		}
@@ -136,14 +137,15 @@ func (a *Partition) markIfDueLocked(name string) {
 
 // stepsLocked returns the steps that the partition can take now, and drops the names that need none from follower.due.
 // No earlier step may be under way.
-func (a *Partition) stepsLocked() (steps []*step) {
-	f := &a.follower
+func (p *Partition) stepsLocked() (steps []*step) {
+	f := &p.follower
 	for _, name := range slices.Sorted(maps.Keys(f.due)) {
-		switch s := a.stepLocked(name); s.need {
+		switch s := p.stepLocked(name); s.need {
 		case needNothing:
 			delete(f.due, name)
 		case needNewerCatalog, needImport:
-			signal(a.node.Strays)
+			// The partition cannot act before the catalog changes. The name stays due, and Strays reports it.
+			signal(p.node.Strays)
 		default:
 			steps = append(steps, &s)
 		}
@@ -164,118 +166,119 @@ func (f *follower) wake() {
 const followRetry = 250 * time.Millisecond
 
 // follow takes steps until none is left.
-func (a *Partition) follow() {
+func (p *Partition) follow() {
 	for {
-		a.mu.Lock()
-		a.scanLocked()
-		steps := a.stepsLocked()
-		elected := a.election.since
-		more := len(steps) > 0 && a.node.Ctx.Err() == nil
-		a.follower.running = more
-		a.mu.Unlock()
+		p.mu.Lock()
+		p.scanLocked()
+		steps := p.stepsLocked()
+		elected := p.election.since
+		more := len(steps) > 0 && p.node.Ctx.Err() == nil
+		p.follower.running = more
+		p.mu.Unlock()
 		if !more {
 			return
 		}
-		if a.applySteps(steps, elected) != nil {
-			a.node.Pause(followRetry)
+		if p.applySteps(steps, elected) != nil {
+			p.node.Pause(followRetry)
 		}
 	}
 }
 
 // AwaitCatalog returns when the partition has stored what this node's catalog says about a name, or about all for "".
 // It must not be called on an event loop. The error is retriable.
-func (a *Partition) AwaitCatalog(ctx context.Context, name string) error {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.syncNameLocked(name)
-	f := &a.follower
+func (p *Partition) AwaitCatalog(ctx context.Context, name string) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.syncNameLocked(name)
+	f := &p.follower
 	names := []string{name}
 	if name == "" {
+		// Wait only for the names that are due now, so that a stream of later changes cannot prolong the wait.
 		names = slices.Collect(maps.Keys(f.due))
 	}
-	followed := a.awaitLocked(ctx, func() bool {
+	followed := p.awaitLocked(ctx, func() bool {
 		names = slices.DeleteFunc(names, func(name string) bool { return !f.due[name] })
 		return len(names) == 0
 	})
 	switch {
-	case !a.leads || !a.open || a.part.Gone.Load():
-		return a.part.NotLeader()
+	case !p.leads || !p.open || p.part.Gone.Load():
+		return p.part.NotLeader()
 	case !followed:
-		return ErrUndecided("%v has not stored the last change of its consumers yet", a.part)
+		return ErrUndecided("%v has not stored the last change of its consumers yet", p.part)
 	}
 	return nil
 }
 
 // awaitSteps waits for the steps that the partition can take now, so that a new consumer has its start offset before
 // records are deleted.
-func (a *Partition) awaitSteps() {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.followLocked()
-	a.awaitLocked(a.node.Ctx, func() bool { return !a.follower.running })
+func (p *Partition) awaitSteps() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.followLocked()
+	p.awaitLocked(p.node.Ctx, func() bool { return !p.follower.running })
 }
 
 // awaitLocked releases mu until done returns true, for at most peer.StatusTime. It returns the last result of done.
-func (a *Partition) awaitLocked(ctx context.Context, done func() bool) bool {
+func (p *Partition) awaitLocked(ctx context.Context, done func() bool) bool {
 	if done() {
 		return true
 	}
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
-	f := &a.follower
+	f := &p.follower
 	for ctx.Err() == nil && !done() {
 		if f.done == nil {
 			f.done = make(chan struct{})
 		}
 		woken := f.done
-		a.mu.Unlock()
+		p.mu.Unlock()
 		select {
 		case <-woken:
 		case <-ctx.Done():
 		}
-		a.mu.Lock()
+		p.mu.Lock()
 	}
 	return done()
 }
 
 // NoteConfirmed notes that the node's catalog was current at some time since this leadership began. Until then, it may
 // lack all that has changed while the partition was down.
-func (a *Partition) NoteConfirmed() {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.follower.catalogConfirmed = a.leads
+func (p *Partition) NoteConfirmed() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.follower.catalogConfirmed = p.leads
 }
 
 // Follows reports whether a member can join a consumer without waiting for the catalog.
-func (a *Partition) Follows(name string) bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	current := a.follower.catalogConfirmed || !a.node.Clustered
-	return current && a.syncNameLocked(name)
+func (p *Partition) Follows(name string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	current := p.follower.catalogConfirmed || !p.node.Clustered
+	return current && p.syncNameLocked(name)
 }
 
 // syncNameLocked starts the step for a name, if it needs one. It reports whether the partition agrees with the catalog
 // about that name already.
-func (a *Partition) syncNameLocked(name string) (inSync bool) {
-	a.scanLocked()
-	a.markIfDueLocked(name)
-	a.followLocked()
-	return !a.follower.due[name]
+func (p *Partition) syncNameLocked(name string) (inSync bool) {
+	p.scanLocked()
+	p.markIfDueLocked(name)
+	p.followLocked()
+	return !p.follower.due[name]
 }
 
 // Strays returns the copies of consumers that the catalog has to import. newest is the highest revision that the
 // partition has stored and the node's catalog lacks, or 0. ok is false if the partition cannot tell.
-func (a *Partition) Strays() (copies []*View, newest uint64, ok bool) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.followLocked()
-	for name := range a.follower.due {
-		switch a.stepLocked(name).need {
+func (p *Partition) Strays() (copies []*View, newest uint64, ok bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.followLocked()
+	for name := range p.follower.due {
+		switch p.stepLocked(name).need {
 		case needImport:
-			copies = append(copies, a.viewLocked(name))
+			copies = append(copies, p.viewLocked(name))
 		case needNewerCatalog:
-			newest = max(newest, a.state.Progress(name).Revision)
+			newest = max(newest, p.state.Progress(name).Revision)
 		}
 	}
-	return copies, newest, a.follower.seen.table != nil
+	return copies, newest, p.follower.seen.table != nil
 }

@@ -43,36 +43,36 @@ type group struct {
 }
 
 // groupLocked returns the group of a consumer. It makes one if no member was connected.
-func (a *Partition) groupLocked(c *consumers.Consumer) *group {
-	if g := a.groups[c.Name]; g != nil {
+func (p *Partition) groupLocked(c *consumers.Consumer) *group {
+	if g := p.groups[c.Name]; g != nil {
 		return g
 	}
-	if a.groups == nil {
-		a.groups = make(map[string]*group)
+	if p.groups == nil {
+		p.groups = make(map[string]*group)
 	}
-	g := &group{partition: a, consumer: c, filters: c.Config.Filters, committed: c.Floor}
-	a.groups[c.Name] = g
+	g := &group{partition: p, consumer: c, filters: c.Config.Filters, committed: c.Floor}
+	p.groups[c.Name] = g
 	g.followPauseLocked()
 	return g
 }
 
 // ActiveConsumers returns how many consumers have members here, or dead letters that are being published.
-func (a *Partition) ActiveConsumers() int {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return len(a.groups)
+func (p *Partition) ActiveConsumers() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.groups)
 }
 
 // afterLocked schedules do for when all commands so far are applied to the state. do runs with Partition.mu held, and
 // not at all if the group has ended by then.
 func (g *group) afterLocked(do func()) {
-	a := g.partition
-	a.afterFlush = append(a.afterFlush, func() {
+	p := g.partition
+	p.afterFlush = append(p.afterFlush, func() {
 		if !g.ended {
 			do()
 		}
 	})
-	a.flushLocked()
+	p.flushLocked()
 }
 
 // checkFiltersLocked applies a change of the consumer's filters. The members stay if filters were only added, and every
@@ -87,12 +87,14 @@ func (g *group) checkFiltersLocked() {
 		g.endLocked(errFilterChanged(g.consumer.Name))
 		return
 	}
-	if g.queue != nil { // the records that it has passed would count as lag
+	if g.queue != nil {
+		// Mark the records that the old filters have skipped as done. Under the new filters they could count as lag.
 		g.queue.NoteSkipped(&g.partition.commands)
 		g.pumpLocked()
 	}
 	g.filters = filters
-	if g.owner != nil && !g.granting && !g.recalled { // its next cursor has the new filters
+	if g.owner != nil && !g.granting && !g.recalled {
+		// The owner reads with the old filters. A recall makes it start again with the new ones.
 		g.recalled = true
 		g.owner.Client.Recall()
 	}
@@ -127,6 +129,7 @@ func (g *group) closeLocked() {
 		g.timer.Stop()
 	}
 	if g.partition.groups[g.consumer.Name] == g {
+		// Only this group is forgotten: a newer one may have the name by now.
 		delete(g.partition.groups, g.consumer.Name)
 	}
 }

@@ -24,7 +24,7 @@ const (
 // Crowding: the largest share of those records that could not be processed in parallel. For a queue, these are records
 // with the same key. For a consumer group, they would share a partition even if the stream had twice as many. It
 // subtracts the bytes that it reads from budget.
-func (a *Partition) inspectBacklogs(all []State, budget *int64) {
+func (p *Partition) inspectBacklogs(all []State, budget *int64) {
 	for i := range all {
 		s := &all[i]
 		late := s.Oldest != 0 && time.Since(time.UnixMilli(s.Oldest)) >= inspectAfter
@@ -36,15 +36,15 @@ func (a *Partition) inspectBacklogs(all []State, budget *int64) {
 		remaining := granted
 		recordsPerLane := make(map[any]int) // a lane is a key in a queue, and a partition in a consumer group
 		seen := 0
-		c := scanner{part: a.part, filters: s.Config.Filters, budget: &remaining}
-		c.each(s.left, func(subject string, rec *replica.Record) bool {
+		scan := scanner{part: p.part, filters: s.Config.Filters, budget: &remaining}
+		scan.each(s.left, func(subject string, rec *replica.Record) bool {
 			key := rec.Key
 			seen++
 			if seen == 1 {
 				s.OldestRecord = &api.UnfinishedRecord{Offset: rec.Offset, Subject: subject, Key: bytes.Clone(key)}
 			}
 			if s.Config.Kind != wire.KindQueue {
-				recordsPerLane[wire.PartitionOf(subject, key, 2*uint32(len(a.part.Stream().Partitions)))]++
+				recordsPerLane[wire.PartitionOf(subject, key, 2*uint32(len(p.part.Stream().Partitions)))]++
 			} else if len(key) > 0 {
 				recordsPerLane[string(key)]++
 			}
@@ -58,7 +58,7 @@ func (a *Partition) inspectBacklogs(all []State, budget *int64) {
 			}
 			s.Crowding = float64(most) / float64(seen)
 		}
-		s.addFailure(a.part.Hides())
+		s.addFailure(p.part.Hides())
 	}
 }
 

@@ -104,71 +104,76 @@ func (cs *Consumers) offsetsHere(ctx context.Context, r offsetsRequest) ([]offse
 
 // answerOffset does what a request asks of this partition. A fetch stores nothing, so a majority first confirms that
 // this node still leads.
-func (a *Partition) answerOffset(ctx context.Context, r *offsetsRequest, q *offsetRequest, answer *offsetAnswer) error {
-	if err := a.AwaitCatalog(ctx, r.Name); err != nil {
-		return a.part.NotLeader()
+func (p *Partition) answerOffset(ctx context.Context, r *offsetsRequest, q *offsetRequest, answer *offsetAnswer) error {
+	if err := p.AwaitCatalog(ctx, r.Name); err != nil {
+		return p.part.NotLeader()
 	}
 	if r.Action == fetchOffset {
-		if err := a.part.Confirm(ctx); err != nil {
+		if err := p.part.Confirm(ctx); err != nil {
 			return err
 		}
 	} else {
-		defer a.Claim(r.Name)()
+		// The lock on the name keeps other requests from changing the consumer between the decision and the command.
+		defer p.Claim(r.Name)()
 	}
-	a.mu.Lock()
-	c := a.state.Consumer(r.Name)
-	err := a.decideOffsetLocked(r, q, answer)
+	p.mu.Lock()
+	c := p.state.Consumer(r.Name)
+	err := p.decideOffsetLocked(r, q, answer)
 	defined := c != nil && c.Definition != 0
 	needsOtherSettings := r.Action == commitOffset && defined && !fitsCommit(&c.Config, q.Reads)
-	a.mu.Unlock()
+	p.mu.Unlock()
 	if err != nil || r.Action == fetchOffset || !answer.Done {
 		return err
 	}
 	if needsOtherSettings {
-		answer.Changed, err = a.node.Definer.FitKafka(ctx, r.Name, a.part.Stream())
+		answer.Changed, err = p.node.Definer.FitKafka(ctx, r.Name, p.part.Stream())
 		if err != nil {
 			return err
 		}
 	}
 	var refused error
-	err = a.Command(func(out *consumers.Commands) {
-		switch c := a.state.Consumer(r.Name); {
-		case a.groups[r.Name] != nil: // a member has joined meanwhile
+	// p.mu was released since the decision, so the command checks again what members, the catalog or an election may
+	// have changed.
+	err = p.Command(func(out *consumers.Commands) {
+		switch c := p.state.Consumer(r.Name); {
+		case p.groups[r.Name] != nil: // a member has joined meanwhile
 			refused = errTaken(r.Name)
-		case a.part.Stream().Frozen():
-			refused = a.part.Stream().RefusesConsumers()
+		case p.part.Stream().Frozen():
+			refused = p.part.Stream().RefusesConsumers()
 		case r.Action == removeOffset && c == nil: // nothing to remove
-		case a.fences[r.Name].holder != r.Fence: // the leader has changed meanwhile
-			refused = a.part.NotLeader()
-		case a.overtakenLocked(r): // a later commit is stored already
+		case p.fences[r.Name].holder != r.Fence: // an election, a seek or a removal has cleared the fence
+			refused = p.part.NotLeader()
+		case p.overtakenLocked(r): // a later commit is stored already
 		case r.Action == commitOffset:
-			answer.Changed = a.commitOffsetLocked(r.Name, r.Alone, c, q, answer.Changed)
+			answer.Changed = p.commitOffsetLocked(r.Name, r.Alone, c, q, answer.Changed)
 		default:
 			out.Remove(c.ID)
 		}
 	})
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.syncNameLocked(r.Name)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.syncNameLocked(r.Name)
 	err = cmp.Or(err, refused)
-	if err == nil && a.fences[r.Name].holder == r.Fence {
-		a.fenceLocked(r.Name, r.Fence, r.Number)
+	if err == nil && p.fences[r.Name].holder == r.Fence {
+		// Record the request's number only now that it is stored, so that a failed commit overtakes no other.
+		p.fenceLocked(r.Name, r.Fence, r.Number)
 	}
 	return err
 }
 
 // decideOffsetLocked checks a request against the consumer, and fills in the answer. That completes a fetch. For a
 // commit or a removal, answer.Done says that the caller may store it.
-func (a *Partition) decideOffsetLocked(r *offsetsRequest, q *offsetRequest, answer *offsetAnswer) error {
-	st := a.part.Stream()
-	c := a.state.Consumer(r.Name)
+func (p *Partition) decideOffsetLocked(r *offsetsRequest, q *offsetRequest, answer *offsetAnswer) error {
+	st := p.part.Stream()
+	c := p.state.Consumer(r.Name)
 	answer.Has = storedScope(st, c)
 	otherKind := c != nil && c.Config.Kind != wire.KindPositions
 	isNATS := c != nil && ofNATS(st, c)
-	changesUnderMembers := r.Action != fetchOffset && a.groups[r.Name] != nil
+	changesUnderMembers := r.Action != fetchOffset && p.groups[r.Name] != nil
 	switch {
-	case !a.leads, c == nil && a.inheriting:
-		return a.part.NotLeader()
+	case !p.leads, c == nil && p.inheriting:
+		// A new partition may still get the group from partition 0, so "no such consumer" would be a wrong answer.
+		return p.part.NotLeader()
 	case st.RefusesConsumers() != nil:
 		return st.RefusesConsumers()
 	case otherKind, isNATS, changesUnderMembers:
@@ -190,18 +195,20 @@ func (a *Partition) decideOffsetLocked(r *offsetsRequest, q *offsetRequest, answ
 		answer.Done = true
 		return nil
 	}
+	// The sender has checked the client's permissions against q.Judged. That check counts only if the consumer is still
+	// the same: missing as before, or with the same scope.
 	authorized := q.Judged == nil
 	if c != nil {
 		authorized = q.Judged != nil && q.Judged.Equal(*answer.Has)
 	}
-	answer.Ticket = a.ticketLocked(r, q)
+	answer.Ticket = p.ticketLocked(r, q)
 	answer.Done = authorized && answer.Ticket == 0
 	if !answer.Done {
 		return nil
 	}
-	a.fenceLocked(r.Name, r.Fence, 0)
+	p.fenceLocked(r.Name, r.Fence, 0)
 	if r.Action == commitOffset {
-		a.noteCommitLocked(r.Name, r.Alone)
+		p.noteCommitLocked(r.Name, r.Alone)
 	}
 	return nil
 }
@@ -223,29 +230,30 @@ func fitsCommit(c *wire.ConsumerConfig, reads []string) bool {
 //
 // It returns text for the audit log: the settings that change, and a rewind by a client outside any group, which is how
 // operators reset offsets.
-func (a *Partition) commitOffsetLocked(name string, alone bool, c *consumers.Consumer, q *offsetRequest,
+func (p *Partition) commitOffsetLocked(name string, alone bool, c *consumers.Consumer, q *offsetRequest,
 	changed string) string {
 	localMisfit := c != nil && c.Definition == 0 && !fitsCommit(&c.Config, q.Reads)
 	if c == nil || localMisfit {
 		config := wire.ConsumerConfig{Kind: wire.KindPositions, Filters: q.Reads}
-		a.commands.Configure(name, q.Offset, &config)
+		p.commands.Configure(name, q.Offset, &config)
 		if c != nil {
 			changed = Differences(&c.Config, &config)
 		}
 	}
-	if start := uint64(a.part.Raft.LogStart()); c != nil && q.Offset >= start {
-		a.countLostOnMoveLocked(c, start)
+	if start := uint64(p.part.Raft.LogStart()); c != nil && q.Offset >= start {
+		// The commit moves the consumer past the records that retention has deleted, so count them now.
+		p.countLostOnMoveLocked(c, start)
 	}
 	// A rewind is a seek, which gives the consumer a new ID. Other code relies on a consumer with one ID never needing
 	// a processed record again.
 	if c != nil && q.Offset < c.Floor {
-		a.commands.Seek(c.ID, q.Offset)
-		a.countRewind(c, q.Offset)
+		p.commands.Seek(c.ID, q.Offset)
+		p.countRewind(c, q.Offset)
 		if alone {
 			changed = strings.TrimSuffix(fmt.Sprintf("offset %d back to %d, %s", c.Floor, q.Offset, changed), ", ")
 		}
 	}
-	a.commands.Commit(name, q.Offset, string(q.Metadata))
+	p.commands.Commit(name, q.Offset, string(q.Metadata))
 	return changed
 }
 
@@ -262,24 +270,24 @@ const (
 	standaloneMemberTime = time.Minute
 )
 
-func (a *Partition) noteCommitLocked(name string, alone bool) {
-	if a.commits == nil {
-		a.commits = make(map[string]lastCommit)
+func (p *Partition) noteCommitLocked(name string, alone bool) {
+	if p.commits == nil {
+		p.commits = make(map[string]lastCommit)
 	}
-	a.node.idleKafkaGroups.use(time.Now(), name)
-	a.commits[name] = lastCommit{at: time.Now(), alone: alone}
+	p.node.idleKafkaGroups.use(time.Now(), name)
+	p.commits[name] = lastCommit{at: time.Now(), alone: alone}
 }
 
-// forgetCommitsLocked drops old entries of a.commits and a.fences.
-func (a *Partition) forgetCommitsLocked(now time.Time) {
-	maps.DeleteFunc(a.commits, func(_ string, c lastCommit) bool { return now.Sub(c.at) > standaloneMemberTime })
-	maps.DeleteFunc(a.fences, func(_ string, f fence) bool { return now.Sub(f.since) > fenceTime })
+// forgetCommitsLocked drops old entries of p.commits and p.fences.
+func (p *Partition) forgetCommitsLocked(now time.Time) {
+	maps.DeleteFunc(p.commits, func(_ string, c lastCommit) bool { return now.Sub(c.at) > standaloneMemberTime })
+	maps.DeleteFunc(p.fences, func(_ string, f fence) bool { return now.Sub(f.since) > fenceTime })
 }
 
 // describeCommitLocked adds what the last commit says about the clients of a consumer. The members of a group may be on
 // their way to a new coordinator.
-func (a *Partition) describeCommitLocked(s *State) {
-	switch last, ok := a.commits[s.Name]; {
+func (p *Partition) describeCommitLocked(s *State) {
+	switch last, ok := p.commits[s.Name]; {
 	case !ok:
 	case !last.alone:
 		s.Rejoining = s.Rejoining || time.Since(last.at) < rejoinWithin

@@ -29,17 +29,18 @@ const fenceTime = time.Minute
 
 // overtakenLocked reports whether a later request of the same generation is stored. The two were concurrent, so r
 // counts as stored and then overwritten.
-func (a *Partition) overtakenLocked(r *offsetsRequest) bool {
-	f := a.fences[r.Name]
+func (p *Partition) overtakenLocked(r *offsetsRequest) bool {
+	f := p.fences[r.Name]
 	return f.holder == r.Fence && f.number > r.Number
 }
 
 // ticketLocked returns 0 if a request may write, and otherwise its ticket.
-func (a *Partition) ticketLocked(r *offsetsRequest, q *offsetRequest) uint64 {
-	if _, has := a.fences[r.Name]; !has {
-		a.fenceLocked(r.Name, "", 0)
+func (p *Partition) ticketLocked(r *offsetsRequest, q *offsetRequest) uint64 {
+	if _, has := p.fences[r.Name]; !has {
+		p.fenceLocked(r.Name, "", 0)
 	}
-	if f := a.fences[r.Name]; r.Fence != "" && r.Fence != f.holder && q.Ticket != f.ticket {
+	// A write needs no ticket if it has no generation, or if its generation wrote last.
+	if f := p.fences[r.Name]; r.Fence != "" && r.Fence != f.holder && q.Ticket != f.ticket {
 		return f.ticket
 	}
 	return 0
@@ -47,12 +48,13 @@ func (a *Partition) ticketLocked(r *offsetsRequest, q *offsetRequest) uint64 {
 
 // fenceLocked records a write by a generation, and issues a new ticket. holder is the Generation.Fence, or "" if nobody
 // has written yet. stored is the Generation.Number of the request once it is stored, and 0 before.
-func (a *Partition) fenceLocked(name, holder string, stored uint64) {
-	if a.fences == nil {
-		a.fences = make(map[string]fence)
+func (p *Partition) fenceLocked(name, holder string, stored uint64) {
+	if p.fences == nil {
+		p.fences = make(map[string]fence)
 	}
-	if f := a.fences[name]; f.holder == holder {
+	if f := p.fences[name]; f.holder == holder {
+		// Writes of one generation can complete out of order, and the number must not go back.
 		stored = max(stored, f.number)
 	}
-	a.fences[name] = fence{holder: holder, number: stored, ticket: rand.Uint64() | 1, since: time.Now()}
+	p.fences[name] = fence{holder: holder, number: stored, ticket: rand.Uint64() | 1, since: time.Now()}
 }

@@ -19,8 +19,8 @@ import (
 const (
 	// maxIdle is how many idle groups a node watches.
 	maxIdle = 100
-	// A group is idle once standaloneMemberTime has passed since its last member or commit. If it was in use for establishedAfter
-	// or longer, it has more likely failed or runs daily, so it is idle only after establishedFor.
+	// A group is idle once standaloneMemberTime has passed since its last member or commit. If it was in use for
+	// establishedAfter or longer, it has more likely failed or runs daily, so it is idle only after establishedFor.
 	establishedAfter = 10 * time.Minute
 	establishedFor   = 48 * time.Hour
 )
@@ -56,6 +56,7 @@ func (g *idleGroups) choose(now time.Time, groups map[string]bool) {
 		if quiet := now.Sub(u.last); quiet >= establishedFor {
 			delete(g.used, name)
 		} else if quiet < standaloneMemberTime || u.last.Sub(u.first) >= establishedAfter {
+			// The group is in use, or was in use for long enough to stay watched.
 			delete(groups, name)
 		}
 	}
@@ -75,27 +76,27 @@ func (g *idleGroups) current() map[string]bool {
 // findIdle looks for idle groups in the partitions that this node leads.
 func (cs *Consumers) findIdle(now time.Time) {
 	groups := make(map[string]bool, len(cs.idleKafkaGroups.current()))
-	for a := range cs.Led {
-		a.mu.Lock()
-		for c := range a.state.All() {
-			if a.ofKafkaLocked(c) {
+	for p := range cs.Led {
+		p.mu.Lock()
+		for c := range p.state.All() {
+			if p.ofKafkaLocked(c) {
 				groups[c.Name] = true
 			}
 		}
-		a.mu.Unlock()
+		p.mu.Unlock()
 	}
 	cs.idleKafkaGroups.choose(now, groups)
 }
 
 // splitLocked returns the consumers that background work watches, in the order of their names, and up to maxSkipped of
 // the idle Kafka groups that it skips. Unless wanted is nil, it returns only those with a wanted name.
-func (a *Partition) splitLocked(maxSkipped int, wanted func(string) bool) (watched, skipped []*consumers.Consumer) {
-	idle := a.node.idleKafkaGroups.current()
-	for c := range a.state.All() {
+func (p *Partition) splitLocked(maxSkipped int, wanted func(string) bool) (watched, skipped []*consumers.Consumer) {
+	idle := p.node.idleKafkaGroups.current()
+	for c := range p.state.All() {
 		if wanted != nil && !wanted(c.Name) {
 			continue
 		}
-		if !idle[c.Name] || !a.ofKafkaLocked(c) {
+		if !idle[c.Name] || !p.ofKafkaLocked(c) {
 			watched = append(watched, c)
 		} else if len(skipped) < maxSkipped {
 			skipped = append(skipped, c)
@@ -106,16 +107,16 @@ func (a *Partition) splitLocked(maxSkipped int, wanted func(string) bool) (watch
 }
 
 // watchedStates describes the consumers that the node does not skip.
-func (a *Partition) watchedStates() []State {
-	watched, _ := a.splitStates(0, nil)
+func (p *Partition) watchedStates() []State {
+	watched, _ := p.splitStates(0, nil)
 	return watched
 }
 
 // splitStates describes the consumers that splitLocked returns, and marks the skipped ones as Unwatched.
-func (a *Partition) splitStates(maxSkipped int, wanted func(string) bool) (watched, skipped []State) {
+func (p *Partition) splitStates(maxSkipped int, wanted func(string) bool) (watched, skipped []State) {
 	n := 0
-	all := a.statesOf(func() []*consumers.Consumer {
-		watched, skipped := a.splitLocked(maxSkipped, wanted)
+	all := p.statesOf(func() []*consumers.Consumer {
+		watched, skipped := p.splitLocked(maxSkipped, wanted)
 		n = len(watched)
 		return append(watched, skipped...)
 	})

@@ -32,11 +32,11 @@ func (cs *Consumers) groupsHere(name string) (all []State) {
 		kafka  bool
 	}
 	done := make(map[key]bool)
-	for a := range cs.Led {
-		st := a.part.Stream()
-		a.mu.Lock()
-		for _, c := range a.namedLocked(name) {
-			k := key{stream: st.ID, name: c.Name, kafka: a.ofKafkaLocked(c)}
+	for p := range cs.Led {
+		st := p.part.Stream()
+		p.mu.Lock()
+		for _, c := range p.namedLocked(name) {
+			k := key{stream: st.ID, name: c.Name, kafka: p.ofKafkaLocked(c)}
 			if !done[k] && !ofNATS(st, c) {
 				done[k] = true
 				all = append(all, State{
@@ -48,12 +48,12 @@ func (cs *Consumers) groupsHere(name string) (all []State) {
 				})
 			}
 		}
-		a.mu.Unlock()
+		p.mu.Unlock()
 	}
 	return all
 }
 
 // ofKafkaLocked reports whether a Kafka client has committed for a consumer, and no native member has joined it since.
-func (a *Partition) ofKafkaLocked(c *consumers.Consumer) bool {
-	return c.Committed && c.Holder() == "" && a.groups[c.Name] == nil
+func (p *Partition) ofKafkaLocked(c *consumers.Consumer) bool {
+	return c.Committed && c.Holder() == "" && p.groups[c.Name] == nil
 }

@@ -176,11 +176,14 @@ func (o *openOffset) resolve(ctx context.Context, r *offsetsRequest, a *offsetAn
 		}
 		return true
 	case !o.Found:
+		// The consumer does not exist here, so the client must be allowed to create it.
 		o.Err = mayCreate(ctx, o.Stream)
 		if o.Err != nil {
 			return true
 		}
 	}
+	// The leader wants another round: for the scope that it has reported, or with a confirmed ticket. The error is
+	// returned only if the time runs out first.
 	o.authorizedFor = a.Has
 	o.Err = errFilterChanged(r.Name)
 	return false
@@ -218,6 +221,8 @@ func (cs *Consumers) askLeaders(ctx context.Context, r offsetsRequest, open []*o
 	}
 	for got := range peer.AskEach(ctx, cs.peers, slices.Collect(maps.Keys(led)), ask) {
 		for i, o := range led[got.From] {
+			// A missing answer, or one from a node that does not know the partition yet, counts as "no leader" and is
+			// retried.
 			a := &offsetAnswer{Err: ErrNoLeader(o.Stream, o.Partition)}
 			if st := cs.Catalog.State().Streams[o.Stream.ID]; st == nil || st.Deleted != 0 {
 				a.Err = cs.WireError(catalog.UnknownStream(o.Stream.Name, "was deleted"))

@@ -16,51 +16,53 @@ import (
 // confirms that its application has got the error. So if that member ends first, another one is warned.
 
 // noteLostLocked logs and counts unprocessed records in r that retention has deleted. The caller marks them as done.
-func (a *Partition) noteLostLocked(c *consumers.Consumer, r consumers.Range, count uint64) {
+func (p *Partition) noteLostLocked(c *consumers.Consumer, r consumers.Range, count uint64) {
 	if count == 0 {
 		return
 	}
-	a.node.Log.Warn("retention has deleted records that a consumer had not processed",
-		zap.String("consumer", c.Name), zap.String("stream", a.part.Stream().Name),
-		zap.Uint32("partition", a.part.Number),
+	p.node.Log.Warn("retention has deleted records that a consumer had not processed",
+		zap.String("consumer", c.Name), zap.String("stream", p.part.Stream().Name),
+		zap.Uint32("partition", p.part.Number),
 		zap.Uint64("first", r.Start), zap.Uint64("last", r.End-1), zap.Uint64("records", count))
-	a.commands.Lost(c.ID, r, count)
+	p.commands.Lost(c.ID, r, count)
 }
 
 // sumLost returns the range that covers the deleted ranges, and how many records they had. It does not count offsets
 // that a recovery has skipped.
-func (a *Partition) sumLost(ranges []consumers.Range) (all consumers.Range, count uint64) {
+func (p *Partition) sumLost(ranges []consumers.Range) (all consumers.Range, count uint64) {
 	all, _ = consumers.Sum(ranges)
 	for _, r := range ranges {
-		count += a.part.Missed(r.Start, r.End)
+		count += p.part.Missed(r.Start, r.End)
 	}
 	return all, count
 }
 
 // countLostOnMoveLocked counts the unprocessed records below the log start as lost, when a seek or a commit moves the
 // consumer. No member has to be warned then.
-func (a *Partition) countLostOnMoveLocked(c *consumers.Consumer, start uint64) {
-	if lost, count := a.sumLost(c.Left(0, start)); count > 0 {
-		a.noteLostLocked(c, lost, count)
-		a.commands.Told(c.ID, lost.End)
+func (p *Partition) countLostOnMoveLocked(c *consumers.Consumer, start uint64) {
+	if lost, count := p.sumLost(c.Left(0, start)); count > 0 {
+		p.noteLostLocked(c, lost, count)
+		p.commands.Told(c.ID, lost.End)
 	}
 }
 
 // Lose skips the deleted records of r for the member that owns the partition. It returns the warning to send to the
 // client, or nil.
 func (m *Member) Lose(r consumers.Range) *wire.Error {
-	a := m.partition
-	a.mu.Lock()
-	defer a.mu.Unlock()
+	p := m.partition
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	g := m.group
-	lost, count := a.sumLost(g.consumer.Left(max(r.Start, g.committed), r.End))
+	// The owner's commits may not be replicated yet, so g.consumer alone would count committed records as lost.
+	lost, count := p.sumLost(g.consumer.Left(max(r.Start, g.committed), r.End))
 	if m.gone || lost.Empty() {
 		return nil
 	}
-	a.commands.Done(g.consumer.ID, lost)
-	a.noteLostLocked(g.consumer, lost, count)
-	defer a.flushLocked()
+	p.commands.Done(g.consumer.ID, lost)
+	p.noteLostLocked(g.consumer, lost, count)
+	defer p.flushLocked()
 	if count == 0 {
+		// The offsets had no records (see sumLost), so there is nothing to warn of.
 		return nil
 	}
 	return g.lossWarningLocked(m, lost)
@@ -74,18 +76,18 @@ func (g *group) loseDeletedLocked() {
 
 // loseLocked skips the deleted records that no worker holds, and reports the ranges in left as lost.
 func (g *group) loseLocked(deleted consumers.Range, left []consumers.Range) {
-	a := g.partition
-	lost, count := a.sumLost(left)
-	g.queue.Pass(deleted, &a.commands)
+	p := g.partition
+	lost, count := p.sumLost(left)
+	g.queue.Pass(deleted, &p.commands)
 	if count > 0 {
-		a.noteLostLocked(g.consumer, lost, count)
+		p.noteLostLocked(g.consumer, lost, count)
 		m := g.memberToWarnLocked()
 		m.Client.Warn(g.lossWarningLocked(m, lost))
 	}
 }
 
-// repeatWarningsLocked warns a member of lost records that no application has confirmed, unless the member that was warned is
-// still connected.
+// repeatWarningsLocked warns a member of lost records that no application has confirmed, unless the member that was
+// warned is still connected.
 func (g *group) repeatWarningsLocked() {
 	g.repeatTombstoneWarningLocked()
 	if !g.consumer.Untold.Empty() && len(g.members) > 0 && !slices.Contains(g.members, g.warned) {
@@ -109,23 +111,23 @@ func (g *group) memberToWarnLocked() *Member {
 
 // lossWarningLocked returns the error that warns a member of lost records. The caller sends it.
 func (g *group) lossWarningLocked(m *Member, lost consumers.Range) *wire.Error {
-	a := g.partition
+	p := g.partition
 	g.warned = m
 	if !m.Notices { // this client cannot confirm the warning
 		g.confirmWarningLocked(m, lost.End)
 	}
 	message := fmt.Sprintf(
 		"stream %q partition %d: retention has deleted offsets %d to %d before consumer %q had processed them",
-		a.part.Stream().Name, a.part.Number,
+		p.part.Stream().Name, p.part.Number,
 		lost.Start, lost.End-1, g.consumer.Name)
-	if !env.CoversAll(a.part.Stream(), g.filters) {
+	if !env.CoversAll(p.part.Stream(), g.filters) {
 		message += " (some may not match its filter)"
 	}
 	return &wire.Error{
 		Code:    wire.CodeOffsetRange,
 		Value:   lost.End,
 		Message: message,
-		About:   a.part.About("").Or(wire.About{Consumer: g.consumer.Name}),
+		About:   p.part.About("").Or(wire.About{Consumer: g.consumer.Name}),
 	}
 }
 
@@ -148,6 +150,7 @@ func (g *group) noteSkippedLocked() {
 	if m := g.owner; m != nil && !g.granting {
 		skipped := m.Skipped.Load() // read it before Sent, which the member's event loop raises first
 		finished := g.processedBelowLocked()
+		// The offset may pass the skipped records only if the owner has committed all that it was sent.
 		if m.Sent.Load() <= finished && skipped > finished {
 			out.Done(g.consumer.ID, consumers.Range{End: skipped})
 		}

@@ -91,37 +91,41 @@ type Member struct {
 // Join makes m a member of a consumer that exists. It authorizes the client again, because the consumer may have
 // changed since Prepare. A member with the same name is evicted. positionLost says that the client must forget how far
 // it had read before.
-func (a *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (positionLost bool, err error) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	m.partition = a
+func (p *Partition) Join(m *Member, q *wire.Consume, may scope.Rights) (positionLost bool, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	m.partition = p
 	m.credit = int64(q.Credit)
-	c := a.state.Consumer(q.Consumer)
+	c := p.state.Consumer(q.Consumer)
 	switch {
-	case !a.leads || a.part.Gone.Load():
-		err = &raft.NotLeaderError{Group: a.part.Group}
-	case a.part.Stream().RefusesConsumers() != nil:
-		err = a.part.Stream().RefusesConsumers()
+	case !p.leads || p.part.Gone.Load():
+		err = &raft.NotLeaderError{Group: p.part.Group}
+	case p.part.Stream().RefusesConsumers() != nil:
+		err = p.part.Stream().RefusesConsumers()
 	case c == nil || c.Config.Kind != q.Config.Kind: // it was removed a moment ago
 		err = &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable, Message: fmt.Sprintf(
 			"consumer %q was removed: consume again to make a new one", q.Consumer)}
-	case c.Definition != q.ID || !a.syncNameLocked(c.Name): // the member keeps its place, so this is not FENCED
-		err = a.part.NotLeader()
+	case c.Definition != q.ID || !p.syncNameLocked(c.Name):
+		// The client, the partition and the catalog do not agree on the definition yet. The client should retry and
+		// keep its place, so the error is not FENCED.
+		err = p.part.NotLeader()
 	case !definitions.Subset(m.Filters, c.Config.Filters),
 		c.Definition == 0 && !slices.Equal(c.Config.Filters, m.Filters):
+		// A member may declare a subset of the filters of a consumer that the catalog defines. A local consumer's
+		// filters must be the same as the member's.
 		err = errFilterChanged(c.Name)
 	default:
-		err = scope.Authorize(may, c.Name, storedScope(a.part.Stream(), c), nil)
+		err = scope.Authorize(may, c.Name, storedScope(p.part.Stream(), c), nil)
 	}
 	m.gone = err != nil
 	if m.gone {
 		return false, err
 	}
-	a.currentGroupLocked(c.Name)
-	g := a.groupLocked(c)
+	p.currentGroupLocked(c.Name)
+	g := p.groupLocked(c)
 	m.group = g
 	i := slices.IndexFunc(g.members, func(other *Member) bool { return other.Name == m.Name })
-	g.members = append(g.members, m)
+	g.members = append(g.members, m) // before the eviction, which would close a group without members
 	if i >= 0 {
 		replaced := &wire.Error{
 			Code:    wire.CodeFenced,
@@ -271,6 +275,7 @@ func (g *group) leaveLocked(m *Member, lost bool) {
 	case g.queue != nil:
 		g.pumpLocked()
 		if g.warned == m || g.partition.tombstones[g.consumer.ID].awaits(m) {
+			// The member has left without confirming a warning, so another member has to get it.
 			g.afterLocked(g.repeatWarningsLocked)
 		}
 	default:

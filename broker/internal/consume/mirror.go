@@ -89,6 +89,7 @@ func (cs *Consumers) mirrorHere(ctx context.Context, r MirrorRequest) (MirrorOut
 		return MirrorOutcome{}, err
 	}
 	m := &mirroring{node: cs, MirrorRequest: &r, part: p, out: MirrorOutcome{Refused: make(map[string]string)}}
+	// This node's catalog may only be behind the sender's, so it catches up before run refuses the request.
 	if m.checkCurrent() != nil && cs.replicas.CatchUp(ctx, r.Stream) != nil {
 		return MirrorOutcome{}, p.NotLeader()
 	}
@@ -134,14 +135,14 @@ func (m *mirroring) run() error {
 	if err := all.Wait(); err != nil || !m.Compare {
 		return err
 	}
-	a := Of(m.part)
-	names, err := a.namesAfter("")
+	p := Of(m.part)
+	names, err := p.namesAfter("")
 	slices.Sort(m.Names)
 	for _, name := range names {
-		if _, found := slices.BinarySearch(m.Names, name); found || !a.has(name) {
+		if _, found := slices.BinarySearch(m.Names, name); found || !p.has(name) {
 			continue
 		}
-		if c, uses := a.savedConsumer(name); c != nil {
+		if c, uses := p.savedConsumer(name); c != nil {
 			m.out.Others = append(m.out.Others, OtherConsumer{Name: name, Scope: *uses, Expires: c.Config.Expire != 0})
 		}
 	}
@@ -155,9 +156,9 @@ func (m *mirroring) run() error {
 
 // remove removes a consumer from a standby stream, unless its scope has changed.
 func (m *mirroring) remove(other OtherConsumer) error {
-	a := Of(m.part)
-	defer a.Claim(other.Name)()
-	if c, uses := a.savedConsumer(other.Name); c == nil || !uses.Equal(other.Scope) || !m.part.Stream().Standby() {
+	p := Of(m.part)
+	defer p.Claim(other.Name)()
+	if c, uses := p.savedConsumer(other.Name); c == nil || !uses.Equal(other.Scope) || !m.part.Stream().Standby() {
 		return nil
 	}
 	return m.edit(other.Name, func(now *consumers.Consumer, out *consumers.Commands) { out.Remove(now.ID) })
@@ -185,7 +186,7 @@ func (m *mirroring) store(data []byte) error {
 		m.refuse(copied.Name, m.node.WireError(err).Message)
 		return nil
 	}
-	a := Of(m.part)
+	p := Of(m.part)
 	standby := m.part.Stream().Standby()
 	// If the stream removes acked records, the mirror's log may start later than the source's, because its segments end
 	// at other offsets. That is no loss.
@@ -197,13 +198,14 @@ func (m *mirroring) store(data []byte) error {
 	if copied.Note != "" && !standby {
 		defer m.node.OnConsumerChange(m.Stream, copied.Name)
 	}
-	defer a.Claim(copied.Name)()
-	switch existing, existingScope := a.savedConsumer(copied.Name); {
+	defer p.Claim(copied.Name)()
+	switch existing, existingScope := p.savedConsumer(copied.Name); {
 	case existing != nil && !m.mayReplace(*existingScope, copied):
+		// The sender has to authorize the client for the existing consumer, and then asks again.
 		return nil
-	case !a.has(copied.Name):
+	case !p.has(copied.Name):
 		var outdated error
-		err = cmp.Or(a.Command(func(out *consumers.Commands) {
+		err = cmp.Or(p.Command(func(out *consumers.Commands) {
 			outdated = m.checkCurrent()
 			if outdated == nil {
 				copied.Create(out)
@@ -212,10 +214,12 @@ func (m *mirroring) store(data []byte) error {
 	case copied.Same(*existing):
 		return nil
 	case !standby:
+		// Clients may use the consumer here, so replacing it would drop their acks.
 		return m.merge(copied, existing)
 	case copied.Extends(existing): // the copy only has more progress
 		return m.edit(copied.Name, copied.Follow)
 	default:
+		// The copy has been changed or moved back at the source. Progress cannot be taken away, so create it again.
 		err = m.edit(copied.Name, func(now *consumers.Consumer, out *consumers.Commands) {
 			out.Remove(now.ID)
 			copied.Create(out)
@@ -224,7 +228,7 @@ func (m *mirroring) store(data []byte) error {
 	if err != nil {
 		return err
 	}
-	return a.edit(copied.Name, copied.Follow) // also after a promotion, because the consumer has only its floor so far
+	return p.edit(copied.Name, copied.Follow) // also after a promotion, because the consumer has only its floor so far
 }
 
 // mayReplace reports whether the client is authorized to change the existing consumer with the name of c. If not, it
@@ -242,7 +246,7 @@ func (m *mirroring) mayReplace(existingScope scope.Consumer, c *saved.Consumer) 
 
 // merge adds the progress of a copied consumer to an existing one that clients may use. It never moves that one back.
 func (m *mirroring) merge(copied, existing *saved.Consumer) error {
-	a := Of(m.part)
+	p := Of(m.part)
 	switch {
 	case existing.Config.Kind != copied.Config.Kind || (existing.Note == "") != (copied.Note == ""):
 		m.refuse(copied.Name, "another kind of consumer has its name here")
@@ -253,7 +257,7 @@ func (m *mirroring) merge(copied, existing *saved.Consumer) error {
 		m.out.Ahead = append(m.out.Ahead, copied.Name)
 		m.mu.Unlock()
 	case existing.Floor < copied.Floor:
-		if err := a.passBelow(copied.Name, copied.Floor); err != nil {
+		if err := p.passBelow(copied.Name, copied.Floor); err != nil {
 			return err
 		}
 	}
@@ -272,9 +276,9 @@ func (m *mirroring) refuse(name, why string) {
 }
 
 // passBelow marks the records of a consumer below an offset as processed, even if it has members.
-func (a *Partition) passBelow(name string, to uint64) error {
+func (p *Partition) passBelow(name string, to uint64) error {
 	const keepsAcks = true
-	return a.edit(name, func(c *consumers.Consumer, _ *consumers.Commands) {
-		a.seekLocked(c, a.part.Start(), to, keepsAcks)
+	return p.edit(name, func(c *consumers.Consumer, _ *consumers.Commands) {
+		p.seekLocked(c, p.part.Start(), to, keepsAcks)
 	})
 }

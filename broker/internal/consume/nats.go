@@ -22,19 +22,19 @@ import (
 // methods of this file to store and load their state.
 
 // Stored returns the progress of the consumer with this name.
-func (a *Partition) Stored(name string) (s external.Stored, ok bool) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	c := a.state.Consumer(name)
+func (p *Partition) Stored(name string) (s external.Stored, ok bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	c := p.state.Consumer(name)
 	if c == nil {
 		return s, false
 	}
-	return a.storedOf(c), true
+	return p.storedOf(c), true
 }
 
-func (a *Partition) storedOf(c *consumers.Consumer) external.Stored {
+func (p *Partition) storedOf(c *consumers.Consumer) external.Stored {
 	s := external.Stored{ID: c.ID, From: c.Floor, To: c.End(), Untold: c.Untold}
-	skipped := a.part.Skipped()
+	skipped := p.part.Skipped()
 	for _, r := range c.Left(c.Floor, s.To) {
 		s.Open = slices.AppendSeq(s.Open, skipped.Used(r.Start, r.End).All)
 	}
@@ -42,18 +42,18 @@ func (a *Partition) storedOf(c *consumers.Consumer) external.Stored {
 }
 
 // Kept returns the progress, the settings and the counters of the consumer with this name.
-func (a *Partition) Kept(name string) (k external.Kept, ok bool) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	c := a.state.Consumer(name)
+func (p *Partition) Kept(name string) (k external.Kept, ok bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	c := p.state.Consumer(name)
 	if c == nil {
 		return k, false
 	}
 	return external.Kept{
-		Stored:   a.storedOf(c),
+		Stored:   p.storedOf(c),
 		Left:     c.Left(c.Floor, c.End()),
 		Kind:     c.Config.Kind,
-		Scope:    storedScope(a.part.Stream(), c),
+		Scope:    storedScope(p.part.Stream(), c),
 		Note:     c.Note,
 		Mark:     c.Counters(),
 		Failures: c.Failures(),
@@ -62,12 +62,12 @@ func (a *Partition) Kept(name string) (k external.Kept, ok bool) {
 
 // Notes returns the note (the encoded settings) of each NATS consumer, by the consumer's name. A note is empty if the
 // catalog has the settings.
-func (a *Partition) Notes() map[string]string {
-	st := a.part.Stream()
-	a.mu.Lock()
-	defer a.mu.Unlock()
+func (p *Partition) Notes() map[string]string {
+	st := p.part.Stream()
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	notes := make(map[string]string)
-	for c := range a.state.All() {
+	for c := range p.state.All() {
 		if ofNATS(st, c) {
 			notes[c.Name] = c.Note
 		}
@@ -91,37 +91,38 @@ func CountNATS(ctx context.Context, replicas *replica.Replicas, st *catalog.Stre
 // Keep creates a NATS consumer that begins at the offset from, and returns its ID. If there is one with this name, only
 // its settings change. note is the settings as the NATS front end has encoded them. If id is not 0, there must be a
 // consumer with that ID. The caller holds the lock on the name. Error: external.ErrMoved.
-func (a *Partition) Keep(name string, id, from uint64, config *wire.ConsumerConfig, note string) (uint64, error) {
-	defer a.Changed(name)
+func (p *Partition) Keep(name string, id, from uint64, config *wire.ConsumerConfig, note string) (uint64, error) {
+	defer p.Changed(name)
 	keep := func(out *consumers.Commands) { out.ConfigureNoted(name, from, config, note) }
 	if id != 0 {
-		return id, a.commandFor(name, id, func(_ *consumers.Consumer, out *consumers.Commands) { keep(out) })
+		return id, p.commandFor(name, id, func(_ *consumers.Consumer, out *consumers.Commands) { keep(out) })
 	}
-	if err := a.node.peers.CheckRoom(a.part.Stream(), a.part.Number); err != nil {
+	if err := p.node.peers.CheckRoom(p.part.Stream(), p.part.Number); err != nil {
 		return 0, err
 	}
-	if err := a.Command(keep); err != nil {
+	if err := p.Command(keep); err != nil {
 		return 0, err
 	}
-	if err := a.node.Definer.Leave(a.node.Ctx, name, a.part.Stream()); err != nil {
+	// The NATS consumer has taken the name over in this stream, so a consumer of the catalog must leave the stream.
+	if err := p.node.Definer.Leave(p.node.Ctx, name, p.part.Stream()); err != nil {
 		return 0, err
 	}
-	return a.idOf(name)
+	return p.idOf(name)
 }
 
-func (a *Partition) idOf(name string) (uint64, error) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if c := a.state.Consumer(name); c != nil {
+func (p *Partition) idOf(name string) (uint64, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if c := p.state.Consumer(name); c != nil {
 		return c.ID, nil
 	}
 	return 0, external.ErrMoved
 }
 
 // commandFor changes a consumer as edit does, but only if it still has this ID. Otherwise it returns external.ErrMoved.
-func (a *Partition) commandFor(name string, id uint64, add func(*consumers.Consumer, *consumers.Commands)) error {
+func (p *Partition) commandFor(name string, id uint64, add func(*consumers.Consumer, *consumers.Commands)) error {
 	moved := external.ErrMoved
-	err := a.edit(name, func(c *consumers.Consumer, out *consumers.Commands) {
+	err := p.edit(name, func(c *consumers.Consumer, out *consumers.Commands) {
 		if c.ID == id {
 			moved = nil
 			add(c, out)
@@ -131,32 +132,32 @@ func (a *Partition) commandFor(name string, id uint64, add func(*consumers.Consu
 }
 
 // Store stores the progress of a consumer. Error: external.ErrMoved.
-func (a *Partition) Store(name string, id uint64, p *external.Progress) error {
-	return a.commandFor(name, id, func(c *consumers.Consumer, out *consumers.Commands) {
-		a.noteLostLocked(c, consumers.Range{Start: p.Lost.Start, End: p.Lost.End}, p.Lost.Count)
-		if p.Told > 0 {
-			a.commands.Told(id, p.Told)
+func (p *Partition) Store(name string, id uint64, progress *external.Progress) error {
+	return p.commandFor(name, id, func(c *consumers.Consumer, out *consumers.Commands) {
+		p.noteLostLocked(c, consumers.Range{Start: progress.Lost.Start, End: progress.Lost.End}, progress.Lost.Count)
+		if progress.Told > 0 {
+			p.commands.Told(id, progress.Told)
 		}
-		for _, r := range p.Done {
+		for _, r := range progress.Done {
 			out.Done(id, r)
 		}
-		for i := range p.Failures {
-			out.Failed(id, &p.Failures[i])
+		for i := range progress.Failures {
+			out.Failed(id, &progress.Failures[i])
 		}
-		out.Mark(id, p.Mark)
+		out.Mark(id, progress.Mark)
 	})
 }
 
 // Restart moves a consumer to an offset, so that all records from there on are redelivered, and returns its new ID.
 // Error: external.ErrMoved.
-func (a *Partition) Restart(name string, id, offset uint64) (uint64, error) {
-	start := uint64(a.part.Raft.LogStart())
+func (p *Partition) Restart(name string, id, offset uint64) (uint64, error) {
+	start := uint64(p.part.Raft.LogStart())
 	const keepsAcks = false
-	seek := func(c *consumers.Consumer, _ *consumers.Commands) { a.seekLocked(c, start, offset, keepsAcks) }
-	if err := a.commandFor(name, id, seek); err != nil {
+	seek := func(c *consumers.Consumer, _ *consumers.Commands) { p.seekLocked(c, start, offset, keepsAcks) }
+	if err := p.commandFor(name, id, seek); err != nil {
 		return 0, err
 	}
-	return a.idOf(name)
+	return p.idOf(name)
 }
 
 // natsMember stands for NATS clients among the members of a consumer.
@@ -167,18 +168,19 @@ const natsMember = "(NATS)"
 const natsGracePeriod = time.Minute
 
 // Watch registers the live status of a NATS consumer, so that descriptions of it include that, until stop is called.
-func (a *Partition) Watch(name string, use *atomic.Pointer[external.Use]) (stop func()) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.natsStatus == nil {
-		a.natsStatus = make(map[string]*atomic.Pointer[external.Use])
+func (p *Partition) Watch(name string, use *atomic.Pointer[external.Use]) (stop func()) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.natsStatus == nil {
+		p.natsStatus = make(map[string]*atomic.Pointer[external.Use])
 	}
-	a.natsStatus[name] = use
+	p.natsStatus[name] = use
 	return func() {
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		if a.natsStatus[name] == use {
-			delete(a.natsStatus, name)
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if p.natsStatus[name] == use {
+			// Only this registration is removed: a later Watch may have replaced it.
+			delete(p.natsStatus, name)
 		}
 	}
 }

@@ -12,10 +12,10 @@ import (
 
 // Needs returns the records that each consumer has not processed. A stream that removes a record once all consumers
 // have acked it uses this to keep the others (package streamrules).
-func (a *Partition) Needs() (all []streamrules.Consumer) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for _, c := range a.state.Consumers() {
+func (p *Partition) Needs() (all []streamrules.Consumer) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, c := range p.state.Consumers() {
 		one := streamrules.Consumer{ID: c.ID, Name: c.Name, Filters: c.Config.Filters}
 		for _, r := range c.Left(0, math.MaxUint64) {
 			one.Left.Append(offsets.Range(r))
@@ -25,10 +25,10 @@ func (a *Partition) Needs() (all []streamrules.Consumer) {
 		}
 		all = append(all, one)
 	}
-	a.followLocked()
+	p.followLocked()
 	// Until the partition has stored the start or the new filters of a consumer, that consumer may need any record.
-	for name := range a.follower.due {
-		if s := a.stepLocked(name); s.need == needBinding && s.reads {
+	for name := range p.follower.due {
+		if s := p.stepLocked(name); s.need == needBinding && s.reads {
 			one := streamrules.Consumer{
 				// It has no ID in the partition yet, so take one that no other has.
 				ID:      math.MaxUint64 - s.definition.Revision,
@@ -44,10 +44,10 @@ func (a *Partition) Needs() (all []streamrules.Consumer) {
 
 // PassRemoved marks the removed records of [from, to) as processed for all consumers, so that they do not count as lost
 // when the log start passes them.
-func (a *Partition) PassRemoved(from, to uint64) error {
-	a.awaitSteps()
-	return a.Command(func(out *consumers.Commands) {
-		for _, c := range a.state.Consumers() {
+func (p *Partition) PassRemoved(from, to uint64) error {
+	p.awaitSteps()
+	return p.Command(func(out *consumers.Commands) {
+		for _, c := range p.state.Consumers() {
 			canStore := c.Floor >= from || c.Config.Kind == wire.KindQueue // a consumer group stores only one offset
 			if c.Floor < to && canStore {
 				out.Done(c.ID, consumers.Range{Start: from, End: to})

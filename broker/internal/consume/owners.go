@@ -44,8 +44,8 @@ func (o *owners) of(g *group) *Member {
 		names[i] = m.Name
 	}
 	slices.Sort(names)
-	a := g.partition
-	state := a.node.Catalog.State()
+	p := g.partition
+	state := p.node.Catalog.State()
 	basis := ownersBasis{
 		streams: state.MapVersion,
 		members: strings.Join(names, "\x00"),
@@ -72,7 +72,7 @@ func (o *owners) of(g *group) *Member {
 		}
 		o.known[g.consumer.Name] = k
 	}
-	name := k.by[replica.Key{Stream: a.part.Stream().ID, Number: a.part.Number}]
+	name := k.by[replica.Key{Stream: p.part.Stream().ID, Number: p.part.Number}]
 	for _, m := range g.members {
 		if m.Name == name {
 			return m

@@ -6,7 +6,8 @@ import (
 	"github.com/tidewire/tidewire/internal/consumers"
 )
 
-// joinConsumerGroupLocked adds a member to a consumer group. It returns whether the client must forget how far it had read.
+// joinConsumerGroupLocked adds a member to a consumer group. It returns whether the client must forget how far it had
+// read.
 //
 // A member that joins again may continue after the last record that its application got, but only if no other member
 // has owned the partition since. Another owner may have processed older records again, and then the later records must
@@ -14,7 +15,7 @@ import (
 func (g *group) joinConsumerGroupLocked(m *Member) (positionLost bool) {
 	g.awaitHolderLocked()
 	g.balanceLocked()
-	a := g.partition
+	p := g.partition
 	if !m.Notices { // this client does not understand the result
 		return false
 	}
@@ -23,7 +24,8 @@ func (g *group) joinConsumerGroupLocked(m *Member) (positionLost bool) {
 		g.grantLocked(m)
 	}
 	if wasOwner && g.owner == m {
-		m.mayHaveBelow = uint64(a.part.Raft.HighWatermark())
+		// This leader does not know what the member got before, so it accepts commits up to the high watermark.
+		m.mayHaveBelow = uint64(p.part.Raft.HighWatermark())
 		return false
 	}
 	return true
@@ -69,6 +71,8 @@ func (g *group) balanceLocked() {
 	case g.owner == nil:
 		g.grantLocked(best)
 	case mustReturn && !g.recalled && !g.granting:
+		// A member that has not been told of its grant cannot return the partition. grantLocked calls balanceLocked
+		// again once it has told the member.
 		g.recalled = true
 		g.owner.Client.Recall()
 	}
@@ -76,9 +80,9 @@ func (g *group) balanceLocked() {
 
 // Balance checks whether the partition should move to another member, and starts the move.
 func (m *Member) Balance() {
-	a := m.partition
-	a.mu.Lock()
-	defer a.mu.Unlock()
+	p := m.partition
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	if !m.gone && m.group.queue == nil {
 		m.group.balanceLocked()
 	}

@@ -36,6 +36,7 @@ type consumerSample struct {
 // next returns the sample that follows s. known is false if the consumer has no earlier sample.
 func (s consumerSample) next(c *State, known bool, now time.Time) consumerSample {
 	paused := c.PausedUntil != 0 || c.Stalled == api.MembersPaused
+	// A consumer that is new, has nothing to do or is paused is not stuck, so its idle times start again.
 	resetIdle := !known || c.unacked() == 0 || paused
 	if resetIdle || c.Processed != s.processed {
 		s.processed = c.Processed
@@ -57,12 +58,12 @@ func (s consumerSample) next(c *State, known bool, now time.Time) consumerSample
 }
 
 // SamplePace records the progress of the consumers. The node calls it whenever it samples the partition's traffic.
-func (a *Partition) SamplePace(now time.Time) {
+func (p *Partition) SamplePace(now time.Time) {
 	var all []State
-	if !a.part.Gone.Load() && a.part.Raft.IsLeader() && a.everUsed() {
-		all = a.watchedStates()
+	if !p.part.Gone.Load() && p.part.Raft.IsLeader() && p.everUsed() {
+		all = p.watchedStates()
 	}
-	a.pace.sample(now, all)
+	p.pace.sample(now, all)
 }
 
 // sample adds a sample, and drops the oldest.
@@ -99,6 +100,7 @@ func (p *pace) addProgress(all []State, now time.Time) {
 	defer p.mu.Unlock()
 	for i := range all {
 		c := &all[i]
+		// The speed is measured from the oldest sample that has the consumer.
 		for _, s := range p.samples {
 			if old, known := s.consumers[c.ID]; known {
 				c.Speed = float64(c.Processed-min(c.Processed, old.processed)) / traffic.RateSeconds(s.at, now)

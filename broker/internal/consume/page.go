@@ -63,12 +63,12 @@ func (cs *Consumers) lastOfPage(r api.ConsumerRange) (through string) {
 			through = names[r.Most-1]
 		}
 	}
-	for a := range cs.Led {
-		if !r.HasStream(a.part.Stream().ID) {
+	for p := range cs.Led {
+		if !r.HasStream(p.part.Stream().ID) {
 			continue
 		}
-		a.mu.Lock()
-		for c := range a.state.All() {
+		p.mu.Lock()
+		for c := range p.state.All() {
 			if !r.HasName(c.Name, through) {
 				continue
 			}
@@ -77,7 +77,7 @@ func (cs *Consumers) lastOfPage(r api.ConsumerRange) (through string) {
 				keepFirst()
 			}
 		}
-		a.mu.Unlock()
+		p.mu.Unlock()
 	}
 	keepFirst()
 	return through

@@ -31,10 +31,12 @@ type Partition struct {
 	counts counts // the cached lag of each consumer
 	pace   pace   // how fast each consumer processes records
 
-	mu         sync.Mutex
-	state      consumers.State
-	leads      bool
-	groups     map[string]*group                        // by the name of the consumer
+	mu     sync.Mutex
+	state  consumers.State
+	leads  bool
+	groups map[string]*group // by the name of the consumer
+	// commands and the three lists after it collect the work for the next round of flush, which takes them all at once.
+	// The groups act on a command before it is replicated, so all members end if replication fails (failMembers).
 	commands   consumers.Commands                       // for the next log entry
 	settling   []*Member                                // the members whose CONSUMED frames those commands cover
 	waiting    []chan<- error                           // get the result of replicating the commands
@@ -68,53 +70,53 @@ func (cs *Consumers) Attach(p *replica.Partition) replica.Attachment {
 func Of(p *replica.Partition) *Partition { return p.Attached.(*Partition) }
 
 // Apply implements raft.Attachment.
-func (a *Partition) Apply(data []byte) error {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	defer a.noteFenceLocked(a.state.Fence())
-	a.noteUnstartedLocked()
-	err := a.state.ApplyPlacing(data, a.notePlacedLocked)
-	for name := range a.follower.due { // apply new filters before any later record is delivered
-		a.currentGroupLocked(name)
+func (p *Partition) Apply(data []byte) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	defer p.noteFenceLocked(p.state.Fence())
+	p.noteUnstartedLocked()
+	err := p.state.ApplyPlacing(data, p.notePlacedLocked)
+	for name := range p.follower.due { // apply new filters before any later record is delivered
+		p.currentGroupLocked(name)
 	}
 	return err
 }
 
 // Skip implements raft.Skipper.
-func (a *Partition) Skip() {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.state.Skip()
+func (p *Partition) Skip() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.state.Skip()
 }
 
 // Snapshot implements raft.Attachment.
-func (a *Partition) Snapshot() []byte {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.state.Snapshot()
+func (p *Partition) Snapshot() []byte {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.state.Snapshot()
 }
 
 // Restore implements raft.Attachment.
-func (a *Partition) Restore(data []byte) error {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	defer a.noteFenceLocked(a.state.Fence())
-	return a.state.Restore(data)
+func (p *Partition) Restore(data []byte) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	defer p.noteFenceLocked(p.state.Fence())
+	return p.state.Restore(data)
 }
 
 // noteFenceLocked copies the stream revision that Fence has stored to the replica, if it differs from before.
-func (a *Partition) noteFenceLocked(before uint64) {
-	if now := a.state.Fence(); now != before {
-		a.part.Fence.Store(now)
+func (p *Partition) noteFenceLocked(before uint64) {
+	if now := p.state.Fence(); now != before {
+		p.part.Fence.Store(now)
 	}
 }
 
 // Fence applies the current role of the stream, such as standby or read-only, to the members. It also stores the
 // stream's revision, so that no later leader serves with an older one.
-func (a *Partition) Fence() error {
-	return a.Command(func(out *consumers.Commands) {
-		st := a.part.Stream()
-		for _, g := range a.groups {
+func (p *Partition) Fence() error {
+	return p.Command(func(out *consumers.Commands) {
+		st := p.part.Stream()
+		for _, g := range p.groups {
 			if err := st.RefusesConsumers(); err != nil {
 				g.endLocked(err)
 			} else {
@@ -126,66 +128,69 @@ func (a *Partition) Fence() error {
 }
 
 // Lead is called when this node begins to lead the partition, and when it stops.
-func (a *Partition) Lead(leads bool) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.leads = leads
-	a.fences = nil
-	a.follower.catalogConfirmed = false
+func (p *Partition) Lead(leads bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.leads = leads
+	p.fences = nil
+	p.follower.catalogConfirmed = false
 	if leads {
-		a.election = holdersOf(&a.state)
-		a.takeover = time.Now()
+		p.election = holdersOf(&p.state)
+		p.takeover = time.Now()
 	} else {
-		a.resetLocked(&raft.NotLeaderError{Group: a.part.Group})
+		p.resetLocked(&raft.NotLeaderError{Group: p.part.Group})
 	}
-	a.followLocked()
-	a.inheritLocked()
-	a.resumeLettersLocked()
+	p.followLocked()
+	p.inheritLocked()
+	p.resumeLettersLocked()
 }
 
 // resetLocked ends all members with err.
-func (a *Partition) resetLocked(err error) {
-	for _, g := range a.groups {
+func (p *Partition) resetLocked(err error) {
+	for _, g := range p.groups {
 		g.endLocked(err)
 	}
-	for _, w := range a.waiting {
+	for _, w := range p.waiting {
 		w <- err
 	}
-	a.commands = consumers.Commands{}
-	a.settling = nil
-	a.waiting = nil
-	a.afterFlush = nil
-	a.rosters = nil
+	p.commands = consumers.Commands{}
+	p.settling = nil
+	p.waiting = nil
+	p.afterFlush = nil
+	p.rosters = nil
 }
 
-// Command calls add, with a.mu held, to add commands. It replicates them, and returns when they are applied. It must
+// Command calls add, with p.mu held, to add commands. It replicates them, and returns when they are applied. It must
 // not be called on an event loop.
-func (a *Partition) Command(add func(*consumers.Commands)) error {
+func (p *Partition) Command(add func(*consumers.Commands)) error {
 	done := make(chan error, 1)
-	a.mu.Lock()
-	if !a.leads {
-		a.mu.Unlock()
-		return &raft.NotLeaderError{Group: a.part.Group, Leader: a.part.Raft.Group().Leader()}
+	p.mu.Lock()
+	if !p.leads {
+		p.mu.Unlock()
+		return &raft.NotLeaderError{Group: p.part.Group, Leader: p.part.Raft.Group().Leader()}
 	}
-	add(&a.commands)
-	a.waiting = append(a.waiting, done)
-	a.flushLocked()
-	flushing := a.flushing
-	a.mu.Unlock()
+	add(&p.commands)
+	p.waiting = append(p.waiting, done)
+	p.flushLocked()
+	flushing := p.flushing
+	p.mu.Unlock()
 	if !flushing {
+		// The node is stopping and starts no goroutine, so nothing would ever send to done.
 		return env.ErrDraining
 	}
 	return <-done
 }
 
 // Advanced wakes the queues that wait for later records. The goroutine of the state machine calls it after each commit.
-func (a *Partition) Advanced() {
-	if a.caughtUp.Load() > 0 && a.waking.CompareAndSwap(false, true) {
-		a.node.Requests.Go(func() {
-			a.waking.Store(false)
-			a.mu.Lock()
-			defer a.mu.Unlock()
-			for _, g := range a.groups {
+func (p *Partition) Advanced() {
+	// waking merges the commits that arrive before the goroutine runs. The goroutine clears it before it looks at the
+	// queues, so that a later commit starts another one and no wake-up is lost.
+	if p.caughtUp.Load() > 0 && p.waking.CompareAndSwap(false, true) {
+		p.node.Requests.Go(func() {
+			p.waking.Store(false)
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			for _, g := range p.groups {
 				if g.caughtUp {
 					g.pumpLocked()
 				}
@@ -195,7 +200,7 @@ func (a *Partition) Advanced() {
 }
 
 // Replica returns the replica to which these consumers belong.
-func (a *Partition) Replica() *replica.Partition { return a.part }
+func (p *Partition) Replica() *replica.Partition { return p.part }
 
 // Led yields the partitions that this node leads.
 func (cs *Consumers) Led(yield func(*Partition) bool) {

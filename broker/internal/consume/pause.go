@@ -27,10 +27,10 @@ func pausedUntil(st *catalog.Stream, c *consumers.Consumer) int64 {
 
 // pause pauses a consumer until a time, or resumes it with 0. The caller has claimed its name. For a NATS consumer it
 // does nothing; see pauseNATS.
-func (a *Partition) pause(name string, until int64) error {
-	defer a.Changed(name)
-	return a.edit(name, func(c *consumers.Consumer, out *consumers.Commands) {
-		if c.PausedUntil != until && !ofNATS(a.part.Stream(), c) {
+func (p *Partition) pause(name string, until int64) error {
+	defer p.Changed(name)
+	return p.edit(name, func(c *consumers.Consumer, out *consumers.Commands) {
+		if c.PausedUntil != until && !ofNATS(p.part.Stream(), c) {
 			out.Pause(name, until)
 		}
 	})
@@ -38,14 +38,14 @@ func (a *Partition) pause(name string, until int64) error {
 
 // pauseNATS asks the NATS front end to pause or resume a NATS consumer, and does nothing for other consumers. The front
 // end claims the name itself.
-func (a *Partition) pauseNATS(name string, until int64) error {
-	st := a.part.Stream()
+func (p *Partition) pauseNATS(name string, until int64) error {
+	st := p.part.Stream()
 	note := ""
-	a.mu.Lock()
-	if c := a.state.Consumer(name); c != nil {
+	p.mu.Lock()
+	if c := p.state.Consumer(name); c != nil {
 		note = natsNote(st, c)
 	}
-	a.mu.Unlock()
+	p.mu.Unlock()
 	if note == "" {
 		return nil
 	}
@@ -53,7 +53,7 @@ func (a *Partition) pauseNATS(name string, until int64) error {
 	if until != 0 {
 		end = time.UnixMilli(until)
 	}
-	return a.node.PauseNATS(st.Name, notedSettings(note).Name, end)
+	return p.node.PauseNATS(st.Name, notedSettings(note).Name, end)
 }
 
 // pauseCheck is how often a paused group checks whether its pause has ended. One timer would not do, because the end is
@@ -64,7 +64,8 @@ const pauseCheck = time.Second
 func (g *group) followPauseLocked() {
 	was := g.paused
 	until := pausedUntil(g.partition.part.Stream(), g.consumer)
-	if g.partition.part.Stream().ReadOnly != nil { // the other cluster would deliver these records again
+	if g.partition.part.Stream().ReadOnly != nil {
+		// The stream may be moving to another cluster, which would deliver the same records again.
 		until = wire.PausedUntilResumed
 	}
 	g.paused = until != 0

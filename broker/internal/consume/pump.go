@@ -24,21 +24,22 @@ const (
 
 // pump is the goroutine that delivers the records of a queue, as long as its workers have room.
 func (cs *Consumers) pump(g *group) {
-	p := pumps.Get().(*pump)
-	defer pumps.Put(p)
+	pm := pumps.Get().(*pump)
+	defer pumps.Put(pm)
 	for more := true; more; {
 		cs.pumpSlots <- struct{}{}
-		more = p.run(g)
+		more = pm.run(g)
 		<-cs.pumpSlots
-		p.memory.Release()
-		if more && p.largeEntryBytes > 0 {
+		pm.memory.Release()
+		if more && pm.largeEntryBytes > 0 {
+			// Wait for the memory without a slot, so that queues with small records are not held up.
 			var err error
-			p.memory, err = cs.Memory.LargeOut.Await(cs.Ctx, p.largeEntryBytes)
-			more = err == nil // otherwise the node stops
+			pm.memory, err = cs.Memory.LargeOut.Await(cs.Ctx, pm.largeEntryBytes)
+			more = err == nil // Await fails only if the node is stopping
 		}
 	}
-	p.largeEntryBytes = 0
-	p.memory = nil
+	pm.largeEntryBytes = 0
+	pm.memory = nil
 }
 
 var pumps = sync.Pool{New: func() any { return new(pump) }}
@@ -61,54 +62,54 @@ type pump struct {
 // run delivers records for up to pumpRounds rounds. Each round reads one chunk of the log, and either delivers its
 // records or checks a worker's claims against them. run stops early at an entry that is too large to read without
 // reserved memory. It returns false when the goroutine has to end.
-func (p *pump) run(g *group) (more bool) {
-	a := g.partition
-	p.part = a.part
-	p.reader = a.part.Reader(0)
-	p.skew = a.node.skew()
+func (pm *pump) run(g *group) (more bool) {
+	p := g.partition
+	pm.part = p.part
+	pm.reader = p.part.Reader(0)
+	pm.skew = p.node.skew()
 	defer func() {
-		p.reader.Close()
-		p.part = nil
-		p.reader = nil
-		p.claimant = nil
+		pm.reader.Close()
+		pm.part = nil
+		pm.reader = nil
+		pm.claimant = nil
 	}()
 	for range pumpRounds {
-		a.mu.Lock()
-		from, ok := p.nextLocked(g)
-		a.mu.Unlock()
+		p.mu.Lock()
+		from, ok := pm.nextLocked(g)
+		p.mu.Unlock()
 		if !ok {
 			return false
 		}
-		p.reader.Seek(from)
-		p.reader.Allow(p.largeEntryBytes)
-		chunk, err := p.reader.Next(p.high, replica.ChunkBytes)
-		p.largeEntryBytes = memory.Needs(err)
-		if p.largeEntryBytes > 0 { // Consumers.pump waits for the memory, and calls run again
-			a.mu.Lock()
-			defer a.mu.Unlock()
+		pm.reader.Seek(from)
+		pm.reader.Allow(pm.largeEntryBytes)
+		chunk, err := pm.reader.Next(pm.high, replica.ChunkBytes)
+		pm.largeEntryBytes = memory.Needs(err)
+		if pm.largeEntryBytes > 0 { // Consumers.pump waits for the memory, and calls run again
+			p.mu.Lock()
+			defer p.mu.Unlock()
 			g.passTurnsLocked()
 			return true
 		}
-		end := p.reader.Position()
+		end := pm.reader.Position()
 		if err == nil && end <= from {
 			err = errNothing
 		}
 		if err == nil {
-			err = p.find(p.part, p.filters, chunk, from)
+			err = pm.find(pm.part, pm.filters, chunk, from)
 		}
 		if err != nil {
-			if !g.handleReadError(err, p.claimant) {
+			if !g.handleReadError(err, pm.claimant) {
 				return false
 			}
 			continue
 		}
-		if p.claimant != nil {
-			p.checkClaims(g, end)
+		if pm.claimant != nil {
+			pm.checkClaims(g, end)
 		} else {
 			g.checkTombstones(from)
-			p.deliver(g, from, end, chunk)
+			pm.deliver(g, from, end, chunk)
 		}
-		p.memory.Release()
+		pm.memory.Release()
 	}
 	return true
 }
@@ -119,15 +120,16 @@ var errNothing = errors.New("there are no records below the high watermark")
 
 // nextLocked returns where to read next. If there is nothing to deliver, it arranges what will wake the queue, and ends
 // the pump.
-func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
-	a := g.partition
+func (pm *pump) nextLocked(g *group) (from uint64, ok bool) {
+	p := g.partition
 	g.checkFiltersLocked()
 	for !g.ended {
-		g.pumpAgain = false
-		p.claimant, from = g.nextClaimLocked()
-		if p.claimant != nil {
-			p.filters = g.filters
-			p.high = a.part.High()
+		g.pumpAgain = false // this pass sees all changes so far; pumpLocked sets it again for later ones
+		// Claims come before deliveries, so that no record goes to a second worker while the first still has it.
+		pm.claimant, from = g.nextClaimLocked()
+		if pm.claimant != nil {
+			pm.filters = g.filters
+			pm.high = p.part.High()
 			return from, true
 		}
 		if g.awaitsWorkersLocked() {
@@ -136,12 +138,13 @@ func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
 			return 0, false
 		}
 		now := nowMs()
-		g.queue.Expire(now, &a.commands)
+		g.queue.Expire(now, &p.commands)
 		g.startDeadLettersLocked()
-		a.flushLocked()
+		p.flushLocked()
 		for _, m := range g.members {
 			m.followDemandLocked()
 		}
+		// A worker that cannot read a large record may first finish the records that it holds. Then it is evicted.
 		mustEnd := func(m *Member) bool { return m.tooOld != nil && m.worker.Held() == 0 }
 		if i := slices.IndexFunc(g.members, mustEnd); i >= 0 {
 			const lost = false
@@ -149,19 +152,20 @@ func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
 			continue
 		}
 		from, ok := g.queue.Next(now)
-		if ok && from < a.part.Start() {
+		if ok && from < p.part.Start() {
+			// Retention has deleted the next record. Count the loss, and ask the queue again.
 			g.loseDeletedLocked()
 			continue
 		}
-		if ok && from < a.part.High() {
-			p.filters = g.filters
-			p.high = a.part.High()
+		if ok && from < p.part.High() {
+			pm.filters = g.filters
+			pm.high = p.part.High()
 			return from, true
 		}
 		// Advanced reads caughtUp after the high watermark has risen. So read the watermark again after setting
 		// caughtUp, or a wake-up could be lost.
 		g.setCaughtUp(ok)
-		arrived := ok && from < a.part.High()
+		arrived := ok && from < p.part.High()
 		if arrived || g.pumpAgain {
 			g.setCaughtUp(false)
 			continue
@@ -185,117 +189,120 @@ func (p *pump) nextLocked(g *group) (from uint64, ok bool) {
 
 // deliver offers the records of [from, end) to the queue, and sends those that workers get. There are none if the
 // stream has removed them.
-func (p *pump) deliver(g *group, from, end uint64, chunk replica.Chunk) {
-	a := g.partition
-	p.offer(g, end)
+func (pm *pump) deliver(g *group, from, end uint64, chunk replica.Chunk) {
+	p := g.partition
+	pm.offer(g, end)
 	header := wire.RecordsHeader{
-		Stream:        a.part.Stream().ID,
-		Partition:     a.part.Number,
-		LogStart:      a.part.Start(),
-		HighWatermark: a.part.High(),
+		Stream:        p.part.Stream().ID,
+		Partition:     p.part.Number,
+		LogStart:      p.part.Start(),
+		HighWatermark: p.part.High(),
 	}
 	for {
-		m := p.take(g, consumers.Range{Start: from, End: end})
+		m := pm.take(g, consumers.Range{Start: from, End: end})
 		if m == nil {
 			return
 		}
 		// Build the frame without the lock, because event loops wait for it.
 		to := frameTarget{corr: m.Corr, frameLimit: m.FrameLimit}
-		frame, err := p.build(memory.Frame(), to, &header, p.taken, chunk)
+		frame, err := pm.build(memory.Frame(), to, &header, pm.taken, chunk)
 		send := false
-		a.mu.Lock()
+		p.mu.Lock()
 		switch {
-		case m.gone:
+		case m.gone: // the queue took the records back when the member left
 		case err != nil:
-			a.node.Log.Error("records of a queue cannot be sent",
-				zap.String("stream", a.part.Stream().Name), zap.Error(err))
+			p.node.Log.Error("records of a queue cannot be sent",
+				zap.String("stream", p.part.Stream().Name), zap.Error(err))
 			const lost = true
 			m.evictLocked(err, lost)
 		default:
 			if len(frame) >= memory.LargeBytes {
 				m.memory.Release()
-				m.memory = a.node.Memory.LargeOut.Hold(len(frame))
+				m.memory = p.node.Memory.LargeOut.Hold(len(frame))
 			}
 			m.credit -= int64(len(frame))
 			m.unsentBytes += len(frame)
 			m.updatePausedLocked()
 			if m.Share != nil {
-				m.Share.Spend(len(frame), len(p.taken))
+				m.Share.Spend(len(frame), len(pm.taken))
 				m.followDemandLocked()
 			}
-			send = !g.withholdLocked(m, frame, uint64(len(p.taken)))
+			send = !g.withholdLocked(m, frame, uint64(len(pm.taken)))
 		}
-		a.mu.Unlock()
+		p.mu.Unlock()
 		if send {
-			m.Client.Deliver(frame, uint64(len(p.taken)))
+			m.Client.Deliver(frame, uint64(len(pm.taken)))
 		}
 	}
 }
 
-// offer passes p.records to the queue.
-func (p *pump) offer(g *group, end uint64) {
-	a := g.partition
+// offer passes pm.records to the queue.
+func (pm *pump) offer(g *group, end uint64) {
+	p := g.partition
 	now := nowMs()
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if g.ended || !slices.Equal(p.filters, g.filters) { // the next round reads them again
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if g.ended || !slices.Equal(pm.filters, g.filters) {
+		// If the filters have changed since the read, pm.records may lack records that match now, and Skip would pass
+		// them for good. The next round reads the chunk again.
 		return
 	}
-	for _, r := range p.records {
+	for _, r := range pm.records {
 		more := g.queue.Offer(r.offset, r.key, now)
 		if r.due > now {
 			more = g.queue.Delay(r.offset, r.due, r.delay, now)
 		}
 		if !more {
+			// The remaining records of the chunk were not offered, so the Skip below must stop before them.
 			end = r.offset + 1
 			break
 		}
 	}
-	g.queue.Skip(end, &a.commands)
+	g.queue.Skip(end, &p.commands)
 }
 
-// take assigns records of r to a worker, stores them in p.taken, and returns that member. It returns nil if there are
+// take assigns records of r to a worker, stores them in pm.taken, and returns that member. It returns nil if there are
 // none, or if no worker has room.
-func (p *pump) take(g *group, r consumers.Range) *Member {
+func (pm *pump) take(g *group, r consumers.Range) *Member {
 	g.partition.mu.Lock()
 	defer g.partition.mu.Unlock()
 	if g.ended || g.awaitsWorkersLocked() {
 		return nil
 	}
 	exists := func(offset uint64) bool {
-		_, found := slices.BinarySearchFunc(p.records, offset, func(r foundRecord, at uint64) int {
+		_, found := slices.BinarySearchFunc(pm.records, offset, func(r foundRecord, at uint64) int {
 			return cmp.Compare(r.offset, at)
 		})
 		return found
 	}
 	g.queue.Exist(r, exists, &g.partition.commands) // the queue drops the records of r that the log no longer has
 	now := nowMs()
-	for i := 0; p.delays && i < len(p.records); i++ { // one may have stopped waiting for its key since offer
-		r := &p.records[i]
+	for i := 0; pm.delays && i < len(pm.records); i++ { // one may have stopped waiting for its key since offer
+		r := &pm.records[i]
 		g.queue.Delay(r.offset, r.due, r.delay, now)
 	}
-	w := g.nextWorkerLocked(now, p.bytes)
+	w := g.nextWorkerLocked(now, pm.bytes)
 	if w == nil {
 		g.passTurnsLocked()
 		return nil
 	}
 	m := g.memberOf(w)
-	if p.tooOld != nil && !m.Large && len(p.records) > 0 { // the record waits for another worker
-		m.tooOld = p.tooOld
+	if pm.tooOld != nil && !m.Large && len(pm.records) > 0 { // the record waits for another worker
+		m.tooOld = pm.tooOld
 		m.updatePausedLocked()
 		g.passTurnsLocked()
 		return nil
 	}
 	w.AtOnce = 0 // no limit
 	// Limit a frame that is large for the client's quota, because it would block all clients of that quota for long.
-	if fraction := m.Meter.Part(len(p.records), p.bytes); fraction < 1 {
-		w.AtOnce = max(1, int(fraction*float64(len(p.records))))
+	if fraction := m.Meter.Part(len(pm.records), pm.bytes); fraction < 1 {
+		w.AtOnce = max(1, int(fraction*float64(len(pm.records))))
 	}
-	w, p.taken = g.queue.Take(r, now, p.taken[:0])
+	w, pm.taken = g.queue.Take(r, now, pm.taken[:0])
 	if w == nil {
 		g.passTurnsLocked()
 		return nil
 	}
-	g.countRedeliveriesLocked(p.taken)
+	g.countRedeliveriesLocked(pm.taken)
 	return m
 }

@@ -76,12 +76,13 @@ func (g *group) memberOf(w *consumers.Worker) *Member {
 	panic("broker: a queue gave records to a worker that has left")
 }
 
-// updatePausedLocked updates whether the queue may deliver to the member. It may not while the queue is paused, or while the
-// member has no credit or does not read its connection. Only the connection's event loop can tell whether the member
-// reads and is below its rate limits, so the queue also waits if it is far ahead of that loop.
+// updatePausedLocked updates whether the queue may deliver to the member. It may not while the queue is paused, or
+// while the member has no credit or does not read its connection. Only the connection's event loop can tell whether the
+// member reads and is below its rate limits, so the queue also waits if it is far ahead of that loop.
 func (m *Member) updatePausedLocked() {
 	unsent := m.unsentBytes
 	noCredit := m.credit <= 0
+	// AtOnce is set only if the client's quota limits its frames (pump.take). Such a member gets one frame at a time.
 	throttled := m.unsentBytes > 0 && m.worker.AtOnce > 0
 	if m.parked || throttled { // treat it like a member that has a full buffer
 		unsent = prefetch.MostUnsent
@@ -103,9 +104,9 @@ func (m *Member) updatePausedLocked() {
 // handleReadError handles a failed read of the pump. It skips records that are deleted or lost, and then returns true:
 // the pump continues. After most other errors, the queue tries again later.
 func (g *group) handleReadError(err error, claimant *Member) (more bool) {
-	a := g.partition
-	a.mu.Lock()
-	defer a.mu.Unlock()
+	p := g.partition
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	g.passTurnsLocked()
 	if g.ended || len(g.members) == 0 { // the next member learns of the error
 		g.pumping = false
@@ -115,35 +116,37 @@ func (g *group) handleReadError(err error, claimant *Member) (more bool) {
 	case gap.Why == replica.Deleted || gap.Why == replica.Lost:
 		g.skipGapLocked(gap)
 		if claimant != nil {
+			// The gap cannot be read, so the claims in it could never be checked, and the pump would return here
+			// forever.
 			claimant.claims.decideBelow(gap.End)
 		}
 	case errors.Is(err, storage.ErrClosed):
-		g.endLocked(a.part.NotLeader())
+		g.endLocked(p.part.NotLeader())
 		g.pumping = false
 		return false
 	default:
-		a.part.YieldIfDamaged(err)
-		a.node.Log.Error("a queue cannot read its records and tries again",
-			zap.String("consumer", g.consumer.Name), zap.String("stream", a.part.Stream().Name),
-			zap.Uint32("partition", a.part.Number), zap.Error(err))
+		p.part.YieldIfDamaged(err)
+		p.node.Log.Error("a queue cannot read its records and tries again",
+			zap.String("consumer", g.consumer.Name), zap.String("stream", p.part.Stream().Name),
+			zap.Uint32("partition", p.part.Number), zap.Error(err))
 		g.pumping = false
 		g.wakeAfter(damageRetry)
 		return false
 	}
-	a.flushLocked()
+	p.flushLocked()
 	return true
 }
 
 // skipGapLocked skips records that are deleted or lost, and warns a member. The queue must have a member.
 func (g *group) skipGapLocked(gap replica.ReadError) {
-	a := g.partition
+	p := g.partition
 	if gap.Why == replica.Deleted {
 		g.loseDeletedLocked()
 		return
 	}
 	g.memberToWarnLocked().Client.Warn(gap.ForClient)
-	a.node.Log.Error("a queue skips corrupt records",
-		zap.String("consumer", g.consumer.Name), zap.String("stream", a.part.Stream().Name),
-		zap.Uint32("partition", a.part.Number), zap.Error(&gap))
-	g.queue.Pass(consumers.Range{Start: gap.Start, End: gap.End}, &a.commands)
+	p.node.Log.Error("a queue skips corrupt records",
+		zap.String("consumer", g.consumer.Name), zap.String("stream", p.part.Stream().Name),
+		zap.Uint32("partition", p.part.Number), zap.Error(&gap))
+	g.queue.Pass(consumers.Range{Start: gap.Start, End: gap.End}, &p.commands)
 }

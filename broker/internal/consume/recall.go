@@ -42,6 +42,7 @@ func (m *Member) CheckRecall(now time.Time, limit time.Duration) error {
 	r := recall{grant: g.grants, by: g.waiterLocked()}
 	switch {
 	case r != m.recall:
+		// This is a new request, or another member waits now. The owner gets the full limit again.
 		m.recall = r
 		m.recallSince = now
 	case now.Sub(m.recallSince) < limit: // keep waiting
@@ -49,6 +50,7 @@ func (m *Member) CheckRecall(now time.Time, limit time.Duration) error {
 		return &wire.Error{Code: wire.CodeFenced, Bits: wire.ErrorRetriable, Message: fmt.Sprintf(
 			"the partition was not returned within %s: commit sooner, or ask for a longer rebalance timeout", limit)}
 	case r.by == sameMember:
+		// No other member needs the partition, so a slow owner is not punished: it keeps its position.
 		m.recallSince = now
 		g.cancelRecallLocked()
 	}

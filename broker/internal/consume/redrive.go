@@ -73,6 +73,7 @@ func (cs *Consumers) Redrive(ctx context.Context, r api.Redrive) (out api.Redriv
 		case reply.Error != "":
 			return out, &wire.Error{Code: reply.Code, Bits: reply.Bits, About: reply.About, Message: reply.Error}
 		case atLimit && !r.Check:
+			// If More is false, the count ran out exactly at a node's last letter, so there may be none left at all.
 			if !reply.More {
 				cs.endRedrive(ctx, r)
 			}
@@ -123,8 +124,8 @@ func (cs *Consumers) redriveHere(ctx context.Context, r api.Redrive) (out redriv
 
 // redrive publishes up to r.Count dead letters of this partition, and adds what it did to out. With r.Check, a dry run,
 // it only counts them. Before it returns, it marks how far it has come in the tracking queue.
-func (cs *Consumers) redrive(ctx context.Context, a *Partition, r *api.Redrive, out *redriveAnswer) error {
-	if _, busy := cs.redriving.LoadOrStore(a, true); busy {
+func (cs *Consumers) redrive(ctx context.Context, p *Partition, r *api.Redrive, out *redriveAnswer) error {
+	if _, busy := cs.redriving.LoadOrStore(p, true); busy {
 		return &wire.Error{
 			Code:       wire.CodeOverloaded,
 			Bits:       wire.ErrorRetriable,
@@ -132,15 +133,15 @@ func (cs *Consumers) redrive(ctx context.Context, a *Partition, r *api.Redrive, 
 			Message:    "another redrive is under way: wait for its end",
 		}
 	}
-	defer cs.redriving.Delete(a)
-	tracker := redriveTracker{Partition: a, name: trackerName(a, r), dryRun: r.Check, from: a.Replica().Start()}
+	defer cs.redriving.Delete(p)
+	tracker := redriveTracker{Partition: p, name: trackerName(p, r), dryRun: r.Check, from: p.Replica().Start()}
 	if err := tracker.begin(r); err != nil {
 		return err
 	}
 	published := 0
-	reader := a.Replica().Reader(tracker.from)
+	reader := p.Replica().Reader(tracker.from)
 	defer reader.Close()
-	high := a.Replica().High()
+	high := p.Replica().High()
 	var held *memory.Reservation // for a large letter, until it is published
 	defer func() { held.Release() }()
 	reserved := 0 // the size of held
@@ -167,9 +168,11 @@ func (cs *Consumers) redrive(ctx context.Context, a *Partition, r *api.Redrive, 
 			}
 			return fmt.Errorf("dead letters may be lost; repeat the redrive for the others: %w", err)
 		case gap.Final() && gap.End > from:
+			// The records are deleted, or their loss was reported before, or this is a dry run: continue after the gap.
 			reader.Seek(gap.End)
 			continue
 		case err != nil:
+			// Keep the progress so far, so that the next redrive does not publish those letters again.
 			return errors.Join(err, tracker.markUpTo(from))
 		}
 		if reader.Position() == from {
@@ -182,15 +185,17 @@ func (cs *Consumers) redrive(ctx context.Context, a *Partition, r *api.Redrive, 
 		for _, l := range found {
 			switch {
 			case !l.wanted:
+				// The request does not select this letter. Mark the records before it, and continue marking after it.
 				err = tracker.markUpTo(l.offset)
 				tracker.from = l.offset + 1 // leave it unmarked, for another redrive
 			case r.Check:
 				out.Add(api.DeadLetters{Reason: l.reason, Subject: l.subject, Count: 1})
 			case published == r.Count || out.large >= maxRedriveLargeBytes:
+				// A limit is reached. This letter is the first one for the next call.
 				out.More = true
 				return tracker.markUpTo(l.offset)
 			default:
-				if err := cs.publishAgain(ctx, a, &l); err != nil {
+				if err := cs.publishAgain(ctx, p, &l); err != nil {
 					err = fmt.Errorf("the dead letter at offset %d, which had the subject %q: %w", l.offset, l.subject, err)
 					return errors.Join(err, tracker.markUpTo(l.offset))
 				}
@@ -212,9 +217,9 @@ func (cs *Consumers) redrive(ctx context.Context, a *Partition, r *api.Redrive, 
 }
 
 // publishAgain publishes a letter, unless that was done before.
-func (cs *Consumers) publishAgain(ctx context.Context, a *Partition, l *letter) error {
+func (cs *Consumers) publishAgain(ctx context.Context, p *Partition, l *letter) error {
 	// After a restore from a backup, another letter can have the offset, but not the time.
-	id := wire.IDOf(fmt.Sprintf("redrive %d/%d/%d/%d", a.Replica().Stream().ID, a.Replica().Number, l.offset, l.stored))
+	id := wire.IDOf(fmt.Sprintf("redrive %d/%d/%d/%d", p.Replica().Stream().ID, p.Replica().Number, l.offset, l.stored))
 	return cs.Forward(ctx, l.subject, l.key, l.batch, id[:])
 }
 

@@ -87,21 +87,21 @@ func (cs *Consumers) askRestore(ctx context.Context, st *catalog.Stream, r resto
 
 // restoreHere serves a restoreRequest at the leader.
 func (cs *Consumers) restoreHere(ctx context.Context, r restoreRequest) (refused *wire.Error, err error) {
-	p, err := cs.replicas.FindLed(r.Stream, r.Partition)
+	part, err := cs.replicas.FindLed(r.Stream, r.Partition)
 	if err != nil {
 		return nil, err
 	}
-	if p.Confirm(ctx) != nil { // the high watermark must cover all restored records
-		return nil, p.NotLeader()
+	if part.Confirm(ctx) != nil { // the high watermark must cover all restored records
+		return nil, part.NotLeader()
 	}
-	switch a := Of(p); {
-	case !p.Stream().FromBackup():
+	switch p := Of(part); {
+	case !part.Stream().FromBackup():
 		err = &wire.Error{Code: wire.CodeUnsupported, Message: fmt.Sprintf(
-			"stream %q is not being restored: consumers can be restored only into a new stream", p.Stream().Name)}
+			"stream %q is not being restored: consumers can be restored only into a new stream", part.Stream().Name)}
 	case r.RemoveAll:
-		err = a.removeAll()
+		err = p.removeAll()
 	default:
-		err = restore(a, r.Consumer)
+		err = restore(p, r.Consumer)
 	}
 	if err != nil {
 		refused = cs.WireError(err)
@@ -123,25 +123,25 @@ func decodeBelow(data []byte, end uint64) (*saved.Consumer, error) {
 }
 
 // restore creates a saved consumer in the partition, unless it exists, and adds its progress.
-func restore(a *Partition, data []byte) error {
-	c, err := decodeBelow(data, a.Replica().High())
+func restore(p *Partition, data []byte) error {
+	c, err := decodeBelow(data, p.Replica().High())
 	if err != nil {
 		return err
 	}
-	defer a.Claim(c.Name)()
-	existing, _ := a.savedConsumer(c.Name)
-	err = fitsRestored(existing, c, a.Replica().Skipped())
+	defer p.Claim(c.Name)()
+	existing, _ := p.savedConsumer(c.Name)
+	err = fitsRestored(existing, c, p.Replica().Skipped())
 	if err == nil && existing == nil {
-		err = a.Command(c.Create)
+		err = p.Command(c.Create)
 	}
 	if err != nil {
 		return err
 	}
-	return a.edit(c.Name, c.Advance)
+	return p.edit(c.Name, c.Advance)
 }
 
-// maxRestoredUnacked is how many unacked offsets a restored consumer may have below its last ack or delivery. The node lists
-// them in memory (external.Stored), and a restored partition can have any number of offsets without a record.
+// maxRestoredUnacked is how many unacked offsets a restored consumer may have below its last ack or delivery. The node
+// lists them in memory (external.Stored), and a restored partition can have any number of offsets without a record.
 const maxRestoredUnacked = 1 << 26
 
 // fitsRestored returns an error if the progress of a restored consumer cannot be added to the existing one, which may
@@ -164,9 +164,9 @@ func fitsRestored(existing, restored *saved.Consumer, skipped offsets.Skipped) e
 }
 
 // removeAll removes all consumers from a partition that is being restored.
-func (a *Partition) removeAll() error {
-	return a.Command(func(out *consumers.Commands) {
-		for _, c := range a.state.Consumers() {
+func (p *Partition) removeAll() error {
+	return p.Command(func(out *consumers.Commands) {
+		for _, c := range p.state.Consumers() {
 			out.Remove(c.ID)
 		}
 	})

@@ -32,12 +32,12 @@ func storedScope(st *catalog.Stream, c *consumers.Consumer) *scope.Consumer {
 
 // Authorize returns an error if the client of a member may not use the consumer any more.
 func (m *Member) Authorize(may scope.Rights) error {
-	a := m.partition
-	a.mu.Lock()
-	defer a.mu.Unlock()
+	p := m.partition
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	name := m.group.consumer.Name
-	c := cmp.Or(a.state.Consumer(name), m.group.consumer)
-	return scope.Authorize(may, name, storedScope(a.part.Stream(), c), nil)
+	c := cmp.Or(p.state.Consumer(name), m.group.consumer)
+	return scope.Authorize(may, name, storedScope(p.part.Stream(), c), nil)
 }
 
 // MayRead reports whether the client of a member may read these filters.

@@ -19,7 +19,8 @@ const (
 	returnWithin = time.Minute
 )
 
-// roster is the workers of a queue that may hold records.
+// roster is the workers of a queue that may hold records. absent is a subset of listed. The queue delivers nothing
+// while absent or claiming has an entry.
 type roster struct {
 	listed   map[uint64]bool // their tickets; nil until the stored ones are read
 	absent   map[uint64]bool // the listed workers that have not claimed their records
@@ -42,7 +43,7 @@ type withheldFrames struct {
 
 // loadRosterLocked reads the roster, and admits the workers that have joined so far. The state must have all commands.
 func (g *group) loadRosterLocked() {
-	a := g.partition
+	p := g.partition
 	r := &g.roster
 	r.listed = make(map[uint64]bool)
 	for _, ticket := range g.consumer.Roster() {
@@ -53,7 +54,7 @@ func (g *group) loadRosterLocked() {
 		g.admitLocked(m)
 	}
 	if len(r.absent) > 0 {
-		time.AfterFunc(min(returnTime, returnWithin-time.Since(a.takeover)), g.giveUpAbsent)
+		time.AfterFunc(min(returnTime, returnWithin-time.Since(p.takeover)), g.giveUpAbsent)
 	}
 }
 
@@ -62,6 +63,7 @@ func (g *group) giveUpAbsent() {
 	g.partition.mu.Lock()
 	defer g.partition.mu.Unlock()
 	if g.ended || g.partition.node.Draining.Load() {
+		// A node that shuts down keeps the tickets, so that the next leader still waits for these workers.
 		return
 	}
 	for ticket := range g.roster.absent {
@@ -79,9 +81,10 @@ func (g *group) awaitsWorkersLocked() bool {
 
 // admitLocked checks the ticket of a worker that has joined. If it is not valid, the worker has lost its records.
 func (g *group) admitLocked(m *Member) {
-	a := g.partition
+	p := g.partition
 	r := &g.roster
 	if r.listed == nil || !m.Claims {
+		// Either loadRosterLocked admits the worker later, or the client cannot claim records and so needs no ticket.
 		return
 	}
 	if ticket := m.claims.Ticket; r.absent[ticket] {
@@ -91,7 +94,8 @@ func (g *group) admitLocked(m *Member) {
 			r.claiming = append(r.claiming, m)
 			return
 		}
-	} else if !ofNATS(a.part.Stream(), g.consumer) {
+	} else if !ofNATS(p.part.Stream(), g.consumer) {
+		// The worker is new, or the queue has stopped waiting for it. Its new ticket is listed with its first records.
 		m.rosterEntry.ticket = rand.Uint64() | 1 // never 0
 	}
 	m.claims.refuseRest()
@@ -125,17 +129,17 @@ func (g *group) withholdLocked(m *Member, frames []byte, records uint64) bool {
 // leaveQueueLocked removes a worker from the queue. A node that shuts down disconnects its clients, so a worker whose
 // connection is lost then stays in the roster, and can claim its records at the next leader.
 func (g *group) leaveQueueLocked(m *Member, lost bool) {
-	a := g.partition
+	p := g.partition
 	r := &g.roster
 	r.claiming = slices.DeleteFunc(r.claiming, func(other *Member) bool { return other == m })
-	returns := lost && m.rosterEntry.stored && a.node.Draining.Load()
+	returns := lost && m.rosterEntry.stored && p.node.Draining.Load()
 	if returns {
 		r.absent[m.rosterEntry.ticket] = true
-		a.takeover = time.Now()
+		p.takeover = time.Now()
 	} else {
 		g.unlistLocked(m.rosterEntry.ticket)
 	}
-	g.queue.Leave(&m.worker, lost && !returns, nowMs(), &a.commands)
+	g.queue.Leave(&m.worker, lost && !returns, nowMs(), &p.commands)
 }
 
 func (g *group) unlistLocked(ticket uint64) {
@@ -147,20 +151,20 @@ func (g *group) unlistLocked(ticket uint64) {
 
 // storeRosterLocked schedules the roster for the next log entry, which covers all changes until then.
 func (g *group) storeRosterLocked() {
-	if a := g.partition; !g.roster.changed {
+	if p := g.partition; !g.roster.changed {
 		g.roster.changed = true
-		a.rosters = append(a.rosters, g)
-		a.flushLocked()
+		p.rosters = append(p.rosters, g)
+		p.flushLocked()
 	}
 }
 
 // addRostersLocked adds the commands for the rosters that have changed.
-func (a *Partition) addRostersLocked() {
-	for _, g := range a.rosters {
+func (p *Partition) addRostersLocked() {
+	for _, g := range p.rosters {
 		g.roster.changed = false
 		if g.consumer.Counters() == "" { // a NATS consumer stores its counters in place of a roster
-			a.commands.Roster(g.consumer.ID, slices.Sorted(maps.Keys(g.roster.listed)))
+			p.commands.Roster(g.consumer.ID, slices.Sorted(maps.Keys(g.roster.listed)))
 		}
 	}
-	a.rosters = nil
+	p.rosters = nil
 }

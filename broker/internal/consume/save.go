@@ -53,27 +53,27 @@ func (cs *Consumers) Save(ctx context.Context, st *catalog.Stream,
 
 // saveHere serves Save at the leader of the partition.
 func (cs *Consumers) saveHere(ctx context.Context, r saveRequest) (page SavedPage, err error) {
-	p, err := cs.replicas.FindLed(r.Stream, r.Partition)
+	part, err := cs.replicas.FindLed(r.Stream, r.Partition)
 	if err != nil {
 		return page, err
 	}
-	if p.Confirm(ctx) != nil || cs.CatchUp(ctx, r.Stamp) != nil || Of(p).AwaitCatalog(ctx, "") != nil {
-		return page, p.NotLeader()
+	if part.Confirm(ctx) != nil || cs.CatchUp(ctx, r.Stamp) != nil || Of(part).AwaitCatalog(ctx, "") != nil {
+		return page, part.NotLeader()
 	}
-	page.Removals, page.Deletions = p.Erasures.Revision()
-	page.Consumed = p.Erasures.Consumed()
-	if p.Erasures.Unfinished() {
-		cs.replicas.AwaitFollowers(ctx, []*replica.Partition{p}) // a backup may read from a follower
+	page.Removals, page.Deletions = part.Erasures.Revision()
+	page.Consumed = part.Erasures.Consumed()
+	if part.Erasures.Unfinished() {
+		cs.replicas.AwaitFollowers(ctx, []*replica.Partition{part}) // a backup may read from a follower
 	}
-	a := Of(p)
-	names, err := a.namesAfter(r.After)
+	p := Of(part)
+	names, err := p.namesAfter(r.After)
 	size := 0
 	for _, name := range names {
 		page.More = size >= savePageBytes
 		if page.More {
 			break
 		}
-		if c, subjects := a.savedConsumer(name); c != nil {
+		if c, subjects := p.savedConsumer(name); c != nil {
 			data := c.Encode()
 			page.Consumers = append(page.Consumers, SavedConsumer{Name: name, Scope: *subjects, Data: data})
 			size += len(data)
@@ -83,13 +83,13 @@ func (cs *Consumers) saveHere(ctx context.Context, r saveRequest) (page SavedPag
 }
 
 // namesAfter returns the sorted names of the consumers that follow a name, including dormant ones.
-func (a *Partition) namesAfter(after string) (names []string, err error) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if !a.leads || a.inheriting {
-		return nil, a.part.NotLeader()
+func (p *Partition) namesAfter(after string) (names []string, err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.leads || p.inheriting {
+		return nil, p.part.NotLeader()
 	}
-	for name := range a.state.Names() {
+	for name := range p.state.Names() {
 		if name > after {
 			names = append(names, name)
 		}
@@ -100,11 +100,11 @@ func (a *Partition) namesAfter(after string) (names []string, err error) {
 
 // savedConsumer returns a consumer in its saved form, and the subjects that it reads and writes. It returns nil if
 // there is no such consumer.
-func (a *Partition) savedConsumer(name string) (*saved.Consumer, *scope.Consumer) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	st := a.part.Stream()
-	c := a.state.Progress(name)
+func (p *Partition) savedConsumer(name string) (*saved.Consumer, *scope.Consumer) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	st := p.part.Stream()
+	c := p.state.Progress(name)
 	if c == nil {
 		return nil, nil
 	}

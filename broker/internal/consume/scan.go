@@ -23,13 +23,13 @@ type scanner struct {
 	builder frameBuilder
 }
 
-func (c *scanner) matches(subject []byte) bool {
-	return env.Matches(c.filters, subject) && !env.Matches(c.except, subject)
+func (s *scanner) matches(subject []byte) bool {
+	return env.Matches(s.filters, subject) && !env.Matches(s.except, subject)
 }
 
 // count returns the number of matching records in r, and where it had to stop.
-func (c *scanner) count(r consumers.Range) (n, until uint64) {
-	until = c.read(r, replica.ChunkBytes, func(_ int64, more uint64) bool {
+func (s *scanner) count(r consumers.Range) (n, until uint64) {
+	until = s.read(r, replica.ChunkBytes, func(_ int64, more uint64) bool {
 		n += more
 		return true
 	})
@@ -39,15 +39,15 @@ func (c *scanner) count(r consumers.Range) (n, until uint64) {
 // oldest returns when the broker received the first matching record of the ranges, in Unix ms. If it does not find one
 // within the budget, it returns the time of an earlier record; 0 if there is none. For a record in the object store, it
 // returns the time of the last one in its object.
-func (c *scanner) oldest(ranges []consumers.Range) (ms int64) {
-	if len(ranges) > 0 && ranges[0].Start < uint64(c.part.Raft.LocalStart()) { // a count does not read the object store
-		if chunk := c.part.Tier.State().Find(storage.Offset(ranges[0].Start)); chunk != nil {
-			return c.part.StoredAt(uint64(chunk.End-1), chunk.Time)
+func (s *scanner) oldest(ranges []consumers.Range) (ms int64) {
+	if len(ranges) > 0 && ranges[0].Start < uint64(s.part.Raft.LocalStart()) { // a count does not read the object store
+		if chunk := s.part.Tier.State().Find(storage.Offset(ranges[0].Start)); chunk != nil {
+			return s.part.StoredAt(uint64(chunk.End-1), chunk.Time)
 		}
 	}
 	found := false
 	for _, r := range ranges {
-		c.read(r, 1, func(received int64, n uint64) bool {
+		s.read(r, 1, func(received int64, n uint64) bool {
 			ms = received
 			found = n > 0
 			return !found
@@ -62,38 +62,39 @@ func (c *scanner) oldest(ranges []consumers.Range) (ms int64) {
 // read calls visit for each run of batches with records of r, with the time at which the broker received it, and the
 // number of matching records. It reads about chunkBytes at a time; 1 means a single entry. It ends when visit returns
 // false or the budget is used up, and returns the offset at which it stopped.
-func (c *scanner) read(r consumers.Range, chunkBytes int, visit func(received int64, n uint64) bool) (until uint64) {
-	return c.visitRuns(r, chunkBytes, func(run replica.Run, within consumers.Range) bool {
-		n, err := c.countInRun(run, within)
-		return err == nil && visit(c.part.StoredAt(run.Base, int64(run.Time)), n)
+func (s *scanner) read(r consumers.Range, chunkBytes int, visit func(received int64, n uint64) bool) (until uint64) {
+	return s.visitRuns(r, chunkBytes, func(run replica.Run, within consumers.Range) bool {
+		n, err := s.countInRun(run, within)
+		return err == nil && visit(s.part.StoredAt(run.Base, int64(run.Time)), n)
 	})
 }
 
 // visitRuns calls visit for each run of batches with records of r, and ends as read does. A run may have records
 // outside the range within, which visit must ignore.
-func (c *scanner) visitRuns(r consumers.Range, chunkBytes int,
+func (s *scanner) visitRuns(r consumers.Range, chunkBytes int,
 	visit func(run replica.Run, within consumers.Range) bool) (until uint64) {
 	if r.Start >= r.End {
 		return r.End
 	}
-	if *c.budget <= 0 || c.closed {
+	if *s.budget <= 0 || s.closed {
 		return r.Start
 	}
 	const withHidden = false
-	reader := c.part.Survey(r.Start, withHidden)
+	reader := s.part.Survey(r.Start, withHidden)
 	defer reader.Close()
-	for *c.budget > 0 && reader.Position() < r.End {
+	for *s.budget > 0 && reader.Position() < r.End {
 		from := reader.Position()
 		scanned := reader.Scanned()
-		got, err := reader.Next(r.End, int(min(int64(chunkBytes), *c.budget)))
+		got, err := reader.Next(r.End, int(min(int64(chunkBytes), *s.budget)))
 		if err != nil {
-			c.closed = errors.Is(err, storage.ErrClosed)
+			s.closed = errors.Is(err, storage.ErrClosed)
 			break
 		}
 		if reader.Position() == from {
+			// The reader found nothing more below r.End, so the range is complete.
 			return r.End
 		}
-		*c.budget -= reader.Scanned() - scanned + 1
+		*s.budget -= reader.Scanned() - scanned + 1 // at least 1, so that the budget bounds the number of reads too
 		for run := range got.Runs {
 			if !visit(run, consumers.Range{Start: from, End: r.End}) {
 				return min(max(run.Base, from), r.End)
@@ -104,7 +105,7 @@ func (c *scanner) visitRuns(r consumers.Range, chunkBytes int,
 }
 
 // countInRun returns how many records of a run are in r and match.
-func (c *scanner) countInRun(run replica.Run, r consumers.Range) (n uint64, err error) {
+func (s *scanner) countInRun(run replica.Run, r consumers.Range) (n uint64, err error) {
 	baseOffset := run.Base
 	for rest := run.Batches; len(rest) > 0; {
 		b, err := wire.ParseBatch(rest)
@@ -115,12 +116,12 @@ func (c *scanner) countInRun(run replica.Run, r consumers.Range) (n uint64, err 
 		from := max(baseOffset, r.Start)
 		to := min(baseOffset+uint64(b.Span), r.End)
 		switch {
-		case from >= to, !b.Mixed() && !c.matches(b.Subject): // no record counts
+		case from >= to, !b.Mixed() && !s.matches(b.Subject): // no record counts
 		case !b.Mixed() && !b.Filtered(): // all records in range count
 			n += to - from
-			c.bytes += uint64(len(b.Bytes)) * (to - from) / uint64(b.Count)
+			s.bytes += uint64(len(b.Bytes)) * (to - from) / uint64(b.Count)
 		default:
-			raw, err := c.builder.open(&b)
+			raw, err := s.builder.open(&b)
 			if err != nil {
 				return n, err
 			}
@@ -130,9 +131,9 @@ func (c *scanner) countInRun(run replica.Run, r consumers.Range) (n uint64, err 
 				if at < from || at >= to {
 					continue
 				}
-				if !b.Mixed() || c.matches(rec.Subject) {
+				if !b.Mixed() || s.matches(rec.Subject) {
 					n++
-					c.bytes += uint64(len(b.Bytes)) / uint64(b.Count)
+					s.bytes += uint64(len(b.Bytes)) / uint64(b.Count)
 				}
 			}
 			if it.Err() != nil {
@@ -146,11 +147,11 @@ func (c *scanner) countInRun(run replica.Run, r consumers.Range) (n uint64, err 
 
 // each calls visit for the matching records of the ranges, until it returns false, the budget is used up or a record
 // cannot be read. rec is only valid during the call.
-func (c *scanner) each(ranges []consumers.Range, visit func(subject string, rec *replica.Record) bool) {
+func (s *scanner) each(ranges []consumers.Range, visit func(subject string, rec *replica.Record) bool) {
 	more := true
 	for _, r := range ranges {
-		until := c.visitRuns(r, 1, func(run replica.Run, within consumers.Range) bool {
-			more = c.eachInRun(run, within, visit)
+		until := s.visitRuns(r, 1, func(run replica.Run, within consumers.Range) bool {
+			more = s.eachInRun(run, within, visit)
 			return more
 		})
 		if !more || until < r.End {
@@ -161,7 +162,7 @@ func (c *scanner) each(ranges []consumers.Range, visit func(subject string, rec 
 
 // eachInRun calls visit for the matching records of a run that are in r. It returns false if visit does, or after an
 // error.
-func (c *scanner) eachInRun(run replica.Run, r consumers.Range,
+func (s *scanner) eachInRun(run replica.Run, r consumers.Range,
 	visit func(subject string, rec *replica.Record) bool) (more bool) {
 	baseOffset := run.Base
 	for rest := run.Batches; len(rest) > 0 && baseOffset < r.End; {
@@ -169,9 +170,9 @@ func (c *scanner) eachInRun(run replica.Run, r consumers.Range,
 		if err != nil {
 			return false
 		}
-		mayMatch := b.Mixed() || c.matches(b.Subject)
+		mayMatch := b.Mixed() || s.matches(b.Subject)
 		if baseOffset+uint64(b.Span) > r.Start && mayMatch {
-			raw, err := c.builder.open(&b)
+			raw, err := s.builder.open(&b)
 			if err != nil {
 				return false
 			}
@@ -182,7 +183,7 @@ func (c *scanner) eachInRun(run replica.Run, r consumers.Range,
 				if b.Mixed() {
 					subject = rec.Subject
 				}
-				wanted := at >= r.Start && at < r.End && c.matches(subject)
+				wanted := at >= r.Start && at < r.End && s.matches(subject)
 				if wanted && !visit(string(subject), &replica.Record{Record: &rec, Offset: at, Stored: int64(run.Time)}) {
 					return false
 				}

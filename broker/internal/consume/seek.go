@@ -17,8 +17,8 @@ func keepsAcked(kind wire.ConsumerKind, from, to uint64) bool {
 
 // seek moves a consumer to c.Start in this partition, and sets s.To and s.Moved to describe the move. With c.Check, it
 // only describes it. It subtracts the bytes that it reads from budget.
-func (a *Partition) seek(s *State, c *api.ConsumerChange, budget *int64) (err error) {
-	s.To, err = a.part.Resolve(c.Start)
+func (p *Partition) seek(s *State, c *api.ConsumerChange, budget *int64) (err error) {
+	s.To, err = p.part.Resolve(c.Start)
 	if err != nil {
 		return err
 	}
@@ -34,16 +34,16 @@ func (a *Partition) seek(s *State, c *api.ConsumerChange, budget *int64) (err er
 		return keeps
 	}
 	if c.Check {
-		a.mu.Lock()
-		if current := a.state.Consumer(s.Name); current != nil {
+		p.mu.Lock()
+		if current := p.state.Consumer(s.Name); current != nil {
 			measure(current)
 		}
-		a.mu.Unlock()
+		p.mu.Unlock()
 	} else {
-		err := a.edit(s.Name, func(current *consumers.Consumer, out *consumers.Commands) {
-			a.seekLocked(current, s.Start, s.To, measure(current))
+		err := p.edit(s.Name, func(current *consumers.Consumer, out *consumers.Commands) {
+			p.seekLocked(current, s.Start, s.To, measure(current))
 			if current.Since != 0 && c.Partition == nil { // for the partitions that lack the consumer
-				out.Since(s.Name, a.node.TimeOf(c.Start))
+				out.Since(s.Name, p.node.TimeOf(c.Start))
 			}
 		})
 		if err != nil {
@@ -52,28 +52,30 @@ func (a *Partition) seek(s *State, c *api.ConsumerChange, budget *int64) (err er
 	}
 	var skippedInexact, repeatedInexact bool
 	s.Moved = &api.Moved{Excepted: c.Except != nil}
-	s.Moved.Skipped, skippedInexact = a.countMatching(s.Config.Filters, c.Except, skipped, budget)
-	s.Moved.Repeated, repeatedInexact = a.countMatching(s.Config.Filters, c.Except, repeated, budget)
+	s.Moved.Skipped, skippedInexact = p.countMatching(s.Config.Filters, c.Except, skipped, budget)
+	s.Moved.Repeated, repeatedInexact = p.countMatching(s.Config.Filters, c.Except, repeated, budget)
 	s.Moved.AtMost = skippedInexact || repeatedInexact
 	return nil
 }
 
 // seekLocked adds the commands that move a consumer to the offset to. Without keepAcks, all records from there on are
 // redelivered. With it, the seek only marks the records before that offset as processed; see keepsAcked.
-func (a *Partition) seekLocked(c *consumers.Consumer, logStart, to uint64, keepAcks bool) {
-	a.countLostOnMoveLocked(c, logStart)
+func (p *Partition) seekLocked(c *consumers.Consumer, logStart, to uint64, keepAcks bool) {
+	p.countLostOnMoveLocked(c, logStart)
 	if !keepAcks {
-		a.commands.Seek(c.ID, to)
-		a.countRewind(c, to)
+		p.commands.Seek(c.ID, to)
+		p.countRewind(c, to)
 		return
 	}
-	a.commands.Done(c.ID, consumers.Range{End: to})
-	switch g := a.groups[c.Name]; {
+	p.commands.Done(c.ID, consumers.Range{End: to})
+	switch g := p.groups[c.Name]; {
 	case g == nil:
-	case g.queue == nil || g.queue.CountHeld(to) > 0: // its application may not have begun with the record
+	case g.queue == nil || g.queue.CountHeld(to) > 0:
+		// A member has records that the seek skips, and may not have begun with them. Only ending it takes them back.
 		g.endLocked(errMoved(c.Name))
 	default:
-		g.queue.Pass(consumers.Range{End: to}, &a.commands)
+		// No worker holds a skipped record, so the workers can stay.
+		g.queue.Pass(consumers.Range{End: to}, &p.commands)
 		g.pumpLocked()
 	}
 }

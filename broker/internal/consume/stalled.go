@@ -15,12 +15,12 @@ func (cs *Consumers) WatchProgress(now time.Time) {
 	cs.stalledSince.Store(&first)
 }
 
-// watchProgress updates group.stalled, and returns the earliest such time in the partition. It returns zero if all
+// watchProgress updates group.stalledSince, and returns the earliest such time in the partition. It returns zero if all
 // owners make progress.
-func (a *Partition) watchProgress(now time.Time) (first time.Time) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for _, g := range a.groups {
+func (p *Partition) watchProgress(now time.Time) (first time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, g := range p.groups {
 		g.recheckLocked(now)
 		reading := g.owner != nil && !g.granting && !g.owner.Paused.Load()
 		switch {

@@ -22,34 +22,34 @@ type tombstones struct {
 }
 
 // tombstonesLocked returns the entry of a consumer. It creates one if there is none.
-func (a *Partition) tombstonesLocked(c *consumers.Consumer) *tombstones {
-	if t := a.tombstones[c.ID]; t != nil {
+func (p *Partition) tombstonesLocked(c *consumers.Consumer) *tombstones {
+	if t := p.tombstones[c.ID]; t != nil {
 		return t
 	}
-	if a.tombstones == nil {
-		a.tombstones = make(map[uint64]*tombstones)
+	if p.tombstones == nil {
+		p.tombstones = make(map[uint64]*tombstones)
 	}
-	if n := len(a.tombstones); n&(n-1) == 0 { // whenever the size has doubled, forget the deleted consumers
+	if n := len(p.tombstones); n&(n-1) == 0 { // whenever the size has doubled, forget the deleted consumers
 		exists := make(map[uint64]bool)
-		for other := range a.state.All() {
+		for other := range p.state.All() {
 			exists[other.ID] = true
 		}
-		maps.DeleteFunc(a.tombstones, func(id uint64, _ *tombstones) bool { return !exists[id] })
+		maps.DeleteFunc(p.tombstones, func(id uint64, _ *tombstones) bool { return !exists[id] })
 	}
-	a.tombstones[c.ID] = new(tombstones)
-	return a.tombstones[c.ID]
+	p.tombstones[c.ID] = new(tombstones)
+	return p.tombstones[c.ID]
 }
 
 // noteUnstartedLocked records, at a follower, which consumers have processed no record yet. If it becomes the leader,
 // it then knows that earlier drops of tombstones do not concern them. It visits the consumers once after each drop.
-func (a *Partition) noteUnstartedLocked() {
-	if a.leads || a.part.Latest() == nil || a.part.Latest().DroppedSince(a.unstartedNotedAt) == 0 {
+func (p *Partition) noteUnstartedLocked() {
+	if p.leads || p.part.Latest() == nil || p.part.Latest().DroppedSince(p.unstartedNotedAt) == 0 {
 		return
 	}
-	a.unstartedNotedAt = a.node.Config().Clock()
-	for c := range a.state.All() {
-		if c.End() <= a.part.Start() {
-			a.tombstonesLocked(c).Missed(a.part, c.End()) // for a reader at the log start, this only notes the time
+	p.unstartedNotedAt = p.node.Config().Clock()
+	for c := range p.state.All() {
+		if c.End() <= p.part.Start() {
+			p.tombstonesLocked(c).Missed(p.part, c.End()) // for a reader at the log start, this only notes the time
 		}
 	}
 }
@@ -57,33 +57,33 @@ func (a *Partition) noteUnstartedLocked() {
 // notePlacedLocked records that a consumer is new or has just been moved by a seek, so that earlier drops of tombstones
 // do not concern it. The exception is a consumer that had already missed a tombstone. before is the consumer before the
 // seek, or nil.
-func (a *Partition) notePlacedLocked(c, before *consumers.Consumer) {
-	mayReplay := !a.leads && !a.part.DropsTombstones() // after a restart, the command can be older than any drop
-	if a.part.Latest() == nil || mayReplay {
+func (p *Partition) notePlacedLocked(c, before *consumers.Consumer) {
+	mayReplay := !p.leads && !p.part.DropsTombstones() // after a restart, the command can be older than any drop
+	if p.part.Latest() == nil || mayReplay {
 		return
 	}
-	check := replica.TombstoneCheck{Since: a.node.Config().Clock()}
+	check := replica.TombstoneCheck{Since: p.node.Config().Clock()}
 	if before != nil {
-		previous := cmp.Or(a.tombstones[before.ID], new(tombstones))
+		previous := cmp.Or(p.tombstones[before.ID], new(tombstones))
 		if previous.unconfirmed != nil { // the next member gets the error again
 			return
 		}
-		if before.End() > a.part.Start() && a.part.Latest().DroppedSince(previous.Since) > before.End() {
+		if before.End() > p.part.Start() && p.part.Latest().DroppedSince(previous.Since) > before.End() {
 			check = previous.TombstoneCheck
 		}
 	}
-	a.tombstonesLocked(c).TombstoneCheck = check
+	p.tombstonesLocked(c).TombstoneCheck = check
 }
 
 // MissedTombstones returns a warning if compaction has dropped tombstones that a read from this offset would have
 // returned, and otherwise nil. The caller sends it to the member before the records. It does not block.
 func (m *Member) MissedTombstones(from uint64) *wire.Error {
-	a := m.partition
-	if a.part.Latest() == nil {
+	p := m.partition
+	if p.part.Latest() == nil {
 		return nil
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	if m.gone {
 		return nil
 	}
@@ -96,12 +96,12 @@ func (m *Member) MissedTombstones(from uint64) *wire.Error {
 
 // checkTombstones warns a worker of a queue if a read from this offset has passed dropped tombstones.
 func (g *group) checkTombstones(from uint64) {
-	a := g.partition
-	if a.part.Latest() == nil {
+	p := g.partition
+	if p.part.Latest() == nil {
 		return
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	if !g.ended && g.missedTombstonesLocked(from) != nil {
 		g.repeatTombstoneWarningLocked()
 	}
@@ -110,15 +110,15 @@ func (g *group) checkTombstones(from uint64) {
 // missedTombstonesLocked checks whether a read from this offset has passed dropped tombstones. If so, it returns the
 // consumer's entry with a new warning, and otherwise nil.
 func (g *group) missedTombstonesLocked(from uint64) *tombstones {
-	a := g.partition
+	p := g.partition
 	c := g.consumer
-	t := a.tombstonesLocked(c)
+	t := p.tombstonesLocked(c)
 	position := max(from, c.End()) // a queue also reads older records, to redeliver them
-	end := t.Missed(a.part, position)
+	end := t.Missed(p.part, position)
 	if end == 0 {
 		return nil
 	}
-	t.unconfirmed = a.part.TombstonesError(position, end)
+	t.unconfirmed = p.part.TombstonesError(position, end)
 	t.unconfirmed.Consumer = c.Name
 	t.warned = nil
 	return t
@@ -145,7 +145,8 @@ func (t *tombstones) confirm(m *Member, value uint64) {
 // awaits reports whether a member has yet to confirm an error. t may be nil.
 func (t *tombstones) awaits(m *Member) bool { return t != nil && t.warned == m }
 
-// repeatTombstoneWarningLocked sends the unconfirmed warning to a member, unless the one that has got it is still connected.
+// repeatTombstoneWarningLocked sends the unconfirmed warning to a member, unless the one that has got it is still
+// connected.
 func (g *group) repeatTombstoneWarningLocked() {
 	t := g.partition.tombstones[g.consumer.ID]
 	unconfirmed := t != nil && t.unconfirmed != nil

@@ -53,6 +53,7 @@ func (g *group) nextWorkerLocked(now int64, bytes int) *consumers.Worker {
 			m.followDemandLocked()
 			return w
 		}
+		// The worker has to wait for a turn. Pausing it makes Turn pick another worker in the next round.
 		m.awaitsTurn = true
 		m.updatePausedLocked()
 	}

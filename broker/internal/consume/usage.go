@@ -39,16 +39,16 @@ func (u *lastUses) note(c *consumers.Consumer, at time.Time) {
 // catalog. That is 0 if it has one now. Idle leaves out those that never had one.
 func (cs *Consumers) Idle() map[uint64]time.Duration {
 	idle := make(map[uint64]time.Duration)
-	for a := range cs.Led {
-		a.mu.Lock()
-		for c := range a.state.All() {
-			if a.groups[c.Name] != nil && c.Config.Expire != 0 {
+	for p := range cs.Led {
+		p.mu.Lock()
+		for c := range p.state.All() {
+			if p.groups[c.Name] != nil && c.Config.Expire != 0 {
 				idle[c.Definition] = 0
-			} else if c.ID <= a.election.lastID { // it may have had a member at the previous leader
-				cs.lastUses.note(c, a.election.since)
+			} else if c.ID <= p.election.lastID { // it may have had a member at the previous leader
+				cs.lastUses.note(c, p.election.since)
 			}
 		}
-		a.mu.Unlock()
+		p.mu.Unlock()
 	}
 	table := cs.Catalog.State().Consumers
 	cs.lastUses.mu.Lock()

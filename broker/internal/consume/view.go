@@ -30,22 +30,22 @@ type View struct {
 }
 
 // View returns the consumer with this name, even a dormant one. It returns nil if the partition has none.
-func (a *Partition) View(name string) *View {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.viewLocked(name)
+func (p *Partition) View(name string) *View {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.viewLocked(name)
 }
 
 // has reports whether View would return a consumer.
-func (a *Partition) has(name string) bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.state.Progress(name) != nil
+func (p *Partition) has(name string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.state.Progress(name) != nil
 }
 
-func (a *Partition) viewLocked(name string) *View {
-	st := a.part.Stream()
-	c := a.state.Progress(name)
+func (p *Partition) viewLocked(name string) *View {
+	st := p.part.Stream()
+	c := p.state.Progress(name)
 	if c == nil {
 		return nil
 	}
@@ -57,10 +57,10 @@ func (a *Partition) viewLocked(name string) *View {
 		PausedUntil: pausedUntil(st, c),
 		Since:       c.Since,
 		OfNATS:      ofNATS(st, c),
-		Kafka:       a.ofKafkaLocked(c),
-		Rejoining:   a.rejoiningLocked(c),
+		Kafka:       p.ofKafkaLocked(c),
+		Rejoining:   p.rejoiningLocked(c),
 	}
-	if g := a.groups[name]; g != nil {
+	if g := p.groups[name]; g != nil {
 		v.Members = slices.Clone(g.members)
 		v.Live = len(g.members) > 0
 	}
@@ -68,15 +68,15 @@ func (a *Partition) viewLocked(name string) *View {
 }
 
 // rejoiningLocked reports whether the consumer had another leader so recently that its members may still join.
-func (a *Partition) rejoiningLocked(c *consumers.Consumer) bool {
-	return c.ID <= a.election.lastID && time.Since(a.election.since) < rejoinWithin
+func (p *Partition) rejoiningLocked(c *consumers.Consumer) bool {
+	return c.ID <= p.election.lastID && time.Since(p.election.since) < rejoinWithin
 }
 
 // nextUnprocessed returns the first offset at or after from that a consumer has not processed.
-func (a *Partition) nextUnprocessed(name string, from uint64) uint64 {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if c := a.state.Consumer(name); c != nil {
+func (p *Partition) nextUnprocessed(name string, from uint64) uint64 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if c := p.state.Consumer(name); c != nil {
 		return c.Next(from)
 	}
 	return from
