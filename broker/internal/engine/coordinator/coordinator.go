@@ -98,6 +98,7 @@ func (c *Coordinator) find(r Ref) (*group, *member, error) {
 // current returns the member that r names, and an error if r is not for the current generation.
 func (c *Coordinator) current(r Ref) (*group, *member, error) {
 	g, m, err := c.find(r)
+	// A member that a Merge has moved here still sends the generation of its former group, until the next one begins.
 	if err == nil && r.Generation != cmp.Or(m.generation, g.generation) {
 		err = kerr.IllegalGeneration
 	}
@@ -124,7 +125,9 @@ func (c *Coordinator) Commit(now time.Time, r Ref) error {
 		return err
 	}
 	m.touch(now)
-	if g.state == CompletingRebalance { // it does not know its partitions yet
+	if g.state == CompletingRebalance {
+		// The member does not know its partitions yet. In PreparingRebalance a commit is allowed, so that the member
+		// can store its progress before it gives its partitions up.
 		return kerr.RebalanceInProgress
 	}
 	return nil
@@ -150,6 +153,7 @@ func (c *Coordinator) Leave(now time.Time, r Ref) error {
 		r.Member = m.id
 	}
 	if g.dropInvited(r.Member) {
+		// The client has only got an id. It is not a member, so the others need no rebalance.
 		return nil
 	}
 	m, err := g.find(r.Member, r.Instance)

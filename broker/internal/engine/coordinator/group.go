@@ -122,6 +122,7 @@ func (g *group) add(m *member) {
 // remove takes a member out. The others have to join again.
 func (g *group) remove(now time.Time, m *member) {
 	m.end(kerr.UnknownMemberID)
+	// The saved copy of the group is outdated if a stable generation ends, or if the last member leaves.
 	g.changed = g.changed || g.state == Stable || len(g.members) == 1
 	g.subscribe(m.request.Topics, -1)
 	delete(g.byID, m.id)
@@ -172,14 +173,19 @@ func (g *group) expire(now time.Time) (gone []*member) {
 		}
 	}
 	for _, m := range g.members {
-		owes := !m.synced // the deadline applies to it
+		// The deadline is for Sync, and binds the members that have not called it. During PreparingRebalance it is for
+		// Join, and binds all but static members.
+		owes := !m.synced
 		session := m.request.Session
 		if g.state == PreparingRebalance {
 			owes = m.request.Instance == ""
 			if owes && m.missing {
+				// A restored member that has not been heard from may have stopped while there was no coordinator. It
+				// gets a shorter session, so that it holds up the rebalance for less time.
 				session = min(session, max(returnTime, session/4))
 			}
 		}
+		// A member that waits for an answer sends no heartbeats, so it never expires.
 		waiting := m.joining != nil || m.syncing != nil
 		silent := now.Sub(m.heard) >= session
 		overdue := owes && !now.Before(g.deadline)
@@ -194,12 +200,13 @@ func (g *group) expire(now time.Time) (gone []*member) {
 func (g *group) rebalance(now time.Time) {
 	if g.state == PreparingRebalance {
 		return
+		// Keep the deadline: if each change renewed it, the rebalance might never end.
 	}
 	g.state = PreparingRebalance
 	g.setDeadline(now)
 	for _, m := range g.members {
 		if m.syncing != nil {
-			m.heard = now
+			m.heard = now // the member could send no heartbeat while it waited
 			m.interrupt(kerr.RebalanceInProgress)
 		}
 	}

@@ -72,6 +72,7 @@ func (c *Coordinator) Join(now time.Time, r JoinRequest, answer func(Joined, err
 		id = idPrefix(&r) + "-" + c.unique()
 	}
 	if r.Member == "" && r.Instance == "" && r.NeedsID {
+		// First step of a dynamic member: it only gets its id, and joins with a second request (KIP-394).
 		i := invitation{until: now.Add(r.Session)}
 		if err := i.charge.set(&c.memory, r.Owner.Name, memberBytes); err != nil {
 			answer(Joined{}, err)
@@ -117,11 +118,13 @@ func (g *group) admit(r *JoinRequest) (m *member, err error) {
 	case r.Session < MinSession || r.Session > MaxSession:
 		return nil, kerr.InvalidSessionTimeout
 	case r.Member == "":
+		// A new client, or a static member that has restarted and replaces its former self.
 		m = g.static[r.Instance]
 		if m == nil && len(g.members)+len(g.invited) >= MaxMembers {
 			return nil, kerr.GroupMaxSizeReached
 		}
 	case !invited || r.Instance != "":
+		// A member joins again. An invited client is not a member yet, so it skips this case and counts as new.
 		m, err = g.find(r.Member, r.Instance)
 		if err != nil {
 			return nil, err
@@ -149,6 +152,7 @@ func (g *group) join(now time.Time, m *member, id string, r JoinRequest, answer 
 	formerID := m.id
 	switch formerID {
 	case "":
+		// A new member. While a new group gathers, each one extends the wait for more.
 		if g.state == Empty || now.Before(g.gather) {
 			g.gather = now.Add(gatherTime)
 		}
@@ -158,6 +162,7 @@ func (g *group) join(now time.Time, m *member, id string, r JoinRequest, answer 
 	case id: // the client has given up an earlier call
 		m.interrupt(kerr.RebalanceInProgress)
 	default:
+		// A static member has restarted. Its former client is fenced, and so are that client's commits in flight.
 		m.interrupt(kerr.FencedInstanceID)
 		delete(g.byID, formerID)
 		g.fence = ""
@@ -181,7 +186,9 @@ func (g *group) join(now time.Time, m *member, id string, r JoinRequest, answer 
 	replacesStatic := formerID != id && formerID != ""
 	keepsAssignment := g.state == Stable && slices.Equal(before.Topics, r.Topics)
 	switch {
-	case repeats && (g.state == CompletingRebalance || followsStable): // it has missed its answer
+	case repeats && (g.state == CompletingRebalance || followsStable):
+		// The member has missed its answer and repeats the request, which needs no rebalance. The leader of a stable
+		// group is the exception: it joins again to have the partitions reassigned.
 		answer(g.joined(m), nil)
 	case replacesStatic && keepsAssignment && g.vote() == g.protocol:
 		// A static member gets its assignment again. It must not act as the leader, because nobody would get the
@@ -193,6 +200,7 @@ func (g *group) join(now time.Time, m *member, id string, r JoinRequest, answer 
 		}
 		answer(j, nil)
 	default:
+		// Everything else may change the assignments, so all members have to join again.
 		m.joining = answer
 		g.rebalance(now)
 	}
@@ -208,9 +216,11 @@ func (g *group) completeJoin(now time.Time) {
 	if expectsMore && !late {
 		return
 	}
+	// After the deadline, an absent static member stays in the group and is not awaited. An absent dynamic member is
+	// awaited until expire removes it, because the generation must not include it.
 	awaited := func(m *member) bool {
 		static := m.request.Instance != ""
-		return m.joining == nil && (!late || !static) // expire removes one that is late
+		return m.joining == nil && (!late || !static)
 	}
 	if slices.ContainsFunc(g.members, awaited) {
 		return
@@ -220,6 +230,7 @@ func (g *group) completeJoin(now time.Time) {
 		return
 	}
 	if g.leader == nil || g.leader.joining == nil {
+		// The leader computes the assignments, so it must be a member that gets the answer to this Join.
 		g.leader = g.members[first]
 	}
 	g.generation++
@@ -242,6 +253,7 @@ func (g *group) completeJoin(now time.Time) {
 // vote returns the protocol that most members prefer among those that all know. The oldest member breaks a tie.
 func (g *group) vote() (best string) {
 	votes := make(map[string]int)
+	// Each protocol that all members support starts with one vote, which marks it as eligible.
 	for _, p := range g.members[0].request.Protocols {
 		if g.allOffer(p.Name, nil) {
 			votes[p.Name] = 1

@@ -94,18 +94,20 @@ func (c *Coordinator) Merge(now time.Time, into, from string) error {
 	case g.protocolType != other.protocolType || !slices.ContainsFunc(g.members[0].request.Protocols, common):
 		return kerr.InconsistentGroupProtocol
 	case slices.ContainsFunc(other.members, func(m *member) bool { return g.static[m.request.Instance] != nil }):
+		// Both groups have a static member with the same instance id, and one group can hold only one of them.
 		return kerr.FencedInstanceID
 	}
 	other.rebalance(now)
 	for _, m := range other.members {
+		// The member does not know of the merge, so its requests must pass with the generation that it has.
 		m.generation = cmp.Or(m.generation, other.generation)
 		g.add(m)
 	}
-	other.members = nil
+	other.members = nil // or forget would end the members that have moved
 	g.changed = true
 	c.forget(other, nil)
 	g.rebalance(now)
-	g.setDeadline(now)
+	g.setDeadline(now) // g may be rebalancing already, and the new members need their full time
 	c.advance(now, g)
 	return nil
 }

@@ -43,6 +43,7 @@ func (c *Coordinator) Sync(now time.Time, r SyncRequest, answer func(Synced, err
 	m.syncing = answer
 	m.synced = true
 	if g.state != Stable {
+		// The member waits. The leader's Sync makes the group stable, and answers all that wait.
 		return
 	}
 	for _, m := range g.members {
