@@ -112,6 +112,8 @@ func (gs *Groups) coordinate(do func(t *tenure, now time.Time) error) error {
 	leading := catalog.Leading()
 	leads := catalog.IsLeader() && !gs.Stalled.Load()
 	if t := gs.tenure; t != nil {
+		// Another node may have been the coordinator in between. The state in memory is then outdated, even if this
+		// node leads again.
 		interrupted := t.term != term || t.leading != leading
 		if interrupted || !leads {
 			gs.resignLocked()

@@ -44,7 +44,8 @@ func (c *Client) Join(ctx context.Context, r coordinator.JoinRequest) (coordinat
 		r.Group, err = c.groupFor(t, now, name, member, r.Topics)
 		if err != nil {
 			if _, final := errors.AsType[*Error](err); final && t.HasOwner(member.Group, c.id.Name) {
-				_ = t.Leave(now, member) // if it is a member, the others would wait for it
+				// The refusal is final. If the client is a member, remove it, or the others would wait for it.
+				_ = t.Leave(now, member)
 			}
 			return err
 		}
@@ -132,6 +133,7 @@ func (c *Client) resolveMember(t *tenure, now time.Time, r coordinator.Ref) (coo
 	name := importnames.GroupName(r.Group)
 	r.Group = t.KeyOf(name, r.Member)
 	if r.Group == "" {
+		// No group knows this member id. The request may still name a static member by its instance id.
 		keys := slices.DeleteFunc(t.WithInstance(name, r.Instance), func(key string) bool { return !c.sees(t, key) })
 		if len(keys) == 0 {
 			return r, kerr.UnknownMemberID
@@ -144,7 +146,8 @@ func (c *Client) resolveMember(t *tenure, now time.Time, r coordinator.Ref) (coo
 		return r, c.groups.evictIfRecreated(t, now, name, r)
 	}
 	if errors.Is(err, auth.ErrDenied) && t.HasOwner(r.Group, c.id.Name) {
-		_ = t.Leave(now, r) // or the others would wait for it
+		// The member has lost its permission and cannot continue. Remove it, or the others would wait for it.
+		_ = t.Leave(now, r)
 	}
 	return r, deniedGroup(name, err)
 }
@@ -198,6 +201,7 @@ func await[T any](ctx context.Context, gs *Groups, name string,
 		if o.err != nil {
 			return o.value, o.err
 		}
+		// The member may act on the answer only once it is stored, and only if the same coordinator has stored it.
 		return o.value, gs.coordinateDurably(ctx, name, asked.continues)
 	case <-ctx.Done():
 		return none, kerr.NotCoordinator

@@ -48,6 +48,8 @@ func (c *Client) AllOffsets(ctx context.Context, id string) ([]*consume.Offset, 
 			continue
 		}
 		code := c.groups.CodeOf(o.Err)
+		// Partitions that the client may not read, that other clients use, or that are deleted are only left out. Any
+		// other error would make the list look complete although it is not.
 		if code != wire.CodeDenied && code != wire.CodeConsumerExists && code != wire.CodeUnknownStream {
 			return nil, o.Err
 		}
@@ -55,8 +57,8 @@ func (c *Client) AllOffsets(ctx context.Context, id string) ([]*consume.Offset, 
 	return slices.DeleteFunc(all, func(o *consume.Offset) bool { return !o.Found || o.Err != nil }), nil
 }
 
-// offsetsIn returns an Offset for each partition of the streams, in the order of their names. It leaves out streams that
-// refuse consumers.
+// offsetsIn returns an Offset for each partition of the streams, in the order of their names. It leaves out streams
+// that refuse consumers.
 func offsetsIn(streams iter.Seq[*catalog.Stream]) (all []*consume.Offset) {
 	for _, st := range slices.SortedFunc(streams, func(a, b *catalog.Stream) int { return cmp.Compare(a.Name, b.Name) }) {
 		for i := 0; i < len(st.Partitions) && st.RefusesConsumers() == nil; i++ {

@@ -100,6 +100,7 @@ func (room *groupRoom) encode(name string, r *groupRecord) (data []byte, truncat
 	if room.reserve(name, r, data) {
 		return data, false
 	}
+	// The record does not fit with its members, so try it without them.
 	r.Groups = nil
 	data = r.encode()
 	if room.reserve(name, r, data) {

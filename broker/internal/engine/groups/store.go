@@ -14,8 +14,8 @@ import (
 	"github.com/tidewire/tidewire/internal/auth"
 )
 
-// groupRecord is what the catalog has about the Kafka groups with one name: JSON, compressed as an S2 block. The offsets
-// are in the partitions.
+// groupRecord is what the catalog has about the Kafka groups with one name: JSON, compressed as an S2 block. The
+// offsets are in the partitions.
 type groupRecord struct {
 	ID *[]byte `json:",omitempty"` // the group's id in Kafka, if that is not the name
 
@@ -83,7 +83,8 @@ func (t *tenure) markChanged(name string) *groupRecord {
 
 // noteClient notes that a client has joined a group or committed. It keeps the id of the group for listings.
 func (t *tenure) noteClient(name, id string) {
-	if !t.used { // the catalog may lack all records
+	if !t.used {
+		// While no Kafka client has come, store may have skipped its writes. So the catalog may lack any record.
 		for name := range t.records {
 			t.markChanged(name)
 		}
@@ -109,6 +110,7 @@ func (gs *Groups) coordinateDurably(ctx context.Context, name string, do func(t 
 	var awaited *groupWrite
 	err := gs.coordinate(func(t *tenure, now time.Time) error {
 		err := do(t, now)
+		// If both writes have the name, the later one wins: it has the latest change.
 		for _, w := range []*groupWrite{t.writing, t.nextWrite} {
 			if w != nil && w.names[name] {
 				awaited = w
@@ -136,6 +138,7 @@ func (gs *Groups) store() {
 		t.nextWrite = nil
 		records := t.copyRecords(t.writing.names, gs.Config().Clock())
 		var err error
+		// A cluster without Kafka clients and without an expiry has no use for the records, and saves the writes.
 		if t.used || gs.Config().KafkaGroupExpiry > 0 {
 			gs.mu.Unlock()
 			err = gs.writeRecords(t, records)
@@ -145,6 +148,7 @@ func (gs *Groups) store() {
 			gs.Log.Debug("the catalog has not stored the Kafka groups", zap.Error(err))
 			err = kerr.NotCoordinator
 			if gs.tenure == t {
+				// The write may be stored in part, so the state in memory cannot be trusted to match the catalog.
 				gs.resignLocked()
 			}
 		}
@@ -162,12 +166,15 @@ func (t *tenure) copyRecords(names map[string]bool, clock time.Time) map[string]
 		saved := t.Save(name)
 		switch {
 		case len(saved) > 0:
+			// The group has members, so it does not age.
 			r.Until = 0
 		case len(r.Streams) == 0 && !r.Wide && name != unsweptName:
+			// No members, no offsets, and nothing else to remember.
 			delete(t.records, name)
 			copies[name] = nil
 			continue
 		case r.Until == 0:
+			// The last member has just left, or the record is new: the time until the expiry starts now.
 			r.Until = clock.UnixMilli()
 		}
 		maps.DeleteFunc(r.Principals, func(owner, _ string) bool { return !r.hasOwner(owner) })
@@ -197,6 +204,7 @@ func (gs *Groups) writeRecords(t *tenure, records map[string]*groupRecord) error
 			"when the coordinator changes; delete unused groups, or set kafka.group-expiry",
 			zap.Int("groups", len(cut)), zap.String("example", cut[0]))
 	}
+	// Split the changes into commands of about maxRecordBytes, to bound the size of a catalog entry.
 	entry := make(map[string][]byte)
 	size := 0
 	for name, data := range changed {
@@ -236,6 +244,6 @@ func (gs *Groups) load(t *tenure) {
 		if !fits || err != nil || lostMembers {
 			t.markChanged(name)
 		}
-		r.Groups = nil
+		r.Groups = nil // the coordinator has the members now; copyRecords gets them from there
 	}
 }

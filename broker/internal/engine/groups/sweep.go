@@ -18,9 +18,9 @@ import (
 	"github.com/tidewire/tidewire/internal/catalog"
 )
 
-// The catalog has a record for each Kafka group, which lists the streams with its offsets (store.go). The offsets are in
-// the partitions, and can appear or vanish without the coordinator. In a sweep, the coordinator asks all partitions for
-// their consumers, corrects the records, and deletes the groups that have expired.
+// The catalog has a record for each Kafka group, which lists the streams with its offsets (store.go). The offsets are
+// in the partitions, and can appear or vanish without the coordinator. In a sweep, the coordinator asks all partitions
+// for their consumers, corrects the records, and deletes the groups that have expired.
 
 const (
 	// sweepEvery is how often the coordinator compares its records with the partitions, unless groups expire sooner.
@@ -165,6 +165,7 @@ func (gs *Groups) reconcile(ctx context.Context, name string) (unused map[string
 		if name == "" {
 			t.noteSweep(now, unanswered)
 		}
+		// First add what the partitions have and the records lack.
 		for name, n := range names {
 			for _, id := range n.kafka {
 				t.noteStream(name, id, "")
@@ -173,6 +174,7 @@ func (gs *Groups) reconcile(ctx context.Context, name string) (unused map[string
 				t.markChanged(name)
 			}
 		}
+		// Then remove what the records have and the partitions lack.
 		for name, r := range t.recordsOf(name) {
 			n := names[name]
 			complete := true
@@ -180,9 +182,11 @@ func (gs *Groups) reconcile(ctx context.Context, name string) (unused map[string
 				if unanswered[id] {
 					complete = false
 				} else if n.streams[id] == nil && r.pinned.Before(began) {
+					// The stream has no such consumer, and no commit can have been on its way during the survey.
 					delete(t.markChanged(name).Streams, id)
 				}
 			}
+			// The consumer that made the record Wide may be in a partition that has not answered.
 			mayStayWide := r.Wide && len(silent) > 0
 			wide := n.wide || mayStayWide
 			unstored := gs.Catalog.State().KafkaGroups[name] == nil // there was no room
@@ -205,7 +209,7 @@ func (gs *Groups) reconcile(ctx context.Context, name string) (unused map[string
 func (gs *Groups) checkExpired(t *tenure, now time.Time, name string) error {
 	r := t.records[name]
 	expiry := gs.Config().KafkaGroupExpiry
-	clock := gs.disk.Trusted.Load()
+	clock := gs.disk.Trusted.Load() // nil: the clock may be wrong, and nothing may expire by it
 	empty := r != nil && r.Until != 0 && len(t.Keys(name)) == 0
 	if !empty || expiry == 0 || clock == nil {
 		return kerr.NonEmptyGroup
@@ -235,6 +239,7 @@ func (gs *Groups) expire(unused map[string]map[uint64]*catalog.Stream) {
 		}
 		all.Go(func() error {
 			offsets := offsetsIn(maps.Values(streams))
+			// removeOffsetsIf checks the expiry again, because a client may have returned meanwhile.
 			_ = gs.removeOffsetsIf(gs.Ctx, name, offsets, node, expired) // the next sweep tries again
 			if slices.ContainsFunc(offsets, func(o *consume.Offset) bool { return o.Found && o.Err == nil }) {
 				gs.Log.Info("a Kafka group has expired, and its offsets are deleted",
