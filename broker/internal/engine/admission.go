@@ -203,6 +203,7 @@ func (g *gate) allow(st *catalog.Stream, subject []byte) error {
 		rules = g.caller.engine.guard.Rules()
 	}
 	if g.stream != st || g.rules != rules {
+		// The stream or the ACLs have changed, so the cached decisions do not hold any more.
 		g.subject = g.subject[:0]
 		g.stream = st
 		g.rules = rules

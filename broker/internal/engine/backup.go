@@ -57,6 +57,7 @@ func (c *Caller) SavePartition(ctx context.Context, stream uint64, partition uin
 			}
 			size += len(data)
 			if size > maxPageBytes && len(out.Consumers) > 0 {
+				// The page is full. It always has at least one consumer, so that the client makes progress.
 				return out, nil
 			}
 			out.Consumers = append(out.Consumers, data)

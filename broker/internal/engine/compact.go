@@ -168,6 +168,7 @@ func (en *Engine) EndKeyChecks() {
 			}
 			now[st.ETag()] = true
 			if before[st.ETag()] && en.Catalog.Leads() {
+				// The note has stayed unchanged for a whole keyCheckTime, so the attempt that set it is over.
 				en.endKeyCheck(st.Name)
 			}
 		}

@@ -15,8 +15,8 @@ import (
 // A publish can have a condition on its key, such as "only if the key has no value", or IDs for deduplication. Raft
 // checks both when it appends the batch. This file prepares what it needs for that.
 
-// maxKeyIndexLag is how many records the key index of a partition may lag before a conditional publish makes it catch up.
-// raft.Partition remembers the keys of a few more recent records than that.
+// maxKeyIndexLag is how many records the key index of a partition may lag before a conditional publish makes it catch
+// up. raft.Partition remembers the keys of a few more recent records than that.
 const maxKeyIndexLag = 1 << 13
 
 // keyLookupRetry is how long a client waits before it retries a conditional publish whose key the node has to look up.
@@ -45,6 +45,7 @@ func (p *Producer) keysOf(w *Workspace, b *wire.Batch, raw []byte, c *wire.Condi
 		key, subject := latest.KeyOf(&rec)
 		w.keys.Records = append(w.keys.Records, raft.Key{Hash: hashOfKey(key, subject), Deletes: latest.Deletes(&rec)})
 		if !conditional {
+			// An unconditional batch only reports its keys, because a later conditional one must see these writes.
 			continue
 		}
 		stored, indexedBelow, damage, indexed := p.part.Latest().Find(key, subject)

@@ -44,9 +44,9 @@ func (en *Engine) Forward(ctx context.Context, subject string, key, batch, id []
 	return en.replicas.OnceAtLeader(ctx, st, r.Partition, peer.AskPublish, r, nil)
 }
 
-// chargeLargeBatch counts a large forwarded batch against the leader's memory budget, so that producers wait. The batch itself
-// does not wait: it has waited at its sender, and otherwise two nodes could wait for each other. The result is nil for
-// small records.
+// chargeLargeBatch counts a large forwarded batch against the leader's memory budget, so that producers wait. The batch
+// itself does not wait: it has waited at its sender, and otherwise two nodes could wait for each other. The result is
+// nil for small records.
 func (en *Engine) chargeLargeBatch(records []byte) *memory.Reservation {
 	if len(records) <= memory.LargeBytes {
 		return nil
@@ -94,9 +94,11 @@ func (en *Engine) PublishUnlessNewer(ctx context.Context, p *replica.Partition, 
 				en.replicas.LearnKeys(p)
 			}
 			en.Pause(undecided.RetryAfter)
-		case keyConflict && c.Key == wire.KeyFree && uint64(conflict.Newest.End) <= end: // replace the older record
+		case keyConflict && c.Key == wire.KeyFree && uint64(conflict.Newest.End) <= end:
+			// The key has a record, but an older one. Try again on the condition that this is still its newest.
 			c = wire.Conditions{Key: wire.KeyAt, Offset: uint64(conflict.Newest.End - 1)}
 		case keyConflict || offsetConflict:
+			// A newer record exists, or has arrived since the first attempt.
 			return false, nil
 		default:
 			return err == nil, err

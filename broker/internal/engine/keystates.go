@@ -87,6 +87,7 @@ func keyStatesIn(ctx context.Context, p *replica.Partition, digests [][]byte,
 		if len(rec.Key) == 0 { // a record without a key is not a KV entry
 			return
 		}
+		// readAt visits a key's records from the oldest to the newest, so the last assignment of each field stays.
 		s := states[keyIndex]
 		s.Partition = p.Number
 		s.Newest = versionOf(p, rec)
@@ -122,6 +123,8 @@ func readAt[T any](ctx context.Context, p *replica.Partition, wanted map[uint64]
 	defer reader.Close()
 	for _, at := range slices.Sorted(maps.Keys(wanted)) {
 		reader.Seek(max(at, reader.Position()))
+		// One read returns a whole entry, which can cover several wanted offsets. Those are then behind the reader, and
+		// are skipped here.
 		for reader.Position() == at && at < high && ctx.Err() == nil {
 			chunk, err := reader.Next(high, 1)
 			if gap := replica.AsReadError(err); gap.Final() {

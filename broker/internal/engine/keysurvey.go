@@ -154,6 +154,7 @@ func (s *KeySurvey) add(key []byte) {
 		s.sample[hash] = struct{}{}
 	}
 	if len(s.sample) > maxSampleSize {
+		// Halve the sample: each remaining hash then stands for twice as many keys.
 		s.bits++
 		maps.DeleteFunc(s.sample, func(hash uint64, _ struct{}) bool { return !sampled(hash) })
 	}
@@ -167,7 +168,8 @@ func (s *KeySurvey) Step(p *replica.Partition, limit time.Duration) (got SurveyP
 	high := p.High()
 	start := p.Start()
 	began := time.Now()
-	if start > s.start+(s.next-s.start)/2 { // most of the counted records are deleted
+	if start > s.start+(s.next-s.start)/2 {
+		// Most of the counted records are deleted. A sample cannot forget single keys, so the count starts again.
 		clear(s.sample)
 		s.start = start
 		s.next = start

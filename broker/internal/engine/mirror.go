@@ -31,6 +31,7 @@ func (c *Caller) MirrorConsumers(ctx context.Context, r *adminv1.MirroredConsume
 	}
 	if r.Etag != "" {
 		if r.Etag != st.ETag() && en.Catalog.Confirm(ctx) == nil {
+			// This node's catalog may be behind the client's, so it catches up before it refuses.
 			st = cmp.Or(en.Catalog.State().Streams[st.ID], st)
 		}
 		if r.Etag != st.ETag() {
@@ -47,6 +48,8 @@ func (c *Caller) MirrorConsumers(ctx context.Context, r *adminv1.MirroredConsume
 		if err != nil {
 			wireErr := en.WireError(err)
 			if one == nil || wireErr.Retriable() {
+				// Without a name, the refusal cannot be reported for one consumer. A retriable error must reach the
+				// client.
 				return nil, wireErr
 			}
 			out.Refused[one.Name] = wireErr.Message
@@ -95,7 +98,8 @@ func (c *Caller) replaceMirrored(ctx context.Context, st *catalog.Stream, reques
 	return got, err
 }
 
-// mirrorCatalogState copies what the catalog has of a consumer: the owner of a Kafka group, and the pause of a consumer in use.
+// mirrorCatalogState copies what the catalog has of a consumer: the owner of a Kafka group, and the pause of a consumer
+// in use.
 func (c *Caller) mirrorCatalogState(ctx context.Context, st *catalog.Stream, one *saved.Consumer) error {
 	en := c.engine
 	defined := en.Catalog.State().Consumers.Reading(one.Name, st.ForConsumers())

@@ -58,7 +58,9 @@ func (c *Caller) Open(o *wire.Open) (*Producer, error) {
 		return nil, err
 	}
 	st := en.LatestOf(part)
-	mayRepeat := st.ReadOnly != nil && o.Producer != 0 // it may send a batch again that is stored already
+	// A read-only stream still opens for an idempotent producer, which may repeat a batch that is stored already and
+	// needs its ack.
+	mayRepeat := st.ReadOnly != nil && o.Producer != 0
 	if err := closedError(st); err != nil && !mayRepeat {
 		return nil, err
 	}
@@ -231,7 +233,7 @@ func (p *Producer) Append(batch *Batch, encoded []byte) error {
 		return err
 	}
 	if err := p.appendLocked(batch, encoded, st); err != nil {
-		p.chargeRate(-len(encoded))
+		p.chargeRate(-len(encoded)) // the batch is refused, so refund it
 		return err
 	}
 	if len(encoded) > wire.MaxBatch { // the large batch has used what PayLarge charged
@@ -255,6 +257,8 @@ func (p *Producer) appendLocked(batch *Batch, encoded []byte, st *catalog.Stream
 		// both.
 		p.engine.disk.Space.CountWrite(int64(len(encoded)))
 	case keyed && errors.Is(err, raft.ErrUndecided):
+		// The condition on the key cannot be decided yet. Start learning the keys, so that the client's retry can
+		// succeed.
 		p.engine.replicas.LearnKeys(p.part)
 	}
 	return err

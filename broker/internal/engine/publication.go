@@ -29,6 +29,8 @@ func newPublication() *Publication { return &Publication{done: make(chan error, 
 func (p *Producer) Publish(w *Workspace, batches [][]byte) ([]*Publication, error) {
 	w.mayTakeLong = true
 	all := make([]*Publication, len(batches))
+	// The stream is read before the first Admit. enqueueLocked compares it with the latest one, and so notices a change
+	// during any of the Admits.
 	streamAtAdmit := p.part.Stream()
 	unsent := 0
 	mustCheckRate := false
@@ -72,7 +74,7 @@ func (p *Producer) Publish(w *Workspace, batches [][]byte) ([]*Publication, erro
 		}
 		if err := p.appendLocked(&pub.Batch, batches[i], st); err != nil {
 			pub.memory.Release()
-			p.chargeRate(-unsent)
+			p.chargeRate(-unsent) // refund this batch and those after it
 			return all[:i], err
 		}
 		unsent -= len(batches[i])
@@ -126,7 +128,7 @@ func AnswerOwn(done []*raft.Pending) []*raft.Pending {
 	if first == len(done) {
 		return done
 	}
-	others := append([]*raft.Pending(nil), done[:first]...)
+	others := append([]*raft.Pending(nil), done[:first]...) // a copy, so that done stays unchanged
 	for _, pend := range done[first:] {
 		if own, ok := pend.Owner.(*Publication); ok {
 			own.memory.Release()

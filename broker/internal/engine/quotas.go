@@ -52,7 +52,9 @@ func (en *Engine) usageHere(_ context.Context, r usageRequest) (map[string]usage
 		report := usageReport{Report: en.Usage.Report(t, time.Now())}
 		terms := t.Terms()
 		if r.Names {
-			report.Making = t.Making.Load() // first: a consumer is in its partition before it leaves Making
+			// Read Making before the consumers. A consumer is in its partition before it leaves Making, so in this
+			// order the report has it in at least one of the two.
+			report.Making = t.Making.Load()
 		}
 		if r.Names && terms.Limits[auth.Consumers] > 0 {
 			report.Consumers, report.Leads = en.consumersOf(terms)
@@ -264,8 +266,10 @@ func sizeOf(st *catalog.Stream, before uint64, who string, reports map[uint64]ma
 	}
 	switch {
 	case all.Partitions < len(st.Partitions):
+		// A partition is missing from the sum. Taking the sum alone would free quota that is still in use.
 		return max(before, all.Bytes)
 	case all.Partitions > len(st.Partitions):
+		// A deposed leader has reported too, so the sum counts a partition twice.
 		return before
 	}
 	return all.Bytes

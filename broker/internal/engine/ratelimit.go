@@ -34,6 +34,7 @@ func (p *Producer) admitRate(st *catalog.Stream, b *wire.Batch, raw []byte) erro
 	r.enforced = false
 	prepaid := b.Large() && r.prepaid > 0
 	if p.gate.caller == nil || prepaid {
+		// The node's own batches are free, and PayLarge has charged this large batch already.
 		r.limit = 0
 	}
 	if r.limit == 0 {
@@ -44,7 +45,7 @@ func (p *Producer) admitRate(st *catalog.Stream, b *wire.Batch, raw []byte) erro
 		return nil // a batch of only tombstones never waits, because they free space
 	}
 	r.enforced = true
-	return p.throttle(st, r.limit, 0)
+	return p.throttle(st, r.limit, 0) // 0 bytes: only check; payRate charges
 }
 
 // payRate charges the batches that Admit has accepted. It refuses them if others have used up the rate since.
@@ -137,6 +138,7 @@ type agedDemand struct {
 func (en *Engine) shareRates(last demands) {
 	ctx, cancel := context.WithTimeout(en.Ctx, shareEvery)
 	defer cancel()
+	// A node that does not answer keeps its last demand for a few rounds, so that one lost answer shifts no shares.
 	for node, d := range last {
 		last[node] = agedDemand{Demand: d.Demand, missed: d.missed + 1}
 		if d.missed >= reportLasts {

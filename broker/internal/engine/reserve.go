@@ -55,6 +55,7 @@ func (en *Engine) reserve(ctx context.Context, t *quota.Tab, wanted quota.Making
 	pauses := backoff.Pauses{First: 10 * time.Millisecond, Limit: time.Second}
 	for {
 		began := time.Now()
+		// Each node announces its name before it asks the others. So of two racing nodes, at least one sees the other.
 		t.Making.Store(&wanted)
 		reports := en.askUsage(ctx, usageRequest{Who: t.Who, Names: true}, peer.StatusTime)
 		// Read the catalog after the reports, because a name is in the catalog before it leaves Making.
@@ -64,6 +65,7 @@ func (en *Engine) reserve(ctx context.Context, t *quota.Tab, wanted quota.Making
 		names := en.countedNames(t, wanted.Limit, reports)
 		limit := t.Terms().Limits[wanted.Limit]
 		if limit == 0 || slices.Contains(names, wanted.Name) {
+			// The limit was lifted, or the name counts already and needs no more room.
 			return nil
 		}
 		if uint64(len(names)) >= limit {
@@ -83,6 +85,7 @@ func (en *Engine) reserve(ctx context.Context, t *quota.Tab, wanted quota.Making
 		if uint64(len(names)) <= limit {
 			return nil
 		}
+		// The racing names do not all fit. Withdraw this one for a while, so that another node can succeed.
 		t.Making.Store(nil)
 		if !backoff.Sleep(ctx, wait) {
 			return ctx.Err()

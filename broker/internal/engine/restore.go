@@ -76,6 +76,7 @@ func (c *Caller) Restore(ctx context.Context, r api.Restore) (uint64, error) {
 		return 0, err
 	}
 	if strays {
+		// Mark the stream before the records are stored, or readers would look for those keys in one partition only.
 		if err := en.scatter(ctx, st); err != nil {
 			return 0, err
 		}
@@ -136,7 +137,8 @@ func (en *Engine) restoreHere(ctx context.Context, r *api.Restore) (uint64, erro
 	if err := en.writable(p); err != nil {
 		return 0, err
 	}
-	if high := p.High(); high < r.After { // earlier records are still missing
+	if high := p.High(); high < r.After {
+		// Earlier records are still missing, and storing these would leave a gap. The caller sees that from the end.
 		return high, nil
 	}
 	defer en.chargeLargeBatch(r.Runs).Release()

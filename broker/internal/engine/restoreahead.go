@@ -50,15 +50,15 @@ func (o *restoreOrder) run(ctx context.Context, key replica.Key, after uint64,
 		defer o.mu.Lock()
 		f()
 	}
-	l := o.enterLocked(key)
-	defer o.leaveLocked(key, l)
+	q := o.enterLocked(key)
+	defer o.leaveLocked(key, q)
 	// If the end is unknown and no request is under way, waiting tells nothing: this request has to ask the leader.
-	mayAdvance := func() bool { return l.endKnown || l.running > 0 }
+	mayAdvance := func() bool { return q.endKnown || q.running > 0 }
 	for {
-		for l.end < after && mayAdvance() {
-			changed := l.changed
+		for q.end < after && mayAdvance() {
+			changed := q.changed
 			if ctx.Err() != nil {
-				return l.end, nil
+				return q.end, nil
 			}
 			unlocked(func() {
 				select {
@@ -69,21 +69,23 @@ func (o *restoreOrder) run(ctx context.Context, key replica.Key, after uint64,
 		}
 		var end uint64
 		var err error
-		before := l.end
-		l.running++
+		before := q.end
+		q.running++
 		unlocked(func() { end, err = restore() })
-		l.running--
-		close(l.changed)
-		l.changed = make(chan struct{})
+		q.running--
+		close(q.changed)
+		q.changed = make(chan struct{})
 		switch {
 		case after > 0 && errors.Is(err, raft.ErrRefused): // the leader runs a release without AskRestoreAhead
 			return 0, nil
 		case err != nil:
 			return end, err
 		}
-		l.endKnown = true
-		l.end = max(l.end, end)
-		if end >= after || before >= after { // in the second case, l.end was wrong, and waiting would not help
+		q.endKnown = true
+		q.end = max(q.end, end)
+		// Done if the earlier records were there. If only q.end claimed that, it is wrong, and waiting would not help:
+		// the next round would repeat the request at once.
+		if end >= after || before >= after {
 			return end, nil
 		}
 	}
@@ -101,9 +103,9 @@ func (o *restoreOrder) enterLocked(key replica.Key) *restoreQueue {
 	return o.queues[key]
 }
 
-func (o *restoreOrder) leaveLocked(key replica.Key, l *restoreQueue) {
-	l.calls--
-	if l.calls == 0 {
+func (o *restoreOrder) leaveLocked(key replica.Key, q *restoreQueue) {
+	q.calls--
+	if q.calls == 0 {
 		delete(o.queues, key)
 	}
 }

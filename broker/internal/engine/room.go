@@ -75,6 +75,7 @@ func (en *Engine) roomForReplicas(ctx context.Context, stream string, replicas u
 	for _, st := range state.Living() {
 		existing += en.replicasOf(len(st.Partitions), st.Replicas)
 	}
+	// The division rounds up, because some node holds the remainder.
 	if perNode := (existing + added + nodes - 1) / nodes; perNode > limit {
 		return nil, &wire.Error{Code: wire.CodeLimit, Value: uint64(limit), Stream: stream, Message: fmt.Sprintf(
 			"with %d more for stream %q, a node would hold %d partitions, and it has memory for %d: raise memory.limit, or delete streams",

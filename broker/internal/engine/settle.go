@@ -108,6 +108,7 @@ func (en *Engine) LiftFences() {
 	for range en.Every(time.Second) {
 		for _, p := range en.replicas.Partitions.All() {
 			if fence := p.Fence.Load(); p.Fenced() && p.Raft.IsLeader() {
+				// Lift only the fence that was read before the catch-up. One that was stored meanwhile may be valid.
 				ctx, cancel := context.WithTimeout(en.Ctx, peer.StatusTime)
 				if en.replicas.CatchUp(ctx, p.Stream().ID) == nil {
 					p.Fence.CompareAndSwap(fence, 0)

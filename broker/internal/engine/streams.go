@@ -121,7 +121,7 @@ func (en *Engine) create(ctx context.Context, spec catalog.StreamSpec, dryRun bo
 		return st, nil
 	}
 	defer en.replicas.Partitions.Starting(st.ID)()
-	// Not under ctx: the client may go, but the stream is there for all.
+	// Start under the node's context: the client may give up, but other clients need the stream too.
 	if err := en.replicas.StartStream(en.Ctx, st); err != nil {
 		return st, err
 	}
@@ -251,7 +251,7 @@ func (en *Engine) update(ctx context.Context, name string, update catalog.Stream
 		return st, err
 	}
 	if update.Partitions != nil {
-		// Not under ctx: the client may go, but the partitions are there for all.
+		// Start under the node's context: the client may give up, but other clients need the partitions too.
 		if err := en.replicas.StartStream(en.Ctx, st); err != nil {
 			return st, err
 		}

@@ -53,7 +53,9 @@ func (en *Engine) DeleteUncovered(ctx context.Context, p *replica.Partition, e *
 			}
 		}
 		for i := range values {
-			number := (p.Number + 1 + uint32(i)) % uint32(len(values)) // p is last: its record hides the others
+			// Partition p comes last. Its record hides the older values, so it must stay the newest until they have
+			// their tombstones.
+			number := (p.Number + 1 + uint32(i)) % uint32(len(values))
 			if len(values[number]) == 0 {
 				continue
 			}
