@@ -22,6 +22,7 @@ func (c *closedLogs) erase(jb *Jobs) error {
 	if c.clean == nil {
 		c.clean = make(map[uint64]int64)
 	}
+	// A stream that was purged or undeleted since is not known to be clean any more.
 	maps.DeleteFunc(c.clean, func(id uint64, deleted int64) bool {
 		return state.Streams[id] == nil || state.Streams[id].Deleted != deleted
 	})
@@ -34,6 +35,7 @@ func (c *closedLogs) erase(jb *Jobs) error {
 				return fmt.Errorf("the files of stream %s (number %d) may hold erased bytes: %w", st.Name, id, err)
 			}
 			if st.Deleted != 0 {
+				// Only the result for a deleted stream is kept. A live one can get other closed logs at any time.
 				c.clean[id] = st.Deleted
 			}
 		}

@@ -54,7 +54,8 @@ func (jb *Jobs) eraseHere(ctx context.Context, r eraseRequest) (a eraseAnswer, e
 		}
 		a.Removals = p.Erasures.Removals()
 		if a.Removals != 0 {
-			jb.replicas.AwaitFollowers(ctx, []*replica.Partition{p}) // a backup reads there
+			// A backup may read from a follower, which must know of these removals by then.
+			jb.replicas.AwaitFollowers(ctx, []*replica.Partition{p})
 		}
 		return a, nil
 	}
@@ -84,7 +85,8 @@ func (jb *Jobs) eraseHere(ctx context.Context, r eraseRequest) (a eraseAnswer, e
 		a.Erasures = append(a.Erasures, one)
 	}
 	if !r.Begin.Check {
-		jb.replicas.AwaitFollowers(ctx, parts) // they serve readers too
+		// Followers serve readers too, so wait until they hide the records as well.
+		jb.replicas.AwaitFollowers(ctx, parts)
 	}
 	return a, nil
 }
@@ -137,6 +139,7 @@ func (jb *Jobs) eraseIn(
 	}
 	e := erase.New(r.ID, r.Subject, r.Key, storage.Offset(out.Below))
 	if findBegun(p, r, &e, &out) || r.Check {
+		// A repeated request finds the erasure that it has begun before, and must not begin a second one.
 		return out, nil
 	}
 	allRecords := r.Subject == "" && len(r.Key) == 0
@@ -172,8 +175,10 @@ func (jb *Jobs) eraseIn(
 	if err := p.Raft.ControlToFree(erase.Begin(&e)); err != nil {
 		return out, err
 	}
-	findBegun(p, r, &e, &out)      // updates out
-	if out.Other || replaced < 0 { // another request with this ID may have been faster
+	// Read back what was stored: a concurrent request with this ID may have been faster. A replaced erasure is ended
+	// only after this one, which covers it, has begun, so its records never show again.
+	findBegun(p, r, &e, &out)
+	if out.Other || replaced < 0 {
 		return out, nil
 	}
 	return out, p.Raft.ControlToFree(erase.End(unfinished[replaced].ID))
@@ -209,7 +214,7 @@ func countErased(
 	defer reader.Close()
 	for began := time.Now(); reader.Position() < below && time.Since(began) < timeout && ctx.Err() == nil; {
 		chunk, err := reader.Next(below, replica.ChunkBytes)
-		if gap := replica.AsReadError(err); gap.Why == replica.Deleted { // retention was faster
+		if gap := replica.AsReadError(err); gap.Why == replica.Deleted { // retention has deleted the records meanwhile
 			reader.Seek(max(gap.Start+1, gap.End))
 			continue
 		}
@@ -245,7 +250,7 @@ func (jb *Jobs) unfinished(ctx context.Context, p *replica.Partition) (out []api
 		return nil
 	}
 	replicas := jb.erasuresOfAll(ctx, p)
-	stuck := false
+	stuck := false // a replica does not answer, or reports why it cannot continue
 	for _, r := range replicas {
 		stuck = stuck || r == nil || r.Why != ""
 	}
@@ -254,8 +259,10 @@ func (jb *Jobs) unfinished(ctx context.Context, p *replica.Partition) (out []api
 		for server, r := range replicas {
 			switch {
 			case r == nil:
+				// The replica does not answer, so it may still have the records.
 				one.Replicas = append(one.Replicas, api.ErasingReplica{Node: jb.NodeOf(server)})
-			case stuck && slices.Contains(r.Waiting, e.ID): // without a reason, clients would wait for ever
+			case stuck && slices.Contains(r.Waiting, e.ID):
+				// This replica waits for a stuck one. The client is told why, because that wait may never end.
 				one.Replicas = append(one.Replicas, api.ErasingReplica{
 					Node:      jb.NodeOf(server),
 					Reachable: true,

@@ -95,8 +95,9 @@ func (jb *Jobs) eraseEverywhere(ctx context.Context, request eraseRequest) (begu
 		case len(pending) == 0:
 			return false, nil
 		case err != nil:
+			// A node has answered with an error. Only a missing leader is worth a retry.
 			return false, err
-		case giveUp.IsZero():
+		case giveUp.IsZero(): // the wait for elections starts after the first attempt, however long that took
 			giveUp = time.Now().Add(electionTime)
 		}
 		return time.Now().Before(giveUp), &wire.Error{

@@ -32,7 +32,7 @@ func (jb *Jobs) Retain(now time.Time, trusted bool) {
 // retainIn applies retention to one partition. If now is zero, only size and record count matter. The leader decides
 // for all replicas.
 func (jb *Jobs) retainIn(p *replica.Partition, now time.Time) {
-	// From the catalog, because p gets an update a moment later.
+	// Read the stream from the catalog, because p gets a change of the limits only a moment later.
 	st := jb.Catalog.State().Streams[p.Stream().ID]
 	// KeepTiers handles streams with tiered storage.
 	if st == nil || st.FromBackup() || st.Tiering != nil || p.Tiered() {
@@ -133,6 +133,7 @@ func (jb *Jobs) retainTiered(p *replica.Partition, st *catalog.Stream) {
 		}
 	}
 	if kept == 0 && p.Raft.LocalStart() >= state.End {
+		// The local records are newer than all chunks, so they may be deleted only once no chunk is left.
 		jb.retainLocal(p, keep)
 	}
 }

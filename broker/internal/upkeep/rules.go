@@ -99,6 +99,7 @@ func (jb *Jobs) TendStreams(publish Publish) {
 				continue
 			}
 			if _, loaded := busy.LoadOrStore(s, nil); !loaded {
+				// Only one goroutine tends a stream. Each has its own, so that a stream that retries holds up no other.
 				running.Go(func() {
 					defer busy.Delete(s)
 					jb.tendWithRetry(p, s, publish)

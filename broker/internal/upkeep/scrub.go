@@ -54,6 +54,8 @@ func (jb *Jobs) ScrubFrom(from time.Time, during time.Duration) {
 	pause := jb.Pace(replica.RepairRate)
 	for _, p := range jb.replicas.Partitions.All() {
 		for _, id := range p.Raft.Log().SegmentIDs() {
+			// dueIn is the time from the start of the interval to the segment's phase. It wraps around at the end of
+			// the period.
 			dueIn := (scrubPhase(jb.Identity.Node, p.Group, id) - startPhase + ScrubPeriod) % ScrubPeriod
 			if dueIn < during && jb.Ctx.Err() == nil {
 				_ = p.Scrub(id, pause) // it logs errors

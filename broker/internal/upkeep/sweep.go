@@ -64,6 +64,8 @@ func (jb *Jobs) SweepErasures() {
 		if len(swept) == 0 {
 			return
 		}
+		// Rewriting a partition's files is not enough: recycled files and the write-ahead log may still have the
+		// records. The partitions report themselves clean (done) only after those are cleared too.
 		err := jb.disk.Erase()
 		if err == nil {
 			err = closed.erase(jb) // after the pool, so that it covers a log that is closed meanwhile
@@ -110,6 +112,7 @@ func (jb *Jobs) EndErasures() {
 // the same time. After that, there is no replica from which the records could come back.
 func (jb *Jobs) endFinishedErasures(p *replica.Partition) error {
 	if here := jb.replicas.ErasuresHere(p); len(here.Clean)+len(here.Waiting) == 0 {
+		// This replica is still sweeping, so no erasure can end, and the others need not be asked.
 		return nil
 	}
 	first := jb.erasuresOfAll(jb.Ctx, p)
@@ -125,6 +128,7 @@ func (jb *Jobs) endFinishedErasures(p *replica.Partition) error {
 	second := jb.erasuresOfAll(jb.Ctx, p)
 	same := func(a, b *replica.ErasureProgress) bool { return a != nil && b != nil && a.Run == b.Run }
 	if !maps.EqualFunc(first, second, same) {
+		// A replica was added, did not answer, or has another Run than in the first round. A later call tries again.
 		return nil
 	}
 	for _, id := range sweptEverywhere(second) {
@@ -197,7 +201,8 @@ func (jb *Jobs) erasuresOfAll(ctx context.Context, p *replica.Partition) map[raf
 	all := make(map[raft.ServerID]*replica.ErasureProgress)
 	for r := range peer.AskAll[*replica.ErasureProgress](ctx, jb.peers, jb.copiesOf(p), peer.AskErased, p.Group) {
 		all[r.From] = r.Reply
-		// A replica that lags may mean an earlier erasure with the same ID.
+		// A replica that lags may report an earlier erasure with the same ID as clean. So Clean is rebuilt from the
+		// instances, which tell the two apart.
 		if r.Reply != nil && r.Reply.Instances != nil {
 			r.Reply.Clean = nil
 			for _, e := range p.Erasures.All() {

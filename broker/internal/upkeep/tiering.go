@@ -39,7 +39,9 @@ func (jb *Jobs) KeepTiers() {
 				continue
 			}
 			jb.replicas.Tiering.Failures.Add(1)
-			storeUp = storeUp && errors.Is(err, storage.ErrCorrupt) // corruption stops only this partition
+			// Corruption stops only this partition. Any other error counts as a failure of the store, which the
+			// remaining partitions then skip in this round, instead of each waiting for it.
+			storeUp = storeUp && errors.Is(err, storage.ErrCorrupt)
 			if first == nil {
 				first = fmt.Errorf("stream %s partition %d: %w", st.Name, p.Number, err)
 			}
@@ -118,6 +120,7 @@ func (jb *Jobs) tierPartition(p *replica.Partition, st *catalog.Stream, storeUp 
 // steps.
 func (jb *Jobs) moveChunk(p *replica.Partition, from, to storage.Offset) error {
 	if s := p.Tier.State(); len(s.Chunks) > 0 && s.End != from {
+		// The store and the log must meet exactly. A chunk from any other offset would leave a gap or an overlap.
 		return fmt.Errorf("the object storage has the records below offset %d, and the log begins at %d", s.End, from)
 	}
 	if err := jb.replicas.CheckMounted(jb.Ctx); err != nil {
@@ -144,6 +147,7 @@ func (jb *Jobs) moveChunk(p *replica.Partition, from, to storage.Offset) error {
 		return err // if the chunk was committed nevertheless, the next leader finishes the move
 	}
 	if added := p.Tier.State().Find(from); added == nil || *added != chunk {
+		// The command was committed, but the state did not take this chunk.
 		_ = jb.replicas.Tiering.Store.Delete(ctx, p.Tier.Object(&chunk)) // the partition will never have it
 		return fmt.Errorf("offsets %d to %d were moved by another node meanwhile", chunk.First, chunk.End-1)
 	}
