@@ -33,7 +33,8 @@ func (pl *Placer) Observe(o *catalog.Observations) {
 	if last := pl.observed.Load(); last.term == next.term {
 		o.Continue(last.Observations)
 	} else {
-		o.Continue(nil) // a new leader may itself have been the one that was cut off
+		o.Continue(nil)
+		// Forget how long the problems have lasted. A new leader may itself have been the partitioned node.
 	}
 	pl.observed.Store(next)
 	env.Signal(pl.planChanged)
@@ -50,7 +51,7 @@ func (pl *Placer) leadingTerm() storage.Term {
 // TooFull returns the nodes whose disks should get no new partitions, the fullest first.
 func (pl *Placer) TooFull() []uint64 {
 	full := pl.Catalog.State().TooFull(pl.observed.Load().Observations, time.Now())
-	// The observations may be older.
+	// The observations may be older than this node's knowledge of its own disk, so that is checked directly.
 	if me := pl.Identity.Node; pl.disk.Space.Full.Load() && !slices.Contains(full, me) {
 		return slices.Insert(full, 0, me)
 	}
@@ -73,6 +74,7 @@ var autopilot = &auth.Identity{Name: "autopilot", Method: "autopilot"}
 func (pl *Placer) runAutopilot(ctx context.Context) error {
 	seen := pl.observed.Load()
 	if seen.term == 0 || seen.term != pl.leadingTerm() {
+		// The observations are not from this leadership, so the autopilot waits for the next ones.
 		pl.decision.Store(nil)
 		return nil
 	}
@@ -90,7 +92,7 @@ func (pl *Placer) runAutopilot(ctx context.Context) error {
 		details := step.Reason + " " + step.Change
 		target := fmt.Sprint("node ", step.Node)
 		if step.Stream != 0 {
-			target = fmt.Sprint("#", step.Stream) // it may be purged
+			target = fmt.Sprint("#", step.Stream) // the stream may be purged, and then has no name
 		}
 		if st := state.Streams[step.Stream]; st != nil {
 			target = st.Name

@@ -45,7 +45,7 @@ func (pl *Placer) KeepBridged() {
 		links := pl.peers.Links()
 		found := make(bridges)
 		nextDue := make(map[raft.ServerID]time.Time)
-		reach := sync.OnceValue(pl.askLinks)
+		reach := sync.OnceValue(pl.askLinks) // asks the other nodes at most once for each check, and only if needed
 		for _, l := range links {
 			if l.Up {
 				continue
@@ -57,9 +57,12 @@ func (pl *Placer) KeepBridged() {
 			case len(reach().serversReaching(l.To)) == 0, mayBeStarting: // no bridge, or not yet
 				nextDue[l.To] = time.Now().Add(peer.LinkTime)
 			case known && time.Now().After(useFrom):
+				// The link is still down, and another node reaches the server: that node is a bridge.
 				nextDue[l.To] = useFrom
 				found[l.To] = reach().serversReaching(l.To)
-			default: // a link that has just broken may be back at the next check
+			default:
+				// Either the wait is not over, or the link has just broken. In that case useFrom is zero, so the bridge
+				// is used at the next check, unless the link is back by then.
 				nextDue[l.To] = useFrom
 			}
 		}
@@ -119,6 +122,7 @@ func (pl *Placer) fitnessIn(state *catalog.State, server raft.ServerID, members 
 	f := pl.peers.Monitor.Fitness(state, pl.NodeOf(server))
 	others := *pl.othersReach.Load()
 	reached, known := others[server]
+	// A member that has not answered this node may be down. Not reaching such a member does not count against a server.
 	unreached := func(m raft.Member) bool {
 		_, answers := others[m.Server]
 		return answers && m.Server != server && !slices.Contains(reached, m.Server)

@@ -75,9 +75,12 @@ func (pl *Placer) CompareReplicas(before map[uint64]uint64) (high map[uint64]uin
 			up := slices.DeleteFunc(slices.Clone(p.Nodes), cannotVote)
 			cannotElect := !led && len(up) <= len(p.Nodes)/2
 			if cannotElect && len(statuses) > len(state.Nodes)/2 {
-				// A node that has just started may not have reached the others yet, so most of the cluster must answer.
+				// Waiting would never end, so the replica does not count. A node that has just started may only not
+				// have reached the others yet, so this applies only if most of the cluster answers.
 				continue
 			}
+			// The target is the previous high watermark, because a replica never reaches the current one while clients
+			// publish.
 			target, known := before[p.Group]
 			mine, open := byNode[own]
 			caughtUp := open && mine.Votes && led && known && mine.End >= target

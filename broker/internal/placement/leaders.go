@@ -89,6 +89,9 @@ const (
 
 // reconcileLeader makes this node claim or give up the leadership of a partition, as the catalog wants. It does not
 // block. It returns whether it has to be called again soon.
+//
+// The preferred node does not claim all the time, because that would undo an operator's transfer. It claims only while
+// p.Lead.Wanted is set: after a start, a change of the preferred node or a lost leadership, and during a rebalance.
 func (pl *Placer) reconcileLeader(state *catalog.State, p *replica.Partition, at *catalog.Partition) (again bool) {
 	l := &p.Lead
 	now := time.Now()
@@ -110,6 +113,7 @@ func (pl *Placer) reconcileLeader(state *catalog.State, p *replica.Partition, at
 		l.Next = now
 	}
 	if l.Lost.Swap(false) {
+		// The node has lost the leadership without handing it over. It waits a moment before it asks for it again.
 		l.Wanted = true
 		l.Next = now.Add(claimAfter)
 	}
@@ -124,10 +128,12 @@ func (pl *Placer) reconcileLeader(state *catalog.State, p *replica.Partition, at
 		return true
 	}
 	if now.Before(l.Next) || pl.disk.Space.Full.Load() || pl.Stalled.Load() {
+		// It is too early to ask again, or the disk could not take publishes. The claim stays wanted for later.
 		return true
 	}
 	corrupt := len(p.Damage.RangesFrom(p.Raft.LocalStart())) > 0
 	if corrupt || !l.Changes.CompareAndSwap(false, true) {
+		// A replica with corrupt records could not serve them as leader. Changes allows one transfer at a time.
 		return true
 	}
 	l.Next = now.Add(claimAfter)
@@ -164,7 +170,8 @@ func (pl *Placer) yieldLeadership(
 ) (again bool) {
 	to, theirs := pl.bestSuccessor(state, g, preferred)
 	switch mine := pl.peers.Monitor.Fitness(state, pl.Identity.Node); {
-	case mine == health.Hanging: // the others elect then, and a transfer would depose the winner
+	case mine == health.Hanging:
+		// The other replicas elect a leader by themselves, and a late transfer from this node would depose the winner.
 		return false
 	case to == "": // another voter may be able to take over later
 		_, voters := g.Quorum()
@@ -185,7 +192,8 @@ func (pl *Placer) yieldLeadership(
 		if err != nil && pl.Ctx.Err() == nil {
 			pl.Log.Info("this node should lead nothing, and could not hand over a leadership yet",
 				zap.Uint64("group", g.ID()), zap.Error(err))
-			pl.Pause(time.Since(began)) // publishes have waited that long
+			// Publishes have waited during the failed transfer. Let them run for as long before the next attempt.
+			pl.Pause(time.Since(began))
 		}
 	})
 	if !started {

@@ -33,9 +33,11 @@ func (pl *Placer) mayRemove(ctx context.Context, node, successor uint64) (recove
 				continue
 			}
 			if at.Recovery != nil && up[at.Recovery.Node] {
+				// A recovery has begun on a running node, and gives the partition a leader again.
 				continue
 			}
 			if len(at.Nodes) == 2 && !up[node] {
+				// One of two replicas is no majority, so the group cannot change its members without a recovery.
 				plan, err := pl.planRecovery(ctx, state, at, statuses)
 				lossless := err == nil && plan.Recovery.Cause == "" && plan.Damaged == 0
 				if lossless {

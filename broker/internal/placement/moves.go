@@ -38,7 +38,8 @@ func (pl *Placer) Remove(ctx context.Context, node, successor uint64, check bool
 		return nil, err
 	}
 	if check || len(recoveries) > 0 {
-		_, err = pl.Catalog.RemoveNode(ctx, node, successor, catalog.Foresee(&planned)) // a dry run
+		// Recoveries cannot be undone, so a dry run first makes sure that the catalog would accept the removal.
+		_, err = pl.Catalog.RemoveNode(ctx, node, successor, catalog.Foresee(&planned))
 		if check || err != nil {
 			return planned, err
 		}
@@ -132,7 +133,7 @@ func whyMustLead(
 	var drained, absent []uint64
 	for _, id := range p.Nodes {
 		switch n := state.Nodes[id]; {
-		case n == nil:
+		case n == nil: // the node has left the cluster
 		case n.Server() == byNode.Leader():
 			if !n.Drained {
 				return 0, ""

@@ -78,6 +78,7 @@ func (pl *Placer) plan(balancedSince *time.Time) error {
 		*balancedSince = time.Now()
 	}
 	if time.Since(*balancedSince) < preferredLeaderTimeout && !RebalanceDone(state, pl.Statuses(ctx, state)) {
+		// The replicas are spread, but the preferred nodes claim their leaderships only while the rebalance is on.
 		return nil // KeepPlan looks again
 	}
 	*balancedSince = time.Time{}
@@ -96,8 +97,8 @@ func (pl *Placer) NodesDown() (down []uint64) {
 	return down
 }
 
-// RebalanceDone reports whether all replicas vote, and the preferred leaders lead. Nodes that do not answer or may not lead
-// do not count.
+// RebalanceDone reports whether all replicas vote, and the preferred leaders lead. Nodes that do not answer or may not
+// lead do not count.
 func RebalanceDone(state *catalog.State, statuses map[uint64]NodeStatus) bool {
 	if len(state.Nodes) < 2 {
 		return true

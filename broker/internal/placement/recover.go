@@ -73,8 +73,10 @@ func (pl *Placer) planRecovery(ctx context.Context, state *catalog.State, at *ca
 		plan.Last = time.UnixMilli(best.Time)
 	}
 	if !best.Complete(at) {
+		// The survivor may lack committed records, so the recovery is recorded as a loss.
 		plan.Recovery.Cause = catalog.LostInRecovery
 	}
+	// Used is the highest offset that any answering replica has reached, not only the survivor.
 	for _, c := range all {
 		plan.Recovery.Used = max(plan.Recovery.Used, c.End)
 	}
@@ -93,6 +95,8 @@ func (pl *Placer) candidates(ctx context.Context, state *catalog.State, at *cata
 	defer cancel()
 	for _, id := range slices.Sorted(slices.Values(at.Nodes)) {
 		if _, answers := statuses[id]; !answers {
+			// A node that another node hears is running, and may be part of a working majority. Recovering without it
+			// could give the partition two histories.
 			for by, s := range statuses {
 				if slices.Contains(s.Hears, id) {
 					return nil, nil,
@@ -131,6 +135,7 @@ func chooseSurvivor(at *catalog.Partition, all []replica.Candidate, absent []uin
 			nodeList(absent))
 	}
 	voterRank := map[bool]int{true: 1, false: 0}
+	// Term and then index is Raft's own order of logs (Raft paper, section 5.4.1). The rest only breaks ties.
 	best := slices.MaxFunc(all, func(a, b replica.Candidate) int {
 		return cmp.Or(
 			cmp.Compare(a.Term, b.Term),

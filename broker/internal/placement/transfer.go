@@ -43,6 +43,7 @@ func (pl *Placer) Transfer(ctx context.Context, r api.TransferRequest) (moved in
 	}
 	leaders := make(map[uint64]raft.ServerID)
 	terms := make(map[uint64]uint64)
+	// The nodes may disagree about a leader. The report with the highest term is the latest.
 	for _, s := range statuses {
 		for _, p := range s.Replicas {
 			if p.Leader != "" && p.Term >= terms[p.Group] {
@@ -69,6 +70,8 @@ func (pl *Placer) Transfer(ctx context.Context, r api.TransferRequest) (moved in
 		case to == leader, len(nodes) < 2: // nothing to move
 			return
 		case to != "" && !slices.Contains(nodes, r.To) && r.From == 0:
+			// The operator has named the target for this group, so a missing replica is an error. With r.From, the aim
+			// is only to free that node, and another successor will do.
 			errs = append(errs, fmt.Errorf("%s has no replica on node %d", what, r.To))
 			return
 		}

@@ -44,6 +44,7 @@ func (pl *Placer) KeepMembers() {
 				pending = append(pending, p)
 			}
 		}
+		// Between full checks, only the pending partitions are retried, so that a move does not cost a pass over all.
 		for checkAll := false; !checkAll; {
 			var soon <-chan time.Time
 			if len(pending) > 0 {
@@ -133,7 +134,7 @@ func (pl *Placer) changeMembers(p *replica.Partition) {
 		if !started {
 			<-pl.memberSlots
 		}
-	default:
+	default: // all slots are taken; reconcile calls again soon
 	}
 	if !started {
 		p.Changing.Store(false)
@@ -183,14 +184,17 @@ func (pl *Placer) changeOnce(p *replica.Partition) (done bool, err error) {
 	}
 	settled, err := group.Reconcile(ctx, wanted, nil)
 	if err != nil || !settled {
-		return err == nil && pl.waitsForNode(group, wanted), err // free the slot while a node is down
+		// Without an error, the change is still under way. If it waits for a node that is down, report done, so that
+		// another partition gets the slot.
+		return err == nil && pl.waitsForNode(group, wanted), err
 	}
 	if at.Target == nil {
 		pl.Log.Info("a new replica has caught up and votes",
 			zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number))
 		return true, nil
 	}
-	// The last change may have been made by a leader before this one, or after a timeout.
+	// The last change may have been made by an earlier leader, or after a timeout, and may not be committed yet. The
+	// barrier makes sure that it is, before the catalog lets the old nodes delete their data.
 	if err := group.Barrier(ctx); err != nil {
 		return false, err
 	}
@@ -221,8 +225,11 @@ func (pl *Placer) NodesChanged() {
 		state := pl.Catalog.State()
 		switch me := state.Nodes[pl.Identity.Node]; {
 		case me != nil && me.Incarnation > pl.Identity.Incarnation:
+			// A newer incarnation has taken this node's ID.
 			pl.Requests.Go(func() { pl.Fatal(peer.ErrReplaced) })
 		case me == nil && pl.Identity.Node <= state.LastNode:
+			// The catalog has given out this ID and no longer lists it. A higher ID would only mean that the catalog is
+			// behind.
 			pl.Requests.Go(func() { pl.Fatal(peer.ErrRemoved) })
 		}
 	default: // the node reads the catalog later during its start
