@@ -29,14 +29,14 @@ func (s *Subscription) places() map[partitionKey]place {
 //
 // A former leader keeps delivering as a follower, and the higher epoch of new records reveals the election. So the
 // subscription needs no timer to notice a new leader.
-func (b *readSession) fromLeader(key partitionKey, runs []byte) bool {
-	st := b.s.c.topology.byID(key.stream)
+func (rs *readSession) fromLeader(key partitionKey, runs []byte) bool {
+	st := rs.s.c.topology.byID(key.stream)
 	if st == nil {
 		return false
 	}
 	_, at := st.placeOf(key.partition)
 	run, _, _ := wire.NextRun(runs) // the cursor reports a run that does not decode
-	return at.leader == b.cn.welcome.Node && run.Epoch <= at.epoch
+	return at.leader == rs.cn.welcome.Node && run.Epoch <= at.epoch
 }
 
 // followLeadersLocked asks a node for the current leaders, in the background. If the subscription reads any partition

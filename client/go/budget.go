@@ -170,8 +170,10 @@ func (b *budget) grantLocked() {
 		limit := b.limitFor(g.n, g.records)
 		switch {
 		case !b.allows(p, g.n, limit):
+			// This partition may not take more at present. Skip it, so that it does not block the others.
 			i++
 		case b.tryAcquire(p, g.n, limit):
+			// answerLocked moves p out of position i, so i already names the next partition.
 			b.answerLocked(p, 0, nil)
 		default: // stop here, or smaller requests would keep taking the room that g needs
 			b.full.Store(true)

@@ -28,6 +28,7 @@ func (k *call) frame(cn *conn, f wire.Frame, own *buffer) error {
 		if err := e.Decode(f.Body); err != nil {
 			return err
 		}
+		// The real answer follows this notice.
 		if isChangeNotice(&e) {
 			f.Body = bytes.Clone(f.Body)
 			k.frames = append(k.frames, f)
@@ -183,6 +184,7 @@ func (c *Client) retry(ctx context.Context, attempt int, once bool, err error) e
 	case c.ctx.Err() != nil:
 		return ErrClosed
 	case errors.As(err, &unsent):
+		// No node has seen the request, so repeating it is safe even with once.
 		if attempt == 0 {
 			return nil
 		}

@@ -139,6 +139,8 @@ func (b *backlog) check(ctx context.Context) (final bool, err error) {
 		delete(b.ends, c.pos.key)
 	}
 	unconfirmed := len(b.ends) > 0 && !b.confirmed
+	// No frame is waiting, yet some partition is short of its end. The filter may have skipped the rest, and then no
+	// frame would ever come. Ask the nodes, unless they report their progress by themselves.
 	if unconfirmed && !c.hasFrames() && !b.s.getsRemovals() {
 		if err := b.confirm(ctx); err != nil {
 			return true, err
@@ -215,6 +217,7 @@ func (b *backlog) confirm(ctx context.Context) error {
 			delete(b.ends, key)
 		}
 		for _, end := range slices.Sorted(maps.Keys(losses[i])) {
+			// The iteration itself reports the losses before the last match. Only the later ones need to be added.
 			if end > last[i] {
 				b.losses = append(b.losses, losses[i][end])
 			}

@@ -64,11 +64,13 @@ func (p *queuePart) claimLocked() wire.Claims {
 		add(r, wire.Claim{}) // a claim without deliveries is an ack
 	}
 	for _, a := range p.pending {
+		// The worker claims a job with a pending Nak or Reject as if it still ran, and sends that answer after CLAIMED.
 		if a.failure != nil {
 			add(a.span, wire.Claim{Deliveries: a.failure.deliveries, Wait: max(p.q.ackWait, minClaimWait)})
 		}
 	}
 	for _, j := range p.jobs.all {
+		// The claim carries the job's current deadline. Only an extension after this point needs a frame of its own.
 		j.extended = false
 		add(span{j.offset, j.offset + 1}, wire.Claim{
 			Deliveries: j.deliveries,
@@ -122,8 +124,10 @@ func (p *queuePart) claimedLocked(s *memberSession, c *wire.Claimed) {
 		case a.failure != nil:
 			p.failLocked(a.answer)
 		case a.claimed:
+			// The claim itself was the ack, and the leader has accepted it.
 			p.unconfirmedAcks.remove(a.span)
 		default:
+			// The application acked the record after the CONSUME was sent.
 			p.doneLocked(a.start)
 		}
 	}
@@ -131,6 +135,7 @@ func (p *queuePart) claimedLocked(s *memberSession, c *wire.Claimed) {
 	for _, j := range p.jobs.all {
 		p.held++
 		if j.extended {
+			// The application has extended the job since the claim, so the leader has an outdated deadline.
 			p.sendLocked(wire.Consumed{
 				Offset:  j.offset,
 				Count:   1,

@@ -17,18 +17,18 @@ import (
 func (c *Consumer) CommitRecords(ctx context.Context, records []Record) error {
 	return c.commit(ctx, func() (goals []commitGoal, failed error) {
 		for _, r := range records {
-			of := c.m.parts[partitionKey{r.streamID, r.Partition}]
-			if of == nil {
+			part := c.m.parts[partitionKey{r.streamID, r.Partition}]
+			if part == nil {
 				about := About{Stream: r.Stream, Partition: r.Partition, HasPartition: true, Consumer: c.m.request.Consumer}
 				failed = notHeld(about, "%s/%d was not read by this consumer, or its stream was deleted",
 					r.Stream, r.Partition)
 				continue
 			}
-			p := of.kind.(*consumerPart)
+			p := part.kind.(*consumerPart)
 			if next, _ := p.progressLocked(); r.Offset >= next || p.outdatedLocked(&r) {
-				failed = notHeld(of.about(),
+				failed = notHeld(part.about(),
 					"this member has not yielded offset %d of %s, or has lost its place since: the record is redelivered",
-					r.Offset, of)
+					r.Offset, part)
 				continue
 			}
 			goals = append(goals, commitGoal{p: p, assignmentSeq: p.assignmentSeq, next: r.Offset + 1})
@@ -41,8 +41,8 @@ func (c *Consumer) CommitRecords(ctx context.Context, records []Record) error {
 // failed (see Each). It waits and fails as CommitRecords does.
 func (c *Consumer) CommitAll(ctx context.Context) error {
 	return c.commit(ctx, func() (goals []commitGoal, failed error) {
-		for _, of := range c.m.parts {
-			p := of.kind.(*consumerPart)
+		for _, part := range c.m.parts {
+			p := part.kind.(*consumerPart)
 			if !p.granted {
 				continue
 			}
@@ -51,6 +51,8 @@ func (c *Consumer) CommitAll(ctx context.Context) error {
 				next = last.Offset
 			}
 			goals = append(goals, commitGoal{p: p, assignmentSeq: p.assignmentSeq, next: c.batch.limitLocked(p, next)})
+			// The member has lost its place since the last CommitAll, with yielded records uncommitted. Report that
+			// once.
 			if p.yieldedBeforeLoss > p.committed {
 				failed = p.lostError()
 			}
@@ -82,6 +84,8 @@ func (c *Consumer) commit(ctx context.Context, goalsLocked func() ([]commitGoal,
 	}
 	m.mu.Unlock()
 
+	// Wait for each goal until it is committed or can no longer be. The deadline ends only the wait for a partition
+	// that the member does not own. For a partition that it owns, the wait continues until the leader answers.
 	deadline := time.NewTimer(2 * m.request.Session)
 	defer deadline.Stop()
 	tooLate := false

@@ -69,6 +69,7 @@ func (p *producer) separateLocked(t *terms) {
 	}
 	_, seen := p.ids[t.id]
 	twice := seen && p.open.conditions != nil
+	// A batch must not have the same ID twice. p.ids belongs to an earlier batch unless the open one has conditions.
 	if t.needsOwnBatch() || p.builder.Count() >= wire.MaxIDs || twice {
 		p.sealLocked()
 	}
@@ -137,6 +138,8 @@ func (p *producer) conditionsLocked(b *batch) []byte {
 		c = *b.conditions
 	}
 	if p.gaps && b.first > p.sentEnd {
+		// Tell the node how many sequences the producer has given up. Otherwise it would refuse the batch with
+		// SEQUENCE_GAP.
 		c.Skipped = b.first - p.sentEnd
 	}
 	if b.conditions == nil && c.Skipped == 0 {
@@ -289,6 +292,7 @@ func (b *batch) replaceRecords(old *wire.Batch, records []byte) {
 			raw = binary.LittleEndian.AppendUint32(raw, uint32(len(records)))
 			records = short
 		} else {
+			// Compression no longer saves space, so store the records as they are.
 			raw[9] &^= byte(wire.AttrZstd)
 		}
 	}

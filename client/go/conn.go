@@ -399,6 +399,8 @@ func (cn *conn) keepAlive() {
 		}
 		pingWithin := idle // three pings go out in this time
 		limit := idle      // the longest silence; lower than pingWithin while the node serves readers
+		// If the client can use another node, it gives up on a silent one sooner, above all while it waits for
+		// something.
 		if cn.c.topology.hasAlternative() {
 			answer := answerTimeout + cn.uploadTime()
 			pingWithin = min(pingWithin, silenceTimeout)
@@ -481,6 +483,7 @@ func (cn *conn) openLocked(h handler) (uint32, error) {
 		return 0, fmt.Errorf("%w: %s is going away", ErrDisconnected, cn.address)
 	}
 	for {
+		// Corr 0 is for frames outside any conversation. After a wrap, skip the numbers that are still in use.
 		if cn.lastCorr == math.MaxUint32 {
 			cn.lastCorr = 0
 		}

@@ -246,6 +246,7 @@ func (s *Subscription) Each(ctx context.Context, f func(Record) error) (failed e
 	if c.failed && s.closed.Load() {
 		return ErrSubscriptionClosed
 	}
+	// If f has failed for the last record, give it that record again before the iteration continues.
 	if !c.failed || handle(c.last, context.Cause(ctx)) {
 		s.iterateLocked(ctx, nil, handle)
 	}
@@ -267,6 +268,7 @@ func (c *cursor) advance(ctx context.Context, left *backlog) (final bool, err er
 		}
 		c.base += uint64(c.batch.Span)
 	}
+	// Take the next batch of the run, or else the next run of the frame, or else the next frame.
 	for {
 		switch {
 		case ctx.Err() != nil:
@@ -353,6 +355,7 @@ func (c *cursor) nextFrame(ctx context.Context) (final bool, err error) {
 	key := partitionKey{c.header.Stream, c.header.Partition}
 	if c.pos == nil || c.pos.key != key {
 		pos := c.s.positions.get(key)
+		// This is the first frame of a partition that did not exist when the subscription began.
 		if pos == nil {
 			name, ok := c.s.c.streamName(ctx, key.stream)
 			if !ok && ctx.Err() != nil {
@@ -435,6 +438,7 @@ func (c *cursor) take(ctx context.Context) (item, error) {
 			continue
 		}
 		if s.memory.Memory != nil {
+			// Under a memory limit, an idle subscription keeps no slices.
 			c.taken = nil
 			s.queue = nil
 			c.at = 0

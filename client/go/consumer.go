@@ -218,11 +218,13 @@ func (c *Consumer) nextFrame(ctx context.Context) (final bool, err error) {
 		c.endFrameLocked()
 		c.parkLocked()
 		if m.err != nil && len(c.reported) > 0 {
+			// The member has ended. The callbacks must learn that its partitions are lost before the iteration ends.
 			c.changed.Store(true)
 		}
 		wait := false
 		switch {
 		case c.changed.Load():
+			// Return without a frame, so that iterate runs the rebalance callbacks first.
 		case len(m.queue) == 0:
 			final = m.err != nil
 			wait = m.err == nil
@@ -272,6 +274,7 @@ func (c *Consumer) endFrameLocked() {
 	}
 	d := &c.records.d
 	if c.assignmentSeq == p.assignmentSeq {
+		// The progress counts only if the member has kept its place since the frame began.
 		p.yielded = p.yieldedLocked()
 		next := c.next.Load()
 		if !c.skipFrame.Load() {
@@ -342,9 +345,10 @@ func (c *Consumer) flushLocked() {
 	if !c.manual {
 		c.commitLocked()
 	}
-	for _, of := range c.m.parts {
-		p := of.kind.(*consumerPart)
+	for _, part := range c.m.parts {
+		p := part.kind.(*consumerPart)
 		_, finished := p.progressLocked()
+		// Remember how far the commits must reach, so that Close can report it if they do not (confirmAll).
 		if processed := min(finished, p.yieldedLocked()); processed > p.committed {
 			p.unconfirmed = processed
 		}

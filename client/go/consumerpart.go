@@ -41,6 +41,7 @@ type consumerPart struct {
 func (p *consumerPart) progressLocked() (next, finished uint64) {
 	next = p.next
 	finished = p.finished
+	// The iteration keeps its progress in the current partition in atomics, which may be ahead of the fields of p.
 	if p.c.part == p && p.c.assignmentSeq == p.assignmentSeq {
 		next = max(next, p.c.next.Load())
 		finished = max(finished, p.c.finished.Load())
@@ -127,6 +128,8 @@ func (p *consumerPart) confirmLoss(s *memberSession, c wire.Consumed) {
 func (p *consumerPart) onOwnership(s *memberSession, o wire.Ownership) error {
 	switch {
 	case o.Change == wire.OwnershipGranted && !p.owned:
+		// The member restarts at the node's offset on the first grant, after it has lost its place, or if the node's
+		// offset is below what was committed.
 		if !p.granted || p.fenced || o.Offset < p.committed { // otherwise the application continues where it was
 			p.next = o.Offset
 			p.finished = o.Offset
@@ -140,6 +143,7 @@ func (p *consumerPart) onOwnership(s *memberSession, o wire.Ownership) error {
 		p.granted = true
 		p.owned = true
 		p.fenced = false
+		// The node sends from o.Offset, but the application may be further. commitLocked may commit up to that point.
 		p.received, _ = p.progressLocked()
 		p.commitSent = o.Offset
 		p.committed = o.Offset
@@ -150,6 +154,7 @@ func (p *consumerPart) onOwnership(s *memberSession, o wire.Ownership) error {
 		p.c.noteChangeLocked()
 		return nil
 	case o.Change == wire.OwnershipRewound && s.rewinds > 0:
+		// The node confirms a rewind (parkLocked). The records after this frame start at the requested offset.
 		s.rewinds--
 		return nil
 	case o.Change == wire.OwnershipLost && !p.owned:
@@ -161,6 +166,7 @@ func (p *consumerPart) onOwnership(s *memberSession, o wire.Ownership) error {
 		p.stopLocked()
 		s.dropLocked()
 		p.c.noteChangeLocked()
+		// No callback for revoked partitions will run, so the release must not wait for one.
 		if p.c.revoked == nil && p.c.reported[p] == p.assignmentSeq {
 			delete(p.c.reported, p)
 		}
@@ -188,6 +194,7 @@ func (p *consumerPart) onRecords(s *memberSession, f wire.Frame) (*delivered, er
 		return nil, protocolError("RECORDS of a partition that the member does not have")
 	}
 	if s.rewinds > 0 {
+		// The node sent this frame before it learned of the rewind, and will send the records again.
 		return nil, nil
 	}
 	s.noteRunsLocked(d)

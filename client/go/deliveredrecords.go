@@ -23,44 +23,44 @@ type deliveredRecords struct {
 }
 
 // begin starts with the next frame.
-func (c *deliveredRecords) begin(d delivered, from uint64) {
-	c.d = d
-	c.from = from
-	c.runs = d.runs
-	c.batches = nil
-	c.inBatch = false
+func (dr *deliveredRecords) begin(d delivered, from uint64) {
+	dr.d = d
+	dr.from = from
+	dr.runs = d.runs
+	dr.batches = nil
+	dr.inBatch = false
 }
 
 // endLocked ends the frame, and drops all references to it, so that an idle member does not keep its memory.
-func (c *deliveredRecords) endLocked() {
-	c.d.doneLocked()
-	if c.d.cost > 0 {
-		c.subject.seen = nil
+func (dr *deliveredRecords) endLocked() {
+	dr.d.doneLocked()
+	if dr.d.cost > 0 {
+		dr.subject.seen = nil
 	}
-	*c = deliveredRecords{subject: c.subject}
+	*dr = deliveredRecords{subject: dr.subject}
 }
 
 // next sets r to the next record. ok is false after the last one. After an error that matches ErrMalformed, next
 // continues after the records that do not decode. After ErrChecksum, the frame is of no use.
-func (c *deliveredRecords) next(r *Record) (ok bool, err error) {
+func (dr *deliveredRecords) next(r *Record) (ok bool, err error) {
 	for {
-		for c.inBatch && c.it.Next(&c.record) {
-			rec := &c.record
-			offset := c.base + uint64(rec.OffsetDelta)
-			if offset < c.from {
+		for dr.inBatch && dr.it.Next(&dr.record) {
+			rec := &dr.record
+			offset := dr.base + uint64(rec.OffsetDelta)
+			if offset < dr.from {
 				continue
 			}
 			*r = Record{
-				Stream:    c.d.session.p.stream.name,
-				Subject:   c.subject.string(rec.Subject),
-				Partition: c.d.header.Partition,
+				Stream:    dr.d.session.p.stream.name,
+				Subject:   dr.subject.string(rec.Subject),
+				Partition: dr.d.header.Partition,
 				Offset:    offset,
-				Epoch:     c.run.Epoch,
+				Epoch:     dr.run.Epoch,
 				Key:       rec.Key,
 				Value:     rec.Value,
 				time:      rec.Time,
-				stored:    int64(c.run.Time),
-				streamID:  c.d.header.Stream,
+				stored:    int64(dr.run.Time),
+				streamID:  dr.d.header.Stream,
 			}
 			if rec.HeaderCount() > 0 {
 				own := *rec
@@ -69,41 +69,41 @@ func (c *deliveredRecords) next(r *Record) (ok bool, err error) {
 			return true, nil
 		}
 		switch {
-		case c.inBatch:
-			c.inBatch = false
-			first := c.base
-			c.base += uint64(c.batch.Span)
-			if err := c.it.Err(); err != nil {
-				return false, c.unreadable(first, err)
+		case dr.inBatch:
+			dr.inBatch = false
+			first := dr.base
+			dr.base += uint64(dr.batch.Span)
+			if err := dr.it.Err(); err != nil {
+				return false, dr.unreadable(first, err)
 			}
-		case len(c.batches) > 0:
-			c.batch, err = wire.ParseBatch(c.batches)
+		case len(dr.batches) > 0:
+			dr.batch, err = wire.ParseBatch(dr.batches)
 			if err == nil {
-				err = c.batch.Verify()
+				err = dr.batch.Verify()
 			}
 			if err != nil {
-				return false, c.damaged(err)
+				return false, dr.damaged(err)
 			}
-			c.batches = c.batches[len(c.batch.Bytes):]
-			if end := c.base + uint64(c.batch.Span); end <= c.from {
-				c.base = end
+			dr.batches = dr.batches[len(dr.batch.Bytes):]
+			if end := dr.base + uint64(dr.batch.Span); end <= dr.from {
+				dr.base = end
 				continue
 			}
-			raw, err := c.batch.Raw(nil)
+			raw, err := dr.batch.Raw(nil)
 			if err != nil {
-				first := c.base
-				c.base += uint64(c.batch.Span)
-				return false, c.unreadable(first, err)
+				first := dr.base
+				dr.base += uint64(dr.batch.Span)
+				return false, dr.unreadable(first, err)
 			}
-			c.it = c.batch.Iterate(raw)
-			c.inBatch = true
-		case len(c.runs) > 0:
-			c.run, c.runs, err = wire.NextRun(c.runs)
+			dr.it = dr.batch.Iterate(raw)
+			dr.inBatch = true
+		case len(dr.runs) > 0:
+			dr.run, dr.runs, err = wire.NextRun(dr.runs)
 			if err != nil {
-				return false, c.damaged(err)
+				return false, dr.damaged(err)
 			}
-			c.base = c.run.Base
-			c.batches = c.run.Batches
+			dr.base = dr.run.Base
+			dr.batches = dr.run.Batches
 		default:
 			return false, nil
 		}
@@ -111,24 +111,24 @@ func (c *deliveredRecords) next(r *Record) (ok bool, err error) {
 }
 
 // damaged abandons the rest of the frame, and returns the error for bytes that were corrupted.
-func (c *deliveredRecords) damaged(err error) error {
-	c.runs = nil
-	c.batches = nil
+func (dr *deliveredRecords) damaged(err error) error {
+	dr.runs = nil
+	dr.batches = nil
 	return &Error{
 		Code:    wire.CodeBadChecksum,
-		About:   c.d.session.p.about(),
-		Message: fmt.Sprintf("records of %s from offset %d on arrived corrupt", c.d.session.p, c.base),
+		About:   dr.d.session.p.about(),
+		Message: fmt.Sprintf("records of %s from offset %d on arrived corrupt", dr.d.session.p, dr.base),
 		Err:     err,
 	}
 }
 
 // unreadable returns the error for an intact batch, beginning at offset first, whose records do not decode.
-func (c *deliveredRecords) unreadable(first uint64, err error) error {
+func (dr *deliveredRecords) unreadable(first uint64, err error) error {
 	return &Error{
 		Code: wire.CodeMalformed,
 		Err:  err,
 		Message: fmt.Sprintf("the records of %s from offset %d to %d were published malformed",
-			c.d.session.p, max(first, c.from), c.base-1),
+			dr.d.session.p, max(first, dr.from), dr.base-1),
 	}
 }
 
@@ -140,17 +140,17 @@ type damage struct {
 
 // check handles an error of deliveredRecords.next, and returns the error for the application. If records arrived corrupt,
 // it restarts the session so that the node sends them again, and returns nil unless the same place was corrupt before.
-func (d *damage) check(c *deliveredRecords, err error) error {
+func (d *damage) check(dr *deliveredRecords, err error) error {
 	if !errors.Is(err, ErrChecksum) {
 		return err
 	}
-	p := c.d.session.p
-	again := d.p == p && d.offset == c.base
+	p := dr.d.session.p
+	again := d.p == p && d.offset == dr.base
 	d.p = p
-	d.offset = c.base
+	d.offset = dr.base
 	p.m.c.cfg.logger.Warn("requesting corrupt records again", "error", err)
 	p.m.mu.Lock()
-	c.d.session.restartLocked(false)
+	dr.d.session.restartLocked(false)
 	p.m.mu.Unlock()
 	if again {
 		return err

@@ -108,9 +108,11 @@ func (d Delivery) answer(c wire.Consumed) {
 	}
 	switch {
 	case j == nil && !d.session.live:
+		// The session has ended, and the worker no longer claims the job. Remember an ack for the case of a redelivery.
 		p.lostLocked(d.session, a)
 		p.sendAgainLocked(a.span)
 	case p.betweenLeaders:
+		// No leader has answered the claims yet, so the answer must wait (claims.go).
 		p.carryLocked(d.session, a)
 	case c.Outcome == wire.OutcomeExtend:
 		p.sendLocked(c)

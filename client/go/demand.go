@@ -70,6 +70,7 @@ func (q *Queue) returnAllLocked() {
 	frames := m.queue
 	m.queue = nil
 	for _, d := range frames {
+		// An error is not a record, and the application must still get it.
 		if d.err != nil {
 			m.queue = append(m.queue, d)
 			continue
@@ -97,6 +98,7 @@ func (q *Queue) askLocked() {
 	}
 	share := (missing + len(nodes) - 1) / len(nodes)
 	for _, a := range nodes {
+		// Ask again only when at least half of the node's share has arrived, so that not every record costs a frame.
 		if 2*a.asked <= share {
 			a.askForLocked(share - a.asked)
 		}

@@ -92,6 +92,8 @@ func (c *Consumer) beginBatch() {
 	c.batch = &recordBatch{parts: make(map[*consumerPart]*batchPart), yieldedBefore: make(map[*consumerPart]uint64)}
 	if p := c.part; p != nil {
 		c.batch.yieldedBefore[p] = p.yieldedLocked()
+		// The batch will begin with the record at which the last iteration has ended, so that one counts as not
+		// yielded.
 		if last := p.interruptedLocked(); c.repeats(last) {
 			c.batch.yieldedBefore[p] = last.Offset
 		}
@@ -168,6 +170,7 @@ func (c *Consumer) deliverBatch() bool {
 			continue
 		}
 		delete(b.parts, p)
+		// The member has kept its place, so it must yield these records later. After a loss, the node redelivers them.
 		if part.assignmentSeq == p.assignmentSeq {
 			c.batch.rewindLocked(p, part)
 		}

@@ -134,6 +134,8 @@ func (c *Client) read(ctx context.Context, st *stream, m *wire.Fetch) (*part, er
 			out.HighWatermark = max(out.HighWatermark, out.Next) // Next may come from a replica that has more records
 			return out, nil
 		case err == nil:
+			// Every replica that answered is behind what this client has seen. The replicas may have changed, so look
+			// again.
 			c.refreshPlaces(st, m.Partition)
 			if err = c.sleep(ctx, attempt, 0); err == nil {
 				continue
@@ -197,6 +199,7 @@ func (c *Client) fetch(ctx context.Context, st *stream, m *wire.Fetch) (out *par
 				if len(got.runs) > 0 || got.HighWatermark >= need {
 					return got, false, nil
 				}
+				// This replica is behind. Keep its empty answer in case no other replica has more.
 				out = got
 				ask.MaxWait = 0 // the first replica has waited
 				continue

@@ -37,8 +37,8 @@ func (c *Consumer) failInterrupted() {
 func (c *Consumer) noteUnforwarded(r *Record) {
 	c.m.mu.Lock()
 	defer c.m.mu.Unlock()
-	if of := c.m.parts[partitionKey{r.streamID, r.Partition}]; of != nil {
-		of.kind.(*consumerPart).forwardFailedEnd = r.Offset + 1
+	if part := c.m.parts[partitionKey{r.streamID, r.Partition}]; part != nil {
+		part.kind.(*consumerPart).forwardFailedEnd = r.Offset + 1
 	}
 }
 
@@ -60,6 +60,7 @@ func (c *Consumer) resume(r *Record) bool {
 		return false
 	}
 	if c.paused.has(c.part) {
+		// The partition is paused, so the application must not get the record now. Put its frame back for later.
 		c.part.rewindLocked(last.Offset, last.Offset, []delivered{c.records.d})
 		return false
 	}

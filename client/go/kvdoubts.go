@@ -63,6 +63,7 @@ func (d *doubts) note(r wire.Removals, hasBelow func(partition uint32, offset ui
 		d.all = true
 	}
 	if d.noNotices {
+		// The watch now has a node that sends notices. The earlier node sent none, so any partition may have lost keys.
 		d.noNotices = false
 		d.all = true
 	}

@@ -108,5 +108,6 @@ func (x *expiries) take(ctx context.Context, kv *KV) (deletion KVEntry, ok bool)
 		e.due = time.Now().Add(10 * expiryPause)
 		heap.Push(x, e)
 	}
+	// The value is gone if the node has no record of the key, or has not answered in time.
 	return e.deletion, newest == nil && ctx.Err() == nil // if the key has a newer record, the watch gets that one
 }

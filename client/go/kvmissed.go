@@ -79,6 +79,7 @@ func (w watchedValues) differences(ctx context.Context, kv *KV, chosen keyChoice
 		}
 	}
 	if listed.oneSubject {
+		// The listing covers only records whose subject is the bucket's name, so it says nothing about the other keys.
 		maps.DeleteFunc(missed, func(key string, _ missedChange) bool { return w[key].otherSubject })
 	}
 	return missed, nil
@@ -107,6 +108,7 @@ func (m missedChanges) readValues(ctx context.Context, kv *KV) error {
 	}
 	const keysOnly = false
 	_, err = kv.list(ctx, st, chosen, keysOnly, func(r *Record, v keyVersion) {
+		// The key may have changed since the first listing. Take only the version that was listed then.
 		if change := m[string(r.Key)]; v == *change.listed {
 			change.record = r
 			m[string(r.Key)] = change

@@ -160,6 +160,8 @@ func (kv *KV) putScatteredIf(
 	ctx context.Context, st *stream, m Message, checkNewest func(*KVEntry) error,
 ) (revision uint64, err error) {
 	ifAbsent := terms{key: wire.KeyFree} // the condition to send if the key has no readable record
+	// If another writer changes the key between the read and the publish, the node refuses the publish. Then read
+	// again.
 	for attempt := 0; ; attempt++ {
 		all, next, err := kv.readAllPartitions(ctx, st, string(m.Key), 1)
 		if err != nil {
@@ -226,6 +228,7 @@ func (o *keyOrder) forget(key string) {
 
 // accepts reports whether a record is wanted, and is the newest of its key so far.
 func (o *keyOrder) accepts(r *Record) bool {
+	// With one partition, records arrive in order, so there is no need to remember versions.
 	if wanted := o.wanted(r.Key); !wanted || len(*o.stream.producers.Load()) == 1 {
 		return wanted
 	}

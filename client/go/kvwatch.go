@@ -85,6 +85,7 @@ func (w *watcher) yieldChanges(ctx context.Context, yield func(KVEntry, error) b
 	for rec, err := range w.sub.All(ctx) {
 		switch {
 		case errors.Is(err, errWatchDue), w.noteRemoval(err):
+			// The watch has something to check. Return, so that follow can check it and compute a new deadline.
 			return true
 		case err != nil:
 			if !yield(KVEntry{}, err) {
@@ -104,6 +105,7 @@ func (w *watcher) noteRemoval(err error) bool {
 	if notice, ok := errors.AsType[*removalsNotice](err); ok {
 		maxAge := w.doubts.maxAge
 		w.doubts.note(notice.Removals, w.values.hasBelow)
+		// The age limit has changed, and with it the expiry time of every value.
 		if w.doubts.maxAge != maxAge {
 			for key, v := range w.values {
 				w.expiring.note(key, v, w.doubts.maxAge)
@@ -111,7 +113,7 @@ func (w *watcher) noteRemoval(err error) bool {
 		}
 		return true
 	}
-	if errors.Is(err, errNoRemovals) {
+	if errors.Is(err, errRemovalsUnsupported) {
 		w.doubts.noNotices = true
 		return true
 	}
@@ -135,6 +137,7 @@ func (w *watcher) yieldRecord(r *Record, yield func(KVEntry, error) bool) (more,
 	}
 	w.expiring.stored[r.Partition] = r.Stored()
 	e := w.order.stream.entryOf(r)
+	// This record is newer than what a running comparison has found for the key, so drop that finding.
 	delete(w.missed, e.Key)
 	if e.Deleted {
 		w.forget(e.Key)
@@ -176,8 +179,10 @@ func (w *watcher) compare(ctx context.Context, in scope, yield func(KVEntry, err
 	if more, err := w.catchUp(ctx, in, yield); !more || err != nil {
 		return more, err
 	}
+	// Clear the doubts before the listing. A notice that arrives later then puts its partition in doubt again.
 	w.doubts.clearScope(in)
 	if !w.order.live && len(w.values) == 0 {
+		// A new watch that has seen no value cannot have missed a removal.
 		return true, nil
 	}
 	err = w.withStallTimeout(ctx, func(ctx context.Context) (err error) {
@@ -196,6 +201,7 @@ func (w *watcher) compare(ctx context.Context, in scope, yield func(KVEntry, err
 		if err := w.withStallTimeout(ctx, readValues); err != nil {
 			return true, err
 		}
+		// A key may also have changed while its value was read.
 		if more, err := w.catchUp(ctx, in, yield); !more || err != nil {
 			return more, err
 		}
@@ -232,6 +238,7 @@ func (w *watcher) catchUp(ctx context.Context, in scope, yield func(KVEntry, err
 				noteProgress(ctx)
 				more, _ = w.yieldRecord(&rec, yield)
 			case w.noteRemoval(err):
+				// The notice is recorded in w.doubts, and the application does not see it.
 			case ctx.Err() != nil:
 				return err
 			default:

@@ -109,6 +109,7 @@ func (s *backwardSearch) matching(ctx context.Context, from, to uint64) ([]uint6
 	for from < to {
 		got, err := s.fetch(ctx, from, wire.MaxBatch)
 		if until, ok := unreadableUntil(err); ok && until > from {
+			// These records are deleted or lost. Continue after them.
 			from = until
 			if errors.Is(err, ErrOffsetRange) {
 				s.start = until

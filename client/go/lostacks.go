@@ -54,6 +54,8 @@ func (p *queuePart) lostLocked(s *memberSession, a answer) {
 	if a.outcome != wire.OutcomeDone {
 		return
 	}
+	// Acks can share an entry only if the same time and generation decide their validity. If the list is full, the
+	// oldest entry is dropped, and the application may get those records again.
 	i := slices.IndexFunc(p.lostAcks, func(l lostAcks) bool { return l.until == s.newest && l.generation == s.generation })
 	if i < 0 {
 		p.lostAcks = append(p.lostAcks[max(0, len(p.lostAcks)+1-maxLostSessions):],

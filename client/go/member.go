@@ -146,6 +146,8 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 		return err
 	}
 	m.mu.Lock()
+	// Topology updates that arrived during joinExisting were held back, so that the existing partitions begin at start.
+	// A partition that is still unknown is new, and begins at its first record.
 	early := m.earlyTopologies
 	m.begun = true
 	m.earlyTopologies = nil
@@ -171,6 +173,7 @@ func (m *member) join(ctx context.Context, start wire.Start) error {
 		case err != nil:
 			return err
 		case undeclared:
+			// The member has no partition left, and no node has its declaration. Look for the streams again.
 			if err = c.sleep(ctx, attempt, 0); err == nil {
 				waits, err = m.joinExisting(ctx, start)
 			}

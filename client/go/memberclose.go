@@ -82,16 +82,17 @@ func (m *member) confirmAll(ctx context.Context) error {
 		return busy.unconfirmedError()
 	}
 	m.mu.Lock()
-	open := slices.DeleteFunc(slices.Collect(maps.Values(m.parts)), func(p *memberPart) bool {
+	unconfirmed := slices.DeleteFunc(slices.Collect(maps.Values(m.parts)), func(p *memberPart) bool {
 		return p.unconfirmed <= p.leaderCommitted
 	})
 	m.mu.Unlock()
-	return inParallel(context.WithoutCancel(ctx), len(open), func(_ context.Context, i int) error {
+	return inParallel(context.WithoutCancel(ctx), len(unconfirmed), func(_ context.Context, i int) error {
 		var b wire.Backlog
-		p := open[i]
+		p := unconfirmed[i]
 		err := p.askLag(ctx, &b)
 		m.mu.Lock()
 		defer m.mu.Unlock()
+		// A partition of a deleted stream has nothing left to redeliver.
 		notStored := b.Committed < p.unconfirmed && !p.gone
 		if err != nil || notStored {
 			return p.unconfirmedError()

@@ -119,10 +119,12 @@ func (p *memberPart) failedLocked(err error) (delay time.Duration, hint string, 
 		p.m.declareAgainLocked()
 		return 0, "", true
 	case e.Code == wire.CodeNoDeadLetters && p.m.joined:
+		// A member that already runs must not end because of one new partition. It keeps trying that partition.
 		p.m.c.cfg.logger.Warn("a queue gets no records of a new partition",
 			"consumer", p.m.request.Consumer, "partition", p, "error", err)
 		return streamPollInterval, "", true
 	case e.Code == wire.CodeUndecided && p.m.undecidedMessage == "":
+		// Warn only once. Later errors of this kind take the next case.
 		p.m.undecidedMessage = e.Message
 		p.m.c.cfg.logger.Warn("a member waits to join its consumer", "partition", p, "error", err)
 		return e.RetryAfter, "", true

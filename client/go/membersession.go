@@ -120,6 +120,7 @@ func (s *memberSession) frame(cn *conn, f wire.Frame, own *buffer) error {
 		s.result <- nil
 		return nil
 	case !s.ready:
+		// Only OK or ERROR may come before the node has accepted the member. Any other frame is a protocol error.
 	case f.Op == m.recordsOp():
 		s.frames++
 		if m.polling > 0 {
@@ -203,6 +204,7 @@ func (s *memberSession) recordsLocked(f wire.Frame, own *buffer) error {
 	d, err := s.p.kind.onRecords(s, f)
 	if err != nil || d == nil {
 		own.free()
+		// The application does not get this frame, so return its credit now.
 		s.creditLocked(size)
 		return err
 	}
@@ -274,6 +276,7 @@ func (s *memberSession) errorLocked(e *wire.Error) error {
 		s.p.m.noteChangeLocked(e.Message)
 		return nil
 	case s.ready && e.Bits&wire.ErrorEndsCorr == 0:
+		// The session continues. NOT_HELD refuses one CONSUMED; any other error goes to the application, in order.
 		if s.live && e.Code == wire.CodeNotHeld {
 			s.p.kind.onRefused(s, e.Value)
 		} else if s.live {
@@ -285,6 +288,7 @@ func (s *memberSession) errorLocked(e *wire.Error) error {
 		}
 		return nil
 	}
+	// The node has ended the conversation. If it had not accepted the member yet, openOn gets the error and decides.
 	if e.Code == wire.CodeNotLeader {
 		s.p.stream.clearLeader(s.p.number, s.cn.welcome.Node)
 	}
@@ -382,6 +386,7 @@ func (s *memberSession) dropLocked() {
 // dropQueuedLocked removes the session's frames from the member's queue, but not its parked ones.
 func (s *memberSession) dropQueuedLocked() {
 	s.p.m.queue = slices.DeleteFunc(s.p.m.queue, func(d delivered) bool {
+		// Errors stay in the queue, because the application must still get them.
 		if d.session != s || d.err != nil {
 			return false
 		}

@@ -114,6 +114,8 @@ func (m *move) recordLocked(b *batch, index uint32, msg *Message, t *terms) bool
 	}
 	cost := m.p.c.cost(msg)
 	err := errStreamGone
+	// Each pass either settles the record or looks up a stream. If the new stream is deleted too, append returns
+	// errStreamGone, and the loop looks again.
 	for err == errStreamGone {
 		to, known := m.to[msg.Subject]
 		deletedToo := known && to.err == nil && to.stream.deleted.Load()
@@ -122,6 +124,7 @@ func (m *move) recordLocked(b *batch, index uint32, msg *Message, t *terms) bool
 			err = nil
 			cost = 0 // takeBackLocked has released its part of the budget
 		case !known || deletedToo:
+			// The lookup can wait for the network, so release the lock. Close may fail all records meanwhile.
 			m.p.mu.Unlock()
 			to = m.find(msg.Subject, to.stream)
 			m.p.mu.Lock()

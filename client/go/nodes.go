@@ -57,6 +57,7 @@ func (c *Client) serveLocked(cn *conn) *conn {
 	node := cn.welcome.Node
 	e := c.endpointLocked(cn.address)
 	if e.node != 0 && e.node != node && !e.balanced {
+		// Another node has answered at this address before, so it is probably a load balancer.
 		e.balanced = true
 		e.probeAllowedAt = time.Time{}
 	}
@@ -127,6 +128,7 @@ func (c *Client) candidates(lostAddress string) []string {
 	list := slices.Clone(c.addresses)
 	for _, a := range c.addresses {
 		if e := c.endpointLocked(a); !e.balanced {
+			// This address leads to one known node, so that node's advertised address would be a duplicate.
 			delete(nodes, e.node)
 		}
 	}

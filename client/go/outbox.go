@@ -106,6 +106,8 @@ func (o *outbox) writeNow() {
 	o.writing = true
 	exceedsScratch := len(o.queue) > 1 && o.bytes > scratchBytes
 	if o.raw == nil || exceedsScratch {
+		// Only a single, nonblocking write to a plain socket is possible here. Leave everything else to the writer
+		// goroutine.
 		o.wake <- struct{}{}
 		o.mu.Unlock()
 		return
@@ -139,6 +141,7 @@ func (o *outbox) writeNow() {
 	if len(o.unwritten) == 0 && len(o.queue) == 0 && o.written == nil {
 		o.writing = false
 	} else {
+		// Work is left. writing stays set, and passes to the writer goroutine.
 		o.wake <- struct{}{}
 	}
 	o.mu.Unlock()
@@ -176,6 +179,7 @@ func (o *outbox) run(done <-chan struct{}) error {
 			return nil
 		}
 		for {
+			// The rest of a partial write by writeNow must go first, because it may end in the middle of a frame.
 			if len(o.unwritten) > 0 {
 				if _, err := o.nc.Write(o.unwritten); err != nil {
 					return err
@@ -216,6 +220,7 @@ func (o *outbox) write() (err error) {
 		o.scratch = make([]byte, 0, scratchBytes)
 	}
 	defer func() { clear(o.taken) }()
+	// Each pass of the outer loop is one write. A pass ends when scratch is full or no frame is left.
 	for i := 0; i < len(o.taken); {
 		o.scratch = o.scratch[:0]
 		v := o.slices[:0]

@@ -99,6 +99,8 @@ func (c *Client) firstUnread(ctx context.Context, st *stream, filter string, p *
 				return min(m.found[0], p.Offset), nil
 			}
 			if got.Next >= got.HighWatermark && got.Next < p.Offset {
+				// The partition seems to end before the position. Believe that only from a linearizable read, and only
+				// after a running restore has had the chance to reach the position.
 				if q.Read == wire.ReadLinearizable {
 					return got.Next, nil
 				}
@@ -164,6 +166,8 @@ func (c *Client) checkPosition(ctx context.Context, st *stream, filter string, p
 	created := st.created.Load()
 	seen, err := c.findSeen(ctx, st, filter, p)
 	if err == nil && st.id != p.StreamID && seen != seenSame {
+		// A different stream has the name now, and lacks the last record that the application had. So it is a new
+		// stream and no copy, and the position does not apply to it.
 		return nil
 	}
 	first := p.Offset
@@ -173,6 +177,7 @@ func (c *Client) checkPosition(ctx context.Context, st *stream, filter string, p
 		}
 	}
 	if seen == seenOther {
+		// The record at p.Seen is not the one that the application had, so it is unread too.
 		first = min(first, p.Seen)
 	}
 	switch {

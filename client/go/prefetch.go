@@ -56,11 +56,13 @@ func (s *memberSession) joinAllowanceLocked() {
 	own := s.allowance
 	i := slices.IndexFunc(m.allowances, func(a *allowance) bool { return a.cn == s.cn })
 	if i < 0 {
+		// This is the member's first session with the node, so the session's own allowance becomes the node's.
 		own.sessions = []*memberSession{s}
 		m.allowances = append(m.allowances, own)
 		own.restateLocked()
 		return
 	}
+	// The node has an allowance already. Release the session's first credit, and grow the shared allowance instead.
 	a := m.allowances[i]
 	s.allowance = a
 	a.sessions = append(a.sessions, s)
@@ -123,6 +125,7 @@ func (s *memberSession) creditLocked(size int64) {
 	before := a.granted
 	enough := a.granted / 2
 	if a.far() {
+		// Credit takes long to reach a distant node, so return it in smaller steps, before the node runs out.
 		enough = a.granted / 16
 	}
 	if !a.widenLocked(size) && a.uncredited < enough {
@@ -186,6 +189,7 @@ func (s *memberSession) parkLocked(d delivered) {
 		a.parked += int64(len(d.runs))
 		return
 	}
+	// Ask the node to rewind to the first record that is dropped. Until it confirms that, onRecords drops what arrives.
 	s.rewinds++
 	from := max(d.header.First, s.p.kind.(*consumerPart).next)
 	s.cn.out.add(wire.Ownership{Change: wire.OwnershipRewound, Offset: from}.AppendTo(nil, s.corr))

@@ -12,10 +12,13 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// producer publishes to one partition. It encodes records directly into the batch that it is building. If nothing of the
-// partition is in flight, it sends a batch at once. Otherwise it sends the batch when the last one in flight is answered,
-// or when the batch is full or overdue and the node's limits allow another one. So batches grow with the load.
-// Only while the network is what records wait for does it send earlier (pipeline.go).
+// producer publishes to one partition. It encodes records directly into the batch that it is building. If nothing of
+// the partition is in flight, it sends a batch at once. Otherwise it sends the batch when the last one in flight is
+// answered, or when the batch is full or overdue and the node's limits allow another one. So batches grow with the
+// load. If the network dominates the latency, the producer sends earlier (pipeline.go).
+//
+// A batch is first open, then sealed into queue, then sent (among the first sent of queue), and then finished. Batches
+// can finish out of order, so a finished batch may stay in queue until those before it have finished too.
 //
 // Order of locks: producer, topology, client, connection, outbox. Of two producers, the one whose stream was deleted
 // comes first.
@@ -101,6 +104,7 @@ func (p *producer) append(m *Message, t *terms, cost int64, from *link.Publisher
 	}
 	headers := p.headersOf(m)
 	mayBeRefused := p.delayMayBeRefused(headers)
+	// The node may refuse this record for its delay. It gets a batch of its own, so that no other record fails with it.
 	if mayBeRefused && p.building() {
 		p.sealLocked()
 	}
@@ -273,8 +277,10 @@ func (p *producer) sendLocked() (queued bool) {
 	if p.throttled > 0 { // the node would refuse the further batches too
 		maxBatches = 1
 	}
+	// While a large batch waits for the node's permission, no later batch may overtake it.
 	for p.announced.batch == nil {
 		if p.sent == p.queue.len() {
+			// All sealed batches are sent. Seal the open batch too, unless it should collect more records.
 			if !p.building() || p.inFlight >= maxBatches {
 				return queued
 			}
@@ -334,6 +340,7 @@ func (p *producer) sendLocked() (queued bool) {
 // admit returns false, and the producer sends again when there is room.
 func (cn *conn) admit(p *producer, n int) bool {
 	limit := int64(min(cn.welcome.InFlightBytes, 1<<62))
+	// A batch that is alone on the connection always fits. Otherwise a batch above the limit could never be sent.
 	if unacked := cn.unacked.Add(int64(n)); unacked <= limit || unacked == int64(n) {
 		return true
 	}
@@ -371,6 +378,8 @@ func (p *producer) resolveLocked(b *batch, ack Ack, err error) {
 	p.c.budget.release(p, b.cost)
 	if err != nil {
 		p.c.stats.failed.Add(uint64(b.unreported()))
+		// A caller that waits gets the error directly, and for an all-or-none batch that covers every record. Only the
+		// other records count as failures for the client to report later.
 		if n := int(b.count) - len(b.waits); n > 0 && !(b.allOrNone && len(b.waits) > 0) {
 			p.c.failures.add(err, uint64(n))
 		}
@@ -403,6 +412,7 @@ func (p *producer) queueCallbacksLocked() {
 		return
 	}
 	slices.SortStableFunc(p.results, func(a, b batchResult) int { return cmp.Compare(a.number, b.number) })
+	// Hold back the results of all batches after the oldest unfinished one.
 	for i := range p.queue.len() {
 		if b := p.queue.at(i); !b.finished {
 			for n > 0 && p.results[n-1].number > b.number {

@@ -83,8 +83,10 @@ func (c *Client) Queue(ctx context.Context, name, filter string, opts ...QueueOp
 		m:           m,
 		maxInFlight: cfg.maxInFlight,
 		ackWait:     cmp.Or(cfg.settings.AckWait, defaultAckWait),
-		holdLimit:   1,
-		onDemand:    cfg.onDemand,
+		// Start with one record, so that a slow worker does not hold records that others could process (see
+		// growLocked).
+		holdLimit: 1,
+		onDemand:  cfg.onDemand,
 	}
 	if q.onDemand {
 		q.holdLimit = q.maxInFlight
@@ -157,6 +159,7 @@ func (q *Queue) receive(ctx context.Context, atOnce bool) (d Delivery, final boo
 		}
 		m.mu.Lock()
 		if len(m.queue) > 0 {
+			// A frame has arrived since take looked.
 			m.mu.Unlock()
 			continue
 		}
@@ -211,6 +214,7 @@ func (q *Queue) take(d *Delivery, atOnce bool) (ok, begun bool, err error) {
 				q.unread = 0
 				q.records.endLocked()
 			case p.isDoneLocked(&d.Record):
+				// The application has acked this record already, so ack it again without delivering it.
 				p.held++
 				p.doneLocked(d.Offset)
 			default:
@@ -223,6 +227,7 @@ func (q *Queue) take(d *Delivery, atOnce bool) (ok, begun bool, err error) {
 				}
 				d.session = s
 				d.Deliveries = int(q.records.d.deliveries)
+				// A signal wakes only one goroutine. Pass it on, because more records may be ready.
 				if q.waiting > 0 {
 					m.signalLocked()
 				}
@@ -293,9 +298,9 @@ func (q *Queue) returnOld() {
 	defer m.mu.Unlock()
 	q.timer = nil
 	before := time.Now().Add(-q.ackWait / 4)
-	waits := func() bool { return len(m.queue) > 0 && m.queue[0].err == nil && m.queue[0].arrived.Before(before) }
-	open := q.open && q.records.d.arrived.Before(before)
-	if open || waits() {
+	headIsOld := func() bool { return len(m.queue) > 0 && m.queue[0].err == nil && m.queue[0].arrived.Before(before) }
+	openIsOld := q.open && q.records.d.arrived.Before(before)
+	if openIsOld || headIsOld() {
 		if q.holdLimit > 1 {
 			// This must come first. The node takes a new limit as a sign that the worker is ready for records, and the
 			// returned records as a sign that it is not.
@@ -303,11 +308,11 @@ func (q *Queue) returnOld() {
 		}
 		q.idle = true
 	}
-	if open {
+	if openIsOld {
 		q.returnLocked(&q.records)
 		q.open = false
 	}
-	for waits() {
+	for headIsOld() {
 		d := m.takeLocked()
 		var rest deliveredRecords
 		rest.begin(d, d.header.First)
@@ -318,12 +323,13 @@ func (q *Queue) returnOld() {
 	}
 }
 
-// returnLocked hands the unread records of c back to the node, for other workers.
-func (q *Queue) returnLocked(c *deliveredRecords) {
+// returnLocked hands the unread records of dr back to the node, for other workers.
+func (q *Queue) returnLocked(dr *deliveredRecords) {
 	var offsets spans
 	var r Record
 	for {
-		ok, err := c.next(&r)
+		// Records that do not decode are skipped. next always advances after an error, so the loop ends.
+		ok, err := dr.next(&r)
 		if !ok && err == nil {
 			break
 		}
@@ -331,8 +337,8 @@ func (q *Queue) returnLocked(c *deliveredRecords) {
 			offsets.add(span{r.Offset, r.Offset + 1})
 		}
 	}
-	s := c.d.session
-	c.endLocked()
+	s := dr.d.session
+	dr.endLocked()
 	for _, o := range offsets {
 		if s.live {
 			s.p.kind.(*queuePart).sendLocked(wire.Consumed{

@@ -92,23 +92,25 @@ func (b *jobBatch) poll(ctx context.Context, limit time.Duration) error {
 		m.mu.Lock()
 		ended := m.err
 		changed := m.changed
-		open := false // an answer or a session is still expected
+		pending := false // an answer or a session is still expected
 		for _, p := range m.parts {
 			s := p.session
 			before, asked := frames[s]
 			switch {
 			case s == nil || !s.ready:
-				open = open || time.Since(p.openBegan) < pollTime // a partition that is down does not slow every call
+				// Wait only for a session that began to open recently, so that a partition that is down slows no call.
+				pending = pending || time.Since(p.openBegan) < pollTime
 			case !asked || before != s.frames:
+				// The leader was not asked yet, or has sent records since the last POLL and may have more.
 				frames[s] = s.frames
 				active = append(active, s)
 			default:
 				awaitsPoll := s.polled < s.polls && !b.q.paused
-				open = open || awaitsPoll
+				pending = pending || awaitsPoll
 			}
 		}
 		m.mu.Unlock()
-		drained := len(active) == 0 && !open
+		drained := len(active) == 0 && !pending
 		err := b.takeArrived()
 		switch {
 		case err != nil || b.full():
@@ -174,6 +176,8 @@ func (b *jobBatch) add(d Delivery) {
 	if b.full() {
 		b.dropLostLocked()
 	}
+	// take has counted this record as delivered. If it only replaced another, or lost records were dropped, the
+	// application still waits for that many.
 	if q.onDemand {
 		q.wanted += taken - len(b.jobs)
 	}

@@ -55,6 +55,7 @@ func (p *queuePart) doneLocked(offset uint64) {
 	if s == nil {
 		return
 	}
+	// Also send at half of the hold limit: the node counts unsent acks as held records, and would stop delivering.
 	if s.sent == s.answered || 2*p.doneCount >= p.q.holdLimit {
 		p.flushLocked()
 	}
@@ -96,6 +97,7 @@ func (p *queuePart) beginLocked(d *Delivery, since time.Time) (told bool) {
 	p.jobs.add(d, since, p.q.ackWait)
 	p.m.c.stats.received.Add(1)
 	if d.Deliveries <= 1 && !p.hasMaxDeliveries {
+		// A first delivery needs no report unless the queue limits the number of deliveries.
 		return false
 	}
 	p.addDoneLocked() // if this record kills the application, those that it has acked must not count as failed
@@ -184,6 +186,7 @@ func (p *queuePart) onRefused(_ *memberSession, number uint64) {
 func (p *queuePart) willResend() bool { return len(p.pending) > 0 }
 
 func (p *queuePart) onSessionEnd(s *memberSession, fenced bool) {
+	// With a ticket, the worker can claim its jobs at the next leader (claims.go). Without one, it gives them up.
 	p.betweenLeaders = p.betweenLeaders || s.ticketed
 	p.newest = max(p.newest, s.newest)
 	if !p.betweenLeaders {

@@ -119,6 +119,7 @@ func (e *endpoint) takeProbe(began time.Time, burst bool) bool {
 	}
 	ahead := e.probeAllowedAt.Sub(now)
 	justDialed := d.running() && now.Sub(d.began) < probeAfter
+	// Each probe moves probeAllowedAt further ahead. A burst may run up to probeBurst ahead, a single probe not at all.
 	rateLimited := ahead >= probeBurst || ahead > 0 && !burst
 	switch {
 	case justDialed, rateLimited:
@@ -216,6 +217,7 @@ func (c *Client) search(ctx context.Context, node uint64, addr string) (*conn, e
 		probing := probeDue && c.probe(d, burst)
 		exhausted := !probing && !result.running()
 		if exhausted || awaitDial(ctx, dialed) != nil {
+			// A connection to the node may have arrived since the check above.
 			if cn := c.connected(node); cn != nil {
 				return cn, nil
 			}

@@ -89,6 +89,7 @@ func (s *Subscription) readMissingLocked(delay time.Duration) {
 	}
 	s.findDelay = max(s.findDelay, delay)
 	if s.findingMissing {
+		// The running readMissing may have looked at the partitions already, so it must look once more before it ends.
 		s.findAgain = true
 		return
 	}
@@ -125,6 +126,9 @@ func (s *Subscription) readMissing() {
 			continue
 		}
 		if e := (*Error)(nil); errors.As(err, &e) && servedElsewhere(e) {
+			// This node does not serve the partitions, which need not end the subscription. Turn the error into a
+			// retriable one. If the node does not know the stream, the client's topology may be out of date, so refresh
+			// it first.
 			if e.Code == wire.CodeUnknownStream {
 				for key := range places {
 					if st := s.c.topology.byID(key.stream); st != nil {
@@ -165,9 +169,9 @@ func (s *Subscription) keepMissingLocked(places map[partitionKey]place) {
 
 // ownSessionLocked returns the extra session that reads the partition, or nil.
 func (s *Subscription) ownSessionLocked(key partitionKey) *readSession {
-	for _, b := range s.extra {
-		if b.partitions[key] {
-			return b
+	for _, rs := range s.extra {
+		if rs.partitions[key] {
+			return rs
 		}
 	}
 	return nil

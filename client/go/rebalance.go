@@ -73,8 +73,8 @@ func (c *Consumer) Assigned() []PartitionID {
 }
 
 func (c *Consumer) partsLocked(wanted func(*consumerPart) bool) (parts []*consumerPart) {
-	for _, of := range c.m.parts {
-		if p := of.kind.(*consumerPart); wanted(p) {
+	for _, part := range c.m.parts {
+		if p := part.kind.(*consumerPart); wanted(p) {
 			parts = append(parts, p)
 		}
 	}
@@ -187,10 +187,13 @@ func (p *consumerPart) handOverLocked() {
 	}
 	switch {
 	case finished >= next:
+		// The application has processed all that it got, so there is nothing to redeliver.
 	case p.owned:
+		// The member has the partition again. Commit what is processed, and rejoin to restart at the committed offset.
 		p.commitLocked()
 		p.session.restartLocked(true)
 	default:
+		// The member does not own the partition now. If it gets it back, it must restart at the committed offset.
 		p.fenceLocked()
 		p.m.changedLocked()
 	}
@@ -244,6 +247,7 @@ func (p *consumerPart) expireLocked() {
 	timer = time.AfterFunc(p.m.request.Session, func() {
 		p.m.mu.Lock()
 		defer p.m.mu.Unlock()
+		// A new grant clears p.expiry, so a timer that is no longer p.expiry must do nothing.
 		if p.expiry == timer {
 			p.fenceLocked()
 			p.m.changedLocked()

@@ -42,9 +42,11 @@ func (p *producer) refused(s *session, e *wire.Error) error {
 	b := p.queue.at(i)
 	p.answeredLocked(s, b)
 	p.paused = true
+	// If the error names the leader, the producer goes there at once, so RetryAfter does not apply.
 	if e.Leader == "" {
 		p.delay = max(p.delay, e.RetryAfter)
 	}
+	// The batch is sent again, unless a case below fails it.
 	b.resend = true
 	code := e.Code
 	if code == wire.CodeSubjectMismatch && e.Value == wire.SubjectRemoved { // another stream may have the subject now
@@ -53,11 +55,14 @@ func (p *producer) refused(s *session, e *wire.Error) error {
 	}
 	switch code {
 	case wire.CodeSequenceGap:
+		// Normally an earlier batch was refused, and resending fixes the gap. e.Value is the sequence that the node
+		// expects.
 		if e.Value < p.expected {
 			p.expired = true // the node has forgotten what it acknowledged
 		}
 	case wire.CodeUnknownOutcome:
 		b.maybeStored = true
+		// Without idempotence, resending could store the batch twice.
 		if !p.c.cfg.idempotent {
 			p.finishLocked(b, Ack{}, fromWire(e))
 			p.removeFinishedLocked()
@@ -73,7 +78,8 @@ func (p *producer) refused(s *session, e *wire.Error) error {
 		p.finishLocked(b, Ack{}, fromWire(e))
 		p.removeFinishedLocked()
 	case wire.CodeKeyChanged:
-		// As above. KV decides whether to try again.
+		// The node checks the sequence before the condition, so no earlier attempt has stored the batch. KV decides
+		// whether to try again.
 		b.resend = false
 		p.gaps = true
 		p.rounds = 0
@@ -85,6 +91,7 @@ func (p *producer) refused(s *session, e *wire.Error) error {
 		p.reopen = true
 		p.hint = cmp.Or(e.Leader, p.hint)
 	case wire.CodeInFlight:
+		// Too much was in flight. Resending after the pause is enough.
 	case wire.CodeOverloaded:
 		r := &refusal{message: e.Message, detail: e.Detail, at: time.Now()}
 		p.refusal.Store(r)
@@ -103,6 +110,7 @@ func (p *producer) refused(s *session, e *wire.Error) error {
 		if p.dropRefusedLocked(i, b, e) {
 			break
 		}
+		// The refusal is final, and fails the entire batch.
 		b.resend = false
 		if e.Code == wire.CodeBadSequence { // the node cannot use these sequences
 			p.expired = p.c.cfg.idempotent
@@ -114,6 +122,7 @@ func (p *producer) refused(s *session, e *wire.Error) error {
 		}
 		switch {
 		case !p.c.cfg.idempotent:
+			// Without idempotence, the node does not check sequences, so the later batches can keep theirs.
 		case b.maybeStored: // an earlier attempt may have stored it, so later batches must not use its sequence
 			err.Err = ErrUnknownOutcome
 			p.expired = true
@@ -137,6 +146,7 @@ func (p *producer) resendLocked(s *session) {
 	plan := p.recovery
 	p.recovery = recovery{rounds: plan.rounds + 1}
 	p.compactLocked()
+	// The first resend is immediate. If it brings no ack either, the producer backs off.
 	if plan.delay == 0 && plan.rounds > 0 {
 		plan.delay = p.c.cfg.backoff(plan.rounds - 1)
 	}
@@ -260,6 +270,7 @@ func (p *producer) failMaybeStoredLocked(err error) {
 	}
 	p.compactLocked()
 	if someFailed {
+		// The producer does not know which sequence the partition expects now, so it cannot keep its identity.
 		p.c.forgetIdentity(p.identity)
 		p.identity = identity{}
 		p.expected = 0

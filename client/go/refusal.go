@@ -23,6 +23,7 @@ func (p *producer) dropRefusedLocked(i int, b *batch, e *wire.Error) bool {
 	checkable := e.Code == wire.CodeDenied || wire.IsNeverDue(e)
 	derivable := checkable && e.Value > 0 // the client can work out which records the error means
 	aboutRecords := hasBitmap || derivable
+	// A batch that may be stored must be resent unchanged, or the node could not recognize it as a duplicate.
 	splittable := b.count != 1 && !b.allOrNone && !b.maybeStored
 	if !splittable || !aboutRecords {
 		return false
@@ -85,6 +86,7 @@ func (p *producer) failCallbacksLocked(b *batch, errs []error) {
 		case err == nil:
 			kept = &b.calls[i]
 		case kept == nil:
+			// No earlier record with a callback stays in the batch, so this callback need not wait for the batch.
 			p.results = append(p.results, batchResult{err: err, calls: []completion{done}, number: b.number})
 		default:
 			before := kept.call

@@ -114,6 +114,7 @@ func (c *cursor) checkRestored(ctx context.Context, it *item) error {
 	pos := c.pos
 	client := c.s.c
 	if pos.via != it.from.cn {
+		// The frame came over another connection than the last one. A standalone node may have restarted in between.
 		standalone := it.created != 0 && !client.topology.hasSeveralNodes()
 		if standalone && pos.via != nil {
 			pos.unchecked = true
@@ -121,6 +122,7 @@ func (c *cursor) checkRestored(ctx context.Context, it *item) error {
 		pos.via = it.from.cn
 	}
 	pos.unchecked = pos.unchecked || it.created > pos.created.Load()
+	// A frame that does not move the position cannot make the subscription skip records, so the check can wait.
 	if !pos.unchecked || c.header.Next <= pos.next.Load() {
 		return nil
 	}
@@ -240,6 +242,8 @@ func (s *Subscription) resume(ctx context.Context, saved []Position) (err error)
 	for i, p := range saved {
 		pos := s.startAt(partitionKey{p.StreamID, p.Partition}, p.Stream, p.Offset)
 		pos.created.Store(p.StreamCreated)
+		// A wrong checksum means that the application has edited the position or changed the filter. The saved
+		// PassedTime then says nothing about the records before the position.
 		if p.Checksum == p.checksum(s.filter) {
 			pos.passedTime.Store(p.PassedTime)
 		}

@@ -10,7 +10,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// session is the conversation of a producer on one connection, from OPEN on.
+// session is the conversation of a producer on one connection, from OPEN on. A producer has at most one current session
+// (producer.session). Frames of an earlier session can still arrive, so its handlers first compare the two.
 type session struct {
 	p      *producer
 	cn     *conn
@@ -68,17 +69,20 @@ func (s *session) error(e *wire.Error) error {
 	}
 	switch {
 	case e.Bits&wire.ErrorEndsConnection != 0:
+		// Returning the error closes the connection. If OPEN is still unanswered, openOn needs its result first.
 		if !s.ready {
 			s.result <- fmt.Errorf("%w: %w", ErrDisconnected, fromWire(e))
 			s.ready = true // so that lost does not send another result
 		}
 		return fromWire(e)
 	case !s.ready:
+		// The node has refused the OPEN.
 		s.cn.end(s.corr)
 		s.result <- s.redirected(e)
 	case e.Bits&wire.ErrorOneBatch != 0:
 		return s.p.refused(s, e)
 	default:
+		// The node has ended the session, but the connection stays usable.
 		s.cn.end(s.corr)
 		s.p.ended(s, e)
 	}
@@ -173,6 +177,8 @@ func (p *producer) lost(s *session, err error) {
 // they are stored. Without idempotence they fail, because they cannot be sent again.
 func (p *producer) markMaybeStoredLocked(err error) {
 	for i := range p.sent {
+		// A batch that is finished or waits to be resent has had its answer. Of an announced batch, only the size was
+		// sent.
 		if b := p.queue.at(i); !b.finished && !b.resend && b != p.announced.batch {
 			b.maybeStored = true
 			if !p.c.cfg.idempotent {
@@ -310,6 +316,7 @@ func (p *producer) opened(s *session, o *wire.Opened) error {
 		p.epoch = 0
 	}
 	if _, at := p.stream.placeOf(p.partition); o.LeaderEpoch < p.epoch && len(at.replicas) > 1 {
+		// This node leads in an older epoch than that of the last ack; see errDeposed.
 		s.cn.sendClose(wire.OpClose, s.corr)
 		p.stream.clearLeader(p.partition, s.cn.welcome.Node)
 		return errDeposed
@@ -318,11 +325,14 @@ func (p *producer) opened(s *session, o *wire.Opened) error {
 	if p.c.cfg.idempotent {
 		got := identity{id: o.Producer, epoch: o.Epoch}
 		if p.identity.id == got.id && got.id != 0 {
+			// The node knows this producer. It must expect a sequence between the last ack and the next record. Any
+			// other sequence means that the two disagree on what is stored, so the producer needs a new identity.
 			if o.NextSequence < p.expected || o.NextSequence > p.next {
 				s.cn.sendClose(wire.OpClose, s.corr)
 				return errExpired
 			}
 		} else {
+			// The identity is new to this producer, so no queued batch is stored under it, and all can be renumbered.
 			p.restartSequenceLocked(o.NextSequence)
 			p.c.shareIdentity(got)
 		}
@@ -330,6 +340,7 @@ func (p *producer) opened(s *session, o *wire.Opened) error {
 	}
 	p.session = s
 	p.attached.Store(true)
+	// The measured latencies were those of the previous session, which may have had another leader.
 	p.pipeline.replication = 0
 	p.pipeline.latency = 0
 	p.opening = false

@@ -72,6 +72,7 @@ func (c *Client) hangs(node uint64) bool {
 func (c *Client) currentPlace(st *stream, partition uint32) place {
 	_, at := st.placeOf(partition)
 	if len(at.replicas) <= 2 {
+		// With one or two replicas, the others have no majority without the leader, so no new leader can exist.
 		return at
 	}
 	needsLeader := at.leader == 0 || c.hangs(at.leader)
@@ -104,6 +105,7 @@ func (cn *conn) evacuate(hangs bool) {
 			}
 		}
 	}
+	// Producers and members can only move to a new leader. Poll for one as long as the node hangs.
 	if !hangs {
 		return
 	}
@@ -119,9 +121,9 @@ func (cn *conn) evacuate(hangs bool) {
 }
 
 // hasBetterNode reports whether the client reaches a healthy node that has a partition of the subscription.
-func (b *readSession) hasBetterNode() bool {
-	c := b.s.c
-	return slices.ContainsFunc(c.rankNodes(c.topology.matchingPlaces(b.s.filter)), func(node uint64) bool {
+func (rs *readSession) hasBetterNode() bool {
+	c := rs.s.c
+	return slices.ContainsFunc(c.rankNodes(c.topology.matchingPlaces(rs.s.filter)), func(node uint64) bool {
 		if sick, _ := c.healthOf(node); sick {
 			return false
 		}
@@ -170,6 +172,7 @@ func (cn *conn) abandon(corr uint32, h handler, end wire.Op) {
 	} else if end != 0 {
 		cn.sendClose(end, corr)
 	}
+	// Pass the handler a made-up ERROR, so that it takes the same path as after a real NOT_LEADER.
 	e := wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable | wire.ErrorEndsCorr, Message: "the node is sick"}
 	_ = h.frame(cn, wire.Frame{Op: wire.OpError, Corr: corr, Body: e.AppendTo(nil, corr)[wire.HeaderBytes:]}, nil)
 }

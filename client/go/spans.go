@@ -16,7 +16,7 @@ func (s *spans) add(r span) {
 	all := *s
 	i := len(all)
 	if i > 0 && r.start <= all[i-1].end { // most offsets come in order
-		// I becomes the first range that ends at or after r.start.
+		// Find the first range that ends at or after r.start.
 		i, _ = slices.BinarySearchFunc(all, r.start, func(x span, start uint64) int { return cmp.Compare(x.end, start) })
 	}
 	j := i

@@ -70,6 +70,7 @@ func (p *producer) reserve(ctx context.Context, from *link.Publisher, cost, reco
 		}
 		p.mu.Unlock()
 	}
+	// While the partition is stalled and memory is short, a caller of a shared client waits, but only for its Patience.
 	for s := p.stallWithoutMemory(from, cost); s != nil; s = p.stallWithoutMemory(from, cost) {
 		if time.Since(s.since) >= from.Patience {
 			return p.noRoom()
@@ -197,6 +198,7 @@ func (p *producer) dropOverdue() {
 		if records := b.unreported(); count != nil && records > 0 {
 			count(p.stream.id, records, why)
 		}
+		// The dropped batch leaves a gap in the sequences, which the next batch declares (conditionsLocked).
 		p.gaps = true
 		b.buf = nil  // an outbox may still use the bytes
 		b.number = 0 // its callbacks free memory, and must not wait for an earlier batch that stays

@@ -89,6 +89,7 @@ func (s *Subscription) resolveStart(ctx context.Context) error {
 			}
 		}
 	}
+	// From here on, start applies only to partitions that are created later.
 	s.start = wire.Start{From: wire.FromFirst}
 	return nil
 }

@@ -156,6 +156,10 @@ func (c *Client) Subscribe(ctx context.Context, filter string, opts ...Subscribe
 }
 
 // readSession is the conversation of a subscription with one node.
+//
+// Flow control is by bytes. Each byte of granted is in one of three places: the node may still send it (credit), it has
+// arrived and waits for the application (Subscription.unconsumed), or it is consumed and not yet returned to the node
+// (uncredited).
 type readSession struct {
 	s          *Subscription
 	cn         *conn
@@ -192,7 +196,7 @@ func (s *Subscription) openOnce(ctx context.Context) error {
 
 // openOn subscribes on a connection: to parts, or to all partitions that the node has if parts is nil.
 func (s *Subscription) openOn(ctx context.Context, cn *conn, parts map[partitionKey]bool) error {
-	sub := &readSession{s: s, cn: cn, partitions: parts, result: make(chan error, 1)}
+	rs := &readSession{s: s, cn: cn, partitions: parts, result: make(chan error, 1)}
 	s.mu.Lock()
 	switch {
 	case s.err != nil:
@@ -201,15 +205,18 @@ func (s *Subscription) openOn(ctx context.Context, cn *conn, parts map[partition
 	case parts == nil:
 		s.unsubscribeLocked() // this node may have the partitions that other nodes were asked for
 	case s.main == nil:
+		// An extra session only complements a main session, and the main session has ended meanwhile.
 		s.mu.Unlock()
 		return errUnsubscribed
 	}
 	share := s.window
 	if parts != nil {
+		// Split the window equally among the main session, the existing extra sessions and this one.
 		share = max(1, s.window/int64(2+len(s.extra)))
 	}
 	cn.mu.Lock()
 	granted := share
+	// All readers on a connection share the node's credit limit, so take no more than is left.
 	if limit := int64(min(cn.welcome.CreditLimit, 1<<62)); cn.credit+granted > limit {
 		granted = limit - cn.credit
 	}
@@ -223,9 +230,9 @@ func (s *Subscription) openOn(ctx context.Context, cn *conn, parts map[partition
 				cn.welcome.CreditLimit),
 			Value: cn.welcome.CreditLimit,
 		}
-	} else if corr, err = cn.openLocked(sub); err == nil {
+	} else if corr, err = cn.openLocked(rs); err == nil {
 		cn.credit += granted
-		sub.corr = corr
+		rs.corr = corr
 	}
 	cn.mu.Unlock()
 	if err != nil {
@@ -235,29 +242,32 @@ func (s *Subscription) openOn(ctx context.Context, cn *conn, parts map[partition
 		}
 		return err
 	}
-	sub.live = true
-	sub.reserved = granted
-	sub.granted = granted
+	rs.live = true
+	rs.reserved = granted
+	rs.granted = granted
 	m := wire.Subscribe{Filter: s.filter, Start: s.start}
 	s.askForRemovalsLocked(cn, &m)
 	if parts == nil {
-		s.main = sub
-		sub.credit = max(1, granted-s.unconsumed)
-		sub.uncredited = granted - s.unconsumed - sub.credit // below 0 if more bytes wait than this window allows
+		s.main = rs
+		// Frames of earlier sessions may still wait for the application, and they count against the window.
+		rs.credit = max(1, granted-s.unconsumed)
+		rs.uncredited = granted - s.unconsumed - rs.credit // below 0 if more bytes wait than this window allows
 	} else {
+		// Shrink the other sessions to the new share. Credit cannot be taken back, so each repays the difference out of
+		// the bytes that it would return next.
 		for _, other := range s.sessionsLocked() {
 			if less := other.granted - share; less > 0 {
 				other.granted -= less
 				other.uncredited -= less
 			}
 		}
-		s.extra = append(s.extra, sub)
-		sub.credit = granted
+		s.extra = append(s.extra, rs)
+		rs.credit = granted
 		for key := range parts {
 			m.Partitions = append(m.Partitions, wire.PartitionRef{Stream: key.stream, Partition: key.partition})
 		}
 	}
-	m.Credit = uint64(sub.credit)
+	m.Credit = uint64(rs.credit)
 	for key, next := range s.received {
 		if parts == nil || parts[key] {
 			m.Positions = append(m.Positions, wire.Position{Stream: key.stream, Partition: key.partition, Offset: next})
@@ -267,15 +277,15 @@ func (s *Subscription) openOn(ctx context.Context, cn *conn, parts map[partition
 	s.mu.Unlock()
 	cn.out.writeNow()
 	select {
-	case err := <-sub.result:
+	case err := <-rs.result:
 		return err
 	case <-ctx.Done():
 		s.mu.Lock()
-		sub.unsubscribeLocked()
+		rs.unsubscribeLocked()
 		s.mu.Unlock()
 		return context.Cause(ctx)
 	case <-s.done:
-		if len(sub.result) > 0 && <-sub.result == nil { // an error after the OK is for the iteration, however soon it comes
+		if len(rs.result) > 0 && <-rs.result == nil { // an error after the OK is for the iteration, however soon it comes
 			return nil
 		}
 		return s.err
@@ -292,33 +302,34 @@ func (s *Subscription) sessionsLocked() []*readSession {
 
 // unsubscribeLocked ends all sessions.
 func (s *Subscription) unsubscribeLocked() {
-	for _, sub := range s.sessionsLocked() {
-		sub.unsubscribeLocked()
+	for _, rs := range s.sessionsLocked() {
+		rs.unsubscribeLocked()
 	}
 }
 
-func (b *readSession) unsubscribeLocked() {
-	if b.live {
-		b.detachLocked()
-		b.cn.sendClose(wire.OpUnsub, b.corr)
-		b.cn.releaseCredit(b.reserved) // after UNSUBSCRIBE: a subscription that takes this credit must reach the node later
-		b.answer(errUnsubscribed)
+func (rs *readSession) unsubscribeLocked() {
+	if rs.live {
+		rs.detachLocked()
+		rs.cn.sendClose(wire.OpUnsub, rs.corr)
+		// Release the credit only now: a subscription that takes it must reach the node after the UNSUBSCRIBE.
+		rs.cn.releaseCredit(rs.reserved)
+		rs.answer(errUnsubscribed)
 	}
 }
 
 // detachLocked removes a session from the subscription.
-func (b *readSession) detachLocked() {
-	b.live = false
-	if b.s.main == b {
-		b.s.main = nil
+func (rs *readSession) detachLocked() {
+	rs.live = false
+	if rs.s.main == rs {
+		rs.s.main = nil
 	}
-	b.s.extra = slices.DeleteFunc(b.s.extra, func(other *readSession) bool { return other == b })
+	rs.s.extra = slices.DeleteFunc(rs.s.extra, func(other *readSession) bool { return other == rs })
 }
 
 // answer passes the result to openOn. openOn takes only one result, and may have returned already.
-func (b *readSession) answer(err error) {
+func (rs *readSession) answer(err error) {
 	select {
-	case b.result <- err:
+	case rs.result <- err:
 	default:
 	}
 }
@@ -332,77 +343,79 @@ func (cn *conn) releaseCredit(n int64) {
 	cn.mu.Unlock()
 }
 
-func (b *readSession) frame(cn *conn, f wire.Frame, own *buffer) error {
+func (rs *readSession) frame(cn *conn, f wire.Frame, own *buffer) error {
 	switch {
-	case f.Op == wire.OpRecords && b.ready:
-		return b.s.records(b, f, own)
-	case f.Op == wire.OpRemovals && b.ready && b.s.bucket:
-		return b.s.removals(b, f)
-	case f.Op == wire.OpOK && !b.ready:
-		b.ready = true
-		b.answer(nil)
+	case f.Op == wire.OpRecords && rs.ready:
+		return rs.s.handleRecords(rs, f, own)
+	case f.Op == wire.OpRemovals && rs.ready && rs.s.bucket:
+		return rs.s.handleRemovals(rs, f)
+	case f.Op == wire.OpOK && !rs.ready:
+		rs.ready = true
+		rs.answer(nil)
 		return nil
 	case f.Op == wire.OpError:
 		var e wire.Error
 		if err := e.Decode(f.Body); err != nil {
 			return err
 		}
-		return b.error(&e)
+		return rs.error(&e)
 	}
 	return protocolError("%s to a subscription", f.Op)
 }
 
-func (b *readSession) error(e *wire.Error) error {
+func (rs *readSession) error(e *wire.Error) error {
 	err := fromWire(e)
 	if e.Bits&wire.ErrorEndsConnection != 0 {
 		return err // lost handles the rest
 	}
-	if b.ready && e.Bits&wire.ErrorEndsCorr == 0 {
-		return b.s.add(b, item{err: err})
+	if rs.ready && e.Bits&wire.ErrorEndsCorr == 0 {
+		// The error does not end the conversation, so the application gets it in order with the records.
+		return rs.s.add(rs, item{err: err})
 	}
-	b.cn.end(b.corr)
+	rs.cn.end(rs.corr)
 	if err.Retriable {
-		b.cn.c.avoid(b.cn)
+		rs.cn.c.avoid(rs.cn)
 	}
-	b.s.mu.Lock()
-	defer b.s.mu.Unlock()
-	if b.live {
-		b.detachLocked()
-		b.cn.releaseCredit(b.reserved)
-		if b.ready {
-			b.endedLocked(err)
+	rs.s.mu.Lock()
+	defer rs.s.mu.Unlock()
+	if rs.live {
+		rs.detachLocked()
+		rs.cn.releaseCredit(rs.reserved)
+		if rs.ready {
+			rs.endedLocked(err)
 		}
 	}
-	if !b.ready {
-		b.answer(err)
+	if !rs.ready {
+		rs.answer(err)
 	}
 	return nil
 }
 
-func (b *readSession) lost(cn *conn, err error) {
-	b.s.mu.Lock()
-	defer b.s.mu.Unlock()
-	live := b.live
-	b.detachLocked()
+func (rs *readSession) lost(cn *conn, err error) {
+	rs.s.mu.Lock()
+	defer rs.s.mu.Unlock()
+	live := rs.live
+	rs.detachLocked()
 	switch {
-	case !b.ready:
-		b.answer(err)
-	case live && b.partitions != nil:
-		b.s.readMissingLocked(0)
+	case !rs.ready:
+		rs.answer(err)
+	case live && rs.partitions != nil:
+		// Only an extra session is lost. The main session continues, and another node is asked for these partitions.
+		rs.s.readMissingLocked(0)
 	case live:
-		b.s.reopenLocked(0)
+		rs.s.reopenLocked(0)
 	}
 }
 
 // endedLocked decides what to do after the node has ended the conversation.
-func (b *readSession) endedLocked(err *Error) {
+func (rs *readSession) endedLocked(err *Error) {
 	switch {
-	case b.partitions != nil && servedElsewhere(err):
-		b.s.readMissingLocked(max(err.RetryAfter, b.s.c.cfg.backoffMin))
+	case rs.partitions != nil && servedElsewhere(err):
+		rs.s.readMissingLocked(max(err.RetryAfter, rs.s.c.cfg.backoffMin))
 	case err.Retriable || err.Code == wire.CodeNotLeader || err.Code == wire.CodeStaleMap:
-		b.s.reopenLocked(err.RetryAfter)
+		rs.s.reopenLocked(err.RetryAfter)
 	default:
-		b.s.endLocked(err)
+		rs.s.endLocked(err)
 	}
 }
 
@@ -412,12 +425,12 @@ func (s *Subscription) reopenLocked(delay time.Duration) {
 	if s.opening || s.err != nil || paused {
 		return
 	}
-	lacks := s.neededMemory
+	neededMemory := s.neededMemory
 	s.neededMemory = 0
 	s.opening = s.c.spawn(func() {
 		err := error(nil)
-		if lacks > 0 {
-			err = s.memory.Await(lacks)
+		if neededMemory > 0 {
+			err = s.memory.Await(neededMemory)
 		} else if delay > 0 {
 			err = s.c.sleep(s.c.ctx, 0, delay)
 		}
@@ -442,22 +455,22 @@ func (s *Subscription) reopenLocked(delay time.Duration) {
 	})
 }
 
-// records handles one RECORDS frame, on the reader goroutine.
-func (s *Subscription) records(b *readSession, f wire.Frame, own *buffer) error {
+// handleRecords handles one RECORDS frame, on the reader goroutine.
+func (s *Subscription) handleRecords(rs *readSession, f wire.Frame, own *buffer) error {
 	var h wire.RecordsHeader
 	runs, err := h.Decode(f.Body)
 	if err != nil {
 		return err
 	}
 	key := partitionKey{h.Stream, h.Partition}
-	misplaced := s.atLeader && !b.fromLeader(key, runs)
-	outside := b.outsideZone()
-	it := item{size: int64(wire.HeaderBytes + len(f.Body)), from: b, created: s.c.topology.created(h.Stream)}
+	misplaced := s.atLeader && !rs.fromLeader(key, runs)
+	outside := rs.outsideZone()
+	it := item{size: int64(wire.HeaderBytes + len(f.Body)), from: rs, created: s.c.topology.created(h.Stream)}
 	if len(runs) == 0 {
 		it.arrived = time.Now().UnixMilli()
 	}
 	if own != nil {
-		b.cn.bufferKept = true
+		rs.cn.bufferKept = true
 		it.buf = own
 		it.body = f.Body
 	} else {
@@ -466,22 +479,24 @@ func (s *Subscription) records(b *readSession, f wire.Frame, own *buffer) error 
 		it.body = it.buf.b
 	}
 	s.mu.Lock()
-	if !b.live || s.err != nil {
+	if !rs.live || s.err != nil {
 		s.mu.Unlock()
 		it.buf.free()
 		return nil
 	}
-	if b.credit <= 0 {
+	// A frame may overdraw the credit, but a node must not begin a frame when it has none.
+	if rs.credit <= 0 {
 		s.mu.Unlock()
 		it.buf.free()
-		return protocolError("RECORDS without credit: the window is %d bytes", b.granted)
+		return protocolError("RECORDS without credit: the window is %d bytes", rs.granted)
 	}
-	b.credit -= it.size
-	if b.dropsLocked(key) {
-		if b.skipped == nil {
-			b.skipped = make(map[partitionKey]bool)
+	rs.credit -= it.size
+	if rs.dropsLocked(key) {
+		// Another session reads this partition. Drop the frame, and count it as consumed to return its credit.
+		if rs.skipped == nil {
+			rs.skipped = make(map[partitionKey]bool)
 		}
-		b.skipped[key] = true
+		rs.skipped[key] = true
 		s.unconsumed += it.size
 		s.mu.Unlock()
 		it.buf.free()
@@ -490,6 +505,8 @@ func (s *Subscription) records(b *readSession, f wire.Frame, own *buffer) error 
 	}
 	it.cost, err = s.memory.take(runs)
 	if err != nil {
+		// There is no memory for this frame. Drop it and unsubscribe. reopenLocked subscribes again once the
+		// application has consumed the waiting frames and the memory is free.
 		s.neededMemory = it.cost
 		s.received[key] = max(s.received[key], h.First) // so it learns if retention passes it
 		s.unsubscribeLocked()
@@ -501,10 +518,10 @@ func (s *Subscription) records(b *readSession, f wire.Frame, own *buffer) error 
 	s.received[key] = max(s.received[key], h.Next)
 	s.addLocked(it)
 	if outside {
-		b.returnToZoneLocked()
+		rs.returnToZoneLocked()
 	}
 	if misplaced {
-		s.followLeadersLocked(b.cn.welcome.Node)
+		s.followLeadersLocked(rs.cn.welcome.Node)
 	}
 	s.mu.Unlock()
 	return nil
@@ -513,17 +530,17 @@ func (s *Subscription) records(b *readSession, f wire.Frame, own *buffer) error 
 // dropsLocked reports whether the main session must drop its records of a partition, because an extra session reads that
 // partition from another node. Once it has dropped records it is ahead, so it keeps dropping them even after the extra
 // session ends, until keepMissingLocked subscribes again.
-func (b *readSession) dropsLocked(key partitionKey) bool {
-	if b.partitions != nil {
+func (rs *readSession) dropsLocked(key partitionKey) bool {
+	if rs.partitions != nil {
 		return false
 	}
-	return b.skipped[key] || b.s.ownSessionLocked(key) != nil
+	return rs.skipped[key] || rs.s.ownSessionLocked(key) != nil
 }
 
-func (s *Subscription) add(b *readSession, it item) error {
+func (s *Subscription) add(rs *readSession, it item) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if b.live && s.err == nil {
+	if rs.live && s.err == nil {
 		s.addLocked(it)
 	}
 	return nil
@@ -548,28 +565,28 @@ func (s *Subscription) consumed(it item) {
 	if s.neededMemory > 0 {
 		s.reopenLocked(0)
 	}
-	sub := it.from
-	if sub == nil || !sub.live {
-		sub = s.main // it got less credit because this frame was still waiting
+	rs := it.from
+	if rs == nil || !rs.live {
+		rs = s.main // it got less credit because this frame was still waiting
 	}
-	if sub == nil {
+	if rs == nil {
 		s.mu.Unlock()
 		return
 	}
-	sub.uncredited += it.size
-	if sub.gauge.Limits(it.size, sub.granted, sub.cn.roundTrip()) {
-		sub.widenLocked()
+	rs.uncredited += it.size
+	if rs.gauge.Limits(it.size, rs.granted, rs.cn.roundTrip()) {
+		rs.widenLocked()
 	}
-	if sub.uncredited*2 < sub.granted {
+	if rs.uncredited*2 < rs.granted {
 		s.mu.Unlock()
 		return
 	}
-	give := sub.uncredited
-	sub.uncredited = 0
-	sub.credit += give
+	newCredit := rs.uncredited
+	rs.uncredited = 0
+	rs.credit += newCredit
 	s.mu.Unlock()
-	sub.cn.out.add(wire.Credit{Bytes: uint64(give)}.AppendTo(nil, sub.corr))
-	sub.cn.out.writeNow()
+	rs.cn.out.add(wire.Credit{Bytes: uint64(newCredit)}.AppendTo(nil, rs.corr))
+	rs.cn.out.writeNow()
 }
 
 // end ends the subscription with an error, which comes after everything that has arrived.
@@ -618,6 +635,7 @@ func (s *Subscription) restart() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.clearQueueLocked()
+	// The dropped frames were received but not delivered, so move each partition back to its delivered position.
 	for key := range s.received {
 		if pos := s.positions.get(key); pos != nil {
 			s.received[key] = pos.next.Load()

@@ -19,6 +19,7 @@ func (w *waiter) takeBack() bool {
 func (p *producer) takeBackLocked(w *waiter) bool {
 	b := w.batch
 	if len(w.done) > 0 {
+		// The result has arrived already.
 		return false
 	}
 	w.reported = 1
@@ -27,6 +28,7 @@ func (p *producer) takeBackLocked(w *waiter) bool {
 	}
 	p.c.stats.failed.Add(uint64(w.reported))
 	if b.wasSent {
+		// The node may store the record, so it must stay in the batch.
 		return false
 	}
 	w.takenBack = true
@@ -71,6 +73,7 @@ func (p *producer) removeTakenBackLocked(b *batch) {
 func (b *batch) removeTakenBack() (removed uint32) {
 	b.takenBackCost = 0
 	if b.cost == 0 {
+		// Every record was taken back, so there is nothing to copy.
 		removed = b.count
 		b.count = 0
 		return removed

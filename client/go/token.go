@@ -135,6 +135,7 @@ func (cn *conn) renew(ctx context.Context) {
 		}
 		e, refused := errors.AsType[*Error](err)
 		if !refused || errors.Is(err, ErrDisconnected) || e.Detail == wire.DetailIdentityChanged {
+			// Repeating the AUTH cannot help. The old token stays in force on this connection.
 			return
 		}
 		level := slog.LevelDebug

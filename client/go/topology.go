@@ -103,6 +103,7 @@ func (t *topology) learn(top *wire.Topology) {
 		}
 		st := t.streams[info.ID]
 		if st == nil {
+			// The name has a new ID, so the stream that the client knew by it was deleted.
 			if old := t.names[info.Name]; old != nil {
 				t.forgetLocked(old.id)
 			}
@@ -602,6 +603,7 @@ func (c *Client) refreshPlaces(st *stream, partition uint32) {
 			break
 		}
 	}
+	// No replica has answered, so ask the main connection.
 	if err != nil && !errors.Is(err, ErrUnknownStream) {
 		_, err = c.metadata(ctx, m)
 	}

@@ -33,12 +33,13 @@ func (cn *conn) widen(more, window int64, room link.Room) bool {
 
 // widenLocked doubles the session's share of the window, if there is room. If the share was reduced earlier for another
 // session, its credit is still reserved, so it needs less new credit.
-func (b *readSession) widenLocked() {
-	more := max(0, 2*b.granted-b.reserved)
-	if b.cn.widen(more, 2*b.granted*int64(1+len(b.s.extra)), b.s.room) {
-		b.reserved += more
-		b.uncredited += b.granted
-		b.granted *= 2
+func (rs *readSession) widenLocked() {
+	more := max(0, 2*rs.granted-rs.reserved)
+	if rs.cn.widen(more, 2*rs.granted*int64(1+len(rs.s.extra)), rs.s.room) {
+		rs.reserved += more
+		// The added half of the share goes to the node with the next CREDIT.
+		rs.uncredited += rs.granted
+		rs.granted *= 2
 	}
 }
 
@@ -49,8 +50,8 @@ type frameMemory struct{ link.Memory }
 const frameCost = 512
 
 // take charges a frame with these runs, plus room to decompress its largest batch, and returns the amount.
-func (h frameMemory) take(runs []byte) (cost int64, err error) {
-	if h.Memory == nil {
+func (m frameMemory) take(runs []byte) (cost int64, err error) {
+	if m.Memory == nil {
 		return 0, nil
 	}
 	raw := uint32(0)
@@ -74,11 +75,11 @@ func (h frameMemory) take(runs []byte) (cost int64, err error) {
 		runsLeft = rest
 	}
 	cost = frameCost + int64(len(runs)) + int64(raw)
-	return cost, h.Take(cost)
+	return cost, m.Take(cost)
 }
 
-func (h frameMemory) release(cost int64) {
+func (m frameMemory) release(cost int64) {
 	if cost > 0 {
-		h.Release(cost)
+		m.Release(cost)
 	}
 }

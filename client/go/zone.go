@@ -46,16 +46,16 @@ func (c *Client) sortForReading(nodes []uint64) {
 }
 
 // outsideZone reports whether the session reads in another zone than it should.
-func (b *readSession) outsideZone() bool {
-	c := b.s.c
+func (rs *readSession) outsideZone() bool {
+	c := rs.s.c
 	prefersZone := c.cfg.zone != "" || c.cfg.localReads
-	return prefersZone && !b.s.atLeader && !c.topology.inZone(b.cn.welcome.Node)
+	return prefersZone && !rs.s.atLeader && !c.topology.inZone(rs.cn.welcome.Node)
 }
 
 // returnToZoneLocked subscribes again if a node in the client's zone can serve a partition of the session.
-func (b *readSession) returnToZoneLocked() {
-	s := b.s
-	c := b.s.c
+func (rs *readSession) returnToZoneLocked() {
+	s := rs.s
+	c := rs.s.c
 	if time.Since(s.askedZone) < zonePause {
 		return // a later record calls this again
 	}
@@ -63,7 +63,7 @@ func (b *readSession) returnToZoneLocked() {
 	c.spawn(func() {
 		places := s.places()
 		for key := range places {
-			if b.partitions != nil && !b.partitions[key] {
+			if rs.partitions != nil && !rs.partitions[key] {
 				delete(places, key)
 			}
 		}
@@ -74,7 +74,7 @@ func (b *readSession) returnToZoneLocked() {
 		top, err := c.metadataOf(c.ctx, nodes[0], wire.Metadata{Select: wire.SelectFilter, Name: s.filter})
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if err == nil && !outOfDate(top) && b.live {
+		if err == nil && !outOfDate(top) && rs.live {
 			s.reopenLocked(0)
 		}
 	})

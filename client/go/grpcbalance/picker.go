@@ -172,6 +172,7 @@ func (b *balancing) Build(info base.PickerBuildInfo) balancer.Picker {
 		}
 	}
 	if len(p.accepting) == 0 {
+		// Every connected node is stopping. Such a node is still better than failing the call.
 		for address := range p.conns {
 			p.accepting = append(p.accepting, address)
 		}
