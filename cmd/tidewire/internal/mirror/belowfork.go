@@ -37,21 +37,21 @@ type belowFork struct {
 	lost        map[int]offsets.Set // the offsets that the source has lost, by partition
 }
 
-func newBelowFork(ctx context.Context, h *comparison, targetState, sourceState history) (b *belowFork, err error) {
-	b = &belowFork{comparison: h, targetState: targetState, sourceState: sourceState}
-	b.lower, err = lowerLimitsOf(h.source, h.target)
+func newBelowFork(ctx context.Context, c *comparison, targetState, sourceState history) (b *belowFork, err error) {
+	b = &belowFork{comparison: c, targetState: targetState, sourceState: sourceState}
+	b.lower, err = lowerLimitsOf(c.source, c.target)
 	if err != nil {
 		return nil, err
 	}
-	b.removed, err = h.from.removals(ctx, h.source)
+	b.removed, err = c.from.removals(ctx, c.source)
 	if err != nil {
 		return nil, atSource(err)
 	}
-	b.lost, err = h.from.losses(ctx, h.source)
+	b.lost, err = c.from.losses(ctx, c.source)
 	if err != nil {
 		return nil, atSource(err)
 	}
-	b.former, err = h.from.formerLimits(ctx, h.source)
+	b.former, err = c.from.formerLimits(ctx, c.source)
 	if err != nil {
 		return nil, atSource(err)
 	}
@@ -118,7 +118,7 @@ func (b *belowFork) toSave(ctx context.Context, number int, fork uint64) (save o
 	err = eachFate(candidates, readTarget, func(offset uint64, r *wire.Record, f fate) error {
 		if p.mustSave(offset, r, f) {
 			save.Append(offsets.Range{Start: offset, End: offset + 1})
-			mayBeDeleted := p.removed.deletions != 0 && !p.withSourceSettings.has.Has(offset)
+			mayBeDeleted := p.removed.deletions != 0 && !p.withSourceSettings.held.Has(offset)
 			doubtful = doubtful || mayBeDeleted
 		}
 		return nil
@@ -138,7 +138,7 @@ func (b *belowFork) partition(ctx context.Context, number int, fork uint64) (p *
 		back.source = settings
 		// Offsets that a recovery has skipped do not count against a limit on the number of records.
 		end := sourceRange.Start + skipped.Records(sourceRange.Start, sourceRange.End)
-		return &heldPartition{comparison: back, number: number, end: end, has: offsets.Set{offsets.Range(sourceRange)}}
+		return &heldPartition{comparison: back, number: number, end: end, held: offsets.Set{offsets.Range(sourceRange)}}
 	}
 	p.withTargetSettings = withSettings(b.target)
 	p.withSourceSettings = withSettings(b.source)
@@ -151,6 +151,7 @@ func (b *belowFork) partition(ctx context.Context, number int, fork uint64) (p *
 func (p *sharedPartition) candidateOffsets(shared offsets.Range) offsets.Set {
 	end := p.sourceStart
 	if p.lower.any() {
+		// A lower limit can also delete records that the source still has, so look at everything below the fork.
 		end = p.fork
 	}
 	candidates := p.lost
@@ -245,8 +246,10 @@ func (p *sharedPartition) endangeredBelow(ctx context.Context) (uint64, error) {
 	age := limits.GetMaxAge().AsDuration()
 	switch {
 	case p.lower.policy, p.lower.size && halfFull, p.lower.age && age <= reactionTime:
+		// The source may delete any record within reactionTime.
 		return p.fork, nil
 	case p.lower.age:
+		// Only the records that reach the age limit within reactionTime are in danger.
 		return p.withTargetSettings.firstSince(ctx, time.Now().Add(reactionTime-age))
 	}
 	return 0, nil
@@ -258,13 +261,13 @@ func (p *sharedPartition) mustSave(offset uint64, r *wire.Record, f fate) bool {
 	endsItsKey := f == endsKey && keysCanEnd
 	disappears := f == expires || endsItsKey
 	switch {
-	case disappears, p.targetRules.displace(offset, r):
+	case disappears, p.targetRules.displaces(offset, r):
 		// The target would drop the record too.
 		return false
 	case p.lost.Has(offset), p.lower.perKey && p.sourceRules.replaced(offset, r):
 		// The source has lost it, or drops it only because it keeps fewer values of each key.
 		return true
-	case p.withSourceSettings.has.Has(offset):
+	case p.withSourceSettings.held.Has(offset):
 		// The source still has it.
 		return offset < p.endangeredEnd
 	case offset >= p.sourceStart:
@@ -273,7 +276,7 @@ func (p *sharedPartition) mustSave(offset uint64, r *wire.Record, f fate) bool {
 	}
 	// The record is below the start of the source.
 	switch {
-	case p.targetRules.leaveNoRoom(p.largestMessage):
+	case p.targetRules.leavesNoRoom(p.largestMessage):
 		// The limits of the target would drop it too.
 		return false
 	case p.lower.policy, offset < p.formerKeptFrom:
@@ -283,6 +286,8 @@ func (p *sharedPartition) mustSave(offset uint64, r *wire.Record, f fate) bool {
 		// It was acked. Limits and erasures also mark records as consumed, so the condition rules them out.
 		return false
 	}
-	byLimit := offset < p.sourceKeepsFrom || p.sourceRules.leaveNoRoom(p.largestMessage)
+	// If a limit of the source can explain the missing record, save it. If no limit can, save it only if the source has
+	// no way to remove single records either.
+	byLimit := offset < p.sourceKeepsFrom || p.sourceRules.leavesNoRoom(p.largestMessage)
 	return byLimit || !p.removesSingleRecords()
 }

@@ -52,6 +52,7 @@ func (m *Mirror) copyConsumer(ctx context.Context, c *Consumer) error {
 	sendsSettings := settingsChanged && m.TargetNATS != nil
 	if !existing.covers(c) || sendsSettings {
 		updateErr = m.createConsumer(ctx, c, &existing)
+		// A consumer that exists already can still follow the source's offsets, even if its settings cannot be updated.
 		seeksAnyway := !isNew && errors.Is(updateErr, errNotCopied)
 		if updateErr != nil && !seeksAnyway {
 			return updateErr
@@ -94,7 +95,7 @@ func (m *Mirror) copyConsumer(ctx context.Context, c *Consumer) error {
 func (m *Mirror) positionOf(c *Consumer, number int) uint64 {
 	position := c.Positions[number]
 	part := &m.partitions[number]
-	if m.source.Consumed { // skip the records that trim deletes, or the consumer would see them as lost
+	if m.sourceStream.Consumed { // skip the records that trim deletes, or the consumer would see them as lost
 		position = max(position, part.want.Start)
 	}
 	return min(position, part.at)
@@ -120,7 +121,7 @@ func (c *Consumer) startOf(stream string, number int) uint64 {
 	return 0
 }
 
-// createConsumer creates or updates c at the target, as its Kafka or NATS clients would. [existing] is its current
+// createConsumer creates or updates c at the target, as its Kafka or NATS clients would. existing is its current
 // state there. The new consumer never starts beyond its offset at the source, because the mirror may be killed before
 // the seek.
 func (m *Mirror) createConsumer(ctx context.Context, c, existing *Consumer) error {

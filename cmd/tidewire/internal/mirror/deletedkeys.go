@@ -38,7 +38,7 @@ type keyComparison struct {
 // comparisons it returns the last result. Errors: ErrDeletedKeys.
 func (m *Mirror) checkKeys(ctx context.Context) error {
 	began := time.Now()
-	if m.target.KeepLatest == 0 || m.keys.agree.Load() || began.Before(m.keys.due) {
+	if m.targetStream.KeepLatest == 0 || m.keys.agree.Load() || began.Before(m.keys.due) {
 		return m.keys.err
 	}
 	switch keys, err := m.deletedKeys(ctx); {
@@ -74,10 +74,10 @@ func deletedKeysError(stream string, keys []keycopy.Key) error {
 // deletedKeys returns the keys that the target has and the source has deleted. It reads the entire target. If an
 // offset gap follows a value there, a tombstone may be missing, so it reads the entire source too.
 func (m *Mirror) deletedKeys(ctx context.Context) (keys []keycopy.Key, err error) {
-	source := m.source
-	check := keycopy.New(len(source.Ranges), m.target.Retention.GetMaxAge().AsDuration())
+	source := m.sourceStream
+	check := keycopy.New(len(source.Ranges), m.targetStream.Retention.GetMaxAge().AsDuration())
 	for i := range source.Ranges {
-		c := &copier{Mirror: m, number: i, id: m.target.Id}
+		c := &copier{Mirror: m, number: i, id: m.targetStream.Id}
 		if err := c.fetchTargetEnd(ctx); err != nil { // this also brings the target's log up to date
 			return nil, err
 		}
@@ -89,12 +89,14 @@ func (m *Mirror) deletedKeys(ctx context.Context) (keys []keycopy.Key, err error
 		return nil, nil
 	}
 	readTo := make([]uint64, len(source.Ranges)) // for each partition of the source
+	// A key that changes during the scan may have its only value beyond the end that was read. So read on to the new
+	// end, a few times, before a key counts as deleted.
 	for range keysPasses {
 		source, err = m.Source.Describe(ctx)
 		if err != nil {
 			return nil, atSource(err)
 		}
-		if source.Origin != m.source.Origin || len(source.Ranges) != len(readTo) {
+		if source.Origin != m.sourceStream.Origin || len(source.Ranges) != len(readTo) {
 			return nil, errors.New("the stream has changed at the source meanwhile")
 		}
 		for i, r := range source.Ranges {

@@ -28,86 +28,86 @@ type dropRules struct {
 
 // standbyRulesOf returns dropRules with the rules that a standby of the stream applies, and no records.
 func standbyRulesOf(st *adminv1.Stream) (*dropRules, error) {
-	c, err := rulesOf(st)
+	rules, err := rulesOf(st)
 	// The standby of a work queue or interest stream applies no limits.
 	if err == nil && countsMessages(st) && st.RemovesFinished != "" {
-		c.perKey = 0
-		c.maxRecords = 0
-		c.maxSize = 0
+		rules.perKey = 0
+		rules.maxRecords = 0
+		rules.maxSize = 0
 	}
-	return c, atSource(err)
+	return rules, atSource(err)
 }
 
 // rulesOf returns dropRules with the rules of a stream, and no records.
 func rulesOf(st *adminv1.Stream) (*dropRules, error) {
-	c := &dropRules{
+	rules := &dropRules{
 		perKey:    st.KeepLatest,
 		compacted: st.KeepLatest > 0,
 		newest:    make(newest),
 		keyEnds:   make(map[[sha256.Size]byte]uint64),
 	}
 	if !countsMessages(st) {
-		return c, nil
+		return rules, nil
 	}
 	var limits natsLimits
 	if err := json.Unmarshal([]byte(st.NatsSettings), &limits); err != nil {
 		return nil, err
 	}
-	c.rollups = limits.Rollups
+	rules.rollups = limits.Rollups
 	limited := st.Retention.GetMaxRecords() > 0 || st.Retention.GetMaxBytes() > 0
 	dropsOldest := limited && limits.Discard != "new" && !st.Sealed
-	c.limitDropsHistory = dropsOldest && st.KeepLatest > 1
-	c.perKey = cmp.Or(st.KeepLatest, uint32(min(max(limits.PerSubject, 0), 1<<31)))
+	rules.limitDropsHistory = dropsOldest && st.KeepLatest > 1
+	rules.perKey = cmp.Or(st.KeepLatest, uint32(min(max(limits.PerSubject, 0), 1<<31)))
 	if !st.KeepsWhenFull && !st.Sealed {
-		c.maxRecords = st.Retention.GetMaxRecords()
-		c.maxSize = st.Retention.GetMaxBytes()
+		rules.maxRecords = st.Retention.GetMaxRecords()
+		rules.maxSize = st.Retention.GetMaxBytes()
 	}
-	return c, nil
+	return rules, nil
 }
 
 // add takes a record of the new primary into account.
-func (c *dropRules) add(offset uint64, r *wire.Record, f fate) {
+func (rules *dropRules) add(offset uint64, r *wire.Record, f fate) {
 	if f == expires { // the standby may not get it
 		return
 	}
-	c.records++
-	c.size += uint64(natssize.Record(r))
-	if c.perKey > 0 {
-		c.newest.add(offset, r, c.perKey)
+	rules.records++
+	rules.size += uint64(natssize.Record(r))
+	if rules.perKey > 0 {
+		rules.newest.add(offset, r, rules.perKey)
 	}
-	switch rollup := c.rollupOf(r); {
+	switch rollup := rules.rollupOf(r); {
 	case rollup == "all":
-		c.allEnd = offset
-	case rollup == "sub", f == endsKey && c.compacted:
-		c.keyEnds[keyOf(r)] = offset
+		rules.allEnd = offset
+	case rollup == "sub", f == endsKey && rules.compacted:
+		rules.keyEnds[keyOf(r)] = offset
 	}
 }
 
 // rollupOf returns the record's Nats-Rollup header, or "" if it has none or the stream allows no rollups.
-func (c *dropRules) rollupOf(r *wire.Record) string {
+func (rules *dropRules) rollupOf(r *wire.Record) string {
 	for h := range r.Headers {
-		if c.rollups && string(h.Name) == "Nats-Rollup" {
+		if rules.rollups && string(h.Name) == "Nats-Rollup" {
 			return string(h.Value)
 		}
 	}
 	return ""
 }
 
-// displace reports whether the added records drop r: by newer values of its key, a tombstone or a rollup.
-func (c *dropRules) displace(offset uint64, r *wire.Record) bool {
-	return c.replaced(offset, r) || offset < max(c.keyEnds[keyOf(r)], c.allEnd)
+// displaces reports whether the added records drop r: by newer values of its key, a tombstone or a rollup.
+func (rules *dropRules) displaces(offset uint64, r *wire.Record) bool {
+	return rules.replaced(offset, r) || offset < max(rules.keyEnds[keyOf(r)], rules.allEnd)
 }
 
 // replaced reports whether r's key has so many newer records that r exceeds the limit per key.
-func (c *dropRules) replaced(offset uint64, r *wire.Record) bool {
-	newer := c.newest[keyOf(r)]
-	return c.perKey > 0 && len(newer) == int(c.perKey) && offset < newer[0]
+func (rules *dropRules) replaced(offset uint64, r *wire.Record) bool {
+	newer := rules.newest[keyOf(r)]
+	return rules.perKey > 0 && len(newer) == int(rules.perKey) && offset < newer[0]
 }
 
-// leaveNoRoom reports whether the added records fill the stream's limits so far that an older message of that size
+// leavesNoRoom reports whether the added records fill the stream's limits so far that an older message of that size
 // is dropped.
-func (c *dropRules) leaveNoRoom(size uint64) bool {
-	tooMany := c.maxRecords > 0 && c.records >= c.maxRecords
-	tooLarge := c.maxSize > 0 && c.size+size > c.maxSize
+func (rules *dropRules) leavesNoRoom(size uint64) bool {
+	tooMany := rules.maxRecords > 0 && rules.records >= rules.maxRecords
+	tooLarge := rules.maxSize > 0 && rules.size+size > rules.maxSize
 	return tooMany || tooLarge
 }

@@ -70,6 +70,7 @@ func (s *Standby) PlanFailback(ctx context.Context) (plan []Takeover, left []Lef
 			return err
 		}
 		if len(v.with(Promoted, Reversed)) > 0 && len(v.with(Superseded)) == 0 {
+			// The target has taken over from the source, and not the other way round, so there is nothing to fail back.
 			return nil
 		}
 		for _, p := range v.with(Superseded, Adoptable, Unrelated) {
@@ -198,6 +199,7 @@ func (s *Standby) Failback(ctx context.Context, plan []Takeover, store objects.S
 		if err := forEach(pairs, func(p *Pair) (err error) {
 			switch {
 			case p.Relation == Adoptable:
+				// It is a mirror already, so no client writes to it.
 			case frozen(p.Target): // a new etag would disturb another failback
 				_, err = s.Target.settle(ctx, p.Target)
 			default:

@@ -75,8 +75,8 @@ func (d *Divergence) eachOnlyAtTarget(ctx context.Context, partition int, f func
 }
 
 // compareBelow adds the records below the fork that a failback must save.
-func (d *Divergence) compareBelow(ctx context.Context, h *comparison) error {
-	b, err := newBelowFork(ctx, h, d.targetState, d.sourceState)
+func (d *Divergence) compareBelow(ctx context.Context, c *comparison) error {
+	b, err := newBelowFork(ctx, c, d.targetState, d.sourceState)
 	if err != nil {
 		return err
 	}
@@ -155,7 +155,7 @@ func diverge(
 // forkWindow is the most offsets that commonEnd compares at a time.
 const forkWindow = 1 << 18
 
-// commonEnd returns the fork: the offset up to which two partitions have the same history. [both] is the range in which
+// commonEnd returns the fork: the offset up to which two partitions have the same history. both is the range in which
 // both may have records, and storedFork is the end offset that the promotion has stored.
 //
 // It searches backwards from the end for the newest batch that both have, so it reads little more than the records that
@@ -163,6 +163,7 @@ const forkWindow = 1 << 18
 // left nothing to compare. It is too high only if a cluster has lost records since; then a batch below it differs, and
 // commonEnd ignores it. In doubt the result is too low, so the failback saves more records than needed.
 func commonEnd(a, b reader, both Range, storedFork uint64) (uint64, error) {
+	// The window starts at one offset and doubles, so a fork near the end costs only a few small reads.
 	for end, width := both.End, uint64(1); end > both.Start; width = min(2*width, forkWindow) {
 		start := end - min(width, end-both.Start)
 		ours, err := stampsIn(a, start, end)
@@ -182,8 +183,10 @@ func commonEnd(a, b reader, both Range, storedFork uint64) (uint64, error) {
 		for _, base := range slices.Backward(slices.Sorted(maps.Keys(ours))) {
 			switch other, has := theirs[base]; {
 			case other == ours[base]:
+				// This is the newest batch that both have.
 				return max(base+uint64(other.span), storedFork), nil
 			case has && base < storedFork:
+				// The two differ below the stored fork, so that offset is too high and must not be used.
 				storedFork = 0
 			}
 		}

@@ -30,8 +30,8 @@ const (
 	revivedTime = 5 * time.Second
 )
 
-// comparison compares the records that one stream holds in two clusters. source is the stream in the cluster [from],
-// and target the one in the cluster [to].
+// comparison compares the records that one stream holds in two clusters. source is the stream in the cluster from,
+// and target the one in the cluster to.
 type comparison struct {
 	from, to       Cluster
 	source, target *adminv1.Stream
@@ -43,8 +43,8 @@ func (s *Standby) comparison(p *Pair) *comparison {
 }
 
 // reversed returns the comparison in the other direction.
-func (h *comparison) reversed() *comparison {
-	return &comparison{from: h.to, to: h.from, source: h.target, target: h.source, note: h.note}
+func (c *comparison) reversed() *comparison {
+	return &comparison{from: c.to, to: c.from, source: c.target, target: c.source, note: c.note}
 }
 
 // lackError wraps ErrDropped, and names one of the missing records.
@@ -75,43 +75,44 @@ const (
 //
 // With fullScan, it reads an entire partition if that is compacted or has had removals. With startsOnly, it scans no
 // partition: it skips compacted ones, and notices only records that are missing at the start of the others.
-func (h *comparison) check(ctx context.Context, depth checkDepth) error {
+func (c *comparison) check(ctx context.Context, depth checkDepth) error {
 	// Ask the target first. Otherwise records that both sides delete between the two calls would seem to be missing.
-	targetState, err := h.to.history(ctx, h.target, h.note)
+	targetState, err := c.to.history(ctx, c.target, c.note)
 	if err != nil {
 		return atTarget(err)
 	}
-	sourceState, err := h.from.history(ctx, h.source, h.note)
+	sourceState, err := c.from.history(ctx, c.source, c.note)
 	if err != nil {
 		return atSource(err)
 	}
 	var targetRemovals, sourceRemovals []*savedPartition
 	if depth == fullScan {
-		targetRemovals, err = h.to.removals(ctx, h.target)
+		targetRemovals, err = c.to.removals(ctx, c.target)
 		if err != nil {
 			return atTarget(err)
 		}
 	}
 	// If the stream keeps several values of a key, one that only the source has removed still counts at the target, and
 	// can displace an older value there.
-	if depth == fullScan && h.source.KeepLatest > 1 {
-		sourceRemovals, err = h.from.removals(ctx, h.source)
+	if depth == fullScan && c.source.KeepLatest > 1 {
+		sourceRemovals, err = c.from.removals(ctx, c.source)
 		if err != nil {
 			return atSource(err)
 		}
 	}
 	for i, targetRange := range targetState.Ranges[:min(len(targetState.Ranges), len(sourceState.Ranges))] {
 		want := Range{Start: sourceState.Ranges[i].Start, End: min(sourceState.Ranges[i].End, targetRange.End)}
-		compacted := h.source.KeepLatest > 0 && targetRange.Start > want.Start
+		// Compaction alone can explain why the target starts later than the source. Only a scan can tell.
+		compacted := c.source.KeepLatest > 0 && targetRange.Start > want.Start
 		tooSlow := depth == startsOnly && compacted
 		if want.Start >= want.End || tooSlow {
 			continue
 		}
 		p := &heldPartition{
-			comparison: h,
+			comparison: c,
 			number:     i,
 			end:        sourceState.Ranges[i].End,
-			has:        offsets.Set{offsets.Range(targetRange)},
+			held:       offsets.Set{offsets.Range(targetRange)},
 		}
 		hasRemovals := func(all []*savedPartition) bool { return i < len(all) && all[i].removals != 0 }
 		if compacted || hasRemovals(targetRemovals) || hasRemovals(sourceRemovals) {
@@ -158,7 +159,7 @@ type heldPartition struct {
 	*comparison
 	number int
 	end    uint64      // the end offset at the source
-	has    offsets.Set // the offsets that the target holds: its entire range, until a scan finds the gaps
+	held   offsets.Set // the offsets that the target holds: its entire range, until a scan finds the gaps
 }
 
 // newest has the offsets of the newest records of each key, which compaction keeps. The map key is a result of keyOf.
@@ -172,7 +173,7 @@ func keyOf(r *wire.Record) [sha256.Size]byte {
 	return sha256.Sum256(r.Subject)
 }
 
-// add adds a record, and forgets the oldest of its key if that has more than [keep] records.
+// add adds a record, and forgets the oldest of its key if that has more than keep records.
 func (n newest) add(offset uint64, r *wire.Record, keep uint32) {
 	key := keyOf(r)
 	all := append(n[key], offset)
@@ -185,24 +186,24 @@ func (n newest) offsets() offsets.Set {
 	return offsets.Of(all...)
 }
 
-// scan reads the partition at the target, and reduces p.has to the offsets with a record that compaction keeps.
+// scan reads the partition at the target, and reduces p.held to the offsets with a record that compaction keeps.
 func (p *heldPartition) scan(read reader) (err error) {
 	if p.source.KeepLatest == 0 {
-		p.has, err = offsetsWithRecords(p.has, read)
+		p.held, err = offsetsWithRecords(p.held, read)
 		return err
 	}
 	held := make(newest)
-	err = eachRecord(p.has, read, func(offset uint64, r *wire.Record) error {
+	err = eachRecord(p.held, read, func(offset uint64, r *wire.Record) error {
 		held.add(offset, r, p.source.KeepLatest)
 		return nil
 	})
-	p.has = held.offsets()
+	p.held = held.offsets()
 	return err
 }
 
 // compare returns a lackError if the source has a record in want that the target lacks and should have.
 func (p *heldPartition) compare(ctx context.Context, want Range, read reader) error {
-	gaps := offsets.Set{offsets.Range(want)}.Without(p.has)
+	gaps := offsets.Set{offsets.Range(want)}.Without(p.held)
 	if len(gaps) == 0 {
 		return nil
 	}
@@ -275,13 +276,14 @@ func (p *heldPartition) keptFrom(ctx context.Context) (kept uint64, err error) {
 		}
 		kept = max(kept, young)
 	}
-	if most := limits.GetMaxBytes(); most > 0 && bySegments && len(p.has) > 0 {
+	if most := limits.GetMaxBytes(); most > 0 && bySegments && len(p.held) > 0 {
 		bytes, err := p.storedBytes(ctx)
 		if err != nil {
 			return 0, err
 		}
 		if bytes >= most {
-			kept = max(kept, p.has[0].Start)
+			// The target is at its size limit, so retention explains whatever it lacks before its first record.
+			kept = max(kept, p.held[0].Start)
 		}
 	}
 	return kept, nil

@@ -101,8 +101,10 @@ func consumerOf(g *kmsg.OffsetFetchResponseGroup) (Consumer, error) {
 }
 
 // createGroup creates the consumer group c at the target by committing its offsets in Kafka's protocol. It skips the
-// partitions of [existing], the group's current state at the target. With commits, the group gets offsets only in the
-// partitions in which it has one at the source, and it can also have offsets in other streams.
+// partitions in which existing, the group's current state at the target, has an offset.
+//
+// It commits as a Kafka client would, and does not create a consumer with the admin API. So the group gets offsets only
+// in the partitions in which it has one at the source, and the same group can also have offsets in other streams.
 func (m *Mirror) createGroup(ctx context.Context, c, existing *Consumer) error {
 	request := kmsg.NewPtrOffsetCommitRequest()
 	request.Group = c.GroupID
@@ -116,6 +118,8 @@ func (m *Mirror) createGroup(ctx context.Context, c, existing *Consumer) error {
 		}
 	}
 	got, err := request.RequestWith(ctx, m.TargetKafka)
+	// A *kerr.Error is an answer of the target. Any other error means that the target did not answer in Kafka's
+	// protocol.
 	if _, answered := errors.AsType[*kerr.Error](err); err != nil && !answered {
 		return fmt.Errorf("no answer in Kafka's protocol: "+
 			"set kafka.enabled on all nodes of the target, or give --no-consumers: %w", err)
@@ -129,6 +133,8 @@ func (m *Mirror) createGroup(ctx context.Context, c, existing *Consumer) error {
 			case errors.Is(err, kerr.UnknownMemberID),
 				errors.Is(err, kerr.IllegalGeneration),
 				errors.Is(err, kerr.RebalanceInProgress):
+				// The mirror commits from outside the group, which Kafka's protocol allows only while the group has no
+				// members.
 				return fmt.Errorf("%w while the group has members at the target: stop them for a moment", errNotCopied)
 			case !kerr.IsRetriable(err):
 				return fmt.Errorf("%w: the target refuses its offsets with %s; `tidewire why` has the reason",

@@ -45,8 +45,8 @@ type Mirror struct {
 	// Note gets each sentence that the user must know of, once. Several goroutines may call it.
 	Note func(string)
 
-	target *adminv1.Stream // as last seen
-	source *Stream         // as last seen
+	targetStream *adminv1.Stream // as last seen
+	sourceStream *Stream         // as last seen
 	// checkedSession names the session of the source in which the mirror has last compared the newest records of both
 	// sides. It compares them again in another session, and after an error, which clears this field.
 	checkedSession string
@@ -56,7 +56,7 @@ type Mirror struct {
 	knowsNodes     bool       // the target's client has learned of the other nodes
 	registered     bool       // the source knows of this mirror; see register
 	fresh          bool       // this Mirror has created the target, and has not finished a round
-	targetMu       sync.Mutex // guards target while partitions are copied
+	targetMu       sync.Mutex // guards targetStream while partitions are copied
 
 	overlaps    int      // rounds in a row in which another stream at the target has had a subject that this one needs
 	restorer    restorer // for the consumers of a Tidewire source
@@ -127,7 +127,7 @@ func (m *Mirror) streams() adminv1.StreamServiceClient {
 // Find looks for the mirror at the target, and returns where it was copied from. Errors: ErrNoMirror; one with the code
 // NotFound.
 func (m *Mirror) Find(ctx context.Context) (source string, err error) {
-	got, err := m.streams().GetStream(ctx, &adminv1.GetStreamRequest{Name: m.Name, Id: m.target.GetId()})
+	got, err := m.streams().GetStream(ctx, &adminv1.GetStreamRequest{Name: m.Name, Id: m.targetStream.GetId()})
 	switch {
 	case err != nil:
 		return "", atTarget(err)
@@ -136,8 +136,8 @@ func (m *Mirror) Find(ctx context.Context) (source string, err error) {
 	case got.Stream.Mirror == nil:
 		return "", ErrNoMirror
 	}
-	m.target = got.Stream
-	return m.target.Mirror.Source, nil
+	m.targetStream = got.Stream
+	return m.targetStream.Mirror.Source, nil
 }
 
 // ErrNeedsNATS means that the source has consumers of NATS clients, and there is no TargetNATS.
@@ -187,7 +187,7 @@ func (m *Mirror) Create(ctx context.Context, source string, replicas int) (creat
 	if info := errorinfo.Decode(err); info.Field == "jetstream_config" {
 		return false, fmt.Errorf("a setting of the stream: %w: %s", ErrRefused, info.What)
 	}
-	m.target = made.GetStream()
+	m.targetStream = made.GetStream()
 	m.fresh = true
 	return err == nil, atTarget(err)
 }
@@ -293,7 +293,7 @@ func (m *Mirror) Round(ctx context.Context) (err error) {
 		return err
 	}
 	m.noteComplete(asked)
-	if m.source.Consumed {
+	if m.sourceStream.Consumed {
 		return m.trim(ctx)
 	}
 	return m.checkKeys(ctx)
@@ -308,7 +308,7 @@ func (m *Mirror) copyRecords(ctx context.Context, st *Stream, began time.Time) e
 	if err := m.adapt(ctx); err != nil {
 		return err
 	}
-	session := m.source.Origin + ", session " + m.source.Session
+	session := m.sourceStream.Origin + ", session " + m.sourceStream.Session
 	if err := m.copyPartitions(ctx, m.checkedSession != session); err != nil {
 		m.checkedSession = ""
 		return err
@@ -324,7 +324,7 @@ func (m *Mirror) acceptSource(ctx context.Context, st *Stream) error {
 	if err := m.checkOrigin(ctx, st); err != nil {
 		return err
 	}
-	m.source = st
+	m.sourceStream = st
 	m.update(func() {
 		m.unstable = st.Unstable
 		for i, r := range st.Ranges {
@@ -335,7 +335,7 @@ func (m *Mirror) acceptSource(ctx context.Context, st *Stream) error {
 			m.partitions[i].skipped = st.Skipped[i]
 		}
 	})
-	if !m.target.Mirror.Standby && digest(st) != m.target.Mirror.Settings {
+	if !m.targetStream.Mirror.Standby && digest(st) != m.targetStream.Mirror.Settings {
 		m.note("settings", "the settings of the stream have changed at the source since the mirror began, "+
 			"and the target does not follow them: compare both")
 	}
@@ -346,17 +346,17 @@ func (m *Mirror) acceptSource(ctx context.Context, st *Stream) error {
 // adapt gives the target the largest record size, the subjects and the partitions of the source.
 func (m *Mirror) adapt(ctx context.Context) error {
 	follow := m.adaptLimit
-	if m.target.Mirror.Standby {
+	if m.targetStream.Mirror.Standby {
 		follow = m.followSettings
 	}
 	if err := follow(ctx); err != nil {
 		return err
 	}
-	has, wants := m.target, m.source.Settings
+	has, wants := m.targetStream, m.sourceStream.Settings
 	change := &adminv1.Stream{
 		Subjects:       wants.Subjects,
 		FormerSubjects: wants.FormerSubjects,
-		Partitions:     uint32(len(m.source.Ranges)),
+		Partitions:     uint32(len(m.sourceStream.Ranges)),
 	}
 	var paths []string
 	if !slices.Equal(has.Subjects, wants.Subjects) {
@@ -372,7 +372,7 @@ func (m *Mirror) adapt(ctx context.Context) error {
 		return nil
 	}
 	err := m.change(ctx, change, paths...)
-	if errorinfo.Decode(err).Reason != wire.CodeSubjectOverlap.String() || !m.target.Mirror.Standby {
+	if errorinfo.Decode(err).Reason != wire.CodeSubjectOverlap.String() || !m.targetStream.Mirror.Standby {
 		m.overlaps = 0
 		return err
 	}
@@ -388,6 +388,6 @@ func (m *Mirror) adapt(ctx context.Context) error {
 
 // change updates the stream at the target, unless somebody else has changed it since the mirror last read it.
 func (m *Mirror) change(ctx context.Context, to *adminv1.Stream, paths ...string) (err error) {
-	m.target, err = m.Target.update(ctx, m.target, to, paths...)
+	m.targetStream, err = m.Target.update(ctx, m.targetStream, to, paths...)
 	return atTarget(err)
 }

@@ -179,7 +179,8 @@ func (s *Standby) freeze(ctx context.Context, drain time.Duration, step func(str
 			stopped = v.with(Following)
 			return forEach(stopped, func(p *Pair) error {
 				_, _, err := s.Source.makeReadOnly(ctx, p.Source, &adminv1.ReadOnly{
-					MovesTo:  s.TargetAddress,
+					MovesTo: s.TargetAddress,
+					// A stream that an interrupted move has frozen already must not start to accept acks again.
 					Draining: draining && !frozen(p.Source),
 				})
 				return atSource(err)
@@ -258,6 +259,7 @@ func (s *Standby) handOver(ctx context.Context) (promoted []string, err error) {
 		}
 		pairs := slices.DeleteFunc(v.with(Following), func(p *Pair) bool { return !frozen(p.Source) })
 		if len(pairs) == 0 && len(v.with(Following)) > 0 {
+			// This move has frozen the sources, and none of them is frozen now.
 			return errCalledOff
 		}
 		if err := s.fenceAndCopyRest(ctx, pairs); err != nil {

@@ -93,6 +93,8 @@ func (s *Standby) surveyForMove(ctx context.Context) (*survey, error) {
 		err = p.obstacle()
 		switch {
 		case p.Relation == Promoted && !frozen(p.Source) && p.Source.Mirror == nil:
+			// A planned move freezes the source before it promotes. This source is not frozen, so a failover has
+			// promoted.
 			err = ErrTwoWriters
 		case p.Source.GetMirror() != nil && slices.Contains(moving, p.Relation):
 			err = fmt.Errorf("%w: the source is a mirror itself, so promote that first", ErrRefused)

@@ -116,6 +116,7 @@ func (s *natsSource) Read(
 	if len(runs) > 0 {
 		next = runs[len(runs)-1].Base + 1
 	} else {
+		// No consumer was used, or it has brought nothing. Only get can tell a gap from a replica that lags.
 		runs, next, err = s.get(ctx, from, end)
 	}
 	if err != nil && !errors.Is(err, ErrRefused) {
@@ -199,6 +200,7 @@ func (s *natsSource) get(ctx context.Context, from, end uint64) (runs []wire.Run
 	for _, l := range lanes {
 		s.expectedBytes = max(s.expectedBytes, int64(l.largest))
 	}
+	// Report a message that no stream can store only when it comes first. The earlier messages are copied before that.
 	if lanes[0].unfit != nil && lanes[0].next == from {
 		return nil, 0, lanes[0].unfit
 	}

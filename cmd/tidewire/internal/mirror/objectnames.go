@@ -25,9 +25,9 @@ type objectName struct {
 // removeOldNames erases each object name at the target whose chunks have a newer name. It does not contact the
 // source.
 func (m *Mirror) removeOldNames(ctx context.Context) error {
-	bucket, isStore := strings.CutPrefix(importnames.NATSName(m.Name, m.target.NatsSettings), "OBJ_")
+	bucket, isStore := strings.CutPrefix(importnames.NATSName(m.Name, m.targetStream.NatsSettings), "OBJ_")
 	filter := "$O." + bucket + ".M.>"
-	if !isStore || m.target.Partitions != 1 || !mayHave(m.target, filter) {
+	if !isStore || m.targetStream.Partitions != 1 || !mayHave(m.targetStream, filter) {
 		return nil
 	}
 	names, newest, err := m.objectNames(ctx, filter)

@@ -23,10 +23,10 @@ const jetStreamOrigin = "JetStream, created "
 
 // origin returns the last origin of the source that the mirror has accepted.
 func (m *Mirror) origin() string {
-	if m.source != nil {
-		return m.source.Origin
+	if m.sourceStream != nil {
+		return m.sourceStream.Origin
 	}
-	return m.target.Mirror.Origin
+	return m.targetStream.Mirror.Origin
 }
 
 // checkOrigin returns ErrAnew unless st is the stream that the target is a copy of.
@@ -35,26 +35,29 @@ func (m *Mirror) origin() string {
 // then compares messages. The server timestamps each message, so no message of a recreated stream has both the
 // sequence and the time of an old one. Without such evidence the mirror stops, because it could mix two streams.
 func (m *Mirror) checkOrigin(ctx context.Context, st *Stream) error {
-	last := m.source
+	last := m.sourceStream
 	known := m.origin()
 	sameLastTime := last != nil && st.LastTime > 0 && st.LastTime == last.LastTime
 	switch {
-	case st.Origin == known || st.Origin == m.target.Mirror.Origin: // another process may have accepted it
+	case st.Origin == known || st.Origin == m.targetStream.Mirror.Origin: // another process may have accepted it
 		return nil
 	case st.JetStream == nil || !strings.HasPrefix(known, jetStreamOrigin):
+		// Only JetStream can report another origin for the same stream.
 		return ErrAnew
 	case sameLastTime && st.Ranges[0].End == last.Ranges[0].End:
 		return nil // this also works for a drained work queue, of which neither side has a record
 	}
-	copied, err := m.streams().RestoreRecords(ctx, &adminv1.RestoreRecordsRequest{Id: m.target.Id}) // only asks for the end
+	// A call without records only asks for the end offset.
+	copied, err := m.streams().RestoreRecords(ctx, &adminv1.RestoreRecordsRequest{Id: m.targetStream.Id})
 	if err != nil {
 		return atTarget(err)
 	}
 	if copied.EndOffset > 0 {
-		c := &copier{Mirror: m, id: m.target.Id, targetEnd: copied.EndOffset}
+		c := &copier{Mirror: m, id: m.targetStream.Id, targetEnd: copied.EndOffset}
 		return c.findCommonRecord(ctx, st)
 	}
-	if m.SourceAddress != m.target.Mirror.Source || digest(st) != m.target.Mirror.Settings {
+	// The target has no record to compare. Accept the source only if its address and settings are unchanged.
+	if m.SourceAddress != m.targetStream.Mirror.Source || digest(st) != m.targetStream.Mirror.Settings {
 		return ErrAnew
 	}
 	m.note("origin", "the source reports another creation time, and may be a new stream; "+
@@ -65,7 +68,7 @@ func (m *Mirror) checkOrigin(ctx context.Context, st *Stream) error {
 // storeOrigin stores an accepted origin at the target. At the next start, the evidence for it may be gone.
 func (m *Mirror) storeOrigin(ctx context.Context) error {
 	origin := m.origin()
-	if origin == m.target.Mirror.Origin || origin == m.refusedOrigin {
+	if origin == m.targetStream.Mirror.Origin || origin == m.refusedOrigin {
 		return nil
 	}
 	err := m.change(ctx, &adminv1.Stream{Mirror: &adminv1.Mirror{Origin: origin}}, "mirror.origin")
@@ -82,7 +85,7 @@ func (m *Mirror) storeOrigin(ctx context.Context) error {
 // stream. It searches backwards from the end, in windows that double in size. It returns ErrAnew if it finds no
 // common record, or if any records that it compares differ.
 func (c *copier) findCommonRecord(ctx context.Context, st *Stream) error {
-	ranges, _, err := c.Target.ranges(ctx, c.target)
+	ranges, _, err := c.Target.ranges(ctx, c.targetStream)
 	if err != nil {
 		return atTarget(err)
 	}

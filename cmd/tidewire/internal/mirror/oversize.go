@@ -82,7 +82,7 @@ func bytesIfNotUTF8(s string) []byte {
 
 // savedPrefix returns the directory for the saved records of this source. A recreated source gets another one.
 func (m *Mirror) savedPrefix() string {
-	sum := sha256.Sum256([]byte(m.source.Origin))
+	sum := sha256.Sum256([]byte(m.sourceStream.Origin))
 	return fmt.Sprintf("%s-%x/", m.Name, sum[:4])
 }
 
@@ -92,7 +92,7 @@ func (m *Mirror) save(ctx context.Context, e *unfitError) error {
 	name := fmt.Sprintf("%s%d-%d", m.savedPrefix(), e.partition, e.offset)
 	s := savedRecord{
 		Stream:     m.Name,
-		Origin:     m.source.Origin,
+		Origin:     m.sourceStream.Origin,
 		Partition:  e.partition,
 		Offset:     e.offset,
 		Sequence:   e.sequence,
@@ -134,7 +134,7 @@ func (m *Mirror) save(ctx context.Context, e *unfitError) error {
 func (m *Mirror) storeOversize(ctx context.Context) error {
 	m.targetMu.Lock()
 	defer m.targetMu.Unlock()
-	if m.target.Mirror.GetOversize() == m.Oversize.String() {
+	if m.targetStream.Mirror.GetOversize() == m.Oversize.String() {
 		return nil
 	}
 	err := m.change(ctx, &adminv1.Stream{Mirror: &adminv1.Mirror{Oversize: m.Oversize.String()}}, "mirror.oversize")
@@ -148,8 +148,8 @@ func (m *Mirror) storeOversize(ctx context.Context) error {
 
 // oversizeLocation returns where the mirror has saved the records that no stream can store, or "" if there are none.
 func (m *Mirror) oversizeLocation(ctx context.Context) (place string, err error) {
-	place = m.target.Mirror.GetOversize()
-	if place != "" || m.Oversize == nil || m.source == nil {
+	place = m.targetStream.Mirror.GetOversize()
+	if place != "" || m.Oversize == nil || m.sourceStream == nil {
 		return place, nil
 	}
 	// storeOversize may have been denied, so check whether at least one saved file exists.
@@ -171,8 +171,8 @@ func (c *copier) readCopyable(ctx context.Context, st *Stream, from, end uint64)
 // adaptLimit gives the target the largest record size of the source. The setting binds only publishers, after the
 // promotion.
 func (m *Mirror) adaptLimit(ctx context.Context) error {
-	want := m.source.Settings.MaxRecordBytes
-	if want == m.target.MaxRecordBytes {
+	want := m.sourceStream.Settings.MaxRecordBytes
+	if want == m.targetStream.MaxRecordBytes {
 		return nil
 	}
 	return m.change(ctx, &adminv1.Stream{MaxRecordBytes: want}, "max_record_bytes")
@@ -180,9 +180,9 @@ func (m *Mirror) adaptLimit(ctx context.Context) error {
 
 // notePayload warns if NATS clients may be unable to publish the large messages that the stream takes.
 func (m *Mirror) notePayload() {
-	limit := int64(m.target.MaxRecordBytes)
+	limit := int64(m.targetStream.MaxRecordBytes)
 	allowed := m.TargetNATS != nil && m.TargetNATS.conn.MaxPayload() >= limit
-	if m.target.NatsSettings != "" && limit > wire.MaxBatch && !allowed {
+	if m.targetStream.NatsSettings != "" && limit > wire.MaxBatch && !allowed {
 		m.note("payload", "the stream takes messages of up to %s; "+
 			"NATS clients can publish them only if nats.max-payload of the target's nodes is as high",
 			prose.Size(uint64(limit)))

@@ -27,11 +27,11 @@ var errNoSource = errors.New("no source was given")
 // that another attempt can copy.
 func (m *Mirror) CatchUp(ctx context.Context) (unreachableErr, err error) {
 	m.note("removals", RemovalsStay)
-	if m.target.RemovesFinished == "interest" {
+	if m.targetStream.RemovesFinished == "interest" {
 		m.note("interest", "the stream has interest retention: after the promotion, it removes the records "+
 			"for which no consumer of the target waits, also those that have used up max_deliver")
 	}
-	if m.target.RemovesFinished == "workqueue" {
+	if m.targetStream.RemovesFinished == "workqueue" {
 		m.note("workqueue", "the stream is a work queue: "+
 			"records that were acked after its oldest unacked one stay at the target until you purge them")
 	}
@@ -61,23 +61,23 @@ func (m *Mirror) compare(ctx context.Context) error {
 	if err := m.checkDropped(ctx); err != nil {
 		return err
 	}
-	ranges, _, err := m.Target.ranges(ctx, m.target)
+	ranges, _, err := m.Target.ranges(ctx, m.targetStream)
 	if err != nil {
 		return atTarget(err)
 	}
-	for i, r := range m.source.Ranges {
-		if i < len(ranges) && ranges[i].Start < r.Start && !m.source.Rollups { // otherwise checkDropped has counted
+	for i, r := range m.sourceStream.Ranges {
+		if i < len(ranges) && ranges[i].Start < r.Start && !m.sourceStream.Rollups { // otherwise checkDropped has counted
 			m.note("start", "the source has removed all records below offset %d of partition %d, "+
 				"and the target may still have them; `tidewire stream purge` removes records", r.Start, i)
 		}
-		if i < len(ranges) && ranges[i].Start > r.Start && m.source.topic != nil {
+		if i < len(ranges) && ranges[i].Start > r.Start && m.sourceStream.topic != nil {
 			m.note("retention", "the retention of the target has removed all records below offset %d of partition %d, "+
 				"and the source may still have them", ranges[i].Start, i)
 		}
 	}
-	if m.source.Unstable > 0 {
+	if m.sourceStream.Unstable > 0 {
 		m.note("unstable", "a transaction is open at the source, so up to %s cannot be copied yet: wait until it ends",
-			prose.Plural(m.source.Unstable, "record"))
+			prose.Plural(m.sourceStream.Unstable, "record"))
 	}
 	source, foreign := m.Source.(foreignSource)
 	if m.SkipConsumers || !foreign { // the round has compared those of a Tidewire source
@@ -123,12 +123,12 @@ func (m *Mirror) Promote(ctx context.Context) (p Promotion, err error) {
 	}
 	// Read the end offsets before the promotion, because publishers can raise them right after it. A mirror process
 	// that still runs can only add to them.
-	ends, _, endsErr := m.Target.ranges(ctx, m.target)
+	ends, _, endsErr := m.Target.ranges(ctx, m.targetStream)
 	endsErr = atTarget(endsErr)
 	origin := m.origin()
 	paths := []string{"restoring"}
-	sourceSealed := m.source != nil && m.source.Settings.Sealed
-	if endsErr == nil && sourceSealed && countMissing(m.source, ends) == 0 {
+	sourceSealed := m.sourceStream != nil && m.sourceStream.Settings.Sealed
+	if endsErr == nil && sourceSealed && countMissing(m.sourceStream, ends) == 0 {
 		p.Sealed = true
 		paths = append(paths, "sealed")
 	}

@@ -49,11 +49,11 @@ var windows sync.Map
 func (m *Mirror) copyPartitions(ctx context.Context, check bool) error {
 	copying, ctx := errgroup.WithContext(ctx)
 	if _, isTidewire := m.Source.(*tidewireSource); isTidewire {
-		copying.SetLimit(readBytes / max(int(m.source.Settings.MaxRecordBytes), link.FirstPage))
+		copying.SetLimit(readBytes / max(int(m.sourceStream.Settings.MaxRecordBytes), link.FirstPage))
 	} else {
 		copying.SetLimit(foreignReadsAtOnce)
 	}
-	for i := range m.source.Ranges {
+	for i := range m.sourceStream.Ranges {
 		copying.Go(func() error { return m.copyPartition(ctx, i, check) })
 	}
 	return copying.Wait()
@@ -74,9 +74,9 @@ type copier struct {
 // where the target ends, and that the source continues from there.
 func (m *Mirror) copyPartition(ctx context.Context, number int, check bool) error {
 	m.targetMu.Lock()
-	target := m.target
+	target := m.targetStream
 	m.targetMu.Unlock()
-	c := &copier{Mirror: m, number: number, id: target.Id, want: m.source.Ranges[number], pageBytes: link.FirstPage}
+	c := &copier{Mirror: m, number: number, id: target.Id, want: m.sourceStream.Ranges[number], pageBytes: link.FirstPage}
 	m.update(func() { c.targetEnd = m.partitions[number].at })
 	if check {
 		if err := c.check(ctx); err != nil {
@@ -89,11 +89,12 @@ func (m *Mirror) copyPartition(ctx context.Context, number int, check bool) erro
 	}
 	start := uint64(0) // the new start offset for the target; 0 leaves it as it is
 	if c.targetEnd == 0 {
+		// The target is empty, so it begins at the source's first offset.
 		start = c.want.Start
 	}
 	firstCopy := c.targetEnd == 0 && m.fresh
 	// A gap before the first record is normal in a first copy, and in a stream that deletes acked records.
-	reportGap := !m.source.Consumed && !firstCopy
+	reportGap := !m.sourceStream.Consumed && !firstCopy
 	if reportGap {
 		c.noteGap(c.want.Start)
 	}
@@ -117,7 +118,7 @@ func (m *Mirror) window() *inflight.Window {
 // copyPage reads the next records, and sends them without waiting for the answers. start is the partition's new
 // start offset, or 0. With checkGap, it tells the user if the source has removed records before these.
 func (c *copier) copyPage(ctx context.Context, start uint64, checkGap bool) error {
-	reserved := int64(min(max(int(c.source.Settings.MaxRecordBytes), link.FirstPage), readBytes))
+	reserved := int64(min(max(int(c.sourceStream.Settings.MaxRecordBytes), link.FirstPage), readBytes))
 	if err := readMemory.Acquire(ctx, reserved); err != nil {
 		return err
 	}
@@ -148,8 +149,9 @@ func (c *copier) readPage(ctx context.Context) (runs []wire.Run, next uint64, er
 	if from >= c.want.End {
 		return nil, c.want.End, nil
 	}
-	runs, next, err = c.Source.Read(link.WithPage(ctx, c.pageBytes), c.source, c.number, from, c.want.End)
+	runs, next, err = c.Source.Read(link.WithPage(ctx, c.pageBytes), c.sourceStream, c.number, from, c.want.End)
 	if unfit, is := errors.AsType[*unfitError](err); is && c.Oversize != nil {
+		// No stream can store this record. Save it to c.Oversize, and continue after it.
 		return nil, unfit.offset + 1, c.save(ctx, unfit)
 	}
 	size := 0
@@ -174,7 +176,7 @@ func (c *copier) checkGap(ctx context.Context, runs []wire.Run, next uint64) err
 	if len(runs) > 0 {
 		next = runs[0].Base
 	}
-	if c.source.JetStream == nil || next <= max(c.targetEnd, c.want.Start) {
+	if c.sourceStream.JetStream == nil || next <= max(c.targetEnd, c.want.Start) {
 		return nil
 	}
 	now, err := c.Source.Describe(ctx)
@@ -194,17 +196,18 @@ func (c *copier) check(ctx context.Context) error {
 		if err != nil {
 			return atSource(err)
 		}
-		if now.Origin == c.source.Origin && c.number < len(now.Ranges) && now.Ranges[c.number].End >= c.targetEnd {
+		if now.Origin == c.sourceStream.Origin && c.number < len(now.Ranges) && now.Ranges[c.number].End >= c.targetEnd {
 			c.want.End = c.targetEnd
 		}
 	}
 	if c.targetEnd <= c.want.Start || c.targetEnd > c.want.End {
+		// The source does not have the target's last offset, so there is nothing to compare.
 		return nil
 	}
-	if c.source.topic != nil {
+	if c.sourceStream.topic != nil {
 		return c.checkRecords(ctx)
 	}
-	theirs, _, err := c.readCopyable(ctx, c.source, c.targetEnd-1, c.targetEnd)
+	theirs, _, err := c.readCopyable(ctx, c.sourceStream, c.targetEnd-1, c.targetEnd)
 	if err != nil {
 		return atSource(err)
 	}
@@ -241,7 +244,7 @@ func (c *copier) checkRecords(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
-	return eachRecord(last, c.sourceReader(ctx, c.source), func(offset uint64, r *wire.Record) error {
+	return eachRecord(last, c.sourceReader(ctx, c.sourceStream), func(offset uint64, r *wire.Record) error {
 		if sum, has := ours[offset]; has && sum != sumOf(r) {
 			return fmt.Errorf("%w: partition %d has another record at offset %d there", ErrDiverged, c.number, offset)
 		}
@@ -314,6 +317,7 @@ func (c *copier) write(ctx context.Context, runs []wire.Run, next, start uint64)
 	err := eachBatch(runs, func(one *wire.Run, b *wire.Batch) error {
 		end := one.Base + uint64(b.Span)
 		if end <= c.targetEnd || one.Base >= next {
+			// The target has this batch already, or the batch lies beyond the page.
 			return nil
 		}
 		if len(message) > 0 && len(message)+len(b.Bytes) > messageBytes {
@@ -373,9 +377,9 @@ func (c *copier) sendStart(ctx context.Context, start uint64) error {
 
 // trim deletes the records of the target below the first ones of the source.
 func (m *Mirror) trim(ctx context.Context) error {
-	for number, r := range m.source.Ranges {
+	for number, r := range m.sourceStream.Ranges {
 		if r.Start > m.partitions[number].trimmed {
-			c := &copier{Mirror: m, number: number, id: m.target.Id}
+			c := &copier{Mirror: m, number: number, id: m.targetStream.Id}
 			if err := c.sendStart(ctx, r.Start); err != nil {
 				return err
 			}
@@ -388,7 +392,7 @@ func (m *Mirror) trim(ctx context.Context) error {
 // admitAll calls admit for the subjects of a batch. Only a Kafka source needs the records of a mixed batch to be
 // read, because a cluster reports all its subjects.
 func (c *copier) admitAll(ctx context.Context, b *wire.Batch) error {
-	if !b.Mixed() || c.source.topic == nil {
+	if !b.Mixed() || c.sourceStream.topic == nil {
 		return c.admit(ctx, string(b.Subject))
 	}
 	raw, err := b.Raw(nil)
@@ -405,7 +409,7 @@ func (c *copier) admitAll(ctx context.Context, b *wire.Batch) error {
 func (m *Mirror) admit(ctx context.Context, subject string) error {
 	m.targetMu.Lock()
 	defer m.targetMu.Unlock()
-	if subject == "" || mayHave(m.target, subject) {
+	if subject == "" || mayHave(m.targetStream, subject) {
 		return nil
 	}
 	filter := subject

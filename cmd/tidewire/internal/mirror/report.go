@@ -75,7 +75,7 @@ func (r reporter) hurry() {
 
 // startReports starts the background reports of m. Create or Find must have succeeded before.
 func (m *Mirror) startReports(ctx context.Context) (stop func()) {
-	id := m.target.Id
+	id := m.targetStream.Id
 	m.reporter, stop = startReports(ctx, func(ctx context.Context) {
 		p := m.Progress()
 		m.Target.report(ctx, reportOf(m.Name, id, p.Complete, p.Err))
@@ -86,7 +86,7 @@ func (m *Mirror) startReports(ctx context.Context) (stop func()) {
 // noteComplete notes that the target has the records and consumers that the source had at a time.
 func (m *Mirror) noteComplete(at time.Time) {
 	m.update(func() {
-		at = m.source.asOf(at)
+		at = m.sourceStream.asOf(at)
 		if m.progress.Complete.IsZero() && !at.IsZero() {
 			m.reporter.hurry()
 		}

@@ -36,6 +36,7 @@ func (d *Divergence) save(
 	if err != nil {
 		return name, 0, err
 	}
+	// An interrupted failback may have written the file already. The check below decides whether it is complete.
 	if err := store.PutNew(ctx, name, spool, size); err != nil && !errors.Is(err, objects.ErrExists) {
 		return name, 0, err
 	}

@@ -17,27 +17,27 @@ import (
 
 // checkRevived returns a lackError if the target, once it has caught up as a standby, would keep a record that its
 // source has dropped.
-func (h *comparison) checkRevived(ctx context.Context) error {
-	oldPrimary, err := h.to.history(ctx, h.target, h.note)
+func (c *comparison) checkRevived(ctx context.Context) error {
+	oldPrimary, err := c.to.history(ctx, c.target, c.note)
 	if err != nil {
 		return atTarget(err)
 	}
-	newPrimary, err := h.from.history(ctx, h.source, h.note)
+	newPrimary, err := c.from.history(ctx, c.source, c.note)
 	if err != nil {
 		return atSource(err)
 	}
-	removed, err := h.from.removals(ctx, h.source)
+	removed, err := c.from.removals(ctx, c.source)
 	if err != nil {
 		return atSource(err)
 	}
 	// Swap the sides, to find what the target has and the source lacks. But apply the settings of the source, which the
 	// target gets as a standby.
-	back := h.reversed()
-	back.source = h.source
+	back := c.reversed()
+	back.source = c.source
 	for i, oldRange := range oldPrimary.Ranges[:min(len(oldPrimary.Ranges), len(newPrimary.Ranges), len(removed))] {
 		newRange := newPrimary.Ranges[i]
-		p := &heldPartition{comparison: back, number: i, end: newRange.End, has: offsets.Set{offsets.Range(newRange)}}
-		hasGaps := removed[i].removals != 0 || h.source.KeepLatest > 0
+		p := &heldPartition{comparison: back, number: i, end: newRange.End, held: offsets.Set{offsets.Range(newRange)}}
+		hasGaps := removed[i].removals != 0 || c.source.KeepLatest > 0
 		holdsAll := !hasGaps && newRange.Start <= oldRange.Start
 		if oldRange.Start >= oldRange.End || holdsAll {
 			continue
@@ -58,13 +58,14 @@ func (p *heldPartition) checkRevived(ctx context.Context, ours Range, hasGaps bo
 	if err != nil {
 		return err
 	}
-	if !hasGaps && p.has[0].Start <= max(kept, ours.Start) {
+	if !hasGaps && p.held[0].Start <= max(kept, ours.Start) {
+		// The new primary lacks only records that retention deletes at the old primary too.
 		return nil
 	}
-	c, err := standbyRulesOf(p.source)
+	rules, err := standbyRulesOf(p.source)
 	needsScan := hasGaps || countsMessages(p.source)
 	if err == nil && needsScan {
-		err = p.scanRecords(ctx, readNew, c.add)
+		err = p.scanRecords(ctx, readNew, rules.add)
 	}
 	if err != nil {
 		return err
@@ -74,26 +75,29 @@ func (p *heldPartition) checkRevived(ctx context.Context, ours Range, hasGaps bo
 		return err
 	}
 	// The offsets that only the old primary has, except for those that acks or retention will remove there too.
-	gaps := offsets.Set{offsets.Range(ours)}.Without(p.has).Without(consumed).Without(offsets.Set{{End: kept}})
+	gaps := offsets.Set{offsets.Range(ours)}.Without(p.held).Without(consumed).Without(offsets.Set{{End: kept}})
 	type survivor struct{ offset, size uint64 }
-	left := make(map[[sha256.Size]byte]survivor) // the newest of each key, if the stream is compacted
+	survivors := make(map[[sha256.Size]byte]survivor) // the newest of each key, if the stream is compacted
 	if err := eachFate(gaps, readOld, func(offset uint64, r *wire.Record, f fate) error {
+		// In a stream that is not compacted, all records share the zero key, so the map keeps only the newest record.
 		var key [sha256.Size]byte
 		if p.source.KeepLatest > 0 {
 			key = keyOf(r)
 		}
-		if f == lasts && !c.displace(offset, r) {
-			left[key] = survivor{offset: offset, size: uint64(natssize.Record(r))}
+		if f == lasts && !rules.displaces(offset, r) {
+			survivors[key] = survivor{offset: offset, size: uint64(natssize.Record(r))}
 		} else if f == endsKey && p.source.KeepLatest > 0 {
-			delete(left, key)
+			delete(survivors, key)
 		}
 		return nil
 	}); err != nil {
 		return err
 	}
-	for _, last := range left { // limits drop the oldest first, so the newest one decides
-		belowAllHeld := len(p.has) > 0 && last.offset < p.has[0].Start
-		if !belowAllHeld || !c.leaveNoRoom(last.size) {
+	for _, last := range survivors { // limits drop the oldest first, so the newest one decides
+		// A limit drops the oldest records, so it can explain a missing record only if that is older than all that are
+		// held.
+		belowAllHeld := len(p.held) > 0 && last.offset < p.held[0].Start
+		if !belowAllHeld || !rules.leavesNoRoom(last.size) {
 			return p.lackErrorAt(last.offset)
 		}
 	}
@@ -113,14 +117,14 @@ func (p *heldPartition) consumed(ctx context.Context) (consumed offsets.Set, err
 	return consumed, atSource(err)
 }
 
-// scanRecords calls add for each record of the new primary, and rebuilds p.has. It also reads what clients publish
+// scanRecords calls add for each record of the new primary, and rebuilds p.held. It also reads what clients publish
 // meanwhile, because those records may have displaced older ones.
 func (p *heldPartition) scanRecords(ctx context.Context, read reader, add func(uint64, *wire.Record, fate)) error {
-	next := p.has[0]
-	p.has = nil
+	next := p.held[0]
+	p.held = nil
 	for pass := 0; pass < keysPasses && next.Start < next.End; pass++ {
 		if err := eachFate(offsets.Set{next}, read, func(offset uint64, r *wire.Record, f fate) error {
-			p.has.Append(offsets.Range{Start: offset, End: offset + 1})
+			p.held.Append(offsets.Range{Start: offset, End: offset + 1})
 			add(offset, r, f)
 			return nil
 		}); err != nil {

@@ -23,8 +23,8 @@ type natsLimits struct {
 // promotion. The target can hold messages that the source has deleted, and they could push out messages that the
 // source still holds. checkRoom then returns ErrDropped. Limits drop the oldest messages first, so it counts only
 // from the source's oldest message on. Both sides must have stopped changing.
-func (h *comparison) checkRoom(ctx context.Context) error {
-	st := h.source
+func (c *comparison) checkRoom(ctx context.Context) error {
+	st := c.source
 	var limits natsLimits
 	if err := json.Unmarshal([]byte(st.NatsSettings), &limits); err != nil {
 		return atSource(err)
@@ -37,11 +37,11 @@ func (h *comparison) checkRoom(ctx context.Context) error {
 	if st.RemovesFinished == "" || !displaces {
 		return nil
 	}
-	theirs, err := h.from.history(ctx, st, h.note)
+	theirs, err := c.from.history(ctx, st, c.note)
 	if err != nil {
 		return atSource(err)
 	}
-	ours, err := h.to.history(ctx, h.target, h.note)
+	ours, err := c.to.history(ctx, c.target, c.note)
 	if err != nil {
 		return atTarget(err)
 	}

@@ -149,6 +149,7 @@ const (
 
 // restore sends the consumers. It sets the err of each partition that lacks some.
 func (r *restorer) restore(ctx context.Context, s *snapshot, mode restoreMode) error {
+	// r.sent stays empty until the end of this function, so an early return makes the next call send everything.
 	before := r.sent
 	r.sent = make(map[wire.PartitionRef]*sentPartition) // after an error, all are sent again
 	sent := make(map[wire.PartitionRef]*sentPartition)
@@ -160,6 +161,7 @@ func (r *restorer) restore(ctx context.Context, s *snapshot, mode restoreMode) e
 		}
 		last := before[p.ref()]
 		if last == nil || mode != sendChanged || time.Since(last.compared) > compareEvery {
+			// Forget what was sent, so that the partition gets all consumers and compares its list again.
 			last = &sentPartition{refused: make(map[string]string)}
 		}
 		for _, part := range p.requests(last, mode) {
@@ -203,7 +205,7 @@ func (p *savedPartition) ref() wire.PartitionRef {
 }
 
 // requests returns the consumers that differ from what was last sent to the partition, in parts that fit into a call.
-// It updates [last] as if they were sent.
+// It updates last as if they were sent.
 func (p *savedPartition) requests(last *sentPartition, mode restoreMode) (parts []*adminv1.MirroredConsumers) {
 	add := func() *adminv1.MirroredConsumers {
 		part := &adminv1.MirroredConsumers{Id: p.target.Id, Partition: p.number}
@@ -232,6 +234,8 @@ func (p *savedPartition) requests(last *sentPartition, mode restoreMode) (parts 
 	}
 	last.sums = sums
 	consumedMore := p.target.Mirror.Standby && !bytes.Equal(p.consumed, last.consumed)
+	// The list of all names lets the target find the consumers that only it has. It goes with each complete send, and
+	// to a standby also when acks have removed more records.
 	if last.compared.IsZero() || consumedMore {
 		part := add()
 		part.Compare = true
@@ -305,7 +309,7 @@ func (m *Mirror) planConsumers(ctx context.Context) (copyThem func() error) {
 			name:       m.Name,
 			source:     st.Id,
 			partitions: int(st.Partitions),
-			target:     m.target,
+			target:     m.targetStream,
 		})
 	}
 	return func() error {

@@ -26,12 +26,12 @@ func standbySettings(source *adminv1.Stream) *adminv1.Stream {
 // that is no standby. Such a mirror does not copy changes of these settings, and digest does not cover them. They
 // cannot be added to digest, because existing mirrors have stored its result.
 func (m *Mirror) noteDifferences() {
-	if _, native := m.Source.(*tidewireSource); !native || m.target.Mirror.Standby {
+	if _, native := m.Source.(*tidewireSource); !native || m.targetStream.Mirror.Standby {
 		return
 	}
 	for _, s := range streamsettings.All {
 		unfollowed := s.Key == "id_window" || s.Key == "max_publish_rate"
-		if unfollowed && s.Get(m.source.Settings) != s.Get(m.target) {
+		if unfollowed && s.Get(m.sourceStream.Settings) != s.Get(m.targetStream) {
 			m.note(s.Key, "the stream has another %s at the source, and the target does not follow it: compare both", s.Key)
 		}
 	}
@@ -41,8 +41,8 @@ func (m *Mirror) noteDifferences() {
 // streams could each wait for a subject of the other. A stream needs at least one subject, so if none would remain,
 // it tries the source's current and former subjects one by one. If all are taken, nothing changes.
 func (m *Mirror) releaseSubjects(ctx context.Context) {
-	has := m.target.Subjects
-	wants := m.source.Settings
+	has := m.targetStream.Subjects
+	wants := m.sourceStream.Settings
 	droppedBySource := func(f string) bool { return !slices.Contains(wants.Subjects, f) }
 	choices := [][]string{slices.DeleteFunc(slices.Clone(has), droppedBySource)}
 	if len(choices[0]) == 0 {
@@ -59,9 +59,10 @@ func (m *Mirror) releaseSubjects(ctx context.Context) {
 
 // followSettings copies the source's settings to a standby stream, except for those that are local to each cluster.
 func (m *Mirror) followSettings(ctx context.Context) error {
-	has := m.target
-	want := standbySettings(m.source.Settings)
+	has := m.targetStream
+	want := standbySettings(m.sourceStream.Settings)
 	if has.Sealed {
+		// Sealing cannot be undone, so keep the target sealed, with the retention that it has.
 		want.Sealed = true
 		want.Retention = has.Retention
 	}
@@ -75,10 +76,10 @@ func (m *Mirror) followSettings(ctx context.Context) error {
 	if !sameKafka || want.NatsSettings != has.NatsSettings || want.KeepLatest != has.KeepLatest {
 		paths = append(paths, "protocol_settings")
 	}
-	if has.Mirror.Generation != m.source.generation {
+	if has.Mirror.Generation != m.sourceStream.generation {
 		want.Mirror = proto.CloneOf(has.Mirror)
 		paths = append(paths, "mirror")
-		want.Mirror.Generation = m.source.generation
+		want.Mirror.Generation = m.sourceStream.generation
 	}
 	if len(paths) == 0 {
 		return nil

@@ -128,6 +128,7 @@ func (s *Standby) Run(ctx context.Context, pause time.Duration, afterSurvey func
 		began := time.Now()
 		const retryAtOnce = false
 		err := s.advance(ctx, retryAtOnce)
+		// Only permanent errors in a row count. A success or a temporary error resets the count.
 		failures++
 		if !isPermanent(err) {
 			failures = 0
@@ -206,6 +207,7 @@ func (s *Standby) advance(ctx context.Context, retryAtOnce bool) error {
 	s.update(func() { s.runningSurvey = time.Now() })
 	v, err := s.survey(ctx)
 	if err != nil && s.allPromoted(ctx) {
+		// The survey may have failed because the source is lost, and the target has taken over.
 		return ErrPromoted
 	}
 	s.mu.Lock()
@@ -311,15 +313,15 @@ func (s *Standby) round(ctx context.Context, f *follower, p *Pair, v *survey) {
 	st, err := m.Source.(*tidewireSource).describe(ctx, p.Source, v.fromLeaders[p.Name])
 	err = cmp.Or(p.obstacle(), atSource(err))
 	if err == nil {
-		m.target = p.Target
+		m.targetStream = p.Target
 		if p.Relation != Following {
 			err = s.create(ctx, m, st, p.Target)
 		}
 	}
 	if err == nil {
 		s.update(func() {
-			f.route.target = m.target
-			f.route.partitions = min(len(st.Ranges), int(m.target.Partitions))
+			f.route.target = m.targetStream
+			f.route.partitions = min(len(st.Ranges), int(m.targetStream.Partitions))
 		})
 		err = m.copyRecords(ctx, st, v.began)
 		copied = err == nil
@@ -334,7 +336,7 @@ func (s *Standby) round(ctx context.Context, f *follower, p *Pair, v *survey) {
 		if copied {
 			f.recordsAsOf = v.began
 			f.source = st
-			f.route.target = m.target
+			f.route.target = m.targetStream
 			f.route.partitions = len(st.Ranges)
 		}
 	})
@@ -368,7 +370,7 @@ func (s *Standby) create(ctx context.Context, m *Mirror, st *Stream, old *adminv
 	} else if err != nil {
 		return atTarget(err)
 	}
-	m.target = made.Stream
+	m.targetStream = made.Stream
 	m.fresh = true
 	return nil
 }
@@ -385,6 +387,7 @@ func (s *Standby) copyConsumers(ctx context.Context, mode restoreMode, await fun
 	var followers []*follower
 	s.update(func() {
 		for _, f := range s.followers {
+			// Leave out a stream that cannot be copied until an operator acts, unless it only lacks dropped records.
 			stuck := isPermanent(f.err) && !errors.Is(f.err, ErrDropped)
 			if f.route.target != nil && !stuck {
 				routes = append(routes, f.route)
@@ -416,6 +419,8 @@ func (s *Standby) copyConsumers(ctx context.Context, mode restoreMode, await fun
 		if f.consumersErr != nil {
 			continue
 		}
+		// The stream counts as complete only if the target has all records up to the end of the snapshot, and the
+		// snapshot has covered all of its partitions.
 		hasAllRecords := f.recordsAsOf.After(snapshot.ended) && routes[i].partitions == f.route.partitions
 		if hasAllRecords && !errors.Is(f.err, ErrDropped) {
 			if f.completeAsOf.IsZero() {

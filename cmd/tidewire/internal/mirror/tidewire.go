@@ -101,8 +101,10 @@ func (m *Mirror) register(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, registerTime)
 	defer cancel()
-	_, err := adminv1.NewBackupServiceClient(source.Admin).AddCopy(ctx,
-		&adminv1.AddCopyRequest{Id: m.source.Settings.Id, Copy: &adminv1.Copy{Kind: "mirror", Place: m.TargetAddress}})
+	_, err := adminv1.NewBackupServiceClient(source.Admin).AddCopy(ctx, &adminv1.AddCopyRequest{
+		Id:   m.sourceStream.Settings.Id,
+		Copy: &adminv1.Copy{Kind: "mirror", Place: m.TargetAddress},
+	})
 	m.registered = err == nil || isPermanent(err)
 	if err != nil {
 		m.note("register", "an erasure at the source may not name this mirror: %s", textOf(err))
