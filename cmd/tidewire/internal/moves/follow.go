@@ -29,57 +29,59 @@ const (
 )
 
 // HowToFollow says how to watch a change after the command has ended, and how to stop it.
-func (f *Change) HowToFollow() string {
-	s := fmt.Sprintf("the cluster continues by itself; `%s` shows the progress", f.Again)
-	if f.Stop != "" {
-		s += fmt.Sprintf(", and `%s` stops it", f.Stop)
+func (change *Change) HowToFollow() string {
+	s := fmt.Sprintf("the cluster continues by itself; `%s` shows the progress", change.Again)
+	if change.Stop != "" {
+		s += fmt.Sprintf(", and `%s` stops it", change.Stop)
 	}
 	return s
 }
 
 // Follow shows the progress of a change until the change is complete, or until Ctrl-C. It returns the state of the
 // cluster after the change. Any node can answer, so nodes may stop and leave meanwhile.
-func Follow(ctx context.Context, cn *cli.Connection, f *Change) (*adminv1.Cluster, error) {
+func Follow(ctx context.Context, cn *cli.Connection, change *Change) (*adminv1.Cluster, error) {
 	ctx, stop := cli.Interruptible(ctx)
 	defer stop()
 	var bar *cli.Progress
 	defer func() { bar.Stop() }()
-	var at tracker
+	var progress tracker
 	addresses := cn.Candidates()
 	var advertised []string
 	answered := time.Now()
 	for {
-		now, moves, err := fetchState(ctx, cn, addresses, f.Moves)
+		now, moves, err := fetchState(ctx, cn, addresses, change.Moves)
 		switch {
 		case ctx.Err() != nil:
+			// The user has pressed Ctrl-C. Sleep below returns false at once, and that ends the command.
 		case err == nil:
 			answered = time.Now()
 			for _, n := range now.Nodes {
 				advertised = cli.Union(advertised, cli.AddressesOf(n))
 			}
 			left := ToWorkJSON(moves.Left)
-			if f.Done(now, &left) {
+			if change.Done(now, &left) {
 				return now, nil
 			}
-			at.update(now, left, moves.Moves)
+			progress.update(now, left, moves.Moves)
 			if bar == nil {
-				bar = cn.App.Progress(f.Verb, at.total, at.status)
+				bar = cn.App.Progress(change.Verb, progress.total, progress.status)
 			}
 		case time.Since(answered) > followTimeout:
 			return nil, &problem.Error{
 				ID:   explain.NodeRequest,
 				What: "the progress cannot be shown",
 				Err:  err,
-				Todo: f.HowToFollow(),
+				Todo: change.HowToFollow(),
 			}
 		default:
+			// The known nodes may have stopped or left, so also try those whose addresses the cluster has advertised.
 			addresses = cli.Union(addresses, cn.Answering(ctx, advertised))
 			addresses = append(addresses[1:], addresses[0]) // the first node may hang
 		}
 		if !backoff.Sleep(ctx, pollInterval) {
 			bar.Stop()
 			bar = nil
-			fmt.Fprintln(cn.App.Err, f.HowToFollow())
+			fmt.Fprintln(cn.App.Err, change.HowToFollow())
 			return nil, problem.Silent(problem.ExitInterrupted)
 		}
 	}

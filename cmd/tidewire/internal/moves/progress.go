@@ -41,31 +41,31 @@ func (w *WorkJSON) units() int64 {
 }
 
 // update records the work that is left, and why it waits.
-func (a *tracker) update(cluster *adminv1.Cluster, left WorkJSON, moves []*adminv1.Move) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
+func (t *tracker) update(cluster *adminv1.Cluster, left WorkJSON, moves []*adminv1.Move) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	now := time.Now()
-	if a.total == 0 {
-		a.first = left
-		a.total = max(left.units(), 1)
+	if t.total == 0 {
+		t.first = left
+		t.total = max(left.units(), 1)
 	}
-	if a.changed.IsZero() || left != a.left {
-		a.changed = now
+	if t.changed.IsZero() || left != t.left {
+		t.changed = now
 	}
-	a.left = left
-	a.waits = ""
+	t.left = left
+	t.waits = ""
 	for _, m := range moves {
 		if m.WaitsFor != "" {
-			a.waits = fmt.Sprintf("%s, partition %d: %s", m.Stream, m.Partition, m.WaitsFor)
+			t.waits = fmt.Sprintf("%s, partition %d: %s", m.Stream, m.Partition, m.WaitsFor)
 			break
 		}
 	}
-	if a.waits == "" && now.Sub(a.changed) > stillTime {
-		a.waits = whyNoProgress(cluster, &left, moves)
+	if t.waits == "" && now.Sub(t.changed) > stillTime {
+		t.waits = whyNoProgress(cluster, &left, moves)
 	}
-	a.samples = append(a.samples, sample{at: now, bytes: left.Bytes})
-	for now.Sub(a.samples[0].at) > rateTime {
-		a.samples = a.samples[1:]
+	t.samples = append(t.samples, sample{at: now, bytes: left.Bytes})
+	for now.Sub(t.samples[0].at) > rateTime {
+		t.samples = t.samples[1:]
 	}
 }
 
@@ -105,27 +105,27 @@ func whyNoProgress(now *adminv1.Cluster, left *WorkJSON, moves []*adminv1.Move) 
 }
 
 // status returns how much is done, in units and as text.
-func (a *tracker) status() (done int64, text string) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
+func (t *tracker) status() (done int64, text string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	of := func(first, left uint32, one string) string {
 		return fmt.Sprintf("%s of %s", prose.Count(first-min(left, first)), prose.Plural(first, one))
 	}
 	switch {
-	case a.first.Replicas > 0:
-		text = of(a.first.Replicas, a.left.Replicas, "replica") + ", " + prose.Size(a.left.Bytes) + " left"
-	case a.first.Leaderships > 0:
-		text = of(a.first.Leaderships, a.left.Leaderships, "leadership")
+	case t.first.Replicas > 0:
+		text = of(t.first.Replicas, t.left.Replicas, "replica") + ", " + prose.Size(t.left.Bytes) + " left"
+	case t.first.Leaderships > 0:
+		text = of(t.first.Leaderships, t.left.Leaderships, "leadership")
 	default:
-		text = of(a.first.Partitions, a.left.Partitions, "partition")
+		text = of(t.first.Partitions, t.left.Partitions, "partition")
 	}
-	begin := a.samples[0]
-	end := a.samples[len(a.samples)-1]
+	begin := t.samples[0]
+	end := t.samples[len(t.samples)-1]
 	if took := end.at.Sub(begin.at).Seconds(); took > 0 && begin.bytes > end.bytes {
 		text += fmt.Sprintf(", %s/s", prose.Size(int64(float64(begin.bytes-end.bytes)/took)))
 	}
-	if a.waits != "" {
-		text += "; " + a.waits
+	if t.waits != "" {
+		text += "; " + t.waits
 	}
-	return max(a.total-a.left.units(), 0), text
+	return max(t.total-t.left.units(), 0), text
 }
