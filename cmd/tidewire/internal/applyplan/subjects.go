@@ -59,6 +59,7 @@ func (t *subjectTree) search(filter string, stop func(stream string) bool) bool 
 	case t.children == nil:
 		t.split()
 	}
+	// A stream's filter that ends in > at this level overlaps every remaining filter.
 	if t.children[">"].search("", stop) {
 		return true
 	}
@@ -66,6 +67,7 @@ func (t *subjectTree) search(filter string, stop func(stream string) bool) bool 
 	if token == "*" {
 		return t.merged.search(rest, stop)
 	}
+	// A literal token overlaps the same token and the wildcard *.
 	return t.children[token].search(rest, stop) || t.children["*"].search(rest, stop)
 }
 

@@ -64,11 +64,13 @@ func quoteWildcards(line string, depth *int) string {
 		case (c == ']' || c == '}') && *depth > 0:
 			*depth--
 		case c == ' ' || c == ',' || c == ':' || strings.HasPrefix(line, "- "):
+			// A separator or a list marker is copied as it is.
 		case c == '&':
 			n = len(anchor.FindString(line))
 		case c == '"' || c == '\'':
 			n = len(quotedValue.FindString(line))
 			if n == 0 {
+				// The quote does not close on this line, so leave the rest to the YAML parser.
 				n = len(line)
 			}
 		default:
