@@ -109,6 +109,7 @@ func (a *Audit) Refused(id *auth.Identity, action auth.Action, resource string, 
 	if denied, ok := errors.AsType[*auth.DeniedError](err); ok {
 		resource = denied.Resource // the subject that is the reason
 	}
+	// Refusals may fill only half of the queue. The other half stays free for administrative acts.
 	if len(a.entries) < AuditQueue/2 && a.refusals.Allow() {
 		e := AuditEntry{Action: string(action), Resource: resource, Outcome: AuditRefused, Error: err.Error()}
 		select {
@@ -179,6 +180,7 @@ func entryOf(id *auth.Identity, e AuditEntry) AuditEntry {
 // it.
 func shorten(s string) string {
 	const maxBytes = 1 << 10
+	// Keep twice the limit at first, so that a token across the limit is still complete and can be recognized.
 	s = creds.HideTokens(s[:min(len(s), 2*maxBytes)])
 	if len(s) <= maxBytes {
 		return s

@@ -74,6 +74,7 @@ func (gd *Guard) AccessChanged() {
 	if err != nil {
 		gd.Log.Error(
 			"the ACLs in the catalog cannot be used, so this node refuses everything: is it older than the other nodes?", zap.Error(err))
+		// Fail closed: a policy without ACLs allows nothing.
 		a.policy, _ = auth.NewPolicy(now.Version, nil)
 	}
 	sameID := func(a, b auth.Rule) bool { return a.ID == b.ID }
@@ -146,10 +147,12 @@ func (gd *Guard) Decide(
 	_, standard := custom.(auth.AllowClients)
 	switch {
 	case action != auth.Peer && gd.joining():
+		// Other nodes are exempt, because they bring the catalog that this node waits for.
 		return errJoining
 	case standard && gd.Certs == nil && action != auth.Peer: // an open node
 		return nil
 	case standard && gd.Certs != nil:
+		// The node has certificates and no custom Authorizer, so the cluster's ACLs decide.
 		rules := gd.Rules()
 		if rules == nil {
 			return ErrNoRules
@@ -157,6 +160,8 @@ func (gd *Guard) Decide(
 		known.resetIfStale(rules, id.Principal())
 		return known.decide(id, action, resource, subjects)
 	}
+	// Config.Authorizer decides the rest. It is asked once for each subject of a publish or a read, and for the
+	// resource of any other action.
 	if action != auth.Publish && action != auth.Read {
 		return custom.Authorize(id, action, []byte(resource))
 	}
@@ -212,6 +217,7 @@ func (a *Answers) decide(id *auth.Identity, action auth.Action, resource string,
 		subjects = nil
 	}
 	if len(subjects) == 0 {
+		// An action without subjects needs the permission on all subjects.
 		subjects = Everything
 	}
 	for _, subject := range subjects {
@@ -237,6 +243,7 @@ func (a *Answers) decide(id *auth.Identity, action auth.Action, resource string,
 			return denied(id, action, resource,
 				fmt.Sprintf("the permission %s on %s", need, auth.SubjectFor(subject, subjects)))
 		}
+		// The subjects are those of an existing stream, which the client may not be allowed to know.
 		return denied(id, action, resource, fmt.Sprintf("the permission %s on all its subjects", need))
 	}
 	return nil

@@ -107,6 +107,7 @@ func (gd *Guard) CatchUp() error {
 	case err == nil: // the catalog has lost that version, in a recovery
 		gd.newer.version.CompareAndSwap(version, 0)
 	default:
+		// Of the callers that have timed out together, only the first logs the warning.
 		if gd.newer.gaveUp.CompareAndSwap(gaveUp, new(time.Now())) {
 			gd.Log.Warn(
 				"this node has missed a change of the ACLs or tokens, and serves no records until its catalog has caught up", zap.Error(err))

@@ -96,6 +96,8 @@ func (gd *Guard) Identify(id *auth.Identity, credentials string) error {
 	if t != nil && !t.Node {
 		gd.noteToken(id, t)
 	} else if old := gd.used.findExpired(credentials); old != nil {
+		// The catalog has no such client token, but the node remembers it as expired. That is a more useful error than
+		// ErrToken.
 		gd.noteToken(id, old)
 		return errExpired(old)
 	}
@@ -134,6 +136,7 @@ func checkValid(a *catalog.Access, id *auth.Identity, now time.Time) error {
 		}
 	}
 	if id.Token == "" {
+		// The client has authenticated without a token, so nothing is left to check.
 		return nil
 	}
 	t := a.Token(id.Token)
