@@ -147,6 +147,8 @@ func (b *Book) entryLocked(c diagnose.Cause, now time.Time) *entry {
 	c = b.keyLocked(c)
 	e := b.entries[c]
 	if e == nil && c.Kind == diagnose.Refused && b.userEntries[quotaKeyOf(&c)] >= maxUserEntries {
+		// The user has too many entries. Count the refusal without the client's name and topic, so that one user cannot
+		// displace the entries of all others.
 		c.Client = ""
 		c.Topic = ""
 		e = b.entries[c]
@@ -163,7 +165,7 @@ func (b *Book) entryLocked(c diagnose.Cause, now time.Time) *entry {
 	if order.Len() == maxCauses {
 		oldest := order.Back().Value.(*entry)
 		if c.Kind != diagnose.Refused && now.Sub(oldest.last) < time.Minute {
-			return nil // otherwise many failing queues would displace each other
+			return nil // evicting so recent an entry would let many failing queues displace each other
 		}
 		e.logged = oldest.logged // so a stream of new causes cannot fill the log
 		b.removeLocked(oldest)
@@ -238,6 +240,8 @@ func (b *Book) snapshot() (all []diagnose.Failure) {
 	for _, e := range b.entries {
 		f := e.Failure
 		f.Ago = now.Sub(e.last)
+		// Copy the ring to Counts, which is indexed by age in steps. The loop stops at the last occurrence, because the
+		// ring's later steps still hold counts from the previous round.
 		for age := steps - 1; age >= max(stepOf(now)-stepOf(e.last), 0); age-- {
 			if count := e.counts[(stepOf(now)-age)%steps]; count > 0 {
 				if f.Counts == nil {
