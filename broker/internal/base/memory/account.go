@@ -151,19 +151,24 @@ func (a *Account) changeLocked(bytes int64, n need) (err error) {
 	case a.parent != nil:
 		err = a.parent.change(bytes, n)
 	case n == forced, bytes < 0, a.held+bytes <= freeBytes:
+		// These are never refused: bytes that are in use already, bytes given back, and the first freeBytes.
 		b.Add(bytes)
 	case n == spare:
 		err = b.takeUpTo(bytes, b.Limit()/4)
 	case a.peer:
 		err = b.takeUpTo(bytes, 2*b.Limit())
 	case a.exceedsShareLocked(bytes, n):
+		// The owner's accounts together would exceed its share.
 		err = b.Full()
 	case a.held+bytes <= b.Limit()/64, n == shared:
+		// A small account, or one that its owner's share limits, may use the budget up.
 		err = b.Take(bytes)
 	default:
+		// A large account is refused earlier, which leaves room for the small ones.
 		err = b.takeUpTo(bytes, b.Largest())
 	}
 	if err == nil {
+		// Only the top account counts for the owner. The bytes of a part are already in its parent.
 		if a.parent == nil {
 			a.budget.owners.add(a.owner, rounded(a.held+bytes)-rounded(a.held))
 		}

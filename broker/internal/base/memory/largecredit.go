@@ -36,6 +36,8 @@ func (a *Account) AwaitLarge(ctx context.Context, bytes int) error {
 		return nil
 	}
 	if last != nil {
+		// An account has one reservation at a time. Waiting for a second while holding the first could deadlock with
+		// another account that does the same.
 		a.EndLarge(0)
 		select {
 		case <-last.ended:
@@ -94,8 +96,8 @@ func (a *Account) Hurry(since time.Time, usual time.Duration, setDeadline func(t
 		mu.Lock()
 		defer mu.Unlock()
 		switch _, blocks := a.HasLarge(); {
-		case timer == nil:
-		case blocks:
+		case timer == nil: // stop has run, so the read or write is over
+		case blocks: // a deadline in the past makes the read or write fail
 			_ = setDeadline(since)
 		default:
 			timer.Reset(hurryEvery)
@@ -129,6 +131,7 @@ func (a *Account) coverLocked(bytes int64) int64 {
 	c := a.large
 	switch {
 	case bytes < 0:
+		// Bytes that are given back come off the reservation first, so that it can be released early.
 		back := min(-bytes, c.used)
 		c.used -= back
 		if c.ending {
@@ -139,6 +142,7 @@ func (a *Account) coverLocked(bytes int64) int64 {
 		c.used += bytes
 		return 0
 	}
+	// The bytes do not fit, or the reservation is ending. All of them count in the account's own budget.
 	return bytes
 }
 

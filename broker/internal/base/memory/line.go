@@ -79,6 +79,7 @@ func (l *Line) Read(ctx context.Context, read func(largest int) error) (err erro
 	var r *Reservation
 	err = read(Allowing(0))
 	for Needs(err) > 0 {
+		// Release the smaller reservation first. Waiting for more memory while holding some could deadlock.
 		r.Release()
 		r, err = l.Await(ctx, Needs(err))
 		if err != nil {
@@ -137,6 +138,7 @@ func (l *Line) grantAndUnlock() {
 		served = append(served, r)
 	}
 	l.mu.Unlock()
+	// Call granted without the lock, so that it may use the line.
 	for _, r := range served {
 		r.granted()
 	}
