@@ -12,7 +12,7 @@ const burst = 500 * time.Millisecond
 // split.
 type bucket struct {
 	rate     float64   // tokens per second
-	capacity float64   // the capacity
+	capacity float64   // the most tokens that the bucket holds
 	level    float64   // the tokens in the bucket
 	filled   time.Time // when tokens were last added
 	used     time.Time // when tokens were last taken
@@ -45,6 +45,7 @@ func (b *bucket) delay(now time.Time) time.Duration {
 		return 0
 	}
 	b.waited = true
+	// Return at least a nanosecond, because a delay of 0 would tell the client to continue.
 	return max(time.Duration(min(-b.level/b.rate, 1)*float64(time.Second)), 1)
 }
 
@@ -59,6 +60,7 @@ func (b *bucket) take(amount float64, now time.Time) {
 func (b *bucket) measure(now time.Time) {
 	b.fill(now)
 	if seconds := now.Sub(b.measured).Seconds(); seconds > 0 {
+		// recent is a moving average in which a period weighs by its length. Refunds can make taken negative.
 		b.recent += (max(b.taken, 0)/seconds - b.recent) * min(seconds, 1)
 	}
 	b.hungry = b.waited || b.level < 0
@@ -88,6 +90,8 @@ func (b *bucket) divide(rate float64, others []float64, now time.Time) {
 func shareOf(rate, mine float64, others []float64) float64 {
 	all := append(slices.Clone(others), mine)
 	slices.Sort(all)
+	// Serve the demands from the smallest up, and keep in rate what is left. Once a demand reaches an equal part of
+	// that, all remaining demands do, and each of those nodes gets the equal part.
 	for i, wants := range all {
 		if equal := rate / float64(len(all)-i); wants >= equal {
 			return min(mine, equal)

@@ -26,7 +26,8 @@ type Meter struct {
 	notedBy   *[]*Tab      // the tabs by which noted was chosen
 }
 
-// binding caches the tabs that apply to a meter (own). It is valid while the book has the tabs all.
+// binding caches which tabs apply to a meter: own is that subset of all. The binding is stale as soon as Book.tabs
+// points to another slice than all.
 type binding struct {
 	all *[]*Tab
 	own []*Tab
@@ -86,6 +87,7 @@ func (m *Meter) Take(f Flow, records, bytes int) time.Duration {
 	tabs := m.Tabs()
 	for i, t := range tabs {
 		if delay := t.take(f, float64(records), float64(bytes), time.Now()); delay > 0 {
+			// A later quota refuses, so refund the earlier ones. The caller tries again with the full amounts.
 			for _, charged := range tabs[:i] {
 				charged.charge(f, -float64(records), -float64(bytes), time.Now())
 			}
@@ -145,6 +147,7 @@ const portion = 200 * time.Millisecond
 
 // Rates returns the lowest rates of the client's quotas.
 func (m *Meter) Rates(f Flow) (r wire.Rates) {
+	// A rate of 0 means no limit, so lower ignores a 0 unless both rates are 0.
 	lower := func(a, b uint64) uint64 { return min(cmp.Or(a, b), cmp.Or(b, a)) }
 	ofBytes, ofRecords := f.limits()
 	for _, t := range m.Tabs() {

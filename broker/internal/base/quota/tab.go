@@ -69,6 +69,7 @@ func (t *Tab) set(terms *Terms, nodes int) {
 	}
 	for l := range rates {
 		if limits[l] != before[l] {
+			// Only a rate that has changed gets a new bucket. A new bucket is full, and forgets the clients' debt.
 			t.buckets[l] = newBucket(float64(limits[l])/float64(max(nodes, 1)), time.Now())
 		}
 	}
@@ -105,7 +106,9 @@ func (t *Tab) delayLocked(f Flow, records, bytes bool, now time.Time) (delay tim
 		return delay
 	}
 	await(ofBytes)
-	if f == Store && t.room <= 0 && t.stored < limits[auth.StoredBytes] { // the next Share tells whether there is room
+	if f == Store && t.room <= 0 && t.stored < limits[auth.StoredBytes] {
+		// This node has used up its part of the room for stored bytes, but the quota was not full at the last Share. So
+		// the client waits instead of being refused.
 		return longestDelay
 	}
 	return delay
@@ -133,7 +136,9 @@ func (t *Tab) chargeLocked(f Flow, records, bytes float64, now time.Time) {
 	t.buckets[ofBytes].take(bytes, now)
 	t.buckets[ofRecords].take(records, now)
 	if f == Store {
-		t.room = min(t.room-bytes, t.granted) // a refund may be for an earlier period
+		// A refund has negative bytes, and may be for an earlier period. It must not raise room above this period's
+		// grant.
+		t.room = min(t.room-bytes, t.granted)
 	}
 }
 
