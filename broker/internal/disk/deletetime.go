@@ -120,6 +120,7 @@ func (d *DeleteTime) saveNote() {
 	if err == nil {
 		d.noted = now
 	} else if !d.noteFails {
+		// Log only the first of a series of failures, as every check tries again.
 		d.log.Warn("the state of the clock could not be stored for the next start", zap.Error(err))
 	}
 	d.noteFails = err != nil
@@ -163,6 +164,7 @@ func (d *Dir) WriteClock(now ClockNote, durable bool) (err error) {
 	}
 	f, err := d.Fs.Open(clockFile)
 	if errors.Is(err, fs.ErrNotExist) {
+		// This call creates the file, so it syncs both the directory and the content.
 		durable = true
 		f, err = d.Fs.Create(clockFile)
 		if err == nil {

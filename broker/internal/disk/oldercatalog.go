@@ -43,6 +43,7 @@ func (dk *Disk) compareCatalog(inDoubt bool) error {
 		if dk.Clustered {
 			state, err := catalog.ReadCatalog(dk.CatalogLog)
 			if inDoubt && (err != nil || len(state.Nodes) > 1 || dk.Identity.Joined()) {
+				// Raft knows of the loss, and there may be other nodes from which it gets the entries again.
 				return nil
 			}
 			if err == nil && len(state.Nodes) > 1 {
@@ -57,6 +58,7 @@ func (dk *Disk) compareCatalog(inDoubt bool) error {
 				return err
 			}
 		}
+		// No other node can supply the lost entries. The mark stops deletions, also after a restart.
 		if err := dk.Data.Fs.Rename(seenMark, OlderMark); err != nil {
 			return err
 		}
@@ -84,6 +86,7 @@ func (dk *Disk) NoteCatalog() {
 		select {
 		case <-tick.C:
 		case <-dk.Ctx.Done():
+			// Store the index one last time.
 			running = false
 		}
 		applied := dk.Catalog.Applied()

@@ -74,6 +74,7 @@ func (r *reserve) retryDirChangeAfter(err error, change func() error) error {
 		err = change()
 	}
 	if f, openErr := r.fs.Open(ReserveFile); openErr == nil {
+		// Take back what the change has left free: in large pieces first, and then the remainder in small ones.
 		allocate(f, before, maxDraw)
 		allocate(f, before, minDraw)
 		_ = f.Close() // nothing was written
@@ -123,6 +124,7 @@ func (r *reserve) grow(size int64) error {
 	}
 	r.drawn.Store(false)
 	allocate(f, size, maxDraw)
+	// Write zeros for the part that the file system could not allocate.
 	have, err := f.Size()
 	zeros := make([]byte, min(1<<20, max(size-have, 0)))
 	for ; have < size && err == nil; have += int64(len(zeros)) {
@@ -158,6 +160,8 @@ func (dk *Disk) keepReserve() error {
 			"the disk is full: the node writes into its reserve, and exits when that is used up. Free space, or purge streams",
 			zap.Int64("left", have))
 	}
+	// Grow only with a wide margin. On a nearly full disk, the reserve would take back the space that it has just freed
+	// for a write.
 	plenty := !d.Full && d.Free > d.Floor+4*size+2*wal.Bytes
 	if size == 0 || !plenty {
 		return nil

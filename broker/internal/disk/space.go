@@ -74,10 +74,13 @@ func (s *Space) CountWrite(bytes int64) {
 	}
 	left := s.left.Add(-bytes - frameCost)
 	if left < step/2 {
+		// Ask for the next check while half of the step is left, so that it can finish before the step is used up.
 		env.Signal(s.checkSoon)
 	}
 	if left < -s.grace.Load() {
-		s.Full.Store(true) // until the next check
+		// The check is late, and the writes since the last one may have reached the floor. Refuse publishes until a
+		// check has measured the disk.
+		s.Full.Store(true)
 	}
 }
 
@@ -140,10 +143,12 @@ func (s *Space) endCheck(began checkStart, free, total, floor, admitted int64) (
 	s.total.Store(total)
 	s.Free.Store(free)
 	s.floor.Store(floor)
+	// The file system's answer includes what was released before the check began. Later releases still count.
 	s.released -= began.released
 	s.room = free - floor - admitted
 	room = s.spareLocked()
 	if room >= floor/resumeShare {
+		// There is room for publishes again, so the limit of Borrow starts over.
 		s.borrowed = 0
 	}
 	s.resume.Store(free - room + floor/resumeShare)
@@ -157,6 +162,8 @@ func (s *Space) endCheck(began checkStart, free, total, floor, admitted int64) (
 // RoomToRewrite reports whether the node may write that many bytes in order to free space. That may use the floor.
 func (s *Space) RoomToRewrite(bytes int64) bool {
 	free := s.Free.Load()
+	// Normally a rewrite may use half of the floor. On a full disk, or beyond that half, it must need less than a
+	// quarter of the free space.
 	if !s.Full.Load() && bytes <= free-s.floor.Load()/2 {
 		return true
 	}
@@ -309,11 +316,14 @@ func (dk *Disk) checkSpace() error {
 	floor := dk.Config().MinFree
 	switch {
 	case floor == 0:
+		// The default is 5% of the disk, and at most 1 GiB.
 		floor = min(total/20, 1<<30)
 	case floor < 0:
+		// A negative setting turns the floor off.
 		floor = 0
 	}
 	room := s.endCheck(began, free, total, floor, admitted)
+	// A disk that was full stays so until it has a margin above the floor; see resumeShare.
 	belowResume := dk.wasFull && room < floor/resumeShare
 	full := floor > 0 && (room <= 0 || belowResume)
 	if full {

@@ -129,6 +129,8 @@ func (s *Starts) Now() Stamp {
 // Upgrading reports whether an older build has used the directory, and no start since then has got as far as Raise.
 func (s *Starts) Upgrading() bool {
 	h := s.stored.Load()
+	// A first run with a count above 1 means that earlier starts kept no list of runs. If the count has risen by only
+	// one for each later run, Raise has not been called.
 	return h.runs[0].Count > 1 && h.count-h.runs[0].Count == uint64(len(h.runs)-1)
 }
 
@@ -136,6 +138,8 @@ func (s *Starts) Upgrading() bool {
 // directory is then an old copy. It does not block.
 func (s *Starts) Lacks(seen Stamp) bool {
 	h := s.stored.Load()
+	// Find the run of this directory to which the count belongs. The stamp is missing if that is another run, or if the
+	// count is beyond the newest one. A stamp from before all remembered runs proves nothing.
 	for _, first := range slices.Backward(h.runs) {
 		if first.Count <= seen.Count {
 			return first.Run != seen.Run || seen.Count > h.count

@@ -22,6 +22,7 @@ func (d *Dir) markWAL(wal uint32) error {
 		if wal != 0 {
 			id.Format = max(id.Format, walIdentityFormat)
 		} else if id.Format == walIdentityFormat {
+			// Only the WAL has raised the format, so without a WAL an older build can read the directory again.
 			id.Format = IdentityFormat
 		}
 	})
