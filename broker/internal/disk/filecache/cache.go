@@ -107,6 +107,7 @@ func (c *Cache) call(op func() error) error {
 // then changed nothing. The caller holds a slot.
 func (c *Cache) withRoom(op func() error) error {
 	limit := c.limit()
+	// Close idle files until the idle and the busy ones together are within the limit.
 	for c.closeIdle(func(*file) bool { return c.idle.Len()+len(c.slots) > limit }) {
 	}
 	for waited := false; ; {
@@ -114,6 +115,8 @@ func (c *Cache) withRoom(op func() error) error {
 		if !sys.OutOfFiles(err) {
 			return err
 		}
+		// Other parts of the process have used up the descriptors. Give up an idle file's, and wait only if there is
+		// none.
 		if c.closeIdle(func(*file) bool { return true }) {
 			continue
 		}
