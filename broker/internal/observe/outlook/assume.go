@@ -61,6 +61,7 @@ func (c *Cluster) assume(all []*adminv1.Assumption, hidden func(string) bool) (*
 				err = assumptionErrorf("there is no node %d", one.LoseNode)
 			}
 		case one.AddNodes != 0:
+			// min keeps a huge number from overflowing, and still fails the check below.
 			a.added += int(min(one.AddNodes, maxAdded+1))
 			if a.added > maxAdded {
 				err = assumptionErrorf("at most %d nodes can be added", maxAdded)
@@ -78,6 +79,7 @@ func (c *Cluster) assume(all []*adminv1.Assumption, hidden func(string) bool) (*
 			return nil, err
 		}
 	}
+	// Check the disks last, because a disk may belong to a node that a later assumption adds.
 	for id := range a.disk {
 		isAdded := id > c.LastNode && id <= c.LastNode+uint64(a.added)
 		if c.node(id) == nil && !isAdded {
@@ -122,6 +124,7 @@ func (c *Cluster) checkKeep(k *adminv1.KeepAssumption, a *scenario, hidden func(
 	case k.MaxAge != nil && (k.MaxAge.AsDuration() < time.Second || k.MaxAge.AsDuration() > century):
 		return assumptionErrorf("stream %s needs a time between a second and 100 years", k.Stream)
 	case k.Factor == 0:
+		// The cases above have checked a time or a size. The rest is about a factor.
 		return nil
 	case !c.Partitions[at].Limited && !slices.ContainsFunc(a.keep[k.Stream], setsRetention):
 		return assumptionErrorf("stream %s has no limit that a factor could change: give a time, such as 7d", k.Stream)

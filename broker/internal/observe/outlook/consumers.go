@@ -131,6 +131,7 @@ func (l *Lags) forecast(name string, in LagIn, by bases) consumer {
 	arrivals := l.Streams[in.Stream]
 	sim := by.present()
 	basis := adminv1.ForecastBasis_FORECAST_BASIS_PRESENT_RATE
+	// Use the learned forecast only if nothing is decided within presentHorizon at the current rate.
 	if o := sim.outcome(in.Stream, expectedCourse); min(o.CaughtUp, o.Loses) > presentHorizon && arrivals.trusted() {
 		sim = by.trusted()
 		basis = adminv1.ForecastBasis_FORECAST_BASIS_LEARNED
@@ -299,6 +300,7 @@ func (w worker) missingSpeed(stream string) (more float64, enough bool) {
 	lag := 1e-9
 	for i, r := range w.readers {
 		if w.streams[i] == stream && r.MaxAge > 0 && r.OldestAge >= r.MaxAge {
+			// The oldest record is already past the maximum age, so no speed saves it.
 			return 0, false
 		}
 		lag += r.Left

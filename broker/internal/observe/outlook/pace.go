@@ -30,6 +30,7 @@ func (p *Pace) Add(rate, seconds float64) {
 		// A fall is measured against the median: the pauses between batches are below the mean, but not below the median.
 		fell := highest < before.median()/changeFactor
 		if rose || fell {
+			// All of the last spans agree on a new rate. Forget the samples from before the change.
 			keep = keep[len(before):]
 		}
 	}

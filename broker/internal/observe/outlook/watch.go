@@ -77,6 +77,7 @@ func (w *Watch) Observe(s *diagnose.Snapshot, report *Report) *Lags {
 		switch apart := s.Now.Sub(w.lags.Time); {
 		case apart < 0 || apart > maxInterval: // begin again, without the last counters
 		case apart < minInterval:
+			// So short an interval would give noisy rates. Keep the last result.
 			return w.lags
 		default:
 			m.last = w.meters
@@ -86,6 +87,7 @@ func (w *Watch) Observe(s *diagnose.Snapshot, report *Report) *Lags {
 	behind := slices.DeleteFunc(slices.Clone(s.Consumers), func(c *adminv1.Consumer) bool {
 		return s.Unwatched[c.Name] || !slices.ContainsFunc(c.PartitionStates, m.isLate)
 	})
+	// The largest lags come first, so they get a forecast if not all consumers fit.
 	slices.SortStableFunc(behind, func(a, b *adminv1.Consumer) int { return cmp.Compare(b.Lag.Records, a.Lag.Records) })
 	partitions := 0
 	for _, c := range behind {
@@ -389,6 +391,7 @@ func (m *measurement) distributeSpeed(member Member, speed float64) Member {
 	}
 	for i, b := range member {
 		if keepsUp(b) {
+			// A member that is too slow even for these partitions serves each of them in proportion.
 			member[i].Speed = arriving(b) * min(speed/max(keepUpSpeed, 1e-9), 1)
 		} else {
 			member[i].Speed = rest * weights[0]

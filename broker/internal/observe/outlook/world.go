@@ -85,7 +85,7 @@ func (c *Cluster) world(a *scenario, moved map[uint64][]uint64) *world {
 func (w *world) add(n Node) *disk {
 	d := &disk{Node: n, lost: slices.Contains(w.assumed.lost, n.ID), time: w.Now}
 	full := n.Report != nil && n.Report.Free < 0
-	if !d.lost && !n.Down && !full { // otherwise the times stay 0: it fails at once
+	if !d.lost && !n.Down && !full { // a lost, down or full node keeps the times 0: it fails at once
 		d.full = forecast.Full{Likely: forecast.Never, Early: forecast.Never, Latest: forecast.Never}
 	}
 	w.disks = append(w.disks, d)
@@ -95,6 +95,8 @@ func (w *world) add(n Node) *disk {
 
 // place takes the replicas of a partition from the disks that have them, and gives them to those that will.
 func (w *world) place(p *Partition, copies map[uint64]reportedReplica) {
+	// source stands in for the replicas that do not exist yet, or are still being filled: the first complete replica of
+	// which a node has reported.
 	var source reportedReplica
 	for _, id := range p.Nodes {
 		if h, ok := copies[id]; ok && !h.Joining && source.Replica == nil {
@@ -104,6 +106,7 @@ func (w *world) place(p *Partition, copies map[uint64]reportedReplica) {
 	if source.Replica == nil {
 		return
 	}
+	// Free the space of all present replicas, and then charge the future ones. A replica that stays cancels out.
 	for id, h := range copies {
 		if s := w.diskOf[id].space; s != nil {
 			s.Free += h.Bytes()
