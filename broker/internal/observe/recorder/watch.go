@@ -86,6 +86,7 @@ func (r *Recorder) watchLinks(now time.Time) {
 				r.Timeline.Add(e)
 			}
 		case known:
+			// Only a node that has been heard before can be lost. A node that was never heard gets no count.
 			r.missed[l.To] = missed + 1
 			if missed+1 == missesUntilLost && !r.Draining.Load() {
 				e.Kind = timeline.NodeLost
