@@ -52,8 +52,10 @@ func lastShift(all []point, s sensitivity) (found shift, ok bool) {
 	}
 	logs := make([]float64, len(all))
 	for i, p := range all {
+		// Adding minDifference keeps the logarithm of 0 finite, and damps changes that are too small to matter.
 		logs[i] = math.Log(p.value + s.minDifference)
 	}
+	// Only the newest step matters, so each round continues in the part after the split.
 	for start := 0; len(all)-start > minPointsAfter && varies(all[start:], s); {
 		k := start + bestSplit(logs[start:])
 		if one, holds := shiftAt(all[start:], k-start, s); holds {
@@ -156,6 +158,8 @@ func onset(all []point, s shift, window time.Duration) (at, latest time.Time) {
 	if share := progress(k); share < 1-outliers && window > 0 { // the window of this point has both levels
 		return all[k].at.Add(-time.Duration(share * float64(window))), all[k].at
 	}
+	// The point shows only the new level. Assume that the step lies midway between it and the point before, less half a
+	// window, by which a mean lags.
 	between := all[k-1].at.Add(all[k].at.Sub(all[k-1].at) / 2)
 	return between.Add(-window / 2), all[k].at
 }

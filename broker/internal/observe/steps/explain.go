@@ -70,6 +70,7 @@ func (ev *Evidence) Explain(r *diagnose.Report, t diagnose.Target) {
 		x.events = ev.eventsBefore(&x, scopeOf())
 		wholeCluster := t.Kind == ""
 		large := max(x.From, x.To) >= unexplainedRatio*min(x.From, x.To)
+		// A report about the whole cluster leaves out small steps without an event, because load varies all the time.
 		if len(x.events) > 0 || !wholeCluster || large {
 			all = append(all, x)
 		}
@@ -176,11 +177,13 @@ func (ev *Evidence) eventsBefore(x *explained, scope *timeline.Scope) (found []*
 		if !inTime || !x.mayFollow(e) || !scope.Has(e) {
 			continue
 		}
+		// A client that came or left explains a step only if it contributes to it.
 		if !cameOrLeft(e) || ev.contributes(e, &x.Step) {
 			found = append(found, e)
 		}
 	}
 	far := func(e *timeline.Event) bool { return x.At.Sub(e.Time) > nearWindow }
+	// found is in the order of time. If its last event is near the step, the far ones are unlikely causes.
 	if len(found) > 0 && !far(found[len(found)-1]) {
 		found = slices.DeleteFunc(found, far)
 	}
@@ -299,6 +302,7 @@ func (x *explained) finding(others []explained, why []string, reverts map[*timel
 		if first := x.events[0].Time; at.Sub(first) >= 2*time.Second {
 			gap = prose.Roughly(at.Sub(first))
 		} else if first.After(at) {
+			// The time of a step is an estimate. Do not show the step before the event that it is said to follow.
 			at = first
 		}
 		f.What = fmt.Sprintf("%s at %s, %s after %s.", x.text(), timeOfDay(at), gap, x.events[0].Text())
@@ -313,6 +317,7 @@ func (x *explained) finding(others []explained, why []string, reverts map[*timel
 		if i > 0 {
 			why = append(why, fmt.Sprintf("At %s, %s.", timeOfDay(e.Time), e.Text()))
 		}
+		// Do not suggest to undo an event that has reverted a change and made things better.
 		if x.worse() || !reverts[e] {
 			addUndo(&f, e)
 		}

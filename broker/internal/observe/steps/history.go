@@ -203,6 +203,7 @@ func (h *History) Add(s *diagnose.Snapshot) {
 	h.times = appendLast(h.times, s.Now)
 	h.found = nil
 	nan := float32(unknown)
+	// Every series gets an unknown point first. That keeps it aligned with h.times if the snapshot lacks its object.
 	for o, all := range h.objects {
 		all.points = appendLast(all.points, [4]float32{nan, nan, nan, nan})
 		if s.Now.Sub(all.seen) > Recent {
@@ -310,6 +311,7 @@ func (h *History) Steps() Found {
 // because a recovery needs no explanation.
 func (m *metric) stepIn(all []point, now time.Time) (Step, bool) {
 	s, ok := lastShift(all, m.sensitivity)
+	// A series without a recent point says nothing about whether its step still holds.
 	if !ok || now.Sub(all[len(all)-1].at) > minPointsAfter*diagnose.WatchEvery {
 		return Step{}, false
 	}
