@@ -136,9 +136,11 @@ func (s *Series) gap(step int) (n int) {
 func (s *Series) usualRange(slot, end int) (low, high float64, ok bool) {
 	var lows, highs, weekLows, weekHighs []float64
 	for at := slot - day; at >= max(slot-month, 0); at -= day {
+		// Skip a day whose window would reach end, or whose slot is unknown.
 		if at+shift >= end || math.IsNaN(s.Slots[at]) {
 			continue
 		}
+		// Each day contributes its extremes within shift slots of this time.
 		low, high = s.Slots[at], s.Slots[at]
 		for _, v := range s.Slots[max(at-shift, 0) : at+shift+1] {
 			if !math.IsNaN(v) {
@@ -154,6 +156,7 @@ func (s *Series) usualRange(slot, end int) (low, high float64, ok bool) {
 		}
 	}
 	if len(lows) < minDays || len(weekLows) == 0 {
+		// The history is too short, or lacks this day of the week.
 		return 0, 0, false
 	}
 	low = quantile(weekLows, .49) // the median; of two in the middle, the lower
@@ -163,6 +166,7 @@ func (s *Series) usualRange(slot, end int) (low, high float64, ok bool) {
 			working = append(working, lows[i])
 		}
 	}
+	// Leave out the days off only if they are a minority. If they are not, little traffic is usual.
 	if 2*len(working) > len(lows) {
 		lows = working
 	}
@@ -172,6 +176,7 @@ func (s *Series) usualRange(slot, end int) (low, high float64, ok bool) {
 // silence returns the first step of a silence, or 0. It compares with the time before the silence, for up to a week.
 func (s *Series) silence(by rule, quiet float64) (first int) {
 	known := 0
+	// Go back to the last step with traffic. An unknown step neither ends the silence nor counts for its length.
 	for step := 1; s.slot(step) >= 0; step++ {
 		v := s.rate(step)
 		if v > quiet {
@@ -193,7 +198,8 @@ func (s *Series) silence(by rule, quiet float64) (first int) {
 	}
 	// The means of half hours hide pauses of less than an hour.
 	pause = longestPause(s.Steps[:max(len(s.Steps)-first, 0)], quiet, 2*stepsInSlot)
-	// Otherwise the silence counts once it has enough steps in which the stream is usually busy.
+	// A shorter silence is reported only if the stream is usually busy at that time. missing is how many such steps it
+	// needs: more than by.pauses times the stream's longest short pause.
 	missing := max(by.silentSteps, int(by.pauses*float64(pause))+1)
 	for step := first; step > 0; step-- {
 		if low, _, _ := s.usualRange(s.slot(step), began); low >= minBusyRate && s.rate(step) < low/10 {
@@ -226,6 +232,8 @@ func longestPause(rates []float64, quiet float64, limit int) (longest int) {
 // flood returns the first step of a flood, or 0, and whether it has lasted long enough for a warning.
 func (s *Series) flood(by rule, l levels) (first int, long bool) {
 	known, extreme := 0, 0
+	// Go back while the rate is far above both the burst level and the usual range of its hour. known counts these
+	// steps, and extreme counts those that also exceed the peak.
 	for step := 1; step <= week*stepsInSlot; step++ {
 		v := s.rate(step)
 		if math.IsNaN(v) {
@@ -246,6 +254,7 @@ func (s *Series) flood(by rule, l levels) (first int, long bool) {
 	// After an outage, clients send their backlog, which is no flood. So allow for the steps that this takes at the
 	// flood's rate. They may need one step to reconnect.
 	backlog := int(float64(max(s.gap(first+1), s.gap(first+2))) / (by.factor - 1))
+	// A flood is either long (floodSteps), or short and extreme (fastSteps).
 	if known < by.floodSteps+backlog && extreme < by.fastSteps+backlog {
 		return 0, false
 	}
