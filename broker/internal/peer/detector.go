@@ -67,9 +67,12 @@ func (d *Detector) linkChanged(l raft.Link) {
 	}
 	since, wasDown := d.down[l.To]
 	if !wasDown {
+		// Keep the time of the first loss. Further reports about the same outage must not restart downAfter.
 		since = time.Now()
 		d.down[l.To] = since
 	}
+	// A server that refuses connections needs no further check for each redial. A server that this node has never heard
+	// from needs none at all.
 	alreadyGone := l.Refused && d.gone[l.To]
 	neverConnected := l.Heard.IsZero()
 	if alreadyGone || neverConnected || d.ctx.Err() != nil {
@@ -77,6 +80,8 @@ func (d *Detector) linkChanged(l raft.Link) {
 	}
 	d.gone[l.To] = l.Refused
 	d.checks.Go(func() {
+		// A refused connection shows that the process is gone. After any other loss, the link gets downAfter to come
+		// back.
 		if l.Refused || backoff.Sleep(d.ctx, time.Until(since.Add(downAfter))) {
 			d.check(l.To)
 		}
@@ -106,8 +111,9 @@ func (d *Detector) reportFailure(server raft.ServerID) {
 	}
 }
 
-// check replaces a server as a leader if it is gone. If too few nodes agree, it asks again. It cannot leave that to the
-// node that notices the loss last, because the replicas there may have forgotten who led by then.
+// check replaces a server as a leader if it is gone. If too few nodes agree, check asks them again. It cannot rely on
+// the node that notices the loss last to start the elections, because by then the replicas on that node may have
+// forgotten which server led.
 func (d *Detector) check(server raft.ServerID) {
 	for range agreeRounds {
 		if !d.suspects(server) || d.replaceLeader(server) || !backoff.Sleep(d.ctx, campaignEvery) {
@@ -175,6 +181,8 @@ func (d *Detector) replaceLeader(server raft.ServerID) (stoodInAll bool) {
 // campaignEvery after the one before. A replica that is in an election for another candidate waits for the next rank.
 // Campaign ends when the lost server is back, as it may lead again.
 func (d *Detector) Campaign(server raft.ServerID, groupsByRank [][]*raft.Group) {
+	// electing has the groups that were in an election at their turn. They get another turn in each later round, so the
+	// loop can outlast the ranks.
 	var electing []*raft.Group
 	for i := 0; i < len(groupsByRank) || len(electing) > 0; i++ {
 		if i > 0 && (!backoff.Sleep(d.ctx, campaignEvery) || !d.suspects(server)) {
@@ -233,6 +241,8 @@ func (d *Detector) campaignRank(g *raft.Group, leader raft.ServerID, agree []raf
 	if !slices.Contains(candidates, d.peers.Self) || len(candidates) < len(voters)/2+1 {
 		return 0, false
 	}
+	// Each candidate computes this order for itself. Candidates with the same view get the same order, and so take
+	// different ranks without a further message.
 	slices.Sort(candidates)
 	first := int(g.ID() % uint64(len(candidates))) // so that the remaining nodes share what the lost node led
 	candidates = slices.Concat(candidates[first:], candidates[:first])

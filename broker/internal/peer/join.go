@@ -165,6 +165,7 @@ func (ps *Peers) admitJoiner(c net.Conn) {
 		ps.serving.Go(func() { ps.declareLost(ctx, asked) })
 		member, err = ps.addJoiner(ctx, who, &request)
 		if err != nil && errors.Is(ctx.Err(), context.Canceled) && ps.Ctx.Err() == nil {
+			// The reader above has cancelled ctx: the joiner has gone, and this node is not stopping.
 			err = errJoinerGone
 		}
 		cancel()
@@ -203,6 +204,7 @@ func (ps *Peers) addJoiner(ctx context.Context, who *auth.Identity, request *joi
 		return nil, err
 	}
 	if request.Lost && request.Replace == 0 {
+		// The joiner does not know its former number. It replaces the node that had its address, if there is one.
 		request.Replace, err = ps.findLostNode(ctx, request.Address)
 	} else {
 		err = ps.mayReplace(ctx, request.Replace)
@@ -269,7 +271,8 @@ func (ps *Peers) mayReplace(ctx context.Context, node uint64) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, StatusTime)
 	defer cancel()
-	// A connection outlives a machine that has lost its power.
+	// A connection outlives a machine that has lost its power, so a link that is up does not prove that the node runs.
+	// Ask the node. Both results refuse the joiner, but without an answer it may try again.
 	if ps.Ask(ctx, m.Server(), AskClock, nil, new(int64)) != nil {
 		return &wire.Error{
 			Code: wire.CodeDenied,
@@ -312,12 +315,15 @@ func (ps *Peers) AwaitCatalog(ctx context.Context) error {
 		if isOldCopy(err) { // this node runs on an old copy of its data directory
 			return ps.bar(err)
 		}
+		// Another node may have found this directory to be an old copy meanwhile (compareMemories).
 		if err := ps.barredError(); err != nil {
 			return err
 		}
 		if err == nil {
 			break
 		}
+		// If another node refuses this one, the attempt itself shows only that no leader was reached. Report the
+		// refusal instead of trying forever.
 		if refused := ps.lastRefusal(); refused != nil {
 			if ps.isRemoved(refused) {
 				return ErrRemoved

@@ -43,7 +43,7 @@ type Monitor struct {
 type nodeHistory struct {
 	health.History
 	incarnation uint64
-	deposed     time.Time // when the detector was last told that it hangs
+	reportedAt  time.Time // when the detector was last told that it hangs
 }
 
 func newMonitor(ps *Peers) *Monitor {
@@ -116,6 +116,7 @@ func (m *Monitor) receiveBeat(from raft.ServerID, encoded []byte) {
 	defer m.mu.Unlock()
 	m.beats[from] = b
 	if len(b.Links) > 0 || b.DiskHungFor > 0 {
+		// Judge at once, instead of at the next sample, so that a hanging leader is replaced sooner.
 		env.Signal(m.news)
 	}
 }
@@ -136,12 +137,14 @@ func (m *Monitor) run(ctx context.Context) {
 		select {
 		case <-timer.C:
 			now := time.Now()
+			// The delay of the timer is itself a measurement: it shows how long this process could not run.
 			step := sleep
 			sleep = m.takeSample(health.Sample{Slept: step, Late: max(now.Sub(slept)-step, 0)})
 			slept = now
 			timer.Reset(sleep - time.Since(now))
 			m.judge(step)
 		case <-m.news:
+			// A beat brings new evidence, but no time passes for the histories: only samples advance them.
 			m.judge(0)
 		case <-ctx.Done():
 			return
@@ -210,8 +213,9 @@ func (m *Monitor) beatOf(server raft.ServerID) (b health.Beat, known bool) {
 	return b, known
 }
 
-// reports returns the beats of this node, and of those that it hears. The last beat of a node may arrive after its link
-// has ended.
+// reports returns the beats of this node, and of the nodes that it hears. It leaves out the stored beat of a node whose
+// link is down or silent, as that beat is stale. forget alone is not enough, because a node's last beat may arrive
+// after its link has ended.
 func (m *Monitor) reports() map[uint64]health.Report {
 	linked := m.peers.LinkedServers()
 	m.mu.Lock()
@@ -231,6 +235,7 @@ func (m *Monitor) judge(step time.Duration) {
 	nodes := ps.Catalog.State().Nodes
 	reports := m.reports()
 	off := ps.Config().ProbationOff
+	// A node with a new incarnation runs on another disk, and does not inherit the history of the old one.
 	maps.DeleteFunc(m.histories, func(id uint64, h *nodeHistory) bool {
 		return off || nodes[id] == nil || nodes[id].Incarnation != h.incarnation
 	})
@@ -260,6 +265,7 @@ func (m *Monitor) judge(step time.Duration) {
 		m.unfit.Store(&unfit)
 		m.OnChange()
 	}
+	// Depose only after Unfit is stored: the detector's check reads it, through Hangs.
 	for id, f := range unfit {
 		m.depose(nodes[id], f)
 	}
@@ -272,9 +278,10 @@ const deposeEvery = time.Second
 func (m *Monitor) depose(n *catalog.Node, f health.Fitness) {
 	switch h := m.histories[n.ID]; {
 	case f != health.Hanging || n.ID == m.peers.Identity.Node:
-		h.deposed = time.Time{}
-	case time.Since(h.deposed) >= deposeEvery && m.peers.IsUp(n.Server()): // the detector knows of lost links
-		h.deposed = time.Now()
+		// Reset the time, so that the next hang is reported without delay.
+		h.reportedAt = time.Time{}
+	case time.Since(h.reportedAt) >= deposeEvery && m.peers.IsUp(n.Server()): // the detector knows of lost links
+		h.reportedAt = time.Now()
 		m.peers.Detector.reportFailure(n.Server())
 	}
 }
@@ -282,6 +289,8 @@ func (m *Monitor) depose(n *catalog.Node, f health.Fitness) {
 // storeProbation changes the probation of a node in the background, if this node leads the catalog.
 func (m *Monitor) storeProbation(n *catalog.Node, p health.Probation) {
 	ps := m.peers
+	// At most one proposal is in flight. judge calls storeProbation for each node every time, so a change that is
+	// skipped here is tried again.
 	if p == n.Probation || !ps.Catalog.Group().IsLeader() || m.proposing.Swap(true) {
 		return
 	}

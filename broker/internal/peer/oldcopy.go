@@ -78,24 +78,25 @@ func (ps *Peers) runCopyCheck() {
 }
 
 // noteNoObjection notes that a server does not take this node for an old copy.
-func (h *copyCheck) noteNoObjection(ctx context.Context, server raft.ServerID) {
+func (cc *copyCheck) noteNoObjection(ctx context.Context, server raft.ServerID) {
 	select {
-	case h.noObjection <- server:
-	case <-h.done:
+	case cc.noObjection <- server:
+	case <-cc.done:
 	case <-ctx.Done():
 	}
 }
 
 // await returns nil when this node may exchange Raft requests.
-func (h *copyCheck) await(ctx context.Context) error {
+func (cc *copyCheck) await(ctx context.Context) error {
 	select {
-	case <-h.done:
+	case <-cc.done:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+	// Check barred separately, after done. One select for both could choose done although the node is barred.
 	select {
-	case <-h.barred:
-		return h.err
+	case <-cc.barred:
+		return cc.err
 	default:
 		return nil
 	}
@@ -123,10 +124,13 @@ func (ps *Peers) compareMemories(ctx context.Context, c net.Conn, theirs *Claim,
 			return err
 		}
 	}
+	// The other node has no objection, but a third one may have. Wait for the whole check, so that an old copy does not
+	// vote together with a node that happens to remember nothing newer.
 	ps.copyCheck.noteNoObjection(ctx, theirs.server())
 	if err := ps.copyCheck.await(ctx); err != nil {
 		return err
 	}
+	// Only a node that has passed the check sends its stamp, so the other node never records that of an old copy.
 	var now disk.Stamp
 	if err := errors.Join(sendJSON(c, ps.starts.Now()), readJSON(c, &now)); err != nil {
 		return err
@@ -178,11 +182,11 @@ func isOldCopy(refusal error) bool {
 // bar takes this node out of the cluster for good: it ends its Raft connections, and marks the data directory.
 // AwaitCatalog or EndIfBarred then ends the node. bar returns the error for that.
 func (ps *Peers) bar(why error) error {
-	h := ps.copyCheck
-	h.once.Do(func() {
-		defer close(h.marked)
-		h.err = env.RefusedByCluster(why)
-		close(h.barred)
+	cc := ps.copyCheck
+	cc.once.Do(func() {
+		defer close(cc.marked)
+		cc.err = env.RefusedByCluster(why)
+		close(cc.barred)
 		ps.closeAccepted()
 		for _, l := range ps.Mux.Links() {
 			ps.Mux.Forget(l.To)
@@ -192,7 +196,7 @@ func (ps *Peers) bar(why error) error {
 				zap.Error(err))
 		}
 	})
-	return h.err
+	return cc.err
 }
 
 // barredError returns the error of bar, after the directory is marked. It returns nil if the node is not barred.

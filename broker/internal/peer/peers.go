@@ -194,12 +194,14 @@ func (ps *Peers) dial(ctx context.Context, to raft.ServerID) (net.Conn, error) {
 	c, theirs, err := ps.Reach(ctx, address, forRaft)
 	ps.dialErrors.Store(to, err)
 	if errors.Is(err, syscall.ECONNREFUSED) {
+		// No process listens there, so the check for an old copy need not wait for this server.
 		ps.copyCheck.noteNoObjection(ctx, to)
 	}
 	if err != nil {
 		return nil, err
 	}
 	if theirs.server() != to {
+		// Another node has taken the address. It must not get the requests that are meant for the old one.
 		_ = c.Close()
 		return nil, fmt.Errorf("node %s answers at %s, which was the address of %s", theirs.server(), address, to)
 	}
@@ -229,6 +231,7 @@ func (ps *Peers) ReachAs(ctx context.Context, address string, mine Claim) (net.C
 		const dialled = true
 		err = ps.compareMemories(ctx, c, &theirs, dialled)
 	}
+	// If stop returns false, ctx has ended and the connection is being closed, even after a good handshake.
 	if !stop() && err == nil {
 		err = context.Cause(ctx)
 	}
@@ -258,6 +261,7 @@ func (ps *Peers) AddressOfServer(of raft.ServerID) string {
 	ps.mu.Lock()
 	latest := ps.locations[of]
 	ps.mu.Unlock()
+	// The start with the higher Boot has the newer address. The catalog and the announcements may each be ahead.
 	if n := ps.MemberOf(of); n != nil && (latest.address == "" || n.Boot > latest.boot) {
 		return n.Address
 	}
@@ -298,6 +302,8 @@ func (ps *Peers) CheckClaim(theirs *Claim, at net.Addr) error {
 	}
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
+	// Another start of the same node still has connections here. Either one of the two runs on a copy, or the old
+	// start's connections have not timed out yet. So the refusal is retriable.
 	if r := ps.runs[theirs.server()]; r != nil && r.name != theirs.Run {
 		return &wire.Error{
 			Code:       wire.CodeDenied,
@@ -332,6 +338,7 @@ func (ps *Peers) handleRefusal(address string, err error, expelled bool) {
 	}
 	refusal := fmt.Errorf("the node at %s refuses this one: %w", address, err)
 	if isOldCopy(err) || isReplaced(err) {
+		// These two end the node on the word of a single other node; see isReplaced.
 		_ = ps.bar(refusal)
 		return
 	}

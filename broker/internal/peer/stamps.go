@@ -104,6 +104,7 @@ func (ps *Peers) KeepStamps() {
 		case <-tick.C:
 		case <-ps.stamps.newRun:
 		case <-ps.Ctx.Done():
+			// Store the stamps one last time.
 			running = false
 		}
 		seen, version := ps.stamps.all()

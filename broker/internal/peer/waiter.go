@@ -127,6 +127,7 @@ func (w *waiter) serve(socket sys.Conn) (taken bool) {
 	switch protocol {
 	case sniff.HTTP1:
 		w.answerProbe(c)
+		// Closing a socket with unread data resets the connection, which could discard the answer.
 		sys.Linger(socket)
 		return false
 	case sniff.Wire: // the native protocol, which nodes use too
@@ -135,6 +136,7 @@ func (w *waiter) serve(socket sys.Conn) (taken bool) {
 	}
 	h, err := ReadHello(c)
 	if err == nil && (h.Role != wire.RolePeer || h.Mechanism != SecretMechanism) {
+		// Only nodes get past the HELLO. A client gets the reason why it must wait.
 		err = w.refusal
 	}
 	if err == nil {
