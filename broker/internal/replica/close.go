@@ -87,6 +87,7 @@ func (rs *Replicas) stopStream(st *catalog.Stream, remove bool) {
 		}
 	})
 	if failed.Load() {
+		// The catalog keeps the stream as purged, so RemovePurged tries again.
 		return
 	}
 	if err := rs.removeTiers(st); err != nil && rs.Ctx.Err() == nil {

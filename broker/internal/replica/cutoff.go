@@ -57,6 +57,8 @@ func contactOf(me, leader raft.ServerID, members func() []raft.Member, up []raft
 		}
 	}
 	switch {
+	// This comes before the next case: a leader without a majority cannot commit, although it still takes itself for
+	// the leader.
 	case voters > 0 && reached <= voters/2:
 		return contactMinority
 	case leader == me:

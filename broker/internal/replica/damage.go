@@ -57,6 +57,7 @@ func (d *Damage) add(c *storage.CorruptError) (found bool) {
 		return false
 	}
 	d.entries = append(d.entries, damagedEntries{CorruptError: c})
+	// New damage gets an attempt at once, whatever the earlier attempts have found.
 	d.state = repairPending
 	d.wait = 0
 	d.nextAttempt = time.Time{}
@@ -69,6 +70,7 @@ func (d *Damage) addRange(r DamagedRange) {
 	if r.end <= r.start {
 		return // the damaged entries have no records
 	}
+	// Find the first range that ends at r.start or later. d.ranges[i:j] are those that r absorbs.
 	i, _ := slices.BinarySearchFunc(d.ranges, r, func(have, r DamagedRange) int {
 		if have.end < r.start {
 			return -1
@@ -125,6 +127,7 @@ func (d *Damage) repaired(r *raft.Repaired) {
 	for _, c := range r.Left {
 		d.entries = append(d.entries, damagedEntries{CorruptError: c})
 	}
+	// Cut the segment's offsets out of each range, and then add the damage that is left. addRange ignores empty pieces.
 	before := d.ranges
 	d.ranges = nil
 	for _, have := range before {

@@ -136,6 +136,7 @@ func (e *Erasures) setEarly(number uint64, d *deletions) {
 	e.earlyRemoved = d.Removed
 	early := slices.DeleteFunc(d.Erasures, e.appliedLocked)
 	if slices.EqualFunc(early, e.early, sameErasure) {
+		// The erasures are the same, so the sweeps stay valid. Only earlyRemoved may have changed.
 		e.publishLocked()
 		return
 	}

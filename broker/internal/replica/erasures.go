@@ -136,6 +136,8 @@ type Erasures struct {
 func (e *Erasures) beginRepair() (ended func()) {
 	e.repairing.Add(1)
 	return func() {
+		// Count the refill before the repair ends. ErasuresHere reads the two in the opposite order, so it sees at
+		// least one of them, and never reports a sweep from before the repair as valid.
 		e.refills.Add(1)
 		e.repairing.Add(-1)
 		e.replicas.ErasuresChanged()
@@ -144,6 +146,7 @@ func (e *Erasures) beginRepair() (ended func()) {
 
 // removalLimit returns an offset from which on no replica removes records because they were erased or have expired.
 func (e *Erasures) removalLimit() storage.Offset {
+	// Any record may expire.
 	if e.Expire.Load() {
 		return math.MaxUint64
 	}
@@ -261,6 +264,7 @@ func (e *Erasures) markSwept(gone []erase.Erasure, refills uint64) {
 	swept := make(map[string]bool)
 	keyless := make(map[string]bool)
 	for _, one := range slices.Concat(e.state.Erasures(), e.early) { // not those that have ended
+		// A sweep with Keyless has spared the records with a key, so it counts only for keylessSwept.
 		i := slices.IndexFunc(gone, func(g erase.Erasure) bool { return g.Instance() == one.Instance() })
 		sweptFully := i >= 0 && !gone[i].Keyless
 		swept[one.Instance()] = e.swept[one.Instance()] || sweptFully
@@ -309,10 +313,13 @@ func (rs *Replicas) ErasuresHere(p *Partition) ErasureProgress {
 		r.Left = e.sweep.Left()
 	}
 	for _, one := range e.state.Erasures() {
+		// Report an erasure as clean only if no records have arrived since its sweep, and none are arriving. The leader
+		// ends the erasure when all replicas report that.
 		if e.swept[one.Instance()] && e.sweptAtRefill == refills && !importing {
 			r.Clean = append(r.Clean, one.ID)
 			r.Instances = append(r.Instances, one.Instance())
 		} else if e.keylessSwept[one.Instance()] && !e.swept[one.Instance()] && e.sweep == nil {
+			// Only the records without a key are gone, and no sweep runs for the others.
 			r.Waiting = append(r.Waiting, one.ID)
 		}
 	}

@@ -62,6 +62,7 @@ func (p *Partition) lostUpTo(damage *storage.CorruptError, start, end uint64) ui
 	defer cancel()
 	to := p.Raft.Group().FirstRepairable(ctx, damage, storage.Offset(start), storage.Offset(end))
 	if ctx.Err() != nil {
+		// The other replicas have not answered in time, so no record counts as lost.
 		return start
 	}
 	return uint64(p.ReadableFrom(storage.Offset(start), to)) // the repair may have ended meanwhile
@@ -129,8 +130,10 @@ func (p *Partition) ReadableFrom(from, end storage.Offset) storage.Offset {
 			return from // deleted, or not readable just now: neither is a loss
 		}
 		if damage == nil || damage.End <= at {
+			// The log has nothing further to try, for example because it ends here.
 			break
 		}
+		// Try again after the corrupt range.
 		from = damage.End
 	}
 	return end

@@ -79,6 +79,8 @@ func (v *view) entries(
 			out = append(out, stored[i])
 			continue
 		}
+		// Filter the entry batch by batch. Each batch with records left becomes an entry of its own. A batch that ends
+		// before from is skipped without being decoded.
 		for rest := run.Batches; len(rest) > 0 && run.Base < to; {
 			b, err := wire.ParseBatch(rest)
 			if err != nil {
@@ -115,6 +117,8 @@ func (v *view) mayChange(run Run) bool {
 	}
 	for rest := run.Batches; v.now != 0 && len(rest) > 0; {
 		b, err := wire.ParseBatch(rest)
+		// Only decompressing would show whether a compressed batch has records that expire, so assume that it has. For
+		// a batch that does not parse, the caller runs into the same error and returns it.
 		if err != nil || b.Compressed() || wire.MayExpire(b.Bytes) {
 			return true
 		}
@@ -147,9 +151,11 @@ func (v *view) batch(b *wire.Batch, base uint64, stored int64) ([]byte, error) {
 		if v.erased != nil && v.erased.Match(storage.Offset(base+uint64(r.OffsetDelta)), r) {
 			return false
 		}
+		// In a compacted stream an expired record is kept here, and AppendDeleting turns it into a tombstone.
 		return v.now == 0 || v.tombstones || !r.Expired(stored, v.now)
 	}
 	buffers.left, err = wire.AppendDeleting(buffers.left[:0], b, raw, keep, stored, v.now)
+	// buffers goes back to the pool, so the result must not point into it. An unchanged batch needs no copy.
 	if slices.Equal(buffers.left, b.Bytes) {
 		return b.Bytes, err
 	}

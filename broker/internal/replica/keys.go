@@ -97,6 +97,8 @@ func (p *Partition) Newest(from uint64, what latest.Listing) (runs []wire.Run, n
 	if _, err := p.awaitMissedChanges(); err != nil {
 		return nil, from, p.High(), err
 	}
+	// The listing stops before the next range that a recovery has skipped. The next call begins there, and gets the
+	// error.
 	limit, err := p.limitBeforeLoss(max(from, p.Start()), math.MaxUint64)
 	if err != nil {
 		return nil, from, p.High(), err
@@ -116,6 +118,8 @@ func (p *Partition) Newest(from uint64, what latest.Listing) (runs []wire.Run, n
 // count as lost only if all of them are.
 func (p *Partition) keysError(at uint64, err error) error {
 	damage, ok := errors.AsType[*storage.CorruptError](err)
+	// Walk through the corrupt range, one lost piece after the other. Stop at a piece that may be repaired, or at the
+	// last one.
 	for {
 		readErr := p.ReadError(at, err)
 		gap := AsReadError(readErr)

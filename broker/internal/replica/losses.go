@@ -74,6 +74,7 @@ func (p *Partition) limitBeforeLoss(from, limit uint64) (uint64, error) {
 		case from < l.Start:
 			return l.Start, nil
 		case from >= p.Start():
+			// from is inside the range. Below the log start there is no such error: the range counts as deleted.
 			return from, p.skippedError(from, l)
 		}
 	}
@@ -117,6 +118,7 @@ func (p *Partition) MayLeaveOut(c *storage.CorruptError) error {
 		return fmt.Errorf("records are lost; to continue without them, run `tidewire partition dismiss %s %d`: %w",
 			p.Stream().Name, p.Number, c)
 	case l == nil || p.goodCopyFrom(start, end) < end:
+		// The catalog has no such loss, or another replica may have a good copy of a part of the range.
 		return c
 	}
 	return nil

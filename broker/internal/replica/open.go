@@ -94,6 +94,7 @@ func (rs *Replicas) startPartitions(ctx context.Context, parallel int, streams .
 		existing, fresh := rs.closedPartitions(st)
 		if len(fresh) > 0 && st.Replicas > 1 &&
 			!rs.disk.State().RoomForLogs(newLogs+len(fresh), rs.Config().SegmentBytes) {
+			// The disk has no room for new logs. Open only the existing ones, and leave the rest to StartMissing.
 			rs.TaskFailed("replica_start", st, errNoRoomForLogs)
 			fresh = nil
 		}
@@ -217,6 +218,8 @@ func (rs *Replicas) startPartition(
 	rs.failedStarts.Delete(group)
 	p.Attached.Opened()
 
+	// Wait for the election only if this replica wins it alone. Any other election depends on other nodes, and the
+	// start must not wait for them.
 	mayLackEntries, _ := p.Raft.Group().Doubt()
 	electsItself := !mayLackEntries && p.alone(rs.Self) && !p.Joining.Load()
 	if !electsItself {

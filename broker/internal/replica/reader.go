@@ -70,9 +70,11 @@ func (r *Reader) NextHot(limit uint64, maxBytes int) (c Chunk, ok bool) {
 	from := r.next
 	limit, lost := r.part.limitBeforeLoss(from, limit)
 	if lost != nil || r.afterSkippedRange() > from || !r.part.showsAll(from) {
+		// Leave losses, skipped ranges and hidden records to Next.
 		return c, false
 	}
 	if r.log.Holds() && uint64(r.log.Position()) != from {
+		// Seeking would release the segment that the reader holds, which may touch the disk.
 		return c, false
 	}
 	r.log.Seek(storage.Offset(from))
@@ -101,6 +103,8 @@ func (r *Reader) Next(limit uint64, maxBytes int) (Chunk, error) {
 	if past <= r.next {
 		return r.nextChunk(limit, maxBytes)
 	}
+	// The position is inside a range that a recovery has skipped. Move past it first. That is progress, which an error
+	// would hide from the caller, so this call returns none.
 	r.next = past
 	if past == limit {
 		return Chunk{}, nil
@@ -143,6 +147,7 @@ func (r *Reader) nextChunk(limit uint64, maxBytes int) (Chunk, error) {
 	}
 	r.advance(max(from, next), limit)
 	if r.part.Latest() != nil && !r.countsOnly {
+		// Tell compaction where this reader is, so that it keeps the tombstones that the reader is about to reach.
 		r.part.Latest().NoteRead(from, r.next)
 	}
 	return Chunk{entries: entries, from: from, to: limit}, nil
@@ -238,6 +243,8 @@ func (p *Partition) chunkAt(offset uint64, largest int, use func(Chunk) error) e
 			return use(Chunk{entries: entries, from: offset, to: offset + 1})
 		})
 		if !errors.Is(err, storage.ErrOutOfRange) {
+			// The local log has answered. Only ErrOutOfRange goes on: the entry has left the log since the check above,
+			// and may be in object storage.
 			return p.ReadError(offset, err)
 		}
 	}

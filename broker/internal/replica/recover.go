@@ -30,9 +30,11 @@ func (rs *Replicas) Addressed(id uint64) *raft.Group {
 	group, generation := raft.SplitGroup(id)
 	p := rs.Partitions.Group(group)
 	if p == nil || p.opened.Generation != generation || !rs.CaughtUp.Load() {
+		// The replica is not open, belongs to another generation than the sender, or may have missed a recovery.
 		return nil
 	}
 	if at := p.PlaceIn(rs.Catalog.State()); at != nil && (at.Recovery != nil || at.Generation != generation) {
+		// The catalog knows of a recovery, but this replica is still open in the generation before it.
 		return nil
 	}
 	return p.Raft.Group()
@@ -51,6 +53,7 @@ func (rs *Replicas) lostWithDisk(at *catalog.Partition) bool {
 	if !diskReplaced || !onlyReplicaHere || createdOnNewDisk || rs.disk.Data.Exists(disk.PartitionDir(at.Group)) {
 		return false
 	}
+	// A stored vote shows that the replica has run on this disk, so it was not lost with the old one.
 	votes, err := rs.disk.Stable.Group(at.Group)
 	return err == nil && !votes.Voted()
 }
@@ -81,10 +84,12 @@ func (rs *Replicas) ToRecover(st *catalog.Stream) (numbers []int) {
 		switch {
 		case !rs.Holds(at):
 		case p == nil:
+			// The replica is closed, and may have to stay closed until it is recovered.
 			if rs.awaitsRecovery(at) {
 				numbers = append(numbers, i)
 			}
 		case rs.isSurvivor(at), p.opened.Generation != at.Generation, p.outlivesPartner(at):
+			// The replica is open, but a recovery has begun, has ended since the replica was opened, or can begin.
 			numbers = append(numbers, i)
 		}
 	}
@@ -110,6 +115,7 @@ func (rs *Replicas) Recover(ctx context.Context, stream uint64) {
 			log.Warn("a partition could not be recovered; the node will try again", zap.Error(err))
 		}
 	}
+	// Read the stream again: the replicas must open with the generations that the recoveries have set.
 	st = rs.confirmedStream(ctx, stream)
 	if st != nil && len(numbers) > 0 {
 		if err := rs.startPartitions(ctx, StreamParallel, st); err != nil {
@@ -173,6 +179,8 @@ func (rs *Replicas) recoverLog(ctx context.Context, at *catalog.Partition, log *
 		return err
 	}
 	if votes.Voted() && !rs.disk.Data.Exists(dir) {
+		// The replica has run on this disk, but its directory is gone. Recovering from a new, empty log would hide that
+		// loss.
 		return rs.disk.Data.Missing(dir, "a partition that is being recovered")
 	}
 	data, err := rs.disk.OpenLog(disk.LogOptions{
@@ -188,6 +196,7 @@ func (rs *Replicas) recoverLog(ctx context.Context, at *catalog.Partition, log *
 	if err := rs.Catalog.MeasureRecovery(ctx, at, uint64(data.Bounds().End)); err != nil {
 		return err
 	}
+	// Read the entry again: after MeasureRecovery it has the offset at which the partition resumes.
 	at = rs.recoveringHere(at.Group)
 	if at == nil {
 		return catalog.ErrChanged

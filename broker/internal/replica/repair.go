@@ -93,6 +93,8 @@ func (rs *Replicas) repair(p *Partition, due time.Time) (progress bool) {
 	}
 	log := rs.Log.With(zap.String("stream", p.Stream().Name), zap.Uint32("partition", p.Number))
 	pause := rs.Pace(RepairRate)
+	// state sums up the attempt. RepairWaits overrides RepairLost: the damage counts as lost only if no range may still
+	// be repaired.
 	state := repairPending
 	for _, c := range entries {
 		if !p.Damage.has(c) { // it was repaired together with other damage in its segment
@@ -108,6 +110,7 @@ func (rs *Replicas) repair(p *Partition, due time.Time) (progress bool) {
 		case errors.Is(err, context.Canceled), errors.Is(err, raft.ErrClosed), errors.Is(err, storage.ErrClosed):
 			return false // the partition is closed
 		case errors.Is(err, latest.ErrNoHints):
+			// The keys of the corrupt records are unknown, and a later attempt would not know them either.
 			p.Damage.giveUp(c)
 			continue
 		case errors.Is(err, storage.ErrNotFound): // the segment was replaced at this moment
@@ -118,7 +121,7 @@ func (rs *Replicas) repair(p *Partition, due time.Time) (progress bool) {
 			state = RepairWaits
 			continue
 		}
-		if len(done.Filled) > 0 || len(done.Left) == 0 { // otherwise the segment is as it was
+		if len(done.Filled) > 0 || len(done.Left) == 0 { // a repair that has filled nothing leaves the damage as it is
 			p.Damage.repaired(&done)
 		}
 		for _, r := range done.Filled {
@@ -131,6 +134,7 @@ func (rs *Replicas) repair(p *Partition, due time.Time) (progress bool) {
 		switch {
 		case len(done.Left) == 0: // the segment has no damage left
 		case !done.Lost:
+			// A replica that has not answered may still have a good copy.
 			state = RepairWaits
 		case state == repairPending:
 			state = RepairLost
@@ -154,6 +158,7 @@ func (p *Partition) repair(
 	ctx context.Context, c *storage.CorruptError, pause func(int64) error,
 ) (done raft.Repaired, err error) {
 	defer p.Erasures.beginRepair()()
+	// Try the original entries first if the segment is not settled, or if the damage holds no records.
 	segment, settled := p.settledAt(c.Start)
 	if !settled || c.Start == c.End {
 		done, err = p.repairEntries(ctx, c, pause)
@@ -224,6 +229,7 @@ func (p *Partition) repairRecords(
 	case p.Latest() == nil: // not compacted: take all records that another replica has
 		err = fill()
 	case errors.Is(err, latest.ErrNoHints):
+		// Without hints, take all records that another replica has for the segment.
 		err = p.Latest().Refill(s, fill)
 	}
 	if err != nil {
@@ -231,6 +237,7 @@ func (p *Partition) repairRecords(
 	}
 	done.Base, done.End = s.Base, s.End
 	done.Filled = []storage.Range{{FirstIndex: c.FirstIndex, EndIndex: c.EndIndex, Start: c.Start, End: c.End}}
+	// The rewritten segment has a new ID. Check it for damage that the repair has not covered.
 	if s, ok := p.settledAt(c.Start); ok {
 		done.Left, err = p.Raft.Log().Check(s.ID, pause)
 	}

@@ -130,6 +130,8 @@ func (p *Partition) ValuesElsewhere(digests func() [][]byte) (found [][]byte, er
 		}
 		cancel()
 		if missing := len(st.Partitions) - len(answered); missing > 0 {
+			// A partition whose leader is silent may have a value for any of the keys. After the error, all tombstones
+			// stay.
 			return nil, fmt.Errorf("the leaders of %d partitions do not answer", missing)
 		}
 	}
@@ -142,6 +144,7 @@ func (rs *Replicas) answerValues(_ context.Context, r valuesRequest) (a valuesAn
 			continue
 		}
 		var found [][]byte
+		// The next partition is asked only for the keys that have not been found yet.
 		found, r.Digests, err = p.Latest().Valued(r.Digests)
 		if err != nil {
 			return a, err

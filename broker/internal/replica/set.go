@@ -170,9 +170,11 @@ func (ps *Set) Group(id uint64) *Partition {
 func (rs *Replicas) Find(stream uint64, number uint32) (*Partition, error) {
 	all := rs.Partitions.All()
 	p := all[Key{stream, number}]
+	// A joining replica serves no clients, unless it is the leader: clients then have nowhere else to go.
 	if p != nil && !p.Gone.Load() && (!p.Joining.Load() || p.Raft.IsLeader()) {
 		return p, nil
 	}
+	// The partition cannot be served here. The rest finds the error that tells the client where to go.
 	st := rs.Catalog.State().Streams[stream]
 	switch {
 	case st == nil || st.Deleted != 0:
@@ -214,6 +216,7 @@ func (rs *Replicas) Serves(st *catalog.Stream) bool {
 func (ps *Set) Arrived() map[Key]*Partition {
 	all := ps.All()
 	joining := func(_ Key, p *Partition) bool { return p.Joining.Load() }
+	// Copy the map only if a partition has to be left out.
 	for key, p := range all {
 		if joining(key, p) {
 			some := maps.Clone(all)

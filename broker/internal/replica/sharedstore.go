@@ -80,6 +80,8 @@ func (rs *Replicas) CheckMounted(ctx context.Context) error {
 	for _, p := range rs.Partitions.All() {
 		if chunks := p.Tier.State().Chunks; len(chunks) > 0 && !p.Gone.Load() {
 			newest := &chunks[len(chunks)-1]
+			// Any of the missing objects would do for the error. max names the same one each time, whatever the map's
+			// order.
 			missing = max(missing, p.Tier.Object(newest))
 			if err := tier.See(ctx, store, p.Tier.Object(newest), newest.Bytes); !errors.Is(err, objects.ErrNotFound) {
 				return nil // a corrupt object is also evidence, and any other error stops the caller too

@@ -166,6 +166,7 @@ func (rs *Replicas) ListedBytes(ctx context.Context, st *catalog.Stream) []uint6
 // findTime returns the offset of the first record that the broker received at ms or later. It may read the disk, or the
 // object store.
 func (p *Partition) findTime(ms uint64) (uint64, error) {
+	// The oldest records are in object storage, so search there first. min keeps ms within an int64.
 	at, ok, err := p.Tier.FindTime(int64(min(ms, 1<<62)))
 	if !ok && err == nil {
 		at, err = p.Raft.Log().FindTime(int64(min(ms, 1<<62)))

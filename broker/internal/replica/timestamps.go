@@ -36,6 +36,7 @@ func (p *Partition) loadTimestamps(log *storage.Log) error {
 		return nil
 	}
 	if valid := p.Times.index.Load(saved, uint64(p.opened.Generation), uint64(log.Bounds().End)); !valid {
+		// Delete the invalid index. Once the log has grown past its end, a later start could take it for valid.
 		return log.SaveLogHints(nil)
 	}
 	return nil
@@ -89,6 +90,7 @@ func (p *Partition) NewestTimestamp(from, limit uint64) int64 {
 	if err != nil || newest == timeindex.Unknown {
 		return 0
 	}
+	// 0 stands for unknown, so a known result is at least 1.
 	return max(newest, 1)
 }
 
@@ -120,6 +122,7 @@ func (p *Partition) FindTimestamp(ctx context.Context, ms int64) (found *Stamped
 				return found != nil, err
 			})
 		if gap := AsReadError(err); gap.End > from && (gap.Why == Deleted || p.dismissed(gap)) {
+			// Retention has deleted these records during the search, or their loss is dismissed. Continue after them.
 			limit = gap.End
 		} else if err != nil {
 			return nil, err
@@ -171,6 +174,7 @@ func (m measurer) Measure(from, limit uint64) (s timeindex.Span, err error) {
 	for s.End < limit && s.Bytes < timeindex.SpanBytes {
 		entries, err := reader.Next(storage.Offset(limit), ChunkBytes)
 		if damage := p.NoteDamage(err); damage != nil && uint64(damage.End) > s.End {
+			// The corrupt records may have any timestamp. Unknown makes every search read this span.
 			s.End = min(uint64(damage.End), limit)
 			s.Newest = timeindex.Unknown
 			break

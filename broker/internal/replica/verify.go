@@ -58,6 +58,7 @@ func (rs *Replicas) MayShrink(ctx context.Context, at *catalog.Partition, stayin
 // MayDiscard reports whether the survivor of a recovery has all good copies that the other candidates can give it.
 // Otherwise it has the survivor fetch them, and the caller asks again later.
 func (rs *Replicas) MayDiscard(ctx context.Context, group uint64, survivor *Candidate, all []Candidate) (bool, error) {
+	// The ID covers the position of each candidate, so a verification stops counting if one of them has changed.
 	id := fnv.New64a()
 	for _, c := range all {
 		fmt.Fprintln(id, c.Server, c.Term, c.Index)
@@ -103,6 +104,7 @@ func (p *Partition) verify(r verifyRequest) {
 		zap.Stringer("partition", p), zap.Int64("bytes", log.Bounds().Bytes))
 	for _, id := range log.SegmentIDs() {
 		if p.Scrub(id, pause) != nil {
+			// Forget the attempt, so that the next question starts the verification again.
 			p.verified.begun.Store(0)
 			return
 		}

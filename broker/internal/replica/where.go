@@ -107,6 +107,8 @@ func (rs *Replicas) statesFrom(
 	for _, st := range streams {
 		for i := first; i < len(st.Partitions); i++ {
 			at := &st.Partitions[i]
+			// A replica that serves here is asked only to confirm. One that is merely starting here is not asked at
+			// all. Every other partition is looked up on another node.
 			if p := all[Key{st.ID, uint32(i)}]; p != nil && !p.Joining.Load() {
 				if confirm {
 					groups[rs.Self] = append(groups[rs.Self], at.Group)
