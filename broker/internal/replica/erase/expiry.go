@@ -48,10 +48,12 @@ func (x *Expiry) Run(now int64) (err error) {
 		}
 	}
 	all := x.part.Log().Settled()
+	// Build a new map, so that segments which no longer exist drop out of it.
 	seen := make(map[uint64]segmentExpiry)
 	changed := false
 	for _, s := range all {
 		known, ok := x.seen[s.ID]
+		// Scan a segment only if it is new, or if its next record is due.
 		if !ok || known.next <= now {
 			known, err = x.expire(s, now)
 			if err != nil {

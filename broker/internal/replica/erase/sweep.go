@@ -63,6 +63,7 @@ func (s *Sweep) Run() error {
 	}
 	s.left.Store(left)
 	if s.cfg.Latest != nil {
+		// The Keeper of a compacted stream does the rewriting, because its directory must follow the change.
 		return s.cfg.Latest.Erase(latest.Erasing{
 			Below: s.Below(),
 			Has:   s.hasMatches,
@@ -111,6 +112,8 @@ func (s *Sweep) hasMatches(segment storage.SettledSegment) (bool, error) {
 	})
 	s.left.Add(-segment.Bytes)
 	if damage, ok := errors.AsType[*storage.CorruptError](err); ok && s.lost(damage) {
+		// Corrupt records cannot be matched, and no repair will come. They may be among those to erase, so the segment
+		// is rewritten without them.
 		err = errFound
 	}
 	switch {
@@ -119,6 +122,7 @@ func (s *Sweep) hasMatches(segment storage.SettledSegment) (bool, error) {
 	case errors.Is(err, errFound):
 		return true, nil
 	case err == nil:
+		// Remember the result, so that a later Run after an error does not read the segment again.
 		s.clean[segment.ID] = true
 	}
 	return false, err
@@ -131,8 +135,10 @@ func (s *Sweep) rewrite(segment storage.SettledSegment) error {
 		Keep: func(o storage.Offset, r *wire.Record) bool { return !s.match.Match(o, r) },
 		Damaged: func(c *storage.CorruptError, add func(storage.Entry) error) error {
 			if !s.lost(c) {
+				// Another replica may still repair the range, so the sweep fails and is tried again later.
 				return c
 			}
+			// An entry without a payload takes the place of the corrupt bytes, and keeps their offsets.
 			return add(storage.Entry{Base: c.Start, Records: uint32(min(c.End-c.Start, math.MaxUint32))})
 		},
 	}, s.cfg.Pause)
