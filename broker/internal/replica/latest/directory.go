@@ -103,9 +103,11 @@ func (d *directory) setKeep(n int) {
 	defer d.mu.Unlock()
 	d.keep = n
 	for key, older := range d.older {
+		// A key has len(older)+1 places, counting the newest. Trim only the keys that have more than n.
 		if len(older) < n {
 			continue
 		}
+		// Leave out removed records first, so that they take none of the n places from a live record.
 		all := slices.DeleteFunc(append(slices.Clone(older), d.newest[key]), d.isRemoved)
 		all = all[max(len(all)-n, 0):]
 		if len(all) > 0 {
@@ -140,6 +142,7 @@ func (d *directory) add(key digest, p place) {
 func (d *directory) appendOlder(older []place, before place) []place {
 	if len(older) == d.keep-1 {
 		if d.isRemoved(before) {
+			// The new place is itself the removed record to drop.
 			return older
 		}
 		at := max(slices.IndexFunc(older, d.isRemoved), 0)
@@ -235,8 +238,10 @@ func (d *directory) verdictOn(key digest, o, expired storage.Offset) verdict {
 	p, ok := d.newest[key]
 	switch {
 	case !ok || o > p.offset():
+		// The directory has not seen this record, so it cannot tell that a newer one replaces it.
 		return keepRecord
 	case p.deletion() && p.offset() < expired:
+		// The key was deleted, and the grace time is over. None of its records stays, whatever keep is.
 		if o == p.offset() {
 			return dropTombstone
 		}
@@ -270,6 +275,7 @@ func (d *directory) forget(key digest, deletion storage.Offset) {
 		delete(d.older, key)
 		return
 	}
+	// The key was written again after the tombstone. Forget only its history up to the tombstone.
 	all := d.older[key]
 	for len(all) > 0 && all[0].offset() <= deletion {
 		all = all[1:]
@@ -346,6 +352,7 @@ func (d *directory) each(visit func(newest place, older []place)) {
 		visit(p, d.older[key])
 		n++
 		if n%eachStep == 0 {
+			// Let a waiting writer in. Go allows a map to change between the steps of a range loop.
 			d.mu.RUnlock()
 			d.mu.RLock()
 		}

@@ -46,7 +46,7 @@ func digestFrom(b []byte) (d digest) {
 // holdTombstones finds the tombstones below graceEnd that must stay because of other partitions, and counts them as live
 // records. It asks the other partitions only if the pass would rewrite a segment with such tombstones. If it does not
 // ask, or gets no answer, all tombstones stay.
-func (k *Keeper) holdTombstones(dir *directory, parts []part, graceEnd storage.Offset) {
+func (k *Keeper) holdTombstones(dir *directory, parts []segmentStats, graceEnd storage.Offset) {
 	if k.cfg.Elsewhere == nil {
 		return
 	}
@@ -54,6 +54,8 @@ func (k *Keeper) holdTombstones(dir *directory, parts []part, graceEnd storage.O
 	if k.held.passes > heldPasses {
 		k.held = heldTombstones{}
 	}
+	// Make the choice on a copy, with the answer from last time. If no other tombstone would be dropped, there is no
+	// need to ask the other partitions again.
 	trial := slices.Clone(parts)
 	k.held.countAsLive(dir, trial, graceEnd)
 	choose(trial)
@@ -71,7 +73,7 @@ func (k *Keeper) holdTombstones(dir *directory, parts []part, graceEnd storage.O
 }
 
 // keepTombstones counts all tombstones as live records.
-func keepTombstones(parts []part) {
+func keepTombstones(parts []segmentStats) {
 	for i, p := range parts {
 		parts[i].live = p.live + p.expired
 		parts[i].expired = 0
@@ -79,10 +81,10 @@ func keepTombstones(parts []part) {
 }
 
 // dropsTombstones reports whether a pass would rewrite a segment that has tombstones whose grace time is over.
-func (k *Keeper) dropsTombstones(parts []part) bool {
+func (k *Keeper) dropsTombstones(parts []segmentStats) bool {
 	for from := 0; from < len(parts); {
 		to := mergeGroup(parts, from, k.cfg.Room)
-		if slices.ContainsFunc(parts[from:to], func(p part) bool { return p.expired > 0 }) {
+		if slices.ContainsFunc(parts[from:to], func(p segmentStats) bool { return p.expired > 0 }) {
 			return true
 		}
 		from = max(to, from+1)
@@ -96,7 +98,7 @@ func strippable(r *wire.Record) bool { return len(r.Key) > 0 && len(r.Value) > 3
 
 // countAsLive moves the held tombstones from the expired to the live records of their segments. If such a tombstone is
 // still an expired value on the disk, it chooses the segment for a rewrite.
-func (h *heldTombstones) countAsLive(dir *directory, parts []part, graceEnd storage.Offset) {
+func (h *heldTombstones) countAsLive(dir *directory, parts []segmentStats, graceEnd storage.Offset) {
 	for key := range h.keys {
 		all := dir.get(key)
 		if len(all) == 0 || !all[0].deletion() || all[0].offset() >= graceEnd {

@@ -34,7 +34,7 @@ func (k *Keeper) Erase(e Erasing) error {
 }
 
 // choose marks the segments that the erasure has to rewrite. e may be nil.
-func (e *Erasing) choose(parts []part) error {
+func (e *Erasing) choose(parts []segmentStats) error {
 	if e == nil {
 		return nil
 	}

@@ -57,13 +57,17 @@ func (k *Keeper) Read(key []byte, subject string, page Page) (runs []*wire.Run, 
 	if k.cfg.Removed != nil {
 		places = slices.DeleteFunc(places, func(p place) bool { return k.cfg.Removed(p.offset()) })
 	}
+	// The loop goes from the newest record to the oldest. oldest is the offset of the last record that it has added,
+	// which is where the next page continues.
 	var oldest storage.Offset
 	for i, p := range places[:min(n, len(places))] {
 		if below > 0 && p.offset() >= below {
+			// An earlier page had this record.
 			continue
 		}
 		run, err := k.fetch(key, subject, p.offset(), page.Largest)
 		if _, large := errors.AsType[*storage.LargeError](err); large && len(runs) > 0 {
+			// The large record becomes the first of the next page, to which the caller's Largest applies.
 			next = oldest
 			break
 		}
@@ -86,6 +90,7 @@ func (k *Keeper) Read(key []byte, subject string, page Page) (runs []*wire.Run, 
 		}
 		runs = append(runs, run)
 		oldest = p.offset()
+		// Only the first record of a page may come from a large entry.
 		page.Largest = min(page.Largest, storage.LargeEntry)
 	}
 	slices.Reverse(runs)
@@ -101,7 +106,7 @@ func (k *Keeper) checkComplete(dir *directory, places []place, n int) error {
 	if err := k.cfg.Missing(oldestOf(places, 1)); err != nil {
 		return err
 	}
-	return k.firstRepairable(dir, oldestOf(places, min(n, dir.kept())))
+	return k.checkNoRepairPending(dir, oldestOf(places, min(n, dir.kept())))
 }
 
 // oldestOf returns the offset of the oldest of the first n places; 0 if there are fewer.
@@ -120,9 +125,9 @@ func (k *Keeper) lastUnread(dir *directory, from storage.Offset) *storage.Corrup
 	return nil
 }
 
-// firstRepairable returns the first corrupt range from an offset on whose keys are unknown here, and that another
-// replica may be able to repair. It returns nil if there is none.
-func (k *Keeper) firstRepairable(dir *directory, from storage.Offset) error {
+// checkNoRepairPending returns an error while a read from an offset on should wait for a repair. The error is the first
+// corrupt range whose keys are unknown here, and of which another replica may have a good copy.
+func (k *Keeper) checkNoRepairPending(dir *directory, from storage.Offset) error {
 	for _, damage := range dir.unreadFrom(max(from, k.part.LogStart())) {
 		if !k.cfg.Lost(damage) {
 			return damage

@@ -226,6 +226,7 @@ func (k *Keeper) advance() (*directory, error) {
 		k.at = k.part.LogStart()
 		k.started = true
 		if err := k.load(); err != nil {
+			// The directory is incomplete, so the next call must start over.
 			k.started = false
 			return nil, err
 		}
@@ -236,6 +237,7 @@ func (k *Keeper) advance() (*directory, error) {
 		}
 	}
 	if now := k.current.Load(); now == nil || now.dir != k.dir || now.at != k.at {
+		// Publish the new position to Find, which cannot wait for k.mu.
 		k.chargeLocked()
 		k.current.Store(&progress{dir: k.dir, at: k.at, restored: k.restored})
 	}
@@ -255,6 +257,8 @@ func (k *Keeper) load() error {
 		if s.End <= k.at {
 			continue
 		}
+		// Hints describe a whole segment, so they are no use for one that begins below k.at. If they can be neither
+		// read nor rebuilt, the code after this block reads the records instead.
 		if s.Compacted && s.Base >= k.at {
 			b, err := k.part.Log().Hints(s.ID)
 			if err != nil {
@@ -286,12 +290,15 @@ func (k *Keeper) readLog(end storage.Offset, count *uint64) error {
 	for k.at < end {
 		entries, err := r.Next(end, advanceBytes)
 		if damage, ok := errors.AsType[*storage.CorruptError](err); ok && damage.End > k.at {
+			// Skip the corrupt range, so that the keys after it stay readable. The directory remembers the range,
+			// because it may hold a newer record of any key (see checkComplete).
 			k.dir.addUnread(damage)
 			k.at = min(damage.End, end)
 			r.Seek(k.at)
 			continue
 		}
 		if errors.Is(err, storage.ErrOutOfRange) && k.part.Log().Bounds().Start > k.at {
+			// The log start has passed the reader. Continue at the first record that is left.
 			k.at = k.part.Log().Bounds().Start
 			r.Seek(k.at)
 			continue
@@ -304,6 +311,8 @@ func (k *Keeper) readLog(end storage.Offset, count *uint64) error {
 				if count != nil {
 					*count++
 				}
+				// The reader returns whole entries, which may reach outside [k.at, end). The directory must get each
+				// record once, in the order of offsets.
 				if o >= k.at && o < end {
 					keys := k.dir.size()
 					k.dir.add(digestOf(KeyOf(rec)), placeOf(o, Deletes(rec)))

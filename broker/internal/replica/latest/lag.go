@@ -24,15 +24,15 @@ var noLag = lagWindow{from: math.MaxInt64}
 func (l lagWindow) holds(key digest, o storage.Offset) bool { return o >= max(l.from, l.erased[key]) }
 
 // pastLag returns how many of the first segments are past the compaction lag.
-func pastLag(parts []part) int {
-	if i := slices.IndexFunc(parts, func(p part) bool { return p.withinLag }); i >= 0 {
+func pastLag(parts []segmentStats) int {
+	if i := slices.IndexFunc(parts, func(p segmentStats) bool { return p.withinLag }); i >= 0 {
 		return i
 	}
 	return len(parts)
 }
 
 // findLagWindow returns which replaced records stay. erase is nil, or has already chosen its segments.
-func (k *Keeper) findLagWindow(parts []part, erase *Erasing) (lagWindow, error) {
+func (k *Keeper) findLagWindow(parts []segmentStats, erase *Erasing) (lagWindow, error) {
 	past := pastLag(parts)
 	if past == len(parts) {
 		return noLag, nil

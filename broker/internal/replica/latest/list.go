@@ -16,7 +16,9 @@ type Listing struct {
 	Filter   string // of subjects
 	KeysOnly bool   // without values
 	MaxBytes int    // the result ends with the batch that reaches this size
-	Largest  int    // as storage.Reader.Largest. List fails with a *storage.LargeError only if it has not advanced
+	// Largest limits the size of an entry, as storage.Reader.Largest does. List stops before a larger entry. If that is
+	// the first entry that List reads, it fails with a *storage.LargeError.
+	Largest int
 
 	Subjects interface{ Allows(subject []byte) bool } // selects among the subjects that Filter matches; nil: all
 }
@@ -28,8 +30,10 @@ func (l *Listing) wants(subject []byte) bool {
 // lister reads records for List.
 type lister struct {
 	Listing
-	part       *raft.Partition
-	dir        *directory
+	part *raft.Partition
+	dir  *directory
+	// from is the next offset to examine: runs has the results for the offsets before it. high is the high watermark at
+	// the start of the call.
 	from, high storage.Offset
 	now        int64  // as for Record.Expired; 0 if no record can expire
 	raw        []byte // for decompressing
@@ -46,7 +50,9 @@ func (k *Keeper) List(from storage.Offset, what Listing) (runs []wire.Run, next,
 	high = k.part.HighWatermark() // first, so the directory has all records below it
 	dir, err := k.advance()
 	if err == nil {
-		err = k.firstRepairable(dir, from) // records before the damage may have been replaced there
+		// A corrupt range may hold a newer record of any key, so List could return a replaced record as the newest. It
+		// fails until the range is repaired, unless no replica has a good copy.
+		err = k.checkNoRepairPending(dir, from)
 	}
 	if err != nil {
 		return nil, from, high, err
@@ -65,11 +71,13 @@ func (k *Keeper) List(from storage.Offset, what Listing) (runs []wire.Run, next,
 	for read := 0; l.from < high && l.size < what.MaxBytes && read < listBytes; {
 		entries, err := r.Next(high, min(advanceBytes, what.MaxBytes-l.size))
 		if errors.Is(err, storage.ErrOutOfRange) && k.part.LogStart() > l.from {
+			// The log start has passed the reader since List began. Continue at the first record that is left.
 			l.from = k.part.LogStart()
 			r.Seek(l.from)
 			continue
 		}
 		if _, large := errors.AsType[*storage.LargeError](err); large && read > 0 {
+			// Return what has been read. The caller's next call begins at the large entry, and gets the error.
 			break
 		}
 		if err != nil {
@@ -98,10 +106,12 @@ func (l *lister) addEntry(e storage.Entry) (full bool, err error) {
 			return false, err
 		}
 		if l.size >= l.MaxBytes {
+			// The next call resumes at this batch. max keeps it from going back, if List began after base.
 			l.from = max(l.from, base)
 			return true, nil
 		}
 		rest = rest[len(b.Bytes):]
+		// A mixed batch has several subjects, so addBatch filters its records one by one.
 		if b.Mixed() || l.wants(b.Subject) {
 			if err := l.addBatch(&b, base, e); err != nil {
 				return false, err
@@ -109,7 +119,8 @@ func (l *lister) addEntry(e storage.Entry) (full bool, err error) {
 		}
 		base += storage.Offset(b.Span)
 	}
-	l.from = min(max(l.from, e.Base+storage.Offset(e.Records)), l.high) // the last offsets of an entry may be free
+	// Advance to the end of the entry, not of its last batch: the last offsets of an entry may have no records.
+	l.from = min(max(l.from, e.Base+storage.Offset(e.Records)), l.high)
 	return false, nil
 }
 
@@ -127,7 +138,9 @@ func (l *lister) addBatch(b *wire.Batch, base storage.Offset, e storage.Entry) e
 		selected := at >= l.from && at < l.high && (!b.Mixed() || l.wants(rec.Subject))
 		isNewest := selected && l.dir.newestBelow(digestOf(KeyOf(rec)), at, l.high)
 		keep = isNewest && (l.now == 0 || !rec.Expired(l.part.StoredAt(at, e.Time, l.now), l.now))
-		return keep, !l.KeysOnly || hasDeletedHeader(rec) // without its value, a marked record would delete the key
+		// A record with DeletedHeader keeps its value even for KeysOnly. With that header and an empty value, the
+		// reader would take the record for a tombstone.
+		return keep, !l.KeysOnly || hasDeletedHeader(rec)
 	})
 	if len(out) > 0 {
 		l.runs = append(l.runs, wire.Run{Base: uint64(base), Epoch: uint64(e.Term), Time: uint64(e.Time), Batches: out})

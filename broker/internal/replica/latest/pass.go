@@ -28,10 +28,10 @@ type Result struct {
 	Bytes    int64  // by which the log is smaller
 }
 
-// part is a settled segment, with the numbers of its records that stay and that may be removed. A segment is settled
-// once Raft no longer needs its entries, so that compaction may rewrite it. The numbers come from the directory, the
-// in-memory index of the newest records of each key.
-type part struct {
+// segmentStats is a settled segment, with the numbers of its records that stay and that may be removed. A segment is
+// settled once Raft no longer needs its entries, so that compaction may rewrite it. The numbers come from the
+// directory, the in-memory index of the newest records of each key.
+type segmentStats struct {
 	storage.SettledSegment
 	total uint64 // records in it
 	live  uint64 // records that stay
@@ -49,10 +49,10 @@ type part struct {
 
 // dead returns the number of records that newer ones have replaced. live is never above total, except for a moment
 // after retention has removed records.
-func (p *part) dead() uint64 { return p.total - min(p.total, p.live+p.expired) }
+func (p *segmentStats) dead() uint64 { return p.total - min(p.total, p.live+p.expired) }
 
 // removable returns the number of records that a Pass would remove.
-func (p *part) removable() uint64 {
+func (p *segmentStats) removable() uint64 {
 	if p.damaged {
 		return 0
 	}
@@ -62,11 +62,11 @@ func (p *part) removable() uint64 {
 // content is what a compacted segment has.
 type content struct {
 	records uint64
-	stuck   []digest // see part
+	stuck   []digest // see segmentStats
 }
 
 // liveBytes returns about how many bytes of the segment stay.
-func (p *part) liveBytes() int64 {
+func (p *segmentStats) liveBytes() int64 {
 	if p.total == 0 {
 		return 0
 	}
@@ -102,6 +102,7 @@ func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
 		return done, err
 	}
 	if k.part.KeepsTombstones() || k.scans.hold(graceEnd, time.Now()) {
+		// A copying replica or a scan still needs the tombstones, so they are no reason to rewrite a segment.
 		keepTombstones(parts)
 	}
 	if erase == nil {
@@ -131,6 +132,8 @@ func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
 		before := parts[from:to]
 		after, err := k.rewrite(dir, before, graceEnd, lag, keysBefore(parts[:from]), erase, nil)
 		if err != nil && erase != nil {
+			// An erasure reports every error, because it must not count as done. A plain pass skips what it cannot
+			// rewrite.
 			return done, err
 		}
 		if errors.Is(err, storage.ErrNotFound) { // retention has removed a segment
@@ -138,13 +141,17 @@ func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
 		}
 		if damage, ok := errors.AsType[*storage.CorruptError](err); ok { // leave this segment out until it is repaired
 			k.cfg.Damaged(damage)
-			i := slices.IndexFunc(before, func(p part) bool { return damage.Start >= p.Base && damage.Start < p.End })
+			i := slices.IndexFunc(before, func(p segmentStats) bool {
+				return damage.Start >= p.Base && damage.Start < p.End
+			})
 			if i >= 0 && !before[i].damaged {
+				// Try again from the same segment. mergeGroup now ends the group before the corrupt one.
 				before[i].damaged = true
 				before[i].chosen = false
 				k.damaged[before[i].ID] = true
 				continue
 			}
+			// No further segment can be marked, so a retry would fail in the same way. Skip the whole group.
 			from = to
 			continue
 		}
@@ -159,6 +166,8 @@ func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
 		}
 		done.Removed -= min(after.total, done.Removed)
 		done.Bytes -= after.Bytes
+		// Later groups must see the new segment among their predecessors: keysBefore decides by them which tombstones
+		// may be dropped.
 		parts = slices.Replace(parts, from, to, after)
 		from++
 	}
@@ -167,7 +176,7 @@ func (k *Keeper) pass(erase *Erasing) (done Result, err error) {
 
 // surveySegments returns the settled segments, with the number of records that stay in each. Tombstones below the
 // offset graceEnd may be dropped: their segments have no record within the grace time.
-func (k *Keeper) surveySegments(dir *directory) (parts []part, graceEnd storage.Offset, err error) {
+func (k *Keeper) surveySegments(dir *directory) (parts []segmentStats, graceEnd storage.Offset, err error) {
 	grace := max(k.cfg.Grace, k.cfg.LongerGrace())
 	keeps := k.cfg.KeepsReplaced()
 	for _, s := range k.part.Log().Settled() {
@@ -179,19 +188,21 @@ func (k *Keeper) surveySegments(dir *directory) (parts []part, graceEnd storage.
 			return nil, 0, err
 		}
 		young := n.records > 0 && (keeps || k.cfg.Young(s.End-1, s.LastRecord))
-		parts = append(parts, part{
+		parts = append(parts, segmentStats{
 			SettledSegment: s,
 			withinLag:      young,
 			total:          n.records,
 			stuck:          n.stuck,
 			damaged:        k.damaged[s.ID],
 		})
+		// graceEnd covers a prefix of the log. It stops for good at the first segment that is still within the grace
+		// time.
 		allEarlierExpired := len(parts) == 1 || graceEnd == s.Base
 		if allEarlierExpired && !young && !k.cfg.ClockDoubt() && k.part.Outlived(s.End-1, s.LastRecord, grace) {
 			graceEnd = s.End
 		}
 	}
-	partAt := func(p place) *part {
+	partAt := func(p place) *segmentStats {
 		i := sort.Search(len(parts), func(i int) bool { return parts[i].End > p.offset() })
 		if i == len(parts) || parts[i].Base > p.offset() {
 			return nil
@@ -201,6 +212,7 @@ func (k *Keeper) surveySegments(dir *directory) (parts []part, graceEnd storage.
 	dir.each(func(newest place, older []place) {
 		in := partAt(newest)
 		if in != nil && newest.deletion() && newest.offset() < graceEnd {
+			// The older records of a deleted key are not counted, so they are removable.
 			in.expired++
 			return
 		}
@@ -245,7 +257,7 @@ func (k *Keeper) contentOf(s storage.SettledSegment) (content, error) {
 }
 
 // choose marks the segments to be rewritten.
-func choose(parts []part) {
+func choose(parts []segmentStats) {
 	lastWithTombstones := 0 // its tombstones can be dropped only if no earlier segment has removable records
 	for i := range parts {
 		p := &parts[i]
@@ -254,11 +266,13 @@ func choose(parts []part) {
 		if neverCompacted || halfRemovable {
 			p.chosen = true
 		}
+		// Dropping the expired tombstones would make at least half of the segment removable.
 		if p.expired > 0 && !p.damaged && 2*(p.removable()+p.expired) >= p.total {
 			p.chosen = true
 			lastWithTombstones = i
 		}
 	}
+	// Also rewrite the earlier segments that have any removable record, which would keep those tombstones in place.
 	for i := range parts[:lastWithTombstones] {
 		parts[i].chosen = parts[i].chosen || parts[i].removable() > 0
 	}
@@ -267,7 +281,7 @@ func choose(parts []part) {
 // mergeGroup returns the end of the segments from parts[from] on that are to be rewritten into one, or from if there is
 // nothing to do. It includes segments that are not chosen only if they are small, because one larger segment is better
 // than many small ones. It merges only as much as the disk has room for.
-func mergeGroup(parts []part, from int, room func(bytes int64) bool) (to int) {
+func mergeGroup(parts []segmentStats, from int, room func(bytes int64) bool) (to int) {
 	var liveBytes, diskBytes int64
 	chosen := false
 	for to = from; to < len(parts); to++ {
@@ -281,6 +295,7 @@ func mergeGroup(parts []part, from int, room func(bytes int64) bool) (to int) {
 		}
 		chosen = chosen || p.chosen
 	}
+	// A group without a chosen segment is worth rewriting only if it merges enough small ones.
 	if !chosen && to-from < smallSegments {
 		return from
 	}
@@ -288,7 +303,7 @@ func mergeGroup(parts []part, from int, room func(bytes int64) bool) (to int) {
 }
 
 // keysBefore returns the keys of which the segments may still have replaced records, or nil if these may be any keys.
-func keysBefore(parts []part) map[digest]bool {
+func keysBefore(parts []segmentStats) map[digest]bool {
 	keys := make(map[digest]bool)
 	for i := range parts {
 		if parts[i].removable() > 0 || parts[i].damaged {
@@ -310,9 +325,9 @@ func keysBefore(parts []part) map[digest]bool {
 //   - erase is nil unless this is an erasure.
 //   - lost is nil unless this is a repair. It fetches the records of corrupt ranges from another replica.
 func (k *Keeper) rewrite(
-	dir *directory, old []part, graceEnd storage.Offset, lag lagWindow,
+	dir *directory, old []segmentStats, graceEnd storage.Offset, lag lagWindow,
 	olderKeys map[digest]bool, erase *Erasing, lost *lostRecords,
-) (part, error) {
+) (segmentStats, error) {
 	type keyedOffset struct {
 		key digest
 		at  storage.Offset
@@ -325,7 +340,7 @@ func (k *Keeper) rewrite(
 		erased            []keyedOffset
 		stripped          []keyedOffset // expired values that become tombstones
 		fetched           []keyedOffset // tombstones from another replica, which may have stripped them
-		after             part
+		after             segmentStats
 	)
 	for _, p := range old {
 		segments = append(segments, p.SettledSegment)
@@ -333,14 +348,14 @@ func (k *Keeper) rewrite(
 	if erase != nil && erase.Guard != nil {
 		defer k.part.HoldCopies()()
 		if err := erase.Guard(); err != nil {
-			return part{}, err
+			return segmentStats{}, err
 		}
 	}
 	began := k.cfg.Clock()
 	dropsTombstones := false
 	// An erasure leaves tombstones to the next Pass. So does a repair, which may wait for other replicas.
 	mayDrop := erase == nil && lost == nil && !k.scans.hold(graceEnd, time.Now())
-	if mayDrop && slices.ContainsFunc(old, func(p part) bool { return p.expired > 0 }) {
+	if mayDrop && slices.ContainsFunc(old, func(p segmentStats) bool { return p.expired > 0 }) {
 		var end func()
 		end, dropsTombstones = k.part.BeginTombstoneDrop()
 		if dropsTombstones {
@@ -374,6 +389,8 @@ func (k *Keeper) rewrite(
 			}
 			return false
 		case dropTombstone:
+			// Drop the tombstone only if it hides nothing: no older record of its key is left in this log (olderKeys)
+			// or in another partition (k.held).
 			if dropsTombstones && olderKeys != nil && !olderKeys[key] && !k.held.keys[key] {
 				droppedTombstones = append(droppedTombstones, keyedOffset{key, o})
 				k.drops.note(drop{at: began, end: o + 1}) // before a reader can pass the gap
@@ -439,6 +456,7 @@ func (k *Keeper) rewrite(
 			}
 			hintsComplete = hintsComplete && k.copyHints(&newHints, segments, damage)
 			after.damaged = true
+			// The lost records may be of any key, so no later tombstone may be dropped.
 			olderKeys = nil
 			return add(storage.Entry{Base: damage.Start, Records: uint32(min(damage.End-damage.Start, math.MaxUint32))})
 		}
@@ -446,7 +464,7 @@ func (k *Keeper) rewrite(
 
 	left, err := k.part.Rewrite(segments, how, k.cfg.Pause)
 	if err != nil {
-		return part{}, err
+		return segmentStats{}, err
 	}
 
 	// The new segment is in place. Update the directory, the cache and the hints.
@@ -484,6 +502,7 @@ func (k *Keeper) rewrite(
 		return after, nil
 	}
 	err = k.part.Log().SaveHints(after.ID, newHints.encode(content{records: left, stuck: after.stuck}))
+	// Hints are optional: without them, a restart reads the segment's records.
 	if err != nil && !errors.Is(err, storage.ErrNotFound) && !errors.Is(err, storage.ErrTooLarge) {
 		return after, fmt.Errorf("latest: saving the hints of a segment: %w", err)
 	}
