@@ -139,6 +139,7 @@ func (p *partition) Read(ctx context.Context, from, to storage.Offset, size int)
 		first := sort.Search(len(all), func(i int) bool { return all[i].offset >= at })
 		for i := first; i < len(all) && all[i].offset < to; i++ {
 			if len(batches)+len(all[i].bytes) > size {
+				// The backup has more bytes for these offsets than the leader's batches have.
 				return nil, raft.ErrSeedDiffers
 			}
 			batches = append(batches, all[i].bytes...)
@@ -167,10 +168,13 @@ func (p *partition) Skip(from storage.Offset, why error) storage.Offset {
 	case errors.Is(why, errNoPart):
 		return p.skipGap(p.at)
 	case errors.Is(why, raft.ErrSeedDiffers):
+		// The difference may be anywhere in the range that was read, so skip the part at its start.
 		return p.skipPart(from, why)
 	case errors.Is(why, archive.ErrCorrupt), errors.Is(why, archive.ErrVersion), errors.Is(why, objects.ErrNotFound):
+		// Only the part that failed to load is bad.
 		return p.skipPart(p.at, why)
 	case !errors.Is(why, errPaused):
+		// The store itself has failed. Stop using it for all partitions of the node.
 		p.store.beginPause(why)
 	}
 	return raft.SeedEnd
