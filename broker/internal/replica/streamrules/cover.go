@@ -74,6 +74,7 @@ func (s *Stream) coverConcurrently(from uint64) error {
 		case err != nil && (!b.closed.Load() || s.closed.Load()):
 			return err // but if only the build is closed, another caller has closed it, so try again
 		}
+		// Builds that begin inside the index can add nothing to it.
 		s.closeBuilds(s.from.Load())
 	}
 }
@@ -206,25 +207,28 @@ func (s *Stream) finishBuild(b *Stream) error {
 	if s.from.Load() <= b.from.Load() { // the index has grown while the caller waited
 		return nil
 	}
-	for range 2 { // the second round reads what has come during the first
-		m, err := s.currentState()
+	// Do most of the reading without s.reading, so that the old index keeps serving. The first round reads the log, and
+	// the second reads what has arrived during the first.
+	for range 2 {
+		state, err := s.currentState()
 		if err == nil {
-			err = b.update(m, nil)
+			err = b.update(state, nil)
 		}
 		if err != nil {
 			return err
 		}
 	}
+	// From here on the old index stands still, and both are brought to the same state before the swap.
 	s.reading.Lock()
 	defer s.reading.Unlock()
-	m, err := s.currentState()
+	state, err := s.currentState()
 	if err != nil || s.from.Load() <= b.from.Load() {
 		return err
 	}
 	if s.reader != nil {
-		_ = s.update(m, nil) // this only counts exactly what the cursors have missed
+		_ = s.update(state, nil) // this only counts exactly what the cursors have missed
 	}
-	if err := b.update(m, nil); err != nil {
+	if err := b.update(state, nil); err != nil {
 		return err
 	}
 	s.Mu.Lock()

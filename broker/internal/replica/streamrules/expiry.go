@@ -91,11 +91,14 @@ func (s *Stream) trackExpiry(r *Rules, rec *Record, subject *subjectindex.Subjec
 		return
 	}
 	var ttlMs int64
-	if r.stream.KeepLatest == 0 { // otherwise readers get a deletion in its place
+	// In a compacted stream, a record whose native time to live is over becomes a tombstone, and stays in the index.
+	if r.stream.KeepLatest == 0 {
 		ttlMs = rec.TTL()
 	}
 	if ttl, ok := ParseTTL(string(h.ttl)); ok && r.TTL && ttl > 0 && ttl != Never {
-		if r.perSubject() != 1 { // otherwise a marker could outlast the newer record that replaces it
+		// Raise the time to live to that of markers. A marker could otherwise outlast the newer record that follows it.
+		// With one record for each subject, the newer record removes the marker anyway.
+		if r.perSubject() != 1 {
 			ttl = max(ttl, r.Markers.Truncate(time.Second))
 		}
 		if ttlMs == 0 || ttl.Milliseconds() < ttlMs {

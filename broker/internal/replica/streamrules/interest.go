@@ -56,6 +56,7 @@ func (s *Stream) learnInterest(r *Rules) {
 	if i.reviewed == nil {
 		i.reviewed = make(map[uint64]Consumer)
 	}
+	// Only add filters here. Records have been kept for the old ones too, and reviewInterest has to find those records.
 	for _, c := range i.present {
 		known := i.reviewed[c.ID]
 		for _, f := range c.Filters {
@@ -97,6 +98,7 @@ func (s *Stream) reviewInterest(from uint64) error {
 			before := i.reviewed[c.ID].Left
 			seen[c.ID] = c
 			if before == nil {
+				// This is the consumer's first review, so any record may have been acked.
 				before = offsets.Set{{End: x.Next}}
 			}
 			for _, acked := range before.Without(c.Left) {

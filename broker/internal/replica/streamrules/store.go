@@ -53,6 +53,8 @@ func (s *Stream) collectDrops(from uint64, withAged bool) (d dropped, err error)
 		if !s.storesLocked(r) {
 			return
 		}
+		// A stored drop is permanent, so drops that depend on the time need a trusted clock. The limits by size and
+		// number do not. With times to live, any unstored drop may be an expiry, so all of them wait.
 		d.below = s.limitDroppedBelow
 		if withAged && trusted {
 			d.below = x.Deleted
@@ -77,6 +79,7 @@ func (s *Stream) saveDrops(d dropped, remove func(offsets.Set) error) (err error
 		err = remove(d.records)
 	}
 	if err != nil {
+		// collectDrops has cleared the flag. Set it again, so that Tend retries.
 		s.Mu.Lock()
 		defer s.Mu.Unlock()
 		s.hasUnstoredDrops = true

@@ -162,24 +162,26 @@ type logState struct {
 }
 
 // currentState returns the current logState.
-func (s *Stream) currentState() (m logState, err error) {
+func (s *Stream) currentState() (state logState, err error) {
 	r := s.Rules()
 	now, trusted := s.log.Now()
 	if s.closed.Load() || now.UnixMilli() < s.minValidTime.Load() {
-		return m, ErrClosed
+		return state, ErrClosed
 	}
+	// Records are about to expire by a clock that may be wrong. Remember its time, so that the Stream becomes stale if
+	// the clock is set back; see minValidTime.
 	if !trusted && r.Stores() && (r.TTL || r.limits.MaxAge > 0) {
 		s.minValidTime.Store(now.Add(-time.Minute).UnixMilli())
 	}
-	m.start, m.end, m.bytes = s.log.Bounds()
+	state.start, state.end, state.bytes = s.log.Bounds()
 	if r.limits.MaxAge > 0 {
-		m.firstUnexpired, err = s.log.OffsetAt(now.Add(-r.limits.MaxAge).UnixMilli())
-		m.firstUnexpired = max(m.firstUnexpired, s.log.AgedBelow(r.limits.MaxAge))
+		state.firstUnexpired, err = s.log.OffsetAt(now.Add(-r.limits.MaxAge).UnixMilli())
+		state.firstUnexpired = max(state.firstUnexpired, s.log.AgedBelow(r.limits.MaxAge))
 	}
-	m.rules = r
-	m.now = now.UnixMilli()
-	m.firstUnexpired = max(m.start, min(m.firstUnexpired, m.end))
-	return m, err
+	state.rules = r
+	state.now = now.UnixMilli()
+	state.firstUnexpired = max(state.start, min(state.firstUnexpired, state.end))
+	return state, err
 }
 
 // ErrClosed is the error of a Stream that Streams has closed.
@@ -201,34 +203,35 @@ func (s *Stream) LookFrom(from uint64, f func(*subjectindex.Index)) error {
 	}
 	s.reading.Lock()
 	defer s.reading.Unlock()
-	m, err := s.currentState()
+	state, err := s.currentState()
 	if err != nil {
 		return err
 	}
-	return s.update(m, f)
+	return s.update(state, f)
 }
 
-// update brings the index up to the state m, and calls f unless it is nil. The caller holds reading.
-func (s *Stream) update(m logState, f func(*subjectindex.Index)) (err error) {
+// update brings the index up to state, and calls f unless it is nil. The caller holds reading.
+func (s *Stream) update(state logState, f func(*subjectindex.Index)) (err error) {
 	if s.closed.Load() {
 		return ErrClosed
 	}
-	r := m.rules
+	r := state.rules
 	x := s.Index
-	s.prepareRead(r, m.start, m.firstUnexpired, m.end)
+	s.prepareRead(r, state.start, state.firstUnexpired, state.end)
 	s.forgetDismissed(r)
-	s.setClock(m.now)
+	s.setClock(state.now)
 	defer s.reader.Leave() // an erasure waits for every reader of the file
 	err = s.forgetErased()
 	if err == nil {
-		err = s.read(r, m.end)
+		err = s.read(r, state.end)
 	}
 	s.Mu.Lock()
 	defer s.Mu.Unlock()
+	// Expire only after a complete read, and call f only then: after an error, the index lacks the newest records.
 	if err == nil {
-		s.expire(r, m.now)
-		s.expireBelow(r, m.firstUnexpired)
-		x.NoteDeleted(m.start, m.firstUnexpired)
+		s.expire(r, state.now)
+		s.expireBelow(r, state.firstUnexpired)
+		x.NoteDeleted(state.start, state.firstUnexpired)
 	}
 	s.applyLimits(r)
 	s.applyLimitsToHistory(r)
@@ -252,6 +255,7 @@ func (s *Stream) memoryBytes() int64 {
 // prepareRead applies removals, the new log start and changed rules to the index, before it reads new records.
 func (s *Stream) prepareRead(r *Rules, start, firstUnexpired, end uint64) {
 	if s.reader == nil {
+		// The first call opens the reader, and subscribes to the removals.
 		s.reader = s.log.Reader(start)
 		s.erasures = s.log.Erasures()
 		s.stop = s.log.FollowRemovals(s.removed.add)
@@ -269,6 +273,7 @@ func (s *Stream) prepareRead(r *Rules, start, firstUnexpired, end uint64) {
 		x.Missed = s.log.Missed
 	}
 	x.NoteDropped(r.configured && !s.replacesByKey)
+	// The log has these removals, so they no longer count as drops that have to be stored.
 	for _, gone := range removed {
 		x.Stored(gone)
 	}
@@ -280,6 +285,7 @@ func (s *Stream) prepareRead(r *Rules, start, firstUnexpired, end uint64) {
 	x.Stored(offsets.Range{End: start})
 	x.Trim(first)
 	x.From = min(s.from.Load(), end)
+	// The index reaches back to the log start, so it covers the entire stream. From is 0 in that case.
 	if x.From <= start {
 		x.From = 0
 	}
@@ -329,6 +335,7 @@ func (s *Stream) read(r *Rules, end uint64) error {
 			}
 		})
 		if errors.Is(err, ErrLost) && next > x.Next {
+			// The records up to next are lost, and their subjects are unknown. Note that, and read on after them.
 			x.PassLost(next)
 			err = nil
 		}
@@ -356,6 +363,8 @@ func (s *Stream) add(r *Rules, rec *Record) {
 	s.lastTime = rec.Stored
 	h := headersOf(rec)
 	if r.stream.KeepLatest > 0 && rec.HasKey() && !s.replacesByKey {
+		// Compaction replaces records by their keys, and the index knows only subjects. So from the first key on, the
+		// drops of the index are not stored in the log.
 		s.replacesByKey = true
 		x.NoteDropped(false)
 	}
@@ -369,6 +378,7 @@ func (s *Stream) add(r *Rules, rec *Record) {
 		}
 	}
 	if s.enforcesInterest(r) && !s.interest.matches(string(rec.Subject)) {
+		// No consumer wants this subject, so an interest stream does not hold the record.
 		x.Skip(rec.Offset)
 		s.hasUnstoredDrops = true
 	} else {
@@ -382,6 +392,7 @@ func (s *Stream) add(r *Rules, rec *Record) {
 		s.applyLimits(r)
 	}
 	switch {
+	// The stream does not allow rollups, and the header has no effect.
 	case !r.Rollups:
 	case string(h.rollup) == "all":
 		for at := range x.In(0, rec.Offset) {
@@ -470,6 +481,7 @@ func (s *Stream) forgetErased() error {
 	s.Mu.Lock()
 	at := x.Oldest()
 	s.Mu.Unlock()
+	// Walk the index and the log side by side. The offsets that the reader jumps over have no record any more.
 	for s.reader.Seek(at); at < x.Next; {
 		s.Mu.Lock()
 		next, err := s.reader.Next(func(rec *Record) {
@@ -482,6 +494,7 @@ func (s *Stream) forgetErased() error {
 		s.Mu.Unlock()
 		at = next
 		if err != nil && !errors.Is(err, ErrLost) {
+			// A lost range is no error here. Its records stay in the index, as nothing shows that they were erased.
 			return err
 		}
 	}
