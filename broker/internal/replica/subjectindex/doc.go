@@ -1,3 +1,3 @@
-// Package subjectindex knows the subject of each record that a stream holds, and where the consumers of NATS clients
-// are. It lives in memory, and does no I/O. It is not safe for concurrent use.
+// Package subjectindex knows the subject of each record that a stream holds, and the positions of the consumers of NATS
+// clients. It lives in memory, and does no I/O. It is not safe for concurrent use.
 package subjectindex

@@ -16,6 +16,7 @@ func (x *Index) Oldest() uint64 {
 // Floor returns an offset below which the stream holds no record. It equals Oldest if the index covers the entire
 // stream.
 func (x *Index) Floor() uint64 {
+	// The index has not read [Deleted, From), which may have records.
 	if x.From > x.Deleted {
 		return x.Deleted
 	}
@@ -60,6 +61,7 @@ func (x *Index) Count(from uint64, want *Selection) (n uint64) {
 		switch entireBlock := at == b.first; {
 		case b.visible == 0:
 		case b.subjectIDs == nil:
+			// All offsets of the block have a record with the same subject.
 			if want.Wants(x, b.commonID) {
 				n += end - at
 			}
@@ -89,6 +91,7 @@ func (x *Index) Each(want *Selection, visit func(*Subject)) {
 // Newest returns the newest record that the selection wants.
 func (x *Index) Newest(want *Selection) (offset uint64, found bool) {
 	if want != nil && len(want.filters) == 1 {
+		// A single filter without wildcards matches one subject at most, so a lookup replaces the scan.
 		if id := x.ByName[want.filters[0]]; id != 0 || wire.ValidSubject(want.filters[0]) == nil {
 			return x.Names[id].Last, id != 0
 		}
@@ -106,6 +109,8 @@ func (x *Index) Newest(want *Selection) (offset uint64, found bool) {
 func (x *Index) Offsets(filter string, below uint64) (all []uint64) {
 	if id := x.ByName[filter]; id != 0 { // no other subject matches, so the search can begin at its last record
 		s := &x.Names[id]
+		// With a limit for each subject, recent has all the offsets, and the loop does not run. Without one, recent is
+		// empty, and the loop collects the offsets from the newest backwards.
 		all = slices.Clone(s.recent)
 		for at := s.Last; uint64(len(all)) < s.Count; at = x.previousOf(at, id) {
 			all = append(all, at)
@@ -118,6 +123,7 @@ func (x *Index) Offsets(filter string, below uint64) (all []uint64) {
 		return all[:end]
 	}
 	if wire.ValidSubject(filter) == nil {
+		// The filter has no wildcard, and the index does not have that subject.
 		return nil
 	}
 	want := NewSelection(filter)
@@ -131,6 +137,7 @@ func (x *Index) Offsets(filter string, below uint64) (all []uint64) {
 func (x *Index) previousOf(offset uint64, id uint32) uint64 {
 	for offset--; x.At(offset) != id; offset-- {
 		if b, _ := x.locate(offset); b.subjectIDs == nil {
+			// The whole block has another subject, or none. Skip to its start.
 			offset = b.first
 		}
 	}

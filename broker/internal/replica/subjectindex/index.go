@@ -78,6 +78,7 @@ func (x *Index) Add(offset uint64, name []byte, size uint32) *Subject {
 		id = x.assignID(string(name))
 	}
 	b, at := x.appendOffsets(id, 1)
+	// sizes is indexed by the position in the block, so pad it with zeros up to this record.
 	had := cap(b.sizes)
 	b.sizes = append(append(b.sizes, make([]uint32, at-len(b.sizes))...), size)
 	x.blockBytes += 4 * int64(cap(b.sizes)-had)
@@ -107,6 +108,7 @@ func (x *Index) assignID(name string) (id uint32) {
 	if n := len(x.free); n > 0 {
 		id = x.free[n-1]
 		x.free = x.free[:n-1]
+		// Cursors cache by ID whether they want a subject. That answer was for the ID's previous subject.
 		for c := range x.Cursors {
 			c.Want.forget(id)
 		}
@@ -150,6 +152,7 @@ func (x *Index) Hide(offset uint64) {
 	}
 	b, i := x.locate(offset)
 	if b.subjectIDs == nil {
+		// The block has one ID for all its records. It needs an ID for each before a single one can be cleared.
 		x.resize(b, func() { b.expand(int(min(x.Next-offset+uint64(i), blockSize))) })
 	}
 	size := b.size(i)
@@ -158,10 +161,12 @@ func (x *Index) Hide(offset uint64) {
 	b.bytes -= size
 	x.Seen--
 	x.Bytes -= size
+	// Shrink a block that has become empty, except the last one, which still gets new records.
 	if number := x.blockOf(offset); b.visible == 0 && number < len(x.blocks)-1 {
 		x.shrinkBlock(number)
 	}
 	s := &x.Names[id]
+	// Removing the oldest offset is the common case. A long list is resliced, which avoids copying it each time.
 	if at, found := slices.BinarySearch(s.recent, offset); found && at == 0 && len(s.recent) > shortList {
 		s.recent = s.recent[1:]
 	} else if found {
@@ -173,11 +178,13 @@ func (x *Index) Hide(offset uint64) {
 	}
 	switch {
 	case s.Count == 0:
+		// The subject's last record is gone, so its ID can be reused.
 		delete(x.ByName, s.Name)
 		x.nameBytes -= int64(len(s.Name))
 		*s = Subject{}
 		x.free = append(x.free, id)
 	case s.Last == offset && x.perSubject > 0:
+		// The newest record is gone. With a limit, recent has the one before it; without, the blocks must be searched.
 		s.Last = s.recent[len(s.recent)-1]
 	case s.Last == offset:
 		s.Last = x.previousOf(offset, id)
@@ -190,6 +197,7 @@ func (x *Index) HideRange(from, to uint64) {
 		x.Hide(at)
 	}
 	if from <= x.low {
+		// No record is left below the end of the range, so later searches can start there.
 		x.low = max(x.low, min(to, x.Next))
 	}
 }
@@ -200,6 +208,7 @@ func (x *Index) Keep(per int) (dropped bool) {
 		return false
 	}
 	if x.perSubject == 0 {
+		// Without a limit, recent was not maintained. Build it now.
 		for at := range x.In(0, x.Next) {
 			s := &x.Names[x.At(at)]
 			s.recent = append(s.recent, at)
@@ -264,10 +273,12 @@ func (x *Index) Size() int64 {
 // Replace gives the index the contents of one that begins earlier in the same stream, and ends no earlier. The cursors
 // stay, and what either index has dropped stays dropped. The caller must not use wider afterwards.
 func (x *Index) Replace(wider *Index) {
+	// First bring both indexes to the higher of their two Deleted offsets.
 	x.NoteDeleted(wider.Deleted, 0)
 	x.Trim(x.Deleted)
 	wider.NoteDeleted(0, x.Deleted)
 	wider.Trim(x.Deleted)
+	// The log does not have these drops yet, so wider cannot have read them.
 	for _, dropped := range x.Unstored() {
 		for at := range wider.In(dropped.Start, dropped.End) {
 			wider.Drop(at)
