@@ -121,6 +121,7 @@ func (c *Cache) Open(object string, size int64) (*archive.Archive, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.archives) >= openArchives {
+		// Start over instead of tracking which archive was used last. Each is opened again on demand.
 		clear(c.archives)
 	}
 	c.archives[object] = a
@@ -184,7 +185,8 @@ func (c *Cache) block(key blockKey, size int64) ([]byte, error) {
 	return b.data, b.err
 }
 
-// claim returns a block, and whether the caller has to fetch it.
+// claim returns a block, and whether the caller has to fetch it. A block enters the cache before it has data, so
+// concurrent readers share one request to the store: the first fetches, and the others wait for block.done.
 func (c *Cache) claim(key blockKey) (b *block, mustFetch bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -198,6 +200,7 @@ func (c *Cache) claim(key blockKey) (b *block, mustFetch bool, err error) {
 	b = &block{key: key, began: time.Now(), done: make(chan struct{})}
 	c.blocks[key] = c.recent.PushFront(b)
 	if c.recent.Len() > cacheBlocks {
+		// Evict the least recently used block. Readers that wait for it keep their pointer, and still get the data.
 		last := c.recent.Back()
 		c.recent.Remove(last)
 		delete(c.blocks, last.Value.(*block).key)
@@ -213,6 +216,7 @@ func (c *Cache) get(ctx context.Context, key blockKey) ([]byte, error) {
 		data []byte
 		err  error
 	}
+	// done has a buffer, so that the goroutine can end after get has stopped waiting for it.
 	done := make(chan result, 1)
 	select {
 	case c.getting <- struct{}{}:

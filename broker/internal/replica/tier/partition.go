@@ -122,6 +122,7 @@ func (p *Partition) ReadWithin(
 	}
 	for run, err := range a.RunsWhile(uint64(from), checkSize) {
 		if _, large := errors.AsType[*storage.LargeError](err); large && len(entries) > 0 {
+			// Return the entries before the large one. The next read begins with the large entry.
 			return entries, next, nil
 		} else if err != nil {
 			return nil, from, p.readError(c, err)
@@ -129,6 +130,7 @@ func (p *Partition) ReadWithin(
 		size += len(run.Batches)
 		switch {
 		case storage.Offset(run.Base) >= limit:
+			// The archive has no further record below limit, so the reader may advance to limit.
 			return entries, max(limit, next), nil
 		case len(entries) > 0 && size > maxBytes:
 			return entries, next, nil
@@ -174,6 +176,7 @@ func (p *Partition) open(at storage.Offset) (*Chunk, *archive.Archive, error) {
 	}
 	a, err := p.cache.Open(p.Object(c), c.Bytes)
 	if err == nil {
+		// An intact archive with other offsets than the chunk's is the wrong object, and counts as corrupt.
 		if sum := a.Summary(); sum.First != uint64(c.First) || sum.End != uint64(c.End) {
 			err = fmt.Errorf("%w: it has offsets %d to %d", archive.ErrCorrupt, sum.First, sum.End)
 		}
@@ -192,6 +195,7 @@ func (p *Partition) readError(c *Chunk, err error) error {
 	case errors.Is(err, objects.ErrNotFound): // this replica may not know yet that the chunk was deleted
 		return fmt.Errorf("the object %s with offsets %d to %d is missing: %w", p.Object(c), c.First, c.End-1, err)
 	case errors.Is(err, archive.ErrCorrupt), errors.Is(err, raft.ErrFormat):
+		// Drop the cached blocks, so that the next read sees an object that an operator has restored.
 		p.cache.Forget(p.Object(c))
 		return &DamageError{Object: p.Object(c), Chunk: *c, Cause: err}
 	}
