@@ -132,6 +132,7 @@ func (x *Index) measure(ctx context.Context, log Log, within Span) (Span, error)
 func (x *Index) put(s Span) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
+	// spans[i:j] are the spans that end inside s or at its end. They are replaced. spans[j] may begin inside s.
 	i := x.afterLocked(s.Start)
 	j := x.afterLocked(s.End)
 	if i < len(x.spans) && x.spans[i] == s {
@@ -140,6 +141,7 @@ func (x *Index) put(s Span) {
 	x.unsaved += s.Bytes
 	var with []Span
 	if i < len(x.spans) && x.spans[i].Start < s.Start {
+		// The first span begins before s. Its part before s stays, and its Newest is still an upper bound there.
 		with = append(with, x.spans[i])
 		with[0].End = s.Start
 	} else if i > 0 { // s may fit into the span before it
@@ -147,11 +149,14 @@ func (x *Index) put(s Span) {
 		with = append(with, x.spans[i])
 	}
 	if j < len(x.spans) && x.spans[j].Start < s.End {
+		// spans[j] reaches beyond s, and keeps only its part after s.
 		x.spans[j].Start = s.End
 		x.spans[j].Bytes = max(x.spans[j].Bytes-s.Bytes, 0)
 	}
 	x.spans = slices.Replace(x.spans, i, j, merge(append(with, s), SpanBytes)...)
 	if len(x.spans) > maxSpans {
+		// Merge up to three times the average size. Any two adjacent spans then exceed that size together, so about two
+		// thirds of maxSpans remain at most, unless gaps separate them.
 		var total int64
 		for _, s := range x.spans {
 			total += s.Bytes
@@ -184,6 +189,7 @@ func (x *Index) Trim(start uint64) {
 func (x *Index) Unsaved(generation uint64) []byte {
 	x.mu.Lock()
 	defer x.mu.Unlock()
+	// Each save writes the whole index, so a larger index is saved less often.
 	if x.unsaved < max(SpanBytes, saveFactor*spanSize*int64(len(x.spans))) {
 		return nil
 	}
