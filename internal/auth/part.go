@@ -12,8 +12,8 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// mostParts limits how many parts a policy caches. Each takes some 20 KB, and 50 µs to make.
-const mostParts = 256
+// maxParts limits how many parts a policy caches. Each takes some 20 KB, and 50 µs to make.
+const maxParts = 256
 
 // part is the subset of a policy's rules that allow or deny something to one client, with the enforcer of the library
 // Casbin that decides by them. Casbin takes 1 to 2 µs for each rule in every decision, and a node decides on its event
@@ -54,7 +54,8 @@ func (p *Policy) partFor(who string) *part {
 	if err != nil {
 		panic(fmt.Sprintf("auth: Casbin refuses the model or the checked rules of %s: %v", who, err))
 	}
-	if p.parts.of == nil || len(p.parts.of) >= mostParts {
+	// A full cache starts again empty. Parts are cheap to make, so it tracks no order of use.
+	if p.parts.of == nil || len(p.parts.of) >= maxParts {
 		p.parts.of = make(map[string]*part)
 	}
 	p.parts.of[who] = made

@@ -42,7 +42,8 @@ func covered(filter string, others []string) bool {
 	if slices.ContainsFunc(others, func(other string) bool { return wire.Covers(other, filter) }) {
 		return true
 	}
-	// Longer filters can cover it together, as a.* and a.*.> cover a.>.
+	// Several longer filters can cover an open-ended one together, as a.* and a.*.> cover a.>. So split the filter into
+	// those two halves, and check each. The recursion ends when the filter is as long as the longest other one.
 	prefix, openEnded := strings.CutSuffix(filter, ">")
 	longer := func(other string) bool { return strings.Count(other, ".") > strings.Count(filter, ".") }
 	if !openEnded || !slices.ContainsFunc(others, longer) {

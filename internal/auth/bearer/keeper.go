@@ -46,8 +46,8 @@ type Keeper struct {
 	refusals int           // how many tokens in a row were refused before this one
 	err      error         // of the last call
 	failures int           // how many calls in a row have failed
-	asked    time.Time     // when the last call ended
-	seen     time.Time     // when the source last returned a token
+	lastCall time.Time     // when the last call ended
+	tokenAt  time.Time     // when the source last returned a token
 	due      time.Time     // when to ask again
 	caches   bool          // the source has returned the same token twice
 	asking   bool          // ask is running
@@ -90,9 +90,11 @@ func (k *Keeper) Get(ctx context.Context) (Token, error) {
 		return k.token, nil
 	}
 	k.askIfDueLocked()
-	useless := k.token.Text == "" || k.expiresWithinLocked(0)
+	// A doubtful token was refused, or is in the last fifth of its lifetime. It may work, but a new one is worth a
+	// wait.
+	unusable := k.token.Text == "" || k.expiresWithinLocked(0)
 	doubtful := k.refused || k.expiresWithinLocked(k.lifetime/5)
-	mustWait := useless || (doubtful && k.err == nil) // a failing source must not hold up a token that may still work
+	mustWait := unusable || (doubtful && k.err == nil) // a failing source must not hold up a token that may still work
 	if mustWait {
 		for k.asking {
 			if err := k.waitLocked(ctx, nil); err != nil {
@@ -101,9 +103,10 @@ func (k *Keeper) Get(ctx context.Context) (Token, error) {
 		}
 	}
 	switch {
-	case useless && k.err != nil:
+	case unusable && k.err != nil:
 		return Token{}, k.err
 	case k.token.Text == "":
+		// The source has neither failed nor given a token. So the keeper was closed before it asked.
 		return Token{}, context.Cause(k.ctx)
 	}
 	return k.token, nil
@@ -117,6 +120,7 @@ func (k *Keeper) Next(ctx context.Context, old Token) (Token, error) {
 	for k.token.Text == old.Text {
 		var due <-chan time.Time
 		k.askIfDueLocked()
+		// The end of a running call wakes this loop. Without a call, a timer must wake it when the next one is due.
 		if !k.asking && k.ctx.Err() == nil {
 			due = time.After(time.Until(k.due))
 		}
@@ -135,9 +139,11 @@ func (k *Keeper) Refused(t Token) error {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	// Only the first refusal of the current token counts, because many connections may report the same one. The pause
+	// grows with each refused token, so that a node which refuses them all does not flood the source.
 	if t.Text == k.token.Text && !k.refused {
 		k.refused = true
-		if early := k.asked.Add(retryPause(k.refusals)); early.Before(k.due) {
+		if early := k.lastCall.Add(retryPause(k.refusals)); early.Before(k.due) {
 			k.due = early
 			k.signalLocked()
 		}
@@ -182,15 +188,18 @@ func (k *Keeper) ask() {
 	now := time.Now()
 	beginsToFail := err != nil && k.err == nil && k.token.Text != ""
 	k.asking = false
-	k.asked = now
+	k.lastCall = now
 	k.err = err
 	switch {
 	case err != nil:
+		// Back off, but by at most a thirtieth of the lifetime or one poll. So there are many attempts before the token
+		// expires.
 		k.due = now.Add(min(retryPause(k.failures+1), max(k.lifetime/30, k.pollLocked())))
 		k.failures++
 	case t.Text == k.token.Text:
+		// The source has a cache or reads a file. Poll until it has the next token.
 		k.due = now.Add(k.pollLocked())
-		k.seen = now
+		k.tokenAt = now
 		k.failures = 0
 		k.caches = true
 	default:
@@ -210,19 +219,21 @@ func (k *Keeper) takeLocked(t Token, now time.Time) {
 	} else {
 		k.refusals = 0
 	}
-	previousSeen := k.seen
+	previousTokenAt := k.tokenAt
 	k.token = t
 	k.refused = false
-	k.seen = now
+	k.tokenAt = now
 	k.failures = 0
 	k.lifetime = unknownLifetime
 	k.expires = time.Time{}
+	// The token does not say when it expires, so only polling finds its successor.
 	if t.expires.IsZero() {
 		k.due = now.Add(longestPoll)
 		return
 	}
 	left := t.expires.Sub(now)
 	switch {
+	// exp - iat comes from the issuer's clock alone. Use this machine's clock only if the token lacks a valid iat.
 	case !t.issued.IsZero() && t.expires.After(t.issued):
 		k.lifetime = t.expires.Sub(t.issued)
 	case left > 0:
@@ -231,7 +242,7 @@ func (k *Keeper) takeLocked(t Token, now time.Time) {
 	// The token is new if the source had another one a moment ago, or if the clock agrees with that. The first token may
 	// have any age, which a wrong clock can hide.
 	recent := k.lifetime / 5
-	isNew := !previousSeen.IsZero() && (now.Sub(previousSeen) <= recent || now.Sub(t.issued).Abs() <= recent)
+	isNew := !previousTokenAt.IsZero() && (now.Sub(previousTokenAt) <= recent || now.Sub(t.issued).Abs() <= recent)
 	if isNew {
 		k.due = now.Add(k.lifetime / 2)
 		k.expires = now.Add(k.lifetime)
@@ -242,6 +253,7 @@ func (k *Keeper) takeLocked(t Token, now time.Time) {
 		}
 		return
 	}
+	// The token's age is unknown, so poll for its successor, and take the expiry from this clock if that is plausible.
 	if left <= 0 || left > k.lifetime { // the clock is wrong, or the node will say that the token has expired
 		left = k.lifetime
 	}

@@ -19,8 +19,8 @@ const (
 	// earlierURLsLast is how long a URL counts after the issuer has changed it. The kubelet replaces a token after 24
 	// hours at the latest.
 	earlierURLsLast = 25 * time.Hour
-	// mostURLs is how many URLs of one issuer count at a time.
-	mostURLs = 8
+	// maxURLs is how many URLs of one issuer count at a time.
+	maxURLs = 8
 	// kubernetesKeys is the path at which the API server of Kubernetes serves its keys.
 	kubernetesKeys = "/openid/v1/jwks"
 )
@@ -59,6 +59,8 @@ func (is *issuer) acceptedURLs(last []FollowedURL, current ...string) (all []Fol
 	}
 	now := time.Now().UTC()
 	for _, earlier := range last {
+		// The URL was current at the last refresh, so its grace period starts now. If it is still current, all already
+		// has it without an end, and this copy is dropped.
 		if earlier.Until.IsZero() {
 			earlier.Until = now.Add(earlierURLsLast)
 		}
@@ -66,7 +68,7 @@ func (is *issuer) acceptedURLs(last []FollowedURL, current ...string) (all []Fol
 			all = append(all, earlier)
 		}
 	}
-	return all[:min(len(all), mostURLs)]
+	return all[:min(len(all), maxURLs)]
 }
 
 // awaitURL lets the followed issuers refresh, because one of them may have changed to this URL.
@@ -79,6 +81,7 @@ func (s *Set) awaitURL(ctx context.Context, url string) {
 		if s.issuerByURL(url) != nil {
 			return
 		}
+		// Only an answer proves that the issuer lacks the URL. After a failed refresh, the next token may try again.
 		if answered {
 			is.noteMissing(url)
 		}

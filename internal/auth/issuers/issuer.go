@@ -36,16 +36,16 @@ type issuer struct {
 	Config
 	log    *zap.Logger
 	known  atomic.Pointer[Known] // the keys in use
-	wanted chan struct{}         // wakes run, because a token needs a key that the node does not have
+	wake   chan struct{}         // wakes run, because a token needs a key that the node does not have
 	stored *Known                // what the Store has; after the start, only run uses it
 
-	mu      sync.Mutex           // guards the fields below
-	next    *round               // the next refresh, which has not begun yet
-	problem string               // the error of the last refresh; empty if it has succeeded
-	failed  time.Time            // when refreshes began to fail
-	skew    time.Duration        // how far this node's clock is ahead of the issuer's
-	missing map[string]time.Time // key ids and URLs that tokens have named, and when a refresh last did not bring them
-	skipped []skippedKey         // the unusable keys of the last key set
+	mu           sync.Mutex           // guards the fields below
+	next         *round               // the next refresh, which has not begun yet
+	problem      string               // the error of the last refresh; empty if it has succeeded
+	failingSince time.Time            // when refreshes began to fail
+	skew         time.Duration        // how far this node's clock is ahead of the issuer's
+	missing      map[string]time.Time // when a refresh last lacked a key id or URL that a token has named
+	skipped      []skippedKey         // the unusable keys of the last key set
 }
 
 // round is one refresh of the keys, for which several clients can wait.
@@ -69,7 +69,7 @@ func newIssuer(c Config, store Store, log *zap.Logger) (*issuer, error) {
 	is := &issuer{
 		Config: c.withDefaults(),
 		log:    log.With(zap.String("issuer", c.Prefix)),
-		wanted: make(chan struct{}, 1),
+		wake:   make(chan struct{}, 1),
 		next:   &round{done: make(chan struct{})},
 	}
 	f, err := is.newFetcher(nil)
@@ -82,11 +82,12 @@ func newIssuer(c Config, store Store, log *zap.Logger) (*issuer, error) {
 	case err != nil:
 		is.log.Warn("the stored keys of an issuer cannot be used, so its tokens have to wait until it answers",
 			zap.Error(err))
-	case last == nil:
-	case last.Source == known.Source:
+	case last == nil: // nothing is stored
+	case last.Source == known.Source: // the stored keys come from the source in the settings
 		known = *last
 		is.stored = last
-	case strings.HasSuffix(last.Source, " "+c.Keys): // the URL has changed while the node was down
+	case strings.HasSuffix(last.Source, " "+c.Keys):
+		// The URL has changed while the node was down. Keep the earlier URLs, because tokens may still name them.
 		known.URLs = last.URLs
 	}
 	known.URLs = is.acceptedURLs(known.URLs, f.URL)
@@ -106,6 +107,7 @@ func (is *issuer) run(ctx context.Context, store Store, dial DialFunc, others Ot
 	for limiter.Wait(ctx) == nil {
 		current := is.beginRound()
 		current.err = is.refresh(ctx, dial)
+		// Another node may still reach the issuer, or may have read newer keys before the issuer went down.
 		if current.err != nil && !is.KeysAreFile() {
 			is.adopt(others(ctx, is.Prefix))
 		}
@@ -116,21 +118,21 @@ func (is *issuer) run(ctx context.Context, store Store, dial DialFunc, others Ot
 			pause = askEvery
 		}
 		select {
-		case <-is.wanted:
+		case <-is.wake:
 		case <-time.After(pause):
 		case <-ctx.Done():
 		}
 	}
 }
 
-// beginRound returns the round for which clients wait so far. It serves all their requests, so it clears wanted.
+// beginRound returns the round for which clients wait so far. It serves all their requests, so it clears wake.
 func (is *issuer) beginRound() *round {
 	is.mu.Lock()
 	defer is.mu.Unlock()
 	current := is.next
 	is.next = &round{done: make(chan struct{})}
 	select {
-	case <-is.wanted:
+	case <-is.wake:
 	default:
 	}
 	return current
@@ -141,7 +143,7 @@ func (is *issuer) requestRefresh() *round {
 	is.mu.Lock()
 	defer is.mu.Unlock()
 	select {
-	case is.wanted <- struct{}{}:
+	case is.wake <- struct{}{}:
 	default:
 	}
 	return is.next
@@ -208,6 +210,7 @@ func (is *issuer) refresh(ctx context.Context, dial DialFunc) error {
 	}
 	fetched.Source = f.source()
 	fetched.URLs = is.acceptedURLs(last.URLs, announced, f.URL)
+	// Since changes only with the keys, because adopt compares it to find the node with the newest ones.
 	if !equalJSON(last.Keys, fetched.Keys) {
 		fetched.Since = time.Now().UTC()
 	}
@@ -215,6 +218,7 @@ func (is *issuer) refresh(ctx context.Context, dial DialFunc) error {
 		is.known.Store(&fetched)
 		is.log.Info("the keys of an issuer are in use", zap.String("url", is.url()), zap.Int("keys", len(fetched.Keys)))
 	}
+	// A refresh that fails because the node stops says nothing about the issuer.
 	if ctx.Err() == nil {
 		is.noteRefresh(err, f.skew)
 	}
@@ -272,7 +276,7 @@ func (is *issuer) noteRefresh(err error, skew time.Duration) {
 	text := creds.HideTokens(err.Error())
 	is.problem = strings.ToValidUTF8(text[:min(len(text), maxProblem)], "")
 	if !wasFailing {
-		is.failed = time.Now()
+		is.failingSince = time.Now()
 		is.log.Warn("the keys of an issuer cannot be refreshed: the node continues with those that it has",
 			zap.Int("keys", len(is.known.Load().Keys)), zap.String("error", is.problem))
 	}

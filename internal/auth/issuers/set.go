@@ -123,7 +123,7 @@ func (s *Set) Status() (all []diagnose.Issuer) {
 			Skew:    is.skew,
 		}
 		if is.problem != "" {
-			one.Failing = time.Since(is.failed)
+			one.Failing = time.Since(is.failingSince)
 		}
 		is.mu.Unlock()
 		all = append(all, one)

@@ -102,11 +102,13 @@ func (s *Set) Await(ctx context.Context, token string) (auth.Identity, error) {
 	if !is {
 		return id, err
 	}
+	// The issuer has just answered without this key. Asking again would use up the requests that a key rotation needs.
 	if missing.recentlyMissing(missing.id) {
 		return id, missing.refusal()
 	}
 	refreshed := missing.requestRefresh().await(ctx)
 	id, err = s.Verify(token)
+	// The refusal is final only if the issuer has answered. After a failed refresh, the error stays retriable.
 	if _, still := errors.AsType[missingKey](err); still && refreshed {
 		missing.noteMissing(missing.id)
 		return id, missing.refusal()
@@ -140,6 +142,8 @@ func Expired(id *auth.Identity) error {
 
 // verify checks everything but the expiry.
 func (s *Set) verify(token string) (v verified, err error) {
+	// The claim iss is needed before the signature can be checked, because it selects the keys. The other fields of
+	// unverified are used only after checkSignature.
 	unverified, err := creds.ParseJWT(token)
 	if err != nil {
 		return v, refusal("", "%v", err)
