@@ -68,8 +68,8 @@ func (m *Manifest) AcksBefore(
 	return found, nil
 }
 
-// mostRounds is the longest chain of work queues that readConsumed follows.
-const mostRounds = 8
+// maxRounds is the longest chain of work queues that readConsumed follows.
+const maxRounds = 8
 
 // readConsumed reads the streams that delete acked records, such as work queues. It runs before the other streams
 // are read.
@@ -77,16 +77,17 @@ const mostRounds = 8
 // If a worker acks a job before the backup has read it, the backup lacks the job, so it needs the records that the
 // job produced. After each round, readConsumed therefore raises the end offset up to which every partition is read
 // (its mark). A produced record can be a job in another work queue, so there is one round for each such stream.
-func (b *creator) readConsumed(ctx context.Context, jobs []*job) error {
+func (c *creator) readConsumed(ctx context.Context, jobs []*job) error {
 	consumed := slices.DeleteFunc(slices.Clone(jobs), func(j *job) bool { return !j.stream.Consumed })
-	for range min(len(consumed), mostRounds) {
-		if err := each(ctx, b.Parallel, consumed, (*job).readChecked); err != nil {
+	for range min(len(consumed), maxRounds) {
+		if err := each(ctx, c.Parallel, consumed, (*job).readChecked); err != nil {
 			return err
 		}
-		if b.Marks == nil {
+		if c.Marks == nil {
 			break
 		}
-		marks, err := b.Marks(ctx)
+		marks, err := c.Marks(ctx)
+		// Without new marks, no acked record was removed during this round, so no job is missing.
 		if err != nil || marks == nil {
 			return err
 		}

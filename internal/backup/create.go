@@ -104,22 +104,27 @@ func (c *Creation) Create(ctx context.Context, store objects.Store) (*Result, er
 	if c.Note == nil {
 		c.Note = func(string) {}
 	}
-	b := &creator{
+	shared := &creator{
 		Creation: c,
 		store:    store,
 		started:  time.Now().Round(0),
 		limit:    rate.NewLimiter(rate.Inf, archive.MaxBlockBytes),
 	}
 	if c.Rate > 0 {
-		b.limit.SetLimit(rate.Limit(c.Rate))
+		shared.limit.SetLimit(rate.Limit(c.Rate))
 	}
-	if err := b.findPrevious(ctx); err != nil {
+	if err := shared.findPrevious(ctx); err != nil {
 		return nil, err
 	}
 	var jobs []*job
 	for i := range c.Streams {
 		for n := range c.Streams[i].Partitions {
-			jobs = append(jobs, &job{creator: b, stream: &c.Streams[i], number: n, part: &c.Streams[i].Partitions[n]})
+			jobs = append(jobs, &job{
+				creator: shared,
+				stream:  &c.Streams[i],
+				number:  n,
+				part:    &c.Streams[i].Partitions[n],
+			})
 		}
 	}
 	if err := each(ctx, 4*c.Parallel, jobs, (*job).reuse); err != nil {
@@ -128,10 +133,10 @@ func (c *Creation) Create(ctx context.Context, store objects.Store) (*Result, er
 	for _, j := range jobs {
 		j.beginProgress()
 	}
-	if err := b.readConsumed(ctx, jobs); err != nil {
+	if err := shared.readConsumed(ctx, jobs); err != nil {
 		return nil, err
 	}
-	if err := b.readAll(ctx, jobs); err != nil {
+	if err := shared.readAll(ctx, jobs); err != nil {
 		return nil, err
 	}
 	if err := c.checkNotCompacted(ctx); err != nil {
@@ -148,16 +153,19 @@ func (c *Creation) Create(ctx context.Context, store objects.Store) (*Result, er
 		Revocations: c.Revocations,
 	}
 	for i := range c.Streams {
-		if _, gone := b.gone.Load(c.Streams[i].ID); !gone {
+		if _, gone := shared.deleted.Load(c.Streams[i].ID); !gone {
 			m.Streams = append(m.Streams, c.Streams[i])
 		}
 	}
+	// Use the lowest format that can express this backup, so that older versions can still restore it if possible.
 	if slices.ContainsFunc(m.Streams, func(st Stream) bool { return len(st.Consumers()) > 0 }) {
 		m.Format = consumerFormat
 	}
 	if slices.ContainsFunc(m.parts(), func(p part) bool { return p.chunk.Large }) {
 		m.Format = largeFormat
 	}
+	// The manifest makes the backup exist. So first check that the repository still has all chunks, also the reused
+	// ones.
 	const quick = true
 	faults, err := m.Verify(ctx, store, quick, nil)
 	if err != nil {
@@ -169,15 +177,15 @@ func (c *Creation) Create(ctx context.Context, store objects.Store) (*Result, er
 	if err := m.write(ctx, store); err != nil {
 		return nil, err
 	}
-	return &Result{Manifest: m, NewRecords: b.records.Load(), NewBytes: b.bytes.Load()}, nil
+	return &Result{Manifest: m, NewRecords: shared.records.Load(), NewBytes: shared.bytes.Load()}, nil
 }
 
 // readAll reads all partitions. A purge of a KV bucket can delete records of one partition before the backup has
 // read them, and then leaves tombstones in the other partitions, after their marks. readAll therefore continues
 // reading all partitions of such a bucket, up to their current ends.
-func (b *creator) readAll(ctx context.Context, jobs []*job) error {
+func (c *creator) readAll(ctx context.Context, jobs []*job) error {
 	for len(jobs) > 0 {
-		if err := each(ctx, b.Parallel, jobs, (*job).readChecked); err != nil {
+		if err := each(ctx, c.Parallel, jobs, (*job).readChecked); err != nil {
 			return err
 		}
 		purged := make(map[*Stream]bool)
@@ -188,6 +196,7 @@ func (b *creator) readAll(ctx context.Context, jobs []*job) error {
 			j.overtaken = false
 			j.toEnd = true
 		}
+		// The next round has only the partitions of the purged buckets, and toEnd raises their marks.
 		jobs = slices.DeleteFunc(jobs, func(j *job) bool { return !purged[j.stream] })
 	}
 	return nil
@@ -209,17 +218,17 @@ func each[T any](ctx context.Context, parallel int, items []T, f func(T, context
 // creator has the state that all jobs of one call of Create share.
 type creator struct {
 	*Creation
-	store   objects.Store
-	started time.Time
-	limit   *rate.Limiter       // enforces Rate
-	before  map[uint64]*earlier // by the ID of the stream
-	gone    sync.Map            // ids of streams that were deleted meanwhile
-	records atomic.Uint64       // Result.NewRecords
-	bytes   atomic.Int64        // Result.NewBytes
+	store    objects.Store
+	started  time.Time
+	limit    *rate.Limiter              // enforces Rate
+	previous map[uint64]*previousStream // by the ID of the stream
+	deleted  sync.Map                   // ids of streams that were deleted meanwhile
+	records  atomic.Uint64              // Result.NewRecords
+	bytes    atomic.Int64               // Result.NewBytes
 }
 
-// earlier is a stream in the last backup that has it.
-type earlier struct {
+// previousStream is a stream in the last backup that has it.
+type previousStream struct {
 	stream *Stream
 	began  time.Time
 	id     string
@@ -227,41 +236,42 @@ type earlier struct {
 
 // findPrevious finds each stream in the last backup that has it. Backups can have different streams, so it looks at
 // several, but only at the newest few.
-func (b *creator) findPrevious(ctx context.Context) error {
-	b.before = map[uint64]*earlier{}
-	if b.Full {
+func (c *creator) findPrevious(ctx context.Context) error {
+	c.previous = map[uint64]*previousStream{}
+	if c.Full {
 		return nil
 	}
-	ids, err := IDs(ctx, b.store)
+	ids, err := IDs(ctx, c.store)
 	if err != nil {
 		return err
 	}
 	slices.Reverse(ids)
 	const maxBackups = 8
 	for _, id := range ids[:min(len(ids), maxBackups)] {
-		m, err := Load(ctx, b.store, id)
+		m, err := Load(ctx, c.store, id)
 		if errors.Is(err, ErrDamaged) || errors.Is(err, ErrNoBackup) {
-			b.Note(fmt.Sprintf("backup %s is not used: %v", id, err))
+			c.Note(fmt.Sprintf("backup %s is not used: %v", id, err))
 			continue
 		}
 		if err != nil {
 			return err
 		}
-		if m.Cluster != b.Cluster {
+		if m.Cluster != c.Cluster {
 			continue
 		}
 		missing := false
-		for i := range b.Streams {
-			want := b.Streams[i].ID
-			if b.before[want] != nil {
+		for i := range c.Streams {
+			want := c.Streams[i].ID
+			if c.previous[want] != nil {
 				continue
 			}
 			if at := slices.IndexFunc(m.Streams, func(s Stream) bool { return s.ID == want }); at >= 0 {
-				b.before[want] = &earlier{stream: &m.Streams[at], began: m.Began, id: m.ID}
+				c.previous[want] = &previousStream{stream: &m.Streams[at], began: m.Began, id: m.ID}
 			} else {
 				missing = true
 			}
 		}
+		// Older backups are needed only for the streams that the newer ones lack.
 		if !missing {
 			break
 		}
@@ -294,7 +304,8 @@ func (j *job) reuse(ctx context.Context) error {
 	if p.Start >= p.End || j.Full {
 		return nil
 	}
-	before := j.before[j.stream.ID]
+	before := j.previous[j.stream.ID]
+	// The chunks of a compacted stream are safe to reuse only while the cluster keeps the later tombstones.
 	if j.stream.KeepLatest > 0 && (before == nil || j.Began.Sub(before.began) > compactedReuseAge) {
 		return nil
 	}
@@ -310,22 +321,26 @@ func (j *job) reuse(ctx context.Context) error {
 	if before != nil && j.number < len(before.stream.Partitions) {
 		previous = before.stream.Partitions[j.number]
 	}
+	// A restored stream may have its old ID, but other records at the same offsets. The time of its creation differs.
 	restoredSince := before != nil && before.stream.Created != j.stream.Created
 	if previous.Removals != p.Removals || restoredSince {
 		return nil
 	}
 	p.Lost = slices.Clone(previous.Lost)
+	// Drop the chunks that lie below the partition's present start.
 	chunks := slices.DeleteFunc(slices.Clone(previous.Chunks), func(c Chunk) bool { return c.End <= p.Start })
 	sizes, err := sizesOf(ctx, j.store, j.prefix)
 	if err != nil {
 		return err
 	}
+	// The job reads from the end of the reused chunks on, so it can reuse only those before the first bad one.
 	if n := slices.IndexFunc(chunks, func(c Chunk) bool { return sizes[c.name(j.prefix)] != c.Bytes }); n >= 0 {
 		j.Note(fmt.Sprintf("%s: %s of an earlier backup is missing or was changed: the records are read again",
 			j.where(), chunks[n].name(j.prefix)))
 		chunks = chunks[:n]
 	} else if j.stream.KeepLatest == 0 && j.stream.Removals == 0 && p.Removals == 0 {
-		// Only without removals: a chunk that no manifest lists does not say how many came before it.
+		// A chunk that no manifest lists does not say how many removals it reflects. It could bring removed records
+		// back, so use such chunks only if the stream has never had a removal, and is not compacted.
 		chunks, err = j.appendLeftovers(ctx, chunks, sizes, previous.End)
 		if err != nil {
 			return err
@@ -376,10 +391,12 @@ func (j *job) appendLeftovers(ctx context.Context, chunks []Chunk, sizes map[str
 			continue
 		}
 		first, err1 := strconv.ParseUint(name[0], 10, 64)
-		last, err2 := strconv.ParseUint(name[1], 10, 64)
+		chunkEnd, err2 := strconv.ParseUint(name[1], 10, 64)
+		// A chunk fits if it begins where the previous one ends. The first chunk may also begin below the partition's
+		// start, because retention may have raised the start since.
 		continues := first == end
-		containsStart := len(chunks) == 0 && first <= end && last > end
-		if err1 != nil || err2 != nil || last <= covered || (!continues && !containsStart) {
+		containsStart := len(chunks) == 0 && first <= end && chunkEnd > end
+		if err1 != nil || err2 != nil || chunkEnd <= covered || (!continues && !containsStart) {
 			continue
 		}
 		a, err := archive.Open(&objectReader{ctx: ctx, store: j.store, name: object}, sizes[object])
@@ -390,11 +407,11 @@ func (j *job) appendLeftovers(ctx context.Context, chunks []Chunk, sizes map[str
 			return nil, err
 		}
 		s := a.Summary()
-		if s.First != first || s.End != last {
+		if s.First != first || s.End != chunkEnd {
 			continue
 		}
 		chunks = append(chunks, chunkOf(&s, name[2]))
-		end = last
+		end = chunkEnd
 	}
 	return chunks, nil
 }
@@ -434,6 +451,7 @@ func (r *objectReader) ReadAt(b []byte, at int64) (int, error) {
 func (j *job) matchesCluster(ctx context.Context, chunks []Chunk) (bool, error) {
 	for n := len(chunks) - 1; n >= 0; n-- {
 		last := &chunks[n]
+		// A chunk without records has nothing to compare, so try the one before it.
 		if last.Records == 0 {
 			continue
 		}
@@ -469,9 +487,11 @@ func ignoreGone(err error) error {
 // hasNewer reports whether the cluster has a record below the end of a chunk that is newer than all records of the
 // chunk. Times and epochs never fall in a log, so it does a binary search for the last record below that end.
 func (j *job) hasNewer(ctx context.Context, c *Chunk) (bool, error) {
+	// Invariant: no record below low is newer than the chunk, and [high, c.End) has no records.
 	for low, high := j.part.Start, c.End; low < high; {
 		middle := low + (high-low)/2
 		found := false
+		// Offsets can be without records, so read on from middle until one turns up.
 		for at := middle; at < high && !found; {
 			got, err := j.fetch(ctx, at)
 			if err != nil || got == nil {
@@ -499,7 +519,7 @@ func (j *job) hasNewer(ctx context.Context, c *Chunk) (bool, error) {
 // fetch reads records from an offset on. It waits for a replica that lags, and for the rate limit. It returns nil if
 // the stream was deleted.
 func (j *job) fetch(ctx context.Context, from uint64) (*client.Runs, error) {
-	if _, gone := j.gone.Load(j.stream.ID); gone {
+	if _, gone := j.deleted.Load(j.stream.ID); gone {
 		return nil, nil
 	}
 	reading, cancel := link.WithStallTimeout(ctx, readTimeout,
@@ -514,9 +534,10 @@ func (j *job) fetch(ctx context.Context, from uint64) (*client.Runs, error) {
 			err = reading.Err()
 		}
 	}
+	// Reads go by name. An answer with another ID comes from a new stream of that name, so this one was deleted.
 	recreated := err == nil && got.Stream != j.stream.ID
 	if errors.Is(err, client.ErrUnknownStream) || recreated {
-		_, alreadyNoted := j.gone.Swap(j.stream.ID, true)
+		_, alreadyNoted := j.deleted.Swap(j.stream.ID, true)
 		if !alreadyNoted {
 			j.Note(fmt.Sprintf("stream %s was deleted while the backup ran: it is left out", j.stream.Name))
 		}
@@ -553,19 +574,22 @@ func (j *job) read(ctx context.Context, check *keycopy.Check) error {
 	p := j.part
 	at := j.from
 	o := output{job: j}
-	skipped := j.toEnd     // offsets were skipped, so the next answer moves the mark
+	raiseMark := j.toEnd   // the next answer raises the mark, even if it has no gap
 	page := link.FirstPage // how many bytes to ask for
-	for at < p.End || skipped {
+	for at < p.End || raiseMark {
 		asked := time.Now()
 		got, err := j.fetch(link.WithPage(ctx, page), at)
 		if e, ok := errors.AsType[*client.Error](err); ok && e.Value > at { // the records continue at e.Value
 			missing := Range{First: at, End: min(e.Value, p.End)}
 			switch e.Code {
 			case wire.CodeOffsetRange: // retention or a purge has deleted them
-				skipped = j.stream.KeepLatest > 0
-				if skipped {
+				raiseMark = j.stream.KeepLatest > 0
+				if raiseMark {
+					// The partition's entry in the backup now starts after the deleted records. The values that the job
+					// has read so far may have lost their tombstones with them, so readAll reads the whole bucket
+					// further.
 					p.Start = e.Value
-					j.overtaken = true // the values that were read may have lost their tombstones
+					j.overtaken = true // see readAll
 				} else {
 					j.Note(fmt.Sprintf("%s: offsets %d to %d were deleted before the backup could read them: "+
 						"the backup lacks them", j.where(), missing.First, missing.End-1))
@@ -587,7 +611,9 @@ func (j *job) read(ctx context.Context, check *keycopy.Check) error {
 			return err
 		}
 		page = max(1, link.Flight(sizeOf(got.Runs), time.Since(asked))) // the time includes the wait for Rate
-		if j.stream.KeepLatest > 0 && got.HighWatermark > p.End && (skipped || !gapless(got, at)) {
+		// A gap may be a record that a newer one above the mark has replaced. Raise the mark to include that newer
+		// record.
+		if j.stream.KeepLatest > 0 && got.HighWatermark > p.End && (raiseMark || !gapless(got, at)) {
 			p.End = got.HighWatermark
 		}
 		for i := range got.Runs {
@@ -601,7 +627,7 @@ func (j *job) read(ctx context.Context, check *keycopy.Check) error {
 			}
 		}
 		at = max(at, got.Next)
-		skipped = false
+		raiseMark = false
 		j.estimate(at)
 	}
 	j.from = p.End
@@ -631,9 +657,9 @@ func gapless(got *client.Runs, from uint64) bool {
 // output collects the records of one chunk.
 type output struct {
 	*job
-	buffer bytes.Buffer
-	w      *archive.Writer // writes to buffer; nil until the chunk has a record
-	last   uint64          // where the next chunk begins
+	buffer    bytes.Buffer
+	w         *archive.Writer // writes to buffer; nil until the chunk has a record
+	nextFirst uint64          // where the next chunk begins
 }
 
 // add adds those batches of a run that have offsets from the offset from up to the mark. It stores the chunk when
@@ -649,6 +675,7 @@ func (o *output) add(ctx context.Context, run *wire.Run, from uint64) error {
 		}
 		rest = rest[len(b.Bytes):]
 		offset += uint64(b.Span)
+		// An answer can begin with batches that the job already has. Cut them off the front.
 		if offset <= from {
 			wanted.Base = offset
 			wanted.Batches = rest
@@ -656,12 +683,13 @@ func (o *output) add(ctx context.Context, run *wire.Run, from uint64) error {
 			o.copied += uint64(b.Count)
 		}
 	}
+	// Cut off the batches from the mark on, which the loop has left in rest.
 	wanted.Batches = wanted.Batches[:len(wanted.Batches)-len(rest)]
 	if len(wanted.Batches) == 0 {
 		return nil
 	}
 	if o.w == nil {
-		first := min(wanted.Base, max(o.last, o.from)) // the log may start in the middle of a batch
+		first := min(wanted.Base, max(o.nextFirst, o.from)) // the log may start in the middle of a batch
 		o.buffer.Reset()
 		o.w = archive.NewWriter(&o.buffer, first)
 	}
@@ -684,7 +712,7 @@ func (o *output) flush(ctx context.Context, end uint64) error {
 		return err
 	}
 	o.w = nil
-	o.last = end
+	o.nextFirst = end
 	sum := sha256.Sum256(o.buffer.Bytes())
 	c := chunkOf(&s, sumOf(sum[:]))
 	if err := o.store.Put(ctx, c.name(o.prefix), bytes.NewReader(o.buffer.Bytes()), s.Bytes); err != nil {

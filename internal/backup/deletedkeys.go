@@ -47,11 +47,12 @@ func (j *job) readChecked(ctx context.Context) error {
 				return err
 			}
 			check.ConfirmSince(earlier, earlierEnd)
-			_, streamDeleted := j.gone.Load(j.stream.ID)
+			_, streamDeleted := j.deleted.Load(j.stream.ID)
 			if streamDeleted || len(check.Unconfirmed(time.Now())) == 0 {
 				return nil
 			}
 		}
+		// A restore could bring a deleted key back. Discard this attempt, and read the partition from its start.
 		earlier = check
 		earlierEnd = j.part.End
 		j.Note(j.where() + ": deleted keys may have lost their tombstones while the backup ran: it is read again")
@@ -107,6 +108,7 @@ func (j *job) confirmValues(ctx context.Context, check *keycopy.Check, at uint64
 		if got.Next <= at { // the replica lags
 			break
 		}
+		// A newer record may have replaced a value since the first read. Read on to the present end to find its key.
 		if !gapless(got, at) {
 			end = max(end, got.HighWatermark)
 		}

@@ -101,6 +101,7 @@ func (l *lock) acquire(ctx context.Context, waiting func(holder string)) error {
 			return err
 		}
 		b, err := objects.ReadAll(ctx, l.store, lockName, maxLockBytes)
+		// The holder has released the lock since the failed write, so try again at once.
 		if errors.Is(err, objects.ErrNotFound) {
 			continue
 		}
@@ -113,8 +114,11 @@ func (l *lock) acquire(ctx context.Context, waiting func(holder string)) error {
 		}
 		switch {
 		case string(b) != seen:
+			// The holder has renewed the lock, or another command has taken it. Either way, a live command holds it.
 			return fmt.Errorf("%w: %s", ErrLocked, b)
 		case round == 0 && l.holderHasEnded(seen), time.Since(since) > lockTimes.abandoned:
+			// A dead holder allows the first takeover at once. If another command has the claim, the next round must
+			// wait for the full time: starting it at once would let both commands delete the lock.
 			if err := l.takeOver(ctx, seen, round); err != nil {
 				return err
 			}
@@ -169,6 +173,7 @@ func (l *lock) checkConditionalWrites(ctx context.Context) error {
 // renew rewrites the lock at each interval, until stop is closed. It calls lose if another command has taken the
 // lock, or if the writes fail for so long that one soon could.
 func (l *lock) renew(held context.Context, lose context.CancelCauseFunc, stop <-chan struct{}) {
+	// Give the lock up one interval before other commands may take it, so that two holders never overlap.
 	timeout := lockTimes.abandoned - lockTimes.interval
 	expiry := time.AfterFunc(timeout, func() {
 		lose(fmt.Errorf("%w, or may be: this one could not write its lock for %s", ErrLocked, timeout))

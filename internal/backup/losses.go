@@ -28,7 +28,7 @@ func (r Range) Loss() string {
 func (j *job) addLoss(r Range) {
 	j.part.Lost = append(j.part.Lost, r)
 	text := j.where() + ": " + r.Loss()
-	if before := j.before[j.stream.ID]; before != nil && j.number < len(before.stream.Partitions) {
+	if before := j.previous[j.stream.ID]; before != nil && j.number < len(before.stream.Partitions) {
 		earlier := before.stream.Partitions[j.number]
 		containsStart := func(lost Range) bool { return lost.First <= r.First && r.First < lost.End }
 		if earlier.End > r.First && !slices.ContainsFunc(earlier.Lost, containsStart) {
@@ -46,7 +46,7 @@ func (o *output) leaveOut(ctx context.Context, r Range) (err error) {
 	if o.w != nil {
 		err = o.flush(ctx, o.w.End())
 	}
-	o.last = r.End
+	o.nextFirst = r.End
 	return err
 }
 
@@ -55,6 +55,7 @@ func (o *output) leaveOut(ctx context.Context, r Range) (err error) {
 func (j *job) reviewLosses(ctx context.Context) error {
 	p := j.part
 	for _, r := range p.Lost {
+		// The job reads the offsets from j.from on in any case, and finds their losses itself.
 		if r.First >= j.from {
 			break
 		}
@@ -68,6 +69,7 @@ func (j *job) reviewLosses(ctx context.Context) error {
 			j.useChunks(slices.DeleteFunc(p.Chunks, func(c Chunk) bool { return c.End > r.First }))
 		}
 	}
+	// Keep only the losses among the reused chunks. read adds the later ones again if they still exist.
 	p.Lost = slices.DeleteFunc(p.Lost, func(r Range) bool { return r.End > j.from })
 	for _, r := range p.Lost {
 		j.Note(j.where() + ": " + r.Loss())

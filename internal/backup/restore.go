@@ -141,6 +141,7 @@ func (r *partitionRestore) run(ctx context.Context) (err error) {
 		return err
 	}
 	r.targetEnd = r.pipe.End()
+	// The target has more records than this restore would give it, so they come from another backup or a later Until.
 	if end < r.targetEnd {
 		return fmt.Errorf("%w: partition %d of stream %s ends at offset %d, and in the backup at %d",
 			ErrOtherRecords, r.number, r.Name, r.targetEnd, end)
@@ -163,6 +164,7 @@ func (r *partitionRestore) sendChunks(ctx context.Context) (end uint64, err erro
 			r.count(c.Records)
 			continue
 		}
+		// An incomplete chunk has reached Until. The partition then ends after the last record that was sent.
 		if complete, err := r.sendChunk(ctx, c, until); err != nil || !complete {
 			return r.targetEnd, err
 		}
@@ -226,11 +228,13 @@ func (r *partitionRestore) add(ctx context.Context, run *wire.Run) error {
 		}
 		base := end
 		end += uint64(b.Span)
+		// This batch reaches the target's end. Compare the target's last record before adding any after it.
 		if end >= r.targetEnd && !r.resumeChecked {
 			if err := r.checkResume(ctx, run); err != nil {
 				return err
 			}
 		}
+		// Batches that the target already has are only counted.
 		if end > r.targetEnd {
 			if err := r.addBatch(&piece, &b, base); err != nil {
 				return err
@@ -247,6 +251,7 @@ func (r *partitionRestore) add(ctx context.Context, run *wire.Run) error {
 // request with the batches that piece has so far.
 func (r *partitionRestore) addBatch(piece *wire.Run, b *wire.Batch, base uint64) (err error) {
 	collected := len(r.request) + len(piece.Batches)
+	// An empty request takes the batch in any case, because a single batch can exceed requestBytes.
 	if collected > 0 && collected+len(b.Bytes) > requestBytes {
 		r.addPiece(piece)
 		if err := r.flush(); err != nil {
@@ -285,7 +290,7 @@ func (r *partitionRestore) flush() error {
 	q := &adminv1.RestoreRecordsRequest{Id: r.ID, Partition: uint32(r.number), Runs: r.request}
 	err := r.pipe.Send(q, r.requestEnd, func(uint64) { r.Progress.Bytes.Add(size) })
 	r.targetEnd = r.pipe.End()
-	r.request = make([]byte, 0, size)
+	r.request = make([]byte, 0, size) // the pipe owns the old buffer
 	return err
 }
 

@@ -18,21 +18,21 @@ const attempts = 3
 // Pipe sends the records of one partition in order, with several calls in flight. The package comment explains
 // plain calls and calls that are sent ahead. Only one goroutine may use a Pipe.
 type Pipe struct {
-	window *Window
-	call   Call
-	ctx    context.Context // its cause is the first error
-	fail   context.CancelCauseFunc
-	end    atomic.Uint64 // the highest end offset that the cluster has confirmed
-	reach  uint64        // the partition's end offset once the newest call has succeeded
-	last   chan struct{} // closed when the newest call and all earlier ones have ended
+	window   *Window
+	call     Call
+	ctx      context.Context // its cause is the first error
+	fail     context.CancelCauseFunc
+	end      atomic.Uint64 // the highest end offset that the cluster has confirmed
+	reach    uint64        // the partition's end offset once the newest call has succeeded
+	lastDone chan struct{} // closed when the newest call and all earlier ones have ended
 }
 
 // Open returns a pipe for a partition that is known to end at this offset or later. The caller must close it.
 func (w *Window) Open(ctx context.Context, call Call, end uint64) *Pipe {
-	p := &Pipe{window: w, call: call, reach: end, last: make(chan struct{})}
+	p := &Pipe{window: w, call: call, reach: end, lastDone: make(chan struct{})}
 	p.ctx, p.fail = context.WithCancelCause(ctx)
 	p.end.Store(end)
-	close(p.last)
+	close(p.lastDone)
 	return p
 }
 
@@ -50,14 +50,14 @@ func (p *Pipe) Send(r *adminv1.RestoreRecordsRequest, reach uint64, stored func(
 	if err := context.Cause(p.ctx); err != nil {
 		return err
 	}
-	previousDone := p.last
+	previousDone := p.lastDone
 	previousEnd := p.reach
 	done := make(chan struct{})
 	slot, err := p.window.acquire(p.ctx, len(r.Runs), previousDone)
 	if err != nil {
 		return err
 	}
-	p.last = done
+	p.lastDone = done
 	p.reach = max(p.reach, reach)
 	go func() {
 		var got *adminv1.RestoreRecordsResponse
@@ -69,7 +69,11 @@ func (p *Pipe) Send(r *adminv1.RestoreRecordsRequest, reach uint64, stored func(
 				Ahead:     &adminv1.RecordsAhead{AfterOffset: previousEnd, Runs: r.Runs, EndOffset: r.EndOffset},
 			})
 		}
+		// missed pauses sending ahead for the whole window. A call that failed because the pipe has ended does not
+		// count.
 		missed := slot.ahead && got.GetEndOffset() < reach && p.ctx.Err() == nil
+		// A plain call may leave a gap, so it must wait for the previous call. The wait also keeps the calls of stored
+		// in order.
 		<-previousDone
 		got, err := p.complete(r, reach, got)
 		if err != nil {
@@ -101,7 +105,7 @@ func (p *Pipe) complete(
 
 // Close waits for the calls in flight, and returns the first error.
 func (p *Pipe) Close() error {
-	<-p.last
+	<-p.lastDone
 	defer p.fail(nil)
 	return context.Cause(p.ctx)
 }

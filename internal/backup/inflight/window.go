@@ -54,23 +54,24 @@ type reservation struct {
 func (w *Window) acquire(ctx context.Context, bytes int, previousDone <-chan struct{}) (reservation, error) {
 	for {
 		w.mu.Lock()
-		p := reservation{ahead: true, bytes: bytes + callOverheadBytes, began: time.Now()}
+		r := reservation{ahead: true, bytes: bytes + callOverheadBytes, began: time.Now()}
 		select {
 		case <-previousDone:
-			p.ahead = false
+			r.ahead = false
 		default:
 		}
-		p.inFlight = w.used + p.bytes
-		fits := p.inFlight <= w.size
-		maySendAhead := p.ahead && fits && p.began.After(w.noAheadUntil)
-		maySendPlain := !p.ahead && (fits || w.plain < cmp.Or(w.Calls, defaultCalls))
+		r.inFlight = w.used + r.bytes
+		fits := r.inFlight <= w.size
+		maySendAhead := r.ahead && fits && r.began.After(w.noAheadUntil)
+		// A few plain calls may exceed the window. The window starts at 0, and grows only from the answers to calls.
+		maySendPlain := !r.ahead && (fits || w.plain < cmp.Or(w.Calls, defaultCalls))
 		if maySendAhead || maySendPlain {
-			w.used = p.inFlight
-			if !p.ahead {
+			w.used = r.inFlight
+			if !r.ahead {
 				w.plain++
 			}
 			w.mu.Unlock()
-			return p, nil
+			return r, nil
 		}
 		if w.changed == nil {
 			w.changed = make(chan struct{})
@@ -80,7 +81,7 @@ func (w *Window) acquire(ctx context.Context, bytes int, previousDone <-chan str
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return p, context.Cause(ctx)
+			return r, context.Cause(ctx)
 		}
 	}
 }
@@ -88,17 +89,19 @@ func (w *Window) acquire(ctx context.Context, bytes int, previousDone <-chan str
 // release frees the room of a call that has ended, and resizes the window by how long the call took. allowed is the
 // node's limit in bytes, or 0 after an error. missed says that the call was sent ahead and the cluster did not
 // store it.
-func (w *Window) release(p reservation, allowed uint64, missed bool) {
+func (w *Window) release(r reservation, allowed uint64, missed bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.used -= p.bytes
-	if !p.ahead {
+	w.used -= r.bytes
+	if !r.ahead {
 		w.plain--
 	}
 	if missed {
 		w.noAheadUntil = time.Now().Add(aheadPause)
 	}
-	if proven := link.Flight(p.inFlight, time.Since(p.began)); proven < p.inFlight {
+	// proven is how many bytes may be in flight at the speed that this call has seen. If more were in flight, the
+	// window is too large. If fewer were, the call says nothing against a larger window, so it may only grow.
+	if proven := link.Flight(r.inFlight, time.Since(r.began)); proven < r.inFlight {
 		w.size = min(w.size, proven)
 	} else {
 		w.size = max(w.size, proven)

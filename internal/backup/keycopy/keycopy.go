@@ -70,11 +70,13 @@ func (c *Check) Copied(partition int, runs []wire.Run, from, next uint64) error 
 			x.lastGapEnd = offset
 		}
 	}
+	// Offsets without records at the end of the range are a gap too.
 	defer skipTo(next)
 	return c.each(partition, runs, from, next, func(key Key, r record) {
 		skipTo(r.Offset)
 		x.end++
 		known, isKnown := c.newest[key]
+		// Within a partition, records arrive in order, so the later one is newer. Between partitions, keyorder decides.
 		replaces := !isKnown || known.partition == r.partition || r.Compare(known.Version) > 0
 		if replaces && key.Name != "" {
 			c.newest[key] = r
@@ -91,6 +93,7 @@ func (c *Check) Suspect() (suspect bool) {
 			withGaps++
 		}
 	}
+	// A key whose newest record is a tombstone is deleted in the copy too, so it cannot come back.
 	maps.DeleteFunc(c.newest, func(_ Key, r record) bool { return r.tombstone })
 	for key, r := range c.newest {
 		gapEnd := c.extents[r.partition].lastGapEnd
@@ -111,10 +114,13 @@ func (c *Check) Confirm(partition int, runs []wire.Run, from, next uint64) error
 		switch {
 		case !inCopy:
 			return
-		case r.Offset >= c.extents[partition].end: // the copy has not come that far
+		case r.Offset >= c.extents[partition].end:
+			// The source has a record of the key beyond the end of the copy. The copy is merely older than that record.
 			value.confirmed = true
 		case r.partition == value.partition && r.Offset >= value.Offset:
-			// This replica may still have a tombstone that the replica of the first read had removed.
+			// The source has the value itself, or a later record of the key that the copy lacks. A later tombstone
+			// means that the key is deleted: this replica still has a tombstone that the replica of the first read had
+			// removed.
 			value.confirmed = !r.tombstone || r.Offset == value.Offset
 		}
 		c.newest[key] = value
@@ -195,6 +201,7 @@ func (c *Check) describe(r *wire.Record, partition uint32, offset uint64, stored
 		switch name, value := string(h.Name), string(h.Value); {
 		case name == wire.DeletedHeader && len(r.Value) == 0:
 			out.tombstone = true
+			// Such a tombstone counts as older than all records in other partitions.
 			if value == keyorder.Replaced {
 				out.Stored = 0
 			}

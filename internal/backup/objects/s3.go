@@ -321,6 +321,7 @@ func (r *s3Reader) open() error {
 	}
 	body, info, _, err := r.s.client.GetObject(r.ctx, r.s.bucket, r.s.prefix+r.name, options)
 	if err != nil {
+		// The range begins at or after the end of the object. Read that as empty, as a file does.
 		if minio.ToErrorResponse(err).StatusCode == http.StatusRequestedRangeNotSatisfiable {
 			r.body = io.NopCloser(strings.NewReader(""))
 			return nil
@@ -341,6 +342,7 @@ func (r *s3Reader) Read(b []byte) (int, error) {
 	}
 	n, err := r.body.Read(b)
 	r.at += int64(n)
+	// Return bytes that have arrived before any error. Only a failure without bytes needs a new connection.
 	if n > 0 || err == nil || errors.Is(err, io.EOF) {
 		if n > 0 && !errors.Is(err, io.EOF) {
 			err = nil // the next Read reports it

@@ -76,6 +76,7 @@ func Decode(b []byte) (*Consumer, error) {
 		return nil, fmt.Errorf("%w: %d consumers instead of one", consumers.ErrFormat, len(all))
 	}
 	c := Of(all[0])
+	// Only a Kafka group stores its Group in Mark. A NATS consumer, which has a Note, uses Mark itself.
 	if c.Committed && c.Note == "" && json.Unmarshal([]byte(c.Mark), &c.Group) == nil {
 		c.Mark = ""
 	}
@@ -131,6 +132,7 @@ func (c *Consumer) Create(out *consumers.Commands) {
 // is idempotent.
 func (p *Progress) Advance(to *consumers.Consumer, out *consumers.Commands) {
 	for _, r := range p.Done {
+		// Skip a range that the consumer has already acked completely, so that a repetition adds no command.
 		if to.Next(r.Start) < r.End {
 			out.Done(to.ID, r)
 		}
@@ -148,7 +150,7 @@ func (p *Progress) Advance(to *consumers.Consumer, out *consumers.Commands) {
 		out.Mark(to.ID, p.Mark)
 	}
 	switch {
-	case p.Lost <= to.Lost:
+	case p.Lost <= to.Lost: // the consumer has already counted these losses
 	case p.Untold.Empty(): // Lost needs a range, so it gets a dummy one, which Told then clears
 		out.Lost(to.ID, consumers.Range{End: 1}, p.Lost-to.Lost)
 		out.Told(to.ID, 1)
