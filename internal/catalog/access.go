@@ -133,7 +133,7 @@ func (a *Access) addRules(cmd *command) (r result, changed bool) {
 		r.rules = append(r.rules, a.Rules[i])
 	}
 	switch {
-	case !changed:
+	case !changed: // a repeated command must succeed, so skip the checks
 	case len(a.Rules) > auth.MaxRules:
 		r.err = &AccessError{
 			Detail: fmt.Sprintf(
@@ -207,6 +207,7 @@ func (a *Access) removeRules(cmd *command) (r result, changed bool) {
 // addToken adds a token, and drops those that have expired.
 func (a *Access) addToken(cmd *command) (r result, changed bool) {
 	if old := a.Token(cmd.Token.ID); old != nil {
+		// The same id with the same secret is a repeated command.
 		if subtle.ConstantTimeCompare(old.Hash, cmd.Token.Hash) == 1 {
 			return result{token: old}, false
 		}

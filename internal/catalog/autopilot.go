@@ -160,6 +160,8 @@ func act(s *State, cmd *command) (*State, error) {
 	}
 	pilot := *s.CurrentAutopilot()
 	a := *cmd.Action
+	// Decide cancels moves that can never end in every mode. All other actions need ModeOn, and an operator may have
+	// changed the mode since Decide.
 	allowed := pilot.Mode == ModeOn || a.Kind == KindGiveUp
 	if !allowed || s.Nodes[a.Node] == nil {
 		return nil, ErrOutdated
@@ -170,6 +172,7 @@ func act(s *State, cmd *command) (*State, error) {
 	if mark == before && len(done) == 0 {
 		return nil, ErrOutdated
 	}
+	// The published map must not change, so edit a copy. The copy drops empty marks, and those of nodes that have left.
 	pilot.Marks = make(map[uint64]Mark)
 	maps.Copy(pilot.Marks, s.CurrentAutopilot().Marks)
 	pilot.Marks[a.Node] = mark
@@ -209,7 +212,8 @@ func (m Mark) after(kind Kind, now int64) Mark {
 	switch {
 	case kind == KindNodeDown:
 		m.Lost = true
-		// While one node is marked slow, the autopilot relieves no other slow node. And this one may never recover.
+		// Clear Slow, because the autopilot relieves no other slow node while one has that mark. This node may never
+		// return, so its mark could block that rule forever.
 		m.Slow = false
 	case kind == KindNodeBack:
 		m.Lost = false

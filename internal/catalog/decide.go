@@ -51,6 +51,7 @@ func Decide(s *State, o *Observations, now time.Time) []Step {
 	}
 	d.measure(o)
 	for _, id := range d.nodes {
+		// A disk of unknown capacity counts as empty (space), so it would attract replicas. Treat its node as down.
 		if n := o.Nodes[id]; !n.answers() || n.Capacity == 0 {
 			d.down = append(d.down, id)
 		}
@@ -60,12 +61,12 @@ func Decide(s *State, o *Observations, now time.Time) []Step {
 		return d.steps
 	}
 	for _, part := range d.parts {
-		if part.moves {
+		if part.moving {
 			d.noteMove(part)
 		}
 		// A move of a partition that cannot commit copies nothing, so it need not keep another move waiting.
-		if part.moves && d.seen.Stopped[part.Group] {
-			d.room++
+		if part.moving && d.observed.Stopped[part.Group] {
+			d.freeSlots++
 		}
 	}
 	d.waitsFor = d.obstacle()
@@ -84,8 +85,11 @@ func Decide(s *State, o *Observations, now time.Time) []Step {
 }
 
 // decider applies the rules of the autopilot, and collects their steps. Each rule has a file decide*.go. The embedded
-// planner has the catalog's State, the observations (seen), the partitions (parts), the nodes that cannot take a
-// replica now (down), and the number of moves that may still begin (room).
+// planner has the catalog's State, the observations (observed), the partitions (parts), the nodes that cannot take a
+// replica now (down), and the number of moves that may still begin (freeSlots).
+//
+// The rules share that planner. So each rule sees the moves that the earlier rules have planned, and the earlier rules
+// get the free slots first.
 type decider struct {
 	*planner
 	now      time.Time
@@ -110,7 +114,7 @@ const rebalanceEnds = "the rebalance has ended"
 
 // obstacle returns the value for waitsFor.
 func (d *decider) obstacle() string {
-	if d.seen.Mixed {
+	if d.observed.Mixed {
 		return "all nodes run the same version"
 	}
 	if !d.operatorMoves() {
@@ -133,18 +137,20 @@ func (d *decider) operatorMoves() bool {
 	if d.Settled() {
 		return false
 	}
+	// An operator's move makes progress if its partition commits, and all nodes that shall get a replica answer.
 	progresses := func(part *planned) bool {
-		if part.Target == nil || part.ByAutopilot || d.seen.Stopped[part.Group] {
+		if part.Target == nil || part.ByAutopilot || d.observed.Stopped[part.Group] {
 			return false
 		}
 		return !slices.ContainsFunc(part.Joining, func(id uint64) bool {
-			return slices.Contains(part.want, id) && !d.seen.Nodes[id].answers()
+			return slices.Contains(part.want, id) && !d.observed.Nodes[id].answers()
 		})
 	}
 	if slices.ContainsFunc(d.parts, progresses) {
 		return true
 	}
-	moves, forget, balanced := d.PlanWith(d.seen, d.now, MovesAtOnce, d.down...)
+	// No such move is running. The change still makes progress if the next plan has a step for it.
+	moves, forget, balanced := d.PlanWith(d.observed, d.now, MovesAtOnce, d.down...)
 	return len(moves)+len(forget) > 0 || balanced
 }
 
@@ -191,6 +197,8 @@ func (d *decider) showMoves() {
 			continue
 		}
 		for _, a := range slices.Backward(d.CurrentAutopilot().Actions) {
+			// Find the action that began this move. An action stores the same time in Action.Time and
+			// Partition.Piloted.
 			singleMove := a.Kind == KindDiskFills || a.Kind == KindZone
 			if !singleMove || a.Time != part.Piloted {
 				continue
@@ -212,6 +220,7 @@ func (d *decider) giveUp() bool {
 		case d.longDown(id):
 			a.Reason = d.downFor(id)
 		case !d.disks[id].hasRoom(0):
+			// The size is 0, because the planner has already counted the replicas that are arriving (space.peak).
 			a.Reason = fmt.Sprintf("The disk of node %d has no room for the replicas that are moving there.", id)
 		default:
 			continue
@@ -233,9 +242,9 @@ func (d *decider) giveUp() bool {
 // downFor returns a sentence about how long a node has been down. A new leader of the catalog does not know that for a
 // node that is already marked as lost.
 func (d *decider) downFor(node uint64) string {
-	lasted := prose.Roughly(d.seen.lasted(node, Down))
+	lasted := prose.Roughly(d.observed.lasted(node, Down))
 	switch {
-	case d.seen.Nodes[node].Hangs:
+	case d.observed.Nodes[node].Hangs:
 		return fmt.Sprintf("The disk of node %d hangs, so the node has counted as down for %s.", node, lasted)
 	case d.Mark(node).Lost && !d.longDown(node):
 		return fmt.Sprintf("Node %d is still down.", node)
@@ -248,8 +257,8 @@ func (d *decider) downFor(node uint64) string {
 // minutes".
 func (d *decider) describeCopy(bytes float64, to []uint64) string {
 	text := fmt.Sprintf("(%s) to %s", prose.Size(int64(bytes)), nodeNames(to))
-	if d.seen.MoveRate > 0 {
-		seconds := bytes / float64(d.seen.MoveRate) / float64(min(len(to), MovesAtOnce))
+	if d.observed.MoveRate > 0 {
+		seconds := bytes / float64(d.observed.MoveRate) / float64(min(len(to), MovesAtOnce))
 		if takes := time.Duration(seconds * float64(time.Second)); takes >= time.Minute {
 			text += ", which takes about " + prose.Roughly(takes)
 		}

@@ -14,11 +14,12 @@ import (
 func (d *decider) replaceDown() {
 	var down []uint64 // the nodes that are down and still have a replica or a vote
 	for _, id := range d.nodes {
-		n := d.seen.Nodes[id]
+		n := d.observed.Nodes[id]
 		lost := d.Mark(id).Lost
 		keepsVote := n.Votes && !lost
 		switch {
 		case lost && n.answers():
+			// This step moves no replica, so it is due even while the autopilot waits for something else (waitsFor).
 			a := Action{
 				Kind:   KindNodeBack,
 				Node:   id,
@@ -42,13 +43,15 @@ func (d *decider) replaceDown() {
 		case d.Nodes[id].Drained:
 			d.report(StatusWaits, KindNodeDown, id, reason, "The autopilot leaves it alone, because it is drained.")
 		case !d.longDown(id) && !d.Mark(id).Lost:
+			// A node that is marked lost skips this wait and the next. Its evacuation has begun, and must not pause
+			// when a new leader of the catalog measures the downtime from 0 again.
 			d.report(StatusWaits, KindNodeDown, id, reason, "The autopilot waits until that has lasted %s.",
-				prose.Roughly(d.seen.DownAfter))
-		case d.seen.Time.Sub(d.seen.returned) < d.seen.DownAfter && !d.Mark(id).Lost:
-			// After an outage, the nodes come back one by one.
+				prose.Roughly(d.observed.DownAfter))
+		case d.observed.Time.Sub(d.observed.returned) < d.observed.DownAfter && !d.Mark(id).Lost:
+			// After an outage, the nodes come back one by one. The last one must not lose its replicas for being late.
 			d.report(StatusWaits, KindNodeDown, id, reason,
 				"Another node has come back %s ago, so this one may follow. The autopilot waits until that is %s ago.",
-				prose.Roughly(d.seen.Time.Sub(d.seen.returned)), prose.Roughly(d.seen.DownAfter))
+				prose.Roughly(d.observed.Time.Sub(d.observed.returned)), prose.Roughly(d.observed.DownAfter))
 		default:
 			d.evacuate(id, reason)
 		}
@@ -80,28 +83,35 @@ func (d *decider) evacuate(id uint64, reason string) {
 		switch {
 		case slices.Contains(part.Joining, id): // giveUp takes care of it
 			continue
-		case d.seen.Stopped[part.Group] || len(part.nodesBeforeMove()) < 3:
+		case d.observed.Stopped[part.Group] || len(part.nodesBeforeMove()) < 3:
+			// A move changes the members of the Raft group, which needs a majority. With one or two replicas, the
+			// others are no majority without this node.
 			stopped++
 			continue
 		case !d.ownsPlacement(part):
+			// An operator's change decides where this partition goes. Count it only if that change keeps the replica
+			// here.
 			if slices.Contains(part.want, id) {
 				changing++
 			}
 			continue
 		case slices.Contains(part.want, id):
+			// The replica needs another node.
 			to := d.replacementFor(part, id)
 			if to == 0 {
 				unplaced++
 				unplacedBytes += part.size
 				continue
 			}
-			mayBegin := part.moves || d.room > 0
+			// Plan the move even if it cannot begin yet. The later replicas then see the disk space that it will take,
+			// and the report covers the whole evacuation. A partition that already moves needs no further slot.
+			mayBegin := part.moving || d.freeSlots > 0
 			shift := d.replace(part, id, to)
 			if mayBegin {
 				a.Shifts = append(a.Shifts, shift)
 			}
 		default:
-			begun = true
+			begun = true // an earlier action has already given the partition a target without this node
 		}
 		moving++
 		bytes += part.size
@@ -114,14 +124,17 @@ func (d *decider) evacuate(id uint64, reason string) {
 	if len(targets) > 0 {
 		change = fmt.Sprintf("move %s %s", prose.Plural(moving, "replica"), d.describeCopy(bytes, targets))
 	}
-	movesVote := d.seen.Nodes[id].Votes && !d.Mark(id).Lost && d.hasSpareVoter()
+	// An action of KindNodeDown marks the node as lost, which takes its vote away. So the action is useful even without
+	// shifts, if another node can take the vote.
+	movesVote := d.observed.Nodes[id].Votes && !d.Mark(id).Lost && d.hasSpareVoter()
 	switch {
 	case movesVote && len(a.Shifts) > 0:
 		d.begin(a, change+". Its vote in the catalog goes to another node")
 	case movesVote:
 		d.begin(a, "give its vote in the catalog to another node")
-	case len(targets) == 0:
+	case len(targets) == 0: // no replica can move; the reports below say why
 	case len(a.Shifts) > 0 || d.waitsFor != "":
+		// While the autopilot waits for something else, begin only reports that wait.
 		d.begin(a, change)
 	case begun:
 		d.report(StatusDoing, KindNodeDown, id, reason, "The autopilot moves %s %s.", prose.Plural(moving, "replica"),
@@ -158,6 +171,8 @@ func (d *decider) replacementFor(part *planned, down uint64) (best uint64) {
 			continue
 		}
 		switch {
+		// Take the first candidate, a healthy node over an unhealthy one, or the better of two that are equally
+		// healthy.
 		case best == 0,
 			d.isHealthy(id) && !d.isHealthy(best),
 			d.isHealthy(id) == d.isHealthy(best) && d.better(id, best, part, rest):
@@ -169,13 +184,13 @@ func (d *decider) replacementFor(part *planned, down uint64) (best uint64) {
 
 // isHealthy reports whether nothing is wrong with a node, apart from how full its disk is.
 func (d *decider) isHealthy(id uint64) bool {
-	return d.seen.Nodes[id].Health == Well && !d.Mark(id).Slow
+	return d.observed.Nodes[id].Health == Well && !d.Mark(id).Slow
 }
 
 // hasSpareVoter reports whether a node without a vote in the catalog could take one.
 func (d *decider) hasSpareVoter() bool {
 	return slices.ContainsFunc(d.nodes, func(id uint64) bool {
-		n := d.seen.Nodes[id]
+		n := d.observed.Nodes[id]
 		return !n.Votes && n.answers() && d.Nodes[id].stays()
 	})
 }

@@ -34,11 +34,12 @@ func (d *decider) limitFloods() {
 	}
 	hasStep := make(map[uint64]bool) // the streams that already have a step, by id
 	for _, id := range d.fillingNodes() {
-		n := d.seen.Nodes[id]
+		n := d.observed.Nodes[id]
 		st := d.Streams[n.Filling]
 		if st == nil || hasStep[st.ID] || st.Deleted != 0 || st.Restoring {
 			continue
 		}
+		// reviewLimit has handled the streams that have a limit. A stream that retention stops in time needs none.
 		if d.Throttle(st.ID).Rate != 0 || d.boundedBySize(st) {
 			continue
 		}
@@ -58,12 +59,12 @@ func (d *decider) limitFloods() {
 
 // fillingNodes returns the nodes whose disks will be full within adviseWithin, the soonest first.
 func (d *decider) fillingNodes() []uint64 {
-	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(d.seen.Nodes)), func(id uint64) bool {
-		n := d.seen.Nodes[id]
+	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(d.observed.Nodes)), func(id uint64) bool {
+		n := d.observed.Nodes[id]
 		return !n.answers() || n.Capacity == 0 || n.FullAfter <= 0 || n.FullAfter > adviseWithin
 	})
 	slices.SortStableFunc(ids, func(a, b uint64) int {
-		return cmp.Compare(d.seen.Nodes[a].FullAfter, d.seen.Nodes[b].FullAfter)
+		return cmp.Compare(d.observed.Nodes[a].FullAfter, d.observed.Nodes[b].FullAfter)
 	})
 	return ids
 }
@@ -78,7 +79,7 @@ func (d *decider) addFirstLimit(st *Stream, node uint64, reason string) {
 	rate := prose.Size(a.Throttle.Rate)
 	status := StatusWould
 	switch {
-	case d.seen.Nodes[node].FullAfter > floodWithin:
+	case d.observed.Nodes[node].FullAfter > floodWithin:
 		a.Change = fmt.Sprintf("That may pass, so the autopilot sets no limit until %s are left.",
 			prose.Roughly(floodWithin))
 		status = StatusWaits
@@ -109,8 +110,11 @@ func (d *decider) reviewLimit(id uint64) {
 		a.Reason = "An operator has given a throttled stream a limit that is as low."
 	case node != 0 && d.boundedBySize(st):
 		a.Reason = "The size limit of a throttled stream keeps it from filling a disk."
-	case min(d.seen.unthrottled(id), age) >= d.seen.LiftAfter:
-		a.Reason = fmt.Sprintf("A throttled stream has stayed below its limit for %s.", prose.Roughly(d.seen.LiftAfter))
+	case min(d.observed.unthrottled(id), age) >= d.observed.LiftAfter:
+		// Only the time since the limit was set counts. Without the minimum, a new limit could be lifted before any
+		// publisher has had to wait for it.
+		a.Reason = fmt.Sprintf("A throttled stream has stayed below its limit for %s.",
+			prose.Roughly(d.observed.LiftAfter))
 	default:
 		d.adjustLimit(st, node, free, age)
 		return
@@ -125,12 +129,12 @@ func (d *decider) boundedBySize(st *Stream) bool {
 		return false
 	}
 	// Retention deletes whole segments, and the active one is allocated in advance.
-	maxBytes := float64(st.Retention.MaxBytes) + 2*float64(d.seen.SegmentBytes)
+	maxBytes := float64(st.Retention.MaxBytes) + 2*float64(d.observed.SegmentBytes)
 	growth := make(map[uint64]float64)
 	for i := range st.Partitions {
 		p := &st.Partitions[i]
 		for _, id := range p.Nodes {
-			size := float64(d.seen.Nodes[id].Replicas[p.Group])
+			size := float64(d.observed.Nodes[id].Replicas[p.Group])
 			if size > maxBytes { // retention has not run yet, or may not delete
 				return false
 			}
@@ -138,7 +142,7 @@ func (d *decider) boundedBySize(st *Stream) bool {
 		}
 	}
 	for id, bytes := range growth {
-		if n := d.seen.Nodes[id]; n.answers() && n.Capacity > 0 && 2*bytes > float64(n.Capacity-n.Used) {
+		if n := d.observed.Nodes[id]; n.answers() && n.Capacity > 0 && 2*bytes > float64(n.Capacity-n.Used) {
 			return false
 		}
 	}
@@ -156,8 +160,10 @@ func (d *decider) adjustLimit(st *Stream, node uint64, free float64, age time.Du
 		Throttle: current,
 		Reason:   "One stream would fill a disk without a rate limit.",
 	}
-	due := age >= d.seen.LiftAfter/reviewsPerLift || free < float64(current.Free)/2
-	atLimit := d.seen.Time.Sub(d.seen.Throttled[st.ID]) <= throttledFor
+	due := age >= d.observed.LiftAfter/reviewsPerLift || free < float64(current.Free)/2
+	atLimit := d.observed.Time.Sub(d.observed.Throttled[st.ID]) <= throttledFor
+	// The estimate below assumes that the stream has published at its limit since the limit was set. So it needs a
+	// stream that is at its limit, and a disk that is known.
 	if due && atLimit && node != 0 && age > 0 {
 		// Published bytes that have not made the disk fuller were freed by retention or compaction. A move or a larger
 		// disk frees space only once, so the estimate is at most twice the current limit.
@@ -171,7 +177,7 @@ func (d *decider) adjustLimit(st *Stream, node uint64, free float64, age time.Du
 		d.steps = append(d.steps, Step{Action: a, Status: StatusDue})
 	} else {
 		a.Change = fmt.Sprintf("The autopilot limits it to %s/s, until it has stayed below that for %s.",
-			rate, prose.Roughly(d.seen.LiftAfter))
+			rate, prose.Roughly(d.observed.LiftAfter))
 		d.steps = append(d.steps, Step{Action: a, Status: StatusDoing})
 	}
 }
@@ -179,10 +185,13 @@ func (d *decider) adjustLimit(st *Stream, node uint64, free float64, age time.Du
 // throttleOf returns the rate limit for a stream. free is how many more bytes its disks can take, and freed how many
 // bytes a second retention and compaction delete.
 func throttleOf(st *Stream, freed, free float64) Throttle {
+	// Spread the free space over the time in which it is used up. With a maximum age, a stream holds only the records
+	// of that time, so a rate that fills the disk no sooner is enough.
 	over := spendOver
 	if age := st.Retention.MaxAge; age > 0 {
 		over = min(over, age)
 	}
+	// Round down to a multiple of the smallest limit.
 	rate := uint64(freed+free/over.Seconds()) / wire.LeastRateLimit * wire.LeastRateLimit
 	return Throttle{Rate: max(rate, wire.LeastRateLimit), Free: int64(free)}
 }
@@ -190,8 +199,8 @@ func throttleOf(st *Stream, freed, free float64) Throttle {
 // freeFor returns the node whose disk a stream fills first, and after how many more published bytes. The node is 0 if
 // no disk of the stream is known.
 func (d *decider) freeFor(st *Stream) (node uint64, free float64) {
-	for _, id := range slices.Sorted(maps.Keys(d.seen.Nodes)) {
-		n := d.seen.Nodes[id]
+	for _, id := range slices.Sorted(maps.Keys(d.observed.Nodes)) {
+		n := d.observed.Nodes[id]
 		if _, share := d.rateAt(st, id); share > 0 && n.answers() && n.Capacity > 0 {
 			if bytes := float64(max(n.Capacity-n.Used, 0)) / share; node == 0 || bytes < free {
 				node = id
@@ -209,9 +218,9 @@ func (d *decider) rateAt(st *Stream, node uint64) (rate, share float64) {
 	var all, held float64
 	for i := range st.Partitions {
 		p := &st.Partitions[i]
-		all += d.seen.Rates[p.Group]
+		all += d.observed.Rates[p.Group]
 		if slices.Contains(p.Nodes, node) {
-			rate += d.seen.Rates[p.Group]
+			rate += d.observed.Rates[p.Group]
 			held++
 		}
 	}

@@ -9,31 +9,34 @@ import (
 )
 
 const (
-	// A disk that was slow must be healthy for wellFactor times Limits.SlowAfter before its node leads again. That time
-	// doubles whenever the disk is slow again, up to maxDoublings times.
-	wellFactor   = 6
-	maxDoublings = 6
+	// A disk that was slow must be healthy for healthyFactor times Limits.SlowAfter before its node leads again. That
+	// time doubles whenever the disk is slow again, up to maxDoublings times.
+	healthyFactor = 6
+	maxDoublings  = 6
 )
 
 // relieveSlow is the autopilot's rule for a slow disk: it moves the leaderships of that node to other nodes, because
 // each commit waits for the sync of its leader. It does so for one node at a time.
 func (d *decider) relieveSlow() {
 	for _, id := range d.nodes {
-		slow := d.seen.lasted(id, Slow)
+		slow := d.observed.lasted(id, Slow)
 		mark := d.Mark(id)
 		if mark.Slow {
-			d.restoreLeaderships(id, wellFactor*d.seen.SlowAfter<<min(mark.Slowed-1, maxDoublings))
+			d.restoreLeaderships(id, healthyFactor*d.observed.SlowAfter<<min(mark.Slowed-1, maxDoublings))
 			continue
 		}
-		if slow < d.seen.SlowAfter || d.Nodes[id].Drained || !d.othersCanLead(id) {
+		if slow < d.observed.SlowAfter || d.Nodes[id].Drained || !d.othersCanLead(id) {
 			continue
 		}
 		reason := fmt.Sprintf("The disk of node %d has been slow for %s.", id, prose.Roughly(slow))
+		// The leaderships would go to the other nodes that have replicas. If one of these is slow, down or full too,
+		// the move may make things worse. A node that is marked slow always counts, so that only one node has that
+		// mark.
 		troubled := slices.DeleteFunc(slices.Clone(d.nodes), func(other uint64) bool {
 			if other == id {
 				return true
 			}
-			fine := d.isHealthy(other) && !d.seen.Nodes[other].Full
+			fine := d.isHealthy(other) && !d.observed.Nodes[other].Full
 			irrelevant := !d.Mark(other).Slow && !d.hasReplicas(other)
 			return fine || irrelevant
 		})
@@ -57,7 +60,7 @@ func (d *decider) othersCanLead(id uint64) bool {
 
 // restoreLeaderships lets a node lead again if its disk has been healthy for the duration after.
 func (d *decider) restoreLeaderships(id uint64, after time.Duration) {
-	if healthyFor := d.seen.lasted(id, Well); healthyFor >= after {
+	if healthyFor := d.observed.lasted(id, Well); healthyFor >= after {
 		a := Action{
 			Kind:   KindDiskWell,
 			Node:   id,

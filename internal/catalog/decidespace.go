@@ -21,7 +21,8 @@ const (
 // relieveDisks moves one replica away from each disk that is too full, the fullest first.
 func (d *decider) relieveDisks() {
 	for _, id := range d.tooFull() {
-		n := d.seen.Nodes[id]
+		n := d.observed.Nodes[id]
+		// A disk gives away one replica at a time, so skip a node from which one is already moving.
 		if d.losing[id] || !n.answers() {
 			continue
 		}
@@ -40,6 +41,7 @@ func (d *decider) relieveDisks() {
 				prose.Size(int64(disk.replicas)))
 			continue
 		}
+		// Begin the best move that may start now. If there is none, the other branches tell the operator why.
 		const readyOnly, evenIfWaiting = true, false
 		if part, to := d.bestRelief(id, readyOnly); part != nil {
 			a := Action{Kind: KindDiskFills, Node: id, Reason: reason, Shifts: []Shift{d.replace(part, id, to)}}
@@ -77,7 +79,7 @@ func (d *decider) hasDeleted(id uint64) bool {
 // moved the partition recently. Otherwise the reason is that other moves must end first.
 func (d *decider) reportWait(kind Kind, id uint64, reason string, part *planned, cooldownText string) {
 	text := cooldownText
-	if part.moves || d.cooledDown(part) {
+	if part.moving || d.cooledDown(part) {
 		text = "The autopilot waits until other moves have ended."
 	}
 	d.report(StatusWaits, kind, id, reason, "%s", text)
@@ -87,7 +89,7 @@ func (d *decider) reportWait(kind Kind, id uint64, reason string, part *planned,
 // disks is emptiest. If readyOnly is set, it leaves out the moves that would have to wait. part is nil if there is no
 // move.
 func (d *decider) bestRelief(from uint64, readyOnly bool) (part *planned, to uint64) {
-	if readyOnly && d.room <= 0 {
+	if readyOnly && d.freeSlots <= 0 {
 		return nil, 0
 	}
 	source := d.disks[from]
@@ -97,6 +99,7 @@ func (d *decider) bestRelief(from uint64, readyOnly bool) (part *planned, to uin
 		return d.disks[id].pressure(0) < lowest && !busy
 	})
 	all := slices.Concat(targets...)
+	// If no disk can take a replica, none can take a larger one either. tooLarge lets the search skip those.
 	tooLarge := math.Inf(1) // the smallest size for which no target was found, to skip larger replicas
 	tiny := tinyShare * source.replicas / float64(len(d.held[from]))
 	for _, candidate := range d.held[from] {
@@ -119,6 +122,7 @@ func (d *decider) bestRelief(from uint64, readyOnly bool) (part *planned, to uin
 			}
 			for _, target := range zone {
 				targetAfter := target.pressure(candidate.size)
+				// If the source stays the fuller disk, several targets give the same result. The emptiest of them wins.
 				fuller := max(sourceAfter, targetAfter)
 				winsTie := fuller == lowest && part == candidate && targetAfter < d.disks[to].pressure(candidate.size)
 				better := fuller < lowest || winsTie
@@ -141,13 +145,13 @@ func (d *decider) targets(may func(id uint64) bool) [][]*space {
 // safeToMove reports whether a move of a partition is safe and can end: no change of an operator concerns it, it
 // commits, and all its replicas answer.
 func (d *decider) safeToMove(part *planned) bool {
-	silent := func(id uint64) bool { return !d.seen.Nodes[id].answers() }
-	return d.ownsPlacement(part) && !d.seen.Stopped[part.Group] && !slices.ContainsFunc(part.want, silent)
+	silent := func(id uint64) bool { return !d.observed.Nodes[id].answers() }
+	return d.ownsPlacement(part) && !d.observed.Stopped[part.Group] && !slices.ContainsFunc(part.want, silent)
 }
 
 // cooledDown reports whether a partition is not moving, and the autopilot has not moved it within moveAgainAfter.
 func (d *decider) cooledDown(part *planned) bool {
-	if part.moves {
+	if part.moving {
 		return false
 	}
 	return part.Piloted == 0 || d.now.Sub(time.UnixMilli(part.Piloted)).Abs() >= moveAgainAfter

@@ -15,12 +15,14 @@ func (d *decider) separateZones() {
 	targets := d.targets(func(id uint64) bool { return !d.gaining[id] && d.disks[id].pressure(0) <= 1 })
 	defer d.explainZones()
 	for _, part := range d.parts {
-		if d.room <= 0 {
+		if d.freeSlots <= 0 {
 			return
 		}
 		if !d.cooledDown(part) {
 			continue
 		}
+		// Each node gives away one replica at a time, and takes one at a time. The move must not make a disk too full,
+		// because relieveDisks would then have to move a replica off that disk.
 		from, to := d.otherZone(part, targets, func(from uint64, to *space) bool {
 			return to.pressure(part.size) <= 1 && !d.losing[from] && !d.gaining[to.node] && d.canTake(to.node, part)
 		})
@@ -38,6 +40,7 @@ func (d *decider) explainZones() {
 	if slices.ContainsFunc(d.steps, func(s Step) bool { return s.Kind == KindZone }) {
 		return
 	}
+	// Count the partitions that could be spread better if every node were available, and remember the first.
 	all := d.byZone(func(id uint64) bool { return d.Nodes[id].stays() })
 	var first *planned
 	var node uint64
@@ -53,7 +56,7 @@ func (d *decider) explainZones() {
 			return d.zones.inSameZone(from, part.want) > 0 && slices.ContainsFunc(all, isBetter)
 		}
 		i := slices.IndexFunc(part.want, hasBetterZone)
-		if i >= 0 && !part.moves {
+		if i >= 0 && !part.moving {
 			count++
 			if first == nil {
 				first = part
@@ -66,6 +69,7 @@ func (d *decider) explainZones() {
 	}
 	reason := fmt.Sprintf("%s several replicas in one zone, such as that on node %d in zone %s.",
 		prose.Numbered(count, "partition has", "partitions have"), node, d.zones[node])
+	// Try that first partition on the nodes that are available. If it could move, the autopilot only has to wait.
 	targets := d.targets(func(uint64) bool { return true })
 	hasRoom := func(_ uint64, to *space) bool { return to.pressure(first.size) <= 1 }
 	from, _ := d.otherZone(first, targets, hasRoom)

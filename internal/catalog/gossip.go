@@ -140,7 +140,7 @@ func (g *Gossip) notify() {
 				switch {
 				case err != nil:
 					g.cfg.Logger.Debug("gossip has a member whose name this version cannot read", zap.Error(err))
-				case n.ID == g.cfg.Node.ID:
+				case n.ID == g.cfg.Node.ID: // this node, or an earlier start of it
 				case event.Type == serf.EventMemberJoin:
 					g.cfg.Runs(n)
 				case event.Type == serf.EventMemberFailed:

@@ -23,11 +23,13 @@ func (c *Catalog) holders(_ context.Context, members []raft.Member) (servers []r
 			servers = append(servers, m.Server)
 		}
 	}
+	// A configuration with at most one member may be incomplete, so add the nodes of the catalog.
 	for _, n := range nodes {
 		if len(members) <= 1 && !slices.Contains(servers, n.Server()) {
 			servers = append(servers, n.Server())
 		}
 	}
+	// Leave out the lost disks. They never answer, so the repair would wait forever.
 	return slices.DeleteFunc(servers, func(server raft.ServerID) bool {
 		node, incarnation := splitServer(server)
 		until, presumed := c.presumedLost.Load(node)

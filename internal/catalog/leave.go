@@ -129,7 +129,8 @@ func (s *State) mayDrain(id uint64, voters []raft.Member) error {
 	if !slices.ContainsFunc(s.members(), func(n *Node) bool { return n.ID != id && n.acceptsReplicas() }) {
 		return nil // drainNode refuses that
 	}
-	// drainedOthers returns the nodes other than id, if id is among nodes and all the others are drained.
+	// drainedOthers returns the nodes other than id, if id is among nodes and all the others are drained. A result that
+	// is not empty means that id is the last node that may lead this group.
 	drainedOthers := func(nodes []uint64) []uint64 {
 		if !slices.Contains(nodes, id) {
 			return nil
@@ -334,6 +335,8 @@ func forgetNode(s *State, cmd *command) (*State, *Node, error) {
 			reason: ErrUnsafe,
 		}
 	}
+	// The cluster refuses the node from now on, so the node can never report that it has removed its data. Stop waiting
+	// for those reports, both for moved replicas and for purged streams.
 	next := s.editPartitions(func(_ *Stream, p *Partition) bool {
 		if !slices.Contains(p.Leaving, id) {
 			return false

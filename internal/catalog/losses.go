@@ -123,16 +123,20 @@ func noteLoss(s *State, cmd *command) (*State, error) {
 			switch {
 			case l.Start >= l.End: // empty
 			case l.Cause == LostAtSource && !l.Dismissed:
+				// From ReportCopiedLoss. This case comes before the check for known losses, because NoteCopiedGap may
+				// have stored the same offsets as dismissed, and the report must replace that entry.
 				if !p.addCopied(Loss{Start: l.Start, End: l.End, Cause: l.Cause, At: cmd.Now}) {
 					detail := fmt.Sprintf("a partition takes at most %d losses from a backup", maxCopiedLosses)
 					return &StreamError{Stream: st.Name, Detail: detail, reason: ErrUnsupported}
 				}
 			case p.LossOf(l.Start, l.End) != nil: // already known
 			case l.Cause == LostAtSource:
+				// From NoteCopiedGap. The gap is only a guess, so it is left out if the list is full.
 				if len(p.Losses) < maxLosses {
 					p.addSkipped(Loss{Start: l.Start, End: l.End, Cause: l.Cause, At: cmd.Now, Dismissed: true})
 				}
 			default:
+				// From NoteCorruption.
 				p.addCorruption(Loss{Start: l.Start, End: l.End, Cause: LostToCorruption, At: cmd.Now})
 			}
 		}
@@ -143,10 +147,12 @@ func noteLoss(s *State, cmd *command) (*State, error) {
 // addCorruption adds a loss, and merges it with the corrupt ranges that it touches. If the partition has maxLosses of
 // them, it also merges it with the nearest one.
 func (p *Partition) addCorruption(l Loss) {
+	// distance is the number of offsets between l and o. It is 0 if they touch or overlap.
 	distance := func(o Loss) uint64 { return max(l.Start, o.Start) - min(l.End, o.End, max(l.Start, o.Start)) }
 	corrupt := slices.DeleteFunc(slices.Clone(p.Losses), Loss.Skipped)
 	slices.SortStableFunc(corrupt, func(a, b Loss) int { return cmp.Compare(distance(a), distance(b)) })
 	for len(corrupt) > 0 {
+		// Merge the nearest ranges into l: those that it touches, and more while the list has no room for l.
 		touches := distance(corrupt[0]) == 0
 		if !touches && len(corrupt) < maxLosses {
 			break
@@ -179,6 +185,7 @@ func (p *Partition) addCopied(l Loss) bool {
 	if len(others) >= maxCopiedLosses {
 		return false
 	}
+	// A backup stores only the offsets of a loss. A range that is not the gap of a recovery was corrupt.
 	if !offsets.LooksSkipped(l.Start, l.End) {
 		l.Cause = LostCorruptAtSource
 	}

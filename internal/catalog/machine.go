@@ -220,6 +220,7 @@ func (m *machine) Apply(e storage.Entry) any {
 		m.proposals.answerAll(r)
 		return r
 	}
+	// step returns an unpublished copy if the command has changed anything, so the lines below may still edit next.
 	next, r := step(m.current, &cmd)
 	if next != m.current {
 		next.Index = e.Index
@@ -229,6 +230,8 @@ func (m *machine) Apply(e storage.Entry) any {
 			m.applied(m.current.forReaders(), next.forReaders(), time.UnixMilli(cmd.Now), cmd.User)
 		}
 		m.current = next
+		// While Raft applies entries again, readers already see a newer state. Publishing would take them back in time,
+		// and would call the hooks twice for one change.
 		if before := m.state.Load(); next.Index > before.Index {
 			m.publish(next)
 			if next.Access != before.Access {
@@ -308,6 +311,8 @@ func step(s *State, cmd *command) (*State, result) {
 		// Clients ask for these, but they need no request id, because a repetition changes nothing.
 		return changeAccess(s, cmd)
 	}
+	// The remaining commands may carry a request id. A repeated request gets the result of the first one, and changes
+	// nothing.
 	if first, err := s.replay(cmd.Request, cmd.Now); err != nil {
 		return s, result{err: err}
 	} else if first != nil {
@@ -424,6 +429,7 @@ func (m *machine) Restore(data []byte) error {
 		m.publish(s)
 		m.notifyChanges(before, s)
 	}
+	// Apply does not run for the commands that the snapshot covers, so their proposers would wait for a result forever.
 	unknown := fmt.Errorf("%w: this node received a snapshot, which may include the change", raft.ErrUnknownOutcome)
 	m.proposals.answerAll(result{err: unknown})
 	return nil
@@ -444,6 +450,8 @@ func (m *machine) notifyChanges(before, now *State) {
 		gone := now.Purged[id]
 		if gone == nil { // every node has already removed its data
 			c := *st
+			// The state before the snapshot may show the stream as living. Give the copy a time of deletion in any
+			// case.
 			c.Deleted = max(c.Deleted, c.Created)
 			gone = &c
 		}

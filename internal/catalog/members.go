@@ -66,9 +66,9 @@ func votersAmong(nodes int) int { return min((nodes-1)/2*2+1, 5) }
 //
 // A node that has not announced itself counts only if it replaces a voter. Its join may have been abandoned, and the
 // group removes no voter while it waits for a new one.
-func (s *State) servers(now []raft.Member, at time.Time) (voters, learners []raft.ServerID) {
+func (s *State) servers(members []raft.Member, now time.Time) (voters, learners []raft.ServerID) {
 	if len(s.Nodes) == 0 { // the first node has not announced itself yet: change nothing
-		for _, m := range now {
+		for _, m := range members {
 			voters = append(voters, m.Server)
 		}
 		return voters, nil
@@ -86,8 +86,10 @@ func (s *State) servers(now []raft.Member, at time.Time) (voters, learners []raf
 			rank[id] = rankRemoving
 		}
 	}
-	votes := make(map[uint64]bool, len(now))
-	for _, m := range now {
+	// Rank the nodes by their present membership. The loop ignores incarnations, so a replacement inherits the rank of
+	// the server that it replaces.
+	votes := make(map[uint64]bool, len(members))
+	for _, m := range members {
 		name, _, _ := strings.Cut(string(m.Server), ".")
 		id, _ := strconv.ParseUint(name, 10, 64)
 		votes[id] = votes[id] || m.Voter
@@ -96,7 +98,7 @@ func (s *State) servers(now []raft.Member, at time.Time) (voters, learners []raf
 			rank[id] = rankVoter
 		case m.Voter:
 			rank[id] = rankLeavingVoter
-		case stays && at.Sub(m.Contact) < membersTick:
+		case stays && now.Sub(m.Contact) < membersTick:
 			rank[id] = min(rank[id], rankAnswers)
 		}
 	}
@@ -107,6 +109,7 @@ func (s *State) servers(now []raft.Member, at time.Time) (voters, learners []raf
 		return !s.Nodes[id].announced() && !votes[id]
 	})
 	count := min(votersAmong(len(eligible)), len(eligible))
+	// A better zone justifies only a swap between nodes that both stay, and that vote or have answered recently.
 	bothAnswer := func(a, b uint64) bool { return rank[a] <= rankAnswers && rank[b] <= rankAnswers }
 	chosen := s.zones().spread(eligible, count, bothAnswer)
 	for _, id := range nodes {

@@ -53,6 +53,8 @@ func reportMirrors(s *State, cmd *command) *State {
 	maps.Copy(next.Mirrors, s.Mirrors)
 	for _, n := range cmd.Mirrors {
 		st := s.byName[n.Name]
+		// Ignore news about a stream that was deleted or recreated since. Stream 0 reports a mirror that the process
+		// could not create, so no stream has to match.
 		isCurrent := st != nil && st.ID == n.Stream
 		if n.Stream != 0 && !isCurrent {
 			continue
@@ -64,7 +66,9 @@ func reportMirrors(s *State, cmd *command) *State {
 			// The existing mirror follows another stream, for example because the source has recreated its stream.
 			r.Stream = last.Stream
 			r.Complete = last.Complete
-		case last.Stream == n.Stream: // another process may know less, or this one has restarted
+		case last.Stream == n.Stream:
+			// Keep what earlier reports have said, because a restarted or second process may know less. The minimum
+			// corrects a time that lies in the future by the present leader's clock.
 			r.Complete = min(last.Complete, cmd.Now)
 		}
 		if n.Age != nil {
@@ -72,6 +76,8 @@ func reportMirrors(s *State, cmd *command) *State {
 		}
 		next.Mirrors[n.Name] = r
 	}
+	// Drop the reports about streams that are no mirrors any more. A report without a stream has no such end, so it
+	// expires when its process falls silent.
 	maps.DeleteFunc(next.Mirrors, func(name string, r MirrorReport) bool {
 		if r.Stream == 0 {
 			return cmd.Now-r.Heard > MirrorSilence.Milliseconds()

@@ -141,6 +141,7 @@ func (s *State) isValidTarget(st *Stream, p *Partition, target []uint64) bool {
 	if st.Deleted != 0 || p.Recovery != nil || !s.fits(st, target) || slices.Equal(target, p.Wanted()) {
 		return false
 	}
+	// Only the nodes that get a new replica must accept it. A node in Leaving must first remove its old data.
 	refuses := func(id uint64) bool { return !s.Nodes[id].acceptsReplicas() || slices.Contains(p.Leaving, id) }
 	return !slices.ContainsFunc(without(target, p.Nodes...), refuses)
 }
@@ -166,6 +167,8 @@ func moved(s *State, cmd *command) (*State, error) {
 	case p.Target == nil && slices.Equal(p.Nodes, cmd.Target): // repeated
 		return s, nil
 	case p.Recovery != nil || p.Since != cmd.Since || !slices.Equal(p.Target, cmd.Target):
+		// The report is about an earlier move, or a recovery has begun since. Accepting it would make nodes remove
+		// replicas that the group may need.
 		return nil, &StreamError{
 			Stream: st.Name,
 			Detail: fmt.Sprintf("the replicas of group %d shall be on nodes %v by now, not %v",

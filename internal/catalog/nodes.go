@@ -110,10 +110,11 @@ func (s *State) NodeKnown(node, incarnation, boot uint64, run string) error {
 	}
 	n := s.Nodes[node]
 	switch {
-	case n == nil && node != 0 && node <= s.LastNode:
+	case n == nil && node != 0 && node <= s.LastNode: // ids are never reused, so this node was removed
 		return refuse(ErrNodeRemoved, "it has left the cluster, so this data directory can never be used again. "+
 			"To add the machine as a new node, start with an empty data directory and --join")
 	case n == nil && incarnation < s.LeastIncarnation:
+		// The node joined before a cluster recovery, and the survivor's catalog had missed that.
 		return refuse(ErrNodeReplaced,
 			"the cluster was recovered without it, so this data directory can never be used again. "+
 				"To add the machine as a new node, start with an empty data directory and --join")
@@ -121,6 +122,7 @@ func (s *State) NodeKnown(node, incarnation, boot uint64, run string) error {
 		return refuse(ErrUnknownNode,
 			"this cluster does not know the node: start the node with an empty data directory and --join")
 	case incarnation < n.Incarnation && incarnation < s.LeastIncarnation && n.Incarnation >= s.LeastIncarnation:
+		// A cluster recovery has raised the node's incarnation, and these data are from before that.
 		return refuse(ErrNodeReplaced,
 			"the cluster was recovered without it, so this data directory can never be used again. "+
 				"Start with an empty data directory and --join, and with --replace %d unless another node has taken its place",
@@ -129,6 +131,8 @@ func (s *State) NodeKnown(node, incarnation, boot uint64, run string) error {
 		return refuse(ErrNodeReplaced, "node %d.%d has replaced it, so this data directory can never be used again. "+
 			"To add the machine as a new node, start with an empty data directory and --join", n.ID, n.Incarnation)
 	case n.announced() && run != n.Run && boot <= n.Boot:
+		// Each start has a new run and a higher boot than the one before. A new run without a higher boot therefore
+		// comes from a copy of the data directory.
 		return refuse(ErrOldCopy,
 			"this is start %d of its data directory, but the cluster has already seen another start %d. "+
 				"Either the directory was restored from an old copy, "+
@@ -152,6 +156,7 @@ func addNode(s *State, cmd *command) (*State, *Node, error) {
 	at := s.nodeAt(node.Address)
 	switch old := s.Nodes[node.ID]; {
 	case at != nil && at.ID != node.ID && at.announced():
+		// Only a node that has started keeps its address. One that never has loses the address in withNode.
 		return nil, nil, &NodeError{
 			Detail: fmt.Sprintf(
 				"address %s belongs to node %d of this cluster: choose another address. "+
@@ -168,7 +173,7 @@ func addNode(s *State, cmd *command) (*State, *Node, error) {
 				old.ID),
 			reason: ErrUnsupported,
 		}
-	case old != nil:
+	case old != nil: // the joiner replaces old
 		node.Drained = old.Drained
 	case node.ID != 0:
 		return nil, nil, &NodeError{
@@ -207,6 +212,7 @@ func announce(s *State, cmd *command) (*State, *Node, error) {
 		if err := s.NodeKnown(node.ID, node.Incarnation, node.Boot, node.Run); err != nil {
 			return nil, nil, err
 		}
+		// Keep the fields that operators and the catalog's leader have set, which the announcement does not have.
 		old := s.Nodes[node.ID]
 		node.Joined = old.Joined
 		node.Drained = old.Drained

@@ -77,6 +77,7 @@ func (o *Observations) Continue(before *Observations) {
 	}
 	o.returned = before.returned
 	o.began = before.began
+	// Keep the latest wait of each stream. A wait older than LiftAfter cannot keep a limit in place, so it is dropped.
 	for id, at := range before.Throttled {
 		if at.After(o.Throttled[id]) && o.Time.Sub(at) < o.LiftAfter {
 			if o.Throttled == nil {
@@ -90,7 +91,7 @@ func (o *Observations) Continue(before *Observations) {
 		switch old, known := before.Nodes[id]; {
 		case known && old.Health == n.Health:
 			n.Since = old.Since
-		case old.Health == Down:
+		case old.Health == Down: // the node was down, and is not any more
 			o.returned = o.Time
 		}
 		o.Nodes[id] = n

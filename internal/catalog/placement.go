@@ -108,6 +108,7 @@ func (s *State) place(st *Stream, count uint32, cmd *command) error {
 	st.Partitions = slices.Clip(st.Partitions) // the previous version of the stream shares the array
 	loads := maps.Clone(s.loads)
 	for i := range uint64(count) {
+		// Rank all nodes for this partition. loads includes the partitions that this loop has already placed.
 		slices.SortFunc(nodes, func(a, b *Node) int {
 			x, y := loads[a.ID], loads[b.ID]
 			return cmp.Or(
@@ -122,10 +123,13 @@ func (s *State) place(st *Stream, count uint32, cmd *command) error {
 		for i, n := range nodes {
 			ids[i] = n.ID
 		}
+		// Take the best nodes, in different zones if possible. A better zone never justifies a node that is down or
+		// drained.
 		ids = cmd.Zones.spread(ids, int(st.Replicas), func(a, b uint64) bool {
 			return cmd.down(s.Nodes[a]) == cmd.down(s.Nodes[b]) && s.Nodes[a].Drained == s.Nodes[b].Drained
 		})
 		chosen := slices.DeleteFunc(slices.Clone(nodes), func(n *Node) bool { return !slices.Contains(ids, n.ID) })
+		// Put the preferred leader first.
 		slices.SortFunc(chosen, func(a, b *Node) int {
 			return cmp.Or(
 				compareDrained(a, b),
@@ -158,6 +162,8 @@ func (c *command) down(n *Node) int {
 func (s *State) addPlacementHints(cmd *command, down, full []uint64) {
 	cmd.Zones = s.zones()
 	if len(full) > 0 {
+		// A dry run gives the stream's number of replicas. spare is how many usable nodes the cluster has beyond that
+		// number, and so how many full nodes the placement can avoid.
 		if _, r := step(s, cmd); r.err == nil {
 			spare := -int(r.stream.Replicas)
 			for _, n := range s.Nodes {

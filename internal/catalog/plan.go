@@ -36,15 +36,17 @@ func (s *State) PlanWith(
 		p.measure(o)
 	}
 	for _, part := range p.parts {
-		p.repair(part)
+		p.refit(part)
 	}
 	if s.Rebalance {
+		// A stage runs only if the stages before it have nothing left to plan.
 		balanced = p.spreadZones() && p.spreadReplicas() && p.spreadLeaders()
 	}
 	for _, part := range p.parts {
 		if !slices.Equal(part.want, part.Wanted()) {
 			moves = append(moves, Move{Group: part.Group, Target: part.want})
 		}
+		// A rebalance ends only when the replicas have arrived, and not when their moves are planned.
 		balanced = balanced && part.Target == nil && s.fits(part.stream, part.want)
 	}
 	for _, id := range p.nodes {
@@ -77,19 +79,20 @@ func (s *State) Settled() bool {
 }
 
 // planner looks for moves. It tries them on its own copy of the desired placement (planned.want), and never changes the
-// State.
+// State. loads and disks always describe the cluster as it will be after all moves planned so far, so each choice sees
+// the earlier ones.
 type planner struct {
 	*State
-	room  int                   // how many more partitions may begin to move
-	down  []uint64              // nodes that do not answer
-	nodes []uint64              // all nodes, by id
-	parts []*planned            // all partitions of the streams that are not deleted
-	held  map[uint64][]*planned // the partitions that each node was meant to hold when the planner was made
-	loads map[uint64]nodeLoad   // the replicas and leaders of each node, including the planned moves
+	freeSlots int                   // how many more partitions may begin to move
+	down      []uint64              // nodes that do not answer
+	nodes     []uint64              // all nodes, by id
+	parts     []*planned            // all partitions of the streams that are not deleted
+	held      map[uint64][]*planned // the partitions that each node was meant to hold when the planner was made
+	loads     map[uint64]nodeLoad   // the replicas and leaders of each node, including the planned moves
 
-	zones zones
-	seen  *Observations     // nil until measure
-	disks map[uint64]*space // of all nodes
+	zones    zones
+	observed *Observations     // nil until measure
+	disks    map[uint64]*space // of all nodes
 }
 
 // planned is a partition with the planner's view of it.
@@ -97,21 +100,22 @@ type planned struct {
 	*Partition
 	stream *Stream
 	want   []uint64 // where the planner wants the replicas, the preferred leader first
-	moves  bool     // the replicas already move, or will
+	moving bool     // the replicas already move, or will
 	size   float64  // bytes of one replica; 0: not known
 }
 
 func newPlanner(s *State, maxMoves int, down []uint64) *planner {
 	p := &planner{
-		State: s,
-		room:  maxMoves,
-		down:  down,
-		nodes: slices.Sorted(maps.Keys(s.Nodes)),
-		zones: s.zones(),
-		held:  make(map[uint64][]*planned, len(s.Nodes)),
-		loads: maps.Clone(s.loads),
+		State:     s,
+		freeSlots: maxMoves,
+		down:      down,
+		nodes:     slices.Sorted(maps.Keys(s.Nodes)),
+		zones:     s.zones(),
+		held:      make(map[uint64][]*planned, len(s.Nodes)),
+		loads:     maps.Clone(s.loads),
 	}
 	for _, st := range s.Streams {
+		// State.loads counts deleted streams too. Their replicas cannot move, so the planner leaves them out.
 		if st.Deleted != 0 {
 			addStream(p.loads, st, -1)
 		}
@@ -128,9 +132,9 @@ func newPlanner(s *State, maxMoves int, down []uint64) *planner {
 		for i := range parts {
 			part := &parts[i]
 			at := &st.Partitions[i]
-			*part = planned{Partition: at, stream: st, want: at.Wanted(), moves: at.Target != nil}
-			if part.moves {
-				p.room--
+			*part = planned{Partition: at, stream: st, want: at.Wanted(), moving: at.Target != nil}
+			if part.moving {
+				p.freeSlots--
 			}
 			for _, id := range part.want {
 				p.held[id] = append(p.held[id], part)
@@ -154,14 +158,15 @@ func (p *planner) canTake(id uint64, part *planned) bool {
 // longDown reports whether the observations show a node as down for at least DownAfter, after which moves to it are
 // cancelled. The node may answer again by now.
 func (p *planner) longDown(id uint64) bool {
-	return p.seen != nil && p.seen.lasted(id, Down) >= p.seen.DownAfter
+	return p.observed != nil && p.observed.lasted(id, Down) >= p.observed.DownAfter
 }
 
-// repair finds other nodes for a partition that has replicas on nodes that leave the cluster, or too many or too few of
-// them.
-func (p *planner) repair(part *planned) {
-	noRoom := !part.moves && p.room <= 0
-	if part.Recovery != nil || p.fits(part.stream, part.want) || noRoom {
+// refit finds other nodes for a partition that has replicas on nodes that leave the cluster, or too many or too few
+// replicas.
+func (p *planner) refit(part *planned) {
+	// A partition that already moves has a slot, and may get another target.
+	noSlot := !part.moving && p.freeSlots <= 0
+	if part.Recovery != nil || p.fits(part.stream, part.want) || noSlot {
 		return
 	}
 	if nodes := p.target(part); nodes != nil {
@@ -184,13 +189,16 @@ func (p *planner) target(part *planned) []uint64 {
 			successors = append(successors, n.Successor)
 		}
 	}
+	// The stream asks for fewer replicas than it has.
 	if len(keep) > count {
 		return p.keepBest(keep, count)
 	}
 	for _, id := range successors {
 		switch {
-		case len(keep) == count || slices.Contains(keep, id):
+		case len(keep) == count || slices.Contains(keep, id): // no place is left, or the successor has a replica anyway
 		case p.canTake(id, part) || slices.Contains(part.nodesBeforeMove(), id) || slices.Contains(part.want, id):
+			// A successor that still has a replica from before the present move needs no copy, so canTake need not
+			// hold.
 			keep = append(keep, id)
 		default: // the operator wants the replica there, so it waits until that node can take it
 			return nil
@@ -262,15 +270,16 @@ func (p *planner) keepBest(nodes []uint64, count int) []uint64 {
 // move plans to have a partition on these nodes. Of those that may lead, the one that leads the fewest partitions
 // becomes the preferred leader.
 func (p *planner) move(part *planned, nodes []uint64) {
-	if !part.moves {
-		part.moves = true
-		p.room--
+	if !part.moving {
+		part.moving = true
+		p.freeSlots--
 	}
 	p.shiftSpace(part, nodes)
 	addLoad(p.loads, part.want, -1)
 	leader := nodes[0]
 	for _, id := range nodes {
 		switch {
+		// A node that may lead wins over one that may not, whatever their loads.
 		case p.mayLead(id) != p.mayLead(leader):
 			if p.mayLead(id) {
 				leader = id

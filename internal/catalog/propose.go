@@ -52,8 +52,9 @@ func (p *proposals) answer(id string, r result) {
 	}
 }
 
-// answerAll sends r to all callers that have no result yet. The first node of a cluster restores a snapshot right after
-// it has added the second one, and the caller may not have read that result by then.
+// answerAll sends r to all callers that have no result yet. It keeps a result that a caller has not read yet. For
+// example, the first node of a cluster restores a snapshot right after it has added the second one, and the result of
+// that command must not turn into an unknown outcome.
 func (p *proposals) answerAll(r result) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -97,6 +98,8 @@ func (c *Catalog) propose(ctx context.Context, cmd command, options ...Option) (
 	for _, option := range options {
 		option(&cmd)
 	}
+	// All nodes must compute the same placement, but each has its own view of which nodes are down or full. So the
+	// proposer puts its view into the command.
 	addsPartitions := cmd.Create != nil || (cmd.Update != nil && cmd.Update.Partitions != nil)
 	if c.cfg.Down != nil && addsPartitions {
 		down := c.cfg.Down()
@@ -134,6 +137,8 @@ func (c *Catalog) propose(ctx context.Context, cmd command, options ...Option) (
 		if err == nil {
 			return r, r.err
 		}
+		// ErrNotLeader promises that nothing was changed. That holds only for this attempt, so report the unknown
+		// outcome of the earlier one.
 		if unknown != nil && errors.Is(err, raft.ErrNotLeader) {
 			return result{}, unknown
 		}
@@ -152,30 +157,32 @@ func (c *Catalog) propose(ctx context.Context, cmd command, options ...Option) (
 	}
 }
 
-// outcome waits for the result of a command. forwarded is the error that Forward has returned for it.
+// outcome waits for the result of a command. forwardErr is the error that Forward has returned for it.
 //
 // Errors: ErrNotLeader if the command was certainly not written; ErrUnknownOutcome or ctx's error if it may have been
 // written; the leader's error if the leader refused the command.
-func (c *Catalog) outcome(ctx context.Context, forwarded error, answer <-chan result) (result, error) {
+func (c *Catalog) outcome(ctx context.Context, forwardErr error, answer <-chan result) (result, error) {
 	switch {
-	case forwarded == nil: // the command is committed, and this node will apply it
+	case forwardErr == nil: // the command is committed, and this node will apply it
 		select {
 		case r := <-answer:
 			if !errors.Is(r.err, raft.ErrUnknownOutcome) {
 				return r, nil
 			}
-			forwarded = r.err
+			forwardErr = r.err // a snapshot has covered the command, so its result may be lost
 		case <-ctx.Done():
 			return result{}, fmt.Errorf("%w; the change may still be made", ctx.Err())
 		case <-c.stopped:
 			return result{}, raft.ErrClosed
 		}
-	case errors.Is(forwarded, raft.ErrNotLeader), errors.Is(forwarded, raft.ErrNoPeer): // Forward found no leader
+	case errors.Is(forwardErr, raft.ErrNotLeader), errors.Is(forwardErr, raft.ErrNoPeer): // Forward found no leader
 		return result{}, fmt.Errorf("%w; nothing was changed", &raft.NotLeaderError{Group: CatalogGroup})
-	case errors.Is(forwarded, raft.ErrRefused), errors.Is(forwarded, raft.ErrClosed), errors.Is(forwarded, raft.ErrFailed):
-		return result{}, forwarded
+	case errors.Is(forwardErr, raft.ErrRefused), errors.Is(forwardErr, raft.ErrClosed),
+		errors.Is(forwardErr, raft.ErrFailed):
+		return result{}, forwardErr
 	}
-	// The command may still have been written. Then this node has applied it when ConfirmProposals returns.
+	// The command may have been written. If so, this node has applied it when ConfirmProposals returns, and the result
+	// waits in answer.
 	if err := c.group.ConfirmProposals(ctx); err == nil {
 		select {
 		case r := <-answer:
@@ -187,7 +194,7 @@ func (c *Catalog) outcome(ctx context.Context, forwarded error, answer <-chan re
 	} else if ctx.Err() != nil {
 		return result{}, fmt.Errorf("%w; the change may still be made", ctx.Err())
 	}
-	return result{}, fmt.Errorf("%w: %w", raft.ErrUnknownOutcome, forwarded)
+	return result{}, fmt.Errorf("%w: %w", raft.ErrUnknownOutcome, forwardErr)
 }
 
 // forwarded commits a command that a node has sent to the leader (raft.GroupConfig.Forwarded). It runs on the leader
@@ -205,6 +212,7 @@ func (c *Catalog) forwarded(ctx context.Context, request []byte) error {
 	if err := c.State().refuseFormat(&cmd); err != nil {
 		return err
 	}
+	// Admit one joining node at a time. Two requests for the same place could otherwise both pass the check.
 	if cmd.Op == opAddNode && cmd.Member != nil {
 		c.adding.Lock()
 		defer c.adding.Unlock()

@@ -65,6 +65,8 @@ func recoverFrom(s *State, cmd *command) (*State, *Node, error) {
 	for _, n := range s.Nodes {
 		next.LeastIncarnation = max(next.LeastIncarnation, (n.Incarnation/incarnationStep+1)*incarnationStep)
 	}
+	// Every other node becomes a placeholder with the new incarnation, which has not announced itself. NodeKnown then
+	// refuses the old data directories, whose incarnations are lower.
 	next.Nodes = make(map[uint64]*Node)
 	next.Rebalance = false
 	next.KafkaGroups = nil // the survivor may have missed generations and commits
@@ -98,6 +100,8 @@ func recoverFrom(s *State, cmd *command) (*State, *Node, error) {
 	return next.editPartitions(func(st *Stream, p *Partition) bool {
 		old := *p
 		nodes := p.Wanted()
+		// The survivor has the only copy, so it must be listed. It takes the first node's place, which keeps the number
+		// of replicas.
 		if !slices.Contains(nodes, me.ID) {
 			nodes = append([]uint64{me.ID}, nodes[1:]...)
 		}
@@ -115,6 +119,8 @@ func recoverFrom(s *State, cmd *command) (*State, *Node, error) {
 			// The recovery that was under way continues, because the survivor's log may already have skipped offsets.
 			p.Recovery = r
 		case cmd.Format >= formatKnownLosses && (r != nil || hadOtherNodes):
+			// Other replicas may have had records that the survivor lacks, so their offsets must be skipped. A
+			// partition that was only on the survivor has lost nothing.
 			p.beginRecovery(st, Recovery{Node: me.ID, Server: me.Server(), Cause: LostInClusterRecovery})
 		}
 		return true

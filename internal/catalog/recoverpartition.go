@@ -39,9 +39,11 @@ func (p *Partition) ResumeOffset(used uint64, cause LossCause) uint64 {
 	for _, l := range p.Losses {
 		used = max(used, l.End)
 	}
+	// The survivor's catalog may lack recoveries of this partition, each of which has skipped offsets.
 	if cause == LostInClusterRecovery {
 		used += missedRecoveries * recoveryStep
 	}
+	// Round up to a multiple of recoveryStep that is more than half a step above used.
 	return (used + recoveryStep + recoveryStep/2) / recoveryStep * recoveryStep
 }
 
@@ -133,6 +135,8 @@ func measureRecovery(s *State, cmd *command) (*State, error) {
 		if p.Recovery == nil || *p.Recovery != r {
 			return false
 		}
+		// Only the first measurement counts. After it, the survivor may have skipped offsets, so a repetition would
+		// report a later end. A recovery without a Cause loses nothing, and skips no offsets.
 		if r.Cause != "" && r.Resume == 0 {
 			r.End = cmd.Count
 			r.Resume = p.ResumeOffset(max(cmd.Count, r.Used), r.Cause)

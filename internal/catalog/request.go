@@ -53,7 +53,7 @@ func (s *State) replay(r *request, now int64) (first *request, err error) {
 	}
 	for _, old := range s.Requests {
 		switch {
-		case old.ID != r.ID || now-old.At > requestWindow.Milliseconds():
+		case old.ID != r.ID || now-old.At > requestWindow.Milliseconds(): // another request, or one that has expired
 		case old.Digest != r.Digest:
 			return nil, &reusedError{id: r.ID}
 		default:
@@ -82,10 +82,12 @@ func (s *State) remember(cmd *command, st *Stream) {
 		if len(kept) == maxRequests || bytes > maxRequestsBytes {
 			break
 		}
+		// An older request with the same id has expired, or replay would have answered with it.
 		if old.ID != cmd.Request.ID && cmd.Now-old.At <= requestWindow.Milliseconds() {
 			kept = append(kept, old)
 		}
 	}
+	// State.Requests has the oldest first.
 	for i, j := 0, len(kept)-1; i < j; i, j = i+1, j-1 {
 		kept[i], kept[j] = kept[j], kept[i]
 	}

@@ -53,6 +53,7 @@ func (a *Access) revoke(cmd *command) (r result, changed bool) {
 	case found:
 		return result{revoked: &a.Revoked[at]}, false
 	case cmd.ByKey == cmd.Revoke.Key || a.Revocation(cmd.ByKey) != nil:
+		// The client revokes its own key, or another administrator has revoked it since the request was authorized.
 		detail := "you would have no valid certificate afterwards: " +
 			"revoke it with another certificate or token of an administrator, " +
 			"which proves that there is one"
@@ -116,6 +117,7 @@ func (s *State) checkRevocation(r *Revocation, force bool, down []uint64) error 
 	case s.CurrentAccess().Revocation(r.Key) != nil:
 		return nil
 	}
+	// Revoking the key of a node disconnects that node. The other nodes must still form a majority.
 	holders := s.nodesWithKey(r.Key)
 	left := 0 // the nodes that keep a valid certificate
 	up := 0   // those of them that answer

@@ -133,7 +133,7 @@ func (w *simWorld) fillsFast() bool {
 func (w *simWorld) limitAbove(threshold float64) {
 	for _, n := range w.nodes {
 		if seen := w.seen.Nodes[n.id]; float64(seen.Used) > threshold*float64(seen.Capacity) {
-			d := &decider{planner: &planner{State: w.State, seen: w.seen}, now: w.time(), mode: ModeOn}
+			d := &decider{planner: &planner{State: w.State, observed: w.seen}, now: w.time(), mode: ModeOn}
 			rate := func(st *Stream) float64 { rate, _ := d.rateAt(st, n.id); return rate }
 			if st := slices.MaxFunc(w.living, func(a, b *Stream) int { return cmp.Compare(rate(a), rate(b)) }); w.Throttle(st.ID).Rate == 0 {
 				d.addFirstLimit(st, n.id, "A disk is above the threshold.")

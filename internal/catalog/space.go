@@ -23,7 +23,7 @@ type space struct {
 // with its full size, however much the node has copied so far. So the result is right even if moves have
 // begun or ended since the observations were made.
 func (p *planner) measure(o *Observations) {
-	p.seen = o
+	p.observed = o
 	parts := make(map[uint64]*planned, len(p.parts)) // by group
 	for _, part := range p.parts {
 		parts[part.Group] = part
@@ -34,6 +34,7 @@ func (p *planner) measure(o *Observations) {
 		d.limit = o.Fill
 		d.settled = float64(n.Used)
 		d.peak = float64(n.Used)
+		// The node refuses publishes, so hasRoom must fail whatever the numbers say.
 		if n.Full {
 			d.peak = max(d.peak, d.capacity)
 		}
@@ -42,6 +43,8 @@ func (p *planner) measure(o *Observations) {
 			if part == nil { // of a deleted stream, so it cannot move
 				continue
 			}
+			// Replicas that lag or are still being copied are smaller, so the largest one gives the size. A replica
+			// that the catalog wants elsewhere will leave this disk.
 			part.size = max(part.size, float64(bytes))
 			if !slices.Contains(part.want, id) {
 				d.settled -= float64(bytes) // whole numbers, so the order does not matter
@@ -49,6 +52,7 @@ func (p *planner) measure(o *Observations) {
 		}
 	}
 	for id, d := range p.disks {
+		// This second pass needs the sizes from all nodes. It adds the bytes that each disk has still to receive.
 		replicas := o.Nodes[id].Replicas
 		for _, part := range p.held[id] {
 			has := float64(replicas[part.Group])

@@ -18,13 +18,14 @@ func (p *planner) spreadZones() (done bool) {
 			return p.disks[from].mayRebalance(part.size, to)
 		})
 		switch {
-		case from == 0:
+		case from == 0: // no allowed move spreads this partition better
 			continue
-		case p.room <= 0:
+		case p.freeSlots <= 0:
 			return false
 		case p.isSettled(part) && p.canTake(to, part):
 			p.move(part, append(without(part.want, from), to))
 		}
+		// The partition has a better place. The stage is not done, whether its move was planned just now or must wait.
 		done = false
 	}
 	return done
@@ -38,7 +39,7 @@ func (p *planner) spreadReplicas() (even bool) {
 		if from == 0 {
 			return true
 		}
-		if part == nil || p.room <= 0 {
+		if part == nil || p.freeSlots <= 0 {
 			return false // continue when other moves have ended
 		}
 		p.move(part, append(without(part.want, from), to))
@@ -53,9 +54,10 @@ func (p *planner) nextReplica() (from, to uint64, part *planned) {
 	})
 	for _, fuller := range slices.Backward(byLoad) {
 		if !p.Nodes[fuller].stays() {
-			continue // repair takes care of its replicas
+			continue // refit takes care of its replicas
 		}
 		for _, emptier := range byLoad {
+			// With a difference of one, a move would only swap the two loads. The later nodes are fuller still.
 			if p.loads[fuller].replicas-p.loads[emptier].replicas < 2 {
 				break
 			}
@@ -70,6 +72,8 @@ func (p *planner) nextReplica() (from, to uint64, part *planned) {
 				if p.zones.gain(next.want, fuller, p.zones[emptier]) < 0 {
 					continue
 				}
+				// This replica could move, so the loads are not even yet. Remember that, even if the replica is busy
+				// and the search continues.
 				from = fuller
 				to = emptier
 				if p.isSettled(next) && p.canTake(emptier, next) {
@@ -82,7 +86,9 @@ func (p *planner) nextReplica() (from, to uint64, part *planned) {
 }
 
 // isSettled reports whether a partition is not moving, and need not move.
-func (p *planner) isSettled(part *planned) bool { return !part.moves && p.fits(part.stream, part.want) }
+func (p *planner) isSettled(part *planned) bool {
+	return !part.moving && p.fits(part.stream, part.want)
+}
 
 // leadersAtOnce is how many partitions one plan gives another preferred leader. No data move for that, but publishers
 // wait a moment.
@@ -123,6 +129,8 @@ func (p *planner) leaderPath() []leaderStep {
 		reachedBy := map[uint64]leaderStep{from: {}} // how the search has reached each node
 		for queue := []uint64{from}; len(queue) > 0; queue = queue[1:] {
 			for _, part := range p.held[queue[0]] {
+				// An edge of the graph is a partition that this node leads. It ends at each other replica that may
+				// lead.
 				if part.want[0] != queue[0] || !p.isSettled(part) {
 					continue
 				}
@@ -131,10 +139,12 @@ func (p *planner) leaderPath() []leaderStep {
 						continue
 					}
 					reachedBy[id] = leaderStep{part: part, to: id}
+					// Ending at this node would not make the loads more even, but the node can pass a leadership on.
 					if p.loads[from].leaders-p.loads[id].leaders < 2 {
 						queue = append(queue, id)
 						continue
 					}
+					// Walk back to from. The present leader of each step's partition is the node before it on the path.
 					var path []leaderStep
 					for at := id; at != from; at = reachedBy[at].part.want[0] {
 						path = append(path, reachedBy[at])

@@ -124,6 +124,7 @@ func (s *Stream) subjectsNotIn(subjects []string) []string {
 func (s *Stream) setSubjects(subjects []string) error {
 	var former []string
 	for _, f := range slices.Concat(s.Former, s.subjectsNotIn(subjects)) {
+		// Former needs a filter only if neither the new subjects nor an entry of Former already cover it.
 		covers := func(g string) bool { return wire.Covers(g, f) }
 		if !slices.ContainsFunc(subjects, covers) && !slices.ContainsFunc(former, covers) {
 			former = append(former, f)
@@ -216,7 +217,7 @@ func (s *StreamSpec) validate() error {
 		}
 	}
 	if s.Tiering != nil && s.KeepLatest > 0 {
-		return noTiering(s.Name)
+		return compactedTieringError(s.Name)
 	}
 	return cmp.Or(
 		validIDWindow(s.Name, s.IDWindow),
@@ -370,6 +371,8 @@ func validSubjects(name string, subjects []string) error {
 // create applies the command of CreateStream. With ErrStreamExists, it returns the stream that has the name.
 func create(s *State, cmd *command) (*State, *Stream, error) {
 	spec := cmd.Create
+	// If the name exists, checkFree reports that instead, so creating an existing stream gives the same error at the
+	// limit.
 	if len(s.Streams) >= MaxStreams && s.byName[spec.Name] == nil {
 		return nil, nil, &StreamError{
 			Stream: spec.Name,
@@ -403,6 +406,8 @@ func create(s *State, cmd *command) (*State, *Stream, error) {
 	if err := s.place(st, spec.Partitions, cmd); err != nil {
 		return nil, nil, err
 	}
+	// A restored stream gets its old ID if that is free. A purged stream holds its ID until all nodes have removed its
+	// data. The upper bound keeps NextStream far from an overflow.
 	wantsOldID := spec.Restoring && spec.ID != 0 && spec.ID < 1<<62
 	if wantsOldID && s.Streams[spec.ID] == nil && s.Purged[spec.ID] == nil {
 		st.ID = spec.ID
@@ -517,6 +522,7 @@ func update(s *State, cmd *command) (*State, *Stream, error) {
 			}
 		}
 		st.Former = slices.Concat(st.Former, cmd.Update.Former)
+		// The subjects stay. The call only drops the redundant entries of Former, and checks its limit.
 		if err := st.setSubjects(st.Subjects); err != nil {
 			return nil, nil, err
 		}
@@ -544,7 +550,7 @@ func update(s *State, cmd *command) (*State, *Stream, error) {
 	}
 	if cmd.Update.Tiering != nil {
 		if st.KeepLatest > 0 {
-			return nil, nil, noTiering(old.Name)
+			return nil, nil, compactedTieringError(old.Name)
 		}
 		st.Tiering = cmd.Update.Tiering
 	}
@@ -697,6 +703,8 @@ func (s *State) withData(partitions []Partition) []Partition {
 	partitions = slices.Clone(partitions)
 	for i := range partitions {
 		p := &partitions[i]
+		// A node that has left the cluster never reports a removal, so do not wait for it. s.Nodes is empty in a
+		// cluster whose only node has not announced itself.
 		hasLeft := func(id uint64) bool { return len(s.Nodes) > 0 && s.Nodes[id] == nil }
 		p.Nodes = slices.DeleteFunc(slices.Concat(p.Nodes, p.Leaving), hasLeft)
 		p.Target = nil

@@ -21,6 +21,7 @@ type Throttle struct {
 // the autopilot's. It returns 0 if there is neither.
 func (s *State) RateLimit(st *Stream) uint64 {
 	auto := s.Throttle(st.ID).Rate
+	// 0 means no limit, so each limit stands in for the other one if that is 0.
 	return min(cmp.Or(st.RateLimit, auto), cmp.Or(auto, st.RateLimit))
 }
 

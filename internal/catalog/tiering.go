@@ -2,9 +2,9 @@ package catalog
 
 import "time"
 
-// Tiering says which records of a stream move from the disks of the nodes to the object store. A record moves if any of
-// the limits lets it. Without limits no more records move, but those that have moved stay there. So a stream that once
-// had a Tiering always has one.
+// Tiering says which records of a stream move from the disks of the nodes to object storage. A record moves if it
+// exceeds either limit. Without limits no more records move, but those that have moved stay there. So a stream that
+// once had a Tiering always has one.
 type Tiering struct {
 	After int64  `json:"after,omitempty"` // records that are older, in ms; 0: age does not count
 	Bytes uint64 `json:"bytes,omitempty"` // the oldest records beyond this size of a partition; 0: no size limit
@@ -16,7 +16,8 @@ func (t *Tiering) Moves() bool { return t != nil && (t.After > 0 || t.Bytes > 0)
 // Age returns After as a duration.
 func (t *Tiering) Age() time.Duration { return time.Duration(t.After) * time.Millisecond }
 
-func noTiering(stream string) error {
+// compactedTieringError returns the error for a stream that asks for both compaction and tiered storage.
+func compactedTieringError(stream string) error {
 	return &StreamError{
 		Stream: stream,
 		Detail: "keeps the newest records of each key, and these have to stay on the nodes: " +

@@ -71,6 +71,7 @@ func (z zones) spread(nodes []uint64, count int, equal func(a, b uint64) bool) (
 	left := slices.Clone(nodes)
 	for range count {
 		best := 0
+		// Stop at a node whose zone is still unused, or at the first node that is worse than the best remaining one.
 		for i := 1; i < len(left) && z.inSameZone(left[best], chosen) > 0 && equal(left[0], left[i]); i++ {
 			if z.inSameZone(left[i], chosen) < z.inSameZone(left[best], chosen) {
 				best = i
@@ -105,6 +106,7 @@ func (p *planner) byZone(may func(id uint64) bool) (all [][]*space) {
 // none. may says which moves are allowed.
 func (p *planner) otherZone(part *planned, targets [][]*space, may func(from uint64, to *space) bool) (from, to uint64) {
 	for _, old := range part.want {
+		// A replica that is alone in its zone cannot be spread better.
 		if p.zones.inSameZone(old, part.want) == 0 {
 			continue
 		}

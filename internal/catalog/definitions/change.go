@@ -71,6 +71,7 @@ type Streams struct {
 // Apply returns the table after a change. Errors: ErrConflict; *wire.Error.
 func (t *Table) Apply(c *Change, streams Streams) (*Table, error) {
 	next := new(*t)
+	// Imports are numbered without gaps, so a repeated or concurrent import is refused.
 	if c.Import != 0 && c.Import != t.Imports+1 {
 		return nil, ErrConflict
 	}
@@ -79,7 +80,8 @@ func (t *Table) Apply(c *Change, streams Streams) (*Table, error) {
 			return nil, err
 		}
 	}
-	if c.Import != 0 { // consumers that exist are never refused
+	// An import skips the limits: its consumers already exist in the partitions, and must not be lost.
+	if c.Import != 0 {
 		next.noteImport(t, c, streams.Complete)
 	} else if err := next.checkGrowth(t); err != nil {
 		return nil, err
@@ -109,6 +111,7 @@ func (t *Table) edit(base *Table, e Edit, expires bool, living iter.Seq[Stream])
 		c.Revision = t.Last
 		c.Name = e.Name
 		c.Moves = slices.Clone(c.Moves)
+		// Added accumulates the filters that changes have added. A change that removes a filter resets it.
 		if old := t.Owner(e.Name, c.ID); old != nil && Subset(old.Config.Filters, c.Config.Filters) {
 			original := without(old.Config.Filters, old.Added)
 			c.Added = without(c.Config.Filters, original)
@@ -137,6 +140,7 @@ func (t *Table) edit(base *Table, e Edit, expires bool, living iter.Seq[Stream])
 		t.noteRemoval(e.Name, named)
 	}
 	t.put(base, e.Name, named)
+	// Consumers may share a name only if no stream is read by two of them.
 	if len(named) < 2 {
 		return nil
 	}
@@ -249,6 +253,7 @@ func (t *Table) noteImport(base *Table, c *Change, streams iter.Seq[Stream]) {
 		ids := make(map[string]uint64)
 		maps.Copy(ids, base.Imported[st.ID])
 		for _, e := range c.Edits {
+			// An ID above base.Last belongs to a consumer that this change has created.
 			if made := t.Reading(e.Name, st); made != nil && made.ID > base.Last {
 				ids[e.Name] = made.ID
 			}
