@@ -97,8 +97,10 @@ func (s *Snapshot) needs(g *Group, n *Node) bool {
 	case troubleDown: // n is needed only if it may be running, and the node that was asked may be the partitioned one
 		return n.Port != PortRefuses && !s.commits(s.catalog())
 	case troubleHangs:
+		// The replica stores nothing, so its stop takes nothing from the group.
 		return false
 	case troubleFull:
+		// The replica takes no records, but it still votes in elections.
 		return s.canHaveLeader(g, noNode) && !s.canHaveLeader(g, n.Id)
 	}
 	return true

@@ -134,6 +134,7 @@ func (s *Snapshot) commitsWithout(g *Group, node uint64, counts func(trouble) bo
 			good = append(good, s.Node(r.Node))
 		}
 	}
+	// Healthy replicas are not enough. One of them must have links to a majority of the voters, including itself.
 	return slices.ContainsFunc(good, func(leader *Node) bool {
 		reached := 0
 		for _, n := range good {

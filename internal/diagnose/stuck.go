@@ -30,6 +30,8 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer, stuck []*a
 		}
 	}
 	offset := max(p.Position, p.StartOffset, p.Oldest.GetOffset())
+	// The first cause that fits wins. The cases that return give their own advice; the others share the advice after
+	// the switch.
 	switch failures := s.failuresOf(c); {
 	case failures.replaced.isOngoing():
 		f.because("Its members keep being replaced. %s", f.lastExit(&failures.replaced)).
@@ -90,28 +92,29 @@ func (s *Snapshot) explainStuck(found *Findings, c *adminv1.Consumer, stuck []*a
 	}
 }
 
-// mostReads limits the commands that a finding offers for one record.
-const mostReads = 3
+// maxReads limits the commands that a finding offers for one record.
+const maxReads = 3
 
 // adviseRead adds the command that prints a record. It uses the consumer's filters, which its permissions cover. If the
 // record's subject is unknown, each filter for that stream gets a command.
 func (s *Snapshot) adviseRead(f *Finding, c *adminv1.Consumer, p *adminv1.ConsumerPartition, offset uint64) {
 	subjects := []string{">"}
-	most := mostReads
+	commandsLeft := maxReads
 	if subject := p.Oldest.GetSubject(); subject != "" && p.Oldest.Offset == offset {
 		subjects = []string{subject}
-		most = 1
+		commandsLeft = 1
 	} else if st := s.Named[p.Stream]; st != nil {
 		subjects = slices.Concat(st.Subjects, st.FormerSubjects)
 	}
 	text := "Read the record:"
 	at := fmt.Sprint("offset:", offset)
 	for _, filter := range c.Filters {
-		if most > 0 && slices.ContainsFunc(subjects, func(subject string) bool { return wire.Overlap(filter, subject) }) {
+		if commandsLeft > 0 &&
+			slices.ContainsFunc(subjects, func(subject string) bool { return wire.Overlap(filter, subject) }) {
 			f.do(text, "sub", operand(filter), "--partition", fmt.Sprintf("%s/%d", p.Stream, p.Partition), "--from", at,
 				"--until", at)
 			text = "If that prints no record, try another of the consumer's filters:"
-			most--
+			commandsLeft--
 		}
 	}
 }

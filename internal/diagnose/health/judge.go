@@ -80,6 +80,8 @@ func Judge(node uint64, clusterSize int, reports map[uint64]Report) (v Verdict) 
 
 	// These say whether another node, with the report r, is far better off than this one.
 	pausesLess := func(r Report) bool { return losesMore(own.Paused, r.Paused) }
+	// A disk stalls only if its longest stall also stands out from the other node's stalls and ordinary syncs. The
+	// share alone could blame one of several disks that are all slow.
 	stallsLess := func(r Report) bool {
 		return losesMore(own.Stalled, r.Stalled) && own.LongestStall >= max(2*r.LongestStall, FarWorse*r.RecentSync)
 	}
@@ -95,6 +97,7 @@ func Judge(node uint64, clusterSize int, reports map[uint64]Report) (v Verdict) 
 	case own.DiskHungFor > 0 && majority(hangsLess):
 		v.Hangs = DiskHung
 	case majority(func(r Report) bool { return r.Links[node].Silent || r.Links[node].Reconnected }):
+		// A majority had lost the node, and some of them hear it again.
 		v.Broke = true
 	}
 
@@ -106,6 +109,8 @@ func Judge(node uint64, clusterSize int, reports map[uint64]Report) (v Verdict) 
 		v.Loses = DiskStalls
 		v.Share = own.Stalled
 	case answers && losesMore(silent, own.Paused) &&
+		// A paused process is silent too. So blame the network only if the silences far exceed the node's own pauses,
+		// and the links between the other nodes are far better.
 		majority(func(r Report) bool { return losesMore(r.Links[node].Lost, othersSilent) }):
 		v.Loses = Dropouts
 		v.Share = silent

@@ -115,9 +115,12 @@ func (o *Observer) Observe(s Sample) (b Beat, hurry bool) {
 	if s.Late >= minPause {
 		pause = s.Late + min(s.Late, s.Slept/2) // it began before the timer was due
 	}
+	// step is the time that this sample stands for. Both it and the pause are capped, so one long pause gives no large
+	// share.
 	step := s.Slept + min(s.Late, MaxLoss)
 	o.paused = addLoss(o.paused, min(pause, MaxLoss), step)
 
+	// A sync cannot complete while the process is paused, so the pause does not count against the disk.
 	lost := max(s.Stalled-o.stalledBefore-pause, 0)
 	o.stalled = addLoss(o.stalled, lost, step)
 	o.stalledBefore = s.Stalled
@@ -171,6 +174,7 @@ func (l linkState) after(s LinkSample, slept, pause time.Duration) linkState {
 		return linkState{Silent: l.Silent && !s.Up, run: l.run, down: l.down + slept}
 	}
 	l.reconnectedLeft -= slept
+	// The same process is back after a long gap. So the network was down, and the node has not restarted.
 	if s.Run == l.run && l.down >= silentAfter {
 		l.reconnectedLeft = reconnectedFor
 	}
@@ -182,9 +186,11 @@ func (l linkState) after(s LinkSample, slept, pause time.Duration) linkState {
 	l.silence = min(s.Silence, before+slept)
 	// On a narrow link that is full, a beat waits behind the packets of other connections.
 	least := max(minSilence, 2*s.RoundTrip)
+	// Add only the growth of the silence since the last sample, without this node's own pause.
 	l.Lost = addLoss(l.Lost, max(loss(l.silence, least)-loss(before, least)-pause, 0), slept)
 
 	limit := silentAfter + 2*s.RoundTrip + time.Duration(unusual*l.usual)
+	// The limit rises during a silence, because usual does. A silent link must stay silent until bytes arrive.
 	stillSilent := l.Silent && l.silence > before
 	l.Silent = l.silence >= limit || stillSilent
 	overdue := min(max(l.silence-MaxBeat, 0), limit)

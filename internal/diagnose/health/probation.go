@@ -47,7 +47,9 @@ type History struct {
 // Note records the node's current verdict. step is the time since the last call, and stored is the node's probation in
 // the catalog.
 func (h *History) Note(step time.Duration, v Verdict, stored Probation) {
-	if stored.Strikes > h.probation.Strikes { // this node may see that illness only later, for example if it was cut off itself
+	// The catalog has a new strike. This node may see the same illness only later, for example if it was partitioned
+	// itself. Mark the node as ill now, so that the illness does not count as a relapse and get a second strike.
+	if stored.Strikes > h.probation.Strikes {
 		h.ill = true
 		h.healthy = 0
 	}
@@ -56,10 +58,12 @@ func (h *History) Note(step time.Duration, v Verdict, stored Probation) {
 	if stored != h.probation {
 		h.probation = stored
 		h.unchanged = 0
+		// A newly stored probation accounts for the relapse.
 		h.relapsed = h.relapsed && !stored.Active()
 	}
 	switch {
 	case v.Sick() != "" || v.Broke:
+		// Only the change from healthy to ill is a relapse, so one illness counts once.
 		h.relapsed = h.relapsed || !h.ill
 		h.ill = true
 		h.healthy = 0
@@ -82,14 +86,18 @@ func (h *History) Review() Probation {
 	mayGrow := !p.Active() || p.Strikes < 2 || h.unchanged >= p.Term()
 	switch {
 	case losing && mayGrow:
+		// A node that keeps losing time starts at two strikes, because firstTerm is meant for a single hang.
 		return Probation{Cause: h.lastCause, Strikes: min(max(p.Strikes+1, 2), maxStrikes)}
 	case h.relapsed && mayGrow:
 		return Probation{Cause: h.lastCause, Strikes: min(p.Strikes+1, maxStrikes)}
-	case losing && (p.Cause == Silent || p.Cause == DiskHung): // this cause says more
+	case losing && (p.Cause == Silent || p.Cause == DiskHung):
+		// The term may not grow yet. Store the cause anyway, because it tells the operator more than a hang does.
 		return Probation{Cause: h.lastCause, Strikes: p.Strikes}
 	case h.healthy >= forgiveAfter && !p.Active():
 		return Probation{}
 	case min(h.healthy, h.unchanged) >= p.Term():
+		// The node has been healthy for a whole term since the probation was stored. The probation ends, but the
+		// strikes stay until forgiveAfter.
 		return Probation{Strikes: p.Strikes}
 	}
 	return p
