@@ -163,7 +163,7 @@ type warned struct {
 func episodes(a []warned) (hours []float64, wrong float64) {
 	run := -1
 	for i, e := range a {
-		if i > 0 && e.n-a[i-1].n > every {
+		if i > 0 && e.n-a[i-1].n > replayEvery {
 			run = -1
 		}
 		if e.on && run < 0 {
@@ -175,11 +175,11 @@ func episodes(a []warned) (hours []float64, wrong float64) {
 			}
 			run = -1
 		}
-		ends := i == len(a)-1 || a[i+1].n-e.n > every
+		ends := i == len(a)-1 || a[i+1].n-e.n > replayEvery
 		switch {
-		case e.truth && e.after <= every && run >= 0:
+		case e.truth && e.after <= replayEvery && run >= 0:
 			hours = append(hours, float64(e.n-a[run].n+e.after)/2)
-		case e.truth && e.after <= every:
+		case e.truth && e.after <= replayEvery:
 			hours = append(hours, 0)
 		case ends && run >= 0 && !e.truth:
 			wrong++
@@ -227,7 +227,7 @@ func TestRealDisks(t *testing.T) {
 		slices.Sort(sorted)
 		var a, b [3][]warned
 		learn(y, week, func(l *learner, n int, p *past) {
-			if n < week || n+Horizon > len(y) || l.full < enough {
+			if n < week || n+Horizon > len(y) || l.withAllModels < minSamples {
 				return
 			}
 			f := &Forecast{Mean: p.mix}
@@ -259,7 +259,7 @@ func TestRealDisks(t *testing.T) {
 			}
 		}
 		for _, one := range a {
-			weeks += float64(len(one)) * every / week
+			weeks += float64(len(one)) * replayEvery / week
 		}
 	}
 	if len(mine.hours) == 0 {

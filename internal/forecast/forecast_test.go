@@ -196,7 +196,7 @@ func backTest(y []float64, ranges bool) (s score) {
 				mine[0], theirs[0] = mine[0]+a, theirs[0]+b
 			}
 		}
-		if !ranges || n%(every*4) != 0 || len(l.resid[0]) < enough {
+		if !ranges || n%(replayEvery*4) != 0 || len(l.residuals[0]) < minSamples {
 			return
 		}
 		f := l.forecast(n, p)

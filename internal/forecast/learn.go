@@ -22,14 +22,14 @@ const (
 	day  = 48
 	week = 7 * day
 
-	// every is the number of slots between two of the past forecasts that the learner replays.
-	every = 6
-	// remembered is how many errors of past forecasts decide the range: those of about 20 days.
-	remembered = 160
-	// judged is how many past forecasts make up the Record of accuracy: those of two weeks.
-	judged = 2 * week / every
-	// enough is how many errors a range or a judgement needs.
-	enough = 12
+	// replayEvery is the number of slots between two of the past forecasts that the learner replays.
+	replayEvery = 6
+	// maxResiduals is how many errors of past forecasts decide the range: those of about 20 days.
+	maxResiduals = 160
+	// maxRecords is how many past forecasts make up the Record of accuracy: those of two weeks.
+	maxRecords = 2 * week / replayEvery
+	// minSamples is how many errors a range or a judgement needs.
+	minSamples = 12
 )
 
 // Forecast is what a rate will be in each half hour of the next day.
@@ -58,7 +58,7 @@ type Record struct {
 // Worse reports whether the forecasts were worse than "the same as yesterday". Such a forecast is not worth a warning.
 // A difference below 2% of the level does not count: a rate that repeats exactly leaves nothing to improve.
 func (r *Record) Worse() bool {
-	return r.Forecasts >= enough && r.worseThan(r.Yesterday)
+	return r.Forecasts >= minSamples && r.worseThan(r.Yesterday)
 }
 
 // BeatsPresent reports whether the learned forecast should take over from that of Present. It needs a record, and it
@@ -80,23 +80,23 @@ type past struct {
 // learner goes through a history and repeats the forecasts that would have been made. So a forecast needs no state
 // besides the history.
 type learner struct {
-	y       []float64 // the history: one mean for each slot
-	sums    []float64 // of all values before the index
-	usual   []float64 // the usual value of each slot, from earlier days
-	smooth  *smoothers
-	smooths int // the index of the next value that smooth learns from
-	line    *ridge
-	lines   int // the index of the next value that line learns from
+	y          []float64 // the history: one mean for each slot
+	sums       []float64 // of all values before the index
+	usual      []float64 // the usual value of each slot, from earlier days
+	smooth     *smoothers
+	smoothNext int // the index of the next value that smooth learns from
+	ridge      *ridge
+	ridgeNext  int // the index of the next value that ridge learns from
 
 	scale   float64            // the mean difference between a value and yesterday's
 	errs    [models][3]float64 // the recent error of each model in each span, relative to scale
 	pending []past             // the replayed forecasts whose day is not over yet
 
-	resid  [Horizon][]float64 // errors of past forecasts
-	sum    [Horizon][]float64 // errors of the sum of all slots until then, relative to spread
-	spread float64            // the recent error of forecasts for more than 8 hours ahead
-	full   int                // how many compared forecasts were made with all models
-	record []Record
+	residuals     [Horizon][]float64 // errors of past forecasts
+	sumResiduals  [Horizon][]float64 // errors of the sum of all slots until then, relative to spread
+	spread        float64            // the recent error of forecasts for more than 8 hours ahead
+	withAllModels int                // how many compared forecasts were made with all models
+	record        []Record
 }
 
 // span classifies a slot by how far ahead it is: 0 for up to 2 hours, 1 for up to 8, and 2 for the rest of the day. The
@@ -140,13 +140,13 @@ func learn(y []float64, end int, visit func(*learner, int, *past)) {
 	}
 	y = fill(y)
 	l := &learner{
-		y:       y,
-		sums:    make([]float64, len(y)+1),
-		usual:   make([]float64, len(y)+day),
-		line:    newRidge(),
-		lines:   3 * day,
-		smooth:  newSmoothers(y[:day]),
-		smooths: day,
+		y:          y,
+		sums:       make([]float64, len(y)+1),
+		usual:      make([]float64, len(y)+day),
+		ridge:      newRidge(),
+		ridgeNext:  3 * day,
+		smooth:     newSmoothers(y[:day]),
+		smoothNext: day,
 	}
 	for i, v := range y {
 		l.sums[i+1] = l.sums[i] + v
@@ -155,9 +155,10 @@ func learn(y []float64, end int, visit func(*learner, int, *past)) {
 		l.usual[i] = usual(y, i)
 	}
 	// start is the first such slot with a day of history before it.
-	start := day + ((end-day)%every+every)%every
-	for n := start; n <= len(y); n += every {
-		if n < week+every {
+	start := day + ((end-day)%replayEvery+replayEvery)%replayEvery
+	for n := start; n <= len(y); n += replayEvery {
+		// The scale follows the history until that has a week, and is fixed from then on.
+		if n < week+replayEvery {
 			l.newScale(min(n, week))
 		}
 		l.compare(n)
@@ -189,6 +190,8 @@ func (l *learner) newScale(n int) {
 	for i := day; i < n; i++ {
 		diff += math.Abs(l.y[i] - l.y[i-day])
 	}
+	// There is no earlier day yet, or the days are equal. The errors are divided by the scale, so take it from the size
+	// of the values.
 	if diff == 0 {
 		diff = l.sums[n] / 100
 	}
@@ -213,13 +216,14 @@ func (l *learner) compare(n int) {
 			l.updateModelErrors(p, actual)
 		}
 		if p.n >= week {
-			l.full++
-			if l.full == enough { // in the first week there were fewer models: leave its errors out from now on
-				for h := range l.resid {
-					l.resid[h] = newest(l.resid[h], enough-1)
-					l.sum[h] = newest(l.sum[h], enough-1)
+			l.withAllModels++
+			// The first week had fewer models. Drop its errors as soon as there are enough later ones.
+			if l.withAllModels == minSamples {
+				for h := range l.residuals {
+					l.residuals[h] = newest(l.residuals[h], minSamples-1)
+					l.sumResiduals[h] = newest(l.sumResiduals[h], minSamples-1)
 				}
-				l.record = newest(l.record, enough-1)
+				l.record = newest(l.record, minSamples-1)
 			}
 		}
 		var (
@@ -240,8 +244,8 @@ func (l *learner) compare(n int) {
 			if span(h) == 2 {
 				far += math.Abs(e) / (Horizon - 16)
 			}
-			l.resid[h] = newest(append(l.resid[h], e), remembered)
-			l.sum[h] = newest(append(l.sum[h], errSum/p.spread), remembered+40)
+			l.residuals[h] = newest(append(l.residuals[h], e), maxResiduals)
+			l.sumResiduals[h] = newest(append(l.sumResiduals[h], errSum/p.spread), maxResiduals+40)
 		}
 		if !outdated {
 			l.spread = .8*l.spread + .2*max(far, l.scale/1000)
@@ -251,7 +255,7 @@ func (l *learner) compare(n int) {
 			Yesterday: yesterday,
 			Level:     level,
 			Present:   present,
-		}), judged)
+		}), maxRecords)
 		l.pending = l.pending[1:]
 	}
 }
@@ -288,8 +292,8 @@ func (l *learner) predict(n int) *past {
 	if n >= week {
 		modelsInUse = models
 		copy(p.parts[lastWeek][:], y[n-week:])
-		for ; l.smooths < n; l.smooths++ {
-			l.smooth.add(l.smooths, y[l.smooths])
+		for ; l.smoothNext < n; l.smoothNext++ {
+			l.smooth.add(l.smoothNext, y[l.smoothNext])
 		}
 		l.smooth.forecast(n, &p.parts[holtWinters])
 		profile(y, l.usual, &p.parts[dayProfile])
@@ -312,24 +316,26 @@ func (l *learner) predict(n int) *past {
 // regress trains the regression on the values before slot n that it has not seen, and writes its forecast to out.
 func (l *learner) regress(n int, out *[Horizon]float64) {
 	var x [features]float64
-	for ; l.lines+Horizon <= n; l.lines++ {
-		in := newInputs(l.y, l.sums, l.lines)
+	for ; l.ridgeNext+Horizon <= n; l.ridgeNext++ {
+		// Each slot whose next day is known gives training samples at five distances. Targets are capped at five times
+		// the scale, so that one spike does not dominate the fit.
+		in := newInputs(l.y, l.sums, l.ridgeNext)
 		for _, h := range [...]int{0, 3, 11, 23, 47} {
 			in.fill(h, &x)
-			l.line.add(&x, min(5, l.y[l.lines+h]/in.scale))
+			l.ridge.add(&x, min(5, l.y[l.ridgeNext+h]/in.scale))
 		}
 	}
-	l.line.solve()
+	l.ridge.solve()
 	in := newInputs(l.y, l.sums, n)
 	for h := range out {
 		in.fill(h, &x)
-		out[h] = in.scale * l.line.predict(&x)
+		out[h] = in.scale * l.ridge.predict(&x)
 	}
 }
 
 // forecast adds to the latest forecast what the errors of the earlier ones say about it.
 func (l *learner) forecast(n int, p *past) *Forecast {
-	f := &Forecast{Mean: p.mix, Sure: n >= week && len(l.resid[0]) >= enough}
+	f := &Forecast{Mean: p.mix, Sure: n >= week && len(l.residuals[0]) >= minSamples}
 	for _, r := range l.record {
 		f.Record.Error += r.Error / float64(len(l.record))
 		f.Record.Yesterday += r.Yesterday / float64(len(l.record))
@@ -346,7 +352,7 @@ func (l *learner) forecast(n int, p *past) *Forecast {
 func (l *learner) setSimulationInputs(n int, f *Forecast) {
 	f.Later = l.y[max(0, n-week):n]
 	for h := range f.Excess {
-		sorted := slices.Clone(l.sum[h])
+		sorted := slices.Clone(l.sumResiduals[h])
 		slices.Sort(sorted)
 		for q := range f.Excess[h] {
 			f.Excess[h][q] = quantile(sorted, float64(q)/10) * l.spread
@@ -357,7 +363,7 @@ func (l *learner) setSimulationInputs(n int, f *Forecast) {
 // setRanges sets Low and High: halfway between the quantiles of past errors, which are too narrow, and those of a
 // normal distribution, which are too wide. Without past errors, the range is that of the latest day.
 func (l *learner) setRanges(n int, f *Forecast) {
-	if len(l.resid[0]) < enough {
+	if len(l.residuals[0]) < minSamples {
 		today := slices.Clone(l.y[n-day : n])
 		slices.Sort(today)
 		for h := range Horizon {
@@ -369,14 +375,16 @@ func (l *learner) setRanges(n int, f *Forecast) {
 	var r []float64
 	for h := range Horizon {
 		r = r[:0]
+		// Pool the errors of the neighbouring slots, to have more samples for the quantiles.
 		for j := max(0, h-2); j <= min(Horizon-1, h+2); j++ {
-			r = append(r, l.resid[j]...)
+			r = append(r, l.residuals[j]...)
 		}
 		slices.Sort(r)
 		square := 0.0
 		for _, e := range r {
 			square += e * e
 		}
+		// 90% of a normal distribution lie within 1.645 standard deviations.
 		normal := 1.645 * math.Sqrt(square/float64(len(r)))
 		f.Low[h] = max(0, f.Mean[h]+min(0, (quantile(r, .05)-normal)/2))
 		f.High[h] = f.Mean[h] + max(0, (quantile(r, .95)+normal)/2)
@@ -411,6 +419,7 @@ func (f *Forecast) rateAtQuantile(h int, q float64) float64 {
 	if q == likely {
 		return rate
 	}
+	// Over is a quantile of the sum up to a slot. The share of slot h is the difference between two such sums.
 	if h > 0 {
 		rate -= f.Over(h-1, q)
 	}

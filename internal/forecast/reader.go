@@ -63,8 +63,10 @@ func Simulate(partitions []Reader, q float64) (caughtUp time.Duration, loses []t
 		for i := range all {
 			r := &all[i]
 			usedBefore := r.retentionUsed(t)
+			// The spare speed removes the same fraction of the lag in each partition.
 			r.advance(t, step, max(r.leftAfter(step), 0)*(1-spare/lag))
 			usedAfter := r.retentionUsed(t + step)
+			// The reader begins to lose records within this step. Interpolate when.
 			if usedAfter >= 1 && loses[i] == Never {
 				loses[i] = t + time.Duration(max(1-usedBefore, 0)/max(usedAfter-usedBefore, 1e-9)*float64(step))
 			}
@@ -130,11 +132,11 @@ func positionAfter(rates []float64, at, amount, unit float64) float64 {
 		if at < 0 {
 			until = min(0, at+1)
 		}
-		holds := rates[i] * unit * (until - at)
-		if holds > amount {
-			return at + (until-at)*amount/holds
+		inSlot := rates[i] * unit * (until - at)
+		if inSlot > amount {
+			return at + (until-at)*amount/inSlot
 		}
-		amount -= holds
+		amount -= inSlot
 		at = until
 	}
 	return at

@@ -165,6 +165,7 @@ func (s *Space) scenario(q float64) *scenario {
 		l := &s.Logs[i]
 		grows := l.Share.Usual != 0 || l.Share.Day != nil
 		shrinks := l.MaxAge != 0 || l.MaxBytes != 0
+		// A log of constant size does not change the free space.
 		if !grows && !shrinks {
 			continue
 		}
@@ -215,6 +216,8 @@ func (g *logGrowth) grown(t time.Duration) float64 {
 	had := g.held[len(g.Held)]
 	arrived := g.arrivedBy(t)
 	deleted := 0.0
+	// Retention deletes the bytes of Held that are too old at t. After MaxAge, it also deletes bytes that arrive from
+	// now on.
 	if g.MaxAge > 0 {
 		firstKept := sort.Search(len(g.Held), func(i int) bool { return g.Held[i].Age+t <= g.MaxAge })
 		deleted = g.held[firstKept]
@@ -222,6 +225,7 @@ func (g *logGrowth) grown(t time.Duration) float64 {
 			deleted += max(g.arrivedBy(old)-g.Segment, g.arrivedBy(old-g.MaxAge))
 		}
 	}
+	// The size limit caps the log at MaxBytes and one more segment.
 	if g.MaxBytes > 0 {
 		return min(arrived-deleted, g.MaxBytes+g.Segment-had)
 	}
@@ -247,6 +251,7 @@ func (c *scenario) next(t time.Duration) time.Duration {
 // full returns the first second at which the logs have used up the free bytes.
 func (c *scenario) full() time.Duration {
 	for from, to := time.Duration(0), c.next(0); to <= c.within; from, to = to, c.next(to) {
+		// The disk fills within this interval. A binary search finds the second.
 		if c.grown(to) > c.free {
 			at := func(i int) time.Duration { return from + time.Duration(i+1)*time.Second }
 			return at(sort.Search(int((to-from)/time.Second), func(i int) bool { return c.grown(at(i)) > c.free }))
