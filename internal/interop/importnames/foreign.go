@@ -18,6 +18,8 @@ func ConsumerName(stream, name string) string {
 	if wire.ValidConsumerName(name) == nil {
 		return name
 	}
+	// The joined name is too long, or has a character that consumers cannot have. A hash keeps the result unique, and
+	// the first 64 bytes of the stream's name keep it recognizable.
 	id := wire.IDOf(name)
 	return stream[:min(len(stream), 64)] + "." + hex.EncodeToString(id[:])
 }
@@ -33,13 +35,13 @@ func GroupName(id string) string {
 
 // hashed returns a valid name of a stream or a consumer: the readable part of a text, a separator, and a hash of the text.
 func hashed(text, separator string) string {
-	const mostReadable, hashBytes = 100, 8
+	const maxReadableBytes, hashBytes = 100, 8
 	readable := strings.Map(func(c rune) rune {
 		if c != '.' && wire.ValidConsumerName(string(c)) != nil {
 			return '_'
 		}
 		return c
-	}, text[:min(len(text), mostReadable)])
+	}, text[:min(len(text), maxReadableBytes)])
 	tokens := strings.FieldsFunc(readable, func(c rune) bool { return c == '.' })
 	hash := wire.IDOf(text)
 	return strings.Join(tokens, ".") + separator + hex.EncodeToString(hash[:hashBytes])
