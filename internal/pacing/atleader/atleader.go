@@ -62,6 +62,7 @@ func Await[S ~string](
 ) error {
 	asking, cancel := context.WithCancel(ctx)
 	watched := make(chan struct{})
+	// The watcher cancels ask once another server leads. It starts from a timer, so a quick answer needs no goroutine.
 	watch := time.AfterFunc(firstLook, func() {
 		defer close(watched)
 		defer cancel()
@@ -72,17 +73,20 @@ func Await[S ~string](
 			}
 			backoff.Sleep(asking, max(pause(began), firstLook))
 		}
+		// The caller cannot repeat a request with an unknown outcome. So give the old leader time to answer.
 		if !again(ErrUnknownOutcome) {
 			backoff.Sleep(asking, lastAnswer)
 		}
 	})
 	defer func() {
 		cancel()
+		// If the watcher has started, wait for it, so that current is not called after Await returns.
 		if !watch.Stop() {
 			<-watched
 		}
 	}()
 	err := ask(asking)
+	// The watcher has cancelled the request, and not the caller. The old leader may have carried it out.
 	if errors.Is(err, context.Canceled) && asking.Err() != nil && ctx.Err() == nil {
 		return ErrUnknownOutcome
 	}

@@ -45,13 +45,13 @@ type Gate struct {
 	mu  sync.Mutex // guards all fields; its holder takes no other lock
 	off bool
 
-	queue    []*step       // the steps that wait
-	inFlight int           // the bytes of the running steps
-	window   int           // see limitLocked
-	lastStep time.Time     // when the last step ended
-	moved    time.Time     // when a step last left a queue that was not stuck
-	timer    *time.Timer   // calls admitLocked when a wait ends
-	waited   time.Duration // see Waited
+	queue        []*step       // the steps that wait
+	inFlight     int           // the bytes of the running steps
+	window       int           // see limitLocked
+	lastStep     time.Time     // when the last step ended
+	lastProgress time.Time     // when a step last left a queue that was not stuck
+	timer        *time.Timer   // calls admitLocked when a wait ends
+	waited       time.Duration // see Waited
 
 	small     []time.Time   // when each running small write began, oldest first
 	lastSmall time.Time     // when the last one ended
@@ -141,13 +141,16 @@ func (g *Gate) EndSmall(began time.Time) {
 	switch {
 	case g.usual == 0:
 		g.usual = took
-	case !besideBulk || took < g.usual: // a delay that bulk work causes must never become usual
+	case !besideBulk || took < g.usual:
+		// Update the moving average. Beside bulk work it may only fall: if the delays that bulk work causes became
+		// usual, no write would count as late. The minimum limits the effect of one outlier.
 		g.usual += (min(took, g.lateLocked()) - g.usual) / 16
 	}
 	switch limit := g.limitLocked(); {
 	case besideBulk && took > g.lateLocked():
 		g.window = limit / 2
-	case len(g.queue) > 0: // a window that nobody fills proves nothing
+	case len(g.queue) > 0:
+		// Grow only while steps wait. A write that is in time beside little bulk work does not show that more is safe.
 		g.window = min(limit+limit/growth, maxWindow)
 	}
 	g.admitLocked()
@@ -177,12 +180,14 @@ func (g *Gate) admitLocked() {
 
 	for len(g.queue) > 0 {
 		s := g.queue[0]
-		if untilStuck := stuckAfter - min(now.Sub(s.arrived), now.Sub(g.moved)); untilStuck > 0 {
+		// The step is stuck if both its own wait and the standstill of the queue have lasted stuckAfter. A stuck step
+		// skips the rules and leaves lastProgress unchanged, so the steps after it that have waited as long begin too.
+		if untilStuck := stuckAfter - min(now.Sub(s.arrived), now.Sub(g.lastProgress)); untilStuck > 0 {
 			if wait := g.waitLocked(s, now); wait > 0 {
 				g.admitAfterLocked(min(wait, untilStuck))
 				return
 			}
-			g.moved = now
+			g.lastProgress = now
 		}
 		g.queue = slices.Delete(g.queue, 0, 1)
 		g.beginLocked(s, now)
@@ -203,8 +208,11 @@ func (g *Gate) waitLocked(s *step, now time.Time) time.Duration {
 	case g.off || quiet:
 		return 0
 	case g.inFlight > 0 && g.inFlight+s.bytes > g.limitLocked():
+		// The window is full. The end of a running step calls admitLocked, so the result is only an upper bound. If no
+		// step runs, even one larger than the window may begin, or it would never fit.
 		return stuckAfter
 	case overdue && g.credit >= shortestHold:
+		// Hold the queue until the overdue write ends, or the credit is used up.
 		g.holding = true
 		return g.credit
 	}
