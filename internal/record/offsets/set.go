@@ -28,8 +28,8 @@ func Of(ascending ...uint64) (s Set) {
 // Append adds a range that does not begin before the last one.
 func (s *Set) Append(r Range) {
 	switch n := len(*s); {
-	case r.Start >= r.End:
-	case n > 0 && r.Start <= (*s)[n-1].End:
+	case r.Start >= r.End: // empty
+	case n > 0 && r.Start <= (*s)[n-1].End: // touches or overlaps the last range
 		(*s)[n-1].End = max((*s)[n-1].End, r.End)
 	default:
 		*s = append(*s, r)
@@ -42,6 +42,7 @@ func Union(a, b Set) (all Set) {
 		return b
 	}
 	for len(a)+len(b) > 0 {
+		// Swap the lists so that a has the range which starts first. Append merges the ranges that overlap.
 		if len(a) == 0 || len(b) > 0 && b[0].Start < a[0].Start {
 			a, b = b, a
 		}
@@ -54,10 +55,13 @@ func Union(a, b Set) (all Set) {
 // Without returns the offsets of s that other lacks.
 func (s Set) Without(other Set) (rest Set) {
 	for _, r := range s {
+		// Each range of other cuts r: keep the piece before it, and continue with the piece after it. Append ignores
+		// empty pieces.
 		for ; len(other) > 0 && other[0].Start < r.End; other = other[1:] {
 			rest.Append(Range{Start: r.Start, End: other[0].Start})
 			r.Start = max(r.Start, other[0].End)
-			if r.Start >= r.End { // it may reach into the next range too
+			// Nothing is left of r. Keep other[0], because it may also overlap the next range of s.
+			if r.Start >= r.End {
 				break
 			}
 		}
@@ -126,6 +130,7 @@ func (s *Set) UnmarshalText(text []byte) error {
 		gap, n := binary.Uvarint(b)
 		length, m := binary.Uvarint(b[max(n, 0):])
 		r := Range{Start: all.End() + gap, End: all.End() + gap + length}
+		// Refuse a truncated uvarint, an overflow, an empty range, and a range that touches the one before.
 		if n <= 0 || m <= 0 || r.Start < all.End() || r.End <= r.Start || gap == 0 && len(all) > 0 {
 			return errRanges
 		}

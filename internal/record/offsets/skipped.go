@@ -37,6 +37,8 @@ func (s Skipped) Used(start, end uint64) Set { return Set{{start, end}}.Without(
 
 // Width returns how many offsets the last count records below end take. It can be more than end.
 func (s Skipped) Width(end, count uint64) uint64 {
+	// count grows into the width. Going backwards from end, each skipped range that the width reaches adds its length.
+	// The sum saturates instead of overflowing.
 	for _, r := range slices.Backward(s) {
 		if to := min(r.End, end); r.Start < to && end-to < count {
 			count += min(to-r.Start, math.MaxUint64-count)
