@@ -38,6 +38,8 @@ func (r *resolver) resolve(at **yaml.Node) int {
 		return 0
 	}
 	if n.Kind == yaml.AliasNode {
+		// sizes gets a node only after its last child. So an alias inside its own anchor, which would be a cycle, finds
+		// no entry.
 		size, complete := r.sizes[n.Alias]
 		r.expanded += size
 		if !complete {
