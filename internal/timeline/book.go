@@ -102,6 +102,7 @@ func (b *Book) addLocked(e Event, now time.Time) {
 		kept = drop != at
 	}
 	b.byKind[e.Kind] = all
+	// If the new event was the one to drop, the book is unchanged, so the cursors must not advance.
 	if kept {
 		b.count++
 	}
