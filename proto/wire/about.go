@@ -23,13 +23,13 @@ type Detail string
 // The details of errors.
 const (
 	DetailStarting       Detail = "STARTING"        // the node has not joined its cluster, or not caught up with it
-	DetailDiskFull       Detail = "DISK_FULL"       // the disk stays full
+	DetailDiskFull       Detail = "DISK_FULL"       // a disk is full, and waiting briefly does not help
 	DetailOutOfFiles     Detail = "OUT_OF_FILES"    // the node is at its limit of open files
 	DetailNoLeader       Detail = "NO_LEADER"       // no leader has answered the node
 	DetailNeverDue       Detail = "NEVER_DUE"       // the record would be gone before its delay ends
 	DetailBeyondEnd      Detail = "BEYOND_END"      // the offset is above the high watermark
 	DetailRestoring      Detail = "RESTORING"       // a running restore has not reached the offset
-	DetailTokenExpired   Detail = "TOKEN_EXPIRED"   // the token was valid once
+	DetailTokenExpired   Detail = "TOKEN_EXPIRED"   // the client has presented a token that has expired
 	DetailNoCertificates Detail = "NO_CERTIFICATES" // the request needs a node with TLS
 	DetailRecordLimit    Detail = "RECORD_LIMIT"    // the record exceeds max_record_bytes of its stream
 	DetailRateLimit      Detail = "RATE_LIMIT"      // the stream is at its rate limit
@@ -40,7 +40,7 @@ const (
 	DetailTokenAudience Detail = "TOKEN_AUDIENCE" // the JWT is for another service
 	DetailTokenIssuer   Detail = "TOKEN_ISSUER"   // the issuer of the JWT is not in the settings
 	DetailTokenEarly    Detail = "TOKEN_EARLY"    // the JWT is from the future, so a clock is wrong
-	// The JWT has expired during a call of gRPC or HTTP: call again with a new one.
+	// The JWT was valid when a call of gRPC or HTTP began, and has expired during it: call again with a new one.
 	DetailTokenEnded      Detail = "TOKEN_ENDED"
 	DetailNeedsUpgrade    Detail = "NEEDS_UPGRADE"    // the cluster takes JWTs only after `tidewire cluster upgrade`
 	DetailIssuerDown      Detail = "ISSUER_DOWN"      // the node lacks the key of the JWT, and cannot get it now
@@ -63,6 +63,7 @@ func (a About) Or(b About) About {
 	a.Subject = cmp.Or(a.Subject, b.Subject)
 	a.Consumer = cmp.Or(a.Consumer, b.Consumer)
 	a.Detail = cmp.Or(a.Detail, b.Detail)
+	// A partition number means something only in its own stream, so take that of b only if the streams are the same.
 	if !a.HasPartition && a.Stream == b.Stream {
 		a.Partition = b.Partition
 		a.HasPartition = b.HasPartition

@@ -25,7 +25,8 @@ func IDOf(name string) ID {
 	return ID(sum[:])
 }
 
-// KeyCondition is a condition on the key of the only record of a batch. The key of a record without one is its subject.
+// KeyCondition is a condition on the key of the only record of a batch. If that record has no key, its subject counts
+// as the key.
 type KeyCondition uint8
 
 // These are the conditions on keys.
@@ -34,24 +35,24 @@ const (
 	KeyFree KeyCondition = 4 // the key must have no value: no record, or the newest one deletes it
 )
 
-// Conditions follow the batch in a PUBLISH of version 1 (FeatureConditions). If they do not hold, the node does not
-// store the batch.
+// Conditions follow the batch in a PUBLISH of version 1 or 2. If they do not hold, the node does not store the batch.
 //
 //	Bits u8 | Skipped uvarint | Offset uvarint | IDs, to the end of the frame
 //
-// With a condition on the key, the body has version 2 (FeatureKeys), and the batch has one record.
+// Without a condition on the key, the body has version 1 (FeatureConditions). With one, it has version 2 (FeatureKeys),
+// and the batch has one record.
 type Conditions struct {
 	Skipped  uint64       // how many sequences directly before the batch the producer has given up
-	AtOffset bool         // bit 1: the first record must get exactly Offset
-	Key      KeyCondition // bit 2 or 4; 0: none; not together with AtOffset
-	OnlyHere bool         // bit 8, with Key: the keys of the stream must not be scattered (FeatureScattered)
+	AtOffset bool         // mask 1: the first record must get exactly Offset
+	Key      KeyCondition // mask 2 or 4; 0: none; not together with AtOffset
+	OnlyHere bool         // mask 8, with Key: Kafka clients must not have scattered the keys (FeatureScattered)
 	Offset   uint64       // 0 without AtOffset and KeyAt
 	// IDs has the ID of each record, one after the other. It is empty if no record has one. At most MaxIDs. The node
 	// stores no batch with an ID that the partition remembers, and answers with DUPLICATES.
 	IDs []byte
 }
 
-// Bits of the encoded Conditions. The bits 2 and 4 are a KeyCondition.
+// The masks in the field Bits of the encoded Conditions. The masks 2 and 4 are a KeyCondition.
 const (
 	conditionAtOffset = 1
 	conditionOnlyHere = 8
@@ -87,6 +88,7 @@ func PutConditionalHeader(dst []byte, corr uint32, n int, version uint8) {
 // ParseConditional decodes the body of a PUBLISH of version 1 or 2: a batch as in ParsePublish, and its conditions.
 // Both refer to body.
 func ParseConditional(body []byte, version uint8) (b Batch, c Conditions, err error) {
+	// A batch begins with the number of bytes that follow that u32. The conditions are the rest of the body.
 	size := len(body)
 	if size >= 4 {
 		size = int(min(uint64(size), uint64(binary.LittleEndian.Uint32(body))+4))
@@ -97,6 +99,7 @@ func ParseConditional(body []byte, version uint8) (b Batch, c Conditions, err er
 	}
 	d := decoder{what: "PUBLISH", b: body[size:]}
 	bits := d.u8("bits")
+	// Version 1 allows only the mask of AtOffset. Version 2 needs exactly one KeyCondition, and allows OnlyHere.
 	if version == 1 {
 		c.AtOffset = bits == conditionAtOffset
 		bits &^= conditionAtOffset

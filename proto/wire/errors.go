@@ -41,9 +41,9 @@ const (
 	CodeProducerFenced  Code = 45 // the producer has a newer epoch
 	CodeInFlight        Code = 46 // more batches or bytes in flight than allowed
 	CodeUnknownOutcome  Code = 47 // leadership was lost before the answer: send again with the same sequence
-	CodeUndecided       Code = 48 // records in flight decide whether the batch may be stored: send it again after the delay
+	CodeUndecided       Code = 48 // a check depends on records that are not durable yet: send again after the delay
 	CodeWrongOffset     Code = 49 // UNEXPECTED_OFFSET: the batch would not get the offset that it must get
-	CodeDuplicate       Code = 50 // records of the batch are stored already; only in metrics, as DUPLICATES answers the client
+	CodeDuplicate       Code = 50 // records are stored already; only for metrics, because the client gets DUPLICATES
 	CodeKeyChanged      Code = 51 // the newest record of a key is not the one that a condition names
 	CodeOffsetRange     Code = 60 // below the log start, or above the leader's high watermark
 	CodeDataLoss        Code = 61 // the range is damaged, and there is no good copy
@@ -145,19 +145,20 @@ const (
 //   - KEY_CHANGED: the offset after the newest record of the key; 0 if it has none
 //   - DATA_LOSS: the first offset after the lost records
 //   - TOO_LARGE, LIMIT, IN_FLIGHT and CREDIT: the limit
-//   - NOT_HELD: which CONSUMED of the member it answers, from 1
+//   - NOT_HELD: the number of the CONSUMED frame that this error answers; a member's first one has number 1
+//   - SUBJECT_MISMATCH: SubjectRemoved if the stream has captured the subject before, and otherwise 0
 //   - UNSUPPORTED as the answer to HELLO: the highest version that the node supports
 type Error struct {
 	Code       Code
 	Bits       ErrorBits
 	RetryAfter time.Duration // sent in whole milliseconds, rounded up; 0 if there is no advice
 	Sequence   uint64        // with ErrorOneBatch
-	Value      uint64        // depends on Code, see above; otherwise 0
+	Value      uint64        // its meaning depends on Code, see above
 	Leader     string        // for NOT_LEADER, the leader's address if known; at most MaxText bytes
 	Message    string        // text for a person that says what happened and what to do; at most MaxMessage bytes
 
-	// Records is set if only some records of a batch cause its refusal, so that the others can be sent again. Bit i%8 of
-	// byte i/8 stands for record i. It needs ErrorOneBatch and FeatureRefusedRecords.
+	// Records is a bitmap of the records that have caused the refusal of a batch. It is set only if the other records
+	// can be sent again. Bit i%8 of byte i/8 stands for record i. It needs ErrorOneBatch and FeatureRefusedRecords.
 	Records string
 
 	// About is sent only with ErrorHasAbout, which AppendFor sets.
