@@ -46,7 +46,8 @@ func (s *session) consume(corr uint32, q *wire.Consume) error {
 	if err := s.mayKnow(q.Stream); err != nil {
 		return err
 	}
-	// Only try the credit, so that a refusal comes before the consumer is created. join grants it for good.
+	// Check the credit limit without keeping the credit, so that a refusal comes before the consumer is created. join
+	// grants the credit.
 	if err := s.grantCredit(q.Credit); err != nil {
 		return err
 	}
@@ -154,6 +155,7 @@ func (s *session) join(corr uint32, p *replica.Partition, q *wire.Consume) error
 		return err
 	}
 	if q.Shared {
+		// The credit becomes the size of the budget that the member's partitions share. This conversation keeps none.
 		m.member.Share = s.budgets.Join(q.Consumer, q.Member, m.credit, sharedBudget{m})
 		m.spendCredit(int(m.credit))
 	}
@@ -356,7 +358,9 @@ func (m *consumption) addCredit(c wire.Credit) error {
 		return nil
 	}
 	bytes := c.Bytes
-	overdrawn := uint64(max(-m.credit, 0)) // credit first pays back what was overdrawn
+	// The last frame may have overdrawn the credit. New credit first pays that back, and only the rest counts against
+	// the connection's limit.
+	overdrawn := uint64(max(-m.credit, 0))
 	if bytes > overdrawn {
 		if err := m.session.grantCredit(bytes - overdrawn); err != nil {
 			return err
@@ -380,7 +384,7 @@ func (s *session) checkMembers(now time.Time) {
 	for corr, conv := range s.conversations {
 		m, ok := conv.(*consumption)
 		switch {
-		case !ok:
+		case !ok: // the conversation is not a member of a consumer
 		case silence > m.sessionTimeout:
 			s.finish(corr)
 			s.refuseRequest(corr, &wire.Error{
@@ -392,7 +396,8 @@ func (s *session) checkMembers(now time.Time) {
 		case m.mapVersion != catalogState.MapVersion:
 			m.mapVersion = catalogState.MapVersion
 			m.member.Balance()
-			m.recheck() // a key-value store may capture the subject of its dead letters now
+			// The dead-letter subject may belong to a KV bucket now, so the member's permissions are checked again.
+			m.recheck()
 		}
 		if ok && m.recalled {
 			if err := m.member.CheckRecall(now, m.rebalanceTimeout); err != nil {

@@ -57,6 +57,9 @@ type sink interface {
 //
 // If nothing can be sent now, wait records in the state what the cursor waits for. A cursor must not hold a segment while
 // it waits, so a reader goroutine first releases the segment, and then feed runs again.
+//
+// Once the cursor is located, announced <= next. The two differ after the cursor has skipped records without a frame,
+// for example because the filter matched none of them.
 type cursor struct {
 	session      *session
 	part         *replica.Partition
@@ -127,7 +130,8 @@ func (c *cursor) build(dst []byte, f recordsFrame, chunk replica.Chunk, high uin
 
 func (c *cursor) readable() bool { return c.next < c.part.High() }
 
-// beyondEnd reports whether the cursor is above the high watermark, and does not wait there for a restore.
+// beyondEnd reports whether the cursor is above the high watermark. The exception is a subscription whose offset a
+// running restore may still bring back: that cursor waits instead.
 func (c *cursor) beyondEnd() bool {
 	_, subscribes := c.sink.(*subscription)
 	waits := subscribes && c.part.AwaitsRestore(c.resumeStart())
@@ -184,7 +188,9 @@ func (c *cursor) feed() {
 		case !c.sink.hasCredit():
 			c.wait(cursorStarved)
 			return
-		case !s.mayRead(), c.largeBytes > 0 && s.readsLarge: // a session reads one large entry at a time
+		case !s.mayRead(), c.largeBytes > 0 && s.readsLarge:
+			// The client has too much unread output or is over its rate, or the node is short of memory. A large entry
+			// also waits while another cursor of the session reads one.
 			c.wait(cursorParked)
 			return
 		case c.bucket != nil && c.sendRemovals():
@@ -193,6 +199,7 @@ func (c *cursor) feed() {
 			c.announce() // a KV watcher must learn that it has caught up
 			continue
 		case c.located && !c.readable():
+			// The sink decides whether to wait for more records. A fetch may answer without records instead.
 			if c.sink.caughtUp(c) {
 				c.wait(cursorWaiting)
 			}
@@ -200,10 +207,12 @@ func (c *cursor) feed() {
 		}
 		room := c.sink.room()
 		if room <= 0 {
+			// The sink has credit, but reads under way have reserved all of it.
 			c.wait(cursorStarved)
 			return
 		}
 		if !c.located || c.largeBytes > 0 {
+			// Only a reader goroutine can look up a start time or read a large entry.
 			c.read(room)
 			return
 		}
@@ -249,6 +258,7 @@ func (c *cursor) runRecovering(step func(*cursor)) {
 // the segment first. Otherwise retention could not delete the segment while the cursor waits.
 func (c *cursor) wait(state cursorState) {
 	if c.holdsSegment {
+		// readDone calls feed after the release. If the cursor still cannot continue, feed calls wait again.
 		c.releasing = true
 		c.submit()
 		return
@@ -287,7 +297,9 @@ func (s *session) mayRead() bool {
 	unsentAndReading := unsent + s.readCharges
 	memoryLimit := cfg.OutboundMemory
 	if unsentAndReading <= smallBacklog {
-		memoryLimit += memoryLimit / 2 // clients that read continue while the node waits for those that do not
+		// Clients that do not read may have filled the node's memory. A client with a small backlog does read, so it
+		// gets a higher limit and is not stalled by them.
+		memoryLimit += memoryLimit / 2
 	}
 	return unsent <= s.readAheadLimit() &&
 		unsentAndReading <= min(2*s.readAheadLimit(), cfg.Backlog()) &&
@@ -295,7 +307,8 @@ func (s *session) mayRead() bool {
 		s.readMeter.Delay(quota.Read) == 0
 }
 
-// readAheadLimit is how many unsent bytes stop the client's cursors.
+// readAheadLimit is how many unsent bytes stop the client's cursors: half of what the client has taken so far, between
+// initialReadAhead and readAhead. So a client that never reads holds little memory.
 func (s *session) readAheadLimit() int64 {
 	return min(max((s.progress.written-int64(s.unsent()))/2, initialReadAhead), readAhead)
 }
@@ -337,11 +350,13 @@ func (c *cursor) count(size int) {
 // fail tells the sink of an error. If it is known where the unreadable records end, the cursor first moves there.
 func (c *cursor) fail(err error) {
 	if c.part.Gone.Load() {
-		c.end() // the stream was deleted: forget tells the sessions
+		// The partition is closing, so the error says nothing about its records. session.forget tells the client.
+		c.end()
 		return
 	}
 	gap := replica.AsReadError(err)
-	// A client that cannot read from other replicas would never get past the damage.
+	// A client that can read from other replicas gets corrupt records there. Any other client would retry here for
+	// ever, so the node reports the records to it as lost. Members of a consumer are exempt: see consumption.failed.
 	_, consumes := c.sink.(consume.Client)
 	if gap.Why == replica.Damaged && !consumes && !c.session.knowsReplicas() {
 		reported := *gap.ForClient
@@ -364,6 +379,7 @@ func (c *cursor) end() {
 	c.state = cursorEnded
 	switch previous {
 	case cursorReading, cursorEnded:
+		// A reader goroutine may be using the reader, or an earlier call has dealt with it.
 		return
 	case cursorWaiting:
 		c.watch().remove(c)
@@ -383,6 +399,7 @@ func (c *cursor) chargeRead(bytes int64) {
 func (c *cursor) closeReader() {
 	c.chargeRead(0)
 	if c.reader != nil && c.holdsSegment {
+		// Releasing a segment may touch the disk, which the loop must not do.
 		c.session.server.readers.submit(job{close: c.reader})
 	} else if c.reader != nil {
 		c.reader.Close()
@@ -402,6 +419,8 @@ func (c *cursor) read(room int) {
 	c.readBytes = min(room, replica.ChunkBytes)
 	c.sink.reserve(c.readBytes)
 	if s := c.session; c.largeBytes > 0 {
+		// The cursor counts as reading while it waits for the memory. So end leaves the cleanup to readDone, which
+		// returns the reservation.
 		c.state = cursorReading
 		s.readsLarge = true
 		c.memory = s.server.Memory.LargeOut.Reserve(c.largeBytes, func() {
@@ -471,7 +490,8 @@ func (c *cursor) readFrame() error {
 		c.frame, err = c.build(c.frame, c.nextFrame(), chunk, limit)
 	}
 	if c.largeBytes > 0 {
-		c.reader.Leave() // it would keep a copy of the entry
+		// The reader would keep a copy of the large entry after readDone has released the memory for it.
+		c.reader.Leave()
 	}
 	c.holdsSegment = c.reader.Holds()
 	return err
@@ -498,24 +518,33 @@ func (c *cursor) readDone() {
 	c.chargeRead(0)
 	switch {
 	case c.releasing:
+		// The reader goroutine has only released the segment. feed, below, decides again whether to wait.
 		c.releasing = false
 	case c.err != nil:
-		c.largeBytes = memory.Needs(c.err) // above 0 if the read has stopped at a large entry, which the next read reserves
+		// A read that stops at a large entry has not failed. The error tells how much memory the entry needs, and the
+		// next read reserves that much.
+		c.largeBytes = memory.Needs(c.err)
 		if c.largeBytes == 0 {
 			c.fail(c.err)
 		}
 	case !c.located:
+		// The read has only looked up the start time, and frameEnd is the offset that it found.
 		c.located = true
 		c.next = c.frameEnd
 		c.announced = c.frameEnd
 	case c.session.endIfDenied(c.corr):
-	case len(c.frame) > 0 && !c.sink.hasCredit(): // the frame is read again when there is credit
-	case c.bucket != nil && c.bucket.outdated(): // it is read again at once
+		// The client has lost its permission during the read, so it must not get the frame.
+	case len(c.frame) > 0 && !c.sink.hasCredit():
+		// The credit has run out during the read. The frame is dropped and next stays, so the same records are read
+		// again when there is credit.
+	case c.bucket != nil && c.bucket.outdated():
+		// The frame was filtered by ACLs that have changed since. The frame is dropped, and feed reads it again.
 	case c.checkTombstones():
 		c.sendFrame()
 	}
 	c.releaseFrame()
 	c.feed()
+	// The read has returned its reserved credit and its memory charge. Other cursors may wait for either.
 	c.sink.feedWaiting()
 	c.session.unpark()
 }

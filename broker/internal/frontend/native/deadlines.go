@@ -59,14 +59,18 @@ func (s *session) checkDeadlines(now time.Time) {
 	silent := now.Sub(s.lastHeard)
 	switch {
 	case s.state == stateShut && silent > lingerTimeout, s.state >= stateClosing && silent > cfg.DrainTimeout:
+		// The session is ending, and the client has had its time to read the error and close.
 		s.hangUp()
 	case s.vanished(now):
 		s.drop(env.ClosedVanished, "connection closed: the client has vanished")
 	case s.stuck(now, cfg.SlowConsumerTimeout):
 		s.drop(env.ClosedConsumer, "connection closed: the client does not read what is sent to it")
 	case s.tookNothing() && s.exceedsUnsentLimit():
+		// flush checks this limit too. But the limit falls as the node's total of unsent bytes grows, so a session can
+		// exceed it without a flush.
 		s.drop(env.ClosedUnsent, "connection closed: the client does not read its answers")
 	case s.state >= stateClosing:
+		// The session is ending already, so the remaining timeouts do not apply.
 	case s.state < stateReady:
 		if now.Sub(s.since) > cfg.HandshakeTimeout {
 			s.timeOut(env.ClosedHandshake, "no HELLO within %s", cfg.HandshakeTimeout)
@@ -113,6 +117,8 @@ func (s *session) stuck(now time.Time, limit time.Duration) bool {
 	if memoryNeeded {
 		limit /= 8
 	}
+	// The timeout restarts only after minReadProgress bytes, so a client cannot hold the memory by reading a few bytes
+	// at a time.
 	if taken := p.written - unsent - sys.Unacknowledged(s.conn.Fd()); taken-p.taken >= minReadProgress || p.takenAt.IsZero() {
 		p.taken = taken
 		p.takenAt = now

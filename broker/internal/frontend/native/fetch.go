@@ -57,7 +57,8 @@ func (s *session) fetch(corr uint32, q *wire.Fetch) error {
 	p.Traffic.Read()
 	s.client.Note(roster.Use{Kind: roster.Fetch, Stream: p.Stream().Name})
 	switch {
-	case (q.Latest > 0 || q.Newest) && s.readMeter.Delay(quota.Read) > 0: // these have no cursor that could wait
+	case (q.Latest > 0 || q.Newest) && s.readMeter.Delay(quota.Read) > 0:
+		// These fetches have no cursor that could park until the client is below its rate, so the whole request waits.
 		return s.fetchLater(corr, *q)
 	case q.Latest > 0:
 		return s.fetchLatest(corr, q, p)
@@ -103,7 +104,8 @@ func (s *session) newReadCheck(allowed *catalog.Stream) *readCheck {
 
 // fetchFrom serves FETCH from this replica, which has the records if any replica has them.
 func (s *session) fetchFrom(corr uint32, q *wire.Fetch, p *replica.Partition) error {
-	if p.Gone.Load() { // the replica has just closed, and session.forget has not seen this fetch
+	if p.Gone.Load() {
+		// The replica has just closed. session.forget may have run already, and would never end this fetch.
 		return s.server.replicas.GoneError(p)
 	}
 	if backlog := s.outboundBytes(); backlog > s.server.Config().Backlog() {
@@ -139,6 +141,7 @@ func (s *session) fetchFrom(corr uint32, q *wire.Fetch, p *replica.Partition) er
 	}
 	s.conversations[corr] = f // replaces the plain request
 	if q.Read == wire.ReadMinOffset && p.High() <= q.MinOffset {
+		// This replica is up to date, so the offset that the client requires is not committed anywhere.
 		s.finish(corr)
 		return &wire.Error{
 			Code:    wire.CodeOffsetRange,
@@ -190,6 +193,7 @@ func (f *fetch) feedWaiting() {}
 // frameSent implements sink. A page ends with a frame without records.
 func (f *fetch) frameSent(c *cursor, size int) bool {
 	if f.pageLeft == 0 {
+		// The client has asked for one frame, not for a page.
 		f.session.finish(f.corr)
 		return false
 	}
@@ -206,8 +210,8 @@ func (f *fetch) frameSent(c *cursor, size int) bool {
 	return false
 }
 
-// caughtUp implements sink. It waits for records, or answers that there are none. A stale replica cannot know that,
-// so it fails the fetch.
+// caughtUp implements sink. It waits for records until the deadline, and then answers that there are none. A stale
+// replica cannot know whether there are newer records, so it fails the fetch instead.
 func (f *fetch) caughtUp(c *cursor) bool {
 	if c.part.Stale() {
 		const skipped = false
@@ -225,7 +229,8 @@ func (f *fetch) caughtUp(c *cursor) bool {
 	return false
 }
 
-// timeout answers without records if the fetch still waits when its MaxWait has passed.
+// timeout answers without records if the fetch still waits for records. A cursor in any other state is not interrupted:
+// it sends records, or caughtUp ends the fetch.
 func (f *fetch) timeout() {
 	s := f.session
 	if s.state != stateClosed && s.conversations[f.corr] == conversation(f) && f.cursor.state == cursorWaiting {

@@ -32,6 +32,7 @@ func (s *session) fetchLatest(corr uint32, q *wire.Fetch, p *replica.Partition) 
 		return (readMode == wire.ReadLinearizable && p.MayLag()) ||
 			(readMode == wire.ReadMinOffset && p.High() <= minOffset)
 	}
+	// The cache serves only the first page, and only if this replica need not ask the leader first.
 	if s.conversations[corr] == nil && !mayLack() && below == 0 {
 		high := p.High() // read first, so the answer has all records of the key below it
 		if runs, ok := p.CachedHistory([]byte(q.Key), q.Subject, count); ok && latest.Size(runs...) <= room {

@@ -51,8 +51,8 @@ func (s *session) follow(parts []*replica.Partition) {
 		if !env.Overlaps(st, sub.pattern) {
 			continue
 		}
-		// One filter serves all partitions: AllSubjects of a stream only grows, and all partitions take
-		// over a change together.
+		// One filter serves all partitions: AllSubjects of a stream only grows, and all partitions apply a change
+		// together.
 		filter := filterFor(sub.pattern, st, parts[0].Upcoming.Load())
 		for _, p := range parts {
 			key := replica.Key{Stream: st.ID, Number: p.Number}
@@ -62,6 +62,8 @@ func (s *session) follow(parts []*replica.Partition) {
 				s.refuseRequest(sub.corr, p.NotLeader())
 				break
 			}
+			// A subscription that named its partitions takes no new ones, and only resumes those that it has read
+			// before. For a replica that joins this node, see subscribeAgain.
 			if _, remembered := sub.resumeAt[key]; (sub.namedPartitions && !remembered) || p.Joining.Load() {
 				continue
 			}
@@ -86,6 +88,7 @@ func (sub *subscription) startIn(key replica.Key, p *replica.Partition) wire.Sta
 	delete(sub.resumeAt, key)
 	sub.session.remembered--
 	if start.From == wire.FromOffset {
+		// An offset above the high watermark would fail in locate, and that would end the whole subscription.
 		start.Value = min(start.Value, p.High())
 	}
 	return start
@@ -179,7 +182,8 @@ func (s *session) addFilters(parts []*replica.Partition, st *catalog.Stream) {
 			if c == nil || c.filter != "" {
 				continue
 			}
-			// A reader goroutine may be using the cursor, so another cursor continues from the same place.
+			// A reader goroutine may be using the cursor, so the loop cannot change its filter. A new cursor with the
+			// filter continues from the same offset.
 			place := c.resumeStart()
 			sub.detach(key, c)
 			sub.attach(key, p, sub.pattern, place)

@@ -47,7 +47,8 @@ func (s *session) serveInbound() {
 	for s.state < stateClosing {
 		buffered := s.conn.InboundBuffered()
 		if buffered < s.need {
-			break // without a Peek, for which gnet would copy a large frame together each time that a piece arrives
+			// Peek would be wasteful: gnet would copy the pieces of a large frame together each time that one arrives.
+			break
 		}
 		buf, _ := s.conn.Peek(min(buffered, max(s.need, peekBytes)))
 		used, turnOver := s.serve(buf)
@@ -64,6 +65,8 @@ func (s *session) serveInbound() {
 			break
 		}
 		if used == 0 && len(buf) == buffered {
+			// All buffered bytes together are less than a frame. If buf was only a part of them, the next iteration
+			// peeks again with the larger need.
 			break
 		}
 	}
@@ -71,6 +74,7 @@ func (s *session) serveInbound() {
 		s.discard()
 		return
 	}
+	// Bytes that wait for the next turn are not the client's delay, so they do not start the frame timeout.
 	s.progress.noteArrival(s.conn.InboundBuffered() > 0 && !s.yielded, consumedSome, s.lastHeard)
 	s.sendSignOfLife()
 	s.chargeInbound()
@@ -79,6 +83,8 @@ func (s *session) serveInbound() {
 // serve serves the whole frames in buf, until the turn is over, and returns how many bytes they had.
 func (s *session) serve(buf []byte) (used int, turnOver bool) {
 	for s.state < stateClosing {
+		// The session yields only if more bytes wait and there is memory to keep them. The clock is read only after a
+		// costly frame.
 		if s.costly && s.loop.turnOver() && used < s.conn.InboundBuffered() && s.mayWait() {
 			return used, true
 		}
@@ -92,6 +98,8 @@ func (s *session) serve(buf []byte) (used int, turnOver bool) {
 			break
 		}
 		used += n
+		// Requests that were in the buffer together count against MaxRequests together. Once those bytes are served, a
+		// new count begins with the bytes that are buffered now.
 		s.pipelinedBytes -= n
 		if s.pipelinedBytes <= 0 && s.state < stateClosing {
 			s.pipelinedRequests = 0
@@ -146,7 +154,7 @@ func (s *session) step(b []byte) (n int, err error) {
 	f, n, err := wire.Decode(b, limit)
 	if err != nil {
 		if errors.Is(err, wire.ErrShort) {
-			s.need = frameSize(b)
+			s.need = frameSize(b) // serveInbound waits for the whole frame before it decodes again
 		}
 		return 0, err
 	}
@@ -179,9 +187,11 @@ func (s *session) chargeInbound() {
 	}
 }
 
-// enterReserve moves the bytes of a producer from the budget to the reserve, if they fit. A read often ends inside a
-// frame, so the session that exceeds the budget may be healthy, while stalled clients hold the memory. To close the
-// sessions with the largest frames instead would starve producers of large records.
+// enterReserve moves a producer's buffered bytes from Env.Inbound to Env.InboundReserve, and reports whether they fit.
+//
+// A read often ends inside a frame. So the session that exceeds the inbound limit may be healthy, while stalled clients
+// hold the memory. The reserve spares such a session if it has had a batch acked. Closing the sessions with the largest
+// frames instead would starve producers of large records.
 func (s *session) enterReserve() bool {
 	if !s.hadAck {
 		return false

@@ -106,8 +106,9 @@ func (l *Loop) turnOver() bool { return time.Since(l.turnBegan) > turnDuration }
 func (l *Loop) yield(f func()) { l.yielded = append(l.yielded, f) }
 
 // resumeLater schedules resume. It is the last thing that the loop does before it returns to gnet.
-// Another goroutine posts the call, because gnet runs all posted calls, even those posted meanwhile,
-// before it looks at its sockets again.
+//
+// The loop does not post the call itself. gnet runs all posted calls, even those posted meanwhile, before it polls its
+// sockets again, so the sockets would get no turn. A new goroutine posts the call instead.
 func (l *Loop) resumeLater() {
 	if len(l.yielded) > 0 && !l.resuming {
 		l.resuming = true
@@ -146,9 +147,9 @@ func (l *Loop) wakeLocked() {
 	}
 }
 
-// wake has gnet call Run. A loop that is about to end is not woken: its sessions are closed, and nobody
-// waits. To wake a loop, gnet writes to a file descriptor, which it closes when the loop ends. After that
-// the number may belong to a segment.
+// wake has gnet call Run, unless the loop is about to end. gnet wakes a loop by writing to a file descriptor, which it
+// closes when the loop ends. The kernel may then reuse the number for a segment file, and a late write would corrupt
+// that file. Skipping the call loses nothing, because the loop's sessions are closed by then.
 func (l *Loop) wake(events gnet.EventLoop) {
 	l.endMu.RLock()
 	defer l.endMu.RUnlock()
@@ -277,12 +278,15 @@ func (l *Loop) unparkLater() { time.AfterFunc(parkRetry, func() { l.post(l.unpar
 
 // unpark feeds the parked cursors of all sessions that may read again.
 func (l *Loop) unpark() {
+	// gnet does not report what it has sent since the last flush. Without this update, the node's count of unsent bytes
+	// would stay too high, and mayRead would keep cursors parked.
 	for s := range l.unsent {
 		s.updateOutbound()
 	}
 	parked := l.parked
 	l.parked, l.spareParked = l.spareParked, nil
-	if len(l.server.Usage.Tabs()) > 0 { // otherwise the same reader would always take the whole rate of its quota
+	if len(l.server.Usage.Tabs()) > 0 {
+		// Sessions may share a quota. In a fixed order, the first of them would always take the whole rate.
 		rand.Shuffle(len(parked), func(i, j int) { parked[i], parked[j] = parked[j], parked[i] })
 	}
 	l.turnBegan = time.Now() // parked cursors have a turn of their own, however long the loop took until now
@@ -294,6 +298,7 @@ func (l *Loop) unpark() {
 		}
 		s.unparkScheduled = false
 		s.runRecovering((*session).unpark)
+		// If a cursor has parked again during unpark, the session is listed already.
 		if len(s.parked) > 0 && !s.unparkScheduled {
 			s.unparkScheduled = true
 			l.parked = append(l.parked, s)

@@ -64,7 +64,8 @@ func (l *Loop) leavePoller() {
 // adds to that must call interrupt.
 func (l *Loop) awaitWork() {
 	w := l.wait.Load()
-	if w == nil || w.Reset() != nil { // before the checks, so that no interrupt is lost
+	// Reset comes before the checks below. In the other order, it could erase an interrupt that arrives between them.
+	if w == nil || w.Reset() != nil {
 		return
 	}
 	l.mu.Lock()

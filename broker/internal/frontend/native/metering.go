@@ -75,7 +75,8 @@ func (s *session) throttle(p *producer, f wire.Frame, sequence uint64, a amount)
 	err := p.checkInFlight(size)
 	var release func()
 	if err == nil {
-		// After a refusal, later batches of the producer would overtake the refused one.
+		// After one refusal, the producer's later batches are refused too, because they would overtake the refused one.
+		// That lasts until all its earlier batches are answered.
 		p.queueOverflowed = p.queueOverflowed && p.unanswered > 0
 		if !p.queueOverflowed {
 			release = s.reserveQueueRoom(size)
@@ -89,11 +90,12 @@ func (s *session) throttle(p *producer, f wire.Frame, sequence uint64, a amount)
 		p.refuseBatch(sequence, size, err)
 		return true
 	}
-	f.Body = bytes.Clone(f.Body)
+	f.Body = bytes.Clone(f.Body) // the frame aliases the loop's read buffer
 	s.inFlight += size
 	p.unanswered++
 	s.throttled = append(s.throttled, throttled{producer: p, frame: f, amount: a, release: release})
 	if len(s.throttled) == 1 {
+		// One timer serves the whole queue. For a longer queue it is set already.
 		s.serveThrottledAfter(s.meter.Delay(quota.Store))
 	}
 	return true
@@ -125,26 +127,29 @@ func (s *session) serveThrottledAfter(delay time.Duration) {
 // or a producer that has ended.
 func (s *session) serveThrottled() {
 	for len(s.throttled) > 0 {
-		w := s.throttled[0]
-		p := w.producer
+		oldest := s.throttled[0]
+		p := oldest.producer
 		open := s.state < stateClosing && s.conversations[p.corr] == conversation(p)
 		switch {
 		case !open:
+			// The batch is dropped below, without a charge or an answer.
 		case s.state == stateDraining:
-			s.meter.Charge(quota.Store, w.amount.records, w.amount.bytes) // its refusal refunds that
+			// The batch is refused below, without waiting for the rate. A refusal refunds the charge, so the charge is
+			// made first.
+			s.meter.Charge(quota.Store, oldest.amount.records, oldest.amount.bytes)
 		case s.loop.turnOver():
 			s.serveThrottledAfter(0)
 			return
 		default:
-			if delay := s.meter.Take(quota.Store, w.amount.records, w.amount.bytes); delay > 0 {
+			if delay := s.meter.Take(quota.Store, oldest.amount.records, oldest.amount.bytes); delay > 0 {
 				s.serveThrottledAfter(delay)
 				return
 			}
 		}
 		s.throttled[0] = throttled{}
 		s.throttled = s.throttled[1:]
-		w.release()
-		s.inFlight -= int64(len(w.frame.Body))
+		oldest.release()
+		s.inFlight -= int64(len(oldest.frame.Body))
 		p.unanswered--
 		if open {
 			var refusal error
@@ -152,11 +157,11 @@ func (s *session) serveThrottled() {
 				refusal = env.ErrDraining
 			}
 			var a wire.Announce
-			if w.frame.Op == wire.OpAnnounce && a.Decode(w.frame.Body) == nil {
+			if oldest.frame.Op == wire.OpAnnounce && a.Decode(oldest.frame.Body) == nil {
 				p.queueUpload(a, p.checkOpen())
 			} else {
-				b, conditions, _ := parsePublish(w.frame) // publish has parsed it before
-				p.store(&b, conditions, int64(len(w.frame.Body)), nil, refusal)
+				b, conditions, _ := parsePublish(oldest.frame) // publish has parsed it before
+				p.store(&b, conditions, int64(len(oldest.frame.Body)), nil, refusal)
 			}
 			if p.closing && p.unanswered == 0 {
 				p.finish()

@@ -37,6 +37,7 @@ func (s *session) writeLarge(frame []byte) bool {
 	s.scheduleFlush()
 	if s.state < stateClosing {
 		s.progress.written += int64(len(s.out) + len(frame))
+		// The earlier output moves to the queue first, so that the large frame does not overtake it.
 		s.queue.append(s.out)
 		s.queue.appendLarge(frame, s.server.Memory.LargeOut.Hold(cap(frame)))
 		s.out = s.out[:0]
@@ -44,7 +45,7 @@ func (s *session) writeLarge(frame []byte) bool {
 	return true
 }
 
-// writeQueue writes as much of the queue as the socket takes. Then the loop comes back for the rest.
+// writeQueue writes as much of the queue as the socket takes in this turn, and schedules a flush for the rest.
 func (s *session) writeQueue() {
 	for s.queue.len() > 0 && s.conn.OutboundBuffered() == 0 {
 		before := s.queue.len()
@@ -52,7 +53,8 @@ func (s *session) writeQueue() {
 		if err != nil || s.state == stateClosed {
 			return
 		}
-		s.progress.written += int64(n - (before - s.queue.len())) // the bytes that TLS has added
+		// The queued bytes are counted in written already. Only the bytes that TLS has added are new.
+		s.progress.written += int64(n - (before - s.queue.len()))
 		if s.loop.turnOver() {
 			s.loop.yield(func() {
 				s.runRecovering((*session).scheduleFlush)
@@ -62,6 +64,7 @@ func (s *session) writeQueue() {
 		}
 	}
 	if s.queue.len() > 0 {
+		// The socket is full, and gnet does not report when it has room. session.unpark polls and flushes again.
 		s.unparkLater()
 	}
 }
@@ -104,6 +107,7 @@ func (s *session) flush() {
 		}
 		s.updateOutbound()
 		if !s.kernelLimitLifted && s.readAheadLimit() == readAhead {
+			// The client has taken enough to earn the full read-ahead, so it is known to read.
 			s.kernelLimitLifted = true
 			sys.LiftKernelLimit(s.conn.Fd())
 		}

@@ -31,12 +31,14 @@ func (m *consumption) begin(at uint64) {
 	m.recalled = false
 	m.awaitsCredit = false
 	if start := m.part.Start(); at < start {
+		// Retention has deleted the records from the granted offset to the log start.
 		m.skipDeleted(consumers.Range{Start: at, End: start})
 		at = start
 	}
 	m.member.Skipped.Store(at)
 	m.member.Sent.Store(at)
 	m.grantedAt = at
+	// A recall may have come between Grant and this call. Then the member only has to return the partition.
 	if !m.member.Recalled() {
 		m.readFrom(at)
 	}
@@ -101,10 +103,12 @@ func (s *session) ownership(f wire.Frame) error {
 	}
 	m, ok := s.conversations[f.Corr].(*consumption)
 	if ok && o.Change == wire.OwnershipRewound && m.member.Share != nil {
+		// The echo marks the point in the output after which the records come from the new offset.
 		s.out = o.AppendTo(s.output(), m.corr)
 		s.costly = true
 		if c := m.cursor; c != nil {
 			m.stop()
+			// The member cannot rewind to before its grant, nor skip records that it has not been sent.
 			m.readFrom(min(max(o.Offset, m.grantedAt), c.next))
 		}
 		return nil
@@ -165,6 +169,7 @@ func (m *consumption) spendCredit(size int) {
 
 // caughtUp implements sink.
 func (m *consumption) caughtUp(c *cursor) bool {
+	// Every record below next was sent or filtered out.
 	m.member.Skipped.Store(c.next)
 	return true
 }
@@ -174,7 +179,9 @@ func (m *consumption) failed(c *cursor, err error, skipped bool) bool {
 	s := m.session
 	we := *s.server.WireError(env.Concerning(err, m.about))
 	gap := replica.AsReadError(err)
-	if gap.Why == replica.Damaged { // the next leader continues with these records
+	if gap.Why == replica.Damaged {
+		// Only the leader serves a consumer, so the client cannot read the corrupt records from another replica. The
+		// node tries to hand the leadership over, and the client joins again at the next leader.
 		m.part.YieldIfDamaged(err)
 		we = wire.Error{Code: wire.CodeNotLeader, Bits: wire.ErrorRetriable, RetryAfter: time.Second, Message: we.Message}
 	}

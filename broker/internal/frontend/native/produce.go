@@ -62,6 +62,7 @@ func (p *producer) done(pub *publication) {
 	}
 	if s.state != stateClosed && s.conversations[p.corr] == conversation(p) {
 		if pub.Err != nil {
+			// The pending ACK is for earlier batches, so it must precede the error.
 			p.flushAck()
 			p.refuse(pub.Sequence, pub.Err)
 		} else {
@@ -138,7 +139,7 @@ func (p *producer) refuse(sequence uint64, err error) {
 		we.Bits &^= wire.ErrorRetriable // a gateway would try again for ever, and its client would get no answer
 	}
 	if one, ok := errors.AsType[*engine.RecordError](err); ok && we.Code == wire.CodeDenied {
-		we.Value = uint64(one.Index + 1)
+		we.Value = uint64(one.Index + 1) // which record of the batch was denied, counted from 1
 	}
 	we.Bits |= wire.ErrorOneBatch
 	we.Sequence = sequence
@@ -214,11 +215,13 @@ func (s *session) publish(f wire.Frame) error {
 	s.client.Published(int(b.Count), len(f.Body))
 	s.sendRates(ifChanged)
 	if size := int64(len(f.Body)); uploaded {
+		// The batch has passed the throttle and the in-flight limits at its ANNOUNCE.
 		u := p.takeUpload()
 		// Its ANNOUNCE was charged as one record of the announced size, so charge only the difference.
 		s.meter.Charge(quota.Store, int(b.Count)-1, len(f.Body)-int(u.BodyBytes))
 		p.store(&b, conditions, size, u, p.checkOpen())
-		p.RefundLarge() // unless the log has taken it
+		// The refund does nothing if the batch was appended to the log.
+		p.RefundLarge()
 	} else if !s.throttle(p, f, b.Sequence, amount{records: int(b.Count), bytes: len(f.Body)}) {
 		p.store(&b, conditions, size, nil, p.checkInFlight(size))
 	}
@@ -271,6 +274,7 @@ func (p *producer) store(b *wire.Batch, conditions *wire.Conditions, size int64,
 	err := p.Append(&pub.Batch, b.Bytes)
 	s.loop.inSharedCode = false
 	if err != nil {
+		// Raft has not taken the batch and will not report on it, so it is answered here.
 		pub.Err = err
 		p.done(pub)
 		return
@@ -345,6 +349,7 @@ func (s *session) open(corr uint32, o *wire.Open) error {
 	if !o.Idempotent || o.Producer != 0 {
 		return s.confirmOpen(p)
 	}
+	// A new idempotent producer needs an ID first. Getting one may block, so it runs off the loop.
 	return s.runOffLoop(corr, p.Mint, func() {
 		if err := s.confirmOpen(p); err != nil {
 			s.refuseRequest(corr, err)
@@ -354,7 +359,8 @@ func (s *session) open(corr uint32, o *wire.Open) error {
 
 // confirmOpen answers OPEN.
 func (s *session) confirmOpen(p *producer) error {
-	if part := p.Partition(); part.Gone.Load() { // it has just closed, and session.forget has not seen this producer
+	if part := p.Partition(); part.Gone.Load() {
+		// The partition has just closed. session.forget may have run already, and would never release this producer.
 		return s.server.replicas.GoneError(part)
 	}
 	if err := s.addConversation(p.corr, p); err != nil {

@@ -73,13 +73,15 @@ func (f *recordsFrame) build(dst []byte, chunk replica.Chunk, high uint64) ([]by
 		f.end = min(f.end, batchEnd)
 	}
 	out, end, err := f.assemble(dst, chunk, high, piece)
-	// If the frame is large for the client's read rate, shorten it. It would block all clients of that quota for long.
+	// A frame that is large for the client's read rate is shortened. Its charge would block all clients of that quota
+	// for a long time.
 	if err == nil && piece == 0 && end == f.end && end > f.next {
 		if fraction := f.meter.Part(int(f.records), len(out)-len(dst)); fraction < 1 {
 			end = min(end, f.batchEnd(chunk, f.next+uint64(fraction*float64(end-f.next))))
 		}
 	}
 	if err == nil && end < f.end {
+		// The frame limit or the quota has lowered the end, so the frame is built again with fewer records.
 		f.end = end
 		out, _, err = f.assemble(dst, chunk, high, piece)
 	}
@@ -166,7 +168,7 @@ func (f *recordsFrame) assemble(
 		if run.Base >= f.end {
 			break
 		}
-		// All of it is wanted, so no batch has to be looked at.
+		// The client wants the whole run, so it is copied without parsing its batches.
 		if !f.filters() && piece == 0 && run.Base >= f.next && run.End <= f.end {
 			dst = run.AppendTo(dst)
 			wanted.Batches += run.BatchCount
@@ -179,11 +181,13 @@ func (f *recordsFrame) assemble(
 		}
 	}
 	if at, large := wire.FirstLarge(dst[headerEnd:]); large && !f.large {
+		// The client does not support large batches, and could not decode the frame.
 		return dst[:begin], f.end, wire.TooOld(f.part.About(""), at)
 	}
 	f.batches = wanted.Batches
 	f.records = wanted.Records
 	if len(dst) == headerEnd && f.end-f.announced < announceEvery {
+		// The filter has matched nothing. An empty frame is worth sending only every announceEvery offsets.
 		return dst[:begin], f.end, nil
 	}
 	return wire.EndRecords(dst, at), f.end, nil

@@ -33,7 +33,8 @@ func (r *request) end() {
 // request serves the frames that begin a conversation. An error that it returns ends the connection.
 func (s *session) request(f wire.Frame) error {
 	if err := s.checkCorrFree(f.Corr); err != nil {
-		return err // before anything else: another answer would seem to belong to the open conversation
+		// This check comes first: the client would take any other answer for part of the open conversation.
+		return err
 	}
 	s.costly = true
 	s.pipelinedRequests++
@@ -160,7 +161,7 @@ func (s *session) runOffLoop(corr uint32, work func(context.Context) error, answ
 		s.loop.post(func() {
 			defer s.recoverPanic()
 			if s.state == stateClosed || s.conversations[corr] != conversation(r) {
-				return
+				return // the session or the request has ended during the work
 			}
 			s.finish(corr)
 			if err != nil {

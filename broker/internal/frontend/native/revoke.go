@@ -40,7 +40,8 @@ func (s *session) endIfRevoked() {
 	s.identityRules = rules
 	if err := s.server.guard.Valid(&s.renewedIdentity, time.Now()); err != nil {
 		s.flushAcks()
-		s.out = s.out[:0] // it may have records from after the revocation
+		// The unsent output may have records from after the revocation, so it is dropped.
+		s.out = s.out[:0]
 		s.fatal(s.authFailure(err))
 	}
 }
@@ -63,6 +64,7 @@ func (s *session) recheckAll(corrs []uint32) {
 			return
 		}
 		if i > 0 && s.loop.turnOver() {
+			// Each call checks at least one conversation, so that the check makes progress.
 			s.loop.yield(func() { s.runRecovering(func(s *session) { s.recheckAll(corrs[i:]) }) })
 			return
 		}

@@ -68,8 +68,10 @@ func (s *session) subscribe(corr uint32, q *wire.Subscribe) error {
 	})
 }
 
-// needsLatestCatalog reports whether the node must bring its catalog up to date before it subscribes. Otherwise it could
-// mistake an existing partition for one created after the subscription, and read it from the first record.
+// needsLatestCatalog reports whether the node must bring its catalog up to date before it subscribes. With a stale
+// catalog, the node could mistake an existing partition for one created after the subscription, and read it from the
+// first record. That is harmless only if the client wants the first record anyway, and the node knows every partition
+// for which the client gives an offset.
 func (srv *Server) needsLatestCatalog(q *wire.Subscribe) bool {
 	if !srv.Clustered || len(q.Partitions) > 0 {
 		return false
@@ -96,7 +98,8 @@ func (s *session) subscribeConfirmed(corr uint32, q *wire.Subscribe, confirmed m
 		return s.subscribeHere(corr, q, all)
 	}
 	for _, p := range lagging {
-		confirmed[p] = true // if Confirm fails, the subscription ends anyway
+		// Marking the replica before the wait is safe: if Confirm fails, the subscription ends.
+		confirmed[p] = true
 	}
 	return s.subscribeAfter(corr, q, confirmed, func(ctx context.Context) error {
 		if err := s.server.startStreams(ctx, notStarted); err != nil {
@@ -119,6 +122,7 @@ func (s *session) subscribeAfter(corr uint32, q *wire.Subscribe, confirmed map[*
 		}
 	})
 	if err == nil {
+		// The client may send CREDIT during the wait. creditFrame adds that credit to q.
 		s.conversations[corr].(*request).subscribe = q
 	}
 	return err
@@ -207,14 +211,16 @@ func (s *session) subscribeHere(corr uint32, q *wire.Subscribe, all map[replica.
 		return err
 	}
 	given := make(map[replica.Key]struct{})
-	// There may be hundreds of thousands of positions. remember bounds those that the filter does not match.
+	// An offset that the client gives for a partition overrides q.Start. There may be hundreds of thousands of them, so
+	// remember limits how many are kept for partitions that the filter does not match now.
 	for _, p := range q.Positions {
 		key := replica.Key{Stream: p.Stream, Number: p.Partition}
 		start := wire.Start{From: wire.FromOffset, Value: p.Offset}
 		if at, matches := starts[key]; matches {
 			starts[key] = place{start: start, filter: at.filter}
 			given[key] = struct{}{}
-		} else { // perhaps the stream is deleted now
+		} else {
+			// The stream may be deleted at the moment. If it is undeleted, the subscription continues at this offset.
 			sub.remember(key, start)
 		}
 	}
@@ -228,6 +234,7 @@ func (s *session) subscribeHere(corr uint32, q *wire.Subscribe, all map[replica.
 				q.Filter, len(starts)),
 		}
 	}
+	// OK must precede the records, and attach may send records at once.
 	s.out = wire.AppendEmpty(s.output(), wire.OpOK, corr)
 	for key, at := range starts {
 		sub.attach(key, all[key], at.filter, at.start)
@@ -236,6 +243,7 @@ func (s *session) subscribeHere(corr uint32, q *wire.Subscribe, all map[replica.
 		}
 	}
 	if len(incomplete) > 0 {
+		// The topology tells the client on which nodes to read the partitions that this node lacks.
 		s.sendTopology(0, s.server.Catalog.State(), incomplete)
 	}
 	return nil
@@ -382,6 +390,7 @@ func (sub *subscription) feedWaiting() {
 
 // frameSent implements sink.
 func (sub *subscription) frameSent(_ *cursor, size int) bool {
+	// The connection's total counts only positive credit, so the part of the frame that overdraws is not released.
 	used := min(int64(size), max(sub.credit, 0))
 	sub.session.releaseCredit(used)
 	sub.credit -= int64(size)
@@ -433,7 +442,8 @@ func (s *session) creditFrame(f wire.Frame) error {
 	if err := cr.DecodeVersion(f.Body, f.Version); err != nil {
 		return err
 	}
-	if r, ok := s.conversations[f.Corr].(*request); ok && r.subscribe != nil { // subscribeHere will grant it
+	if r, ok := s.conversations[f.Corr].(*request); ok && r.subscribe != nil {
+		// The SUBSCRIBE still waits in subscribeAfter. subscribeHere grants this credit together with the initial one.
 		r.subscribe.Credit += min(cr.Bytes, math.MaxUint64-r.subscribe.Credit)
 		return nil
 	}
@@ -442,7 +452,7 @@ func (s *session) creditFrame(f wire.Frame) error {
 	}
 	sub, ok := s.conversations[f.Corr].(*subscription)
 	if !ok {
-		return nil // it ended while the credit was on its way
+		return nil // the subscription has ended while the credit was on its way
 	}
 	// Credit first pays back what was overdrawn. That part does not count as outstanding.
 	overdrawn := uint64(max(-sub.credit, 0))
@@ -463,7 +473,9 @@ func (sub *subscription) feed() {
 	for sub.credit > 0 && len(sub.waiting) > 0 {
 		c := sub.waiting[0]
 		if c.state == cursorStarved && sub.room() == 0 {
-			return // reads under way may take all of it; when they end, feedWaiting calls feed
+			// Reads under way have reserved all the credit. The cursor keeps its place, and feedWaiting calls feed
+			// again when a read ends.
+			return
 		}
 		sub.waiting = sub.waiting[1:]
 		if c.state == cursorStarved {

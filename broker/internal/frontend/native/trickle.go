@@ -63,6 +63,7 @@ func (q *trickleQueue) writePiece(w io.Writer) (int, error) {
 		q.large -= len(piece)
 	}
 	if len(p.rest) == 0 {
+		// The piece still refers to the frame, so the reservation is released only after the write.
 		defer p.memory.Release()
 		q.parts = slices.Delete(q.parts, 0, 1)
 	}

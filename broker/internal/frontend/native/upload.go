@@ -74,7 +74,8 @@ func (s *session) reserveUpload() {
 	}
 	u := s.announced[0]
 	u.memory = s.server.Memory.LargeIn.Reserve(int(u.BodyBytes), func() {
-		go func() { // clearing the buffer takes milliseconds
+		go func() {
+			// Zeroing a buffer of this size takes milliseconds, which is too long for the loop.
 			buffer := engine.NewLargeBuffer(int(u.BodyBytes))
 			s.loop.post(func() { s.runRecovering(func(*session) { u.allow(buffer) }) })
 		}()
@@ -86,7 +87,7 @@ func (u *upload) allow(buffer *engine.LargeBuffer) {
 	p := u.producer
 	s := u.producer.session
 	if p.upload != u || s.state >= stateClosing {
-		return
+		return // the upload was dropped during the wait, or the session is ending
 	}
 	err := cmp.Or(p.checkOpen(), p.mayUpload(u.Announce))
 	if err == nil {
@@ -108,6 +109,7 @@ func (p *producer) takeUpload() *upload {
 	s := p.session
 	u := p.upload
 	if s.announced[0] == u {
+		// Only the first upload can be arriving. If bytes of it are still missing, receive now drops them.
 		s.arriving.Body = nil
 	}
 	p.upload = nil
@@ -137,6 +139,8 @@ func (s *session) beginUpload(b []byte) (n int, err error) {
 	}
 	if p, open := s.conversations[f.Corr].(*producer); open {
 		if p.upload == nil || p.upload.buffer == nil || body > int(p.upload.BodyBytes) {
+			// The client had no CONTINUE for a batch of this size. step decodes it as an ordinary frame, under the
+			// ordinary size limit.
 			return 0, nil
 		}
 		f.Body = p.upload.buffer.Bytes()[:0]
@@ -168,10 +172,13 @@ func (s *session) uploadLate(now time.Time, limit time.Duration) bool {
 		return false
 	}
 	u := s.announced[0]
-	if s.missingBytes == 0 && s.unsent() > 0 { // CONTINUE may not have arrived
+	if s.missingBytes == 0 && s.unsent() > 0 {
+		// CONTINUE may still be in the unsent output, so the client's time has not begun.
 		u.readySince = now
 		u.consumed = s.progress.consumed
 	}
+	// Other frames count as progress, because the batch may be queued after them. They count only up to the in-flight
+	// limit, or a client could hold the memory for ever by sending other frames.
 	arrived := min(s.progress.consumed-u.consumed, int64(u.BodyBytes)+s.inFlightLimit())
 	age := now.Sub(u.readySince)
 	silent := min(now.Sub(s.lastHeard), age)

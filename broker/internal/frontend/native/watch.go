@@ -44,7 +44,7 @@ func (w *watch) remove(c *cursor) {
 	i := c.watchIndex
 	last := len(w.cursors) - 1
 	if i > last || w.cursors[i] != c {
-		return // feed has taken it out
+		return // feed has taken the list over, and skips the cursor because it has ended
 	}
 	w.cursors[i] = w.cursors[last]
 	w.cursors[i].watchIndex = i
@@ -56,10 +56,12 @@ func (w *watch) remove(c *cursor) {
 // feed wakes every cursor that waits.
 func (w *watch) feed() {
 	cursors := w.cursors
+	// A cursor may wait again during its feed. It then goes into the new list, and is not fed twice in this call.
 	w.cursors, w.spare = w.spare, nil
 	w.waiting.Store(0)
 	for i, c := range cursors {
-		if c.state == cursorWaiting { // a cursor before this one may have ended it
+		// Feeding an earlier cursor may have ended this one.
+		if c.state == cursorWaiting {
 			c.state = cursorIdle
 			c.runRecovering((*cursor).feed)
 		}
