@@ -113,7 +113,8 @@ func (c *batchCollector) add(stream uint64, m client.Message, chargedBytes int, 
 	defer c.mu.Unlock()
 	k := batchKey{stream: stream, id: id}
 	b := c.open[k]
-	delete(c.open, k) // it is put back below, unless this message commits it or fails
+	// The batch leaves the map now, so that no path that commits or fails has to remove it. It is put back at the end.
+	delete(c.open, k)
 	if b == nil {
 		b = &atomicBatch{id: id, subjects: make(map[string]bool), ids: make(map[string]bool)}
 	}
@@ -127,8 +128,10 @@ func (c *batchCollector) add(stream uint64, m client.Message, chargedBytes int, 
 	case count > maxBatchMessages:
 		err = errBatchTooLong
 	case sequence != uint64(len(b.messages)+1) || count == 0:
+		// A message is missing, the batch has timed out, or "eob" ends a batch without messages.
 		err = errBatchIncomplete
 	case len(c.open) >= maxOpenBatches:
+		// This batch is out of the map, so only the others count.
 		err = jsapi.Refuse(429, 10210, "atomic publish too many inflight")
 	case commit == "eob": // this message is not stored, so the one before it becomes the commit
 		last := &b.messages[len(b.messages)-1]
@@ -175,6 +178,7 @@ func (b *atomicBatch) add(account *memory.Account, m client.Message, e jsapi.Exp
 		}
 	}
 	if b.refusal != nil {
+		// The commit will fail, so the contents are not needed. An empty message keeps the sequence check in step.
 		m = client.Message{}
 		e = jsapi.Expectations{}
 		size = 0
@@ -212,6 +216,8 @@ func (b *atomicBatch) check(m *client.Message, e jsapi.Expectations) error {
 	case b.ids[m.ID]:
 		return errBatchDuplicate
 	case e.Last != nil && !first, e.SubjectLast != nil && b.subjects[e.Subject]:
+		// The expectation is about the stream before the batch, and an earlier message of the batch would make it
+		// false.
 		return errBatchSequence
 	case rollup == "all" && !first, rollup == "sub" && b.subjects[m.Subject]:
 		return jsapi.Refuse(500, 10111, "batch rollup %s invalid", rollup)

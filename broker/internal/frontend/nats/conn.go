@@ -165,7 +165,8 @@ func (c *conn) read() {
 			time.Sleep(senderPause)
 		}
 		have = copy(buf, buf[used:have])
-		if len(buf) > c.usualBuffer && need <= c.usualBuffer { // after a large message
+		if len(buf) > c.usualBuffer && need <= c.usualBuffer {
+			// The large message is served, so the buffer shrinks to its usual size and is no longer charged.
 			buf = newBuffer(c.usualBuffer, buf[:have])
 			c.chargeBuffer(0)
 		}
@@ -173,6 +174,7 @@ func (c *conn) read() {
 		case have == 0:
 			c.partialSince.Store(0)
 		case used > 0 || c.partialSince.Load() == 0:
+			// The rest of the buffer begins a new operation. The time for its arrival starts now.
 			c.partialSince.Store(c.ageAt(now))
 		}
 	}
@@ -215,7 +217,9 @@ func (c *conn) serve(b []byte, need *int) (used int, err error) {
 		}
 		if errors.Is(err, protocol.ErrShort) {
 			if o.Verb == protocol.VerbPub && c.route == nil && !c.connected.Load() && c.server.secure() {
-				return used, errAuthorization // before the buffer grows for the payload
+				// The client is refused before the buffer grows for its payload, so that a client without a credential
+				// cannot take memory.
+				return used, errAuthorization
 			}
 			*need = n
 			return used, nil
@@ -257,7 +261,9 @@ func (c *conn) end() {
 	if c.uncountConnection != nil {
 		c.uncountConnection()
 	}
-	if c.server.stopping() { // a client that has gone needs no answers
+	if c.server.stopping() {
+		// The node is stopping, and the client may still be there. It gets its last acks, and the status of its pull
+		// requests, before the outbox stops.
 		c.awaitStored(lastWritesTimeout)
 		<-c.server.consumersStopped.Done()
 	}
@@ -312,11 +318,13 @@ func (c *conn) recheck() {
 	c.rules = rules
 	c.expired = err != nil
 	c.authMu.Unlock()
-	if err != nil && !expiredBefore { // nats.go closes for good if it gets this error twice
+	if err != nil && !expiredBefore {
+		// The error is sent only once, because nats.go stops reconnecting if it gets this error twice.
 		c.say("-ERR 'User Authentication Expired'\r\n")
 		c.log.Info("connection closed", zap.Error(err))
 		c.hangUpSoon()
 	}
+	// The subscriptions need a check only if the ACLs have changed, or if the credential has become valid again.
 	if err != nil || (rules == before && !expiredBefore) {
 		return
 	}

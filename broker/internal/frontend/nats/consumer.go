@@ -149,7 +149,8 @@ func (k *consumer) stop() {
 	k.ended = true
 	k.mailbox.end()
 	if !k.removed.Load() {
-		k.storeNow() // this can succeed when the node is stopping, but not when it has lost the leadership
+		// Storing the progress can succeed when the node is stopping, but not when it has lost the leadership.
+		k.storeNow()
 	}
 	for _, p := range k.pulls {
 		k.endPull(p)
@@ -175,7 +176,8 @@ func (k *consumer) stop() {
 // leaderChanged is the status after which clients ask again, and find the consumer where it is then.
 const leaderChanged = "409 Leadership Change"
 
-// deleted reports whether a consumer that has ended is gone for good.
+// deleted reports whether a consumer that has ended is gone for good: it was removed, its stream is deleted, or it was
+// stored and the leader's partition does not have it any more.
 func (k *consumer) deleted() bool {
 	s := k.stream
 	return k.removed.Load() ||
@@ -188,7 +190,9 @@ func (k *consumer) endPull(p *pull) {
 	switch {
 	case k.deleted():
 		p.end("409 Consumer Deleted")
-	case k.stream.server.stopping() && !p.conn.isLink: // the client of another node stays connected, and has to ask again
+	case k.stream.server.stopping() && !p.conn.isLink:
+		// The status is only for clients of this node. A client on another node stays connected, so it gets
+		// leaderChanged and asks again.
 		p.endUnfinished("409 Server Shutdown")
 	default:
 		p.end(leaderChanged)
@@ -208,7 +212,8 @@ func (k *consumer) errEnded() error {
 func (k *consumer) serve() (next time.Time) {
 	now := time.Now()
 	s := k.stream
-	// Interest and work queue retention need to know of all consumers, so one that is only in memory ends there.
+	// A consumer runs only while this node leads the stream without interruption. A consumer that exists only in memory
+	// also ends under interest or work queue retention, because those must know of all consumers.
 	mustEnd := s.rules.Stale() || !s.log.Leads() || s.wasFollower.Load() ||
 		(k.id.Load() == 0 && s.config().Retention != "limits")
 	if mustEnd {
@@ -216,6 +221,7 @@ func (k *consumer) serve() (next time.Time) {
 		return now
 	}
 	if k.expired(now) {
+		// The removal runs on another goroutine. Resetting lastUsed keeps the next round from starting a second one.
 		k.lastUsed = now
 		k.stream.server.goroutines.Go(func() {
 			k.stream.settingsMu.Lock()
@@ -323,15 +329,18 @@ func (k *consumer) next(now time.Time) (r *messages.Message, m message) {
 		}
 		var err error
 		if o.Deliveries > 1 {
+			// A redelivery is for an older record, out of the order in which records are prefetched.
 			r, err = k.readOne(o.Offset)
 		} else {
 			r, err = k.read(o.Offset)
 		}
 		switch lost := errors.Is(err, streamrules.ErrLost); {
-		case err == large.ErrWaits: // the record is large, and the consumer is woken when there is memory for it
+		case err == large.ErrWaits:
+			// The record is large. The consumer is woken when there is memory for it.
 			k.ledger.GiveBack(o.Offset)
 			return nil, m
 		case err != nil && !lost:
+			// The read may succeed later. backOff sets notBefore, which ends this loop.
 			k.ledger.GiveBack(o.Offset)
 			k.backOff(err)
 		case r == nil: // the record is deleted or lost
@@ -343,6 +352,7 @@ func (k *consumer) next(now time.Time) (r *messages.Message, m message) {
 			if !at.After(now) {
 				return r, m
 			}
+			// The consumer's pace does not allow the record yet.
 			k.giveBack(r)
 			k.notBefore = at
 		}

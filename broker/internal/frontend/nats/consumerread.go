@@ -25,10 +25,12 @@ func (k *consumer) readOne(offset uint64) (r *messages.Message, err error) {
 // read returns the record at an offset, which is above those that it returned before, and reads further ones ahead. It
 // returns nil if the record is gone.
 func (k *consumer) read(offset uint64) (*messages.Message, error) {
-	if now := k.stream.log.Erasures(); now != k.erasures { // what was read ahead may be erased
+	if now := k.stream.log.Erasures(); now != k.erasures {
+		// An erasure has run since the last prefetch, and the prefetched copies may include erased records.
 		k.erasures = now
 		k.prefetched = nil
 	}
+	// prefetch has found this range lost, so the log is not read again for each of its offsets.
 	if offset >= k.lost.Start && offset < k.lost.End {
 		return nil, streamrules.ErrLost
 	}
@@ -47,6 +49,7 @@ func (k *consumer) read(offset uint64) (*messages.Message, error) {
 		}
 	}
 	if len(k.prefetched) == 0 || k.prefetched[0].Offset != offset {
+		// The log was read past the offset and has no matching record there.
 		return nil, nil
 	}
 	r := k.prefetched[0]
@@ -90,6 +93,7 @@ func (k *consumer) prefetch(offset uint64) error {
 			}
 		})
 		if errors.Is(err, streamrules.ErrLost) && next > before {
+			// The reader has skipped a lost range. That is an error only if the wanted offset is in the range.
 			k.readerAt = next
 			k.lost = subjectindex.Loss{Start: before, End: next}
 			if offset < next {
@@ -110,6 +114,7 @@ func (k *consumer) prefetch(offset uint64) error {
 		}
 		k.readerAt = next
 		if next == before {
+			// The reader is at the end of the log.
 			break
 		}
 	}

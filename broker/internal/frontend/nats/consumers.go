@@ -73,13 +73,15 @@ func (s *stream) consumer(name string) (*consumer, error) {
 	if k := s.running(name); k != nil {
 		return k, nil
 	}
-	if from := s.indexNeededFrom(name); from != streamrules.End { // this can take long, so it is done without the lock
+	if from := s.indexNeededFrom(name); from != streamrules.End {
+		// Extending the index can take long, so it happens before lifecycleMu is taken.
 		if err := s.rules.Cover(from); err != nil {
 			return nil, err
 		}
 	}
 	s.lifecycleMu.Lock()
 	defer s.lifecycleMu.Unlock()
+	// Another request may have started the consumer meanwhile.
 	if k := s.running(name); k != nil {
 		return k, nil
 	}
@@ -93,7 +95,8 @@ func (s *stream) consumer(name string) (*consumer, error) {
 	if err := s.log.Stream().RefusesConsumers(); err != nil && state != nil {
 		return nil, err
 	}
-	if state != nil && known == nil { // the settings may be in a catalog change that this node has not seen yet
+	if state != nil && known == nil {
+		// The partition has the consumer, but its settings may be in a catalog change that this node has not seen yet.
 		if s.awaitSettings(s.server.ctx) != nil {
 			return nil, jsapi.ErrMoved
 		}
@@ -135,7 +138,9 @@ func (s *Server) ConsumerChanged(stream uint64, name string) {
 	if opened == nil {
 		return
 	}
-	opened.lifecycleMu.Lock() // one that is just starting may have the state from before
+	// The lock waits for a consumer that is just starting. That one may have read the state from before the change, so
+	// it must be in the list.
+	opened.lifecycleMu.Lock()
 	all := opened.allRunning()
 	opened.lifecycleMu.Unlock()
 	for _, k := range all {
@@ -236,6 +241,7 @@ func (k *consumer) change(f func() error) error {
 	err := k.stream.rules.ConsumersChange(streamrules.End)
 	if err == nil {
 		ran := k.mailbox.ask(func() {
+			// mailbox.end also runs the waiting functions, after the consumer has ended. f must not run then.
 			err = external.ErrMoved
 			if !k.ended {
 				err = f()
@@ -266,7 +272,7 @@ func (k *consumer) reconfigure(next *jsapi.StoredConsumer) error {
 		}
 		unlock := k.stream.storedConsumers().claim(k.name)
 		defer unlock()
-		// It was only in memory, and another front end has its name.
+		// The consumer has been only in memory so far, and another front end has meanwhile stored one with its name.
 		if mustStore && k.id.Load() == 0 && k.stream.storedConsumers().state(k.name) != nil {
 			return errNameInUse
 		}
@@ -341,7 +347,8 @@ func (k *consumer) remove() error {
 	if k.removed.Load() {
 		return nil
 	}
-	if s.running(k.name) != k { // another one may have its name by now
+	if s.running(k.name) != k {
+		// This consumer has ended, and a new one may have its name. The new one must not be removed.
 		return k.errEnded()
 	}
 	if k.id.Load() != 0 {

@@ -51,13 +51,14 @@ func (s *subscription) wants(m *message) bool {
 	case m.routed && s.conn.route != nil: // a routed message is only for local clients
 		return false
 	case (m.routed || m.group != "") && s.queue != m.group:
+		// The message is for one queue group, or is routed to the plain subscribers, whose group is empty.
 		return false
 	}
 	return m.from == nil || s.tails.wants(m.from, m.offset)
 }
 
 // deliverNewRecord gives a new record of a stream to its subscribers. It reports whether one of them has a large backlog.
-func (r *router) deliverNewRecord(from *tail, rec *streamrules.Record, hold *large.Hold) (ahead bool) {
+func (r *router) deliverNewRecord(from *tail, rec *streamrules.Record, hold *large.Hold) (shouldPause bool) {
 	m := message{subject: rec.Subject, from: from, offset: rec.Offset}
 	// Only the node that received the record delivers it, and only if subscribers did not get it before it was stored.
 	if rec.Own && r.hasSubscriber(&m) && !protocol.AlreadyDelivered(rec.Record) {
@@ -76,26 +77,26 @@ func (r *router) deliverNewRecord(from *tail, rec *streamrules.Record, hold *lar
 var recipients = sync.Pool{New: func() any { return new([]*subscription) }}
 
 // recycle returns a slice to the pool recipients.
-func recycle(room *[]*subscription, found []*subscription) {
+func recycle(pooled *[]*subscription, found []*subscription) {
 	clear(found)
-	*room = found[:0]
-	recipients.Put(room)
+	*pooled = found[:0]
+	recipients.Put(pooled)
 }
 
 // hasSubscriber reports whether anybody would get the message.
 func (r *router) hasSubscriber(m *message) bool {
-	room := recipients.Get().(*[]*subscription)
-	found := r.find(m, (*room)[:0])
-	defer recycle(room, found)
+	pooled := recipients.Get().(*[]*subscription)
+	found := r.find(m, (*pooled)[:0])
+	defer recycle(pooled, found)
 	return len(found) > 0
 }
 
 // deliver gives a message to every plain subscriber, and to one member of each group. It returns whether anybody got
 // the message. It never waits.
 func (r *router) deliver(m *message) bool {
-	room := recipients.Get().(*[]*subscription)
-	found := r.find(m, (*room)[:0])
-	defer recycle(room, found)
+	pooled := recipients.Get().(*[]*subscription)
+	found := r.find(m, (*pooled)[:0])
+	defer recycle(pooled, found)
 	delivered := false
 	grouped := 0                  // found[:grouped] collects the members of queue groups
 	routes := make([]*conn, 0, 8) // those that have got the message, once for all plain subscribers of their node
@@ -105,8 +106,10 @@ func (r *router) deliver(m *message) bool {
 			found[grouped] = s
 			grouped++
 		case s.conn.route == nil:
+			// A local plain subscriber gets its own copy.
 			delivered = s.deliver(m) || delivered
 		case !slices.Contains(routes, s.conn):
+			// Another node gets one copy, and passes it to all its plain subscribers.
 			if s.deliver(m) {
 				routes = append(routes, s.conn)
 				delivered = true
@@ -123,7 +126,8 @@ func (r *router) deliver(m *message) bool {
 			}
 		}
 		first := rand.IntN(members)
-		for i := range members { // another member takes its place if it is just leaving
+		for i := range members {
+			// If the chosen member cannot take the message, for example because it is leaving, the next one is tried.
 			if groups[(first+i)%members].deliver(m) {
 				delivered = true
 				break
@@ -150,6 +154,8 @@ func (s *subscription) deliver(m *message) bool {
 		m.lastRecipient = c
 		return c.forward(m, s.queue)
 	}
+	// The client may have asked to unsubscribe after a number of messages. Several goroutines can deliver at once, so
+	// the count can pass that limit before the subscription is gone.
 	got := s.got.Add(1)
 	limit := s.max.Load()
 	if limit > 0 && got > limit {

@@ -50,6 +50,8 @@ func (c *conn) forwardToLeader(stream string, o *protocol.Operation) (forwarded 
 		if c.server.cutOff.Load() {
 			return false, jsapi.ErrCutOff
 		}
+		// Without an address, no leader is known yet. The limit on hops keeps nodes that disagree about the leader from
+		// passing a request around for ever.
 		if address != "" && c.options.Hops < maxHops {
 			var l *link
 			l, err = c.link(address)
@@ -58,7 +60,7 @@ func (c *conn) forwardToLeader(stream string, o *protocol.Operation) (forwarded 
 				return true, nil
 			}
 			if _, full := errors.AsType[*memory.FullError](err); full {
-				return false, err
+				return false, err // waiting for another leader would not help
 			}
 		}
 		// After one operation has waited in vain, those that follow it fail at once instead of each waiting again.
@@ -110,7 +112,9 @@ func (c *conn) link(address string) (*link, error) {
 		c.linksMu.Lock()
 		delete(c.linksByAddress, address)
 		c.linksMu.Unlock()
-		for s, reply := range l.pulls() { // otherwise the client would only notice when heartbeats are missing
+		// The pull requests on the link are lost. The status makes the client ask again at once, instead of when it
+		// misses heartbeats.
+		for s, reply := range l.pulls() {
 			s.deliver(&message{subject: []byte(reply), head: protocol.Status(leaderChanged), only: c})
 		}
 		c.state.Add(-linkBytes)
@@ -162,7 +166,9 @@ func (c *conn) relay(l *link) error {
 		switch string(word) {
 		case "PING":
 			l.pong()
-			c.server.goroutines.Go(l.flush) // the other node may wait until this goroutine reads on
+			// The flush runs on another goroutine. The other node may not read until this goroutine has read its
+			// output, and then a write here would deadlock.
+			c.server.goroutines.Go(l.flush)
 		case "-ERR":
 			if protocol.KeepsConnection(string(line)) {
 				c.say(string(line))
@@ -174,6 +180,7 @@ func (c *conn) relay(l *link) error {
 				c.refund(messages, size, delivered)
 			}
 		case "MSG", "HMSG":
+			// Waiting here stops reading the link, which slows the other node down to this client's rate.
 			c.out.AwaitRoom()
 			var hold *large.Hold
 			o, err := protocol.ReadMessage(in, bytes.Clone(rest), len(word) == len("HMSG"), func(size int) (err error) {

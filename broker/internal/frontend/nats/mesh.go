@@ -60,8 +60,8 @@ func (s *Server) keepRoutes() {
 	s.goroutines.Go(s.mesh.dialMissing)
 }
 
-// serveRoute serves a route that another node has dialled, until it ends. If both nodes dial, the route
-// of the one with the lower number counts.
+// serveRoute serves a route that another node has dialled, until it ends. If both nodes dial, the route dialled by the
+// node with the lower number wins.
 func (s *Server) serveRoute(socket net.Conn, from uint64) {
 	s.mesh.mu.Lock()
 	self := s.mesh.self
@@ -69,6 +69,7 @@ func (s *Server) serveRoute(socket net.Conn, from uint64) {
 	defer socket.Close()
 	dialsItself := self != 0 && self < from
 	if dialsItself || s.stopping() {
+		// This node refuses the route, and dials at once instead of at the next tick.
 		signal(s.mesh.wake)
 		return
 	}
@@ -120,7 +121,7 @@ func (m *mesh) dial(node uint64) {
 	defer socket.Close()
 	_ = socket.SetReadDeadline(time.Now().Add(lastWritesTimeout))
 	var answer [1]byte
-	// The node is starting, or it dials itself.
+	// The other node closes without accepting if it is starting or stopping, or if it dials this node itself.
 	if _, err := io.ReadFull(socket, answer[:]); err != nil || answer[0] != accepted {
 		return
 	}
@@ -132,6 +133,8 @@ func (m *mesh) dial(node uint64) {
 // without closing it.
 func (m *mesh) serve(socket net.Conn, node uint64) {
 	c := newRoute(m.server, socket, node)
+	// Listing the subscriptions and registering the route happen under one lock, so that the other node misses no
+	// announce or withdraw.
 	m.mu.Lock()
 	var first []byte
 	for s, sid := range m.subs {
@@ -150,6 +153,7 @@ func (m *mesh) serve(socket net.Conn, node uint64) {
 	m.server.run(c)
 	c.log.Debug("a route has ended")
 	m.mu.Lock()
+	// A newer route may have replaced this one.
 	if m.routes[node] == c {
 		delete(m.routes, node)
 	}

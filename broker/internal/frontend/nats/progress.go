@@ -31,6 +31,7 @@ func (k *consumer) whenStored(bytes int64, f func()) bool {
 		f()
 		return true
 	}
+	// The first callback is always accepted, so that a consumer still answers when the node is short of memory.
 	if len(p.callbacks) > 0 && k.state.Take(bytes) != nil {
 		return false
 	}
@@ -42,7 +43,8 @@ func (k *consumer) whenStored(bytes int64, f func()) bool {
 // flush begins to store the ledger's changes if they are urgent or due. Otherwise it schedules the store.
 func (k *consumer) flush(now time.Time) {
 	p := &k.progress
-	if len(p.storing) > 0 { // the running store has ended
+	if len(p.storing) > 0 {
+		// The running store has ended: its goroutine has put the finishing function into the buffered channel.
 		k.awaitStore()
 	}
 	acksRemoveRecords := k.stream.config().Retention != "limits"
@@ -51,7 +53,8 @@ func (k *consumer) flush(now time.Time) {
 	isDue := !p.due.IsZero() && !p.due.After(now)
 	switch {
 	case p.storing != nil || (!changed && !urgent): // a store is running, or there is nothing to store
-	case (urgent && !p.failed) || isDue: // after a failure, even urgent changes wait for the interval
+	case (urgent && !p.failed) || isDue:
+		// After a failure, even urgent changes wait for the interval. Retrying in every round would spin.
 		k.store()
 	case p.due.IsZero():
 		p.due = now.Add(storeInterval)
@@ -70,6 +73,7 @@ func (k *consumer) store() {
 		err := k.stream.rules.Acknowledged(cs.storedName(k.name), u.Acked, func() error {
 			return cs.storeProgress(k.name, id, u)
 		})
+		// After a failure the callbacks are dropped, because they must not confirm changes that are not stored.
 		if err == nil {
 			for _, f := range answers {
 				f()
@@ -82,7 +86,8 @@ func (k *consumer) store() {
 
 // finishStore handles the result of a store, on the consumer's goroutine.
 func (k *consumer) finishStore(u *ledger.Update, err error) {
-	if errors.Is(err, external.ErrMoved) { // the next request finds it at its new place
+	if errors.Is(err, external.ErrMoved) {
+		// The consumer ends on this node. The client's next request finds it at its new place.
 		k.ended = true
 		return
 	}

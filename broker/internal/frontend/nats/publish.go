@@ -30,7 +30,7 @@ import (
 type publishing struct {
 	publisherMu     sync.Mutex     // guards nativeClient
 	nativeClient    *inside.Client // nil while the connection does not need it
-	queues          queues         // messages that wait for a rate-limited stream
+	queues          waitQueues     // messages that wait for a rate-limited stream
 	batches         batchCollector // atomic batches that wait for their commit
 	upload          large.Upload   // the large message that is arriving, if any
 	sharedPublisher shared.Publisher
@@ -100,7 +100,8 @@ func (c *conn) target(subject []byte) *target {
 		c.noteSubject(roster.Publish, string(subject))
 	}
 	size := int64(targetBytes + len(subject))
-	if !c.spare.TakeSpare(size) { // the connection remembers at least the last subject
+	if !c.spare.TakeSpare(size) {
+		// There is no memory for a larger cache. The cache starts again with this subject, which is always kept.
 		c.forgetTargets()
 		c.spare.Add(size)
 	}
@@ -159,15 +160,19 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 	}
 	p.ownsBytes = p.hold != nil
 	e, err := p.read(o)
-	chargeErr := c.charge(quota.Store, o) // even after an error, because p.refuse refunds the charge
+	// The message is charged even after an error, because p.refuse refunds the charge.
+	chargeErr := c.charge(quota.Store, o)
 	err = cmp.Or(err, chargeErr, c.pacer.Meter.Load().MayStore())
 	if t.deliversBeforeStoring(o) {
+		// The subscribers answer this request, so the stream sends no answer. The header keeps the tail from delivering
+		// the message a second time.
 		p.reply = ""
 		p.skipSubscribers = true
 		p.Headers = append(p.Headers, client.Header{Name: importnames.PassedHeader})
 		p.delivered = true
 	}
 	if err == nil && c.server.cutOff.Load() {
+		// A partitioned node cannot reach a leader on another node, so it refuses at once.
 		if _, here := c.server.replicas.LeaderOf(t.stream.ID); !here {
 			err = jsapi.ErrCutOff
 		}
@@ -178,12 +183,14 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 		err = jsapi.Refuse(400, 10174, "atomic publish is disabled")
 	}
 	p.skipSubscribers = p.skipSubscribers || batched
-	if err != nil && !batched { // in a batch, the commit gets the error
+	if err != nil && !batched {
+		// An error in a batch goes to batches.add below instead, and the client gets it at the commit.
 		p.refuse(err)
 		return
 	}
 	// Only the leader can compare expectations with the log, refuse messages at the stream's limits, or collect a batch.
 	needsLeader := e.NeedsLog() || t.config.RefusesNew() || batched
+	// Once a message to the stream was forwarded, all later ones are too. On the other path they could overtake it.
 	if needsLeader || c.targets.forwarded[t.stream.ID] {
 		switch forwarded, err := c.forwardIfRemote(t, o); {
 		case forwarded:
@@ -195,17 +202,20 @@ func (c *conn) store(t *target, o *protocol.Operation) {
 	}
 	if !batched {
 		p.size = int64(publicationBytes + len(o.Reply) + headerBytes*len(p.Headers))
-		if p.hold == nil { // twice, because the native client makes a copy
+		if p.hold == nil {
+			// The bytes count twice, because the native client makes a copy. A large message has its hold instead.
 			p.size += int64(2 * (len(o.Subject) + len(o.Head) + len(o.Data)))
 		}
 		err = c.takeTransit(t, p.size)
 	} else {
 		p.batch, err = c.batches.add(t.stream.ID, p.Message, p.chargedBytes, e, err, time.Now())
 		if p.batch != nil {
+			// The message commits the batch. From here on, p stands for all messages of the batch.
 			p.size = p.batch.held
 			p.ID = ""
 			t.backlog.bytes.Add(p.size)
-		} else if err == nil { // more messages are to come
+		} else if err == nil {
+			// The batch is still open. An empty answer tells the client that this message was accepted.
 			c.send(p.reply, nil, nil)
 			return
 		}
@@ -254,12 +264,14 @@ func (p *publication) publish(e jsapi.Expectations, needsLeader bool) {
 	}
 	switch {
 	case err != nil:
+		// admit or another step above has failed. answer releases what was reserved.
 		p.answer(client.Ack{}, err)
 	case partitionChecks:
 		p.publishIfNewest(p.stream, *e.SubjectLast)
 	case needsLogCheck:
 		p.publishChecked(p.stream, expected)
 	case len(expected) > 0 && expected[0].Last != nil:
+		// The expected last sequence is the offset that the message must get, because a sequence is the offset plus 1.
 		p.publishIf(client.AtOffset(*expected[0].Last), p.answer)
 	default:
 		p.publishIf(client.Condition{}, p.answer)
@@ -270,6 +282,7 @@ func (p *publication) publish(e jsapi.Expectations, needsLeader bool) {
 // that they stay in order.
 func (c *conn) forwardIfRemote(t *target, o *protocol.Operation) (forwarded bool, err error) {
 	if _, here := c.server.replicas.LeaderOf(t.stream.ID); !here {
+		// The client's earlier messages went through the native client. The forwarded one must not overtake them.
 		c.awaitStored(leaderTimeout)
 	}
 	forwarded, err = c.forwardToLeader(t.config.Name, o)
@@ -352,7 +365,9 @@ func (p *publication) publishIf(condition client.Condition, done func(client.Ack
 				done(ack, err)
 				return
 			}
-			p.retried = true // the native client has cached a deleted stream with the same name
+			// The stream exists, so the native client must have cached a deleted stream with the same name. The message
+			// gets one more try.
+			p.retried = true
 			p.publishIf(condition, done)
 		}
 	}
@@ -443,6 +458,7 @@ func (p *publication) refuse(err error) {
 	p.conn.countRefusalOf("Publish to stream "+p.target.stream.Name,
 		wire.About{Stream: p.target.stream.Name, Subject: p.Subject}, err)
 	_, isAPIError := errors.AsType[*jsapi.Error](err)
+	// A message with an unknown outcome may be stored. It keeps its charge, and subscribers may get it from the log.
 	if !errors.Is(err, client.ErrUnknownOutcome) {
 		p.notStored(isAPIError) // an API error comes while the bytes are valid: within store, or after copyBytes
 	}
@@ -475,7 +491,8 @@ func (c *conn) publisher() (*inside.Client, error) {
 // releaseIdlePublisher gives the native client back to its pool, which ends it if it stays unused. The next message may
 // get another client. It cannot overtake an earlier one, because none is in flight.
 func (c *conn) releaseIdlePublisher() {
-	if !c.publisherMu.TryLock() { // the native client may be connecting
+	if !c.publisherMu.TryLock() {
+		// publisher holds the lock while the native client connects, and this caller must not wait for that.
 		return
 	}
 	defer c.publisherMu.Unlock()

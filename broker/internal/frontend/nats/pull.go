@@ -81,7 +81,8 @@ func (c *conn) pull(stream, name string, body []byte, reply string) {
 		}
 		if e, is := errors.AsType[*wire.Error](err); is && e.Detail == wire.DetailReadOnly {
 			c.send(reply, protocol.Status("409 "+e.Message), nil)
-		} else if err != nil { // as if nobody listened
+		} else if err != nil {
+			// The client gets the "no responders" status, as if nobody served the subject.
 			c.send(reply, protocol.Status("503", "Nats-Subject: "+nextPrefix+stream+"."+name), nil)
 		} else if !c.postTo(k, len(reply), func() { k.addPull(p, &r) }) {
 			k.endPull(p)
@@ -98,7 +99,8 @@ func (k *consumer) addPull(p *pull, r *jsapi.PullRequest) {
 		k.refuse(p, refusal)
 	case len(k.pulls) >= k.config.MaxWaiting && !k.dropGonePulls():
 		k.refuse(p, "409 Exceeded MaxWaiting")
-	case len(k.pulls) > 0 && k.state.Take(p.size()) != nil: // one client can always wait
+	case len(k.pulls) > 0 && k.state.Take(p.size()) != nil:
+		// The first request needs no memory, so that the consumer still works when the node is short of it.
 		k.refuse(p, "409 Exceeded MaxWaiting: the node has no memory for more requests")
 	default:
 		k.pulls = append(k.pulls, p)
@@ -131,6 +133,7 @@ func (p *pull) endUnfinished(why string) {
 // queue. It stops when there is no record, or when no client has room in its outbox.
 func (k *consumer) pullAll(now time.Time) {
 	drained := false // the consumer has no more records now
+	// withoutRoom counts the requests skipped since the last delivery. The loop ends when it has skipped them all.
 	for withoutRoom := 0; withoutRoom < len(k.pulls); {
 		p := k.pulls[0]
 		if !p.expires.IsZero() && !p.expires.After(now) {
@@ -145,6 +148,8 @@ func (k *consumer) pullAll(now time.Time) {
 		}
 		r, m := k.next(now)
 		if r == nil {
+			// A consumer that waits for its index or for memory may have more records. A no_wait request must not get
+			// "404 No Messages" from it.
 			drained = !k.indexing && !k.largeTurn.Waits()
 			break
 		}
@@ -158,6 +163,7 @@ func (k *consumer) pullAll(now time.Time) {
 			continue
 		}
 		if !k.deliver(&m, r, now) {
+			// Nobody subscribes to the reply subject any more, so the request is dropped without a status.
 			k.pulls = k.pulls[1:]
 			continue
 		}
@@ -177,6 +183,8 @@ func (k *consumer) pullAll(now time.Time) {
 			}
 			k.pulls = append(k.pulls, p)
 		} else if p.bytesLeft > 0 {
+			// The request has got all its messages, but not all its bytes. The status tells the client how many are
+			// left.
 			p.endUnfinished("409 Batch Completed")
 		}
 	}
@@ -191,6 +199,7 @@ func (k *consumer) serveIdlePull(p *pull, now time.Time, drained bool) (over boo
 		p.endUnfinished("408 Request Timeout")
 		return true
 	case p.noWait && drained && (p.expires.IsZero() || p.sent > 0):
+		// A no_wait request with an expiry waits for its first record. Without an expiry, it does not wait at all.
 		p.end("404 No Messages")
 		return true
 	case p.heartbeat > 0 && !p.nextHeartbeat.After(now):

@@ -71,6 +71,7 @@ func (k *consumer) checkHalted() bool {
 // pushAll delivers the available records, or a heartbeat. A halted consumer sends no heartbeats, so its clients notice.
 func (k *consumer) pushAll(now time.Time) {
 	if k.push.awaitsCreateAnswer || k.checkHalted() {
+		// nextHeartbeat only serves as a timer here, so that the consumer checks again in a second.
 		k.push.nextHeartbeat = now.Add(time.Second)
 		return
 	}
@@ -90,7 +91,7 @@ func (k *consumer) pushAll(now time.Time) {
 			break
 		}
 		k.push.lastRecipient = m.lastRecipient
-		k.push.nextHeartbeat = time.Time{}
+		k.push.nextHeartbeat = time.Time{} // the idle time starts again; the next heartbeat is scheduled below
 		k.push.unread += m.size()
 	}
 	if k.config.Heartbeat == 0 {
@@ -100,6 +101,7 @@ func (k *consumer) pushAll(now time.Time) {
 	if !k.push.nextHeartbeat.IsZero() && !k.push.nextHeartbeat.After(now) {
 		var stalled []string
 		if k.push.flowReply != "" {
+			// The client may have missed the flow control request. The heartbeat repeats its reply subject.
 			stalled = append(stalled, "Nats-Consumer-Stalled: "+k.push.flowReply)
 		}
 		k.stream.server.router.deliver(k.pushMessage(k.heartbeat(stalled...)))
@@ -138,7 +140,9 @@ func (c *conn) flow(o *protocol.Operation) error {
 		return jsapi.ErrNoConsumer
 	}
 	c.postTo(k, len(subject), func() {
-		if k.push.flowReply == subject { // only a subscriber knows its last token
+		if k.push.flowReply == subject {
+			// The subject ends in a random token that only a subscriber has seen, so no other client can answer. The
+			// answer confirms the bytes sent before the request, not those sent since.
 			k.push.unread -= k.push.flowBytes
 			k.push.flowReply = ""
 			k.push.flowBytes = 0

@@ -73,7 +73,8 @@ func (c *conn) serveFrame(o *protocol.Operation) {
 		}
 		delivered := c.server.router.deliver(&m)
 		if !delivered && m.group != "" && o.Verb == protocol.VerbPub {
-			// The last local member of the queue group has just left. Another node may still have one.
+			// The last local member of the queue group has just left. Another node may still have one, so the message
+			// is passed on. It goes as VerbPassed, which is not passed on a second time.
 			m.routed = false
 			m.reassigned = true
 			c.server.router.deliver(&m)
@@ -84,7 +85,9 @@ func (c *conn) serveFrame(o *protocol.Operation) {
 
 // forward sends a message to the other node: for one member of a group, or for its plain subscribers if queue is empty.
 func (c *conn) forward(m *message, queue string) bool {
-	if !c.route.pings.sentVersion(c.server.guard.Version()) { // the message must not overtake a revocation
+	if !c.route.pings.sentVersion(c.server.guard.Version()) {
+		// The ACLs have changed since the last ping. A ping carries their version, so that the message does not
+		// overtake a revocation on the other node.
 		c.ping()
 	}
 	o := protocol.Operation{

@@ -97,6 +97,7 @@ func (s *Server) withConsumer(stream, name string, account *memory.Account, byte
 	size := int64(workBytes + bytes)
 	switch {
 	case !queued && k != nil:
+		// The consumer runs, and no earlier call waits that f could overtake.
 		f(k, nil)
 	case !queued && opened.rules.Near(opened.indexNeededFrom(name)): // the start is quick
 		f(opened.consumer(name))
@@ -116,6 +117,7 @@ func (s *stream) whenStarted(name string, f func(*consumer, error)) {
 	defer s.mu.Unlock()
 	s.starting[name] = append(s.starting[name], f)
 	if len(s.starting[name]) > 1 {
+		// A goroutine is already starting the consumer, and will call f too.
 		return
 	}
 	s.server.goroutines.Go(func() {
@@ -127,6 +129,8 @@ func (s *stream) whenStarted(name string, f func(*consumer, error)) {
 			s.mu.Unlock()
 			next(k, err)
 			s.mu.Lock()
+			// The function leaves the list only after its call. So withConsumer queues new calls meanwhile, and they
+			// keep their order.
 			s.starting[name] = s.starting[name][1:]
 		}
 		delete(s.starting, name)

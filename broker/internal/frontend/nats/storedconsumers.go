@@ -126,7 +126,9 @@ func (cs storedConsumers) mustStore(c *jsapi.ConsumerConfig, stream *jsapi.Strea
 	if refusal != nil && c.Durable != "" {
 		return false, refusal
 	}
-	if refusal != nil && limitsRetention { // the consumer lasts as long as its leader
+	if refusal != nil && limitsRetention {
+		// The stream accepts no stored consumers. One without a durable name can run in memory instead, as long as this
+		// node leads.
 		return false, nil
 	}
 	return refusal == nil, refusal
@@ -143,7 +145,8 @@ func (cs storedConsumers) storeSettings(k *jsapi.StoredConsumer, id, from uint64
 	config := k.Config.QueueConfig()
 	id, err = cs.partition.Keep(cs.storedName(name), id, from, &config, name+" "+string(note))
 	if err == nil {
-		_ = cs.dropNote(name) // if it stays, the partition's note hides it
+		// The error does not matter: settings prefers the partition's note to the catalog's.
+		_ = cs.dropNote(name)
 	}
 	return id, err
 }

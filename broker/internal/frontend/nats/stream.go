@@ -76,6 +76,7 @@ func (s *Server) openStream(st *catalog.Stream) (*stream, error) {
 	s.mu.Unlock()
 	// The call of Rules keeps the index from being closed as unused.
 	hasCurrentIndex := known != nil && !known.rules.Stale() && known.log.Rules() == known.rules
+	// A stream value that has seen this node as a follower is out of date once the node leads again; see wasFollower.
 	if hasCurrentIndex && !(known.wasFollower.Load() && known.log.Leads()) {
 		return known, nil
 	}
@@ -91,6 +92,7 @@ func (s *Server) openStream(st *catalog.Stream) (*stream, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if other := s.streams[st.ID]; other != nil && other != known {
+		// Another goroutine has opened the stream meanwhile.
 		return other, nil
 	}
 	opened := &stream{

@@ -41,7 +41,8 @@ func (c *conn) subscribe(o *protocol.Operation) bool {
 	c.mu.Unlock()
 	var err error
 	switch {
-	case repeated: // that changes nothing
+	case repeated:
+		// The client already has a subscription with this sid, which stays as it is.
 		return true
 	case !protocol.ValidFilter(s.filter):
 		err = errFilter
@@ -52,7 +53,8 @@ func (c *conn) subscribe(o *protocol.Operation) bool {
 	if later := env.Retriable(err); later != nil {
 		if !c.closing {
 			c.closing = true
-			time.Sleep(later.RetryAfter) // some reconnect without a pause
+			// Some clients reconnect without a pause, so the node makes the pause for them.
+			time.Sleep(later.RetryAfter)
 			c.log.Info("connection closed", zap.Error(err))
 			c.hangUp()
 		}
@@ -81,6 +83,8 @@ func (c *conn) subscribe(o *protocol.Operation) bool {
 		c.routesLag = true
 	}
 	c.server.subscribed(s)
+	// Another goroutine may have ended the subscription, and called drop before the additions above. Then drop has to
+	// run again.
 	c.mu.Lock()
 	ended := c.subs[s.sid] != s // another goroutine has ended it meanwhile
 	c.mu.Unlock()
@@ -148,7 +152,8 @@ func (c *conn) unsub(sid string, limit int64) {
 	c.mu.Lock()
 	s := c.subs[sid]
 	c.mu.Unlock()
-	if s == nil { // clients say it again after the last message has come
+	if s == nil {
+		// The subscription may have ended at its message limit, and clients send UNSUB once more after that.
 		return
 	}
 	s.max.Store(limit)
@@ -175,7 +180,9 @@ func (c *conn) unsubscribe(s *subscription) {
 
 // drop removes a subscription from the mesh, the router and the tails.
 func (s *Server) drop(sub *subscription) {
-	s.mesh.withdraw(sub) // first, so that a node does not choose it again for a message that this node passes on
+	// The other nodes learn first. This node passes on a group message whose member has left, and the next node must
+	// not choose that member again.
+	s.mesh.withdraw(sub)
 	s.router.tree.Remove(sub.filter, sub)
 	s.tails.remove(&sub.tails)
 }

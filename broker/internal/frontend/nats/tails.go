@@ -51,12 +51,13 @@ type tailFollower struct {
 
 const followBytes = 64 // for each partition whose new records a subscription gets
 
-// wants reports whether the subscription is older than a record of a tail.
+// wants reports whether the subscription is older than a record of a tail. The tail may lag behind the log, and a new
+// subscriber must not get the records that were stored before it subscribed.
 func (s *tailFollower) wants(from *tail, offset uint64) bool {
 	if all := s.starts.Load(); all != nil {
-		for _, b := range *all {
-			if b.tail == from {
-				return offset >= b.offset
+		for _, start := range *all {
+			if start.tail == from {
+				return offset >= start.offset
 			}
 		}
 	}
@@ -91,77 +92,77 @@ type tailStart struct {
 }
 
 // add prepares for a subscription, which the router does not know yet.
-func (t *tailSet) add(s *tailFollower, filter string, state *memory.Account) {
+func (set *tailSet) add(s *tailFollower, filter string, state *memory.Account) {
 	s.filter = filter
 	s.state = state
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.refreshLocked()
-	t.subs[s] = struct{}{}
-	for key, r := range t.replicas {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	set.refreshLocked()
+	set.subs[s] = struct{}{}
+	for key, r := range set.replicas {
 		const predatesReplica = false
-		t.followLocked(key, r.log, s, predatesReplica)
+		set.followLocked(key, r.log, s, predatesReplica)
 	}
 }
 
 // remove forgets a subscription.
-func (t *tailSet) remove(s *tailFollower) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if _, known := t.subs[s]; !known {
+func (set *tailSet) remove(s *tailFollower) {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	if _, known := set.subs[s]; !known {
 		return
 	}
 	s.state.Add(-followBytes * int64(s.follows()))
-	delete(t.subs, s)
-	if len(t.subs) == 0 {
-		clear(t.replicas)
+	delete(set.subs, s)
+	if len(set.subs) == 0 {
+		clear(set.replicas)
 	}
-	for key, one := range t.open {
-		delete(one.members, s)
-		if len(one.members) == 0 {
-			close(one.stop)
-			delete(t.open, key)
+	for key, running := range set.open {
+		delete(running.members, s)
+		if len(running.members) == 0 {
+			close(running.stop)
+			delete(set.open, key)
 		}
 	}
 }
 
 // changed looks for streams that have appeared or changed.
-func (t *tailSet) changed() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if len(t.subs) > 0 {
-		t.refreshLocked()
+func (set *tailSet) changed() {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	if len(set.subs) > 0 {
+		set.refreshLocked()
 	}
 }
 
 // refreshLocked brings t.replicas up to date, and has the subscriptions follow the partitions that are new or
 // have other subjects.
-func (t *tailSet) refreshLocked() {
-	for key, r := range t.replicas {
+func (set *tailSet) refreshLocked() {
+	for key, r := range set.replicas {
 		if !r.log.Gone() {
 			continue
 		}
-		delete(t.replicas, key)
-		if one := t.open[key]; one != nil {
-			close(one.stop)
-			delete(t.open, key)
+		delete(set.replicas, key)
+		if running := set.open[key]; running != nil {
+			close(running.stop)
+			delete(set.open, key)
 		}
 	}
-	for _, st := range t.server.Catalog.State().Living() {
+	for _, st := range set.server.Catalog.State().Living() {
 		for i := range st.Partitions {
 			key := partitionKey{stream: st.ID, number: uint32(i)}
-			r, known := t.replicas[key]
+			r, known := set.replicas[key]
 			if !known {
 				var err error
-				r.log, err = t.server.logOf(key.stream, key.number)
+				r.log, err = set.server.logOf(key.stream, key.number)
 				if err != nil { // this node has no replica, or not yet
 					continue
 				}
 			}
 			if revision := r.log.Stream().Revision; !known || revision != r.revision {
-				t.replicas[key] = knownReplica{log: r.log, revision: revision}
-				for s := range t.subs {
-					t.followLocked(key, r.log, s, !known)
+				set.replicas[key] = knownReplica{log: r.log, revision: revision}
+				for s := range set.subs {
+					set.followLocked(key, r.log, s, !known)
 				}
 			}
 		}
@@ -170,39 +171,42 @@ func (t *tailSet) refreshLocked() {
 
 // followLocked has a subscription get the new records of a partition, if they can match. predatesReplica says that
 // the subscription was made before this node had the replica.
-func (t *tailSet) followLocked(key partitionKey, log partitionLog, s *tailFollower, predatesReplica bool) {
-	if t.ended || !slices.ContainsFunc(log.Stream().Subjects, func(f string) bool { return wire.Overlap(f, s.filter) }) {
+func (set *tailSet) followLocked(key partitionKey, log partitionLog, s *tailFollower, predatesReplica bool) {
+	if set.ended ||
+		!slices.ContainsFunc(log.Stream().Subjects, func(f string) bool { return wire.Overlap(f, s.filter) }) {
 		return
 	}
 	start, from, _ := log.Bounds()
-	if predatesReplica && log.Leads() { // it may have taken records already
+	if predatesReplica && log.Leads() {
+		// The leader may have stored records between its start and this call. The subscription is older than all of
+		// them, so it begins at the log start.
 		from = start
 	}
-	one := t.open[key]
-	first := one == nil
+	running := set.open[key]
+	first := running == nil
 	if first {
-		one = &tail{
+		running = &tail{
 			log:     log,
 			reader:  log.Reader(from),
 			wake:    make(chan struct{}, 1),
 			stop:    make(chan struct{}),
 			members: make(map[*tailFollower]struct{}),
 		}
-		t.open[key] = one
+		set.open[key] = running
 	}
-	if _, member := one.members[s]; member {
-		return
+	if _, member := running.members[s]; member {
+		return // the stream has changed, and the subscription keeps its start offset
 	}
-	one.members[s] = struct{}{}
-	all := []tailStart{{tail: one, offset: from}}
+	running.members[s] = struct{}{}
+	all := []tailStart{{tail: running, offset: from}}
 	if old := s.starts.Load(); old != nil {
 		all = append(all, *old...)
 	}
-	all = slices.DeleteFunc(all, func(b tailStart) bool { return b.log.Gone() })
+	all = slices.DeleteFunc(all, func(ts tailStart) bool { return ts.log.Gone() })
 	s.state.Add(followBytes * int64(len(all)-s.follows()))
 	s.starts.Store(&all)
 	if first {
-		t.server.goroutines.Go(func() { one.run(t.server) })
+		set.server.goroutines.Go(func() { running.run(set.server) })
 	}
 }
 
@@ -215,13 +219,13 @@ func (s *tailFollower) follows() int {
 }
 
 // close stops all tails.
-func (t *tailSet) close() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.ended = true
-	for key, one := range t.open {
-		close(one.stop)
-		delete(t.open, key)
+func (set *tailSet) close() {
+	set.mu.Lock()
+	defer set.mu.Unlock()
+	set.ended = true
+	for key, running := range set.open {
+		close(running.stop)
+		delete(set.open, key)
 	}
 }
 
@@ -260,13 +264,16 @@ func (t *tail) run(s *Server) {
 		case err != nil && t.log.Gone():
 			return
 		case errors.Is(err, large.ErrWaits):
-		case errors.Is(err, streamrules.ErrLost): // the node has logged it, and plain subscribers cannot be told
+			// The next record is large. turn.Wake signals when there is memory for it.
+		case errors.Is(err, streamrules.ErrLost):
+			// The node has logged the loss, and the protocol has no way to tell plain subscribers of it.
 			continue
 		case err != nil:
 			s.log.Warn("new records of a stream cannot be read for subscribers; the node tries again",
 				zap.String("stream", t.log.Stream().Name), zap.Error(err))
 			retry = time.After(time.Second)
 		case next < end:
+			// More records are there already, so the tail does not wait. It still checks whether it has to stop.
 			select {
 			case <-t.stop:
 				return
@@ -275,7 +282,8 @@ func (t *tail) run(s *Server) {
 			continue
 		}
 		turn.ReleaseUnused()
-		t.reader.Leave() // an erasure waits for every reader of the file
+		// An erasure waits for every reader of a segment, so the tail releases its segment before it waits.
+		t.reader.Leave()
 		select {
 		case <-t.wake:
 		case <-retry:

@@ -9,12 +9,18 @@ import (
 
 // The native client accepts messages for a rate-limited stream slowly, from each connection in turn. The reading
 // goroutine must not wait for that, because pings and messages for other streams follow on the same connection. So such
-// messages wait in a queue of their connection, and a goroutine passes them on. Meanwhile they count in the transit budget.
+// messages wait in a queue of their connection, and a goroutine passes them on.
+//
+// A queued message stays charged to conn.transit, the connection's share of the node's memory for messages in flight.
+// That limits the length of the queues.
 
-// queues has the messages of one connection that wait for the native client.
-type queues struct {
+// waitQueues has the messages of one connection that wait for the native client.
+//
+// A stream has an entry in byStream exactly as long as a goroutine runs serveQueue for it. The entry is empty while
+// that goroutine hands over the last message. A new message must still queue then, or it could overtake that one.
+type waitQueues struct {
 	mu       sync.Mutex
-	byStream map[string][]queued // by name; a goroutine serves each entry, even an empty one
+	byStream map[string][]queued // by stream name; oldest first
 }
 
 // queued is a message in a queue.
@@ -31,8 +37,8 @@ func (c *conn) enqueue(m queued) bool {
 	name := m.target.stream.Name
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	waiting, served := q.byStream[name]
-	if !served && c.server.rateLimit(m.target) == 0 {
+	waiting, hasGoroutine := q.byStream[name]
+	if !hasGoroutine && c.server.rateLimit(m.target) == 0 {
 		return false
 	}
 	if q.byStream == nil {
@@ -40,7 +46,7 @@ func (c *conn) enqueue(m queued) bool {
 	}
 	m.copyBytes()
 	q.byStream[name] = append(waiting, m)
-	if !served {
+	if !hasGoroutine {
 		m.publisher.Retain() // the messages may outlast the connection
 		c.server.queueing.Go(func() {
 			defer m.publisher.Release()
@@ -52,14 +58,17 @@ func (c *conn) enqueue(m queued) bool {
 
 // serveQueue passes on the messages for a stream until none is left.
 func (c *conn) serveQueue(stream string) {
-	ctx := context.WithoutCancel(c.publishCtx) // a node that stops still stores what it has read, for a moment
+	// A node that stops still stores the messages that it has read, so the server's cancellation does not apply.
+	ctx := context.WithoutCancel(c.publishCtx)
 	for {
 		m, found := c.queues.next(stream)
 		if !found {
 			return
 		}
 		var err error = client.ErrUnknownStream
-		if c.server.Catalog.State().StreamOf(m.Subject) != nil { // otherwise the native client searches for seconds each time
+		// The stream may have been deleted during the wait. The native client would search for it for seconds, for each
+		// queued message.
+		if c.server.Catalog.State().StreamOf(m.Subject) != nil {
 			err = m.handOver(ctx, m.condition, m.answered)
 		}
 		if err != nil {
@@ -69,7 +78,7 @@ func (c *conn) serveQueue(stream string) {
 }
 
 // next takes the oldest message for a stream. If there is none, it removes the queue.
-func (q *queues) next(stream string) (m queued, found bool) {
+func (q *waitQueues) next(stream string) (m queued, found bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	waiting := q.byStream[stream]

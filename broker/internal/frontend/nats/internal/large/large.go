@@ -169,6 +169,7 @@ func (t *Turn) Read(read func(*Hold) error) (*Hold, error) {
 	for need := memory.Needs(err); need > 0; need = memory.Needs(err) {
 		t.needed = true
 		if t.reservation.Entry() < need {
+			// There is no reservation, or it is too small for this entry. The Turn queues again with the new size.
 			t.Close()
 			granted := new(atomic.Bool)
 			t.reservation = t.Pool.hold(t.Pool.line.Reserve(readCopies*need, func() {
@@ -187,6 +188,7 @@ func (t *Turn) Read(read func(*Hold) error) (*Hold, error) {
 		if memory.Needs(err) == 0 {
 			return h.releaseOnError(err)
 		}
+		// The read has met an even larger entry, and needs a new reservation.
 		h.Release()
 	}
 	return nil, err
@@ -195,8 +197,9 @@ func (t *Turn) Read(read func(*Hold) error) (*Hold, error) {
 // Waits reports whether a read since the last call of ReleaseUnused still needs memory.
 func (t *Turn) Waits() bool { return t.needed && t.reservation != nil }
 
-// ReleaseUnused gives back memory that no read has wanted since the last call. Call it before the goroutine sleeps. A
-// place in the line stays, so a client that asks again and again for a short time gets its turn.
+// ReleaseUnused gives back granted memory that no read has wanted since the last call. Call it before the goroutine
+// sleeps. A reservation that still waits keeps its place in the line. Without that, a client whose pull requests expire
+// quickly would start at the end each time, and never get its turn.
 func (t *Turn) ReleaseUnused() {
 	if t.reservation != nil && !t.needed && t.granted.Load() {
 		t.Close()

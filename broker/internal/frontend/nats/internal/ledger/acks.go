@@ -18,6 +18,7 @@ func (l *Ledger) Acknowledge(a *jsapi.Ack, now time.Time) (took time.Duration, p
 	if d == nil {
 		l.acknowledgeLate(a.Offset)
 	} else {
+		// The ledger keeps no delivery time. The due time minus the ack wait gives it.
 		took = now.Sub(d.due.Add(-l.config.AckWaitFor(d.deliveries)))
 	}
 	if l.config.Ack == "all" {
@@ -40,7 +41,8 @@ func (l *Ledger) acknowledgeLate(offset uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	inStream := offset >= l.index.From && l.wantsLocked(offset)
-	if inStream && l.firstOpenLocked(offset) > offset { // the record is finished
+	if inStream && l.firstOpenLocked(offset) > offset {
+		// The consumer has finished with the record, but the stream still has it.
 		l.noteAcked(offset)
 	}
 }
@@ -54,6 +56,8 @@ func (l *Ledger) acknowledgeBelow(offset uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c := &l.cursor
+	// An earlier leader may have delivered records that this ledger has in Only as still undelivered. If the acked
+	// offset is one of that leader's, the ack covers them too.
 	for offset < l.inheritedEnd && len(c.Only) > 0 && c.Only[0] < offset {
 		l.noteFinished(c.Only[0])
 		l.noteAcked(c.Only[0])
@@ -79,6 +83,7 @@ func (l *Ledger) pendingFor(a *jsapi.Ack, now time.Time) *delivery {
 		l.Delivered.Stream = max(l.Delivered.Stream, a.Offset+1)
 	}
 	if count := max(a.Deliveries, 1); count > d.deliveries {
+		// The ack is for a delivery that the ledger does not know of, so an earlier leader has made it.
 		d.deliveries = count
 		l.Delivered.Consumer = max(l.Delivered.Consumer, a.Number)
 		l.setDue(d, now.Add(l.config.AckWaitFor(count)))
@@ -115,6 +120,7 @@ func (l *Ledger) Nak(a *jsapi.Ack, now time.Time) {
 	}
 	l.fail(d, "NAK")
 	if a.Delay > 0 {
+		// An earlier NAK or an expired ack wait may have queued the record already. The delay overrides that.
 		l.unqueue(d)
 		l.setDue(d, now.Add(a.Delay))
 		l.urgent = true

@@ -32,6 +32,7 @@ type Ledger struct {
 	hiddenAtSweep uint64 // Index.Hidden at the last sweepLocked; it changes when the stream removes records
 	config        *jsapi.ConsumerConfig
 
+	// Every element of redeliver is also in pending, and has queued set.
 	pending        []*delivery       // delivered and not acknowledged; ascending
 	redeliver      []*delivery       // the pending records that are due for redelivery, in order
 	due            time.Time         // no pending record is due before this time
@@ -73,7 +74,8 @@ func New(mu sync.Locker, c *jsapi.ConsumerConfig) *Ledger {
 func (l *Ledger) BeginLocked(x *subjectindex.Index, startOffset uint64, perSubject int) {
 	c := &l.cursor
 	oldest := x.Floor()
-	if lost := x.LostIn(0, oldest); lost.Count > 0 { // the client has to learn of them
+	if lost := x.LostIn(0, oldest); lost.Count > 0 {
+		// The oldest records are lost. The cursor may begin at them, so that the client is told of the loss.
 		oldest = lost.Start
 	}
 	lastOfAll := x.Skipped.Back(x.Next, 1)
@@ -90,7 +92,10 @@ func (l *Ledger) BeginLocked(x *subjectindex.Index, startOffset uint64, perSubje
 	case "by_start_time":
 		c.Next = startOffset
 	case "last_per_subject":
-		if perSubject != 1 { // otherwise every record of the stream is the last of its subject
+		if perSubject != 1 {
+			// The cursor first delivers the newest record of each subject, from Only, and then new records. If the
+			// stream keeps one record of each subject, every record is the newest, and the cursor simply begins at the
+			// oldest.
 			x.Each(c.Want, func(s *subjectindex.Subject) { c.Only = append(c.Only, s.Last) })
 			slices.Sort(c.Only)
 			c.Next = lastOfAll
@@ -122,6 +127,7 @@ func (l *Ledger) Configure(next *jsapi.ConsumerConfig) {
 	l.config = next
 	for _, d := range l.pending {
 		longer := next.AckWaitFor(d.deliveries) - previous.AckWaitFor(d.deliveries)
+		// A delivery that has failed waits for its redelivery, not for an ack, so its due time stays.
 		awaitsAck := d.failures < d.deliveries
 		if longer != 0 && awaitsAck {
 			l.setDue(d, d.due.Add(longer))
@@ -207,9 +213,11 @@ type Offer struct {
 // calls reserveMemory, and returns none if that fails. The call is left out if nothing is pending, so that the consumer
 // always advances. After Next, the caller calls NoteDelivered, GiveBack or Skip.
 func (l *Ledger) Next(reserveMemory func() bool) (o Offer, ok bool) {
+	// A NAK queues a record without checking max_deliver, and Configure may have lowered the limit.
 	for len(l.redeliver) > 0 && l.isExhausted(l.redeliver[0]) {
 		l.exhaust(l.redeliver[0])
 	}
+	// A redelivery adds no pending record, so only a new record needs room under max_ack_pending and memory.
 	if len(l.redeliver) == 0 && (l.Full() || (len(l.pending) > 0 && !reserveMemory())) {
 		return o, false
 	}
@@ -236,6 +244,7 @@ func (l *Ledger) GiveBack(offset uint64) bool {
 	if l.find(offset) != nil || l.index.Gone(offset) {
 		return false
 	}
+	// The cursor has passed the record already. Only lists the offsets that it delivers before it continues at Next.
 	c.Only = slices.Insert(c.Only, 0, offset)
 	c.Left++
 	return true
@@ -275,6 +284,7 @@ func (l *Ledger) NoteDelivered(offset uint64, now time.Time) {
 		l.unreportedLoss = subjectindex.Loss{}
 	}
 	if l.config.Ack == "none" {
+		// Without acks, a record is finished as soon as it is delivered, and is never pending.
 		l.floor.Consumer = l.Delivered.Consumer
 		l.floor.Stream = l.Delivered.Stream
 		l.noteFinished(offset)
@@ -290,8 +300,8 @@ func (l *Ledger) NoteDelivered(offset uint64, now time.Time) {
 	l.setDue(d, now.Add(l.config.AckWaitFor(d.deliveries)))
 }
 
-func (l *Ledger) add(offset, number uint64) *delivery {
-	d := &delivery{offset: offset, firstSequence: number}
+func (l *Ledger) add(offset, consumerSequence uint64) *delivery {
+	d := &delivery{offset: offset, firstSequence: consumerSequence}
 	at, _ := l.search(offset)
 	l.pending = slices.Insert(l.pending, at, d)
 	return d
@@ -338,12 +348,16 @@ func (l *Ledger) finish(d *delivery) {
 	wasOldest := l.drop(d) == 0
 	switch {
 	case wasOldest && l.config.Ack == "all":
+		// An ack under this policy covers all earlier records, so the floor is this record.
 		l.floor.Consumer = d.firstSequence
 		l.floor.Stream = d.offset + 1
 	case len(l.pending) == 0:
+		// Every delivered record is finished, so the floor reaches the last delivery.
 		l.floor.Consumer = l.Delivered.Consumer
 		l.floor.Stream = l.Delivered.Stream
-	case wasOldest && d.firstSequence <= l.floor.Consumer+1: // the floor rises to just below the next pending record
+	case wasOldest && d.firstSequence <= l.floor.Consumer+1:
+		// No delivery lies between the floor and this record, so the floor rises to just below the next pending record.
+		// In all other cases the floor stays.
 		l.floor.Consumer = max(l.floor.Consumer, l.pending[0].firstSequence-1)
 		l.floor.Stream = l.pending[0].offset
 	}
@@ -367,10 +381,12 @@ func (l *Ledger) ExpireAckWaits(now time.Time) {
 	if l.due.IsZero() || l.due.After(now) {
 		return
 	}
+	// The loop computes l.due again. It walks a copy, because the Exhausted callback may remove records from pending.
 	l.due = time.Time{}
 	for _, d := range slices.Clone(l.pending) {
 		switch {
 		case d.queued || d.awaitsAdvisory:
+			// The record waits for its redelivery or its advisory, not for an ack.
 		case d.due.After(now):
 			if l.due.IsZero() || d.due.Before(l.due) {
 				l.due = d.due
@@ -436,6 +452,8 @@ const maxPendingToSweep = 4096
 func (l *Ledger) DropDeleted() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	// A sweep walks all pending records, which is too slow for every round if there are many. A full ledger sweeps
+	// anyway: deleted records would otherwise count against max_ack_pending, and block new deliveries.
 	if len(l.pending) <= maxPendingToSweep || l.Full() {
 		l.sweepLocked()
 	}
@@ -473,7 +491,7 @@ func (l *Ledger) Purged(filter string) {
 	to := x.Oldest()
 	if filter != "" && len(filters) > 0 {
 		if !slices.ContainsFunc(filters, func(f string) bool { return wire.Overlap(f, filter) }) {
-			return
+			return // the purge has deleted nothing that this consumer reads
 		}
 		wantsUnpurged := slices.ContainsFunc(filters, func(f string) bool { return !wire.Covers(filter, f) })
 		if !wantsUnpurged {

@@ -83,6 +83,7 @@ func (l *Ledger) followRetentionLocked() {
 		l.finishedBelow = x.Deleted
 		l.changed = true
 		if l.cursor.Left == 0 && len(l.pending) == 0 {
+			// No record is open, so the consumer is also finished with everything up to the end of the index.
 			l.finishedBelow = max(l.finishedBelow, x.Next)
 		}
 	}
@@ -152,12 +153,14 @@ func (l *Ledger) Take() *Update {
 			u.Done = append(u.Done, gap)
 		}
 	}
+	// Below savedThrough, a range can have grown only around a record that was finished since the last update.
 	slices.Sort(u.Finished)
 	for _, offset := range u.Finished {
 		if offset >= at && offset < l.savedThrough {
 			addRangeAround(offset)
 		}
 	}
+	// From savedThrough on, no range is stored yet, so all of them are added.
 	for at = max(at, l.savedThrough); at < l.cursor.Next; {
 		addRangeAround(at)
 	}
@@ -188,6 +191,7 @@ func (l *Ledger) Return(u *Update) {
 	l.update.Acked = append(u.Acked, l.update.Acked...)
 	l.update.Lost.Add(u.Lost)
 	l.update.Told = max(l.update.Told, u.Told)
+	// The failed update had ranges that are not stored now. With 0, the next Take lists all ranges again.
 	l.savedThrough = 0
 	l.changed = true
 	for _, d := range l.pending {
@@ -216,7 +220,9 @@ func (l *Ledger) RestoreLocked(x *subjectindex.Index, k *external.Kept) {
 	open := slices.Clone(k.Open)
 	to := k.To
 	for _, f := range k.Failures {
-		if f.Number == 0 || f.Offset >= x.Next { // a native worker has failed on it, or the log does not have it
+		if f.Number == 0 || f.Offset >= x.Next {
+			// The failure is not a delivery of this consumer: a native worker has caused it, or the log does not have
+			// the record.
 			continue
 		}
 		open = slices.AppendSeq(open, x.Skipped.Used(to, f.Offset+1).All)
@@ -229,7 +235,7 @@ func (l *Ledger) RestoreLocked(x *subjectindex.Index, k *external.Kept) {
 		}
 		l.setDue(d, time.UnixMilli(f.Due))
 		d.saved = true
-		l.changed = false
+		l.changed = false // the record comes from the stored state, so there is nothing new to store
 	}
 
 	// Place the cursor. It first delivers the open records that are not pending. Note what was lost meanwhile.
@@ -261,12 +267,18 @@ func (l *Ledger) RestoreLocked(x *subjectindex.Index, k *external.Kept) {
 		l.floor = jsapi.SequencePair{Consumer: positions[2], Stream: positions[3]}
 		l.olderExhausted = m.Older
 		l.exhausted = m.Spent
-	case k.Note == "": // its settings are in the catalog, and it has no counts
+	case k.Note == "":
+		// The consumer's settings are in the catalog, and no counts are stored. Each matching record that the cursor
+		// has passed counts as one delivery.
 		l.Delivered = jsapi.SequencePair{Consumer: x.Count(0, c.Want) - c.Left, Stream: to}
 		l.floor.Consumer = l.Delivered.Consumer
 	}
-	if k.From > positions[4] { // the consumer has not finished these records itself
-		if !marked || k.From > x.Floor() { // an operator has moved it; retention has not
+	if k.From > positions[4] {
+		// The stored start is above the ledger's last finishedBelow. So an operator or retention has moved the
+		// consumer, and the sequences have to follow.
+		if !marked || k.From > x.Floor() {
+			// Only a move by an operator counts as delivered. Retention moves the consumer no further than the oldest
+			// record.
 			l.Delivered.Stream = max(l.Delivered.Stream, k.From)
 		}
 		l.floor = l.Delivered

@@ -82,6 +82,7 @@ func (b *Box) addLocked(senderShouldPause *bool, put func([]byte) []byte) bool {
 	b.bytes = put(b.bytes)
 	pending := int64(len(b.bytes) + b.writing)
 	more := pending - b.reported
+	// Small changes are not reported, which saves an update of the node's shared count for each message.
 	if more < reportStep && more > -reportStep {
 		more = 0
 	}
@@ -96,6 +97,8 @@ func (b *Box) addLocked(senderShouldPause *bool, put func([]byte) []byte) bool {
 		go b.overflow()
 		return false
 	}
+	// A pause helps only a client that reads and has fallen behind. A sender does not pause for a client that is
+	// throttled or stuck in a write, because that would slow the other subscribers down.
 	if senderShouldPause != nil && pending > limit/4 && !b.throttled {
 		clientReads := b.writeBegan.IsZero() || time.Since(b.writeBegan) < slowWrite
 		if clientReads {
@@ -103,6 +106,7 @@ func (b *Box) addLocked(senderShouldPause *bool, put func([]byte) []byte) bool {
 		}
 	}
 	if before == 0 {
+		// The writer waits only while the buffer is empty.
 		b.ready.Signal()
 	}
 	return true
@@ -160,6 +164,7 @@ func (b *Box) Write(socket io.Writer, pace Pace, room *memory.Account) {
 		}
 		b.mu.Lock()
 		if size := cap(spare) + cap(b.bytes); len(b.bytes) == 0 && size > kept {
+			// The writer is about to be idle. It keeps buffers beyond kept only if the node has spare memory for them.
 			if room.TakeSpare(int64(size - kept)) {
 				kept = size
 			} else {
@@ -172,6 +177,7 @@ func (b *Box) Write(socket io.Writer, pace Pace, room *memory.Account) {
 		}
 		buf := b.bytes
 		if len(buf) == 0 {
+			// The box has ended, and everything is written.
 			b.mu.Unlock()
 			return
 		}
@@ -188,6 +194,7 @@ func (b *Box) Write(socket io.Writer, pace Pace, room *memory.Account) {
 			if !write(buf[from:at], &all) || !b.sendLarge(socket) {
 				return
 			}
+			// A large message is written in one go, so the read quota is charged for it afterwards.
 			for unpaid > 0 {
 				paid := pace(min(unpaid, maxWriteBytes), all, waiting)
 				unpaid -= paid
