@@ -74,8 +74,9 @@ type answer struct {
 	finish func() (frame []byte, keepOpen bool)
 	held   *memory.Account
 	done   chan struct{} // if not nil, it is closed after the answer
-	// keepsReset is set for the answer to ApiVersions. After any other answer, the connection ends with an orderly close.
-	// Until then it ends with a TCP reset, because franz-go takes such an early close for a fatal error.
+	// keepsReset is set for the answer to ApiVersions. Until the client has got any other answer, the connection ends
+	// with a TCP reset, because franz-go takes an orderly close at that stage for a fatal error. Afterwards it ends
+	// with an orderly close.
 	keepsReset bool
 }
 
@@ -115,6 +116,7 @@ func (srv *Server) serve(socket *port.Detached) {
 	writer.Wait()
 	if r, refused := errors.AsType[*refusal](err); refused {
 		if !r.code.Retriable {
+			// A retry cannot help, so the client should treat the close as fatal; see answer.keepsReset.
 			socket.ResetOnClose(false)
 		}
 		c.refuse(r.code, r.message, err)
@@ -130,6 +132,8 @@ func (c *conn) read() error {
 			return err
 		}
 		if served != nil {
+			// The writer may still use the connection's fields for the previous request. A Produce sets no done
+			// channel, so the next request is read while its batches commit.
 			<-served
 		}
 		if c.closeAfterAnswer {
@@ -150,10 +154,10 @@ func (c *conn) read() error {
 // awaitRequest returns when a request begins to arrive.
 func (c *conn) awaitRequest() error {
 	for {
-		known := c.authenticated.Load()
+		authenticated := c.authenticated.Load()
 		wait := c.server.Config().HandshakeTimeout
 		why := env.ClosedHandshake
-		if known {
+		if authenticated {
 			wait = max(c.server.Config().IdleTimeout, minIdleTimeout)
 			why = env.ClosedIdle
 		}
@@ -165,7 +169,7 @@ func (c *conn) awaitRequest() error {
 			return err
 		}
 		// The client is not idle if it waits for an answer, or has authenticated meanwhile.
-		if c.unwritten.Load() == 0 && known == c.authenticated.Load() {
+		if c.unwritten.Load() == 0 && authenticated == c.authenticated.Load() {
 			c.server.Closures[why].Add(1)
 			return io.EOF
 		}
@@ -175,7 +179,9 @@ func (c *conn) awaitRequest() error {
 // readWithin sets the deadline of reads. It returns an error if the connection takes no more requests.
 func (c *conn) readWithin(wait time.Duration) error {
 	_ = c.socket.SetReadDeadline(time.Now().Add(wait))
-	return c.ctx.Err() // checked last, because the new deadline may have replaced the one that Drain set
+	// The context is checked after the deadline is set. When the node stops reading, serve sets an expired deadline,
+	// and this call may have just replaced it.
+	return c.ctx.Err()
 }
 
 // reserveMemory charges bytes to the current request. While the node has no memory for them, it waits, and the
@@ -251,7 +257,8 @@ func encode(correlation int32, resp kmsg.Response) []byte {
 		}
 	}
 	frame := binary.BigEndian.AppendUint32(getBytes(size)[:4], uint32(correlation))
-	if resp.IsFlexible() && resp.Key() != kmsg.ApiVersions.Int16() { // a client reads that one before it knows the versions
+	if resp.IsFlexible() && resp.Key() != kmsg.ApiVersions.Int16() {
+		// A client reads ApiVersions before it knows the versions, so that response always has the old header.
 		frame = append(frame, 0) // no tags
 	}
 	frame = resp.AppendTo(frame)

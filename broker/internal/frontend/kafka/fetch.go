@@ -62,7 +62,9 @@ type source struct {
 
 // fetch reads records from the requested partitions. If there are none, it waits for some, until the request's deadline.
 func (c *conn) fetch(req *kmsg.FetchRequest, resp *kmsg.FetchResponse) {
-	if req.SessionID != 0 && req.SessionEpoch > 0 { // with the epochs 0 and -1, the request names all its partitions
+	if req.SessionID != 0 && req.SessionEpoch > 0 {
+		// The request is incremental, and there are no sessions. With the epochs 0 and -1, a request names all its
+		// partitions, so it can be served.
 		resp.ErrorCode = kerr.FetchSessionIDNotFound.Code
 		return
 	}
@@ -145,6 +147,8 @@ func (f *fetchRequest) checkOffsets() {
 		s.err = p.Confirm(ctx)
 		switch {
 		case s.err != nil:
+			// The bounds are not confirmed, so the client gets the error of Confirm. If no case applies, the replica
+			// has caught up, and the offset is valid.
 		case s.start > p.High():
 			s.err = p.BeyondError(s.start, p.High())
 		case s.start < p.Start():
@@ -157,6 +161,7 @@ func (f *fetchRequest) checkOffsets() {
 func (f *fetchRequest) wait(woken chan struct{}) {
 	wait := recheckInterval
 	if delay := f.meter.Delay(quota.Read); delay > 0 {
+		// New records cannot be read before the quota allows it, so they must not end the wait.
 		wait = delay
 		woken = nil
 	} else if f.hasUnread() {
@@ -185,7 +190,8 @@ func (f *fetchRequest) hasUnread() bool {
 // take turns at being read first.
 func (f *fetchRequest) readAll() {
 	if issuers.Expired(&f.id) != nil {
-		// clients renew their token between requests, and would show an error to the application
+		// The response is empty instead of an error. Clients renew their token between requests, but would show an
+		// error to the application.
 		f.canAnswer = true
 		return
 	}
@@ -200,13 +206,15 @@ func (f *fetchRequest) readAll() {
 		}
 		if s.err == nil && s.preferred == 0 {
 			err := f.readSource(s, quotaAllows)
-			if identityErr == nil && s.batch.count > 0 { // the read may have waited for newer ACLs
+			if identityErr == nil && s.batch.count > 0 {
+				// The ACLs may have changed during the read, so they are checked again before records are sent.
 				identityErr = f.checkIdentity()
 				err = cmp.Or(f.mayRead(s.part), err)
 			}
 			s.err = cmp.Or(identityErr, err)
 		}
 		if s.batch.count > 0 && f.firstPartition == first {
+			// This is the first source with records. The next Fetch begins with the source after it.
 			f.firstPartition = at + 1
 		}
 		f.canAnswer = f.canAnswer || s.err != nil || s.batch.count > 0 || s.preferred != 0
@@ -217,7 +225,9 @@ func (f *fetchRequest) readAll() {
 // cannot wait for records on this node.
 func (f *fetchRequest) readSource(s *source, quotaAllows bool) error {
 	p := s.part
-	high := p.High() // before the rights are checked: later records may have a new subject
+	// The high watermark is read before the permissions are checked. A later record may have a subject that the stream
+	// has gained after the check.
+	high := p.High()
 	if p.Gone.Load() {
 		return f.server.replicas.GoneError(p)
 	}
@@ -225,6 +235,7 @@ func (f *fetchRequest) readSource(s *source, quotaAllows bool) error {
 		return err
 	}
 	if s.next >= high && p.Stale() {
+		// A stale replica cannot know whether there are newer records, so the client must not wait here.
 		return errCutOff
 	}
 	responseFull := f.reserved && (f.room <= 0 || f.records <= 0) && f.canAnswer
@@ -239,7 +250,8 @@ func (f *fetchRequest) readSource(s *source, quotaAllows bool) error {
 	if s.batch.count > 0 { // send the records before the error; the next Fetch gets the error
 		return nil
 	}
-	if replica.AsReadError(err).Why == replica.Deleted { // as in checkOffsets, the leader must confirm that first
+	if replica.AsReadError(err).Why == replica.Deleted {
+		// The client would reset its position, so the leader must confirm the log start first, as in checkOffsets.
 		return cmp.Or(p.Confirm(f.ctx), err)
 	}
 	return err
@@ -256,6 +268,7 @@ func (f *fetchRequest) reserve() error {
 		f.room = min(f.room, int(maxFetchBytes*f.meter.Part(0, maxFetchBytes)))
 		f.records = max(int(maxFetchBytes*f.meter.Part(maxFetchBytes, 0)), 1)
 	}
+	// The response is halved until spare memory covers it. Only for the smallest size does the request wait.
 	for ; f.room > minFetchBytes; f.room /= 2 {
 		if f.requestMemory.TakeSpare(2 * int64(f.room)) { // for the batches, and for the frame
 			return nil
@@ -295,7 +308,9 @@ func (f *fetchRequest) read(s *source, high uint64) error {
 		chunk, err := reader.Next(high, min(max(room-len(s.batch.buf), 1), replica.ChunkBytes))
 		largeBytes = memory.Needs(err)
 		if largeBytes > 0 {
-			if f.canAnswer || s.batch.count > 0 { // the record waits for a Fetch in which this partition is first
+			if f.canAnswer || s.batch.count > 0 {
+				// A large record must be the whole response. It waits for a Fetch in which this partition is read
+				// first.
 				return nil
 			}
 			err := cmp.Or(f.awaitLarge(largeBytes), f.mayRead(s.part))
@@ -314,6 +329,7 @@ func (f *fetchRequest) read(s *source, high uint64) error {
 		if err != nil || full {
 			return err
 		}
+		// The chunk may end with offsets that have no record, which visit has not seen.
 		s.next = max(s.next, min(reader.Position(), high))
 	}
 	return nil
@@ -330,7 +346,8 @@ func (f *fetchRequest) awaitLarge(size int) error {
 // must not keep the other sources waiting.
 const maxReadsPerSource = 64
 
-// needsRecord reports whether the client would repeat its Fetch: in a message set, only a record takes it past a gap.
+// needsRecord reports whether read must continue past maxReadsPerSource until it finds a record. An old client gets a
+// message set, which cannot say that offsets are empty. Without a record, that client would repeat the same Fetch.
 func (f *fetchRequest) needsRecord(s *source) bool {
 	return s.batch.version < fetchBatches && s.batch.count == 0 && f.ctx.Err() == nil
 }

@@ -62,6 +62,7 @@ func (p *produceRequest) admitLargeBatch(topic string, size int) (unpackLimit in
 	mayBeCompressed := p.resp.Version < produceBatches || len(head) <= atAttributes+1 ||
 		head[atAttributes+1]&attrCompression != 0
 	if mayBeCompressed {
+		// The size after decompression is unknown, so the request reserves memory for the largest.
 		unpackLimit = maxUnpacked
 		need = size + batchCopies*maxUnpacked
 	}

@@ -92,7 +92,9 @@ func (c *conn) produce(f *frame, correlation int32, version int16) (answer, erro
 		}
 		return encode(correlation, &p.resp), true
 	}
-	if f.err != nil { // the batches before the error are on their way, and have to be counted
+	if f.err != nil {
+		// The reader drops the answer if it gets an error. But the batches before the error are on their way to the log
+		// and have to be counted, so the answer is queued here.
 		c.unwritten.Add(1)
 		c.answers <- answer{finish: finish, held: c.requestMemory}
 	}
@@ -110,6 +112,7 @@ func (p *produceRequest) receive(into []byte) []byte {
 	began := time.Now()
 	p.frame.fill(into)
 	if time.Since(began) > slowBatchTime {
+		// The new context gets the time that was left when the batch began to arrive.
 		deadline, _ := p.ctx.Deadline()
 		p.cancel()
 		p.setTimeout(deadline.Sub(began))
@@ -126,16 +129,16 @@ func (p *produceRequest) readTopic() {
 	for partitions := f.length(); partitions > 0 && f.err == nil; partitions-- {
 		number := f.int32()
 		size := max(f.length(), 0)
-		s := p.readBatch(t.Topic, number, size)
+		pending := p.readBatch(t.Topic, number, size)
 		f.skipTags()
 		result := kmsg.NewProduceResponseTopicPartition() // kmsg would encode a zero CurrentLeader, a tag of version 10
 		result.Partition = number
 		result.BaseOffset = -1
 		result.LogAppendTime = noTime
 		result.LogStartOffset = -1
-		result.ErrorRecords = s.causes
+		result.ErrorRecords = pending.causes
 		t.Partitions = append(t.Partitions, result)
-		p.batches = append(p.batches, s)
+		p.batches = append(p.batches, pending)
 		f.err = cmp.Or(f.err, p.reserveMemory(itemCost))
 	}
 	f.skipTags()
@@ -145,29 +148,32 @@ func (p *produceRequest) readTopic() {
 var errUnfinished = refused(kerr.RequestTimedOut, "The request ended before this batch did.")
 
 // readBatch reads a batch of size bytes, and hands it to the log. If the batch is refused early, it skips the bytes.
-func (p *produceRequest) readBatch(topic string, number int32, size int) (s pendingBatch) {
+func (p *produceRequest) readBatch(topic string, number int32, size int) (pending pendingBatch) {
 	f := p.frame
-	s.err = p.refusal
-	if s.err == nil && p.meter.Await(p.ctx, quota.Store, nil) != nil { // meanwhile the connection is not read
-		s.err = errQuotaTimeout
+	pending.err = p.refusal
+	if pending.err == nil && p.meter.Await(p.ctx, quota.Store, nil) != nil {
+		// The client's quota has not allowed the batch in time. During that wait the connection is not read, which
+		// slows the client down.
+		pending.err = errQuotaTimeout
 	}
-	if s.err == nil && f.has(size) {
+	if pending.err == nil && f.has(size) {
 		var refund func()
-		refund, s.err = p.prepay(0, size)
+		refund, pending.err = p.prepay(0, size)
 		defer refund()
 	}
 	var room int // how many bytes of decompressed records the reserved memory covers
 	defer p.requestMemory.EndLarge(0)
-	if s.err == nil && size > maxPacked && f.has(size) {
-		room, s.err = p.admitLargeBatch(topic, size)
+	if pending.err == nil && size > maxPacked && f.has(size) {
+		room, pending.err = p.admitLargeBatch(topic, size)
 	}
-	if s.err == nil && f.has(size) {
-		s.err = p.reserveMemory(size)
+	if pending.err == nil && f.has(size) {
+		pending.err = p.reserveMemory(size)
 	}
 	f.renewDeadline()
-	if s.err != nil || f.err != nil {
+	if pending.err != nil || f.err != nil {
+		// The bytes are skipped, so that the next partition of the request can be read.
 		f.skip(size)
-		return pendingBatch{err: cmp.Or(s.err, errUnfinished)}
+		return pendingBatch{err: cmp.Or(pending.err, errUnfinished)}
 	}
 	defer p.requestMemory.Add(-int64(size))
 	packed := p.receive(getBytes(size))
@@ -175,21 +181,22 @@ func (p *produceRequest) readBatch(topic string, number int32, size int) (s pend
 	if f.err != nil {
 		return pendingBatch{err: errUnfinished}
 	}
-	s.err = p.store(&s, topic, number, packed, room)
-	if s.err != nil {
-		if _, isKafkaRefusal := errors.AsType[*refusal](s.err); !isKafkaRefusal {
-			p.server.port.Counts().RefusedBatch(p.server.CodeOf(s.err), int64(size))
+	pending.err = p.store(&pending, topic, number, packed, room)
+	if pending.err != nil {
+		if _, isKafkaRefusal := errors.AsType[*refusal](pending.err); !isKafkaRefusal {
+			p.server.port.Counts().RefusedBatch(p.server.CodeOf(pending.err), int64(size))
 		}
 	}
 	f.renewDeadline()
-	return s
+	return pending
 }
 
 var errQuotaTimeout = refused(kerr.RequestTimedOut,
 	"The quota of this client has not allowed the batch in time. Nothing was stored.")
 
-// prepay waits for the client's quotas, and charges an estimate. So the batches of other connections cannot pass while
-// this one arrives. The caller calls refund when publish has charged what the log has taken.
+// prepay waits for the client's quotas, and charges an estimate. Without that charge, batches of the client's other
+// connections could use the same allowance while this one arrives. The caller calls refund when publish has charged
+// what the log has taken.
 func (p *produceRequest) prepay(records, bytes int) (refund func(), err error) {
 	meter := p.meter
 	if meter.Pay(p.ctx, quota.Store, records, bytes, nil) != nil {
@@ -199,8 +206,9 @@ func (p *produceRequest) prepay(records, bytes int) (refund func(), err error) {
 }
 
 // store hands a batch to the log.
-func (p *produceRequest) store(s *pendingBatch, topic string, number int32, packed []byte, room int) error {
-	if p.server.Stalled.Load() { // the node cannot learn that it was deposed
+func (p *produceRequest) store(pending *pendingBatch, topic string, number int32, packed []byte, room int) error {
+	if p.server.Stalled.Load() {
+		// A node with a hung disk cannot learn that it was deposed, so it sends the client to another node.
 		return refused(kerr.NotLeaderForPartition, "A write to this node's disk hangs. Ask another node for the leader.")
 	}
 	st, err := p.stream(topic)
@@ -216,13 +224,15 @@ func (p *produceRequest) store(s *pendingBatch, topic string, number int32, pack
 		return err
 	}
 	defer refund()
-	if issuers.Expired(&p.id) != nil { // the batch has waited for a quota, or has arrived slowly. Clients renew, and retry
+	if issuers.Expired(&p.id) != nil {
+		// The token was valid when the request began, but the batch has waited for a quota or has arrived slowly. After
+		// a timeout, clients renew the token and retry.
 		return refused(kerr.RequestTimedOut, "The token has expired during the request. Nothing of this batch was stored.")
 	}
 	defer func() { p.client.Published(batch.count, len(packed)) }() // convert counts the records of a message set
 	err = p.withCurrentCatalog(func() (err error) {
 		st = cmp.Or(p.server.Catalog.State().Streams[st.ID], st)
-		s.producer, err = p.caller.Open(&wire.Open{
+		pending.producer, err = p.caller.Open(&wire.Open{
 			Stream:     st.ID,
 			Partition:  uint32(number),
 			MapVersion: st.MapVersion,
@@ -234,40 +244,44 @@ func (p *produceRequest) store(s *pendingBatch, topic string, number int32, pack
 	if err != nil {
 		return err
 	}
-	group := s.producer.Partition().Group
+	group := pending.producer.Partition().Group
 	if p.overtakes(group, &batch) {
 		return refused(kerr.RequestTimedOut,
 			"An earlier batch of this producer has timed out. Nothing of this batch was stored.")
 	}
-	s.producer.Kafka = true
+	pending.producer.Kafka = true
 	batch.room = room
 	now := p.server.Config().Clock().UnixMilli()
 	// Publish, and try again after each error that waiting can cure.
 	for {
-		err = p.publish(s, st, &batch, now)
+		err = p.publish(pending, st, &batch, now)
 		if err == nil {
 			break
 		}
 		if errors.Is(err, engine.ErrNotScattered) { // outside publish, so that the wait holds no converter
-			if err := s.producer.Scatter(p.ctx); err != nil {
+			if err := pending.producer.Scatter(p.ctx); err != nil {
 				return err
 			}
 			continue
 		}
 		if err == errNoRoom {
+			// The decompressed records need more memory than was reserved.
 			if err := p.growRoom(&batch); err != nil {
 				return err
 			}
 			continue
 		}
-		if part := s.producer.Partition(); part.Stream().ReadOnly != nil && part.Confirm(p.ctx) != nil {
-			err = part.NotLeader() // a later leader may have stored the batch
+		if part := pending.producer.Partition(); part.Stream().ReadOnly != nil && part.Confirm(p.ctx) != nil {
+			// The stream is read-only, but this node may have been deposed. A later leader may have stored the batch,
+			// so the client must ask the leader instead of getting a final refusal.
+			err = part.NotLeader() // the client retries at the leader
 		}
 		wait := engine.Congested(err)
 		if wait == 0 {
-			return p.explain(err, s.producer, st)
+			return p.explain(err, pending.producer, st)
 		}
-		// The batches after this one wait too. If they went ahead, they would meet a gap in their sequences.
+		// The partition is congested. The wait blocks the reader, so later batches wait too. If they went ahead, the
+		// log would refuse them for a gap in their sequences.
 		deadline, _ := p.ctx.Deadline()
 		tooLate := time.Until(deadline) < wait+commitTime
 		if tooLate || !p.server.Pause(wait) || p.ctx.Err() != nil {
@@ -280,7 +294,7 @@ func (p *produceRequest) store(s *pendingBatch, topic string, number int32, pack
 }
 
 // publish hands those parts of a batch to the log that it has not taken yet.
-func (p *produceRequest) publish(s *pendingBatch, st *catalog.Stream, batch *produced, now int64) error {
+func (p *produceRequest) publish(pending *pendingBatch, st *catalog.Stream, batch *produced, now int64) error {
 	if err := p.meter.MayStore(); err != nil {
 		return err
 	}
@@ -298,15 +312,15 @@ func (p *produceRequest) publish(s *pendingBatch, st *catalog.Stream, batch *pro
 	if err != nil {
 		return err
 	}
-	singlePart := len(parts) == 1 // an error does not say which part it is about
-	parts = parts[len(s.parts):]
-	sent, err := s.producer.Publish(&converter.workspace, parts)
+	singlePart := len(parts) == 1      // an error does not say which part it is about
+	parts = parts[len(pending.parts):] // an earlier attempt has handed the first parts to the log
+	sent, err := pending.producer.Publish(&converter.workspace, parts)
 	if err != nil && singlePart {
-		s.causes = p.recordErrors(err, batch.count)
+		pending.causes = p.recordErrors(err, batch.count)
 	}
 	for i, pub := range sent {
-		s.parts = append(s.parts, pub)
-		s.bytes += len(parts[i])
+		pending.parts = append(pending.parts, pub)
+		pending.bytes += len(parts[i])
 		p.meter.Charge(quota.Store, int(pub.Count), len(parts[i]))
 	}
 	return err
@@ -353,8 +367,8 @@ func (p *produceRequest) explain(err error, producer *engine.Producer, st *catal
 			st.Name, prose.QuoteArg(uncaptured.Subject))
 	}
 	if codes[p.server.CodeOf(err)] == kerr.OutOfOrderSequenceNumber {
-		// The client answers this with a new epoch, which can store records twice. A deposed leader may only lack the
-		// earlier batches.
+		// After this error the client takes a new epoch, which can store records twice. A deposed leader may see a gap
+		// only because it lacks the earlier batches, so the node first confirms that it still leads.
 		part := producer.Partition()
 		return cmp.Or(part.Confirm(p.ctx), part.CheckLeads(), err)
 	}
@@ -364,25 +378,26 @@ func (p *produceRequest) explain(err error, producer *engine.Producer, st *catal
 // await waits for all batches, and writes their outcomes into the response. It returns the last partition that has
 // failed, with its error, or nil.
 func (p *produceRequest) await(meter *quota.Meter) (failed *kmsg.ProduceResponseTopicPartition, cause error) {
-	stored := p.batches
+	// p.batches has one element for each partition of the response, in the same order.
+	remaining := p.batches
 	for _, t := range p.resp.Topics {
 		for i := range t.Partitions {
-			s := &stored[0]
+			pending := &remaining[0]
 			result := &t.Partitions[i]
-			stored = stored[1:]
-			if len(s.parts) > 0 {
-				result.BaseOffset, s.err = p.outcome(s, meter)
-				result.LogStartOffset = int64(s.producer.Partition().Start())
-				if part := s.producer.Partition(); s.err == nil && usesLogAppendTime(part.Stream()) {
-					result.LogAppendTime = cmp.Or(part.AppendTime(uint64(s.parts[0].Offset)), noTime)
+			remaining = remaining[1:]
+			if len(pending.parts) > 0 {
+				result.BaseOffset, pending.err = p.outcome(pending, meter)
+				result.LogStartOffset = int64(pending.producer.Partition().Start())
+				if part := pending.producer.Partition(); pending.err == nil && usesLogAppendTime(part.Stream()) {
+					result.LogAppendTime = cmp.Or(part.AppendTime(uint64(pending.parts[0].Offset)), noTime)
 				}
 			}
-			s.err = inTopic(t.Topic, s.err)
-			result.ErrorCode, result.ErrorMessage = p.failure(s.err)
-			if s.err != nil {
+			pending.err = inTopic(t.Topic, pending.err)
+			result.ErrorCode, result.ErrorMessage = p.failure(pending.err)
+			if pending.err != nil {
 				result.ErrorCode = storageErrorSince(produceStorageError, p.resp.Version, result.ErrorCode)
 				failed = result
-				cause = s.err
+				cause = pending.err
 			}
 		}
 	}
@@ -391,28 +406,28 @@ func (p *produceRequest) await(meter *quota.Meter) (failed *kmsg.ProduceResponse
 
 // outcome waits for a batch that the log has taken, and returns its first offset. After any error the batch may be
 // stored, and only REQUEST_TIMED_OUT tells a client that.
-func (p *produceRequest) outcome(s *pendingBatch, meter *quota.Meter) (offset int64, err error) {
+func (p *produceRequest) outcome(pending *pendingBatch, meter *quota.Meter) (offset int64, err error) {
 	records := 0
 	interleaved := false
-	err = s.err
-	for _, pub := range s.parts {
+	err = pending.err
+	for _, pub := range pending.parts {
 		if err == nil {
 			err = pub.Wait(p.ctx)
 		}
 		if err == nil && !interleaved {
-			interleaved = int64(pub.Offset) != int64(s.parts[0].Offset)+int64(records)
+			interleaved = int64(pub.Offset) != int64(pending.parts[0].Offset)+int64(records)
 		}
 		records += int(pub.Count)
 	}
 	count := p.server.port.Counts()
 	if err != nil {
-		meter.Charge(quota.Store, -records, -s.bytes)
-		count.RefusedBatch(wire.CodeUnknownOutcome, int64(s.bytes))
+		meter.Charge(quota.Store, -records, -pending.bytes)
+		count.RefusedBatch(wire.CodeUnknownOutcome, int64(pending.bytes))
 		return -1, refused(kerr.RequestTimedOut, "The batch may be stored or not: %v", err)
 	}
-	count.Acknowledged(uint32(records), int64(s.bytes))
+	count.Acknowledged(uint32(records), int64(pending.bytes))
 	if interleaved { // other records lie between its parts, so the client would compute wrong offsets
 		return -1, nil
 	}
-	return int64(s.parts[0].Offset), nil
+	return int64(pending.parts[0].Offset), nil
 }

@@ -66,6 +66,7 @@ func (f *fetchRequest) preferredFor(p *replica.Partition) uint64 {
 	case placement == nil || servesHere():
 		return 0
 	case !p.Leads():
+		// Only the leader knows which followers keep up, so a follower sends the client there.
 		return f.server.leaderElsewhere(p)
 	}
 	for _, node := range placement.Nodes {
@@ -104,6 +105,7 @@ func (f *fetchRequest) fallbackFor(s *source, code int16) uint64 {
 		return 0
 	}
 	if s.part != nil && s.part.Leads() && !s.part.CutOff() {
+		// This node is a working leader, so no other replica would do better.
 		return 0
 	}
 	if leader := f.server.leaderElsewhere(s.part); leader != 0 {
@@ -117,12 +119,14 @@ func (f *fetchRequest) fallbackFor(s *source, code int16) uint64 {
 	up := f.server.reachable()
 	others := missingFrom([]int32{int32(f.server.Identity.Node)}, completeReplicas(placement))
 	if i := slices.IndexFunc(others, func(id int32) bool { return up[uint64(id)] }); i >= 0 {
-		return f.redirect(placement, uint64(others[i])) // it knows the leader
+		// That replica is reachable, and can tell the client the leader.
+		return f.redirect(placement, uint64(others[i]))
 	}
 	if len(others) == 0 {
 		return 0
 	}
-	return f.redirect(placement, uint64(others[rand.N(len(others))])) // the client may reach what this node does not
+	// This node reaches no other replica, but the client may.
+	return f.redirect(placement, uint64(others[rand.N(len(others))]))
 }
 
 // redirect returns node, or 0 if the connection was redirected from the partition within redirectPause.

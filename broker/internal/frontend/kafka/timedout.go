@@ -38,6 +38,7 @@ func (c *conn) overtakes(group uint64, b *produced) bool {
 	follows := b.epoch == t.epoch && b.sequence != t.sequence
 	t.refusedAfter++
 	if !follows || t.refusedAfter >= maxInFlight {
+		// The client has sent the batch again, has taken a new epoch, or must have learned of the timeout by now.
 		delete(c.timedOut, group)
 		return false
 	}
