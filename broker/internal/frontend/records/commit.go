@@ -60,7 +60,9 @@ func (c *committer) noteDelivery(r client.Record) (delivery uint64) {
 	c.deliveries++
 	at := partitionKey{stream: r.StreamID(), partition: r.Partition}
 	seen, known := c.seen[at]
-	if known && r.Offset <= seen.last.Offset { // the partition is being redelivered from here
+	if known && r.Offset <= seen.last.Offset {
+		// The partition is being redelivered from this record. A pending commit beyond it would skip records that the
+		// client is about to get again.
 		seen.redeliveryNumber = c.deliveries
 		seen.redeliveryOffset = r.Offset
 		if p := c.pending[at]; p != nil && p.Offset > r.Offset {
@@ -76,8 +78,9 @@ func (c *committer) noteDelivery(r client.Record) (delivery uint64) {
 }
 
 // refuse tells the client that a position was not committed, because it belongs to an earlier delivery of its record.
-// The call reads ahead of the client, which may get older records again after that delivery. If the position were
-// committed and the client then failed, it would never get those records again.
+//
+// The call reads ahead of the client, so it may have begun to redeliver older records before the client's position
+// arrives. Committing that position would skip them: if the client then failed, nobody would get them again.
 func (c *committer) refuse(p *logv1.Position) {
 	c.feed.add(&logv1.ConsumeStreamResponse{Problem: &logv1.Problem{
 		Reason: wire.CodeNotHeld.String(),
@@ -107,7 +110,7 @@ func (c *committer) commit(ctx context.Context, positions []*logv1.Position) err
 				fmt.Sprintf("this call has made no delivery %d: copy the number from the record", p.Delivery))
 		}
 		if p.Offset == 0 {
-			continue // nothing is finished
+			continue // no record is processed yet, so there is nothing to commit
 		}
 		p = &logv1.Position{
 			Stream:    seen.last.Stream,
@@ -116,6 +119,8 @@ func (c *committer) commit(ctx context.Context, positions []*logv1.Position) err
 			Offset:    p.Offset,
 			Delivery:  p.Delivery,
 		}
+		// A position from before the latest redelivery is valid only up to the offset at which that redelivery began. A
+		// position without a delivery number cannot be checked.
 		beforeRedelivery := p.Delivery != 0 && p.Delivery < seen.redeliveryNumber
 		if beforeRedelivery && p.Offset > seen.redeliveryOffset {
 			c.refuse(p)
@@ -142,6 +147,8 @@ func (c *committer) run(ctx context.Context) {
 		var records []client.Record
 		var committed []*logv1.Position
 		for at, p := range c.pending {
+			// CommitRecords takes the last processed record, and a position is the offset after it. The last record
+			// that was read stands in for it, with that offset.
 			r := c.seen[at].last
 			r.Offset = p.Offset - 1
 			records = append(records, r)

@@ -78,6 +78,8 @@ func (f *feed) put(ctx context.Context, rec *logv1.Record) error {
 		f.credit--
 	}
 	last := len(f.out) - 1
+	// A response without records is a notice or a report. Records that came after it go into a new response, which
+	// keeps their order.
 	if last < 0 || len(f.out[last].Records) == 0 || len(f.out[last].Records) >= feedRecords {
 		f.out = append(f.out, new(logv1.ConsumeStreamResponse))
 		last++
@@ -172,6 +174,7 @@ func (f *feed) end(err error) {
 func (f *feed) flush(send func(*logv1.ConsumeStreamResponse) error) (done bool, err error) {
 	f.mu.Lock()
 	out := f.out
+	// The records stay charged until they are sent. The amount is evaluated here, before it is reset.
 	defer f.prefetch.unsent.Add(-int64(f.chargedBytes))
 	f.out = nil
 	f.bytes = 0

@@ -79,7 +79,8 @@ func (s *Service) Follow(call context.Context, r Reader) error {
 	if r.First.Queue != "" {
 		use = inside.Workers
 	} else if r.First.Consumer == "" {
-		// a subscription counts against the quota even while paused; the leaders count group members
+		// A subscription counts against the quota here, even while it is paused. The partitions' leaders count the
+		// members of groups.
 		uncount, err := calls.Of(call).Meter().Open(auth.Subscriptions)
 		if err != nil {
 			return err
@@ -97,6 +98,8 @@ func (s *Service) Follow(call context.Context, r Reader) error {
 		ctx, cancel := context.WithCancel(call)
 		ahead := s.newPrefetch(ctx, r.First)
 		defer ahead.close()
+		// The deferred calls run in reverse: cancel stops the goroutines, Wait waits for them, and only then is their
+		// memory released.
 		var reading sync.WaitGroup
 		defer reading.Wait()
 		defer cancel()
@@ -127,7 +130,8 @@ func (s *Service) serve(ctx context.Context, r Reader, from source, f *feed) err
 	may := s.engine.As(*calls.Caller(ctx)).MayUnaudited
 	filters := append([]string{r.First.Filter}, r.First.MoreFilters...)
 	sendIfAllowed := func(out *logv1.ConsumeStreamResponse) error {
-		if len(out.Records) > 0 { // they may have waited for credit or a quota since before a change of the ACLs
+		if len(out.Records) > 0 {
+			// The records may have waited for credit or a quota, and the ACLs may have changed meanwhile.
 			if err := may(auth.Read, "", filters...); err != nil {
 				return err
 			}
@@ -144,6 +148,7 @@ func (s *Service) serve(ctx context.Context, r Reader, from source, f *feed) err
 		case later := <-r.Later:
 			switch {
 			case errors.Is(later.Err, io.EOF):
+				// The client has closed its direction, and may still read. A nil channel is never selected again.
 				r.Later = nil
 				if done, err := from.closed(ctx); done {
 					return err
@@ -212,7 +217,9 @@ func (s *Service) open(
 		return &orderedSource{from: consumer, all: consumer.All, committer: newCommitter(consumer, f, spawn)}, nil
 	}
 	defaultStart := client.FromNext()
-	if len(r.Positions) > 0 { // a partition that is not in the list is newer than the list
+	if len(r.Positions) > 0 {
+		// A partition without a position was created after the client saved its positions, so all its records are new
+		// to the client.
 		defaultStart = client.FromFirst()
 	}
 	start, err := startOf(r.Start, defaultStart)
@@ -271,7 +278,7 @@ func openError(err error) error {
 func (s *orderedSource) read(ctx context.Context, f *feed) {
 	for {
 		unsent, err := s.forward(ctx, f)
-		// Free the memory here, because the handler that would do so may be stuck in Send.
+		// Free the prefetched records here, because the handler that would do so may be stuck in Send.
 		if s.resume != nil || err == errSlowReader {
 			const clientLost = false
 			s.leave(clientLost)
@@ -297,7 +304,9 @@ func (s *orderedSource) forward(ctx context.Context, f *feed) (unsent client.Pos
 	for rec, err := range s.all(watched) {
 		last = err
 		if err != nil {
-			if at, ok := f.checks.beyondEnd(err); ok { // its check will move the position back
+			if at, ok := f.checks.beyondEnd(err); ok {
+				// The position is beyond the end of the log, and a check of it is under way. The check moves the
+				// position back, and the subscription opens again there.
 				f.checks.await(ctx, at)
 				return unsent, errYield
 			}
@@ -305,6 +314,7 @@ func (s *orderedSource) forward(ctx context.Context, f *feed) (unsent client.Pos
 				f.prefetch.streams.noteReported(err)
 				f.add(&logv1.ConsumeStreamResponse{Problem: p})
 			}
+			// If the error is fatal, the iteration ends by itself, and last reports it.
 			continue
 		}
 		out := RecordOf(&rec)

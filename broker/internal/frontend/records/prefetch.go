@@ -139,12 +139,15 @@ func (p *prefetch) Take(bytes int64) (err error) {
 		p.streams.refresh() // report the deletions during the pause; from now on, the nodes report them again
 		p.frames.Add(more)
 	case p.isMember:
+		// A member cannot pause, so it is refused only if the frame raises its charge above a small amount and the
+		// budget has no room. errNoRoom ends its call.
 		if more == 0 || holdsLittle || p.frames.HasRoom() {
 			p.frames.Add(more)
 		} else {
 			err = errNoRoom
 		}
-	case !holdsLittle && p.queue.waiting.Load() > 0: // it must not overtake the subscriptions that wait
+	case !holdsLittle && p.queue.waiting.Load() > 0:
+		// Other subscriptions of this client wait for memory, and this one must not overtake them. It pauses too.
 		err = errNoRoom
 	default:
 		err = p.frames.TakeShare(more)
@@ -213,6 +216,7 @@ func (p *prefetch) Await(bytes int64) error {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if p.reservation == expiry {
+			// No frame has used the reservation, and no later Await has replaced it.
 			p.reservation = nil
 			p.frames.Set(p.held)
 			p.streams.refresh()
@@ -237,6 +241,7 @@ func (p *prefetch) awaitClient(ctx context.Context, taken <-chan struct{}) error
 			return errYield
 		}
 		if blocksOthers && stalled {
+			// A member cannot pause, so ending its call is the only way to free its memory. That needs both reasons.
 			return errSlowReader
 		}
 		select {

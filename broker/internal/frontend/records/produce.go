@@ -175,9 +175,9 @@ type produceCall struct {
 	room    chan struct{}   // tells the reader that there is room again
 	transit *memory.Account // the records without an answer
 
-	// Only the reader uses these. After a record that will probably be denied, it waits for all acks before it
-	// continues. Each denied subject costs a round trip, and the other callers of the shared client would wait for that
-	// too.
+	// Only the reader uses these. After a record that will probably be denied, the reader waits for all acks before it
+	// continues. Each denied subject costs a round trip on the shared client, so many of them in flight would delay the
+	// client's other callers.
 	may          func(action auth.Action, stream string, subjects ...string) error
 	subject      string // of the last record
 	likelyDenied bool   // the last record will probably be denied
@@ -245,6 +245,7 @@ func (p *produceCall) sendAcks(ctx context.Context, stream Publisher, draining <
 			if err := send(ctx, stream.Send, &logv1.ProduceStreamResponse{Acks: acks}); err != nil {
 				return err
 			}
+			// More acks may have come during the send. The call ends only after all of them are sent.
 			continue
 		}
 		if done {
@@ -253,7 +254,7 @@ func (p *produceCall) sendAcks(ctx context.Context, stream Publisher, draining <
 		select {
 		case <-p.wake:
 		case <-draining:
-			draining = nil
+			draining = nil // a closed channel would be selected again and again
 			p.end(inside.ErrStopping)
 		case <-ctx.Done():
 			return context.Cause(ctx)
@@ -287,7 +288,9 @@ func (p *produceCall) read(ctx context.Context, c *client.Client, stream Publish
 func (p *produceCall) publish(ctx context.Context, c *client.Client, number uint64, m *logv1.Message) bool {
 	size := proto.Size(m)
 	large := size >= memory.LargeBytes
-	if large { // its request has the memory for it, until the next one is read
+	if large {
+		// The request already holds the memory for a large record, so it is not charged again. That memory lasts only
+		// until the next request is read, which is why publish waits for the answer below.
 		size = 0
 	}
 	if !p.reserve(ctx, size) {
@@ -336,8 +339,10 @@ func (p *produceCall) reserve(ctx context.Context, size int) bool {
 		case p.ended:
 			p.mu.Unlock()
 			return false
-		case p.likelyDenied && p.unanswered > 0: // wait for all acks first
+		case p.likelyDenied && p.unanswered > 0:
+			// The previous record will probably be denied, and end the call. Wait for its answer.
 		case p.unanswered+len(p.acks) < maxUnanswered && p.takeLocked(size):
+			// Acks that the client has not read count too, or they would pile up without limit.
 			p.unanswered++
 			p.bytes += size
 			p.mu.Unlock()
@@ -361,6 +366,7 @@ func (p *produceCall) takeLocked(size int) bool {
 		p.transit.Add(bytes)
 		return true
 	case p.transit.Held() < fewUnansweredBytes:
+		// A call with little in flight may use the whole budget. Beyond that, it gets only spare memory.
 		return p.bytes+size <= maxUnansweredBytes && p.transit.Take(bytes) == nil
 	}
 	return p.bytes+size <= maxUnansweredBytes && p.transit.TakeSpare(bytes)
@@ -382,8 +388,8 @@ func (p *produceCall) noteResult(number uint64, size int, ack *client.Ack, err e
 	signal(p.wake)
 }
 
-// failLocked ends the call because of one record. If several fail, the client learns of the first one that may be
-// stored, or else of the first one.
+// failLocked ends the call because of one record. If several records fail, the client learns of one. An unknown outcome
+// takes precedence, because that record may be stored. Among equals, the lowest number wins.
 func (p *produceCall) failLocked(number uint64, err error) {
 	p.ended = true
 	unknown := errors.Is(err, client.ErrUnknownOutcome)

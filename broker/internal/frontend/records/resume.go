@@ -64,20 +64,26 @@ func (s *Service) resume(
 			p.StreamId = found.ID
 		case p.ValidTime == nil, p.Stream == "": // nothing but the ID identifies the stream
 		case byID != nil && byID.Name == p.Stream: // the ID is right
-		case byName != nil && (byID != nil || p.StreamId >= state.NextStream): // the ID is from another cluster
+		case byName != nil && (byID != nil || p.StreamId >= state.NextStream):
+			// Here the ID belongs to another stream, or has not been assigned. So it comes from another cluster, and
+			// the name decides.
 			p.StreamId = byName.ID
-		case byID != nil: // here the ID belongs to another stream, and no stream has the name
+		case byID != nil:
+			// The ID belongs to another stream here, and no stream has the name. The position is dropped.
 			continue
 		}
 		out = append(out, client.Position{Stream: p.Stream, StreamID: p.StreamId, Partition: p.Partition, Offset: p.Offset})
 
 		// Check the position against a restore.
 		switch st := state.Streams[p.StreamId]; {
-		case p.ValidTime == nil, p.Offset == 0: // it cannot be checked, or it skips nothing
+		case p.ValidTime == nil, p.Offset == 0:
+			// A position without a time cannot be checked, and one at offset 0 skips nothing.
 		case st == nil, st.Deleted != 0, int(p.Partition) >= len(st.Partitions), !env.Overlaps(st, filter):
 			// This node may lag, or the stream may return. The subscription then checks the position.
 			out[len(out)-1].StreamCreated = p.StreamCreateTime.AsTime().UnixMilli()
 		case st.FromBackup() && st.Created >= s.LocalValidTime(p).AsTime().UnixMilli():
+			// The position is older than a restore that is still running. It can be checked only when the restore has
+			// ended.
 			return nil, &wire.Error{
 				Code:       wire.CodeOverloaded,
 				Bits:       wire.ErrorRetriable,
@@ -93,6 +99,7 @@ func (s *Service) resume(
 			}
 		}
 	}
+	// Most checks end quickly. Waiting for them briefly spares opening the subscription twice.
 	waiting, cancel := context.WithTimeout(ctx, checkWait)
 	defer cancel()
 	for _, p := range out {
@@ -155,6 +162,7 @@ func (c *checks) finish(k *check, first uint64) {
 	if first == k.saved.Offset {
 		delete(c.unconfirmed, partitionKey{stream: k.saved.StreamId, partition: k.saved.Partition})
 	} else if c.interrupt != nil {
+		// The position has to move back. The check stays in unconfirmed until applyResults has moved it.
 		c.interrupt(errYield)
 	}
 	close(k.done)
@@ -200,6 +208,7 @@ func (c *checks) watch(ctx context.Context) (context.Context, context.CancelCaus
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	ctx, c.interrupt = context.WithCancelCause(ctx)
+	// A check may have ended before this subscription had a context to interrupt.
 	for _, k := range c.unconfirmed {
 		if k.firstUnread < k.saved.Offset {
 			c.interrupt(errYield)

@@ -67,14 +67,15 @@ func (s *shares) recordTicket(action auth.Action, request proto.Message) *ticket
 // enter counts the call for a partition. A call beyond the share first waits, for at most maxSilence, until the
 // partition answers another one. A call counts only for its first partition.
 func (t *ticket) enter(stream string, number uint32) error {
-	p := shareKey{stream: stream, number: number, action: t.action}
-	answer, timeout := t.take(p, notAnswered)
+	key := shareKey{stream: stream, number: number, action: t.action}
+	answer, timeout := t.take(key, notAnswered)
 	if answer == nil {
 		return nil
 	}
 	select {
 	case <-answer:
-		t.take(p, justAnswered)
+		// The partition answers, so it is busy and not down. The call may exceed the share.
+		t.take(key, justAnswered)
 		return nil
 	case <-time.After(timeout):
 	}
@@ -99,22 +100,22 @@ const (
 
 // take counts the call if it fits into the share, or if the partition has just answered. Otherwise it returns a channel
 // that the partition's next answer closes, and how long to wait for that.
-func (t *ticket) take(p shareKey, answered bool) (answer <-chan struct{}, timeout time.Duration) {
+func (t *ticket) take(key shareKey, answered bool) (answer <-chan struct{}, timeout time.Duration) {
 	s := t.shares
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if t.ended || t.partition != (shareKey{}) {
-		return nil, 0
+		return nil, 0 // the call is over, or is counted already
 	}
-	held := s.held[p]
+	held := s.held[key]
 	if held == nil {
 		held = &share{silentSince: time.Now()}
-		s.held[p] = held
+		s.held[key] = held
 	}
 	fits := s.memory.State.PartitionMayTake(held.state, memory.CallBytes) &&
 		s.memory.Transit.PartitionMayTake(held.transit, t.transit)
 	if fits || answered {
-		t.partition = p
+		t.partition = key
 		held.state += memory.CallBytes
 		held.transit += t.transit
 		return nil, 0
@@ -129,6 +130,8 @@ func (t *ticket) take(p shareKey, answered bool) (answer <-chan struct{}, timeou
 		return held.nextAnswer, 0
 	}
 	held.delayed += t.transit
+	// The wait is counted from the partition's last answer. Once the partition has been silent for maxSilence, calls
+	// beyond the share are refused at once.
 	return held.nextAnswer, maxSilence - time.Since(held.silentSince)
 }
 
@@ -140,7 +143,7 @@ func (t *ticket) leave(answered bool) {
 	t.ended = true
 	held := s.held[t.partition]
 	if held == nil {
-		return
+		return // the call has never entered a share
 	}
 	if answered {
 		if held.nextAnswer != nil {
@@ -153,6 +156,7 @@ func (t *ticket) leave(answered bool) {
 	held.state -= memory.CallBytes
 	held.transit -= t.transit
 	if held.state == 0 {
+		// Every call holds CallBytes of state, so this was the last call.
 		delete(s.held, t.partition)
 	}
 }

@@ -19,7 +19,7 @@ import (
 // worker is a ConsumeStream that shares the records of a work queue with others. The caller answers each record.
 //
 // The credit of the feed is how many records the caller may have in addition to those that it has. worker takes a
-// record from the queue only if there is credit, so that no record waits here while another program could process it.
+// record from the queue only if there is credit, so that no record waits here while another worker could process it.
 type worker struct {
 	queue   *client.Queue
 	transit *memory.Account // the memory of the unanswered deliveries
@@ -106,6 +106,7 @@ func (w *worker) read(ctx context.Context, f *feed) {
 			continue
 		}
 		rec := RecordOf(&d.Record)
+		// The delivery is kept until its answer, which does not need the value.
 		d.Value = nil
 		d.Record = d.Clone() // without the memory that the record shares with others
 		lastErr = w.transit.Take(sizeOfDelivery(&d))
@@ -175,7 +176,7 @@ func (w *worker) answer(a *logv1.Answer, f *feed) error {
 		d.Reject(o.Reject)
 	case *logv1.Answer_Extend:
 		d.Extend(o.Extend.AsDuration())
-		return nil
+		return nil // the delivery stays unanswered, so it returns no credit
 	default:
 		return calls.BadField("answers.outcome",
 			"an answer says what has become of the record: done, retry, reject or extend")
@@ -188,8 +189,8 @@ func (w *worker) answer(a *logv1.Answer, f *feed) error {
 
 func (w *worker) changed() string { return w.queue.Changed() }
 
-// leave fails the oldest unanswered delivery if the caller has gone without closing its direction: that record may
-// have crashed it. The later ones go back as untried.
+// leave fails the oldest unanswered delivery if the caller has gone without closing its direction, because that record
+// may have crashed the caller. The later deliveries go back to the queue as untried.
 func (w *worker) leave(clientLost bool) {
 	defer w.queue.Close()
 	w.mu.Lock()
