@@ -108,6 +108,7 @@ const minArrival = 8 << 10
 // Receive reads and decodes the next request. take is gRPC's function that receives a message. late is a ticker, or
 // nil: between two of its ticks, minArrival bytes of the request must arrive.
 func (c *Call) Receive(ctx context.Context, take func(any) error, request proto.Message, late <-chan time.Time) error {
+	// The handler asks for the next request, so it is done with the previous one.
 	c.transit.Add(-c.requestBytes)
 	c.requestBytes = 0
 	select {
@@ -118,7 +119,9 @@ func (c *Call) Receive(ctx context.Context, take func(any) error, request proto.
 	c.window.noteHandlerWaits()
 	var b Body
 	taken := make(chan error, 1)
-	go func() { taken <- take(&b) }() // ends with the call at the latest
+	// take blocks, and await has to watch for refusals and stalls meanwhile. The goroutine ends with the call at the
+	// latest.
+	go func() { taken <- take(&b) }()
 	defer c.endRequest()
 	err := c.await(ctx, taken, late)
 	if err != nil {
@@ -249,10 +252,13 @@ func (h StatsHandler) HandleRPC(ctx context.Context, s stats.RPCStats) {
 	switch s := s.(type) {
 	case *stats.InPayload:
 		c := CallOf(ctx)
+		// gRPC has assembled the request, so the charge for its frames ends. Receive charges the request itself.
 		c.transit.Add(-int64(s.WireLength) - frameBytes*c.frames.Swap(0))
 		c.window.noteTaken(int64(s.WireLength))
 	case *stats.OutPayload:
 		c := CallOf(ctx)
+		// The answer was charged at its uncompressed size. The meter releases the bytes that are written, so the charge
+		// must match the compressed size.
 		c.transit.Add(int64(s.CompressedLength - s.Length))
 		c.queued.Add(int64(s.WireLength))
 	}

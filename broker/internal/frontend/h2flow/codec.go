@@ -7,13 +7,13 @@ import (
 )
 
 // A request that does not decode is the caller's mistake. gRPC would answer it as INTERNAL, as if the node had failed,
-// and would not ask an interceptor. So codec takes the requests of our services as bytes, and Call.Receive decodes
-// them.
+// and no interceptor would get the chance to change that code. So codec takes the requests of our services as bytes,
+// and Call.Receive decodes them.
 
 // Body is a request that is not decoded.
 type Body []byte
 
-// codec is the codec of protobuf, which can also take a Body.
+// codec is gRPC's protobuf codec, except that it unmarshals into a Body without decoding.
 type codec struct{ encoding.CodecV2 }
 
 // NewCodec returns the codec for the server.

@@ -78,6 +78,7 @@ func (c *Call) watchLarge() {
 		case othersWait && unfinished && advanced < link.Piece:
 			_ = c.window.meter.Close()
 		case reserved:
+			// The call still holds memory for a large message, so it is checked again.
 			c.watchLarge()
 		}
 	})
@@ -110,6 +111,8 @@ func (c *Call) unpack(ctx context.Context, b Body) (Body, error) {
 	out := bytes.NewBuffer(make([]byte, 0, size+bytes.MinRead))
 	r, err := gzip.NewReader(bytes.NewReader(b))
 	if err == nil {
+		// The size in the trailer is only the client's claim. The limit stops data that inflates beyond the reserved
+		// memory, and the extra byte reveals such data.
 		_, err = out.ReadFrom(io.LimitReader(r, int64(size)+1))
 	}
 	if err != nil || out.Len() != size {

@@ -96,7 +96,8 @@ func (m *Meter) Read(b []byte) (int, error) {
 		}
 	}
 	n, err := m.in.Read(b[:min(len(b), m.inLeft)])
-	// Show the window those of the bytes that belong to requests: they end where the frame's padding begins.
+	// Of the n bytes that were read, b[from:to] are request data. They follow the frame's header, and end where its
+	// padding begins.
 	end := m.inLeft - m.inPadding
 	if from, to := max(0, end-m.inData), min(n, end); from < to {
 		m.inWindow.noteArrived(b[from:to])
@@ -142,7 +143,9 @@ func (m *Meter) nextFrame() error {
 			m.inWindow = &c.window
 			if data < length {
 				m.inPadding = length - data - 1
-				m.grant(stream, int64(length-data)) // padding uses up the client's window, but no position counts it
+				// Padding uses up the client's window, but the window's positions do not count it. So it is granted
+				// back at once.
+				m.grant(stream, int64(length-data))
 			}
 		}
 	}

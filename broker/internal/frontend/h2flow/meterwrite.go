@@ -54,7 +54,9 @@ func (m *Meter) Write(b []byte) (int, error) {
 	lastBoundary := -1 // the last position between two frames
 	for at := 0; at < len(b); {
 		if n := min(len(b)-at, o.left); n > 0 { // within a payload
-			if o.isUpdate { // gRPC's own update must not open the client's window
+			if o.isUpdate {
+				// gRPC's own update must not open the client's window. The frame's header may be written already, so
+				// the frame stays, with the smallest increment.
 				b = slices.Concat(b[:at], minUpdate[len(minUpdate)-o.left:][:n], b[at+n:])
 			}
 			at += n
@@ -71,12 +73,14 @@ func (m *Meter) Write(b []byte) (int, error) {
 			lastBoundary = at
 		}
 	}
-	if lastBoundary >= 0 { // insert the node's own window updates
+	if lastBoundary >= 0 {
+		// The node's own window updates can only go between two of gRPC's frames.
 		if updates := m.takeGrants(); updates != nil {
 			b = slices.Concat(b[:lastBoundary], updates, b[lastBoundary:])
 		}
 	}
 	n, err := m.Conn.Write(b)
+	// b may have grown by those updates, and a Write must not report more bytes than it was given.
 	return min(n, size), err
 }
 
@@ -116,7 +120,7 @@ func (m *Meter) writeGrants() {
 	m.out.mu.Lock()
 	defer m.out.mu.Unlock()
 	if !m.out.betweenFrames() {
-		return
+		return // granting stays set, and Write sends the grants
 	}
 	if updates := m.takeGrants(); updates != nil {
 		_, _ = m.Conn.Write(updates) // gRPC meets the same error

@@ -127,10 +127,13 @@ func (w *window) renewLocked() {
 	size := int(w.end - w.start - prefixBytes)
 	switch {
 	case awaited && size > OrdinaryBytes && w.announcedEnd < w.end:
+		// The large request is not announced yet. It gets no window until Call has found its memory.
 		w.announcedEnd = w.end
 		w.large <- announced{size: size, compressed: w.prefix[0] != 0}
 	case awaited && w.end > w.granted && size <= OrdinaryBytes:
-		w.grantLocked(w.end + w.size) // a request may be larger than the window
+		// The request is larger than the window. gRPC hands over only complete requests, so without this grant the
+		// handler and the client would wait for each other.
+		w.grantLocked(w.end + w.size)
 	case w.taken+w.size-w.granted > w.size/4: // refill the window once a quarter of it is used up
 		w.grantLocked(w.taken + w.size)
 	}
