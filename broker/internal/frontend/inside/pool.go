@@ -111,6 +111,8 @@ func (p *Pool) join(id auth.Identity, use Use) (*Client, error) {
 	id = issuers.Relayed(id)
 	k := key{id: id, use: use}
 	host := id.Remote.Addr()
+	// The key leaves out the caller's address, so that callers on different connections share a client. The time is
+	// normalized, because keys are compared with ==.
 	k.id.Remote = netip.AddrPort{}
 	k.id.Expires = id.Expires.UTC()
 	if p.PerHost {
@@ -133,7 +135,7 @@ func (p *Pool) join(id auth.Identity, use Use) (*Client, error) {
 	}
 	others := len(p.open[k])
 	if !p.PerHost && (others >= maxHostClients || (others > 0 && p.memoryIsShort())) {
-		// The new client serves all further hosts.
+		// The credential has enough clients. One without an address serves all further hosts.
 		id.Remote = netip.AddrPort{}
 	}
 	c := &Client{
@@ -219,6 +221,7 @@ func (c *Client) Release() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	c.callers--
+	// A client that is no longer in the pool is already being closed.
 	if c.callers > 0 || !slices.Contains(p.open[c.key], c) {
 		return
 	}
@@ -228,6 +231,8 @@ func (c *Client) Release() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if c.idle == idle {
+			// The client has stayed idle. Stopping the timer is not enough, because it may fire while a new caller
+			// holds the lock.
 			c.removeLocked()
 		}
 	})
