@@ -134,7 +134,8 @@ func (a *acceptor) refuseWithSpare(cause error) {
 	a.warn("out of file descriptors, connections are refused: raise the process's limit of open files", cause)
 	if a.spare == nil {
 		a.port.CountUnserved(nil, cause)
-		// A refused connection or another file has the spare descriptor; new connections wait in the kernel's queue.
+		// A refused connection or another file has taken the spare descriptor. New connections wait in the kernel's
+		// queue, while the acceptor closes the refused ones to get a descriptor back.
 		a.port.Pause(AcceptPause)
 		a.closeRefused()
 		a.openSpare()
@@ -183,6 +184,7 @@ func (a *acceptor) refuse(c sys.Conn, value uint64, detail wire.Detail, why stri
 	}
 	sendRefusal := func(first []byte) bool {
 		if a.port.MayBeKafka(first) {
+			// A Kafka client could not read a native error frame.
 			return false
 		}
 		_ = c.SetWriteDeadline(time.Now().Add(time.Second))

@@ -68,7 +68,8 @@ func (all *idleConns) closeOldest() {
 		if first := all.oldest.Front(); first != nil && time.Since(first.Value.(idleConn).since) >= minIdle {
 			d := all.oldest.Remove(first).(idleConn).conn
 			d.idle = nil
-			go d.Close() // TLS writes a last message
+			// Closing a TLS connection writes a last message, which may block while the lock is held.
+			go d.Close()
 		}
 	}
 }
