@@ -286,10 +286,13 @@ func (q *Search) merge(scans []*scan) *Found {
 		out.Losses = append(out.Losses, sc.losses...)
 		switch {
 		case len(sc.hits) > 0 && q.Backward:
+			// Hits that did not fit are read again by the next page. A backward page reads below its offset, hence the
+			// + 1.
 			out.Next[sc.number] = sc.hits[0].Offset + 1
 		case len(sc.hits) > 0:
 			out.Next[sc.number] = sc.hits[0].Offset
 		case sc.start >= sc.end:
+			// The scan has passed all offsets, so the next page leaves this partition out.
 		case q.Backward:
 			out.Next[sc.number] = sc.end
 		default:
@@ -368,6 +371,7 @@ func (sc *scan) forward(ctx context.Context) error {
 			return err
 		}
 		if room := sc.Limit - len(sc.hits); len(records) > room {
+			// The page is full. The scan stops at the first hit that does not fit, so that the next page finds it.
 			next = records[room].Offset
 			records = records[:room]
 		}
@@ -396,6 +400,8 @@ windows:
 		sc.largeRecords = 0
 		for at := begin; at < sc.end; {
 			if sc.largeRecords >= largeInWindow || (sc.largeRecords > 0 && sc.pastDeadline()) {
+				// The window has too many large records to read to its end. Its hits are dropped, and the scan starts
+				// again with one offset.
 				window = 1
 				continue windows
 			}
@@ -412,6 +418,8 @@ windows:
 		}
 		sc.end = begin
 		if len(newest) == room {
+			// The page is full, and older hits of this window may have been dropped. The next page continues below the
+			// oldest hit that was kept.
 			sc.end = newest[0].Offset
 		}
 		// After a recovery, a log has a huge range of offsets without records. Find its start instead of reading
@@ -481,7 +489,8 @@ func (sc *scan) skipLoss(from uint64, err error) (end uint64, lost bool) {
 	loss := Loss{Partition: sc.number, End: e.Value, Message: e.Message, from: from}
 	if i := slices.IndexFunc(sc.losses, func(l Loss) bool { return l.End == loss.End }); i < 0 {
 		sc.losses = append(sc.losses, loss)
-	} else if from < sc.losses[i].from { // the message names the offsets from there on
+	} else if from < sc.losses[i].from {
+		// The scan has met the same loss at a lower offset. This message covers more of it.
 		sc.losses[i] = loss
 	}
 	return loss.End, true
@@ -521,6 +530,7 @@ func mergeFetched(a, b *client.Fetched) *client.Fetched {
 	if a == nil {
 		return b
 	}
+	// Beyond the lower Next, only one filter was read. Those records are dropped, and the next fetch reads them again.
 	a.Next = min(a.Next, b.Next)
 	both := slices.DeleteFunc(slices.Concat(a.Records, b.Records), func(r client.Record) bool { return r.Offset >= a.Next })
 	slices.SortFunc(both, func(x, y client.Record) int { return cmp.Compare(x.Offset, y.Offset) })

@@ -91,6 +91,8 @@ func (w *watch) poll(ctx context.Context) {
 		}
 		latest := w.readLayout()
 		w.mu.Lock()
+		// After ctx has ended, a new first caller may have started another poller. This one must not overwrite its
+		// layout.
 		if ctx.Err() == nil && !latest.equal(w.layout) {
 			w.layout = &latest
 			close(w.changed)
