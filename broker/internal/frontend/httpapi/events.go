@@ -113,7 +113,8 @@ func followRequest(x *exchange) (r *logv1.ConsumeStreamRequest, err error) {
 // does not read cannot hold up the call or a node that stops.
 func (e *eventStream) attach(call context.Context) {
 	e.call = call
-	e.w.Header().Set("Connection", "close") // the deadline must not meet a later request
+	// The short write deadline stays on the connection, so a later request must not reuse it.
+	e.w.Header().Set("Connection", "close")
 	context.AfterFunc(call, func() { _ = e.conn.SetWriteDeadline(time.Now().Add(finalWriteTimeout)) })
 }
 
@@ -157,6 +158,7 @@ func (e *eventStream) send(r *logv1.ConsumeStreamResponse) error {
 			}
 			fields = fmt.Appendf(nil, "event: gap\ndata: %s", jsonLine(gap))
 		case !e.ready:
+			// This is the first report of positions. From now on, the client has an id with which it can continue.
 			e.readyTimer.Stop()
 			e.position = r.Positions
 			e.ready = true
@@ -200,7 +202,9 @@ func (e *eventStream) event(fields func([]byte) []byte) error {
 	e.start()
 	for piece := range slices.Chunk(b, writePiece) {
 		e.allowTime(len(piece))
-		if e.call.Err() != nil { // checked after allowTime, which may have replaced the deadline that attach has set
+		if e.call.Err() != nil {
+			// The context is checked after allowTime, which may have replaced the short deadline that attach sets when
+			// the call ends.
 			_ = e.conn.SetWriteDeadline(time.Now().Add(finalWriteTimeout))
 			partlyWritten := &piece[0] != &b[0]
 			e.broken = partlyWritten // the client would take a further event for the rest of this one

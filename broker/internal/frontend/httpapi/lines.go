@@ -126,6 +126,7 @@ func (u *upload) parse(from io.Reader, held *memory.Account) (err error) {
 	var chunk []byte
 	size := 0 // of the records in chunk
 	ids := 0  // records with an id
+	// The loop condition sees the error of ReadBytes, so the loop ends after the last line, at io.EOF.
 	for number := 1; err == nil; number++ {
 		var text []byte
 		text, err = in.ReadBytes('\n') // from limits the length
@@ -153,6 +154,8 @@ func (u *upload) parse(from io.Reader, held *memory.Account) (err error) {
 			}
 		}
 		request := &logv1.ProduceStreamRequest{Messages: []*logv1.Message{m}}
+		// Concatenated protobuf messages decode as one message with all their list elements. So a chunk decodes as one
+		// request.
 		chunk, err = proto.MarshalOptions{}.MarshalAppend(chunk, request)
 		if err != nil {
 			return malformed("line %s: %v", prose.Count(number), err)
@@ -207,7 +210,7 @@ func (u *upload) parseLine(text []byte, number int) (*logv1.Message, error) {
 	}
 	out := &logv1.Message{Subject: m.Subject, Key: m.Key, Value: m.Value, Id: m.ID}
 	if given.Subject != "" {
-		out.Subject = ""
+		out.Subject = "" // Recv sets the subject, so the chunks need not repeat it
 	}
 	if !m.Time.IsZero() {
 		out.Time = timestamppb.New(m.Time)
