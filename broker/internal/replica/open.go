@@ -188,18 +188,18 @@ func (rs *Replicas) startPartition(
 	for _, found := range data.Recovered().Damaged {
 		rs.FoundDamage(p, found)
 	}
-	p.Count = rs.Metrics.Stream(st.Name)
-
-	cfg := rs.raftConfig(p, st, data, stable, log)
 	isNew := data.Bounds().Last == 0
-	switch {
-	case rs.Clustered:
-		if isNew && !rs.CaughtUp.Load() {
-			return nil, errors.Join(errNotCaughtUp, data.Close())
-		}
-		rs.configureReplication(&cfg, p, meta, isNew)
-	case len(meta.Nodes) > 1: // the partition has other replicas, but this node cannot reach any peer
+	if rs.Clustered && isNew && !rs.CaughtUp.Load() {
+		return nil, errors.Join(errNotCaughtUp, data.Close())
+	}
+	if !rs.Clustered && len(meta.Nodes) > 1 { // the partition has other replicas, but this node cannot reach any peer
 		return nil, errors.Join(peer.ErrNoSecret, data.Close())
+	}
+
+	p.Count = rs.Metrics.Stream(st.Name)
+	cfg := rs.raftConfig(p, st, data, stable, log)
+	if rs.Clustered {
+		rs.configureReplication(&cfg, p, meta, isNew)
 	}
 	p.Raft, err = raft.StartPartition(cfg)
 	if err != nil {
