@@ -8,7 +8,7 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
-// A stream moves between two clusters through these roles, which need format 21:
+// A stream moves between two clusters through these roles:
 //
 //	ordinary  -> ReadOnly   a planned move or a failback stops it; it can become ordinary again
 //	ReadOnly  -> standby    a Mirror of the stream that has taken over
