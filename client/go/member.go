@@ -94,18 +94,18 @@ func (c *Client) newMember(
 		Rebalance: cmp.Or(cfg.rebalanceTimeout, cfg.session, defaultSession),
 	}
 	return &member{
-		c:         c,
-		window:    int64(cfg.window),
-		room:      roomFor(ctx, cfg.fixedWindow),
-		memory:    frameMemory{link.MemoryOf(ctx)},
-		joinAll:   cfg.joinAll,
-		firstJoin: cfg.join,
-		request:   ask,
-		stored:    cfg.settings,
-		parts:     make(map[partitionKey]*memberPart),
-		wake:      make(chan struct{}, 1),
-		done:      make(chan struct{}),
-		changed:   make(chan struct{}),
+		c:          c,
+		window:     int64(cfg.window),
+		room:       roomFor(ctx, cfg.fixedWindow),
+		memory:     frameMemory{link.MemoryOf(ctx)},
+		joinAll:    cfg.joinAll,
+		firstJoin:  cfg.join,
+		request:    ask,
+		definition: cfg.settings,
+		parts:      make(map[partitionKey]*memberPart),
+		wake:       make(chan struct{}, 1),
+		done:       make(chan struct{}),
+		changed:    make(chan struct{}),
 	}, nil
 }
 

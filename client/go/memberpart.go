@@ -20,11 +20,11 @@ type memberPart struct {
 	session         *memberSession // nil: none at present
 	opening         bool
 	openBegan       time.Time // when it last began to open a session
-	waitingSince    time.Time // since when mayJoinLocked has returned false
+	waitingSince    time.Time // since when chooseJoinModeLocked has returned false
 	gone            bool      // the partition does not exist any more
 	join            wire.Join // how the next CONSUME joins
 	leaderCommitted uint64    // the committed offset, as last reported by a leader
-	storedBy        uint64    // all records below leaderCommitted were stored by this time, Unix ms
+	committedTime   uint64    // all records below leaderCommitted were stored by this time, Unix ms
 	consumerID      uint64    // the consumer that leaderCommitted belongs to; see wire.Stored
 	afterWaiting    bool      // its last CONSUME named a consumer that was created before any stream matched (waiting.go)
 

@@ -48,9 +48,9 @@ func (p *memberPart) openOn(cn *conn) error {
 		m.mu.Unlock()
 		return m.err
 	}
-	if !p.mayJoinLocked() {
+	if !p.chooseJoinModeLocked() {
 		m.mu.Unlock()
-		return errStoredUnknown
+		return errDefinitionUnknown
 	}
 	cn.mu.Lock()
 	limit := cn.welcome.CreditLimit
@@ -81,7 +81,7 @@ func (p *memberPart) openOn(cn *conn) error {
 	}
 	s.live = true
 	p.session = s
-	q := p.consumeLocked(uint64(own.granted))
+	q := p.prepareConsumeLocked(uint64(own.granted))
 	cn.out.add(q.AppendTo(nil, s.corr)) // under the lock, so that an UNSUBSCRIBE comes after it
 	m.mu.Unlock()
 	defer s.addPendingCalls(-1)
@@ -158,7 +158,7 @@ func (s *memberSession) frame(cn *conn, f wire.Frame, own *buffer) error {
 		if err := stored.Decode(f.Body); err != nil || !s.live {
 			return err
 		}
-		s.storedLocked(&stored)
+		s.handleStoredLocked(&stored)
 		return nil
 	case f.Op == wire.OpSettled:
 		var settled wire.Settled
@@ -235,7 +235,7 @@ func (s *memberSession) noteRunsLocked(d *delivered) {
 		rest = more
 	}
 	s.end = max(s.end, d.header.Next)
-	s.p.storedBy = max(s.p.storedBy, uint64(s.newest))
+	s.p.committedTime = max(s.p.committedTime, uint64(s.newest))
 }
 
 // consumedLocked sends a CONSUMED: a commit, or the outcome for records of a queue.

@@ -20,7 +20,7 @@ func (c *subscribeConfig) from() wire.Start {
 	return wire.Start{From: wire.FromNext}
 }
 
-// continues reports whether the application may have read records before those of the subscription.
+// continues reports whether the application continues earlier reading: it gives saved positions, or an offset above 0.
 func (c *subscribeConfig) continues() bool {
 	return len(c.positions) > 0 || continuesAt(c.from())
 }
@@ -39,16 +39,17 @@ func (s *Subscription) startAt(key partitionKey, stream string, offset uint64) *
 	return s.positions.add(key, stream, offset)
 }
 
-// resolveStart finds the offset at which to begin in each existing partition. It does this only once. When the
-// subscription continues after a lost connection, "next", "last" or a time would mean another record, and a given offset
-// is meant for the one partition that exists now. Partitions that are created later are read from their first record.
+// resolveStart finds the offset at which to begin in each existing partition. It runs only once, and after a lost
+// connection the subscription uses these offsets. Sending the start again would be wrong: "next", "last" or a time
+// would mean another record by then, and a given offset is meant only for the one partition that exists now. Partitions
+// that are created later are read from their first record.
 func (s *Subscription) resolveStart(ctx context.Context) error {
 	top, err := s.c.describe(ctx, wire.Metadata{Select: wire.SelectFilter, Name: s.filter})
-	goodEnough := top != nil && s.start.From == wire.FromFirst // for FromFirst, the answer of any node will do
+	anyAnswerSuffices := top != nil && s.start.From == wire.FromFirst // FromFirst needs no answers from the leaders
 	switch {
 	case errors.Is(err, ErrUnknownStream):
 		top = new(wire.Topology) // no stream matches yet
-	case err != nil && !goodEnough:
+	case err != nil && !anyAnswerSuffices:
 		return err
 	}
 	var begin []startPoint // for the partitions without a saved position
@@ -75,8 +76,8 @@ func (s *Subscription) resolveStart(ctx context.Context) error {
 	}
 	for _, at := range begin {
 		if s.start.From == wire.FromFirst {
-			// The node begins at its log start. Retention may have moved it, and the records removed since then are not
-			// missing.
+			// Unlike startAt, leave s.received unset, so that SUBSCRIBE names no offset and the node begins at its log
+			// start. Retention may have moved that past at.offset, and the records in between must not count as missed.
 			s.positions.add(at.key, at.stream, at.offset)
 		} else {
 			s.startAt(at.key, at.stream, at.offset)
@@ -121,6 +122,7 @@ func (s *Subscription) findStart(ctx context.Context, at *startPoint) error {
 	p := &at.info
 	switch {
 	case s.start.From == wire.FromFirst, slices.Contains(s.successors, at.key):
+		// A successor is a partition of a new stream that has the name of one in a saved position. All of it is unread.
 		at.offset = p.Start
 		return nil
 	case s.start.From == wire.FromOffset:

@@ -23,7 +23,7 @@ func (m *member) declareWaiting(ctx context.Context) error {
 	if m.id != 0 {
 		p.join = wire.JoinAdded
 	}
-	q := p.consumeLocked(0)
+	q := p.prepareConsumeLocked(0)
 	m.mu.Unlock()
 	frames, err := cn.call(ctx, q.AppendTo)
 	if errors.Is(err, ErrNotLeader) {
@@ -55,7 +55,7 @@ func (m *member) declareAgainLocked() {
 	if m.joined {
 		return
 	}
-	m.stored = m.request.Config
+	m.definition = m.request.Config
 	m.id = 0
 	m.revision = 0
 	for _, p := range m.parts {
