@@ -3,6 +3,25 @@
 // A change asks the leaders for what only they know, such as members and offsets (survey.go). It then proposes one
 // command, which fails if the consumer has changed meanwhile. The leaders follow the catalog by themselves, so a
 // partition that is down gets the change when it returns.
+//
+// # ID and revision
+//
+// One counter numbers all changes of consumers, and definitions.Table.Last is its newest value. A consumer's ID is the
+// number of the change that created it, and its revision is that of its last change. So the two are equal until the
+// first change, and a consumer that is created again under the same name has another ID. A member learns both from
+// STORED, and sends them with each later CONSUME. The ID tells whether its consumer still exists. A revision above
+// Table.Last tells that this node's catalog is behind.
+//
+// # Join modes
+//
+// A member joins each partition with a CONSUME, whose mode (wire.Join) says what the join may change:
+//
+//	JoinDeclare  the member starts: it creates the consumer, or changes its filters and settings
+//	JoinAdded    the member is new in this partition: it creates a missing consumer, but changes no setting
+//	JoinAgain    the member was in this partition before, for example at an earlier leader: it changes no setting
+//
+// A member with JoinAgain or an ID is running. It creates its consumer again if that has expired, but not if a client
+// has removed it. client/go/declare.go chooses the mode, and admit in join.go applies these rules.
 package define
 
 import (

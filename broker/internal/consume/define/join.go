@@ -15,11 +15,14 @@ import (
 	"github.com/tidewire/tidewire/proto/wire"
 )
 
+// This file admits members to their consumers. The package comment explains the join modes, the ID and the revision.
+
 // rejoinTimeout is how long a join waits for the catalog's leader, if the node's own copy of the catalog admits it.
 const rejoinTimeout = time.Second
 
-// Prepare decides without blocking whether a member can join its consumer as it is. It refuses only what no newer
-// catalog would allow. It implements consume.Definer.
+// Prepare decides without blocking whether a member can join its consumer as it is. If so, it sets q.ID and returns
+// true. False without an error means that Configure has to decide. This node's catalog may be out of date, so Prepare
+// also leaves to Configure each refusal that a newer catalog could lift. It implements consume.Definer.
 func (d *Definer) Prepare(p *consume.Partition, q *wire.Consume, who consume.Applicant) (ready bool, err error) {
 	if v := natsConsumer(p, q.Consumer); v != nil {
 		return prepareNATS(p, v, q, who)
@@ -34,10 +37,11 @@ func (d *Definer) Prepare(p *consume.Partition, q *wire.Consume, who consume.App
 		return false, err
 	case c == nil && err == nil: // Configure has to create or change the consumer
 		return false, d.peers.CheckRoom(part.Stream(), part.Number)
-	case c == nil, q.Revision > table.Last, returnsAfterExpiry(c, q), !p.Follows(c.Name):
-		// Configure has to decide, because it can wait: a newer catalog may lift the refusal, the client knows a newer
-		// revision than this node, its offset has to be resumed, or the partition is behind the catalog.
-		return false, nil
+	case c == nil, // admit has refused the member, but a newer catalog may admit it
+		q.Revision > table.Last,  // the member knows a change that this node's catalog lacks
+		returnsAfterExpiry(c, q), // the member's committed offset has to be stored first
+		!p.Follows(c.Name):       // the partition may be behind the catalog
+		return false, nil // each of these needs a wait, and only Configure may block
 	default:
 		q.ID = c.ID
 		return true, nil
@@ -48,7 +52,9 @@ func (d *Definer) Prepare(p *consume.Partition, q *wire.Consume, who consume.App
 // has the permissions for q.
 func checkPartition(p *replica.Partition, q *wire.Consume, who consume.Applicant) error {
 	wants := consume.ScopeOf(&q.Config)
-	if q.Join != wire.JoinDeclare { // its settings count only if it creates the consumer
+	if q.Join != wire.JoinDeclare {
+		// This member changes no setting, so check only that it may read its filters, and not its dead-letter subject.
+		// If it has to create the consumer, declaration.merge checks the rest.
 		*wants = wants.ToLook()
 	}
 	err := p.CheckLeads()
@@ -73,7 +79,7 @@ func (d *Definer) Configure(ctx context.Context, p *consume.Partition,
 		return "", err
 	}
 	c, err := d.admitConfirmed(ctx, p, q, who)
-	if c == nil && err == nil {
+	if c == nil && err == nil { // q has to create or change the consumer
 		release := d.names.Claim(q.Consumer)
 		// Another request may have declared the consumer meanwhile.
 		c, err = admit(d.Catalog.State().Consumers, part.Stream(), q, who)
@@ -83,7 +89,7 @@ func (d *Definer) Configure(ctx context.Context, p *consume.Partition,
 		}
 		release()
 	}
-	if err == nil && c == nil {
+	if err == nil && c == nil { // the declaration has succeeded, but no consumer of this name reads the stream now
 		err = errChanged(q.Consumer)
 	}
 	if err == nil {
@@ -99,7 +105,7 @@ func (d *Definer) Configure(ctx context.Context, p *consume.Partition,
 }
 
 // admitConfirmed catches up with the catalog's leader, and then calls admit. If the catalog has no majority, it still
-// admits a member that the node's own copy admits.
+// admits a member that the node's own copy of the catalog admits. Its results mean the same as those of admit.
 func (d *Definer) admitConfirmed(ctx context.Context, p *consume.Partition, q *wire.Consume,
 	who consume.Applicant) (*definitions.Consumer, error) {
 	// The first, short wait is enough for a member that the node's own copy admits. A refusal is final only with a
@@ -111,7 +117,9 @@ func (d *Definer) admitConfirmed(ctx context.Context, p *consume.Partition, q *w
 		if confirmed {
 			p.NoteConfirmed()
 		}
-		if err := p.AwaitCatalog(ctx, q.Consumer); err != nil { // its copy may have to be imported
+		// The partition may store a consumer with this name that the catalog does not know yet (import.go). Wait until
+		// the two agree, or admit would take that consumer for missing.
+		if err := p.AwaitCatalog(ctx, q.Consumer); err != nil {
 			return nil, err
 		}
 		table := d.Catalog.State().Consumers
@@ -126,16 +134,20 @@ func (d *Definer) admitConfirmed(ctx context.Context, p *consume.Partition, q *w
 			"`tidewire why` shows an administrator the cause", q.Consumer)
 }
 
-// admit returns the consumer that q can join without changing it. nil without an error means that q has to declare it:
-// to create the consumer, or to change its settings.
+// admit decides whether q can join its consumer without changing it. It has three results:
+//
+//   - a consumer: q can join that consumer as it is.
+//   - an error: q is refused.
+//   - neither: q has to declare the consumer first, to create it or to change it.
 //
 // A running member is one that has joined before, for example at an earlier leader. It never changes the settings, and
 // may have fewer filters than the consumer has by now.
 func admit(table *definitions.Table, st *catalog.Stream, q *wire.Consume,
 	who consume.Applicant) (*definitions.Consumer, error) {
-	reading := table.Reading(q.Consumer, st.ForConsumers())
-	byID := table.Owner(q.Consumer, q.ID)
-	c := cmp.Or(byID, reading)
+	// Consumers of different streams can share a name, so there are two candidates. Usually they are the same.
+	ofStream := table.Reading(q.Consumer, st.ForConsumers()) // the one that reads this stream
+	byID := table.Owner(q.Consumer, q.ID)                    // the one that has or has inherited the member's ID
+	c := cmp.Or(byID, ofStream)
 	running := q.Join == wire.JoinAgain || q.ID != 0
 	returnsWithoutID := running && q.ID == 0
 	cannotExpire := q.Config.Expire == 0
@@ -145,7 +157,7 @@ func admit(table *definitions.Table, st *catalog.Stream, q *wire.Consume,
 		// consumer that cannot expire must have been removed.
 		return nil, errRemoved(q.Consumer)
 	case c == nil:
-		return nil, nil
+		return nil, nil // q has to create the consumer
 	}
 	if err := authorize(who, c); err != nil {
 		return nil, err
@@ -158,9 +170,9 @@ func admit(table *definitions.Table, st *catalog.Stream, q *wire.Consume,
 		return nil, errOtherKind(c.Name, c.Config.Kind)
 	case q.Join != wire.JoinDeclare && !fits:
 		return nil, errOtherFilters(q, c.Config.Filters)
-	case reading == nil: // its consumer has left this stream
+	case ofStream == nil: // the member's consumer has stopped reading this stream
 		return nil, errRemoved(c.Name)
-	case reading != c:
+	case ofStream != c: // another consumer with this name reads the stream
 		return nil, definitions.ErrCollision(c.Name, st.Name)
 	case running:
 		return c, nil
@@ -168,9 +180,11 @@ func admit(table *definitions.Table, st *catalog.Stream, q *wire.Consume,
 	next := mergedSettings(q, &c.Config, who.Intent)
 	next.Filters = c.Config.Filters
 	changes := q.Join == wire.JoinDeclare && consume.Differences(&c.Config, &next) != ""
+	// Even with equal filters and settings, a declaration has work to do in two cases. It adds the streams that match
+	// the filters but were left out (Without), and it records the first use of a consumer from a backup (Restored).
 	needsEdit := len(c.Without) > 0 || c.Restored
 	if !same || changes || needsEdit {
-		return nil, nil
+		return nil, nil // q has to change the consumer
 	}
 	return c, nil
 }
@@ -183,8 +197,8 @@ func wasRemoved(table *definitions.Table, q *wire.Consume) bool {
 // returnsAfterExpiry reports whether q comes from a member whose consumer has expired, and was created again as c. Such
 // a member still knows its committed offset.
 func returnsAfterExpiry(c *definitions.Consumer, q *wire.Consume) bool {
-	replaces := q.ID != 0 && q.ID == c.Revives
-	unchanged := c.Revision == c.ID
+	replaces := q.ID != 0 && q.ID == c.Revives // Revives is the ID of the expired consumer that c replaces
+	unchanged := c.Revision == c.ID            // nobody has changed c since its creation, for example by a seek
 	return q.Committed > 0 && replaces && unchanged
 }
 
