@@ -15,28 +15,28 @@ import (
 )
 
 // The catalog defines consumers, and each partition stores their progress with a copy of the definition. To bind a
-// consumer is to bring that copy up to date. The leader does it in three phases: stepLocked plans a step for a name,
-// resolve computes its offsets, and addLocked turns it into commands.
+// consumer is to bring that copy up to date. The leader does it in three phases: planStepLocked plans a step for a
+// name, resolve computes its offsets, and addLocked turns it into commands.
 //
 // A partition can also have a copy that the catalog does not know, such as one from a backup. The catalog must then
 // import it first (package define). A move is a change of offsets that the catalog stores, such as a seek. A floor is
 // the first unprocessed offset.
 
-// need is the action that makes a partition agree with the catalog about one name.
-type need int
+// action is what makes a partition agree with the catalog about one name.
+type action int
 
 const (
-	needNothing      need = iota
-	needNewerCatalog      // the partition has stored a change that this node's catalog lacks
-	needImport            // the catalog does not know the partition's copy
-	needRemoval           // the partition must remove its copy
-	needBinding           // the partition must store the catalog's definition
+	actionNone         action = iota
+	actionAwaitCatalog        // the partition has stored a change that this node's catalog lacks
+	actionImport              // the catalog does not know the partition's copy
+	actionRemove              // the partition must remove its copy
+	actionBind                // the partition must store the catalog's definition
 )
 
 // step is the plan that brings the consumer with one name up to date in a partition.
 type step struct {
-	need need
-	name string
+	action action
+	name   string
 
 	// The fields below are for binding.
 	definition      *definitions.Consumer // the definition to store
@@ -55,17 +55,17 @@ type step struct {
 	repeats  bool   // processed records after newFloor are redelivered
 }
 
-// stepLocked plans the step for a name, by comparing the partition with the catalog in follower.seen. Progress belongs
-// to its name: a consumer continues whatever progress it finds under that name, unless that was deleted or does not
-// fit.
-func (p *Partition) stepLocked(name string) step {
-	table := p.follower.seen.table
+// planStepLocked plans the step for a name, by comparing the partition with the catalog in catalogSync.seen. Progress
+// belongs to its name: a consumer continues whatever progress it finds under that name, unless that was deleted or does
+// not fit.
+func (p *Partition) planStepLocked(name string) step {
+	table := p.catalogSync.seen.table
 	stored := p.state.Progress(name)
 	if table == nil {
 		return step{}
 	}
-	st := p.follower.seen.stream
-	s := step{need: needBinding, name: name, definition: table.Reading(name, st.ForConsumers()), fresh: stored == nil}
+	st := p.catalogSync.seen.stream
+	s := step{action: actionBind, name: name, definition: table.Reading(name, st.ForConsumers()), fresh: stored == nil}
 	s.reads = s.definition != nil
 	switch {
 	case stored == nil && s.reads: // the consumer is new in this partition
@@ -74,7 +74,7 @@ func (p *Partition) stepLocked(name string) step {
 		return step{}
 	case stored.Revision > table.Last:
 		// Acting on this node's older catalog would undo that change.
-		return step{need: needNewerCatalog}
+		return step{action: actionAwaitCatalog}
 	}
 
 	// Find the consumer of the catalog to which the stored progress belongs: its owner. Progress without a valid ID
@@ -94,29 +94,29 @@ func (p *Partition) stepLocked(name string) step {
 	s.end = stored.End()
 	s.owns = s.definition == owner
 
-	// The first case that applies decides. Unless it changes s.need, the step binds the progress to s.definition.
+	// The first case that applies decides. Unless it changes s.action, the step binds the progress to s.definition.
 	mayStayUnread := stored.Dormant || local
 	switch deleted := table.Deleted(name, id); {
 	case deleted && !s.reads:
 		// The owner is deleted, and no consumer takes its place here.
-		s.need = needRemoval
+		s.action = actionRemove
 	case deleted: // the owner is deleted, and a new consumer has its name
 		s.fresh = true
 	case !s.reads && mayStayUnread:
 		// Dormant progress is kept for its owner, and a local consumer needs no definition.
-		s.need = needNothing
+		s.action = actionNone
 	case s.definition == nil && !scope.Reaches(s.filters, st): // a restore has brought it to a stream that it cannot read
-		s.need = needRemoval
+		s.action = actionRemove
 	case s.definition == nil: // the catalog has no consumer for this progress
-		s.need = needImport
+		s.action = actionImport
 	case stored.Binding == s.binding(): // the copy is up to date
-		s.need = needNothing
+		s.action = actionNone
 	case local: // the catalog's consumer takes over from the local one, unless that would harm a Kafka group
 		if p.displacesKafkaLocked(s.definition, stored) {
-			s.need = needImport
+			s.action = actionImport
 		}
 	case stored.Definition == 0 && p.copyPrevailsLocked(&s, stored): // the copy has never been bound
-		s.need = needImport
+		s.action = actionImport
 	case !s.owns: // the consumer takes over the progress of another one, if that fits
 		dropped := owner != nil && p.hasDropMove(owner, s.appliedRevision)
 		s.fresh = dropped || !s.definition.Continues(&stored.Config, st.ForConsumers())
@@ -128,7 +128,7 @@ func (p *Partition) stepLocked(name string) step {
 // name. It must if its consumer is outdated after the promotion of a standby stream, or has the weaker claim to the
 // stream.
 func (p *Partition) copyPrevailsLocked(s *step, c *consumers.Consumer) bool {
-	seen := p.follower.seen
+	seen := p.catalogSync.seen
 	stale := !s.owns && seen.table.Stale(s.definition, &c.Config, seen.stream.ID)
 	return stale || s.definition.Yields(&c.Config, seen.stream.ForConsumers(), s.owns)
 }
@@ -136,8 +136,8 @@ func (p *Partition) copyPrevailsLocked(s *step, c *consumers.Consumer) bool {
 // displacesKafkaLocked reports whether an import has brought a consumer here whose settings would not suit the Kafka
 // group with its name. Only a client may change a group in that way, so the group becomes a consumer of its own.
 func (p *Partition) displacesKafkaLocked(to *definitions.Consumer, c *consumers.Consumer) bool {
-	st := p.follower.seen.stream.ForConsumers()
-	imported := p.follower.seen.table.Imported[st.ID][c.Name] == to.ID || to.Yields(&c.Config, st, false)
+	st := p.catalogSync.seen.stream.ForConsumers()
+	imported := p.catalogSync.seen.table.Imported[st.ID][c.Name] == to.ID || to.Yields(&c.Config, st, false)
 	serves := to.Config.Kind == c.Config.Kind && !definitions.Widens(to.Config.Filters, c.Config.Filters, st)
 	return p.ofKafkaLocked(c) && imported && !serves
 }
@@ -208,7 +208,7 @@ func (p *Partition) applySteps(steps []*step, elected time.Time) (err error) {
 
 // resolve applies the consumer's new moves to a step, in order, and so computes its offset. It may read the log.
 func (p *Partition) resolve(s *step) error {
-	if s.need != needBinding {
+	if s.action != actionBind {
 		return nil
 	}
 	start := p.part.Start()
@@ -255,7 +255,7 @@ func (p *Partition) resolve(s *step) error {
 	}
 	if s.fresh && !s.reads {
 		// There is no progress to keep, and the consumer does not read the stream: a dormant copy would hold nothing.
-		s.need = needRemoval
+		s.action = actionRemove
 	}
 	return nil
 }
@@ -303,14 +303,14 @@ func (p *Partition) skippedBeforeWiden(s *step, m *definitions.Move, from uint64
 // addLocked adds the commands of a step.
 func (p *Partition) addLocked(s *step) {
 	c := p.state.Progress(s.name)
-	if s.need == needRemoval || s.fresh || s.seeks {
+	if s.action == actionRemove || s.fresh || s.seeks {
 		delete(p.fences, s.name) // a Kafka commit that is under way must not undo the change
 	}
 	switch {
 	case c == nil && !s.fresh: // it was removed meanwhile, so the next step decides
-	case s.need == needRemoval && c != nil:
+	case s.action == actionRemove && c != nil:
 		p.commands.Remove(c.ID)
-	case s.need == needBinding:
+	case s.action == actionBind:
 		if s.seeks && !s.fresh {
 			p.seekLocked(c, p.part.Start(), s.newFloor, !s.repeats)
 		}
@@ -365,7 +365,7 @@ func (p *Partition) currentGroupLocked(name string) *group {
 
 // removedLocked reports whether a client has removed a consumer, so that its members must not create it again.
 func (p *Partition) removedLocked(was *consumers.Consumer) bool {
-	if table := p.follower.seen.table; table != nil && table.Deleted(was.Name, was.Definition) {
+	if table := p.catalogSync.seen.table; table != nil && table.Deleted(was.Name, was.Definition) {
 		return !table.Expired(was.Name, was.Definition, was.Config.Expire)
 	}
 	return p.state.Progress(was.Name) == nil

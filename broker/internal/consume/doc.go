@@ -1,8 +1,9 @@
 // Package consume runs consumer groups and queues at the leader of each partition: their members, who gets which record,
 // and dead letters.
 //
-// Package consumers has the replicated state and its rules. Package define creates and changes consumers in the catalog.
-// NATS consumers, Kafka groups and the queues of redrives are local: only their partitions store them.
+// Package consumers has the replicated state and its rules. Package define creates and changes consumers in the
+// catalog, and its comment explains the join modes and a consumer's ID and revision. NATS consumers, Kafka groups and
+// the queues of redrives are local: only their partitions store them.
 //
 //	the catalog          follow.go decides when a leader follows it, and bind.go how
 //	members              member.go and group.go; ack.go stores their acks and commits in the log of the partition
@@ -21,5 +22,7 @@
 //	silent   a partition or stream for which no leader has answered
 //	move     a change of a consumer's offsets that the catalog stores, such as a seek
 //	dormant  stored progress of a consumer that does not read the stream at present
+//	step     what a leader does to make its partition agree with the catalog about one consumer
+//	mark     what a partition stores for a NATS consumer besides its acks and failures (external.Mark)
 //	note     the settings of a NATS consumer, as the NATS front end has encoded them
 package consume

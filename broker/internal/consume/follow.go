@@ -15,8 +15,8 @@ import (
 // removes their progress, whether they have members or not. One such change is a step. This file decides when the
 // leader takes steps, and bind.go what they do.
 
-// follower tracks how far a leader has followed the catalog. It is not a Raft follower. Partition.mu guards it.
-type follower struct {
+// catalogSync tracks how far a leader has followed the catalog. Partition.mu guards it.
+type catalogSync struct {
 	seen             catalogView     // the version of the catalog for which due is complete
 	due              map[string]bool // the names that may need a step
 	running          bool            // a goroutine runs follow
@@ -60,19 +60,19 @@ func (cs *Consumers) FollowCatalog() {
 
 // followLocked checks what has changed in the catalog, and starts follow if there are steps to take.
 func (p *Partition) followLocked() {
-	f := &p.follower
+	cat := &p.catalogSync
 	p.scanLocked()
-	if f.running || len(f.due) == 0 {
+	if cat.running || len(cat.due) == 0 {
 		return
 	}
 	if len(p.stepsLocked()) > 0 {
-		f.running = p.node.Requests.Go(p.follow)
+		cat.running = p.node.Requests.Go(p.follow)
 	}
 }
 
-// scanLocked brings follower.due up to date.
+// scanLocked brings catalogSync.due up to date.
 func (p *Partition) scanLocked() {
-	f := &p.follower
+	cat := &p.catalogSync
 	var now catalogView
 	if p.leads && p.open && !p.part.Gone.Load() {
 		state := p.node.Catalog.State()
@@ -84,13 +84,13 @@ func (p *Partition) scanLocked() {
 			now = catalogView{table: state.Consumers, stream: st}
 		}
 	}
-	before := f.seen
-	f.seen = now
+	before := cat.seen
+	cat.seen = now
 	switch {
 	case now == before: // nothing has changed
 	case now.table == nil: // this node does not follow the catalog for the partition at present
-		f.due = nil
-		f.wake()
+		cat.due = nil
+		cat.wake()
 	case before.table != nil && before.stream == now.stream: // only consumers have changed
 		for _, name := range p.node.changedNames(before.table, now.table) {
 			p.markIfDueLocked(name)
@@ -125,40 +125,40 @@ func (cs *Consumers) changedNames(from, to *definitions.Table) []string {
 	return last.names
 }
 
-// markIfDueLocked adds a name to follower.due if it needs a step.
+// markIfDueLocked adds a name to catalogSync.due if it needs a step.
 func (p *Partition) markIfDueLocked(name string) {
-	if f := &p.follower; p.stepLocked(name).need != needNothing {
-		if f.due == nil {
-			f.due = make(map[string]bool)
+	if cat := &p.catalogSync; p.planStepLocked(name).action != actionNone {
+		if cat.due == nil {
+			cat.due = make(map[string]bool)
 		}
-		f.due[name] = true
+		cat.due[name] = true
 	}
 }
 
-// stepsLocked returns the steps that the partition can take now, and drops the names that need none from follower.due.
-// No earlier step may be under way.
+// stepsLocked returns the steps that the partition can take now, and drops the names that need none from
+// catalogSync.due. No earlier step may be under way.
 func (p *Partition) stepsLocked() (steps []*step) {
-	f := &p.follower
-	for _, name := range slices.Sorted(maps.Keys(f.due)) {
-		switch s := p.stepLocked(name); s.need {
-		case needNothing:
-			delete(f.due, name)
-		case needNewerCatalog, needImport:
+	cat := &p.catalogSync
+	for _, name := range slices.Sorted(maps.Keys(cat.due)) {
+		switch s := p.planStepLocked(name); s.action {
+		case actionNone:
+			delete(cat.due, name)
+		case actionAwaitCatalog, actionImport:
 			// The partition cannot act before the catalog changes. The name stays due, and Strays reports it.
 			signal(p.node.Strays)
 		default:
 			steps = append(steps, &s)
 		}
 	}
-	f.wake()
+	cat.wake()
 	return steps
 }
 
 // wake wakes the callers of awaitLocked.
-func (f *follower) wake() {
-	if f.done != nil {
-		close(f.done)
-		f.done = nil
+func (cat *catalogSync) wake() {
+	if cat.done != nil {
+		close(cat.done)
+		cat.done = nil
 	}
 }
 
@@ -173,7 +173,7 @@ func (p *Partition) follow() {
 		steps := p.stepsLocked()
 		elected := p.election.since
 		more := len(steps) > 0 && p.node.Ctx.Err() == nil
-		p.follower.running = more
+		p.catalogSync.running = more
 		p.mu.Unlock()
 		if !more {
 			return
@@ -190,14 +190,14 @@ func (p *Partition) AwaitCatalog(ctx context.Context, name string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.syncNameLocked(name)
-	f := &p.follower
+	cat := &p.catalogSync
 	names := []string{name}
 	if name == "" {
 		// Wait only for the names that are due now, so that a stream of later changes cannot prolong the wait.
-		names = slices.Collect(maps.Keys(f.due))
+		names = slices.Collect(maps.Keys(cat.due))
 	}
 	followed := p.awaitLocked(ctx, func() bool {
-		names = slices.DeleteFunc(names, func(name string) bool { return !f.due[name] })
+		names = slices.DeleteFunc(names, func(name string) bool { return !cat.due[name] })
 		return len(names) == 0
 	})
 	switch {
@@ -215,7 +215,7 @@ func (p *Partition) awaitSteps() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.followLocked()
-	p.awaitLocked(p.node.Ctx, func() bool { return !p.follower.running })
+	p.awaitLocked(p.node.Ctx, func() bool { return !p.catalogSync.running })
 }
 
 // awaitLocked releases mu until done returns true, for at most peer.StatusTime. It returns the last result of done.
@@ -225,12 +225,12 @@ func (p *Partition) awaitLocked(ctx context.Context, done func() bool) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, peer.StatusTime)
 	defer cancel()
-	f := &p.follower
+	cat := &p.catalogSync
 	for ctx.Err() == nil && !done() {
-		if f.done == nil {
-			f.done = make(chan struct{})
+		if cat.done == nil {
+			cat.done = make(chan struct{})
 		}
-		woken := f.done
+		woken := cat.done
 		p.mu.Unlock()
 		select {
 		case <-woken:
@@ -246,14 +246,14 @@ func (p *Partition) awaitLocked(ctx context.Context, done func() bool) bool {
 func (p *Partition) NoteConfirmed() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.follower.catalogConfirmed = p.leads
+	p.catalogSync.catalogConfirmed = p.leads
 }
 
 // Follows reports whether a member can join a consumer without waiting for the catalog.
 func (p *Partition) Follows(name string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	current := p.follower.catalogConfirmed || !p.node.Clustered
+	current := p.catalogSync.catalogConfirmed || !p.node.Clustered
 	return current && p.syncNameLocked(name)
 }
 
@@ -263,7 +263,7 @@ func (p *Partition) syncNameLocked(name string) (inSync bool) {
 	p.scanLocked()
 	p.markIfDueLocked(name)
 	p.followLocked()
-	return !p.follower.due[name]
+	return !p.catalogSync.due[name]
 }
 
 // Strays returns the copies of consumers that the catalog has to import. newest is the highest revision that the
@@ -272,13 +272,13 @@ func (p *Partition) Strays() (copies []*View, newest uint64, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.followLocked()
-	for name := range p.follower.due {
-		switch p.stepLocked(name).need {
-		case needImport:
+	for name := range p.catalogSync.due {
+		switch p.planStepLocked(name).action {
+		case actionImport:
 			copies = append(copies, p.viewLocked(name))
-		case needNewerCatalog:
+		case actionAwaitCatalog:
 			newest = max(newest, p.state.Progress(name).Revision)
 		}
 	}
-	return copies, newest, p.follower.seen.table != nil
+	return copies, newest, p.catalogSync.seen.table != nil
 }

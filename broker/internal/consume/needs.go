@@ -12,6 +12,9 @@ import (
 
 // Needs returns the records that each consumer has not processed. A stream that removes a record once all consumers
 // have acked it uses this to keep the others (package streamrules).
+//
+// The result includes consumers that only the catalog has so far. To find them, Needs compares the partition with the
+// catalog, which also starts the steps that are due (follow.go).
 func (p *Partition) Needs() (all []streamrules.Consumer) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -20,15 +23,18 @@ func (p *Partition) Needs() (all []streamrules.Consumer) {
 		for _, r := range c.Left(0, math.MaxUint64) {
 			one.Left.Append(offsets.Range(r))
 		}
-		if mark, ok := external.DecodeMark(c.Mark); ok { // an application may still fetch its dead letters
+		// The mark of a NATS consumer lists the records that have used up their deliveries. They count as processed,
+		// but the stream must keep them, because an application may still fetch them to handle the failure.
+		if mark, ok := external.DecodeMark(c.Mark); ok {
 			one.Left = offsets.Union(one.Left, mark.GivenUp())
 		}
 		all = append(all, one)
 	}
-	p.followLocked()
+	p.followLocked() // updates due: the names about which the partition and the catalog may differ
 	// Until the partition has stored the start or the new filters of a consumer, that consumer may need any record.
-	for name := range p.follower.due {
-		if s := p.stepLocked(name); s.need == needBinding && s.reads {
+	for name := range p.catalogSync.due {
+		// Count a consumer whose definition the partition has yet to store, unless it does not read this stream.
+		if s := p.planStepLocked(name); s.action == actionBind && s.reads {
 			one := streamrules.Consumer{
 				// It has no ID in the partition yet, so take one that no other has.
 				ID:      math.MaxUint64 - s.definition.Revision,
@@ -42,13 +48,15 @@ func (p *Partition) Needs() (all []streamrules.Consumer) {
 	return all
 }
 
-// PassRemoved marks the removed records of [from, to) as processed for all consumers, so that they do not count as lost
-// when the log start passes them.
+// PassRemoved marks the records of [from, to), which were removed on purpose, as processed for all consumers. So they
+// do not count as lost when the caller deletes their segments.
 func (p *Partition) PassRemoved(from, to uint64) error {
-	p.awaitSteps()
+	p.awaitSteps() // a new consumer must be in p.state first, or the loop below would miss it
 	return p.Command(func(out *consumers.Commands) {
 		for _, c := range p.state.Consumers() {
-			canStore := c.Floor >= from || c.Config.Kind == wire.KindQueue // a consumer group stores only one offset
+			// A queue can store any processed range, but a consumer group stores only its committed offset. If that is
+			// below from, the group has unprocessed records before the range, and one offset cannot express that gap.
+			canStore := c.Floor >= from || c.Config.Kind == wire.KindQueue
 			if c.Floor < to && canStore {
 				out.Done(c.ID, consumers.Range{Start: from, End: to})
 			}

@@ -57,7 +57,7 @@ type Partition struct {
 
 	committing bool // a member in settling has committed or acked
 
-	follower follower // how far the partition has applied the catalog
+	catalogSync catalogSync // how far the partition has applied the catalog
 	inheritance
 }
 
@@ -76,7 +76,7 @@ func (p *Partition) Apply(data []byte) error {
 	defer p.noteFenceLocked(p.state.Fence())
 	p.noteUnstartedLocked()
 	err := p.state.ApplyPlacing(data, p.notePlacedLocked)
-	for name := range p.follower.due { // apply new filters before any later record is delivered
+	for name := range p.catalogSync.due { // apply new filters before any later record is delivered
 		p.currentGroupLocked(name)
 	}
 	return err
@@ -133,7 +133,7 @@ func (p *Partition) Lead(leads bool) {
 	defer p.mu.Unlock()
 	p.leads = leads
 	p.fences = nil
-	p.follower.catalogConfirmed = false
+	p.catalogSync.catalogConfirmed = false
 	if leads {
 		p.election = holdersOf(&p.state)
 		p.takeover = time.Now()
