@@ -31,7 +31,7 @@ type feed struct {
 	meter      *quota.Meter
 	validTimes map[uint64]*timestamppb.Timestamp // by stream: the valid_time of positions; only the reader uses it
 
-	checks checks
+	checks pendingChecks
 
 	mu             sync.Mutex // guards the fields below
 	out            []*logv1.ConsumeStreamResponse

@@ -274,7 +274,7 @@ func openError(err error) error {
 	return wireError(err)
 }
 
-// read fills the feed until the reading ends. After errYield, it closes the subscription and opens it again.
+// read fills the feed until the reading ends. After errReopen, it closes the subscription and opens it again.
 func (s *orderedSource) read(ctx context.Context, f *feed) {
 	for {
 		unsent, err := s.forward(ctx, f)
@@ -285,7 +285,7 @@ func (s *orderedSource) read(ctx context.Context, f *feed) {
 			for range s.from.All(ctx) { // drops what is prefetched
 			}
 		}
-		if errors.Is(err, errYield) {
+		if errors.Is(err, errReopen) {
 			s, err = s.resume(unsent)
 			if err == nil {
 				continue
@@ -308,7 +308,7 @@ func (s *orderedSource) forward(ctx context.Context, f *feed) (unsent client.Pos
 				// The position is beyond the end of the log, and a check of it is under way. The check moves the
 				// position back, and the subscription opens again there.
 				f.checks.await(ctx, at)
-				return unsent, errYield
+				return unsent, errReopen
 			}
 			if p := problemOf(err); p != nil {
 				f.prefetch.streams.noteReported(err)
@@ -325,7 +325,7 @@ func (s *orderedSource) forward(ctx context.Context, f *feed) (unsent client.Pos
 		if confirmed {
 			last = f.put(ctx, out)
 		} else {
-			last = errYield
+			last = errReopen
 		}
 		if last != nil {
 			return client.Position{

@@ -20,7 +20,7 @@ import (
 // What happens when the remote client's share of the budget is used up depends on the kind of reader:
 //
 //   - A subscription pauses, and waits in Await with the client's other subscriptions. While some wait, one that holds
-//     memory drops its records after timeSlice (errYield), and reads them again later.
+//     memory drops its records after timeSlice (errReopen), and reads them again later.
 //   - A member of a consumer group or queue cannot pause. It has a larger share, and beyond that its call ends.
 type prefetch struct {
 	service  *Service
@@ -49,8 +49,8 @@ const (
 	timeSlice = time.Second
 )
 
-// errYield makes a subscription close, which frees its prefetched records, and then open again at the same position.
-var errYield = errors.New("the subscription drops what it has read ahead")
+// errReopen makes a subscription close, which frees its prefetched records, and then open again at the same position.
+var errReopen = errors.New("the subscription drops what it has read ahead")
 
 var errNoRoom = &wire.Error{
 	Code:       wire.CodeOverloaded,
@@ -228,7 +228,7 @@ func (p *prefetch) Await(bytes int64) error {
 
 // awaitClient waits until the remote client has taken records from the feed, which taken signals.
 //
-// Errors: errYield if a subscription has to free its memory; errSlowReader if a member has to; the cause of ctx.
+// Errors: errReopen if a subscription has to free its memory; errSlowReader if a member has to; the cause of ctx.
 func (p *prefetch) awaitClient(ctx context.Context, taken <-chan struct{}) error {
 	began := time.Now()
 	for {
@@ -238,7 +238,7 @@ func (p *prefetch) awaitClient(ctx context.Context, taken <-chan struct{}) error
 		// A stalled subscription yields even if it blocks nobody, because its records may expire or be erased meanwhile.
 		stalled := time.Since(began) >= p.service.env.Config().SlowConsumerTimeout
 		if (blocksOthers || stalled) && !p.isMember {
-			return errYield
+			return errReopen
 		}
 		if blocksOthers && stalled {
 			// A member cannot pause, so ending its call is the only way to free its memory. That needs both reasons.
