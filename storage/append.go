@@ -112,7 +112,7 @@ func (l *Log) appendTo(s *segment, entries []Entry, commit Index) (int, error) {
 // sync.
 func (l *Log) store(s *segment, pos int64, last mark) (time.Duration, error) {
 	end := last.position
-	if l.usesWAL(end - pos) {
+	if l.chooseWAL(end - pos) {
 		began := time.Now()
 		if err := l.writeAhead(s, pos, last); err == nil {
 			return time.Since(began), nil

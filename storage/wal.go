@@ -26,7 +26,7 @@ type WAL struct {
 
 	syncs, checkpoints, overflows, buffered, bytes atomic.Int64 // see WALStats
 
-	// The order of the locks is checkpointing, writeBuffer.changing, writing, mu.
+	// The order of the locks is checkpointing, writeBuffer.changeMu, writing, mu.
 	checkpointing sync.Mutex // guards note, and also the older file while it is not free
 	note          File       // the file WALNote, which records how far the WAL had got
 	id            uint32
