@@ -5,7 +5,7 @@ import (
 	"github.com/tidewire/tidewire/storage"
 )
 
-// Erasing says which records Erase removes.
+// Erasing has the options of Erase, which say which records it removes.
 type Erasing struct {
 	// Below is the offset from which on all records stay. The caller has settled all entries below it
 	// (raft.Partition.SettleBelow).
@@ -17,8 +17,8 @@ type Erasing struct {
 	// Lost reports whether no replica has a good copy of corrupt records. Their bytes are then erased too, and their
 	// offsets still read as corrupt. Default: corruption is an error.
 	Lost func(*storage.CorruptError) bool
-	// Guard is called before each rewrite, and its error ends Erase. From then until the end of the rewrite, no replica
-	// copies records from this one. Default: copies continue.
+	// Guard is called before each rewrite, and its error ends Erase. If Guard is set, Erase makes other replicas wait
+	// to copy records from this one, from before that call until the end of the rewrite. Default: copies continue.
 	Guard func() error
 }
 
@@ -29,27 +29,29 @@ func (k *Keeper) Erase(e Erasing) error {
 	k.passing.Lock()
 	defer k.passing.Unlock()
 	_, err := k.pass(&e)
-	k.part.ForgetKeys() // after the directory has forgotten them
+	// The leader caches the newest record of recent keys, to check conditions on keys, and those records may be erased.
+	// Clear that cache only after the pass: conditions then rely on the directory, which must have dropped them too.
+	k.part.ForgetKeys()
 	return err
 }
 
 // choose marks the segments that the erasure has to rewrite. e may be nil.
-func (e *Erasing) choose(parts []segmentStats) error {
+func (e *Erasing) choose(segments []segmentStats) error {
 	if e == nil {
 		return nil
 	}
-	for i := range parts {
-		p := &parts[i]
-		if p.Base >= e.Below {
+	for i := range segments {
+		s := &segments[i]
+		if s.Base >= e.Below {
 			break
 		}
-		p.damaged = false // if it is still corrupt, the erasure fails and waits for a repair
-		has, err := e.Has(p.SettledSegment)
+		s.damaged = false // if the segment is still corrupt, the erasure fails and waits for a repair
+		has, err := e.Has(s.SettledSegment)
 		if err != nil {
 			return err
 		}
-		p.erases = has
-		p.chosen = p.chosen || has || p.dead() > 0
+		s.erases = has
+		s.chosen = s.chosen || has || s.dead() > 0
 	}
 	return nil
 }
