@@ -14,7 +14,9 @@ type block struct {
 	subjectIDs []uint32 // the subject ID at each position; nil while all are the same
 	sizes      []uint32 // the size at each position; it may end early. nil: each record has the average size
 
-	unstored *[blockSize / 64]uint64 // a bit for each record of Unstored; nil: there is none
+	// unstored has a bit for each position. A bit is set if the index has dropped that record, and the caller has not
+	// yet confirmed with Index.Stored that the drop is stored. nil: no bit is set.
+	unstored *[blockSize / 64]uint64
 }
 
 const blockSize = 4096
@@ -55,6 +57,7 @@ func (x *Index) locate(offset uint64) (*block, int) {
 
 // blockOf returns the number of the block of an offset in [First, Next).
 func (x *Index) blockOf(offset uint64) int {
+	// Unless an empty block spans a long gap, each block has blockSize offsets, and a division finds the right one.
 	if n := (offset - x.First) / blockSize; n < uint64(len(x.blocks)) && x.blocks[n].first <= offset {
 		return int(n)
 	}
@@ -85,13 +88,15 @@ func (x *Index) shrinkBlock(number int) {
 			b.subjectIDs = nil
 			b.sizes = nil
 		} else if x.perSubject == 0 && number < len(x.blocks)-sizedBlocks {
+			// An old block uses the average size. With a limit for each subject, it keeps the exact sizes: Replaced
+			// reports the size of a subject's oldest record, which can be in any block.
 			b.sizes = nil
 		}
 	})
 }
 
 // appendOffsets appends count offsets with the subject id, or as many as fit into one block. It returns the block, and
-// the position of the first one there.
+// the position of the first one there. It advances x.Next, which tells the caller how many it has appended.
 func (x *Index) appendOffsets(id uint32, count uint64) (*block, int) {
 	at := int((x.Next - x.First) % blockSize)
 	if at == 0 {
@@ -113,6 +118,7 @@ func (x *Index) appendOffsets(id uint32, count uint64) (*block, int) {
 		return b, at
 	}
 	count = min(count, uint64(blockSize-at))
+	// A block without subjectIDs needs no entries, because commonID covers the new offsets too.
 	for i := uint64(0); b.subjectIDs != nil && i < count; i++ {
 		b.subjectIDs = append(b.subjectIDs, id)
 	}
