@@ -125,9 +125,10 @@ func (v *viewer) seesFailure(f diagnose.Failure) bool {
 		diagnose.Unmatched:
 		return v.seesStream(st)
 	case diagnose.Background:
-		// A background task has failed for a stream. If that stream was purged since, st is nil, and seesStream is
-		// false for everybody. So a viewer that may see all clients gets the failure in any case.
-		return v.seesAllClients || v.seesStream(st)
+		// If the stream was purged since, no ACL covers it, and only a viewer that may see all clients gets the failure.
+		if st != nil {
+			return v.sees(st)
+		}
 	case diagnose.Redelivered, diagnose.DeadLettered, diagnose.Dropped, diagnose.Rebalanced, diagnose.AckLimit,
 		diagnose.Rewound:
 		if f.Stream != 0 {

@@ -143,6 +143,19 @@ func TestFactsOfConsumers(t *testing.T) {
 	}
 }
 
+// The text of a failed background task names its stream.
+func TestFailedTaskOfHiddenStream(t *testing.T) {
+	v := nodeViewer(withPrivateStream(t))
+	v.sees = func(*catalog.Stream) bool { return false }
+	const hidden, purged = 1, 2 // ids of streams
+	for stream, want := range map[uint64]bool{hidden: false, purged: true} {
+		failure := diagnose.Failure{Cause: diagnose.Cause{Kind: diagnose.Background, Stream: stream}}
+		if got := v.seesFailure(failure); got != want {
+			t.Errorf("a viewer of all clients sees the failure of stream %d: %t", stream, got)
+		}
+	}
+}
+
 func TestFailuresOfOneTeam(t *testing.T) {
 	v := nodeViewer(withPrivateStream(t))
 	v.seesAllClients, v.user = false, "me"
